@@ -37,9 +37,11 @@ const (
 	// flight (package places). No two consumers of the cluster have the same key. One change can
 	// create many consumers (catalog.OpConsumers). Regions share quotas (KindRegions).
 	RulesSixth Rules = 6
+	// RulesSeventh is the feature level of release 1.1.0. It selects quota.Fifth.
+	RulesSeventh Rules = 7
 
 	oldestRules = RulesFirst
-	newestRules = RulesSixth
+	newestRules = RulesSeventh
 )
 
 // quotas is the version of frames and counters that commands by r have.
@@ -49,8 +51,10 @@ func (r Rules) quotas() quota.Version {
 		return quota.First
 	case r < RulesSixth:
 		return quota.Third
+	case r < RulesSeventh:
+		return quota.Fourth
 	}
-	return quota.Fourth
+	return quota.Fifth
 }
 
 // RulesRange are the rules that a node can apply, from Oldest to Newest.

@@ -20,6 +20,8 @@ const (
 	// leases (Report.Common). It came with version 6 of store.Rules. It has the encodings of Third
 	// with more flags.
 	Fourth Version = 4
+	// Fifth is the version of feature level 7 (store.RulesSeventh).
+	Fifth Version = 5
 )
 
 // encoding returns the version whose encoding v uses.
