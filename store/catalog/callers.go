@@ -164,24 +164,61 @@ func (s *Callers) claimOwner(c *Consumer) *Consumer {
 }
 
 // ByKey returns the consumer who has the key with this digest, and what the key may do at an API. The consumer is
-// nil if the key is unknown.
+// nil if the key is unknown. A key from before feature level 6 can have several owners, in which case the one that
+// keyRank prefers counts, so that all nodes agree.
 func (s *Callers) ByKey(domain string, key [sha256.Size]byte) (*Consumer, KeyAccess) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	c := s.keys.find(key, domain)
-	if c == nil {
+	best := s.keys.first[key]
+	if best == nil {
 		return nil, KeyUnknown
 	}
+	rank := s.rank(best, domain)
+	if rank != ownerOfAPI && len(s.keys.more) > 0 {
+		for _, c := range s.keys.more[key] {
+			if r := s.rank(c, domain); r < rank || r == rank && beforeConsumer(c, best) {
+				best, rank = c, r
+			}
+		}
+	}
+	switch rank {
+	case ownerOfOtherAPI:
+		return nil, KeyUnknown
+	case ownerInOtherProduct:
+		return best, KeyElsewhere
+	}
+	return best, KeyAllowed
+}
+
+// keyRank orders the owners of a key by how closely they are related to an API. The lowest rank wins.
+type keyRank uint8
+
+const (
+	ownerOfAPI          keyRank = iota
+	ownerMovedFromAPI           // to a product that includes the API
+	ownerInProduct              // that includes the API
+	ownerInOtherProduct         // or in one that is not live
+	ownerOfOtherAPI
+)
+
+func (s *Callers) rank(c *Consumer, domain string) keyRank {
 	if c.Domain == domain {
-		return c, KeyAllowed
+		return ownerOfAPI
 	}
 	switch o := s.offers[c.Domain]; {
-	case o == nil: // another API
-		return nil, KeyUnknown
+	case o == nil:
+		return ownerOfOtherAPI
 	case !o.takes(domain):
-		return c, KeyElsewhere
+		return ownerInOtherProduct
+	case c.Former == domain:
+		return ownerMovedFromAPI
 	}
-	return c, KeyAllowed
+	return ownerInProduct
+}
+
+// ownsKey reports whether a consumer, which may be nil, has the key with this digest.
+func (c *Consumer) ownsKey(digest [sha256.Size]byte) bool {
+	return c != nil && slices.ContainsFunc(c.Keys, func(k Key) bool { return k.Digest == digest })
 }
 
 // ByClaim returns the consumer to whom a verified token belongs, and what the token may do at an API. value is that

@@ -126,6 +126,9 @@ func (s *State) PlanIntake(domain string, list []Intake) (rest []Intake, changes
 		old := s.Consumer(domain, in.ID)
 		var missing [][sha256.Size]byte
 		for at, k := range in.Keys {
+			if old.ownsKey(k) { // an old key can have other owners as well
+				continue
+			}
 			owner := s.callers.owner(k)
 			if owner == nil {
 				owner = given[k]
