@@ -34,7 +34,7 @@ type ClaimHeader struct{ Name, Claim string }
 // Token is what is kept of a good token. It is read-only: many requests share it.
 type Token struct {
 	// Claims has the values of Keep.Claims: of a string its text, of a number or a truth value
-	// what stands there. Other values are none.
+	// what stands there. A list of exactly one string counts as that string. Other values are none.
 	Claims map[string][]byte
 	// Headers are lines of the wire. Lists are joined by commas.
 	Headers []byte
@@ -58,7 +58,11 @@ func (k *Keep) of(c *claims) *Token {
 		t.Scopes = append(t.Scopes, scopes(c.find(name))...)
 	}
 	for _, name := range k.Claims {
-		if s, ok := text(c.find(name)); ok {
+		raw := c.find(name)
+		if name != "iss" { // an issuer is never a list (RFC 7519 4.1.1)
+			raw = unwrapSingle(raw)
+		}
+		if s, ok := text(raw); ok {
 			if t.Claims == nil {
 				t.Claims = make(map[string][]byte, len(k.Claims))
 			}
@@ -115,6 +119,16 @@ func inside(raw json.RawMessage, step string) json.RawMessage {
 		}
 	}
 	return nil
+}
+
+// unwrapSingle returns the only item of a list of one string, and any other value unchanged. Identity
+// providers write claims such as aud in both forms.
+func unwrapSingle(raw json.RawMessage) json.RawMessage {
+	var items []json.RawMessage
+	if len(raw) > 0 && raw[0] == '[' && json.Unmarshal(raw, &items) == nil && len(items) == 1 && items[0][0] == '"' {
+		return items[0]
+	}
+	return raw
 }
 
 // text is the text of a string, a number or a truth value.

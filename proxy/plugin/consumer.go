@@ -146,28 +146,20 @@ func (s *consumers) byKey(c *Call, key []byte) error {
 	return s.admit(c, who, access)
 }
 
-// byToken finds the consumer to whom the verified token of the call belongs. A token without a
-// consumer is no error.
+// byToken finds the consumer to whom the verified token of the request belongs. A token without a
+// consumer is not an error. Consumers of products that don't include this API are ignored, because the
+// identity provider issued the token, and joining an unrelated product must not invalidate it here.
 func (s *consumers) byToken(c *Call) error {
-	var who *catalog.Consumer
-	access := catalog.KeyUnknown
 	for _, claim := range s.claims {
 		value := c.claim(claim.name)
 		if len(value) == 0 || string(c.claim(issuerClaim)) != claim.issuer {
 			continue
 		}
-		other, its := s.keys.CallerByClaim(s.domain, claim.issuer, claim.name, string(value))
-		if access == catalog.KeyUnknown || its == catalog.KeyAllowed {
-			who, access = other, its
-		}
-		if access == catalog.KeyAllowed {
-			break
+		if who, access := s.keys.CallerByClaim(s.domain, claim.issuer, claim.name, string(value)); access == catalog.KeyAllowed {
+			return s.admit(c, who, access)
 		}
 	}
-	if access == catalog.KeyUnknown {
-		return nil
-	}
-	return s.admit(c, who, access)
+	return nil
 }
 
 // admit makes a consumer the caller. A product counts from the moment in which the gateway serves
