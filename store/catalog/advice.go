@@ -140,6 +140,16 @@ func (a *adviser) security(v value) {
 		a.warn(v, "demands scopes, and the gateway checks only that the token is valid: write \"security\":\"document\" into %s", Extension)
 		return
 	}
+	if d.APIKey != nil || d.JWT != nil {
+		for _, m := range v.items()[0].members() {
+			if _, fault := a.schemes.scheme(m.key); fault != "" {
+				// The advice to remove "security" from the extension only applies to documents that have it there.
+				fault, _, _ = strings.Cut(fault, ", or remove ")
+				a.warn(v, "demands %s, and the gateway checks nothing of it, because this scheme %s", shorten(m.key, maxShown), fault)
+				return
+			}
+		}
+	}
 	a.warn(v, "demands %s, and the gateway checks nothing of it: the backend must, or the domain needs the plugin %s, %s or %s",
 		shorten(v.items()[0].members()[0].key, maxShown), PluginAPIKey, PluginJWT, PluginHMAC)
 }
