@@ -16,7 +16,7 @@ func TestSecurityWarningNamesCause(t *testing.T) {
 		{`"JWT":{"secretKey":"s"}`, `{"type":"apiKey","in":"header","name":"X-Token"}`, `needs the plugin API_KEY`},
 	} {
 		doc, err := Parse([]byte(`{"openapi":"3.0.3","info":{"title":"t"},"servers":[{"url":"/k"}],"security":[{"auth":[]}],"paths":{"/x":{"get":{}}},
-			"components":{"securitySchemes":{"auth":`+c.scheme+`}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"},`+c.plugins+`}}}`), ParseOptions{New: true})
+			"components":{"securitySchemes":{"auth":`+c.scheme+`}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"},`+c.plugins+`}}}`), ParseOptions{Advise: true})
 		if err != nil {
 			t.Fatal(err)
 		}
