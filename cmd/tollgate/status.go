@@ -44,6 +44,14 @@ type overview struct {
 	// Down are the backends that do not answer some members, by domain. It is null if the node is of
 	// release 90e5765, which does not tell.
 	Down []downBackend `json:"down"`
+	// Certificates are those that have expired, or that expire within 14 days and are not about to be renewed.
+	Certificates []expiringCertificate `json:"certificates"`
+}
+
+type expiringCertificate struct {
+	api.Certificate
+	// Expired is determined by the node's clock.
+	Expired bool `json:"expired"`
 }
 
 type downBackend struct {
@@ -63,7 +71,8 @@ func (a *app) statusCommand() *cobra.Command {
 		Use:   "status",
 		Short: "Show the state of the cluster on one screen",
 		Long: "Show the state of the cluster on one screen: the members with their versions and delays, the domains, the\n" +
-			"backends that do not answer, and the quotas that are used to 80 % or more.",
+			"backends that do not answer, the certificates that have expired or expire soon,\n" +
+			"and the quotas that are used to 80 % or more.",
 		Example: "  tollgate status --watch 2s",
 		Args:    cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -119,7 +128,7 @@ func (c *client) overview(ctx context.Context) (o overview, err error) {
 	if err := ask(api.DomainsPath, &o.Domains, nil); err != nil {
 		return o, err
 	}
-	if o.Down, err = c.down(ctx); err != nil {
+	if err := c.addProblems(ctx, &o); err != nil {
 		return o, err
 	}
 	products, err := c.products(ctx)
@@ -159,27 +168,52 @@ func (c *client) overview(ctx context.Context) (o overview, err error) {
 	return o, nil
 }
 
-// down asks for the backends that do not answer.
-func (c *client) down(ctx context.Context) ([]downBackend, error) {
+// addProblems asks for the backends that do not respond and the certificates that need attention.
+func (c *client) addProblems(ctx context.Context, o *overview) error {
 	answer, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: api.OverviewPath})
 	var refused *refusedError
 	if errors.As(err, &refused) && refused.answer.Status == http.StatusNotFound {
-		return nil, nil // release 90e5765
+		return nil // release 90e5765
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
 	var all api.Overview
 	if err := read(answer.Body, &all); err != nil {
-		return nil, err
+		return err
 	}
-	list := []downBackend{}
+	o.Down, o.Certificates = []downBackend{}, []expiringCertificate{}
 	for _, d := range all.Domains {
 		for _, b := range d.Down {
-			list = append(list, downBackend{d.Key, b})
+			o.Down = append(o.Down, downBackend{d.Key, b})
 		}
 	}
-	return list, nil
+	for _, cert := range all.Certificates {
+		o.Certificates = append(o.Certificates, expiringCertificate{cert, cert.EndsAt <= all.Now})
+	}
+	return nil
+}
+
+func (o *overview) showCertificates(out *bytes.Buffer) error {
+	if len(o.Certificates) == 0 {
+		return nil
+	}
+	var rows [][]string
+	for _, c := range o.Certificates {
+		state := "expires soon"
+		if c.Expired {
+			state = "expired"
+		}
+		rows = append(rows, []string{strings.Join(c.Names, ","), state, time.Unix(c.EndsAt, 0).UTC().Format(time.RFC3339), strings.TrimSpace(c.Use + " " + c.Domain), strings.Join(c.Nodes, ", ")})
+	}
+	out.WriteString("\n")
+	if err := cli.Table(out, "CERTIFICATE|STATE|VALID UNTIL|USE|NODES", rows); err != nil {
+		return err
+	}
+	if len(o.Down) == 0 && len(o.NearEnd) == 0 { // the tables below start with an empty line
+		out.WriteString("\n")
+	}
+	return nil
 }
 
 // addNear keeps a condition that is near its end.
@@ -249,6 +283,9 @@ func (o *overview) show(out *bytes.Buffer) error {
 	fmt.Fprintf(out, "\n%s, %d live, %d of them with another draft\n", cli.Plural(len(o.Domains), "domain"), live, waiting)
 	if o.NotAsked > 0 {
 		fmt.Fprintf(out, "The quotas of %d more live domains were not looked at.\n", o.NotAsked)
+	}
+	if err := o.showCertificates(out); err != nil {
+		return err
 	}
 	if len(o.Down) > 0 {
 		rows = nil
