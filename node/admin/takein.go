@@ -1,12 +1,11 @@
 package admin
 
 import (
-	"bytes"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"net/http"
 	"slices"
+	"sort"
 	"strings"
 
 	"github.com/tollgate/tollgate/node/admin/api"
@@ -30,16 +29,12 @@ func (s *server) takeIn(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	var body api.ConsumerRows
-	dec := json.NewDecoder(bytes.NewReader(raw))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(&body); err != nil {
-		if err := checkJSON(raw); err != nil {
-			return nil, err
-		}
-		return nil, wrong("the list of consumers", []catalog.Problem{{Path: "$", Message: strings.TrimPrefix(err.Error(), "json: ")}})
+	list, problems, err := readImport(raw)
+	if err != nil {
+		return nil, err
 	}
-	list, order, problems := intakes(body.Consumers)
+	order, duplicates := sortIntakes(list)
+	problems = append(problems, duplicates...)
 	if problems != nil {
 		return nil, wrong("the list of consumers", told(problems))
 	}
@@ -78,27 +73,37 @@ func told(problems []catalog.Problem) []catalog.Problem {
 	return problems[:min(len(problems), maxTold)]
 }
 
-// intakes reads the consumers of a list and sorts them by ID. order has their places in the list.
-func intakes(rows []api.ConsumerRow) (list []catalog.Intake, order []int, problems []catalog.Problem) {
-	if len(rows) == 0 {
-		return nil, nil, []catalog.Problem{{Path: "$.consumers", Message: "must be a list of at least one consumer"}}
-	}
-	order = make([]int, len(rows))
-	for i := range rows {
+// sortIntakes sorts consumers by ID and reports duplicates. order has their original positions.
+func sortIntakes(list []catalog.Intake) (order []int, problems []catalog.Problem) {
+	order = make([]int, len(list))
+	for i := range order {
 		order[i] = i
 	}
-	slices.SortStableFunc(order, func(a, b int) int { return strings.Compare(rows[a].ID, rows[b].ID) })
-	list = make([]catalog.Intake, len(rows))
-	for i, at := range order {
-		bad := func(field, message string) {
-			problems = append(problems, catalog.Problem{Path: fmt.Sprintf("$.consumers[%d].%s", at, field), Message: message})
+	sort.Sort(intakesByID{list, order})
+	for i := 1; i < len(list) && len(problems) < maxTold; i++ {
+		if list[i].ID == list[i-1].ID {
+			problems = append(problems, catalog.Problem{Path: fmt.Sprintf("$.consumers[%d].id", order[i]), Message: fmt.Sprintf("$.consumers[%d] has this ID, too", order[i-1])})
 		}
-		if i > 0 && rows[at].ID == rows[order[i-1]].ID {
-			bad("id", fmt.Sprintf("$.consumers[%d] has this ID, too", order[i-1]))
-		}
-		list[i] = intake(&rows[at], bad)
 	}
-	return list, order, problems
+	return order, problems
+}
+
+// intakesByID sorts a list in place together with its positions, which saves a copy of a large import.
+type intakesByID struct {
+	list  []catalog.Intake
+	order []int
+}
+
+func (s intakesByID) Len() int { return len(s.list) }
+
+func (s intakesByID) Less(i, j int) bool {
+	c := strings.Compare(s.list[i].ID, s.list[j].ID)
+	return c < 0 || c == 0 && s.order[i] < s.order[j]
+}
+
+func (s intakesByID) Swap(i, j int) {
+	s.list[i], s.list[j] = s.list[j], s.list[i]
+	s.order[i], s.order[j] = s.order[j], s.order[i]
 }
 
 // intake reads one consumer of a list.
@@ -117,7 +122,16 @@ func intake(row *api.ConsumerRow, bad func(field, message string)) catalog.Intak
 	} else if in.Plan = *row.Plan; catalog.PlanFault(in.Plan) != "" {
 		bad("plan", catalog.PlanFault(in.Plan))
 	}
+	if row.Suspended != nil {
+		if in.Suspension = catalog.SuspensionLifted; *row.Suspended {
+			in.Suspension = catalog.SuspensionSet
+		}
+	}
 	in.Keep |= catalog.KeepLabels
+	if len(row.Labels) > catalog.MaxLabels {
+		bad("labels", catalog.ErrManyLabels.Error())
+		return in
+	}
 	for _, name := range slices.Sorted(maps.Keys(row.Labels)) {
 		l := catalog.Label{Name: strings.ToLower(name), Value: row.Labels[name]}
 		fault := catalog.LabelFault(l.Name)
@@ -132,12 +146,10 @@ func intake(row *api.ConsumerRow, bad func(field, message string)) catalog.Intak
 		}
 		in.Labels = append(in.Labels, l)
 	}
-	if len(in.Labels) > catalog.MaxLabels {
-		bad("labels", catalog.ErrManyLabels.Error())
-	}
 	catalog.SortLabels(in.Labels)
 	if len(row.SHA256) > catalog.MaxConsumerKeys {
 		bad("sha256", catalog.ErrManyKeys.Error())
+		return in
 	}
 	for i, text := range row.SHA256 {
 		digest, fault := readDigest(text)

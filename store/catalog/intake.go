@@ -17,8 +17,28 @@ type Intake struct {
 	Name, Plan string
 	Labels     []Label
 	Keep       ConsumerFields
+	// Suspension needs feature level 7, unless it is SuspensionKept.
+	Suspension Suspension
+	// ClearLabels are labels that the consumer loses unless Labels has them. It is not encoded: PlanIntake turns
+	// it into Labels.
+	ClearLabels map[string]bool
 	// Keys are the digests of keys that the consumer gets, and has not.
 	Keys [][sha256.Size]byte
+}
+
+// Suspension is what an import does to a consumer's suspension. The numbers are in the Raft log.
+type Suspension uint8
+
+// The values of Suspension.
+const (
+	SuspensionKept Suspension = iota
+	SuspensionSet
+	SuspensionLifted
+)
+
+// ChangesSuspension reports whether the command is an import that suspends consumers or lifts suspensions.
+func (c *Command) ChangesSuspension() bool {
+	return slices.ContainsFunc(c.Consumers, func(in Intake) bool { return in.Suspension != SuspensionKept })
 }
 
 // KeyOwnerError refuses a key that a consumer has already.
@@ -60,6 +80,9 @@ func (s *State) taken(old *Consumer, domain string, in *Intake, now int64) (*Con
 	made := &Consumer{Domain: domain, ID: in.ID, Name: put.Name, Plan: put.Plan, Labels: put.Labels, Claim: put.Claim, Suspended: put.Suspended}
 	if len(made.Labels) > MaxLabels {
 		return nil, ErrManyLabels
+	}
+	if in.Suspension != SuspensionKept {
+		made.Suspended = in.Suspension == SuspensionSet
 	}
 	if old != nil {
 		made.Keys, made.Former, made.Moving = slices.Clip(old.Keys), old.Former, old.Moving
@@ -107,7 +130,7 @@ type IntakeChange struct {
 	ID string
 	// Created is true if there was no such consumer.
 	Created bool
-	// Fields are name, plan and label:NAME, as far as they change. Keys is the number of new keys.
+	// Fields are name, plan, suspended, unsuspended and label:NAME, as far as they change. Keys is the number of new keys.
 	Fields []string
 	Keys   int
 }
@@ -142,6 +165,7 @@ func (s *State) PlanIntake(domain string, list []Intake) (rest []Intake, changes
 			}
 		}
 		in.Keys = missing
+		in.resolve(old)
 		made, err := s.taken(old, domain, &in, 0)
 		if err != nil {
 			faults = append(faults, IntakeFault{i, -1, err})
@@ -155,6 +179,28 @@ func (s *State) PlanIntake(domain string, list []Intake) (rest []Intake, changes
 	return rest, changes, faults
 }
 
+// resolve adapts an intake to the consumer as it is now, which may be nil. It drops a Suspension that changes
+// nothing, so that such an import also works below feature level 7, and it replaces ClearLabels by removals.
+func (in *Intake) resolve(old *Consumer) {
+	if suspended := old != nil && old.Suspended; suspended == (in.Suspension == SuspensionSet) {
+		in.Suspension = SuspensionKept
+	}
+	cleared := in.ClearLabels
+	if in.ClearLabels = nil; old == nil || len(cleared) == 0 {
+		return
+	}
+	in.Labels = slices.Clip(in.Labels)
+	for _, l := range old.Labels {
+		if cleared[l.Name] && !slices.ContainsFunc(in.Labels, func(set Label) bool { return set.Name == l.Name }) {
+			in.Labels = append(in.Labels, Label{Name: l.Name})
+		}
+	}
+	SortLabels(in.Labels)
+	if len(in.Labels) > MaxLabels { // more changes than a command can hold, so it gets the result instead
+		in.Labels, in.Keep = changedLabels(old.Labels, in.Labels), in.Keep&^KeepLabels
+	}
+}
+
 func changedFields(old, made *Consumer) (fields []string) {
 	if old == nil {
 		old = &Consumer{}
@@ -164,6 +210,11 @@ func changedFields(old, made *Consumer) (fields []string) {
 	}
 	if old.Plan != made.Plan {
 		fields = append(fields, "plan")
+	}
+	if made.Suspended && !old.Suspended {
+		fields = append(fields, "suspended")
+	} else if old.Suspended && !made.Suspended {
+		fields = append(fields, "unsuspended")
 	}
 	for _, l := range made.Labels {
 		if old.Label(l.Name) != l.Value {
@@ -203,15 +254,18 @@ func checkIntakes(list []Intake) error {
 
 // appendIntakes appends what an OpConsumers has:
 //
-//	n uint | n × ( id string | name string | plan string | more | k uint | k × 32 bytes )
+//	n uint | n × ( id string | name string | plan string | more | [ suspension uint ] | k uint | k × 32 bytes )
 //
-// more is described at appendMore.
+// more is described at appendMore. Here, its bit moreSuspended means that suspension follows.
 func appendIntakes(b []byte, list []Intake) []byte {
 	b = wire.AppendUints(b, uint64(len(list)))
 	for i := range list {
 		in := &list[i]
 		b = wire.AppendString(wire.AppendString(wire.AppendString(b, in.ID), in.Name), in.Plan)
-		b = appendMore(b, in.Labels, "", false, in.Keep)
+		b = appendMore(b, in.Labels, "", in.Suspension != SuspensionKept, in.Keep)
+		if in.Suspension != SuspensionKept {
+			b = wire.AppendUints(b, uint64(in.Suspension))
+		}
 		b = wire.AppendUints(b, uint64(len(in.Keys)))
 		for _, k := range in.Keys {
 			b = append(b, k[:]...)
@@ -227,8 +281,11 @@ func (d *decoder) intakes() []Intake {
 	list := wire.List(d.Reader, "consumers", maxIntakes, func() Intake {
 		in := Intake{ID: d.String("consumer", 1, MaxConsumerBytes), Name: d.String("name", 0, maxNameBytes), Plan: d.common("plan", 0, maxPlanBytes)}
 		claim, suspended := "", false
-		if in.Labels, claim, suspended, in.Keep = d.more(); claim != "" || suspended {
+		if in.Labels, claim, suspended, in.Keep = d.more(); claim != "" {
 			d.Fail("a change of many consumers with a claim")
+		}
+		if suspended {
+			in.Suspension = Suspension(d.Uint("suspension", uint64(SuspensionSet), uint64(SuspensionLifted)))
 		}
 		in.Keys = wire.List(d.Reader, "keys", MaxConsumerKeys, d.digest)
 		return in

@@ -166,6 +166,10 @@ type Audit struct {
 	// the change was of one.
 	Consumer string `json:"consumer,omitempty"`
 	Key      string `json:"key,omitempty"`
+	// Label is NAME=VALUE if the window of a quota by label was changed.
+	Label string `json:"label,omitempty"`
+	// Amount is what quota.adjust added to the limit; it is negative if the limit was lowered.
+	Amount int64 `json:"amount,omitempty"`
 }
 
 // RollBack is the body of a deploy; 0 is the draft.
@@ -275,6 +279,12 @@ type Event struct {
 	Window any    `json:"window"`
 	By     string `json:"by,omitempty"`
 	Shadow bool   `json:"shadow,omitempty"`
+	// Consumer is the consumer's ID, for a quota by consumer. Product is set if an API's quota counts a consumer
+	// of a product.
+	Consumer string `json:"consumer,omitempty"`
+	Product  string `json:"product,omitempty"`
+	// Caller is the value for tollgate quota --caller, for a quota by consumer or by label.
+	Caller string `json:"caller,omitempty"`
 	// CallerDigest stands for the caller: the log knows no more of one.
 	CallerDigest  string `json:"callerDigest,omitempty"`
 	Percent       int    `json:"percent"`
@@ -347,6 +357,8 @@ type ConsumerRow struct {
 	Plan *string `json:"plan,omitempty"`
 	// Labels are as in Consumer; an empty value takes a label away.
 	Labels map[string]string `json:"labels,omitempty"`
+	// Suspended suspends the consumer or lifts a suspension. If it is nil, the consumer stays as it is.
+	Suspended *bool `json:"suspended,omitempty"`
 	// SHA256 are the digests of keys that the consumer has already, in hexadecimal digits.
 	SHA256 []string `json:"sha256,omitempty"`
 }
@@ -354,7 +366,16 @@ type ConsumerRow struct {
 // ConsumerRows is the body of that call.
 type ConsumerRows struct {
 	Consumers []ConsumerRow `json:"consumers"`
+	// ClearLabels names labels that are removed from every listed consumer whose row does not set them.
+	ClearLabels []string `json:"clearLabels,omitempty"`
 }
+
+// Limits of one import of consumers.
+const (
+	MaxImportConsumers = 1_000_000
+	// MaxImportLabels bounds ConsumerRows.ClearLabels, and the label columns of a CSV file.
+	MaxImportLabels = 1000
+)
 
 // TakenIn is the answer to it.
 type TakenIn struct {

@@ -1,0 +1,123 @@
+package admin
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+
+	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/store/catalog"
+)
+
+// maxImportValueBytes bounds the JSON of one consumer, far above what its fields can hold. Without it, a single
+// consumer with millions of labels would be decoded before anything could count them.
+const maxImportValueBytes = 1 << 20
+
+// importReader decodes an api.ConsumerRows one consumer at a time, so that it can stop at a limit.
+type importReader struct {
+	dec      *json.Decoder
+	source   *io.LimitedReader
+	list     []catalog.Intake
+	problems []catalog.Problem
+	cleared  map[string]bool
+}
+
+var errManyConsumers = errors.New("too many consumers")
+
+// readImport reads the body of an import. It returns problems with individual consumers, or an error if the body as
+// a whole is unusable.
+func readImport(raw []byte) ([]catalog.Intake, []catalog.Problem, error) {
+	ir := importReader{source: &io.LimitedReader{R: bytes.NewReader(raw), N: maxImportValueBytes}}
+	ir.dec = json.NewDecoder(ir.source)
+	ir.dec.DisallowUnknownFields()
+	switch err := ir.body(); {
+	case errors.Is(err, errManyConsumers):
+		return nil, nil, refusal(http.StatusRequestEntityTooLarge, "an import can have at most %d consumers: split the list", api.MaxImportConsumers)
+	case err != nil && ir.source.N == 0:
+		return nil, nil, refusal(http.StatusRequestEntityTooLarge, "a consumer can take at most %d bytes of JSON, and $.consumers[%d] is larger", maxImportValueBytes, len(ir.list))
+	case err != nil:
+		if err := checkJSON(raw); err != nil {
+			return nil, nil, err
+		}
+		return nil, nil, wrong("the list of consumers", []catalog.Problem{{Path: "$", Message: strings.TrimPrefix(err.Error(), "json: ")}})
+	case len(ir.list) == 0:
+		return nil, []catalog.Problem{{Path: "$.consumers", Message: "must be a list of at least one consumer"}}, nil
+	}
+	for i := range ir.list {
+		ir.list[i].ClearLabels = ir.cleared
+	}
+	return ir.list, ir.problems, nil
+}
+
+func (ir *importReader) body() error {
+	if token, err := ir.dec.Token(); err != nil || token != json.Delim('{') {
+		return errors.New("must be an object with the field consumers")
+	}
+	for ir.dec.More() {
+		token, err := ir.dec.Token()
+		switch name, _ := token.(string); {
+		case err != nil:
+		case strings.EqualFold(name, "consumers"):
+			err = ir.consumers()
+		case name == "clearLabels":
+			err = ir.clearLabels()
+		default:
+			err = fmt.Errorf("unknown field %q", printable(name))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	_, err := ir.dec.Token() // the closing brace
+	return err
+}
+
+func (ir *importReader) consumers() error {
+	if token, err := ir.dec.Token(); err != nil || token != json.Delim('[') {
+		return errors.New("consumers must be a list")
+	}
+	bad := func(field, message string) {
+		ir.problems = append(ir.problems, catalog.Problem{Path: fmt.Sprintf("$.consumers[%d].%s", len(ir.list), field), Message: message})
+	}
+	var row api.ConsumerRow
+	for ir.dec.More() {
+		if len(ir.list) == api.MaxImportConsumers {
+			return errManyConsumers
+		}
+		row, ir.source.N = api.ConsumerRow{}, maxImportValueBytes
+		if err := ir.dec.Decode(&row); err != nil {
+			return fmt.Errorf("consumers[%d]: %s", len(ir.list), strings.TrimPrefix(err.Error(), "json: "))
+		}
+		in := catalog.Intake{ID: row.ID}
+		if len(ir.problems) < maxTold { // beyond that, the import fails and further problems are not reported
+			in = intake(&row, bad)
+		}
+		ir.list = append(ir.list, in)
+	}
+	_, err := ir.dec.Token() // the closing bracket
+	return err
+}
+
+func (ir *importReader) clearLabels() error {
+	var names []string
+	ir.source.N = maxImportValueBytes
+	if err := ir.dec.Decode(&names); err != nil {
+		return err
+	}
+	if len(names) > api.MaxImportLabels {
+		return fmt.Errorf("clearLabels can have at most %d names", api.MaxImportLabels)
+	}
+	ir.cleared = make(map[string]bool, len(names))
+	for _, name := range names {
+		name = strings.ToLower(name)
+		if fault := catalog.LabelFault(name); fault != "" {
+			return errors.New("clearLabels: " + fault)
+		}
+		ir.cleared[name] = true
+	}
+	return nil
+}
