@@ -179,6 +179,12 @@ func (c control) changeWindow(ctx context.Context, cmd store.Command, value []by
 		}
 		return quota.ErrNoCondition
 	}
+	if rule.Meter && cmd.Kind == store.KindAdjust {
+		return &admin.Refusal{Message: "this is a meter, which only counts and has no limit to adjust: choose a quota with maxUsageQuota"}
+	}
+	if store.HasNamedCallers(rule.By) && len(value) <= store.MaxCallerBytes {
+		cmd.Caller = string(value)
+	}
 	cmd.Target.Name = rule.Condition.Name()
 	if rule.By != quota.ByAll {
 		cmd.Target.Caller = quota.DigestOf(rule.Seed, value)

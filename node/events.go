@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -28,7 +29,9 @@ const (
 // events reports what happens to quotas: in the log of the leader, as a metric, to listeners of the
 // admin API, and to a webhook.
 type events struct {
-	leads   func() bool
+	leads func() bool
+	// name returns the consumer ID or label value that an event is about, or "".
+	name    func(*quota.Event) string
 	logger  *slog.Logger
 	alerts  prometheus.Counter
 	dropped prometheus.Counter
@@ -48,9 +51,9 @@ type events struct {
 	linesInSecond int
 }
 
-func newEvents(leads func() bool, logger *slog.Logger, reg prometheus.Registerer, hook *webhook) *events {
+func newEvents(leads func() bool, name func(*quota.Event) string, logger *slog.Logger, reg prometheus.Registerer, hook *webhook) *events {
 	e := &events{
-		leads: leads, logger: logger, hook: hook, queue: make(chan quota.Event, eventQueue), listeners: map[chan api.Event]bool{},
+		leads: leads, name: name, logger: logger, hook: hook, queue: make(chan quota.Event, eventQueue), listeners: map[chan api.Event]bool{},
 		alerts: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "tollgate_quota_alerts_total", Help: "On the leader: windows that reached a percentage of alertPercent. The log and /v1/events name them.",
 		}),
@@ -73,7 +76,7 @@ func (n *Node) openEvents() (func(context.Context) error, error) {
 		hook = newWebhook(url, key, n.cfg.Logger)
 	}
 	leads := func() bool { return n.store.IsLeader() }
-	n.events = newEvents(leads, n.cfg.Logger, n.registry, hook)
+	n.events = newEvents(leads, n.store.NameAlerted, n.cfg.Logger, n.registry, hook)
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { n.events.run(ctx) })
@@ -116,7 +119,7 @@ func (e *events) run(ctx context.Context) {
 }
 
 func (e *events) publish(one quota.Event) {
-	event := newEvent(one)
+	event := newEvent(one, e.name(&one))
 	e.mu.Lock()
 	if one.Percent == 0 {
 		e.sharedBy, e.sharedUntil = fmt.Sprintf("the domain %s has more callers by %s than maxCallers", one.Domain, one.Name.By), time.UnixMilli(one.Ends)
@@ -143,8 +146,14 @@ func (e *events) publish(one quota.Event) {
 	}
 	e.alerts.Inc()
 	if e.mayLog() {
-		e.logger.Warn("a quota has come to a threshold", "domain", event.Domain, "endpoint", one.Name.Endpoint, "window", event.Window, "by", event.By,
-			"callerDigest", event.CallerDigest, "percent", one.Percent, "used", one.Used, "maxUsageQuota", one.Max, "windowEndsAt", event.WindowEndsAt)
+		attrs := []any{"domain", event.Domain, "endpoint", one.Name.Endpoint, "window", event.Window, "by", event.By}
+		for _, a := range []slog.Attr{slog.String("consumer", event.Consumer), slog.String("product", event.Product), slog.String("caller", event.Caller)} {
+			if a.Value.String() != "" {
+				attrs = append(attrs, a)
+			}
+		}
+		e.logger.Warn("a quota has come to a threshold", append(attrs,
+			"callerDigest", event.CallerDigest, "percent", one.Percent, "used", one.Used, "maxUsageQuota", one.Max, "windowEndsAt", event.WindowEndsAt)...)
 	}
 	if e.hook != nil && !e.hook.enqueue(event) {
 		e.dropped.Inc()
@@ -199,8 +208,8 @@ func (e *events) listen() (list <-chan api.Event, stop func()) {
 	}
 }
 
-// newEvent returns an event in the form of the admin API.
-func newEvent(e quota.Event) api.Event {
+// newEvent returns an event in the form of the admin API. caller is the name behind the event's digest, or "".
+func newEvent(e quota.Event, caller string) api.Event {
 	out := api.Event{
 		Type: typeOf(&e), Domain: e.Domain, By: string(e.Name.By), Shadow: e.Name.Shadow, Percent: int(e.Percent), Used: e.Used, MaxUsageQuota: e.Max,
 		Window: e.Name.ResetSeconds, WindowID: e.Window, WindowEndsAt: time.UnixMilli(e.Ends).UTC().Format(time.RFC3339),
@@ -212,7 +221,13 @@ func newEvent(e quota.Event) api.Event {
 		out.Window = e.Name.Period.Unit.String()
 	}
 	if e.Caller != (quota.Digest{}) {
-		out.CallerDigest = hex.EncodeToString(e.Caller[:])
+		out.Caller, out.CallerDigest = caller, hex.EncodeToString(e.Caller[:])
+	}
+	if e.Name.By == quota.ByConsumer {
+		out.Consumer = caller
+		if product, id, ok := strings.Cut(caller, "/"); ok {
+			out.Product, out.Consumer = product, id
+		}
 	}
 	return out
 }

@@ -27,6 +27,10 @@ type Audit struct {
 	// Consumer is the ID of the consumer that was changed, Key the beginning of its API key; both
 	// may be empty. RulesSixth.
 	Consumer, Key string
+	// Label is NAME=VALUE if the window of a quota by label was changed, and Amount is what an adjustment added to
+	// the limit. For a quota by consumer, Consumer is set instead of Label. RulesSeventh.
+	Label  string
+	Amount int64
 }
 
 // What administrators do.
@@ -73,6 +77,21 @@ func (s *state) recordConsumer(by *catalog.Origin, c *catalog.ConsumerCommand, r
 	}
 }
 
+// recordWindow records a reset or an adjustment of a quota window.
+func (s *state) recordWindow(c *Command, action string) {
+	s.record(&c.By, action, c.Target.Domain, 0)
+	if c.Rules < RulesSeventh || c.By.IsZero() {
+		return
+	}
+	last := &s.audit[len(s.audit)-1]
+	last.Amount = c.Add
+	if name, ok := c.Target.Name.By.Label(); !ok {
+		last.Consumer = c.Caller
+	} else if c.Caller != "" {
+		last.Label = name + "=" + c.Caller
+	}
+}
+
 // audited is what is remembered, the newest last.
 func audited(list []Audit) []Audit { return list[max(0, len(list)-MaxAudit):] }
 
@@ -115,6 +134,7 @@ func (s *state) recordCatalog(c *catalog.Command, res catalog.Result) {
 //
 //	n:u { at:u name:s role:s address:s action:s domain:s revision:u }
 //	since RulesSixth, consumer:s key:s follow each revision
+//	since RulesSeventh, label:s amount:u(zigzag) follow each key
 type auditPart struct {
 	list  []Audit
 	rules Rules
@@ -133,6 +153,9 @@ func (p auditPart) WriteTo(w io.Writer) (int64, error) {
 		if p.rules >= RulesSixth {
 			b = wire.AppendString(wire.AppendString(b, a.Consumer), a.Key)
 		}
+		if p.rules >= RulesSeventh {
+			b = wire.AppendUints(wire.AppendString(b, a.Label), wire.Zigzag(a.Amount))
+		}
 	}
 	n, err := w.Write(b)
 	return int64(n), err
@@ -147,7 +170,10 @@ func decodeAudit(b []byte, rules Rules) ([]Audit, error) {
 			Action: text("action"), Domain: text("domain"), Revision: r.Uint("revision", 0, math.MaxUint64),
 		}
 		if rules >= RulesSixth {
-			a.Consumer, a.Key = text("consumer"), text("key")
+			a.Consumer, a.Key = r.String("consumer", 0, MaxCallerBytes), text("key")
+		}
+		if rules >= RulesSeventh {
+			a.Label, a.Amount = r.String("label", 0, 2*MaxCallerBytes), wire.Unzigzag(r.Uint("amount", 0, math.MaxUint64))
 		}
 		return a
 	})

@@ -7,8 +7,19 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// maxNamed bounds the callers whose names are remembered.
-const maxNamed = 10_000
+const (
+	// maxNamed bounds the names that NameCallers remembers.
+	maxNamed = 10_000
+	// maxIndexed bounds the names that NameAlerted remembers.
+	maxIndexed = 2_000_000
+)
+
+// HasNamedCallers reports whether a quota counts consumers or their labels. Unlike addresses, headers and claims,
+// these are in the catalog, so their names can be recovered from a digest and are safe to show.
+func HasNamedCallers(by quota.By) bool {
+	_, label := by.Label()
+	return label || by == quota.ByConsumer
+}
 
 // callerNames remembers names of callers: a digest never gets another one.
 type callerNames struct {
@@ -22,10 +33,10 @@ func (n *callerNames) find(d quota.Digest) string {
 	return n.known[d]
 }
 
-func (n *callerNames) remember(d quota.Digest, name string) {
+func (n *callerNames) remember(d quota.Digest, name string, limit int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.known == nil || len(n.known) >= maxNamed {
+	if n.known == nil || len(n.known) >= limit {
 		n.known = map[quota.Digest]string{}
 	}
 	n.known[d] = name
@@ -44,7 +55,7 @@ func (s *Store) NameCallers(domain string, list []quota.CallerReading) {
 	known := map[quota.ConditionName]bool{}
 	for i := range list {
 		r := &list[i]
-		if _, label := r.By.Label(); !label && r.By != quota.ByConsumer {
+		if !HasNamedCallers(r.By) {
 			continue
 		}
 		if r.Value = s.names.find(r.Digest); r.Value != "" {
@@ -59,10 +70,48 @@ func (s *Store) NameCallers(domain string, list []quota.CallerReading) {
 	if len(wanted) == 0 {
 		return
 	}
+	s.eachCaller(domain, by, func(digest quota.Digest, value string) bool {
+		if wanted[digest] != nil {
+			wanted[digest].Value = value
+			s.names.remember(digest, value, maxNamed)
+			delete(wanted, digest)
+		}
+		return len(wanted) > 0
+	})
+}
+
+// NameAlerted returns the consumer ID or label value that an event is about, as NameCallers would, or "" if there
+// is none. Every consumer may cause an alert sooner or later, so it remembers all the digests that it computes
+// instead of searching the consumers once per event.
+func (s *Store) NameAlerted(e *quota.Event) (name string) {
+	if e.Shared || e.Caller == (quota.Digest{}) || !HasNamedCallers(e.Name.By) {
+		return ""
+	}
+	if name = s.alerted.find(e.Caller); name != "" {
+		return name
+	}
+	rule, ok := s.QuotaRule(e.Domain, e.Name)
+	if !ok {
+		return ""
+	}
+	s.eachCaller(e.Domain, map[quota.By][]quota.Seed{rule.By: {rule.Seed}}, func(digest quota.Digest, value string) bool {
+		s.alerted.remember(digest, value, maxIndexed)
+		if digest == e.Caller {
+			name = value
+		}
+		return true
+	})
+	return name
+}
+
+// eachCaller visits the digests and names under which the quotas of an API count the consumers that can call it,
+// until visit returns false. seeds has the seeds of these quotas.
+func (s *Store) eachCaller(domain string, seeds map[quota.By][]quota.Seed, visit func(quota.Digest, string) bool) {
 	all := s.machine.catalog()
-	name := func(of, prefix string) {
+	more := true
+	scan := func(of, prefix string) {
 		all.EachConsumerOf(of, func(c *catalog.Consumer) bool {
-			for by, seeds := range by {
+			for by, seeds := range seeds {
 				value := prefix + c.ID
 				if c.Former == domain {
 					value = c.ID
@@ -71,20 +120,16 @@ func (s *Store) NameCallers(domain string, list []quota.CallerReading) {
 					value = c.Label(label)
 				}
 				for _, seed := range seeds {
-					if digest := quota.DigestOf(seed, []byte(value)); wanted[digest] != nil {
-						wanted[digest].Value = value
-						s.names.remember(digest, value)
-						delete(wanted, digest)
-					}
+					more = more && visit(quota.DigestOf(seed, []byte(value)), value)
 				}
 			}
-			return len(wanted) > 0
+			return more
 		})
 	}
-	name(domain, "")
+	scan(domain, "")
 	for _, d := range all.Summaries() {
 		if d.Offer != nil && d.Offer.Takes(domain) {
-			name(d.Key, d.Key+"/")
+			scan(d.Key, d.Key+"/")
 		}
 	}
 }

@@ -88,8 +88,14 @@ func (c *Command) LeastRules() Rules {
 	if c.Kind == KindConsumer && !c.Consumer.IsPlain() {
 		return max(least, RulesSixth)
 	}
+	if c.Caller != "" {
+		return max(least, RulesSeventh)
+	}
 	if c.Kind != KindCatalog {
 		return least
+	}
+	if c.Catalog.ChangesSuspension() {
+		least = max(least, RulesSeventh)
 	}
 	if !(c.Catalog.IsPlain() && c.Catalog.By.IsZero()) {
 		least = max(least, RulesThird)
@@ -104,8 +110,11 @@ func (c *Command) LeastRules() Rules {
 }
 
 // Known leaves out what a cluster of rules r cannot take in and can do without: who
-// asked for a change of the domains, and from which files it comes.
+// asked for a change of the domains, from which files it comes, and the caller's name for the audit log.
 func (c Command) Known(r Rules) Command {
+	if r < RulesSeventh {
+		c.Caller = ""
+	}
 	if c.Kind != KindCatalog || r >= RulesSixth {
 		return c
 	}
@@ -133,8 +142,8 @@ func (c Command) Known(r Rules) Command {
 //	KindCheckpoint
 //	KindPiece    of:u total:u bytes:s, of a catalog.Command
 //	KindConsumer catalog.ConsumerCommand by
-//	KindReset    target by
-//	KindAdjust   target add:u(zigzag) by
+//	KindReset    target by [ caller:s since RulesSeventh ]
+//	KindAdjust   target add:u(zigzag) by [ caller:s since RulesSeventh ]
 //	KindAudit    action:s of:s by
 //	KindRestorePiece id:s total:u offset:u bytes:s
 //	KindRestore  id:s by
@@ -170,6 +179,8 @@ type Command struct {
 	// Target is the window of a KindReset or a KindAdjust, Add what is added.
 	Target quota.Target
 	Add    int64
+	// Caller is the consumer ID or label value behind Target.Caller, for the audit log. It may be empty.
+	Caller string
 	// By is who asked for a KindConsumer, a KindReset, a KindAdjust or a KindAudit; a
 	// KindCatalog has its own. Action and Of are what a KindAudit says was done, and
 	// of whom.
@@ -191,6 +202,8 @@ type Command struct {
 
 const (
 	maxAddressBytes = 255
+	// MaxCallerBytes bounds Command.Caller. It leaves room for a product's key in front of a consumer's ID.
+	MaxCallerBytes = 1024
 	// maxEnds bounds Command.Ends.
 	maxEnds = 4096
 )
@@ -240,9 +253,9 @@ func (c *Command) Append(b []byte) []byte {
 	case KindConsumer:
 		b = c.By.Append(c.Consumer.Append(b))
 	case KindReset:
-		b = c.By.Append(c.Target.Append(b))
+		b = c.appendCaller(c.By.Append(c.Target.Append(b)))
 	case KindAdjust:
-		b = c.By.Append(wire.AppendUints(c.Target.Append(b), wire.Zigzag(c.Add)))
+		b = c.appendCaller(c.By.Append(wire.AppendUints(c.Target.Append(b), wire.Zigzag(c.Add))))
 	case KindRestorePiece:
 		b = wire.AppendUints(wire.AppendString(b, c.Restore.ID), c.Restore.Total, c.Restore.Offset)
 		b = wire.AppendString(b, c.Restore.Bytes)
@@ -260,6 +273,13 @@ func (c *Command) Append(b []byte) []byte {
 		b = c.By.Append(wire.AppendString(c.appendEnds(b), c.Region.Append(nil)))
 	}
 	return b
+}
+
+func (c *Command) appendCaller(b []byte) []byte {
+	if c.Rules < RulesSeventh {
+		return b
+	}
+	return wire.AppendString(b, c.Caller)
 }
 
 func (c *Command) appendEnds(b []byte) []byte {
@@ -338,10 +358,12 @@ func (d *decoded) payload() {
 	case KindReset:
 		d.Target = quota.ReadTarget(d.r)
 		d.By = catalog.ReadOrigin(d.r)
+		d.decodeCaller()
 	case KindAdjust:
 		d.Target = quota.ReadTarget(d.r)
 		d.Add = wire.Unzigzag(d.r.Uint("add", 0, math.MaxUint64))
 		d.By = catalog.ReadOrigin(d.r)
+		d.decodeCaller()
 	case KindRestorePiece:
 		d.Restore = RestorePiece{ID: text("restore"), Total: d.r.Uint("total", 1, MaxBackupBytes)}
 		d.Restore.Offset = d.r.Uint("offset", 0, d.Restore.Total)
@@ -365,6 +387,12 @@ func (d *decoded) payload() {
 	}
 }
 
+func (d *decoded) decodeCaller() {
+	if d.Rules >= RulesSeventh {
+		d.Caller = d.r.String("caller", 0, MaxCallerBytes)
+	}
+}
+
 func (d *decoded) decodeCatalog() {
 	if d.r.Err() != nil {
 		return
@@ -384,6 +412,9 @@ func (d *decoded) decodeCatalog() {
 	}
 	if err == nil && cmd.Op >= catalog.OpConsumers && d.Rules < RulesSixth {
 		err = fmt.Errorf("a change of many consumers: there is none by rules %d", d.Rules)
+	}
+	if err == nil && cmd.ChangesSuspension() && d.Rules < RulesSeventh {
+		err = fmt.Errorf("an import cannot suspend consumers at feature level %d", d.Rules)
 	}
 	if d.Catalog = &cmd; err != nil {
 		d.r.Fail("%w", err)

@@ -97,11 +97,11 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 		}
 	case KindReset:
 		if res.Err = s.quota.Reset(c.Target); res.Err == nil {
-			s.record(&c.By, ActionReset, c.Target.Domain, 0)
+			s.recordWindow(&c.Command, ActionReset)
 		}
 	case KindAdjust:
 		if res.Err = s.quota.Adjust(c.Target, c.Add); res.Err == nil {
-			s.record(&c.By, ActionAdjust, c.Target.Domain, 0)
+			s.recordWindow(&c.Command, ActionAdjust)
 		}
 	case KindRestorePiece:
 		res.Err = s.addRestore(c.Restore)

@@ -93,8 +93,9 @@ type Store struct {
 	// raised are the rules that this node has been told to propose by.
 	raised atomic.Uint32
 	// large has room for the one change that is proposed in pieces.
-	large chan struct{}
-	names callerNames
+	large   chan struct{}
+	names   callerNames
+	alerted callerNames // for NameAlerted
 
 	mu        sync.Mutex
 	clusterID string

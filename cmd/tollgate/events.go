@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 
@@ -48,7 +49,7 @@ func eventLine(e *api.Event) string {
 		return fmt.Sprintf("%s %s: more callers by %s than maxCallers; new ones share a counter until %s\n", cli.Cell(e.Domain), cli.Cell(of), cli.Cell(e.By), cli.Cell(e.WindowEndsAt))
 	}
 	if e.By != "" {
-		of += " by " + e.By + " " + e.CallerDigest
+		of += " by " + e.By + " " + cmp.Or(e.Caller, e.CallerDigest)
 	}
 	return fmt.Sprintf("%s %s: %d %% of %d in the window %s, which ends at %s\n",
 		cli.Cell(e.Domain), cli.Cell(of), e.Percent, e.MaxUsageQuota, windowText(e.Window), cli.Cell(e.WindowEndsAt))

@@ -116,6 +116,8 @@ func showAudit(answer []byte, out *bytes.Buffer) error {
 		return nil
 	}
 	rows, hasConsumers := make([][]string, len(list)), slices.ContainsFunc(list, func(c api.Audit) bool { return c.Consumer != "" })
+	hasLabels := slices.ContainsFunc(list, func(c api.Audit) bool { return c.Label != "" })
+	hasAmounts := slices.ContainsFunc(list, func(c api.Audit) bool { return c.Amount != 0 })
 	for i, c := range list {
 		revision := ""
 		if c.Revision > 0 {
@@ -125,10 +127,24 @@ func showAudit(answer []byte, out *bytes.Buffer) error {
 		if hasConsumers {
 			rows[i] = append(rows[i], c.Consumer, c.Key)
 		}
+		if hasLabels {
+			rows[i] = append(rows[i], c.Label)
+		}
+		if c.Amount != 0 {
+			rows[i] = append(rows[i], fmt.Sprintf("%+d", c.Amount))
+		} else if hasAmounts {
+			rows[i] = append(rows[i], "")
+		}
 	}
 	titles := "AT|NAME|ROLE|ADDRESS|ACTION|OF|REVISION"
 	if hasConsumers {
 		titles += "|CONSUMER|API KEY"
+	}
+	if hasLabels {
+		titles += "|LABEL"
+	}
+	if hasAmounts {
+		titles += "|AMOUNT"
 	}
 	return cli.Table(out, titles, rows)
 }

@@ -121,7 +121,7 @@ func (s *server) resetQuota(r *request) (any, error) {
 		return nil, wrong("the reset", problems)
 	}
 	if err := s.Control.ResetQuota(r.Context(), t, value); err != nil {
-		return nil, noCondition(t.Domain, err)
+		return nil, s.windowError(r, t, value, err)
 	}
 	return api.QuotaChanged{Key: t.Domain, Reset: true}, nil
 }
@@ -140,7 +140,7 @@ func (s *server) adjustQuota(r *request) (any, error) {
 		return nil, wrong("the adjustment", problems)
 	}
 	if err := s.Control.AdjustQuota(r.Context(), t, value, n); err != nil {
-		return nil, noCondition(t.Domain, err)
+		return nil, s.windowError(r, t, value, err)
 	}
 	return api.QuotaChanged{Key: t.Domain, Added: n}, nil
 }

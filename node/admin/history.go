@@ -34,7 +34,7 @@ func (s *server) getAudit(r *request) (any, error) {
 	}
 	out := make([]api.Audit, len(list))
 	for i, a := range list {
-		out[i] = api.Audit{At: timeOf(a.At), Name: a.Name, Role: a.Role, Address: a.Address, Action: a.Action, Domain: a.Domain, Revision: a.Revision, Consumer: a.Consumer, Key: a.Key}
+		out[i] = api.Audit{At: timeOf(a.At), Name: a.Name, Role: a.Role, Address: a.Address, Action: a.Action, Domain: a.Domain, Revision: a.Revision, Consumer: a.Consumer, Key: a.Key, Label: a.Label, Amount: a.Amount}
 	}
 	return out, nil
 }

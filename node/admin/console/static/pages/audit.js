@@ -1,6 +1,6 @@
 import { get } from "../api.js";
 import { el, paged, table } from "../dom.js";
-import { link, when } from "../text.js";
+import { link, number, when } from "../text.js";
 
 // words are the actions as people say them.
 const words = {
@@ -15,11 +15,11 @@ export async function audit() {
   const list = await get("/v1/audit?limit=1000");
   const about = (a) => (!a.domain ? "–" : a.action.startsWith("member.") ? el("a", { href: "#/cluster" }, a.domain) : el("a", { href: link(a.domain, a.revision ? "history" : "") }, a.domain));
   return el("div", {}, el("h1", {}, "Audit"), el("section", { class: "card" }, list.length === 0 ? el("p", {}, "Nothing was changed yet.")
-    : paged("a change", list, (a) => [when(a.at), a.name, a.action, words[a.action], a.domain, a.consumer, a.key, a.address].join(" "), (rows) => table("Changes, the newest first", [
+    : paged("a change", list, (a) => [when(a.at), a.name, a.action, words[a.action], a.domain, a.consumer, a.label, a.key, a.address].join(" "), (rows) => table("Changes, the newest first", [
       { title: "Time", cell: (a) => when(a.at) },
       { title: "Who", cell: (a) => (a.name ? [a.name, " ", el("span", { class: "small" }, a.role)] : a.role || "–") },
-      { title: "Did what", cell: (a) => words[a.action] ?? a.action },
-      { title: "Of", cell: (a) => (a.consumer ? [about(a), ` ${a.consumer} `, a.key && el("code", {}, `${a.key}…`)] : about(a)) },
+      { title: "Did what", cell: (a) => (words[a.action] ?? a.action) + (a.amount ? ` by ${a.amount > 0 ? "+" : ""}${number(a.amount)}` : "") },
+      { title: "Of", cell: (a) => (a.consumer || a.label ? [about(a), ` ${a.consumer ?? a.label} `, a.key && el("code", {}, `${a.key}…`)] : about(a)) },
       { title: "Revision", number: true, cell: (a) => a.revision || "–" },
       { title: "From", cell: (a) => el("span", { class: "mono" }, a.address || "–") },
     ], rows))));

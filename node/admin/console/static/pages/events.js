@@ -6,7 +6,7 @@ import { nearest } from "./overview.js";
 // told is an event in words.
 export function told(e) {
   if (e.type !== "quotaAlert") return `A quota by ${e.by} has more callers than maxCallers: new ones share a counter`;
-  const whose = e.by ? callerOf(e.by) : "all callers";
+  const whose = e.consumer ? `the consumer ${e.caller}` : e.caller ? `${e.caller} (${e.by})` : e.by ? callerOf(e.by) : "all callers";
   return e.percent >= 100 ? `The quota of ${whose} is exhausted` : `${e.percent} % of the quota of ${whose} are used`;
 }
 
