@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 
@@ -93,7 +94,8 @@ func (a *ca) order(ctx context.Context, host string, before *x509.Certificate) (
 	return r, nil
 }
 
-// obtain orders a certificate. If the CA has forgotten the account, obtain makes another one.
+// obtain orders a certificate. If the CA has forgotten the account, obtain makes another one. If it
+// rejects an order that names the certificate to be replaced, obtain orders again without naming it.
 func (a *ca) obtain(ctx context.Context, request *x509.CertificateRequest, before *x509.Certificate) ([]acmeca.Certificate, error) {
 	client := a.client()
 	for forgotten := false; ; forgotten = true {
@@ -107,11 +109,27 @@ func (a *ca) obtain(ctx context.Context, request *x509.CertificateRequest, befor
 		}
 		order.Replaces = before
 		chains, err := client.ObtainCertificate(ctx, order)
+		if before != nil && mayBeAboutReplaces(err) {
+			order.Replaces = nil
+			chains, err = client.ObtainCertificate(ctx, order)
+		}
 		var problem acmeca.Problem
 		if !errors.As(err, &problem) || problem.Type != acmeca.ProblemTypeAccountDoesNotExist || forgotten {
 			return chains, err
 		}
 	}
+}
+
+// mayBeAboutReplaces reports whether the CA may have rejected an order because of its "replaces" field (RFC 9773).
+// That happens when another account ordered the old certificate, or when the CA no longer knows it, and CAs do not
+// agree on an error type for it. acmez marks the failed step only in the text of the error.
+func mayBeAboutReplaces(err error) bool {
+	var problem acmeca.Problem
+	if !errors.As(err, &problem) || !strings.HasPrefix(err.Error(), "creating new order") {
+		return false
+	}
+	return problem.Type != acmeca.ProblemTypeRateLimited && problem.Type != acmeca.ProblemTypeAccountDoesNotExist &&
+		problem.Status != http.StatusTooManyRequests && problem.Status != http.StatusServiceUnavailable
 }
 
 // renewal implements authority.

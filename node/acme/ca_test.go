@@ -29,6 +29,10 @@ type refusing struct {
 	// accounts are the requests for new accounts, orders the accounts that have ordered.
 	accounts []newAccount
 	orders   []string
+	// replaces records whether each order had that field. With rejectsReplaces, such orders get 403, as they do from
+	// Let's Encrypt if another account ordered the old certificate.
+	replaces        []bool
+	rejectsReplaces bool
 }
 
 type newAccount struct {
@@ -58,7 +62,7 @@ func (ca *refusing) serve(w http.ResponseWriter, r *http.Request) {
 	payload, _ := base64.RawURLEncoding.DecodeString(signed.Payload)
 	switch r.URL.Path {
 	case "/dir":
-		fmt.Fprintf(w, `{"newNonce":"%[1]s/nonce","newAccount":"%[1]s/account","newOrder":"%[1]s/order"}`, ca.URL)
+		fmt.Fprintf(w, `{"newNonce":"%[1]s/nonce","newAccount":"%[1]s/account","newOrder":"%[1]s/order","renewalInfo":"%[1]s/ari"}`, ca.URL)
 	case "/account":
 		var account newAccount
 		_ = json.Unmarshal(payload, &account)
@@ -71,6 +75,13 @@ func (ca *refusing) serve(w http.ResponseWriter, r *http.Request) {
 		_ = json.Unmarshal(head, &by)
 		ca.orders = append(ca.orders, strings.TrimPrefix(by.Kid, ca.URL))
 		w.Header().Set("Content-Type", "application/problem+json")
+		replaces := strings.Contains(string(payload), `"replaces"`)
+		ca.replaces = append(ca.replaces, replaces)
+		if replaces && ca.rejectsReplaces {
+			w.WriteHeader(http.StatusForbidden)
+			fmt.Fprint(w, `{"type":"urn:ietf:params:acme:error:unauthorized","detail":"another account ordered that certificate"}`)
+			return
+		}
 		w.Header().Set("Retry-After", "1800")
 		w.WriteHeader(http.StatusTooManyRequests)
 		fmt.Fprint(w, `{"type":"urn:ietf:params:acme:error:rateLimited","detail":"too many"}`)
@@ -182,5 +193,31 @@ func TestAccounts(t *testing.T) {
 	}
 	if _, err := NewExternalAccount("id", "no base64!"); err == nil {
 		t.Error("a key that is none is accepted")
+	}
+}
+
+// TestRenewalByAnotherAccount: after a change of --acme-email, the CA rejects an order that claims to replace the old
+// account's certificate, so the order is repeated without that claim. Other failures are not repeated.
+func TestRenewalByAnotherAccount(t *testing.T) {
+	t.Parallel()
+	for _, foreign := range []bool{true, false} {
+		b, server := newBench(t), startRefusing(t)
+		server.rejectsReplaces = foreign
+		cfg := server.at(b)
+		cfg.Registerer = prometheus.NewRegistry()
+		c := b.open(cfg)
+		old := signed(t, "a.test", time.Now())
+		leaf, err := old.leaf()
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = newCA(c).order(t.Context(), "a.test", leaf)
+		want := []bool{true}
+		if foreign {
+			want = append(want, false)
+		}
+		if err == nil || !strings.Contains(err.Error(), "too many") || !slices.Equal(server.replaces, want) {
+			t.Errorf("another account %v: the orders have the field replaces: %v, want %v; error: %v", foreign, server.replaces, want, err)
+		}
 	}
 }
