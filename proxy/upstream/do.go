@@ -30,6 +30,10 @@ func (s *Server) Do(req *Request, a *Answer) (retried bool, err error) {
 // maxRefusals is how often Do sends a request that the backend refuses to process.
 const maxRefusals = 5
 
+// shortDeadline is the least Request.Timeout whose expiry counts against a target. The client chooses
+// that timeout, and could otherwise eject any target by allowing it a microsecond.
+const shortDeadline = time.Second
+
 // do is Do with a deadline. If again is false, do never repeats a request that the backend may have
 // processed.
 func (s *Server) do(req *Request, a *Answer, deadline time.Time, again bool) (retried bool, err error) {
@@ -56,6 +60,9 @@ func (s *Server) do(req *Request, a *Answer, deadline time.Time, again bool) (re
 		case what == idleClosed && again && !retried && req.repeatable(streams):
 			retried = true
 		default:
+			if failed, ok := err.(*Error); ok && failed.Reason == Timeout && 0 < req.Timeout && req.Timeout < shortDeadline {
+				failed.local = true
+			}
 			return retried, err
 		}
 	}

@@ -16,7 +16,7 @@ func (g *Group) lose(t *target) int32 {
 func (g *Group) note(t *target, status int, err error) {
 	failed, isOurs := err.(*Error) // errors.As would allocate
 	switch {
-	case err != nil && (!isOurs || failed.Reason != Connect && failed.Reason != Broken && failed.Reason != Timeout):
+	case err != nil && (!isOurs || failed.local || failed.Reason != Connect && failed.Reason != Broken && failed.Reason != Timeout):
 		// This error says nothing about the target.
 	case err != nil, status == 502, status == 503, status == 504:
 		g.lose(t)

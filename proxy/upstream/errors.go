@@ -3,6 +3,7 @@ package upstream
 import (
 	"errors"
 	"fmt"
+	"syscall"
 )
 
 // Reason says why a call failed.
@@ -39,6 +40,9 @@ type Error struct {
 	// Unsent is true if no byte of the request was sent, or if the backend has certainly not
 	// processed the request.
 	Unsent bool
+	// local is true if the cause lies with the gateway or the client, so that the error must not count
+	// against the target.
+	local bool
 }
 
 func (e *Error) Error() string { return e.Reason.String() + ": " + e.Err.Error() }
@@ -51,8 +55,13 @@ var errFull = errors.New("the memory for answers is used up (a quarter of --body
 // unsent is fail for a request of which no byte was sent.
 func (s *Server) unsent(err error, otherwise Reason) *Error {
 	e := s.fail(err, otherwise)
-	e.Unsent = true
+	e.Unsent, e.local = true, outOfResources(err)
 	return e
+}
+
+// outOfResources reports whether this machine had no file descriptor or memory left for a connection.
+func outOfResources(err error) bool {
+	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOBUFS) || errors.Is(err, syscall.ENOMEM)
 }
 
 // fail turns any error into an *Error. otherwise is the Reason for errors that are not an *Error

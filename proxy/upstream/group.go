@@ -176,7 +176,7 @@ func (g *Group) Do(req *Request, a *Answer, key uint64) (retried bool, err error
 		return retried, err
 	}
 	a.Target = ""
-	deadline := req.deadline(&g.server)
+	deadline, streams := req.deadline(&g.server), req.Coming != nil
 	for tried := uint64(0); ; {
 		t := g.choose(key, tried, req.Avoid, g.moment())
 		if t == nil {
@@ -195,7 +195,8 @@ func (g *Group) Do(req *Request, a *Answer, key uint64) (retried bool, err error
 		tried |= 1 << t.index
 		req.Avoid |= 1 << t.index
 		failed, ok := err.(*Error)
-		goesOn := ok && failed.Unsent && bits.OnesCount64(tried) < len(g.targets) && time.Now().Before(deadline)
+		hasBody := !streams || req.Coming != nil // a streamed body may be partly consumed
+		goesOn := ok && failed.Unsent && hasBody && bits.OnesCount64(tried) < len(g.targets) && time.Now().Before(deadline)
 		t.observer.Called(err, goesOn)
 		if !goesOn {
 			return retried, err

@@ -104,6 +104,7 @@ func (g *Group) judge(t *target, status int, err error, hasTime bool) {
 		}
 	case !isOurs:
 		t.reached() // the request itself failed
+	case failed.local:
 	case failed.Unsent && (failed.Reason == Connect || failed.Reason == Timeout && hasTime):
 		t.refused.Store(int64(g.moment()) + int64(holdOff))
 		g.failed(t, err, true)
@@ -207,6 +208,9 @@ func (g *Group) returning(t *target, now moment) int64 {
 // checked one after the other. failed is the number of checks in a row that failed before this
 // check. The result is the new number.
 func (g *Group) checked(t *target, err error, failed int) int {
+	if outOfResources(err) {
+		return failed
+	}
 	if err != nil {
 		if failed == 0 {
 			t.failsSince.Store(int64(g.moment()))

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/textproto"
+	"slices"
 	"strings"
 	"time"
 )
@@ -80,15 +81,18 @@ func (h *shared) do(req *Request, a *Answer, by time.Time) (rest, fate, error) {
 		}
 		return nil, uncertain, s.broken(ended)
 	}
-	what := afterFailure(err, used)
+	failed := s.fail(err, Broken)
+	what := uncertain
+	if failed.local = hasPrefix(err, unsendable); !failed.local {
+		what = afterFailure(err, used)
+	}
 	if what == unprocessed {
 		h.forget(c)
-		if r.upload != nil && r.upload.repeatable() {
-			req.Coming, r.upload = r.upload, nil
-		}
 	}
-	failed := s.fail(err, Broken)
-	failed.Unsent = what == unprocessed
+	failed.Unsent = what == unprocessed || failed.local
+	if failed.Unsent && r.upload != nil && r.upload.repeatable() {
+		req.Coming, r.upload = r.upload, nil
+	}
 	return nil, what, failed
 }
 
@@ -131,6 +135,23 @@ var refusals = []string{
 	"http2: client conn could not be established",
 }
 
+// unsendable are the errors of net/http for requests that it will not send, such as one with a larger
+// header than the backend has announced that it accepts.
+var unsendable = []string{
+	"http: invalid ",
+	"http2: invalid request ",
+	"http2: invalid Host ",
+	"http2: invalid HTTP ",
+	"http2: invalid Trailer ",
+	"http2: idna: ",
+	"http2: request header list larger than",
+}
+
+func hasPrefix(err error, prefixes []string) bool {
+	text := err.Error()
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(text, prefix) })
+}
+
 // afterFailure says whether a request without a response may be sent again. used is true if the
 // connection had carried other requests before.
 func afterFailure(err error, used bool) fate {
@@ -141,10 +162,8 @@ func afterFailure(err error, used bool) fate {
 		}
 		return uncertain
 	}
-	for _, text := range refusals {
-		if strings.HasPrefix(err.Error(), text) {
-			return unprocessed
-		}
+	if hasPrefix(err, refusals) {
+		return unprocessed
 	}
 	if used {
 		return idleClosed

@@ -16,19 +16,20 @@ import (
 // must end together with the response.
 func (h *shared) message(req *Request, r *sharedRest) *http.Request {
 	s := h.server
-	path := s.base + string(req.Path)
-	if strings.HasPrefix(path, "//") { // otherwise net/http reads the path as a host
-		path = "//" + s.host + path
+	host, path := s.host, s.base+string(req.Path)
+	if len(req.HostHeader) > 0 {
+		host = string(req.HostHeader)
+	}
+	// net/http would read such a path as a host. It removes the prefix again, provided that it matches Request.Host.
+	if strings.HasPrefix(path, "//") {
+		path = "//" + host + path
 	}
 	m := &http.Request{
-		Method: req.Method, Host: s.host, Header: make(http.Header, len(req.Fields)+8),
+		Method: req.Method, Host: host, Header: make(http.Header, len(req.Fields)+8),
 		URL: &url.URL{Scheme: s.scheme(), Host: s.host, Opaque: path},
 	}
 	if len(req.Query) > 0 {
 		m.URL.RawQuery, m.URL.ForceQuery = string(req.Query[1:]), len(req.Query) == 1
-	}
-	if len(req.HostHeader) > 0 {
-		m.Host = string(req.HostHeader)
 	}
 	without := req.omitted() | header.Withheld
 	for i := range req.Fields {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -23,6 +24,8 @@ type Tunnel struct {
 	// load is the number of calls in flight. Close decrements load. nil: nobody counts.
 	load *atomic.Int64
 	stay *Stay // of the call
+	// clientEnded and backendEnded are true once that side has closed its direction in order.
+	clientEnded, backendEnded atomic.Bool
 }
 
 // ownConn makes a connection for a request that may switch to another protocol. These connections
@@ -91,7 +94,11 @@ func (t *Tunnel) Read(p []byte) (int, error) {
 		t.rest = t.rest[n:]
 		return n, nil
 	}
-	return t.conn.Conn.Read(p) // no Client.Look needed: the client's side is read too
+	n, err := t.conn.Conn.Read(p) // no Client.Look needed: the client's side is read too
+	if err == io.EOF {
+		t.backendEnded.Store(true)
+	}
+	return n, err
 }
 
 // Write sends p to the backend.
@@ -104,12 +111,18 @@ func (t *Tunnel) SetReadDeadline(by time.Time) error { return t.conn.SetReadDead
 func (t *Tunnel) SetWriteDeadline(by time.Time) error { return t.conn.SetWriteDeadline(by) }
 
 // CloseWrite tells the backend that no more bytes will follow.
-func (t *Tunnel) CloseWrite() error { return closeWrite(t.conn.Conn) }
+func (t *Tunnel) CloseWrite() error {
+	t.clientEnded.Store(true)
+	return closeWrite(t.conn.Conn)
+}
 
 // Close closes the connection. Close may be called more than once, and during a Read.
 func (t *Tunnel) Close() error {
 	t.closed.Do(func() {
 		t.stay.detach()
+		if t.stay != nil && !(t.clientEnded.Load() && t.backendEnded.Load()) { // see wireRest.close
+			t.conn.cut()
+		}
 		t.wire.closeOwn(t.conn)
 		defer t.stay.leave()
 		if t.load != nil {

@@ -77,7 +77,7 @@ func (w *wire) ask(c *conn, req *Request, a *Answer, deadline time.Time) (_ *wir
 	if !req.Stay.enter(c) {
 		return nil, uncertain, ErrCut
 	}
-	r.stay = req.Stay
+	r.stay, r.hasBody = req.Stay, req.Coming != nil || len(req.Body) > 0
 	if err := c.start(req.Client, deadline); err != nil {
 		if kept {
 			what = idleClosed

@@ -18,6 +18,8 @@ type wireRest struct {
 	// upload sends the request body. upload is nil if the body was complete at the start.
 	upload *upload
 	stay   *Stay // of the call
+	// hasBody is true if the request has a body.
+	hasBody bool
 
 	framing    syntax.Framing
 	untilClose bool // the body ends when the connection ends
@@ -135,6 +137,11 @@ func (r *wireRest) close() {
 	keep := r.keep && r.ended() && r.buf.Buffered() == 0
 	if r.upload != nil && !r.upload.finish() {
 		keep = false
+	}
+	// A slot is about to be released, so the backend must not go on receiving the request. Without a
+	// slot, a complete request is still delivered after its client has left.
+	if stay != nil && r.hasBody && !r.ended() {
+		c.cut()
 	}
 	w.readers.put(r.buf)
 	*r = wireRest{}

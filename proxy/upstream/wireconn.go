@@ -98,14 +98,19 @@ func (c *conn) receive(p []byte) (int, error) {
 	return c.Conn.Read(p)
 }
 
-// cut implements exchange. cut closes the socket below TLS, because TLS would wait until its closing
+// cut implements exchange by resetting the connection. After an orderly close, the kernel would keep
+// delivering buffered data, and a slow backend would keep working on a request that the gateway
+// considers finished. cut closes the socket below TLS, because TLS would wait until its closing
 // message is sent.
 func (c *conn) cut() {
-	if secure, ok := c.Conn.(*tls.Conn); ok {
-		_ = secure.NetConn().Close()
-		return
+	plain := c.Conn
+	if secure, ok := plain.(*tls.Conn); ok {
+		plain = secure.NetConn()
 	}
-	_ = c.Conn.Close()
+	if tcp, ok := plain.(interface{ SetLinger(int) error }); ok {
+		_ = tcp.SetLinger(0) // fails only if the connection is already closed
+	}
+	_ = plain.Close()
 }
 
 // readers is a pool of the buffers through which responses are read.

@@ -130,7 +130,7 @@ func (u *upload) send(data []byte, last bool) error {
 
 var crlf = []byte("\r\n")
 
-// broken closes the connection of a request whose body failed. Otherwise the backend could take the
+// broken resets the connection of a request whose body failed. Otherwise the backend could take the
 // incomplete body for the whole body.
 func (u *upload) broken(err error) {
 	u.mu.Lock()
@@ -138,7 +138,7 @@ func (u *upload) broken(err error) {
 	if !u.stopped {
 		u.srcErr = err
 	}
-	_ = u.conn.Close()
+	u.conn.cut()
 }
 
 // sent sets the limit for the wait for the response. From now on, the gateway waits only for the
@@ -213,7 +213,7 @@ func (u *upload) finish() bool {
 	return u.srcErr == nil && u.sendErr == nil && u.last.Load()
 }
 
-// stop aborts the upload, closes the connection and waits for the goroutine.
+// stop aborts the upload, resets the connection and waits for the goroutine.
 func (u *upload) stop() {
 	select {
 	case <-u.done:
@@ -224,7 +224,7 @@ func (u *upload) stop() {
 	u.stopped = u.srcErr == nil
 	u.mu.Unlock()
 	u.src.Stop()
-	_ = u.conn.Close()
+	u.conn.cut()
 	<-u.done
 }
 
