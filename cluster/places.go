@@ -2,10 +2,8 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"net"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/tollgate/tollgate/cluster/inflight"
@@ -32,11 +30,19 @@ func (c *Cluster) watchHolders(ctx context.Context) {
 	tick := time.NewTicker(holdersPoll)
 	defer tick.Stop()
 	begin := time.Now()
+	select {
+	case <-ctx.Done():
+		return
+	case <-c.desk.InUse():
+	}
 	p := &prober{c: c, standing: map[string]*standing{}}
+	p.exits = &exitWatcher{transport: c.cfg.Transport, incarnation: c.store.PlaceIncarnation}
+	defer p.exits.close()
 	defer p.forget(nil)
 	var keeper *inflight.Keeper
 	term := uint64(0)
 	for {
+		p.exits.follow(ctx, c.store.Servers().List) // on followers too, because the leader itself may exit
 		select {
 		case <-ctx.Done():
 			return
@@ -67,6 +73,7 @@ func (c *Cluster) watchHolders(ctx context.Context) {
 // prober finds out whether processes live.
 type prober struct {
 	c        *Cluster
+	exits    *exitWatcher
 	mu       sync.Mutex
 	standing map[string]*standing
 }
@@ -93,7 +100,11 @@ func (p *prober) reach(ctx context.Context, holders []places.Process) map[string
 		}
 		wg.Go(func() {
 			r := inflight.Answers
-			if s.ID != p.c.cfg.ID {
+			switch {
+			case s.ID == p.c.cfg.ID:
+			case p.exits.ended(h):
+				r = inflight.Ended
+			default:
 				r = p.probe(ctx, s.ID, s.Address)
 			}
 			p.mu.Lock()
@@ -124,10 +135,7 @@ func (p *prober) probe(ctx context.Context, id, addr string) inflight.Reach {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	conn, err := t.network.Dial(ctx, t.moved.at(id, addr))
-	switch {
-	case errors.Is(err, syscall.ECONNREFUSED):
-		return inflight.Ended
-	case err != nil:
+	if err != nil { // even if it was refused, because a firewall can do that
 		return inflight.Cut
 	}
 	if tcp, ok := conn.(*net.TCPConn); ok { // notices when the machine is gone

@@ -62,3 +62,8 @@ func (m *machine) replacePlaces(gone []string) {
 func (s *Store) PlaceHolders() []places.Process {
 	return read(s, func(st *state) []places.Process { return st.places.Holders() })
 }
+
+// PlaceIncarnation returns the latest incarnation of a node that has reported on concurrency limits, or 0.
+func (s *Store) PlaceIncarnation(node string) uint64 {
+	return read(s, func(st *state) uint64 { return st.places.Incarnation(node) })
+}

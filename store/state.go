@@ -52,6 +52,9 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 	}
 	s.quota.BeginTerm(term)
 	s.places.Advance(s.quota.Now())
+	if s.rules >= RulesSeventh {
+		s.places.LimitGrants()
+	}
 	s.dropPieces(term)
 	s.dropRestore()
 	res := Result{Index: index}

@@ -38,11 +38,17 @@ type Desk struct {
 	cfg   Config
 	rules atomic.Pointer[map[string]*domain]
 	wake  chan struct{}
+	// inUse is closed when the first limit is deployed.
+	inUse     chan struct{}
+	inUseOnce sync.Once
 
 	mu       sync.Mutex
 	counters map[quota.ID]*counter
 	// marked lists the counters that the next frame is about.
 	marked []*counter
+	// blocked contains the counters whose free slots are set aside for a node that may be paused. They are reported at
+	// the next tick, which lets the log pass over that node.
+	blocked map[*counter]struct{}
 	// process is this node's, with its newest frame. It has no incarnation until the node may send.
 	process places.Process
 	// answered is the newest frame with an answer.

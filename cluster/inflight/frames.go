@@ -93,6 +93,11 @@ func (d *Desk) learn(info places.Info) {
 		return
 	}
 	c.held = info.Held
+	if info.SetAside {
+		d.blocked[c] = struct{}{}
+	} else {
+		delete(d.blocked, c)
+	}
 	c.others = info.Others >= 0
 	c.othersSince = d.cfg.Now() - time.Duration(min(info.Others, int64(time.Hour/time.Millisecond)))*time.Millisecond
 	if info.Asked {
@@ -125,6 +130,10 @@ func (d *Desk) drop(c *counter) {
 // look is called at each tick. It returns places that no call has used lately.
 func (d *Desk) look() {
 	d.check()
+	for c := range d.blocked {
+		d.mark(c)
+	}
+	clear(d.blocked)
 	if d.ticks++; d.ticks%restTicks != 0 {
 		return
 	}

@@ -10,9 +10,9 @@ import (
 type Reach uint8
 
 const (
-	// Cut: nothing answers at the address of the node.
+	// Cut: nothing answers at the address of the node, or connections are refused for an unknown reason.
 	Cut Reach = iota
-	// Ended: the machine answers, and no process listens.
+	// Ended: a Witness has seen the process end.
 	Ended
 	// Stands: the machine accepts connections for a process that does not answer.
 	Stands

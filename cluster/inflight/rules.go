@@ -34,6 +34,7 @@ func (d *Desk) RulesChanged(changed map[string][]places.Rule) {
 		delete(all, key)
 		if len(list) > 0 {
 			all[key] = arrange(list)
+			d.inUseOnce.Do(func() { close(d.inUse) })
 		}
 	}
 	d.rules.Store(&all)
@@ -43,6 +44,9 @@ func (d *Desk) RulesChanged(changed map[string][]places.Rule) {
 		}
 	}
 }
+
+// InUse returns a channel that is closed once a concurrency limit has been deployed.
+func (d *Desk) InUse() <-chan struct{} { return d.inUse }
 
 // adjust gives a counter the newest version of its condition. Otherwise, its waiting calls would keep the maximum
 // that their plan had before.

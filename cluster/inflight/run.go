@@ -32,7 +32,7 @@ type Sender interface {
 
 // newDesk returns a desk without goroutines.
 func newDesk(cfg Config) *Desk {
-	d := &Desk{cfg: cfg, wake: make(chan struct{}, 1), counters: map[quota.ID]*counter{}, process: places.Process{Node: cfg.Node}}
+	d := &Desk{cfg: cfg, wake: make(chan struct{}, 1), inUse: make(chan struct{}), counters: map[quota.ID]*counter{}, blocked: map[*counter]struct{}{}, process: places.Process{Node: cfg.Node}}
 	d.passes.prev, d.passes.next = &d.passes, &d.passes
 	d.rules.Store(&map[string]*domain{})
 	return d

@@ -76,7 +76,16 @@ type world struct {
 	faults bool
 	late   bool          // some messages wait somewhere
 	led    time.Duration // since when the leader leads
-	failed string
+	// upgradeAt is when the cluster reaches feature level 7.
+	upgradeAt time.Duration
+	upgraded  bool
+	// rejects is true if partitions are firewalls that refuse connections, rather than dropping packets.
+	rejects bool
+	// bursts is true if requests arrive together at the start of each second, and finish together as well.
+	bursts bool
+	// idleSince is since when a counter has had both a free slot and a request that waits at a healthy node.
+	idleSince map[quota.ID]time.Duration
+	failed    string
 	tally
 }
 
@@ -118,6 +127,10 @@ type simNode struct {
 	kept   map[quota.ID]uint32
 	// ended is when the process has crashed last.
 	ended time.Duration
+	// lastReport is the node's latest frame in the log, and allowed is how many slots it may hold until the next one.
+	lastReport places.Process
+	allowed    map[quota.ID]uint32
+	links      map[*simNode]*simLink
 }
 
 // mail is something that reaches a node later.
@@ -152,9 +165,13 @@ func newWorld(seed uint64) *world {
 		w.max = 200 // nodes have leases
 	}
 	for i := range 1 + r.IntN(4) {
-		n := &simNode{w: w, id: fmt.Sprint("n", i), state: places.NewState(), rate: 0.99 + 0.02*r.Float64()}
+		n := &simNode{w: w, id: fmt.Sprint("n", i), state: places.NewState(), rate: 0.99 + 0.02*r.Float64(), allowed: map[quota.ID]uint32{}}
 		w.nodes = append(w.nodes, n)
 		n.start()
+	}
+	w.rejects, w.bursts = seed%3 == 0, seed%16 == 2
+	if w.upgradeAt = ms; seed%4 < 2 {
+		w.upgradeAt = simLength - 10*time.Second
 	}
 	w.deploy(w.max)
 	w.elect()
@@ -198,7 +215,7 @@ func (n *simNode) start() {
 	n.incarnation++
 	n.desk = newDesk(Config{Node: n.id, Wait: 200 * ms, Now: n.clock, Ended: func() { n.w.Lost++ }})
 	n.desk.Resume(n.incarnation)
-	n.frame, n.mail, n.calls = nil, nil, nil
+	n.frame, n.mail, n.calls, n.links = nil, nil, nil, map[*simNode]*simLink{}
 	n.tell()
 }
 
@@ -217,6 +234,9 @@ const simLength = 40 * time.Second
 func (w *world) run() {
 	for w.failed == "" && w.now < simLength {
 		w.now += ms
+		if w.now == w.upgradeAt {
+			w.upgrade()
+		}
 		w.fault()
 		w.lead()
 		for _, n := range w.nodes {
@@ -226,6 +246,7 @@ func (w *world) run() {
 		}
 		if w.now%(100*ms) == 0 {
 			w.stuck()
+			w.checkGrants()
 		}
 	}
 	if left := w.nodes[0].state.Holders(); w.failed == "" && len(left) > 0 {
@@ -341,12 +362,16 @@ func (w *world) lead() {
 	w.ended(l.state)
 }
 
-// ended checks that a process that has ended keeps no places for longer than 3 s, apart from messages that
-// wait somewhere.
+// ended checks that a process that has ended keeps its slots for no longer than 3 s, unless messages are delayed.
+// If the leader was not connected to it at the time, the process counts as partitioned and Silence is added.
 func (w *world) ended(s *places.State) {
 	for _, p := range s.Holders() {
 		n := w.node(p.Node)
-		if p.Incarnation == n.incarnation && w.now < n.down && w.now >= n.cut && w.now > max(n.ended, w.led)+3*time.Second && !w.late {
+		limit := 3 * time.Second
+		if link := w.leader.links[n]; link == nil || link.sawExit != p.Incarnation {
+			limit += Silence
+		}
+		if p.Incarnation == n.incarnation && w.now < n.down && w.now >= n.cut && w.now > max(n.ended, w.led)+limit && !w.late {
 			w.fail("%s has ended %v ago, and has places", n.id, w.now-n.ended)
 		}
 	}
@@ -377,10 +402,10 @@ func (w *world) reach(id string) Reach {
 	switch {
 	case n == w.leader:
 		return Answers
-	case w.now < n.cut:
-		return Cut
-	case w.now < n.down:
+	case w.leader.links[n] != nil && w.leader.links[n].Ended(w.leader.state.Incarnation(id)):
 		return Ended
+	case w.now < n.cut, w.now < n.down:
+		return Cut
 	case w.now < n.stopped:
 		return Stands
 	}
@@ -396,6 +421,9 @@ func (n *simNode) step() {
 	}
 	if w.now >= n.cut {
 		n.replicate()
+	}
+	if w.now%(100*ms) == 0 {
+		n.watch()
 	}
 	all := n.mail
 	n.mail = nil
@@ -415,7 +443,7 @@ func (n *simNode) step() {
 		n.goOn(c)
 	}
 	n.calls = slices.DeleteFunc(n.calls, func(c *simCall) bool { return c.until == 0 })
-	if rules := n.desk.rulesFor(&places.Call{Domain: "d"}, nil); len(rules) > 0 && w.rand.IntN(15+400/int(w.max)) == 0 && w.now < simLength-7*time.Second {
+	if rules := n.desk.rulesFor(&places.Call{Domain: "d"}, nil); len(rules) > 0 && w.arrives() && w.now < simLength-7*time.Second {
 		who := caller(fmt.Sprint(w.rand.IntN(w.callers)))
 		c := &simCall{who: who, wait: time.Duration(rules[0].Wait) * ms, began: w.now}
 		c.entry = n.desk.entry(&places.Call{Domain: "d", Caller: who, End: func() { w.closed(c); c.ended = true }}, rules)
@@ -498,6 +526,7 @@ func (n *simNode) send() {
 		w.append(func(s *places.State) places.Result { return s.Apply(f) })
 		n.stands, n.kept = w.now, map[quota.ID]uint32{} // the cluster has heard it, perhaps late
 		res := l.apply()
+		n.reported(f, res)
 		back := w.now + w.delay()
 		of := n.incarnation
 		n.mail = append(n.mail, mail{back, func() {
@@ -555,6 +584,9 @@ func (n *simNode) decided(c *simCall) {
 		w.Ran++
 		c.running = true
 		c.until = min(w.now+time.Duration(1+w.rand.IntN(int(w.longest/ms)))*ms, simLength-5*time.Second)
+		if w.bursts {
+			c.until = c.until.Truncate(time.Second) + time.Second + 200*ms
+		}
 		w.opened(c)
 	}
 }

@@ -25,13 +25,19 @@ var missingRules = map[string]without.Change{
 	"a new process has none of the places before":          lacks("../../store/places/state.go", "\t\ts.free(f.Node)\n\tcase", "\tcase"),
 	"a process that stands still gets no more places":      lacks("../../store/places/state.go", "<= silent", "<= 1000*silent"),
 	"an answer must be newer than the question":            lacks("../../store/places/state.go", "if item.Step >= own.asked {", "if true {"),
-	"the first call gets the first place":                  lacks("../../store/places/state.go", " || sh.since < first.since)", ")"),
+	"the first call gets the first place":                  lacks("../../store/places/state.go", " || sh.turn() < first.turn())", ")"),
 	"a forgotten counter takes no older news":              lacks("call.go", ", seq: d.answered}", "}"),
 	"a free place goes to another node if its call waited": lacks("desk.go", "return c.others && c.othersSince <= since+c.slack()", "return false"),
 	"the leader waits until a lost node has ended calls":   lacks("keeper.go", "now-h.at >= Silence", "now-h.at >= Silence/2"),
 	"a new frame shows that a node lives":                  lacks("keeper.go", "if !ok || h.process != p {", "if !ok {"),
 	"a process that stands still keeps its places":         lacks("keeper.go", "r != Stands && ", ""),
 	"a process that has ended has no places":               lacks("keeper.go", "r == Ended, ", ""),
+	"a node has at most one unconfirmed grant":             lacks("../../store/places/state.go", "first == nil || first.unconfirmed", "first == nil"),
+	"a paused node loses its turn":                         lacks("../../store/places/state.go", " && !overdue", " && (overdue || true)"),
+	"a node reports while slots are set aside":             lacks("frames.go", "if info.SetAside {", "if false {"),
+	"a refused connection alone proves nothing":            lacks("witness.go", "w.closed && refused", "refused"),
+	"a reset connection proves nothing":                    lacks("witness.go", "w.closed = byPeer", "w.closed = true"),
+	"the end of one process says nothing about the next":   lacks("witness.go", "incarnation == w.ended", "w.ended > 0"),
 }
 
 // showsAt has rules whose absence few schedules show: the search begins at one of these. Where the simulation has

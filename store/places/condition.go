@@ -54,7 +54,7 @@ func (s *State) SetConditions(domain string, conditions []quota.Condition, salt 
 		}
 		list = append(list, r)
 		s.rules.Set(r.ID, r)
-		s.eachOf(r.ID, func(c counter) { s.put(s.share(c, r)) }) // the maximum may have changed
+		s.eachOf(r.ID, func(c counter) { s.put(s.share(c, r, "")) }) // the maximum may have changed
 	}
 	for _, r := range kept {
 		s.rules.Delete(r.ID)

@@ -66,6 +66,9 @@ type Info struct {
 	Asked bool
 	// Full: all places are taken, and no node has one that it does not use.
 	Full bool
+	// SetAside: the node waits while free slots are set aside for a node that has not confirmed its last grant.
+	// Only a frame can end that, so the node must keep reporting.
+	SetAside bool
 	// Gone: the condition does not exist any more.
 	Gone bool
 }
@@ -91,17 +94,19 @@ func (s *State) Info(node string, id quota.ID) Info {
 		return info
 	}
 	c := s.counter(id)
-	held, asked := uint64(0), false
+	held, asked, unconfirmed := uint64(0), false, false
 	for _, sh := range c.shares {
 		held += uint64(sh.held)
 		switch {
 		case sh.node == node:
 			info.Held, info.Asked = sh.held, sh.asked > 0
 		case s.waits(sh):
-			info.Others = max(info.Others, s.now-sh.since, 0)
+			info.Others = max(info.Others, s.now-sh.turn(), 0)
 		}
 		asked = asked || sh.node != node && sh.asked > 0
+		unconfirmed = unconfirmed || sh.unconfirmed
 	}
+	info.SetAside = unconfirmed && c.waits(node) && held < uint64(c.max(r))
 	info.Full = c.waits(node) && !asked && held >= uint64(c.max(r))
 	if held > uint64(c.max(r)) {
 		info.Others = Over
@@ -144,7 +149,7 @@ func (s *State) Incarnation(node string) uint64 {
 // The encodings are sequences of uvarints (u), and of strings (s), each with its length before it.
 //
 //	frame   node:s incarnation:u seq:u items:u { counter limit:u keep:u want:u waited:u next:u spare:u ask:u step:u }
-//	result  stale:u infos:u { step:u seq:u held:u others:u flags:u(1 asked, 2 full, 4 gone) }
+//	result  stale:u infos:u { step:u seq:u held:u others:u flags:u(1 asked, 2 full, 4 gone, 8 set aside: since level 7) }
 //	counter rule:u caller:16 bytes
 
 // Append appends the encoding of the frame.
@@ -185,7 +190,7 @@ func DecodeFrame(b []byte) (*Frame, error) {
 func (res Result) Append(b []byte) []byte {
 	b = wire.AppendUints(b, bit(res.Stale), uint64(len(res.Infos)))
 	for _, i := range res.Infos {
-		b = wire.AppendUints(b, i.Step, i.Seq, uint64(i.Held), uint64(i.Others+1), bit(i.Asked)|bit(i.Full)<<1|bit(i.Gone)<<2)
+		b = wire.AppendUints(b, i.Step, i.Seq, uint64(i.Held), uint64(i.Others+1), bit(i.Asked)|bit(i.Full)<<1|bit(i.Gone)<<2|bit(i.SetAside)<<3)
 	}
 	return b
 }
@@ -196,8 +201,8 @@ func DecodeResult(b []byte, f *Frame) (Result, error) {
 	res := Result{Stale: r.Uint("stale", 0, 1) == 1}
 	res.Infos = wire.List(r, "infos", MaxItems, func() Info {
 		i := Info{Step: r.Uint("step", 0, math.MaxUint64), Seq: r.Uint("seq", 0, math.MaxUint64), Held: uint32(r.Uint("held", 0, math.MaxUint32)), Others: int64(r.Uint("others", 0, 1<<63)) - 1}
-		flags := r.Uint("flags", 0, 7)
-		i.Asked, i.Full, i.Gone = flags&1 != 0, flags&2 != 0, flags&4 != 0
+		flags := r.Uint("flags", 0, 15)
+		i.Asked, i.Full, i.Gone, i.SetAside = flags&1 != 0, flags&2 != 0, flags&4 != 0, flags&8 != 0
 		return i
 	})
 	if r.Err() == nil && !res.Stale && len(res.Infos) != len(f.Items) {

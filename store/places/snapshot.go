@@ -11,10 +11,11 @@ import (
 
 // The encoding of a state. Cluster time is not part of it, because the store has it.
 //
-//	state     step:u lastID:u sessions:u { process heard:u } domains:u { key:s rules:u rule* } counters:u { counter }
+//	state     step:u lastID:u sessions:u { process heard:u } domains:u { key:s rules:u rule* } counters:u { counter } grant*
 //	rule      id:u seed:16 bytes endpoint:s by:s flags:u(1 shadow, 2 uncounted, 4 afterAuth) max:u wait:u
 //	          plans:u { name:s max:u } planClaim:s maxCallers:u
 //	counter   rule:u caller:16 bytes limit:u shares:u { node:s held:u want:u since:u(zigzag) next:u(zigzag) asked:u }
+//	grant     rule:u caller:16 bytes node:s granted:u                 (unconfirmed grants; since feature level 7)
 
 // WriteTo implements io.WriterTo. Equal states have equal bytes.
 func (s *State) WriteTo(w io.Writer) (int64, error) {
@@ -32,14 +33,18 @@ func (s *State) WriteTo(w io.Writer) (int64, error) {
 		return true
 	})
 	b = wire.AppendUints(b, uint64(s.counters.Len()))
+	var grants []byte
 	s.counters.Scan(func(c counter) bool {
 		b = wire.AppendUints(appendID(b, c.id), uint64(c.limit), uint64(len(c.shares)))
 		for _, sh := range c.shares {
 			b = wire.AppendUints(wire.AppendString(b, sh.node), uint64(sh.held), uint64(sh.want), wire.Zigzag(sh.since), wire.Zigzag(sh.next), sh.asked)
+			if sh.unconfirmed {
+				grants = wire.AppendUints(wire.AppendString(appendID(grants, c.id), sh.node), uint64(sh.granted))
+			}
 		}
 		return true
 	})
-	return bytes.NewReader(b).WriteTo(w)
+	return bytes.NewReader(append(b, grants...)).WriteTo(w)
 }
 
 func (r *Rule) append(b []byte) []byte {
@@ -92,6 +97,15 @@ func Decode(b []byte) (*State, error) {
 			r.Fail("a counter of the rule %d, which does not exist", c.id.Rule)
 		}
 		s.counters.Set(c)
+	}
+	for r.Left() {
+		c := s.counter(readID(r))
+		node, granted := r.String("node", 1, 64), r.Uint("time of the grant", 0, math.MaxInt64)
+		if i, ok := c.find(node); ok {
+			c.shares[i].unconfirmed, c.shares[i].granted = true, int64(granted)
+		} else {
+			r.Fail("a grant to the node %q, which holds no slots", node)
+		}
 	}
 	return s, r.Done()
 }

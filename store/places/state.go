@@ -31,6 +31,8 @@ type State struct {
 	sessions *btree.Map[string, session]
 	// changed lists the counters that have changed since TakeChanges.
 	changed []quota.ID
+	// limitsGrants is true from feature level 7 on; see LimitGrants.
+	limitsGrants bool
 }
 
 // session is what the state knows of a node's process.
@@ -42,6 +44,16 @@ type session struct {
 // silent is how long a node may say nothing before its calls lose their turn, in ms. A process that stands
 // still must not get places that it cannot use.
 const silent = 3000
+
+// A node with an unconfirmed grant may be paused, so it gets nothing more until it reports again. A healthy node
+// reports within a round trip, and must not lose its turn in the meantime. Both values are in ms.
+const (
+	// confirmTimeout is how long free slots are set aside for such a node.
+	confirmTimeout = 100
+	// confirmSlack is how much longer its requests must have waited than those of the next node for that to
+	// happen. Without it, slots would be idle for a round trip even when requests take no longer than that.
+	confirmSlack = 20
+)
 
 // counter is who uses the places of a condition, or of one caller.
 type counter struct {
@@ -62,6 +74,10 @@ type share struct {
 	// asked is the step at which another node has asked whether this node has places that no call uses; 0 if
 	// the node has answered.
 	asked uint64
+	// unconfirmed is true if the node has been granted slots since it last reported on this counter. granted is the
+	// cluster time of that grant.
+	unconfirmed bool
+	granted     int64
 }
 
 // NewState returns an empty state.
@@ -78,8 +94,12 @@ func compare(a, b quota.ID) int {
 
 // Clone returns a copy. Either one may change without the other.
 func (s *State) Clone() *State {
-	return &State{s.now, s.step, s.lastID, s.rules.Copy(), s.domains.Copy(), s.counters.Copy(), s.sessions.Copy(), nil}
+	return &State{s.now, s.step, s.lastID, s.rules.Copy(), s.domains.Copy(), s.counters.Copy(), s.sessions.Copy(), nil, s.limitsGrants}
 }
+
+// LimitGrants enables the rule of feature level 7 that a node has at most one unconfirmed grant per counter.
+// Snapshots do not record it, so the store calls it before every entry of that level.
+func (s *State) LimitGrants() { s.limitsGrants = true }
 
 // Advance moves cluster time forward to t. An earlier t changes nothing.
 func (s *State) Advance(t int64) { s.now = max(s.now, t) }
@@ -175,7 +195,7 @@ func (s *State) free(node string) (freed bool) {
 	for _, c := range list {
 		c.shares = slices.DeleteFunc(slices.Clone(c.shares), func(sh share) bool { return sh.node == node })
 		r, _ := s.rules.Get(c.id.Rule)
-		s.put(s.share(c, r))
+		s.put(s.share(c, r, ""))
 	}
 	return true
 }
@@ -191,10 +211,11 @@ func (s *State) take(c counter, node string, item Item, r *Rule) counter {
 	own := &c.shares[i]
 	own.held = min(own.held, item.Keep)
 	own.want, own.since, own.next = item.Want, s.now-int64(item.Waited), s.now-int64(item.Next)
+	own.unconfirmed, own.granted = false, 0 // Keep either includes the grant or returns it
 	if item.Step >= own.asked {
 		own.asked = 0
 	}
-	c = s.share(c, r)
+	c = s.share(c, r, node)
 	if c.waits(node) {
 		for i := range c.shares {
 			if sh := &c.shares[i]; sh.node != node && sh.held > 0 && item.Ask {
@@ -211,7 +232,16 @@ func (s *State) take(c counter, node string, item Item, r *Rule) counter {
 // waits reports whether a node waits for places.
 func (s *State) waits(sh share) bool {
 	ses, _ := s.sessions.Get(sh.node)
-	return sh.want > 0 && s.now-ses.heard <= silent
+	overdue := sh.unconfirmed && s.now-sh.granted > confirmTimeout
+	return sh.want > 0 && s.now-ses.heard <= silent && !overdue
+}
+
+// turn returns the time by which waiting nodes are ordered.
+func (sh share) turn() int64 {
+	if sh.unconfirmed {
+		return sh.since + confirmSlack
+	}
+	return sh.since
 }
 
 func (c counter) find(node string) (int, bool) {
@@ -242,24 +272,43 @@ func (c counter) free(r *Rule) uint32 {
 
 // share gives the free places to the nodes whose first call has waited longest. The state knows how long the
 // first two calls of each node have waited. The others have come evenly since then, as far as it knows.
-func (s *State) share(c counter, r *Rule) counter {
+//
+// reporter is the node whose frame is being applied, if any. It is evidently running, so its grant may have any
+// size, whereas other nodes get a single slot.
+func (s *State) share(c counter, r *Rule, reporter string) counter {
 	c.shares = slices.Clone(c.shares)
+	var answered *share
 	for free := c.free(r); free > 0; free-- {
 		var first *share
 		for i := range c.shares {
-			if sh := &c.shares[i]; s.waits(*sh) && (first == nil || sh.since < first.since) {
+			if sh := &c.shares[i]; s.waits(*sh) && (first == nil || sh.turn() < first.turn()) {
 				first = sh
 			}
 		}
-		if first == nil {
+		if first == nil || first.unconfirmed {
 			break
+		}
+		if first.node == reporter {
+			answered = first
+		} else {
+			s.awaitConfirmation(first)
 		}
 		first.held++
 		first.want--
 		first.since = first.next
 		first.next += max(0, s.now-first.next) / int64(first.want+1)
 	}
+	if answered != nil {
+		s.awaitConfirmation(answered)
+	}
 	return c.tidy()
+}
+
+// awaitConfirmation records that a node has been granted slots.
+func (s *State) awaitConfirmation(sh *share) {
+	if s.limitsGrants {
+		sh.unconfirmed, sh.granted = true, s.now
+	}
 }
 
 // tidy removes the shares of nodes that neither hold places nor wait for some.

@@ -32,8 +32,9 @@ func TestNeverOver(t *testing.T) {
 		}
 		deploy(t)
 		t.Repeat(map[string]func(*rapid.T){
-			"deploy": deploy,
-			"time":   func(t *rapid.T) { s.Advance(s.now + rapid.Int64Range(0, 5000).Draw(t, "ms")) },
+			"deploy":  deploy,
+			"upgrade": func(*rapid.T) { s.LimitGrants() },
+			"time":    func(t *rapid.T) { s.Advance(s.now + rapid.Int64Range(0, 5000).Draw(t, "ms")) },
 			"free": func(t *rapid.T) {
 				if p := seqs[node(t)]; p != nil {
 					s.Free(*p)
@@ -84,7 +85,7 @@ func TestNeverOver(t *testing.T) {
 func decodes(s *State) error {
 	b := encoded(s)
 	back, err := Decode(b)
-	if err == nil && !bytes.Equal(encoded(back), b) {
+	if err == nil && (!bytes.Equal(encoded(back), b) || !reflect.DeepEqual(back.counters.Items(), s.counters.Items())) {
 		panic("the decoded state has other bytes")
 	}
 	return err
@@ -155,5 +156,28 @@ func TestLowerMaximum(t *testing.T) {
 	s.SetConditions("d", nil, "")
 	if got := s.Info("b", id); !got.Gone || s.counters.Len() != 0 {
 		t.Errorf("%+v and %d counters without the condition", got, s.counters.Len())
+	}
+}
+
+// TestPausedNodeGetsOneSlot: at feature level 7, a node that stops reporting gets one of the freed slots, and the
+// rest go to the healthy node. Entries of level 6 still give it all of them.
+func TestPausedNodeGetsOneSlot(t *testing.T) {
+	t.Parallel()
+	for limited, want := range map[bool]uint32{true: 1, false: 8} {
+		s := NewState()
+		if limited {
+			s.LimitGrants()
+		}
+		s.SetConditions("d", []quota.Condition{{InFlight: true, Max: 8}}, "")
+		id := quota.ID{Rule: 1}
+		s.Apply(&Frame{Process{"healthy", 1, 1}, []Item{{Counter: id, Want: 8}}})
+		s.Apply(&Frame{Process{"paused", 1, 1}, []Item{{Counter: id, Want: 10}}})
+		s.Advance(1000)
+		s.Apply(&Frame{Process{"healthy", 1, 2}, []Item{{Counter: id, Want: 10}}})
+		s.Advance(1250)
+		s.Apply(&Frame{Process{"healthy", 1, 3}, []Item{{Counter: id, Want: 10, Waited: 250}}})
+		if paused, healthy := s.Info("paused", id).Held, s.Info("healthy", id).Held; paused != want || healthy != 8-want {
+			t.Errorf("limited grants %v: the paused node holds %d slots and the healthy one %d, want %d and %d", limited, paused, healthy, want, 8-want)
+		}
 	}
 }
