@@ -23,6 +23,8 @@ const (
 	// silence is how long a node may send nothing, although it was greeted, before its connection ends.
 	// Within this time, TCP repeats a lost packet three times.
 	silence = 3 * time.Second
+	// redialEvery is the interval between overlapping attempts to connect to a silent address.
+	redialEvery = 700 * time.Millisecond
 	// maxTextBytes limits the text of an error from the other end.
 	maxTextBytes = 2 << 10
 )
@@ -54,6 +56,39 @@ func (r *refusal) Error() string { return r.text }
 type elsewhere struct{ text string }
 
 func (e *elsewhere) Error() string { return e.text }
+
+// dialRepeatedly is like dial, but starts further attempts while the first one is silent, and returns the
+// first outcome. An attempt that began during an outage may hang although the link has returned, because its
+// packets were dropped.
+func dialRepeatedly(ctx context.Context, secure *tls.Config, address, region string, own func() string) (*conn, error) {
+	type outcome struct {
+		c   *conn
+		err error
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	outcomes, running := make(chan outcome), 0
+	tick := time.NewTicker(redialEvery)
+	defer tick.Stop()
+	for {
+		running++
+		go func() {
+			c, err := dial(ctx, secure, address, region, own)
+			outcomes <- outcome{c, err}
+		}()
+		select {
+		case <-tick.C:
+		case first := <-outcomes:
+			cancel()
+			for range running - 1 {
+				if late := <-outcomes; late.c != nil {
+					_ = late.c.http.Close()
+				}
+			}
+			return first.c, first.err
+		}
+	}
+}
 
 // dial connects to a node, and makes sure that it belongs to the region.
 func dial(ctx context.Context, secure *tls.Config, address, region string, own func() string) (*conn, error) {

@@ -30,7 +30,7 @@ func TestDeadAddress(t *testing.T) {
 			t.Fatalf("%q, %v", got, err)
 		}
 	}
-	if n := dead.conns.Load(); n != 1 {
+	if n := dead.conns.Load(); n < 1 || n > int64(silence/redialEvery)+2 { // the overlapping attempts of one round
 		t.Errorf("the dead address was tried %d times", n)
 	}
 	if c := l.Contacts()[0]; c.Err != "" {

@@ -18,8 +18,11 @@ const (
 	maxMessages = 8
 	// sendTimeout limits a message, with all attempts.
 	sendTimeout = 30 * time.Second
-	// retryPause is the time between two rounds through the addresses of a region that does not answer.
-	retryPause = time.Second
+	// retryPause is the interval between the starts of two rounds through the addresses of an unreachable
+	// region. Requests fail until the link is back, so it is short.
+	retryPause = 500 * time.Millisecond
+	// stable is how long a connection must have lasted for its address to be tried again in the same round.
+	stable = time.Second
 	// late is how long a message waits at least for its answer before the next one goes to another node.
 	late = time.Second
 	// maxReasons is how many reasons the log gets for one address that does not answer.
@@ -69,9 +72,10 @@ func (p *peer) run(ctx context.Context) {
 	// moved: the last node could not answer a message, so the next one is tried. The log does not show this change,
 	// because it can happen for each message while the region has no leader.
 	moved := false
+	round := time.Now()
 	for at := 0; ; at = (at + 1) % len(p.urls) {
 		url := p.urls[at]
-		c, err := dial(ctx, p.secure, url, p.region, p.own)
+		c, err := dialRepeatedly(ctx, p.secure, url, p.region, p.own)
 		if err == nil {
 			if !moved {
 				p.logger.Info("connected to another region", "region", p.region, "url", url)
@@ -82,7 +86,7 @@ func (p *peer) run(ctx context.Context) {
 			watches.Go(func() { c.watch(ctx, p.greeted) })
 			err = c.wait(ctx)
 			p.leave(c, err)
-			if time.Since(began) > retryPause {
+			if time.Since(began) > stable {
 				failed = -1 // the node may be back at once, and the others, too
 			}
 		}
@@ -101,9 +105,10 @@ func (p *peer) run(ctx context.Context) {
 		failed = 0
 		p.lost(problems)
 		select {
-		case <-time.After(retryPause):
+		case <-time.After(retryPause - time.Since(round)):
 		case <-ctx.Done():
 		}
+		round = time.Now()
 	}
 }
 
