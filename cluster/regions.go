@@ -20,6 +20,12 @@ func (l regionLog) IsNews(st *quota.Statement) bool { return l.IsRegionNews(st) 
 
 func (l regionLog) Held(wants []quota.Want) ([]quota.Target, bool) { return l.HeldUnits(wants) }
 
+func (l regionLog) Unsettled(wants []quota.Want) []quota.Target { return l.UnsettledWants(wants) }
+
+func (l regionLog) Unconfirmed(to string) *quota.Answer { return l.UnconfirmedTransfer(to) }
+
+func (l regionLog) Reachable() ([]string, bool) { return l.ReachableRegions() }
+
 func (l regionLog) Leads() bool { return l.IsLeader() }
 
 func (l regionLog) Known() bool { return l.FrameVersion() >= quota.Fourth }

@@ -91,6 +91,9 @@ func (c *Command) LeastRules() Rules {
 	if c.Caller != "" {
 		return max(least, RulesSeventh)
 	}
+	if c.Kind == KindRegions && c.Region.NeedsFifth() {
+		return max(least, RulesSeventh)
+	}
 	if c.Kind != KindCatalog {
 		return least
 	}
@@ -448,7 +451,9 @@ func (d *decoded) decodeRegions() {
 		d.r.Fail("%w", err)
 		return
 	}
-	d.Region = *e
+	if d.Region = *e; e.NeedsFifth() && d.Rules < RulesSeventh {
+		d.r.Fail("the entry about regions needs feature level %d", RulesSeventh)
+	}
 }
 
 func (d *decoded) decodeFrames() {

@@ -168,6 +168,9 @@ func (m *machine) Apply(index, term uint64, payload []byte) any {
 		m.callers.Store(m.state.catalog.Callers())
 	}
 	m.observe(res, before)
+	if cmd.Kind == KindRegions && cmd.Region.ChangesOutlook() { // the ledger forgets which regions were unreachable
+		m.tellRules()
+	}
 	m.observePlaces(res)
 	m.record(index)
 	m.mu.Unlock()

@@ -50,6 +50,24 @@ func (s *Store) HeldUnits(wants []quota.Want) (held []quota.Target, coming bool)
 	return held, coming
 }
 
+// UnsettledWants returns the counters of a transfer request for which this region cannot say that it has
+// nothing left.
+func (s *Store) UnsettledWants(wants []quota.Want) []quota.Target {
+	return read(s, func(st *state) []quota.Target { return st.quota.Unsettled(wants) })
+}
+
+// UnconfirmedTransfer returns the latest response to a region if the region has not confirmed its units.
+func (s *Store) UnconfirmedTransfer(to string) *quota.Answer {
+	return read(s, func(st *state) *quota.Answer { return st.quota.Unconfirmed(to) })
+}
+
+// ReachableRegions returns the regions that the log considers reachable. tracked is false before feature
+// level 7.
+func (s *Store) ReachableRegions() (names []string, tracked bool) {
+	names = read(s, func(st *state) []string { tracked = st.quota.TracksRegions(); return st.quota.Reachable() })
+	return names, tracked
+}
+
 // Regions returns what this region knows of the others.
 func (s *Store) Regions() quota.RegionsReading {
 	return read(s, func(st *state) quota.RegionsReading { return st.quota.ReadRegions() })

@@ -32,6 +32,13 @@ type State interface {
 	// Held returns the counters of a question whose nodes must give units back before the answer. coming: some
 	// do so already, or a window is about to begin.
 	Held([]quota.Want) (held []quota.Target, coming bool)
+	// Unsettled returns the counters of a transfer request for which this region cannot say that it has nothing left.
+	Unsettled([]quota.Want) []quota.Target
+	// Unconfirmed returns the latest response to a region if the region has not confirmed its units.
+	Unconfirmed(to string) *quota.Answer
+	// Reachable returns the regions that the log considers reachable, sorted. tracked is false before feature
+	// level 7, when the log records neither reachability nor empty regions.
+	Reachable() (names []string, tracked bool)
 }
 
 // Desk decides what to ask which region, and what an answer changes. It does no I/O and reads no clock. Its methods may be
@@ -45,7 +52,7 @@ type Desk struct {
 	others map[string]*other
 	// inquiries are the counters that need units. settled has those that have got their answers lately.
 	inquiries map[quota.Target]*inquiry
-	settled   map[quota.Target]time.Time
+	settled   map[quota.Target]settlement
 	order     []quota.Target // of inquiries: the oldest comes first
 }
 
@@ -55,6 +62,8 @@ type other struct {
 	busy bool
 	// down: the region has not answered the newest message.
 	down bool
+	// contacted is set once a message has succeeded or failed. Until then, the log's view of the region applies.
+	contacted bool
 	// told is the newest statement that the region has, and hello the time of the newest message.
 	told  quota.Statement
 	hello time.Time
@@ -65,6 +74,12 @@ type inquiry struct {
 	want quota.Want
 	// open are the regions that have not answered yet.
 	open []string
+}
+
+// settlement is the end of an inquiry. asked identifies the inquiry, as in quota.Want.
+type settlement struct {
+	at    time.Time
+	asked int64
 }
 
 // Question is a message to another region.
@@ -80,7 +95,7 @@ type Question struct {
 
 // NewDesk returns the desk of a region, with the names of the others.
 func NewDesk(self string, others []string, state State) *Desk {
-	d := &Desk{self: self, state: state, others: map[string]*other{}, inquiries: map[quota.Target]*inquiry{}, settled: map[quota.Target]time.Time{}}
+	d := &Desk{self: self, state: state, others: map[string]*other{}, inquiries: map[quota.Target]*inquiry{}, settled: map[quota.Target]settlement{}}
 	for _, name := range others {
 		d.others[name] = &other{}
 	}
@@ -93,13 +108,13 @@ func (d *Desk) Want(list []quota.Want, now time.Time) {
 	defer d.mu.Unlock()
 	for _, w := range list {
 		i := d.inquiries[w.Target]
-		if i != nil {
+		switch done := d.settled[w.Target]; {
+		case i != nil && (!w.Last || i.want.Last && i.want.Asked == w.Asked):
 			i.want.Asked = w.Asked
-		}
-		if i != nil && (i.want.Last || !w.Last) || i == nil && !w.Last && now.Sub(d.settled[w.Target]) < settledPause {
 			continue
-		}
-		if i == nil {
+		case i == nil && (!w.Last || done.asked == w.Asked) && now.Sub(done.at) < settledPause:
+			continue
+		case i == nil:
 			i = &inquiry{}
 			d.inquiries[w.Target] = i
 			d.order = append(d.order, w.Target)
@@ -127,6 +142,7 @@ func (d *Desk) Next(to string, now time.Time) *Question {
 		return nil
 	}
 	st, epoch, number := d.state.Say(to)
+	unconfirmed := d.state.Unconfirmed(to)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	o := d.others[to]
@@ -144,7 +160,7 @@ func (d *Desk) Next(to string, now time.Time) *Question {
 		return nil
 	}
 	o.busy, o.hello = true, now
-	m := quota.RegionEntry{Self: d.self}
+	m := quota.RegionEntry{Self: d.self, Answer: unconfirmed}
 	if news {
 		m.Heard = &st
 	}
@@ -180,10 +196,11 @@ func (d *Desk) Answered(q *Question, reply []byte, err error, now time.Time) (*q
 			e.Heard = m.Heard
 		}
 	}
+	logged, tracked := d.state.Reachable()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	o := d.others[q.To]
-	o.busy, o.down = false, err != nil
+	o.busy, o.down, o.contacted = false, err != nil, true
 	if err == nil {
 		o.told = q.said
 	}
@@ -195,17 +212,51 @@ func (d *Desk) Answered(q *Question, reply []byte, err error, now time.Time) (*q
 				i.close(q.To)
 			}
 		}
+		if tracked && e.Answer != nil && !e.Answer.Refused {
+			e.Stock = stock(q, m)
+		}
 	}
 	if err != nil { // nobody waits for a region that does not answer
 		for _, i := range d.inquiries {
 			i.close(q.To)
 		}
 	}
-	e.Settled = d.settle(now)
-	if e.Heard == nil && e.Answer == nil && len(e.Settled) == 0 {
+	if e.Settled = d.settle(now); tracked {
+		e.Reachable = d.reachability(logged)
+	}
+	if e.Heard == nil && e.Answer == nil && e.Reachable == nil && len(e.Settled) == 0 {
 		e = nil
 	}
 	return e, err
+}
+
+// stock returns what a reply says about the counters for which this region has no units and got none.
+func stock(q *Question, reply *quota.RegionEntry) *quota.Stock {
+	st := &quota.Stock{From: q.To, Unsettled: reply.Recall}
+	mayHaveMore := map[quota.Target]bool{}
+	for _, t := range st.Unsettled {
+		mayHaveMore[t] = true
+	}
+	for _, g := range reply.Answer.Given {
+		mayHaveMore[g.Target] = true
+	}
+	for _, w := range q.wants {
+		if w.Last && !mayHaveMore[w.Target] {
+			st.Empty = append(st.Empty, w.Target)
+		}
+	}
+	return st
+}
+
+// reachability returns the regions that respond, or nil if the log already lists exactly those.
+func (d *Desk) reachability(logged []string) *quota.Reachability {
+	names := slices.DeleteFunc(d.reachable(), func(name string) bool {
+		return !d.others[name].contacted && !slices.Contains(logged, name)
+	})
+	if slices.Equal(names, logged) {
+		return nil
+	}
+	return &quota.Reachability{Regions: names}
 }
 
 // close notes that a region has answered, or will not answer.
@@ -213,15 +264,20 @@ func (i *inquiry) close(region string) {
 	i.open = slices.DeleteFunc(i.open, func(name string) bool { return name == region })
 }
 
-// Settled returns the entry that the log needs for counters which no other region can be asked for; nil if it needs
-// none.
+// Settled returns an entry that settles the counters for which no region is left to ask, and corrects the log's list of
+// reachable regions. It returns nil if the log needs neither.
 func (d *Desk) Settled(now time.Time) *quota.RegionEntry {
+	logged, tracked := d.state.Reachable()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if list := d.settle(now); len(list) > 0 {
-		return &quota.RegionEntry{Settled: list}
+	e := &quota.RegionEntry{Settled: d.settle(now)}
+	if tracked {
+		e.Reachable = d.reachability(logged)
 	}
-	return nil
+	if len(e.Settled) == 0 && e.Reachable == nil {
+		return nil
+	}
+	return e
 }
 
 // settle ends the inquiries that all regions have answered, as many as an entry can have.
@@ -233,12 +289,12 @@ func (d *Desk) settle(now time.Time) (list []quota.Settled) {
 		}
 		list = append(list, quota.Settled{Target: t, Asked: i.want.Asked})
 		delete(d.inquiries, t)
-		d.settled[t] = now
+		d.settled[t] = settlement{now, i.want.Asked}
 		return true
 	})
 	if len(d.settled) > 2*quota.MaxWants {
-		for t, at := range d.settled {
-			if now.Sub(at) >= settledPause {
+		for t, done := range d.settled {
+			if now.Sub(done.at) >= settledPause {
 				delete(d.settled, t)
 			}
 		}
@@ -253,11 +309,11 @@ func (d *Desk) Asked(from string, message []byte) (*quota.RegionEntry, error) {
 	if err != nil {
 		return nil, err
 	}
-	e := &quota.RegionEntry{Ask: m.Ask}
+	e := &quota.RegionEntry{Ask: m.Ask, Answer: m.Answer}
 	if m.Heard != nil && d.state.IsNews(m.Heard) {
 		e.Heard = m.Heard
 	}
-	if e.Ask == nil && e.Heard == nil {
+	if e.Ask == nil && e.Answer == nil && e.Heard == nil {
 		e = nil
 	}
 	return e, nil
@@ -284,10 +340,14 @@ func (d *Desk) Waits(e *quota.RegionEntry) bool {
 	return coming
 }
 
-// Reply returns the reply to a message. a is the answer of the log to the question in it; nil if there was none.
-func (d *Desk) Reply(to string, a *quota.Answer) []byte {
+// Reply returns the reply to a message. ask is the transfer request in the message, if any, and a is the log's
+// response to it.
+func (d *Desk) Reply(to string, ask *quota.Ask, a quota.Answer) []byte {
 	st, _, _ := d.state.Say(to)
-	m := quota.RegionEntry{Self: d.self, Heard: &st, Answer: a}
+	m := quota.RegionEntry{Self: d.self, Heard: &st}
+	if ask != nil {
+		m.Answer, m.Recall = &a, d.state.Unsettled(ask.Wants)
+	}
 	return m.Append(nil)
 }
 

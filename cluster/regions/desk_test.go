@@ -15,6 +15,9 @@ type fixed struct{ quota.Statement }
 func (f fixed) Say(string) (quota.Statement, uint64, uint64) { return f.Statement, f.Epoch, 1 }
 func (f fixed) IsNews(st *quota.Statement) bool              { return st.Number > 1 }
 func (f fixed) Held([]quota.Want) ([]quota.Target, bool)     { return nil, false }
+func (f fixed) Unsettled([]quota.Want) []quota.Target        { return nil }
+func (f fixed) Unconfirmed(string) *quota.Answer             { return nil }
+func (f fixed) Reachable() ([]string, bool)                  { return nil, false }
 
 func statement(from string, number uint64) quota.Statement {
 	return quota.Statement{From: from, Epoch: 5, Number: number}

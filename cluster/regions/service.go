@@ -177,7 +177,7 @@ func (s *Service) Answer(ctx context.Context, from string, message []byte) ([]by
 	}
 	e, err := s.desk.Asked(from, message)
 	if err != nil || e == nil {
-		return s.desk.Reply(from, nil), err
+		return s.desk.Reply(from, nil, quota.Answer{}), err
 	}
 	if err := s.recall(ctx, e); err != nil {
 		return nil, err
@@ -186,10 +186,7 @@ func (s *Service) Answer(ctx context.Context, from string, message []byte) ([]by
 	if err != nil {
 		return nil, err
 	}
-	if e.Ask == nil {
-		return s.desk.Reply(from, nil), nil
-	}
-	return s.desk.Reply(from, &a), nil
+	return s.desk.Reply(from, e.Ask, a), nil
 }
 
 // recall has nodes give back what the question in e needs, and waits until there is no more to come.

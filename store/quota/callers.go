@@ -143,7 +143,7 @@ func (sp *spares) free() {
 func (c *counter) rests() bool {
 	w := &c.window
 	return c.next == nil && len(w.leases) == 0 && len(w.holdings) == 0 && w.lost == 0 && w.debt == 0 && w.adjust == 0 && w.formerSerial == 0 && w.phase != Draining &&
-		len(w.moves) == 0 && w.had == 0 && w.asked == 0 && w.elsewhere == c.rule.elsewhere(w.limit, w.ends)
+		len(w.moves) == 0 && len(w.empty) == 0 && w.had == 0 && w.asked == 0 && w.elsewhere == c.rule.elsewhere(w.limit, w.ends)
 }
 
 func (c *counter) record() record {

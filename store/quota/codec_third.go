@@ -19,7 +19,7 @@ import (
 //	        claims:u  { domain:s 16 bytes at:u }
 //	        [ corrections:u { id window:u served:u(zigzag) waits:u(zigzag) } ]        not written if empty
 //	result  2|stale:u now:u
-//	        decisions:u { decided:u admitted:u flags:u(1 superseded, 2 byCaller, 4 held) retryAfter:u
+//	        decisions:u { decided:u admitted:u flags:u(1 superseded, 2 byCaller, 4 held, 8 awaitsRegions, 16 unreachable) retryAfter:u
 //	                      taken:u { window:u endsIn:u max:u left:u } }
 //	        grants:u    { units:u leaseMillis:u window:u endsIn:u max:u phase:u }
 //	        claims:u    { result:u }
@@ -36,6 +36,9 @@ const (
 	flagSuperseded = 1
 	flagByCaller   = 2
 	flagHeld       = 4
+	// These two came with version Fifth.
+	flagAwaitsRegions = 8
+	flagUnreachable   = 16
 )
 
 func appendID(b []byte, id ID, last uint64) []byte {
@@ -190,7 +193,8 @@ func (r reader) takeThird(items *slab[Item], newest Version) Take {
 func (res Result) appendThird(b []byte) []byte {
 	b = wire.AppendUints(b, resultThird|bit(res.Stale), uint64(res.Now), uint64(len(res.Decisions)))
 	for _, d := range res.Decisions {
-		flags := flagSuperseded*bit(d.Superseded) | flagByCaller*bit(d.ByCaller) | flagHeld*bit(d.Held)
+		flags := flagSuperseded*bit(d.Superseded) | flagByCaller*bit(d.ByCaller) | flagHeld*bit(d.Held) |
+			flagAwaitsRegions*bit(d.AwaitsRegions) | flagUnreachable*bit(d.Unreachable)
 		b = wire.AppendUints(b, uint64(d.Decided), uint64(d.Admitted), flags, uint64(d.RetryAfter), uint64(len(d.Taken)))
 		for _, t := range d.Taken {
 			b = wire.AppendUints(b, uint64(t.Window), uint64(t.EndsIn), t.Max, t.Left)
@@ -215,8 +219,9 @@ func (r reader) resultThird(stale bool) Result {
 		Now:     r.time("now"),
 		Decisions: wire.List(r.Reader, "decisions", MaxFrameItems, func() Decision {
 			d := Decision{Decided: uint32(r.Uint("decided", 0, MaxCalls)), Admitted: uint32(r.Uint("admitted", 0, MaxCalls))}
-			flags := r.Uint("flags", 0, flagSuperseded|flagByCaller|flagHeld)
+			flags := r.Uint("flags", 0, flagSuperseded|flagByCaller|flagHeld|flagAwaitsRegions|flagUnreachable)
 			d.Superseded, d.ByCaller, d.Held = flags&flagSuperseded != 0, flags&flagByCaller != 0, flags&flagHeld != 0
+			d.AwaitsRegions, d.Unreachable = flags&flagAwaitsRegions != 0, flags&flagUnreachable != 0
 			d.RetryAfter = r.time("retry after")
 			d.Taken = taken.take(int(r.Uint("number of counters", 0, MaxCounters)))
 			for i := range d.Taken {

@@ -76,8 +76,10 @@ type window struct {
 	asked     int64
 	open      bool
 	last      bool
-	used      uint64 // may exceed the maximum if that was lowered
-	lost      uint64 // the part of used whose holders did not report in time
+	// empty lists the regions that have reported that they have nothing left, sorted.
+	empty []string
+	used  uint64 // may exceed the maximum if that was lowered
+	lost  uint64 // the part of used whose holders did not report in time
 	// debt is the units that refused calls still owe, because other nodes held all that was
 	// left. Returned units pay the debt first.
 	debt uint64

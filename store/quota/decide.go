@@ -18,6 +18,8 @@ type part struct {
 	//   - known, but not final: the counter refuses them for now. Reserved units may return.
 	//   - not known: the answer depends on leased units that may return.
 	final, known bool
+	// shortage says whether the outcome is unknown because it depends on other regions.
+	shortage shortage
 }
 
 // decide admits as many calls as the counter with the fewest units has room for, and
@@ -65,6 +67,7 @@ func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 		}
 	}
 	if decided == 0 {
+		d.awaitRegions(s, parts)
 		undo(parts)
 		by = nil
 	}
@@ -87,6 +90,19 @@ func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 	}
 	d.Decided, d.Admitted, d.ByCaller = uint32(decided), uint32(admitted), by != nil && by.c.rule.callers != nil
 	return d
+}
+
+// awaitRegions tells the node which counters keep the requests undecided because of other regions.
+func (d *Decision) awaitRegions(s *State, parts []part) {
+	if s.version < Fifth {
+		return
+	}
+	for i := range parts {
+		if p, w := &parts[i], &parts[i].c.window; p.shortage != rejectShort && p.fits == 0 {
+			d.AwaitsRegions, d.Unreachable = true, d.Unreachable || p.shortage == failUnreachable
+			d.Taken[i] = Taken{EndsIn: w.ends - s.now, Max: w.whole(), Left: w.pool()}
+		}
+	}
 }
 
 // parts finds the counters of a Take. It returns false if a rule is gone. A part has no
@@ -165,12 +181,16 @@ func (p *part) judge(s *State, t *Take) {
 		p.final = out == 0 && rest < units
 	}
 	p.known = p.final || out == 0
-	if p.final && p.fits < n && s.awaitsRegions(p.c) {
+	// Even a rejection that lasts only until reservations are settled must wait for the other regions.
+	if rejects := p.final || p.known && s.version >= Fifth; !rejects || p.fits == n {
+		return
+	}
+	if p.shortage = s.requestUnits(p.c); p.shortage != rejectShort {
 		p.final, p.known = false, false
-		if p.opened { // the time at which the question began must stay
-			s.close(p.c.rule, p.c, &p.before)
-			p.opened = false
-		}
+	}
+	if p.shortage == askForUnits && p.opened { // the window must remember the transfer request
+		s.close(p.c.rule, p.c, &p.before)
+		p.opened = false
 	}
 }
 
@@ -266,7 +286,7 @@ func (c *counter) chargeRefused(s *State, n uint64, units uint32) {
 	if !w.awaitsHolders(s) {
 		fits := min(n, w.pool()/each)
 		w.used += fits * each
-		if fits < n && w.pool()+w.reserved(s) < each && !s.mayAsk(c) {
+		if fits < n && w.pool()+w.reserved(s) < each && s.shortage(c) == rejectShort {
 			c.refuseCost(s, units)
 		}
 		return
@@ -326,7 +346,7 @@ func (s *State) charge(ch Charge) {
 	if r.cond.Shadow {
 		c.window.used += min(ch.N, math.MaxInt64-c.window.used)
 		c.window.take(holder{}, ch.N, false)
-		if c.window.used > c.window.max() {
+		if c.window.used > c.window.max() && (s.version < Fifth || s.requestUnits(c) == rejectShort) {
 			c.refuseCost(s, 1)
 		}
 	} else {

@@ -137,6 +137,10 @@ type Decision struct {
 	ByCaller bool
 	// Held: the undecided calls need units of a common lease. The node should ask its holder.
 	Held bool
+	// AwaitsRegions: no request was decided, because the outcome depends on other regions. The counters
+	// concerned have an entry in Taken, without a Window. Unreachable: one of those regions is known to be
+	// unreachable, so the requests should fail rather than wait.
+	AwaitsRegions, Unreachable bool
 	// RetryAfter is the time in ms until the last exceeded window ends; 0 if no call was
 	// refused. It is at most refusedForNowMillis if the calls were refused only for now.
 	RetryAfter int64

@@ -24,10 +24,22 @@ type RegionEntry struct {
 	// Ask is the question of another region, and Answer the answer of another region.
 	Ask    *Ask
 	Answer *Answer
-	// Recall are counters of which nodes give back what they hold: see Held.
+	// Recall lists the counters whose leases are recalled (see State.Held). In a reply to another region, it
+	// lists the counters that may still have units here (see State.Unsettled); older releases ignore it there.
 	Recall []Target
 	// Settled are counters whose calls wait for no other region any more.
 	Settled []Settled
+	// Stock and Reachable need version Fifth. They appear only in the log, never in messages between regions.
+	Stock     *Stock
+	Reachable *Reachability
+}
+
+// NeedsFifth reports whether the entry has parts that earlier versions cannot read.
+func (e *RegionEntry) NeedsFifth() bool { return e.Stock != nil || e.Reachable != nil }
+
+// ChangesOutlook reports whether the entry may let a request proceed that failed for an unreachable region.
+func (e *RegionEntry) ChangesOutlook() bool {
+	return e.Reachable != nil || e.Remove != "" || len(e.Linked) > 0
 }
 
 // Settled is a counter for which a question is answered.
@@ -114,6 +126,17 @@ type peer struct {
 	epoch    uint64
 	answer   Answer
 	accepted uint64
+	// unreachable is set while the region does not respond to this region's leader.
+	unreachable bool
+}
+
+// isRemoved reports whether the region was removed and has not come back.
+func (p *peer) isRemoved() bool { return p.heard.Epoch == 0 && p.removed != 0 }
+
+// hasConfirmed reports whether the region has taken in the latest response. A response of an earlier epoch
+// is lost, so nothing is left to confirm.
+func (p *peer) hasConfirmed() bool {
+	return p.heard.Epoch != p.epoch || p.heard.Taken >= p.answer.Number
 }
 
 // peer returns a region's record, which it makes if there is none. Snapshots do not share records.
@@ -140,6 +163,9 @@ func (s *State) ApplyRegions(e *RegionEntry) (a Answer) {
 		p.removed = max(p.removed, p.heard.Epoch, p.epoch, 1)
 		p.heard = Statement{}
 	}
+	if e.Reachable != nil {
+		s.setReachable(e.Reachable.Regions)
+	}
 	if e.Heard != nil {
 		s.hear(e.Heard)
 	}
@@ -152,6 +178,9 @@ func (s *State) ApplyRegions(e *RegionEntry) (a Answer) {
 	}
 	if e.Answer != nil {
 		s.accept(e.Answer)
+	}
+	if e.Stock != nil {
+		s.noteStock(e.Stock)
 	}
 	for _, t := range e.Settled {
 		s.settleWait(t)

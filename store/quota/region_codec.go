@@ -12,7 +12,9 @@ import (
 // The encoding of what regions know of each other. It came with version Fourth. u and s mean the same as in
 // codec.go, target the same as in Target.Append.
 //
-//	entry      self:s linked:u { name:s } remove:s parts:u(1 heard, 2 ask, 4 answer) [ statement ] [ ask ] [ answer ] recall:u { target } settled:u { target asked:u }
+//	entry      self:s linked:u { name:s } remove:s parts:u(1 heard, 2 ask, 4 answer, 8 stock, 16 reachable)
+//	           [ statement ] [ ask ] [ answer ] recall:u { target } settled:u { target asked:u }
+//	           [ from:s empty:u { target } unsettled:u { target } ] [ reachable:u { name:s } ]
 //	statement  from:s epoch:u number:u heardEpoch:u heard:u taken:u lostAt:u
 //	           conditions:u { target terms:16 bytes flags:u(1 capped, 2 lost) until:u }
 //	ask        from:s epoch:u number:u wants:u { target limit:u used:u last:u(0|1) }
@@ -20,21 +22,23 @@ import (
 //
 //	regions    self:s epoch:u lostAt:u said:u
 //	           peers:u { name:s removed:u statement epoch:u answer accepted:u unknown:u
-//	                     past:u { target at:u } }                                    before the domains
+//	                     past:u { target at:u } [ unreachable:u(0|1) ] }              before the domains
 //	sharing    refuseAtEnd:u(0|1) regions:u { name:s weight:u } flags:u(1 gone, 2 unsure, 4 lost) number:u until:u now:u { terms } later:u { terms }
 //	terms      max:u plans:u { name:s max:u } regions:u { name:s weight:u }
-//	shares     elsewhere:u moves:u { region:s units:u(zigzag) } had:u asked:u flags:u(1 open, 2 last)
+//	shares     elsewhere:u moves:u { region:s units:u(zigzag) } had:u asked:u flags:u(1 open, 2 last, 4 empty) [ empty:u { name:s } ]
 //
 // A rule with the flag shared has its sharing before its counters, and each window of such a rule ends with
-// its shares.
+// its shares. stock, reachable, unreachable and empty came with version Fifth.
 
 // MaxRegionBytes is the longest name of a region.
 const MaxRegionBytes = 64
 
 const (
-	partHeard  = 1
-	partAsk    = 2
-	partAnswer = 4
+	partHeard     = 1
+	partAsk       = 2
+	partAnswer    = 4
+	partStock     = 8
+	partReachable = 16
 
 	sharingGone   = 1
 	sharingUnsure = 2
@@ -43,12 +47,10 @@ const (
 
 // Append appends the encoding of the entry.
 func (e *RegionEntry) Append(b []byte) []byte {
-	b = wire.AppendUints(wire.AppendString(b, e.Self), uint64(len(e.Linked)))
-	for _, name := range e.Linked {
-		b = wire.AppendString(b, name)
-	}
+	b = appendNames(wire.AppendString(b, e.Self), e.Linked)
 	b = wire.AppendString(b, e.Remove)
-	b = wire.AppendUints(b, bit(e.Heard != nil)*partHeard|bit(e.Ask != nil)*partAsk|bit(e.Answer != nil)*partAnswer)
+	b = wire.AppendUints(b, bit(e.Heard != nil)*partHeard|bit(e.Ask != nil)*partAsk|bit(e.Answer != nil)*partAnswer|
+		bit(e.Stock != nil)*partStock|bit(e.Reachable != nil)*partReachable)
 	if e.Heard != nil {
 		b = e.Heard.append(b)
 	}
@@ -58,15 +60,41 @@ func (e *RegionEntry) Append(b []byte) []byte {
 	if e.Answer != nil {
 		b = e.Answer.append(b)
 	}
-	b = wire.AppendUints(b, uint64(len(e.Recall)))
-	for _, t := range e.Recall {
-		b = t.Append(b)
-	}
-	b = wire.AppendUints(b, uint64(len(e.Settled)))
+	b = wire.AppendUints(appendTargets(b, e.Recall), uint64(len(e.Settled)))
 	for _, one := range e.Settled {
 		b = wire.AppendUints(one.Target.Append(b), uint64(one.Asked))
 	}
+	if e.Stock != nil {
+		b = appendTargets(appendTargets(wire.AppendString(b, e.Stock.From), e.Stock.Empty), e.Stock.Unsettled)
+	}
+	if e.Reachable != nil {
+		b = appendNames(b, e.Reachable.Regions)
+	}
 	return b
+}
+
+func appendNames(b []byte, names []string) []byte {
+	b = wire.AppendUints(b, uint64(len(names)))
+	for _, name := range names {
+		b = wire.AppendString(b, name)
+	}
+	return b
+}
+
+func (r reader) names(of string) []string {
+	return wire.List(r.Reader, of, maxCount, func() string { return r.region(of, 1) })
+}
+
+func appendTargets(b []byte, list []Target) []byte {
+	b = wire.AppendUints(b, uint64(len(list)))
+	for _, t := range list {
+		b = t.Append(b)
+	}
+	return b
+}
+
+func (r reader) targets(of string) []Target {
+	return wire.List(r.Reader, of, MaxWants, func() Target { return ReadTarget(r.Reader) })
 }
 
 func (a *Ask) appendWants(b []byte) []byte {
@@ -81,11 +109,8 @@ func (a *Ask) appendWants(b []byte) []byte {
 // DecodeRegionEntry is the inverse of RegionEntry.Append.
 func DecodeRegionEntry(b []byte) (*RegionEntry, error) {
 	r := reader{wire.NewReader(b)}
-	e := &RegionEntry{
-		Self: r.region("self", 0), Linked: wire.List(r.Reader, "linked", maxCount, func() string { return r.region("linked", 1) }),
-		Remove: r.region("remove", 0),
-	}
-	parts := r.Uint("parts", 0, partHeard|partAsk|partAnswer)
+	e := &RegionEntry{Self: r.region("self", 0), Linked: r.names("linked"), Remove: r.region("remove", 0)}
+	parts := r.Uint("parts", 0, partHeard|partAsk|partAnswer|partStock|partReachable)
 	if parts&partHeard != 0 {
 		st := r.statement()
 		e.Heard = &st
@@ -99,8 +124,14 @@ func DecodeRegionEntry(b []byte) (*RegionEntry, error) {
 		a := r.answer()
 		e.Answer = &a
 	}
-	e.Recall = wire.List(r.Reader, "recall", MaxWants, func() Target { return ReadTarget(r.Reader) })
+	e.Recall = r.targets("recall")
 	e.Settled = wire.List(r.Reader, "settled", MaxWants, func() Settled { return Settled{ReadTarget(r.Reader), r.time("asked")} })
+	if parts&partStock != 0 {
+		e.Stock = &Stock{r.region("from", 1), r.targets("empty"), r.targets("unsettled")}
+	}
+	if parts&partReachable != 0 {
+		e.Reachable = &Reachability{r.names("reachable")}
+	}
 	if err := r.Done(); err != nil {
 		return nil, fmt.Errorf("an entry about regions: %w", err)
 	}
@@ -148,7 +179,7 @@ func (r reader) answer() Answer {
 	}
 }
 
-func (g *regions) append(b []byte) []byte {
+func (g *regions) append(b []byte, v Version) []byte {
 	b = wire.AppendUints(wire.AppendString(b, g.self), g.epoch, uint64(g.lostAt), g.said, uint64(len(g.peers)))
 	for _, name := range slices.Sorted(maps.Keys(g.peers)) {
 		p := g.peers[name]
@@ -157,11 +188,14 @@ func (g *regions) append(b []byte) []byte {
 		for _, one := range p.past {
 			b = wire.AppendUints(one.condition.Append(b), uint64(one.at))
 		}
+		if v >= Fifth {
+			b = wire.AppendUints(b, bit(p.unreachable))
+		}
 	}
 	return b
 }
 
-func (r reader) regions(g *regions) {
+func (r reader) regions(g *regions, v Version) {
 	g.self, g.epoch, g.lostAt, g.said = r.region("self", 0), r.number("epoch"), r.time("lost at"), r.number("said")
 	last := ""
 	for i := range r.Uint("number of peers", 0, maxCount) {
@@ -176,6 +210,7 @@ func (r reader) regions(g *regions) {
 		last = name
 		g.peers[name] = &peer{removed: r.number("removed"), heard: r.statement(), epoch: r.number("epoch"), answer: r.answer(), accepted: r.number("accepted"), unknown: r.time("unknown"),
 			past: wire.List(r.Reader, "past", maxCount, func() past { return past{ReadTarget(r.Reader), r.time("at")} })}
+		g.peers[name].unreachable = v >= Fifth && r.flag("unreachable")
 	}
 }
 
@@ -228,13 +263,23 @@ func (w *window) appendShares(b []byte) []byte {
 	for _, m := range w.moves {
 		b = wire.AppendUints(wire.AppendString(b, m.region), wire.Zigzag(m.units))
 	}
-	return wire.AppendUints(b, w.had, uint64(w.asked), bit(w.open)|bit(w.last)<<1)
+	b = wire.AppendUints(b, w.had, uint64(w.asked), bit(w.open)|bit(w.last)<<1|bit(len(w.empty) > 0)<<2)
+	if len(w.empty) > 0 {
+		b = appendNames(b, w.empty)
+	}
+	return b
 }
 
 func (r reader) windowShares(w *window) {
 	w.elsewhere = r.number("elsewhere")
 	w.moves = wire.List(r.Reader, "moves", maxCount, func() move { return move{r.region("region", 1), wire.Unzigzag(r.number("units"))} })
 	w.had, w.asked = r.number("had"), r.time("asked")
-	flags := r.Uint("flags", 0, 3)
+	flags := r.Uint("flags", 0, 7)
 	w.open, w.last = flags&1 != 0, flags&2 != 0
+	if flags&4 == 0 {
+		return
+	}
+	if w.empty = r.names("empty"); len(w.empty) == 0 || !slices.IsSorted(w.empty) {
+		r.Fail("the list of empty regions is empty or not sorted")
+	}
 }

@@ -11,7 +11,8 @@ import (
 // are in one region, on their way, or lost until the window ends.
 
 const (
-	// askWithin is how long a call waits for other regions, in ms, if this region has no free units.
+	// askWithin is how long a transfer request counts as in flight, in ms. From version Fifth on, requests
+	// without units wait for it however long it takes.
 	askWithin = 1000
 	// askPause is the time between two questions for a counter, in ms.
 	askPause = 1000
@@ -93,26 +94,22 @@ func (s *State) ask(c *counter, last bool) {
 // isAsking reports whether a question is under way.
 func (w *window) isAsking(now int64) bool { return w.open && now < w.asked+askWithin }
 
-// mayAsk reports whether calls without units wait for other regions: for the answers to the question that is under way, or for those
-// to a new one. After the first such question, there is one in a second.
+// mayAsk reports whether requests without units wait for other regions before version Fifth, which waits for
+// askWithin at most and then rejects.
 func (s *State) mayAsk(c *counter) bool {
 	w := &c.window
-	return c.isShared() && !c.rule.cond.RefuseAtEnd && (!w.last || w.isAsking(s.now) || !w.open && s.now >= w.asked+askPause) &&
+	return !c.rule.cond.RefuseAtEnd && (!w.last || w.isAsking(s.now) || !w.open && s.now >= w.asked+askPause) &&
 		(s.regions.self == "" || len(s.regions.peers) > 0)
 }
 
-// awaitsRegions is mayAsk, and asks.
-func (s *State) awaitsRegions(c *counter) bool {
-	if !s.mayAsk(c) {
-		return false
-	}
+// askOnce starts the transfer request that mayAsk allows.
+func (s *State) askOnce(c *counter) {
 	w := &c.window
 	first := !w.last || !w.isAsking(s.now)
 	if first {
 		w.last, w.open = true, false
 	}
 	s.ask(c, first)
-	return true
 }
 
 // settleWait notes that a question is answered. Calls wait for it no more.
@@ -161,6 +158,9 @@ func (s *State) answer(a *Ask) Answer {
 		return Answer{From: s.regions.self, Of: s.regions.epoch, Epoch: p.epoch, Number: p.answer.Number, Refused: true}
 	}
 	p.answer = Answer{From: s.regions.self, Of: s.regions.epoch, Epoch: a.Epoch, Number: a.Number, Sum: a.Sum()}
+	if s.version >= Fifth { // an idle region must still get past drainEntries, to give up on a lost node
+		s.entries++
+	}
 	for i := range a.Wants {
 		if units := s.give(a.From, &a.Wants[i]); units > 0 {
 			p.answer.Given = append(p.answer.Given, Given{a.Wants[i].Target, units})
@@ -189,8 +189,15 @@ func (s *State) give(to string, want *Want) (units uint64) {
 		s.close(r, c, &before)
 	}
 	w := &c.window
-	if units = w.spare(want, s.now); units > 0 {
+	// Two regions that are both short would pass the remaining units back and forth, and neither would ever
+	// be empty. So the one whose name sorts first keeps what it has while it is asking.
+	keeps := s.version >= Fifth && w.last && w.isAsking(s.now) && s.regions.self < to
+	if !keeps {
+		units = w.spare(want, s.now)
+	}
+	if units > 0 {
 		w.addMove(to, -int64(units))
+		w.setEmpty(to, false)
 		w.had = max(w.free(), 1)
 	}
 	if r.callers != nil {
@@ -232,6 +239,7 @@ func (s *State) accept(a *Answer) {
 	for _, one := range a.Given {
 		s.withShared(one.Target, func(c *counter) {
 			c.window.addMove(a.From, int64(one.Units))
+			c.window.setEmpty(a.From, false)
 			c.window.had, c.window.last = max(c.window.free(), 1), false // there may be more when these are used up
 			c.refill(s)
 		})

@@ -15,6 +15,8 @@ type RegionReading struct {
 	Name string
 	// Heard: the region has said what it has deployed. Removed: it counts as lost, until it comes back.
 	Heard, Removed bool
+	// Unreachable is set while the region does not respond to this region's leader.
+	Unreachable bool
 	// OnTheWay is the number of units that were given to the region, and that it has not confirmed.
 	OnTheWay uint64
 }
@@ -62,8 +64,8 @@ func (s *State) ReadRegions() RegionsReading {
 	for _, name := range sorted(names) {
 		one := RegionReading{Name: name}
 		if p := g.peers[name]; p != nil {
-			one.Heard, one.Removed = p.heard.Epoch != 0, p.heard.Epoch == 0 && p.removed != 0
-			one.OnTheWay = p.onTheWay(s.now)
+			one.Heard, one.Removed = p.heard.Epoch != 0, p.isRemoved()
+			one.OnTheWay, one.Unreachable = p.onTheWay(s.now), p.unreachable
 		}
 		out.Others = append(out.Others, one)
 	}
@@ -73,7 +75,7 @@ func (s *State) ReadRegions() RegionsReading {
 // onTheWay returns the units of running windows that the region has not confirmed. If it has begun a new epoch, they are
 // lost.
 func (p *peer) onTheWay(now int64) (units uint64) {
-	if p.heard.Epoch != p.epoch || p.heard.Taken >= p.answer.Number {
+	if p.hasConfirmed() {
 		return 0
 	}
 	for _, g := range p.answer.Given {

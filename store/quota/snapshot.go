@@ -60,7 +60,7 @@ func (s *State) view(domains *btree.Map[string, *domain], claims *btree.Map[stri
 		v.head = wire.AppendUints(v.head, uint64(s.recorded))
 	}
 	if s.version >= Fourth {
-		v.head = s.regions.append(v.head)
+		v.head = s.regions.append(v.head, s.version)
 	}
 	v.head = wire.AppendUints(v.head, uint64(domains.Len()))
 	for node, ses := range s.sessions {
@@ -170,7 +170,7 @@ func DecodeState(b []byte, v Version) (*State, error) {
 	}
 	if v >= Fourth {
 		s.recorded = r.time("recorded")
-		r.regions(&s.regions)
+		r.regions(&s.regions, v)
 	}
 	previous := ""
 	for i := range r.Uint("number of domains", 0, maxCount) {

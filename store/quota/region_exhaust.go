@@ -1,0 +1,233 @@
+package quota
+
+import "slices"
+
+// A region that runs out of units may reject requests only once it knows that the whole quota is used up: a
+// rejection lasts until the window ends, so it must never rest on silence. From version Fifth on, the log
+// therefore records which regions have reported that they have nothing left, and which are unreachable. Until
+// every region that could hold units has reported, requests stay undecided.
+
+// askAgainAfter is the interval, in ms, between transfer requests to a region that is reachable but can
+// neither give units nor report that it has none.
+const askAgainAfter = 100
+
+// shortage is what happens to requests for which this region has too few units.
+type shortage uint8
+
+const (
+	// rejectShort rejects them: no other region can help.
+	rejectShort shortage = iota
+	// askForUnits makes them wait for the response to a transfer request.
+	askForUnits
+	// waitForRegions makes them wait, because a reachable region is not ready yet.
+	waitForRegions
+	// failUnreachable fails them at once, because only an unreachable region could help.
+	failUnreachable
+)
+
+// Stock is what a region has said about the counters of a transfer request for which it gave no units.
+type Stock struct {
+	From string
+	// Empty lists the counters of which the region has nothing left, and Unsettled those for which it cannot
+	// say so yet.
+	Empty, Unsettled []Target
+}
+
+// Reachability lists the regions that respond to this region's leader. All others are unreachable.
+type Reachability struct{ Regions []string }
+
+// TracksRegions reports whether entries may carry RegionEntry.Stock and RegionEntry.Reachable.
+func (s *State) TracksRegions() bool { return s.version >= Fifth }
+
+// Reachable returns the regions that the log considers reachable, sorted.
+func (s *State) Reachable() (names []string) {
+	for name, p := range s.regions.peers {
+		if !p.unreachable {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+func (s *State) setReachable(names []string) {
+	for name, p := range s.regions.peers {
+		p.unreachable = !slices.Contains(names, name)
+	}
+}
+
+// shortage returns what happens to requests that the counter has too few units for. It changes nothing.
+func (s *State) shortage(c *counter) shortage {
+	if !c.isShared() {
+		return rejectShort
+	}
+	if s.version < Fifth {
+		if s.mayAsk(c) {
+			return askForUnits
+		}
+		return rejectShort
+	}
+	r, w := c.rule, &c.window
+	agreed := !r.awaitsShare(w.ends)
+	switch {
+	case s.regions.self == "":
+		return waitForRegions
+	case agreed && r.cond.RefuseAtEnd:
+		return rejectShort
+	}
+	var reachable, unsettled, unreachable bool
+	for _, name := range s.sources(c) {
+		switch p := s.regions.peers[name]; {
+		case p != nil && p.isRemoved():
+		case p == nil || p.unreachable:
+			unreachable = unreachable || !agreed || !slices.Contains(w.empty, name)
+		default:
+			reachable, unsettled = true, unsettled || !slices.Contains(w.empty, name)
+		}
+	}
+	// Reachable regions are asked even if they were empty earlier, because they may have received units since.
+	due := !w.last || w.open || unsettled && s.now >= w.asked+askAgainAfter
+	switch {
+	case reachable && due && !r.cond.RefuseAtEnd:
+		return askForUnits
+	case unreachable:
+		return failUnreachable
+	case unsettled || !agreed:
+		return waitForRegions
+	}
+	return rejectShort
+}
+
+// requestUnits is like shortage, and also starts or repeats the transfer request if one is due.
+func (s *State) requestUnits(c *counter) shortage {
+	outcome, w := s.shortage(c), &c.window
+	switch {
+	case outcome != askForUnits:
+	case s.version < Fifth:
+		s.askOnce(c)
+	default:
+		if !w.last || !w.open {
+			w.last, w.open, w.asked = true, true, max(s.now, w.asked+1)
+		}
+		s.want(c, true) // repeated while requests wait, so that a new leader hears of it
+	}
+	return outcome
+}
+
+// awaitsShare reports whether this region's share of the window with that end still depends on an
+// agreement. A region that has lost state awaits nothing: it has no share until the window ends.
+func (r *rule) awaitsShare(end int64) bool {
+	sh := r.sharing
+	return !sh.gone && end > sh.until && len(sh.later) == 0
+}
+
+// sources returns the other regions on which the counter's window depends: those that may hold its units
+// or, before the shares are agreed, all that must agree.
+func (s *State) sources(c *counter) (names []string) {
+	r, w := c.rule, &c.window
+	if r.awaitsShare(w.ends) {
+		return s.partners(r)
+	}
+	terms := r.sharing.in(w.ends)
+	if len(terms) == 0 {
+		terms = []Terms{r.cond.terms()}
+	}
+	for _, t := range terms {
+		for _, one := range t.Regions {
+			names = append(names, one.Name)
+		}
+	}
+	for _, m := range w.moves {
+		names = append(names, m.region)
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return name == s.regions.self })
+}
+
+// noteStock records a region's report. The region does not count as empty while units that this region gave
+// are on their way there, or if it lacks the limit, which releases before feature level 7 do not report.
+func (s *State) noteStock(st *Stock) {
+	p := s.peer(st.From)
+	inTransit := p.inTransit()
+	for _, t := range st.Empty {
+		s.withShared(t, func(c *counter) { c.window.setEmpty(st.From, !inTransit[t] && p.said(c.rule) != nil) })
+	}
+	for _, t := range st.Unsettled {
+		s.withShared(t, func(c *counter) { c.window.setEmpty(st.From, false) })
+	}
+}
+
+// setEmpty records whether a region has nothing left. It replaces the list, which snapshots may share.
+func (w *window) setEmpty(region string, empty bool) {
+	switch i, listed := slices.BinarySearch(w.empty, region); {
+	case empty && !listed:
+		w.empty = slices.Insert(slices.Clone(w.empty), i, region)
+	case !empty && listed:
+		w.empty = slices.Delete(slices.Clone(w.empty), i, i+1)
+	}
+}
+
+// Unconfirmed returns the latest response to a region if it carries units that the region has not confirmed.
+// The response may have been lost, so it is sent again with every message until it is confirmed.
+func (s *State) Unconfirmed(to string) *Answer {
+	if p := s.regions.peers[to]; p != nil && p.onTheWay(s.now) > 0 {
+		a := p.answer
+		return &a
+	}
+	return nil
+}
+
+// inTransit returns the counters whose units the region was given and has not confirmed.
+func (p *peer) inTransit() map[Target]bool {
+	if p.hasConfirmed() {
+		return nil
+	}
+	set := make(map[Target]bool, len(p.answer.Given))
+	for _, g := range p.answer.Given {
+		set[g.Target] = true
+	}
+	return set
+}
+
+// Unsettled returns the counters of another region's transfer request for which this region cannot say that
+// it has nothing left. The leader calls it after the request was applied.
+func (s *State) Unsettled(wants []Want) (list []Target) {
+	var inTransit []map[Target]bool
+	for _, p := range s.regions.peers { // the order does not matter
+		inTransit = append(inTransit, p.inTransit())
+	}
+	for i := range wants {
+		want := &wants[i]
+		travels := slices.ContainsFunc(inTransit, func(set map[Target]bool) bool { return set[want.Target] })
+		if want.Last && (travels || s.mayHaveUnits(want)) {
+			list = append(list, want.Target)
+		}
+	}
+	return list
+}
+
+// mayHaveUnits reports whether this region has units of the wanted window, or may yet get some without a
+// transfer.
+func (s *State) mayHaveUnits(want *Want) bool {
+	r := s.shared(want.Domain, want.Name)
+	switch {
+	case r == nil || r.ends < want.Window: // the limit is not deployed here, or the window has not begun
+		return true
+	case r.end(s.now) != want.Window: // the window is over here
+		return false
+	case r.awaitsShare(want.Window):
+		return true
+	}
+	c := r.total
+	if c == nil {
+		c = r.peek(want.Caller)
+	}
+	if c == nil || !c.running(s.now) { // a caller beyond MaxCallers has no units that could move
+		return r.callers == nil || r.callers.count() < int(r.cond.MaxCallers) && (r.callers.shared == nil || !r.callers.shared.running(s.now))
+	}
+	w := &c.window
+	mayReturn := w.leased()
+	if w.phase != Exhausted {
+		mayReturn += w.reserved(s)
+	}
+	return w.pool()+mayReturn > 0 || w.elsewhere > r.elsewhere(w.limit, w.ends)
+}
