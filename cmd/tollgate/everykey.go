@@ -82,7 +82,9 @@ func (a *app) addKeyEverywhere(ctx context.Context, f *clientFlags, regions []re
 	})
 	var partly *partlyError
 	if created && errors.As(err, &partly) && partly.at > 0 {
-		partly.cure = "Write the key to a file and repeat the command with --key-file FILE, so that all regions have the same key."
+		partly.cure = keyFileCure
 	}
 	return err
 }
+
+const keyFileCure = "Write the key to a file and repeat the command with --key-file FILE, so that all regions have the same key."

@@ -28,6 +28,8 @@ type region struct {
 	*client
 	// name is for people; id is that of the cluster. Both are empty if there is only one region.
 	name, id string
+	// missed is set if this is the only region that responds, and silent addresses may belong to others.
+	missed *missedError
 }
 
 // regionsOf returns the regions that flags and environment name.
@@ -46,7 +48,7 @@ func (a *app) regions(ctx context.Context, c *client) ([]region, error) {
 		return one, nil
 	}
 	var list []region
-	var silent []string // addresses without a cluster, and why
+	var silent, silentURLs []string // addresses without a cluster, with and without the reason
 	named, strange := false, false
 	for i, who := range c.who(ctx) {
 		var refused *refusedError
@@ -55,13 +57,14 @@ func (a *app) regions(ctx context.Context, c *client) ([]region, error) {
 			return nil, fmt.Errorf("nothing was changed: %s does not say which cluster it belongs to: %w", c.urls[i], who.err)
 		case who.ClusterID == "":
 			silent = append(silent, fmt.Sprintf("%s: %v", c.urls[i], cmp.Or(who.lost, errNoCluster)))
+			silentURLs = append(silentURLs, c.urls[i])
 			strange = strange || isUntrusted(who.lost)
 		case at >= 0:
 			list[at].urls = append(list[at].urls, c.urls[i])
 		default:
 			own := *c
 			own.urls = []string{c.urls[i]}
-			list = append(list, region{&own, cli.Cell(cmp.Or(who.Region, who.ClusterID)), who.ClusterID})
+			list = append(list, region{client: &own, name: cli.Cell(cmp.Or(who.Region, who.ClusterID)), id: who.ClusterID})
 			named = named || who.Region != ""
 		}
 	}
@@ -74,12 +77,35 @@ func (a *app) regions(ctx context.Context, c *client) ([]region, error) {
 			list[0].name, node.AdminCA, strings.Join(silent, "\n"))
 	case len(list) > 1:
 		return list, nil
-	case named && silent != nil:
-		for _, s := range silent {
-			fmt.Fprintf(a.Stderr, "warning: %s. If this address belongs to another region than %s, that region stays as it is: repeat the command later\n", s, list[0].name)
-		}
+	case named && silent != nil && !list[0].hasMembersAt(ctx, silentURLs):
+		one[0].missed = &missedError{list[0].name, silent, repeatCure}
 	}
 	return one, nil
+}
+
+// hasMembersAt reports whether every URL is the admin address of one of the cluster's own members.
+func (c *client) hasMembersAt(ctx context.Context, urls []string) bool {
+	ctx, cancel := context.WithTimeout(ctx, whoPatience)
+	defer cancel()
+	status, err := (&api.Client{URL: c.urls[0], Token: c.token, HTTP: c.http}).Cluster(ctx)
+	return err == nil && !slices.ContainsFunc(urls, func(url string) bool {
+		_, address, _ := strings.Cut(strings.TrimSuffix(url, "/"), "://")
+		return !slices.ContainsFunc(status.Members, func(m api.MemberStatus) bool { return m.AdminAddress == address })
+	})
+}
+
+const repeatCure = "It is safe to repeat the command when the cause is gone."
+
+// missedError reports a command that succeeded in one region while other addresses did not respond.
+type missedError struct {
+	reached string
+	silent  []string
+	cure    string
+}
+
+func (e *missedError) Error() string {
+	return fmt.Sprintf("only region %s was reached; these addresses did not respond and may belong to other regions:\n%s\n%s",
+		e.reached, strings.Join(e.silent, "\n"), e.cure)
 }
 
 // belonging is what a node says of itself. err is its refusal, and lost is why no answer came.
@@ -158,14 +184,18 @@ func checkIfMatch(regions []region, etag string) error {
 	return nil
 }
 
-// inTurn changes one region after the other, and stops at the first that refuses.
+// inTurn changes one region after the other, and stops at the first that refuses. It also fails if a region may
+// have been missed.
 func inTurn(regions []region, do func(region) error) error {
 	for i, r := range regions {
 		if err := do(r); err != nil && len(regions) > 1 {
-			return &partlyError{err, regions, i, "It is safe to repeat the command when the cause is gone."}
+			return &partlyError{err, regions, i, repeatCure}
 		} else if err != nil {
 			return err
 		}
+	}
+	if missed := regions[0].missed; missed != nil {
+		return missed
 	}
 	return nil
 }

@@ -98,6 +98,8 @@ func regionNode(t *testing.T, name string, status int, answer string) (url strin
 			w.Header().Set("Content-Type", "text/plain")
 		case api.SelfPath:
 			fmt.Fprintf(w, `{"id":"n1","clusterId":"id-of-%s","region":%q}`, name, name)
+		case api.ClusterPath:
+			fmt.Fprintf(w, `{"members":[{"id":"n2","adminAddress":%q}]}`, silentMember)
 		default:
 			body, _ := io.ReadAll(r.Body)
 			*asked = append(*asked, strings.TrimSpace(r.Method+" "+r.URL.Path+" "+string(body)))
@@ -108,6 +110,9 @@ func regionNode(t *testing.T, name string, status int, answer string) (url strin
 	t.Cleanup(server.Close)
 	return server.URL, asked
 }
+
+// silentMember is the admin address of a member of every regionNode's cluster. Nothing can listen on port 0.
+const silentMember = "127.0.0.1:0"
 
 const (
 	liveAnswer    = `{"key":"shop","revision":4,"deployed":true,"warnings":[]}`
@@ -148,9 +153,17 @@ func TestSilentRegion(t *testing.T) {
 		t.Errorf("%+v, asked %v", got, *asked)
 	}
 	got = command{args: words("deploy shop --admin-url " + eu + "," + down)}.run(t.Context())
-	want = "warning: " + refused + ". If this address belongs to another region than eu, that region stays as it is: repeat the command later\n"
-	if got != (outcome{cli.Done, "shop: revision 4 is live\n", want}) {
-		t.Errorf("one region answers: %+v", got)
+	want = "tollgate deploy: only region eu was reached; these addresses did not respond and may belong to other regions:\n  " + refused + "\n  " + repeatCure + "\n"
+	if got != (outcome{cli.Failed, "shop: revision 4 is live\n", want}) {
+		t.Errorf("one region responds: %+v", got)
+	}
+	got = command{args: words("keys add shop kim --admin-url " + eu + "," + down)}.run(t.Context())
+	if got.status != cli.Failed || !strings.Contains(got.err, keyFileCure) {
+		t.Errorf("a new key reaches one region: %+v", got)
+	}
+	got = command{args: words("deploy shop --admin-url " + eu + ",http://" + silentMember)}.run(t.Context())
+	if got != (outcome{cli.Done, "shop: revision 4 is live\n", ""}) {
+		t.Errorf("a member of the same region is down: %+v", got)
 	}
 	strange := httptest.NewUnstartedServer(http.NotFoundHandler()) // as a cluster with another key
 	strange.Config.ErrorLog = log.New(io.Discard, "", 0)

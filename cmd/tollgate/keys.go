@@ -74,7 +74,7 @@ func (a *app) addKeyCommand() *cobra.Command {
 					return err
 				}
 			}
-			return a.ask(cmd.Context(), regions[0], &f, api.Request{Method: http.MethodPost, Path: api.KeysPath(args[0], args[1]), Body: body}, func(answer *api.Answer, out *bytes.Buffer) error {
+			err = a.ask(cmd.Context(), regions[0], &f, api.Request{Method: http.MethodPost, Path: api.KeysPath(args[0], args[1]), Body: body}, func(answer *api.Answer, out *bytes.Buffer) error {
 				var k api.NewKey
 				if err := read(answer.Body, &k); err != nil {
 					return err
@@ -87,6 +87,13 @@ func (a *app) addKeyCommand() *cobra.Command {
 				fmt.Fprintln(out, k.Key)
 				return nil
 			})
+			if missed := regions[0].missed; err == nil && missed != nil {
+				if key.SHA256 == "" {
+					missed.cure = keyFileCure
+				}
+				return missed
+			}
+			return err
 		},
 	}
 	f.add(cmd)

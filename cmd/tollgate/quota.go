@@ -81,6 +81,9 @@ func showQuota(key string, answer []byte, out *bytes.Buffer) (err error) {
 	if err := read(answer, &quota); err != nil {
 		return err
 	}
+	if quota.Region != "" && len(quota.Conditions)+len(quota.InFlight) > 0 {
+		fmt.Fprintf(out, "Region %s (usage in other regions is not included):\n", cli.Cell(quota.Region))
+	}
 	if len(quota.InFlight) > 0 {
 		defer func() {
 			if err == nil {

@@ -189,6 +189,7 @@ func (s *server) deployWarnings(r *request, entry catalog.Entry, rev catalog.Rev
 	warnings = append(warnings, removedQuotas(rev.Conditions, s.countedQuotas(r, entry.Key), entry.Deployed)...)
 	warnings = append(warnings, lostURLs(entry.Deployed.PublicURLs, rev.PublicURLs)...)
 	warnings = append(warnings, s.movedPaths(entry.Deployed, doc.Domain)...)
+	warnings = append(warnings, s.regionWarnings(doc.Domain)...)
 	warnings = append(warnings, s.productWarnings(r, doc, entry.Deployed)...)
 	if rev.Number != entry.Draft.Number {
 		if d, err := compareRevisions(entry.Key, entry.Draft, rev); err == nil && len(d.changes) > 0 {

@@ -108,7 +108,7 @@ func (im *importing) save(raw []byte, replace bool) (any, error) {
 	}
 	warnings = append(warnings, lostURLs(im.entry.Deployed.PublicURLs, doc.Draft().PublicURLs)...)
 	warnings = append(warnings, im.s.movedPaths(im.entry.Deployed, doc.Domain)...)
-	warnings = append(warnings, im.s.withoutShare(doc.Domain)...)
+	warnings = append(warnings, im.s.regionWarnings(doc.Domain)...)
 	warnings = append(warnings, im.s.productWarnings(r, doc, im.entry.Deployed)...)
 	if dryRun {
 		answer := im.answer(doc, Saved{}, false, warnings)

@@ -22,7 +22,7 @@ func (s *server) getQuota(r *request) (any, error) {
 	if err != nil {
 		return nil, noDomain(key, err)
 	}
-	out := api.Quota{Conditions: make([]api.Condition, 0, len(readings))}
+	out := api.Quota{Region: s.Control.Self().Region, Conditions: make([]api.Condition, 0, len(readings))}
 	caller, asked := r.query["caller"]
 	for _, q := range readings {
 		if q.IsForOwn() && q.Callers == 0 {

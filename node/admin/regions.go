@@ -109,8 +109,8 @@ func (s *server) removeRegion(r *request) (any, error) {
 	return api.RemovedRegion{Name: name, Removed: true}, nil
 }
 
-// unknownRegions finds quotas that name a region to which no link leads. They would wait for that region, and
-// refuse all calls.
+// unknownRegions finds quotas that name a region to which no link leads. They would wait for that region
+// forever.
 func (s *server) unknownRegions(d *catalog.Domain) (problems []catalog.Problem) {
 	reading := sync.OnceValue(s.Control.Regions)
 	eachShared(d, func(c *quota.Condition, path string) {
@@ -120,23 +120,47 @@ func (s *server) unknownRegions(d *catalog.Domain) (problems []catalog.Problem) 
 				slices.ContainsFunc(here.Others, func(o quota.RegionReading) bool { return o.Name == r.Name }) ||
 				slices.ContainsFunc(here.Contacts, func(o link.Contact) bool { return o.Region == r.Name })
 			if !known {
-				problems = append(problems, catalog.Problem{Path: path + step(r.Name), Message: "is a region to which no --link leads: the quota would wait for it and refuse all calls. Correct the name, or connect the region first"})
+				problems = append(problems, catalog.Problem{Path: path + step(r.Name), Message: "is a region to which no --link leads: the quota would wait for it and fail every request. Correct the name, or connect the region first"})
 			}
 		}
 	})
 	return problems
 }
 
-// withoutShare warns of quotas in which this region has no share.
-func (s *server) withoutShare(d *catalog.Domain) (warnings []catalog.Problem) {
+// regionWarnings warns about quotas that give this region no share, or that depend on an unreachable region.
+func (s *server) regionWarnings(d *catalog.Domain) (warnings []catalog.Problem) {
 	reading := sync.OnceValue(s.Control.Regions)
 	eachShared(d, func(c *quota.Condition, path string) {
 		self := reading().Self
 		if self != "" && !slices.ContainsFunc(c.Regions, func(r quota.RegionShare) bool { return r.Name == self }) {
 			warnings = append(warnings, catalog.Problem{Path: path, Message: fmt.Sprintf("gives no share to this region, %s: its calls wait until other regions give units", self)})
 		}
+		here := reading()
+		agreed := slices.ContainsFunc(here.Conditions, func(live quota.SharedReading) bool {
+			return live.Domain == d.Key && live.Condition.Equal(*c) && len(live.WaitsFor) == 0
+		})
+		for _, name := range here.unreachable() {
+			effect := "the new limit and shares cannot take effect before it responds, and requests that this region has no units for fail with HTTP 503 (error 50300)"
+			if agreed && (c.RefuseAtEnd || !slices.ContainsFunc(c.Regions, func(r quota.RegionShare) bool { return r.Name == name })) {
+				continue
+			} else if agreed {
+				effect = "once this region has used its share, requests fail with HTTP 503 (error 50300) until it responds"
+			}
+			warnings = append(warnings, catalog.Problem{Path: path, Message: fmt.Sprintf("region %s is unreachable: %s; see `tollgate regions`", name, effect)})
+		}
 	})
 	return warnings
+}
+
+// unreachable returns the regions that this node or its leader cannot reach, except for removed ones.
+func (r *RegionsReading) unreachable() (names []string) {
+	for _, o := range r.Others {
+		failing := slices.ContainsFunc(r.Contacts, func(c link.Contact) bool { return c.Region == o.Name && (c.Err != "" || c.Last.IsZero()) })
+		if !o.Removed && (o.Unreachable || failing) {
+			names = append(names, o.Name)
+		}
+	}
+	return names
 }
 
 // eachShared visits the conditions that name regions. path is where the document names them.

@@ -193,6 +193,8 @@ type NewDomain struct {
 
 // Quota is the answer of GET …/quota.
 type Quota struct {
+	// Region names the region whose usage is shown. It is empty if the cluster has no --region.
+	Region     string      `json:"region,omitempty"`
 	Conditions []Condition `json:"conditions"`
 	// Top are the callers who have used most of each condition with by, where they were
 	// asked for.
