@@ -6,3 +6,6 @@ import "context"
 func (c *Cluster) AnswerWith(answer func(ctx context.Context, from string, message []byte) ([]byte, error)) {
 	c.answer = answer
 }
+
+// CopyUsage copies missing usage records now instead of at the next interval.
+func (c *Cluster) CopyUsage(ctx context.Context) error { return c.copyUsage(ctx) }

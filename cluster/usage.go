@@ -3,7 +3,9 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"math"
 	"time"
 
 	"google.golang.org/grpc"
@@ -22,6 +24,9 @@ const (
 	// each, the leader spends up to recordFor on them.
 	recordEvery = time.Second
 	recordFor   = 100 * time.Millisecond
+	// usageIdle is how long a node waits for the next message with usage records, so that a paused member does
+	// not keep it from asking the others.
+	usageIdle = 30 * time.Second
 	// usagePart is the size of a message with usage records, in bytes.
 	usagePart = 64 << 10
 )
@@ -48,28 +53,38 @@ func (c *Cluster) watchUsage(ctx context.Context) {
 	}
 }
 
-// copyUsage asks each member once for each missing range. If all have answered and nobody has the records,
+// copyUsage asks each member for every missing range. If all members have responded and none has the records,
 // they do not exist, for example because the entries are older than the first release with records.
 func (c *Cluster) copyUsage(ctx context.Context) error {
 	records := c.store.Usage()
-	for {
-		gap, missing := records.Missing()
-		var failed error
-		for _, s := range c.store.Servers().List {
-			if s.ID != c.cfg.ID {
-				failed = errors.Join(failed, c.copyUsageOf(ctx, s, gap))
-			}
+	var missing usage.Span // gaps that open later wait for the next round, in which all members are asked for them
+	for _, gap := range records.Gaps(usage.Span{To: math.MaxUint64}) {
+		missing.To = gap.To
+	}
+	var failed error
+	for _, s := range c.store.Servers().List {
+		if s.ID == c.cfg.ID {
+			continue
 		}
-		left, ok := records.Missing()
-		switch {
-		case failed != nil || !missing || c.store.ClusterID() == "":
-			return failed
-		case ok && left == gap:
-			if err := records.GiveUp(gap); err != nil {
-				return err
+		gaps := records.Gaps(missing)
+		if len(gaps) == 0 {
+			gaps = []usage.Span{{}} // the member may still have new archives
+		}
+		for _, gap := range gaps {
+			if err := c.copyUsageOf(ctx, s, gap); err != nil {
+				failed = errors.Join(failed, fmt.Errorf("%s: %w", s.ID, err))
 			}
 		}
 	}
+	if failed != nil || c.store.ClusterID() == "" {
+		return failed
+	}
+	for _, gap := range records.Gaps(missing) {
+		if err := records.GiveUp(gap); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // copyUsageOf copies what one member has and this node does not.
@@ -80,6 +95,8 @@ func (c *Cluster) copyUsageOf(ctx context.Context, s store.Server, gap usage.Spa
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	idle := time.AfterFunc(usageIdle, cancel)
+	defer idle.Stop()
 	ask := &clusterpb.UsageRequest{From: gap.From, To: gap.To}
 	records := c.store.Usage()
 	for _, a := range records.Archives() {
@@ -89,7 +106,7 @@ func (c *Cluster) copyUsageOf(ctx context.Context, s store.Server, gap usage.Spa
 	if err != nil {
 		return fromWire(err)
 	}
-	r := usageReader{stream: stream}
+	r := usageReader{stream: stream, idle: idle}
 	for r.more() {
 		if r.cluster == "" {
 			_, err = records.Import(&r)
@@ -112,6 +129,7 @@ func (c *Cluster) copyUsageOf(ctx context.Context, s store.Server, gap usage.Spa
 // usageReader reads the records of one cluster after the other. Read returns io.EOF behind each.
 type usageReader struct {
 	stream  grpc.ServerStreamingClient[clusterpb.UsageResponse]
+	idle    *time.Timer // cancels the stream
 	cluster string
 	part    []byte
 	next    *clusterpb.UsageResponse
@@ -133,7 +151,9 @@ func (r *usageReader) more() bool {
 
 // receive gets the next message. It belongs to the same cluster, or becomes next.
 func (r *usageReader) receive() {
+	r.idle.Reset(usageIdle)
 	m, err := r.stream.Recv()
+	r.idle.Stop()
 	switch {
 	case err != nil:
 		r.err = err

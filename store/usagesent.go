@@ -34,10 +34,10 @@ func (u UsageSent) WriteTo(w io.Writer) (int64, error) {
 }
 
 // UnsentUsage returns up to n usage records that the receiver has not confirmed, in their order. It returns none
-// on a node that does not lead, and while the node copies older records from others.
+// on a node that does not lead, and none beyond a gap that the node has yet to copy from others.
 func (s *Store) UnsentUsage(n int) ([]usage.Record, error) {
 	sent := read(s, func(st *state) UsageSent { return st.usageSent })
-	if gap, missing := s.Usage().Missing(); !s.IsLeader() || missing && gap.To > sent.Index {
+	if !s.IsLeader() {
 		return nil, nil
 	}
 	return s.Usage().Next(sent.Index, sent.Part, n, s.people())

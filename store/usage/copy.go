@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"path/filepath"
 	"time"
@@ -16,20 +17,25 @@ const copyName = "copy.part"
 // Missing returns the first range of entries whose records are missing here. ok is false if there is
 // none.
 func (f *Files) Missing() (span Span, ok bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.missing()
+	if gaps := f.Gaps(Span{0, math.MaxUint64}); len(gaps) > 0 {
+		return gaps[0], true
+	}
+	return Span{}, false
 }
 
-func (f *Files) missing() (span Span, ok bool) {
-	at := uint64(0)
+// Gaps returns, in order, all ranges within a span whose records are missing here. Entries that the node has
+// not applied yet are not gaps.
+func (f *Files) Gaps(within Span) (gaps []Span) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	at := within.From
 	for i := range f.files {
-		if f.files[i].From > at {
-			return Span{at, f.files[i].From}, true
+		if to := min(f.files[i].From, within.To); to > at {
+			gaps = append(gaps, Span{at, to})
 		}
 		at = max(at, f.files[i].To)
 	}
-	return Span{}, false
+	return gaps
 }
 
 // Export writes what this node has of a range, for Import.

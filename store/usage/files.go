@@ -65,6 +65,8 @@ type Files struct {
 	// more.
 	pending []byte
 	lost    error
+	// unwritten is the first entry whose batch is pending or was lost; 0 if there is none.
+	unwritten uint64
 }
 
 // Open opens the files in dir, and makes dir if necessary. It cuts off what a crash has left of an
@@ -214,7 +216,7 @@ func (f *Files) Add(b Batch) {
 	if f.first == 0 {
 		f.first = b.At
 	}
-	f.pending = f.enc.batch(f.pending, &b)
+	f.pending, f.unwritten = f.enc.batch(f.pending, &b), cmp.Or(f.unwritten, b.Index)
 	if err := f.write(); err != nil && len(f.pending) > mostPending {
 		f.lost = fmt.Errorf("the disk has refused too many of them, and the log gives them again after a restart: %w", err)
 		f.logger.Error("usage records are not written any more; free space and restart the node", "directory", f.dir, "error", err)
@@ -232,7 +234,7 @@ func (f *Files) write() error {
 		return err
 	}
 	f.size += int64(len(f.pending))
-	f.pending = f.pending[:0]
+	f.pending, f.unwritten = f.pending[:0], 0
 	return nil
 }
 

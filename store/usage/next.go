@@ -2,7 +2,6 @@ package usage
 
 import (
 	"errors"
-	"math"
 	"time"
 
 	"github.com/tollgate/tollgate/store/quota"
@@ -25,10 +24,17 @@ func (p *place) isFor(one *file, span Span) bool {
 var errEnough = errors.New("enough records")
 
 // Next returns up to n records that follow a record, in the order of the log. Index 0 is before all records.
-// Records of other clusters are left out.
+// Records of other clusters are left out. Next stops at the first gap, because a receiver that confirmed a later
+// record would never get the records that are copied into the gap.
 func (f *Files) Next(index uint64, part, n int, people People) (list []Record, err error) {
+	f.mu.Lock()
+	span := Span{max(index, 1) - 1, f.newest().To} // a gap that opens from now on comes after this span
+	f.mu.Unlock()
+	if gaps := f.Gaps(span); len(gaps) > 0 {
+		span.To = gaps[0].From
+	}
 	first := true
-	err = f.batches(Span{max(index, 1) - 1, math.MaxUint64}, time.Time{}, false, func(b *Batch) error {
+	err = f.batches(span, time.Time{}, false, func(b *Batch) error {
 		if first {
 			first = false
 			f.mu.Lock()

@@ -16,6 +16,9 @@ import (
 func (f *Files) batches(span Span, since time.Time, onlyFormer bool, visit func(*Batch) error, covered func(Span) error) error {
 	f.mu.Lock()
 	files, size, next := slices.Clone(f.files), f.size, f.next
+	if f.unwritten != 0 {
+		files[len(files)-1].To = f.unwritten - 1
+	}
 	f.mu.Unlock()
 	for i := range files {
 		one := &files[i]

@@ -1,0 +1,40 @@
+package cluster_test
+
+import (
+	"testing"
+
+	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/usage"
+)
+
+// TestCopyUsageSkipsUnfillableGap checks that a gap which only a stopped member might fill does not keep a node
+// from filling later gaps, and that the node does not give up on that gap while the member may return.
+func TestCopyUsageSkipsUnfillableGap(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Raised()
+	c.Nodes[2].Stop()
+	const far = 1 << 30 // beyond the real log
+	has, lacks := c.Nodes[0].Store().Usage(), c.Nodes[1].Store().Usage()
+	for _, files := range []*usage.Files{has, lacks} {
+		if err := files.Restored(far); err != nil {
+			t.Fatal(err)
+		}
+		files.Add(usage.Batch{Index: far + 1})
+	}
+	has.Add(usage.Batch{Index: far + 2, At: 1, Records: []quota.Record{{Source: quota.Source{Domain: "d"}, Units: 7}}})
+	if err := lacks.Restored(far + 2); err != nil {
+		t.Fatal(err)
+	}
+	nodetest.Eventually(t, "the later gap is filled", func() bool {
+		if err := c.Nodes[1].Cluster().CopyUsage(t.Context()); err == nil {
+			t.Fatal("copying succeeded although a member is down")
+		}
+		list, err := c.Nodes[1].Store().UsageSum(usage.Query{Domain: "d"}, usage.GroupNone, nil)
+		return err == nil && len(list.Groups) == 1 && list.Groups[0].Units == 7
+	})
+	if gap, ok := lacks.Missing(); !ok || gap.To != far {
+		t.Errorf("the first gap is %v, %v; want it to end at %d", gap, ok, far)
+	}
+}
