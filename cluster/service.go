@@ -121,6 +121,9 @@ func (s *service) serve(r *clusterpb.RelayRequest) (quota.Result, error) {
 }
 
 func (s *service) Report(ctx context.Context, r *clusterpb.ReportRequest) (*clusterpb.ReportResponse, error) {
+	if keys := r.GetRecall(); len(keys) > 0 {
+		s.c.ledger.Recall(ctx, keys...)
+	}
 	s.c.ledger.ReportSpent(ctx, r.GetDomain())
 	return &clusterpb.ReportResponse{}, nil
 }

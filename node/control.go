@@ -339,7 +339,7 @@ func (c control) MoveConsumers(ctx context.Context, domain, product string) (mov
 	if late = c.n.cluster.AwaitServed(ctx, index); late != nil {
 		return moved, late, nil
 	}
-	c.n.cluster.Settle(ctx, domain)
+	c.n.cluster.RecallLeases(ctx, domain, product)
 	index, err = change(catalog.Carry(domain, product))
 	if err == nil {
 		c.n.cluster.AwaitServed(ctx, index)

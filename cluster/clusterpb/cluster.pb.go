@@ -638,7 +638,10 @@ func (x *AnswerRegionResponse) GetAnswer() []byte {
 type ReportRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// domain is the key.
-	Domain        string `protobuf:"bytes,1,opt,name=domain,proto3" json:"domain,omitempty"`
+	Domain string `protobuf:"bytes,1,opt,name=domain,proto3" json:"domain,omitempty"`
+	// recall lists APIs and products. The node first returns its leases for their
+	// per-consumer limits.
+	Recall        []string `protobuf:"bytes,2,rep,name=recall,proto3" json:"recall,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -678,6 +681,13 @@ func (x *ReportRequest) GetDomain() string {
 		return x.Domain
 	}
 	return ""
+}
+
+func (x *ReportRequest) GetRecall() []string {
+	if x != nil {
+		return x.Recall
+	}
+	return nil
 }
 
 type ReportResponse struct {
@@ -2172,9 +2182,10 @@ const file_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\fR\amessage\".\n" +
 	"\x14AnswerRegionResponse\x12\x16\n" +
-	"\x06answer\x18\x01 \x01(\fR\x06answer\"'\n" +
+	"\x06answer\x18\x01 \x01(\fR\x06answer\"?\n" +
 	"\rReportRequest\x12\x16\n" +
-	"\x06domain\x18\x01 \x01(\tR\x06domain\"\x10\n" +
+	"\x06domain\x18\x01 \x01(\tR\x06domain\x12\x16\n" +
+	"\x06recall\x18\x02 \x03(\tR\x06recall\"\x10\n" +
 	"\x0eReportResponse\"=\n" +
 	"\rDigestRequest\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x16\n" +

@@ -82,7 +82,10 @@ func (a *applier) apply(fl *inFlight, res quota.Result, err error) {
 // granted applies one grant.
 func (a *applier) granted(lc *localCounter, g quota.Grant, now int64, sent instant) {
 	lc.learn(g.Phase, span{g.Window, now + g.EndsIn, g.Max})
-	current := lc.lease.Load() // nil if the report returned the lease
+	current := lc.lease.Load()                           // nil if the report returned the lease
+	if g.Units > 0 && a.recalled.has(lc.id, sent.mono) { // the recall came while the frame was in flight
+		a.markLocked(lc, 0)
+	}
 	switch {
 	case lc.next != nil && lc.next.window == g.Window: // the window has turned while the report was under way
 	case g.Units == 0:
@@ -138,6 +141,7 @@ func (a *applier) answer(fl *inFlight, i int, d quota.Decision) (again []*call) 
 		case left > 0:
 			left--
 			a.decides(c)
+			a.ledger.fillReceipt(c.receipt, c.class, c.targets, c.paid, c.missing, d.Taken)
 			v := quota.Verdict{Admitted: true}
 			if c.reserve {
 				v.Reservation = a.ledger.reserved(c.targets, c.paid, c.missing, c.units, d.Taken)

@@ -20,6 +20,8 @@ type call struct {
 	paid    []*lease
 	units   uint32
 	reserve bool
+	// receipt belongs to the caller, so the ledger may fill it only after it has set callDecided.
+	receipt *quota.Receipt
 	// relayed has a bit for each of missing that the leader is asked for. relays is how often the log
 	// has sent the call back to the leader.
 	relayed uint64
@@ -224,6 +226,9 @@ func (l *Ledger) shadow(cl *class, c *quota.Call, v *quota.Verdict) {
 		if ends := a.usedUpFor(l, at, a.limit); ends > 0 {
 			v.Shadowed = true
 		}
+	}
+	if v.Admitted {
+		l.fillShadows(c.Receipt, cl.shadows, targets)
 	}
 	if v.Admitted && c.Reserve {
 		l.shadowLater(targets, c, v)

@@ -19,6 +19,8 @@ type class struct {
 	joined atomic.Pointer[map[string]joint]
 	// common has a bit for each of rules of which only the leader leases units.
 	common uint64
+	// recorded has a bit for each of rules whose windows are recorded.
+	recorded uint64
 	// askAgain marks a class with undecided calls while putBehind sorts the waiting calls.
 	// It is protected by the ledger's lock.
 	askAgain bool
@@ -111,6 +113,9 @@ func (cl *class) finish() {
 	for i, r := range cl.rules {
 		if r.isCommon {
 			cl.common |= 1 << i
+		}
+		if r.IsRecorded() {
+			cl.recorded |= 1 << i
 		}
 	}
 	if slices.ContainsFunc(cl.rules, func(r *rule) bool { return r.total == nil }) {

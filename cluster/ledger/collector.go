@@ -39,7 +39,7 @@ func (c *collector) collect(fl *inFlight) bool {
 	size = c.collectCharges(fl, size)
 	f := &fl.frame
 	others := len(f.Takes) + len(f.Signatures) + len(f.Reports) + len(f.Returns) + len(f.Settles) + len(f.Charges)
-	if c.collectCorrections(fl, size, others > 0); others+len(f.Corrections) == 0 {
+	if c.collectCorrections(fl, size, others > 0); others+len(f.Reports)+len(f.Corrections) == 0 {
 		return false
 	}
 	c.seq++
@@ -281,6 +281,12 @@ func (c *collector) collectReports(fl *inFlight, size int) int {
 func (c *collector) report(lc *localCounter, at instant) (rep quota.Report, ok bool) {
 	le := lc.lease.Load()
 	rep.Counter = lc.id
+	if c.recalled.has(lc.id, at.mono) {
+		lc.returnLease, lc.want = true, 0
+		if le != nil {
+			c.recalled.frame = c.seq + 1
+		}
+	}
 	switch {
 	case le == nil:
 		if c.mayLease(lc, at) && lc.next == nil {

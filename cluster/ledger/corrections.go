@@ -17,8 +17,10 @@ const correctionPause = int64(time.Second)
 type corrections struct {
 	list []quota.Correction
 	at   map[counterSerial]int // index in list
-	// due is when a frame is sent for them alone, in mono ns; 0 if no frame was made since they came.
+	// due is when a frame is sent for them alone, in mono ns; 0 if that is not planned yet.
 	due int64
+	// voided has the leased counters of the requests that Void has corrected.
+	voided []*localCounter
 }
 
 // counterSerial names a window of a counter. Serial 0 is the running window.
@@ -43,6 +45,13 @@ func (cs *corrections) add(id quota.ID, window, served, waits int64) {
 	}
 	cs.at[key] = len(cs.list)
 	cs.list = append(cs.list, quota.Correction{Counter: id, Window: window, Served: served, Waits: waits})
+}
+
+// sendBy makes sure that the corrections are sent at that time at the latest, in mono ns.
+func (cs *corrections) sendBy(at int64) {
+	if cs.due == 0 || at < cs.due {
+		cs.due = at
+	}
 }
 
 // unserve notes that a refused call has used units of a lease. The caller holds the lock.
@@ -112,6 +121,7 @@ func (c *collector) collectCorrections(fl *inFlight, size int, others bool) {
 	if !others && !c.closing && fl.sent.mono < cs.due {
 		return
 	}
+	size = c.reportVoided(fl, size)
 	left := cs.list[:0]
 	for _, one := range cs.list {
 		switch {

@@ -37,6 +37,7 @@ func (l *Ledger) begin(cl *class, c *quota.Call, core int) (quota.Verdict, *call
 	paid, missing := l.spend(targets, units, c.Reserve, core, few[:0])
 	if missing == 0 {
 		l.metrics.local.add(core)
+		l.fillReceipt(c.Receipt, cl, targets, paid, 0, nil)
 		v := quota.Verdict{Admitted: true}
 		if c.Reserve {
 			v.Reservation = l.reserved(targets, paid, 0, units, nil)
@@ -45,6 +46,7 @@ func (l *Ledger) begin(cl *class, c *quota.Call, core int) (quota.Verdict, *call
 	}
 	w := calls.Get().(*call)
 	w.class, w.missing, w.units, w.reserve, w.relayed, w.relays = cl, missing, units, c.Reserve, 0, 0
+	w.receipt = c.Receipt
 	w.targets = append(w.targets[:0], targets...)
 	w.paid = append(w.paid[:0], paid...)
 	w.state.Store(callWaiting)

@@ -42,6 +42,8 @@ type localCounter struct {
 	// marked: the next frame reports on the counter. deferred: a report can wait for a
 	// renewal tick. asking: the frame in flight has a report.
 	marked, deferred, asking bool
+	// voided is set while the counter is in corrections.voided.
+	voided bool
 	// asked is when a frame last asked the log to decide calls of this counter, in mono ns.
 	asked int64
 	// want is the least number of units that the next report asks for.

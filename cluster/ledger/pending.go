@@ -35,6 +35,7 @@ type pending struct {
 	settles    []quota.Settle
 	signatures []*signatureUse
 	corrected  corrections
+	recalled   recall
 
 	// relay asks the leader's ledger. served is what this node has decided for others while it
 	// leads.

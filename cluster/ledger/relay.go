@@ -180,6 +180,7 @@ func (l *Ledger) decided(c *call) {
 	}
 	if c.state.CompareAndSwap(callWaiting, callDecided) {
 		l.decides(c)
+		l.fillReceipt(c.receipt, c.class, c.targets, c.paid, 0, nil)
 		c.answer <- answer{verdict: quota.Verdict{Admitted: true}, relayed: true}
 	} else {
 		l.refund(c)

@@ -58,6 +58,7 @@ type windowLog struct {
 	limit     uint64 // the largest maximum while it ran
 	least     uint64 // the smallest maximum while it ran
 	admitted  uint64
+	rejected  uint64 // units of admitted calls that the gateway rejected afterwards
 	returned  uint64 // units of admitted calls that clients have given back
 	charged   uint64 // calls that another counter refused
 	either    uint64 // refused calls of which this counter may have counted some: see applied
@@ -212,6 +213,7 @@ func (c *checker) charged(n *simNode, a target) {
 // collected notes which window counts the units that a node owed before its next frame: that of
 // its lease, or the one that runs when the log gets the frame.
 func (c *checker) collected(n *simNode) {
+	c.w.rejections.collected(n)
 	for lc, owed := range n.owes {
 		n.owes[lc] = lc.owed.Load()
 		paid, window := owed-n.owes[lc], int64(0)
@@ -308,6 +310,7 @@ func (c *checker) applied(s *quota.State, f *quota.Frame, res quota.Result) {
 	if res.Stale {
 		return
 	}
+	c.w.rejections.applied(f)
 	for _, r := range readingsOf(s) {
 		if r.Fixed && r.WindowEnds%(r.Seconds()*1000) != 0 {
 			c.fail("a fixed window ends at %d", r.WindowEnds)
@@ -490,6 +493,7 @@ func (c *checker) answered(n *simNode, f simFrame, res quota.Result) {
 					c.decided[processOf(n.id, n.incarnation)]++
 					c.admitted(rec)
 					c.w.giveBack(n, rec.call, rec)
+					c.w.mayReject(n, rec, rec.cost)
 				case a.verdict.Admitted:
 					for j, item := range n.inFlight.frame.Takes[i].Items {
 						rec.units = append(rec.units, counterWindow{item.ID.Rule, res.Decisions[i].Taken[j].Window})

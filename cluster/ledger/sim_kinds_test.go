@@ -34,7 +34,7 @@ type simKinds struct {
 // drawKinds chooses the calls and windows of a schedule, and its version. Version First has
 // only plain calls.
 func (w *world) drawKinds() {
-	w.version = quota.Fourth
+	w.version = w.recentVersion()
 	if w.chance(8) {
 		w.version = quota.Third
 	}
@@ -46,7 +46,7 @@ func (w *world) drawKinds() {
 		w.sell()
 		return
 	}
-	if w.broken == intact && w.seed%20 == 10 {
+	if w.broken == sourceChangedMoved || w.broken == intact && w.seed%20 == 10 {
 		w.moveConsumers()
 		return
 	}
@@ -103,6 +103,14 @@ func (w *world) drawKinds() {
 	}
 }
 
+// recentVersion returns the latest version, or the one before it for one seed in seven.
+func (w *world) recentVersion() quota.Version {
+	if w.seed%7 == 0 {
+		return quota.Fourth
+	}
+	return quota.Fifth
+}
+
 // payHalf makes the calls of an endpoint pay from a lease and wait for a counter that the callers
 // share, which is never leased. The windows of the other counter are short, and some nodes have
 // few calls, so that a unit that returns to a lease stays there for a while.
@@ -157,7 +165,7 @@ func (w *world) request() []*quota.Call {
 
 // draw returns a random call of an endpoint.
 func (w *world) draw(endpoint string) *quota.Call {
-	c := &quota.Call{Domain: "d", Endpoint: endpoint, Units: 1}
+	c := &quota.Call{Domain: "d", Endpoint: endpoint, Units: 1, Receipt: new(quota.Receipt)}
 	if w.kinds.callers > 0 {
 		who := simCaller{name: fmt.Sprint("c", w.rng.IntN(w.kinds.callers))}
 		if w.chance(4) {
@@ -176,9 +184,10 @@ func (w *world) draw(endpoint string) *quota.Call {
 }
 
 // settle settles the reserved units of a call after a while, unless its node crashes
-// before.
+// before. The gateway may then reject the call.
 func (w *world) settle(n *simNode, r quota.Reservation, rec *simCall) {
 	if r == nil {
+		w.mayReject(n, rec, rec.cost)
 		return
 	}
 	w.on(n, w.between(0.1, 60), func() {
@@ -187,6 +196,7 @@ func (w *world) settle(n *simNode, r quota.Reservation, rec *simCall) {
 			w.check.log(k).admitted -= rec.cost - units
 		}
 		r.Settle(units)
+		w.mayReject(n, rec, units)
 		w.on(n, 0, n.step)
 	})
 }

@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/tollgate/tollgate/store/quota"
 )
@@ -16,6 +17,10 @@ type simMoves struct {
 	// at is the length of the log with which nodes know the consumers as those of the product; 0
 	// before the move.
 	at int
+	// recalledAt is when the nodes were asked to return their leases, real ns; 0 before. recalled has the
+	// processes that got this request.
+	recalledAt int64
+	recalled   map[string]bool
 	// carriedAt is when the use was carried over, real ns; 0 before.
 	carriedAt int64
 	// calls counts the admitted calls of each consumer. carried is what counted on the product's
@@ -27,17 +32,18 @@ type simMoves struct {
 }
 
 func (w *world) moveConsumers() {
-	w.version = quota.Fourth
+	w.version = w.recentVersion()
 	w.kinds = simKinds{products: true, callers: 1 + w.rng.IntN(12), forgetful: w.chance(2)}
 	byConsumer := quota.Condition{Max: 100_000, ResetSeconds: longSeconds, AfterAuth: true, By: quota.ByConsumer, MaxCallers: 100}
 	ofProduct := byConsumer
 	ofProduct.Max, ofProduct.ResetSeconds = uint64(100+w.rng.IntN(1500)), productSeconds
 	w.limits = []quota.Condition{byConsumer, ofProduct}
-	w.moves = simMoves{on: true, calls: map[string]uint64{}, carried: map[string]uint64{}, most: ofProduct.Max}
+	w.moves = simMoves{on: true, calls: map[string]uint64{}, carried: map[string]uint64{}, recalled: map[string]bool{}, most: ofProduct.Max}
 	w.after(w.between(100, 900), w.move)
 }
 
-// move moves the consumers, and carries their use over when all nodes know that.
+// move moves the consumers, and carries their use over when all nodes know that and have returned their
+// leases, or have failed to do so in time.
 func (w *world) move() {
 	m := &w.moves
 	switch {
@@ -45,7 +51,12 @@ func (w *world) move() {
 	case m.at == 0:
 		w.commit(simEntry{term: w.term, stamp: w.stamp()})
 		m.at = len(w.log)
-	case w.allKnow(m.at):
+	case m.recalledAt == 0:
+		if w.allKnow(m.at) {
+			w.recall()
+		}
+	case w.allReturned() || w.now > m.recalledAt+300*ms:
+		w.check.returnedLeases()
 		for id, own := range w.check.own { // other windows follow, as after a reset
 			own.reset = true
 			w.check.own[id] = own
@@ -70,6 +81,48 @@ func (w *world) allKnow(index int) bool {
 		}
 	}
 	return true
+}
+
+// recall asks all nodes to return their leases. The requests can be lost or delayed.
+func (w *world) recall() {
+	w.moves.recalledAt = w.now
+	for _, n := range w.nodes {
+		w.deliver(w.leader, n, func() {
+			n.ledger.mu.Lock()
+			n.ledger.recallLocked(simOwners[:])
+			n.ledger.mu.Unlock()
+			w.moves.recalled[processOf(n.id, n.incarnation)] = true
+			n.step()
+		})
+	}
+}
+
+// hasReturned reports whether Recall has returned at a node.
+func (w *world) hasReturned(n *simNode) bool {
+	return n.up && w.moves.recalled[processOf(n.id, n.incarnation)] && !n.ledger.returnsLeases()
+}
+
+func (w *world) allReturned() bool {
+	return !slices.ContainsFunc(w.nodes, func(n *simNode) bool { return !w.hasReturned(n) })
+}
+
+// returnedLeases checks that a move loses no units at a node that has confirmed the recall. Only the leases of
+// a crashed process remain, and count as used.
+func (c *checker) returnedLeases() {
+	for _, n := range c.w.nodes {
+		if n.incarnation > 1 || !c.w.hasReturned(n) || n.mono() >= n.ledger.recalled.until {
+			continue
+		}
+		for i := range c.w.kinds.callers {
+			for _, owner := range simOwners {
+				for _, r := range c.w.truth.Callers(owner, 0, func(quota.By) []byte { return fmt.Append(nil, "c", i) }) {
+					if slices.ContainsFunc(r.Holders, func(h quota.Holding) bool { return h.Node == n.id }) {
+						c.fail("move: %s has confirmed the recall, but consumer c%d has leases in %s: %v", n.id, i, owner, r.Holders)
+					}
+				}
+			}
+		}
+	}
 }
 
 // carry applies the entry that carries the use over.

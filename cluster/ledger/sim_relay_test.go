@@ -105,6 +105,7 @@ func (c *checker) byLeader(n *simNode, call *call) bool {
 		rec.paidBy(call)
 		c.admitted(rec)
 		c.w.giveBack(n, rec.call, rec)
+		c.w.mayReject(n, rec, rec.cost)
 		return true
 	default:
 		return false

@@ -41,6 +41,8 @@ const (
 	sourceChangedHalfPaid mutation = "the source is changed, and calls give up half paid"
 	// The same, for a rule that matters to consumers of products.
 	sourceChangedSold mutation = "the source is changed, and consumers of a product call"
+	// The same, for a rule that matters when consumers move to a product.
+	sourceChangedMoved mutation = "the source is changed, and consumers move to a product"
 )
 
 // world is one schedule.
@@ -81,9 +83,10 @@ type world struct {
 	// records has what truth has recorded with each entry.
 	records [][]quota.Record
 	// calm: there are no more faults.
-	calm  bool
-	check checker
-	moves simMoves
+	calm       bool
+	check      checker
+	moves      simMoves
+	rejections simRejections
 	// region is set if the world is one of several regions.
 	region *simRegion
 }
@@ -165,6 +168,7 @@ func newWorld(seed uint64, broken mutation) *world {
 		w.patience = 0.5 + 4*w.rng.Float64()
 	}
 	w.drawKinds()
+	w.drawRejections()
 	if w.relays = w.version >= quota.Fourth && !w.chance(4); w.relays && !w.moves.on && w.chance(2) {
 		w.leaseForAll()
 	}

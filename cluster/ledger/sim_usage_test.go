@@ -93,7 +93,8 @@ func (c *checker) sameRecords(node string, entry int, got []quota.Record) {
 }
 
 // bill is what was recorded and what was served, of one window or of all windows of a counter.
-type bill struct{ units, lost, served int64 }
+// uncorrected is the units of rejected calls whose corrections were lost in a crash.
+type bill struct{ units, lost, served, uncorrected int64 }
 
 // bills compares the records with the calls that were served.
 func (c *checker) bills() {
@@ -132,7 +133,16 @@ func (c *checker) bills() {
 	for k, wl := range c.windows {
 		if recorded[k.counter] {
 			one, all := of(k)
-			one.served, all.served = one.served+int64(wl.admitted), all.served+int64(wl.admitted)
+			served := int64(wl.admitted - wl.rejected)
+			one.served, all.served = one.served+served, all.served+served
+		}
+	}
+	for process, list := range c.w.rejections.unlogged {
+		for _, r := range list {
+			if c.isLost(process) && recorded[r.counter] {
+				one, all := of(r.counterWindow)
+				one.uncorrected, all.uncorrected = one.uncorrected+int64(r.units), all.uncorrected+int64(r.units)
+			}
 		}
 	}
 	unanswered := int64(0) // units of calls whose process ended before their answer
@@ -165,7 +175,9 @@ func (c *checker) agrees(what string, b *bill, unanswered int64) {
 	switch {
 	case c.crashes == 0 && (b.units != b.served || b.lost != 0):
 		c.fail("records: %s has %d units and %d lost ones, %d were served, and no node was lost", what, b.units, b.lost, b.served)
-	case b.units > b.served+unanswered:
+	case b.units < 0 && len(c.w.limits) == 1 && !c.w.forAll: // the node that rejects a call also reports its units
+		c.fail("records: %s has %d units", what, b.units)
+	case b.units > b.served+unanswered+b.uncorrected:
 		c.fail("records: %s has %d units, %d were served, and %d calls got no answer", what, b.units, b.served, unanswered)
 	case b.served > b.units+b.lost:
 		c.fail("records: %s has %d units and %d lost ones, %d were served", what, b.units, b.lost, b.served)

@@ -64,6 +64,8 @@ func TestSimulationCanFail(t *testing.T) {
 				with = sourceChangedHalfPaid
 			case bothOwners:
 				with = sourceChangedSold
+			case recallReturns, recallPauses, recallInFlight:
+				with = sourceChangedMoved
 			}
 			out := simulateChanged(t, changes, with, max(showsAt[mutation(name)], 1))
 			broke := regexp.MustCompile(`seed \d+: .*`).FindString(out)
@@ -83,6 +85,13 @@ const reportedUnits = "a unit that was reported as spent returns to its lease"
 
 // bothOwners is a rule that matters only to the consumers of products.
 const bothOwners = "a call counts on the conditions of its product"
+
+// These rules matter only when consumers move to a product.
+const (
+	recallReturns  = "a recall leaves idle leases with the node"
+	recallPauses   = "a node takes new leases right after a recall"
+	recallInFlight = "a recall misses a grant that is in flight"
+)
 
 // sourceChanges has several changes where two rules keep the same promise.
 var sourceChanges = map[string][]sourceChange{
@@ -199,6 +208,41 @@ var sourceChanges = map[string][]sourceChange{
 		file:    "corrections.go",
 		is:      "if le.recorded && units > 0 {",
 		becomes: "if false {",
+	}},
+	"a rejected request stays in the usage record": {{
+		file:    "receipt.go",
+		is:      "l.corrected.add(item.Counter, item.Window, -int64(units), 0)",
+		becomes: "",
+	}},
+	"a rejected request is corrected in the running window": {{
+		file:    "receipt.go",
+		is:      "l.corrected.add(item.Counter, item.Window,",
+		becomes: "l.corrected.add(item.Counter, 0,",
+	}},
+	"a request that the log admits gets no receipt": {{
+		file:    "applier.go",
+		is:      "a.ledger.fillReceipt(c.receipt,",
+		becomes: "a.ledger.fillReceipt(nil,",
+	}},
+	"a correction is sent before the report of its units": {{
+		file:    "corrections.go",
+		is:      "size = c.reportVoided(fl, size)",
+		becomes: "",
+	}},
+	recallReturns: {{
+		file:    "recall.go",
+		is:      "l.markLocked(v.localCounter, 0)",
+		becomes: "",
+	}},
+	recallPauses: {{
+		file:    "collector.go",
+		is:      "lc.returnLease, lc.want = true, 0",
+		becomes: "lc.returnLease = true",
+	}},
+	recallInFlight: {{
+		file:    "applier.go",
+		is:      "if g.Units > 0 && a.recalled.has(",
+		becomes: "if false && a.recalled.has(",
 	}},
 	"a call counts as served before its decision": {{
 		file:    "corrections.go",

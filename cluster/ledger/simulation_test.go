@@ -21,7 +21,7 @@ func TestSimulation(t *testing.T) {
 	if testing.Short() {
 		*simSeeds = min(*simSeeds, 200)
 	}
-	var admitted, refused, raised, relays, recorded int
+	var admitted, refused, raised, relays, recorded, rejected int
 	for seed := *simFrom; seed < *simFrom+*simSeeds; seed++ {
 		w := newWorld(seed, mutation(*simBroken))
 		w.run(w.length())
@@ -29,11 +29,12 @@ func TestSimulation(t *testing.T) {
 		refused += w.check.refusedCalls
 		raised += w.check.raised
 		relays += w.check.relays
+		rejected += w.rejections.count
 		recorded += w.check.recorded
 		if len(w.check.failed) > 0 {
 			t.Fatalf("seed %d: %s\n%d more; to replay: go test ./cluster/ledger -run 'TestSimulation$' -seed %d -seeds 1",
 				seed, w.check.failed[0], len(w.check.failed)-1, seed)
 		}
 	}
-	t.Logf("%d schedules, %d calls admitted, %d of them by the leader's leases, %d refused, %d windows raised, %d units recorded", *simSeeds, admitted, relays, refused, raised, recorded)
+	t.Logf("%d schedules, %d calls admitted, %d of them by the leader's leases, %d refused, %d rejected later, %d windows raised, %d units recorded", *simSeeds, admitted, relays, refused, rejected, raised, recorded)
 }

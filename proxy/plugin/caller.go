@@ -15,6 +15,9 @@ type accounting struct {
 	// for the RateLimit headers.
 	reserved  []quota.Reservation
 	standings []quota.Standing
+	// receipt lists the usage records that count the call, with billed units each.
+	receipt quota.Receipt
+	billed  int64
 	// caller, consumer, policies and limits are buffers: for the value that identifies the caller
 	// to a quota, for the headers about the consumer, and for the headers RateLimit-Policy and
 	// RateLimit.
@@ -42,7 +45,7 @@ func (n *accounting) release() {
 		return
 	}
 	*n = accounting{
-		reserved: n.reserved[:0], standings: n.standings[:0],
+		reserved: n.reserved[:0], standings: n.standings[:0], receipt: quota.Receipt{Items: n.receipt.Items[:0]},
 		caller: n.caller[:0], consumer: n.consumer[:0], policies: n.policies[:0], limits: n.limits[:0],
 		forwarded: n.forwarded[:0], copied: n.copied[:0], cookies: n.cookies[:0],
 	}

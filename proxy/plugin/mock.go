@@ -38,6 +38,9 @@ func newMock(r *catalog.Response) *mock {
 }
 
 func (m *mock) Serve(c *Call) (answered bool, err error) {
+	if c.accounts != nil {
+		c.accounts.bill.reached = true
+	}
 	c.Answer.Make(m.status, m.body)
 	for _, h := range m.headers {
 		c.Answer.Add(h[0], h[1])

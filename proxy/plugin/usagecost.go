@@ -68,8 +68,8 @@ type bill struct {
 	// weight of the requested model; 0 means that no weight applies.
 	units int64
 	model usage.Weight
-	// metered is true if the response reports the cost. reached is true if a backend may have
-	// started to work on the call.
+	// metered is true if the response reports the cost. reached is true if the call was served: a backend
+	// may have started to work on it, or a mock answered it.
 	metered, reached bool
 	// reserved is the number of units that the call has reserved.
 	reserved int64
@@ -219,16 +219,21 @@ func (u *usageCost) settle(c *Call) {
 	c.SettleUnits(c.Units)
 }
 
-// Conclude settles a call that no response has settled. It must run before the call is logged.
-// The call costs nothing if no backend has worked on it.
+// Conclude settles a call that no response has settled, and removes a call that was not served from
+// the usage records. Such a call still counts against the limits, unless its response was to report
+// the cost. Conclude must run before the call is logged.
 func (c *Call) Conclude() {
-	if c.accounts == nil || !c.accounts.bill.metered {
+	n := c.accounts
+	if n == nil {
 		return
 	}
-	if !c.accounts.bill.reached {
+	if n.bill.metered && !n.bill.reached {
 		c.Units = 0
 	}
 	c.SettleUnits(c.Units)
+	if !n.bill.reached {
+		n.receipt.Void(uint64(n.billed))
+	}
 }
 
 // Reserved returns how many units a call has reserved if its response reports the cost, otherwise

@@ -105,7 +105,7 @@ func (q *usageQuota) Serve(c *Call) (answered bool, err error) {
 	}
 	n := c.accounting()
 	n.call = q.call
-	n.call.Caller = c
+	n.call.Caller, n.call.Receipt = c, &n.receipt
 	if byProduct {
 		n.call.Product, n.call.ProductCaller = c.product.Key, (*productCaller)(c)
 	}
@@ -129,7 +129,7 @@ func (q *usageQuota) Serve(c *Call) (answered bool, err error) {
 		return false, envelope.QuotaUndecided
 	}
 	c.Units = int64(n.call.Cost())
-	n.bill.reserved = c.Units
+	n.bill.reserved, n.billed = c.Units, c.Units
 	if !v.Admitted {
 		c.refund(v.ByCaller)
 		c.RetryAfter = wholeSeconds(v.RetryAfter)
@@ -167,6 +167,7 @@ func (c *Call) refund(byCaller bool) {
 	}
 	for _, r := range n.reserved {
 		r.Refund(byCaller)
+		n.receipt.Clear() // a refund already corrects the usage records
 	}
 	n.reserved = n.reserved[:0]
 }
@@ -182,7 +183,7 @@ func (c *Call) SettleUnits(units int64) {
 	for _, r := range c.accounts.reserved {
 		r.Settle(uint64(units))
 	}
-	c.accounts.reserved = c.accounts.reserved[:0]
+	c.accounts.reserved, c.accounts.billed = c.accounts.reserved[:0], units
 }
 
 // wholeSeconds rounds up, so that a client that waits this long finds a new window.

@@ -15,6 +15,8 @@ type Call struct {
 	Units uint32
 	// Reserve reserves the units of an admitted call until they are settled.
 	Reserve bool
+	// Receipt, if it is not nil, gets the recorded windows that count the call if it is admitted.
+	Receipt *Receipt
 	// Caller identifies the caller. Only conditions with By use it, and only until the
 	// decision returns.
 	Caller Caller

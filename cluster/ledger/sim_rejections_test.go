@@ -1,0 +1,73 @@
+package ledger
+
+import (
+	"math/rand/v2"
+
+	"github.com/tollgate/tollgate/store/quota"
+)
+
+// In some schedules, the gateway rejects requests after the quotas have admitted them, as VALIDATE and
+// CONCURRENCY do. Such requests count against the limits, but must not appear in the usage records.
+
+// simRejections is the state of these rejections in one schedule.
+type simRejections struct {
+	// rng is nil if nothing is rejected. It is separate so that it does not shift the schedule's other choices.
+	rng *rand.Rand
+	// oneIn is the inverse of the share of rejected requests.
+	oneIn int
+	// unlogged has the rejections whose corrections are not in the log yet, per process.
+	unlogged map[string][]simRejection
+	count    int
+}
+
+// simRejection is one rejected request in one window.
+type simRejection struct {
+	counterWindow
+	units uint64
+	// seq is the frame that has the correction, or 0 before that frame is built.
+	seq uint64
+}
+
+// drawRejections enables rejections in a third of the schedules.
+func (w *world) drawRejections() {
+	if last := w.seed % 10; last == 1 || last == 2 || last == 8 || w.seed%40 == 0 {
+		rng := rand.New(rand.NewPCG(w.seed, 2))
+		w.rejections = simRejections{rng: rng, oneIn: 1 + rng.IntN(8), unlogged: map[string][]simRejection{}}
+	}
+}
+
+// mayReject rejects some admitted requests, at once or after a wait. units is the request's final cost.
+func (w *world) mayReject(n *simNode, rec *simCall, units uint64) {
+	r := &w.rejections
+	if r.rng == nil || r.rng.IntN(r.oneIn) != 0 {
+		return
+	}
+	w.on(n, r.rng.Int64N(2)*r.rng.Int64N(60*ms), func() {
+		r.count++
+		process := processOf(n.id, n.incarnation)
+		for _, k := range rec.units {
+			w.check.log(k).rejected += units
+			r.unlogged[process] = append(r.unlogged[process], simRejection{counterWindow: k, units: units})
+		}
+		rec.call.Receipt.Void(units)
+	})
+}
+
+// collected notes that a node's new frame has all corrections so far, unless the node still holds some back.
+func (r *simRejections) collected(n *simNode) {
+	if len(n.ledger.corrected.list) > 0 {
+		return
+	}
+	list := r.unlogged[processOf(n.id, n.incarnation)]
+	for i := len(list) - 1; i >= 0 && list[i].seq == 0; i-- {
+		list[i].seq = n.inFlight.frame.Seq
+	}
+}
+
+// applied notes that the log has applied a frame.
+func (r *simRejections) applied(f *quota.Frame) {
+	process := processOf(f.Node, f.Incarnation)
+	for list := r.unlogged[process]; len(list) > 0 && list[0].seq != 0 && list[0].seq <= f.Seq; list = list[1:] {
+		r.unlogged[process] = list[1:]
+	}
+}
