@@ -17,6 +17,7 @@ var models = []struct {
 }{
 	{"transfer.pml", [][]string{{"-DRESTORES=2"}, {"-DRESTORES=1", "-DQUESTIONS=1", "-DWINDOWS=2"}}},
 	{"agreement.pml", [][]string{{"-DREGIONS=2", "-DWINDOWS=3"}, {"-DREGIONS=3"}}},
+	{"exhaustion.pml", [][]string{{"-DSHARE=2"}}},
 }
 
 // A model names its rules at its beginning: name, number and what the rule says.
