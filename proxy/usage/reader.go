@@ -130,8 +130,16 @@ func (r *Reader) see(data []byte) {
 // Done reports whether the event has come that says [DONE]: no numbers follow it.
 func (r *Reader) Done() bool { return r.done }
 
-// Number is the last number found at the pointers of index i.
-func (r *Reader) Number(i int) (n Number, ok bool) { return r.scanner.numbers[i], r.scanner.found[i] }
+// Number is the last number found at the pointers of index i, or the sum over the last list if that is larger. The
+// order of the fields therefore does not matter when a response has both a number and a list of its parts.
+func (r *Reader) Number(i int) (n Number, ok bool) {
+	s := &r.scanner
+	return max(s.numbers[i], s.sums[i].total), s.found[i] || s.sums[i].list > 0
+}
+
+// Ambiguous reports whether a backend might read something other than Text, because the field is repeated, is spelled
+// in another case, or has an empty or overlong value.
+func (r *Reader) Ambiguous() bool { return r.scanner.unclear }
 
 // Text is the last text found, empty if there is none. It is good until Start.
 func (r *Reader) Text() []byte { return r.scanner.text.bytes() }

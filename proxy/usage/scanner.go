@@ -1,6 +1,9 @@
 package usage
 
-import "bytes"
+import (
+	"bytes"
+	"strings"
+)
 
 // scanner reads JSON values, one behind the other, whose bytes may be cut anywhere. What is no
 // JSON finds nothing, or something else, and is never an error.
@@ -10,6 +13,13 @@ type scanner struct {
 	numbers [MaxNumbers]Number
 	found   [MaxNumbers]bool
 	text    name
+	// sums are the totals over lists, and lists counts the outermost lists that have been summed.
+	sums  [MaxNumbers]listSum
+	lists uint64
+	// named has a bit for each depth at which a field on the way to the text has appeared. unclear is true if a
+	// backend might read another text than the scanner does.
+	named   uint16
+	unclear bool
 
 	state state
 	// skipped is how deep the scanner is in a value that no pointer leads into.
@@ -24,6 +34,12 @@ type scanner struct {
 	// digits are those of the number that is read.
 	digits [maxDigits]byte
 	length int
+}
+
+// listSum is the total of one number over the items of a list.
+type listSum struct {
+	total Number
+	list  uint64 // the value of scanner.lists; 0 if nothing has been found
 }
 
 type state uint8
@@ -46,6 +62,7 @@ type frame struct {
 	list  bool
 	named bool // in an object: the next string is a name
 	each  bool // a list of whole values
+	sums  bool // this list or one around it is being summed
 }
 
 func (s *scanner) start(spec *Spec) {
@@ -145,15 +162,32 @@ func (s *scanner) read(p []byte) int {
 		switch word := s.word.bytes(); {
 		case s.state == inName:
 			f.value = f.node.child(word)
+			s.noteName(f.node.toText, word)
 		case s.state == inQuoted:
 			s.keep(word)
 		case len(word) > 0:
 			s.text = s.word
+		default: // empty, or too long to compare
+			s.unclear = true
 		}
 		s.state = between
 		return i + 1
 	}
 	return len(p)
+}
+
+// noteName checks whether a field name makes the text ambiguous. Backends differ in which of two fields with the same
+// name they use, and some ignore case.
+func (s *scanner) noteName(toText *node, name []byte) {
+	if toText == nil || !strings.EqualFold(toText.step, string(name)) {
+		return
+	}
+	depth := s.depth
+	if s.frames[1].each {
+		depth--
+	}
+	s.unclear = s.unclear || s.named&(1<<depth) != 0 || toText.step != string(name)
+	s.named |= 1 << depth
 }
 
 // token acts on a byte between the strings and numbers of the values that pointers lead into.
@@ -167,7 +201,7 @@ func (s *scanner) token(c byte) {
 			s.state = inName
 		case f.value != nil && f.value.text:
 			s.state = inText
-		case f.value != nil && f.value.number > 0:
+		case f.value.wantsNumber():
 			s.state = inQuoted
 		default:
 			s.state = inString
@@ -181,7 +215,7 @@ func (s *scanner) token(c byte) {
 	case '}', ']':
 		s.depth = max(0, s.depth-1)
 	default:
-		if !f.named && f.value != nil && f.value.number > 0 && isNumeric(c) {
+		if !f.named && f.value.wantsNumber() && isNumeric(c) {
 			s.state, s.length, s.digits[0] = inNumber, 1, c
 		}
 	}
@@ -195,9 +229,14 @@ func (s *scanner) open(n *node, list bool) {
 		return
 	}
 	each := list && s.depth == 0
+	sums := s.frames[s.depth].sums
+	if n.every != nil && !sums { // a later list replaces an earlier one, as later numbers do
+		sums = true
+		s.lists++
+	}
 	s.depth++
 	f := &s.frames[s.depth]
-	*f = frame{node: n, list: list, named: !list, each: each, index: -1}
+	*f = frame{node: n, list: list, named: !list, each: each, sums: sums, index: -1}
 	if list {
 		f.next()
 	}
@@ -226,9 +265,20 @@ func (s *scanner) endNumber() {
 
 // keep notes a number that is looked for.
 func (s *scanner) keep(text []byte) {
-	if n, ok := parseNumber(text); ok {
-		i := s.frames[s.depth].value.number - 1
+	n, ok := parseNumber(text)
+	if !ok {
+		return
+	}
+	at := s.frames[s.depth].value
+	if i := at.number - 1; i >= 0 && (!s.spec.largest || n.IsWhole() && n >= s.numbers[i]) {
 		s.numbers[i], s.found[i] = n, true
+	}
+	if at.sum > 0 {
+		sum := &s.sums[at.sum-1]
+		if sum.list != s.lists {
+			*sum = listSum{list: s.lists}
+		}
+		sum.total = min(sum.total+n, maxNumber)
 	}
 }
 

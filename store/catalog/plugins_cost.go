@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/tollgate/tollgate/store/pointer"
@@ -24,7 +25,7 @@ var usageCostFields = []Field{
 	{Name: "units", Kind: Number, Required: true, Low: 1, High: quota.MaxUnits, Help: "units for one request, at most the smallest `maxUsageQuota` that applies"},
 	{Name: "settleHeader", Kind: Text, Help: "response header in which the backend reports [the real cost](quotas.md#cost)"},
 	{Name: "settleFrom", Kind: List, Low: 1, High: maxSettlements, Help: "numbers in the response body that are the real cost, together; in place of `settleHeader`", Fields: []Field{
-		{Name: "at", Kind: List, Required: true, Low: 1, High: maxPointers, Help: "JSON Pointers (RFC 6901); the last number found at any of them counts"},
+		{Name: "at", Kind: List, Required: true, Low: 1, High: maxPointers, Help: "JSON Pointers (RFC 6901); the last number found at any of them counts. A `*` in place of an index [sums over a list](budgets.md#what-a-call-costs)"},
 		{Name: "weight", Kind: Fraction, Low: -maxCostWeight, High: maxCostWeight, Default: "1", Help: "units for each; a negative weight subtracts"},
 	}},
 	{Name: "includeUsage", Kind: Boolean, Default: "false", Help: "whether the gateway [asks for the usage of streams](budgets.md#openai-chat-completions) in OpenAI's format if the client does not; needs `settleFrom`. Requests longer than `--body-buffer` stay as they are"},
@@ -145,6 +146,9 @@ func (o *object) pointers(name string, needed bool, most int, seen map[string]bo
 		at := o.p.pointerInto(item)
 		if at != "" && seen[at] {
 			o.p.fail(item, "stands there twice: keep one")
+		}
+		if pointer.Valid(at) && slices.Contains(pointer.Steps(at), "*") { // older releases would not sum the list
+			o.p.needs = max(o.p.needs, 7)
 		}
 		seen[at] = true
 		list = append(list, at)
