@@ -3,39 +3,88 @@ package customers
 import (
 	"fmt"
 	"regexp"
+	"strconv"
 	"strings"
 	"unicode"
 )
 
 const month = `(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*`
 
-// A spreadsheet takes some text for something else: a formula, a number, a date or a truth value. An
+// A spreadsheet takes some text for something else: a formula, a number, a date, a truth value or an error. An
 // apostrophe in front has it stay text.
 var (
-	taken = regexp.MustCompile(`(?is)^([=+@\t\r-].*|[\d\s.,:/%'-]*\d[\d\s.,:/%e+'-]*|true|false|` +
+	taken = regexp.MustCompile(`(?is)^([=+@\t\r-].*|[\d\s.,:/%'-]*\d[\d\s.,:/%e+'-]*|true|false|(?-i:#[A-Z/0]+[!?]?|#{3,}|Err:\d+)|` +
 		`\d+[\s./-]*` + month + `([\s./-]*\d+)*|` + month + `([\s./,-]*\d+)+)$`)
 	protected = regexp.MustCompile(`^'+`)
 	// formulaOfText is how other programs keep a spreadsheet from changing a text: ="0017".
 	formulaOfText = regexp.MustCompile(`^="((?:[^"]|"")*)"$`)
 )
 
+// A spreadsheet that expects another separator splits a cell at semicolons, tabs and line breaks, even between
+// quotation marks, so a formula can also start after one of those.
+var (
+	embeddedFormula = regexp.MustCompile(`([;\t\r\n])(['" ]*[=+@-])`)
+	embeddedEscape  = regexp.MustCompile(`([;\t\r\n])'(['" ]*[=+@-])`)
+)
+
+// escapeEmbeddedFormulas inserts an apostrophe wherever a part of the text could become a formula cell.
+func escapeEmbeddedFormulas(text string) string {
+	if !strings.ContainsAny(text, ";\t\r\n") {
+		return text
+	}
+	return embeddedFormula.ReplaceAllString(text, "$1'$2")
+}
+
 // protect is text as it stands in a file for a spreadsheet; unprotect is its inverse.
 func protect(text string) string {
-	if taken.MatchString(protected.ReplaceAllString(text, "")) {
+	switch text = escapeEmbeddedFormulas(text); {
+	case isPadded(text):
+		return "'" + text + "'"
+	case taken.MatchString(protected.ReplaceAllString(text, "")):
 		return "'" + text
 	}
 	return text
 }
 
 func unprotect(cell string) string {
-	if rest, ok := strings.CutPrefix(cell, "'"); ok && taken.MatchString(protected.ReplaceAllString(rest, "")) {
-		return rest
+	rest, marked := strings.CutPrefix(cell, "'")
+	switch {
+	case marked && strings.HasSuffix(rest, "'") && isPadded(rest):
+		cell = rest[:len(rest)-1]
+	case marked && taken.MatchString(protected.ReplaceAllString(rest, "")):
+		cell = rest
+	case strings.HasPrefix(cell, `="`):
+		if m := formulaOfText.FindStringSubmatch(cell); m != nil {
+			return strings.ReplaceAll(m[1], `""`, `"`)
+		}
 	}
-	if m := formulaOfText.FindStringSubmatch(cell); m != nil {
-		return strings.ReplaceAll(m[1], `""`, `"`)
+	if !strings.Contains(cell, "'") {
+		return cell
 	}
-	return cell
+	return embeddedEscape.ReplaceAllString(cell, "$1$2")
 }
+
+// isPadded reports whether text, apart from apostrophes around it, would lose characters to trim.
+func isPadded(text string) bool {
+	text = strings.Trim(text, "'")
+	return trim(text) != text
+}
+
+// maxShownRunes bounds the values that messages quote.
+const maxShownRunes = 60
+
+func shorten(value string) string {
+	n := 0
+	for i := range value {
+		if n++; n > maxShownRunes {
+			return value[:i] + "…"
+		}
+	}
+	return value
+}
+
+// quoted formats a value for a message.
+func quoted(value string) string { return strconv.Quote(shorten(value)) }
 
 // trim removes what nobody sees around the text of a cell.
 func trim(cell string) string {
@@ -60,14 +109,13 @@ const hintText = "the spreadsheet has turned it into a number. Give the column t
 
 // spoiled says how a program has changed a cell that must be exact; empty: it has not.
 func spoiled(cell string, exact bool) string {
-	shown := fmt.Sprintf("%q", cell)
 	switch {
 	case failed.MatchString(cell):
-		return "is " + shown + ", an error of the spreadsheet: correct the cell and save the file again"
+		return "is " + quoted(cell) + ", an error of the spreadsheet: correct the cell and save the file again"
 	case exact && rounded.MatchString(cell):
-		return "is " + shown + ": " + hintText
+		return "is " + quoted(cell) + ": " + hintText
 	case exact && decimal.MatchString(cell):
-		return "is " + shown + ": a program has turned it into a fraction. Save the column as text"
+		return "is " + quoted(cell) + ": a program has turned it into a fraction. Save the column as text"
 	}
 	return ""
 }

@@ -94,7 +94,7 @@ func TestReadNamesCells(t *testing.T) {
 		"id,name\nkim,K\xfcller":               "is not UTF-8 in line 2: save it as “CSV UTF-8”",
 		`[{"id":"kim"}]`:                       `has no header with the column id, such as id,name,plan,key; line 1: a cell has a quotation mark inside: write the cell as "a ""b"" c"`,
 		"id,name,key\nkim,Kim, Ltd," + key:     `D2: is "an-invented-key-17", beyond the last column of the header: does a cell before it have a comma, and no quotation marks?`,
-		"id,secret key\nkim," + key:            `B1: the column "secret key" is unknown: rename it to key, or remove it`,
+		"id,gateway key\nkim," + key:           `B1: the column "gateway key" is unknown: rename it to key, or remove it`,
 		"id,key\nkim,'" + key + "'":            "B2: begins with an apostrophe, which another program may have added: remove it. If the key is right, give the column sha256",
 		"id;key\nkim;123.456.789.012.346.000":  `B2: is "123.456.789.012.346.000": ` + hintText,
 		"id,name\nkim,\"Kim":                   "line 2: a quotation mark is not closed, or text follows the closing one",
@@ -156,14 +156,15 @@ func FuzzRead(f *testing.F) {
 // TestWriteIsRead: what is written is read as the same customers, and every cell that a spreadsheet
 // would take for a formula, a number or a date has an apostrophe in front.
 func TestWriteIsRead(t *testing.T) {
-	value := rapid.OneOf(rapid.StringMatching(`[-=+@'0-9./e ,;"a-cäß]{0,6}`),
-		rapid.SampledFrom([]string{"=SUM(A1)", "'=x", "''", "'tis", "1E5", "2024-01-31", "1/2", "mar1", "TRUE", "12 May 2024", "+49 171", "=a\nb", "Mayer", "7 up"}))
+	value := rapid.OneOf(rapid.StringMatching(`[-=+@'0-9./e ,;"a-cäß#N\t\n]{0,6}`),
+		rapid.SampledFrom([]string{"=SUM(A1)", "'=x", "''", "'tis", "1E5", "2024-01-31", "1/2", "mar1", "TRUE", "12 May 2024", "+49 171", "=a\nb", "#N/A", "#REF!", "Err:502", "a;=1+1;", "a;'=1", "a\r\nb", "' a'", "Mayer", "7 up"}))
 	rapid.Check(t, func(t *rapid.T) {
 		ids := rapid.SliceOfNDistinct(rapid.StringMatching(`[-=+@'a-c0-9]{1,4}`), 1, 5, rapid.ID).Draw(t, "ids")
 		list := make([]api.ConsumerRow, len(ids))
 		for i, id := range ids {
-			name, plan := trim(value.Draw(t, "name")), trim(value.Draw(t, "plan"))
-			list[i] = api.ConsumerRow{ID: id, Name: &name, Plan: &plan, Labels: map[string]string{"a": strings.ReplaceAll(trim(value.Draw(t, "label")), "\n", "")}}
+			name, plan := value.Draw(t, "name"), value.Draw(t, "plan")
+			list[i] = api.ConsumerRow{ID: id, Name: &name, Plan: &plan, Labels: map[string]string{"a": strings.Join(strings.Fields(value.Draw(t, "label")), " ")}}
+			list[i].Suspended = new(i%2 == 0)
 			for k := range rapid.IntRange(0, 2).Draw(t, "keys") {
 				list[i].SHA256 = append(list[i].SHA256, SHA256(id+string(rune('0'+k))))
 			}
@@ -171,6 +172,11 @@ func TestWriteIsRead(t *testing.T) {
 		var file bytes.Buffer
 		if err := Write(&file, list, true); err != nil {
 			t.Fatal(err)
+		}
+		for _, cell := range strings.FieldsFunc(file.String(), func(r rune) bool { return strings.ContainsRune(";\t\r\n", r) }) {
+			if strings.IndexAny(strings.TrimLeft(cell, `" `), "=+-@") == 0 {
+				t.Fatalf("split at semicolons, %q is a formula", cell)
+			}
 		}
 		got, err := Read(strings.TrimPrefix(file.String(), "\ufeff"), false)
 		if err != nil {

@@ -6,86 +6,141 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/spelling"
 )
 
-// header reads the names of the columns.
-func (rd *reader) header(header row, below []row) {
-	rd.names = make([]string, len(header.cells))
-	for i, cell := range header.cells {
-		at, name := cellName(i, header.number), columnName(cell)
-		label, isLabel := strings.CutPrefix(name, columnLabel)
-		if _, twice := rd.list.columns[name]; twice && name != "" {
-			rd.faults.add(at, "the column %q stands there twice", name)
+const (
+	// maxSkippedNotes bounds the notes about columns that are not imported.
+	maxSkippedNotes = 20
+	// maxStatusColumns bounds the columns that are read for every row, even a short one.
+	maxStatusColumns = 16
+)
+
+// readHeader assigns a field to each column.
+func (rd *reader) readHeader(columns []Column) error {
+	cells := rd.header.cells
+	for _, c := range columns {
+		if !slices.ContainsFunc(cells, c.names) {
+			return fmt.Errorf("has no column %s in row %d, which --column %s names", quoted(c.Header), rd.header.number, c.Field)
+		}
+	}
+	rd.fields = make([]string, len(cells))
+	matches := make([]match, len(cells))
+	strongest := map[string]match{}
+	statuses := 0
+	for i, cell := range cells {
+		rd.fields[i], matches[i] = recognize(cell, columns)
+		if strings.HasPrefix(rd.fields[i], columnLabel) {
+			rd.labels = append(rd.labels, rd.fields[i][len(columnLabel):])
+		}
+		if holdsStatus(rd.fields[i]) {
+			statuses++
+		}
+		group := fieldGroup(rd.fields[i])
+		strongest[group] = max(strongest[group], matches[i])
+	}
+	if len(rd.labels) > api.MaxImportLabels {
+		return fmt.Errorf("has %d label columns, but at most %d are allowed, and a consumer can have at most %d labels", len(rd.labels), api.MaxImportLabels, catalog.MaxLabels)
+	}
+	if statuses > maxStatusColumns {
+		return fmt.Errorf("has %d status columns, but at most %d are allowed", statuses, maxStatusColumns)
+	}
+	hasKeys := slices.ContainsFunc(rd.fields, holdsKeys)
+	skipped := 0
+	for i, cell := range cells {
+		field := rd.fields[i]
+		overridden := matches[i] < strongest[fieldGroup(field)] && !holdsStatus(field)
+		isRegion := field == columnStatus && matches[i] == inferred && words(cell) == "state" && !rd.hasStatusWord(i)
+		if field != "" && field != columnIgnore && !overridden && !isRegion {
+			rd.addColumn(i, matches[i])
 			continue
 		}
-		switch {
-		case name == "":
-			for _, r := range below {
-				if i < len(r.cells) && r.cells[i] != "" {
-					rd.faults.add(at, "has no name, and %s is %q: name the column, or remove it", cellName(i, r.number), r.cells[i])
-					break
-				}
-			}
-			continue
-		case !isColumn(name):
-			near := spelling.Nearest(name, plainColumns)
-			if near == "" && secret.MatchString(name) && !slices.ContainsFunc(header.cells, holdsKeys) {
-				near = columnKey
-			}
-			if near != "" {
-				rd.faults.add(at, "the column %q is unknown: rename it to %s, or remove it", cell, near)
-			}
-			rd.list.Notes = append(rd.list.Notes, fmt.Sprintf("%s: the column %q is not imported; as label:%s it would be", at, cell, labelOf(name)))
-			continue
-		case isLabel && catalog.LabelFault(label) != "":
-			rd.faults.add(at, "%s", catalog.LabelFault(label))
+		rd.fields[i] = ""
+		if cell == "" {
+			rd.unnamed = append(rd.unnamed, i)
+		}
+		if cell == "" || field == columnIgnore {
 			continue
 		}
-		rd.names[i], rd.list.columns[name] = name, i
+		name := columnName(shorten(cell))
+		if near := nearestField(name, hasKeys); field == "" && near != "" && strongest[fieldGroup(near)] != chosen {
+			rd.faults.add(rd.headerCell(i), "the column %s is unknown: rename it to %s, or remove it", quoted(cell), near)
+		}
+		if skipped++; skipped <= maxSkippedNotes {
+			rd.note(i, "the column %s is not imported; as label:%s it would be", quoted(cell), labelOf(name))
+		}
+	}
+	if skipped > maxSkippedNotes {
+		rd.list.Notes = append(rd.list.Notes, fmt.Sprintf("%d more columns are not imported", skipped-maxSkippedNotes))
 	}
 	_, key := rd.list.columns[columnKey]
-	if _, sum := rd.list.columns[columnSHA256]; key && sum {
-		rd.faults.add(cellName(rd.list.columns[columnSHA256], header.number), "there are a column key and a column sha256: one of them is enough")
+	if at, sum := rd.list.columns[columnSHA256]; key && sum {
+		rd.faults.add(rd.headerCell(at), "there are a column key and a column sha256: one of them is enough")
 	}
+	return nil
+}
+
+// fieldGroup is the same for fields that replace each other.
+func fieldGroup(field string) string {
+	if holdsKeys(field) {
+		return columnKey
+	}
+	return field
+}
+
+// addColumn accepts a column whose field is known, unless that is ambiguous.
+func (rd *reader) addColumn(i int, m match) {
+	field, cell, at := rd.fields[i], rd.header.cells[i], rd.headerCell(i)
+	first, twice := rd.list.columns[field]
+	label, isLabel := strings.CutPrefix(field, columnLabel)
+	switch {
+	case holdsStatus(field):
+		rd.statuses = append(rd.statuses, i)
+		if m == inferred {
+			rd.note(i, "the column %s decides which consumers are suspended", quoted(cell))
+		}
+	case field == columnExpiry:
+		rd.list.Warnings = append(rd.list.Warnings, fmt.Sprintf("%s: the column %s is not imported, because keys do not expire: suspend each consumer when its access ends", at, quoted(cell)))
+	case twice && m == inferred:
+		rd.faults.add(at, "both %s and %s could be the column %s: choose one with --column %[3]s=NAME", quoted(rd.header.cells[first]), quoted(cell), field)
+	case twice && !(m == chosen && holdsKeys(field)):
+		rd.faults.add(at, "the column %s stands there twice", quoted(field))
+	case isLabel && catalog.LabelFault(label) != "":
+		rd.faults.add(at, "%s", catalog.LabelFault(label))
+	case m == inferred:
+		rd.note(i, "the column %s is read as %s", quoted(cell), field)
+	}
+	if !twice {
+		rd.list.columns[field] = i
+	}
+}
+
+func (rd *reader) headerCell(column int) string { return cellName(column, rd.header.number) }
+
+func (rd *reader) note(column int, format string, args ...any) {
+	rd.list.Notes = append(rd.list.Notes, rd.headerCell(column)+": "+fmt.Sprintf(format, args...))
 }
 
 // secret is in the names of columns that probably have the keys.
 var secret = regexp.MustCompile(`\b(key|secret|token)s?$`)
 
-// holdsKeys tells whether a column of the header has keys, or their SHA-256.
-func holdsKeys(cell string) bool {
-	return slices.Contains([]string{columnKey, columnSHA256}, columnName(cell))
+// nearestField returns the field that an unknown header was probably meant to name, or "".
+func nearestField(name string, hasKeys bool) string {
+	if near := spelling.Nearest(name, append([]string{columnSuspended}, plainColumns...)); near != "" {
+		return near
+	}
+	if !hasKeys && secret.MatchString(name) {
+		return columnKey
+	}
+	return ""
 }
 
-var noLabel = regexp.MustCompile(`[^a-z0-9]+`)
-
-// labelOf is a label that could be named so.
+// labelOf suggests a label name for a header.
 func labelOf(name string) string {
 	if label := strings.Trim(noLabel.ReplaceAllString(name, "-"), "-"); label != "" {
 		return label
 	}
 	return "NAME"
-}
-
-// noteWithoutKey tells of customers without a key in a list of keys: such a row can be a total.
-func (rd *reader) noteWithoutKey() {
-	if !slices.ContainsFunc(rd.names, holdsKeys) {
-		return
-	}
-	first, n := -1, 0
-	for i := range rd.list.Rows {
-		if rd.list.Rows[i].SHA256 != nil {
-			continue
-		}
-		if n++; first < 0 {
-			first = i
-		}
-	}
-	if n > 0 {
-		rd.list.Notes = append(rd.list.Notes, fmt.Sprintf("%s without a key in the file; the first is %q in row %d",
-			cli.Plural(n, "customer"), rd.list.Rows[first].ID, rd.list.places[first].row))
-	}
 }

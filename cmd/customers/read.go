@@ -2,6 +2,7 @@ package customers
 
 import (
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -15,17 +16,31 @@ import (
 type List struct {
 	// Rows are in the order of the table. A customer with several keys has one of them.
 	Rows []api.ConsumerRow
-	// Notes tell what is not read, such as columns of other programs.
+	// ClearLabels is as in api.ConsumerRows. It is only used for tables with many label cells; the rows of other
+	// tables list their empty labels themselves.
+	ClearLabels []string
+	// Notes say how the table was interpreted, such as which columns were skipped.
 	Notes []string
+	// Warnings point out values that are probably wrong.
+	Warnings []string
 
-	columns map[string]int // by name
+	columns map[string]int // by field
 	places  []place        // of Rows
 }
 
-// place is where a customer stands: the row that has the customer first, and the cells with keys.
+// place is where a customer is in the table: its first row, and the cell of each key.
 type place struct {
 	row  int
-	keys []string
+	keys []position
+}
+
+// position identifies a cell.
+type position struct{ column, row int }
+
+func (p position) String() string { return cellName(p.column, p.row) }
+
+func (p position) before(other position) bool {
+	return p.row < other.row || p.row == other.row && p.column < other.column
 }
 
 // maxFaults bounds the faults that Read tells.
@@ -56,196 +71,211 @@ func (f *Faults) add(cell, format string, args ...any) {
 }
 
 // Read reads a table in UTF-8, as people and spreadsheets save it. weak accepts keys that others can
-// guess. If something is not certain, Read returns *Faults that name the cells.
-func Read(text string, weak bool) (*List, error) {
-	header, below, err := table(text)
-	if err != nil {
+// guess, and columns override the recognition of headers. If something is not certain, Read returns *Faults
+// that name the cells.
+func Read(text string, weak bool, columns ...Column) (*List, error) {
+	rd := reader{weak: weak, list: List{columns: map[string]int{}}, ids: map[string]int{}, keys: map[string]position{}, lengths: map[int]keysOfLength{}}
+	var err error
+	if rd.header, rd.below, err = table(text, columns); err != nil {
 		return nil, err
 	}
-	rd := reader{weak: weak, list: List{columns: map[string]int{}}, ids: map[string]int{}, keys: map[string]string{}}
-	rd.header(header, below)
+	if err := rd.readHeader(columns); err != nil {
+		return nil, err
+	}
+	if err := rd.survey(); err != nil {
+		return nil, err
+	}
 	if len(rd.faults.Lines) == 0 {
-		rd.longNumbers(below)
-		for _, r := range below {
-			if !slices.Equal(r.cells, header.cells) { // several files in one have several headers
+		_ = rd.below.each(func(r row) error { // survey has reported any syntax error
+			if !slices.Equal(r.cells, rd.header.cells) { // several files in one have several headers
 				rd.row(r)
 			}
-		}
+			return nil
+		})
 	}
 	switch {
 	case len(rd.faults.Lines) > 0:
 		return nil, &rd.faults
 	case len(rd.list.Rows) == 0:
-		return nil, fmt.Errorf("has no customers below the header in row %d", header.number)
+		return nil, fmt.Errorf("has no customers below the header in row %d", rd.header.number)
 	}
-	rd.noteWithoutKey()
+	rd.addEmptyLabels()
+	rd.reviewKeys()
 	return &rd.list, nil
 }
 
 // reader reads a table.
 type reader struct {
 	weak   bool
+	header row
+	below  scanner
 	list   List
 	faults Faults
-	names  []string          // of the columns; empty for those without a header
-	ids    map[string]int    // where in list.Rows an ID stands
-	keys   map[string]string // the cells with keys, by their SHA-256
-	// numbers tells that a column of keys has whole long numbers: zeros at their ends are right.
+
+	fields   []string // of the columns; empty for those that are not imported
+	labels   []string // names of the label columns
+	statuses []int    // columns that say who is suspended
+	unnamed  []int    // columns without a header
+
+	ids  map[string]int      // indexes into list.Rows
+	keys map[string]position // by SHA-256
+	// numbers is true if some keys are intact long numbers, which means that trailing zeros in others are real.
 	numbers bool
+	// These are for reviewKeys: cells with lists, keys with a bar, and all keys by length.
+	lists, bars tally
+	lengths     map[int]keysOfLength
 }
 
-// longNumbers looks whether keys are numbers whose last digits a spreadsheet has not replaced.
-func (rd *reader) longNumbers(below []row) {
-	at, ok := rd.list.columns[columnKey]
-	for _, r := range below {
-		if ok && at < len(r.cells) && isLongNumber(unprotect(r.cells[at])) && !cutOff(unprotect(r.cells[at])) {
-			rd.numbers = true
-			return
+// survey goes through the table without keeping anything, so that an oversized or malformed one is rejected cheaply.
+func (rd *reader) survey() error {
+	rows := 0
+	keyColumn, hasKeys := rd.list.columns[columnKey]
+	return rd.below.each(func(r row) error {
+		if rows++; rows > api.MaxImportConsumers {
+			return fmt.Errorf("has too many rows: one import can have at most %d, so split the file", api.MaxImportConsumers)
 		}
-	}
+		if hasKeys && !rd.numbers {
+			key := unprotect(r.cell(keyColumn))
+			rd.numbers = isLongNumber(key) && !cutOff(key)
+		}
+		for n := 0; n < len(rd.unnamed) && rd.unnamed[n] < len(r.cells); n++ {
+			if i := rd.unnamed[n]; r.cells[i] != "" {
+				rd.faults.add(rd.headerCell(i), "has no name, and %s is %s: name the column, or remove it", cellName(i, r.number), quoted(r.cells[i]))
+				rd.unnamed = slices.Delete(rd.unnamed, n, n+1)
+				n--
+			}
+		}
+		return nil
+	})
 }
 
-// row reads a customer, or another key of one.
+// row reads a customer, or more keys of one.
 func (rd *reader) row(r row) {
 	// Cells beyond the header come first: because of them, those before can be in the wrong column.
-	for i := len(rd.names); i < len(r.cells); i++ {
+	for i := len(rd.fields); i < len(r.cells); i++ {
 		if r.cells[i] != "" {
-			rd.faults.add(cellName(i, r.number), "is %q, beyond the last column of the header: does a cell before it have a comma, and no quotation marks?", r.cells[i])
+			rd.faults.add(cellName(i, r.number), "is %s, beyond the last column of the header: does a cell before it have a comma, and no quotation marks?", quoted(r.cells[i]))
 			return
 		}
 	}
-	c := api.ConsumerRow{}
-	id, key := "", ""
-	keyAt := ""
-	for i, cell := range r.cells[:min(len(r.cells), len(rd.names))] {
-		at := cellName(i, r.number)
-		name, value := rd.names[i], unprotect(cell)
-		if fault := spoiled(cell, name != columnTitle); fault != "" && name != "" {
-			rd.faults.add(at, "%s", fault)
-			return
-		}
-		fault := ""
-		switch name {
-		case "":
-		case columnID:
-			id, fault = value, catalog.ConsumerFault(value)
-			if fault != "" {
-				fault = fmt.Sprintf("is %q; an ID %s", value, fault)
-			}
-		case columnTitle:
-			c.Name, fault = &value, catalog.NameOfConsumerFault(value)
-		case columnPlan:
-			c.Plan, fault = &value, catalog.PlanFault(value)
-		case columnKey, columnSHA256:
-			key, fault = rd.key(name, value)
-			keyAt = at
-		default:
-			if value != "" {
-				fault = catalog.LabelValueFault(value)
-			}
-			if c.Labels == nil {
-				c.Labels = map[string]string{}
-			}
-			c.Labels[strings.TrimPrefix(name, columnLabel)] = value
-		}
-		if fault != "" {
-			rd.faults.add(at, "%s", fault)
+	var c api.ConsumerRow
+	var ok bool
+	if c.Suspended, ok = rd.suspension(r); !ok {
+		return
+	}
+	at := place{row: r.number}
+	for i, cell := range r.cells {
+		if fault := rd.cell(&c, &at, position{i, r.number}, cell); fault != "" {
+			rd.faults.add(cellName(i, r.number), "%s", fault)
 			return
 		}
 	}
-	if id == "" {
+	if c.ID == "" {
 		rd.faults.add(cellName(rd.list.columns[columnID], r.number), "the ID is missing")
 		return
 	}
-	c.ID = id
-	rd.fill(&c)
-	if key != "" {
-		if other, twice := rd.keys[key]; twice {
-			rd.faults.add(keyAt, "%s has the same key", other)
-			return
-		}
-		rd.keys[key] = keyAt
-		c.SHA256 = []string{key}
+	// A short row empties the fields that it lacks.
+	if _, ok := rd.list.columns[columnTitle]; ok && c.Name == nil {
+		c.Name = new(string)
 	}
-	rd.add(c, r, keyAt)
+	if _, ok := rd.list.columns[columnPlan]; ok && c.Plan == nil {
+		c.Plan = new(string)
+	}
+	rd.add(c, at)
 }
 
-// fill gives a short row the empty cells that it lacks.
-func (rd *reader) fill(c *api.ConsumerRow) {
-	for name := range rd.list.columns {
-		switch label, isLabel := strings.CutPrefix(name, columnLabel); {
-		case isLabel && c.Labels == nil:
-			c.Labels = map[string]string{label: ""}
-		case isLabel && c.Labels[label] == "":
-			c.Labels[label] = ""
-		case name == columnTitle && c.Name == nil:
-			c.Name = new(string)
-		case name == columnPlan && c.Plan == nil:
-			c.Plan = new(string)
-		}
+// cell reads one cell into a customer.
+func (rd *reader) cell(c *api.ConsumerRow, of *place, at position, cell string) (fault string) {
+	field := rd.fields[at.column]
+	if field == "" || holdsStatus(field) || cell == "" && field != columnID {
+		return ""
 	}
+	if fault := spoiled(cell, field != columnTitle); fault != "" {
+		return fault
+	}
+	switch value := unprotect(cell); field {
+	case columnID:
+		if c.ID, fault = value, catalog.ConsumerFault(value); fault != "" {
+			return fmt.Sprintf("is %s; an ID %s", quoted(value), fault)
+		}
+	case columnTitle:
+		c.Name, fault = new(value), catalog.NameOfConsumerFault(value)
+	case columnPlan:
+		c.Plan, fault = new(value), catalog.PlanFault(value)
+	case columnExpiry:
+		if hasExpired(value) && (c.Suspended == nil || !*c.Suspended) {
+			return fmt.Sprintf("%s has passed, but imported keys do not expire: remove the row, mark it as suspended, or skip the column with --column ignore=NAME", quoted(value))
+		}
+	case columnKey, columnSHA256:
+		var sums []string
+		sums, fault = rd.keyCell(field, value, at)
+		for _, sum := range sums {
+			if other, twice := rd.keys[sum]; twice && other.row != at.row {
+				return fmt.Sprintf("%s has the same key", other)
+			} else if !twice {
+				rd.keys[sum] = at
+				c.SHA256, of.keys = append(c.SHA256, sum), append(of.keys, at)
+			}
+		}
+	default:
+		if value == "" {
+			return ""
+		}
+		if c.Labels == nil {
+			c.Labels = map[string]string{}
+		}
+		if c.Labels[field[len(columnLabel):]] = value; len(c.Labels) > catalog.MaxLabels {
+			return catalog.ErrManyLabels.Error()
+		}
+		return catalog.LabelValueFault(value)
+	}
+	return fault
 }
 
-// key reads the cell with a key, or with its SHA-256.
-func (rd *reader) key(column, value string) (sum, fault string) {
-	if value == "" {
-		return "", ""
-	}
-	if column == columnSHA256 {
-		if sum = strings.ToLower(value); len(sum) != 64 || strings.Trim(sum, "0123456789abcdef") != "" {
-			return "", "must be the SHA-256 of the key: 64 hexadecimal digits"
-		}
-		return sum, ""
-	}
-	switch {
-	case masked.MatchString(value):
-		return "", "is hidden in part: the other gateway shows the whole key in its database or its export"
-	case value[0] == '\'':
-		return "", "begins with an apostrophe, which another program may have added: remove it. If the key is right, give the column sha256"
-	case grouped.MatchString(value):
-		return "", fmt.Sprintf("is %q: %s", value, hintText)
-	case !rd.numbers && cutOff(value):
-		return "", fmt.Sprintf("ends with zeros after %d digits, as if a spreadsheet had replaced the others: if the key is right, give the column sha256", spreadsheetDigits)
-	}
-	if fault = KeyFault(value, rd.weak); fault != "" {
-		return "", "the key " + fault
-	}
-	return SHA256(value), ""
-}
-
-// add adds a customer. A second row of one adds a key, and must say the same of all else.
-func (rd *reader) add(c api.ConsumerRow, r row, keyAt string) {
+// add adds a customer. A second row of one adds keys, and must agree on everything else.
+func (rd *reader) add(c api.ConsumerRow, at place) {
 	i, known := rd.ids[c.ID]
 	if !known {
 		rd.ids[c.ID] = len(rd.list.Rows)
-		at := place{row: r.number}
-		if c.SHA256 != nil {
-			at.keys = []string{keyAt}
-		}
 		rd.list.Rows, rd.list.places = append(rd.list.Rows, c), append(rd.list.places, at)
 		return
 	}
-	old, at := &rd.list.Rows[i], &rd.list.places[i]
-	idAt := cellName(rd.list.columns[columnID], r.number)
-	if c.SHA256 == nil {
-		rd.faults.add(idAt, "row %d has the ID %q, too", at.row, c.ID)
-		return
+	old, first := &rd.list.Rows[i], &rd.list.places[i]
+	idAt := cellName(rd.list.columns[columnID], at.row)
+	switch {
+	case c.SHA256 == nil:
+		rd.faults.add(idAt, "row %d has the ID %s, too", first.row, quoted(c.ID))
+	case !same(old.Name, c.Name) || !same(old.Plan, c.Plan) || !maps.Equal(old.Labels, c.Labels):
+		rd.faults.add(idAt, "row %d has the ID %s, too, with another name, plan or label: only the keys may differ", first.row, quoted(c.ID))
+	case !same(old.Suspended, c.Suspended):
+		rd.faults.add(idAt, "row %d has the ID %s, too, with another status: a suspension applies to all keys of a consumer, so remove the rows of revoked keys", first.row, quoted(c.ID))
+	default:
+		old.SHA256, first.keys = append(old.SHA256, c.SHA256...), append(first.keys, at.keys...)
 	}
-	same := func(a, b *string) bool { return a == b || *a == *b }
-	if !same(old.Name, c.Name) || !same(old.Plan, c.Plan) || !sameLabels(old.Labels, c.Labels) {
-		rd.faults.add(idAt, "row %d has the ID %q, too, with another name, plan or label: only the keys may differ", at.row, c.ID)
-		return
-	}
-	old.SHA256, at.keys = append(old.SHA256, c.SHA256...), append(at.keys, keyAt)
 }
 
-func sameLabels(a, b map[string]string) bool {
-	for name := range a {
-		if a[name] != b[name] {
-			return false
+func same[T comparable](a, b *T) bool { return a == b || a != nil && b != nil && *a == *b }
+
+// maxListedLabels is the number of label cells up to which each row lists its empty labels.
+const maxListedLabels = 2_000_000
+
+// addEmptyLabels makes empty cells remove their labels. It prefers the form that nodes of release 1.0.0 understand.
+func (rd *reader) addEmptyLabels() {
+	if len(rd.labels) > catalog.MaxLabels || len(rd.labels)*len(rd.list.Rows) > maxListedLabels {
+		rd.list.ClearLabels = rd.labels
+		return
+	}
+	for i := range rd.list.Rows {
+		c := &rd.list.Rows[i]
+		for _, name := range rd.labels {
+			if c.Labels == nil {
+				c.Labels = make(map[string]string, len(rd.labels))
+			}
+			if _, set := c.Labels[name]; !set {
+				c.Labels[name] = ""
+			}
 		}
 	}
-	return true
 }
 
 var problemPath = regexp.MustCompile(`^\$\.consumers\[(\d+)\](?:\.(\w+)(?:\[(\d+)\])?)?`)
@@ -263,7 +293,7 @@ func (l *List) Cell(path string) string {
 	}
 	at := l.places[i]
 	if k, err := strconv.Atoi(m[3]); err == nil && m[2] == columnSHA256 && k < len(at.keys) {
-		return at.keys[k]
+		return at.keys[k].String()
 	}
 	column := columnID
 	if slices.Contains([]string{columnTitle, columnPlan}, m[2]) {

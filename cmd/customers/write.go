@@ -5,13 +5,15 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/tollgate/tollgate/node/admin/api"
 )
 
 // Write writes customers as a table that Read reads, and that spreadsheets show as it is: in UTF-8
-// with a mark, and with all text as text. sums adds a column with the keys.
+// with a mark, and with all text as text. sums adds a column with the keys. The column suspended is
+// only present if a customer is suspended.
 func Write(w io.Writer, list []api.ConsumerRow, sums bool) error {
 	labels := map[string]bool{}
 	for _, c := range list {
@@ -23,6 +25,10 @@ func Write(w io.Writer, list []api.ConsumerRow, sums bool) error {
 	header := []string{columnID, columnTitle, columnPlan}
 	for _, name := range names {
 		header = append(header, columnLabel+name)
+	}
+	hasSuspended := slices.ContainsFunc(list, isSuspended)
+	if hasSuspended {
+		header = append(header, columnSuspended)
 	}
 	if sums {
 		header = append(header, columnSHA256)
@@ -37,6 +43,9 @@ func Write(w io.Writer, list []api.ConsumerRow, sums bool) error {
 		for _, name := range names {
 			cells = append(cells, protect(c.Labels[name]))
 		}
+		if hasSuspended {
+			cells = append(cells, strconv.FormatBool(isSuspended(c)))
+		}
 		if !sums {
 			_ = out.Write(cells)
 			continue
@@ -48,6 +57,8 @@ func Write(w io.Writer, list []api.ConsumerRow, sums bool) error {
 	out.Flush()
 	return out.Error()
 }
+
+func isSuspended(c api.ConsumerRow) bool { return c.Suspended != nil && *c.Suspended }
 
 func text(s *string) string {
 	if s == nil {

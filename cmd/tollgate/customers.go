@@ -29,31 +29,46 @@ const (
 func (a *app) importConsumersCommand() *cobra.Command {
 	var f clientFlags
 	var dryRun, weak bool
+	var columnFlags []string
 	cmd := &cobra.Command{
 		Use:   "import KEY FILE",
 		Short: "Create and change many consumers from a CSV file",
 		Long: "Create and change the consumers of a domain or product that a CSV file has, with the keys that the customers use\n" +
-			"already. The columns are id, name, plan, key or sha256, and label:NAME for each label. Either all rows are saved\n" +
-			"or none. An empty cell empties the field. Fields without a column, other consumers, and keys that are not in the\n" +
-			"file stay. FILE can be - for standard input.",
-		Example: "  tollgate consumers import partners customers.csv --dry-run",
-		Args:    cli.Takes("KEY", "FILE"),
+			"already. The columns are id, name, plan, key or sha256, suspended, and label:NAME for each label. Common headers\n" +
+			"such as Customer ID or Status are recognized, and --column assigns any other. A cell can hold a list of keys.\n" +
+			"Either all rows are saved or none. An empty cell empties the field. Fields without a column, other consumers, and\n" +
+			"keys that are not in the file stay. FILE can be - for standard input.",
+		Example: "  tollgate consumers import partners customers.csv --dry-run\n" +
+			"  tollgate consumers import partners crm.csv --column id=Email --column plan=Tier",
+		Args: cli.Takes("KEY", "FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			columns := make([]customers.Column, len(columnFlags))
+			for i, value := range columnFlags {
+				var err error
+				if columns[i], err = customers.ParseColumn(value); err != nil {
+					return cli.Usagef("--column %s: %v", cli.Cell(value), err)
+				}
+			}
 			text, err := a.readCustomers(args[1])
 			if err != nil {
 				return err
 			}
-			list, err := customers.Read(text, weak)
+			list, err := customers.Read(text, weak, columns...)
 			var faults *customers.Faults
 			if errors.As(err, &faults) {
 				return fmt.Errorf("%s: nothing is saved: correct these cells\n%w", args[1], faults)
+			} else if errors.Is(err, customers.ErrNoHeader) {
+				return fmt.Errorf("%s %w\nIf the IDs are in a column with another header, name it with --column id=NAME", args[1], err)
 			} else if err != nil {
 				return fmt.Errorf("%s %w", args[1], err)
 			}
 			for _, note := range list.Notes {
 				fmt.Fprintf(a.Stderr, "note: %s\n", cli.Cell(note))
 			}
-			body, err := json.Marshal(api.ConsumerRows{Consumers: list.Rows})
+			for _, warning := range list.Warnings {
+				fmt.Fprintf(a.Stderr, "warning: %s\n", cli.Cell(warning))
+			}
+			body, err := json.Marshal(api.ConsumerRows{Consumers: list.Rows, ClearLabels: list.ClearLabels})
 			if err != nil {
 				return err
 			}
@@ -70,7 +85,7 @@ func (a *app) importConsumersCommand() *cobra.Command {
 			var refused *refusedError
 			if errors.As(err, &refused) {
 				if refused.answer.Code == 41300 {
-					return fmt.Errorf("%s has %s, which is too much for one import: split the file", args[1], cli.Plural(len(list.Rows), "customer"))
+					return fmt.Errorf("%s has %s, which is too much for one import: split the file (%s)", args[1], cli.Plural(len(list.Rows), "customer"), cli.Cell(refused.answer.Message))
 				}
 				for i := range refused.answer.Problems {
 					p := &refused.answer.Problems[i]
@@ -82,6 +97,7 @@ func (a *app) importConsumersCommand() *cobra.Command {
 	}
 	f.add(cmd)
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the changes, and save nothing")
+	cmd.Flags().StringArrayVar(&columnFlags, "column", nil, "read a field from the column with this header, as `FIELD=NAME` such as id=Email; ignore=NAME skips a column; can be repeated")
 	cmd.Flags().BoolVar(&weak, "weak", false, fmt.Sprintf("accept keys of less than %d characters, which others can guess", customers.MinKeyChars))
 	return cmd
 }
@@ -156,6 +172,7 @@ func (a *app) exportConsumersCommand() *cobra.Command {
 				return err
 			}
 			var rows []api.ConsumerRow
+			labels := map[string]bool{}
 			query := url.Values{"limit": {strconv.Itoa(exportPage)}}
 			for {
 				answer, err := c.do(cmd.Context(), api.Request{Method: http.MethodGet, Path: api.ConsumersPath(args[0]), Query: query})
@@ -167,7 +184,10 @@ func (a *app) exportConsumersCommand() *cobra.Command {
 					return err
 				}
 				for _, c := range page {
-					rows = append(rows, api.ConsumerRow{ID: c.ID, Name: &c.Name, Plan: &c.Plan, Labels: c.Labels})
+					rows = append(rows, api.ConsumerRow{ID: c.ID, Name: &c.Name, Plan: &c.Plan, Labels: c.Labels, Suspended: &c.Suspended})
+					for name := range c.Labels {
+						labels[name] = true
+					}
 				}
 				if len(page) < exportPage {
 					break
@@ -177,6 +197,10 @@ func (a *app) exportConsumersCommand() *cobra.Command {
 			var out bytes.Buffer
 			if err := customers.Write(&out, rows, false); err != nil {
 				return err
+			}
+			if len(rows) > api.MaxImportConsumers || len(labels) > api.MaxImportLabels || out.Len() > maxCustomersBytes {
+				fmt.Fprintf(a.Stderr, "warning: split this file before you import it: an import can have at most %d rows, %d label columns and %d MiB\n",
+					api.MaxImportConsumers, api.MaxImportLabels, maxCustomersBytes>>20)
 			}
 			return a.Print(out.Bytes())
 		},
