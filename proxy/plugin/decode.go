@@ -39,7 +39,7 @@ func putBuffer(b *bytes.Buffer) {
 
 // decode decompresses a body of at most `most` bytes. ok is false if the decompressed body is
 // larger, if the body is damaged, or if its coding is not gzip.
-func decode(fields header.List, into *bytes.Buffer, pieces [][]byte, most int) (ok bool) {
+func decode(fields header.List, into io.Writer, pieces [][]byte, most int) (ok bool) {
 	coding, once := fields.Only(contentEncoding)
 	if !once || !bytes.EqualFold(coding, gzipCodings[0]) && !bytes.EqualFold(coding, gzipCodings[1]) {
 		return false

@@ -28,6 +28,7 @@ type meter struct {
 	cost       *usageCost
 	reader     *usage.Reader
 	model      usage.Weight
+	scan       *modelScan // may replace model
 	reserve    int64
 	status     int
 	compressed bool // the meter cannot read the body
@@ -65,7 +66,7 @@ func (m *meter) charge(whole bool) (units int64) {
 	}
 	switch {
 	case found:
-		units = sum.Units(m.model)
+		units = sum.Units(m.scan.weightOr(m.model))
 		if !whole && !m.reader.Done() {
 			units = max(units, m.reserve)
 		}

@@ -42,7 +42,7 @@ func newUsageCost(env *Env, from *catalog.UsageCost) *usageCost {
 		for _, at := range from.UnitsFrom {
 			numbers = append(numbers, []string{at})
 		}
-		u.request = usage.NewSpec(numbers, from.ModelFrom)
+		u.request = usage.NewRequestSpec(numbers, from.ModelFrom)
 	}
 	if from.SettleFrom != nil {
 		var numbers [][]string
@@ -68,6 +68,8 @@ type bill struct {
 	// weight of the requested model; 0 means that no weight applies.
 	units int64
 	model usage.Weight
+	// scan finds the model in a body that is too long to be held. It is nil for other bodies.
+	scan *modelScan
 	// metered is true if the response reports the cost. reached is true if the call was served: a backend
 	// may have started to work on it, or a mock answered it.
 	metered, reached bool
@@ -80,11 +82,11 @@ type bill struct {
 	charged *atomic.Int64
 }
 
-func (b *bill) factor() usage.Weight {
-	if b.model == 0 {
+func factorOf(model usage.Weight) usage.Weight {
+	if model == 0 {
 		return usage.Weight(catalog.One)
 	}
-	return b.model
+	return model
 }
 
 var readers = sync.Pool{New: func() any { return new(usage.Reader) }}
@@ -103,14 +105,7 @@ func (u *usageCost) begin(c *Call) error {
 		return err
 	}
 	if u.request != nil {
-		text := pieces
-		if isEncoded(c.Request.Fields) {
-			into := buffers.Get().(*bytes.Buffer)
-			defer putBuffer(into)
-			whole = whole && decode(c.Request.Fields, into, pieces, u.room)
-			text = [][]byte{into.Bytes()}
-		}
-		u.measure(b, text, whole)
+		whole = u.measure(c, b, pieces, whole)
 	}
 	if u.from.IncludeUsage && whole {
 		b.addedUsage = askForUsage(&c.Upstream)
@@ -136,27 +131,59 @@ func askForUsage(r *upstream.Request) bool {
 	return true
 }
 
-// measure computes how many units a request with this body reserves.
-func (u *usageCost) measure(b *bill, pieces [][]byte, whole bool) {
+// maxExpansion is how far a compressed body is scanned for its model, in multiples of the body buffer.
+const maxExpansion = 32
+
+// measure computes how many units a request with this body reserves, and the weight of its model.
+// held is true if pieces are the whole body. fits is true if the decoded body fits in the buffer too.
+func (u *usageCost) measure(c *Call, b *bill, pieces [][]byte, held bool) (fits bool) {
 	r := readers.Get().(*usage.Reader)
 	defer readers.Put(r)
 	r.Start(u.request, false)
-	length := 0
-	for _, p := range pieces {
-		r.Write(p)
-		length += len(p)
-	}
-	if u.from.ModelFrom != "" {
-		name := string(r.Text())
-		if b.model = usage.Weight(u.from.ModelWeight(name)); name == "" && !whole {
-			b.model = usage.Weight(u.from.TopWeight()) // otherwise, a long text before the model would hide the model
+	hasModel, encoded := u.from.ModelFrom != "", isEncoded(c.Request.Fields)
+	length, complete := 0, held
+	switch {
+	case held && encoded:
+		most := u.room
+		if hasModel {
+			most *= maxExpansion
 		}
+		into := &scanWriter{reader: r}
+		complete = decode(c.Request.Fields, into, pieces, most)
+		length = into.length
+	case held:
+		for _, p := range pieces {
+			r.Write(p)
+			length += len(p)
+		}
+	case hasModel && !encoded && b.metered:
+		b.scan = u.scanModel(&c.Upstream)
+	}
+	fits = complete && (!encoded || length <= u.room)
+	switch {
+	case hasModel && complete:
+		b.model = u.modelWeight(r, !fits)
+	case hasModel:
+		b.model = usage.Weight(u.from.TopWeight())
 	}
 	b.units = u.from.MaxUnits
-	if whole {
-		b.units = min(b.units, u.reserve(r, length, b.factor()))
+	if fits {
+		b.units = min(b.units, u.reserve(r, length, factorOf(b.model)))
 	}
 	b.units = max(b.units, 1)
+	return fits
+}
+
+// scanWriter passes a decoded body to a usage.Reader, and counts its bytes.
+type scanWriter struct {
+	reader *usage.Reader
+	length int
+}
+
+func (w *scanWriter) Write(p []byte) (int, error) {
+	w.reader.Write(p)
+	w.length += len(p)
+	return len(p), nil
 }
 
 // reserve returns the cost that the request body asks for.
@@ -195,7 +222,7 @@ func (u *usageCost) settle(c *Call) {
 	if u.answer == nil || !c.hasReserved() {
 		return
 	}
-	m := meter{cost: u, model: b.factor(), reserve: c.Units, status: a.Status, compressed: isEncoded(a.Fields)}
+	m := meter{cost: u, model: factorOf(b.model), scan: b.scan, reserve: c.Units, status: a.Status, compressed: isEncoded(a.Fields)}
 	if a.Coming != nil {
 		later := &m
 		later.reserved = append(later.reserved, c.accounts.reserved...)

@@ -1,0 +1,58 @@
+package plugin
+
+import (
+	"io"
+	"sync/atomic"
+
+	"github.com/tollgate/tollgate/proxy/upstream"
+	"github.com/tollgate/tollgate/proxy/usage"
+)
+
+// modelWeight returns the weight of the model in a request body that r has read to the end. It is the highest weight
+// if the backend might see another model than r. A long body must name its model, whereas a short one may omit it.
+func (u *usageCost) modelWeight(r *usage.Reader, long bool) usage.Weight {
+	name := r.Text()
+	if r.Ambiguous() || long && len(name) == 0 {
+		return usage.Weight(u.from.TopWeight())
+	}
+	return usage.Weight(u.from.ModelWeight(string(name)))
+}
+
+// modelScan looks for the model in a request body that is too long to be held, while the body is forwarded.
+type modelScan struct {
+	upstream.Source
+	cost   *usageCost
+	reader usage.Reader
+	// left is the number of bytes still to come, and negative if the length is unknown.
+	left int64
+	// weight is 0 until the whole body has been scanned. The response may be read at the same time.
+	weight atomic.Int64
+}
+
+// scanModel inserts a modelScan between the client's body and the backend.
+func (u *usageCost) scanModel(req *upstream.Request) *modelScan {
+	s := &modelScan{Source: req.Coming, cost: u, left: req.Length}
+	s.reader.Start(u.request, false)
+	req.Coming = s
+	return s
+}
+
+// Next implements upstream.Source. It sets the weight before the last bytes are sent, and thus before the backend can
+// respond to the complete request.
+func (s *modelScan) Next() ([]byte, error) {
+	p, err := s.Source.Next()
+	s.reader.Write(p)
+	s.left -= int64(len(p))
+	if err == io.EOF || err == nil && s.left == 0 {
+		s.weight.Store(int64(factorOf(s.cost.modelWeight(&s.reader, true))))
+	}
+	return p, err
+}
+
+// weightOr returns the weight of the model, or otherwise if s is nil or has not seen the whole body.
+func (s *modelScan) weightOr(otherwise usage.Weight) usage.Weight {
+	if s == nil || s.weight.Load() == 0 {
+		return otherwise
+	}
+	return usage.Weight(s.weight.Load())
+}
