@@ -62,9 +62,14 @@ func (a *applier) apply(fl *inFlight, res quota.Result, err error) {
 	var again []*call
 	for i, d := range res.Decisions {
 		a.learnRefusedCost(&fl.frame.Takes[i], fl.batches[i], d, res.Now)
+		if d.AwaitsRegions {
+			noteRegionWait(fl.batches[i][0], d, fl.sent)
+		}
 		left := a.answer(fl, i, d)
 		switch {
 		case len(left) == 0:
+		case d.Unreachable:
+			a.reject(left, quota.ErrAwaitsRegions)
 		case d.Held:
 			a.ledger.askHolder(fl.key(left[0]), left)
 		case d.Decided > 0:

@@ -76,8 +76,8 @@ func (l *Ledger) Take(c *quota.Call) (quota.Verdict, error) {
 		l.shadow(cl, c, &v)
 		return v, nil
 	}
-	if !l.file(w, *rules) {
-		return l.undecided()
+	if err := l.file(w, *rules); err != nil {
+		return quota.Verdict{}, err
 	}
 	return l.finish(c, w)
 }
@@ -124,25 +124,26 @@ func (l *Ledger) ask(c *quota.Call, core int) (quota.Verdict, *call, error) {
 		l.shadow(cl, c, &v)
 		return v, nil, nil
 	}
-	if !l.file(w, *rules) {
-		v, err := l.undecided()
-		return v, nil, err
+	if err := l.file(w, *rules); err != nil {
+		return quota.Verdict{}, nil, err
 	}
 	return v, w, nil
 }
 
-// file sends a call to the log. It returns false if the log takes no calls; what the call has
+// file sends a call to the log. It fails if the log cannot decide the call now; what the call has
 // taken then goes back. rules is closed when the rules change that the call was begun with.
-func (l *Ledger) file(w *call, rules <-chan struct{}) bool {
+func (l *Ledger) file(w *call, rules <-chan struct{}) error {
 	w.begun, w.rules = time.Now(), rules
-	if l.enqueue(w) {
-		return true
+	err := l.enqueue(w)
+	if err == nil {
+		return nil
 	}
+	l.metrics.unavailable.Inc()
 	l.mu.Lock()
 	l.refund(w)
 	l.mu.Unlock()
 	calls.Put(w)
-	return false
+	return err
 }
 
 // finish waits for the decision of a call that ask has sent to the log.
@@ -180,7 +181,9 @@ func (l *Ledger) wait(c *call, begin time.Time) (a answer) {
 	case a = <-c.answer:
 	case <-c.budget.C:
 		if c.state.CompareAndSwap(callWaiting, callGone) {
-			a.verdict, a.err = l.undecided()
+			l.metrics.unavailable.Inc()
+			awaits, _ := l.awaitsRegions(c)
+			a.err = undecidedError(awaits)
 			return a // the ledger still uses c, so c does not go back to the pool
 		}
 		a = <-c.answer

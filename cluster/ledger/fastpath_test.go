@@ -248,7 +248,7 @@ func TestRefusedCost(t *testing.T) {
 		if w == nil {
 			return v, false
 		}
-		if !g.enqueue(w) {
+		if g.enqueue(w) != nil {
 			t.Fatal("nothing may wait")
 		}
 		g.steps()

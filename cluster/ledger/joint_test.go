@@ -44,7 +44,7 @@ func (g *rig) asks(c *quota.Call) *caller {
 	}
 	v, w := g.begin(cl, c, 0)
 	switch {
-	case w != nil && g.enqueue(w):
+	case w != nil && g.enqueue(w) == nil:
 		return &caller{call: w, outcome: waits}
 	case w != nil:
 		return &caller{outcome: failed}

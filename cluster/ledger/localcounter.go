@@ -33,6 +33,8 @@ type localCounter struct {
 	owedUnserved atomic.Int64
 	// lastDecision is how the counter stood at the newest decision of the log.
 	lastDecision atomic.Pointer[decision]
+	// regionWait is set once requests have waited for other regions.
+	regionWait atomic.Pointer[regionWait]
 
 	// phase is the newest known phase. phaseWindow is the window of that phase.
 	phase       quota.Phase

@@ -75,6 +75,7 @@ func (l *Ledger) PhasesChanged(changed []quota.Info) {
 		}
 		l.unpark() // parked calls may have waited for this change
 		l.parked.pause = 0
+		lc.askLogAgain()
 		lc.learn(info.Phase, span{info.Window, info.Ends, info.Max})
 		if lc.next != nil && lc.next.window < info.Window { // the log has forgotten it
 			lc.next = nil

@@ -68,17 +68,18 @@ func newPending() pending {
 	}
 }
 
-// enqueue makes a call wait for the leader or for the next frame. It returns false if the call
-// cannot wait.
-func (l *Ledger) enqueue(c *call) bool {
+// enqueue makes a call wait for the leader or for the next frame. It fails if the call cannot wait, or
+// if it depends on an unreachable region.
+func (l *Ledger) enqueue(c *call) error {
+	awaits, unreachable := l.awaitsRegions(c)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.waits(c)
-	if l.closing || len(l.waiting)+len(l.parked.calls)+len(l.relay.calls) >= maxWaiting || l.version < quota.Third && (c.units > 1 || c.reserve) {
-		return false
+	if unreachable || l.closing || len(l.waiting)+len(l.parked.calls)+len(l.relay.calls) >= maxWaiting || l.version < quota.Third && (c.units > 1 || c.reserve) {
+		return undecidedError(awaits)
 	}
 	l.route(c)
-	return true
+	return nil
 }
 
 // due wakes the loop, because a frame may be due.

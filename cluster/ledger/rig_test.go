@@ -271,7 +271,7 @@ func (g *rig) callAs(who string) *caller { return g.makes(&quota.Call{Caller: si
 func (g *rig) makes(call *quota.Call) *caller {
 	v, c := g.begin(g.classOf("d", call.Endpoint), call, 0)
 	switch {
-	case c != nil && g.enqueue(c):
+	case c != nil && g.enqueue(c) == nil:
 		return &caller{call: c, outcome: waits}
 	case c != nil:
 		return &caller{outcome: failed}

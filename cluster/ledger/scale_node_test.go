@@ -106,7 +106,7 @@ func (n *scaleNode) call(id uint64) {
 	c.class, c.missing, c.paid, c.units = cl, missing, append(c.paid[:0], paid...), 1
 	c.targets = append(c.targets[:0], cl.fixed...)
 	c.state.Store(callWaiting)
-	if !l.enqueue(c) {
+	if l.enqueue(c) != nil {
 		l.refund(c)
 		n.free = append(n.free, c)
 		f.givenUp(id)

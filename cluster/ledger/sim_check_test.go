@@ -488,6 +488,7 @@ func (c *checker) answered(n *simNode, f simFrame, res quota.Result) {
 				rec.paidBy(call)
 				switch {
 				case a.err != nil:
+					c.w.region.undecided(a.err)
 				case a.relayed:
 					c.relays++
 					c.decided[processOf(n.id, n.incarnation)]++

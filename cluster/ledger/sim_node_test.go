@@ -51,7 +51,7 @@ func (n *simNode) catchUp(to int) {
 		if e.backup != nil {
 			n.ledger.Restored()
 		}
-		if e.limits != nil || e.backup != nil {
+		if e.limits != nil || e.backup != nil || e.region != nil && e.region.ChangesOutlook() {
 			n.ledger.RulesChanged(rulesByOwner(n.state), n.w.version)
 		}
 		if changed := n.state.TakeChanges(); len(changed) > 0 {
@@ -210,6 +210,7 @@ func (w *world) ask(n *simNode, all []*quota.Call) bool {
 	sent := n.ledger.askEach(all, 0, func(i int, v quota.Verdict, err error) {
 		decided[i]++
 		if err != nil {
+			w.region.undecided(err)
 			return
 		}
 		if v.Admitted {

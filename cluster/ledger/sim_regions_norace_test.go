@@ -3,6 +3,7 @@
 package ledger
 
 import (
+	"fmt"
 	"regexp"
 	"testing"
 
@@ -16,7 +17,8 @@ func TestRegionsCanFail(t *testing.T) {
 		t.Skip("long: make check runs it")
 	}
 	// A missing rule that makes regions refuse too early shows in many schedules together, the others in one. With all rules, the
-	// first hundred schedules keep within one unit of 1000.
+	// first hundred schedules keep within one unit of 1000. From feature level 7 on, those rules only save time, so they
+	// are checked at level 6.
 	const few, many = "100", "400"
 	for name, change := range map[string]struct{ file, is, becomes, seeds string }{
 		"an answer is taken in twice": {
@@ -29,7 +31,7 @@ func TestRegionsCanFail(t *testing.T) {
 			"region_move.go", "r.end(s.now) != want.Window || want.Window == 0", "r.end(s.now) == 0", many,
 		},
 		"a region does not ask before it refuses": {
-			"region_move.go", "	if !s.mayAsk(c) {\n", "	if true {\n", few,
+			"region_exhaust.go", "		if s.mayAsk(c) {\n", "		if false {\n", few,
 		},
 		"a region asks once, although it has got units": {
 			"region_move.go", ", c.window.last = max(c.window.free(), 1), false", " = max(c.window.free(), 1)", few,
@@ -61,13 +63,46 @@ func TestRegionsCanFail(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			list := []without.Change{{File: "../../store/quota/" + change.file, Is: change.is, Becomes: change.becomes}}
-			out := without.Test(t, list, "TestRegions$", "-broken", string(sourceChanged), "-regionseeds", change.seeds, "-regionleft", "1")
-			broke := regexp.MustCompile(`seed \d+: .*|promise \d: .*`).FindString(out)
-			if broke == "" {
-				t.Fatalf("no schedule broke a promise: the simulation would not notice that this rule is missing\n%s", out)
-			}
-			t.Log(broke)
+			failsWithout(t, without.Change{File: change.file, Is: change.is, Becomes: change.becomes},
+				"TestRegions$", "-regionseeds", change.seeds, "-regionleft", "1", fmt.Sprint("-regionold=", change.seeds == few))
 		})
 	}
+}
+
+// TestRegionOutagesCanFail removes one rule about the end of a shared quota at a time. Each time, the simulation must
+// find a request that is rejected too early or stays undecided.
+func TestRegionOutagesCanFail(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make check runs it")
+	}
+	const exhaust, desk = "region_exhaust.go", "../../cluster/regions/desk.go"
+	for name, change := range map[string]without.Change{
+		"an unreachable region counts as empty":           {File: exhaust, Is: "	case unreachable:\n", Becomes: "	case unreachable && false:\n"},
+		"a region that is not ready counts as empty":      {File: exhaust, Is: "	case unsettled || !agreed:\n", Becomes: "	case !agreed:\n"},
+		"a region that is not ready is not asked again":   {File: exhaust, Is: "unsettled && s.now >= w.asked+askAgainAfter", Becomes: "false"},
+		"a region does not wait for the agreement":        {File: exhaust, Is: "return !sh.gone && end > sh.until && len(sh.later) == 0", Becomes: "return sh == nil"},
+		"a region is empty although its nodes hold units": {File: exhaust, Is: "w.pool()+mayReturn > 0", Becomes: "w.pool()+0*mayReturn > 0"},
+		"a region is empty before its window begins":      {File: exhaust, Is: "r == nil || r.ends < want.Window:", Becomes: "r == nil:"},
+		"a region is empty although units are on the way": {File: exhaust, Is: "	if p.hasConfirmed() {\n", Becomes: "	if true {\n"},
+		"lost units are not sent again":                   {File: desk, Is: "Ask: m.Ask, Answer: m.Answer}", Becomes: "Ask: m.Ask}"},
+		"a region stays unreachable":                      {File: exhaust, Is: "p.unreachable = !slices", Becomes: "p.unreachable = p.unreachable || !slices"},
+		"two regions pass the last units back and forth":  {File: "region_move.go", Is: "	if !keeps {\n", Becomes: "	if !keeps || true {\n"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			failsWithout(t, change, "TestRegionOutages$", "-regionseeds", "300")
+		})
+	}
+}
+
+// failsWithout runs a simulation against a changed file, named relative to package quota, and expects a violation.
+func failsWithout(t *testing.T, change without.Change, test string, flags ...string) {
+	t.Helper()
+	change.File = "../../store/quota/" + change.File
+	out := without.Test(t, []without.Change{change}, test, append(flags, "-broken", string(sourceChanged))...)
+	broke := regexp.MustCompile(`seed \d+: .*|promise \d: .*`).FindString(out)
+	if broke == "" {
+		t.Fatalf("no schedule broke a promise: the simulation would not notice that this rule is missing\n%s", out)
+	}
+	t.Log(broke)
 }

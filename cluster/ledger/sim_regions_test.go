@@ -21,6 +21,7 @@ import (
 var (
 	regionSeeds = flag.Uint64("regionseeds", 0, "schedules of the simulation of several regions; 0: one for 16 of the others")
 	regionLeft  = flag.Uint64("regionleft", 5, "how many of 1000 units may be elsewhere when a region refuses a call")
+	regionOld   = flag.Bool("regionold", false, "run every region of TestRegions at feature level 6")
 )
 
 // simPeriod is the length of the windows that regions share, in ms.
@@ -40,6 +41,9 @@ type land struct {
 	// regions had at that moment, those that their nodes held included.
 	all, left uint64
 	failed    []string
+	// outages is set if the only faults are those of newOutages. healthyFrom is when the latest of them ends.
+	outages     bool
+	healthyFrom int64
 }
 
 // sharedWindow is a window of all regions.
@@ -64,6 +68,10 @@ type simRegion struct {
 	// idle says how few calls the region gets.
 	idle float64
 	by   quota.By
+	// drained has the windows in which the region had no units when it was asked, and rejected those in which it has
+	// rejected a request. failedAtOnce counts the requests that failed for an unreachable region.
+	drained, rejected map[callerWindowEnd]bool
+	failedAtOnce      int
 }
 
 // terms returns a condition with random shares.
@@ -79,8 +87,22 @@ func (l *land) terms(most uint64, by quota.By) quota.Condition {
 }
 
 func newLand(seed uint64, broken mutation) *land {
-	l := &land{rng: rand.New(rand.NewPCG(seed, 7)), used: map[sharedWindow]uint64{}}
-	l.faults = seed%3 != 0
+	l := drawLand(seed, broken, seed%3 != 0)
+	for i, r := range l.regions {
+		if *regionOld || (seed>>i)%4 == 0 { // regions are upgraded one by one
+			r.w.version = quota.Fourth
+		}
+	}
+	l.start()
+	if l.faults {
+		l.regions[0].w.after(0, l.fault)
+	}
+	return l
+}
+
+// drawLand returns random regions that have not started yet.
+func drawLand(seed uint64, broken mutation, faults bool) *land {
+	l := &land{rng: rand.New(rand.NewPCG(seed, 7)), used: map[sharedWindow]uint64{}, faults: faults}
 	l.regions = make([]*simRegion, 2+l.rng.IntN(2))
 	by, callers := quota.ByAll, 0
 	l.most = uint64(20 + l.rng.IntN(3000))
@@ -96,8 +118,8 @@ func newLand(seed uint64, broken mutation) *land {
 	}
 	for i := range l.regions {
 		r := &simRegion{land: l, name: fmt.Sprint("r", i+1), names: map[uint64]quota.ConditionName{}, windows: map[counterWindow]int64{}, by: by, idle: math.Pow(5, float64(l.rng.IntN(4)))}
-		w := &world{rng: rand.New(rand.NewPCG(seed, uint64(10+i))), seed: seed*3 + 2, broken: broken, region: r, version: quota.Fourth, patience: 2500}
-		r.w = w
+		w := &world{rng: rand.New(rand.NewPCG(seed, uint64(10+i))), seed: seed*3 + 2, broken: broken, region: r, version: quota.Fifth, patience: 2500}
+		r.w, r.drained, r.rejected = w, map[callerWindowEnd]bool{}, map[callerWindowEnd]bool{}
 		w.check = newChecker(w)
 		w.faults = l.faults && l.rng.IntN(2) == 0
 		w.params = quota.Params{LeaseMillis: 60, LongLeaseMillis: uint32(l.rng.IntN(600)), MinLease: 2}
@@ -105,6 +127,11 @@ func newLand(seed uint64, broken mutation) *land {
 		w.limits = l.choices[:1]
 		l.regions[i] = r
 	}
+	return l
+}
+
+// start starts the regions and their links.
+func (l *land) start() {
 	for _, r := range l.regions {
 		r.w.start()
 		for _, to := range l.regions {
@@ -113,10 +140,6 @@ func newLand(seed uint64, broken mutation) *land {
 			}
 		}
 	}
-	if l.faults {
-		l.regions[0].w.after(0, l.fault)
-	}
-	return l
 }
 
 // run runs all worlds, the one with the earliest event first.
@@ -187,6 +210,12 @@ func (s simState) Held(wants []quota.Want) ([]quota.Target, bool) {
 	return s.s.Held(wants, s.w.stamp())
 }
 
+func (s simState) Unsettled(wants []quota.Want) []quota.Target { return s.s.Unsettled(wants) }
+
+func (s simState) Unconfirmed(to string) *quota.Answer { return s.s.Unconfirmed(to) }
+
+func (s simState) Reachable() ([]string, bool) { return s.s.Reachable(), s.s.TracksRegions() }
+
 // lead begins the work of a new leader.
 func (r *simRegion) lead() {
 	r.desk = regions.NewDesk(r.name, r.others(), simState{r.w.leader.state, r.w})
@@ -254,7 +283,7 @@ func (r *simRegion) asked(from *simRegion, message []byte, reply func([]byte)) {
 		return
 	}
 	if e == nil {
-		b := r.desk.Reply(from.name, nil)
+		b := r.desk.Reply(from.name, nil, quota.Answer{})
 		r.send(from, func() { reply(b) })
 		return
 	}
@@ -275,11 +304,10 @@ func (r *simRegion) answerLater(e *quota.RegionEntry, end int64, from *simRegion
 		return
 	}
 	r.propose(e, func(a quota.Answer) {
-		answer := &a
-		if e.Ask == nil {
-			answer = nil
+		if e.Ask != nil {
+			r.noteDrained(e.Ask)
 		}
-		b := r.desk.Reply(from.name, answer)
+		b := r.desk.Reply(from.name, e.Ask, a)
 		r.send(from, func() { reply(b) })
 	})
 }
@@ -305,7 +333,7 @@ func (r *simRegion) propose(e *quota.RegionEntry, done func(quota.Answer)) {
 // apply applies the parts of an entry that concern regions.
 func (r *simRegion) apply(s *quota.State, e simEntry, truth bool) {
 	if e.backup != nil {
-		old, err := quota.DecodeState(e.backup, quota.Fourth)
+		old, err := quota.DecodeState(e.backup, r.w.version)
 		if err != nil {
 			panic(err)
 		}
@@ -347,6 +375,9 @@ func (r *simRegion) learns(f *quota.Frame, res quota.Result) {
 	for i, t := range f.Takes {
 		for j, taken := range res.Decisions[i].Taken {
 			r.windows[counterWindow{t.Items[j].ID.Rule, taken.Window}] = res.Now + taken.EndsIn
+			if d := res.Decisions[i]; d.Decided > d.Admitted && taken.EndsIn > 0 {
+				r.checkRejection(callerWindowEnd{t.Items[j].ID.Caller, res.Now + taken.EndsIn})
+			}
 		}
 	}
 }
@@ -416,20 +447,21 @@ func (l *land) change() {
 		if l.rng.IntN(6) == 0 {
 			continue
 		}
-		var deploy func()
-		deploy = func() {
-			if !r.w.leads() || r.w.inFlight != nil {
-				r.at(r.w.between(1, 20), deploy)
-				return
-			}
-			r.w.check.mayRaise = true
-			if len(limits) > 0 {
-				r.w.limits = limits
-			}
-			r.w.commit(simEntry{term: r.w.term, stamp: r.w.stamp(), limits: limits})
-		}
-		r.at(r.w.between(1, 300), deploy)
+		r.at(r.w.between(1, 300), func() { r.deploy(limits) })
 	}
+}
+
+// deploy replaces the region's limits as soon as its leader can.
+func (r *simRegion) deploy(limits []quota.Condition) {
+	if !r.w.leads() || r.w.inFlight != nil {
+		r.at(r.w.between(1, 20), func() { r.deploy(limits) })
+		return
+	}
+	r.w.check.mayRaise = true
+	if len(limits) > 0 {
+		r.w.limits = limits
+	}
+	r.w.commit(simEntry{term: r.w.term, stamp: r.w.stamp(), limits: limits})
 }
 
 // TestRegions runs schedules of several regions from seeds.

@@ -1,6 +1,7 @@
 package plugin
 
 import (
+	"errors"
 	"slices"
 	"time"
 
@@ -121,6 +122,9 @@ func (q *usageQuota) Serve(c *Call) (answered bool, err error) {
 		q.shadowed.Inc()
 	}
 	switch {
+	case errors.Is(err, quota.ErrAwaitsRegions): // onUnavailable applies only to the local cluster
+		c.Cause, c.RetryAfter = err, 1
+		return false, envelope.QuotaUndecided
 	case err != nil && q.admit && !(byProduct && c.product.Refuses): // onUnavailable speaks for the domain only
 		q.admitted.Inc()
 		return false, nil

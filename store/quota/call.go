@@ -1,5 +1,11 @@
 package quota
 
+import "errors"
+
+// ErrAwaitsRegions means that a request was not decided because this region has no units for it and another
+// region is unreachable, slow or not ready. The local cluster is healthy, so the request must not fail open.
+var ErrAwaitsRegions = errors.New("this region has no units left and is waiting for another region; see `tollgate regions`")
+
 // Call is what conditions need to know about a call.
 type Call struct {
 	// Domain is the key of the domain; empty if only the conditions of the product apply.

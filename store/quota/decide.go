@@ -98,8 +98,12 @@ func (d *Decision) awaitRegions(s *State, parts []part) {
 		return
 	}
 	for i := range parts {
-		if p, w := &parts[i], &parts[i].c.window; p.shortage != rejectShort && p.fits == 0 {
-			d.AwaitsRegions, d.Unreachable = true, d.Unreachable || p.shortage == failUnreachable
+		d.Unreachable = d.Unreachable || parts[i].fits == 0 && parts[i].shortage == failUnreachable
+	}
+	for i := range parts {
+		p, w := &parts[i], &parts[i].c.window
+		if p.fits == 0 && p.shortage != rejectShort && d.Unreachable == (p.shortage == failUnreachable) {
+			d.AwaitsRegions = true
 			d.Taken[i] = Taken{EndsIn: w.ends - s.now, Max: w.whole(), Left: w.pool()}
 		}
 	}

@@ -1,0 +1,145 @@
+package ledger
+
+import (
+	"cmp"
+	"errors"
+	"testing"
+
+	"github.com/tollgate/tollgate/store/quota"
+)
+
+// These checks cover the end of a quota that several regions share: a region rejects only when the others have
+// nothing left, and a request stays undecided only while some region is unreachable or not ready.
+
+// recoveryTime is how long after an outage requests may still be undecided, in ns.
+const recoveryTime = 1200 * ms
+
+// callerWindowEnd identifies a caller's window in all regions.
+type callerWindowEnd struct {
+	caller quota.Digest
+	ends   int64
+}
+
+// reading returns the state of a caller's counter, and false if the limit is not deployed.
+func (r *simRegion) reading(caller quota.Digest) (quota.Reading, bool) {
+	rules := r.w.truth.Rules("d")
+	if len(rules) == 0 {
+		return quota.Reading{}, false
+	}
+	return r.w.check.reads(r.w.truth, quota.ID{Rule: rules[0].ID, Caller: caller}), true
+}
+
+// noteDrained notes the windows of a transfer request in which this region has no units at this moment.
+func (r *simRegion) noteDrained(ask *quota.Ask) {
+	for _, want := range ask.Wants {
+		one, deployed := r.reading(want.Caller)
+		if !deployed || one.WindowEnds == want.Window && one.Pool+one.Leased == 0 {
+			r.drained[callerWindowEnd{want.Caller, want.Window}] = true
+		}
+	}
+}
+
+// checkRejection checks the first rejection in a window.
+func (r *simRegion) checkRejection(k callerWindowEnd) {
+	own, _ := r.reading(k.caller)
+	if r.rejected[k] {
+		return
+	}
+	if r.rejected[k] = true; r.w.version < quota.Fifth || own.RefuseAtEnd {
+		return
+	}
+	used := own.Used
+	for _, other := range r.regions {
+		if other == r {
+			continue
+		}
+		if other.w.truth.Now() >= k.ends {
+			return
+		}
+		if !other.drained[k] {
+			r.fail("promise 3: %s rejects in the window that ends at %d, although %s has never been empty in it", r.name, k.ends, other.name)
+		}
+		if one, _ := other.reading(k.caller); one.WindowEnds == k.ends {
+			used += one.Used
+		}
+	}
+	// With a third region, units can move between two others that have already reported.
+	if r.outages && len(r.regions) == 2 && !r.w.kinds.costs && used < r.most {
+		r.fail("promise 3: %s rejects with %d of %d units used", r.name, used, r.most)
+	}
+}
+
+// undecided checks a request that has failed without a decision.
+func (r *simRegion) undecided(err error) {
+	if r == nil || !errors.Is(err, quota.ErrAwaitsRegions) {
+		return
+	}
+	if r.failedAtOnce++; r.outages && r.now > r.healthyFrom+recoveryTime {
+		r.fail("%s fails a request although every region has been reachable for %d ms", r.name, (r.now-r.healthyFrom)/ms)
+	}
+}
+
+// watchWaiting checks again and again that no request waits long while all regions are ready.
+func (r *simRegion) watchWaiting() {
+	for c, rec := range r.w.check.waiting {
+		if c.state.Load() == callWaiting && r.now > max(rec.begun, r.healthyFrom)+recoveryTime {
+			r.fail("a request waits in %s although every region is ready", r.name)
+			return
+		}
+	}
+	r.at(100*ms, r.watchWaiting)
+}
+
+// outage cuts a region off for a while, and plans the next outage.
+func (l *land) outage() {
+	r := l.regions[l.rng.IntN(len(l.regions))]
+	d := r.w.between(10, 900)
+	r.cut, l.healthyFrom = true, max(l.healthyFrom, l.now+d)
+	r.at(d, func() { r.cut = false })
+	r.at(d+r.w.between(100, 3000), l.outage)
+}
+
+// newOutages returns a schedule whose only faults are link outages and a region that deploys the limit late.
+func newOutages(seed uint64, broken mutation) *land {
+	l := drawLand(seed, broken, false)
+	l.outages = true
+	l.choices[0].RefuseAtEnd = false
+	late := l.regions[l.rng.IntN(len(l.regions))]
+	if l.rng.IntN(2) == 0 {
+		late.w.limits = []quota.Condition{}
+	}
+	l.start()
+	if len(late.w.limits) == 0 {
+		late.w.limits, l.healthyFrom = l.choices[:1], late.w.between(50, 1000)
+		late.at(l.healthyFrom, func() { late.deploy(l.choices[:1]) })
+	}
+	late.at(late.w.between(0, 1000)*int64(l.rng.IntN(2)), l.outage)
+	for _, r := range l.regions {
+		r.watchWaiting()
+	}
+	return l
+}
+
+// TestRegionOutages runs schedules in which links fail and return.
+func TestRegionOutages(t *testing.T) {
+	t.Parallel()
+	seeds := cmp.Or(*regionSeeds, max(*simSeeds/32, 1))
+	if testing.Short() {
+		seeds = min(seeds, 10)
+	}
+	rejected, failed := 0, 0
+	for seed := *simFrom; seed < *simFrom+seeds; seed++ {
+		l := newOutages(seed, mutation(*simBroken))
+		if l.run(6000 * ms); len(l.failed) > 0 {
+			t.Fatalf("seed %d: %s\n%d more; to replay: go test ./cluster/ledger -run TestRegionOutages -seed %d -regionseeds 1",
+				seed, l.failed[0], len(l.failed)-1, seed)
+		}
+		for _, r := range l.regions {
+			rejected, failed = rejected+len(r.rejected), failed+r.failedAtOnce
+		}
+	}
+	if seeds >= 10 && (rejected == 0 || failed == 0) {
+		t.Errorf("the schedules miss a case: %d windows were exhausted, and %d requests failed for an unreachable region", rejected, failed)
+	}
+	t.Logf("%d schedules, %d exhausted windows, %d requests failed for an unreachable region", seeds, rejected, failed)
+}
