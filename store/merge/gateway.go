@@ -30,12 +30,53 @@ type adding struct {
 	failed   map[*node]bool // the values of the file that problems are about
 	// removals are the nulls of the file. One may stand for many endpoints, and must remove
 	// something at one of them.
-	removals []*removal
+	removals  []*removal
+	removalOf map[*node]*removal
 	// absent reports the entries that match nothing, once it is known which endpoints the others match.
 	absent   []func()
 	compared int // how many entries nearest has compared
+	// spellings has the paths of the document by their loosePath, once an entry has matched nothing.
+	spellings map[string]string
 	// named are the operations of the document that the file has entries for.
 	named map[*node]bool
+	// added counts the nodes that the file has added. tooLarge stops all further work.
+	added    int
+	tooLarge bool
+}
+
+const (
+	// maxAdded bounds the values that one file adds, because tiny values take far more memory than their JSON.
+	maxAdded = 2_000_000
+	// maxProblems bounds the problems that are reported for one file.
+	maxProblems = 1000
+)
+
+// clone copies a value that is about to be added to the document. It returns nil if that would be too many values.
+func (a *adding) clone(n *node) *node {
+	if a.added += n.copyCost(); a.exceeded() {
+		return nil
+	}
+	return n.copy()
+}
+
+// insert puts a copy of a member into an object of the document.
+func (a *adding) insert(into, m *node) {
+	if m = a.clone(m); m != nil {
+		into.put(m)
+	}
+}
+
+// exceeded reports whether the document has outgrown its limits. One entry of a file can apply to every endpoint, and
+// an overlay can double the document with each action, so this is checked as the document grows.
+func (a *adding) exceeded() bool {
+	a.tooLarge = a.tooLarge || a.to.size() > catalog.MaxDocumentBytes || a.added > maxAdded
+	return a.tooLarge
+}
+
+// failTooLarge replaces all problems by the one that has stopped the work.
+func (a *adding) failTooLarge(at *node, path string) {
+	message := fmt.Sprintf("makes %s too large: a document can have at most %d MiB, and one file can add at most %d values to it", a.document, catalog.MaxDocumentBytes>>20, maxAdded)
+	a.problems = Problems{{File: a.from.name, Line: a.from.Line(at.at), Problem: catalog.Problem{Path: path, Message: message}}}
 }
 
 type removal struct {
@@ -50,7 +91,7 @@ func (a *adding) fail(at *node, path []string, format string, args ...any) {
 }
 
 func (a *adding) failAt(at *node, path, message string) {
-	if !a.failed[at] {
+	if !a.failed[at] && !a.tooLarge && len(a.problems) < maxProblems {
 		a.failed[at] = true
 		a.problems = append(a.problems, Problem{File: a.from.name, Line: a.from.Line(at.at), Problem: catalog.Problem{Path: path, Message: message}})
 	}
@@ -58,7 +99,7 @@ func (a *adding) failAt(at *node, path, message string) {
 
 // add adds a file of either form to a document.
 func add(to *node, document string, from *source) Problems {
-	a := &adding{to: to, document: cmp.Or(document, "the document"), from: from, failed: map[*node]bool{}, named: map[*node]bool{}}
+	a := &adding{to: to, document: cmp.Or(document, "the document"), from: from, failed: map[*node]bool{}, named: map[*node]bool{}, removalOf: map[*node]*removal{}}
 	a.file(root(from))
 	for _, report := range a.absent {
 		report()
@@ -115,7 +156,9 @@ func (a *adding) gateway(f *node) {
 	if len(f.parts()) == 0 {
 		a.fail(f, nil, "is empty: must have %s", list(topFields))
 	}
-	a.paths(paths, added)
+	if a.paths(paths, added); a.exceeded() {
+		a.failTooLarge(f, "$")
+	}
 }
 
 // components takes the definitions that security refers to.
@@ -163,17 +206,19 @@ func (a *adding) isEmpty(m *node) bool { return m.isNull() && a.from.Empty(m.val
 func (a *adding) merge(into, m *node, path []string) {
 	old := into.member(m.key)
 	switch {
+	case a.exceeded():
 	case a.isEmpty(m):
 		a.fail(m, path, "is empty: write null to remove it from the document, or remove the line")
 	case m.isNull():
 		a.removes(m, path, old != nil)
 		into.remove(old)
 	case !m.isObject():
-		into.put(m.copy())
+		a.insert(into, m)
 	default:
 		if old == nil || !old.isObject() {
 			old = &node{key: m.key, name: m.name, from: m.from, at: m.at, json: "{}", valueAt: m.valueAt}
 			into.put(old)
+			a.added++
 		}
 		for _, part := range m.parts() {
 			a.merge(old, part, append(slices.Clone(path), part.key))
@@ -182,12 +227,12 @@ func (a *adding) merge(into, m *node, path []string) {
 }
 
 func (a *adding) removes(of *node, path []string, done bool) {
-	i := slices.IndexFunc(a.removals, func(r *removal) bool { return r.of == of })
-	if i < 0 {
-		i = len(a.removals)
-		a.removals = append(a.removals, &removal{of: of, path: path})
+	r := a.removalOf[of]
+	if r == nil {
+		r = &removal{of: of, path: path}
+		a.removals, a.removalOf[of] = append(a.removals, r), r
 	}
-	a.removals[i].done = a.removals[i].done || done
+	r.done = r.done || done
 }
 
 // list names fields for people.

@@ -65,6 +65,7 @@ func Merge(document File, beside ...File) (*Document, error) {
 		d.keepFormat()
 	}
 	var b strings.Builder
+	b.Grow(d.root.size())
 	d.root.write(&b)
 	d.Text = []byte(b.String())
 	return d, nil
@@ -73,7 +74,9 @@ func Merge(document File, beside ...File) (*Document, error) {
 // keepFormat notes that the document came as YAML, in which people get it back.
 func (d *Document) keepFormat() {
 	if ext := d.root.member(catalog.Extension); ext != nil && ext.isObject() && ext.member("format") == nil {
-		ext.list = append([]*node{{key: "format", name: `"format"`, from: ext.from, at: ext.at, json: `"yaml"`}}, ext.list...)
+		format := &node{key: "format", name: `"format"`, from: ext.from, at: ext.at, json: `"yaml"`}
+		ext.add(format)
+		ext.list, ext.index = append([]*node{format}, ext.list[:len(ext.list)-1]...), nil // it goes first
 	}
 }
 

@@ -1,6 +1,7 @@
 package merge
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/tollgate/tollgate/store/spelling"
@@ -20,10 +21,14 @@ func (a *adding) missingText(entry *node, method, path string) string {
 	if path == all {
 		return message
 	}
-	for _, item := range a.items(all) {
-		if method == "" && item.key != path && strings.EqualFold(strings.TrimRight(item.key, "/"), strings.TrimRight(path, "/")) {
-			return message + ", which has " + item.key + ": letter case and a slash at the end count"
+	if a.spellings == nil {
+		a.spellings = map[string]string{}
+		for _, item := range slices.Backward(a.items(all)) {
+			a.spellings[loosePath(item.key)] = item.key
 		}
+	}
+	if other, ok := a.spellings[loosePath(path)]; ok && method == "" && other != path {
+		return message + ", which has " + other + ": letter case and a slash at the end count"
 	}
 	if method == "" && entry.isObject() && len(entry.parts()) > 0 { // the first operation tells paths apart
 		method = strings.ToLower(entry.parts()[0].key)
@@ -36,6 +41,8 @@ func (a *adding) missingText(entry *node, method, path string) string {
 	}
 	return message + ". If the document leaves an endpoint out, write it under add"
 }
+
+func loosePath(path string) string { return strings.ToLower(strings.TrimRight(path, "/")) }
 
 // maxCompared bounds how many entries are compared with all endpoints. Beyond it, the file probably
 // belongs to another document.

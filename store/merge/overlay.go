@@ -1,12 +1,12 @@
 package merge
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
 	"strings"
 
-	"github.com/theory/jsonpath"
 	"github.com/theory/jsonpath/spec"
 
 	"github.com/tollgate/tollgate/store/catalog"
@@ -14,7 +14,7 @@ import (
 )
 
 // This file applies an OpenAPI Overlay 1.0 to 1.2 (https://spec.openapis.org/overlay/latest.html). The
-// library finds the targets; the changes are made here, so that each value keeps its place. An overlay
+// targets are found in query.go; the changes are made here, so that each value keeps its place. An overlay
 // may say more than a gateway file. What it adds for the gateway must match something all the same.
 
 // actionFields are those of an action.
@@ -26,11 +26,11 @@ var hyphened = regexp.MustCompile(`\.[\pL_][\pL\pN_]*-[\pL\pN_-]+`)
 // overlaying is the work of applying one overlay.
 type overlaying struct {
 	*adding
-	// values are the document as the library reads it. They change with the document.
-	values any
 	// shared are the actions that others refer to; nil if there are none.
 	shared *node
 	index  int // of the action
+	// stopped is set when an action has exceeded a limit, so that a file cannot use up the limit again and again.
+	stopped bool
 }
 
 // wrong reports a problem of a field of the action; name is empty for the action itself.
@@ -58,10 +58,15 @@ func (a *adding) overlay(f *node) {
 		a.fail(f, []string{"actions"}, "must be a list of actions")
 		return
 	}
-	o := &overlaying{adding: a, values: a.to.value(), shared: f.pointer("#/components/actions")}
+	o := &overlaying{adding: a, shared: f.pointer("#/components/actions")}
 	for i, action := range actions.parts() {
 		o.index = i
-		o.action(action)
+		if o.action(action); o.exceeded() {
+			o.failTooLarge(action, fmt.Sprintf("$.actions[%d]", i))
+		}
+		if o.tooLarge || o.stopped {
+			return
+		}
 	}
 }
 
@@ -103,23 +108,24 @@ func (o *overlaying) action(action *node) {
 		o.unmatched(target, query, !remove && addsToGateway(update))
 		return
 	}
-	// The paths of those behind stay right while something is removed.
-	slices.SortFunc(found, func(a, b spec.NormalizedPath) int { return b.Compare(a) })
-	for _, path := range found {
-		parent, into := o.at(path)
+	height := 0
+	if !remove {
+		height = update.height()
+	}
+	for _, into := range slices.Backward(found) { // inner values before those around them
 		switch {
-		case into == nil: // it went with another one
-			continue
+		case into.depth()+height > catalog.MaxDepth+1: // the import checks the exact limit
+			o.wrong(target, "target", "would nest %s too deeply: a document can have at most %d levels", o.document, catalog.MaxDepth)
+			o.stopped = true
+			return
 		case !remove:
 			o.update(into, update, true)
-		case parent == nil:
+		case into == o.to:
 			o.wrong(target, "target", "would remove the whole document")
 			return
 		default:
-			parent.remove(into)
-			path = path[:len(path)-1]
+			into.parent.remove(into)
 		}
-		o.refresh(path)
 	}
 }
 
@@ -152,9 +158,18 @@ func (o *overlaying) fields(action *node) (map[string]*node, bool) {
 	return fields, true
 }
 
-// find gives the places that a JSONPath selects. query is nil if it is none.
-func (o *overlaying) find(target *node) (query *spec.PathQuery, found []spec.NormalizedPath) {
-	path, err := jsonpath.Parse(target.text())
+// find returns the values that a JSONPath selects, each one once. If it has reported a problem, the query is nil.
+func (o *overlaying) find(target *node) (*spec.PathQuery, []*node) {
+	q, err := parseQuery(target.text())
+	var found []*node
+	if err == nil {
+		found, err = q.selectFrom(o.to)
+	}
+	if _, isLimit := errors.AsType[limitError](err); isLimit {
+		o.wrong(target, target.key, "%v", err)
+		o.stopped = true
+		return nil, nil
+	}
 	if err != nil {
 		hint := ""
 		if name := hyphened.FindString(target.text()); name != "" {
@@ -163,10 +178,7 @@ func (o *overlaying) find(target *node) (query *spec.PathQuery, found []spec.Nor
 		o.wrong(target, target.key, "is no JSONPath (RFC 9535): %v%s", strings.TrimPrefix(err.Error(), "jsonpath: "), hint)
 		return nil, nil
 	}
-	for _, one := range path.SelectLocated(o.values) {
-		found = append(found, one.Path)
-	}
-	return path.Query(), found
+	return q.PathQuery, found
 }
 
 // source is the one value that copy selects.
@@ -179,52 +191,13 @@ func (o *overlaying) source(path *node) *node {
 		o.wrong(path, "copy", "must select one value, and selects %d", len(found))
 		return nil
 	}
-	_, from := o.at(found[0])
-	return from.copy()
+	return found[0].copy()
 }
 
-// at is the value at a place, with what it is in.
-func (o *overlaying) at(path spec.NormalizedPath) (parent, n *node) {
-	n = o.to
-	for _, step := range path {
-		parent = n
-		switch step := step.(type) {
-		case spec.Name:
-			n = parent.member(string(step))
-		case spec.Index:
-			n = nil
-			if i := int(step); i < len(parent.parts()) {
-				n = parent.parts()[i]
-			}
-		}
-		if n == nil {
-			return nil, nil
-		}
-	}
-	return parent, n
-}
-
-// refresh has the library see a place as it is now.
-func (o *overlaying) refresh(path spec.NormalizedPath) {
-	_, n := o.at(path)
-	if len(path) == 0 {
-		o.values = n.value()
-		return
-	}
-	in := o.values
-	for _, step := range path[:len(path)-1] {
-		switch step := step.(type) {
-		case spec.Name:
-			in = in.(map[string]any)[string(step)]
-		case spec.Index:
-			in = in.([]any)[int(step)]
-		}
-	}
-	switch last := path[len(path)-1].(type) {
-	case spec.Name:
-		in.(map[string]any)[string(last)] = n.value()
-	case spec.Index:
-		in.([]any)[int(last)] = n.value()
+// appendItem appends a copy of a value to a list of the document.
+func (o *overlaying) appendItem(into, item *node) {
+	if item = o.clone(item); item != nil {
+		into.add(item)
 	}
 }
 
@@ -232,31 +205,28 @@ func (o *overlaying) refresh(path spec.NormalizedPath) {
 // isTarget: the target of an action takes single items, too.
 func (o *overlaying) update(into, from *node, isTarget bool) {
 	switch {
+	case o.exceeded():
 	case into.isObject() && from.isObject():
 		for _, m := range from.parts() {
 			if old := into.member(m.key); old != nil {
 				o.update(old, m, false)
 			} else {
-				into.put(m.copy())
+				o.insert(into, m)
 			}
 		}
 	case into.isArray() && from.isArray():
-		into.parts()
 		for _, item := range from.parts() {
-			into.list = append(into.list, item.copy())
+			o.appendItem(into, item)
 		}
 	case into.isArray() && isTarget:
-		into.parts()
-		into.list = append(into.list, from.copy())
+		o.appendItem(into, from)
 	case into.isObject() || into.isArray() || from.isObject() || from.isArray():
 		if from.isNull() && from.from.Empty(from.valueAt) { // a key without a value changes nothing
 			return
 		}
 		o.wrong(from, "update", "is %s, and %s has %s here", kind(from), o.document, kind(into))
 	default:
-		key, name := into.key, into.name
-		*into = *from.copy()
-		into.key, into.name = key, name
+		into.assign(from)
 	}
 }
 
@@ -304,5 +274,14 @@ func (o *overlaying) unmatched(target *node, query *spec.PathQuery, isNeeded boo
 			hint = "; the nearest endpoint is " + near
 		}
 	}
-	o.wrong(target, "target", "%s selects nothing in %s%s", target.text(), o.document, hint)
+	o.wrong(target, "target", "%s selects nothing in %s%s", shorten(target.text()), o.document, hint)
+}
+
+// shorten cuts a JSONPath for a message.
+func shorten(text string) string {
+	const most = 200
+	if len(text) <= most {
+		return text
+	}
+	return strings.ToValidUTF8(text[:most], "") + "…"
 }

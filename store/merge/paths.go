@@ -131,9 +131,14 @@ func (a *adding) items(key string) []*node {
 	if paths == nil || !paths.isObject() {
 		return nil
 	}
-	var found []*node
-	for _, item := range paths.parts() {
-		if item.isObject() && strings.HasPrefix(item.key, "/") && (key == all || item.key == key) {
+	var found, candidates []*node
+	if key == all {
+		candidates = paths.parts()
+	} else if item := paths.member(key); item != nil {
+		candidates = []*node{item}
+	}
+	for _, item := range candidates {
+		if item.isObject() && strings.HasPrefix(item.key, "/") {
 			found = append(found, item)
 		}
 	}
@@ -154,7 +159,7 @@ func (a *adding) operations(item *node) []*node {
 		}
 		for _, m := range next.parts() {
 			if slices.Contains(methods, m.key) && item.member(m.key) == nil {
-				item.put(m.copy())
+				a.insert(item, m)
 			}
 		}
 	}
