@@ -1,11 +1,13 @@
 package node_test
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"testing"
 	"time"
 
+	adminapi "github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/usage"
@@ -70,6 +72,46 @@ func TestRejectedRequestsAreNotBilled(t *testing.T) {
 		})
 		if got := sums.Groups[0]; got.Units != 10 || got.Lost != 0 {
 			t.Errorf("the window of %d s has %+v, want the 10 requests that were served", seconds, got)
+		}
+	}
+}
+
+// TestUsageWarnings checks that the admin API says when its sums are misleading, and only then.
+func TestUsageWarnings(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 1)
+	c.Raised()
+	c.Deploy(shop(`{"meter":true,"period":{"unit":"month","timeZone":"UTC"},"by":"consumer"}`))
+	addShopper(t, c)
+	query := "/v1/usage?domain=shop&from=" + time.Now().UTC().Format("2006-01") + "-01"
+	ask := func(more string) (units int64, codes string) {
+		var u adminapi.Usage
+		if err := json.Unmarshal([]byte(api(t, c.Nodes[0], "GET", query+more, "").body), &u); err != nil {
+			t.Fatal(err)
+		}
+		for _, w := range u.Warnings {
+			codes += w.Code
+		}
+		return u.Units, codes
+	}
+	if _, codes := ask("&timeZone=America/New_York"); codes != adminapi.UsageMisaligned {
+		t.Errorf("in another time zone, before any record: warnings %q", codes)
+	}
+	for _, plan := range []string{"free", "team"} {
+		api(t, c.Nodes[0], "PUT", "/v1/domains/shop/consumers/kim", `{"plan":"`+plan+`"}`).is(t, 200)
+		callShop(t, c, 2, "?q=1", 200)
+	}
+	c.Deploy(shop("")) // the window ends with its meter
+	nodetest.Eventually(t, "the window is recorded", func() bool {
+		units, codes := ask("")
+		if units != 4 && codes != adminapi.UsagePending {
+			t.Fatalf("%d of 4 units with the warnings %q", units, codes)
+		}
+		return codes == ""
+	})
+	for more, want := range map[string]string{"&by=consumer": "", "&by=plan": adminapi.UsageConsumerChanged, "&timeZone=Asia/Seoul": adminapi.UsageMisaligned} {
+		if units, codes := ask(more); units != 4 || codes != want {
+			t.Errorf("%s: %d units with the warnings %q, want 4 with %q", more, units, codes, want)
 		}
 	}
 }

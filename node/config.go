@@ -139,6 +139,8 @@ type Config struct {
 	EventWebhook, EventWebhookKeyFile string
 	// UsageWebhook and UsageWebhookKeyFile are the same for usage records.
 	UsageWebhook, UsageWebhookKeyFile string
+	// UsageWebhookTokenFile contains the bearer token for UsageWebhook. Empty: no token is sent.
+	UsageWebhookTokenFile string
 	// OTLPEndpoint is the URL of the collector for traces. Empty: there are no traces. TraceRatio
 	// is the part of new traces that the node records, from 0 to 1.
 	OTLPEndpoint string
@@ -199,6 +201,9 @@ func (c *Config) Validate() error {
 	}
 	if c.Token != "" && len(c.Token) < pki.MinKeyLength {
 		bad("--token-file: the token has %d characters, must have at least %d; `openssl rand -hex 32` makes one", len(c.Token), pki.MinKeyLength)
+	}
+	if c.UsageWebhookTokenFile != "" && c.UsageWebhook == "" {
+		bad("--usage-webhook-token-file: requires --usage-webhook, which is where the token is sent")
 	}
 	for _, hook := range []struct{ name, url, keyFile string }{{"event-webhook", c.EventWebhook, c.EventWebhookKeyFile}, {"usage-webhook", c.UsageWebhook, c.UsageWebhookKeyFile}} {
 		if u, err := url.Parse(hook.url); hook.url != "" && (err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil) {

@@ -15,7 +15,7 @@ var SettingGroups = []SettingGroup{
 	{"Rate limit service", []string{"ratelimit-listen", "ratelimit-http", "ratelimit-tls-cert", "ratelimit-tls-key", "ratelimit-client-ca", "ratelimit-headers"}},
 	{"Admin port", []string{"admin-token-file", "admin-tls-cert", "admin-tls-key", "admin-ca"}},
 	{"Backends", []string{"upstream-timeout", "upstream-connect-timeout", "upstream-max-conns", "upstream-conn-wait", "upstream-idle-timeout", "upstream-max-conn-age", "upstream-ca"}},
-	{"Logs, metrics, events", []string{"log-level", "log-format", "access-log", "access-log-query", "metrics-endpoints", "stats-max-bytes", "usage-days", "otlp-endpoint", "trace-ratio", "event-webhook", "event-webhook-key-file", "usage-webhook", "usage-webhook-key-file"}},
+	{"Logs, metrics, events", []string{"log-level", "log-format", "access-log", "access-log-query", "metrics-endpoints", "stats-max-bytes", "usage-days", "otlp-endpoint", "trace-ratio", "event-webhook", "event-webhook-key-file", "usage-webhook", "usage-webhook-key-file", "usage-webhook-token-file"}},
 	{"Limits for clients", []string{"max-conns", "max-conns-per-client", "max-calls-per-client", "max-header", "max-header-fields", "max-request-body", "body-memory", "body-buffer", "header-timeout", "body-timeout", "write-timeout", "idle-timeout", "trusted-idle-timeout"}},
 	{"Stop", []string{"lame-duck", "drain-timeout"}},
 	{"Quotas and the replicated log", []string{"quota-wait", "lease-time", "long-lease-time", "min-lease", "log-store", "disk-timeout", "election-timeout"}},

@@ -219,6 +219,8 @@ var Settings = withLimits([]Setting{
 		Note: "[Records for a billing system](usage.md#records-for-a-billing-system)."},
 	{Name: "usage-webhook-key-file", Kind: Text, field: func(c *Config) any { return &c.UsageWebhookKeyFile },
 		Help: "file with the key that signs the posts to --usage-webhook"},
+	{Name: "usage-webhook-token-file", Kind: Text, field: func(c *Config) any { return &c.UsageWebhookTokenFile },
+		Help: "file with the bearer token for --usage-webhook, such as an OpenMeter Cloud API key"},
 	{Name: "otlp-endpoint", Kind: Text, field: func(c *Config) any { return &c.OTLPEndpoint },
 		Help: "URL of an OpenTelemetry collector for traces (OTLP over HTTP), such as http://127.0.0.1:4318",
 		Note: "[Traces](monitor.md#traces). Without a collector, the node passes `traceparent` on unchanged."},

@@ -16,13 +16,16 @@ import (
 )
 
 const (
-	// usageBatch is the largest number of records in a request, and usageAhead in memory.
-	usageBatch = 500
-	usageAhead = 20 * usageBatch
+	// usageBatch is the largest number of records in a request, which is Lago's limit. usageAhead is the
+	// largest number in memory.
+	usageBatch = 100
+	usageAhead = 100 * usageBatch
 	// usageLook is the time between two looks for new records. After a failure, the pause doubles up to
 	// usagePause.
 	usageLook  = time.Second
 	usagePause = time.Minute
+	// usageRetryAfter is the longest Retry-After that the node honors, so that a wrong value cannot stop billing.
+	usageRetryAfter = time.Hour
 	// usageTimeout limits an attempt.
 	usageTimeout = 30 * time.Second
 )
@@ -37,7 +40,7 @@ type usageLog interface {
 type usageHook struct {
 	receiver
 	log          usageLog
-	source       func() string // names the cluster
+	cluster      func() string // returns the cluster's ID
 	logger       *slog.Logger
 	look         time.Duration
 	failures     prometheus.Counter
@@ -45,9 +48,9 @@ type usageHook struct {
 	fails        bool // since the newest attempt
 }
 
-func newUsageHook(to receiver, from usageLog, source func() string, logger *slog.Logger, reg prometheus.Registerer) *usageHook {
+func newUsageHook(to receiver, from usageLog, cluster func() string, logger *slog.Logger, reg prometheus.Registerer) *usageHook {
 	h := &usageHook{
-		receiver: to, log: from, source: source, logger: logger, look: usageLook,
+		receiver: to, log: from, cluster: cluster, logger: logger, look: usageLook,
 		failures: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "tollgate_usage_webhook_failures_total", Help: "Failed attempts to send usage records to --usage-webhook.",
 		}),
@@ -68,8 +71,11 @@ func (n *Node) openUsageHook() (func(context.Context) error, error) {
 	if err != nil {
 		return nil, err
 	}
-	source := func() string { return "tollgate/" + n.store.ClusterID() }
-	h := newUsageHook(newReceiver(n.cfg.UsageWebhook, key, usageTimeout), n.store, source, n.cfg.Logger, n.registry)
+	to := newReceiver(n.cfg.UsageWebhook, key, usageTimeout)
+	if to.token, err = bearerToken("usage-webhook-token-file", n.cfg.UsageWebhookTokenFile); err != nil {
+		return nil, err
+	}
+	h := newUsageHook(to, n.store, n.store.ClusterID, n.cfg.Logger, n.registry)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {
@@ -85,9 +91,9 @@ func (n *Node) openUsageHook() (func(context.Context) error, error) {
 
 // run sends records until ctx ends.
 func (h *usageHook) run(ctx context.Context) {
-	pause := h.look
+	pause, requested := h.look, time.Duration(0)
 	for {
-		t := time.NewTimer(pause)
+		t := time.NewTimer(max(pause, requested))
 		select {
 		case <-ctx.Done():
 			t.Stop()
@@ -96,10 +102,11 @@ func (h *usageHook) run(ctx context.Context) {
 		}
 		n, err := h.sendAll(ctx)
 		h.note(err)
+		requested = retryAfter(err, usageRetryAfter)
 		switch {
 		case err != nil:
 			if pause = min(max(2*pause, h.look), usagePause); ctx.Err() == nil {
-				h.logger.Warn("usage records were not brought to --usage-webhook; the node tries again", "error", err, "pause", pause.String())
+				h.logger.Warn("usage records were not brought to --usage-webhook; the node tries again", "error", err, "pause", max(pause, requested).String())
 			}
 		case n == usageAhead: // there are more
 			pause = 0
@@ -141,7 +148,7 @@ func (h *usageHook) sendAll(ctx context.Context) (int, error) {
 func (h *usageHook) send(ctx context.Context, list []usage.Record) error {
 	events := make([]api.UsageEvent, len(list))
 	for i := range list {
-		events[i] = newUsageEvent(&list[i], h.source())
+		events[i] = newUsageEvent(&list[i], h.cluster())
 	}
 	body, err := json.Marshal(events)
 	if err != nil {
@@ -157,11 +164,12 @@ func (h *usageHook) send(ctx context.Context, list []usage.Record) error {
 }
 
 // newUsageEvent returns a record as a CloudEvent. Its ID is the same at each attempt and from each node.
-func newUsageEvent(r *usage.Record, source string) api.UsageEvent {
+func newUsageEvent(r *usage.Record, cluster string) api.UsageEvent {
 	e := api.UsageEvent{
-		SpecVersion: "1.0", ID: r.ID(), Source: source, Type: "tollgate.usage", Subject: r.Who(), Time: r.Over(), ContentType: "application/json",
+		SpecVersion: "1.0", ID: r.EventID(cluster), Source: "tollgate/" + cluster, Type: "tollgate.usage",
+		Subject: r.Who(), Time: r.EventTime(), ContentType: "application/json",
 		Data: api.UsageRecord{
-			Domain: r.Domain, Condition: admin.NewUsageCondition(r.Name), Meter: r.Meter, Caller: r.Who(),
+			Domain: r.Domain, Series: r.Series(), Condition: admin.NewUsageCondition(r.Name), Meter: r.Meter, Caller: r.Who(),
 			Begin: r.Begin(), End: r.End(), Units: r.Units, Lost: r.Lost, Late: r.Late,
 		},
 	}

@@ -236,12 +236,12 @@ func TestUsageRedirect(t *testing.T) {
 	}
 }
 
-// TestUsageEventTime: an event is never in the future, which some billing systems refuse, also if a reset has ended its
-// window early.
+// TestUsageEventTime: an event's time lies inside its window, so that December is billed in December. It is never in the
+// future, which some billing systems reject, even if a reset has ended the window early.
 func TestUsageEventTime(t *testing.T) {
 	t.Parallel()
 	end := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
-	for at, want := range map[time.Time]time.Time{end.Add(time.Minute): end, end.AddDate(0, 0, -9): end.AddDate(0, 0, -9)} {
+	for at, want := range map[time.Time]time.Time{end.Add(time.Minute): end.Add(-time.Second), end.AddDate(0, 0, -9): end.AddDate(0, 0, -9)} {
 		r := usage.Record{Record: quota.Record{Ends: end.UnixMilli()}, At: at}
 		if e := newUsageEvent(&r, "test"); !e.Time.Equal(want) || !e.Data.End.Equal(end) {
 			t.Errorf("recorded at %v: time %v, end %v; want %v and %v", at, e.Time, e.Data.End, want, end)

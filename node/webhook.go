@@ -15,6 +15,8 @@ const (
 	hookTimeout  = 5 * time.Second
 	hookAttempts = 5
 	hookPause    = 500 * time.Millisecond
+	// hookRetryAfter is the longest Retry-After that the node honors, because later events wait in a bounded queue.
+	hookRetryAfter = time.Minute
 )
 
 // webhook delivers events to a URL, one at a time.
@@ -68,7 +70,7 @@ func (h *webhook) deliver(ctx context.Context, e api.Event) {
 			h.logger.Error("an event was not brought to the webhook", "error", err, "attempts", attempt, "domain", e.Domain, "percent", e.Percent)
 			return
 		}
-		t := time.NewTimer(pause)
+		t := time.NewTimer(max(pause, retryAfter(err, hookRetryAfter)))
 		select {
 		case <-ctx.Done():
 			t.Stop()

@@ -18,6 +18,9 @@ func (m *machine) record(index uint64) {
 	if m.state.rules >= RulesSixth { // earlier rules record nothing
 		b.Former = m.state.former
 	}
+	if m.state.rules >= RulesSeventh {
+		b.Generation = max(m.state.generation, 1)
+	}
 	m.state.former = nil
 	m.usage.Add(b)
 }
@@ -97,6 +100,12 @@ func (s *Store) Usage() *usage.Files { return s.machine.usage }
 // UsageSum adds up usage; see usage.Files.Sum.
 func (s *Store) UsageSum(q usage.Query, by usage.Group, zone *time.Location) (usage.Sums, error) {
 	return s.machine.usage.Sum(q, by, zone, s.people())
+}
+
+// UsagePending reports whether a window that the query selects has ended by the cluster time now, in ms, but
+// is not recorded yet.
+func (s *Store) UsagePending(q usage.Query, now int64) bool {
+	return read(s, func(st *state) bool { return st.quota.Unrecorded(q.Domain, []byte(q.Caller), now, q.Selects) })
 }
 
 // people finds the live consumers of callers. It implements usage.People.

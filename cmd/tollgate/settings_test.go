@@ -87,7 +87,7 @@ var everything = map[string]string{
 	"upstream-max-conns": "6", "upstream-conn-wait": "7ms", "upstream-connect-timeout": "2s", "upstream-idle-timeout": "11s",
 	"body-buffer": "8KiB", "upstream-timeout": "8s", "upstream-max-conn-age": "9s",
 	"log-level": "debug", "log-format": "json",
-	"access-log": "/l", "access-log-query": "true", "otlp-endpoint": "http://o:4318", "event-webhook": "http://h/e", "event-webhook-key-file": "/k", "usage-webhook": "http://h/u", "usage-webhook-key-file": "/uk", "trace-ratio": "0.5", "metrics-endpoints": "99", "stats-max-bytes": "3MiB", "usage-days": "31",
+	"access-log": "/l", "access-log-query": "true", "otlp-endpoint": "http://o:4318", "event-webhook": "http://h/e", "event-webhook-key-file": "/k", "usage-webhook": "http://h/u", "usage-webhook-key-file": "/uk", "usage-webhook-token-file": "/ut", "trace-ratio": "0.5", "metrics-endpoints": "99", "stats-max-bytes": "3MiB", "usage-days": "31",
 }
 
 // TestEverySource: each setting can come from flags, from the environment and
@@ -125,7 +125,7 @@ func TestEverySource(t *testing.T) {
 				AdminTokenFile: "/t", AdminTLSCert: "/c", AdminTLSKey: "/k", AdminCA: "/a", LameDuck: 4 * time.Second, FoundingWait: 9 * time.Second, LogStore: "wal", DiskTimeout: 8 * time.Second, ElectionTimeout: 11 * time.Second,
 				QuotaWait: 3 * time.Second, LeaseTime: 5 * time.Second, LongLeaseTime: 6 * time.Second, MinLease: 7, DrainTimeout: time.Minute, Logger: got.Logger,
 				StatsMaxBytes: 3 << 20, UsageDays: 31, UpstreamCA: "/u", TLSCert: []string{"/c1", "/c2"}, TLSKey: []string{"/k1", "/k2"}, ClientCA: "/ca", TrustedProxies: []string{"10.0.0.0/8", "192.0.2.1"},
-				AccessLog: "/l", OTLPEndpoint: "http://o:4318", EventWebhook: "http://h/e", EventWebhookKeyFile: "/k", UsageWebhook: "http://h/u", UsageWebhookKeyFile: "/uk", TraceRatio: 0.5,
+				AccessLog: "/l", OTLPEndpoint: "http://o:4318", EventWebhook: "http://h/e", EventWebhookKeyFile: "/k", UsageWebhook: "http://h/u", UsageWebhookKeyFile: "/uk", UsageWebhookTokenFile: "/ut", TraceRatio: 0.5,
 				ACME: node.ACMEConfig{Email: "ops@shop.example", CA: "https://127.0.0.1:1/dir", Root: "/ar", ExternalKeyID: "kid", ExternalKeyFile: "/ek"}, HTTPListen: "127.0.0.1:6",
 				Links:     node.LinkConfig{Region: "eu", Listen: "127.0.0.1:7", KeyFile: "/lk", Others: []string{"us=https://us1:9443", "https://us2:9443", "ap=https://ap:9443"}},
 				RateLimit: node.RateLimitConfig{Listen: "127.0.0.1:4", HTTP: "127.0.0.1:5", TLSCert: "/rc", TLSKey: "/rk", ClientCA: "/ra", Headers: true},

@@ -49,6 +49,9 @@ func (a *app) usageCommand() *cobra.Command {
 				if len(u.Others) > 0 {
 					fmt.Fprintf(a.Stderr, "warning: a deploy has changed what counts. Calls may be missing here that only these have counted: %s. Add them up with --window\n", conditionsText(u.Others))
 				}
+				for _, w := range u.Warnings {
+					fmt.Fprintln(a.Stderr, "warning:", cli.Cell(w.Message))
+				}
 				if csv {
 					return customers.WriteUsage(out, &u)
 				}
@@ -68,7 +71,7 @@ func (a *app) usageCommand() *cobra.Command {
 	} {
 		asked[flag.query] = cmd.Flags().String(flag.name, "", flag.help)
 	}
-	cmd.Flags().BoolVar(&csv, "csv", false, "print a CSV file for spreadsheets")
+	cmd.Flags().BoolVar(&csv, "csv", false, "print a CSV file for billing programs and spreadsheets")
 	return cmd
 }
 

@@ -50,6 +50,7 @@ func (s *server) getUsage(r *request) (any, error) {
 			out.Others = append(out.Others, NewUsageCondition(c))
 		}
 	}
+	out.Warnings = s.usageWarnings(r, &ask, &sums)
 	return out, nil
 }
 

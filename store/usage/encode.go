@@ -23,19 +23,21 @@ import (
 //	           records:u { source:u flags:u(1 caller, 2 late, 4 lost) [ caller:16 bytes ] ends:z window:z units:z [ lost:z ] }
 //	         2 from:u to:u               the entries after from, up to to, are covered
 //	         3 index:u at:u former:u { domain:s id:s name:s plan:s labels:u { name:s value:s } }
+//	         4 index:u at:u generation:u, then sources and records as in kind 1       since feature level 7
 //
-// A frame of kind 1 ends the batch of its entry. Frames of kind 3 come before it.
+// A frame of kind 1 or 4 ends the batch of its entry. Frames of kind 3 come before it.
 //
 // A file describes each source once. Records name them in this order, from 0. ends and window are
 // distances from those of the record before.
 
 const (
-	magic        = "tollgate usage 1\n"
-	kindBatch    = 1
-	kindCovered  = 2
-	kindFormer   = 3
-	maxFrame     = 64 << 20
-	frameHeading = 8
+	magic                 = "tollgate usage 1\n"
+	kindBatch             = 1
+	kindCovered           = 2
+	kindFormer            = 3
+	kindBatchOfGeneration = 4
+	maxFrame              = 64 << 20
+	frameHeading          = 8
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -81,7 +83,11 @@ func (e *encoder) batch(b []byte, batch *Batch) []byte {
 		return b
 	}
 	return frame(b, func(b []byte) []byte {
-		b = wire.AppendUints(append(b, kindBatch), batch.Index, uint64(batch.At))
+		if batch.Generation == 0 {
+			b = wire.AppendUints(append(b, kindBatch), batch.Index, uint64(batch.At))
+		} else {
+			b = wire.AppendUints(append(b, kindBatchOfGeneration), batch.Index, uint64(batch.At), batch.Generation)
+		}
 		b = e.newSources(b, batch.Records)
 		b = wire.AppendUints(b, uint64(len(batch.Records)))
 		ends, window := batch.At, int64(0)
@@ -172,7 +178,7 @@ func (d *decoder) next(batch *Batch) (from, to uint64, isBatch bool, err error) 
 		return 0, 0, false, errDamaged
 	}
 	if d.onlyFormer {
-		if kind, err := d.from.Peek(1); err == nil && kind[0] == kindBatch {
+		if kind, err := d.from.Peek(1); err == nil && (kind[0] == kindBatch || kind[0] == kindBatchOfGeneration) {
 			if _, err := d.from.Discard(int(n)); err != nil {
 				return 0, 0, false, errDamaged
 			}
@@ -188,10 +194,13 @@ func (d *decoder) next(batch *Batch) (from, to uint64, isBatch bool, err error) 
 	}
 	r := wire.NewReader(d.buf)
 	switch kind := r.Byte(); kind {
-	case kindBatch, kindFormer:
+	case kindBatch, kindBatchOfGeneration, kindFormer:
 		isBatch, batch.more = true, kind == kindFormer
-		batch.Records, batch.Former = batch.Records[:0], nil
+		batch.Records, batch.Former, batch.Generation = batch.Records[:0], nil, 0
 		batch.Index, batch.At = r.Uint("index", 1, math.MaxUint64), int64(r.Uint("at", 0, math.MaxInt64))
+		if kind == kindBatchOfGeneration {
+			batch.Generation = r.Uint("generation", 1, math.MaxUint64)
+		}
 		if kind == kindFormer {
 			batch.Former = wire.List(r, "former consumers", formerPerFrame, func() *catalog.Consumer { return former(r) })
 		} else {

@@ -120,11 +120,13 @@ type names struct {
 	// until is the end of the time for which the best known consumer of a record was as it is; 0 if none is
 	// known.
 	until []int64
+	// begins is the start of each record's window, in ms.
+	begins []int64
 }
 
 // name sets the Value and the Consumer of records.
 func (f *Files) name(list []Record, people People) error {
-	n := names{list: list, first: map[quota.Digest]int32{}, next: make([]int32, len(list)), until: make([]int64, len(list))}
+	n := names{list: list, first: map[quota.Digest]int32{}, next: make([]int32, len(list)), until: make([]int64, len(list)), begins: make([]int64, len(list))}
 	sources := map[quota.Source]bool{}
 	since := time.UnixMilli(math.MaxInt64)
 	for i := range list {
@@ -135,7 +137,8 @@ func (f *Files) name(list []Record, people People) error {
 		sources[r.Source] = true
 		n.next[i] = n.first[r.Caller]
 		n.first[r.Caller] = int32(i) + 1
-		if begin := r.Begin(); begin.Before(since) {
+		begin := r.Begin()
+		if n.begins[i] = begin.UnixMilli(); begin.Before(since) {
 			since = begin
 		}
 	}
@@ -178,7 +181,14 @@ func (n *names) offer(s *quota.Source, value string, c *catalog.Consumer, until 
 	}
 	for at := n.first[quota.DigestOf(s.Seed, []byte(value))]; at != 0; at = n.next[at-1] {
 		r := &n.list[at-1]
-		if r.Source != *s || !closer(until, n.until[at-1], r.Over().UnixMilli()) {
+		if r.Source != *s {
+			continue
+		}
+		over := r.Over().UnixMilli()
+		if !byLabel && until < over && until > n.begins[at-1] {
+			r.earlier = append(r.earlier, c)
+		}
+		if !closer(until, n.until[at-1], over) {
 			continue
 		}
 		n.until[at-1], r.Value = until, value

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -31,6 +32,11 @@ type Query struct {
 type Window struct {
 	ResetSeconds uint32
 	Unit         quota.Unit
+}
+
+// Matches reports whether a condition has this window. The zero Window matches all.
+func (w Window) Matches(name quota.ConditionName) bool {
+	return w == Window{} || w == Window{name.ResetSeconds, name.Period.Unit}
 }
 
 // Group is what Sum adds up: GroupNone, one of the others, or the result of GroupLabel.
@@ -93,6 +99,7 @@ type Sums struct {
 	// Others are conditions with another window that count the same callers. They were not added up: mostly, they
 	// have counted the same calls.
 	Others []quota.ConditionName
+	Caveats
 }
 
 // Sum adds up the units of a domain or product by group. Days and months are those of a time
@@ -106,14 +113,15 @@ func (f *Files) Sum(q Query, by Group, zone *time.Location, people People) (Sums
 			return Sums{}, err
 		}
 		if q.Window != (Window{}) {
-			all = slices.DeleteFunc(all, func(c Condition) bool { return q.Window != Window{c.Name.ResetSeconds, c.Name.Period.Unit} })
+			all = slices.DeleteFunc(all, func(c Condition) bool { return !q.Window.Matches(c.Name) })
 		}
 		q.Conditions = Choose(all, by, q.Caller != "")
 		others = unchosen(all, q.Conditions)
 	}
-	sums := map[string]*Sum{}
+	sums, caveats := map[string]*Sum{}, newCaveatFinder(q, by, zone)
 	err := f.Records(q, people, func(r *Record) error {
 		key, name := r.key(by, zone)
+		caveats.add(r, key)
 		one := sums[key]
 		if one == nil {
 			if len(sums) == MaxSums {
@@ -134,7 +142,7 @@ func (f *Files) Sum(q Query, by Group, zone *time.Location, people People) (Sums
 	for _, key := range slices.Sorted(maps.Keys(sums)) {
 		list = append(list, *sums[key])
 	}
-	return Sums{list, q.Conditions, others}, nil
+	return Sums{list, q.Conditions, others, caveats.Caveats}, nil
 }
 
 // unchosen lists the conditions that differ from a chosen one only in the window.
@@ -174,10 +182,15 @@ func (r *Record) key(by Group, zone *time.Location) (key, name string) {
 	if r.Consumer == nil {
 		return "", ""
 	}
-	if by == GroupPlan {
-		return r.Consumer.Plan, ""
+	return by.of(r.Consumer), ""
+}
+
+// of returns a consumer's plan, or the value of the group's label.
+func (g Group) of(c *catalog.Consumer) string {
+	if g == GroupPlan {
+		return c.Plan
 	}
-	return r.Consumer.Label(strings.TrimPrefix(string(by), groupLabel)), ""
+	return c.Label(strings.TrimPrefix(string(g), groupLabel))
 }
 
 // Condition is a condition that has records.

@@ -34,6 +34,9 @@ type Batch struct {
 	Index   uint64
 	At      int64
 	Records []quota.Record
+	// Generation is the cluster's generation, from 1. It is 0 for entries before feature level 7, whose
+	// records keep the event IDs under which they may already have been sent.
+	Generation uint64
 	// Former has consumers as they were before the entry changed or deleted them.
 	Former []*catalog.Consumer
 	// cluster is the ID of the cluster if the batch is in an archive; else empty.
@@ -52,6 +55,8 @@ type Record struct {
 	// have the same ones.
 	Index uint64
 	Part  int
+	// Generation is Batch.Generation.
+	Generation uint64
 	// Cluster is the ID of another cluster if a backup has brought the record; else empty.
 	Cluster string
 	// At is when the window was recorded.
@@ -63,19 +68,60 @@ type Record struct {
 	// Consumer is the consumer as it was when the window ended. It is nil if the condition does not
 	// count by consumer, and read-only.
 	Consumer *catalog.Consumer
+	// earlier has the consumer's versions that were replaced while the window ran.
+	earlier []*catalog.Consumer
 }
 
 // newRecord returns a record of a batch without the name of its caller.
 func newRecord(b *Batch, part int) Record {
-	return Record{Record: b.Records[part], Index: b.Index, Part: part, Cluster: b.cluster, At: time.UnixMilli(b.At).UTC()}
+	return Record{Record: b.Records[part], Index: b.Index, Part: part, Generation: b.Generation, Cluster: b.cluster, At: time.UnixMilli(b.At).UTC()}
 }
 
-// ID names the record for receivers that drop repeats.
+// EventID identifies a record of the given cluster to billing systems, which deduplicate by this ID alone. It
+// includes the generation because a recovered cluster can reuse log indexes.
+func (r *Record) EventID(cluster string) string {
+	if r.Generation == 0 {
+		return r.ID()
+	}
+	return fmt.Sprintf("%s-%d-%d-%d", cluster, r.Generation, r.Index, r.Part)
+}
+
+// EventTime is the time at which billing systems should count the record. It is the window's last second,
+// because they sum from <= time < to and the end already belongs to the next period. It is never in the future.
+func (r *Record) EventTime() time.Time {
+	if r.Late {
+		return r.Over()
+	}
+	return time.UnixMilli(min(r.Ends-time.Second.Milliseconds(), r.At.UnixMilli())).UTC()
+}
+
+// ID identifies the record within this cluster.
 func (r *Record) ID() string {
 	if r.Cluster != "" {
 		return fmt.Sprintf("%s-%d-%d", r.Cluster, r.Index, r.Part)
 	}
 	return fmt.Sprintf("%d-%d", r.Index, r.Part)
+}
+
+// Series names the quota or meter that counted the record, as one string by which a billing system can filter.
+// Within a series, each request is counted once. The name stays the same across deploys and clusters.
+func (r *Record) Series() string {
+	name := "api=" + r.Domain
+	if p := r.Name.Period; p.Unit != quota.NoUnit {
+		name += fmt.Sprintf(",window=%s,zone=%s", p.Unit, p.Zone)
+	} else {
+		name += fmt.Sprintf(",window=%d", r.Name.ResetSeconds)
+	}
+	if r.Name.By != quota.ByAll {
+		name += ",by=" + string(r.Name.By)
+	}
+	if r.Name.Shadow {
+		name += ",shadow"
+	}
+	if r.Name.Endpoint != "" {
+		name += ",endpoint=" + r.Name.Endpoint
+	}
+	return name
 }
 
 // End is the end of the window. That of a Late record is when the units were reported.

@@ -25,7 +25,26 @@ type Usage struct {
 	Others []UsageCondition `json:"others,omitempty"`
 	// Incomplete is true while the node still copies records from other nodes.
 	Incomplete bool `json:"incomplete,omitempty"`
+	// Warnings say why the numbers may be misleading.
+	Warnings []UsageWarning `json:"warnings,omitempty"`
 }
+
+// UsageWarning is a reason not to bill from a Usage as it is.
+type UsageWarning struct {
+	// Code is one of the constants below, for programs. Message is for people.
+	Code    string `json:"code"`
+	Message string `json:"message"`
+}
+
+// The codes of a UsageWarning.
+const (
+	// UsageMisaligned: windows cross the boundaries of the days, months or time range of the query.
+	UsageMisaligned = "misaligned"
+	// UsageConsumerChanged: the plan or label that the query groups by changed within a window.
+	UsageConsumerChanged = "consumerChanged"
+	// UsagePending: windows have ended but are not recorded yet.
+	UsagePending = "pending"
+)
 
 // UsageGroup is what one consumer, endpoint, plan, day, month or value of a label has used.
 type UsageGroup struct {
@@ -49,7 +68,7 @@ type UsageCondition struct {
 // UsageEvent is a usage record as a CloudEvent (cloudevents.io, version 1.0), as --usage-webhook gets them.
 type UsageEvent struct {
 	SpecVersion string `json:"specversion"`
-	// ID is the same at each attempt. Source names the cluster.
+	// ID is the same at each attempt. Source names the cluster. Time is the window's last second.
 	ID          string      `json:"id"`
 	Source      string      `json:"source"`
 	Type        string      `json:"type"`
@@ -61,7 +80,9 @@ type UsageEvent struct {
 
 // UsageRecord is what one caller has used in one window.
 type UsageRecord struct {
-	Domain    string         `json:"domain"`
+	Domain string `json:"domain"`
+	// Series names Domain and Condition in one string. Sum one series only, because several can count the same requests.
+	Series    string         `json:"series"`
 	Condition UsageCondition `json:"condition"`
 	// Meter: the condition never refuses a call.
 	Meter bool `json:"meter,omitempty"`
