@@ -31,7 +31,7 @@ type Usage struct {
 
 // UsageWarning is a reason not to bill from a Usage as it is.
 type UsageWarning struct {
-	// Code is one of the constants below, for programs. Message is for people.
+	// Code is one of the constants below, for programs. Message is human-readable.
 	Code    string `json:"code"`
 	Message string `json:"message"`
 }
