@@ -18,6 +18,8 @@ const (
 	maxQueryNesting = 32
 	// maxSelected bounds the values that a segment selects, counting duplicates.
 	maxSelected = 2_000_000
+	// maxOpened bounds the values that become nodes, and with them the memory.
+	maxOpened = 3_000_000
 	// maxSteps bounds the work. A step is about as much as visiting one value.
 	maxSteps = 30_000_000
 	// regexpSteps is the cost of match and search, for which the library compiles the expression each time.
@@ -43,6 +45,26 @@ type filter struct {
 	steps   int // apart from the queries
 	// usesRoot is true if the filter, or one inside it, has a query that starts with $.
 	usesRoot bool
+	// usesAll is false if the filter only looks at the fields of a value that names lists, as most filters do.
+	usesAll bool
+	names   []string
+}
+
+func (f *filter) add(q *query) {
+	f.queries, f.usesRoot = append(f.queries, q), f.usesRoot || !q.relative
+	for _, nested := range q.filters {
+		f.usesRoot = f.usesRoot || nested.usesRoot
+	}
+	if !q.relative {
+		return
+	}
+	if segments := q.Segments(); len(segments) > 0 && !segments[0].IsDescendant() && len(segments[0].Selectors()) == 1 {
+		if name, ok := segments[0].Selectors()[0].(spec.Name); ok {
+			f.names = append(f.names, string(name))
+			return
+		}
+	}
+	f.usesAll = true
 }
 
 func parseQuery(text string) (*query, error) {
@@ -81,11 +103,7 @@ func compile(text string) (*query, error) {
 				return nil, err
 			}
 			inner.relative, inner.compared = c == '@', strings.IndexByte("=<>", previous) >= 0
-			f := filters[len(filters)-1]
-			f.queries, f.usesRoot = append(f.queries, inner), f.usesRoot || c == '$'
-			for _, nested := range inner.filters {
-				f.usesRoot = f.usesRoot || nested.usesRoot
-			}
+			filters[len(filters)-1].add(inner)
 		case strings.HasPrefix(text[i:], "match(") || strings.HasPrefix(text[i:], "search("):
 			filters[len(filters)-1].steps += regexpSteps
 		case c == '|' || c == '&':
@@ -151,6 +169,7 @@ type evaluation struct {
 	root *node
 	// steps is the work that we did ourselves, and repeated is the part of it that the library did again.
 	steps, repeated int
+	opened          int
 	err             error
 }
 
@@ -179,12 +198,40 @@ func (e *evaluation) spend(steps int) bool {
 	return e.err == nil
 }
 
-func (e *evaluation) run(q *query, current *node) []*node {
-	found := []*node{e.root}
-	if q.relative {
-		found[0] = current
+// open opens a value, and reports whether it has parts and the evaluation may continue.
+func (e *evaluation) open(n *node) bool {
+	if !n.opened && e.err == nil {
+		n.open()
+		if e.opened += len(n.list); e.opened > maxOpened {
+			e.err = limitError(fmt.Sprintf("searches too much of the document: a JSONPath can look at no more than %d different values", maxOpened))
+		}
 	}
-	for _, segment := range q.Segments() {
+	return n.opened && e.err == nil
+}
+
+// value is n.value within the limit of opened values. Beyond it, the result is nil.
+func (e *evaluation) value(n *node) any {
+	if n.decoded == nil && e.open(n) {
+		for _, part := range n.parts() {
+			e.value(part)
+		}
+	}
+	if e.err != nil {
+		return nil
+	}
+	return n.value()
+}
+
+func (e *evaluation) run(q *query, start *node) []*node {
+	if !q.relative {
+		start = e.root
+	}
+	segments := q.Segments()
+	if len(segments) == 0 {
+		return []*node{start}
+	}
+	found := e.segment(nil, q, segments[0], start)
+	for _, segment := range segments[1:] {
 		var next []*node
 		for _, n := range found {
 			next = e.segment(next, q, segment, n)
@@ -198,7 +245,7 @@ func (e *evaluation) run(q *query, current *node) []*node {
 
 // segment appends what a segment selects in a value.
 func (e *evaluation) segment(found []*node, q *query, segment *spec.Segment, n *node) []*node {
-	if !e.spend(1) || !n.isObject() && !n.isArray() {
+	if !e.spend(1) || !e.open(n) {
 		return found
 	}
 	for _, selector := range segment.Selectors() {
@@ -270,8 +317,27 @@ func (e *evaluation) test(selector *spec.FilterSelector, f *filter, n *node) boo
 	if e.repeated += e.steps - before; !e.spend(0) {
 		return false
 	}
+	var current, root any
 	if f.usesRoot {
-		return selector.Eval(n.value(), e.root.value())
+		root = e.value(e.root)
 	}
-	return selector.Eval(n.value(), nil)
+	if f.usesAll {
+		current = e.value(n)
+	} else {
+		current = e.fields(n, f.names)
+	}
+	return e.err == nil && selector.Eval(current, root)
+}
+
+// fields decodes only the named fields of a value, which saves decoding the whole document for a filter after "..".
+func (e *evaluation) fields(n *node, names []string) (fields map[string]any) {
+	for _, name := range names {
+		if m := n.exactMember(name); m != nil {
+			if fields == nil {
+				fields = map[string]any{}
+			}
+			fields[name] = e.value(m)
+		}
+	}
+	return fields
 }
