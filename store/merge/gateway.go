@@ -45,8 +45,9 @@ type adding struct {
 }
 
 const (
-	// maxAdded bounds the values that one file adds, because tiny values take far more memory than their JSON.
-	maxAdded = 2_000_000
+	// maxAdded bounds the values that one file adds, because tiny values take far more memory than their JSON. An
+	// object or list that is added as a whole counts as one.
+	maxAdded = 1_000_000
 	// maxProblems bounds the problems that are reported for one file.
 	maxProblems = 1000
 )
@@ -212,7 +213,7 @@ func (a *adding) merge(into, m *node, path []string) {
 	case m.isNull():
 		a.removes(m, path, old != nil)
 		into.remove(old)
-	case !m.isObject():
+	case !m.isObject(), old == nil && !strings.Contains(m.json, "null"): // nothing to merge with or to remove
 		a.insert(into, m)
 	default:
 		if old == nil || !old.isObject() {

@@ -191,7 +191,7 @@ func (o *overlaying) source(path *node) *node {
 		o.wrong(path, "copy", "must select one value, and selects %d", len(found))
 		return nil
 	}
-	return found[0].copy()
+	return o.clone(found[0])
 }
 
 // appendItem appends a copy of a value to a list of the document.
