@@ -17,7 +17,7 @@ import (
 // consumer with millions of labels would be decoded before anything could count them.
 const maxImportValueBytes = 1 << 20
 
-// importReader decodes an api.ConsumerRows one consumer at a time, so that it can stop at a limit.
+// importReader decodes an api.ConsumerRows one consumer at a time, so that the rows are never all in memory.
 type importReader struct {
 	dec      *json.Decoder
 	source   *io.LimitedReader
@@ -26,17 +26,42 @@ type importReader struct {
 	cleared  map[string]bool
 }
 
-var errManyConsumers = errors.New("too many consumers")
+// longestList returns the length of the longest list among the fields of a JSON object, without decoding or
+// validating anything. An empty list counts as 1.
+func longestList(raw []byte) (longest int) {
+	depth, length, inString := 0, 0, false
+	for i := 0; i < len(raw); i++ {
+		switch c := raw[i]; {
+		case c == '\\':
+			i++
+		case c == '"':
+			inString = !inString
+		case inString:
+		case c == '[' || c == '{':
+			if depth++; depth == 2 {
+				length = 1
+			}
+		case c == ']' || c == '}':
+			depth--
+		case c == ',' && depth == 2:
+			length++
+		}
+		longest = max(longest, length)
+	}
+	return longest
+}
 
 // readImport reads the body of an import. It returns problems with individual consumers, or an error if the body as
 // a whole is unusable.
 func readImport(raw []byte) ([]catalog.Intake, []catalog.Problem, error) {
-	ir := importReader{source: &io.LimitedReader{R: bytes.NewReader(raw), N: maxImportValueBytes}}
+	longest := longestList(raw)
+	if longest > api.MaxImportConsumers {
+		return nil, nil, refusal(http.StatusRequestEntityTooLarge, "an import can have at most %d consumers: split the list", api.MaxImportConsumers)
+	}
+	ir := importReader{list: make([]catalog.Intake, 0, longest), source: &io.LimitedReader{R: bytes.NewReader(raw), N: maxImportValueBytes}}
 	ir.dec = json.NewDecoder(ir.source)
 	ir.dec.DisallowUnknownFields()
 	switch err := ir.body(); {
-	case errors.Is(err, errManyConsumers):
-		return nil, nil, refusal(http.StatusRequestEntityTooLarge, "an import can have at most %d consumers: split the list", api.MaxImportConsumers)
 	case err != nil && ir.source.N == 0:
 		return nil, nil, refusal(http.StatusRequestEntityTooLarge, "a consumer can take at most %d bytes of JSON, and $.consumers[%d] is larger", maxImportValueBytes, len(ir.list))
 	case err != nil:
@@ -80,14 +105,12 @@ func (ir *importReader) consumers() error {
 	if token, err := ir.dec.Token(); err != nil || token != json.Delim('[') {
 		return errors.New("consumers must be a list")
 	}
+	ir.list, ir.problems = ir.list[:0], nil // if the field is repeated, the last one counts
 	bad := func(field, message string) {
 		ir.problems = append(ir.problems, catalog.Problem{Path: fmt.Sprintf("$.consumers[%d].%s", len(ir.list), field), Message: message})
 	}
 	var row api.ConsumerRow
 	for ir.dec.More() {
-		if len(ir.list) == api.MaxImportConsumers {
-			return errManyConsumers
-		}
 		row, ir.source.N = api.ConsumerRow{}, maxImportValueBytes
 		if err := ir.dec.Decode(&row); err != nil {
 			return fmt.Errorf("consumers[%d]: %s", len(ir.list), strings.TrimPrefix(err.Error(), "json: "))

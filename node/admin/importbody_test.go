@@ -15,10 +15,8 @@ import (
 func TestImportLimits(t *testing.T) {
 	t.Parallel()
 	bodies := map[string]string{
-		"at most 1048576 bytes": `{"consumers":[{"id":"a","sha256":[` + strings.Repeat(`"",`, maxImportValueBytes),
-	}
-	if !testing.Short() {
-		bodies["at most 1000000 consumers"] = `{"consumers":[` + strings.Repeat(`{"id":"a"},`, api.MaxImportConsumers+1)
+		"at most 1048576 bytes":     `{"consumers":[{"id":"a","sha256":[` + strings.Repeat(`"",`, maxImportValueBytes),
+		"at most 1000000 consumers": `{"consumers":[{"id":"\"]"},` + strings.Repeat(`{},`, api.MaxImportConsumers),
 	}
 	for want, body := range bodies {
 		_, _, err := readImport([]byte(body + "!"))

@@ -92,7 +92,7 @@ func (s *server) routes() []route {
 		{method: http.MethodGet, path: api.DomainsPath + "/{key}/consumers", role: RoleRead, params: params{"after": text, "limit": text, "search": text, "plan": text, "label": text, "suspended": boolean}, do: s.listConsumers,
 			help: "Lists the consumers of a domain or product."},
 		{method: http.MethodPost, path: api.DomainsPath + "/{key}/consumers", role: RoleAdmin, params: params{"dryRun": boolean}, do: s.takeIn,
-			help: "Creates and changes many consumers, all or none: `{\"consumers\": [{\"id\": \"kim\", \"plan\": \"pro\", \"sha256\": [\"…\"]}]}`."},
+			help: "Creates and changes many consumers, all or none: `{\"consumers\": [{\"id\": \"kim\", \"plan\": \"pro\", \"sha256\": [\"…\"]}]}`. A consumer can also have `name`, `labels` and `suspended`. `clearLabels`, beside `consumers`, lists labels to remove from those that don't set them."},
 		{method: http.MethodGet, path: api.DomainsPath + "/{key}/consumers/{id}", role: RoleRead, do: s.getConsumer,
 			help: "Shows a consumer and the prefixes of its keys."},
 		{method: http.MethodPut, path: api.DomainsPath + "/{key}/consumers/{id}", role: RoleAdmin, do: s.putConsumer,
