@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/nodetest"
@@ -40,6 +41,20 @@ func startRegions(t *testing.T, sizes map[string]int, opts ...nodetest.Option) m
 	return clusters
 }
 
+// decided returns the status of a request, which it retries like a client while a region is unreachable. On a busy
+// machine, that can happen at any time.
+func decided(t *testing.T, rq *http.Request) int {
+	for deadline := time.Now().Add(nodetest.Patience); ; time.Sleep(10 * time.Millisecond) {
+		r, err := send(web, rq)
+		if err != nil {
+			t.Error(err)
+		}
+		if r.code != 50300 || time.Now().After(deadline) {
+			return r.status
+		}
+	}
+}
+
 // TestSharedCallers: a caller is the same one in all regions, also while the link key changes, and can use in one region what
 // belongs to another. Such a quota cannot be reset, because the other region would keep what it has.
 func TestSharedCallers(t *testing.T) {
@@ -62,15 +77,7 @@ func TestSharedCallers(t *testing.T) {
 			t.Fatal(err)
 		}
 		rq.Header.Set("X-Tenant", tenant)
-		resp, err := http.DefaultClient.Do(rq)
-		if err != nil {
-			t.Fatal(err)
-		}
-		resp.Body.Close()
-		return resp.StatusCode
-	}
-	for _, n := range []*nodetest.Node{eu, us} {
-		nodetest.Eventually(t, "the region has a share", func() bool { return status(n, "first") == http.StatusOK })
+		return decided(t, rq)
 	}
 	for i := range 12 { // the share of eu is 5
 		want := http.StatusOK
@@ -106,20 +113,18 @@ func TestSharedQuota(t *testing.T) {
 	var admitted atomic.Int64
 	calls := func(n *nodetest.Node, atMost int) (refused bool) {
 		for range atMost {
-			resp, err := http.Get("http://" + n.Self().ProxyAddress + "/s/x")
+			rq, err := http.NewRequest("GET", "http://"+n.Self().ProxyAddress+"/s/x", nil)
 			if err != nil {
 				t.Error(err)
 				return true
 			}
-			resp.Body.Close()
-			if resp.StatusCode != http.StatusOK {
+			if decided(t, rq) != http.StatusOK {
 				return true
 			}
 			admitted.Add(1)
 		}
 		return false
 	}
-	nodetest.Eventually(t, "region eu has its share", func() bool { return !calls(regions["eu"].Nodes[0], 1) })
 	if calls(regions["eu"].Nodes[0], 50) {
 		t.Error("region eu refuses a call although it has units")
 	}
@@ -128,7 +133,7 @@ func TestSharedQuota(t *testing.T) {
 		wg.Go(func() { calls(n, most) })
 	}
 	wg.Wait()
-	if n := admitted.Load(); n < most*99/100 { // the other region keeps half of the last units at each question
+	if n := admitted.Load(); n != most {
 		t.Errorf("region us refuses calls after %d of %d", n, most)
 	}
 	for _, c := range regions {

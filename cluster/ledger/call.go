@@ -182,7 +182,7 @@ func (l *Ledger) wait(c *call, begin time.Time) (a answer) {
 	case <-c.budget.C:
 		if c.state.CompareAndSwap(callWaiting, callGone) {
 			l.metrics.unavailable.Inc()
-			awaits, _ := l.awaitsRegions(c)
+			awaits, _ := l.awaitsRegions(c, time.Since(begin))
 			a.err = undecidedError(awaits)
 			return a // the ledger still uses c, so c does not go back to the pool
 		}

@@ -71,7 +71,7 @@ func newPending() pending {
 // enqueue makes a call wait for the leader or for the next frame. It fails if the call cannot wait, or
 // if it depends on an unreachable region.
 func (l *Ledger) enqueue(c *call) error {
-	awaits, unreachable := l.awaitsRegions(c)
+	awaits, unreachable := l.awaitsRegions(c, 0)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.waits(c)

@@ -45,12 +45,12 @@ func (lc *localCounter) askLogAgain() {
 	}
 }
 
-// awaitsRegions reports whether the request's outcome is known to depend on other regions, and whether one
-// of those is unreachable.
-func (l *Ledger) awaitsRegions(c *call) (awaits, unreachable bool) {
+// awaitsRegions reports whether the request's outcome has depended on other regions at any time while it waited,
+// and whether one of those is unreachable.
+func (l *Ledger) awaitsRegions(c *call, waited time.Duration) (awaits, unreachable bool) {
 	for _, one := range c.targets {
 		w := one.regionWait.Load()
-		if w == nil || uint64(c.units) <= w.left || one.limit > w.max || l.clock().mono >= w.until {
+		if w == nil || uint64(c.units) <= w.left || one.limit > w.max || l.clock().mono-int64(waited) >= w.until {
 			continue
 		}
 		awaits = true

@@ -224,7 +224,7 @@ var quotaFields = []Field{
 		{Name: "meter", Kind: Boolean, Default: "false", Help: "`true`: the condition only records usage, in windows of an hour or more, and has no maximum"},
 		{Name: "alertPercent", Kind: List, High: quota.MaxAlerts, Help: "percentages of the maximum at which the window creates [an event](quotas.md#tell-clients-and-yourself)"},
 		{Name: "regions", Kind: Map, Help: "weights of the regions that [share the units](regions.md), 1 to 1000, such as `{\"eu\": 2, \"us\": 1}`; needs `period`"},
-		{Name: "atEnd", Kind: Word, Words: []string{AtEndAsk, AtEndRefuse}, Default: AtEndAsk, Help: "what a region does when it has no units left: it asks the other `regions` once, or refuses at once"},
+		{Name: "atEnd", Kind: Word, Words: []string{AtEndAsk, AtEndRefuse}, Default: AtEndAsk, Help: "what a region does when it has no units left: it asks the other `regions` for more, or rejects requests immediately"},
 	}},
 	{Name: "onUnavailable", Kind: Word, Words: []string{"reject", "admit"}, Default: "reject", Help: "what happens to a request if the cluster cannot decide. An endpoint without the field follows its domain. If both have it, both must say `admit`"},
 	{Name: "order", Kind: Word, Words: []string{OrderAfterAuthentication}, Help: "checks all conditions after authentication, not only those by `consumer`, label or claim"},

@@ -1,0 +1,174 @@
+package quota
+
+import (
+	"slices"
+	"testing"
+)
+
+// regionA is region a of several, with a share of 10 units per region. The tests play the other regions.
+type regionA struct {
+	*State
+	t   *testing.T
+	seq uint64
+}
+
+func newRegionA(t *testing.T, regions int, change func(*Condition)) *regionA {
+	cond := sharedCondition(uint64(10*regions), slices.Repeat([]uint32{1}, regions)...)
+	change(&cond)
+	states := make([]*State, regions)
+	for i := range states {
+		s := NewState()
+		s.Upgrade(Fifth)
+		s.SetMembers(1)
+		s.Advance(100 * 3_600_000)
+		s.ApplyRegions(&RegionEntry{Self: cond.Regions[i].Name})
+		s.SetConditions("d", []Condition{cond}, "")
+		s.SetEnd(ends(s)[0])
+		states[i] = s
+	}
+	for range 6 {
+		for _, from := range states {
+			for _, to := range states {
+				said := from.Say(to.regions.self)
+				to.ApplyRegions(&RegionEntry{Heard: &said})
+			}
+		}
+	}
+	return &regionA{State: states[0], t: t}
+}
+
+// expect sends a request, to a state that has been through a snapshot, and checks the outcome.
+func (a *regionA) expect(take Take, want string) {
+	a.t.Helper()
+	var err error
+	if a.State, err = DecodeState(a.Append(nil), Fifth); err != nil {
+		a.t.Fatal(err)
+	}
+	a.seq++
+	take.Items, take.N = []Item{{ID: ID{Rule: a.Rules("d")[0].ID}}}, 1
+	got := "rejected"
+	switch d := a.Apply(&Frame{Node: "n", Incarnation: 1, Seq: a.seq, Version: Third, Takes: []Take{take}}).Decisions[0]; {
+	case d.Admitted == 1:
+		got = "admitted"
+	case d.Unreachable:
+		got = "unreachable"
+	case d.AwaitsRegions:
+		got = "waits"
+	case d.Decided == 0:
+		got = "undecided"
+	}
+	if got != want {
+		a.t.Fatalf("request %d: %s, want %s", a.seq, got, want)
+	}
+}
+
+// settle ends the transfer request in flight. The named regions report that they have nothing left.
+func (a *regionA) settle(empty ...string) {
+	wants := a.TakeWants()
+	w := wants[len(wants)-1]
+	for _, name := range empty {
+		a.ApplyRegions(&RegionEntry{Stock: &Stock{From: name, Empty: []Target{w.Target}}})
+	}
+	a.ApplyRegions(&RegionEntry{Settled: []Settled{{w.Target, w.Asked}}})
+}
+
+func (a *regionA) reaches(names ...string) {
+	a.ApplyRegions(&RegionEntry{Reachable: &Reachability{names}})
+}
+
+func TestEndOfSharedQuota(t *testing.T) {
+	one, share, unchanged := Take{Units: 1}, Take{Units: 10}, func(*Condition) {}
+	t.Run("silence is not a report", func(t *testing.T) {
+		a := newRegionA(t, 2, unchanged)
+		a.expect(share, "admitted")
+		a.expect(one, "waits")
+		a.Advance(a.Now() + 60_000)
+		a.expect(one, "waits")
+		a.settle()
+		a.reaches()
+		a.expect(one, "unreachable")
+		a.reaches("b")
+		a.expect(one, "waits")
+		a.settle("b")
+		a.expect(one, "rejected")
+	})
+	t.Run("a removed region is empty", func(t *testing.T) {
+		a := newRegionA(t, 2, unchanged)
+		a.reaches()
+		a.expect(share, "admitted")
+		a.expect(one, "unreachable")
+		a.ApplyRegions(&RegionEntry{Remove: "b"})
+		a.expect(one, "rejected")
+	})
+	t.Run("an earlier report stands", func(t *testing.T) {
+		a := newRegionA(t, 3, unchanged)
+		a.reaches("b")
+		a.expect(share, "admitted")
+		a.expect(one, "waits")
+		a.settle("b")
+		a.expect(one, "unreachable")
+		a.reaches("c")
+		a.Advance(a.Now() + askAgainAfter)
+		a.expect(one, "waits")
+		a.settle("c")
+		a.expect(one, "rejected")
+	})
+	t.Run("a region that the limit does not name is not awaited", func(t *testing.T) {
+		a := newRegionA(t, 2, unchanged)
+		a.ApplyRegions(&RegionEntry{Linked: []string{"z"}})
+		a.reaches("b")
+		a.expect(share, "admitted")
+		a.expect(one, "waits")
+		a.settle("b")
+		a.expect(one, "rejected")
+	})
+	t.Run("reserved units do not hide those of other regions", func(t *testing.T) {
+		a := newRegionA(t, 2, unchanged)
+		a.expect(Take{Units: 10, Reserve: true}, "admitted")
+		a.expect(one, "waits")
+	})
+	t.Run("atEnd refuse does not ask", func(t *testing.T) {
+		a := newRegionA(t, 2, func(c *Condition) { c.RefuseAtEnd = true })
+		a.reaches()
+		a.expect(share, "admitted")
+		a.expect(one, "rejected")
+	})
+	t.Run("atEnd refuse waits for its share", func(t *testing.T) {
+		a := newRegionA(t, 2, unchanged)
+		other := sharedCondition(20, 1, 1)
+		other.Period.Unit, other.RefuseAtEnd = Day, true
+		a.SetConditions("d", nil, "")
+		a.SetConditions("d", []Condition{other}, "")
+		a.SetEnd(ends(a.State)[0])
+		a.expect(one, "waits")
+		a.reaches()
+		a.expect(one, "unreachable")
+	})
+}
+
+// TestIdleRegionGivesUpLostLease checks that a region without traffic, whose only lease belongs to a dead node,
+// eventually reports that it has nothing left.
+func TestIdleRegionGivesUpLostLease(t *testing.T) {
+	a := newRegionA(t, 2, func(c *Condition) { c.Max = 2000 })
+	a.expect(Take{Units: 1}, "admitted")
+	rule := a.Rules("d")[0]
+	lease := Report{Counter: ID{Rule: rule.ID}, Window: rule.Window, Want: 400}
+	if g := a.Apply(&Frame{Node: "dead", Incarnation: 1, Seq: 1, Version: Third, Reports: []Report{lease}}).Grants[0]; g.Units == 0 {
+		t.Fatal("the node got no lease")
+	}
+	wants := []Want{{Target: Target{Domain: "d", Name: rule.Condition.Name(), Window: rule.Ends}, Limit: 2000, Used: 1000, Last: true}}
+	for number := uint64(1); len(a.Unsettled(wants)) > 0; number++ {
+		if number > 100 {
+			t.Fatalf("the region never becomes empty: %+v", a.Readings("d", 0)[0])
+		}
+		a.Advance(a.Now() + askAgainAfter)
+		held, _ := a.Held(wants, a.Now())
+		said := a.regions.peers["b"].heard
+		a.ApplyRegions(&RegionEntry{Recall: held, Ask: &Ask{From: "b", Epoch: said.Epoch, Number: number, Wants: wants}})
+		said.Taken = number
+		a.ApplyRegions(&RegionEntry{Heard: &said})
+	}
+	if r := a.Readings("d", 0)[0]; r.Lost != 400 || r.Pool != 0 {
+		t.Errorf("the region is empty with %+v", r)
+	}
+}
