@@ -24,7 +24,7 @@ func (l *Ledger) Recall(ctx context.Context, keys ...string) {
 // recallLocked starts a recall. The caller holds the lock.
 func (l *Ledger) recallLocked(keys []string) {
 	now := l.clock().mono
-	if now >= l.recalled.until {
+	if l.recalled.rules == nil || now >= l.recalled.until {
 		l.recalled.rules = map[uint64]bool{}
 	}
 	l.recalled.until, l.recalled.frame = now+recallPause, l.collector.seq

@@ -334,6 +334,9 @@ func (c *checker) applied(s *quota.State, f *quota.Frame, res quota.Result) {
 	}
 	lists := make([][]counterWindow, len(f.Takes))
 	process, again := processOf(f.Node, f.Incarnation), c.refusals[string(f.Append(nil))] != nil
+	if !again {
+		c.staysPositive(f, res)
+	}
 	for _, charge := range f.Charges {
 		if !again {
 			c.log(counterWindow{charge.Counter.Rule, infos[charge.Counter.Rule].Window}).charged += charge.N

@@ -17,7 +17,9 @@ type simRejections struct {
 	oneIn int
 	// unlogged has the rejections whose corrections are not in the log yet, per process.
 	unlogged map[string][]simRejection
-	count    int
+	// balance is the units that each process has added to the records, less those that it has corrected.
+	balance map[string]int64
+	count   int
 }
 
 // simRejection is one rejected request in one window.
@@ -32,7 +34,7 @@ type simRejection struct {
 func (w *world) drawRejections() {
 	if last := w.seed % 10; last == 1 || last == 2 || last == 8 || w.seed%40 == 0 {
 		rng := rand.New(rand.NewPCG(w.seed, 2))
-		w.rejections = simRejections{rng: rng, oneIn: 1 + rng.IntN(8), unlogged: map[string][]simRejection{}}
+		w.rejections = simRejections{rng: rng, oneIn: 1 + rng.IntN(8), unlogged: map[string][]simRejection{}, balance: map[string]int64{}}
 	}
 }
 
@@ -61,6 +63,28 @@ func (r *simRejections) collected(n *simNode) {
 	list := r.unlogged[processOf(n.id, n.incarnation)]
 	for i := len(list) - 1; i >= 0 && list[i].seq == 0; i-- {
 		list[i].seq = n.inFlight.frame.Seq
+	}
+}
+
+// staysPositive checks that a frame corrects only units that the log already has, so that no crash can leave a
+// negative record. With several limits or common leases, other nodes or later frames may bring the units.
+func (c *checker) staysPositive(f *quota.Frame, res quota.Result) {
+	w, process := c.w, processOf(f.Node, f.Incarnation)
+	if w.rejections.rng == nil || len(w.limits) > 1 || w.forAll || !w.kinds.plain() {
+		return
+	}
+	units := w.rejections.balance[process]
+	for _, r := range f.Reports {
+		units += int64(r.Spent)
+	}
+	for _, d := range res.Decisions {
+		units += int64(d.Admitted)
+	}
+	for _, r := range f.Corrections {
+		units += r.Served
+	}
+	if w.rejections.balance[process] = units; units < 0 {
+		c.fail("records: %s has corrected %d units that it has not reported", process, -units)
 	}
 }
 
