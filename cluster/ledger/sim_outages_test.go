@@ -90,19 +90,27 @@ func (r *simRegion) watchWaiting() {
 	r.at(100*ms, r.watchWaiting)
 }
 
-// outage cuts a region off for a while, and plans the next outage.
+// outage cuts a region off for a while or stalls one of its followers, and plans the next outage.
 func (l *land) outage() {
 	r := l.regions[l.rng.IntN(len(l.regions))]
-	d := r.w.between(10, 900)
-	r.cut, l.healthyFrom = true, max(l.healthyFrom, l.now+d)
+	d, pause := r.w.between(10, 900), r.w.between(100, 3000)
+	if l.flapping && l.now%(simPeriod*ms) < recoveryTime { // loses single messages, while the regions trade units
+		d, pause = r.w.between(5, 30), r.w.between(10, 150)
+	}
+	if n := r.w.nodes[1]; !l.flapping && l.rng.IntN(2) == 0 { // the node is too slow to return its lease when asked
+		n.behind = l.now + d
+	} else {
+		r.cut = true
+	}
+	l.healthyFrom = max(l.healthyFrom, l.now+d)
 	r.at(d, func() { r.cut = false })
-	r.at(d+r.w.between(100, 3000), l.outage)
+	r.at(d+pause, l.outage)
 }
 
-// newOutages returns a schedule whose only faults are link outages and a region that deploys the limit late.
+// newOutages returns a schedule whose only faults are outages and a region that deploys the limit late.
 func newOutages(seed uint64, broken mutation) *land {
 	l := drawLand(seed, broken, false)
-	l.outages = true
+	l.outages, l.flapping = true, l.rng.IntN(2) == 0
 	l.choices[0].RefuseAtEnd = false
 	late := l.regions[l.rng.IntN(len(l.regions))]
 	if l.rng.IntN(2) == 0 {

@@ -70,12 +70,13 @@ func TestRegionsCanFail(t *testing.T) {
 }
 
 // TestRegionOutagesCanFail removes one rule about the end of a shared quota at a time. Each time, the simulation must
-// find a request that is rejected too early or stays undecided.
+// find a request that is rejected too early or stays undecided. Units in transit are guarded by two rules, each of
+// which hides the absence of the other in almost every schedule, so exhaustion.pml and TestUnitsInTransit check those.
 func TestRegionOutagesCanFail(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")
 	}
-	const exhaust, desk = "region_exhaust.go", "../../cluster/regions/desk.go"
+	const exhaust = "region_exhaust.go"
 	for name, change := range map[string]without.Change{
 		"an unreachable region counts as empty":           {File: exhaust, Is: "	case unreachable:\n", Becomes: "	case unreachable && false:\n"},
 		"a region that is not ready counts as empty":      {File: exhaust, Is: "	case unsettled || !agreed:\n", Becomes: "	case !agreed:\n"},
@@ -83,14 +84,12 @@ func TestRegionOutagesCanFail(t *testing.T) {
 		"a region does not wait for the agreement":        {File: exhaust, Is: "return !sh.gone && end > sh.until && len(sh.later) == 0", Becomes: "return sh == nil"},
 		"a region is empty although its nodes hold units": {File: exhaust, Is: "w.pool()+mayReturn > 0", Becomes: "w.pool()+0*mayReturn > 0"},
 		"a region is empty before its window begins":      {File: exhaust, Is: "r == nil || r.ends < want.Window:", Becomes: "r == nil:"},
-		"a region is empty although units are on the way": {File: exhaust, Is: "	if p.hasConfirmed() {\n", Becomes: "	if true {\n"},
-		"lost units are not sent again":                   {File: desk, Is: "Ask: m.Ask, Answer: m.Answer}", Becomes: "Ask: m.Ask}"},
 		"a region stays unreachable":                      {File: exhaust, Is: "p.unreachable = !slices", Becomes: "p.unreachable = p.unreachable || !slices"},
 		"two regions pass the last units back and forth":  {File: "region_move.go", Is: "	if !keeps {\n", Becomes: "	if !keeps || true {\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			failsWithout(t, change, "TestRegionOutages$", "-regionseeds", "300")
+			failsWithout(t, change, "TestRegionOutages$", "-regionseeds", "60")
 		})
 	}
 }

@@ -42,8 +42,8 @@ type land struct {
 	all, left uint64
 	failed    []string
 	// outages is set if the only faults are those of newOutages. healthyFrom is when the latest of them ends.
-	outages     bool
-	healthyFrom int64
+	outages, flapping bool
+	healthyFrom       int64
 }
 
 // sharedWindow is a window of all regions.

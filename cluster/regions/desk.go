@@ -212,7 +212,7 @@ func (d *Desk) Answered(q *Question, reply []byte, err error, now time.Time) (*q
 				i.close(q.To)
 			}
 		}
-		if tracked && e.Answer != nil && !e.Answer.Refused {
+		if tracked && e.Answer != nil && !e.Answer.Refused && m.Heard != nil {
 			e.Stock = stock(q, m)
 		}
 	}
@@ -232,7 +232,7 @@ func (d *Desk) Answered(q *Question, reply []byte, err error, now time.Time) (*q
 
 // stock returns what a reply says about the counters for which this region has no units and got none.
 func stock(q *Question, reply *quota.RegionEntry) *quota.Stock {
-	st := &quota.Stock{From: q.To, Unsettled: reply.Recall}
+	st := &quota.Stock{From: q.To, Taken: reply.Heard.Taken, Unsettled: reply.Recall}
 	mayHaveMore := map[quota.Target]bool{}
 	for _, t := range st.Unsettled {
 		mayHaveMore[t] = true

@@ -103,6 +103,22 @@ func TestNobodyThere(t *testing.T) {
 	}
 }
 
+// owing is a state machine with a transfer that the other region has not confirmed.
+type owing struct{ fixed }
+
+func (owing) Unconfirmed(string) *quota.Answer {
+	return &quota.Answer{From: "eu", Epoch: 5, Number: 1, Given: []quota.Given{{Target: want(1, true).Target, Units: 7}}}
+}
+
+// TestResentUnits checks that unconfirmed units reach the other region's log although it does not ask again.
+func TestResentUnits(t *testing.T) {
+	eu, us := NewDesk("eu", []string{"us"}, owing{fixed{statement("eu", 1)}}), NewDesk("us", []string{"eu"}, fixed{statement("us", 1)})
+	e, err := us.Asked("eu", eu.Next("us", time.Unix(1000, 0)).Message)
+	if err != nil || e == nil || !reflect.DeepEqual(e.Answer, owing{}.Unconfirmed("us")) {
+		t.Errorf("the message gives the entry %+v, %v", e, err)
+	}
+}
+
 // TestOtherSender: a region speaks for itself alone.
 func TestOtherSender(t *testing.T) {
 	d := NewDesk("eu", []string{"ap", "us"}, fixed{statement("eu", 1)})

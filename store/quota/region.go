@@ -133,10 +133,10 @@ type peer struct {
 // isRemoved reports whether the region was removed and has not come back.
 func (p *peer) isRemoved() bool { return p.heard.Epoch == 0 && p.removed != 0 }
 
-// hasConfirmed reports whether the region has taken in the latest response. A response of an earlier epoch
-// is lost, so nothing is left to confirm.
-func (p *peer) hasConfirmed() bool {
-	return p.heard.Epoch != p.epoch || p.heard.Taken >= p.answer.Number
+// hasReceived reports whether the responses up to number taken include the latest one. A response of an
+// earlier epoch is lost, so the region will never receive it.
+func (p *peer) hasReceived(taken uint64) bool {
+	return p.heard.Epoch != p.epoch || taken >= p.answer.Number
 }
 
 // peer returns a region's record, which it makes if there is none. Snapshots do not share records.

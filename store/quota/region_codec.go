@@ -14,7 +14,7 @@ import (
 //
 //	entry      self:s linked:u { name:s } remove:s parts:u(1 heard, 2 ask, 4 answer, 8 stock, 16 reachable)
 //	           [ statement ] [ ask ] [ answer ] recall:u { target } settled:u { target asked:u }
-//	           [ from:s empty:u { target } unsettled:u { target } ] [ reachable:u { name:s } ]
+//	           [ from:s taken:u empty:u { target } unsettled:u { target } ] [ reachable:u { name:s } ]
 //	statement  from:s epoch:u number:u heardEpoch:u heard:u taken:u lostAt:u
 //	           conditions:u { target terms:16 bytes flags:u(1 capped, 2 lost) until:u }
 //	ask        from:s epoch:u number:u wants:u { target limit:u used:u last:u(0|1) }
@@ -65,7 +65,7 @@ func (e *RegionEntry) Append(b []byte) []byte {
 		b = wire.AppendUints(one.Target.Append(b), uint64(one.Asked))
 	}
 	if e.Stock != nil {
-		b = appendTargets(appendTargets(wire.AppendString(b, e.Stock.From), e.Stock.Empty), e.Stock.Unsettled)
+		b = appendTargets(appendTargets(wire.AppendUints(wire.AppendString(b, e.Stock.From), e.Stock.Taken), e.Stock.Empty), e.Stock.Unsettled)
 	}
 	if e.Reachable != nil {
 		b = appendNames(b, e.Reachable.Regions)
@@ -127,7 +127,7 @@ func DecodeRegionEntry(b []byte) (*RegionEntry, error) {
 	e.Recall = r.targets("recall")
 	e.Settled = wire.List(r.Reader, "settled", MaxWants, func() Settled { return Settled{ReadTarget(r.Reader), r.time("asked")} })
 	if parts&partStock != 0 {
-		e.Stock = &Stock{r.region("from", 1), r.targets("empty"), r.targets("unsettled")}
+		e.Stock = &Stock{r.region("from", 1), r.number("taken"), r.targets("empty"), r.targets("unsettled")}
 	}
 	if parts&partReachable != 0 {
 		e.Reachable = &Reachability{r.names("reachable")}

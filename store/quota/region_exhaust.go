@@ -28,6 +28,8 @@ const (
 // Stock is what a region has said about the counters of a transfer request for which it gave no units.
 type Stock struct {
 	From string
+	// Taken is Statement.Taken of the same reply. It shows which of this region's transfers the report covers.
+	Taken uint64
 	// Empty lists the counters of which the region has nothing left, and Unsettled those for which it cannot
 	// say so yet.
 	Empty, Unsettled []Target
@@ -143,13 +145,14 @@ func (s *State) sources(c *counter) (names []string) {
 	return slices.DeleteFunc(names, func(name string) bool { return name == s.regions.self })
 }
 
-// noteStock records a region's report. The region does not count as empty while units that this region gave
-// are on their way there, or if it lacks the limit, which releases before feature level 7 do not report.
+// noteStock records a region's report. The region does not count as empty if it reported before it received
+// units that this region gave, or if it lacks the limit, which releases before feature level 7 do not report.
 func (s *State) noteStock(st *Stock) {
 	p := s.peer(st.From)
-	inTransit := p.inTransit()
+	inTransit := p.inTransit(st.Taken)
+	outdated := p.heard.Epoch == p.epoch && st.Taken+1 < p.answer.Number // only the latest transfer is remembered
 	for _, t := range st.Empty {
-		s.withShared(t, func(c *counter) { c.window.setEmpty(st.From, !inTransit[t] && p.said(c.rule) != nil) })
+		s.withShared(t, func(c *counter) { c.window.setEmpty(st.From, !outdated && !inTransit[t] && p.said(c.rule) != nil) })
 	}
 	for _, t := range st.Unsettled {
 		s.withShared(t, func(c *counter) { c.window.setEmpty(st.From, false) })
@@ -176,9 +179,10 @@ func (s *State) Unconfirmed(to string) *Answer {
 	return nil
 }
 
-// inTransit returns the counters whose units the region was given and has not confirmed.
-func (p *peer) inTransit() map[Target]bool {
-	if p.hasConfirmed() {
+// inTransit returns the counters whose units are on their way to the region, if it has received the responses
+// up to number taken.
+func (p *peer) inTransit(taken uint64) map[Target]bool {
+	if p.hasReceived(taken) {
 		return nil
 	}
 	set := make(map[Target]bool, len(p.answer.Given))
@@ -193,7 +197,7 @@ func (p *peer) inTransit() map[Target]bool {
 func (s *State) Unsettled(wants []Want) (list []Target) {
 	var inTransit []map[Target]bool
 	for _, p := range s.regions.peers { // the order does not matter
-		inTransit = append(inTransit, p.inTransit())
+		inTransit = append(inTransit, p.inTransit(p.heard.Taken))
 	}
 	for i := range wants {
 		want := &wants[i]

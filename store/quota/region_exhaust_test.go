@@ -172,3 +172,24 @@ func TestIdleRegionGivesUpLostLease(t *testing.T) {
 		t.Errorf("the region is empty with %+v", r)
 	}
 }
+
+// TestUnitsInTransit checks that a region does not count as empty by a report that it made before it received a
+// transfer, even if its confirmation overtakes the report.
+func TestUnitsInTransit(t *testing.T) {
+	a := newRegionA(t, 2, func(*Condition) {})
+	rule, said := a.Rules("d")[0], a.regions.peers["b"].heard
+	wants := []Want{{Target: Target{Domain: "d", Name: rule.Condition.Name(), Window: a.rules[rule.ID].ends}, Limit: 20, Used: 10, Last: true}}
+	a.ApplyRegions(&RegionEntry{Ask: &Ask{From: "b", Epoch: said.Epoch, Number: 1, Wants: wants}})
+	if again := a.Unconfirmed("b"); again == nil || again.Given[0].Units != 10 || len(a.Unsettled(wants)) != 1 {
+		t.Fatalf("after giving all its units, the region would resend %+v and report %v as unsettled", again, a.Unsettled(wants))
+	}
+	a.expect(Take{Units: 1}, "waits")
+	said.Taken = 1
+	if a.ApplyRegions(&RegionEntry{Heard: &said}); a.Unconfirmed("b") != nil || len(a.Unsettled(wants)) != 0 {
+		t.Fatal("the units are still in transit after the confirmation")
+	}
+	a.settle("b") // reported with Taken 0
+	a.expect(Take{Units: 1}, "waits")
+	a.ApplyRegions(&RegionEntry{Stock: &Stock{From: "b", Taken: 1, Empty: []Target{wants[0].Target}}})
+	a.expect(Take{Units: 1}, "rejected")
+}
