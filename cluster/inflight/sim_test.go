@@ -170,7 +170,10 @@ func newWorld(seed uint64) *world {
 		n.start()
 	}
 	w.rejects, w.bursts = seed%3 == 0, seed%16 == 2
-	if w.upgradeAt = ms; seed%4 < 2 {
+	if w.bursts { // pauses are the only faults
+		w.faults, w.late, w.only, w.longest = true, false, 1, 900*ms
+	}
+	if w.upgradeAt = ms; seed%9 < 3 { // a third of the schedules run mostly at level 6
 		w.upgradeAt = simLength - 10*time.Second
 	}
 	w.deploy(w.max)
@@ -181,7 +184,7 @@ func newWorld(seed uint64) *world {
 // deploy puts a condition into the log, and one for each caller.
 func (w *world) deploy(most uint64) {
 	wait := uint32(0)
-	if w.rand.IntN(2) == 0 {
+	if w.rand.IntN(2) == 0 || w.bursts {
 		wait = 1000
 	}
 	list := []quota.Condition{{InFlight: true, Max: most, Wait: wait}, {InFlight: true, Max: most, Wait: wait, By: quota.ByConsumer}}

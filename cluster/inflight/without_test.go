@@ -43,12 +43,13 @@ var missingRules = map[string]without.Change{
 // showsAt has rules whose absence few schedules show: the search begins at one of these. Where the simulation has
 // changed, the search finds another one, but takes longer.
 var showsAt = map[string]int{
-	"a new process has none of the places before":        75,
-	"the leader waits until a lost node has ended calls": 97,
+	"a new process has none of the places before":        525,
+	"the leader waits until a lost node has ended calls": 163,
 	"a process that has ended has no places":             109,
 	"a node that nobody hears ends its calls":            163,
-	"a process that stands still keeps its places":       258,
-	"a new process takes over no places":                 295,
+	"a process that stands still keeps its places":       329,
+	"a new process takes over no places":                 548,
+	"a node reports while slots are set aside":           242,
 	"a process that was heard keeps its places":          531,
 	"an answer must be newer than the question":          1440,
 	"a forgotten counter takes no older news":            10_009,

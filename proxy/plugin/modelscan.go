@@ -9,7 +9,7 @@ import (
 )
 
 // modelWeight returns the weight of the model in a request body that r has read to the end. It is the highest weight
-// if the backend might see another model than r. A long body must name its model, whereas a short one may omit it.
+// if the backend might see a different model from r. A long body must name its model, whereas a short one may omit it.
 func (u *usageCost) modelWeight(r *usage.Reader, long bool) usage.Weight {
 	name := r.Text()
 	if r.Ambiguous() || long && len(name) == 0 {

@@ -138,7 +138,7 @@ func (r *wireRest) close() {
 	if r.upload != nil && !r.upload.finish() {
 		keep = false
 	}
-	// A slot is about to be released, so the backend must not go on receiving the request. Without a
+	// A slot is about to be released, so the backend must not keep receiving the request. Without a
 	// slot, a complete request is still delivered after its client has left.
 	if stay != nil && r.hasBody && !r.ended() {
 		c.cut()

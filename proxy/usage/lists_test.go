@@ -50,6 +50,6 @@ func TestRepeatedFields(t *testing.T) {
 		}
 	}
 	if n, _ := readInPieces(spec, `{"n":900,"n":1000.5,"n":1}`).Number(0); n != Whole(900) {
-		t.Errorf("got %d, want the largest whole number", n/one)
+		t.Errorf("got %d, want the largest integer", n/one)
 	}
 }

@@ -17,7 +17,7 @@ type scanner struct {
 	sums  [MaxNumbers]listSum
 	lists uint64
 	// named has a bit for each depth at which a field on the way to the text has appeared. unclear is true if a
-	// backend might read another text than the scanner does.
+	// backend might read a different string from the scanner.
 	named   uint16
 	unclear bool
 

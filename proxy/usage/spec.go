@@ -18,7 +18,7 @@ const (
 // Spec is what is looked for in a body. It is read-only.
 type Spec struct {
 	root node
-	// largest is true if the largest whole number at a pointer counts, rather than the last one.
+	// largest is true if the largest integer at a pointer counts, rather than the last one.
 	largest bool
 }
 
@@ -60,7 +60,7 @@ func NewSpec(numbers [][]string, text string) *Spec {
 	return s
 }
 
-// NewRequestSpec is NewSpec for a body that the client controls. If a field is repeated, the largest whole number
+// NewRequestSpec is NewSpec for a body that the client controls. If a field is repeated, the largest integer
 // counts, because backends differ in which one they use.
 func NewRequestSpec(numbers [][]string, text string) *Spec {
 	s := NewSpec(numbers, text)

@@ -50,7 +50,7 @@ const silent = 3000
 const (
 	// confirmTimeout is how long free slots are set aside for such a node.
 	confirmTimeout = 100
-	// confirmSlack is how much longer its requests must have waited than those of the next node for that to
+	// confirmSlack is how much longer its requests must have waited than the next node's for that to
 	// happen. Without it, slots would be idle for a round trip even when requests take no longer than that.
 	confirmSlack = 20
 )
