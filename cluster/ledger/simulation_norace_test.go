@@ -30,6 +30,7 @@ var showsAt = map[mutation]uint64{
 	"a unit is reported as spent before its answer has arrived": 755,
 	"a call counts as served before its decision":               1044,
 	windowByNodesClock: 1243,
+	recallInFlight:     159,
 	"a rejected request is corrected in the running window": 268,
 	"a correction is sent before the report of its units":   1282,
 	reportedUnits: 1436,
