@@ -20,23 +20,11 @@ var (
 	formulaOfText = regexp.MustCompile(`^="((?:[^"]|"")*)"$`)
 )
 
-// A spreadsheet that expects another separator splits a cell at semicolons, tabs and line breaks, even between
-// quotation marks, so a formula can also start after one of those.
-var (
-	embeddedFormula = regexp.MustCompile(`([;\t\r\n])(['" ]*[=+@-])`)
-	embeddedEscape  = regexp.MustCompile(`([;\t\r\n])'(['" ]*[=+@-])`)
-)
-
-// escapeEmbeddedFormulas inserts an apostrophe wherever a part of the text could become a formula cell.
-func escapeEmbeddedFormulas(text string) string {
-	if !strings.ContainsAny(text, ";\t\r\n") {
-		return text
-	}
-	return embeddedFormula.ReplaceAllString(text, "$1'$2")
-}
-
 // protect is text as it stands in a file for a spreadsheet; unprotect is its inverse.
 func protect(text string) string {
+	if strings.Contains(text, "'") { // unprotect must not mistake the text's own apostrophes for escapes
+		text = embeddedEscape.ReplaceAllString(text, "$1''$2")
+	}
 	switch text = escapeEmbeddedFormulas(text); {
 	case isPadded(text):
 		return "'" + text + "'"

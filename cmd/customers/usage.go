@@ -3,27 +3,10 @@ package customers
 import (
 	"encoding/csv"
 	"io"
-	"regexp"
 	"strconv"
 
 	"github.com/tollgate/tollgate/node/admin/api"
 )
-
-var (
-	// formulaStart matches where a spreadsheet would see the start of a formula: at the start of a cell, or after
-	// a semicolon, tab or line break, at which some spreadsheets split cells.
-	formulaStart = regexp.MustCompile(`(^|[;\t\r\n])([ "]*[=+@-])`)
-	signedNumber = regexp.MustCompile(`^[+-]\d+(\.\d+)?$`)
-)
-
-// escapeFormulas puts an apostrophe before anything that a spreadsheet would run as a formula. All other text
-// stays as it is, so that a billing program can match it.
-func escapeFormulas(text string) string {
-	if signedNumber.MatchString(text) {
-		return text
-	}
-	return formulaStart.ReplaceAllString(text, "$1'$2")
-}
 
 // WriteUsage writes usage as CSV for billing programs and spreadsheets.
 func WriteUsage(w io.Writer, u *api.Usage) error {
