@@ -33,8 +33,8 @@ type ClaimHeader struct{ Name, Claim string }
 
 // Token is what is kept of a good token. It is read-only: many requests share it.
 type Token struct {
-	// Claims has the values of Keep.Claims: of a string its text, of a number or a truth value
-	// what stands there. A list of exactly one string counts as that string. Other values are none.
+	// Claims has the values of Keep.Claims: the content of a string, or the JSON of a number or a
+	// boolean. A list of exactly one string counts as that string. Other values are left out.
 	Claims map[string][]byte
 	// Headers are lines of the wire. Lists are joined by commas.
 	Headers []byte

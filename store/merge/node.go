@@ -97,7 +97,7 @@ func (n *node) parts() []*node {
 	return n.list
 }
 
-// items are those of an array, and nil for any other value.
+// items returns the items of an array, and nil for any other value.
 func (n *node) items() []*node {
 	if !n.isArray() {
 		return nil
@@ -105,10 +105,10 @@ func (n *node) items() []*node {
 	return n.parts()
 }
 
-// minIndexed is the number of members from which on an object gets an index.
+// minIndexed is the number of members at or above which an object gets an index.
 const minIndexed = 16
 
-// position is that of the member with a key in list, or -1. The extension of the gateway has two names.
+// position returns the index in list of the member with a key, or -1. The extension of the gateway has two names.
 func (n *node) position(key string) int {
 	if !n.isObject() {
 		return -1
