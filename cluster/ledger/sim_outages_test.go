@@ -90,15 +90,15 @@ func (r *simRegion) watchWaiting() {
 	r.at(100*ms, r.watchWaiting)
 }
 
-// outage cuts a region off for a while or stalls one of its followers, and plans the next outage.
+// outage cuts a region off for a while or pauses one of its followers, and plans the next outage.
 func (l *land) outage() {
 	r := l.regions[l.rng.IntN(len(l.regions))]
 	d, pause := r.w.between(10, 900), r.w.between(100, 3000)
 	if l.flapping && l.now%(simPeriod*ms) < recoveryTime { // loses single messages, while the regions trade units
 		d, pause = r.w.between(5, 30), r.w.between(10, 150)
 	}
-	if n := r.w.nodes[1]; !l.flapping && l.rng.IntN(2) == 0 { // the node is too slow to return its lease when asked
-		n.behind = l.now + d
+	if n := r.w.nodes[1]; !l.flapping && l.rng.IntN(2) == 0 { // the node cannot return its lease when asked
+		n.pausedUntil = l.now + d
 	} else {
 		r.cut = true
 	}
