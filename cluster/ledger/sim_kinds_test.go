@@ -15,6 +15,8 @@ type simKinds struct {
 	// costs makes calls cost up to three units. settles makes some calls reserve and settle
 	// their units.
 	costs, settles bool
+	// extraCost is added to every cost, so that a remainder can be too small for any request.
+	extraCost uint32
 	// calendar makes windows end when the leader says so. resets ends some windows early.
 	calendar, resets bool
 	// fixed makes windows begin at the multiples of their length, and a refusal use them up.
@@ -174,7 +176,7 @@ func (w *world) draw(endpoint string) *quota.Call {
 		c.Caller = who
 	}
 	if w.kinds.costs {
-		c.Units = uint32(1 + w.rng.IntN(3))
+		c.Units = uint32(1+w.rng.IntN(3)) + w.kinds.extraCost
 	}
 	c.Reserve = w.kinds.settles && w.chance(3)
 	if w.kinds.products {

@@ -81,8 +81,12 @@ func (r *simRegion) undecided(err error) {
 
 // watchWaiting checks again and again that no request waits long while all regions are ready.
 func (r *simRegion) watchWaiting() {
+	from, limit := r.healthyFrom, recoveryTime
+	if r.w.kinds.extraCost > 0 { // in every window, the regions take turns collecting the remainder before they reject
+		from, limit = max(from, r.now-r.now%(simPeriod*ms)), 2000*ms
+	}
 	for c, rec := range r.w.check.waiting {
-		if c.state.Load() == callWaiting && r.now > max(rec.begun, r.healthyFrom)+recoveryTime {
+		if c.state.Load() == callWaiting && r.now > max(rec.begun, from)+limit {
 			r.fail("a request waits in %s although every region is ready", r.name)
 			return
 		}
@@ -112,6 +116,11 @@ func newOutages(seed uint64, broken mutation) *land {
 	l := drawLand(seed, broken, false)
 	l.outages, l.flapping = true, l.rng.IntN(2) == 0
 	l.choices[0].RefuseAtEnd = false
+	if seed%4 == 0 { // all regions are busy, and none can use the last units
+		for _, r := range l.regions {
+			r.w.kinds.costs, r.w.kinds.extraCost, r.idle = true, uint32(l.most/4), 25
+		}
+	}
 	late := l.regions[l.rng.IntN(len(l.regions))]
 	if l.rng.IntN(2) == 0 {
 		late.w.limits = []quota.Condition{}

@@ -70,22 +70,21 @@ func TestRegionsCanFail(t *testing.T) {
 }
 
 // TestRegionOutagesCanFail removes one rule about the end of a shared quota at a time. Each time, the simulation must
-// find a request that is rejected too early or stays undecided. Units in transit are guarded by two rules, each of
-// which hides the absence of the other in almost every schedule, so exhaustion.pml and TestUnitsInTransit check those.
+// find a request that is rejected too early or stays undecided. The rules about units that are leased or in transit matter
+// in too few random schedules, so exhaustion.pml, TestUnitsInTransit and TestIdleRegionGivesUpLostLease check those.
 func TestRegionOutagesCanFail(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")
 	}
 	const exhaust = "region_exhaust.go"
 	for name, change := range map[string]without.Change{
-		"an unreachable region counts as empty":           {File: exhaust, Is: "	case unreachable:\n", Becomes: "	case unreachable && false:\n"},
-		"a region that is not ready counts as empty":      {File: exhaust, Is: "	case unsettled || !agreed:\n", Becomes: "	case !agreed:\n"},
-		"a region that is not ready is not asked again":   {File: exhaust, Is: "unsettled && s.now >= w.asked+askAgainAfter", Becomes: "false"},
-		"a region does not wait for the agreement":        {File: exhaust, Is: "return !sh.gone && end > sh.until && len(sh.later) == 0", Becomes: "return sh == nil"},
-		"a region is empty although its nodes hold units": {File: exhaust, Is: "w.pool()+mayReturn > 0", Becomes: "w.pool()+0*mayReturn > 0"},
-		"a region is empty before its window begins":      {File: exhaust, Is: "r == nil || r.ends < want.Window:", Becomes: "r == nil:"},
-		"a region stays unreachable":                      {File: exhaust, Is: "p.unreachable = !slices", Becomes: "p.unreachable = p.unreachable || !slices"},
-		"two regions pass the last units back and forth":  {File: "region_move.go", Is: "	if !keeps {\n", Becomes: "	if !keeps || true {\n"},
+		"an unreachable region counts as empty":          {File: exhaust, Is: "	case unreachable:\n", Becomes: "	case unreachable && false:\n"},
+		"a region that is not ready counts as empty":     {File: exhaust, Is: "	case unsettled || !agreed:\n", Becomes: "	case !agreed:\n"},
+		"a region that is not ready is not asked again":  {File: exhaust, Is: "unsettled && s.now >= w.asked+askAgainAfter", Becomes: "false"},
+		"a region does not wait for the agreement":       {File: exhaust, Is: "return !sh.gone && end > sh.until && len(sh.later) == 0", Becomes: "return sh == nil"},
+		"a region is empty before its window begins":     {File: exhaust, Is: "r == nil || r.ends < want.Window:", Becomes: "r == nil:"},
+		"a region stays unreachable":                     {File: exhaust, Is: "p.unreachable = !slices", Becomes: "p.unreachable = p.unreachable || !slices"},
+		"two regions pass the last units back and forth": {File: "region_move.go", Is: "short := s.version >= Fifth &&", Becomes: "short := s.version < Fifth &&"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
