@@ -240,7 +240,7 @@ func TestUnitsFrom(t *testing.T) {
 			{`{"max_completion_tokens":null,"max_tokens":2.5}`, 40 + 24},
 			{`{"max_tokens":1000000000}`, 5000}, {`{"max_tokens":1000000001}`, 40 + 13},
 			{`{"model":"large-2"}`, 400 + 95}, {`{"model":"large-old"}`, 20 + 6}, {`{"model":"small"}`, 40 + 9},
-			{`not JSON`, 40 + 4}, {``, 40}, {`{"max_tokens":0}`, 8},
+			{`not JSON`, 5000}, {``, 40}, {`{"max_tokens":0}`, 8},
 			{`{"text":"` + long + `"}`, 5000}, {`{"text":"` + long[:20_000] + `"}`, 5000}, {`{"text":"` + long[:6000] + `"}`, 40 + 3006},
 		} {
 			for _, sized := range []bool{true, false} {

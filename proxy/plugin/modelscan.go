@@ -1,9 +1,11 @@
 package plugin
 
 import (
+	"bytes"
 	"io"
 	"sync/atomic"
 
+	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/proxy/usage"
 )
@@ -12,10 +14,41 @@ import (
 // if the backend might see a different model from r. A long body must name its model, whereas a short one may omit it.
 func (u *usageCost) modelWeight(r *usage.Reader, long bool) usage.Weight {
 	name := r.Text()
-	if r.Ambiguous() || long && len(name) == 0 {
+	if r.Ambiguous() || r.Foreign() || long && len(name) == 0 {
 		return usage.Weight(u.from.TopWeight())
 	}
 	return usage.Weight(u.from.ModelWeight(string(name)))
+}
+
+// declaresOtherFormat reports whether the Content-Type tells the backend to read the body as something other than
+// UTF-8 JSON, even if it looks like JSON. The type of URL-encoded forms is exempt, because curl -d sends it by default.
+func declaresOtherFormat(fields header.List) bool {
+	if _, has := fields.First(header.ContentType); !has {
+		return false
+	}
+	value, once := fields.Only(contentTypeName)
+	if kind, _, _ := bytes.Cut(fields.MediaType(), []byte("/")); !once || bytes.EqualFold(kind, []byte("multipart")) {
+		return true
+	}
+	for parameter := range bytes.SplitSeq(value, []byte(";")) {
+		name, charset, _ := bytes.Cut(parameter, []byte("="))
+		if bytes.EqualFold(header.Trim(name), []byte("charset")) && !readsLikeUTF8(bytes.Trim(charset, " \t\"")) {
+			return true
+		}
+	}
+	return false
+}
+
+var contentTypeName = []byte("Content-Type")
+
+// readsLikeUTF8 reports whether a JSON text has the same structure and ASCII strings in a charset as in UTF-8.
+func readsLikeUTF8(charset []byte) bool {
+	for _, known := range [...]string{"utf-8", "utf8", "us-ascii", "iso-8859-1"} {
+		if bytes.EqualFold(charset, []byte(known)) {
+			return true
+		}
+	}
+	return false
 }
 
 // modelScan looks for the model in a request body that is too long to be held, while the body is forwarded.

@@ -95,9 +95,15 @@ var readers = sync.Pool{New: func() any { return new(usage.Reader) }}
 func (u *usageCost) begin(c *Call) error {
 	b := &c.accounting().bill
 	b.metered = u.answer != nil
+	if u.request == nil && !u.from.IncludeUsage || c.TooLarge {
+		return nil
+	}
 	// Do not read the body of a gRPC call: the client may wait for a response before it sends
-	// more.
-	if u.request == nil && !u.from.IncludeUsage || c.TooLarge || c.Upstream.Patience == upstream.Forever {
+	// more. Any client can claim that content type, so it must not lower the price.
+	if c.Upstream.Patience == upstream.Forever {
+		if u.request != nil {
+			u.assumeMost(b)
+		}
 		return nil
 	}
 	pieces, whole, err := c.Bodies.HoldBody()
@@ -111,6 +117,14 @@ func (u *usageCost) begin(c *Call) error {
 		b.addedUsage = askForUsage(&c.Upstream)
 	}
 	return nil
+}
+
+// assumeMost prices a request whose body cannot be read.
+func (u *usageCost) assumeMost(b *bill) {
+	b.units = max(u.from.MaxUnits, 1)
+	if u.from.ModelFrom != "" {
+		b.model = usage.Weight(u.from.TopWeight())
+	}
 }
 
 // askForUsage changes a streaming request so that the backend reports the token usage. It returns
@@ -137,10 +151,15 @@ const maxExpansion = 32
 // measure computes how many units a request with this body reserves, and the weight of its model.
 // held is true if pieces are the whole body. fits is true if the decoded body fits in the buffer too.
 func (u *usageCost) measure(c *Call, b *bill, pieces [][]byte, held bool) (fits bool) {
+	hasModel, encoded := u.from.ModelFrom != "", isEncoded(c.Request.Fields)
+	needsJSON := hasModel || len(u.from.UnitsFrom) > 0
+	if needsJSON && c.Request.Length != 0 && declaresOtherFormat(c.Request.Fields) {
+		u.assumeMost(b)
+		return false
+	}
 	r := readers.Get().(*usage.Reader)
 	defer readers.Put(r)
 	r.Start(u.request, false)
-	hasModel, encoded := u.from.ModelFrom != "", isEncoded(c.Request.Fields)
 	length, complete := 0, held
 	switch {
 	case held && encoded:
@@ -167,7 +186,7 @@ func (u *usageCost) measure(c *Call, b *bill, pieces [][]byte, held bool) (fits 
 		b.model = usage.Weight(u.from.TopWeight())
 	}
 	b.units = u.from.MaxUnits
-	if fits {
+	if fits && !(needsJSON && r.Foreign()) {
 		b.units = min(b.units, u.reserve(r, length, factorOf(b.model)))
 	}
 	b.units = max(b.units, 1)

@@ -138,8 +138,12 @@ func (r *Reader) Number(i int) (n Number, ok bool) {
 }
 
 // Ambiguous reports whether a backend might read something other than Text, because the field is repeated, is spelled
-// in another case, or has an empty or overlong value.
+// in another case, or has a value that is empty, overlong or not a string.
 func (r *Reader) Ambiguous() bool { return r.scanner.unclear }
+
+// Foreign reports whether a request is in another format than JSON, such as a form, UTF-16 or JSON with comments, so
+// that a backend might find fields that the Reader has missed. It checks the bytes outside strings, not the grammar.
+func (r *Reader) Foreign() bool { return r.scanner.foreign }
 
 // Text is the last text found, empty if there is none. It is good until Start.
 func (r *Reader) Text() []byte { return r.scanner.text.bytes() }

@@ -20,6 +20,8 @@ type scanner struct {
 	// backend might read a different string from the scanner.
 	named   uint16
 	unclear bool
+	// foreign is true if a request has something outside its strings that JSON does not allow there.
+	foreign bool
 
 	state state
 	// skipped is how deep the scanner is in a value that no pointer leads into.
@@ -117,6 +119,8 @@ func (s *scanner) skip(p []byte) int {
 			if s.skipped--; s.skipped == 0 {
 				return i + 1
 			}
+		default:
+			s.foreign = s.foreign || s.spec.largest && !isSpace(c) && c != ':' && c != ',' && !isLiteral(c)
 		}
 	}
 	return len(p)
@@ -211,13 +215,28 @@ func (s *scanner) token(c byte) {
 	case ',':
 		f.next()
 	case '{', '[':
+		s.unclear = s.unclear || f.value != nil && f.value.text
 		s.open(f.value, c == '[')
 	case '}', ']':
 		s.depth = max(0, s.depth-1)
+	case ' ', '\t', '\r', '\n':
 	default:
+		s.noteLiteral(f, c)
 		if !f.named && f.value.wantsNumber() && isNumeric(c) {
 			s.state, s.length, s.digits[0] = inNumber, 1, c
 		}
+	}
+}
+
+// noteLiteral checks a byte that should be part of a number, true, false or null.
+func (s *scanner) noteLiteral(f *frame, c byte) {
+	switch {
+	case s.depth == 0: // a request is an object or a list, which may follow a byte order mark
+		s.foreign = s.foreign || strings.IndexByte(orderMark, c) < 0
+	case f.named || !isLiteral(c):
+		s.foreign = true
+	case f.value != nil && f.value.text:
+		s.unclear = true
 	}
 }
 
@@ -281,6 +300,11 @@ func (s *scanner) keep(text []byte) {
 		sum.total = min(sum.total+n, maxNumber)
 	}
 }
+
+// isLiteral reports whether c can be part of a number, true, false or null.
+func isLiteral(c byte) bool { return isNumeric(c) || strings.IndexByte("truefalsn", c) >= 0 }
+
+func isSpace(c byte) bool { return c == ' ' || c == '\t' || c == '\r' || c == '\n' }
 
 func isNumeric(c byte) bool {
 	return '0' <= c && c <= '9' || c == '-' || c == '+' || c == '.' || c == 'e' || c == 'E'
