@@ -72,6 +72,9 @@ func (a *app) importConsumersCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if len(body) > api.MaxImportBytes {
+				return fmt.Errorf("%s takes %d MiB as JSON, but one import can have at most %d MiB: split the file", args[1], len(body)>>20+1, api.MaxImportBytes>>20)
+			}
 			query := url.Values{}
 			if dryRun {
 				query.Set("dryRun", "true")
@@ -85,7 +88,7 @@ func (a *app) importConsumersCommand() *cobra.Command {
 			var refused *refusedError
 			if errors.As(err, &refused) {
 				if refused.answer.Code == 41300 {
-					return fmt.Errorf("%s has %s, which is too much for one import: split the file (%s)", args[1], cli.Plural(len(list.Rows), "customer"), cli.Cell(refused.answer.Message))
+					return fmt.Errorf("%s has %s, which is too much for one import: split the file", args[1], cli.Plural(len(list.Rows), "customer"))
 				}
 				for i := range refused.answer.Problems {
 					p := &refused.answer.Problems[i]

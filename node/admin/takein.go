@@ -12,12 +12,8 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-const (
-	// maxTakeInBytes bounds the body with many consumers: 100,000 of them take about 25 MB.
-	maxTakeInBytes = 96 << 20
-	// maxTold bounds the changes, and the problems, that an answer tells.
-	maxTold = 1000
-)
+// maxTold bounds the changes, and the problems, that a response lists.
+const maxTold = 1000
 
 // takeIn creates and changes many consumers.
 func (s *server) takeIn(r *request) (any, error) {
@@ -25,7 +21,7 @@ func (s *server) takeIn(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	raw, err := r.read(maxTakeInBytes)
+	raw, err := r.read(api.MaxImportBytes)
 	if err != nil {
 		return nil, err
 	}

@@ -375,6 +375,8 @@ type ConsumerRows struct {
 // Limits of one import of consumers.
 const (
 	MaxImportConsumers = 1_000_000
+	// MaxImportBytes bounds the body: 100,000 consumers take about 25 MB.
+	MaxImportBytes = 96 << 20
 	// MaxImportLabels bounds ConsumerRows.ClearLabels, and the label columns of a CSV file.
 	MaxImportLabels = 1000
 )
