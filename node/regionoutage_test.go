@@ -68,3 +68,20 @@ func TestRegionOutage(t *testing.T) {
 		t.Errorf("the reading does not name its region: %v", r)
 	}
 }
+
+// TestAdjustedCallerWaitsForRegion: lowering a caller's limit does not let its requests fail open while they wait for
+// another region.
+func TestAdjustedCallerWaitsForRegion(t *testing.T) {
+	t.Parallel()
+	regions := startRegions(t, map[string]int{"eu": 1, "us": 1}, func(cfg *nodetest.Config) { cfg.QuotaWait = 3 * time.Second })
+	eu := regions["eu"].Nodes[0]
+	// us never gets the quota, so it stays reachable but cannot report that it has nothing left.
+	regions["eu"].Deploy(strings.NewReplacer(`"USAGE_QUOTA":{`, `"USAGE_QUOTA":{"onUnavailable":"admit",`,
+		`"regions":`, `"by":"ip","regions":`).Replace(sharedAPI(10)))
+	request := func() reply { return call(t, web, "GET", eu.Self().ProxyAddress, "/s/x", "") }
+	nodetest.Eventually(t, "eu has its share", func() bool { return request().status == http.StatusOK })
+	api(t, eu, "POST", "/v1/domains/s/quota/adjust", `{"window":"month","by":"ip","caller":"127.0.0.1","add":-4}`).is(t, 200)
+	if r := request(); r.code != 50300 {
+		t.Errorf("a request without units: %v", r)
+	}
+}

@@ -30,7 +30,8 @@ func noteRegionWait(c *call, d quota.Decision, sent instant) {
 		}
 		if t := taken[0]; t.EndsIn > 0 {
 			until := sent.mono + min(regionWaitLasts, t.EndsIn*int64(time.Millisecond))
-			one.regionWait.Store(&regionWait{until, t.Left, t.Max, d.Unreachable, c.rules})
+			// An adjustment can lower the window's maximum below the plan that the log has just seen.
+			one.regionWait.Store(&regionWait{until, t.Left, max(t.Max, one.limit), d.Unreachable, c.rules})
 		}
 		taken = taken[1:]
 	}
