@@ -60,7 +60,8 @@ func (s *State) setReachable(names []string) {
 
 // shortage returns what happens to requests that the counter has too few units for. It changes nothing.
 func (s *State) shortage(c *counter) shortage {
-	if !c.isShared() {
+	// The counter of callers beyond MaxCallers gets no transfers, but it does depend on the agreement.
+	if !c.isShared() && (s.version < Fifth || c.rule.sharing == nil || !c.rule.awaitsShare(c.window.ends)) {
 		return rejectShort
 	}
 	if s.version < Fifth {
@@ -90,7 +91,7 @@ func (s *State) shortage(c *counter) shortage {
 	// Reachable regions are asked even if they were empty earlier, because they may have received units since.
 	due := !w.last || w.open || unsettled && s.now >= w.asked+askAgainAfter
 	switch {
-	case reachable && due && !r.cond.RefuseAtEnd:
+	case reachable && due && !r.cond.RefuseAtEnd && c.isShared():
 		return askForUnits
 	case unreachable:
 		return failUnreachable

@@ -193,3 +193,28 @@ func TestUnitsInTransit(t *testing.T) {
 	a.ApplyRegions(&RegionEntry{Stock: &Stock{From: "b", Taken: 1, Empty: []Target{wants[0].Target}}})
 	a.expect(Take{Units: 1}, "rejected")
 }
+
+// TestOverflowWaitsForShares: callers beyond MaxCallers get nothing from other regions, but they are not rejected while
+// this region's own share is still unknown.
+func TestOverflowWaitsForShares(t *testing.T) {
+	cond := sharedCondition(20, 1, 1)
+	cond.By, cond.MaxCallers = "ip", 1
+	s := NewState()
+	s.Upgrade(Fifth)
+	s.SetMembers(1)
+	s.Advance(100 * 3_600_000)
+	s.ApplyRegions(&RegionEntry{Self: "a", Linked: []string{"b"}})
+	s.SetConditions("d", []Condition{cond}, "")
+	s.SetEnd(ends(s)[0])
+	seq := uint64(0)
+	request := func(caller byte) Decision {
+		seq++
+		take := Take{Items: []Item{{ID: ID{Rule: s.Rules("d")[0].ID, Caller: Digest{caller}}}}, N: 1, Units: 1}
+		return s.Apply(&Frame{Node: "n", Incarnation: 1, Seq: seq, Version: Third, Takes: []Take{take}}).Decisions[0]
+	}
+	for caller := range byte(3) {
+		if d := request(caller + 1); d.Decided > 0 || !d.AwaitsRegions {
+			t.Errorf("caller %d: %+v", caller+1, d)
+		}
+	}
+}
