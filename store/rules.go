@@ -37,7 +37,10 @@ const (
 	// flight (package places). No two consumers of the cluster have the same key. One change can
 	// create many consumers (catalog.OpConsumers). Regions share quotas (KindRegions).
 	RulesSixth Rules = 6
-	// RulesSeventh is the feature level of release 1.1.0. It selects quota.Fifth.
+	// RulesSeventh is the feature level of release 1.1.0. It records empty and unreachable regions
+	// (quota.Fifth), limits a node to one unconfirmed grant of concurrency slots, names the caller
+	// and amount of an adjustment in the audit log, lets imports suspend consumers, gives usage
+	// records globally unique IDs, and allows cost pointers that sum over a list.
 	RulesSeventh Rules = 7
 
 	oldestRules = RulesFirst

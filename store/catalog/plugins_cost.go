@@ -34,7 +34,7 @@ var usageCostFields = []Field{
 	{Name: "unitsPerByte", Kind: Fraction, Low: 0, High: maxPerByte, Default: "0", Help: "further units for each byte of the request body"},
 	{Name: "maxUnits", Kind: Number, Low: 1, High: quota.MaxUnits, Help: "most units that a request reserves; also the reserve for a body that the gateway cannot read. `unitsFrom`, `unitsPerByte` and `modelFrom` need it"},
 	{Name: "modelFrom", Kind: Text, Help: "JSON Pointer to the name of the model in the request body"},
-	{Name: "modelWeights", Kind: Map, Help: "factors for models by name, also with `*`; the reserve and the real cost are multiplied"},
+	{Name: "modelWeights", Kind: Map, Help: "factors for models by name, also with `*`; they multiply the reservation and the cost from `settleFrom`, but not from `settleHeader`"},
 }
 
 func readUsageCost(o *object) *UsageCost {

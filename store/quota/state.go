@@ -20,7 +20,8 @@ const (
 	// leases (Report.Common). It came with version 6 of store.Rules. It has the encodings of Third
 	// with more flags.
 	Fourth Version = 4
-	// Fifth is the version of feature level 7 (store.RulesSeventh).
+	// Fifth rejects a shared quota only once every region has reported it empty. It came with
+	// feature level 7.
 	Fifth Version = 5
 )
 
