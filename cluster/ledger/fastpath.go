@@ -37,7 +37,9 @@ func (l *Ledger) begin(cl *class, c *quota.Call, core int) (quota.Verdict, *call
 	paid, missing := l.spend(targets, units, c.Reserve, core, few[:0])
 	if missing == 0 {
 		l.metrics.local.add(core)
-		l.fillReceipt(c.Receipt, cl, targets, paid, 0, nil)
+		if cl.recorded != 0 && c.Receipt != nil {
+			l.fillFromLeases(c.Receipt, cl.recorded, targets, paid)
+		}
 		v := quota.Verdict{Admitted: true}
 		if c.Reserve {
 			v.Reservation = l.reserved(targets, paid, 0, units, nil)

@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"math/bits"
 	"time"
 
 	"github.com/tollgate/tollgate/store/quota"
@@ -28,6 +29,19 @@ func (l *Ledger) fillReceipt(r *quota.Receipt, cl *class, targets []target, paid
 			r.Items = append(r.Items, quota.ReceiptItem{Counter: a.id, Window: window})
 		}
 	}
+}
+
+// fillFromLeases is fillReceipt for the fast path, where leases have paid for every target. It visits only the
+// recorded targets, and writes each item in place because building it on the stack first is measurably slower.
+func (l *Ledger) fillFromLeases(r *quota.Receipt, recorded uint64, targets []target, paid []*lease) {
+	items := r.Items
+	for ; recorded != 0; recorded &= recorded - 1 {
+		i := bits.TrailingZeros64(recorded)
+		items = append(items, quota.ReceiptItem{})
+		item := &items[len(items)-1]
+		item.Counter, item.Window = targets[i].id, paid[i].window
+	}
+	r.Issuer, r.Items = l, items
 }
 
 // fillShadows adds the recorded shadow limits to the receipt of an admitted request, which may be nil.
