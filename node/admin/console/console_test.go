@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
@@ -60,6 +61,31 @@ func TestMeanings(t *testing.T) {
 	for _, code := range envelope.Codes {
 		if !strings.Contains(string(files["text.js"].body), fmt.Sprintf("%d: \"", code)) {
 			t.Errorf("text.js has no meaning of %d", code)
+		}
+	}
+}
+
+// TestUsagePageShowsWarnings runs the usage page in Node.js, with stubs for the admin API and the DOM.
+func TestUsagePageShowsWarnings(t *testing.T) {
+	node, err := exec.LookPath("node")
+	if err != nil {
+		t.Skip("Node.js is not installed")
+	}
+	const stubs = `
+		const get = async () => ({ groups: [{ key: "2026-12", units: 5 }], incomplete: true, warnings: [{ message: "not recorded yet" }] });
+		const el = (name, attributes, ...children) => children.flat().join("\n");
+		const table = (title) => title, number = String;
+	`
+	page := regexp.MustCompile(`(?m)^import .*$`).ReplaceAllString(string(files["pages/usage.js"].body), "")
+	cmd := exec.CommandContext(t.Context(), node, "--input-type=module")
+	cmd.Stdin = strings.NewReader(stubs + page + `console.log(await usage("shop"));`)
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	for _, want := range []string{"Usage by month", "Warning: not recorded yet.", "still copying"} {
+		if !strings.Contains(string(out), want) {
+			t.Errorf("the page lacks %q:\n%s", want, out)
 		}
 	}
 }

@@ -8,15 +8,17 @@ export async function usage(key, caller) {
   from.setUTCDate(1);
   from.setUTCMonth(from.getUTCMonth() - (caller ? 1 : 11));
   const query = new URLSearchParams({ domain: key, by: caller ? "day" : "month", from: from.toISOString().slice(0, 10), ...(caller ? { caller } : {}) });
-  const { groups } = await get("/v1/usage?" + query).catch((error) => {
+  const { groups, warnings = [], incomplete } = await get("/v1/usage?" + query).catch((error) => {
     if (error.status !== 404) throw error;
     return { groups: [] }; // an older node answers
   });
+  const messages = warnings.map((w) => w.message);
+  if (incomplete) messages.push("this node is still copying usage records from other nodes, so some usage may be missing");
   if (groups.length === 0) return "";
   const lost = groups.some((g) => g.lost) ? [{ title: "Perhaps more, at lost nodes", number: true, cell: (g) => number(g.lost) }] : [];
   return el("section", { class: "card" }, table(caller ? `Usage of ${caller} by day` : "Usage by month", [
     { title: caller ? "Day" : "Month", cell: (g) => g.key },
     { title: "Units", number: true, cell: (g) => number(g.units) },
     ...lost,
-  ], groups.reverse()));
+  ], groups.reverse()), messages.map((message) => el("p", { class: "warn" }, `Warning: ${message}.`)));
 }
