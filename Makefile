@@ -55,7 +55,7 @@ test: ## tests of every kind, in a few minutes
 race: ## all tests with the race detector, and what is too long for make test
 	$(NEEDS) go race git bash curl openssl
 	CGO_ENABLED=1 $(GO) test -race -vet=off -exec 'env CGO_ENABLED=0' -parallel 4 -timeout 20m $$($(GO) list ./... | grep -v -e /scripts/ -e /chaos$$ -e /store/catalog$$ -e /store/quota$$)
-	$(GO) test -vet=off -timeout 40m -run 'Flood|Simulation|Regions|Agreement|Commands' ./store/quota ./cluster/ledger ./cluster/inflight ./proxy ./scripts/docs
+	$(GO) test -vet=off -timeout 40m -run 'Flood|Simulation|Region|Agreement|Commands' ./store/quota ./cluster/ledger ./cluster/inflight ./proxy ./scripts/docs
 	$(GO) -C bench test -vet=off -timeout 20m -run 'Cluster|LameDuck|Soak' ./rig ./soak ./regions
 	$(GO) test -vet=off -timeout 20m ./cmd/tollgate/chaos
 	$(GO) -C $(OTHERS) test -vet=off -timeout 20m ./...
