@@ -68,6 +68,10 @@ func (rd *reader) readHeader(columns []Column) error {
 		if near := nearestField(name, hasKeys); field == "" && near != "" && strongest[fieldGroup(near)] != chosen {
 			rd.faults.add(rd.headerCell(i), "the column %s is unknown: rename it to %s, or remove it", quoted(cell), near)
 		}
+		if field == "" && len(rd.list.Warnings) < maxSkippedNotes && mayBeStatus.MatchString(words(shorten(cell))) {
+			rd.list.Warnings = append(rd.list.Warnings, fmt.Sprintf("%s: the column %s suspends no consumer: if it should, add --column status=NAME, suspended=NAME or active=NAME",
+				rd.headerCell(i), quoted(cell)))
+		}
 		if skipped++; skipped <= maxSkippedNotes {
 			rd.note(i, "the column %s is not imported; as label:%s it would be", quoted(cell), labelOf(name))
 		}
