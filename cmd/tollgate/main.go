@@ -4,14 +4,18 @@ package main
 
 import (
 	"context"
+	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
 
 	"github.com/tollgate/tollgate/cmd/cli"
 )
 
 func main() {
+	limitMemory(slog.New(slog.DiscardHandler), memlimit.FromCgroup) // commands such as import read large files, too
 	os.Exit(supervise(openNode))
 }
 

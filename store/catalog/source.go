@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"bytes"
+	"iter"
 	"slices"
 )
 
@@ -96,18 +97,26 @@ type Part struct {
 
 // Parts lists what an object or an array has, in document order. at is the offset of the value. It is
 // nil for other values.
-func Parts(json string, at int) []Part {
-	v := value{raw: json, at: at}
-	var list []Part
-	switch v.kind() {
-	case kindObject:
-		for _, m := range v.members() {
-			list = append(list, Part{m.key, m.rawKey, m.raw, m.keyAt, m.at})
-		}
-	case kindArray:
-		for _, item := range v.items() {
-			list = append(list, Part{"", "", item.raw, item.at, item.at})
+func Parts(json string, at int) iter.Seq[Part] {
+	return func(yield func(Part) bool) {
+		switch v := (value{raw: json, at: at}); v.kind() {
+		case kindObject:
+			for _, m := range v.members() {
+				if !yield(Part{m.key, m.rawKey, m.raw, m.keyAt, m.at}) {
+					return
+				}
+			}
+		case kindArray: // not v.items, which would allocate a path for each of millions of items
+			for pos := 1; json[pos] != ']'; {
+				if json[pos] == ',' {
+					pos++
+				}
+				end := skip(json, pos)
+				if !yield(Part{"", "", json[pos:end], at + pos, at + pos}) {
+					return
+				}
+				pos = end
+			}
 		}
 	}
-	return list
 }

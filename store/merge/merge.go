@@ -22,6 +22,8 @@ type File struct {
 type source struct {
 	*catalog.Source
 	name string
+	// opened counts the values of this file that have become nodes.
+	opened int
 }
 
 // Document is a document with what other files have added to it.
@@ -94,7 +96,7 @@ func notDocument(err error) error {
 func read(f File) (*source, error) {
 	text, err := catalog.ReadSource(f.Text)
 	if err == nil {
-		return &source{text, f.Name}, nil
+		return &source{Source: text, name: f.Name}, nil
 	}
 	var problems catalog.Problems
 	if !errors.As(err, &problems) {

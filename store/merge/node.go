@@ -82,9 +82,10 @@ func (n *node) open() {
 		return
 	}
 	n.opened = true
-	for _, p := range catalog.Parts(n.json, n.valueAt) {
+	for p := range catalog.Parts(n.json, n.valueAt) {
 		n.list = append(n.list, &node{key: p.Key, name: p.Name, from: n.from, at: p.At, json: p.JSON, valueAt: p.ValueAt, parent: n})
 	}
+	n.from.opened += len(n.list)
 }
 
 // parts are the members of an object, or the items of an array.

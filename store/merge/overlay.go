@@ -205,7 +205,10 @@ func (o *overlaying) appendItem(into, item *node) {
 // isTarget: the target of an action takes single items, too.
 func (o *overlaying) update(into, from *node, isTarget bool) {
 	switch {
-	case o.exceeded():
+	case o.exceeded() || o.stopped:
+	case !into.opened && (into.isObject() || into.isArray()) && o.to.from.opened+countParts(into.json) > maxOpened:
+		o.wrong(from, "update", "changes too much of %s: overlays can look at no more than %d different values", o.document, maxOpened)
+		o.stopped = true
 	case into.isObject() && from.isObject():
 		for _, m := range from.parts() {
 			if old := into.member(m.key); old != nil {

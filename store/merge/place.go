@@ -66,7 +66,7 @@ func (d *Document) locate(p catalog.Problem) Problem {
 	if d.root == nil {
 		d.root = &node{from: &source{name: d.file.Name}, json: "{}"}
 		if from, _ := catalog.ReadSource(d.file.Text); from != nil {
-			d.root = root(&source{from, d.file.Name})
+			d.root = root(&source{Source: from, name: d.file.Name})
 		}
 	}
 	rest, isPath := strings.CutPrefix(p.Path, "$")

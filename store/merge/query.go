@@ -18,12 +18,14 @@ const (
 	maxQueryNesting = 32
 	// maxSelected bounds the values that a segment selects, counting duplicates.
 	maxSelected = 2_000_000
-	// maxOpened bounds the values that become nodes, and with them the memory.
-	maxOpened = 3_000_000
+	// maxOpened bounds the values that become nodes, and with them the memory. It applies to all actions together.
+	maxOpened = 2_000_000
 	// maxSteps bounds the work. A step is about as much as visiting one value.
 	maxSteps = 30_000_000
-	// regexpSteps is the cost of match and search, for which the library compiles the expression each time.
-	regexpSteps = 100
+	// regexpSteps is the cost of calling match or search. The matcher adds what depends on the arguments.
+	regexpSteps = 10
+	// decodedObjectValues is the memory of a small Go map, expressed in opened values.
+	decodedObjectValues = 2
 )
 
 // limitError means that a JSONPath is valid, or may be, but exceeds a limit.
@@ -37,6 +39,8 @@ type query struct {
 	// relative is true for a query in a filter that starts with @, and compared if it follows a comparison operator.
 	relative, compared bool
 	filters            map[*spec.FilterSelector]*filter
+	// matcher is only set in the outermost query.
+	matcher *matcher
 }
 
 // filter describes what one test of a filter selector costs.
@@ -67,6 +71,8 @@ func (f *filter) add(q *query) {
 	f.usesAll = true
 }
 
+var standardParser = jsonpath.NewParser()
+
 func parseQuery(text string) (*query, error) {
 	if len(text) > maxQueryBytes {
 		return nil, limitError(fmt.Sprintf("is too long: a JSONPath can have at most %d MiB", maxQueryBytes>>20))
@@ -77,13 +83,21 @@ func parseQuery(text string) (*query, error) {
 			return nil, limitError(fmt.Sprintf("is nested too deeply: a JSONPath can have at most %d levels of brackets and parentheses", maxQueryNesting))
 		}
 	}
-	return compile(text)
+	if !strings.Contains(text, "match") && !strings.Contains(text, "search") {
+		return compile(standardParser, text)
+	}
+	m := &matcher{patterns: map[patternKey]pattern{}}
+	q, err := compile(m.parser(), text)
+	if err == nil {
+		q.matcher = m
+	}
+	return q, err
 }
 
 // compile parses a query and the queries in its filters. The library does not expose all of those, so they are taken
 // from the text, where each question mark starts the next filter.
-func compile(text string) (*query, error) {
-	path, err := jsonpath.Parse(text)
+func compile(parser *jsonpath.Parser, text string) (*query, error) {
+	path, err := parser.Parse(text)
 	if err != nil {
 		return nil, err
 	}
@@ -98,7 +112,7 @@ func compile(text string) (*query, error) {
 		case len(filters) == 0:
 		case c == '@' || c == '$':
 			end = queryEnd(text, i)
-			inner, err := compile("$" + text[i+1:end])
+			inner, err := compile(parser, "$"+text[i+1:end])
 			if err != nil {
 				return nil, err
 			}
@@ -175,7 +189,7 @@ type evaluation struct {
 
 // selectFrom returns the values that the query selects in a document, each one once.
 func (q *query) selectFrom(root *node) ([]*node, error) {
-	e := evaluation{root: root}
+	e := evaluation{root: root, opened: root.from.opened} // the nodes of earlier actions are still in memory
 	found := e.run(q, root)
 	if e.err != nil || len(found) < 2 {
 		return found, e.err
@@ -200,18 +214,41 @@ func (e *evaluation) spend(steps int) bool {
 
 // open opens a value, and reports whether it has parts and the evaluation may continue.
 func (e *evaluation) open(n *node) bool {
-	if !n.opened && e.err == nil {
+	if !n.opened && (n.isObject() || n.isArray()) && e.err == nil && e.hold(countParts(n.json)) {
 		n.open()
-		if e.opened += len(n.list); e.opened > maxOpened {
-			e.err = limitError(fmt.Sprintf("searches too much of the document: a JSONPath can look at no more than %d different values", maxOpened))
-		}
 	}
 	return n.opened && e.err == nil
 }
 
+// hold accounts for the memory of values before it is allocated, and reports whether the evaluation may continue.
+func (e *evaluation) hold(values int) bool {
+	if e.opened += values; e.opened > maxOpened && e.err == nil {
+		e.err = limitError(fmt.Sprintf("searches too much of the document: overlays can look at no more than %d different values", maxOpened))
+	}
+	return e.err == nil
+}
+
+// countParts returns the number of members or items in the JSON of an object or a list. An empty one counts as 1.
+func countParts(json string) int {
+	count := 1
+	for i, depth := 0, 0; i < len(json); i = nextToken(json, i) {
+		switch json[i] {
+		case '{', '[':
+			depth++
+		case '}', ']':
+			depth--
+		case ',':
+			if depth == 1 {
+				count++
+			}
+		}
+	}
+	return count
+}
+
 // value is n.value within the limit of opened values. Beyond it, the result is nil.
 func (e *evaluation) value(n *node) any {
-	if n.decoded == nil && e.open(n) {
+	if n.decoded == nil && e.open(n) && (!n.isObject() || e.hold(decodedObjectValues)) {
 		for _, part := range n.parts() {
 			e.value(part)
 		}
@@ -223,6 +260,9 @@ func (e *evaluation) value(n *node) any {
 }
 
 func (e *evaluation) run(q *query, start *node) []*node {
+	if q.matcher != nil {
+		q.matcher.evaluation = e
+	}
 	if !q.relative {
 		start = e.root
 	}
