@@ -144,7 +144,7 @@ type IntakeFault struct {
 // PlanIntake leaves out of a list what the domain has already, and tells what the rest changes.
 // Nothing remains if everything is there. The list rises by ID.
 func (s *State) PlanIntake(domain string, list []Intake) (rest []Intake, changes []IntakeChange, faults []IntakeFault) {
-	given := make(map[[sha256.Size]byte]*Consumer, len(list))
+	given := map[[sha256.Size]byte]int32{} // indexes into list
 	for i, in := range list {
 		old := s.Consumer(domain, in.ID)
 		var missing [][sha256.Size]byte
@@ -153,13 +153,13 @@ func (s *State) PlanIntake(domain string, list []Intake) (rest []Intake, changes
 				continue
 			}
 			owner := s.callers.owner(k)
-			if owner == nil {
-				owner = given[k]
+			if first, ok := given[k]; ok {
+				owner = &Consumer{Domain: domain, ID: list[first].ID}
 			}
 			switch {
 			case owner == nil:
 				missing = append(missing, k)
-				given[k] = &Consumer{Domain: domain, ID: in.ID}
+				given[k] = int32(i)
 			case owner.Domain != domain || owner.ID != in.ID:
 				faults = append(faults, IntakeFault{i, at, &KeyOwnerError{owner.Domain, owner.ID}})
 			}
@@ -173,6 +173,9 @@ func (s *State) PlanIntake(domain string, list []Intake) (rest []Intake, changes
 		}
 		change := IntakeChange{ID: in.ID, Created: old == nil, Fields: changedFields(old, made), Keys: len(missing)}
 		if change.Created || len(change.Fields) > 0 || change.Keys > 0 {
+			if rest == nil { // growing step by step would allocate five times as much
+				rest, changes = make([]Intake, 0, len(list)-i), make([]IntakeChange, 0, len(list)-i)
+			}
 			rest, changes = append(rest, in), append(changes, change)
 		}
 	}
