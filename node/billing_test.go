@@ -134,3 +134,20 @@ func TestMoveKeepsLeasedUnits(t *testing.T) {
 		t.Errorf("the product's quota has %d used units, want 30", used)
 	}
 }
+
+// TestMoveWithSilentNode checks that a node that is down does not leave the consumers with an unused quota.
+func TestMoveWithSilentNode(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Raised()
+	const limit = `{"maxUsageQuota":1000,"resetTimeSeconds":3600,"by":"consumer"}`
+	c.Deploy(shop(limit))
+	c.Deploy(`{"product":"partners","apis":["shop"],"quotas":[` + limit + `]}`)
+	addShopper(t, c)
+	callShop(t, c, 30, "?q=1", 200)
+	c.Nodes[2].Kill()
+	nodetest.Eventually(t, "the move is complete", func() bool {
+		apiAtOnce(t, c.Nodes[1], "POST", "/v1/domains/shop/move", `{"to":"partners"}`)
+		return !c.Nodes[1].Store().Moving("shop", "partners") && usedByKim(c.Nodes[1], "partners") >= 30
+	})
+}

@@ -334,12 +334,14 @@ func (c control) MoveConsumers(ctx context.Context, domain, product string) (mov
 	if err != nil || !c.n.store.Moving(domain, product) {
 		return moved, nil, err
 	}
-	// Until a node knows the consumers as those of the product, their calls there do not count on its
-	// quotas.
-	if late = c.n.cluster.AwaitServed(ctx, index); late != nil {
+	// A node that has not applied the move does not count requests against the product, so the counts are not
+	// carried over while such a node is serving. A silent node can only spend its leases, which count as used.
+	// Waiting for it would leave the consumers with an unused quota for as long as it is down.
+	late = c.n.cluster.AwaitServed(ctx, index)
+	silent := c.n.cluster.RecallLeases(ctx, domain, product)
+	if slices.ContainsFunc(late, func(id string) bool { return !slices.Contains(silent, id) }) {
 		return moved, late, nil
 	}
-	c.n.cluster.RecallLeases(ctx, domain, product)
 	index, err = change(catalog.Carry(domain, product))
 	if err == nil {
 		c.n.cluster.AwaitServed(ctx, index)
