@@ -374,3 +374,45 @@ func TestUndecidedCallsOfProducts(t *testing.T) {
 		}
 	}
 }
+
+// movingConsumer is a Keys whose only consumer moves from the shop API to a product during the first quota decision.
+type movingConsumer struct {
+	members
+	onlyTakes
+	mu      sync.Mutex
+	counted []string
+}
+
+func (m *movingConsumer) Caller(string, [sha256.Size]byte) (*catalog.Consumer, catalog.KeyAccess) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.counted) == 0 {
+		return &catalog.Consumer{Domain: "shop", ID: "kim"}, catalog.KeyAllowed
+	}
+	return &catalog.Consumer{Domain: "partners", Former: "shop", ID: "kim"}, catalog.KeyAllowed
+}
+
+func (m *movingConsumer) Take(c *quota.Call) (quota.Verdict, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.counted = append(m.counted, c.Domain+"+"+c.Product)
+	return quota.Verdict{Admitted: true}, nil
+}
+
+// TestRequestDuringMove checks that the product counts a request that was authenticated before its consumer moved,
+// because the count may already have been carried over.
+func TestRequestDuringMove(t *testing.T) {
+	t.Parallel()
+	m := &movingConsumer{}
+	g := startPartners(t, m, startRecorder(t, says(ok200)).url(), func(c *Config) { c.Keys = m })
+	for range 2 {
+		if a := ask(t, g.addr, withFields("/shop/x", "X-Api-Key: tg_kim\r\n")); a.code() != 0 {
+			t.Fatalf("got %s", a.raw)
+		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if want := []string{"shop+", "+partners", "shop+partners"}; !slices.Equal(m.counted, want) {
+		t.Errorf("counted %q, want %q", m.counted, want)
+	}
+}

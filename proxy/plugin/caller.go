@@ -1,6 +1,7 @@
 package plugin
 
 import (
+	"crypto/sha256"
 	"net/netip"
 	"sync"
 
@@ -22,6 +23,8 @@ type accounting struct {
 	// to a quota, for the headers about the consumer, and for the headers RateLimit-Policy and
 	// RateLimit.
 	caller, consumer, policies, limits []byte
+	// keyDigest is the SHA-256 digest of the request's API key.
+	keyDigest [sha256.Size]byte
 	// forwarded has the headers that FORWARD_AUTH adds to its request. cookies are the cookies in
 	// the response of its service. copied is the memory of values copied from this response.
 	forwarded, copied []byte

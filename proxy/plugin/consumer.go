@@ -142,8 +142,20 @@ func (s *consumers) claimNames() (names []string) {
 
 // byKey finds the consumer with an API key.
 func (s *consumers) byKey(c *Call, key []byte) error {
-	who, access := s.keys.Caller(s.domain, sha256.Sum256(key))
+	n := c.accounting()
+	n.keyDigest = sha256.Sum256(key)
+	who, access := s.keys.Caller(s.domain, n.keyDigest)
 	return s.admit(c, who, access)
+}
+
+// followMove checks whether the request's consumer has moved from this API to a product since it was
+// authenticated. If so, it makes the product's consumer the caller and returns true.
+func (s *consumers) followMove(c *Call) bool {
+	if c.Consumer == nil || c.product != nil {
+		return false
+	}
+	who, access := s.keys.Caller(s.domain, c.accounting().keyDigest)
+	return access == catalog.KeyAllowed && who.Former == s.domain && s.admit(c, who, access) == nil
 }
 
 // byToken finds the consumer to whom the verified token of the request belongs. A token without a

@@ -47,6 +47,8 @@ type usageQuota struct {
 	ofDomain bool
 	// conditions are the conditions of this stage. Only Explain uses them.
 	conditions []quota.Condition
+	// consumers is set after authentication if a product with quotas includes the API.
+	consumers *consumers
 }
 
 // buildUsageQuota builds the step of one stage. There is no step if no conditions can apply there.
@@ -58,6 +60,9 @@ func buildUsageQuota(stage quota.Stage) func(*Env, *catalog.Domain, *catalog.End
 			admit: d.AdmitsUndecided(e), admitted: env.Admitted, shadowed: env.Shadowed, refused: env.OverQuota,
 		}
 		counts, refuses := env.consumers.quotas()
+		if counts && stage == quota.AfterAuth {
+			q.consumers = env.consumers
+		}
 		later := refuses && stage == quota.BeforeAuth // a later stage may refuse a call that this stage has counted
 		for _, c := range mine.Conditions() {
 			if c.InFlight { // for CONCURRENCY
@@ -99,13 +104,29 @@ func (q *usageQuota) countsProduct(c *Call) bool {
 }
 
 func (q *usageQuota) Serve(c *Call) (answered bool, err error) {
-	byProduct := q.countsProduct(c)
-	if len(q.conditions) == 0 && !byProduct { // this stage counts only the consumers of products
-		q.settle(c)
-		return false, nil
+	admitted := true
+	if len(q.conditions) > 0 || q.countsProduct(c) { // otherwise, this stage counts only the consumers of products
+		admitted, err = q.take(c, true)
 	}
+	// If the consumer moved to a product while the request was being decided, the count may have been carried over
+	// without this request, so the product counts it separately.
+	if admitted && q.consumers != nil && q.consumers.followMove(c) && q.countsProduct(c) {
+		admitted, err = q.take(c, false)
+	}
+	if admitted {
+		q.settle(c)
+	}
+	return false, err
+}
+
+// take counts the request against the limits of its product and, if withAPI is set, of its API. admitted is false
+// without an error if the request fails open.
+func (q *usageQuota) take(c *Call, withAPI bool) (admitted bool, err error) {
+	byProduct := q.countsProduct(c)
 	n := c.accounting()
-	n.call = q.call
+	if n.call = q.call; !withAPI {
+		n.call.Domain, n.call.Endpoint = "", ""
+	}
 	n.call.Caller, n.call.Receipt = c, &n.receipt
 	if byProduct {
 		n.call.Product, n.call.ProductCaller = c.product.Key, (*productCaller)(c)
@@ -149,8 +170,7 @@ func (q *usageQuota) Serve(c *Call) (answered bool, err error) {
 	if v.Reservation != nil {
 		n.reserved = append(n.reserved, v.Reservation)
 	}
-	q.settle(c)
-	return false, nil
+	return true, nil
 }
 
 // settle charges what the earlier stage has reserved, unless the response will report the cost: no
