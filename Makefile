@@ -55,14 +55,14 @@ test: ## tests of every kind, in a few minutes
 race: ## all tests with the race detector, and what is too long for make test
 	$(NEEDS) go race git bash curl openssl
 	CGO_ENABLED=1 $(GO) test -race -vet=off -exec 'env CGO_ENABLED=0' -parallel 4 -timeout 20m $$($(GO) list ./... | grep -v -e /scripts/ -e /chaos$$ -e /store/catalog$$ -e /store/quota$$)
-	$(GO) test -vet=off -timeout 40m -run 'Flood|Simulation|Region|Agreement|Commands' ./store/quota ./cluster/ledger ./cluster/inflight ./proxy ./scripts/docs
+	$(GO) test -vet=off -timeout 40m -run 'Flood|Simulation|Region|Agreement|Commands' ./store/quota ./cluster/ledger ./cluster/concurrency ./proxy ./scripts/docs
 	$(GO) -C bench test -vet=off -timeout 20m -run 'Cluster|LameDuck|Soak' ./rig ./soak ./regions
-	$(GO) test -vet=off -timeout 20m ./cmd/tollgate/chaos
+	$(GO) test -vet=off -timeout 20m ./cmd/tollgate/internal/chaos
 	$(GO) -C $(OTHERS) test -vet=off -timeout 20m ./...
 
 simulate: ## more schedules of the simulations: make simulate SEEDS=100000 [FROM=1]
 	$(NEEDS) go
-	$(GO) test -timeout 0 -v -run 'TestSimulation$$|TestRegions$$' ./cluster/ledger ./cluster/inflight -seed $(FROM) -seeds $(SEEDS)
+	$(GO) test -timeout 0 -v -run 'TestSimulation$$|TestRegions$$' ./cluster/ledger ./cluster/concurrency -seed $(FROM) -seeds $(SEEDS)
 
 soak: ## calls of every kind at once, and what the node takes afterwards: make soak [DURATION=3m]
 	$(NEEDS) go
@@ -70,11 +70,11 @@ soak: ## calls of every kind at once, and what the node takes afterwards: make s
 
 chaos: ## real processes, killed, stopped and cut off for minutes: make chaos [DURATION=3m] [SEED=1]
 	$(NEEDS) go
-	$(GO) test -timeout 0 -v ./cmd/tollgate/chaos -chaos.duration $(DURATION) -chaos.seed $(SEED)
+	$(GO) test -timeout 0 -v ./cmd/tollgate/internal/chaos -chaos.duration $(DURATION) -chaos.seed $(SEED)
 
 failover: ## what is felt of kills of the leader under load: make failover [KILLS=50]
 	$(NEEDS) go
-	$(GO) test -timeout 0 -run - -bench Failover -benchtime $(KILLS)x ./cmd/tollgate/chaos
+	$(GO) test -timeout 0 -run - -bench Failover -benchtime $(KILLS)x ./cmd/tollgate/internal/chaos
 
 console: ## the console in Chromium; its pictures: make console [PICTURES=docs/images]
 	$(NEEDS) go

@@ -8,7 +8,7 @@ import (
 	"github.com/tollgate/tollgate/bench/load"
 	"github.com/tollgate/tollgate/bench/report"
 	"github.com/tollgate/tollgate/bench/rig"
-	"github.com/tollgate/tollgate/cmd/process"
+	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
 // watch reads the nodes' figures while they are loaded. But for the CPU time

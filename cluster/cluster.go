@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tollgate/tollgate/cluster/clusterpb"
-	"github.com/tollgate/tollgate/cluster/inflight"
+	"github.com/tollgate/tollgate/cluster/concurrency"
 	"github.com/tollgate/tollgate/cluster/ledger"
 	"github.com/tollgate/tollgate/cluster/regions"
 	"github.com/tollgate/tollgate/store"
@@ -83,7 +83,7 @@ type Cluster struct {
 	server  *grpc.Server
 	merger  *merger
 	ledger  *ledger.Ledger
-	desk    *inflight.Runner
+	desk    *concurrency.Runner
 	metrics *metrics
 	regions *regions.Service // nil if this node shares no quotas
 	// answer answers a message of another region on the leader; nil if this node shares no quotas.
@@ -122,7 +122,7 @@ func Open(cfg Config) *Cluster {
 		Sender: frameSender{c}, Relay: &relay{c: c}, Registerer: cfg.Registerer,
 	})
 	begin := time.Now()
-	c.desk = inflight.Open(inflight.Config{
+	c.desk = concurrency.Open(concurrency.Config{
 		Node: cfg.ID, Wait: cfg.QuotaWait, Sender: frameSender{c},
 		Now: func() time.Duration { return time.Since(begin) }, Ended: m.placesLost.Inc,
 	})

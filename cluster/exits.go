@@ -14,9 +14,9 @@ import (
 
 	"golang.org/x/net/http2"
 
-	"github.com/tollgate/tollgate/cluster/inflight"
+	"github.com/tollgate/tollgate/cluster/concurrency"
 	"github.com/tollgate/tollgate/store"
-	"github.com/tollgate/tollgate/store/places"
+	"github.com/tollgate/tollgate/store/slots"
 )
 
 // exitPoll is the interval between attempts to connect to a peer, and between checks of an open connection. It also
@@ -24,7 +24,7 @@ import (
 const exitPoll = 100 * time.Millisecond
 
 // exitWatcher keeps an idle connection to every other member in order to notice when a process exits; see
-// inflight.Witness. A connection that carries RPCs would not do, because the kernel resets a connection with
+// concurrency.Witness. A connection that carries RPCs would not do, because the kernel resets a connection with
 // unread data instead of closing it.
 type exitWatcher struct {
 	transport *Transport
@@ -38,7 +38,7 @@ type exitWatcher struct {
 
 type watchedPeer struct {
 	stop    context.CancelFunc
-	witness inflight.Witness // guarded by exitWatcher.mu
+	witness concurrency.Witness // guarded by exitWatcher.mu
 }
 
 // follow starts watching new members and stops watching those that have left or moved.
@@ -73,7 +73,7 @@ func (e *exitWatcher) close() {
 }
 
 // ended reports whether a process is known to have exited.
-func (e *exitWatcher) ended(process places.Process) bool {
+func (e *exitWatcher) ended(process slots.Process) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for s, p := range e.peers {
@@ -85,7 +85,7 @@ func (e *exitWatcher) ended(process places.Process) bool {
 }
 
 // watch reconnects to one member until ctx ends.
-func (e *exitWatcher) watch(ctx context.Context, s store.Server, w *inflight.Witness) {
+func (e *exitWatcher) watch(ctx context.Context, s store.Server, w *concurrency.Witness) {
 	record := func(event func()) {
 		e.mu.Lock()
 		defer e.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tollgate/tollgate/store"
-	"github.com/tollgate/tollgate/store/places"
+	"github.com/tollgate/tollgate/store/slots"
 )
 
 // firewall is a network that can start to reset established connections and refuse new ones.
@@ -65,7 +65,7 @@ func TestExitOrFirewall(t *testing.T) {
 		w.follow(t.Context(), []store.Server{{ID: "n1", Address: peer.Addr()}})
 		eventually(t, "the connection is idle", func() bool { return polls.Load() > 4 })
 
-		process := places.Process{Node: "n1", Incarnation: 5}
+		process := slots.Process{Node: "n1", Incarnation: 5}
 		if exits {
 			peer.Close()
 			server.Stop()

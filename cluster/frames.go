@@ -7,8 +7,8 @@ import (
 
 	"github.com/tollgate/tollgate/cluster/clusterpb"
 	"github.com/tollgate/tollgate/store"
-	"github.com/tollgate/tollgate/store/places"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
 )
 
 // frameAttempt bounds one attempt to have a frame decided, so that nobody waits for a
@@ -35,15 +35,15 @@ func (s frameSender) Send(ctx context.Context, frame []byte) (quota.Result, erro
 }
 
 // SendPlaces implements inflight.Sender.
-func (s frameSender) SendPlaces(ctx context.Context, f *places.Frame) (places.Result, error) {
+func (s frameSender) SendPlaces(ctx context.Context, f *slots.Frame) (slots.Result, error) {
 	return send(ctx, s.c,
-		func(ctx context.Context) (places.Result, error) { return s.c.merger.submitPlaces(ctx, f) },
-		func(ctx context.Context, leader clusterpb.ClusterClient) (places.Result, error) {
+		func(ctx context.Context) (slots.Result, error) { return s.c.merger.submitPlaces(ctx, f) },
+		func(ctx context.Context, leader clusterpb.ClusterClient) (slots.Result, error) {
 			r, err := leader.SubmitPlaces(ctx, &clusterpb.SubmitPlacesRequest{Frame: f.Append(nil)})
 			if err != nil {
-				return places.Result{}, fromWire(err)
+				return slots.Result{}, fromWire(err)
 			}
-			return places.DecodeResult(r.GetResult(), f)
+			return slots.DecodeResult(r.GetResult(), f)
 		})
 }
 

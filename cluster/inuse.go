@@ -7,14 +7,14 @@ import (
 
 	"github.com/tollgate/tollgate/cluster/clusterpb"
 	"github.com/tollgate/tollgate/store"
-	"github.com/tollgate/tollgate/store/places"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
 )
 
 // PlacesInUse asks all members at once how they use the places of a domain or product. Missing are the
 // IDs, in order, of those that have not answered within 2 s. It needs no quorum.
-func (c *Cluster) PlacesInUse(ctx context.Context, key string) (uses []places.Use, missing []string) {
-	answers, missing := askEach(ctx, c, func(ctx context.Context, s store.Server) ([]places.Use, error) { return c.placesOf(ctx, s, key) })
+func (c *Cluster) PlacesInUse(ctx context.Context, key string) (uses []slots.Use, missing []string) {
+	answers, missing := askEach(ctx, c, func(ctx context.Context, s store.Server) ([]slots.Use, error) { return c.placesOf(ctx, s, key) })
 	for _, of := range answers {
 		uses = merged(uses, of)
 	}
@@ -22,7 +22,7 @@ func (c *Cluster) PlacesInUse(ctx context.Context, key string) (uses []places.Us
 }
 
 // merged adds the uses of a node to those of others.
-func merged(all, more []places.Use) []places.Use {
+func merged(all, more []slots.Use) []slots.Use {
 	type counter struct {
 		quota.ConditionName
 		caller string
@@ -45,7 +45,7 @@ func merged(all, more []places.Use) []places.Use {
 }
 
 // placesOf asks one member.
-func (c *Cluster) placesOf(ctx context.Context, s store.Server, key string) (uses []places.Use, err error) {
+func (c *Cluster) placesOf(ctx context.Context, s store.Server, key string) (uses []slots.Use, err error) {
 	if s.ID == c.cfg.ID {
 		return c.Places(key), nil
 	}
@@ -58,7 +58,7 @@ func (c *Cluster) placesOf(ctx context.Context, s store.Server, key string) (use
 		return nil, fromWire(err)
 	}
 	for _, u := range r.GetUses() {
-		uses = append(uses, places.Use{
+		uses = append(uses, slots.Use{
 			Condition: quota.ConditionName{Endpoint: u.GetEndpoint(), By: quota.By(u.GetBy()), Shadow: u.GetShadow(), InFlight: true},
 			Caller:    u.GetCaller(), Max: u.GetMax(), Running: int(u.GetRunning()), Waiting: int(u.GetWaiting()),
 			Waited: time.Duration(u.GetWaited()) * time.Millisecond,

@@ -8,8 +8,8 @@ import (
 
 	"github.com/tollgate/tollgate/cluster/ledger"
 	"github.com/tollgate/tollgate/store"
-	"github.com/tollgate/tollgate/store/places"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
 )
 
 // maxEntryBytes bounds the frames of one entry: a slow link carries it in a small
@@ -48,7 +48,7 @@ type pendingFrame struct {
 	result quota.Result
 	// places is the answer if the frame is about calls in flight.
 	inFlight bool
-	places   places.Result
+	places   slots.Result
 	err      error
 	done     chan struct{}
 }
@@ -74,11 +74,11 @@ func (g *merger) submit(ctx context.Context, frame []byte) (quota.Result, error)
 }
 
 // submitPlaces is submit for a frame about calls in flight.
-func (g *merger) submitPlaces(ctx context.Context, f *places.Frame) (places.Result, error) {
+func (g *merger) submitPlaces(ctx context.Context, f *slots.Frame) (slots.Result, error) {
 	p := g.add(&pendingFrame{node: f.Node + " in flight", frame: f.Append(nil), inFlight: true, done: make(chan struct{})})
 	_, err := p.wait(ctx)
 	if err != nil {
-		return places.Result{}, err
+		return slots.Result{}, err
 	}
 	return p.places, nil
 }

@@ -6,21 +6,21 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tollgate/tollgate/cluster/inflight"
+	"github.com/tollgate/tollgate/cluster/concurrency"
 	"github.com/tollgate/tollgate/store"
-	"github.com/tollgate/tollgate/store/places"
+	"github.com/tollgate/tollgate/store/slots"
 )
 
-// Enter gives a call its places; see inflight.Desk.Enter.
-func (c *Cluster) Enter(call *places.Call) (places.Verdict, error) {
+// Enter gives a call its places; see concurrency.Desk.Enter.
+func (c *Cluster) Enter(call *slots.Call) (slots.Verdict, error) {
 	if c.astray.Load() {
-		return places.Verdict{}, inflight.ErrUndecided
+		return slots.Verdict{}, concurrency.ErrUndecided
 	}
 	return c.desk.Enter(call)
 }
 
 // Places lists how this node uses the conditions of calls in flight of a domain or product.
-func (c *Cluster) Places(key string) []places.Use { return c.desk.Places(key) }
+func (c *Cluster) Places(key string) []slots.Use { return c.desk.Places(key) }
 
 // holdersPoll is the time between two looks of the leader at the nodes that hold places.
 const holdersPoll = 500 * time.Millisecond
@@ -39,7 +39,7 @@ func (c *Cluster) watchHolders(ctx context.Context) {
 	p.exits = &exitWatcher{transport: c.cfg.Transport, incarnation: c.store.PlaceIncarnation}
 	defer p.exits.close()
 	defer p.forget(nil)
-	var keeper *inflight.Keeper
+	var keeper *concurrency.Keeper
 	term := uint64(0)
 	for {
 		p.exits.follow(ctx, c.store.Servers().List) // on followers too, because the leader itself may exit
@@ -48,7 +48,7 @@ func (c *Cluster) watchHolders(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		var holders []places.Process
+		var holders []slots.Process
 		if c.store.IsLeader() {
 			holders = c.store.PlaceHolders()
 		}
@@ -58,10 +58,10 @@ func (c *Cluster) watchHolders(ctx context.Context) {
 			continue
 		}
 		if now := c.store.Term(); keeper == nil || now != term { // earlier leaders may have heard nodes lately
-			keeper, term = inflight.NewKeeper(), now
+			keeper, term = concurrency.NewKeeper(), now
 		}
 		reach := p.reach(ctx, holders)
-		for _, lost := range keeper.Lost(time.Since(begin), holders, func(node string) inflight.Reach { return reach[node] }) {
+		for _, lost := range keeper.Lost(time.Since(begin), holders, func(node string) concurrency.Reach { return reach[node] }) {
 			done, err := c.store.Propose(store.Command{Kind: store.KindFreePlaces, Process: lost}).Wait(ctx)
 			if err == nil && done.Freed {
 				c.cfg.Logger.Warn("a node is lost: the places of its calls are free", "id", lost.Node)
@@ -87,10 +87,10 @@ type standing struct {
 }
 
 // reach finds out whether the processes of all holders live.
-func (p *prober) reach(ctx context.Context, holders []places.Process) map[string]inflight.Reach {
+func (p *prober) reach(ctx context.Context, holders []slots.Process) map[string]concurrency.Reach {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	result := make(map[string]inflight.Reach, len(holders))
+	result := make(map[string]concurrency.Reach, len(holders))
 	servers := p.c.store.Servers()
 	var wg sync.WaitGroup
 	for _, h := range holders {
@@ -99,11 +99,11 @@ func (p *prober) reach(ctx context.Context, holders []places.Process) map[string
 			continue
 		}
 		wg.Go(func() {
-			r := inflight.Answers
+			r := concurrency.Answers
 			switch {
 			case s.ID == p.c.cfg.ID:
 			case p.exits.ended(h):
-				r = inflight.Ended
+				r = concurrency.Ended
 			default:
 				r = p.probe(ctx, s.ID, s.Address)
 			}
@@ -116,7 +116,7 @@ func (p *prober) reach(ctx context.Context, holders []places.Process) map[string
 	return result
 }
 
-func (p *prober) probe(ctx context.Context, id, addr string) inflight.Reach {
+func (p *prober) probe(ctx context.Context, id, addr string) concurrency.Reach {
 	p.mu.Lock()
 	known := p.standing[id]
 	p.mu.Unlock()
@@ -125,18 +125,18 @@ func (p *prober) probe(ctx context.Context, id, addr string) inflight.Reach {
 		case <-known.ended:
 			p.drop(id)
 		default:
-			return inflight.Stands
+			return concurrency.Stands
 		}
 	}
 	if _, err := p.c.identify(ctx, id, addr, forRPC); err == nil {
-		return inflight.Answers
+		return concurrency.Answers
 	}
 	t := p.c.cfg.Transport
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	conn, err := t.network.Dial(ctx, t.moved.at(id, addr))
 	if err != nil { // even if it was refused, because a firewall can do that
-		return inflight.Cut
+		return concurrency.Cut
 	}
 	if tcp, ok := conn.(*net.TCPConn); ok { // notices when the machine is gone
 		_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 3})
@@ -149,11 +149,11 @@ func (p *prober) probe(ctx context.Context, id, addr string) inflight.Reach {
 	p.mu.Lock()
 	p.standing[id] = s
 	p.mu.Unlock()
-	return inflight.Stands
+	return concurrency.Stands
 }
 
 // forget closes the connections to processes that are no holders.
-func (p *prober) forget(holders []places.Process) {
+func (p *prober) forget(holders []slots.Process) {
 	held := map[string]bool{}
 	for _, h := range holders {
 		held[h.Node] = true

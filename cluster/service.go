@@ -7,8 +7,8 @@ import (
 
 	"github.com/tollgate/tollgate/cluster/clusterpb"
 	"github.com/tollgate/tollgate/store"
-	"github.com/tollgate/tollgate/store/places"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
 )
 
 // service answers other nodes. It never forwards: who asks finds the leader.
@@ -72,7 +72,7 @@ func (s *service) SubmitFrame(ctx context.Context, r *clusterpb.SubmitFrameReque
 }
 
 func (s *service) SubmitPlaces(ctx context.Context, r *clusterpb.SubmitPlacesRequest) (*clusterpb.SubmitPlacesResponse, error) {
-	f, err := places.DecodeFrame(r.GetFrame())
+	f, err := slots.DecodeFrame(r.GetFrame())
 	switch {
 	case err != nil:
 		return nil, toWire(refuse("%v", err))

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/tollgate/tollgate/proxy/accesslog"
+	"github.com/tollgate/tollgate/proxy/telemetry/accesslog"
 )
 
 // accessLogOff is the value of --access-log that switches the log off.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/nodetest"
-	"github.com/tollgate/tollgate/proxy/jwtauth"
+	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 )
 
 // TestBudgets: the cost in a response counts on the quotas of domain and endpoint, by claim with a

@@ -15,8 +15,8 @@ import (
 	"github.com/tollgate/tollgate/cluster"
 	"github.com/tollgate/tollgate/cluster/pki"
 	"github.com/tollgate/tollgate/proxy"
-	"github.com/tollgate/tollgate/proxy/subnet"
-	"github.com/tollgate/tollgate/proxy/tracing"
+	"github.com/tollgate/tollgate/proxy/server/subnet"
+	"github.com/tollgate/tollgate/proxy/telemetry/tracing"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/quota"
 )

@@ -11,8 +11,8 @@ import (
 	"github.com/tollgate/tollgate/proxy"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/places"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
 )
 
 // control implements admin.Control: it is all that the admin API can do with the node.
@@ -357,7 +357,7 @@ func (c control) Explain(ctx context.Context, r proxy.ExplainRequest) (proxy.Exp
 	r.Counters = func(domain string, caller func(quota.By) []byte) (int64, []quota.Reading, error) {
 		return c.counters(ctx, domain, caller)
 	}
-	r.InFlight = func(key string) []places.Use {
+	r.InFlight = func(key string) []slots.Use {
 		ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 		defer cancel()
 		_, uses, _ := c.InFlight(ctx, key)

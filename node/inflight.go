@@ -4,12 +4,12 @@ import (
 	"context"
 	"slices"
 
-	"github.com/tollgate/tollgate/store/places"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
 )
 
 // InFlight implements admin.Quotas.
-func (c control) InFlight(ctx context.Context, key string) (limits []quota.Condition, uses []places.Use, missing []string) {
+func (c control) InFlight(ctx context.Context, key string) (limits []quota.Condition, uses []slots.Use, missing []string) {
 	e, _ := c.n.store.Domain(key)
 	limits = slices.DeleteFunc(slices.Clone(e.Deployed.Conditions), func(of quota.Condition) bool { return !of.InFlight })
 	if len(limits) > 0 {

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/cluster"
-	"github.com/tollgate/tollgate/cluster/link"
 	"github.com/tollgate/tollgate/cluster/pki"
+	"github.com/tollgate/tollgate/cluster/regions/link"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"

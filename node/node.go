@@ -15,15 +15,15 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tollgate/tollgate/cluster"
-	"github.com/tollgate/tollgate/cluster/link"
+	"github.com/tollgate/tollgate/cluster/regions/link"
 	"github.com/tollgate/tollgate/node/acme"
 	"github.com/tollgate/tollgate/node/listener"
 	"github.com/tollgate/tollgate/node/ratelimit"
 	"github.com/tollgate/tollgate/node/stats"
 	"github.com/tollgate/tollgate/proxy"
-	"github.com/tollgate/tollgate/proxy/accesslog"
-	"github.com/tollgate/tollgate/proxy/callstats"
-	"github.com/tollgate/tollgate/proxy/tracing"
+	"github.com/tollgate/tollgate/proxy/telemetry/accesslog"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
+	"github.com/tollgate/tollgate/proxy/telemetry/tracing"
 	"github.com/tollgate/tollgate/store"
 )
 
@@ -55,7 +55,7 @@ type Node struct {
 	// prepared is closed when all parts exist that local needs.
 	prepared chan struct{}
 
-	calls *callstats.Recorder
+	calls *reqstats.Recorder
 	stats *stats.Stats
 
 	accessLog *accesslog.Log  // nil: there is none

@@ -2,9 +2,9 @@ package node
 
 import (
 	"github.com/tollgate/tollgate/proxy"
-	"github.com/tollgate/tollgate/proxy/contract"
-	"github.com/tollgate/tollgate/proxy/envelope"
-	"github.com/tollgate/tollgate/proxy/rewrite"
+	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/proxy/plugin/rewrite"
+	"github.com/tollgate/tollgate/proxy/plugin/schemacheck"
 	"github.com/tollgate/tollgate/proxy/route"
 	"github.com/tollgate/tollgate/store/catalog"
 )
@@ -21,7 +21,7 @@ func ParseOptions() catalog.ParseOptions {
 		Endpoints:   proxy.Reach,
 		Rewrite:     rewrite.Check,
 		RewriteHint: rewrite.Hint,
-		ErrorCode:   envelope.CheckCode,
-		Schemas:     contract.Check,
+		ErrorCode:   apierror.CheckCode,
+		Schemas:     schemacheck.Check,
 	}
 }

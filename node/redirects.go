@@ -14,7 +14,7 @@ import (
 	"github.com/pires/go-proxyproto"
 	"golang.org/x/net/netutil"
 
-	"github.com/tollgate/tollgate/proxy/subnet"
+	"github.com/tollgate/tollgate/proxy/server/subnet"
 )
 
 // Limits of the port for HTTP. All its responses are short.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/cluster"
-	"github.com/tollgate/tollgate/cluster/link"
+	"github.com/tollgate/tollgate/cluster/regions/link"
 	"github.com/tollgate/tollgate/node/admin"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/quota"

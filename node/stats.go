@@ -6,13 +6,13 @@ import (
 
 	"github.com/tollgate/tollgate/cluster"
 	"github.com/tollgate/tollgate/node/stats"
-	"github.com/tollgate/tollgate/proxy/callstats"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 )
 
 // openStats starts the statistics.
 func (n *Node) openStats() (func(context.Context) error, error) {
 	var err error
-	n.calls = callstats.New()
+	n.calls = reqstats.New()
 	n.stats, err = stats.Open(stats.Config{
 		Dir: n.cfg.DataDir, MaxBytes: n.cfg.StatsMaxBytes, Recorder: n.calls,
 		Clock: n.cfg.Clock, Logger: n.cfg.Logger, Registerer: n.registry,

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/tracing"
+	"github.com/tollgate/tollgate/proxy/telemetry/tracing"
 )
 
 // openTraces starts to send traces, if there is a collector.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/node/nodetest"
-	"github.com/tollgate/tollgate/proxy/turns"
+	"github.com/tollgate/tollgate/proxy/testutil/cpubench"
 )
 
 // BenchmarkQuotaAgainstBare compares the CPU time of a call that counts on two quotas with that of
@@ -32,11 +32,11 @@ type kind struct{ name, endpoint, domain string }
 // compare compares the CPU time of two kinds of calls.
 func compare(b *testing.B, kinds [2]kind) {
 	cl := nodetest.Start(b, 3)
-	server := turns.Serve(b, "ok")
-	load := func(addr, target string) *turns.Load {
-		return turns.NewLoad(b, addr, "GET "+target+" HTTP/1.1\r\nHost: gateway.example.com\r\nUser-Agent: curl/8.5.0\r\nAccept: */*\r\n\r\n", "\r\n\r\nok")
+	server := cpubench.Serve(b, "ok")
+	load := func(addr, target string) *cpubench.Load {
+		return cpubench.NewLoad(b, addr, "GET "+target+" HTTP/1.1\r\nHost: gateway.example.com\r\nUser-Agent: curl/8.5.0\r\nAccept: */*\r\n\r\n", "\r\n\r\nok")
 	}
-	var loads [2]*turns.Load
+	var loads [2]*cpubench.Load
 	for i, k := range kinds {
 		plugins := fmt.Sprintf(`"HTTP_PROXY":{"url":"http://%s"}`, server)
 		if k.domain != "" {
@@ -46,5 +46,5 @@ func compare(b *testing.B, kinds [2]kind) {
 			"paths":{"/x/**":{"get":{"x-toastcloud-apigw":{"plugins":{%[2]s}}}}},"x-toastcloud-apigw":{"plugins":{%[3]s}}}`, k.name, k.endpoint, plugins))
 		loads[i] = load(cl.Nodes[0].ProxyAddr(), "/"+k.name+"/x/1")
 	}
-	turns.Compare(b, load(server, "/x/1"), loads[0], loads[1], kinds[0].name, kinds[1].name)
+	cpubench.Compare(b, load(server, "/x/1"), loads[0], loads[1], kinds[0].name, kinds[1].name)
 }

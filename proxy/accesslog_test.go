@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/accesslog"
+	"github.com/tollgate/tollgate/proxy/telemetry/accesslog"
 	"github.com/tollgate/tollgate/store/quota"
 )
 

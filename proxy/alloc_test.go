@@ -10,16 +10,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/accesslog"
-	"github.com/tollgate/tollgate/proxy/callstats"
 	"github.com/tollgate/tollgate/proxy/hmacsign"
-	"github.com/tollgate/tollgate/proxy/turns"
+	"github.com/tollgate/tollgate/proxy/telemetry/accesslog"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
+	"github.com/tollgate/tollgate/proxy/testutil/cpubench"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
 // blunt is the URL of a backend that allocates nothing.
-func blunt(t testing.TB) string { return "http://" + turns.Serve(t, "ok") }
+func blunt(t testing.TB) string { return "http://" + cpubench.Serve(t, "ok") }
 
 const usual = " HTTP/1.1\r\nHost: gateway.example.com\r\nUser-Agent: curl/8.5.0\r\nAccept: */*\r\nAccept-Encoding: gzip\r\nCookie: a=1; b=2\r\nConnection: keep-alive\r\nX-Request-Id: 0123456789abcdef\r\n\r\n"
 
@@ -55,7 +55,7 @@ var paths = []struct{ name, request, end string }{
 	{"no endpoint", "GET /plain/nope" + usual, `"isSuccessful":false}}`},
 }
 
-func leanGateway(t testing.TB, log *accesslog.Log, stats *callstats.Recorder) *gateway {
+func leanGateway(t testing.TB, log *accesslog.Log, stats *reqstats.Recorder) *gateway {
 	url := blunt(t)
 	withQuota := func(key string) *catalog.Domain {
 		d := domainOf(key, url, "GET /members/{id}", "POST /members")
@@ -78,7 +78,7 @@ func leanGateway(t testing.TB, log *accesslog.Log, stats *callstats.Recorder) *g
 		c.Quota = quotaFunc(func(domain, _ string) (quota.Verdict, error) {
 			return quota.Verdict{Admitted: domain != "exhausted", RetryAfter: 90 * time.Second}, nil
 		})
-	}, domainOf("plain", url, "GET /members/{id}"), withPublic(t, domainOf("public", url, "GET /members/{id}"), "https://api.example.com/v1"), domainOf("held", "http://"+turns.Serve(t, strings.Repeat("x", 8<<10)+"held"), "GET /members/{id}"), withQuota("quota"), mock, withQuota("exhausted"),
+	}, domainOf("plain", url, "GET /members/{id}"), withPublic(t, domainOf("public", url, "GET /members/{id}"), "https://api.example.com/v1"), domainOf("held", "http://"+cpubench.Serve(t, strings.Repeat("x", 8<<10)+"held"), "GET /members/{id}"), withQuota("quota"), mock, withQuota("exhausted"),
 		parsed(t, "sold", url, `"API_KEY":{}`, "GET /members/{id}"), productOf(t, strings.Replace(partners, `"shop"`, `"sold"`, 1)),
 		balanced("targets", "", ""), balanced("roundrobin", catalog.RoundRobin, ""), balanced("hash", catalog.Hash, "User-Agent"), fullPipeline(t, url),
 		parsed(t, "preapi", url, "", `GET /members/{id} "PRE_API":{"method":"GET","url":"`+url+`/check"}`),
@@ -109,7 +109,7 @@ func fullPipeline(t testing.TB, url string) *catalog.Domain {
 // the backend's and back.
 func TestAllocations(t *testing.T) {
 	t.Run("without a log", func(t *testing.T) { testAllocations(t, leanGateway(t, nil, nil)) })
-	t.Run("with statistics", func(t *testing.T) { testAllocations(t, leanGateway(t, nil, callstats.New())) })
+	t.Run("with statistics", func(t *testing.T) { testAllocations(t, leanGateway(t, nil, reqstats.New())) })
 	t.Run("with an access log", func(t *testing.T) { testAllocations(t, leanGateway(t, logNowhere(t), nil)) })
 }
 
@@ -122,7 +122,7 @@ func logNowhere(t testing.TB) *accesslog.Log {
 
 func testAllocations(t *testing.T, g *gateway) {
 	for _, p := range paths {
-		wantNoAllocations(t, turns.Dial(t, g.addr), p.name, p.request, p.end)
+		wantNoAllocations(t, cpubench.Dial(t, g.addr), p.name, p.request, p.end)
 	}
 }
 
@@ -131,11 +131,11 @@ func TestAllocationsBehindProxy(t *testing.T) {
 	g := startGateway(t, trusting(t, "127.0.0.0/8", "10.0.0.0/8"), domainOf("plain", blunt(t), "GET /members/{id}"))
 	for _, from := range []string{"192.0.2.1", "2001:db8:1111:2222:3333:4444:5555:6666", "198.51.100.1, [2001:db8::1]:443, 10.1.1.1"} {
 		request := "GET /plain/members/1 HTTP/1.1\r\nX-Forwarded-For: " + from + "\r\nX-Forwarded-Proto: https\r\nX-Forwarded-Host: api.example\r\nX-Forwarded-Prefix: /outer" + usual[len(" HTTP/1.1"):]
-		wantNoAllocations(t, turns.Dial(t, g.addr), from, request, "\r\n\r\nok")
+		wantNoAllocations(t, cpubench.Dial(t, g.addr), from, request, "\r\n\r\nok")
 	}
 }
 
-func wantNoAllocations(t *testing.T, c *turns.Client, name, raw, last string) {
+func wantNoAllocations(t *testing.T, c *cpubench.Client, name, raw, last string) {
 	t.Helper()
 	defer c.Close()
 	request, end := []byte(raw), []byte(last)
@@ -174,7 +174,7 @@ func benchmarkPath(b *testing.B, g *gateway, ask, until string) {
 	b.SetParallelism(8)
 	b.ResetTimer()
 	b.RunParallel(func(pb *testing.PB) {
-		c := turns.Dial(b, g.addr)
+		c := cpubench.Dial(b, g.addr)
 		defer c.Close()
 		for pb.Next() {
 			c.Ask(b, request, end)
@@ -191,7 +191,7 @@ func BenchmarkDirect(b *testing.B) {
 	b.SetParallelism(8)
 	b.ResetTimer()
 	b.RunParallel(func(pb *testing.PB) {
-		c := turns.Dial(b, addr)
+		c := cpubench.Dial(b, addr)
 		defer c.Close()
 		for pb.Next() {
 			c.Ask(b, request, end)

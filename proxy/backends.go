@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/jwtauth"
-	"github.com/tollgate/tollgate/proxy/keysets"
+	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
+	"github.com/tollgate/tollgate/proxy/plugin/keysets"
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/catalog"
 )

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tollgate/tollgate/proxy/accesslog"
-	"github.com/tollgate/tollgate/proxy/callstats"
-	"github.com/tollgate/tollgate/proxy/turns"
+	"github.com/tollgate/tollgate/proxy/telemetry/accesslog"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
+	"github.com/tollgate/tollgate/proxy/testutil/cpubench"
 )
 
 // BenchmarkFullAgainstBare compares the CPU time of a request through every
@@ -28,8 +28,8 @@ func BenchmarkFullAgainstBare(b *testing.B) {
 		request[p.name] = p.request
 	}
 	const end = "\r\n\r\nok"
-	turns.Compare(b, turns.NewLoad(b, turns.Serve(b, "ok"), request["plain"], end),
-		turns.NewLoad(b, g.addr, request["plain"], end), turns.NewLoad(b, g.addr, request["full"], end), "bare", "full")
+	cpubench.Compare(b, cpubench.NewLoad(b, cpubench.Serve(b, "ok"), request["plain"], end),
+		cpubench.NewLoad(b, g.addr, request["plain"], end), cpubench.NewLoad(b, g.addr, request["full"], end), "bare", "full")
 }
 
 // BenchmarkAccessLog compares the CPU time of a bare request with and without an
@@ -41,16 +41,16 @@ func BenchmarkAccessLog(b *testing.B) {
 	}
 	b.Cleanup(func() { _ = log.Close(context.Background()) }) // it takes everything
 	request, end := paths[0].request, paths[0].end
-	turns.Compare(b, turns.NewLoad(b, turns.Serve(b, "ok"), request, end),
-		turns.NewLoad(b, leanGateway(b, nil, nil).addr, request, end), turns.NewLoad(b, leanGateway(b, log, nil).addr, request, end), "bare", "logged")
+	cpubench.Compare(b, cpubench.NewLoad(b, cpubench.Serve(b, "ok"), request, end),
+		cpubench.NewLoad(b, leanGateway(b, nil, nil).addr, request, end), cpubench.NewLoad(b, leanGateway(b, log, nil).addr, request, end), "bare", "logged")
 }
 
 // BenchmarkStats compares the CPU time of a bare request with and without statistics,
 // in the same way.
 func BenchmarkStats(b *testing.B) {
 	request, end := paths[0].request, paths[0].end
-	turns.Compare(b, turns.NewLoad(b, turns.Serve(b, "ok"), request, end),
-		turns.NewLoad(b, leanGateway(b, nil, nil).addr, request, end), turns.NewLoad(b, leanGateway(b, nil, callstats.New()).addr, request, end), "bare", "counted")
+	cpubench.Compare(b, cpubench.NewLoad(b, cpubench.Serve(b, "ok"), request, end),
+		cpubench.NewLoad(b, leanGateway(b, nil, nil).addr, request, end), cpubench.NewLoad(b, leanGateway(b, nil, reqstats.New()).addr, request, end), "bare", "counted")
 }
 
 // BenchmarkToken compares the CPU time of a request with a token of 1.3 KB that nobody looks at,
@@ -64,6 +64,6 @@ func BenchmarkToken(b *testing.B) {
 		return "GET /" + key + "/a HTTP/1.1\r\nAuthorization: Bearer " + p.token(b, map[string]any{"sub": "kim", "fill": strings.Repeat("x", 750)}) + "\r\n" + usual[len(" HTTP/1.1\r\n"):]
 	}
 	const end = "\r\n\r\nok"
-	turns.Compare(b, turns.NewLoad(b, turns.Serve(b, "ok"), request("plain"), end),
-		turns.NewLoad(b, g.addr, request("plain"), end), turns.NewLoad(b, g.addr, request("token"), end), "plain", "token")
+	cpubench.Compare(b, cpubench.NewLoad(b, cpubench.Serve(b, "ok"), request("plain"), end),
+		cpubench.NewLoad(b, g.addr, request("plain"), end), cpubench.NewLoad(b, g.addr, request("token"), end), "plain", "token")
 }

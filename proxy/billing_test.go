@@ -7,8 +7,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/tollgate/tollgate/store/places"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
 )
 
 // invoice is a Quota that keeps the usage record of one limit per stage, as the ledger would.
@@ -101,7 +101,7 @@ func TestOnlyServedRequestsAreBilled(t *testing.T) {
 	v := new(invoice)
 	g := startGateway(t, func(c *Config) {
 		c.Quota, c.Keys = v, consumers{}
-		c.Places = placesFunc(func(*places.Call) (places.Verdict, error) { return places.Verdict{Level: quota.OfDomain}, nil })
+		c.Places = placesFunc(func(*slots.Call) (slots.Verdict, error) { return slots.Verdict{Level: quota.OfDomain}, nil })
 	})
 	for i, c := range cases {
 		g.deploy(t, uint64(i+2), parsed(t, c.api, c.backend, c.plugins, c.route))

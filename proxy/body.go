@@ -1,6 +1,6 @@
 package proxy
 
-import "github.com/tollgate/tollgate/proxy/body"
+import "github.com/tollgate/tollgate/proxy/internal/body"
 
 // readBody reads the body, or begins to.
 func (c *call) readBody() error {

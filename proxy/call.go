@@ -4,13 +4,13 @@ import (
 	"errors"
 	"unsafe"
 
-	"github.com/tollgate/tollgate/proxy/body"
-	"github.com/tollgate/tollgate/proxy/clients"
-	"github.com/tollgate/tollgate/proxy/envelope"
-	"github.com/tollgate/tollgate/proxy/exchange"
-	"github.com/tollgate/tollgate/proxy/gate"
+	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/proxy/httpreq"
+	"github.com/tollgate/tollgate/proxy/internal/body"
 	"github.com/tollgate/tollgate/proxy/plugin"
-	"github.com/tollgate/tollgate/proxy/record"
+	"github.com/tollgate/tollgate/proxy/server"
+	"github.com/tollgate/tollgate/proxy/server/clientlimit"
+	"github.com/tollgate/tollgate/proxy/telemetry"
 	"github.com/tollgate/tollgate/proxy/upstream"
 )
 
@@ -23,12 +23,12 @@ type call struct {
 // progress is what a call has besides what its steps see.
 type progress struct {
 	proxy *Proxy
-	front exchange.Front
-	head  gate.Head
+	front server.Front
+	head  httpreq.Head
 	// counted is the call as one of its client, none until that is known. address is
 	// the text of its address and prefix that of what has been cut off the path, where
 	// a trusted proxy says them.
-	counted         clients.Call
+	counted         clientlimit.Call
 	address, prefix []byte
 	// domain is nil until it is known, and held from then on. chain is that of
 	// the endpoint, nil until that is known.
@@ -41,7 +41,7 @@ type progress struct {
 	// publicURL is the one that the client has used; empty: it has used the key.
 	publicURL string
 	// series counts the calls of the endpoint, or those without one.
-	series   *record.Series
+	series   *telemetry.Series
 	answered bool
 	// retryAfter backs the value of Retry-After, freshID an ID made here.
 	retryAfter [20]byte
@@ -49,17 +49,17 @@ type progress struct {
 	// refusal holds the body of an error that is the domain's own.
 	refusal []byte
 	// trace is the call's record; nil: it is not traced.
-	trace record.Trace
+	trace telemetry.Trace
 	// outcome is what the access log, metrics and statistics get of the request.
-	outcome record.Answered
+	outcome telemetry.Answered
 	// sending says how the answer goes out, room holds the request's body.
-	sending exchange.Sending
-	room    exchange.Room
+	sending server.Sending
+	room    server.Room
 	// read is true when the body has been read, or is coming.
 	read bool
 }
 
-func (p *Proxy) begin(front exchange.Front) *call {
+func (p *Proxy) begin(front server.Front) *call {
 	c := p.calls.Get().(*call)
 	c.front = front
 	c.name()
@@ -78,7 +78,7 @@ func (p *Proxy) release(c *call) {
 	c.counted.End()
 	c.Call.Reset()
 	c.head.Reset()
-	c.progress = progress{proxy: p, head: c.head, room: exchange.Room{Held: c.room.Held}, address: c.address[:0], prefix: c.prefix[:0], refusal: c.refusal[:0]}
+	c.progress = progress{proxy: p, head: c.head, room: server.Room{Held: c.room.Held}, address: c.address[:0], prefix: c.prefix[:0], refusal: c.refusal[:0]}
 	p.calls.Put(c)
 }
 
@@ -121,7 +121,7 @@ func (c *call) locate() error {
 	case err == nil && unclear != nil:
 		err = unclear
 	case err == nil:
-		err = envelope.UnknownDomain
+		err = apierror.UnknownDomain
 	}
 	return err
 }
@@ -153,18 +153,18 @@ func (c *call) admit() error {
 	err := c.locate()
 	switch {
 	case !c.proxy.serves():
-		return envelope.NotReady
+		return apierror.NotReady
 	case c.counted.InFlight() > int64(c.proxy.cfg.MaxCallsPerClient) && c.Client.IsValid():
-		return envelope.TooManyCalls
+		return apierror.TooManyCalls
 	case err != nil:
 		return err
 	case c.circles():
-		return envelope.Loop
+		return apierror.Loop
 	case c.Request.Asterisk:
 		c.options()
 		return nil
 	case c.domain.secure && c.Upstream.Forwarded.Scheme != "https":
-		return envelope.HTTPSRequired
+		return apierror.HTTPSRequired
 	}
 	if c.answered, err = c.domain.plugins.Admit(&c.Call); c.answered || err != nil {
 		return err
@@ -191,7 +191,7 @@ func (c *call) route() error {
 	path := unsafe.String(unsafe.SliceData(c.Request.Route), len(c.Request.Route))
 	i, ok := c.domain.routes.Find(c.Request.Method, path)
 	if !ok {
-		return envelope.NoEndpoint
+		return apierror.NoEndpoint
 	}
 	c.chain, c.endpoint, c.series = c.domain.chains[i], c.domain.ids[i], c.domain.series[i]
 	c.maxBody = c.domain.maxBody[i]

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/places"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
 )
 
 // noting is a Quota that notes what it is asked, in the terms of its conditions, and
@@ -145,7 +145,7 @@ func TestSettling(t *testing.T) {
 	const cost = `GET /** "USAGE_COST":{"units":8,"settleHeader":"X-Units"}`
 	g := startGateway(t, func(c *Config) {
 		c.Quota, c.Keys = q, consumers{}
-		c.Places = placesFunc(func(*places.Call) (places.Verdict, error) { return places.Verdict{Level: quota.OfDomain}, nil })
+		c.Places = placesFunc(func(*slots.Call) (slots.Verdict, error) { return slots.Verdict{Level: quota.OfDomain}, nil })
 	},
 		parsed(t, "busy", silent.url(), early+`,"CONCURRENCY":{"limits":[{"max":1}]}`, cost),
 		parsed(t, "worth", worth.url(), early, cost), parsed(t, "silent", silent.url(), early, cost), parsed(t, "gone", gone.url(), early, cost),

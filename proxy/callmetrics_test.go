@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/callstats"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 )
 
 // TestEndpointMetrics: each endpoint has series of its own, up to a limit; a
@@ -89,7 +89,7 @@ func TestLatencyOfLongAnswers(t *testing.T) {
 		<-over
 		return false
 	})
-	stats := callstats.New()
+	stats := reqstats.New()
 	var lines *syncBuffer
 	g := startGateway(t, func(c *Config) {
 		c.Stats = stats
@@ -124,7 +124,7 @@ func TestLatencyOfLongAnswers(t *testing.T) {
 			t.Errorf("%s: the histogram says %v s, the answer began after %v", path, took, begun)
 		}
 		found := false
-		stats.Take(func(_, endpoint string, c *callstats.Counts) {
+		stats.Take(func(_, endpoint string, c *reqstats.Counts) {
 			if endpoint == "GET "+path {
 				if found = true; c.Mean() > begun {
 					t.Errorf("%s: the statistics say %v, the answer began after %v", path, c.Mean(), begun)

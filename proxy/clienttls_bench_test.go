@@ -6,7 +6,7 @@ import (
 	"crypto/tls"
 	"testing"
 
-	"github.com/tollgate/tollgate/proxy/turns"
+	"github.com/tollgate/tollgate/proxy/testutil/cpubench"
 )
 
 // BenchmarkTLSAgainstPlain compares the CPU time of a request over a kept TLS
@@ -22,11 +22,11 @@ func BenchmarkTLSAgainstPlain(b *testing.B) {
 	plain := startGateway(b, nil, domainOf("plain", server, "GET /members/{id}"))
 	secure := startGateway(b, secured(served), domainOf("plain", server, "GET /members/{id}"))
 	const request, end = "GET /plain/members/1?x=1" + usual, "\r\n\r\nok"
-	kinds := []*turns.Load{
-		turns.NewLoad(b, server[len("http://"):], request, end),
-		turns.NewLoad(b, bluntTLS(b, served), request, end),
-		turns.NewLoad(b, plain.addr, request, end),
-		turns.NewLoad(b, secure.addr, request, end),
+	kinds := []*cpubench.Load{
+		cpubench.NewLoad(b, server[len("http://"):], request, end),
+		cpubench.NewLoad(b, bluntTLS(b, served), request, end),
+		cpubench.NewLoad(b, plain.addr, request, end),
+		cpubench.NewLoad(b, secure.addr, request, end),
 	}
 	for i, l := range kinds {
 		if i%2 == 1 {
@@ -36,16 +36,16 @@ func BenchmarkTLSAgainstPlain(b *testing.B) {
 		}
 	}
 	var without, with, ratio, both []float64
-	turns.Take(b, kinds, func(us []float64) {
+	cpubench.Take(b, kinds, func(us []float64) {
 		client := (us[1] - us[0]) / 2
 		off, on := us[2]-us[0], us[3]-us[0]-client
 		without, with, ratio = append(without, off), append(with, on), append(ratio, 100*on/off)
 		both = append(both, us[3]-us[0])
 	})
-	b.ReportMetric(turns.Median(without), "plain-cpu-µs/req")
-	b.ReportMetric(turns.Median(with), "tls-cpu-µs/req")
-	b.ReportMetric(turns.Median(ratio), "tls-%-of-plain")
-	b.ReportMetric(turns.Median(both), "tls-and-client-cpu-µs/req")
+	b.ReportMetric(cpubench.Median(without), "plain-cpu-µs/req")
+	b.ReportMetric(cpubench.Median(with), "tls-cpu-µs/req")
+	b.ReportMetric(cpubench.Median(ratio), "tls-%-of-plain")
+	b.ReportMetric(cpubench.Median(both), "tls-and-client-cpu-µs/req")
 }
 
 // bluntTLS is a backend's address over TLS.
@@ -54,7 +54,7 @@ func bluntTLS(b *testing.B, cfg *tls.Config) string {
 	if err != nil {
 		b.Fatal(err)
 	}
-	turns.ServeOn(b, ln, "ok")
+	cpubench.ServeOn(b, ln, "ok")
 	return ln.Addr().String()
 }
 
@@ -64,12 +64,12 @@ func BenchmarkHandshake(b *testing.B) {
 	ca := newAuthority(b)
 	g := startGateway(b, secured(&tls.Config{Certificates: []tls.Certificate{ca.pair("a.example")}}), domainOf("plain", blunt(b), "GET /members/{id}"))
 	request, end := []byte("GET /plain/members/1?x=1"+usual), []byte("\r\n\r\nok")
-	before := turns.CPUTime(b)
+	before := cpubench.CPUTime(b)
 	for b.Loop() {
-		c := turns.Dial(b, g.addr)
+		c := cpubench.Dial(b, g.addr)
 		c.Conn = tls.Client(c.Conn, &tls.Config{RootCAs: ca.pool, ServerName: "a.example"})
 		c.Ask(b, request, end)
 		_ = c.Close()
 	}
-	b.ReportMetric(float64((turns.CPUTime(b)-before).Microseconds())/float64(b.N), "cpu-µs/op")
+	b.ReportMetric(float64((cpubench.CPUTime(b)-before).Microseconds())/float64(b.N), "cpu-µs/op")
 }

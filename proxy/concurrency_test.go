@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/places"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
 )
 
 // somePlaces has places for max calls. The others wait until they get one or their client leaves.
@@ -25,14 +25,14 @@ type somePlaces struct {
 	entered, left, gone atomic.Int64
 
 	mu   sync.Mutex
-	last *places.Call
+	last *slots.Call
 }
 
 func newPlaces(t testing.TB, max int) *somePlaces {
 	return &somePlaces{t: t, free: make(chan struct{}, max)}
 }
 
-func (p *somePlaces) Enter(c *places.Call) (places.Verdict, error) {
+func (p *somePlaces) Enter(c *slots.Call) (slots.Verdict, error) {
 	began, waited := time.Now(), time.Duration(0)
 	select {
 	case p.free <- struct{}{}:
@@ -42,14 +42,14 @@ func (p *somePlaces) Enter(c *places.Call) (places.Verdict, error) {
 			waited = time.Since(began)
 		case <-c.Gone:
 			p.gone.Add(1)
-			return places.Verdict{Level: quota.OfDomain, Waited: time.Since(began)}, nil
+			return slots.Verdict{Level: quota.OfDomain, Waited: time.Since(began)}, nil
 		}
 	}
 	p.entered.Add(1)
 	p.mu.Lock()
 	p.last = c
 	p.mu.Unlock()
-	return places.Verdict{Admitted: true, Pass: &place{of: p}, Waited: waited}, nil
+	return slots.Verdict{Admitted: true, Pass: &place{of: p}, Waited: waited}, nil
 }
 
 // end ends the newest call.
@@ -332,9 +332,9 @@ func TestPlaceAndReset(t *testing.T) {
 }
 
 // placesFunc makes a function a plugin.Places.
-type placesFunc func(*places.Call) (places.Verdict, error)
+type placesFunc func(*slots.Call) (slots.Verdict, error)
 
-func (f placesFunc) Enter(c *places.Call) (places.Verdict, error) { return f(c) }
+func (f placesFunc) Enter(c *slots.Call) (slots.Verdict, error) { return f(c) }
 
 // TestWithoutPlace: what clients, logs and metrics say of calls without a place.
 func TestWithoutPlace(t *testing.T) {
@@ -347,16 +347,16 @@ func TestWithoutPlace(t *testing.T) {
 	var log *syncBuffer
 	g := startGateway(t, func(c *Config) {
 		log = logTo(t, c)
-		c.Places = placesFunc(func(c *places.Call) (places.Verdict, error) {
+		c.Places = placesFunc(func(c *slots.Call) (slots.Verdict, error) {
 			switch {
 			case c.Domain != "k":
 				t.Errorf("a call of the domain %q", c.Domain)
 			case c.Endpoint == "POST /**":
-				return places.Verdict{Level: quota.OfEndpoint, RetryAfter: 1500 * time.Millisecond, Waited: time.Second}, nil
+				return slots.Verdict{Level: quota.OfEndpoint, RetryAfter: 1500 * time.Millisecond, Waited: time.Second}, nil
 			case c.Endpoint != "":
 				t.Errorf("the endpoint %q has no limit", c.Endpoint)
 			}
-			return places.Verdict{}, undecided
+			return slots.Verdict{}, undecided
 		})
 	}, d)
 	a := ask(t, g.addr, "POST /k/a HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
@@ -424,9 +424,9 @@ func TestPlacesOfProduct(t *testing.T) {
 	said := make(chan string, 1)
 	g := startGateway(t, func(c *Config) {
 		c.Keys = members{list: []*catalog.Consumer{{Domain: "p", ID: "acme", Plan: "team"}, {Domain: "shop", ID: "kim", Plan: "pro"}}, apis: map[string][]string{"p": {"shop"}}}
-		c.Places = placesFunc(func(c *places.Call) (places.Verdict, error) {
+		c.Places = placesFunc(func(c *slots.Call) (slots.Verdict, error) {
 			said <- fmt.Sprintf("%q %s %s/%s waits: %v", c.Domain, c.Product, c.ProductCaller.CallerBy(quota.ByConsumer), c.ProductCaller.CallerPlan(""), c.Gone != nil)
-			return places.Verdict{Level: quota.OfProduct}, nil
+			return slots.Verdict{Level: quota.OfProduct}, nil
 		})
 	}, parsed(t, "shop", up.url(), `"API_KEY":{}`, "GET /**"), productOf(t, `{"product":"p","apis":["shop"],"concurrency":[{"max":8,"by":"consumer","plans":{"team":32},"waitMillis":10}]}`))
 	a := ask(t, g.addr, "GET /shop/a HTTP/1.1\r\nHost: h\r\nX-Api-Key: tg_acme\r\n\r\n")

@@ -13,10 +13,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/tollgate/tollgate/proxy/accesslog"
-	"github.com/tollgate/tollgate/proxy/callstats"
 	"github.com/tollgate/tollgate/proxy/plugin"
-	"github.com/tollgate/tollgate/proxy/record"
+	"github.com/tollgate/tollgate/proxy/telemetry"
+	"github.com/tollgate/tollgate/proxy/telemetry/accesslog"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/catalog"
 )
@@ -43,12 +43,12 @@ type Config struct {
 	MetricsEndpoints int
 	// Stats counts the calls of domains for statistics, by the endpoints that have
 	// metrics of their own. nil: nobody does.
-	Stats *callstats.Recorder
+	Stats *reqstats.Recorder
 	// AccessLog gets a line for each call. nil: there is none.
 	AccessLog *accesslog.Log
 	// Tracer records calls as spans of traces. nil: they are not recorded, and
 	// traceparent is passed on as it came.
-	Tracer record.Tracer
+	Tracer telemetry.Tracer
 	// LogQueries writes the queries of targets into the access log, too.
 	LogQueries bool
 	// TLS is for https backends. nil: the system's roots, TLS 1.2 up.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/proxy/plugin"
-	"github.com/tollgate/tollgate/proxy/record"
+	"github.com/tollgate/tollgate/proxy/telemetry"
 	"github.com/tollgate/tollgate/proxy/upstream"
 )
 
@@ -64,13 +64,13 @@ func (n *fragileNetwork) DialContext(ctx context.Context, network, address strin
 // fragileTrace panics while a call is recorded: when its path says so.
 type fragileTrace struct{ path string }
 
-func (fragileTrace) Begin(time.Time, []byte, []byte) record.Trace { return new(fragileTrace) }
-func (*fragileTrace) ID() string                                  { return strings.Repeat("0", 32) }
+func (fragileTrace) Begin(time.Time, []byte, []byte) telemetry.Trace { return new(fragileTrace) }
+func (*fragileTrace) ID() string                                     { return strings.Repeat("0", 32) }
 func (*fragileTrace) Call(string, *upstream.Request) plugin.Span {
 	return nil
 }
 
-func (f *fragileTrace) Answered(c *record.Answered) {
+func (f *fragileTrace) Answered(c *telemetry.Answered) {
 	if f.path = string(c.Path); strings.Contains(f.path, "answered") {
 		panic("recording on purpose")
 	}

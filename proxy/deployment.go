@@ -7,10 +7,10 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
-	"github.com/tollgate/tollgate/proxy/mount"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/plugin"
 	"github.com/tollgate/tollgate/proxy/route"
+	"github.com/tollgate/tollgate/proxy/route/vhost"
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/catalog"
 )
@@ -28,7 +28,7 @@ type Deployment struct {
 // table is everything that is deployed. It is never changed, only replaced.
 type table struct {
 	domains map[string]*domain // by key
-	mounts  mount.Table[*domain]
+	mounts  vhost.Table[*domain]
 }
 
 // Publish makes the given domains the ones that are served, all at once; what
@@ -111,7 +111,7 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 	}
 	d = &domain{proxy: p, key: from.Key, serial: dep.Serial, products: products, sold: make([]salesSeries, len(products)), from: from, metrics: p.metrics.domain(from.Key, p.log)}
 	d.secure = p.cfg.RequireHTTPS && slices.Contains(from.Schemes, "https") && !slices.Contains(from.Schemes, "http")
-	if d.errors, err = envelope.NewForm(from.Plugins.Errors); err != nil {
+	if d.errors, err = apierror.NewForm(from.Plugins.Errors); err != nil {
 		return nil, fmt.Errorf("%s: %w", catalog.PluginErrors, err)
 	}
 	called := newBackends(p, d.key)

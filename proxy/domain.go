@@ -5,10 +5,10 @@ import (
 	"net/url"
 	"sync/atomic"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/plugin"
-	"github.com/tollgate/tollgate/proxy/record"
 	"github.com/tollgate/tollgate/proxy/route"
+	"github.com/tollgate/tollgate/proxy/telemetry"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
@@ -23,19 +23,19 @@ type domain struct {
 	sold    []salesSeries
 	routes  *route.Table
 	plugins *plugin.Domain
-	chains  []*plugin.Chain  // by route.Route.Index
-	ids     []string         // of the endpoints, by the same
-	series  []*record.Series // by the same
-	maxBody []int64          // of requests, in bytes, by the same
-	bases   [][]byte         // those of baseOf, by the same; nil without public URLs
+	chains  []*plugin.Chain     // by route.Route.Index
+	ids     []string            // of the endpoints, by the same
+	series  []*telemetry.Series // by the same
+	maxBody []int64             // of requests, in bytes, by the same
+	bases   [][]byte            // those of baseOf, by the same; nil without public URLs
 	// unrouted counts the calls that no endpoint matches.
-	unrouted *record.Series
+	unrouted *telemetry.Series
 	backends *backends
 	metrics  *domainMetrics
 	// secure is true where a call must have come by https.
 	secure bool
 	// errors is how clients get the errors of the gateway.
-	errors *envelope.Form
+	errors *apierror.Form
 	// from is what Explain reads; no request does.
 	from *catalog.Domain
 

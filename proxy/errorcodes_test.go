@@ -10,11 +10,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
-	"github.com/tollgate/tollgate/proxy/jwtauth"
+	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/places"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
 )
 
 // refusal is an error with the request that provokes it.
@@ -106,11 +106,11 @@ func TestErrorCodes(t *testing.T) {
 	check(t, sold.addr, refusal{withFields("/shop/a", "X-Api-Key: tg_late\r\n"), 403, "40304 Consumer suspended"})
 
 	full := startGateway(t, func(c *Config) {
-		c.Places = placesFunc(func(*places.Call) (places.Verdict, error) { return places.Verdict{Level: quota.OfDomain}, nil })
+		c.Places = placesFunc(func(*slots.Call) (slots.Verdict, error) { return slots.Verdict{Level: quota.OfDomain}, nil })
 	}, limited(up.url(), "", everything...))
 	check(t, full.addr, refusal{withFields("/k/a", ""), 429, "42901 Too many calls in flight (limit of the domain)"})
 
-	for _, code := range envelope.Codes {
+	for _, code := range apierror.Codes {
 		if !seen[code] {
 			t.Errorf("%d was not provoked", code)
 		}

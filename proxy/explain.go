@@ -8,13 +8,13 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/header"
-	"github.com/tollgate/tollgate/proxy/http1"
 	"github.com/tollgate/tollgate/proxy/plugin"
 	"github.com/tollgate/tollgate/proxy/route"
-	"github.com/tollgate/tollgate/proxy/subnet"
-	"github.com/tollgate/tollgate/store/places"
+	"github.com/tollgate/tollgate/proxy/server/http1"
+	"github.com/tollgate/tollgate/proxy/server/subnet"
+	"github.com/tollgate/tollgate/store/slots"
 )
 
 // ExplainRequest is a request that nobody sends.
@@ -34,7 +34,7 @@ type ExplainRequest struct {
 	// Counters reads where quotas stand. nil: what they would decide is unknown.
 	Counters plugin.Counters `json:"-"`
 	// InFlight reads which calls run at all nodes. nil: this is unknown.
-	InFlight func(key string) []places.Use `json:"-"`
+	InFlight func(key string) []slots.Use `json:"-"`
 }
 
 // Explanation is what would become of a request, by what is deployed here now.
@@ -108,15 +108,15 @@ func (p *Proxy) explain(c *call, r ExplainRequest) Explanation {
 	case err != nil:
 		return e.refusedWith(err)
 	case d == nil:
-		return e.refusedWith(envelope.UnknownDomain)
+		return e.refusedWith(apierror.UnknownDomain)
 	}
 	c.domain, c.Counters, c.InFlight = d, r.Counters, r.InFlight
 	if c.circles() {
-		return e.refusedWith(envelope.Loop)
+		return e.refusedWith(apierror.Loop)
 	}
 	e.Domain = &ExplainedDomain{d.key, d.from.Name, c.publicURL}
 	if d.secure && c.Upstream.Forwarded.Scheme == "http" {
-		return e.refusedWith(envelope.HTTPSRequired)
+		return e.refusedWith(apierror.HTTPSRequired)
 	}
 	if e.add(d.plugins.Explain(&c.Call)); e.Answer != nil {
 		return e
@@ -151,7 +151,7 @@ func (c *call) pretend(r ExplainRequest) error {
 	}
 	const line = len(" HTTP/1.1\r\n")
 	if len(r.Method)+1+len(r.URL)+line+len(block)+2 > c.proxy.cfg.MaxHeader {
-		return envelope.HeaderTooLarge
+		return apierror.HeaderTooLarge
 	}
 	text := fmt.Appendf(nil, "%s %s %s\r\n%s\r\n", r.Method, r.URL, protocol, block)
 	if err := c.check(http1.ReadHead(text, &c.head, c.proxy.cfg.MaxHeaderFields)); err != nil {
@@ -190,7 +190,7 @@ func (c *call) pretendFrom(peer netip.Addr) {
 // anyID stands for the ID that a real call would be given.
 var anyID = []byte("(made anew for each call)")
 
-var malformedField = envelope.Malformed("line end in a header field")
+var malformedField = apierror.Malformed("line end in a header field")
 
 // add takes the findings of some plugins in.
 func (e *Explanation) add(findings []plugin.Finding) {
@@ -204,9 +204,9 @@ func (e *Explanation) add(findings []plugin.Finding) {
 
 // refusedWith ends an explanation before a plugin does.
 func (e Explanation) refusedWith(err error) Explanation {
-	refusal, ok := err.(*envelope.Sealed)
+	refusal, ok := err.(*apierror.Sealed)
 	if !ok {
-		refusal = envelope.Internal
+		refusal = apierror.Internal
 	}
 	e.Answer = plugin.RefusedWith(refusal)
 	return e

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/upstream"
 )
@@ -61,7 +61,7 @@ func readGRPCTimeout(value []byte) time.Duration {
 }
 
 // refuseGRPC tells an error in the way of gRPC, whose clients do not read bodies.
-func (c *call) refuseGRPC(e *envelope.Sealed) {
+func (c *call) refuseGRPC(e *apierror.Sealed) {
 	a := &c.Answer
 	a.Make(http.StatusOK, nil)
 	a.Add(contentType, grpcType)
@@ -76,9 +76,9 @@ func (c *call) refuseGRPC(e *envelope.Sealed) {
 // endGRPC tells in the trailers that the backend has failed in the middle of its answer: clients repeat
 // calls that end with 14 (UNAVAILABLE).
 func endGRPC(failed *upstream.Error) header.List {
-	e := envelope.Unreachable
+	e := apierror.Unreachable
 	if failed.Reason == upstream.Timeout {
-		e = envelope.TimedOut
+		e = apierror.TimedOut
 	}
 	return header.List{
 		{Name: grpcStatus, Value: strconv.AppendInt(nil, int64(grpcCode(e)), 10)},
@@ -87,12 +87,12 @@ func endGRPC(failed *upstream.Error) header.List {
 }
 
 // grpcCode is the status of gRPC for an error of the gateway.
-func grpcCode(e *envelope.Sealed) int {
+func grpcCode(e *apierror.Sealed) int {
 	const invalidArgument, deadlineExceeded, permissionDenied, resourceExhausted, unimplemented, internal, unavailable, unauthenticated = 3, 4, 7, 8, 12, 13, 14, 16
-	if e.Code == envelope.QuotaExceeded.Code {
+	if e.Code == apierror.QuotaExceeded.Code {
 		return resourceExhausted
 	}
-	if e.Code == envelope.InvalidRequest {
+	if e.Code == apierror.InvalidRequest {
 		return invalidArgument
 	}
 	switch e.Status {

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
@@ -193,7 +193,7 @@ func TestHTTP2BackendFails(t *testing.T) {
 			t.Errorf("got %v", a)
 		}
 	}
-	if a := g.get(t, "/alone/a"); a.code() != envelope.Unreachable.Code {
+	if a := g.get(t, "/alone/a"); a.code() != apierror.Unreachable.Code {
 		t.Errorf("a backend of HTTP/1.1: %d %s", a.StatusCode, a.body)
 	}
 }
@@ -202,12 +202,12 @@ func TestHTTP2BackendFails(t *testing.T) {
 func TestGRPCErrors(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
-		e    *envelope.Sealed
+		e    *apierror.Sealed
 		want int
 	}{
-		{envelope.KeyUnknown, 16}, {envelope.AddressNotAllowed, 7}, {envelope.UnknownDomain, 12}, {envelope.UnknownMethod, 12},
-		{envelope.QuotaExceeded, 8}, {envelope.BodyTooLarge, 8}, {envelope.TooManyCalls, 8}, {envelope.BodyLate, 4}, {envelope.TimedOut, 4},
-		{envelope.Unreachable, 14}, {envelope.QuotaUndecided, 14}, {envelope.Internal, 13}, {envelope.NotInDocument("x"), 3}, {envelope.RewriteForm, 13},
+		{apierror.KeyUnknown, 16}, {apierror.AddressNotAllowed, 7}, {apierror.UnknownDomain, 12}, {apierror.UnknownMethod, 12},
+		{apierror.QuotaExceeded, 8}, {apierror.BodyTooLarge, 8}, {apierror.TooManyCalls, 8}, {apierror.BodyLate, 4}, {apierror.TimedOut, 4},
+		{apierror.Unreachable, 14}, {apierror.QuotaUndecided, 14}, {apierror.Internal, 13}, {apierror.NotInDocument("x"), 3}, {apierror.RewriteForm, 13},
 	} {
 		if got := grpcCode(tc.e); got != tc.want {
 			t.Errorf("%s: %d, want %d", tc.e, got, tc.want)

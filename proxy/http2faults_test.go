@@ -13,7 +13,7 @@ import (
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
@@ -141,7 +141,7 @@ func TestHTTP2LargeHeader(t *testing.T) {
 		}
 		text, _ := io.ReadAll(a.Body)
 		_ = a.Body.Close()
-		if a.StatusCode != envelope.HeaderTooLarge.Status || !strings.Contains(string(text), "43100") {
+		if a.StatusCode != apierror.HeaderTooLarge.Status || !strings.Contains(string(text), "43100") {
 			t.Errorf("%s %s", a.Status, text)
 		}
 	}

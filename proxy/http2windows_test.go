@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/net/http2"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
@@ -198,7 +198,7 @@ func TestHTTP2BodiesFull(t *testing.T) {
 		if a == nil {
 			return 0
 		}
-		if a.code() != 0 && a.code() != envelope.NoMemory.Code {
+		if a.code() != 0 && a.code() != apierror.NoMemory.Code {
 			t.Errorf("%d %s", a.StatusCode, a.body)
 		}
 		return a.StatusCode
@@ -219,7 +219,7 @@ func TestHTTP2AnswersFull(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, func(c *Config) { c.BodyMemory = 8 << 20 }, overHTTP2(t, new(atomic.Int64))) // 2 MiB for answers
 	leave, refused := slowReaders(t, g, 40)
-	eventually(t, "a request is refused", func() bool { return refused || g.get(t, "/k/a").code() == envelope.AnswersFull.Code })
+	eventually(t, "a request is refused", func() bool { return refused || g.get(t, "/k/a").code() == apierror.AnswersFull.Code })
 	leave()
 	eventually(t, "requests are served again", func() bool { return g.get(t, "/k/a").StatusCode == 200 })
 	eventually(t, "no memory is taken", func() bool { return g.metric(t, "tollgate_proxy_answer_bytes") == 0 })

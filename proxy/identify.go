@@ -5,9 +5,9 @@ import (
 	"net/netip"
 	"unsafe"
 
-	"github.com/tollgate/tollgate/proxy/gate"
 	"github.com/tollgate/tollgate/proxy/header"
-	"github.com/tollgate/tollgate/proxy/subnet"
+	"github.com/tollgate/tollgate/proxy/httpreq"
+	"github.com/tollgate/tollgate/proxy/server/subnet"
 	"github.com/tollgate/tollgate/proxy/upstream"
 )
 
@@ -38,7 +38,7 @@ func (c *call) believe(f *upstream.Forwarded) {
 	if scheme := schemeOf(fields); scheme != "" {
 		f.Scheme = scheme
 	}
-	if host := lastElement(fields, header.ForwardedHost); gate.IsHost(host) {
+	if host := lastElement(fields, header.ForwardedHost); httpreq.IsHost(host) {
 		f.Host = host
 	}
 	c.prefix = appendPrefix(c.prefix[:0], fields)
@@ -159,7 +159,7 @@ func appendPrefix(dst []byte, fields header.List) []byte {
 		element, rest, done := header.NextToken(fields[i].Value)
 		for ; !done; element, rest, done = header.NextToken(rest) {
 			element = bytes.TrimRight(element, "/")
-			if len(element) > 0 && !gate.IsPath(element) {
+			if len(element) > 0 && !httpreq.IsPath(element) {
 				return dst[:start]
 			}
 			dst = append(dst, element...)

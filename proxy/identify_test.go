@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tollgate/tollgate/proxy/gate"
-	"github.com/tollgate/tollgate/proxy/subnet"
-	"github.com/tollgate/tollgate/proxy/syntax"
+	"github.com/tollgate/tollgate/proxy/httpreq"
+	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
+	"github.com/tollgate/tollgate/proxy/server/subnet"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
 )
@@ -408,8 +408,8 @@ func FuzzForwarded(f *testing.F) {
 		c := &call{progress: progress{proxy: p}}
 		block := "Host: h\r\nX-Forwarded-For: 10.9.9.9\r\nX-Forwarded-For: " + forwardedFor + "\r\nX-Forwarded-Proto: " + proto +
 			"\r\nX-Forwarded-Host: " + host + "\r\nX-Forwarded-Prefix: " + prefix + "\r\n\r\n"
-		fields, _, err := syntax.Fields(nil, []byte(block), 200)
-		if err != nil || c.Request.Check(&gate.Head{Method: []byte("GET"), Target: []byte("/key/a"), Fields: fields}, 200) != nil || len(fields) != 6 {
+		fields, _, err := httpsyntax.Fields(nil, []byte(block), 200)
+		if err != nil || c.Request.Check(&httpreq.Head{Method: []byte("GET"), Target: []byte("/key/a"), Fields: fields}, 200) != nil || len(fields) != 6 {
 			return
 		}
 		p.cfg.ClientTLS = nil

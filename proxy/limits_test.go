@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/body"
+	"github.com/tollgate/tollgate/proxy/internal/body"
 )
 
 // each is what 100 KiB of a longer body hold, and what a client may hold where

@@ -5,38 +5,38 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/body"
-	"github.com/tollgate/tollgate/proxy/exchange"
-	"github.com/tollgate/tollgate/proxy/gate"
 	"github.com/tollgate/tollgate/proxy/header"
-	"github.com/tollgate/tollgate/proxy/http1"
-	"github.com/tollgate/tollgate/proxy/record"
+	"github.com/tollgate/tollgate/proxy/httpreq"
+	"github.com/tollgate/tollgate/proxy/internal/body"
+	"github.com/tollgate/tollgate/proxy/server"
+	"github.com/tollgate/tollgate/proxy/server/http1"
+	"github.com/tollgate/tollgate/proxy/telemetry"
 	"github.com/tollgate/tollgate/proxy/upstream"
 )
 
 // memory is a front without a connection: a request as text, and its answer.
 type memory struct {
 	head     string // without a body
-	peer     exchange.Peer
+	peer     server.Peer
 	answer   upstream.Answer
-	recorded record.Answered
+	recorded telemetry.Answered
 }
 
-func (m *memory) Peer() *exchange.Peer { return &m.peer }
+func (m *memory) Peer() *server.Peer   { return &m.peer }
 func (*memory) Began() time.Time       { return time.Now() }
 func (*memory) Old() bool              { return false }
 func (*memory) LimitBody(int64)        {}
 func (*memory) EarlyHints(header.List) {}
-func (m *memory) Record(a *record.Answered) {
+func (m *memory) Record(a *telemetry.Answered) {
 	m.recorded = *a
 }
 
-func (m *memory) ReadHead(h *gate.Head) error { return http1.ReadHead([]byte(m.head), h, 100) }
+func (m *memory) ReadHead(h *httpreq.Head) error { return http1.ReadHead([]byte(m.head), h, 100) }
 
-func (*memory) ReadBody(*upstream.Request, body.Account, *exchange.Room) error { return nil }
-func (*memory) Look() (left bool, again time.Duration)                         { return false, time.Minute }
+func (*memory) ReadBody(*upstream.Request, body.Account, *server.Room) error { return nil }
+func (*memory) Look() (left bool, again time.Duration)                       { return false, time.Minute }
 
-func (m *memory) Send(a *upstream.Answer, _ *exchange.Sending) int64 {
+func (m *memory) Send(a *upstream.Answer, _ *server.Sending) int64 {
 	m.answer.Make(a.Status, append([]byte(nil), a.Body...))
 	return int64(len(a.Body))
 }
@@ -58,7 +58,7 @@ func TestFrontInMemory(t *testing.T) {
 	} {
 		address := netip.MustParseAddr(tc.from)
 		who, _ := g.clients.Enter(address, false)
-		m := &memory{head: "GET " + tc.target + " HTTP/1.1\r\nHost: h\r\n\r\n", peer: exchange.Peer{Address: address, Text: []byte(tc.from), Scheme: "http", Client: who}}
+		m := &memory{head: "GET " + tc.target + " HTTP/1.1\r\nHost: h\r\n\r\n", peer: server.Peer{Address: address, Text: []byte(tc.from), Scheme: "http", Client: who}}
 		g.serve(m)
 		g.clients.Leave(who)
 		if m.answer.Status != tc.status || string(m.answer.Body) != tc.body || m.recorded.Plugin != tc.by || m.recorded.Status != tc.status {

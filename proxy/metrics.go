@@ -8,10 +8,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/tollgate/tollgate/proxy/callstats"
-	"github.com/tollgate/tollgate/proxy/clients"
-	"github.com/tollgate/tollgate/proxy/http1"
-	"github.com/tollgate/tollgate/proxy/record"
+	"github.com/tollgate/tollgate/proxy/server/clientlimit"
+	"github.com/tollgate/tollgate/proxy/server/http1"
+	"github.com/tollgate/tollgate/proxy/telemetry"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/quota"
 )
@@ -27,7 +27,7 @@ const (
 
 // metrics is every metric of the data plane.
 type metrics struct {
-	calls       *record.Metrics
+	calls       *telemetry.Metrics
 	seconds     *prometheus.HistogramVec
 	failures    *prometheus.CounterVec
 	retries     *prometheus.CounterVec
@@ -58,15 +58,15 @@ func counter(name, help string, labels ...string) *prometheus.CounterVec {
 }
 
 func histogram(name, help string, labels ...string) *prometheus.HistogramVec {
-	return prometheus.NewHistogramVec(prometheus.HistogramOpts{Namespace: "tollgate", Subsystem: "proxy", Name: name, Help: help, Buckets: record.Buckets}, labels)
+	return prometheus.NewHistogramVec(prometheus.HistogramOpts{Namespace: "tollgate", Subsystem: "proxy", Name: name, Help: help, Buckets: telemetry.Buckets}, labels)
 }
 
 // newMetrics registers the metrics; bodies and answers tell how much memory those
 // hold, and endpoints is how many have labels of their own. stats counts the same calls, unless
 // it is nil.
-func newMetrics(reg prometheus.Registerer, endpoints int, stats *callstats.Recorder, bodies, answers func() int64) (*metrics, error) {
+func newMetrics(reg prometheus.Registerer, endpoints int, stats *reqstats.Recorder, bodies, answers func() int64) (*metrics, error) {
 	m := &metrics{
-		calls:       record.NewMetrics(endpoints, stats),
+		calls:       telemetry.NewMetrics(endpoints, stats),
 		seconds:     histogram("upstream_seconds", "Time until the response of a backend has arrived, without the part that is streamed.", labelDomain),
 		failures:    counter("upstream_failures_total", "Requests to backends without a usable response, by reason.", labelDomain, labelReason),
 		retries:     counter("upstream_retries_total", "Requests that the node sent again: the field retries asked for it, or a reused connection was closed.", labelDomain),
@@ -99,7 +99,7 @@ func newMetrics(reg prometheus.Registerer, endpoints int, stats *callstats.Recor
 	for _, step := range []string{http1.FailedTLS, http1.FailedProxy} {
 		m.unbegun.WithLabelValues(step) // there from the beginning
 	}
-	for _, reason := range []string{clients.Full, clients.TooMany, clients.Stopping} {
+	for _, reason := range []string{clientlimit.Full, clientlimit.TooMany, clientlimit.Stopping} {
 		m.turnedAway.WithLabelValues(reason) // the first one shows as a rise, too
 	}
 	m.targets = newTargetMetrics()

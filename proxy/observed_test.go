@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/callstats"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -95,19 +95,19 @@ func TestStats(t *testing.T) {
 	free := vacant(t)
 	mock := domainOf("mock", up.url(), "GET /a")
 	mock.Endpoints[0].Plugins.Mock = mockOf(404, "m")
-	stats := callstats.New()
+	stats := reqstats.New()
 	d := domainOf("test", up.url(), "GET /a/{id}")
 	g := startGateway(t, func(c *Config) { c.Stats = stats }, d, domainOf("gone", free.url(), "GET /**"), domainOf("broken", broken.url(), "GET /**"), mock)
 	for _, path := range []string{"/test/a/1", "/test/a/2", "/test/b", "/nope/a", "/gone/a", "/broken/a", "/mock/a"} {
 		g.get(t, path)
 	}
-	got, counts, total := map[string]string{}, map[string]*callstats.Counts{}, uint64(0)
+	got, counts, total := map[string]string{}, map[string]*reqstats.Counts{}, uint64(0)
 	eventually(t, "all calls have ended", func() bool {
-		stats.Take(func(domain, endpoint string, more *callstats.Counts) {
+		stats.Take(func(domain, endpoint string, more *reqstats.Counts) {
 			total += more.Total()
 			c := counts[domain+" "+endpoint]
 			if c == nil {
-				c = new(callstats.Counts)
+				c = new(reqstats.Counts)
 				counts[domain+" "+endpoint] = c
 			}
 			c.Add(more)
@@ -132,7 +132,7 @@ func TestStats(t *testing.T) {
 	}
 	g.get(t, "/test/a/1")
 	eventually(t, "the call has ended", func() (ended bool) {
-		stats.Take(func(domain, _ string, c *callstats.Counts) { ended = domain == "test" && c.Total() == 1 })
+		stats.Take(func(domain, _ string, c *reqstats.Counts) { ended = domain == "test" && c.Total() == 1 })
 		return ended
 	})
 }

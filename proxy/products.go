@@ -5,8 +5,8 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/tollgate/tollgate/proxy/callstats"
 	"github.com/tollgate/tollgate/proxy/plugin"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
@@ -46,11 +46,11 @@ func (p products) of(domain string) (list []plugin.Product) {
 // the product has the place of a domain, and the domain that of an endpoint. The first call makes the
 // series, because a product may include many domains that its consumers do not call.
 type salesSeries struct {
-	atomic.Pointer[callstats.Series]
+	atomic.Pointer[reqstats.Series]
 }
 
 // soldBy returns the series of a product's calls. It is nil without a product.
-func (d *domain) soldBy(product string) *callstats.Series {
+func (d *domain) soldBy(product string) *reqstats.Series {
 	i, ok := slices.BinarySearchFunc(d.products, product, func(p plugin.Product, key string) int { return strings.Compare(p.Key, key) })
 	if !ok {
 		return nil

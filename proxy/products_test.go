@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/callstats"
-	"github.com/tollgate/tollgate/proxy/jwtauth"
 	"github.com/tollgate/tollgate/proxy/plugin"
+	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
 )
@@ -307,7 +307,7 @@ func TestConsumersOutsideProducts(t *testing.T) {
 func TestStatsOfProducts(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
-	stats := callstats.New()
+	stats := reqstats.New()
 	q := &asked{verdict: quota.Verdict{Admitted: true}}
 	g := startPartners(t, q, up.url(), func(c *Config) { c.Stats = stats })
 	ask(t, g.addr, withFields("/shop/x", "X-Api-Key: tg_acme\r\n"))
@@ -320,12 +320,12 @@ func TestStatsOfProducts(t *testing.T) {
 	if err := g.Publish(nil); err != nil {                          // the series last until their calls are taken
 		t.Fatal(err)
 	}
-	sums, got, total := map[string]*callstats.Counts{}, map[string]string{}, uint64(0)
+	sums, got, total := map[string]*reqstats.Counts{}, map[string]string{}, uint64(0)
 	eventually(t, "all calls have ended", func() bool {
-		stats.Take(func(domain, endpoint string, c *callstats.Counts) {
+		stats.Take(func(domain, endpoint string, c *reqstats.Counts) {
 			key := domain + " " + endpoint
 			if sums[key] == nil {
-				sums[key] = &callstats.Counts{}
+				sums[key] = &reqstats.Counts{}
 			}
 			sums[key].Add(c)
 			got[key] = fmt.Sprintf("%d+%d %v", sums[key].Successes, sums[key].Failures, sums[key].Refusals)

@@ -17,7 +17,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"github.com/golang-jwt/jwt/v5"
 
-	"github.com/tollgate/tollgate/proxy/turns"
+	"github.com/tollgate/tollgate/proxy/testutil/cpubench"
 )
 
 // idp is an identity provider with one key.
@@ -186,5 +186,5 @@ func TestTokenAllocations(t *testing.T) {
 	p := startProvider(t)
 	g := startGateway(t, nil, parsed(t, "c", blunt(t), fmt.Sprintf(`"JWT":{"issuer":%q,"claimHeaders":{"X-User":"sub"}}`, p.URL), "GET /a"))
 	request := "GET /c/a HTTP/1.1\r\nAuthorization: Bearer " + p.token(t, map[string]any{"sub": "kim"}) + "\r\n" + usual[len(" HTTP/1.1\r\n"):]
-	wantNoAllocations(t, turns.Dial(t, g.addr), "token", request, "\r\n\r\nok")
+	wantNoAllocations(t, cpubench.Dial(t, g.addr), "token", request, "\r\n\r\nok")
 }

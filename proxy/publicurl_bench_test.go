@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tollgate/tollgate/proxy/turns"
+	"github.com/tollgate/tollgate/proxy/testutil/cpubench"
 )
 
 // BenchmarkPublicURLs compares the CPU time of a request by a public URL where it is the
@@ -32,6 +32,6 @@ func BenchmarkPublicURLs(b *testing.B) {
 	}
 	const end = "\r\n\r\nok"
 	request := "GET /v1/members/1?x=1" + strings.Replace(usual, "gateway", "api-0", 1)
-	turns.Compare(b, turns.NewLoad(b, turns.Serve(b, "ok"), request, end),
-		turns.NewLoad(b, with(1), request, end), turns.NewLoad(b, with(10_000), request, end), "one", "many")
+	cpubench.Compare(b, cpubench.NewLoad(b, cpubench.Serve(b, "ok"), request, end),
+		cpubench.NewLoad(b, with(1), request, end), cpubench.NewLoad(b, with(10_000), request, end), "one", "many")
 }

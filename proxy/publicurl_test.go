@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
@@ -163,7 +163,7 @@ func TestPublicURLIsTold(t *testing.T) {
 	if e := g.Explain(ExplainRequest{Method: "GET", URL: "https://127.0.0.1/shop/a"}); e.Domain == nil || e.Domain.PublicURL != "" {
 		t.Errorf("%+v", e)
 	}
-	if e := g.Explain(ExplainRequest{Method: "GET", URL: "https://u@api.example/v1/a"}); e.Answer == nil || e.Answer.ResultCode != envelope.Malformed("").Code {
+	if e := g.Explain(ExplainRequest{Method: "GET", URL: "https://u@api.example/v1/a"}); e.Answer == nil || e.Answer.ResultCode != apierror.Malformed("").Code {
 		t.Errorf("%+v", e)
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/tollgate/tollgate/proxy/gate"
+	"github.com/tollgate/tollgate/proxy/httpreq"
 	"github.com/tollgate/tollgate/proxy/route"
 	"github.com/tollgate/tollgate/store/catalog"
 )
@@ -125,8 +125,8 @@ func gateFault(plain string) string {
 		}
 		target = append(target, c)
 	}
-	var r gate.Request
-	if err := r.Check(&gate.Head{Method: []byte("GET"), Target: append([]byte("/k"), target...), Old: true}, 0); err != nil {
+	var r httpreq.Request
+	if err := r.Check(&httpreq.Head{Method: []byte("GET"), Target: append([]byte("/k"), target...), Old: true}, 0); err != nil {
 		_, text, _ := strings.Cut(err.Error(), "(")
 		return strings.TrimSuffix(text, ")")
 	}

@@ -4,10 +4,10 @@ import (
 	"io"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/accesslog"
-	"github.com/tollgate/tollgate/proxy/envelope"
-	"github.com/tollgate/tollgate/proxy/http1"
-	"github.com/tollgate/tollgate/proxy/record"
+	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/proxy/server/http1"
+	"github.com/tollgate/tollgate/proxy/telemetry"
+	"github.com/tollgate/tollgate/proxy/telemetry/accesslog"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -18,7 +18,7 @@ var levels = [...]string{quota.NoLevel: "", quota.OfProduct: "product", quota.Of
 func (c *call) record(code int, length int64) {
 	t := &c.outcome
 	reserved, charged := c.Reserved()
-	*t = record.Answered{
+	*t = telemetry.Answered{
 		Series: c.series, Trace: c.trace, Host: c.Upstream.Forwarded.Host, Scheme: c.Upstream.Forwarded.Scheme,
 		Sent: length, Charged: charged, Log: c.proxy.cfg.AccessLog,
 		Entry: accesslog.Entry{
@@ -47,7 +47,7 @@ func (c *call) record(code int, length int64) {
 }
 
 // answerUnread sends an error to a client whose request is not read, and logs the error.
-func (p *Proxy) answerUnread(to io.Writer, address []byte, say *envelope.Sealed) error {
+func (p *Proxy) answerUnread(to io.Writer, address []byte, say *apierror.Sealed) error {
 	var room [2 * 16]byte
 	id, begun := newID(&room), time.Now()
 	_, err := to.Write(http1.RawAnswer(say, id, p.clock.date(begun)))

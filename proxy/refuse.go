@@ -5,30 +5,30 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/upstream"
 )
 
 // refuse writes an error over whatever the answer has been so far: a failed
 // exchange leaves pieces of the backend's answer, even its status 200.
-func (c *call) refuse(e *envelope.Sealed) {
+func (c *call) refuse(e *apierror.Sealed) {
 	if c.isGRPC() {
 		c.refuseGRPC(e)
 		return
 	}
-	var form *envelope.Form
+	var form *apierror.Form
 	if c.domain != nil {
 		form = c.domain.errors
 	}
 	a, status := &c.Answer, form.Status(e.Code, e.Status)
-	body, lasts := form.Body(c.refusal[:0], e, envelope.Occasion{RequestID: c.ID, RetryAfter: c.RetryAfter})
+	body, lasts := form.Body(c.refusal[:0], e, apierror.Occasion{RequestID: c.ID, RetryAfter: c.RetryAfter})
 	if !lasts {
 		c.refusal = body
 	}
 	a.Make(status, body)
 	a.Lasting = lasts
 	a.Add(contentType, form.ContentType())
-	if status == fasthttp.StatusUnauthorized || e == envelope.ScopeMissing { // which says what a better token needs
+	if status == fasthttp.StatusUnauthorized || e == apierror.ScopeMissing { // which says what a better token needs
 		c.challenge(e)
 	}
 	if c.RetryAfter > 0 {
@@ -42,8 +42,8 @@ func (c *call) refuse(e *envelope.Sealed) {
 
 // challenge says how the client can authenticate. An error that has become a 401 only
 // for this domain is of no plugin that could say so: all of them do.
-func (c *call) challenge(e *envelope.Sealed) {
-	if e.Status == fasthttp.StatusUnauthorized || e == envelope.ScopeMissing {
+func (c *call) challenge(e *apierror.Sealed) {
+	if e.Status == fasthttp.StatusUnauthorized || e == apierror.ScopeMissing {
 		c.Answer.Add(wwwAuthenticate, c.Challenge)
 		return
 	}

@@ -9,14 +9,14 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
-	"github.com/tollgate/tollgate/proxy/exchange"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/header"
+	"github.com/tollgate/tollgate/proxy/server"
 )
 
 // serve is the outermost wrapper: whatever happens to a call becomes status, body, log
 // line and metric here.
-func (p *Proxy) serve(front exchange.Front) {
+func (p *Proxy) serve(front server.Front) {
 	c := p.begin(front)
 	defer p.release(c)
 	p.answer(c, p.guard(c, (*call).whole))
@@ -28,16 +28,16 @@ func (p *Proxy) answer(c *call, err error) {
 	code := 0
 	c.Conclude()
 	if err != nil {
-		e, ok := err.(*envelope.Sealed)
+		e, ok := err.(*apierror.Sealed)
 		if !ok {
 			p.log.Error("a request failed unexpectedly", keyError, err, keyDomain, c.key(), keyEndpoint, c.endpoint)
-			e = envelope.Internal
+			e = apierror.Internal
 		}
 		c.refuse(e)
 		code = e.Code
 	}
 	if p.guard(c, (*call).leave) != nil {
-		c.refuse(envelope.Internal)
+		c.refuse(apierror.Internal)
 	}
 	c.sending.Leaving = p.isLeaving()
 	c.complete()
@@ -82,7 +82,7 @@ func (p *Proxy) guard(c *call, stretch func(*call) error) (err error) {
 	defer func() {
 		if v := recover(); v != nil {
 			p.panicked(v, keyDomain, c.key(), keyEndpoint, c.endpoint)
-			err = envelope.Internal
+			err = apierror.Internal
 		}
 	}()
 	return stretch(c)

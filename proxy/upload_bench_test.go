@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tollgate/tollgate/proxy/turns"
+	"github.com/tollgate/tollgate/proxy/testutil/cpubench"
 )
 
 // BenchmarkUpload measures bodies of several sizes on their way to a backend
@@ -28,7 +28,7 @@ func BenchmarkUpload(b *testing.B) {
 		} {
 			b.Run(fmt.Sprintf("%s/%dKiB", name, length>>10), func(b *testing.B) {
 				g := startGateway(b, nil, domainOf("test", swallow(b, length), everything...))
-				c := turns.Dial(b, g.addr)
+				c := cpubench.Dial(b, g.addr)
 				defer c.Close()
 				request, end := []byte(raw), []byte("\r\n\r\nok")
 				b.SetBytes(int64(length))

@@ -7,14 +7,14 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/tollgate/tollgate/proxy/mount"
+	"github.com/tollgate/tollgate/proxy/route/vhost"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
 // mounted gives the domains that are served their URLs. Two live documents never have the
 // same public URL, but a domain whose new document cannot be served goes on with an older
 // one: its URLs come last.
-func mounted(deployed []Deployment, served map[string]*domain) (t mount.Table[*domain], err error) {
+func mounted(deployed []Deployment, served map[string]*domain) (t vhost.Table[*domain], err error) {
 	var errs []error
 	for _, older := range []bool{false, true} {
 		for _, dep := range deployed {

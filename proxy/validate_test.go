@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tollgate/tollgate/proxy/contract"
 	"github.com/tollgate/tollgate/proxy/plugin"
+	"github.com/tollgate/tollgate/proxy/plugin/schemacheck"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
@@ -20,7 +20,7 @@ import (
 func described(t testing.TB, key, url, plugins, paths string) *catalog.Domain {
 	t.Helper()
 	doc, err := catalog.Parse(fmt.Appendf(nil, `{"openapi":"3.0.3","info":{"title":"t"},"servers":[{"url":"/%s"}],
-		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":%q},%s}},"paths":{%s}}`, key, url, plugins, paths), catalog.ParseOptions{Schemas: contract.Check})
+		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":%q},%s}},"paths":{%s}}`, key, url, plugins, paths), catalog.ParseOptions{Schemas: schemacheck.Check})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,8 +7,8 @@ import (
 	"math"
 
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/places"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
 	"github.com/tollgate/tollgate/store/wire"
 )
 
@@ -139,7 +139,7 @@ func (c Command) Known(r Rules) Command {
 //	KindFrames   leaseMillis:u longLeaseMillis:u minLease:u
 //	             ends:u { rule:u end:u }                       since RulesThird
 //	             count:u { frame:s }                           (quota.Frame)
-//	             count:u { frame:s }                           (places.Frame) since RulesSixth
+//	             count:u { frame:s }                           (slots.Frame) since RulesSixth
 //	KindMember   id:s admin:s proxy:s
 //	KindForget   id:s
 //	KindCheckpoint
@@ -151,7 +151,7 @@ func (c Command) Known(r Rules) Command {
 //	KindRestorePiece id:s total:u offset:u bytes:s
 //	KindRestore  id:s by
 //	KindSealed   count:u { key:s value:s }
-//	KindFreePlaces places.Process
+//	KindFreePlaces slots.Process
 //	KindUsageSent index:u part:u
 //	KindRegions  ends as in KindFrames, entry:s (quota.RegionEntry) by
 //	by           catalog.Origin
@@ -196,7 +196,7 @@ type Command struct {
 	// Sealed are the values of a KindSealed.
 	Sealed []Sealed
 	// Process is the one of a KindFreePlaces.
-	Process places.Process
+	Process slots.Process
 	// UsageSent is the record of a KindUsageSent.
 	UsageSent UsageSent
 	// Region is the entry of a KindRegions.
@@ -297,7 +297,7 @@ func (c *Command) appendEnds(b []byte) []byte {
 type decoded struct {
 	Command
 	frames []*quota.Frame
-	places []*places.Frame
+	places []*slots.Frame
 	r      *wire.Reader
 }
 
@@ -380,7 +380,7 @@ func (d *decoded) payload() {
 	case KindSealed:
 		d.Sealed = readSealed(d.r, MaxSealedAtOnce)
 	case KindFreePlaces:
-		d.Process = places.ReadProcess(d.r)
+		d.Process = slots.ReadProcess(d.r)
 	case KindUsageSent:
 		d.UsageSent = readUsageSent(d.r)
 	case KindRegions:
@@ -486,7 +486,7 @@ func (d *decoded) decodeFrames() {
 		if d.r.Err() != nil {
 			return
 		}
-		f, err := places.DecodeFrame(raw)
+		f, err := slots.DecodeFrame(raw)
 		if err != nil {
 			d.r.Fail("%w", err)
 			return

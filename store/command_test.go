@@ -13,11 +13,11 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"pgregory.net/rapid"
 
-	_ "github.com/tollgate/tollgate/store/seeded"
+	_ "github.com/tollgate/tollgate/store/testutil/seeded"
 
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/places"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
 )
 
 // Few names, so that commands meet.
@@ -187,7 +187,7 @@ func genCommand(t *rapid.T) Command {
 			c.Ends = []quota.CalendarEnd{{Rule: genCounter.Draw(t, "rule"), End: rapid.Int64Range(1, 1_010_000).Draw(t, "end")}}
 		}
 		if c.Rules >= RulesSixth && rapid.Bool().Draw(t, "places") {
-			f := places.Frame{Process: genProcess(t), Items: []places.Item{{Counter: quota.ID{Rule: 1}, Want: 1}}}
+			f := slots.Frame{Process: genProcess(t), Items: []slots.Item{{Counter: quota.ID{Rule: 1}, Want: 1}}}
 			c.Places = [][]byte{f.Append(nil)}
 		}
 	case KindRegions:
@@ -219,8 +219,8 @@ func genCommand(t *rapid.T) Command {
 	return c
 }
 
-func genProcess(t *rapid.T) places.Process {
-	return places.Process{Node: genNode.Draw(t, "node"), Incarnation: rapid.Uint64Range(1, 3).Draw(t, "incarnation"), Seq: rapid.Uint64Range(1, 3).Draw(t, "seq")}
+func genProcess(t *rapid.T) slots.Process {
+	return slots.Process{Node: genNode.Draw(t, "node"), Incarnation: rapid.Uint64Range(1, 3).Draw(t, "incarnation"), Seq: rapid.Uint64Range(1, 3).Draw(t, "seq")}
 }
 
 func TestCommandRoundTrip(t *testing.T) {

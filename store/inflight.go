@@ -1,24 +1,24 @@
 package store
 
 import (
-	"github.com/tollgate/tollgate/store/places"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
 )
 
 // PlacesObserver is told what a node must know of calls in flight. The rules of QuotaObserver apply.
 type PlacesObserver interface {
 	// RulesChanged: the conditions of some domains, by key, are now these; none where a domain has none.
-	RulesChanged(changed map[string][]places.Rule)
+	RulesChanged(changed map[string][]slots.Rule)
 	// PlacesChanged: these counters have changed; nil means that any may have. info tells what a node must know
 	// of one. It may be called until PlacesChanged returns.
-	PlacesChanged(changed []quota.ID, info func(node string, id quota.ID) places.Info)
+	PlacesChanged(changed []quota.ID, info func(node string, id quota.ID) slots.Info)
 }
 
 // noPlaces observes nothing.
 type noPlaces struct{}
 
-func (noPlaces) RulesChanged(map[string][]places.Rule)                        {}
-func (noPlaces) PlacesChanged([]quota.ID, func(string, quota.ID) places.Info) {}
+func (noPlaces) RulesChanged(map[string][]slots.Rule)                        {}
+func (noPlaces) PlacesChanged([]quota.ID, func(string, quota.ID) slots.Info) {}
 
 // ObservePlaces tells o all conditions of calls in flight, and from then on what changes.
 func (s *Store) ObservePlaces(o PlacesObserver) {
@@ -34,7 +34,7 @@ func (m *machine) tellPlaces(keys ...string) {
 	if len(keys) == 0 {
 		return
 	}
-	all := make(map[string][]places.Rule, len(keys))
+	all := make(map[string][]slots.Rule, len(keys))
 	for _, key := range keys {
 		all[key] = m.state.places.Rules(key)
 	}
@@ -59,8 +59,8 @@ func (m *machine) replacePlaces(gone []string) {
 }
 
 // PlaceHolders lists the processes that hold places of calls in flight, or wait for some.
-func (s *Store) PlaceHolders() []places.Process {
-	return read(s, func(st *state) []places.Process { return st.places.Holders() })
+func (s *Store) PlaceHolders() []slots.Process {
+	return read(s, func(st *state) []slots.Process { return st.places.Holders() })
 }
 
 // PlaceIncarnation returns the latest incarnation of a node that has reported on concurrency limits, or 0.

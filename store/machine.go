@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/places"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
 	"github.com/tollgate/tollgate/store/usage"
 )
 
@@ -28,7 +28,7 @@ type Result struct {
 	// Frames has one result for each frame of a KindFrames command.
 	Frames []quota.Result
 	// Places is the same for the frames about calls in flight.
-	Places []places.Result
+	Places []slots.Result
 	// Region answers the question of a KindRegions command.
 	Region quota.Answer
 	// Freed is whether a KindFreePlaces command has freed places.

@@ -9,8 +9,8 @@ import (
 	"slices"
 
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/places"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
 	"github.com/tollgate/tollgate/store/wire"
 )
 
@@ -24,7 +24,7 @@ type state struct {
 	members    map[string]Member
 	catalog    *catalog.State
 	quota      *quota.State
-	places     *places.State
+	places     *slots.State
 	usageSent  UsageSent
 	pieces     *assembly // nil while there are none
 	// audit is what was asked for, the newest last. It is only ever appended to: copies
@@ -39,7 +39,7 @@ type state struct {
 }
 
 func newState() state {
-	return state{rules: RulesFirst, members: map[string]Member{}, catalog: catalog.NewState(), quota: quota.NewState(), places: places.NewState()}
+	return state{rules: RulesFirst, members: map[string]Member{}, catalog: catalog.NewState(), quota: quota.NewState(), places: slots.NewState()}
 }
 
 // apply is the transition. It reads nothing but its arguments.
@@ -79,7 +79,7 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 		for i, f := range c.frames {
 			res.Frames[i] = s.quota.Apply(f)
 		}
-		res.Places = make([]places.Result, len(c.places))
+		res.Places = make([]slots.Result, len(c.places))
 		for i, f := range c.places {
 			res.Places[i] = s.places.Apply(f)
 		}
@@ -151,7 +151,7 @@ func (s *state) change(c catalog.Command, res *Result) {
 		s.carry(&res.Catalog)
 	}
 	if res.Catalog.Deployed || res.Catalog.Deleted {
-		inFlight, quotas := places.Split(res.Catalog.Conditions)
+		inFlight, quotas := slots.Split(res.Catalog.Conditions)
 		s.quota.SetConditions(res.Catalog.Key, quotas, s.clusterID)
 		s.places.SetConditions(res.Catalog.Key, inFlight, s.clusterID)
 		s.quota.SetSingleUse(res.Catalog.Key, res.Catalog.SingleUse > 0, int64(res.Catalog.SingleUse)*1000)
@@ -187,7 +187,7 @@ type snapshot struct {
 	members    map[string]Member
 	catalog    *catalog.State
 	quota      *quota.Snapshot
-	places     *places.State
+	places     *slots.State
 	usageSent  UsageSent
 	pieces     *assembly
 	audit      []Audit
@@ -340,7 +340,7 @@ func decodeState(b []byte) (state, error) {
 		return state{}, err
 	}
 	if inFlight != nil {
-		if s.places, err = places.Decode(inFlight); err != nil {
+		if s.places, err = slots.Decode(inFlight); err != nil {
 			return state{}, err
 		}
 		r := wire.NewReader(sent)

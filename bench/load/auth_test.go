@@ -10,7 +10,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/tollgate/tollgate/proxy/hmacsign"
-	"github.com/tollgate/tollgate/proxy/jwtauth"
+	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 )
 
 func TestSignedCallsAreAccepted(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/tollgate/tollgate/bench/report"
-	"github.com/tollgate/tollgate/cmd/process"
+	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
 // cpuSlices reads what a peer has used at the borders of slices.

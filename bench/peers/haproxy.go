@@ -8,7 +8,7 @@ import (
 	"net"
 	"strings"
 
-	"github.com/tollgate/tollgate/cmd/process"
+	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
 // The paths that the quotas of HAProxy's instances are on.

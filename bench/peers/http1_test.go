@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/jwtauth"
+	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 )
 
 // BenchmarkHTTP1 compares Tollgate with proxies for clients that speak HTTP/1.1 and keep their

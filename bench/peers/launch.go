@@ -12,7 +12,7 @@ import (
 	"text/template"
 	"time"
 
-	"github.com/tollgate/tollgate/cmd/process"
+	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
 const (

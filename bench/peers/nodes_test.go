@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/tollgate/tollgate/cmd/process"
+	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
 // ownNodes are nodes of Tollgate that run beside peers.

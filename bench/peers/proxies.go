@@ -3,7 +3,7 @@ package peers
 import (
 	"syscall"
 
-	"github.com/tollgate/tollgate/cmd/process"
+	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
 // proxyConfig is what the configuration of a proxy is made of.

@@ -13,8 +13,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tollgate/tollgate/cmd/process"
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
 // startPatience is how long a step of a cluster's start may take, on a machine

@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
-	"github.com/tollgate/tollgate/cmd/process"
+	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
 // The metrics that are read of nodes.

@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/tollgate/tollgate/cmd/process"
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
 // RegionsConfig says which regions to run.

@@ -16,9 +16,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tollgate/tollgate/cmd/process"
 	"github.com/tollgate/tollgate/node/admin/api"
-	"github.com/tollgate/tollgate/proxy/jwtauth"
+	"github.com/tollgate/tollgate/node/nodetest/process"
+	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 

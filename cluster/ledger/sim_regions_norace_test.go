@@ -7,7 +7,7 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/tollgate/tollgate/store/without"
+	"github.com/tollgate/tollgate/store/testutil/mutate"
 )
 
 // TestRegionsCanFail switches off one rule of shared conditions at a time. Each time, the simulation must find a
@@ -63,7 +63,7 @@ func TestRegionsCanFail(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			failsWithout(t, without.Change{File: change.file, Is: change.is, Becomes: change.becomes},
+			failsWithout(t, mutate.Change{File: change.file, Is: change.is, Becomes: change.becomes},
 				"TestRegions$", "-regionseeds", change.seeds, "-regionleft", "1", fmt.Sprint("-regionold=", change.seeds == few))
 		})
 	}
@@ -77,7 +77,7 @@ func TestRegionOutagesCanFail(t *testing.T) {
 		t.Skip("long: make check runs it")
 	}
 	const exhaust = "region_exhaust.go"
-	for name, change := range map[string]without.Change{
+	for name, change := range map[string]mutate.Change{
 		"an unreachable region counts as empty":          {File: exhaust, Is: "	case unreachable:\n", Becomes: "	case unreachable && false:\n"},
 		"a region that is not ready counts as empty":     {File: exhaust, Is: "	case unsettled || !agreed:\n", Becomes: "	case !agreed:\n"},
 		"a region that is not ready is not asked again":  {File: exhaust, Is: "unsettled && s.now >= w.asked+askAgainAfter", Becomes: "false"},
@@ -94,10 +94,10 @@ func TestRegionOutagesCanFail(t *testing.T) {
 }
 
 // failsWithout runs a simulation against a changed file, named relative to package quota, and expects a violation.
-func failsWithout(t *testing.T, change without.Change, test string, flags ...string) {
+func failsWithout(t *testing.T, change mutate.Change, test string, flags ...string) {
 	t.Helper()
 	change.File = "../../store/quota/" + change.File
-	out := without.Test(t, []without.Change{change}, test, append(flags, "-broken", string(sourceChanged))...)
+	out := mutate.Test(t, []mutate.Change{change}, test, append(flags, "-broken", string(sourceChanged))...)
 	broke := regexp.MustCompile(`seed \d+: .*|promise \d: .*`).FindString(out)
 	if broke == "" {
 		t.Fatalf("no schedule broke a promise: the simulation would not notice that this rule is missing\n%s", out)

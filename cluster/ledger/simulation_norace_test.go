@@ -7,7 +7,7 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/tollgate/tollgate/store/without"
+	"github.com/tollgate/tollgate/store/testutil/mutate"
 )
 
 // simDefault is the number of schedules in a test run. The simulation runs in one
@@ -302,9 +302,9 @@ var sourceChanges = map[string][]sourceChange{
 // simulateChanged runs the simulation without some rules, and returns its output.
 func simulateChanged(t *testing.T, changes []sourceChange, with mutation, from uint64) string {
 	t.Helper()
-	list := make([]without.Change, len(changes))
+	list := make([]mutate.Change, len(changes))
 	for i, c := range changes {
-		list[i] = without.Change{File: c.file, Is: c.is, Becomes: c.becomes}
+		list[i] = mutate.Change{File: c.file, Is: c.is, Becomes: c.becomes}
 	}
-	return without.Test(t, list, "TestSimulation$", "-broken", string(with), "-seed", fmt.Sprint(from), "-seeds", fmt.Sprint(simMutated))
+	return mutate.Test(t, list, "TestSimulation$", "-broken", string(with), "-seed", fmt.Sprint(from), "-seeds", fmt.Sprint(simMutated))
 }

@@ -4,7 +4,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/tollgate/tollgate/proxy/gate"
+	"github.com/tollgate/tollgate/proxy/httpreq"
 )
 
 // SplitAddress finds the request target in a URL: what follows the host, as it
@@ -34,8 +34,8 @@ func SplitAddress(address string) (target string, host bool, err error) {
 
 // CheckCall refuses what a gateway refuses before it looks at a signature.
 func CheckCall(method, target string) error {
-	var r gate.Request
-	err := r.Check(&gate.Head{Method: []byte(method), Target: []byte(target), Old: true}, 0)
+	var r httpreq.Request
+	err := r.Check(&httpreq.Head{Method: []byte(method), Target: []byte(target), Old: true}, 0)
 	if err != nil {
 		return Usagef("%s %s: the gateway would answer: %w", Cell(method), Cell(target), err)
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/tollgate/tollgate/store/spelling"
+	"github.com/tollgate/tollgate/store/config/spelling"
 )
 
 // flagError is what is wrong with a flag, with the one that was probably meant.

@@ -17,7 +17,7 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/merge"
+	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
 // planned is what is to be done about one domain.
@@ -33,7 +33,7 @@ type planned struct {
 
 	publicURLs []string // of the document
 	product    bool     // the document is of a product
-	document   *merge.Document
+	document   *overlay.Document
 	etag       string // of the draft that was looked at, "" where there is none
 	pending    []string
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/merge"
+	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
 // documentFiles lists the documents of a folder by name, and those of its subfolders
@@ -94,7 +94,7 @@ func (ap *applying) readDocuments(files []string) (list []*planned, wrong []erro
 }
 
 func plan(file string, text []byte) *planned {
-	return &planned{File: file, document: merge.Plain(merge.File{Name: file, Text: text})}
+	return &planned{File: file, document: overlay.Plain(overlay.File{Name: file, Text: text})}
 }
 
 // filesOf are the documents in the data of a ConfigMap, beside which other entries may stand.

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/merge"
+	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
 // gatewayEnd is how the name of a file ends, before .yaml or .json, that adds plugins to the document
@@ -27,7 +27,7 @@ func gatewayOf(p *planned) (document string, ok bool) {
 
 // withGateways puts each file such as shop.gateway.yaml into shop.json or shop.yaml.
 func withGateways(files []*planned) (documents []*planned, wrong []error) {
-	beside := map[*planned][]merge.File{}
+	beside := map[*planned][]overlay.File{}
 	var gateways []*planned
 	for _, f := range files {
 		if _, ok := gatewayOf(f); ok {
@@ -48,14 +48,14 @@ func withGateways(files []*planned) (documents []*planned, wrong []error) {
 		case 0:
 			wrong = append(wrong, fmt.Errorf("%s: adds plugins to %s.json or %s.yaml, and neither is applied", g.File, name, name))
 		case 1:
-			beside[of[0]] = append(beside[of[0]], merge.File{Name: g.File, Text: g.document.Text})
+			beside[of[0]] = append(beside[of[0]], overlay.File{Name: g.File, Text: g.document.Text})
 			of[0].With = append(of[0].With, g.File)
 		default:
 			wrong = append(wrong, fmt.Errorf("%s: belongs to %s and to %s: rename one of them", g.File, of[0].File, of[1].File))
 		}
 	}
 	documents = slices.DeleteFunc(documents, func(d *planned) bool {
-		merged, err := merge.Merge(merge.File{Name: d.File, Text: d.document.Text}, beside[d]...)
+		merged, err := overlay.Merge(overlay.File{Name: d.File, Text: d.document.Text}, beside[d]...)
 		if err != nil {
 			wrong = append(wrong, err)
 		}

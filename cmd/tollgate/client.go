@@ -11,7 +11,7 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/admin/api"
-	"github.com/tollgate/tollgate/store/merge"
+	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
 // client calls the admin API of a cluster through any of its nodes.
@@ -95,7 +95,7 @@ func speaksTLS(err error) bool {
 type refusedError struct {
 	answer *api.Error
 	// document is what the node refused; nil if it is not known.
-	document *merge.Document
+	document *overlay.Document
 }
 
 // Error is the message, its code behind it, and a line a problem.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tollgate/tollgate/cmd/customers"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/consumercsv"
 	"github.com/tollgate/tollgate/node/admin/api"
 )
 
@@ -215,11 +215,11 @@ func TestCommands(t *testing.T) {
 		{args: "consumers put partners kim --label organisation", want: outcome{2, "", "tollgate consumers put: --label organisation: must be NAME=VALUE; NAME= takes the label away\nSee: tollgate consumers put --help\n"}},
 		{args: "consumers put shop kim --plan pro", asked: `PUT /v1/domains/shop/consumers/kim {"plan":"pro"}`, answer: `{"id":"kim","name":"","plan":"pro","keys":[]}`,
 			want: outcome{0, "kim: saved, with 0 keys\n", ""}},
-		{args: "consumers import partners - --dry-run", stdin: "\ufeffID;Key;Remarks\r\nkim;an-invented-key-17;new\r\n", asked: `POST /v1/domains/partners/consumers?dryRun=true {"consumers":[{"id":"kim","sha256":["` + customers.SHA256("an-invented-key-17") + `"]}]}`,
+		{args: "consumers import partners - --dry-run", stdin: "\ufeffID;Key;Remarks\r\nkim;an-invented-key-17;new\r\n", asked: `POST /v1/domains/partners/consumers?dryRun=true {"consumers":[{"id":"kim","sha256":["` + consumercsv.SHA256("an-invented-key-17") + `"]}]}`,
 			answer: `{"created":2,"changed":1,"unchanged":5,"keys":1,"changes":[{"id":"kim","created":true,"fields":["plan"],"keys":1},{"id":"lee","created":false,"fields":["name","label:a"],"keys":0}],"warnings":[]}`,
 			want:   outcome{0, "ID   CHANGES\nkim  new, plan, 1 key\nlee  name, label:a\nand 1 more\npartners: not saved: 2 new consumers, 1 changed, 5 unchanged; 1 new key\n", "note: C1: the column \"Remarks\" is not imported; as label:remarks it would be\n"}},
 		{args: "consumers import partners -", stdin: "Customers\n\nid,key\nlee,an-invented-key-16\nkim,an-invented-key-17\n", status: 409,
-			asked:  `POST /v1/domains/partners/consumers {"consumers":[{"id":"lee","sha256":["` + customers.SHA256("an-invented-key-16") + `"]},{"id":"kim","sha256":["` + customers.SHA256("an-invented-key-17") + `"]}]}`,
+			asked:  `POST /v1/domains/partners/consumers {"consumers":[{"id":"lee","sha256":["` + consumercsv.SHA256("an-invented-key-16") + `"]},{"id":"kim","sha256":["` + consumercsv.SHA256("an-invented-key-17") + `"]}]}`,
 			answer: `{"header":{"resultCode":40900,"resultMessage":"40900 nothing is changed","isSuccessful":false},"errors":[{"path":"$.consumers[1].sha256[0]","message":"is taken"}]}`,
 			want:   outcome{1, "", "tollgate consumers import: nothing is changed (40900)\n  B5: is taken\n"}},
 		{args: "consumers import partners -", stdin: "id,key\nkim,1.23E+11\n", want: outcome{1, "", "tollgate consumers import: -: nothing is saved: correct these cells\n  B2: is \"1.23E+11\": the spreadsheet has turned it into a number. Give the column the format Text, enter the values again, and save the file\n"}},
@@ -234,14 +234,14 @@ func TestCommands(t *testing.T) {
 		{args: "keys add shop kim", asked: "POST /v1/domains/shop/consumers/kim/keys", answer: `{"key":"tg_1234567890","prefix":"tg_12345678","createdAt":"2019-03-20T03:00:00.005Z"}`,
 			want: outcome{0, "tg_1234567890\n", "This is the only time that the key is shown:\n"}},
 		{args: "keys add shop kim --key-file " + existing, answer: `{"prefix":"sha256-8a63cd83","createdAt":"2019-03-20T03:00:00.005Z"}`,
-			asked: `POST /v1/domains/shop/consumers/kim/keys {"sha256":"` + customers.SHA256("an-invented-key-of-25-chr") + `"}`,
+			asked: `POST /v1/domains/shop/consumers/kim/keys {"sha256":"` + consumercsv.SHA256("an-invented-key-of-25-chr") + `"}`,
 			want:  outcome{0, "kim: the key is valid on all nodes; its name is sha256-8a63cd83\n", ""}},
 		{args: "keys add shop kim --key-file " + short, want: outcome{2, "", "tollgate keys add: --key-file " + short + ": the key has 6 characters, and others can guess it: must have at least 16; --weak accepts it\nSee: tollgate keys add --help\n"}},
 		{args: "keys add shop kim --weak --key-file " + short, answer: `{"prefix":"sha256-8a63cd83","createdAt":"2019-03-20T03:00:00.005Z"}`,
-			asked: `POST /v1/domains/shop/consumers/kim/keys {"sha256":"` + customers.SHA256("kim-17") + `"}`,
+			asked: `POST /v1/domains/shop/consumers/kim/keys {"sha256":"` + consumercsv.SHA256("kim-17") + `"}`,
 			want:  outcome{0, "kim: the key is valid on all nodes; its name is sha256-8a63cd83\n", ""}},
-		{args: "keys add shop kim --sha256 " + customers.SHA256("an-invented-key-17"), answer: `{"prefix":"sha256-8a63cd83","createdAt":"2019-03-20T03:00:00.005Z"}`,
-			asked: `POST /v1/domains/shop/consumers/kim/keys {"sha256":"` + customers.SHA256("an-invented-key-17") + `"}`,
+		{args: "keys add shop kim --sha256 " + consumercsv.SHA256("an-invented-key-17"), answer: `{"prefix":"sha256-8a63cd83","createdAt":"2019-03-20T03:00:00.005Z"}`,
+			asked: `POST /v1/domains/shop/consumers/kim/keys {"sha256":"` + consumercsv.SHA256("an-invented-key-17") + `"}`,
 			want:  outcome{0, "kim: the key is valid on all nodes; its name is sha256-8a63cd83\n", ""}},
 		{args: "consumers import partners -", stdin: "id\nkim\n", status: 413, asked: `POST /v1/domains/partners/consumers {"consumers":[{"id":"kim"}]}`,
 			answer: `{"header":{"resultCode":41300,"resultMessage":"41300 too large","isSuccessful":false}}`,

@@ -11,7 +11,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/tollgate/tollgate/node"
-	"github.com/tollgate/tollgate/store/spelling"
+	"github.com/tollgate/tollgate/store/config/spelling"
 )
 
 // maxConfigBytes bounds a configuration file: a bigger one is the wrong file.

@@ -4,7 +4,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/tollgate/tollgate/cmd/tollgate/dev"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/dev"
 	"github.com/tollgate/tollgate/node"
 )
 

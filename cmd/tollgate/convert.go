@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
-	"github.com/tollgate/tollgate/cmd/kong"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/kong"
 	"github.com/tollgate/tollgate/node"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
-	"github.com/tollgate/tollgate/cmd/customers"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/consumercsv"
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/admin/api"
 )
@@ -42,10 +42,10 @@ func (a *app) importConsumersCommand() *cobra.Command {
 			"  tollgate consumers import partners crm.csv --column id=Email --column plan=Tier",
 		Args: cli.Takes("KEY", "FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			columns := make([]customers.Column, len(columnFlags))
+			columns := make([]consumercsv.Column, len(columnFlags))
 			for i, value := range columnFlags {
 				var err error
-				if columns[i], err = customers.ParseColumn(value); err != nil {
+				if columns[i], err = consumercsv.ParseColumn(value); err != nil {
 					return cli.Usagef("--column %s: %v", cli.Cell(value), err)
 				}
 			}
@@ -53,11 +53,11 @@ func (a *app) importConsumersCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			list, err := customers.Read(text, weak, columns...)
-			var faults *customers.Faults
+			list, err := consumercsv.Read(text, weak, columns...)
+			var faults *consumercsv.Faults
 			if errors.As(err, &faults) {
 				return fmt.Errorf("%s: nothing is saved: correct these cells\n%w", args[1], faults)
-			} else if errors.Is(err, customers.ErrNoHeader) {
+			} else if errors.Is(err, consumercsv.ErrNoHeader) {
 				return fmt.Errorf("%s %w\nIf the IDs are in a column with another header, name it with --column id=NAME", args[1], err)
 			} else if err != nil {
 				return fmt.Errorf("%s %w", args[1], err)
@@ -101,7 +101,7 @@ func (a *app) importConsumersCommand() *cobra.Command {
 	f.add(cmd)
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the changes, and save nothing")
 	cmd.Flags().StringArrayVar(&columnFlags, "column", nil, "read a field from the column with this header, as `FIELD=NAME` such as id=Email; ignore=NAME skips a column; can be repeated")
-	cmd.Flags().BoolVar(&weak, "weak", false, fmt.Sprintf("accept keys of less than %d characters, which others can guess", customers.MinKeyChars))
+	cmd.Flags().BoolVar(&weak, "weak", false, fmt.Sprintf("accept keys of less than %d characters, which others can guess", consumercsv.MinKeyChars))
 	return cmd
 }
 
@@ -198,7 +198,7 @@ func (a *app) exportConsumersCommand() *cobra.Command {
 				query.Set("after", page[len(page)-1].ID)
 			}
 			var out bytes.Buffer
-			if err := customers.Write(&out, rows, false); err != nil {
+			if err := consumercsv.Write(&out, rows, false); err != nil {
 				return err
 			}
 			if len(rows) > api.MaxImportConsumers || len(labels) > api.MaxImportLabels || out.Len() > maxCustomersBytes {

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
-	"github.com/tollgate/tollgate/cmd/tollgate/dev"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/dev"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 

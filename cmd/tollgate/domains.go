@@ -16,7 +16,7 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/merge"
+	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
 func (a *app) importCommand() *cobra.Command {
@@ -117,7 +117,7 @@ func (f *documentFlags) query() url.Values {
 }
 
 // showSaved says what became of a document, warnings first.
-func (a *app) showSaved(answer []byte, out *bytes.Buffer, dryRun bool, document *merge.Document) error {
+func (a *app) showSaved(answer []byte, out *bytes.Buffer, dryRun bool, document *overlay.Document) error {
 	var s api.Saved
 	if err := read(answer, &s); err != nil {
 		return err

@@ -11,7 +11,7 @@ import (
 	"slices"
 
 	"github.com/tollgate/tollgate/cmd/cli"
-	"github.com/tollgate/tollgate/cmd/customers"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/consumercsv"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
 )
@@ -66,7 +66,7 @@ func (a *app) addKeyEverywhere(ctx context.Context, f *clientFlags, regions []re
 			return err
 		}
 		if k.Key != "" {
-			key = givenKey{customers.SHA256(k.Key), k.Prefix}
+			key = givenKey{consumercsv.SHA256(k.Key), k.Prefix}
 		}
 		if f.json {
 			return a.printJSON(r, answer.Body)

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
-	"github.com/tollgate/tollgate/cmd/customers"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/consumercsv"
 	"github.com/tollgate/tollgate/node/admin/api"
 )
 
@@ -99,7 +99,7 @@ func (a *app) addKeyCommand() *cobra.Command {
 	f.add(cmd)
 	cmd.Flags().StringVar(&had.file, "key-file", "", "`FILE` with the key that the client has already, alone on a line")
 	cmd.Flags().StringVar(&had.sha256, "sha256", "", "SHA-256 of the key that the client has already, as 64 `HEX` digits")
-	cmd.Flags().BoolVar(&had.weak, "weak", false, fmt.Sprintf("accept a key of less than %d characters, which others can guess", customers.MinKeyChars))
+	cmd.Flags().BoolVar(&had.weak, "weak", false, fmt.Sprintf("accept a key of less than %d characters, which others can guess", consumercsv.MinKeyChars))
 	return cmd
 }
 
@@ -121,10 +121,10 @@ func (k *existingKey) given() (given givenKey, err error) {
 		if err != nil {
 			return given, err
 		}
-		if fault := customers.KeyFault(key, k.weak); fault != "" {
+		if fault := consumercsv.KeyFault(key, k.weak); fault != "" {
 			return given, cli.Usagef("--key-file %s: the key %s", k.file, fault)
 		}
-		return givenKey{customers.SHA256(key), api.CreatedKeyPrefix(key)}, nil
+		return givenKey{consumercsv.SHA256(key), api.CreatedKeyPrefix(key)}, nil
 	}
 	return givenKey{SHA256: k.sha256}, nil
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/merge"
+	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
 // call sends one request and prints the answer: its JSON as it came, or what
@@ -72,7 +72,7 @@ func read(answer []byte, into any) error {
 
 // warn lists warnings on stderr: stdout is for what was asked. document is what they are about; nil if
 // it is not known.
-func (a *app) warn(warnings []catalog.Problem, document *merge.Document) {
+func (a *app) warn(warnings []catalog.Problem, document *overlay.Document) {
 	for _, p := range placed(warnings, document) {
 		fmt.Fprintf(a.Stderr, "warning: %s\n", cli.Cell(p.String()))
 	}

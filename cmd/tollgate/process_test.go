@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	runner "github.com/tollgate/tollgate/cmd/process"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
+	runner "github.com/tollgate/tollgate/node/nodetest/process"
 )
 
 // patience is how long a test waits for a state before it fails.

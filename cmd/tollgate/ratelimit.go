@@ -14,7 +14,7 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/merge"
+	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
 // rateLimitCommand manages the limits of the rate limit service, which are kept like domains.
@@ -190,7 +190,7 @@ func mergeLimits(files []*planned) (merged []*planned, wrong []error) {
 				wrong = append(wrong, fmt.Errorf("%s: %w", one.File, err))
 				continue
 			}
-			one.document = merge.Plain(merge.File{Name: one.File, Text: text})
+			one.document = overlay.Plain(overlay.File{Name: one.File, Text: text})
 			of = []*planned{one}
 		}
 		merged = append(merged, of...)

@@ -18,7 +18,7 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/nodetest"
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 )
 
 var (
@@ -267,7 +267,7 @@ func callClients(t *testing.T, p *process, add func(string, ...any)) {
 		add("call GET %s %d %d", path, answer.status, refusal.Header.ResultCode)
 	}
 	if p.binary != *releasedBinary {
-		for _, code := range envelope.Codes {
+		for _, code := range apierror.Codes {
 			add("code %d", code)
 		}
 	}

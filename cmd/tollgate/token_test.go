@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/cmd/cli"
-	"github.com/tollgate/tollgate/proxy/jwtauth"
+	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 )
 
 func TestToken(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
-	"github.com/tollgate/tollgate/cmd/customers"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/consumercsv"
 	"github.com/tollgate/tollgate/node/admin/api"
 )
 
@@ -53,7 +53,7 @@ func (a *app) usageCommand() *cobra.Command {
 					fmt.Fprintln(a.Stderr, "warning:", cli.Cell(w.Message))
 				}
 				if csv {
-					return customers.WriteUsage(out, &u)
+					return consumercsv.WriteUsage(out, &u)
 				}
 				return showUsage(&u, out)
 			})

@@ -12,17 +12,17 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/merge"
+	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
 // verdict is the answer of `tollgate validate --json`.
 type verdict struct {
 	Valid bool `json:"valid"`
 	// Key and Name are empty when the document is not valid.
-	Key      string         `json:"key"`
-	Name     string         `json:"name"`
-	Errors   merge.Problems `json:"errors"`
-	Warnings merge.Problems `json:"warnings"`
+	Key      string           `json:"key"`
+	Name     string           `json:"name"`
+	Errors   overlay.Problems `json:"errors"`
+	Warnings overlay.Problems `json:"warnings"`
 }
 
 func (a *app) validateCommand() *cobra.Command {
@@ -54,7 +54,7 @@ func (a *app) validateCommand() *cobra.Command {
 }
 
 // parse reads a document as a node would. Its error is an *invalidError if the document is wrong.
-func (a *app) parse(file string, beside *documentFlags) (*merge.Document, *catalog.Document, error) {
+func (a *app) parse(file string, beside *documentFlags) (*overlay.Document, *catalog.Document, error) {
 	document, err := a.readWith(file, beside.with)
 	if err != nil {
 		return nil, nil, err
@@ -73,8 +73,8 @@ func (a *app) parse(file string, beside *documentFlags) (*merge.Document, *catal
 	return document, doc, err
 }
 
-func (a *app) printVerdict(document *merge.Document, doc *catalog.Document, invalid *invalidError) error {
-	v := verdict{Valid: doc != nil, Errors: merge.Problems{}, Warnings: merge.Problems{}}
+func (a *app) printVerdict(document *overlay.Document, doc *catalog.Document, invalid *invalidError) error {
+	v := verdict{Valid: doc != nil, Errors: overlay.Problems{}, Warnings: overlay.Problems{}}
 	if invalid != nil {
 		v.Errors = invalid.problems
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/merge"
+	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
 // addWith adds --with.
@@ -19,9 +19,9 @@ func addWith(flags *pflag.FlagSet, into *[]string) {
 }
 
 // readWith reads a document and puts into it what stands in files beside it.
-func (a *app) readWith(file string, with []string) (*merge.Document, error) {
+func (a *app) readWith(file string, with []string) (*overlay.Document, error) {
 	a.warnOfUnused(file, with)
-	var files []merge.File
+	var files []overlay.File
 	for i, name := range append([]string{file}, with...) {
 		if i > 0 && name == "-" {
 			return nil, cli.Usagef("--with -: must be a file; only the document can come from standard input")
@@ -33,10 +33,10 @@ func (a *app) readWith(file string, with []string) (*merge.Document, error) {
 		if name == "-" {
 			name = ""
 		}
-		files = append(files, merge.File{Name: name, Text: text})
+		files = append(files, overlay.File{Name: name, Text: text})
 	}
-	document, err := merge.Merge(files[0], files[1:]...)
-	var problems merge.Problems
+	document, err := overlay.Merge(files[0], files[1:]...)
+	var problems overlay.Problems
 	if errors.As(err, &problems) {
 		return nil, &invalidError{documentName(file) + " with " + strings.Join(with, ", "), problems}
 	}
@@ -72,7 +72,7 @@ func fileNames(file string, with []string) (names []string) {
 // invalidError is what is wrong with the files of a document.
 type invalidError struct {
 	files    string
-	problems merge.Problems
+	problems overlay.Problems
 }
 
 func (e *invalidError) Error() string {
@@ -80,7 +80,7 @@ func (e *invalidError) Error() string {
 }
 
 // placedLines has a line for each problem.
-func placedLines(problems merge.Problems) string {
+func placedLines(problems overlay.Problems) string {
 	var b strings.Builder
 	for _, p := range problems {
 		b.WriteString("\n" + cli.Cell(p.String()))
@@ -89,7 +89,7 @@ func placedLines(problems merge.Problems) string {
 }
 
 // located has an error of a node name the files and lines that its problems are about.
-func located(err error, document *merge.Document) error {
+func located(err error, document *overlay.Document) error {
 	var refused *refusedError
 	if errors.As(err, &refused) {
 		refused.document = document
@@ -98,12 +98,12 @@ func located(err error, document *merge.Document) error {
 }
 
 // placed are problems with their files and lines, if the document is known.
-func placed(problems []catalog.Problem, document *merge.Document) (list merge.Problems) {
+func placed(problems []catalog.Problem, document *overlay.Document) (list overlay.Problems) {
 	if document != nil {
 		return document.Locate(problems)
 	}
 	for _, p := range problems {
-		list = append(list, merge.Problem{Problem: p})
+		list = append(list, overlay.Problem{Problem: p})
 	}
 	return list
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/places"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
 )
 
 // shop is the smallest document of a domain; shopWith changes its basePath.
@@ -211,7 +211,7 @@ func TestQuota(t *testing.T) {
 	}
 	all, each := quota.Condition{Endpoint: "GET /x", Max: 2, InFlight: true}, quota.Condition{Max: 8, By: quota.ByConsumer, InFlight: true, Wait: 2000}
 	fake.limits = []quota.Condition{all, each}
-	fake.uses = []places.Use{
+	fake.uses = []slots.Use{
 		{Condition: each.Name(), Caller: "kim", Max: 8, Running: 1},
 		{Condition: each.Name(), Caller: "lee", Max: 32, Running: 32, Waiting: 3, Waited: 1500 * time.Millisecond},
 	}

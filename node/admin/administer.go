@@ -9,8 +9,8 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/places"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
 )
 
 // Quotas is what the admin API needs of its node to change running windows. A change
@@ -25,7 +25,7 @@ type Quotas interface {
 	Top(ctx context.Context, key string, n int, nearest bool) ([]quota.CallerReading, error)
 	// InFlight lists the limits of running calls that are live, and how all members use them. missing are
 	// the members that have not answered.
-	InFlight(ctx context.Context, key string) (limits []quota.Condition, uses []places.Use, missing []string)
+	InFlight(ctx context.Context, key string) (limits []quota.Condition, uses []slots.Use, missing []string)
 	// ResetQuota ends a running window; AdjustQuota adds to its maximum. value is the
 	// caller's, nil for a condition without By. Errors are quota.ErrNoCondition,
 	// quota.ErrWindow and those of other changes.

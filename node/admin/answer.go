@@ -12,7 +12,7 @@ import (
 	"unicode"
 
 	"github.com/tollgate/tollgate/node/admin/api"
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
 )
@@ -99,7 +99,7 @@ func (s *server) audit(r *http.Request, status int, err error, resource any) {
 func write(w http.ResponseWriter, status int, body []byte) {
 	h := w.Header()
 	if h.Get("Content-Type") == "" {
-		h.Set("Content-Type", envelope.ContentType)
+		h.Set("Content-Type", apierror.ContentType)
 	}
 	h.Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(status)
@@ -110,8 +110,8 @@ func write(w http.ResponseWriter, status int, body []byte) {
 func safe(method string) bool { return method == http.MethodGet || method == http.MethodHead }
 
 // refusalOf is the one table from what went wrong to what the client is told.
-func refusalOf(r *http.Request, err error) *envelope.Error {
-	var e *envelope.Error
+func refusalOf(r *http.Request, err error) *apierror.Error {
+	var e *apierror.Error
 	var refused *Refusal
 	switch {
 	case errors.As(err, &e):
@@ -143,26 +143,26 @@ func refusalOf(r *http.Request, err error) *envelope.Error {
 	return refusal(http.StatusInternalServerError, "internal error; the node's log says more")
 }
 
-func unknownOutcome(why string) *envelope.Error {
+func unknownOutcome(why string) *apierror.Error {
 	return refusal(http.StatusServiceUnavailable, "the outcome is unknown: %s; look, then repeat it if it is missing", why)
 }
 
 // refusal is an envelope whose code is the status and 00.
-func refusal(status int, format string, args ...any) *envelope.Error {
-	return envelope.New(status, status*100, fmt.Sprintf(format, args...))
+func refusal(status int, format string, args ...any) *apierror.Error {
+	return apierror.New(status, status*100, fmt.Sprintf(format, args...))
 }
 
 // unauthorized refuses a caller who is unknown (40100): another token would do.
-func unauthorized(message string) *envelope.Error {
-	return envelope.New(http.StatusUnauthorized, 40100, message)
+func unauthorized(message string) *apierror.Error {
+	return apierror.New(http.StatusUnauthorized, 40100, message)
 }
 
-func notFound(format string, args ...any) *envelope.Error {
+func notFound(format string, args ...any) *apierror.Error {
 	return refusal(http.StatusNotFound, format, args...)
 }
 
 // wrong is the refusal of what was readable, with each of its problems.
-func wrong(what string, problems []catalog.Problem) *envelope.Error {
+func wrong(what string, problems []catalog.Problem) *apierror.Error {
 	count := fmt.Sprintf("%d problems", len(problems))
 	if len(problems) == 1 {
 		count = "1 problem"

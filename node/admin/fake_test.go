@@ -15,8 +15,8 @@ import (
 	"github.com/tollgate/tollgate/proxy"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/places"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
 	"github.com/tollgate/tollgate/store/usage"
 )
 
@@ -32,7 +32,7 @@ type fakeControl struct {
 	// usageZone is the time zone of the conditions with usage records; UTC if empty.
 	usageZone   string
 	usageOthers []quota.ConditionName
-	uses        []places.Use
+	uses        []slots.Use
 	status      api.ClusterStatus
 
 	explanation proxy.Explanation
@@ -220,7 +220,7 @@ func (f *fakeControl) Top(ctx context.Context, key string, n int, nearest bool) 
 	return nil, f.note(ctx, "top %s %d %t", key, n, nearest)
 }
 
-func (f *fakeControl) InFlight(_ context.Context, _ string) ([]quota.Condition, []places.Use, []string) {
+func (f *fakeControl) InFlight(_ context.Context, _ string) ([]quota.Condition, []slots.Use, []string) {
 	return f.limits, f.uses, nil
 }
 

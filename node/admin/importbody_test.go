@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/node/admin/api"
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
@@ -20,7 +20,7 @@ func TestImportLimits(t *testing.T) {
 	}
 	for want, body := range bodies {
 		_, _, err := readImport([]byte(body + "!"))
-		if e, ok := errors.AsType[*envelope.Error](err); !ok || e.Status != 413 || !strings.Contains(e.Error(), want) {
+		if e, ok := errors.AsType[*apierror.Error](err); !ok || e.Status != 413 || !strings.Contains(e.Error(), want) {
 			t.Errorf("got %v, want 413 with %q", err, want)
 		}
 	}

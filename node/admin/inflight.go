@@ -5,13 +5,13 @@ import (
 	"slices"
 
 	"github.com/tollgate/tollgate/node/admin/api"
-	"github.com/tollgate/tollgate/store/places"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
 )
 
 // inFlight makes the read-out of limits from what all nodes have told. With only, it has the caller whom
 // limits know by this name.
-func inFlight(limits []quota.Condition, uses []places.Use, only func(quota.By) string) []api.InFlight {
+func inFlight(limits []quota.Condition, uses []slots.Use, only func(quota.By) string) []api.InFlight {
 	list := make([]api.InFlight, len(limits))
 	for i, c := range limits {
 		l := api.InFlight{By: string(c.By), Shadow: c.Shadow, Max: c.Max, WaitMillis: c.Wait}

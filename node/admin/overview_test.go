@@ -11,7 +11,7 @@ import (
 	"github.com/tollgate/tollgate/cluster"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/stats"
-	"github.com/tollgate/tollgate/proxy/callstats"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
 )
@@ -34,21 +34,21 @@ func TestOverview(t *testing.T) {
 	live := uint64(1)
 	fake := newFake()
 	fake.pending = []string{"n3"}
-	add := func(key string, minutes []stats.Minute, recent callstats.Counts) {
+	add := func(key string, minutes []stats.Minute, recent reqstats.Counts) {
 		fake.overview.Domains = append(fake.overview.Domains, catalog.Summary{Key: key, Name: key, DeployedRevision: &live})
 		fake.overview.Hours = append(fake.overview.Hours, stats.Hour{Domain: key, Minutes: minutes, Recent: recent})
 	}
 	fake.overview.Domains = []catalog.Summary{{Key: "draft"}}
-	add("quiet", nil, callstats.Counts{})
-	add("busy", []stats.Minute{{At: noon, Requests: 1000, ServerErrors: 9}}, callstats.Counts{Successes: 991, Failures: 9, ServerErrors: 9})
-	add("refused", []stats.Minute{{At: noon, Requests: 10, ClientErrors: 2}}, callstats.Counts{Successes: 8, Failures: 2})
+	add("quiet", nil, reqstats.Counts{})
+	add("busy", []stats.Minute{{At: noon, Requests: 1000, ServerErrors: 9}}, reqstats.Counts{Successes: 991, Failures: 9, ServerErrors: 9})
+	add("refused", []stats.Minute{{At: noon, Requests: 10, ClientErrors: 2}}, reqstats.Counts{Successes: 8, Failures: 2})
 	add("broken", []stats.Minute{
 		{At: noon - 600, Requests: 10, ServerErrors: 10}, {At: noon - 300, Requests: 10}, {At: noon - 180, Requests: 10, ServerErrors: 1},
 		{At: noon - 60, Requests: 10, ServerErrors: 10}, {At: noon, Requests: 1},
-	}, callstats.Counts{Successes: 10, Failures: 11, ServerErrors: 11, Times: []callstats.Count{{Of: 111, N: 21}}})
-	add("gone", nil, callstats.Counts{})
-	add("full", nil, callstats.Counts{})
-	add("filling", nil, callstats.Counts{})
+	}, reqstats.Counts{Successes: 10, Failures: 11, ServerErrors: 11, Times: []reqstats.Count{{Of: 111, N: 21}}})
+	add("gone", nil, reqstats.Counts{})
+	add("full", nil, reqstats.Counts{})
+	add("filling", nil, reqstats.Counts{})
 	day := quota.Condition{Max: 10, ResetSeconds: 86400}
 	reading := func(used uint64) quota.Reading {
 		return quota.Reading{Condition: day, Used: used, WindowMax: 10, WindowEnds: (noon + 60) * 1000}
@@ -112,7 +112,7 @@ func BenchmarkOverview(b *testing.B) {
 	live := uint64(1)
 	for i := range 1000 {
 		key := fmt.Sprintf("domain-%d", i)
-		h := stats.Hour{Domain: key, Recent: callstats.Counts{Successes: 10}}
+		h := stats.Hour{Domain: key, Recent: reqstats.Counts{Successes: 10}}
 		for m := range int64(stats.HourMinutes) {
 			h.Minutes = append(h.Minutes, stats.Minute{At: noon - 60*m, Requests: 1000})
 		}

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/tollgate/tollgate/cluster/link"
+	"github.com/tollgate/tollgate/cluster/regions/link"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"

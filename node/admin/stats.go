@@ -11,7 +11,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/stats"
-	"github.com/tollgate/tollgate/proxy/callstats"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
@@ -84,7 +84,7 @@ func (q query) stats(now time.Time) (stats.Query, error) {
 	return ask, nil
 }
 
-func newCallStats(c *callstats.Counts) api.CallStats {
+func newCallStats(c *reqstats.Counts) api.CallStats {
 	out := api.CallStats{
 		Successes: c.Successes, Failures: c.Failures, ServerErrors: c.ServerErrors, ByGateway: c.ByGateway, Total: c.Total(),
 		MeanMillis: millis(c.Mean()), P50Millis: millis(c.Quantile(0.5)), P99Millis: millis(c.Quantile(0.99)),

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/stats"
-	"github.com/tollgate/tollgate/proxy/callstats"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 )
 
 // TestStats: what is asked of the node, and the answer to the byte.
@@ -37,10 +37,10 @@ func TestStats(t *testing.T) {
 		fake := cfg.Control.(*fakeControl)
 		fake.pending = []string{"n3"}
 		fake.points = []stats.Point{
-			{At: noon - 60, Counts: callstats.Counts{Failures: 2, ByGateway: 2, Refusals: []callstats.Count{{Of: 40401, N: 2}}}},
-			{At: noon, Endpoint: "GET /a/{id}", Counts: callstats.Counts{
-				Successes: 4, Failures: 8, ServerErrors: 3, ByGateway: 7, Micros: 10_000, BytesOut: 77, Refusals: []callstats.Count{{Of: 20004, N: 7}},
-				Times: []callstats.Count{{Of: 111, N: 11}, {Of: 163, N: 1}},
+			{At: noon - 60, Counts: reqstats.Counts{Failures: 2, ByGateway: 2, Refusals: []reqstats.Count{{Of: 40401, N: 2}}}},
+			{At: noon, Endpoint: "GET /a/{id}", Counts: reqstats.Counts{
+				Successes: 4, Failures: 8, ServerErrors: 3, ByGateway: 7, Micros: 10_000, BytesOut: 77, Refusals: []reqstats.Count{{Of: 20004, N: 7}},
+				Times: []reqstats.Count{{Of: 111, N: 11}, {Of: 163, N: 1}},
 			}},
 		}
 	})

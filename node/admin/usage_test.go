@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/admin/api"
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -34,7 +34,7 @@ func TestUsageQuery(t *testing.T) {
 	} {
 		ask, err := c.query.usage(now, func() *time.Location { return time.UTC })
 		if c.to == "" {
-			var refused *envelope.Error
+			var refused *apierror.Error
 			if !errors.As(err, &refused) || refused.Details[0].Path != c.from {
 				t.Errorf("%s: %v, want a problem of %s", name, err, c.from)
 			}

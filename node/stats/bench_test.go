@@ -9,7 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/tollgate/tollgate/proxy/callstats"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 )
 
 // BenchmarkDay writes a day of minutes, in which 1,000 domains are called each minute,
@@ -30,7 +30,7 @@ func BenchmarkMinute(b *testing.B) {
 
 func writeMinutes(b *testing.B, minutes, domains, endpoints int) {
 	now := int64(noon - noon%86400)
-	recorder := callstats.New()
+	recorder := reqstats.New()
 	s, err := Open(Config{
 		Dir: b.TempDir(), MaxBytes: 1 << 40, Recorder: recorder, Registerer: prometheus.NewRegistry(),
 		Clock: func() time.Time { return time.Unix(now, 0) }, Logger: slog.New(slog.DiscardHandler),
@@ -41,7 +41,7 @@ func writeMinutes(b *testing.B, minutes, domains, endpoints int) {
 	s.stop() // nobody else looks at the clock
 	s.wg.Wait()
 	s.file.db.NoSync = true // it is bytes that are measured
-	var series []*callstats.Series
+	var series []*reqstats.Series
 	for d := range domains {
 		for e := range endpoints {
 			series = append(series, recorder.Series(fmt.Sprintf("domain-%d", d), fmt.Sprintf("GET /v1/resources-%d/{id}", e)))
@@ -51,7 +51,7 @@ func writeMinutes(b *testing.B, minutes, domains, endpoints int) {
 	for range minutes {
 		for _, s := range series {
 			for range 20 {
-				s.Record(callstats.Outcome{Status: 200, Took: time.Duration((2 + rand.ExpFloat64()) * float64(2*time.Millisecond)), BytesOut: 1000})
+				s.Record(reqstats.Outcome{Status: 200, Took: time.Duration((2 + rand.ExpFloat64()) * float64(2*time.Millisecond)), BytesOut: 1000})
 			}
 		}
 		now += 60

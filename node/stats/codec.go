@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/tollgate/tollgate/proxy/callstats"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 )
 
 // Counts are kept, and sent between nodes, as uvarints:
@@ -25,18 +25,18 @@ const serverErrors = 5
 
 var errEncoding = errors.New("the encoding of statistics is broken")
 
-func appendCounts(b []byte, c *callstats.Counts) []byte {
+func appendCounts(b []byte, c *reqstats.Counts) []byte {
 	for _, n := range [...]uint64{c.Successes, c.Failures, c.ByGateway, c.Micros, c.BytesOut} {
 		b = binary.AppendUvarint(b, n)
 	}
 	refusals := c.Refusals
 	if c.ServerErrors > 0 {
-		refusals = append([]callstats.Count{{Of: serverErrors, N: c.ServerErrors}}, refusals...)
+		refusals = append([]reqstats.Count{{Of: serverErrors, N: c.ServerErrors}}, refusals...)
 	}
 	return appendList(appendList(b, refusals), c.Times)
 }
 
-func appendList(b []byte, list []callstats.Count) []byte {
+func appendList(b []byte, list []reqstats.Count) []byte {
 	b = binary.AppendUvarint(b, uint64(len(list)))
 	last := uint32(0)
 	for _, c := range list {
@@ -74,7 +74,7 @@ func (r *reader) text() string {
 	return s
 }
 
-func (r *reader) counts() (c callstats.Counts) {
+func (r *reader) counts() (c reqstats.Counts) {
 	for _, n := range [...]*uint64{&c.Successes, &c.Failures, &c.ByGateway, &c.Micros, &c.BytesOut} {
 		*n = r.uvarint()
 	}
@@ -90,7 +90,7 @@ func (r *reader) counts() (c callstats.Counts) {
 
 // list reads a list in ascending order. Each of its entries takes two bytes or more,
 // which bounds what a broken length can ask for.
-func (r *reader) list() []callstats.Count {
+func (r *reader) list() []reqstats.Count {
 	n := r.uvarint()
 	if n == 0 || n > uint64(len(r.b)/2) {
 		if n != 0 {
@@ -98,7 +98,7 @@ func (r *reader) list() []callstats.Count {
 		}
 		return nil
 	}
-	list := make([]callstats.Count, 0, n)
+	list := make([]reqstats.Count, 0, n)
 	of := uint64(0)
 	for i := range n {
 		step := r.uvarint()
@@ -107,16 +107,16 @@ func (r *reader) list() []callstats.Count {
 			r.err, r.b = errEncoding, nil
 			return nil
 		}
-		list = append(list, callstats.Count{Of: uint32(of), N: r.uvarint()})
+		list = append(list, reqstats.Count{Of: uint32(of), N: r.uvarint()})
 	}
 	return list
 }
 
 // decodeTotals reads only the numbers in front of the lists, and ServerErrors. It allocates
 // nothing.
-func decodeTotals(b []byte) (callstats.Counts, error) {
+func decodeTotals(b []byte) (reqstats.Counts, error) {
 	r := reader{b: b}
-	c := callstats.Counts{Successes: r.uvarint(), Failures: r.uvarint(), ByGateway: r.uvarint(), Micros: r.uvarint(), BytesOut: r.uvarint()}
+	c := reqstats.Counts{Successes: r.uvarint(), Failures: r.uvarint(), ByGateway: r.uvarint(), Micros: r.uvarint(), BytesOut: r.uvarint()}
 	if r.uvarint() > 0 && r.uvarint() == serverErrors {
 		c.ServerErrors = r.uvarint()
 	}
@@ -124,7 +124,7 @@ func decodeTotals(b []byte) (callstats.Counts, error) {
 }
 
 // decodeCounts reads what appendCounts has written, and nothing behind it.
-func decodeCounts(b []byte) (callstats.Counts, error) {
+func decodeCounts(b []byte) (reqstats.Counts, error) {
 	r := reader{b: b}
 	c := r.counts()
 	if r.err == nil && len(r.b) > 0 {

@@ -5,14 +5,14 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/tollgate/tollgate/proxy/callstats"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 )
 
 var somePoints = []Point{
-	{0, "", callstats.Counts{Failures: 1, Refusals: []callstats.Count{{Of: 40401, N: 1}}}},
-	{noon, "GET /a/{id}", callstats.Counts{
+	{0, "", reqstats.Counts{Failures: 1, Refusals: []reqstats.Count{{Of: 40401, N: 1}}}},
+	{noon, "GET /a/{id}", reqstats.Counts{
 		Successes: 1 << 40, Failures: 3, ByGateway: 2, ServerErrors: 1, Micros: 1<<64 - 1, BytesOut: 5,
-		Refusals: []callstats.Count{{Of: 20004, N: 7}, {Of: 40100, N: 1 << 33}}, Times: []callstats.Count{{Of: 0, N: 1}, {Of: 1, N: 2}, {Of: callstats.Buckets - 1, N: 300}},
+		Refusals: []reqstats.Count{{Of: 20004, N: 7}, {Of: 40100, N: 1 << 33}}, Times: []reqstats.Count{{Of: 0, N: 1}, {Of: 1, N: 2}, {Of: reqstats.Buckets - 1, N: 300}},
 	}},
 }
 

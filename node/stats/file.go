@@ -18,7 +18,7 @@ import (
 	"go.etcd.io/bbolt"
 	bbolterrors "go.etcd.io/bbolt/errors"
 
-	"github.com/tollgate/tollgate/proxy/callstats"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 )
 
 const (
@@ -349,7 +349,7 @@ func shut(open, to *bbolt.Bucket, at int64) error {
 }
 
 // put adds counts to those of a key, where it has any.
-func put(to *bbolt.Bucket, key []byte, sum callstats.Counts) error {
+func put(to *bbolt.Bucket, key []byte, sum reqstats.Counts) error {
 	if had := to.Get(key); had != nil {
 		c, err := decodeCounts(had)
 		if err != nil {
@@ -486,5 +486,5 @@ func split(key string) (domain, endpoint string) {
 type batch struct {
 	number uint64
 	at     int64
-	counts map[string]*callstats.Counts
+	counts map[string]*reqstats.Counts
 }

@@ -11,7 +11,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"github.com/tollgate/tollgate/proxy/callstats"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 )
 
 const (
@@ -27,7 +27,7 @@ type Hour struct {
 	// Minutes are in order of time. Minutes without requests are left out.
 	Minutes []Minute
 	// Recent is the sum of the last RecentMinutes.
-	Recent callstats.Counts
+	Recent reqstats.Counts
 }
 
 // Minute is a minute that begins At, in Unix seconds.
@@ -45,12 +45,12 @@ type hourOf struct {
 	minutes [HourMinutes]Minute
 	recent  [RecentMinutes]struct {
 		at int64
-		callstats.Counts
+		reqstats.Counts
 	}
 }
 
 // add counts in what happened in a minute.
-func (h hours) add(at int64, domain string, c *callstats.Counts) {
+func (h hours) add(at int64, domain string, c *reqstats.Counts) {
 	of := h[domain]
 	if of == nil {
 		of = &hourOf{}
@@ -68,7 +68,7 @@ func (h hours) add(at int64, domain string, c *callstats.Counts) {
 	m.ServerErrors += c.ServerErrors
 	r := &of.recent[at/minute%RecentMinutes]
 	if r.at < at {
-		r.at, r.Counts = at, callstats.Counts{}
+		r.at, r.Counts = at, reqstats.Counts{}
 	}
 	if r.at == at {
 		r.Add(c)
@@ -116,7 +116,7 @@ func (s *Stats) Hour() []Hour {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	running := hours{}
-	s.cfg.Recorder.ReadAll(func(domain, _ string, c *callstats.Counts) { running.add(s.minute, domain, c) })
+	s.cfg.Recorder.ReadAll(func(domain, _ string, c *reqstats.Counts) { running.add(s.minute, domain, c) })
 	return MergeHours([][]Hour{s.hours.list(s.minute), running.list(s.minute)})
 }
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/callstats"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 )
 
 // TestHour compares the last hour with what Query tells of it, over minutes that are running,
@@ -19,7 +19,7 @@ func TestHour(t *testing.T) {
 	for step := range 200 {
 		for range random.IntN(4) {
 			s := b.recorder.Series([]string{"shop", "pets"}[random.IntN(2)], []string{"GET /a", "GET /b"}[random.IntN(2)])
-			s.Record(callstats.Outcome{Status: []int{200, 404, 503}[random.IntN(3)], Took: time.Duration(random.IntN(50)) * time.Millisecond})
+			s.Record(reqstats.Outcome{Status: []int{200, 404, 503}[random.IntN(3)], Took: time.Duration(random.IntN(50)) * time.Millisecond})
 			b.recorder.Retire(s)
 		}
 		if step%10 == 9 {
@@ -58,13 +58,13 @@ func TestHour(t *testing.T) {
 }
 
 var someHours = []Hour{
-	{Domain: "pets", Minutes: []Minute{{noon - 60, 7, 2, 1}, {noon, 1, 0, 1}}, Recent: callstats.Counts{Successes: 4, Failures: 4, ServerErrors: 2, Times: []callstats.Count{{Of: 3, N: 8}}}},
-	{Domain: "shop", Minutes: []Minute{{noon, 1 << 40, 0, 0}}, Recent: callstats.Counts{Successes: 1 << 40}},
+	{Domain: "pets", Minutes: []Minute{{noon - 60, 7, 2, 1}, {noon, 1, 0, 1}}, Recent: reqstats.Counts{Successes: 4, Failures: 4, ServerErrors: 2, Times: []reqstats.Count{{Of: 3, N: 8}}}},
+	{Domain: "shop", Minutes: []Minute{{noon, 1 << 40, 0, 0}}, Recent: reqstats.Counts{Successes: 1 << 40}},
 }
 
 // TestMergeHours: hours of members add up.
 func TestMergeHours(t *testing.T) {
-	got := MergeHours([][]Hour{someHours, nil, {{Domain: "pets", Minutes: []Minute{{noon, 2, 1, 1}}, Recent: callstats.Counts{Failures: 2, ServerErrors: 1}}, {Domain: "a"}}})
+	got := MergeHours([][]Hour{someHours, nil, {{Domain: "pets", Minutes: []Minute{{noon, 2, 1, 1}}, Recent: reqstats.Counts{Failures: 2, ServerErrors: 1}}, {Domain: "a"}}})
 	if len(got) != 3 || !reflect.DeepEqual(got[1].Minutes, []Minute{{noon - 60, 7, 2, 1}, {noon, 3, 1, 2}}) || got[1].Recent.Total() != 10 || !reflect.DeepEqual(got[2], someHours[1]) {
 		t.Errorf("%+v", got)
 	}
@@ -91,7 +91,7 @@ func FuzzDecodeHours(f *testing.F) {
 // BenchmarkHour is 1,000 domains that are called in each minute.
 func BenchmarkHour(b *testing.B) {
 	h := hours{}
-	c := callstats.Counts{Successes: 9, Times: []callstats.Count{{Of: 5, N: 9}}}
+	c := reqstats.Counts{Successes: 9, Times: []reqstats.Count{{Of: 5, N: 9}}}
 	for m := range int64(HourMinutes) {
 		for i := range 1000 {
 			h.add(noon+m*60, string(rune('a'+i)), &c)

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/callstats"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 )
 
 // Step is the length of a point in time, in seconds, and how long its points are kept.
@@ -94,13 +94,13 @@ func floor(at, step int64) int64 { return at - at%step }
 type Point struct {
 	At       int64
 	Endpoint string
-	callstats.Counts
+	reqstats.Counts
 }
 
 // gathered are points under way to an answer, of which none is there twice.
 type gathered struct {
 	query Query
-	at    map[place]*callstats.Counts
+	at    map[place]*reqstats.Counts
 }
 
 type place struct {
@@ -108,10 +108,10 @@ type place struct {
 	endpoint string
 }
 
-func gather(q Query) *gathered { return &gathered{q, map[place]*callstats.Counts{}} }
+func gather(q Query) *gathered { return &gathered{q, map[place]*reqstats.Counts{}} }
 
 // add counts in what is asked for; ErrTooMany if there is no place for it.
-func (g *gathered) add(at int64, endpoint string, c *callstats.Counts) error {
+func (g *gathered) add(at int64, endpoint string, c *reqstats.Counts) error {
 	at = floor(at, g.query.Step)
 	if at < g.query.From || at >= g.query.To || g.query.Endpoint != "" && g.query.Endpoint != endpoint {
 		return nil
@@ -121,7 +121,7 @@ func (g *gathered) add(at int64, endpoint string, c *callstats.Counts) error {
 		if len(g.at) == MaxPoints {
 			return ErrTooMany
 		}
-		to = &callstats.Counts{}
+		to = &reqstats.Counts{}
 		g.at[place{at, endpoint}] = to
 	}
 	to.Add(c)
@@ -156,7 +156,7 @@ func Merge(q Query, answers [][]Point) ([]Point, error) {
 }
 
 // Sum adds up points.
-func Sum(points []Point) (sum callstats.Counts) {
+func Sum(points []Point) (sum reqstats.Counts) {
 	for i := range points {
 		sum.Add(&points[i].Counts)
 	}

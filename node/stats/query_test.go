@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/callstats"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 )
 
 // TestComplete: what is left out of a question, and that times are whole steps.
@@ -40,11 +40,11 @@ func TestComplete(t *testing.T) {
 // TestMergeOfMembers: points of members add up, in order, and there is a bound of them.
 func TestMergeOfMembers(t *testing.T) {
 	point := func(at int64, endpoint string, n uint64) Point {
-		return Point{at, endpoint, callstats.Counts{Successes: n, Micros: 1}}
+		return Point{at, endpoint, reqstats.Counts{Successes: n, Micros: 1}}
 	}
 	q := Query{From: 0, To: 600, Step: 60}
 	got, err := Merge(q, [][]Point{{point(60, "b", 1), point(60, "a", 2)}, nil, {point(0, "b", 3), point(60, "b", 4), point(600, "b", 5)}})
-	if want := []Point{point(0, "b", 3), point(60, "a", 2), {60, "b", callstats.Counts{Successes: 5, Micros: 2}}}; err != nil || !reflect.DeepEqual(got, want) {
+	if want := []Point{point(0, "b", 3), point(60, "a", 2), {60, "b", reqstats.Counts{Successes: 5, Micros: 2}}}; err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("%+v, %v", got, err)
 	}
 	if sum := Sum(got); sum.Total() != 10 || sum.Micros != 4 {

@@ -20,7 +20,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.etcd.io/bbolt"
 
-	"github.com/tollgate/tollgate/proxy/callstats"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 )
 
 const (
@@ -40,7 +40,7 @@ type Config struct {
 	// MaxBytes bounds the file in it.
 	MaxBytes int64
 	// Recorder is where calls are counted; nobody else takes from it.
-	Recorder *callstats.Recorder
+	Recorder *reqstats.Recorder
 	// Clock is the node's.
 	Clock      func() time.Time
 	Logger     *slog.Logger
@@ -183,8 +183,8 @@ func (s *Stats) Flush(all bool) {
 // take makes a batch of what has been counted, for the minute that ends; the next one
 // begins. mu is held.
 func (s *Stats) take(next int64) {
-	counts := map[string]*callstats.Counts{}
-	s.cfg.Recorder.Take(func(domain, endpoint string, c *callstats.Counts) {
+	counts := map[string]*reqstats.Counts{}
+	s.cfg.Recorder.Take(func(domain, endpoint string, c *reqstats.Counts) {
 		s.hours.add(s.minute, domain, c)
 		key := keyOf(domain, endpoint)
 		if to := counts[key]; to != nil {
@@ -272,7 +272,7 @@ func (s *Stats) Query(q Query) ([]Point, error) {
 		return nil, err
 	}
 	pending, running := slices.Clone(s.pending), s.minute
-	s.cfg.Recorder.Read(q.Domain, func(endpoint string, c *callstats.Counts) {
+	s.cfg.Recorder.Read(q.Domain, func(endpoint string, c *reqstats.Counts) {
 		if err == nil {
 			err = g.add(running, endpoint, c)
 		}

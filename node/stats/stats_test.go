@@ -17,7 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
-	"github.com/tollgate/tollgate/proxy/callstats"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 )
 
 // noon is a time at which a minute, ten minutes and an hour begin, but no day.
@@ -33,7 +33,7 @@ type bench struct {
 	now      atomic.Int64
 	logs     bytes.Buffer
 	mu       sync.Mutex
-	recorder *callstats.Recorder
+	recorder *reqstats.Recorder
 }
 
 // Write is for the log.
@@ -60,7 +60,7 @@ func newBench(t *testing.T) *bench {
 // start opens the statistics in the directory, as a node's start does.
 func (b *bench) start() {
 	b.t.Helper()
-	b.recorder = callstats.New()
+	b.recorder = reqstats.New()
 	var err error
 	b.Stats, err = Open(Config{
 		Dir: b.dir, MaxBytes: b.maxBytes, Recorder: b.recorder, Registerer: prometheus.NewRegistry(),
@@ -93,7 +93,7 @@ func (b *bench) kill() {
 func (b *bench) calls(domain, endpoint string, n, failed int) {
 	s := b.recorder.Series(domain, endpoint)
 	for i := range n {
-		o := callstats.Outcome{Status: 200, Took: 5 * time.Millisecond, BytesOut: 100}
+		o := reqstats.Outcome{Status: 200, Took: 5 * time.Millisecond, BytesOut: 100}
 		if i < failed {
 			o.Status, o.Code, o.ByGateway = 403, 20004, true
 		}
@@ -168,7 +168,7 @@ func TestSteps(t *testing.T) {
 	b.calls("shop", "GET /b", 7, 0)
 	b.check(86400, "", "-720 : 1/1", "-720 GET /a: 18/2", "-720 GET /b: 3/1", "720 GET /b: 7/0")
 	got := b.ask(86400, "GET /a")[0]
-	want := callstats.Counts{Successes: 16, Failures: 2, ByGateway: 2, Micros: 18 * 5000, BytesOut: 1800, Refusals: []callstats.Count{{Of: 20004, N: 2}}, Times: got.Times}
+	want := reqstats.Counts{Successes: 16, Failures: 2, ByGateway: 2, Micros: 18 * 5000, BytesOut: 1800, Refusals: []reqstats.Count{{Of: 20004, N: 2}}, Times: got.Times}
 	if !reflect.DeepEqual(got.Counts, want) || got.Mean() != 5*time.Millisecond || (got.Quantile(0.99)-5*time.Millisecond).Abs() > 5*time.Millisecond/32 {
 		t.Errorf("%+v", got)
 	}
@@ -464,7 +464,7 @@ func TestWhileWriting(t *testing.T) {
 				return
 			default:
 				begun.Add(1)
-				s.Record(callstats.Outcome{Status: 200})
+				s.Record(reqstats.Outcome{Status: 200})
 				done.Add(1)
 			}
 		}

@@ -11,7 +11,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "github.com/tollgate/tollgate/store/seeded"
+	_ "github.com/tollgate/tollgate/store/testutil/seeded"
 )
 
 // The vector that the original's documentation publishes.

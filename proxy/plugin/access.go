@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
@@ -67,7 +67,7 @@ func newAccess(domain string, from *catalog.Access, keys *apiKey, token *jwtAuth
 type outcome struct {
 	// sent is true if the client sent such credentials. refused is nil if they are valid.
 	sent    bool
-	refused *envelope.Sealed
+	refused *apierror.Sealed
 	// plugin, cause, challenge and retryAfter describe the refusal, as in Call.
 	plugin     string
 	cause      error
@@ -79,7 +79,7 @@ type outcome struct {
 func takeOutcome(c *Call, plugin string, sent bool, err error) outcome {
 	o := outcome{sent: sent, plugin: plugin, cause: c.Cause, challenge: c.Challenge, retryAfter: c.RetryAfter}
 	if err != nil {
-		o.refused, _ = err.(*envelope.Sealed)
+		o.refused, _ = err.(*apierror.Sealed)
 	}
 	c.Cause, c.Challenge, c.RetryAfter = nil, nil, 0
 	return o
@@ -133,7 +133,7 @@ func (a *access) decide(c *Call, key, token *outcome) *outcome {
 		case w.Key && key.refused != nil:
 			o = key
 		case len(w.Scopes) > 0 && slices.ContainsFunc(w.Scopes, func(s string) bool { return !c.Token.HasScope(s) }):
-			o = &outcome{sent: true, refused: envelope.ScopeMissing, plugin: catalog.PluginJWT, challenge: w.missingScope}
+			o = &outcome{sent: true, refused: apierror.ScopeMissing, plugin: catalog.PluginJWT, challenge: w.missingScope}
 		default:
 			return nil
 		}
@@ -177,7 +177,7 @@ func (a *access) Explain(c *Call) Finding {
 		return pass("the document lets requests without credentials in")
 	case o == nil:
 		return pass(reason)
-	case o.refused == envelope.ScopeMissing:
+	case o.refused == apierror.ScopeMissing:
 		return refuse(o.refused, "the token has not all scopes that the document asks for: "+scopesOf(a.ways))
 	}
 	return refuse(o.refused, reason)

@@ -3,7 +3,7 @@ package plugin
 import (
 	"crypto/sha256"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/store/catalog"
 )
@@ -34,7 +34,7 @@ func (k *apiKey) check(c *Call) error {
 	k.hide(c)
 	c.Challenge = k.authenticate
 	if len(value) == 0 {
-		return envelope.KeyUnknown
+		return apierror.KeyUnknown
 	}
 	return k.byKey(c, value)
 }
@@ -76,7 +76,7 @@ func (d *Domain) Sender(c *Call) *catalog.Consumer {
 
 // refuseConsumer is the finding for a consumer that may not call.
 func refuseConsumer(c *Call, err error) Finding {
-	refusal, _ := err.(*envelope.Sealed)
+	refusal, _ := err.(*apierror.Sealed)
 	return refuse(refusal, c.Cause.Error())
 }
 
@@ -89,9 +89,9 @@ func (k *apiKey) Explain(c *Call) Finding {
 	case !k.isSent(c) && len(k.claims) > 0:
 		return pass(name + " is missing; a token may replace the key")
 	case !k.isSent(c):
-		return refuse(envelope.KeyUnknown, name+" is missing")
-	case err == envelope.KeyUnknown:
-		return refuse(envelope.KeyUnknown, name+" holds the key of no consumer of this domain")
+		return refuse(apierror.KeyUnknown, name+" is missing")
+	case err == apierror.KeyUnknown:
+		return refuse(apierror.KeyUnknown, name+" holds the key of no consumer of this domain")
 	default:
 		return refuseConsumer(c, err)
 	}

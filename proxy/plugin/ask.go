@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/upstream"
 )
@@ -93,9 +93,9 @@ func (s *decisionServer) ask(c *Call) error {
 	}
 	s.observer.Failed(s.server.Host(), failed)
 	if failed.Reason == upstream.Full {
-		return envelope.AnswersFull
+		return apierror.AnswersFull
 	}
-	return envelope.PreAPIFailed
+	return apierror.PreAPIFailed
 }
 
 // end makes the response of the server the response to the client.

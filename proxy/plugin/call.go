@@ -6,12 +6,12 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/gate"
-	"github.com/tollgate/tollgate/proxy/jwtauth"
+	"github.com/tollgate/tollgate/proxy/httpreq"
+	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/places"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
 )
 
 // Call is one client request on its way through the steps. Calls are reused: a step must not keep
@@ -20,7 +20,7 @@ type Call struct {
 	// Answer is the response for the client. It is valid after a step has answered.
 	Answer upstream.Answer
 	// Request is the request of the client. The gate has checked it.
-	Request gate.Request
+	Request httpreq.Request
 	// Upstream is the request for the backend. Steps may change it.
 	Upstream upstream.Request
 	// preAPI is the request to the server of PRE_API or FORWARD_AUTH.
@@ -94,7 +94,7 @@ type callState struct {
 	Counters Counters
 	// InFlight reads how the places of a domain or product are used, for Explain. It is nil if nobody can
 	// read this.
-	InFlight func(key string) []places.Use
+	InFlight func(key string) []slots.Use
 
 	// accounts has the data of quotas and credentials. It is nil until a step needs it.
 	accounts *accounting

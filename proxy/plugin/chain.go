@@ -3,7 +3,7 @@ package plugin
 import (
 	"fmt"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
@@ -118,7 +118,7 @@ func (d *Domain) Chain(e *catalog.Endpoint) (*Chain, error) {
 func (ch *Chain) Admit(c *Call) (answered bool, err error) {
 	for i, s := range ch.steps[:ch.backend] {
 		if i == ch.afterAuth && c.TooLarge {
-			return false, envelope.BodyTooLarge
+			return false, apierror.BodyTooLarge
 		}
 		if i == ch.firstQuota && ch.cost != nil {
 			if err := ch.cost.begin(c); err != nil {
@@ -141,7 +141,7 @@ func (ch *Chain) Admit(c *Call) (answered bool, err error) {
 		}
 	}
 	if c.TooLarge {
-		return false, envelope.BodyTooLarge
+		return false, apierror.BodyTooLarge
 	}
 	return false, nil
 }

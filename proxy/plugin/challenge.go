@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"strings"
 
-	"github.com/tollgate/tollgate/proxy/jwtauth"
+	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 )
 
 // newChallenge returns a value for WWW-Authenticate (RFC 9110 11.6.1), which tells clients what

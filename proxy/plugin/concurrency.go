@@ -8,18 +8,18 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/places"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
 )
 
 // Places decides whether calls may run. Many calls may use it at the same time.
 type Places interface {
 	// Enter waits until the call has a place in each condition, or one of them refuses the call. An
 	// error says that nobody can decide now. An admitted call holds its places until Pass.Leave.
-	Enter(*places.Call) (places.Verdict, error)
+	Enter(*slots.Call) (slots.Verdict, error)
 }
 
 // PlaceObserver gets what happens to the calls of a domain whose number is limited. Its methods may be
@@ -72,9 +72,9 @@ func buildConcurrency(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, e
 // placed is a call that holds places, or waits for them.
 type placed struct {
 	upstream.Stay
-	call     places.Call
+	call     slots.Call
 	client   leaving
-	pass     places.Pass
+	pass     slots.Pass
 	observer PlaceObserver
 }
 
@@ -93,7 +93,7 @@ func (p *concurrency) Serve(c *Call) (answered bool, err error) {
 		return false, nil
 	}
 	mine := &placed{observer: p.observer}
-	mine.call = places.Call{Domain: p.domain, Endpoint: p.endpoint, Caller: c, End: mine.Cut}
+	mine.call = slots.Call{Domain: p.domain, Endpoint: p.endpoint, Caller: c, End: mine.Cut}
 	if byProduct {
 		mine.call.Product, mine.call.ProductCaller = c.product.Key, (*productCaller)(c)
 	}
@@ -124,7 +124,7 @@ func (p *concurrency) Serve(c *Call) (answered bool, err error) {
 		return false, upstream.ErrLeft
 	case err != nil:
 		c.Cause = err
-		return false, envelope.QuotaUndecided
+		return false, apierror.QuotaUndecided
 	case !v.Admitted:
 		c.RetryAfter, c.Level = wholeSeconds(v.RetryAfter), v.Level
 		p.observer.Refused(c.ProductKey(), v.Level)
@@ -137,9 +137,9 @@ func (p *concurrency) Serve(c *Call) (answered bool, err error) {
 }
 
 // tooMany are the refusals by the level of the limit.
-var tooMany = [...]*envelope.Sealed{
-	quota.NoLevel: envelope.TooManyOfDomain, quota.OfProduct: envelope.TooManyOfProduct,
-	quota.OfDomain: envelope.TooManyOfDomain, quota.OfEndpoint: envelope.TooManyOfEndpoint,
+var tooMany = [...]*apierror.Sealed{
+	quota.NoLevel: apierror.TooManyOfDomain, quota.OfProduct: apierror.TooManyOfProduct,
+	quota.OfDomain: apierror.TooManyOfDomain, quota.OfEndpoint: apierror.TooManyOfEndpoint,
 }
 
 // leaving finds out whether a client leaves while its call waits for a place.
@@ -208,7 +208,7 @@ func (p *concurrency) Explain(c *Call) Finding {
 	}
 	var say []string
 	who := quotaCaller{Caller: c, call: c}
-	var uses []places.Use
+	var uses []slots.Use
 	if c.InFlight != nil && len(p.conditions) > 0 {
 		uses = c.InFlight(p.domain)
 	}
@@ -223,12 +223,12 @@ func (p *concurrency) Explain(c *Call) Finding {
 	if byProduct {
 		say = append(say, "the limits of the product "+c.product.Key)
 	}
-	return unknown("a real call needs a place in " + strings.Join(say, ", ") + fmt.Sprintf("; without one, it gets %d", envelope.TooManyOfDomain.Code))
+	return unknown("a real call needs a place in " + strings.Join(say, ", ") + fmt.Sprintf("; without one, it gets %d", apierror.TooManyOfDomain.Code))
 }
 
 // runningOf says how many calls run and wait now. Limits by other things than consumers and labels know
 // their callers only by digests; it says nothing of those.
-func runningOf(cond *quota.Condition, uses []places.Use, caller string) string {
+func runningOf(cond *quota.Condition, uses []slots.Use, caller string) string {
 	_, isLabel := cond.By.Label()
 	switch {
 	case cond.By == quota.ByAll:
@@ -236,7 +236,7 @@ func runningOf(cond *quota.Condition, uses []places.Use, caller string) string {
 	case cond.By != quota.ByConsumer && !isLabel:
 		return ""
 	}
-	i := slices.IndexFunc(uses, func(u places.Use) bool { return u.Condition == cond.Name() && u.Caller == caller })
+	i := slices.IndexFunc(uses, func(u slots.Use) bool { return u.Condition == cond.Name() && u.Caller == caller })
 	if i < 0 {
 		return ", of which none runs now"
 	}

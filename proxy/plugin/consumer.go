@@ -6,7 +6,7 @@ import (
 	"net/textproto"
 	"slices"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
@@ -178,16 +178,16 @@ func (s *consumers) byToken(c *Call) error {
 // it, because its quotas are known by then.
 func (s *consumers) admit(c *Call, who *catalog.Consumer, access catalog.KeyAccess) error {
 	if access == catalog.KeyUnknown {
-		return envelope.KeyUnknown
+		return apierror.KeyUnknown
 	}
 	of := s.products[who.Domain]
 	switch {
 	case access != catalog.KeyAllowed, of == nil && who.Domain != s.domain:
 		c.Cause = errors.New("the consumer " + who.ID + " belongs to the product " + who.Domain + ", which does not include this domain")
-		return envelope.OutsideProduct
+		return apierror.OutsideProduct
 	case who.Suspended:
 		c.Cause = errors.New(s.describe(who) + " is suspended")
-		return envelope.Suspended
+		return apierror.Suspended
 	}
 	c.Consumer, c.product, c.moved = who, of, who.Former == s.domain
 	n := c.accounting()

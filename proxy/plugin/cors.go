@@ -8,9 +8,9 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
-	"github.com/tollgate/tollgate/proxy/gate"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/header"
+	"github.com/tollgate/tollgate/proxy/httpreq"
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/catalog"
 )
@@ -95,7 +95,7 @@ func joined(names []string) []byte {
 
 // preflight returns the origin and method that a preflight asks for. ok is false for other
 // requests, such as OPTIONS requests for the API itself.
-func preflight(r *gate.Request) (origin, method []byte, ok bool) {
+func preflight(r *httpreq.Request) (origin, method []byte, ok bool) {
 	if r.Method != "OPTIONS" {
 		return nil, nil, false
 	}
@@ -135,12 +135,12 @@ func (s *cors) Serve(c *Call) (answered bool, err error) {
 
 // decide returns why a preflight is refused, or nil. It stores the headers that the preflight
 // asks for in c.list.
-func (s *cors) decide(c *Call, origin, method []byte) *envelope.Sealed {
+func (s *cors) decide(c *Call, origin, method []byte) *apierror.Sealed {
 	if !s.origins.has(origin) {
-		return envelope.PreflightOrigin
+		return apierror.PreflightOrigin
 	}
 	if !s.methods.has(method) || !header.IsToken(method) {
-		return envelope.PreflightMethod
+		return apierror.PreflightMethod
 	}
 	c.list = c.list[:0]
 	for i := range c.Request.Fields {
@@ -154,7 +154,7 @@ func (s *cors) decide(c *Call, origin, method []byte) *envelope.Sealed {
 				continue
 			}
 			if !header.IsToken(token) || !s.hasHeader(token) {
-				return envelope.PreflightHeaders
+				return apierror.PreflightHeaders
 			}
 			if len(c.list) > 0 {
 				c.list = append(c.list, ", "...)

@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tollgate/tollgate/proxy/gate"
 	"github.com/tollgate/tollgate/proxy/header"
-	"github.com/tollgate/tollgate/proxy/syntax"
+	"github.com/tollgate/tollgate/proxy/httpreq"
+	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
@@ -32,8 +32,8 @@ func FuzzPreflight(f *testing.F) {
 		}
 		block := "Host: h\r\nOrigin: " + origin + "\r\nAccess-Control-Request-Method: " + method + "\r\nAccess-Control-Request-Headers: " + fields + "\r\n\r\n"
 		var c Call
-		sent, _, err := syntax.Fields(nil, []byte(block), 100)
-		if err != nil || c.Request.Check(&gate.Head{Method: []byte("OPTIONS"), Target: []byte("/k"), Fields: sent}, 100) != nil {
+		sent, _, err := httpsyntax.Fields(nil, []byte(block), 100)
+		if err != nil || c.Request.Check(&httpreq.Head{Method: []byte("OPTIONS"), Target: []byte("/k"), Fields: sent}, 100) != nil {
 			return
 		}
 		o, m, ok := preflight(&c.Request)

@@ -3,7 +3,7 @@ package plugin
 import (
 	"strings"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
@@ -59,7 +59,7 @@ type Answer struct {
 }
 
 // RefusedWith converts an error to an Answer.
-func RefusedWith(e *envelope.Sealed) *Answer {
+func RefusedWith(e *apierror.Sealed) *Answer {
 	return &Answer{Status: e.Status, ResultCode: e.Code, ResultMessage: e.Error()}
 }
 
@@ -71,7 +71,7 @@ func unknown(reason string) Finding {
 	return Finding{Decision: Unknown, Reason: reason}
 }
 
-func refuse(e *envelope.Sealed, reason string) Finding {
+func refuse(e *apierror.Sealed, reason string) Finding {
 	return Finding{Decision: Refused, Reason: reason, Answer: RefusedWith(e)}
 }
 

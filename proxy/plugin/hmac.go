@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/hmacsign"
 	"github.com/tollgate/tollgate/store/catalog"
@@ -23,12 +23,12 @@ type hmacAuth struct {
 }
 
 // hmacRefusals has the error for each result of hmacsign.
-var hmacRefusals = [...]*envelope.Sealed{
-	hmacsign.TimestampEmpty:     envelope.HMACTimestampEmpty,
-	hmacsign.TimestampFormat:    envelope.HMACTimestampFormat,
-	hmacsign.Expired:            envelope.HMACExpired,
-	hmacsign.AuthorizationEmpty: envelope.HMACAuthorizationEmpty,
-	hmacsign.Invalid:            envelope.HMACInvalid,
+var hmacRefusals = [...]*apierror.Sealed{
+	hmacsign.TimestampEmpty:     apierror.HMACTimestampEmpty,
+	hmacsign.TimestampFormat:    apierror.HMACTimestampFormat,
+	hmacsign.Expired:            apierror.HMACExpired,
+	hmacsign.AuthorizationEmpty: apierror.HMACAuthorizationEmpty,
+	hmacsign.Invalid:            apierror.HMACInvalid,
 }
 
 func buildHMAC(env *Env, d *catalog.Domain) (Step, error) {
@@ -66,10 +66,10 @@ func (h *hmacAuth) Serve(c *Call) (answered bool, err error) {
 	first, err := h.singleUse.Claim(h.domain, signature, at)
 	if err != nil {
 		c.Cause = err
-		return false, envelope.QuotaUndecided
+		return false, apierror.QuotaUndecided
 	}
 	if !first {
-		return false, envelope.HMACInvalid
+		return false, apierror.HMACInvalid
 	}
 	return false, nil
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/catalog"
 )
@@ -164,7 +164,7 @@ func (p *httpProxy) Serve(c *Call) (answered bool, err error) {
 	}
 	c.Cause = err
 	if err == upstream.ErrCut { // the cluster cannot count the call any more
-		return false, envelope.QuotaUndecided
+		return false, apierror.QuotaUndecided
 	}
 	var failed *upstream.Error
 	if !errors.As(err, &failed) {
@@ -173,13 +173,13 @@ func (p *httpProxy) Serve(c *Call) (answered bool, err error) {
 	p.observer.Failed(server, failed)
 	switch failed.Reason {
 	case upstream.NoTarget:
-		return false, envelope.NoTarget
+		return false, apierror.NoTarget
 	case upstream.Timeout:
-		return false, envelope.TimedOut
+		return false, apierror.TimedOut
 	case upstream.Full:
-		return false, envelope.AnswersFull
+		return false, apierror.AnswersFull
 	}
-	return false, envelope.Unreachable
+	return false, apierror.Unreachable
 }
 
 // send sends the request. It sends the request a second time only if the backend had closed a
@@ -237,7 +237,7 @@ func (p *httpProxy) Explain(c *Call) Finding {
 		open = append(open, said)
 	}
 	if len(open) == 0 {
-		return refuse(envelope.NoTarget, "no target would be tried now: "+strings.Join(out, "; "))
+		return refuse(apierror.NoTarget, "no target would be tried now: "+strings.Join(out, "; "))
 	}
 	reason := c.Upstream.Method + " " + c.Plan[0].URL
 	switch {

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"net/netip"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
-	"github.com/tollgate/tollgate/proxy/subnet"
+	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/proxy/server/subnet"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
@@ -35,7 +35,7 @@ func buildIPACL(d *catalog.Domain) (Step, error) {
 func (a *ipacl) Serve(c *Call) (answered bool, err error) {
 	// An unknown address is refused by allow lists and by deny lists.
 	if _, listed := a.list.Find(c.Client); listed != a.permit || !c.Client.IsValid() {
-		return false, envelope.AddressNotAllowed
+		return false, apierror.AddressNotAllowed
 	}
 	return false, nil
 }
@@ -55,7 +55,7 @@ func (a *ipacl) Explain(c *Call) Finding {
 		where += ", and all but what is listed may call"
 	}
 	if listed != a.permit {
-		return refuse(envelope.AddressNotAllowed, where)
+		return refuse(apierror.AddressNotAllowed, where)
 	}
 	return pass(where)
 }

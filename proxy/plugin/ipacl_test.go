@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"testing"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
@@ -43,7 +43,7 @@ func TestIPACL(t *testing.T) {
 				t.Helper()
 				want := error(nil)
 				if listed != permit {
-					want = envelope.AddressNotAllowed
+					want = apierror.AddressNotAllowed
 				}
 				c := &Call{callState: callState{Client: netip.MustParseAddr(address)}}
 				if answered, err := acl.Serve(c); answered || err != want {
@@ -59,7 +59,7 @@ func TestIPACL(t *testing.T) {
 			for _, a := range tc.out {
 				check(a, false)
 			}
-			if _, err := acl.Serve(&Call{}); err != envelope.AddressNotAllowed {
+			if _, err := acl.Serve(&Call{}); err != apierror.AddressNotAllowed {
 				t.Errorf("%q permit=%v: an unknown address got in", tc.list, permit)
 			}
 		}

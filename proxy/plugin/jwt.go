@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/header"
-	"github.com/tollgate/tollgate/proxy/jwtauth"
+	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
@@ -32,11 +32,11 @@ type jwtAuth struct {
 const keysRetryAfter = 10
 
 // jwtRefusals has the error for each reason of jwtauth.
-var jwtRefusals = [...]*envelope.Sealed{
-	jwtauth.AuthorizationEmpty: envelope.JWTAuthorizationEmpty,
-	jwtauth.Expired:            envelope.JWTExpired,
-	jwtauth.Invalid:            envelope.JWTInvalid,
-	jwtauth.NoKeys:             envelope.JWTNoKeys,
+var jwtRefusals = [...]*apierror.Sealed{
+	jwtauth.AuthorizationEmpty: apierror.JWTAuthorizationEmpty,
+	jwtauth.Expired:            apierror.JWTExpired,
+	jwtauth.Invalid:            apierror.JWTInvalid,
+	jwtauth.NoKeys:             apierror.JWTNoKeys,
 }
 
 func buildJWT(env *Env, d *catalog.Domain) (Step, error) {
@@ -94,7 +94,7 @@ func (j *jwtAuth) Serve(c *Call) (answered bool, err error) {
 	err = j.admit(c, true)
 	if j.lacksKey(c, err) {
 		c.By, c.Cause, c.Challenge = catalog.PluginAPIKey, nil, j.consumers.authenticate
-		return false, envelope.KeyUnknown
+		return false, apierror.KeyUnknown
 	}
 	return false, err
 }
@@ -102,7 +102,7 @@ func (j *jwtAuth) Serve(c *Call) (answered bool, err error) {
 // lacksKey reports whether the domain wants an API key, and the client has sent neither a key nor
 // the token of a consumer. err is the result of admit.
 func (j *jwtAuth) lacksKey(c *Call, err error) bool {
-	return j.consumers.authenticate != nil && c.Consumer == nil && (err == nil || err == envelope.JWTAuthorizationEmpty)
+	return j.consumers.authenticate != nil && c.Consumer == nil && (err == nil || err == apierror.JWTAuthorizationEmpty)
 }
 
 // admit returns the error for a call without a valid token, or for a token whose consumer may not
@@ -132,7 +132,7 @@ func (j *jwtAuth) Explain(c *Call) Finding {
 		return j.explainConsumer(c)
 	}
 	if j.lacksKey(c, jwtRefusals[refusal.Reason]) {
-		return refuse(envelope.KeyUnknown, "there is neither an API key nor a token")
+		return refuse(apierror.KeyUnknown, "there is neither an API key nor a token")
 	}
 	why := refusal.Error()
 	switch refusal.Reason {
@@ -158,7 +158,7 @@ func (j *jwtAuth) explainConsumer(c *Call) Finding {
 	case c.Consumer != nil:
 		return pass(good + ", of " + j.consumers.describe(c.Consumer))
 	case j.lacksKey(c, nil):
-		return refuse(envelope.KeyUnknown, good+", but no API key, and the token belongs to no consumer")
+		return refuse(apierror.KeyUnknown, good+", but no API key, and the token belongs to no consumer")
 	}
 	return pass(good)
 }

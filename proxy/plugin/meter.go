@@ -5,14 +5,14 @@ import (
 	"sync/atomic"
 
 	"github.com/tollgate/tollgate/proxy/header"
+	"github.com/tollgate/tollgate/proxy/plugin/jsonscan"
 	"github.com/tollgate/tollgate/proxy/upstream"
-	"github.com/tollgate/tollgate/proxy/usage"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
 // withoutUsage removes the event with the token usage from a streamed response.
 func withoutUsage(a *upstream.Answer) {
-	x := new(usage.Extra)
+	x := new(jsonscan.Extra)
 	switch {
 	case a.Coming != nil:
 		a.Coming.Through(x)
@@ -26,8 +26,8 @@ func withoutUsage(a *upstream.Answer) {
 // meter reads the cost of a call from its response. It may exist longer than the call.
 type meter struct {
 	cost       *usageCost
-	reader     *usage.Reader
-	model      usage.Weight
+	reader     *jsonscan.Reader
+	model      jsonscan.Weight
 	scan       *modelScan // may replace model
 	reserve    int64
 	status     int
@@ -56,7 +56,7 @@ func (m *meter) End(whole bool) {
 // incomplete, the call costs at least what it reserved. An error response without a cost is free.
 // Any other response without a cost costs what the call reserved.
 func (m *meter) charge(whole bool) (units int64) {
-	var sum usage.Sum
+	var sum jsonscan.Sum
 	found := false
 	for i, weight := range m.cost.weights {
 		if n, ok := m.reader.Number(i); ok {

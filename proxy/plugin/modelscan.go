@@ -6,18 +6,18 @@ import (
 	"sync/atomic"
 
 	"github.com/tollgate/tollgate/proxy/header"
+	"github.com/tollgate/tollgate/proxy/plugin/jsonscan"
 	"github.com/tollgate/tollgate/proxy/upstream"
-	"github.com/tollgate/tollgate/proxy/usage"
 )
 
 // modelWeight returns the weight of the model in a request body that r has read to the end. It is the highest weight
 // if the backend might see a different model from r. A long body must name its model, whereas a short one may omit it.
-func (u *usageCost) modelWeight(r *usage.Reader, long bool) usage.Weight {
+func (u *usageCost) modelWeight(r *jsonscan.Reader, long bool) jsonscan.Weight {
 	name := r.Text()
 	if r.Ambiguous() || r.Foreign() || long && len(name) == 0 {
-		return usage.Weight(u.from.TopWeight())
+		return jsonscan.Weight(u.from.TopWeight())
 	}
-	return usage.Weight(u.from.ModelWeight(string(name)))
+	return jsonscan.Weight(u.from.ModelWeight(string(name)))
 }
 
 // declaresOtherFormat reports whether the Content-Type tells the backend to read the body as something other than
@@ -55,7 +55,7 @@ func readsLikeUTF8(charset []byte) bool {
 type modelScan struct {
 	upstream.Source
 	cost   *usageCost
-	reader usage.Reader
+	reader jsonscan.Reader
 	// left is the number of bytes still to come, and negative if the length is unknown.
 	left int64
 	// weight is 0 until the whole body has been scanned. The response may be read at the same time.
@@ -83,9 +83,9 @@ func (s *modelScan) Next() ([]byte, error) {
 }
 
 // weightOr returns the weight of the model, or otherwise if s is nil or has not seen the whole body.
-func (s *modelScan) weightOr(otherwise usage.Weight) usage.Weight {
+func (s *modelScan) weightOr(otherwise jsonscan.Weight) jsonscan.Weight {
 	if s == nil || s.weight.Load() == 0 {
 		return otherwise
 	}
-	return usage.Weight(s.weight.Load())
+	return jsonscan.Weight(s.weight.Load())
 }

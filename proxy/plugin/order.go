@@ -3,8 +3,8 @@ package plugin
 import (
 	"slices"
 
-	"github.com/tollgate/tollgate/proxy/contract"
-	"github.com/tollgate/tollgate/proxy/jwtauth"
+	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
+	"github.com/tollgate/tollgate/proxy/plugin/schemacheck"
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
@@ -157,7 +157,7 @@ type Env struct {
 	// consumers is what API_KEY and JWT share.
 	consumers *consumers
 	// schemas are the schemas of VALIDATE. They are nil until an endpoint needs them.
-	schemas *contract.Set
+	schemas *schemacheck.Set
 	// trusted are the headers that FORWARD_AUTH passes to backends: see forwardAuth.
 	trusted [][]byte
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
 )
@@ -45,7 +45,7 @@ func (q *usageQuota) Explain(c *Call) Finding {
 	case err != nil:
 		return unknown("a real call counts" + units + " on " + q.describe(c) + "; where they stand cannot be read now: " + err.Error())
 	case len(f.refused) > 0:
-		found := refuse(envelope.QuotaExceeded, strings.Join(f.refused, "; "))
+		found := refuse(apierror.QuotaExceeded, strings.Join(f.refused, "; "))
 		if f.retry > 0 {
 			found.Answer.Headers = map[string]string{"Retry-After": strconv.FormatInt(wholeSeconds(f.retry), 10)}
 		}

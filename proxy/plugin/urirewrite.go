@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
-	"github.com/tollgate/tollgate/proxy/rewrite"
+	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/proxy/plugin/rewrite"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
@@ -35,14 +35,14 @@ func newURIRewrite(from *catalog.URIRewrite) (Step, error) {
 	case err == nil:
 		return &uriRewrite{rule, from}, nil
 	case errors.Is(err, rewrite.ErrForm):
-		return &brokenRewrite{envelope.RewriteForm, err}, nil
+		return &brokenRewrite{apierror.RewriteForm, err}, nil
 	default:
-		return &brokenRewrite{envelope.RewritePattern, err}, nil
+		return &brokenRewrite{apierror.RewritePattern, err}, nil
 	}
 }
 
 // malformedResult is the error for a rewritten path that the gate would refuse in a request.
-var malformedResult = envelope.Malformed("URI_REWRITE makes a path of it that may not be sent on")
+var malformedResult = apierror.Malformed("URI_REWRITE makes a path of it that may not be sent on")
 
 func (u *uriRewrite) apply(c *Call) (matched bool, err error) {
 	path, matched, err := u.rule.Append(c.path[:0], c.Upstream.Path)
@@ -65,9 +65,9 @@ func (u *uriRewrite) apply(c *Call) (matched bool, err error) {
 }
 
 // refusal returns the error for the client if apply fails.
-func (u *uriRewrite) refusal(err error) *envelope.Sealed {
+func (u *uriRewrite) refusal(err error) *apierror.Sealed {
 	if errors.Is(err, rewrite.ErrForm) {
-		return envelope.RewriteForm
+		return apierror.RewriteForm
 	}
 	return malformedResult
 }
@@ -98,7 +98,7 @@ func (u *uriRewrite) Explain(c *Call) Finding {
 
 // brokenRewrite is a rule with a syntax error.
 type brokenRewrite struct {
-	refusal *envelope.Sealed
+	refusal *apierror.Sealed
 	fault   error
 }
 

@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 
 	"github.com/tollgate/tollgate/proxy/header"
+	"github.com/tollgate/tollgate/proxy/plugin/jsonscan"
 	"github.com/tollgate/tollgate/proxy/upstream"
-	"github.com/tollgate/tollgate/proxy/usage"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
@@ -24,9 +24,9 @@ type usageCost struct {
 	from *catalog.UsageCost
 	// request and answer say which values to read from the bodies. nil means that the body is not
 	// read.
-	request, answer *usage.Spec
+	request, answer *jsonscan.Spec
 	// weights are the weights of the numbers in the response.
-	weights                []usage.Weight
+	weights                []jsonscan.Weight
 	unsettled, overReserve Counter
 	room                   int // for decoded bodies, in bytes
 }
@@ -42,7 +42,7 @@ func newUsageCost(env *Env, from *catalog.UsageCost) *usageCost {
 		for _, at := range from.UnitsFrom {
 			numbers = append(numbers, []string{at})
 		}
-		u.request = usage.NewRequestSpec(numbers, from.ModelFrom)
+		u.request = jsonscan.NewRequestSpec(numbers, from.ModelFrom)
 	}
 	if from.SettleFrom != nil {
 		var numbers [][]string
@@ -50,16 +50,16 @@ func newUsageCost(env *Env, from *catalog.UsageCost) *usageCost {
 			numbers = append(numbers, s.At)
 			u.weights = append(u.weights, weightOf(s.Weight, catalog.One))
 		}
-		u.answer = usage.NewSpec(numbers, "")
+		u.answer = jsonscan.NewSpec(numbers, "")
 	}
 	return u
 }
 
-func weightOf(d *catalog.Decimal, otherwise catalog.Decimal) usage.Weight {
+func weightOf(d *catalog.Decimal, otherwise catalog.Decimal) jsonscan.Weight {
 	if d == nil {
-		return usage.Weight(otherwise)
+		return jsonscan.Weight(otherwise)
 	}
-	return usage.Weight(*d)
+	return jsonscan.Weight(*d)
 }
 
 // bill is what a call with a usageCost costs.
@@ -67,7 +67,7 @@ type bill struct {
 	// units is the number of units to reserve. 0 means the number in the document. model is the
 	// weight of the requested model; 0 means that no weight applies.
 	units int64
-	model usage.Weight
+	model jsonscan.Weight
 	// scan finds the model in a body that is too long to be held. It is nil for other bodies.
 	scan *modelScan
 	// metered is true if the response reports the cost. reached is true if the call was served: a backend
@@ -82,14 +82,14 @@ type bill struct {
 	charged *atomic.Int64
 }
 
-func factorOf(model usage.Weight) usage.Weight {
+func factorOf(model jsonscan.Weight) jsonscan.Weight {
 	if model == 0 {
-		return usage.Weight(catalog.One)
+		return jsonscan.Weight(catalog.One)
 	}
 	return model
 }
 
-var readers = sync.Pool{New: func() any { return new(usage.Reader) }}
+var readers = sync.Pool{New: func() any { return new(jsonscan.Reader) }}
 
 // begin computes how many units the call reserves. Its errors come from reading the body.
 func (u *usageCost) begin(c *Call) error {
@@ -123,7 +123,7 @@ func (u *usageCost) begin(c *Call) error {
 func (u *usageCost) assumeMost(b *bill) {
 	b.units = max(u.from.MaxUnits, 1)
 	if u.from.ModelFrom != "" {
-		b.model = usage.Weight(u.from.TopWeight())
+		b.model = jsonscan.Weight(u.from.TopWeight())
 	}
 }
 
@@ -137,7 +137,7 @@ func askForUsage(r *upstream.Request) bool {
 	if len(r.Body) > 1 {
 		text = bytes.Join(r.Body, nil)
 	}
-	asking := usage.AskForUsage(text)
+	asking := jsonscan.AskForUsage(text)
 	if asking == nil {
 		return false
 	}
@@ -157,7 +157,7 @@ func (u *usageCost) measure(c *Call, b *bill, pieces [][]byte, held bool) (fits 
 		u.assumeMost(b)
 		return false
 	}
-	r := readers.Get().(*usage.Reader)
+	r := readers.Get().(*jsonscan.Reader)
 	defer readers.Put(r)
 	r.Start(u.request, false)
 	length, complete := 0, held
@@ -183,7 +183,7 @@ func (u *usageCost) measure(c *Call, b *bill, pieces [][]byte, held bool) (fits 
 	case hasModel && complete:
 		b.model = u.modelWeight(r, !fits)
 	case hasModel:
-		b.model = usage.Weight(u.from.TopWeight())
+		b.model = jsonscan.Weight(u.from.TopWeight())
 	}
 	b.units = u.from.MaxUnits
 	if fits && !(needsJSON && r.Foreign()) {
@@ -193,9 +193,9 @@ func (u *usageCost) measure(c *Call, b *bill, pieces [][]byte, held bool) (fits 
 	return fits
 }
 
-// scanWriter passes a decoded body to a usage.Reader, and counts its bytes.
+// scanWriter passes a decoded body to a jsonscan.Reader, and counts its bytes.
 type scanWriter struct {
-	reader *usage.Reader
+	reader *jsonscan.Reader
 	length int
 }
 
@@ -206,9 +206,9 @@ func (w *scanWriter) Write(p []byte) (int, error) {
 }
 
 // reserve returns the cost that the request body asks for.
-func (u *usageCost) reserve(r *usage.Reader, length int, model usage.Weight) int64 {
-	var sum usage.Sum
-	requested, weight := usage.Whole(u.from.Units), usage.Weight(catalog.One)
+func (u *usageCost) reserve(r *jsonscan.Reader, length int, model jsonscan.Weight) int64 {
+	var sum jsonscan.Sum
+	requested, weight := jsonscan.Whole(u.from.Units), jsonscan.Weight(catalog.One)
 	found := false
 	for i := range u.from.UnitsFrom {
 		if n, ok := r.Number(i); ok && n.IsWhole() && (!found || n > requested) {
@@ -216,7 +216,7 @@ func (u *usageCost) reserve(r *usage.Reader, length int, model usage.Weight) int
 		}
 	}
 	sum.Add(requested, weight)
-	sum.Add(usage.Whole(int64(length)), weightOf(u.from.UnitsPerByte, 0))
+	sum.Add(jsonscan.Whole(int64(length)), weightOf(u.from.UnitsPerByte, 0))
 	return sum.Units(model)
 }
 
@@ -246,14 +246,14 @@ func (u *usageCost) settle(c *Call) {
 		later := &m
 		later.reserved = append(later.reserved, c.accounts.reserved...)
 		c.accounts.reserved = c.accounts.reserved[:0]
-		later.reader = new(usage.Reader)
+		later.reader = new(jsonscan.Reader)
 		later.reader.Start(u.answer, isEvents(a.Fields))
 		b.charged = &later.charged
 		b.charged.Store(c.Units)
 		a.Coming.Watch(later)
 		return
 	}
-	m.reader = readers.Get().(*usage.Reader)
+	m.reader = readers.Get().(*jsonscan.Reader)
 	defer readers.Put(m.reader)
 	m.reader.Start(u.answer, isEvents(a.Fields))
 	if a.Held != nil {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
 )
@@ -145,13 +145,13 @@ func (q *usageQuota) take(c *Call, withAPI bool) (admitted bool, err error) {
 	switch {
 	case errors.Is(err, quota.ErrAwaitsRegions): // onUnavailable applies only to the local cluster
 		c.Cause, c.RetryAfter = err, 1
-		return false, envelope.QuotaUndecided
+		return false, apierror.QuotaUndecided
 	case err != nil && q.admit && !(byProduct && c.product.Refuses): // onUnavailable speaks for the domain only
 		q.admitted.Inc()
 		return false, nil
 	case err != nil:
 		c.Cause = err
-		return false, envelope.QuotaUndecided
+		return false, apierror.QuotaUndecided
 	}
 	c.Units = int64(n.call.Cost())
 	n.bill.reserved, n.billed = c.Units, c.Units
@@ -165,7 +165,7 @@ func (q *usageQuota) take(c *Call, withAPI bool) (admitted bool, err error) {
 			c.By = catalog.PluginUsageQuota
 		}
 		q.refused(c.ProductKey(), v.Level)
-		return false, envelope.QuotaExceeded
+		return false, apierror.QuotaExceeded
 	}
 	if v.Reservation != nil {
 		n.reserved = append(n.reserved, v.Reservation)

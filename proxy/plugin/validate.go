@@ -3,8 +3,8 @@ package plugin
 import (
 	"bytes"
 
-	"github.com/tollgate/tollgate/proxy/contract"
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/proxy/plugin/schemacheck"
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/catalog"
 )
@@ -20,7 +20,7 @@ type InvalidRequests interface {
 
 // validate is the plugin VALIDATE: requests must match the document.
 type validate struct {
-	*contract.Endpoint
+	*schemacheck.Endpoint
 	// body and parameters say what is checked. If report is true, invalid requests pass and are
 	// only reported. If passLarge is true, bodies that cannot be checked pass.
 	body, parameters, report, passLarge bool
@@ -35,7 +35,7 @@ func buildValidate(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, erro
 		return nil, nil
 	}
 	if env.schemas == nil {
-		set, err := contract.NewSet(d)
+		set, err := schemacheck.NewSet(d)
 		if err != nil {
 			return nil, err
 		}
@@ -72,7 +72,7 @@ func (v *validate) Serve(c *Call) (answered bool, err error) {
 		return false, nil
 	}
 	v.invalid.Refused()
-	return false, envelope.NotInDocument(mistake)
+	return false, apierror.NotInDocument(mistake)
 }
 
 // Explain implements Step.
@@ -81,7 +81,7 @@ func (v *validate) Explain(c *Call) Finding {
 		if mistake := v.Parameters(&c.Request); mistake != "" && v.report {
 			return pass("the request does not match the document, which is only reported: " + mistake)
 		} else if mistake != "" {
-			return refuse(envelope.NotInDocument(mistake), "the request does not match the document: "+mistake)
+			return refuse(apierror.NotInDocument(mistake), "the request does not match the document: "+mistake)
 		}
 	}
 	switch {

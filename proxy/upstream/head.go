@@ -8,7 +8,7 @@ import (
 	"io"
 
 	"github.com/tollgate/tollgate/proxy/header"
-	"github.com/tollgate/tollgate/proxy/syntax"
+	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
 )
 
 // head is the status line and the header fields of a response. The checks are stricter than those
@@ -57,7 +57,7 @@ func readHead(r *bufio.Reader) ([]byte, error) {
 			}
 			end := seen + i
 			if end == line || b[end-1] != '\r' {
-				return nil, malformed(syntax.BareLF)
+				return nil, malformed(httpsyntax.BareLF)
 			}
 			if seen = end + 1; end == line+1 { // an empty line
 				return b[:seen], nil
@@ -89,7 +89,7 @@ func (h *head) read(text []byte) error {
 		if line, rest = cut(rest); len(line) == 0 {
 			break
 		}
-		f, err := syntax.Field(line)
+		f, err := httpsyntax.Field(line)
 		if err != nil {
 			return malformed(err)
 		}
@@ -134,7 +134,7 @@ func (h *head) readStatus(line []byte) error {
 		}
 		h.phrase = rest[1:]
 	}
-	if !syntax.IsText(h.phrase) {
+	if !httpsyntax.IsText(h.phrase) {
 		return errPhrase
 	}
 	return nil
@@ -144,7 +144,7 @@ func (h *head) readStatus(line []byte) error {
 func (h *head) note(f header.Field) error {
 	switch {
 	case f.Rules&header.ContentLength != 0:
-		n := syntax.Length(f.Value)
+		n := httpsyntax.Length(f.Value)
 		if n < 0 || h.length >= 0 {
 			return errLength
 		}

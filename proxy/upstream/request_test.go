@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tollgate/tollgate/proxy/gate"
-	"github.com/tollgate/tollgate/proxy/mount"
-	"github.com/tollgate/tollgate/proxy/syntax"
+	"github.com/tollgate/tollgate/proxy/httpreq"
+	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
+	"github.com/tollgate/tollgate/proxy/route/vhost"
 )
 
 // TestURL checks what New makes of the backend's URL.
@@ -54,16 +54,16 @@ func FuzzAppendHead(f *testing.F) {
 	f.Add("POST", "/key//%61;b/c?%zz&&", "Host: h:1\r\nConnection: X-Y, close\r\nX-Y: 1\r\nTransfer-Encoding: chunked\r\nCookie: a; b\r\n\r\n", []byte("abc"))
 	f.Add("PUT", "/key", "X-Forwarded-For: 1\r\nExpect: 100-continue\r\nContent-Length: 5\r\nProxy: x\r\n\r\n", []byte("GET /evil HTTP/1.1\r\nHost: h\r\n\r\n"))
 	f.Fuzz(func(t *testing.T, method, target, block string, body []byte) {
-		var in gate.Request
-		fields, _, err := syntax.Fields(nil, []byte(block), 200)
+		var in httpreq.Request
+		fields, _, err := httpsyntax.Fields(nil, []byte(block), 200)
 		if err != nil {
 			return
 		}
-		length, err := syntax.BodyLength(fields)
-		if err != nil || in.Check(&gate.Head{Method: []byte(method), Target: []byte(target), Fields: fields, Length: length}, 200) != nil {
+		length, err := httpsyntax.BodyLength(fields)
+		if err != nil || in.Check(&httpreq.Head{Method: []byte(method), Target: []byte(target), Fields: fields, Length: length}, 200) != nil {
 			return
 		}
-		var apis mount.Table[bool]
+		var apis vhost.Table[bool]
 		apis.SetKey("key", true)
 		if found, ok, _ := apis.Find(in.Host, in.Path, in.Route); ok {
 			in.Mount(found.Path, found.Route)

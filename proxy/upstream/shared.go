@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/flow"
+	"github.com/tollgate/tollgate/proxy/internal/h2flow"
 )
 
 // Protocol is the protocol that a backend speaks.
@@ -67,7 +67,7 @@ func newShared(s *Server) *shared {
 		// The gateway sends no pings: gRPC servers close a connection with more than one ping in 5
 		// minutes. A dead connection is found in two other ways: by TCP, and by a request that gets
 		// no response.
-		HTTP2: &http.HTTP2Config{MaxReceiveBufferPerConnection: connWindow, MaxReceiveBufferPerStream: flow.MostWindow},
+		HTTP2: &http.HTTP2Config{MaxReceiveBufferPerConnection: connWindow, MaxReceiveBufferPerStream: h2flow.MostWindow},
 	}
 	return h
 }
@@ -93,7 +93,7 @@ func (h *shared) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 		_ = c.Close()
 		return nil, errNotHTTP2
 	}
-	heard := &heardConn{Conn: c.Conn, flow: flow.NewClient(connWindow, spareWindow, h.server.cfg.Memory)}
+	heard := &heardConn{Conn: c.Conn, flow: h2flow.NewClient(connWindow, spareWindow, h.server.cfg.Memory)}
 	of := ctx.Value(dialedKey{}).(*sharedConn)
 	of.addr, of.conn = c.addr, heard
 	return heard, nil
@@ -102,7 +102,7 @@ func (h *shared) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 // heardConn is a connection that counts its unread bodies in the memory budget for responses.
 type heardConn struct {
 	net.Conn
-	flow *flow.Control
+	flow *h2flow.Control
 	// last is the time at which the backend last sent any bytes, in nanoseconds of Unix time.
 	last atomic.Int64
 }
@@ -133,10 +133,10 @@ func (c *heardConn) Close() error {
 func (h *shared) open(by time.Time) (*sharedConn, error) {
 	// Check the memory budget first: the gateway cannot refuse the data of a stream that is already
 	// open.
-	if err := h.server.take(flow.FirstWindow); err != nil {
+	if err := h.server.take(h2flow.FirstWindow); err != nil {
 		return nil, err
 	}
-	h.server.give(flow.FirstWindow)
+	h.server.give(h2flow.FirstWindow)
 	if c := h.free(); c != nil {
 		return c, nil
 	}
@@ -178,7 +178,7 @@ func (h *shared) free() *sharedConn {
 		// names.has may wait for a look-up.
 		case c.Err() != nil || now.Sub(c.born) > h.server.cfg.MaxConnAge || !h.server.names.has(c.addr):
 			h.forget(c)
-		case c.InFlight() < (connWindow-spareWindow)/flow.FirstWindow && c.Available() > 0 && c.Reserve() == nil:
+		case c.InFlight() < (connWindow-spareWindow)/h2flow.FirstWindow && c.Available() > 0 && c.Reserve() == nil:
 			return c
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/tollgate/tollgate/proxy/header"
-	"github.com/tollgate/tollgate/proxy/syntax"
+	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
 )
 
 // message converts the request for net/http. message stores the request body in r, because the body
@@ -77,12 +77,12 @@ var (
 // addLines adds fields that are written as HTTP/1.1 lines.
 func addLines(to http.Header, lines []byte) {
 	for len(lines) > 0 {
-		line, after, err := syntax.Line(lines)
+		line, after, err := httpsyntax.Line(lines)
 		if err != nil {
 			return // cannot happen: the gateway wrote these lines
 		}
 		lines = after
-		if f, err := syntax.Split(line); err == nil {
+		if f, err := httpsyntax.Split(line); err == nil {
 			to[string(f.Name)] = append(to[string(f.Name)], string(f.Value))
 		}
 	}

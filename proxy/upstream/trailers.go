@@ -5,7 +5,7 @@ import (
 	"strconv"
 
 	"github.com/tollgate/tollgate/proxy/header"
-	"github.com/tollgate/tollgate/proxy/syntax"
+	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
 )
 
 // The trailers of a request follow its last chunk. The gateway passes on only trailers that the
@@ -61,12 +61,12 @@ func (r *Request) appendChunks(dst []byte) []byte {
 func appendLastChunk(dst []byte, announced header.List, trailers []byte) []byte {
 	dst = append(dst, "0\r\n"...)
 	for len(announced) > 0 && len(trailers) > 0 {
-		line, rest, err := syntax.Line(trailers)
+		line, rest, err := httpsyntax.Line(trailers)
 		if err != nil {
 			break // cannot happen: the lines were checked before
 		}
 		trailers = rest
-		f, err := syntax.Field(line)
+		f, err := httpsyntax.Field(line)
 		if err != nil {
 			continue
 		}

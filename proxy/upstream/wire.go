@@ -8,7 +8,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/syntax"
+	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
 )
 
 // wire is the transport for HTTP/1.1. Each request has a connection for itself. The connection is
@@ -173,11 +173,11 @@ func (w *wire) exchange(r *wireRest, req *Request, a *Answer, deadline time.Time
 		// for the next client, so the connection is not reused.
 		length, r.keep = 0, false
 	case h.chunked:
-		length = syntax.Chunked
+		length = httpsyntax.Chunked
 	case length < 0:
 		length, r.untilClose = math.MaxInt64, true
 	}
-	r.framing.Start(length, syntax.Limits{Body: math.MaxInt64, Trailers: r.buf.Size(), Keep: true})
+	r.framing.Start(length, httpsyntax.Limits{Body: math.MaxInt64, Trailers: r.buf.Size(), Keep: true})
 	return true, nil
 }
 

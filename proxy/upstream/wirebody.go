@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/proxy/header"
-	"github.com/tollgate/tollgate/proxy/syntax"
+	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
 )
 
 // wireRest is the part of an HTTP/1.1 response after the head.
@@ -21,7 +21,7 @@ type wireRest struct {
 	// hasBody is true if the request has a body.
 	hasBody bool
 
-	framing    syntax.Framing
+	framing    httpsyntax.Framing
 	untilClose bool // the body ends when the connection ends
 	keep       bool // the connection can carry another request
 	err        error
@@ -118,12 +118,12 @@ func (r *wireRest) between() error {
 // trailers implements rest.
 func (r *wireRest) trailers(to header.List) header.List {
 	for lines := r.framing.Trailers(); len(lines) > 0; {
-		line, after, err := syntax.Line(lines)
+		line, after, err := httpsyntax.Line(lines)
 		if err != nil {
 			break // cannot happen: the lines were checked before
 		}
 		lines = after
-		if f, err := syntax.Field(line); err == nil && f.Rules&notTrailers == 0 {
+		if f, err := httpsyntax.Field(line); err == nil && f.Rules&notTrailers == 0 {
 			to = append(to, f)
 		}
 	}

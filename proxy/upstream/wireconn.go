@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tollgate/tollgate/proxy/socket"
+	"github.com/tollgate/tollgate/proxy/internal/socket"
 )
 
 // conn is one connection to the backend.

@@ -32,16 +32,16 @@ var allowed = map[string][]string{
 // store, whose locks come before its own. Statistics know what was counted, and not what
 // counts or asks.
 var narrow = map[string][]string{
-	"store/log":        {},
-	"store/wire":       {},
-	"store/quota":      {"store/wire"},
-	"store/places":     {"store/quota", "store/wire"},
-	"cluster/ledger":   {"store/quota"},
-	"cluster/inflight": {"store/places", "store/quota"},
-	"cluster/regions":  {"store/quota"},
-	"cluster/link":     {"cluster/pki"},
-	"proxy/callstats":  {"proxy/envelope"},
-	"node/stats":       {"proxy/callstats"},
+	"store/log":                {},
+	"store/wire":               {},
+	"store/quota":              {"store/wire"},
+	"store/slots":              {"store/quota", "store/wire"},
+	"cluster/ledger":           {"store/quota"},
+	"cluster/concurrency":      {"store/slots", "store/quota"},
+	"cluster/regions":          {"store/quota"},
+	"cluster/regions/link":     {"cluster/pki"},
+	"proxy/telemetry/reqstats": {"proxy/apierror"},
+	"node/stats":               {"proxy/telemetry/reqstats"},
 }
 
 // raftRoom is the one package that imports Raft.
@@ -50,7 +50,7 @@ const raftRoom = "store/log"
 // shared are packages that scripts and benchmarks may use too: what people run beside make
 // calls nodes and runs them as everything else does, and the pages are compared with
 // the error codes.
-var shared = []string{"node/admin/api", "cmd/cli", "cmd/process", "proxy/envelope"}
+var shared = []string{"node/admin/api", "cmd/cli", "node/nodetest/process", "proxy/apierror"}
 
 // modules are the folders of the modules whose packages are checked.
 var modules = []string{".", "bench"}

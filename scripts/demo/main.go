@@ -18,8 +18,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/tollgate/tollgate/cmd/process"
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tollgate/tollgate/cmd/process"
+	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
 // patience is how long a page may take, builds included.

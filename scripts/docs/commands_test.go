@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tollgate/tollgate/cmd/process"
+	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
 // guides are the pages for users.

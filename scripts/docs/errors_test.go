@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 )
 
 // codeRow is a row of docs/errors.md that explains a code.
@@ -27,8 +27,8 @@ func TestErrors(t *testing.T) {
 			t.Errorf("docs/errors.md has the status %s for %s", m[2], m[1])
 		}
 	}
-	if !slices.Equal(codes, envelope.Codes) {
-		t.Errorf("docs/errors.md has the codes\n%v, and clients can get\n%v", codes, envelope.Codes)
+	if !slices.Equal(codes, apierror.Codes) {
+		t.Errorf("docs/errors.md has the codes\n%v, and clients can get\n%v", codes, apierror.Codes)
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tollgate/tollgate/store/spelling"
+	"github.com/tollgate/tollgate/store/config/spelling"
 )
 
 // This file warns of what a document says and the gateway does not do (Advise).

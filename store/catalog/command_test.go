@@ -14,7 +14,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/wire"
 
-	_ "github.com/tollgate/tollgate/store/seeded"
+	_ "github.com/tollgate/tollgate/store/testutil/seeded"
 )
 
 // Few keys, so that commands meet.

@@ -64,7 +64,7 @@ type ParseOptions struct {
 	// a URL, decide what the document leaves open or says otherwise. They are
 	// kept in it, beside the plugins.
 	Key, Name, Scheme, Backend string
-	// Beside says that plugins stood in files beside the document (store/merge). Then the document is
+	// Beside says that plugins stood in files beside the document (store/config/overlay). Then the document is
 	// an ordinary one, whose path goes behind Backend.
 	Beside bool
 	// OwnServers are URLs by endpoint, such as "GET /x", in place of Backend.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/tollgate/tollgate/store/spelling"
+	"github.com/tollgate/tollgate/store/config/spelling"
 )
 
 // parser reads one document and collects what is wrong with it. Its readers

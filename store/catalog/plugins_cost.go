@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tollgate/tollgate/store/pointer"
+	"github.com/tollgate/tollgate/store/config/jsonpointer"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -147,7 +147,7 @@ func (o *object) pointers(name string, needed bool, most int, seen map[string]bo
 		if at != "" && seen[at] {
 			o.p.fail(item, "stands there twice: keep one")
 		}
-		if pointer.Valid(at) && slices.Contains(pointer.Steps(at), "*") { // older releases would not sum the list
+		if jsonpointer.Valid(at) && slices.Contains(jsonpointer.Steps(at), "*") { // older releases would not sum the list
 			o.p.needs = max(o.p.needs, 7)
 		}
 		seen[at] = true
@@ -164,9 +164,9 @@ func (p *parser) pointerInto(v value) string {
 	case !ok:
 	case s == "" || s[0] != '/':
 		p.wrong(v, want)
-	case !pointer.Valid(s):
+	case !jsonpointer.Valid(s):
 		p.fail(v, notPointer)
-	case len(s) > maxPointerBytes || len(pointer.Steps(s)) > maxPointerSteps:
+	case len(s) > maxPointerBytes || len(jsonpointer.Steps(s)) > maxPointerSteps:
 		p.fail(v, "is too long: a pointer has at most %d names and %d bytes", maxPointerSteps, maxPointerBytes)
 	}
 	return s

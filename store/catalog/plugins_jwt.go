@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tollgate/tollgate/store/jwks"
-	"github.com/tollgate/tollgate/store/pointer"
+	"github.com/tollgate/tollgate/store/config/jsonpointer"
+	"github.com/tollgate/tollgate/store/config/jwks"
 )
 
 const (
@@ -313,7 +313,7 @@ func (p *parser) pointer(v value, name string) {
 		return
 	}
 	p.needs = max(p.needs, 4) // those before look for a claim of that very name
-	if !pointer.Valid(name) {
+	if !jsonpointer.Valid(name) {
 		p.fail(v, notPointer)
 	}
 }

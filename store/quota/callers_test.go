@@ -9,7 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "github.com/tollgate/tollgate/store/seeded"
+	_ "github.com/tollgate/tollgate/store/testutil/seeded"
 )
 
 // caller returns the digest of the n-th caller.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tollgate/tollgate/store/without"
+	"github.com/tollgate/tollgate/store/testutil/mutate"
 )
 
 var agreeSeeds = flag.Uint64("agreeseeds", 3000, "schedules of TestAgreement")
@@ -36,7 +36,7 @@ func TestAgreementCanFail(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")
 	}
-	for name, change := range map[string]without.Change{
+	for name, change := range map[string]mutate.Change{
 		"a statement counts that has not heard this region": {File: "region_agree.go", Is: "	if capped && knows {\n", Becomes: "	if _ = knows; capped {\n"},
 		"a region does not wait for the others' caps":       {File: "region_agree.go", Is: "	if !all || r.sharing.until", Becomes: "	if r.sharing.until"},
 		"a cap holds in the running window only":            {File: "region_agree.go", Is: "sh.later = append(slices.Clone(sh.later), t)", Becomes: "sh.later = []Terms{t}"},
@@ -46,7 +46,7 @@ func TestAgreementCanFail(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			out := without.Test(t, []without.Change{change}, "TestAgreement$", "-agreeseeds", "30000")
+			out := mutate.Test(t, []mutate.Change{change}, "TestAgreement$", "-agreeseeds", "30000")
 			if !strings.Contains(out, ": the regions use ") {
 				t.Fatalf("no schedule exceeds the maximum: the test would not notice that this rule is missing\n%s", out)
 			}

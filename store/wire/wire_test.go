@@ -8,7 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "github.com/tollgate/tollgate/store/seeded"
+	_ "github.com/tollgate/tollgate/store/testutil/seeded"
 )
 
 // TestRoundTrip: what was appended is read back, and nothing is left.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tollgate/tollgate/proxy/envelope"
+	"github.com/tollgate/tollgate/proxy/apierror"
 )
 
 // examples are URLs that only stand in fields as examples (RFC 2606).
@@ -58,7 +58,7 @@ func TestFiles(t *testing.T) {
 
 // TestMeanings: the console knows what each result code of the gateway means.
 func TestMeanings(t *testing.T) {
-	for _, code := range envelope.Codes {
+	for _, code := range apierror.Codes {
 		if !strings.Contains(string(files["text.js"].body), fmt.Sprintf("%d: \"", code)) {
 			t.Errorf("text.js has no meaning of %d", code)
 		}

@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tollgate/tollgate/cmd/process"
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/node/nodetest/process"
 	"github.com/tollgate/tollgate/scripts/counterparts/authority"
 )
 

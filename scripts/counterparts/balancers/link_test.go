@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tollgate/tollgate/cluster/link"
+	"github.com/tollgate/tollgate/cluster/regions/link"
 )
 
 // region opens a node of a region. Its answers are name.

@@ -1,0 +1,243 @@
+package concurrency
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
+)
+
+// memoryLog is the log of a cluster with one node.
+type memoryLog struct {
+	mu    sync.Mutex
+	state *slots.State
+	down  bool
+}
+
+func (l *memoryLog) SendPlaces(ctx context.Context, f *slots.Frame) (slots.Result, error) {
+	for ctx.Err() == nil {
+		l.mu.Lock()
+		if !l.down {
+			defer l.mu.Unlock()
+			return l.state.Apply(f), nil
+		}
+		l.mu.Unlock()
+		time.Sleep(ms)
+	}
+	return slots.Result{}, ctx.Err()
+}
+
+func (l *memoryLog) setDown(down bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.down = down
+}
+
+// open starts a desk with these conditions of the domain d.
+func open(t testing.TB, conditions ...quota.Condition) (*Runner, *memoryLog) {
+	l := &memoryLog{state: slots.NewState()}
+	for i := range conditions {
+		conditions[i].InFlight = true
+	}
+	l.state.SetConditions("d", conditions, "")
+	begin := time.Now()
+	r := Open(Config{Node: "n", Wait: 100 * ms, Now: func() time.Duration { return time.Since(begin) }, Sender: l, Ended: func() {}})
+	r.RulesChanged(map[string][]slots.Rule{"d": l.state.Rules("d")})
+	r.Resume(1)
+	t.Cleanup(func() { r.Close(context.Background()) })
+	return r, l
+}
+
+func enter(t *testing.T, r *Runner, call slots.Call) slots.Verdict {
+	t.Helper()
+	call.Domain = "d"
+	v, err := r.Enter(&call)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return v
+}
+
+func TestEnter(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, _ := open(t, quota.Condition{Max: 2, Wait: 1000})
+		a, b := enter(t, r, slots.Call{}), enter(t, r, slots.Call{})
+		if !a.Admitted || !b.Admitted {
+			t.Fatalf("%+v and %+v, two may run", a, b)
+		}
+		if c := enter(t, r, slots.Call{}); c.Admitted || c.Waited != time.Second || c.Refused.Max != 2 || c.Level != quota.OfDomain || c.RetryAfter == 0 {
+			t.Errorf("the third call got %+v", c)
+		}
+		gone := make(chan struct{})
+		time.AfterFunc(300*ms, func() { close(gone) })
+		if c := enter(t, r, slots.Call{Gone: gone}); c.Admitted || c.Waited != 300*ms {
+			t.Errorf("the call of a client that left got %+v", c)
+		}
+		time.AfterFunc(400*ms, a.Pass.Leave)
+		if c := enter(t, r, slots.Call{}); !c.Admitted || c.Waited != 400*ms {
+			t.Errorf("the call after a free place got %+v", c)
+		} else {
+			c.Pass.Leave()
+		}
+		if list := r.Places("d"); len(list) != 1 || list[0].Running != 1 || list[0].Max != 2 {
+			t.Errorf("%+v, want one running call", list)
+		}
+		b.Pass.Leave()
+	})
+}
+
+// TestLevels: a call needs a place of each condition, and a refused one returns those that it has.
+func TestLevels(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, _ := open(t, quota.Condition{Max: 1}, quota.Condition{Max: 9, By: quota.ByConsumer, Plans: []quota.Plan{{Name: "1", Max: 1}}}, quota.Condition{Max: 1, Endpoint: "GET /", Shadow: true})
+		a := enter(t, r, slots.Call{Caller: caller("a")})
+		for range 20 { // more than a has places
+			if b := enter(t, r, slots.Call{Caller: caller("a")}); b.Admitted || b.Refused.By != quota.ByAll {
+				t.Fatalf("%+v, want a refusal by the condition of all", b)
+			}
+		}
+		a.Pass.Leave()
+		b := enter(t, r, slots.Call{Caller: caller("b"), Endpoint: "GET /"})
+		if !b.Admitted || b.Shadowed {
+			t.Errorf("%+v", b)
+		}
+		b.Pass.Leave()
+	})
+}
+
+// member is a caller with the plan "team".
+type member struct{ caller }
+
+func (member) CallerPlan(string) string { return "team" }
+
+// TestRaisedPlan: calls that wait get the places of a higher maximum, also if only their plan has it. The list of
+// places shows the new one.
+func TestRaisedPlan(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		withPlan := func(most, team uint64) quota.Condition {
+			return quota.Condition{InFlight: true, Max: most, By: quota.ByConsumer, Plans: []quota.Plan{{Name: "team", Max: team}}, Wait: 60_000}
+		}
+		r, l := open(t, withPlan(9, 1))
+		var all sync.WaitGroup
+		for range 3 {
+			all.Go(func() {
+				call := slots.Call{Domain: "d", Caller: member{"a"}}
+				if v, err := r.Enter(&call); err != nil || !v.Admitted || v.Waited > 10*time.Second {
+					t.Errorf("%+v, %v", v, err)
+				}
+			})
+		}
+		time.Sleep(5 * time.Second)
+		if list := r.Places("d"); len(list) != 1 || list[0].Running != 1 || list[0].Waiting != 2 || list[0].Max != 1 {
+			t.Errorf("%+v, want one running and two waiting calls", list)
+		}
+		l.mu.Lock()
+		l.state.SetConditions("d", []quota.Condition{withPlan(9, 3)}, "")
+		changed := map[string][]slots.Rule{"d": l.state.Rules("d")}
+		l.mu.Unlock()
+		r.RulesChanged(changed)
+		all.Wait()
+		if list := r.Places("d"); len(list) != 1 || list[0].Running != 3 || list[0].Max != 3 {
+			t.Errorf("%+v, want three running calls", list)
+		}
+	})
+}
+
+// TestSilence: a node that the cluster does not hear ends its calls, but not those that may go on without a place.
+func TestSilence(t *testing.T) {
+	t.Parallel()
+	for _, uncounted := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			r, l := open(t, quota.Condition{Max: 2, Uncounted: uncounted})
+			ended := make(chan time.Time, 1)
+			a := enter(t, r, slots.Call{End: func() { ended <- time.Now() }})
+			time.Sleep(time.Minute)
+			l.setDown(true)
+			cut := time.Now()
+			time.Sleep(time.Minute)
+			select {
+			case at := <-ended:
+				if uncounted || at.Sub(cut) > Silence {
+					t.Errorf("ended after %v", at.Sub(cut))
+				}
+			default:
+				if !uncounted {
+					t.Error("the call goes on without a place")
+				}
+			}
+			if v, err := r.Enter(&slots.Call{Domain: "d"}); uncounted != v.Admitted || uncounted == errors.Is(err, ErrUndecided) {
+				t.Errorf("a call while nobody decides: %+v, %v", v, err)
+			}
+			l.setDown(false)
+			time.Sleep(time.Second)
+			a.Pass.Leave()
+			for range 2 {
+				if v := enter(t, r, slots.Call{}); !v.Admitted {
+					t.Errorf("%+v after the cluster is back", v)
+				}
+			}
+		})
+	}
+}
+
+// TestNewsFromBefore: the node has returned a place and forgotten the counter. Its replica is behind and still reports the place.
+// The node must not use the place again.
+func TestNewsFromBefore(t *testing.T) {
+	t.Parallel()
+	s := slots.NewState()
+	s.SetConditions("d", []quota.Condition{{InFlight: true, Max: 2, Wait: 1000}}, "")
+	d := newDesk(Config{Node: "n", Now: func() time.Duration { return time.Hour }, Ended: func() {}})
+	d.RulesChanged(map[string][]slots.Rule{"d": s.Rules("d")})
+	d.Resume(1)
+	call := &slots.Call{Domain: "d"}
+	r := d.rulesFor(call, nil)[0]
+	_, _, w := d.request(call, r)
+	id := w.counter.id
+	news := func(f *slots.Frame, step uint64, held uint32) slots.Info {
+		return slots.Info{Counter: id, Incarnation: 1, Seq: f.Seq, Step: step, Held: held, Others: -1}
+	}
+	asks := d.collect()
+	d.answer(asks, slots.Result{Infos: []slots.Info{news(asks, 1, 0)}})
+	d.giveUp(w, true)
+	gone := d.collect()
+	d.answer(gone, slots.Result{Infos: []slots.Info{news(gone, 3, 0)}})
+	for range 2 * restTicks {
+		d.look()
+	}
+	if len(d.counters) != 0 {
+		t.Fatalf("the desk still knows %+v", d.counters)
+	}
+	_, _, w = d.request(call, r)
+	if d.learn(news(asks, 2, 1)); w.state != waits {
+		t.Error("a call runs with a place that the node has returned")
+	}
+	if d.learn(news(gone, 4, 1)); w.state != seated {
+		t.Error("a call does not get its place")
+	}
+}
+
+// BenchmarkEnter is a call by a large condition.
+func BenchmarkEnter(b *testing.B) {
+	r, _ := open(b, quota.Condition{Max: 10_000})
+	end := func() {}
+	b.ReportAllocs()
+	b.RunParallel(func(pb *testing.PB) {
+		call := slots.Call{Domain: "d", End: end}
+		for pb.Next() {
+			if v, err := r.Enter(&call); err != nil || !v.Admitted {
+				b.Error(v, err)
+				return
+			} else {
+				v.Pass.Leave()
+			}
+		}
+	})
+}

@@ -1,0 +1,174 @@
+package concurrency
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tollgate/tollgate/store/slots"
+)
+
+// collect returns the next frame; nil if there is nothing to say.
+func (d *Desk) collect() *slots.Frame {
+	now := d.cfg.Now()
+	d.check()
+	if d.process.Incarnation == 0 || len(d.marked) == 0 && !d.isDue(now) {
+		return nil
+	}
+	d.process.Seq++
+	d.sent = now
+	f := &slots.Frame{Process: d.process}
+	n := min(len(d.marked), slots.MaxItems)
+	for _, c := range d.marked[:n] {
+		c.marked = false
+		if d.counters[c.id] == c { // else the condition is gone
+			f.Items = append(f.Items, d.item(c))
+		}
+	}
+	d.marked = append(d.marked[:0], d.marked[n:]...)
+	return f
+}
+
+// isDue reports whether the node must say that it lives. A new process has none of the places of the one
+// before. A node that holds places would lose them, and its waiting calls their turn.
+func (d *Desk) isDue(now time.Duration) bool {
+	if d.process.Seq == 0 && len(*d.rules.Load()) > 0 {
+		return true
+	}
+	if d.waiting > 0 {
+		return now-d.sent >= waitingRenewal
+	}
+	return d.until > 0 && now-d.sent >= renewal && len(d.counters) > 0
+}
+
+// item says what the node does with a counter. The node stops using the places that it does not keep.
+func (d *Desk) item(c *counter) slots.Item {
+	if c.others {
+		c.held = min(c.held, c.running)
+	}
+	c.seq = d.process.Seq
+	i := slots.Item{Counter: c.id, Limit: c.limit, Keep: c.held, Want: uint32(len(c.queue)), Ask: c.asks, Step: c.step}
+	c.asks = false
+	if i.Want > 0 {
+		waited := func(w *waiter) uint32 { return uint32((d.cfg.Now() - w.since) / time.Millisecond) }
+		i.Waited = waited(c.queue[0])
+		if i.Want > 1 {
+			i.Next = waited(c.queue[1])
+		}
+		i.Spare = min(c.running+i.Want, slots.MaxPlaces)
+	}
+	for _, w := range slices.Backward(c.queue) {
+		if w.seq != 0 { // so have all before it
+			break
+		}
+		w.seq = d.process.Seq
+	}
+	return i
+}
+
+// answer applies the answer to a frame.
+func (d *Desk) answer(f *slots.Frame, res slots.Result) {
+	d.check()
+	if res.Stale { // another process has this node's name
+		d.lose()
+		return
+	}
+	d.answered = f.Seq
+	d.until = d.sent + Lease
+	for _, info := range res.Infos {
+		d.learn(info)
+	}
+}
+
+// learn applies what the log says of a counter. It may come from the answer to a frame and from this node's
+// replica, in any order.
+func (d *Desk) learn(info slots.Info) {
+	d.check()
+	c := d.counters[info.Counter]
+	if c == nil || info.Incarnation != d.process.Incarnation || info.Seq < c.seq || info.Step < c.step {
+		return
+	}
+	c.step = info.Step
+	if info.Gone {
+		d.drop(c)
+		return
+	}
+	c.held = info.Held
+	if info.SetAside {
+		d.blocked[c] = struct{}{}
+	} else {
+		delete(d.blocked, c)
+	}
+	c.others = info.Others >= 0
+	c.othersSince = d.cfg.Now() - time.Duration(min(info.Others, int64(time.Hour/time.Millisecond)))*time.Millisecond
+	if info.Asked {
+		d.mark(c)
+	}
+	d.seat(c)
+	if info.Full {
+		for i := 0; i < len(c.queue); {
+			w := c.queue[i]
+			if w.patient || w.seq == 0 || w.seq > info.Seq {
+				i++
+				continue
+			}
+			d.unqueue(w)
+			d.mark(c)
+			w.end(refused)
+		}
+	}
+}
+
+// drop removes a counter whose condition does not exist any more. Its calls go on.
+func (d *Desk) drop(c *counter) {
+	for _, w := range append([]*waiter(nil), c.queue...) {
+		d.unqueue(w)
+		w.end(free)
+	}
+	delete(d.counters, c.id)
+}
+
+// look is called at each tick. It returns places that no call has used lately.
+func (d *Desk) look() {
+	d.check()
+	for c := range d.blocked {
+		d.mark(c)
+	}
+	clear(d.blocked)
+	if d.ticks++; d.ticks%restTicks != 0 {
+		return
+	}
+	for id, c := range d.counters {
+		switch {
+		case c.held > c.most:
+			c.held = c.most
+			d.mark(c)
+		case c.held == 0 && len(c.queue) == 0 && !c.marked && c.seq <= d.answered:
+			delete(d.counters, id)
+		}
+		c.most = c.running
+	}
+}
+
+// check ends the calls when the cluster has not heard this node for too long.
+func (d *Desk) check() {
+	if d.until > 0 && !d.isValid() {
+		d.lose()
+	}
+}
+
+// lose gives up all places, and ends the calls that need one.
+func (d *Desk) lose() {
+	d.until = 0
+	d.life++
+	for p := d.passes.next; p != &d.passes; p = d.passes.next {
+		p.unlink()
+		if !p.uncounted {
+			p.end()
+			d.cfg.Ended()
+		}
+	}
+	for _, c := range d.counters {
+		c.held, c.running, c.most = 0, 0, 0
+		d.mark(c)
+	}
+}

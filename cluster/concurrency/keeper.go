@@ -1,0 +1,57 @@
+package concurrency
+
+import (
+	"time"
+
+	"github.com/tollgate/tollgate/store/slots"
+)
+
+// Reach is what the leader knows of another node's process.
+type Reach uint8
+
+const (
+	// Cut: nothing answers at the address of the node, or connections are refused for an unknown reason.
+	Cut Reach = iota
+	// Ended: a Witness has seen the process end.
+	Ended
+	// Stands: the machine accepts connections for a process that does not answer.
+	Stands
+	// Answers: the process answers.
+	Answers
+)
+
+// Keeper finds out which processes have lost their places. Each leader has its own, from the moment at which
+// it begins to lead.
+type Keeper struct {
+	heard map[string]heard
+}
+
+// heard is the newest frame of a process, and when the leader has seen it.
+type heard struct {
+	process slots.Process
+	at      time.Duration
+}
+
+// NewKeeper returns a Keeper that has heard nobody.
+func NewKeeper() *Keeper { return &Keeper{map[string]heard{}} }
+
+// Lost returns those of holders whose places are free. now is the leader's clock.
+//
+// A process that has ended runs no calls. A process that is cut off has ended its calls after Lease. A process
+// that stands still has not, and may go on with them at any time.
+func (k *Keeper) Lost(now time.Duration, holders []slots.Process, reach func(node string) Reach) (lost []slots.Process) {
+	last := k.heard
+	k.heard = make(map[string]heard, len(holders))
+	for _, p := range holders {
+		h, ok := last[p.Node]
+		if !ok || h.process != p {
+			h = heard{p, now}
+		}
+		k.heard[p.Node] = h
+		switch r := reach(p.Node); {
+		case r == Ended, r != Stands && now-h.at >= Silence:
+			lost = append(lost, p)
+		}
+	}
+	return lost
+}

@@ -1,0 +1,686 @@
+package concurrency
+
+import (
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
+)
+
+const ms = time.Millisecond
+
+var (
+	simSeeds = flag.Uint64("seeds", simDefault, "schedules of the simulation")
+	simFrom  = flag.Uint64("seed", 1, "seed of the first schedule")
+)
+
+// TestSimulation runs nodes, their calls and a log in virtual time, from seeds. A judge counts the open calls as
+// the backends see them.
+func TestSimulation(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		*simSeeds = min(*simSeeds, 100)
+	}
+	var sum tally
+	for seed := *simFrom; seed < *simFrom+*simSeeds; seed++ {
+		w := newWorld(seed)
+		w.run()
+		sum.add(w.tally)
+		if w.failed != "" {
+			t.Fatalf("seed %d: %s\nto replay: go test ./cluster/concurrency -run 'TestSimulation$' -seed %d -seeds 1", seed, w.failed, seed)
+		}
+	}
+	t.Logf("%d schedules: %+v", *simSeeds, sum)
+}
+
+// tally counts what has happened, to show that the schedules contain it.
+type tally struct{ Ran, Refused, Undecided, Cut, Crashed, Stopped, Lost, Entries int }
+
+func (a *tally) add(b tally) {
+	a.Ran += b.Ran
+	a.Refused += b.Refused
+	a.Undecided += b.Undecided
+	a.Cut += b.Cut
+	a.Crashed += b.Crashed
+	a.Stopped += b.Stopped
+	a.Lost += b.Lost
+	a.Entries += b.Entries
+}
+
+// world is nodes that share a log. The log is never wrong: package store/log has tests of its own.
+type world struct {
+	rand   *rand.Rand
+	now    time.Duration
+	nodes  []*simNode
+	log    []logged
+	leader *simNode // nil during an election
+	elects time.Duration
+	keeper *Keeper
+	judge  map[quota.ID]*judged
+	max    uint64
+	// changed is when the maximum was lowered, and before what it was.
+	changed time.Duration
+	before  uint64
+	// longest is the longest time that a call runs.
+	longest time.Duration
+	callers int
+	// only is the kind of all faults; -1 for any.
+	only int
+	// calm is when the last fault ended.
+	calm   time.Duration
+	faults bool
+	late   bool          // some messages wait somewhere
+	led    time.Duration // since when the leader leads
+	// upgradeAt is when the cluster reaches feature level 7.
+	upgradeAt time.Duration
+	upgraded  bool
+	// rejects is true if partitions are firewalls that refuse connections, rather than dropping packets.
+	rejects bool
+	// bursts is true if requests arrive together at the start of each second, and finish together as well.
+	bursts bool
+	// idleSince is since when a counter has had both a free slot and a request that waits at a healthy node.
+	idleSince map[quota.ID]time.Duration
+	failed    string
+	tally
+}
+
+// logged is an entry of the log.
+type logged struct {
+	at    int64
+	rules bool // it changes the conditions
+	apply func(*slots.State) slots.Result
+}
+
+// judged is what the backends see of a counter: the number of open calls.
+type judged struct {
+	open int
+	// taken also counts the calls that have this place and wait for one of another condition. low is when
+	// such a place was freed last.
+	taken int
+	low   time.Duration
+}
+
+// simNode is a node with its replica.
+type simNode struct {
+	w           *world
+	id          string
+	incarnation uint64
+	desk        *Desk
+	state       *slots.State
+	applied     int
+	lag         time.Duration // of the replica
+	rate        float64
+	// down, stopped and cut are until when the process is gone, stands still, or is not reachable.
+	down, stopped, cut time.Duration
+	frame              *slots.Frame
+	resend             time.Duration
+	mail               []mail
+	calls              []*simCall
+	looked             time.Duration
+	// stands is since when the process has stood still unheard, and kept what it held some seconds later.
+	stands time.Duration
+	kept   map[quota.ID]uint32
+	// ended is when the process has crashed last.
+	ended time.Duration
+	// lastReport is the node's latest frame in the log, and allowed is how many slots it may hold until the next one.
+	lastReport slots.Process
+	allowed    map[quota.ID]uint32
+	links      map[*simNode]*simLink
+}
+
+// mail is something that reaches a node later.
+type mail struct {
+	at   time.Duration
+	read func()
+}
+
+type simCall struct {
+	entry   *entry
+	who     caller
+	places  []quota.ID // while the call is open
+	taken   []quota.ID
+	until   time.Duration // the client's patience, or the end of the call
+	wait    time.Duration
+	began   time.Duration
+	asked   time.Duration // when it began to wait for its newest place
+	running bool
+	ended   bool // by the desk
+}
+
+func newWorld(seed uint64) *world {
+	r := rand.New(rand.NewPCG(seed, 42))
+	w := &world{rand: r, judge: map[quota.ID]*judged{}, max: uint64(1 + r.IntN(12)), faults: r.IntN(4) > 0, late: r.IntN(2) == 0, callers: 3}
+	if r.IntN(4) == 0 {
+		w.callers = 50
+	}
+	w.only = r.IntN(8) - 4
+	w.only = max(w.only, -1)
+	w.longest = []time.Duration{900 * ms, 900 * ms, 4 * time.Second, 25 * time.Second}[r.IntN(4)]
+	if r.IntN(8) == 0 {
+		w.max = 200 // nodes have leases
+	}
+	for i := range 1 + r.IntN(4) {
+		n := &simNode{w: w, id: fmt.Sprint("n", i), state: slots.NewState(), rate: 0.99 + 0.02*r.Float64(), allowed: map[quota.ID]uint32{}}
+		w.nodes = append(w.nodes, n)
+		n.start()
+	}
+	w.rejects, w.bursts = seed%3 == 0, seed%16 == 2
+	if w.bursts { // pauses are the only faults
+		w.faults, w.late, w.only, w.longest = true, false, 1, 900*ms
+	}
+	if w.upgradeAt = ms; seed%9 < 3 { // a third of the schedules run mostly at level 6
+		w.upgradeAt = simLength - 10*time.Second
+	}
+	w.deploy(w.max)
+	w.elect()
+	return w
+}
+
+// deploy puts a condition into the log, and one for each caller.
+func (w *world) deploy(most uint64) {
+	wait := uint32(0)
+	if w.rand.IntN(2) == 0 || w.bursts {
+		wait = 1000
+	}
+	list := []quota.Condition{{InFlight: true, Max: most, Wait: wait}, {InFlight: true, Max: most, Wait: wait, By: quota.ByConsumer}}
+	w.append(func(s *slots.State) slots.Result {
+		s.SetConditions("d", list[:1+int(most)%2], "")
+		return slots.Result{}
+	})
+	w.log[len(w.log)-1].rules = true
+}
+
+func (w *world) append(apply func(*slots.State) slots.Result) {
+	w.log = append(w.log, logged{int64(w.now / ms), false, apply})
+	w.Entries++
+}
+
+func (w *world) elect() {
+	w.leader, w.keeper = nil, nil
+	for _, i := range w.rand.Perm(len(w.nodes)) {
+		if n := w.nodes[i]; n.reachable() {
+			w.leader, w.keeper, w.led = n, NewKeeper(), w.now
+			return
+		}
+	}
+}
+
+func (n *simNode) runs() bool      { return n.w.now >= n.down && n.w.now >= n.stopped }
+func (n *simNode) reachable() bool { return n.runs() && n.w.now >= n.cut }
+
+// start starts a process. Its connections to the backends are new.
+func (n *simNode) start() {
+	n.incarnation++
+	n.desk = newDesk(Config{Node: n.id, Wait: 200 * ms, Now: n.clock, Ended: func() { n.w.Lost++ }})
+	n.desk.Resume(n.incarnation)
+	n.frame, n.mail, n.calls, n.links = nil, nil, nil, map[*simNode]*simLink{}
+	n.tell()
+}
+
+func (n *simNode) clock() time.Duration { return time.Duration(float64(n.w.now)*n.rate) + time.Hour }
+
+func (n *simNode) tell() {
+	all := map[string][]slots.Rule{"d": nil}
+	for _, d := range n.state.Domains() {
+		all[d] = n.state.Rules(d)
+	}
+	n.desk.RulesChanged(all)
+}
+
+const simLength = 40 * time.Second
+
+func (w *world) run() {
+	for w.failed == "" && w.now < simLength {
+		w.now += ms
+		if w.now == w.upgradeAt {
+			w.upgrade()
+		}
+		w.fault()
+		w.lead()
+		for _, n := range w.nodes {
+			if n.runs() {
+				n.step()
+			}
+		}
+		if w.now%(100*ms) == 0 {
+			w.stuck()
+			w.checkGrants()
+		}
+	}
+	if left := w.nodes[0].state.Holders(); w.failed == "" && len(left) > 0 {
+		w.fail("no call runs, and there are places in use: %+v", left)
+	}
+}
+
+// stuck checks that no call waits while there are free places.
+func (w *world) stuck() {
+	if w.now < w.calm+15*time.Second || w.now < w.changed+12*time.Second {
+		return
+	}
+	for _, n := range w.nodes {
+		for _, c := range n.calls {
+			if wait := c.entry.waiter; wait != nil && wait.state == waits && n.clock()-wait.since > 500*ms {
+				if j := w.of(wait.counter.id); j.taken < int(w.max) && w.now-j.low > 300*ms {
+					w.fail("a call waits for %v with %d of %d places taken", n.clock()-wait.since, j.taken, w.max)
+				}
+			}
+		}
+	}
+}
+
+// fault lets things go wrong in the first half of a schedule.
+func (w *world) fault() {
+	if w.rand.IntN(4000) == 0 && w.max < 200 {
+		w.before = max(w.max, w.before)
+		w.max = uint64(1 + w.rand.IntN(12))
+		w.changed = w.now
+		w.deploy(w.max)
+	}
+	seldom := 1500
+	if w.only >= 0 {
+		seldom = 700
+	}
+	if !w.faults || w.now > simLength/2 || w.rand.IntN(seldom) > 0 {
+		return
+	}
+	n := w.nodes[w.rand.IntN(len(w.nodes))]
+	if w.now < max(n.cut, n.stopped) { // nobody can help against a process that stands still and is cut off
+		return
+	}
+	long := time.Duration(w.rand.IntN(15000)) * ms
+	kind := w.only
+	if kind < 0 {
+		kind = w.rand.IntN(4)
+	}
+	switch kind {
+	case 0:
+		if w.only == 0 { // about as long as the cluster waits
+			long = Silence - 2*time.Second + long/4
+		}
+		n.cut = w.now + long
+		w.Cut++
+	case 1:
+		n.stopped, n.stands, n.kept = w.now+long, w.now, map[quota.ID]uint32{}
+		w.Stopped++
+	case 2: // the process ends, and its connections to the backends with it
+		for _, c := range n.calls {
+			w.closed(c)
+		}
+		n.calls = nil
+		n.down = w.now + long/4
+		if w.rand.IntN(2) == 0 {
+			n.down = w.now + 100*ms // somebody starts it again at once
+		}
+		n.ended = w.now
+		w.Crashed++
+	case 3:
+		w.leader = nil
+	}
+	w.calm = max(w.calm, w.now+long)
+}
+
+// lead lets a leader be elected, and lets it look for lost processes.
+func (w *world) lead() {
+	if w.leader != nil && !w.leader.reachable() {
+		w.leader = nil
+	}
+	if w.leader == nil {
+		if w.elects == 0 {
+			w.elects = w.now + time.Duration(300+w.rand.IntN(1500))*ms
+		}
+		if w.now >= w.elects {
+			w.elects = 0
+			w.elect()
+		}
+		return
+	}
+	if w.now%(250*ms) != 0 {
+		return
+	}
+	l := w.leader
+	if l.applied < len(w.log) { // it has just begun to lead
+		return
+	}
+	w.standing(l.state)
+	for _, p := range w.keeper.Lost(l.clock(), l.state.Holders(), w.reach) {
+		free := mail{w.now + w.delay(), func() {
+			if l == w.leader {
+				w.append(func(s *slots.State) slots.Result {
+					s.Free(p)
+					return slots.Result{}
+				})
+			}
+		}}
+		l.mail = append(l.mail, free)
+		if w.late { // and once more, when the node may have come back
+			free.at += time.Duration(w.rand.IntN(8000)) * ms
+			l.mail = append(l.mail, free)
+		}
+	}
+	w.ended(l.state)
+}
+
+// ended checks that a process that has ended keeps its slots for no longer than 3 s, unless messages are delayed.
+// If the leader was not connected to it at the time, the process counts as partitioned and Silence is added.
+func (w *world) ended(s *slots.State) {
+	for _, p := range s.Holders() {
+		n := w.node(p.Node)
+		limit := 3 * time.Second
+		if link := w.leader.links[n]; link == nil || link.sawExit != p.Incarnation {
+			limit += Silence
+		}
+		if p.Incarnation == n.incarnation && w.now < n.down && w.now >= n.cut && w.now > max(n.ended, w.led)+limit && !w.late {
+			w.fail("%s has ended %v ago, and has places", n.id, w.now-n.ended)
+		}
+	}
+}
+
+func (w *world) node(id string) *simNode {
+	return w.nodes[slices.IndexFunc(w.nodes, func(n *simNode) bool { return n.id == id })]
+}
+
+// standing checks that a process that stands still gets no more places.
+func (w *world) standing(s *slots.State) {
+	for _, n := range w.nodes {
+		if w.now >= n.stopped || w.now < n.stands+5*time.Second {
+			continue
+		}
+		for id := range w.judge {
+			held := s.Info(n.id, id).Held
+			if kept, ok := n.kept[id]; ok && held > kept {
+				w.fail("%s has stood still for %v and gets more places", n.id, w.now-n.stands)
+			}
+			n.kept[id] = held
+		}
+	}
+}
+
+func (w *world) reach(id string) Reach {
+	n := w.node(id)
+	switch {
+	case n == w.leader:
+		return Answers
+	case w.leader.links[n] != nil && w.leader.links[n].Ended(w.leader.state.Incarnation(id)):
+		return Ended
+	case w.now < n.cut, w.now < n.down:
+		return Cut
+	case w.now < n.stopped:
+		return Stands
+	}
+	return Answers
+}
+
+// step is what a node does in a millisecond.
+func (n *simNode) step() {
+	w := n.w
+	if n.down > 0 {
+		n.down = 0
+		n.start()
+	}
+	if w.now >= n.cut {
+		n.replicate()
+	}
+	if w.now%(100*ms) == 0 {
+		n.watch()
+	}
+	all := n.mail
+	n.mail = nil
+	for _, m := range all {
+		if w.now >= m.at {
+			m.read()
+		} else {
+			n.mail = append(n.mail, m)
+		}
+	}
+	if w.now-n.looked >= tick {
+		n.looked = w.now
+		n.desk.look()
+	}
+	n.send()
+	for _, c := range n.calls {
+		n.goOn(c)
+	}
+	n.calls = slices.DeleteFunc(n.calls, func(c *simCall) bool { return c.until == 0 })
+	if rules := n.desk.rulesFor(&slots.Call{Domain: "d"}, nil); len(rules) > 0 && w.arrives() && w.now < simLength-7*time.Second {
+		who := caller(fmt.Sprint(w.rand.IntN(w.callers)))
+		c := &simCall{who: who, wait: time.Duration(rules[0].Wait) * ms, began: w.now}
+		c.entry = n.desk.entry(&slots.Call{Domain: "d", Caller: who, End: func() { w.closed(c); c.ended = true }}, rules)
+		c.until = w.now + max(c.wait, 200*ms)
+		n.calls = append(n.calls, c)
+		n.enter(c)
+	}
+}
+
+// enter moves a call on to the next place.
+func (n *simNode) enter(c *simCall) {
+	before := len(c.entry.rules)
+	waiting := c.entry.goOn()
+	if waiting || len(c.entry.rules)+1 < before { // another condition's place than the one that it waited for
+		c.asked = n.w.now
+	}
+	n.w.take(c, c.entry.pass.seats)
+	if !waiting {
+		n.decided(c)
+	}
+}
+
+type caller string
+
+func (c caller) CallerBy(quota.By) []byte { return []byte(c) }
+func (c caller) CallerPlan(string) string { return "" }
+
+// replicate applies what the log has, some time later.
+func (n *simNode) replicate() {
+	for n.applied < len(n.w.log) && (n == n.w.leader || n.w.now >= time.Duration(n.w.log[n.applied].at)*ms+n.lag) {
+		n.apply()
+	}
+	if n.w.rand.IntN(50) == 0 {
+		n.lag = time.Duration(n.w.rand.IntN(40)) * ms
+	}
+}
+
+func (n *simNode) apply() slots.Result {
+	e := n.w.log[n.applied]
+	n.applied++
+	n.state.Advance(e.at)
+	res := e.apply(n.state)
+	if e.rules {
+		n.tell()
+	}
+	n.desk.PlacesChanged(n.state.TakeChanges(), n.state.Info)
+	return res
+}
+
+// send brings the node's frame to the leader, again and again until it is answered.
+func (n *simNode) send() {
+	w := n.w
+	if n.frame == nil {
+		if n.frame = n.desk.collect(); n.frame == nil {
+			return
+		}
+		n.resend = 0
+	}
+	if w.now < n.resend {
+		return
+	}
+	n.resend = w.now + time.Duration(100+w.rand.IntN(400))*ms
+	f, err := slots.DecodeFrame(n.frame.Append(nil))
+	if err != nil {
+		w.failed = err.Error()
+		return
+	}
+	there := w.now + w.delay()
+	l := w.leader
+	if l == nil || w.now < n.cut {
+		return
+	}
+	l.mail = append(l.mail, mail{there, func() {
+		if l != w.leader || !l.reachable() { // the leader cannot commit
+			return
+		}
+		for l.applied < len(w.log) {
+			l.apply()
+		}
+		w.append(func(s *slots.State) slots.Result { return s.Apply(f) })
+		n.stands, n.kept = w.now, map[quota.ID]uint32{} // the cluster has heard it, perhaps late
+		res := l.apply()
+		n.reported(f, res)
+		back := w.now + w.delay()
+		of := n.incarnation
+		n.mail = append(n.mail, mail{back, func() {
+			if n.frame != nil && n.frame.Process == f.Process && n.incarnation == of && w.now >= n.cut {
+				n.desk.answer(n.frame, res)
+				n.frame = nil
+			}
+		}})
+	}})
+}
+
+// delay returns how long a message is on its way. Some wait somewhere for a long time.
+func (w *world) delay() time.Duration {
+	d := time.Duration(w.rand.IntN(3)) * ms
+	if w.faults && w.late && w.now < simLength/2 && w.rand.IntN(20) == 0 {
+		d += time.Duration(w.rand.IntN(12000)) * ms
+		w.calm = max(w.calm, w.now+d)
+	}
+	return d
+}
+
+// goOn moves a call on.
+func (n *simNode) goOn(c *simCall) {
+	w := n.w
+	switch {
+	case c.until == 0:
+	case c.running && (c.ended || w.now >= c.until): // the response has ended, or the connection is closed
+		if !c.ended {
+			w.closed(c)
+		}
+		c.until = 0
+		c.entry.pass.Leave()
+	case c.running:
+	case c.entry.waiter.state != waits:
+		n.enter(c)
+	case w.now >= c.until:
+		n.desk.giveUp(c.entry.waiter, n.clock()-c.entry.waiter.since >= 200*ms)
+		c.until += 200 * ms
+	}
+}
+
+func (n *simNode) decided(c *simCall) {
+	w := n.w
+	c.until = 0
+	switch {
+	case c.entry.err != nil:
+		w.Undecided++
+		if w.now > w.calm+15*time.Second && w.now > 3*time.Second {
+			w.fail("%s cannot decide, %v after the last fault", n.id, w.now-w.calm)
+		}
+	case !c.entry.verdict.Admitted:
+		w.Refused++
+		w.refused(c)
+	default:
+		w.Ran++
+		c.running = true
+		c.until = min(w.now+time.Duration(1+w.rand.IntN(int(w.longest/ms)))*ms, simLength-5*time.Second)
+		if w.bursts {
+			c.until = c.until.Truncate(time.Second) + time.Second + 200*ms
+		}
+		w.opened(c)
+	}
+}
+
+func (w *world) fail(format string, args ...any) {
+	if w.failed == "" {
+		w.failed = fmt.Sprintf("at %v: ", w.now) + fmt.Sprintf(format, args...)
+	}
+}
+
+func (w *world) of(id quota.ID) *judged {
+	if w.judge[id] == nil {
+		w.judge[id] = &judged{}
+	}
+	return w.judge[id]
+}
+
+// opened checks the first promise: never more calls than places.
+func (w *world) opened(c *simCall) {
+	most := w.max
+	if w.now-w.changed < 12*time.Second { // nodes that are cut off do not know yet
+		most = max(most, w.before)
+	} else {
+		w.before = 0
+	}
+	w.turn(c)
+	for _, s := range c.entry.pass.seats {
+		c.places = append(c.places, s.counter.id)
+		j := w.of(s.counter.id)
+		j.open++
+		if j.open > int(most) {
+			w.fail("%d open calls, at most %d may run", j.open, most)
+		}
+	}
+}
+
+// turn checks that a place has gone to the node whose call has waited longest.
+func (w *world) turn(c *simCall) {
+	if w.now < w.calm+15*time.Second || w.now < w.changed+time.Second || w.max > 12 {
+		return
+	}
+	last := c.entry.pass.seats[len(c.entry.pass.seats)-1].counter.id
+	for _, n := range w.nodes {
+		of := n.desk.counters[last]
+		if of == nil || len(of.queue) == 0 || w.leader == nil || w.leader.state.Info(n.id, last).Held > of.held { // a place is on its way
+			continue
+		}
+		if others := n.clock() - of.queue[0].since; others > w.now-c.asked+400*ms {
+			w.fail("a call has got its place after %v, and another one has waited for %v", w.now-c.asked, others)
+		}
+	}
+}
+
+func (w *world) closed(c *simCall) {
+	for _, id := range c.places {
+		w.of(id).open--
+	}
+	c.places = nil
+	w.take(c, nil)
+}
+
+// take notes which places a call has now.
+func (w *world) take(c *simCall, seats []seat) {
+	for i, id := range c.taken {
+		j := w.of(id)
+		j.taken--
+		if i >= len(seats) {
+			j.low = w.now
+		}
+	}
+	c.taken = nil
+	for _, s := range seats {
+		c.taken = append(c.taken, s.counter.id)
+		w.of(s.counter.id).taken++
+	}
+}
+
+// refused checks that calls are refused only if all places were taken. After a fault, places may belong to a
+// node that is lost.
+func (w *world) refused(c *simCall) {
+	id, _, _ := c.entry.rules[0].counter(&slots.Call{Caller: c.who})
+	j := w.of(id)
+	first := 0 // calls that have waited longer: a free place is on its way to them
+	for _, n := range w.nodes {
+		for _, o := range n.calls {
+			if o.entry.waiter != nil && o.entry.waiter.counter.id == id && o.entry.waiter.state == waits {
+				first++
+			}
+		}
+	}
+	if w.now > w.calm+15*time.Second && w.now-w.changed > 12*time.Second && j.taken+first < int(w.max) && j.low < c.began {
+		w.fail("refused with %d of %d places taken since %v", j.taken, w.max, j.low)
+	}
+}

@@ -1,0 +1,303 @@
+package consumercsv
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/store/catalog"
+)
+
+// List is what a table says of customers.
+type List struct {
+	// Rows are in the order of the table. A customer with several keys has one of them.
+	Rows []api.ConsumerRow
+	// ClearLabels is as in api.ConsumerRows. It is only used for tables with many label cells; the rows of other
+	// tables list their empty labels themselves.
+	ClearLabels []string
+	// Notes say how the table was interpreted, such as which columns were skipped.
+	Notes []string
+	// Warnings point out values that are probably wrong.
+	Warnings []string
+
+	columns map[string]int // by field
+	places  []place        // of Rows
+}
+
+// place is where a customer is in the table: its first row, and the cell of each key.
+type place struct {
+	row  int
+	keys []position
+}
+
+// position identifies a cell.
+type position struct{ column, row int }
+
+func (p position) String() string { return cellName(p.column, p.row) }
+
+func (p position) before(other position) bool {
+	return p.row < other.row || p.row == other.row && p.column < other.column
+}
+
+// maxFaults bounds the faults that Read tells.
+const maxFaults = 20
+
+// Faults are what is wrong with a table, a line for each.
+type Faults struct {
+	Lines []string
+	// More counts those that are not told.
+	More int
+}
+
+// Error implements error.
+func (f *Faults) Error() string {
+	text := strings.Join(f.Lines, "\n")
+	if f.More > 0 {
+		text += fmt.Sprintf("\nand %d more", f.More)
+	}
+	return text
+}
+
+func (f *Faults) add(cell, format string, args ...any) {
+	if len(f.Lines) == maxFaults {
+		f.More++
+		return
+	}
+	f.Lines = append(f.Lines, cell+": "+fmt.Sprintf(format, args...))
+}
+
+// Read reads a table in UTF-8, as people and spreadsheets save it. weak accepts keys that others can
+// guess, and columns override the recognition of headers. If something is not certain, Read returns *Faults
+// that name the cells.
+func Read(text string, weak bool, columns ...Column) (*List, error) {
+	rd := reader{weak: weak, list: List{columns: map[string]int{}}, ids: map[string]int{}, keys: map[string]position{}, lengths: map[int]keysOfLength{}}
+	var err error
+	if rd.header, rd.below, err = table(text, columns); err != nil {
+		return nil, err
+	}
+	if err := rd.readHeader(columns); err != nil {
+		return nil, err
+	}
+	if err := rd.survey(); err != nil {
+		return nil, err
+	}
+	if len(rd.faults.Lines) == 0 {
+		_ = rd.below.each(func(r row) error { // survey has reported any syntax error
+			if !slices.Equal(r.cells, rd.header.cells) { // several files in one have several headers
+				rd.row(r)
+			}
+			return nil
+		})
+	}
+	switch {
+	case len(rd.faults.Lines) > 0:
+		return nil, &rd.faults
+	case len(rd.list.Rows) == 0:
+		return nil, fmt.Errorf("has no customers below the header in row %d", rd.header.number)
+	}
+	rd.addEmptyLabels()
+	rd.reviewKeys()
+	return &rd.list, nil
+}
+
+// reader reads a table.
+type reader struct {
+	weak   bool
+	header row
+	below  scanner
+	list   List
+	faults Faults
+
+	fields   []string // of the columns; empty for those that are not imported
+	labels   []string // names of the label columns
+	statuses []int    // columns that say who is suspended
+	unnamed  []int    // columns without a header
+
+	ids  map[string]int      // indexes into list.Rows
+	keys map[string]position // by SHA-256
+	// numbers is true if some keys are intact long numbers, which means that trailing zeros in others are real.
+	numbers bool
+	// These are for reviewKeys: cells with lists, keys with a bar, and all keys by length.
+	lists, bars tally
+	lengths     map[int]keysOfLength
+}
+
+// survey goes through the table without keeping anything, so that an oversized or malformed one is rejected cheaply.
+func (rd *reader) survey() error {
+	rows := 0
+	keyColumn, hasKeys := rd.list.columns[columnKey]
+	return rd.below.each(func(r row) error {
+		if rows++; rows > api.MaxImportConsumers {
+			return fmt.Errorf("has too many rows: one import can have at most %d, so split the file", api.MaxImportConsumers)
+		}
+		if hasKeys && !rd.numbers {
+			key := unprotect(r.cell(keyColumn))
+			rd.numbers = isLongNumber(key) && !cutOff(key)
+		}
+		for n := 0; n < len(rd.unnamed) && rd.unnamed[n] < len(r.cells); n++ {
+			if i := rd.unnamed[n]; r.cells[i] != "" {
+				rd.faults.add(rd.headerCell(i), "has no name, and %s is %s: name the column, or remove it", cellName(i, r.number), quoted(r.cells[i]))
+				rd.unnamed = slices.Delete(rd.unnamed, n, n+1)
+				n--
+			}
+		}
+		return nil
+	})
+}
+
+// row reads a customer, or more keys of one.
+func (rd *reader) row(r row) {
+	// Cells beyond the header come first: because of them, those before can be in the wrong column.
+	for i := len(rd.fields); i < len(r.cells); i++ {
+		if r.cells[i] != "" {
+			rd.faults.add(cellName(i, r.number), "is %s, beyond the last column of the header: does a cell before it have a comma, and no quotation marks?", quoted(r.cells[i]))
+			return
+		}
+	}
+	var c api.ConsumerRow
+	var ok bool
+	if c.Suspended, ok = rd.suspension(r); !ok {
+		return
+	}
+	at := place{row: r.number}
+	for i, cell := range r.cells {
+		if fault := rd.cell(&c, &at, position{i, r.number}, cell); fault != "" {
+			rd.faults.add(cellName(i, r.number), "%s", fault)
+			return
+		}
+	}
+	if c.ID == "" {
+		rd.faults.add(cellName(rd.list.columns[columnID], r.number), "the ID is missing")
+		return
+	}
+	// A short row empties the fields that it lacks.
+	if _, ok := rd.list.columns[columnTitle]; ok && c.Name == nil {
+		c.Name = new(string)
+	}
+	if _, ok := rd.list.columns[columnPlan]; ok && c.Plan == nil {
+		c.Plan = new(string)
+	}
+	rd.add(c, at)
+}
+
+// cell reads one cell into a customer.
+func (rd *reader) cell(c *api.ConsumerRow, of *place, at position, cell string) (fault string) {
+	field := rd.fields[at.column]
+	if field == "" || holdsStatus(field) || cell == "" && field != columnID {
+		return ""
+	}
+	if fault := spoiled(cell, field != columnTitle); fault != "" {
+		return fault
+	}
+	switch value := unprotect(cell); field {
+	case columnID:
+		if c.ID, fault = value, catalog.ConsumerFault(value); fault != "" {
+			return fmt.Sprintf("is %s; an ID %s", quoted(value), fault)
+		}
+	case columnTitle:
+		c.Name, fault = new(value), catalog.NameOfConsumerFault(value)
+	case columnPlan:
+		c.Plan, fault = new(value), catalog.PlanFault(value)
+	case columnExpiry:
+		if hasExpired(value) && (c.Suspended == nil || !*c.Suspended) {
+			return fmt.Sprintf("%s has passed, but imported keys do not expire: remove the row, mark it as suspended, or skip the column with --column ignore=NAME", quoted(value))
+		}
+	case columnKey, columnSHA256:
+		var sums []string
+		sums, fault = rd.keyCell(field, value, at)
+		for _, sum := range sums {
+			if other, twice := rd.keys[sum]; twice && other.row != at.row {
+				return fmt.Sprintf("%s has the same key", other)
+			} else if !twice {
+				rd.keys[sum] = at
+				c.SHA256, of.keys = append(c.SHA256, sum), append(of.keys, at)
+			}
+		}
+	default:
+		if value == "" {
+			return ""
+		}
+		if c.Labels == nil {
+			c.Labels = map[string]string{}
+		}
+		if c.Labels[field[len(columnLabel):]] = value; len(c.Labels) > catalog.MaxLabels {
+			return catalog.ErrManyLabels.Error()
+		}
+		return catalog.LabelValueFault(value)
+	}
+	return fault
+}
+
+// add adds a customer. A second row of one adds keys, and must agree on everything else.
+func (rd *reader) add(c api.ConsumerRow, at place) {
+	i, known := rd.ids[c.ID]
+	if !known {
+		rd.ids[c.ID] = len(rd.list.Rows)
+		rd.list.Rows, rd.list.places = append(rd.list.Rows, c), append(rd.list.places, at)
+		return
+	}
+	old, first := &rd.list.Rows[i], &rd.list.places[i]
+	idAt := cellName(rd.list.columns[columnID], at.row)
+	switch {
+	case c.SHA256 == nil:
+		rd.faults.add(idAt, "row %d has the ID %s, too", first.row, quoted(c.ID))
+	case !same(old.Name, c.Name) || !same(old.Plan, c.Plan) || !maps.Equal(old.Labels, c.Labels):
+		rd.faults.add(idAt, "row %d has the ID %s, too, with another name, plan or label: only the keys may differ", first.row, quoted(c.ID))
+	case !same(old.Suspended, c.Suspended):
+		rd.faults.add(idAt, "row %d has the ID %s, too, with another status: a suspension applies to all keys of a consumer, so remove the rows of revoked keys", first.row, quoted(c.ID))
+	default:
+		old.SHA256, first.keys = append(old.SHA256, c.SHA256...), append(first.keys, at.keys...)
+	}
+}
+
+func same[T comparable](a, b *T) bool { return a == b || a != nil && b != nil && *a == *b }
+
+// maxListedLabels is the number of label cells up to which each row lists its empty labels.
+const maxListedLabels = 2_000_000
+
+// addEmptyLabels makes empty cells remove their labels. It prefers the form that nodes of release 1.0.0 understand.
+func (rd *reader) addEmptyLabels() {
+	if len(rd.labels) > catalog.MaxLabels || len(rd.labels)*len(rd.list.Rows) > maxListedLabels {
+		rd.list.ClearLabels = rd.labels
+		return
+	}
+	for i := range rd.list.Rows {
+		c := &rd.list.Rows[i]
+		for _, name := range rd.labels {
+			if c.Labels == nil {
+				c.Labels = make(map[string]string, len(rd.labels))
+			}
+			if _, set := c.Labels[name]; !set {
+				c.Labels[name] = ""
+			}
+		}
+	}
+}
+
+var problemPath = regexp.MustCompile(`^\$\.consumers\[(\d+)\](?:\.(\w+)(?:\[(\d+)\])?)?`)
+
+// Cell names the cell that a problem of the admin API is about, by its path; the path itself if it is
+// about no cell.
+func (l *List) Cell(path string) string {
+	m := problemPath.FindStringSubmatch(path)
+	if m == nil {
+		return path
+	}
+	i, _ := strconv.Atoi(m[1])
+	if i >= len(l.places) {
+		return path
+	}
+	at := l.places[i]
+	if k, err := strconv.Atoi(m[3]); err == nil && m[2] == columnSHA256 && k < len(at.keys) {
+		return at.keys[k].String()
+	}
+	column := columnID
+	if slices.Contains([]string{columnTitle, columnPlan}, m[2]) {
+		column = m[2]
+	}
+	return cellName(l.columns[column], at.row)
+}

@@ -1,0 +1,402 @@
+package dev
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/proxy/apierror"
+)
+
+// screen is what a user sees.
+type screen struct {
+	t    *testing.T
+	mu   sync.Mutex
+	text strings.Builder
+	seen int // how much of text await has passed
+	stop func() error
+}
+
+func (s *screen) Write(text []byte) (int, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.text.Write(text)
+}
+
+// await waits for a text behind the one that was waited for last.
+func (s *screen) await(text string) {
+	s.t.Helper()
+	nodetest.Eventually(s.t, "it prints "+text, func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		at := strings.Index(s.text.String()[s.seen:], text)
+		if at >= 0 {
+			s.seen += at + len(text)
+		}
+		return at >= 0
+	})
+}
+
+// urls are those to call that it has printed, one for each node.
+func (s *screen) urls() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var urls []string
+	for _, found := range regexp.MustCompile(`(?m)^  curl (http://\S+)$`).FindAllStringSubmatch(s.text.String(), -1) {
+		urls = append(urls, found[1])
+	}
+	return urls
+}
+
+// start runs it as a user does, until stop or the end of the test. The folder for
+// temporary files must be empty then.
+func start(t *testing.T, cfg Config) *screen {
+	t.Helper()
+	temporary := t.TempDir()
+	t.Setenv("TMPDIR", temporary)
+	s := &screen{t: t}
+	cfg.Nodes, cfg.Program, cfg.Out = max(cfg.Nodes, 1), "tollgate", s
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error, 1)
+	go func() { ended <- Run(ctx, cfg) }()
+	s.stop = sync.OnceValue(func() error {
+		cancel()
+		err := <-ended
+		if left, _ := os.ReadDir(temporary); len(left) > 0 {
+			t.Errorf("it leaves %v", left)
+		}
+		return err
+	})
+	t.Cleanup(func() {
+		if err := s.stop(); err != nil {
+			t.Errorf("it ends with: %v", err)
+		}
+		if t.Failed() {
+			t.Log(s.text.String())
+		}
+	})
+	return s
+}
+
+func get(t *testing.T, url string) (status int, body string) {
+	t.Helper()
+	resp, err := http.Get(url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	raw, err := io.ReadAll(resp.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return resp.StatusCode, string(raw)
+}
+
+// TestDemo: without a document there is an API to call at once, whose quota three nodes
+// share to the request.
+func TestDemo(t *testing.T) {
+	s := start(t, Config{Nodes: 3})
+	s.await("Ctrl-C stops")
+	urls := s.urls()
+	if len(urls) != 3 || !strings.HasSuffix(urls[0], "/petstore/pets") {
+		t.Fatalf("it names %q", urls)
+	}
+	for i := range 20 {
+		want := http.StatusOK
+		if i >= 10 {
+			want = http.StatusForbidden
+		}
+		if status, body := get(t, urls[i%3]); status != want {
+			t.Errorf("request %d: %d %s, want %d", i+1, status, body, want)
+		}
+	}
+	s.await("n2  GET /petstore/pets                    403  the quota is used up")
+	if err := s.stop(); err != nil {
+		t.Error(err)
+	}
+	for _, url := range urls {
+		if resp, err := http.Get(url); err == nil {
+			resp.Body.Close()
+			t.Errorf("%s still answers", url)
+		}
+	}
+}
+
+// shop is a document whose only endpoint answers with a text.
+func shop(key, text string) string {
+	return fmt.Sprintf(`openapi: 3.0.3
+info: {title: Shop, version: "1"}
+servers: [{url: /%s}]
+paths:
+  /items:
+    get:
+      x-toastcloud-apigw: {plugins: {MOCK: {statusCode: 200, body: %q}}}
+`, key, text)
+}
+
+// TestSaved: however an editor saves the document, the API is soon as it says.
+func TestSaved(t *testing.T) {
+	dir := t.TempDir()
+	file := filepath.Join(dir, "shop.yaml")
+	write := func(path, text string) {
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	write(file, shop("shop", "first"))
+	s := start(t, Config{File: file})
+	s.await("Ctrl-C stops")
+	url := s.urls()[0]
+	answers := func(want string) {
+		t.Helper()
+		nodetest.Eventually(t, "the API answers "+want, func() bool { _, body := get(t, url); return body == want })
+	}
+	answers("first")
+	for name, save := range map[string]func(text string){
+		"in place": func(text string) { write(file, text) },
+		"by a rename": func(text string) {
+			write(file+"~", text)
+			if err := os.Rename(file+"~", file); err != nil {
+				t.Fatal(err)
+			}
+		},
+		"moved away first": func(text string) {
+			if err := os.Rename(file, file+".old"); err != nil {
+				t.Fatal(err)
+			}
+			write(file, text)
+		},
+		"in pieces": func(text string) {
+			f, err := os.Create(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer f.Close()
+			for _, piece := range strings.SplitAfter(text, "\n") {
+				if _, err := f.WriteString(piece); err != nil {
+					t.Fatal(err)
+				}
+			}
+		},
+	} {
+		save(shop("shop", name))
+		answers(name)
+		s.await("shop.yaml is live as saved")
+	}
+
+	save := func(text string) { write(file, text) }
+	save(strings.Replace(shop("shop", "wrong"), "/items", "items", 1))
+	s.await(file + ":5: $.paths.items: must start with")
+	s.await("the API stays live as it was")
+	if _, body := get(t, url); body == "wrong" || body == "" {
+		t.Errorf("beside a wrong document, the API answers %q", body)
+	}
+	save(shop("store", "moved"))
+	s.await("live as saved")
+	if status, _ := get(t, url); status != http.StatusNotFound {
+		t.Errorf("the API is still where it was: %d", status)
+	}
+	url = strings.Replace(url, "/shop/", "/store/", 1)
+	answers("moved")
+	save(strings.Split(shop("store", ""), "      x-toastcloud-apigw")[0] + "      summary: generated anew\n")
+	s.await("revision 1 has MOCK at GET /items, and this document does not")
+
+	public := func(key, text string) string {
+		return shop(key, text) + "x-toastcloud-apigw:\n  publicUrls: [https://api.shop.example/v1]\n  key: " + key + "\n"
+	}
+	save(public("store", "public"))
+	answers("public")
+	save(public("third", "moved with its URL"))
+	url = strings.Replace(url, "/store/", "/third/", 1)
+	answers("moved with its URL")
+}
+
+// TestBeginsWrong: a document that is wrong at first goes live when it is right.
+func TestBeginsWrong(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "shop.json")
+	if err := os.WriteFile(file, []byte("{\n  \"openapi\": \"3.0.3\",\n  \"paths\": 5\n}"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s := start(t, Config{File: file})
+	s.await(file + ":3: $.paths: ")
+	s.await("nothing is live yet: correct the document and save it")
+	if err := os.WriteFile(file, []byte(shop("shop", "right")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s.await("Ctrl-C stops")
+	if _, body := get(t, s.urls()[0]); body != "right" {
+		t.Errorf("it answers %q", body)
+	}
+}
+
+// TestBackend: a document that names neither its path nor a backend works all the same; with
+// a backend, the reader is told whether it runs.
+func TestBackend(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "My Shop.yaml")
+	if err := os.WriteFile(file, []byte("openapi: 3.0.3\ninfo: {title: Shop}\npaths: {'/items/{id}': {get: {}}}\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s := start(t, Config{File: file})
+	s.await("The document names no backend.")
+	s.await("Ctrl-C stops")
+	if status, body := get(t, s.urls()[0]); status != http.StatusOK || !strings.HasSuffix(s.urls()[0], "/my-shop/items/1") || !strings.Contains(body, `"path":"/items/1"`) {
+		t.Errorf("%s answers %d %s", s.urls()[0], status, body)
+	}
+
+	begin := time.Now()
+	if status, _ := get(t, s.urls()[0]+"?delay=50ms"); status != http.StatusOK || time.Since(begin) < 50*time.Millisecond {
+		t.Errorf("a slow backend answers %d after %v", status, time.Since(begin))
+	}
+
+	down := nodetest.FreeAddr(t)
+	s = start(t, Config{File: file, Backends: []string{"http://" + down}})
+	s.await("Ctrl-C stops")
+	if status, _ := get(t, s.urls()[0]); status != http.StatusBadGateway {
+		t.Errorf("without its backend the API answers %d", status)
+	}
+	s.await("the backend at " + down + " does not answer: is it running?")
+	ln, err := net.Listen("tcp", down)
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := &http.Server{Handler: http.NotFoundHandler()}
+	defer server.Close()
+	go func() { _ = server.Serve(ln) }() // ends with Close
+	nodetest.Eventually(t, "the backend is called", func() bool { status, _ := get(t, s.urls()[0]); return status == http.StatusNotFound })
+	s.await("the answer of the backend at " + down)
+}
+
+// TestDataDir: APIs and quotas stay, also where the nodes get other ports.
+func TestDataDir(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "shop.yaml")
+	document := shop("shop", "ok") + "x-toastcloud-apigw: {plugins: {USAGE_QUOTA: {usageQuotaBeans: [{maxUsageQuota: 1, resetTimeSeconds: 86400}]}}}\n"
+	if err := os.WriteFile(file, []byte(document), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	data := t.TempDir()
+	s := start(t, Config{File: file, DataDir: data, Nodes: 2})
+	s.await("Ctrl-C stops")
+	first := s.urls()
+	if status, body := get(t, first[0]); status != http.StatusOK {
+		t.Errorf("the first request: %d %s", status, body)
+	}
+	if err := s.stop(); err != nil {
+		t.Fatal(err)
+	}
+	var there []net.Listener // in the way of the same ports
+	for _, url := range first {
+		nodetest.Eventually(t, "the port is not that of another test", func() bool {
+			ln, err := net.Listen("tcp", strings.TrimPrefix(strings.TrimSuffix(url, "/shop/items"), "http://"))
+			if err == nil {
+				there = append(there, ln)
+			}
+			return err == nil
+		})
+	}
+	s = start(t, Config{File: file, DataDir: data, Nodes: 2})
+	s.await(" is taken: the API is at port ") // or the default port, where others may listen
+	s.await("Ctrl-C stops")
+	for _, url := range s.urls() {
+		if status, body := get(t, url); status != http.StatusForbidden {
+			t.Errorf("after the restart, %s forgets the quota: %d %s", url, status, body)
+		}
+	}
+	for _, ln := range there {
+		ln.Close()
+	}
+	if err := s.stop(); err != nil {
+		t.Fatal(err)
+	}
+	err := Run(t.Context(), Config{File: file, DataDir: data, Nodes: 1, Out: io.Discard})
+	if err == nil || !strings.Contains(err.Error(), "say --nodes 2") {
+		t.Errorf("with fewer nodes: %v", err)
+	}
+}
+
+// TestRefused: what cannot run says what would be right, before anything runs.
+func TestRefused(t *testing.T) {
+	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer taken.Close()
+	dir := t.TempDir()
+	for want, cfg := range map[string]Config{
+		"is taken by another program: --port names another port": {Port: taken.Addr().(*net.TCPAddr).Port},
+		"there is no such file":                                  {File: filepath.Join(dir, "none.yaml")},
+		"is a folder, must be an OpenAPI or Swagger document":    {File: dir},
+	} {
+		cfg.Nodes, cfg.Out = 1, io.Discard
+		if err := Run(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %s", err, want)
+		}
+	}
+}
+
+// TestReasons: every refusal of the gateway has its plain words.
+func TestReasons(t *testing.T) {
+	for _, code := range apierror.Codes {
+		if reasons[code] == "" {
+			t.Errorf("%d has none", code)
+		}
+	}
+}
+
+// TestMissing: a document that is away for a moment is not missed, one that stays away is.
+func TestMissing(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "a")
+	w := &watched{path: file}
+	now := time.Now()
+	if err := os.WriteFile(file, []byte("a"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if text, ok, err := w.look(now, true); !ok || string(text) != "a" {
+		t.Errorf("at first: %s, %v", text, err)
+	}
+	if err := os.Remove(file); err != nil {
+		t.Fatal(err)
+	}
+	if _, ok, _ := w.look(now, false); ok {
+		t.Error("told at once")
+	}
+	if _, ok, err := w.look(now.Add(gone), false); !ok || err == nil {
+		t.Error("not told")
+	}
+	if _, ok, _ := w.look(now.Add(2*gone), false); ok {
+		t.Error("told twice")
+	}
+}
+
+// TestReplaced: a container that has a single file mounted does not see the new file that an
+// editor puts in its place, and says so.
+func TestReplaced(t *testing.T) {
+	file, err := os.Create(filepath.Join(t.TempDir(), "shop.yaml"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	w := &watched{path: fmt.Sprintf("/proc/self/fd/%d", file.Fd())}
+	now := time.Now()
+	if _, ok, err := w.look(now, true); !ok {
+		t.Skip("there is no /proc on this machine")
+	} else if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Remove(file.Name()); err != nil {
+		t.Fatal(err)
+	}
+	_, _, _ = w.look(now, false)
+	if _, _, err := w.look(now.Add(time.Minute), false); err == nil || !strings.Contains(err.Error(), "Mount the folder") {
+		t.Errorf("it says %v", err)
+	}
+}

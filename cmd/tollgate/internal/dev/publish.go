@@ -1,0 +1,187 @@
+package dev
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tollgate/tollgate/node"
+	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config/overlay"
+)
+
+const (
+	// publishPatience bounds the attempts to publish while the cluster has no leader.
+	publishPatience = 15 * time.Second
+	publishPause    = 100 * time.Millisecond
+)
+
+// published is the API as clients find it.
+type published struct {
+	*session
+	client *api.Client
+	key    string // of the domain that is live, empty while there is none
+}
+
+// publish makes a document live. A document with mistakes changes nothing, and the mistakes
+// are shown. An error is one of the nodes.
+func (p *published) publish(ctx context.Context, document *overlay.Document) error {
+	text := document.Text
+	if catalog.IsProduct(text) {
+		p.out.printf("%s is a product, which gets no requests itself: run dev with an API, and publish the product there with `tollgate import --deploy`\n", p.name())
+		return nil
+	}
+	opts := p.complete(text)
+	saved, err := p.save(ctx, text, opts)
+	if api.StatusOf(err) == http.StatusConflict && p.isMoved(ctx, text, opts) {
+		if err := p.remove(ctx, p.key); err != nil {
+			return err
+		}
+		saved, err = p.save(ctx, text, opts)
+	}
+	var refused *api.Error
+	if errors.As(err, &refused) && refused.Status < http.StatusInternalServerError {
+		p.out.printf("%s", p.mistakes(document, refused))
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("publishing %s: %w", p.name(), err)
+	}
+	former := p.key
+	p.key = saved.Key
+	if former != "" && former != saved.Key {
+		if err := p.remove(ctx, former); err != nil {
+			return err
+		}
+	}
+	p.out.printf("%s", lines("warning: ", document.Locate(saved.Warnings)))
+	if former == "" {
+		p.out.printf("%s", p.guide(ctx, text, opts, saved))
+	} else {
+		p.out.printf("%s is live as saved\n", p.name())
+	}
+	return nil
+}
+
+// isMoved tells whether the document only has a new key: its public URLs are then those of the API
+// under its former key, which must go first. The document has no mistakes, or it would get no
+// conflict.
+func (p *published) isMoved(ctx context.Context, text []byte, opts catalog.ParseOptions) bool {
+	doc, err := catalog.Parse(text, opts)
+	if err != nil || p.key == "" || doc.Domain.Key == p.key {
+		return false
+	}
+	var list []catalog.Summary
+	if err := p.client.Call(ctx, http.MethodGet, api.DomainsPath, nil, &list); err != nil {
+		return false
+	}
+	return !slices.ContainsFunc(list, func(other catalog.Summary) bool {
+		return other.Key != p.key && other.Key != doc.Domain.Key && other.DeployedRevision != nil && slices.ContainsFunc(other.PublicURLs, func(u string) bool {
+			return slices.ContainsFunc(doc.Domain.PublicURLs, func(own catalog.PublicURL) bool { return catalog.PlaceOf(u) == catalog.PlaceOf(own.String()) })
+		})
+	})
+}
+
+// remove takes an API away whose key has changed.
+func (p *published) remove(ctx context.Context, key string) error {
+	_, err := p.client.Do(ctx, api.Request{Method: http.MethodDelete, Path: api.DomainPath(key), Query: url.Values{"confirm": {key}}})
+	if err != nil && api.StatusOf(err) != http.StatusNotFound {
+		return fmt.Errorf("taking /%s away, which has another key now: %w", key, err)
+	}
+	return nil
+}
+
+// notKey is what no key of a domain has.
+var notKey = regexp.MustCompile(`[^a-z0-9]+`)
+
+// complete gives a document what it leaves open: the key is then the name of the file, and
+// the backend one that answers with the request that it gets.
+func (p *published) complete(text []byte) catalog.ParseOptions {
+	opts := node.ParseOptions()
+	opts.Beside = p.With != nil
+	err := opts.GiveServers(p.Backends)
+	if err == nil {
+		_, err = catalog.Parse(text, opts)
+	}
+	var problems catalog.Problems
+	errors.As(err, &problems)
+	for _, problem := range problems { // they say what may be given beside the document
+		if strings.Contains(problem.Message, "--key") {
+			name := strings.ToLower(strings.TrimSuffix(p.name(), filepath.Ext(p.name())))
+			opts.Key = cmp.Or(strings.Trim(notKey.ReplaceAllString(name, "-"), "-"), "api")
+		}
+		if opts.Backend == "" && strings.Contains(problem.Message, "--endpoint-server") {
+			opts.Backend = p.ports.backendURL()
+		}
+	}
+	return opts
+}
+
+// save imports and deploys a document. It is repeated while the cluster has no leader:
+// publishing twice does no harm.
+func (p *published) save(ctx context.Context, text []byte, opts catalog.ParseOptions) (saved api.Saved, err error) {
+	patience, cancel := context.WithTimeout(ctx, publishPatience)
+	defer cancel()
+	query := url.Values{"deploy": {"true"}, "replace": {"true"}, "endpointServer": opts.GivenServers()}
+	if opts.Key != "" {
+		query.Set("key", opts.Key)
+	}
+	for {
+		answer, err := p.client.Do(patience, api.Request{Method: http.MethodPost, Path: api.DomainsPath, Query: query, Body: text, Files: append([]string{p.name()}, p.With...)})
+		if err == nil {
+			return saved, json.Unmarshal(answer.Body, &saved)
+		}
+		if api.StatusOf(err) != http.StatusServiceUnavailable {
+			return saved, err
+		}
+		select {
+		case <-patience.Done():
+			return saved, err
+		case <-time.After(publishPause):
+		}
+	}
+}
+
+// mistakes tells what is wrong with a document, and what clients get meanwhile.
+func (p *published) mistakes(document *overlay.Document, refused *api.Error) string {
+	list := refused.Problems
+	if len(list) == 0 {
+		_, message, _ := strings.Cut(refused.Message, " ") // the code
+		list = []catalog.Problem{{Path: "$", Message: message}}
+	}
+	return lines("", document.Locate(list)) + p.stays() + ": correct the document and save it\n"
+}
+
+// stays says what clients get while the document is wrong.
+func (p *published) stays() string {
+	if p.key == "" {
+		return "nothing is live yet"
+	}
+	return "the API stays live as it was"
+}
+
+// lines are FILE:LINE: PATH: MESSAGE, which editors and terminals make links of.
+func lines(kind string, problems overlay.Problems) string {
+	var b strings.Builder
+	for _, problem := range problems {
+		if problem.File != "" {
+			b.WriteString(problem.Place() + ": ")
+		}
+		b.WriteString(kind)
+		if problem.Path != "$" {
+			b.WriteString(printable(problem.Path) + ": ")
+		}
+		b.WriteString(printable(problem.Message) + "\n")
+	}
+	return b.String()
+}

@@ -1,0 +1,149 @@
+package jsonscan
+
+import "bytes"
+
+// Reader finds what a Spec asks for in one body. Its methods do not allocate. The zero value
+// must be started.
+type Reader struct {
+	scanner scanner
+	events  bool
+	line    line
+	// matched is how much of the line so far is the name of the field data; below 0, a byte
+	// order mark may come. mark is how much of the data so far is that of the last event.
+	matched, mark int
+	// after is true behind a CR: an LF belongs to it.
+	after, done bool
+}
+
+// line is a place in a line of an event stream.
+type line uint8
+
+const (
+	fieldName line = iota
+	beforeData
+	fieldData
+	otherField
+)
+
+const (
+	dataName  = "data"
+	orderMark = "\xef\xbb\xbf"
+	lastEvent = "[DONE]"
+)
+
+// Start begins a body: server-sent events, whose data are JSON, or JSON values.
+func (r *Reader) Start(spec *Spec, events bool) {
+	r.scanner.start(spec)
+	r.events, r.line, r.matched, r.mark, r.after, r.done = events, fieldName, -len(orderMark), 0, false, false
+}
+
+// Write takes the next bytes of the body, cut anywhere. It keeps none of them.
+func (r *Reader) Write(p []byte) {
+	if !r.events {
+		r.scanner.write(p)
+		return
+	}
+	for len(p) > 0 {
+		switch r.line {
+		case fieldName:
+			if r.name(p[0]) {
+				p = p[1:]
+			}
+		case beforeData:
+			r.line, r.mark = fieldData, 0
+			if p[0] == ' ' {
+				p = p[1:]
+			}
+		default:
+			p = p[r.rest(p):]
+		}
+	}
+}
+
+// name takes a byte of the name of a field. It reports false where the byte is not used up.
+func (r *Reader) name(c byte) bool {
+	after := r.after
+	r.after = false
+	switch {
+	case r.matched < 0 && c == orderMark[len(orderMark)+r.matched]:
+		r.matched++
+	case r.matched == -len(orderMark):
+		r.matched = 0
+		return false
+	case c == '\n' && after:
+	case c == '\n' || c == '\r':
+		if r.matched == 0 { // an empty line ends the event
+			r.scanner.endValue()
+		}
+		r.matched, r.after = 0, c == '\r'
+	case 0 <= r.matched && r.matched < len(dataName) && c == dataName[r.matched]:
+		r.matched++
+	case r.matched == len(dataName) && c == ':':
+		r.line = beforeData
+	default:
+		r.line = otherField
+	}
+	return true
+}
+
+var lineEnd = []byte{'\n'}
+
+// rest takes what is there of a line behind its name, and returns its length.
+func (r *Reader) rest(p []byte) int {
+	end := bytes.IndexByte(p, '\n')
+	if end < 0 {
+		end = len(p)
+	}
+	if cr := bytes.IndexByte(p[:end], '\r'); cr >= 0 {
+		end = cr
+	}
+	if r.line == fieldData {
+		r.see(p[:end])
+		r.scanner.write(p[:end])
+	}
+	if end == len(p) {
+		return end
+	}
+	if r.line == fieldData {
+		r.scanner.write(lineEnd)
+	}
+	r.line, r.matched, r.after = fieldName, 0, p[end] == '\r'
+	return end + 1
+}
+
+// see looks for the last event of OpenAI's format.
+func (r *Reader) see(data []byte) {
+	for _, c := range data {
+		if r.mark < 0 || r.mark == len(lastEvent) {
+			return
+		}
+		if c != lastEvent[r.mark] {
+			r.mark = -1
+			return
+		}
+		if r.mark++; r.mark == len(lastEvent) {
+			r.done = true
+		}
+	}
+}
+
+// Done reports whether the event has come that says [DONE]: no numbers follow it.
+func (r *Reader) Done() bool { return r.done }
+
+// Number is the last number found at the pointers of index i, or the sum over the last list if that is larger. The
+// order of the fields therefore does not matter when a response has both a number and a list of its parts.
+func (r *Reader) Number(i int) (n Number, ok bool) {
+	s := &r.scanner
+	return max(s.numbers[i], s.sums[i].total), s.found[i] || s.sums[i].list > 0
+}
+
+// Ambiguous reports whether a backend might read something other than Text, because the field is repeated, is spelled
+// in another case, or has a value that is empty, overlong or not a string.
+func (r *Reader) Ambiguous() bool { return r.scanner.unclear }
+
+// Foreign reports whether a request is in another format than JSON, such as a form, UTF-16 or JSON with comments, so
+// that a backend might find fields that the Reader has missed. It checks the bytes outside strings, not the grammar.
+func (r *Reader) Foreign() bool { return r.scanner.foreign }
+
+// Text is the last text found, empty if there is none. It is good until Start.
+func (r *Reader) Text() []byte { return r.scanner.text.bytes() }

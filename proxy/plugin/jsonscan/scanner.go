@@ -1,0 +1,311 @@
+package jsonscan
+
+import (
+	"bytes"
+	"strings"
+)
+
+// scanner reads JSON values, one behind the other, whose bytes may be cut anywhere. What is no
+// JSON finds nothing, or something else, and is never an error.
+type scanner struct {
+	spec *Spec
+	// numbers are those found, text is the text found.
+	numbers [MaxNumbers]Number
+	found   [MaxNumbers]bool
+	text    name
+	// sums are the totals over lists, and lists counts the outermost lists that have been summed.
+	sums  [MaxNumbers]listSum
+	lists uint64
+	// named has a bit for each depth at which a field on the way to the text has appeared. unclear is true if a
+	// backend might read a different string from the scanner.
+	named   uint16
+	unclear bool
+	// foreign is true if a request has something outside its strings that JSON does not allow there.
+	foreign bool
+
+	state state
+	// skipped is how deep the scanner is in a value that no pointer leads into.
+	skipped int
+	// frames are the objects and lists on the way of a pointer; the first one holds whole values.
+	frames [MaxSteps + 2]frame
+	depth  int
+	// word is the name or text that is read, escaped is true behind a backslash in one that is
+	// not.
+	word    name
+	escaped bool
+	// digits are those of the number that is read.
+	digits [maxDigits]byte
+	length int
+}
+
+// listSum is the total of one number over the items of a list.
+type listSum struct {
+	total Number
+	list  uint64 // the value of scanner.lists; 0 if nothing has been found
+}
+
+type state uint8
+
+const (
+	between  state = iota // two tokens
+	inName                // of a member
+	inText                // that is looked for
+	inQuoted              // a number in quotation marks, as protobuf accepts and writes them
+	inString              // any other
+	inNumber              // that is looked for
+)
+
+// frame is an open object or list.
+type frame struct {
+	node *node
+	// value is the node of the value that comes next, nil if no pointer leads there.
+	value *node
+	index int // in a list
+	list  bool
+	named bool // in an object: the next string is a name
+	each  bool // a list of whole values
+	sums  bool // this list or one around it is being summed
+}
+
+func (s *scanner) start(spec *Spec) {
+	*s = scanner{spec: spec}
+	s.endValue()
+}
+
+// endValue has a whole value begin, whatever came before.
+func (s *scanner) endValue() {
+	s.state, s.skipped, s.depth, s.escaped = between, 0, 0, false
+	s.frames[0] = frame{value: &s.spec.root}
+}
+
+func (s *scanner) write(p []byte) {
+	for len(p) > 0 {
+		n := 1
+		switch s.state {
+		case inString:
+			n = s.pass(p)
+		case inName, inText, inQuoted:
+			n = s.read(p)
+		case inNumber:
+			if !isNumeric(p[0]) {
+				s.endNumber()
+				continue
+			}
+			if s.length < maxDigits {
+				s.digits[s.length] = p[0]
+			}
+			s.length++
+		default:
+			if s.skipped > 0 {
+				n = s.skip(p)
+			} else {
+				s.token(p[0])
+			}
+		}
+		p = p[n:]
+	}
+}
+
+// skip passes what stands in a value that no pointer leads into, up to a string or its end.
+func (s *scanner) skip(p []byte) int {
+	for i, c := range p {
+		switch c {
+		case '"':
+			s.state = inString
+			return i + 1
+		case '{', '[':
+			s.skipped++
+		case '}', ']':
+			if s.skipped--; s.skipped == 0 {
+				return i + 1
+			}
+		default:
+			s.foreign = s.foreign || s.spec.largest && !isSpace(c) && c != ':' && c != ',' && !isLiteral(c)
+		}
+	}
+	return len(p)
+}
+
+// pass passes a string up to its end.
+func (s *scanner) pass(p []byte) int {
+	i := 0
+	if s.escaped {
+		i, s.escaped = 1, false
+	}
+	for quote := -1; ; {
+		if quote < i {
+			if quote = bytes.IndexByte(p[i:], '"'); quote < 0 {
+				quote = len(p)
+			} else {
+				quote += i
+			}
+		}
+		slash := bytes.IndexByte(p[i:quote], '\\')
+		switch {
+		case slash >= 0 && i+slash+1 == len(p):
+			s.escaped = true
+			return len(p)
+		case slash >= 0:
+			i += slash + 2
+		case quote == len(p):
+			return len(p)
+		default:
+			s.state = between
+			return quote + 1
+		}
+	}
+}
+
+// read reads a name or a text up to its end.
+func (s *scanner) read(p []byte) int {
+	for i, c := range p {
+		if !s.word.add(c) {
+			continue
+		}
+		f := &s.frames[s.depth]
+		switch word := s.word.bytes(); {
+		case s.state == inName:
+			f.value = f.node.child(word)
+			s.noteName(f.node.toText, word)
+		case s.state == inQuoted:
+			s.keep(word)
+		case len(word) > 0:
+			s.text = s.word
+		default: // empty, or too long to compare
+			s.unclear = true
+		}
+		s.state = between
+		return i + 1
+	}
+	return len(p)
+}
+
+// noteName checks whether a field name makes the text ambiguous. Backends differ in which of two fields with the same
+// name they use, and some ignore case.
+func (s *scanner) noteName(toText *node, name []byte) {
+	if toText == nil || !strings.EqualFold(toText.step, string(name)) {
+		return
+	}
+	depth := s.depth
+	if s.frames[1].each {
+		depth--
+	}
+	s.unclear = s.unclear || s.named&(1<<depth) != 0 || toText.step != string(name)
+	s.named |= 1 << depth
+}
+
+// token acts on a byte between the strings and numbers of the values that pointers lead into.
+func (s *scanner) token(c byte) {
+	f := &s.frames[s.depth]
+	switch c {
+	case '"':
+		s.word.reset()
+		switch {
+		case f.named:
+			s.state = inName
+		case f.value != nil && f.value.text:
+			s.state = inText
+		case f.value.wantsNumber():
+			s.state = inQuoted
+		default:
+			s.state = inString
+		}
+	case ':':
+		f.named = false
+	case ',':
+		f.next()
+	case '{', '[':
+		s.unclear = s.unclear || f.value != nil && f.value.text
+		s.open(f.value, c == '[')
+	case '}', ']':
+		s.depth = max(0, s.depth-1)
+	case ' ', '\t', '\r', '\n':
+	default:
+		s.noteLiteral(f, c)
+		if !f.named && f.value.wantsNumber() && isNumeric(c) {
+			s.state, s.length, s.digits[0] = inNumber, 1, c
+		}
+	}
+}
+
+// noteLiteral checks a byte that should be part of a number, true, false or null.
+func (s *scanner) noteLiteral(f *frame, c byte) {
+	switch {
+	case s.depth == 0: // a request is an object or a list, which may follow a byte order mark
+		s.foreign = s.foreign || strings.IndexByte(orderMark, c) < 0
+	case f.named || !isLiteral(c):
+		s.foreign = true
+	case f.value != nil && f.value.text:
+		s.unclear = true
+	}
+}
+
+// open begins an object or a list. The items of a list that is a whole value count as whole
+// values, too: some streams are such a list.
+func (s *scanner) open(n *node, list bool) {
+	if n == nil || len(n.next) == 0 || s.depth+1 == len(s.frames) {
+		s.skipped = 1
+		return
+	}
+	each := list && s.depth == 0
+	sums := s.frames[s.depth].sums
+	if n.every != nil && !sums { // a later list replaces an earlier one, as later numbers do
+		sums = true
+		s.lists++
+	}
+	s.depth++
+	f := &s.frames[s.depth]
+	*f = frame{node: n, list: list, named: !list, each: each, sums: sums, index: -1}
+	if list {
+		f.next()
+	}
+}
+
+// next has the next member or item begin.
+func (f *frame) next() {
+	if f.node == nil {
+		return // between whole values
+	}
+	f.value, f.named = nil, !f.list
+	if f.list {
+		f.index++
+		if f.value = f.node.item(f.index); f.value == nil && f.each {
+			f.value = f.node
+		}
+	}
+}
+
+func (s *scanner) endNumber() {
+	s.state = between
+	if s.length <= maxDigits {
+		s.keep(s.digits[:s.length])
+	}
+}
+
+// keep notes a number that is looked for.
+func (s *scanner) keep(text []byte) {
+	n, ok := parseNumber(text)
+	if !ok {
+		return
+	}
+	at := s.frames[s.depth].value
+	if i := at.number - 1; i >= 0 && (!s.spec.largest || n.IsWhole() && n >= s.numbers[i]) {
+		s.numbers[i], s.found[i] = n, true
+	}
+	if at.sum > 0 {
+		sum := &s.sums[at.sum-1]
+		if sum.list != s.lists {
+			*sum = listSum{list: s.lists}
+		}
+		sum.total = min(sum.total+n, maxNumber)
+	}
+}
+
+// isLiteral reports whether c can be part of a number, true, false or null.
+func isLiteral(c byte) bool { return isNumeric(c) || strings.IndexByte("truefalsn", c) >= 0 }
+
+func isSpace(c byte) bool { return c == ' ' || c == '\t' || c == '\r' || c == '\n' }
+
+func isNumeric(c byte) bool {
+	return '0' <= c && c <= '9' || c == '-' || c == '+' || c == '.' || c == 'e' || c == 'E'
+}

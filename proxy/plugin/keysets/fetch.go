@@ -1,0 +1,159 @@
+package keysets
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/coreos/go-oidc/v3/oidc"
+
+	"github.com/tollgate/tollgate/store/config/jwks"
+)
+
+// maxAnswer bounds the answers of providers in bytes.
+const maxAnswer = 1 << 20
+
+// got is a set that was fetched.
+type got struct {
+	keys  *jwks.Set
+	text  []byte
+	lives time.Duration
+}
+
+// get fetches the keys, and the discovery document if its last reading is old or may be wrong.
+func (s *Set) get(ctx context.Context) (*got, error) {
+	from := s.source.URL
+	if from == "" {
+		s.mu.Lock()
+		from = s.keysURL
+		if s.failed > 0 || time.Since(s.found) > maxRefresh {
+			from = ""
+		}
+		s.mu.Unlock()
+	}
+	if from == "" {
+		var err error
+		if from, err = s.discover(ctx); err != nil {
+			return nil, fmt.Errorf("its discovery document: %w", err)
+		}
+	}
+	g, err := s.sets.fetch(ctx, from)
+	if err != nil {
+		return nil, fmt.Errorf("its keys: %w", err)
+	}
+	return g, nil
+}
+
+// discover reads where the keys are.
+func (s *Set) discover(ctx context.Context) (string, error) {
+	provider, err := oidc.NewProvider(oidc.ClientContext(ctx, s.sets.client), s.source.Issuer)
+	if err != nil {
+		return "", short(err)
+	}
+	var document struct {
+		KeysURL string `json:"jwks_uri"`
+	}
+	if err := provider.Claims(&document); err != nil || document.KeysURL == "" {
+		return "", errors.New("it has no jwks_uri")
+	}
+	from, err := url.Parse(document.KeysURL)
+	if err != nil || strings.HasPrefix(strings.ToLower(s.source.Issuer), "https:") && from.Scheme != "https" {
+		return "", errors.New("its jwks_uri is no https URL")
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.keysURL, s.found = document.KeysURL, time.Now()
+	return document.KeysURL, nil
+}
+
+// fetch reads a JWK set.
+func (s *Sets) fetch(ctx context.Context, from string) (*got, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, from, nil)
+	if err != nil {
+		return nil, err
+	}
+	req.Header.Set("Accept", "application/jwk-set+json, application/json")
+	resp, err := s.client.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("%s answers %d", from, resp.StatusCode)
+	}
+	text, err := io.ReadAll(resp.Body)
+	if err != nil {
+		return nil, err
+	}
+	keys, err := jwks.Parse(text)
+	if err != nil {
+		return nil, fmt.Errorf("%s %w", from, err)
+	}
+	return &got{keys, text, lifetime(resp.Header.Values("Cache-Control"))}, nil
+}
+
+// lifetime is the time until the next fetch, by Cache-Control within the bounds.
+func lifetime(cacheControl []string) time.Duration {
+	lives := refresh
+	for directive := range strings.SplitSeq(strings.ToLower(strings.Join(cacheControl, ",")), ",") {
+		name, value, _ := strings.Cut(strings.TrimSpace(directive), "=")
+		switch name {
+		case "no-store", "no-cache":
+			return minRefresh
+		case "max-age":
+			if seconds, err := strconv.ParseInt(strings.Trim(value, `"`), 10, 64); err == nil && seconds >= 0 {
+				lives = time.Duration(min(seconds, int64(maxRefresh/time.Second))) * time.Second
+			}
+		}
+	}
+	return min(max(lives, minRefresh), maxRefresh)
+}
+
+// bounded is a transport for providers: only to what is allowed, and with short answers.
+type bounded struct {
+	http.RoundTripper
+	allowed func(*url.URL) error
+}
+
+// RoundTrip implements http.RoundTripper.
+func (b *bounded) RoundTrip(req *http.Request) (*http.Response, error) {
+	if b.allowed != nil {
+		if err := b.allowed(req.URL); err != nil {
+			return nil, fmt.Errorf("the URL %w", err)
+		}
+	}
+	resp, err := b.RoundTripper.RoundTrip(req)
+	if err == nil {
+		resp.Body = &boundedBody{resp.Body, maxAnswer}
+	}
+	return resp, err
+}
+
+type boundedBody struct {
+	io.ReadCloser
+	left int
+}
+
+// Read fails behind maxAnswer bytes.
+func (b *boundedBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if b.left -= n; b.left < 0 {
+		return 0, fmt.Errorf("the answer has more than %d bytes", maxAnswer)
+	}
+	return n, err
+}
+
+// short cuts an error, which may repeat the answer of the provider.
+func short(err error) error {
+	const most = 300
+	if text := err.Error(); len(text) > most {
+		return errors.New(strings.ToValidUTF8(text[:most], "") + "…")
+	}
+	return err
+}

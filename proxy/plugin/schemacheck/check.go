@@ -1,0 +1,324 @@
+package schemacheck
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+	"sync"
+	"unsafe"
+)
+
+// check is one value on its way through the rules.
+type check struct {
+	tree
+	// steps are those that are left: some rules would take longer than anybody waits.
+	steps   int
+	mistake mistake
+	active  []place // of rules that are cyclic
+	scratch []byte
+	// made holds the texts of values that are made of texts. room holds the decoded texts of
+	// pairs, those of a query or form.
+	made  []byte
+	room  []byte
+	pairs []pair
+}
+
+// mistake is why a value does not match. The zero mistake is none.
+type mistake struct {
+	at   int32 // the value; for a missing property, the object
+	what string
+	// missing is a property that is not there.
+	missing string
+	// choice is true if other values may match: the value may say what kind of object it is in.
+	choice bool
+	// kind is true if the value is of a wrong kind.
+	kind bool
+}
+
+// likelihood tells how likely a mistake in one of several schemas for a value is the one that was
+// made.
+func (m *mistake) likelihood(at int32) int {
+	switch {
+	case m.kind && m.at == at: // another schema was meant
+		return 0
+	case m.choice:
+		return 1
+	}
+	return 2
+}
+
+type place struct {
+	*rule
+	at int32
+}
+
+var checks = sync.Pool{New: func() any { return new(check) }}
+
+// keptValues is up to how many values a check keeps its memory.
+const keptValues = 16 << 10
+
+func (c *check) release() {
+	if cap(c.values) > keptValues {
+		c.values = nil
+	}
+	if cap(c.scratch) > 64<<10 {
+		c.scratch = nil
+	}
+	if cap(c.room) > 64<<10 {
+		c.room = nil
+	}
+	if cap(c.made) > 64<<10 {
+		c.made = nil
+	}
+	if cap(c.pairs) > keptValues {
+		c.pairs = nil
+	}
+	clear(c.pairs)
+	c.text, c.mistake, c.active, c.pairs = nil, mistake{}, c.active[:0], c.pairs[:0]
+	checks.Put(c)
+}
+
+const (
+	leastSteps    = 100_000
+	stepsForValue = 64
+	stepsForBytes = 1000 // steps of a regular expression that count as one
+)
+
+const tooComplex = "takes too long to check: it is nested too deep for its schema, or too long for a pattern"
+
+// root checks the tree from its first value on.
+func (c *check) root(r *rule) (ok bool) {
+	c.steps = leastSteps + stepsForValue*len(c.values)
+	c.mistake, c.active = mistake{}, c.active[:0]
+	if ok = c.is(r, 0); c.steps < 0 {
+		c.mistake = mistake{what: tooComplex}
+		return false
+	}
+	return ok
+}
+
+func (c *check) wrong(at int32, what string) bool {
+	c.mistake = mistake{at: at, what: what}
+	return false
+}
+
+// is tells whether the value at a place matches a rule. If it does not, the mistake says why.
+func (c *check) is(r *rule, at int32) bool {
+	if r == nil {
+		return true
+	}
+	for r.bare {
+		if len(r.all) == 0 {
+			return true
+		}
+		r = r.all[0]
+	}
+	if c.steps--; c.steps < 0 {
+		return false
+	}
+	v := &c.values[at]
+	if r.never {
+		return c.wrong(at, "is not allowed")
+	}
+	if v.kind&r.types == 0 || r.whole && v.kind == number && !isWhole(c.raw(v)) {
+		c.wrong(at, "must be "+nameOf(r.types, r.whole)+", not "+nameOf(v.kind, false))
+		c.mistake.kind = true
+		return false
+	}
+	if r.allowed != nil && !c.isAmong(r.allowed, at) {
+		c.wrong(at, "must be "+r.allowed.shown)
+		c.mistake.choice = true
+		return false
+	}
+	ok := true
+	switch v.kind {
+	case object:
+		ok = r.objects == nil || c.object(r, at)
+	case array:
+		ok = r.arrays == nil || c.array(r.arrays, at)
+	case text:
+		ok = r.texts == nil || c.isText(r.texts, at)
+	case number:
+		ok = r.numbers == nil || c.isNumber(r.numbers, at)
+	}
+	return ok && c.others(r, at) && c.unevaluated(r, at)
+}
+
+// others checks the rules for the same value.
+func (c *check) others(r *rule, at int32) bool {
+	if r.all == nil && r.any == nil && r.one == nil && r.not == nil && r.when == nil {
+		return true
+	}
+	if r.cyclic {
+		if slices.Contains(c.active, place{r, at}) {
+			return true // it is being checked
+		}
+		c.active = append(c.active, place{r, at})
+		defer func() { c.active = c.active[:len(c.active)-1] }()
+	}
+	for _, other := range r.all {
+		if !c.is(other, at) {
+			return false
+		}
+	}
+	if r.any != nil && c.matching(r.any, at, 1) == 0 {
+		return false
+	}
+	if r.one != nil {
+		switch n := c.matching(r.one, at, 2); {
+		case n == 0:
+			return false
+		case n > 1:
+			return c.wrong(at, "matches more than one of the schemas in oneOf")
+		}
+	}
+	if r.not != nil {
+		if c.is(r.not, at) {
+			return c.wrong(at, "matches the schema in not")
+		}
+		c.mistake = mistake{}
+	}
+	if r.when != nil {
+		then := r.then
+		if !c.is(r.when, at) {
+			c.mistake = mistake{}
+			then = r.without
+		}
+		return c.is(then, at)
+	}
+	return true
+}
+
+// longestChoice is from how many bytes on no more values are listed.
+const longestChoice = 100
+
+// matching counts the rules that a value matches, up to enough. If it matches none, the mistake is
+// that of the rule which was most likely meant: where most of the value is right.
+func (c *check) matching(rules []*rule, at int32, enough int) (n int) {
+	var likely mistake
+	for i, r := range rules {
+		c.mistake = mistake{}
+		if c.is(r, at) {
+			if n++; n == enough {
+				break
+			}
+			continue
+		}
+		m := c.mistake
+		if i > 0 && m.choice && likely.choice && m.at == likely.at && len(likely.what) < longestChoice {
+			likely.what += " or " + strings.TrimPrefix(m.what, "must be ")
+		}
+		if had, has := likely.likelihood(at), m.likelihood(at); i == 0 || has > had || has == had && m.at > likely.at {
+			likely = m
+		}
+	}
+	c.mistake = mistake{}
+	if n > 0 {
+		return n
+	}
+	if c.mistake = likely; likely.likelihood(at) == 0 {
+		kinds := kindsOfAny(rules)
+		c.mistake.what = "must be " + nameOf(kinds, false) + ", not " + nameOf(c.values[at].kind, false)
+	}
+	return 0
+}
+
+// isAmong tells whether a value is one of a list.
+func (c *check) isAmong(list *values, at int32) bool {
+	if c.steps -= int(c.values[at].next - at); c.steps < 0 {
+		return false
+	}
+	c.scratch = c.appendCanonical(c.scratch[:0], at)
+	return list.texts[string(c.scratch)]
+}
+
+func (c *check) isText(r *texts, at int32) bool {
+	s := c.decoded(&c.values[at])
+	if r.minLength > 0 || r.maxLength >= 0 {
+		switch n := length(s); {
+		case n < r.minLength:
+			return c.wrong(at, "must have at least "+count(r.minLength, "character"))
+		case r.maxLength >= 0 && n > r.maxLength:
+			return c.wrong(at, "must have at most "+count(r.maxLength, "character"))
+		}
+	}
+	if r.pattern != nil && !c.matches(r.pattern, s) {
+		return c.wrong(at, "does not match the pattern "+r.pattern.String())
+	}
+	if r.format != nil && r.format.Validate(string(s)) != nil {
+		what := "must be a " + r.format.Name
+		if r.format.Name == "date-time" && r.format.Validate(string(s)+"Z") == nil {
+			what += ": " + string(s) + " lacks the offset, such as Z"
+		}
+		return c.wrong(at, what)
+	}
+	return true
+}
+
+func (c *check) matches(p *pattern, s []byte) bool {
+	if c.steps -= len(s) * p.size / stepsForBytes; c.steps < 0 {
+		return false
+	}
+	return p.Match(s)
+}
+
+func (c *check) isNumber(r *numbers, at int32) bool {
+	raw := c.raw(&c.values[at])
+	switch {
+	case r.min != nil && r.min.compare(raw) < 0:
+		return c.wrong(at, "must be at least "+r.min.String())
+	case r.max != nil && r.max.compare(raw) > 0:
+		return c.wrong(at, "must be at most "+r.max.String())
+	case r.above != nil && r.above.compare(raw) <= 0:
+		return c.wrong(at, "must be greater than "+r.above.String())
+	case r.below != nil && r.below.compare(raw) >= 0:
+		return c.wrong(at, "must be less than "+r.below.String())
+	case r.multiple != nil && !r.multiple.isMultiple(raw):
+		return c.wrong(at, "must be a multiple of "+r.multiple.String())
+	}
+	return true
+}
+
+// key is the name of a value, which is good as long as the tree.
+func (c *check) key(v *value) string {
+	name := c.name(v)
+	return unsafe.String(unsafe.SliceData(name), len(name))
+}
+
+// path is where a value stands, such as $.orders[2].id.
+func (c *check) path(b []byte, at int32) []byte {
+	for in := int32(0); in != at; {
+		isArray := c.values[in].kind == array
+		n := 0
+		for i := in + 1; ; i = c.values[i].next {
+			if at < c.values[i].next {
+				if isArray {
+					b = appendIndex(b, n)
+				} else {
+					b = appendKey(b, c.name(&c.values[i]))
+				}
+				in = i
+				break
+			}
+			n++
+		}
+	}
+	return b
+}
+
+// message says what is wrong where. root is the name of the whole value.
+func (c *check) message(root string) string {
+	b := c.path([]byte(root), c.mistake.at)
+	if c.mistake.missing != "" {
+		b = appendKey(b, []byte(c.mistake.missing))
+	}
+	const longest = 300 // of names that clients choose, and of patterns and values in the document
+	return string(shorten(b, longest)) + " " + string(shorten([]byte(c.mistake.what), longest))
+}
+
+func shorten(b []byte, longest int) []byte {
+	if len(b) <= longest {
+		return b
+	}
+	return append(bytes.ToValidUTF8(b[:longest], nil), "…"...)
+}

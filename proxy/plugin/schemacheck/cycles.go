@@ -1,0 +1,77 @@
+package schemacheck
+
+import "slices"
+
+// markCycles finds rules that lead back to themselves for one and the same value, as in a pet that
+// is a cat or a dog, both of which are all that a pet is. It also finds the kinds of values that each
+// rule accepts.
+func markCycles(rules []*rule) {
+	m := marker{state: map[*rule]int{}, next: slices.Clone(rules)}
+	for len(m.next) > 0 {
+		r := m.next[len(m.next)-1]
+		m.next = m.next[:len(m.next)-1]
+		m.visit(r)
+	}
+}
+
+type marker struct {
+	state map[*rule]int
+	next  []*rule // for other values
+}
+
+const (
+	visiting = iota + 1
+	visited
+)
+
+func (m *marker) visit(r *rule) {
+	if r == nil || r == anything || m.state[r] == visited {
+		return
+	}
+	if m.state[r] == visiting {
+		if r.cyclic = true; r.bare { // its references lead round and round, and say nothing
+			r.bare = false
+		}
+		return
+	}
+	m.state[r], r.accepted = visiting, every
+	for _, list := range [...][]*rule{r.all, r.any, r.one, {r.not, r.when, r.then, r.without}} {
+		for _, other := range list {
+			m.visit(other)
+		}
+	}
+	if o := r.objects; o != nil {
+		for _, other := range o.dependentRules {
+			m.visit(other)
+		}
+		for _, p := range o.properties {
+			m.next = append(m.next, p.rule)
+		}
+		for _, p := range o.patterns {
+			m.next = append(m.next, p.rule)
+		}
+		m.next = append(m.next, o.additional, o.unevaluated, o.names)
+	}
+	if a := r.arrays; a != nil {
+		m.next = append(append(m.next, a.prefix...), a.items, a.unevaluatedItems, a.contains)
+	}
+	m.state[r], r.accepted = visited, acceptedBy(r)
+}
+
+// acceptedBy is rule.accepted. Rules that lead back to themselves count as if they took everything.
+func acceptedBy(r *rule) kind {
+	kinds := r.types
+	if r.allowed != nil {
+		kinds &= r.allowed.kinds
+	}
+	for _, other := range r.all {
+		kinds &= other.accepts()
+	}
+	if r.any != nil {
+		kinds &= kindsOfAny(r.any)
+	}
+	if r.one != nil {
+		kinds &= kindsOfAny(r.one)
+	}
+	return kinds
+}

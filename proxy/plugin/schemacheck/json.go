@@ -1,0 +1,270 @@
+package schemacheck
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"unicode/utf8"
+)
+
+// kind is the type of a JSON value. Kinds can be combined.
+type kind uint8
+
+const (
+	null kind = 1 << iota
+	boolean
+	number
+	text
+	array
+	object
+)
+
+// maxDepth bounds how deep a value is nested.
+const maxDepth = 200
+
+// value is one value of a tree.
+type value struct {
+	kind kind
+	// escaped and keyEscaped tell that the text or the key has escapes of JSON.
+	escaped, keyEscaped bool
+	// from and to are the bytes of a text without its quotes, or of the value. key and keyTo are
+	// those of its name in an object.
+	from, to, key, keyTo int32
+	// next is the place behind the value and all that is in it. count is how many values an
+	// array or object has.
+	next, count int32
+}
+
+// tree is a JSON value with all that is in it, each value before those in it. Nothing is decoded:
+// most of it is only looked at.
+type tree struct {
+	text   []byte
+	values []value
+	depth  int
+	pos    int
+}
+
+var (
+	errJSON = errors.New("is not JSON")
+	errDeep = errors.New("is nested too deep: at most 200 levels are allowed")
+)
+
+// read reads a JSON text, which the tree refers to from then on.
+func (t *tree) read(text []byte) error {
+	t.text, t.values, t.depth, t.pos = text, t.values[:0], 0, 0
+	t.space()
+	if err := t.readValue(0, 0, false); err != nil {
+		return err
+	}
+	if t.space(); t.pos < len(t.text) {
+		return errJSON
+	}
+	return nil
+}
+
+func (t *tree) space() {
+	for t.pos < len(t.text) {
+		switch t.text[t.pos] {
+		case ' ', '\t', '\r', '\n':
+			t.pos++
+		default:
+			return
+		}
+	}
+}
+
+// readValue reads the value at pos. The other parameters are its name.
+func (t *tree) readValue(key, keyTo int, keyEscaped bool) error {
+	if t.pos >= len(t.text) {
+		return errJSON
+	}
+	v := value{from: int32(t.pos), key: int32(key), keyTo: int32(keyTo), keyEscaped: keyEscaped}
+	at := len(t.values)
+	t.values = append(t.values, v)
+	var err error
+	switch c := t.text[t.pos]; c {
+	case '"':
+		v.kind = text
+		v.from++
+		var to int
+		to, v.escaped, err = t.readText()
+		v.to = int32(to)
+	case '{', '[':
+		if v.kind = array; c == '{' {
+			v.kind = object
+		}
+		if t.depth++; t.depth > maxDepth {
+			return errDeep
+		}
+		v.count, err = t.readList(c)
+		t.depth--
+		v.to = int32(t.pos)
+	case 't':
+		v.kind, err = boolean, t.readWord("true")
+	case 'f':
+		v.kind, err = boolean, t.readWord("false")
+	case 'n':
+		v.kind, err = null, t.readWord("null")
+	default:
+		v.kind, err = number, t.readNumber()
+	}
+	if v.to == 0 {
+		v.to = int32(t.pos)
+	}
+	v.next = int32(len(t.values))
+	t.values[at] = v
+	return err
+}
+
+func (t *tree) readWord(word string) error {
+	if !bytes.HasPrefix(t.text[t.pos:], []byte(word)) {
+		return errJSON
+	}
+	t.pos += len(word)
+	return nil
+}
+
+// readText reads the text whose opening quote is at pos, and returns where it ends.
+func (t *tree) readText() (to int, escaped bool, err error) {
+	for i := t.pos + 1; i < len(t.text); i++ {
+		switch c := t.text[i]; {
+		case c == '"':
+			t.pos = i + 1
+			return i, escaped, nil
+		case c < ' ':
+			return 0, false, errJSON
+		case c == '\\':
+			escaped = true
+			if i++; i < len(t.text) && t.text[i] == 'u' {
+				if len(t.text)-i < 5 || !isHex(t.text[i+1:i+5]) {
+					return 0, false, errJSON
+				}
+				i += 4
+			} else if i == len(t.text) || bytes.IndexByte([]byte(`"\/bfnrt`), t.text[i]) < 0 {
+				return 0, false, errJSON
+			}
+		}
+	}
+	return 0, false, errJSON
+}
+
+func isHex(b []byte) bool {
+	for _, c := range b {
+		if (c < '0' || c > '9') && (c|0x20 < 'a' || c|0x20 > 'f') {
+			return false
+		}
+	}
+	return true
+}
+
+func (t *tree) readList(open byte) (count int32, err error) {
+	end := open + 2 // '}' and ']' stand so behind '{' and '['
+	t.pos++
+	if t.space(); t.pos < len(t.text) && t.text[t.pos] == end {
+		t.pos++
+		return 0, nil
+	}
+	for {
+		key, keyTo, escaped := 0, 0, false
+		if open == '{' {
+			if t.pos >= len(t.text) || t.text[t.pos] != '"' {
+				return 0, errJSON
+			}
+			key = t.pos + 1
+			if keyTo, escaped, err = t.readText(); err != nil {
+				return 0, err
+			}
+			if t.space(); t.pos >= len(t.text) || t.text[t.pos] != ':' {
+				return 0, errJSON
+			}
+			t.pos++
+			t.space()
+		}
+		if err := t.readValue(key, keyTo, escaped); err != nil {
+			return 0, err
+		}
+		count++
+		t.space()
+		if t.pos >= len(t.text) {
+			return 0, errJSON
+		}
+		c := t.text[t.pos]
+		t.pos++
+		switch c {
+		case end:
+			return count, nil
+		case ',':
+			t.space()
+		default:
+			return 0, errJSON
+		}
+	}
+}
+
+func (t *tree) readNumber() error {
+	n := numberLength(t.text[t.pos:])
+	if n == 0 {
+		return errJSON
+	}
+	t.pos += n
+	return nil
+}
+
+// numberLength is how long the number is that b begins with; 0 if b begins with none.
+func numberLength(b []byte) int {
+	i := 0
+	digits := func() bool {
+		from := i
+		for i < len(b) && b[i] >= '0' && b[i] <= '9' {
+			i++
+		}
+		return i > from
+	}
+	if i < len(b) && b[i] == '-' {
+		i++
+	}
+	if i < len(b) && b[i] == '0' {
+		i++
+	} else if !digits() {
+		return 0
+	}
+	if i < len(b) && b[i] == '.' {
+		if i++; !digits() {
+			return 0
+		}
+	}
+	if i < len(b) && b[i]|0x20 == 'e' {
+		if i++; i < len(b) && (b[i] == '+' || b[i] == '-') {
+			i++
+		}
+		if !digits() {
+			return 0
+		}
+	}
+	return i
+}
+
+// raw is the text of a value as it stands there.
+func (t *tree) raw(v *value) []byte { return t.text[v.from:v.to] }
+
+// decoded is a text without escapes.
+func (t *tree) decoded(v *value) []byte { return decode(t.raw(v), v.escaped) }
+
+// name is the key of a value without escapes.
+func (t *tree) name(v *value) []byte { return decode(t.text[v.key:v.keyTo], v.keyEscaped) }
+
+func decode(raw []byte, escaped bool) []byte {
+	if !escaped {
+		return raw
+	}
+	quoted := make([]byte, 0, len(raw)+2)
+	quoted = append(append(append(quoted, '"'), raw...), '"')
+	var s string
+	if json.Unmarshal(quoted, &s) != nil { // it was read before
+		return raw
+	}
+	return []byte(s)
+}
+
+// length is how many characters a text has.
+func length(b []byte) int { return utf8.RuneCount(b) }

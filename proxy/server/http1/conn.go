@@ -1,0 +1,218 @@
+package http1
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/valyala/fasthttp"
+
+	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/proxy/internal/body"
+	"github.com/tollgate/tollgate/proxy/internal/socket"
+	"github.com/tollgate/tollgate/proxy/server"
+	"github.com/tollgate/tollgate/proxy/server/subnet"
+	"github.com/tollgate/tollgate/proxy/telemetry"
+)
+
+// conn is the connection of one client. Facts about the client are computed once for each
+// connection, not for each request.
+//
+// conn also finds the requests in the bytes of the client. fasthttp never sees these bytes, for
+// three reasons: fasthttp joins folded lines, accepts a bare LF as the end of a line, and reads a
+// body before the gateway has decided about the request. Read waits for the next request head
+// (request line and header fields) and keeps the head. Read then gives fasthttp a short stand-in: a
+// request without a body that leads to the same kind of response. The handler reads the real body
+// from conn.
+type conn struct {
+	net.Conn
+	// sock is Conn if no layer (PROXY header, TLS) lies between conn and the socket, else nil.
+	sock     *socket.Conn
+	listener *listener
+	peer     server.Peer
+	// ctx is the context of fasthttp for the current request. ctx contains only the stand-in, no
+	// data of the client's request.
+	ctx *fasthttp.RequestCtx
+	// entering is true until the connection starts to read what precedes the first request: the
+	// PROXY header and the TLS handshake. proxied reads the PROXY header; nil if no header is
+	// expected. secure does the TLS handshake; nil without TLS. With TLS, Conn is secure, and paced
+	// lies below secure.
+	entering bool
+	proxied  *proxied
+	paced    *paced
+	secure   *tls.Conn
+
+	// buf holds bytes from the client. The head of the current request comes first and ends at
+	// offset head. The bytes from r to w are not read yet. Only the goroutine that serves the
+	// connection uses the fields of this group. One exception: while upload reads the body, the
+	// goroutine that sends the body to the backend uses them.
+	buf       *buffer
+	scan      scanner
+	head      int
+	r, w      int
+	begun     bool // the wait for the first request has begun
+	refusal   *apierror.Sealed
+	stand     []byte // the part of the stand-in that fasthttp has not read yet
+	unserved  bool   // the handler has not seen the current request yet
+	body      body.Reader
+	bodyPace  body.Pace
+	readPace  body.Pace // how fast the client reads the response
+	closes    bool      // the client wants the connection to be closed
+	trailers  bool      // the client accepts trailers
+	expectant bool      // the client waits for "100 Continue"
+	hold      time.Time // from this time on, a pause in the body ends a read with ErrPause; zero: never
+	// upload reads a body that streams; nil if the body does not stream. The upload runs while the
+	// request is handled, and may continue after the response.
+	upload *body.Upload
+
+	// record is the log record of the current response. streams is true if a part of the request
+	// body may still arrive after the response is recorded. chunked is true if the response body is
+	// sent in chunks while the body arrives from the backend.
+	record           telemetry.Request
+	streams, chunked bool
+	whole            wholeBody
+	// early is a byte of the response that Look has sent in advance; 0: none.
+	early byte
+
+	// doing is busy, resting, waking or woken.
+	doing atomic.Uint32
+	// since is when the connection last began to rest, in Unix nanoseconds.
+	since  atomic.Int64
+	linger atomic.Bool
+	// handed is true after the HTTP/2 server has taken over the connection.
+	handed atomic.Bool
+	// outlived is true if the upload may continue after the last request of the connection was
+	// handled.
+	outlived atomic.Bool
+	once     sync.Once
+	err      error
+}
+
+func newConn(c net.Conn, l *listener) *conn {
+	cc := &conn{Conn: socket.New(c), listener: l, peer: server.Peer{Scheme: "http", Text: unknownAddress}}
+	if port, err := netip.ParseAddrPort(c.RemoteAddr().String()); err == nil {
+		cc.setAddress(subnet.Plain(port.Addr()))
+	}
+	cc.body.Start(nil, 0, body.Limits{})
+	return cc
+}
+
+var unknownAddress = []byte("unknown")
+
+func (c *conn) setAddress(ip netip.Addr) {
+	c.peer.Address, c.peer.Text = ip, ip.AppendTo(nil)
+}
+
+// Write writes p and waits for the client as long as the client keeps reading.
+func (c *conn) Write(p []byte) (written int, err error) {
+	defer c.contain(&err, nil)
+	if c.early != 0 {
+		return c.sendRest(p)
+	}
+	return c.send(p)
+}
+
+func (c *conn) send(p []byte) (written int, err error) {
+	if c.secure != nil {
+		return c.secure.Write(p) // secure writes to paced, and paced waits for the client
+	}
+	return c.writePaced(c.Conn, p)
+}
+
+// writePaced writes p to a socket and waits for the client as long as the client keeps reading.
+func (c *conn) writePaced(to net.Conn, p []byte) (written int, err error) {
+	for {
+		start := time.Now()
+		if err := to.SetWriteDeadline(start.Add(c.readPace.Patience())); err != nil {
+			return written, c.record.Unsent(len(p)-written, err)
+		}
+		n, err := to.Write(p[written:])
+		c.readPace.Note(n, time.Since(start))
+		written += n
+		late := errors.Is(err, os.ErrDeadlineExceeded)
+		if err != nil && !(late && n > 0) || written == len(p) {
+			return written, c.record.Unsent(len(p)-written, err)
+		}
+	}
+}
+
+// SetDeadline never returns an error, even if the connection is closed. fasthttp calls SetDeadline
+// before the handler of a hijacked connection. After an error, fasthttp would never call this
+// handler.
+func (c *conn) SetDeadline(t time.Time) error {
+	if c.handed.Load() {
+		return nil
+	}
+	_ = c.Conn.SetDeadline(t)
+	return nil
+}
+
+// Limits for reading data that nobody needs: the rest of an unwanted body, and what a client still
+// sends before the gateway closes the connection.
+const (
+	lingerTime  = 500 * time.Millisecond
+	lingerBytes = 256 << 10
+)
+
+// lingerOnClose makes Close read for a moment before Close closes the socket. If a socket is closed
+// while it contains unread data, the system sends a reset. A client that is still sending would
+// then lose the response.
+func (c *conn) lingerOnClose() { c.linger.Store(true) }
+
+// Close closes the connection. Only the first call has an effect.
+func (c *conn) Close() error {
+	if c.handed.Load() {
+		return nil
+	}
+	c.once.Do(func() {
+		defer c.contain(&c.err, func() { _ = bottom(c.Conn).Close() })
+		defer c.listener.forget(c)
+		if c.outlived.Load() {
+			c.endUpload()
+		}
+		c.finish()
+		if c.outlived.Load() {
+			c.dropBuffer()
+		}
+		if c.linger.Load() {
+			within := lingerTime
+			if c.listener.server.draining.Load() { // Shutdown waits for this Close
+				within = stoppingLinger
+			}
+			drain(c.Conn, within)
+		}
+		c.err = c.Conn.Close()
+	})
+	return c.err
+}
+
+// drain closes the sending side of c. drain then reads and drops what the client still sends, for
+// at most the given time and lingerBytes.
+func drain(c net.Conn, within time.Duration) {
+	if closeWrite(c) != nil {
+		return
+	}
+	_ = c.SetReadDeadline(time.Now().Add(within))
+	var buf [4 << 10]byte
+	for left := lingerBytes; left > 0; {
+		n, err := c.Read(buf[:])
+		if err != nil {
+			return
+		}
+		left -= n
+	}
+}
+
+// RawAnswer returns an error response as the bytes of HTTP/1.1. RawAnswer is for clients whose
+// request was not read.
+func RawAnswer(e *apierror.Sealed, id, date []byte) []byte {
+	return fmt.Appendf(nil, "HTTP/1.1 %d %s\r\nContent-Length: %d\r\nContent-Type: %s\r\nX-Request-Id: %s\r\nDate: %s\r\nConnection: close\r\n\r\n%s",
+		e.Status, http.StatusText(e.Status), len(e.Body), apierror.ContentType, id, date, e.Body)
+}

@@ -1,0 +1,333 @@
+package http1
+
+import (
+	"crypto/tls"
+	"errors"
+	"log/slog"
+	"net"
+	"net/netip"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/proxy/server/clientlimit"
+)
+
+// listener accepts connections and gives fasthttp only as many as fasthttp can serve. Without
+// listener, fasthttp would stop serving for good when no file descriptors are left. fasthttp would
+// also refuse connections with a response in plain text.
+type listener struct {
+	net.Listener
+	server      *Server
+	log         *slog.Logger
+	connections prometheus.Gauge
+	pauses      prometheus.Counter
+
+	// admitted passes the accepted connections to fasthttp.
+	admitted chan *conn
+	// Close closes done. end closes ending. run closes ended when it accepts no more connections;
+	// err is the reason.
+	done, ending, ended chan struct{}
+	endOnce             sync.Once
+	err                 error
+	// away waits for the connections that are being refused. leaving has one place for each of them
+	// and so bounds their number.
+	away    sync.WaitGroup
+	leaving chan struct{}
+
+	// left is closed when the listener is closed and all its connections have ended.
+	left chan struct{}
+
+	mu     sync.Mutex
+	conns  map[*conn]struct{}
+	closed bool
+	warned time.Time
+}
+
+func newListener(ln net.Listener, s *Server) *listener {
+	return &listener{
+		Listener: ln, server: s, log: s.log,
+		connections: s.cfg.Metrics.Connections, pauses: s.cfg.Metrics.Pauses,
+		admitted: make(chan *conn), done: make(chan struct{}), ending: make(chan struct{}), ended: make(chan struct{}),
+		leaving: make(chan struct{}, maxLeaving), left: make(chan struct{}), conns: make(map[*conn]struct{}),
+	}
+}
+
+// After an error, accepting is tried again after a pause. The pause doubles from firstPause to
+// lastPause.
+const (
+	firstPause = 5 * time.Millisecond
+	lastPause  = time.Second
+)
+
+// Accept waits for a connection. Accept returns an error only if the listener is closed or has
+// failed for good.
+func (l *listener) Accept() (net.Conn, error) {
+	select {
+	case c := <-l.admitted:
+		return c, nil
+	case <-l.done:
+		return nil, net.ErrClosed
+	case <-l.ended:
+		return nil, l.err
+	}
+}
+
+// run accepts connections until end closes the port. Close comes earlier than end: while the last
+// requests finish, new connections get a response (50301).
+func (l *listener) run() {
+	defer close(l.ended)
+	pause := firstPause
+	for {
+		c, err := l.Listener.Accept()
+		switch {
+		case err == nil:
+			l.take(c)
+			continue
+		case errors.Is(err, syscall.ECONNABORTED): // the client has already left
+			continue
+		case !isExhaustion(err):
+			l.err = err
+			return
+		}
+		l.pauses.Inc()
+		l.warn("accepting no clients for a moment; raise the limit of open files or lower --max-conns", keyError, err, keyMaxConns, l.server.cfg.MaxConns)
+		select {
+		case <-l.ending:
+			l.err = net.ErrClosed
+			return
+		case <-time.After(pause):
+		}
+		pause = min(2*pause, lastPause)
+	}
+}
+
+// take counts a connection and passes it to fasthttp.
+func (l *listener) take(c net.Conn) {
+	defer func() {
+		if v := recover(); v != nil {
+			l.server.cfg.Panicked(v)
+			_ = c.Close()
+		}
+	}()
+	if cc := l.admit(c); cc != nil {
+		l.pass(cc)
+	}
+}
+
+// pass gives fasthttp a connection. After Close, fasthttp takes no more connections, so pass
+// refuses the connection.
+func (l *listener) pass(c *conn) {
+	select {
+	case l.admitted <- c:
+	case <-l.done:
+		l.forget(c)
+		l.turnAway(c, clientlimit.Stopping)
+	}
+}
+
+// isExhaustion reports whether err is a lack of files or memory. Such an error passes when the
+// process or the system releases some.
+func isExhaustion(err error) bool {
+	for _, e := range [...]error{syscall.EMFILE, syscall.ENFILE, syscall.ENOBUFS, syscall.ENOMEM} {
+		if errors.Is(err, e) {
+			return true
+		}
+	}
+	return false
+}
+
+// admit counts a connection. If the connection is not allowed, admit refuses it and returns nil.
+func (l *listener) admit(c net.Conn) *conn {
+	cc := newConn(c, l)
+	cc.prepare()
+	who, refused := l.server.cfg.Clients.Enter(cc.peer.Address, cc.peer.Trusted)
+	if who == nil {
+		select {
+		case <-l.done:
+			refused = clientlimit.Stopping
+		default:
+		}
+		l.turnAway(cc, refused)
+		return nil
+	}
+	cc.peer.Client = who
+	l.mu.Lock()
+	closed := l.closed
+	if !closed { // Shutdown does not wait for connections that come after Close
+		l.conns[cc] = struct{}{}
+		l.connections.Inc()
+	}
+	l.mu.Unlock()
+	if closed {
+		l.server.cfg.Clients.Leave(who)
+		l.turnAway(cc, clientlimit.Stopping)
+		return nil
+	}
+	return cc
+}
+
+// maxLeaving is how many refused connections can get an error response at the same time. Further
+// connections are closed without a response.
+const maxLeaving = 64
+
+// stoppingLinger replaces lingerTime for connections that arrive while the node stops.
+const stoppingLinger = 100 * time.Millisecond
+
+// turnAway refuses a connection with an error response and does not wait for a request. A goroutine
+// sends the response, so other connections are not delayed. The goroutine first reads the PROXY
+// header and does the TLS handshake, if the connection has them. After the response, the goroutine
+// reads for a moment. Otherwise the client could lose the response.
+func (l *listener) turnAway(c *conn, reason string) {
+	l.server.cfg.Metrics.TurnedAway.WithLabelValues(reason).Inc()
+	say, linger := apierror.Full, lingerTime
+	switch reason {
+	case clientlimit.Stopping: // Shutdown waits for this response
+		say, linger = apierror.NotReady, stoppingLinger
+	case clientlimit.TooMany:
+		say = apierror.TooManyConns
+		l.warnOfClient(c)
+	default:
+		l.warn("turning clients away: as many connections are open as --max-conns allows", keyMaxConns, l.server.cfg.MaxConns)
+	}
+	select {
+	case l.leaving <- struct{}{}:
+	default:
+		_ = c.Conn.Close()
+		return
+	}
+	if c.secure != nil && l.server.cfg.HTTP2 != nil { // so that the handshake chooses HTTP/1.1
+		cfg := l.server.cfg.ClientTLS().Clone()
+		cfg.NextProtos = []string{"http/1.1"}
+		c.secure = tls.Server(c.paced, cfg)
+		c.Conn = c.secure
+	}
+	l.away.Go(func() {
+		defer c.contain(nil, nil)
+		defer func() { <-l.leaving }()
+		defer c.Conn.Close()
+		_ = c.Conn.SetDeadline(time.Now().Add(linger))
+		if c.paced != nil {
+			defer c.paced.endHandshake()
+		}
+		if c.proxied != nil {
+			if _, err := c.proxied.readHeader(); err != nil {
+				return
+			}
+		}
+		if l.server.cfg.Refused(c.Conn, c.peer.Text, say) == nil {
+			drain(c.Conn, linger)
+		}
+	})
+}
+
+// rename counts a connection for the client that the PROXY header names, and not for the proxy.
+// rename returns false if this client already has as many connections as allowed.
+func (l *listener) rename(c *conn, ip netip.Addr) bool {
+	trusted := l.server.cfg.Trusted.Contains(ip)
+	l.mu.Lock()
+	_, open := l.conns[c]
+	ok := true
+	if open { // a closed connection is no longer counted
+		c.peer.Client, ok = l.server.cfg.Clients.Move(c.peer.Client, ip, trusted)
+	}
+	l.mu.Unlock()
+	c.peer.Trusted = trusted
+	c.setAddress(ip)
+	if !ok {
+		l.server.cfg.Metrics.TurnedAway.WithLabelValues(clientlimit.TooMany).Inc()
+		l.warnOfClient(c)
+	}
+	return ok
+}
+
+func (l *listener) warnOfClient(c *conn) {
+	l.warn("turning a client away: it has as many connections as --max-conns-per-client allows", keyAddress, string(c.peer.Text), keyMaxEach, l.server.cfg.MaxConnsPerClient)
+}
+
+// failed counts and logs a connection that failed before its first request. If a trusted proxy
+// sends no PROXY header, the settings of the proxy or of the gateway are wrong. So failed logs a
+// warning.
+func (l *listener) failed(c *conn, step string, err error) {
+	l.server.cfg.Metrics.Unbegun.WithLabelValues(step).Inc()
+	if errors.Is(err, errNoHeader) {
+		l.warn("closing a connection of a trusted proxy", keyAddress, string(c.peer.Text), keyError, err)
+		return
+	}
+	l.log.Debug("a connection failed before its first request", keyAddress, string(c.peer.Text), keyReason, step, keyError, err)
+}
+
+// warn logs at most one warning a minute, because the events come in large numbers.
+func (l *listener) warn(msg string, args ...any) {
+	l.mu.Lock()
+	quiet := time.Since(l.warned) < time.Minute
+	if !quiet {
+		l.warned = time.Now()
+	}
+	l.mu.Unlock()
+	if !quiet {
+		l.log.Warn(msg, args...)
+	}
+}
+
+// forget stops counting a connection. forget must be done with the metric and with the client before
+// it closes left: after Shutdown, no connection is counted.
+func (l *listener) forget(c *conn) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if _, ok := l.conns[c]; !ok {
+		return
+	}
+	delete(l.conns, c)
+	l.connections.Dec()
+	l.server.cfg.Clients.Leave(c.peer.Client)
+	if l.closed && len(l.conns) == 0 {
+		close(l.left)
+	}
+}
+
+// Close stops passing connections to fasthttp. From now on, new connections get 50301.
+func (l *listener) Close() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.closed {
+		l.closed = true
+		close(l.done)
+		if len(l.conns) == 0 {
+			close(l.left)
+		}
+	}
+	return nil
+}
+
+// end closes the port. end may be called more than once.
+func (l *listener) end() error {
+	_ = l.Close() // never fails
+	l.endOnce.Do(func() { close(l.ending) })
+	if err := l.Listener.Close(); !errors.Is(err, net.ErrClosed) {
+		return err
+	}
+	return nil
+}
+
+// list returns the open connections.
+func (l *listener) list() []*conn {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	conns := make([]*conn, 0, len(l.conns))
+	for c := range l.conns {
+		conns = append(conns, c)
+	}
+	return conns
+}
+
+// closeConns closes all open connections, even in the middle of a request.
+func (l *listener) closeConns() {
+	for _, c := range l.list() {
+		_ = c.Conn.Close()
+		l.forget(c)
+	}
+}

@@ -1,0 +1,28 @@
+package http1
+
+import (
+	"net"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/tollgate/tollgate/proxy/internal/socket"
+)
+
+// peerState reports the state of the peer. ended: the peer has sent its last byte; earlier bytes
+// may still be unread. gone: the peer has reset the connection. An error means that the gateway has
+// closed the connection.
+func peerState(c net.Conn) (ended, gone bool, err error) {
+	sock, ok := bottom(c).(*socket.Conn)
+	if !ok {
+		return false, false, nil
+	}
+	err = sock.Control(func(fd uintptr) {
+		state := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}
+		if _, err := unix.Poll(state, 0); err != nil {
+			return // interrupted; the next call of Look tries again
+		}
+		ended = state[0].Revents&unix.POLLRDHUP != 0
+		gone = state[0].Revents&(unix.POLLERR|unix.POLLHUP) != 0
+	})
+	return ended, gone, err
+}

@@ -1,0 +1,306 @@
+package http1
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/valyala/fasthttp"
+
+	"github.com/tollgate/tollgate/proxy/header"
+	"github.com/tollgate/tollgate/proxy/server"
+	"github.com/tollgate/tollgate/proxy/server/clientlimit"
+	"github.com/tollgate/tollgate/proxy/telemetry"
+	"github.com/tollgate/tollgate/proxy/upstream"
+)
+
+var (
+	dateName = []byte("Date") // for checkFields
+)
+
+// scratch holds the buffers in which the header fields of responses are assembled.
+var scratch = sync.Pool{New: func() any { return new([]byte) }}
+
+// Send implements server.Front. Send passes the response to fasthttp. fasthttp writes the
+// response after the handler has returned.
+func (c *conn) Send(a *upstream.Answer, how *server.Sending) (length int64) {
+	resp := &c.ctx.Response
+	if how.Close || how.Leaving || c.closes {
+		resp.SetConnectionClose()
+	}
+	if how.Linger || how.Leaving && !c.closes { // the client may be sending its next request
+		c.lingerOnClose()
+	}
+	c.settle()
+	resp.SetStatusCode(a.Status)
+	if string(a.Phrase) != fasthttp.StatusMessage(a.Status) {
+		resp.Header.SetStatusMessage(a.Phrase)
+	}
+	lines := scratch.Get().(*[]byte)
+	defer scratch.Put(lines)
+	*lines = setFields(&resp.Header, a.Fields, (*lines)[:0])
+	bare := c.ctx.IsHead()
+	switch {
+	case a.Switched != nil:
+		c.record.Lasts(time.Since(c.ctx.Time()))
+		c.tunnel(a.Switched, ownHead(a, *lines), how.Owner)
+		a.Switched = nil
+	case a.Bodiless:
+		resp.SkipBody = true
+	case a.Held != nil:
+		if !bare {
+			length = int64(a.Held.Len())
+		}
+		c.whole = wholeBody{a.Held, c}
+		size := a.Held.Len()
+		if len(a.Trailers) > 0 && c.announce(a) { // only a body in chunks can have trailers
+			setTrailers(&resp.Header, a.Trailers)
+			size = -1
+		}
+		resp.SetBodyStream(&c.whole, size)
+		a.Held = nil
+	case a.Coming != nil:
+		if server.IsEndless(a.Fields) {
+			c.record.Lasts(time.Since(c.ctx.Time()))
+		}
+		c.stream(a, *lines, how)
+		a.Coming = nil
+	default:
+		if !bare {
+			length = int64(len(a.Body))
+		}
+		if len(a.Trailers) > 0 && c.announce(a) {
+			setTrailers(&resp.Header, a.Trailers)
+			resp.SetBodyStream(bytes.NewReader(bytes.Clone(a.Body)), -1)
+		} else if a.Lasting {
+			resp.SetBodyRaw(a.Body)
+		} else { // the body is small, so fasthttp may keep a copy until the connection ends
+			resp.SetBody(a.Body)
+		}
+	}
+	return length
+}
+
+// setFields adds fields to h and keeps the spelling of their names. The setters of fasthttp are not
+// enough: they change the spelling of some names and drop Date. So setFields adds one field that is
+// as long as all fields together, and then writes the lines of all fields over this field. The
+// lines are assembled in the buffer lines, and setFields returns this buffer.
+func setFields(h *fasthttp.ResponseHeader, fields header.List, lines []byte) []byte {
+	if len(fields) == 0 {
+		return lines
+	}
+	for i := range fields {
+		lines = header.AppendLine(lines, fields[i].Name, fields[i].Value)
+	}
+	name, rest, _ := bytes.Cut(lines, []byte(": "))
+	rest = rest[:len(rest)-len("\r\n")]
+	// No other field can have a name that consists of line feeds.
+	all := append(lines, name...)
+	room := all[len(lines):]
+	for i := range room {
+		room[i] = '\n'
+	}
+	h.SetCanonical(room, rest)
+	for key, value := range h.All() {
+		if bytes.Equal(key, room) {
+			copy(key, name)
+			copy(value, rest)
+			return all[:len(lines)]
+		}
+	}
+	panic(errFields) // h has the line feeds of room, which would end the header too early
+}
+
+var errFields = errors.New("this version of fasthttp does not keep header fields as it is given them: answers would lose theirs")
+
+// checkFields checks that set works with the fasthttp version of this program. set is setFields,
+// except in tests.
+func checkFields(set func(*fasthttp.ResponseHeader, header.List, []byte) []byte) (err error) {
+	defer func() {
+		if recover() != nil {
+			err = errFields
+		}
+	}()
+	var h fasthttp.ResponseHeader
+	fields := header.List{{Name: []byte("x-lower"), Value: []byte("1")}, {Name: dateName, Value: []byte("2")}, {Name: []byte("X-lower"), Value: []byte("3")}}
+	set(&h, fields, nil)
+	if !bytes.Contains(h.Header(), []byte("\r\nx-lower: 1\r\nDate: 2\r\nX-lower: 3\r\n")) {
+		return errFields
+	}
+	return nil
+}
+
+// stream sends a response body that is still arriving from the backend.
+func (c *conn) stream(a *upstream.Answer, lines []byte, how *server.Sending) {
+	resp := &c.ctx.Response
+	s := streams.Get().(*stream)
+	s.body, s.client, s.broken = a.Coming, c, how.Broken
+	// The request counts as in flight until its response has ended.
+	s.call, *how.Call = *how.Call, clientlimit.Call{}
+	boundUnsent(c.Conn)
+	n := a.Coming.Length()
+	if n < 0 && c.Old() {
+		c.streamUntilClose(s, ownHead(a, lines))
+		return
+	}
+	if c.chunked = n < 0; c.chunked && c.announce(a) {
+		s.header = &resp.Header
+	}
+	resp.ImmediateHeaderFlush = true
+	resp.SetBodyStream(s, int(n))
+}
+
+// announce adds the names of the trailers to the response header. announce returns false if the
+// client does not accept trailers or the backend has not announced any.
+func (c *conn) announce(a *upstream.Answer) bool {
+	return c.trailers && len(a.Announced) > 0 && !c.Old() && c.ctx.Response.Header.SetTrailerBytes(a.Announced) == nil
+}
+
+// setTrailers sets the values of the announced trailers. Other trailers are not sent.
+func setTrailers(h *fasthttp.ResponseHeader, fields header.List) {
+	for i := range fields {
+		if f := &fields[i]; isAnnounced(h, f.Name) {
+			h.SetBytesKV(f.Name, f.Value)
+		}
+	}
+}
+
+func isAnnounced(h *fasthttp.ResponseHeader, name []byte) bool {
+	for _, announced := range h.PeekTrailerKeys() {
+		if bytes.EqualFold(announced, name) {
+			return true
+		}
+	}
+	return false
+}
+
+// streamUntilClose sends a body of unknown length to a client of HTTP/1.0. HTTP/1.0 has no chunks:
+// the end of the connection is the end of the body. fasthttp cannot write such responses.
+func (c *conn) streamUntilClose(s *stream, head []byte) {
+	head = append(head[:len(head)-len("\r\n")], "Connection: close\r\n\r\n"...)
+	c.ctx.HijackSetNoResponse(true)
+	c.ctx.Hijack(func(client net.Conn) {
+		defer s.client.contain(nil, s.client.reset)
+		defer s.Close()
+		if _, err := client.Write(head); err != nil {
+			return
+		}
+		if _, err := io.Copy(onlyWriter{client}, s); err != nil {
+			s.client.reset() // after a normal close, the body would look complete
+		}
+	})
+}
+
+// ownHead returns the head of a response that fasthttp does not write: status line and header
+// fields.
+func ownHead(a *upstream.Answer, lines []byte) []byte {
+	head := make([]byte, 0, len(lines)+64)
+	head = append(head, "HTTP/1.1 "...)
+	head = fasthttp.AppendUint(head, a.Status)
+	head = append(head, ' ')
+	phrase := a.Phrase
+	if len(phrase) == 0 {
+		phrase = []byte(fasthttp.StatusMessage(a.Status))
+	}
+	head = append(head, phrase...)
+	head = append(append(head, "\r\n"...), lines...)
+	return append(head, "\r\n"...)
+}
+
+// wholeBody is a complete response body that is being sent to a client.
+type wholeBody struct {
+	*upstream.Held
+	client *conn
+}
+
+// Close releases the memory of the body.
+func (b *wholeBody) Close() (err error) {
+	defer b.client.contain(&err, nil)
+	held := b.Held
+	b.Held = nil
+	return held.Close()
+}
+
+// onlyWriter hides all methods of a connection except Write from io.Copy.
+type onlyWriter struct{ io.Writer }
+
+// stream is a response body that goes to the client while it arrives from the backend.
+type stream struct {
+	body   *upstream.Body
+	client *conn
+	broken func(*upstream.Error)
+	call   clientlimit.Call
+	// header receives the trailers; nil: no trailers are sent.
+	header *fasthttp.ResponseHeader
+}
+
+var streams = sync.Pool{New: func() any { return new(stream) }}
+
+// Read implements io.Reader for fasthttp. After an error, fasthttp closes the connection of the
+// client in the middle of the body.
+func (s *stream) Read(p []byte) (n int, err error) {
+	defer s.client.contain(&err, nil)
+	n, err = s.body.Read(p)
+	s.client.record.Out += int64(n)
+	if err == io.EOF && s.header != nil {
+		setTrailers(s.header, s.body.Trailers(nil))
+	}
+	if err != nil && err != io.EOF {
+		s.client.record.CutBy(telemetry.ByServer)
+		if failed, ok := err.(*upstream.Error); ok && s.broken != nil {
+			s.broken(failed)
+		}
+	}
+	return n, err
+}
+
+// Close releases the connection to the backend. Close must be called exactly once.
+func (s *stream) Close() (err error) {
+	defer s.client.contain(&err, nil)
+	call := s.call
+	defer call.End()
+	err = s.body.Close()
+	*s = stream{}
+	streams.Put(s)
+	return err
+}
+
+// pieces holds the buffers through which streams are copied.
+var pieces = sync.Pool{New: func() any { return new([upstream.Piece]byte) }}
+
+// ReadFrom writes each piece of r as soon as the piece arrives. fasthttp would collect the pieces
+// of a body of known length until its own buffer is full.
+func (c *conn) ReadFrom(r io.Reader) (sent int64, err error) {
+	defer c.contain(&err, nil)
+	buf := pieces.Get().(*[upstream.Piece]byte)
+	defer pieces.Put(buf)
+	for {
+		n, err := r.Read(buf[:])
+		if n > 0 {
+			m, writeErr := c.Write(buf[:n])
+			sent += int64(m)
+			if writeErr != nil {
+				return sent, writeErr
+			}
+		}
+		if err == io.EOF {
+			return sent, nil
+		}
+		if err != nil {
+			return sent, err
+		}
+	}
+}
+
+// reset closes the connection with a TCP reset, so that the client does not mistake the close for
+// the end of the body.
+func (c *conn) reset() {
+	conn := bottom(c.Conn) // below TLS, so that TLS sends no closing alert
+	if tcp, ok := conn.(interface{ SetLinger(int) error }); ok {
+		_ = tcp.SetLinger(0)
+	}
+	_ = conn.Close()
+}

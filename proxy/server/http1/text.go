@@ -1,0 +1,205 @@
+package http1
+
+import (
+	"bytes"
+
+	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/proxy/header"
+	"github.com/tollgate/tollgate/proxy/httpreq"
+	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
+)
+
+var (
+	badRequestLine = apierror.Malformed("the request line is not METHOD target HTTP/1.1")
+	badVersion     = apierror.Malformed("HTTP version not 1.1 or 1.0")
+	bareLF         = apierror.Malformed(string(httpsyntax.BareLF))
+	folded         = apierror.Malformed(string(httpsyntax.Folded))
+	badName        = apierror.Malformed("header name is not a token, or has an underscore")
+	badFraming     = apierror.Malformed(string(httpsyntax.BadFraming))
+	badConnection  = apierror.Malformed("Connection names a header that must reach the endpoint server")
+)
+
+// manner is what a request says about its connection.
+type manner struct {
+	// closes is true when the client wants the connection to be closed.
+	closes bool
+	// expectant is true when the client waits for "100 Continue" before it sends the body.
+	expectant bool
+	// trailers is true when the client accepts trailers.
+	trailers bool
+}
+
+// ReadHead parses the head of a request, from the request line to the empty line. ReadHead reads at
+// most maxFields+1 fields. After an error, h contains the parts that can be read.
+func ReadHead(text []byte, h *httpreq.Head, maxFields int) error {
+	_, err := readHead(text, h, maxFields)
+	if err != nil {
+		salvage(text, h, maxFields)
+	}
+	return err
+}
+
+// readHead parses the head of a request, from the request line to the empty line. readHead parses
+// the original bytes, because fasthttp joins folded lines, accepts a bare LF as the end of a line,
+// and allows spaces in names. The backend could then read the same bytes as another field, or as
+// another request.
+func readHead(text []byte, h *httpreq.Head, maxFields int) (m manner, err error) {
+	line, block, _ := bytes.Cut(text, crlf)
+	var version []byte
+	var ok bool
+	if h.Method, line, ok = bytes.Cut(line, space); !ok {
+		return m, badRequestLine
+	}
+	if h.Target, version, ok = bytes.Cut(line, space); !ok {
+		return m, badRequestLine
+	}
+	if h.Old = string(version) == "HTTP/1.0"; !h.Old && string(version) != "HTTP/1.1" {
+		return m, badVersion
+	}
+	var seen header.Rules
+	if h.Fields, seen, err = httpsyntax.Fields(h.Fields, block, maxFields); err != nil {
+		return m, refusal(err)
+	}
+	if seen&(header.ContentLength|header.TransferEncoding) != 0 {
+		if h.Length, err = httpsyntax.BodyLength(h.Fields); err != nil || h.Length == httpreq.Chunked && h.Old { // RFC 9112 6.1
+			return m, badFraming
+		}
+	}
+	if seen&header.Trailer != 0 && h.Length != 0 {
+		h.Announced = appendTokens(h.Announced, h.Fields, header.Trailer)
+	}
+	if h.Old { // RFC 9110 10.1.1, RFC 9112 9.3
+		m.closes = !lists(h.Fields, header.Connection, "keep-alive")
+	} else if seen&header.Expect != 0 {
+		m.expectant = lists(h.Fields, header.Expect, "100-continue")
+	}
+	m.trailers = seen&header.TE != 0 && lists(h.Fields, header.TE, "trailers")
+	if seen&header.Connection != 0 {
+		err = m.readConnection(h, seen)
+	}
+	return m, err
+}
+
+var crlf, space = []byte("\r\n"), []byte(" ")
+
+// refusal returns the error response for a header that package syntax cannot read.
+func refusal(err error) error {
+	switch err {
+	case httpsyntax.BareLF:
+		return bareLF
+	case httpsyntax.Folded:
+		return folded
+	}
+	return badName
+}
+
+// readConnection marks the fields that Connection lists as hop-by-hop. readConnection also collects
+// the protocols to which the client wants to switch (RFC 9110 7.8).
+func (m *manner) readConnection(h *httpreq.Head, seen header.Rules) error {
+	upgrades := false
+	for i := range h.Fields {
+		if h.Fields[i].Rules&header.Connection == 0 {
+			continue
+		}
+		token, rest, done := header.NextToken(h.Fields[i].Value)
+		for ; !done; token, rest, done = header.NextToken(rest) {
+			switch {
+			case len(token) == 0 || is(token, "keep-alive"):
+			case is(token, "close"):
+				m.closes = true
+			case header.Lookup(token)&header.Protected != 0:
+				return badConnection
+			default:
+				upgrades = upgrades || is(token, "upgrade")
+				h.Fields.Mark(token, header.Hop)
+				h.Announced.Mark(token, header.Hop)
+			}
+		}
+	}
+	if upgrades && seen&header.Upgrade != 0 && !h.Old && string(h.Method) == "GET" && h.Length == 0 {
+		h.Upgrade = appendProtocols(h.Upgrade, h.Fields)
+	}
+	return nil
+}
+
+// appendProtocols appends the protocols to which the connection may switch. h2c and TLS are not
+// allowed: they could carry requests that the gateway does not check.
+func appendProtocols(list []byte, fields header.List) []byte {
+	for i := range fields {
+		if fields[i].Rules&header.Upgrade == 0 {
+			continue
+		}
+		token, rest, done := header.NextToken(fields[i].Value)
+		for ; !done; token, rest, done = header.NextToken(rest) {
+			name, version, _ := bytes.Cut(token, []byte{'/'})
+			if !header.IsToken(name) || len(version) > 0 && !header.IsToken(version) || isHTTP(name) {
+				continue
+			}
+			if len(list) > 0 {
+				list = append(list, ", "...)
+			}
+			list = append(list, token...)
+		}
+	}
+	return list
+}
+
+// isHTTP reports whether a protocol can carry HTTP requests.
+func isHTTP(name []byte) bool {
+	for _, p := range [...]string{"h2c", "h2", "h3", "http", "tls"} {
+		if is(name, p) {
+			return true
+		}
+	}
+	return false
+}
+
+// appendTokens appends the field names that are listed in the fields with the given rule.
+func appendTokens(names, fields header.List, rule header.Rules) header.List {
+	for i := range fields {
+		if fields[i].Rules&rule == 0 {
+			continue
+		}
+		token, rest, done := header.NextToken(fields[i].Value)
+		for ; !done; token, rest, done = header.NextToken(rest) {
+			names = append(names, header.Field{Name: token, Rules: header.Lookup(token)})
+		}
+	}
+	return names
+}
+
+// lists reports whether a field with the given rule contains the token what.
+func lists(fields header.List, rule header.Rules, what string) bool {
+	for i := range fields {
+		if fields[i].Rules&rule == 0 {
+			continue
+		}
+		token, rest, done := header.NextToken(fields[i].Value)
+		for ; !done; token, rest, done = header.NextToken(rest) {
+			if is(token, what) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func is(value []byte, what string) bool {
+	return len(value) == len(what) && bytes.EqualFold(value, []byte(what))
+}
+
+// salvage reads the usable parts of a head that is incomplete or malformed.
+func salvage(text []byte, h *httpreq.Head, maxFields int) {
+	h.Reset()
+	line, rest, _ := bytes.Cut(text, crlf)
+	h.Method, line, _ = bytes.Cut(line, space)
+	h.Target, _, _ = bytes.Cut(line, space)
+	for len(rest) > 0 && len(h.Fields) < maxFields {
+		if line, rest, _ = bytes.Cut(rest, crlf); len(line) == 0 {
+			return
+		}
+		if f, err := httpsyntax.Split(line); err == nil {
+			h.Fields = append(h.Fields, f)
+		}
+	}
+}

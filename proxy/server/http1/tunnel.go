@@ -1,0 +1,230 @@
+package http1
+
+import (
+	"context"
+	"io"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tollgate/tollgate/proxy/server"
+	"github.com/tollgate/tollgate/proxy/upstream"
+)
+
+// tunnel is a client connection that has switched to another protocol, such as WebSocket. The
+// gateway passes the bytes in both directions and does not check them.
+type tunnel struct {
+	client *conn
+	server *upstream.Tunnel
+	owner  server.Owner
+	head   []byte // of the response
+	early  []byte // bytes that the client sent after its request
+	idle   time.Duration
+	// active is when the last byte passed, in Unix nanoseconds.
+	active atomic.Int64
+}
+
+// tunnels holds the open tunnels. Its methods may be called concurrently.
+type tunnels struct {
+	mu     sync.Mutex
+	open   map[*tunnel]struct{}
+	closed bool
+	wg     sync.WaitGroup
+}
+
+// add registers a tunnel. add returns false if wait has already closed all tunnels.
+func (s *tunnels) add(t *tunnel) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		return false
+	}
+	if s.open == nil {
+		s.open = make(map[*tunnel]struct{})
+	}
+	s.open[t] = struct{}{}
+	s.wg.Add(1)
+	return true
+}
+
+func (s *tunnels) remove(t *tunnel) {
+	s.mu.Lock()
+	delete(s.open, t)
+	s.mu.Unlock()
+	s.wg.Done()
+}
+
+// cut closes the tunnels of the domain key, or all tunnels.
+func (s *tunnels) cut(key string, all bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for t := range s.open {
+		if all || t.owner.Name() == key {
+			t.cut()
+		}
+	}
+}
+
+// wait waits until all tunnels have ended. When ctx ends, wait closes the remaining tunnels.
+func (s *tunnels) wait(ctx context.Context) error {
+	ended := make(chan struct{})
+	go func() {
+		s.wg.Wait()
+		close(ended)
+	}()
+	select {
+	case <-ended:
+		return nil
+	case <-ctx.Done():
+	}
+	s.mu.Lock()
+	s.closed = true
+	s.mu.Unlock()
+	s.cut("", true)
+	<-ended
+	return ctx.Err()
+}
+
+// tunnel switches the connection to the protocol that the client and the backend have agreed on.
+// The switch happens after the handler has returned. head is the head of the response.
+func (c *conn) tunnel(server *upstream.Tunnel, head []byte, owner server.Owner) {
+	t := &tunnel{client: c, server: server, owner: owner, head: head, idle: c.listener.server.cfg.IdleTimeout}
+	t.early = append(t.early, (*bodySource)(c).Buffered()...)
+	owner.Hold()
+	c.ctx.HijackSetNoResponse(true)
+	tunnels := &c.listener.server.tunnels
+	// The tunnel must be registered before the handler returns. Shutdown first waits for the
+	// handlers and then for the tunnels, so Shutdown finds this tunnel. If the domain is removed
+	// from now on, Cut finds this tunnel, too.
+	added := tunnels.add(t)
+	c.ctx.Hijack(func(net.Conn) {
+		defer t.client.contain(nil, nil)
+		t.client.dropBuffer()
+		defer owner.Release()
+		defer t.cut()
+		if !added {
+			return
+		}
+		defer tunnels.remove(t)
+		owner.Opened(1)
+		defer owner.Opened(-1)
+		if owner.Deployed() {
+			t.run()
+		}
+	})
+}
+
+// run passes bytes until both sides have ended, one side has failed, or no byte has passed for the
+// idle time.
+func (t *tunnel) run() {
+	t.active.Store(time.Now().UnixNano())
+	if _, err := t.client.Write(t.head); err != nil {
+		return
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer t.client.contain(nil, t.cut)
+	wg.Go(func() {
+		defer t.client.contain(nil, t.cut)
+		t.pass(t.client.Conn, t.server)
+	})
+	if len(t.early) > 0 && t.write(t.server, t.early) != nil {
+		t.cut()
+		return
+	}
+	t.pass(t.server, t.client.Conn)
+}
+
+// side is one of the two connections of a tunnel.
+type side interface {
+	io.ReadWriter
+	SetReadDeadline(time.Time) error
+	SetWriteDeadline(time.Time) error
+}
+
+// tunnelPiece is the size of the first buffer of each direction, in bytes. The buffer is small
+// because most tunnels are silent most of the time. While the pieces are large, passLarge uses a
+// larger buffer.
+const tunnelPiece = 2 << 10
+
+// pass copies the bytes of one direction until the sender ends. pass then closes the sending side
+// of to, so that the receiver sees the end, too.
+func (t *tunnel) pass(to, from side) {
+	small := make([]byte, tunnelPiece)
+	for {
+		n, err := t.read(from, small)
+		if n > 0 && t.write(to, small[:n]) != nil {
+			t.cut()
+			return
+		}
+		if n == len(small) && err == nil {
+			err = t.passLarge(to, from)
+		}
+		if err == nil {
+			continue
+		}
+		half, ok := to.(interface{ CloseWrite() error })
+		if err != io.EOF || !ok || half.CloseWrite() != nil {
+			t.cut()
+		}
+		return
+	}
+}
+
+// passLarge copies with a large buffer, as long as each piece has at least tunnelPiece bytes.
+func (t *tunnel) passLarge(to, from side) error {
+	buf := pieces.Get().(*[upstream.Piece]byte)
+	defer pieces.Put(buf)
+	for {
+		n, err := t.read(from, buf[:])
+		if n > 0 {
+			if err := t.write(to, buf[:n]); err != nil {
+				return err
+			}
+		}
+		if err != nil || n < tunnelPiece {
+			return err
+		}
+	}
+}
+
+func (t *tunnel) read(from side, p []byte) (int, error) {
+	for {
+		last := time.Unix(0, t.active.Load())
+		if err := from.SetReadDeadline(last.Add(t.idle)); err != nil {
+			return 0, err
+		}
+		n, err := from.Read(p)
+		if n > 0 {
+			t.active.Store(time.Now().UnixNano())
+			return n, nil
+		}
+		// Bytes in the other direction also restart the idle time.
+		if isLate(err) && t.active.Load() > last.UnixNano() {
+			continue
+		}
+		return 0, err
+	}
+}
+
+func (t *tunnel) write(to side, p []byte) error {
+	if err := to.SetWriteDeadline(time.Now().Add(t.idle)); err != nil {
+		return err
+	}
+	n, err := to.Write(p)
+	// No lock is needed: only one goroutine writes in each direction.
+	if r := &t.client.record; to == side(t.server) {
+		r.In += int64(n)
+	} else {
+		r.Out += int64(n)
+	}
+	t.active.Store(time.Now().UnixNano())
+	return err
+}
+
+// cut closes both connections of the tunnel immediately.
+func (t *tunnel) cut() {
+	_ = t.server.Close()
+	_ = t.client.Conn.Close()
+}

@@ -1,0 +1,219 @@
+package http2
+
+import (
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/proxy/header"
+	"github.com/tollgate/tollgate/proxy/httpreq"
+	"github.com/tollgate/tollgate/proxy/internal/body"
+	"github.com/tollgate/tollgate/proxy/server"
+	"github.com/tollgate/tollgate/proxy/server/clientlimit"
+	"github.com/tollgate/tollgate/proxy/telemetry"
+	"github.com/tollgate/tollgate/proxy/upstream"
+)
+
+// stream is one request with its response. stream implements server.Front. Streams are reused.
+type stream struct {
+	server *Server
+	w      http.ResponseWriter
+	r      *http.Request
+	peer   *server.Peer
+	began  time.Time
+	// text holds the bytes of the request head. After them, text holds the field values of the
+	// response.
+	text []byte
+
+	source source
+	body   body.Reader
+	upload *body.Upload
+
+	record telemetry.Request
+	answer answer
+
+	// reading and writing limit the waits for the client. There are two, because the body may be
+	// read while the response is written.
+	reading, writing *wait
+}
+
+var streams = sync.Pool{New: func() any {
+	s := new(stream)
+	s.reading, s.writing = newWait(s.Halt), newWait(func() { _ = http.NewResponseController(s.w).SetWriteDeadline(past) })
+	return s
+}}
+
+// past is a deadline that ends a wait immediately.
+var past = time.Unix(1, 0)
+
+func (s *stream) begin(srv *Server, w http.ResponseWriter, r *http.Request) {
+	s.server, s.w, s.r, s.began = srv, w, r, time.Now()
+	s.peer = r.Context().Value(peerKey{}).(*server.Peer)
+	s.source.begin(s)
+	s.record.Begin()
+}
+
+// end records the end of the response. This response was sent or never will be.
+func (s *stream) end() {
+	s.answer.drop()
+	streaming := s.upload != nil
+	s.upload.End()
+	if streaming {
+		s.record.End(s.body.Received)
+	} else {
+		s.record.End(nil)
+	}
+	*s = stream{text: s.text[:0], source: source{buf: s.source.buf}, answer: answer{small: s.answer.small[:0]}, reading: s.reading, writing: s.writing}
+	streams.Put(s)
+}
+
+// Peer implements server.Front.
+func (s *stream) Peer() *server.Peer { return s.peer }
+
+// Began implements server.Front.
+func (s *stream) Began() time.Time { return s.began }
+
+// Old implements server.Front.
+func (s *stream) Old() bool { return false }
+
+// ReadHead implements server.Front.
+func (s *stream) ReadHead(h *httpreq.Head) error {
+	r := s.r
+	h.Method, h.Target, h.Authority = s.copied(r.Method), s.copied(r.RequestURI), s.copied(r.Host)
+	h.Length = r.ContentLength
+	cfg := &s.server.cfg
+	for name, values := range r.Header {
+		for _, value := range values {
+			h.Fields = append(h.Fields, s.field(name, value))
+		}
+		if len(h.Fields) > cfg.MaxHeaderFields {
+			break // the gate refuses so many fields
+		}
+	}
+	if len(s.text)+len(h.Fields)*len(": \r\n") > cfg.MaxHeader {
+		return apierror.HeaderTooLarge
+	}
+	for name := range r.Trailer {
+		h.Announced = append(h.Announced, s.field(name, ""))
+	}
+	length := h.Length
+	if length == httpreq.Chunked {
+		length = body.Open
+	}
+	s.body.Start(&s.source, length, body.Limits{Body: cfg.MaxBody, Trailers: cfg.MaxHeader})
+	return nil
+}
+
+func (s *stream) field(name, value string) header.Field {
+	f := header.Field{Name: s.copied(name), Value: s.copied(value)}
+	f.Rules = header.Lookup(f.Name)
+	return f
+}
+
+// copied returns the bytes of text. The bytes are valid until the end of the request.
+func (s *stream) copied(text string) []byte {
+	begin := len(s.text)
+	s.text = append(s.text, text...)
+	return s.text[begin:len(s.text):len(s.text)]
+}
+
+// LimitBody implements server.Front.
+func (s *stream) LimitBody(most int64) { s.body.Limit(most) }
+
+// ReadBody implements server.Front. A body of known length is held in memory if the body is short
+// enough. Any other body streams from its first byte, unless room.Wait is set.
+func (s *stream) ReadBody(into *upstream.Request, account body.Account, room *server.Room) error {
+	cfg, length := &s.server.cfg, s.body.Rest()
+	if length == 0 {
+		return nil
+	}
+	short := length > 0 && length <= int64(cfg.BodyBuffer)
+	if short || room.Wait {
+		err := room.Held.Collect(cfg.Bodies, account, &s.body, cfg.BodyBuffer)
+		if short && err == nil || s.body.Done() {
+			into.Body, into.Trailers = room.Held.Pieces, s.Trailers()
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+	} else if err := room.Held.Prepare(cfg.Bodies, account); err != nil {
+		return err
+	}
+	s.source.patient = into.Patience == upstream.Forever
+	s.upload = body.NewUpload(s, &s.body, room.Held)
+	into.Coming, into.Length = s.upload, length
+	room.Held, room.Begun = body.Held{}, room.Held.Pieces
+	return nil
+}
+
+// Contain implements body.Owner.
+func (s *stream) Contain(err *error) {
+	if v := recover(); v != nil {
+		s.server.cfg.Panicked(v)
+		*err = errAborted
+	}
+}
+
+// Halt implements body.Owner.
+func (s *stream) Halt() { _ = http.NewResponseController(s.w).SetReadDeadline(past) }
+
+// Trailers implements body.Owner.
+func (s *stream) Trailers() (lines []byte) {
+	for name, values := range s.r.Trailer {
+		for _, value := range values {
+			lines = header.AppendLine(lines, []byte(name), []byte(value))
+		}
+	}
+	return lines
+}
+
+// Look implements upstream.Client.
+func (s *stream) Look() (left bool, again time.Duration) { return s.r.Context().Err() != nil, 0 }
+
+// EarlyHints implements upstream.Interim.
+func (s *stream) EarlyHints(fields header.List) {
+	h := s.w.Header()
+	for i := range fields {
+		h.Add(string(fields[i].Name), string(fields[i].Value))
+	}
+	s.w.WriteHeader(http.StatusEarlyHints)
+	clear(h)
+}
+
+// Record implements server.Front.
+func (s *stream) Record(a *telemetry.Answered) {
+	if s.upload == nil {
+		a.BytesIn = s.body.Received()
+	}
+	s.record.Answer(a)
+}
+
+// answer is the response that write sends after the request was handled.
+type answer struct {
+	status int
+	// The body is in one of these fields: small, lasting, held or coming.
+	small   []byte
+	lasting []byte
+	held    *upstream.Held
+	coming  *upstream.Body
+
+	trailers [][2]string
+
+	call   clientlimit.Call // counts the request while coming is sent
+	broken func(*upstream.Error)
+	ending func(*upstream.Error) header.List
+}
+
+// drop releases the body, whether the body was sent or not.
+func (a *answer) drop() {
+	if a.held != nil {
+		_ = a.held.Close()
+	}
+	if a.coming != nil {
+		_ = a.coming.Close()
+	}
+	a.call.End()
+	a.held, a.coming = nil, nil
+}

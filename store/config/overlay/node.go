@@ -1,0 +1,300 @@
+package overlay
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/tollgate/tollgate/store/catalog"
+)
+
+// node is a value of a document, with the place that it came from. What nobody has looked into stays
+// text: a large document costs little more than its bytes.
+type node struct {
+	key  string // of a member; empty for an item and for the root
+	name string // the key as it is spelled, with quotes
+	from *source
+	at   int // where the key, or the item, begins in the JSON of from
+
+	json    string // of the value as it was read; its first byte tells the kind
+	valueAt int
+
+	parent *node
+	list   []*node        // members or items, once opened; removed ones stay until parts is called
+	index  map[string]int // positions in list by canonical key; only for large objects
+	// decoded caches the result of value.
+	decoded any
+	grown   int   // bytes by which the value is now longer than json
+	dead    int32 // removed nodes in list
+	opened  bool
+	changed bool // json is out of date
+}
+
+// root is the value that a whole file is.
+func root(from *source) *node { return &node{from: from, json: from.JSON} }
+
+func (n *node) isObject() bool { return n.json[0] == '{' }
+func (n *node) isArray() bool  { return n.json[0] == '[' }
+func (n *node) isNull() bool   { return n.json == "null" }
+
+// text is the value of a string, or else the value as JSON.
+func (n *node) text() string {
+	if n.json[0] != '"' {
+		return n.json
+	}
+	if !strings.Contains(n.json, `\`) {
+		return n.json[1 : len(n.json)-1]
+	}
+	var s string
+	_ = json.Unmarshal([]byte(n.json), &s) // it was checked when the file was read
+	return s
+}
+
+// size is the length of the value as JSON.
+func (n *node) size() int { return len(n.json) + n.grown }
+
+// depth is the number of objects and arrays around the value.
+func (n *node) depth() (levels int) {
+	for ; n.parent != nil; n = n.parent {
+		levels++
+	}
+	return levels
+}
+
+// height is the number of levels of objects and arrays in the value.
+func (n *node) height() (levels int) {
+	var b strings.Builder
+	n.write(&b)
+	for text, i, depth := b.String(), 0, 0; i < len(text); i = nextToken(text, i) {
+		switch text[i] {
+		case '{', '[':
+			depth++
+			levels = max(levels, depth)
+		case '}', ']':
+			depth--
+		}
+	}
+	return levels
+}
+
+func (n *node) open() {
+	if n.opened || !n.isObject() && !n.isArray() {
+		return
+	}
+	n.opened = true
+	for p := range catalog.Parts(n.json, n.valueAt) {
+		n.list = append(n.list, &node{key: p.Key, name: p.Name, from: n.from, at: p.At, json: p.JSON, valueAt: p.ValueAt, parent: n})
+	}
+	n.from.opened += len(n.list)
+}
+
+// parts are the members of an object, or the items of an array.
+func (n *node) parts() []*node {
+	n.open()
+	if n.dead > 0 {
+		n.list = slices.DeleteFunc(n.list, func(part *node) bool { return part.parent == nil })
+		n.dead, n.index = 0, nil
+	}
+	return n.list
+}
+
+// items returns the items of an array, and nil for any other value.
+func (n *node) items() []*node {
+	if !n.isArray() {
+		return nil
+	}
+	return n.parts()
+}
+
+// minIndexed is the number of members at or above which an object gets an index.
+const minIndexed = 16
+
+// position returns the index in list of the member with a key, or -1. The extension of the gateway has two names.
+func (n *node) position(key string) int {
+	if !n.isObject() {
+		return -1
+	}
+	n.open()
+	if key = canonical(key); len(n.list) < minIndexed {
+		return slices.IndexFunc(n.list, func(m *node) bool { return m.parent != nil && canonical(m.key) == key })
+	}
+	if n.index == nil {
+		n.index = make(map[string]int, len(n.list))
+		for i, m := range slices.Backward(n.list) {
+			if m.parent != nil {
+				n.index[canonical(m.key)] = i
+			}
+		}
+	}
+	if i, ok := n.index[key]; ok && n.list[i].parent != nil {
+		return i
+	}
+	return -1
+}
+
+// member is the one with a key; nil if there is none.
+func (n *node) member(key string) *node {
+	if i := n.position(key); i >= 0 {
+		return n.list[i]
+	}
+	return nil
+}
+
+// exactMember is like member, but treats the two names of the extension as different keys.
+func (n *node) exactMember(key string) *node {
+	m := n.member(key)
+	if m == nil || m.key == key {
+		return m
+	}
+	if i := slices.IndexFunc(n.parts(), func(m *node) bool { return m.key == key }); i >= 0 {
+		return n.list[i]
+	}
+	return nil
+}
+
+func canonical(key string) string {
+	if catalog.IsExtension(key) {
+		return catalog.Extension
+	}
+	return key
+}
+
+// resize records that the value has changed, and by how many bytes it has grown.
+func (n *node) resize(bytes int) {
+	for ; n != nil; n = n.parent {
+		n.grown, n.changed, n.decoded = n.grown+bytes, true, nil
+	}
+}
+
+// footprint is what a part adds to the size of n, which must not count it among its parts at the moment.
+func (n *node) footprint(part *node) int {
+	bytes := part.size()
+	if n.isObject() {
+		bytes += len(part.name) + len(":")
+	}
+	if len(n.list) > int(n.dead) {
+		bytes += len(",")
+	}
+	return bytes
+}
+
+// add appends an item, or a member with a new key.
+func (n *node) add(part *node) {
+	n.open()
+	n.resize(n.footprint(part))
+	if n.index != nil {
+		n.index[canonical(part.key)] = len(n.list)
+	}
+	part.parent, n.list = n, append(n.list, part)
+}
+
+// put adds a member to an object, or puts it in the place of the one with its key.
+func (n *node) put(m *node) {
+	if i := n.position(m.key); i >= 0 {
+		old := n.list[i]
+		m.key, m.name, m.parent, old.parent = old.key, old.name, n, nil
+		n.list[i] = m
+		n.resize(m.size() - old.size())
+	} else if n.isObject() {
+		n.add(m)
+	}
+}
+
+// remove takes a member or an item out; it may be nil.
+func (n *node) remove(m *node) {
+	if m != nil && m.parent == n {
+		m.parent = nil
+		n.dead++
+		n.resize(-n.footprint(m))
+	}
+}
+
+// assign replaces a value that is neither an object nor an array by another one.
+func (n *node) assign(scalar *node) {
+	n.parent.resize(scalar.size() - n.size())
+	n.from, n.at, n.json, n.valueAt, n.decoded = scalar.from, scalar.at, scalar.json, scalar.valueAt, nil
+}
+
+// copy returns an independent value with the same key. Unchanged values are copied as text, in a single node.
+func (n *node) copy() *node {
+	c := &node{key: n.key, name: n.name, from: n.from, at: n.at, json: n.json, valueAt: n.valueAt}
+	if n.changed {
+		c.opened, c.changed, c.grown, c.list = true, true, n.grown, make([]*node, len(n.parts()))
+		for i, part := range n.list {
+			c.list[i] = part.copy()
+			c.list[i].parent = c
+		}
+	}
+	return c
+}
+
+// copyCost is the number of nodes that copy creates.
+func (n *node) copyCost() int {
+	count := 1
+	if n.changed {
+		for _, part := range n.parts() {
+			count += part.copyCost()
+		}
+	}
+	return count
+}
+
+// write appends the value as JSON.
+func (n *node) write(b *strings.Builder) {
+	if !n.changed {
+		b.WriteString(n.json)
+		return
+	}
+	b.WriteByte(n.json[0])
+	for i, part := range n.parts() {
+		if i > 0 {
+			b.WriteByte(',')
+		}
+		if n.isObject() {
+			b.WriteString(part.name)
+			b.WriteByte(':')
+		}
+		part.write(b)
+	}
+	b.WriteByte(n.json[len(n.json)-1])
+}
+
+// value is what encoding/json makes of a value, for the JSONPath library. The result is read-only.
+func (n *node) value() any {
+	switch {
+	case n.decoded != nil || n.isNull():
+	case n.isObject():
+		members := make(map[string]any, len(n.parts()))
+		for _, m := range n.list {
+			members[m.key] = m.value()
+		}
+		n.decoded = members
+	case n.isArray():
+		items := make([]any, len(n.parts()))
+		for i, item := range n.list {
+			items[i] = item.value()
+		}
+		n.decoded = items
+	case n.json[0] == '"':
+		n.decoded = n.text()
+	case n.json == "true" || n.json == "false":
+		n.decoded = n.json == "true"
+	default:
+		n.decoded = json.Number(n.json)
+	}
+	return n.decoded
+}
+
+// pointer is what a reference such as "#/components/pathItems/a" leads to; nil if it is not there.
+func (n *node) pointer(ref string) *node {
+	pointer, ok := strings.CutPrefix(ref, "#/")
+	if !ok || strings.Count(pointer, "/") > catalog.MaxDepth {
+		return nil
+	}
+	for name := range strings.SplitSeq(pointer, "/") {
+		if n = n.member(strings.NewReplacer("~1", "/", "~0", "~").Replace(name)); n == nil {
+			return nil
+		}
+	}
+	return n
+}
