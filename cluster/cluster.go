@@ -86,8 +86,8 @@ type Cluster struct {
 	desk    *concurrency.Runner
 	metrics *metrics
 	regions *regions.Service // nil if this node shares no quotas
-	// answer answers a message of another region on the leader; nil if this node shares no quotas.
-	answer func(ctx context.Context, from string, message []byte) ([]byte, error)
+	// respond answers a message of another region on the leader; nil if this node shares no quotas.
+	respond func(ctx context.Context, from string, message []byte) ([]byte, error)
 
 	leaderMoved *signal
 	hint        hint

@@ -2,9 +2,9 @@ package cluster
 
 import "context"
 
-// AnswerWith sets what answers messages of other regions while c leads.
-func (c *Cluster) AnswerWith(answer func(ctx context.Context, from string, message []byte) ([]byte, error)) {
-	c.answer = answer
+// ResponseWith sets what answers messages of other regions while c leads.
+func (c *Cluster) ResponseWith(response func(ctx context.Context, from string, message []byte) ([]byte, error)) {
+	c.respond = response
 }
 
 // CopyUsage copies missing usage records now instead of at the next interval.

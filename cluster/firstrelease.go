@@ -31,12 +31,12 @@ func (t *Transport) isFirstRelease(ctx context.Context, addr string) bool {
 			return false
 		}
 	}
-	var answer [1]byte
+	var response [1]byte
 	if _, err := io.WriteString(c, firstGreeting); err != nil {
 		return false
 	}
-	_, err = io.ReadFull(c, answer[:])
-	return err == nil && answer[0] <= answerUninvited
+	_, err = io.ReadFull(c, response[:])
+	return err == nil && response[0] <= responseUninvited
 }
 
 // ofFirstRelease tells whether a certificate is one that release 2b1396f makes of its

@@ -40,16 +40,16 @@ const (
 )
 
 // answer is what is said to a greeting.
-type greetingAnswer struct {
+type greetingResponse struct {
 	verdict     byte
 	cluster, id string
 }
 
 const (
-	answerWelcome byte = iota
-	answerForeign
-	answerUninvited
-	answerOther
+	responseWelcome byte = iota
+	responseForeign
+	responseUninvited
+	responseOther
 )
 
 var (
@@ -67,15 +67,15 @@ type otherError struct{ id string }
 func (e *otherError) Error() string { return "another node answers there, " + e.id }
 
 // err is why a greeting was refused, nil if it was not.
-func (a greetingAnswer) err() error {
+func (a greetingResponse) err() error {
 	switch a.verdict {
-	case answerWelcome:
+	case responseWelcome:
 		return nil
-	case answerForeign:
+	case responseForeign:
 		return fmt.Errorf("%w: it is %s of %s", errForeign, a.id, a.cluster)
-	case answerUninvited:
+	case responseUninvited:
 		return errUninvited
-	case answerOther:
+	case responseOther:
 		return &otherError{a.id}
 	}
 	return errStranger
@@ -100,12 +100,12 @@ func readGreeting(c net.Conn) (g greeting, err error) {
 	return g, readStrings(c, &g.cluster, &g.from, &g.to)
 }
 
-func (a greetingAnswer) writeTo(c net.Conn) error {
+func (a greetingResponse) writeTo(c net.Conn) error {
 	_, err := c.Write(appendStrings([]byte{a.verdict}, a.cluster, a.id))
 	return err
 }
 
-func readAnswer(c net.Conn) (a greetingAnswer, err error) {
+func readResponse(c net.Conn) (a greetingResponse, err error) {
 	var verdict [1]byte
 	if _, err := io.ReadFull(c, verdict[:]); err != nil {
 		return a, err

@@ -14,8 +14,8 @@ import (
 // PlacesInUse asks all members at once how they use the places of a domain or product. Missing are the
 // IDs, in order, of those that have not answered within 2 s. It needs no quorum.
 func (c *Cluster) PlacesInUse(ctx context.Context, key string) (uses []slots.Use, missing []string) {
-	answers, missing := askEach(ctx, c, func(ctx context.Context, s store.Server) ([]slots.Use, error) { return c.placesOf(ctx, s, key) })
-	for _, of := range answers {
+	responses, missing := askEach(ctx, c, func(ctx context.Context, s store.Server) ([]slots.Use, error) { return c.placesOf(ctx, s, key) })
+	for _, of := range responses {
 		uses = merged(uses, of)
 	}
 	return uses, missing
@@ -69,12 +69,12 @@ func (c *Cluster) placesOf(ctx context.Context, s store.Server, key string) (use
 
 // Places answers a member that asks for this node's part.
 func (s *service) Places(_ context.Context, r *clusterpb.PlacesRequest) (*clusterpb.PlacesResponse, error) {
-	answer := &clusterpb.PlacesResponse{}
+	response := &clusterpb.PlacesResponse{}
 	for _, u := range s.c.Places(r.GetKey()) {
-		answer.Uses = append(answer.Uses, &clusterpb.PlaceUse{
+		response.Uses = append(response.Uses, &clusterpb.PlaceUse{
 			Endpoint: u.Condition.Endpoint, By: string(u.Condition.By), Shadow: u.Condition.Shadow,
 			Caller: strings.ToValidUTF8(u.Caller, "\uFFFD"), Max: u.Max, Running: uint32(u.Running), Waiting: uint32(u.Waiting), Waited: u.Waited.Milliseconds(),
 		})
 	}
-	return answer, nil
+	return response, nil
 }

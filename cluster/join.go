@@ -147,7 +147,7 @@ func (c *Cluster) checkJoiner(ctx context.Context, m store.Member, servers store
 		return false, refuse("%s knows %v of the log, this cluster has come to rules %d: start it with the release that the others run", m.ID, rulesOf(who), c.store.Rules())
 	case have != nil && have.Voter && who.GetFresh() && have.Address != m.ClusterAddress:
 		return false, conflict("%s is a member already, at %s: give the new node another ID, or let the old one leave first", m.ID, have.Address)
-	case have != nil && have.Address != m.ClusterAddress && m.ID != c.cfg.ID && c.answers(ctx, *have):
+	case have != nil && have.Address != m.ClusterAddress && m.ID != c.cfg.ID && c.responds(ctx, *have):
 		// Two nodes of one ID and one history: the data were copied.
 		return false, conflict("%s still answers at %s: stop it there before it moves to %s", m.ID, have.Address, m.ClusterAddress)
 	}

@@ -19,15 +19,15 @@ type Links interface {
 	Send(ctx context.Context, region string, message []byte) ([]byte, error)
 }
 
-// AnswerRegion has the leader answer a message of another region.
-func (c *Cluster) AnswerRegion(ctx context.Context, from string, message []byte) ([]byte, error) {
+// RespondToRegion has the leader answer a message of another region.
+func (c *Cluster) RespondToRegion(ctx context.Context, from string, message []byte) ([]byte, error) {
 	return onLeader(ctx, c,
-		func() ([]byte, error) { return c.answerHere(ctx, from, message) },
-		func(p clusterpb.ClusterClient) ([]byte, error) { return answerAt(ctx, p, from, message) })
+		func() ([]byte, error) { return c.respondHere(ctx, from, message) },
+		func(p clusterpb.ClusterClient) ([]byte, error) { return respondAt(ctx, p, from, message) })
 }
 
-// answerAt has another node, which leads, answer a message.
-func answerAt(ctx context.Context, leader clusterpb.ClusterClient, from string, message []byte) ([]byte, error) {
+// respondAt has another node, which leads, answer a message.
+func respondAt(ctx context.Context, leader clusterpb.ClusterClient, from string, message []byte) ([]byte, error) {
 	r, err := leader.AnswerRegion(ctx, &clusterpb.AnswerRegionRequest{Region: from, Message: message})
 	if status.Code(err) == codes.Unimplemented {
 		err = toWire(conflict("the leader of this region runs an older release, which shares no quotas with other regions: update all nodes"))
@@ -35,22 +35,22 @@ func answerAt(ctx context.Context, leader clusterpb.ClusterClient, from string, 
 	return r.GetAnswer(), err
 }
 
-// answerHere answers a message on the leader.
-func (c *Cluster) answerHere(ctx context.Context, from string, message []byte) ([]byte, error) {
+// respondHere answers a message on the leader.
+func (c *Cluster) respondHere(ctx context.Context, from string, message []byte) ([]byte, error) {
 	switch {
 	case !c.store.IsLeader():
 		return nil, store.ErrNotLeader
-	case c.answer == nil:
+	case c.respond == nil:
 		return nil, conflict("the leader of this region, node %s, shares no quotas with other regions: start all nodes with the same --region and --link", c.cfg.ID)
 	}
-	return c.answer(ctx, from, message)
+	return c.respond(ctx, from, message)
 }
 
 // AnswerRegion answers a member that has got a message of another region.
 func (s *service) AnswerRegion(ctx context.Context, r *clusterpb.AnswerRegionRequest) (*clusterpb.AnswerRegionResponse, error) {
-	answer, err := s.c.answerHere(ctx, r.GetRegion(), r.GetMessage())
+	response, err := s.c.respondHere(ctx, r.GetRegion(), r.GetMessage())
 	if err != nil {
 		return nil, toWire(err)
 	}
-	return &clusterpb.AnswerRegionResponse{Answer: answer}, nil
+	return &clusterpb.AnswerRegionResponse{Answer: response}, nil
 }

@@ -8,20 +8,20 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
-// TestAnswerRegion: the leader answers a message of another region, whichever node has got the message.
-func TestAnswerRegion(t *testing.T) {
+// TestRespondToRegion: the leader answers a message of another region, whichever node has got the message.
+func TestRespondToRegion(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
-	_, err := c.Nodes[1].Cluster().AnswerRegion(patience(t), "us", []byte("m"))
+	_, err := c.Nodes[1].Cluster().RespondToRegion(patience(t), "us", []byte("m"))
 	refusal(t, "without --region", err, true, "--region")
 	for _, n := range c.Nodes {
-		n.Cluster().AnswerWith(func(_ context.Context, from string, message []byte) ([]byte, error) {
+		n.Cluster().ResponseWith(func(_ context.Context, from string, message []byte) ([]byte, error) {
 			return fmt.Appendf(nil, "%s answers %s of %s", n.ID, message, from), nil
 		})
 	}
 	for _, n := range c.Nodes {
 		nodetest.Eventually(t, "the leader answers at "+n.ID, func() bool { // it can change meanwhile
-			got, err := n.Cluster().AnswerRegion(patience(t), "us", []byte("m"))
+			got, err := n.Cluster().RespondToRegion(patience(t), "us", []byte("m"))
 			return err == nil && string(got) == c.Leader().ID+" answers m of us"
 		})
 	}

@@ -102,7 +102,7 @@ func (c *Cluster) found(ctx context.Context, id, addr string) error {
 		return err
 	}
 	conn.Close()
-	if c.answers(ctx, *s) {
+	if c.responds(ctx, *s) {
 		return conflict("%s still answers at %s", id, s.Address)
 	}
 	c.cfg.Transport.moved.set(id, addr)
@@ -111,11 +111,11 @@ func (c *Cluster) found(ctx context.Context, id, addr string) error {
 	return nil
 }
 
-// answers reports whether the member answers where the membership has it. A member that is only
+// responds reports whether the member answers where the membership has it. A member that is only
 // busy must not pass for one that has moved: a copy of its data would take its place. So it gets
 // the whole time for an answer, however little the caller has, and one that accepts the
 // connection is there.
-func (c *Cluster) answers(ctx context.Context, s store.Server) bool {
+func (c *Cluster) responds(ctx context.Context, s store.Server) bool {
 	conn, err := c.cfg.Transport.dialAt(context.WithoutCancel(ctx), s.ID, s.Address, forRPC)
 	if err == nil {
 		conn.Close()

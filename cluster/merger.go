@@ -32,10 +32,10 @@ type merger struct {
 	waiting []*pendingFrame
 	wake    chan struct{}
 
-	// answered is when the nodes of late were answered, took how long the newest entry
+	// responded is when the nodes of late were answered, took how long the newest entry
 	// was under way.
-	answered map[string]time.Time
-	took     time.Duration
+	responded map[string]time.Time
+	took      time.Duration
 
 	stop context.CancelFunc
 	wg   sync.WaitGroup
@@ -55,7 +55,7 @@ type pendingFrame struct {
 
 func newMerger(log proposer, leases quota.Params, m *metrics) *merger {
 	ctx, stop := context.WithCancel(context.Background())
-	g := &merger{log: log, leases: leases, metrics: m, wake: make(chan struct{}, 1), answered: map[string]time.Time{}, stop: stop}
+	g := &merger{log: log, leases: leases, metrics: m, wake: make(chan struct{}, 1), responded: map[string]time.Time{}, stop: stop}
 	g.wg.Go(func() { g.run(ctx) })
 	return g
 }
@@ -142,7 +142,7 @@ func (g *merger) next(ctx context.Context) []*pendingFrame {
 			}
 		}
 		for _, node := range missing { // it has nothing to say
-			delete(g.answered, node)
+			delete(g.responded, node)
 		}
 	}
 	return g.take()
@@ -160,9 +160,9 @@ func (g *merger) missing() (nodes []string) {
 		return nil
 	}
 	late := time.Now().Add(-4 * g.took)
-	for node, at := range g.answered {
+	for node, at := range g.responded {
 		if at.Before(late) {
-			delete(g.answered, node)
+			delete(g.responded, node)
 		} else if !slices.ContainsFunc(g.waiting, func(p *pendingFrame) bool { return p.node == node }) {
 			nodes = append(nodes, node)
 		}
@@ -202,7 +202,7 @@ func (g *merger) propose(ctx context.Context, entry []*pendingFrame) {
 	end := time.Now()
 	g.took = end.Sub(begin)
 	for _, p := range entry {
-		g.answered[p.node] = end
+		g.responded[p.node] = end
 	}
 	finish(entry, res, err)
 }

@@ -273,13 +273,13 @@ func TestMergerClose(t *testing.T) {
 	s, _ := testStore(t, true)
 	log := &gated{s, make(chan store.Command, 100), make(chan struct{})}
 	m := newMerger(log, strictly, newMetrics(prometheus.NewRegistry()))
-	answers := make(chan error)
+	responses := make(chan error)
 	raw := bigFrame("n1")
 	const frames = 40
 	for range frames {
 		go func() {
 			_, err := m.submit(context.Background(), raw)
-			answers <- err
+			responses <- err
 		}()
 	}
 	<-log.entries
@@ -292,7 +292,7 @@ func TestMergerClose(t *testing.T) {
 	timeout := time.After(patience)
 	for i := range frames {
 		select {
-		case err := <-answers:
+		case err := <-responses:
 			if err != nil && err != store.ErrClosed && err != store.ErrUnknownOutcome {
 				t.Errorf("a frame under way: %v", err)
 			}

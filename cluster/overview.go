@@ -60,38 +60,38 @@ type DownTarget struct {
 
 // Overview asks all members at once, and gives their answers in the order of their IDs.
 // Missing are the IDs, in order, of those that have not answered within 2 s. It needs no quorum.
-func (c *Cluster) Overview(ctx context.Context) (answers []Overview, missing []string) {
-	answers, missing = askEach(ctx, c, func(ctx context.Context, s store.Server) (Overview, error) {
-		answer, err := c.overviewOf(ctx, s)
-		answer.Node = s.ID
-		return answer, err
+func (c *Cluster) Overview(ctx context.Context) (responses []Overview, missing []string) {
+	responses, missing = askEach(ctx, c, func(ctx context.Context, s store.Server) (Overview, error) {
+		response, err := c.overviewOf(ctx, s)
+		response.Node = s.ID
+		return response, err
 	})
-	slices.SortFunc(answers, func(a, b Overview) int { return strings.Compare(a.Node, b.Node) })
-	return answers, missing
+	slices.SortFunc(responses, func(a, b Overview) int { return strings.Compare(a.Node, b.Node) })
+	return responses, missing
 }
 
 // askEach asks all members at once. Missing are the IDs, in order, of those that have not answered within
 // 2 s.
-func askEach[T any](ctx context.Context, c *Cluster, ask func(context.Context, store.Server) (T, error)) (answers []T, missing []string) {
+func askEach[T any](ctx context.Context, c *Cluster, ask func(context.Context, store.Server) (T, error)) (responses []T, missing []string) {
 	ctx, cancel := context.WithTimeout(ctx, statsWait)
 	defer cancel()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, s := range c.store.Servers().List {
 		wg.Go(func() {
-			answer, err := ask(ctx, s)
+			response, err := ask(ctx, s)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
 				missing = append(missing, s.ID)
 			} else {
-				answers = append(answers, answer)
+				responses = append(responses, response)
 			}
 		})
 	}
 	wg.Wait()
 	slices.Sort(missing)
-	return answers, missing
+	return responses, missing
 }
 
 // overviewOf asks one member.

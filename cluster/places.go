@@ -99,7 +99,7 @@ func (p *prober) reach(ctx context.Context, holders []slots.Process) map[string]
 			continue
 		}
 		wg.Go(func() {
-			r := concurrency.Answers
+			r := concurrency.Responses
 			switch {
 			case s.ID == p.c.cfg.ID:
 			case p.exits.ended(h):
@@ -129,7 +129,7 @@ func (p *prober) probe(ctx context.Context, id, addr string) concurrency.Reach {
 		}
 	}
 	if _, err := p.c.identify(ctx, id, addr, forRPC); err == nil {
-		return concurrency.Answers
+		return concurrency.Responses
 	}
 	t := p.c.cfg.Transport
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)

@@ -22,7 +22,7 @@ func (l regionLog) Held(wants []quota.Want) ([]quota.Target, bool) { return l.He
 
 func (l regionLog) Unsettled(wants []quota.Want) []quota.Target { return l.UnsettledWants(wants) }
 
-func (l regionLog) Unconfirmed(to string) *quota.Answer { return l.UnconfirmedTransfer(to) }
+func (l regionLog) Unconfirmed(to string) *quota.TransferResponse { return l.UnconfirmedTransfer(to) }
 
 func (l regionLog) Reachable() ([]string, bool) { return l.ReachableRegions() }
 
@@ -30,7 +30,7 @@ func (l regionLog) Leads() bool { return l.IsLeader() }
 
 func (l regionLog) Known() bool { return l.FrameVersion() >= quota.Fourth }
 
-func (l regionLog) Apply(ctx context.Context, e quota.RegionEntry) (quota.Answer, error) {
+func (l regionLog) Apply(ctx context.Context, e quota.RegionEntry) (quota.TransferResponse, error) {
 	return l.ApplyRegions(ctx, e)
 }
 
@@ -41,7 +41,7 @@ func (c *Cluster) shareQuotas() {
 	}
 	c.regions = regions.Open(c.cfg.Region, regionLog{c.store}, c.cfg.Links, c.cfg.Logger)
 	c.store.OnRegionWants(c.regions.Want)
-	c.answer = c.regions.Answer
+	c.respond = c.regions.Respond
 }
 
 // checkRegions refuses quotas with regions in a cluster that was started without --region.

@@ -21,7 +21,7 @@ type relay struct {
 }
 
 // Relay implements ledger.Relay.
-func (r *relay) Relay(ctx context.Context, to string, request []byte, answered uint64) (quota.Result, error) {
+func (r *relay) Relay(ctx context.Context, to string, request []byte, responded uint64) (quota.Result, error) {
 	if r.stream == nil || r.to != to {
 		r.close()
 	}
@@ -34,7 +34,7 @@ func (r *relay) Relay(ctx context.Context, to string, request []byte, answered u
 	err := r.open(life, to)
 	var res quota.Result
 	if err == nil {
-		res, err = r.exchange(&clusterpb.RelayRequest{Frame: request, Answered: answered})
+		res, err = r.exchange(&clusterpb.RelayRequest{Frame: request, Answered: responded})
 	}
 	if !stop() || err != nil { // a later answer would be taken for that to the next request
 		r.close()

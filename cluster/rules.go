@@ -35,9 +35,9 @@ func (c *Cluster) watchRules(ctx context.Context) {
 }
 
 // commonRules are the newest that all members know, 0 if one does not answer.
-func commonRules(answers []*clusterpb.IdentifyResponse) store.Rules {
+func commonRules(responses []*clusterpb.IdentifyResponse) store.Rules {
 	common := store.KnownRules().Newest
-	for _, who := range answers {
+	for _, who := range responses {
 		if who == nil {
 			return 0
 		}

@@ -23,14 +23,14 @@ type StatsQuery struct {
 
 // Stats asks all members at once. Missing are the IDs, in order, of those that have not
 // answered, or not within 2 s. The error is a *Refusal of one of them, and nothing else.
-func (c *Cluster) Stats(ctx context.Context, q StatsQuery) (answers [][]byte, missing []string, err error) {
+func (c *Cluster) Stats(ctx context.Context, q StatsQuery) (responses [][]byte, missing []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, statsWait)
 	defer cancel()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, s := range c.store.Servers().List {
 		wg.Go(func() {
-			answer, failed := c.statsOf(ctx, s, q)
+			response, failed := c.statsOf(ctx, s, q)
 			mu.Lock()
 			defer mu.Unlock()
 			var refused *Refusal
@@ -40,13 +40,13 @@ func (c *Cluster) Stats(ctx context.Context, q StatsQuery) (answers [][]byte, mi
 			case failed != nil:
 				missing = append(missing, s.ID)
 			default:
-				answers = append(answers, answer)
+				responses = append(responses, response)
 			}
 		})
 	}
 	wg.Wait()
 	slices.Sort(missing)
-	return answers, missing, err
+	return responses, missing, err
 }
 
 // statsOf asks one member.

@@ -12,8 +12,8 @@ func TestStats(t *testing.T) {
 	t.Parallel()
 	c := testCluster(t)
 	q := StatsQuery{Domain: "shop", Endpoint: "GET /a", From: 60, To: 120, Step: 60}
-	if answers, missing, err := c.Stats(t.Context(), q); len(answers) > 0 || !reflect.DeepEqual(missing, []string{"n1"}) || err != nil {
-		t.Errorf("before it has any: %q, %v, %v", answers, missing, err)
+	if responses, missing, err := c.Stats(t.Context(), q); len(responses) > 0 || !reflect.DeepEqual(missing, []string{"n1"}) || err != nil {
+		t.Errorf("before it has any: %q, %v, %v", responses, missing, err)
 	}
 	var fail error
 	c.cfg.Local.(*rest).stats = func(got StatsQuery) ([]byte, error) {
@@ -22,12 +22,12 @@ func TestStats(t *testing.T) {
 		}
 		return []byte("points"), fail
 	}
-	if answers, missing, err := c.Stats(t.Context(), q); len(answers) != 1 || string(answers[0]) != "points" || len(missing) > 0 || err != nil {
-		t.Errorf("%q, %v, %v", answers, missing, err)
+	if responses, missing, err := c.Stats(t.Context(), q); len(responses) != 1 || string(responses[0]) != "points" || len(missing) > 0 || err != nil {
+		t.Errorf("%q, %v, %v", responses, missing, err)
 	}
 	fail = errors.New("the disk burns")
-	if answers, missing, err := c.Stats(t.Context(), q); len(answers) > 0 || len(missing) != 1 || err != nil {
-		t.Errorf("%q, %v, %v", answers, missing, err)
+	if responses, missing, err := c.Stats(t.Context(), q); len(responses) > 0 || len(missing) != 1 || err != nil {
+		t.Errorf("%q, %v, %v", responses, missing, err)
 	}
 	fail = &Refusal{Message: "too many"}
 	var refused *Refusal
@@ -40,14 +40,14 @@ func TestStats(t *testing.T) {
 func TestOverview(t *testing.T) {
 	t.Parallel()
 	c := testCluster(t)
-	if answers, missing := c.Overview(t.Context()); len(answers) > 0 || !reflect.DeepEqual(missing, []string{"n1"}) {
-		t.Errorf("before it has any: %+v, %v", answers, missing)
+	if responses, missing := c.Overview(t.Context()); len(responses) > 0 || !reflect.DeepEqual(missing, []string{"n1"}) {
+		t.Errorf("before it has any: %+v, %v", responses, missing)
 	}
 	want := Overview{Hours: []byte("hours"), Down: []DownTarget{{"shop", "a:80", time.UnixMilli(7)}}, Certificates: []Certificate{{Use: CertificateAdmin, Names: []string{"a"}, Ends: time.Unix(9, 0)}}}
 	c.cfg.Local.(*rest).all = &want
-	answers, missing := c.Overview(t.Context())
-	if want.Node = "n1"; len(missing) > 0 || !reflect.DeepEqual(answers, []Overview{want}) {
-		t.Errorf("%+v, %v", answers, missing)
+	responses, missing := c.Overview(t.Context())
+	if want.Node = "n1"; len(missing) > 0 || !reflect.DeepEqual(responses, []Overview{want}) {
+		t.Errorf("%+v, %v", responses, missing)
 	}
 	got, err := (&service{c: c}).Overview(t.Context(), nil)
 	if err != nil || string(got.GetHours()) != "hours" || len(got.GetDown()) != 1 || got.GetDown()[0].GetSince() != 7 || got.GetCertificates()[0].GetEnds() != 9 {

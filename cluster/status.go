@@ -45,16 +45,16 @@ type MemberStatus struct {
 // Status asks every member how it is.
 func (c *Cluster) Status(ctx context.Context) Status {
 	servers, known := c.store.Servers(), c.store.Members()
-	answers, ahead := make([]*clusterpb.IdentifyResponse, len(servers.List)), make([]float64, len(servers.List))
+	responses, ahead := make([]*clusterpb.IdentifyResponse, len(servers.List)), make([]float64, len(servers.List))
 	c.askAll(ctx, servers, func(i int, who *clusterpb.IdentifyResponse) {
-		answers[i], ahead[i] = who, time.UnixMilli(who.GetClock()).Sub(c.cfg.Clock()).Seconds()
+		responses[i], ahead[i] = who, time.UnixMilli(who.GetClock()).Sub(c.cfg.Clock()).Seconds()
 	})
 	leader, _ := c.store.Leader()
 	st := Status{ClusterID: c.store.ClusterID(), Leader: leader, Term: c.store.Term(), Members: []MemberStatus{}}
 	for i, s := range servers.List {
 		m := MemberStatus{Member: known[s.ID], Role: "unknown"}
 		m.ID, m.ClusterAddress, m.Voter = s.ID, s.Address, s.Voter
-		if a := answers[i]; a != nil {
+		if a := responses[i]; a != nil {
 			m.Role, m.Reachable, m.AppliedIndex = a.GetRole(), true, a.GetAppliedIndex()
 			m.Version, m.Rules, m.ClockAheadSeconds = a.GetVersion(), rulesOf(a).Newest, &ahead[i]
 		}
@@ -66,9 +66,9 @@ func (c *Cluster) Status(ctx context.Context) Status {
 // identifyAll asks all servers at once who they are. An entry is nil where
 // none of ours answers.
 func (c *Cluster) identifyAll(ctx context.Context, servers store.Servers) []*clusterpb.IdentifyResponse {
-	answers := make([]*clusterpb.IdentifyResponse, len(servers.List))
-	c.askAll(ctx, servers, func(i int, who *clusterpb.IdentifyResponse) { answers[i] = who })
-	return answers
+	responses := make([]*clusterpb.IdentifyResponse, len(servers.List))
+	c.askAll(ctx, servers, func(i int, who *clusterpb.IdentifyResponse) { responses[i] = who })
+	return responses
 }
 
 // askAll asks all servers at once who they are, and tells each answer as it comes, by the

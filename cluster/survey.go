@@ -35,24 +35,24 @@ func Survey(ctx context.Context, self, identity string, authority *pki.Authority
 	}
 	peers := newPeers(t)
 	defer func() { _ = peers.close() }() // nothing is under way
-	answers := make([]Survivor, len(members))
+	responses := make([]Survivor, len(members))
 	var wg sync.WaitGroup
 	for i, m := range members {
 		wg.Go(func() {
-			answers[i] = Survivor{Server: m}
+			responses[i] = Survivor{Server: m}
 			who, err := identify(ctx, t, peers, m.ID, m.Address, forRPC, &clusterpb.IdentifyRequest{Asker: self, Log: true})
 			switch {
 			case err != nil:
-				answers[i].Err = err
+				responses[i].Err = err
 			case who.GetId() != m.ID || who.GetFresh():
-				answers[i].Err = errors.New("it has no data of the cluster")
+				responses[i].Err = errors.New("it has no data of the cluster")
 			default:
-				answers[i].Index, answers[i].Term = max(who.GetLastIndex(), who.GetAppliedIndex()), who.GetLastTerm()
+				responses[i].Index, responses[i].Term = max(who.GetLastIndex(), who.GetAppliedIndex()), who.GetLastTerm()
 			}
 		})
 	}
 	wg.Wait()
-	return answers
+	return responses
 }
 
 // absent is the Identity of a node that does not run.

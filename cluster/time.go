@@ -60,13 +60,13 @@ func (o *Others) askClocks(members []store.Server) []time.Duration {
 	defer wg.Wait()
 	defer cancel()
 	voters := slices.DeleteFunc(members, func(s store.Server) bool { return !s.Voter })
-	answers := make(chan []time.Duration, len(voters)) // one or none
+	responses := make(chan []time.Duration, len(voters)) // one or none
 	for _, s := range voters {
-		wg.Go(func() { answers <- o.askClock(ctx, s) })
+		wg.Go(func() { responses <- o.askClock(ctx, s) })
 	}
 	var known []time.Duration
 	for range voters {
-		known = append(known, <-answers...)
+		known = append(known, <-responses...)
 		if len(known) > len(voters)/2 && slices.Max(known)-slices.Min(known) <= clockSpread {
 			break
 		}

@@ -188,7 +188,7 @@ func (t *Transport) receive(c net.Conn) (net.Conn, byte, error) {
 			return nil, 0, err
 		}
 	}
-	a := greetingAnswer{t.judge(g, cluster), cluster, t.id}
+	a := greetingResponse{t.judge(g, cluster), cluster, t.id}
 	if err := a.writeTo(c); err != nil {
 		return nil, 0, err
 	}
@@ -214,12 +214,12 @@ func (t *Transport) judge(g greeting, cluster string) byte {
 	uninvited := g.purpose == forRaft && t.self.Fresh() && !t.invited.Load()
 	switch {
 	case g.to != t.id && foreign:
-		return answerForeign
+		return responseForeign
 	case g.to != t.id:
-		return answerOther
+		return responseOther
 	case g.purpose == forJoin && !foreign:
 		t.invited.Store(true)
-		return answerWelcome
+		return responseWelcome
 	}
 	// A dialler that neither makes this node a member nor is of the same cluster takes
 	// it for a member that it misses.
@@ -228,11 +228,11 @@ func (t *Transport) judge(g greeting, cluster string) byte {
 	}
 	switch {
 	case foreign:
-		return answerForeign
+		return responseForeign
 	case uninvited:
-		return answerUninvited
+		return responseUninvited
 	}
-	return answerWelcome
+	return responseWelcome
 }
 
 // hearOf notes that a later generation of this node's cluster is there.
@@ -319,9 +319,9 @@ func (t *Transport) greet(ctx context.Context, c net.Conn, id string, purpose by
 		c = tls.Client(c, cfg)
 	}
 	err := greeting{purpose, cluster, t.id, id}.writeTo(c)
-	var a greetingAnswer
+	var a greetingResponse
 	if err == nil {
-		a, err = readAnswer(c)
+		a, err = readResponse(c)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errStranger, err)

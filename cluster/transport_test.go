@@ -357,13 +357,13 @@ func TestStrangers(t *testing.T) {
 			}
 			// Hung up on: the end of the connection comes, and before it no
 			// welcome. (An unknown purpose is known only after the greeting.)
-			answer, err := io.ReadAll(knock(c))
+			response, err := io.ReadAll(knock(c))
 			var timeout net.Error
 			if errors.As(err, &timeout) && timeout.Timeout() {
 				t.Errorf("%s, token %.1q: still connected after %v", name, token, patience)
 			}
-			if name != "unknown purpose" && len(answer) > 0 && answer[0] == answerWelcome {
-				t.Errorf("%s, token %.1q: is welcomed with %q", name, token, answer)
+			if name != "unknown purpose" && len(response) > 0 && response[0] == responseWelcome {
+				t.Errorf("%s, token %.1q: is welcomed with %q", name, token, response)
 			}
 			c.Close()
 		}

@@ -69,7 +69,7 @@ func (n *Node) adminClient(url string) (*api.Client, error) {
 	if n.cfg.ClusterKey == "" {
 		token = n.cfg.Token
 	}
-	return &api.Client{URL: url, Token: token, MaxAnswer: maxAnswer, HTTP: &http.Client{
+	return &api.Client{URL: url, Token: token, MaxAnswer: maxResponse, HTTP: &http.Client{
 		Transport: &http.Transport{
 			DialContext: dialHTTP(n.cfg.Network), DisableKeepAlives: true,
 			TLSClientConfig: trust, TLSHandshakeTimeout: adminDialTimeout,

@@ -236,9 +236,9 @@ func TestOddCallers(t *testing.T) {
 	made := func() (key string) {
 		t.Helper()
 		api(t, n, "PUT", "/v1/domains/k/consumers/kim", `{}`).is(t, 200)
-		var answer struct{ Key string }
-		api(t, n, "POST", "/v1/domains/k/consumers/kim/keys", "").into(t, &answer)
-		return answer.Key
+		var response struct{ Key string }
+		api(t, n, "POST", "/v1/domains/k/consumers/kim/keys", "").into(t, &response)
+		return response.Key
 	}
 	first := made()
 	if got := admitted("/k/mock", "X-Api-Key", first); got != limit {

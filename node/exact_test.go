@@ -154,9 +154,9 @@ func TestEveryWindowIsExact(t *testing.T) {
 	c.Digest()
 }
 
-// TestReadOutShowsEveryAnsweredCall: every node shows all calls that were answered before the
+// TestReadOutShowsEveryRespondedCall: every node shows all calls that were answered before the
 // question, whether they used leases or the log.
-func TestReadOutShowsEveryAnsweredCall(t *testing.T) {
+func TestReadOutShowsEveryRespondedCall(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
 	c.Deploy(document([][2]int{{100_000, 3600}}, [][2]int{{50, 3600}}))

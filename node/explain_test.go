@@ -43,7 +43,7 @@ func TestExplainAndDiff(t *testing.T) {
 	}
 
 	save("", swagger("shop", "Shop", "ok", ""))
-	if e := explain(get); e.Domain != nil || e.Answer == nil || e.Answer.Status != 404 {
+	if e := explain(get); e.Domain != nil || e.Response == nil || e.Response.Status != 404 {
 		t.Errorf("a draft is explained as %+v", e)
 	}
 	diff(`{"key":"shop","draftRevision":1,"deployedRevision":null,"equal":false,"changes":[],"truncated":false}`)
@@ -51,7 +51,7 @@ func TestExplainAndDiff(t *testing.T) {
 	save("?deploy=true", swagger("shop", "Shop", "ok", quotaPlugin("1", "3600")))
 	diff(`{"key":"shop","draftRevision":2,"deployedRevision":2,"equal":true,"changes":[],"truncated":false}`)
 	for range 3 {
-		if e := explain(get); e.Domain == nil || e.Endpoint == nil || e.Endpoint.Pattern != "/x" || e.Answer == nil || e.Answer.Status != 200 || e.Call != nil {
+		if e := explain(get); e.Domain == nil || e.Endpoint == nil || e.Endpoint.Pattern != "/x" || e.Response == nil || e.Response.Status != 200 || e.Call != nil {
 			t.Fatalf("explained as %+v", e)
 		}
 	}
@@ -65,7 +65,7 @@ func TestExplainAndDiff(t *testing.T) {
 		`{"path":"$.info.title","draft":"Store","deployed":"Shop"},` +
 		`{"path":"$['x-toastcloud-apigw'].plugins.HMAC.secretKey","draft":"********","deployed":"********"}],"truncated":false}`)
 	e := explain(signed)
-	if e.Answer == nil || e.Answer.ResultCode != 20004 || e.Domain.Name != "Shop" { // the quota refuses first
+	if e.Response == nil || e.Response.ResultCode != 20004 || e.Domain.Name != "Shop" { // the quota refuses first
 		t.Errorf("explained as %+v", e)
 	}
 	found := ""
@@ -76,7 +76,7 @@ func TestExplainAndDiff(t *testing.T) {
 		t.Errorf("to be signed is %q, want %q", found, want)
 	}
 	twice := explain(strings.Replace(signed, `"authorization":"x"`, `"authorization":["x","y"]`, 1))
-	if twice.Answer == nil || twice.Answer.Status != 400 {
+	if twice.Response == nil || twice.Response.Status != 400 {
 		t.Errorf("two signatures are explained as %+v", twice)
 	}
 }
@@ -117,15 +117,15 @@ func TestExplainQuota(t *testing.T) {
 				return !strings.Contains(decisions, "unknown")
 			})
 		}
-		if e.Answer == nil || e.Answer.ResultCode != code || !strings.Contains(why, says) {
-			t.Errorf("%s at %s: explained as %+v, %s, because %q", who, path, e.Answer, decisions, why)
+		if e.Response == nil || e.Response.ResultCode != code || !strings.Contains(why, says) {
+			t.Errorf("%s at %s: explained as %+v, %s, because %q", who, path, e.Response, decisions, why)
 		}
 		r := with(t, c.Nodes[(node+1)%3], "/q"+path, "X-Api-Key", keys[who])
 		if r.code != code {
 			t.Errorf("%s at %s: answered %v, explained as %d", who, path, r, code)
 		}
-		if code == 20004 && e.Answer != nil && (e.Answer.Headers["Retry-After"] == "") != (r.header.Get("Retry-After") == "") {
-			t.Errorf("%s at %s: Retry-After %v, explained as %v", who, path, r.header, e.Answer.Headers)
+		if code == 20004 && e.Response != nil && (e.Response.Headers["Retry-After"] == "") != (r.header.Get("Retry-After") == "") {
+			t.Errorf("%s at %s: Retry-After %v, explained as %v", who, path, r.header, e.Response.Headers)
 		}
 	}
 	agree(0, "kim", "/few", 0, "")

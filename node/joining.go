@@ -17,8 +17,8 @@ const (
 	askTimeout = 2 * time.Second
 	// joinPause is the time between two attempts with all URLs of --join.
 	joinPause = 500 * time.Millisecond
-	// maxAnswer limits the response of another node, in bytes.
-	maxAnswer = 64 << 10
+	// maxResponse limits the response of another node, in bytes.
+	maxResponse = 64 << 10
 )
 
 // join tries the URLs of --join until this node is a member. With --bootstrap, if no node belongs
@@ -88,15 +88,15 @@ func (n *Node) askSelf(ctx context.Context, url string) (who api.Self, err error
 
 // askAll asks all nodes of --join for their state at the same time.
 func (n *Node) askAll(ctx context.Context) ([]api.Self, error) {
-	answers, errs := make([]api.Self, len(n.cfg.Join)), make([]error, len(n.cfg.Join))
+	responses, errs := make([]api.Self, len(n.cfg.Join)), make([]error, len(n.cfg.Join))
 	var wg sync.WaitGroup
 	for i, url := range n.cfg.Join {
 		wg.Go(func() {
-			if answers[i], errs[i] = n.askSelf(ctx, url); errs[i] != nil {
+			if responses[i], errs[i] = n.askSelf(ctx, url); errs[i] != nil {
 				errs[i] = fmt.Errorf("%s: %w", url, errs[i])
 			}
 		})
 	}
 	wg.Wait()
-	return answers, errors.Join(errs...)
+	return responses, errors.Join(errs...)
 }

@@ -184,7 +184,7 @@ func TestMemberWithBootstrap(t *testing.T) {
 }
 
 // slowDomain returns a domain "slow" whose backend waits for the test before it answers.
-func slowDomain(t *testing.T) (document string, arrived <-chan struct{}, answer chan<- struct{}) {
+func slowDomain(t *testing.T) (document string, arrived <-chan struct{}, response chan<- struct{}) {
 	t.Helper()
 	came, do := make(chan struct{}, 16), make(chan struct{})
 	ln := listening(t)
@@ -209,7 +209,7 @@ func TestGracefulStop(t *testing.T) {
 	c := nodetest.Start(t, 3, func(cfg *nodetest.Config) {
 		cfg.ElectionTimeout, cfg.DrainTimeout = electionTimeout, nodetest.Patience
 	})
-	slow, arrived, answer := slowDomain(t)
+	slow, arrived, response := slowDomain(t)
 	c.Deploy(slow)
 	leader := c.Leader()
 	proxy, admin := leader.ProxyAddr(), leader.AdminAddr()
@@ -258,7 +258,7 @@ func TestGracefulStop(t *testing.T) {
 		t.Fatalf("the node stopped with calls in flight: %v", err)
 	default:
 	}
-	close(answer)
+	close(response)
 	for range calls {
 		if r := <-inFlight; r.status != 200 || r.body != "at last" {
 			t.Errorf("a call in flight: %v", r)
@@ -286,8 +286,8 @@ func TestGracefulStop(t *testing.T) {
 func TestDrainTimeout(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 1, func(cfg *nodetest.Config) { cfg.DrainTimeout = 200 * time.Millisecond })
-	slow, arrived, answer := slowDomain(t)
-	defer close(answer)
+	slow, arrived, response := slowDomain(t)
+	defer close(response)
 	c.Deploy(slow)
 	n := c.Nodes[0]
 	ended := make(chan struct{})

@@ -136,7 +136,7 @@ func (n *Node) openLinks() (func(context.Context) error, error) {
 	}
 	n.links, err = link.Open(link.Config{
 		Region: n.cfg.Links.Region, Cluster: n.store.ClusterID, Key: n.secrets.link, Listener: n.linkListener, Peers: peers,
-		Answer: n.answerRegion, Logger: n.cfg.Logger,
+		Respond: n.respondToRegion, Logger: n.cfg.Logger,
 	})
 	if err != nil {
 		return nil, err
@@ -175,18 +175,18 @@ func (n *Node) compareRegion(ctx context.Context) {
 	}
 }
 
-// answerRegion has the leader answer a message of another region.
-func (n *Node) answerRegion(ctx context.Context, from string, message []byte) ([]byte, error) {
+// respondToRegion has the leader answer a message of another region.
+func (n *Node) respondToRegion(ctx context.Context, from string, message []byte) ([]byte, error) {
 	if !n.isPrepared() {
 		return nil, fmt.Errorf("%w: %w", cluster.ErrStarting, link.ErrAskAnother)
 	}
-	answer, err := n.cluster.AnswerRegion(ctx, from, message)
+	response, err := n.cluster.RespondToRegion(ctx, from, message)
 	for _, here := range []error{store.ErrNoLeader, store.ErrUnknownOutcome, store.ErrClosed, cluster.ErrNotMember} {
 		if errors.Is(err, here) {
 			return nil, fmt.Errorf("%w: %w", err, link.ErrAskAnother)
 		}
 	}
-	return answer, err
+	return response, err
 }
 
 // Contacts returns how this node was last in contact with each other region, sorted by name.

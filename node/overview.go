@@ -29,20 +29,20 @@ func (l local) Overview(context.Context) (o cluster.Overview, err error) {
 
 // Overview implements admin.Overviews. Domains and quotas come from the replica of this node.
 func (c control) Overview(ctx context.Context) (admin.Overview, error) {
-	answers, missing := c.n.cluster.Overview(ctx)
+	responses, missing := c.n.cluster.Overview(ctx)
 	out := admin.Overview{Domains: c.n.store.Domains(), Quotas: c.runningQuotas(), Missing: missing}
-	hours := make([][]stats.Hour, 0, len(answers))
-	for _, answer := range answers {
-		decoded, err := stats.DecodeHours(answer.Hours)
+	hours := make([][]stats.Hour, 0, len(responses))
+	for _, response := range responses {
+		decoded, err := stats.DecodeHours(response.Hours)
 		if err != nil {
 			return out, err
 		}
 		hours = append(hours, decoded)
-		for _, t := range answer.Down {
-			out.Down = append(out.Down, admin.DownTarget{Domain: t.Domain, Target: t.Target, Node: answer.Node, Since: t.Since})
+		for _, t := range response.Down {
+			out.Down = append(out.Down, admin.DownTarget{Domain: t.Domain, Target: t.Target, Node: response.Node, Since: t.Since})
 		}
-		for _, cert := range answer.Certificates {
-			out.Certificates = append(out.Certificates, admin.NodeCertificate{Node: answer.Node, Certificate: cert})
+		for _, cert := range response.Certificates {
+			out.Certificates = append(out.Certificates, admin.NodeCertificate{Node: response.Node, Certificate: cert})
 		}
 	}
 	for _, s := range c.n.standings() {

@@ -142,12 +142,12 @@ func TestRateLimitMeaning(t *testing.T) {
 		{rateLimitCall(bringing(0, year, descriptor("any=a"))), "over over:0"},
 		{&pb.RateLimitRequest{Domain: "shop", HitsAddend: 3, Descriptors: []*common.RateLimitDescriptor{descriptor("three=d"), hitting(1, descriptor("three=e"))}}, "ok ok:0 ok:2"},
 	} {
-		answer, err := clients[i%len(clients)].ShouldRateLimit(t.Context(), tc.call)
+		response, err := clients[i%len(clients)].ShouldRateLimit(t.Context(), tc.call)
 		if err != nil {
 			t.Errorf("%v: %v", tc.call, err)
 			continue
 		}
-		if got := verdicts(answer); got != tc.want {
+		if got := verdicts(response); got != tc.want {
 			t.Errorf("call %d, %v:\n got %s\nwant %s", i, tc.call, got, tc.want)
 		}
 	}
@@ -166,27 +166,27 @@ func TestRateLimitMeaning(t *testing.T) {
 	}
 }
 
-func verdicts(answer *pb.RateLimitResponse) string {
+func verdicts(response *pb.RateLimitResponse) string {
 	word := map[pb.RateLimitResponse_Code]string{pb.RateLimitResponse_OK: "ok", pb.RateLimitResponse_OVER_LIMIT: "over"}
-	text := word[answer.GetOverallCode()]
-	for _, s := range answer.GetStatuses() {
+	text := word[response.GetOverallCode()]
+	for _, s := range response.GetStatuses() {
 		text += " " + word[s.GetCode()] + ":" + strconv.FormatUint(uint64(s.GetLimitRemaining()), 10)
 	}
 	return text
 }
 
-// TestRateLimitAnswer: the whole response to a call, at both ports.
-func TestRateLimitAnswer(t *testing.T) {
+// TestRateLimitResponse: the whole response to a call, at both ports.
+func TestRateLimitResponse(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 1, withRateLimits)
 	c.Deploy(rateLimits)
 	n := c.Nodes[0]
-	answer, err := rateLimitClient(t, n.RateLimitAddr()).ShouldRateLimit(t.Context(), rateLimitCall(descriptor("three=a")))
+	response, err := rateLimitClient(t, n.RateLimitAddr()).ShouldRateLimit(t.Context(), rateLimitCall(descriptor("three=a")))
 	if err != nil {
 		t.Fatal(err)
 	}
 	const year = 365 * 86_400
-	one := answer.GetStatuses()[0]
+	one := response.GetStatuses()[0]
 	now := time.Now().Unix()
 	if l := one.GetCurrentLimit(); l.GetRequestsPerUnit() != 3 || l.GetUnit() != pb.RateLimitResponse_RateLimit_YEAR || l.GetName() != "three" {
 		t.Errorf("limit %v", l)
@@ -194,7 +194,7 @@ func TestRateLimitAnswer(t *testing.T) {
 	if reset := one.GetDurationUntilReset().GetSeconds(); math.Abs(float64(reset-(year-now%year))) > 60 {
 		t.Errorf("reset in %d s, want %d", reset, year-now%year)
 	}
-	if h := answer.GetResponseHeadersToAdd(); len(h) != 3 || h[0].GetKey() != "RateLimit-Limit" || h[0].GetValue() != "3" || h[1].GetValue() != "2" {
+	if h := response.GetResponseHeadersToAdd(); len(h) != 3 || h[0].GetKey() != "RateLimit-Limit" || h[0].GetValue() != "3" || h[1].GetValue() != "2" {
 		t.Errorf("headers %v", h)
 	}
 	health := grpc_health_v1.NewHealthClient(rateLimitConn(t, n.RateLimitAddr()))
@@ -235,11 +235,11 @@ func TestRateLimitIsExact(t *testing.T) {
 				wg.Go(func() {
 					for range 100 {
 						after := refused.Load()
-						answer, err := client.ShouldRateLimit(ctx, rateLimitCall(descriptor("load=a")))
+						response, err := client.ShouldRateLimit(ctx, rateLimitCall(descriptor("load=a")))
 						switch {
 						case err != nil:
 							failed.Add(1)
-						case answer.GetOverallCode() == pb.RateLimitResponse_OVER_LIMIT:
+						case response.GetOverallCode() == pb.RateLimitResponse_OVER_LIMIT:
 							refused.Store(true)
 							over.Add(1)
 							return

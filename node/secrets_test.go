@@ -312,9 +312,9 @@ func TestPlainToTLS(t *testing.T) {
 	}
 	defer conn.Close()
 	fmt.Fprintf(conn, "GET /v1/cluster HTTP/1.1\r\nHost: %s\r\n\r\n", n.AdminAddr())
-	answer, _ := io.ReadAll(bufio.NewReader(conn))
-	if !strings.HasPrefix(string(answer), "HTTP/1.0 400 Bad Request\r\n") || !strings.Contains(string(answer), "Client sent an HTTP request to an HTTPS server.") {
-		t.Errorf("%s", answer)
+	response, _ := io.ReadAll(bufio.NewReader(conn))
+	if !strings.HasPrefix(string(response), "HTTP/1.0 400 Bad Request\r\n") || !strings.Contains(string(response), "Client sent an HTTP request to an HTTPS server.") {
+		t.Errorf("%s", response)
 	}
 	old, err := tls.Dial("tcp", n.AdminAddr(), &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS11})
 	if err == nil {

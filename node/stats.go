@@ -47,13 +47,13 @@ func (c control) Stats(ctx context.Context, q stats.Query) ([]stats.Point, []str
 			return nil, nil, err
 		}
 	}
-	answers, missing, err := c.n.cluster.Stats(ctx, cluster.StatsQuery{Domain: q.Domain, Endpoint: q.Endpoint, From: q.From, To: q.To, Step: q.Step})
+	responses, missing, err := c.n.cluster.Stats(ctx, cluster.StatsQuery{Domain: q.Domain, Endpoint: q.Endpoint, From: q.From, To: q.To, Step: q.Step})
 	if err != nil {
 		return nil, nil, err
 	}
-	perNode := make([][]stats.Point, len(answers))
-	for i, answer := range answers {
-		if perNode[i], err = stats.DecodePoints(answer); err != nil {
+	perNode := make([][]stats.Point, len(responses))
+	for i, response := range responses {
+		if perNode[i], err = stats.DecodePoints(response); err != nil {
 			return nil, nil, err
 		}
 	}

@@ -89,13 +89,13 @@ func TestBadUsageReceiver(t *testing.T) {
 
 func testBadUsageReceiver(t *testing.T) {
 	log, done := newUsageList(6*usageBatch+3), make(chan struct{})
-	breakOff := func(w http.ResponseWriter, answer string) {
+	breakOff := func(w http.ResponseWriter, response string) {
 		conn, _, err := w.(http.Hijacker).Hijack()
 		if err != nil {
 			t.Error(err)
 			return
 		}
-		_, _ = io.WriteString(conn, answer)
+		_, _ = io.WriteString(conn, response)
 		_ = conn.Close()
 	}
 	status := func(code int) func(http.ResponseWriter, *http.Request) {
@@ -104,7 +104,7 @@ func testBadUsageReceiver(t *testing.T) {
 			w.WriteHeader(code)
 		}
 	}
-	answers := []struct {
+	responses := []struct {
 		confirms bool
 		give     func(http.ResponseWriter, *http.Request)
 	}{
@@ -141,16 +141,16 @@ func testBadUsageReceiver(t *testing.T) {
 				t.Errorf("record %d is %s with %d units, want %s with %d", next+i, e.ID, e.Data.Units, want.ID(), want.Units)
 			}
 		}
-		answer := answers[min(asked, len(answers)-1)]
-		if asked++; asked > len(answers) {
-			answer.confirms, answer.give = true, nil
+		response := responses[min(asked, len(responses)-1)]
+		if asked++; asked > len(responses) {
+			response.confirms, response.give = true, nil
 		}
-		if answer.confirms {
+		if response.confirms {
 			if next += len(list); next == len(log.records) {
 				close(done)
 			}
 		}
-		return answer.give
+		return response.give
 	}
 	network := make(pipes)
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -19,9 +19,9 @@ func keepsOpen(say string) reply {
 	}
 }
 
-// brokenAnswers are no answers. What is wrong has come: nobody has to wait for more to
+// brokenResponses are no answers. What is wrong has come: nobody has to wait for more to
 // see it.
-var brokenAnswers = []struct{ name, say string }{
+var brokenResponses = []struct{ name, say string }{
 	{"garbage", "SSH-2.0-OpenSSH_9.6\r\n\r\n"},
 	{"an empty line first", "\r\nHTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"},
 	{"HTTP/2.0", "HTTP/2.0 200 OK\r\nContent-Length: 2\r\n\r\nok"},
@@ -96,10 +96,10 @@ var brokenAnswers = []struct{ name, say string }{
 
 const inChunks = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 
-// TestBrokenAnswer: 50200 at once, one try, and the connection is closed.
-func TestBrokenAnswer(t *testing.T) {
+// TestBrokenResponse: 50200 at once, one try, and the connection is closed.
+func TestBrokenResponse(t *testing.T) {
 	t.Parallel()
-	for _, tc := range brokenAnswers {
+	for _, tc := range brokenResponses {
 		t.Run(tc.name, func(t *testing.T) {
 			up := startRecorder(t, keepsOpen(tc.say))
 			g := startGateway(t, nil, domainOf("test", up.url(), everything...))
@@ -114,8 +114,8 @@ func TestBrokenAnswer(t *testing.T) {
 	}
 }
 
-// TestOddAnswer: what looks odd and is an answer.
-func TestOddAnswer(t *testing.T) {
+// TestOddResponse: what looks odd and is an answer.
+func TestOddResponse(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct{ name, say, body string }{
 		{"no phrase", "HTTP/1.1 200\r\nContent-Length: 2\r\n\r\nok", "ok"},
@@ -140,9 +140,9 @@ func TestOddAnswer(t *testing.T) {
 	}
 }
 
-// TestCutAnswer: an answer that breaks when the client has some of it already
+// TestCutResponse: an answer that breaks when the client has some of it already
 // is cut, in either framing: the client never sees a whole message.
-func TestCutAnswer(t *testing.T) {
+func TestCutResponse(t *testing.T) {
 	t.Parallel()
 	big := strings.Repeat("x", 100_000)
 	chunk := "186a0\r\n" + big + "\r\n" // 100,000

@@ -41,8 +41,8 @@ type progress struct {
 	// publicURL is the one that the client has used; empty: it has used the key.
 	publicURL string
 	// series counts the calls of the endpoint, or those without one.
-	series   *telemetry.Series
-	answered bool
+	series    *telemetry.Series
+	responded bool
 	// retryAfter backs the value of Retry-After, freshID an ID made here.
 	retryAfter [20]byte
 	freshID    [2 * 16]byte
@@ -51,7 +51,7 @@ type progress struct {
 	// trace is the call's record; nil: it is not traced.
 	trace telemetry.Trace
 	// outcome is what the access log, metrics and statistics get of the request.
-	outcome telemetry.Answered
+	outcome telemetry.Outcome
 	// sending says how the answer goes out, room holds the request's body.
 	sending server.Sending
 	room    server.Room
@@ -85,7 +85,7 @@ func (p *Proxy) release(c *call) {
 // whole is the way of a call: everything that can be is decided before a byte
 // of the body is read.
 func (c *call) whole() error {
-	if err := c.admit(); err != nil || c.answered {
+	if err := c.admit(); err != nil || c.responded {
 		return err
 	}
 	if err := c.readBody(); err != nil {
@@ -166,7 +166,7 @@ func (c *call) admit() error {
 	case c.domain.secure && c.Upstream.Forwarded.Scheme != "https":
 		return apierror.HTTPSRequired
 	}
-	if c.answered, err = c.domain.plugins.Admit(&c.Call); c.answered || err != nil {
+	if c.responded, err = c.domain.plugins.Admit(&c.Call); c.responded || err != nil {
 		return err
 	}
 	if err := c.route(); err != nil {
@@ -178,8 +178,8 @@ func (c *call) admit() error {
 	c.Upstream.Version, c.Upstream.Announced = c.version(), c.Request.Announced
 	c.Bodies, c.TooLarge = c, c.Request.Length > c.maxBody
 	c.front.LimitBody(c.maxBody)
-	c.answered, err = c.chain.Admit(&c.Call)
-	if err == nil && !c.answered && c.Request.Method == "OPTIONS" {
+	c.responded, err = c.chain.Admit(&c.Call)
+	if err == nil && !c.responded && c.Request.Method == "OPTIONS" {
 		c.countForward()
 	}
 	return c.unlessLeft(err)

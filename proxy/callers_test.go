@@ -183,7 +183,7 @@ func TestSettling(t *testing.T) {
 // units, be it more than was reserved; else what was reserved.
 func TestSettleHeader(t *testing.T) {
 	t.Parallel()
-	answers := map[string]int{
+	responses := map[string]int{
 		"X-Units: 3\r\n": 3, "x-units:\t3 \r\n": 3, "X-Units: 0\r\n": 0, "X-Units: 007\r\n": 7,
 		"X-Units: 20\r\n": 20, "X-Units: 1000000000000\r\n": 1_000_000_000_000,
 		"X-Units: 1000000000001\r\n": 8, "X-Units: -1\r\n": 8, "X-Units: +3\r\n": 8, "X-Units: 3.5\r\n": 8, "X-Units: 1e3\r\n": 8,
@@ -195,9 +195,9 @@ func TestSettleHeader(t *testing.T) {
 	var domains []*catalog.Domain
 	var keys []string
 	unsettled, over := 0, 0
-	for answer, units := range answers {
-		up := startRecorder(t, says("HTTP/1.1 200 OK\r\n"+answer+"Content-Length: 0\r\n\r\n"))
-		keys = append(keys, answer)
+	for response, units := range responses {
+		up := startRecorder(t, says("HTTP/1.1 200 OK\r\n"+response+"Content-Length: 0\r\n\r\n"))
+		keys = append(keys, response)
 		domains = append(domains, parsed(t, fmt.Sprint("d", len(keys)), up.url(), `"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":90,"resetTimeSeconds":60}]}`, cost))
 		if units == 8 {
 			unsettled++
@@ -206,17 +206,17 @@ func TestSettleHeader(t *testing.T) {
 	}
 	g := startGateway(t, func(c *Config) { c.Quota = q }, domains...)
 	missed, beyond := 0.0, 0.0
-	for i, answer := range keys {
+	for i, response := range keys {
 		key := fmt.Sprint("d", i+1)
 		ask(t, g.addr, "GET /"+key+"/x HTTP/1.1\r\nHost: h\r\n\r\n")
-		want := []string{"take " + key + " 0 of 8", fmt.Sprintf("settle 0: %d", answers[answer])}
+		want := []string{"take " + key + " 0 of 8", fmt.Sprintf("settle 0: %d", responses[response])}
 		var got []string
-		eventually(t, fmt.Sprintf("%.40q is settled", answer), func() bool {
+		eventually(t, fmt.Sprintf("%.40q is settled", response), func() bool {
 			got = append(got, q.said()...)
 			return len(got) == len(want)
 		})
 		if !slices.Equal(got, want) {
-			t.Errorf("%.40q: %q, want %q", answer, got, want)
+			t.Errorf("%.40q: %q, want %q", response, got, want)
 		}
 		missed += g.metric(t, "tollgate_proxy_quota_unsettled_total", key)
 		beyond += g.metric(t, "tollgate_proxy_quota_over_reserve_units_total", key)

@@ -76,16 +76,16 @@ func TestUpstreamFailed(t *testing.T) {
 	}
 }
 
-// TestLatencyOfLongAnswers: an answer that lasts as long as the client wants counts
+// TestLatencyOfLongResponses: an answer that lasts as long as the client wants counts
 // as fast as it began, in metrics and statistics, and the access log has all of it.
-func TestLatencyOfLongAnswers(t *testing.T) {
+func TestLatencyOfLongResponses(t *testing.T) {
 	over := make(chan struct{})
 	up := startRecorder(t, func(c net.Conn, _ int, request string) bool {
-		answer := switching
+		response := switching
 		if !strings.Contains(request, "Upgrade: ") {
-			answer = "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream; charset=utf-8\r\n\r\ndata: 1\n\n"
+			response = "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream; charset=utf-8\r\n\r\ndata: 1\n\n"
 		}
-		_, _ = io.WriteString(c, answer)
+		_, _ = io.WriteString(c, response)
 		<-over
 		return false
 	})

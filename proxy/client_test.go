@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// answer is one answer as a client sees it.
-type answer struct {
+// response is one answer as a client sees it.
+type response struct {
 	*http.Response
 	body string
 	// raw is the answer's bytes, those of the 103s before it among them.
@@ -22,7 +22,7 @@ type answer struct {
 }
 
 // code is the result code of an envelope, 0 when the answer is none.
-func (a *answer) code() int {
+func (a *response) code() int {
 	var e struct {
 		Header struct{ ResultCode int }
 	}
@@ -32,7 +32,7 @@ func (a *answer) code() int {
 
 // ask sends raw bytes on a connection of their own and reads one answer. It
 // returns nil when the connection ends without one.
-func ask(t testing.TB, addr, raw string) *answer {
+func ask(t testing.TB, addr, raw string) *response {
 	t.Helper()
 	c := dial(t, addr)
 	defer c.Close()
@@ -70,9 +70,9 @@ func (c *client) send(raw string) {
 }
 
 // read reads one answer to a request that is not HEAD, nil at the end.
-func (c *client) read() *answer { return c.readFor("GET") }
+func (c *client) read() *response { return c.readFor("GET") }
 
-func (c *client) readFor(method string) *answer {
+func (c *client) readFor(method string) *response {
 	c.t.Helper()
 	c.seen.Reset()
 	resp, err := http.ReadResponse(c.r, &http.Request{Method: method})
@@ -89,7 +89,7 @@ func (c *client) readFor(method string) *answer {
 	if err != nil {
 		c.t.Fatalf("broken body: %v; seen %.300q", err, c.seen)
 	}
-	return &answer{Response: resp, body: string(body), raw: madeID.ReplaceAllString(c.seen.String(), "")}
+	return &response{Response: resp, body: string(body), raw: madeID.ReplaceAllString(c.seen.String(), "")}
 }
 
 // wantClosed waits for the server to close the connection.

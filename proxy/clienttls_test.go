@@ -297,9 +297,9 @@ func (s *slowConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// TestTLSCutAnswer: an answer that breaks off does not look whole over TLS, with
+// TestTLSCutResponse: an answer that breaks off does not look whole over TLS, with
 // a length or without.
-func TestTLSCutAnswer(t *testing.T) {
+func TestTLSCutResponse(t *testing.T) {
 	t.Parallel()
 	ca := newAuthority(t)
 	for _, head := range []string{"Content-Length: 300000\r\n\r\n", "Transfer-Encoding: chunked\r\n\r\n30000\r\n", "\r\n"} {

@@ -295,7 +295,7 @@ func TestPlaceAndReset(t *testing.T) {
 	client := &http.Client{Transport: &http.Transport{Protocols: &protocols}}
 	defer client.CloseIdleConnections()
 	var all sync.WaitGroup
-	answered := make(chan error, 1)
+	responded := make(chan error, 1)
 	for i := range 16 {
 		ctx, leave := context.WithCancel(t.Context())
 		all.Go(func() {
@@ -306,7 +306,7 @@ func TestPlaceAndReset(t *testing.T) {
 			}
 			a, err := client.Do(r)
 			if i%2 == 1 {
-				answered <- err
+				responded <- err
 			}
 			if err == nil {
 				_, _ = io.Copy(io.Discard, a.Body)
@@ -315,7 +315,7 @@ func TestPlaceAndReset(t *testing.T) {
 		})
 		<-begun
 		if i%2 == 1 { // without an answer, this call would be silent, too
-			if err := <-answered; err != nil {
+			if err := <-responded; err != nil {
 				t.Fatal(err)
 			}
 		}

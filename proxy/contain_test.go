@@ -70,7 +70,7 @@ func (*fragileTrace) Call(string, *upstream.Request) plugin.Span {
 	return nil
 }
 
-func (f *fragileTrace) Answered(c *telemetry.Answered) {
+func (f *fragileTrace) Responded(c *telemetry.Outcome) {
 	if f.path = string(c.Path); strings.Contains(f.path, "answered") {
 		panic("recording on purpose")
 	}

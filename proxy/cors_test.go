@@ -9,7 +9,7 @@ import (
 )
 
 // corsOf lists what an answer says to browsers, one "Name: value" a line.
-func corsOf(a *answer) string {
+func corsOf(a *response) string {
 	var lines []string
 	for _, name := range []string{"Vary", "Access-Control-Allow-Origin", "Access-Control-Allow-Credentials", "Access-Control-Allow-Methods",
 		"Access-Control-Allow-Headers", "Access-Control-Expose-Headers", "Access-Control-Max-Age", "Access-Control-Allow-Private-Network"} {

@@ -63,8 +63,8 @@ func TestErrors(t *testing.T) {
 			t.Errorf("%s %.20q: answered\n%+v\nwant %d %q, %q, %s", tc.target, tc.fields, a, tc.status, tc.kind, tc.retry, tc.want)
 		}
 		if e := g.Explain(ExplainRequest{Method: "GET", URL: tc.target, ClientIP: netip.MustParseAddr("127.0.0.1")}); tc.fields != long && tc.retry == "" &&
-			e.Answer != nil && e.Answer.Status != tc.status {
-			t.Errorf("%s: explained as %+v, want %d", tc.target, e.Answer, tc.status)
+			e.Response != nil && e.Response.Status != tc.status {
+			t.Errorf("%s: explained as %+v, want %d", tc.target, e.Response, tc.status)
 		}
 	}
 	// Two errors on one connection, the first of them without its body.

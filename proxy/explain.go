@@ -49,9 +49,9 @@ type Explanation struct {
 	Plugins []plugin.Finding `json:"plugins"`
 	// Call is the request to the backend, null when it is not called.
 	Call *ExplainedCall `json:"call"`
-	// Answer is what the gateway itself would answer, null when the backend
+	// Response is what the gateway itself would answer, null when the backend
 	// does, or when only a real call shows who does.
-	Answer *plugin.Answer `json:"answer"`
+	Response *plugin.Response `json:"answer"`
 }
 
 // ExplainedDomain is the domain of a request.
@@ -100,7 +100,7 @@ func (p *Proxy) explain(c *call, r ExplainRequest) Explanation {
 		return e.refusedWith(err)
 	}
 	if c.Request.Asterisk {
-		e.Answer = &plugin.Answer{Status: http.StatusOK}
+		e.Response = &plugin.Response{Status: http.StatusOK}
 		return e
 	}
 	d, err := c.mount()
@@ -118,7 +118,7 @@ func (p *Proxy) explain(c *call, r ExplainRequest) Explanation {
 	if d.secure && c.Upstream.Forwarded.Scheme == "http" {
 		return e.refusedWith(apierror.HTTPSRequired)
 	}
-	if e.add(d.plugins.Explain(&c.Call)); e.Answer != nil {
+	if e.add(d.plugins.Explain(&c.Call)); e.Response != nil {
 		return e
 	}
 	if err := c.route(); err != nil {
@@ -126,7 +126,7 @@ func (p *Proxy) explain(c *call, r ExplainRequest) Explanation {
 	}
 	e.Endpoint = c.explainEndpoint()
 	c.Prepare()
-	if e.add(c.chain.Explain(&c.Call)); e.Answer == nil {
+	if e.add(c.chain.Explain(&c.Call)); e.Response == nil {
 		e.Call = c.explainUpstream()
 	}
 	return e
@@ -197,7 +197,7 @@ func (e *Explanation) add(findings []plugin.Finding) {
 	e.Plugins = append(e.Plugins, findings...)
 	for i := range findings {
 		if findings[i].Ends() {
-			e.Answer = findings[i].Answer
+			e.Response = findings[i].Response
 		}
 	}
 }
@@ -208,7 +208,7 @@ func (e Explanation) refusedWith(err error) Explanation {
 	if !ok {
 		refusal = apierror.Internal
 	}
-	e.Answer = plugin.RefusedWith(refusal)
+	e.Response = plugin.RefusedWith(refusal)
 	return e
 }
 

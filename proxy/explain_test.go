@@ -54,13 +54,13 @@ func TestExplainAgrees(t *testing.T) {
 		}
 		switch code {
 		case 20004, 20008, 40800, 41300, 50000, 50200, 50300, 50400:
-			if e.Answer != nil || e.Call == nil {
-				t.Errorf("%s: decided as %+v", row.message, e.Answer)
+			if e.Response != nil || e.Call == nil {
+				t.Errorf("%s: decided as %+v", row.message, e.Response)
 			}
 		default:
 			agreed++
-			if e.Call != nil || e.Answer == nil || e.Answer.Status != row.status || e.Answer.ResultCode != code || e.Answer.ResultMessage != row.message {
-				t.Errorf("%s: explained as %+v", row.message, e.Answer)
+			if e.Call != nil || e.Response == nil || e.Response.Status != row.status || e.Response.ResultCode != code || e.Response.ResultMessage != row.message {
+				t.Errorf("%s: explained as %+v", row.message, e.Response)
 			}
 		}
 	}
@@ -69,8 +69,8 @@ func TestExplainAgrees(t *testing.T) {
 	}
 	for name, value := range map[string]string{"X": "1\r\nHost: evil", "X\r\nY": "1", "X Y": "1", "X_Y": "1"} {
 		e := g.Explain(ExplainRequest{Method: "GET", URL: "/plain/a", Headers: map[string]string{name: value}})
-		if e.Answer == nil || e.Answer.ResultCode != 40000 {
-			t.Errorf("%q: explained as %+v", name, e.Answer)
+		if e.Response == nil || e.Response.ResultCode != 40000 {
+			t.Errorf("%q: explained as %+v", name, e.Response)
 		}
 	}
 	if got := up.requests(); len(got) > 0 {
@@ -258,14 +258,14 @@ func TestExplainEnds(t *testing.T) {
 			steps = append(steps, strings.Join(f.Plugins, "+")+" "+string(f.Decision))
 		}
 		status := 0
-		if e.Answer != nil {
-			status = e.Answer.Status
+		if e.Response != nil {
+			status = e.Response.Status
 		}
 		if got := strings.Join(steps, ", "); got != tc.steps || status != tc.status || (e.Call != nil) != (tc.status == 0) {
 			t.Errorf("%s %.40s: %d %s, want %d %s", tc.r.Method, tc.r.URL, status, got, tc.status, tc.steps)
 		}
 	}
-	if a := g.Explain(ExplainRequest{Method: "GET", URL: "/mock/a"}).Answer; a.BodyBytes != 3 || a.Headers["X-B"] != "2" || a.Headers["Set-Cookie"] != "********" {
+	if a := g.Explain(ExplainRequest{Method: "GET", URL: "/mock/a"}).Response; a.BodyBytes != 3 || a.Headers["X-B"] != "2" || a.Headers["Set-Cookie"] != "********" {
 		t.Errorf("mock explained as %+v", a)
 	}
 	var r ExplainRequest

@@ -33,9 +33,9 @@ func TestForwardAuthRequest(t *testing.T) {
 	}
 }
 
-// TestForwardAuthAnswer: 2xx lets the call go on, with headers for the backend and cookies
+// TestForwardAuthResponse: 2xx lets the call go on, with headers for the backend and cookies
 // for the client; anything else is the answer.
-func TestForwardAuthAnswer(t *testing.T) {
+func TestForwardAuthResponse(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says("HTTP/1.1 200 OK\r\nSet-Cookie: up=1\r\nContent-Length: 2\r\n\r\nok"))
 	gone := vacant(t)

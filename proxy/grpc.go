@@ -62,7 +62,7 @@ func readGRPCTimeout(value []byte) time.Duration {
 
 // refuseGRPC tells an error in the way of gRPC, whose clients do not read bodies.
 func (c *call) refuseGRPC(e *apierror.Sealed) {
-	a := &c.Answer
+	a := &c.Response
 	a.Make(http.StatusOK, nil)
 	a.Add(contentType, grpcType)
 	a.Add(grpcStatus, strconv.AppendInt(nil, int64(grpcCode(e)), 10))

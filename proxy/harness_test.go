@@ -159,7 +159,7 @@ func (quotaFunc) Standings(c *quota.Call, into []quota.Standing) []quota.Standin
 func (quotaFunc) Claim(string, []byte, time.Time) (bool, error) { return true, nil }
 
 // get asks for a target and wants an answer.
-func (g *gateway) get(t testing.TB, target string) *answer {
+func (g *gateway) get(t testing.TB, target string) *response {
 	t.Helper()
 	a := ask(t, g.addr, "GET "+target+" HTTP/1.1\r\nHost: h\r\n\r\n")
 	if a == nil {

@@ -40,9 +40,9 @@ func TestHeaderRequest(t *testing.T) {
 	}
 }
 
-// TestHeaderAnswer: HEADER sets fields of the backend's answers and of
+// TestHeaderResponse: HEADER sets fields of the backend's answers and of
 // mocked ones, not of what the gateway itself refuses.
-func TestHeaderAnswer(t *testing.T) {
+func TestHeaderResponse(t *testing.T) {
 	t.Parallel()
 	say := ok200
 	up := startRecorder(t, func(c net.Conn, n int, request string) bool { return says(say)(c, n, request) })
@@ -54,7 +54,7 @@ func TestHeaderAnswer(t *testing.T) {
 			"GET /broken "+set+`,"URI_REWRITE":{"uriPattern":"/(","rewriteUri":"/"}`),
 		parsed(t, "gone", gone.url(), "", "GET /a "+set))
 	const ours = "x-set: 1\nserver: ours\ncontent-type: text/ours\nset-cookie: c=3\ncache-control: no-store\n"
-	list := func(a *answer) string {
+	list := func(a *response) string {
 		var b strings.Builder
 		for _, name := range []string{"X-Set", "Server", "Content-Type", "Set-Cookie", "Cache-Control", "X-Mock", "X-Up"} {
 			for _, v := range a.Header[name] {

@@ -190,7 +190,7 @@ func TestProtocols(t *testing.T) {
 					r.Header[name] = []string{value}
 				}
 				up.requests() // of before
-				answer := said(t, s, r, func() {
+				response := said(t, s, r, func() {
 					if tc.path == "/k/chunks" {
 						seen <- struct{}{}
 					}
@@ -198,11 +198,11 @@ func TestProtocols(t *testing.T) {
 				request := strings.ReplaceAll(got(t, up.requests()), "proto=https", "proto=http")
 				request = strings.ReplaceAll(request, "X-Forwarded-Proto: https", "X-Forwarded-Proto: http")
 				if i == 0 {
-					want, wantRequest = answer, request
+					want, wantRequest = response, request
 					continue
 				}
-				if answer != want {
-					t.Errorf("%s: answered\n%s\nand %s\n%s", s.name, answer, all[0].name, want)
+				if response != want {
+					t.Errorf("%s: answered\n%s\nand %s\n%s", s.name, response, all[0].name, want)
 				}
 				if request != wantRequest {
 					t.Errorf("%s: the backend gets\n%s\nand from %s\n%s", s.name, request, all[0].name, wantRequest)

@@ -231,7 +231,7 @@ func TestGRPCBackendDies(t *testing.T) {
 		d := domainOf("k", url, everything...)
 		d.Plugins.HTTPProxy.Protocol = catalog.H2C
 		_, _, all := speakers(t, func(*Config) {}, d)
-		var answers []*http.Response
+		var responses []*http.Response
 		for _, s := range all[2:] {
 			r, err := http.NewRequest("POST", s.url+"/k/a", strings.NewReader("hello"))
 			if err != nil {
@@ -248,12 +248,12 @@ func TestGRPCBackendDies(t *testing.T) {
 				t.Fatalf("%s: %v", s.name, err)
 			}
 			a.Request.Header.Set("Want", want)
-			answers = append(answers, a)
+			responses = append(responses, a)
 		}
 		if timeout == "" {
 			stop()
 		}
-		for _, a := range answers {
+		for _, a := range responses {
 			_, err := io.ReadAll(a.Body)
 			_ = a.Body.Close()
 			status := a.Trailer.Get("Grpc-Status")

@@ -58,8 +58,8 @@ func TestHTTP2Host(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%+v: %v", tc, err)
 			}
-			if answer, ok := frame.(*http2.MetaHeadersFrame); ok {
-				if status = answer.PseudoValue("status"); status != tc.status {
+			if response, ok := frame.(*http2.MetaHeadersFrame); ok {
+				if status = response.PseudoValue("status"); status != tc.status {
 					t.Errorf("%+v: %s", tc, status)
 				}
 			}

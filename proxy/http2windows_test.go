@@ -213,13 +213,13 @@ func TestHTTP2BodiesFull(t *testing.T) {
 	eventually(t, "bodies are taken again", func() bool { return post() == 200 })
 }
 
-// TestHTTP2AnswersFull: answers of backends that have come and that nobody reads count in the memory
+// TestHTTP2ResponsesFull: answers of backends that have come and that nobody reads count in the memory
 // for answers. If that is used up, new requests to these backends get 50301.
-func TestHTTP2AnswersFull(t *testing.T) {
+func TestHTTP2ResponsesFull(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, func(c *Config) { c.BodyMemory = 8 << 20 }, overHTTP2(t, new(atomic.Int64))) // 2 MiB for answers
 	leave, refused := slowReaders(t, g, 40)
-	eventually(t, "a request is refused", func() bool { return refused || g.get(t, "/k/a").code() == apierror.AnswersFull.Code })
+	eventually(t, "a request is refused", func() bool { return refused || g.get(t, "/k/a").code() == apierror.ResponsesFull.Code })
 	leave()
 	eventually(t, "requests are served again", func() bool { return g.get(t, "/k/a").StatusCode == 200 })
 	eventually(t, "no memory is taken", func() bool { return g.metric(t, "tollgate_proxy_answer_bytes") == 0 })

@@ -210,7 +210,7 @@ func TestBehindProxy(t *testing.T) {
 		defer c.Close()
 		open = append(open, c)
 	}
-	call := func(c *client, target, from string) *answer {
+	call := func(c *client, target, from string) *response {
 		c.send(withFields(target, "X-Forwarded-For: "+from+"\r\n"))
 		return c.read()
 	}
@@ -331,8 +331,8 @@ func TestRequireHTTPS(t *testing.T) {
 				t.Errorf("%+v, required %v: answered %s", tc, required, a.raw)
 			}
 			explained := g.Explain(ExplainRequest{Method: "GET", URL: "/" + tc.key + "/a", ClientIP: netip.AddrFrom4([4]byte{127, 0, 0, tc.from}), Headers: fieldMap(tc.fields)})
-			if refused := explained.Answer != nil && explained.Answer.ResultCode == 40301; refused != (tc.refused && required) {
-				t.Errorf("%+v: explained as %+v", tc, explained.Answer)
+			if refused := explained.Response != nil && explained.Response.ResultCode == 40301; refused != (tc.refused && required) {
+				t.Errorf("%+v: explained as %+v", tc, explained.Response)
 			}
 			c.send("OPTIONS /" + tc.key + "/a HTTP/1.1\r\nHost: h\r\nOrigin: https://a.example\r\nAccess-Control-Request-Method: PUT\r\n" + tc.fields + "\r\n")
 			if a := c.read(); a == nil || (a.code() == 40301) != (tc.refused && required) {
@@ -342,11 +342,11 @@ func TestRequireHTTPS(t *testing.T) {
 		}
 		// Where nobody knows whether the peer is trusted, nothing is known.
 		e := g.Explain(ExplainRequest{Method: "GET", URL: "/secure/a", Headers: map[string]string{"X-Forwarded-Proto": "https"}})
-		if e.Answer != nil {
-			t.Errorf("explained without an address as %+v", e.Answer)
+		if e.Response != nil {
+			t.Errorf("explained without an address as %+v", e.Response)
 		}
-		if e = g.Explain(ExplainRequest{Method: "GET", URL: "/secure/a"}); required != (e.Answer != nil && e.Answer.ResultCode == 40301) {
-			t.Errorf("explained without an address and X-Forwarded-Proto as %+v", e.Answer)
+		if e = g.Explain(ExplainRequest{Method: "GET", URL: "/secure/a"}); required != (e.Response != nil && e.Response.ResultCode == 40301) {
+			t.Errorf("explained without an address and X-Forwarded-Proto as %+v", e.Response)
 		}
 	}
 }
@@ -371,7 +371,7 @@ func TestExplainBehindProxy(t *testing.T) {
 	}}
 	e := g.Explain(r)
 	if e.Call == nil {
-		t.Fatalf("explained as %+v", e.Answer)
+		t.Fatalf("explained as %+v", e.Response)
 	}
 	for name, want := range map[string]string{
 		"X-Forwarded-For": "192.0.2.1, 10.0.0.1", "X-Forwarded-Proto": "https", "X-Forwarded-Host": "h",

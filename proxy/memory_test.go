@@ -18,8 +18,8 @@ import (
 type memory struct {
 	head     string // without a body
 	peer     server.Peer
-	answer   upstream.Answer
-	recorded telemetry.Answered
+	response upstream.Response
+	recorded telemetry.Outcome
 }
 
 func (m *memory) Peer() *server.Peer   { return &m.peer }
@@ -27,7 +27,7 @@ func (*memory) Began() time.Time       { return time.Now() }
 func (*memory) Old() bool              { return false }
 func (*memory) LimitBody(int64)        {}
 func (*memory) EarlyHints(header.List) {}
-func (m *memory) Record(a *telemetry.Answered) {
+func (m *memory) Record(a *telemetry.Outcome) {
 	m.recorded = *a
 }
 
@@ -36,8 +36,8 @@ func (m *memory) ReadHead(h *httpreq.Head) error { return http1.ReadHead([]byte(
 func (*memory) ReadBody(*upstream.Request, body.Account, *server.Room) error { return nil }
 func (*memory) Look() (left bool, again time.Duration)                       { return false, time.Minute }
 
-func (m *memory) Send(a *upstream.Answer, _ *server.Sending) int64 {
-	m.answer.Make(a.Status, append([]byte(nil), a.Body...))
+func (m *memory) Send(a *upstream.Response, _ *server.Sending) int64 {
+	m.response.Make(a.Status, append([]byte(nil), a.Body...))
 	return int64(len(a.Body))
 }
 
@@ -61,8 +61,8 @@ func TestFrontInMemory(t *testing.T) {
 		m := &memory{head: "GET " + tc.target + " HTTP/1.1\r\nHost: h\r\n\r\n", peer: server.Peer{Address: address, Text: []byte(tc.from), Scheme: "http", Client: who}}
 		g.serve(m)
 		g.clients.Leave(who)
-		if m.answer.Status != tc.status || string(m.answer.Body) != tc.body || m.recorded.Plugin != tc.by || m.recorded.Status != tc.status {
-			t.Errorf("%s from %s: %d %s by %s", tc.target, tc.from, m.answer.Status, m.answer.Body, m.recorded.Plugin)
+		if m.response.Status != tc.status || string(m.response.Body) != tc.body || m.recorded.Plugin != tc.by || m.recorded.Status != tc.status {
+			t.Errorf("%s from %s: %d %s by %s", tc.target, tc.from, m.response.Status, m.response.Body, m.recorded.Plugin)
 		}
 	}
 	if known, _ := g.clients.Known(); known != 0 {

@@ -27,30 +27,30 @@ const (
 
 // metrics is every metric of the data plane.
 type metrics struct {
-	calls       *telemetry.Metrics
-	seconds     *prometheus.HistogramVec
-	failures    *prometheus.CounterVec
-	retries     *prometheus.CounterVec
-	notRetried  *prometheus.CounterVec
-	preSeconds  *prometheus.HistogramVec
-	preFailures *prometheus.CounterVec
-	preEnded    *prometheus.CounterVec
-	admitted    *prometheus.CounterVec
-	shadowed    *prometheus.CounterVec
-	overQuota   *prometheus.CounterVec
-	unsettled   *prometheus.CounterVec
-	overReserve *prometheus.CounterVec
-	invalid     *prometheus.CounterVec
-	running     *runningMetrics
-	panics      prometheus.Counter
-	connections prometheus.Gauge
-	turnedAway  *prometheus.CounterVec
-	unbegun     *prometheus.CounterVec
-	bodyBytes   prometheus.GaugeFunc
-	answerBytes prometheus.GaugeFunc
-	acceptPause prometheus.Counter
-	tunnels     *prometheus.GaugeVec
-	targets     *targetMetrics
+	calls         *telemetry.Metrics
+	seconds       *prometheus.HistogramVec
+	failures      *prometheus.CounterVec
+	retries       *prometheus.CounterVec
+	notRetried    *prometheus.CounterVec
+	preSeconds    *prometheus.HistogramVec
+	preFailures   *prometheus.CounterVec
+	preEnded      *prometheus.CounterVec
+	admitted      *prometheus.CounterVec
+	shadowed      *prometheus.CounterVec
+	overQuota     *prometheus.CounterVec
+	unsettled     *prometheus.CounterVec
+	overReserve   *prometheus.CounterVec
+	invalid       *prometheus.CounterVec
+	running       *runningMetrics
+	panics        prometheus.Counter
+	connections   prometheus.Gauge
+	turnedAway    *prometheus.CounterVec
+	unbegun       *prometheus.CounterVec
+	bodyBytes     prometheus.GaugeFunc
+	responseBytes prometheus.GaugeFunc
+	acceptPause   prometheus.Counter
+	tunnels       *prometheus.GaugeVec
+	targets       *targetMetrics
 }
 
 func counter(name, help string, labels ...string) *prometheus.CounterVec {
@@ -64,7 +64,7 @@ func histogram(name, help string, labels ...string) *prometheus.HistogramVec {
 // newMetrics registers the metrics; bodies and answers tell how much memory those
 // hold, and endpoints is how many have labels of their own. stats counts the same calls, unless
 // it is nil.
-func newMetrics(reg prometheus.Registerer, endpoints int, stats *reqstats.Recorder, bodies, answers func() int64) (*metrics, error) {
+func newMetrics(reg prometheus.Registerer, endpoints int, stats *reqstats.Recorder, bodies, responses func() int64) (*metrics, error) {
 	m := &metrics{
 		calls:       telemetry.NewMetrics(endpoints, stats),
 		seconds:     histogram("upstream_seconds", "Time until the response of a backend has arrived, without the part that is streamed.", labelDomain),
@@ -89,8 +89,8 @@ func newMetrics(reg prometheus.Registerer, endpoints int, stats *reqstats.Record
 		unbegun:    counter("connections_unbegun_total", "Client connections that ended before a request, by reason: tls (the handshake failed or took too long) or proxyProtocol (the PROXY header is missing, wrong or late).", labelReason),
 		bodyBytes: prometheus.NewGaugeFunc(prometheus.GaugeOpts{Namespace: "tollgate", Subsystem: "proxy", Name: "request_body_bytes",
 			Help: "Memory for request bodies (limit: --body-memory)."}, func() float64 { return float64(bodies()) }),
-		answerBytes: prometheus.NewGaugeFunc(prometheus.GaugeOpts{Namespace: "tollgate", Subsystem: "proxy", Name: "answer_bytes",
-			Help: "Memory for responses above 4 KiB (limit: a quarter of --body-memory)."}, func() float64 { return float64(answers()) }),
+		responseBytes: prometheus.NewGaugeFunc(prometheus.GaugeOpts{Namespace: "tollgate", Subsystem: "proxy", Name: "answer_bytes",
+			Help: "Memory for responses above 4 KiB (limit: a quarter of --body-memory)."}, func() float64 { return float64(responses()) }),
 		acceptPause: prometheus.NewCounter(prometheus.CounterOpts{Namespace: "tollgate", Subsystem: "proxy", Name: "accept_pauses_total",
 			Help: "Pauses in accepting connections, because file descriptors or memory ran out."}),
 		tunnels: prometheus.NewGaugeVec(prometheus.GaugeOpts{Namespace: "tollgate", Subsystem: "proxy", Name: "upgraded_connections",
@@ -104,7 +104,7 @@ func newMetrics(reg prometheus.Registerer, endpoints int, stats *reqstats.Record
 	}
 	m.targets = newTargetMetrics()
 	var errs []error
-	all := []prometheus.Collector{m.calls, m.seconds, m.failures, m.retries, m.notRetried, m.preSeconds, m.preFailures, m.preEnded, m.admitted, m.shadowed, m.overQuota, m.unsettled, m.overReserve, m.invalid, m.panics, m.connections, m.turnedAway, m.unbegun, m.bodyBytes, m.answerBytes, m.acceptPause, m.tunnels}
+	all := []prometheus.Collector{m.calls, m.seconds, m.failures, m.retries, m.notRetried, m.preSeconds, m.preFailures, m.preEnded, m.admitted, m.shadowed, m.overQuota, m.unsettled, m.overReserve, m.invalid, m.panics, m.connections, m.turnedAway, m.unbegun, m.bodyBytes, m.responseBytes, m.acceptPause, m.tunnels}
 	for _, c := range slices.Concat(all, m.targets.collectors(), m.running.collectors()) {
 		errs = append(errs, reg.Register(c))
 	}
@@ -185,8 +185,8 @@ type serverMetrics struct {
 	log      failureLog
 }
 
-// Answered implements plugin.Observer.
-func (s *serverMetrics) Answered(took time.Duration) { s.seconds.Observe(took.Seconds()) }
+// Responded implements plugin.Observer.
+func (s *serverMetrics) Responded(took time.Duration) { s.seconds.Observe(took.Seconds()) }
 
 // Failed implements plugin.Observer.
 func (s *serverMetrics) Failed(server string, e *upstream.Error) {

@@ -28,9 +28,9 @@ func (c *call) countForward() {
 			f.Value = strconv.AppendUint(nil, left-1, 10)
 			continue
 		}
-		c.Answer.Make(fasthttp.StatusOK, nil)
-		c.Answer.Add(allow, c.methods())
-		c.answered = true
+		c.Response.Make(fasthttp.StatusOK, nil)
+		c.Response.Add(allow, c.methods())
+		c.responded = true
 		return
 	}
 }
@@ -48,7 +48,7 @@ func (c *call) methods() (list []byte) {
 
 // options answers OPTIONS *, which asks about the gateway as such.
 func (c *call) options() {
-	c.Answer.Make(fasthttp.StatusOK, nil)
-	c.Answer.Add(allow, allMethods)
-	c.answered = true
+	c.Response.Make(fasthttp.StatusOK, nil)
+	c.Response.Add(allow, allMethods)
+	c.responded = true
 }

@@ -117,10 +117,10 @@ func TestRequestHeader(t *testing.T) {
 	}
 }
 
-// TestAnswerHeader: nothing of the connection to the backend shows,
+// TestResponseHeader: nothing of the connection to the backend shows,
 // nothing is added but Date, and names stay as they are spelled. Where nothing
 // can come behind an answer unasked, the connection is used again.
-func TestAnswerHeader(t *testing.T) {
+func TestResponseHeader(t *testing.T) {
 	t.Parallel()
 	var say string
 	up := startRecorder(t, func(c net.Conn, n int, request string) bool { return says(say)(c, n, request) })
@@ -180,9 +180,9 @@ func TestAnswerHeader(t *testing.T) {
 	}
 }
 
-// TestAnswerUntilClose: an HTTP/1.0 server ends its body by closing, which the
+// TestResponseUntilClose: an HTTP/1.0 server ends its body by closing, which the
 // client's connection must not notice.
-func TestAnswerUntilClose(t *testing.T) {
+func TestResponseUntilClose(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, func(c net.Conn, _ int, _ string) bool {
 		says("HTTP/1.0 200 OK\r\nX: 1\r\n\r\nok")(c, 0, "")

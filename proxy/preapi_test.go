@@ -66,9 +66,9 @@ func TestPreAPIRequest(t *testing.T) {
 	}
 }
 
-// TestPreAPIAnswer: 200 lets the call go on and leaves no trace; anything else
+// TestPreAPIResponse: 200 lets the call go on and leaves no trace; anything else
 // is the answer, without what concerns the connection to the Pre API.
-func TestPreAPIAnswer(t *testing.T) {
+func TestPreAPIResponse(t *testing.T) {
 	t.Parallel()
 	var say string
 	pre := startRecorder(t, func(c net.Conn, n int, request string) bool { return says(say)(c, n, request) })
@@ -123,7 +123,7 @@ func TestPreAPIAnswer(t *testing.T) {
 }
 
 // undated is an answer without a Date of our own.
-func undated(a *answer) string {
+func undated(a *response) string {
 	if date := a.Header.Get("Date"); !strings.Contains(date, " 2006 ") {
 		return strings.Replace(a.raw, "Date: "+date+"\r\n", "", 1)
 	}

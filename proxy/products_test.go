@@ -199,7 +199,7 @@ func TestConsumersOfProducts(t *testing.T) {
 		if want := c.why; want != "" && !slices.ContainsFunc(e.Plugins, func(p plugin.Finding) bool { return p.Reason == want }) {
 			t.Errorf("%s: explained as %+v, want %q", name, e.Plugins, want)
 		}
-		if said := e.Answer; (said == nil) != (c.code == 0) || said != nil && said.ResultCode != c.code {
+		if said := e.Response; (said == nil) != (c.code == 0) || said != nil && said.ResultCode != c.code {
 			t.Errorf("%s: explained as %+v %+v", name, said, e.Plugins)
 		}
 	}
@@ -226,8 +226,8 @@ func TestLevelThatRefuses(t *testing.T) {
 		return 1000, []quota.Reading{r}, nil
 	}
 	e := g.Explain(ExplainRequest{Method: "GET", URL: "/shop/x", Headers: map[string]string{"X-Api-Key": "tg_acme"}, Counters: counters})
-	if e.Answer == nil || e.Answer.ResultCode != 20004 || e.Answer.Headers["Retry-After"] != "59" || !strings.Contains(e.Plugins[1].Reason, "the product's (partners) quota of 9 per 60 s by consumer (acme) is used up") {
-		t.Errorf("explained as %+v %+v", e.Answer, e.Plugins)
+	if e.Response == nil || e.Response.ResultCode != 20004 || e.Response.Headers["Retry-After"] != "59" || !strings.Contains(e.Plugins[1].Reason, "the product's (partners) quota of 9 per 60 s by consumer (acme) is used up") {
+		t.Errorf("explained as %+v %+v", e.Response, e.Plugins)
 	}
 }
 

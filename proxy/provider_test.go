@@ -151,7 +151,7 @@ func TestExplainToken(t *testing.T) {
 	g := startGateway(t, nil, parsed(t, "c", "http://up.example", fmt.Sprintf(`"JWT":{"issuer":%q,"audience":["shop"]}`, p.URL), "GET /a"))
 	eventually(t, "the gateway has the keys", func() bool {
 		e := g.Explain(ExplainRequest{Method: "GET", URL: "/c/a", Headers: map[string]string{"Authorization": p.token(t, nil)}})
-		return e.Answer == nil
+		return e.Response == nil
 	})
 	for _, c := range []struct {
 		claims map[string]any
@@ -162,7 +162,7 @@ func TestExplainToken(t *testing.T) {
 		{map[string]any{"nbf": time.Now().Add(time.Hour).Unix()}, "the token is not valid yet"},
 	} {
 		e := g.Explain(ExplainRequest{Method: "GET", URL: "/c/a", Headers: map[string]string{"Authorization": p.token(t, c.claims)}})
-		if e.Plugins[0].Reason != c.want || e.Answer == nil || e.Answer.Status != 401 {
+		if e.Plugins[0].Reason != c.want || e.Response == nil || e.Response.Status != 401 {
 			t.Errorf("%v: %+v, want %s", c.claims, e.Plugins[0], c.want)
 		}
 	}
@@ -176,7 +176,7 @@ func TestExplainNoKeys(t *testing.T) {
 	token := p.token(t, map[string]any{"iss": p.URL + "/"})
 	eventually(t, "the reason is said", func() bool {
 		e := g.Explain(ExplainRequest{Method: "GET", URL: "/c/a", Headers: map[string]string{"Authorization": token}})
-		return e.Answer != nil && e.Answer.ResultCode == 50302 && strings.Contains(e.Plugins[0].Reason, "did not match the issuer URL returned by provider")
+		return e.Response != nil && e.Response.ResultCode == 50302 && strings.Contains(e.Plugins[0].Reason, "did not match the issuer URL returned by provider")
 	})
 }
 

@@ -157,13 +157,13 @@ func TestPublicURLIsTold(t *testing.T) {
 	} {
 		e := g.Explain(r)
 		if e.Domain == nil || e.Domain.Key != "shop" || e.Domain.PublicURL != "https://api.example/v1" || e.Call == nil || e.Call.URL != up.url()+"/a" && e.Call.URL != up.url()+"/a?b" {
-			t.Errorf("%+v: %+v, %+v", r, e.Domain, e.Answer)
+			t.Errorf("%+v: %+v, %+v", r, e.Domain, e.Response)
 		}
 	}
 	if e := g.Explain(ExplainRequest{Method: "GET", URL: "https://127.0.0.1/shop/a"}); e.Domain == nil || e.Domain.PublicURL != "" {
 		t.Errorf("%+v", e)
 	}
-	if e := g.Explain(ExplainRequest{Method: "GET", URL: "https://u@api.example/v1/a"}); e.Answer == nil || e.Answer.ResultCode != apierror.Malformed("").Code {
+	if e := g.Explain(ExplainRequest{Method: "GET", URL: "https://u@api.example/v1/a"}); e.Response == nil || e.Response.ResultCode != apierror.Malformed("").Code {
 		t.Errorf("%+v", e)
 	}
 }

@@ -18,14 +18,14 @@ var levels = [...]string{quota.NoLevel: "", quota.OfProduct: "product", quota.Of
 func (c *call) record(code int, length int64) {
 	t := &c.outcome
 	reserved, charged := c.Reserved()
-	*t = telemetry.Answered{
+	*t = telemetry.Outcome{
 		Series: c.series, Trace: c.trace, Host: c.Upstream.Forwarded.Host, Scheme: c.Upstream.Forwarded.Scheme,
 		Sent: length, Charged: charged, Log: c.proxy.cfg.AccessLog,
 		Entry: accesslog.Entry{
 			Time: c.front.Began(), RequestID: c.ID, ClientAddress: c.Upstream.Forwarded.Client,
 			Method: c.Request.Method, Path: c.Request.Target,
 			Domain: c.key(), Endpoint: c.endpoint, PublicURL: c.publicURL,
-			Status: c.Answer.Status, ResultCode: code,
+			Status: c.Response.Status, ResultCode: code,
 			Plugin: c.By, QuotaUnits: c.Units, QuotaReserved: reserved, QuotaLevel: levels[c.Level], Waited: c.Waited, Shadowed: c.Shadowed, Mistake: c.Mistake,
 			Upstream: c.Server, UpstreamTime: c.ServerTook,
 		},
@@ -46,11 +46,11 @@ func (c *call) record(code int, length int64) {
 	c.front.Record(t)
 }
 
-// answerUnread sends an error to a client whose request is not read, and logs the error.
-func (p *Proxy) answerUnread(to io.Writer, address []byte, say *apierror.Sealed) error {
+// respondUnread sends an error to a client whose request is not read, and logs the error.
+func (p *Proxy) respondUnread(to io.Writer, address []byte, say *apierror.Sealed) error {
 	var room [2 * 16]byte
 	id, begun := newID(&room), time.Now()
-	_, err := to.Write(http1.RawAnswer(say, id, p.clock.date(begun)))
+	_, err := to.Write(http1.RawResponse(say, id, p.clock.date(begun)))
 	if log := p.cfg.AccessLog; log != nil {
 		e := accesslog.Entry{
 			Time: begun, RequestID: id, ClientAddress: address,

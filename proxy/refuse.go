@@ -20,7 +20,7 @@ func (c *call) refuse(e *apierror.Sealed) {
 	if c.domain != nil {
 		form = c.domain.errors
 	}
-	a, status := &c.Answer, form.Status(e.Code, e.Status)
+	a, status := &c.Response, form.Status(e.Code, e.Status)
 	body, lasts := form.Body(c.refusal[:0], e, apierror.Occasion{RequestID: c.ID, RetryAfter: c.RetryAfter})
 	if !lasts {
 		c.refusal = body
@@ -44,17 +44,17 @@ func (c *call) refuse(e *apierror.Sealed) {
 // for this domain is of no plugin that could say so: all of them do.
 func (c *call) challenge(e *apierror.Sealed) {
 	if e.Status == fasthttp.StatusUnauthorized || e == apierror.ScopeMissing {
-		c.Answer.Add(wwwAuthenticate, c.Challenge)
+		c.Response.Add(wwwAuthenticate, c.Challenge)
 		return
 	}
 	for _, value := range c.domain.plugins.Challenges() {
-		c.Answer.Add(wwwAuthenticate, value)
+		c.Response.Add(wwwAuthenticate, value)
 	}
 }
 
 // explained is the status that clients of the domain get, in place of the usual one.
 func (c *call) explained(e Explanation) Explanation {
-	if a := e.Answer; c.domain != nil && a != nil && a.ResultCode != 0 {
+	if a := e.Response; c.domain != nil && a != nil && a.ResultCode != 0 {
 		a.Status = c.domain.errors.Status(a.ResultCode, a.Status)
 	}
 	return e
@@ -74,8 +74,8 @@ func (c *call) unlessLeft(err error) error {
 	if err != upstream.ErrLeft {
 		return err
 	}
-	c.By, c.answered = "", true
-	c.Answer.Make(statusLeft, nil)
+	c.By, c.responded = "", true
+	c.Response.Make(statusLeft, nil)
 	c.sending.Close = true
 	return nil
 }

@@ -311,7 +311,7 @@ func TestTooLargeComesLast(t *testing.T) {
 		parsed(t, "signed", up.url(), `"HMAC":{"secretKey":"test","clockSkew":0}`, "POST /a"),
 		parsed(t, "counted", up.url(), `"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":1,"resetTimeSeconds":60}]}`, "POST /a "+preAPIOf("GET", pre.url()),
 			`POST /mock "MOCK":{"statusCode":200,"headers":{},"body":"x"}`))
-	send := func(path string) *answer {
+	send := func(path string) *response {
 		return ask(t, g.addr, "POST "+path+" HTTP/1.1\r\nHost: h\r\nContent-Length: 1025\r\n\r\n")
 	}
 	for path, code := range map[string]int{

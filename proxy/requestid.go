@@ -62,7 +62,7 @@ func newID(room *[2 * 16]byte) []byte {
 // tellID puts the ID on the answer, unless a plugin's configuration has one
 // there.
 func (c *call) tellID() {
-	if _, ok := c.Answer.Fields.First(header.RequestID); !ok {
-		c.Answer.Fields = append(c.Answer.Fields, header.Field{Name: requestIDName, Value: c.ID, Rules: header.RequestID})
+	if _, ok := c.Response.Fields.First(header.RequestID); !ok {
+		c.Response.Fields = append(c.Response.Fields, header.Field{Name: requestIDName, Value: c.ID, Rules: header.RequestID})
 	}
 }

@@ -71,8 +71,8 @@ func TestViaVersions(t *testing.T) {
 			text, _ := io.ReadAll(a.Body)
 			_ = a.Body.Close()
 			asked := strings.TrimPrefix(s.wants, "HTTP/")
-			answered := map[string]string{catalog.HTTP1: "1.1", catalog.H2C: "2.0"}[protocol]
-			if !strings.HasPrefix(string(text), asked+" tollgate-") || !strings.HasPrefix(a.Header.Get("Via"), answered+" tollgate-") {
+			responded := map[string]string{catalog.HTTP1: "1.1", catalog.H2C: "2.0"}[protocol]
+			if !strings.HasPrefix(string(text), asked+" tollgate-") || !strings.HasPrefix(a.Header.Get("Via"), responded+" tollgate-") {
 				t.Errorf("%s to %s: asked with Via %q, answered with %q", s.name, protocol, text, a.Header.Get("Via"))
 			}
 		}

@@ -96,13 +96,13 @@ func TestSecurityOfTheDocument(t *testing.T) {
 				t.Errorf("the backend learns the user: %v", said)
 			}
 			e := g.Explain(ExplainRequest{Method: "GET", URL: "/k" + tc.path, Headers: headersOf(tc.fields)})
-			if e.Answer != nil {
+			if e.Response != nil {
 				t.Errorf("explain: %+v", e.Plugins)
 			}
 		})
 	}
 	e := g.Explain(ExplainRequest{Method: "GET", URL: "/k/either", Headers: headersOf(reader)})
-	if e.Answer == nil || e.Answer.ResultCode != 40302 || !strings.Contains(e.Plugins[0].Reason, "write") {
+	if e.Response == nil || e.Response.ResultCode != 40302 || !strings.Contains(e.Plugins[0].Reason, "write") {
 		t.Errorf("explain of a missing scope: %+v", e)
 	}
 }

@@ -19,12 +19,12 @@ import (
 func (p *Proxy) serve(front server.Front) {
 	c := p.begin(front)
 	defer p.release(c)
-	p.answer(c, p.guard(c, (*call).whole))
+	p.respond(c, p.guard(c, (*call).whole))
 }
 
-// answer sends what has become of a call. Without an error the answer is
+// respond sends what has become of a call. Without an error the answer is
 // already there.
-func (p *Proxy) answer(c *call, err error) {
+func (p *Proxy) respond(c *call, err error) {
 	code := 0
 	c.Conclude()
 	if err != nil {
@@ -48,21 +48,21 @@ func (p *Proxy) answer(c *call, err error) {
 	if c.domain != nil {
 		c.sending.Owner = c.domain
 	}
-	length := c.front.Send(&c.Answer, &c.sending)
+	length := c.front.Send(&c.Response, &c.sending)
 	_ = p.guard(c, func(c *call) error { // the answer stands without its record
 		c.record(code, length)
 		return nil
 	})
 	if p.log.Enabled(context.Background(), slog.LevelDebug) {
-		c.logTo(p.log, c.Answer.Status, code)
+		c.logTo(p.log, c.Response.Status, code)
 	}
 }
 
 // complete adds the fields that each answer has.
 func (c *call) complete() {
 	c.tellID()
-	if _, ok := c.Answer.Fields.First(header.Date); !ok {
-		c.Answer.Add(dateName, c.proxy.clock.date(time.Now()))
+	if _, ok := c.Response.Fields.First(header.Date); !ok {
+		c.Response.Add(dateName, c.proxy.clock.date(time.Now()))
 	}
 }
 

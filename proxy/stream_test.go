@@ -360,9 +360,9 @@ func residentMiB(t testing.TB) int {
 	return resident * os.Getpagesize() >> 20
 }
 
-// TestAnswersFull: where the budget has no room for an answer, held or to be
+// TestResponsesFull: where the budget has no room for an answer, held or to be
 // streamed, the call is refused, and nothing stays taken. Small ones pass.
-func TestAnswersFull(t *testing.T) {
+func TestResponsesFull(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, func(c net.Conn, n int, r string) bool {
 		_, path, _ := strings.Cut(r, " /")
@@ -393,9 +393,9 @@ func TestAnswersFull(t *testing.T) {
 	}
 }
 
-// TestAnswerMemory: answers have a quarter of BodyMemory unless somebody else
+// TestResponseMemory: answers have a quarter of BodyMemory unless somebody else
 // decides; a stream gives its share back when it has ended.
-func TestAnswerMemory(t *testing.T) {
+func TestResponseMemory(t *testing.T) {
 	end := make(chan bool)
 	up := startRecorder(t, func(c net.Conn, _ int, _ string) bool {
 		_, _ = io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 100001\r\n\r\n"+strings.Repeat("x", 100_000))

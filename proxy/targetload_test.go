@@ -26,14 +26,14 @@ func saysName(name string, after time.Duration) reply {
 // crowd is clients that call a domain again and again until stop, and count who
 // has answered, and by what result codes calls have failed.
 type crowd struct {
-	mu       sync.Mutex
-	answered map[string]int
-	failed   map[int]int
-	stop     func()
+	mu        sync.Mutex
+	responded map[string]int
+	failed    map[int]int
+	stop      func()
 }
 
 func startCrowd(t *testing.T, g *gateway, size int, domain string) *crowd {
-	c := &crowd{answered: map[string]int{}, failed: map[int]int{}}
+	c := &crowd{responded: map[string]int{}, failed: map[int]int{}}
 	done := make(chan struct{})
 	var wg sync.WaitGroup
 	c.stop = sync.OnceFunc(func() { close(done); wg.Wait() })
@@ -65,23 +65,23 @@ func startCrowd(t *testing.T, g *gateway, size int, domain string) *crowd {
 	return c
 }
 
-func (c *crowd) count(a *answer) {
+func (c *crowd) count(a *response) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if a.StatusCode == 200 {
-		c.answered[a.body]++
+		c.responded[a.body]++
 	} else {
 		c.failed[a.code()]++
 	}
 }
 
 // seen returns the counts so far, and begins anew.
-func (c *crowd) seen() (answered map[string]int, failed map[int]int) {
+func (c *crowd) seen() (responded map[string]int, failed map[int]int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	answered, failed = c.answered, c.failed
-	c.answered, c.failed = map[string]int{}, map[int]int{}
-	return answered, failed
+	responded, failed = c.responded, c.failed
+	c.responded, c.failed = map[string]int{}, map[int]int{}
+	return responded, failed
 }
 
 // more waits for so many more answers of each of those named.
@@ -90,14 +90,14 @@ func (c *crowd) more(t *testing.T, n int, of ...string) {
 	c.mu.Lock()
 	before := map[string]int{}
 	for _, name := range of {
-		before[name] = c.answered[name]
+		before[name] = c.responded[name]
 	}
 	c.mu.Unlock()
 	eventually(t, "more answers of "+strings.Join(of, ", "), func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		for _, name := range of {
-			if c.answered[name] < before[name]+n {
+			if c.responded[name] < before[name]+n {
 				return false
 			}
 		}
@@ -154,8 +154,8 @@ func TestTargetsUnderLoad(t *testing.T) {
 		clock.Add(int64(3 * time.Second))
 		c.more(t, 100, "t0", "t2")
 	}
-	if answered, failed := c.seen(); sum(failed) > 0 || answered["t1"] > 0 {
-		t.Errorf("while nobody listens: %v failed, %v answered", failed, answered)
+	if responded, failed := c.seen(); sum(failed) > 0 || responded["t1"] > 0 {
+		t.Errorf("while nobody listens: %v failed, %v answered", failed, responded)
 	}
 	ups[1] = startRecorderAt(t, addr, saysName("t1", time.Millisecond))
 	clock.Add(int64(5 * time.Minute))
@@ -193,11 +193,11 @@ func TestTargetsUnderLoad(t *testing.T) {
 	clock.Add(int64(10 * time.Minute))
 	c = startCrowd(t, g, size, "test")
 	c.more(t, 20, "t1")
-	answered, failed := c.seen()
+	responded, failed := c.seen()
 	close(over)
 	c.stop()
-	if sum(failed) > 0 || 3*answered["t1"] > answered["t0"] {
-		t.Errorf("one is slow: %v failed, answered %v", failed, answered)
+	if sum(failed) > 0 || 3*responded["t1"] > responded["t0"] {
+		t.Errorf("one is slow: %v failed, answered %v", failed, responded)
 	}
 	for name, want := range map[string]bool{"tollgate_proxy_target_calls_total": true, "tollgate_proxy_target_failures_total": true, "tollgate_proxy_target_ejections_total": true} {
 		if got := g.metric(t, name, "test", addr) > 0; got != want {

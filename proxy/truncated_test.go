@@ -64,9 +64,9 @@ func TestTruncatedUpload(t *testing.T) {
 	}
 }
 
-// TestTruncatedAnswer: half an answer of the backend is no answer, one
+// TestTruncatedResponse: half an answer of the backend is no answer, one
 // try, nothing of it shown.
-func TestTruncatedAnswer(t *testing.T) {
+func TestTruncatedResponse(t *testing.T) {
 	t.Parallel()
 	const chunked = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 	for _, say := range []string{

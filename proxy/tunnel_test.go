@@ -188,13 +188,13 @@ func TestManyTunnels(t *testing.T) {
 const upgrade = "GET /test/a HTTP/1.1\r\nHost: h\r\nConnection: keep-alive, Upgrade\r\nUpgrade: raw\r\n\r\n"
 
 // rawSwitch answers with 101 and what follows.
-func rawSwitch(t testing.TB, answer string, then func(net.Conn)) *recorder {
+func rawSwitch(t testing.TB, response string, then func(net.Conn)) *recorder {
 	return startRecorder(t, func(c net.Conn, _ int, request string) bool {
 		if !strings.Contains(request, "Upgrade: ") {
 			return says(ok200)(c, 0, "")
 		}
-		_, _ = io.WriteString(c, answer)
-		if strings.HasPrefix(answer, "HTTP/1.1 101") {
+		_, _ = io.WriteString(c, response)
+		if strings.HasPrefix(response, "HTTP/1.1 101") {
 			then(c)
 			return false
 		}
@@ -307,9 +307,9 @@ func TestUpgradeRequired(t *testing.T) {
 func TestUpgradeRefused(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {
-		request, answer string
-		status          int
-		passed          string
+		request, response string
+		status            int
+		passed            string
 	}{
 		"another answer":    {upgrade, "HTTP/1.1 426 No\r\nContent-Length: 2\r\n\r\nno", 426, "raw"},
 		"another protocol":  {upgrade, "HTTP/1.1 101 S\r\nConnection: upgrade\r\nUpgrade: other\r\n\r\n", 502, "raw"},
@@ -322,7 +322,7 @@ func TestUpgradeRefused(t *testing.T) {
 		"TLS":               {strings.Replace(upgrade, "raw", "TLS/1.0, HTTP/2.0, H2C", 1), "", 200, ""},
 		"one of several":    {strings.Replace(upgrade, "raw", "h2c, raw/1", 1), "HTTP/1.1 426 No\r\nContent-Length: 0\r\n\r\n", 426, "raw/1"},
 	} {
-		up := rawSwitch(t, tc.answer, func(net.Conn) {})
+		up := rawSwitch(t, tc.response, func(net.Conn) {})
 		g := startGateway(t, nil, domainOf("test", up.url(), everything...))
 		c := dial(t, g.addr)
 		c.send(tc.request)

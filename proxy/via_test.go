@@ -45,7 +45,7 @@ func TestVia(t *testing.T) {
 		`GET /set "HEADER":{"requestHeaders":{"Via":"1.1 me"},"responseHeaders":{"via":"1.1 me"}}`,
 		`GET /mock "MOCK":{"statusCode":200,"headers":{"Via":"1.1 me"}}`))
 	g.SetCluster("c")
-	for _, tc := range []struct{ path, fields, say, request, answer string }{
+	for _, tc := range []struct{ path, fields, say, request, response string }{
 		{"/a", "", "", "\r\nVia: " + ours + "\r\n", ours},
 		{"/a", "VIA: 1.0 fred\r\n", "via: 1.1 x\r\n", "\r\nVia: 1.0 fred, " + ours + "\r\n", "1.1 x, " + ours},
 		{"/a", "Via: 1.0 a, 1.1 b\r\nX: y\r\nvia: 1.1 c\r\n", "Via: 1.0 a\r\nX: y\r\nVia: 1.1 b (c)\r\n", "\r\nVia: 1.0 a, 1.1 b, 1.1 c, " + ours + "\r\n", "1.0 a|1.1 b (c), " + ours},
@@ -57,8 +57,8 @@ func TestVia(t *testing.T) {
 		say = strings.Replace(ok200, "\r\n", "\r\n"+tc.say, 1)
 		mu.Unlock()
 		a := ask(t, g.addr, "GET /test"+tc.path+" HTTP/1.1\r\nHost: h\r\n"+tc.fields+"\r\n")
-		if got := strings.Join(a.Header.Values("Via"), "|"); got != tc.answer {
-			t.Errorf("%s %q: answered with Via %q, want %q", tc.path, tc.fields, got, tc.answer)
+		if got := strings.Join(a.Header.Values("Via"), "|"); got != tc.response {
+			t.Errorf("%s %q: answered with Via %q, want %q", tc.path, tc.fields, got, tc.response)
 		}
 		heard := up.requests()
 		if tc.path == "/a" {
@@ -79,27 +79,27 @@ func TestVia(t *testing.T) {
 func TestViaVersion(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, func(c net.Conn, n int, r string) bool {
-		answer := ok200
+		response := ok200
 		if strings.Contains(r, "/old") {
-			answer = strings.Replace(answer, "HTTP/1.1", "HTTP/1.0", 1)
+			response = strings.Replace(response, "HTTP/1.1", "HTTP/1.0", 1)
 		}
 		if strings.Contains(r, "/passed") {
-			answer = strings.Replace(answer, "\r\n", "\r\nVia: 1.1 x\r\n", 1)
+			response = strings.Replace(response, "\r\n", "\r\nVia: 1.1 x\r\n", 1)
 		}
-		return says(answer)(c, n, r)
+		return says(response)(c, n, r)
 	})
 	pre := startRecorder(t, says(ok200))
 	g := startGateway(t, nil, parsed(t, "test", up.url(), "", `GET /** "PRE_API":{"method":"GET","url":"`+pre.url()+`"}`))
 	g.SetCluster("c")
-	for _, tc := range []struct{ request, sent, answered string }{
+	for _, tc := range []struct{ request, sent, responded string }{
 		{"GET /test/a HTTP/1.1", "1.1 tollgate-2e7d2c03", "1.1 tollgate-2e7d2c03"},
 		{"GET /test/a HTTP/1.0", "1.0 tollgate-2e7d2c03", "1.1 tollgate-2e7d2c03"},
 		{"GET /test/old HTTP/1.1", "1.1 tollgate-2e7d2c03", "1.0 tollgate-2e7d2c03"},
 		{"GET /test/old/passed HTTP/1.0", "1.0 tollgate-2e7d2c03", "1.1 x, 1.0 tollgate-2e7d2c03"},
 	} {
 		a := ask(t, g.addr, tc.request+"\r\nHost: h\r\n\r\n")
-		if got := a.Header.Get("Via"); got != tc.answered {
-			t.Errorf("%s: answered with Via %q, want %q", tc.request, got, tc.answered)
+		if got := a.Header.Get("Via"); got != tc.responded {
+			t.Errorf("%s: answered with Via %q, want %q", tc.request, got, tc.responded)
 		}
 		for _, heard := range append(up.requests(), pre.requests()...) {
 			if !strings.Contains(heard, "\r\nVia: "+tc.sent+"\r\n") {

@@ -30,7 +30,7 @@ type Result struct {
 	// Places is the same for the frames about calls in flight.
 	Places []slots.Result
 	// Region answers the question of a KindRegions command.
-	Region quota.Answer
+	Region quota.TransferResponse
 	// Freed is whether a KindFreePlaces command has freed places.
 	Freed bool
 	// Err is why a command was refused and changed nothing, such as

@@ -9,7 +9,7 @@ import (
 // The log of each region knows what has moved between it and the others: package quota has the rules.
 
 // ApplyRegions proposes an entry about the regions, and returns the answer to the question in it.
-func (s *Store) ApplyRegions(ctx context.Context, e quota.RegionEntry) (quota.Answer, error) {
+func (s *Store) ApplyRegions(ctx context.Context, e quota.RegionEntry) (quota.TransferResponse, error) {
 	res, err := s.Apply(ctx, Command{Kind: KindRegions, Region: e})
 	return res.Region, err
 }
@@ -57,8 +57,8 @@ func (s *Store) UnsettledWants(wants []quota.Want) []quota.Target {
 }
 
 // UnconfirmedTransfer returns the latest response to a region if the region has not confirmed its units.
-func (s *Store) UnconfirmedTransfer(to string) *quota.Answer {
-	return read(s, func(st *state) *quota.Answer { return st.quota.Unconfirmed(to) })
+func (s *Store) UnconfirmedTransfer(to string) *quota.TransferResponse {
+	return read(s, func(st *state) *quota.TransferResponse { return st.quota.Unconfirmed(to) })
 }
 
 // ReachableRegions returns the regions that the log considers reachable. tracked is false before feature

@@ -30,9 +30,9 @@ func genRegionEntry(t *rapid.T) (e quota.RegionEntry) {
 			HeardEpoch: genEpoch.Draw(t, "heard epoch"), Heard: number.Draw(t, "heard"),
 		}
 	case 3:
-		e.Ask = &quota.Ask{From: genRegion.Draw(t, "from"), Epoch: genEpoch.Draw(t, "epoch"), Number: number.Draw(t, "number"), Wants: []quota.Want{{Target: target(), Limit: 5, Last: true}}}
+		e.Ask = &quota.TransferRequest{From: genRegion.Draw(t, "from"), Epoch: genEpoch.Draw(t, "epoch"), Number: number.Draw(t, "number"), Wants: []quota.Want{{Target: target(), Limit: 5, Last: true}}}
 	case 4:
-		e.Answer = &quota.Answer{
+		e.Response = &quota.TransferResponse{
 			From: genRegion.Draw(t, "from"), Of: 9, Epoch: genEpoch.Draw(t, "epoch"), Number: number.Draw(t, "number"),
 			Refused: rapid.Bool().Draw(t, "refused"), Given: []quota.Given{{Target: target(), Units: 3}},
 		}

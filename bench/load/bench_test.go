@@ -14,7 +14,7 @@ import (
 // BenchmarkCall is what a call costs on the generator's side, without the
 // system's part: the connection is memory.
 func BenchmarkCall(b *testing.B) {
-	answer := []byte("HTTP/1.1 200 OK\r\nServer: s\r\nDate: Sun, 22 Nov 2026 18:11:18 GMT\r\n" +
+	response := []byte("HTTP/1.1 200 OK\r\nServer: s\r\nDate: Sun, 22 Nov 2026 18:11:18 GMT\r\n" +
 		"Content-Type: application/json\r\nContent-Length: 12\r\n\r\n{\"id\":42345}")
 	for _, bench := range []struct {
 		name    string
@@ -29,7 +29,7 @@ func BenchmarkCall(b *testing.B) {
 			}
 			l := newLoad(&p)
 			c := l.callers[0]
-			c.wire.attach(&parrot{answer: answer})
+			c.wire.attach(&parrot{response: response})
 			l.began = time.Now()
 			b.ReportAllocs()
 			for b.Loop() {

@@ -85,12 +85,12 @@ func (c *caller) call(ctx context.Context, counter int, begin, due, lateness tim
 		return l.clock(), nil
 	}
 	verdict := Unknown
-	answered, err := c.wire.exchange(&c.req, &c.resp, l.began.Add(begin))
+	responded, err := c.wire.exchange(&c.req, &c.resp, l.began.Add(begin))
 	if err != nil {
 		return 0, fmt.Errorf("load plan: Prepare made call %d of connection %d, which cannot be written: %w", c.made, c.number, err)
 	}
 	end = l.clock()
-	if answered {
+	if responded {
 		verdict = min(l.judge(&c.resp), Unknown)
 	}
 	if counter >= 0 {

@@ -69,7 +69,7 @@ const longEnough = 5 * time.Second
 func checkCounts(t *testing.T, p *Plan, o *Outcome) {
 	t.Helper()
 	var counts [Unknown + 1]uint64
-	answered := make([]uint64, p.Slices)
+	responded := make([]uint64, p.Slices)
 	for _, c := range o.Calls {
 		if c.Begin > c.End {
 			t.Fatalf("a call ended before it began: %+v", c)
@@ -78,7 +78,7 @@ func checkCounts(t *testing.T, p *Plan, o *Outcome) {
 		case c.End < p.Warmup || c.End >= p.whole() && c.Verdict != Unknown:
 			continue
 		case c.Verdict != Unknown:
-			answered[(c.End-p.Warmup)/p.Slice]++
+			responded[(c.End-p.Warmup)/p.Slice]++
 		}
 		counts[c.Verdict]++
 	}
@@ -91,8 +91,8 @@ func checkCounts(t *testing.T, p *Plan, o *Outcome) {
 	}
 	var calls uint64
 	for i, s := range o.Slices {
-		if s.Calls != answered[i] {
-			t.Errorf("slice %d: answered %d, the calls say %d", i, s.Calls, answered[i])
+		if s.Calls != responded[i] {
+			t.Errorf("slice %d: answered %d, the calls say %d", i, s.Calls, responded[i])
 		}
 		if s.Calls > 0 && (s.P50 <= 0 || s.P99 < s.P50) || s.Seconds != p.Slice.Seconds() {
 			t.Errorf("slice %d: %+v", i, s)
@@ -115,7 +115,7 @@ func envelopeOf(code int) string {
 }
 
 func TestCallsAreJudged(t *testing.T) {
-	answers := []struct {
+	responses := []struct {
 		status int
 		body   string
 		want   Verdict
@@ -133,25 +133,25 @@ func TestCallsAreJudged(t *testing.T) {
 		{302, "", Failed},
 	}
 	var targets []Target
-	for i := range answers {
+	for i := range responses {
 		targets = append(targets, Target{URI: "/" + strconv.Itoa(i), Counter: i})
 	}
 	var mu sync.Mutex
-	served := make([]int, len(answers))
+	served := make([]int, len(responses))
 	addr := serve(t, func(ctx *fasthttp.RequestCtx) {
 		i, _ := strconv.Atoi(string(ctx.Path()[1:]))
 		mu.Lock()
 		served[i]++
 		mu.Unlock()
-		ctx.SetStatusCode(answers[i].status)
-		ctx.SetBodyString(answers[i].body)
+		ctx.SetStatusCode(responses[i].status)
+		ctx.SetBodyString(responses[i].body)
 	})
 	o := mustRun(t, short(addr, targets...))
-	called := make([]int, len(answers))
+	called := make([]int, len(responses))
 	for _, c := range o.Calls {
 		called[c.Counter]++
-		if want := answers[c.Counter].want; c.Verdict != want {
-			t.Fatalf("answer %d %s was taken for %d, want %d", answers[c.Counter].status, answers[c.Counter].body, c.Verdict, want)
+		if want := responses[c.Counter].want; c.Verdict != want {
+			t.Fatalf("answer %d %s was taken for %d, want %d", responses[c.Counter].status, responses[c.Counter].body, c.Verdict, want)
 		}
 	}
 	if !slices.Equal(called, served) {

@@ -16,8 +16,8 @@ type burst struct {
 	// before is until when the window before lasted at least: what is of this
 	// burst and was over by then, was admitted late.
 	before time.Duration
-	// answered is when the first of calls had been answered, ended the last.
-	answered, ended time.Duration
+	// responded is when the first of calls had been answered, ended the last.
+	responded, ended time.Duration
 	// refused is when the first refusal was returned that is certainly of the
 	// window that the burst began in; never if there is none.
 	refused time.Duration
@@ -100,9 +100,9 @@ func separate(calls []Call, window time.Duration) []burst {
 	all = append(all, current)
 	for i := range all {
 		b := &all[i]
-		b.refused, b.answered = never, never
+		b.refused, b.responded = never, never
 		for _, c := range b.calls {
-			b.answered, b.ended = min(b.answered, c.End), max(b.ended, c.End)
+			b.responded, b.ended = min(b.responded, c.End), max(b.ended, c.End)
 		}
 	}
 	return all
@@ -153,7 +153,7 @@ func findRefusals(calls []Call, bursts []burst, window time.Duration) {
 		if c.Verdict != Refused {
 			continue
 		}
-		at := sort.Search(len(bursts), func(i int) bool { return bursts[i].answered >= c.Begin }) - 1
+		at := sort.Search(len(bursts), func(i int) bool { return bursts[i].responded >= c.Begin }) - 1
 		if at >= 0 && c.End < surely(bursts[at].opened, window) {
 			bursts[at].refused = min(bursts[at].refused, c.End)
 		}

@@ -67,7 +67,7 @@ func (w *wire) attach(conn net.Conn) {
 // and an eighth of it. It reports false if there is no answer; whether the call
 // was sent then is not known. An error says that req is none, and was not sent.
 // There must be a connection; now is the present.
-func (w *wire) exchange(req *fasthttp.Request, resp *fasthttp.Response, now time.Time) (answered bool, err error) {
+func (w *wire) exchange(req *fasthttp.Request, resp *fasthttp.Response, now time.Time) (responded bool, err error) {
 	conn := *w.open.Load()
 	// To set a deadline takes 0.13 µs, where all else that a call costs on this
 	// side, but for the system's part, takes 0.57: one is good for several.

@@ -17,7 +17,7 @@ import (
 // answers, and whether it closes the connection then.
 type scripted struct {
 	ln     net.Listener
-	script func(n int) (answer string, closes bool)
+	script func(n int) (response string, closes bool)
 	n      atomic.Int64
 	mu     sync.Mutex
 	open   map[net.Conn]bool // nil once it stops
@@ -30,7 +30,7 @@ const (
 	ending = "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\nok"
 )
 
-func serveScript(t testing.TB, script func(n int) (answer string, closes bool)) *scripted {
+func serveScript(t testing.TB, script func(n int) (response string, closes bool)) *scripted {
 	s := &scripted{ln: listen(t), script: script, open: map[net.Conn]bool{}, seen: map[string]int{}}
 	s.wg.Go(func() {
 		for {
@@ -62,8 +62,8 @@ func (s *scripted) serve(conn net.Conn) {
 		s.mu.Lock()
 		s.seen[string(req.Header.RequestURI())]++
 		s.mu.Unlock()
-		answer, closes := s.script(int(s.n.Add(1) - 1))
-		if _, err := conn.Write([]byte(answer)); err != nil || closes {
+		response, closes := s.script(int(s.n.Add(1) - 1))
+		if _, err := conn.Write([]byte(response)); err != nil || closes {
 			return
 		}
 	}
@@ -94,9 +94,9 @@ func numbered(most int) func(req *fasthttp.Request, conn, n int) int {
 // client that retried what looks repeatable would be seen at once.
 func TestNoCallIsSentTwice(t *testing.T) {
 	ways := []struct {
-		answer string
-		closes bool
-		want   Verdict
+		response string
+		closes   bool
+		want     Verdict
 	}{
 		{fine, false, Admitted},
 		{"", true, Unknown},                               // closed without an answer
@@ -112,7 +112,7 @@ func TestNoCallIsSentTwice(t *testing.T) {
 	var s *scripted
 	var o *Outcome
 	for slice := 100 * time.Millisecond; o == nil || len(o.Calls) < 10*len(ways) && slice < longEnough; slice *= 4 { // a busy machine takes longer for as many calls
-		s = serveScript(t, func(n int) (string, bool) { w := ways[n%len(ways)]; return w.answer, w.closes })
+		s = serveScript(t, func(n int) (string, bool) { w := ways[n%len(ways)]; return w.response, w.closes })
 		p := short(s.addr())
 		p.Prepare, p.Counters, p.Slice = numbered(most), 4*most, slice
 		o = mustRun(t, p)
@@ -138,11 +138,11 @@ func TestNoCallIsSentTwice(t *testing.T) {
 	}
 }
 
-func TestAnswersThatAreNone(t *testing.T) {
+func TestResponsesThatAreNone(t *testing.T) {
 	for _, test := range []struct {
-		answer string
-		closes bool
-		want   Verdict
+		response string
+		closes   bool
+		want     Verdict
 	}{
 		{"", true, Unknown},
 		{fine[:20], true, Unknown},
@@ -152,13 +152,13 @@ func TestAnswersThatAreNone(t *testing.T) {
 		{ending, true, Admitted},
 		{fine + fine, false, Admitted},
 	} {
-		s := serveScript(t, func(int) (string, bool) { return test.answer, test.closes })
+		s := serveScript(t, func(int) (string, bool) { return test.response, test.closes })
 		p := short(s.addr(), Target{URI: "/"})
 		p.Warmup, p.Slices = 0, 1
 		o := enough(t, p, func(o *Outcome) bool { return len(o.Calls) > 0 })
 		s.stop()
 		if n := len(only(o.Calls, test.want)); n != len(o.Calls) || n == 0 {
-			t.Errorf("%q, closes %v: %d of %d calls came to %d", test.answer, test.closes, n, len(o.Calls), test.want)
+			t.Errorf("%q, closes %v: %d of %d calls came to %d", test.response, test.closes, n, len(o.Calls), test.want)
 		}
 	}
 }
@@ -191,9 +191,9 @@ func TestServerThatIsGone(t *testing.T) {
 	}
 }
 
-// TestServerThatAnswersTooLate has calls given up after the timeout, and made
+// TestServerThatResponsesTooLate has calls given up after the timeout, and made
 // again on a new connection.
-func TestServerThatAnswersTooLate(t *testing.T) {
+func TestServerThatResponsesTooLate(t *testing.T) {
 	t.Parallel()
 	release := make(chan struct{})
 	s := serveScript(t, func(n int) (string, bool) {
@@ -221,13 +221,13 @@ func TestServerThatAnswersTooLate(t *testing.T) {
 // parrot is a connection that gives the same answer to whatever it is sent.
 type parrot struct {
 	net.Conn
-	answer    []byte
+	response  []byte
 	sent      int
 	deadlines []time.Time
 }
 
 func (p *parrot) Write(b []byte) (int, error) { p.sent++; return len(b), nil }
-func (p *parrot) Read(b []byte) (int, error)  { return copy(b, p.answer), nil }
+func (p *parrot) Read(b []byte) (int, error)  { return copy(b, p.response), nil }
 func (p *parrot) Close() error                { return nil }
 
 func (p *parrot) SetDeadline(t time.Time) error {
@@ -246,15 +246,15 @@ func TestDeadlines(t *testing.T) {
 	now := time.Unix(1_000_000, 0)
 	call := func(conn *parrot) {
 		t.Helper()
-		answered, err := w.exchange(&req, &resp, now)
-		if err != nil || !answered || len(conn.deadlines) == 0 {
-			t.Fatalf("%v, %v, deadlines %v", answered, err, conn.deadlines)
+		responded, err := w.exchange(&req, &resp, now)
+		if err != nil || !responded || len(conn.deadlines) == 0 {
+			t.Fatalf("%v, %v, deadlines %v", responded, err, conn.deadlines)
 		}
 		if left := conn.deadlines[len(conn.deadlines)-1].Sub(now); left < 8*time.Second || left > 9*time.Second {
 			t.Fatalf("a call has %v", left)
 		}
 	}
-	first, second := &parrot{answer: []byte(fine)}, &parrot{answer: []byte(fine)}
+	first, second := &parrot{response: []byte(fine)}, &parrot{response: []byte(fine)}
 	w.attach(first)
 	for range 100 {
 		call(first)
@@ -271,7 +271,7 @@ func TestDeadlines(t *testing.T) {
 	if left := second.deadlines[len(second.deadlines)-1].Sub(now); left > 0 {
 		t.Errorf("a call that is interrupted has %v", left)
 	}
-	if answered, err := w.exchange(&req, &resp, now); answered || err != nil || second.sent != 1 {
-		t.Errorf("a call after the end: %v, %v, sent %d times", answered, err, second.sent-1)
+	if responded, err := w.exchange(&req, &resp, now); responded || err != nil || second.sent != 1 {
+		t.Errorf("a call after the end: %v, %v, sent %d times", responded, err, second.sent-1)
 	}
 }

@@ -30,9 +30,9 @@ func fakeRatelimit([]string) {
 	}
 	must(0, yaml.Unmarshal(must(os.ReadFile(filepath.Join(folder, "limits.yaml"))), &config))
 	redis := must(net.Dial("tcp", os.Getenv("REDIS_URL")))
-	answers := bufio.NewScanner(redis)
+	responses := bufio.NewScanner(redis)
 	var mu sync.Mutex
-	serveRatelimit(must(net.Listen("tcp", net.JoinHostPort(os.Getenv("GRPC_HOST"), os.Getenv("GRPC_PORT")))), func(r fakeRequest) fakeAnswer {
+	serveRatelimit(must(net.Listen("tcp", net.JoinHostPort(os.Getenv("GRPC_HOST"), os.Getenv("GRPC_PORT")))), func(r fakeRequest) fakeResponse {
 		for _, d := range config.Descriptors {
 			if config.Domain != r.domain || d.Key != r.key || d.Value != r.value || d.Limit.Unit != "hour" {
 				continue
@@ -40,21 +40,21 @@ func fakeRatelimit([]string) {
 			mu.Lock()
 			defer mu.Unlock()
 			fmt.Fprintln(redis, d.Value)
-			answers.Scan()
-			answer := fakeAnswer{code: codeOK, perUnit: d.Limit.PerUnit, unit: unitHour}
-			if must(strconv.Atoi(answers.Text())) > int(d.Limit.PerUnit) {
-				answer.code = codeOverLimit
+			responses.Scan()
+			response := fakeResponse{code: codeOK, perUnit: d.Limit.PerUnit, unit: unitHour}
+			if must(strconv.Atoi(responses.Text())) > int(d.Limit.PerUnit) {
+				response.code = codeOverLimit
 			}
-			return answer
+			return response
 		}
-		return fakeAnswer{code: codeOK} // it knows no limit
+		return fakeResponse{code: codeOK} // it knows no limit
 	}).Wait()
 }
 
-// fakeRequest and fakeAnswer are messages of the rate limit service.
+// fakeRequest and fakeResponse are messages of the rate limit service.
 type (
-	fakeRequest struct{ domain, key, value string }
-	fakeAnswer  struct{ code, perUnit, unit uint32 }
+	fakeRequest  struct{ domain, key, value string }
+	fakeResponse struct{ code, perUnit, unit uint32 }
 )
 
 // fakeService is a rate limit service on a listener.
@@ -64,7 +64,7 @@ type fakeService struct {
 }
 
 // serveRatelimit serves until close. Calls are decided at the same time.
-func serveRatelimit(ln net.Listener, decide func(fakeRequest) fakeAnswer) *fakeService {
+func serveRatelimit(ln net.Listener, decide func(fakeRequest) fakeResponse) *fakeService {
 	handler := func(_ any, stream grpc.ServerStream) error {
 		var raw []byte
 		if err := stream.RecvMsg(&raw); err != nil {
@@ -92,7 +92,7 @@ func (s *fakeService) close() {
 	s.Wait()
 }
 
-func (a fakeAnswer) encode() (raw []byte) {
+func (a fakeResponse) encode() (raw []byte) {
 	varint := func(b []byte, field protowire.Number, n uint32) []byte {
 		return protowire.AppendVarint(protowire.AppendTag(b, field, protowire.VarintType), uint64(n))
 	}

@@ -38,9 +38,9 @@ var fakes = map[string]func(args []string){
 
 // What is to go wrong, each with the name of a program as its value.
 const (
-	failsToStart = "PEERS_TEST_FAILS_TO_START"
-	diesLater    = "PEERS_TEST_DIES_LATER"
-	answersWrong = "PEERS_TEST_ANSWERS_WRONG"
+	failsToStart   = "PEERS_TEST_FAILS_TO_START"
+	diesLater      = "PEERS_TEST_DIES_LATER"
+	responsesWrong = "PEERS_TEST_ANSWERS_WRONG"
 )
 
 func TestMain(m *testing.M) {
@@ -130,14 +130,14 @@ func fakeHAProxy(args []string) {
 }
 
 // serveControl answers "show peers".
-func serveControl(ln net.Listener, answer func() string) {
+func serveControl(ln net.Listener, response func() string) {
 	for {
 		conn, err := ln.Accept()
 		if err != nil {
 			return
 		}
 		if line, _ := bufio.NewReader(conn).ReadString('\n'); line == "show peers\n" {
-			_, _ = conn.Write([]byte(answer()))
+			_, _ = conn.Write([]byte(response()))
 		}
 		conn.Close()
 	}
@@ -148,7 +148,7 @@ func fakeProxy(name, listen, origin string) {
 	var calls atomic.Int64
 	must(0, http.ListenAndServe(listen, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		n := calls.Add(1)
-		if os.Getenv(answersWrong) == name && n > servesBefore {
+		if os.Getenv(responsesWrong) == name && n > servesBefore {
 			w.WriteHeader(http.StatusBadGateway)
 			return
 		}

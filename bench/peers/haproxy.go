@@ -81,12 +81,12 @@ func connected(ctx context.Context, control string, others int) error {
 	if _, err := io.WriteString(conn, "show peers\n"); err != nil {
 		return err
 	}
-	answer, err := io.ReadAll(conn)
+	response, err := io.ReadAll(conn)
 	if err != nil {
 		return err
 	}
-	if n := strings.Count(string(answer), "last_status=ESTA"); n < others {
-		return fmt.Errorf("it has %d sessions of %d: %w", n, others, errors.New(strings.TrimSpace(string(answer))))
+	if n := strings.Count(string(response), "last_status=ESTA"); n < others {
+		return fmt.Errorf("it has %d sessions of %d: %w", n, others, errors.New(strings.TrimSpace(string(response))))
 	}
 	return nil
 }

@@ -128,9 +128,9 @@ func TestScenarios(t *testing.T) {
 // measured.
 func TestPeersFail(t *testing.T) {
 	for setting, want := range map[string]string{
-		failsToStart: "no licence",
-		diesLater:    "out of luck",
-		answersWrong: "calls failed",
+		failsToStart:   "no licence",
+		diesLater:      "out of luck",
+		responsesWrong: "calls failed",
 	} {
 		t.Run(setting, func(t *testing.T) {
 			cfg := config(t, "nginx", "caddy")

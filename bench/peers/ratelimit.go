@@ -164,9 +164,9 @@ var errNoLimit = errors.New("the rate limit service did not decide by the limit 
 // decide asks for one unit over the connection of a caller, numbered from 0. It
 // fails unless the answer was made by the limit of perHour units an hour.
 func (c *ratelimitCaller) decide(ctx context.Context, caller int, request []byte, perHour uint64) (load.Verdict, error) {
-	var answer rateLimitResponse
+	var response rateLimitResponse
 	conn := c.connections[caller%len(c.connections)]
-	if err := conn.Invoke(ctx, shouldRateLimit, request, &answer); err != nil {
+	if err := conn.Invoke(ctx, shouldRateLimit, request, &response); err != nil {
 		switch status.Code(err) {
 		case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled:
 			return load.Unknown, err
@@ -174,12 +174,12 @@ func (c *ratelimitCaller) decide(ctx context.Context, caller int, request []byte
 		return load.Failed, err
 	}
 	switch {
-	case uint64(answer.perUnit) != perHour || answer.unit != unitHour:
-		return load.Failed, fmt.Errorf("%w, %d an hour: it says %+v", errNoLimit, perHour, answer)
-	case answer.code == codeOK:
+	case uint64(response.perUnit) != perHour || response.unit != unitHour:
+		return load.Failed, fmt.Errorf("%w, %d an hour: it says %+v", errNoLimit, perHour, response)
+	case response.code == codeOK:
 		return load.Admitted, nil
-	case answer.code == codeOverLimit:
+	case response.code == codeOverLimit:
 		return load.Refused, nil
 	}
-	return load.Failed, fmt.Errorf("the rate limit service answers the code %d, which is neither %d nor %d", answer.code, codeOK, codeOverLimit)
+	return load.Failed, fmt.Errorf("the rate limit service answers the code %d, which is neither %d nor %d", response.code, codeOK, codeOverLimit)
 }

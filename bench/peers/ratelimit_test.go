@@ -14,7 +14,7 @@ import (
 func TestDecide(t *testing.T) {
 	var mu sync.Mutex
 	var seen []fakeRequest
-	answers := []fakeAnswer{
+	responses := []fakeResponse{
 		{code: codeOK, perUnit: 10, unit: unitHour},
 		{code: codeOverLimit, perUnit: 10, unit: unitHour},
 		{code: codeOK}, // no limit is known
@@ -26,11 +26,11 @@ func TestDecide(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	service := serveRatelimit(ln, func(r fakeRequest) fakeAnswer {
+	service := serveRatelimit(ln, func(r fakeRequest) fakeResponse {
 		mu.Lock()
 		defer mu.Unlock()
 		seen = append(seen, r)
-		return answers[len(seen)-1]
+		return responses[len(seen)-1]
 	})
 	defer service.close()
 	caller, err := dialRatelimit([]string{ln.Addr().String()}, 2)
@@ -42,13 +42,13 @@ func TestDecide(t *testing.T) {
 	for i, want := range []load.Verdict{load.Admitted, load.Refused, load.Failed, load.Failed, load.Failed, load.Failed} {
 		got, err := caller.decide(t.Context(), i, request, 10)
 		if got != want || (err == nil) != (want != load.Failed) {
-			t.Errorf("%+v was taken for %v with error %v, expected %v", answers[i], got, err, want)
+			t.Errorf("%+v was taken for %v with error %v, expected %v", responses[i], got, err, want)
 		}
 		if seen[i] != (fakeRequest{"d", "k", "v"}) {
 			t.Errorf("the service was asked for %+v", seen[i])
 		}
 		if noLimit := i >= 2 && i <= 4; errors.Is(err, errNoLimit) != noLimit {
-			t.Errorf("%+v: %v", answers[i], err)
+			t.Errorf("%+v: %v", responses[i], err)
 		}
 	}
 	service.close()

@@ -89,10 +89,10 @@ func TestRateLimitRequest(t *testing.T) {
 
 // FuzzRateLimitResponse: what the protobuf library reads, we read, and the same.
 func FuzzRateLimitResponse(f *testing.F) {
-	f.Add(fakeAnswer{code: codeOK, perUnit: 10_000, unit: unitHour}.encode())
-	f.Add(fakeAnswer{code: codeOverLimit, perUnit: math.MaxUint32, unit: unitHour}.encode())
-	f.Add(fakeAnswer{code: codeOK}.encode())
-	f.Add(append(fakeAnswer{code: codeOK, perUnit: 1, unit: 1}.encode(), fakeAnswer{code: codeOverLimit, perUnit: 2, unit: 2}.encode()...))
+	f.Add(fakeResponse{code: codeOK, perUnit: 10_000, unit: unitHour}.encode())
+	f.Add(fakeResponse{code: codeOverLimit, perUnit: math.MaxUint32, unit: unitHour}.encode())
+	f.Add(fakeResponse{code: codeOK}.encode())
+	f.Add(append(fakeResponse{code: codeOK, perUnit: 1, unit: 1}.encode(), fakeResponse{code: codeOverLimit, perUnit: 2, unit: 2}.encode()...))
 	f.Add([]byte{0x0a, 0x01, 0x02})        // overall_code as bytes
 	f.Add([]byte{0x12, 0x7f})              // a status that is cut off
 	f.Add([]byte("\xb5\xb5\xb5\xb500000")) // a field number that is too large

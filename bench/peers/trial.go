@@ -102,8 +102,8 @@ func (c *Config) loadHTTP(ctx context.Context, t trial, warmup time.Duration, ru
 }
 
 // judge tells what a peer's answer means.
-func judge(answer *fasthttp.Response) load.Verdict {
-	switch answer.StatusCode() {
+func judge(response *fasthttp.Response) load.Verdict {
+	switch response.StatusCode() {
 	case fasthttp.StatusOK:
 		return load.Admitted
 	case fasthttp.StatusTooManyRequests:

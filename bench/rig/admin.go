@@ -12,8 +12,8 @@ const (
 	// adminPatience is above what the nodes bound by themselves.
 	adminPatience = 40 * time.Second
 	// leaderPatience bounds asking a node who leads: it asks the others, too.
-	leaderPatience  = 2500 * time.Millisecond
-	mostAnswerBytes = 64 << 20
+	leaderPatience    = 2500 * time.Millisecond
+	mostResponseBytes = 64 << 20
 )
 
 // newHTTP makes the client of all calls that are no load.

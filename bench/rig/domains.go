@@ -107,7 +107,7 @@ func (c *Cluster) serves(ctx context.Context, n *Node, key string) error {
 		return err
 	}
 	defer resp.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(resp.Body, mostAnswerBytes))
+	body, err := io.ReadAll(io.LimitReader(resp.Body, mostResponseBytes))
 	if err != nil {
 		return err
 	}

@@ -33,16 +33,16 @@ func (n *Node) process() *process.Process { return n.live.Load() }
 func (c *Cluster) Leader(ctx context.Context) (*Node, error) {
 	ctx, cancel := context.WithTimeout(ctx, leaderPatience)
 	defer cancel()
-	answers := make(chan api.ClusterStatus, len(c.Nodes))
+	responses := make(chan api.ClusterStatus, len(c.Nodes))
 	for _, n := range c.Nodes {
 		go func() { // bounded by the patience, and waited for
 			s, _ := c.api(n).Cluster(ctx) // the others are asked as well
-			answers <- s
+			responses <- s
 		}()
 	}
 	var best api.ClusterStatus
 	for range c.Nodes {
-		if s := <-answers; s.Leader != "" && s.Term >= best.Term {
+		if s := <-responses; s.Leader != "" && s.Term >= best.Term {
 			best = s
 		}
 	}

@@ -20,8 +20,8 @@ const (
 	originPatience = time.Minute
 )
 
-// originAnswer is what a call without a body is answered.
-var originAnswer = []byte(`{"id":42,"name":"an item of the backend","tags":["bench","json"],"price":"9.90"}`)
+// originResponse is what a call without a body is answered.
+var originResponse = []byte(`{"id":42,"name":"an item of the backend","tags":["bench","json"],"price":"9.90"}`)
 
 // Origin is the backend behind the gateways. It runs in the
 // benchmark's own process, and costs as little as one can.
@@ -41,7 +41,7 @@ func OpenOrigin() (*Origin, error) {
 	}
 	o := &Origin{
 		server: &fasthttp.Server{
-			Handler:               answer,
+			Handler:               respond,
 			NoDefaultServerHeader: true,
 			MaxRequestBodySize:    MostPayload,
 			CloseOnShutdown:       true,
@@ -53,7 +53,7 @@ func OpenOrigin() (*Origin, error) {
 	return o, nil
 }
 
-func answer(ctx *fasthttp.RequestCtx) {
+func respond(ctx *fasthttp.RequestCtx) {
 	if body := ctx.Request.Body(); len(body) > 0 || ctx.IsPost() {
 		ctx.SetContentType("application/octet-stream")
 		ctx.SetBody(body)
@@ -67,7 +67,7 @@ func answer(ctx *fasthttp.RequestCtx) {
 		}
 	}
 	ctx.SetContentType("application/json")
-	ctx.SetBody(originAnswer)
+	ctx.SetBody(originResponse)
 }
 
 // Addr is its host:port.

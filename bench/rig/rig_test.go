@@ -99,7 +99,7 @@ func TestCluster(t *testing.T) {
 	for _, addr := range c.Addresses() {
 		for _, d := range domains {
 			calls++
-			if status, body := call(t, "GET", "http://"+addr+"/"+d.Key+"/x", ""); status != 200 || body != string(originAnswer) {
+			if status, body := call(t, "GET", "http://"+addr+"/"+d.Key+"/x", ""); status != 200 || body != string(originResponse) {
 				t.Fatalf("%s at %s: %d %s", d.Key, addr, status, body)
 			}
 		}
@@ -201,7 +201,7 @@ func TestOrigin(t *testing.T) {
 	o := openOrigin(t)
 	large := strings.Repeat("0123456789abcdef", 1<<16)
 	for _, c := range []struct{ method, body, want string }{
-		{"GET", "", string(originAnswer)},
+		{"GET", "", string(originResponse)},
 		{"POST", "", ""},
 		{"POST", large, large},
 		{"PUT", "x", "x"},

@@ -113,7 +113,7 @@ func (d *Desk) request(call *slots.Call, r *rule) (o outcome, s seat, w *waiter)
 	if c == nil {
 		// The desk may have forgotten this counter after its newest frame about it. Older news would give the node places that it
 		// has returned.
-		c = &counter{id: id, name: name, seq: d.answered}
+		c = &counter{id: id, name: name, seq: d.responded}
 		d.counters[id] = c
 	}
 	c.rule = r

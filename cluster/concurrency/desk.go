@@ -51,8 +51,8 @@ type Desk struct {
 	blocked map[*counter]struct{}
 	// process is this node's, with its newest frame. It has no incarnation until the node may send.
 	process slots.Process
-	// answered is the newest frame with an answer.
-	answered uint64
+	// responded is the newest frame with an answer.
+	responded uint64
 	// sent is when the newest frame was sent first. until is when the places are lost.
 	sent, until time.Duration
 	// passes is a list of the running calls.
@@ -200,7 +200,7 @@ func (d *Desk) stopWaiting(w *waiter, final bool) {
 	if w.state != waits {
 		return
 	}
-	heard := w.seq > 0 && w.seq <= d.answered
+	heard := w.seq > 0 && w.seq <= d.responded
 	if !heard && !final {
 		return
 	}

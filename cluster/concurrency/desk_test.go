@@ -205,10 +205,10 @@ func TestNewsFromBefore(t *testing.T) {
 		return slots.Info{Counter: id, Incarnation: 1, Seq: f.Seq, Step: step, Held: held, Others: -1}
 	}
 	asks := d.collect()
-	d.answer(asks, slots.Result{Infos: []slots.Info{news(asks, 1, 0)}})
+	d.respond(asks, slots.Result{Infos: []slots.Info{news(asks, 1, 0)}})
 	d.giveUp(w, true)
 	gone := d.collect()
-	d.answer(gone, slots.Result{Infos: []slots.Info{news(gone, 3, 0)}})
+	d.respond(gone, slots.Result{Infos: []slots.Info{news(gone, 3, 0)}})
 	for range 2 * restTicks {
 		d.look()
 	}

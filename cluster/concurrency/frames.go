@@ -65,14 +65,14 @@ func (d *Desk) item(c *counter) slots.Item {
 	return i
 }
 
-// answer applies the answer to a frame.
-func (d *Desk) answer(f *slots.Frame, res slots.Result) {
+// respond applies the answer to a frame.
+func (d *Desk) respond(f *slots.Frame, res slots.Result) {
 	d.check()
 	if res.Stale { // another process has this node's name
 		d.lose()
 		return
 	}
-	d.answered = f.Seq
+	d.responded = f.Seq
 	d.until = d.sent + Lease
 	for _, info := range res.Infos {
 		d.learn(info)
@@ -142,7 +142,7 @@ func (d *Desk) look() {
 		case c.held > c.most:
 			c.held = c.most
 			d.mark(c)
-		case c.held == 0 && len(c.queue) == 0 && !c.marked && c.seq <= d.answered:
+		case c.held == 0 && len(c.queue) == 0 && !c.marked && c.seq <= d.responded:
 			delete(d.counters, id)
 		}
 		c.most = c.running

@@ -16,8 +16,8 @@ const (
 	Ended
 	// Stands: the machine accepts connections for a process that does not answer.
 	Stands
-	// Answers: the process answers.
-	Answers
+	// Responses: the process answers.
+	Responses
 )
 
 // Keeper finds out which processes have lost their places. Each leader has its own, from the moment at which

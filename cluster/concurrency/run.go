@@ -111,7 +111,7 @@ func (r *Runner) send(ctx context.Context) {
 			continue
 		}
 		r.mu.Lock()
-		r.answer(f, res)
+		r.respond(f, res)
 		r.mu.Unlock()
 		f = nil
 	}

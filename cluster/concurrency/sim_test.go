@@ -404,7 +404,7 @@ func (w *world) reach(id string) Reach {
 	n := w.node(id)
 	switch {
 	case n == w.leader:
-		return Answers
+		return Responses
 	case w.leader.links[n] != nil && w.leader.links[n].Ended(w.leader.state.Incarnation(id)):
 		return Ended
 	case w.now < n.cut, w.now < n.down:
@@ -412,7 +412,7 @@ func (w *world) reach(id string) Reach {
 	case w.now < n.stopped:
 		return Stands
 	}
-	return Answers
+	return Responses
 }
 
 // step is what a node does in a millisecond.
@@ -534,7 +534,7 @@ func (n *simNode) send() {
 		of := n.incarnation
 		n.mail = append(n.mail, mail{back, func() {
 			if n.frame != nil && n.frame.Process == f.Process && n.incarnation == of && w.now >= n.cut {
-				n.desk.answer(n.frame, res)
+				n.desk.respond(n.frame, res)
 				n.frame = nil
 			}
 		}})

@@ -26,7 +26,7 @@ var missingRules = map[string]mutate.Change{
 	"a process that stands still gets no more places":      lacks("../../store/slots/state.go", "<= silent", "<= 1000*silent"),
 	"an answer must be newer than the question":            lacks("../../store/slots/state.go", "if item.Step >= own.asked {", "if true {"),
 	"the first call gets the first place":                  lacks("../../store/slots/state.go", " || sh.turn() < first.turn())", ")"),
-	"a forgotten counter takes no older news":              lacks("call.go", ", seq: d.answered}", "}"),
+	"a forgotten counter takes no older news":              lacks("call.go", ", seq: d.responded}", "}"),
 	"a free place goes to another node if its call waited": lacks("desk.go", "return c.others && c.othersSince <= since+c.slack()", "return false"),
 	"the leader waits until a lost node has ended calls":   lacks("keeper.go", "now-h.at >= Silence", "now-h.at >= Silence/2"),
 	"a new frame shows that a node lives":                  lacks("keeper.go", "if !ok || h.process != p {", "if !ok {"),

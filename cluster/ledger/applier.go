@@ -40,7 +40,7 @@ func (a *applier) apply(fl *inFlight, res quota.Result, err error) {
 			a.reject(fl.batches[i], err)
 		}
 		for _, c := range fl.signatures {
-			c.answer <- signatureAnswer{err: err}
+			c.response <- signatureResponse{err: err}
 		}
 		for _, lc := range fl.reported {
 			lc.asking = false
@@ -48,7 +48,7 @@ func (a *applier) apply(fl *inFlight, res quota.Result, err error) {
 		return
 	}
 	for i, c := range fl.signatures {
-		c.answer <- signatureAnswer{result: res.Signatures[i]}
+		c.response <- signatureResponse{result: res.Signatures[i]}
 	}
 	a.cluster.set(res.Now, fl.sent)
 	for i, g := range res.Grants {
@@ -65,7 +65,7 @@ func (a *applier) apply(fl *inFlight, res quota.Result, err error) {
 		if d.AwaitsRegions {
 			noteRegionWait(fl.batches[i][0], d, fl.sent)
 		}
-		left := a.answer(fl, i, d)
+		left := a.respond(fl, i, d)
 		switch {
 		case len(left) == 0:
 		case d.Unreachable:
@@ -121,10 +121,10 @@ func (a *applier) granted(lc *localCounter, g quota.Grant, now int64, sent insta
 	}
 }
 
-// answer answers the calls of one Take. It skips callers that have given up. Of the others,
+// respond answers the calls of one Take. It skips callers that have given up. Of the others,
 // the first d.Admitted are admitted, and the next ones are refused until d.Decided are
 // answered. The rest must ask again. Units for which no caller was left are returned.
-func (a *applier) answer(fl *inFlight, i int, d quota.Decision) (again []*call) {
+func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*call) {
 	t, batch := &fl.frame.Takes[i], fl.batches[i]
 	if d.Superseded {
 		a.reject(batch, errSuperseded)
@@ -151,13 +151,13 @@ func (a *applier) answer(fl *inFlight, i int, d quota.Decision) (again []*call) 
 			if c.reserve {
 				v.Reservation = a.ledger.reserved(c.targets, c.paid, c.missing, c.units, d.Taken)
 			}
-			c.answer <- answer{verdict: v}
+			c.response <- response{verdict: v}
 		default:
 			refuse--
 			a.decides(c)
 			a.refuse(c, d.ByCaller)
 			refused.Level = c.refusedBy(d)
-			c.answer <- answer{verdict: refused}
+			c.response <- response{verdict: refused}
 		}
 	}
 	if left > 0 {

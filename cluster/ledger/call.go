@@ -27,16 +27,16 @@ type call struct {
 	relayed uint64
 	relays  int
 	// state changes once: the ledger sets callDecided, or the caller sets callGone.
-	state  atomic.Int32
-	answer chan answer // has room for one answer
-	budget *time.Timer
+	state    atomic.Int32
+	response chan response // has room for one answer
+	budget   *time.Timer
 	// begun is when the call was sent to the log. rules is closed when the rules of that time
 	// change.
 	begun time.Time
 	rules <-chan struct{}
 }
 
-type answer struct {
+type response struct {
 	verdict quota.Verdict
 	err     error
 	relayed bool // the leader has decided the call from its leases
@@ -52,7 +52,7 @@ const (
 var errSuperseded = errors.New("the conditions have changed")
 
 var calls = sync.Pool{New: func() any {
-	c := &call{answer: make(chan answer, 1), budget: time.NewTimer(time.Hour)}
+	c := &call{response: make(chan response, 1), budget: time.NewTimer(time.Hour)}
 	c.budget.Stop()
 	return c
 }}
@@ -175,10 +175,10 @@ func (l *Ledger) undecided() (quota.Verdict, error) {
 }
 
 // wait waits for the decision of a call in the log. The wait budget starts at begin.
-func (l *Ledger) wait(c *call, begin time.Time) (a answer) {
+func (l *Ledger) wait(c *call, begin time.Time) (a response) {
 	c.budget.Reset(l.budget - time.Since(begin))
 	select {
-	case a = <-c.answer:
+	case a = <-c.response:
 	case <-c.budget.C:
 		if c.state.CompareAndSwap(callWaiting, callGone) {
 			l.metrics.unavailable.Inc()
@@ -186,7 +186,7 @@ func (l *Ledger) wait(c *call, begin time.Time) (a answer) {
 			a.err = undecidedError(awaits)
 			return a // the ledger still uses c, so c does not go back to the pool
 		}
-		a = <-c.answer
+		a = <-c.response
 	}
 	c.budget.Stop()
 	calls.Put(c)

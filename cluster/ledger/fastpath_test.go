@@ -83,7 +83,7 @@ func TestRefusalChargesTheOthers(t *testing.T) {
 	if f == nil || !slices.Equal(f.Charges, want) || len(f.Takes)+len(f.Reports) != 0 {
 		t.Fatalf("for what they owe there is %+v, want charges %v", f, want)
 	}
-	g.answer(f)
+	g.respond(f)
 	g.reads("f", 3, 5, 0, quota.Leasing)
 	g.reads("e, whose four have not been reported", 2, 3, 4, quota.Leasing)
 
@@ -252,7 +252,7 @@ func TestRefusedCost(t *testing.T) {
 			t.Fatal("nothing may wait")
 		}
 		g.steps()
-		a := <-w.answer
+		a := <-w.response
 		if a.err != nil {
 			t.Fatal(a.err)
 		}

@@ -22,7 +22,7 @@ func (l *Ledger) GiveBack(ctx context.Context, c *quota.Call, window int64, unit
 		return ErrUndecided
 	}
 	for last := l.returnLocked(targets, window, units); l.returned < last; {
-		if !l.await(ctx, l.answered+1) {
+		if !l.await(ctx, l.responded+1) {
 			return ErrUndecided
 		}
 	}
@@ -60,11 +60,11 @@ func (l *Ledger) returnLocked(targets []target, window int64, units uint64) (las
 // await waits until the frame with that number is answered. It returns false if ctx ends
 // before. The caller holds the lock, which await releases while it waits.
 func (l *Ledger) await(ctx context.Context, seq uint64) bool {
-	for l.answered < seq {
+	for l.responded < seq {
 		if ctx.Err() != nil {
 			return false
 		}
-		moved := l.frameAnswered
+		moved := l.frameResponded
 		l.mu.Unlock()
 		select {
 		case <-moved:

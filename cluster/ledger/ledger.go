@@ -226,7 +226,7 @@ func (l *Ledger) abandon() {
 	l.relay.calls = nil
 	l.reject(l.waiting, ErrUndecided)
 	for _, c := range l.signatures {
-		c.answer <- signatureAnswer{err: ErrUndecided}
+		c.response <- signatureResponse{err: ErrUndecided}
 	}
 	l.waiting, l.signatures = nil, nil
 }

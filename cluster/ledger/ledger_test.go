@@ -23,7 +23,7 @@ func TestFirstCallAsksTheRestIsLocal(t *testing.T) {
 		t.Fatalf("the first frame is %+v", f)
 	}
 	are(t, "under way", []*caller{first}, waits)
-	g.answer(f)
+	g.respond(f)
 	are(t, "answered", []*caller{first}, logged)
 	g.quiet("with a lease")
 	are(t, "of the lease", g.calls(3, ""), all(3, local)...)
@@ -43,14 +43,14 @@ func TestCallsOfAKindGoTogether(t *testing.T) {
 	f := g.collect()
 	e, plain, other := g.calls(4, "e"), g.calls(3, "no conditions of its own"), g.calls(2, "f")
 	e = append(e, g.call("e"))
-	g.answer(f)
+	g.respond(f)
 	are(t, "the first", []*caller{first}, logged)
 	f = g.collect()
 	want := []quota.Take{takeOf(5, 1, 2), takeOf(3, 1), takeOf(2, 1, 3)}
 	if !slices.EqualFunc(f.Takes, want, func(a, b quota.Take) bool { return a.N == b.N && slices.Equal(a.Items, b.Items) }) {
 		t.Fatalf("the second frame takes %+v, want %+v", f.Takes, want)
 	}
-	g.answer(f)
+	g.respond(f)
 	are(t, "e", e, all(5, logged)...)
 	are(t, "the domain's", plain, all(3, logged)...)
 	are(t, "f", other, refused, refused) // nine units are gone: the domain's quota and the endpoint's
@@ -71,18 +71,18 @@ func TestWaitingGoesFirst(t *testing.T) {
 	early := g.calls(5, "")
 	f := g.collect()
 	late := g.calls(2, "")
-	g.answer(f)
+	g.respond(f)
 	are(t, "two are left", early, logged, logged, waits, waits, waits)
 	f = g.collect()
 	if len(f.Takes) != 1 || f.Takes[0].N != 5 {
 		t.Fatalf("then there is %+v, want three and two calls", f.Takes)
 	}
-	g.answer(f)
+	g.respond(f)
 	later := g.calls(1, "")
 	g.quiet("after a frame that decided nothing")
 	g.other("n2", quota.Frame{Reports: []quota.Report{{Counter: of(1), Window: window, Spent: 37, Back: 3}}})
 	f = g.collect()
-	g.answer(f)
+	g.respond(f)
 	if f.Takes[0].N != 6 {
 		t.Errorf("then there is %+v, want six calls", f.Takes)
 	}
@@ -138,7 +138,7 @@ func TestCallerThatGivesUpHasItsUnitsBack(t *testing.T) {
 				if c.goes == underWay {
 					one.goes()
 				}
-				g.answer(f)
+				g.respond(f)
 			}
 			if c.goes == asked {
 				g.quiet("before the pause is over")
@@ -149,7 +149,7 @@ func TestCallerThatGivesUpHasItsUnitsBack(t *testing.T) {
 				}
 				n2(c.then)
 				one.goes()
-				g.answer(f)
+				g.respond(f)
 			}
 			g.after(time.Duration(mostPause))
 			back := uint32(0)
@@ -203,7 +203,7 @@ func TestCallerThatGivesUpAfterItsLeaseWasCalledBack(t *testing.T) {
 			if underWay {
 				go4()
 			}
-			g.answer(f)
+			g.respond(f)
 			g.reads("e, called back", 2, 5, 0, quota.Strict)
 			if !underWay {
 				go4()
@@ -241,7 +241,7 @@ func TestUnitsGoToWhoIsThere(t *testing.T) {
 			for _, one := range gone {
 				one.goes()
 			}
-			g.answer(f)
+			g.respond(f)
 			are(t, "those there", there, append(all(c.want, logged), all(c.there-c.want, refused)...)...)
 			back := uint32(0)
 			for f := g.step(); f != nil; f = g.step() {
@@ -305,9 +305,9 @@ func TestUndecidedCallBurnsNothing(t *testing.T) {
 	})
 }
 
-// TestAnswersThatDoNotFit: an answer that does not fit the frame, or an error, decides
+// TestResponsesThatDoNotFit: an answer that does not fit the frame, or an error, decides
 // nothing, grants nothing and returns nothing.
-func TestAnswersThatDoNotFit(t *testing.T) {
+func TestResponsesThatDoNotFit(t *testing.T) {
 	broken := errors.New("the wire broke")
 	for name, c := range map[string]struct {
 		change func(*quota.Result)
@@ -385,7 +385,7 @@ func TestFrameBounds(t *testing.T) {
 			list[2*(next-2)].goes() // one of the two callers gives up
 			next++
 		}
-		g.answer(f)
+		g.respond(f)
 	}
 	if next != endpoints+2 || len(said) != endpoints+1 {
 		t.Errorf("calls of %d counters were sent, reports on %d", next-2, len(said))
@@ -407,7 +407,7 @@ func TestFrameBounds(t *testing.T) {
 	clear(said)
 	for f := g.collect(); f != nil; f = g.collect() {
 		check(f)
-		g.answer(f)
+		g.respond(f)
 	}
 	if len(said) != endpoints+1 {
 		t.Errorf("%d of %d leases are reported on", len(said), endpoints+1)
@@ -428,7 +428,7 @@ func TestFrameBounds(t *testing.T) {
 	for f := g.collect(); f != nil; f = g.collect() {
 		check(f)
 		charged += len(f.Charges)
-		g.answer(f)
+		g.respond(f)
 		g.after(tick)
 	}
 	if charged < endpoints-2 {
@@ -482,7 +482,7 @@ func TestRedeployKeepsLeases(t *testing.T) {
 	// While the frame is in flight, the endpoint loses its conditions. The call must ask
 	// again by the new rules.
 	g.deploy(quota.Condition{Max: 900, ResetSeconds: 60})
-	g.answer(f)
+	g.respond(f)
 	are(t, "then", []*caller{one, g.call("e")}, failed, local)
 	if one.err != errSuperseded {
 		t.Errorf("the call is answered %v", one.err)

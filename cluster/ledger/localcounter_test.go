@@ -30,16 +30,16 @@ func leased(t *testing.T) *rig {
 // TestLeaseEnds: the node can spend a lease to its last moment and not after. The time
 // starts before the node sends its frame, however late the answer comes.
 func TestLeaseEnds(t *testing.T) {
-	for _, answered := range []time.Duration{0, 300 * time.Millisecond, spends - 1, spends, 5 * time.Second} {
-		t.Run(answered.String(), func(t *testing.T) {
+	for _, responded := range []time.Duration{0, 300 * time.Millisecond, spends - 1, spends, 5 * time.Second} {
+		t.Run(responded.String(), func(t *testing.T) {
 			g := newRig(t, quota.Condition{Max: 1000, ResetSeconds: 60})
 			g.call("")
 			f := g.collect()
 			res := g.decide(f)
-			g.after(answered)
+			g.after(responded)
 			g.applier.apply(&g.inFlight, res, nil)
-			if answered < spends {
-				g.after(spends - answered - 1)
+			if responded < spends {
+				g.after(spends - responded - 1)
 				are(t, "a nanosecond before the end", []*caller{g.call("")}, local)
 				g.after(1)
 			}
@@ -124,7 +124,7 @@ func TestWindowOutlastsItsLease(t *testing.T) {
 			g.begun -= 900 // sets back the leader's clock, in ms
 			g.checkLeases()
 			if f != nil {
-				g.answer(f)
+				g.respond(f)
 			}
 			for range 40 {
 				c := g.call("")
@@ -228,7 +228,7 @@ func TestUnusedLeaseGoesBack(t *testing.T) {
 		t.Fatalf("unused, there is %+v", f)
 	}
 	are(t, "its units are gone before the word is out", []*caller{g.call("")}, waits)
-	g.answer(f)
+	g.respond(f)
 	g.reads("then", 1, 1, 0, quota.Leasing)
 	g.steps()
 	g.reads("the call that came meanwhile", 1, 2, 4, quota.Leasing)
@@ -349,7 +349,7 @@ func TestDraining(t *testing.T) {
 	}
 	one := g.call("")
 	are(t, "a call", []*caller{one}, waits)
-	g.answer(f)
+	g.respond(f)
 	g.reads("all is back", 1, 97, 0, quota.Strict)
 
 	four := append(g.calls(3, ""), one)
@@ -431,7 +431,7 @@ func TestExpiredHere(t *testing.T) {
 	if len(f.Reports) != 1 || f.Reports[0].Spent != 1 || !f.Reports[0].Renew {
 		t.Errorf("it is reported as %+v", f.Reports)
 	}
-	g.answer(f)
+	g.respond(f)
 	are(t, "then", append(late, g.call("")), logged, logged, local)
 	g.reads("one was admitted here, two logged", 1, 4, g.counters[of(1)].lease.Load().out, quota.Leasing)
 }
@@ -524,7 +524,7 @@ func testRandomCallsStayHere(t *testing.T, rate float64) {
 	const callers, seconds, warm = 100, 40, 5
 	const pause = 5 * time.Millisecond // a frame takes one to eight of them
 	var under *quota.Frame
-	made, waited, frames, answered := 0, 0, 0, 0
+	made, waited, frames, responded := 0, 0, 0, 0
 	for step := range seconds * int(time.Second/pause) {
 		counts := step >= warm*int(time.Second/pause)
 		for who := range callers {
@@ -538,12 +538,12 @@ func testRandomCallsStayHere(t *testing.T, rate float64) {
 				}
 			}
 		}
-		if under != nil && step >= answered {
-			g.answer(under)
+		if under != nil && step >= responded {
+			g.respond(under)
 			under = nil
 		}
 		if g.checkLeases(); under == nil {
-			under, answered = g.collect(), step+1+rng.IntN(8)
+			under, responded = g.collect(), step+1+rng.IntN(8)
 			if under != nil && counts {
 				frames++
 			}

@@ -71,7 +71,7 @@ func (t *tally) sum() float64 {
 }
 
 // waited counts a call that waited for the log, decided or not.
-func (m *metrics) waited(a answer, d time.Duration) {
+func (m *metrics) waited(a response, d time.Duration) {
 	m.waiting.Observe(d.Seconds())
 	switch {
 	case a.err != nil:

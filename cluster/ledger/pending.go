@@ -53,10 +53,10 @@ type pending struct {
 	// deferredUntil is the earliest renewal tick for which one of deferred waits, in mono
 	// ns.
 	deferredUntil int64
-	// answered is the Seq of the newest answered frame. frameAnswered is closed and
+	// responded is the Seq of the newest answered frame. frameResponded is closed and
 	// replaced with each answer.
-	answered      uint64
-	frameAnswered chan struct{}
+	responded      uint64
+	frameResponded chan struct{}
 	// wake holds a value when a frame may be due.
 	wake chan struct{}
 }
@@ -64,7 +64,7 @@ type pending struct {
 func newPending() pending {
 	return pending{
 		version: quota.First, counters: map[quota.ID]*localCounter{}, callers: newCallers(), relay: newRelay(), served: map[string]*served{},
-		commonRules: map[uint64]*rule{}, recorded: map[uint64]bool{}, frameAnswered: make(chan struct{}), wake: make(chan struct{}, 1),
+		commonRules: map[uint64]*rule{}, recorded: map[uint64]bool{}, frameResponded: make(chan struct{}), wake: make(chan struct{}, 1),
 	}
 }
 
@@ -138,9 +138,9 @@ func (p *pending) giveBack(le *lease, n uint64) {
 // done notes that the frame in flight was answered. The caller holds the lock.
 func (p *pending) done(seq uint64) {
 	p.sending = false
-	p.answered = seq
-	close(p.frameAnswered)
-	p.frameAnswered = make(chan struct{})
+	p.responded = seq
+	close(p.frameResponded)
+	p.frameResponded = make(chan struct{})
 }
 
 // reject answers calls with an error and puts back the units that they have paid. The
@@ -149,7 +149,7 @@ func (p *pending) reject(batch []*call, err error) {
 	for _, c := range batch {
 		p.refund(c)
 		if c.state.CompareAndSwap(callWaiting, callDecided) {
-			c.answer <- answer{err: err}
+			c.response <- response{err: err}
 		}
 	}
 }

@@ -17,7 +17,7 @@ func (l *Ledger) Recall(ctx context.Context, keys ...string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.recallLocked(keys)
-	for l.returnsLeases() && l.await(ctx, l.answered+1) {
+	for l.returnsLeases() && l.await(ctx, l.responded+1) {
 	}
 }
 
@@ -56,7 +56,7 @@ func (l *Ledger) returnsLeases() bool {
 			return true
 		}
 	}
-	return l.answered < l.recalled.frame
+	return l.responded < l.recalled.frame
 }
 
 // recall is the state of the latest Recall. It is protected by pending.mu.

@@ -12,7 +12,7 @@ type Relay interface {
 	// Relay lets the node to decide calls from its common leases (Ledger.Serve). It sends the
 	// request once. After an error, the node may or may not have decided the calls. The ledger
 	// calls Relay from one goroutine, without holding its lock.
-	Relay(ctx context.Context, to string, request []byte, answered uint64) (quota.Result, error)
+	Relay(ctx context.Context, to string, request []byte, responded uint64) (quota.Result, error)
 }
 
 // relayWait is how long a node waits for the answer to a request, in ns. After that, the log
@@ -47,8 +47,8 @@ type relay struct {
 
 // asked is what this node knows of a node that it has asked.
 type asked struct {
-	// answered is the number of the newest answered request.
-	answered uint64
+	// responded is the number of the newest answered request.
+	responded uint64
 	// open is set while the node may keep units for this node, because it does not know whether
 	// its newest answer has arrived. tries is the number of requests that were sent only to tell.
 	open  bool
@@ -181,7 +181,7 @@ func (l *Ledger) decided(c *call) {
 	if c.state.CompareAndSwap(callWaiting, callDecided) {
 		l.decides(c)
 		l.fillReceipt(c.receipt, c.class, c.targets, c.paid, 0, nil)
-		c.answer <- answer{verdict: quota.Verdict{Admitted: true}, relayed: true}
+		c.response <- response{verdict: quota.Verdict{Admitted: true}, relayed: true}
 	} else {
 		l.refund(c)
 	}
@@ -202,12 +202,12 @@ func (l *Ledger) runRelay(ctx context.Context) {
 				sleep(ctx, pause)
 			}
 			last = time.Now()
-			to, answered, ok := l.collectRelay(&fl)
+			to, responded, ok := l.collectRelay(&fl)
 			if !ok {
 				break
 			}
 			attempt, cancel := context.WithTimeout(ctx, relayWait)
-			res, err := l.by.Relay(attempt, to, fl.buf, answered)
+			res, err := l.by.Relay(attempt, to, fl.buf, responded)
 			cancel()
 			l.applyRelay(&fl, to, res, err)
 			Gather()
@@ -217,7 +217,7 @@ func (l *Ledger) runRelay(ctx context.Context) {
 
 // collectRelay makes the next request. It returns the node to ask, and the newest request that the
 // node has answered. ok is false if there is nothing to send.
-func (l *Ledger) collectRelay(fl *inFlight) (to string, answered uint64, ok bool) {
+func (l *Ledger) collectRelay(fl *inFlight) (to string, responded uint64, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	fl.reset()
@@ -254,7 +254,7 @@ func (l *Ledger) collectRelay(fl *inFlight) (to string, answered uint64, ok bool
 	f := &fl.frame
 	f.Node, f.Incarnation, f.Seq, f.Version = l.node, l.collector.incarnation, r.seq, l.version
 	fl.buf = f.Append(fl.buf[:0])
-	return to, r.asked[to].answered, true
+	return to, r.asked[to].responded, true
 }
 
 // tell wakes the loop if a node waits to hear which answers have arrived.
@@ -317,7 +317,7 @@ func (l *Ledger) applyRelay(fl *inFlight, to string, res quota.Result, err error
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.relay.running = false
-	if err == nil && (res.Stale || !answers(&fl.frame, &res)) {
+	if err == nil && (res.Stale || !responds(&fl.frame, &res)) {
 		err = errMisfit
 	}
 	at := l.relay.asked[to]
@@ -330,7 +330,7 @@ func (l *Ledger) applyRelay(fl *inFlight, to string, res quota.Result, err error
 		l.due()
 		return
 	}
-	at.answered, at.open, at.tries = fl.frame.Seq, false, 0
+	at.responded, at.open, at.tries = fl.frame.Seq, false, 0
 	before := len(l.waiting)
 	for i, d := range res.Decisions {
 		at.open = at.open || d.Admitted > 0
@@ -349,8 +349,8 @@ func (fl *inFlight) calls() (n int) {
 	return n
 }
 
-// answers reports whether the leader's answer has an entry for everything that it admits.
-func answers(f *quota.Frame, res *quota.Result) bool {
+// responds reports whether the leader's answer has an entry for everything that it admits.
+func responds(f *quota.Frame, res *quota.Result) bool {
 	if len(res.Decisions) != len(f.Takes) {
 		return false
 	}

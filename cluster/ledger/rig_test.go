@@ -207,8 +207,8 @@ func (g *rig) collect() *quota.Frame {
 	return f
 }
 
-// answer lets the log decide the collected frame, and applies the result.
-func (g *rig) answer(f *quota.Frame) {
+// respond lets the log decide the collected frame, and applies the result.
+func (g *rig) respond(f *quota.Frame) {
 	g.result = g.decide(f)
 	g.applier.apply(&g.inFlight, g.result, nil)
 }
@@ -218,7 +218,7 @@ func (g *rig) step() *quota.Frame {
 	g.t.Helper()
 	f := g.collect()
 	if f != nil {
-		g.answer(f)
+		g.respond(f)
 	}
 	return f
 }
@@ -239,7 +239,7 @@ func (g *rig) quiet(when string) {
 	g.t.Helper()
 	if f := g.collect(); f != nil {
 		g.t.Errorf("%s there is a frame: %+v", when, f)
-		g.answer(f)
+		g.respond(f)
 	}
 }
 
@@ -295,7 +295,7 @@ func (c *caller) is() outcome {
 		return c.outcome
 	}
 	select {
-	case a := <-c.call.answer:
+	case a := <-c.call.response:
 		c.verdict, c.err = a.verdict, a.err
 		switch {
 		case a.err != nil:

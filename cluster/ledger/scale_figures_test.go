@@ -13,8 +13,8 @@ type scaleTally struct {
 	local, logged, undecided uint64
 	// Frames that the leader received, the repeated ones among them, and answered frames.
 	// round is the total time until the answers, in ns.
-	frames, retries, answered uint64
-	round                     int64
+	frames, retries, responded uint64
+	round                      int64
 	// What the sent frames contained. asks counts reports of nodes without a lease. idle
 	// counts reports that return a lease without units spent since the last report.
 	takes, reports, asks, idle uint64

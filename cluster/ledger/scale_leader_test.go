@@ -52,9 +52,9 @@ type scaleLeader struct {
 
 // scaleFrame is a frame at the leader. answer is called at the sender.
 type scaleFrame struct {
-	from   *scaleNode
-	bytes  []byte
-	answer func(quota.Result)
+	from     *scaleNode
+	bytes    []byte
+	response func(quota.Result)
 }
 
 func (l *scaleLeader) init(f *fleet) {
@@ -148,7 +148,7 @@ func (l *scaleLeader) commit(e scaleEntry) {
 		l.busy = false
 		for i := range e.frames {
 			from := e.frames[i].from
-			l.f.after(l.f.way(l.node(), from), func() { e.frames[i].answer(results[i]) })
+			l.f.after(l.f.way(l.node(), from), func() { e.frames[i].response(results[i]) })
 		}
 		l.propose()
 	})

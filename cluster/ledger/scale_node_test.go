@@ -122,7 +122,7 @@ func (n *scaleNode) newCall() *call {
 		n.free = n.free[:last]
 		return c
 	}
-	return &call{answer: make(chan answer, 1)}
+	return &call{response: make(chan response, 1)}
 }
 
 // class returns the class of a counter's calls, which use only this counter.
@@ -181,9 +181,9 @@ func (n *scaleNode) step() {
 func (n *scaleNode) send() {
 	n.tried = n.f.now
 	leader, attempt := &n.f.leader, n.attempt
-	frame := scaleFrame{from: n, bytes: slices.Clone(n.inFlight.buf), answer: func(res quota.Result) {
+	frame := scaleFrame{from: n, bytes: slices.Clone(n.inFlight.buf), response: func(res quota.Result) {
 		if n.sending && n.attempt == attempt {
-			n.answered(res)
+			n.responded(res)
 		}
 	}}
 	n.f.after(n.f.way(n, leader.node()), func() { leader.receive(frame) })
@@ -203,17 +203,17 @@ func (n *scaleNode) retry() {
 	})
 }
 
-// answered applies the frame's result.
-func (n *scaleNode) answered(res quota.Result) {
+// responded applies the frame's result.
+func (n *scaleNode) responded(res quota.Result) {
 	n.sending = false
 	n.attempt++
 	n.f.round += n.f.now - n.sentAt
-	n.f.answered++
+	n.f.responded++
 	n.ledger.applier.apply(&n.inFlight, res, nil)
 	for i := range n.inFlight.frame.Takes {
 		for _, c := range n.inFlight.batches[i] {
 			select {
-			case a := <-c.answer:
+			case a := <-c.response:
 				n.decided(c, a)
 			default:
 			}
@@ -223,7 +223,7 @@ func (n *scaleNode) answered(res quota.Result) {
 }
 
 // decided notes the answer to a waiting call.
-func (n *scaleNode) decided(c *call, a answer) {
+func (n *scaleNode) decided(c *call, a response) {
 	w := n.waiting[c]
 	delete(n.waiting, c)
 	if a.err != nil {

@@ -146,7 +146,7 @@ func (x *scaleFigures) report(b *testing.B, measured time.Duration) {
 	for unit, v := range map[string]float64{
 		"local-%": 100 * float64(x.local) / calls, "undecided-%": 100 * float64(x.undecided) / calls,
 		"p99-ms": x.calls.p99, "wait-p50-ms": x.waits.p50, "wait-p99-ms": x.waits.p99,
-		"round-ms":  float64(x.round) / float64(max(x.answered, 1)) / float64(ms),
+		"round-ms":  float64(x.round) / float64(max(x.responded, 1)) / float64(ms),
 		"entries/s": entries / second, "frames/s": float64(x.frames) / second, "again/s": float64(x.retries) / second,
 		"reports/s": float64(x.reports) / second, "takes/s": float64(x.takes) / second,
 		"asks/s": float64(x.asks) / second, "idle/s": float64(x.idle) / second,

@@ -24,7 +24,7 @@ type promise struct {
 // Serve decides calls of another node from the common leases of this node. It admits calls and never
 // refuses one. answered is the newest request whose answer the node has got. Units of later requests
 // return to their leases.
-func (l *Ledger) Serve(f *quota.Frame, answered uint64) quota.Result {
+func (l *Ledger) Serve(f *quota.Frame, responded uint64) quota.Result {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	to := l.served[f.Node]
@@ -38,7 +38,7 @@ func (l *Ledger) Serve(f *quota.Frame, answered uint64) quota.Result {
 	if f.Incarnation < to.incarnation || f.Seq <= to.seq {
 		return quota.Result{Stale: true, Version: quota.Third}
 	}
-	l.keepPromises(to, to.seq <= answered)
+	l.keepPromises(to, to.seq <= responded)
 	to.seq = f.Seq
 	for _, r := range f.Returns {
 		l.takeBack(r)

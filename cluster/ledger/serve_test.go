@@ -23,13 +23,13 @@ func newLeader(t *testing.T, limit quota.Condition) *rig {
 }
 
 // ask has the leader decide n calls of n2, and returns how many it admits.
-func (g *rig) ask(n uint32, seq, answered uint64) uint32 {
+func (g *rig) ask(n uint32, seq, responded uint64) uint32 {
 	g.t.Helper()
 	f := &quota.Frame{Node: "n2", Incarnation: 1, Seq: seq}
 	if n > 0 {
 		f.Takes = []quota.Take{takeOf(n, 1)}
 	}
-	res := g.Serve(f, answered)
+	res := g.Serve(f, responded)
 	if res.Stale || n == 0 {
 		return 0
 	}
@@ -41,10 +41,10 @@ func (g *rig) ask(n uint32, seq, answered uint64) uint32 {
 func TestServe(t *testing.T) {
 	g := newLeader(t, quota.Condition{Max: 50, ResetSeconds: 1})
 	for _, c := range []struct {
-		name          string
-		seq, answered uint64
-		n, admitted   uint32
-		left          uint64
+		name           string
+		seq, responded uint64
+		n, admitted    uint32
+		left           uint64
 	}{
 		{"the first request", 1, 0, 5, 5, 43},
 		{"the first request again", 1, 0, 5, 0, 43},
@@ -54,7 +54,7 @@ func TestServe(t *testing.T) {
 		{"a request that its node has given up", 4, 1, 1, 0, 42},
 		{"more calls than units", 6, 5, 60, 42, 0},
 	} {
-		if admitted := g.ask(c.n, c.seq, c.answered); admitted != c.admitted || g.left(1) != c.left {
+		if admitted := g.ask(c.n, c.seq, c.responded); admitted != c.admitted || g.left(1) != c.left {
 			t.Errorf("%s: %d calls admitted and %d units left, want %d and %d", c.name, admitted, g.left(1), c.admitted, c.left)
 		}
 	}

@@ -9,10 +9,10 @@ import (
 // signatureUse is the use of a signature that waits for the log.
 type signatureUse struct {
 	quota.SignatureUse
-	answer chan signatureAnswer // has room for one answer
+	response chan signatureResponse // has room for one answer
 }
 
-type signatureAnswer struct {
+type signatureResponse struct {
 	result quota.SignatureResult
 	err    error
 }
@@ -27,14 +27,14 @@ func (l *Ledger) UseSignature(domain string, signature []byte, at time.Time) (bo
 	defer timer.Stop()
 	for {
 		moved := *l.rulesChanged.Load()
-		c := &signatureUse{one, make(chan signatureAnswer, 1)}
+		c := &signatureUse{one, make(chan signatureResponse, 1)}
 		if !l.enqueueSignature(c) {
 			_, err := l.undecided()
 			return false, err
 		}
-		var a signatureAnswer
+		var a signatureResponse
 		select {
-		case a = <-c.answer:
+		case a = <-c.response:
 		case <-timer.C:
 			_, err := l.undecided()
 			return false, err

@@ -479,14 +479,14 @@ func (c *checker) exhausted(s *quota.State, rule quota.Rule, id quota.ID, refuse
 	return fixed && rule.Window == refusedIn || rule.Phase == quota.Exhausted
 }
 
-// answered checks the answers that a node has given after applying a result.
-func (c *checker) answered(n *simNode, f simFrame, res quota.Result) {
+// responded checks the answers that a node has given after applying a result.
+func (c *checker) responded(n *simNode, f simFrame, res quota.Result) {
 	lists := c.refusals[string(f.frame)]
 	for i, batch := range n.inFlight.batches[:len(n.inFlight.frame.Takes)] {
 		for _, call := range batch {
 			rec := c.waiting[call]
 			select {
-			case a := <-call.answer:
+			case a := <-call.response:
 				delete(c.waiting, call)
 				rec.paidBy(call)
 				switch {

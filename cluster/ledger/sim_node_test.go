@@ -134,8 +134,8 @@ func (n *simNode) send(frame []byte, seq uint64) {
 	})
 }
 
-// answered applies a result, once.
-func (n *simNode) answered(f simFrame, res quota.Result) {
+// responded applies a result, once.
+func (n *simNode) responded(f simFrame, res quota.Result) {
 	if !n.sending || f.inc != n.incarnation || string(f.frame) != string(n.inFlight.frame.Append(nil)) {
 		return
 	}
@@ -158,7 +158,7 @@ func (n *simNode) answered(f simFrame, res quota.Result) {
 		}
 	}
 	n.ledger.applier.apply(&n.inFlight, res, nil)
-	w.check.answered(n, f, res)
+	w.check.responded(n, f, res)
 	n.loops = w.now + w.loopDelay()
 	w.on(n, n.loops-w.now, n.step)
 }

@@ -30,7 +30,7 @@ func (r *simRegion) reading(caller quota.Digest) (quota.Reading, bool) {
 }
 
 // noteDrained notes the windows of a transfer request in which this region has no units at this moment.
-func (r *simRegion) noteDrained(ask *quota.Ask) {
+func (r *simRegion) noteDrained(ask *quota.TransferRequest) {
 	for _, want := range ask.Wants {
 		one, deployed := r.reading(want.Caller)
 		if !deployed || one.WindowEnds == want.Window && one.Pool+one.Leased == 0 {

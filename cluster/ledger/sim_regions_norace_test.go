@@ -46,7 +46,7 @@ func TestRegionsCanFail(t *testing.T) {
 			"region_recall.go", "r.ends-now <= earlyWithin", "false", few,
 		},
 		"a repeated answer settles other questions": {
-			"../../cluster/regions/desk.go", "e.Answer.Sum != q.sum", "false", few,
+			"../../cluster/regions/desk.go", "e.Response.Sum != q.sum", "false", few,
 		},
 		"a region has its share again after a restore": {
 			"replace.go", "	s.LoseUnits(s.now)\n", "", many,

@@ -61,10 +61,10 @@ type simRegion struct {
 	desk *regions.Desk
 	cut  bool
 	// names has the conditions by the IDs of their rules, windows the ends of windows.
-	names   map[uint64]quota.ConditionName
-	windows map[counterWindow]int64
-	backup  []byte
-	answer  quota.Answer
+	names    map[uint64]quota.ConditionName
+	windows  map[counterWindow]int64
+	backup   []byte
+	response quota.TransferResponse
 	// idle says how few calls the region gets.
 	idle float64
 	by   quota.By
@@ -212,7 +212,7 @@ func (s simState) Held(wants []quota.Want) ([]quota.Target, bool) {
 
 func (s simState) Unsettled(wants []quota.Want) []quota.Target { return s.s.Unsettled(wants) }
 
-func (s simState) Unconfirmed(to string) *quota.Answer { return s.s.Unconfirmed(to) }
+func (s simState) Unconfirmed(to string) *quota.TransferResponse { return s.s.Unconfirmed(to) }
 
 func (s simState) Reachable() ([]string, bool) { return s.s.Reachable(), s.s.TracksRegions() }
 
@@ -243,10 +243,10 @@ func (r *simRegion) talk(to *simRegion) {
 			return
 		}
 		if !r.isNamed() {
-			r.propose(&quota.RegionEntry{Self: r.name, Linked: r.others()}, func(quota.Answer) {})
+			r.propose(&quota.RegionEntry{Self: r.name, Linked: r.others()}, func(quota.TransferResponse) {})
 			return
 		}
-		r.propose(r.desk.Settled(r.time()), func(quota.Answer) {})
+		r.propose(r.desk.Settled(r.time()), func(quota.TransferResponse) {})
 		desk := r.desk
 		q := desk.Next(to.name, r.time())
 		if q == nil {
@@ -258,8 +258,8 @@ func (r *simRegion) talk(to *simRegion) {
 				return
 			}
 			if !done || r.rng.IntN(2) == 0 { // some replies come twice, and some after the time
-				e, _ := desk.Answered(q, reply, err, r.time())
-				r.propose(e, func(quota.Answer) {})
+				e, _ := desk.Responded(q, reply, err, r.time())
+				r.propose(e, func(quota.TransferResponse) {})
 			}
 			done = true
 		}
@@ -283,27 +283,27 @@ func (r *simRegion) asked(from *simRegion, message []byte, reply func([]byte)) {
 		return
 	}
 	if e == nil {
-		b := r.desk.Reply(from.name, nil, quota.Answer{})
+		b := r.desk.Reply(from.name, nil, quota.TransferResponse{})
 		r.send(from, func() { reply(b) })
 		return
 	}
 	if first := r.desk.Recall(e); first != nil {
-		r.propose(first, func(quota.Answer) { r.answerLater(e, r.now+200*ms, from, reply) })
+		r.propose(first, func(quota.TransferResponse) { r.respondLater(e, r.now+200*ms, from, reply) })
 		return
 	}
-	r.answerLater(e, r.now+200*ms, from, reply)
+	r.respondLater(e, r.now+200*ms, from, reply)
 }
 
-// answerLater answers when nodes have given back what the question needs, or at the end of the wait.
-func (r *simRegion) answerLater(e *quota.RegionEntry, end int64, from *simRegion, reply func([]byte)) {
+// respondLater answers when nodes have given back what the question needs, or at the end of the wait.
+func (r *simRegion) respondLater(e *quota.RegionEntry, end int64, from *simRegion, reply func([]byte)) {
 	if !r.w.leads() {
 		return
 	}
 	if r.desk.Waits(e) && r.now < end {
-		r.at(2*ms, func() { r.answerLater(e, end, from, reply) })
+		r.at(2*ms, func() { r.respondLater(e, end, from, reply) })
 		return
 	}
-	r.propose(e, func(a quota.Answer) {
+	r.propose(e, func(a quota.TransferResponse) {
 		if e.Ask != nil {
 			r.noteDrained(e.Ask)
 		}
@@ -313,7 +313,7 @@ func (r *simRegion) answerLater(e *quota.RegionEntry, end int64, from *simRegion
 }
 
 // propose puts an entry into the log, if the leader lasts.
-func (r *simRegion) propose(e *quota.RegionEntry, done func(quota.Answer)) {
+func (r *simRegion) propose(e *quota.RegionEntry, done func(quota.TransferResponse)) {
 	if e == nil {
 		return
 	}
@@ -324,8 +324,8 @@ func (r *simRegion) propose(e *quota.RegionEntry, done func(quota.Answer)) {
 		}
 		stamp := w.stamp()
 		w.commit(simEntry{term: term, stamp: stamp, ends: w.ends(stamp), region: e})
-		if answer := r.answer; !w.faults || !w.chance(20) { // else, the leader is lost before it answers
-			done(answer)
+		if response := r.response; !w.faults || !w.chance(20) { // else, the leader is lost before it answers
+			done(response)
 		}
 	})
 }
@@ -342,7 +342,7 @@ func (r *simRegion) apply(s *quota.State, e simEntry, truth bool) {
 	if e.region != nil {
 		a := s.ApplyRegions(e.region)
 		if truth {
-			r.answer = a
+			r.response = a
 		}
 	}
 	wants := s.TakeWants()

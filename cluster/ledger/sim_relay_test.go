@@ -6,7 +6,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-var errNoAnswer = errors.New("no answer in time")
+var errNoResponse = errors.New("no answer in time")
 
 // leaseForAll makes the limits so small, and their windows so short, that the leader leases them for
 // all nodes.
@@ -46,7 +46,7 @@ func (n *simNode) stepRelay() {
 	if !w.relays || n.ledger.relay.running {
 		return
 	}
-	to, answered, ok := n.ledger.collectRelay(&n.request)
+	to, responded, ok := n.ledger.collectRelay(&n.request)
 	if !ok {
 		return
 	}
@@ -55,9 +55,9 @@ func (n *simNode) stepRelay() {
 	if err != nil {
 		panic(err)
 	}
-	answer := func(res quota.Result, err error) {
+	response := func(res quota.Result, err error) {
 		if res.Stale { // the request came twice
-			err = errNoAnswer
+			err = errNoResponse
 		}
 		if l := n.ledger; n.incarnation == inc && l.relay.running && n.request.frame.Seq == seq {
 			l.applyRelay(&n.request, to, res, err)
@@ -65,15 +65,15 @@ func (n *simNode) stepRelay() {
 			w.on(n, 0, n.step)
 		}
 	}
-	w.on(n, w.between(5, 60), func() { answer(quota.Result{}, errNoAnswer) })
+	w.on(n, w.between(5, 60), func() { response(quota.Result{}, errNoResponse) })
 	for _, leader := range w.nodes {
 		if leader.id != to || !leader.up {
 			continue
 		}
 		w.deliver(n, leader, func() {
-			res := leader.ledger.Serve(request, answered)
+			res := leader.ledger.Serve(request, responded)
 			w.on(leader, 0, leader.step)
-			w.deliver(leader, n, func() { answer(res, nil) })
+			w.deliver(leader, n, func() { response(res, nil) })
 		})
 	}
 }
@@ -93,7 +93,7 @@ func (c *checker) relayed(n *simNode, err error) {
 // answer yet.
 func (c *checker) byLeader(n *simNode, call *call) bool {
 	select {
-	case a := <-call.answer:
+	case a := <-call.response:
 		rec := c.waiting[call]
 		delete(c.waiting, call)
 		if a.err != nil || !a.verdict.Admitted || !a.relayed {

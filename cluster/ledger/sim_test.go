@@ -367,7 +367,7 @@ func (w *world) commit(e simEntry) {
 	w.records = append(w.records, w.truth.TakeRecords())
 	for i, f := range e.frames {
 		if n := f.from; w.leader.up {
-			w.deliver(w.leader, n, func() { n.answered(f, results[i]) })
+			w.deliver(w.leader, n, func() { n.responded(f, results[i]) })
 		}
 	}
 	w.leader.catchUp(at)

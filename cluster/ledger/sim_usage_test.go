@@ -145,20 +145,20 @@ func (c *checker) bills() {
 			}
 		}
 	}
-	unanswered := int64(0) // units of calls whose process ended before their answer
+	unacknowledged := int64(0) // units of calls whose process ended before their answer
 	for _, rec := range c.waiting {
 		if c.isLost(rec.process) {
-			unanswered += int64(rec.cost)
+			unacknowledged += int64(rec.cost)
 		}
 	}
 	for rule, b := range rules {
-		c.agrees(fmt.Sprint("counter ", rule), b, unanswered)
+		c.agrees(fmt.Sprint("counter ", rule), b, unacknowledged)
 	}
 	if c.mayRaise {
 		return
 	}
 	for k, b := range windows {
-		c.agrees(fmt.Sprintf("window %d of counter %d", k.window, k.counter), b, unanswered)
+		c.agrees(fmt.Sprintf("window %d of counter %d", k.window, k.counter), b, unacknowledged)
 	}
 }
 
@@ -171,14 +171,14 @@ func (c *checker) isLost(process string) bool {
 	return true
 }
 
-func (c *checker) agrees(what string, b *bill, unanswered int64) {
+func (c *checker) agrees(what string, b *bill, unacknowledged int64) {
 	switch {
 	case c.crashes == 0 && (b.units != b.served || b.lost != 0):
 		c.fail("records: %s has %d units and %d lost ones, %d were served, and no node was lost", what, b.units, b.lost, b.served)
 	case b.units < 0 && len(c.w.limits) == 1 && !c.w.forAll: // the node that rejects a call also reports its units
 		c.fail("records: %s has %d units", what, b.units)
-	case b.units > b.served+unanswered+b.uncorrected:
-		c.fail("records: %s has %d units, %d were served, and %d calls got no answer", what, b.units, b.served, unanswered)
+	case b.units > b.served+unacknowledged+b.uncorrected:
+		c.fail("records: %s has %d units, %d were served, and %d calls got no answer", what, b.units, b.served, unacknowledged)
 	case b.served > b.units+b.lost:
 		c.fail("records: %s has %d units and %d lost ones, %d were served", what, b.units, b.lost, b.served)
 	}

@@ -92,7 +92,7 @@ func TestOrdinaryClient(t *testing.T) {
 		t.Fatal("the certificate is no PEM")
 	}
 	for name, good := range map[string]bool{"localhost": true, "127.0.0.1": true, "example.org": false} {
-		client := answering(t, &tls.Config{Certificates: []tls.Certificate{cert}})
+		client := responding(t, &tls.Config{Certificates: []tls.Certificate{cert}})
 		err := tls.Client(client, &tls.Config{RootCAs: roots, ServerName: name}).Handshake()
 		if (err == nil) != good {
 			t.Errorf("%s: %v", name, err)
@@ -133,8 +133,8 @@ func TestLinkKey(t *testing.T) {
 	}
 }
 
-// answering is a connection at whose other end a handshake is under way.
-func answering(t *testing.T, cfg *tls.Config) net.Conn {
+// responding is a connection at whose other end a handshake is under way.
+func responding(t *testing.T, cfg *tls.Config) net.Conn {
 	t.Helper()
 	ln, err := tls.Listen("tcp", "127.0.0.1:0", cfg)
 	if err != nil {

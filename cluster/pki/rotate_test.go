@@ -78,7 +78,7 @@ func TestOrdinaryClientDuringKeyChange(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		client := answering(t, &tls.Config{Certificates: []tls.Certificate{cert}})
+		client := responding(t, &tls.Config{Certificates: []tls.Certificate{cert}})
 		if err := tls.Client(client, &tls.Config{RootCAs: roots, ServerName: "localhost"}).Handshake(); err != nil {
 			t.Error(err)
 		}

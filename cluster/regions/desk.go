@@ -35,7 +35,7 @@ type State interface {
 	// Unsettled returns the counters of a transfer request for which this region cannot say that it has nothing left.
 	Unsettled([]quota.Want) []quota.Target
 	// Unconfirmed returns the latest response to a region if the region has not confirmed its units.
-	Unconfirmed(to string) *quota.Answer
+	Unconfirmed(to string) *quota.TransferResponse
 	// Reachable returns the regions that the log considers reachable, sorted. tracked is false before feature
 	// level 7, when the log records neither reachability nor empty regions.
 	Reachable() (names []string, tracked bool)
@@ -160,12 +160,12 @@ func (d *Desk) Next(to string, now time.Time) *Question {
 		return nil
 	}
 	o.busy, o.hello = true, now
-	m := quota.RegionEntry{Self: d.self, Answer: unconfirmed}
+	m := quota.RegionEntry{Self: d.self, Response: unconfirmed}
 	if news {
 		m.Heard = &st
 	}
 	if len(q.wants) > 0 {
-		m.Ask = &quota.Ask{From: d.self, Epoch: epoch, Number: number, Wants: q.wants}
+		m.Ask = &quota.TransferRequest{From: d.self, Epoch: epoch, Number: number, Wants: q.wants}
 		q.sum = m.Ask.Sum()
 	}
 	q.Message = m.Append(nil)
@@ -179,19 +179,19 @@ func (d *Desk) isBusy(region string) bool {
 	return d.others[region].busy
 }
 
-// Answered takes the reply to a question, or the error in its place. It returns the entry that the log needs; nil if
+// Responded takes the reply to a question, or the error in its place. It returns the entry that the log needs; nil if
 // it needs none.
-func (d *Desk) Answered(q *Question, reply []byte, err error, now time.Time) (*quota.RegionEntry, error) {
+func (d *Desk) Responded(q *Question, reply []byte, err error, now time.Time) (*quota.RegionEntry, error) {
 	var m *quota.RegionEntry
 	if err == nil {
 		m, err = d.read(q.To, reply)
 	}
-	if err == nil && len(q.wants) > 0 && m.Answer == nil {
+	if err == nil && len(q.wants) > 0 && m.Response == nil {
 		err = fmt.Errorf("region %s has answered without an answer", q.To)
 	}
 	e := &quota.RegionEntry{}
 	if err == nil {
-		e.Answer = m.Answer
+		e.Response = m.Response
 		if m.Heard != nil && d.state.IsNews(m.Heard) {
 			e.Heard = m.Heard
 		}
@@ -206,13 +206,13 @@ func (d *Desk) Answered(q *Question, reply []byte, err error, now time.Time) (*q
 	}
 	// If an answer was lost, the next question has its number, and may have other wants. It gets the lost answer, and the
 	// wants are still open.
-	if repeated := e.Answer != nil && !e.Answer.Refused && e.Answer.Sum != q.sum; !repeated {
+	if repeated := e.Response != nil && !e.Response.Refused && e.Response.Sum != q.sum; !repeated {
 		for _, w := range q.wants {
 			if i := d.inquiries[w.Target]; i != nil && i.want.Last == w.Last {
 				i.close(q.To)
 			}
 		}
-		if tracked && e.Answer != nil && !e.Answer.Refused && m.Heard != nil {
+		if tracked && e.Response != nil && !e.Response.Refused && m.Heard != nil {
 			e.Stock = stock(q, m)
 		}
 	}
@@ -224,7 +224,7 @@ func (d *Desk) Answered(q *Question, reply []byte, err error, now time.Time) (*q
 	if e.Settled = d.settle(now); tracked {
 		e.Reachable = d.reachability(logged)
 	}
-	if e.Heard == nil && e.Answer == nil && e.Reachable == nil && len(e.Settled) == 0 {
+	if e.Heard == nil && e.Response == nil && e.Reachable == nil && len(e.Settled) == 0 {
 		e = nil
 	}
 	return e, err
@@ -237,7 +237,7 @@ func stock(q *Question, reply *quota.RegionEntry) *quota.Stock {
 	for _, t := range st.Unsettled {
 		mayHaveMore[t] = true
 	}
-	for _, g := range reply.Answer.Given {
+	for _, g := range reply.Response.Given {
 		mayHaveMore[g.Target] = true
 	}
 	for _, w := range q.wants {
@@ -309,11 +309,11 @@ func (d *Desk) Asked(from string, message []byte) (*quota.RegionEntry, error) {
 	if err != nil {
 		return nil, err
 	}
-	e := &quota.RegionEntry{Ask: m.Ask, Answer: m.Answer}
+	e := &quota.RegionEntry{Ask: m.Ask, Response: m.Response}
 	if m.Heard != nil && d.state.IsNews(m.Heard) {
 		e.Heard = m.Heard
 	}
-	if e.Ask == nil && e.Answer == nil && e.Heard == nil {
+	if e.Ask == nil && e.Response == nil && e.Heard == nil {
 		e = nil
 	}
 	return e, nil
@@ -342,11 +342,11 @@ func (d *Desk) Waits(e *quota.RegionEntry) bool {
 
 // Reply returns the reply to a message. ask is the transfer request in the message, if any, and a is the log's
 // response to it.
-func (d *Desk) Reply(to string, ask *quota.Ask, a quota.Answer) []byte {
+func (d *Desk) Reply(to string, ask *quota.TransferRequest, a quota.TransferResponse) []byte {
 	st, _, _ := d.state.Say(to)
 	m := quota.RegionEntry{Self: d.self, Heard: &st}
 	if ask != nil {
-		m.Answer, m.Recall = &a, d.state.Unsettled(ask.Wants)
+		m.Response, m.Recall = &a, d.state.Unsettled(ask.Wants)
 	}
 	return m.Append(nil)
 }
@@ -359,7 +359,7 @@ func (d *Desk) read(from string, message []byte) (*quota.RegionEntry, error) {
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("region %s: %w", from, err)
-	case m.Self != from || m.Heard != nil && m.Heard.From != from || m.Ask != nil && m.Ask.From != from || m.Answer != nil && m.Answer.From != from:
+	case m.Self != from || m.Heard != nil && m.Heard.From != from || m.Ask != nil && m.Ask.From != from || m.Response != nil && m.Response.From != from:
 		return nil, fmt.Errorf("region %s: %w", from, errSender)
 	}
 	return m, nil

@@ -16,17 +16,17 @@ func (f fixed) Say(string) (quota.Statement, uint64, uint64) { return f.Statemen
 func (f fixed) IsNews(st *quota.Statement) bool              { return st.Number > 1 }
 func (f fixed) Held([]quota.Want) ([]quota.Target, bool)     { return nil, false }
 func (f fixed) Unsettled([]quota.Want) []quota.Target        { return nil }
-func (f fixed) Unconfirmed(string) *quota.Answer             { return nil }
+func (f fixed) Unconfirmed(string) *quota.TransferResponse   { return nil }
 func (f fixed) Reachable() ([]string, bool)                  { return nil, false }
 
 func statement(from string, number uint64) quota.Statement {
 	return quota.Statement{From: from, Epoch: 5, Number: number}
 }
 
-// answer is what a region replies that has nothing to give.
-func answer(from string, q *Question) []byte {
+// respond is what a region replies that has nothing to give.
+func respond(from string, q *Question) []byte {
 	st := statement(from, 1)
-	m := quota.RegionEntry{Self: from, Heard: &st, Answer: &quota.Answer{From: from, Epoch: 5, Number: 1, Sum: q.sum}}
+	m := quota.RegionEntry{Self: from, Heard: &st, Response: &quota.TransferResponse{From: from, Epoch: 5, Number: 1, Sum: q.sum}}
 	return m.Append(nil)
 }
 
@@ -43,21 +43,21 @@ func TestInquiry(t *testing.T) {
 	if len(ap.wants) != 1 || len(us.wants) != 1 || d.Next("ap", now) != nil {
 		t.Fatalf("a want makes the questions %+v and %+v, and one at a time", ap, us)
 	}
-	if e, err := d.Answered(ap, answer("ap", ap), nil, now); err != nil || len(e.Settled) != 0 || e.Answer == nil {
+	if e, err := d.Responded(ap, respond("ap", ap), nil, now); err != nil || len(e.Settled) != 0 || e.Response == nil {
 		t.Errorf("one of two answers gives the entry %+v, %v", e, err)
 	}
 	d.Want([]quota.Want{want(1, true)}, now) // meanwhile, calls wait
-	if e, _ := d.Answered(us, answer("us", us), nil, now); len(e.Settled) != 0 {
+	if e, _ := d.Responded(us, respond("us", us), nil, now); len(e.Settled) != 0 {
 		t.Errorf("the answers to an earlier question settle %+v", e.Settled)
 	}
 	ap, us = d.Next("ap", now), d.Next("us", now)
 	if !reflect.DeepEqual(ap.wants, []quota.Want{want(1, true)}) || len(us.wants) != 1 {
 		t.Fatalf("without units, the regions are asked %+v and %+v", ap, us)
 	}
-	if _, err := d.Answered(ap, nil, errors.New("cut"), now); err == nil {
+	if _, err := d.Responded(ap, nil, errors.New("cut"), now); err == nil {
 		t.Error("an error is lost")
 	}
-	if e, _ := d.Answered(us, answer("us", us), nil, now); !reflect.DeepEqual(e.Settled, []quota.Settled{{Target: want(1, true).Target}}) {
+	if e, _ := d.Responded(us, respond("us", us), nil, now); !reflect.DeepEqual(e.Settled, []quota.Settled{{Target: want(1, true).Target}}) {
 		t.Errorf("when no region is left to wait for, the entry settles %+v", e.Settled)
 	}
 	if d.Want([]quota.Want{want(1, false)}, now); d.Next("us", now) != nil {
@@ -72,23 +72,23 @@ func TestInquiry(t *testing.T) {
 	}
 }
 
-// TestRepeatedAnswer: if an answer was lost, the next question gets it again, although it has other wants. These are still
+// TestRepeatedResponse: if an answer was lost, the next question gets it again, although it has other wants. These are still
 // open.
-func TestRepeatedAnswer(t *testing.T) {
+func TestRepeatedResponse(t *testing.T) {
 	now := time.Unix(1000, 0)
 	d := NewDesk("eu", []string{"us"}, fixed{statement("eu", 1)})
 	d.Want([]quota.Want{want(1, true)}, now)
 	lost := d.Next("us", now)
 	d = NewDesk("eu", []string{"us"}, fixed{statement("eu", 1)}) // another leader
 	d.Want([]quota.Want{want(2, true)}, now)
-	if e, _ := d.Answered(d.Next("us", now), answer("us", lost), nil, now); e.Answer == nil || len(e.Settled) != 0 {
+	if e, _ := d.Responded(d.Next("us", now), respond("us", lost), nil, now); e.Response == nil || len(e.Settled) != 0 {
 		t.Errorf("the answer to another question gives the entry %+v", e)
 	}
 	q := d.Next("us", now)
 	if q == nil || len(q.wants) != 1 {
 		t.Fatalf("then, the region asks %+v", q)
 	}
-	if e, _ := d.Answered(q, answer("us", q), nil, now); len(e.Settled) != 1 {
+	if e, _ := d.Responded(q, respond("us", q), nil, now); len(e.Settled) != 1 {
 		t.Errorf("the answer to this question settles %+v", e.Settled)
 	}
 }
@@ -97,7 +97,7 @@ func TestRepeatedAnswer(t *testing.T) {
 func TestNobodyThere(t *testing.T) {
 	now := time.Unix(1000, 0)
 	d := NewDesk("eu", []string{"us"}, fixed{statement("eu", 1)})
-	_, _ = d.Answered(d.Next("us", now), nil, errors.New("cut"), now)
+	_, _ = d.Responded(d.Next("us", now), nil, errors.New("cut"), now)
 	if d.Want([]quota.Want{want(1, true)}, now); d.Settled(now) == nil || d.Settled(now) != nil {
 		t.Error("a counter is not settled, or twice")
 	}
@@ -106,15 +106,15 @@ func TestNobodyThere(t *testing.T) {
 // owing is a state machine with a transfer that the other region has not confirmed.
 type owing struct{ fixed }
 
-func (owing) Unconfirmed(string) *quota.Answer {
-	return &quota.Answer{From: "eu", Epoch: 5, Number: 1, Given: []quota.Given{{Target: want(1, true).Target, Units: 7}}}
+func (owing) Unconfirmed(string) *quota.TransferResponse {
+	return &quota.TransferResponse{From: "eu", Epoch: 5, Number: 1, Given: []quota.Given{{Target: want(1, true).Target, Units: 7}}}
 }
 
 // TestResentUnits checks that unconfirmed units reach the other region's log although it does not ask again.
 func TestResentUnits(t *testing.T) {
 	eu, us := NewDesk("eu", []string{"us"}, owing{fixed{statement("eu", 1)}}), NewDesk("us", []string{"eu"}, fixed{statement("us", 1)})
 	e, err := us.Asked("eu", eu.Next("us", time.Unix(1000, 0)).Message)
-	if err != nil || e == nil || !reflect.DeepEqual(e.Answer, owing{}.Unconfirmed("us")) {
+	if err != nil || e == nil || !reflect.DeepEqual(e.Response, owing{}.Unconfirmed("us")) {
 		t.Errorf("the message gives the entry %+v, %v", e, err)
 	}
 }
@@ -122,7 +122,7 @@ func TestResentUnits(t *testing.T) {
 // TestOtherSender: a region speaks for itself alone.
 func TestOtherSender(t *testing.T) {
 	d := NewDesk("eu", []string{"ap", "us"}, fixed{statement("eu", 1)})
-	for _, bad := range [][]byte{answer("us", &Question{}), nil, []byte("GET / HTTP/1.1")} {
+	for _, bad := range [][]byte{respond("us", &Question{}), nil, []byte("GET / HTTP/1.1")} {
 		if _, err := d.Asked("ap", bad); err == nil {
 			t.Errorf("region ap may say %q", bad)
 		}

@@ -13,8 +13,8 @@ import (
 const (
 	// lookPause is the time between two looks whether there is something to say.
 	lookPause = 100 * time.Millisecond
-	// answerWithin is how long another region may take to answer.
-	answerWithin = 2 * time.Second
+	// responseTimeout is how long another region may take to answer.
+	responseTimeout = 2 * time.Second
 	// recallWithin is how long an answer waits for units that nodes hold, or for the begin of a window. Nodes need some
 	// ms, unless one is lost.
 	recallWithin = 200 * time.Millisecond
@@ -33,7 +33,7 @@ type Log interface {
 	// Known reports whether all members know entries about regions.
 	Known() bool
 	// Apply puts an entry into the log, and returns the answer to the question in it.
-	Apply(context.Context, quota.RegionEntry) (quota.Answer, error)
+	Apply(context.Context, quota.RegionEntry) (quota.TransferResponse, error)
 }
 
 // Links bring messages to other regions.
@@ -123,7 +123,7 @@ func (s *Service) apply(e *quota.RegionEntry) {
 	if e == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, answerWithin)
+	ctx, cancel := context.WithTimeout(s.ctx, responseTimeout)
 	defer cancel()
 	if _, err := s.log.Apply(ctx, *e); err != nil && s.ctx.Err() == nil {
 		s.logger.Warn("an entry about other regions did not come into the log; it is repeated", "error", err)
@@ -159,10 +159,10 @@ func (s *Service) talk(to string) {
 }
 
 func (s *Service) ask(q *Question) error {
-	ctx, cancel := context.WithTimeout(s.ctx, answerWithin)
+	ctx, cancel := context.WithTimeout(s.ctx, responseTimeout)
 	defer cancel()
 	reply, err := s.links.Send(ctx, q.To, q.Message)
-	e, err := s.desk.Answered(q, reply, err, time.Now())
+	e, err := s.desk.Responded(q, reply, err, time.Now())
 	s.apply(e)
 	return err
 }
@@ -170,14 +170,14 @@ func (s *Service) ask(q *Question) error {
 // ErrNotReady means that the region's log does not know its name yet.
 var ErrNotReady = errors.New("this region is not ready yet: try again")
 
-// Answer answers the message of another region. Only the leader can.
-func (s *Service) Answer(ctx context.Context, from string, message []byte) ([]byte, error) {
+// Respond answers the message of another region. Only the leader can.
+func (s *Service) Respond(ctx context.Context, from string, message []byte) ([]byte, error) {
 	if !s.isNamed() {
 		return nil, ErrNotReady
 	}
 	e, err := s.desk.Asked(from, message)
 	if err != nil || e == nil {
-		return s.desk.Reply(from, nil, quota.Answer{}), err
+		return s.desk.Reply(from, nil, quota.TransferResponse{}), err
 	}
 	if err := s.recall(ctx, e); err != nil {
 		return nil, err

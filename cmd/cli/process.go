@@ -38,11 +38,11 @@ func (p *Process) Confirm(question string) error {
 		return nil
 	}
 	fmt.Fprintf(p.Stderr, "%s [y/N] ", question)
-	answer, err := bufio.NewReader(p.Stdin).ReadString('\n')
+	response, err := bufio.NewReader(p.Stdin).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	if word := strings.ToLower(strings.TrimSpace(answer)); word != "y" && word != "yes" {
+	if word := strings.ToLower(strings.TrimSpace(response)); word != "y" && word != "yes" {
 		return errors.New("nothing was changed")
 	}
 	return nil

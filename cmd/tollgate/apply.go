@@ -199,12 +199,12 @@ func (ap *applying) compare(f folder, prune bool) error {
 	if !prune && !isPublic {
 		return nil
 	}
-	answer, err := ap.client.do(ap.ctx, api.Request{Method: http.MethodGet, Path: api.DomainsPath})
+	response, err := ap.client.do(ap.ctx, api.Request{Method: http.MethodGet, Path: api.DomainsPath})
 	if err != nil {
 		return err
 	}
 	var list []catalog.Summary
-	if err := read(answer.Body, &list); err != nil {
+	if err := read(response.Body, &list); err != nil {
 		return err
 	}
 	keys := make([]string, len(list))
@@ -238,29 +238,29 @@ func order(last bool) int {
 
 // products lists the products.
 func (c *client) products(ctx context.Context) (list []api.Product, err error) {
-	answer, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: api.ProductsPath})
+	response, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: api.ProductsPath})
 	var refused *refusedError
-	if errors.As(err, &refused) && refused.answer.Status == http.StatusNotFound {
+	if errors.As(err, &refused) && refused.response.Status == http.StatusNotFound {
 		return nil, nil // release dde1f2a has none
 	}
 	if err != nil {
 		return nil, err
 	}
-	return list, read(answer.Body, &list)
+	return list, read(response.Body, &list)
 }
 
 // look asks what a document would change.
 func (ap *applying) look(p *planned) (*planned, error) {
 	query := url.Values{"dryRun": {"true"}, "deploy": {"true"}, "replace": {"true"}, "diff": {"true"}}
-	answer, err := ap.client.do(ap.ctx, api.Request{Method: http.MethodPost, Path: api.DomainsPath, Query: query, Body: p.document.Text, Files: fileNames(p.File, p.With)})
+	response, err := ap.client.do(ap.ctx, api.Request{Method: http.MethodPost, Path: api.DomainsPath, Query: query, Body: p.document.Text, Files: fileNames(p.File, p.With)})
 	if err != nil {
 		return nil, located(err, p.document)
 	}
 	var found api.Saved
-	if err := read(answer.Body, &found); err != nil {
+	if err := read(response.Body, &found); err != nil {
 		return nil, err
 	}
-	p.Key, p.Warnings, p.Diff, p.etag, p.publicURLs = found.Key, found.Warnings, found.Diff, answer.ETag, found.PublicURLs
+	p.Key, p.Warnings, p.Diff, p.etag, p.publicURLs = found.Key, found.Warnings, found.Diff, response.ETag, found.PublicURLs
 	p.product = found.Product
 	switch {
 	case found.Unchanged != nil && *found.Unchanged:
@@ -298,12 +298,12 @@ func (ap *applying) do(p *planned) error {
 	// If somebody has changed the draft since it was looked at, what was shown
 	// is no longer what would be done.
 	query := url.Values{"deploy": {"true"}, "replace": {"true"}}
-	answer, err := ap.client.do(ap.ctx, api.Request{Method: http.MethodPost, Path: api.DomainsPath, Query: query, Body: p.document.Text, Files: fileNames(p.File, p.With), IfMatch: p.etag})
+	response, err := ap.client.do(ap.ctx, api.Request{Method: http.MethodPost, Path: api.DomainsPath, Query: query, Body: p.document.Text, Files: fileNames(p.File, p.With), IfMatch: p.etag})
 	if err != nil {
 		return located(err, p.document)
 	}
 	var s api.Saved
-	if err := read(answer.Body, &s); err != nil {
+	if err := read(response.Body, &s); err != nil {
 		return err
 	}
 	p.Revision, p.pending, p.Warnings = s.Revision, s.Pending, s.Warnings

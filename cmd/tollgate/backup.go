@@ -139,9 +139,9 @@ func (a *app) restoreCommand() *cobra.Command {
 			if !cmd.Flags().Changed("timeout") { // as long as a slow link takes
 				f.timeout = time.Hour
 			}
-			return a.call(cmd, &f, api.Request{Method: http.MethodPost, Path: api.RestorePath, Query: query, Body: raw, Type: "application/octet-stream"}, func(answer []byte, out *bytes.Buffer) error {
+			return a.call(cmd, &f, api.Request{Method: http.MethodPost, Path: api.RestorePath, Query: query, Body: raw, Type: "application/octet-stream"}, func(response []byte, out *bytes.Buffer) error {
 				var r api.Restored
-				if err := read(answer, &r); err != nil {
+				if err := read(response, &r); err != nil {
 					return err
 				}
 				fmt.Fprintf(out, "Restored the backup of %s, cluster %s: %s%s\n", cli.Cell(r.CreatedAt), cli.Cell(r.ClusterID), cli.Plural(r.Domains, "domain"), except(r.Pending))

@@ -23,9 +23,9 @@ func (a *app) certificatesCommand() *cobra.Command {
 			"the cluster orders itself. Hosts without a certificate, and those whose last order has failed, come first.",
 		Args: cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.CertificatesPath}, func(answer []byte, out *bytes.Buffer) error {
+			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.CertificatesPath}, func(response []byte, out *bytes.Buffer) error {
 				var all api.Certificates
-				if err := read(answer, &all); err != nil {
+				if err := read(response, &all); err != nil {
 					return err
 				}
 				return showCertificates(all, out)

@@ -24,12 +24,12 @@ type client struct {
 // do sends a call to the first node that can be reached and returns what it
 // answers. A refusal is an *api.Error. A call that may have arrived is not sent
 // to another node unless it only reads.
-func (c *client) do(ctx context.Context, rq api.Request) (answer *api.Answer, err error) {
+func (c *client) do(ctx context.Context, rq api.Request) (response *api.Answer, err error) {
 	err = c.each(ctx, c.inOrder(ctx), rq.Reads(), func(node *api.Client) error {
-		answer, err = node.Do(ctx, rq)
+		response, err = node.Do(ctx, rq)
 		return err
 	})
-	return answer, err
+	return response, err
 }
 
 // each makes a call of the nodes at urls in turn until one has answered.
@@ -77,7 +77,7 @@ func explained(base string, err error) error {
 	case !errors.As(err, &e):
 		return err
 	case e.Code != 0:
-		return &refusedError{answer: e}
+		return &refusedError{response: e}
 	case speaksTLS(err):
 		return fmt.Errorf("%s speaks TLS: say https://, or leave the scheme out and give --%s FILE or --%s FILE", base, node.AdminCA, node.ClusterKeyFile)
 	}
@@ -93,17 +93,17 @@ func speaksTLS(err error) bool {
 
 // refusedError is an answer of the admin API that refuses.
 type refusedError struct {
-	answer *api.Error
+	response *api.Error
 	// document is what the node refused; nil if it is not known.
 	document *overlay.Document
 }
 
 // Error is the message, its code behind it, and a line a problem.
 func (e *refusedError) Error() string {
-	message := strings.TrimPrefix(e.answer.Message, fmt.Sprintf("%d ", e.answer.Code))
-	text := fmt.Sprintf("%s (%d)", cli.Cell(message), e.answer.Code)
-	if e.answer.Code == 40100 {
+	message := strings.TrimPrefix(e.response.Message, fmt.Sprintf("%d ", e.response.Code))
+	text := fmt.Sprintf("%s (%d)", cli.Cell(message), e.response.Code)
+	if e.response.Code == 40100 {
 		text += "; --token-file or " + envToken + " gives it"
 	}
-	return text + placedLines(placed(e.answer.Problems, e.document))
+	return text + placedLines(placed(e.response.Problems, e.document))
 }

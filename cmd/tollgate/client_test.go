@@ -57,7 +57,7 @@ func unready(h http.Handler) http.Handler {
 func TestSeveralNodes(t *testing.T) {
 	t.Parallel()
 	down := "http://" + nodetest.FreeAddr(t)
-	rec := &recorder{status: 200, answer: `{"key":"shop","revision":1,"deployed":true,"warnings":[]}`}
+	rec := &recorder{status: 200, response: `{"key":"shop","revision":1,"deployed":true,"warnings":[]}`}
 	up := httptest.NewServer(rec)
 	defer up.Close()
 	got := command{args: []string{"deploy", "shop", "--admin-url", down + ", " + up.URL}}.run(t.Context())
@@ -73,13 +73,13 @@ func TestSeveralNodes(t *testing.T) {
 	}
 }
 
-// TestLostAnswer: a change that may have arrived is not sent again, a read is.
-func TestLostAnswer(t *testing.T) {
+// TestLostResponse: a change that may have arrived is not sent again, a read is.
+func TestLostResponse(t *testing.T) {
 	t.Parallel()
 	var asked atomic.Int32
 	first := httptest.NewServer(hangUp(&asked))
 	defer first.Close()
-	rec := &recorder{status: 200, answer: `[]`}
+	rec := &recorder{status: 200, response: `[]`}
 	second := httptest.NewServer(unready(rec))
 	defer second.Close()
 	urls := first.URL + "," + second.URL
@@ -115,7 +115,7 @@ func TestSickNodes(t *testing.T) {
 		_, _ = io.WriteString(w, `{"clusterId":"c-1","leader":"","term":7,"members":[]}`)
 	}))
 	defer left.Close()
-	up := httptest.NewServer(&recorder{status: 200, answer: clusterAnswer})
+	up := httptest.NewServer(&recorder{status: 200, response: clusterResponse})
 	defer up.Close()
 	for _, first := range []string{hangs.URL, left.URL, hangs.URL + "," + left.URL} {
 		nodetest.Eventually(t, "the node that serves is asked, not "+first, func() bool { // a busy machine may say too late that it serves
@@ -133,8 +133,8 @@ func TestSickNodes(t *testing.T) {
 func TestNoTollgate(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		answer http.HandlerFunc
-		want   string
+		response http.HandlerFunc
+		want     string
 	}{
 		"web page": {func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "<html>") }, "200 OK (text/html; charset=utf-8)"},
 		"redirect": {func(w http.ResponseWriter, r *http.Request) {
@@ -142,7 +142,7 @@ func TestNoTollgate(t *testing.T) {
 		}, "302 Found (text/html; charset=utf-8)"},
 		"json 404": {func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(404); _, _ = io.WriteString(w, "{}") }, "404 Not Found (text/plain; charset=utf-8)"},
 	} {
-		server := httptest.NewServer(c.answer)
+		server := httptest.NewServer(c.response)
 		got := command{args: []string{"domains", "--token", "x", "--admin-url", server.URL}}.run(t.Context())
 		want := "tollgate domains: " + server.URL + " answered " + c.want + ", which no Tollgate admin API does; is that the right --admin-url?\n"
 		if got != (outcome{cli.Failed, "", want}) {

@@ -36,9 +36,9 @@ func (a *app) consumersCommand() *cobra.Command {
 			if suspended {
 				query.Set("suspended", "true")
 			}
-			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.ConsumersPath(args[0]), Query: query}, func(answer []byte, out *bytes.Buffer) error {
+			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.ConsumersPath(args[0]), Query: query}, func(response []byte, out *bytes.Buffer) error {
 				query.Del("after")
-				return showConsumers(answer, out, len(query) > 0)
+				return showConsumers(response, out, len(query) > 0)
 			})
 		},
 	}
@@ -58,9 +58,9 @@ func (a *app) consumersCommand() *cobra.Command {
 
 // showConsumers lists consumers. Some columns stand there only if a consumer needs them. selected:
 // there may be others.
-func showConsumers(answer []byte, out *bytes.Buffer, selected bool) error {
+func showConsumers(response []byte, out *bytes.Buffer, selected bool) error {
 	var list []api.Consumer
-	if err := read(answer, &list); err != nil {
+	if err := read(response, &list); err != nil {
 		return err
 	}
 	if len(list) == 0 && selected {
@@ -148,9 +148,9 @@ func (a *app) putConsumerCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.everywhere(cmd, &f, api.Request{Method: http.MethodPut, Path: api.ConsumerPath(args[0], args[1]), Body: body}, func(answer []byte, out *bytes.Buffer) error {
+			return a.everywhere(cmd, &f, api.Request{Method: http.MethodPut, Path: api.ConsumerPath(args[0], args[1]), Body: body}, func(response []byte, out *bytes.Buffer) error {
 				var c api.Consumer
-				if err := read(answer, &c); err != nil {
+				if err := read(response, &c); err != nil {
 					return err
 				}
 				a.warn(c.Warnings, nil)

@@ -82,16 +82,16 @@ func (a *app) importConsumersCommand() *cobra.Command {
 			if !cmd.Flags().Changed("timeout") {
 				f.timeout = importTimeout
 			}
-			err = a.everywhere(cmd, &f, api.Request{Method: http.MethodPost, Path: api.ConsumersPath(args[0]), Query: query, Body: body}, func(answer []byte, out *bytes.Buffer) error {
-				return a.showTakenIn(answer, out, args[0], dryRun)
+			err = a.everywhere(cmd, &f, api.Request{Method: http.MethodPost, Path: api.ConsumersPath(args[0]), Query: query, Body: body}, func(response []byte, out *bytes.Buffer) error {
+				return a.showTakenIn(response, out, args[0], dryRun)
 			})
 			var refused *refusedError
 			if errors.As(err, &refused) {
-				if refused.answer.Code == 41300 {
+				if refused.response.Code == 41300 {
 					return fmt.Errorf("%s has %s, which is too much for one import: split the file", args[1], cli.Plural(len(list.Rows), "customer"))
 				}
-				for i := range refused.answer.Problems {
-					p := &refused.answer.Problems[i]
+				for i := range refused.response.Problems {
+					p := &refused.response.Problems[i]
 					p.Path = list.Cell(p.Path)
 				}
 			}
@@ -116,9 +116,9 @@ func (a *app) readCustomers(name string) (string, error) {
 }
 
 // showTakenIn tells what an import has changed, or would change.
-func (a *app) showTakenIn(answer []byte, out *bytes.Buffer, key string, dryRun bool) error {
+func (a *app) showTakenIn(response []byte, out *bytes.Buffer, key string, dryRun bool) error {
 	var t api.TakenIn
-	if err := read(answer, &t); err != nil {
+	if err := read(response, &t); err != nil {
 		return err
 	}
 	a.warn(t.Warnings, nil)
@@ -178,12 +178,12 @@ func (a *app) exportConsumersCommand() *cobra.Command {
 			labels := map[string]bool{}
 			query := url.Values{"limit": {strconv.Itoa(exportPage)}}
 			for {
-				answer, err := c.do(cmd.Context(), api.Request{Method: http.MethodGet, Path: api.ConsumersPath(args[0]), Query: query})
+				response, err := c.do(cmd.Context(), api.Request{Method: http.MethodGet, Path: api.ConsumersPath(args[0]), Query: query})
 				if err != nil {
 					return err
 				}
 				var page []api.Consumer
-				if err := read(answer.Body, &page); err != nil {
+				if err := read(response.Body, &page); err != nil {
 					return err
 				}
 				for _, c := range page {
@@ -226,9 +226,9 @@ func (a *app) moveConsumersCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.everywhere(cmd, &f, api.Request{Method: http.MethodPost, Path: api.MoveConsumersPath(args[0]), Body: body}, func(answer []byte, out *bytes.Buffer) error {
+			return a.everywhere(cmd, &f, api.Request{Method: http.MethodPost, Path: api.MoveConsumersPath(args[0]), Body: body}, func(response []byte, out *bytes.Buffer) error {
 				var m api.MovedConsumers
-				if err := read(answer, &m); err != nil {
+				if err := read(response, &m); err != nil {
 					return err
 				}
 				fmt.Fprintf(out, "%s: %s moved to %s\n", cli.Cell(args[0]), cli.Plural(m.Moved, "consumer"), cli.Cell(args[1]))

@@ -39,8 +39,8 @@ func (a *app) diffCommand() *cobra.Command {
 					show = showRevisionDiff
 				}
 			}
-			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.DiffPath(args[0]), Query: query}, func(answer []byte, out *bytes.Buffer) error {
-				return show(args[0], answer, out)
+			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.DiffPath(args[0]), Query: query}, func(response []byte, out *bytes.Buffer) error {
+				return show(args[0], response, out)
 			})
 		},
 	}
@@ -50,9 +50,9 @@ func (a *app) diffCommand() *cobra.Command {
 	return cmd
 }
 
-func showDiff(key string, answer []byte, out *bytes.Buffer) error {
+func showDiff(key string, response []byte, out *bytes.Buffer) error {
 	var d api.Diff
-	if err := read(answer, &d); err != nil {
+	if err := read(response, &d); err != nil {
 		return err
 	}
 	key = cli.Cell(key)

@@ -13,7 +13,7 @@ func TestDiff(t *testing.T) {
 	long := `"` + strings.Repeat("가", 300) + `"`
 	const head = `{"key":"shop","draftRevision":3,"deployedRevision":2,`
 	for _, c := range []struct {
-		args, answer, want string
+		args, response, want string
 	}{
 		{"diff shop", head + `"equal":false,"changes":[{"path":"$.a","draft":1,"deployed":null},{"path":"$['\u001b[2J']","draft":{"b":"********"}},` +
 			`{"path":"$.c","deployed":[1]},{"path":"$.s","draft":"********","deployed":"********"},{"path":"$.t","draft":` + long + `,"deployed":"********"}],"truncated":false}`,
@@ -32,7 +32,7 @@ func TestDiff(t *testing.T) {
 			"shop: nothing is live yet; `tollgate deploy shop` makes the draft, revision 1, live\n"},
 		{"diff shop --json", head + `"equal":true,"changes":[],"truncated":false}`, head + `"equal":true,"changes":[],"truncated":false}` + "\n"},
 	} {
-		rec := &recorder{status: 200, answer: c.answer}
+		rec := &recorder{status: 200, response: c.response}
 		server := httptest.NewServer(rec)
 		got := command{args: words(c.args), env: []string{"TOLLGATE_ADMIN_URL=" + server.URL}}.run(t.Context())
 		server.Close()

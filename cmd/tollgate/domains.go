@@ -49,8 +49,8 @@ func (a *app) importCommand() *cobra.Command {
 					query.Set(name, "true")
 				}
 			}
-			err = a.everywhere(cmd, &f, api.Request{Method: http.MethodPost, Path: api.DomainsPath, Query: query, Body: document.Text, Files: fileNames(args[0], beside.with), IfMatch: entityTag(ifMatch)}, func(answer []byte, out *bytes.Buffer) error {
-				return a.showSaved(answer, out, dryRun, document)
+			err = a.everywhere(cmd, &f, api.Request{Method: http.MethodPost, Path: api.DomainsPath, Query: query, Body: document.Text, Files: fileNames(args[0], beside.with), IfMatch: entityTag(ifMatch)}, func(response []byte, out *bytes.Buffer) error {
+				return a.showSaved(response, out, dryRun, document)
 			})
 			return located(err, document)
 		},
@@ -117,9 +117,9 @@ func (f *documentFlags) query() url.Values {
 }
 
 // showSaved says what became of a document, warnings first.
-func (a *app) showSaved(answer []byte, out *bytes.Buffer, dryRun bool, document *overlay.Document) error {
+func (a *app) showSaved(response []byte, out *bytes.Buffer, dryRun bool, document *overlay.Document) error {
 	var s api.Saved
-	if err := read(answer, &s); err != nil {
+	if err := read(response, &s); err != nil {
 		return err
 	}
 	a.warn(s.Warnings, document)
@@ -194,11 +194,11 @@ func (a *app) exportCommand() *cobra.Command {
 			if f.json {
 				accept = ""
 			}
-			return a.callForTag(cmd, &f, api.Request{Method: http.MethodGet, Path: api.DomainPath(args[0]), Query: query, Accept: accept}, func(answer *api.Answer, out *bytes.Buffer) error {
+			return a.callForTag(cmd, &f, api.Request{Method: http.MethodGet, Path: api.DomainPath(args[0]), Query: query, Accept: accept}, func(response *api.Answer, out *bytes.Buffer) error {
 				if etag {
-					fmt.Fprintf(a.Stderr, "ETag: %s\n", cli.Cell(answer.ETag))
+					fmt.Fprintf(a.Stderr, "ETag: %s\n", cli.Cell(response.ETag))
 				}
-				_, err := out.Write(cli.Line(answer.Body)) // the node indents it
+				_, err := out.Write(cli.Line(response.Body)) // the node indents it
 				return err
 			})
 		},
@@ -231,8 +231,8 @@ func deployRequest(key, ifMatch string, body []byte) api.Request {
 	return api.Request{Method: http.MethodPost, Path: api.DeployPath(key), Body: body, IfMatch: entityTag(ifMatch)}
 }
 
-func (a *app) showDeployed(answer []byte, out *bytes.Buffer) error {
-	return a.showSaved(answer, out, false, nil)
+func (a *app) showDeployed(response []byte, out *bytes.Buffer) error {
+	return a.showSaved(response, out, false, nil)
 }
 
 func (a *app) domainsCommand() *cobra.Command {
@@ -249,9 +249,9 @@ func (a *app) domainsCommand() *cobra.Command {
 	return cmd
 }
 
-func showDomains(answer []byte, out *bytes.Buffer) error {
+func showDomains(response []byte, out *bytes.Buffer) error {
 	var list []catalog.Summary
-	if err := read(answer, &list); err != nil {
+	if err := read(response, &list); err != nil {
 		return err
 	}
 	if len(list) == 0 {
@@ -312,9 +312,9 @@ func (a *app) deleteCommand() *cobra.Command {
 			if confirm != key {
 				return cli.Usagef("deleting a domain cannot be undone: repeat its key with --confirm %s", cli.Cell(key))
 			}
-			return a.everywhere(cmd, &f, api.Request{Method: http.MethodDelete, Path: api.DomainPath(key), Query: url.Values{"confirm": {key}}}, func(answer []byte, out *bytes.Buffer) error {
+			return a.everywhere(cmd, &f, api.Request{Method: http.MethodDelete, Path: api.DomainPath(key), Query: url.Values{"confirm": {key}}}, func(response []byte, out *bytes.Buffer) error {
 				var d api.Deleted
-				if err := read(answer, &d); err != nil {
+				if err := read(response, &d); err != nil {
 					return err
 				}
 				fmt.Fprintf(out, "%s: deleted\n", cli.Cell(key))

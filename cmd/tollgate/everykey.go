@@ -38,9 +38,9 @@ func (a *app) addKeyEverywhere(ctx context.Context, f *clientFlags, regions []re
 	has := map[string]bool{} // regions that have the key, by ID
 	for _, r := range regions {
 		var c api.Consumer
-		answer, err := r.do(ctx, api.Request{Method: http.MethodGet, Path: api.ConsumerPath(domain, consumer)})
+		response, err := r.do(ctx, api.Request{Method: http.MethodGet, Path: api.ConsumerPath(domain, consumer)})
 		if err == nil {
-			err = read(answer.Body, &c)
+			err = read(response.Body, &c)
 		}
 		if err != nil {
 			return fmt.Errorf("nothing was changed: region %s: %w", r.name, err)
@@ -57,19 +57,19 @@ func (a *app) addKeyEverywhere(ctx context.Context, f *clientFlags, regions []re
 		if err != nil {
 			return err
 		}
-		answer, err := r.do(ctx, api.Request{Method: http.MethodPost, Path: api.KeysPath(domain, consumer), Body: body})
+		response, err := r.do(ctx, api.Request{Method: http.MethodPost, Path: api.KeysPath(domain, consumer), Body: body})
 		if err != nil {
 			return err
 		}
 		var k api.NewKey
-		if err := read(answer.Body, &k); err != nil {
+		if err := read(response.Body, &k); err != nil {
 			return err
 		}
 		if k.Key != "" {
 			key = givenKey{consumercsv.SHA256(k.Key), k.Prefix}
 		}
 		if f.json {
-			return a.printJSON(r, answer.Body)
+			return a.printJSON(r, response.Body)
 		}
 		if k.Key != "" {
 			fmt.Fprintf(a.Stderr, "This is the only time that the key is shown:\n")

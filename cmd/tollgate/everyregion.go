@@ -147,7 +147,7 @@ func (c *client) who(ctx context.Context) []belonging {
 }
 
 // everywhere sends a request that changes something to each region of --admin-url, one after the other, and shows the answers.
-func (a *app) everywhere(cmd *cobra.Command, f *clientFlags, rq api.Request, show func(answer []byte, out *bytes.Buffer) error) error {
+func (a *app) everywhere(cmd *cobra.Command, f *clientFlags, rq api.Request, show func(response []byte, out *bytes.Buffer) error) error {
 	regions, err := a.regionsOf(cmd.Context(), f)
 	if err != nil {
 		return err
@@ -158,9 +158,9 @@ func (a *app) everywhere(cmd *cobra.Command, f *clientFlags, rq api.Request, sho
 	var missing error
 	had := 0
 	err = inTurn(regions, func(r region) error {
-		err := a.ask(cmd.Context(), r, f, rq, func(answer *api.Answer, out *bytes.Buffer) error { return show(answer.Body, out) })
+		err := a.ask(cmd.Context(), r, f, rq, func(response *api.Answer, out *bytes.Buffer) error { return show(response.Body, out) })
 		var refused *refusedError
-		if len(regions) > 1 && rq.Method == http.MethodDelete && errors.As(err, &refused) && refused.answer.Status == http.StatusNotFound {
+		if len(regions) > 1 && rq.Method == http.MethodDelete && errors.As(err, &refused) && refused.response.Status == http.StatusNotFound {
 			fmt.Fprintf(a.Stderr, "note: region %s has nothing to delete: %s\n", r.name, err)
 			missing = err
 			return nil
@@ -232,15 +232,15 @@ func regionNames(list []region) string {
 
 // printJSON prints what a region has answered, on a line of its own. If there are several regions, the line
 // says which one it is.
-func (a *app) printJSON(r region, answer []byte) error {
+func (a *app) printJSON(r region, response []byte) error {
 	if r.name == "" {
-		return a.Print(cli.Line(answer))
+		return a.Print(cli.Line(response))
 	}
 	return a.PrintJSON(struct {
 		Region    string          `json:"region"`
 		ClusterID string          `json:"clusterId"`
-		Answer    json.RawMessage `json:"answer"`
-	}{r.name, r.id, answer})
+		Response  json.RawMessage `json:"answer"`
+	}{r.name, r.id, response})
 }
 
 // title is the line above what people read of a region; empty if there is only one.

@@ -88,7 +88,7 @@ func TestSeveralRegions(t *testing.T) {
 }
 
 // regionNode is a node of a region that gives one answer to all changes.
-func regionNode(t *testing.T, name string, status int, answer string) (url string, asked *[]string) {
+func regionNode(t *testing.T, name string, status int, response string) (url string, asked *[]string) {
 	t.Helper()
 	asked = new([]string)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -104,7 +104,7 @@ func regionNode(t *testing.T, name string, status int, answer string) (url strin
 			body, _ := io.ReadAll(r.Body)
 			*asked = append(*asked, strings.TrimSpace(r.Method+" "+r.URL.Path+" "+string(body)))
 			w.WriteHeader(status)
-			_, _ = io.WriteString(w, answer)
+			_, _ = io.WriteString(w, response)
 		}
 	}))
 	t.Cleanup(server.Close)
@@ -115,23 +115,23 @@ func regionNode(t *testing.T, name string, status int, answer string) (url strin
 const silentMember = "127.0.0.1:0"
 
 const (
-	liveAnswer    = `{"key":"shop","revision":4,"deployed":true,"warnings":[]}`
-	refusedAnswer = `{"header":{"resultCode":50300,"resultMessage":"50300 the cluster has no leader now","isSuccessful":false}}`
+	liveResponse    = `{"key":"shop","revision":4,"deployed":true,"warnings":[]}`
+	refusedResponse = `{"header":{"resultCode":50300,"resultMessage":"50300 the cluster has no leader now","isSuccessful":false}}`
 )
 
 // TestRegionRefuses: the command stops at the first region that refuses, and says where the change is.
 func TestRegionRefuses(t *testing.T) {
 	t.Parallel()
-	eu, _ := regionNode(t, "eu", 200, liveAnswer)
-	us, _ := regionNode(t, "us", 503, refusedAnswer)
-	ap, asked := regionNode(t, "ap", 200, liveAnswer)
+	eu, _ := regionNode(t, "eu", 200, liveResponse)
+	us, _ := regionNode(t, "us", 503, refusedResponse)
+	ap, asked := regionNode(t, "ap", 200, liveResponse)
 	got := command{args: words("deploy shop --admin-url " + eu + "," + us + "," + ap)}.run(t.Context())
 	want := "tollgate deploy: region us: the cluster has no leader now (50300)\n  changed: eu\n  not asked: ap\n  It is safe to repeat the command when the cause is gone.\n"
 	if got != (outcome{cli.Failed, "Region eu:\nshop: revision 4 is live\n", want}) || len(*asked) > 0 {
 		t.Errorf("%+v, the third region was asked %v", got, *asked)
 	}
 	got = command{args: words("deploy shop --json --admin-url " + eu + "," + ap)}.run(t.Context())
-	if want := `{"region":"eu","clusterId":"id-of-eu","answer":` + liveAnswer + "}\n" + `{"region":"ap","clusterId":"id-of-ap","answer":` + liveAnswer + "}\n"; got != (outcome{cli.Done, want, ""}) {
+	if want := `{"region":"eu","clusterId":"id-of-eu","answer":` + liveResponse + "}\n" + `{"region":"ap","clusterId":"id-of-ap","answer":` + liveResponse + "}\n"; got != (outcome{cli.Done, want, ""}) {
 		t.Errorf("JSON: %+v", got)
 	}
 	got = command{args: words("deploy shop --if-match 17 --admin-url " + eu + "," + ap)}.run(t.Context())
@@ -143,8 +143,8 @@ func TestRegionRefuses(t *testing.T) {
 // TestSilentRegion: an address that does not answer may belong to any region.
 func TestSilentRegion(t *testing.T) {
 	t.Parallel()
-	eu, asked := regionNode(t, "eu", 200, liveAnswer)
-	us, _ := regionNode(t, "us", 200, liveAnswer)
+	eu, asked := regionNode(t, "eu", 200, liveResponse)
+	us, _ := regionNode(t, "us", 200, liveResponse)
 	down := "http://" + nodetest.FreeAddr(t)
 	got := command{args: words("deploy shop --admin-url " + eu + "," + us + "," + down)}.run(t.Context())
 	refused := down + ": dial tcp " + strings.TrimPrefix(down, "http://") + ": connect: connection refused"
@@ -196,7 +196,7 @@ func TestKeyOfPartOfTheRegions(t *testing.T) {
 			fmt.Fprint(w, `{"keys":[]}`)
 		default:
 			w.WriteHeader(http.StatusServiceUnavailable)
-			fmt.Fprint(w, refusedAnswer)
+			fmt.Fprint(w, refusedResponse)
 		}
 	}))
 	defer refuses.Close()

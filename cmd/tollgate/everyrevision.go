@@ -41,30 +41,30 @@ func (a *app) rollBack(cmd *cobra.Command, f *clientFlags, key string, revision 
 		if err != nil {
 			return err
 		}
-		return a.ask(cmd.Context(), r, f, deployRequest(key, ifMatch, body), func(answer *api.Answer, out *bytes.Buffer) error {
-			return a.showDeployed(answer.Body, out)
+		return a.ask(cmd.Context(), r, f, deployRequest(key, ifMatch, body), func(response *api.Answer, out *bytes.Buffer) error {
+			return a.showDeployed(response.Body, out)
 		})
 	})
 }
 
 // document returns the document of a revision as JSON, without its secrets.
 func (c *client) document(ctx context.Context, key string, revision uint64) ([]byte, error) {
-	answer, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: api.RevisionsPath(key) + "/" + strconv.FormatUint(revision, 10)})
+	response, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: api.RevisionsPath(key) + "/" + strconv.FormatUint(revision, 10)})
 	if err != nil {
 		return nil, err
 	}
-	return answer.Body, nil
+	return response.Body, nil
 }
 
 // revisionOf returns the number of the revision with a document: the given number if it fits, or else the newest
 // that does.
 func (c *client) revisionOf(ctx context.Context, key string, document []byte, number uint64) (uint64, error) {
-	answer, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: api.RevisionsPath(key)})
+	response, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: api.RevisionsPath(key)})
 	if err != nil {
 		return 0, err
 	}
 	var list []api.Revision
-	if err := read(answer.Body, &list); err != nil {
+	if err := read(response.Body, &list); err != nil {
 		return 0, err
 	}
 	var same []uint64

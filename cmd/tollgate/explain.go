@@ -36,8 +36,8 @@ func (a *app) explainCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.call(cmd, &f, api.Request{Method: http.MethodPost, Path: api.ExplainPath, Body: body}, func(answer []byte, out *bytes.Buffer) error {
-				return showExplanation(rq, answer, out)
+			return a.call(cmd, &f, api.Request{Method: http.MethodPost, Path: api.ExplainPath, Body: body}, func(response []byte, out *bytes.Buffer) error {
+				return showExplanation(rq, response, out)
 			})
 		},
 	}

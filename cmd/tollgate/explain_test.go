@@ -24,10 +24,10 @@ const (
 func TestExplain(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		args          []string
-		answer, asked string
-		status        int // of the node's answer
-		want          outcome
+		args            []string
+		response, asked string
+		status          int // of the node's answer
+		want            outcome
 	}{
 		{words("explain GET /shop/v1/a -H X-A:1 --header x-a:2 -H X-B: --client-ip ::1"), explainedCall,
 			`POST /v1/explain {"method":"GET","url":"/shop/v1/a","headers":{"X-A":["1","2"],"X-B":[""]},"clientIp":"::1"}`, 200,
@@ -73,7 +73,7 @@ func TestExplain(t *testing.T) {
 			`POST /v1/explain {"method":"GET","url":"/a","headers":{}}`, 503,
 			outcome{1, "", "tollgate explain: this node serves nothing yet (50300)\n"}},
 	} {
-		rec := &recorder{status: c.status, answer: c.answer}
+		rec := &recorder{status: c.status, response: c.response}
 		server := httptest.NewServer(rec)
 		got := command{args: c.args, env: []string{"TOLLGATE_ADMIN_URL=" + server.URL}}.run(t.Context())
 		server.Close()
@@ -107,7 +107,7 @@ func TestExplainElsewhere(t *testing.T) {
 	var asked atomic.Int32
 	first := httptest.NewServer(hangUp(&asked))
 	defer first.Close()
-	second := httptest.NewServer(unready(&recorder{status: 200, answer: explainedNowhere}))
+	second := httptest.NewServer(unready(&recorder{status: 200, response: explainedNowhere}))
 	defer second.Close()
 	got := command{args: []string{"explain", "GET", "/a", "--json", "--admin-url", first.URL + "," + second.URL}}.run(t.Context())
 	if want := (outcome{cli.Done, explainedNowhere + "\n", ""}); got != want || asked.Load() == 0 {

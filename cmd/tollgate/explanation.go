@@ -16,9 +16,9 @@ import (
 
 // showExplanation tells the way of a request from the top: where it goes, what
 // each plugin does with it, and what comes of it.
-func showExplanation(rq *api.ExplainRequest, answer []byte, out *bytes.Buffer) error {
+func showExplanation(rq *api.ExplainRequest, response []byte, out *bytes.Buffer) error {
 	var e proxy.Explanation
-	if err := read(answer, &e); err != nil {
+	if err := read(response, &e); err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "Request   %s %s\n", cli.Cell(rq.Method), cli.Cell(rq.URL))
@@ -41,8 +41,8 @@ func showExplanation(rq *api.ExplainRequest, answer []byte, out *bytes.Buffer) e
 	if e.Call != nil {
 		showCall(e.Call, out)
 	}
-	if e.Answer != nil {
-		showAnswer(e.Answer, out)
+	if e.Response != nil {
+		showResponse(e.Response, out)
 	}
 	return nil
 }
@@ -88,7 +88,7 @@ func showCall(c *proxy.ExplainedCall, out *bytes.Buffer) {
 	}
 }
 
-func showAnswer(a *plugin.Answer, out *bytes.Buffer) {
+func showResponse(a *plugin.Response, out *bytes.Buffer) {
 	fmt.Fprintf(out, "Answers   %d", a.Status)
 	if a.ResultMessage != "" {
 		fmt.Fprintf(out, ", %s", cli.Cell(a.ResultMessage)) // the code leads it

@@ -25,7 +25,7 @@ func (c *client) inOrder(ctx context.Context) []string {
 	}
 	ctx, cancel := context.WithTimeout(ctx, askPatience)
 	defer cancel()
-	type answer struct {
+	type response struct {
 		url         string
 		ready, came bool
 	}
@@ -34,7 +34,7 @@ func (c *client) inOrder(ctx context.Context) []string {
 		return append([]string{url}, others...)
 	}
 	best := c.urls
-	answers := make(chan answer, len(c.urls))
+	responses := make(chan response, len(c.urls))
 	waiting := c.urls
 	for open := 0; open > 0 || len(waiting) > 0; {
 		var next <-chan time.Time
@@ -45,12 +45,12 @@ func (c *client) inOrder(ctx context.Context) []string {
 			go func() { // ends with ctx at the latest
 				node := &api.Client{URL: url, HTTP: c.http}
 				_, ready, err := node.Ready(ctx)
-				answers <- answer{url, ready, err == nil}
+				responses <- response{url, ready, err == nil}
 			}()
 			next = time.After(headStart)
 		}
 		select {
-		case a := <-answers:
+		case a := <-responses:
 			open--
 			if a.ready {
 				return first(a.url)

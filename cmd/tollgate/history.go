@@ -32,8 +32,8 @@ func (a *app) revisionsCommand() *cobra.Command {
 			if !f.json {
 				rq.Accept = api.AcceptAsItCame
 			}
-			return a.call(cmd, &f, rq, func(answer []byte, out *bytes.Buffer) error {
-				_, err := out.Write(cli.Line(answer))
+			return a.call(cmd, &f, rq, func(response []byte, out *bytes.Buffer) error {
+				_, err := out.Write(cli.Line(response))
 				return err
 			})
 		},
@@ -42,9 +42,9 @@ func (a *app) revisionsCommand() *cobra.Command {
 	return cmd
 }
 
-func showRevisions(answer []byte, out *bytes.Buffer) error {
+func showRevisions(response []byte, out *bytes.Buffer) error {
 	var list []api.Revision
-	if err := read(answer, &list); err != nil {
+	if err := read(response, &list); err != nil {
 		return err
 	}
 	rows, titles := make([][]string, len(list)), "REVISION|LIVE|SAVED|BY|NOTE"
@@ -106,9 +106,9 @@ func (a *app) auditCommand() *cobra.Command {
 	return cmd
 }
 
-func showAudit(answer []byte, out *bytes.Buffer) error {
+func showAudit(response []byte, out *bytes.Buffer) error {
 	var list []api.Audit
-	if err := read(answer, &list); err != nil {
+	if err := read(response, &list); err != nil {
 		return err
 	}
 	if len(list) == 0 {
@@ -150,9 +150,9 @@ func showAudit(answer []byte, out *bytes.Buffer) error {
 }
 
 // showRevisionDiff shows where two revisions differ.
-func showRevisionDiff(key string, answer []byte, out *bytes.Buffer) error {
+func showRevisionDiff(key string, response []byte, out *bytes.Buffer) error {
 	var d api.RevisionDiff
-	if err := read(answer, &d); err != nil {
+	if err := read(response, &d); err != nil {
 		return err
 	}
 	key = cli.Cell(key)

@@ -29,9 +29,9 @@ func (a *app) keysCommand() *cobra.Command {
 	return cmd
 }
 
-func showKeys(answer []byte, out *bytes.Buffer) error {
+func showKeys(response []byte, out *bytes.Buffer) error {
 	var c api.Consumer
-	if err := read(answer, &c); err != nil {
+	if err := read(response, &c); err != nil {
 		return err
 	}
 	if len(c.Keys) == 0 {
@@ -74,9 +74,9 @@ func (a *app) addKeyCommand() *cobra.Command {
 					return err
 				}
 			}
-			err = a.ask(cmd.Context(), regions[0], &f, api.Request{Method: http.MethodPost, Path: api.KeysPath(args[0], args[1]), Body: body}, func(answer *api.Answer, out *bytes.Buffer) error {
+			err = a.ask(cmd.Context(), regions[0], &f, api.Request{Method: http.MethodPost, Path: api.KeysPath(args[0], args[1]), Body: body}, func(response *api.Answer, out *bytes.Buffer) error {
 				var k api.NewKey
-				if err := read(answer.Body, &k); err != nil {
+				if err := read(response.Body, &k); err != nil {
 					return err
 				}
 				if k.Key == "" {

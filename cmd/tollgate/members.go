@@ -24,8 +24,8 @@ func (a *app) membersCommand() *cobra.Command {
 		Short: "List the nodes of the cluster",
 		Args:  cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.ClusterPath}, func(answer []byte, out *bytes.Buffer) error {
-				status, err := readStatus(answer)
+			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.ClusterPath}, func(response []byte, out *bytes.Buffer) error {
+				status, err := readStatus(response)
 				if err != nil {
 					return err
 				}
@@ -37,9 +37,9 @@ func (a *app) membersCommand() *cobra.Command {
 	return cmd
 }
 
-func readStatus(answer []byte) (api.ClusterStatus, error) {
+func readStatus(response []byte) (api.ClusterStatus, error) {
 	var status api.ClusterStatus
-	return status, read(answer, &status)
+	return status, read(response, &status)
 }
 
 func showMembers(status api.ClusterStatus, out *bytes.Buffer) error {
@@ -170,8 +170,8 @@ func (a *app) change(cmd *cobra.Command, f *clientFlags, path string, body any, 
 	if err != nil {
 		return err
 	}
-	return a.call(cmd, f, api.Request{Method: http.MethodPost, Path: path, Body: raw}, func(answer []byte, out *bytes.Buffer) error {
-		status, err := readStatus(answer)
+	return a.call(cmd, f, api.Request{Method: http.MethodPost, Path: path, Body: raw}, func(response []byte, out *bytes.Buffer) error {
+		status, err := readStatus(response)
 		if err != nil {
 			return err
 		}

@@ -17,12 +17,12 @@ import (
 
 // call sends one request and prints the answer: its JSON as it came, or what
 // show makes of it for people.
-func (a *app) call(cmd *cobra.Command, f *clientFlags, rq api.Request, show func(answer []byte, out *bytes.Buffer) error) error {
-	return a.callForTag(cmd, f, rq, func(answer *api.Answer, out *bytes.Buffer) error { return show(answer.Body, out) })
+func (a *app) call(cmd *cobra.Command, f *clientFlags, rq api.Request, show func(response []byte, out *bytes.Buffer) error) error {
+	return a.callForTag(cmd, f, rq, func(response *api.Answer, out *bytes.Buffer) error { return show(response.Body, out) })
 }
 
 // callForTag is call where the answer's ETag is shown too.
-func (a *app) callForTag(cmd *cobra.Command, f *clientFlags, rq api.Request, show func(answer *api.Answer, out *bytes.Buffer) error) error {
+func (a *app) callForTag(cmd *cobra.Command, f *clientFlags, rq api.Request, show func(response *api.Answer, out *bytes.Buffer) error) error {
 	c, err := a.client(f)
 	if err != nil {
 		return err
@@ -40,31 +40,31 @@ func (a *app) callForTag(cmd *cobra.Command, f *clientFlags, rq api.Request, sho
 }
 
 // ask sends one request to a region and prints the answer.
-func (a *app) ask(ctx context.Context, r region, f *clientFlags, rq api.Request, show func(answer *api.Answer, out *bytes.Buffer) error) error {
-	answer, err := r.do(ctx, rq)
+func (a *app) ask(ctx context.Context, r region, f *clientFlags, rq api.Request, show func(response *api.Answer, out *bytes.Buffer) error) error {
+	response, err := r.do(ctx, rq)
 	var refused *refusedError
 	if f.json && errors.As(err, &refused) {
-		return errors.Join(err, a.printJSON(r, refused.answer.Body))
+		return errors.Join(err, a.printJSON(r, refused.response.Body))
 	}
 	if err != nil {
 		return err
 	}
 	if f.json {
-		return a.printJSON(r, answer.Body)
+		return a.printJSON(r, response.Body)
 	}
 	if err := a.Print([]byte(r.title())); err != nil { // before the warnings
 		return err
 	}
 	var out bytes.Buffer
-	if err := show(answer, &out); err != nil {
+	if err := show(response, &out); err != nil {
 		return err
 	}
 	return a.Print(out.Bytes())
 }
 
 // read decodes an answer of a node.
-func read(answer []byte, into any) error {
-	if err := json.Unmarshal(answer, into); err != nil {
+func read(response []byte, into any) error {
+	if err := json.Unmarshal(response, into); err != nil {
 		return fmt.Errorf("the node's answer is not what this version of tollgate expects: %w", err)
 	}
 	return nil

@@ -30,9 +30,9 @@ func (a *app) productsCommand() *cobra.Command {
 	return cmd
 }
 
-func showProducts(answer []byte, out *bytes.Buffer) error {
+func showProducts(response []byte, out *bytes.Buffer) error {
 	var list []api.Product
-	if err := read(answer, &list); err != nil {
+	if err := read(response, &list); err != nil {
 		return err
 	}
 	if len(list) == 0 {

@@ -41,8 +41,8 @@ func (a *app) quotaCommand() *cobra.Command {
 				query.Set("nearest", "true")
 			}
 			show := func() error {
-				return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.QuotaPath(args[0]), Query: query}, func(answer []byte, out *bytes.Buffer) error {
-					return showQuota(args[0], answer, out)
+				return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.QuotaPath(args[0]), Query: query}, func(response []byte, out *bytes.Buffer) error {
+					return showQuota(args[0], response, out)
 				})
 			}
 			if watch <= 0 {
@@ -76,9 +76,9 @@ func again(ctx context.Context, every time.Duration, do func() error) error {
 	}
 }
 
-func showQuota(key string, answer []byte, out *bytes.Buffer) (err error) {
+func showQuota(key string, response []byte, out *bytes.Buffer) (err error) {
 	var quota api.Quota
-	if err := read(answer, &quota); err != nil {
+	if err := read(response, &quota); err != nil {
 		return err
 	}
 	if quota.Region != "" && len(quota.Conditions)+len(quota.InFlight) > 0 {

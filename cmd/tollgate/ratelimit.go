@@ -73,9 +73,9 @@ func (a *app) rateLimitListCommand() *cobra.Command {
 		Short: "List the domains that have limits",
 		Args:  cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.DomainsPath, Query: url.Values{"ratelimit": {"true"}}}, func(answer []byte, out *bytes.Buffer) error {
+			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.DomainsPath, Query: url.Values{"ratelimit": {"true"}}}, func(response []byte, out *bytes.Buffer) error {
 				var list []catalog.Summary
-				if err := read(answer, &list); err != nil {
+				if err := read(response, &list); err != nil {
 					return err
 				}
 				if len(list) == 0 {
@@ -110,8 +110,8 @@ func (a *app) rateLimitShowCommand() *cobra.Command {
 				accept = ""
 			}
 			request := api.Request{Method: http.MethodGet, Path: api.DomainPath(catalog.LimitsKey(args[0])), Query: url.Values{"deployed": {"true"}}, Accept: accept}
-			return a.call(cmd, &f, request, func(answer []byte, out *bytes.Buffer) error {
-				_, err := out.Write(cli.Line(answer))
+			return a.call(cmd, &f, request, func(response []byte, out *bytes.Buffer) error {
+				_, err := out.Write(cli.Line(response))
 				return err
 			})
 		},

@@ -173,7 +173,7 @@ func (a *app) tell(found store.Recoverable, asked []cluster.Survivor) {
 // refuse says why this node must not recover: a majority is there, or another of the
 // survivors has more.
 func (r *recovery) refuse(found store.Recoverable, asked []cluster.Survivor) error {
-	voters, answer := 0, []store.Server{}
+	voters, response := 0, []store.Server{}
 	for _, m := range found.Before {
 		if m.Voter {
 			voters++
@@ -181,11 +181,11 @@ func (r *recovery) refuse(found store.Recoverable, asked []cluster.Survivor) err
 	}
 	for _, s := range asked {
 		if s.Err == nil && s.Voter {
-			answer = append(answer, s.Server)
+			response = append(response, s.Server)
 		}
 	}
-	if len(answer) > voters/2 {
-		return fmt.Errorf("a majority of the cluster is there: %s answer, of %s. Start this node as before, and nothing is lost", ids(answer), cli.Plural(voters, "voter"))
+	if len(response) > voters/2 {
+		return fmt.Errorf("a majority of the cluster is there: %s answer, of %s. Start this node as before, and nothing is lost", ids(response), cli.Plural(voters, "voter"))
 	}
 	for _, s := range asked {
 		if len(r.survivors) > 0 && s.Ahead(found.Index, found.Term) {

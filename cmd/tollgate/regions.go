@@ -32,9 +32,9 @@ func (a *app) regionsCommand() *cobra.Command {
 	return cmd
 }
 
-func showRegions(answer []byte, out *bytes.Buffer) error {
+func showRegions(response []byte, out *bytes.Buffer) error {
 	var all api.Regions
-	if err := read(answer, &all); err != nil {
+	if err := read(response, &all); err != nil {
 		return err
 	}
 	if all.Region == "" {

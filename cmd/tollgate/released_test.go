@@ -76,8 +76,8 @@ func TestReleasedData(t *testing.T) {
 				return
 			}
 			for _, p := range r.nodes {
-				if answer, err := fetch(patient, "GET", p.admin, "/v1/domains", ""); err != nil || answer.status != http.StatusUnauthorized {
-					t.Errorf("%s answers strangers: %+v %v", p.id, answer, err)
+				if response, err := fetch(patient, "GET", p.admin, "/v1/domains", ""); err != nil || response.status != http.StatusUnauthorized {
+					t.Errorf("%s answers strangers: %+v %v", p.id, response, err)
 				}
 			}
 		})

@@ -69,9 +69,9 @@ func unixSeconds(text string) (int64, error) {
 	return at.Unix(), err
 }
 
-func showStats(answer []byte, out *bytes.Buffer) error {
+func showStats(response []byte, out *bytes.Buffer) error {
 	var s api.Stats
-	if err := read(answer, &s); err != nil {
+	if err := read(response, &s); err != nil {
 		return err
 	}
 	if len(s.Points) == 0 {

@@ -116,11 +116,11 @@ func (a *app) statusCommand() *cobra.Command {
 func (c *client) overview(ctx context.Context) (o overview, err error) {
 	o.NearEnd = []nearQuota{}
 	ask := func(path string, into any, query url.Values) error {
-		answer, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: path, Query: query})
+		response, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: path, Query: query})
 		if err != nil {
 			return err
 		}
-		return read(answer.Body, into)
+		return read(response.Body, into)
 	}
 	if err := ask(api.ClusterPath, &o.Cluster, nil); err != nil {
 		return o, err
@@ -170,16 +170,16 @@ func (c *client) overview(ctx context.Context) (o overview, err error) {
 
 // addProblems asks for the backends that do not respond and the certificates that need attention.
 func (c *client) addProblems(ctx context.Context, o *overview) error {
-	answer, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: api.OverviewPath})
+	response, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: api.OverviewPath})
 	var refused *refusedError
-	if errors.As(err, &refused) && refused.answer.Status == http.StatusNotFound {
+	if errors.As(err, &refused) && refused.response.Status == http.StatusNotFound {
 		return nil // release 90e5765
 	}
 	if err != nil {
 		return err
 	}
 	var all api.Overview
-	if err := read(answer.Body, &all); err != nil {
+	if err := read(response.Body, &all); err != nil {
 		return err
 	}
 	o.Down, o.Certificates = []downBackend{}, []expiringCertificate{}

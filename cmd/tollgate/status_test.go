@@ -14,8 +14,8 @@ import (
 // their end.
 func TestStatus(t *testing.T) {
 	t.Parallel()
-	answers := map[string]string{
-		"/v1/cluster":                clusterAnswer,
+	responses := map[string]string{
+		"/v1/cluster":                clusterResponse,
 		"/v1/domains":                `[{"key":"shop","name":"Shop","draftRevision":3,"deployedRevision":2,"endpoints":1},{"key":"new","name":"New","draftRevision":1,"deployedRevision":null,"endpoints":1}]`,
 		"/v1/overview":               `{"domains":[{"key":"shop","down":[{"target":"10.0.0.9:8080","since":1767323045,"nodes":["n1","n2"]}]},{"key":"new","down":[]}]}`,
 		"/v1/products":               `[{"key":"partners","name":"Partners","draftRevision":1,"deployedRevision":1,"apis":["shop"],"domains":["shop"]}]`,
@@ -34,7 +34,7 @@ func TestStatus(t *testing.T) {
 			_, _ = w.Write([]byte(`{"header":{"resultCode":40400,"resultMessage":"40400 no such path","isSuccessful":false}}`))
 			return
 		}
-		_, _ = w.Write([]byte(answers[r.URL.Path]))
+		_, _ = w.Write([]byte(responses[r.URL.Path]))
 	}))
 	defer s.Close()
 	const down = "BACKEND DOWN  TARGET         SINCE                 FOR NODES\n" +

@@ -11,7 +11,7 @@ import (
 func TestStatusShowsExpiredCertificates(t *testing.T) {
 	t.Parallel()
 	responses := map[string]string{
-		"/v1/cluster": clusterAnswer,
+		"/v1/cluster": clusterResponse,
 		"/v1/overview": `{"now":1767323046,"certificates":[{"use":"clients","names":["old.example"],"endsAt":1767323045,"nodes":["n1"]},` +
 			`{"use":"backend","domain":"shop","names":["soon.example"],"endsAt":1767409445,"nodes":["n1","n2"]}]}`,
 	}

@@ -105,31 +105,31 @@ func surfaceOf(t *testing.T, binary string) []string {
 	eventually(t, "the node is ready", p.ready)
 	for _, call := range adminCalls {
 		method, path, _ := strings.Cut(call[0], " ")
-		var answer fetched
+		var response fetched
 		eventually(t, call[0]+" is answered", func() (ok bool) {
 			var err error
-			if answer, err = fetch(patient, method, p.admin, path, call[1]); err != nil {
+			if response, err = fetch(patient, method, p.admin, path, call[1]); err != nil {
 				t.Fatalf("%s: %v", call[0], err)
 			}
 			if binary == *releasedBinary {
 				return true
 			}
-			if ok = !strings.Contains(path, "holders=true") || strings.Contains(answer.body, `"holders":{"`); !ok {
+			if ok = !strings.Contains(path, "holders=true") || strings.Contains(response.body, `"holders":{"`); !ok {
 				_, _ = fetch(patient, "GET", p.listen, "/shop/down", "") // which has the node hold units
 			}
-			counted := !strings.HasSuffix(path, "/stats") || strings.Contains(answer.body, `"40000":`) // the last call is, a moment after its response
-			return ok && counted && answer.status != http.StatusServiceUnavailable
+			counted := !strings.HasSuffix(path, "/stats") || strings.Contains(response.body, `"40000":`) // the last call is, a moment after its response
+			return ok && counted && response.status != http.StatusServiceUnavailable
 		})
-		if strings.Contains(answer.body, "no such call") || strings.Contains(answer.body, `"path":"?`) {
+		if strings.Contains(response.body, "no such call") || strings.Contains(response.body, `"path":"?`) {
 			continue // of a later release
 		}
 		var body any
-		if json.Unmarshal([]byte(answer.body), &body) != nil {
-			add("answer %s %d", call[0], answer.status)
+		if json.Unmarshal([]byte(response.body), &body) != nil {
+			add("answer %s %d", call[0], response.status)
 			continue
 		}
 		for _, field := range fieldsOf("", body) {
-			add("answer %s %d %s", call[0], answer.status, field)
+			add("answer %s %d %s", call[0], response.status, field)
 		}
 		if path == "/v1/domains?deploy=true" {
 			callClients(t, p, add)
@@ -258,13 +258,13 @@ func fieldsOf(at string, value any) (list []string) {
 func callClients(t *testing.T, p *process, add func(string, ...any)) {
 	t.Helper()
 	for _, path := range []string{"/shop/mock", "/shop/mock", "/shop/none", "/none", "/shop/down", "/shop/../x"} {
-		answer, err := fetch(patient, "GET", p.listen, path, "")
+		response, err := fetch(patient, "GET", p.listen, path, "")
 		if err != nil {
 			t.Fatal(err)
 		}
 		var refusal struct{ Header struct{ ResultCode int } }
-		_ = json.Unmarshal([]byte(answer.body), &refusal) // a 200 has none
-		add("call GET %s %d %d", path, answer.status, refusal.Header.ResultCode)
+		_ = json.Unmarshal([]byte(response.body), &refusal) // a 200 has none
+		add("call GET %s %d %d", path, response.status, refusal.Header.ResultCode)
 	}
 	if p.binary != *releasedBinary {
 		for _, code := range apierror.Codes {

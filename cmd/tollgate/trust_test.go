@@ -43,7 +43,7 @@ func secureNode(t *testing.T, key string, h http.Handler) *httptest.Server {
 // that is not.
 func TestTrust(t *testing.T) {
 	t.Parallel()
-	rec := &recorder{status: 200, answer: `[]`}
+	rec := &recorder{status: 200, response: `[]`}
 	server := secureNode(t, secret32, rec)
 	address := strings.TrimPrefix(server.URL, "https://")
 	_, port, _ := net.SplitHostPort(address)

@@ -38,9 +38,9 @@ func (a *app) usageCommand() *cobra.Command {
 					query.Set(name, *text)
 				}
 			}
-			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.UsagePath, Query: query}, func(answer []byte, out *bytes.Buffer) error {
+			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.UsagePath, Query: query}, func(response []byte, out *bytes.Buffer) error {
 				var u api.Usage
-				if err := read(answer, &u); err != nil {
+				if err := read(response, &u); err != nil {
 					return err
 				}
 				if u.Incomplete {

@@ -38,8 +38,8 @@ type document struct {
 	yaml bool
 }
 
-// answer writes a resource.
-func (s *server) answer(w http.ResponseWriter, r *http.Request, resource any) {
+// respond writes a resource.
+func (s *server) respond(w http.ResponseWriter, r *http.Request, resource any) {
 	doc, ok := resource.(document)
 	body := doc.body
 	if !ok {

@@ -134,11 +134,11 @@ func (s *server) deployDomain(r *request) (any, error) {
 		return nil, wrong("the deploy", problems)
 	}
 	for range maxSaveTries {
-		answer, err := s.deploy(r, key, revision)
+		response, err := s.deploy(r, key, revision)
 		// What was read of the draft holds at the deploy as well. A condition of the
 		// caller's own is the caller's to repeat.
 		if !errors.Is(err, ErrPrecondition) || !r.cond.IsZero() {
-			return answer, err
+			return response, err
 		}
 	}
 	return nil, refusal(http.StatusConflict, "others change this domain all the time; nothing was deployed, try again")

@@ -54,9 +54,9 @@ func TestExplain(t *testing.T) {
 func TestExplanation(t *testing.T) {
 	fake := newFake()
 	fake.explanation = proxy.Explanation{
-		Domain:  &proxy.ExplainedDomain{Key: "shop", Name: "Shop"},
-		Plugins: []plugin.Finding{{Plugins: []string{"HMAC"}, Decision: plugin.Refused, Reason: "<why>", StringToSign: "GET\n/x\n"}},
-		Answer:  &plugin.Answer{Status: 401},
+		Domain:   &proxy.ExplainedDomain{Key: "shop", Name: "Shop"},
+		Plugins:  []plugin.Finding{{Plugins: []string{"HMAC"}, Decision: plugin.Refused, Reason: "<why>", StringToSign: "GET\n/x\n"}},
+		Response: &plugin.Response{Status: 401},
 	}
 	var log bytes.Buffer
 	r := httptest.NewRequest("POST", "/v1/explain", strings.NewReader(`{"method":"GET","url":"/shop/x"}`))

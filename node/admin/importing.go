@@ -34,11 +34,11 @@ func (s *server) save(r *request, key string, replace bool) (any, error) {
 	}
 	for range maxSaveTries {
 		im := &importing{s: s, r: r, key: key, files: filesOf(r.Header)}
-		answer, err := im.save(raw, replace)
+		response, err := im.save(raw, replace)
 		// What was read of the draft holds at the change as well. A condition
 		// of the caller's own is the caller's to repeat.
 		if !errors.Is(err, ErrPrecondition) || !r.cond.IsZero() {
-			return answer, err
+			return response, err
 		}
 	}
 	return nil, refusal(http.StatusConflict, "others change this domain all the time; nothing was saved, try again")
@@ -111,11 +111,11 @@ func (im *importing) save(raw []byte, replace bool) (any, error) {
 	warnings = append(warnings, im.s.regionWarnings(doc.Domain)...)
 	warnings = append(warnings, im.s.productWarnings(r, doc, im.entry.Deployed)...)
 	if dryRun {
-		answer := im.answer(doc, Saved{}, false, warnings)
+		response := im.respond(doc, Saved{}, false, warnings)
 		if r.query.is("diff") {
-			err = im.compare(doc, &answer)
+			err = im.compare(doc, &response)
 		}
-		return answer, err
+		return response, err
 	}
 	cond := r.cond
 	if cond.IsZero() && im.bound {
@@ -131,17 +131,17 @@ func (im *importing) save(raw []byte, replace bool) (any, error) {
 	if r.query["note"] != "" && im.entry.Draft.Serial == done.Serial && im.entry.Deployed.Serial == done.Serial {
 		warnings = append(warnings, catalog.Problem{Path: "?note", Message: "is not kept: the document is as it was, so there is no new revision that the note could belong to"})
 	}
-	return im.answer(doc, done, deploy, warnings), nil
+	return im.respond(doc, done, deploy, warnings), nil
 }
 
-func (im *importing) answer(doc *catalog.Document, done Saved, deployed bool, warnings []catalog.Problem) api.Saved {
-	answer := im.r.newSaved(doc.Domain.Key, done, deployed, warnings)
-	answer.Example, answer.Product = doc.Domain.Example(), doc.Domain.Product != nil
-	answer.Notes, answer.PublicURLs = doc.Domain.PublicNotes(), doc.Draft().PublicURLs
+func (im *importing) respond(doc *catalog.Document, done Saved, deployed bool, warnings []catalog.Problem) api.Saved {
+	response := im.r.newSaved(doc.Domain.Key, done, deployed, warnings)
+	response.Example, response.Product = doc.Domain.Example(), doc.Domain.Product != nil
+	response.Notes, response.PublicURLs = doc.Domain.PublicNotes(), doc.Draft().PublicURLs
 	if im.known && im.entry.Key == "" {
-		answer.Notes = append(answer.Notes, doc.Domain.Notes()...)
+		response.Notes = append(response.Notes, doc.Domain.Notes()...)
 	}
-	return answer
+	return response
 }
 
 // compare fills in what the document changes.

@@ -101,9 +101,9 @@ func TestProductMistakes(t *testing.T) {
 		e.Draft.Conditions = []quota.Condition{{Max: 9, Period: quota.Period{Unit: quota.Day, Zone: "UTC"}}, {Max: 4, InFlight: true}}
 		e.Deployed = e.Draft
 		fake.domains["partners"] = e
-		var answer map[string]any
-		ask(t, fake, do, c.body, &answer)
-		if got := fmt.Sprint(answer); !strings.Contains(got, c.want) {
+		var response map[string]any
+		ask(t, fake, do, c.body, &response)
+		if got := fmt.Sprint(response); !strings.Contains(got, c.want) {
 			t.Errorf("%s: %s, want %s", do, got, c.want)
 		}
 	}
@@ -121,10 +121,10 @@ func TestConsumerFields(t *testing.T) {
 		`{"suspended":"yes"}`:                               "$.suspended",
 		`{"claimValue":"` + strings.Repeat("x", 257) + `"}`: "$.claimValue",
 	} {
-		var answer struct{ Errors []catalog.Problem }
-		code := ask(t, newFake(), "PUT /v1/domains/shop/consumers/kim", body, &answer)
-		if want == "" && code != 200 || want != "" && (code != 422 || answer.Errors[0].Path != want) {
-			t.Errorf("%s: %d %+v, want %q", body, code, answer, want)
+		var response struct{ Errors []catalog.Problem }
+		code := ask(t, newFake(), "PUT /v1/domains/shop/consumers/kim", body, &response)
+		if want == "" && code != 200 || want != "" && (code != 422 || response.Errors[0].Path != want) {
+			t.Errorf("%s: %d %+v, want %q", body, code, response, want)
 		}
 	}
 }

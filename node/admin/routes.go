@@ -200,12 +200,12 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request, rt route) {
 	deadline, _ := ctx.Deadline()
 	req := &request{Request: r.WithContext(ctx), w: w, deadline: deadline}
 
-	answer, err := s.do(req, rt)
+	response, err := s.do(req, rt)
 	if err != nil {
 		s.refuse(w, r, err)
 		return
 	}
-	s.answer(w, r, answer)
+	s.respond(w, r, response)
 }
 
 // do answers a call of a caller who may make it.

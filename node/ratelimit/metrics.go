@@ -43,11 +43,11 @@ func newMetrics(r prometheus.Registerer, most int) metrics {
 	}
 }
 
-func (m *metrics) answered(answer *pb.RateLimitResponse, err error) {
+func (m *metrics) responded(response *pb.RateLimitResponse, err error) {
 	switch {
 	case err != nil:
 		m.failed.Inc()
-	case answer.GetOverallCode() == pb.RateLimitResponse_OVER_LIMIT:
+	case response.GetOverallCode() == pb.RateLimitResponse_OVER_LIMIT:
 		m.over.Inc()
 	default:
 		m.ok.Inc()

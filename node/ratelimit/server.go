@@ -116,7 +116,7 @@ func (s *Service) serveJSON(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	answer, err := s.ShouldRateLimit(r.Context(), &call)
+	response, err := s.ShouldRateLimit(r.Context(), &call)
 	if err != nil {
 		code := http.StatusBadRequest
 		if status.Code(err) == codes.Unavailable {
@@ -125,13 +125,13 @@ func (s *Service) serveJSON(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, status.Convert(err).Message(), code)
 		return
 	}
-	text, err := protojson.Marshal(answer)
+	text, err := protojson.Marshal(response)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	if answer.GetOverallCode() == pb.RateLimitResponse_OVER_LIMIT {
+	if response.GetOverallCode() == pb.RateLimitResponse_OVER_LIMIT {
 		w.WriteHeader(http.StatusTooManyRequests)
 	}
 	_, _ = w.Write(text)

@@ -128,9 +128,9 @@ func (h *hit) CallerPlan(string) string { return h.own }
 
 // ShouldRateLimit implements RateLimitService. Each descriptor has its own verdict.
 func (s *Service) ShouldRateLimit(ctx context.Context, r *pb.RateLimitRequest) (*pb.RateLimitResponse, error) {
-	answer, err := s.decide(ctx, r)
-	s.metrics.answered(answer, err)
-	return answer, err
+	response, err := s.decide(ctx, r)
+	s.metrics.responded(response, err)
+	return response, err
 }
 
 func (s *Service) decide(ctx context.Context, r *pb.RateLimitRequest) (*pb.RateLimitResponse, error) {
@@ -159,7 +159,7 @@ func (s *Service) decide(ctx context.Context, r *pb.RateLimitRequest) (*pb.RateL
 			s.metrics.counted(domain, &hits[i])
 		}
 	}
-	return s.answer(hits), nil
+	return s.respond(hits), nil
 }
 
 // check refuses calls that the service cannot answer, whatever the limits are.
@@ -319,17 +319,17 @@ func (s *Service) look(ctx context.Context, h *hit) error {
 // do not count.
 func left(r quota.Reading) uint64 { return r.WindowMax - min(r.WindowMax, r.Used+r.Leased) }
 
-// answer puts the verdicts together. The call is over its limit if a descriptor is, or if all
+// respond puts the verdicts together. The call is over its limit if a descriptor is, or if all
 // those in quota mode are.
-func (s *Service) answer(hits []hit) *pb.RateLimitResponse {
-	answer := &pb.RateLimitResponse{OverallCode: pb.RateLimitResponse_OK, Statuses: make([]*pb.RateLimitResponse_DescriptorStatus, len(hits))}
+func (s *Service) respond(hits []hit) *pb.RateLimitResponse {
+	response := &pb.RateLimitResponse{OverallCode: pb.RateLimitResponse_OK, Statuses: make([]*pb.RateLimitResponse_DescriptorStatus, len(hits))}
 	now := s.Clock().Unix()
 	var nearest *pb.RateLimitResponse_DescriptorStatus
 	refused, inQuotaMode, refusedInQuotaMode := false, 0, 0
 	for i := range hits {
 		h := &hits[i]
 		one := &pb.RateLimitResponse_DescriptorStatus{Code: pb.RateLimitResponse_OK}
-		answer.Statuses[i] = one
+		response.Statuses[i] = one
 		if h.limit == nil {
 			if h.found != nil && h.found.Limit.Unlimited {
 				one.LimitRemaining = math.MaxUint32
@@ -358,12 +358,12 @@ func (s *Service) answer(hits []hit) *pb.RateLimitResponse {
 		refused = refused || over && !quotaMode
 	}
 	if refused || inQuotaMode > 0 && inQuotaMode == refusedInQuotaMode {
-		answer.OverallCode = pb.RateLimitResponse_OVER_LIMIT
+		response.OverallCode = pb.RateLimitResponse_OVER_LIMIT
 	}
 	if s.Headers && nearest != nil {
-		answer.ResponseHeadersToAdd = headers(nearest)
+		response.ResponseHeadersToAdd = headers(nearest)
 	}
-	return answer
+	return response
 }
 
 // headers tells clients of the limit that they are nearest to.

@@ -149,10 +149,10 @@ func (s *Stats) recall(f *file) error {
 
 // MergeHours adds up what the members of a cluster say of the same hour. The result is in
 // the order of the domains.
-func MergeHours(answers [][]Hour) []Hour {
+func MergeHours(responses [][]Hour) []Hour {
 	all := map[string]*Hour{}
-	for _, answer := range answers {
-		for _, h := range answer {
+	for _, response := range responses {
+		for _, h := range response {
 			sum := all[h.Domain]
 			if sum == nil {
 				all[h.Domain] = &h

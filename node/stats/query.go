@@ -143,9 +143,9 @@ func (g *gathered) points() []Point {
 }
 
 // Merge adds up what the members of a cluster have answered to one question.
-func Merge(q Query, answers [][]Point) ([]Point, error) {
+func Merge(q Query, responses [][]Point) ([]Point, error) {
 	g := gather(q)
-	for _, points := range answers {
+	for _, points := range responses {
 		for i := range points {
 			if err := g.add(points[i].At, points[i].Endpoint, &points[i].Counts); err != nil {
 				return nil, err

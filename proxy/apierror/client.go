@@ -71,8 +71,8 @@ var (
 	Full = New(503, 50301, "Node has too many client connections").SealClosing()
 	// NoMemory: the bodies of all clients, or of this one, hold as much as they may.
 	NoMemory = New(503, 50301, "Node holds too many request bodies").SealClosing()
-	// AnswersFull is what a call gets whose answer has no room.
-	AnswersFull = New(503, 50301, "Node has too many answers in memory").Seal()
+	// ResponsesFull is what a call gets whose answer has no room.
+	ResponsesFull = New(503, 50301, "Node has too many answers in memory").Seal()
 	// Loop is what a call gets that comes back for the tenth time.
 	Loop     = New(508, 50800, "Call has passed through this cluster 10 times already").Seal()
 	TimedOut = New(504, 50400, "Endpoint server timed out").Seal()

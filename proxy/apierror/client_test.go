@@ -18,7 +18,7 @@ func TestSealed(t *testing.T) {
 		AddressNotAllowed, HTTPSRequired, ScopeMissing, OutsideProduct, Suspended, PreflightOrigin, PreflightMethod, PreflightHeaders,
 		KeyUnknown, UnknownDomain, NoEndpoint, BodyLate, BodyTooLarge, UnknownExpectation, TooManyConns, TooManyCalls, TooManyOfProduct, TooManyOfDomain, TooManyOfEndpoint,
 		HeaderTooLarge, Internal, UnknownMethod, NoMemory,
-		Unreachable, NoTarget, QuotaUndecided, NotReady, Full, AnswersFull, Loop, TimedOut, Malformed("a <b> & \"c\""), NotInDocument("the body is missing"),
+		Unreachable, NoTarget, QuotaUndecided, NotReady, Full, ResponsesFull, Loop, TimedOut, Malformed("a <b> & \"c\""), NotInDocument("the body is missing"),
 	}
 	seen := map[int]bool{}
 	for _, e := range all {

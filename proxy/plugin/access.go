@@ -147,7 +147,7 @@ func (a *access) decide(c *Call, key, token *outcome) *outcome {
 	return best
 }
 
-func (a *access) Serve(c *Call) (answered bool, err error) {
+func (a *access) Serve(c *Call) (responded bool, err error) {
 	key, token := a.check(c, true)
 	o := a.decide(c, &key, &token)
 	if o == nil {

@@ -40,7 +40,7 @@ func (k *apiKey) check(c *Call) error {
 }
 
 // Serve implements Step. If a token may replace the key, JWT decides about a call without a key.
-func (k *apiKey) Serve(c *Call) (answered bool, err error) {
+func (k *apiKey) Serve(c *Call) (responded bool, err error) {
 	err = k.check(c)
 	if len(k.claims) > 0 && !k.isSent(c) {
 		return false, nil

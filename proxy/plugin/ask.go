@@ -80,10 +80,10 @@ func (s *decisionServer) ask(c *Call) error {
 	start := time.Now()
 	r := &c.preAPI
 	span := c.beginSpan(s.plugin, r)
-	_, err := s.server.Do(r, &c.Answer)
+	_, err := s.server.Do(r, &c.Response)
 	c.endSpan(span, s.server, r, false, err)
 	if err == nil {
-		s.observer.Answered(time.Since(start))
+		s.observer.Responded(time.Since(start))
 		return nil
 	}
 	c.Cause = fmt.Errorf("calling the server of %s: %w", s.plugin, err)
@@ -93,7 +93,7 @@ func (s *decisionServer) ask(c *Call) error {
 	}
 	s.observer.Failed(s.server.Host(), failed)
 	if failed.Reason == upstream.Full {
-		return apierror.AnswersFull
+		return apierror.ResponsesFull
 	}
 	return apierror.PreAPIFailed
 }
@@ -102,7 +102,7 @@ func (s *decisionServer) ask(c *Call) error {
 func (s *decisionServer) end(c *Call) {
 	s.ended.Inc()
 	if s.method == "HEAD" && c.Request.Method != "HEAD" {
-		c.Answer.WantBody()
+		c.Response.WantBody()
 	}
 }
 

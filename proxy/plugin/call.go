@@ -17,8 +17,8 @@ import (
 // Call is one client request on its way through the steps. Calls are reused: a step must not keep
 // any part of a Call after it returns.
 type Call struct {
-	// Answer is the response for the client. It is valid after a step has answered.
-	Answer upstream.Answer
+	// Response is the response for the client. It is valid after a step has answered.
+	Response upstream.Response
 	// Request is the request of the client. The gate has checked it.
 	Request httpreq.Request
 	// Upstream is the request for the backend. Steps may change it.
@@ -121,7 +121,7 @@ func (c *Call) Reset() {
 	c.Request.Reset()
 	c.Upstream.Reset()
 	c.preAPI.Reset()
-	c.Answer.Reset()
+	c.Response.Reset()
 	// Assign only callState. A whole Call would be built on the stack, and each idle connection
 	// would keep that large stack.
 	c.callState = callState{path: c.path[:0], location: c.location[:0], list: c.list[:0]}
@@ -132,7 +132,7 @@ type Step interface {
 	// Serve returns true if it has written the response into c.Answer. The call ends then. An
 	// error refuses the call: the client gets an *envelope.Sealed as it is, and 500 for any other
 	// error.
-	Serve(c *Call) (answered bool, err error)
+	Serve(c *Call) (responded bool, err error)
 	// Explain says what Serve would do, and changes c.Upstream as Serve does. It calls no server,
 	// counts nothing and writes no response.
 	Explain(c *Call) Finding

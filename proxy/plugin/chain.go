@@ -41,15 +41,15 @@ func NewDomain(env *Env, from *catalog.Domain) (*Domain, error) {
 }
 
 // Admit runs CORS, the only step that needs no endpoint. CORS answers preflights.
-func (d *Domain) Admit(c *Call) (answered bool, err error) {
+func (d *Domain) Admit(c *Call) (responded bool, err error) {
 	if d.cors == nil {
 		return false, nil
 	}
-	answered, err = d.cors.Serve(c)
-	if answered || err != nil {
+	responded, err = d.cors.Serve(c)
+	if responded || err != nil {
 		c.By = order[0].plugins[0]
 	}
-	return answered, err
+	return responded, err
 }
 
 // Return adds the headers of the domain to a response or refusal. It runs last, just before the
@@ -115,7 +115,7 @@ func (d *Domain) Chain(e *catalog.Endpoint) (*Chain, error) {
 // Admit runs the steps that need no backend. If the body is too large, Admit refuses the call after
 // authentication. So quotas count the call, as they count a call whose chunked body grows too
 // large, and no Pre API sees it.
-func (ch *Chain) Admit(c *Call) (answered bool, err error) {
+func (ch *Chain) Admit(c *Call) (responded bool, err error) {
 	for i, s := range ch.steps[:ch.backend] {
 		if i == ch.afterAuth && c.TooLarge {
 			return false, apierror.BodyTooLarge
@@ -125,13 +125,13 @@ func (ch *Chain) Admit(c *Call) (answered bool, err error) {
 				return false, err
 			}
 		}
-		if answered, err = s.Serve(c); err != nil {
+		if responded, err = s.Serve(c); err != nil {
 			if c.By == "" { // a step for two plugins may have set it
 				c.By = ch.name(i)
 			}
 			return false, err
 		}
-		if answered {
+		if responded {
 			c.By = ch.name(i)
 			if _, ok := s.(*mock); ok && ch.cost != nil {
 				ch.cost.settle(c)

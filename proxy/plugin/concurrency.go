@@ -87,7 +87,7 @@ func (p *placed) ended() {
 }
 
 // Serve implements Step. The call holds its places until c.Upstream.Stay is over.
-func (p *concurrency) Serve(c *Call) (answered bool, err error) {
+func (p *concurrency) Serve(c *Call) (responded bool, err error) {
 	byProduct := c.product != nil && c.product.LimitsCalls
 	if len(p.conditions) == 0 && !byProduct {
 		return false, nil

@@ -105,7 +105,7 @@ func preflight(r *httpreq.Request) (origin, method []byte, ok bool) {
 }
 
 // Serve answers preflights.
-func (s *cors) Serve(c *Call) (answered bool, err error) {
+func (s *cors) Serve(c *Call) (responded bool, err error) {
 	origin, method, ok := preflight(&c.Request)
 	if !ok {
 		return false, nil
@@ -114,7 +114,7 @@ func (s *cors) Serve(c *Call) (answered bool, err error) {
 	if refusal := s.decide(c, origin, method); refusal != nil {
 		return false, refusal
 	}
-	a := &c.Answer
+	a := &c.Response
 	a.Make(fasthttp.StatusOK, nil)
 	a.Add(varyName, preflightVary)
 	s.allow(a, origin)
@@ -186,7 +186,7 @@ func (s *cors) hasHeader(name []byte) bool {
 }
 
 // allow adds headers that let scripts of an allowed origin read the response.
-func (s *cors) allow(a *upstream.Answer, origin []byte) {
+func (s *cors) allow(a *upstream.Response, origin []byte) {
 	if s.origins.any { // package catalog refuses "*" together with credentials
 		origin = asterisk
 	}
@@ -199,7 +199,7 @@ func (s *cors) allow(a *upstream.Answer, origin []byte) {
 // Return adds the CORS headers to a response. It first removes CORS headers of the backend or
 // MOCK: browsers refuse a response that names two allowed origins.
 func (s *cors) Return(c *Call) {
-	a := &c.Answer
+	a := &c.Response
 	marked, varies := false, false
 	for i := range a.Fields {
 		f := &a.Fields[i]
@@ -261,8 +261,8 @@ func (s *cors) Explain(c *Call) Finding {
 		return refuse(refusal, "a preflight that asks for what is not allowed")
 	}
 	return Finding{
-		Decision: Answered, Reason: "a preflight that asks for what is allowed; it counts on no quota",
-		Answer: &Answer{Status: fasthttp.StatusOK},
+		Decision: Responded, Reason: "a preflight that asks for what is allowed; it counts on no quota",
+		Response: &Response{Status: fasthttp.StatusOK},
 	}
 }
 

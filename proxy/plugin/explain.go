@@ -14,8 +14,8 @@ type Decision string
 const (
 	// Passed: the call continues with the next plugin.
 	Passed Decision = "pass"
-	// Answered: the plugin answers, and the answer is not an error.
-	Answered Decision = "answer"
+	// Responded: the plugin answers, and the answer is not an error.
+	Responded Decision = "answer"
 	// Refused: the plugin refuses the call. Answer has the error.
 	Refused Decision = "refuse"
 	// Called: the gateway calls the backend, and the client gets its response.
@@ -38,15 +38,15 @@ type Finding struct {
 	// StringToSign is the text that the client must sign for HMAC. Other plugins leave it empty.
 	// Its lines end with LF.
 	StringToSign string `json:"stringToSign,omitempty"`
-	// Answer is the response to the client. It is nil unless Decision is Answered or Refused.
-	Answer *Answer `json:"answer,omitempty"`
+	// Response is the response to the client. It is nil unless Decision is Answered or Refused.
+	Response *Response `json:"answer,omitempty"`
 }
 
 // Ends reports whether the call ends at this step.
-func (f *Finding) Ends() bool { return f.Decision == Answered || f.Decision == Refused }
+func (f *Finding) Ends() bool { return f.Decision == Responded || f.Decision == Refused }
 
-// Answer is a response that the gateway itself would give.
-type Answer struct {
+// Response is a response that the gateway itself would give.
+type Response struct {
 	Status int `json:"status"`
 	// ResultCode and ResultMessage are the fields of an error. They are 0 and empty if the
 	// response is not an error of the gateway.
@@ -59,8 +59,8 @@ type Answer struct {
 }
 
 // RefusedWith converts an error to an Answer.
-func RefusedWith(e *apierror.Sealed) *Answer {
-	return &Answer{Status: e.Status, ResultCode: e.Code, ResultMessage: e.Error()}
+func RefusedWith(e *apierror.Sealed) *Response {
+	return &Response{Status: e.Status, ResultCode: e.Code, ResultMessage: e.Error()}
 }
 
 func pass(reason string) Finding {
@@ -72,11 +72,11 @@ func unknown(reason string) Finding {
 }
 
 func refuse(e *apierror.Sealed, reason string) Finding {
-	return Finding{Decision: Refused, Reason: reason, Answer: RefusedWith(e)}
+	return Finding{Decision: Refused, Reason: reason, Response: RefusedWith(e)}
 }
 
-func answer(m *mock, reason string) Finding {
-	a := &Answer{Status: m.status, BodyBytes: len(m.body)}
+func respond(m *mock, reason string) Finding {
+	a := &Response{Status: m.status, BodyBytes: len(m.body)}
 	for _, h := range m.headers {
 		if a.Headers == nil {
 			a.Headers = map[string]string{}
@@ -84,7 +84,7 @@ func answer(m *mock, reason string) Finding {
 		name, value := string(h[0]), string(h[1])
 		a.Headers[name] = Shown(name, value)
 	}
-	return Finding{Decision: Answered, Reason: reason, Answer: a}
+	return Finding{Decision: Responded, Reason: reason, Response: a}
 }
 
 // Shown returns the value of a configured header for display. It returns a placeholder if the

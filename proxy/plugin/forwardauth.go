@@ -70,7 +70,7 @@ func newForwardAuth(env *Env, from *catalog.ForwardAuth) (Step, error) {
 	return f, err
 }
 
-func (f *forwardAuth) Serve(c *Call) (answered bool, err error) {
+func (f *forwardAuth) Serve(c *Call) (responded bool, err error) {
 	if f.decisionServer == nil {
 		f.hide(c)
 		return false, nil
@@ -81,13 +81,13 @@ func (f *forwardAuth) Serve(c *Call) (answered bool, err error) {
 	if err := f.ask(c); err != nil {
 		return false, err
 	}
-	if c.Answer.Status/100 != 2 {
+	if c.Response.Status/100 != 2 {
 		f.end(c)
 		return true, nil
 	}
 	f.hide(c) // only now: the service needs all headers of the client
 	f.keepHeaders(c, n)
-	c.Answer.DropBody()
+	c.Response.DropBody()
 	return false, nil
 }
 
@@ -110,8 +110,8 @@ func (f *forwardAuth) hide(c *Call) {
 // keepHeaders keeps the headers for the backend and the cookies for the client. It copies them,
 // because the next response reuses the memory of this one.
 func (f *forwardAuth) keepHeaders(c *Call, n *accounting) {
-	for i := range c.Answer.Fields {
-		field := &c.Answer.Fields[i]
+	for i := range c.Response.Fields {
+		field := &c.Response.Fields[i]
 		if field.Rules&header.SetCookie != 0 {
 			n.cookies = append(n.cookies, n.copyValue(field.Value))
 		}
@@ -139,7 +139,7 @@ func (c *Call) addCookies() {
 		return
 	}
 	for _, cookie := range c.accounts.cookies {
-		c.Answer.Add(setCookieName, cookie)
+		c.Response.Add(setCookieName, cookie)
 	}
 }
 

@@ -23,8 +23,8 @@ type headers struct {
 	own header.Rules
 	// traced is true if names includes traceparent or tracestate.
 	traced bool
-	// answer lists the headers to set in responses.
-	answer [][2][]byte
+	// response lists the headers to set in responses.
+	response [][2][]byte
 }
 
 func buildHeader(_ *Env, _ *catalog.Domain, e *catalog.Endpoint) (Step, error) {
@@ -47,7 +47,7 @@ func buildHeader(_ *Env, _ *catalog.Domain, e *catalog.Endpoint) (Step, error) {
 		if !header.IsToken([]byte(name)) {
 			return nil, fmt.Errorf("responseHeaders: %q is not a header", name)
 		}
-		h.answer = append(h.answer, [2][]byte{[]byte(name), header.Line(from.ResponseHeaders[name])})
+		h.response = append(h.response, [2][]byte{[]byte(name), header.Line(from.ResponseHeaders[name])})
 	}
 	return h, nil
 }
@@ -65,7 +65,7 @@ func sortedNames(fields map[string]string) (names []string) {
 	return names
 }
 
-func (h *headers) Serve(c *Call) (answered bool, err error) {
+func (h *headers) Serve(c *Call) (responded bool, err error) {
 	u := &c.Upstream
 	for _, name := range h.names {
 		u.Hide(name, header.Replaced)
@@ -78,8 +78,8 @@ func (h *headers) Serve(c *Call) (answered bool, err error) {
 
 // Return implements Returner.
 func (h *headers) Return(c *Call) {
-	for _, f := range h.answer {
-		c.Answer.Set(f[0], f[1])
+	for _, f := range h.response {
+		c.Response.Set(f[0], f[1])
 	}
 }
 
@@ -88,9 +88,9 @@ func (h *headers) Explain(c *Call) Finding {
 	if len(h.names) > 0 {
 		say = append(say, "sets "+string(bytes.Join(h.names, []byte(", ")))+" of the request")
 	}
-	if len(h.answer) > 0 {
+	if len(h.response) > 0 {
 		var names [][]byte
-		for _, f := range h.answer {
+		for _, f := range h.response {
 			names = append(names, f[0])
 		}
 		say = append(say, "sets "+string(bytes.Join(names, []byte(", ")))+" of the answer")

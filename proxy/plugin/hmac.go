@@ -50,7 +50,7 @@ func (h *hmacAuth) verify(c *Call, now time.Time) (reason hmacsign.Reason, times
 	return h.verifier.Verify(c.Request.Method, c.Request.Target, timestamp, authorization, now), timestamp
 }
 
-func (h *hmacAuth) Serve(c *Call) (answered bool, err error) {
+func (h *hmacAuth) Serve(c *Call) (responded bool, err error) {
 	c.Challenge = h.authenticate
 	reason, timestamp := h.verify(c, time.Now())
 	if reason != hmacsign.OK {

@@ -15,9 +15,9 @@ import (
 // Observer gets the results of calls to backends, Pre APIs and services of FORWARD_AUTH. Its
 // methods may be called at the same time.
 type Observer interface {
-	// Answered reports a response, and the time until its header and the held part of its body
+	// Responded reports a response, and the time until its header and the held part of its body
 	// had arrived.
-	Answered(time.Duration)
+	Responded(time.Duration)
 	// Failed reports a call without a usable response, or a response that broke off. server is
 	// the host of the server.
 	Failed(server string, e *upstream.Error)
@@ -72,7 +72,7 @@ func (p *httpProxy) settleCall(c *Call) {
 	if p.settle == nil {
 		return
 	}
-	value, _ := c.Answer.Fields.Only(p.settle)
+	value, _ := c.Response.Fields.Only(p.settle)
 	units, err := strconv.ParseUint(string(value), 10, 63)
 	if err != nil || units > maxSettled {
 		p.unsettled.Inc()
@@ -131,7 +131,7 @@ func (p *httpProxy) key(c *Call) uint64 {
 	return upstream.HashOf(address[:])
 }
 
-func (p *httpProxy) Serve(c *Call) (answered bool, err error) {
+func (p *httpProxy) Serve(c *Call) (responded bool, err error) {
 	start := time.Now()
 	if p.clientHost {
 		c.Upstream.HostHeader = c.Upstream.Forwarded.Host
@@ -144,16 +144,16 @@ func (p *httpProxy) Serve(c *Call) (answered bool, err error) {
 	if repeats {
 		err = p.repeat(c, err)
 	}
-	c.Answer.Took = time.Since(start)
-	c.Server, c.ServerTook = c.Answer.Target, c.Answer.Took
-	server := c.Answer.Target
+	c.Response.Took = time.Since(start)
+	c.Server, c.ServerTook = c.Response.Target, c.Response.Took
+	server := c.Response.Target
 	if err == nil {
-		p.observer.Answered(c.Answer.Took)
+		p.observer.Responded(c.Response.Took)
 		p.settleCall(c)
 		if p.redirects != nil {
 			p.redirects.rewrite(c, p.servers)
 		}
-		if c.Answer.Coming != nil {
+		if c.Response.Coming != nil {
 			c.Broken = func(e *upstream.Error) {
 				if e.Err != upstream.ErrCut {
 					p.observer.Failed(server, e)
@@ -177,7 +177,7 @@ func (p *httpProxy) Serve(c *Call) (answered bool, err error) {
 	case upstream.Timeout:
 		return false, apierror.TimedOut
 	case upstream.Full:
-		return false, apierror.AnswersFull
+		return false, apierror.ResponsesFull
 	}
 	return false, apierror.Unreachable
 }
@@ -186,11 +186,11 @@ func (p *httpProxy) Serve(c *Call) (answered bool, err error) {
 // kept connection.
 func (p *httpProxy) send(c *Call) error {
 	span := c.beginSpan(catalog.PluginHTTPProxy, &c.Upstream)
-	again, err := p.servers.Do(&c.Upstream, &c.Answer, p.key(c))
+	again, err := p.servers.Do(&c.Upstream, &c.Response, p.key(c))
 	if failed, ok := err.(*upstream.Error); c.accounts != nil && !(ok && failed.Unsent) {
 		c.accounts.bill.reached = true
 	}
-	c.endSpan(span, &c.Answer, &c.Upstream, again, err)
+	c.endSpan(span, &c.Response, &c.Upstream, again, err)
 	if again {
 		p.observer.Retried()
 	}
@@ -199,9 +199,9 @@ func (p *httpProxy) send(c *Call) error {
 
 // repeat sends the request again while the result asks for a retry and the limits allow one.
 func (p *httpProxy) repeat(c *Call, err error) error {
-	for n := p.retry.times; n > 0 && p.retry.wants(&c.Answer, err) && p.retry.bound.enter(); n-- {
+	for n := p.retry.times; n > 0 && p.retry.wants(&c.Response, err) && p.retry.bound.enter(); n-- {
 		if failed, ok := err.(*upstream.Error); ok {
-			p.observer.Failed(c.Answer.Target, failed)
+			p.observer.Failed(c.Response.Target, failed)
 		}
 		p.observer.Retried()
 		err = p.resend(c)

@@ -46,7 +46,7 @@ func TestIPACL(t *testing.T) {
 					want = apierror.AddressNotAllowed
 				}
 				c := &Call{callState: callState{Client: netip.MustParseAddr(address)}}
-				if answered, err := acl.Serve(c); answered || err != want {
+				if responded, err := acl.Serve(c); responded || err != want {
 					t.Errorf("%q permit=%v: %s: %v, want %v", tc.list, permit, address, err, want)
 				}
 				if f := acl.Explain(c); f.Ends() != (want != nil) {

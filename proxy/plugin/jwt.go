@@ -90,7 +90,7 @@ func (j *jwtAuth) hide(c *Call) {
 }
 
 // Serve implements Step. API_KEY lets a call without a key pass if the token may replace the key.
-func (j *jwtAuth) Serve(c *Call) (answered bool, err error) {
+func (j *jwtAuth) Serve(c *Call) (responded bool, err error) {
 	err = j.admit(c, true)
 	if j.lacksKey(c, err) {
 		c.By, c.Cause, c.Challenge = catalog.PluginAPIKey, nil, j.consumers.authenticate

@@ -15,5 +15,5 @@ func buildMaintenance(d *catalog.Domain) (Step, error) {
 
 // Explain implements Step.
 func (m maintenance) Explain(*Call) Finding {
-	return answer(m.mock, "isUse is true: every call of the domain is answered so")
+	return respond(m.mock, "isUse is true: every call of the domain is answered so")
 }

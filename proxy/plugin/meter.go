@@ -11,7 +11,7 @@ import (
 )
 
 // withoutUsage removes the event with the token usage from a streamed response.
-func withoutUsage(a *upstream.Answer) {
+func withoutUsage(a *upstream.Response) {
 	x := new(jsonscan.Extra)
 	switch {
 	case a.Coming != nil:

@@ -37,17 +37,17 @@ func newMock(r *catalog.Response) *mock {
 	return m
 }
 
-func (m *mock) Serve(c *Call) (answered bool, err error) {
+func (m *mock) Serve(c *Call) (responded bool, err error) {
 	if c.accounts != nil {
 		c.accounts.bill.reached = true
 	}
-	c.Answer.Make(m.status, m.body)
+	c.Response.Make(m.status, m.body)
 	for _, h := range m.headers {
-		c.Answer.Add(h[0], h[1])
+		c.Response.Add(h[0], h[1])
 	}
 	return true, nil
 }
 
 func (m *mock) Explain(*Call) Finding {
-	return answer(m, "the gateway answers in place of the backend")
+	return respond(m, "the gateway answers in place of the backend")
 }

@@ -27,13 +27,13 @@ func buildPreAPI(env *Env, _ *catalog.Domain, e *catalog.Endpoint) (Step, error)
 	return preAPI{s}, nil
 }
 
-func (p preAPI) Serve(c *Call) (answered bool, err error) {
+func (p preAPI) Serve(c *Call) (responded bool, err error) {
 	p.prepare(c)
 	if err := p.ask(c); err != nil {
 		return false, err
 	}
-	if c.Answer.Status == fasthttp.StatusOK {
-		c.Answer.DropBody() // the response of the backend needs the memory
+	if c.Response.Status == fasthttp.StatusOK {
+		c.Response.DropBody() // the response of the backend needs the memory
 		return false, nil
 	}
 	p.end(c)

@@ -47,7 +47,7 @@ func (q *usageQuota) Explain(c *Call) Finding {
 	case len(f.refused) > 0:
 		found := refuse(apierror.QuotaExceeded, strings.Join(f.refused, "; "))
 		if f.retry > 0 {
-			found.Answer.Headers = map[string]string{"Retry-After": strconv.FormatInt(wholeSeconds(f.retry), 10)}
+			found.Response.Headers = map[string]string{"Retry-After": strconv.FormatInt(wholeSeconds(f.retry), 10)}
 		}
 		return found
 	case len(f.open) > 0:

@@ -32,9 +32,9 @@ func (c *Call) addRateLimitHeaders() {
 		n.limits = strconv.AppendUint(append(n.limits, ";r="...), s.Remaining, 10)
 		n.limits = strconv.AppendInt(append(n.limits, ";t="...), (s.ResetMillis+999)/1000, 10)
 	}
-	c.Answer.Set(rateLimitPolicy, n.policies)
+	c.Response.Set(rateLimitPolicy, n.policies)
 	if len(n.limits) > 0 {
-		c.Answer.Set(rateLimit, n.limits)
+		c.Response.Set(rateLimit, n.limits)
 	}
 }
 

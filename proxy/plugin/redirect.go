@@ -21,8 +21,8 @@ type redirects struct {
 
 // rewrite rewrites the headers of a response from one of the servers.
 func (r *redirects) rewrite(c *Call, servers *upstream.Group) {
-	for i := range c.Answer.Fields {
-		f := &c.Answer.Fields[i]
+	for i := range c.Response.Fields {
+		f := &c.Response.Fields[i]
 		if f.Rules&(header.Location|header.SetCookie) == 0 {
 			continue
 		}
@@ -41,11 +41,11 @@ func (r *redirects) rewrite(c *Call, servers *upstream.Group) {
 // appendLocation appends the new value of a Location to c.location. It appends nothing if the
 // Location does not change, for example because it leads to another site.
 func (r *redirects) appendLocation(c *Call, servers *upstream.Group, value []byte) {
-	rest, ok := servers.Below(&c.Answer, value, c.Upstream.HostHeader)
+	rest, ok := servers.Below(&c.Response, value, c.Upstream.HostHeader)
 	if !ok {
 		// The path of the backend itself may follow the prefix.
 		if behind, prefixed := r.cutForwardedPrefix(c, value); prefixed {
-			if rest, ok = servers.Below(&c.Answer, behind, nil); ok && r.serves(rest) {
+			if rest, ok = servers.Below(&c.Response, behind, nil); ok && r.serves(rest) {
 				c.location = append(r.appendForwardedPrefix(c), rest...)
 			}
 		}
@@ -110,13 +110,13 @@ func (r *redirects) appendCookiePath(c *Call, servers *upstream.Group, path []by
 		return false // "/" is the whole host, and browsers ignore other values
 	}
 	if behind, prefixed := r.cutForwardedPrefix(c, path); prefixed {
-		rest, ok := servers.Within(&c.Answer, behind)
+		rest, ok := servers.Within(&c.Response, behind)
 		if ok {
 			c.location = append(r.appendForwardedPrefix(c), rest...)
 		}
 		return ok
 	}
-	rest, ok := servers.Within(&c.Answer, path)
+	rest, ok := servers.Within(&c.Response, path)
 	if !ok {
 		if r.mounted(c.Request.Host, path) {
 			return false

@@ -59,7 +59,7 @@ func (r *retry) allows(u *upstream.Request) bool {
 }
 
 // wants reports whether the result of an attempt asks for a retry.
-func (r *retry) wants(a *upstream.Answer, err error) bool {
+func (r *retry) wants(a *upstream.Response, err error) bool {
 	if err == nil {
 		return slices.Contains(r.on, a.Status)
 	}

@@ -35,7 +35,7 @@ func (c *Call) endSpan(span Span, server URLer, r *upstream.Request, retried boo
 	if span == nil {
 		return
 	}
-	status := c.Answer.Status
+	status := c.Response.Status
 	if err != nil {
 		status = 0
 	}

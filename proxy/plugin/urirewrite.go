@@ -72,7 +72,7 @@ func (u *uriRewrite) refusal(err error) *apierror.Sealed {
 	return malformedResult
 }
 
-func (u *uriRewrite) Serve(c *Call) (answered bool, err error) {
+func (u *uriRewrite) Serve(c *Call) (responded bool, err error) {
 	if _, err := u.apply(c); err != nil {
 		c.Cause = err
 		return false, u.refusal(err)
@@ -102,7 +102,7 @@ type brokenRewrite struct {
 	fault   error
 }
 
-func (b *brokenRewrite) Serve(c *Call) (answered bool, err error) {
+func (b *brokenRewrite) Serve(c *Call) (responded bool, err error) {
 	c.Cause = b.fault
 	return false, b.refusal
 }

@@ -24,7 +24,7 @@ type usageCost struct {
 	from *catalog.UsageCost
 	// request and answer say which values to read from the bodies. nil means that the body is not
 	// read.
-	request, answer *jsonscan.Spec
+	request, response *jsonscan.Spec
 	// weights are the weights of the numbers in the response.
 	weights                []jsonscan.Weight
 	unsettled, overReserve Counter
@@ -50,7 +50,7 @@ func newUsageCost(env *Env, from *catalog.UsageCost) *usageCost {
 			numbers = append(numbers, s.At)
 			u.weights = append(u.weights, weightOf(s.Weight, catalog.One))
 		}
-		u.answer = jsonscan.NewSpec(numbers, "")
+		u.response = jsonscan.NewSpec(numbers, "")
 	}
 	return u
 }
@@ -94,7 +94,7 @@ var readers = sync.Pool{New: func() any { return new(jsonscan.Reader) }}
 // begin computes how many units the call reserves. Its errors come from reading the body.
 func (u *usageCost) begin(c *Call) error {
 	b := &c.accounting().bill
-	b.metered = u.answer != nil
+	b.metered = u.response != nil
 	if u.request == nil && !u.from.IncludeUsage || c.TooLarge {
 		return nil
 	}
@@ -225,7 +225,7 @@ var acceptEncoding = []byte("Accept-Encoding")
 // disableCompression makes the backend respond without compression, so that the meter can read
 // the response.
 func (u *usageCost) disableCompression(c *Call) {
-	if u.answer != nil {
+	if u.response != nil {
 		c.Upstream.Hide(acceptEncoding, header.Replaced)
 	}
 }
@@ -233,12 +233,12 @@ func (u *usageCost) disableCompression(c *Call) {
 // settle charges the cost that the response reports. If the response is a stream, it charges the
 // cost at the end of the stream.
 func (u *usageCost) settle(c *Call) {
-	a, b := &c.Answer, &c.accounting().bill
+	a, b := &c.Response, &c.accounting().bill
 	b.reached = true
 	if b.addedUsage && isEvents(a.Fields) && !isEncoded(a.Fields) {
 		defer withoutUsage(a) // after the meter has read the usage
 	}
-	if u.answer == nil || !c.hasReserved() {
+	if u.response == nil || !c.hasReserved() {
 		return
 	}
 	m := meter{cost: u, model: factorOf(b.model), scan: b.scan, reserve: c.Units, status: a.Status, compressed: isEncoded(a.Fields)}
@@ -247,7 +247,7 @@ func (u *usageCost) settle(c *Call) {
 		later.reserved = append(later.reserved, c.accounts.reserved...)
 		c.accounts.reserved = c.accounts.reserved[:0]
 		later.reader = new(jsonscan.Reader)
-		later.reader.Start(u.answer, isEvents(a.Fields))
+		later.reader.Start(u.response, isEvents(a.Fields))
 		b.charged = &later.charged
 		b.charged.Store(c.Units)
 		a.Coming.Watch(later)
@@ -255,7 +255,7 @@ func (u *usageCost) settle(c *Call) {
 	}
 	m.reader = readers.Get().(*jsonscan.Reader)
 	defer readers.Put(m.reader)
-	m.reader.Start(u.answer, isEvents(a.Fields))
+	m.reader.Start(u.response, isEvents(a.Fields))
 	if a.Held != nil {
 		m.Pass(a.Held.Bytes())
 	} else {

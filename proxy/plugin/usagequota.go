@@ -103,7 +103,7 @@ func (q *usageQuota) countsProduct(c *Call) bool {
 	return q.call.Stage == quota.AfterAuth && c.product != nil && c.product.Counts
 }
 
-func (q *usageQuota) Serve(c *Call) (answered bool, err error) {
+func (q *usageQuota) Serve(c *Call) (responded bool, err error) {
 	admitted := true
 	if len(q.conditions) > 0 || q.countsProduct(c) { // otherwise, this stage counts only the consumers of products
 		admitted, err = q.take(c, true)

@@ -53,7 +53,7 @@ func buildValidate(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, erro
 }
 
 // Serve implements Step.
-func (v *validate) Serve(c *Call) (answered bool, err error) {
+func (v *validate) Serve(c *Call) (responded bool, err error) {
 	mistake := ""
 	if v.parameters {
 		mistake = v.Parameters(&c.Request)

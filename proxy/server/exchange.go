@@ -57,9 +57,9 @@ type Front interface {
 	// Send takes over the response and everything that a refers to. Send returns the length of the
 	// response body in bytes, or 0 if the bytes are counted while they are sent. The response may
 	// end after Send has returned.
-	Send(a *upstream.Answer, how *Sending) (length int64)
+	Send(a *upstream.Response, how *Sending) (length int64)
 	// Record records the response, now and again when the response has ended.
-	Record(a *telemetry.Answered)
+	Record(a *telemetry.Outcome)
 }
 
 // Room holds the request body, or the part that is in memory. A Room is reused.

@@ -12,8 +12,8 @@ import (
 	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 )
 
-// Answered is what is known of a request when its answer has been made.
-type Answered struct {
+// Outcome is what is known of a request when its answer has been made.
+type Outcome struct {
 	// Entry is what the access log tells, but for what only the end of the answer
 	// brings: bytes, the whole time, and who has cut the answer off. Nothing of its
 	// slices is kept.
@@ -103,9 +103,9 @@ func (r *Request) Lasts(begun time.Duration) { r.begun = begun }
 // Pending tells whether an answer has been made whose end is not told yet.
 func (r *Request) Pending() bool { return r.pending.Load() }
 
-// Answer tells of an answer that has been made, and keeps what End needs.
-func (r *Request) Answer(a *Answered) {
-	a.Series.answered(a.Status)
+// Respond tells of an answer that has been made, and keeps what End needs.
+func (r *Request) Respond(a *Outcome) {
+	a.Series.responded(a.Status)
 	if a.ResultCode != 0 {
 		a.Series.refused(a.ResultCode)
 	}
@@ -115,7 +115,7 @@ func (r *Request) Answer(a *Answered) {
 	r.begin, r.series, r.sold, r.In, r.Out = a.Time, a.Series, a.Sold, a.BytesIn, a.Sent
 	r.outcome = reqstats.Outcome{Status: a.Status, Code: a.ResultCode, ByGateway: a.ResultCode != 0 || a.Upstream == ""}
 	if r.trace = a.Trace; r.trace != nil {
-		r.trace.Answered(a)
+		r.trace.Responded(a)
 	}
 	if r.line = nil; a.Log != nil {
 		r.log, r.line, r.charged = a.Log, a.Log.Record(&a.Entry), a.Charged

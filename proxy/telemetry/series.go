@@ -26,8 +26,8 @@ type Series struct {
 	targets atomic.Pointer[[]*target]
 }
 
-// answered counts an answer.
-func (s *Series) answered(status int) { countStatus(&s.statuses, status) }
+// responded counts an answer.
+func (s *Series) responded(status int) { countStatus(&s.statuses, status) }
 
 func countStatus(statuses *[6]atomic.Pointer[[100]atomic.Uint64], status int) {
 	class := status / 100

@@ -16,7 +16,7 @@ func TestSeries(t *testing.T) {
 	for range 4 {
 		wg.Go(func() {
 			for i := range 1000 {
-				s.answered(200 + i%5)
+				s.responded(200 + i%5)
 				s.called("t", 0, 50200)
 				s.ended(time.Duration(i)*time.Millisecond, 1, 2)
 			}
@@ -24,7 +24,7 @@ func TestSeries(t *testing.T) {
 	}
 	wg.Wait()
 	for _, status := range []int{0, 99, 600, -1, 1 << 40} {
-		s.answered(status)
+		s.responded(status)
 	}
 	s.refused(12345)
 	for i := range 2 * maxTargets {

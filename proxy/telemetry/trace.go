@@ -19,9 +19,9 @@ type Trace interface {
 	plugin.Trace
 	// ID is that of the trace, 32 hexadecimal digits.
 	ID() string
-	// Answered is told what is known when the answer has been made. Nothing of
+	// Responded is told what is known when the answer has been made. Nothing of
 	// the request's texts is kept.
-	Answered(a *Answered)
+	Responded(a *Outcome)
 	// Ended is told when the answer has been sent, or who has cut it off; see
 	// accesslog.Entry. It is the last, and perhaps another goroutine's.
 	Ended(bytesIn, bytesOut int64, cut string)

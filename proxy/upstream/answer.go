@@ -7,10 +7,10 @@ import (
 	"github.com/tollgate/tollgate/proxy/header"
 )
 
-// Answer is the response that the client will get. It comes from a backend, without the fields that
+// Response is the response that the client will get. It comes from a backend, without the fields that
 // concern only the connection to the backend, or from the gateway itself. An Answer is reused: its
 // slices are valid until Reset or the next Do.
-type Answer struct {
+type Response struct {
 	Status int
 	// Phrase is the reason phrase. Empty means the usual phrase of the status.
 	Phrase []byte
@@ -53,16 +53,16 @@ type Answer struct {
 }
 
 // Reset removes everything that refers to a request.
-func (a *Answer) Reset() {
+func (a *Response) Reset() {
 	a.DropBody()
-	*a = Answer{
+	*a = Response{
 		Fields: a.Fields[:0], Trailers: a.Trailers[:0], head: head{fields: a.head.fields[:0]},
 		text: a.text[:0], small: a.small[:0],
 	}
 }
 
 // DropBody closes and removes the body.
-func (a *Answer) DropBody() {
+func (a *Response) DropBody() {
 	if a.Held != nil {
 		_ = a.Held.Close()
 	}
@@ -77,7 +77,7 @@ func (a *Answer) DropBody() {
 
 // Make begins a response of the gateway itself. The Answer keeps body: the caller must never change
 // the bytes.
-func (a *Answer) Make(status int, body []byte) {
+func (a *Response) Make(status int, body []byte) {
 	a.DropBody()
 	a.Status, a.Phrase, a.Fields, a.Body, a.Lasting, a.Bodiless = status, nil, a.Fields[:0], body, true, false
 	a.Trailers, a.Announced = a.Trailers[:0], nil
@@ -85,14 +85,14 @@ func (a *Answer) Make(status int, body []byte) {
 
 // WantBody turns the response to a HEAD request into a response to another method, with an empty
 // body. WantBody removes Content-Length, because the value is the length of a body that nobody has.
-func (a *Answer) WantBody() {
+func (a *Response) WantBody() {
 	a.Bodiless = false
 	a.Fields = a.Fields.Without(header.ContentLength)
 }
 
 // URL returns the URL that the backend in Target was asked for. The result is empty if no backend
 // was called.
-func (a *Answer) URL(path, query []byte) string {
+func (a *Response) URL(path, query []byte) string {
 	if a.from == nil {
 		return ""
 	}
@@ -100,18 +100,18 @@ func (a *Answer) URL(path, query []byte) string {
 }
 
 // Set removes all fields with this name, in upper or lower case, and adds one field.
-func (a *Answer) Set(name, value []byte) {
+func (a *Response) Set(name, value []byte) {
 	a.Delete(name)
 	a.Add(name, value)
 }
 
 // Add adds a field. The Answer keeps name and value.
-func (a *Answer) Add(name, value []byte) {
+func (a *Response) Add(name, value []byte) {
 	a.Fields = append(a.Fields, header.Field{Name: name, Value: value, Rules: header.Lookup(name)})
 }
 
 // Delete removes all fields with this name, in upper or lower case.
-func (a *Answer) Delete(name []byte) {
+func (a *Response) Delete(name []byte) {
 	kept := a.Fields[:0]
 	for _, f := range a.Fields {
 		if len(f.Name) != len(name) || !bytes.EqualFold(f.Name, name) {
@@ -123,7 +123,7 @@ func (a *Answer) Delete(name []byte) {
 
 // take reads a response head into the Answer. take copies text, because head refers to these bytes
 // and their buffer is reused before the response is sent.
-func (a *Answer) take(text []byte) error {
+func (a *Response) take(text []byte) error {
 	a.text = append(a.text[:0], text...)
 	if err := a.head.read(a.text); err != nil {
 		return err
@@ -134,7 +134,7 @@ func (a *Answer) take(text []byte) error {
 
 // pass fills Fields from the head. The gateway's entry in Via follows the entries that the response
 // already has (RFC 9110 7.6.3).
-func (a *Answer) pass(req *Request, version Version) {
+func (a *Response) pass(req *Request, version Version) {
 	a.Bodiless = req.Method == "HEAD" || a.Status == 204 || a.Status == 304
 	a.Announced, _ = a.head.fields.First(header.Trailer)
 	kept := a.head.endToEnd(a.Bodiless && a.Status != 204, len(req.ID) > 0) // RFC 9110 8.6
@@ -155,7 +155,7 @@ var viaName = []byte("Via")
 
 // addVia appends the gateway's entry to the last Via field. If there is no Via field, addVia adds
 // one.
-func (a *Answer) addVia(fields header.List, via []byte, version Version) header.List {
+func (a *Response) addVia(fields header.List, via []byte, version Version) header.List {
 	for i := len(fields) - 1; i >= 0; i-- {
 		if f := &fields[i]; f.Rules&header.Via != 0 {
 			begin := len(a.text)

@@ -30,7 +30,7 @@ func (tape) SetWriteDeadline(time.Time) error { return nil }
 
 // play sends a request and reads the response from pieces. kept is true if the connection would be
 // reused.
-func play(t testing.TB, method string, pieces io.Reader, whole bool) (a *Answer, body []byte, kept bool, err error) {
+func play(t testing.TB, method string, pieces io.Reader, whole bool) (a *Response, body []byte, kept bool, err error) {
 	t.Helper()
 	s, err := New("http://h", Config{
 		MaxConns: 1, IdleTimeout: time.Hour, MaxConnAge: time.Hour, Timeout: time.Hour, ConnWait: time.Second,
@@ -41,7 +41,7 @@ func play(t testing.TB, method string, pieces io.Reader, whole bool) (a *Answer,
 	}
 	s.transport.(*wire).pool.dial = func(time.Time) (*conn, error) { return newConn(tape{nil, pieces}, netip.Addr{}), nil }
 	s.transport.(*wire).pool.fits = func(*conn) bool { return true }
-	a = &Answer{}
+	a = &Response{}
 	defer s.CloseIdle()
 	if _, err = s.Do(&Request{Method: method, Path: []byte("/"), Whole: whole, Once: true}, a); err != nil {
 		return nil, nil, false, err
@@ -58,10 +58,10 @@ func play(t testing.TB, method string, pieces io.Reader, whole bool) (a *Answer,
 	return a, body, s.Conns() == 1, err
 }
 
-// FuzzAnswer checks each response that the gateway accepts as complete. net/http must accept the
+// FuzzResponse checks each response that the gateway accepts as complete. net/http must accept the
 // response too, with the same status and body. The result must not depend on how the bytes are
 // split into pieces. Bytes after the response must never become part of another response.
-func FuzzAnswer(f *testing.F) {
+func FuzzResponse(f *testing.F) {
 	for _, say := range []string{
 		"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok",
 		"HTTP/1.1 103 Early\r\nLink: x\r\n\r\nHTTP/1.1 404 Not Found\r\nTransfer-Encoding: chunked\r\nX: 1\r\nx: 2\r\n\r\n2;a=\"b\"\r\nok\r\n0\r\nT: 1\r\n\r\nmore",

@@ -37,7 +37,7 @@ func TestLocalErrorsSpareTargets(t *testing.T) {
 					t.Error("a health check without a socket counts as failed")
 				}
 			}
-			if _, err := w.Do(&Request{Method: "GET", Path: slash, Timeout: timeout}, &Answer{}, 0); err == nil {
+			if _, err := w.Do(&Request{Method: "GET", Path: slash, Timeout: timeout}, &Response{}, 0); err == nil {
 				t.Fatal("the request has succeeded")
 			}
 			checkBlameless(t, w.Group)
@@ -60,7 +60,7 @@ func TestUnsendableSparesTargets(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer g.CloseIdle()
-	if _, err := g.Do(&Request{Method: "GET", Path: slash}, &Answer{}, 0); err != nil { // learns the backend's limit
+	if _, err := g.Do(&Request{Method: "GET", Path: slash}, &Response{}, 0); err != nil { // learns the backend's limit
 		t.Fatal(err)
 	}
 	for name, req := range map[string]*Request{
@@ -70,7 +70,7 @@ func TestUnsendableSparesTargets(t *testing.T) {
 	} {
 		req.Method, req.Path = "GET", slash
 		var failed *Error
-		if _, err := g.Do(req, &Answer{}, 0); !errors.As(err, &failed) || !failed.Unsent {
+		if _, err := g.Do(req, &Response{}, 0); !errors.As(err, &failed) || !failed.Unsent {
 			t.Errorf("%s: %v", name, err)
 		}
 		checkBlameless(t, g)
@@ -84,7 +84,7 @@ type refusesLate struct {
 	calls  *int
 }
 
-func (r refusesLate) do(req *Request, _ *Answer, _ time.Time) (rest, fate, error) {
+func (r refusesLate) do(req *Request, _ *Response, _ time.Time) (rest, fate, error) {
 	*r.calls++
 	if req.Coming != nil {
 		req.Coming = nil
@@ -99,7 +99,7 @@ func TestConsumedBodyIsNotResent(t *testing.T) {
 	for _, target := range w.targets {
 		target.server.transport = refusesLate{server: target.server, calls: &calls}
 	}
-	if _, err := w.Do(&Request{Method: "POST", Path: slash, Coming: &sharedUpload{}, Length: -1}, &Answer{}, 0); err == nil || calls != 1 {
+	if _, err := w.Do(&Request{Method: "POST", Path: slash, Coming: &sharedUpload{}, Length: -1}, &Response{}, 0); err == nil || calls != 1 {
 		t.Errorf("%d attempts, %v; want one that fails", calls, err)
 	}
 }

@@ -23,7 +23,7 @@ import (
 // body is still available. Do also repeats a GET or HEAD once if a kept connection closes before
 // the first byte of the response: most likely, the backend closed the connection while it was idle.
 // Request.Once prevents this second case.
-func (s *Server) Do(req *Request, a *Answer) (retried bool, err error) {
+func (s *Server) Do(req *Request, a *Response) (retried bool, err error) {
 	return s.do(req, a, req.deadline(&s.cfg), true)
 }
 
@@ -36,7 +36,7 @@ const shortDeadline = time.Second
 
 // do is Do with a deadline. If again is false, do never repeats a request that the backend may have
 // processed.
-func (s *Server) do(req *Request, a *Answer, deadline time.Time, again bool) (retried bool, err error) {
+func (s *Server) do(req *Request, a *Response, deadline time.Time, again bool) (retried bool, err error) {
 	a.Make(0, nil)
 	streams := req.Coming != nil
 	if streams {
@@ -69,7 +69,7 @@ func (s *Server) do(req *Request, a *Answer, deadline time.Time, again bool) (re
 }
 
 // attempt sends req once.
-func (s *Server) attempt(req *Request, a *Answer, deadline time.Time) (what fate, err error) {
+func (s *Server) attempt(req *Request, a *Response, deadline time.Time) (what fate, err error) {
 	r, what, err := s.transport.do(req, a, deadline)
 	if err != nil || r == nil {
 		return what, err
@@ -96,7 +96,7 @@ func (s *Server) attempt(req *Request, a *Answer, deadline time.Time) (what fate
 }
 
 // receiveBody holds the body, or leaves the body in a.Coming.
-func (s *Server) receiveBody(r rest, t *times, req *Request, a *Answer) error {
+func (s *Server) receiveBody(r rest, t *times, req *Request, a *Response) error {
 	limit := s.cfg.BodyBuffer
 	if req.Whole {
 		limit = s.cfg.MaxBody
@@ -132,7 +132,7 @@ func (s *Server) receiveBody(r rest, t *times, req *Request, a *Answer) error {
 
 // collect reads the body. The error is io.EOF at the end of the body, and nil if the body has more
 // than limit bytes. The bytes are in a.Body or, if a.Body is too small, in h.
-func (s *Server) collect(r rest, t *times, a *Answer, limit int) (h *Held, err error) {
+func (s *Server) collect(r rest, t *times, a *Response, limit int) (h *Held, err error) {
 	if a.small == nil {
 		a.small = make([]byte, 0, freeBytes+1) // the extra byte shows whether the body ends here
 	}
@@ -181,7 +181,7 @@ func (s *Server) collect(r rest, t *times, a *Answer, limit int) (h *Held, err e
 
 // stream leaves the rest of the body to the reader of a.Coming. The reader first gets the bytes
 // that are already collected.
-func (s *Server) stream(r rest, t *times, a *Answer, h *Held) error {
+func (s *Server) stream(r rest, t *times, a *Response, h *Held) error {
 	share := r.buffers()
 	if err := s.take(share); err != nil {
 		if h != nil {

@@ -166,7 +166,7 @@ var errNoTarget = errors.New("no target was tried: each fails its health check, 
 // tries a target that has refused a connection in two cases: this call itself has met a refused
 // connection, or the Group has no other target. If Do tries no target, the Reason of the error is
 // NoTarget.
-func (g *Group) Do(req *Request, a *Answer, key uint64) (retried bool, err error) {
+func (g *Group) Do(req *Request, a *Response, key uint64) (retried bool, err error) {
 	if g.single {
 		t := g.targets[0]
 		retried, err = t.server.Do(req, a)
@@ -205,7 +205,7 @@ func (g *Group) Do(req *Request, a *Answer, key uint64) (retried bool, err error
 }
 
 // do is Server.do. The call counts as in flight until its response has ended.
-func (t *target) do(req *Request, a *Answer, deadline time.Time, again bool) (retried bool, err error) {
+func (t *target) do(req *Request, a *Response, deadline time.Time, again bool) (retried bool, err error) {
 	t.inFlight.Add(1)
 	defer func() { // also after a panic
 		switch {
@@ -222,7 +222,7 @@ func (t *target) do(req *Request, a *Answer, deadline time.Time, again bool) (re
 
 // Below is Server.Below for a response of the Group. A location with a host may belong to any
 // target. A location that is only a path belongs to the target that has responded.
-func (g *Group) Below(a *Answer, location, asHost []byte) (rest []byte, ok bool) {
+func (g *Group) Below(a *Response, location, asHost []byte) (rest []byte, ok bool) {
 	if rest, ok = a.from.Below(location, asHost); ok || bytes.HasPrefix(location, slash) && !bytes.HasPrefix(location, doubleSlash) {
 		return rest, ok
 	}

@@ -27,7 +27,7 @@ type world struct {
 
 const said200 = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 
-func always(answer string) func() string { return func() string { return answer } }
+func always(response string) func() string { return func() string { return response } }
 
 func status(n int) func() string {
 	return always(fmt.Sprintf("HTTP/1.1 %d X\r\nContent-Length: 0\r\n\r\n", n))
@@ -67,12 +67,12 @@ func (w *world) wire(g *Group) {
 	for i, target := range g.targets {
 		target.server.transport.(*wire).pool.dial = func(time.Time) (*conn, error) {
 			w.mu.Lock()
-			answer := w.says[i]()
+			response := w.says[i]()
 			w.mu.Unlock()
-			if answer == "" {
+			if response == "" {
 				return nil, errors.New("connection refused")
 			}
-			return newConn(tape{nil, strings.NewReader(answer)}, netip.Addr{}), nil
+			return newConn(tape{nil, strings.NewReader(response)}, netip.Addr{}), nil
 		}
 		// Each call has its own connection.
 		target.server.transport.(*wire).pool.fits = func(*conn) bool { return false }
@@ -116,7 +116,7 @@ func (w *world) told() []string {
 
 // call makes one call. The result is the target that has responded, or the Reason of the error.
 func (w *world) call(key uint64) string {
-	a := &Answer{}
+	a := &Response{}
 	_, err := w.Do(&Request{Method: "POST", Path: []byte("/")}, a, key)
 	if err != nil {
 		return err.(*Error).Reason.String()
@@ -190,7 +190,7 @@ func TestInFlight(t *testing.T) {
 	long := "HTTP/1.1 200 OK\r\nContent-Length: 100000\r\n\r\n" + strings.Repeat("x", 100000)
 	w.set(0, always(long))
 	w.set(1, always(long))
-	a := &Answer{}
+	a := &Response{}
 	if _, err := w.Do(&Request{Method: "GET", Path: []byte("/")}, a, 0); err != nil || a.Coming == nil {
 		t.Fatalf("%+v, %v", a, err)
 	}
@@ -555,7 +555,7 @@ func TestUnsent(t *testing.T) {
 	w := newWorld(t, RoundRobin, nil, 1, 1)
 	w.set(0, refuses)
 	src := &source{}
-	a := &Answer{}
+	a := &Response{}
 	if _, err := w.Do(&Request{Method: "POST", Path: []byte("/"), Coming: src, Length: 2}, a, 0); err != nil || a.Target != "t1:80" {
 		t.Fatalf("%s, %v", a.Target, err)
 	}

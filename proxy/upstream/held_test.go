@@ -28,14 +28,14 @@ func TestRefusedMemoryIsNotShared(t *testing.T) {
 	}
 	defer s.CloseIdle()
 	s.transport.(*wire).pool.fits = func(*conn) bool { return true }
-	get := func(a *Answer, body string) error {
+	get := func(a *Response, body string) error {
 		say := fmt.Sprintf("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
 		s.transport.(*wire).pool.dial = func(time.Time) (*conn, error) { return newConn(tape{nil, strings.NewReader(say)}, netip.Addr{}), nil }
 		_, err := s.Do(&Request{Method: "GET", Path: []byte("/"), Once: true}, a)
 		return err
 	}
 	for range 20 { // sync.Pool may drop its entries
-		var one, other Answer
+		var one, other Response
 		if *memory = false; get(&one, strings.Repeat("x", 2*freeBytes)) == nil {
 			t.Fatal("an answer is held in memory that was refused")
 		}

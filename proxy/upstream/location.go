@@ -33,7 +33,7 @@ func CutPath(path, prefix []byte) (rest []byte, ok bool) {
 // Within removes the path of the backend's URL from a path on the backend that has responded. rest
 // is empty if both paths are equal, or if path is a parent of the URL's path. ok is false for all
 // other paths, and if the URL has no path.
-func (g *Group) Within(a *Answer, path []byte) (rest []byte, ok bool) {
+func (g *Group) Within(a *Response, path []byte) (rest []byte, ok bool) {
 	base := []byte(a.from.base)
 	if len(base) == 0 {
 		return nil, false

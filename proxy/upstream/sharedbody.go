@@ -11,10 +11,10 @@ import (
 
 // sharedRest is the part of an HTTP/2 response after the head.
 type sharedRest struct {
-	of     *shared
-	watch  watch
-	stay   *sharedStay // nil if the call has no Stay
-	answer *http.Response
+	of       *shared
+	watch    watch
+	stay     *sharedStay // nil if the call has no Stay
+	response *http.Response
 	// upload is the request body if that body is still arriving. held is the request body if that
 	// body is complete. Either may be nil.
 	upload *sharedUpload
@@ -57,7 +57,7 @@ func (r *sharedRest) read(p []byte, t *times) (n int, err error) {
 		n, err = r.readAhead(p, t, now)
 	} else {
 		r.watch.begin(now, t.until(now))
-		n, err = r.answer.Body.Read(p)
+		n, err = r.response.Body.Read(p)
 		if ended := r.watch.pause(); err != nil && err != io.EOF && ended != nil {
 			err = ended
 		}
@@ -102,7 +102,7 @@ func (r *sharedRest) readAhead(p []byte, t *times, now time.Time) (n int, err er
 				buf := aheads.Get().(*[Piece]byte)
 				n, err := from.Read(buf[:])
 				to <- got{buf, buf[:n], err}
-			}(r.answer.Body, r.ahead)
+			}(r.response.Body, r.ahead)
 		}
 		if err := r.awaitAhead(t, now); err != nil {
 			return 0, err
@@ -142,7 +142,7 @@ func (r *sharedRest) awaitAhead(t *times, now time.Time) error {
 
 // trailers implements rest.
 func (r *sharedRest) trailers(to header.List) header.List {
-	for name, values := range r.answer.Trailer {
+	for name, values := range r.response.Trailer {
 		if rules := header.Lookup([]byte(name)); rules&notTrailers == 0 {
 			for _, value := range values {
 				to = append(to, header.Field{Name: []byte(name), Value: []byte(value), Rules: rules})
@@ -158,8 +158,8 @@ func (r *sharedRest) close() {
 		r.watch.cancel() // otherwise Close waits for the backend
 	}
 	r.upload.finish()
-	if r.answer != nil {
-		_ = r.answer.Body.Close()
+	if r.response != nil {
+		_ = r.response.Body.Close()
 	}
 	r.watch.stop()
 	r.of.requests.leave()

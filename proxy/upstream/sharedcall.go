@@ -13,7 +13,7 @@ import (
 )
 
 // do implements transport.
-func (h *shared) do(req *Request, a *Answer, by time.Time) (rest, fate, error) {
+func (h *shared) do(req *Request, a *Response, by time.Time) (rest, fate, error) {
 	s := h.server
 	if h.requests.enter(time.Now().Add(s.cfg.ConnWait)) != nil {
 		return nil, uncertain, s.unsent(errBusy, Busy)
@@ -57,18 +57,18 @@ func (h *shared) do(req *Request, a *Answer, by time.Time) (rest, fate, error) {
 		r.watch.begin(began, by)
 	}
 	used := c.used.Swap(true)
-	r.answer, err = c.RoundTrip(message.WithContext(ctx))
+	r.response, err = c.RoundTrip(message.WithContext(ctx))
 	ended := r.watch.pause()
 	r.held.keep()
 	if err != nil && r.stay != nil && !errors.Is(err, context.Canceled) { // net/http has waited for the end
 		r.stay.note(&r.stay.ended)
 	}
 	if err == nil {
-		err = h.take(a, r.answer)
+		err = h.take(a, r.response)
 	}
 	if err == nil {
 		a.pass(req, Version20)
-		r.length = r.answer.ContentLength
+		r.length = r.response.ContentLength
 		open = false
 		return r, uncertain, nil
 	}
@@ -105,7 +105,7 @@ func (w *watch) interim(req *Request) func(int, textproto.MIMEHeader) error {
 			return fmt.Errorf("more than %d interim answers", maxInterim)
 		}
 		if code == http.StatusEarlyHints {
-			var own Answer
+			var own Response
 			h := head{status: code, fields: own.appendFields(nil, http.Header(from))}
 			w.tell(func() { req.Interim.EarlyHints(h.endToEnd(false, len(req.ID) > 0)) })
 		}

@@ -108,7 +108,7 @@ func hasKey(h http.Header, name string) bool {
 }
 
 // take copies the head of a response into a.
-func (h *shared) take(a *Answer, from *http.Response) error {
+func (h *shared) take(a *Response, from *http.Response) error {
 	if from.StatusCode > 599 {
 		return fmt.Errorf("the answer's status is %d: it must be 100 to 599", from.StatusCode)
 	}
@@ -123,7 +123,7 @@ func (h *shared) take(a *Answer, from *http.Response) error {
 }
 
 // appendFields converts fields of net/http. The text is stored in a.text.
-func (a *Answer) appendFields(list header.List, from http.Header) header.List {
+func (a *Response) appendFields(list header.List, from http.Header) header.List {
 	for name, values := range from {
 		for _, value := range values {
 			begin := len(a.text)

@@ -13,7 +13,7 @@ type transport interface {
 	// do sends a request and reads the response head into a. by is the deadline. The caller must
 	// close r. r is nil after an error, and if a.Switched holds the connection. After an error,
 	// what says what the backend has done with the request.
-	do(req *Request, a *Answer, by time.Time) (r rest, what fate, err error)
+	do(req *Request, a *Response, by time.Time) (r rest, what fate, err error)
 	// closeIdle closes the connections without requests.
 	closeIdle()
 	// conns returns the number of open connections.

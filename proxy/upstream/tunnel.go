@@ -50,7 +50,7 @@ func (w *wire) closeOwn(c *conn) {
 
 // switchOver hands the connection to the Answer. The backend must have chosen one of the protocols
 // that the request offered.
-func (w *wire) switchOver(r *wireRest, req *Request, a *Answer) error {
+func (w *wire) switchOver(r *wireRest, req *Request, a *Response) error {
 	chosen, ok := a.head.fields.First(header.Upgrade)
 	if !ok || !a.head.listed || !offers(req.Upgrade, chosen) {
 		return fmt.Errorf("the answer switches to %q, which nobody asked for", chosen)

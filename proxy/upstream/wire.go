@@ -34,7 +34,7 @@ func (w *wire) closeIdle() { w.pool.closeIdle() }
 func (w *wire) conns() int { return w.pool.conns() }
 
 // do implements transport.
-func (w *wire) do(req *Request, a *Answer, by time.Time) (rest, fate, error) {
+func (w *wire) do(req *Request, a *Response, by time.Time) (rest, fate, error) {
 	req.head = req.appendHead(req.head[:0], w.server.host, w.server.base)
 	for {
 		c, err := w.acquire(req, by)
@@ -64,7 +64,7 @@ func (w *wire) acquire(req *Request, deadline time.Time) (*conn, error) {
 }
 
 // ask sends a request on a connection and reads the response head.
-func (w *wire) ask(c *conn, req *Request, a *Answer, deadline time.Time) (_ *wireRest, what fate, err error) {
+func (w *wire) ask(c *conn, req *Request, a *Response, deadline time.Time) (_ *wireRest, what fate, err error) {
 	kept := c.used
 	r := wireRests.Get().(*wireRest)
 	r.wire, r.conn, r.buf = w, c, w.readers.get(c)
@@ -84,7 +84,7 @@ func (w *wire) ask(c *conn, req *Request, a *Answer, deadline time.Time) (_ *wir
 		}
 		return nil, what, w.server.fail(err, Broken)
 	}
-	answered, err := w.exchange(r, req, a, deadline)
+	responded, err := w.exchange(r, req, a, deadline)
 	switch {
 	case kept && errors.Is(err, errSpoiled):
 		return nil, uncertain, errSpoiled
@@ -92,7 +92,7 @@ func (w *wire) ask(c *conn, req *Request, a *Answer, deadline time.Time) (_ *wir
 		if cut := r.upload.cut(); cut != nil {
 			return nil, uncertain, cut
 		}
-		if err = w.server.broken(err); kept && !answered && reasonOf(err) == Broken {
+		if err = w.server.broken(err); kept && !responded && reasonOf(err) == Broken {
 			what = idleClosed
 		}
 		return nil, what, err
@@ -113,7 +113,7 @@ func reasonOf(err error) Reason {
 
 // exchange writes the request and reads the response head. answered is true if the first byte of
 // the response has arrived.
-func (w *wire) exchange(r *wireRest, req *Request, a *Answer, deadline time.Time) (answered bool, err error) {
+func (w *wire) exchange(r *wireRest, req *Request, a *Response, deadline time.Time) (responded bool, err error) {
 	var sendErr error
 	switch whole := req.inOnePiece(); {
 	case whole != nil && r.conn.later(whole): // Peek sends the request
@@ -149,7 +149,7 @@ func (w *wire) exchange(r *wireRest, req *Request, a *Answer, deadline time.Time
 		return false, err
 	}
 	if r.upload != nil {
-		if err := r.upload.answerBegun(); err != nil {
+		if err := r.upload.responseBegun(); err != nil {
 			return true, err
 		}
 	}
@@ -186,7 +186,7 @@ const maxInterim = 10
 
 // receiveHead reads the head of the final response, and skips the interim responses. If req.Interim
 // is set, it receives each 103.
-func receiveHead(r *bufio.Reader, req *Request, a *Answer) error {
+func receiveHead(r *bufio.Reader, req *Request, a *Response) error {
 	for range maxInterim + 1 {
 		text, err := readHead(r)
 		if errors.Is(err, io.EOF) {

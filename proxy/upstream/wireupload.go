@@ -51,10 +51,10 @@ type upload struct {
 	done chan struct{}
 
 	mu sync.Mutex
-	// answered is true after the first byte of the response has arrived. stopped is true when the
+	// responded is true after the first byte of the response has arrived. stopped is true when the
 	// rest of the body is no longer needed.
-	answered, stopped bool
-	srcErr, sendErr   error
+	responded, stopped bool
+	srcErr, sendErr    error
 	// by is the end of the wait for the response. The zero Time: the wait has no end before the
 	// request is sent. end is the deadline of the whole call. The zero Time: there is no deadline.
 	by, end time.Time
@@ -147,7 +147,7 @@ func (u *upload) sent(err error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.sendErr = err
-	if u.answered {
+	if u.responded {
 		return
 	}
 	now := time.Now()
@@ -184,11 +184,11 @@ func (u *upload) until() time.Time {
 	return u.by
 }
 
-// answerBegun sets the limit for the rest of the response head.
-func (u *upload) answerBegun() error {
+// responseBegun sets the limit for the rest of the response head.
+func (u *upload) responseBegun() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.answered = true
+	u.responded = true
 	u.conn.upload = nil
 	now := time.Now()
 	return u.conn.await(now, now.Add(u.pause))

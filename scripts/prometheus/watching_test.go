@@ -293,12 +293,12 @@ var client = &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Confi
 
 func get(t *testing.T, url string) string {
 	t.Helper()
-	answer, err := client.Get(url)
+	response, err := client.Get(url)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(answer.Body)
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
 	if err != nil {
 		t.Fatal(err)
 	}

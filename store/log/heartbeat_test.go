@@ -14,12 +14,12 @@ func TestHeartbeatOfLaterTerm(t *testing.T) {
 		r := &replication{follows: func(t uint64) bool { return follower && t == term }}
 		for _, at := range []uint64{term - 1, term, term + 1} {
 			handled := false
-			answer := make(chan raft.RPCResponse, 1)
+			response := make(chan raft.RPCResponse, 1)
 			r.guarded(func(rpc raft.RPC) {
 				handled = true
 				rpc.Respond(nil, nil)
-			})(raft.RPC{Command: &raft.AppendEntriesRequest{Term: at}, RespChan: answer})
-			if want := follower && at == term; handled != want || ((<-answer).Error == nil) != want {
+			})(raft.RPC{Command: &raft.AppendEntriesRequest{Term: at}, RespChan: response})
+			if want := follower && at == term; handled != want || ((<-response).Error == nil) != want {
 				t.Errorf("%s in term %d handles a heartbeat of term %d: %v, want %v", role, term, at, handled, want)
 			}
 		}

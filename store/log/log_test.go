@@ -349,11 +349,11 @@ func (clockOffsets) End(context.Context, string, string) (End, bool) { return En
 func TestNoStampBeforeTheClocks(t *testing.T) {
 	t.Parallel()
 	var known atomic.Bool
-	asked, answer := make(chan struct{}, 100), make(chan struct{}, 100)
+	asked, response := make(chan struct{}, 100), make(chan struct{}, 100)
 	r := start(t, "n1", t.TempDir(), func(c *Config) {
 		c.Others = clockOffsets(func() (time.Duration, bool) {
 			asked <- struct{}{}
-			<-answer
+			<-response
 			return time.Hour, known.Load()
 		})
 	})
@@ -385,7 +385,7 @@ func TestNoStampBeforeTheClocks(t *testing.T) {
 		t.Error("the others are asked with the lock held")
 	}
 	for range 2 {
-		answer <- struct{}{}
+		response <- struct{}{}
 	}
 	for range 2 {
 		if s := <-results; s.err != ErrNotLeader {
@@ -393,7 +393,7 @@ func TestNoStampBeforeTheClocks(t *testing.T) {
 		}
 	}
 	known.Store(true)
-	close(answer)
+	close(response)
 	lead(t, r)
 	s, err := r.Stamp()
 	if err != nil || s.Term != r.Term() || s.Time < time.Now().Add(time.Hour-time.Minute).UnixMilli() {
@@ -410,11 +410,11 @@ func TestNoStampBeforeTheClocks(t *testing.T) {
 // TestCloseWhileAsking: if the log closes while it asks for the clocks, Stamp returns.
 func TestCloseWhileAsking(t *testing.T) {
 	t.Parallel()
-	asked, answer := make(chan struct{}, 100), make(chan struct{})
+	asked, response := make(chan struct{}, 100), make(chan struct{})
 	r := start(t, "n1", t.TempDir(), func(c *Config) {
 		c.Others = clockOffsets(func() (time.Duration, bool) {
 			asked <- struct{}{}
-			<-answer
+			<-response
 			return 0, true
 		})
 	})
@@ -432,7 +432,7 @@ func TestCloseWhileAsking(t *testing.T) {
 	if err := <-failed; err != ErrClosed {
 		t.Errorf("the stamp of a closed log: %v", err)
 	}
-	close(answer)
+	close(response)
 	if err := r.Close(); err != nil {
 		t.Error(err)
 	}

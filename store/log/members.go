@@ -8,9 +8,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// answeredWithin is how recently a member must have answered to become the leader. Members that are
+// respondedWithin is how recently a member must have answered to become the leader. Members that are
 // up answer several times in this time.
-const answeredWithin = time.Second
+const respondedWithin = time.Second
 
 // changeTimeout limits the time until raft accepts a change of the membership.
 const changeTimeout = 2 * time.Second
@@ -99,7 +99,7 @@ func (l *Log) Transfer(to *Server) error {
 		return ErrNotLeader
 	}
 	next := l.successor(to)
-	for end := time.Now().Add(answeredWithin); next == nil && time.Now().Before(end); next = l.successor(to) {
+	for end := time.Now().Add(respondedWithin); next == nil && time.Now().Before(end); next = l.successor(to) {
 		time.Sleep(commitTimeout) // a new leader has not heard from the others yet
 	}
 	if next == nil {
@@ -124,7 +124,7 @@ func (l *Log) successor(to *Server) (next *raft.Server) {
 	for _, m := range l.others() {
 		p := l.replication.progress(m.ID, term)
 		switch {
-		case m.Suffrage != raft.Voter, time.Since(p.answered) > answeredWithin, p.answered.Before(p.failed), to != nil && to.ID != string(m.ID):
+		case m.Suffrage != raft.Voter, time.Since(p.responded) > respondedWithin, p.responded.Before(p.failed), to != nil && to.ID != string(m.ID):
 		case next == nil, p.matched > best:
 			next, best = &m, p.matched
 		}

@@ -47,9 +47,9 @@ type gate struct {
 type peerProgress struct {
 	// matched is the newest index that the member has confirmed in term. answered is the time of
 	// its last answer.
-	matched  uint64
-	term     uint64
-	answered time.Time
+	matched   uint64
+	term      uint64
+	responded time.Time
 	// failed is the time of the last failed transfer of leadership to the member.
 	failed time.Time
 }
@@ -86,7 +86,7 @@ func (r *replication) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 		}
 		err := r.NetworkTransport.AppendEntries(id, target, args, resp)
 		if err == nil {
-			r.answered(id, args, resp)
+			r.responded(id, args, resp)
 			return nil
 		}
 		if isHeartbeat(args) || !r.leads(args.Term, id) {
@@ -166,7 +166,7 @@ func (r *replication) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (
 	return nil, raft.ErrPipelineReplicationNotSupported
 }
 
-func (r *replication) answered(id raft.ServerID, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
+func (r *replication) responded(id raft.ServerID, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	p := r.peers[id]
@@ -174,7 +174,7 @@ func (r *replication) answered(id raft.ServerID, args *raft.AppendEntriesRequest
 		p = &peerProgress{term: args.Term}
 		r.peers[id] = p
 	}
-	p.answered = time.Now()
+	p.responded = time.Now()
 	if resp.Success && !isHeartbeat(args) {
 		p.matched = max(p.matched, args.PrevLogEntry+uint64(len(args.Entries)))
 	}

@@ -163,9 +163,9 @@ func TestStalls(t *testing.T) {
 		for s := range uint64(20) {
 			now := begin.Add(time.Duration(s) * time.Second)
 			newly, standing := seen.update(now, 3, c.last(s), members, func(raft.ServerID, uint64) peerProgress {
-				p := peerProgress{term: 3, matched: c.matched(s), answered: now}
+				p := peerProgress{term: 3, matched: c.matched(s), responded: now}
 				if c.silent {
-					p.answered = begin.Add(-time.Hour)
+					p.responded = begin.Add(-time.Hour)
 				}
 				return p
 			})

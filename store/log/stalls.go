@@ -37,7 +37,7 @@ func (s *stalls) update(now time.Time, term, last uint64, members []raft.Server,
 	for _, m := range members {
 		p := progress(m.ID, term)
 		st := s.seen[m.ID]
-		if st == nil || p.matched != st.matched || p.matched >= last || now.Sub(p.answered) > stallPoll {
+		if st == nil || p.matched != st.matched || p.matched >= last || now.Sub(p.responded) > stallPoll {
 			s.seen[m.ID] = &stall{matched: p.matched, last: last, since: now}
 			continue
 		}

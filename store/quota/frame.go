@@ -221,7 +221,7 @@ func (s *State) once(h holder, f *Frame) Result {
 	}
 	for i, r := range f.Reports {
 		res.Grants[i] = Grant{Phase: Strict}
-		s.with(r.Counter, 0, by{}, func(c *counter) { res.Grants[i] = c.answerReport(s, h, r) })
+		s.with(r.Counter, 0, by{}, func(c *counter) { res.Grants[i] = c.respondToReport(s, h, r) })
 	}
 	for _, c := range f.Signatures {
 		res.Signatures = append(res.Signatures, s.useSignature(c))

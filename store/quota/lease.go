@@ -85,8 +85,8 @@ func (w *window) orphan(node string) {
 	slices.SortStableFunc(w.leases, func(a, b lease) int { return a.holder.compare(b.holder) })
 }
 
-// answerReport grants what a report asks for.
-func (c *counter) answerReport(s *State, h holder, r Report) Grant {
+// respondToReport grants what a report asks for.
+func (c *counter) respondToReport(s *State, h holder, r Report) Grant {
 	w := &c.window
 	if !c.running(s.now) {
 		return Grant{Phase: w.phase}

@@ -22,8 +22,8 @@ type RegionEntry struct {
 	// Heard is what another region has said.
 	Heard *Statement
 	// Ask is the question of another region, and Answer the answer of another region.
-	Ask    *Ask
-	Answer *Answer
+	Ask      *TransferRequest
+	Response *TransferResponse
 	// Recall lists the counters whose leases are recalled (see State.Held). In a reply to another region, it
 	// lists the counters that may still have units here (see State.Unsettled); older releases ignore it there.
 	Recall []Target
@@ -49,9 +49,9 @@ type Settled struct {
 	Asked int64
 }
 
-// Ask is the question of a region for units. A question with the number of the one before gets the same
+// TransferRequest is the question of a region for units. A question with the number of the one before gets the same
 // answer.
-type Ask struct {
+type TransferRequest struct {
 	From string
 	// Epoch rises when the region has lost state. Number counts the questions to this region from 1.
 	Epoch, Number uint64
@@ -59,7 +59,7 @@ type Ask struct {
 }
 
 // Sum tells the wants of one question from those of another.
-func (a *Ask) Sum() uint64 {
+func (a *TransferRequest) Sum() uint64 {
 	sum := sha256.Sum256(a.appendWants(nil))
 	return binary.LittleEndian.Uint64(sum[:])
 }
@@ -76,8 +76,8 @@ type Want struct {
 	Asked int64
 }
 
-// Answer answers an Ask.
-type Answer struct {
+// TransferResponse answers an Ask.
+type TransferResponse struct {
 	From string
 	// Of is the epoch of the answering region.
 	Of uint64
@@ -124,7 +124,7 @@ type peer struct {
 	// epoch and answer belong to the newest question that was answered. accepted is the newest answer that
 	// was taken in.
 	epoch    uint64
-	answer   Answer
+	response TransferResponse
 	accepted uint64
 	// unreachable is set while the region does not respond to this region's leader.
 	unreachable bool
@@ -136,7 +136,7 @@ func (p *peer) isRemoved() bool { return p.heard.Epoch == 0 && p.removed != 0 }
 // hasReceived reports whether the responses up to number taken include the latest one. A response of an
 // earlier epoch is lost, so the region will never receive it.
 func (p *peer) hasReceived(taken uint64) bool {
-	return p.heard.Epoch != p.epoch || taken >= p.answer.Number
+	return p.heard.Epoch != p.epoch || taken >= p.response.Number
 }
 
 // peer returns a region's record, which it makes if there is none. Snapshots do not share records.
@@ -150,7 +150,7 @@ func (s *State) peer(name string) *peer {
 }
 
 // ApplyRegions applies an entry about the regions. It returns the answer to the entry's question.
-func (s *State) ApplyRegions(e *RegionEntry) (a Answer) {
+func (s *State) ApplyRegions(e *RegionEntry) (a TransferResponse) {
 	if e.Self != "" && e.Self != s.regions.self {
 		s.name(e.Self)
 	}
@@ -174,10 +174,10 @@ func (s *State) ApplyRegions(e *RegionEntry) (a Answer) {
 		s.recall(t)
 	}
 	if e.Ask != nil {
-		a = s.answer(e.Ask)
+		a = s.respond(e.Ask)
 	}
-	if e.Answer != nil {
-		s.accept(e.Answer)
+	if e.Response != nil {
+		s.accept(e.Response)
 	}
 	if e.Stock != nil {
 		s.noteStock(e.Stock)

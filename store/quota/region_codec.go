@@ -36,7 +36,7 @@ const MaxRegionBytes = 64
 const (
 	partHeard     = 1
 	partAsk       = 2
-	partAnswer    = 4
+	partResponse  = 4
 	partStock     = 8
 	partReachable = 16
 
@@ -49,7 +49,7 @@ const (
 func (e *RegionEntry) Append(b []byte) []byte {
 	b = appendNames(wire.AppendString(b, e.Self), e.Linked)
 	b = wire.AppendString(b, e.Remove)
-	b = wire.AppendUints(b, bit(e.Heard != nil)*partHeard|bit(e.Ask != nil)*partAsk|bit(e.Answer != nil)*partAnswer|
+	b = wire.AppendUints(b, bit(e.Heard != nil)*partHeard|bit(e.Ask != nil)*partAsk|bit(e.Response != nil)*partResponse|
 		bit(e.Stock != nil)*partStock|bit(e.Reachable != nil)*partReachable)
 	if e.Heard != nil {
 		b = e.Heard.append(b)
@@ -57,8 +57,8 @@ func (e *RegionEntry) Append(b []byte) []byte {
 	if a := e.Ask; a != nil {
 		b = a.appendWants(wire.AppendUints(wire.AppendString(b, a.From), a.Epoch, a.Number))
 	}
-	if e.Answer != nil {
-		b = e.Answer.append(b)
+	if e.Response != nil {
+		b = e.Response.append(b)
 	}
 	b = wire.AppendUints(appendTargets(b, e.Recall), uint64(len(e.Settled)))
 	for _, one := range e.Settled {
@@ -97,7 +97,7 @@ func (r reader) targets(of string) []Target {
 	return wire.List(r.Reader, of, MaxWants, func() Target { return ReadTarget(r.Reader) })
 }
 
-func (a *Ask) appendWants(b []byte) []byte {
+func (a *TransferRequest) appendWants(b []byte) []byte {
 	b = wire.AppendUints(b, uint64(len(a.Wants)))
 	for i := range a.Wants {
 		w := &a.Wants[i]
@@ -110,19 +110,19 @@ func (a *Ask) appendWants(b []byte) []byte {
 func DecodeRegionEntry(b []byte) (*RegionEntry, error) {
 	r := reader{wire.NewReader(b)}
 	e := &RegionEntry{Self: r.region("self", 0), Linked: r.names("linked"), Remove: r.region("remove", 0)}
-	parts := r.Uint("parts", 0, partHeard|partAsk|partAnswer|partStock|partReachable)
+	parts := r.Uint("parts", 0, partHeard|partAsk|partResponse|partStock|partReachable)
 	if parts&partHeard != 0 {
 		st := r.statement()
 		e.Heard = &st
 	}
 	if parts&partAsk != 0 {
-		e.Ask = &Ask{From: r.region("from", 1), Epoch: r.number("epoch"), Number: r.number("number"), Wants: wire.List(r.Reader, "wants", MaxWants, func() Want {
+		e.Ask = &TransferRequest{From: r.region("from", 1), Epoch: r.number("epoch"), Number: r.number("number"), Wants: wire.List(r.Reader, "wants", MaxWants, func() Want {
 			return Want{Target: ReadTarget(r.Reader), Limit: r.number("limit"), Used: r.number("used"), Last: r.flag("last")}
 		})}
 	}
-	if parts&partAnswer != 0 {
-		a := r.answer()
-		e.Answer = &a
+	if parts&partResponse != 0 {
+		a := r.respond()
+		e.Response = &a
 	}
 	e.Recall = r.targets("recall")
 	e.Settled = wire.List(r.Reader, "settled", MaxWants, func() Settled { return Settled{ReadTarget(r.Reader), r.time("asked")} })
@@ -162,7 +162,7 @@ func (r reader) statement() Statement {
 	}
 }
 
-func (a *Answer) append(b []byte) []byte {
+func (a *TransferResponse) append(b []byte) []byte {
 	b = wire.AppendUints(wire.AppendString(b, a.From), a.Of, a.Epoch, a.Number, bit(a.Refused), a.Sum, uint64(len(a.Given)))
 	for i := range a.Given {
 		b = wire.AppendUints(a.Given[i].Target.Append(b), a.Given[i].Units)
@@ -170,8 +170,8 @@ func (a *Answer) append(b []byte) []byte {
 	return b
 }
 
-func (r reader) answer() Answer {
-	return Answer{
+func (r reader) respond() TransferResponse {
+	return TransferResponse{
 		From: r.region("from", 0), Of: r.number("of"), Epoch: r.number("epoch"), Number: r.number("number"), Refused: r.flag("refused"), Sum: r.number("sum"),
 		Given: wire.List(r.Reader, "given", MaxWants, func() Given {
 			return Given{ReadTarget(r.Reader), r.Uint("units", 1, math.MaxInt64)}
@@ -184,7 +184,7 @@ func (g *regions) append(b []byte, v Version) []byte {
 	for _, name := range slices.Sorted(maps.Keys(g.peers)) {
 		p := g.peers[name]
 		b = p.heard.append(wire.AppendUints(wire.AppendString(b, name), p.removed))
-		b = wire.AppendUints(p.answer.append(wire.AppendUints(b, p.epoch)), p.accepted, uint64(p.unknown), uint64(len(p.past)))
+		b = wire.AppendUints(p.response.append(wire.AppendUints(b, p.epoch)), p.accepted, uint64(p.unknown), uint64(len(p.past)))
 		for _, one := range p.past {
 			b = wire.AppendUints(one.condition.Append(b), uint64(one.at))
 		}
@@ -208,7 +208,7 @@ func (r reader) regions(g *regions, v Version) {
 			return
 		}
 		last = name
-		g.peers[name] = &peer{removed: r.number("removed"), heard: r.statement(), epoch: r.number("epoch"), answer: r.answer(), accepted: r.number("accepted"), unknown: r.time("unknown"),
+		g.peers[name] = &peer{removed: r.number("removed"), heard: r.statement(), epoch: r.number("epoch"), response: r.respond(), accepted: r.number("accepted"), unknown: r.time("unknown"),
 			past: wire.List(r.Reader, "past", maxCount, func() past { return past{ReadTarget(r.Reader), r.time("at")} })}
 		g.peers[name].unreachable = v >= Fifth && r.flag("unreachable")
 	}

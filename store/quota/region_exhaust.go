@@ -151,7 +151,7 @@ func (s *State) sources(c *counter) (names []string) {
 func (s *State) noteStock(st *Stock) {
 	p := s.peer(st.From)
 	inTransit := p.inTransit(st.Taken)
-	outdated := p.heard.Epoch == p.epoch && st.Taken+1 < p.answer.Number // only the latest transfer is remembered
+	outdated := p.heard.Epoch == p.epoch && st.Taken+1 < p.response.Number // only the latest transfer is remembered
 	for _, t := range st.Empty {
 		s.withShared(t, func(c *counter) { c.window.setEmpty(st.From, !outdated && !inTransit[t] && p.said(c.rule) != nil) })
 	}
@@ -172,9 +172,9 @@ func (w *window) setEmpty(region string, empty bool) {
 
 // Unconfirmed returns the latest response to a region if it carries units that the region has not confirmed.
 // The response may have been lost, so it is sent again with every message until it is confirmed.
-func (s *State) Unconfirmed(to string) *Answer {
+func (s *State) Unconfirmed(to string) *TransferResponse {
 	if p := s.regions.peers[to]; p != nil && p.onTheWay(s.now) > 0 {
-		a := p.answer
+		a := p.response
 		return &a
 	}
 	return nil
@@ -186,8 +186,8 @@ func (p *peer) inTransit(taken uint64) map[Target]bool {
 	if p.hasReceived(taken) {
 		return nil
 	}
-	set := make(map[Target]bool, len(p.answer.Given))
-	for _, g := range p.answer.Given {
+	set := make(map[Target]bool, len(p.response.Given))
+	for _, g := range p.response.Given {
 		set[g.Target] = true
 	}
 	return set

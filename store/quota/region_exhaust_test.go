@@ -164,7 +164,7 @@ func TestIdleRegionGivesUpLostLease(t *testing.T) {
 		a.Advance(a.Now() + askAgainAfter)
 		held, _ := a.Held(wants, a.Now())
 		said := a.regions.peers["b"].heard
-		a.ApplyRegions(&RegionEntry{Recall: held, Ask: &Ask{From: "b", Epoch: said.Epoch, Number: number, Wants: wants}})
+		a.ApplyRegions(&RegionEntry{Recall: held, Ask: &TransferRequest{From: "b", Epoch: said.Epoch, Number: number, Wants: wants}})
 		said.Taken = number
 		a.ApplyRegions(&RegionEntry{Heard: &said})
 	}
@@ -179,7 +179,7 @@ func TestUnitsInTransit(t *testing.T) {
 	a := newRegionA(t, 2, func(*Condition) {})
 	rule, said := a.Rules("d")[0], a.regions.peers["b"].heard
 	wants := []Want{{Target: Target{Domain: "d", Name: rule.Condition.Name(), Window: a.rules[rule.ID].ends}, Limit: 20, Used: 10, Last: true}}
-	a.ApplyRegions(&RegionEntry{Ask: &Ask{From: "b", Epoch: said.Epoch, Number: 1, Wants: wants}})
+	a.ApplyRegions(&RegionEntry{Ask: &TransferRequest{From: "b", Epoch: said.Epoch, Number: 1, Wants: wants}})
 	if again := a.Unconfirmed("b"); again == nil || again.Given[0].Units != 10 || len(a.Unsettled(wants)) != 1 {
 		t.Fatalf("after giving all its units, the region would resend %+v and report %v as unsettled", again, a.Unsettled(wants))
 	}

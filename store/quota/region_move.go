@@ -141,32 +141,32 @@ func (s *State) withShared(t Target, do func(*counter)) {
 	}
 }
 
-// answer answers the question of another region. The same question gets the same answer.
-func (s *State) answer(a *Ask) Answer {
+// respond answers the question of another region. The same question gets the same answer.
+func (s *State) respond(a *TransferRequest) TransferResponse {
 	p := s.peer(a.From)
 	least := max(p.epoch, p.removed+1)
 	if a.Epoch < least {
-		return Answer{From: s.regions.self, Of: s.regions.epoch, Epoch: least, Number: p.answer.Number, Refused: true}
+		return TransferResponse{From: s.regions.self, Of: s.regions.epoch, Epoch: least, Number: p.response.Number, Refused: true}
 	}
 	if a.Epoch > p.epoch {
-		p.epoch, p.answer = a.Epoch, Answer{}
+		p.epoch, p.response = a.Epoch, TransferResponse{}
 	}
 	switch {
-	case a.Number == p.answer.Number:
-		return p.answer
-	case a.Number < p.answer.Number:
-		return Answer{From: s.regions.self, Of: s.regions.epoch, Epoch: p.epoch, Number: p.answer.Number, Refused: true}
+	case a.Number == p.response.Number:
+		return p.response
+	case a.Number < p.response.Number:
+		return TransferResponse{From: s.regions.self, Of: s.regions.epoch, Epoch: p.epoch, Number: p.response.Number, Refused: true}
 	}
-	p.answer = Answer{From: s.regions.self, Of: s.regions.epoch, Epoch: a.Epoch, Number: a.Number, Sum: a.Sum()}
+	p.response = TransferResponse{From: s.regions.self, Of: s.regions.epoch, Epoch: a.Epoch, Number: a.Number, Sum: a.Sum()}
 	if s.version >= Fifth { // an idle region must still get past drainEntries, to give up on a lost node
 		s.entries++
 	}
 	for i := range a.Wants {
 		if units := s.give(a.From, &a.Wants[i]); units > 0 {
-			p.answer.Given = append(p.answer.Given, Given{a.Wants[i].Target, units})
+			p.response.Given = append(p.response.Given, Given{a.Wants[i].Target, units})
 		}
 	}
-	return p.answer
+	return p.response
 }
 
 // give takes units out of the running window for another region, and returns how many. They are free: no call
@@ -223,7 +223,7 @@ func (w *window) spare(want *Want, now int64) uint64 {
 }
 
 // accept takes the answer of another region in, once.
-func (s *State) accept(a *Answer) {
+func (s *State) accept(a *TransferResponse) {
 	p, g := s.peer(a.From), &s.regions
 	if a.Of <= p.removed {
 		return // the units of a removed region may belong to others

@@ -78,7 +78,7 @@ func (p *peer) onTheWay(now int64) (units uint64) {
 	if p.hasReceived(p.heard.Taken) {
 		return 0
 	}
-	for _, g := range p.answer.Given {
+	for _, g := range p.response.Given {
 		if g.Window > now {
 			units += g.Units
 		}

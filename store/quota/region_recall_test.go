@@ -54,8 +54,8 @@ func TestRecall(t *testing.T) {
 	}
 }
 
-// TestAnswersToEarlierQuestion: the answers to an earlier question do not end the wait for those to the last one.
-func TestAnswersToEarlierQuestion(t *testing.T) {
+// TestResponsesToEarlierQuestion: the answers to an earlier question do not end the wait for those to the last one.
+func TestResponsesToEarlierQuestion(t *testing.T) {
 	a, _ := twoRegions(sharedCondition(1000, 1, 1))
 	var seq uint64
 	takeShared(a, &seq, 375)

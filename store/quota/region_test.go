@@ -131,7 +131,7 @@ func TestGiveOnce(t *testing.T) {
 		t.Fatalf("without units, region a wants %+v", last)
 	}
 	epoch, number := a.NextQuestion("b")
-	ask := &Ask{From: "a", Epoch: epoch, Number: number, Wants: []Want{last}}
+	ask := &TransferRequest{From: "a", Epoch: epoch, Number: number, Wants: []Want{last}}
 	first := b.ApplyRegions(&RegionEntry{Ask: ask})
 	if again := b.ApplyRegions(&RegionEntry{Ask: ask}); !reflect.DeepEqual(again, first) || len(first.Given) != 1 || first.Given[0].Units != 50 {
 		t.Fatalf("region b answers %+v, and then %+v", first, again)
@@ -143,7 +143,7 @@ func TestGiveOnce(t *testing.T) {
 		t.Errorf("region b has given everything, and admits %d calls", got)
 	}
 	for range 2 {
-		a.ApplyRegions(&RegionEntry{Answer: &first})
+		a.ApplyRegions(&RegionEntry{Response: &first})
 	}
 	talk(a, b)
 	if r := b.ReadRegions().Others[0]; r.OnTheWay != 0 {
@@ -306,9 +306,9 @@ func TestSharedPlans(t *testing.T) {
 		if !w.Last || w.Caller != (Digest{1}) {
 			continue
 		}
-		answer := b.ApplyRegions(&RegionEntry{Ask: &Ask{From: "a", Epoch: a.regions.epoch, Number: 1, Wants: []Want{w}}})
-		if len(answer.Given) != 1 || answer.Given[0].Units != 500 {
-			t.Errorf("region b gives %+v, want its 500 units", answer.Given)
+		response := b.ApplyRegions(&RegionEntry{Ask: &TransferRequest{From: "a", Epoch: a.regions.epoch, Number: 1, Wants: []Want{w}}})
+		if len(response.Given) != 1 || response.Given[0].Units != 500 {
+			t.Errorf("region b gives %+v, want its 500 units", response.Given)
 		}
 		return
 	}

@@ -113,7 +113,7 @@ func (s *State) Apply(f *Frame) Result {
 	case f.Incarnation < ses.incarnation || f.Seq < ses.seq:
 		return Result{Stale: true}
 	case f.Seq == ses.seq:
-		return s.answer(f)
+		return s.respond(f)
 	}
 	s.step++
 	s.sessions.Set(f.Node, session{f.Incarnation, f.Seq, s.now})
@@ -122,11 +122,11 @@ func (s *State) Apply(f *Frame) Result {
 			s.put(s.take(s.counter(item.Counter), f.Node, item, r))
 		}
 	}
-	return s.answer(f)
+	return s.respond(f)
 }
 
-// answer tells a node what it holds now. Since the frame, it can only have got more.
-func (s *State) answer(f *Frame) Result {
+// respond tells a node what it holds now. Since the frame, it can only have got more.
+func (s *State) respond(f *Frame) Result {
 	res := Result{Infos: make([]Info, len(f.Items))}
 	for i, item := range f.Items {
 		res.Infos[i] = s.Info(f.Node, item.Counter)
@@ -277,7 +277,7 @@ func (c counter) free(r *Rule) uint32 {
 // size, whereas other nodes get a single slot.
 func (s *State) share(c counter, r *Rule, reporter string) counter {
 	c.shares = slices.Clone(c.shares)
-	var answered *share
+	var responded *share
 	for free := c.free(r); free > 0; free-- {
 		var first *share
 		for i := range c.shares {
@@ -289,7 +289,7 @@ func (s *State) share(c counter, r *Rule, reporter string) counter {
 			break
 		}
 		if first.node == reporter {
-			answered = first
+			responded = first
 		} else {
 			s.awaitConfirmation(first)
 		}
@@ -298,8 +298,8 @@ func (s *State) share(c counter, r *Rule, reporter string) counter {
 		first.since = first.next
 		first.next += max(0, s.now-first.next) / int64(first.want+1)
 	}
-	if answered != nil {
-		s.awaitConfirmation(answered)
+	if responded != nil {
+		s.awaitConfirmation(responded)
 	}
 	return c.tidy()
 }

@@ -237,11 +237,11 @@ func (c *conn) request(ctx context.Context, method string, message []byte) ([]by
 	defer resp.Body.Close()
 	if resp.StatusCode == http.StatusOK {
 		c.cluster.Store(resp.Header.Get(clusterHeader))
-		answer, err := io.ReadAll(io.LimitReader(resp.Body, MaxMessageBytes+1))
-		if err == nil && len(answer) > MaxMessageBytes {
+		response, err := io.ReadAll(io.LimitReader(resp.Body, MaxMessageBytes+1))
+		if err == nil && len(response) > MaxMessageBytes {
 			err = &refusal{fmt.Sprintf("the answer has more than %d bytes", MaxMessageBytes)}
 		}
-		return answer, err
+		return response, err
 	}
 	text, err := io.ReadAll(io.LimitReader(resp.Body, maxTextBytes))
 	if err != nil {

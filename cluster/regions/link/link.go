@@ -38,10 +38,10 @@ type Config struct {
 	Listener net.Listener
 	// Peers are the other regions, each with the URLs of its nodes (CheckURL).
 	Peers map[string][]string
-	// Answer answers a message of another region, and returns when ctx ends. It is called from any
+	// Respond answers a message of another region, and returns when ctx ends. It is called from any
 	// goroutine, until Close returns. A message can come twice. An error that wraps ErrAskAnother makes
 	// the other region ask another node. Every other error is final.
-	Answer func(ctx context.Context, from string, message []byte) ([]byte, error)
+	Respond func(ctx context.Context, from string, message []byte) ([]byte, error)
 	// Logger tells when a region is found or lost.
 	Logger *slog.Logger
 }
@@ -54,11 +54,11 @@ type Links struct {
 	cfg   Config
 	peers map[string]*peer
 
-	ctx       context.Context
-	stop      context.CancelFunc
-	server    *http.Server
-	answering answering
-	wg        sync.WaitGroup
+	ctx        context.Context
+	stop       context.CancelFunc
+	server     *http.Server
+	responding responding
+	wg         sync.WaitGroup
 }
 
 // Contact is the state of the link to a region.
@@ -153,14 +153,14 @@ func (l *Links) Send(ctx context.Context, region string, message []byte) ([]byte
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 	defer context.AfterFunc(l.ctx, cancel)()
-	answer, err := p.send(ctx, message)
+	response, err := p.send(ctx, message)
 	if l.ctx.Err() != nil {
 		err = errors.New("this node stops")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("region %s: %w", region, err)
 	}
-	return answer, nil
+	return response, nil
 }
 
 // Contacts returns the state of each link, sorted by region.
@@ -177,7 +177,7 @@ func (l *Links) Close() {
 	l.stop()
 	if l.server != nil {
 		_ = l.server.Close() // the other ends see it
-		l.answering.close()
+		l.responding.close()
 	}
 	l.wg.Wait()
 }

@@ -45,8 +45,8 @@ func open(t *testing.T, cfg Config) *Links {
 	if cfg.Key == "" {
 		cfg.Key = testKey
 	}
-	if cfg.Answer == nil {
-		cfg.Answer = echo
+	if cfg.Respond == nil {
+		cfg.Respond = echo
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
@@ -60,13 +60,13 @@ func open(t *testing.T, cfg Config) *Links {
 }
 
 // node opens a node of a region that eu may ask.
-func node(t *testing.T, region string, answer func(context.Context, string, []byte) ([]byte, error)) net.Listener {
+func node(t *testing.T, region string, response func(context.Context, string, []byte) ([]byte, error)) net.Listener {
 	t.Helper()
 	ln, asker := listen(t), "eu"
 	if region == asker {
 		asker = "us"
 	}
-	open(t, Config{Region: region, Listener: ln, Peers: map[string][]string{asker: {"https://127.0.0.1:1"}}, Answer: answer})
+	open(t, Config{Region: region, Listener: ln, Peers: map[string][]string{asker: {"https://127.0.0.1:1"}}, Respond: response})
 	return ln
 }
 
@@ -74,8 +74,8 @@ func send(t *testing.T, l *Links, region, message string) (string, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	answer, err := l.Send(ctx, region, []byte(message))
-	return string(answer), err
+	response, err := l.Send(ctx, region, []byte(message))
+	return string(response), err
 }
 
 func eventually(t *testing.T, what string, ok func() bool) {

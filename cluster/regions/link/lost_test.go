@@ -140,7 +140,7 @@ func TestLateNode(t *testing.T) {
 func TestClose(t *testing.T) {
 	t.Parallel()
 	ln, asked := listen(t), make(chan struct{}, 10)
-	us := open(t, Config{Region: "us", Listener: ln, Peers: map[string][]string{"eu": {"https://127.0.0.1:1"}}, Answer: func(ctx context.Context, _ string, _ []byte) ([]byte, error) {
+	us := open(t, Config{Region: "us", Listener: ln, Peers: map[string][]string{"eu": {"https://127.0.0.1:1"}}, Respond: func(ctx context.Context, _ string, _ []byte) ([]byte, error) {
 		asked <- struct{}{}
 		<-ctx.Done()
 		return nil, ctx.Err()
@@ -231,7 +231,7 @@ func TestOthersDoNotWait(t *testing.T) {
 	t.Parallel()
 	port, hanging := listen(t), make(chan struct{}, 2*maxMessages)
 	nobody := map[string][]string{"ap": {"https://127.0.0.1:1"}, "eu": {"https://127.0.0.1:1"}}
-	open(t, Config{Region: "us", Listener: port, Peers: nobody, Answer: func(ctx context.Context, from string, message []byte) ([]byte, error) {
+	open(t, Config{Region: "us", Listener: port, Peers: nobody, Respond: func(ctx context.Context, from string, message []byte) ([]byte, error) {
 		if from == "ap" {
 			hanging <- struct{}{}
 			<-ctx.Done()
@@ -265,8 +265,8 @@ func TestOthersDoNotWait(t *testing.T) {
 		t.Errorf("a client without a certificate gets %s", resp.Status)
 	}
 
-	if answer, err := send(t, eu, "us", "m"); err != nil || answer != "m" {
-		t.Errorf("region eu gets %q, %v", answer, err)
+	if response, err := send(t, eu, "us", "m"); err != nil || response != "m" {
+		t.Errorf("region eu gets %q, %v", response, err)
 	}
 	if len(hanging) > 0 {
 		t.Errorf("%d more messages of region ap were taken in", len(hanging))

@@ -37,7 +37,7 @@ type peer struct {
 	own    func() string // ID of this cluster
 	logger *slog.Logger
 	// sending and answering have a value for each message under way to and from the region.
-	sending, answering chan struct{}
+	sending, responding chan struct{}
 
 	mu   sync.Mutex
 	conn *conn // nil: there is none
@@ -56,7 +56,7 @@ type peer struct {
 func newPeer(region string, urls []string, secure *tls.Config, cfg *Config) *peer {
 	return &peer{
 		region: region, urls: urls, secure: secure, own: cfg.Cluster, logger: cfg.Logger,
-		sending: make(chan struct{}, maxMessages), answering: make(chan struct{}, maxMessages),
+		sending: make(chan struct{}, maxMessages), responding: make(chan struct{}, maxMessages),
 		changed: make(chan struct{}),
 	}
 }
@@ -174,7 +174,7 @@ func all(urls []string, problems []error) error {
 }
 
 // send brings a message to the region.
-func (p *peer) send(ctx context.Context, message []byte) (answer []byte, err error) {
+func (p *peer) send(ctx context.Context, message []byte) (response []byte, err error) {
 	select {
 	case p.sending <- struct{}{}:
 		defer func() { <-p.sending }()
@@ -188,11 +188,11 @@ func (p *peer) send(ctx context.Context, message []byte) (answer []byte, err err
 			return nil, err
 		}
 		began := time.Now()
-		answer, err := c.ask(ctx, message)
+		response, err := c.ask(ctx, message)
 		var final *refusal
 		switch {
 		case err == nil:
-			return answer, nil
+			return response, nil
 		case ctx.Err() != nil:
 			// The node greets, but perhaps it does not reach its leader.
 			if time.Since(began) > late && len(p.urls) > 1 {

@@ -26,8 +26,8 @@ const (
 
 	// greetTimeout limits the handshake of a new connection, and the headers of a request.
 	greetTimeout = 5 * time.Second
-	// answerTimeout limits Config.Answer. The leader of the region may have to be elected first.
-	answerTimeout = 5 * time.Second
+	// responseTimeout limits Config.Answer. The leader of the region may have to be elected first.
+	responseTimeout = 5 * time.Second
 	// idleTimeout is how long a connection stays open without greetings.
 	idleTimeout = 30 * time.Second
 	// maxHeaderBytes limits the headers of a request.
@@ -40,13 +40,13 @@ const (
 // serve begins to answer the other regions.
 func (l *Links) serve(secure *tls.Config) {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET "+pathPrefix+"{region}", l.answering.wrap(func(w http.ResponseWriter, r *http.Request) {
+	mux.HandleFunc("GET "+pathPrefix+"{region}", l.responding.wrap(func(w http.ResponseWriter, r *http.Request) {
 		_ = l.from(w, r) // it has written the response if the greeting is wrong
 	}))
-	mux.HandleFunc("POST "+pathPrefix+"{region}", l.answering.wrap(l.answer))
+	mux.HandleFunc("POST "+pathPrefix+"{region}", l.responding.wrap(l.respond))
 	l.server = &http.Server{
 		Handler: mux, TLSConfig: secure.Clone(), Protocols: new(http.Protocols), MaxHeaderBytes: maxHeaderBytes,
-		ReadHeaderTimeout: greetTimeout, ReadTimeout: sendTimeout, WriteTimeout: sendTimeout + answerTimeout, IdleTimeout: idleTimeout,
+		ReadHeaderTimeout: greetTimeout, ReadTimeout: sendTimeout, WriteTimeout: sendTimeout + responseTimeout, IdleTimeout: idleTimeout,
 		HTTP2:       &http.HTTP2Config{MaxConcurrentStreams: 2 * maxMessages, WriteByteTimeout: idleTimeout},
 		ConnState:   new(strangers).note,
 		BaseContext: func(net.Listener) context.Context { return l.ctx },
@@ -90,16 +90,16 @@ func (l *Links) from(w http.ResponseWriter, r *http.Request) *peer {
 	return nil
 }
 
-// answer answers a message.
-func (l *Links) answer(w http.ResponseWriter, r *http.Request) {
+// respond answers a message.
+func (l *Links) respond(w http.ResponseWriter, r *http.Request) {
 	p := l.from(w, r)
 	if p == nil {
 		return
 	}
 	// Until there is room, the message waits at the other end.
 	select {
-	case p.answering <- struct{}{}:
-		defer func() { <-p.answering }()
+	case p.responding <- struct{}{}:
+		defer func() { <-p.responding }()
 	case <-r.Context().Done():
 		return
 	}
@@ -112,18 +112,18 @@ func (l *Links) answer(w http.ResponseWriter, r *http.Request) {
 		fail(w, http.StatusRequestTimeout, "the message did not arrive: %v", err)
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), answerTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), responseTimeout)
 	defer cancel()
-	answer, err := l.cfg.Answer(ctx, p.region, message)
+	response, err := l.cfg.Respond(ctx, p.region, message)
 	switch {
 	case errors.Is(err, ErrAskAnother), err != nil && ctx.Err() != nil:
 		fail(w, http.StatusServiceUnavailable, "%v", err)
 	case err != nil:
 		fail(w, statusRefused, "%v", err)
-	case len(answer) > MaxMessageBytes:
-		fail(w, statusRefused, "the answer has %d bytes, can have at most %d", len(answer), MaxMessageBytes)
+	case len(response) > MaxMessageBytes:
+		fail(w, statusRefused, "the answer has %d bytes, can have at most %d", len(response), MaxMessageBytes)
 	default:
-		_, _ = w.Write(answer) // the other end asks again
+		_, _ = w.Write(response) // the other end asks again
 	}
 }
 
@@ -131,15 +131,15 @@ func fail(w http.ResponseWriter, status int, format string, args ...any) {
 	http.Error(w, fmt.Sprintf(format, args...), status)
 }
 
-// answering counts the requests that are being answered.
-type answering struct {
+// responding counts the requests that are being answered.
+type responding struct {
 	mu     sync.Mutex
 	closed bool
 	wg     sync.WaitGroup
 }
 
 // wrap counts the calls of a handler, so that close waits for them.
-func (a *answering) wrap(h http.HandlerFunc) http.HandlerFunc {
+func (a *responding) wrap(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		a.mu.Lock()
 		if a.closed {
@@ -154,7 +154,7 @@ func (a *answering) wrap(h http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-func (a *answering) close() {
+func (a *responding) close() {
 	a.mu.Lock()
 	a.closed = true
 	a.mu.Unlock()

@@ -40,11 +40,11 @@ func (c *Client) Transfer(ctx context.Context, id string) error {
 
 // Deploy saves a document and makes it live.
 func (c *Client) Deploy(ctx context.Context, document []byte) (saved Saved, err error) {
-	answer, err := c.Do(ctx, Request{Method: http.MethodPost, Path: DomainsPath, Query: url.Values{"deploy": {"true"}}, Body: document})
+	response, err := c.Do(ctx, Request{Method: http.MethodPost, Path: DomainsPath, Query: url.Values{"deploy": {"true"}}, Body: document})
 	if err != nil {
 		return saved, err
 	}
-	err = json.Unmarshal(answer.Body, &saved)
+	err = json.Unmarshal(response.Body, &saved)
 	return saved, err
 }
 

@@ -13,8 +13,8 @@ import (
 	"sync/atomic"
 )
 
-// maxAnswerBytes bounds what is read of an answer: no document is near it.
-const maxAnswerBytes = 64 << 20
+// maxResponseBytes bounds what is read of an answer: no document is near it.
+const maxResponseBytes = 64 << 20
 
 // Client calls the admin API of one node.
 type Client struct {
@@ -91,7 +91,7 @@ func (c *Client) Do(ctx context.Context, rq Request) (*Answer, error) {
 
 // Call makes a call with body as JSON, unless it is nil, and decodes the answer
 // into answer, unless that is nil.
-func (c *Client) Call(ctx context.Context, method, path string, body, answer any) error {
+func (c *Client) Call(ctx context.Context, method, path string, body, response any) error {
 	rq := Request{Method: method, Path: path}
 	if body != nil {
 		raw, err := json.Marshal(body)
@@ -101,10 +101,10 @@ func (c *Client) Call(ctx context.Context, method, path string, body, answer any
 		rq.Body = raw
 	}
 	got, err := c.Do(ctx, rq)
-	if err != nil || answer == nil {
+	if err != nil || response == nil {
 		return err
 	}
-	if err := json.Unmarshal(got.Body, answer); err != nil {
+	if err := json.Unmarshal(got.Body, response); err != nil {
 		return fmt.Errorf("the answer of %s %s: %w", method, path, err)
 	}
 	return nil
@@ -150,7 +150,7 @@ func (c *Client) roundTrip(ctx context.Context, rq Request) (*response, error) {
 	defer resp.Body.Close()
 	limit := c.MaxAnswer
 	if limit == 0 {
-		limit = maxAnswerBytes
+		limit = maxResponseBytes
 	}
 	body, err := io.ReadAll(io.LimitReader(resp.Body, limit))
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 type node struct {
 	status      int
 	contentType string
-	answer      string
+	response    string
 	asked       string
 }
 
@@ -29,7 +29,7 @@ func (n *node) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", n.contentType)
 	w.Header().Set("ETag", `"7"`)
 	w.WriteHeader(n.status)
-	_, _ = io.WriteString(w, n.answer)
+	_, _ = io.WriteString(w, n.response)
 }
 
 func serve(t *testing.T, h http.Handler) *api.Client {
@@ -44,9 +44,9 @@ func TestCalls(t *testing.T) {
 	n := &node{status: 200, contentType: "application/json"}
 	c := serve(t, n)
 	for _, call := range []struct {
-		answer, asked string
-		make          func() (any, error)
-		want          any
+		response, asked string
+		make            func() (any, error)
+		want            any
 	}{
 		{`{"leader":"n2","term":4}`, "GET|/v1/cluster|Bearer s|||", func() (any, error) { s, err := c.Cluster(t.Context()); return s.Leader, err }, "n2"},
 		{`{"id":"n1","fresh":true}`, "GET|/v1/cluster/self|Bearer s|||", func() (any, error) { s, err := c.Self(t.Context()); return s, err }, api.Self{Member: store.Member{ID: "n1"}, Fresh: true}},
@@ -64,16 +64,16 @@ func TestCalls(t *testing.T) {
 			return len(q) == 1 && q[0].Used == 5, err
 		}, true},
 	} {
-		n.answer = call.answer
+		n.response = call.response
 		got, err := call.make()
 		if err != nil || got != call.want || n.asked != strings.TrimSpace(call.asked) {
 			t.Errorf("asked %s, got %v, %v\nwant %s, %v", n.asked, got, err, call.asked, call.want)
 		}
 	}
-	n.answer = "{}"
-	answer, err := c.Do(t.Context(), api.Request{Method: "PUT", Path: api.DomainPath("shop"), Body: []byte("{}"), IfMatch: `"6"`})
-	if err != nil || answer.ETag != `"7"` || n.asked != `PUT|/v1/domains/shop|Bearer s|"6"|application/json|{}` {
-		t.Errorf("%+v, %v, asked %s", answer, err, n.asked)
+	n.response = "{}"
+	response, err := c.Do(t.Context(), api.Request{Method: "PUT", Path: api.DomainPath("shop"), Body: []byte("{}"), IfMatch: `"6"`})
+	if err != nil || response.ETag != `"7"` || n.asked != `PUT|/v1/domains/shop|Bearer s|"6"|application/json|{}` {
+		t.Errorf("%+v, %v, asked %s", response, err, n.asked)
 	}
 }
 
@@ -94,7 +94,7 @@ func TestErrors(t *testing.T) {
 		err := serve(t, &c.node).Leave(t.Context(), "n1")
 		var got *api.Error
 		if !errors.As(err, &got) || got.Status != c.want.Status || got.Code != c.want.Code || got.Message != c.want.Message ||
-			!slices.Equal(got.Problems, c.want.Problems) || got.ContentType != c.node.contentType || string(got.Body) != c.node.answer {
+			!slices.Equal(got.Problems, c.want.Problems) || got.ContentType != c.node.contentType || string(got.Body) != c.node.response {
 			t.Errorf("%s: %+v", name, got)
 		}
 		if err.Error() != c.text || api.StatusOf(err) != c.want.Status {
@@ -123,15 +123,15 @@ func TestLost(t *testing.T) {
 
 // TestReady: not to be ready is an answer, with what is the matter.
 func TestReady(t *testing.T) {
-	n := &node{status: 503, contentType: "text/plain; charset=utf-8", answer: "member: ok\nleader: none\n"}
+	n := &node{status: 503, contentType: "text/plain; charset=utf-8", response: "member: ok\nleader: none\n"}
 	c := serve(t, n)
-	if checks, ready, err := c.Ready(t.Context()); checks != n.answer || ready || err != nil {
+	if checks, ready, err := c.Ready(t.Context()); checks != n.response || ready || err != nil {
 		t.Errorf("%q, %v, %v", checks, ready, err)
 	}
 	if err := c.CheckReady(t.Context()); err == nil || err.Error() != "/readyz: member: ok; leader: none" {
 		t.Errorf("%v", err)
 	}
-	n.status, n.answer = 200, "member: ok\n"
+	n.status, n.response = 200, "member: ok\n"
 	if err := c.CheckReady(t.Context()); err != nil {
 		t.Error(err)
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/tollgate/tollgate/store/config/jwks"
 )
 
-// maxAnswer bounds the answers of providers in bytes.
-const maxAnswer = 1 << 20
+// maxResponse bounds the answers of providers in bytes.
+const maxResponse = 1 << 20
 
 // got is a set that was fetched.
 type got struct {
@@ -130,7 +130,7 @@ func (b *bounded) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	resp, err := b.RoundTripper.RoundTrip(req)
 	if err == nil {
-		resp.Body = &boundedBody{resp.Body, maxAnswer}
+		resp.Body = &boundedBody{resp.Body, maxResponse}
 	}
 	return resp, err
 }
@@ -140,11 +140,11 @@ type boundedBody struct {
 	left int
 }
 
-// Read fails behind maxAnswer bytes.
+// Read fails behind maxResponse bytes.
 func (b *boundedBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	if b.left -= n; b.left < 0 {
-		return 0, fmt.Errorf("the answer has more than %d bytes", maxAnswer)
+		return 0, fmt.Errorf("the answer has more than %d bytes", maxResponse)
 	}
 	return n, err
 }

@@ -282,7 +282,7 @@ func TestSlowProvider(t *testing.T) {
 
 // TestBadProviders: what is no key set of this issuer is not taken.
 func TestBadProviders(t *testing.T) {
-	answer := func(text string) http.RoundTripper {
+	response := func(text string) http.RoundTripper {
 		return transport(func(req *http.Request) (*http.Response, error) {
 			return &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, Body: io.NopCloser(strings.NewReader(text)), Request: req}, nil
 		})
@@ -303,11 +303,11 @@ func TestBadProviders(t *testing.T) {
 	}{
 		"good":              {good, Source{Issuer: issuer}, nil, true},
 		"another issuer":    {other, Source{Issuer: issuer}, nil, false},
-		"keys":              {answer(string(keys)), Source{URL: "https://x/"}, nil, true},
-		"long":              {answer(string(keys) + strings.Repeat(" ", maxAnswer)), Source{URL: "https://x/"}, nil, false},
-		"no keys":           {answer(`{"keys":[]}`), Source{URL: "https://x/"}, nil, false},
-		"a page":            {answer(`<html>`), Source{URL: "https://x/"}, nil, false},
-		"plain keys":        {answer(`{"issuer":"https://x","jwks_uri":"http://x/keys"}`), Source{Issuer: "https://x"}, nil, false},
+		"keys":              {response(string(keys)), Source{URL: "https://x/"}, nil, true},
+		"long":              {response(string(keys) + strings.Repeat(" ", maxResponse)), Source{URL: "https://x/"}, nil, false},
+		"no keys":           {response(`{"keys":[]}`), Source{URL: "https://x/"}, nil, false},
+		"a page":            {response(`<html>`), Source{URL: "https://x/"}, nil, false},
+		"plain keys":        {response(`{"issuer":"https://x","jwks_uri":"http://x/keys"}`), Source{Issuer: "https://x"}, nil, false},
 		"keys not allowed":  {good, Source{Issuer: issuer}, func(u *url.URL) error { return only("/realms/", u) }, false},
 		"only what is said": {good, Source{Issuer: issuer}, func(u *url.URL) error { return only("/", u) }, true},
 	} {

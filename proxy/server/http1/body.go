@@ -59,13 +59,13 @@ func (s *bodySource) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-var continueAnswer = []byte("HTTP/1.1 100 Continue\r\n\r\n")
+var continueResponse = []byte("HTTP/1.1 100 Continue\r\n\r\n")
 
 // receive waits for bytes of the body. receive returns at least one byte or an error.
 func (s *bodySource) receive(p []byte) (int, error) {
 	if s.expectant {
 		s.expectant = false
-		if _, err := (*conn)(s).Write(continueAnswer); err != nil {
+		if _, err := (*conn)(s).Write(continueResponse); err != nil {
 			return 0, err
 		}
 	}

@@ -210,9 +210,9 @@ func drain(c net.Conn, within time.Duration) {
 	}
 }
 
-// RawAnswer returns an error response as the bytes of HTTP/1.1. RawAnswer is for clients whose
+// RawResponse returns an error response as the bytes of HTTP/1.1. RawResponse is for clients whose
 // request was not read.
-func RawAnswer(e *apierror.Sealed, id, date []byte) []byte {
+func RawResponse(e *apierror.Sealed, id, date []byte) []byte {
 	return fmt.Appendf(nil, "HTTP/1.1 %d %s\r\nContent-Length: %d\r\nContent-Type: %s\r\nX-Request-Id: %s\r\nDate: %s\r\nConnection: close\r\n\r\n%s",
 		e.Status, http.StatusText(e.Status), len(e.Body), apierror.ContentType, id, date, e.Body)
 }

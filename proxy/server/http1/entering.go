@@ -65,7 +65,7 @@ func (c *conn) enter() bool {
 		c.paced.endHandshake()
 		if err != nil {
 			c.listener.failed(c, FailedTLS, err)
-			c.answerPlain(err)
+			c.respondPlain(err)
 			return false
 		}
 		if c.secure.ConnectionState().NegotiatedProtocol == challengeProtocol {
@@ -75,8 +75,8 @@ func (c *conn) enter() bool {
 	return c.Conn.SetDeadline(time.Time{}) == nil
 }
 
-// answerPlain sends an error response to a client that speaks HTTP without TLS: HTTPS is required.
-func (c *conn) answerPlain(err error) {
+// respondPlain sends an error response to a client that speaks HTTP without TLS: HTTPS is required.
+func (c *conn) respondPlain(err error) {
 	var plain tls.RecordHeaderError
 	if !errors.As(err, &plain) || plain.Conn == nil || !beginsRequest(plain.RecordHeader[:]) {
 		return

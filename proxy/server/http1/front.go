@@ -116,11 +116,11 @@ func (c *conn) EarlyHints(fields header.List) {
 }
 
 // Record implements server.Front.
-func (c *conn) Record(a *telemetry.Answered) {
+func (c *conn) Record(a *telemetry.Outcome) {
 	if c.streams = c.upload != nil; !c.streams {
 		a.BytesIn = c.body.Received()
 	}
-	c.record.Answer(a)
+	c.record.Respond(a)
 }
 
 // settle decides what happens to the connection if nobody has read the whole request body. If the

@@ -26,7 +26,7 @@ var scratch = sync.Pool{New: func() any { return new([]byte) }}
 
 // Send implements server.Front. Send passes the response to fasthttp. fasthttp writes the
 // response after the handler has returned.
-func (c *conn) Send(a *upstream.Answer, how *server.Sending) (length int64) {
+func (c *conn) Send(a *upstream.Response, how *server.Sending) (length int64) {
 	resp := &c.ctx.Response
 	if how.Close || how.Leaving || c.closes {
 		resp.SetConnectionClose()
@@ -134,7 +134,7 @@ func checkFields(set func(*fasthttp.ResponseHeader, header.List, []byte) []byte)
 }
 
 // stream sends a response body that is still arriving from the backend.
-func (c *conn) stream(a *upstream.Answer, lines []byte, how *server.Sending) {
+func (c *conn) stream(a *upstream.Response, lines []byte, how *server.Sending) {
 	resp := &c.ctx.Response
 	s := streams.Get().(*stream)
 	s.body, s.client, s.broken = a.Coming, c, how.Broken
@@ -155,7 +155,7 @@ func (c *conn) stream(a *upstream.Answer, lines []byte, how *server.Sending) {
 
 // announce adds the names of the trailers to the response header. announce returns false if the
 // client does not accept trailers or the backend has not announced any.
-func (c *conn) announce(a *upstream.Answer) bool {
+func (c *conn) announce(a *upstream.Response) bool {
 	return c.trailers && len(a.Announced) > 0 && !c.Old() && c.ctx.Response.Header.SetTrailerBytes(a.Announced) == nil
 }
 
@@ -196,7 +196,7 @@ func (c *conn) streamUntilClose(s *stream, head []byte) {
 
 // ownHead returns the head of a response that fasthttp does not write: status line and header
 // fields.
-func ownHead(a *upstream.Answer, lines []byte) []byte {
+func ownHead(a *upstream.Response, lines []byte) []byte {
 	head := make([]byte, 0, len(lines)+64)
 	head = append(head, "HTTP/1.1 "...)
 	head = fasthttp.AppendUint(head, a.Status)

@@ -16,14 +16,14 @@ import (
 )
 
 // Send implements server.Front. Send stores the response, and write sends the stored response.
-func (s *stream) Send(a *upstream.Answer, how *server.Sending) (length int64) {
+func (s *stream) Send(a *upstream.Response, how *server.Sending) (length int64) {
 	h := s.w.Header()
 	clear(h) // a panic may have left fields of an earlier response
 	s.setFields(h, a.Fields)
 	if how.Leaving {
 		h.Set("Connection", "close") // net/http turns this field into GOAWAY
 	}
-	t := &s.answer
+	t := &s.response
 	t.status = a.Status
 	for _, f := range a.Trailers {
 		t.trailers = append(t.trailers, [2]string{http.TrailerPrefix + string(f.Name), string(f.Value)})
@@ -111,7 +111,7 @@ var usualNames = func() map[string]string {
 
 // write sends the response after the request was handled.
 func (s *stream) write() {
-	t := &s.answer
+	t := &s.response
 	s.w.WriteHeader(t.status)
 	if s.r.Method == http.MethodHead {
 		return
@@ -196,13 +196,13 @@ func (s *stream) pass(b *upstream.Body) {
 		default:
 			s.record.CutBy(telemetry.ByServer)
 			failed, ok := err.(*upstream.Error)
-			if ok && s.answer.broken != nil {
-				s.answer.broken(failed)
+			if ok && s.response.broken != nil {
+				s.response.broken(failed)
 			}
-			if !ok || s.answer.ending == nil {
+			if !ok || s.response.ending == nil {
 				panic(http.ErrAbortHandler)
 			}
-			s.addTrailers(s.answer.ending(failed))
+			s.addTrailers(s.response.ending(failed))
 			return
 		}
 	}

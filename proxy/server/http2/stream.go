@@ -30,8 +30,8 @@ type stream struct {
 	body   body.Reader
 	upload *body.Upload
 
-	record telemetry.Request
-	answer answer
+	record   telemetry.Request
+	response response
 
 	// reading and writing limit the waits for the client. There are two, because the body may be
 	// read while the response is written.
@@ -56,7 +56,7 @@ func (s *stream) begin(srv *Server, w http.ResponseWriter, r *http.Request) {
 
 // end records the end of the response. This response was sent or never will be.
 func (s *stream) end() {
-	s.answer.drop()
+	s.response.drop()
 	streaming := s.upload != nil
 	s.upload.End()
 	if streaming {
@@ -64,7 +64,7 @@ func (s *stream) end() {
 	} else {
 		s.record.End(nil)
 	}
-	*s = stream{text: s.text[:0], source: source{buf: s.source.buf}, answer: answer{small: s.answer.small[:0]}, reading: s.reading, writing: s.writing}
+	*s = stream{text: s.text[:0], source: source{buf: s.source.buf}, response: response{small: s.response.small[:0]}, reading: s.reading, writing: s.writing}
 	streams.Put(s)
 }
 
@@ -183,15 +183,15 @@ func (s *stream) EarlyHints(fields header.List) {
 }
 
 // Record implements server.Front.
-func (s *stream) Record(a *telemetry.Answered) {
+func (s *stream) Record(a *telemetry.Outcome) {
 	if s.upload == nil {
 		a.BytesIn = s.body.Received()
 	}
-	s.record.Answer(a)
+	s.record.Respond(a)
 }
 
-// answer is the response that write sends after the request was handled.
-type answer struct {
+// response is the response that write sends after the request was handled.
+type response struct {
 	status int
 	// The body is in one of these fields: small, lasting, held or coming.
 	small   []byte
@@ -207,7 +207,7 @@ type answer struct {
 }
 
 // drop releases the body, whether the body was sent or not.
-func (a *answer) drop() {
+func (a *response) drop() {
 	if a.held != nil {
 		_ = a.held.Close()
 	}

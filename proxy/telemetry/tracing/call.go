@@ -29,8 +29,8 @@ type call struct {
 // ID implements telemetry.Trace.
 func (c *call) ID() string { return c.span.SpanContext().TraceID().String() }
 
-// Answered implements telemetry.Trace.
-func (c *call) Answered(t *telemetry.Answered) {
+// Responded implements telemetry.Trace.
+func (c *call) Responded(t *telemetry.Outcome) {
 	if !c.span.IsRecording() {
 		return
 	}

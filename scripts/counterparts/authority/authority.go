@@ -75,10 +75,10 @@ func Start(t testing.TB, life time.Duration, external ...[2]string) *CA {
 			_, _ = io.WriteString(w, `{"type":"urn:ietf:params:acme:error:serverInternal","detail":"down for a test"}`)
 			return
 		}
-		answer := &status{ResponseWriter: w}
-		handler.ServeHTTP(answer, r)
+		response := &status{ResponseWriter: w}
+		handler.ServeHTTP(response, r)
 		switch {
-		case answer.code >= 300:
+		case response.code >= 300:
 		case strings.HasPrefix(r.URL.Path, "/order-plz"):
 			a.Orders.Add(1)
 		case strings.HasPrefix(r.URL.Path, "/finalize-order/"):
@@ -114,12 +114,12 @@ func resolver(t testing.TB) string {
 		t.Fatal(err)
 	}
 	server := &dns.Server{Listener: ln, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, question *dns.Msg) {
-		answer := new(dns.Msg)
-		answer.SetReply(question)
+		response := new(dns.Msg)
+		response.SetReply(question)
 		if q := question.Question[0]; q.Qtype == dns.TypeA {
-			answer.Answer = append(answer.Answer, &dns.A{Hdr: dns.RR_Header{Name: q.Name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: 1}, A: net.IPv4(127, 0, 0, 1)})
+			response.Answer = append(response.Answer, &dns.A{Hdr: dns.RR_Header{Name: q.Name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: 1}, A: net.IPv4(127, 0, 0, 1)})
 		}
-		_ = w.WriteMsg(answer)
+		_ = w.WriteMsg(response)
 	})}
 	go func() { _ = server.ActivateAndServe() }() // until Shutdown
 	t.Cleanup(func() { _ = server.Shutdown() })

@@ -87,7 +87,7 @@ func TestEndedConnections(t *testing.T) {
 		`{"swagger":"2.0","info":{"title":"t"},"basePath":"/k","paths":{"/**":{"post":{}}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://%s","protocol":"h2c"}}}}`,
 		nginx(t, "http2", "", `keepalive_requests 50; location / { return 200 "ok"; }`)))
 	const clients, each = 24, 60
-	answers := make(chan string, clients*each)
+	responses := make(chan string, clients*each)
 	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: clients}, Timeout: time.Minute}
 	defer client.CloseIdleConnections()
 	var all sync.WaitGroup
@@ -96,18 +96,18 @@ func TestEndedConnections(t *testing.T) {
 			for range each {
 				a, err := client.Post("http://"+g.Addr+"/k/a", "text/plain", strings.NewReader("hello"))
 				if err != nil {
-					answers <- err.Error()
+					responses <- err.Error()
 					continue
 				}
 				_ = a.Body.Close()
-				answers <- a.Status
+				responses <- a.Status
 			}
 		})
 	}
 	all.Wait()
-	close(answers)
+	close(responses)
 	by := map[string]int{}
-	for a := range answers {
+	for a := range responses {
 		by[a]++
 	}
 	if by["200 OK"] != clients*each {

@@ -20,7 +20,7 @@ func region(t *testing.T, own, name string, peers map[string][]string) (l *link.
 	}
 	l, err = link.Open(link.Config{
 		Region: own, Key: "0123456789abcdef0123456789abcdef", Listener: ln, Peers: peers, Logger: slog.New(slog.DiscardHandler),
-		Answer: func(context.Context, string, []byte) ([]byte, error) { return []byte(name), nil },
+		Respond: func(context.Context, string, []byte) ([]byte, error) { return []byte(name), nil },
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -40,10 +40,10 @@ func TestLinkThroughHAProxy(t *testing.T) {
 	send := func() (string, error) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		answer, err := l.Send(ctx, "us", nil)
-		return string(answer), err
+		response, err := l.Send(ctx, "us", nil)
+		return string(response), err
 	}
-	answered, err := send()
+	responded, err := send()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,16 +54,16 @@ func TestLinkThroughHAProxy(t *testing.T) {
 		}
 		time.Sleep(100 * time.Millisecond) // between two looks
 	}
-	if again, err := send(); err != nil || again != answered {
+	if again, err := send(); err != nil || again != responded {
 		t.Errorf("the connection did not last: %q, %v", again, err)
 	}
-	if answered == "first" {
+	if responded == "first" {
 		first.Close()
 	} else {
 		second.Close()
 	}
 	for deadline := time.Now().Add(3 * time.Minute); ; time.Sleep(10 * time.Millisecond) { // HAProxy has to notice
-		if other, err := send(); err == nil && other != answered {
+		if other, err := send(); err == nil && other != responded {
 			break
 		} else if time.Now().After(deadline) {
 			t.Fatalf("%q, %v", other, err)

@@ -419,7 +419,7 @@ func TestImportAsks(t *testing.T) {
 	b.press("Import an API")
 	b.tabTo("Deploy it at once")
 	b.run(chromedp.KeyEvent(" "))
-	for _, answer := range []string{"Cancel", "Make it live"} {
+	for _, response := range []string{"Cancel", "Make it live"} {
 		b.drop("shoes.json", mine)
 		b.sees("Replace the API shop?")
 		b.sees(`the domain "shop" has the title "Shop", but the document has the title "Shoes".`)
@@ -427,8 +427,8 @@ func TestImportAsks(t *testing.T) {
 		if got := serves(); got != "theirs" {
 			t.Fatalf("before the answer, %q is served", got)
 		}
-		b.press(answer)
-		if answer == "Cancel" {
+		b.press(response)
+		if response == "Cancel" {
 			b.sees("Nothing was changed.")
 		}
 	}

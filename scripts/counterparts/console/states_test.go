@@ -19,7 +19,7 @@ const unavailable = `{"header":{"resultCode":50300,"resultMessage":"50300 the cl
 func TestStates(t *testing.T) {
 	f := newFake()
 	var fails atomic.Bool
-	answer := func(path string, value any) {
+	response := func(path string, value any) {
 		body, err := json.Marshal(value)
 		if err != nil {
 			t.Fatal(err)
@@ -48,22 +48,22 @@ func TestStates(t *testing.T) {
 		}
 		fmt.Fprint(w, list)
 	})
-	answer("/v1/domains/new", map[string]any{"swagger": "2.0", "paths": map[string]any{}})
-	answer("/v1/domains/new/quota", map[string]any{"conditions": none, "top": none})
-	answer("/v1/domains/new/consumers", none)
-	answer("/v1/domains/new/stats", api.Stats{Points: []api.StatsPoint{}, Missing: none})
-	answer("/v1/domains/new/diff", map[string]any{"deployedRevision": 1, "draftRevision": 1, "changes": none})
-	answer("/v1/domains/new/revisions", none)
-	answer("/v1/cluster", api.ClusterStatus{Members: members(1), Leader: "n1"})
-	answer(api.CertificatesPath, api.Certificates{Missing: none, Certificates: []api.Certificate{}, Orders: []api.CertificateOrder{}})
-	answer(api.RecentEventsPath, none)
+	response("/v1/domains/new", map[string]any{"swagger": "2.0", "paths": map[string]any{}})
+	response("/v1/domains/new/quota", map[string]any{"conditions": none, "top": none})
+	response("/v1/domains/new/consumers", none)
+	response("/v1/domains/new/stats", api.Stats{Points: []api.StatsPoint{}, Missing: none})
+	response("/v1/domains/new/diff", map[string]any{"deployedRevision": 1, "draftRevision": 1, "changes": none})
+	response("/v1/domains/new/revisions", none)
+	response("/v1/cluster", api.ClusterStatus{Members: members(1), Leader: "n1"})
+	response(api.CertificatesPath, api.Certificates{Missing: none, Certificates: []api.Certificate{}, Orders: []api.CertificateOrder{}})
+	response(api.RecentEventsPath, none)
 	var near atomic.Pointer[api.Overview]
 	nearEnd := func(domains ...api.DomainOverview) { near.Store(&api.Overview{Missing: none, Domains: domains}) }
 	nearEnd([]api.DomainOverview{}...)
 	f.HandleFunc(api.OverviewPath, func(w http.ResponseWriter, _ *http.Request) { _ = json.NewEncoder(w).Encode(near.Load()) })
-	answer(api.UsagePath, api.Usage{Groups: []api.UsageGroup{}})
-	answer("/v1/audit", none)
-	answer("/v1/explain", map[string]any{"plugins": none})
+	response(api.UsagePath, api.Usage{Groups: []api.UsageGroup{}})
+	response("/v1/audit", none)
+	response("/v1/explain", map[string]any{"plugins": none})
 	f.say("/readyz", 200, "member: ok\n")
 	b, url := f.open(t, "503 (Service Unavailable)")
 	show := func(address, text, picture string) {

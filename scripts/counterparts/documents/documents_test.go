@@ -262,16 +262,16 @@ func (r *run) send(q *request, body any) (code int, message string) {
 		r.Fatal(err)
 	}
 	defer resp.Body.Close()
-	var answer struct {
+	var response struct {
 		Header struct {
 			ResultCode    int
 			ResultMessage string
 		}
 	}
 	if resp.StatusCode != http.StatusOK {
-		if err := json.NewDecoder(resp.Body).Decode(&answer); err != nil {
+		if err := json.NewDecoder(resp.Body).Decode(&response); err != nil {
 			r.Fatal(resp.Status, err)
 		}
 	}
-	return answer.Header.ResultCode, answer.Header.ResultMessage
+	return response.Header.ResultCode, response.Header.ResultMessage
 }

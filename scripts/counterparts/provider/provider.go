@@ -122,13 +122,13 @@ func (p *Provider) Token() string {
 	}
 	defer resp.Body.Close()
 	body, _ := io.ReadAll(resp.Body)
-	var answer struct {
+	var response struct {
 		Token string `json:"access_token"`
 	}
-	if err := json.Unmarshal(body, &answer); err != nil || answer.Token == "" {
+	if err := json.Unmarshal(body, &response); err != nil || response.Token == "" {
 		p.t.Fatalf("no token: %d %s", resp.StatusCode, body)
 	}
-	return answer.Token
+	return response.Token
 }
 
 // keys is the storage of the example with other keys, and with access tokens that are JWTs.

@@ -84,7 +84,7 @@ func (m *model) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	for range 20 {
 		send(m.format.text("word "))
 	}
-	m.answered(most, prompt+completion) // before anybody can know it
+	m.responded(most, prompt+completion) // before anybody can know it
 	if m.format.asked && !asked.Options.Usage {
 		send("data: [DONE]\n\n")
 		return
@@ -101,7 +101,7 @@ func (m *model) admitted(most int) {
 	}
 }
 
-func (m *model) answered(most, usage int) {
+func (m *model) responded(most, usage int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.open -= most

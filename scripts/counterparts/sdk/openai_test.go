@@ -43,11 +43,11 @@ func TestOpenAI(t *testing.T) {
 
 	ask := func(key string) error {
 		client := openai.NewClient(option.WithBaseURL("http://"+c.Nodes[0].ProxyAddr()+"/"+key+"/v1/"), option.WithAPIKey("k"))
-		answer, err := client.Chat.Completions.New(t.Context(), openai.ChatCompletionNewParams{
+		response, err := client.Chat.Completions.New(t.Context(), openai.ChatCompletionNewParams{
 			Model: "m", Messages: []openai.ChatCompletionMessageParamUnion{openai.UserMessage("Hi")},
 		})
-		if err == nil && answer.Choices[0].Message.Content != "Hello" {
-			t.Errorf("%s: %s", key, answer.RawJSON())
+		if err == nil && response.Choices[0].Message.Content != "Hello" {
+			t.Errorf("%s: %s", key, response.RawJSON())
 		}
 		return err
 	}

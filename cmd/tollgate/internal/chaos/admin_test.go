@@ -88,16 +88,16 @@ func (c *cluster) leader() *node {
 	}
 	quick := c.admin
 	quick.http = &http.Client{Timeout: leaderPatience, Transport: c.admin.http.Transport}
-	answers := make(chan seen, len(c.nodes))
+	responses := make(chan seen, len(c.nodes))
 	for _, n := range c.nodes {
 		go func() { // bounded by the timeout
 			s, _ := quick.of(n).Cluster(context.Background())
-			answers <- seen{s.Leader, s.Term}
+			responses <- seen{s.Leader, s.Term}
 		}()
 	}
 	var best seen
 	for range c.nodes {
-		if s := <-answers; s.id != "" && s.term >= best.term {
+		if s := <-responses; s.id != "" && s.term >= best.term {
 			best = s
 		}
 	}

@@ -25,10 +25,10 @@ type client struct {
 // Patience of clients. A patient one waits for longer than any answer may take,
 // so that a hang shows; an impatient one goes away while the node still works.
 const (
-	margin          = 2 * time.Second // past --quota-wait, for a machine that is busy
-	patient         = time.Minute
-	impatient       = 250 * time.Millisecond
-	mostAnswerBytes = 1 << 16
+	margin            = 2 * time.Second // past --quota-wait, for a machine that is busy
+	patient           = time.Minute
+	impatient         = 250 * time.Millisecond
+	mostResponseBytes = 1 << 16
 )
 
 func newClient(number int, patience time.Duration) *client {
@@ -49,7 +49,7 @@ func (c *client) call(n *node, t *target) verdict {
 	resp, err := c.post("http://"+n.at.listen+t.uri(), t.caller)
 	if err == nil {
 		var body []byte
-		body, err = io.ReadAll(io.LimitReader(resp.Body, mostAnswerBytes))
+		body, err = io.ReadAll(io.LimitReader(resp.Body, mostResponseBytes))
 		resp.Body.Close()
 		o.ret = clock()
 		if err == nil {
@@ -128,7 +128,7 @@ func serves(n *node, domain string) error {
 		return err
 	}
 	defer resp.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(resp.Body, mostAnswerBytes))
+	body, err := io.ReadAll(io.LimitReader(resp.Body, mostResponseBytes))
 	if err == nil && resultCode(body) != 40401 {
 		err = fmt.Errorf("%s: %s", resp.Status, body)
 	}

@@ -57,7 +57,7 @@ func TestCheckersFindDoctoredHistories(t *testing.T) {
 		{"porcupine, exact, one too few", exact, tooFew},
 		{"never early, one too few", early, tooFew},
 		{"bounded, one hung", bounded, hung},
-		{"answers, a stray one", checkAnswers, stray},
+		{"answers, a stray one", checkResponses, stray},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if got := c.check(sound(w)); got != nil {

@@ -77,12 +77,12 @@ func (f *failures) certificateEnded() {
 	of.logged(n, 0, `level=WARN msg="a certificate of the client port has expired" file=`+cert.file)
 	get := func(trust *x509.CertPool) (status int, err error) {
 		client := &http.Client{Timeout: patient, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: trust}}}
-		answer, err := client.Get("https://" + n.at.listen + "/nobody/x")
+		response, err := client.Get("https://" + n.at.listen + "/nobody/x")
 		if err != nil {
 			return 0, err
 		}
-		answer.Body.Close()
-		return answer.StatusCode, nil
+		response.Body.Close()
+		return response.StatusCode, nil
 	}
 	var invalid x509.CertificateInvalidError
 	if status, err := get(trust); !errors.As(err, &invalid) || invalid.Reason != x509.Expired {

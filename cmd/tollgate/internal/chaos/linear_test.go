@@ -129,8 +129,8 @@ func checkBounded(most time.Duration, h history, paused func(op) bool) []violati
 	return []violation{{fmt.Sprintf("bounded: %d calls took more than %v at a node that ran:", len(hung), most), hung}}
 }
 
-// checkAnswers finds answers that no call should get.
-func checkAnswers(h history) []violation {
+// checkResponses finds answers that no call should get.
+func checkResponses(h history) []violation {
 	if bad := h.only(wrong); bad != nil {
 		return []violation{{fmt.Sprintf("%d calls got an answer that no call of the load should get:", len(bad)), bad}}
 	}

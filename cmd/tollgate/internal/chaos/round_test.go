@@ -172,7 +172,7 @@ func (r *round) check(open []*target) (found []violation) {
 		add(checkNeverOver(g.name, g.limit, h))
 	}
 	add(checkBounded(r.c.quotaWait+margin+r.slow.longest, r.all, r.c.paused))
-	add(checkAnswers(r.all))
+	add(checkResponses(r.all))
 	for _, t := range open {
 		add([]violation{{fmt.Sprintf("healed: %v is not used up on every node %v after the faults ended; its last calls:", t, finishPatience),
 			r.parts[t][max(0, len(r.parts[t])-mostShown):]}})

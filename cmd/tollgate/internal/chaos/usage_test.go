@@ -21,7 +21,7 @@ import (
 type bill struct {
 	mu sync.Mutex
 	// served has the units of each consumer. unanswered is the part whose client got no answer.
-	served, unanswered map[string]int64
+	served, unacknowledged map[string]int64
 }
 
 func (b *bill) add(to map[string]int64, who string, units int64) {
@@ -42,7 +42,7 @@ func TestInvoices(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := startCluster(t, tollgate(t), net, 3)
-	b := &bill{served: map[string]int64{}, unanswered: map[string]int64{}}
+	b := &bill{served: map[string]int64{}, unacknowledged: map[string]int64{}}
 	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		units, _ := strconv.ParseInt(r.URL.Query().Get("units"), 10, 64)
 		b.add(b.served, r.Header.Get("X-Consumer-Id"), units)
@@ -86,7 +86,7 @@ func TestInvoices(t *testing.T) {
 				rq.Header.Set("X-Api-Key", keys[id])
 				resp, err := call.Do(rq)
 				if err != nil { // perhaps the backend has served it
-					b.add(b.unanswered, id, units)
+					b.add(b.unacknowledged, id, units)
 					time.Sleep(10 * time.Millisecond)
 					continue
 				}
@@ -159,8 +159,8 @@ func (b *bill) differs(u *api.Usage) string {
 		if r.Units > served {
 			return fmt.Sprintf("%s has used %d units, and would pay for %d", id, served, r.Units)
 		}
-		if served-b.unanswered[id] > r.Units+r.Lost {
-			return fmt.Sprintf("%s has used %d units, of which %d without an answer; recorded are %d and %d lost", id, served, b.unanswered[id], r.Units, r.Lost)
+		if served-b.unacknowledged[id] > r.Units+r.Lost {
+			return fmt.Sprintf("%s has used %d units, of which %d without an answer; recorded are %d and %d lost", id, served, b.unacknowledged[id], r.Units, r.Lost)
 		}
 	}
 	return ""

@@ -157,11 +157,11 @@ func TestSaved(t *testing.T) {
 	s := start(t, Config{File: file})
 	s.await("Ctrl-C stops")
 	url := s.urls()[0]
-	answers := func(want string) {
+	responses := func(want string) {
 		t.Helper()
 		nodetest.Eventually(t, "the API answers "+want, func() bool { _, body := get(t, url); return body == want })
 	}
-	answers("first")
+	responses("first")
 	for name, save := range map[string]func(text string){
 		"in place": func(text string) { write(file, text) },
 		"by a rename": func(text string) {
@@ -190,7 +190,7 @@ func TestSaved(t *testing.T) {
 		},
 	} {
 		save(shop("shop", name))
-		answers(name)
+		responses(name)
 		s.await("shop.yaml is live as saved")
 	}
 
@@ -207,7 +207,7 @@ func TestSaved(t *testing.T) {
 		t.Errorf("the API is still where it was: %d", status)
 	}
 	url = strings.Replace(url, "/shop/", "/store/", 1)
-	answers("moved")
+	responses("moved")
 	save(strings.Split(shop("store", ""), "      x-toastcloud-apigw")[0] + "      summary: generated anew\n")
 	s.await("revision 1 has MOCK at GET /items, and this document does not")
 
@@ -215,10 +215,10 @@ func TestSaved(t *testing.T) {
 		return shop(key, text) + "x-toastcloud-apigw:\n  publicUrls: [https://api.shop.example/v1]\n  key: " + key + "\n"
 	}
 	save(public("store", "public"))
-	answers("public")
+	responses("public")
 	save(public("third", "moved with its URL"))
 	url = strings.Replace(url, "/store/", "/third/", 1)
-	answers("moved with its URL")
+	responses("moved with its URL")
 }
 
 // TestBeginsWrong: a document that is wrong at first goes live when it is right.

@@ -170,7 +170,7 @@ func concrete(pattern string) string {
 func (p *published) refusal(ctx context.Context, method, path string, header http.Header) string {
 	var e proxy.Explanation
 	rq := api.ExplainRequest{Method: method, URL: path, Headers: header, ClientIP: "127.0.0.1"}
-	if err := p.client.Call(ctx, http.MethodPost, api.ExplainPath, rq, &e); err != nil || e.Answer == nil || e.Answer.Status < 400 {
+	if err := p.client.Call(ctx, http.MethodPost, api.ExplainPath, rq, &e); err != nil || e.Response == nil || e.Response.Status < 400 {
 		return ""
 	}
 	for _, f := range e.Plugins {
@@ -178,7 +178,7 @@ func (p *published) refusal(ctx context.Context, method, path string, header htt
 			return f.Reason
 		}
 	}
-	return reasons[e.Answer.ResultCode]
+	return reasons[e.Response.ResultCode]
 }
 
 // quoted is a word for a shell.

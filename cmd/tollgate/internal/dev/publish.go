@@ -137,9 +137,9 @@ func (p *published) save(ctx context.Context, text []byte, opts catalog.ParseOpt
 		query.Set("key", opts.Key)
 	}
 	for {
-		answer, err := p.client.Do(patience, api.Request{Method: http.MethodPost, Path: api.DomainsPath, Query: query, Body: text, Files: append([]string{p.name()}, p.With...)})
+		response, err := p.client.Do(patience, api.Request{Method: http.MethodPost, Path: api.DomainsPath, Query: query, Body: text, Files: append([]string{p.name()}, p.With...)})
 		if err == nil {
-			return saved, json.Unmarshal(answer.Body, &saved)
+			return saved, json.Unmarshal(response.Body, &saved)
 		}
 		if api.StatusOf(err) != http.StatusServiceUnavailable {
 			return saved, err

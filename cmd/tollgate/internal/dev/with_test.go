@@ -29,21 +29,21 @@ func TestWith(t *testing.T) {
 	s.await("openapi.json is live with " + gateway)
 	s.await("Ctrl-C stops")
 	url := s.urls()[0]
-	answers := func(want string) {
+	responses := func(want string) {
 		t.Helper()
 		nodetest.Eventually(t, "the API answers "+want, func() bool { _, body := get(t, url); return body == want })
 	}
-	answers("first")
+	responses("first")
 	save(gateway, strings.Replace(plugins, "first", "second", 1))
-	answers("second")
+	responses("second")
 
 	save(document, strings.Replace(generated, "/items", "/articles", 1))
 	s.await(gateway + ":3: $.paths['/items']: is not in " + document + "; the nearest endpoint is GET /articles")
 	s.await("the API stays live as it was")
-	answers("second")
+	responses("second")
 	save(gateway, strings.NewReplacer("/items", "/articles", "first", "third").Replace(plugins))
 	url = strings.Replace(url, "/items", "/articles", 1)
-	answers("third")
+	responses("third")
 
 	save(gateway, strings.NewReplacer("/items", "/articles", "200", "2").Replace(plugins))
 	s.await(gateway + ":5: $.paths['/articles'].get['x-toastcloud-apigw'].plugins.MOCK.statusCode: ")

@@ -108,6 +108,6 @@ func notFound() map[string]any {
 	return map[string]any{catalog.PluginMock: map[string]any{"statusCode": 404, "body": ""}}
 }
 
-func closedAnswer() map[string]any {
+func closedResponse() map[string]any {
 	return map[string]any{"statusCode": 503, "headers": map[string]any{"Content-Type": "text/plain"}, "body": "This route was not converted.\n"}
 }

@@ -299,14 +299,14 @@ func (w *writer) closed(list []place) {
 	for _, c := range list {
 		urls = append(urls, "https://"+c.host+c.prefix)
 	}
-	answer := closedAnswer()
-	answer["isUse"] = true
+	response := closedResponse()
+	response["isUse"] = true
 	key := w.key("not-converted", "")
 	w.write(key, map[string]any{
 		"openapi": "3.0.3", "info": map[string]any{"title": "Routes that were not converted", "version": "1"},
 		"paths": map[string]any{"/**": map[string]any{"get": map[string]any{}}},
 		catalog.Extension: map[string]any{"key": key, "publicUrls": urls, "plugins": map[string]any{
-			catalog.PluginHTTPProxy: map[string]any{"url": "http://127.0.0.1:9"}, catalog.PluginMaintenance: answer}},
+			catalog.PluginHTTPProxy: map[string]any{"url": "http://127.0.0.1:9"}, catalog.PluginMaintenance: response}},
 	}, "routes that are not converted")
 	w.report.add(differs, "", "%s.yaml answers 503 at the URLs of routes that are not converted, because a route with a shorter path would take the requests: %s", key, strings.Join(urls, " "))
 }

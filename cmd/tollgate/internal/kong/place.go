@@ -206,7 +206,7 @@ func (f *file) expression(s *site, r *rule, p pattern, all router, traits map[*r
 			}
 		}
 		if !ok {
-			plugins = map[string]any{catalog.PluginMock: closedAnswer()}
+			plugins = map[string]any{catalog.PluginMock: closedResponse()}
 		}
 		e.methods[m] = plugins
 	}
