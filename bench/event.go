@@ -110,7 +110,7 @@ func (p *point) longestSilence(calls []load.Call, victim int) (silence time.Dura
 			continue
 		}
 		switch call.Verdict {
-		case load.Admitted, load.Refused:
+		case load.Admitted, load.Rejected:
 			decided = append(decided, call.End)
 		case load.Failed, load.Unknown:
 			lost++

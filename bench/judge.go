@@ -28,8 +28,8 @@ func (p *point) judge(r *report.Result, calls []load.Call) {
 		bad("%d calls got no answer", c.Unknown)
 	}
 	if len(p.Quotas) == 0 {
-		if c.Refused > 0 {
-			bad("%d calls were refused where no quota is", c.Refused)
+		if c.Rejected > 0 {
+			bad("%d calls were refused where no quota is", c.Rejected)
 		}
 		return
 	}
@@ -38,7 +38,7 @@ func (p *point) judge(r *report.Result, calls []load.Call) {
 
 // judgeDecided puts in that nothing was decided.
 func judgeDecided(r *report.Result) {
-	if c := r.Counts; c.Admitted+c.Refused == 0 {
+	if c := r.Counts; c.Admitted+c.Rejected == 0 {
 		r.Failed = append(r.Failed, fmt.Sprintf("no call was decided: of %d offered, %d undecided, %d failed, %d without an answer",
 			c.Offered, c.Undecided, c.Failed, c.Unknown))
 	}

@@ -25,7 +25,7 @@ func history(verdicts ...load.Verdict) []load.Call {
 func TestJudge(t *testing.T) {
 	one := []Quota{{OnDomain, 2, time.Hour}}
 	many := []Quota{{OnDomain, 1000, time.Hour}}
-	slow := history(load.Admitted, load.Refused)
+	slow := history(load.Admitted, load.Rejected)
 	slow[1].End += time.Second
 	for name, c := range map[string]struct {
 		setup  Setup
@@ -34,17 +34,17 @@ func TestJudge(t *testing.T) {
 		failed string // "" is none
 		notes  string
 	}{
-		"exact":             {setup: Setup{Quotas: one}, calls: history(load.Admitted, load.Admitted, load.Refused)},
+		"exact":             {setup: Setup{Quotas: one}, calls: history(load.Admitted, load.Admitted, load.Rejected)},
 		"over":              {setup: Setup{Quotas: one}, calls: history(load.Admitted, load.Admitted, load.Admitted), failed: "not exact: 1 calls were admitted past the limit of 2"},
-		"late":              {setup: Setup{Quotas: many}, calls: history(load.Refused, load.Unknown, load.Admitted), failed: "not consistent: 1 calls were admitted that began after a refusal of the same window had been returned\nrefused early: 999 of 1000 units were left over in windows that refused calls"},
-		"early":             {setup: Setup{Quotas: many}, calls: history(load.Admitted, load.Refused), failed: "refused early: 999 of 1000 units were left over in windows that refused calls"},
+		"late":              {setup: Setup{Quotas: many}, calls: history(load.Rejected, load.Unknown, load.Admitted), failed: "not consistent: 1 calls were admitted that began after a refusal of the same window had been returned\nrefused early: 999 of 1000 units were left over in windows that refused calls"},
+		"early":             {setup: Setup{Quotas: many}, calls: history(load.Admitted, load.Rejected), failed: "refused early: 999 of 1000 units were left over in windows that refused calls"},
 		"early, stalled":    {setup: Setup{Quotas: many}, calls: slow, notes: "999 of 1000 units were left over: calls took up to 1001 ms, so that nodes stood still for longer than the 200 ms that they hold units for"},
-		"early, faults":     {setup: Setup{Quotas: many, During: KillLeader}, calls: history(load.Admitted, load.Refused)},
+		"early, faults":     {setup: Setup{Quotas: many, During: KillLeader}, calls: history(load.Admitted, load.Rejected)},
 		"over, faults":      {setup: Setup{Quotas: one, During: KillLeader}, calls: history(load.Admitted, load.Admitted, load.Admitted), failed: "not exact: 1 calls were admitted past the limit of 2"},
 		"nothing decided":   {setup: Setup{Quotas: one}, counts: report.Counts{Offered: 9, Undecided: 9}, failed: "no call was decided: of 9 offered, 9 undecided, 0 failed, 0 without an answer"},
 		"errors":            {setup: Setup{}, counts: report.Counts{Admitted: 7, Failed: 2, Unknown: 1}, failed: "2 calls were answered with an error\n1 calls got no answer"},
 		"errors, faults":    {setup: Setup{Quotas: one, During: KillLeader}, counts: report.Counts{Admitted: 7, Failed: 2, Unknown: 1}},
-		"refused, no quota": {setup: Setup{}, counts: report.Counts{Admitted: 7, Refused: 2}, failed: "2 calls were refused where no quota is"},
+		"refused, no quota": {setup: Setup{}, counts: report.Counts{Admitted: 7, Rejected: 2}, failed: "2 calls were refused where no quota is"},
 	} {
 		p := point{Setup: c.setup.settled()}
 		p.Nodes = 1
@@ -86,7 +86,7 @@ func TestExactnessByFirstQuota(t *testing.T) {
 // TestUsed: what the quotas must read out is every call, up to the limit.
 func TestUsed(t *testing.T) {
 	p := point{Setup: Setup{Nodes: 1, Domains: 2, Endpoints: 2, Quotas: []Quota{{OnEndpoint, 3, time.Hour}, {OnDomain, 100, 2 * time.Hour}}}.settled()}
-	calls := history(load.Admitted, load.Admitted, load.Admitted, load.Refused, load.Admitted)
+	calls := history(load.Admitted, load.Admitted, load.Admitted, load.Rejected, load.Admitted)
 	calls[4].Counter = 3 // the second endpoint of the second domain
 	if !p.readable(calls, time.Minute) {
 		t.Fatal("nothing is unknown, and no window has ended, but it is not to be read")
@@ -126,7 +126,7 @@ func TestLongestSilence(t *testing.T) {
 		return load.Call{Counter: node, Verdict: v, End: time.Duration(ms) * time.Millisecond}
 	}
 	calls := []load.Call{
-		at(0, 500, load.Admitted), at(1, 10, load.Admitted), at(2, 400, load.Refused), at(1, 700, load.Refused),
+		at(0, 500, load.Admitted), at(1, 10, load.Admitted), at(2, 400, load.Rejected), at(1, 700, load.Rejected),
 		at(0, 550, load.Unknown), at(1, 450, load.Undecided), at(2, 460, load.Failed),
 	}
 	if silence, lost := p.longestSilence(calls, 0); silence != 390*time.Millisecond || lost != 1 {

@@ -23,7 +23,7 @@ type gateway struct {
 	wrong atomic.Int64
 }
 
-const refusal = `{"header":{"resultCode":20004,"resultMessage":"20004 Usage quota exceeded","isSuccessful":false}}`
+const rejection = `{"header":{"resultCode":20004,"resultMessage":"20004 Usage quota exceeded","isSuccessful":false}}`
 
 func openGateway(t *testing.T, admit int64, check func(*fasthttp.Request) bool) *gateway {
 	t.Helper()
@@ -37,7 +37,7 @@ func openGateway(t *testing.T, admit int64, check func(*fasthttp.Request) bool) 
 			g.wrong.Add(1)
 		}
 		if g.calls.Add(1) > g.admit {
-			ctx.Error(refusal, fasthttp.StatusForbidden)
+			ctx.Error(rejection, fasthttp.StatusForbidden)
 		}
 	}}
 	served := make(chan error, 1)

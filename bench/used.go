@@ -36,7 +36,7 @@ func (p *point) readable(calls []load.Call, elapsed time.Duration) bool {
 		}
 	}
 	for i := range calls {
-		if v := calls[i].Verdict; v != load.Admitted && v != load.Refused {
+		if v := calls[i].Verdict; v != load.Admitted && v != load.Rejected {
 			return false
 		}
 	}

@@ -23,9 +23,9 @@ var (
 	errUnreachable = errors.New("the node did not answer")
 )
 
-// Refusal is a change of the cluster that was understood and refused: nothing
+// Rejection is a change of the cluster that was understood and refused: nothing
 // was changed.
-type Refusal struct {
+type Rejection struct {
 	// Conflict is true for what contradicts the present state of the
 	// cluster, false for what is wrong in itself.
 	Conflict bool
@@ -33,14 +33,14 @@ type Refusal struct {
 	Message string
 }
 
-func (r *Refusal) Error() string { return r.Message }
+func (r *Rejection) Error() string { return r.Message }
 
-func refuse(format string, args ...any) error {
-	return &Refusal{Message: fmt.Sprintf(format, args...)}
+func reject(format string, args ...any) error {
+	return &Rejection{Message: fmt.Sprintf(format, args...)}
 }
 
 func conflict(format string, args ...any) error {
-	return &Refusal{Conflict: true, Message: fmt.Sprintf(format, args...)}
+	return &Rejection{Conflict: true, Message: fmt.Sprintf(format, args...)}
 }
 
 // wireCodes is how errors cross the wire, both ways. Codes that gRPC itself
@@ -66,7 +66,7 @@ var wireCodes = []struct {
 
 // Refusals cross as these two codes, with their message.
 const (
-	codeRefused  = codes.InvalidArgument
+	codeRejected = codes.InvalidArgument
 	codeConflict = codes.AlreadyExists
 )
 
@@ -75,12 +75,12 @@ func toWire(err error) error {
 	if err == nil {
 		return nil
 	}
-	var r *Refusal
+	var r *Rejection
 	if errors.As(err, &r) {
 		if r.Conflict {
 			return status.Error(codeConflict, r.Message)
 		}
-		return status.Error(codeRefused, r.Message)
+		return status.Error(codeRejected, r.Message)
 	}
 	for _, w := range wireCodes {
 		if errors.Is(err, w.err) {
@@ -99,9 +99,9 @@ func fromWire(err error) error {
 	st := status.Convert(err)
 	switch st.Code() {
 	case codeConflict:
-		return &Refusal{Conflict: true, Message: st.Message()}
-	case codeRefused:
-		return &Refusal{Message: st.Message()}
+		return &Rejection{Conflict: true, Message: st.Message()}
+	case codeRejected:
+		return &Rejection{Message: st.Message()}
 	case codes.Internal:
 		return errors.New(st.Message())
 	}

@@ -111,7 +111,7 @@ func (c *Cluster) Apply(ctx context.Context, cmd store.Command) (Applied, error)
 	}
 	encoded := cmd.Append(nil)
 	if len(encoded) > store.MaxCommandBytes {
-		return Applied{}, refuse("the change takes %d bytes in the log, must be at most %d", len(encoded), store.MaxCommandBytes)
+		return Applied{}, reject("the change takes %d bytes in the log, must be at most %d", len(encoded), store.MaxCommandBytes)
 	}
 	done, err := onLeader(ctx, c,
 		func() (Applied, error) { return c.applyHere(ctx, cmd) },
@@ -156,7 +156,7 @@ func (c *Cluster) applyHere(ctx context.Context, cmd store.Command) (Applied, er
 	case errors.Is(res.Err, quota.ErrShared):
 		return Applied{}, conflict("%v", res.Err)
 	case errors.Is(res.Err, quota.ErrNoCondition):
-		return Applied{}, refuse("%v: see the quota's read-out", res.Err)
+		return Applied{}, reject("%v: see the quota's read-out", res.Err)
 	case errors.Is(res.Err, store.ErrNoRestore), errors.Is(res.Err, store.ErrDamaged):
 		return Applied{}, conflict("%v", res.Err)
 	case errors.Is(res.Err, catalog.ErrKeyTaken), errors.Is(res.Err, catalog.ErrManyKeys), errors.Is(res.Err, catalog.ErrClaimTaken), errors.Is(res.Err, catalog.ErrManyLabels):

@@ -132,19 +132,19 @@ func (c *Cluster) checkJoiner(ctx context.Context, m store.Member, servers store
 	who, err := c.identify(ctx, m.ID, m.ClusterAddress, purpose)
 	var other *otherError
 	if errors.As(err, &other) {
-		return false, refuse("the node at %s is %s, not %s: give its own ID", m.ClusterAddress, other.id, m.ID)
+		return false, reject("the node at %s is %s, not %s: give its own ID", m.ClusterAddress, other.id, m.ID)
 	}
 	if errors.Is(err, errForeign) {
 		return false, conflict("the node at %s belongs to another cluster: clusters do not merge; start it with an empty data directory to join it to this one", m.ClusterAddress)
 	}
 	if err != nil {
-		return false, refuse("cluster address %s of %s cannot be reached from the leader %s: %v", m.ClusterAddress, m.ID, c.cfg.ID, err)
+		return false, reject("cluster address %s of %s cannot be reached from the leader %s: %v", m.ClusterAddress, m.ID, c.cfg.ID, err)
 	}
 	switch {
 	case who.GetProtocol() != protocol:
-		return false, refuse("%s speaks version %d of the cluster protocol, this cluster version %d", m.ID, who.GetProtocol(), protocol)
+		return false, reject("%s speaks version %d of the cluster protocol, this cluster version %d", m.ID, who.GetProtocol(), protocol)
 	case !rulesOf(who).Has(c.store.Rules()):
-		return false, refuse("%s knows %v of the log, this cluster has come to rules %d: start it with the release that the others run", m.ID, rulesOf(who), c.store.Rules())
+		return false, reject("%s knows %v of the log, this cluster has come to rules %d: start it with the release that the others run", m.ID, rulesOf(who), c.store.Rules())
 	case have != nil && have.Voter && who.GetFresh() && have.Address != m.ClusterAddress:
 		return false, conflict("%s is a member already, at %s: give the new node another ID, or let the old one leave first", m.ID, have.Address)
 	case have != nil && have.Address != m.ClusterAddress && m.ID != c.cfg.ID && c.responds(ctx, *have):
@@ -188,7 +188,7 @@ func (c *Cluster) awaitCaughtUp(ctx context.Context, s store.Server) error {
 		}
 		select {
 		case <-ctx.Done():
-			return refuse("%s did not catch up with the log in time (it has applied %d of %d)", s.ID, applied, target)
+			return reject("%s did not catch up with the log in time (it has applied %d of %d)", s.ID, applied, target)
 		case <-time.After(catchUpPoll):
 		}
 	}

@@ -162,7 +162,7 @@ func TestJoinThatFails(t *testing.T) {
 		"never catches up":     {&clusterpb.IdentifyResponse{Id: "n2", Fresh: true, Protocol: protocol, RulesOldest: 1, RulesNewest: uint32(newest)}, "n2 did not catch up with the log in time"},
 		"ours, but never does": {&clusterpb.IdentifyResponse{Id: "n2", Protocol: protocol, RulesOldest: 1, RulesNewest: uint32(newest), ClusterId: c.store.ClusterID(), AppliedIndex: 1}, "it has applied 1 of"},
 	} {
-		var refused *Refusal
+		var refused *Rejection
 		var err error
 		for wait := time.Second; ; wait *= 2 { // a busy machine needs longer until it waits for the log
 			ctx, cancel := context.WithTimeout(t.Context(), wait)
@@ -197,7 +197,7 @@ func TestApplyOversized(t *testing.T) {
 		d.Conditions = append(d.Conditions, quota.Condition{Endpoint: fmt.Sprintf("%01000d", i), Max: 1, ResetSeconds: 1})
 	}
 	put := catalog.Put(d, true)
-	var refused *Refusal
+	var refused *Rejection
 	if _, err := c.Apply(t.Context(), store.Command{Kind: store.KindCatalog, Catalog: &put}); !errors.As(err, &refused) || refused.Conflict || !strings.Contains(err.Error(), "must be at most 25165824") {
 		t.Errorf("oversized: %v", err)
 	}
@@ -222,13 +222,13 @@ func TestChangesOneAtATime(t *testing.T) {
 		"join":  c.Join(ctx, newImpostor(t, &clusterpb.IdentifyResponse{Id: "n2", Fresh: true, Protocol: protocol})),
 		"leave": c.Leave(ctx, "n9"),
 	} {
-		var refused *Refusal
+		var refused *Rejection
 		if !errors.As(err, &refused) || !refused.Conflict || !strings.Contains(err.Error(), "another change of the membership is under way") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	// A member that says where it is was not refused: it tries again at once.
-	var refused *Refusal
+	var refused *Rejection
 	if err := c.Announce(ctx, store.Member{ID: "n1"}); err == nil || errors.As(err, &refused) {
 		t.Errorf("announce: %v", err)
 	}
@@ -300,7 +300,7 @@ func TestBusyMemberHasNotMoved(t *testing.T) {
 	moved := newImpostor(t, &clusterpb.IdentifyResponse{
 		Id: "n2", ClusterId: c.store.ClusterID(), Protocol: protocol, RulesOldest: 1, RulesNewest: uint32(store.KnownRules().Newest),
 	})
-	var refused *Refusal
+	var refused *Rejection
 	if err := c.Announce(t.Context(), moved); !errors.As(err, &refused) || !strings.Contains(err.Error(), "n2 still answers at "+busy.Addr().String()) {
 		t.Errorf("the copy is told: %v", err)
 	}
@@ -315,7 +315,7 @@ func TestLeaderWithoutRegions(t *testing.T) {
 	_, err := attempt(c, old.ID, old.ClusterAddress, nil, func(p clusterpb.ClusterClient) ([]byte, error) {
 		return respondAt(t.Context(), p, "us", []byte("m"))
 	})
-	var refused *Refusal
+	var refused *Rejection
 	if !errors.As(err, &refused) || !refused.Conflict || !strings.Contains(err.Error(), "older release") || !strings.Contains(err.Error(), "update all nodes") {
 		t.Errorf("%v", err)
 	}

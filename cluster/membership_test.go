@@ -51,7 +51,7 @@ func stray(t *testing.T, id string, bootstrap bool) *nodetest.Node {
 // is checks for a *cluster.Refusal of the given kind that says all of what.
 func refusal(t *testing.T, name string, err error, isConflict bool, what ...string) {
 	t.Helper()
-	var r *cluster.Refusal
+	var r *cluster.Rejection
 	if !errors.As(err, &r) {
 		t.Errorf("%s: %v, want a refusal", name, err)
 		return

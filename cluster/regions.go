@@ -51,7 +51,7 @@ func (c *Cluster) checkRegions(cmd *store.Command) error {
 	}
 	for i := range cmd.Catalog.Draft.Conditions {
 		if len(cmd.Catalog.Draft.Conditions[i].Regions) > 0 {
-			return refuse("a quota names regions, but this cluster has no name among them: start its nodes with --region and --link")
+			return reject("a quota names regions, but this cluster has no name among them: start its nodes with --region and --link")
 		}
 	}
 	return nil

@@ -54,7 +54,7 @@ func (s *service) Stats(ctx context.Context, r *clusterpb.StatsRequest) (*cluste
 func (s *service) SubmitFrame(ctx context.Context, r *clusterpb.SubmitFrameRequest) (*clusterpb.SubmitFrameResponse, error) {
 	f, err := quota.DecodeFrame(r.GetFrame(), s.c.store.FrameVersion())
 	if err != nil {
-		return nil, toWire(refuse("%v", err))
+		return nil, toWire(reject("%v", err))
 	}
 	if !s.c.store.IsLeader() {
 		return nil, toWire(store.ErrNotLeader)
@@ -75,7 +75,7 @@ func (s *service) SubmitPlaces(ctx context.Context, r *clusterpb.SubmitPlacesReq
 	f, err := slots.DecodeFrame(r.GetFrame())
 	switch {
 	case err != nil:
-		return nil, toWire(refuse("%v", err))
+		return nil, toWire(reject("%v", err))
 	case s.c.store.FrameVersion() < quota.Fourth:
 		return nil, toWire(store.ErrUpgrading)
 	case !s.c.store.IsLeader():
@@ -111,7 +111,7 @@ func (s *service) serve(r *clusterpb.RelayRequest) (quota.Result, error) {
 	f, err := quota.DecodeFrame(r.GetFrame(), s.c.store.FrameVersion())
 	switch {
 	case err != nil:
-		return quota.Result{}, refuse("%v", err)
+		return quota.Result{}, reject("%v", err)
 	case s.c.astray.Load():
 		return quota.Result{}, store.ErrNotLeader
 	case s.c.store.Servers().Find(f.Node) == nil:
@@ -131,7 +131,7 @@ func (s *service) Report(ctx context.Context, r *clusterpb.ReportRequest) (*clus
 func (s *service) Apply(ctx context.Context, r *clusterpb.ApplyRequest) (*clusterpb.ApplyResponse, error) {
 	cmd, err := store.DecodeCommand(r.GetCommand())
 	if err != nil {
-		return nil, toWire(refuse("%v", err))
+		return nil, toWire(reject("%v", err))
 	}
 	done, err := s.c.applyHere(ctx, cmd)
 	if err != nil {

@@ -41,7 +41,7 @@ func TestCallsOfStrangers(t *testing.T) {
 	if err := frame(takes("n9", 1, 3)); !errors.Is(err, ErrNotMember) {
 		t.Errorf("a frame of a node that is no member: %v", err)
 	}
-	var refused *Refusal
+	var refused *Rejection
 	for name, err := range map[string]error{
 		"no frame":          frame(nil),
 		"a frame cut off":   frame(takes("n1", 1<<41, 3)[:5]),

@@ -33,7 +33,7 @@ func (c *Cluster) Stats(ctx context.Context, q StatsQuery) (responses [][]byte, 
 			response, failed := c.statsOf(ctx, s, q)
 			mu.Lock()
 			defer mu.Unlock()
-			var refused *Refusal
+			var refused *Rejection
 			switch {
 			case errors.As(failed, &refused):
 				err = refused

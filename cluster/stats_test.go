@@ -29,8 +29,8 @@ func TestStats(t *testing.T) {
 	if responses, missing, err := c.Stats(t.Context(), q); len(responses) > 0 || len(missing) != 1 || err != nil {
 		t.Errorf("%q, %v, %v", responses, missing, err)
 	}
-	fail = &Refusal{Message: "too many"}
-	var refused *Refusal
+	fail = &Rejection{Message: "too many"}
+	var refused *Rejection
 	if _, _, err := c.Stats(t.Context(), q); !errors.As(err, &refused) || refused.Message != "too many" {
 		t.Error(err)
 	}

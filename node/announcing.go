@@ -31,7 +31,7 @@ func (n *Node) announce(ctx context.Context) bool {
 			n.meetMembers(ctx)
 		}
 		err := n.announceOnce(ctx)
-		var refusal *cluster.Refusal
+		var refusal *cluster.Rejection
 		switch {
 		case err == nil:
 			n.setRefusal("")

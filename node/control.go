@@ -180,7 +180,7 @@ func (c control) changeWindow(ctx context.Context, cmd store.Command, value []by
 		return quota.ErrNoCondition
 	}
 	if rule.Meter && cmd.Kind == store.KindAdjust {
-		return &admin.Refusal{Message: "this is a meter, which only counts and has no limit to adjust: choose a quota with maxUsageQuota"}
+		return &admin.Rejection{Message: "this is a meter, which only counts and has no limit to adjust: choose a quota with maxUsageQuota"}
 	}
 	if store.HasNamedCallers(rule.By) && len(value) <= store.MaxCallerBytes {
 		cmd.Caller = string(value)
@@ -305,7 +305,7 @@ func (c control) TakeIn(ctx context.Context, domain string, list []catalog.Intak
 	cmd := store.Command{Kind: store.KindCatalog, Catalog: &change}
 	if size := len(cmd.Append(nil)); size > store.MaxCommandBytes {
 		parts := size/store.MaxCommandBytes + 1
-		return nil, nil, &admin.Refusal{Message: fmt.Sprintf("%d consumers are too many for one change: split the list into %d parts", len(rest), parts)}
+		return nil, nil, &admin.Rejection{Message: fmt.Sprintf("%d consumers are too many for one change: split the list into %d parts", len(rest), parts)}
 	}
 	if dryRun {
 		return changes, nil, nil

@@ -109,7 +109,7 @@ func TestExplainQuota(t *testing.T) {
 				e, why, decisions = proxy.Explanation{}, "", ""
 				api(t, c.Nodes[node], "POST", "/v1/explain", fmt.Sprintf(`{"method":"GET","url":"/q%s","headers":{"X-Api-Key":%q}}`, path, keys[who])).into(t, &e)
 				for _, f := range e.Plugins {
-					if f.Decision == plugin.Refused {
+					if f.Decision == plugin.Rejected {
 						why = f.Reason
 					}
 					decisions += string(f.Decision) + " "

@@ -49,7 +49,7 @@ func (c control) RemoveRegion(ctx context.Context, name string) error {
 		return admin.ErrNoRegion
 	}
 	if linked >= 0 && time.Since(contacts[linked].Last) < lostAfter {
-		return &cluster.Refusal{Conflict: true, Message: fmt.Sprintf("region %s runs: it was in contact in the last %v. Only a lost region can be removed. To end its share, deploy the quotas without it in all regions", name, lostAfter)}
+		return &cluster.Rejection{Conflict: true, Message: fmt.Sprintf("region %s runs: it was in contact in the last %v. Only a lost region can be removed. To end its share, deploy the quotas without it in all regions", name, lostAfter)}
 	}
 	done, err := c.n.cluster.Apply(ctx, store.Command{Kind: store.KindRegions, Region: quota.RegionEntry{Remove: name}, By: admin.Origin(ctx)})
 	if err == nil {

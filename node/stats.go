@@ -31,7 +31,7 @@ func (l local) Stats(_ context.Context, q cluster.StatsQuery) ([]byte, error) {
 	}
 	points, err := n.stats.Query(stats.Query{Domain: q.Domain, Endpoint: q.Endpoint, From: q.From, To: q.To, Step: q.Step})
 	if errors.Is(err, stats.ErrTooMany) {
-		return nil, &cluster.Refusal{Message: err.Error()}
+		return nil, &cluster.Rejection{Message: err.Error()}
 	}
 	if err != nil {
 		n.cfg.Logger.Debug("no statistics for a member that asks", "error", err) // the log already has this error
@@ -59,7 +59,7 @@ func (c control) Stats(ctx context.Context, q stats.Query) ([]stats.Point, []str
 	}
 	points, err := stats.Merge(q, perNode)
 	if errors.Is(err, stats.ErrTooMany) {
-		return nil, nil, &cluster.Refusal{Message: err.Error()}
+		return nil, nil, &cluster.Rejection{Message: err.Error()}
 	}
 	return points, missing, err
 }

@@ -69,7 +69,7 @@ func TestAccessLog(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says("HTTP/1.1 201 Created\r\nContent-Length: 5\r\n\r\nhello"))
 	gone := vacant(t)
-	refusing := startRecorder(t, says("HTTP/1.1 403 Forbidden\r\nContent-Length: 2\r\n\r\nno"))
+	rejecting := startRecorder(t, says("HTTP/1.1 403 Forbidden\r\nContent-Length: 2\r\n\r\nno"))
 	var lines *syncBuffer
 	g := &logGateway{gateway: startGateway(t, func(c *Config) {
 		lines = logTo(t, c)
@@ -91,7 +91,7 @@ func TestAccessLog(t *testing.T) {
 		parsed(t, "hmac", up.url(), `"HMAC":{"secretKey":"test","clockSkew":0}`, "GET /**"),
 		parsed(t, "jwt", up.url(), `"JWT":{"secretKey":"test","clockSkew":0}`, "GET /**"),
 		parsed(t, "cors", up.url(), corsList, "GET /**"),
-		parsed(t, "pre", up.url(), "", `GET /refused "PRE_API":{"method":"GET","url":"`+refusing.url()+`/check"}`,
+		parsed(t, "pre", up.url(), "", `GET /refused "PRE_API":{"method":"GET","url":"`+rejecting.url()+`/check"}`,
 			`GET /gone "PRE_API":{"method":"GET","url":"`+gone.url()+`/check"}`),
 		parsed(t, "rewrite", up.url(), `"URI_REWRITE":{"uriPattern":"/(","rewriteUri":"/a"}`, "GET /**"),
 		parsed(t, "mock", up.url(), "", `GET /** "MOCK":{"statusCode":202,"body":"mocked"}`),

@@ -11,7 +11,7 @@ func (c *call) readBody() error {
 	err := c.front.ReadBody(&c.Upstream, c.proxy.budget.Of(c.counted.Key()), &c.room)
 	if err != nil {
 		c.Cause = err
-		return body.Refusal(err)
+		return body.Rejection(err)
 	}
 	return nil
 }

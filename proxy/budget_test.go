@@ -370,12 +370,12 @@ func TestIncludeUsage(t *testing.T) {
 	}
 }
 
-// TestRefusedCostsNothing: a condition behind authentication refuses a call that has reserved units
+// TestRejectedCostsNothing: a condition behind authentication refuses a call that has reserved units
 // before.
-func TestRefusedCostsNothing(t *testing.T) {
+func TestRejectedCostsNothing(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
-	q := &noting{plan: "-", refuses: map[string]quota.Verdict{"d 1": {}}}
+	q := &noting{plan: "-", rejects: map[string]quota.Verdict{"d 1": {}}}
 	g := startGateway(t, func(c *Config) { c.Quota, c.Keys = q, consumers{} }, parsed(t, "d", up.url(),
 		`"API_KEY":{},"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":90,"resetTimeSeconds":60},{"maxUsageQuota":90,"resetTimeSeconds":60,"by":"consumer"}]}`, "GET /** "+chatCost))
 	if a := ask(t, g.addr, "GET /d/x HTTP/1.1\r\nHost: h\r\nX-Api-Key: tg_kim\r\n\r\n"); a.code() != 20004 {

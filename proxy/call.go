@@ -46,8 +46,8 @@ type progress struct {
 	// retryAfter backs the value of Retry-After, freshID an ID made here.
 	retryAfter [20]byte
 	freshID    [2 * 16]byte
-	// refusal holds the body of an error that is the domain's own.
-	refusal []byte
+	// rejection holds the body of an error that is the domain's own.
+	rejection []byte
 	// trace is the call's record; nil: it is not traced.
 	trace telemetry.Trace
 	// outcome is what the access log, metrics and statistics get of the request.
@@ -78,7 +78,7 @@ func (p *Proxy) release(c *call) {
 	c.counted.End()
 	c.Call.Reset()
 	c.head.Reset()
-	c.progress = progress{proxy: p, head: c.head, room: server.Room{Held: c.room.Held}, address: c.address[:0], prefix: c.prefix[:0], refusal: c.refusal[:0]}
+	c.progress = progress{proxy: p, head: c.head, room: server.Room{Held: c.room.Held}, address: c.address[:0], prefix: c.prefix[:0], rejection: c.rejection[:0]}
 	p.calls.Put(c)
 }
 
@@ -96,7 +96,7 @@ func (c *call) whole() error {
 		var cut *upstream.SourceError
 		if errors.As(err, &cut) {
 			c.By = "" // the client
-			return body.Refusal(cut.Err)
+			return body.Rejection(cut.Err)
 		}
 	}
 	return err

@@ -22,7 +22,7 @@ type noting struct {
 	mu      sync.Mutex
 	by      []quota.By
 	plan    string // the claim that names it
-	refuses map[string]quota.Verdict
+	rejects map[string]quota.Verdict
 	asked   []string
 	claims  map[string]bool
 	broken  bool
@@ -52,7 +52,7 @@ func (c *noting) Take(call *quota.Call) (quota.Verdict, error) {
 		text += " plan=" + call.Caller.CallerPlan(c.plan)
 	}
 	c.note("%s", text)
-	if v, ok := c.refuses[fmt.Sprintf("%s %d", call.Domain, call.Stage)]; ok {
+	if v, ok := c.rejects[fmt.Sprintf("%s %d", call.Domain, call.Stage)]; ok {
 		return v, nil
 	}
 	v := quota.Verdict{Admitted: true}
@@ -139,7 +139,7 @@ func TestSettling(t *testing.T) {
 	worth := startRecorder(t, says("HTTP/1.1 200 OK\r\nX-Units: 3\r\nContent-Length: 0\r\n\r\n"))
 	silent := startRecorder(t, says(ok200))
 	gone := vacant(t)
-	q := &noting{plan: "-", refuses: map[string]quota.Verdict{"refused 1": {ByCaller: true}, "full 0": {}}}
+	q := &noting{plan: "-", rejects: map[string]quota.Verdict{"refused 1": {ByCaller: true}, "full 0": {}}}
 	const both = `"API_KEY":{},"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":90,"resetTimeSeconds":60},{"maxUsageQuota":90,"resetTimeSeconds":60,"by":"consumer"}]}`
 	const early = `"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":90,"resetTimeSeconds":60}]}`
 	const cost = `GET /** "USAGE_COST":{"units":8,"settleHeader":"X-Units"}`
@@ -230,7 +230,7 @@ func TestSettleHeader(t *testing.T) {
 func TestRateLimitFields(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
-	q := &noting{plan: "-", refuses: map[string]quota.Verdict{"full 0": {RetryAfter: time.Second}}}
+	q := &noting{plan: "-", rejects: map[string]quota.Verdict{"full 0": {RetryAfter: time.Second}}}
 	const beans = `"USAGE_QUOTA":{"headers":true,"usageQuotaBeans":[{"maxUsageQuota":9,"resetTimeSeconds":60}]}`
 	g := startGateway(t, func(c *Config) { c.Quota = q }, parsed(t, "d", up.url(), beans, "GET /**"), parsed(t, "full", up.url(), beans, "GET /**"),
 		parsed(t, "none", up.url(), strings.Replace(beans, `"headers":true,`, "", 1), "GET /**"))

@@ -41,9 +41,9 @@ func TestTLS(t *testing.T) {
 	}
 }
 
-// TestTLSRefusesPlain: who speaks HTTP without TLS is told so; anything else
+// TestTLSRejectsPlain: who speaks HTTP without TLS is told so; anything else
 // that is no TLS is closed.
-func TestTLSRefusesPlain(t *testing.T) {
+func TestTLSRejectsPlain(t *testing.T) {
 	t.Parallel()
 	ca := newAuthority(t)
 	g := startGateway(t, secured(&tls.Config{Certificates: []tls.Certificate{ca.pair("a.example")}}))

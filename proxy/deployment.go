@@ -133,7 +133,7 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 		Shadowed: d.metrics.shadowed, Unsettled: d.metrics.unsettled, OverReserve: d.metrics.overReserve, OverQuota: d.metrics.overQuota,
 		Places: p.cfg.Places, Running: &d.metrics.running, Keys: p.cfg.Keys, Products: products,
 		Servers: func(from *catalog.HTTPProxy) (*upstream.Group, error) { return called.group(from, before) }, Upstream: &d.metrics.upstream,
-		Retries: &plugin.Retries{InFlight: d.requests, Refused: d.metrics.notRetried},
+		Retries: &plugin.Retries{InFlight: d.requests, Rejected: d.metrics.notRetried},
 		PreAPI:  &d.metrics.preAPI, Ended: d.metrics.preEnded,
 		Serves: d.serves, Mounted: func(host, path []byte) bool {
 			found, ok, err := p.table.Load().mounts.Find(host, path, path)

@@ -17,8 +17,8 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// refusal is an error with the request that provokes it.
-type refusal struct {
+// rejection is an error with the request that provokes it.
+type rejection struct {
 	raw     string
 	status  int
 	message string // with its code
@@ -30,7 +30,7 @@ type refusal struct {
 func TestErrorCodes(t *testing.T) {
 	t.Parallel()
 	seen := map[int]bool{}
-	check := func(t *testing.T, addr string, r refusal) {
+	check := func(t *testing.T, addr string, r rejection) {
 		t.Helper()
 		a := ask(t, addr, r.raw)
 		if a == nil {
@@ -62,53 +62,53 @@ func TestErrorCodes(t *testing.T) {
 	}, append(codeDomains(t, up.url(), gone.url(), silent.url()),
 		parsed(t, "provider", up.url(), fmt.Sprintf(`"JWT":{"jwksUrl":%q}`, gone.url()), "GET /**"))...)
 	g.SetCluster("c")
-	for _, r := range slices.Concat(seedRefusals(), ourRefusals()) {
+	for _, r := range slices.Concat(seedRejections(), ourRejections()) {
 		check(t, g.addr, r)
 	}
 	// Its two targets have just refused a connection of an earlier call.
-	check(t, g.addr, refusal{withFields("/bothgone/a", ""), 502, "50200 Endpoint server unreachable or its answer broken"})
-	check(t, g.addr, refusal{withFields("/bothgone/a", ""), 502, "50201 No healthy endpoint server"})
-	check(t, g.addr, refusal{withFields("/provider/a", "Authorization: eyJhbGciOiJSUzI1NiJ9.e30.AAAA\r\n"), 503, "50302 Keys of the identity provider not available"})
+	check(t, g.addr, rejection{withFields("/bothgone/a", ""), 502, "50200 Endpoint server unreachable or its answer broken"})
+	check(t, g.addr, rejection{withFields("/bothgone/a", ""), 502, "50201 No healthy endpoint server"})
+	check(t, g.addr, rejection{withFields("/provider/a", "Authorization: eyJhbGciOiJSUzI1NiJ9.e30.AAAA\r\n"), 503, "50302 Keys of the identity provider not available"})
 	if got := up.requests(); len(got) > 0 {
 		t.Errorf("reached the backend: %q", got)
 	}
 
 	starting := newGateway(t, func(c *Config) { c.MaxConns, c.MaxConnsPerClient = 1, 1 })
-	check(t, starting.addr, refusal{withFields("/test/a", ""), 503, "50301 Node not ready or stopping"})
+	check(t, starting.addr, rejection{withFields("/test/a", ""), 503, "50301 Node not ready or stopping"})
 	eventually(t, "that connection is gone", func() bool { return starting.metric(t, "tollgate_proxy_connections") == 0 })
 	one := dial(t, starting.addr)
 	defer one.Close()
 	one.send(withFields("/test/a", ""))
 	one.read() // from now on the only connection there may be
-	check(t, starting.addr, refusal{"", 503, "50301 Node has too many client connections"})
+	check(t, starting.addr, rejection{"", 503, "50301 Node has too many client connections"})
 
 	crowded := newGateway(t, func(c *Config) { c.MaxConnsPerClient = 1 })
 	other := dial(t, crowded.addr)
 	defer other.Close()
 	other.send(withFields("/test/a", ""))
 	other.read()
-	check(t, crowded.addr, refusal{"", 429, "42900 Too many connections of one client"})
+	check(t, crowded.addr, rejection{"", 429, "42900 Too many connections of one client"})
 
 	secure := domainOf("secure", up.url(), everything...)
 	secure.Schemes = []string{"https"}
 	strict := startGateway(t, func(c *Config) { c.RequireHTTPS = true }, secure)
-	check(t, strict.addr, refusal{withFields("/secure/a", ""), 403, "40301 HTTPS required"})
+	check(t, strict.addr, rejection{withFields("/secure/a", ""), 403, "40301 HTTPS required"})
 
 	scoped := startGateway(t, nil, selfSecured(t, up.url(), map[string]string{"/a": `[{"token":["write"]}]`}))
 	token, err := jwtauth.Issue("s", "", time.Hour, time.Now(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	check(t, scoped.addr, refusal{withFields("/k/a", "Authorization: "+token+"\r\n"), 403, "40302 Token without the scopes that the endpoint needs"})
+	check(t, scoped.addr, rejection{withFields("/k/a", "Authorization: "+token+"\r\n"), 403, "40302 Token without the scopes that the endpoint needs"})
 
 	sold := startPartners(t, admitAll{}, up.url())
-	check(t, sold.addr, refusal{withFields("/solo/a", "X-Api-Key: tg_acme\r\n"), 403, "40303 The product of this API key does not include this API"})
-	check(t, sold.addr, refusal{withFields("/shop/a", "X-Api-Key: tg_late\r\n"), 403, "40304 Consumer suspended"})
+	check(t, sold.addr, rejection{withFields("/solo/a", "X-Api-Key: tg_acme\r\n"), 403, "40303 The product of this API key does not include this API"})
+	check(t, sold.addr, rejection{withFields("/shop/a", "X-Api-Key: tg_late\r\n"), 403, "40304 Consumer suspended"})
 
 	full := startGateway(t, func(c *Config) {
 		c.Places = placesFunc(func(*slots.Call) (slots.Verdict, error) { return slots.Verdict{Level: quota.OfDomain}, nil })
 	}, limited(up.url(), "", everything...))
-	check(t, full.addr, refusal{withFields("/k/a", ""), 429, "42901 Too many calls in flight (limit of the domain)"})
+	check(t, full.addr, rejection{withFields("/k/a", ""), 429, "42901 Too many calls in flight (limit of the domain)"})
 
 	for _, code := range apierror.Codes {
 		if !seen[code] {
@@ -154,13 +154,13 @@ func codeDomains(t *testing.T, up, gone, silent string) []*catalog.Domain {
 	}
 }
 
-// seedRefusals are the rows that docs/error-codes.ko.txt promises.
-func seedRefusals() []refusal {
+// seedRejections are the rows that docs/error-codes.ko.txt promises.
+func seedRejections() []rejection {
 	now := time.Now()
 	exp := func(in time.Duration) string { return fmt.Sprintf(`{"iss":"me","exp":%d}`, now.Add(in).Unix()) }
 	hmac := func(fields string) string { return withFields("/hmac/a", fields) }
 	jwt := func(authorization string) string { return withFields("/jwt/a", "Authorization: "+authorization+"\r\n") }
-	return []refusal{
+	return []rejection{
 		{withFields("/used/a", ""), 403, "20004 Usage quota exceeded"},
 		{hmac("Authorization: x\r\n"), 401, "20001 HMAC authentication failed (The timestamp field is empty)"},
 		{hmac("X-TC-Timestamp: \r\n"), 401, "20001 HMAC authentication failed (The timestamp field is empty)"},
@@ -186,12 +186,12 @@ func seedRefusals() []refusal {
 	}
 }
 
-// ourRefusals are those that the TOAST gateway does not have.
-func ourRefusals() []refusal {
+// ourRejections are those that the TOAST gateway does not have.
+func ourRejections() []rejection {
 	preflight := func(origin, method, fields string) string {
 		return fmt.Sprintf("OPTIONS /cors/a HTTP/1.1\r\nHost: h\r\nOrigin: %s\r\nAccess-Control-Request-Method: %s\r\nAccess-Control-Request-Headers: %s\r\n\r\n", origin, method, fields)
 	}
-	return []refusal{
+	return []rejection{
 		{withFields("/plain/%2e%2e/a", ""), 400, "40000 Malformed request (dot segment in the path)"},
 		{"nonsense\r\n\r\n", 400, "40000 Malformed request (the request line is not METHOD target HTTP/1.1)"},
 		{withFields("/described/pets/x", ""), 400, "40001 Request does not match the document (path parameter id must be a whole number, not a text)"},

@@ -10,10 +10,10 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// refusesAll is a quota that is exhausted for 2 s.
-type refusesAll struct{ onlyTakes }
+// rejectsAll is a quota that is exhausted for 2 s.
+type rejectsAll struct{ onlyTakes }
 
-func (refusesAll) Take(*quota.Call) (quota.Verdict, error) {
+func (rejectsAll) Take(*quota.Call) (quota.Verdict, error) {
 	return quota.Verdict{RetryAfter: 1500 * time.Millisecond}, nil
 }
 
@@ -27,7 +27,7 @@ func TestErrors(t *testing.T) {
 		statuses = `"statuses":{"20004":429,"40000":422,"40401":410,"43100":400}`
 		own      = `"body":{"error":{"code":"{code}","status":"{status}","text":"{code} {message}","id":"{requestId}","again":"{retryAfter}"}}`
 	)
-	g := startGateway(t, func(c *Config) { c.Quota = refusesAll{} },
+	g := startGateway(t, func(c *Config) { c.Quota = rejectsAll{} },
 		parsed(t, "status", up.url(), onlyQuota+`,"ERRORS":{`+statuses+`}`, "GET /a", "HEAD /a"),
 		parsed(t, "problem", up.url(), onlyQuota+`,"ERRORS":{"format":"problem",`+statuses+`}`, "GET /a"),
 		parsed(t, "own", up.url(), onlyQuota+`,"ERRORS":{`+own+`,`+statuses+`}`, "GET /a", "HEAD /a"),

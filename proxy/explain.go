@@ -97,7 +97,7 @@ func (p *Proxy) explain(c *call, r ExplainRequest) Explanation {
 	e := Explanation{Plugins: []plugin.Finding{}}
 	if err := c.pretend(r); err != nil {
 		c.domain, _ = c.mount()
-		return e.refusedWith(err)
+		return e.rejectedWith(err)
 	}
 	if c.Request.Asterisk {
 		e.Response = &plugin.Response{Status: http.StatusOK}
@@ -106,23 +106,23 @@ func (p *Proxy) explain(c *call, r ExplainRequest) Explanation {
 	d, err := c.mount()
 	switch {
 	case err != nil:
-		return e.refusedWith(err)
+		return e.rejectedWith(err)
 	case d == nil:
-		return e.refusedWith(apierror.UnknownDomain)
+		return e.rejectedWith(apierror.UnknownDomain)
 	}
 	c.domain, c.Counters, c.InFlight = d, r.Counters, r.InFlight
 	if c.circles() {
-		return e.refusedWith(apierror.Loop)
+		return e.rejectedWith(apierror.Loop)
 	}
 	e.Domain = &ExplainedDomain{d.key, d.from.Name, c.publicURL}
 	if d.secure && c.Upstream.Forwarded.Scheme == "http" {
-		return e.refusedWith(apierror.HTTPSRequired)
+		return e.rejectedWith(apierror.HTTPSRequired)
 	}
 	if e.add(d.plugins.Explain(&c.Call)); e.Response != nil {
 		return e
 	}
 	if err := c.route(); err != nil {
-		return e.refusedWith(err)
+		return e.rejectedWith(err)
 	}
 	e.Endpoint = c.explainEndpoint()
 	c.Prepare()
@@ -202,13 +202,13 @@ func (e *Explanation) add(findings []plugin.Finding) {
 	}
 }
 
-// refusedWith ends an explanation before a plugin does.
-func (e Explanation) refusedWith(err error) Explanation {
-	refusal, ok := err.(*apierror.Sealed)
+// rejectedWith ends an explanation before a plugin does.
+func (e Explanation) rejectedWith(err error) Explanation {
+	rejection, ok := err.(*apierror.Sealed)
 	if !ok {
-		refusal = apierror.Internal
+		rejection = apierror.Internal
 	}
-	e.Response = plugin.RefusedWith(refusal)
+	e.Response = plugin.RejectedWith(rejection)
 	return e
 }
 

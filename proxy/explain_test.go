@@ -42,7 +42,7 @@ func TestExplainAgrees(t *testing.T) {
 	}, codeDomains(t, up.url(), up.url(), up.url())...)
 	g.SetCluster("c")
 	agreed := 0
-	for _, row := range slices.Concat(seedRefusals(), ourRefusals()) {
+	for _, row := range slices.Concat(seedRejections(), ourRejections()) {
 		request, ok := pretended(row.raw)
 		if !ok {
 			continue

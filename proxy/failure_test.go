@@ -195,9 +195,9 @@ func TestUnaskedBytes(t *testing.T) {
 	}
 }
 
-// TestEarlyRefusal: the backend refuses an upload in the middle and
+// TestEarlyRejection: the backend refuses an upload in the middle and
 // closes; its answer is passed on.
-func TestEarlyRefusal(t *testing.T) {
+func TestEarlyRejection(t *testing.T) {
 	t.Parallel()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

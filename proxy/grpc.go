@@ -60,8 +60,8 @@ func readGRPCTimeout(value []byte) time.Duration {
 	return min(time.Duration(n), upstream.Forever/max(unit, 1)) * unit
 }
 
-// refuseGRPC tells an error in the way of gRPC, whose clients do not read bodies.
-func (c *call) refuseGRPC(e *apierror.Sealed) {
+// rejectGRPC tells an error in the way of gRPC, whose clients do not read bodies.
+func (c *call) rejectGRPC(e *apierror.Sealed) {
 	a := &c.Response
 	a.Make(http.StatusOK, nil)
 	a.Add(contentType, grpcType)
@@ -70,7 +70,7 @@ func (c *call) refuseGRPC(e *apierror.Sealed) {
 	if e.Closes {
 		c.sending.Close, c.sending.Linger = true, true
 	}
-	c.Refused = true
+	c.Rejected = true
 }
 
 // endGRPC tells in the trailers that the backend has failed in the middle of its answer: clients repeat

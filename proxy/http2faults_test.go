@@ -17,15 +17,15 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// refusing is a backend that takes some requests of each connection, and refuses the next ones in one
+// rejecting is a backend that takes some requests of each connection, and refuses the next ones in one
 // of the ways that say that they were not processed.
-type refusing struct {
+type rejecting struct {
 	net.Listener
 	goAway bool // else the stream is reset with REFUSED_STREAM
 	taken  int
 }
 
-func (r *refusing) serve() {
+func (r *rejecting) serve() {
 	for {
 		c, err := r.Accept()
 		if err != nil {
@@ -35,7 +35,7 @@ func (r *refusing) serve() {
 	}
 }
 
-func (r *refusing) talk(c net.Conn) {
+func (r *rejecting) talk(c net.Conn) {
 	defer c.Close()
 	if _, err := io.ReadFull(c, make([]byte, len(http2.ClientPreface))); err != nil {
 		return
@@ -72,9 +72,9 @@ func (r *refusing) talk(c net.Conn) {
 	}
 }
 
-// TestHTTP2Refusals: requests that a backend has certainly not processed go to another connection,
+// TestHTTP2Rejections: requests that a backend has certainly not processed go to another connection,
 // also a POST, and also one whose body was still coming.
-func TestHTTP2Refusals(t *testing.T) {
+func TestHTTP2Rejections(t *testing.T) {
 	t.Parallel()
 	for _, goAway := range []bool{false, true} {
 		ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -82,7 +82,7 @@ func TestHTTP2Refusals(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = ln.Close() })
-		up := &refusing{Listener: ln, goAway: goAway, taken: 2}
+		up := &rejecting{Listener: ln, goAway: goAway, taken: 2}
 		go up.serve()
 		d := domainOf("k", "http://"+ln.Addr().String(), everything...)
 		d.Plugins.HTTPProxy.Protocol = catalog.H2C

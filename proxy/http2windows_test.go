@@ -71,7 +71,7 @@ func overHTTP1(t *testing.T) *catalog.Domain {
 
 // slowReaders are clients that ask for an answer without end, and read only its head. They leave
 // when the function is called. refused tells whether one of them got 503.
-func slowReaders(t *testing.T, g *gateway, n int) (leave func(), refused bool) {
+func slowReaders(t *testing.T, g *gateway, n int) (leave func(), rejected bool) {
 	var all []net.Conn
 	for range n {
 		c, err := net.Dial("tcp", g.addr)
@@ -89,13 +89,13 @@ func slowReaders(t *testing.T, g *gateway, n int) (leave func(), refused bool) {
 		if _, err := io.ReadFull(c, head); err != nil {
 			t.Fatal(err)
 		}
-		refused = refused || strings.HasPrefix(string(head), "HTTP/1.1 503")
+		rejected = rejected || strings.HasPrefix(string(head), "HTTP/1.1 503")
 	}
 	return func() {
 		for _, c := range all {
 			_ = c.Close()
 		}
-	}, refused
+	}, rejected
 }
 
 // TestHTTP2SlowClients: clients that do not read their answers stop neither the answers nor the
@@ -104,7 +104,7 @@ func TestHTTP2SlowClients(t *testing.T) {
 	t.Parallel()
 	var sent atomic.Int64
 	_, g, all := speakers(t, func(*Config) {}, overHTTP2(t, &sent))
-	if _, refused := slowReaders(t, g, 40); refused {
+	if _, rejected := slowReaders(t, g, 40); rejected {
 		t.Error("a client that reads slowly was refused")
 	}
 	eventually(t, "the backend waits", func() bool {
@@ -160,7 +160,7 @@ func beginUploads(ctx context.Context, t *testing.T, s *speaker, n int) (running
 	running = new(sync.WaitGroup)
 	for ; begun < n; begun++ {
 		e := new(zeros)
-		var refused atomic.Bool
+		var rejected atomic.Bool
 		r, err := http.NewRequestWithContext(ctx, "POST", s.url+"/k/unread", e)
 		if err != nil {
 			t.Fatal(err)
@@ -171,15 +171,15 @@ func beginUploads(ctx context.Context, t *testing.T, s *speaker, n int) (running
 				if a.StatusCode != 503 {
 					t.Errorf("an upload that nobody reads: %s", a.Status)
 				}
-				refused.Store(true)
+				rejected.Store(true)
 			}
 		})
 		eventually(t, "an upload has begun", func() bool {
 			e.mu.Lock()
 			defer e.mu.Unlock()
-			return e.read > 64<<10 || refused.Load()
+			return e.read > 64<<10 || rejected.Load()
 		})
-		if refused.Load() {
+		if rejected.Load() {
 			break
 		}
 	}
@@ -218,8 +218,8 @@ func TestHTTP2BodiesFull(t *testing.T) {
 func TestHTTP2ResponsesFull(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, func(c *Config) { c.BodyMemory = 8 << 20 }, overHTTP2(t, new(atomic.Int64))) // 2 MiB for answers
-	leave, refused := slowReaders(t, g, 40)
-	eventually(t, "a request is refused", func() bool { return refused || g.get(t, "/k/a").code() == apierror.ResponsesFull.Code })
+	leave, rejected := slowReaders(t, g, 40)
+	eventually(t, "a request is refused", func() bool { return rejected || g.get(t, "/k/a").code() == apierror.ResponsesFull.Code })
 	leave()
 	eventually(t, "requests are served again", func() bool { return g.get(t, "/k/a").StatusCode == 200 })
 	eventually(t, "no memory is taken", func() bool { return g.metric(t, "tollgate_proxy_answer_bytes") == 0 })

@@ -271,12 +271,12 @@ func TestBodyShareBehindProxy(t *testing.T) {
 		full = full || g.metric(t, "tollgate_proxy_refusals_total", "50301") > 0
 		return full
 	})
-	refused := g.metric(t, "tollgate_proxy_refusals_total", "50301")
+	rejected := g.metric(t, "tollgate_proxy_refusals_total", "50301")
 	c := begin("192.0.2.2")
 	defer c.Close()
 	c.send(strings.Repeat("x", length-60<<10))
 	if a := c.read(); a == nil || a.StatusCode != 200 {
-		t.Errorf("another client, when %v of the first were refused: answered %+v", refused, a)
+		t.Errorf("another client, when %v of the first were refused: answered %+v", rejected, a)
 	}
 }
 
@@ -304,7 +304,7 @@ func TestRequireHTTPS(t *testing.T) {
 		for _, tc := range []struct {
 			key, fields string
 			from        byte
-			refused     bool
+			rejected    bool
 		}{
 			{"secure", "", aClient, true},
 			{"secure", "X-Forwarded-Proto: https\r\n", aClient, true},
@@ -322,20 +322,20 @@ func TestRequireHTTPS(t *testing.T) {
 			before := taken[tc.key]
 			c.send(withFields("/"+tc.key+"/a", "Origin: https://a.example\r\n"+tc.fields))
 			a := c.read()
-			switch refused := tc.refused && required; {
+			switch rejected := tc.rejected && required; {
 			case a == nil:
 				t.Fatalf("%+v: no answer", tc)
-			case refused && (a.StatusCode != 403 || a.code() != 40301 || a.Close || taken[tc.key] != before || a.Header.Get("Access-Control-Allow-Origin") == ""):
+			case rejected && (a.StatusCode != 403 || a.code() != 40301 || a.Close || taken[tc.key] != before || a.Header.Get("Access-Control-Allow-Origin") == ""):
 				t.Errorf("%+v: answered %s, %d units taken", tc, a.raw, taken[tc.key]-before)
-			case !refused && a.StatusCode != 200:
+			case !rejected && a.StatusCode != 200:
 				t.Errorf("%+v, required %v: answered %s", tc, required, a.raw)
 			}
 			explained := g.Explain(ExplainRequest{Method: "GET", URL: "/" + tc.key + "/a", ClientIP: netip.AddrFrom4([4]byte{127, 0, 0, tc.from}), Headers: fieldMap(tc.fields)})
-			if refused := explained.Response != nil && explained.Response.ResultCode == 40301; refused != (tc.refused && required) {
+			if rejected := explained.Response != nil && explained.Response.ResultCode == 40301; rejected != (tc.rejected && required) {
 				t.Errorf("%+v: explained as %+v", tc, explained.Response)
 			}
 			c.send("OPTIONS /" + tc.key + "/a HTTP/1.1\r\nHost: h\r\nOrigin: https://a.example\r\nAccess-Control-Request-Method: PUT\r\n" + tc.fields + "\r\n")
-			if a := c.read(); a == nil || (a.code() == 40301) != (tc.refused && required) {
+			if a := c.read(); a == nil || (a.code() == 40301) != (tc.rejected && required) {
 				t.Errorf("%+v: preflight answered %+v", tc, a)
 			}
 			_ = c.Close()

@@ -77,8 +77,8 @@ type invalidRequests struct {
 	lines  sparse
 }
 
-// Refused implements plugin.InvalidRequests.
-func (i *invalidRequests) Refused() { i.total.Inc() }
+// Rejected implements plugin.InvalidRequests.
+func (i *invalidRequests) Rejected() { i.total.Inc() }
 
 // Reported implements plugin.InvalidRequests. Clients repeat their mistakes at the rate of
 // requests: the log has one line in a while, the access log has all.

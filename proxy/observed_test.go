@@ -111,7 +111,7 @@ func TestStats(t *testing.T) {
 				counts[domain+" "+endpoint] = c
 			}
 			c.Add(more)
-			got[domain+" "+endpoint] = fmt.Sprintf("%d+%d/%d, %d bytes, %v, timed %t", c.Successes, c.Failures, c.ByGateway, c.BytesOut, c.Refusals, c.Micros > 0)
+			got[domain+" "+endpoint] = fmt.Sprintf("%d+%d/%d, %d bytes, %v, timed %t", c.Successes, c.Failures, c.ByGateway, c.BytesOut, c.Rejections, c.Micros > 0)
 		})
 		return total == 6 // /nope has no domain
 	})

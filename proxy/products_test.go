@@ -205,8 +205,8 @@ func TestConsumersOfProducts(t *testing.T) {
 	}
 }
 
-// TestLevelThatRefuses: the log, the metrics and the explanation name the level and the product.
-func TestLevelThatRefuses(t *testing.T) {
+// TestLevelThatRejects: the log, the metrics and the explanation name the level and the product.
+func TestLevelThatRejects(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
 	q := &asked{verdict: quota.Verdict{Level: quota.OfProduct, ByCaller: true, RetryAfter: time.Minute}}
@@ -328,7 +328,7 @@ func TestStatsOfProducts(t *testing.T) {
 				sums[key] = &reqstats.Counts{}
 			}
 			sums[key].Add(c)
-			got[key] = fmt.Sprintf("%d+%d %v", sums[key].Successes, sums[key].Failures, sums[key].Refusals)
+			got[key] = fmt.Sprintf("%d+%d %v", sums[key].Successes, sums[key].Failures, sums[key].Rejections)
 			total += c.Total()
 		})
 		return total == 7

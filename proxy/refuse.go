@@ -9,11 +9,11 @@ import (
 	"github.com/tollgate/tollgate/proxy/upstream"
 )
 
-// refuse writes an error over whatever the answer has been so far: a failed
+// reject writes an error over whatever the answer has been so far: a failed
 // exchange leaves pieces of the backend's answer, even its status 200.
-func (c *call) refuse(e *apierror.Sealed) {
+func (c *call) reject(e *apierror.Sealed) {
 	if c.isGRPC() {
-		c.refuseGRPC(e)
+		c.rejectGRPC(e)
 		return
 	}
 	var form *apierror.Form
@@ -21,9 +21,9 @@ func (c *call) refuse(e *apierror.Sealed) {
 		form = c.domain.errors
 	}
 	a, status := &c.Response, form.Status(e.Code, e.Status)
-	body, lasts := form.Body(c.refusal[:0], e, apierror.Occasion{RequestID: c.ID, RetryAfter: c.RetryAfter})
+	body, lasts := form.Body(c.rejection[:0], e, apierror.Occasion{RequestID: c.ID, RetryAfter: c.RetryAfter})
 	if !lasts {
-		c.refusal = body
+		c.rejection = body
 	}
 	a.Make(status, body)
 	a.Lasting = lasts
@@ -37,7 +37,7 @@ func (c *call) refuse(e *apierror.Sealed) {
 	if e.Closes {
 		c.sending.Close, c.sending.Linger = true, true
 	}
-	c.Refused = true
+	c.Rejected = true
 }
 
 // challenge says how the client can authenticate. An error that has become a 401 only

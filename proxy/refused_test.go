@@ -9,11 +9,11 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// TestRefused is the raw-byte corpus of what must not get past the gate, nor
+// TestRejected is the raw-byte corpus of what must not get past the gate, nor
 // past the reader of bodies: an envelope, the
 // connection closed, and nothing at the backend. What is not said
 // otherwise is answered 40000.
-func TestRefused(t *testing.T) {
+func TestRejected(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
 	g := startGateway(t, nil, domainOf("test", up.url(), everything...))
@@ -263,9 +263,9 @@ func TestTooLarge(t *testing.T) {
 	}
 }
 
-// TestRefusedWhileSending: a client that is told 413 in the middle of its body
+// TestRejectedWhileSending: a client that is told 413 in the middle of its body
 // is not reset before it has stopped.
-func TestRefusedWhileSending(t *testing.T) {
+func TestRejectedWhileSending(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, func(c *Config) { c.MaxRequestBody = 1024 }, domainOf("test", "http://127.0.0.1:1", everything...))
 	some := []byte(strings.Repeat("x", 10<<10))

@@ -51,9 +51,9 @@ func TestRequestID(t *testing.T) {
 	}
 }
 
-// TestRequestIDRefused: a refusal has the ID, too, whether or not the head could
+// TestRequestIDRejected: a refusal has the ID, too, whether or not the head could
 // be read.
-func TestRequestIDRefused(t *testing.T) {
+func TestRequestIDRejected(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
 	g := startGateway(t, nil, domainOf("test", up.url(), "GET /a"))

@@ -12,7 +12,7 @@ import (
 type runningMetrics struct {
 	running, waiting *prometheus.GaugeVec
 	waited           *prometheus.HistogramVec
-	refused          *prometheus.CounterVec
+	rejected         *prometheus.CounterVec
 }
 
 func newRunningMetrics() *runningMetrics {
@@ -20,35 +20,35 @@ func newRunningMetrics() *runningMetrics {
 		return prometheus.NewGaugeVec(prometheus.GaugeOpts{Namespace: "tollgate", Subsystem: "proxy", Name: name, Help: help}, []string{labelDomain})
 	}
 	return &runningMetrics{
-		running: gauge("concurrency_running", "Requests of this node that hold a place (CONCURRENCY)."),
-		waiting: gauge("concurrency_waiting", "Requests of this node that wait for a place."),
-		waited:  histogram("concurrency_wait_seconds", "Time that requests have waited for a place; requests that found one at once are not counted.", labelDomain),
-		refused: counter("concurrency_refused_total", "Requests without a place, by the level of the limit (product, domain or endpoint) and by the product of the consumer.", labelDomain, labelLevel, labelProduct),
+		running:  gauge("concurrency_running", "Requests of this node that hold a place (CONCURRENCY)."),
+		waiting:  gauge("concurrency_waiting", "Requests of this node that wait for a place."),
+		waited:   histogram("concurrency_wait_seconds", "Time that requests have waited for a place; requests that found one at once are not counted.", labelDomain),
+		rejected: counter("concurrency_refused_total", "Requests without a place, by the level of the limit (product, domain or endpoint) and by the product of the consumer.", labelDomain, labelLevel, labelProduct),
 	}
 }
 
 func (m *runningMetrics) collectors() []prometheus.Collector {
-	return []prometheus.Collector{m.running, m.waiting, m.waited, m.refused}
+	return []prometheus.Collector{m.running, m.waiting, m.waited, m.rejected}
 }
 
 func (m *runningMetrics) forget(domain prometheus.Labels) {
 	m.running.DeletePartialMatch(domain)
 	m.waiting.DeletePartialMatch(domain)
 	m.waited.DeletePartialMatch(domain)
-	m.refused.DeletePartialMatch(domain)
+	m.rejected.DeletePartialMatch(domain)
 }
 
 // runningCalls implements plugin.PlaceObserver for a domain.
 type runningCalls struct {
 	running, waiting prometheus.Gauge
 	waited           prometheus.Observer
-	refused          func(product string, level quota.Level)
+	rejected         func(product string, level quota.Level)
 }
 
 func (m *runningMetrics) domain(key string) runningCalls {
 	return runningCalls{
 		running: m.running.WithLabelValues(key), waiting: m.waiting.WithLabelValues(key), waited: m.waited.WithLabelValues(key),
-		refused: func(product string, level quota.Level) { m.refused.WithLabelValues(key, levels[level], product).Inc() },
+		rejected: func(product string, level quota.Level) { m.rejected.WithLabelValues(key, levels[level], product).Inc() },
 	}
 }
 
@@ -64,4 +64,4 @@ func (r *runningCalls) Decided(waited time.Duration) {
 func (r *runningCalls) Began() { r.running.Inc() }
 func (r *runningCalls) Ended() { r.running.Dec() }
 
-func (r *runningCalls) Refused(product string, level quota.Level) { r.refused(product, level) }
+func (r *runningCalls) Rejected(product string, level quota.Level) { r.rejected(product, level) }

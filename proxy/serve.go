@@ -33,11 +33,11 @@ func (p *Proxy) respond(c *call, err error) {
 			p.log.Error("a request failed unexpectedly", keyError, err, keyDomain, c.key(), keyEndpoint, c.endpoint)
 			e = apierror.Internal
 		}
-		c.refuse(e)
+		c.reject(e)
 		code = e.Code
 	}
 	if p.guard(c, (*call).leave) != nil {
-		c.refuse(apierror.Internal)
+		c.reject(apierror.Internal)
 	}
 	c.sending.Leaving = p.isLeaving()
 	c.complete()

@@ -280,10 +280,10 @@ func TestRedirectsOfTargets(t *testing.T) {
 	}
 }
 
-// TestRefusedCountsOnce: a call that a target has refused and another one has
+// TestRejectedCountsOnce: a call that a target has refused and another one has
 // answered is one call for the quota and for the Pre API, and its body comes
 // whole.
-func TestRefusedCountsOnce(t *testing.T) {
+func TestRejectedCountsOnce(t *testing.T) {
 	t.Parallel()
 	const calls = 40
 	up, check := startRecorder(t, says(ok200)), startRecorder(t, says(ok200))
@@ -312,8 +312,8 @@ func TestRefusedCountsOnce(t *testing.T) {
 			t.Fatalf("call %d came as %d requests", i, len(got))
 		}
 	}
-	refused := g.metric(t, "tollgate_proxy_target_failures_total", gone.Addr().String(), "connect")
-	if asked := len(check.requests()); taken.Load() != calls || asked != calls || refused < 3 {
-		t.Errorf("%d calls took %d units and asked the Pre API %d times; %v were refused", calls, taken.Load(), asked, refused)
+	rejected := g.metric(t, "tollgate_proxy_target_failures_total", gone.Addr().String(), "connect")
+	if asked := len(check.requests()); taken.Load() != calls || asked != calls || rejected < 3 {
+		t.Errorf("%d calls took %d units and asked the Pre API %d times; %v were refused", calls, taken.Load(), asked, rejected)
 	}
 }

@@ -302,9 +302,9 @@ func TestUpgradeRequired(t *testing.T) {
 	}
 }
 
-// TestUpgradeRefused: what is not switched is an answer like any other, and
+// TestUpgradeRejected: what is not switched is an answer like any other, and
 // nobody is connected to what they did not ask for.
-func TestUpgradeRefused(t *testing.T) {
+func TestUpgradeRejected(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {
 		request, response string

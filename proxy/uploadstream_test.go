@@ -188,11 +188,11 @@ func TestUploadTooLarge(t *testing.T) {
 	}
 }
 
-// TestUploadRefused: a backend that answers in the middle of a body and
+// TestUploadRejected: a backend that answers in the middle of a body and
 // leaves is heard, and the client is not asked for the rest.
-func TestUploadRefused(t *testing.T) {
+func TestUploadRejected(t *testing.T) {
 	t.Parallel()
-	const refusal = "HTTP/1.1 413 Too Large\r\nContent-Length: 3\r\nConnection: close\r\n\r\nbig"
+	const rejection = "HTTP/1.1 413 Too Large\r\nContent-Length: 3\r\nConnection: close\r\n\r\nbig"
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -207,7 +207,7 @@ func TestUploadRefused(t *testing.T) {
 			r := bufio.NewReader(c)
 			if _, err := http.ReadRequest(r); err == nil {
 				_, _ = io.CopyN(io.Discard, r, 1000)
-				_, _ = io.WriteString(c, refusal)
+				_, _ = io.WriteString(c, rejection)
 				_ = c.(*net.TCPConn).CloseWrite()
 				_, _ = io.Copy(io.Discard, r)
 			}

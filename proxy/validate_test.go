@@ -140,7 +140,7 @@ func TestValidateTells(t *testing.T) {
 	if text := log.String(); strings.Count(text, mistake) != 1 || !strings.Contains(text, "domain=report endpoint=\"POST /pets/{id}\"") {
 		t.Errorf("the log has\n%s", text)
 	}
-	for target, want := range map[string]plugin.Decision{"/pets/pets/x": plugin.Refused, "/pets/pets/7": plugin.Unknown, "/report/pets/x": plugin.Passed} {
+	for target, want := range map[string]plugin.Decision{"/pets/pets/x": plugin.Rejected, "/pets/pets/7": plugin.Unknown, "/report/pets/x": plugin.Passed} {
 		e := g.Explain(ExplainRequest{Method: "POST", URL: target})
 		i := slices.IndexFunc(e.Plugins, func(f plugin.Finding) bool { return f.Plugins[0] == catalog.PluginValidate })
 		if i < 0 || e.Plugins[i].Decision != want || want != plugin.Unknown && !strings.Contains(e.Plugins[i].Reason, mistake) {

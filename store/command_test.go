@@ -293,9 +293,9 @@ func TestOverlongNumbers(t *testing.T) {
 	}
 }
 
-// TestDecodeCommandRefuses has every way in which bytes can be no command; the
+// TestDecodeCommandRejects has every way in which bytes can be no command; the
 // message must say which.
-func TestDecodeCommandRefuses(t *testing.T) {
+func TestDecodeCommandRejects(t *testing.T) {
 	t.Parallel()
 	frame := (&quota.Frame{Node: "n1", Incarnation: 1, Seq: 1}).Append(nil)
 	frames := func(count uint64, list ...[]byte) []byte {

@@ -34,7 +34,7 @@ func genRegionEntry(t *rapid.T) (e quota.RegionEntry) {
 	case 4:
 		e.Response = &quota.TransferResponse{
 			From: genRegion.Draw(t, "from"), Of: 9, Epoch: genEpoch.Draw(t, "epoch"), Number: number.Draw(t, "number"),
-			Refused: rapid.Bool().Draw(t, "refused"), Given: []quota.Given{{Target: target(), Units: 3}},
+			Rejected: rapid.Bool().Draw(t, "refused"), Given: []quota.Given{{Target: target(), Units: 3}},
 		}
 		e.Settled = []quota.Settled{{Target: target(), Asked: rapid.Int64Range(0, 2).Draw(t, "asked")}}
 	}

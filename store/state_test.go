@@ -199,9 +199,9 @@ func TestApplyLeases(t *testing.T) {
 	}
 }
 
-// TestDecodeStateRefuses: each cut of a state, and what is put behind it, is
+// TestDecodeStateRejects: each cut of a state, and what is put behind it, is
 // noticed.
-func TestDecodeStateRefuses(t *testing.T) {
+func TestDecodeStateRejects(t *testing.T) {
 	t.Parallel()
 	b := busyState(t).append(nil)
 	if _, err := decodeState(b); err != nil {

@@ -246,7 +246,7 @@ type Proposal struct{ *log.Proposal }
 func (s *Store) Propose(c Command) *Proposal {
 	stamp, err := s.Stamp()
 	if err != nil {
-		return &Proposal{log.Refused(err)}
+		return &Proposal{log.Rejected(err)}
 	}
 	c.Time, c.Term, c.Rules = stamp.Time, stamp.Term, s.proposing()
 	if c.Kind == KindFrames && c.Rules >= RulesThird || c.Kind == KindRegions {

@@ -35,7 +35,7 @@ func Exactness(calls []Call, limit uint64, window time.Duration, counters int) r
 		e.Early += f.early
 		e.Late += f.late
 		used += f.used
-		usable += f.refusing * limit
+		usable += f.rejecting * limit
 	}
 	if usable > 0 {
 		e.Used = float64(used) / float64(usable)
@@ -49,7 +49,7 @@ type finding struct {
 	over, early, late uint64
 	// used is the admissions of the windows that refused calls, refusing the
 	// number of these.
-	used, refusing uint64
+	used, rejecting uint64
 }
 
 // byCounter sorts calls apart. Those on no counter are left out.
@@ -100,10 +100,10 @@ func surely(opened, window time.Duration) time.Duration {
 // linear in their number.
 func judgeOne(calls []Call, limit uint64) finding {
 	f := finding{windows: 1}
-	refused := never // when the first refusal was returned
+	rejected := never // when the first refusal was returned
 	for i := range calls {
-		if c := &calls[i]; c.Verdict == Refused {
-			refused = min(refused, c.End)
+		if c := &calls[i]; c.Verdict == Rejected {
+			rejected = min(rejected, c.End)
 		}
 	}
 	var admitted, perhaps uint64
@@ -111,17 +111,17 @@ func judgeOne(calls []Call, limit uint64) finding {
 		switch c := &calls[i]; {
 		case c.Verdict == Admitted:
 			admitted++
-			if c.Begin > refused {
+			if c.Begin > rejected {
 				f.late++
 			}
-		case mayHaveTaken(c) && c.Begin < refused:
+		case mayHaveTaken(c) && c.Begin < rejected:
 			perhaps++
 		}
 	}
 	f.over = above(admitted, limit)
-	if refused != never {
+	if rejected != never {
 		f.early = above(limit, admitted+perhaps)
-		f.used, f.refusing = admitted, 1
+		f.used, f.rejecting = admitted, 1
 	}
 	return f
 }
@@ -133,7 +133,7 @@ const never = time.Duration(1<<63 - 1)
 // admitted: nobody knows of one without an answer; one that was not decided in
 // time may have been decided later; and one that failed may have done so behind
 // the quota.
-func mayHaveTaken(c *Call) bool { return c.Verdict != Admitted && c.Verdict != Refused }
+func mayHaveTaken(c *Call) bool { return c.Verdict != Admitted && c.Verdict != Rejected }
 
 // above is how far n is above bound.
 func above(n, bound uint64) uint64 {

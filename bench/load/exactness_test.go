@@ -48,7 +48,7 @@ func TestExactnessByHand(t *testing.T) {
 	// Three windows of a second as they should be: the next is opened 1 ms
 	// after the one before is over.
 	window := func(from int, more ...at) []at {
-		return join(times(3, at{Admitted, from, from + 3}), more, times(2, at{Refused, from + 10, from + 12}), times(2, at{Refused, from + 990, from + 995}))
+		return join(times(3, at{Admitted, from, from + 3}), more, times(2, at{Rejected, from + 10, from + 12}), times(2, at{Rejected, from + 990, from + 995}))
 	}
 	for _, test := range []struct {
 		name   string
@@ -58,15 +58,15 @@ func TestExactnessByHand(t *testing.T) {
 	}{
 		{"none", nil, long, report.Exactness{}},
 		{"only admitted", times(2, at{Admitted, 0, 5}), long, report.Exactness{Windows: 1}},
-		{"all as it should be", join(times(3, at{Admitted, 0, 5}), times(9, at{Refused, 1, 3})), long, report.Exactness{Windows: 1, Used: 1}},
-		{"over", join(times(5, at{Admitted, 0, 5}), times(1, at{Refused, 1, 6})), long, report.Exactness{Windows: 1, Used: 5. / 3, Over: 2}},
+		{"all as it should be", join(times(3, at{Admitted, 0, 5}), times(9, at{Rejected, 1, 3})), long, report.Exactness{Windows: 1, Used: 1}},
+		{"over", join(times(5, at{Admitted, 0, 5}), times(1, at{Rejected, 1, 6})), long, report.Exactness{Windows: 1, Used: 5. / 3, Over: 2}},
 		{"over, none refused", times(4, at{Admitted, 0, 5}), long, report.Exactness{Windows: 1, Over: 1}},
-		{"late", join(times(2, at{Admitted, 0, 5}), []at{{Refused, 2, 6}, {Admitted, 7, 9}}), long, report.Exactness{Windows: 1, Used: 1, Late: 1}},
-		{"begun while it was refused", join(times(2, at{Admitted, 0, 5}), []at{{Refused, 2, 6}, {Admitted, 6, 9}}), long, report.Exactness{Windows: 1, Used: 1}},
-		{"early", []at{{Admitted, 0, 5}, {Refused, 2, 6}}, long, report.Exactness{Windows: 1, Used: 1. / 3, Early: 2}},
-		{"not early: the others may have taken it", []at{{Admitted, 0, 5}, {Unknown, 0, 9}, {Failed, 0, 1}, {Refused, 2, 6}}, long, report.Exactness{Windows: 1, Used: 1. / 3}},
-		{"not early: perhaps undecided, and counted", []at{{Admitted, 0, 5}, {Admitted, 0, 5}, {Undecided, 5, 9}, {Refused, 2, 6}}, long, report.Exactness{Windows: 1, Used: 2. / 3}},
-		{"early: the others were begun too late", []at{{Admitted, 0, 5}, {Unknown, 7, 9}, {Failed, 7, 10}, {Refused, 2, 6}}, long, report.Exactness{Windows: 1, Used: 1. / 3, Early: 2}},
+		{"late", join(times(2, at{Admitted, 0, 5}), []at{{Rejected, 2, 6}, {Admitted, 7, 9}}), long, report.Exactness{Windows: 1, Used: 1, Late: 1}},
+		{"begun while it was refused", join(times(2, at{Admitted, 0, 5}), []at{{Rejected, 2, 6}, {Admitted, 6, 9}}), long, report.Exactness{Windows: 1, Used: 1}},
+		{"early", []at{{Admitted, 0, 5}, {Rejected, 2, 6}}, long, report.Exactness{Windows: 1, Used: 1. / 3, Early: 2}},
+		{"not early: the others may have taken it", []at{{Admitted, 0, 5}, {Unknown, 0, 9}, {Failed, 0, 1}, {Rejected, 2, 6}}, long, report.Exactness{Windows: 1, Used: 1. / 3}},
+		{"not early: perhaps undecided, and counted", []at{{Admitted, 0, 5}, {Admitted, 0, 5}, {Undecided, 5, 9}, {Rejected, 2, 6}}, long, report.Exactness{Windows: 1, Used: 2. / 3}},
+		{"early: the others were begun too late", []at{{Admitted, 0, 5}, {Unknown, 7, 9}, {Failed, 7, 10}, {Rejected, 2, 6}}, long, report.Exactness{Windows: 1, Used: 1. / 3, Early: 2}},
 
 		{"windows as they should be", join(window(0), window(1001), window(2002)), second, report.Exactness{Windows: 3, Used: 1}},
 		{"over in the second", join(window(0), window(1001, at{Admitted, 1001, 1005}, at{Admitted, 1002, 1006}), window(2002)), second, report.Exactness{Windows: 3, Used: 11. / 9, Over: 2}},
@@ -74,8 +74,8 @@ func TestExactnessByHand(t *testing.T) {
 		{"late at the end of the second", join(window(0), window(1001, at{Admitted, 1960, 1970}), window(2002)), second, report.Exactness{Windows: 3, Used: 10. / 9, Over: 1, Late: 1}},
 		{"late, and on into the next", join(window(0), window(1001, at{Admitted, 1960, 1970}, at{Admitted, 1965, 2004}), window(2002)), second, report.Exactness{Windows: 1, Used: 1, Over: 2, Late: 1}},
 		{"late, after one that may not be", join(window(0), window(1001, at{Admitted, 1970, 1999}, at{Admitted, 1971, 1975})), second, report.Exactness{Windows: 2, Used: 1, Late: 1}},
-		{"early in the second", join(window(0), times(2, at{Admitted, 1001, 1005}), []at{{Refused, 1007, 1009}, {Refused, 1990, 1992}}, window(2002)), second, report.Exactness{Windows: 3, Used: 8. / 9, Early: 1}},
-		{"early in the third, one unknown before", join(window(0), []at{{Unknown, 900, 950}}, times(2, at{Admitted, 1001, 1005}), []at{{Refused, 1007, 1009}, {Refused, 1990, 1992}}, times(2, at{Admitted, 2002, 2005}), []at{{Refused, 2007, 2009}}), second, report.Exactness{Windows: 3, Used: 7. / 9, Early: 1}},
+		{"early in the second", join(window(0), times(2, at{Admitted, 1001, 1005}), []at{{Rejected, 1007, 1009}, {Rejected, 1990, 1992}}, window(2002)), second, report.Exactness{Windows: 3, Used: 8. / 9, Early: 1}},
+		{"early in the third, one unknown before", join(window(0), []at{{Unknown, 900, 950}}, times(2, at{Admitted, 1001, 1005}), []at{{Rejected, 1007, 1009}, {Rejected, 1990, 1992}}, times(2, at{Admitted, 2002, 2005}), []at{{Rejected, 2007, 2009}}), second, report.Exactness{Windows: 3, Used: 7. / 9, Early: 1}},
 		{"the last not full", join(window(0), window(1001), times(2, at{Admitted, 2002, 2003})), second, report.Exactness{Windows: 2, Used: 1}},
 		{"the last over", join(window(0), window(1001), times(7, at{Admitted, 2002, 2003})), second, report.Exactness{Windows: 2, Used: 1, Over: 4}},
 		{"never refused", join(times(3, at{Admitted, 0, 3}), times(3, at{Admitted, 500, 501}), times(3, at{Admitted, 1200, 1201})), second, report.Exactness{Over: 3}},
@@ -85,11 +85,11 @@ func TestExactnessByHand(t *testing.T) {
 		{"too many in less than two windows", join(times(1, at{Admitted, 0, 3}), times(4, at{Admitted, 5000, 5001}), times(2, at{Admitted, 6050, 6051}), times(4, at{Admitted, 6900, 6901})), second, report.Exactness{Over: 1}},
 
 		// Nobody may be accused of these.
-		{"opened by a call without an answer", join(window(0), []at{{Unknown, 1001, 1005}}, times(2, at{Admitted, 1500, 1503}), []at{{Refused, 1510, 1512}}, window(2002)), second, report.Exactness{Windows: 3, Used: 8. / 9}},
-		{"a slow refusal of the window before", join(times(3, at{Admitted, 0, 3}), []at{{Refused, 10, 12}, {Refused, 1003, 1200}}, times(2, at{Admitted, 1002, 1005}), []at{{Admitted, 1980, 1990}, {Refused, 1992, 1995}}), second, report.Exactness{Windows: 1, Used: 1}},
-		{"a slow refusal, decided after the last admission", join(times(2, at{Admitted, 0, 3}), []at{{Refused, 100, 1600}, {Admitted, 990, 995}, {Refused, 996, 999}}), second, report.Exactness{}},
-		{"refused in a window that nobody is known to be admitted in", join(times(1, at{Admitted, 0, 3}), times(3, at{Unknown, 1100, 1101}), []at{{Refused, 1105, 1107}}), second, report.Exactness{}},
-		{"a slow call, admitted in the next window", join([]at{{Admitted, 0, 1500}}, times(3, at{Admitted, 1, 3}), []at{{Refused, 10, 12}}, times(2, at{Admitted, 1001, 1003}), []at{{Refused, 1010, 1012}}), second, report.Exactness{}},
+		{"opened by a call without an answer", join(window(0), []at{{Unknown, 1001, 1005}}, times(2, at{Admitted, 1500, 1503}), []at{{Rejected, 1510, 1512}}, window(2002)), second, report.Exactness{Windows: 3, Used: 8. / 9}},
+		{"a slow refusal of the window before", join(times(3, at{Admitted, 0, 3}), []at{{Rejected, 10, 12}, {Rejected, 1003, 1200}}, times(2, at{Admitted, 1002, 1005}), []at{{Admitted, 1980, 1990}, {Rejected, 1992, 1995}}), second, report.Exactness{Windows: 1, Used: 1}},
+		{"a slow refusal, decided after the last admission", join(times(2, at{Admitted, 0, 3}), []at{{Rejected, 100, 1600}, {Admitted, 990, 995}, {Rejected, 996, 999}}), second, report.Exactness{}},
+		{"refused in a window that nobody is known to be admitted in", join(times(1, at{Admitted, 0, 3}), times(3, at{Unknown, 1100, 1101}), []at{{Rejected, 1105, 1107}}), second, report.Exactness{}},
+		{"a slow call, admitted in the next window", join([]at{{Admitted, 0, 1500}}, times(3, at{Admitted, 1, 3}), []at{{Rejected, 10, 12}}, times(2, at{Admitted, 1001, 1003}), []at{{Rejected, 1010, 1012}}), second, report.Exactness{}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			test.want.Limit = 3
@@ -106,16 +106,16 @@ func TestExactnessByHand(t *testing.T) {
 func TestExactnessByCounter(t *testing.T) {
 	var calls []Call
 	for counter, verdicts := range [][]Verdict{
-		{Admitted, Admitted, Refused},           // as it should be
-		{Admitted, Refused},                     // early by 1
-		{Admitted, Admitted, Admitted, Refused}, // over by 1
-		{},                                      // not called
+		{Admitted, Admitted, Rejected},           // as it should be
+		{Admitted, Rejected},                     // early by 1
+		{Admitted, Admitted, Admitted, Rejected}, // over by 1
+		{},                                       // not called
 	} {
 		for _, v := range verdicts {
 			calls = append(calls, Call{Counter: int32(counter), Verdict: v, Begin: time.Millisecond, End: 2 * time.Millisecond})
 		}
 	}
-	calls = append(calls, Call{Counter: -1, Verdict: Admitted}, Call{Counter: 4, Verdict: Refused})
+	calls = append(calls, Call{Counter: -1, Verdict: Admitted}, Call{Counter: 4, Verdict: Rejected})
 	rand.New(rand.NewPCG(1, 1)).Shuffle(len(calls), func(i, j int) { calls[i], calls[j] = calls[j], calls[i] })
 	want := report.Exactness{Limit: 2, Windows: 3, Counters: 3, Over: 1, Early: 1, Used: 1}
 	if got := Exactness(calls, 2, time.Hour, 4); got != want {
@@ -205,7 +205,7 @@ func TestLateAdmissionIsCaught(t *testing.T) {
 		calls := sim.run()
 		var middle []int // refused in the middle of the first window, which begins within 200 ms
 		for i, c := range calls {
-			if c.Verdict == Refused && c.Begin > 500*time.Millisecond && c.End < 950*time.Millisecond {
+			if c.Verdict == Rejected && c.Begin > 500*time.Millisecond && c.End < 950*time.Millisecond {
 				middle = append(middle, i)
 			}
 		}

@@ -19,7 +19,7 @@ func judge(resp *fasthttp.Response) Verdict {
 	case status >= 200 && status < 300:
 		return Admitted
 	case status == fasthttp.StatusForbidden && bytes.Contains(resp.Body(), quotaExceeded):
-		return Refused
+		return Rejected
 	case status == fasthttp.StatusServiceUnavailable && bytes.Contains(resp.Body(), undecidable):
 		return Undecided
 	}

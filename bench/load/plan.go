@@ -75,7 +75,7 @@ type Verdict uint8
 // What becomes of calls.
 const (
 	Admitted  Verdict = iota
-	Refused           // 20004, or a peer's 429
+	Rejected          // 20004, or a peer's 429
 	Undecided         // 50300
 	Failed            // another status
 	Unknown           // no answer

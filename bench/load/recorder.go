@@ -115,11 +115,11 @@ func outcome(p *Plan, all []*recorder) *Outcome {
 			o.Lateness.Merge(r.lateness)
 		}
 		c.Admitted += r.counts[Admitted]
-		c.Refused += r.counts[Refused]
+		c.Rejected += r.counts[Rejected]
 		c.Undecided += r.counts[Undecided]
 		c.Failed += r.counts[Failed]
 		c.Unknown += r.counts[Unknown]
 	}
-	c.Offered = c.Admitted + c.Refused + c.Undecided + c.Failed + c.Unknown
+	c.Offered = c.Admitted + c.Rejected + c.Undecided + c.Failed + c.Unknown
 	return o
 }

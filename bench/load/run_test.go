@@ -83,10 +83,10 @@ func checkCounts(t *testing.T, p *Plan, o *Outcome) {
 		counts[c.Verdict]++
 	}
 	c := o.Counts
-	if got := [...]uint64{c.Admitted, c.Refused, c.Undecided, c.Failed, c.Unknown}; got != counts {
+	if got := [...]uint64{c.Admitted, c.Rejected, c.Undecided, c.Failed, c.Unknown}; got != counts {
 		t.Errorf("counted %v, the calls say %v", got, counts)
 	}
-	if sum := c.Admitted + c.Refused + c.Undecided + c.Failed + c.Unknown + c.Unsent; c.Offered != sum {
+	if sum := c.Admitted + c.Rejected + c.Undecided + c.Failed + c.Unknown + c.Unsent; c.Offered != sum {
 		t.Errorf("offered %d, the sum of the others is %d", c.Offered, sum)
 	}
 	var calls uint64
@@ -122,7 +122,7 @@ func TestCallsAreJudged(t *testing.T) {
 	}{
 		{200, `{"id":1}`, Admitted},
 		{204, "", Admitted},
-		{403, envelopeOf(20004), Refused},
+		{403, envelopeOf(20004), Rejected},
 		{503, envelopeOf(50300), Undecided},
 		{503, envelopeOf(50301), Failed},
 		{403, envelopeOf(40300), Failed},
@@ -164,12 +164,12 @@ func TestJudgeOfThePlan(t *testing.T) {
 	p := short(addr, Target{URI: "/"})
 	p.Judge = func(resp *fasthttp.Response) Verdict {
 		if resp.StatusCode() == 429 {
-			return Refused
+			return Rejected
 		}
 		return Failed
 	}
 	o := enough(t, p, func(o *Outcome) bool { return len(o.Calls) > 0 })
-	if n := len(only(o.Calls, Refused)); n == 0 || n != len(o.Calls) {
+	if n := len(only(o.Calls, Rejected)); n == 0 || n != len(o.Calls) {
 		t.Errorf("%d of %d calls were refused", n, len(o.Calls))
 	}
 }
@@ -291,8 +291,8 @@ func TestPrepareThatIsWrong(t *testing.T) {
 
 func TestNobodyListens(t *testing.T) {
 	const addr = "127.0.0.1:1" // no system gives this port to somebody else meanwhile
-	var refused *net.OpError
-	if _, err := Run(t.Context(), short(addr, Target{URI: "/"})); !errors.As(err, &refused) || !strings.Contains(err.Error(), addr) {
+	var rejected *net.OpError
+	if _, err := Run(t.Context(), short(addr, Target{URI: "/"})); !errors.As(err, &rejected) || !strings.Contains(err.Error(), addr) {
 		t.Errorf("got %v, want one that names %s", err, addr)
 	}
 }

@@ -76,7 +76,7 @@ func (s *simulation) decide(all []simulated) {
 		}
 		used++
 		if used > s.limit {
-			c.Verdict = Refused
+			c.Verdict = Rejected
 		}
 		if used == s.limit+1 {
 			s.full++

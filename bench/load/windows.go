@@ -18,9 +18,9 @@ type burst struct {
 	before time.Duration
 	// responded is when the first of calls had been answered, ended the last.
 	responded, ended time.Duration
-	// refused is when the first refusal was returned that is certainly of the
+	// rejected is when the first refusal was returned that is certainly of the
 	// window that the burst began in; never if there is none.
-	refused time.Duration
+	rejected time.Duration
 }
 
 // judgeMany judges calls of several windows that follow one another.
@@ -33,7 +33,7 @@ type burst struct {
 // next burst is of another one: then it is judged as a whole.
 func judgeMany(calls []Call, limit uint64, window time.Duration) finding {
 	bursts := separate(calls, window)
-	findRefusals(calls, bursts, window)
+	findRejections(calls, bursts, window)
 	perhaps := takers(calls)
 	var f finding
 	for i := range bursts {
@@ -41,20 +41,20 @@ func judgeMany(calls []Call, limit uint64, window time.Duration) finding {
 		end := surely(b.opened, window)
 		mixed := false // with calls of the window before
 		for _, c := range b.calls {
-			if c.End < b.before || c.Begin > b.refused && c.End < end {
+			if c.End < b.before || c.Begin > b.rejected && c.End < end {
 				f.late++
 			}
 			mixed = mixed || c.End < b.before
 		}
 		f.over += overAnchored(b, limit, window)
-		if b.ended >= end || b.refused == never || mixed {
+		if b.ended >= end || b.rejected == never || mixed {
 			continue
 		}
 		admitted := uint64(len(b.calls))
 		f.windows++
-		f.refusing++
+		f.rejecting++
 		f.used += admitted
-		f.early += perhaps.explain(above(limit, admitted), b.refused)
+		f.early += perhaps.explain(above(limit, admitted), b.rejected)
 	}
 	return f
 }
@@ -88,19 +88,19 @@ func separate(calls []Call, window time.Duration) []burst {
 	var all []burst
 	for _, g := range gaps {
 		end := surely(current.opened, window)
-		if g.refusal < 0 || in[g.at].End < end {
+		if g.rejection < 0 || in[g.at].End < end {
 			continue
 		}
 		current.calls = in[begin:g.at]
 		all = append(all, current)
 		begin = g.at
-		current = burst{opened: max(g.refusal, end), before: end}
+		current = burst{opened: max(g.rejection, end), before: end}
 	}
 	current.calls = in[begin:]
 	all = append(all, current)
 	for i := range all {
 		b := &all[i]
-		b.refused, b.responded = never, never
+		b.rejected, b.responded = never, never
 		for _, c := range b.calls {
 			b.responded, b.ended = min(b.responded, c.End), max(b.ended, c.End)
 		}
@@ -112,9 +112,9 @@ func separate(calls []Call, window time.Duration) []burst {
 type gap struct {
 	begin, end time.Duration
 	at         int // the first admission after it
-	// refusal is when the last call began that was made and refused within it;
+	// rejection is when the last call began that was made and refused within it;
 	// below zero if there was none.
-	refusal time.Duration
+	rejection time.Duration
 }
 
 // findGaps finds the gaps between admissions, which are sorted by Begin.
@@ -133,29 +133,29 @@ func findGaps(in []Call) (gaps []gap) {
 func fillGaps(gaps []gap, calls []Call) {
 	for i := range calls {
 		c := &calls[i]
-		if c.Verdict != Refused {
+		if c.Verdict != Rejected {
 			continue
 		}
 		at := sort.Search(len(gaps), func(i int) bool { return gaps[i].end > c.Begin })
 		if at < len(gaps) && c.Begin > gaps[at].begin && c.End < gaps[at].end {
-			gaps[at].refusal = max(gaps[at].refusal, c.Begin)
+			gaps[at].rejection = max(gaps[at].rejection, c.Begin)
 		}
 	}
 }
 
-// findRefusals finds the first refusal of each burst's window. One that was
+// findRejections finds the first refusal of each burst's window. One that was
 // begun after an admission of the burst had been answered, and was over before
 // the window's end, is of that window: not of an earlier one, since that had
 // been left behind, nor of a later one.
-func findRefusals(calls []Call, bursts []burst, window time.Duration) {
+func findRejections(calls []Call, bursts []burst, window time.Duration) {
 	for i := range calls {
 		c := &calls[i]
-		if c.Verdict != Refused {
+		if c.Verdict != Rejected {
 			continue
 		}
 		at := sort.Search(len(bursts), func(i int) bool { return bursts[i].responded >= c.Begin }) - 1
 		if at >= 0 && c.End < surely(bursts[at].opened, window) {
-			bursts[at].refused = min(bursts[at].refused, c.End)
+			bursts[at].rejected = min(bursts[at].rejected, c.End)
 		}
 	}
 }
@@ -182,8 +182,8 @@ func takers(calls []Call) *unexplained {
 // calls can have taken that were begun before a refusal was returned. Each can
 // have taken one, in its window or, if the gateway came to it late, in a later
 // one. Windows must come in order.
-func (u *unexplained) explain(units uint64, refused time.Duration) (left uint64) {
-	before, _ := slices.BinarySearch(u.begins, refused)
+func (u *unexplained) explain(units uint64, rejected time.Duration) (left uint64) {
+	before, _ := slices.BinarySearch(u.begins, rejected)
 	n := min(units, uint64(max(before-u.taken, 0)))
 	u.taken += int(n)
 	return units - n

@@ -194,8 +194,8 @@ func (c *caller) record(verdict load.Verdict, begin, end time.Duration) {
 	switch verdict {
 	case load.Admitted:
 		c.counts.Admitted++
-	case load.Refused:
-		c.counts.Refused++
+	case load.Rejected:
+		c.counts.Rejected++
 	case load.Undecided:
 		c.counts.Undecided++
 	case load.Failed:
@@ -220,7 +220,7 @@ func (c *caller) handOver(next int) {
 	sum, own := &l.out.Counts, &c.counts
 	sum.Offered += own.Offered
 	sum.Admitted += own.Admitted
-	sum.Refused += own.Refused
+	sum.Rejected += own.Rejected
 	sum.Undecided += own.Undecided
 	sum.Failed += own.Failed
 	sum.Unknown += own.Unknown

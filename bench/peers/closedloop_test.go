@@ -34,7 +34,7 @@ func TestClosedLoop(t *testing.T) {
 					return load.Failed
 				case caller == 1 && n > 30:
 					time.Sleep(10 * time.Millisecond)
-					return load.Refused
+					return load.Rejected
 				}
 				time.Sleep(10 * time.Millisecond)
 				return load.Admitted
@@ -51,7 +51,7 @@ func TestClosedLoop(t *testing.T) {
 		if want := []uint64{100, 86, 100}; !slices.Equal(calls(out.Slices), want) {
 			t.Errorf("calls of the slices are %v, expected %v", calls(out.Slices), want)
 		}
-		want := report.Counts{Offered: 286, Admitted: 50 + 36 + 50 + 21 - 1, Refused: 29 + 50 + 50, Failed: 1}
+		want := report.Counts{Offered: 286, Admitted: 50 + 36 + 50 + 21 - 1, Rejected: 29 + 50 + 50, Failed: 1}
 		if out.Counts != want {
 			t.Errorf("counts are %+v, expected %+v", out.Counts, want)
 		}

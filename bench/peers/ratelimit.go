@@ -179,7 +179,7 @@ func (c *ratelimitCaller) decide(ctx context.Context, caller int, request []byte
 	case response.code == codeOK:
 		return load.Admitted, nil
 	case response.code == codeOverLimit:
-		return load.Refused, nil
+		return load.Rejected, nil
 	}
 	return load.Failed, fmt.Errorf("the rate limit service answers the code %d, which is neither %d nor %d", response.code, codeOK, codeOverLimit)
 }

@@ -39,7 +39,7 @@ func TestDecide(t *testing.T) {
 	}
 	defer caller.close()
 	request := rateLimitRequest("d", "k", "v")
-	for i, want := range []load.Verdict{load.Admitted, load.Refused, load.Failed, load.Failed, load.Failed, load.Failed} {
+	for i, want := range []load.Verdict{load.Admitted, load.Rejected, load.Failed, load.Failed, load.Failed, load.Failed} {
 		got, err := caller.decide(t.Context(), i, request, 10)
 		if got != want || (err == nil) != (want != load.Failed) {
 			t.Errorf("%+v was taken for %v with error %v, expected %v", responses[i], got, err, want)

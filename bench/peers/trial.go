@@ -75,11 +75,11 @@ func (c *Config) try(ctx context.Context, duty Duty, t trial, running *Running, 
 	if t.exact {
 		exactness := load.Exactness(out.Calls, c.Limit, time.Hour, 1)
 		r.Exactness = &exactness
-		if r.Counts.Refused == 0 {
+		if r.Counts.Rejected == 0 {
 			r.Failed = append(r.Failed, fmt.Sprintf("the load did not go past the limit of %d an hour: %d were admitted", c.Limit, r.Counts.Admitted))
 		}
-	} else if r.Counts.Refused > 0 {
-		r.Failed = append(r.Failed, fmt.Sprintf("%d of %d calls were refused, far from a limit", r.Counts.Refused, r.Counts.Offered))
+	} else if r.Counts.Rejected > 0 {
+		r.Failed = append(r.Failed, fmt.Sprintf("%d of %d calls were refused, far from a limit", r.Counts.Rejected, r.Counts.Offered))
 	}
 	if bad := r.Counts.Failed + r.Counts.Unknown; bad > 0 {
 		r.Failed = append(r.Failed, fmt.Sprintf("%d of %d calls failed, %d got no answer", r.Counts.Failed, r.Counts.Offered, r.Counts.Unknown))
@@ -107,7 +107,7 @@ func judge(response *fasthttp.Response) load.Verdict {
 	case fasthttp.StatusOK:
 		return load.Admitted
 	case fasthttp.StatusTooManyRequests:
-		return load.Refused
+		return load.Rejected
 	}
 	return load.Failed
 }

@@ -105,7 +105,7 @@ func (t *trial) callers(b *testing.B) {
 func waited(tallies []*tally) float64 {
 	calls, slow := 0, 0
 	for _, t := range tallies {
-		calls += t.admitted + t.refused + t.undecided
+		calls += t.admitted + t.rejected + t.undecided
 		slow += t.slow
 	}
 	return 100 * float64(slow) / float64(max(calls, 1))

@@ -31,7 +31,7 @@ type demand struct {
 
 // tally is what became of the calls of one region.
 type tally struct {
-	admitted, refused, undecided, failed, lost int
+	admitted, rejected, undecided, failed, lost int
 	// slow calls took as long as a message to another region and back.
 	slow int
 	// longest is the time of the slowest call.
@@ -44,7 +44,7 @@ type tally struct {
 
 func (t *tally) String() string {
 	return fmt.Sprintf("%d admitted, %d refused, %d undecided, %d failed, %d without an answer, %d slow; p50 %.2f ms, p99 %.2f ms, at most %.0f ms",
-		t.admitted, t.refused, t.undecided, t.failed, t.lost, t.slow, millis(t.latency, 50), millis(t.latency, 99), t.longest.Seconds()*1000)
+		t.admitted, t.rejected, t.undecided, t.failed, t.lost, t.slow, millis(t.latency, 50), millis(t.latency, 99), t.longest.Seconds()*1000)
 }
 
 func millis(h *hdrhistogram.Histogram, quantile float64) float64 {
@@ -135,8 +135,8 @@ func (t *trial) call(ctx context.Context, region int, prepare func(*fasthttp.Req
 			case load.Admitted:
 				sum.admitted++
 				sum.counters[c.Counter]++
-			case load.Refused:
-				sum.refused++
+			case load.Rejected:
+				sum.rejected++
 			case load.Undecided:
 				sum.undecided++
 			case load.Failed:

@@ -100,7 +100,7 @@ func (p *page) exactness() {
 			name += " FAILED"
 		}
 		rows = append(rows, []string{
-			name, thousands(e.Limit), thousands(uint64(e.Windows)), thousands(res.Counts.Refused),
+			name, thousands(e.Limit), thousands(uint64(e.Windows)), thousands(res.Counts.Rejected),
 			thousands(e.Over), thousands(e.Early), thousands(e.Late), percent(e.Used),
 		})
 	}

@@ -121,7 +121,7 @@ type Latency struct {
 type Counts struct {
 	Offered   uint64 `json:"offered"` // the sum of all that follow
 	Admitted  uint64 `json:"admitted"`
-	Refused   uint64 `json:"refused"`   // 20004, or a peer's 429
+	Rejected  uint64 `json:"refused"`   // 20004, or a peer's 429
 	Undecided uint64 `json:"undecided"` // 50300
 	Failed    uint64 `json:"failed"`    // any other status
 	Unknown   uint64 `json:"unknown"`   // no answer

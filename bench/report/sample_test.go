@@ -28,7 +28,7 @@ type traits struct {
 	slices   int
 	entries  float64 // of the log, a second; 0 is no cluster
 	quota    *Exactness
-	refused  float64 // share of the calls
+	rejected float64 // share of the calls
 	notes    []string
 }
 
@@ -65,14 +65,14 @@ func (s *sample) mains() {
 		})
 	}
 	s.add("quota-far", traits{rate: 32100, p50: 1.8, p99: 5.4, cpu: 33, entries: 36, quota: &Exactness{Limit: 1_000_000, Windows: 2, Counters: 2}})
-	s.add("quota-end", traits{rate: 59200, p50: 0.93, p99: 4.6, cpu: 18, entries: 61, refused: 0.831, quota: &Exactness{Limit: 10_000, Windows: 5, Counters: 1, Used: 1}})
-	s.add("strict-open", traits{load: openLoad, rate: 5000, p50: 1.1, p99: 3.9, cpu: 61, entries: 210, refused: 0.98, quota: &Exactness{Limit: 100, Counters: 1}})
+	s.add("quota-end", traits{rate: 59200, p50: 0.93, p99: 4.6, cpu: 18, entries: 61, rejected: 0.831, quota: &Exactness{Limit: 10_000, Windows: 5, Counters: 1, Used: 1}})
+	s.add("strict-open", traits{load: openLoad, rate: 5000, p50: 1.1, p99: 3.9, cpu: 61, entries: 210, rejected: 0.98, quota: &Exactness{Limit: 100, Counters: 1}})
 	s.add("open-loop", traits{load: openLoad, rate: 5000, p50: 0.31, p99: 2.1, cpu: 48, noise: 0.001, entries: 34, quota: &Exactness{Limit: 1_000_000_000_000, Windows: 1, Counters: 1}})
 	s.add("shared-quota", traits{rate: 60400, p50: 0.9, p99: 4.1, cpu: 15, entries: 35, quota: &Exactness{Limit: 1_000_000_000_000, Windows: 1, Counters: 1}})
-	s.add("shared-exact", traits{rate: 61000, p50: 0.9, p99: 4.4, cpu: 15, entries: 9, refused: 0.967, quota: &Exactness{Limit: 10_000, Windows: 1, Counters: 1, Used: 1}})
+	s.add("shared-exact", traits{rate: 61000, p50: 0.9, p99: 4.4, cpu: 15, entries: 9, rejected: 0.967, quota: &Exactness{Limit: 10_000, Windows: 1, Counters: 1, Used: 1}})
 	s.add("deploy", traits{rate: 29900, p50: 1.9, p99: 9.8, cpu: 37, noise: 0.1, entries: 47, quota: &Exactness{Limit: 1_000_000_000_000, Windows: 1, Counters: 1}, notes: []string{"50 deploys, the slowest took 41 ms"}})
 	s.add("failover", traits{
-		load: "open loop, 2000 calls/s, 64 connections", rate: 2000, p50: 0.34, p99: 3.1, cpu: 55, slices: 10, entries: 12, refused: 0.4,
+		load: "open loop, 2000 calls/s, 64 connections", rate: 2000, p50: 0.34, p99: 3.1, cpu: 55, slices: 10, entries: 12, rejected: 0.4,
 		quota: &Exactness{Limit: 12_000, Windows: 1, Counters: 1, Used: 0.998},
 		notes: []string{"the leader n1 was killed at 2.500 s; the longest gap without an admission was 0.612 s"},
 	})
@@ -90,7 +90,7 @@ func (s *sample) mains() {
 // sweeps adds what is measured at several points.
 func (s *sample) sweeps() {
 	for _, limit := range []float64{10, 100, 1000} {
-		s.add("strict", traits{point: &Point{Axis: "limit", Value: limit}, rate: 58000, p50: 0.94, p99: 4.9, cpu: 19, entries: 20 + limit/20, refused: 1 - limit/58000,
+		s.add("strict", traits{point: &Point{Axis: "limit", Value: limit}, rate: 58000, p50: 0.94, p99: 4.9, cpu: 19, entries: 20 + limit/20, rejected: 1 - limit/58000,
 			quota: &Exactness{Limit: uint64(limit), Windows: 5, Counters: 1, Used: 1}})
 	}
 	for i, n := range []float64{1, 4, 16, 64, 256} {
@@ -120,7 +120,7 @@ func (s *sample) peers() {
 		s.add("proxy", traits{system: name, rate: []float64{41000, 44000, 19000}[i], p50: 1.4, p99: []float64{4.1, 3.9, 9.6}[i], cpu: []float64{22, 20, 61}[i],
 			notes: []string{[]string{"nginx/1.26.3", "HAProxy version 3.0.11", "Caddy v2.10.2"}[i]}})
 	}
-	s.add("shared-exact", traits{system: "haproxy", rate: 44100, p50: 1.4, p99: 4.2, cpu: 20, refused: 0.41, quota: &Exactness{Limit: 10_000, Windows: 1, Counters: 1, Over: 12_377, Late: 9_101, Used: 1},
+	s.add("shared-exact", traits{system: "haproxy", rate: 44100, p50: 1.4, p99: 4.2, cpu: 20, rejected: 0.41, quota: &Exactness{Limit: 10_000, Windows: 1, Counters: 1, Over: 12_377, Late: 9_101, Used: 1},
 		notes: []string{"HAProxy version 3.0.11", "stick-tables are told to peers once a second or so"}})
 }
 
@@ -148,13 +148,13 @@ func (s *sample) add(scenario string, c traits) {
 		})
 		r.Counts.Offered += uint64(calls)
 	}
-	r.Counts.Refused = uint64(float64(r.Counts.Offered) * c.refused)
-	r.Counts.Admitted = r.Counts.Offered - r.Counts.Refused
+	r.Counts.Rejected = uint64(float64(r.Counts.Offered) * c.rejected)
+	r.Counts.Admitted = r.Counts.Offered - r.Counts.Rejected
 	r.Latency = s.latency(c.p50, c.p99)
 	if c.entries > 0 {
 		seconds := float64(c.slices)
 		r.Cluster = &Cluster{Nodes: 3, LogEntries: c.entries * seconds * s.about(0.02), DiskBytes: c.entries * seconds * 12_800, PeakMemory: 61e6,
-			Decisions: map[string]float64{"local": float64(r.Counts.Admitted), "replica": float64(r.Counts.Refused)}}
+			Decisions: map[string]float64{"local": float64(r.Counts.Admitted), "replica": float64(r.Counts.Rejected)}}
 		if c.point != nil && c.point.Axis == "nodes" {
 			r.Cluster.Nodes = int(c.point.Value)
 			if c.point.Label != "" {

@@ -47,7 +47,7 @@ func (r *Run) WriteTable(w io.Writer) error {
 		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t  %s\n", names[i+1], loads[i+1],
 			callsPerSecond.over(res.Slices), latencyText(res, l.P50), latencyText(res, l.P99), latencyText(res, l.P999),
 			latencyText(res, l.P9999), latencyText(res, l.Max), digits(cpuPerCall.over(res.Slices).median),
-			res.Counts.refused(), res.Exactness, notes.of(res))
+			res.Counts.rejected(), res.Exactness, notes.of(res))
 	}
 	_ = tw.Flush() // table is memory
 	for line := range strings.Lines(table.String()) {

@@ -105,8 +105,8 @@ func plural(n uint64, thing string) string {
 	return thousands(n) + " " + thing
 }
 
-// refused writes the share of the calls made that were refused.
-func (c Counts) refused() string { return percent(float64(c.Refused) / float64(c.Offered-c.Unsent)) }
+// rejected writes the share of the calls made that were refused.
+func (c Counts) rejected() string { return percent(float64(c.Rejected) / float64(c.Offered-c.Unsent)) }
 
 // String is what the windows show in a word or two. "exact" is that calls were
 // refused, and not one was admitted or refused that should not have been; "not

@@ -30,7 +30,7 @@ var callers = map[string]struct {
 	"plain":              {4, plain},
 	"signed":             {2, signed},
 	"token":              {2, withToken},
-	"refused":            {1, refused},
+	"refused":            {1, rejected},
 	"upload, length":     {1, func(ctx context.Context, s *soak) error { return upload(ctx, s, true) }},
 	"upload, chunks":     {1, func(ctx context.Context, s *soak) error { return upload(ctx, s, false) }},
 	"slow upload":        {2, slowUpload},
@@ -106,7 +106,7 @@ func withToken(ctx context.Context, s *soak) error {
 	}, 200, path)
 }
 
-func refused(ctx context.Context, s *soak) error {
+func rejected(ctx context.Context, s *soak) error {
 	return errors.Join(
 		s.want(ctx, "GET", "/token/echo/x", nil, nil, 401, "20002"),
 		s.want(ctx, "POST", "/nope", io.LimitReader(zeros{}, 100_000), nil, 404, "40400"),

@@ -81,14 +81,14 @@ func (e *entry) goOn() (waiting bool) {
 			e.pass.uncounted = e.pass.uncounted && r.Uncounted
 		case o == free, o == undecided && r.Uncounted:
 		case r.Shadow:
-			e.verdict.Shadowed = e.verdict.Shadowed || o == refused
+			e.verdict.Shadowed = e.verdict.Shadowed || o == rejected
 		case o == undecided:
 			d.vacate(e.pass)
 			e.err = ErrUndecided
 			return false
 		default:
 			d.vacate(e.pass)
-			e.verdict.Refused, e.verdict.Level, e.verdict.RetryAfter = &r.Condition, r.level, retryAfter
+			e.verdict.Rejected, e.verdict.Level, e.verdict.RetryAfter = &r.Condition, r.level, retryAfter
 			return false
 		}
 	}
@@ -125,7 +125,7 @@ func (d *Desk) request(call *slots.Call, r *rule) (o outcome, s seat, w *waiter)
 	case len(c.queue) == 0 && c.running < c.held && !c.others && d.isValid():
 		return seated, d.use(c), nil
 	case d.waiting >= maxWaiting:
-		return refused, seat{}, nil
+		return rejected, seat{}, nil
 	}
 	w = d.queue(c, r.Wait > 0 && !r.Shadow)
 	w.call = call

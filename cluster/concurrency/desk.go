@@ -102,7 +102,7 @@ type outcome uint8
 const (
 	waits outcome = iota
 	seated
-	refused
+	rejected
 	free // the condition does not exist any more
 	undecided
 )
@@ -207,7 +207,7 @@ func (d *Desk) stopWaiting(w *waiter, final bool) {
 	d.unqueue(w)
 	d.mark(w.counter)
 	if heard {
-		w.end(refused)
+		w.end(rejected)
 	} else {
 		w.end(undecided)
 	}

@@ -71,7 +71,7 @@ func TestEnter(t *testing.T) {
 		if !a.Admitted || !b.Admitted {
 			t.Fatalf("%+v and %+v, two may run", a, b)
 		}
-		if c := enter(t, r, slots.Call{}); c.Admitted || c.Waited != time.Second || c.Refused.Max != 2 || c.Level != quota.OfDomain || c.RetryAfter == 0 {
+		if c := enter(t, r, slots.Call{}); c.Admitted || c.Waited != time.Second || c.Rejected.Max != 2 || c.Level != quota.OfDomain || c.RetryAfter == 0 {
 			t.Errorf("the third call got %+v", c)
 		}
 		gone := make(chan struct{})
@@ -99,7 +99,7 @@ func TestLevels(t *testing.T) {
 		r, _ := open(t, quota.Condition{Max: 1}, quota.Condition{Max: 9, By: quota.ByConsumer, Plans: []quota.Plan{{Name: "1", Max: 1}}}, quota.Condition{Max: 1, Endpoint: "GET /", Shadow: true})
 		a := enter(t, r, slots.Call{Caller: caller("a")})
 		for range 20 { // more than a has places
-			if b := enter(t, r, slots.Call{Caller: caller("a")}); b.Admitted || b.Refused.By != quota.ByAll {
+			if b := enter(t, r, slots.Call{Caller: caller("a")}); b.Admitted || b.Rejected.By != quota.ByAll {
 				t.Fatalf("%+v, want a refusal by the condition of all", b)
 			}
 		}

@@ -113,7 +113,7 @@ func (d *Desk) learn(info slots.Info) {
 			}
 			d.unqueue(w)
 			d.mark(c)
-			w.end(refused)
+			w.end(rejected)
 		}
 	}
 }

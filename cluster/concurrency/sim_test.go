@@ -582,7 +582,7 @@ func (n *simNode) decided(c *simCall) {
 		}
 	case !c.entry.verdict.Admitted:
 		w.Refused++
-		w.refused(c)
+		w.rejected(c)
 	default:
 		w.Ran++
 		c.running = true
@@ -667,9 +667,9 @@ func (w *world) take(c *simCall, seats []seat) {
 	}
 }
 
-// refused checks that calls are refused only if all places were taken. After a fault, places may belong to a
+// rejected checks that calls are refused only if all places were taken. After a fault, places may belong to a
 // node that is lost.
-func (w *world) refused(c *simCall) {
+func (w *world) rejected(c *simCall) {
 	id, _, _ := c.entry.rules[0].counter(&slots.Call{Caller: c.who})
 	j := w.of(id)
 	first := 0 // calls that have waited longer: a free place is on its way to them

@@ -35,7 +35,7 @@ var missingRules = map[string]mutate.Change{
 	"a node has at most one unconfirmed grant":             lacks("../../store/slots/state.go", "first == nil || first.unconfirmed", "first == nil"),
 	"a paused node loses its turn":                         lacks("../../store/slots/state.go", " && !overdue", " && (overdue || true)"),
 	"a node reports while slots are set aside":             lacks("frames.go", "if info.SetAside {", "if false {"),
-	"a refused connection alone proves nothing":            lacks("witness.go", "w.closed && refused", "refused"),
+	"a refused connection alone proves nothing":            lacks("witness.go", "w.closed && rejected", "refused"),
 	"a reset connection proves nothing":                    lacks("witness.go", "w.closed = byPeer", "w.closed = true"),
 	"the end of one process says nothing about the next":   lacks("witness.go", "incarnation == w.ended", "w.ended > 0"),
 }

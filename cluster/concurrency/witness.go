@@ -19,8 +19,8 @@ func (w *Witness) Open(incarnation uint64) { w.seen, w.closed = incarnation, fal
 func (w *Witness) Closed(byPeer bool) { w.closed = byPeer }
 
 // DialFailed records a failed attempt to connect.
-func (w *Witness) DialFailed(refused bool) {
-	if w.closed && refused {
+func (w *Witness) DialFailed(rejected bool) {
+	if w.closed && rejected {
 		w.ended = w.seen
 	}
 	w.closed = false

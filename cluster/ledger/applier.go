@@ -37,7 +37,7 @@ func (a *applier) apply(fl *inFlight, res quota.Result, err error) {
 	}
 	if err != nil {
 		for i := range fl.frame.Takes {
-			a.reject(fl.batches[i], err)
+			a.fail(fl.batches[i], err)
 		}
 		for _, c := range fl.signatures {
 			c.response <- signatureResponse{err: err}
@@ -61,7 +61,7 @@ func (a *applier) apply(fl *inFlight, res quota.Result, err error) {
 	}
 	var again []*call
 	for i, d := range res.Decisions {
-		a.learnRefusedCost(&fl.frame.Takes[i], fl.batches[i], d, res.Now)
+		a.learnRejectedCost(&fl.frame.Takes[i], fl.batches[i], d, res.Now)
 		if d.AwaitsRegions {
 			noteRegionWait(fl.batches[i][0], d, fl.sent)
 		}
@@ -69,7 +69,7 @@ func (a *applier) apply(fl *inFlight, res quota.Result, err error) {
 		switch {
 		case len(left) == 0:
 		case d.Unreachable:
-			a.reject(left, quota.ErrAwaitsRegions)
+			a.fail(left, quota.ErrAwaitsRegions)
 		case d.Held:
 			a.ledger.askHolder(fl.key(left[0]), left)
 		case d.Decided > 0:
@@ -127,17 +127,17 @@ func (a *applier) granted(lc *localCounter, g quota.Grant, now int64, sent insta
 func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*call) {
 	t, batch := &fl.frame.Takes[i], fl.batches[i]
 	if d.Superseded {
-		a.reject(batch, errSuperseded)
+		a.fail(batch, errSuperseded)
 		return nil
 	}
 	if d.Decided > 0 {
 		learnDecision(batch[0], batch[0].missing, d, fl.sent)
 	}
-	refused := quota.Verdict{RetryAfter: time.Duration(d.RetryAfter) * time.Millisecond, ByCaller: d.ByCaller}
-	left, refuse := d.Admitted, d.Decided-d.Admitted
+	rejected := quota.Verdict{RetryAfter: time.Duration(d.RetryAfter) * time.Millisecond, ByCaller: d.ByCaller}
+	left, reject := d.Admitted, d.Decided-d.Admitted
 	for _, c := range batch {
 		switch {
-		case left == 0 && refuse == 0:
+		case left == 0 && reject == 0:
 			again = append(again, c)
 			continue
 		case !c.state.CompareAndSwap(callWaiting, callDecided):
@@ -153,11 +153,11 @@ func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*call)
 			}
 			c.response <- response{verdict: v}
 		default:
-			refuse--
+			reject--
 			a.decides(c)
-			a.refuse(c, d.ByCaller)
-			refused.Level = c.refusedBy(d)
-			c.response <- response{verdict: refused}
+			a.reject(c, d.ByCaller)
+			rejected.Level = c.rejectedBy(d)
+			c.response <- response{verdict: rejected}
 		}
 	}
 	if left > 0 {
@@ -166,10 +166,10 @@ func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*call)
 	return again
 }
 
-// refusedBy returns the widest level with a counter that had too few units. It looks only at
+// rejectedBy returns the widest level with a counter that had too few units. It looks only at
 // the counters that the log was asked for. If all had enough, one of them is exhausted, and any
 // may be.
-func (c *call) refusedBy(d quota.Decision) quota.Level {
+func (c *call) rejectedBy(d quota.Decision) quota.Level {
 	by, asked, t := quota.NoLevel, quota.NoLevel, 0
 	for i, r := range c.class.rules {
 		if c.missing&(1<<i) == 0 {
@@ -184,10 +184,10 @@ func (c *call) refusedBy(d quota.Decision) quota.Level {
 	return cmp.Or(by, asked)
 }
 
-// refuse handles the units that a refused call has paid from leases. If a caller's counter
+// reject handles the units that a refused call has paid from leases. If a caller's counter
 // has refused the call, all of them go back, because the call counts nowhere else. Else,
 // only units of callers' counters go back. The other units stay spent: refused calls count.
-func (a *applier) refuse(c *call, byCaller bool) {
+func (a *applier) reject(c *call, byCaller bool) {
 	paid := 0
 	for i, one := range c.targets {
 		if c.missing&(1<<i) != 0 {
@@ -225,12 +225,12 @@ func (a *applier) giveUp(t *quota.Take, d quota.Decision, units uint64) {
 	}
 }
 
-// learnRefusedCost remembers that a counter has refused calls of this cost for good. Only
+// learnRejectedCost remembers that a counter has refused calls of this cost for good. Only
 // calls that asked for a single counter tell which counter has refused. Counters of callers
 // are left out: the refusal may come from the shared counter beyond MaxCallers, which nodes
 // do not know.
-func (a *applier) learnRefusedCost(t *quota.Take, batch []*call, d quota.Decision, now int64) {
-	if t.Units < 2 || d.Superseded || d.Decided == d.Admitted || d.RetryAfter <= refusedForNowMillis || len(d.Taken) != 1 || d.Taken[0].Window == 0 {
+func (a *applier) learnRejectedCost(t *quota.Take, batch []*call, d quota.Decision, now int64) {
+	if t.Units < 2 || d.Superseded || d.Decided == d.Admitted || d.RetryAfter <= rejectedForNowMillis || len(d.Taken) != 1 || d.Taken[0].Window == 0 {
 		return
 	}
 	targets := batch[0].targets
@@ -241,14 +241,14 @@ func (a *applier) learnRefusedCost(t *quota.Take, batch []*call, d quota.Decisio
 	if taken.Window < lc.phaseWindow.window { // the window was reset meanwhile
 		return
 	}
-	if known := lc.refusedCost.Load(); known == nil || known.window != taken.Window || t.Units < known.units {
-		lc.refusedCost.Store(&costRefusal{span{taken.Window, now + taken.EndsIn, taken.Max}, t.Units})
+	if known := lc.rejectedCost.Load(); known == nil || known.window != taken.Window || t.Units < known.units {
+		lc.rejectedCost.Store(&costRejection{span{taken.Window, now + taken.EndsIn, taken.Max}, t.Units})
 	}
 }
 
-// refusedForNowMillis is the longest RetryAfter of calls that were refused only for now, in
+// rejectedForNowMillis is the longest RetryAfter of calls that were refused only for now, in
 // ms. A longer one means that the calls were refused for good.
-const refusedForNowMillis = int64(time.Second / time.Millisecond)
+const rejectedForNowMillis = int64(time.Second / time.Millisecond)
 
 // learnDecision remembers how the decided counters of a call stood when the log or the leader
 // decided the call.
@@ -263,7 +263,7 @@ func learnDecision(c *call, counters uint64, d quota.Decision, sent instant) {
 		}
 		if taken := d.Taken[t]; taken.Max > 0 {
 			// A call that was refused only for now may succeed in a second.
-			out := d.Decided > d.Admitted && taken.Left == 0 && d.RetryAfter > refusedForNowMillis
+			out := d.Decided > d.Admitted && taken.Left == 0 && d.RetryAfter > rejectedForNowMillis
 			one.lastDecision.Store(&decision{sent.mono + taken.EndsIn*int64(time.Millisecond), taken.Max, taken.Left, out})
 		}
 		t++

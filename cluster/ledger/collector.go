@@ -389,8 +389,8 @@ func (c *collector) collectCharges(fl *inFlight, size int) int {
 			}
 			fl.frame.Charges = append(fl.frame.Charges, quota.Charge{Counter: lc.id, N: uint64(min(owed, most)), Limit: lc.owedLimit.Swap(0)})
 			size += itemBytes
-			if refused := lc.owedUnserved.Swap(0); refused > 0 && c.recorded[lc.id.Rule] {
-				c.corrected.add(lc.id, 0, -refused, 0)
+			if rejected := lc.owedUnserved.Swap(0); rejected > 0 && c.recorded[lc.id.Rule] {
+				c.corrected.add(lc.id, 0, -rejected, 0)
 			}
 		}
 	}

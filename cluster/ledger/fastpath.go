@@ -29,7 +29,7 @@ func (l *Ledger) begin(cl *class, c *quota.Call, core int) (quota.Verdict, *call
 		var few [8]target // declared here, so that only these calls pay for zeroing it
 		targets = l.targets(cl.rules, nil, c, few[:0])
 	}
-	if v, ok := l.refuse(cl.rules, targets, units, core); ok {
+	if v, ok := l.reject(cl.rules, targets, units, core); ok {
 		l.metrics.replica.add(core)
 		return v, nil
 	}
@@ -142,20 +142,20 @@ func (l *Ledger) runsLow(lc *localCounter, le *lease) {
 	l.due()
 }
 
-// refuse refuses a call by this node's replica alone, if a counter is used up and its
+// reject refuses a call by this node's replica alone, if a counter is used up and its
 // window certainly still runs. If no caller's counter refuses the call, the other counters
 // of all calls are charged without waiting.
-func (l *Ledger) refuse(rules []*rule, targets []target, units uint32, core int) (quota.Verdict, bool) {
+func (l *Ledger) reject(rules []*rule, targets []target, units uint32, core int) (quota.Verdict, bool) {
 	retry, byCaller, level := int64(0), false, quota.NoLevel
 	at := instant{}
 	for i, a := range targets {
-		if !a.mayRefuse(units) {
+		if !a.mayReject(units) {
 			continue
 		}
 		if at == (instant{}) {
 			at = l.clock()
 		}
-		if left := a.refusedFor(l, at, a.limit, units); left > 0 {
+		if left := a.rejectedFor(l, at, a.limit, units); left > 0 {
 			retry, byCaller = max(retry, left), byCaller || a.id.Caller != quota.Digest{}
 			level = level.Widest(rules[i].level)
 		}
@@ -164,7 +164,7 @@ func (l *Ledger) refuse(rules []*rule, targets []target, units uint32, core int)
 		return quota.Verdict{}, false
 	}
 	for _, a := range targets {
-		if byCaller || a.id.Caller != (quota.Digest{}) || a.mayRefuse(units) {
+		if byCaller || a.id.Caller != (quota.Digest{}) || a.mayReject(units) {
 			continue
 		}
 		if le := a.lease.Load(); le == nil || le.recorded || !le.take(core, int64(units)) {
@@ -174,32 +174,32 @@ func (l *Ledger) refuse(rules []*rule, targets []target, units uint32, core int)
 	return quota.Verdict{RetryAfter: time.Duration(retry) * time.Millisecond, ByCaller: byCaller, Level: level}, true
 }
 
-// mayRefuse reports whether the counter may be known to refuse calls of this cost.
-func (lc *localCounter) mayRefuse(units uint32) bool {
+// mayReject reports whether the counter may be known to refuse calls of this cost.
+func (lc *localCounter) mayReject(units uint32) bool {
 	if lc.exhausted.Load() != nil {
 		return true
 	}
-	return units > 1 && lc.refusesCost(units)
+	return units > 1 && lc.rejectsCost(units)
 }
 
-func (lc *localCounter) refusesCost(units uint32) bool {
-	d := lc.refusedCost.Load()
+func (lc *localCounter) rejectsCost(units uint32) bool {
+	d := lc.rejectedCost.Load()
 	return d != nil && units >= d.units
 }
 
-// refusedFor returns how long the counter certainly refuses a call of this cost, in ms; 0
+// rejectedFor returns how long the counter certainly refuses a call of this cost, in ms; 0
 // if it may admit the call. limit is the maximum that the caller's plan gives.
-func (lc *localCounter) refusedFor(l *Ledger, at instant, limit uint64, units uint32) int64 {
+func (lc *localCounter) rejectedFor(l *Ledger, at instant, limit uint64, units uint32) int64 {
 	if left := lc.usedUpFor(l, at, limit); left > 0 {
 		return left
 	}
-	d := lc.refusedCost.Load()
+	d := lc.rejectedCost.Load()
 	if d == nil || units < d.units || limit > d.max {
 		return 0
 	}
 	left, over := l.leftOf(at, d.ends)
 	if over {
-		lc.refusedCost.CompareAndSwap(d, nil)
+		lc.rejectedCost.CompareAndSwap(d, nil)
 	}
 	return left
 }

@@ -23,15 +23,15 @@ func usedUp(t *testing.T, seconds uint32) *rig {
 	g.steps()
 	list = append(list, g.call(""))
 	g.steps()
-	are(t, "two of three", list, logged, logged, refused)
+	are(t, "two of three", list, logged, logged, rejected)
 	g.reads("the domain", 1, 2, 0, quota.Exhausted)
 	g.reads("e", 2, 1, 4, quota.Leasing)
 	return g
 }
 
-// TestReplicaRefuses: when the log has exhausted a window, the node refuses calls without a
+// TestReplicaRejects: when the log has exhausted a window, the node refuses calls without a
 // frame, and knows for how long.
-func TestReplicaRefuses(t *testing.T) {
+func TestReplicaRejects(t *testing.T) {
 	g := usedUp(t, 60)
 	g.after(500 * time.Millisecond)
 	for range 10 {
@@ -47,9 +47,9 @@ func TestReplicaRefuses(t *testing.T) {
 	}
 }
 
-// TestReplicaRefusesWhatOthersExhaust: the node also refuses calls when only other nodes
+// TestReplicaRejectsWhatOthersExhaust: the node also refuses calls when only other nodes
 // have used up the window.
-func TestReplicaRefusesWhatOthersExhaust(t *testing.T) {
+func TestReplicaRejectsWhatOthersExhaust(t *testing.T) {
 	g := newRig(t, quota.Condition{Max: 100, ResetSeconds: 60})
 	one := g.call("")
 	g.steps()
@@ -65,12 +65,12 @@ func TestReplicaRefusesWhatOthersExhaust(t *testing.T) {
 	one = g.call("")
 	are(t, "a node that knows no time", []*caller{one}, waits)
 	g.steps()
-	are(t, "it is refused in the log, the next one here", []*caller{one, g.call("")}, refused, replica)
+	are(t, "it is refused in the log, the next one here", []*caller{one, g.call("")}, rejected, replica)
 }
 
-// TestRefusalChargesTheOthers: a call that the replica refuses counts on the other
+// TestRejectionChargesTheOthers: a call that the replica refuses counts on the other
 // conditions. A lease pays if there is one. Else the next tick sends a charge.
-func TestRefusalChargesTheOthers(t *testing.T) {
+func TestRejectionChargesTheOthers(t *testing.T) {
 	g := usedUp(t, 60)
 	are(t, "calls of e", g.calls(3, "e"), all(3, replica)...)
 	if got := g.left(2); got != 1 {
@@ -107,14 +107,14 @@ func TestRefusalChargesTheOthers(t *testing.T) {
 	g.quiet("with all said")
 }
 
-// TestRefusingEndsBeforeTheWindow: cluster time may run 1 % faster than this node's clock.
+// TestRejectingEndsBeforeTheWindow: cluster time may run 1 % faster than this node's clock.
 // The node stops refusing by itself before the window can have ended.
-func TestRefusingEndsBeforeTheWindow(t *testing.T) {
+func TestRejectingEndsBeforeTheWindow(t *testing.T) {
 	g := usedUp(t, 4)
 	info := g.state.Rules("d")[0]
 	begun, sent := g.stamp(), g.now.mono // at the newest frame
-	refusing := time.Duration(0)
-	for ; refusing < 5*time.Second; refusing += time.Millisecond {
+	rejecting := time.Duration(0)
+	for ; rejecting < 5*time.Second; rejecting += time.Millisecond {
 		if g.call("").outcome != replica {
 			break
 		}
@@ -124,15 +124,15 @@ func TestRefusingEndsBeforeTheWindow(t *testing.T) {
 		}
 		g.after(time.Millisecond)
 	}
-	if refusing < 3900*time.Millisecond {
-		t.Errorf("refused for %v only, of 4s", refusing)
+	if rejecting < 3900*time.Millisecond {
+		t.Errorf("refused for %v only, of 4s", rejecting)
 	}
 	// From now on, the node asks the log.
 	g.waiting = nil
 	one := g.call("")
 	are(t, "then", []*caller{one}, waits)
 	g.steps()
-	are(t, "before the end", []*caller{one}, refused)
+	are(t, "before the end", []*caller{one}, rejected)
 	are(t, "refused once more, it knows better", []*caller{g.call("")}, replica)
 	g.after(time.Duration(info.Ends-g.stamp()) * time.Millisecond)
 	one = g.call("")
@@ -140,9 +140,9 @@ func TestRefusingEndsBeforeTheWindow(t *testing.T) {
 	are(t, "at the end", []*caller{one}, logged)
 }
 
-// TestRefusingEndsWithItsStamp: after a long time without a frame, the node no longer
+// TestRejectingEndsWithItsStamp: after a long time without a frame, the node no longer
 // trusts its bound of cluster time.
-func TestRefusingEndsWithItsStamp(t *testing.T) {
+func TestRejectingEndsWithItsStamp(t *testing.T) {
 	g := usedUp(t, 3600)
 	g.after(time.Duration(maxStampAge) - 1)
 	are(t, "within the age of a stamp", []*caller{g.call("")}, replica)
@@ -150,12 +150,12 @@ func TestRefusingEndsWithItsStamp(t *testing.T) {
 	one := g.call("")
 	are(t, "past it", []*caller{one}, waits)
 	g.steps()
-	are(t, "asked", []*caller{one, g.call("")}, refused, replica)
+	are(t, "asked", []*caller{one, g.call("")}, rejected, replica)
 }
 
-// TestRefusalIsOfItsWindow: late news of an ended window refuses no call in the next
+// TestRejectionIsOfItsWindow: late news of an ended window refuses no call in the next
 // window.
-func TestRefusalIsOfItsWindow(t *testing.T) {
+func TestRejectionIsOfItsWindow(t *testing.T) {
 	g := newRig(t, quota.Condition{Max: 100, ResetSeconds: 1})
 	g.deaf = true
 	g.take(101)
@@ -172,9 +172,9 @@ func TestRefusalIsOfItsWindow(t *testing.T) {
 	g.quiet("for the window before")
 }
 
-// TestRefusedCounterSpendsNothing: when the cluster gives up a lease and exhausts the
+// TestRejectedCounterSpendsNothing: when the cluster gives up a lease and exhausts the
 // window, the lease has ended at its node, too.
-func TestRefusedCounterSpendsNothing(t *testing.T) {
+func TestRejectedCounterSpendsNothing(t *testing.T) {
 	g := newRig(t, quota.Condition{Max: 100, ResetSeconds: 60})
 	g.deaf = true
 	g.call("")
@@ -193,7 +193,7 @@ func TestRefusedCounterSpendsNothing(t *testing.T) {
 	one := g.call("")
 	are(t, "unheard, with an ended lease", []*caller{one}, waits)
 	g.steps()
-	are(t, "then", []*caller{one, g.call("")}, refused, replica)
+	are(t, "then", []*caller{one, g.call("")}, rejected, replica)
 }
 
 // TestClusterClock: the clock knows no time before the first stamp and after the stamp's
@@ -236,10 +236,10 @@ func TestSystemClock(t *testing.T) {
 	}
 }
 
-// TestRefusedCost: when the log has refused a cost for good, the node refuses this cost and
+// TestRejectedCost: when the log has refused a cost for good, the node refuses this cost and
 // higher ones without asking, until the window ends or is reset. For lower costs, the node
 // asks.
-func TestRefusedCost(t *testing.T) {
+func TestRejectedCost(t *testing.T) {
 	g := newRig(t, quota.Condition{Max: 10, ResetSeconds: 60})
 	take := func(units uint32) (v quota.Verdict, asked bool) {
 		t.Helper()

@@ -222,9 +222,9 @@ func (l *Ledger) abandon() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.unpark()
-	l.reject(l.relay.calls, ErrUndecided)
+	l.fail(l.relay.calls, ErrUndecided)
 	l.relay.calls = nil
-	l.reject(l.waiting, ErrUndecided)
+	l.fail(l.waiting, ErrUndecided)
 	for _, c := range l.signatures {
 		c.response <- signatureResponse{err: ErrUndecided}
 	}

@@ -65,7 +65,7 @@ func (l *Ledger) takers(n int, endpoint string) <-chan taken {
 }
 
 // count counts the answers of n takers.
-func count(t *testing.T, got <-chan taken, n int) (admitted, refused, undecided int) {
+func count(t *testing.T, got <-chan taken, n int) (admitted, rejected, undecided int) {
 	t.Helper()
 	for range n {
 		select {
@@ -78,13 +78,13 @@ func count(t *testing.T, got <-chan taken, n int) (admitted, refused, undecided 
 			case o.Admitted:
 				admitted++
 			default:
-				refused++
+				rejected++
 			}
 		case <-time.After(patience):
-			t.Fatalf("a caller gets no answer; %d admitted, %d refused, %d undecided", admitted, refused, undecided)
+			t.Fatalf("a caller gets no answer; %d admitted, %d refused, %d undecided", admitted, rejected, undecided)
 		}
 	}
-	return admitted, refused, undecided
+	return admitted, rejected, undecided
 }
 
 // TestBudget: after its wait budget, a caller gets ErrUndecided. If the log admits the call
@@ -304,7 +304,7 @@ func TestExactUnderLoad(t *testing.T) {
 	for range 5 {
 		const limit, callers, each = 4000, 16, 500
 		g, ledgers := crowd(t, patience, nil, quota.Condition{Max: limit, ResetSeconds: 3600})
-		var admitted, refused atomic.Int64
+		var admitted, rejected atomic.Int64
 		var over atomic.Bool
 		var wg sync.WaitGroup
 		for i := range callers {
@@ -321,7 +321,7 @@ func TestExactUnderLoad(t *testing.T) {
 						}
 					default:
 						over.Store(true)
-						refused.Add(1)
+						rejected.Add(1)
 					}
 				}
 			})
@@ -330,8 +330,8 @@ func TestExactUnderLoad(t *testing.T) {
 		for _, l := range ledgers {
 			l.Close(t.Context())
 		}
-		if admitted.Load() != limit || refused.Load() != callers*each-limit {
-			t.Errorf("%d admitted and %d refused of %d calls on %d units", admitted.Load(), refused.Load(), callers*each, limit)
+		if admitted.Load() != limit || rejected.Load() != callers*each-limit {
+			t.Errorf("%d admitted and %d refused of %d calls on %d units", admitted.Load(), rejected.Load(), callers*each, limit)
 		}
 		if b := g.usage(); b.Used != limit || b.Leased != 0 || b.Phase != quota.Exhausted {
 			t.Errorf("in the end: %+v", b)

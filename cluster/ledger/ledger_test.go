@@ -53,7 +53,7 @@ func TestCallsOfAKindGoTogether(t *testing.T) {
 	g.respond(f)
 	are(t, "e", e, all(5, logged)...)
 	are(t, "the domain's", plain, all(3, logged)...)
-	are(t, "f", other, refused, refused) // nine units are gone: the domain's quota and the endpoint's
+	are(t, "f", other, rejected, rejected) // nine units are gone: the domain's quota and the endpoint's
 	for _, c := range other {
 		if c.verdict.RetryAfter != time.Minute {
 			t.Errorf("to be tried again after %v, want a minute", c.verdict.RetryAfter)
@@ -87,7 +87,7 @@ func TestWaitingGoesFirst(t *testing.T) {
 		t.Errorf("then there is %+v, want six calls", f.Takes)
 	}
 	are(t, "three are back: the first three", early, all(5, logged)...)
-	are(t, "and no more", append(late, later...), refused, refused, refused)
+	are(t, "and no more", append(late, later...), rejected, rejected, rejected)
 	g.reads("at the end", 1, 100, 0, quota.Exhausted)
 }
 
@@ -242,7 +242,7 @@ func TestUnitsGoToWhoIsThere(t *testing.T) {
 				one.goes()
 			}
 			g.respond(f)
-			are(t, "those there", there, append(all(c.want, logged), all(c.there-c.want, refused)...)...)
+			are(t, "those there", there, append(all(c.want, logged), all(c.there-c.want, rejected)...)...)
 			back := uint32(0)
 			for f := g.step(); f != nil; f = g.step() {
 				for _, r := range f.Returns {
@@ -417,7 +417,7 @@ func TestFrameBounds(t *testing.T) {
 	g.steps()
 	one := g.call("")
 	g.steps()
-	are(t, "the domain is used up", []*caller{one}, refused)
+	are(t, "the domain is used up", []*caller{one}, rejected)
 	for i := range endpoints {
 		if got := g.call(name(i)).outcome; got != replica {
 			t.Fatalf("call %d is %s", i, got)
@@ -563,7 +563,7 @@ func TestUndecidedCallsPause(t *testing.T) {
 	window := g.phaseWindow(kim)
 	g.other("n2", quota.Frame{Reports: []quota.Report{{Counter: kim, Window: window, Spent: 3, Back: 1}}})
 	g.step()
-	are(t, "one unit is back", []*caller{one, two}, logged, refused)
+	are(t, "one unit is back", []*caller{one, two}, logged, rejected)
 }
 
 // phaseWindow returns the window of a caller whose phase the node knows.

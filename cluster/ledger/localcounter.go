@@ -18,10 +18,10 @@ type localCounter struct {
 	// exhausted is the window that is used up, as this node's replica knows; nil if there
 	// is none.
 	exhausted atomic.Pointer[span]
-	// refusedCost is the smallest cost that the log has refused for good, for calls that
+	// rejectedCost is the smallest cost that the log has refused for good, for calls that
 	// needed only this counter. The node refuses calls of at least this cost without
 	// asking. For a cost of 1, exhausted does the same.
-	refusedCost atomic.Pointer[costRefusal]
+	rejectedCost atomic.Pointer[costRejection]
 	// seen is the tick of the caller's last call. The fields above are read by every call.
 	seen atomic.Int64
 	// owed is the number of units for which the counter is still to be charged. The calls
@@ -68,8 +68,8 @@ type span struct {
 	max          uint64
 }
 
-// costRefusal is a window and the smallest cost that it refuses until its end.
-type costRefusal struct {
+// costRejection is a window and the smallest cost that it refuses until its end.
+type costRejection struct {
 	span
 	units uint32
 }
@@ -85,8 +85,8 @@ func (lc *localCounter) learn(p quota.Phase, of span) {
 	case ex != nil && of.window > ex.window: // another window runs
 		lc.exhausted.Store(nil)
 	}
-	if d := lc.refusedCost.Load(); d != nil && of.window > d.window {
-		lc.refusedCost.Store(nil)
+	if d := lc.rejectedCost.Load(); d != nil && of.window > d.window {
+		lc.rejectedCost.Store(nil)
 	}
 }
 

@@ -357,7 +357,7 @@ func TestDraining(t *testing.T) {
 	if len(f.Reports) != 0 {
 		t.Errorf("in a strict window the node asks for %+v", f.Reports)
 	}
-	are(t, "strictly", four, logged, logged, refused, logged) // one has waited longest, so it comes first
+	are(t, "strictly", four, logged, logged, rejected, logged) // one has waited longest, so it comes first
 	g.reads("at the end", 1, 100, 0, quota.Exhausted)
 	are(t, "afterwards", []*caller{g.call("")}, replica)
 	g.quiet("afterwards")

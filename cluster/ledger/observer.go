@@ -54,7 +54,7 @@ func (l *Ledger) Restored() {
 	defer l.mu.Unlock()
 	forget := func(lc *localCounter) {
 		lc.exhausted.Store(nil)
-		lc.refusedCost.Store(nil)
+		lc.rejectedCost.Store(nil)
 	}
 	for _, lc := range l.counters {
 		forget(lc)

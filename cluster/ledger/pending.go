@@ -143,9 +143,9 @@ func (p *pending) done(seq uint64) {
 	p.frameResponded = make(chan struct{})
 }
 
-// reject answers calls with an error and puts back the units that they have paid. The
+// fail answers calls with an error and puts back the units that they have paid. The
 // caller holds the lock.
-func (p *pending) reject(batch []*call, err error) {
+func (p *pending) fail(batch []*call, err error) {
 	for _, c := range batch {
 		p.refund(c)
 		if c.state.CompareAndSwap(callWaiting, callDecided) {

@@ -22,7 +22,7 @@ func TestDeploymentRaisesExhausted(t *testing.T) {
 		g.deploy(cond)
 		list := []*caller{one(), one(), one()}
 		g.steps()
-		are(t, "raised", list, logged, logged, refused)
+		are(t, "raised", list, logged, logged, rejected)
 		are(t, "exhausted again", []*caller{one()}, replica)
 	}
 }

@@ -247,12 +247,12 @@ func (g *rig) quiet(when string) {
 type outcome string
 
 const (
-	local   outcome = "admitted here"
-	replica outcome = "refused here"
-	waits   outcome = "waiting"
-	logged  outcome = "admitted in the log"
-	refused outcome = "refused in the log"
-	failed  outcome = "undecided"
+	local    outcome = "admitted here"
+	replica  outcome = "refused here"
+	waits    outcome = "waiting"
+	logged   outcome = "admitted in the log"
+	rejected outcome = "refused in the log"
+	failed   outcome = "undecided"
 )
 
 // caller is one call that the test does not wait for.
@@ -303,7 +303,7 @@ func (c *caller) is() outcome {
 		case a.verdict.Admitted:
 			c.outcome = logged
 		default:
-			c.outcome = refused
+			c.outcome = rejected
 		}
 	default:
 	}

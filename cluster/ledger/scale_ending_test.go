@@ -23,7 +23,7 @@ type scaleWindows struct {
 type scaleWindow struct {
 	limit                       uint64
 	draining, strict, exhausted int64
-	refused, heard              int64
+	rejected, heard             int64
 	ears                        int
 }
 
@@ -115,18 +115,18 @@ func (w *scaleWindows) told(now int64, news []quota.Info, nodes int) {
 // admitted notes an admitted call that began at begun.
 func (w *scaleWindows) admitted(id uint64, begun int64) {
 	w.admits[id-1]++
-	if e := w.ending(id); e != nil && e.refused > 0 && begun > e.refused {
+	if e := w.ending(id); e != nil && e.rejected > 0 && begun > e.rejected {
 		w.late++
 	}
 }
 
-// refused notes a refused call.
-func (w *scaleWindows) refused(now int64, id uint64) {
+// rejected notes a refused call.
+func (w *scaleWindows) rejected(now int64, id uint64) {
 	switch e := w.ending(id); {
 	case e == nil:
 		w.early++
-	case e.refused == 0:
-		e.refused = now
+	case e.rejected == 0:
+		e.rejected = now
 	}
 }
 

@@ -211,7 +211,7 @@ func (f *fleet) decided(c scaleCall, admitted, local bool) {
 	if admitted {
 		f.windows.admitted(c.counter, c.begun)
 	} else {
-		f.windows.refused(f.now, c.counter)
+		f.windows.rejected(f.now, c.counter)
 	}
 	record(f.calls, f.now-c.begun)
 	if !local {

@@ -92,7 +92,7 @@ func (n *scaleNode) batch() {
 func (n *scaleNode) call(id uint64) {
 	l, f := n.ledger, n.f
 	cl := n.class(id)
-	if _, ok := l.refuse(cl.rules, cl.fixed, 1, 0); ok {
+	if _, ok := l.reject(cl.rules, cl.fixed, 1, 0); ok {
 		f.decided(scaleCall{id, f.now}, false, true)
 		return
 	}

@@ -65,7 +65,7 @@ func TestServe(t *testing.T) {
 	g.reads("when the answer has arrived", 1, 50, 0, quota.Leasing)
 	one := g.call("")
 	g.steps()
-	are(t, "the next call", []*caller{one}, refused)
+	are(t, "the next call", []*caller{one}, rejected)
 }
 
 // TestServeNothingLate: the leader admits nothing from a lease that has ended.

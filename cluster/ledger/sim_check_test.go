@@ -11,8 +11,8 @@ type checker struct {
 	w       *world
 	waiting map[*call]*simCall
 	windows map[counterWindow]*windowLog
-	// refusals has the windows that refused calls, for each frame and each of its Takes.
-	refusals map[string][][]counterWindow
+	// rejections has the windows that refused calls, for each frame and each of its Takes.
+	rejections map[string][][]counterWindow
 	// asked counts the calls that each process has sent to the log. decided counts those
 	// that the log has decided.
 	asked, decided map[string]uint64
@@ -36,9 +36,9 @@ type checker struct {
 	mayBeLate bool
 	recorded  int // units in records
 
-	admittedCalls, refusedCalls int
-	raised                      int // how many windows continue another one
-	relays                      int // calls that the leader has admitted from its leases
+	admittedCalls, rejectedCalls int
+	raised                       int // how many windows continue another one
+	relays                       int // calls that the leader has admitted from its leases
 }
 
 // counterWindow is one window of one counter.
@@ -55,16 +55,16 @@ type callerWindow struct {
 
 // windowLog is the history of a window.
 type windowLog struct {
-	limit     uint64 // the largest maximum while it ran
-	least     uint64 // the smallest maximum while it ran
-	admitted  uint64
-	rejected  uint64 // units of admitted calls that the gateway rejected afterwards
-	returned  uint64 // units of admitted calls that clients have given back
-	charged   uint64 // calls that another counter refused
-	either    uint64 // refused calls of which this counter may have counted some: see applied
-	refusedAt int64  // when the first refusal (20004) was answered, real ns; 0 if none
-	// refusedCost is the smallest cost that the log has refused for good; 0 if none.
-	refusedCost uint64
+	limit      uint64 // the largest maximum while it ran
+	least      uint64 // the smallest maximum while it ran
+	admitted   uint64
+	rejected   uint64 // units of admitted calls that the gateway rejected afterwards
+	returned   uint64 // units of admitted calls that clients have given back
+	charged    uint64 // calls that another counter refused
+	either     uint64 // refused calls of which this counter may have counted some: see applied
+	rejectedAt int64  // when the first refusal (20004) was answered, real ns; 0 if none
+	// rejectedCost is the smallest cost that the log has refused for good; 0 if none.
+	rejectedCost uint64
 	// former is the window that this one continues under a higher maximum; nil if none.
 	former *windowLog
 }
@@ -111,7 +111,7 @@ func (r *simCall) take(targets []target, paid []*lease, missing uint64) {
 
 func newChecker(w *world) checker {
 	return checker{
-		w: w, waiting: map[*call]*simCall{}, windows: map[counterWindow]*windowLog{}, refusals: map[string][][]counterWindow{},
+		w: w, waiting: map[*call]*simCall{}, windows: map[counterWindow]*windowLog{}, rejections: map[string][][]counterWindow{},
 		asked: map[string]uint64{}, decided: map[string]uint64{}, lost: map[counterWindow]uint64{}, opened: map[counterWindow]moment{}, closes: map[counterWindow]int64{}, given: map[gift]int{}, ends: map[counterWindow]int64{}, own: map[quota.ID]callerWindow{},
 	}
 }
@@ -152,31 +152,31 @@ func (c *checker) admitted(r *simCall) {
 		if sum := wl.all(); wl.limit > 0 && c.w.region == nil && sum.admitted > sum.limit+sum.returned {
 			c.fail("promise 1: %d calls admitted by counter %d in window %d and %d given back, its limit is %d", sum.admitted, k.counter, k.window, sum.returned, sum.limit)
 		}
-		if wl.refusedAt > 0 && r.begun > wl.refusedAt {
+		if wl.rejectedAt > 0 && r.begun > wl.rejectedAt {
 			c.fail("promise 3: a call begun at %.3f ms was admitted by counter %d in window %d, which answered 20004 at %.3f ms",
-				float64(r.begun)/float64(ms), k.counter, k.window, float64(wl.refusedAt)/float64(ms))
+				float64(r.begun)/float64(ms), k.counter, k.window, float64(wl.rejectedAt)/float64(ms))
 		}
 	}
 }
 
-// refused notes that a client got error 20004 because of that window.
-func (c *checker) refused(counter uint64, window int64) {
-	c.refusedCalls++
-	if wl := c.log(counterWindow{counter, window}); wl.refusedAt == 0 {
-		wl.refusedAt = c.w.now
+// rejected notes that a client got error 20004 because of that window.
+func (c *checker) rejected(counter uint64, window int64) {
+	c.rejectedCalls++
+	if wl := c.log(counterWindow{counter, window}); wl.rejectedAt == 0 {
+		wl.rejectedAt = c.w.now
 		c.w.region.refused(counterWindow{counter, window})
 	}
 }
 
-// refusedByReplica notes a call that the node's replica has refused.
-func (c *checker) refusedByReplica(n *simNode, r *simCall, v quota.Verdict) {
+// rejectedByReplica notes a call that the node's replica has refused.
+func (c *checker) rejectedByReplica(n *simNode, r *simCall, v quota.Verdict) {
 	cl := n.ledger.class(r.call)
 	var by []counterWindow
 	for _, a := range n.ledger.targets(cl.rules, cl.fixed, r.call, nil) {
 		if ex := a.exhausted.Load(); ex != nil && a.limit <= ex.max {
 			by = append(by, counterWindow{a.id.Rule, ex.window})
-			c.refused(a.id.Rule, ex.window)
-		} else if a.mayRefuse(r.call.Units) { // the counter has refused this cost, so it does not count the call
+			c.rejected(a.id.Rule, ex.window)
+		} else if a.mayReject(r.call.Units) { // the counter has refused this cost, so it does not count the call
 			by = append(by, counterWindow{counter: a.id.Rule})
 		} else if !v.ByCaller && a.id.Caller == (quota.Digest{}) {
 			c.charged(n, a)
@@ -237,7 +237,7 @@ func (c *checker) collected(n *simNode) {
 // receives notes how many units the next frame gives back: at most what was used. Callers beyond
 // their bound share a counter, which tells nobody what was used.
 func (c *checker) receives(s *quota.State, f *quota.Frame) {
-	if c.refusals[string(f.Append(nil))] != nil {
+	if c.rejections[string(f.Append(nil))] != nil {
 		return // a repeated frame gives nothing back
 	}
 	for _, r := range f.Returns {
@@ -264,9 +264,9 @@ func (c *checker) receives(s *quota.State, f *quota.Frame) {
 func (c *checker) looked(s *quota.State, id quota.ID, begun int64) {
 	r := c.reads(s, id)
 	wl := c.windows[counterWindow{id.Rule, r.Window}]
-	if r.Window != 0 && wl != nil && wl.refusedAt > 0 && wl.refusedAt < begun && r.Phase != quota.Exhausted {
+	if r.Window != 0 && wl != nil && wl.rejectedAt > 0 && wl.rejectedAt < begun && r.Phase != quota.Exhausted {
 		c.fail("promise 3: a look begun at %.3f ms finds window %d of counter %d open, which answered 20004 at %.3f ms",
-			float64(begun)/float64(ms), r.Window, id.Rule, float64(wl.refusedAt)/float64(ms))
+			float64(begun)/float64(ms), r.Window, id.Rule, float64(wl.rejectedAt)/float64(ms))
 	}
 }
 
@@ -333,7 +333,7 @@ func (c *checker) applied(s *quota.State, f *quota.Frame, res quota.Result) {
 		}
 	}
 	lists := make([][]counterWindow, len(f.Takes))
-	process, again := processOf(f.Node, f.Incarnation), c.refusals[string(f.Append(nil))] != nil
+	process, again := processOf(f.Node, f.Incarnation), c.rejections[string(f.Append(nil))] != nil
 	if !again {
 		c.staysPositive(f, res)
 	}
@@ -376,7 +376,7 @@ func (c *checker) applied(s *quota.State, f *quota.Frame, res quota.Result) {
 			}
 		}
 	}
-	c.refusals[string(f.Append(nil))] = lists
+	c.rejections[string(f.Append(nil))] = lists
 	if decided, asked := c.decided[process], c.asked[process]; decided > asked {
 		c.fail("exactly once: %s has asked for %d calls, and the log has decided %d", process, asked, decided)
 	}
@@ -435,10 +435,10 @@ func (c *checker) explained(t quota.Take, d quota.Decision) {
 			continue
 		}
 		wl := c.log(counterWindow{item.ID.Rule, d.Taken[j].Window})
-		fits := d.Taken[j].Left >= units && (wl.refusedCost == 0 || units < wl.refusedCost)
+		fits := d.Taken[j].Left >= units && (wl.rejectedCost == 0 || units < wl.rejectedCost)
 		why = why || !fits
-		if !fits && (wl.refusedCost == 0 || units < wl.refusedCost) {
-			wl.refusedCost = units
+		if !fits && (wl.rejectedCost == 0 || units < wl.rejectedCost) {
+			wl.rejectedCost = units
 		}
 	}
 	if !why {
@@ -470,18 +470,18 @@ func (c *checker) caller(s *quota.State, id quota.ID) int64 { return c.reading(s
 
 // exhausted reports whether a counter's window is exhausted. A refusal in that window must leave
 // a fixed one so, unless the call would only have reserved its units.
-func (c *checker) exhausted(s *quota.State, rule quota.Rule, id quota.ID, refusedIn int64, reserves bool) bool {
+func (c *checker) exhausted(s *quota.State, rule quota.Rule, id quota.ID, rejectedIn int64, reserves bool) bool {
 	fixed := c.w.kinds.fixed && !reserves
 	if id.Caller != (quota.Digest{}) {
 		r := c.reading(s, id)
-		return r.Window != 0 && (fixed && r.Window == refusedIn || r.Phase == quota.Exhausted)
+		return r.Window != 0 && (fixed && r.Window == rejectedIn || r.Phase == quota.Exhausted)
 	}
-	return fixed && rule.Window == refusedIn || rule.Phase == quota.Exhausted
+	return fixed && rule.Window == rejectedIn || rule.Phase == quota.Exhausted
 }
 
 // responded checks the answers that a node has given after applying a result.
 func (c *checker) responded(n *simNode, f simFrame, res quota.Result) {
-	lists := c.refusals[string(f.frame)]
+	lists := c.rejections[string(f.frame)]
 	for i, batch := range n.inFlight.batches[:len(n.inFlight.frame.Takes)] {
 		for _, call := range batch {
 			rec := c.waiting[call]
@@ -510,7 +510,7 @@ func (c *checker) responded(n *simNode, f simFrame, res quota.Result) {
 						c.byOwnLimit(rec, lists[i])
 					}
 					for _, k := range lists[i] {
-						c.refused(k.counter, k.window)
+						c.rejected(k.counter, k.window)
 					}
 					for _, k := range rec.units { // refused calls count on the counters that leases have paid
 						c.log(k).charged++
@@ -533,7 +533,7 @@ func (c *checker) end() {
 	}
 	for k, wl := range c.windows {
 		sum := wl.all()
-		if counted := sum.admitted + sum.charged + wl.either; wl.refusedAt > 0 && counted*1000 < wl.limit*999 {
+		if counted := sum.admitted + sum.charged + wl.either; wl.rejectedAt > 0 && counted*1000 < wl.limit*999 {
 			c.fail("promise 2: counter %d answered 20004 in window %d after %d of %d calls", k.counter, k.window, counted, wl.limit)
 		}
 	}
@@ -549,7 +549,7 @@ func (c *checker) closeAccounts() {
 	for k, wl := range c.windows {
 		sum := wl.all()
 		counted := sum.admitted + sum.charged + c.lost[k] + uint64(len(c.waiting))
-		if wl.refusedAt > 0 && wl.least > counted {
+		if wl.rejectedAt > 0 && wl.least > counted {
 			c.fail("promise 2: counter %d answered 20004 in window %d with %d calls counted, %d lost, %d unanswered, of %d",
 				k.counter, k.window, sum.admitted+sum.charged, c.lost[k], len(c.waiting), wl.least)
 		}

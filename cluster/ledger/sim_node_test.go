@@ -206,7 +206,7 @@ func (w *world) ask(n *simNode, all []*quota.Call) bool {
 	for i, one := range all {
 		recs[i] = &simCall{begun: w.now, cost: uint64(one.Units), call: one}
 	}
-	refused := 0
+	rejected := 0
 	sent := n.ledger.askEach(all, 0, func(i int, v quota.Verdict, err error) {
 		decided[i]++
 		if err != nil {
@@ -217,8 +217,8 @@ func (w *world) ask(n *simNode, all []*quota.Call) bool {
 			w.admitted(n, recs[i], v.Reservation)
 			return
 		}
-		refused++
-		w.check.refusedByReplica(n, recs[i], v)
+		rejected++
+		w.check.rejectedByReplica(n, recs[i], v)
 	})
 	for i, c := range sent {
 		if c != nil {
@@ -233,7 +233,7 @@ func (w *world) ask(n *simNode, all []*quota.Call) bool {
 			w.check.fail("a request with %d calls got %d verdicts for call %d", len(all), decided[i], i+1)
 		}
 	}
-	return refused == len(all)
+	return rejected == len(all)
 }
 
 // admitted notes a call that leases have paid.

@@ -45,7 +45,7 @@ func (r *simRegion) checkRejection(k callerWindowEnd) {
 	if r.rejected[k] {
 		return
 	}
-	if r.rejected[k] = true; r.w.version < quota.Fifth || own.RefuseAtEnd {
+	if r.rejected[k] = true; r.w.version < quota.Fifth || own.RejectAtEnd {
 		return
 	}
 	used := own.Used
@@ -115,7 +115,7 @@ func (l *land) outage() {
 func newOutages(seed uint64, broken mutation) *land {
 	l := drawLand(seed, broken, false)
 	l.outages, l.flapping = true, l.rng.IntN(2) == 0
-	l.choices[0].RefuseAtEnd = false
+	l.choices[0].RejectAtEnd = false
 	if seed%4 == 0 { // all regions are busy, and none can use the last units
 		for _, r := range l.regions {
 			r.w.kinds.costs, r.w.kinds.extraCost, r.idle = true, uint32(l.most/4), 25

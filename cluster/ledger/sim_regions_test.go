@@ -76,7 +76,7 @@ type simRegion struct {
 
 // terms returns a condition with random shares.
 func (l *land) terms(most uint64, by quota.By) quota.Condition {
-	c := quota.Condition{Max: most, Period: quota.Period{Unit: quota.Hour, Zone: "UTC"}, By: by, RefuseAtEnd: l.rng.IntN(8) == 0}
+	c := quota.Condition{Max: most, Period: quota.Period{Unit: quota.Hour, Zone: "UTC"}, By: by, RejectAtEnd: l.rng.IntN(8) == 0}
 	if by != quota.ByAll {
 		c.MaxCallers = 100
 	}
@@ -407,7 +407,7 @@ func (r *simRegion) refused(k counterWindow) {
 	r.all += r.most
 	for _, other := range r.regions {
 		for _, one := range other.w.truth.Readings("d", 0) {
-			if other != r && one.WindowEnds == r.windows[k] && !one.RefuseAtEnd {
+			if other != r && one.WindowEnds == r.windows[k] && !one.RejectAtEnd {
 				r.left += one.Pool + one.Leased
 			}
 		}
@@ -471,13 +471,13 @@ func TestRegions(t *testing.T) {
 	if testing.Short() {
 		seeds = min(seeds, 20)
 	}
-	admitted, refused, left, all := 0, 0, uint64(0), uint64(0)
+	admitted, rejected, left, all := 0, 0, uint64(0), uint64(0)
 	for seed := *simFrom; seed < *simFrom+seeds; seed++ {
 		l := newLand(seed, mutation(*simBroken))
 		l.run(9000 * ms)
 		for _, r := range l.regions {
 			admitted += r.w.check.admittedCalls
-			refused += r.w.check.refusedCalls
+			rejected += r.w.check.rejectedCalls
 		}
 		left, all = left+l.left, all+l.all
 		if len(l.failed) > 0 {
@@ -488,5 +488,5 @@ func TestRegions(t *testing.T) {
 	if seeds >= 100 && left*1000 > all**regionLeft { // fewer schedules can be unlucky
 		t.Errorf("promise 3: regions refuse calls while others have %d of %d units", left, all)
 	}
-	t.Logf("%d schedules, %d calls admitted, %d refused; %d of %d units were elsewhere then", seeds, admitted, refused, left, all)
+	t.Logf("%d schedules, %d calls admitted, %d refused; %d of %d units were elsewhere then", seeds, admitted, rejected, left, all)
 }

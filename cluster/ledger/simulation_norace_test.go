@@ -204,8 +204,8 @@ var sourceChanges = map[string][]sourceChange{
 	}},
 	"a raised window forgets what was used": {{
 		file:    "../../store/quota/counter.go",
-		is:      "\tw.refusedCost, w.phase, w.drained = 0, Leasing, 0\n",
-		becomes: "\tw.refusedCost, w.phase, w.drained, w.used = 0, Leasing, 0, 0\n",
+		is:      "\tw.rejectedCost, w.phase, w.drained = 0, Leasing, 0\n",
+		becomes: "\tw.rejectedCost, w.phase, w.drained, w.used = 0, Leasing, 0, 0\n",
 	}},
 	"a refused call counts as served": {{
 		file:    "corrections.go",
@@ -295,7 +295,7 @@ var sourceChanges = map[string][]sourceChange{
 	"units come back to an exhausted window": {{
 		file:    "../../store/quota/counter.go",
 		is:      " || !c.hasSerial(serial) || w.phase == Exhausted {\n\t\treturn\n\t}\n",
-		becomes: " || !c.hasSerial(serial) {\n\t\treturn\n\t}\n\tw.phase, w.refusedCost = min(w.phase, Strict), 0\n",
+		becomes: " || !c.hasSerial(serial) {\n\t\treturn\n\t}\n\tw.phase, w.rejectedCost = min(w.phase, Strict), 0\n",
 	}},
 }
 

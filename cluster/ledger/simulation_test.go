@@ -26,7 +26,7 @@ func TestSimulation(t *testing.T) {
 		w := newWorld(seed, mutation(*simBroken))
 		w.run(w.length())
 		admitted += w.check.admittedCalls
-		refused += w.check.refusedCalls
+		refused += w.check.rejectedCalls
 		raised += w.check.raised
 		relays += w.check.relays
 		rejected += w.rejections.count

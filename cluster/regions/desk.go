@@ -206,13 +206,13 @@ func (d *Desk) Responded(q *Question, reply []byte, err error, now time.Time) (*
 	}
 	// If an answer was lost, the next question has its number, and may have other wants. It gets the lost answer, and the
 	// wants are still open.
-	if repeated := e.Response != nil && !e.Response.Refused && e.Response.Sum != q.sum; !repeated {
+	if repeated := e.Response != nil && !e.Response.Rejected && e.Response.Sum != q.sum; !repeated {
 		for _, w := range q.wants {
 			if i := d.inquiries[w.Target]; i != nil && i.want.Last == w.Last {
 				i.close(q.To)
 			}
 		}
-		if tracked && e.Response != nil && !e.Response.Refused && m.Heard != nil {
+		if tracked && e.Response != nil && !e.Response.Rejected && m.Heard != nil {
 			e.Stock = stock(q, m)
 		}
 	}

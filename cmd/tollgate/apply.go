@@ -239,8 +239,8 @@ func order(last bool) int {
 // products lists the products.
 func (c *client) products(ctx context.Context) (list []api.Product, err error) {
 	response, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: api.ProductsPath})
-	var refused *refusedError
-	if errors.As(err, &refused) && refused.response.Status == http.StatusNotFound {
+	var rejected *rejectedError
+	if errors.As(err, &rejected) && rejected.response.Status == http.StatusNotFound {
 		return nil, nil // release dde1f2a has none
 	}
 	if err != nil {

@@ -77,7 +77,7 @@ func explained(base string, err error) error {
 	case !errors.As(err, &e):
 		return err
 	case e.Code != 0:
-		return &refusedError{response: e}
+		return &rejectedError{response: e}
 	case speaksTLS(err):
 		return fmt.Errorf("%s speaks TLS: say https://, or leave the scheme out and give --%s FILE or --%s FILE", base, node.AdminCA, node.ClusterKeyFile)
 	}
@@ -91,15 +91,15 @@ func speaksTLS(err error) bool {
 	return errors.As(err, &e) && e.Code == 0 && strings.Contains(string(e.Body), "HTTP request to an HTTPS server")
 }
 
-// refusedError is an answer of the admin API that refuses.
-type refusedError struct {
+// rejectedError is an answer of the admin API that refuses.
+type rejectedError struct {
 	response *api.Error
 	// document is what the node refused; nil if it is not known.
 	document *overlay.Document
 }
 
 // Error is the message, its code behind it, and a line a problem.
-func (e *refusedError) Error() string {
+func (e *rejectedError) Error() string {
 	message := strings.TrimPrefix(e.response.Message, fmt.Sprintf("%d ", e.response.Code))
 	text := fmt.Sprintf("%s (%d)", cli.Cell(message), e.response.Code)
 	if e.response.Code == 40100 {

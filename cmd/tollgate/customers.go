@@ -85,13 +85,13 @@ func (a *app) importConsumersCommand() *cobra.Command {
 			err = a.everywhere(cmd, &f, api.Request{Method: http.MethodPost, Path: api.ConsumersPath(args[0]), Query: query, Body: body}, func(response []byte, out *bytes.Buffer) error {
 				return a.showTakenIn(response, out, args[0], dryRun)
 			})
-			var refused *refusedError
-			if errors.As(err, &refused) {
-				if refused.response.Code == 41300 {
+			var rejected *rejectedError
+			if errors.As(err, &rejected) {
+				if rejected.response.Code == 41300 {
 					return fmt.Errorf("%s has %s, which is too much for one import: split the file", args[1], cli.Plural(len(list.Rows), "customer"))
 				}
-				for i := range refused.response.Problems {
-					p := &refused.response.Problems[i]
+				for i := range rejected.response.Problems {
+					p := &rejected.response.Problems[i]
 					p.Path = list.Cell(p.Path)
 				}
 			}

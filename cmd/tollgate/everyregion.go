@@ -51,9 +51,9 @@ func (a *app) regions(ctx context.Context, c *client) ([]region, error) {
 	var silent, silentURLs []string // addresses without a cluster, with and without the reason
 	named, strange := false, false
 	for i, who := range c.who(ctx) {
-		var refused *refusedError
+		var rejected *rejectedError
 		switch at := slices.IndexFunc(list, func(r region) bool { return r.id == who.ClusterID }); {
-		case errors.As(who.err, &refused):
+		case errors.As(who.err, &rejected):
 			return nil, fmt.Errorf("nothing was changed: %s does not say which cluster it belongs to: %w", c.urls[i], who.err)
 		case who.ClusterID == "":
 			silent = append(silent, fmt.Sprintf("%s: %v", c.urls[i], cmp.Or(who.lost, errNoCluster)))
@@ -159,8 +159,8 @@ func (a *app) everywhere(cmd *cobra.Command, f *clientFlags, rq api.Request, sho
 	had := 0
 	err = inTurn(regions, func(r region) error {
 		err := a.ask(cmd.Context(), r, f, rq, func(response *api.Answer, out *bytes.Buffer) error { return show(response.Body, out) })
-		var refused *refusedError
-		if len(regions) > 1 && rq.Method == http.MethodDelete && errors.As(err, &refused) && refused.response.Status == http.StatusNotFound {
+		var rejected *rejectedError
+		if len(regions) > 1 && rq.Method == http.MethodDelete && errors.As(err, &rejected) && rejected.response.Status == http.StatusNotFound {
 			fmt.Fprintf(a.Stderr, "note: region %s has nothing to delete: %s\n", r.name, err)
 			missing = err
 			return nil

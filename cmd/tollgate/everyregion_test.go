@@ -115,15 +115,15 @@ func regionNode(t *testing.T, name string, status int, response string) (url str
 const silentMember = "127.0.0.1:0"
 
 const (
-	liveResponse    = `{"key":"shop","revision":4,"deployed":true,"warnings":[]}`
-	refusedResponse = `{"header":{"resultCode":50300,"resultMessage":"50300 the cluster has no leader now","isSuccessful":false}}`
+	liveResponse     = `{"key":"shop","revision":4,"deployed":true,"warnings":[]}`
+	rejectedResponse = `{"header":{"resultCode":50300,"resultMessage":"50300 the cluster has no leader now","isSuccessful":false}}`
 )
 
-// TestRegionRefuses: the command stops at the first region that refuses, and says where the change is.
-func TestRegionRefuses(t *testing.T) {
+// TestRegionRejects: the command stops at the first region that refuses, and says where the change is.
+func TestRegionRejects(t *testing.T) {
 	t.Parallel()
 	eu, _ := regionNode(t, "eu", 200, liveResponse)
-	us, _ := regionNode(t, "us", 503, refusedResponse)
+	us, _ := regionNode(t, "us", 503, rejectedResponse)
 	ap, asked := regionNode(t, "ap", 200, liveResponse)
 	got := command{args: words("deploy shop --admin-url " + eu + "," + us + "," + ap)}.run(t.Context())
 	want := "tollgate deploy: region us: the cluster has no leader now (50300)\n  changed: eu\n  not asked: ap\n  It is safe to repeat the command when the cause is gone.\n"
@@ -147,13 +147,13 @@ func TestSilentRegion(t *testing.T) {
 	us, _ := regionNode(t, "us", 200, liveResponse)
 	down := "http://" + nodetest.FreeAddr(t)
 	got := command{args: words("deploy shop --admin-url " + eu + "," + us + "," + down)}.run(t.Context())
-	refused := down + ": dial tcp " + strings.TrimPrefix(down, "http://") + ": connect: connection refused"
-	want := "tollgate deploy: nothing was changed: the addresses belong to 2 regions, and some do not say to which: repeat the command when they answer, or leave them out\n  " + refused + "\n"
+	rejected := down + ": dial tcp " + strings.TrimPrefix(down, "http://") + ": connect: connection refused"
+	want := "tollgate deploy: nothing was changed: the addresses belong to 2 regions, and some do not say to which: repeat the command when they answer, or leave them out\n  " + rejected + "\n"
 	if got != (outcome{cli.Failed, "", want}) || len(*asked) > 0 {
 		t.Errorf("%+v, asked %v", got, *asked)
 	}
 	got = command{args: words("deploy shop --admin-url " + eu + "," + down)}.run(t.Context())
-	want = "tollgate deploy: only region eu was reached; these addresses did not respond and may belong to other regions:\n  " + refused + "\n  " + repeatCure + "\n"
+	want = "tollgate deploy: only region eu was reached; these addresses did not respond and may belong to other regions:\n  " + rejected + "\n  " + repeatCure + "\n"
 	if got != (outcome{cli.Failed, "shop: revision 4 is live\n", want}) {
 		t.Errorf("one region responds: %+v", got)
 	}
@@ -187,7 +187,7 @@ func TestKeyOfPartOfTheRegions(t *testing.T) {
 		t.Errorf("%+v; the second region was asked %v", got, *asked)
 	}
 	// The second region has the consumer, but refuses the key.
-	refuses := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	rejects := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		switch {
 		case r.URL.Path == api.SelfPath:
@@ -196,11 +196,11 @@ func TestKeyOfPartOfTheRegions(t *testing.T) {
 			fmt.Fprint(w, `{"keys":[]}`)
 		default:
 			w.WriteHeader(http.StatusServiceUnavailable)
-			fmt.Fprint(w, refusedResponse)
+			fmt.Fprint(w, rejectedResponse)
 		}
 	}))
-	defer refuses.Close()
-	got = command{args: words("keys add shop kim --admin-url " + eu + "," + refuses.URL)}.run(t.Context())
+	defer rejects.Close()
+	got = command{args: words("keys add shop kim --admin-url " + eu + "," + rejects.URL)}.run(t.Context())
 	if got.status != cli.Failed || got.out != key+"\n" || !strings.Contains(got.err, "changed: eu\n  Write the key to a file and repeat the command with --key-file FILE") {
 		t.Errorf("a region refuses the key: %+v", got)
 	}

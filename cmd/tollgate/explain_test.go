@@ -14,7 +14,7 @@ const (
 		`{"plugins":["HMAC"],"decision":"pass","reason":"Authorization is the signature","stringToSign":"GET\n/shop/v1/a\nNOW"},` +
 		`{"plugins":["HTTP_PROXY"],"decision":"call","reason":"GET http://up:8080/v1/a"}],` +
 		`"call":{"method":"GET","url":"http://up:8080/v1/a","setHeaders":{"X-Empty":"","Host":"up:8080","Authorization":"********"},"droppedHeaders":["Connection","X-Own"]},"answer":null}`
-	explainedRefusal = `{"domain":{"key":"shop","name":"Shop"},"endpoint":null,"plugins":[` +
+	explainedRejection = `{"domain":{"key":"shop","name":"Shop"},"endpoint":null,"plugins":[` +
 		`{"plugins":["IPACL"],"decision":"refuse","reason":"10.0.0.1 is listed","answer":{"status":403,"resultCode":40300,"resultMessage":"40300 Forbidden"}}],` +
 		`"call":null,"answer":{"status":403,"resultCode":40300,"resultMessage":"40300 Forbidden"}}`
 	explainedMock    = `{"domain":{"key":"m","name":"M"},"endpoint":{"method":"GET","pattern":"/a","variables":{}},"plugins":[],"call":null,"answer":{"status":418,"headers":{"X-B":"2"},"bodyBytes":1}}`
@@ -50,7 +50,7 @@ func TestExplain(t *testing.T) {
 				"  sets    X-Empty:\n" +
 				"  drops   Connection\n" +
 				"  drops   X-Own\n", ""}},
-		{[]string{"explain", "GET", "https://api.example:8443/shop/a?b=c", "-H", "Authorization:  Bearer a:b "}, explainedRefusal,
+		{[]string{"explain", "GET", "https://api.example:8443/shop/a?b=c", "-H", "Authorization:  Bearer a:b "}, explainedRejection,
 			`POST /v1/explain {"method":"GET","url":"/shop/a?b=c","headers":{"Authorization":["Bearer a:b"],"Host":["api.example:8443"]}}`, 200,
 			outcome{0, "" +
 				"Request   GET /shop/a?b=c\n" +
@@ -83,7 +83,7 @@ func TestExplain(t *testing.T) {
 	}
 }
 
-func TestExplainRefuses(t *testing.T) {
+func TestExplainRejects(t *testing.T) {
 	t.Parallel()
 	const see = "\nSee: tollgate explain --help\n"
 	for _, c := range []struct{ args, want string }{

@@ -42,9 +42,9 @@ func (a *app) callForTag(cmd *cobra.Command, f *clientFlags, rq api.Request, sho
 // ask sends one request to a region and prints the answer.
 func (a *app) ask(ctx context.Context, r region, f *clientFlags, rq api.Request, show func(response *api.Answer, out *bytes.Buffer) error) error {
 	response, err := r.do(ctx, rq)
-	var refused *refusedError
-	if f.json && errors.As(err, &refused) {
-		return errors.Join(err, a.printJSON(r, refused.response.Body))
+	var rejected *rejectedError
+	if f.json && errors.As(err, &rejected) {
+		return errors.Join(err, a.printJSON(r, rejected.response.Body))
 	}
 	if err != nil {
 		return err

@@ -255,7 +255,7 @@ type ruling int
 
 const (
 	admitted ruling = iota
-	refused
+	rejected
 	undecided // 50300 or 50301
 	lost      // no answer: nothing is known of it
 )
@@ -269,7 +269,7 @@ func (p *process) take(client *http.Client, key string) ruling {
 	case r.status == 200:
 		return admitted
 	case r.status == 403 && strings.Contains(r.body, `"resultCode":20004`) && r.header.Get("Retry-After") != "":
-		return refused
+		return rejected
 	case r.status == 503 && (strings.Contains(r.body, "50300") || strings.Contains(r.body, "50301")):
 		return undecided
 	}
@@ -294,7 +294,7 @@ func (c *processes) drain(key string) int {
 	c.t.Helper()
 	n, over := 0, false
 	for {
-		refusals := 0
+		rejections := 0
 		for _, p := range c.all {
 			switch p.take(patient, key) {
 			case admitted:
@@ -302,14 +302,14 @@ func (c *processes) drain(key string) int {
 				if over {
 					c.t.Errorf("%s admits a call after another node answered 20004", p.id)
 				}
-			case refused:
+			case rejected:
 				over = true
-				refusals++
+				rejections++
 			default:
 				c.t.Fatalf("%s does not decide a call", p.id)
 			}
 		}
-		if refusals == len(c.all) {
+		if rejections == len(c.all) {
 			return n
 		}
 	}
@@ -317,8 +317,8 @@ func (c *processes) drain(key string) int {
 
 // tally is what a load saw.
 type tally struct {
-	admitted, refused, undecided, lost, late atomic.Int64
-	exhausted                                atomic.Bool
+	admitted, rejected, undecided, lost, late atomic.Int64
+	exhausted                                 atomic.Bool
 }
 
 // load has clients call, each at its node, until they are told 20004 or quit
@@ -343,8 +343,8 @@ func (c *processes) load(key string, perNode int, nodes []*process, quit <-chan 
 						if after {
 							got.late.Add(1)
 						}
-					case refused:
-						got.refused.Add(1)
+					case rejected:
+						got.rejected.Add(1)
 						got.exhausted.Store(true)
 						return
 					case undecided:

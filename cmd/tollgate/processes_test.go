@@ -159,7 +159,7 @@ func testLeaderKilled(t *testing.T, c *processes) {
 			if v == admitted {
 				t.Errorf("back to three, %s admits a call", p.id)
 			}
-			return v == refused
+			return v == rejected
 		})
 		if used := c.used(p, "leader"); used != limit {
 			t.Errorf("%s reads %d of %d used", p.id, used, limit)
@@ -186,9 +186,9 @@ func testLeaderStopped(t *testing.T, c *processes) {
 	c.settle(c.all...)
 	close(quit)
 	wg.Wait()
-	if got.undecided.Load() > 0 || got.lost.Load() > 0 || got.refused.Load() > 0 {
+	if got.undecided.Load() > 0 || got.lost.Load() > 0 || got.rejected.Load() > 0 {
 		t.Errorf("%d calls admitted, %d undecided, %d refused, %d without an answer; the stop must not be felt",
-			got.admitted.Load(), got.undecided.Load(), got.refused.Load(), got.lost.Load())
+			got.admitted.Load(), got.undecided.Load(), got.rejected.Load(), got.lost.Load())
 	}
 }
 
@@ -234,7 +234,7 @@ func suspendFollower(t *testing.T, c *processes, key string) (before, after stri
 			switch p.take(patient, key) {
 			case admitted:
 				n++
-			case refused:
+			case rejected:
 				more = false
 			default:
 				t.Fatalf("with one of three suspended, %s does not decide", p.id)
@@ -246,7 +246,7 @@ func suspendFollower(t *testing.T, c *processes, key string) (before, after stri
 	}
 	eventually(t, "it was suspended for three elections", func() bool {
 		for _, p := range awake {
-			if p.take(patient, key) != refused {
+			if p.take(patient, key) != rejected {
 				t.Fatalf("%s does not refuse", p.id)
 			}
 		}
@@ -262,7 +262,7 @@ func suspendFollower(t *testing.T, c *processes, key string) (before, after stri
 		}
 	}
 	c.settle(c.all...)
-	eventually(t, "it refuses like the others", func() bool { return suspended.take(patient, key) == refused })
+	eventually(t, "it refuses like the others", func() bool { return suspended.take(patient, key) == rejected })
 	if got := c.used(suspended, key); got != limit {
 		t.Errorf("it reads %d of %d used", got, limit)
 	}

@@ -99,7 +99,7 @@ func (a *app) recover(ctx context.Context, r *recovery) error {
 		}
 		asked := cluster.Survey(ctx, found.ID, found.Identity, authority, others)
 		a.tell(found, asked)
-		if err := r.refuse(found, asked); err != nil {
+		if err := r.reject(found, asked); err != nil {
 			return nil, err
 		}
 		if !r.yes {
@@ -170,9 +170,9 @@ func (a *app) tell(found store.Recoverable, asked []cluster.Survivor) {
 	}
 }
 
-// refuse says why this node must not recover: a majority is there, or another of the
+// reject says why this node must not recover: a majority is there, or another of the
 // survivors has more.
-func (r *recovery) refuse(found store.Recoverable, asked []cluster.Survivor) error {
+func (r *recovery) reject(found store.Recoverable, asked []cluster.Survivor) error {
 	voters, response := 0, []store.Server{}
 	for _, m := range found.Before {
 		if m.Voter {

@@ -99,7 +99,7 @@ func TestCurlLine(t *testing.T) {
 	}
 }
 
-func TestSignRefuses(t *testing.T) {
+func TestSignRejects(t *testing.T) {
 	t.Parallel()
 	long := writeFile(t, "long", strings.Repeat("k", 4097))
 	empty := writeFile(t, "empty", "\r\n")

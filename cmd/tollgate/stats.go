@@ -105,11 +105,11 @@ func statsRow(at, endpoint string, c *api.CallStats) []string {
 	for _, ms := range []float64{c.MeanMillis, c.P50Millis, c.P99Millis} {
 		row = append(row, strconv.FormatFloat(ms, 'f', 3, 64))
 	}
-	var refusals []string
+	var rejections []string
 	for _, code := range slices.Sorted(maps.Keys(c.Refusals)) {
-		refusals = append(refusals, fmt.Sprintf("%s: %d", code, c.Refusals[code]))
+		rejections = append(rejections, fmt.Sprintf("%s: %d", code, c.Refusals[code]))
 	}
-	return append(row, strconv.FormatUint(c.BytesOut, 10), strings.Join(refusals, ", "))
+	return append(row, strconv.FormatUint(c.BytesOut, 10), strings.Join(rejections, ", "))
 }
 
 // utc is a time in Unix seconds for people.

@@ -171,8 +171,8 @@ func (c *client) overview(ctx context.Context) (o overview, err error) {
 // addProblems asks for the backends that do not respond and the certificates that need attention.
 func (c *client) addProblems(ctx context.Context, o *overview) error {
 	response, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: api.OverviewPath})
-	var refused *refusedError
-	if errors.As(err, &refused) && refused.response.Status == http.StatusNotFound {
+	var rejected *rejectedError
+	if errors.As(err, &rejected) && rejected.response.Status == http.StatusNotFound {
 		return nil // release 90e5765
 	}
 	if err != nil {

@@ -262,9 +262,9 @@ func callClients(t *testing.T, p *process, add func(string, ...any)) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var refusal struct{ Header struct{ ResultCode int } }
-		_ = json.Unmarshal([]byte(response.body), &refusal) // a 200 has none
-		add("call GET %s %d %d", path, response.status, refusal.Header.ResultCode)
+		var rejection struct{ Header struct{ ResultCode int } }
+		_ = json.Unmarshal([]byte(response.body), &rejection) // a 200 has none
+		add("call GET %s %d %d", path, response.status, rejection.Header.ResultCode)
 	}
 	if p.binary != *releasedBinary {
 		for _, code := range apierror.Codes {

@@ -95,7 +95,7 @@ func TestTokenJSON(t *testing.T) {
 	}
 }
 
-func TestTokenRefuses(t *testing.T) {
+func TestTokenRejects(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		args   string

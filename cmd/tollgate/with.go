@@ -90,9 +90,9 @@ func placedLines(problems overlay.Problems) string {
 
 // located has an error of a node name the files and lines that its problems are about.
 func located(err error, document *overlay.Document) error {
-	var refused *refusedError
-	if errors.As(err, &refused) {
-		refused.document = document
+	var rejected *rejectedError
+	if errors.As(err, &rejected) {
+		rejected.document = document
 	}
 	return err
 }

@@ -22,8 +22,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// refusing is a CA that makes accounts and refuses all orders, for 30 minutes each.
-type refusing struct {
+// rejecting is a CA that makes accounts and refuses all orders, for 30 minutes each.
+type rejecting struct {
 	*httptest.Server
 	mu sync.Mutex
 	// accounts are the requests for new accounts, orders the accounts that have ordered.
@@ -40,15 +40,15 @@ type newAccount struct {
 	External *struct{ Protected string } `json:"externalAccountBinding"`
 }
 
-func startRefusing(t *testing.T) *refusing {
+func startRejecting(t *testing.T) *rejecting {
 	t.Helper()
-	ca := &refusing{}
+	ca := &rejecting{}
 	ca.Server = httptest.NewTLSServer(http.HandlerFunc(ca.serve))
 	t.Cleanup(ca.Close)
 	return ca
 }
 
-func (ca *refusing) serve(w http.ResponseWriter, r *http.Request) {
+func (ca *rejecting) serve(w http.ResponseWriter, r *http.Request) {
 	ca.mu.Lock()
 	defer ca.mu.Unlock()
 	w.Header().Set("Replay-Nonce", "nonce")
@@ -89,7 +89,7 @@ func (ca *refusing) serve(w http.ResponseWriter, r *http.Request) {
 }
 
 // at is a configuration that orders from the CA.
-func (ca *refusing) at(b *bench) Config {
+func (ca *rejecting) at(b *bench) Config {
 	cfg := b.config(keyOne)
 	cfg.CA = ca.URL + "/dir"
 	cfg.Roots = ca.Client().Transport.(*http.Transport).TLSClientConfig.RootCAs
@@ -112,7 +112,7 @@ func (b *bench) run(cfg Config, host string, failures int) failure {
 // TestRetryAfter: a CA that names a time is not asked again before it.
 func TestRetryAfter(t *testing.T) {
 	t.Parallel()
-	b, ca := newBench(t), startRefusing(t)
+	b, ca := newBench(t), startRejecting(t)
 	b.live("a", "https://a.test")
 	cfg := ca.at(b)
 	for n := range 3 {
@@ -144,7 +144,7 @@ func TestRetryAfterForms(t *testing.T) {
 // account gets it, and another external account has an account of its own.
 func TestAccounts(t *testing.T) {
 	t.Parallel()
-	b, ca := newBench(t), startRefusing(t)
+	b, ca := newBench(t), startRejecting(t)
 	b.live("a", "https://a.test")
 	cfg := ca.at(b)
 	place := placeOf(cfg.CA) + "/users/ops@shop.test/ops"
@@ -201,7 +201,7 @@ func TestAccounts(t *testing.T) {
 func TestRenewalByAnotherAccount(t *testing.T) {
 	t.Parallel()
 	for _, foreign := range []bool{true, false} {
-		b, server := newBench(t), startRefusing(t)
+		b, server := newBench(t), startRejecting(t)
 		server.rejectsReplaces = foreign
 		cfg := server.at(b)
 		cfg.Registerer = prometheus.NewRegistry()

@@ -61,9 +61,9 @@ type Config struct {
 // server is the API over one Control.
 type server struct {
 	Config
-	mux      *http.ServeMux
-	refusals *refusals
-	plans    plans
+	mux        *http.ServeMux
+	rejections *rejections
+	plans      plans
 }
 
 // New is the handler of the whole admin listener. It may serve many requests
@@ -81,7 +81,7 @@ func New(cfg Config) http.Handler {
 	if cfg.JoinTimeout == 0 {
 		cfg.JoinTimeout = DefaultJoinTimeout
 	}
-	s := &server{Config: cfg, mux: http.NewServeMux(), refusals: newRefusals(cfg.Logger)}
+	s := &server{Config: cfg, mux: http.NewServeMux(), rejections: newRejections(cfg.Logger)}
 	s.mount()
 	return s
 }

@@ -157,7 +157,7 @@ func TestCluster(t *testing.T) {
 				"$.clusterAddress", form+` with an address that other nodes can connect to; is "0.0.0.0:7001"`,
 				"$.adminAddress", form+` (without http:// or the like); is "http://h:1"`,
 				"$.proxyAddress", form+` with a port from 1 to 65535; is "h:0"`)},
-		{name: "join refused", do: "POST /v1/cluster/join", body: joinBody, fail: &Refusal{Conflict: true, Message: "n4 belongs to another cluster"},
+		{name: "join refused", do: "POST /v1/cluster/join", body: joinBody, fail: &Rejection{Conflict: true, Message: "n4 belongs to another cluster"},
 			status: 409, want: failed(40900, "n4 belongs to another cluster"),
 			asked: "join {ID:n4 ClusterAddress:10.0.0.4:7001 AdminAddress:10.0.0.4:9001 ProxyAddress:node-4.example:8001 Voter:true}"},
 		{name: "join is not JSON", do: "POST /v1/cluster/join", body: "{\n\"id\":n4}", status: 400,
@@ -176,7 +176,7 @@ func TestCluster(t *testing.T) {
 			want: failed(42200, "the leave is refused: 1 problem", "$.id", "is missing: "+idRule)},
 		{name: "leave a stranger", do: "POST /v1/cluster/leave", body: `{"id":"n9"}`, fail: fmt.Errorf("remove: %w", ErrNoMember), status: 404,
 			want: failed(40400, `no member has the id "n9"`), asked: "leave n9"},
-		{name: "leave the last", do: "POST /v1/cluster/leave", body: `{"id":"n1"}`, fail: &Refusal{Conflict: true, Message: "n1 is the last voter"}, status: 409,
+		{name: "leave the last", do: "POST /v1/cluster/leave", body: `{"id":"n1"}`, fail: &Rejection{Conflict: true, Message: "n1 is the last voter"}, status: 409,
 			want: failed(40900, "n1 is the last voter"), asked: "leave n1"},
 		{name: "transfer to any", do: "POST /v1/cluster/transfer", status: 200, want: statusJSON, asked: `transfer ""`},
 		{name: "transfer to one", do: "POST /v1/cluster/transfer", body: `{"id":"n2"}`, status: 200, want: statusJSON, asked: `transfer "n2"`},
@@ -314,8 +314,8 @@ func TestControlErrors(t *testing.T) {
 		{fmt.Errorf("x: %w", ErrUnknownOutcome), failed(50300, "the outcome is unknown: leadership was lost with the change under way; look, then repeat it if it is missing")},
 		{store.ErrNotLeader, failed(50300, "the cluster has no leader now")},
 		{store.ErrClosed, failed(50300, "the node is stopping")},
-		{&Refusal{Message: "too big"}, failed(42200, "too big")},
-		{fmt.Errorf("x: %w", &Refusal{Conflict: true, Message: "no"}), failed(40900, "no")},
+		{&Rejection{Message: "too big"}, failed(42200, "too big")},
+		{fmt.Errorf("x: %w", &Rejection{Conflict: true, Message: "no"}), failed(40900, "no")},
 		{errors.New("disk /secret/path broke"), failed(50000, "internal error; the node's log says more")},
 	} {
 		fake := newFake()

@@ -47,7 +47,7 @@ func (s *server) respond(w http.ResponseWriter, r *http.Request, resource any) {
 		enc := json.NewEncoder(&buf)
 		enc.SetEscapeHTML(false)
 		if err := enc.Encode(resource); err != nil {
-			s.refuse(w, r, fmt.Errorf("encode the answer: %w", err))
+			s.reject(w, r, fmt.Errorf("encode the answer: %w", err))
 			return
 		}
 		body = bytes.TrimSuffix(buf.Bytes(), []byte("\n"))
@@ -59,9 +59,9 @@ func (s *server) respond(w http.ResponseWriter, r *http.Request, resource any) {
 	write(w, http.StatusOK, body)
 }
 
-// refuse writes an error as its envelope.
-func (s *server) refuse(w http.ResponseWriter, r *http.Request, err error) {
-	e := refusalOf(r, err)
+// reject writes an error as its envelope.
+func (s *server) reject(w http.ResponseWriter, r *http.Request, err error) {
+	e := rejectionOf(r, err)
 	if e.Status == http.StatusInternalServerError {
 		s.Logger.Error("admin call failed", keyMethod, r.Method, keyPath, r.URL.Path, keyError, err)
 	}
@@ -109,46 +109,46 @@ func write(w http.ResponseWriter, status int, body []byte) {
 // safe tells whether a method only reads.
 func safe(method string) bool { return method == http.MethodGet || method == http.MethodHead }
 
-// refusalOf is the one table from what went wrong to what the client is told.
-func refusalOf(r *http.Request, err error) *apierror.Error {
+// rejectionOf is the one table from what went wrong to what the client is told.
+func rejectionOf(r *http.Request, err error) *apierror.Error {
 	var e *apierror.Error
-	var refused *Refusal
+	var rejected *Rejection
 	switch {
 	case errors.As(err, &e):
 		return e
-	case errors.As(err, &refused) && refused.Conflict:
-		return refusal(http.StatusConflict, "%s", refused.Message)
-	case errors.As(err, &refused):
-		return refusal(http.StatusUnprocessableEntity, "%s", refused.Message)
+	case errors.As(err, &rejected) && rejected.Conflict:
+		return rejection(http.StatusConflict, "%s", rejected.Message)
+	case errors.As(err, &rejected):
+		return rejection(http.StatusUnprocessableEntity, "%s", rejected.Message)
 	case errors.Is(err, ErrNotFound), errors.Is(err, ErrNoMember):
-		return refusal(http.StatusNotFound, "%s", err.Error())
+		return rejection(http.StatusNotFound, "%s", err.Error())
 	case errors.Is(err, ErrPrecondition):
-		return refusal(http.StatusPreconditionFailed, "%s", preconditionText(r))
+		return rejection(http.StatusPreconditionFailed, "%s", preconditionText(r))
 	case errors.Is(err, ErrNoLeader), errors.Is(err, store.ErrNotLeader):
-		return refusal(http.StatusServiceUnavailable, "%s", ErrNoLeader.Error())
+		return rejection(http.StatusServiceUnavailable, "%s", ErrNoLeader.Error())
 	case errors.Is(err, ErrNotServing):
-		return refusal(http.StatusServiceUnavailable, "%s", ErrNotServing.Error())
+		return rejection(http.StatusServiceUnavailable, "%s", ErrNotServing.Error())
 	case errors.Is(err, ErrUnknownOutcome):
 		return unknownOutcome("leadership was lost with the change under way")
 	case errors.Is(err, store.ErrClosed) && reads(r):
-		return refusal(http.StatusServiceUnavailable, "the node is stopping")
+		return rejection(http.StatusServiceUnavailable, "the node is stopping")
 	case errors.Is(err, store.ErrClosed):
 		return unknownOutcome("the node is stopping")
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		if reads(r) {
-			return refusal(http.StatusServiceUnavailable, "the cluster did not answer in time")
+			return rejection(http.StatusServiceUnavailable, "the cluster did not answer in time")
 		}
 		return unknownOutcome("the cluster did not answer in time")
 	}
-	return refusal(http.StatusInternalServerError, "internal error; the node's log says more")
+	return rejection(http.StatusInternalServerError, "internal error; the node's log says more")
 }
 
 func unknownOutcome(why string) *apierror.Error {
-	return refusal(http.StatusServiceUnavailable, "the outcome is unknown: %s; look, then repeat it if it is missing", why)
+	return rejection(http.StatusServiceUnavailable, "the outcome is unknown: %s; look, then repeat it if it is missing", why)
 }
 
-// refusal is an envelope whose code is the status and 00.
-func refusal(status int, format string, args ...any) *apierror.Error {
+// rejection is an envelope whose code is the status and 00.
+func rejection(status int, format string, args ...any) *apierror.Error {
 	return apierror.New(status, status*100, fmt.Sprintf(format, args...))
 }
 
@@ -158,7 +158,7 @@ func unauthorized(message string) *apierror.Error {
 }
 
 func notFound(format string, args ...any) *apierror.Error {
-	return refusal(http.StatusNotFound, format, args...)
+	return rejection(http.StatusNotFound, format, args...)
 }
 
 // wrong is the refusal of what was readable, with each of its problems.
@@ -167,7 +167,7 @@ func wrong(what string, problems []catalog.Problem) *apierror.Error {
 	if len(problems) == 1 {
 		count = "1 problem"
 	}
-	e := refusal(http.StatusUnprocessableEntity, "%s is refused: %s", what, count)
+	e := rejection(http.StatusUnprocessableEntity, "%s is refused: %s", what, count)
 	e.Details = problems
 	return e
 }

@@ -38,11 +38,11 @@ const restoreTimeout = time.Minute
 func (s *server) mountBackup() {
 	s.mux.Handle(api.BackupPath, s.getOnly(func(w http.ResponseWriter, r *http.Request) {
 		if err := s.permit(r, RoleAdmin, false); err != nil {
-			s.refuse(w, r, err)
+			s.reject(w, r, err)
 			return
 		}
 		if _, err := (params{}).read(r.URL.RawQuery); err != nil {
-			s.refuse(w, r, err)
+			s.reject(w, r, err)
 			return
 		}
 		control := http.NewResponseController(w)
@@ -60,7 +60,7 @@ func (s *server) mountBackup() {
 		err := s.Control.Backup(r.Context(), &paced{w, control}, begin)
 		switch {
 		case err != nil && !begun:
-			s.refuse(w, r, err)
+			s.reject(w, r, err)
 		case err != nil:
 			// What was written ends before its sum: nobody takes it for whole.
 			s.Logger.Error("a backup broke off", "error", err)
@@ -84,10 +84,10 @@ func (p *paced) Write(b []byte) (int, error) {
 func (s *server) restore(r *request) (any, error) {
 	if given := r.Header.Get("Content-Type"); given != "" {
 		if media, _, err := mime.ParseMediaType(given); err != nil || media != "application/octet-stream" {
-			return nil, refusal(http.StatusUnsupportedMediaType, "Content-Type %s is not understood: send the backup as application/octet-stream", printable(given))
+			return nil, rejection(http.StatusUnsupportedMediaType, "Content-Type %s is not understood: send the backup as application/octet-stream", printable(given))
 		}
 	} else if r.Header.Get("Authorization") == "" { // a web page could send it
-		return nil, refusal(http.StatusUnsupportedMediaType, "Content-Type is missing: send the backup as application/octet-stream")
+		return nil, rejection(http.StatusUnsupportedMediaType, "Content-Type is missing: send the backup as application/octet-stream")
 	}
 	domains, err := s.Control.Domains(r.Context())
 	if err != nil {
@@ -101,13 +101,13 @@ func (s *server) restore(r *request) (any, error) {
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge):
-		return nil, refusal(http.StatusRequestEntityTooLarge, "the backup is larger than %d bytes", store.MaxBackupBytes)
+		return nil, rejection(http.StatusRequestEntityTooLarge, "the backup is larger than %d bytes", store.MaxBackupBytes)
 	case err != nil:
-		return nil, refusal(http.StatusBadRequest, "the backup did not arrive whole: %v", err)
+		return nil, rejection(http.StatusBadRequest, "the backup did not arrive whole: %v", err)
 	}
 	backup, err := store.ReadBackup(raw)
 	if err != nil {
-		return nil, refusal(http.StatusUnprocessableEntity, "%v", err)
+		return nil, rejection(http.StatusUnprocessableEntity, "%v", err)
 	}
 	var keys []store.KeyChange
 	var restored, ended int
@@ -144,7 +144,7 @@ func unconfirmed(domains int, keys []store.KeyChange, restored, ended int) error
 	if domains == 1 {
 		what = "a domain, which a restore replaces with all its quotas and consumers"
 	}
-	e := refusal(http.StatusConflict, "the cluster has %s: confirm=true (--confirm) does so", what)
+	e := rejection(http.StatusConflict, "the cluster has %s: confirm=true (--confirm) does so", what)
 	if restored+ended > 0 {
 		e.Message += fmt.Sprintf(". API keys that become valid again: %d, that end: %d", restored, ended)
 	}

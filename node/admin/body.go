@@ -34,11 +34,11 @@ func (r *request) read(limit int64) ([]byte, error) {
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge) && r.ContentLength > limit:
-		return nil, refusal(http.StatusRequestEntityTooLarge, "the body has %d bytes, and this call takes at most %d", r.ContentLength, limit)
+		return nil, rejection(http.StatusRequestEntityTooLarge, "the body has %d bytes, and this call takes at most %d", r.ContentLength, limit)
 	case errors.As(err, &tooLarge):
-		return nil, refusal(http.StatusRequestEntityTooLarge, "the body is larger than the %d bytes that this call takes", limit)
+		return nil, rejection(http.StatusRequestEntityTooLarge, "the body is larger than the %d bytes that this call takes", limit)
 	case err != nil:
-		return nil, refusal(http.StatusBadRequest, "the body did not arrive whole: %v", err)
+		return nil, rejection(http.StatusBadRequest, "the body did not arrive whole: %v", err)
 	}
 	return raw, nil
 }
@@ -47,7 +47,7 @@ func (r *request) read(limit int64) ([]byte, error) {
 // web page can send it here, and what is neither JSON nor YAML anyway.
 func checkContentType(h http.Header) error {
 	if enc := h.Get("Content-Encoding"); enc != "" && !strings.EqualFold(enc, "identity") {
-		return refusal(http.StatusUnsupportedMediaType, "Content-Encoding %s is not understood: send the body as it is", printable(enc))
+		return rejection(http.StatusUnsupportedMediaType, "Content-Encoding %s is not understood: send the body as it is", printable(enc))
 	}
 	value := h.Get("Content-Type")
 	if value == "" {
@@ -55,10 +55,10 @@ func checkContentType(h http.Header) error {
 	}
 	mediaType, args, err := mime.ParseMediaType(value)
 	if err != nil || mediaType != typeJSON && !(strings.HasPrefix(mediaType, "application/") && strings.HasSuffix(mediaType, "+json")) && !isYAML(mediaType) {
-		return refusal(http.StatusUnsupportedMediaType, "Content-Type %s is not understood: send application/json, or a document as application/yaml", printable(value))
+		return rejection(http.StatusUnsupportedMediaType, "Content-Type %s is not understood: send application/json, or a document as application/yaml", printable(value))
 	}
 	if charset := args["charset"]; charset != "" && !strings.EqualFold(charset, "utf-8") {
-		return refusal(http.StatusUnsupportedMediaType, "charset %s is not understood: send UTF-8", printable(charset))
+		return rejection(http.StatusUnsupportedMediaType, "charset %s is not understood: send UTF-8", printable(charset))
 	}
 	return nil
 }
@@ -72,9 +72,9 @@ func checkJSON(raw []byte) error {
 	var syntax *json.SyntaxError
 	if errors.As(err, &syntax) {
 		line := 1 + bytes.Count(raw[:max(syntax.Offset-1, 0)], []byte("\n"))
-		return refusal(http.StatusBadRequest, "the body is not JSON: line %d: %v", line, err)
+		return rejection(http.StatusBadRequest, "the body is not JSON: line %d: %v", line, err)
 	}
-	return refusal(http.StatusBadRequest, "the body is not JSON: %v", err)
+	return rejection(http.StatusBadRequest, "the body is not JSON: %v", err)
 }
 
 // field is one member of a command's body: a name, and where its value goes,

@@ -46,7 +46,7 @@ func (s *server) join(r *request) (any, error) {
 		return nil, wrong("the join", problems)
 	}
 	if caller := callerOf(r.Request); caller.Role == roleNode && caller.Name != m.ID {
-		return nil, refusal(http.StatusForbidden, "the certificate is that of node %s: it cannot join %s", caller.Name, m.ID)
+		return nil, rejection(http.StatusForbidden, "the certificate is that of node %s: it cannot join %s", caller.Name, m.ID)
 	}
 	if err := s.Control.Join(r.Context(), m); err != nil {
 		return nil, err

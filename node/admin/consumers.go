@@ -88,7 +88,7 @@ func (r *request) consumer() (key, id string, err error) {
 	}
 	id = r.PathValue("id")
 	if fault := catalog.ConsumerFault(id); fault != "" {
-		return "", "", refusal(http.StatusUnprocessableEntity, "no consumer can have the ID %q: it %s", printable(id), fault)
+		return "", "", rejection(http.StatusUnprocessableEntity, "no consumer can have the ID %q: it %s", printable(id), fault)
 	}
 	return key, id, nil
 }

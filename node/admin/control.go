@@ -31,9 +31,9 @@ var (
 	ErrNotServing = errors.New("this node serves nothing yet: it is still catching up with the cluster")
 )
 
-// Refusal is a request that was understood and refused; nothing was changed.
+// Rejection is a request that was understood and refused; nothing was changed.
 // It is 409 for a conflict with what is, else 422.
-type Refusal = cluster.Refusal
+type Rejection = cluster.Rejection
 
 // Control is what the admin API needs of its node. Methods may be called at
 // the same time from many goroutines; each returns by ctx's deadline. Reads of

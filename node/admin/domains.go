@@ -141,7 +141,7 @@ func (s *server) deployDomain(r *request) (any, error) {
 			return response, err
 		}
 	}
-	return nil, refusal(http.StatusConflict, "others change this domain all the time; nothing was deployed, try again")
+	return nil, rejection(http.StatusConflict, "others change this domain all the time; nothing was deployed, try again")
 }
 
 // deploy is one try to make a revision live, 0 for the draft.
@@ -258,7 +258,7 @@ func (s *server) cloneDomain(r *request) (any, error) {
 		name = &entry.Name
 	}
 	if catalog.IsLimitsKey(entry.Key) {
-		return nil, refusal(http.StatusUnprocessableEntity, "the limits of the rate limit service are not cloned: their document names the domain; change the name in it, and import it")
+		return nil, rejection(http.StatusUnprocessableEntity, "the limits of the rate limit service are not cloned: their document names the domain; change the name in it, and import it")
 	}
 	stored, err := storedDocument(entry.Key, entry.Draft)
 	if err != nil {
@@ -317,7 +317,7 @@ const keyForm = "1 to 64 of A-Z a-z 0-9 . _ ~ -"
 func (r *request) domainKey() (string, error) {
 	key := r.PathValue("key")
 	if !keyPattern.MatchString(key) || key == "." || key == ".." {
-		return "", refusal(http.StatusUnprocessableEntity, "no domain can have the key %q: a key is %s", printable(key), keyForm)
+		return "", rejection(http.StatusUnprocessableEntity, "no domain can have the key %q: a key is %s", printable(key), keyForm)
 	}
 	return key, nil
 }

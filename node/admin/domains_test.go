@@ -71,7 +71,7 @@ func TestSaveDomain(t *testing.T) {
 		{name: "dry run", do: "POST /v1/domains?deploy=true&dryRun=true", header: json, body: shop, status: 200,
 			want: `{"key":"shop","revision":0,"deployed":false,"warnings":` + noHMAC + `,"pending":[]` + toShop, asked: "domain shop"},
 		{name: "dry run of nothing good", do: "POST /v1/domains?dryRun=true", body: plainSwagger, status: 422,
-			want: refusedDocument(noProxy)},
+			want: rejectedDocument(noProxy)},
 		{name: "without plugins", do: "POST /v1/domains?endpointServer=http://10.0.0.9:80", body: plain, status: 200,
 			want:  `{"key":"plain","revision":1,"deployed":false,"warnings":[],"pending":[],"example":"GET /plain/x → http://10.0.0.9:80/plain/x","notes":` + problemsJSON(proxied.Domain.Notes()) + `}`,
 			asked: fmt.Sprintf("domain plain; put plain {Deploy:false MustBeNew:false} %s", proxied.JSON)},
@@ -187,7 +187,7 @@ func flat(err error) []string {
 	return list
 }
 
-func refusedDocument(err error) string {
+func rejectedDocument(err error) string {
 	details := flat(err)
 	count := fmt.Sprintf("%d problems", len(details)/2)
 	if len(details) == 2 {

@@ -30,7 +30,7 @@ const (
 func (s *server) mountEvents() {
 	s.mux.Handle(api.EventsPath, s.getOnly(func(w http.ResponseWriter, r *http.Request) {
 		if err := s.permit(r, RoleRead, false); err != nil {
-			s.refuse(w, r, err)
+			s.reject(w, r, err)
 			return
 		}
 		s.stream(w, r)

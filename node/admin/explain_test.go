@@ -55,7 +55,7 @@ func TestExplanation(t *testing.T) {
 	fake := newFake()
 	fake.explanation = proxy.Explanation{
 		Domain:   &proxy.ExplainedDomain{Key: "shop", Name: "Shop"},
-		Plugins:  []plugin.Finding{{Plugins: []string{"HMAC"}, Decision: plugin.Refused, Reason: "<why>", StringToSign: "GET\n/x\n"}},
+		Plugins:  []plugin.Finding{{Plugins: []string{"HMAC"}, Decision: plugin.Rejected, Reason: "<why>", StringToSign: "GET\n/x\n"}},
 		Response: &plugin.Response{Status: 401},
 	}
 	var log bytes.Buffer

@@ -111,7 +111,7 @@ func (f *fakeControl) PutDomain(ctx context.Context, doc *catalog.Document, opts
 		return Saved{}, ErrPrecondition
 	}
 	if taken && opts.MustBeNew {
-		return Saved{}, &Refusal{Conflict: true, Message: fmt.Sprintf("there is a domain %q already", key)}
+		return Saved{}, &Rejection{Conflict: true, Message: fmt.Sprintf("there is a domain %q already", key)}
 	}
 	return Saved{Revision: e.Draft.Number + 1, Serial: 100, Pending: f.pending}, nil
 }

@@ -29,12 +29,12 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		s.Logger.Error("panic in an admin call", keyMethod, r.Method, keyPath, r.URL.Path,
 			slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
-		s.refuse(w, r, refusal(http.StatusInternalServerError, "internal error; the node's log says more"))
+		s.reject(w, r, rejection(http.StatusInternalServerError, "internal error; the node's log says more"))
 	}()
 
 	caller, err := s.guard(r)
 	if err != nil {
-		s.refuse(w, r, err)
+		s.reject(w, r, err)
 		return
 	}
 	r = withAsker(r, caller)
@@ -59,7 +59,7 @@ func (s *server) guard(r *http.Request) (Caller, error) {
 	}
 	caller, err := s.identify(r)
 	if err != nil {
-		s.refusals.refused(r.RemoteAddr, err)
+		s.rejections.rejected(r.RemoteAddr, err)
 		return caller, err
 	}
 	return caller, s.checkBrowser(r)
@@ -111,7 +111,7 @@ func (s *server) permit(r *http.Request, needed Role, nodes bool) error {
 	case caller.Role == roleNode:
 		return unauthorized("this needs a token: the certificate of node " + caller.Name + " is not enough")
 	}
-	return refusal(http.StatusForbidden, "this needs the role %s; the token of %s has the role %s", needed, caller.Name, caller.Role)
+	return rejection(http.StatusForbidden, "this needs the role %s; the token of %s has the role %s", needed, caller.Name, caller.Role)
 }
 
 // crossSite knows the requests that a browser marks as caused by another site.
@@ -123,14 +123,14 @@ var crossSite = http.NewCrossOriginProtection()
 func (s *server) checkBrowser(r *http.Request) error {
 	if origin := r.Header.Get("Origin"); origin != "" {
 		if u, err := url.Parse(origin); err != nil || !strings.EqualFold(u.Host, r.Host) {
-			return refusal(http.StatusForbidden, "requests of web pages from %s are not allowed", printable(origin))
+			return rejection(http.StatusForbidden, "requests of web pages from %s are not allowed", printable(origin))
 		}
 	}
 	if crossSite.Check(r) != nil {
-		return refusal(http.StatusForbidden, "requests that another web site causes are not allowed")
+		return rejection(http.StatusForbidden, "requests that another web site causes are not allowed")
 	}
 	if s.Tokens == nil && !localName(r.Host) {
-		return refusal(http.StatusForbidden, "the host name %s is not allowed: without a token this API answers at its IP address and localhost only", printable(r.Host))
+		return rejection(http.StatusForbidden, "the host name %s is not allowed: without a token this API answers at its IP address and localhost only", printable(r.Host))
 	}
 	return nil
 }

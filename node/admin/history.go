@@ -76,7 +76,7 @@ func (s *server) getRevision(r *request) (any, error) {
 func kept(e *catalog.Entry, number string) (catalog.Past, error) {
 	n, err := strconv.ParseUint(number, 10, 64)
 	if err != nil || n == 0 {
-		return catalog.Past{}, refusal(http.StatusUnprocessableEntity, "%q is no revision: revisions are numbered from 1", printable(number))
+		return catalog.Past{}, rejection(http.StatusUnprocessableEntity, "%q is no revision: revisions are numbered from 1", printable(number))
 	}
 	past, ok := e.Past(n)
 	if !ok {

@@ -56,14 +56,14 @@ func longestList(raw []byte) (longest int) {
 func readImport(raw []byte) ([]catalog.Intake, []catalog.Problem, error) {
 	longest := longestList(raw)
 	if longest > api.MaxImportConsumers {
-		return nil, nil, refusal(http.StatusRequestEntityTooLarge, "an import can have at most %d consumers: split the list", api.MaxImportConsumers)
+		return nil, nil, rejection(http.StatusRequestEntityTooLarge, "an import can have at most %d consumers: split the list", api.MaxImportConsumers)
 	}
 	ir := importReader{list: make([]catalog.Intake, 0, longest), source: &io.LimitedReader{R: bytes.NewReader(raw), N: maxImportValueBytes}}
 	ir.dec = json.NewDecoder(ir.source)
 	ir.dec.DisallowUnknownFields()
 	switch err := ir.body(); {
 	case err != nil && ir.source.N == 0:
-		return nil, nil, refusal(http.StatusRequestEntityTooLarge, "a consumer can take at most %d bytes of JSON, and $.consumers[%d] is larger", maxImportValueBytes, len(ir.list))
+		return nil, nil, rejection(http.StatusRequestEntityTooLarge, "a consumer can take at most %d bytes of JSON, and $.consumers[%d] is larger", maxImportValueBytes, len(ir.list))
 	case err != nil:
 		if err := checkJSON(raw); err != nil {
 			return nil, nil, err

@@ -41,7 +41,7 @@ func (s *server) save(r *request, key string, replace bool) (any, error) {
 			return response, err
 		}
 	}
-	return nil, refusal(http.StatusConflict, "others change this domain all the time; nothing was saved, try again")
+	return nil, rejection(http.StatusConflict, "others change this domain all the time; nothing was saved, try again")
 }
 
 // importing is one try to import a document.
@@ -78,7 +78,7 @@ func (im *importing) save(raw []byte, replace bool) (any, error) {
 	}
 	if im.entry.Key != "" && !replace {
 		if had := catalog.TitleOf(im.stored); had != doc.Title {
-			return nil, refusal(http.StatusConflict, "the domain %q has the title %q, but the document has the title %q; to replace the domain, use tollgate import --replace, ?replace=true or PUT /v1/domains/%s; to create another domain, use another key (--key, ?key=)", key, printable(had), printable(doc.Title), key)
+			return nil, rejection(http.StatusConflict, "the domain %q has the title %q, but the document has the title %q; to replace the domain, use tollgate import --replace, ?replace=true or PUT /v1/domains/%s; to create another domain, use another key (--key, ?key=)", key, printable(had), printable(doc.Title), key)
 		}
 	}
 	if had := im.entry; had.Key != "" && (had.Draft.Offer == nil) != (doc.Domain.Product == nil) {
@@ -86,7 +86,7 @@ func (im *importing) save(raw []byte, replace bool) (any, error) {
 		if had.Draft.Offer != nil {
 			is, other = other, is
 		}
-		return nil, refusal(http.StatusConflict, "%q is %s, and the document has %s with the same key: choose another key, or delete %[1]q first", key, is, other)
+		return nil, rejection(http.StatusConflict, "%q is %s, and the document has %s with the same key: choose another key, or delete %[1]q first", key, is, other)
 	}
 	warnings := doc.Warnings
 	deploy := r.query.is("deploy")
@@ -193,7 +193,7 @@ func (im *importing) parse(raw []byte) (*catalog.Document, error) {
 		im.plan(sum, raw, doc)
 		return doc, nil
 	case !catalog.Readable(raw):
-		return nil, refusal(http.StatusBadRequest, "%s", problems[0].Message)
+		return nil, rejection(http.StatusBadRequest, "%s", problems[0].Message)
 	}
 	return nil, wrong("the document", problems)
 }

@@ -53,12 +53,12 @@ func TestImportOfFiles(t *testing.T) {
 func TestImportOfAnotherTitle(t *testing.T) {
 	other := strings.Replace(shop, `"Shop"`, `"Shoes"`, 1)
 	stored := mustParse(t, other, catalog.ParseOptions{}).JSON
-	refusal := func() string {
+	rejection := func() string {
 		return failed(40900, `the domain "shop" has the title "Shop", but the document has the title "Shoes"; to replace the domain, use tollgate import --replace, ?replace=true or PUT /v1/domains/shop; to create another domain, use another key (--key, ?key=)`)
 	}
 	run(t, []call{
-		{name: "refused", do: "POST /v1/domains", body: other, status: 409, want: refusal(), asked: "domain shop"},
-		{name: "refused in a dry run", do: "POST /v1/domains?dryRun=true", body: other, status: 409, want: refusal(), asked: "domain shop"},
+		{name: "refused", do: "POST /v1/domains", body: other, status: 409, want: rejection(), asked: "domain shop"},
+		{name: "refused in a dry run", do: "POST /v1/domains?dryRun=true", body: other, status: 409, want: rejection(), asked: "domain shop"},
 		{name: "412 goes first", do: "POST /v1/domains", header: http.Header{"If-None-Match": {"*"}}, body: other, status: 412,
 			want: failed(41200, "there is such a domain already, and If-None-Match: * asks that there is none"), asked: "domain shop"},
 		{name: "with leave", do: "POST /v1/domains?replace=true", body: other, status: 200,
@@ -86,7 +86,7 @@ func TestImportKeepsSecrets(t *testing.T) {
 			asked: fmt.Sprintf("domain shop; put shop {Deploy:false MustBeNew:false} %s", stored)},
 	}, secrets)
 	_, err := catalog.Parse([]byte(masked), catalog.ParseOptions{Key: "new"})
-	run(t, []call{{name: "none is there", do: "POST /v1/domains?key=new", body: masked, status: 422, asked: "domain new", want: refusedDocument(err)}}, secrets)
+	run(t, []call{{name: "none is there", do: "POST /v1/domains?key=new", body: masked, status: 422, asked: "domain new", want: rejectedDocument(err)}}, secrets)
 }
 
 // TestSlipTakesNoAPIDown: a document without endpoints is saved and not made live, and the
@@ -102,16 +102,16 @@ func TestSlipTakesNoAPIDown(t *testing.T) {
 			cfg.Control.(*fakeControl).domains["shop"] = catalog.Entry{Key: "shop", Name: "Shop", Draft: empty, Deployed: live}
 		}
 	}
-	refused := failed(42200, "the deploy is refused: 2 problems",
+	rejected := failed(42200, "the deploy is refused: 2 problems",
 		"$.paths", "has no endpoints, so the document is not deployed: every request would get 40401; to close an API, deploy it with the plugin MAINTENANCE, or delete it",
 		"$.pahts", "is not a field of OpenAPI 3 and has no effect: did you mean paths?")
 	run(t, []call{
-		{name: "import", do: "POST /v1/domains?deploy=true", body: slip, status: 422, want: refused, asked: "domain shop"},
-		{name: "dry run", do: "POST /v1/domains?deploy=true&dryRun=true", body: slip, status: 422, want: refused, asked: "domain shop"},
-		{name: "deploy", do: "POST /v1/domains/shop/deploy", status: 422, want: refused, asked: "domain shop"},
+		{name: "import", do: "POST /v1/domains?deploy=true", body: slip, status: 422, want: rejected, asked: "domain shop"},
+		{name: "dry run", do: "POST /v1/domains?deploy=true&dryRun=true", body: slip, status: 422, want: rejected, asked: "domain shop"},
+		{name: "deploy", do: "POST /v1/domains/shop/deploy", status: 422, want: rejected, asked: "domain shop"},
 	}, asReleased(served))
 	run(t, []call{
-		{name: "never live", do: "POST /v1/domains/shop/deploy", status: 422, want: refused, asked: "domain shop"},
+		{name: "never live", do: "POST /v1/domains/shop/deploy", status: 422, want: rejected, asked: "domain shop"},
 	}, asReleased(catalog.Revision{}))
 	run(t, []call{
 		{name: "live without endpoints", do: "POST /v1/domains/shop/deploy", status: 200, asked: "domain shop; deploy shop",

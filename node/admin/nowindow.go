@@ -14,8 +14,8 @@ import (
 // cannot distinguish a mistyped consumer from one that has not sent a request yet.
 func (s *server) windowError(r *request, t quota.Target, caller []byte, err error) error {
 	// The error may come from the leader, in which case only its text is left.
-	var refused *Refusal
-	if !errors.As(err, &refused) || !strings.HasPrefix(refused.Message, quota.ErrWindow.Error()) {
+	var rejected *Rejection
+	if !errors.As(err, &rejected) || !strings.HasPrefix(rejected.Message, quota.ErrWindow.Error()) {
 		return noCondition(t.Domain, err)
 	}
 	subject := "this quota"
@@ -31,9 +31,9 @@ func (s *server) windowError(r *request, t quota.Target, caller []byte, err erro
 		subject = "this caller"
 	}
 	if t.Window != 0 {
-		return refusal(http.StatusConflict, "window %d is not the current window of %s: run tollgate quota --json to get the current ID", t.Window, subject)
+		return rejection(http.StatusConflict, "window %d is not the current window of %s: run tollgate quota --json to get the current ID", t.Window, subject)
 	}
-	return refusal(http.StatusConflict, "%s has no current window, so nothing was changed: a window opens with the first request that it counts", subject)
+	return rejection(http.StatusConflict, "%s has no current window, so nothing was changed: a window opens with the first request that it counts", subject)
 }
 
 // unknownConsumer returns an error if the quotas of an API or product know no consumer by this name. It returns nil

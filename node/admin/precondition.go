@@ -30,9 +30,9 @@ func precondition(h http.Header) (catalog.Precondition, error) {
 	_, hasNone := h[ifNoneMatch]
 	switch {
 	case hasMatch && hasNone:
-		return catalog.Precondition{}, refusal(http.StatusBadRequest, "%s and %s: send only one of them", ifMatch, ifNoneMatch)
+		return catalog.Precondition{}, rejection(http.StatusBadRequest, "%s and %s: send only one of them", ifMatch, ifNoneMatch)
 	case hasNone && strings.TrimSpace(none) != "*":
-		return catalog.Precondition{}, refusal(http.StatusBadRequest, "%s must be *, which asks that there is no such domain, is %s", ifNoneMatch, printable(none))
+		return catalog.Precondition{}, rejection(http.StatusBadRequest, "%s must be *, which asks that there is no such domain, is %s", ifNoneMatch, printable(none))
 	case hasNone:
 		return catalog.Precondition{Absent: true}, nil
 	case !hasMatch:
@@ -58,7 +58,7 @@ func serialsOf(list string) ([]uint64, error) {
 	for rest := strings.Trim(list, " \t,"); rest != ""; rest = strings.TrimLeft(rest, " \t,") {
 		tag, after, ok := cutTag(rest)
 		if tags++; !ok || tags > catalog.MaxPreconditionSerials {
-			return nil, refusal(http.StatusBadRequest, `%s must be * or a list of at most %d entity tags as an ETag gives them, such as "123", is %s`,
+			return nil, rejection(http.StatusBadRequest, `%s must be * or a list of at most %d entity tags as an ETag gives them, such as "123", is %s`,
 				ifMatch, catalog.MaxPreconditionSerials, printable(list))
 		}
 		rest = after
@@ -67,7 +67,7 @@ func serialsOf(list string) ([]uint64, error) {
 		}
 	}
 	if tags == 0 {
-		return nil, refusal(http.StatusBadRequest, `%s is empty: must be * or an entity tag such as "123"`, ifMatch)
+		return nil, rejection(http.StatusBadRequest, `%s is empty: must be * or an entity tag such as "123"`, ifMatch)
 	}
 	slices.Sort(serials)
 	return slices.Compact(serials), nil
@@ -102,11 +102,11 @@ func preconditionText(r *http.Request) string {
 	return fmt.Sprintf("there is such a domain already, and %s: * asks that there is none", ifNoneMatch)
 }
 
-// refusePrecondition refuses a condition at a call that would ignore it.
-func refusePrecondition(h http.Header) error {
+// rejectPrecondition refuses a condition at a call that would ignore it.
+func rejectPrecondition(h http.Header) error {
 	for _, name := range []string{ifMatch, ifNoneMatch} {
 		if _, ok := h[name]; ok {
-			return refusal(http.StatusBadRequest, "%s is not looked at by this call: leave it out", name)
+			return rejection(http.StatusBadRequest, "%s is not looked at by this call: leave it out", name)
 		}
 	}
 	return nil

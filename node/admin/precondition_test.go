@@ -134,7 +134,7 @@ func TestReadPrecondition(t *testing.T) {
 		got, err := precondition(h)
 		status := 0
 		if err != nil {
-			status = refusalOf(httptest.NewRequest("PUT", "/", nil), err).Status
+			status = rejectionOf(httptest.NewRequest("PUT", "/", nil), err).Status
 		}
 		if !reflect.DeepEqual(got, c.want) || status != c.status {
 			t.Errorf("%v: %+v %v", h, got, err)

@@ -22,7 +22,7 @@ func (s *server) mountProbes() {
 		metrics := promhttp.HandlerFor(s.Gatherer, promhttp.HandlerOpts{})
 		s.mux.Handle(api.MetricsPath, s.getOnly(func(w http.ResponseWriter, r *http.Request) {
 			if err := s.permit(r, RoleMetrics, false); err != nil {
-				s.refuse(w, r, err)
+				s.reject(w, r, err)
 				return
 			}
 			metrics.ServeHTTP(w, r)

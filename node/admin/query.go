@@ -45,7 +45,7 @@ func (q query) all(name string) []string {
 func (p params) read(raw string) (query, error) {
 	values, err := url.ParseQuery(raw)
 	if err != nil {
-		return nil, refusal(http.StatusBadRequest, "the query is not readable: %v", err)
+		return nil, rejection(http.StatusBadRequest, "the query is not readable: %v", err)
 	}
 	var problems []catalog.Problem
 	bad := func(name, format string, args ...any) {

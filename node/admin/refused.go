@@ -14,13 +14,13 @@ const (
 	maxSuspects = 1024
 	// suspicion is how long an address is remembered after its last refusal.
 	suspicion = time.Minute
-	// refusalLogPause is the least time between two lines about one address.
-	refusalLogPause = time.Second
+	// rejectionLogPause is the least time between two lines about one address.
+	rejectionLogPause = time.Second
 )
 
-// refusals logs callers who try tokens, without letting them fill the log. A token is too
+// rejections logs callers who try tokens, without letting them fill the log. A token is too
 // long to be guessed, so the lines are enough.
-type refusals struct {
+type rejections struct {
 	logger *slog.Logger
 
 	mu       sync.Mutex
@@ -35,13 +35,13 @@ type suspect struct {
 	pending  bool      // a line for unlogged is under way
 }
 
-func newRefusals(logger *slog.Logger) *refusals {
-	return &refusals{logger: logger, suspects: map[netip.Prefix]*suspect{}}
+func newRejections(logger *slog.Logger) *rejections {
+	return &rejections{logger: logger, suspects: map[netip.Prefix]*suspect{}}
 }
 
-// refused counts a refusal of a caller at remote and logs it, at once or with the others of
+// rejected counts a refusal of a caller at remote and logs it, at once or with the others of
 // the same second.
-func (r *refusals) refused(remote string, err error) {
+func (r *rejections) rejected(remote string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
@@ -52,7 +52,7 @@ func (r *refusals) refused(remote string, err error) {
 	}
 	s.last = now
 	s.unlogged++
-	switch rest := refusalLogPause - now.Sub(s.logged); {
+	switch rest := rejectionLogPause - now.Sub(s.logged); {
 	case s.pending: // the line to come counts this one too
 	case rest <= 0:
 		r.log(s, at, now, err)
@@ -68,7 +68,7 @@ func (r *refusals) refused(remote string, err error) {
 }
 
 // log writes the line. r.mu is held.
-func (r *refusals) log(s *suspect, at netip.Prefix, now time.Time, err error) {
+func (r *rejections) log(s *suspect, at netip.Prefix, now time.Time, err error) {
 	address := at.Addr().String()
 	switch {
 	case !at.IsValid():
@@ -82,7 +82,7 @@ func (r *refusals) log(s *suspect, at netip.Prefix, now time.Time, err error) {
 
 // admit remembers one more address, if there is room once the quiet ones are
 // forgotten. r.mu is held.
-func (r *refusals) admit(at netip.Prefix, now time.Time) (*suspect, netip.Prefix) {
+func (r *rejections) admit(at netip.Prefix, now time.Time) (*suspect, netip.Prefix) {
 	if len(r.suspects) >= maxSuspects {
 		for p, s := range r.suspects {
 			if now.Sub(s.last) > suspicion && !s.pending {

@@ -70,14 +70,14 @@ func TestWrongTokens(t *testing.T) {
 	})
 }
 
-// TestRefusalsAreBounded: addresses without end take no memory without end.
-func TestRefusalsAreBounded(t *testing.T) {
+// TestRejectionsAreBounded: addresses without end take no memory without end.
+func TestRejectionsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		r := newRefusals(slog.New(slog.NewTextHandler(&log, nil)))
+		r := newRejections(slog.New(slog.NewTextHandler(&log, nil)))
 		err := errors.New("no")
 		for i := range 3 * maxSuspects {
-			r.refused(fmt.Sprintf("10.%d.%d.1:1", i>>8, i&0xff), err)
+			r.rejected(fmt.Sprintf("10.%d.%d.1:1", i>>8, i&0xff), err)
 		}
 		if len(r.suspects) > maxSuspects+1 {
 			t.Errorf("%d addresses are remembered", len(r.suspects))
@@ -87,9 +87,9 @@ func TestRefusalsAreBounded(t *testing.T) {
 		if !strings.Contains(log.String(), "address=others count="+fmt.Sprint(2*maxSuspects-1)) {
 			t.Error("the addresses beyond the bound have no line")
 		}
-		r.refused("[2001:db8::1]:1", err)
-		r.refused("[2001:db8::ffff]:1", err)
-		r.refused("[2001:db8:0:1::1]:1", err)
+		r.rejected("[2001:db8::1]:1", err)
+		r.rejected("[2001:db8::ffff]:1", err)
+		r.rejected("[2001:db8:0:1::1]:1", err)
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
 		if text := log.String(); !strings.Contains(text, "address=2001:db8::/64 count=1") || !strings.Contains(text, "address=2001:db8:0:1::/64 count=1") {

@@ -141,7 +141,7 @@ func (s *server) regionWarnings(d *catalog.Domain) (warnings []catalog.Problem) 
 		})
 		for _, name := range here.unreachable() {
 			effect := "the new limit and shares cannot take effect before it responds, and requests that this region has no units for fail with HTTP 503 (error 50300)"
-			if agreed && (c.RefuseAtEnd || !slices.ContainsFunc(c.Regions, func(r quota.RegionShare) bool { return r.Name == name })) {
+			if agreed && (c.RejectAtEnd || !slices.ContainsFunc(c.Regions, func(r quota.RegionShare) bool { return r.Name == name })) {
 				continue
 			} else if agreed {
 				effect = "once this region has used its share, requests fail with HTTP 503 (error 50300) until it responds"
@@ -188,7 +188,7 @@ func sharedUnits(q *quota.Reading) (out api.SharedUnits) {
 	for _, r := range q.Regions {
 		out.Regions[r.Name] = r.Weight
 	}
-	if q.RefuseAtEnd {
+	if q.RejectAtEnd {
 		out.AtEnd = catalog.AtEndRefuse
 	}
 	if q.WindowEnds == 0 {

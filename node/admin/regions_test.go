@@ -15,7 +15,7 @@ import (
 // shared is a quota of three regions whose window runs.
 func shared() quota.Reading {
 	return quota.Reading{
-		Condition: quota.Condition{Max: 1000, Period: quota.Period{Unit: quota.Day, Zone: "UTC"}, RefuseAtEnd: true, Regions: []quota.RegionShare{{Name: "ap", Weight: 1}, {Name: "eu", Weight: 2}, {Name: "us", Weight: 2}}},
+		Condition: quota.Condition{Max: 1000, Period: quota.Period{Unit: quota.Day, Zone: "UTC"}, RejectAtEnd: true, Regions: []quota.RegionShare{{Name: "ap", Weight: 1}, {Name: "eu", Weight: 2}, {Name: "us", Weight: 2}}},
 		Used:      300, Pool: 130, WindowMax: 1000, Here: 430, Moves: []quota.RegionMove{{Region: "ap", Units: 20}, {Region: "us", Units: -50}}, Window: 7, WindowEnds: 1_600_000_000_000,
 	}
 }

@@ -179,7 +179,7 @@ func (s *server) dispatch(methods map[string]route) http.Handler {
 		}
 		rt, ok := methods[method]
 		if !ok {
-			s.refuse(w, r, methodNotAllowed(w, r, allowed))
+			s.reject(w, r, methodNotAllowed(w, r, allowed))
 			return
 		}
 		s.serve(w, r, rt)
@@ -202,7 +202,7 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request, rt route) {
 
 	response, err := s.do(req, rt)
 	if err != nil {
-		s.refuse(w, r, err)
+		s.reject(w, r, err)
 		return
 	}
 	s.respond(w, r, response)
@@ -227,7 +227,7 @@ func (s *server) do(r *request, rt route) (_ any, err error) {
 			return nil, err
 		}
 	case !reads(r.Request):
-		if err := refusePrecondition(r.Header); err != nil {
+		if err := rejectPrecondition(r.Header); err != nil {
 			return nil, err
 		}
 	}
@@ -243,7 +243,7 @@ func (s *server) getOnly(h http.HandlerFunc) http.Handler {
 func (s *server) only(h http.HandlerFunc, methods ...string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !slices.Contains(methods, r.Method) {
-			s.refuse(w, r, methodNotAllowed(w, r, methods))
+			s.reject(w, r, methodNotAllowed(w, r, methods))
 			return
 		}
 		h(w, r)
@@ -251,11 +251,11 @@ func (s *server) only(h http.HandlerFunc, methods ...string) http.Handler {
 }
 
 func (s *server) noSuchCall(w http.ResponseWriter, r *http.Request) {
-	s.refuse(w, r, notFound("no such call: %s %s; the calls are those of /v1/cluster, /v1/domains and /v1/explain, and /healthz, /readyz, /metrics", r.Method, printable(r.URL.Path)))
+	s.reject(w, r, notFound("no such call: %s %s; the calls are those of /v1/cluster, /v1/domains and /v1/explain, and /healthz, /readyz, /metrics", r.Method, printable(r.URL.Path)))
 }
 
 func methodNotAllowed(w http.ResponseWriter, r *http.Request, allowed []string) error {
 	list := strings.Join(allowed, ", ")
 	w.Header().Set("Allow", list)
-	return refusal(http.StatusMethodNotAllowed, "%s is not a method of %s; allowed: %s", printable(r.Method), printable(r.URL.Path), list)
+	return rejection(http.StatusMethodNotAllowed, "%s is not a method of %s; allowed: %s", printable(r.Method), printable(r.URL.Path), list)
 }

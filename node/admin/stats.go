@@ -88,9 +88,9 @@ func newCallStats(c *reqstats.Counts) api.CallStats {
 	out := api.CallStats{
 		Successes: c.Successes, Failures: c.Failures, ServerErrors: c.ServerErrors, ByGateway: c.ByGateway, Total: c.Total(),
 		MeanMillis: millis(c.Mean()), P50Millis: millis(c.Quantile(0.5)), P99Millis: millis(c.Quantile(0.99)),
-		BytesOut: c.BytesOut, Refusals: make(map[string]uint64, len(c.Refusals)),
+		BytesOut: c.BytesOut, Refusals: make(map[string]uint64, len(c.Rejections)),
 	}
-	for _, r := range c.Refusals {
+	for _, r := range c.Rejections {
 		out.Refusals[strconv.Itoa(int(r.Of))] = r.N
 	}
 	return out

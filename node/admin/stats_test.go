@@ -13,7 +13,7 @@ func TestStats(t *testing.T) {
 	const noon = 1_700_049_600
 	const zero = `{"successes":0,"failures":0,"serverErrors":0,"byGateway":0,"total":0,"meanMillis":0,"p50Millis":0,"p99Millis":0,"bytesOut":0,"refusals":{}}`
 	const whole = "must be a time in Unix seconds, a whole number from 0 to 253402300799"
-	tooMany := &Refusal{Message: stats.ErrTooMany.Error()}
+	tooMany := &Rejection{Message: stats.ErrTooMany.Error()}
 	run(t, []call{
 		{name: "by default", do: "GET /v1/domains/shop/stats", status: 200,
 			asked: "stats {Domain:shop Endpoint: From:1700046060 To:1700049660 Step:60}",
@@ -37,9 +37,9 @@ func TestStats(t *testing.T) {
 		fake := cfg.Control.(*fakeControl)
 		fake.pending = []string{"n3"}
 		fake.points = []stats.Point{
-			{At: noon - 60, Counts: reqstats.Counts{Failures: 2, ByGateway: 2, Refusals: []reqstats.Count{{Of: 40401, N: 2}}}},
+			{At: noon - 60, Counts: reqstats.Counts{Failures: 2, ByGateway: 2, Rejections: []reqstats.Count{{Of: 40401, N: 2}}}},
 			{At: noon, Endpoint: "GET /a/{id}", Counts: reqstats.Counts{
-				Successes: 4, Failures: 8, ServerErrors: 3, ByGateway: 7, Micros: 10_000, BytesOut: 77, Refusals: []reqstats.Count{{Of: 20004, N: 7}},
+				Successes: 4, Failures: 8, ServerErrors: 3, ByGateway: 7, Micros: 10_000, BytesOut: 77, Rejections: []reqstats.Count{{Of: 20004, N: 7}},
 				Times: []reqstats.Count{{Of: 111, N: 11}, {Of: 163, N: 1}},
 			}},
 		}

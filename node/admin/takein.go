@@ -46,7 +46,7 @@ func (s *server) takeIn(r *request) (any, error) {
 			}
 			problems = append(problems, catalog.Problem{Path: path, Message: f.Err.Error()})
 		}
-		e := refusal(http.StatusConflict, "nothing is changed: %d consumers cannot be as they are in the list", len(faults))
+		e := rejection(http.StatusConflict, "nothing is changed: %d consumers cannot be as they are in the list", len(faults))
 		e.Details = told(problems)
 		return nil, e
 	}

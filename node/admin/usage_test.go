@@ -34,8 +34,8 @@ func TestUsageQuery(t *testing.T) {
 	} {
 		ask, err := c.query.usage(now, func() *time.Location { return time.UTC })
 		if c.to == "" {
-			var refused *apierror.Error
-			if !errors.As(err, &refused) || refused.Details[0].Path != c.from {
+			var rejected *apierror.Error
+			if !errors.As(err, &rejected) || rejected.Details[0].Path != c.from {
 				t.Errorf("%s: %v, want a problem of %s", name, err, c.from)
 			}
 			continue

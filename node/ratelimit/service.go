@@ -164,22 +164,22 @@ func (s *Service) decide(ctx context.Context, r *pb.RateLimitRequest) (*pb.RateL
 
 // check refuses calls that the service cannot answer, whatever the limits are.
 func check(r *pb.RateLimitRequest) error {
-	refuse := func(format string, args ...any) error { return status.Errorf(codes.InvalidArgument, format, args...) }
+	reject := func(format string, args ...any) error { return status.Errorf(codes.InvalidArgument, format, args...) }
 	switch n := len(r.GetDescriptors()); {
 	case r.GetDomain() == "":
-		return refuse("the domain is empty")
+		return reject("the domain is empty")
 	case n == 0:
-		return refuse("there are no descriptors")
+		return reject("there are no descriptors")
 	case n > maxDescriptors:
-		return refuse("there are %d descriptors, at most %d are allowed", n, maxDescriptors)
+		return reject("there are %d descriptors, at most %d are allowed", n, maxDescriptors)
 	}
 	for i, d := range r.GetDescriptors() {
 		if n := len(d.GetEntries()); n > maxEntries {
-			return refuse("descriptor %d has %d entries, at most %d are allowed", i+1, n, maxEntries)
+			return reject("descriptor %d has %d entries, at most %d are allowed", i+1, n, maxEntries)
 		}
 		for _, e := range d.GetEntries() {
 			if n := len(e.GetKey()) + len(e.GetValue()); n > maxEntryBytes {
-				return refuse("descriptor %d has an entry with %d bytes, at most %d are allowed", i+1, n, maxEntryBytes)
+				return reject("descriptor %d has an entry with %d bytes, at most %d are allowed", i+1, n, maxEntryBytes)
 			}
 		}
 	}
@@ -325,7 +325,7 @@ func (s *Service) respond(hits []hit) *pb.RateLimitResponse {
 	response := &pb.RateLimitResponse{OverallCode: pb.RateLimitResponse_OK, Statuses: make([]*pb.RateLimitResponse_DescriptorStatus, len(hits))}
 	now := s.Clock().Unix()
 	var nearest *pb.RateLimitResponse_DescriptorStatus
-	refused, inQuotaMode, refusedInQuotaMode := false, 0, 0
+	rejected, inQuotaMode, rejectedInQuotaMode := false, 0, 0
 	for i := range hits {
 		h := &hits[i]
 		one := &pb.RateLimitResponse_DescriptorStatus{Code: pb.RateLimitResponse_OK}
@@ -349,15 +349,15 @@ func (s *Service) respond(hits []hit) *pb.RateLimitResponse {
 		if over {
 			one.Code = pb.RateLimitResponse_OVER_LIMIT
 			if quotaMode {
-				refusedInQuotaMode++
+				rejectedInQuotaMode++
 			}
 		}
-		if over && !quotaMode || nearest == nil || !refused && one.GetLimitRemaining() < nearest.GetLimitRemaining() {
+		if over && !quotaMode || nearest == nil || !rejected && one.GetLimitRemaining() < nearest.GetLimitRemaining() {
 			nearest = one
 		}
-		refused = refused || over && !quotaMode
+		rejected = rejected || over && !quotaMode
 	}
-	if refused || inQuotaMode > 0 && inQuotaMode == refusedInQuotaMode {
+	if rejected || inQuotaMode > 0 && inQuotaMode == rejectedInQuotaMode {
 		response.OverallCode = pb.RateLimitResponse_OVER_LIMIT
 	}
 	if s.Headers && nearest != nil {

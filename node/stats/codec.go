@@ -29,11 +29,11 @@ func appendCounts(b []byte, c *reqstats.Counts) []byte {
 	for _, n := range [...]uint64{c.Successes, c.Failures, c.ByGateway, c.Micros, c.BytesOut} {
 		b = binary.AppendUvarint(b, n)
 	}
-	refusals := c.Refusals
+	rejections := c.Rejections
 	if c.ServerErrors > 0 {
-		refusals = append([]reqstats.Count{{Of: serverErrors, N: c.ServerErrors}}, refusals...)
+		rejections = append([]reqstats.Count{{Of: serverErrors, N: c.ServerErrors}}, rejections...)
 	}
-	return appendList(appendList(b, refusals), c.Times)
+	return appendList(appendList(b, rejections), c.Times)
 }
 
 func appendList(b []byte, list []reqstats.Count) []byte {
@@ -78,11 +78,11 @@ func (r *reader) counts() (c reqstats.Counts) {
 	for _, n := range [...]*uint64{&c.Successes, &c.Failures, &c.ByGateway, &c.Micros, &c.BytesOut} {
 		*n = r.uvarint()
 	}
-	c.Refusals, c.Times = r.list(), r.list()
-	if len(c.Refusals) > 0 && c.Refusals[0].Of == serverErrors {
-		c.ServerErrors = c.Refusals[0].N
-		if c.Refusals = c.Refusals[1:]; len(c.Refusals) == 0 {
-			c.Refusals = nil
+	c.Rejections, c.Times = r.list(), r.list()
+	if len(c.Rejections) > 0 && c.Rejections[0].Of == serverErrors {
+		c.ServerErrors = c.Rejections[0].N
+		if c.Rejections = c.Rejections[1:]; len(c.Rejections) == 0 {
+			c.Rejections = nil
 		}
 	}
 	return c

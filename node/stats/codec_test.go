@@ -9,10 +9,10 @@ import (
 )
 
 var somePoints = []Point{
-	{0, "", reqstats.Counts{Failures: 1, Refusals: []reqstats.Count{{Of: 40401, N: 1}}}},
+	{0, "", reqstats.Counts{Failures: 1, Rejections: []reqstats.Count{{Of: 40401, N: 1}}}},
 	{noon, "GET /a/{id}", reqstats.Counts{
 		Successes: 1 << 40, Failures: 3, ByGateway: 2, ServerErrors: 1, Micros: 1<<64 - 1, BytesOut: 5,
-		Refusals: []reqstats.Count{{Of: 20004, N: 7}, {Of: 40100, N: 1 << 33}}, Times: []reqstats.Count{{Of: 0, N: 1}, {Of: 1, N: 2}, {Of: reqstats.Buckets - 1, N: 300}},
+		Rejections: []reqstats.Count{{Of: 20004, N: 7}, {Of: 40100, N: 1 << 33}}, Times: []reqstats.Count{{Of: 0, N: 1}, {Of: 1, N: 2}, {Of: reqstats.Buckets - 1, N: 300}},
 	}},
 }
 

@@ -168,7 +168,7 @@ func TestSteps(t *testing.T) {
 	b.calls("shop", "GET /b", 7, 0)
 	b.check(86400, "", "-720 : 1/1", "-720 GET /a: 18/2", "-720 GET /b: 3/1", "720 GET /b: 7/0")
 	got := b.ask(86400, "GET /a")[0]
-	want := reqstats.Counts{Successes: 16, Failures: 2, ByGateway: 2, Micros: 18 * 5000, BytesOut: 1800, Refusals: []reqstats.Count{{Of: 20004, N: 2}}, Times: got.Times}
+	want := reqstats.Counts{Successes: 16, Failures: 2, ByGateway: 2, Micros: 18 * 5000, BytesOut: 1800, Rejections: []reqstats.Count{{Of: 20004, N: 2}}, Times: got.Times}
 	if !reflect.DeepEqual(got.Counts, want) || got.Mean() != 5*time.Millisecond || (got.Quantile(0.99)-5*time.Millisecond).Abs() > 5*time.Millisecond/32 {
 		t.Errorf("%+v", got)
 	}

@@ -61,8 +61,8 @@ func TestMount(t *testing.T) {
 	}
 }
 
-// TestRefusedTargets: the gate does not rely on what a front refuses today.
-func TestRefusedTargets(t *testing.T) {
+// TestRejectedTargets: the gate does not rely on what a front refuses today.
+func TestRejectedTargets(t *testing.T) {
 	for target, want := range map[string]error{
 		"": notOrigin, "*": notOrigin, "a": notOrigin, "/ ": badByte, "/\x7f": badByte, "/\x80": badByte, "/?\x00": badByte,
 		"/#": fragment, "/?#": fragment, "/%": badEncoding, "/%4": badEncoding, "/%4g": badEncoding,

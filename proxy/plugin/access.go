@@ -66,8 +66,8 @@ func newAccess(domain string, from *catalog.Access, keys *apiKey, token *jwtAuth
 // outcome is the result of checking one kind of credentials.
 type outcome struct {
 	// sent is true if the client sent such credentials. refused is nil if they are valid.
-	sent    bool
-	refused *apierror.Sealed
+	sent     bool
+	rejected *apierror.Sealed
 	// plugin, cause, challenge and retryAfter describe the refusal, as in Call.
 	plugin     string
 	cause      error
@@ -79,7 +79,7 @@ type outcome struct {
 func takeOutcome(c *Call, plugin string, sent bool, err error) outcome {
 	o := outcome{sent: sent, plugin: plugin, cause: c.Cause, challenge: c.Challenge, retryAfter: c.RetryAfter}
 	if err != nil {
-		o.refused, _ = err.(*apierror.Sealed)
+		o.rejected, _ = err.(*apierror.Sealed)
 	}
 	c.Cause, c.Challenge, c.RetryAfter = nil, nil, 0
 	return o
@@ -114,7 +114,7 @@ func (a *access) check(c *Call, wait bool) (key, token outcome) {
 }
 
 // forbids reports whether the credentials are valid, and their consumer may not call.
-func (o *outcome) forbids() bool { return o.refused != nil && o.refused.Status == 403 }
+func (o *outcome) forbids() bool { return o.rejected != nil && o.rejected.Status == 403 }
 
 // decide returns nil if the client may call. Otherwise it returns the refusal that helps the
 // client most: a refusal of credentials that the client sent comes before one of missing
@@ -128,12 +128,12 @@ func (a *access) decide(c *Call, key, token *outcome) *outcome {
 		w := &a.ways[i]
 		var o *outcome
 		switch {
-		case w.Token && token.refused != nil:
+		case w.Token && token.rejected != nil:
 			o = token
-		case w.Key && key.refused != nil:
+		case w.Key && key.rejected != nil:
 			o = key
 		case len(w.Scopes) > 0 && slices.ContainsFunc(w.Scopes, func(s string) bool { return !c.Token.HasScope(s) }):
-			o = &outcome{sent: true, refused: apierror.ScopeMissing, plugin: catalog.PluginJWT, challenge: w.missingScope}
+			o = &outcome{sent: true, rejected: apierror.ScopeMissing, plugin: catalog.PluginJWT, challenge: w.missingScope}
 		default:
 			return nil
 		}
@@ -154,7 +154,7 @@ func (a *access) Serve(c *Call) (responded bool, err error) {
 		return false, nil
 	}
 	c.By, c.Cause, c.Challenge, c.RetryAfter = o.plugin, o.cause, o.challenge, o.retryAfter
-	return false, o.refused
+	return false, o.rejected
 }
 
 func (a *access) Explain(c *Call) Finding {
@@ -177,10 +177,10 @@ func (a *access) Explain(c *Call) Finding {
 		return pass("the document lets requests without credentials in")
 	case o == nil:
 		return pass(reason)
-	case o.refused == apierror.ScopeMissing:
-		return refuse(o.refused, "the token has not all scopes that the document asks for: "+scopesOf(a.ways))
+	case o.rejected == apierror.ScopeMissing:
+		return reject(o.rejected, "the token has not all scopes that the document asks for: "+scopesOf(a.ways))
 	}
-	return refuse(o.refused, reason)
+	return reject(o.rejected, reason)
 }
 
 // scopesOf lists the scopes of all ways.

@@ -74,10 +74,10 @@ func (d *Domain) Sender(c *Call) *catalog.Consumer {
 	return who
 }
 
-// refuseConsumer is the finding for a consumer that may not call.
-func refuseConsumer(c *Call, err error) Finding {
-	refusal, _ := err.(*apierror.Sealed)
-	return refuse(refusal, c.Cause.Error())
+// rejectConsumer is the finding for a consumer that may not call.
+func rejectConsumer(c *Call, err error) Finding {
+	rejection, _ := err.(*apierror.Sealed)
+	return reject(rejection, c.Cause.Error())
 }
 
 // Explain implements Step.
@@ -89,10 +89,10 @@ func (k *apiKey) Explain(c *Call) Finding {
 	case !k.isSent(c) && len(k.claims) > 0:
 		return pass(name + " is missing; a token may replace the key")
 	case !k.isSent(c):
-		return refuse(apierror.KeyUnknown, name+" is missing")
+		return reject(apierror.KeyUnknown, name+" is missing")
 	case err == apierror.KeyUnknown:
-		return refuse(apierror.KeyUnknown, name+" holds the key of no consumer of this domain")
+		return reject(apierror.KeyUnknown, name+" holds the key of no consumer of this domain")
 	default:
-		return refuseConsumer(c, err)
+		return rejectConsumer(c, err)
 	}
 }

@@ -46,8 +46,8 @@ type callState struct {
 	RetryAfter int64
 	// Challenge is the value of WWW-Authenticate if the current plugin refuses with 401.
 	Challenge []byte
-	// Refused is true if the response is an error of the gateway.
-	Refused bool
+	// Rejected is true if the response is an error of the gateway.
+	Rejected bool
 	// Cause is the reason of a refusal. Only the log shows it. It may be nil.
 	Cause error
 

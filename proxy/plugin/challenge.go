@@ -45,8 +45,8 @@ type bearer struct {
 	// authenticate is for requests without a token. It names no error, because the client may not
 	// know that it needs a token. noToken is for "Bearer" without a token.
 	authenticate, noToken []byte
-	// refused has a challenge for each reason to refuse a token.
-	refused map[*jwtauth.Refusal][]byte
+	// rejected has a challenge for each reason to refuse a token.
+	rejected map[*jwtauth.Rejection][]byte
 }
 
 func newBearer(domain string) bearer {
@@ -54,27 +54,27 @@ func newBearer(domain string) bearer {
 	b := bearer{
 		authenticate: value(""),
 		noToken:      value(`, error="invalid_request", error_description="There is no token behind Bearer"`),
-		refused:      map[*jwtauth.Refusal][]byte{},
+		rejected:     map[*jwtauth.Rejection][]byte{},
 	}
-	for _, r := range jwtauth.Refusals() {
+	for _, r := range jwtauth.Rejections() {
 		text := r.Error()
-		b.refused[r] = value(`, error="invalid_token", error_description="` + strings.ToUpper(text[:1]) + text[1:] + `"`)
+		b.rejected[r] = value(`, error="invalid_token", error_description="` + strings.ToUpper(text[:1]) + text[1:] + `"`)
 	}
 	return b
 }
 
 // of returns the challenge for a refused value of Authorization.
-func (b *bearer) of(refusal *jwtauth.Refusal, authorization []byte) []byte {
+func (b *bearer) of(rejection *jwtauth.Rejection, authorization []byte) []byte {
 	scheme, _, more := bytes.Cut(authorization, []byte{' '})
 	isBearer := bytes.EqualFold(scheme, []byte("Bearer"))
 	switch {
-	case refusal.Reason == jwtauth.AuthorizationEmpty:
+	case rejection.Reason == jwtauth.AuthorizationEmpty:
 		return b.authenticate
-	case refusal.Reason == jwtauth.Expired:
+	case rejection.Reason == jwtauth.Expired:
 	case isBearer && !more:
 		return b.noToken
 	case !isBearer && more: // credentials of another scheme
 		return b.authenticate
 	}
-	return b.refused[refusal]
+	return b.rejected[rejection]
 }

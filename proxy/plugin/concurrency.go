@@ -31,8 +31,8 @@ type PlaceObserver interface {
 	// Began reports a call that holds a place, and Ended its end.
 	Began()
 	Ended()
-	// Refused reports a call without a place. product is the key of the caller's product, if it has one.
-	Refused(product string, level quota.Level)
+	// Rejected reports a call without a place. product is the key of the caller's product, if it has one.
+	Rejected(product string, level quota.Level)
 }
 
 // concurrency is CONCURRENCY, and the same limits of products.
@@ -127,7 +127,7 @@ func (p *concurrency) Serve(c *Call) (responded bool, err error) {
 		return false, apierror.QuotaUndecided
 	case !v.Admitted:
 		c.RetryAfter, c.Level = wholeSeconds(v.RetryAfter), v.Level
-		p.observer.Refused(c.ProductKey(), v.Level)
+		p.observer.Rejected(c.ProductKey(), v.Level)
 		return false, tooMany[v.Level]
 	}
 	if c.Upstream.Timeout > 0 { // the client counts from its request

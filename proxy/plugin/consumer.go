@@ -32,7 +32,7 @@ type Product struct {
 	// PassLabels are the labels of consumers that backends get.
 	PassLabels []string
 	// Counts is true if the product has quotas. Refuses is true if one of them can refuse calls.
-	Counts, Refuses bool
+	Counts, Rejects bool
 	// LimitsCalls is true if the product limits the calls that run at the same time. CallsWait is true
 	// if its calls may wait for a place.
 	LimitsCalls, CallsWait bool
@@ -49,7 +49,7 @@ func ProductOf(d *catalog.Domain) Product {
 		if c.InFlight {
 			p.LimitsCalls, p.CallsWait = true, p.CallsWait || c.Wait > 0
 		} else {
-			p.Counts, p.Refuses = true, p.Refuses || !c.Shadow
+			p.Counts, p.Rejects = true, p.Rejects || !c.Shadow
 		}
 	}
 	return p
@@ -57,7 +57,7 @@ func ProductOf(d *catalog.Domain) Product {
 
 // Equal reports whether all fields of two products are equal.
 func (p Product) Equal(o Product) bool {
-	return p.Key == o.Key && p.Issuer == o.Issuer && p.Claim == o.Claim && p.Counts == o.Counts && p.Refuses == o.Refuses &&
+	return p.Key == o.Key && p.Issuer == o.Issuer && p.Claim == o.Claim && p.Counts == o.Counts && p.Rejects == o.Rejects &&
 		p.LimitsCalls == o.LimitsCalls && p.CallsWait == o.CallsWait &&
 		slices.Equal(p.PassLabels, o.PassLabels) && slices.Equal(p.QuotaClaims, o.QuotaClaims)
 }
@@ -103,14 +103,14 @@ func newConsumers(env *Env, d *catalog.Domain) *consumers {
 }
 
 // quotas reports whether quotas of products may count calls of the domain, and refuse them.
-func (s *consumers) quotas() (counts, refuses bool) {
+func (s *consumers) quotas() (counts, rejects bool) {
 	if s.authenticate == nil && len(s.claims) == 0 { // no product can be known
 		return false, false
 	}
 	for _, p := range s.products {
-		counts, refuses = counts || p.Counts, refuses || p.Refuses
+		counts, rejects = counts || p.Counts, rejects || p.Rejects
 	}
-	return counts, refuses
+	return counts, rejects
 }
 
 // limitsCalls reports whether products may limit the running calls of the domain.

@@ -111,8 +111,8 @@ func (s *cors) Serve(c *Call) (responded bool, err error) {
 		return false, nil
 	}
 	c.preflight = true
-	if refusal := s.decide(c, origin, method); refusal != nil {
-		return false, refusal
+	if rejection := s.decide(c, origin, method); rejection != nil {
+		return false, rejection
 	}
 	a := &c.Response
 	a.Make(fasthttp.StatusOK, nil)
@@ -225,7 +225,7 @@ func (s *cors) Return(c *Call) {
 	}
 	s.allow(a, origin)
 	expose := s.exposeHeaders
-	if c.Refused {
+	if c.Rejected {
 		expose = s.exposeErrors
 	}
 	if expose != nil {
@@ -257,8 +257,8 @@ func (s *cors) Explain(c *Call) Finding {
 		return pass("the origin is not in allowedOrigins: the request is served, the browser keeps the answer from the script")
 	}
 	c.preflight = true
-	if refusal := s.decide(c, origin, method); refusal != nil {
-		return refuse(refusal, "a preflight that asks for what is not allowed")
+	if rejection := s.decide(c, origin, method); rejection != nil {
+		return reject(rejection, "a preflight that asks for what is not allowed")
 	}
 	return Finding{
 		Decision: Responded, Reason: "a preflight that asks for what is allowed; it counts on no quota",

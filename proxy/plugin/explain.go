@@ -16,8 +16,8 @@ const (
 	Passed Decision = "pass"
 	// Responded: the plugin answers, and the answer is not an error.
 	Responded Decision = "answer"
-	// Refused: the plugin refuses the call. Answer has the error.
-	Refused Decision = "refuse"
+	// Rejected: the plugin refuses the call. Answer has the error.
+	Rejected Decision = "refuse"
 	// Called: the gateway calls the backend, and the client gets its response.
 	Called Decision = "call"
 	// Unknown: only a real call can show the decision. The findings of later plugins assume that
@@ -43,7 +43,7 @@ type Finding struct {
 }
 
 // Ends reports whether the call ends at this step.
-func (f *Finding) Ends() bool { return f.Decision == Responded || f.Decision == Refused }
+func (f *Finding) Ends() bool { return f.Decision == Responded || f.Decision == Rejected }
 
 // Response is a response that the gateway itself would give.
 type Response struct {
@@ -58,8 +58,8 @@ type Response struct {
 	BodyBytes int `json:"bodyBytes,omitempty"`
 }
 
-// RefusedWith converts an error to an Answer.
-func RefusedWith(e *apierror.Sealed) *Response {
+// RejectedWith converts an error to an Answer.
+func RejectedWith(e *apierror.Sealed) *Response {
 	return &Response{Status: e.Status, ResultCode: e.Code, ResultMessage: e.Error()}
 }
 
@@ -71,8 +71,8 @@ func unknown(reason string) Finding {
 	return Finding{Decision: Unknown, Reason: reason}
 }
 
-func refuse(e *apierror.Sealed, reason string) Finding {
-	return Finding{Decision: Refused, Reason: reason, Response: RefusedWith(e)}
+func reject(e *apierror.Sealed, reason string) Finding {
+	return Finding{Decision: Rejected, Reason: reason, Response: RejectedWith(e)}
 }
 
 func respond(m *mock, reason string) Finding {

@@ -22,8 +22,8 @@ type hmacAuth struct {
 	authenticate []byte // value of WWW-Authenticate
 }
 
-// hmacRefusals has the error for each result of hmacsign.
-var hmacRefusals = [...]*apierror.Sealed{
+// hmacRejections has the error for each result of hmacsign.
+var hmacRejections = [...]*apierror.Sealed{
 	hmacsign.TimestampEmpty:     apierror.HMACTimestampEmpty,
 	hmacsign.TimestampFormat:    apierror.HMACTimestampFormat,
 	hmacsign.Expired:            apierror.HMACExpired,
@@ -54,7 +54,7 @@ func (h *hmacAuth) Serve(c *Call) (responded bool, err error) {
 	c.Challenge = h.authenticate
 	reason, timestamp := h.verify(c, time.Now())
 	if reason != hmacsign.OK {
-		return false, hmacRefusals[reason]
+		return false, hmacRejections[reason]
 	}
 	if h.singleUse == nil {
 		return false, nil
@@ -84,16 +84,16 @@ func (h *hmacAuth) Explain(c *Call) (f Finding) {
 			f.Decision, f.Reason = Unknown, f.Reason+"; a real call uses it, and another one with it is refused"
 		}
 	case hmacsign.TimestampEmpty:
-		f = refuse(hmacRefusals[reason], "X-TC-Timestamp is missing or empty")
+		f = reject(hmacRejections[reason], "X-TC-Timestamp is missing or empty")
 	case hmacsign.TimestampFormat:
-		f = refuse(hmacRefusals[reason], "X-TC-Timestamp is not like 2016-07-23T12:20:02+09:00")
+		f = reject(hmacRejections[reason], "X-TC-Timestamp is not like 2016-07-23T12:20:02+09:00")
 	case hmacsign.Expired:
-		f = refuse(hmacRefusals[reason], fmt.Sprintf("X-TC-Timestamp is further than clockSkew, %d s, from this node's clock, which says %s",
+		f = reject(hmacRejections[reason], fmt.Sprintf("X-TC-Timestamp is further than clockSkew, %d s, from this node's clock, which says %s",
 			int(h.skew.Seconds()), now.Format(time.RFC3339)))
 	case hmacsign.AuthorizationEmpty:
-		f = refuse(hmacRefusals[reason], "Authorization is missing or empty")
+		f = reject(hmacRejections[reason], "Authorization is missing or empty")
 	default:
-		f = refuse(hmacRefusals[reason], "Authorization is not base64(HMAC-SHA1(secretKey, stringToSign))"+h.mistake(c, timestamp))
+		f = reject(hmacRejections[reason], "Authorization is not base64(HMAC-SHA1(secretKey, stringToSign))"+h.mistake(c, timestamp))
 	}
 	f.StringToSign = stringToSign(c)
 	return f

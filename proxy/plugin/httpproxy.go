@@ -237,7 +237,7 @@ func (p *httpProxy) Explain(c *Call) Finding {
 		open = append(open, said)
 	}
 	if len(open) == 0 {
-		return refuse(apierror.NoTarget, "no target would be tried now: "+strings.Join(out, "; "))
+		return reject(apierror.NoTarget, "no target would be tried now: "+strings.Join(out, "; "))
 	}
 	reason := c.Upstream.Method + " " + c.Plan[0].URL
 	switch {

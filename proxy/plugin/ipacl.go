@@ -55,7 +55,7 @@ func (a *ipacl) Explain(c *Call) Finding {
 		where += ", and all but what is listed may call"
 	}
 	if listed != a.permit {
-		return refuse(apierror.AddressNotAllowed, where)
+		return reject(apierror.AddressNotAllowed, where)
 	}
 	return pass(where)
 }

@@ -31,8 +31,8 @@ type jwtAuth struct {
 // tried again to load them.
 const keysRetryAfter = 10
 
-// jwtRefusals has the error for each reason of jwtauth.
-var jwtRefusals = [...]*apierror.Sealed{
+// jwtRejections has the error for each reason of jwtauth.
+var jwtRejections = [...]*apierror.Sealed{
 	jwtauth.AuthorizationEmpty: apierror.JWTAuthorizationEmpty,
 	jwtauth.Expired:            apierror.JWTExpired,
 	jwtauth.Invalid:            apierror.JWTInvalid,
@@ -67,17 +67,17 @@ func buildJWT(env *Env, d *catalog.Domain) (Step, error) {
 }
 
 // verify checks the token of a call. If wait is true, it may wait for new keys.
-func (j *jwtAuth) verify(c *Call, now time.Time, wait bool) *jwtauth.Refusal {
+func (j *jwtAuth) verify(c *Call, now time.Time, wait bool) *jwtauth.Rejection {
 	j.hide(c)
 	sent, one := j.from.token(c.Request.Fields)
 	if !one {
 		return jwtauth.Twice()
 	}
-	token, refusal := j.verifier.Check(sent, now, wait)
-	if refusal == nil {
+	token, rejection := j.verifier.Check(sent, now, wait)
+	if rejection == nil {
 		c.Token, c.Upstream.Claims = token, token.Headers
 	}
-	return refusal
+	return rejection
 }
 
 // hide removes claim headers of the client, and what the client says about the consumer, from
@@ -108,34 +108,34 @@ func (j *jwtAuth) lacksKey(c *Call, err error) bool {
 // admit returns the error for a call without a valid token, or for a token whose consumer may not
 // call. If wait is true, it may wait for new keys.
 func (j *jwtAuth) admit(c *Call, wait bool) error {
-	refusal := j.verify(c, time.Now(), wait)
+	rejection := j.verify(c, time.Now(), wait)
 	switch {
-	case refusal == nil && c.Consumer == nil:
+	case rejection == nil && c.Consumer == nil:
 		return j.consumers.byToken(c)
-	case refusal == nil:
+	case rejection == nil:
 		return nil
 	}
-	c.Cause = refusal
-	if refusal.Reason == jwtauth.NoKeys {
+	c.Cause = rejection
+	if rejection.Reason == jwtauth.NoKeys {
 		c.RetryAfter = keysRetryAfter
 	} else {
 		sent, _ := j.from.token(c.Request.Fields)
-		c.Challenge = j.bearer.of(refusal, sent)
+		c.Challenge = j.bearer.of(rejection, sent)
 	}
-	return jwtRefusals[refusal.Reason]
+	return jwtRejections[rejection.Reason]
 }
 
 func (j *jwtAuth) Explain(c *Call) Finding {
 	now := time.Now()
-	refusal := j.verify(c, now, false)
-	if refusal == nil {
+	rejection := j.verify(c, now, false)
+	if rejection == nil {
 		return j.explainConsumer(c)
 	}
-	if j.lacksKey(c, jwtRefusals[refusal.Reason]) {
-		return refuse(apierror.KeyUnknown, "there is neither an API key nor a token")
+	if j.lacksKey(c, jwtRejections[rejection.Reason]) {
+		return reject(apierror.KeyUnknown, "there is neither an API key nor a token")
 	}
-	why := refusal.Error()
-	switch refusal.Reason {
+	why := rejection.Error()
+	switch rejection.Reason {
 	case jwtauth.AuthorizationEmpty:
 		why = j.from.String() + " is missing or empty"
 	case jwtauth.NoKeys:
@@ -143,7 +143,7 @@ func (j *jwtAuth) Explain(c *Call) Finding {
 	case jwtauth.Expired:
 		why = fmt.Sprintf("the token's exp and clockSkew, %v, are over by this node's clock, which says %s", j.skew, now.Format(time.RFC3339))
 	}
-	return refuse(jwtRefusals[refusal.Reason], why)
+	return reject(jwtRejections[rejection.Reason], why)
 }
 
 // explainConsumer says to whom a valid token belongs.
@@ -154,11 +154,11 @@ func (j *jwtAuth) explainConsumer(c *Call) Finding {
 	}
 	switch err := j.consumers.byToken(c); {
 	case err != nil:
-		return refuseConsumer(c, err)
+		return rejectConsumer(c, err)
 	case c.Consumer != nil:
 		return pass(good + ", of " + j.consumers.describe(c.Consumer))
 	case j.lacksKey(c, nil):
-		return refuse(apierror.KeyUnknown, good+", but no API key, and the token belongs to no consumer")
+		return reject(apierror.KeyUnknown, good+", but no API key, and the token belongs to no consumer")
 	}
 	return pass(good)
 }

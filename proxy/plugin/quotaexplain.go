@@ -44,8 +44,8 @@ func (q *usageQuota) Explain(c *Call) Finding {
 	switch {
 	case err != nil:
 		return unknown("a real call counts" + units + " on " + q.describe(c) + "; where they stand cannot be read now: " + err.Error())
-	case len(f.refused) > 0:
-		found := refuse(apierror.QuotaExceeded, strings.Join(f.refused, "; "))
+	case len(f.rejected) > 0:
+		found := reject(apierror.QuotaExceeded, strings.Join(f.rejected, "; "))
 		if f.retry > 0 {
 			found.Response.Headers = map[string]string{"Retry-After": strconv.FormatInt(wholeSeconds(f.retry), 10)}
 		}
@@ -77,10 +77,10 @@ func (w quotaCaller) limit(cond *quota.Condition) uint64 {
 // forecast says what the quotas will decide about a call.
 type forecast struct {
 	units uint64 // that the call costs
-	// refused, open and said describe the conditions that refuse, that may refuse, and all whose
+	// rejected, open and said describe the conditions that refuse, that may refuse, and all whose
 	// counters are known.
-	refused, open, said []string
-	retry               time.Duration
+	rejected, open, said []string
+	retry                time.Duration
 }
 
 // read adds the conditions of a domain or product: those in only, or all that have counters if only
@@ -123,10 +123,10 @@ func (f *forecast) add(now int64, cond *quota.Condition, r *quota.Reading, who q
 	case cond.Shadow || prediction == admits:
 	case prediction == undecided:
 		f.open = append(f.open, text)
-	case prediction == refusesAlways:
-		f.refused = append(f.refused, text+" is less than the call takes")
-	case prediction == refusesNow:
-		f.refused = append(f.refused, text+" is reserved by calls under way")
+	case prediction == rejectsAlways:
+		f.rejected = append(f.rejected, text+" is less than the call takes")
+	case prediction == rejectsNow:
+		f.rejected = append(f.rejected, text+" is reserved by calls under way")
 		f.retry = max(f.retry, time.Second)
 	default:
 		ends := time.UnixMilli(r.WindowEnds)
@@ -136,7 +136,7 @@ func (f *forecast) add(now int64, cond *quota.Condition, r *quota.Reading, who q
 		} else if len(r.Regions) > 0 {
 			state = fmt.Sprintf(" has %d units in this region, which are used up until ", r.Here)
 		}
-		f.refused = append(f.refused, text+state+ends.UTC().Format(time.RFC3339))
+		f.rejected = append(f.rejected, text+state+ends.UTC().Format(time.RFC3339))
 		f.retry = max(f.retry, ends.Sub(time.UnixMilli(now)))
 	}
 }
@@ -145,9 +145,9 @@ func (f *forecast) add(now int64, cond *quota.Condition, r *quota.Reading, who q
 const (
 	admits = iota
 	undecided
-	refusesNow // running calls may give back a part of their reservation
-	refuses
-	refusesAlways // the call costs more than the maximum
+	rejectsNow // running calls may give back a part of their reservation
+	rejects
+	rejectsAlways // the call costs more than the maximum
 )
 
 // predict says what a counter would do with a call that costs `units`. limit is the maximum for
@@ -158,7 +158,7 @@ func predict(r *quota.Reading, limit, units uint64) int {
 		case r.Shared: // the call may use the counter that several callers share
 			return undecided
 		case units > limit:
-			return refusesAlways
+			return rejectsAlways
 		}
 		return admits
 	}
@@ -168,17 +168,17 @@ func predict(r *quota.Reading, limit, units uint64) int {
 	}
 	switch {
 	case r.Phase == quota.Exhausted && more < units:
-		return refuses
+		return rejects
 	case r.Pool+more >= units:
 		return admits
 	case r.Pool+more+r.Leased >= units: // nodes have leased these units, and may have used them
 		return undecided
 	case r.Pool+more+r.Leased+r.Reserved >= units:
-		return refusesNow
-	case len(r.Regions) > 0 && !r.RefuseAtEnd: // other regions may give units
+		return rejectsNow
+	case len(r.Regions) > 0 && !r.RejectAtEnd: // other regions may give units
 		return undecided
 	}
-	return refuses
+	return rejects
 }
 
 // describe describes all conditions for people.

@@ -13,12 +13,12 @@ func TestPredictRegions(t *testing.T) {
 	t.Parallel()
 	empty := quota.Reading{Window: 1, WindowMax: 10, Phase: quota.Strict}
 	empty.Regions = []quota.RegionShare{{Name: "eu", Weight: 1}, {Name: "us", Weight: 1}}
-	refusing, exhausted := empty, empty
-	refusing.RefuseAtEnd, exhausted.Phase = true, quota.Exhausted
+	rejecting, exhausted := empty, empty
+	rejecting.RejectAtEnd, exhausted.Phase = true, quota.Exhausted
 	for name, c := range map[string]struct {
 		r    quota.Reading
 		want int
-	}{"asks": {empty, undecided}, "does not ask": {refusing, refuses}, "has asked": {exhausted, refuses}} {
+	}{"asks": {empty, undecided}, "does not ask": {rejecting, rejects}, "has asked": {exhausted, rejects}} {
 		if got := predict(&c.r, 10, 1); got != c.want {
 			t.Errorf("a region that %s: %d, want %d", name, got, c.want)
 		}
@@ -34,7 +34,7 @@ func TestExplainRegions(t *testing.T) {
 	f := forecast{units: 1}
 	f.add(0, &r.Condition, &r, quotaCaller{})
 	want := []string{"the domain's quota of 200 per 3600 s for the regions eu, us has 100 units in this region, which are used up until 1970-01-01T01:00:00Z"}
-	if !slices.Equal(f.refused, want) {
-		t.Errorf("%q, want %q", f.refused, want)
+	if !slices.Equal(f.rejected, want) {
+		t.Errorf("%q, want %q", f.rejected, want)
 	}
 }

@@ -19,8 +19,8 @@ const (
 type Retries struct {
 	// InFlight returns the number of requests of the domain in flight, including retries.
 	InFlight func() int64
-	// Refused counts the retries that the limit prevented.
-	Refused Counter
+	// Rejected counts the retries that the limit prevented.
+	Rejected Counter
 
 	running atomic.Int64
 }
@@ -29,7 +29,7 @@ type Retries struct {
 func (r *Retries) enter() bool {
 	if n := r.running.Add(1); n > freeRetries && n*retryShare > r.InFlight() {
 		r.running.Add(-1)
-		r.Refused.Inc()
+		r.Rejected.Inc()
 		return false
 	}
 	return true

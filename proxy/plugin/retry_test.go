@@ -12,14 +12,14 @@ func (c *counted) Add(n float64) { *c += counted(n) }
 func TestRetriesAreBounded(t *testing.T) {
 	t.Parallel()
 	for inFlight, want := range map[int64]int{1: 3, 15: 3, 20: 4, 100: 20} {
-		var refused counted
-		r := &Retries{InFlight: func() int64 { return inFlight }, Refused: &refused}
+		var rejected counted
+		r := &Retries{InFlight: func() int64 { return inFlight }, Rejected: &rejected}
 		n := 0
 		for r.enter() {
 			n++
 		}
-		if n != want || refused != 1 {
-			t.Errorf("%d retries of %d requests in flight, %d refused; want %d and 1", n, inFlight, refused, want)
+		if n != want || rejected != 1 {
+			t.Errorf("%d retries of %d requests in flight, %d refused; want %d and 1", n, inFlight, rejected, want)
 		}
 		if r.leave(); !r.enter() {
 			t.Errorf("of %d in flight: none enters when one has left", inFlight)

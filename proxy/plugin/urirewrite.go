@@ -64,8 +64,8 @@ func (u *uriRewrite) apply(c *Call) (matched bool, err error) {
 	return matched, nil
 }
 
-// refusal returns the error for the client if apply fails.
-func (u *uriRewrite) refusal(err error) *apierror.Sealed {
+// rejection returns the error for the client if apply fails.
+func (u *uriRewrite) rejection(err error) *apierror.Sealed {
 	if errors.Is(err, rewrite.ErrForm) {
 		return apierror.RewriteForm
 	}
@@ -75,7 +75,7 @@ func (u *uriRewrite) refusal(err error) *apierror.Sealed {
 func (u *uriRewrite) Serve(c *Call) (responded bool, err error) {
 	if _, err := u.apply(c); err != nil {
 		c.Cause = err
-		return false, u.refusal(err)
+		return false, u.rejection(err)
 	}
 	return false, nil
 }
@@ -85,7 +85,7 @@ func (u *uriRewrite) Explain(c *Call) Finding {
 	matched, err := u.apply(c)
 	switch {
 	case err != nil:
-		return refuse(u.refusal(err), err.Error())
+		return reject(u.rejection(err), err.Error())
 	case !matched:
 		return pass(fmt.Sprintf("uriPattern %s does not match %s: the path stays", u.from.URIPattern, before))
 	}
@@ -98,15 +98,15 @@ func (u *uriRewrite) Explain(c *Call) Finding {
 
 // brokenRewrite is a rule with a syntax error.
 type brokenRewrite struct {
-	refusal *apierror.Sealed
-	fault   error
+	rejection *apierror.Sealed
+	fault     error
 }
 
 func (b *brokenRewrite) Serve(c *Call) (responded bool, err error) {
 	c.Cause = b.fault
-	return false, b.refusal
+	return false, b.rejection
 }
 
 func (b *brokenRewrite) Explain(*Call) Finding {
-	return refuse(b.refusal, b.fault.Error())
+	return reject(b.rejection, b.fault.Error())
 }

@@ -40,7 +40,7 @@ type usageQuota struct {
 	// admit is true if calls pass when Quota returns an error.
 	admit              bool
 	admitted, shadowed Counter
-	refused            func(product string, level quota.Level)
+	rejected           func(product string, level quota.Level)
 	// headers is true if responses have RateLimit headers.
 	headers bool
 	// ofDomain is true if the domain has a quota, or if only products have one.
@@ -57,13 +57,13 @@ func buildUsageQuota(stage quota.Stage) func(*Env, *catalog.Domain, *catalog.End
 		mine := catalog.Domain{Plugins: d.Plugins, Endpoints: []catalog.Endpoint{*e}}
 		q := &usageQuota{
 			quota: env.Quota, call: quota.Call{Stage: stage},
-			admit: d.AdmitsUndecided(e), admitted: env.Admitted, shadowed: env.Shadowed, refused: env.OverQuota,
+			admit: d.AdmitsUndecided(e), admitted: env.Admitted, shadowed: env.Shadowed, rejected: env.OverQuota,
 		}
-		counts, refuses := env.consumers.quotas()
+		counts, rejects := env.consumers.quotas()
 		if counts && stage == quota.AfterAuth {
 			q.consumers = env.consumers
 		}
-		later := refuses && stage == quota.BeforeAuth // a later stage may refuse a call that this stage has counted
+		later := rejects && stage == quota.BeforeAuth // a later stage may refuse a call that this stage has counted
 		for _, c := range mine.Conditions() {
 			if c.InFlight { // for CONCURRENCY
 				continue
@@ -146,7 +146,7 @@ func (q *usageQuota) take(c *Call, withAPI bool) (admitted bool, err error) {
 	case errors.Is(err, quota.ErrAwaitsRegions): // onUnavailable applies only to the local cluster
 		c.Cause, c.RetryAfter = err, 1
 		return false, apierror.QuotaUndecided
-	case err != nil && q.admit && !(byProduct && c.product.Refuses): // onUnavailable speaks for the domain only
+	case err != nil && q.admit && !(byProduct && c.product.Rejects): // onUnavailable speaks for the domain only
 		q.admitted.Inc()
 		return false, nil
 	case err != nil:
@@ -164,7 +164,7 @@ func (q *usageQuota) take(c *Call, withAPI bool) (admitted bool, err error) {
 		case quota.OfProduct:
 			c.By = catalog.PluginUsageQuota
 		}
-		q.refused(c.ProductKey(), v.Level)
+		q.rejected(c.ProductKey(), v.Level)
 		return false, apierror.QuotaExceeded
 	}
 	if v.Reservation != nil {

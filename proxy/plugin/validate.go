@@ -12,8 +12,8 @@ import (
 // InvalidRequests gets the requests that do not match the document. Its methods may be called at
 // the same time.
 type InvalidRequests interface {
-	// Refused counts a request that the gateway refused.
-	Refused()
+	// Rejected counts a request that the gateway refused.
+	Rejected()
 	// Reported counts a request that the gateway let pass, and logs the mistake.
 	Reported(endpoint, mistake string)
 }
@@ -71,7 +71,7 @@ func (v *validate) Serve(c *Call) (responded bool, err error) {
 		v.invalid.Reported(v.endpoint, mistake)
 		return false, nil
 	}
-	v.invalid.Refused()
+	v.invalid.Rejected()
 	return false, apierror.NotInDocument(mistake)
 }
 
@@ -81,7 +81,7 @@ func (v *validate) Explain(c *Call) Finding {
 		if mistake := v.Parameters(&c.Request); mistake != "" && v.report {
 			return pass("the request does not match the document, which is only reported: " + mistake)
 		} else if mistake != "" {
-			return refuse(apierror.NotInDocument(mistake), "the request does not match the document: "+mistake)
+			return reject(apierror.NotInDocument(mistake), "the request does not match the document: "+mistake)
 		}
 	}
 	switch {

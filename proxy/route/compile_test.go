@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestCompileRefuses(t *testing.T) {
+func TestCompileRejects(t *testing.T) {
 	cases := []struct {
 		pattern string
 		says    []string // what is wrong, and what would be right

@@ -103,7 +103,7 @@ func TestTableFind(t *testing.T) {
 	}
 }
 
-func TestNewTableRefuses(t *testing.T) {
+func TestNewTableRejects(t *testing.T) {
 	_, err := NewTable([]Route{{"GET", "/a", 0}, {"GET", "/b}", 1}, {"POST", "/a", 2}, {"", "/c", 3}, {"GET", "/a", 4}})
 	if err == nil {
 		t.Fatal("no error")

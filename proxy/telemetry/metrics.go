@@ -119,17 +119,17 @@ func callDesc(name, help string, labels ...string) *prometheus.Desc {
 }
 
 var (
-	requestsDesc = callDesc("requests_total", "Requests by HTTP status. The endpoint is METHOD /pattern, empty without a match, and other beyond --metrics-endpoints.", labelClass, labelCode)
-	refusalsDesc = callDesc("refusals_total", "Requests that the gateway refused, by error code.", labelCode)
-	secondsDesc  = callDesc("request_seconds", "Time from the header of a request to the end of the response; for a WebSocket or an event stream, to its beginning.")
-	inDesc       = callDesc("received_bytes_total", "Bytes of request bodies that the node has read.")
-	outDesc      = callDesc("sent_bytes_total", "Bytes of response bodies.")
-	targetDesc   = callDesc("upstream_requests_total", "Requests to backends by HTTP status, or by error code if there was no usable response; 499: the client left first.", labelCode, labelTarget)
+	requestsDesc   = callDesc("requests_total", "Requests by HTTP status. The endpoint is METHOD /pattern, empty without a match, and other beyond --metrics-endpoints.", labelClass, labelCode)
+	rejectionsDesc = callDesc("refusals_total", "Requests that the gateway refused, by error code.", labelCode)
+	secondsDesc    = callDesc("request_seconds", "Time from the header of a request to the end of the response; for a WebSocket or an event stream, to its beginning.")
+	inDesc         = callDesc("received_bytes_total", "Bytes of request bodies that the node has read.")
+	outDesc        = callDesc("sent_bytes_total", "Bytes of response bodies.")
+	targetDesc     = callDesc("upstream_requests_total", "Requests to backends by HTTP status, or by error code if there was no usable response; 499: the client left first.", labelCode, labelTarget)
 )
 
 // Describe implements prometheus.Collector.
 func (m *Metrics) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{requestsDesc, refusalsDesc, secondsDesc, inDesc, outDesc, targetDesc} {
+	for _, d := range []*prometheus.Desc{requestsDesc, rejectionsDesc, secondsDesc, inDesc, outDesc, targetDesc} {
 		ch <- d
 	}
 }
@@ -157,8 +157,8 @@ func (s *Series) collect(ch chan<- prometheus.Metric) {
 		count(requestsDesc, n, strconv.Itoa(status/100)+"xx", strconv.Itoa(status))
 	})
 	for i, code := range apierror.Codes {
-		if n := s.refusals[i].Load(); n > 0 {
-			count(refusalsDesc, n, strconv.Itoa(code))
+		if n := s.rejections[i].Load(); n > 0 {
+			count(rejectionsDesc, n, strconv.Itoa(code))
 		}
 	}
 	if n, sum, buckets := s.seconds.read(); n > 0 {

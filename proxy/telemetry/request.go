@@ -107,7 +107,7 @@ func (r *Request) Pending() bool { return r.pending.Load() }
 func (r *Request) Respond(a *Outcome) {
 	a.Series.responded(a.Status)
 	if a.ResultCode != 0 {
-		a.Series.refused(a.ResultCode)
+		a.Series.rejected(a.ResultCode)
 	}
 	if a.Upstream != "" {
 		a.Series.called(a.Upstream, a.Status, a.ResultCode)

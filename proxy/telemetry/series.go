@@ -18,9 +18,9 @@ type Series struct {
 	// statuses counts answers, by class and then by the rest of the status. A
 	// class is nil before it has occurred.
 	statuses [6]atomic.Pointer[[100]atomic.Uint64]
-	// refusals is by apierror.Place.
-	refusals [apierror.MaxCodes]atomic.Uint64
-	seconds  timing
+	// rejections is by apierror.Place.
+	rejections [apierror.MaxCodes]atomic.Uint64
+	seconds    timing
 	// in and out are bytes of bodies.
 	in, out atomic.Uint64
 	targets atomic.Pointer[[]*target]
@@ -42,10 +42,10 @@ func countStatus(statuses *[6]atomic.Pointer[[100]atomic.Uint64], status int) {
 	counts[status%100].Add(1)
 }
 
-// refused counts a refusal by the gateway.
-func (s *Series) refused(code int) {
+// rejected counts a refusal by the gateway.
+func (s *Series) rejected(code int) {
 	if i, ok := apierror.Place(code); ok {
-		s.refusals[i].Add(1)
+		s.rejections[i].Add(1)
 	}
 }
 

@@ -26,7 +26,7 @@ func TestSeries(t *testing.T) {
 	for _, status := range []int{0, 99, 600, -1, 1 << 40} {
 		s.responded(status)
 	}
-	s.refused(12345)
+	s.rejected(12345)
 	for i := range 2 * maxTargets {
 		s.called(string(rune(0x4e00+i)), 200, 0)
 	}

@@ -59,7 +59,7 @@ func genCaller(t *rapid.T, c *quota.Condition, i int) {
 		if rapid.Bool().Draw(t, "regions") {
 			weight := rapid.Uint32Range(1, quota.MaxWeight)
 			c.Regions = []quota.RegionShare{{Name: "eu", Weight: weight.Draw(t, "eu")}, {Name: "us", Weight: weight.Draw(t, "us")}}
-			c.RefuseAtEnd = rapid.Bool().Draw(t, "refuse")
+			c.RejectAtEnd = rapid.Bool().Draw(t, "refuse")
 		}
 	}
 	for _, name := range []string{"a", "b"} {
@@ -170,7 +170,7 @@ func TestCommandBytes(t *testing.T) {
 			Max: 5, AfterAuth: true, InFlight: true, Wait: 2000, Uncounted: true,
 		}}}, false),
 		"01 00 0161 00 00 0178 01 00 00 05 00 03 03555443 00 20 00 00 00 00 02 026575 02 027573 e807 01": Put(Draft{Key: "a", Document: []byte("x"), Conditions: []quota.Condition{{
-			Max: 5, Period: quota.Period{Unit: quota.Day, Zone: "UTC"}, Regions: []quota.RegionShare{{Name: "eu", Weight: 2}, {Name: "us", Weight: 1000}}, RefuseAtEnd: true,
+			Max: 5, Period: quota.Period{Unit: quota.Day, Zone: "UTC"}, Regions: []quota.RegionShare{{Name: "eu", Weight: 2}, {Name: "us", Weight: 1000}}, RejectAtEnd: true,
 		}}}, false),
 		"02 0161":                        Deploy("a"),
 		"03 0161":                        Delete("a"),
@@ -185,7 +185,7 @@ func TestCommandBytes(t *testing.T) {
 	}
 }
 
-func TestDecodeCommandRefuses(t *testing.T) {
+func TestDecodeCommandRejects(t *testing.T) {
 	for name, text := range map[string]string{
 		"nothing":                  "",
 		"unknown operation":        "00 0161",
@@ -289,7 +289,7 @@ func TestCommandCaps(t *testing.T) {
 // FuzzDecodeCommand: whatever is accepted has exactly this encoding.
 func FuzzDecodeCommand(f *testing.F) {
 	for _, c := range []Command{Deploy("a"), Delete("b"), Put(Draft{Key: "a", Name: "n", Endpoints: 1, Document: []byte("{}"), Conditions: []quota.Condition{{Endpoint: "GET /", Max: 1, ResetSeconds: 2}, {Max: 3, ResetSeconds: 9, By: "ip", MaxCallers: 7, Alerts: []uint8{1, 100}},
-		{Max: 5, Period: quota.Period{Unit: quota.Day, Zone: "UTC"}, Regions: []quota.RegionShare{{Name: "eu", Weight: 2}, {Name: "us", Weight: 1}}, RefuseAtEnd: true}}}, true)} {
+		{Max: 5, Period: quota.Period{Unit: quota.Day, Zone: "UTC"}, Regions: []quota.RegionShare{{Name: "eu", Weight: 2}, {Name: "us", Weight: 1}}, RejectAtEnd: true}}}, true)} {
 		f.Add(c.Append(nil))
 	}
 	f.Add(wire.AppendUints([]byte{2}, 1<<63))

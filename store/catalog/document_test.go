@@ -713,12 +713,12 @@ func TestParseOddValues(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	accepted, refused := 0, 0
+	accepted, rejected := 0, 0
 	try := func(from, to int, with string) {
 		raw := apply(text, []edit{{from, to, with}})
 		doc, err := Parse(raw, g.opts)
 		if err != nil {
-			refused++
+			rejected++
 			return
 		}
 		accepted++
@@ -745,7 +745,7 @@ func TestParseOddValues(t *testing.T) {
 		}
 	}
 	walk(value{raw: text})
-	if accepted < 500 || refused < 1000 {
-		t.Errorf("accepted %d, refused %d: the odd values do not reach what they should", accepted, refused)
+	if accepted < 500 || rejected < 1000 {
+		t.Errorf("accepted %d, refused %d: the odd values do not reach what they should", accepted, rejected)
 	}
 }

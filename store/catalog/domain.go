@@ -379,7 +379,7 @@ func (b *UsageQuotaBean) condition(endpoint, order string) quota.Condition {
 	c := quota.Condition{
 		Endpoint: endpoint, Max: b.MaxUsageQuota, ResetSeconds: b.ResetTimeSeconds,
 		By: quota.By(b.By), Shadow: b.Shadow, PlanClaim: b.PlanClaim, Alerts: b.AlertPercent, Meter: b.Meter,
-		Regions: b.shares(), RefuseAtEnd: b.AtEnd == AtEndRefuse,
+		Regions: b.shares(), RejectAtEnd: b.AtEnd == AtEndRefuse,
 	}
 	if b.Meter {
 		c.Max = quota.MeterMax

@@ -75,7 +75,7 @@ func (p *parser) limitsInFlight(items []value) (list []ConcurrencyLimit) {
 		l.WaitMillis = uint32(o.integerOrZero("waitMillis", MaxWaitMillis))
 		l.MaxCallers = o.maxCallers(l.By)
 		l.Shadow = o.boolean("shadow", false, wantShadow)
-		o.refuseRegions()
+		o.rejectRegions()
 		o.done("a limit")
 		cond := l.condition("", "")
 		if seen[cond.Name()] {

@@ -66,8 +66,8 @@ func (o *object) regions(b *UsageQuotaBean) {
 	}
 }
 
-// refuseRegions reports regions at a limit of calls in flight.
-func (o *object) refuseRegions() {
+// rejectRegions reports regions at a limit of calls in flight.
+func (o *object) rejectRegions() {
 	o.list = slices.DeleteFunc(slices.Clone(o.list), func(m member) bool {
 		if m.key != "regions" && m.key != "atEnd" {
 			return false
@@ -94,11 +94,11 @@ func appendRegions(b []byte, c *quota.Condition) []byte {
 	for _, r := range c.Regions {
 		b = wire.AppendUints(wire.AppendString(b, r.Name), uint64(r.Weight))
 	}
-	refuse := uint64(0)
-	if c.RefuseAtEnd {
-		refuse = 1
+	reject := uint64(0)
+	if c.RejectAtEnd {
+		reject = 1
 	}
-	return wire.AppendUints(b, refuse)
+	return wire.AppendUints(b, reject)
 }
 
 func (d *decoder) regions(c *quota.Condition) {
@@ -108,13 +108,13 @@ func (d *decoder) regions(c *quota.Condition) {
 	if d.Err() == nil && len(c.Regions) == 0 {
 		d.Fail("a list of no regions")
 	}
-	c.RefuseAtEnd = d.Uint("refuse at the end", 0, 1) == 1
+	c.RejectAtEnd = d.Uint("refuse at the end", 0, 1) == 1
 }
 
 // checkRegions checks the regions of a condition.
 func checkRegions(c *quota.Condition) error {
 	switch {
-	case len(c.Regions) == 0 && c.RefuseAtEnd:
+	case len(c.Regions) == 0 && c.RejectAtEnd:
 		return errors.New("a condition of one region that does not ask the others")
 	case len(c.Regions) == 0:
 		return nil

@@ -49,10 +49,10 @@ func TestCallConditions(t *testing.T) {
 	deploy := func(c Command, want string) {
 		t.Helper()
 		_, err := s.Apply(c, 1)
-		var refused *ConditionsError
+		var rejected *ConditionsError
 		got := ""
-		if errors.As(err, &refused) {
-			got = fmt.Sprintf("%s %d, %s %d", refused.API, refused.APIConditions, refused.Product, refused.ProductConditions)
+		if errors.As(err, &rejected) {
+			got = fmt.Sprintf("%s %d, %s %d", rejected.API, rejected.APIConditions, rejected.Product, rejected.ProductConditions)
 		} else if err != nil {
 			t.Fatal(err)
 		}

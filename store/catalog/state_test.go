@@ -248,7 +248,7 @@ func TestStateBytes(t *testing.T) {
 	}
 }
 
-func TestDecodeStateRefuses(t *testing.T) {
+func TestDecodeStateRejects(t *testing.T) {
 	const ok = "04 03 0161 00 00 01 03 0179 00 00 0162 00 00 02 02 0178 00 02 01 01 0179 00 0163 00 00 01 04 017a 00 01"
 	decode := func(text string) error {
 		b, err := hex.DecodeString(strings.ReplaceAll(text, " ", ""))

@@ -83,8 +83,8 @@ type Proposal struct {
 	commitSeconds prometheus.Observer
 }
 
-// Refused returns a proposal that fails with err.
-func Refused(err error) *Proposal { return &Proposal{err: err} }
+// Rejected returns a proposal that fails with err.
+func Rejected(err error) *Proposal { return &Proposal{err: err} }
 
 // Propose hands a payload to the log and returns at once. The caller must not change the payload
 // afterwards. The proposals of one leader are applied in the order of the calls.

@@ -14,7 +14,7 @@ import (
 // faultyLog is a log that can refuse or delay writes.
 type faultyLog struct {
 	raft.LogStore
-	refuse atomic.Int64 // the number of writes to refuse
+	reject atomic.Int64 // the number of writes to refuse
 	held   atomic.Pointer[chan struct{}]
 }
 
@@ -24,7 +24,7 @@ func (f *faultyLog) StoreLogs(l []*raft.Log) error {
 	if held := f.held.Load(); held != nil {
 		<-*held
 	}
-	if f.refuse.Add(-1) >= 0 {
+	if f.reject.Add(-1) >= 0 {
 		return errFull
 	}
 	return f.LogStore.StoreLogs(l)
@@ -116,7 +116,7 @@ func TestRejectedEntry(t *testing.T) {
 	for range 300 {
 		for i, s := range group {
 			if !s.IsLeader() {
-				logs[i].refuse.Store(1)
+				logs[i].reject.Store(1)
 			}
 		}
 		before := committed.Load()
@@ -125,7 +125,7 @@ func TestRejectedEntry(t *testing.T) {
 	close(stop)
 	load.Wait()
 	for i := range logs {
-		logs[i].refuse.Store(0)
+		logs[i].reject.Store(0)
 	}
 	eventually(t, "all have all of the log", func() bool {
 		for _, s := range group[1:] {
@@ -258,16 +258,16 @@ func TestTransferToMemberThatIsDown(t *testing.T) {
 	}
 	to := Server{ID: down.cfg.ID, Address: down.cfg.Address, Voter: true}
 	for range 4 {
-		term, refused := uint64(0), 0
+		term, rejected := uint64(0), 0
 		eventually(t, "an entry is taken", func() bool {
 			leader = leaderOf(t, group[:])
 			if _, err := leader.add(t.Context(), 1); err == nil {
 				return true
 			}
 			if now := leader.Term(); now != term {
-				term, refused = now, 0
+				term, rejected = now, 0
 			}
-			if refused++; refused > 1000 { // a transfer ends within 300 ms
+			if rejected++; rejected > 1000 { // a transfer ends within 300 ms
 				t.Fatalf("%s leads in term %d, and takes no entries", leader.cfg.ID, term)
 			}
 			return false

@@ -22,15 +22,15 @@ type callers struct {
 
 // record is a counter at rest, in short form.
 type record struct {
-	caller      Digest
-	serial      int64
-	ends        int64
-	limit       uint64
-	used        uint64
-	refusedCost uint32
-	phase       Phase
-	alerted     uint8
-	served      int64
+	caller       Digest
+	serial       int64
+	ends         int64
+	limit        uint64
+	used         uint64
+	rejectedCost uint32
+	phase        Phase
+	alerted      uint8
+	served       int64
 }
 
 // busyCaller is a counter, sorted by its caller.
@@ -109,7 +109,7 @@ func (r *rule) peek(d Digest) *counter {
 func (rec record) counter(r *rule) counter {
 	return counter{epoch: r.epoch, rule: r, caller: rec.caller, indexed: rec.ends, kept: atRest, window: window{
 		start: rec.ends - r.cond.Seconds()*1000, serial: rec.serial, ends: rec.ends, limit: rec.limit, used: rec.used,
-		refusedCost: rec.refusedCost, phase: rec.phase, alerted: rec.alerted, tally: r.restingTally(rec),
+		rejectedCost: rec.rejectedCost, phase: rec.phase, alerted: rec.alerted, tally: r.restingTally(rec),
 		elsewhere: r.elsewhere(rec.limit, rec.ends),
 	}}
 }
@@ -148,7 +148,7 @@ func (c *counter) rests() bool {
 
 func (c *counter) record() record {
 	w := &c.window
-	return record{c.caller, w.serial, w.ends, w.limit, w.used, w.refusedCost, w.phase, w.alerted, w.served}
+	return record{c.caller, w.serial, w.ends, w.limit, w.used, w.rejectedCost, w.phase, w.alerted, w.served}
 }
 
 // keep stores a counter that came from get or caller.

@@ -43,8 +43,8 @@ type Condition struct {
 	// Regions share the units of each calendar window. The list is sorted by name. Empty: the units
 	// belong to this cluster alone. By version 6 of store.Rules.
 	Regions []RegionShare
-	// RefuseAtEnd refuses a call without asking the other Regions for units first.
-	RefuseAtEnd bool
+	// RejectAtEnd refuses a call without asking the other Regions for units first.
+	RejectAtEnd bool
 
 	// AfterAuth applies the condition after authentication.
 	AfterAuth bool
@@ -150,12 +150,12 @@ func (c *Condition) Seconds() int64 {
 // IsPlain reports whether version First can express the condition: it counts all calls, in
 // windows of seconds, before authentication, and has no other option.
 func (c *Condition) IsPlain() bool {
-	return c.Period == Period{} && c.By == ByAll && !c.Shadow && !c.Fixed && !c.InFlight && !c.Meter && len(c.Regions) == 0 && !c.RefuseAtEnd && !c.AfterAuth && len(c.Plans) == 0 && c.PlanClaim == "" && c.MaxCallers == 0 && len(c.Alerts) == 0
+	return c.Period == Period{} && c.By == ByAll && !c.Shadow && !c.Fixed && !c.InFlight && !c.Meter && len(c.Regions) == 0 && !c.RejectAtEnd && !c.AfterAuth && len(c.Plans) == 0 && c.PlanClaim == "" && c.MaxCallers == 0 && len(c.Alerts) == 0
 }
 
 // Equal reports whether all fields of two conditions are equal.
 func (c Condition) Equal(o Condition) bool {
-	return c.Name() == o.Name() && c.Max == o.Max && c.Fixed == o.Fixed && c.Wait == o.Wait && c.Uncounted == o.Uncounted && c.Meter == o.Meter && slices.Equal(c.Regions, o.Regions) && c.RefuseAtEnd == o.RefuseAtEnd && c.AfterAuth == o.AfterAuth && c.PlanClaim == o.PlanClaim &&
+	return c.Name() == o.Name() && c.Max == o.Max && c.Fixed == o.Fixed && c.Wait == o.Wait && c.Uncounted == o.Uncounted && c.Meter == o.Meter && slices.Equal(c.Regions, o.Regions) && c.RejectAtEnd == o.RejectAtEnd && c.AfterAuth == o.AfterAuth && c.PlanClaim == o.PlanClaim &&
 		c.MaxCallers == o.MaxCallers && slices.Equal(c.Plans, o.Plans) && slices.Equal(c.Alerts, o.Alerts)
 }
 

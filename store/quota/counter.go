@@ -83,13 +83,13 @@ type window struct {
 	// debt is the units that refused calls still owe, because other nodes held all that was
 	// left. Returned units pay the debt first.
 	debt uint64
-	// refusedCost is the smallest cost that was refused for good; 0 if none was. In an
+	// rejectedCost is the smallest cost that was refused for good; 0 if none was. In an
 	// exhausted window it is 1.
-	refusedCost uint32
-	phase       Phase
-	alerted     uint8   // one bit for each of Condition.Alerts that was reached
-	drained     uint64  // State.entries when draining began; 0 in other phases
-	leases      []lease // sorted by holder
+	rejectedCost uint32
+	phase        Phase
+	alerted      uint8   // one bit for each of Condition.Alerts that was reached
+	drained      uint64  // State.entries when draining began; 0 in other phases
+	leases       []lease // sorted by holder
 	tally
 }
 
@@ -322,7 +322,7 @@ func (c *counter) raise(s *State, limit uint64, adjust int64) {
 	w := &c.window
 	before := w.max()
 	w.limit, w.adjust, w.elsewhere = limit, adjust, c.rule.elsewhere(limit, w.ends)
-	if w.refusedCost == 0 && w.phase != Exhausted || w.max() <= before {
+	if w.rejectedCost == 0 && w.phase != Exhausted || w.max() <= before {
 		c.drainExcess(s)
 		if w.max() > before && c.isShared() {
 			w.last = false
@@ -334,7 +334,7 @@ func (c *counter) raise(s *State, limit uint64, adjust int64) {
 	w.writeOff()
 	c.next = nil // serials rise with time
 	c.rename(s)
-	w.refusedCost, w.phase, w.drained = 0, Leasing, 0
+	w.rejectedCost, w.phase, w.drained = 0, Leasing, 0
 	c.payDebt()
 	if c.startsStrict(s) {
 		w.phase = Strict

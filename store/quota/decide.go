@@ -52,7 +52,7 @@ func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 		parts[i].judge(s, t)
 		admitted = min(admitted, parts[i].fits)
 	}
-	by := refuser(parts, admitted, n)
+	by := rejecter(parts, admitted, n)
 	decided := n
 	if by == nil && admitted < n {
 		decided = admitted
@@ -81,7 +81,7 @@ func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 			p.c.window.take(h, admitted*units, t.Reserve)
 		}
 		if by != nil {
-			d.RetryAfter = max(d.RetryAfter, p.refuse(s, by, admitted, n, t))
+			d.RetryAfter = max(d.RetryAfter, p.reject(s, by, admitted, n, t))
 		}
 		p.done(s)
 		if w := &p.c.window; decided > 0 && p.c.running(s.now) {
@@ -169,7 +169,7 @@ func (c *counter) openFor(s *State, shown uint64) bool {
 // judge determines how many of the calls fit, and what happens to the others.
 func (p *part) judge(s *State, t *Take) {
 	w, n, units := &p.c.window, uint64(t.N), uint64(t.Units)
-	if w.refuses(t.Units) {
+	if w.rejects(t.Units) {
 		p.final, p.known = true, true
 		return
 	}
@@ -198,15 +198,15 @@ func (p *part) judge(s *State, t *Take) {
 	}
 }
 
-// refuses reports whether calls of this cost are refused until the window ends.
-func (w *window) refuses(units uint32) bool {
-	return w.phase == Exhausted || w.refusedCost != 0 && units >= w.refusedCost
+// rejects reports whether calls of this cost are refused until the window ends.
+func (w *window) rejects(units uint32) bool {
+	return w.phase == Exhausted || w.rejectedCost != 0 && units >= w.rejectedCost
 }
 
-// refuser returns the part that refuses the calls beyond the admitted ones; nil if none
+// rejecter returns the part that refuses the calls beyond the admitted ones; nil if none
 // does. Counters of callers come first. Then a refusal for good comes before a refusal for
 // now.
-func refuser(parts []part, admitted, n uint64) (by *part) {
+func rejecter(parts []part, admitted, n uint64) (by *part) {
 	if admitted == n {
 		return nil
 	}
@@ -228,13 +228,13 @@ func refuser(parts []part, admitted, n uint64) (by *part) {
 	return by
 }
 
-// refusedForNowMillis is how long a client should wait after a refusal for now, in ms.
-const refusedForNowMillis = 1000
+// rejectedForNowMillis is how long a client should wait after a refusal for now, in ms.
+const rejectedForNowMillis = 1000
 
-// refuse applies the refusal by another part, or by this one, to this counter. If this
+// reject applies the refusal by another part, or by this one, to this counter. If this
 // counter refuses the calls, refuse returns the time in ms until it may admit such calls
 // again; else 0.
-func (p *part) refuse(s *State, by *part, admitted, n uint64, t *Take) int64 {
+func (p *part) reject(s *State, by *part, admitted, n uint64, t *Take) int64 {
 	callers := by.c.rule.callers != nil
 	switch {
 	case (p.c.rule.callers != nil) != callers:
@@ -245,24 +245,24 @@ func (p *part) refuse(s *State, by *part, admitted, n uint64, t *Take) int64 {
 		if p.c.rule.cond.Fixed && !t.Reserve {
 			cost = 1
 		}
-		p.c.refuseCost(s, cost)
+		p.c.rejectCost(s, cost)
 		return p.c.window.ends - s.now
 	case p == by:
-		return min(refusedForNowMillis, p.c.window.ends-s.now)
+		return min(rejectedForNowMillis, p.c.window.ends-s.now)
 	case !callers:
 		p.counted = true
-		p.c.chargeRefused(s, n-admitted, t.Units)
+		p.c.chargeRejected(s, n-admitted, t.Units)
 	}
 	return 0
 }
 
-// refuseCost notes that a call of this cost was refused for good.
-func (c *counter) refuseCost(s *State, units uint32) {
+// rejectCost notes that a call of this cost was refused for good.
+func (c *counter) rejectCost(s *State, units uint32) {
 	w := &c.window
-	if w.refuses(units) {
+	if w.rejects(units) {
 		return
 	}
-	w.refusedCost = units
+	w.rejectedCost = units
 	if units == 1 {
 		c.exhaust(s)
 	}
@@ -274,24 +274,24 @@ func (c *counter) exhaust(s *State) {
 	w.writeOff()
 	w.debt = 0
 	if s.version >= Third {
-		w.refusedCost, w.drained = 1, 0
+		w.rejectedCost, w.drained = 1, 0
 	}
 	c.enterPhase(s, Exhausted)
 }
 
-// chargeRefused charges n calls that another condition has refused, without waiting for
+// chargeRejected charges n calls that another condition has refused, without waiting for
 // leases. If the pool is too small, the rest becomes a debt that returned units pay. If no
 // units return, this counter would have refused the calls itself.
-func (c *counter) chargeRefused(s *State, n uint64, units uint32) {
+func (c *counter) chargeRejected(s *State, n uint64, units uint32) {
 	w, each := &c.window, uint64(units)
-	if w.refuses(units) {
+	if w.rejects(units) {
 		return
 	}
 	if !w.awaitsHolders(s) {
 		fits := min(n, w.pool()/each)
 		w.used += fits * each
 		if fits < n && w.pool()+w.reserved(s) < each && s.shortage(c) == rejectShort {
-			c.refuseCost(s, units)
+			c.rejectCost(s, units)
 		}
 		return
 	}
@@ -351,10 +351,10 @@ func (s *State) charge(ch Charge) {
 		c.window.used += min(ch.N, math.MaxInt64-c.window.used)
 		c.window.take(holder{}, ch.N, false)
 		if c.window.used > c.window.max() && (s.version < Fifth || s.requestUnits(c) == rejectShort) {
-			c.refuseCost(s, 1)
+			c.rejectCost(s, 1)
 		}
 	} else {
-		c.chargeRefused(s, ch.N, 1)
+		c.chargeRejected(s, ch.N, 1)
 	}
 	s.alert(c)
 	if r.callers != nil {

@@ -7,7 +7,7 @@ package quota
 // everything.
 func (s *State) decideFirst(_ holder, t *Take, taken []Taken) Decision {
 	d := Decision{Taken: taken}
-	decided, refused := uint64(t.N), false
+	decided, rejected := uint64(t.N), false
 	for _, item := range t.Items {
 		r := s.rule(item.ID.Rule)
 		if r == nil {
@@ -20,9 +20,9 @@ func (s *State) decideFirst(_ holder, t *Take, taken []Taken) Decision {
 			c.drain(s)
 			decided = min(decided, n)
 		}
-		refused = refused || c.window.phase == Exhausted
+		rejected = rejected || c.window.phase == Exhausted
 	}
-	if refused {
+	if rejected {
 		decided = uint64(t.N)
 	}
 	admitted := decided
@@ -34,7 +34,7 @@ func (s *State) decideFirst(_ holder, t *Take, taken []Taken) Decision {
 		c := r.total
 		d.Taken[i].Window = c.window.serial
 		switch {
-		case refused && c.window.phase != Exhausted && c.window.awaitsHolders(s):
+		case rejected && c.window.phase != Exhausted && c.window.awaitsHolders(s):
 			c.chargeFirst(s, decided)
 			admitted = 0
 		default:

@@ -142,7 +142,7 @@ type Decision struct {
 	// unreachable, so the requests should fail rather than wait.
 	AwaitsRegions, Unreachable bool
 	// RetryAfter is the time in ms until the last exceeded window ends; 0 if no call was
-	// refused. It is at most refusedForNowMillis if the calls were refused only for now.
+	// refused. It is at most rejectedForNowMillis if the calls were refused only for now.
 	RetryAfter int64
 	// Taken has one entry for each of Take.Items, in the same order.
 	Taken []Taken

@@ -267,7 +267,7 @@ func TestFrameRoundTrip(t *testing.T) {
 	})
 }
 
-func TestBadFramesAreRefused(t *testing.T) {
+func TestBadFramesAreRejected(t *testing.T) {
 	first := func(seq uint64, takes ...Take) []byte { return frameOf("n1", 1, seq, takes...).Append(nil) }
 	third := func(seq uint64, takes ...Take) []byte {
 		f := frameOf("n1", 1, seq, takes...)

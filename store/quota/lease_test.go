@@ -529,9 +529,9 @@ func TestLeaseOfAShortWindow(t *testing.T) {
 	}
 }
 
-// TestRefusedCallsChargeThroughDebt: a call that one counter refuses is charged on the
+// TestRejectedCallsChargeThroughDebt: a call that one counter refuses is charged on the
 // other, even if all units left there are leased.
-func TestRefusedCallsChargeThroughDebt(t *testing.T) {
+func TestRejectedCallsChargeThroughDebt(t *testing.T) {
 	d := newDesk(t, 3, condition("", 1, 60), condition("e", 100, 60))
 	d.from("n1", Frame{Takes: []Take{take(1, 2)}})
 	d.report("n1", Report{Counter: of(2), Want: 10})

@@ -23,7 +23,7 @@ type modelCounter struct {
 	id         int // a counter that was removed and deployed again gets a new id
 	start, max int64
 	used       int64
-	refused    bool
+	rejected   bool
 	raised     int // how often the maximum was raised after a refusal
 }
 
@@ -51,8 +51,8 @@ func (m *model) call(domain, endpoint string) bool {
 		if !m.running(c, cond.ResetSeconds) {
 			*c = modelCounter{id: c.id, start: m.now, max: int64(cond.Max)}
 		}
-		if c.refused || c.used >= c.max {
-			c.refused = true
+		if c.rejected || c.used >= c.max {
+			c.rejected = true
 			admitted = false
 			continue
 		}
@@ -69,7 +69,7 @@ func (m *model) giveBack(domain, endpoint string, starts map[string]modelWindow)
 		}
 		key := fmt.Sprintf("%s|%s|%d", domain, cond.Endpoint, cond.ResetSeconds)
 		c := m.counter(domain, cond)
-		if w, ok := starts[key]; ok && w.id == c.id && w.start == c.start && c.raised-w.raised < 2 && m.running(c, cond.ResetSeconds) && !c.refused && c.used > 0 {
+		if w, ok := starts[key]; ok && w.id == c.id && w.start == c.start && c.raised-w.raised < 2 && m.running(c, cond.ResetSeconds) && !c.rejected && c.used > 0 {
 			c.used--
 		}
 	}
@@ -101,11 +101,11 @@ func (m *model) deploy(domain string, conditions []Condition) {
 		key := fmt.Sprintf("%s|%s|%d", domain, cond.Endpoint, cond.ResetSeconds)
 		kept[key] = true
 		c := m.counters[key]
-		if c == nil || !m.running(c, cond.ResetSeconds) || c.refused && !m.raises {
+		if c == nil || !m.running(c, cond.ResetSeconds) || c.rejected && !m.raises {
 			continue
 		}
-		if c.refused && int64(cond.Max) > c.max {
-			c.refused = false
+		if c.rejected && int64(cond.Max) > c.max {
+			c.rejected = false
 			c.raised++
 		}
 		c.max = int64(cond.Max)
@@ -252,8 +252,8 @@ func (p *pair) compare() {
 			if p.m.running(c, r.ResetSeconds) {
 				used = c.used
 			}
-			if int64(r.Used) != used || (r.Phase == Exhausted) != (p.m.running(c, r.ResetSeconds) && c.refused) {
-				p.t.Fatalf("%s %+v, the specification says used %d, refused %v", d, r, used, c.refused)
+			if int64(r.Used) != used || (r.Phase == Exhausted) != (p.m.running(c, r.ResetSeconds) && c.rejected) {
+				p.t.Fatalf("%s %+v, the specification says used %d, refused %v", d, r, used, c.rejected)
 			}
 		}
 	}

@@ -86,9 +86,9 @@ type TransferResponse struct {
 	// Sum is that of the question: see Ask.Sum.
 	Sum   uint64
 	Given []Given
-	// Refused: nothing was done, because the asking region has lost state: Epoch is the least epoch that the
+	// Rejected: nothing was done, because the asking region has lost state: Epoch is the least epoch that the
 	// answering region accepts, and Number the newest question that it has answered.
-	Refused bool
+	Rejected bool
 }
 
 // Given is what a counter gets.

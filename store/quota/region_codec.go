@@ -163,7 +163,7 @@ func (r reader) statement() Statement {
 }
 
 func (a *TransferResponse) append(b []byte) []byte {
-	b = wire.AppendUints(wire.AppendString(b, a.From), a.Of, a.Epoch, a.Number, bit(a.Refused), a.Sum, uint64(len(a.Given)))
+	b = wire.AppendUints(wire.AppendString(b, a.From), a.Of, a.Epoch, a.Number, bit(a.Rejected), a.Sum, uint64(len(a.Given)))
 	for i := range a.Given {
 		b = wire.AppendUints(a.Given[i].Target.Append(b), a.Given[i].Units)
 	}
@@ -172,7 +172,7 @@ func (a *TransferResponse) append(b []byte) []byte {
 
 func (r reader) respond() TransferResponse {
 	return TransferResponse{
-		From: r.region("from", 0), Of: r.number("of"), Epoch: r.number("epoch"), Number: r.number("number"), Refused: r.flag("refused"), Sum: r.number("sum"),
+		From: r.region("from", 0), Of: r.number("of"), Epoch: r.number("epoch"), Number: r.number("number"), Rejected: r.flag("refused"), Sum: r.number("sum"),
 		Given: wire.List(r.Reader, "given", MaxWants, func() Given {
 			return Given{ReadTarget(r.Reader), r.Uint("units", 1, math.MaxInt64)}
 		}),
@@ -247,13 +247,13 @@ func (r reader) terms() []Terms {
 }
 
 func (sh *sharing) append(b []byte, cond *Condition) []byte {
-	b = appendShares(wire.AppendUints(b, bit(cond.RefuseAtEnd)), cond.Regions)
+	b = appendShares(wire.AppendUints(b, bit(cond.RejectAtEnd)), cond.Regions)
 	b = wire.AppendUints(b, bit(sh.gone)*sharingGone|bit(sh.unsure)*sharingUnsure|bit(sh.lost)*sharingLost, sh.number, uint64(sh.until))
 	return appendTerms(appendTerms(b, sh.now), sh.later)
 }
 
 func (r reader) sharing(cond *Condition) *sharing {
-	cond.RefuseAtEnd, cond.Regions = r.flag("refuse at end"), r.shares(1)
+	cond.RejectAtEnd, cond.Regions = r.flag("refuse at end"), r.shares(1)
 	flags := r.Uint("flags", 0, sharingGone|sharingUnsure|sharingLost)
 	return &sharing{gone: flags&sharingGone != 0, unsure: flags&sharingUnsure != 0, lost: flags&sharingLost != 0, number: r.number("number"), until: r.time("until"), now: r.terms(), later: r.terms()}
 }

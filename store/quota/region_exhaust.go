@@ -75,7 +75,7 @@ func (s *State) shortage(c *counter) shortage {
 	switch {
 	case s.regions.self == "":
 		return waitForRegions
-	case agreed && r.cond.RefuseAtEnd:
+	case agreed && r.cond.RejectAtEnd:
 		return rejectShort
 	}
 	var reachable, unsettled, unreachable bool
@@ -91,7 +91,7 @@ func (s *State) shortage(c *counter) shortage {
 	// Reachable regions are asked even if they were empty earlier, because they may have received units since.
 	due := !w.last || w.open || unsettled && s.now >= w.asked+askAgainAfter
 	switch {
-	case reachable && due && !r.cond.RefuseAtEnd && c.isShared():
+	case reachable && due && !r.cond.RejectAtEnd && c.isShared():
 		return askForUnits
 	case unreachable:
 		return failUnreachable

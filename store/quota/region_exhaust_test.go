@@ -128,7 +128,7 @@ func TestEndOfSharedQuota(t *testing.T) {
 		a.expect(one, "waits")
 	})
 	t.Run("atEnd refuse does not ask", func(t *testing.T) {
-		a := newRegionA(t, 2, func(c *Condition) { c.RefuseAtEnd = true })
+		a := newRegionA(t, 2, func(c *Condition) { c.RejectAtEnd = true })
 		a.reaches()
 		a.expect(share, "admitted")
 		a.expect(one, "rejected")
@@ -136,7 +136,7 @@ func TestEndOfSharedQuota(t *testing.T) {
 	t.Run("atEnd refuse waits for its share", func(t *testing.T) {
 		a := newRegionA(t, 2, unchanged)
 		other := sharedCondition(20, 1, 1)
-		other.Period.Unit, other.RefuseAtEnd = Day, true
+		other.Period.Unit, other.RejectAtEnd = Day, true
 		a.SetConditions("d", nil, "")
 		a.SetConditions("d", []Condition{other}, "")
 		a.SetEnd(ends(a.State)[0])

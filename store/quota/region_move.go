@@ -98,7 +98,7 @@ func (w *window) isAsking(now int64) bool { return w.open && now < w.asked+askWi
 // askWithin at most and then rejects.
 func (s *State) mayAsk(c *counter) bool {
 	w := &c.window
-	return !c.rule.cond.RefuseAtEnd && (!w.last || w.isAsking(s.now) || !w.open && s.now >= w.asked+askPause) &&
+	return !c.rule.cond.RejectAtEnd && (!w.last || w.isAsking(s.now) || !w.open && s.now >= w.asked+askPause) &&
 		(s.regions.self == "" || len(s.regions.peers) > 0)
 }
 
@@ -146,7 +146,7 @@ func (s *State) respond(a *TransferRequest) TransferResponse {
 	p := s.peer(a.From)
 	least := max(p.epoch, p.removed+1)
 	if a.Epoch < least {
-		return TransferResponse{From: s.regions.self, Of: s.regions.epoch, Epoch: least, Number: p.response.Number, Refused: true}
+		return TransferResponse{From: s.regions.self, Of: s.regions.epoch, Epoch: least, Number: p.response.Number, Rejected: true}
 	}
 	if a.Epoch > p.epoch {
 		p.epoch, p.response = a.Epoch, TransferResponse{}
@@ -155,7 +155,7 @@ func (s *State) respond(a *TransferRequest) TransferResponse {
 	case a.Number == p.response.Number:
 		return p.response
 	case a.Number < p.response.Number:
-		return TransferResponse{From: s.regions.self, Of: s.regions.epoch, Epoch: p.epoch, Number: p.response.Number, Refused: true}
+		return TransferResponse{From: s.regions.self, Of: s.regions.epoch, Epoch: p.epoch, Number: p.response.Number, Rejected: true}
 	}
 	p.response = TransferResponse{From: s.regions.self, Of: s.regions.epoch, Epoch: a.Epoch, Number: a.Number, Sum: a.Sum()}
 	if s.version >= Fifth { // an idle region must still get past drainEntries, to give up on a lost node
@@ -193,7 +193,7 @@ func (s *State) give(to string, want *Want) (units uint64) {
 	// be empty. So the one whose name sorts first keeps what it has until its requests are decided, and the
 	// other gives everything.
 	switch short := s.version >= Fifth && w.last && s.now < w.asked+askWithin; {
-	case short && s.regions.self < to && (w.open || w.refusedCost == 0):
+	case short && s.regions.self < to && (w.open || w.rejectedCost == 0):
 	case short && want.Last:
 		units = w.pool()
 	default:
@@ -228,7 +228,7 @@ func (s *State) accept(a *TransferResponse) {
 	if a.Of <= p.removed {
 		return // the units of a removed region may belong to others
 	}
-	if a.Refused {
+	if a.Rejected {
 		// This region has forgotten which answers it had, or it was removed.
 		if a.Epoch > g.epoch || a.Epoch == g.epoch && a.Number > p.accepted+1 {
 			g.epoch = max(g.epoch, a.Epoch)
@@ -255,7 +255,7 @@ func (s *State) accept(a *TransferResponse) {
 func (c *counter) refill(s *State) {
 	w := &c.window
 	c.payDebt()
-	if w.phase == Strict && w.refusedCost == 0 && w.leased() == 0 && c.share(s) >= 2*uint64(s.params.MinLease) {
+	if w.phase == Strict && w.rejectedCost == 0 && w.leased() == 0 && c.share(s) >= 2*uint64(s.params.MinLease) {
 		c.rename(s)
 		w.phase = Leasing
 	}

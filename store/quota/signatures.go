@@ -38,9 +38,9 @@ type SignatureResult uint8
 const (
 	// SignatureAccepted: this is the first use.
 	SignatureAccepted SignatureResult = iota
-	// SignatureRefused: the signature was used before, or its timestamp is too old or too
+	// SignatureRejected: the signature was used before, or its timestamp is too old or too
 	// new to tell.
-	SignatureRefused
+	SignatureRejected
 	// SignaturesFull: the state has no room for another signature.
 	SignaturesFull
 	// SignatureSuperseded: by the log, the domain does not check for repeated signatures.
@@ -164,10 +164,10 @@ func (s *State) useSignature(c SignatureUse) SignatureResult {
 		return SignatureSuperseded
 	}
 	if s.now >= c.At+sig.skew+signatureMargin || c.At > s.now+sig.skew+signatureMargin || c.At <= sig.forgotten {
-		return SignatureRefused
+		return SignatureRejected
 	}
 	if _, used := sig.used.Get(signature{c.At, c.Digest}); used {
-		return SignatureRefused
+		return SignatureRejected
 	}
 	if s.signatures.count >= MaxSignatures {
 		return SignaturesFull

@@ -54,7 +54,7 @@ func (r *rule) append(c *chunks, t *terms, v Version) {
 		} else {
 			c.b = append(append(c.b, rec.caller[:]...), 0)
 			c.b = wire.AppendUints(c.b, uint64(rec.serial), uint64(rec.ends), rec.limit, rec.used,
-				uint64(rec.refusedCost), uint64(rec.phase), uint64(rec.alerted))
+				uint64(rec.rejectedCost), uint64(rec.phase), uint64(rec.alerted))
 			if v >= Fourth {
 				c.b = wire.AppendUints(c.b, wire.Zigzag(rec.served))
 			}
@@ -105,7 +105,7 @@ func (c *counter) append(b []byte, t *terms, v Version) []byte {
 
 func (w *window) append(b []byte, t *terms) []byte {
 	b = wire.AppendUints(b, uint64(w.serial), uint64(w.formerSerial), uint64(w.start), uint64(w.ends), w.limit, wire.Zigzag(w.adjust),
-		w.used, w.lost, w.debt, uint64(w.refusedCost), uint64(w.phase), uint64(w.alerted), w.drained, uint64(len(w.leases)))
+		w.used, w.lost, w.debt, uint64(w.rejectedCost), uint64(w.phase), uint64(w.alerted), w.drained, uint64(len(w.leases)))
 	for _, l := range w.leases {
 		b = wire.AppendString(b, l.holder.node)
 		b = wire.AppendUints(b, l.holder.incarnation, l.holder.forgets, l.units, l.reserved, uint64(l.length), uint64(l.waitedUntil(t)))
@@ -133,7 +133,7 @@ func (r reader) window(term uint64) window {
 		serial: r.time("serial"), formerSerial: r.time("was"), start: r.time("start"), ends: r.time("ends"),
 		limit: r.number("limit"), adjust: wire.Unzigzag(r.number("adjust")),
 		used: r.number("used"), lost: r.number("lost"), debt: r.number("debt"),
-		refusedCost: uint32(r.Uint("refused from", 0, MaxUnits)), phase: r.phase(),
+		rejectedCost: uint32(r.Uint("refused from", 0, MaxUnits)), phase: r.phase(),
 		alerted: uint8(r.Uint("alerted", 0, math.MaxUint8)), drained: r.number("drained"),
 		leases: wire.List(r.Reader, "leases", maxCount, func() lease {
 			return lease{
@@ -208,7 +208,7 @@ func (r reader) readCallers(of *rule, s *State) {
 		}
 		rec := record{
 			caller: d, serial: r.time("serial"), ends: r.time("ends"), limit: r.number("limit"), used: r.number("used"),
-			refusedCost: uint32(r.Uint("refused from", 0, MaxUnits)), phase: r.phase(), alerted: uint8(r.Uint("alerted", 0, math.MaxUint8)),
+			rejectedCost: uint32(r.Uint("refused from", 0, MaxUnits)), phase: r.phase(), alerted: uint8(r.Uint("alerted", 0, math.MaxUint8)),
 		}
 		if s.version >= Fourth {
 			rec.served = wire.Unzigzag(r.number("served"))

@@ -74,8 +74,8 @@ func TestRecordOfALostNode(t *testing.T) {
 	d.wants("the end", d.records(3611), fmt.Sprintf("3+%d", units))
 }
 
-// TestRecordOfRefusedCalls: refused calls use up a quota, and are not in its record.
-func TestRecordOfRefusedCalls(t *testing.T) {
+// TestRecordOfRejectedCalls: refused calls use up a quota, and are not in its record.
+func TestRecordOfRejectedCalls(t *testing.T) {
 	small := hourly(condition("GET /x", 5, 0))
 	d := recordDesk(t, hourly(Condition{Max: 100}), small)
 	d.says("8 calls", d.from("n1", Frame{Takes: []Take{take(8, 1, 2)}}).Decisions[0], 8, 5)

@@ -27,9 +27,9 @@ type Verdict struct {
 	Pass Pass
 	// Waited is how long the call has waited for its places.
 	Waited time.Duration
-	// Refused is the condition that has refused the call, and Level what it belongs to.
-	Refused *quota.Condition
-	Level   quota.Level
+	// Rejected is the condition that has refused the call, and Level what it belongs to.
+	Rejected *quota.Condition
+	Level    quota.Level
 	// RetryAfter is when a refused call may try again.
 	RetryAfter time.Duration
 	// Shadowed is true if a shadow condition would have refused the call.

@@ -47,10 +47,10 @@ type conn struct {
 // begin is what conn.heard counts from: a clock that nobody sets.
 var begin = time.Now()
 
-// refusal is an error that every node of the region would return.
-type refusal struct{ text string }
+// rejection is an error that every node of the region would return.
+type rejection struct{ text string }
 
-func (r *refusal) Error() string { return r.text }
+func (r *rejection) Error() string { return r.text }
 
 // elsewhere is the error of a node that cannot answer now. Another node of the region may be able to.
 type elsewhere struct{ text string }
@@ -239,7 +239,7 @@ func (c *conn) request(ctx context.Context, method string, message []byte) ([]by
 		c.cluster.Store(resp.Header.Get(clusterHeader))
 		response, err := io.ReadAll(io.LimitReader(resp.Body, MaxMessageBytes+1))
 		if err == nil && len(response) > MaxMessageBytes {
-			err = &refusal{fmt.Sprintf("the answer has more than %d bytes", MaxMessageBytes)}
+			err = &rejection{fmt.Sprintf("the answer has more than %d bytes", MaxMessageBytes)}
 		}
 		return response, err
 	}
@@ -248,8 +248,8 @@ func (c *conn) request(ctx context.Context, method string, message []byte) ([]by
 		return nil, err
 	}
 	why := strings.TrimSpace(string(text))
-	if resp.StatusCode == statusRefused {
-		return nil, &refusal{why}
+	if resp.StatusCode == statusRejected {
+		return nil, &rejection{why}
 	}
 	return nil, &elsewhere{why}
 }

@@ -41,8 +41,8 @@ func TestDeadAddress(t *testing.T) {
 // TestProblemsTogether: a reason that several addresses have stands there once.
 func TestProblemsTogether(t *testing.T) {
 	t.Parallel()
-	refused := errors.New("refused")
-	if got := all([]string{"a", "b", "c"}, []error{refused, errors.New("no route"), refused}).Error(); got != "a, c: refused; b: no route" {
+	rejected := errors.New("refused")
+	if got := all([]string{"a", "b", "c"}, []error{rejected, errors.New("no route"), rejected}).Error(); got != "a, c: refused; b: no route" {
 		t.Error(got)
 	}
 }

@@ -49,7 +49,7 @@ type peer struct {
 	double         string // the newest other cluster with the name of the region
 	last           time.Time
 	roundTrip      time.Duration
-	refused        error // what the region has refused last; nil after an answer
+	rejected       error // what the region has refused last; nil after an answer
 	sent, failures uint64
 }
 
@@ -113,7 +113,7 @@ func (p *peer) run(ctx context.Context) {
 }
 
 // use makes c the connection for new messages.
-func (p *peer) use(c *conn) { p.change(func() { p.conn, p.problems, p.refused = c, nil, nil }) }
+func (p *peer) use(c *conn) { p.change(func() { p.conn, p.problems, p.rejected = c, nil, nil }) }
 
 // lost notes that no node can be reached. New messages fail at once, until there is a connection again.
 func (p *peer) lost(problems []error) { p.change(func() { p.problems = slices.Clone(problems) }) }
@@ -189,7 +189,7 @@ func (p *peer) send(ctx context.Context, message []byte) (response []byte, err e
 		}
 		began := time.Now()
 		response, err := c.ask(ctx, message)
-		var final *refusal
+		var final *rejection
 		switch {
 		case err == nil:
 			return response, nil
@@ -217,10 +217,10 @@ func (p *peer) sentOne(err error) {
 	p.sent++
 	switch {
 	case err == nil:
-		p.last, p.refused = time.Now(), nil
+		p.last, p.rejected = time.Now(), nil
 	case !errors.Is(err, context.Canceled): // nobody waits for the answer any more
 		p.failures++
-		p.refused = err
+		p.rejected = err
 	}
 }
 
@@ -268,8 +268,8 @@ func (p *peer) contact() Contact {
 	switch {
 	case p.problems != nil:
 		c.Err = all(p.urls, p.problems).Error()
-	case p.refused != nil:
-		c.Err = p.refused.Error()
+	case p.rejected != nil:
+		c.Err = p.rejected.Error()
 	}
 	return c
 }

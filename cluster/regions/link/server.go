@@ -21,8 +21,8 @@ const (
 	pathPrefix = "/v1/"
 	// clusterHeader has the ID of the cluster that sends a request or a response.
 	clusterHeader = "Tollgate-Cluster"
-	// statusRefused is the status of an answer that other nodes of the region would give, too.
-	statusRefused = http.StatusUnprocessableEntity
+	// statusRejected is the status of an answer that other nodes of the region would give, too.
+	statusRejected = http.StatusUnprocessableEntity
 
 	// greetTimeout limits the handshake of a new connection, and the headers of a request.
 	greetTimeout = 5 * time.Second
@@ -106,7 +106,7 @@ func (l *Links) respond(w http.ResponseWriter, r *http.Request) {
 	message, err := io.ReadAll(http.MaxBytesReader(w, r.Body, MaxMessageBytes))
 	var large *http.MaxBytesError
 	if errors.As(err, &large) {
-		fail(w, statusRefused, "the message has more than %d bytes", MaxMessageBytes)
+		fail(w, statusRejected, "the message has more than %d bytes", MaxMessageBytes)
 		return
 	} else if err != nil {
 		fail(w, http.StatusRequestTimeout, "the message did not arrive: %v", err)
@@ -119,9 +119,9 @@ func (l *Links) respond(w http.ResponseWriter, r *http.Request) {
 	case errors.Is(err, ErrAskAnother), err != nil && ctx.Err() != nil:
 		fail(w, http.StatusServiceUnavailable, "%v", err)
 	case err != nil:
-		fail(w, statusRefused, "%v", err)
+		fail(w, statusRejected, "%v", err)
 	case len(response) > MaxMessageBytes:
-		fail(w, statusRefused, "the answer has %d bytes, can have at most %d", len(response), MaxMessageBytes)
+		fail(w, statusRejected, "the answer has %d bytes, can have at most %d", len(response), MaxMessageBytes)
 	default:
 		_, _ = w.Write(response) // the other end asks again
 	}

@@ -11,8 +11,8 @@ import (
 
 var cutBody = apierror.Malformed("the connection ended in the body")
 
-// Refusal is the answer to a request whose body could not be read.
-func Refusal(err error) *apierror.Sealed {
+// Rejection is the answer to a request whose body could not be read.
+func Rejection(err error) *apierror.Sealed {
 	switch {
 	case errors.Is(err, httpsyntax.ErrTooLarge):
 		return apierror.BodyTooLarge

@@ -49,7 +49,7 @@ func TestIssueWithoutIssuer(t *testing.T) {
 	}
 }
 
-func TestIssueRefuses(t *testing.T) {
+func TestIssueRejects(t *testing.T) {
 	for _, c := range []struct {
 		secret string
 		extra  map[string]any

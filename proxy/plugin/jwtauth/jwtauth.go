@@ -94,8 +94,8 @@ func Open(cfg Config) *Verifier {
 
 // Verify is Check for who only wants to know the outcome.
 func (v *Verifier) Verify(authorization []byte, now time.Time) Reason {
-	if _, refusal := v.Check(authorization, now, false); refusal != nil {
-		return refusal.Reason
+	if _, rejection := v.Check(authorization, now, false); rejection != nil {
+		return rejection.Reason
 	}
 	return OK
 }
@@ -106,7 +106,7 @@ func (v *Verifier) Verify(authorization []byte, now time.Time) Reason {
 // not keep its argument. A refusal is nil for a good token.
 //
 // If ask is true, Check waits for newer keys of a provider that a token may need.
-func (v *Verifier) Check(authorization []byte, now time.Time, ask bool) (*Token, *Refusal) {
+func (v *Verifier) Check(authorization []byte, now time.Time, ask bool) (*Token, *Rejection) {
 	if len(authorization) == 0 {
 		return nil, missing
 	}
@@ -117,15 +117,15 @@ func (v *Verifier) Check(authorization []byte, now time.Time, ask bool) (*Token,
 	c := v.checks.Get().(*check)
 	defer v.checks.Put(c)
 	for {
-		good, refusal := v.checkOnce(c, token, now)
-		if refusal == nil || !ask || c.renew < 0 || !v.cfg.Providers[c.renew].Keys.Renew(c.era.sets[c.renew]) {
-			return good, refusal
+		good, rejection := v.checkOnce(c, token, now)
+		if rejection == nil || !ask || c.renew < 0 || !v.cfg.Providers[c.renew].Keys.Renew(c.era.sets[c.renew]) {
+			return good, rejection
 		}
 	}
 }
 
 // checkOnce checks a token with the keys that there are.
-func (v *Verifier) checkOnce(c *check, token []byte, now time.Time) (*Token, *Refusal) {
+func (v *Verifier) checkOnce(c *check, token []byte, now time.Time) (*Token, *Rejection) {
 	c.renew, c.era = -1, v.current()
 	remembers := v.cfg.Cache != nil && c.era.digester != nil
 	if remembers {
@@ -143,14 +143,14 @@ func (v *Verifier) checkOnce(c *check, token []byte, now time.Time) (*Token, *Re
 	// a forged token would have expired.
 	parsed, err := c.parser.ParseWithClaims(string(token), &c.claims, func(t *jwt.Token) (any, error) { return v.keyOf(c, t) })
 	if err != nil {
-		refusal := refusalOf(err)
+		rejection := rejectionOf(err)
 		switch {
-		case refusal == badSignature && !v.accepts(parsed):
+		case rejection == badSignature && !v.accepts(parsed):
 			return nil, badAlgorithm
-		case refusal != badSignature && refusal != unknownKey && refusal != noKeys:
+		case rejection != badSignature && rejection != unknownKey && rejection != noKeys:
 			c.renew = -1
 		}
-		return nil, refusal
+		return nil, rejection
 	}
 	if !v.isAudience(&c.claims) {
 		return nil, otherAudience

@@ -90,8 +90,8 @@ func (k signer) sign(t testing.TB, algorithm, id string, more map[string]any) st
 }
 
 func check1(v *Verifier, token string) string {
-	if _, refusal := v.Check([]byte(token), at, true); refusal != nil {
-		return refusal.Error()
+	if _, rejection := v.Check([]byte(token), at, true); rejection != nil {
+		return rejection.Error()
 	}
 	return ""
 }
@@ -170,8 +170,8 @@ func TestConfusion(t *testing.T) {
 	for _, secret := range [][]byte{der, pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der}), key.private.Public().(*rsa.PublicKey).N.Bytes(), nil} {
 		for _, header := range []string{`{"alg":"HS256","kid":"1"}`, `{"alg":"none","kid":"1"}`, `{"alg":"RS256","kid":"1"}`} {
 			token := made(string(secret), header, expiring(time.Hour, `"iss":"idp"`))
-			if _, refusal := v.Check([]byte(token), at, true); refusal == nil || refusal.Reason != Invalid {
-				t.Errorf("%s: %v", header, refusal)
+			if _, rejection := v.Check([]byte(token), at, true); rejection == nil || rejection.Reason != Invalid {
+				t.Errorf("%s: %v", header, rejection)
 			}
 		}
 	}
@@ -191,7 +191,7 @@ func TestProviders(t *testing.T) {
 		by     signer
 		algo   string
 		claims claims
-		want   *Refusal
+		want   *Rejection
 	}{
 		{"one audience", old, "RS256", claims{"aud": "api"}, nil},
 		{"several audiences", old, "RS256", claims{"aud": []string{"other", "shop"}}, nil},
@@ -218,7 +218,7 @@ func TestProviders(t *testing.T) {
 		}
 	}
 	secret := Open(Config{SecretKey: secret, Audience: []string{"shop"}})
-	for payload, want := range map[string]*Refusal{expiring(time.Hour, `"aud":"shop"`): nil, expiring(time.Hour): otherAudience} {
+	for payload, want := range map[string]*Rejection{expiring(time.Hour, `"aud":"shop"`): nil, expiring(time.Hour): otherAudience} {
 		if _, got := secret.Check([]byte(made("secret", plainHeader, payload)), at, true); got != want {
 			t.Errorf("%s: %v, want %v", payload, got, want)
 		}
@@ -249,7 +249,7 @@ func TestNewKeys(t *testing.T) {
 		name      string
 		has, next *jwks.Set
 		token     string
-		want      *Refusal
+		want      *Rejection
 		asks      int64
 	}{
 		{"known", setOf(t, one), nil, one.sign(t, "RS256", "1", nil), nil, 0},
@@ -265,8 +265,8 @@ func TestNewKeys(t *testing.T) {
 		p := &changing{next: c.next}
 		p.set.Store(c.has)
 		v := Open(Config{Providers: []Provider{{Keys: p}}, Cache: NewCache()})
-		if _, refusal := v.Check([]byte(c.token), at, false); p.asked.Load() != 0 {
-			t.Errorf("%s: asked without leave, %v", c.name, refusal)
+		if _, rejection := v.Check([]byte(c.token), at, false); p.asked.Load() != 0 {
+			t.Errorf("%s: asked without leave, %v", c.name, rejection)
 		}
 		if _, got := v.Check([]byte(c.token), at, true); got != c.want || p.asked.Load() != c.asks {
 			t.Errorf("%s: %v after %d questions, want %v after %d", c.name, got, p.asked.Load(), c.want, c.asks)
@@ -308,8 +308,8 @@ func BenchmarkProviderCached(b *testing.B) {
 	b.Logf("a token of %d bytes", len(sent))
 	b.ReportAllocs()
 	for b.Loop() {
-		if token, refusal := v.Check(sent, at, true); refusal != nil || len(token.Headers) == 0 {
-			b.Fatal(refusal)
+		if token, rejection := v.Check(sent, at, true); rejection != nil || len(token.Headers) == 0 {
+			b.Fatal(rejection)
 		}
 	}
 }

@@ -41,54 +41,54 @@ func (r Reason) String() string {
 	return "Invalid authorization"
 }
 
-// Refusal says which check a token has not passed.
-type Refusal struct {
+// Rejection says which check a token has not passed.
+type Rejection struct {
 	Reason Reason
 	text   string
 }
 
 // Error is a sentence for people. It has no word of the token, and no character that a quoted
 // text of a header needs to escape.
-func (r *Refusal) Error() string { return r.text }
+func (r *Rejection) Error() string { return r.text }
 
 // The refusals.
 var (
-	missing       = refusal(AuthorizationEmpty, "the request has no token")
-	twice         = refusal(Invalid, "the request has several tokens")
-	malformed     = refusal(Invalid, "the token is malformed")
-	badAlgorithm  = refusal(Invalid, "the algorithm of the token is not accepted")
-	critical      = refusal(Invalid, "the token has extensions that the gateway does not know")
-	badSignature  = refusal(Invalid, "the signature of the token is wrong")
-	otherIssuer   = refusal(Invalid, "the token is of another issuer")
-	unknownKey    = refusal(Invalid, "the issuer has no such key")
-	otherKey      = refusal(Invalid, "the key of the token is for another algorithm")
-	severalKeys   = refusal(Invalid, "the token does not say which key of the issuer it needs")
-	noKeys        = refusal(NoKeys, "the gateway could not get the keys of the issuer yet")
-	expired       = refusal(Expired, "the token has expired")
-	early         = refusal(Invalid, "the token is not valid yet")
-	noExpiry      = refusal(Invalid, "the token has no exp")
-	badClaims     = refusal(Invalid, "a date or the issuer in the token is malformed")
-	otherAudience = refusal(Invalid, "the token is for another audience")
+	missing       = rejection(AuthorizationEmpty, "the request has no token")
+	twice         = rejection(Invalid, "the request has several tokens")
+	malformed     = rejection(Invalid, "the token is malformed")
+	badAlgorithm  = rejection(Invalid, "the algorithm of the token is not accepted")
+	critical      = rejection(Invalid, "the token has extensions that the gateway does not know")
+	badSignature  = rejection(Invalid, "the signature of the token is wrong")
+	otherIssuer   = rejection(Invalid, "the token is of another issuer")
+	unknownKey    = rejection(Invalid, "the issuer has no such key")
+	otherKey      = rejection(Invalid, "the key of the token is for another algorithm")
+	severalKeys   = rejection(Invalid, "the token does not say which key of the issuer it needs")
+	noKeys        = rejection(NoKeys, "the gateway could not get the keys of the issuer yet")
+	expired       = rejection(Expired, "the token has expired")
+	early         = rejection(Invalid, "the token is not valid yet")
+	noExpiry      = rejection(Invalid, "the token has no exp")
+	badClaims     = rejection(Invalid, "a date or the issuer in the token is malformed")
+	otherAudience = rejection(Invalid, "the token is for another audience")
 )
 
-var refusals []*Refusal
+var rejections []*Rejection
 
-func refusal(reason Reason, text string) *Refusal {
-	r := &Refusal{reason, text}
-	refusals = append(refusals, r)
+func rejection(reason Reason, text string) *Rejection {
+	r := &Rejection{reason, text}
+	rejections = append(rejections, r)
 	return r
 }
 
-// Refusals lists all that Check returns.
-func Refusals() []*Refusal { return refusals }
+// Rejections lists all that Check returns.
+func Rejections() []*Rejection { return rejections }
 
 // Twice is the refusal of a request with several tokens, of which programs behind the gateway
 // could read another one.
-func Twice() *Refusal { return twice }
+func Twice() *Rejection { return twice }
 
-// refusalOf finds the check in an error of golang-jwt, which may name several.
-func refusalOf(err error) *Refusal {
-	var own *Refusal
+// rejectionOf finds the check in an error of golang-jwt, which may name several.
+func rejectionOf(err error) *Rejection {
+	var own *Rejection
 	switch {
 	case errors.As(err, &own):
 		return own

@@ -15,9 +15,9 @@ import (
 // kept is what is kept of a token with this payload.
 func kept(t testing.TB, payload string, keep Keep) *Token {
 	t.Helper()
-	token, refusal := Open(Config{SecretKey: secret, Keep: keep}).Check([]byte(made(secret, plainHeader, payload)), at, false)
-	if refusal != nil {
-		t.Fatalf("%s: %v", payload, refusal)
+	token, rejection := Open(Config{SecretKey: secret, Keep: keep}).Check([]byte(made(secret, plainHeader, payload)), at, false)
+	if rejection != nil {
+		t.Fatalf("%s: %v", payload, rejection)
 	}
 	return token
 }
@@ -79,8 +79,8 @@ func TestLargeClaims(t *testing.T) {
 	v := Open(Config{SecretKey: secret, Cache: NewCache(), Keep: Keep{Claims: []string{"a"}}})
 	token := made(secret, plainHeader, expiring(time.Hour, `"a":"`+strings.Repeat("x", maxKept)+`"`))
 	for range 2 {
-		if got, refusal := v.Check([]byte(token), at, false); refusal != nil || len(got.Claims["a"]) != maxKept {
-			t.Fatal(refusal)
+		if got, rejection := v.Check([]byte(token), at, false); rejection != nil || len(got.Claims["a"]) != maxKept {
+			t.Fatal(rejection)
 		}
 	}
 	if d := digestOf(v, token); v.cfg.Cache.get(&d, at.Unix()) != nil {

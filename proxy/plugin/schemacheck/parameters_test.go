@@ -147,8 +147,8 @@ func TestForms(t *testing.T) {
 	}
 }
 
-// TestRefusedSchemas: an import names the place of a schema that cannot be used.
-func TestRefusedSchemas(t *testing.T) {
+// TestRejectedSchemas: an import names the place of a schema that cannot be used.
+func TestRejectedSchemas(t *testing.T) {
 	t.Parallel()
 	const in = "$.components.schemas.A.properties"
 	for schema, want := range map[string]string{

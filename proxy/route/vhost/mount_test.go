@@ -97,9 +97,9 @@ func TestFindByPublicURL(t *testing.T) {
 			t.Fatal(err)
 		}
 		found, ok, err := apis.Find([]byte(host), []byte(path), []byte(route))
-		var refused *apierror.Sealed
+		var rejected *apierror.Sealed
 		if tc.place == "unclear" {
-			if !errors.As(err, &refused) || refused.Code != 40000 {
+			if !errors.As(err, &rejected) || rejected.Code != 40000 {
 				t.Errorf("%s: found %+v, %v", tc.url, found, err)
 			}
 			continue

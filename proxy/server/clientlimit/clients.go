@@ -59,7 +59,7 @@ const (
 
 // Enter counts a connection in, or says why it may not. A client whose address
 // is not known has no limit of its own, nor has one that is exempt.
-func (s *Clients) Enter(ip netip.Addr, exempt bool) (who *Use, refused string) {
+func (s *Clients) Enter(ip netip.Addr, exempt bool) (who *Use, rejected string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conns >= s.maxConns {

@@ -58,7 +58,7 @@ type conn struct {
 	head      int
 	r, w      int
 	begun     bool // the wait for the first request has begun
-	refusal   *apierror.Sealed
+	rejection *apierror.Sealed
 	stand     []byte // the part of the stand-in that fasthttp has not read yet
 	unserved  bool   // the handler has not seen the current request yet
 	body      body.Reader

@@ -57,7 +57,7 @@ func (c *conn) enter() bool {
 			return false
 		}
 		if addr.IsValid() && !c.listener.rename(c, addr) {
-			c.refusal = apierror.TooManyConns
+			c.rejection = apierror.TooManyConns
 		}
 	}
 	if c.secure != nil {
@@ -81,7 +81,7 @@ func (c *conn) respondPlain(err error) {
 	if !errors.As(err, &plain) || plain.Conn == nil || !beginsRequest(plain.RecordHeader[:]) {
 		return
 	}
-	if c.listener.server.cfg.Refused(plain.Conn, c.peer.Text, apierror.HTTPSRequired) == nil {
+	if c.listener.server.cfg.Rejected(plain.Conn, c.peer.Text, apierror.HTTPSRequired) == nil {
 		drain(plain.Conn, lingerTime)
 	}
 }

@@ -49,8 +49,8 @@ func (c *conn) ReadHead(h *httpreq.Head) error {
 	most := c.listener.server.cfg.MaxHeaderFields
 	var m manner
 	var err error
-	if c.refusal != nil {
-		err = c.refusal
+	if c.rejection != nil {
+		err = c.rejection
 	} else {
 		m, err = readHead(c.present(), h, most)
 	}

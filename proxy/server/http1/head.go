@@ -91,7 +91,7 @@ func (c *conn) next() bool {
 	if !c.leaveBody() {
 		return false
 	}
-	c.scan, c.refusal = scanner{}, nil
+	c.scan, c.rejection = scanner{}, nil
 	c.body.Start(nil, 0, body.Limits{}) // a request with a refused head has no body
 	c.arrange()
 	if c.entering {
@@ -99,12 +99,12 @@ func (c *conn) next() bool {
 			return false
 		}
 		if c.speaksHTTP2() {
-			if c.refusal == nil {
+			if c.rejection == nil {
 				c.handOver(c.secure)
 			}
 			return false
 		}
-		if c.refusal != nil {
+		if c.rejection != nil {
 			c.head = 0
 			return true
 		}
@@ -189,9 +189,9 @@ func (c *conn) look(maxHeader int) bool {
 	end, err := c.scan.scan(c.buf.b[:c.w])
 	switch {
 	case err != nil:
-		c.refusal, _ = err.(*apierror.Sealed)
+		c.rejection, _ = err.(*apierror.Sealed)
 	case end-c.scan.start > maxHeader, end == 0 && c.w-c.scan.start >= maxHeader:
-		c.refusal = apierror.HeaderTooLarge
+		c.rejection = apierror.HeaderTooLarge
 	case end > 0:
 		c.head, c.r = end, end
 		if len(c.buf.b)-end < room {
@@ -201,7 +201,7 @@ func (c *conn) look(maxHeader int) bool {
 	case c.w < len(c.buf.b) || c.grow():
 		return false
 	default: // the buffer is full of empty lines
-		c.refusal = apierror.HeaderTooLarge
+		c.rejection = apierror.HeaderTooLarge
 	}
 	c.head, c.r = c.w, c.w
 	return true
@@ -214,9 +214,9 @@ func (c *conn) broken(err error) bool {
 	case c.w == c.scan.start:
 		return false
 	case isLate(err):
-		c.refusal = lateHead
+		c.rejection = lateHead
 	case err == io.EOF:
-		c.refusal = cutHead
+		c.rejection = cutHead
 	default:
 		return false
 	}

@@ -144,14 +144,14 @@ func isExhaustion(err error) bool {
 func (l *listener) admit(c net.Conn) *conn {
 	cc := newConn(c, l)
 	cc.prepare()
-	who, refused := l.server.cfg.Clients.Enter(cc.peer.Address, cc.peer.Trusted)
+	who, rejected := l.server.cfg.Clients.Enter(cc.peer.Address, cc.peer.Trusted)
 	if who == nil {
 		select {
 		case <-l.done:
-			refused = clientlimit.Stopping
+			rejected = clientlimit.Stopping
 		default:
 		}
-		l.turnAway(cc, refused)
+		l.turnAway(cc, rejected)
 		return nil
 	}
 	cc.peer.Client = who
@@ -218,7 +218,7 @@ func (l *listener) turnAway(c *conn, reason string) {
 				return
 			}
 		}
-		if l.server.cfg.Refused(c.Conn, c.peer.Text, say) == nil {
+		if l.server.cfg.Rejected(c.Conn, c.peer.Text, say) == nil {
 			drain(c.Conn, linger)
 		}
 	})

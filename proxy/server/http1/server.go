@@ -28,9 +28,9 @@ import (
 type Config struct {
 	// Handle serves one request. Handle may be called concurrently.
 	Handle func(server.Front)
-	// Refused writes the error response say to a client whose request is not read, and records the
+	// Rejected writes the error response say to a client whose request is not read, and records the
 	// refusal.
-	Refused func(to io.Writer, address []byte, say *apierror.Sealed) error
+	Rejected func(to io.Writer, address []byte, say *apierror.Sealed) error
 	// Panicked counts and logs a panic.
 	Panicked func(v any, where ...any)
 

@@ -58,7 +58,7 @@ func readHead(text []byte, h *httpreq.Head, maxFields int) (m manner, err error)
 	}
 	var seen header.Rules
 	if h.Fields, seen, err = httpsyntax.Fields(h.Fields, block, maxFields); err != nil {
-		return m, refusal(err)
+		return m, rejection(err)
 	}
 	if seen&(header.ContentLength|header.TransferEncoding) != 0 {
 		if h.Length, err = httpsyntax.BodyLength(h.Fields); err != nil || h.Length == httpreq.Chunked && h.Old { // RFC 9112 6.1
@@ -82,8 +82,8 @@ func readHead(text []byte, h *httpreq.Head, maxFields int) (m manner, err error)
 
 var crlf, space = []byte("\r\n"), []byte(" ")
 
-// refusal returns the error response for a header that package syntax cannot read.
-func refusal(err error) error {
+// rejection returns the error response for a header that package syntax cannot read.
+func rejection(err error) error {
 	switch err {
 	case httpsyntax.BareLF:
 		return bareLF

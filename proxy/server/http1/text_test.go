@@ -243,8 +243,8 @@ func checkFieldsAgainst(t *testing.T, fields header.List, req *http.Request) {
 	}
 }
 
-// TestRefusedHeads: the gateway refuses invalid heads itself, and does not rely on fasthttp.
-func TestRefusedHeads(t *testing.T) {
+// TestRejectedHeads: the gateway refuses invalid heads itself, and does not rely on fasthttp.
+func TestRejectedHeads(t *testing.T) {
 	for block, want := range map[string]string{
 		"X: 1\r\n Y: 2\r\n\r\n":      string(httpsyntax.Folded),
 		"X: 1\n\r\n":                 string(httpsyntax.BareLF),

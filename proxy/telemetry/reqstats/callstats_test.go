@@ -41,8 +41,8 @@ func TestCounts(t *testing.T) {
 	}
 	want := Counts{
 		Successes: 2, Failures: 5, ByGateway: 5, ServerErrors: 1, Micros: 1_000_006, BytesOut: 15,
-		Refusals: []Count{{20004, 2}, {40100, 1}},
-		Times:    []Count{{0, 4}, {3, 2}, {uint32(bucketOf(1_000_000)), 1}},
+		Rejections: []Count{{20004, 2}, {40100, 1}},
+		Times:      []Count{{0, 4}, {3, 2}, {uint32(bucketOf(1_000_000)), 1}},
 	}
 	for range 2 {
 		n := 0
@@ -132,7 +132,7 @@ func TestNothingIsLost(t *testing.T) {
 		times += b.N
 	}
 	if got.Successes != callers*each/2 || got.Failures != callers*each/2 || times != callers*each || got.BytesOut != callers*each ||
-		!slices.Equal(got.Refusals, []Count{{20004, callers * each / 2}}) || got.Micros != callers*each*(each-1)/2 {
+		!slices.Equal(got.Rejections, []Count{{20004, callers * each / 2}}) || got.Micros != callers*each*(each-1)/2 {
 		t.Errorf("%+v", got)
 	}
 }

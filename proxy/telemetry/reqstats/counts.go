@@ -16,9 +16,9 @@ type Counts struct {
 	// Micros is the time of all calls together, in µs; BytesOut is bytes of the
 	// bodies of their answers.
 	Micros, BytesOut uint64
-	// Refusals is by result code, Times by bucket: in ascending order, and none of
+	// Rejections is by result code, Times by bucket: in ascending order, and none of
 	// them is 0.
-	Refusals, Times []Count
+	Rejections, Times []Count
 }
 
 // Count is how many there are of a result code or of a bucket.
@@ -32,7 +32,7 @@ func (c *Counts) Total() uint64 { return c.Successes + c.Failures }
 
 // Empty tells whether there is nothing to be kept.
 func (c *Counts) Empty() bool {
-	return c.Successes|c.Failures|c.ByGateway|c.Micros|c.BytesOut == 0 && len(c.Refusals)+len(c.Times) == 0
+	return c.Successes|c.Failures|c.ByGateway|c.Micros|c.BytesOut == 0 && len(c.Rejections)+len(c.Times) == 0
 }
 
 // Add adds the other's calls. The lists of the other stay its own.
@@ -43,7 +43,7 @@ func (c *Counts) Add(other *Counts) {
 	c.ServerErrors += other.ServerErrors
 	c.Micros += other.Micros
 	c.BytesOut += other.BytesOut
-	c.Refusals = merge(c.Refusals, other.Refusals)
+	c.Rejections = merge(c.Rejections, other.Rejections)
 	c.Times = merge(c.Times, other.Times)
 }
 

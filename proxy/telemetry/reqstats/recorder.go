@@ -49,8 +49,8 @@ type Series struct {
 	successes, failures, byGateway atomic.Uint64
 	serverErrors                   atomic.Uint64
 	micros, bytesOut               atomic.Uint64
-	// refusals is by apierror.Place.
-	refusals [apierror.MaxCodes]atomic.Uint32
+	// rejections is by apierror.Place.
+	rejections [apierror.MaxCodes]atomic.Uint32
 	// times has the buckets by octave; one is nil before it has a time.
 	times [octaves]atomic.Pointer[[perOctave]atomic.Uint32]
 	// dropped: the recorder does not look here any more.
@@ -101,7 +101,7 @@ func (s *Series) Record(o Outcome) {
 	}
 	if o.Code != 0 {
 		if i, ok := apierror.Place(o.Code); ok {
-			s.refusals[i].Add(1)
+			s.rejections[i].Add(1)
 		}
 	}
 	if o.Status >= 500 {
@@ -196,8 +196,8 @@ func swap32(a *atomic.Uint32) uint32 {
 func (s *Series) counts(get64 func(*atomic.Uint64) uint64, get32 func(*atomic.Uint32) uint32) Counts {
 	c := Counts{Successes: get64(&s.successes), Failures: get64(&s.failures), ByGateway: get64(&s.byGateway), ServerErrors: get64(&s.serverErrors), Micros: get64(&s.micros), BytesOut: get64(&s.bytesOut)}
 	for i, code := range apierror.Codes { // in ascending order
-		if n := get32(&s.refusals[i]); n > 0 {
-			c.Refusals = append(c.Refusals, Count{uint32(code), uint64(n)})
+		if n := get32(&s.rejections[i]); n > 0 {
+			c.Rejections = append(c.Rejections, Count{uint32(code), uint64(n)})
 		}
 	}
 	for octave := range s.times {

@@ -323,8 +323,8 @@ func TestDataDir(t *testing.T) {
 	}
 }
 
-// TestRefused: what cannot run says what would be right, before anything runs.
-func TestRefused(t *testing.T) {
+// TestRejected: what cannot run says what would be right, before anything runs.
+func TestRejected(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

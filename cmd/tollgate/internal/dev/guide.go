@@ -93,7 +93,7 @@ func (p *published) example(ctx context.Context, text []byte, opts catalog.Parse
 		if e.Method != http.MethodGet {
 			this = curl + "-X " + e.Method + " " + quoted("URL"+path)
 		}
-		reason := p.refusal(ctx, e.Method, path, header)
+		reason := p.rejection(ctx, e.Method, path, header)
 		if reason == "" {
 			return this, ""
 		}
@@ -165,9 +165,9 @@ func concrete(pattern string) string {
 	return wildcard.ReplaceAllString(variable.ReplaceAllString(pattern, "1"), "1")
 }
 
-// refusal asks the node why it would refuse a request, without making it; empty if it would
+// rejection asks the node why it would refuse a request, without making it; empty if it would
 // not, or does not know.
-func (p *published) refusal(ctx context.Context, method, path string, header http.Header) string {
+func (p *published) rejection(ctx context.Context, method, path string, header http.Header) string {
 	var e proxy.Explanation
 	rq := api.ExplainRequest{Method: method, URL: path, Headers: header, ClientIP: "127.0.0.1"}
 	if err := p.client.Call(ctx, http.MethodPost, api.ExplainPath, rq, &e); err != nil || e.Response == nil || e.Response.Status < 400 {

@@ -49,9 +49,9 @@ func (p *published) publish(ctx context.Context, document *overlay.Document) err
 		}
 		saved, err = p.save(ctx, text, opts)
 	}
-	var refused *api.Error
-	if errors.As(err, &refused) && refused.Status < http.StatusInternalServerError {
-		p.out.printf("%s", p.mistakes(document, refused))
+	var rejected *api.Error
+	if errors.As(err, &rejected) && rejected.Status < http.StatusInternalServerError {
+		p.out.printf("%s", p.mistakes(document, rejected))
 		return nil
 	}
 	if err != nil {
@@ -153,10 +153,10 @@ func (p *published) save(ctx context.Context, text []byte, opts catalog.ParseOpt
 }
 
 // mistakes tells what is wrong with a document, and what clients get meanwhile.
-func (p *published) mistakes(document *overlay.Document, refused *api.Error) string {
-	list := refused.Problems
+func (p *published) mistakes(document *overlay.Document, rejected *api.Error) string {
+	list := rejected.Problems
 	if len(list) == 0 {
-		_, message, _ := strings.Cut(refused.Message, " ") // the code
+		_, message, _ := strings.Cut(rejected.Message, " ") // the code
 		list = []catalog.Problem{{Path: "$", Message: message}}
 	}
 	return lines("", document.Locate(list)) + p.stays() + ": correct the document and save it\n"

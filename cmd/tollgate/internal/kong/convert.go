@@ -46,9 +46,9 @@ type Result struct {
 	Files []File
 	// Documents counts the documents of APIs, and Consumers the consumers.
 	Documents, Consumers int
-	// Refused counts the facts because of which something is not converted.
-	Refused int
-	Report  string
+	// Rejected counts the facts because of which something is not converted.
+	Rejected int
+	Report   string
 }
 
 // Convert converts a file of Kong. It reads and writes nothing else.
@@ -71,7 +71,7 @@ func Convert(text []byte, opts Options) (*Result, error) {
 	if mistakes := *f.root.mistakes; len(mistakes) > 0 {
 		return nil, fmt.Errorf("has values of a wrong kind:\n%s", strings.Join(mistakes, "\n"))
 	}
-	w.result.Refused, w.result.Report = len(rep[refused]), rep.String()
+	w.result.Rejected, w.result.Report = len(rep[rejected]), rep.String()
 	return w.result, nil
 }
 
@@ -244,11 +244,11 @@ func (w *writer) write(key string, fields map[string]any, subject string) bool {
 		err = enc.Encode(&root)
 	}
 	if err != nil {
-		w.report.add(refused, subject, "%v", err)
+		w.report.add(rejected, subject, "%v", err)
 		return false
 	}
 	if _, err := catalog.Parse(text.Bytes(), node.ParseOptions()); err != nil {
-		w.report.add(refused, subject, "Tollgate does not accept the document: %s", strings.ReplaceAll(err.Error(), "\n", "; "))
+		w.report.add(rejected, subject, "Tollgate does not accept the document: %s", strings.ReplaceAll(err.Error(), "\n", "; "))
 		return false
 	}
 	w.result.Files = append(w.result.Files, File{key + ".yaml", text.Bytes()})

@@ -24,8 +24,8 @@ type service struct {
 	slash                bool
 	port                 int64
 	plugins              []*plugin
-	// refusal is why no route of the service can be converted; empty: they can.
-	refusal string
+	// rejection is why no route of the service can be converted; empty: they can.
+	rejection string
 }
 
 // route leads requests to a service.
@@ -44,8 +44,8 @@ type route struct {
 	regexPriority int64
 	created       int64
 	plugins       []*plugin
-	// refusal is why the route cannot be converted; empty: it can.
-	refusal string
+	// rejection is why the route cannot be converted; empty: it can.
+	rejection string
 	// published tells that clients reach the route, at one of its places at least.
 	published bool
 }
@@ -175,7 +175,7 @@ func (f *file) service(o *object) *service {
 	if text := o.text("url"); text != "" {
 		u, err := url.Parse(text)
 		if err != nil || u.Hostname() == "" {
-			s.refusal = fmt.Sprintf("the url of its service is %q, must be the URL of a backend", text)
+			s.rejection = fmt.Sprintf("the url of its service is %q, must be the URL of a backend", text)
 		} else {
 			s.protocol, s.host, s.path, s.port = u.Scheme, u.Hostname(), u.Path, 80
 			if u.Scheme == "https" || u.Scheme == "grpcs" {
@@ -194,12 +194,12 @@ func (f *file) service(o *object) *service {
 	o.known("enabled", "retries", "connect_timeout", "write_timeout", "read_timeout") // tellService
 	switch {
 	case isReference(s.host) || isReference(o.text("url")):
-		s.refusal = "the address of its service is a reference to a value elsewhere: write the address into the file, or run `deck file render` with the variables"
-	case s.refusal != "":
+		s.rejection = "the address of its service is a reference to a value elsewhere: write the address into the file, or run `deck file render` with the variables"
+	case s.rejection != "":
 	case s.host == "":
-		s.refusal = "its service has no host"
+		s.rejection = "its service has no host"
 	case !slices.Contains([]string{"http", "https", "grpc", "grpcs"}, s.protocol):
-		s.refusal = fmt.Sprintf("it speaks %s: Tollgate forwards HTTP and gRPC", s.protocol)
+		s.rejection = fmt.Sprintf("it speaks %s: Tollgate forwards HTTP and gRPC", s.protocol)
 	}
 	s.plugins = f.pluginsOf(o)
 	return s
@@ -225,13 +225,13 @@ func (f *file) route(o *object, s *service, opts *Options) {
 		}
 		r.methods = append(r.methods, m)
 	}
-	refuse := func(format string, args ...any) {
-		if r.refusal == "" {
-			r.refusal = fmt.Sprintf(format, args...)
+	reject := func(format string, args ...any) {
+		if r.rejection == "" {
+			r.rejection = fmt.Sprintf(format, args...)
 		}
 	}
 	if s == nil {
-		refuse("it has no service: Kong answers only with plugins there")
+		reject("it has no service: Kong answers only with plugins there")
 	}
 	for _, text := range o.texts("paths") {
 		expression, isRegex := strings.CutPrefix(text, "~")
@@ -242,20 +242,20 @@ func (f *file) route(o *object, s *service, opts *Options) {
 		if isRegex {
 			var err error
 			if p.regex, err = regexp.Compile(expression); err != nil {
-				refuse("the regular expression %s has parts that Go does not know: write the route with other paths", text)
+				reject("the regular expression %s has parts that Go does not know: write the route with other paths", text)
 				expression, p.regex = widened(expression)
 			}
 			p.text = expression
 		}
 		switch {
 		case isReference(text):
-			refuse("the path %s is a reference to a value elsewhere", text)
+			reject("the path %s is a reference to a value elsewhere", text)
 		case !strings.HasPrefix(strings.TrimPrefix(p.text, "^"), "/"):
 			o.mistake("paths", text, "a path that begins with /, or with ~/ for a regular expression")
 		case !isRegex && emptyOrDots.MatchString(text):
 			o.mistake("paths", text, "a path without empty segments, . and ..")
 		case !isRegex && !plainPath.MatchString(text):
-			refuse("no request has the path %s: a regular expression begins with ~", text)
+			reject("no request has the path %s: a regular expression begins with ~", text)
 		}
 		r.paths = append(r.paths, p)
 	}
@@ -265,13 +265,13 @@ func (f *file) route(o *object, s *service, opts *Options) {
 			if len(r.paths) == 0 {
 				others = ". Until then, other routes may take its requests"
 			}
-			refuse("it selects requests by %s: Tollgate selects them by host, path and method. Give the route a host or a path of its own%s", field, others)
+			reject("it selects requests by %s: Tollgate selects them by host, path and method. Give the route a host or a path of its own%s", field, others)
 		}
 	}
 	protocols := o.texts("protocols")
 	for _, p := range protocols {
 		if !slices.Contains([]string{"http", "https", "grpc", "grpcs", "ws", "wss"}, p) {
-			refuse("it is for %s: Tollgate forwards HTTP and gRPC", p)
+			reject("it is for %s: Tollgate forwards HTTP and gRPC", p)
 		}
 	}
 	r.httpsOnly = len(protocols) > 0 && !slices.Contains(protocols, "http") && !slices.Contains(protocols, "grpc") && !slices.Contains(protocols, "ws")
@@ -279,14 +279,14 @@ func (f *file) route(o *object, s *service, opts *Options) {
 		f.report.add(differs, o.subject, "path_handling is v1, which joins slashes in another way: the backend gets the path as with v0")
 	}
 	o.known("https_redirect_status_code", "request_buffering", "response_buffering")
-	f.places(r, opts, refuse)
+	f.places(r, opts, reject)
 }
 
 // places finds the hosts at which clients call a route.
-func (f *file) places(r *route, opts *Options, refuse func(string, ...any)) {
+func (f *file) places(r *route, opts *Options, reject func(string, ...any)) {
 	if len(r.hosts) == 0 {
 		if r.places = opts.Hosts; len(r.places) == 0 {
-			refuse("it has no hosts, so Kong takes requests for any host: --host says where clients call")
+			reject("it has no hosts, so Kong takes requests for any host: --host says where clients call")
 		} else {
 			f.report.add(differs, r.subject, "Kong takes requests for any host, Tollgate those for %s", strings.Join(opts.Hosts, ", "))
 		}
@@ -301,9 +301,9 @@ func (f *file) places(r *route, opts *Options, refuse func(string, ...any)) {
 		}
 		switch {
 		case isReference(h):
-			refuse("the host %s is a reference to a value elsewhere", h)
+			reject("the host %s is a reference to a value elsewhere", h)
 		case strings.Contains(strings.TrimPrefix(host, "*."), "*"):
-			refuse("the host %s has its * at the end: name the hosts", h)
+			reject("the host %s has its * at the end: name the hosts", h)
 		case strings.HasPrefix(host, "*."):
 			f.report.add(differs, r.subject, "%s matches one label, so not a.b%s", h, strings.TrimPrefix(host, "*"))
 		}

@@ -195,7 +195,7 @@ func (f *file) limitsFor(list []*plugin, of ...*consumer) (limits []limit) {
 		case slices.Contains(open, p.name):
 			f.report.add(missing, p.subject, "only limits can be for single consumers")
 		default:
-			f.report.add(refused, p.subject, "the keys of these consumers are left out, because the plugin may refuse their requests")
+			f.report.add(rejected, p.subject, "the keys of these consumers are left out, because the plugin may refuse their requests")
 			for _, c := range of {
 				c.keys = nil
 			}

@@ -56,8 +56,8 @@ func (f *file) sites(opts *Options) (list []*site, closed []place) {
 		}
 	}
 	for _, r := range routes {
-		if r.refusal != "" {
-			f.report.add(refused, r.subject, "%s", r.refusal)
+		if r.rejection != "" {
+			f.report.add(rejected, r.subject, "%s", r.rejection)
 		}
 	}
 	f.beginnings(all, list, closed, traits)
@@ -83,12 +83,12 @@ func (f *file) enabledRoutes() (list []*route) {
 func (f *file) traitsOfAll(routes []*route, opts *Options) map[*route]*traits {
 	all := map[*route]*traits{}
 	for _, r := range routes {
-		if r.refusal == "" {
-			r.refusal = r.service.refusal
+		if r.rejection == "" {
+			r.rejection = r.service.rejection
 		}
-		if r.refusal == "" {
+		if r.rejection == "" {
 			all[r] = f.traitsOf(r, opts)
-			r.refusal = all[r].refusal
+			r.rejection = all[r].rejection
 		}
 	}
 	return all
@@ -99,8 +99,8 @@ func (list router) places() map[place]bool {
 	places := map[place]bool{}
 	for _, r := range list {
 		prefix, _, ok := r.prefixOf()
-		if !ok && r.route.refusal == "" {
-			r.route.refusal = "nothing is like the regular expression " + r.path + ": write the endpoints by hand"
+		if !ok && r.route.rejection == "" {
+			r.route.rejection = "nothing is like the regular expression " + r.path + ": write the endpoints by hand"
 		}
 		for _, host := range r.route.places {
 			places[place{host, prefix}] = true
@@ -130,7 +130,7 @@ func (f *file) siteAt(at place, all router, traits map[*route]*traits) *site {
 		switch {
 		case !ok && changes:
 			blocked = true
-			f.report.add(refused, "http://"+at.host+at.prefix, "all routes there are closed, because they would get requests of %s", r.route.subject)
+			f.report.add(rejected, "http://"+at.host+at.prefix, "all routes there are closed, because they would get requests of %s", r.route.subject)
 		case ok && prefix == at.prefix:
 			s.endpoints = append(s.endpoints, f.expressions(s, r, part, all, traits)...)
 		case ok:
@@ -195,14 +195,14 @@ func (f *file) expression(s *site, r *rule, p pattern, all router, traits map[*r
 		}
 		first := all.preferred(r, s.place, e.pattern, m)
 		plugins, ok := map[string]any(nil), false
-		if first.route.refusal == "" {
+		if first.route.rejection == "" {
 			plugins, ok = f.adopt(s, first, traits[first.route], m)
 		}
 		if ok && first.regex != nil && first.route.strip {
 			_, own, _ := first.prefixOf()
 			part, _ := own.below(s.prefix)
 			if plugins[catalog.PluginURIRewrite], ok = part.rewrite(); !ok {
-				first.route.refusal = "nothing can strip the path " + first.path + ": set strip_path to false, or write a URI_REWRITE"
+				first.route.rejection = "nothing can strip the path " + first.path + ": set strip_path to false, or write a URI_REWRITE"
 			}
 		}
 		if !ok {
@@ -219,7 +219,7 @@ func (f *file) remainder(s *site, all router, traits map[*route]*traits) {
 	plain, differ := all.withoutExpressions(), false
 	for _, m := range methods {
 		r := plain.find(s.host, s.prefix+unknownPath, m)
-		if r == nil || r.route.refusal != "" {
+		if r == nil || r.route.rejection != "" {
 			continue
 		}
 		if plugins, ok := f.adopt(s, r, traits[r.route], m); ok {
@@ -269,7 +269,7 @@ func (f *file) adopt(s *site, r *rule, t *traits, method string) (plugins map[st
 		s.owner, s.domain, s.proxy, s.https = r, t.domain, proxy, r.route.httpsOnly
 	}
 	if !reflect.DeepEqual(s.domain, t.domain) || s.https != r.route.httpsOnly {
-		f.report.add(refused, r.route.subject, "%s http://%s%s: %s has the same URL with other plugins, and a document has one set of them. Give the route a path or a host of its own", method, s.host, s.prefix, s.owner.route.subject)
+		f.report.add(rejected, r.route.subject, "%s http://%s%s: %s has the same URL with other plugins, and a document has one set of them. Give the route a path or a host of its own", method, s.host, s.prefix, s.owner.route.subject)
 		return nil, false
 	}
 	r.route.published = true

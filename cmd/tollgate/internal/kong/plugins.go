@@ -15,8 +15,8 @@ type traits struct {
 	limits                  []limit
 	// keyed is true if requests need an API key.
 	keyed bool
-	// refusal is why the route cannot be converted; empty: it can.
-	refusal string
+	// rejection is why the route cannot be converted; empty: it can.
+	rejection string
 }
 
 // What Kong's plugins do that change or refuse no requests by themselves. The nodes have settings for
@@ -72,36 +72,36 @@ func (f *file) traitsOf(r *route, opts *Options) *traits {
 			f.report.add(missing, p.subject, "nothing is like this plugin")
 			continue
 		}
-		refusal := ""
+		rejection := ""
 		switch p.name {
 		case "cors":
 			f.cors(p, t, opts)
 		case "key-auth":
-			refusal = f.keyAuth(p, t)
+			rejection = f.keyAuth(p, t)
 		case "jwt":
-			refusal = f.jwt(p, t)
+			rejection = f.jwt(p, t)
 		case "acl":
-			refusal = f.acl(p, t)
+			rejection = f.acl(p, t)
 		case "ip-restriction":
-			refusal = f.ipRestriction(p, t)
+			rejection = f.ipRestriction(p, t)
 		case "rate-limiting", "rate-limiting-advanced":
 			f.rateLimiting(p, t, slices.Contains(f.plugins, p))
 		case "request-size-limiting":
 			f.sizeLimiting(p, t)
 		case "request-termination":
-			refusal = f.termination(p, t)
+			rejection = f.termination(p, t)
 		case "correlation-id":
 			f.report.add(differs, p.subject, "the ID of a request is in X-Request-Id, for backends and clients, not in %s", or(p.config.text("header_name"), "Kong-Request-ID"))
 			p.config.known("generator", "echo_downstream")
 		case "request-transformer", "response-transformer", "request-transformer-advanced", "response-transformer-advanced":
-			refusal = f.transformer(p, t)
+			rejection = f.transformer(p, t)
 		default:
-			refusal = "nothing is like the plugin " + p.name + ", which may refuse or change requests. Do that in another way, then add --without " + p.name
+			rejection = "nothing is like the plugin " + p.name + ", which may refuse or change requests. Do that in another way, then add --without " + p.name
 		}
-		if refusal != "" && t.refusal == "" {
-			t.refusal = refusal
+		if rejection != "" && t.rejection == "" {
+			t.rejection = rejection
 		}
-		if refusal == "" {
+		if rejection == "" {
 			f.unreadConfig(p)
 		}
 	}

@@ -11,7 +11,7 @@ type kind int
 
 // The parts of the report, in their order.
 const (
-	refused kind = iota
+	rejected kind = iota
 	missing
 	differs
 	settings
@@ -20,7 +20,7 @@ const (
 )
 
 var titles = [kinds]string{
-	refused:  "Not converted, because more people could get in than before, or requests would go elsewhere",
+	rejected: "Not converted, because more people could get in than before, or requests would go elsewhere",
 	missing:  "Left out",
 	differs:  "Different from Kong",
 	settings: "Settings of the nodes",
