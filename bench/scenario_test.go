@@ -94,8 +94,8 @@ func TestDocuments(t *testing.T) {
 			}
 			counters += p.counters(q) / p.Domains
 		}
-		if d := parsed.Domain; len(d.Endpoints) != p.Endpoints || len(d.Conditions()) != counters {
-			t.Errorf("%s: %d endpoints with %d conditions, want %d with %d", p.name(), len(d.Endpoints), len(d.Conditions()), p.Endpoints, counters)
+		if d := parsed.Domain; len(d.Endpoints) != p.Endpoints || len(d.AllLimits()) != counters {
+			t.Errorf("%s: %d endpoints with %d conditions, want %d with %d", p.name(), len(d.Endpoints), len(d.AllLimits()), p.Endpoints, counters)
 		}
 	}
 }

@@ -17,8 +17,8 @@ const (
 	readPause    = 20 * time.Millisecond
 )
 
-// condition is one condition of one domain.
-type condition struct {
+// limit is one condition of one domain.
+type limit struct {
 	domain   int
 	endpoint string // method and pattern; empty for the whole domain
 	seconds  uint32
@@ -45,8 +45,8 @@ func (p *point) readable(calls []load.Call, elapsed time.Duration) bool {
 
 // wantUsed is what the conditions must read out: every call counts on every
 // condition without callers, up to its limit.
-func (p *point) wantUsed(calls []load.Call) map[condition]uint64 {
-	want := map[condition]uint64{}
+func (p *point) wantUsed(calls []load.Call) map[limit]uint64 {
+	want := map[limit]uint64{}
 	for _, q := range p.Quotas {
 		if q.On == OnCaller { // it has no figure of its own
 			continue
@@ -56,7 +56,7 @@ func (p *point) wantUsed(calls []load.Call) map[condition]uint64 {
 			counted[p.counter(q, calls[i].Counter)]++
 		}
 		for i, n := range counted {
-			at := condition{domain: i, seconds: uint32(q.Window / time.Second)}
+			at := limit{domain: i, seconds: uint32(q.Window / time.Second)}
 			if q.On == OnEndpoint {
 				at.domain, at.endpoint = i/p.Endpoints, p.method()+" "+pattern(i%p.Endpoints)
 			}
@@ -96,12 +96,12 @@ func (p *point) checkUsed(ctx context.Context, c *rig.Cluster, calls []load.Call
 
 // compare counts the conditions of a domain that read out otherwise than
 // wanted, and tells of the first.
-func compare(want map[condition]uint64, domain int, readings []api.Condition) (differing int, first string) {
+func compare(want map[limit]uint64, domain int, readings []api.Condition) (differing int, first string) {
 	for _, r := range readings {
 		if r.By != "" {
 			continue
 		}
-		at := condition{domain: domain, seconds: r.ResetTimeSeconds}
+		at := limit{domain: domain, seconds: r.ResetTimeSeconds}
 		name := "the whole domain"
 		if r.Endpoint != nil {
 			at.endpoint, name = *r.Endpoint, *r.Endpoint

@@ -144,10 +144,10 @@ func (c *Cluster) applyHere(ctx context.Context, cmd store.Command) (Applied, er
 		return Applied{}, err
 	}
 	var taken *catalog.URLTakenError
-	var conditions *catalog.ConditionsError
+	var limits *catalog.LimitsError
 	var moved *catalog.MovedError
 	switch {
-	case errors.As(res.Err, &taken), errors.As(res.Err, &conditions), errors.As(res.Err, &moved), errors.Is(res.Err, catalog.ErrNotOffered), errors.Is(res.Err, catalog.ErrOtherKind):
+	case errors.As(res.Err, &taken), errors.As(res.Err, &limits), errors.As(res.Err, &moved), errors.Is(res.Err, catalog.ErrNotOffered), errors.Is(res.Err, catalog.ErrOtherKind):
 		return Applied{}, conflict("%v", res.Err)
 	case errors.Is(res.Err, catalog.ErrExists):
 		return Applied{}, conflict("%v: choose another", res.Err)
@@ -155,7 +155,7 @@ func (c *Cluster) applyHere(ctx context.Context, cmd store.Command) (Applied, er
 		return Applied{}, conflict("%v: read the quota out again", res.Err)
 	case errors.Is(res.Err, quota.ErrShared):
 		return Applied{}, conflict("%v", res.Err)
-	case errors.Is(res.Err, quota.ErrNoCondition):
+	case errors.Is(res.Err, quota.ErrNoLimit):
 		return Applied{}, reject("%v: see the quota's read-out", res.Err)
 	case errors.Is(res.Err, store.ErrNoRestore), errors.Is(res.Err, store.ErrDamaged):
 		return Applied{}, conflict("%v", res.Err)

@@ -24,15 +24,15 @@ func (c *Cluster) PlacesInUse(ctx context.Context, key string) (uses []slots.Use
 // merged adds the uses of a node to those of others.
 func merged(all, more []slots.Use) []slots.Use {
 	type counter struct {
-		quota.ConditionName
+		quota.LimitName
 		caller string
 	}
 	at := make(map[counter]int, len(all))
 	for i, u := range all {
-		at[counter{u.Condition, u.Caller}] = i
+		at[counter{u.Limit, u.Caller}] = i
 	}
 	for _, u := range more {
-		i, known := at[counter{u.Condition, u.Caller}]
+		i, known := at[counter{u.Limit, u.Caller}]
 		if !known {
 			all = append(all, u)
 			continue
@@ -59,8 +59,8 @@ func (c *Cluster) placesOf(ctx context.Context, s store.Server, key string) (use
 	}
 	for _, u := range r.GetUses() {
 		uses = append(uses, slots.Use{
-			Condition: quota.ConditionName{Endpoint: u.GetEndpoint(), By: quota.By(u.GetBy()), Shadow: u.GetShadow(), InFlight: true},
-			Caller:    u.GetCaller(), Max: u.GetMax(), Running: int(u.GetRunning()), Waiting: int(u.GetWaiting()),
+			Limit:  quota.LimitName{Endpoint: u.GetEndpoint(), By: quota.By(u.GetBy()), Shadow: u.GetShadow(), InFlight: true},
+			Caller: u.GetCaller(), Max: u.GetMax(), Running: int(u.GetRunning()), Waiting: int(u.GetWaiting()),
 			Waited: time.Duration(u.GetWaited()) * time.Millisecond,
 		})
 	}
@@ -72,7 +72,7 @@ func (s *service) Places(_ context.Context, r *clusterpb.PlacesRequest) (*cluste
 	response := &clusterpb.PlacesResponse{}
 	for _, u := range s.c.Places(r.GetKey()) {
 		response.Uses = append(response.Uses, &clusterpb.PlaceUse{
-			Endpoint: u.Condition.Endpoint, By: string(u.Condition.By), Shadow: u.Condition.Shadow,
+			Endpoint: u.Limit.Endpoint, By: string(u.Limit.By), Shadow: u.Limit.Shadow,
 			Caller: strings.ToValidUTF8(u.Caller, "\uFFFD"), Max: u.Max, Running: uint32(u.Running), Waiting: uint32(u.Waiting), Waited: u.Waited.Milliseconds(),
 		})
 	}

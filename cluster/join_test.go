@@ -194,7 +194,7 @@ func TestApplyOversized(t *testing.T) {
 	c := testCluster(t)
 	d := catalog.Draft{Key: "d", Document: []byte("{}")}
 	for i := range 26_000 {
-		d.Conditions = append(d.Conditions, quota.Condition{Endpoint: fmt.Sprintf("%01000d", i), Max: 1, ResetSeconds: 1})
+		d.Limits = append(d.Limits, quota.Limit{Endpoint: fmt.Sprintf("%01000d", i), Max: 1, ResetSeconds: 1})
 	}
 	put := catalog.Put(d, true)
 	var refused *Rejection

@@ -49,8 +49,8 @@ func (c *Cluster) checkRegions(cmd *store.Command) error {
 	if cmd.Kind != store.KindCatalog || c.cfg.Region != "" {
 		return nil
 	}
-	for i := range cmd.Catalog.Draft.Conditions {
-		if len(cmd.Catalog.Draft.Conditions[i].Regions) > 0 {
+	for i := range cmd.Catalog.Draft.Limits {
+		if len(cmd.Catalog.Draft.Limits[i].Regions) > 0 {
 			return reject("a quota names regions, but this cluster has no name among them: start its nodes with --region and --link")
 		}
 	}

@@ -303,16 +303,16 @@ func TestAnyNode(t *testing.T) {
 	c.Digest()
 }
 
-// condition is one quota as the admin API shows it.
-type condition struct {
+// limit is one quota as the admin API shows it.
+type limit struct {
 	Endpoint                              *string
 	MaxUsageQuota, ResetTimeSeconds, Used uint64
 	WindowEndsAt                          *time.Time
 }
 
-func readOut(t *testing.T, n *nodetest.Node, key string) []condition {
+func readOut(t *testing.T, n *nodetest.Node, key string) []limit {
 	t.Helper()
-	var out struct{ Conditions []condition }
+	var out struct{ Conditions []limit }
 	api(t, n, "GET", "/v1/domains/"+key+"/quota", "").into(t, &out)
 	return out.Conditions
 }
@@ -383,9 +383,9 @@ func TestQuotaExceeded(t *testing.T) {
 		first[1].Endpoint == nil || *first[1].Endpoint != pattern || first[1].MaxUsageQuota != 3 || first[1].Used != 3 {
 		t.Errorf("the read-out is %+v", first)
 	}
-	for _, cond := range first {
-		if cond.WindowEndsAt == nil || time.Until(*cond.WindowEndsAt) > seconds*time.Second || time.Until(*cond.WindowEndsAt) < time.Duration(rest())*time.Second {
-			t.Errorf("the window ends at %v", cond.WindowEndsAt)
+	for _, limit := range first {
+		if limit.WindowEndsAt == nil || time.Until(*limit.WindowEndsAt) > seconds*time.Second || time.Until(*limit.WindowEndsAt) < time.Duration(rest())*time.Second {
+			t.Errorf("the window ends at %v", limit.WindowEndsAt)
 		}
 	}
 	for _, n := range c.Nodes[1:] {

@@ -39,7 +39,7 @@ func BenchmarkBackup(b *testing.B) {
 	for i := range manyDomains - 1 {
 		key := fmt.Sprintf("other-%d", i)
 		put := catalog.Put(catalog.Draft{Key: key, Document: []byte(strings.Replace(document, `"/d"`, `"/`+key+`"`, 1)),
-			Conditions: []quota.Condition{{Max: 1_000_000, ResetSeconds: 3600}}}, true)
+			Limits: []quota.Limit{{Max: 1_000_000, ResetSeconds: 3600}}}, true)
 		if _, err := c.Leader().Cluster().Apply(b.Context(), store.Command{Kind: store.KindCatalog, Catalog: &put}); err != nil {
 			b.Fatal(err)
 		}

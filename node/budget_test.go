@@ -40,14 +40,14 @@ func TestBudgets(t *testing.T) {
 	if admitted != 8 {
 		t.Errorf("%d calls were admitted, want 8", admitted)
 	}
-	type condition struct {
+	type limit struct {
 		By                     string
 		Used, Reserved, Leased uint64
 	}
-	var read struct{ Conditions []condition }
+	var read struct{ Conditions []limit }
 	nodetest.Eventually(t, "all is settled", func() bool {
 		api(t, c.Nodes[1], "GET", "/v1/domains/c/quota?caller=acme", "").into(t, &read)
-		return !slices.ContainsFunc(read.Conditions, func(r condition) bool { return r.Reserved+r.Leased > 0 })
+		return !slices.ContainsFunc(read.Conditions, func(r limit) bool { return r.Reserved+r.Leased > 0 })
 	})
 	for _, r := range read.Conditions {
 		if r.Used != 800 {

@@ -89,16 +89,16 @@ func (c control) Deployable(doc *catalog.Document) error {
 }
 
 // DeployDomain implements admin.Control.
-func (c control) DeployDomain(ctx context.Context, key string, revision uint64, cond catalog.Precondition) (admin.Saved, error) {
+func (c control) DeployDomain(ctx context.Context, key string, revision uint64, limit catalog.Precondition) (admin.Saved, error) {
 	deploy := catalog.RollBack(key, revision)
-	deploy.If = cond
+	deploy.If = limit
 	return c.change(ctx, deploy, true)
 }
 
 // DeleteDomain implements admin.Control.
-func (c control) DeleteDomain(ctx context.Context, key string, cond catalog.Precondition) error {
+func (c control) DeleteDomain(ctx context.Context, key string, limit catalog.Precondition) error {
 	remove := catalog.Delete(key)
-	remove.If = cond
+	remove.If = limit
 	_, err := c.change(ctx, remove, true)
 	return err
 }
@@ -177,7 +177,7 @@ func (c control) changeWindow(ctx context.Context, cmd store.Command, value []by
 		if _, exists := c.n.store.Domain(cmd.Target.Domain); !exists {
 			return catalog.ErrNotFound
 		}
-		return quota.ErrNoCondition
+		return quota.ErrNoLimit
 	}
 	if rule.Meter && cmd.Kind == store.KindAdjust {
 		return &admin.Rejection{Message: "this is a meter, which only counts and has no limit to adjust: choose a quota with maxUsageQuota"}
@@ -185,7 +185,7 @@ func (c control) changeWindow(ctx context.Context, cmd store.Command, value []by
 	if store.HasNamedCallers(rule.By) && len(value) <= store.MaxCallerBytes {
 		cmd.Caller = string(value)
 	}
-	cmd.Target.Name = rule.Condition.Name()
+	cmd.Target.Name = rule.Limit.Name()
 	if rule.By != quota.ByAll {
 		cmd.Target.Caller = quota.DigestOf(rule.Seed, value)
 	}

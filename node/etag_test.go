@@ -11,11 +11,11 @@ import (
 )
 
 // conditionally sends a request with If-Match, or with another header "NAME: VALUE".
-func conditionally(t *testing.T, n *nodetest.Node, method, path, body, condition string) reply {
+func conditionally(t *testing.T, n *nodetest.Node, method, path, body, limit string) reply {
 	t.Helper()
-	name, value, named := strings.Cut(condition, ": ")
+	name, value, named := strings.Cut(limit, ": ")
 	if !named {
-		name, value = "If-Match", condition
+		name, value = "If-Match", limit
 	}
 	r, err := withLeader(func() (reply, error) {
 		req, err := http.NewRequest(method, n.AdminURL()+path, strings.NewReader(body))

@@ -89,7 +89,7 @@ func TestExactlyTheLimit(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
 	for _, limit := range []int{1, 7, 100, 10_000} {
-		for _, conditions := range []struct {
+		for _, limits := range []struct {
 			name             string
 			domain, endpoint [][2]int
 		}{
@@ -98,8 +98,8 @@ func TestExactlyTheLimit(t *testing.T) {
 			{"both, domain narrower", [][2]int{{limit, 3602}, {limit * 3, 7200}}, [][2]int{{limit * 2, 3602}}},
 			{"both, endpoint narrower", [][2]int{{limit * 2, 3603}}, [][2]int{{limit, 3603}, {limit * 3, 7203}}},
 		} {
-			t.Run(fmt.Sprintf("%d, %s", limit, conditions.name), func(t *testing.T) {
-				c.Deploy(document(conditions.domain, conditions.endpoint))
+			t.Run(fmt.Sprintf("%d, %s", limit, limits.name), func(t *testing.T) {
+				c.Deploy(document(limits.domain, limits.endpoint))
 				var got tally
 				load(c, 64, limit+limit/2+640, endpoint, &got)
 				if got.admitted.Load() != int64(limit) || got.late.Load() != 0 || got.undecided.Load() != 0 {

@@ -9,9 +9,9 @@ import (
 )
 
 // InFlight implements admin.Quotas.
-func (c control) InFlight(ctx context.Context, key string) (limits []quota.Condition, uses []slots.Use, missing []string) {
+func (c control) InFlight(ctx context.Context, key string) (limits []quota.Limit, uses []slots.Use, missing []string) {
 	e, _ := c.n.store.Domain(key)
-	limits = slices.DeleteFunc(slices.Clone(e.Deployed.Conditions), func(of quota.Condition) bool { return !of.InFlight })
+	limits = slices.DeleteFunc(slices.Clone(e.Deployed.Limits), func(of quota.Limit) bool { return !of.InFlight })
 	if len(limits) > 0 {
 		uses, missing = c.n.cluster.PlacesInUse(ctx, key)
 	}

@@ -66,7 +66,7 @@ func (q *quotas) Collect(ch chan<- prometheus.Metric) {
 			if left--; left < 0 {
 				return
 			}
-			labels := []string{key, r.Endpoint, windowOf(&r.Condition)}
+			labels := []string{key, r.Endpoint, windowOf(&r.Limit)}
 			if r.By != quota.ByAll {
 				collectCallers(ch, &r, append(labels, string(r.By), strconv.FormatBool(r.Shadow)))
 				continue
@@ -91,7 +91,7 @@ func collectCallers(ch chan<- prometheus.Metric, r *quota.Reading, labels []stri
 }
 
 // windowOf returns the label for the window of a condition.
-func windowOf(c *quota.Condition) string {
+func windowOf(c *quota.Limit) string {
 	if c.Period.Unit != quota.NoUnit {
 		return c.Period.Unit.String() + " " + c.Period.Zone
 	}

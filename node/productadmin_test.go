@@ -14,7 +14,7 @@ func TestProducts(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
 	c.Raised()
-	conditions := func(n int) string {
+	limits := func(n int) string {
 		list := make([]string, n)
 		for i := range list {
 			list[i] = fmt.Sprintf(`{"maxUsageQuota":5,"resetTimeSeconds":%d}`, 3600+i)
@@ -24,14 +24,14 @@ func TestProducts(t *testing.T) {
 	for _, key := range []string{"shop", "full"} {
 		quotas := ""
 		if key == "full" {
-			quotas = `,"USAGE_QUOTA":{"usageQuotaBeans":[` + conditions(32) + `]}`
+			quotas = `,"USAGE_QUOTA":{"usageQuotaBeans":[` + limits(32) + `]}`
 		}
 		api(t, c.Nodes[0], "POST", "/v1/domains?deploy=true", `{"swagger":"2.0","info":{"title":"A","version":"1"},"basePath":"/`+key+`","schemes":["http"],
-			"paths":{"/x":{"get":{"x-toastcloud-apigw":{"plugins":{"ENDPOINT_USAGE_QUOTA":{"usageQuotaBeans":[`+conditions(2)+`]}}}}}},
+			"paths":{"/x":{"get":{"x-toastcloud-apigw":{"plugins":{"ENDPOINT_USAGE_QUOTA":{"usageQuotaBeans":[`+limits(2)+`]}}}}}},
 			"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:9"},"API_KEY":{}`+quotas+`}}}`).is(t, 200)
 	}
 	product := func(apis string, n int) string {
-		return `{"product":"partners","title":"Partners","apis":[` + apis + `],"quotas":[{"maxUsageQuota":7,"resetTimeSeconds":60,"by":"label:organisation"},` + conditions(n) + `]}`
+		return `{"product":"partners","title":"Partners","apis":[` + apis + `],"quotas":[{"maxUsageQuota":7,"resetTimeSeconds":60,"by":"label:organisation"},` + limits(n) + `]}`
 	}
 	if r := api(t, c.Nodes[1], "POST", "/v1/domains?dryRun=true", product(`"shop","f*"`, 30)); !strings.Contains(r.body, "would count on 65 quota conditions") {
 		t.Errorf("a dry run says %v", r)

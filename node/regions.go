@@ -23,11 +23,11 @@ func (c control) Regions() (out admin.RegionsReading) {
 	out.RegionsReading, out.Contacts = c.n.store.Regions(), c.n.Contacts()
 	out.Self = c.n.cfg.Links.Region
 	windows := map[string][]quota.Reading{} // by domain
-	for _, shared := range out.Conditions {
+	for _, shared := range out.Limits {
 		if windows[shared.Domain] == nil {
 			windows[shared.Domain] = c.n.store.Readings(shared.Domain, now)
 		}
-		window := quota.Reading{Condition: shared.Condition}
+		window := quota.Reading{Limit: shared.Limit}
 		for _, r := range windows[shared.Domain] {
 			if r.Name() == shared.Name() {
 				window = r

@@ -33,7 +33,7 @@ func TestUsageEventIDs(t *testing.T) {
 // TestUsageEventSeries checks the names by which a billing system picks one of several limits on the same requests.
 func TestUsageEventSeries(t *testing.T) {
 	t.Parallel()
-	for want, name := range map[string]quota.ConditionName{
+	for want, name := range map[string]quota.LimitName{
 		"api=sold,window=day,zone=UTC,by=consumer":    {Period: quota.Period{Unit: quota.Day, Zone: "UTC"}, By: quota.ByConsumer},
 		"api=sold,window=3600":                        {ResetSeconds: 3600},
 		"api=sold,window=3600,shadow,endpoint=GET /x": {ResetSeconds: 3600, Shadow: true, Endpoint: "GET /x"},

@@ -59,8 +59,8 @@ func leanGateway(t testing.TB, log *accesslog.Log, stats *reqstats.Recorder) *ga
 	url := blunt(t)
 	withQuota := func(key string) *catalog.Domain {
 		d := domainOf(key, url, "GET /members/{id}", "POST /members")
-		d.Plugins.UsageQuota = oneCondition("")
-		d.Endpoints[0].Plugins.UsageQuota = oneCondition("")
+		d.Plugins.UsageQuota = oneLimit("")
+		d.Endpoints[0].Plugins.UsageQuota = oneLimit("")
 		return d
 	}
 	mock := withQuota("mock")

@@ -64,8 +64,8 @@ func (c *noting) Take(call *quota.Call) (quota.Verdict, error) {
 
 func (c *noting) Standings(call *quota.Call, into []quota.Standing) []quota.Standing {
 	return append(into,
-		quota.Standing{Name: quota.ConditionName{ResetSeconds: 60}, Max: 10, Remaining: 7, ResetMillis: 1500, Known: true},
-		quota.Standing{Name: quota.ConditionName{Endpoint: "GET /x", Period: quota.Period{Unit: quota.Month, Zone: "UTC"}, By: "claim:a\"b"}, Max: 5})
+		quota.Standing{Name: quota.LimitName{ResetSeconds: 60}, Max: 10, Remaining: 7, ResetMillis: 1500, Known: true},
+		quota.Standing{Name: quota.LimitName{Endpoint: "GET /x", Period: quota.Period{Unit: quota.Month, Zone: "UTC"}, By: "claim:a\"b"}, Max: 5})
 }
 
 func (c *noting) Claim(domain string, signature []byte, at time.Time) (bool, error) {

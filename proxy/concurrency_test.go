@@ -77,7 +77,7 @@ func (p *place) Leave() {
 func limited(url, protocol string, endpoints ...string) *catalog.Domain {
 	d := domainOf("k", url, endpoints...)
 	d.Plugins.HTTPProxy.Protocol = protocol
-	d.Plugins.Concurrency = &catalog.Concurrency{Limits: []catalog.ConcurrencyLimit{{Max: 1, WaitMillis: 60_000}}}
+	d.Plugins.Concurrency = &catalog.Concurrency{RateLimitConfig: []catalog.ConcurrencyLimit{{Max: 1, WaitMillis: 60_000}}}
 	return d
 }
 
@@ -341,7 +341,7 @@ func TestWithoutPlace(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
 	d := limited(up.url(), "", everything...)
-	d.Endpoints[1].Plugins.Concurrency = &catalog.Concurrency{Limits: []catalog.ConcurrencyLimit{{Max: 1}}}
+	d.Endpoints[1].Plugins.Concurrency = &catalog.Concurrency{RateLimitConfig: []catalog.ConcurrencyLimit{{Max: 1}}}
 	d.Endpoints[2].Plugins.Mock = &catalog.Mock{Response: catalog.Response{StatusCode: 204}}
 	undecided := errors.New("no leader")
 	var log *syncBuffer

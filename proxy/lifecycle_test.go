@@ -170,9 +170,9 @@ func TestPanic(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
 	d := domainOf("test", up.url(), "GET /bad", "GET /good", "POST /bad")
-	d.Plugins.UsageQuota = oneCondition("")
-	d.Endpoints[0].Plugins.UsageQuota = oneCondition("")
-	d.Endpoints[2].Plugins.UsageQuota = oneCondition("")
+	d.Plugins.UsageQuota = oneLimit("")
+	d.Endpoints[0].Plugins.UsageQuota = oneLimit("")
+	d.Endpoints[2].Plugins.UsageQuota = oneLimit("")
 	var logs syncBuffer
 	g := startGateway(t, func(c *Config) {
 		c.Logger = slog.New(slog.NewTextHandler(&logs, nil))

@@ -18,7 +18,7 @@ func TestObserved(t *testing.T) {
 	up := startRecorder(t, says(ok200))
 	free := vacant(t)
 	d := domainOf("test", up.url(), "GET /a/{id}")
-	d.Plugins.UsageQuota = oneCondition("")
+	d.Plugins.UsageQuota = oneLimit("")
 	var logs syncBuffer
 	verdict := quota.Verdict{Admitted: true}
 	g := startGateway(t, func(c *Config) {

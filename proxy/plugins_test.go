@@ -11,7 +11,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-func oneCondition(onUnavailable string) *catalog.UsageQuota {
+func oneLimit(onUnavailable string) *catalog.UsageQuota {
 	return &catalog.UsageQuota{Beans: []catalog.UsageQuotaBean{{MaxUsageQuota: 1, ResetTimeSeconds: 1}}, OnUnavailable: onUnavailable}
 }
 
@@ -25,11 +25,11 @@ func TestUsageQuota(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
 	both := domainOf("both", up.url(), "GET /own/**", "GET /none/**", "GET /empty/**")
-	both.Plugins.UsageQuota = oneCondition("")
-	both.Endpoints[0].Plugins.UsageQuota = oneCondition("")
+	both.Plugins.UsageQuota = oneLimit("")
+	both.Endpoints[0].Plugins.UsageQuota = oneLimit("")
 	both.Endpoints[2].Plugins.UsageQuota = &catalog.UsageQuota{}
 	endpoint := domainOf("endpoint", up.url(), "GET /own/**", "GET /none/**")
-	endpoint.Endpoints[0].Plugins.UsageQuota = oneCondition("")
+	endpoint.Endpoints[0].Plugins.UsageQuota = oneLimit("")
 
 	var taken []string
 	verdict, fail := quota.Verdict{Admitted: true}, error(nil)
@@ -99,10 +99,10 @@ func TestOnUnavailable(t *testing.T) {
 		for _, endpoint := range []string{"none", "", "reject", "admit"} {
 			d := domainOf(fmt.Sprint("d", len(domains)), up.url(), "GET /**")
 			if domain != "none" {
-				d.Plugins.UsageQuota = oneCondition(domain)
+				d.Plugins.UsageQuota = oneLimit(domain)
 			}
 			if endpoint != "none" {
-				d.Endpoints[0].Plugins.UsageQuota = oneCondition(endpoint)
+				d.Endpoints[0].Plugins.UsageQuota = oneLimit(endpoint)
 			}
 			domains, choices = append(domains, d), append(choices, choice{domain, endpoint})
 		}
@@ -134,7 +134,7 @@ func TestMock(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
 	d := domainOf("test", up.url(), "GET /m", "HEAD /m", "GET /empty", "GET /none")
-	d.Plugins.UsageQuota = oneCondition("")
+	d.Plugins.UsageQuota = oneLimit("")
 	m := &catalog.Mock{Response: catalog.Response{StatusCode: 418, Body: "tea",
 		Headers: map[string]string{"Content-Type": "text/tea", "X-B": "2", "X-A": "1\r\nEvil: 1", "Set-Cookie": "a=1",
 			"Content-Length": "99", "Transfer-Encoding": "chunked", "Connection": "close"}}}

@@ -78,9 +78,9 @@ func (q *asked) Take(c *quota.Call) (quota.Verdict, error) {
 
 // Standings has one condition of the domain, and one of the product.
 func (*asked) Standings(c *quota.Call, into []quota.Standing) []quota.Standing {
-	into = append(into, quota.Standing{Level: quota.OfDomain, Name: quota.ConditionName{ResetSeconds: 60}, Max: 9, Remaining: 7, ResetMillis: 1000, Known: true})
+	into = append(into, quota.Standing{Level: quota.OfDomain, Name: quota.LimitName{ResetSeconds: 60}, Max: 9, Remaining: 7, ResetMillis: 1000, Known: true})
 	if c.Product != "" {
-		into = append(into, quota.Standing{Level: quota.OfProduct, Name: quota.ConditionName{ResetSeconds: 60, By: quota.ByConsumer}, Max: 5, Remaining: 4, ResetMillis: 2000, Known: true})
+		into = append(into, quota.Standing{Level: quota.OfProduct, Name: quota.LimitName{ResetSeconds: 60, By: quota.ByConsumer}, Max: 5, Remaining: 4, ResetMillis: 2000, Known: true})
 	}
 	return into
 }
@@ -218,8 +218,8 @@ func TestLevelThatRejects(t *testing.T) {
 		t.Errorf("%v refusals are counted, want 1", n)
 	}
 	counters := func(key string, caller func(quota.By) []byte) (int64, []quota.Reading, error) {
-		c := quota.Condition{Max: 9, ResetSeconds: 60, By: quota.ByConsumer}
-		r := quota.Reading{Condition: c, WindowMax: 9, Window: 1, WindowEnds: 60_000, Pool: 9}
+		c := quota.Limit{Max: 9, ResetSeconds: 60, By: quota.ByConsumer}
+		r := quota.Reading{Limit: c, WindowMax: 9, Window: 1, WindowEnds: 60_000, Pool: 9}
 		if key == "partners" && string(caller(quota.ByConsumer)) == "acme" {
 			r.Used, r.Pool, r.Phase = 9, 0, quota.Exhausted
 		}

@@ -30,7 +30,7 @@ func TestPublishUnderLoad(t *testing.T) {
 	domain := func(revision int) *catalog.Domain {
 		d := domainOf("test", fmt.Sprintf("%s/r%d", up.url(), revision), "GET /**")
 		d.Endpoints[0].Pattern = fmt.Sprintf("/{r%d}", revision) // so that the ID tells the revision
-		d.Endpoints[0].Plugins.UsageQuota = oneCondition("")
+		d.Endpoints[0].Plugins.UsageQuota = oneLimit("")
 		return d
 	}
 	g := startGateway(t, func(c *Config) {
@@ -207,9 +207,9 @@ func TestRouting(t *testing.T) {
 	up := startRecorder(t, says(ok200))
 	d := domainOf("test", up.url(), "GET /**", "GET /a/{b}", "POST /a", "GET /", "GET /가 나/*", "GET /%EB%8B%A4/x", "GET /n/{n:[0-9]+}")
 	var ids []string
-	d.Plugins.UsageQuota = oneCondition("")
+	d.Plugins.UsageQuota = oneLimit("")
 	for i := range d.Endpoints {
-		d.Endpoints[i].Plugins.UsageQuota = oneCondition("")
+		d.Endpoints[i].Plugins.UsageQuota = oneLimit("")
 	}
 	g := startGateway(t, func(c *Config) {
 		c.Quota = quotaFunc(func(_, endpoint string) (quota.Verdict, error) {

@@ -224,7 +224,7 @@ func TestTargetsDeployedUnderLoad(t *testing.T) {
 	domain := func(revision int) *catalog.Domain {
 		d := domainOf("test", "", "GET /**")
 		d.Endpoints[0].Pattern = fmt.Sprintf("/{r%d}", revision) // so that the ID tells the revision
-		d.Endpoints[0].Plugins.UsageQuota = oneCondition("")
+		d.Endpoints[0].Plugins.UsageQuota = oneLimit("")
 		var urls []string
 		for i := range revision%3 + 1 {
 			urls = append(urls, fmt.Sprintf("%s/r%d", ups[(revision+i)%3].url(), revision))

@@ -162,7 +162,7 @@ func TestExpect(t *testing.T) {
 	taken := 0
 	verdict := quota.Verdict{Admitted: true}
 	d := domainOf("test", up.url(), "POST /a", "POST /mock")
-	d.Plugins.UsageQuota = oneCondition("")
+	d.Plugins.UsageQuota = oneLimit("")
 	d.Endpoints[1].Plugins.Mock = mockOf(201, "made")
 	g := startGateway(t, func(c *Config) {
 		c.Quota = quotaFunc(func(string, string) (quota.Verdict, error) { taken++; return verdict, nil })

@@ -83,7 +83,7 @@ func TestWebSocket(t *testing.T) {
 	up := echoServer(t)
 	var taken atomic.Int64
 	d := domainOf("test", up.URL, "GET /chat/**")
-	d.Plugins.UsageQuota = oneCondition("")
+	d.Plugins.UsageQuota = oneLimit("")
 	g := startGateway(t, func(c *Config) {
 		c.Quota = quotaFunc(func(string, string) (quota.Verdict, error) {
 			taken.Add(1)

@@ -163,7 +163,7 @@ func TestDecidedOnTheHead(t *testing.T) {
 	mock := domainOf("mock", up.url(), "POST /a")
 	mock.Endpoints[0].Plugins.Mock = mockOf(201, "made")
 	used := domainOf("used", up.url(), "POST /a")
-	used.Plugins.UsageQuota = oneCondition("")
+	used.Plugins.UsageQuota = oneLimit("")
 	g := startGateway(t, func(c *Config) {
 		c.Quota = quotaFunc(func(domain, _ string) (quota.Verdict, error) {
 			return quota.Verdict{Admitted: domain != "used"}, nil

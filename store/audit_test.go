@@ -33,8 +33,8 @@ func TestAudit(t *testing.T) {
 		c.By = kim
 		return Command{Kind: KindCatalog, Catalog: &c}
 	}
-	conditions := []quota.Condition{{Max: 10, ResetSeconds: 60}}
-	draft := catalog.Draft{Key: "a", Document: []byte("{}"), Conditions: conditions}
+	limits := []quota.Limit{{Max: 10, ResetSeconds: 60}}
+	draft := catalog.Draft{Key: "a", Document: []byte("{}"), Limits: limits}
 	s := kimDoes(t,
 		by(catalog.Put(draft, true)),
 		by(catalog.Put(draft, false)),
@@ -43,7 +43,7 @@ func TestAudit(t *testing.T) {
 		by(catalog.Deploy("nope")),
 		Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Domain: "a", ID: "c"}, By: kim},
 		Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.DeleteConsumer, Domain: "a", ID: "nobody"}, By: kim},
-		Command{Kind: KindReset, Target: quota.Target{Domain: "a", Name: quota.ConditionName{ResetSeconds: 60}}, By: kim}, // none runs
+		Command{Kind: KindReset, Target: quota.Target{Domain: "a", Name: quota.LimitName{ResetSeconds: 60}}, By: kim}, // none runs
 		Command{Kind: KindAudit, Action: ActionLeave, Of: "n3", By: kim},
 		Command{Kind: KindCheckpoint},
 		by(catalog.Delete("a")),

@@ -11,7 +11,7 @@ import (
 func TestAuditOfAdjustment(t *testing.T) {
 	t.Parallel()
 	for rules, want := range map[Rules]Audit{RulesSixth: {}, RulesSeventh: {Consumer: "kim", Amount: -5}} {
-		c := Command{Kind: KindAdjust, Target: quota.Target{Domain: "a", Name: quota.ConditionName{ResetSeconds: 60, By: quota.ByConsumer}},
+		c := Command{Kind: KindAdjust, Target: quota.Target{Domain: "a", Name: quota.LimitName{ResetSeconds: 60, By: quota.ByConsumer}},
 			Add: -5, Caller: "kim", By: catalog.Origin{Name: "admin"}}.Known(rules)
 		if c.LeastRules() > rules {
 			t.Errorf("at level %d, the command needs level %d", rules, c.LeastRules())

@@ -60,14 +60,14 @@ func (r *replicas) must(c Command) Result {
 	return res
 }
 
-var backedUp = []quota.Condition{
+var backedUp = []quota.Limit{
 	{Max: 100, ResetSeconds: 3600},
 	{Max: 7, ResetSeconds: 3600, By: quota.ByIP, MaxCallers: 10},
 }
 
 func (r *replicas) deploy(key string, document string) {
 	r.t.Helper()
-	put := catalog.Put(catalog.Draft{Key: key, Document: []byte(document), Conditions: backedUp}, true)
+	put := catalog.Put(catalog.Draft{Key: key, Document: []byte(document), Limits: backedUp}, true)
 	put.By = catalog.Origin{Name: "kim"}
 	r.must(Command{Kind: KindCatalog, Catalog: &put})
 }
@@ -225,7 +225,7 @@ func TestBackupByOlderRules(t *testing.T) {
 	from, to := newReplicas(t), newReplicas(t)
 	from.rules = RulesSecond
 	from.must(Command{Kind: KindInit, ClusterID: "c1"})
-	put := catalog.Put(catalog.Draft{Key: "shop", Document: []byte(`{"v":1}`), Conditions: backedUp[:1]}, true)
+	put := catalog.Put(catalog.Draft{Key: "shop", Document: []byte(`{"v":1}`), Limits: backedUp[:1]}, true)
 	from.must(Command{Kind: KindCatalog, Catalog: &put})
 	rule := from.a.state.quota.Rules("shop")[0].ID
 	f := quota.Frame{Node: "n1", Incarnation: 1, Seq: 1, Takes: []quota.Take{take(3, rule)}, Reports: []quota.Report{{Counter: of(rule), Want: 20}}}

@@ -46,13 +46,13 @@ func (n *callerNames) remember(d quota.Digest, name string, limit int) {
 // counters have only digests. It computes those of all consumers that can call the domain, until
 // each caller has a name, and holds nobody up.
 func (s *Store) NameCallers(domain string, list []quota.CallerReading) {
-	seeds := map[quota.ConditionName]quota.Seed{}
+	seeds := map[quota.LimitName]quota.Seed{}
 	for _, r := range read(s, func(st *state) []quota.Rule { return st.quota.Rules(domain) }) {
 		seeds[r.Name()] = r.Seed
 	}
 	wanted := map[quota.Digest]*quota.CallerReading{}
 	by := map[quota.By][]quota.Seed{} // of the callers that have no name
-	known := map[quota.ConditionName]bool{}
+	known := map[quota.LimitName]bool{}
 	for i := range list {
 		r := &list[i]
 		if !HasNamedCallers(r.By) {

@@ -70,14 +70,14 @@ func (s *Store) unchanged(ctx context.Context, c *catalog.Command) (res Result, 
 	}
 	res = Result{Index: index, Catalog: catalog.Result{Key: e.Key, Revision: e.Draft.Number, Serial: e.Draft.Serial}}
 	if c.Deploy {
-		res.Catalog.Deployed, res.Catalog.Conditions, res.Catalog.SingleUse = true, e.Deployed.Conditions, e.Deployed.SingleUse
+		res.Catalog.Deployed, res.Catalog.Limits, res.Catalog.SingleUse = true, e.Deployed.Limits, e.Deployed.SingleUse
 	}
 	return res, true, nil
 }
 
 // saves tells whether a draft is what the domain has.
 func saves(e *catalog.Entry, d *catalog.Draft) bool {
-	if d.Size != 0 || e.Name != d.Name || e.Endpoints != d.Endpoints || e.Draft.SingleUse != d.SingleUse || !e.Draft.Offer.Equal(d.Offer) || !slices.Equal(e.Draft.PublicURLs, d.PublicURLs) || !slices.EqualFunc(e.Draft.Conditions, d.Conditions, quota.Condition.Equal) {
+	if d.Size != 0 || e.Name != d.Name || e.Endpoints != d.Endpoints || e.Draft.SingleUse != d.SingleUse || !e.Draft.Offer.Equal(d.Offer) || !slices.Equal(e.Draft.PublicURLs, d.PublicURLs) || !slices.EqualFunc(e.Draft.Limits, d.Limits, quota.Limit.Equal) {
 		return false
 	}
 	if size := e.Draft.Size; size != 0 && size != len(d.Document) {

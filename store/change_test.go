@@ -21,7 +21,7 @@ func noise(n int, seed byte) []byte {
 }
 
 func putOf(key string, document []byte, deploy bool) Command {
-	c := catalog.Put(catalog.Draft{Key: key, Document: document, Conditions: []quota.Condition{{Max: 5, ResetSeconds: 60}}}, deploy)
+	c := catalog.Put(catalog.Draft{Key: key, Document: document, Limits: []quota.Limit{{Max: 5, ResetSeconds: 60}}}, deploy)
 	return Command{Kind: KindCatalog, Catalog: &c}
 }
 
@@ -163,7 +163,7 @@ func TestUnchanged(t *testing.T) {
 	doc := bytes.Repeat([]byte("text "), 1000)
 	first := mustApply(t, s, putOf("d", doc, false))
 	other := putOf("d", doc, false)
-	other.Catalog.Draft.Conditions = nil
+	other.Catalog.Draft.Limits = nil
 	ifSerial := func(c Command, serial uint64) Command {
 		c.Catalog.If.Serials = []uint64{serial}
 		return c
@@ -194,7 +194,7 @@ func TestUnchanged(t *testing.T) {
 		if entry := s.Applied() > before; entry != c.entry || res.Catalog.Revision != c.revision || res.Catalog.Deployed != c.deployed || res.Err != c.err {
 			t.Errorf("%s: an entry: %t; %+v", c.name, entry, res)
 		}
-		if c.err == nil && (res.Index < s.Applied() || c.deployed && !reflect.DeepEqual(res.Catalog.Conditions, c.cmd.Catalog.Draft.Conditions)) {
+		if c.err == nil && (res.Index < s.Applied() || c.deployed && !reflect.DeepEqual(res.Catalog.Limits, c.cmd.Catalog.Draft.Limits)) {
 			t.Errorf("%s: %+v with %d applied", c.name, res, s.Applied())
 		}
 	}

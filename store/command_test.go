@@ -42,7 +42,7 @@ func genDraft(t *rapid.T) catalog.Draft {
 		Document:  rapid.SliceOfN(rapid.Byte(), 1, 20).Draw(t, "document"),
 	}
 	for i := range rapid.IntRange(0, 3).Draw(t, "conditions") {
-		d.Conditions = append(d.Conditions, quota.Condition{
+		d.Limits = append(d.Limits, quota.Limit{
 			Endpoint:     genEndpoint.Draw(t, "endpoint"),
 			Max:          rapid.SampledFrom([]uint64{1, 5, 50, 500, catalog.MaxQuota}).Draw(t, "max"),
 			ResetSeconds: uint32(i + 1), // no two conditions may share a counter
@@ -116,8 +116,8 @@ func genID(t *rapid.T, v quota.Version) quota.ID {
 
 // genTarget draws a window that an administrator may mean.
 func genTarget(t *rapid.T) quota.Target {
-	cond := quota.Condition{Endpoint: genEndpoint.Draw(t, "endpoint"), ResetSeconds: rapid.Uint32Range(1, 3).Draw(t, "reset")}
-	target := quota.Target{Domain: genKey.Draw(t, "domain"), Name: cond.Name(), Window: genWindow.Draw(t, "window")}
+	limit := quota.Limit{Endpoint: genEndpoint.Draw(t, "endpoint"), ResetSeconds: rapid.Uint32Range(1, 3).Draw(t, "reset")}
+	target := quota.Target{Domain: genKey.Draw(t, "domain"), Name: limit.Name(), Window: genWindow.Draw(t, "window")}
 	if rapid.Bool().Draw(t, "by caller") {
 		target.Name.By, target.Caller[0] = quota.ByIP, 1
 	}
@@ -413,7 +413,7 @@ func TestCommandAtTheCap(t *testing.T) {
 // FuzzDecodeCommand: what is accepted means the same once more when it is
 // encoded, and applying it leaves a state that a restart can read.
 func FuzzDecodeCommand(f *testing.F) {
-	put := catalog.Put(catalog.Draft{Key: "a", Name: "n", Endpoints: 1, Document: []byte("{}"), Conditions: []quota.Condition{{Endpoint: "GET /", Max: 100, ResetSeconds: 2}}}, true)
+	put := catalog.Put(catalog.Draft{Key: "a", Name: "n", Endpoints: 1, Document: []byte("{}"), Limits: []quota.Limit{{Endpoint: "GET /", Max: 100, ResetSeconds: 2}}}, true)
 	frame := (&quota.Frame{Node: "n1", Incarnation: 1, Seq: 1, Reports: []quota.Report{{Counter: of(1), Want: 5, Renew: true}}, Takes: []quota.Take{take(3, 1)}, Charges: []quota.Charge{{Counter: of(1), N: 1}}}).Append(nil)
 	for _, c := range []Command{
 		{Kind: KindInit, Time: 1, ClusterID: "c"},

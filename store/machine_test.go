@@ -151,8 +151,8 @@ func TestObserver(t *testing.T) {
 		c.Term = 3
 		applied(t, f, index, c)
 	}
-	put := func(key string, conditions ...quota.Condition) {
-		c := catalog.Put(catalog.Draft{Key: key, Document: []byte("{}"), Conditions: conditions}, true)
+	put := func(key string, limits ...quota.Limit) {
+		c := catalog.Put(catalog.Draft{Key: key, Document: []byte("{}"), Limits: limits}, true)
 		do(Command{Kind: KindCatalog, Time: 1000, Catalog: &c})
 	}
 	seq := uint64(0)
@@ -161,8 +161,8 @@ func TestObserver(t *testing.T) {
 		fr.Node, fr.Incarnation, fr.Seq = "n1", 1, seq
 		do(Command{Kind: KindFrames, Time: at, Leases: leasing, Frames: [][]byte{fr.Append(nil)}})
 	}
-	put("d", quota.Condition{Max: 100, ResetSeconds: 60}, quota.Condition{Endpoint: "e", Max: 3, ResetSeconds: 60})
-	put("c", quota.Condition{Max: 5, ResetSeconds: 60})
+	put("d", quota.Limit{Max: 100, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 3, ResetSeconds: 60})
+	put("c", quota.Limit{Max: 5, ResetSeconds: 60})
 
 	var o observed
 	f.watch(&o)
@@ -181,12 +181,12 @@ func TestObserver(t *testing.T) {
 	o.says(t, "two at once", "1:exhausted@2000-62000", "3:exhausted@2003-62003")
 
 	snapshot := persisted(t, f)
-	put("d", quota.Condition{Max: 100, ResetSeconds: 60}, quota.Condition{Endpoint: "x", Max: 3, ResetSeconds: 60})
+	put("d", quota.Limit{Max: 100, ResetSeconds: 60}, quota.Limit{Endpoint: "x", Max: 3, ResetSeconds: 60})
 	o.says(t, "a deploy", "d has 1:exhausted@2000 4x:leasing@0")
 	remove := catalog.Delete("c")
 	do(Command{Kind: KindCatalog, Time: 3000, Catalog: &remove})
 	o.says(t, "a delete", "c has")
-	put("n", quota.Condition{Max: 1, ResetSeconds: 1})
+	put("n", quota.Limit{Max: 1, ResetSeconds: 1})
 	put("free")
 	o.says(t, "two deploys", "n has 5:leasing@0", "free has")
 	draft := catalog.Put(catalog.Draft{Key: "d", Document: []byte("{}")}, false)

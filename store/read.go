@@ -49,7 +49,7 @@ func (s *Store) Domain(key string) (e catalog.Entry, ok bool) {
 }
 
 // Deployable tells whether a draft could go live now: its errors are URLTakenError and
-// ConditionsError of the catalogue.
+// LimitsError of the catalogue.
 func (s *Store) Deployable(d *catalog.Draft) error { return s.machine.catalog().Deployable(d) }
 
 // ObserveQuota tells o all counters, and from then on what changes of them.
@@ -99,7 +99,7 @@ func (s *Store) FirstCallers(keys []string, now int64) map[string][]quota.Caller
 
 // QuotaRule is a condition in force, found by its name. Of a period the time zone may be
 // left out, where that leaves one.
-func (s *Store) QuotaRule(key string, name quota.ConditionName) (rule quota.Rule, ok bool) {
+func (s *Store) QuotaRule(key string, name quota.LimitName) (rule quota.Rule, ok bool) {
 	s.machine.mu.RLock()
 	defer s.machine.mu.RUnlock()
 	return s.machine.state.quota.Lookup(key, name)

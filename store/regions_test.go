@@ -30,7 +30,7 @@ func genRegionEntry(t *rapid.T) (e quota.RegionEntry) {
 			HeardEpoch: genEpoch.Draw(t, "heard epoch"), Heard: number.Draw(t, "heard"),
 		}
 	case 3:
-		e.Ask = &quota.TransferRequest{From: genRegion.Draw(t, "from"), Epoch: genEpoch.Draw(t, "epoch"), Number: number.Draw(t, "number"), Wants: []quota.Want{{Target: target(), Limit: 5, Last: true}}}
+		e.Ask = &quota.TransferRequest{From: genRegion.Draw(t, "from"), Epoch: genEpoch.Draw(t, "epoch"), Number: number.Draw(t, "number"), Wants: []quota.Want{{Target: target(), LimitValue: 5, Last: true}}}
 	case 4:
 		e.Response = &quota.TransferResponse{
 			From: genRegion.Draw(t, "from"), Of: 9, Epoch: genEpoch.Draw(t, "epoch"), Number: number.Draw(t, "number"),

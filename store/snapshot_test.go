@@ -71,15 +71,15 @@ func crowd(t testing.TB, domains, counters, document int) *machine {
 		c.Time, c.Term = 1000, 3
 		m.Apply(index, 3, c.Append(nil))
 	}
-	conditions := make([]quota.Condition, counters)
-	for i := range conditions {
-		conditions[i] = quota.Condition{Endpoint: fmt.Sprintf("GET /things/%d", i), Max: 1_000_000, ResetSeconds: 3600}
+	limits := make([]quota.Limit, counters)
+	for i := range limits {
+		limits[i] = quota.Limit{Endpoint: fmt.Sprintf("GET /things/%d", i), Max: 1_000_000, ResetSeconds: 3600}
 	}
 	body := bytes.Repeat([]byte("{}"), document/2)
 	for i := range domains {
-		put := catalog.Put(catalog.Draft{Key: fmt.Sprintf("d%d", i), Document: body, Conditions: conditions}, true)
+		put := catalog.Put(catalog.Draft{Key: fmt.Sprintf("d%d", i), Document: body, Limits: limits}, true)
 		do(Command{Kind: KindCatalog, Catalog: &put})
-		for part := range slices.Chunk(conditions, 500) {
+		for part := range slices.Chunk(limits, 500) {
 			seq++
 			f := quota.Frame{Node: "n1", Incarnation: 1, Seq: seq}
 			for range part {

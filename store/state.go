@@ -151,9 +151,9 @@ func (s *state) change(c catalog.Command, res *Result) {
 		s.carry(&res.Catalog)
 	}
 	if res.Catalog.Deployed || res.Catalog.Deleted {
-		inFlight, quotas := slots.Split(res.Catalog.Conditions)
-		s.quota.SetConditions(res.Catalog.Key, quotas, s.clusterID)
-		s.places.SetConditions(res.Catalog.Key, inFlight, s.clusterID)
+		inFlight, quotas := slots.Split(res.Catalog.Limits)
+		s.quota.SetLimits(res.Catalog.Key, quotas, s.clusterID)
+		s.places.SetLimits(res.Catalog.Key, inFlight, s.clusterID)
 		s.quota.SetSingleUse(res.Catalog.Key, res.Catalog.SingleUse > 0, int64(res.Catalog.SingleUse)*1000)
 	}
 }
@@ -163,7 +163,7 @@ func (s *state) change(c catalog.Command, res *Result) {
 func (s *state) carry(moved *catalog.Result) {
 	for _, from := range s.quota.Rules(moved.Key) {
 		for _, to := range s.quota.Rules(moved.To) {
-			if name := from.Condition.Name(); from.By == quota.ByConsumer && name == to.Condition.Name() {
+			if name := from.Limit.Name(); from.By == quota.ByConsumer && name == to.Limit.Name() {
 				s.quota.Carry(moved.Key, name, moved.To, name, moved.Carried)
 			}
 		}

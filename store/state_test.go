@@ -76,8 +76,8 @@ func TestApply(t *testing.T) {
 		t.Errorf("a cluster that has a name was named %q", s.clusterID)
 	}
 
-	conditions := []quota.Condition{{Max: 2, ResetSeconds: 60}}
-	put := catalog.Put(catalog.Draft{Key: "d", Document: []byte("{}"), Conditions: conditions}, false)
+	limits := []quota.Limit{{Max: 2, ResetSeconds: 60}}
+	put := catalog.Put(catalog.Draft{Key: "d", Document: []byte("{}"), Limits: limits}, false)
 	apply(Command{Kind: KindCatalog, Time: 1000, Catalog: &put})
 	if got := s.quota.Readings("d", 1000); got != nil {
 		t.Errorf("a draft puts quotas in force: %+v", got)
@@ -148,7 +148,7 @@ func TestApplyLeases(t *testing.T) {
 		c.Term = term
 		return s.apply(index, term, mustDecode(t, c.Append(nil)))
 	}
-	put := catalog.Put(catalog.Draft{Key: "d", Document: []byte("{}"), Conditions: []quota.Condition{{Max: 1000, ResetSeconds: 60}}}, true)
+	put := catalog.Put(catalog.Draft{Key: "d", Document: []byte("{}"), Limits: []quota.Limit{{Max: 1000, ResetSeconds: 60}}}, true)
 	apply(Command{Kind: KindCatalog, Time: 1000, Catalog: &put})
 	ask := func(at int64, p quota.Params, r quota.Report) quota.Grant {
 		seq++
@@ -227,7 +227,7 @@ func TestDecodeStateRejects(t *testing.T) {
 // busyState has something of everything.
 func busyState(t interface{ Fatalf(string, ...any) }) *state {
 	s := newState()
-	put := catalog.Put(catalog.Draft{Key: "d", Name: "name", Endpoints: 2, Document: []byte(`{"x":1}`), Conditions: []quota.Condition{
+	put := catalog.Put(catalog.Draft{Key: "d", Name: "name", Endpoints: 2, Document: []byte(`{"x":1}`), Limits: []quota.Limit{
 		{Max: 3, ResetSeconds: 60}, {Endpoint: "GET /x", Max: 200, ResetSeconds: 60}, {Endpoint: "GET /x", Max: 90, ResetSeconds: 3600},
 	}}, true)
 	draft := catalog.Put(catalog.Draft{Key: "d", Document: []byte(`{"y":2}`)}, false)
@@ -282,7 +282,7 @@ func FuzzDecodeStoreState(f *testing.F) {
 			t.Fatalf("%x is encoded as %x", kept, again.append(nil))
 		}
 		// It must take commands without a panic.
-		put := catalog.Put(catalog.Draft{Key: "d", Document: []byte("{}"), Conditions: []quota.Condition{{Endpoint: "GET /x", Max: 1, ResetSeconds: 60}}}, true)
+		put := catalog.Put(catalog.Draft{Key: "d", Document: []byte("{}"), Limits: []quota.Limit{{Endpoint: "GET /x", Max: 1, ResetSeconds: 60}}}, true)
 		frame := quota.Frame{
 			Node: "n1", Incarnation: 2, Seq: 8,
 			Returns: []quota.Return{{Counter: of(1), Window: 4000, N: 3}, {Counter: of(2), Window: 4000, N: 1}},

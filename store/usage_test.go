@@ -22,7 +22,7 @@ func TestEventIDsChangeWithLevelSeven(t *testing.T) {
 	q := m.state.quota
 	q.Upgrade(quota.Fourth)
 	q.Advance(1_000_000)
-	q.SetConditions("d", []quota.Condition{{Max: 1, ResetSeconds: 3600}}, "")
+	q.SetLimits("d", []quota.Limit{{Max: 1, ResetSeconds: 3600}}, "")
 	for i, rules := range []Rules{RulesSixth, RulesSeventh} {
 		take := quota.Take{Items: []quota.Item{{ID: quota.ID{Rule: q.Rules("d")[0].ID}}}, N: 1, Units: 1}
 		q.Apply(&quota.Frame{Node: "n1", Seq: uint64(i + 1), Takes: []quota.Take{take}})

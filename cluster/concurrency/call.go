@@ -88,7 +88,7 @@ func (e *entry) goOn() (waiting bool) {
 			return false
 		default:
 			d.vacate(e.pass)
-			e.verdict.Rejected, e.verdict.Level, e.verdict.RetryAfter = &r.Condition, r.level, retryAfter
+			e.verdict.Rejected, e.verdict.Level, e.verdict.RetryAfter = &r.Limit, r.level, retryAfter
 			return false
 		}
 	}
@@ -105,7 +105,7 @@ func (e *entry) goOn() (waiting bool) {
 
 // request asks for a place by one condition. If the call must wait, w is its place in the queue.
 func (d *Desk) request(call *slots.Call, r *rule) (o outcome, s seat, w *waiter) {
-	id, limit, name := r.counter(call)
+	id, limitValue, name := r.counter(call)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.check()
@@ -117,8 +117,8 @@ func (d *Desk) request(call *slots.Call, r *rule) (o outcome, s seat, w *waiter)
 		d.counters[id] = c
 	}
 	c.rule = r
-	if c.limit != limit { // the caller has another plan
-		c.limit = limit
+	if c.limitValue != limitValue { // the caller has another plan
+		c.limitValue = limitValue
 		d.mark(c)
 	}
 	switch {

@@ -65,10 +65,10 @@ type Desk struct {
 
 // counter is this node's part of a counter.
 type counter struct {
-	id    quota.ID
-	rule  *rule
-	name  string // of the caller, for people
-	limit uint32 // by the caller's plan; 0 without plans
+	id         quota.ID
+	rule       *rule
+	name       string // of the caller, for people
+	limitValue uint32 // by the caller's plan; 0 without plans
 	// held is the number of places of this node, and running the number of those that calls use. most is
 	// the greatest value of running lately.
 	held, running, most uint32

@@ -39,12 +39,12 @@ func (l *memoryLog) setDown(down bool) {
 }
 
 // open starts a desk with these conditions of the domain d.
-func open(t testing.TB, conditions ...quota.Condition) (*Runner, *memoryLog) {
+func open(t testing.TB, limits ...quota.Limit) (*Runner, *memoryLog) {
 	l := &memoryLog{state: slots.NewState()}
-	for i := range conditions {
-		conditions[i].InFlight = true
+	for i := range limits {
+		limits[i].InFlight = true
 	}
-	l.state.SetConditions("d", conditions, "")
+	l.state.SetLimits("d", limits, "")
 	begin := time.Now()
 	r := Open(Config{Node: "n", Wait: 100 * ms, Now: func() time.Duration { return time.Since(begin) }, Sender: l, Ended: func() {}})
 	r.RulesChanged(map[string][]slots.Rule{"d": l.state.Rules("d")})
@@ -66,7 +66,7 @@ func enter(t *testing.T, r *Runner, call slots.Call) slots.Verdict {
 func TestEnter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r, _ := open(t, quota.Condition{Max: 2, Wait: 1000})
+		r, _ := open(t, quota.Limit{Max: 2, Wait: 1000})
 		a, b := enter(t, r, slots.Call{}), enter(t, r, slots.Call{})
 		if !a.Admitted || !b.Admitted {
 			t.Fatalf("%+v and %+v, two may run", a, b)
@@ -96,7 +96,7 @@ func TestEnter(t *testing.T) {
 func TestLevels(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r, _ := open(t, quota.Condition{Max: 1}, quota.Condition{Max: 9, By: quota.ByConsumer, Plans: []quota.Plan{{Name: "1", Max: 1}}}, quota.Condition{Max: 1, Endpoint: "GET /", Shadow: true})
+		r, _ := open(t, quota.Limit{Max: 1}, quota.Limit{Max: 9, By: quota.ByConsumer, Plans: []quota.Plan{{Name: "1", Max: 1}}}, quota.Limit{Max: 1, Endpoint: "GET /", Shadow: true})
 		a := enter(t, r, slots.Call{Caller: caller("a")})
 		for range 20 { // more than a has places
 			if b := enter(t, r, slots.Call{Caller: caller("a")}); b.Admitted || b.Rejected.By != quota.ByAll {
@@ -122,8 +122,8 @@ func (member) CallerPlan(string) string { return "team" }
 func TestRaisedPlan(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		withPlan := func(most, team uint64) quota.Condition {
-			return quota.Condition{InFlight: true, Max: most, By: quota.ByConsumer, Plans: []quota.Plan{{Name: "team", Max: team}}, Wait: 60_000}
+		withPlan := func(most, team uint64) quota.Limit {
+			return quota.Limit{InFlight: true, Max: most, By: quota.ByConsumer, Plans: []quota.Plan{{Name: "team", Max: team}}, Wait: 60_000}
 		}
 		r, l := open(t, withPlan(9, 1))
 		var all sync.WaitGroup
@@ -140,7 +140,7 @@ func TestRaisedPlan(t *testing.T) {
 			t.Errorf("%+v, want one running and two waiting calls", list)
 		}
 		l.mu.Lock()
-		l.state.SetConditions("d", []quota.Condition{withPlan(9, 3)}, "")
+		l.state.SetLimits("d", []quota.Limit{withPlan(9, 3)}, "")
 		changed := map[string][]slots.Rule{"d": l.state.Rules("d")}
 		l.mu.Unlock()
 		r.RulesChanged(changed)
@@ -156,7 +156,7 @@ func TestSilence(t *testing.T) {
 	t.Parallel()
 	for _, uncounted := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			r, l := open(t, quota.Condition{Max: 2, Uncounted: uncounted})
+			r, l := open(t, quota.Limit{Max: 2, Uncounted: uncounted})
 			ended := make(chan time.Time, 1)
 			a := enter(t, r, slots.Call{End: func() { ended <- time.Now() }})
 			time.Sleep(time.Minute)
@@ -193,7 +193,7 @@ func TestSilence(t *testing.T) {
 func TestNewsFromBefore(t *testing.T) {
 	t.Parallel()
 	s := slots.NewState()
-	s.SetConditions("d", []quota.Condition{{InFlight: true, Max: 2, Wait: 1000}}, "")
+	s.SetLimits("d", []quota.Limit{{InFlight: true, Max: 2, Wait: 1000}}, "")
 	d := newDesk(Config{Node: "n", Now: func() time.Duration { return time.Hour }, Ended: func() {}})
 	d.RulesChanged(map[string][]slots.Rule{"d": s.Rules("d")})
 	d.Resume(1)
@@ -226,7 +226,7 @@ func TestNewsFromBefore(t *testing.T) {
 
 // BenchmarkEnter is a call by a large condition.
 func BenchmarkEnter(b *testing.B) {
-	r, _ := open(b, quota.Condition{Max: 10_000})
+	r, _ := open(b, quota.Limit{Max: 10_000})
 	end := func() {}
 	b.ReportAllocs()
 	b.RunParallel(func(pb *testing.PB) {

@@ -46,7 +46,7 @@ func (d *Desk) item(c *counter) slots.Item {
 		c.held = min(c.held, c.running)
 	}
 	c.seq = d.process.Seq
-	i := slots.Item{Counter: c.id, Limit: c.limit, Keep: c.held, Want: uint32(len(c.queue)), Ask: c.asks, Step: c.step}
+	i := slots.Item{Counter: c.id, LimitValue: c.limitValue, Keep: c.held, Want: uint32(len(c.queue)), Ask: c.asks, Step: c.step}
 	c.asks = false
 	if i.Want > 0 {
 		waited := func(w *waiter) uint32 { return uint32((d.cfg.Now() - w.since) / time.Millisecond) }

@@ -66,8 +66,8 @@ func (d *Desk) adjust(c *counter, of *domain) {
 	if len(c.queue) == 0 {
 		return
 	}
-	if limit := c.rule.limitOf(c.queue[0].call); c.limit != limit {
-		c.limit = limit
+	if limitValue := c.rule.limitOf(c.queue[0].call); c.limitValue != limitValue {
+		c.limitValue = limitValue
 		d.mark(c)
 	}
 }
@@ -126,7 +126,7 @@ func (d *Desk) rulesFor(call *slots.Call, few []*rule) []*rule {
 }
 
 // counter returns the counter of a call, and the maximum that the caller's plan gives. name is for people.
-func (r *rule) counter(call *slots.Call) (id quota.ID, limit uint32, name string) {
+func (r *rule) counter(call *slots.Call) (id quota.ID, limitValue uint32, name string) {
 	id.Rule = r.ID
 	if r.By == quota.ByAll {
 		return id, 0, ""
@@ -154,7 +154,7 @@ func (r *rule) limitOf(call *slots.Call) uint32 {
 	if r.By == quota.ByAll || len(r.Plans) == 0 {
 		return 0
 	}
-	return uint32(r.Limit(r.callerOf(call).CallerPlan(r.PlanClaim)))
+	return uint32(r.PlanLimit(r.callerOf(call).CallerPlan(r.PlanClaim)))
 }
 
 // Places lists how this node uses the conditions of a domain or product.
@@ -166,9 +166,9 @@ func (d *Desk) Places(key string) []slots.Use {
 		if c.rule.Domain != key || c.running == 0 && len(c.queue) == 0 {
 			continue
 		}
-		u := slots.Use{Condition: c.rule.Name(), Caller: c.name, Max: c.rule.Max, Running: int(c.running), Waiting: len(c.queue)}
-		if c.limit > 0 {
-			u.Max = uint64(c.limit)
+		u := slots.Use{Limit: c.rule.Name(), Caller: c.name, Max: c.rule.Max, Running: int(c.running), Waiting: len(c.queue)}
+		if c.limitValue > 0 {
+			u.Max = uint64(c.limitValue)
 		}
 		if len(c.queue) > 0 {
 			u.Waited = d.cfg.Now() - c.queue[0].since

@@ -187,9 +187,9 @@ func (w *world) deploy(most uint64) {
 	if w.rand.IntN(2) == 0 || w.bursts {
 		wait = 1000
 	}
-	list := []quota.Condition{{InFlight: true, Max: most, Wait: wait}, {InFlight: true, Max: most, Wait: wait, By: quota.ByConsumer}}
+	list := []quota.Limit{{InFlight: true, Max: most, Wait: wait}, {InFlight: true, Max: most, Wait: wait, By: quota.ByConsumer}}
 	w.append(func(s *slots.State) slots.Result {
-		s.SetConditions("d", list[:1+int(most)%2], "")
+		s.SetLimits("d", list[:1+int(most)%2], "")
 		return slots.Result{}
 	})
 	w.log[len(w.log)-1].rules = true

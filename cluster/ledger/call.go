@@ -226,7 +226,7 @@ func (l *Ledger) shadow(cl *class, c *quota.Call, v *quota.Verdict) {
 	at := l.clock()
 	targets := l.targets(cl.shadows, nil, c, few[:0])
 	for _, a := range targets {
-		if ends := a.usedUpFor(l, at, a.limit); ends > 0 {
+		if ends := a.usedUpFor(l, at, a.limitValue); ends > 0 {
 			v.Shadowed = true
 		}
 	}
@@ -263,8 +263,8 @@ func (l *Ledger) shadowLater(targets []target, c *quota.Call, v *quota.Verdict) 
 
 // owe charges a counter in one of the next frames, for a call that is already decided.
 func (l *Ledger) owe(a target, units uint64) {
-	if a.limit > a.owedLimit.Load() {
-		a.owedLimit.Store(a.limit)
+	if a.limitValue > a.owedLimit.Load() {
+		a.owedLimit.Store(a.limitValue)
 	}
 	if before := a.owed.Add(int64(units)) - int64(units); before == 0 {
 		l.mu.Lock()

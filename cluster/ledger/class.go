@@ -41,10 +41,10 @@ type rule struct {
 // target is a counter that a call takes units from.
 type target struct {
 	*localCounter
-	// limit is the deployed maximum of a caller, by the caller's plan if there are plans. If it
+	// limitValue is the deployed maximum of a caller, by the caller's plan if there are plans. If it
 	// is above the maximum of the window, the log must decide, which then raises the window. It
 	// is 0 for a meter, and for a counter of all calls: each deployment updates those windows.
-	limit uint64
+	limitValue uint64
 }
 
 // targets returns the counters that a call uses by these rules. If fixed is set, it is the
@@ -63,9 +63,9 @@ func (l *Ledger) targets(rules []*rule, fixed []target, c *quota.Call, few []tar
 			a.localCounter = l.callers.get(quota.ID{Rule: r.ID, Caller: quota.DigestOf(r.Seed, who.CallerBy(r.By))})
 			switch {
 			case len(r.Plans) > 0:
-				a.limit = r.Limit(who.CallerPlan(r.PlanClaim))
+				a.limitValue = r.PlanLimit(who.CallerPlan(r.PlanClaim))
 			case !r.Meter:
-				a.limit = r.Condition.Max
+				a.limitValue = r.Limit.Max
 			}
 		}
 		few = append(few, a)

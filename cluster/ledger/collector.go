@@ -114,7 +114,7 @@ func (c *collector) askFor(fl *inFlight) {
 			since := fl.sent.mono - a.asked
 			a.asked = fl.sent.mono
 			if a.id.Caller != (quota.Digest{}) {
-				seldom := t.N == 1 && since >= c.callerPause(&first.class.rules[n].Condition, a.localCounter, fl.sent)
+				seldom := t.N == 1 && since >= c.callerPause(&first.class.rules[n].Limit, a.localCounter, fl.sent)
 				// A forgotten counter gets no lease. Its caller may already have a new
 				// local counter, and both would spend the same units.
 				if seldom || c.callers.find(a.id) != a.localCounter {
@@ -129,11 +129,11 @@ func (c *collector) askFor(fl *inFlight) {
 // callerPause returns the longest pause between two calls for which a caller gets a lease,
 // in ns. It is the time that the lease would last. Each call of a less frequent caller
 // costs an item of a log entry.
-func (c *collector) callerPause(cond *quota.Condition, lc *localCounter, at instant) int64 {
+func (c *collector) callerPause(limit *quota.Limit, lc *localCounter, at instant) int64 {
 	ms := int64(c.leases.LongLeaseMillis)
 	if m := lc.lastDecision.Load(); m != nil && at.mono < m.ends {
-		elapsed := cond.Seconds()*1000 - (m.ends-at.mono)/int64(time.Millisecond)
-		ms = cond.LeaseMillis(c.leases, elapsed, m.left, m.max)
+		elapsed := limit.Seconds()*1000 - (m.ends-at.mono)/int64(time.Millisecond)
+		ms = limit.LeaseMillis(c.leases, elapsed, m.left, m.max)
 	}
 	return ms * int64(time.Millisecond)
 }
@@ -387,7 +387,7 @@ func (c *collector) collectCharges(fl *inFlight, size int) int {
 			if c.version >= quota.Third {
 				most *= quota.MaxUnits
 			}
-			fl.frame.Charges = append(fl.frame.Charges, quota.Charge{Counter: lc.id, N: uint64(min(owed, most)), Limit: lc.owedLimit.Swap(0)})
+			fl.frame.Charges = append(fl.frame.Charges, quota.Charge{Counter: lc.id, N: uint64(min(owed, most)), LimitValue: lc.owedLimit.Swap(0)})
 			size += itemBytes
 			if rejected := lc.owedUnserved.Swap(0); rejected > 0 && c.recorded[lc.id.Rule] {
 				c.corrected.add(lc.id, 0, -rejected, 0)

@@ -65,7 +65,7 @@ func (l *Ledger) spend(targets []target, units uint32, reserve bool, core int, p
 	missing := uint64(0)
 	for i, a := range targets {
 		le := a.lease.Load()
-		if le == nil || a.limit != 0 && a.limit > le.max.Load() || !le.take(core, int64(units)) {
+		if le == nil || a.limitValue != 0 && a.limitValue > le.max.Load() || !le.take(core, int64(units)) {
 			missing |= 1 << i
 			continue
 		}
@@ -155,7 +155,7 @@ func (l *Ledger) reject(rules []*rule, targets []target, units uint32, core int)
 		if at == (instant{}) {
 			at = l.clock()
 		}
-		if left := a.rejectedFor(l, at, a.limit, units); left > 0 {
+		if left := a.rejectedFor(l, at, a.limitValue, units); left > 0 {
 			retry, byCaller = max(retry, left), byCaller || a.id.Caller != quota.Digest{}
 			level = level.Widest(rules[i].level)
 		}
@@ -189,12 +189,12 @@ func (lc *localCounter) rejectsCost(units uint32) bool {
 
 // rejectedFor returns how long the counter certainly refuses a call of this cost, in ms; 0
 // if it may admit the call. limit is the maximum that the caller's plan gives.
-func (lc *localCounter) rejectedFor(l *Ledger, at instant, limit uint64, units uint32) int64 {
-	if left := lc.usedUpFor(l, at, limit); left > 0 {
+func (lc *localCounter) rejectedFor(l *Ledger, at instant, limitValue uint64, units uint32) int64 {
+	if left := lc.usedUpFor(l, at, limitValue); left > 0 {
 		return left
 	}
 	d := lc.rejectedCost.Load()
-	if d == nil || units < d.units || limit > d.max {
+	if d == nil || units < d.units || limitValue > d.max {
 		return 0
 	}
 	left, over := l.leftOf(at, d.ends)
@@ -216,9 +216,9 @@ func (l *Ledger) leftOf(at instant, ends int64) (left int64, over bool) {
 
 // usedUpFor returns how long the counter is certainly used up, in ms; 0 if it may not be.
 // limit is the maximum that the caller's plan gives.
-func (lc *localCounter) usedUpFor(l *Ledger, at instant, limit uint64) int64 {
+func (lc *localCounter) usedUpFor(l *Ledger, at instant, limitValue uint64) int64 {
 	ex := lc.exhausted.Load()
-	if ex == nil || limit > ex.max {
+	if ex == nil || limitValue > ex.max {
 		return 0
 	}
 	left, over := l.leftOf(at, ex.ends)

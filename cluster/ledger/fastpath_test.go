@@ -13,9 +13,9 @@ import (
 func usedUp(t *testing.T, seconds uint32) *rig {
 	t.Helper()
 	g := newRig(t,
-		quota.Condition{Max: 2, ResetSeconds: seconds},
-		quota.Condition{Endpoint: "e", Max: 1000, ResetSeconds: 3600},
-		quota.Condition{Endpoint: "f", Max: 1000, ResetSeconds: 3600},
+		quota.Limit{Max: 2, ResetSeconds: seconds},
+		quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 3600},
+		quota.Limit{Endpoint: "f", Max: 1000, ResetSeconds: 3600},
 	)
 	list := []*caller{g.call("e")}
 	g.steps()
@@ -50,7 +50,7 @@ func TestReplicaRejects(t *testing.T) {
 // TestReplicaRejectsWhatOthersExhaust: the node also refuses calls when only other nodes
 // have used up the window.
 func TestReplicaRejectsWhatOthersExhaust(t *testing.T) {
-	g := newRig(t, quota.Condition{Max: 100, ResetSeconds: 60})
+	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 60})
 	one := g.call("")
 	g.steps()
 	g.take(96)
@@ -60,7 +60,7 @@ func TestReplicaRejectsWhatOthersExhaust(t *testing.T) {
 	are(t, "the first and the next", []*caller{one, g.call("")}, logged, replica)
 
 	// A node without an answered frame knows no cluster time, so it asks the log.
-	g = newRig(t, quota.Condition{Max: 1, ResetSeconds: 60})
+	g = newRig(t, quota.Limit{Max: 1, ResetSeconds: 60})
 	g.take(2)
 	one = g.call("")
 	are(t, "a node that knows no time", []*caller{one}, waits)
@@ -156,7 +156,7 @@ func TestRejectingEndsWithItsStamp(t *testing.T) {
 // TestRejectionIsOfItsWindow: late news of an ended window refuses no call in the next
 // window.
 func TestRejectionIsOfItsWindow(t *testing.T) {
-	g := newRig(t, quota.Condition{Max: 100, ResetSeconds: 1})
+	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 1})
 	g.deaf = true
 	g.take(101)
 	late := g.state.TakeChanges()
@@ -175,7 +175,7 @@ func TestRejectionIsOfItsWindow(t *testing.T) {
 // TestRejectedCounterSpendsNothing: when the cluster gives up a lease and exhausts the
 // window, the lease has ended at its node, too.
 func TestRejectedCounterSpendsNothing(t *testing.T) {
-	g := newRig(t, quota.Condition{Max: 100, ResetSeconds: 60})
+	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 60})
 	g.deaf = true
 	g.call("")
 	g.steps()
@@ -240,7 +240,7 @@ func TestSystemClock(t *testing.T) {
 // higher ones without asking, until the window ends or is reset. For lower costs, the node
 // asks.
 func TestRejectedCost(t *testing.T) {
-	g := newRig(t, quota.Condition{Max: 10, ResetSeconds: 60})
+	g := newRig(t, quota.Limit{Max: 10, ResetSeconds: 60})
 	take := func(units uint32) (v quota.Verdict, asked bool) {
 		t.Helper()
 		c := &quota.Call{Domain: "d", Units: units}
@@ -272,7 +272,7 @@ func TestRejectedCost(t *testing.T) {
 	want("as much as that", 4, false, false)
 	want("what is left", 3, true, true)
 	g.mu.Lock()
-	if err := g.state.Reset(quota.Target{Domain: "d", Name: quota.ConditionName{ResetSeconds: 60}}); err != nil {
+	if err := g.state.Reset(quota.Target{Domain: "d", Name: quota.LimitName{ResetSeconds: 60}}); err != nil {
 		t.Error(err)
 	}
 	changed := g.state.TakeChanges()

@@ -40,7 +40,7 @@ func (fl *inFlight) key(c *call) batchKey {
 	if c.class.fixed == nil {
 		fl.scratch = fl.scratch[:0]
 		for _, a := range c.targets {
-			fl.scratch = binary.LittleEndian.AppendUint64(append(fl.scratch, a.id.Caller[:]...), a.limit)
+			fl.scratch = binary.LittleEndian.AppendUint64(append(fl.scratch, a.id.Caller[:]...), a.limitValue)
 		}
 		key.callers = string(fl.scratch)
 	}
@@ -86,7 +86,7 @@ func (fl *inFlight) addTake(key batchKey, c *call) int {
 	t := quota.Take{Units: key.units, Reserve: key.reserve}
 	for n, a := range c.targets {
 		if key.missing&(1<<n) != 0 {
-			t.Items = append(t.Items, quota.Item{ID: a.id, Limit: a.limit})
+			t.Items = append(t.Items, quota.Item{ID: a.id, LimitValue: a.limitValue})
 		}
 	}
 	fl.frame.Takes = append(fl.frame.Takes, t)

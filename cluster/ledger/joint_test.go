@@ -13,14 +13,14 @@ import (
 // the product call the domain.
 
 // deployProduct deploys the conditions of "partners".
-func (g *rig) deployProduct(conditions ...quota.Condition) {
-	for i := range conditions {
-		conditions[i].AfterAuth = true
+func (g *rig) deployProduct(limits ...quota.Limit) {
+	for i := range limits {
+		limits[i].AfterAuth = true
 	}
 	g.mu.Lock()
 	g.state.Advance(g.stamp())
 	g.state.BeginFrames(g.params)
-	g.state.SetConditions("partners", conditions, "")
+	g.state.SetLimits("partners", limits, "")
 	rules, changed := g.state.Rules("partners"), g.state.TakeChanges()
 	g.mu.Unlock()
 	g.RulesChanged(map[string][]quota.Rule{"partners": rules}, quota.Third)
@@ -83,40 +83,40 @@ func (g *rig) used(key string, at int, who string) uint64 {
 	return g.state.Readings(key, g.stamp())[at].Used
 }
 
-func later(c quota.Condition) quota.Condition {
+func later(c quota.Limit) quota.Limit {
 	c.AfterAuth, c.ResetSeconds = true, 3600
 	return c
 }
 
 // TestProductAndDomainDecideTogether: each level refuses at its maximum, and names itself.
 func TestProductAndDomainDecideTogether(t *testing.T) {
-	perConsumer := quota.Condition{By: quota.ByConsumer, Max: 3, MaxCallers: 10, ResetSeconds: 3600, Plans: []quota.Plan{{Name: "team", Max: 5}}}
+	perConsumer := quota.Limit{By: quota.ByConsumer, Max: 3, MaxCallers: 10, ResetSeconds: 3600, Plans: []quota.Plan{{Name: "team", Max: 5}}}
 	for name, c := range map[string]struct {
-		domain  []quota.Condition
-		product []quota.Condition
+		domain  []quota.Limit
+		product []quota.Limit
 		want    uint64
 		level   quota.Level
 	}{
-		"the consumer's plan": {product: []quota.Condition{perConsumer}, want: 5, level: quota.OfProduct},
+		"the consumer's plan": {product: []quota.Limit{perConsumer}, want: 5, level: quota.OfProduct},
 		"the product's budget": {
-			domain:  []quota.Condition{later(quota.Condition{Max: 9})},
-			product: []quota.Condition{perConsumer, {Max: 4, ResetSeconds: 60}}, want: 4, level: quota.OfProduct,
+			domain:  []quota.Limit{later(quota.Limit{Max: 9})},
+			product: []quota.Limit{perConsumer, {Max: 4, ResetSeconds: 60}}, want: 4, level: quota.OfProduct,
 		},
 		"the domain": {
-			domain:  []quota.Condition{later(quota.Condition{Max: 2})},
-			product: []quota.Condition{{Max: 9, ResetSeconds: 60}}, want: 2, level: quota.OfDomain,
+			domain:  []quota.Limit{later(quota.Limit{Max: 2})},
+			product: []quota.Limit{{Max: 9, ResetSeconds: 60}}, want: 2, level: quota.OfDomain,
 		},
 		"the endpoint": {
-			domain:  []quota.Condition{later(quota.Condition{Max: 9}), later(quota.Condition{Endpoint: "e", Max: 1})},
-			product: []quota.Condition{{Max: 9, ResetSeconds: 60}}, want: 1, level: quota.OfEndpoint,
+			domain:  []quota.Limit{later(quota.Limit{Max: 9}), later(quota.Limit{Endpoint: "e", Max: 1})},
+			product: []quota.Limit{{Max: 9, ResetSeconds: 60}}, want: 1, level: quota.OfEndpoint,
 		},
 		"the domain, where plans of products count for nothing": {
-			domain:  []quota.Condition{later(quota.Condition{By: quota.ByConsumer, Max: 2, MaxCallers: 9, Plans: []quota.Plan{{Name: "team", Max: 8}}})},
-			product: []quota.Condition{perConsumer}, want: 2, level: quota.OfDomain,
+			domain:  []quota.Limit{later(quota.Limit{By: quota.ByConsumer, Max: 2, MaxCallers: 9, Plans: []quota.Plan{{Name: "team", Max: 8}}})},
+			product: []quota.Limit{perConsumer}, want: 2, level: quota.OfDomain,
 		},
 		"a domain whose conditions came before authentication": {
-			domain:  []quota.Condition{{Max: 1, ResetSeconds: 60}},
-			product: []quota.Condition{perConsumer}, want: 5, level: quota.OfProduct,
+			domain:  []quota.Limit{{Max: 1, ResetSeconds: 60}},
+			product: []quota.Limit{perConsumer}, want: 5, level: quota.OfProduct,
 		},
 	} {
 		for _, slow := range []bool{false, true} { // slow: the log decides each call
@@ -147,7 +147,7 @@ func TestProductAndDomainDecideTogether(t *testing.T) {
 
 // TestConsumersOfTwoOwners: acme of the product is not acme of the domain.
 func TestConsumersOfTwoOwners(t *testing.T) {
-	by := quota.Condition{By: quota.ByConsumer, Max: 100, MaxCallers: 10, ResetSeconds: 3600}
+	by := quota.Limit{By: quota.ByConsumer, Max: 100, MaxCallers: 10, ResetSeconds: 3600}
 	g := newRig(t, later(by))
 	g.deployProduct(by)
 	for range 3 {
@@ -171,8 +171,8 @@ func TestConsumersOfTwoOwners(t *testing.T) {
 // TestReservationOfBothOwners: settling and refunding reach the conditions of both owners, and
 // their shadows.
 func TestReservationOfBothOwners(t *testing.T) {
-	g := newRig(t, later(quota.Condition{Max: 100}), later(quota.Condition{Max: 100, Shadow: true}))
-	g.deployProduct(quota.Condition{Max: 100, ResetSeconds: 60}, quota.Condition{Max: 6, ResetSeconds: 60, Shadow: true})
+	g := newRig(t, later(quota.Limit{Max: 100}), later(quota.Limit{Max: 100, Shadow: true}))
+	g.deployProduct(quota.Limit{Max: 100, ResetSeconds: 60}, quota.Limit{Max: 6, ResetSeconds: 60, Shadow: true})
 	g.start()
 	defer g.Close(t.Context())
 	call := member("acme", "")
@@ -208,8 +208,8 @@ func TestReservationOfBothOwners(t *testing.T) {
 
 // TestGiveBackToProduct: units go back to the counter whose window is named.
 func TestGiveBackToProduct(t *testing.T) {
-	g := newRig(t, later(quota.Condition{Max: 100}))
-	g.deployProduct(quota.Condition{Max: 100, ResetSeconds: 60})
+	g := newRig(t, later(quota.Limit{Max: 100}))
+	g.deployProduct(quota.Limit{Max: 100, ResetSeconds: 60})
 	g.start()
 	defer g.Close(t.Context())
 	call := member("acme", "")
@@ -234,8 +234,8 @@ func TestGiveBackToProduct(t *testing.T) {
 
 // TestStandingsOfBothOwners: a client sees each condition with its level.
 func TestStandingsOfBothOwners(t *testing.T) {
-	g := newRig(t, later(quota.Condition{Max: 10}), later(quota.Condition{Endpoint: "e", Max: 20}))
-	g.deployProduct(quota.Condition{Max: 30, ResetSeconds: 60})
+	g := newRig(t, later(quota.Limit{Max: 10}), later(quota.Limit{Endpoint: "e", Max: 20}))
+	g.deployProduct(quota.Limit{Max: 30, ResetSeconds: 60})
 	call := member("acme", "")
 	call.Endpoint = "e"
 	g.decided(call)
@@ -254,7 +254,7 @@ func TestStandingsOfBothOwners(t *testing.T) {
 // TestProductChanges: calls go by the newest conditions of domain and product, and the class is
 // made once for them.
 func TestProductChanges(t *testing.T) {
-	g := newRig(t, later(quota.Condition{Max: 100}))
+	g := newRig(t, later(quota.Limit{Max: 100}))
 	call := member("acme", "")
 	ids := func() (ids []uint64) {
 		cl := g.class(call)
@@ -273,11 +273,11 @@ func TestProductChanges(t *testing.T) {
 		}
 	}
 	check("without conditions of the product", 1)
-	g.deployProduct(quota.Condition{Max: 10, ResetSeconds: 60})
+	g.deployProduct(quota.Limit{Max: 10, ResetSeconds: 60})
 	check("with one", 1, 2)
-	g.deployProduct(quota.Condition{Max: 10, ResetSeconds: 60}, quota.Condition{Max: 10, ResetSeconds: 30})
+	g.deployProduct(quota.Limit{Max: 10, ResetSeconds: 60}, quota.Limit{Max: 10, ResetSeconds: 30})
 	check("with two", 1, 2, 3)
-	g.deploy(later(quota.Condition{Max: 100}), later(quota.Condition{Max: 9, By: quota.ByIP, MaxCallers: 5}))
+	g.deploy(later(quota.Limit{Max: 100}), later(quota.Limit{Max: 9, By: quota.ByIP, MaxCallers: 5}))
 	check("with two of the domain", 1, 2, 3, 4)
 	g.deployProduct()
 	check("after the product has gone", 1, 4)
@@ -287,11 +287,11 @@ func TestProductChanges(t *testing.T) {
 	}
 }
 
-// TestMostConditionsOfTwoOwners: a call can have 64 conditions. With more, it is undecided.
-func TestMostConditionsOfTwoOwners(t *testing.T) {
-	many := func(n int) (list []quota.Condition) {
+// TestMostLimitsOfTwoOwners: a call can have 64 conditions. With more, it is undecided.
+func TestMostLimitsOfTwoOwners(t *testing.T) {
+	many := func(n int) (list []quota.Limit) {
 		for i := range n {
-			list = append(list, quota.Condition{Max: 100, ResetSeconds: uint32(60 + i), AfterAuth: true})
+			list = append(list, quota.Limit{Max: 100, ResetSeconds: uint32(60 + i), AfterAuth: true})
 		}
 		return list
 	}

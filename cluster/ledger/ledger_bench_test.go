@@ -74,7 +74,7 @@ func (c *benchCaller) CallerPlan(string) string { return "" }
 func hotCaller(product bool) (*Ledger, *quota.Call) {
 	l := newLedger(Config{Node: "n1", Incarnation: 1, Wait: time.Second, Leases: strictly}, simMetrics, systemClock())
 	by := func(id uint64, by quota.By) quota.Rule {
-		return quota.Rule{ID: id, Seed: quota.Seed{byte(id)}, Condition: quota.Condition{By: by}}
+		return quota.Rule{ID: id, Seed: quota.Seed{byte(id)}, Limit: quota.Limit{By: by}}
 	}
 	l.RulesChanged(map[string][]quota.Rule{
 		"d": {by(1, quota.ByConsumer)}, "partners": {by(2, quota.ByConsumer), by(3, quota.ByLabel("organisation"))},

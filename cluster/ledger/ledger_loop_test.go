@@ -91,7 +91,7 @@ func count(t *testing.T, got <-chan taken, n int) (admitted, rejected, undecided
 // later, the unit goes back, even if no other call follows.
 func TestBudget(t *testing.T) {
 	const budget = 30 * time.Millisecond
-	g := newRig(t, quota.Condition{Max: 1000, ResetSeconds: 60})
+	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
 	g.params = strictly
 	g.hold = make(chan struct{})
 	g.budget = budget
@@ -120,7 +120,7 @@ func TestBudget(t *testing.T) {
 
 // TestLoopLooksAfterLeases: when calls stop, the lease goes back.
 func TestLoopLooksAfterLeases(t *testing.T) {
-	g := newRig(t, quota.Condition{Max: 1000, ResetSeconds: 60})
+	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
 	g.start()
 	defer g.Close(t.Context())
 	if admitted, _, _ := count(t, g.takers(1, ""), 1); admitted != 1 {
@@ -137,7 +137,7 @@ func TestLoopLooksAfterLeases(t *testing.T) {
 // TestCloseGivesBack: Close reports the spent units and returns all others. Later calls are
 // undecided at once.
 func TestCloseGivesBack(t *testing.T) {
-	g := newRig(t, quota.Condition{Max: 1000, ResetSeconds: 60}, quota.Condition{Endpoint: "e", Max: 1000, ResetSeconds: 60})
+	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 60})
 	g.start()
 	for range 100 {
 		if v, err := g.takeOne("d", "e"); err != nil || !v.Admitted {
@@ -175,7 +175,7 @@ func soon(t *testing.T, closes func() time.Duration) {
 // TestCloseWithAFrameUnderWay: the calls of the frame in flight are answered, and the units
 // that it is granted go back.
 func TestCloseWithAFrameUnderWay(t *testing.T) {
-	g := newRig(t, quota.Condition{Max: 1000, ResetSeconds: 60})
+	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
 	g.hold = make(chan struct{})
 	g.start()
 	got := g.takers(1, "")
@@ -214,7 +214,7 @@ func TestCloseWithoutALeader(t *testing.T) {
 
 // closeWithoutALeader returns how long Close takes with a context that is over.
 func closeWithoutALeader(t *testing.T) (took time.Duration) {
-	g := newRig(t, quota.Condition{Max: 1000, ResetSeconds: 60})
+	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
 	g.hold = make(chan struct{})
 	g.start()
 	under := g.takers(1, "")
@@ -243,7 +243,7 @@ func closeWithoutALeader(t *testing.T) (took time.Duration) {
 // TestReportSpent: when ReportSpent returns, the log has everything that was spent before,
 // even if a frame was in flight.
 func TestReportSpent(t *testing.T) {
-	g := newRig(t, quota.Condition{Max: 1 << 30, ResetSeconds: 60}, quota.Condition{Endpoint: "e", Max: 1, ResetSeconds: 60}, quota.Condition{Endpoint: "f", Max: 1 << 30, ResetSeconds: 60})
+	g := newRig(t, quota.Limit{Max: 1 << 30, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1, ResetSeconds: 60}, quota.Limit{Endpoint: "f", Max: 1 << 30, ResetSeconds: 60})
 	g.start()
 	defer g.Close(t.Context())
 	g.ReportSpent(t.Context(), "d") // nothing to report
@@ -284,7 +284,7 @@ func TestReportSpent(t *testing.T) {
 }
 
 // crowd returns a rig with a second running ledger, n2, on the same state.
-func crowd(t *testing.T, budget time.Duration, delay func(), conditions ...quota.Condition) (*rig, []*Ledger) {
+func crowd(t *testing.T, budget time.Duration, delay func(), limits ...quota.Limit) (*rig, []*Ledger) {
 	g := newRig(t)
 	g.delay = delay
 	g.state.SetMembers(2)
@@ -292,7 +292,7 @@ func crowd(t *testing.T, budget time.Duration, delay func(), conditions ...quota
 	g.budget = budget
 	other := newLedger(Config{Node: "n2", Incarnation: 1, Wait: budget, Leases: g.params, Sender: g}, newMetrics(prometheus.NewRegistry()), g.clocks)
 	g.others = []*Ledger{other}
-	g.deploy(conditions...)
+	g.deploy(limits...)
 	g.start()
 	other.start()
 	return g, []*Ledger{g.Ledger, other}
@@ -303,7 +303,7 @@ func crowd(t *testing.T, budget time.Duration, delay func(), conditions ...quota
 func TestExactUnderLoad(t *testing.T) {
 	for range 5 {
 		const limit, callers, each = 4000, 16, 500
-		g, ledgers := crowd(t, patience, nil, quota.Condition{Max: limit, ResetSeconds: 3600})
+		g, ledgers := crowd(t, patience, nil, quota.Limit{Max: limit, ResetSeconds: 3600})
 		var admitted, rejected atomic.Int64
 		var over atomic.Bool
 		var wg sync.WaitGroup
@@ -347,9 +347,9 @@ func TestEveryUnitIsSomewhere(t *testing.T) {
 	const budget = time.Millisecond
 	slow := func() { time.Sleep(rand.N(2 * budget)) }
 	g, ledgers := crowd(t, budget, slow,
-		quota.Condition{Max: 1 << 30, ResetSeconds: 3600}, quota.Condition{Endpoint: "e", Max: 1, ResetSeconds: 3600})
+		quota.Limit{Max: 1 << 30, ResetSeconds: 3600}, quota.Limit{Endpoint: "e", Max: 1, ResetSeconds: 3600})
 	g.other("n3", quota.Frame{Takes: []quota.Take{takeOf(1, 2)}}) // makes the window strict from its start
-	g.deploy(quota.Condition{Max: 1 << 30, ResetSeconds: 3600}, quota.Condition{Endpoint: "e", Max: 1 << 20, ResetSeconds: 3600})
+	g.deploy(quota.Limit{Max: 1 << 30, ResetSeconds: 3600}, quota.Limit{Endpoint: "e", Max: 1 << 20, ResetSeconds: 3600})
 	var admitted, undecided atomic.Int64
 	var wg sync.WaitGroup
 	for i := range 24 {

@@ -13,7 +13,7 @@ import (
 // TestFirstCallAsksTheRestIsLocal: the first call of a window goes to the log, in a frame
 // that also asks for a lease. The next calls need no frame.
 func TestFirstCallAsksTheRestIsLocal(t *testing.T) {
-	g := newRig(t, quota.Condition{Max: 1000, ResetSeconds: 60})
+	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
 	g.quiet("before the first call")
 	first := g.call("")
 	f := g.collect()
@@ -37,7 +37,7 @@ func TestFirstCallAsksTheRestIsLocal(t *testing.T) {
 // TestCallsOfAKindGoTogether: calls that arrive while a frame is in flight go into the next
 // one. Calls that use the same counters are one Take.
 func TestCallsOfAKindGoTogether(t *testing.T) {
-	g := newRig(t, quota.Condition{Max: 9, ResetSeconds: 60}, quota.Condition{Endpoint: "e", Max: 5, ResetSeconds: 60}, quota.Condition{Endpoint: "f", Max: 1, ResetSeconds: 60})
+	g := newRig(t, quota.Limit{Max: 9, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 5, ResetSeconds: 60}, quota.Limit{Endpoint: "f", Max: 1, ResetSeconds: 60})
 	g.params = strictly
 	first := g.call("")
 	f := g.collect()
@@ -64,7 +64,7 @@ func TestCallsOfAKindGoTogether(t *testing.T) {
 
 // TestWaitingGoesFirst: undecided calls ask again before later calls, and keep their order.
 func TestWaitingGoesFirst(t *testing.T) {
-	g := newRig(t, quota.Condition{Max: 100, ResetSeconds: 60})
+	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 60})
 	g.other("n2", quota.Frame{Takes: []quota.Take{takeOf(1, 1)}, Reports: []quota.Report{{Counter: of(1), Want: 40}}})
 	g.take(57)
 	window := g.state.Rules("d")[0].Window
@@ -112,8 +112,8 @@ func TestCallerThatGivesUpHasItsUnitsBack(t *testing.T) {
 		"not decided, and refused":  {limit: 5, then: quota.Report{Spent: 4}, goes: asked},
 	} {
 		t.Run(name, func(t *testing.T) {
-			e := quota.Condition{Endpoint: "e", Max: 1000, ResetSeconds: 60}
-			g := newRig(t, quota.Condition{Max: 1000, ResetSeconds: 60}, e)
+			e := quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 60}
+			g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60}, e)
 			are(t, "to begin with", []*caller{g.call("e")}, waits)
 			g.steps()
 			n2 := func(r quota.Report) {
@@ -121,7 +121,7 @@ func TestCallerThatGivesUpHasItsUnitsBack(t *testing.T) {
 				g.other("n2", quota.Frame{Reports: []quota.Report{r}})
 			}
 			n2(quota.Report{Want: 4})
-			g.deploy(quota.Condition{Max: c.limit, ResetSeconds: 60}, e)
+			g.deploy(quota.Limit{Max: c.limit, ResetSeconds: 60}, e)
 			g.steps() // returns this node's lease of the domain
 			n2(c.says)
 			has := g.left(2)
@@ -181,19 +181,19 @@ func TestCallerThatGivesUpHasItsUnitsBack(t *testing.T) {
 func TestCallerThatGivesUpAfterItsLeaseWasCalledBack(t *testing.T) {
 	for name, underWay := range map[string]bool{"with the frame under way": true, "before they are asked again": false} {
 		t.Run(name, func(t *testing.T) {
-			g := newRig(t, quota.Condition{Max: 1000, ResetSeconds: 60}, quota.Condition{Endpoint: "e", Max: 1000, ResetSeconds: 60})
+			g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 60})
 			g.call("e")
 			g.steps()
 			domain := g.state.Rules("d")[0]
 			g.other("n2", quota.Frame{Reports: []quota.Report{{Counter: of(1), Window: domain.Window, Want: 4}}})
-			g.deploy(quota.Condition{Max: 5, ResetSeconds: 60}, quota.Condition{Endpoint: "e", Max: 1000, ResetSeconds: 60})
+			g.deploy(quota.Limit{Max: 5, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 60})
 			g.steps() // this node has no lease of the domain any more, and n2 holds all that is left
 			four := g.calls(4, "e")
 			are(t, "then", four, all(4, waits)...)
 			if got := g.left(2); got != 0 {
 				t.Fatalf("%d units of e are left, want that the calls have paid all", got)
 			}
-			g.deploy(quota.Condition{Max: 5, ResetSeconds: 60}, quota.Condition{Endpoint: "e", Max: 4, ResetSeconds: 60})
+			g.deploy(quota.Limit{Max: 5, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 4, ResetSeconds: 60})
 			go4 := func() {
 				for _, one := range four {
 					one.goes()
@@ -233,7 +233,7 @@ func TestUnitsGoToWhoIsThere(t *testing.T) {
 		{gone: 0, there: 4, limit: 4, want: 4, back: 0},
 	} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
-			g := newRig(t, quota.Condition{Max: c.limit, ResetSeconds: 60})
+			g := newRig(t, quota.Limit{Max: c.limit, ResetSeconds: 60})
 			g.params = strictly
 			gone := g.calls(c.gone, "")
 			there := g.calls(c.there, "")
@@ -260,7 +260,7 @@ func TestUnitsGoToWhoIsThere(t *testing.T) {
 // if its frame gets no answer.
 func TestUndecidedCallBurnsNothing(t *testing.T) {
 	start := func(t *testing.T) *rig {
-		g := newRig(t, quota.Condition{Max: 1, ResetSeconds: 60}, quota.Condition{Endpoint: "e", Max: 1000, ResetSeconds: 60})
+		g := newRig(t, quota.Limit{Max: 1, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 60})
 		g.deaf = true // the node does not learn that the domain is exhausted, so the call waits for the log
 		g.call("e")
 		g.steps()
@@ -324,7 +324,7 @@ func TestResponsesThatDoNotFit(t *testing.T) {
 		"an error":           {err: broken, want: broken},
 	} {
 		t.Run(name, func(t *testing.T) {
-			g := newRig(t, quota.Condition{Max: 1000, ResetSeconds: 60})
+			g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
 			list := g.calls(2, "")
 			res := g.decide(g.collect())
 			if c.change != nil {
@@ -355,11 +355,11 @@ func TestResponsesThatDoNotFit(t *testing.T) {
 // and nothing is left out: calls in their order, reports, returns and charges.
 func TestFrameBounds(t *testing.T) {
 	const endpoints = 3000
-	conditions := []quota.Condition{{Max: 1 << 40, ResetSeconds: 60}}
+	limits := []quota.Limit{{Max: 1 << 40, ResetSeconds: 60}}
 	for i := range endpoints {
-		conditions = append(conditions, quota.Condition{Endpoint: fmt.Sprintf("GET /%04d", i), Max: 1 << 30, ResetSeconds: 60})
+		limits = append(limits, quota.Limit{Endpoint: fmt.Sprintf("GET /%04d", i), Max: 1 << 30, ResetSeconds: 60})
 	}
-	g := newRig(t, conditions...)
+	g := newRig(t, limits...)
 	name := func(i int) string { return fmt.Sprintf("GET /%04d", i) }
 	var list []*caller
 	for i := range endpoints {
@@ -413,7 +413,7 @@ func TestFrameBounds(t *testing.T) {
 		t.Errorf("%d of %d leases are reported on", len(said), endpoints+1)
 	}
 	// A call that the domain refuses is charged on its endpoint.
-	g.deploy(append([]quota.Condition{{Max: 1, ResetSeconds: 60}}, conditions[1:]...)...)
+	g.deploy(append([]quota.Limit{{Max: 1, ResetSeconds: 60}}, limits[1:]...)...)
 	g.steps()
 	one := g.call("")
 	g.steps()
@@ -439,14 +439,14 @@ func TestFrameBounds(t *testing.T) {
 // TestWideCalls: frames stay within their bounds even if each call uses as many counters as
 // allowed.
 func TestWideCalls(t *testing.T) {
-	var conditions []quota.Condition
+	var limits []quota.Limit
 	for i := range quota.MaxCounters - 1 {
-		conditions = append(conditions, quota.Condition{Max: 1 << 30, ResetSeconds: uint32(60 + i)})
+		limits = append(limits, quota.Limit{Max: 1 << 30, ResetSeconds: uint32(60 + i)})
 	}
 	for i := range 300 {
-		conditions = append(conditions, quota.Condition{Endpoint: fmt.Sprint(i), Max: 1 << 30, ResetSeconds: 60})
+		limits = append(limits, quota.Limit{Endpoint: fmt.Sprint(i), Max: 1 << 30, ResetSeconds: 60})
 	}
-	g := newRig(t, conditions...)
+	g := newRig(t, limits...)
 	g.params = strictly
 	var list []*caller
 	for i := range 300 {
@@ -462,7 +462,7 @@ func TestWideCalls(t *testing.T) {
 	}
 	for _, r := range g.state.Readings("d", 0)[:quota.MaxCounters-1] {
 		if r.Used != 300 {
-			t.Fatalf("%+v is used %d, want 300", r.Condition, r.Used)
+			t.Fatalf("%+v is used %d, want 300", r.Limit, r.Used)
 		}
 	}
 }
@@ -470,10 +470,10 @@ func TestWideCalls(t *testing.T) {
 // TestRedeployKeepsLeases: a counter that a deployment keeps also keeps its lease. A
 // removed counter counts nothing more.
 func TestRedeployKeepsLeases(t *testing.T) {
-	g := newRig(t, quota.Condition{Max: 1000, ResetSeconds: 60}, quota.Condition{Endpoint: "e", Max: 1000, ResetSeconds: 60})
+	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 60})
 	g.call("e")
 	g.steps()
-	g.deploy(quota.Condition{Max: 900, ResetSeconds: 60}, quota.Condition{Endpoint: "e", Max: 1000, ResetSeconds: 61})
+	g.deploy(quota.Limit{Max: 900, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 61})
 	one := g.call("e")
 	f := g.collect()
 	if len(f.Takes) != 1 || !slices.Equal(f.Takes[0].Items, takeOf(1, 3).Items) {
@@ -481,7 +481,7 @@ func TestRedeployKeepsLeases(t *testing.T) {
 	}
 	// While the frame is in flight, the endpoint loses its conditions. The call must ask
 	// again by the new rules.
-	g.deploy(quota.Condition{Max: 900, ResetSeconds: 60})
+	g.deploy(quota.Limit{Max: 900, ResetSeconds: 60})
 	g.respond(f)
 	are(t, "then", []*caller{one, g.call("e")}, failed, local)
 	if one.err != errSuperseded {
@@ -504,15 +504,15 @@ func TestRedeployKeepsLeases(t *testing.T) {
 // fill a frame. A call of another kind must still be sent soon.
 func TestOneDomainStopsNoOther(t *testing.T) {
 	const stuck = maxTakes + 10
-	var conditions []quota.Condition
+	var limits []quota.Limit
 	for i := range stuck {
-		conditions = append(conditions, quota.Condition{Endpoint: fmt.Sprintf("stuck%03d", i), Max: 10, ResetSeconds: 60})
+		limits = append(limits, quota.Limit{Endpoint: fmt.Sprintf("stuck%03d", i), Max: 10, ResetSeconds: 60})
 	}
-	g := newRig(t, append(conditions, quota.Condition{Endpoint: "free", Max: 1, ResetSeconds: 60})...)
+	g := newRig(t, append(limits, quota.Limit{Endpoint: "free", Max: 1, ResetSeconds: 60})...)
 	var waiting []*caller
 	for i, info := range g.state.Rules("d")[1:] {
 		g.other("n2", quota.Frame{Takes: []quota.Take{takeOf(1, info.ID)}, Reports: []quota.Report{{Counter: of(info.ID), Want: 4}}})
-		waiting = append(waiting, g.calls(6, conditions[i].Endpoint)...)
+		waiting = append(waiting, g.calls(6, limits[i].Endpoint)...)
 	}
 	for range 10 {
 		g.step()
@@ -539,7 +539,7 @@ func TestOneDomainStopsNoOther(t *testing.T) {
 // wait with them. Calls of other kinds do not, not even those of another caller on the same
 // condition.
 func TestUndecidedCallsPause(t *testing.T) {
-	g := newRig(t, quota.Condition{Max: 10, ResetSeconds: 60, By: quota.ByHeader("x"), MaxCallers: 10})
+	g := newRig(t, quota.Limit{Max: 10, ResetSeconds: 60, By: quota.ByHeader("x"), MaxCallers: 10})
 	kim := quota.ID{Rule: 1, Caller: quota.DigestOf(g.state.Rules("d")[0].Seed, []byte("kim"))}
 	takes := func(n uint32) quota.Take { return quota.Take{N: n, Units: 1, Items: []quota.Item{{ID: kim}}} }
 	g.other("n2", quota.Frame{Takes: []quota.Take{takes(1)}, Reports: []quota.Report{{Counter: kim, Want: 4}}})

@@ -18,7 +18,7 @@ const spends = 990 * time.Millisecond
 // leased returns a rig that has just leased four units.
 func leased(t *testing.T) *rig {
 	t.Helper()
-	g := newRig(t, quota.Condition{Max: 1000, ResetSeconds: 60})
+	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
 	g.call("")
 	g.steps()
 	if got := g.left(1); got != 4 {
@@ -32,7 +32,7 @@ func leased(t *testing.T) *rig {
 func TestLeaseEnds(t *testing.T) {
 	for _, responded := range []time.Duration{0, 300 * time.Millisecond, spends - 1, spends, 5 * time.Second} {
 		t.Run(responded.String(), func(t *testing.T) {
-			g := newRig(t, quota.Condition{Max: 1000, ResetSeconds: 60})
+			g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
 			g.call("")
 			f := g.collect()
 			res := g.decide(f)
@@ -71,7 +71,7 @@ func TestPauseBetweenTakeAndClock(t *testing.T) {
 // TestLeaseEndsWithItsWindow: when the window has ended by this node's clock, the node
 // spends nothing more of the lease. The next frame reports what was spent.
 func TestLeaseEndsWithItsWindow(t *testing.T) {
-	g := newRig(t, quota.Condition{Max: 1000, ResetSeconds: 1}) // leases of 100 ms
+	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 1}) // leases of 100 ms
 	g.call("")
 	g.steps()
 	g.after(960 * time.Millisecond)
@@ -102,7 +102,7 @@ func TestLeaseEndsWithItsWindow(t *testing.T) {
 func TestWindowOutlastsItsLease(t *testing.T) {
 	for name, underWay := range map[string]bool{"not reported": false, "report under way": true} {
 		t.Run(name, func(t *testing.T) {
-			g := newRig(t, quota.Condition{Max: 100, ResetSeconds: 1}) // not so small that the leader leases it for all
+			g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 1}) // not so small that the leader leases it for all
 			admitted := uint64(0)
 			spend := func() {
 				g.call("")
@@ -252,7 +252,7 @@ func TestUnusedLeaseGoesBack(t *testing.T) {
 // TestCallersLeaseIsRenewedOnce: an unused lease of a caller is renewed once, because
 // callers call at random. Then it is returned.
 func TestCallersLeaseIsRenewedOnce(t *testing.T) {
-	g := newRig(t, quota.Condition{Max: 1_000_000, ResetSeconds: 3600, By: quota.ByHeader("x"), MaxCallers: 10})
+	g := newRig(t, quota.Limit{Max: 1_000_000, ResetSeconds: 3600, By: quota.ByHeader("x"), MaxCallers: 10})
 	g.params = quota.Params{LeaseMillis: quota.DefaultLeaseMillis, LongLeaseMillis: quota.DefaultLongLeaseMillis, MinLease: 4}
 	g.collector.leases = g.params
 	rest := func(ticks int) {
@@ -279,7 +279,7 @@ func TestCallersLeaseIsRenewedOnce(t *testing.T) {
 // TestLeaseFollowsTheUse: under steady calls, the lease grows until no call waits and
 // frames are rare. When the calls stop, all units go back.
 func TestLeaseFollowsTheUse(t *testing.T) {
-	g := newRig(t, quota.Condition{Max: 1 << 30, ResetSeconds: 3600})
+	g := newRig(t, quota.Limit{Max: 1 << 30, ResetSeconds: 3600})
 	const perMilli, millis = 5, 6000
 	waited, late, frames := 0, 0, 0
 	var due int64
@@ -329,7 +329,7 @@ func TestLeaseFollowsTheUse(t *testing.T) {
 // TestDraining: when the window drains, the node first closes its lease and then reports
 // it. From then on, the log decides every call, and finds the last unit.
 func TestDraining(t *testing.T) {
-	g := newRig(t, quota.Condition{Max: 100, ResetSeconds: 60})
+	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 60})
 	g.call("")
 	g.steps()
 	are(t, "of the lease", []*caller{g.call("")}, local)
@@ -367,7 +367,7 @@ func TestDraining(t *testing.T) {
 // answer that grants a lease. The lease then goes back at once, without waiting for its
 // next check.
 func TestDrainingOvertakesTheGrant(t *testing.T) {
-	g := newRig(t, quota.Condition{Max: 100, ResetSeconds: 60})
+	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 60})
 	one := g.call("")
 	f := g.collect()
 	res := g.decide(f)
@@ -382,7 +382,7 @@ func TestDrainingOvertakesTheGrant(t *testing.T) {
 
 	// The same holds for the answer that renews a lease.
 	g = leased(t)
-	g.deploy(quota.Condition{Max: 100, ResetSeconds: 60})
+	g.deploy(quota.Limit{Max: 100, ResetSeconds: 60})
 	g.after(spends - 500*time.Millisecond)
 	g.call("")
 	g.checkLeases()
@@ -399,7 +399,7 @@ func TestDrainingOvertakesTheGrant(t *testing.T) {
 // next frame. That is at the renewal tick after half of the lease's time. The node then
 // returns its units.
 func TestMissedDrain(t *testing.T) {
-	g := newRig(t, quota.Condition{Max: 100, ResetSeconds: 60})
+	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 60})
 	g.deaf = true
 	g.call("")
 	g.steps()
@@ -438,7 +438,7 @@ func TestExpiredHere(t *testing.T) {
 
 // TestNewWindowNewLease: a new window gets a new lease. The old lease is not extended.
 func TestNewWindowNewLease(t *testing.T) {
-	g := newRig(t, quota.Condition{Max: 1000, ResetSeconds: 1})
+	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 1})
 	g.call("")
 	g.steps()
 	old := g.counters[of(1)].lease.Load()
@@ -465,7 +465,7 @@ func TestNewWindowNewLease(t *testing.T) {
 // lease would last. Each call of a less frequent caller goes to the log. A lease that was
 // short because its window had just begun does not decide about the next one.
 func TestWhoIsWorthALease(t *testing.T) {
-	byCaller := quota.Condition{Max: 1_000_000, ResetSeconds: 3600, By: quota.ByHeader("x"), MaxCallers: 10}
+	byCaller := quota.Limit{Max: 1_000_000, ResetSeconds: 3600, By: quota.ByHeader("x"), MaxCallers: 10}
 	for _, c := range []struct {
 		name   string
 		longMs uint32
@@ -517,7 +517,7 @@ func TestRandomCallsStayHere(t *testing.T) {
 }
 
 func testRandomCallsStayHere(t *testing.T, rate float64) {
-	g := newRig(t, quota.Condition{Max: 1_000_000, ResetSeconds: 3600, By: quota.ByHeader("x"), MaxCallers: 1000})
+	g := newRig(t, quota.Limit{Max: 1_000_000, ResetSeconds: 3600, By: quota.ByHeader("x"), MaxCallers: 1000})
 	g.params = quota.Params{LeaseMillis: quota.DefaultLeaseMillis, LongLeaseMillis: quota.DefaultLongLeaseMillis, MinLease: 4}
 	g.collector.leases = g.params
 	rng := rand.New(rand.NewPCG(1, 2))

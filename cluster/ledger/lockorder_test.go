@@ -49,7 +49,7 @@ func TestLockOrder(t *testing.T) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		m.state.Advance(time.Now().UnixMilli())
-		m.state.SetConditions("d", []quota.Condition{{Max: limit, ResetSeconds: 3600}}, "")
+		m.state.SetLimits("d", []quota.Limit{{Max: limit, ResetSeconds: 3600}}, "")
 		m.ledger.RulesChanged(map[string][]quota.Rule{"d": m.state.Rules("d")}, quota.Third)
 		m.ledger.PhasesChanged(m.state.TakeChanges())
 	}

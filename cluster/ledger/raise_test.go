@@ -10,16 +10,16 @@ import (
 // deployment has raised the maximum.
 func TestDeploymentRaisesExhausted(t *testing.T) {
 	for _, by := range []quota.By{quota.ByAll, quota.ByIP} {
-		cond := quota.Condition{Max: 3, ResetSeconds: 3600, By: by, MaxCallers: 10}
-		g := newRig(t, cond)
+		limit := quota.Limit{Max: 3, ResetSeconds: 3600, By: by, MaxCallers: 10}
+		g := newRig(t, limit)
 		one := func() *caller { return g.callAs("kim") }
 		for range 4 {
 			one()
 		}
 		g.steps()
 		are(t, "exhausted", []*caller{one()}, replica)
-		cond.Max = 5
-		g.deploy(cond)
+		limit.Max = 5
+		g.deploy(limit)
 		list := []*caller{one(), one(), one()}
 		g.steps()
 		are(t, "raised", list, logged, logged, rejected)

@@ -12,7 +12,7 @@ import (
 
 func lastUnit(t *testing.T) *rig {
 	t.Helper()
-	g := newRig(t, quota.Condition{Max: 200, ResetSeconds: 3600}, quota.Condition{Endpoint: "e", Max: 3, ResetSeconds: 3600})
+	g := newRig(t, quota.Limit{Max: 200, ResetSeconds: 3600}, quota.Limit{Endpoint: "e", Max: 3, ResetSeconds: 3600})
 	g.call("")
 	g.steps()
 	g.take(uint32(199 - g.left(1))) // the pool is empty
@@ -53,7 +53,7 @@ func TestReportedUnitOfCallThatGivesUp(t *testing.T) {
 // A reservation that no report contains yet leaves the lease with fewer units than the cluster
 // counts. This must not make room for a unit that was reported.
 func TestReportedUnitBesideReservation(t *testing.T) {
-	g := newRig(t, quota.Condition{Max: 200, ResetSeconds: 3600}, quota.Condition{Endpoint: "e", Max: 3, ResetSeconds: 3600})
+	g := newRig(t, quota.Limit{Max: 200, ResetSeconds: 3600}, quota.Limit{Endpoint: "e", Max: 3, ResetSeconds: 3600})
 	g.call("")
 	g.steps()
 	waiting := g.call("e")

@@ -31,7 +31,7 @@ func noteRegionWait(c *call, d quota.Decision, sent instant) {
 		if t := taken[0]; t.EndsIn > 0 {
 			until := sent.mono + min(regionWaitLasts, t.EndsIn*int64(time.Millisecond))
 			// An adjustment can lower the window's maximum below the plan that the log has just seen.
-			one.regionWait.Store(&regionWait{until, t.Left, max(t.Max, one.limit), d.Unreachable, c.rules})
+			one.regionWait.Store(&regionWait{until, t.Left, max(t.Max, one.limitValue), d.Unreachable, c.rules})
 		}
 		taken = taken[1:]
 	}
@@ -51,7 +51,7 @@ func (lc *localCounter) askLogAgain() {
 func (l *Ledger) awaitsRegions(c *call, waited time.Duration) (awaits, unreachable bool) {
 	for _, one := range c.targets {
 		w := one.regionWait.Load()
-		if w == nil || uint64(c.units) <= w.left || one.limit > w.max || l.clock().mono-int64(waited) >= w.until {
+		if w == nil || uint64(c.units) <= w.left || one.limitValue > w.max || l.clock().mono-int64(waited) >= w.until {
 			continue
 		}
 		awaits = true

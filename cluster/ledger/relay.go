@@ -157,7 +157,7 @@ func (l *Ledger) payCommon(c *call) bool {
 		}
 		l.turn(a.localCounter, l.clock())
 		le := a.lease.Load()
-		if le == nil || a.limit > le.max.Load() {
+		if le == nil || a.limitValue > le.max.Load() {
 			return false
 		}
 		parts = append(parts, promise{lease: le, units: uint64(c.units)})

@@ -71,7 +71,7 @@ func takeOf(n uint32, rules ...uint64) quota.Take {
 
 // ruleOf returns a rule for all calls of an endpoint.
 func ruleOf(id uint64, endpoint string) quota.Rule {
-	return quota.Rule{ID: id, Condition: quota.Condition{Endpoint: endpoint}}
+	return quota.Rule{ID: id, Limit: quota.Limit{Endpoint: endpoint}}
 }
 
 // classOf returns the class of an endpoint's calls.
@@ -88,7 +88,7 @@ func (l *Ledger) takeOne(domain, endpoint string) (quota.Verdict, error) {
 var rigLeases = quota.Params{LeaseMillis: 1000, MinLease: 4}
 
 // newRig returns the ledger of node n1, which knows the domain "d" with these conditions.
-func newRig(t *testing.T, conditions ...quota.Condition) *rig {
+func newRig(t *testing.T, limits ...quota.Limit) *rig {
 	t.Helper()
 	g := &rig{
 		t: t, registry: prometheus.NewRegistry(), params: rigLeases, version: quota.Third, begun: 1_000_000,
@@ -97,16 +97,16 @@ func newRig(t *testing.T, conditions ...quota.Condition) *rig {
 	g.Ledger = newLedger(Config{Node: "n1", Incarnation: 7, Wait: patience, Leases: g.params, Sender: g}, newMetrics(g.registry), g.clocks)
 	g.applier.stripes = 1 // one stripe, so that the last unit is found in one place
 	g.state.SetMembers(1)
-	g.deploy(conditions...)
+	g.deploy(limits...)
 	return g
 }
 
 // deploy deploys the conditions of "d".
-func (g *rig) deploy(conditions ...quota.Condition) {
+func (g *rig) deploy(limits ...quota.Limit) {
 	g.mu.Lock()
 	g.state.Advance(g.stamp())
 	g.state.BeginFrames(g.params)
-	g.state.SetConditions("d", conditions, "")
+	g.state.SetLimits("d", limits, "")
 	counters, changed := g.state.Rules("d"), g.state.TakeChanges()
 	g.mu.Unlock()
 	for _, l := range append(g.others, g.Ledger) {

@@ -71,7 +71,7 @@ func stateCost(b *testing.B, counters, holders int) {
 	s := newState()
 	s.Advance(scaleEpoch)
 	s.SetMembers(holders)
-	spec.conditions(nil, setting(s))
+	spec.limits(nil, setting(s))
 	empty := inUse()
 	apply := 0.0 // for the renewing frames, the last of each node
 	for round := range 2 {
@@ -94,8 +94,8 @@ func stateCost(b *testing.B, counters, holders int) {
 }
 
 // setting returns a function that sets the conditions of a domain.
-func setting(s *quota.State) func(string, []quota.Condition) {
-	return func(key string, list []quota.Condition) { s.SetConditions(key, list, "") }
+func setting(s *quota.State) func(string, []quota.Limit) {
+	return func(key string, list []quota.Limit) { s.SetLimits(key, list, "") }
 }
 
 // leaseAll makes every node report on every counter, in full frames. The first round asks
@@ -137,7 +137,7 @@ func leaseAll(s *quota.State, counters, holders, round int) {
 func ledgerCost(b *testing.B, counters int) {
 	s := newState()
 	spec := scaleSpec{counters: counters}
-	spec.conditions(nil, setting(s))
+	spec.limits(nil, setting(s))
 	domains := s.Domains()
 	infos := make(map[string][]quota.Rule, len(domains))
 	for _, key := range domains {

@@ -106,19 +106,19 @@ func (f *fleet) params() quota.Params {
 	}
 }
 
-// conditions calls each with the conditions of every domain. The ID of a counter is its
+// limits calls each with the conditions of every domain. The ID of a counter is its
 // index, from 1.
-func (s *scaleSpec) conditions(limits []uint64, each func(domain string, list []quota.Condition)) {
+func (s *scaleSpec) limits(limits []uint64, each func(domain string, list []quota.Limit)) {
 	for first := 0; first < s.counters; first += perDomain {
-		var list []quota.Condition
+		var list []quota.Limit
 		for i := first; i < min(first+perDomain, s.counters); i++ {
-			list = append(list, quota.Condition{Endpoint: fmt.Sprintf("GET /e%06d/**", i), Max: farLimit, ResetSeconds: 3600})
+			list = append(list, quota.Limit{Endpoint: fmt.Sprintf("GET /e%06d/**", i), Max: farLimit, ResetSeconds: 3600})
 		}
 		each(fmt.Sprintf("d%04d", first/perDomain), list)
 	}
-	var list []quota.Condition
+	var list []quota.Limit
 	for i, limit := range limits {
-		list = append(list, quota.Condition{Endpoint: fmt.Sprintf("GET /end%02d/**", i), Max: limit, ResetSeconds: 3600})
+		list = append(list, quota.Limit{Endpoint: fmt.Sprintf("GET /end%02d/**", i), Max: limit, ResetSeconds: 3600})
 	}
 	each("ending", list)
 }

@@ -62,7 +62,7 @@ func (l *scaleLeader) init(f *fleet) {
 	l.state.Advance(scaleEpoch)
 	l.state.BeginFrames(f.params())
 	l.state.SetMembers(f.spec.nodes)
-	f.spec.conditions(f.windows.limits(), setting(l.state))
+	f.spec.limits(f.windows.limits(), setting(l.state))
 }
 
 // node returns the leading node.

@@ -90,7 +90,7 @@ func (l *Ledger) serveTake(t *quota.Take, to *served) (d quota.Decision) {
 		}
 		l.turn(lc, at)
 		le := lc.lease.Load()
-		if le == nil || item.Limit > le.max.Load() {
+		if le == nil || item.LimitValue > le.max.Load() {
 			return d
 		}
 		if now := l.callers.tick.Load(); lc.seen.Load() != now {

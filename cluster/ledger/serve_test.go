@@ -8,7 +8,7 @@ import (
 )
 
 // newLeader returns the ledger of the leader, which has leased a small limit for all nodes.
-func newLeader(t *testing.T, limit quota.Condition) *rig {
+func newLeader(t *testing.T, limit quota.Limit) *rig {
 	t.Helper()
 	g := newRig(t)
 	g.version = quota.Fourth
@@ -39,7 +39,7 @@ func (g *rig) ask(n uint32, seq, responded uint64) uint32 {
 // TestServe: the leader admits calls of another node from its lease, once for each request, and takes
 // back what was not used.
 func TestServe(t *testing.T) {
-	g := newLeader(t, quota.Condition{Max: 50, ResetSeconds: 1})
+	g := newLeader(t, quota.Limit{Max: 50, ResetSeconds: 1})
 	for _, c := range []struct {
 		name           string
 		seq, responded uint64
@@ -70,7 +70,7 @@ func TestServe(t *testing.T) {
 
 // TestServeNothingLate: the leader admits nothing from a lease that has ended.
 func TestServeNothingLate(t *testing.T) {
-	g := newLeader(t, quota.Condition{Max: 50, ResetSeconds: 1})
+	g := newLeader(t, quota.Limit{Max: 50, ResetSeconds: 1})
 	g.after(time.Second)
 	if n := g.ask(1, 1, 0); n != 0 {
 		t.Errorf("%d calls admitted after the end of the window", n)
@@ -79,7 +79,7 @@ func TestServeNothingLate(t *testing.T) {
 
 // TestStepDown: a node that no longer leads returns what it has leased for all nodes.
 func TestStepDown(t *testing.T) {
-	g := newLeader(t, quota.Condition{Max: 50, ResetSeconds: 1})
+	g := newLeader(t, quota.Limit{Max: 50, ResetSeconds: 1})
 	g.ask(3, 1, 0)
 	g.Follow("n2")
 	g.steps()
@@ -92,7 +92,7 @@ func TestStepDown(t *testing.T) {
 // TestNextWindow: while calls go on, the leader opens the next window before the running one ends, and
 // no call needs the log.
 func TestNextWindow(t *testing.T) {
-	g := newLeader(t, quota.Condition{Max: 50, ResetSeconds: 1})
+	g := newLeader(t, quota.Limit{Max: 50, ResetSeconds: 1})
 	seq := uint64(0)
 	for window := range 3 {
 		for i := range 10 {

@@ -173,7 +173,7 @@ func (c *checker) rejectedByReplica(n *simNode, r *simCall, v quota.Verdict) {
 	cl := n.ledger.class(r.call)
 	var by []counterWindow
 	for _, a := range n.ledger.targets(cl.rules, cl.fixed, r.call, nil) {
-		if ex := a.exhausted.Load(); ex != nil && a.limit <= ex.max {
+		if ex := a.exhausted.Load(); ex != nil && a.limitValue <= ex.max {
 			by = append(by, counterWindow{a.id.Rule, ex.window})
 			c.rejected(a.id.Rule, ex.window)
 		} else if a.mayReject(r.call.Units) { // the counter has refused this cost, so it does not count the call
@@ -277,7 +277,7 @@ func (c *checker) reads(s *quota.State, id quota.ID) (r quota.Reading) {
 	}
 	for _, rule := range rulesOf(s) {
 		for _, one := range readingsOf(s) {
-			if rule.ID == id.Rule && one.Condition.Name() == rule.Condition.Name() {
+			if rule.ID == id.Rule && one.Limit.Name() == rule.Limit.Name() {
 				r = one
 			}
 		}
@@ -297,11 +297,11 @@ func (c *checker) applied(s *quota.State, f *quota.Frame, res quota.Result) {
 			continue
 		}
 		wl := c.log(counterWindow{info.ID, info.Window})
-		for _, cond := range c.w.limits {
-			if cond.Name() == info.Condition.Name() {
-				wl.limit = max(wl.limit, cond.Max)
-				if wl.least == 0 || cond.Max < wl.least {
-					wl.least = cond.Max
+		for _, limit := range c.w.limits {
+			if limit.Name() == info.Limit.Name() {
+				wl.limit = max(wl.limit, limit.Max)
+				if wl.least == 0 || limit.Max < wl.least {
+					wl.least = limit.Max
 				}
 			}
 		}
@@ -316,7 +316,7 @@ func (c *checker) applied(s *quota.State, f *quota.Frame, res quota.Result) {
 			c.fail("a fixed window ends at %d", r.WindowEnds)
 		}
 		for _, info := range infos {
-			if r.Condition.Name() == info.Condition.Name() && r.WindowEnds != 0 && r.By == quota.ByAll {
+			if r.Limit.Name() == info.Limit.Name() && r.WindowEnds != 0 && r.By == quota.ByAll {
 				c.lost[counterWindow{info.ID, info.Window}] = r.Lost
 			}
 		}
@@ -454,8 +454,8 @@ func (c *checker) reading(s *quota.State, id quota.ID) (r quota.Reading) {
 		}
 		for who := range c.w.kinds.callers {
 			if value := fmt.Appendf(nil, "c%d", who); quota.DigestOf(rule.Seed, value) == id.Caller {
-				for _, one := range s.Callers(simOwner(rule.Condition), 0, func(quota.By) []byte { return value }) {
-					if one.Condition.Name() == rule.Condition.Name() {
+				for _, one := range s.Callers(simOwner(rule.Limit), 0, func(quota.By) []byte { return value }) {
+					if one.Limit.Name() == rule.Limit.Name() {
 						r = one
 					}
 				}

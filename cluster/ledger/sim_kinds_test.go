@@ -72,7 +72,7 @@ func (w *world) drawKinds() {
 	k.gives = w.chance(3)
 	if k.fixed = w.chance(4); k.fixed {
 		k.calendar, k.costs = false, true
-		w.limits = []quota.Condition{{Max: w.limit(), ResetSeconds: 1, Fixed: true}}
+		w.limits = []quota.Limit{{Max: w.limit(), ResetSeconds: 1, Fixed: true}}
 		if k.callers > 0 {
 			w.limits[0].By, w.limits[0].MaxCallers = quota.ByIP, uint32(1+w.rng.IntN(12))
 		}
@@ -91,7 +91,7 @@ func (w *world) drawKinds() {
 		return
 	}
 	if k.callers > 0 {
-		own := quota.Condition{Max: uint64(3 + w.rng.IntN(200)), ResetSeconds: longSeconds, By: quota.ByIP, MaxCallers: uint32(1 + w.rng.IntN(12))}
+		own := quota.Limit{Max: uint64(3 + w.rng.IntN(200)), ResetSeconds: longSeconds, By: quota.ByIP, MaxCallers: uint32(1 + w.rng.IntN(12))}
 		if w.chance(3) {
 			own.ResetSeconds = 1
 		}
@@ -119,7 +119,7 @@ func (w *world) recentVersion() quota.Version {
 func (w *world) payHalf() {
 	w.kinds = simKinds{halfPaid: true, callers: 5 + w.rng.IntN(12), forgetful: w.chance(2), settles: w.chance(3)}
 	w.patience = 0.5 + 4*w.rng.Float64()
-	w.limits = []quota.Condition{
+	w.limits = []quota.Limit{
 		{Max: uint64(20 + w.rng.IntN(200)), ResetSeconds: longSeconds},
 		{Endpoint: "e", Max: 5000, ResetSeconds: longSeconds, By: quota.ByIP, MaxCallers: 1},
 	}
@@ -292,11 +292,11 @@ func (w *world) resetOne() {
 	if !w.leads() || w.inFlight != nil {
 		return
 	}
-	cond := w.limits[w.rng.IntN(len(w.limits))]
-	t := &quota.Target{Domain: simOwner(cond), Name: cond.Name()}
-	if cond.By != quota.ByAll {
+	limit := w.limits[w.rng.IntN(len(w.limits))]
+	t := &quota.Target{Domain: simOwner(limit), Name: limit.Name()}
+	if limit.By != quota.ByAll {
 		for _, r := range rulesOf(w.truth) {
-			if r.By == cond.By {
+			if r.By == limit.By {
 				t.Caller = quota.DigestOf(r.Seed, fmt.Appendf(nil, "c%d", w.rng.IntN(w.kinds.callers)))
 			}
 		}

@@ -34,10 +34,10 @@ type simMoves struct {
 func (w *world) moveConsumers() {
 	w.version = w.recentVersion()
 	w.kinds = simKinds{products: true, callers: 1 + w.rng.IntN(12), forgetful: w.chance(2)}
-	byConsumer := quota.Condition{Max: 100_000, ResetSeconds: longSeconds, AfterAuth: true, By: quota.ByConsumer, MaxCallers: 100}
+	byConsumer := quota.Limit{Max: 100_000, ResetSeconds: longSeconds, AfterAuth: true, By: quota.ByConsumer, MaxCallers: 100}
 	ofProduct := byConsumer
 	ofProduct.Max, ofProduct.ResetSeconds = uint64(100+w.rng.IntN(1500)), productSeconds
-	w.limits = []quota.Condition{byConsumer, ofProduct}
+	w.limits = []quota.Limit{byConsumer, ofProduct}
 	w.moves = simMoves{on: true, calls: map[string]uint64{}, carried: map[string]uint64{}, recalled: map[string]bool{}, most: ofProduct.Max}
 	w.after(w.between(100, 900), w.move)
 }
@@ -154,9 +154,9 @@ func (m *simMoves) admitted(c *checker, r *simCall) {
 	if !m.on {
 		return
 	}
-	for _, cond := range c.w.limits {
-		if simOwner(cond) == "p" {
-			m.most = max(m.most, cond.Max)
+	for _, limit := range c.w.limits {
+		if simOwner(limit) == "p" {
+			m.most = max(m.most, limit.Max)
 		}
 	}
 	name := r.call.Caller.(simCaller).name

@@ -289,7 +289,7 @@ func (w *world) fault() {
 		if !w.leads() || w.inFlight != nil || w.region != nil {
 			break
 		}
-		w.limits = append([]quota.Condition(nil), w.limits...)
+		w.limits = append([]quota.Limit(nil), w.limits...)
 		i := w.rng.IntN(len(w.limits))
 		w.limits[i].Max = w.limit()
 		w.check.mayRaise = true

@@ -123,7 +123,7 @@ func newOutages(seed uint64, broken mutation) *land {
 	}
 	late := l.regions[l.rng.IntN(len(l.regions))]
 	if l.rng.IntN(2) == 0 {
-		late.w.limits = []quota.Condition{}
+		late.w.limits = []quota.Limit{}
 	}
 	l.start()
 	if len(late.w.limits) == 0 {

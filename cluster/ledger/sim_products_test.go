@@ -15,8 +15,8 @@ var simOwners = [...]string{"d", "p"}
 // productSeconds is the length of the product's windows, by which simOwner knows them.
 const productSeconds = longSeconds + 1
 
-func simOwner(cond quota.Condition) string {
-	if cond.ResetSeconds == productSeconds {
+func simOwner(limit quota.Limit) string {
+	if limit.ResetSeconds == productSeconds {
 		return "p"
 	}
 	return "d"
@@ -25,7 +25,7 @@ func simOwner(cond quota.Condition) string {
 // sell has consumers of the product make half of the calls.
 func (w *world) sell() {
 	w.kinds = simKinds{products: true, callers: 1 + w.rng.IntN(12), forgetful: w.chance(2), settles: w.chance(3)}
-	w.limits = []quota.Condition{
+	w.limits = []quota.Limit{
 		{Max: w.limit(), ResetSeconds: longSeconds, AfterAuth: true},
 		{Max: w.limit(), ResetSeconds: productSeconds, AfterAuth: true},
 		{Max: uint64(3 + w.rng.IntN(200)), ResetSeconds: productSeconds, AfterAuth: true, By: quota.ByConsumer, MaxCallers: uint32(1 + w.rng.IntN(12))},
@@ -40,9 +40,9 @@ func (w *world) sold(c *quota.Call) {
 }
 
 // deploy deploys the conditions of both owners.
-func (w *world) deploy(s *quota.State, limits []quota.Condition) {
+func (w *world) deploy(s *quota.State, limits []quota.Limit) {
 	for _, owner := range simOwners {
-		s.SetConditions(owner, slices.DeleteFunc(slices.Clone(limits), func(c quota.Condition) bool { return simOwner(c) != owner }), "")
+		s.SetLimits(owner, slices.DeleteFunc(slices.Clone(limits), func(c quota.Limit) bool { return simOwner(c) != owner }), "")
 	}
 }
 

@@ -34,7 +34,7 @@ type land struct {
 	faults  bool
 	regions []*simRegion
 	// choices are the conditions between which people change, back and forth. most is the largest maximum. used counts the admitted units of all regions.
-	choices []quota.Condition
+	choices []quota.Limit
 	most    uint64
 	used    map[sharedWindow]uint64
 	// Without faults, all adds up the maxima of windows in which a region has refused a call, and left the units that other
@@ -48,7 +48,7 @@ type land struct {
 
 // sharedWindow is a window of all regions.
 type sharedWindow struct {
-	name   quota.ConditionName
+	name   quota.LimitName
 	caller string
 	ends   int64
 }
@@ -61,7 +61,7 @@ type simRegion struct {
 	desk *regions.Desk
 	cut  bool
 	// names has the conditions by the IDs of their rules, windows the ends of windows.
-	names    map[uint64]quota.ConditionName
+	names    map[uint64]quota.LimitName
 	windows  map[counterWindow]int64
 	backup   []byte
 	response quota.TransferResponse
@@ -75,8 +75,8 @@ type simRegion struct {
 }
 
 // terms returns a condition with random shares.
-func (l *land) terms(most uint64, by quota.By) quota.Condition {
-	c := quota.Condition{Max: most, Period: quota.Period{Unit: quota.Hour, Zone: "UTC"}, By: by, RejectAtEnd: l.rng.IntN(8) == 0}
+func (l *land) terms(most uint64, by quota.By) quota.Limit {
+	c := quota.Limit{Max: most, Period: quota.Period{Unit: quota.Hour, Zone: "UTC"}, By: by, RejectAtEnd: l.rng.IntN(8) == 0}
 	if by != quota.ByAll {
 		c.MaxCallers = 100
 	}
@@ -117,7 +117,7 @@ func drawLand(seed uint64, broken mutation, faults bool) *land {
 		l.choices[2].Max = max(5, l.most/2)
 	}
 	for i := range l.regions {
-		r := &simRegion{land: l, name: fmt.Sprint("r", i+1), names: map[uint64]quota.ConditionName{}, windows: map[counterWindow]int64{}, by: by, idle: math.Pow(5, float64(l.rng.IntN(4)))}
+		r := &simRegion{land: l, name: fmt.Sprint("r", i+1), names: map[uint64]quota.LimitName{}, windows: map[counterWindow]int64{}, by: by, idle: math.Pow(5, float64(l.rng.IntN(4)))}
 		w := &world{rng: rand.New(rand.NewPCG(seed, uint64(10+i))), seed: seed*3 + 2, broken: broken, region: r, version: quota.Fifth, patience: 2500}
 		r.w, r.drained, r.rejected = w, map[callerWindowEnd]bool{}, map[callerWindowEnd]bool{}
 		w.check = newChecker(w)
@@ -353,7 +353,7 @@ func (r *simRegion) apply(s *quota.State, e simEntry, truth bool) {
 		r.desk.Want(wants, r.time())
 	}
 	for _, rule := range s.Rules("d") {
-		r.names[rule.ID] = rule.Condition.Name()
+		r.names[rule.ID] = rule.Limit.Name()
 	}
 }
 
@@ -439,9 +439,9 @@ func (l *land) fault() {
 
 // change has people change the maximum or the shares, in one region after the other. Some regions are left out.
 func (l *land) change() {
-	limits := []quota.Condition{l.choices[l.rng.IntN(len(l.choices))]}
+	limits := []quota.Limit{l.choices[l.rng.IntN(len(l.choices))]}
 	if l.rng.IntN(4) == 0 {
-		limits = []quota.Condition{}
+		limits = []quota.Limit{}
 	}
 	for _, r := range l.regions {
 		if l.rng.IntN(6) == 0 {
@@ -452,7 +452,7 @@ func (l *land) change() {
 }
 
 // deploy replaces the region's limits as soon as its leader can.
-func (r *simRegion) deploy(limits []quota.Condition) {
+func (r *simRegion) deploy(limits []quota.Limit) {
 	if !r.w.leads() || r.w.inFlight != nil {
 		r.at(r.w.between(1, 20), func() { r.deploy(limits) })
 		return

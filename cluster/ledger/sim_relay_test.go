@@ -12,7 +12,7 @@ var errNoResponse = errors.New("no answer in time")
 // all nodes.
 func (w *world) leaseForAll() {
 	w.forAll, w.params.MinLease = true, 40
-	w.limits = append([]quota.Condition(nil), w.limits...)
+	w.limits = append([]quota.Limit(nil), w.limits...)
 	for i := range w.limits {
 		if one := &w.limits[i]; one.ResetSeconds == longSeconds {
 			one.ResetSeconds = []uint32{1, 2, 10}[w.rng.IntN(3)]

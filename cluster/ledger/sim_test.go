@@ -59,7 +59,7 @@ type world struct {
 	order  int
 
 	nodes  []*simNode
-	limits []quota.Condition
+	limits []quota.Limit
 	params quota.Params
 	// patience is the shortest time after which a caller gives up, in ms.
 	patience float64
@@ -103,9 +103,9 @@ type simEntry struct {
 	term   uint64
 	stamp  int64
 	frames []simFrame
-	limits []quota.Condition // a deployment; nil if there is none
-	reset  *quota.Target     // a reset; nil if there is none
-	carry  bool              // what consumers have used counts on the product, see sim_moves_test.go
+	limits []quota.Limit // a deployment; nil if there is none
+	reset  *quota.Target // a reset; nil if there is none
+	carry  bool          // what consumers have used counts on the product, see sim_moves_test.go
 	ends   []quota.CalendarEnd
 	region *quota.RegionEntry // what the regions say; nil if there is nothing
 	backup []byte             // a state that replaces the present one; nil if there is none
@@ -156,12 +156,12 @@ func newWorld(seed uint64, broken mutation) *world {
 	if broken == timerFromReceipt { // the answer must be able to come after the end of a lease
 		w.params = quota.Params{LeaseMillis: 60, MinLease: 2}
 	}
-	w.limits = []quota.Condition{{Endpoint: "", Max: w.limit(), ResetSeconds: longSeconds}}
+	w.limits = []quota.Limit{{Endpoint: "", Max: w.limit(), ResetSeconds: longSeconds}}
 	switch w.rng.IntN(3) {
 	case 0: // windows end during the schedule
 		w.limits[0].ResetSeconds = 1
 	case 1:
-		w.limits = append(w.limits, quota.Condition{Endpoint: "e", Max: w.limit(), ResetSeconds: longSeconds})
+		w.limits = append(w.limits, quota.Limit{Endpoint: "e", Max: w.limit(), ResetSeconds: longSeconds})
 	}
 	w.patience = 100
 	if w.faults && w.chance(3) { // calls often give up after they have paid from one of their counters

@@ -161,7 +161,7 @@ var sourceChanges = map[string][]sourceChange{
 	"a caller gets a counter of its own while the shared window runs": {{
 		file:    "../../store/quota/callers.go",
 		is:      "shared != nil && shared.running(s.now) {",
-		becomes: "shared != nil && shared.running(s.now) && r.callers.count() >= int(r.cond.MaxCallers) {",
+		becomes: "shared != nil && shared.running(s.now) && r.callers.count() >= int(r.limit.MaxCallers) {",
 	}},
 	"a caller that the node does not remember gets a lease": {{
 		file:    "collector.go",
@@ -179,7 +179,7 @@ var sourceChanges = map[string][]sourceChange{
 	}},
 	"a refusal leaves a fixed window open": {{
 		file:    "../../store/quota/decide.go",
-		is:      "if p.c.rule.cond.Fixed && !t.Reserve {",
+		is:      "if p.c.rule.limit.Fixed && !t.Reserve {",
 		becomes: "if false {",
 	}},
 	"a fixed window begins with its first call": {{

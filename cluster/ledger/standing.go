@@ -24,8 +24,8 @@ func (l *Ledger) Standings(c *quota.Call, into []quota.Standing) []quota.Standin
 const renewalMillis = 1000
 
 func (l *Ledger) standing(r *rule, a target, at instant) quota.Standing {
-	s := quota.Standing{Name: r.Condition.Name(), Level: r.level, Max: max(r.Condition.Max, a.limit)}
-	if left := a.usedUpFor(l, at, a.limit); left > 0 {
+	s := quota.Standing{Name: r.Limit.Name(), Level: r.level, Max: max(r.Limit.Max, a.limitValue)}
+	if left := a.usedUpFor(l, at, a.limitValue); left > 0 {
 		s.Known, s.ResetMillis = true, left
 		return s
 	}

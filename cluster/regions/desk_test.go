@@ -31,7 +31,7 @@ func respond(from string, q *Question) []byte {
 }
 
 func want(caller byte, last bool) quota.Want {
-	return quota.Want{Target: quota.Target{Domain: "d", Caller: quota.Digest{caller}, Window: 9}, Limit: 10, Last: last}
+	return quota.Want{Target: quota.Target{Domain: "d", Caller: quota.Digest{caller}, Window: 9}, LimitValue: 10, Last: last}
 }
 
 // TestInquiry: a counter is settled when all regions have answered, and a region is asked again if nothing is left.

@@ -38,8 +38,8 @@ func (rec *recorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if auth := r.Header.Get("Authorization"); auth != "" {
 		rec.asked += " with " + auth
 	}
-	if cond := r.Header.Get("If-Match"); cond != "" {
-		rec.asked += " if " + cond
+	if limit := r.Header.Get("If-Match"); limit != "" {
+		rec.asked += " if " + limit
 	}
 	if len(body) > 0 && r.Header.Get("Content-Type") != "application/json" {
 		rec.asked += " as " + r.Header.Get("Content-Type")

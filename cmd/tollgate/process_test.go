@@ -241,13 +241,13 @@ func (c *processes) domains(p *process) (list string) {
 // used is the read-out of a domain's only condition, at p.
 func (c *processes) used(p *process, key string) int {
 	c.t.Helper()
-	var conditions []api.Condition
+	var limits []api.Condition
 	eventually(c.t, p.id+" reads the quota out", func() (ok bool) {
 		var err error
-		conditions, err = p.api(patient).Quota(c.t.Context(), key)
-		return err == nil && len(conditions) == 1
+		limits, err = p.api(patient).Quota(c.t.Context(), key)
+		return err == nil && len(limits) == 1
 	})
-	return int(conditions[0].Used)
+	return int(limits[0].Used)
 }
 
 // ruling is what became of a call.

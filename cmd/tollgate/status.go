@@ -160,7 +160,7 @@ func (c *client) overview(ctx context.Context) (o overview, err error) {
 			o.addNear(nearQuota{d.Key, one})
 		}
 		for _, caller := range q.Top {
-			o.addNear(nearQuota{d.Key, conditionOf(&caller)})
+			o.addNear(nearQuota{d.Key, limitOf(&caller)})
 		}
 	}
 	fullness := func(q nearQuota) float64 { return float64(q.Used) / float64(q.most()) }
@@ -234,8 +234,8 @@ func (q *nearQuota) most() uint64 {
 	return q.MaxUsageQuota
 }
 
-// conditionOf is the counter of one caller, as a condition.
-func conditionOf(c *api.Caller) api.Condition {
+// limitOf is the counter of one caller, as a condition.
+func limitOf(c *api.Caller) api.Condition {
 	return api.Condition{Endpoint: c.Endpoint, By: c.By, Caller: cmp.Or(c.Caller, c.Digest), MaxUsageQuota: c.WindowMax, Used: c.Used, WindowEndsAt: &c.WindowEndsAt, WindowID: &c.WindowID}
 }
 

@@ -47,7 +47,7 @@ func (a *app) usageCommand() *cobra.Command {
 					fmt.Fprintln(a.Stderr, "warning: this node still copies records from other nodes, so some usage is missing: ask again later")
 				}
 				if len(u.Others) > 0 {
-					fmt.Fprintf(a.Stderr, "warning: a deploy has changed what counts. Calls may be missing here that only these have counted: %s. Add them up with --window\n", conditionsText(u.Others))
+					fmt.Fprintf(a.Stderr, "warning: a deploy has changed what counts. Calls may be missing here that only these have counted: %s. Add them up with --window\n", limitsText(u.Others))
 				}
 				for _, w := range u.Warnings {
 					fmt.Fprintln(a.Stderr, "warning:", cli.Cell(w.Message))
@@ -117,12 +117,12 @@ func showUsage(u *api.Usage, out *bytes.Buffer) error {
 	if err := cli.Table(out, head, rows); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "\nWindows that began from %s, counted by: %s\n", period, conditionsText(u.Conditions))
+	fmt.Fprintf(out, "\nWindows that began from %s, counted by: %s\n", period, limitsText(u.Conditions))
 	return nil
 }
 
-// conditionsText names the conditions that were added up.
-func conditionsText(list []api.UsageCondition) string {
+// limitsText names the conditions that were added up.
+func limitsText(list []api.UsageCondition) string {
 	names := make([]string, len(list))
 	for i, c := range list {
 		name := "the quota"

@@ -94,10 +94,10 @@ func describe(file string, doc *catalog.Document) string {
 	d := doc.Domain
 	if d.Product != nil {
 		return fmt.Sprintf("%s is valid: product %s (%s) with %s and %s\n", documentName(file), cli.Cell(d.Key), cli.Cell(d.Name),
-			cli.Plural(len(d.Product.APIs), "API"), cli.Plural(len(d.Conditions()), "quota condition"))
+			cli.Plural(len(d.Product.APIs), "API"), cli.Plural(len(d.AllLimits()), "quota condition"))
 	}
 	return fmt.Sprintf("%s is valid: domain %s (%s) with %s and %s\n", documentName(file), cli.Cell(d.Key), cli.Cell(d.Name),
-		cli.Plural(len(d.Endpoints), "endpoint"), cli.Plural(len(d.Conditions()), "quota condition")) + exampleLine(d.Example())
+		cli.Plural(len(d.Endpoints), "endpoint"), cli.Plural(len(d.AllLimits()), "quota condition")) + exampleLine(d.Example())
 }
 
 func documentName(file string) string {

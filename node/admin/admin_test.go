@@ -51,8 +51,8 @@ func newFake() *fakeControl {
 			Members: []api.MemberStatus{{Member: store.Member{ID: "n1", Voter: true, ClusterAddress: "10.0.0.1:7001", AdminAddress: "10.0.0.1:9001", ProxyAddress: "10.0.0.1:8001"}, Role: "leader", Reachable: true, AppliedIndex: 42, Version: "1.2.3", Rules: 3}},
 		},
 		readings: []quota.Reading{
-			{Condition: quota.Condition{Max: 1000, ResetSeconds: 60}, Used: 12, Leased: 3, Holders: []quota.Holding{{Node: "n1", Units: 1}, {Node: "n2", Units: 1}, {Node: "n2", Units: 1}}, Lost: 1, Pool: 985, WindowMax: 1000, Window: 17, WindowEnds: 1553050800005},
-			{Condition: quota.Condition{Endpoint: "GET /x/**", Max: 5, ResetSeconds: 1}, Pool: 5},
+			{Limit: quota.Limit{Max: 1000, ResetSeconds: 60}, Used: 12, Leased: 3, Holders: []quota.Holding{{Node: "n1", Units: 1}, {Node: "n2", Units: 1}, {Node: "n2", Units: 1}}, Lost: 1, Pool: 985, WindowMax: 1000, Window: 17, WindowEnds: 1553050800005},
+			{Limit: quota.Limit{Endpoint: "GET /x/**", Max: 5, ResetSeconds: 1}, Pool: 5},
 		},
 		checks: []Check{{Name: "leader"}, {Name: "caught up"}},
 	}
@@ -209,11 +209,11 @@ func TestQuota(t *testing.T) {
 	if got := get(New(Config{Control: fake}), "/v1/domains/shop/quota"); got.Body.String() != `{"conditions":[]}` {
 		t.Errorf("no conditions: %s", got.Body)
 	}
-	all, each := quota.Condition{Endpoint: "GET /x", Max: 2, InFlight: true}, quota.Condition{Max: 8, By: quota.ByConsumer, InFlight: true, Wait: 2000}
-	fake.limits = []quota.Condition{all, each}
+	all, each := quota.Limit{Endpoint: "GET /x", Max: 2, InFlight: true}, quota.Limit{Max: 8, By: quota.ByConsumer, InFlight: true, Wait: 2000}
+	fake.limits = []quota.Limit{all, each}
 	fake.uses = []slots.Use{
-		{Condition: each.Name(), Caller: "kim", Max: 8, Running: 1},
-		{Condition: each.Name(), Caller: "lee", Max: 32, Running: 32, Waiting: 3, Waited: 1500 * time.Millisecond},
+		{Limit: each.Name(), Caller: "kim", Max: 8, Running: 1},
+		{Limit: each.Name(), Caller: "lee", Max: 32, Running: 32, Waiting: 3, Waited: 1500 * time.Millisecond},
 	}
 	const none = `{"endpoint":"GET /x","max":2,"waitMillis":0,"running":0,"waiting":0,"waitedSeconds":0}`
 	const kim, lee = `{"caller":"kim","max":8,"running":1,"waiting":0,"waitedSeconds":0}`, `{"caller":"lee","max":32,"running":32,"waiting":3,"waitedSeconds":1.5}`

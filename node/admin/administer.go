@@ -25,9 +25,9 @@ type Quotas interface {
 	Top(ctx context.Context, key string, n int, nearest bool) ([]quota.CallerReading, error)
 	// InFlight lists the limits of running calls that are live, and how all members use them. missing are
 	// the members that have not answered.
-	InFlight(ctx context.Context, key string) (limits []quota.Condition, uses []slots.Use, missing []string)
+	InFlight(ctx context.Context, key string) (limits []quota.Limit, uses []slots.Use, missing []string)
 	// ResetQuota ends a running window; AdjustQuota adds to its maximum. value is the
-	// caller's, nil for a condition without By. Errors are quota.ErrNoCondition,
+	// caller's, nil for a condition without By. Errors are quota.ErrNoLimit,
 	// quota.ErrWindow and those of other changes.
 	ResetQuota(ctx context.Context, t quota.Target, value []byte) error
 	AdjustQuota(ctx context.Context, t quota.Target, value []byte, add int64) error
@@ -91,7 +91,7 @@ func (r *request) target(more ...field) (t quota.Target, value []byte, problems 
 }
 
 // readWindow reads a window: resetTimeSeconds, or a period's unit.
-func readWindow(raw json.RawMessage, name *quota.ConditionName) (fault string) {
+func readWindow(raw json.RawMessage, name *quota.LimitName) (fault string) {
 	const want = "must be a condition's resetTimeSeconds, or its period's unit"
 	if len(raw) == 0 || string(raw) == "null" {
 		return "is missing: " + want
@@ -145,8 +145,8 @@ func (s *server) adjustQuota(r *request) (any, error) {
 	return api.QuotaChanged{Key: t.Domain, Added: n}, nil
 }
 
-func noCondition(key string, err error) error {
-	if errors.Is(err, quota.ErrNoCondition) {
+func noLimit(key string, err error) error {
+	if errors.Is(err, quota.ErrNoLimit) {
 		return notFound("the domain %q has no quota with this endpoint, window, by and shadow", key)
 	}
 	return noDomain(key, err)

@@ -12,11 +12,11 @@ import (
 
 // TestMistypedPlan: a plan that no quota knows is saved with a warning that names the plans.
 func TestMistypedPlan(t *testing.T) {
-	quotas := []quota.Condition{{Max: 9, ResetSeconds: 60, By: quota.ByConsumer, Plans: []quota.Plan{{Name: "free", Max: 1}, {Name: "pro", Max: 99}}},
+	quotas := []quota.Limit{{Max: 9, ResetSeconds: 60, By: quota.ByConsumer, Plans: []quota.Plan{{Name: "free", Max: 1}, {Name: "pro", Max: 99}}},
 		{Max: 9, ResetSeconds: 60, By: quota.ByClaim("sub"), PlanClaim: "tier", Plans: []quota.Plan{{Name: "gold", Max: 99}}}}
 	for _, c := range []struct {
 		plan, want string
-		conditions []quota.Condition
+		limits     []quota.Limit
 	}{
 		{"pron", `no quota of the domain knows the plan "pron"; there are free, pro`, quotas},
 		{"gold", `no quota of the domain knows the plan "gold"; there are free, pro`, quotas},
@@ -25,7 +25,7 @@ func TestMistypedPlan(t *testing.T) {
 	} {
 		fake := newFake()
 		entry := fake.domains["shop"]
-		entry.Deployed.Conditions = c.conditions
+		entry.Deployed.Limits = c.limits
 		fake.domains["shop"] = entry
 		r := httptest.NewRequest("PUT", "/v1/domains/shop/consumers/kim", strings.NewReader(`{"plan":"`+c.plan+`"}`))
 		r.Host = "127.0.0.1:9001"

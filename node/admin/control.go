@@ -65,10 +65,10 @@ type Control interface {
 	// DeployDomain makes a revision live, the draft if it is 0, and returns once
 	// this node serves it. cond is checked in the same command. ErrNoRevision of the
 	// catalogue is one more error of it.
-	DeployDomain(ctx context.Context, key string, revision uint64, cond catalog.Precondition) (Saved, error)
+	DeployDomain(ctx context.Context, key string, revision uint64, limit catalog.Precondition) (Saved, error)
 	// DeleteDomain removes a domain with its quota. cond is checked in the
 	// same command.
-	DeleteDomain(ctx context.Context, key string, cond catalog.Precondition) error
+	DeleteDomain(ctx context.Context, key string, limit catalog.Precondition) error
 	// Quota reads the conditions of a deployed domain.
 	Quota(ctx context.Context, key string) ([]quota.Reading, error)
 	Quotas

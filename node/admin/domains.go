@@ -108,7 +108,7 @@ func (s *server) deleteDomain(r *request) (any, error) {
 		}
 		return nil, wrong("the deletion", []catalog.Problem{{Path: "?confirm", Message: message}})
 	}
-	if err := s.Control.DeleteDomain(r.Context(), key, r.cond); err != nil {
+	if err := s.Control.DeleteDomain(r.Context(), key, r.limit); err != nil {
 		return nil, noDomain(key, err)
 	}
 	return api.Deleted{Key: key, Deleted: true, Products: s.productsWith(r, key)}, nil
@@ -137,7 +137,7 @@ func (s *server) deployDomain(r *request) (any, error) {
 		response, err := s.deploy(r, key, revision)
 		// What was read of the draft holds at the deploy as well. A condition of the
 		// caller's own is the caller's to repeat.
-		if !errors.Is(err, ErrPrecondition) || !r.cond.IsZero() {
+		if !errors.Is(err, ErrPrecondition) || !r.limit.IsZero() {
 			return response, err
 		}
 	}
@@ -150,17 +150,17 @@ func (s *server) deploy(r *request, key string, revision uint64) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	rev, cond := entry.Draft, r.cond
+	rev, limit := entry.Draft, r.limit
 	if revision != 0 {
 		past, ok := entry.Past(revision)
 		if !ok {
 			return nil, noRevision(&entry, revision)
 		}
 		rev = past.Revision
-	} else if cond.IsZero() {
-		cond.Serials = []uint64{rev.Serial}
+	} else if limit.IsZero() {
+		limit.Serials = []uint64{rev.Serial}
 	}
-	if !r.cond.IsZero() && !r.cond.Holds(entry.Draft.Serial) {
+	if !r.limit.IsZero() && !r.limit.Holds(entry.Draft.Serial) {
 		return nil, ErrPrecondition
 	}
 	doc := s.reread(rev)
@@ -168,7 +168,7 @@ func (s *server) deploy(r *request, key string, revision uint64) (any, error) {
 		return nil, err
 	}
 	warnings := s.deployWarnings(r, entry, rev, doc)
-	done, err := s.Control.DeployDomain(r.Context(), key, revision, cond)
+	done, err := s.Control.DeployDomain(r.Context(), key, revision, limit)
 	switch {
 	case errors.Is(err, catalog.ErrNoRevision): // others have saved meanwhile
 		return nil, noRevision(&entry, revision)
@@ -186,7 +186,7 @@ func (s *server) deployWarnings(r *request, entry catalog.Entry, rev catalog.Rev
 		return nil
 	}
 	warnings = append(doc.Warnings, removedPlugins(doc.JSON, entry.Deployed)...)
-	warnings = append(warnings, removedQuotas(rev.Conditions, s.countedQuotas(r, entry.Key), entry.Deployed)...)
+	warnings = append(warnings, removedQuotas(rev.Limits, s.countedQuotas(r, entry.Key), entry.Deployed)...)
 	warnings = append(warnings, lostURLs(entry.Deployed.PublicURLs, rev.PublicURLs)...)
 	warnings = append(warnings, s.movedPaths(entry.Deployed, doc.Domain)...)
 	warnings = append(warnings, s.regionWarnings(doc.Domain)...)

@@ -28,10 +28,10 @@ type fakeControl struct {
 	calls    []string
 	domains  map[string]catalog.Entry
 	readings []quota.Reading
-	limits   []quota.Condition
+	limits   []quota.Limit
 	// usageZone is the time zone of the conditions with usage records; UTC if empty.
 	usageZone   string
-	usageOthers []quota.ConditionName
+	usageOthers []quota.LimitName
 	uses        []slots.Use
 	status      api.ClusterStatus
 
@@ -118,7 +118,7 @@ func (f *fakeControl) PutDomain(ctx context.Context, doc *catalog.Document, opts
 
 func (f *fakeControl) Deployable(*catalog.Document) error { return nil }
 
-func (f *fakeControl) DeployDomain(ctx context.Context, key string, revision uint64, cond catalog.Precondition) (Saved, error) {
+func (f *fakeControl) DeployDomain(ctx context.Context, key string, revision uint64, limit catalog.Precondition) (Saved, error) {
 	asked := "deploy " + key
 	if revision != 0 {
 		asked += fmt.Sprintf(", revision %d", revision)
@@ -130,7 +130,7 @@ func (f *fakeControl) DeployDomain(ctx context.Context, key string, revision uin
 	if !ok {
 		return Saved{}, ErrNotFound
 	}
-	if !cond.Holds(e.Draft.Serial) {
+	if !limit.Holds(e.Draft.Serial) {
 		return Saved{}, ErrPrecondition
 	}
 	rev := e.Draft
@@ -172,7 +172,7 @@ func (f *fakeControl) Audit(ctx context.Context, n int) ([]store.Audit, error) {
 	return list[:min(n, len(list))], f.note(ctx, "audit %d", n)
 }
 
-func (f *fakeControl) DeleteDomain(ctx context.Context, key string, cond catalog.Precondition) error {
+func (f *fakeControl) DeleteDomain(ctx context.Context, key string, limit catalog.Precondition) error {
 	if err := f.note(ctx, "delete %s", key); err != nil {
 		return err
 	}
@@ -180,7 +180,7 @@ func (f *fakeControl) DeleteDomain(ctx context.Context, key string, cond catalog
 	if !ok {
 		return fmt.Errorf("delete: %w", ErrNotFound)
 	}
-	if !cond.Holds(e.Draft.Serial) {
+	if !limit.Holds(e.Draft.Serial) {
 		return ErrPrecondition
 	}
 	return nil
@@ -220,7 +220,7 @@ func (f *fakeControl) Top(ctx context.Context, key string, n int, nearest bool) 
 	return nil, f.note(ctx, "top %s %d %t", key, n, nearest)
 }
 
-func (f *fakeControl) InFlight(_ context.Context, _ string) ([]quota.Condition, []slots.Use, []string) {
+func (f *fakeControl) InFlight(_ context.Context, _ string) ([]quota.Limit, []slots.Use, []string) {
 	return f.limits, f.uses, nil
 }
 
@@ -268,9 +268,9 @@ func (f *fakeControl) Usage(ctx context.Context, q usage.Query, by usage.Group, 
 		return usage.Sums{}, false, err
 	}
 	return usage.Sums{
-		Groups:     []usage.Sum{{Key: "acme", Name: "Acme", Units: 7, Lost: 1}, {Key: "globex", Units: 5}},
-		Conditions: []quota.ConditionName{{Period: quota.Period{Unit: quota.Day, Zone: cmp.Or(f.usageZone, "UTC")}, By: quota.ByConsumer}},
-		Others:     f.usageOthers,
+		Groups: []usage.Sum{{Key: "acme", Name: "Acme", Units: 7, Lost: 1}, {Key: "globex", Units: 5}},
+		Limits: []quota.LimitName{{Period: quota.Period{Unit: quota.Day, Zone: cmp.Or(f.usageZone, "UTC")}, By: quota.ByConsumer}},
+		Others: f.usageOthers,
 	}, true, nil
 }
 

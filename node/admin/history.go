@@ -116,7 +116,7 @@ func diffRevisions(r *request, e *catalog.Entry) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	out.Warnings = append(removedPlugins(document, from.Revision), removedQuotas(to.Conditions, nil, from.Revision)...)
+	out.Warnings = append(removedPlugins(document, from.Revision), removedQuotas(to.Limits, nil, from.Revision)...)
 	for _, change := range c.changes {
 		out.Changes = append(out.Changes, api.RevisionChange{Path: change.Path, From: change.Deployed, To: change.Draft})
 	}

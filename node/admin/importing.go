@@ -37,7 +37,7 @@ func (s *server) save(r *request, key string, replace bool) (any, error) {
 		response, err := im.save(raw, replace)
 		// What was read of the draft holds at the change as well. A condition
 		// of the caller's own is the caller's to repeat.
-		if !errors.Is(err, ErrPrecondition) || !r.cond.IsZero() {
+		if !errors.Is(err, ErrPrecondition) || !r.limit.IsZero() {
 			return response, err
 		}
 	}
@@ -73,7 +73,7 @@ func (im *importing) save(raw []byte, replace bool) (any, error) {
 		return nil, im.err
 	}
 	im.bound = im.bound || !replace
-	if !r.cond.IsZero() && (im.known || dryRun) && !r.cond.Holds(im.entry.Draft.Serial) {
+	if !r.limit.IsZero() && (im.known || dryRun) && !r.limit.Holds(im.entry.Draft.Serial) {
 		return nil, ErrPrecondition
 	}
 	if im.entry.Key != "" && !replace {
@@ -90,7 +90,7 @@ func (im *importing) save(raw []byte, replace bool) (any, error) {
 	}
 	warnings := doc.Warnings
 	deploy := r.query.is("deploy")
-	var counted func(quota.ConditionName) string
+	var counted func(quota.LimitName) string
 	if deploy {
 		if err := im.s.checkDeploy(doc, im.entry.Deployed); err != nil {
 			return nil, err
@@ -98,10 +98,10 @@ func (im *importing) save(raw []byte, replace bool) (any, error) {
 		counted = im.s.countedQuotas(r, key)
 	}
 	warnings = append(warnings, removedPlugins(doc.JSON, im.entry.Deployed, im.entry.Draft)...)
-	warnings = append(warnings, removedQuotas(doc.Domain.Conditions(), counted, im.entry.Deployed, im.entry.Draft)...)
+	warnings = append(warnings, removedQuotas(doc.Domain.AllLimits(), counted, im.entry.Deployed, im.entry.Draft)...)
 	if !deploy || dryRun {
 		warnings = append(warnings, im.s.takenURLs(r, doc)...)
-		var full *catalog.ConditionsError
+		var full *catalog.LimitsError
 		if err := im.s.Control.Deployable(doc); errors.As(err, &full) {
 			warnings = append(warnings, catalog.Problem{Path: "$", Message: full.Error() + "; while that is so, this document cannot be deployed"})
 		}
@@ -117,14 +117,14 @@ func (im *importing) save(raw []byte, replace bool) (any, error) {
 		}
 		return response, err
 	}
-	cond := r.cond
-	if cond.IsZero() && im.bound {
-		cond = catalog.Precondition{Absent: true}
+	limit := r.limit
+	if limit.IsZero() && im.bound {
+		limit = catalog.Precondition{Absent: true}
 		if im.entry.Draft.Serial != 0 {
-			cond = catalog.Precondition{Serials: []uint64{im.entry.Draft.Serial}}
+			limit = catalog.Precondition{Serials: []uint64{im.entry.Draft.Serial}}
 		}
 	}
-	done, err := im.s.Control.PutDomain(r.Context(), doc, PutOptions{Deploy: deploy, If: cond, Note: r.query["note"], Files: im.files})
+	done, err := im.s.Control.PutDomain(r.Context(), doc, PutOptions{Deploy: deploy, If: limit, Note: r.query["note"], Files: im.files})
 	if err != nil {
 		return nil, err
 	}

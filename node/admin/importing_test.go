@@ -149,7 +149,7 @@ func TestExportAsYAML(t *testing.T) {
 
 // TestDeployDropsCounters: a deploy says which running counters it ends.
 func TestDeployDropsCounters(t *testing.T) {
-	byIP, monthly := quota.Condition{Max: 9, ResetSeconds: 60, By: quota.ByIP}, quota.Condition{Max: 9, Period: quota.Period{Unit: quota.Month, Zone: "UTC"}}
+	byIP, monthly := quota.Limit{Max: 9, ResetSeconds: 60, By: quota.ByIP}, quota.Limit{Max: 9, Period: quota.Period{Unit: quota.Month, Zone: "UTC"}}
 	slower := strings.Replace(shop, `"HTTP_PROXY"`, `"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":5,"resetTimeSeconds":3600}]},"HTTP_PROXY"`, 1)
 	doc := mustParse(t, slower, catalog.ParseOptions{})
 	const unused = "$.paths['/x'].get['x-toastcloud-apigw'].plugins.ENDPOINT_USAGE_QUOTA"
@@ -160,10 +160,10 @@ func TestDeployDropsCounters(t *testing.T) {
 	live := func(cfg *Config) {
 		fake := cfg.Control.(*fakeControl)
 		fake.domains["shop"] = catalog.Entry{Key: "shop", Name: "Shop",
-			Draft:    catalog.Revision{Number: 4, Serial: 18, Document: doc.JSON, Conditions: doc.Domain.Conditions()},
-			Deployed: catalog.Revision{Number: 3, Serial: 17, Document: []byte(shop), Conditions: []quota.Condition{{Max: 9, ResetSeconds: 60}, {Endpoint: "GET /x", Max: 9, ResetSeconds: 60}, byIP, monthly}}}
-		fake.readings = []quota.Reading{{Condition: quota.Condition{Max: 9, ResetSeconds: 60}, Used: 3}, {Condition: quota.Condition{Endpoint: "GET /x", Max: 9, ResetSeconds: 60}},
-			{Condition: byIP, Callers: 7}, {Condition: monthly, Used: 2}}
+			Draft:    catalog.Revision{Number: 4, Serial: 18, Document: doc.JSON, Limits: doc.Domain.AllLimits()},
+			Deployed: catalog.Revision{Number: 3, Serial: 17, Document: []byte(shop), Limits: []quota.Limit{{Max: 9, ResetSeconds: 60}, {Endpoint: "GET /x", Max: 9, ResetSeconds: 60}, byIP, monthly}}}
+		fake.readings = []quota.Reading{{Limit: quota.Limit{Max: 9, ResetSeconds: 60}, Used: 3}, {Limit: quota.Limit{Endpoint: "GET /x", Max: 9, ResetSeconds: 60}},
+			{Limit: byIP, Callers: 7}, {Limit: monthly, Used: 2}}
 	}
 	run(t, []call{
 		{name: "import", do: "POST /v1/domains?deploy=true&dryRun=true", body: slower, status: 200, asked: "domain shop; quota shop",

@@ -11,7 +11,7 @@ import (
 
 // inFlight makes the read-out of limits from what all nodes have told. With only, it has the caller whom
 // limits know by this name.
-func inFlight(limits []quota.Condition, uses []slots.Use, only func(quota.By) string) []api.InFlight {
+func inFlight(limits []quota.Limit, uses []slots.Use, only func(quota.By) string) []api.InFlight {
 	list := make([]api.InFlight, len(limits))
 	for i, c := range limits {
 		l := api.InFlight{By: string(c.By), Shadow: c.Shadow, Max: c.Max, WaitMillis: c.Wait}
@@ -19,7 +19,7 @@ func inFlight(limits []quota.Condition, uses []slots.Use, only func(quota.By) st
 			l.Endpoint = &c.Endpoint
 		}
 		for _, u := range uses {
-			if u.Condition != c.Name() || only != nil && c.By != quota.ByAll && u.Caller != only(c.By) {
+			if u.Limit != c.Name() || only != nil && c.By != quota.ByAll && u.Caller != only(c.By) {
 				continue
 			}
 			used := api.InUse{Running: u.Running, Waiting: u.Waiting, WaitedSeconds: u.Waited.Seconds()}

@@ -16,7 +16,7 @@ func (s *server) windowError(r *request, t quota.Target, caller []byte, err erro
 	// The error may come from the leader, in which case only its text is left.
 	var rejected *Rejection
 	if !errors.As(err, &rejected) || !strings.HasPrefix(rejected.Message, quota.ErrWindow.Error()) {
-		return noCondition(t.Domain, err)
+		return noLimit(t.Domain, err)
 	}
 	subject := "this quota"
 	switch _, isLabel := t.Name.By.Label(); {

@@ -49,9 +49,9 @@ func TestOverview(t *testing.T) {
 	add("gone", nil, reqstats.Counts{})
 	add("full", nil, reqstats.Counts{})
 	add("filling", nil, reqstats.Counts{})
-	day := quota.Condition{Max: 10, ResetSeconds: 86400}
+	day := quota.Limit{Max: 10, ResetSeconds: 86400}
 	reading := func(used uint64) quota.Reading {
-		return quota.Reading{Condition: day, Used: used, WindowMax: 10, WindowEnds: (noon + 60) * 1000}
+		return quota.Reading{Limit: day, Used: used, WindowMax: 10, WindowEnds: (noon + 60) * 1000}
 	}
 	fake.overview.Quotas = map[string][]quota.Reading{"full": {reading(3), reading(10), reading(9)}, "filling": {reading(8)}, "quiet": {reading(7)}}
 	fake.overview.Down = []DownTarget{{"gone", "b:80", "n1", time.Unix(noon-7, 0)}, {"gone", "a:80", "n1", time.Unix(noon, 0)}, {"gone", "b:80", "n2", time.Unix(noon-9, 0)}}

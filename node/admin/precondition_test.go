@@ -46,10 +46,10 @@ func TestETags(t *testing.T) {
 	}
 }
 
-// TestConditions: If-Match and If-None-Match are honoured wherever a draft is
+// TestLimits: If-Match and If-None-Match are honoured wherever a draft is
 // changed or deployed, 412 comes before 409, and a call that cannot honour
 // them refuses them.
-func TestConditions(t *testing.T) {
+func TestLimits(t *testing.T) {
 	gone := func(tags string) string {
 		return failed(41200, "the draft is not the one that If-Match names, "+tags+": it was changed or deleted since; get it again, and repeat the change on it")
 	}
@@ -148,14 +148,14 @@ func FuzzPrecondition(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, value string) {
-		cond, err := precondition(http.Header{"If-Match": {value}})
+		limit, err := precondition(http.Header{"If-Match": {value}})
 		if err != nil {
 			return
 		}
 		c := catalog.Deploy("a")
-		c.If = cond
-		if err := c.Check(); err != nil || cond.IsZero() {
-			t.Fatalf("%q became %s: %v", value, fmt.Sprintf("%+v", cond), err)
+		c.If = limit
+		if err := c.Check(); err != nil || limit.IsZero() {
+			t.Fatalf("%q became %s: %v", value, fmt.Sprintf("%+v", limit), err)
 		}
 		if got, err := catalog.DecodeCommand(c.Append(nil)); err != nil || !reflect.DeepEqual(got, c) {
 			t.Fatalf("%q became %+v, %v", value, got, err)

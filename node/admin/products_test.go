@@ -98,7 +98,7 @@ func TestProductMistakes(t *testing.T) {
 		fake := newFake()
 		withProduct(fake, "shop", "chat*")
 		e := fake.domains["partners"]
-		e.Draft.Conditions = []quota.Condition{{Max: 9, Period: quota.Period{Unit: quota.Day, Zone: "UTC"}}, {Max: 4, InFlight: true}}
+		e.Draft.Limits = []quota.Limit{{Max: 9, Period: quota.Period{Unit: quota.Day, Zone: "UTC"}}, {Max: 4, InFlight: true}}
 		e.Deployed = e.Draft
 		fake.domains["partners"] = e
 		var response map[string]any

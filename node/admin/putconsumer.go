@@ -124,7 +124,7 @@ func (s *server) consumerWarnings(r *request, c *catalog.Consumer, put *catalog.
 		what = "product"
 	}
 	if put.Plan != "" {
-		if known := plansOf(e.Deployed.Conditions, e.Draft.Conditions); len(known) == 0 {
+		if known := plansOf(e.Deployed.Limits, e.Draft.Limits); len(known) == 0 {
 			warn("$.plan", "has no effect: no quota of the %s has plans", what)
 		} else if !slices.Contains(known, put.Plan) {
 			warn("$.plan", "no quota of the %s knows the plan %q; there are %s", what, printable(put.Plan), some(known))
@@ -148,7 +148,7 @@ func (s *server) consumerWarnings(r *request, c *catalog.Consumer, put *catalog.
 }
 
 // plansOf lists the plans that conditions have for consumers.
-func plansOf(lists ...[]quota.Condition) (names []string) {
+func plansOf(lists ...[]quota.Limit) (names []string) {
 	for _, c := range slices.Concat(lists...) {
 		if c.PlanClaim != "" || c.IsForOwn() {
 			continue

@@ -29,7 +29,7 @@ func (s *server) getQuota(r *request) (any, error) {
 			continue
 		}
 		if !asked || q.By == quota.ByAll {
-			c := newCondition(q)
+			c := newLimit(q)
 			if r.query.is("holders") {
 				c.Holders = holdersOf(q)
 			}
@@ -51,7 +51,7 @@ func (s *server) getQuota(r *request) (any, error) {
 			return nil, noDomain(key, err)
 		}
 		for _, q := range own {
-			c := newCondition(q)
+			c := newLimit(q)
 			c.Caller, c.Callers = shownCaller(q.By, labelled(q.By, caller, consumer)), nil
 			out.Conditions = append(out.Conditions, c)
 		}
@@ -122,7 +122,7 @@ func holdersOf(q quota.Reading) map[string]uint64 {
 	return held
 }
 
-func newCondition(q quota.Reading) api.Condition {
+func newLimit(q quota.Reading) api.Condition {
 	out := api.Condition{
 		MaxUsageQuota: q.Max, ResetTimeSeconds: q.ResetSeconds, Used: q.Used, Leased: q.Leased, Pool: q.Pool, Lost: q.Lost,
 		By: string(q.By), Shadow: q.Shadow, Reserved: q.Reserved, Shared: q.Shared, SharedUnits: sharedUnits(&q),

@@ -37,7 +37,7 @@ type RegionsReading struct {
 
 func (s *server) getRegions(*request) (any, error) {
 	reading := s.Control.Regions()
-	out := api.Regions{Region: reading.Self, Others: []api.Region{}, Conditions: make([]api.SharedCondition, len(reading.Conditions))}
+	out := api.Regions{Region: reading.Self, Others: []api.Region{}, Conditions: make([]api.SharedCondition, len(reading.Limits))}
 	for _, o := range reading.Others {
 		out.Others = append(out.Others, api.Region{Name: o.Name, Removed: o.Removed, OnTheWay: o.OnTheWay})
 	}
@@ -53,10 +53,10 @@ func (s *server) getRegions(*request) (any, error) {
 			o.LastContactAt = &at
 		}
 	}
-	for i, c := range reading.Conditions {
+	for i, c := range reading.Limits {
 		out.Conditions[i] = api.SharedCondition{
 			Domain: c.Domain, Share: c.Share, NextShare: c.Next, WaitsFor: append([]string{}, c.WaitsFor...), Hint: shareHint(reading.Self, &c, out.Others),
-			Condition: newCondition(reading.Windows[i]),
+			Condition: newLimit(reading.Windows[i]),
 		}
 	}
 	return out, nil
@@ -67,7 +67,7 @@ func (s *server) getRegions(*request) (any, error) {
 func shareHint(self string, c *quota.SharedReading, others []api.Region) string {
 	waitsFor := c.WaitsFor
 	if len(waitsFor) == 0 {
-		if c.Share == 0 && c.Next == 0 && hasUnits(self, &c.Condition) {
+		if c.Share == 0 && c.Next == 0 && hasUnits(self, &c.Limit) {
 			return fmt.Sprintf("%s: the region has lost its state, or got another name. It has no units of its own until the running window ends, and gets them from other regions", self)
 		}
 		return ""
@@ -87,7 +87,7 @@ func shareHint(self string, c *quota.SharedReading, others []api.Region) string 
 }
 
 // hasUnits reports whether a region's part of the maximum is one unit at least.
-func hasUnits(region string, c *quota.Condition) bool {
+func hasUnits(region string, c *quota.Limit) bool {
 	own, all := uint64(0), uint64(0)
 	for _, r := range c.Regions {
 		all += uint64(r.Weight)
@@ -113,7 +113,7 @@ func (s *server) removeRegion(r *request) (any, error) {
 // forever.
 func (s *server) unknownRegions(d *catalog.Domain) (problems []catalog.Problem) {
 	reading := sync.OnceValue(s.Control.Regions)
-	eachShared(d, func(c *quota.Condition, path string) {
+	eachShared(d, func(c *quota.Limit, path string) {
 		here := reading()
 		for _, r := range c.Regions {
 			known := here.Self == "" || here.Self == r.Name || // without a name, the cluster refuses the quota itself
@@ -130,14 +130,14 @@ func (s *server) unknownRegions(d *catalog.Domain) (problems []catalog.Problem) 
 // regionWarnings warns about quotas that give this region no share, or that depend on an unreachable region.
 func (s *server) regionWarnings(d *catalog.Domain) (warnings []catalog.Problem) {
 	reading := sync.OnceValue(s.Control.Regions)
-	eachShared(d, func(c *quota.Condition, path string) {
+	eachShared(d, func(c *quota.Limit, path string) {
 		self := reading().Self
 		if self != "" && !slices.ContainsFunc(c.Regions, func(r quota.RegionShare) bool { return r.Name == self }) {
 			warnings = append(warnings, catalog.Problem{Path: path, Message: fmt.Sprintf("gives no share to this region, %s: its calls wait until other regions give units", self)})
 		}
 		here := reading()
-		agreed := slices.ContainsFunc(here.Conditions, func(live quota.SharedReading) bool {
-			return live.Domain == d.Key && live.Condition.Equal(*c) && len(live.WaitsFor) == 0
+		agreed := slices.ContainsFunc(here.Limits, func(live quota.SharedReading) bool {
+			return live.Domain == d.Key && live.Limit.Equal(*c) && len(live.WaitsFor) == 0
 		})
 		for _, name := range here.unreachable() {
 			effect := "the new limit and shares cannot take effect before it responds, and requests that this region has no units for fail with HTTP 503 (error 50300)"
@@ -164,9 +164,9 @@ func (r *RegionsReading) unreachable() (names []string) {
 }
 
 // eachShared visits the conditions that name regions. path is where the document names them.
-func eachShared(d *catalog.Domain, visit func(c *quota.Condition, path string)) {
+func eachShared(d *catalog.Domain, visit func(c *quota.Limit, path string)) {
 	at := map[string]int{} // conditions so far, by endpoint
-	for _, c := range d.Conditions() {
+	for _, c := range d.AllLimits() {
 		i := at[c.Endpoint]
 		if at[c.Endpoint]++; len(c.Regions) == 0 {
 			continue

@@ -15,8 +15,8 @@ import (
 // shared is a quota of three regions whose window runs.
 func shared() quota.Reading {
 	return quota.Reading{
-		Condition: quota.Condition{Max: 1000, Period: quota.Period{Unit: quota.Day, Zone: "UTC"}, RejectAtEnd: true, Regions: []quota.RegionShare{{Name: "ap", Weight: 1}, {Name: "eu", Weight: 2}, {Name: "us", Weight: 2}}},
-		Used:      300, Pool: 130, WindowMax: 1000, Here: 430, Moves: []quota.RegionMove{{Region: "ap", Units: 20}, {Region: "us", Units: -50}}, Window: 7, WindowEnds: 1_600_000_000_000,
+		Limit: quota.Limit{Max: 1000, Period: quota.Period{Unit: quota.Day, Zone: "UTC"}, RejectAtEnd: true, Regions: []quota.RegionShare{{Name: "ap", Weight: 1}, {Name: "eu", Weight: 2}, {Name: "us", Weight: 2}}},
+		Used:  300, Pool: 130, WindowMax: 1000, Here: 430, Moves: []quota.RegionMove{{Region: "ap", Units: 20}, {Region: "us", Units: -50}}, Window: 7, WindowEnds: 1_600_000_000_000,
 	}
 }
 
@@ -25,7 +25,7 @@ func (f *fakeControl) Regions() RegionsReading {
 	return RegionsReading{
 		RegionsReading: quota.RegionsReading{
 			Self: "eu", Others: []quota.RegionReading{{Name: "ap", Removed: true}, {Name: "us", Heard: true}},
-			Conditions: []quota.SharedReading{{Domain: "shop", Condition: r.Condition, Share: 400, Next: 500, WaitsFor: []string{"us"}}},
+			Limits: []quota.SharedReading{{Domain: "shop", Limit: r.Limit, Share: 400, Next: 500, WaitsFor: []string{"us"}}},
 		},
 		Contacts: []link.Contact{{Region: "sa", Addresses: []string{"https://sa:1"}, Err: "no route"}, {Region: "us", Addresses: []string{"https://us:1"}, Last: time.UnixMilli(1_500_000_000_000), RoundTrip: 150500 * time.Microsecond}},
 		Windows:  []quota.Reading{r},
@@ -77,9 +77,9 @@ func TestShareHint(t *testing.T) {
 		{"ap us", 400, 1000, "ap: no answer. The change waits until the region is back. If it is lost for good, stop all its nodes, and run `tollgate regions remove ap`"},
 		{"sa us", 400, 1000, "sa: no answer"},
 	} {
-		condition := shared().Condition
-		condition.Max = c.most
-		got := shareHint("eu", &quota.SharedReading{Condition: condition, Share: c.share, Next: c.share, WaitsFor: strings.Fields(c.waits)}, others)
+		limit := shared().Limit
+		limit.Max = c.most
+		got := shareHint("eu", &quota.SharedReading{Limit: limit, Share: c.share, Next: c.share, WaitsFor: strings.Fields(c.waits)}, others)
 		if !strings.HasPrefix(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%+v: %q", c, got)
 		}

@@ -66,14 +66,14 @@ func some(list []string) string {
 
 // removedQuotas warns of the conditions that a revision before has and the next document
 // lacks. counted says what a live condition has counted, empty for nothing; nil: nobody asks.
-func removedQuotas(next []quota.Condition, counted func(quota.ConditionName) string, before ...catalog.Revision) (warnings []catalog.Problem) {
-	kept := map[quota.ConditionName]bool{} // also those that were told
+func removedQuotas(next []quota.Limit, counted func(quota.LimitName) string, before ...catalog.Revision) (warnings []catalog.Problem) {
+	kept := map[quota.LimitName]bool{} // also those that were told
 	for _, c := range next {
 		kept[c.Name()] = true
 	}
 	for _, rev := range before {
 		more := 0
-		for _, c := range rev.Conditions {
+		for _, c := range rev.Limits {
 			if kept[c.Name()] {
 				continue
 			}
@@ -90,7 +90,7 @@ func removedQuotas(next []quota.Condition, counted func(quota.ConditionName) str
 				more++
 				continue
 			default:
-				message = fmt.Sprintf("revision %d has a %s, and this document does not", rev.Number, conditionText(&c))
+				message = fmt.Sprintf("revision %d has a %s, and this document does not", rev.Number, limitText(&c))
 			}
 			warnings = append(warnings, catalog.Problem{Path: quotaPath(&c, rev.Offer != nil), Message: message})
 		}
@@ -103,11 +103,11 @@ func removedQuotas(next []quota.Condition, counted func(quota.ConditionName) str
 
 // countedQuotas tells what the live conditions of a domain have counted in their windows, as
 // far as that is known: what fails here is no failure of a deploy.
-func (s *server) countedQuotas(r *request, key string) func(quota.ConditionName) string {
-	var texts map[quota.ConditionName]string
-	return func(name quota.ConditionName) string {
+func (s *server) countedQuotas(r *request, key string) func(quota.LimitName) string {
+	var texts map[quota.LimitName]string
+	return func(name quota.LimitName) string {
 		if texts == nil {
-			texts = map[quota.ConditionName]string{}
+			texts = map[quota.LimitName]string{}
 			readings, _ := s.Control.Quota(r.Context(), key)
 			for _, reading := range readings {
 				texts[reading.Name()] = countedText(&reading)
@@ -124,8 +124,8 @@ func callsText(n uint64) string {
 	return fmt.Sprintf("%d calls", n)
 }
 
-// conditionText names a condition for people.
-func conditionText(c *quota.Condition) string {
+// limitText names a condition for people.
+func limitText(c *quota.Limit) string {
 	text := fmt.Sprintf("quota of %s in %d seconds", callsText(c.Max), c.ResetSeconds)
 	switch {
 	case c.InFlight:
@@ -162,7 +162,7 @@ func countedText(c *quota.Reading) string {
 }
 
 // quotaPath is where the document of an API or a product has a condition.
-func quotaPath(c *quota.Condition, ofProduct bool) string {
+func quotaPath(c *quota.Limit, ofProduct bool) string {
 	switch {
 	case ofProduct && c.InFlight:
 		return "$.concurrency"

@@ -26,7 +26,7 @@ func TestRegeneratedDocument(t *testing.T) {
 		`"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":9,"period":{"unit":"month","timeZone":"UTC"}},{"maxUsageQuota":5,"resetTimeSeconds":60,"by":"ip","shadow":true}]}}`, 1)
 	before, after := mustParse(t, protected, catalog.ParseOptions{}), mustParse(t, shop, catalog.ParseOptions{})
 	revision := func(number uint64, doc *catalog.Document) catalog.Revision {
-		return catalog.Revision{Number: number, Serial: number, Document: doc.JSON, Conditions: doc.Domain.Conditions()}
+		return catalog.Revision{Number: number, Serial: number, Document: doc.JSON, Limits: doc.Domain.AllLimits()}
 	}
 	mock := `revision 1 has MOCK at GET /x0, GET /x1, GET /x2, GET /x3, GET /x4, GET /x5, GET /x6, GET /x7, GET /x8, GET /x9 and 2 more, and this document does not`
 	want := []string{

@@ -34,7 +34,7 @@ type route struct {
 type request struct {
 	*http.Request
 	query query
-	cond  catalog.Precondition // of a conditional call
+	limit catalog.Precondition // of a conditional call
 	w     http.ResponseWriter
 	// deadline is when the route's timeout ends; it bounds the reading of
 	// the body too, which no context reaches.
@@ -223,7 +223,7 @@ func (s *server) do(r *request, rt route) (_ any, err error) {
 	}
 	switch {
 	case rt.conditional:
-		if r.cond, err = precondition(r.Header); err != nil {
+		if r.limit, err = precondition(r.Header); err != nil {
 			return nil, err
 		}
 	case !reads(r.Request):

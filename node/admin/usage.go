@@ -35,19 +35,19 @@ func (s *server) getUsage(r *request) (any, error) {
 	}
 	out := api.Usage{
 		Domain: ask.Domain, From: ask.From, To: ask.To, By: string(ask.by), Incomplete: !complete,
-		Groups: make([]api.UsageGroup, len(sums.Groups)), Conditions: make([]api.UsageCondition, len(sums.Conditions)),
+		Groups: make([]api.UsageGroup, len(sums.Groups)), Conditions: make([]api.UsageCondition, len(sums.Limits)),
 	}
 	for i, g := range sums.Groups {
 		out.Groups[i] = api.UsageGroup{Key: g.Key, Name: g.Name, Units: g.Units, Lost: g.Lost}
 		out.Units += g.Units
 		out.Lost += g.Lost
 	}
-	for i, c := range sums.Conditions {
-		out.Conditions[i] = NewUsageCondition(c)
+	for i, c := range sums.Limits {
+		out.Conditions[i] = NewUsageLimit(c)
 	}
-	if len(sums.Others) > 0 && !s.areLive(r, ask.Domain, slices.Concat(sums.Conditions, sums.Others)) {
+	if len(sums.Others) > 0 && !s.areLive(r, ask.Domain, slices.Concat(sums.Limits, sums.Others)) {
 		for _, c := range sums.Others {
-			out.Others = append(out.Others, NewUsageCondition(c))
+			out.Others = append(out.Others, NewUsageLimit(c))
 		}
 	}
 	out.Warnings = s.usageWarnings(r, &ask, &sums)
@@ -55,25 +55,25 @@ func (s *server) getUsage(r *request) (any, error) {
 }
 
 // areLive reports whether the live document of a domain or product has all these conditions.
-func (s *server) areLive(r *request, key string, list []quota.ConditionName) bool {
+func (s *server) areLive(r *request, key string, list []quota.LimitName) bool {
 	e, err := s.Control.Domain(r.Context(), key)
-	return err == nil && !slices.ContainsFunc(list, func(name quota.ConditionName) bool {
-		return !slices.ContainsFunc(e.Deployed.Conditions, func(c quota.Condition) bool { return c.Name() == name })
+	return err == nil && !slices.ContainsFunc(list, func(name quota.LimitName) bool {
+		return !slices.ContainsFunc(e.Deployed.Limits, func(c quota.Limit) bool { return c.Name() == name })
 	})
 }
 
 // zoneOfQuotas returns the time zone of the calendar periods that a domain or product records. It is UTC if there is
 // none, or more than one.
 func (s *server) zoneOfQuotas(r *request, key string) *time.Location {
-	var recorded []quota.ConditionName
+	var recorded []quota.LimitName
 	if e, err := s.Control.Domain(r.Context(), key); err == nil {
-		for i := range e.Deployed.Conditions {
-			if c := &e.Deployed.Conditions[i]; c.IsRecorded() {
+		for i := range e.Deployed.Limits {
+			if c := &e.Deployed.Limits[i]; c.IsRecorded() {
 				recorded = append(recorded, c.Name())
 			}
 		}
 	} else if sums, _, err := s.Control.Usage(r.Context(), usage.Query{Domain: key}, usage.GroupNone, time.UTC); err == nil {
-		recorded = sums.Conditions // a deleted domain has records, too
+		recorded = sums.Limits // a deleted domain has records, too
 	}
 	name := ""
 	for _, c := range recorded {
@@ -92,8 +92,8 @@ func (s *server) zoneOfQuotas(r *request, key string) *time.Location {
 	return zone
 }
 
-// NewUsageCondition returns the name of a condition in the form of the API.
-func NewUsageCondition(c quota.ConditionName) api.UsageCondition {
+// NewUsageLimit returns the name of a condition in the form of the API.
+func NewUsageLimit(c quota.LimitName) api.UsageCondition {
 	out := api.UsageCondition{Endpoint: c.Endpoint, ResetTimeSeconds: c.ResetSeconds, By: string(c.By), Shadow: c.Shadow}
 	if c.Period.Unit != quota.NoUnit {
 		out.Period = &api.Period{Unit: c.Period.Unit.String(), TimeZone: c.Period.Zone}
@@ -132,7 +132,7 @@ func (q query) usage(now time.Time, zone func() *time.Location) (ask usageQuery,
 		if _, err := strconv.ParseUint(text, 10, 32); err != nil {
 			raw = strconv.Quote(text)
 		}
-		var name quota.ConditionName
+		var name quota.LimitName
 		if fault := readWindow([]byte(raw), &name); fault != "" {
 			bad("window", "%s", fault)
 		}

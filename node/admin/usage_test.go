@@ -51,11 +51,11 @@ func TestUsageOthers(t *testing.T) {
 	day, month := quota.Period{Unit: quota.Day, Zone: "UTC"}, quota.Period{Unit: quota.Month, Zone: "UTC"}
 	for _, live := range [][]quota.Period{{day, month}, {month}, {day}} {
 		fake := newFake()
-		fake.usageOthers = []quota.ConditionName{{Period: month, By: quota.ByConsumer}}
+		fake.usageOthers = []quota.LimitName{{Period: month, By: quota.ByConsumer}}
 		e := fake.domains["shop"]
-		e.Deployed.Conditions = nil
+		e.Deployed.Limits = nil
 		for _, period := range live {
-			e.Deployed.Conditions = append(e.Deployed.Conditions, quota.Condition{Max: 1, Period: period, By: quota.ByConsumer})
+			e.Deployed.Limits = append(e.Deployed.Limits, quota.Limit{Max: 1, Period: period, By: quota.ByConsumer})
 		}
 		fake.domains["shop"] = e
 		var got api.Usage
@@ -67,23 +67,23 @@ func TestUsageOthers(t *testing.T) {
 
 // TestUsageZone: without a time zone, months begin as in the quotas, whose windows they add up.
 func TestUsageZone(t *testing.T) {
-	in := func(unit quota.Unit, zone string) quota.Condition {
-		return quota.Condition{Max: 1, Period: quota.Period{Unit: unit, Zone: zone}}
+	in := func(unit quota.Unit, zone string) quota.Limit {
+		return quota.Limit{Max: 1, Period: quota.Period{Unit: unit, Zone: zone}}
 	}
 	for want, c := range map[string]struct {
 		query string
-		live  []quota.Condition // nil: the domain is deleted, and its records have periods of New York
+		live  []quota.Limit // nil: the domain is deleted, and its records have periods of New York
 	}{
-		"2026-12-01T00:00:00+09:00": {"", []quota.Condition{{Max: 1, ResetSeconds: 60}, in(quota.Month, "Asia/Seoul"), in(quota.Day, "Asia/Seoul")}},
-		"2026-12-01T00:00:00Z":      {"", []quota.Condition{in(quota.Month, "Asia/Seoul"), in(quota.Day, "Europe/Berlin")}},
-		"2026-12-01T00:00:00+05:30": {"", []quota.Condition{in(quota.Minute, "UTC"), in(quota.Month, "Asia/Kolkata")}}, // minutes are not recorded
+		"2026-12-01T00:00:00+09:00": {"", []quota.Limit{{Max: 1, ResetSeconds: 60}, in(quota.Month, "Asia/Seoul"), in(quota.Day, "Asia/Seoul")}},
+		"2026-12-01T00:00:00Z":      {"", []quota.Limit{in(quota.Month, "Asia/Seoul"), in(quota.Day, "Europe/Berlin")}},
+		"2026-12-01T00:00:00+05:30": {"", []quota.Limit{in(quota.Minute, "UTC"), in(quota.Month, "Asia/Kolkata")}}, // minutes are not recorded
 		"2026-12-01T00:00:00-05:00": {"", nil},
-		"2026-12-01T00:00:00+01:00": {"&timeZone=Europe/Berlin", []quota.Condition{in(quota.Month, "Asia/Seoul")}},
+		"2026-12-01T00:00:00+01:00": {"&timeZone=Europe/Berlin", []quota.Limit{in(quota.Month, "Asia/Seoul")}},
 	} {
 		fake := newFake()
 		fake.usageZone = "America/New_York"
 		e := fake.domains["shop"]
-		e.Deployed.Conditions = c.live
+		e.Deployed.Limits = c.live
 		if fake.domains["shop"] = e; c.live == nil {
 			delete(fake.domains, "shop")
 		}

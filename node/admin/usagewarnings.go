@@ -31,15 +31,15 @@ func (s *server) usageWarnings(r *request, ask *usageQuery, sums *usage.Sums) (l
 
 // misaligned returns a condition whose windows do not line up with the query, or nil. If nothing was summed, it
 // looks at the live conditions, because misalignment may be why the query has missed their records.
-func (s *server) misaligned(r *request, ask *usageQuery, sums *usage.Sums) *quota.ConditionName {
+func (s *server) misaligned(r *request, ask *usageQuery, sums *usage.Sums) *quota.LimitName {
 	if sums.Misaligned != nil {
 		return sums.Misaligned
 	}
-	names := sums.Conditions
+	names := sums.Limits
 	if len(names) == 0 {
 		if e, err := s.Control.Domain(r.Context(), ask.Domain); err == nil {
-			for i := range e.Deployed.Conditions {
-				if c := &e.Deployed.Conditions[i]; c.IsRecorded() && ask.Window.Matches(c.Name()) {
+			for i := range e.Deployed.Limits {
+				if c := &e.Deployed.Limits[i]; c.IsRecorded() && ask.Window.Matches(c.Name()) {
 					names = append(names, c.Name())
 				}
 			}
@@ -53,7 +53,7 @@ func (s *server) misaligned(r *request, ask *usageQuery, sums *usage.Sums) *quot
 	return nil
 }
 
-func misalignedMessage(name quota.ConditionName, ask *usageQuery) string {
+func misalignedMessage(name quota.LimitName, ask *usageQuery) string {
 	windows, remedy := fmt.Sprintf("%d s", name.ResetSeconds), "Use a meter with a calendar period to avoid this"
 	if p := name.Period; p.Unit != quota.NoUnit {
 		windows, remedy = fmt.Sprintf("one %s in %s", p.Unit, p.Zone), fmt.Sprintf("Ask for whole %ss, or add a meter with a shorter period", p.Unit)

@@ -42,7 +42,7 @@ type concurrency struct {
 	shadowed Counter
 	// domain is empty if no limit of the domain applies, and endpoint if the endpoint has none.
 	domain, endpoint string
-	conditions       []quota.Condition
+	limits           []quota.Limit
 	// waits is true if a condition of the domain lets calls wait.
 	waits bool
 }
@@ -50,17 +50,17 @@ type concurrency struct {
 func buildConcurrency(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, error) {
 	p := &concurrency{places: env.Places, observer: env.Running, shadowed: env.Shadowed}
 	mine := catalog.Domain{Plugins: d.Plugins, Endpoints: []catalog.Endpoint{*e}}
-	for _, c := range mine.Conditions() {
+	for _, c := range mine.AllLimits() {
 		if !c.InFlight {
 			continue
 		}
-		p.conditions = append(p.conditions, c)
+		p.limits = append(p.limits, c)
 		p.domain, p.waits = d.Key, p.waits || c.Wait > 0
 		if c.Endpoint != "" {
 			p.endpoint = c.Endpoint
 		}
 	}
-	if len(p.conditions) == 0 && !env.consumers.limitsCalls() {
+	if len(p.limits) == 0 && !env.consumers.limitsCalls() {
 		return nil, nil
 	}
 	if p.places == nil {
@@ -89,7 +89,7 @@ func (p *placed) ended() {
 // Serve implements Step. The call holds its places until c.Upstream.Stay is over.
 func (p *concurrency) Serve(c *Call) (responded bool, err error) {
 	byProduct := c.product != nil && c.product.LimitsCalls
-	if len(p.conditions) == 0 && !byProduct {
+	if len(p.limits) == 0 && !byProduct {
 		return false, nil
 	}
 	mine := &placed{observer: p.observer}
@@ -203,20 +203,20 @@ func (l *leaving) stop(again bool) (left bool) {
 // Explain implements Step.
 func (p *concurrency) Explain(c *Call) Finding {
 	byProduct := c.product != nil && c.product.LimitsCalls
-	if len(p.conditions) == 0 && !byProduct {
+	if len(p.limits) == 0 && !byProduct {
 		return pass("no limit counts the running calls of this caller; those of products count their consumers")
 	}
 	var say []string
 	who := quotaCaller{Caller: c, call: c}
 	var uses []slots.Use
-	if c.InFlight != nil && len(p.conditions) > 0 {
+	if c.InFlight != nil && len(p.limits) > 0 {
 		uses = c.InFlight(p.domain)
 	}
-	for i := range p.conditions {
-		cond := &p.conditions[i]
-		text := describeInFlight(cond, who)
+	for i := range p.limits {
+		limit := &p.limits[i]
+		text := describeInFlight(limit, who)
 		if c.InFlight != nil {
-			text += runningOf(cond, uses, string(c.CallerBy(cond.By)))
+			text += runningOf(limit, uses, string(c.CallerBy(limit.By)))
 		}
 		say = append(say, text)
 	}
@@ -228,15 +228,15 @@ func (p *concurrency) Explain(c *Call) Finding {
 
 // runningOf says how many calls run and wait now. Limits by other things than consumers and labels know
 // their callers only by digests; it says nothing of those.
-func runningOf(cond *quota.Condition, uses []slots.Use, caller string) string {
-	_, isLabel := cond.By.Label()
+func runningOf(limit *quota.Limit, uses []slots.Use, caller string) string {
+	_, isLabel := limit.By.Label()
 	switch {
-	case cond.By == quota.ByAll:
+	case limit.By == quota.ByAll:
 		caller = ""
-	case cond.By != quota.ByConsumer && !isLabel:
+	case limit.By != quota.ByConsumer && !isLabel:
 		return ""
 	}
-	i := slices.IndexFunc(uses, func(u slots.Use) bool { return u.Condition == cond.Name() && u.Caller == caller })
+	i := slices.IndexFunc(uses, func(u slots.Use) bool { return u.Limit == limit.Name() && u.Caller == caller })
 	if i < 0 {
 		return ", of which none runs now"
 	}
@@ -244,19 +244,19 @@ func runningOf(cond *quota.Condition, uses []slots.Use, caller string) string {
 }
 
 // describeInFlight describes a condition for people.
-func describeInFlight(cond *quota.Condition, who quotaCaller) string {
+func describeInFlight(limit *quota.Limit, who quotaCaller) string {
 	whose := "the domain's"
-	if cond.Endpoint != "" {
+	if limit.Endpoint != "" {
 		whose = "the endpoint's"
 	}
-	said := fmt.Sprintf("%s limit of %d calls at the same time", whose, who.limit(cond))
-	if cond.By != quota.ByAll {
-		said += fmt.Sprintf(" by %s (%s)", cond.By, who.shown(cond.By))
+	said := fmt.Sprintf("%s limit of %d calls at the same time", whose, who.limit(limit))
+	if limit.By != quota.ByAll {
+		said += fmt.Sprintf(" by %s (%s)", limit.By, who.shown(limit.By))
 	}
-	if cond.Wait > 0 {
-		said += fmt.Sprintf(", for which it waits up to %v", time.Duration(cond.Wait)*time.Millisecond)
+	if limit.Wait > 0 {
+		said += fmt.Sprintf(", for which it waits up to %v", time.Duration(limit.Wait)*time.Millisecond)
 	}
-	if cond.Shadow {
+	if limit.Shadow {
 		said += " (shadow: it refuses nobody)"
 	}
 	return said

@@ -43,9 +43,9 @@ type Product struct {
 // ProductOf returns what plugins must know of a product.
 func ProductOf(d *catalog.Domain) Product {
 	of := d.Product
-	conditions := d.Conditions()
-	p := Product{Key: d.Key, Issuer: of.Issuer, Claim: of.Claim, PassLabels: of.PassLabels, QuotaClaims: quotaClaims(conditions)}
-	for _, c := range conditions {
+	limits := d.AllLimits()
+	p := Product{Key: d.Key, Issuer: of.Issuer, Claim: of.Claim, PassLabels: of.PassLabels, QuotaClaims: quotaClaims(limits)}
+	for _, c := range limits {
 		if c.InFlight {
 			p.LimitsCalls, p.CallsWait = true, p.CallsWait || c.Wait > 0
 		} else {

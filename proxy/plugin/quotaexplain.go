@@ -27,7 +27,7 @@ func (q *usageQuota) Explain(c *Call) Finding {
 		units += ", or for as many as its body says,"
 	}
 	byProduct := q.countsProduct(c)
-	if len(q.conditions) == 0 && !byProduct {
+	if len(q.limits) == 0 && !byProduct {
 		return pass("no quota counts this caller; those of products count their consumers")
 	}
 	if c.Counters == nil {
@@ -35,8 +35,8 @@ func (q *usageQuota) Explain(c *Call) Finding {
 	}
 	f := forecast{units: uint64(q.call.Cost())}
 	err := error(nil)
-	if len(q.conditions) > 0 {
-		err = f.read(c, q.call.Domain, quotaCaller{Caller: c, call: c}, q.conditions)
+	if len(q.limits) > 0 {
+		err = f.read(c, q.call.Domain, quotaCaller{Caller: c, call: c}, q.limits)
 	}
 	if byProduct && err == nil {
 		err = f.read(c, c.product.Key, quotaCaller{(*productCaller)(c), c, c.product.Key}, nil)
@@ -67,11 +67,11 @@ type quotaCaller struct {
 }
 
 // limit returns the maximum of a condition for the plan of this caller.
-func (w quotaCaller) limit(cond *quota.Condition) uint64 {
-	if len(cond.Plans) == 0 {
-		return cond.Max
+func (w quotaCaller) limit(limit *quota.Limit) uint64 {
+	if len(limit.Plans) == 0 {
+		return limit.Max
 	}
-	return cond.Limit(w.CallerPlan(cond.PlanClaim))
+	return limit.PlanLimit(w.CallerPlan(limit.PlanClaim))
 }
 
 // forecast says what the quotas will decide about a call.
@@ -85,14 +85,14 @@ type forecast struct {
 
 // read adds the conditions of a domain or product: those in only, or all that have counters if only
 // is nil.
-func (f *forecast) read(c *Call, key string, who quotaCaller, only []quota.Condition) error {
+func (f *forecast) read(c *Call, key string, who quotaCaller, only []quota.Limit) error {
 	now, readings, err := c.Counters(key, who.CallerBy)
 	if err != nil {
 		return err
 	}
 	if only == nil {
 		for i := range readings {
-			f.add(now, &readings[i].Condition, &readings[i], who)
+			f.add(now, &readings[i].Limit, &readings[i], who)
 		}
 	}
 	for i := range only {
@@ -107,7 +107,7 @@ func (f *forecast) read(c *Call, key string, who quotaCaller, only []quota.Condi
 }
 
 // add adds one condition. r is nil if its counter cannot be read.
-func (f *forecast) add(now int64, cond *quota.Condition, r *quota.Reading, who quotaCaller) {
+func (f *forecast) add(now int64, cond *quota.Limit, r *quota.Reading, who quotaCaller) {
 	limit := who.limit(cond)
 	text := describe(cond, who, limit)
 	if r == nil || cond.By == quota.ByIP && !who.call.Client.IsValid() {
@@ -185,8 +185,8 @@ func predict(r *quota.Reading, limit, units uint64) int {
 func (q *usageQuota) describe(c *Call) string {
 	var say []string
 	who := quotaCaller{Caller: c, call: c}
-	for i := range q.conditions {
-		say = append(say, describe(&q.conditions[i], who, who.limit(&q.conditions[i])))
+	for i := range q.limits {
+		say = append(say, describe(&q.limits[i], who, who.limit(&q.limits[i])))
 	}
 	if q.countsProduct(c) {
 		say = append(say, "the quotas of the product "+c.product.Key)
@@ -195,7 +195,7 @@ func (q *usageQuota) describe(c *Call) string {
 }
 
 // describe describes one condition for people, with its maximum and the caller.
-func describe(cond *quota.Condition, who quotaCaller, limit uint64) string {
+func describe(cond *quota.Limit, who quotaCaller, limit uint64) string {
 	whose := "the domain's"
 	switch {
 	case who.product != "":

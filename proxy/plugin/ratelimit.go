@@ -72,6 +72,6 @@ func appendItem(b []byte, s *quota.Standing) []byte {
 }
 
 // windowSeconds returns the length of a window, in seconds. A month counts as 30 days.
-func windowSeconds(n *quota.ConditionName) int64 {
+func windowSeconds(n *quota.LimitName) int64 {
 	return int64(max(n.ResetSeconds, n.Period.Unit.Seconds()))
 }

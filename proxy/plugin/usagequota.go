@@ -45,8 +45,8 @@ type usageQuota struct {
 	headers bool
 	// ofDomain is true if the domain has a quota, or if only products have one.
 	ofDomain bool
-	// conditions are the conditions of this stage. Only Explain uses them.
-	conditions []quota.Condition
+	// limits are the conditions of this stage. Only Explain uses them.
+	limits []quota.Limit
 	// consumers is set after authentication if a product with quotas includes the API.
 	consumers *consumers
 }
@@ -64,19 +64,19 @@ func buildUsageQuota(stage quota.Stage) func(*Env, *catalog.Domain, *catalog.End
 			q.consumers = env.consumers
 		}
 		later := rejects && stage == quota.BeforeAuth // a later stage may refuse a call that this stage has counted
-		for _, c := range mine.Conditions() {
+		for _, c := range mine.AllLimits() {
 			if c.InFlight { // for CONCURRENCY
 				continue
 			}
 			q.call.Domain = d.Key
 			switch {
 			case c.AfterAuth == (stage == quota.AfterAuth):
-				q.conditions = append(q.conditions, c)
+				q.limits = append(q.limits, c)
 			case c.AfterAuth && !c.Shadow:
 				later = true
 			}
 		}
-		if len(q.conditions) == 0 && (stage == quota.BeforeAuth || !counts) {
+		if len(q.limits) == 0 && (stage == quota.BeforeAuth || !counts) {
 			return nil, nil
 		}
 		for _, of := range []*catalog.UsageQuota{d.Plugins.UsageQuota, e.Plugins.UsageQuota} {
@@ -105,7 +105,7 @@ func (q *usageQuota) countsProduct(c *Call) bool {
 
 func (q *usageQuota) Serve(c *Call) (responded bool, err error) {
 	admitted := true
-	if len(q.conditions) > 0 || q.countsProduct(c) { // otherwise, this stage counts only the consumers of products
+	if len(q.limits) > 0 || q.countsProduct(c) { // otherwise, this stage counts only the consumers of products
 		admitted, err = q.take(c, true)
 	}
 	// If the consumer moved to a product while the request was being decided, the count may have been carried over
@@ -218,14 +218,14 @@ func wholeSeconds(d time.Duration) int64 {
 // claimNames lists the claims that decide about calls: those of the quotas, and those that name a
 // consumer.
 func claimNames(d *catalog.Domain, s *consumers) []string {
-	names := append(s.claimNames(), quotaClaims(d.Conditions())...)
+	names := append(s.claimNames(), quotaClaims(d.AllLimits())...)
 	slices.Sort(names)
 	return slices.Compact(names)
 }
 
 // quotaClaims lists the claims that identify callers to conditions, or name their plans.
-func quotaClaims(conditions []quota.Condition) (names []string) {
-	for _, c := range conditions {
+func quotaClaims(limits []quota.Limit) (names []string) {
+	for _, c := range limits {
 		if claim, ok := c.By.Claim(); ok {
 			names = append(names, claim)
 		}

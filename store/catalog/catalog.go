@@ -26,11 +26,11 @@ const (
 	MaxPatternBytes = 1024
 	// MaxEndpoints bounds the endpoints of one domain.
 	MaxEndpoints = 50_000
-	// MaxConditions bounds the quota conditions of one domain with its
+	// MaxLimits bounds the quota conditions of one domain with its
 	// endpoints.
-	MaxConditions = 40_000
-	// MaxQuotaConditions bounds the conditions of a single quota.
-	MaxQuotaConditions = 32
+	MaxLimits = 40_000
+	// MaxQuotaLimits bounds the conditions of a single quota.
+	MaxQuotaLimits = 32
 	// MaxQuota is the largest maxUsageQuota, in calls.
 	MaxQuota = 1_000_000_000_000
 	// MaxResetSeconds is the largest resetTimeSeconds: 365 days.
@@ -48,8 +48,8 @@ type Draft struct {
 	// Size is 0, or the bytes of the document if Document is compressed
 	// (Command.Pack).
 	Size int
-	// Conditions are Domain.Conditions, in force once the draft is deployed.
-	Conditions []quota.Condition
+	// Limits are Domain.Conditions, in force once the draft is deployed.
+	Limits []quota.Limit
 	// SingleUse is the clockSkew, in seconds, of signatures that are good once; 0: they
 	// are not.
 	SingleUse uint32
@@ -65,7 +65,7 @@ type Draft struct {
 }
 
 // IsPlain reports whether the draft needs no rules beyond the second.
-func (d *Draft) IsPlain() bool { return isPlain(d.Conditions) && d.SingleUse == 0 }
+func (d *Draft) IsPlain() bool { return isPlain(d.Limits) && d.SingleUse == 0 }
 
 // Revision is one saved state of a domain. Its slices are read-only.
 type Revision struct {
@@ -79,9 +79,9 @@ type Revision struct {
 	Document []byte
 	// Size is 0, or the bytes of the document if Document is compressed.
 	Size int
-	// Conditions are the quota conditions the document configures, SingleUse, PublicURLs and
+	// Limits are the quota conditions the document configures, SingleUse, PublicURLs and
 	// Offer are as in a Draft.
-	Conditions []quota.Condition
+	Limits     []quota.Limit
 	SingleUse  uint32
 	PublicURLs []string
 	Offer      *Offer

@@ -100,7 +100,7 @@ func TakeIn(key string, list []Intake) Command {
 func (c *Command) Check() error {
 	unused := func() error {
 		d := &c.Draft
-		if c.Deploy || c.MustBeNew || d.Key != "" || d.Name != "" || d.Endpoints != 0 || d.Document != nil || d.Size != 0 || d.Conditions != nil || d.SingleUse != 0 || d.PublicURLs != nil || d.Offer != nil {
+		if c.Deploy || c.MustBeNew || d.Key != "" || d.Name != "" || d.Endpoints != 0 || d.Document != nil || d.Size != 0 || d.Limits != nil || d.SingleUse != 0 || d.PublicURLs != nil || d.Offer != nil {
 			return errUnused
 		}
 		return nil
@@ -187,7 +187,7 @@ func (c *Command) Append(b []byte) []byte {
 	b = wire.AppendString(b, c.Draft.Name)
 	b = wire.AppendUints(b, uint64(c.Draft.Endpoints))
 	b = appendDocument(b, c.Draft.Document, c.Draft.Size)
-	return appendConditions(b, c.Draft.Conditions, c.Draft.SingleUse, c.Draft.PublicURLs, c.Draft.Offer)
+	return appendLimits(b, c.Draft.Limits, c.Draft.SingleUse, c.Draft.PublicURLs, c.Draft.Offer)
 }
 
 // DecodeCommand reads what Append wrote, and nothing else. It keeps no part
@@ -224,7 +224,7 @@ func DecodeCommand(b []byte) (Command, error) {
 		c.Draft.Name = d.String("name", 0, maxNameBytes)
 		c.Draft.Endpoints = int(d.Uint("endpoints", 0, MaxEndpoints))
 		c.Draft.Document, c.Draft.Size = d.document()
-		c.Draft.Conditions, c.Draft.SingleUse, c.Draft.PublicURLs, c.Draft.Offer = d.conditions()
+		c.Draft.Limits, c.Draft.SingleUse, c.Draft.PublicURLs, c.Draft.Offer = d.limits()
 	case OpDeploy, OpDelete:
 		c.Key = d.String("key", 1, MaxKeyBytes)
 	case OpMove, OpCarry:

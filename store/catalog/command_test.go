@@ -28,13 +28,13 @@ func genDraft(t *rapid.T) Draft {
 		Document:  rapid.SliceOfN(rapid.Byte(), 1, 20).Draw(t, "document"),
 	}
 	for i := range rapid.IntRange(0, 3).Draw(t, "conditions") {
-		d.Conditions = append(d.Conditions, quota.Condition{
+		d.Limits = append(d.Limits, quota.Limit{
 			Endpoint:     rapid.StringN(0, 20, -1).Draw(t, "endpoint"),
 			Max:          rapid.Uint64Range(1, MaxQuota).Draw(t, "max"),
 			ResetSeconds: rapid.Uint32Range(1, MaxResetSeconds/3-1).Draw(t, "seconds")*3 + uint32(i),
 		})
 		if rapid.IntRange(0, 2).Draw(t, "kind") == 0 {
-			genCaller(t, &d.Conditions[i], i)
+			genCaller(t, &d.Limits[i], i)
 		}
 	}
 	if rapid.IntRange(0, 3).Draw(t, "single use") == 0 {
@@ -50,7 +50,7 @@ func genDraft(t *rapid.T) Draft {
 }
 
 // genCaller makes condition i one that older rules do not know.
-func genCaller(t *rapid.T, c *quota.Condition, i int) {
+func genCaller(t *rapid.T, c *quota.Limit, i int) {
 	c.By = rapid.SampledFrom([]quota.By{quota.ByIP, quota.ByConsumer, quota.ByHeader("x-tenant")}).Draw(t, "by")
 	c.MaxCallers = rapid.Uint32Range(1, quota.MaxMaxCallers).Draw(t, "callers")
 	c.Shadow, c.AfterAuth = rapid.Bool().Draw(t, "shadow"), rapid.Bool().Draw(t, "after")
@@ -76,8 +76,8 @@ func genCaller(t *rapid.T, c *quota.Condition, i int) {
 }
 
 // genInFlight makes condition i one for calls that run at the same time.
-func genInFlight(t *rapid.T, c *quota.Condition, i int) {
-	*c = quota.Condition{
+func genInFlight(t *rapid.T, c *quota.Limit, i int) {
+	*c = quota.Limit{
 		Endpoint: c.Endpoint + strings.Repeat("z", i), Max: rapid.Uint64Range(1, MaxInFlight).Draw(t, "places"),
 		By: c.By, MaxCallers: c.MaxCallers, Shadow: c.Shadow, AfterAuth: true,
 		InFlight: true, Wait: rapid.Uint32Range(0, MaxWaitMillis).Draw(t, "wait"), Uncounted: rapid.Bool().Draw(t, "uncounted"),
@@ -152,9 +152,9 @@ func TestCommandRoundTrip(t *testing.T) {
 
 // TestCommandBytes pins the encoding: it is in the logs of running clusters.
 func TestCommandBytes(t *testing.T) {
-	conditions := []quota.Condition{{Max: 1, ResetSeconds: 300}, {Endpoint: "GET /", Max: 2, ResetSeconds: 3}}
+	limits := []quota.Limit{{Max: 1, ResetSeconds: 300}, {Endpoint: "GET /", Max: 2, ResetSeconds: 3}}
 	for want, c := range map[string]Command{
-		"01 01 0161 026e6e 03 027b7d 02 00 01 ac02 05474554202f 02 03": Put(Draft{Key: "a", Name: "nn", Endpoints: 3, Document: []byte("{}"), Conditions: conditions}, true),
+		"01 01 0161 026e6e 03 027b7d 02 00 01 ac02 05474554202f 02 03": Put(Draft{Key: "a", Name: "nn", Endpoints: 3, Document: []byte("{}"), Limits: limits}, true),
 		"01 00 0161 00 00 0178 00":                                     Put(Draft{Key: "a", Document: []byte("x")}, false),
 		"07 02 0166 0167 01 00 0161 00 00 0178 00":                     {Op: OpPut, Draft: Draft{Key: "a", Document: []byte("x")}, Files: []string{"f", "g"}},
 		"09 0161 0170": Move("a", "p"),
@@ -162,14 +162,14 @@ func TestCommandBytes(t *testing.T) {
 		"08 0161 02 0162 016e 0170 00 00 0163 00 00 0c 01 0178 00 05 00": TakeIn("a", []Intake{{ID: "b", Name: "n", Plan: "p"}, {ID: "c", Keep: KeepLabels | KeepName, Labels: []Label{{"x", ""}}}}),
 		"01 00 0161 00 00 00 8020 0178 00":                               Put(Draft{Key: "a", Document: []byte("x"), Size: 4096}, false),
 		"01 00 0161 00 00 0178 808040 3c":                                Put(Draft{Key: "a", Document: []byte("x"), SingleUse: 60}, false),
-		"01 00 0161 00 00 0178 01 00 00 05 00 05 0355544308636c61696d3a696403010370726f09046b696e64e80701 50": Put(Draft{Key: "a", Document: []byte("x"), Conditions: []quota.Condition{{
+		"01 00 0161 00 00 0178 01 00 00 05 00 05 0355544308636c61696d3a696403010370726f09046b696e64e80701 50": Put(Draft{Key: "a", Document: []byte("x"), Limits: []quota.Limit{{
 			Max: 5, Period: quota.Period{Unit: quota.Month, Zone: "UTC"}, By: "claim:id", Shadow: true, AfterAuth: true,
 			Plans: []quota.Plan{{Name: "pro", Max: 9}}, PlanClaim: "kind", MaxCallers: 1000, Alerts: []uint8{80},
 		}}}, false),
-		"01 00 0161 00 00 0178 01 00 00 05 00 00 00 00 0a 00 00 00 00 d00f 01": Put(Draft{Key: "a", Document: []byte("x"), Conditions: []quota.Condition{{
+		"01 00 0161 00 00 0178 01 00 00 05 00 00 00 00 0a 00 00 00 00 d00f 01": Put(Draft{Key: "a", Document: []byte("x"), Limits: []quota.Limit{{
 			Max: 5, AfterAuth: true, InFlight: true, Wait: 2000, Uncounted: true,
 		}}}, false),
-		"01 00 0161 00 00 0178 01 00 00 05 00 03 03555443 00 20 00 00 00 00 02 026575 02 027573 e807 01": Put(Draft{Key: "a", Document: []byte("x"), Conditions: []quota.Condition{{
+		"01 00 0161 00 00 0178 01 00 00 05 00 03 03555443 00 20 00 00 00 00 02 026575 02 027573 e807 01": Put(Draft{Key: "a", Document: []byte("x"), Limits: []quota.Limit{{
 			Max: 5, Period: quota.Period{Unit: quota.Day, Zone: "UTC"}, Regions: []quota.RegionShare{{Name: "eu", Weight: 2}, {Name: "us", Weight: 1000}}, RejectAtEnd: true,
 		}}}, false),
 		"02 0161":                        Deploy("a"),
@@ -237,11 +237,11 @@ func TestCommandCaps(t *testing.T) {
 	base := func() Command {
 		c := Put(Draft{
 			Key: strings.Repeat("k", MaxKeyBytes), Name: strings.Repeat("𐍈", MaxNameRunes), Endpoints: MaxEndpoints,
-			Document:   bytes.Repeat([]byte{'x'}, MaxDocumentBytes),
-			Conditions: []quota.Condition{{Endpoint: strings.Repeat("e", maxEndpointBytes), Max: MaxQuota, ResetSeconds: MaxResetSeconds}},
+			Document: bytes.Repeat([]byte{'x'}, MaxDocumentBytes),
+			Limits:   []quota.Limit{{Endpoint: strings.Repeat("e", maxEndpointBytes), Max: MaxQuota, ResetSeconds: MaxResetSeconds}},
 		}, true)
-		for i := range MaxConditions - 1 {
-			c.Draft.Conditions = append(c.Draft.Conditions, quota.Condition{Endpoint: fmt.Sprint(i), Max: 1, ResetSeconds: 1})
+		for i := range MaxLimits - 1 {
+			c.Draft.Limits = append(c.Draft.Limits, quota.Limit{Endpoint: fmt.Sprint(i), Max: 1, ResetSeconds: 1})
 		}
 		return c
 	}
@@ -254,14 +254,14 @@ func TestCommandCaps(t *testing.T) {
 		"document":  func(c *Command) { c.Draft.Document = append(c.Draft.Document, 'x') },
 		"empty":     func(c *Command) { c.Draft.Document = nil },
 		"conditions": func(c *Command) {
-			c.Draft.Conditions = append(c.Draft.Conditions, quota.Condition{Max: 1, ResetSeconds: 1})
+			c.Draft.Limits = append(c.Draft.Limits, quota.Limit{Max: 1, ResetSeconds: 1})
 		},
-		"endpoint":  func(c *Command) { c.Draft.Conditions[0].Endpoint += "e" },
-		"max":       func(c *Command) { c.Draft.Conditions[0].Max++ },
-		"no max":    func(c *Command) { c.Draft.Conditions[0].Max = 0 },
-		"reset":     func(c *Command) { c.Draft.Conditions[0].ResetSeconds++ },
-		"no reset":  func(c *Command) { c.Draft.Conditions[0].ResetSeconds = 0 },
-		"twice":     func(c *Command) { c.Draft.Conditions[1] = c.Draft.Conditions[2] },
+		"endpoint":  func(c *Command) { c.Draft.Limits[0].Endpoint += "e" },
+		"max":       func(c *Command) { c.Draft.Limits[0].Max++ },
+		"no max":    func(c *Command) { c.Draft.Limits[0].Max = 0 },
+		"reset":     func(c *Command) { c.Draft.Limits[0].ResetSeconds++ },
+		"no reset":  func(c *Command) { c.Draft.Limits[0].ResetSeconds = 0 },
+		"twice":     func(c *Command) { c.Draft.Limits[1] = c.Draft.Limits[2] },
 		"operation": func(c *Command) { c.Op = 9 },
 	} {
 		c := base()
@@ -288,7 +288,7 @@ func TestCommandCaps(t *testing.T) {
 
 // FuzzDecodeCommand: whatever is accepted has exactly this encoding.
 func FuzzDecodeCommand(f *testing.F) {
-	for _, c := range []Command{Deploy("a"), Delete("b"), Put(Draft{Key: "a", Name: "n", Endpoints: 1, Document: []byte("{}"), Conditions: []quota.Condition{{Endpoint: "GET /", Max: 1, ResetSeconds: 2}, {Max: 3, ResetSeconds: 9, By: "ip", MaxCallers: 7, Alerts: []uint8{1, 100}},
+	for _, c := range []Command{Deploy("a"), Delete("b"), Put(Draft{Key: "a", Name: "n", Endpoints: 1, Document: []byte("{}"), Limits: []quota.Limit{{Endpoint: "GET /", Max: 1, ResetSeconds: 2}, {Max: 3, ResetSeconds: 9, By: "ip", MaxCallers: 7, Alerts: []uint8{1, 100}},
 		{Max: 5, Period: quota.Period{Unit: quota.Day, Zone: "UTC"}, Regions: []quota.RegionShare{{Name: "eu", Weight: 2}, {Name: "us", Weight: 1}}, RejectAtEnd: true}}}, true)} {
 		f.Add(c.Append(nil))
 	}

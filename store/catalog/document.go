@@ -42,7 +42,7 @@ func (d *Document) Draft() Draft {
 		Name:       d.Domain.Name,
 		Endpoints:  len(d.Domain.Endpoints),
 		Document:   d.JSON,
-		Conditions: d.Domain.Conditions(),
+		Limits:     d.Domain.AllLimits(),
 		SingleUse:  d.Domain.singleUse(),
 		Needs:      d.Needs,
 		PublicURLs: d.Domain.publicURLs(),
@@ -164,7 +164,7 @@ func (p *parser) document(root value, d *Domain) (title string) {
 		ext = nil
 	}
 	if isLimits(o) {
-		p.limits(o, ext, d)
+		p.rateLimitConfig(o, ext, d)
 		return d.Name
 	}
 	if isProduct(o) {
@@ -197,8 +197,8 @@ func (p *parser) document(root value, d *Domain) (title string) {
 	p.unusedServers(o)
 	p.warnOfPlain(d, proxy)
 	p.checkQuotas(d)
-	if n := len(d.Conditions()); n > MaxConditions {
-		p.fail(root, "has %d quota conditions, at most %d are allowed", n, MaxConditions)
+	if n := len(d.AllLimits()); n > MaxLimits {
+		p.fail(root, "has %d quota conditions, at most %d are allowed", n, MaxLimits)
 	}
 	return title
 }

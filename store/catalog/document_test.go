@@ -232,9 +232,9 @@ func lowerBy(q *UsageQuota) *UsageQuota {
 // lowerLimits is lowerBy for limits.
 func lowerLimits(c *Concurrency) *Concurrency {
 	if c != nil {
-		for i := range c.Limits {
-			if strings.HasPrefix(c.Limits[i].By, "header:") {
-				c.Limits[i].By = strings.ToLower(c.Limits[i].By)
+		for i := range c.RateLimitConfig {
+			if strings.HasPrefix(c.RateLimitConfig[i].By, "header:") {
+				c.RateLimitConfig[i].By = strings.ToLower(c.RateLimitConfig[i].By)
 			}
 		}
 	}
@@ -512,12 +512,12 @@ func TestParseEndpointBound(t *testing.T) {
 		}
 		return strings.Replace(minimal(""), `"paths":{}`, `"paths":{`+b.String()[1:]+`}`, 1)
 	}
-	doc := mustParse(t, paths(MaxConditions/2), ParseOptions{})
+	doc := mustParse(t, paths(MaxLimits/2), ParseOptions{})
 	put := Put(doc.Draft(), false)
-	if err := put.Check(); err != nil || len(put.Draft.Conditions) != MaxConditions {
-		t.Errorf("%d conditions: %v", len(put.Draft.Conditions), err)
+	if err := put.Check(); err != nil || len(put.Draft.Limits) != MaxLimits {
+		t.Errorf("%d conditions: %v", len(put.Draft.Limits), err)
 	}
-	wantOne(t, problemsOf(t, paths(MaxConditions/2+1), ParseOptions{})[:1], "$", "40002 quota conditions, at most 40000")
+	wantOne(t, problemsOf(t, paths(MaxLimits/2+1), ParseOptions{})[:1], "$", "40002 quota conditions, at most 40000")
 	wantOne(t, problemsOf(t, strings.ReplaceAll(paths(MaxEndpoints+1), "x-toastcloud-apigw\":{\"plugins\":{\"E", "x-a\":{\"plugins\":{\"E"), ParseOptions{}), "$.paths", "more than 50000 endpoints")
 }
 

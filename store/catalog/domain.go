@@ -28,7 +28,7 @@ type Domain struct {
 	Endpoints []Endpoint
 	// Limits is set for a domain of the rate limit service, which is no API and has nothing
 	// of the above but Key and Name.
-	Limits *Limits `json:",omitempty"`
+	Limits *RateLimitConfig `json:",omitempty"`
 	// Product is set for a product, which is no API either.
 	Product *Product `json:",omitempty"`
 	// Schemas are those of the Contracts, as JSON Schemas of draft 2020-12. They refer to each
@@ -334,22 +334,22 @@ func (d *Domain) Proxy(e *Endpoint) *HTTPProxy {
 	return d.Plugins.HTTPProxy
 }
 
-// Conditions lists the domain's quota conditions, its own first, then its
+// AllLimits lists the domain's quota conditions, its own first, then its
 // endpoints' in order: what a deploy hands to the quota state machine.
-func (d *Domain) Conditions() []quota.Condition {
+func (d *Domain) AllLimits() []quota.Limit {
 	if d.Limits != nil {
-		return d.Limits.conditions()
+		return d.Limits.limits()
 	}
 	if d.Product != nil {
-		return d.Product.conditions()
+		return d.Product.limits()
 	}
-	var list []quota.Condition
+	var list []quota.Limit
 	add := func(endpoint string, q *UsageQuota) {
 		if q == nil {
 			return
 		}
 		for _, b := range q.Beans {
-			list = append(list, b.condition(endpoint, q.Order))
+			list = append(list, b.limit(endpoint, q.Order))
 		}
 	}
 	add("", d.Plugins.UsageQuota)
@@ -357,11 +357,11 @@ func (d *Domain) Conditions() []quota.Condition {
 	if inFlight != nil {
 		onUnavailable = inFlight.OnUnavailable
 	}
-	list = append(list, inFlight.conditions("", "")...)
+	list = append(list, inFlight.limits("", "")...)
 	for i := range d.Endpoints {
 		e := &d.Endpoints[i]
 		add(e.ID(), e.Plugins.UsageQuota)
-		list = append(list, e.Plugins.Concurrency.conditions(e.ID(), onUnavailable)...)
+		list = append(list, e.Plugins.Concurrency.limits(e.ID(), onUnavailable)...)
 	}
 	return list
 }
@@ -374,9 +374,9 @@ func (d *Domain) singleUse() uint32 {
 	return 0
 }
 
-// condition is the bean as the quota state machine takes it.
-func (b *UsageQuotaBean) condition(endpoint, order string) quota.Condition {
-	c := quota.Condition{
+// limit is the bean as the quota state machine takes it.
+func (b *UsageQuotaBean) limit(endpoint, order string) quota.Limit {
+	c := quota.Limit{
 		Endpoint: endpoint, Max: b.MaxUsageQuota, ResetSeconds: b.ResetTimeSeconds,
 		By: quota.By(b.By), Shadow: b.Shadow, PlanClaim: b.PlanClaim, Alerts: b.AlertPercent, Meter: b.Meter,
 		Regions: b.shares(), RejectAtEnd: b.AtEnd == AtEndRefuse,

@@ -130,7 +130,7 @@ var descriptions = map[string]Description{
 	PluginUsageQuota:         {Help: "Limits the requests of the whole domain. Further requests get 20004.", Fields: quotaFields},
 	PluginEndpointUsageQuota: {Help: "Limits the requests of one endpoint.", As: PluginUsageQuota},
 	PluginConcurrency: {Help: "Limits the requests that run [at the same time](quotas.md#calls-in-flight), at all nodes together. Further requests wait, or get 42901.", Fields: []Field{
-		{Name: "limits", Kind: List, Required: true, Low: 1, High: MaxQuotaConditions, Help: "limits; they differ in `by` or `shadow`", Fields: limitFields},
+		{Name: "limits", Kind: List, Required: true, Low: 1, High: MaxQuotaLimits, Help: "limits; they differ in `by` or `shadow`", Fields: limitFields},
 		{Name: "onUnavailable", Kind: Word, Words: []string{"reject", "admit"}, Default: "reject", Help: "what happens to a request if the cluster cannot decide. An endpoint without the field follows its domain"},
 	}},
 	PluginUsageCost: {Help: "Sets how many units of each quota one request of the endpoint uses. Without the plugin, a request uses one unit. [Budgets](budgets.md) shows the fields together.", Fields: usageCostFields},
@@ -211,7 +211,7 @@ var limitFields = []Field{
 }
 
 var quotaFields = []Field{
-	{Name: "usageQuotaBeans", Kind: List, Required: true, Low: 1, High: MaxQuotaConditions, Help: "conditions; they differ in window, `by` or `shadow`", Fields: []Field{
+	{Name: "usageQuotaBeans", Kind: List, Required: true, Low: 1, High: MaxQuotaLimits, Help: "conditions; they differ in window, `by` or `shadow`", Fields: []Field{
 		{Name: "maxUsageQuota", Kind: Number, Required: true, Default: "meter", Low: 1, High: MaxQuota, Help: "requests in a window, or units with USAGE_COST"},
 		{Name: "resetTimeSeconds", Kind: Number, Required: true, Default: "period", Low: 1, High: MaxResetSeconds, Help: "length of the window, which begins with a request"},
 		{Name: "period", Kind: Object, Help: "calendar window, in place of `resetTimeSeconds`", Fields: []Field{
@@ -236,8 +236,8 @@ var ProductFields = []Field{
 	{Name: memberProduct, Kind: Text, Required: true, Help: "key of the product, which no domain has"},
 	{Name: "title", Kind: Text, Default: "the key", Help: "name for people"},
 	{Name: "apis", Kind: List, Required: true, Low: 1, High: MaxProductAPIs, Help: "keys of domains; `*` stands for any text, and also takes later domains"},
-	{Name: "quotas", Kind: List, High: MaxQuotaConditions, Help: "conditions with the fields of [`usageQuotaBeans`](plugins.md#usage_quota); they count the calls to all APIs together"},
-	{Name: "concurrency", Kind: List, Low: 1, High: MaxQuotaConditions, Help: "limits with the fields of [`limits`](plugins.md#concurrency) for the calls to all APIs that run at the same time; also an object with `limits` and `onUnavailable`"},
+	{Name: "quotas", Kind: List, High: MaxQuotaLimits, Help: "conditions with the fields of [`usageQuotaBeans`](plugins.md#usage_quota); they count the calls to all APIs together"},
+	{Name: "concurrency", Kind: List, Low: 1, High: MaxQuotaLimits, Help: "limits with the fields of [`limits`](plugins.md#concurrency) for the calls to all APIs that run at the same time; also an object with `limits` and `onUnavailable`"},
 	{Name: "consumerClaim", Kind: Object, Help: "claim that identifies a consumer [by token](#tokens-in-place-of-keys)", Fields: []Field{
 		{Name: "issuer", Kind: Text, Required: true, Help: "value of `iss` in these tokens"},
 		{Name: "claim", Kind: Text, Required: true, Help: "name of the claim, such as `client_id`, or a JSON Pointer"},

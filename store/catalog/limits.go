@@ -10,9 +10,9 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// Limits is a configuration of Envoy's rate limit service, in the format of the reference
+// RateLimitConfig is a configuration of Envoy's rate limit service, in the format of the reference
 // (github.com/envoyproxy/ratelimit): limits for descriptors, which are lists of keys and values.
-type Limits struct {
+type RateLimitConfig struct {
 	// Domain is the name that clients of the service send.
 	Domain string
 	// Descriptors are the first entries of descriptors.
@@ -99,15 +99,15 @@ func isLimits(o *object) bool {
 	return !o.stands("swagger") && !o.stands("openapi") && (o.stands("descriptors") || o.stands("domain"))
 }
 
-// limits reads the document as a configuration of the rate limit service.
-func (p *parser) limits(o, ext *object, d *Domain) {
+// rateLimitConfig reads the document as a configuration of the rate limit service.
+func (p *parser) rateLimitConfig(o, ext *object, d *Domain) {
 	p.needs = max(p.needs, 4)
 	const want = "the name of the domain that clients of the rate limit service send"
 	v, ok := o.need("domain", want)
 	if !ok {
 		return
 	}
-	l := &Limits{Domain: p.plain(v, want)}
+	l := &RateLimitConfig{Domain: p.plain(v, want)}
 	d.Limits, d.Key, d.Name, d.Schemes = l, LimitsKey(l.Domain), l.Domain, nil
 	if l.Domain == "" {
 		p.fail(v, "is empty: must be %s", want)
@@ -118,8 +118,8 @@ func (p *parser) limits(o, ext *object, d *Domain) {
 		p.fail(v, "gives the limits the key %s, not %s: leave the key out", quote(d.Key), shorten(quote(p.opts.Key), maxShown))
 	}
 	l.Descriptors = p.descriptors(o, nil)
-	if n := len(l.conditions()); n > MaxConditions {
-		p.fail(v, "has %d limits, at most %d are allowed", n-len(LimitSeconds), MaxConditions-len(LimitSeconds))
+	if n := len(l.limits()); n > MaxLimits {
+		p.fail(v, "has %d limits, at most %d are allowed", n-len(LimitSeconds), MaxLimits-len(LimitSeconds))
 	}
 	p.format(ext)
 	p.store(o, ext)
@@ -257,11 +257,11 @@ func (p *parser) limit(v value, shadow bool) *Limit {
 	return l
 }
 
-// conditions lists the quota conditions of the limits. A condition admits one hit at least: hits
+// limits lists the quota conditions of the limits. A condition admits one hit at least: hits
 // on a limit of 0 cost two.
-func (l *Limits) conditions() (all []quota.Condition) {
+func (l *RateLimitConfig) limits() (all []quota.Limit) {
 	for _, unit := range slices.Sorted(maps.Keys(LimitSeconds)) {
-		all = append(all, quota.Condition{
+		all = append(all, quota.Limit{
 			Endpoint: OwnLimit(unit), Max: 1, ResetSeconds: LimitSeconds[unit], Fixed: true, By: ByDescriptor, MaxCallers: quota.DefaultMaxCallers,
 			Plans: []quota.Plan{{Name: "own", Max: math.MaxUint32}},
 		})
@@ -270,7 +270,7 @@ func (l *Limits) conditions() (all []quota.Condition) {
 	add = func(list []Descriptor) {
 		for i := range list {
 			if limit := list[i].Limit; limit != nil && limit.Rule != "" {
-				all = append(all, quota.Condition{
+				all = append(all, quota.Limit{
 					Endpoint: limit.Rule, Max: max(uint64(limit.Max), 1), ResetSeconds: LimitSeconds[limit.Unit], Fixed: true,
 					By: ByDescriptor, MaxCallers: quota.DefaultMaxCallers,
 				})

@@ -9,7 +9,7 @@ import (
 // Find returns what limits a descriptor, nil if nothing does, and appends the values that have a
 // counter of their own to caller. The reference's rules hold: at each entry, key and value are
 // looked for first, then values with *, then the key alone.
-func (l *Limits) Find(entries [][2]string, caller []byte) (found *Descriptor, _ []byte) {
+func (l *RateLimitConfig) Find(entries [][2]string, caller []byte) (found *Descriptor, _ []byte) {
 	l.walk(entries, func(d *Descriptor, key, value string) {
 		if d.ShareThreshold {
 			value = d.Value
@@ -39,7 +39,7 @@ func AppendEntries(b []byte, entries [][2]string) []byte {
 
 // FindBucket returns what limits a bucket, whose entries have no order, and the entries in the
 // order of the limit; nil if nothing does.
-func (l *Limits) FindBucket(entries [][2]string) (found *Descriptor, ordered [][2]string) {
+func (l *RateLimitConfig) FindBucket(entries [][2]string) (found *Descriptor, ordered [][2]string) {
 	return findBucket(l.Descriptors, entries, nil)
 }
 
@@ -63,7 +63,7 @@ func findBucket(list []Descriptor, rest, before [][2]string) (found *Descriptor,
 
 // MetricName names the limit of a descriptor in metrics, as the reference does: without values
 // that the configuration leaves open, unless it asks for them.
-func (l *Limits) MetricName(entries [][2]string) string {
+func (l *RateLimitConfig) MetricName(entries [][2]string) string {
 	var plain, detailed []byte
 	isDetailed := false
 	add := func(b []byte, key, value string) []byte {
@@ -92,7 +92,7 @@ func (l *Limits) MetricName(entries [][2]string) string {
 }
 
 // walk visits what matches each entry, if there is something for all of them.
-func (l *Limits) walk(entries [][2]string, visit func(d *Descriptor, key, value string)) {
+func (l *RateLimitConfig) walk(entries [][2]string, visit func(d *Descriptor, key, value string)) {
 	list := l.Descriptors
 	for _, e := range entries {
 		d := match(list, e[0], e[1])

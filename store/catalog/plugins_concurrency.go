@@ -15,8 +15,8 @@ const placesSince = 6
 
 // Concurrency limits the calls that run at the same time (plugin CONCURRENCY, and products). Ours.
 type Concurrency struct {
-	// Limits and the conditions of the quota at the same place are MaxQuotaConditions at most.
-	Limits []ConcurrencyLimit `json:"limits"`
+	// RateLimitConfig and the conditions of the quota at the same place are MaxQuotaLimits at most.
+	RateLimitConfig []ConcurrencyLimit `json:"limits"`
 	// OnUnavailable is "reject" or "admit": what happens to a call while the cluster cannot decide.
 	// Empty means refuse, or what the domain says if this is an endpoint.
 	OnUnavailable string `json:"onUnavailable,omitempty"`
@@ -41,8 +41,8 @@ const wantLimits = `a list of at least one {"max":8,"by":"consumer"}`
 func readConcurrency(o *object) *Concurrency {
 	o.p.needs = max(o.p.needs, placesSince) // members before do not know the plugin
 	return &Concurrency{
-		Limits:        o.p.limitsInFlight(o.array("limits", true, wantLimits)),
-		OnUnavailable: o.oneOf("onUnavailable", "reject", "admit"),
+		RateLimitConfig: o.p.limitsInFlight(o.array("limits", true, wantLimits)),
+		OnUnavailable:   o.oneOf("onUnavailable", "reject", "admit"),
 	}
 }
 
@@ -58,13 +58,13 @@ func (f *Product) readConcurrency(o *object) {
 		f.Concurrency = readConcurrency(in)
 		in.done(name)
 	default:
-		f.Concurrency = &Concurrency{Limits: o.p.limitsInFlight(o.array(name, true, wantLimits))}
+		f.Concurrency = &Concurrency{RateLimitConfig: o.p.limitsInFlight(o.array(name, true, wantLimits))}
 	}
 	o.p.checkTogether(v, len(f.Quotas), f.Concurrency)
 }
 
 func (p *parser) limitsInFlight(items []value) (list []ConcurrencyLimit) {
-	seen := map[quota.ConditionName]bool{}
+	seen := map[quota.LimitName]bool{}
 	for _, item := range items {
 		o, ok := p.object(item, `an object such as {"max":8,"by":"consumer"}`)
 		if !ok {
@@ -77,41 +77,41 @@ func (p *parser) limitsInFlight(items []value) (list []ConcurrencyLimit) {
 		l.Shadow = o.boolean("shadow", false, wantShadow)
 		o.rejectRegions()
 		o.done("a limit")
-		cond := l.condition("", "")
-		if seen[cond.Name()] {
+		limit := l.limit("", "")
+		if seen[limit.Name()] {
 			p.fail(item, "another limit counts the same callers: keep the smaller max of the two")
 		}
-		seen[cond.Name()] = true
+		seen[limit.Name()] = true
 		list = append(list, l)
 	}
 	return list
 }
 
 // checkTogether checks how many conditions stand at one place, so that no call counts on more than
-// MaxCallConditions. v is the place of the limits.
+// MaxCallLimits. v is the place of the limits.
 func (p *parser) checkTogether(v value, quotas int, c *Concurrency) {
-	if c != nil && quotas+len(c.Limits) > MaxQuotaConditions {
-		p.fail(v, "makes %d conditions together with the quota beside it: at most %d are allowed", quotas+len(c.Limits), MaxQuotaConditions)
+	if c != nil && quotas+len(c.RateLimitConfig) > MaxQuotaLimits {
+		p.fail(v, "makes %d conditions together with the quota beside it: at most %d are allowed", quotas+len(c.RateLimitConfig), MaxQuotaLimits)
 	}
 }
 
-// conditions lists the limits for the state. onUnavailable holds if c does not say anything itself.
-func (c *Concurrency) conditions(endpoint, onUnavailable string) (list []quota.Condition) {
+// limits lists the limits for the state. onUnavailable holds if c does not say anything itself.
+func (c *Concurrency) limits(endpoint, onUnavailable string) (list []quota.Limit) {
 	if c == nil {
 		return nil
 	}
 	if c.OnUnavailable != "" {
 		onUnavailable = c.OnUnavailable
 	}
-	for i := range c.Limits {
-		list = append(list, c.Limits[i].condition(endpoint, onUnavailable))
+	for i := range c.RateLimitConfig {
+		list = append(list, c.RateLimitConfig[i].limit(endpoint, onUnavailable))
 	}
 	return list
 }
 
-func (l *ConcurrencyLimit) condition(endpoint, onUnavailable string) quota.Condition {
+func (l *ConcurrencyLimit) limit(endpoint, onUnavailable string) quota.Limit {
 	b := UsageQuotaBean{MaxUsageQuota: l.Max, By: l.By, Plans: l.Plans, PlanClaim: l.PlanClaim, MaxCallers: l.MaxCallers, Shadow: l.Shadow}
-	c := b.condition(endpoint, OrderAfterAuthentication)
+	c := b.limit(endpoint, OrderAfterAuthentication)
 	c.InFlight, c.Wait, c.Uncounted = true, l.WaitMillis, onUnavailable == "admit"
 	return c
 }

@@ -27,18 +27,18 @@ func readUsageQuota(o *object) *UsageQuota {
 // beans reads the conditions of a quota; needed asks for one at least.
 func (o *object) beans(name string, needed bool, want string) (list []UsageQuotaBean) {
 	items := o.array(name, needed, want)
-	if len(items) > MaxQuotaConditions {
-		o.p.fail(items[MaxQuotaConditions], "there are %d conditions, one quota has at most %d", len(items), MaxQuotaConditions)
+	if len(items) > MaxQuotaLimits {
+		o.p.fail(items[MaxQuotaLimits], "there are %d conditions, one quota has at most %d", len(items), MaxQuotaLimits)
 	}
-	seen := map[quota.ConditionName]bool{}
+	seen := map[quota.LimitName]bool{}
 	for _, item := range items {
 		bean, ok := o.p.object(item, `an object such as {"maxUsageQuota":1000,"resetTimeSeconds":60}`)
 		if !ok {
 			continue
 		}
 		b := readBean(bean)
-		cond := b.condition("", "")
-		if name := cond.Name(); seen[name] && (b.ResetTimeSeconds != 0 || b.Period != nil) {
+		limit := b.limit("", "")
+		if name := limit.Name(); seen[name] && (b.ResetTimeSeconds != 0 || b.Period != nil) {
 			o.p.fail(windowOf(bean), "another condition has this window already, by the same callers: keep the smaller maxUsageQuota of the two")
 		} else {
 			seen[name] = true
@@ -91,7 +91,7 @@ func (o *object) meter(b *UsageQuotaBean) {
 			o.p.fail(v, "does not go with meter, which has no maximum and never refuses a request")
 		}
 	}
-	if cond := b.condition("", ""); !cond.IsRecorded() && cond.Seconds() > 0 {
+	if limit := b.limit("", ""); !limit.IsRecorded() && limit.Seconds() > 0 {
 		o.p.fail(windowOf(o), "is too short for a meter: it needs an hour at least")
 	}
 }
@@ -275,17 +275,17 @@ func (p *parser) checkQuotas(d *Domain) {
 	if len(p.costs) == 0 {
 		return
 	}
-	conditions := d.Conditions()
+	limits := d.AllLimits()
 	for _, c := range p.costs {
-		for _, cond := range conditions {
-			if cond.Endpoint != "" && cond.Endpoint != c.endpoint || cond.Shadow || cond.InFlight || c.units <= cond.Most() {
+		for _, limit := range limits {
+			if limit.Endpoint != "" && limit.Endpoint != c.endpoint || limit.Shadow || limit.InFlight || c.units <= limit.Most() {
 				continue
 			}
 			if c.most {
-				p.warn(c.at, "is more than a maxUsageQuota that applies, %d: no request with a long body could ever pass", cond.Most())
+				p.warn(c.at, "is more than a maxUsageQuota that applies, %d: no request with a long body could ever pass", limit.Most())
 				break
 			}
-			p.fail(c.at, "is more than a maxUsageQuota that applies, %d: no call could ever pass", cond.Most())
+			p.fail(c.at, "is more than a maxUsageQuota that applies, %d: no call could ever pass", limit.Most())
 			break
 		}
 	}

@@ -86,7 +86,7 @@ func (b *UsageQuotaBean) shares() (list []quota.RegionShare) {
 }
 
 // appendRegions appends what flagRegions announces, if anything.
-func appendRegions(b []byte, c *quota.Condition) []byte {
+func appendRegions(b []byte, c *quota.Limit) []byte {
 	if len(c.Regions) == 0 {
 		return b
 	}
@@ -101,7 +101,7 @@ func appendRegions(b []byte, c *quota.Condition) []byte {
 	return wire.AppendUints(b, reject)
 }
 
-func (d *decoder) regions(c *quota.Condition) {
+func (d *decoder) regions(c *quota.Limit) {
 	c.Regions = wire.List(d.Reader, "regions", quota.MaxRegions, func() quota.RegionShare {
 		return quota.RegionShare{Name: d.String("region", 1, maxRegionBytes), Weight: uint32(d.Uint("region's weight", 1, quota.MaxWeight))}
 	})
@@ -112,7 +112,7 @@ func (d *decoder) regions(c *quota.Condition) {
 }
 
 // checkRegions checks the regions of a condition.
-func checkRegions(c *quota.Condition) error {
+func checkRegions(c *quota.Limit) error {
 	switch {
 	case len(c.Regions) == 0 && c.RejectAtEnd:
 		return errors.New("a condition of one region that does not ask the others")

@@ -67,12 +67,12 @@ func (d *Domain) offer() *Offer {
 	return &d.Product.Offer
 }
 
-// conditions lists the quota conditions of the product.
-func (f *Product) conditions() (all []quota.Condition) {
+// limits lists the quota conditions of the product.
+func (f *Product) limits() (all []quota.Limit) {
 	for i := range f.Quotas {
-		all = append(all, f.Quotas[i].condition("", OrderAfterAuthentication))
+		all = append(all, f.Quotas[i].limit("", OrderAfterAuthentication))
 	}
-	return append(all, f.Concurrency.conditions("", "")...)
+	return append(all, f.Concurrency.limits("", "")...)
 }
 
 // isProduct reports whether a document is that of a product, and not of an API.

@@ -34,25 +34,25 @@ func TestProductFields(t *testing.T) {
 	compare(problems[1], ProductFields)
 }
 
-// conditionsOf makes n conditions of an endpoint.
-func conditionsOf(endpoint string, n int) (list []quota.Condition) {
+// limitsOf makes n conditions of an endpoint.
+func limitsOf(endpoint string, n int) (list []quota.Limit) {
 	for i := range n {
-		list = append(list, quota.Condition{Endpoint: endpoint, Max: 1, ResetSeconds: uint32(i + 1)})
+		list = append(list, quota.Limit{Endpoint: endpoint, Max: 1, ResetSeconds: uint32(i + 1)})
 	}
 	return list
 }
 
-// TestCallConditions: no deploy, of a product or of an API, and no roll back makes a call count on
+// TestCallLimits: no deploy, of a product or of an API, and no roll back makes a call count on
 // more than 64 conditions. Other endpoints and other APIs do not matter.
-func TestCallConditions(t *testing.T) {
+func TestCallLimits(t *testing.T) {
 	s := NewState()
 	deploy := func(c Command, want string) {
 		t.Helper()
 		_, err := s.Apply(c, 1)
-		var rejected *ConditionsError
+		var rejected *LimitsError
 		got := ""
 		if errors.As(err, &rejected) {
-			got = fmt.Sprintf("%s %d, %s %d", rejected.API, rejected.APIConditions, rejected.Product, rejected.ProductConditions)
+			got = fmt.Sprintf("%s %d, %s %d", rejected.API, rejected.APILimits, rejected.Product, rejected.ProductLimits)
 		} else if err != nil {
 			t.Fatal(err)
 		}
@@ -60,18 +60,18 @@ func TestCallConditions(t *testing.T) {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}
-	put := func(key string, offer *Offer, lists ...[]quota.Condition) Command {
-		return Put(Draft{Key: key, Document: []byte("{}"), Offer: offer, Conditions: slices.Concat(lists...)}, true)
+	put := func(key string, offer *Offer, lists ...[]quota.Limit) Command {
+		return Put(Draft{Key: key, Document: []byte("{}"), Offer: offer, Limits: slices.Concat(lists...)}, true)
 	}
-	full := [][]quota.Condition{conditionsOf("", 20), conditionsOf("GET /a", 32), conditionsOf("GET /b", 32)}
+	full := [][]quota.Limit{limitsOf("", 20), limitsOf("GET /a", 32), limitsOf("GET /b", 32)}
 	deploy(put("shop", nil, full...), "")
-	deploy(put("other", nil, conditionsOf("", 32), conditionsOf("GET /a", 32)), "")
-	deploy(put("partners", &Offer{APIs: []string{"sh*"}}, conditionsOf("", 13)), "shop 52, partners 13")
-	deploy(put("partners", &Offer{APIs: []string{"sh*"}}, conditionsOf("", 12)), "")
-	deploy(put("shop", nil, append(full, conditionsOf("GET /c", 32))...), "")
-	deploy(put("shop", nil, conditionsOf("", 21), full[1]), "shop 53, partners 12")
-	deploy(put("shoes", nil, conditionsOf("", 32), conditionsOf("GET /x", 21)), "shoes 53, partners 12")
+	deploy(put("other", nil, limitsOf("", 32), limitsOf("GET /a", 32)), "")
+	deploy(put("partners", &Offer{APIs: []string{"sh*"}}, limitsOf("", 13)), "shop 52, partners 13")
+	deploy(put("partners", &Offer{APIs: []string{"sh*"}}, limitsOf("", 12)), "")
+	deploy(put("shop", nil, append(full, limitsOf("GET /c", 32))...), "")
+	deploy(put("shop", nil, limitsOf("", 21), full[1]), "shop 53, partners 12")
+	deploy(put("shoes", nil, limitsOf("", 32), limitsOf("GET /x", 21)), "shoes 53, partners 12")
 	deploy(put("partners", &Offer{APIs: []string{"other"}}), "")
-	deploy(put("shop", nil, conditionsOf("", 21), full[1]), "")
+	deploy(put("shop", nil, limitsOf("", 21), full[1]), "")
 	deploy(RollBack("partners", 1), "shop 53, partners 12")
 }

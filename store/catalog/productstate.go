@@ -7,22 +7,22 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// MaxCallConditions is the largest number of conditions that count one call: those of the domain, of the
+// MaxCallLimits is the largest number of conditions that count one call: those of the domain, of the
 // endpoint, and of the caller's product.
-const MaxCallConditions = 64
+const MaxCallLimits = 64
 
-// ConditionsError says why a revision cannot go live: too many conditions would count the calls of an API.
-type ConditionsError struct {
+// LimitsError says why a revision cannot go live: too many conditions would count the calls of an API.
+type LimitsError struct {
 	// API and Product are keys.
 	API, Product string
-	// APIConditions is the number of the API's conditions that count a call of the endpoint with the most.
-	// ProductConditions is the number of the product's conditions.
-	APIConditions, ProductConditions int
+	// APILimits is the number of the API's conditions that count a call of the endpoint with the most.
+	// ProductLimits is the number of the product's conditions.
+	APILimits, ProductLimits int
 }
 
-func (e *ConditionsError) Error() string {
+func (e *LimitsError) Error() string {
 	return fmt.Sprintf("a call of %q with a key of the product %q would count on %d quota conditions, %d of the API and %d of the product: at most %d are allowed",
-		e.API, e.Product, e.APIConditions+e.ProductConditions, e.APIConditions, e.ProductConditions, MaxCallConditions)
+		e.API, e.Product, e.APILimits+e.ProductLimits, e.APILimits, e.ProductLimits, MaxCallLimits)
 }
 
 // offer tells Callers which APIs a product has. Keys of a product that is not live open no API.
@@ -37,17 +37,17 @@ func (s *State) offer(e *Entry) {
 
 // Deployable returns an error if a draft cannot go live now.
 func (s *State) Deployable(d *Draft) error {
-	return s.deployable(d.Key, d.PublicURLs, d.Conditions, d.Offer)
+	return s.deployable(d.Key, d.PublicURLs, d.Limits, d.Offer)
 }
 
 // deployable returns an error if a revision cannot go live beside the others. It accepts all revisions that were
 // saved before rules 4.
-func (s *State) deployable(key string, urls []string, conditions []quota.Condition, offer *Offer) error {
+func (s *State) deployable(key string, urls []string, limits []quota.Limit, offer *Offer) error {
 	if err := s.free(key, urls); err != nil {
 		return err
 	}
-	own := perCall(conditions)
-	if own <= MaxCallConditions-MaxQuotaConditions && offer == nil { // no product has more than the rest
+	own := perCall(limits)
+	if own <= MaxCallLimits-MaxQuotaLimits && offer == nil { // no product has more than the rest
 		return nil
 	}
 	err := error(nil)
@@ -56,16 +56,16 @@ func (s *State) deployable(key string, urls []string, conditions []quota.Conditi
 		if e.Deployed.Number == 0 || (offer == nil) == (other == nil) {
 			return true
 		}
-		if own+len(e.Deployed.Conditions) <= MaxCallConditions {
+		if own+len(e.Deployed.Limits) <= MaxCallLimits {
 			return true
 		}
-		var both ConditionsError
+		var both LimitsError
 		if offer != nil {
-			both = ConditionsError{API: e.Key, Product: key, APIConditions: perCall(e.Deployed.Conditions), ProductConditions: own}
+			both = LimitsError{API: e.Key, Product: key, APILimits: perCall(e.Deployed.Limits), ProductLimits: own}
 		} else {
-			both = ConditionsError{API: key, Product: e.Key, APIConditions: own, ProductConditions: len(e.Deployed.Conditions)}
+			both = LimitsError{API: key, Product: e.Key, APILimits: own, ProductLimits: len(e.Deployed.Limits)}
 		}
-		if both.APIConditions+both.ProductConditions > MaxCallConditions && cmp.Or(offer, other).Takes(both.API) {
+		if both.APILimits+both.ProductLimits > MaxCallLimits && cmp.Or(offer, other).Takes(both.API) {
 			err = &both
 		}
 		return err == nil
@@ -74,10 +74,10 @@ func (s *State) deployable(key string, urls []string, conditions []quota.Conditi
 }
 
 // perCall returns the number of conditions that count a call of the endpoint with the most.
-func perCall(conditions []quota.Condition) int {
+func perCall(limits []quota.Limit) int {
 	common, own, most := 0, map[string]int{}, 0
-	for i := range conditions {
-		if endpoint := conditions[i].Endpoint; endpoint == "" {
+	for i := range limits {
+		if endpoint := limits[i].Endpoint; endpoint == "" {
 			common++
 		} else if own[endpoint]++; own[endpoint] > most {
 			most = own[endpoint]

@@ -50,9 +50,9 @@ type Result struct {
 	Revision, Serial uint64
 	// Deployed is true when the command made a revision live. Conditions are
 	// then the quota conditions now in force, replacing all the domain had.
-	Deployed   bool
-	Conditions []quota.Condition
-	SingleUse  uint32 // as in Draft
+	Deployed  bool
+	Limits    []quota.Limit
+	SingleUse uint32 // as in Draft
 	// Carried are the consumers whose use of quotas is to count on those of the product To.
 	Carried []quota.Carried
 	To      string
@@ -62,7 +62,7 @@ type Result struct {
 
 // Apply makes one change. It takes over c.Draft, which is read-only from then
 // on. ErrNotFound, ErrPrecondition, ErrExists, ErrOtherKind, ErrNoRevision, URLTakenError and
-// ConditionsError, in this order, and for OpConsumers the errors of commands on consumers are its only
+// LimitsError, in this order, and for OpConsumers the errors of commands on consumers are its only
 // errors; the state is then as it was. What is saved is remembered as of
 // cluster time now, in ms; 0: not at all, as by rules 1 and 2.
 func (s *State) Apply(c Command, now int64) (Result, error) {
@@ -78,7 +78,7 @@ func (s *State) Apply(c Command, now int64) (Result, error) {
 			return Result{}, ErrOtherKind
 		}
 		if c.Deploy {
-			if err := s.deployable(c.Draft.Key, c.Draft.PublicURLs, c.Draft.Conditions, c.Draft.Offer); err != nil {
+			if err := s.deployable(c.Draft.Key, c.Draft.PublicURLs, c.Draft.Limits, c.Draft.Offer); err != nil {
 				return Result{}, err
 			}
 		}
@@ -101,7 +101,7 @@ func (s *State) Apply(c Command, now int64) (Result, error) {
 			}
 			rev = past.Revision
 		}
-		if err := s.deployable(c.Key, rev.PublicURLs, rev.Conditions, rev.Offer); err != nil {
+		if err := s.deployable(c.Key, rev.PublicURLs, rev.Limits, rev.Offer); err != nil {
 			return Result{}, err
 		}
 		return s.deploy(e, rev), nil
@@ -134,7 +134,7 @@ func (s *State) put(c *Command, now int64) Result {
 		Serial:     s.serial,
 		Document:   d.Document,
 		Size:       d.Size,
-		Conditions: d.Conditions,
+		Limits:     d.Limits,
 		SingleUse:  d.SingleUse,
 		PublicURLs: d.PublicURLs,
 		Offer:      d.Offer,
@@ -157,12 +157,12 @@ func (s *State) deploy(e Entry, rev Revision) Result {
 	s.claim(&e)
 	s.domains.Set(e.Key, &e)
 	return Result{
-		Key:        e.Key,
-		Revision:   e.Deployed.Number,
-		Serial:     e.Deployed.Serial,
-		Deployed:   true,
-		Conditions: e.Deployed.Conditions,
-		SingleUse:  e.Deployed.SingleUse,
+		Key:       e.Key,
+		Revision:  e.Deployed.Number,
+		Serial:    e.Deployed.Serial,
+		Deployed:  true,
+		Limits:    e.Deployed.Limits,
+		SingleUse: e.Deployed.SingleUse,
 	}
 }
 

@@ -34,7 +34,7 @@ func (m *model) draft(key string) int {
 
 func (m *model) revision(i int) Revision {
 	d := m.saved[i].draft
-	r := Revision{Serial: uint64(i + 1), Document: d.Document, Conditions: d.Conditions, SingleUse: d.SingleUse, PublicURLs: d.PublicURLs, Offer: d.Offer}
+	r := Revision{Serial: uint64(i + 1), Document: d.Document, Limits: d.Limits, SingleUse: d.SingleUse, PublicURLs: d.PublicURLs, Offer: d.Offer}
 	for j := m.since[d.Key]; j <= i; j++ {
 		if m.saved[j].draft.Key == d.Key {
 			r.Number++
@@ -75,7 +75,7 @@ func (m *model) apply(c Command) (Result, error) {
 	r := Result{Key: key, Revision: rev.Number, Serial: rev.Serial}
 	if c.Op == OpDeploy || c.Deploy {
 		m.live[key] = i
-		r.Deployed, r.Conditions, r.SingleUse = true, rev.Conditions, rev.SingleUse
+		r.Deployed, r.Limits, r.SingleUse = true, rev.Limits, rev.SingleUse
 	}
 	return r, nil
 }
@@ -230,7 +230,7 @@ func TestStateSerialIsNeverReused(t *testing.T) {
 func TestStateBytes(t *testing.T) {
 	s := NewState()
 	for _, c := range []Command{
-		Put(Draft{Key: "b", Name: "B", Endpoints: 2, Document: []byte("{}"), Conditions: []quota.Condition{{Max: 1, ResetSeconds: 2}}}, true),
+		Put(Draft{Key: "b", Name: "B", Endpoints: 2, Document: []byte("{}"), Limits: []quota.Limit{{Max: 1, ResetSeconds: 2}}}, true),
 		Put(Draft{Key: "b", Document: []byte("x")}, false),
 		Put(Draft{Key: "a", Document: []byte("y")}, false),
 		Put(Draft{Key: "c", Document: []byte("z")}, true),

@@ -45,7 +45,7 @@ const (
 	maxByBytes       = 128
 )
 
-func appendConditions(b []byte, list []quota.Condition, singleUse uint32, public []string, offer *Offer) []byte {
+func appendLimits(b []byte, list []quota.Limit, singleUse uint32, public []string, offer *Offer) []byte {
 	n := uint64(len(list))
 	if len(public) > 0 {
 		n |= flagPublicURLs
@@ -90,7 +90,7 @@ func appendConditions(b []byte, list []quota.Condition, singleUse uint32, public
 	return b
 }
 
-// These flags are beyond MaxConditions.
+// These flags are beyond MaxLimits.
 const (
 	flagSingleUse  = 1 << 20
 	flagPublicURLs = 1 << 21
@@ -106,7 +106,7 @@ const (
 	flagRegions   = 1 << 5
 )
 
-func flagsOf(c *quota.Condition) (flags uint64) {
+func flagsOf(c *quota.Limit) (flags uint64) {
 	if c.Shadow {
 		flags |= flagShadow
 	}
@@ -139,8 +139,8 @@ func (d *decoder) document() (doc []byte, size int) {
 	return append([]byte(nil), d.Bytes("document", 1, MaxDocumentBytes)...), size
 }
 
-func (d *decoder) conditions() (_ []quota.Condition, singleUse uint32, public []string, offer *Offer) {
-	n := d.Uint("number of conditions", 0, flagOffer|flagPublicURLs|flagSingleUse|MaxConditions)
+func (d *decoder) limits() (_ []quota.Limit, singleUse uint32, public []string, offer *Offer) {
+	n := d.Uint("number of conditions", 0, flagOffer|flagPublicURLs|flagSingleUse|MaxLimits)
 	if n&flagSingleUse != 0 {
 		n &^= flagSingleUse
 		singleUse = uint32(d.Uint("single use", 1, maxClockSkew))
@@ -153,26 +153,26 @@ func (d *decoder) conditions() (_ []quota.Condition, singleUse uint32, public []
 		n &^= flagOffer
 		offer = d.offer()
 	}
-	if n > MaxConditions {
-		d.Fail("%d conditions, at most %d are allowed", n, MaxConditions)
+	if n > MaxLimits {
+		d.Fail("%d conditions, at most %d are allowed", n, MaxLimits)
 	}
 	if n == 0 || d.Err() != nil {
 		return nil, singleUse, public, offer
 	}
-	list := make([]quota.Condition, n)
+	list := make([]quota.Limit, n)
 	for i := range list {
-		list[i] = d.condition()
+		list[i] = d.limit()
 	}
 	if d.Err() == nil {
-		if err := checkConditions(list); err != nil {
+		if err := checkLimits(list); err != nil {
 			d.Fail("%v", err)
 		}
 	}
 	return list, singleUse, public, offer
 }
 
-func (d *decoder) condition() quota.Condition {
-	c := quota.Condition{Endpoint: d.String("endpoint", 0, maxEndpointBytes)}
+func (d *decoder) limit() quota.Limit {
+	c := quota.Limit{Endpoint: d.String("endpoint", 0, maxEndpointBytes)}
 	if !d.Next(0) {
 		c.Max = d.Uint("maxUsageQuota", 1, MaxQuota)
 		c.ResetSeconds = uint32(d.Uint("resetTimeSeconds", 1, MaxResetSeconds))
@@ -211,17 +211,17 @@ func (d *decoder) condition() quota.Condition {
 	return c
 }
 
-// checkConditions checks bounds, and that no two conditions would share a
+// checkLimits checks bounds, and that no two conditions would share a
 // counter.
-func checkConditions(list []quota.Condition) error {
-	if len(list) > MaxConditions {
-		return fmt.Errorf("%d conditions, at most %d are allowed", len(list), MaxConditions)
+func checkLimits(list []quota.Limit) error {
+	if len(list) > MaxLimits {
+		return fmt.Errorf("%d conditions, at most %d are allowed", len(list), MaxLimits)
 	}
-	seen := make(map[quota.ConditionName]bool, len(list))
+	seen := make(map[quota.LimitName]bool, len(list))
 	for i := range list {
 		c := &list[i]
 		name := c.Name()
-		if err := checkCondition(c); err != nil {
+		if err := checkLimit(c); err != nil {
 			return err
 		}
 		if seen[name] {
@@ -232,7 +232,7 @@ func checkConditions(list []quota.Condition) error {
 	return nil
 }
 
-func checkCondition(c *quota.Condition) error {
+func checkLimit(c *quota.Limit) error {
 	switch {
 	case len(c.Endpoint) > maxEndpointBytes:
 		return fmt.Errorf("an endpoint of %d bytes, at most %d are allowed", len(c.Endpoint), maxEndpointBytes)
@@ -270,8 +270,8 @@ func checkCondition(c *quota.Condition) error {
 }
 
 // isPlain reports whether conditions are such as there were by rules 1 and 2.
-func isPlain(list []quota.Condition) bool {
-	return !slices.ContainsFunc(list, func(c quota.Condition) bool { return !c.IsPlain() })
+func isPlain(list []quota.Limit) bool {
+	return !slices.ContainsFunc(list, func(c quota.Limit) bool { return !c.IsPlain() })
 }
 
 func checkLength(what string, n, least, most int) error {
@@ -295,7 +295,7 @@ func (d *Draft) check() error {
 		endpoints,
 		checkLength("document", len(d.Document), 1, MaxDocumentBytes),
 		checkLength("document before it was compressed", d.Size, 0, MaxDocumentBytes),
-		checkConditions(d.Conditions),
+		checkLimits(d.Limits),
 		checkPublicURLs(d.PublicURLs),
 		d.Offer.check(),
 	)

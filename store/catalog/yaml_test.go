@@ -138,7 +138,7 @@ x-toastcloud-apigw:
     USAGE_QUOTA: {usageQuotaBeans: [{maxUsageQuota: 0100, resetTimeSeconds: 060}]}
 `
 	doc := mustParse(t, document, ParseOptions{})
-	if c := doc.Domain.Conditions()[0]; c.Max != 100 || c.ResetSeconds != 60 {
+	if c := doc.Domain.AllLimits()[0]; c.Max != 100 || c.ResetSeconds != 60 {
 		t.Errorf("the quota is %d calls in %d s, want 100 in 60", c.Max, c.ResetSeconds)
 	}
 	for _, export := range [][]byte{Export(doc.JSON, true), ExportYAML(doc.JSON, true)} {

@@ -8,8 +8,8 @@ import (
 )
 
 var (
-	// ErrNoCondition means that the domain has no such condition.
-	ErrNoCondition = errors.New("no such condition")
+	// ErrNoLimit means that the domain has no such condition.
+	ErrNoLimit = errors.New("no such condition")
 	// ErrWindow means that the named window does not run, or that no window runs.
 	ErrWindow = errors.New("that window does not run")
 	// ErrShared means that other regions have units of the window.
@@ -19,7 +19,7 @@ var (
 // Target names a window that an administrator wants to change.
 type Target struct {
 	Domain string
-	Name   ConditionName
+	Name   LimitName
 	// Caller is the caller of the counter; zero for a condition of all calls.
 	Caller Digest
 	// Window is the serial that the running window must have; 0 accepts any.
@@ -40,7 +40,7 @@ func ReadTarget(of *wire.Reader) Target {
 	r := reader{of}
 	return Target{
 		Domain: r.String("domain", 1, maxDomainBytes),
-		Name: ConditionName{
+		Name: LimitName{
 			Endpoint: r.String("endpoint", 0, maxEndpointBytes), ResetSeconds: uint32(r.Uint("reset", 0, math.MaxUint32)),
 			Period: Period{Unit(r.Uint("unit", 0, uint64(Month))), r.String("zone", 0, maxNameBytes)},
 			By:     By(r.String("by", 0, maxByBytes)), Shadow: r.flag("shadow"),
@@ -54,7 +54,7 @@ func ReadTarget(of *wire.Reader) Target {
 func (s *State) target(t Target) (*counter, error) {
 	r := s.find(t.Domain, t.Name)
 	if r == nil || (r.total == nil) == (t.Caller == Digest{}) {
-		return nil, ErrNoCondition
+		return nil, ErrNoLimit
 	}
 	c := r.total
 	if c == nil {
@@ -69,7 +69,7 @@ func (s *State) target(t Target) (*counter, error) {
 
 // Reset ends the running window. The next call opens a new one. Nodes may still spend units
 // that they have leased from the old window; these count in the old window. Reset fails
-// with ErrNoCondition, ErrWindow or ErrShared.
+// with ErrNoLimit, ErrWindow or ErrShared.
 func (s *State) Reset(t Target) error {
 	c, err := s.target(t)
 	if err != nil {
@@ -91,7 +91,7 @@ func (s *State) Reset(t Target) error {
 }
 
 // Adjust adds to the maximum of the running window, even if the window is exhausted. A
-// later deployment keeps the addition. Adjust fails with ErrNoCondition or ErrWindow.
+// later deployment keeps the addition. Adjust fails with ErrNoLimit or ErrWindow.
 func (s *State) Adjust(t Target, add int64) error {
 	c, err := s.target(t)
 	if err != nil {
@@ -99,7 +99,7 @@ func (s *State) Adjust(t Target, add int64) error {
 	}
 	const most = 1 << 50 // keeps all sums far from overflowing
 	adjust := max(min(c.window.adjust+max(min(add, most), -most), most), -most)
-	c.raise(s, c.window.limit, adjust)
+	c.raise(s, c.window.limitValue, adjust)
 	s.alert(c)
 	if c.rule.callers != nil {
 		s.keep(c)
@@ -109,10 +109,10 @@ func (s *State) Adjust(t Target, add int64) error {
 
 // Lookup finds a condition by its name, for example to get the seed of its callers'
 // digests. A Period may leave out the time zone if only one condition fits.
-func (s *State) Lookup(key string, name ConditionName) (rule Rule, ok bool) {
+func (s *State) Lookup(key string, name LimitName) (rule Rule, ok bool) {
 	found := 0
 	for _, r := range s.Rules(key) {
-		like := r.Condition.Name()
+		like := r.Limit.Name()
 		if name.Period.Zone == "" {
 			like.Period.Zone = ""
 		}

@@ -75,7 +75,7 @@ type Caller interface {
 // Standing is what the client is told about one condition: how much is left, and until
 // when.
 type Standing struct {
-	Name  ConditionName
+	Name  LimitName
 	Level Level
 	// Max is the maximum of the caller's window.
 	Max uint64

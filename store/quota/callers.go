@@ -25,7 +25,7 @@ type record struct {
 	caller       Digest
 	serial       int64
 	ends         int64
-	limit        uint64
+	limitValue   uint64
 	used         uint64
 	rejectedCost uint32
 	phase        Phase
@@ -108,9 +108,9 @@ func (r *rule) peek(d Digest) *counter {
 
 func (rec record) counter(r *rule) counter {
 	return counter{epoch: r.epoch, rule: r, caller: rec.caller, indexed: rec.ends, kept: atRest, window: window{
-		start: rec.ends - r.cond.Seconds()*1000, serial: rec.serial, ends: rec.ends, limit: rec.limit, used: rec.used,
+		start: rec.ends - r.limit.Seconds()*1000, serial: rec.serial, ends: rec.ends, limitValue: rec.limitValue, used: rec.used,
 		rejectedCost: rec.rejectedCost, phase: rec.phase, alerted: rec.alerted, tally: r.restingTally(rec),
-		elsewhere: r.elsewhere(rec.limit, rec.ends),
+		elsewhere: r.elsewhere(rec.limitValue, rec.ends),
 	}}
 }
 
@@ -143,12 +143,12 @@ func (sp *spares) free() {
 func (c *counter) rests() bool {
 	w := &c.window
 	return c.next == nil && len(w.leases) == 0 && len(w.holdings) == 0 && w.lost == 0 && w.debt == 0 && w.adjust == 0 && w.formerSerial == 0 && w.phase != Draining &&
-		len(w.moves) == 0 && len(w.empty) == 0 && w.had == 0 && w.asked == 0 && w.elsewhere == c.rule.elsewhere(w.limit, w.ends)
+		len(w.moves) == 0 && len(w.empty) == 0 && w.had == 0 && w.asked == 0 && w.elsewhere == c.rule.elsewhere(w.limitValue, w.ends)
 }
 
 func (c *counter) record() record {
 	w := &c.window
-	return record{c.caller, w.serial, w.ends, w.limit, w.used, w.rejectedCost, w.phase, w.alerted, w.served}
+	return record{c.caller, w.serial, w.ends, w.limitValue, w.used, w.rejectedCost, w.phase, w.alerted, w.served}
 }
 
 // keep stores a counter that came from get or caller.
@@ -265,7 +265,7 @@ func (s *State) caller(r *rule, d Digest) *counter {
 	if shared := r.callers.shared; shared != nil && shared.running(s.now) {
 		return shared.clone(r.epoch, r)
 	}
-	if r.callers.count() >= int(r.cond.MaxCallers) {
+	if r.callers.count() >= int(r.limit.MaxCallers) {
 		if e, ok := r.callers.ends.Min(); ok && e.at <= s.now {
 			s.remove(r, e)
 		} else {

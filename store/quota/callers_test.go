@@ -40,8 +40,8 @@ func (d *desk) decides(t Take) Decision {
 }
 
 // strictDesk returns a desk whose windows are strict from the first call.
-func strictDesk(t *testing.T, conditions ...Condition) *desk {
-	return &desk{machine(conditions...), t, map[string]uint64{}}
+func strictDesk(t *testing.T, limits ...Limit) *desk {
+	return &desk{machine(limits...), t, map[string]uint64{}}
 }
 
 // TestCallersCountByThemselves: each caller has the maximum for itself. Its counter exists
@@ -67,10 +67,10 @@ func TestCallersCountByThemselves(t *testing.T) {
 // While the shared window runs, no new caller gets a counter, and callers with a counter
 // keep it.
 func TestCallersBeyond(t *testing.T) {
-	cond := byIP(5)
-	cond.Plans = []Plan{{"free", 3}}
-	cond.By = ByConsumer
-	d := strictDesk(t, cond)
+	limit := byIP(5)
+	limit.Plans = []Plan{{"free", 3}}
+	limit.By = ByConsumer
+	d := strictDesk(t, limit)
 	for who := range uint64(3) {
 		d.says("with a counter", d.decides(calling(1, 1, who)), 1, 1)
 	}
@@ -121,12 +121,12 @@ func TestWhoIsCharged(t *testing.T) {
 // TestPlans: a window has the highest maximum that the caller's plans have given in it,
 // even if it was exhausted. A lower plan holds from the next window on.
 func TestPlans(t *testing.T) {
-	cond := byIP(2)
-	cond.By, cond.Plans = ByConsumer, []Plan{{"pro", 5}}
-	d := strictDesk(t, cond)
+	limit := byIP(2)
+	limit.By, limit.Plans = ByConsumer, []Plan{{"pro", 5}}
+	d := strictDesk(t, limit)
 	by := func(n uint32, limit uint64) Take {
 		c := calling(n, 1, 1)
-		c.Items[0].Limit = limit
+		c.Items[0].LimitValue = limit
 		return c
 	}
 	d.says("no plan", d.decides(by(3, 2)), 3, 2)
@@ -146,28 +146,28 @@ func TestPlans(t *testing.T) {
 func TestRaisedByDeployment(t *testing.T) {
 	all, own := condition("", 3, 60), byIP(3)
 	for _, one := range []struct {
-		name string
-		cond Condition
-		take func(n uint32) Take
+		name  string
+		limit Limit
+		take  func(n uint32) Take
 	}{
 		{"all calls", all, func(n uint32) Take { return take(n, 1) }},
 		{"a caller", own, func(n uint32) Take { return calling(n, 1, 1) }},
 	} {
 		for _, v := range []Version{Third, Fourth} {
-			d := strictDesk(t, one.cond)
+			d := strictDesk(t, one.limit)
 			d.Upgrade(v)
 			d.says(one.name, d.decides(one.take(5)), 5, 3)
-			raised := one.cond
+			raised := one.limit
 			raised.Max = 10
-			d.SetConditions("d", []Condition{raised}, "")
+			d.SetLimits("d", []Limit{raised}, "")
 			if v == Third {
 				d.says(one.name+", older rules", d.decides(one.take(9)), 9, 0)
 				continue
 			}
 			d.says(one.name+", raised", d.decides(one.take(9)), 9, 7)
-			d.SetConditions("d", []Condition{one.cond}, "")
+			d.SetLimits("d", []Limit{one.limit}, "")
 			d.says(one.name+", lowered", d.decides(one.take(1)), 1, 0)
-			d.SetConditions("d", []Condition{raised}, "")
+			d.SetLimits("d", []Limit{raised}, "")
 			d.says(one.name+", raised to what is used", d.decides(one.take(1)), 1, 0)
 		}
 	}
@@ -248,10 +248,10 @@ func TestReset(t *testing.T) {
 	d := strictDesk(t, condition("", 5, 60), byIP(2))
 	d.says("five", d.decides(take(6, 1)), 6, 5)
 	was := d.rules[1].total.window.serial
-	if err := d.Reset(Target{Domain: "d", Window: was}); !errors.Is(err, ErrNoCondition) {
+	if err := d.Reset(Target{Domain: "d", Window: was}); !errors.Is(err, ErrNoLimit) {
 		t.Errorf("no such condition: %v", err)
 	}
-	target := Target{Domain: "d", Name: ConditionName{ResetSeconds: 60}, Window: was}
+	target := Target{Domain: "d", Name: LimitName{ResetSeconds: 60}, Window: was}
 	if err := d.Reset(target); err != nil {
 		t.Fatal(err)
 	}
@@ -262,7 +262,7 @@ func TestReset(t *testing.T) {
 	d.from("n1", Frame{Returns: []Return{{of(1), was, 3}}})
 	d.says("late returns", d.decides(take(1, 1)), 1, 0)
 	d.says("a caller", d.decides(calling(2, 2, 1)), 2, 2)
-	target = Target{Domain: "d", Name: ConditionName{ResetSeconds: 60, By: ByIP}, Caller: caller(1)}
+	target = Target{Domain: "d", Name: LimitName{ResetSeconds: 60, By: ByIP}, Caller: caller(1)}
 	if err := d.Reset(target); err != nil {
 		t.Fatal(err)
 	}
@@ -275,7 +275,7 @@ func TestAdjust(t *testing.T) {
 	d := strictDesk(t, condition("", 5, 60))
 	d.says("five", d.decides(take(6, 1)), 6, 5)
 	was := d.rules[1].total.window.serial
-	target := Target{Domain: "d", Name: ConditionName{ResetSeconds: 60}, Window: was}
+	target := Target{Domain: "d", Name: LimitName{ResetSeconds: 60}, Window: was}
 	if err := d.Adjust(target, 3); err != nil {
 		t.Fatal(err)
 	}
@@ -283,7 +283,7 @@ func TestAdjust(t *testing.T) {
 		t.Errorf("repeated: %v", err)
 	}
 	d.says("three more", d.decides(take(2, 1)), 2, 2)
-	d.SetConditions("d", []Condition{condition("", 6, 60)}, "")
+	d.SetLimits("d", []Limit{condition("", 6, 60)}, "")
 	d.says("six and three", d.decides(take(4, 1)), 4, 2)
 	target.Window = 0
 	if err := d.Adjust(target, -100); err != nil {
@@ -297,8 +297,8 @@ func TestAdjust(t *testing.T) {
 // TestCalendar: a calendar window ends when the log says so, also for callers. Before the
 // end is known, calls stay undecided.
 func TestCalendar(t *testing.T) {
-	monthly := Condition{Max: 3, Period: Period{Month, "Asia/Seoul"}}
-	mine := Condition{Max: 2, Period: Period{Day, "UTC"}, By: ByIP, MaxCallers: 10}
+	monthly := Limit{Max: 3, Period: Period{Month, "Asia/Seoul"}}
+	mine := Limit{Max: 2, Period: Period{Day, "UTC"}, By: ByIP, MaxCallers: 10}
 	d := strictDesk(t, monthly, mine)
 	d.says("nobody knows", d.decides(take(1, 1)), 0, 0)
 	due, periods := d.CalendarDue(d.Now(), 10)
@@ -327,9 +327,9 @@ func TestCalendar(t *testing.T) {
 
 // TestShadow: a shadow condition counts beyond its maximum, and reports that.
 func TestShadow(t *testing.T) {
-	cond := condition("", 5, 60)
-	cond.Shadow = true
-	d := strictDesk(t, cond)
+	limit := condition("", 5, 60)
+	limit.Shadow = true
+	d := strictDesk(t, limit)
 	d.from("n1", Frame{Charges: []Charge{{Counter: of(1), N: 5}}})
 	if r := d.Readings("d", 0)[0]; r.Used != 5 || r.Phase == Exhausted {
 		t.Errorf("%+v", r)
@@ -342,9 +342,9 @@ func TestShadow(t *testing.T) {
 
 // TestAlerts: a window causes one event for each alert.
 func TestAlerts(t *testing.T) {
-	cond := byIP(10)
-	cond.Alerts = []uint8{50, 100}
-	d := strictDesk(t, cond)
+	limit := byIP(10)
+	limit.Alerts = []uint8{50, 100}
+	d := strictDesk(t, limit)
 	for i, want := range []string{"", "\x32", "\x64", "", "\x32\x64"} {
 		if i == 4 {
 			d.Advance(d.Now() + 60_000)
@@ -405,7 +405,7 @@ func TestSignaturesAreGoodOnce(t *testing.T) {
 // TestLeasedCallers: nodes lease a caller's units as they lease those of all calls. The
 // caller is removed with its window, even if units are still leased.
 func TestLeasedCallers(t *testing.T) {
-	d := newDesk(t, 3, Condition{Max: 1000, ResetSeconds: 60, By: ByIP, MaxCallers: 10})
+	d := newDesk(t, 3, Limit{Max: 1000, ResetSeconds: 60, By: ByIP, MaxCallers: 10})
 	id := ID{1, caller(1)}
 	if g := d.from("n1", Frame{Reports: []Report{{Counter: id, Want: 10}}}).Grants[0]; g.Units != 0 {
 		t.Errorf("without a window: %+v", g)
@@ -481,7 +481,7 @@ func (b *crowd) pick(n int) int { return rapid.IntRange(0, n-1).Draw(b.t, "pick"
 
 func (b *crowd) deploy() {
 	limit := func() uint64 { return uint64(5 + b.pick(40)) }
-	list := []Condition{
+	list := []Limit{
 		condition("", 10*limit(), 3),
 		{Max: limit(), ResetSeconds: b.seconds, By: ByIP, MaxCallers: 3},
 		{Max: limit(), Period: Period{Minute, "UTC"}, By: ByConsumer, MaxCallers: 4, Plans: []Plan{{"pro", 60}}, Alerts: []uint8{80}},
@@ -492,9 +492,9 @@ func (b *crowd) deploy() {
 	renew := b.version >= Fourth && b.pick(3) == 0 // the conditions go, and others come
 	b.both(func(s *State) {
 		if renew {
-			s.SetConditions("d", nil, "salt")
+			s.SetLimits("d", nil, "salt")
 		}
-		s.SetConditions("d", list, "salt")
+		s.SetLimits("d", list, "salt")
 	})
 	for _, r := range b.s.Rules("d") {
 		switch r.By {
@@ -537,7 +537,7 @@ func (b *crowd) step() {
 	case 3:
 		b.deploy()
 	case 4:
-		target := Target{Domain: "d", Name: ConditionName{ResetSeconds: b.seconds, By: ByIP}, Caller: caller(uint64(b.pick(5)))}
+		target := Target{Domain: "d", Name: LimitName{ResetSeconds: b.seconds, By: ByIP}, Caller: caller(uint64(b.pick(5)))}
 		add := int64(b.pick(30)) - 10
 		adjust := b.pick(2) == 0
 		b.both(func(s *State) {
@@ -561,7 +561,7 @@ func (b *crowd) frame() {
 			if b.pick(2) == 0 {
 				item := Item{ID: ID{rule, caller(uint64(b.pick(6)))}}
 				if rule == b.consumer {
-					item.Limit = []uint64{20, 60}[b.pick(2)]
+					item.LimitValue = []uint64{20, 60}[b.pick(2)]
 				}
 				t.Items = append(t.Items, item)
 			}
@@ -632,7 +632,7 @@ func (b *crowd) end() {
 func TestGoneCallersAreLetGo(t *testing.T) {
 	d := strictDesk(t, byIP(5))
 	d.says("a call", d.decides(calling(1, 1, 1)), 1, 1)
-	d.SetConditions("d", nil, "")
+	d.SetLimits("d", nil, "")
 	d.decides(calling(1, 1, 1)) // superseded
 	for _, c := range d.spares.all {
 		if c.rule != nil {

@@ -12,7 +12,7 @@ type Carried struct {
 // Units that nodes hold count as used: nobody knows yet whether calls have spent them. So the other
 // condition never admits more than its maximum, if all calls that count on the first condition alone
 // had begun before. The first condition stays as it is.
-func (s *State) Carry(domain string, name ConditionName, other string, otherName ConditionName, list []Carried) {
+func (s *State) Carry(domain string, name LimitName, other string, otherName LimitName, list []Carried) {
 	from, to := s.find(domain, name), s.find(other, otherName)
 	if from == nil || to == nil || from.callers == nil || to.callers == nil {
 		return
@@ -24,7 +24,7 @@ func (s *State) Carry(domain string, name ConditionName, other string, otherName
 		}
 		s.spares.free()
 		caller := DigestOf(to.seed, []byte(one.To))
-		w := window{start: c.window.start, ends: c.window.ends, limit: to.cond.Limit(one.Plan), used: c.window.used + c.window.leased(), moves: c.window.moves}
+		w := window{start: c.window.start, ends: c.window.ends, limitValue: to.limit.PlanLimit(one.Plan), used: c.window.used + c.window.leased(), moves: c.window.moves}
 		if before := s.get(to, caller); before != nil {
 			// As with Reset, nodes may still spend what they have leased of this window.
 			if before.running(s.now) {
@@ -34,10 +34,10 @@ func (s *State) Carry(domain string, name ConditionName, other string, otherName
 				}
 			}
 			s.remove(to, callerEnd{before.indexed, caller})
-		} else if to.callers.count() >= int(to.cond.MaxCallers) {
+		} else if to.callers.count() >= int(to.limit.MaxCallers) {
 			continue // the caller shares a counter with others
 		}
-		w.elsewhere = to.elsewhere(w.limit, w.ends)
+		w.elsewhere = to.elsewhere(w.limitValue, w.ends)
 		w.serial = s.nextSerial()
 		made := s.spares.next()
 		*made = counter{epoch: to.epoch, rule: to, caller: caller, window: w}

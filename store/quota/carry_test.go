@@ -5,18 +5,18 @@ import "testing"
 // TestCarry: what a caller has used of one condition counts on another one, beside its calls there, and
 // the window ends with the first one. Leased units count as used.
 func TestCarry(t *testing.T) {
-	cond := Condition{Max: 10, ResetSeconds: 60, By: ByConsumer, MaxCallers: 100}
-	d := strictDesk(t, cond)
+	limit := Limit{Max: 10, ResetSeconds: 60, By: ByConsumer, MaxCallers: 100}
+	d := strictDesk(t, limit)
 	d.Upgrade(Fourth)
-	other := cond
+	other := limit
 	other.Plans = []Plan{{"pro", 8}}
-	d.SetConditions("p", []Condition{other}, "")
+	d.SetLimits("p", []Limit{other}, "")
 	rule := map[string]Rule{"d": d.Rules("d")[0], "p": d.Rules("p")[0]}
 	use := func(key, who string, n uint32) Decision {
 		one := take(n)
 		one.Items = []Item{{ID: ID{rule[key].ID, DigestOf(rule[key].Seed, []byte(who))}}}
 		if key == "p" {
-			one.Items[0].Limit = other.Limit("pro")
+			one.Items[0].LimitValue = other.PlanLimit("pro")
 		}
 		return d.decides(one)
 	}
@@ -26,7 +26,7 @@ func TestCarry(t *testing.T) {
 	use("d", "kim", 4)
 	d.Advance(d.Now() + 20_000)
 	use("p", "p-kim", 1)
-	d.Carry("d", cond.Name(), "p", cond.Name(), []Carried{{"kim", "p-kim", "pro"}, {"nobody", "nobody", ""}})
+	d.Carry("d", limit.Name(), "p", limit.Name(), []Carried{{"kim", "p-kim", "pro"}, {"nobody", "nobody", ""}})
 	from, to := read("d", "kim"), read("p", "p-kim")
 	if to.Used != 5 || to.WindowMax != 8 || to.WindowEnds != from.WindowEnds || from.Used != 4 {
 		t.Fatalf("%+v was carried over to %+v", from, to)
@@ -37,7 +37,7 @@ func TestCarry(t *testing.T) {
 	if r := read("p", "nobody"); r.Used != 0 || r.WindowEnds != 0 {
 		t.Errorf("a caller without calls has %+v", r)
 	}
-	d.Carry("d", cond.Name(), "p", ConditionName{By: ByConsumer}, []Carried{{"kim", "p-kim", ""}}) // no such condition
+	d.Carry("d", limit.Name(), "p", LimitName{By: ByConsumer}, []Carried{{"kim", "p-kim", ""}}) // no such condition
 	d.Advance(from.WindowEnds)
 	if got := use("p", "p-kim", 9); got.Admitted != 8 {
 		t.Errorf("in the next window, %+v", got)

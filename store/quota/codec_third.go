@@ -93,14 +93,14 @@ func (f *Frame) appendThird(b []byte) []byte {
 		b = wire.AppendUints(b, uint64(len(t.Items)))
 		last := uint64(0)
 		for _, item := range t.Items {
-			b = wire.AppendUints(appendID(b, item.ID, last), item.Limit)
+			b = wire.AppendUints(appendID(b, item.ID, last), item.LimitValue)
 			last = item.ID.Rule
 		}
 		b = wire.AppendUints(b, uint64(t.N), uint64(t.Units), bit(t.Reserve)|bit(t.Recall)<<1)
 	}
 	b = wire.AppendUints(b, uint64(len(f.Charges)))
 	for _, c := range f.Charges {
-		b = wire.AppendUints(appendID(b, c.Counter, 0), c.N, c.Limit)
+		b = wire.AppendUints(appendID(b, c.Counter, 0), c.N, c.LimitValue)
 	}
 	b = wire.AppendUints(b, uint64(len(f.Signatures)))
 	for _, c := range f.Signatures {

@@ -10,11 +10,11 @@ const commonWhole = 2000
 
 // isCommon reports whether only the leader leases the counter.
 func (c *counter) isCommon(s *State) bool {
-	return s.version >= Fourth && !c.shared && c.rule.cond.IsCommon(s.params)
+	return s.version >= Fourth && !c.shared && c.rule.limit.IsCommon(s.params)
 }
 
 // isShort reports whether the leader gets all units of a window at once.
-func (c *counter) isShort() bool { return c.rule.cond.Seconds()*1000 <= commonWhole }
+func (c *counter) isShort() bool { return c.rule.limit.Seconds()*1000 <= commonWhole }
 
 // commonShare returns how many units the holder of a common lease wants, and how many it may get.
 func (c *counter) commonShare(h holder, want uint64) (uint64, uint64) {
@@ -34,14 +34,14 @@ func (c *counter) commonShare(h holder, want uint64) (uint64, uint64) {
 // can thus get their next windows in one log entry. A condition with plans has no next windows: a
 // lower plan must hold from the next window, and only a call shows the plan.
 func (c *counter) openNext(s *State, h holder) Grant {
-	w, cond := &c.window, &c.rule.cond
+	w, limit := &c.window, &c.rule.limit
 	if c.next == nil {
-		if !c.isCommon(s) || !c.isShort() || len(cond.Plans) > 0 || cond.Period.Unit != NoUnit {
+		if !c.isCommon(s) || !c.isShort() || len(limit.Plans) > 0 || limit.Period.Unit != NoUnit {
 			return Grant{Phase: w.phase}
 		}
 		c.next = &window{
-			serial: s.nextSerial(), start: w.ends, ends: w.ends + cond.Seconds()*1000, limit: cond.Max,
-			leases: []lease{{holder: h, units: cond.Max, term: s.terms.newest}},
+			serial: s.nextSerial(), start: w.ends, ends: w.ends + limit.Seconds()*1000, limitValue: limit.Max,
+			leases: []lease{{holder: h, units: limit.Max, term: s.terms.newest}},
 		}
 	}
 	next := c.next

@@ -6,10 +6,10 @@ import (
 	"strings"
 )
 
-// Condition limits the calls of a domain, or of one of its endpoints, in each window.
+// Limit limits the calls of a domain, or of one of its endpoints, in each window.
 // Endpoint, ResetSeconds or Period, By, Shadow and InFlight together are its name: no two conditions
 // of a domain agree in all of them.
-type Condition struct {
+type Limit struct {
 	// Endpoint is the ID of the endpoint, such as "GET /x/**"; empty for a condition of the
 	// whole domain.
 	Endpoint string
@@ -90,15 +90,15 @@ type Plan struct {
 	Max  uint64 // as Condition.Max
 }
 
-// Limit returns the maximum for a caller with that plan. It is Max if the condition does
+// PlanLimit returns the maximum for a caller with that plan. It is Max if the condition does
 // not know the plan.
-func (c *Condition) Limit(plan string) uint64 {
+func (c *Limit) PlanLimit(plan string) uint64 {
 	if c.IsForOwn() { // the name of the plan is the maximum
-		limit, err := strconv.ParseUint(plan, 10, 32)
+		limitValue, err := strconv.ParseUint(plan, 10, 32)
 		if err != nil {
 			return c.Max
 		}
-		return max(limit, 1)
+		return max(limitValue, 1)
 	}
 	if i, ok := slices.BinarySearchFunc(c.Plans, plan, func(p Plan, name string) int { return strings.Compare(p.Name, name) }); ok {
 		return c.Plans[i].Max
@@ -107,10 +107,10 @@ func (c *Condition) Limit(plan string) uint64 {
 }
 
 // IsForOwn reports whether the callers bring their maximum.
-func (c *Condition) IsForOwn() bool { return c.Fixed && len(c.Plans) > 0 }
+func (c *Limit) IsForOwn() bool { return c.Fixed && len(c.Plans) > 0 }
 
 // Least returns the smallest maximum that a caller can have.
-func (c *Condition) Least() uint64 {
+func (c *Limit) Least() uint64 {
 	least := c.Max
 	for _, p := range c.Plans {
 		least = min(least, p.Max)
@@ -119,7 +119,7 @@ func (c *Condition) Least() uint64 {
 }
 
 // Most returns the greatest maximum that a caller can have.
-func (c *Condition) Most() uint64 {
+func (c *Limit) Most() uint64 {
 	most := c.Max
 	for _, p := range c.Plans {
 		most = max(most, p.Max)
@@ -138,29 +138,29 @@ const (
 // IsCommon reports whether only the leader leases units of the condition, and spends them for the
 // calls of all nodes. Clients of Fixed conditions give units back, which only the log can take. Each
 // node accounts itself for the units of recorded windows.
-func (c *Condition) IsCommon(p Params) bool {
+func (c *Limit) IsCommon(p Params) bool {
 	return !c.Fixed && !c.IsRecorded() && len(c.Regions) == 0 && c.Most() < commonLeases*uint64(p.MinLease) && c.Least() >= commonRate*uint64(c.Seconds())
 }
 
 // Seconds returns the nominal length of a window, in seconds.
-func (c *Condition) Seconds() int64 {
+func (c *Limit) Seconds() int64 {
 	return int64(max(c.ResetSeconds, c.Period.Unit.Seconds()))
 }
 
 // IsPlain reports whether version First can express the condition: it counts all calls, in
 // windows of seconds, before authentication, and has no other option.
-func (c *Condition) IsPlain() bool {
+func (c *Limit) IsPlain() bool {
 	return c.Period == Period{} && c.By == ByAll && !c.Shadow && !c.Fixed && !c.InFlight && !c.Meter && len(c.Regions) == 0 && !c.RejectAtEnd && !c.AfterAuth && len(c.Plans) == 0 && c.PlanClaim == "" && c.MaxCallers == 0 && len(c.Alerts) == 0
 }
 
 // Equal reports whether all fields of two conditions are equal.
-func (c Condition) Equal(o Condition) bool {
+func (c Limit) Equal(o Limit) bool {
 	return c.Name() == o.Name() && c.Max == o.Max && c.Fixed == o.Fixed && c.Wait == o.Wait && c.Uncounted == o.Uncounted && c.Meter == o.Meter && slices.Equal(c.Regions, o.Regions) && c.RejectAtEnd == o.RejectAtEnd && c.AfterAuth == o.AfterAuth && c.PlanClaim == o.PlanClaim &&
 		c.MaxCallers == o.MaxCallers && slices.Equal(c.Plans, o.Plans) && slices.Equal(c.Alerts, o.Alerts)
 }
 
-// ConditionName names a condition within its domain.
-type ConditionName struct {
+// LimitName names a condition within its domain.
+type LimitName struct {
 	Endpoint     string
 	ResetSeconds uint32
 	Period       Period
@@ -169,8 +169,8 @@ type ConditionName struct {
 	InFlight     bool
 }
 
-func (c *Condition) Name() ConditionName {
-	return ConditionName{c.Endpoint, c.ResetSeconds, c.Period, c.By, c.Shadow, c.InFlight}
+func (c *Limit) Name() LimitName {
+	return LimitName{c.Endpoint, c.ResetSeconds, c.Period, c.By, c.Shadow, c.InFlight}
 }
 
 // Period is a calendar window. The zero Period means none.

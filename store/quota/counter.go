@@ -64,7 +64,7 @@ type window struct {
 	formerSerial int64
 	start        int64 // cluster time, ms
 	ends         int64
-	limit        uint64 // the maximum without adjust
+	limitValue   uint64 // the maximum without adjust
 	adjust       int64  // what administrators have added to limit
 	// Of a shared condition: elsewhere is the part of limit that other regions have had from the beginning,
 	// and moves is what has moved since. had is what was free when the window last got an answer of another region; 0:
@@ -129,11 +129,11 @@ func (c *counter) running(now int64) bool { return c.window.serial != 0 && now <
 
 // max is the number of units that belong to the window, adjustments included.
 func (w *window) max() uint64 {
-	return uint64(max(int64(w.limit-w.elsewhere)+w.adjust+w.moved(), 0))
+	return uint64(max(int64(w.limitValue-w.elsewhere)+w.adjust+w.moved(), 0))
 }
 
 // whole is the maximum of the window, with the units of all regions.
-func (w *window) whole() uint64 { return uint64(max(int64(w.limit)+w.adjust, 0)) }
+func (w *window) whole() uint64 { return uint64(max(int64(w.limitValue)+w.adjust, 0)) }
 
 // leased is the number of units that nodes hold.
 func (w *window) leased() (n uint64) {
@@ -175,7 +175,7 @@ func (w *window) awaitsHolders(s *State) bool {
 
 // open opens a window if none runs. It returns false if the end of the new window is
 // unknown. A window that is too small to be leased is strict from the first call.
-func (c *counter) open(s *State, limit uint64) bool {
+func (c *counter) open(s *State, limitValue uint64) bool {
 	if c.running(s.now) {
 		return true
 	}
@@ -183,9 +183,9 @@ func (c *counter) open(s *State, limit uint64) bool {
 	if ends == 0 {
 		return false
 	}
-	c.window = window{serial: s.nextSerial(), start: s.now, ends: ends, limit: limit, elsewhere: c.rule.elsewhere(limit, ends)}
+	c.window = window{serial: s.nextSerial(), start: s.now, ends: ends, limitValue: limitValue, elsewhere: c.rule.elsewhere(limitValue, ends)}
 	if c.rule.callers != nil {
-		c.window.start = ends - c.rule.cond.Seconds()*1000 // record.counter computes the same start
+		c.window.start = ends - c.rule.limit.Seconds()*1000 // record.counter computes the same start
 	}
 	if c.startsStrict(s) {
 		c.window.phase = Strict
@@ -295,14 +295,14 @@ func (c *counter) giveBack(s *State, serial int64, n uint64) {
 
 // setLimit changes the maximum of a running window and keeps its usage. Before version Fourth, an
 // exhausted window keeps its maximum.
-func (c *counter) setLimit(s *State, limit uint64) {
+func (c *counter) setLimit(s *State, limitValue uint64) {
 	w := &c.window
 	switch {
 	case !c.running(s.now):
 	case s.version >= Fourth:
-		c.raise(s, limit, w.adjust)
+		c.raise(s, limitValue, w.adjust)
 	case w.phase != Exhausted:
-		w.limit = limit
+		w.limitValue = limitValue
 		c.drainExcess(s)
 	}
 }
@@ -318,10 +318,10 @@ func (c *counter) drainExcess(s *State) {
 // rises, such a window continues under a new serial, with the same end and the same usage.
 // Nodes that know the old serial as exhausted thus stay right (promise 3). Open leases of
 // the old serial count as lost.
-func (c *counter) raise(s *State, limit uint64, adjust int64) {
+func (c *counter) raise(s *State, limitValue uint64, adjust int64) {
 	w := &c.window
 	before := w.max()
-	w.limit, w.adjust, w.elsewhere = limit, adjust, c.rule.elsewhere(limit, w.ends)
+	w.limitValue, w.adjust, w.elsewhere = limitValue, adjust, c.rule.elsewhere(limitValue, w.ends)
 	if w.rejectedCost == 0 && w.phase != Exhausted || w.max() <= before {
 		c.drainExcess(s)
 		if w.max() > before && c.isShared() {
@@ -358,7 +358,7 @@ func (c *counter) info() Info {
 // read returns the state of the counter at the cluster time now.
 func (c *counter) read(s *State, now int64) Reading {
 	c = c.at(now)
-	r := Reading{Condition: c.rule.cond, Pool: c.rule.cond.Max, WindowMax: c.rule.cond.Max}
+	r := Reading{Limit: c.rule.limit, Pool: c.rule.limit.Max, WindowMax: c.rule.limit.Max}
 	if c.running(now) {
 		w := &c.window
 		r.Used, r.Lost, r.Leased, r.Pool, r.Phase = w.used, w.lost, w.leased(), w.pool(), w.phase

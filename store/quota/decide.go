@@ -121,7 +121,7 @@ func (s *State) parts(parts []part, t *Take) ([]part, bool) {
 		p := part{c: s.counter(item.ID)}
 		p.before = p.c.window
 		p.opened = !p.c.running(s.now)
-		if !p.c.openFor(s, item.Limit) {
+		if !p.c.openFor(s, item.LimitValue) {
 			p.c = nil
 		}
 		parts = append(parts, p)
@@ -142,25 +142,25 @@ func (s *State) counter(id ID) *counter {
 // is the deployed one. With plans, it is the highest that a call has shown in this window.
 // It returns false if the end of a new window is unknown.
 func (c *counter) openFor(s *State, shown uint64) bool {
-	cond := &c.rule.cond
-	limit := cond.Max
+	limit := &c.rule.limit
+	limitValue := limit.Max
 	switch {
 	case c.shared:
-		limit = cond.Least()
-	case len(cond.Plans) > 0 && shown > 0:
-		limit = shown
+		limitValue = limit.Least()
+	case len(limit.Plans) > 0 && shown > 0:
+		limitValue = shown
 	}
-	if !c.open(s, limit) {
+	if !c.open(s, limitValue) {
 		return false
 	}
 	w := &c.window
 	switch {
-	case limit > w.limit && len(cond.Plans) > 0 && !c.shared:
-		c.raise(s, limit, w.adjust)
-	case limit != w.limit && len(cond.Plans) == 0:
-		c.setLimit(s, limit) // a deployment changed Max after the counter was last used
-	case w.elsewhere != c.rule.elsewhere(w.limit, w.ends):
-		c.raise(s, w.limit, w.adjust) // the regions have agreed on a share
+	case limitValue > w.limitValue && len(limit.Plans) > 0 && !c.shared:
+		c.raise(s, limitValue, w.adjust)
+	case limitValue != w.limitValue && len(limit.Plans) == 0:
+		c.setLimit(s, limitValue) // a deployment changed Max after the counter was last used
+	case w.elsewhere != c.rule.elsewhere(w.limitValue, w.ends):
+		c.raise(s, w.limitValue, w.adjust) // the regions have agreed on a share
 	}
 	c.endDraining(s)
 	return true
@@ -181,7 +181,7 @@ func (p *part) judge(s *State, t *Take) {
 		out = w.leased()
 	}
 	p.final = rest+out+w.reserved(s) < units
-	if p.c.rule.cond.Fixed { // no node may admit anything once a call is refused
+	if p.c.rule.limit.Fixed { // no node may admit anything once a call is refused
 		p.final = out == 0 && rest < units
 	}
 	p.known = p.final || out == 0
@@ -242,7 +242,7 @@ func (p *part) reject(s *State, by *part, admitted, n uint64, t *Take) int64 {
 	case p.fits == admitted && p.final:
 		p.counted = true
 		cost := t.Units
-		if p.c.rule.cond.Fixed && !t.Reserve {
+		if p.c.rule.limit.Fixed && !t.Reserve {
 			cost = 1
 		}
 		p.c.rejectCost(s, cost)
@@ -334,20 +334,20 @@ func (s *State) charge(ch Charge) {
 		return
 	}
 	if s.version < Third {
-		r.total.open(s, r.cond.Max)
+		r.total.open(s, r.limit.Max)
 		r.total.chargeFirst(s, ch.N)
 		return
 	}
 	s.spares.free()
 	c := s.counter(ch.Counter)
 	before, opened := c.window, !c.running(s.now)
-	if !c.openFor(s, ch.Limit) {
+	if !c.openFor(s, ch.LimitValue) {
 		return
 	}
 	if opened {
 		s.close(r, c, &before)
 	}
-	if r.cond.Shadow {
+	if r.limit.Shadow {
 		c.window.used += min(ch.N, math.MaxInt64-c.window.used)
 		c.window.take(holder{}, ch.N, false)
 		if c.window.used > c.window.max() && (s.version < Fifth || s.requestUnits(c) == rejectShort) {

@@ -14,7 +14,7 @@ func (s *State) decideFirst(_ holder, t *Take, taken []Taken) Decision {
 			continue
 		}
 		c := r.total
-		c.open(s, c.rule.cond.Max)
+		c.open(s, c.rule.limit.Max)
 		c.endDraining(s)
 		if n := c.decidableFirst(s, uint64(t.N)); n < uint64(t.N) {
 			c.drain(s)

@@ -4,7 +4,7 @@ package quota
 // 0 says that callers beyond Condition.MaxCallers now share a counter.
 type Event struct {
 	Domain string
-	Name   ConditionName
+	Name   LimitName
 	// Caller is the caller of the counter; zero for a condition of all calls. Shared is
 	// true for the counter that callers beyond Condition.MaxCallers share.
 	Caller Digest
@@ -21,7 +21,7 @@ type Event struct {
 func (s *State) alert(c *counter) {
 	s.watchUnits(c)
 	w := &c.window
-	for i, percent := range c.rule.cond.Alerts {
+	for i, percent := range c.rule.limit.Alerts {
 		if s.version < Third || w.alerted&(1<<i) != 0 || !c.running(s.now) || c.isShared() && w.max() == 0 || !reached(w.used, w.max(), percent) {
 			continue
 		}
@@ -33,7 +33,7 @@ func (s *State) alert(c *counter) {
 func (s *State) addEvent(c *counter, percent uint8) {
 	w := &c.window
 	s.events = append(s.events, Event{
-		Domain: c.rule.domain, Name: c.rule.cond.Name(), Caller: c.caller, Shared: c.shared,
+		Domain: c.rule.domain, Name: c.rule.limit.Name(), Caller: c.caller, Shared: c.shared,
 		Percent: percent, Used: w.used, Max: w.max(), Window: w.serial, Ends: w.ends,
 	})
 }

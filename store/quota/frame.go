@@ -42,8 +42,8 @@ type Frame struct {
 // Item is one counter that a Take uses.
 type Item struct {
 	ID ID
-	// Limit is the maximum that the caller's plan gives; 0 if the condition has no plans.
-	Limit uint64
+	// LimitValue is the maximum that the caller's plan gives; 0 if the condition has no plans.
+	LimitValue uint64
 }
 
 // Take asks for N calls that need Units units each of every counter in Items. Items leaves
@@ -93,8 +93,8 @@ type Return struct {
 type Charge struct {
 	Counter ID
 	N       uint64
-	// Limit is like Item.Limit.
-	Limit uint64
+	// LimitValue is like Item.Limit.
+	LimitValue uint64
 }
 
 // Settle gives the final number of units that were reserved.

@@ -14,13 +14,13 @@ import (
 var strictly = Params{LeaseMillis: DefaultLeaseMillis, MinLease: MaxMinLease}
 
 // machine returns a state with the domain "d" and these conditions, in strict windows.
-func machine(conditions ...Condition) *State {
+func machine(limits ...Limit) *State {
 	s := NewState()
 	s.Upgrade(Third)
 	s.BeginFrames(strictly)
 	s.SetMembers(3)
 	s.Advance(1_000_000)
-	s.SetConditions("d", conditions, "")
+	s.SetLimits("d", limits, "")
 	return s
 }
 
@@ -50,7 +50,7 @@ func admitted(t *testing.T, res Result) uint32 {
 	return res.Decisions[0].Admitted
 }
 
-func TestEveryConditionIsCharged(t *testing.T) {
+func TestEveryLimitIsCharged(t *testing.T) {
 	s := machine(condition("", 3, 60), condition("GET /x", 10, 60))
 	if got := admitted(t, s.Apply(frameOf("n1", 1, 1, s.calls("GET /x", 5)))); got != 3 {
 		t.Fatalf("admitted %d, want 3: the domain's quota", got)
@@ -154,7 +154,7 @@ func TestNothingReturnsToAnExhaustedWindow(t *testing.T) {
 	if got := admitted(t, s.Apply(s.returning("n1", 2, 2, s.calls("", 1)))); got != 0 {
 		t.Fatal("admitted after another node has refused")
 	}
-	s.SetConditions("d", []Condition{condition("", 100, 60)}, "")
+	s.SetLimits("d", []Limit{condition("", 100, 60)}, "")
 	if got := admitted(t, s.Apply(frameOf("n1", 1, 3, s.calls("", 1)))); got != 0 {
 		t.Fatal("a redeploy reopened an exhausted window")
 	}
@@ -175,13 +175,13 @@ func TestNothingReturnsToALaterWindow(t *testing.T) {
 func TestRedeployKeepsUsage(t *testing.T) {
 	s := machine(condition("", 5, 60))
 	s.Apply(frameOf("n1", 1, 1, s.calls("", 3)))
-	s.SetConditions("d", []Condition{condition("", 4, 60)}, "")
+	s.SetLimits("d", []Limit{condition("", 4, 60)}, "")
 	if got := admitted(t, s.Apply(frameOf("n1", 1, 2, s.calls("", 5)))); got != 1 {
 		t.Fatalf("admitted %d, want 1 of the lowered maximum", got)
 	}
 	s = machine(condition("", 5, 60))
 	s.Apply(frameOf("n1", 1, 1, s.calls("", 5))) // used up, but no call was refused
-	s.SetConditions("d", []Condition{condition("", 7, 60)}, "")
+	s.SetLimits("d", []Limit{condition("", 7, 60)}, "")
 	if got := admitted(t, s.Apply(frameOf("n1", 1, 2, s.calls("", 5)))); got != 2 {
 		t.Fatalf("admitted %d, want 2 of the raised maximum", got)
 	}
@@ -227,7 +227,7 @@ func anyTake(t *rapid.T, v Version) Take {
 	}
 	for i := range one.Items {
 		one.Items[i].ID.Caller = anyID(t, v).Caller
-		one.Items[i].Limit = rapid.Uint64Range(0, 1<<40).Draw(t, "limit")
+		one.Items[i].LimitValue = rapid.Uint64Range(0, 1<<40).Draw(t, "limit")
 	}
 	one.Units, one.Reserve = rapid.Uint32Range(1, MaxUnits).Draw(t, "units"), rapid.Bool().Draw(t, "reserve")
 	return one
@@ -252,7 +252,7 @@ func TestFrameRoundTrip(t *testing.T) {
 			f.Takes = append(f.Takes, anyTake(t, f.Version))
 			if f.Version >= Third {
 				i := len(f.Reports) - 1
-				f.Reports[i].Reserved, f.Charges[i].Limit = number("reserved"), anyUnits.Draw(t, "limit")
+				f.Reports[i].Reserved, f.Charges[i].LimitValue = number("reserved"), anyUnits.Draw(t, "limit")
 				f.Settles = append(f.Settles, Settle{anyID(t, f.Version), anyWindow.Draw(t, "window"), anyUnits.Draw(t, "reserved"), anyUnits.Draw(t, "back"), anyUnits.Draw(t, "over")})
 				f.Signatures = append(f.Signatures, SignatureUse{"d", anyDigest(t), anyWindow.Draw(t, "at")})
 			}

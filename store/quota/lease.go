@@ -17,7 +17,7 @@ const (
 // Near the maximum, a lease must be short: when a holder is lost, calls wait until its
 // lease has expired. Far from the maximum, a lease may be long: short leases of many
 // counters would expire unused and need constant renewal.
-func (c *Condition) LeaseMillis(p Params, elapsed int64, pool, most uint64) int64 {
+func (c *Limit) LeaseMillis(p Params, elapsed int64, pool, most uint64) int64 {
 	tenth := max(MinLeaseMillis, c.Seconds()*1000/10)
 	shortest := max(MinLeaseMillis, min(int64(p.LeaseMillis), tenth))
 	longest := min(max(int64(p.LongLeaseMillis), shortest), tenth)
@@ -34,7 +34,7 @@ func (c *counter) leaseMillis(s *State) int64 {
 		rest := w.ends - s.now
 		return rest + rest/50 + MinLeaseMillis // the holder's clock may be 1 % fast
 	}
-	return c.rule.cond.LeaseMillis(s.params, s.now-w.start, w.pool(), w.max())
+	return c.rule.limit.LeaseMillis(s.params, s.now-w.start, w.pool(), w.max())
 }
 
 // renew notes that the lease was granted or renewed now, for t ms. The holder may follow an

@@ -24,8 +24,8 @@ type desk struct {
 }
 
 // newDesk returns a desk whose units are shared by that many members.
-func newDesk(t *testing.T, members int, conditions ...Condition) *desk {
-	s := machine(conditions...)
+func newDesk(t *testing.T, members int, limits ...Limit) *desk {
+	s := machine(limits...)
 	s.BeginFrames(testLeases)
 	s.SetMembers(members)
 	return &desk{s, t, map[string]uint64{}}
@@ -543,7 +543,7 @@ func TestRejectedCallsChargeThroughDebt(t *testing.T) {
 	d.says("refused", res.Decisions[0], 70, 0)
 	d.reads("charged", 2, 71, 20, 9, Leasing)
 	for i, taken := range res.Decisions[0].Taken {
-		if w := d.rules[uint64(i+1)].total.window; taken.Window != w.serial || taken.Left != w.pool() || taken.Max != w.limit {
+		if w := d.rules[uint64(i+1)].total.window; taken.Window != w.serial || taken.Left != w.pool() || taken.Max != w.limitValue {
 			t.Errorf("charged in %+v, which is %+v", taken, w)
 		}
 	}
@@ -590,7 +590,7 @@ func TestDebtIsPaidOfARaisedLimit(t *testing.T) {
 	d.call("n1", 1)
 	d.lease("n1", 10)
 	d.from("n3", Frame{Charges: []Charge{{Counter: of(1), N: 95}}})
-	d.SetConditions("d", []Condition{condition("", 120, 60)}, "")
+	d.SetLimits("d", []Limit{condition("", 120, 60)}, "")
 	d.reads("raised", 1, 90, 10, 20, Draining)
 	d.report("n1", Report{Counter: of(1), Spent: 10})
 	d.reads("settled", 1, 106, 0, 14, Strict)
@@ -624,7 +624,7 @@ func TestNarrowestCounterDecides(t *testing.T) {
 }
 
 func TestLimitLoweredDrains(t *testing.T) {
-	set := func(d *desk, limit uint64) { d.SetConditions("d", []Condition{condition("", limit, 60)}, "") }
+	set := func(d *desk, limit uint64) { d.SetLimits("d", []Limit{condition("", limit, 60)}, "") }
 	start := func() *desk {
 		d := newDesk(t, 3, condition("", 100, 60))
 		d.call("n1", 50)
@@ -791,7 +791,7 @@ func newSpenders(t *rapid.T) *spenders {
 
 func (b *spenders) deploy() {
 	limit := func() uint64 { return uint64(b.pick(1, 30, 60, 150, 400)) }
-	b.s.SetConditions("d", []Condition{condition("", limit(), 3), condition("e", limit(), 1)}, "")
+	b.s.SetLimits("d", []Limit{condition("", limit(), 3), condition("e", limit(), 1)}, "")
 }
 
 // watch notes the limits of all windows.

@@ -19,8 +19,8 @@ func TestMain(m *testing.M) {
 }
 
 // condition returns a condition for a number of calls in a number of seconds.
-func condition(endpoint string, limit uint64, seconds uint32) Condition {
-	return Condition{Endpoint: endpoint, Max: limit, ResetSeconds: seconds}
+func condition(endpoint string, limit uint64, seconds uint32) Limit {
+	return Limit{Endpoint: endpoint, Max: limit, ResetSeconds: seconds}
 }
 
 // of returns the ID of a rule's counter of all calls.
@@ -37,6 +37,6 @@ func take(n uint32, rules ...uint64) Take {
 
 // byIP returns a condition of the domain that admits limit calls a minute from each
 // address.
-func byIP(limit uint64) Condition {
-	return Condition{Max: limit, ResetSeconds: 60, By: ByIP, MaxCallers: 3}
+func byIP(limit uint64) Limit {
+	return Limit{Max: limit, ResetSeconds: 60, By: ByIP, MaxCallers: 3}
 }

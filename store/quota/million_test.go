@@ -14,7 +14,7 @@ func BenchmarkMillionCallers(b *testing.B) {
 	const callers = 1_000_000
 	for b.Loop() {
 		before := heap()
-		s := machine(Condition{Max: 100, ResetSeconds: 3600, By: ByIP, MaxCallers: callers})
+		s := machine(Limit{Max: 100, ResetSeconds: 3600, By: ByIP, MaxCallers: callers})
 		f := frameOf("n1", 1, 0)
 		f.Version = Third
 		took := elapsed(func() {
@@ -53,7 +53,7 @@ func BenchmarkMillionCallers(b *testing.B) {
 // report on the lease of one of 1,000 frequent callers.
 func BenchmarkCallers(b *testing.B) {
 	const aFrame = 50
-	far := Condition{Max: 1 << 39, ResetSeconds: 3600, By: ByIP, MaxCallers: 1_000_000}
+	far := Limit{Max: 1 << 39, ResetSeconds: 3600, By: ByIP, MaxCallers: 1_000_000}
 	leasing := NewState().params
 	apply := func(s *State, f *Frame, buf []byte) []byte {
 		f.Seq++

@@ -15,7 +15,7 @@ type model struct {
 	// raises: a higher maximum also holds for a counter that has refused a call.
 	raises   bool
 	counters map[string]*modelCounter // by "domain|endpoint|reset"
-	limits   map[string][]Condition
+	limits   map[string][]Limit
 	made     int
 }
 
@@ -27,7 +27,7 @@ type modelCounter struct {
 	raised     int // how often the maximum was raised after a refusal
 }
 
-func (m *model) counter(domain string, c Condition) *modelCounter {
+func (m *model) counter(domain string, c Limit) *modelCounter {
 	key := fmt.Sprintf("%s|%s|%d", domain, c.Endpoint, c.ResetSeconds)
 	if m.counters[key] == nil {
 		m.made++
@@ -43,13 +43,13 @@ func (m *model) running(c *modelCounter, reset uint32) bool {
 // call decides one call.
 func (m *model) call(domain, endpoint string) bool {
 	admitted := true
-	for _, cond := range m.limits[domain] {
-		if cond.Endpoint != "" && cond.Endpoint != endpoint {
+	for _, limit := range m.limits[domain] {
+		if limit.Endpoint != "" && limit.Endpoint != endpoint {
 			continue
 		}
-		c := m.counter(domain, cond)
-		if !m.running(c, cond.ResetSeconds) {
-			*c = modelCounter{id: c.id, start: m.now, max: int64(cond.Max)}
+		c := m.counter(domain, limit)
+		if !m.running(c, limit.ResetSeconds) {
+			*c = modelCounter{id: c.id, start: m.now, max: int64(limit.Max)}
 		}
 		if c.rejected || c.used >= c.max {
 			c.rejected = true
@@ -63,13 +63,13 @@ func (m *model) call(domain, endpoint string) bool {
 
 // giveBack undoes an admitted call. starts has the windows in which the call was counted.
 func (m *model) giveBack(domain, endpoint string, starts map[string]modelWindow) {
-	for _, cond := range m.limits[domain] {
-		if cond.Endpoint != "" && cond.Endpoint != endpoint {
+	for _, limit := range m.limits[domain] {
+		if limit.Endpoint != "" && limit.Endpoint != endpoint {
 			continue
 		}
-		key := fmt.Sprintf("%s|%s|%d", domain, cond.Endpoint, cond.ResetSeconds)
-		c := m.counter(domain, cond)
-		if w, ok := starts[key]; ok && w.id == c.id && w.start == c.start && c.raised-w.raised < 2 && m.running(c, cond.ResetSeconds) && !c.rejected && c.used > 0 {
+		key := fmt.Sprintf("%s|%s|%d", domain, limit.Endpoint, limit.ResetSeconds)
+		c := m.counter(domain, limit)
+		if w, ok := starts[key]; ok && w.id == c.id && w.start == c.start && c.raised-w.raised < 2 && m.running(c, limit.ResetSeconds) && !c.rejected && c.used > 0 {
 			c.used--
 		}
 	}
@@ -85,37 +85,37 @@ type modelWindow struct {
 // starts returns the windows in which a call is counted.
 func (m *model) starts(domain, endpoint string) map[string]modelWindow {
 	list := map[string]modelWindow{}
-	for _, cond := range m.limits[domain] {
-		if cond.Endpoint == "" || cond.Endpoint == endpoint {
-			key := fmt.Sprintf("%s|%s|%d", domain, cond.Endpoint, cond.ResetSeconds)
-			c := m.counter(domain, cond)
+	for _, limit := range m.limits[domain] {
+		if limit.Endpoint == "" || limit.Endpoint == endpoint {
+			key := fmt.Sprintf("%s|%s|%d", domain, limit.Endpoint, limit.ResetSeconds)
+			c := m.counter(domain, limit)
 			list[key] = modelWindow{c.id, c.start, c.raised}
 		}
 	}
 	return list
 }
 
-func (m *model) deploy(domain string, conditions []Condition) {
+func (m *model) deploy(domain string, limits []Limit) {
 	kept := map[string]bool{}
-	for _, cond := range conditions {
-		key := fmt.Sprintf("%s|%s|%d", domain, cond.Endpoint, cond.ResetSeconds)
+	for _, limit := range limits {
+		key := fmt.Sprintf("%s|%s|%d", domain, limit.Endpoint, limit.ResetSeconds)
 		kept[key] = true
 		c := m.counters[key]
-		if c == nil || !m.running(c, cond.ResetSeconds) || c.rejected && !m.raises {
+		if c == nil || !m.running(c, limit.ResetSeconds) || c.rejected && !m.raises {
 			continue
 		}
-		if c.rejected && int64(cond.Max) > c.max {
+		if c.rejected && int64(limit.Max) > c.max {
 			c.rejected = false
 			c.raised++
 		}
-		c.max = int64(cond.Max)
+		c.max = int64(limit.Max)
 	}
 	for key := range m.counters {
 		if len(key) > len(domain) && key[:len(domain)+1] == domain+"|" && !kept[key] {
 			delete(m.counters, key)
 		}
 	}
-	m.limits[domain] = conditions
+	m.limits[domain] = limits
 }
 
 var (
@@ -123,8 +123,8 @@ var (
 	testEndpoints = []string{"", "GET /x", "GET /y/**"}
 )
 
-func drawConditions(t *rapid.T) []Condition {
-	var list []Condition
+func drawLimits(t *rapid.T) []Limit {
+	var list []Limit
 	for _, e := range testEndpoints {
 		for _, reset := range []uint32{1, 3} {
 			if rapid.Bool().Draw(t, "has") {
@@ -159,7 +159,7 @@ type modelCall struct {
 }
 
 func newPair(t *rapid.T) *pair {
-	p := &pair{t: t, s: NewState(), m: &model{counters: map[string]*modelCounter{}, limits: map[string][]Condition{}}, nodes: map[string]*sender{}}
+	p := &pair{t: t, s: NewState(), m: &model{counters: map[string]*modelCounter{}, limits: map[string][]Limit{}}, nodes: map[string]*sender{}}
 	for _, n := range []string{"n1", "n2"} {
 		p.nodes[n] = &sender{incarnation: 1}
 	}
@@ -178,8 +178,8 @@ func (p *pair) tick(ms int64) {
 
 func (p *pair) deploy() {
 	d := rapid.SampledFrom(testDomains).Draw(p.t, "domain")
-	c := drawConditions(p.t)
-	p.s.SetConditions(d, c, "")
+	c := drawLimits(p.t)
+	p.s.SetLimits(d, c, "")
 	p.m.deploy(d, c)
 }
 
@@ -247,7 +247,7 @@ func (p *pair) frame() {
 func (p *pair) compare() {
 	for _, d := range testDomains {
 		for _, r := range p.s.Readings(d, 0) {
-			c := p.m.counter(d, r.Condition)
+			c := p.m.counter(d, r.Limit)
 			used := int64(0)
 			if p.m.running(c, r.ResetSeconds) {
 				used = c.used

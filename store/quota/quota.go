@@ -119,7 +119,7 @@ func (d Digest) compare(o Digest) int { return bytes.Compare(d[:], o[:]) }
 // Rule is what the ledger of a node needs to know about a condition.
 type Rule struct {
 	ID uint64
-	Condition
+	Limit
 	// Seed is the seed of the callers' digests.
 	Seed Seed
 	// Info describes the counter of all calls. It is zero if the condition has By.
@@ -140,7 +140,7 @@ type Info struct {
 
 // Reading is the state of one condition, for people to read.
 type Reading struct {
-	Condition
+	Limit
 	// Used is the number of units that the running window has admitted or charged, as far
 	// as the nodes have reported; zero when no window runs. Used exceeds Max if Max was
 	// lowered below it.

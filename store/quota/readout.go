@@ -38,8 +38,8 @@ func (s *State) Callers(key string, now int64, value func(By) []byte) (list []Re
 		if r.callers == nil || r.isGone() {
 			continue
 		}
-		one := Reading{Condition: r.cond, Pool: r.cond.Max, WindowMax: r.cond.Max}
-		if c := r.peek(DigestOf(r.seed, value(r.cond.By))); c != nil {
+		one := Reading{Limit: r.limit, Pool: r.limit.Max, WindowMax: r.limit.Max}
+		if c := r.peek(DigestOf(r.seed, value(r.limit.By))); c != nil {
 			one = c.read(s, now)
 		}
 		list = append(list, one)
@@ -65,10 +65,10 @@ func (s *Snapshot) Top(key string, now int64, n int, order func(*Reading) float6
 		}
 		var top []CallerReading
 		r.callers.each(func(rec record, busy *counter) bool {
-			c := CallerReading{Digest: rec.caller, Reading: Reading{Condition: r.cond, Used: rec.used, WindowMax: rec.limit, Window: rec.serial, WindowEnds: rec.ends, Phase: rec.phase}}
+			c := CallerReading{Digest: rec.caller, Reading: Reading{Limit: r.limit, Used: rec.used, WindowMax: rec.limitValue, Window: rec.serial, WindowEnds: rec.ends, Phase: rec.phase}}
 			if busy != nil {
 				w := &busy.window
-				c = CallerReading{Digest: busy.caller, Reading: Reading{Condition: r.cond, Used: w.used, Leased: w.leased(), WindowMax: w.whole(), Window: w.serial, WindowEnds: w.ends, Phase: w.phase}}
+				c = CallerReading{Digest: busy.caller, Reading: Reading{Limit: r.limit, Used: w.used, Leased: w.leased(), WindowMax: w.whole(), Window: w.serial, WindowEnds: w.ends, Phase: w.phase}}
 			}
 			if c.WindowEnds <= now || len(top) == n && order(&c.Reading) <= order(&top[n-1].Reading) {
 				return true

@@ -68,8 +68,8 @@ func (a *TransferRequest) Sum() uint64 {
 type Want struct {
 	// Target.Window is the end of the window, in cluster time, ms.
 	Target
-	// Limit is the maximum of the caller's whole window, and Used what the asking region has used of it.
-	Limit, Used uint64
+	// LimitValue is the maximum of the caller's whole window, and Used what the asking region has used of it.
+	LimitValue, Used uint64
 	// Last: the region has no free units, and refuses calls if it gets none.
 	Last bool
 	// Asked is when the region began to ask, in cluster time, ms. Other regions are not told.

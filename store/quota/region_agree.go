@@ -44,19 +44,19 @@ func (sh *sharing) in(end int64) []Terms {
 }
 
 // elsewhere returns how many units of a maximum do not belong to this region when its window begins.
-func (r *rule) elsewhere(limit uint64, end int64) uint64 {
+func (r *rule) elsewhere(limitValue uint64, end int64) uint64 {
 	if r.sharing == nil {
 		return 0
 	}
 	all := r.sharing.in(end)
 	if len(all) == 0 {
-		return limit
+		return limitValue
 	}
-	least := limit
+	least := limitValue
 	for _, t := range all {
-		least = min(least, t.share(r.sharing.self, t.limit(&r.cond, limit)))
+		least = min(least, t.share(r.sharing.self, t.limitValue(&r.limit, limitValue)))
 	}
-	return limit - least
+	return limitValue - least
 }
 
 // end returns the end of the running window; 0 if it is unknown.
@@ -102,7 +102,7 @@ func (s *State) learnEnd(r *rule, before int64) {
 // mayHaveBegun reports whether the window that ends at r.ends may have begun by that time. The former one ended at before; 0 if
 // that is unknown.
 func (r *rule) mayHaveBegun(before, by int64) bool {
-	longest := r.cond.Seconds() * 1000 * 32 / 30 // a month has up to 31 days, and a day up to 25 hours
+	longest := r.limit.Seconds() * 1000 * 32 / 30 // a month has up to 31 days, and a day up to 25 hours
 	begun := max(before, r.ends-longest)
 	return begun <= by+min(clockMargin, (r.ends-begun)/8)
 }
@@ -136,14 +136,14 @@ type Statement struct {
 	// Taken is the number of the receiver's newest answer that the region has taken in.
 	Taken uint64
 	// LostAt is when the region last lost state, in its cluster time, ms; 0: never.
-	LostAt     int64
-	Conditions []Stated
+	LostAt int64
+	Limits []Stated
 }
 
 // Stated is what a region says of one shared condition.
 type Stated struct {
-	// Condition has no Caller and no Window.
-	Condition Target
+	// Limit has no Caller and no Window.
+	Limit Target
 	// Terms is the digest of the deployed terms; zero if the condition is gone.
 	Terms Digest
 	// Capped: in windows that end after Until, the region keeps within these terms.
@@ -171,15 +171,15 @@ func (s *State) Say(to string) Statement {
 	}
 	for _, id := range g.rules {
 		r := s.rules[id]
-		sh, deployed := r.sharing, r.cond.terms()
-		one := Stated{Condition: Target{Domain: r.domain, Name: r.cond.Name()}, Capped: sh.isCapped(deployed), Until: sh.until, Lost: sh.lost}
+		sh, deployed := r.sharing, r.limit.terms()
+		one := Stated{Limit: Target{Domain: r.domain, Name: r.limit.Name()}, Capped: sh.isCapped(deployed), Until: sh.until, Lost: sh.lost}
 		if !sh.gone {
 			one.Terms = deployed.Digest()
 			if slices.ContainsFunc(sh.now, deployed.equal) {
 				one.Until = 0
 			}
 		}
-		st.Conditions = append(st.Conditions, one)
+		st.Limits = append(st.Limits, one)
 	}
 	return st
 }
@@ -233,7 +233,7 @@ func (s *State) agree() {
 
 // isAgreed reports whether the deployed terms alone hold from the next window on.
 func (r *rule) isAgreed() bool {
-	return len(r.sharing.later) == 1 && r.sharing.later[0].equal(r.cond.terms())
+	return len(r.sharing.later) == 1 && r.sharing.later[0].equal(r.limit.terms())
 }
 
 func (s *State) agreeOn(r *rule) {
@@ -245,7 +245,7 @@ func (s *State) agreeOn(r *rule) {
 		}
 		all, until = all && does >= keeps, max(until, end)
 	}
-	deployed, end := r.cond.terms(), r.end(s.now)
+	deployed, end := r.limit.terms(), r.end(s.now)
 	if !r.sharing.isCapped(deployed) {
 		r = s.rule(r.id)
 		r.sharing.cap(deployed, end)
@@ -296,7 +296,7 @@ func (s *State) stance(r *rule, region string) (does stance, until int64) {
 		}
 		if said.Terms != (Digest{}) {
 			capped = said.Capped
-			if said.Terms != r.cond.terms().Digest() {
+			if said.Terms != r.limit.terms().Digest() {
 				return differs, 0
 			}
 		}
@@ -310,8 +310,8 @@ func (s *State) stance(r *rule, region string) (does stance, until int64) {
 
 // said returns what the region has said of a condition; nil if it does not have it.
 func (p *peer) said(r *rule) *Stated {
-	for i := range p.heard.Conditions {
-		if one := &p.heard.Conditions[i]; one.Condition.Domain == r.domain && one.Condition.Name == r.cond.Name() {
+	for i := range p.heard.Limits {
+		if one := &p.heard.Limits[i]; one.Limit.Domain == r.domain && one.Limit.Name == r.limit.Name() {
 			return one
 		}
 	}
@@ -325,7 +325,7 @@ func (s *State) partners(r *rule) []string {
 	for name := range s.regions.peers {
 		names[name] = true
 	}
-	for _, all := range [][]Terms{r.sharing.now, r.sharing.later, {r.cond.terms()}} {
+	for _, all := range [][]Terms{r.sharing.now, r.sharing.later, {r.limit.terms()}} {
 		for _, t := range all {
 			for _, one := range t.Regions {
 				names[one.Name] = true

@@ -62,7 +62,7 @@ type agreement struct {
 	rng     *rand.Rand
 	states  []*State
 	now     int64
-	choices []Condition
+	choices []Limit
 	// said has all statements so far, by the receiver.
 	said map[string][]Statement
 	// stopped: the first region is lost for good, and the others may be told so.
@@ -83,7 +83,7 @@ func newAgreement(seed uint64) *agreement {
 		for i := range weights {
 			weights[i] = uint32(1 + l.rng.IntN(9))
 		}
-		l.choices = append(l.choices, sharedCondition(agreeMax, weights...))
+		l.choices = append(l.choices, sharedLimit(agreeMax, weights...))
 	}
 	for i := range l.states {
 		l.states[i] = l.fresh(i)
@@ -143,9 +143,9 @@ func (l *agreement) step() {
 	case n < 4 && l.stopped:
 		s.ApplyRegions(&RegionEntry{Remove: l.name(0)})
 	case n < 8:
-		s.SetConditions("d", l.choices[l.rng.IntN(len(l.choices)):][:1], "")
+		s.SetLimits("d", l.choices[l.rng.IntN(len(l.choices)):][:1], "")
 	case n < 9:
-		s.SetConditions("d", nil, "")
+		s.SetLimits("d", nil, "")
 	case n < 10:
 		l.lose(i)
 	case n < 13:

@@ -101,7 +101,7 @@ func (a *TransferRequest) appendWants(b []byte) []byte {
 	b = wire.AppendUints(b, uint64(len(a.Wants)))
 	for i := range a.Wants {
 		w := &a.Wants[i]
-		b = wire.AppendUints(w.Target.Append(b), w.Limit, w.Used, bit(w.Last))
+		b = wire.AppendUints(w.Target.Append(b), w.LimitValue, w.Used, bit(w.Last))
 	}
 	return b
 }
@@ -117,7 +117,7 @@ func DecodeRegionEntry(b []byte) (*RegionEntry, error) {
 	}
 	if parts&partAsk != 0 {
 		e.Ask = &TransferRequest{From: r.region("from", 1), Epoch: r.number("epoch"), Number: r.number("number"), Wants: wire.List(r.Reader, "wants", MaxWants, func() Want {
-			return Want{Target: ReadTarget(r.Reader), Limit: r.number("limit"), Used: r.number("used"), Last: r.flag("last")}
+			return Want{Target: ReadTarget(r.Reader), LimitValue: r.number("limit"), Used: r.number("used"), Last: r.flag("last")}
 		})}
 	}
 	if parts&partResponse != 0 {
@@ -141,10 +141,10 @@ func DecodeRegionEntry(b []byte) (*RegionEntry, error) {
 func (r reader) region(name string, least int) string { return r.String(name, least, MaxRegionBytes) }
 
 func (st *Statement) append(b []byte) []byte {
-	b = wire.AppendUints(wire.AppendString(b, st.From), st.Epoch, st.Number, st.HeardEpoch, st.Heard, st.Taken, uint64(st.LostAt), uint64(len(st.Conditions)))
-	for i := range st.Conditions {
-		c := &st.Conditions[i]
-		b = append(c.Condition.Append(b), c.Terms[:]...)
+	b = wire.AppendUints(wire.AppendString(b, st.From), st.Epoch, st.Number, st.HeardEpoch, st.Heard, st.Taken, uint64(st.LostAt), uint64(len(st.Limits)))
+	for i := range st.Limits {
+		c := &st.Limits[i]
+		b = append(c.Limit.Append(b), c.Terms[:]...)
 		b = wire.AppendUints(b, bit(c.Capped)|bit(c.Lost)<<1, uint64(c.Until))
 	}
 	return b
@@ -153,8 +153,8 @@ func (st *Statement) append(b []byte) []byte {
 func (r reader) statement() Statement {
 	return Statement{
 		From: r.region("from", 0), Epoch: r.number("epoch"), Number: r.number("number"), HeardEpoch: r.number("heard epoch"), Heard: r.number("heard"), Taken: r.number("taken"),
-		LostAt: r.time("lost at"), Conditions: wire.List(r.Reader, "conditions", maxCount, func() Stated {
-			one := Stated{Condition: ReadTarget(r.Reader), Terms: r.digest()}
+		LostAt: r.time("lost at"), Limits: wire.List(r.Reader, "conditions", maxCount, func() Stated {
+			one := Stated{Limit: ReadTarget(r.Reader), Terms: r.digest()}
 			flags := r.Uint("flags", 0, 3)
 			one.Capped, one.Lost, one.Until = flags&1 != 0, flags&2 != 0, r.time("until")
 			return one
@@ -186,7 +186,7 @@ func (g *regions) append(b []byte, v Version) []byte {
 		b = p.heard.append(wire.AppendUints(wire.AppendString(b, name), p.removed))
 		b = wire.AppendUints(p.response.append(wire.AppendUints(b, p.epoch)), p.accepted, uint64(p.unknown), uint64(len(p.past)))
 		for _, one := range p.past {
-			b = wire.AppendUints(one.condition.Append(b), uint64(one.at))
+			b = wire.AppendUints(one.limit.Append(b), uint64(one.at))
 		}
 		if v >= Fifth {
 			b = wire.AppendUints(b, bit(p.unreachable))
@@ -246,14 +246,14 @@ func (r reader) terms() []Terms {
 	})
 }
 
-func (sh *sharing) append(b []byte, cond *Condition) []byte {
-	b = appendShares(wire.AppendUints(b, bit(cond.RejectAtEnd)), cond.Regions)
+func (sh *sharing) append(b []byte, limit *Limit) []byte {
+	b = appendShares(wire.AppendUints(b, bit(limit.RejectAtEnd)), limit.Regions)
 	b = wire.AppendUints(b, bit(sh.gone)*sharingGone|bit(sh.unsure)*sharingUnsure|bit(sh.lost)*sharingLost, sh.number, uint64(sh.until))
 	return appendTerms(appendTerms(b, sh.now), sh.later)
 }
 
-func (r reader) sharing(cond *Condition) *sharing {
-	cond.RejectAtEnd, cond.Regions = r.flag("refuse at end"), r.shares(1)
+func (r reader) sharing(limit *Limit) *sharing {
+	limit.RejectAtEnd, limit.Regions = r.flag("refuse at end"), r.shares(1)
 	flags := r.Uint("flags", 0, sharingGone|sharingUnsure|sharingLost)
 	return &sharing{gone: flags&sharingGone != 0, unsure: flags&sharingUnsure != 0, lost: flags&sharingLost != 0, number: r.number("number"), until: r.time("until"), now: r.terms(), later: r.terms()}
 }

@@ -8,8 +8,8 @@ import "slices"
 
 // past is a condition that a region had in a former epoch. The epoch had ended by at, in cluster time, ms.
 type past struct {
-	condition Target
-	at        int64
+	limit Target
+	at    int64
 }
 
 // longestPast is how long past conditions are remembered, in ms: no window is longer.
@@ -18,9 +18,9 @@ const longestPast = int64(400 * 24 * 3_600_000)
 // endEpoch remembers what the region has told of its conditions. Snapshots do not share the list.
 func (p *peer) endEpoch(now int64) {
 	list := slices.DeleteFunc(slices.Clone(p.past), func(one past) bool { return one.at < now-longestPast })
-	for i := range p.heard.Conditions {
-		name := p.heard.Conditions[i].Condition
-		if at := slices.IndexFunc(list, func(one past) bool { return one.condition == name }); at >= 0 {
+	for i := range p.heard.Limits {
+		name := p.heard.Limits[i].Limit
+		if at := slices.IndexFunc(list, func(one past) bool { return one.limit == name }); at >= 0 {
 			list[at].at = now
 		} else {
 			list = append(list, past{name, now})
@@ -34,7 +34,7 @@ func (p *peer) endEpoch(now int64) {
 func (s *State) usedBefore(p *peer, r *rule) int64 {
 	by := p.unknown
 	for i := range p.past {
-		if one := &p.past[i]; one.condition.Domain == r.domain && one.condition.Name == r.cond.Name() {
+		if one := &p.past[i]; one.limit.Domain == r.domain && one.limit.Name == r.limit.Name() {
 			by = max(by, one.at)
 		}
 	}

@@ -75,7 +75,7 @@ func (s *State) shortage(c *counter) shortage {
 	switch {
 	case s.regions.self == "":
 		return waitForRegions
-	case agreed && r.cond.RejectAtEnd:
+	case agreed && r.limit.RejectAtEnd:
 		return rejectShort
 	}
 	var reachable, unsettled, unreachable bool
@@ -91,7 +91,7 @@ func (s *State) shortage(c *counter) shortage {
 	// Reachable regions are asked even if they were empty earlier, because they may have received units since.
 	due := !w.last || w.open || unsettled && s.now >= w.asked+askAgainAfter
 	switch {
-	case reachable && due && !r.cond.RejectAtEnd && c.isShared():
+	case reachable && due && !r.limit.RejectAtEnd && c.isShared():
 		return askForUnits
 	case unreachable:
 		return failUnreachable
@@ -133,7 +133,7 @@ func (s *State) sources(c *counter) (names []string) {
 	}
 	terms := r.sharing.in(w.ends)
 	if len(terms) == 0 {
-		terms = []Terms{r.cond.terms()}
+		terms = []Terms{r.limit.terms()}
 	}
 	for _, t := range terms {
 		for _, one := range t.Regions {
@@ -227,12 +227,12 @@ func (s *State) mayHaveUnits(want *Want) bool {
 		c = r.peek(want.Caller)
 	}
 	if c == nil || !c.running(s.now) { // a caller beyond MaxCallers has no units that could move
-		return r.callers == nil || r.callers.count() < int(r.cond.MaxCallers) && (r.callers.shared == nil || !r.callers.shared.running(s.now))
+		return r.callers == nil || r.callers.count() < int(r.limit.MaxCallers) && (r.callers.shared == nil || !r.callers.shared.running(s.now))
 	}
 	w := &c.window
 	mayReturn := w.leased()
 	if w.phase != Exhausted {
 		mayReturn += w.reserved(s)
 	}
-	return w.pool()+mayReturn > 0 || w.elsewhere > r.elsewhere(w.limit, w.ends)
+	return w.pool()+mayReturn > 0 || w.elsewhere > r.elsewhere(w.limitValue, w.ends)
 }

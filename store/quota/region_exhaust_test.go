@@ -12,17 +12,17 @@ type regionA struct {
 	seq uint64
 }
 
-func newRegionA(t *testing.T, regions int, change func(*Condition)) *regionA {
-	cond := sharedCondition(uint64(10*regions), slices.Repeat([]uint32{1}, regions)...)
-	change(&cond)
+func newRegionA(t *testing.T, regions int, change func(*Limit)) *regionA {
+	limit := sharedLimit(uint64(10*regions), slices.Repeat([]uint32{1}, regions)...)
+	change(&limit)
 	states := make([]*State, regions)
 	for i := range states {
 		s := NewState()
 		s.Upgrade(Fifth)
 		s.SetMembers(1)
 		s.Advance(100 * 3_600_000)
-		s.ApplyRegions(&RegionEntry{Self: cond.Regions[i].Name})
-		s.SetConditions("d", []Condition{cond}, "")
+		s.ApplyRegions(&RegionEntry{Self: limit.Regions[i].Name})
+		s.SetLimits("d", []Limit{limit}, "")
 		s.SetEnd(ends(s)[0])
 		states[i] = s
 	}
@@ -77,7 +77,7 @@ func (a *regionA) reaches(names ...string) {
 }
 
 func TestEndOfSharedQuota(t *testing.T) {
-	one, share, unchanged := Take{Units: 1}, Take{Units: 10}, func(*Condition) {}
+	one, share, unchanged := Take{Units: 1}, Take{Units: 10}, func(*Limit) {}
 	t.Run("silence is not a report", func(t *testing.T) {
 		a := newRegionA(t, 2, unchanged)
 		a.expect(share, "admitted")
@@ -128,17 +128,17 @@ func TestEndOfSharedQuota(t *testing.T) {
 		a.expect(one, "waits")
 	})
 	t.Run("atEnd refuse does not ask", func(t *testing.T) {
-		a := newRegionA(t, 2, func(c *Condition) { c.RejectAtEnd = true })
+		a := newRegionA(t, 2, func(c *Limit) { c.RejectAtEnd = true })
 		a.reaches()
 		a.expect(share, "admitted")
 		a.expect(one, "rejected")
 	})
 	t.Run("atEnd refuse waits for its share", func(t *testing.T) {
 		a := newRegionA(t, 2, unchanged)
-		other := sharedCondition(20, 1, 1)
+		other := sharedLimit(20, 1, 1)
 		other.Period.Unit, other.RejectAtEnd = Day, true
-		a.SetConditions("d", nil, "")
-		a.SetConditions("d", []Condition{other}, "")
+		a.SetLimits("d", nil, "")
+		a.SetLimits("d", []Limit{other}, "")
 		a.SetEnd(ends(a.State)[0])
 		a.expect(one, "waits")
 		a.reaches()
@@ -149,14 +149,14 @@ func TestEndOfSharedQuota(t *testing.T) {
 // TestIdleRegionGivesUpLostLease checks that a region without traffic, whose only lease belongs to a dead node,
 // eventually reports that it has nothing left.
 func TestIdleRegionGivesUpLostLease(t *testing.T) {
-	a := newRegionA(t, 2, func(c *Condition) { c.Max = 2000 })
+	a := newRegionA(t, 2, func(c *Limit) { c.Max = 2000 })
 	a.expect(Take{Units: 1}, "admitted")
 	rule := a.Rules("d")[0]
 	lease := Report{Counter: ID{Rule: rule.ID}, Window: rule.Window, Want: 400}
 	if g := a.Apply(&Frame{Node: "dead", Incarnation: 1, Seq: 1, Version: Third, Reports: []Report{lease}}).Grants[0]; g.Units == 0 {
 		t.Fatal("the node got no lease")
 	}
-	wants := []Want{{Target: Target{Domain: "d", Name: rule.Condition.Name(), Window: rule.Ends}, Limit: 2000, Used: 1000, Last: true}}
+	wants := []Want{{Target: Target{Domain: "d", Name: rule.Limit.Name(), Window: rule.Ends}, LimitValue: 2000, Used: 1000, Last: true}}
 	for number := uint64(1); len(a.Unsettled(wants)) > 0; number++ {
 		if number > 100 {
 			t.Fatalf("the region never becomes empty: %+v", a.Readings("d", 0)[0])
@@ -176,9 +176,9 @@ func TestIdleRegionGivesUpLostLease(t *testing.T) {
 // TestUnitsInTransit checks that a region does not count as empty by a report that it made before it received a
 // transfer, even if its confirmation overtakes the report.
 func TestUnitsInTransit(t *testing.T) {
-	a := newRegionA(t, 2, func(*Condition) {})
+	a := newRegionA(t, 2, func(*Limit) {})
 	rule, said := a.Rules("d")[0], a.regions.peers["b"].heard
-	wants := []Want{{Target: Target{Domain: "d", Name: rule.Condition.Name(), Window: a.rules[rule.ID].ends}, Limit: 20, Used: 10, Last: true}}
+	wants := []Want{{Target: Target{Domain: "d", Name: rule.Limit.Name(), Window: a.rules[rule.ID].ends}, LimitValue: 20, Used: 10, Last: true}}
 	a.ApplyRegions(&RegionEntry{Ask: &TransferRequest{From: "b", Epoch: said.Epoch, Number: 1, Wants: wants}})
 	if again := a.Unconfirmed("b"); again == nil || again.Given[0].Units != 10 || len(a.Unsettled(wants)) != 1 {
 		t.Fatalf("after giving all its units, the region would resend %+v and report %v as unsettled", again, a.Unsettled(wants))
@@ -197,14 +197,14 @@ func TestUnitsInTransit(t *testing.T) {
 // TestOverflowWaitsForShares: callers beyond MaxCallers get nothing from other regions, but they are not rejected while
 // this region's own share is still unknown.
 func TestOverflowWaitsForShares(t *testing.T) {
-	cond := sharedCondition(20, 1, 1)
-	cond.By, cond.MaxCallers = "ip", 1
+	limit := sharedLimit(20, 1, 1)
+	limit.By, limit.MaxCallers = "ip", 1
 	s := NewState()
 	s.Upgrade(Fifth)
 	s.SetMembers(1)
 	s.Advance(100 * 3_600_000)
 	s.ApplyRegions(&RegionEntry{Self: "a", Linked: []string{"b"}})
-	s.SetConditions("d", []Condition{cond}, "")
+	s.SetLimits("d", []Limit{limit}, "")
 	s.SetEnd(ends(s)[0])
 	seq := uint64(0)
 	request := func(caller byte) Decision {

@@ -72,12 +72,12 @@ func (w *window) free() uint64 { return w.max() - min(w.max(), w.used) }
 
 func (s *State) want(c *counter, last bool) {
 	w := &c.window
-	s.regions.needs = append(s.regions.needs, Want{Target: c.target(), Limit: w.limit, Used: w.used, Last: last, Asked: w.asked})
+	s.regions.needs = append(s.regions.needs, Want{Target: c.target(), LimitValue: w.limitValue, Used: w.used, Last: last, Asked: w.asked})
 }
 
 // target names the counter to other regions.
 func (c *counter) target() Target {
-	return Target{Domain: c.rule.domain, Name: c.rule.cond.Name(), Caller: c.caller, Window: c.window.ends}
+	return Target{Domain: c.rule.domain, Name: c.rule.limit.Name(), Caller: c.caller, Window: c.window.ends}
 }
 
 // ask notes a question to the other regions, and puts it among the wants.
@@ -98,7 +98,7 @@ func (w *window) isAsking(now int64) bool { return w.open && now < w.asked+askWi
 // askWithin at most and then rejects.
 func (s *State) mayAsk(c *counter) bool {
 	w := &c.window
-	return !c.rule.cond.RejectAtEnd && (!w.last || w.isAsking(s.now) || !w.open && s.now >= w.asked+askPause) &&
+	return !c.rule.limit.RejectAtEnd && (!w.last || w.isAsking(s.now) || !w.open && s.now >= w.asked+askPause) &&
 		(s.regions.self == "" || len(s.regions.peers) > 0)
 }
 
@@ -182,7 +182,7 @@ func (s *State) give(to string, want *Want) (units uint64) {
 		return 0
 	}
 	before, opened := c.window, !c.running(s.now)
-	if !c.openFor(s, want.Limit) {
+	if !c.openFor(s, want.LimitValue) {
 		return 0
 	}
 	if opened {
@@ -219,7 +219,7 @@ func (w *window) spare(want *Want, now int64) uint64 {
 		// Not all: if two regions asked each other, all units would be on their way, and both would refuse calls.
 		return max(part, pool-pool/2)
 	}
-	return min(part, pool-min(pool, (w.limit-w.elsewhere)/keptPart))
+	return min(part, pool-min(pool, (w.limitValue-w.elsewhere)/keptPart))
 }
 
 // accept takes the answer of another region in, once.

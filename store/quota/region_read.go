@@ -6,8 +6,8 @@ type RegionsReading struct {
 	Self string
 	// Others are the regions that have said something, or that shared conditions name, sorted.
 	Others []RegionReading
-	// Conditions are the shared ones, those of a domain together.
-	Conditions []SharedReading
+	// Limits are the shared ones, those of a domain together.
+	Limits []SharedReading
 }
 
 // RegionReading is another region.
@@ -24,7 +24,7 @@ type RegionReading struct {
 // SharedReading is a condition whose units belong to several regions.
 type SharedReading struct {
 	Domain string
-	Condition
+	Limit
 	// Share is what this region has of Max at the beginning of the running window, and Next the same of the next
 	// window.
 	Share, Next uint64
@@ -56,9 +56,9 @@ func (s *State) ReadRegions() RegionsReading {
 			continue
 		}
 		end := max(r.end(s.now), 1)
-		out.Conditions = append(out.Conditions, SharedReading{
-			Domain: r.domain, Condition: r.cond, Share: r.cond.Max - r.elsewhere(r.cond.Max, end),
-			Next: r.cond.Max - r.elsewhere(r.cond.Max, max(r.sharing.until, end)+1), WaitsFor: s.waitsFor(r),
+		out.Limits = append(out.Limits, SharedReading{
+			Domain: r.domain, Limit: r.limit, Share: r.limit.Max - r.elsewhere(r.limit.Max, end),
+			Next: r.limit.Max - r.elsewhere(r.limit.Max, max(r.sharing.until, end)+1), WaitsFor: s.waitsFor(r),
 		})
 	}
 	for _, name := range sorted(names) {

@@ -8,8 +8,8 @@ import (
 // TestRecall: before a region answers another one that has nothing left, its nodes give back what they hold. If its window
 // has not begun, the answer waits for that.
 func TestRecall(t *testing.T) {
-	cond := sharedCondition(100, 1, 1)
-	_, b := twoRegions(cond)
+	limit := sharedLimit(100, 1, 1)
+	_, b := twoRegions(limit)
 	id, seq := ID{Rule: b.Rules("d")[0].ID}, uint64(0)
 	report := func(r Report) Grant {
 		seq++
@@ -24,12 +24,12 @@ func TestRecall(t *testing.T) {
 	if leased <= 15 {
 		t.Fatalf("the node holds %d units of 30", leased)
 	}
-	want := Want{Target: Target{Domain: "d", Name: cond.Name(), Window: b.Readings("d", 0)[0].WindowEnds}, Limit: 100, Used: 50, Last: true}
+	want := Want{Target: Target{Domain: "d", Name: limit.Name(), Window: b.Readings("d", 0)[0].WindowEnds}, LimitValue: 100, Used: 50, Last: true}
 	held, coming := b.Held([]Want{want}, b.Now())
 	if !reflect.DeepEqual(held, []Target{want.Target}) || coming {
 		t.Fatalf("nodes must give back %+v, %t", held, coming)
 	}
-	if held, _ := b.Held([]Want{{Target: want.Target, Limit: 100, Used: 50}}, b.Now()); held != nil {
+	if held, _ := b.Held([]Want{{Target: want.Target, LimitValue: 100, Used: 50}}, b.Now()); held != nil {
 		t.Error("a region that has units left gets those of nodes")
 	}
 	b.ApplyRegions(&RegionEntry{Recall: held})
@@ -56,7 +56,7 @@ func TestRecall(t *testing.T) {
 
 // TestResponsesToEarlierQuestion: the answers to an earlier question do not end the wait for those to the last one.
 func TestResponsesToEarlierQuestion(t *testing.T) {
-	a, _ := twoRegions(sharedCondition(1000, 1, 1))
+	a, _ := twoRegions(sharedLimit(1000, 1, 1))
 	var seq uint64
 	takeShared(a, &seq, 375)
 	earlier := a.TakeWants()[0]

@@ -15,7 +15,7 @@ type Terms struct {
 	Regions []RegionShare
 }
 
-func (c *Condition) terms() Terms { return Terms{c.Max, c.Plans, c.Regions} }
+func (c *Limit) terms() Terms { return Terms{c.Max, c.Plans, c.Regions} }
 
 func (t Terms) equal(o Terms) bool {
 	return t.Max == o.Max && slices.Equal(t.Plans, o.Plans) && slices.Equal(t.Regions, o.Regions)
@@ -29,14 +29,14 @@ func (t Terms) Digest() Digest {
 
 // share returns the units of a region, of a maximum of limit units. What the weights do not divide evenly goes
 // to the regions with the largest remainders, and to the first ones of these.
-func (t Terms) share(region string, limit uint64) uint64 {
+func (t Terms) share(region string, limitValue uint64) uint64 {
 	sum := uint64(0)
 	for _, r := range t.Regions {
 		sum += uint64(r.Weight)
 	}
-	own, rest, at := uint64(0), limit, -1
+	own, rest, at := uint64(0), limitValue, -1
 	for i, r := range t.Regions {
-		part := limit * uint64(r.Weight) / sum
+		part := limitValue * uint64(r.Weight) / sum
 		if rest -= part; r.Name == region {
 			own, at = part, i
 		}
@@ -44,7 +44,7 @@ func (t Terms) share(region string, limit uint64) uint64 {
 	if at < 0 {
 		return 0
 	}
-	remainder := func(i int) uint64 { return limit * uint64(t.Regions[i].Weight) % sum }
+	remainder := func(i int) uint64 { return limitValue * uint64(t.Regions[i].Weight) % sum }
 	before := uint64(0)
 	for i := range t.Regions {
 		if a, b := remainder(i), remainder(at); a > b || a == b && i < at {
@@ -57,20 +57,20 @@ func (t Terms) share(region string, limit uint64) uint64 {
 	return own
 }
 
-// limit returns the maximum that these terms give a caller to whom the condition gives limit. The condition
+// limitValue returns the maximum that these terms give a caller to whom the condition gives limit. The condition
 // may have changed since. Where several plans have that maximum, the least counts.
-func (t Terms) limit(cond *Condition, limit uint64) uint64 {
-	if t.equal(cond.terms()) {
-		return limit
+func (t Terms) limitValue(limit *Limit, limitValue uint64) uint64 {
+	if t.equal(limit.terms()) {
+		return limitValue
 	}
-	of := Condition{Max: t.Max, Plans: t.Plans}
-	least := min(limit, of.Most())
-	if cond.Max == limit {
+	of := Limit{Max: t.Max, Plans: t.Plans}
+	least := min(limitValue, of.Most())
+	if limit.Max == limitValue {
 		least = min(least, t.Max)
 	}
-	for _, p := range cond.Plans {
-		if p.Max == limit {
-			least = min(least, of.Limit(p.Name))
+	for _, p := range limit.Plans {
+		if p.Max == limitValue {
+			least = min(least, of.PlanLimit(p.Name))
 		}
 	}
 	return least
@@ -78,7 +78,7 @@ func (t Terms) limit(cond *Condition, limit uint64) uint64 {
 
 // sharedSeed returns the seed of a shared condition. It is the same in all regions, so that they have the same
 // digests of callers.
-func sharedSeed(domain string, name ConditionName) Seed {
+func sharedSeed(domain string, name LimitName) Seed {
 	sum := sha256.Sum256(Target{Domain: domain, Name: name}.Append(binary.BigEndian.AppendUint32(nil, 1)))
 	return Seed(sum[:len(Seed{})])
 }

@@ -56,9 +56,9 @@ func sharesOf(limit uint64, weights []uint32) (shares []uint64) {
 	return shares
 }
 
-// sharedCondition is one quota of the regions a and b.
-func sharedCondition(most uint64, weights ...uint32) Condition {
-	c := Condition{Max: most, Period: Period{Hour, "UTC"}}
+// sharedLimit is one quota of the regions a and b.
+func sharedLimit(most uint64, weights ...uint32) Limit {
+	c := Limit{Max: most, Period: Period{Hour, "UTC"}}
 	for i, w := range weights {
 		c.Regions = append(c.Regions, RegionShare{string(rune('a' + i)), w})
 	}
@@ -66,7 +66,7 @@ func sharedCondition(most uint64, weights ...uint32) Condition {
 }
 
 // twoRegions returns the states of the regions a and b, which know each other, at the beginning of a window.
-func twoRegions(cond Condition) (a, b *State) {
+func twoRegions(limit Limit) (a, b *State) {
 	const hour = 3_600_000
 	states := [2]*State{NewState(), NewState()}
 	for i, s := range states {
@@ -74,7 +74,7 @@ func twoRegions(cond Condition) (a, b *State) {
 		s.SetMembers(1)
 		s.Advance(100 * hour)
 		s.ApplyRegions(&RegionEntry{Self: string(rune('a' + i)), Linked: []string{string(rune('b' - i))}})
-		s.SetConditions("d", []Condition{cond}, "")
+		s.SetLimits("d", []Limit{limit}, "")
 	}
 	talk(states[0], states[1])
 	return states[0], states[1]
@@ -116,7 +116,7 @@ func takeShared(s *State, seq *uint64, n int) (admitted int) {
 
 // TestGiveOnce: units that a region gives are gone there, and come once, however often messages are repeated.
 func TestGiveOnce(t *testing.T) {
-	a, b := twoRegions(sharedCondition(100, 1, 1))
+	a, b := twoRegions(sharedLimit(100, 1, 1))
 	var seqA, seqB uint64
 	if got := takeShared(a, &seqA, 80); got != 50 {
 		t.Fatalf("region a has admitted %d of 80 calls, want its share of 50", got)
@@ -164,18 +164,18 @@ func TestGiveOnce(t *testing.T) {
 // TestChangedShares: a changed share holds from the next window after both regions have it.
 func TestChangedShares(t *testing.T) {
 	const hour = 3_600_000
-	a, b := twoRegions(sharedCondition(100, 1, 1))
-	next := sharedCondition(200, 3, 1)
+	a, b := twoRegions(sharedLimit(100, 1, 1))
+	next := sharedLimit(200, 3, 1)
 	share := func(s *State) [2]uint64 {
-		r := s.ReadRegions().Conditions[0]
+		r := s.ReadRegions().Limits[0]
 		return [2]uint64{r.Share, r.Next}
 	}
-	a.SetConditions("d", []Condition{next}, "")
+	a.SetLimits("d", []Limit{next}, "")
 	talk(a, b)
-	if got := a.ReadRegions().Conditions[0]; got.Share != 50 || got.Next != 50 || !slices.Equal(got.WaitsFor, []string{"b"}) {
+	if got := a.ReadRegions().Limits[0]; got.Share != 50 || got.Next != 50 || !slices.Equal(got.WaitsFor, []string{"b"}) {
 		t.Errorf("before region b has the change, region a reads %+v", got)
 	}
-	b.SetConditions("d", []Condition{next}, "")
+	b.SetLimits("d", []Limit{next}, "")
 	talk(a, b)
 	if a, b := share(a), share(b); a != [2]uint64{50, 150} || b != [2]uint64{50, 50} {
 		t.Errorf("when both have the change, the shares of this window and the next are %d and %d", a, b)
@@ -192,7 +192,7 @@ func TestChangedShares(t *testing.T) {
 // TestLostState: a region that has lost state has no share until the window ends, and its lost questions do no harm.
 func TestLostState(t *testing.T) {
 	const hour = 3_600_000
-	a, b := twoRegions(sharedCondition(100, 1, 1))
+	a, b := twoRegions(sharedLimit(100, 1, 1))
 	copied, err := DecodeState(a.Append(nil), Fourth)
 	if err != nil {
 		t.Fatal(err)
@@ -217,20 +217,20 @@ func TestLostState(t *testing.T) {
 // TestRemovedRegion: a lost region is not waited for any more. If it comes back, it begins anew.
 func TestRemovedRegion(t *testing.T) {
 	const hour = 3_600_000
-	a, b := twoRegions(sharedCondition(100, 1, 1))
-	alone := sharedCondition(100, 1)
-	a.SetConditions("d", []Condition{alone}, "")
+	a, b := twoRegions(sharedLimit(100, 1, 1))
+	alone := sharedLimit(100, 1)
+	a.SetLimits("d", []Limit{alone}, "")
 	a.ApplyRegions(&RegionEntry{Remove: "b"})
 	a.Advance(101*hour + 1)
 	for _, end := range ends(a) {
 		a.SetEnd(end)
 	}
-	if r := a.ReadRegions(); r.Conditions[0].Share != 100 || !r.Others[0].Removed {
+	if r := a.ReadRegions(); r.Limits[0].Share != 100 || !r.Others[0].Removed {
 		t.Errorf("without region b, region a reads %+v", r)
 	}
 	b.Advance(101*hour + 1)
 	talk(a, b)
-	if r := b.ReadRegions(); r.Conditions[0].Share != 0 || r.Conditions[0].Next != 0 {
+	if r := b.ReadRegions(); r.Limits[0].Share != 0 || r.Limits[0].Next != 0 {
 		t.Errorf("region b comes back, and reads %+v", r)
 	}
 	if r := a.ReadRegions(); r.Others[0].Removed || !r.Others[0].Heard {
@@ -240,7 +240,7 @@ func TestRemovedRegion(t *testing.T) {
 
 // TestAskPause: a region asks for a counter once a second, and does not wait for a question that it has not asked.
 func TestAskPause(t *testing.T) {
-	a, _ := twoRegions(sharedCondition(1000, 1, 1))
+	a, _ := twoRegions(sharedLimit(1000, 1, 1))
 	var seq uint64
 	takeShared(a, &seq, 375)
 	wants := a.TakeWants()
@@ -268,7 +268,7 @@ func TestAskPause(t *testing.T) {
 // TestRestoreBeforeName: a cluster can get the backup of a region before it has the region's name. It has no share of the
 // running window either.
 func TestRestoreBeforeName(t *testing.T) {
-	a, _ := twoRegions(sharedCondition(100, 1, 1))
+	a, _ := twoRegions(sharedLimit(100, 1, 1))
 	fresh := NewState()
 	fresh.Upgrade(Fourth)
 	fresh.SetMembers(1)
@@ -278,16 +278,16 @@ func TestRestoreBeforeName(t *testing.T) {
 	for _, end := range ends(fresh) {
 		fresh.SetEnd(end)
 	}
-	if r := fresh.ReadRegions().Conditions[0]; r.Share != 0 || r.Next != 0 {
+	if r := fresh.ReadRegions().Limits[0]; r.Share != 0 || r.Next != 0 {
 		t.Errorf("after a restore, the region has the share %d, and %d in the next window", r.Share, r.Next)
 	}
 }
 
 // TestSharedPlans: each region has its share of what the caller's plan allows, also for a caller who has not called there.
 func TestSharedPlans(t *testing.T) {
-	cond := sharedCondition(100, 1, 1)
-	cond.By, cond.MaxCallers, cond.Plans = ByConsumer, 10, []Plan{{"team", 1000}}
-	a, b := twoRegions(cond)
+	limit := sharedLimit(100, 1, 1)
+	limit.By, limit.MaxCallers, limit.Plans = ByConsumer, 10, []Plan{{"team", 1000}}
+	a, b := twoRegions(limit)
 	seq := uint64(0)
 	take := func(caller byte, limit uint64, n int) (admitted int) {
 		for range n {

@@ -32,7 +32,7 @@ func (s *State) Replace(from *State, own bool) {
 		d.epoch = s.epoch
 		for _, r := range d.rules {
 			r.epoch, r.id = s.epoch, r.id+offset
-			r.since = s.recordsSince(&r.cond)
+			r.since = s.recordsSince(&r.limit)
 			if r.sharing != nil {
 				r.sharing.self = s.regions.self
 			}
@@ -130,7 +130,7 @@ func (s *State) adopt(from *State, offset uint64) {
 	}
 	for id, r := range from.retired { // the order does not matter
 		r.epoch, r.id = s.epoch, id+offset
-		r.since = s.recordsSince(&r.cond)
+		r.since = s.recordsSince(&r.limit)
 		s.retired[r.id] = r
 	}
 	from.ended.Scan(func(e *ended) bool {

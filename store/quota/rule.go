@@ -14,9 +14,9 @@ type rule struct {
 	domain string
 	at     int // index in domain.rules
 
-	id   uint64
-	cond Condition
-	seed Seed
+	id    uint64
+	limit Limit
+	seed  Seed
 	// ends is the end of the calendar window, in cluster time, ms; 0 while the end is
 	// unknown.
 	ends int64
@@ -34,8 +34,8 @@ type rule struct {
 
 // compareRules defines the order of a domain's rules.
 func compareRules(a, b *rule) int {
-	x, y := &a.cond, &b.cond
-	shadow := func(c *Condition) uint64 { return bit(c.Shadow) }
+	x, y := &a.limit, &b.limit
+	shadow := func(c *Limit) uint64 { return bit(c.Shadow) }
 	return cmp.Or(
 		strings.Compare(x.Endpoint, y.Endpoint), cmp.Compare(x.ResetSeconds, y.ResetSeconds),
 		cmp.Compare(x.Period.Unit, y.Period.Unit), strings.Compare(x.Period.Zone, y.Period.Zone),
@@ -51,10 +51,10 @@ type domain struct {
 
 // nextEnd returns the end of a window that opens now; 0 if the end is unknown.
 func (r *rule) nextEnd(now int64) int64 {
-	switch length := r.cond.Seconds() * 1000; {
-	case r.cond.Fixed:
+	switch length := r.limit.Seconds() * 1000; {
+	case r.limit.Fixed:
 		return (now/length + 1) * length
-	case r.cond.Period.Unit == NoUnit:
+	case r.limit.Period.Unit == NoUnit:
 		return now + length
 	case r.ends > now:
 		return r.ends
@@ -62,47 +62,47 @@ func (r *rule) nextEnd(now int64) int64 {
 	return 0
 }
 
-// SetConditions deploys the conditions of a domain. A condition that had the same name
+// SetLimits deploys the conditions of a domain. A condition that had the same name
 // before keeps its counters and their usage. All other counters are removed, those of shared conditions
 // after the end of their windows. An empty list removes the domain. New rules mix salt into their digests.
-func (s *State) SetConditions(key string, conditions []Condition, salt string) {
+func (s *State) SetLimits(key string, limits []Limit, salt string) {
 	type form struct {
-		ConditionName
+		LimitName
 		shared bool // a condition that becomes shared begins anew
 	}
-	formOf := func(c *Condition) form { return form{c.Name(), len(c.Regions) > 0} }
+	formOf := func(c *Limit) form { return form{c.Name(), len(c.Regions) > 0} }
 	kept := map[form]*rule{}
 	old, ok := s.domains.Delete(key)
 	if ok {
 		for _, r := range old.rules {
-			kept[formOf(&r.cond)] = r
+			kept[formOf(&r.limit)] = r
 			s.forgetRule(r)
 		}
 	}
 	d := &domain{}
-	for _, cond := range conditions {
-		r := kept[formOf(&cond)]
+	for _, limit := range limits {
+		r := kept[formOf(&limit)]
 		if r == nil {
 			s.lastID++
-			r = newRule(s, key, cond, salt)
+			r = newRule(s, key, limit, salt)
 		} else {
-			delete(kept, formOf(&cond))
+			delete(kept, formOf(&limit))
 			r = r.clone(s.epoch)
 		}
-		if r.sharing != nil && (r.sharing.gone || !r.cond.terms().equal(cond.terms())) {
+		if r.sharing != nil && (r.sharing.gone || !r.limit.terms().equal(limit.terms())) {
 			r.sharing.gone, r.sharing.number = false, s.say()
 		}
-		r.cond = cond
+		r.limit = limit
 		if r.total != nil {
-			r.total.setLimit(s, cond.Max)
+			r.total.setLimit(s, limit.Max)
 		}
 		d.rules = append(d.rules, r)
 	}
 	if ok {
 		for _, r := range old.rules {
-			if kept[formOf(&r.cond)] == r && r.sharing != nil && r.mayRun(s.now) {
+			if kept[formOf(&r.limit)] == r && r.sharing != nil && r.mayRun(s.now) {
 				d.rules = append(d.rules, s.leave(r))
-				delete(kept, formOf(&r.cond))
+				delete(kept, formOf(&r.limit))
 			}
 		}
 	}
@@ -111,7 +111,7 @@ func (s *State) SetConditions(key string, conditions []Condition, salt string) {
 	}
 	if ok {
 		for _, r := range old.rules {
-			if kept[formOf(&r.cond)] == r {
+			if kept[formOf(&r.limit)] == r {
 				s.retire(r)
 			}
 		}
@@ -151,17 +151,17 @@ func (s *State) dropLeft() {
 	}
 }
 
-func newRule(s *State, domain string, cond Condition, salt string) *rule {
-	r := &rule{epoch: s.epoch, id: s.lastID, cond: cond}
-	r.since = s.recordsSince(&cond)
-	if len(cond.Regions) > 0 {
+func newRule(s *State, domain string, limit Limit, salt string) *rule {
+	r := &rule{epoch: s.epoch, id: s.lastID, limit: limit}
+	r.since = s.recordsSince(&limit)
+	if len(limit.Regions) > 0 {
 		r.sharing = &sharing{self: s.regions.self, number: s.say(), unsure: true}
 	}
-	if cond.By == ByAll {
+	if limit.By == ByAll {
 		r.total = &counter{epoch: s.epoch, rule: r}
 		return r
 	}
-	if r.seed = sharedSeed(domain, cond.Name()); r.sharing == nil {
+	if r.seed = sharedSeed(domain, limit.Name()); r.sharing == nil {
 		sum := sha256.Sum256(binary.BigEndian.AppendUint64([]byte(salt), r.id))
 		r.seed = Seed(sum[:len(r.seed)])
 	}
@@ -203,7 +203,7 @@ func (s *State) add(key string, d *domain) {
 
 // index puts a rule into the lists of windows whose ends matter.
 func (s *State) index(r *rule) {
-	if r.cond.Period.Unit != NoUnit && !r.isGone() {
+	if r.limit.Period.Unit != NoUnit && !r.isGone() {
 		s.calendar.Set(ruleEnd{r.ends, r.id})
 	}
 	s.indexShared(r)
@@ -252,13 +252,13 @@ func (s *State) ownRule(r *rule) *rule {
 
 // find returns the rule with that condition name, ready to be changed; nil if there is
 // none.
-func (s *State) find(key string, name ConditionName) *rule {
+func (s *State) find(key string, name LimitName) *rule {
 	d, _ := s.domains.Get(key)
 	if d == nil {
 		return nil
 	}
 	for _, r := range d.rules {
-		if r.cond.Name() == name && !r.isGone() {
+		if r.limit.Name() == name && !r.isGone() {
 			return s.rule(r.id)
 		}
 	}
@@ -266,7 +266,7 @@ func (s *State) find(key string, name ConditionName) *rule {
 }
 
 // findShared is find for a condition that regions share, which may be gone.
-func (s *State) findShared(key string, name ConditionName) *rule {
+func (s *State) findShared(key string, name LimitName) *rule {
 	if r := s.shared(key, name); r != nil {
 		return s.rule(r.id)
 	}
@@ -274,13 +274,13 @@ func (s *State) findShared(key string, name ConditionName) *rule {
 }
 
 // shared is findShared for reading.
-func (s *State) shared(key string, name ConditionName) *rule {
+func (s *State) shared(key string, name LimitName) *rule {
 	d, _ := s.domains.Get(key)
 	if d == nil {
 		return nil
 	}
 	for _, r := range d.rules {
-		if r.cond.Name() == name && r.sharing != nil {
+		if r.limit.Name() == name && r.sharing != nil {
 			return r
 		}
 	}
@@ -314,7 +314,7 @@ func (s *State) CalendarDue(at int64, n int) (due []CalendarEnd, periods []Perio
 			return false
 		}
 		due = append(due, CalendarEnd{e.rule, e.at})
-		periods = append(periods, s.rules[e.rule].cond.Period)
+		periods = append(periods, s.rules[e.rule].limit.Period)
 		return true
 	})
 	return due, periods
@@ -323,7 +323,7 @@ func (s *State) CalendarDue(at int64, n int) (due []CalendarEnd, periods []Perio
 // SetEnd sets the end of a rule's running calendar window. SetEnd ignores an end in the
 // past, and any end while the known window still runs.
 func (s *State) SetEnd(e CalendarEnd) {
-	if known := s.rules[e.Rule]; known == nil || known.cond.Period.Unit == NoUnit || known.isGone() || e.End <= s.now || known.ends > s.now {
+	if known := s.rules[e.Rule]; known == nil || known.limit.Period.Unit == NoUnit || known.isGone() || e.End <= s.now || known.ends > s.now {
 		return
 	}
 	r := s.rule(e.Rule)

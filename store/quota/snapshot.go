@@ -142,9 +142,9 @@ func (s *Snapshot) WriteTo(w io.Writer) (int64, error) {
 func (c *counter) appendFirst(b []byte, t *terms) []byte {
 	w, r := &c.window, c.rule
 	b = wire.AppendUints(b, r.id)
-	b = wire.AppendString(b, r.cond.Endpoint)
-	b = wire.AppendUints(b, uint64(r.cond.ResetSeconds), r.cond.Max,
-		uint64(w.start), w.limit, w.used, w.lost, w.debt, uint64(w.phase), w.drained, uint64(len(w.leases)))
+	b = wire.AppendString(b, r.limit.Endpoint)
+	b = wire.AppendUints(b, uint64(r.limit.ResetSeconds), r.limit.Max,
+		uint64(w.start), w.limitValue, w.used, w.lost, w.debt, uint64(w.phase), w.drained, uint64(len(w.leases)))
 	for _, l := range w.leases {
 		b = wire.AppendString(b, l.holder.node)
 		b = wire.AppendUints(b, l.holder.incarnation, l.units, uint64(l.length), uint64(l.waitedUntil(t)))
@@ -215,14 +215,14 @@ func (r reader) rule(s *State) *rule {
 	if s.version >= Third {
 		return r.ruleThird(s)
 	}
-	one := &rule{id: r.Uint("id", 0, maxRule), cond: Condition{
+	one := &rule{id: r.Uint("id", 0, maxRule), limit: Limit{
 		Endpoint:     r.String("endpoint", 0, maxEndpointBytes),
 		ResetSeconds: uint32(r.Uint("reset", 1, math.MaxUint32)),
 		Max:          r.number("max"),
 	}}
-	one.since = s.recordsSince(&one.cond)
+	one.since = s.recordsSince(&one.limit)
 	one.total = &counter{rule: one, window: window{
-		start: r.time("start"), limit: r.number("max"), used: r.number("used"), lost: r.number("lost"), debt: r.number("debt"),
+		start: r.time("start"), limitValue: r.number("max"), used: r.number("used"), lost: r.number("lost"), debt: r.number("debt"),
 		phase: r.phase(), drained: r.number("drained"),
 		leases: wire.List(r.Reader, "leases", maxCount, func() lease {
 			return lease{
@@ -232,7 +232,7 @@ func (r reader) rule(s *State) *rule {
 		}),
 	}}
 	if w := &one.total.window; w.start != 0 {
-		w.serial, w.ends = w.start, w.start+one.cond.Seconds()*1000
+		w.serial, w.ends = w.start, w.start+one.limit.Seconds()*1000
 	}
 	return one
 }

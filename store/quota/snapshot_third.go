@@ -28,19 +28,19 @@ import (
 // and what follows the claims, region_codec.go what regions share. Callers are sorted by digest.
 
 func (r *rule) append(c *chunks, t *terms, v Version) {
-	cond := &r.cond
-	b := wire.AppendString(wire.AppendUints(c.b, r.id), cond.Endpoint)
-	b = wire.AppendUints(b, uint64(cond.ResetSeconds), uint64(cond.Period.Unit))
-	b = wire.AppendString(wire.AppendString(b, cond.Period.Zone), string(cond.By))
-	b = wire.AppendUints(b, bit(cond.Shadow), bit(cond.AfterAuth)|bit(cond.Fixed)<<1|bit(cond.Meter)<<2|bit(r.sharing != nil)<<3, cond.Max, uint64(len(cond.Plans)))
-	for _, p := range cond.Plans {
+	limit := &r.limit
+	b := wire.AppendString(wire.AppendUints(c.b, r.id), limit.Endpoint)
+	b = wire.AppendUints(b, uint64(limit.ResetSeconds), uint64(limit.Period.Unit))
+	b = wire.AppendString(wire.AppendString(b, limit.Period.Zone), string(limit.By))
+	b = wire.AppendUints(b, bit(limit.Shadow), bit(limit.AfterAuth)|bit(limit.Fixed)<<1|bit(limit.Meter)<<2|bit(r.sharing != nil)<<3, limit.Max, uint64(len(limit.Plans)))
+	for _, p := range limit.Plans {
 		b = wire.AppendUints(wire.AppendString(b, p.Name), p.Max)
 	}
-	b = wire.AppendUints(wire.AppendString(b, cond.PlanClaim), uint64(cond.MaxCallers))
-	b = wire.AppendUints(wire.AppendString(b, cond.Alerts), uint64(r.ends))
+	b = wire.AppendUints(wire.AppendString(b, limit.PlanClaim), uint64(limit.MaxCallers))
+	b = wire.AppendUints(wire.AppendString(b, limit.Alerts), uint64(r.ends))
 	c.b = append(b, r.seed[:]...)
 	if r.sharing != nil {
-		c.b = r.sharing.append(c.b, cond)
+		c.b = r.sharing.append(c.b, limit)
 	}
 	if r.total != nil {
 		c.b = r.total.append(c.b, t, v)
@@ -53,7 +53,7 @@ func (r *rule) append(c *chunks, t *terms, v Version) {
 			c.b = busy.append(c.b, t, v)
 		} else {
 			c.b = append(append(c.b, rec.caller[:]...), 0)
-			c.b = wire.AppendUints(c.b, uint64(rec.serial), uint64(rec.ends), rec.limit, rec.used,
+			c.b = wire.AppendUints(c.b, uint64(rec.serial), uint64(rec.ends), rec.limitValue, rec.used,
 				uint64(rec.rejectedCost), uint64(rec.phase), uint64(rec.alerted))
 			if v >= Fourth {
 				c.b = wire.AppendUints(c.b, wire.Zigzag(rec.served))
@@ -104,7 +104,7 @@ func (c *counter) append(b []byte, t *terms, v Version) []byte {
 }
 
 func (w *window) append(b []byte, t *terms) []byte {
-	b = wire.AppendUints(b, uint64(w.serial), uint64(w.formerSerial), uint64(w.start), uint64(w.ends), w.limit, wire.Zigzag(w.adjust),
+	b = wire.AppendUints(b, uint64(w.serial), uint64(w.formerSerial), uint64(w.start), uint64(w.ends), w.limitValue, wire.Zigzag(w.adjust),
 		w.used, w.lost, w.debt, uint64(w.rejectedCost), uint64(w.phase), uint64(w.alerted), w.drained, uint64(len(w.leases)))
 	for _, l := range w.leases {
 		b = wire.AppendString(b, l.holder.node)
@@ -131,7 +131,7 @@ func (r reader) counter(of *rule, s *State) *counter {
 func (r reader) window(term uint64) window {
 	return window{
 		serial: r.time("serial"), formerSerial: r.time("was"), start: r.time("start"), ends: r.time("ends"),
-		limit: r.number("limit"), adjust: wire.Unzigzag(r.number("adjust")),
+		limitValue: r.number("limit"), adjust: wire.Unzigzag(r.number("adjust")),
 		used: r.number("used"), lost: r.number("lost"), debt: r.number("debt"),
 		rejectedCost: uint32(r.Uint("refused from", 0, MaxUnits)), phase: r.phase(),
 		alerted: uint8(r.Uint("alerted", 0, math.MaxUint8)), drained: r.number("drained"),
@@ -147,30 +147,30 @@ func (r reader) window(term uint64) window {
 
 func (r reader) ruleThird(s *State) *rule {
 	one := &rule{id: r.Uint("id", 0, maxRule)}
-	cond := &one.cond
-	cond.Endpoint = r.String("endpoint", 0, maxEndpointBytes)
-	cond.ResetSeconds = uint32(r.Uint("reset", 0, math.MaxUint32))
-	cond.Period.Unit = Unit(r.Uint("unit", 0, uint64(Month)))
-	cond.Period.Zone = r.String("zone", 0, maxNameBytes)
-	cond.By = By(r.String("by", 0, maxByBytes))
-	cond.Shadow = r.flag("shadow")
+	limit := &one.limit
+	limit.Endpoint = r.String("endpoint", 0, maxEndpointBytes)
+	limit.ResetSeconds = uint32(r.Uint("reset", 0, math.MaxUint32))
+	limit.Period.Unit = Unit(r.Uint("unit", 0, uint64(Month)))
+	limit.Period.Zone = r.String("zone", 0, maxNameBytes)
+	limit.By = By(r.String("by", 0, maxByBytes))
+	limit.Shadow = r.flag("shadow")
 	flags := r.Uint("flags", 0, 3|bit(s.version >= Fourth)*(4|8))
-	cond.AfterAuth, cond.Fixed, cond.Meter = flags&1 != 0, flags&2 != 0, flags&4 != 0
-	cond.Max = r.number("max")
-	cond.Plans = r.plans()
-	cond.PlanClaim = r.String("plan claim", 0, maxByBytes)
-	cond.MaxCallers = uint32(r.Uint("callers at most", 0, MaxMaxCallers))
+	limit.AfterAuth, limit.Fixed, limit.Meter = flags&1 != 0, flags&2 != 0, flags&4 != 0
+	limit.Max = r.number("max")
+	limit.Plans = r.plans()
+	limit.PlanClaim = r.String("plan claim", 0, maxByBytes)
+	limit.MaxCallers = uint32(r.Uint("callers at most", 0, MaxMaxCallers))
 	if alerts := r.String("alerts", 0, MaxAlerts); alerts != "" {
-		cond.Alerts = []uint8(alerts)
+		limit.Alerts = []uint8(alerts)
 	}
 	one.ends = r.time("ends")
 	one.seed = Seed(r.digest())
-	one.since = s.recordsSince(cond)
+	one.since = s.recordsSince(limit)
 	if flags&8 != 0 {
-		one.sharing = r.sharing(cond)
+		one.sharing = r.sharing(limit)
 		one.sharing.self = s.regions.self
 	}
-	if cond.By == ByAll {
+	if limit.By == ByAll {
 		one.total = r.counter(one, s)
 	} else {
 		r.readCallers(one, s)
@@ -207,7 +207,7 @@ func (r reader) readCallers(of *rule, s *State) {
 			continue
 		}
 		rec := record{
-			caller: d, serial: r.time("serial"), ends: r.time("ends"), limit: r.number("limit"), used: r.number("used"),
+			caller: d, serial: r.time("serial"), ends: r.time("ends"), limitValue: r.number("limit"), used: r.number("used"),
 			rejectedCost: uint32(r.Uint("refused from", 0, MaxUnits)), phase: r.phase(), alerted: uint8(r.Uint("alerted", 0, math.MaxUint8)),
 		}
 		if s.version >= Fourth {

@@ -184,7 +184,7 @@ func (s *State) Rules(key string) []Rule {
 		if r.isGone() {
 			continue
 		}
-		one := Rule{ID: r.id, Condition: r.cond, Seed: r.seed}
+		one := Rule{ID: r.id, Limit: r.limit, Seed: r.seed}
 		if r.total != nil {
 			one.Info = r.total.at(s.now).info()
 		}
@@ -216,7 +216,7 @@ func (r *rule) read(s *State, now int64) Reading {
 	if r.total != nil {
 		return r.total.read(s, now)
 	}
-	one := Reading{Condition: r.cond, Pool: r.cond.Max, WindowMax: r.cond.Max, Callers: r.callers.count()}
+	one := Reading{Limit: r.limit, Pool: r.limit.Max, WindowMax: r.limit.Max, Callers: r.callers.count()}
 	one.Shared = r.callers.shared != nil && r.callers.shared.running(now)
 	return one
 }

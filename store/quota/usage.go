@@ -24,7 +24,7 @@ const (
 
 // IsRecorded reports whether the windows of the condition give Records. Calls on Fixed conditions are
 // served by another gateway.
-func (c *Condition) IsRecorded() bool {
+func (c *Limit) IsRecorded() bool {
 	return !c.Fixed && !c.InFlight && c.Seconds() >= recordedSeconds
 }
 
@@ -35,7 +35,7 @@ type Source struct {
 	Seed Seed
 	// Domain is the key of the domain or product.
 	Domain string
-	Name   ConditionName
+	Name   LimitName
 	Meter  bool
 }
 
@@ -246,7 +246,7 @@ func (s *State) record(r *rule, e *ended) bool {
 }
 
 func (s *State) addRecord(r *rule, one Record) {
-	one.Source = Source{Rule: r.id, Seed: r.seed, Domain: r.domain, Name: r.cond.Name(), Meter: r.cond.Meter}
+	one.Source = Source{Rule: r.id, Seed: r.seed, Domain: r.domain, Name: r.limit.Name(), Meter: r.limit.Meter}
 	one.Shared = r.callers != nil && one.Caller == Digest{}
 	s.records = append(s.records, one)
 }

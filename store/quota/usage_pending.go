@@ -5,7 +5,7 @@ import "math"
 // Unrecorded reports whether an API or product has a window with usage that has ended by the cluster time now,
 // but has no Record yet. Only windows for which selects returns true count. If caller is not empty, only the
 // windows of the caller with that value count.
-func (s *State) Unrecorded(key string, caller []byte, now int64, selects func(name ConditionName, ends int64) bool) bool {
+func (s *State) Unrecorded(key string, caller []byte, now int64, selects func(name LimitName, ends int64) bool) bool {
 	var rules []*rule
 	if d, ok := s.domains.Get(key); ok {
 		rules = append(rules, d.rules...)
@@ -24,13 +24,13 @@ func (s *State) Unrecorded(key string, caller []byte, now int64, selects func(na
 }
 
 // unrecorded is Unrecorded for one rule.
-func (s *State) unrecorded(r *rule, caller []byte, now int64, selects func(ConditionName, int64) bool) (found bool) {
+func (s *State) unrecorded(r *rule, caller []byte, now int64, selects func(LimitName, int64) bool) (found bool) {
 	if r.retired { // all its windows are over
 		now = math.MaxInt64
 	}
 	skipped := int64(0) // most windows have the same end, so selects is asked only once for it
 	selected := func(ends int64) bool {
-		if ends != skipped && selects(r.cond.Name(), ends) {
+		if ends != skipped && selects(r.limit.Name(), ends) {
 			return true
 		}
 		skipped = ends

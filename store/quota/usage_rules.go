@@ -7,8 +7,8 @@ import (
 )
 
 // recordsSince returns rule.since for a condition.
-func (s *State) recordsSince(cond *Condition) int64 {
-	if s.version < Fourth || !cond.IsRecorded() {
+func (s *State) recordsSince(limit *Limit) int64 {
+	if s.version < Fourth || !limit.IsRecorded() {
 		return math.MaxInt64
 	}
 	return s.recorded
@@ -22,7 +22,7 @@ func (s *State) beginRecords() {
 		if r.callers != nil {
 			s.sweep.Delete(ruleEnd{r.sweptAt(r.callers.firstEnd()), r.id})
 		}
-		r.since = s.recordsSince(&r.cond)
+		r.since = s.recordsSince(&r.limit)
 		s.index(r)
 	}
 }

@@ -7,18 +7,18 @@ import (
 )
 
 // hourly returns a condition whose windows are recorded.
-func hourly(c Condition) Condition {
+func hourly(c Limit) Limit {
 	c.ResetSeconds = 3600
 	return c
 }
 
 // recordDesk is a desk by version Fourth.
-func recordDesk(t *testing.T, conditions ...Condition) *desk {
+func recordDesk(t *testing.T, limits ...Limit) *desk {
 	s := NewState()
 	s.Upgrade(Fourth)
 	s.SetMembers(1)
 	s.Advance(1_000_000_000)
-	s.SetConditions("d", conditions, "")
+	s.SetLimits("d", limits, "")
 	d := &desk{s, t, map[string]uint64{}}
 	d.BeginFrames(testLeases)
 	return d
@@ -51,7 +51,7 @@ func (d *desk) wants(what string, got []string, want ...string) {
 // TestRecordWaitsForReports: a window is recorded when its holders have accounted for their units. What
 // comes after an hour corrects the record.
 func TestRecordWaitsForReports(t *testing.T) {
-	d := recordDesk(t, hourly(Condition{Max: 1000}))
+	d := recordDesk(t, hourly(Limit{Max: 1000}))
 	d.call("n1", 3)
 	first := d.lease("n1", 100)
 	d.lease("n2", 50)
@@ -67,7 +67,7 @@ func TestRecordWaitsForReports(t *testing.T) {
 
 // TestRecordOfALostNode: units of a process that has ended are lost. Nobody waits an hour for it.
 func TestRecordOfALostNode(t *testing.T) {
-	d := recordDesk(t, hourly(Condition{Max: 1000}))
+	d := recordDesk(t, hourly(Limit{Max: 1000}))
 	d.call("n1", 3)
 	units := d.lease("n1", 100).Units
 	d.Apply(&Frame{Node: "n1", Incarnation: 2, Seq: 1})
@@ -77,7 +77,7 @@ func TestRecordOfALostNode(t *testing.T) {
 // TestRecordOfRejectedCalls: refused calls use up a quota, and are not in its record.
 func TestRecordOfRejectedCalls(t *testing.T) {
 	small := hourly(condition("GET /x", 5, 0))
-	d := recordDesk(t, hourly(Condition{Max: 100}), small)
+	d := recordDesk(t, hourly(Limit{Max: 100}), small)
 	d.says("8 calls", d.from("n1", Frame{Takes: []Take{take(8, 1, 2)}}).Decisions[0], 8, 5)
 	d.reads("the domain", 1, 8, 0, 92, Leasing)
 	d.from("n1", Frame{Charges: []Charge{{Counter: of(1), N: 4}}})
@@ -86,7 +86,7 @@ func TestRecordOfRejectedCalls(t *testing.T) {
 
 // TestRecordOfReservations: the final number of units counts. A call that runs on keeps the record waiting.
 func TestRecordOfReservations(t *testing.T) {
-	d := recordDesk(t, hourly(Condition{Max: 1000}))
+	d := recordDesk(t, hourly(Limit{Max: 1000}))
 	reserving := take(2, 1)
 	reserving.Units, reserving.Reserve = 10, true
 	window := d.from("n1", Frame{Takes: []Take{reserving}}).Decisions[0].Taken[0].Window
@@ -98,18 +98,18 @@ func TestRecordOfReservations(t *testing.T) {
 
 // TestRecordAfterChanges: a reset window, a raised one and one whose condition is removed are recorded, too.
 func TestRecordAfterChanges(t *testing.T) {
-	limit := hourly(Condition{Max: 5})
+	limit := hourly(Limit{Max: 5})
 	d := recordDesk(t, limit)
 	d.says("6 calls", d.call("n1", 6), 6, 5)
 	limit.Max = 9
-	d.SetConditions("d", []Condition{limit}, "")
+	d.SetLimits("d", []Limit{limit}, "")
 	d.says("after a higher maximum", d.call("n1", 2), 2, 2)
 	if err := d.Reset(Target{Domain: "d", Name: limit.Name()}); err != nil {
 		t.Fatal(err)
 	}
 	d.call("n1", 1)
 	d.wants("a reset", d.records(11), "7+0")
-	d.SetConditions("d", nil, "")
+	d.SetLimits("d", nil, "")
 	d.wants("a removed condition", d.records(11), "1+0")
 	if len(d.retired) != 0 {
 		t.Errorf("%d removed rules are left", len(d.retired))
@@ -121,12 +121,12 @@ func TestRecordAfterChanges(t *testing.T) {
 func TestRecordOfCallers(t *testing.T) {
 	const callers = 3 * sweptPerEntry
 	for _, remove := range []bool{false, true} {
-		d := recordDesk(t, hourly(Condition{Max: 100, By: ByIP, MaxCallers: callers}))
+		d := recordDesk(t, hourly(Limit{Max: 100, By: ByIP, MaxCallers: callers}))
 		for who := range uint64(callers + 10) {
 			d.decides(calling(2, 1, who+1))
 		}
 		if remove {
-			d.SetConditions("d", nil, "")
+			d.SetLimits("d", nil, "")
 		}
 		total, shared := 0, 0
 		d.Advance(d.Now() + 3_700_000)
@@ -148,7 +148,7 @@ func TestRecordOfCallers(t *testing.T) {
 
 // TestRecordOfAShadow: a shadow condition counts all calls. Its record has those that were served.
 func TestRecordOfAShadow(t *testing.T) {
-	d := recordDesk(t, hourly(Condition{Max: 5, Shadow: true}))
+	d := recordDesk(t, hourly(Limit{Max: 5, Shadow: true}))
 	d.from("n1", Frame{Charges: []Charge{{Counter: of(1), N: 9}}, Corrections: []Correction{{Counter: of(1), Served: -2}}})
 	d.wants("the end", d.records(3611), "7+0")
 }
@@ -156,7 +156,7 @@ func TestRecordOfAShadow(t *testing.T) {
 // TestRecordsBegin: windows that opened before the upgrade are not recorded, because their served calls are not
 // known.
 func TestRecordsBegin(t *testing.T) {
-	s := machine(hourly(Condition{Max: 100}), hourly(Condition{Max: 100, By: ByIP, MaxCallers: 9}))
+	s := machine(hourly(Limit{Max: 100}), hourly(Limit{Max: 100, By: ByIP, MaxCallers: 9}))
 	d := &desk{s, t, map[string]uint64{}}
 	calls := func() { d.from("n1", Frame{Takes: []Take{calling(3, 2, 1, 1)}}) }
 	calls()
@@ -169,7 +169,7 @@ func TestRecordsBegin(t *testing.T) {
 
 // TestMeter: a meter refuses nothing, and its units are leased.
 func TestMeter(t *testing.T) {
-	d := recordDesk(t, hourly(Condition{Max: MeterMax, Meter: true}))
+	d := recordDesk(t, hourly(Limit{Max: MeterMax, Meter: true}))
 	most := take(MaxCalls, 1)
 	most.Units = MaxUnits
 	for range 3 {
@@ -186,7 +186,7 @@ func TestMeter(t *testing.T) {
 // units that are recorded anyway; one of another cluster brings them.
 func TestRestoreRecordsOnce(t *testing.T) {
 	for _, own := range []bool{true, false} {
-		d := recordDesk(t, hourly(Condition{Max: 100}), hourly(Condition{Max: 100, By: ByIP, MaxCallers: 9}))
+		d := recordDesk(t, hourly(Limit{Max: 100}), hourly(Limit{Max: 100, By: ByIP, MaxCallers: 9}))
 		calls := func(n uint32) {
 			rules := d.Rules("d")
 			slices.SortFunc(rules, func(a, b Rule) int { return int(a.ID) - int(b.ID) })

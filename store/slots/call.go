@@ -28,7 +28,7 @@ type Verdict struct {
 	// Waited is how long the call has waited for its places.
 	Waited time.Duration
 	// Rejected is the condition that has refused the call, and Level what it belongs to.
-	Rejected *quota.Condition
+	Rejected *quota.Limit
 	Level    quota.Level
 	// RetryAfter is when a refused call may try again.
 	RetryAfter time.Duration
@@ -45,7 +45,7 @@ type Pass interface {
 
 // Use is how a node uses one counter: the places of all calls, or of one caller.
 type Use struct {
-	Condition quota.ConditionName
+	Limit quota.LimitName
 	// Caller is the caller's name, or its digest if the condition counts by something else than the
 	// consumer or a label. It is empty for a condition without By.
 	Caller string

@@ -11,13 +11,13 @@ import (
 type Rule struct {
 	ID     uint64
 	Domain string
-	quota.Condition
+	quota.Limit
 	// Seed is the seed of the callers' digests.
 	Seed quota.Seed
 }
 
 // Split parts the conditions of calls in flight from those of quotas. Both keep their order.
-func Split(all []quota.Condition) (inFlight, quotas []quota.Condition) {
+func Split(all []quota.Limit) (inFlight, quotas []quota.Limit) {
 	for _, c := range all {
 		if c.InFlight {
 			inFlight = append(inFlight, c)
@@ -28,21 +28,21 @@ func Split(all []quota.Condition) (inFlight, quotas []quota.Condition) {
 	return inFlight, quotas
 }
 
-// SetConditions deploys the conditions of a domain. A condition that had the same name before keeps
+// SetLimits deploys the conditions of a domain. A condition that had the same name before keeps
 // its counters. New rules mix salt into their seeds.
-func (s *State) SetConditions(domain string, conditions []quota.Condition, salt string) {
+func (s *State) SetLimits(domain string, limits []quota.Limit, salt string) {
 	old, _ := s.domains.Delete(domain)
-	if len(old) == 0 && len(conditions) == 0 {
+	if len(old) == 0 && len(limits) == 0 {
 		return
 	}
 	s.step++
-	kept := map[quota.ConditionName]*Rule{}
+	kept := map[quota.LimitName]*Rule{}
 	for _, r := range old {
 		kept[r.Name()] = r
 	}
 	var list []*Rule
-	for _, c := range conditions {
-		r := &Rule{Domain: domain, Condition: c}
+	for _, c := range limits {
+		r := &Rule{Domain: domain, Limit: c}
 		if before := kept[c.Name()]; before != nil {
 			r.ID, r.Seed = before.ID, before.Seed
 			delete(kept, c.Name())
@@ -85,14 +85,14 @@ func (s *State) Domains() []string { return s.domains.Keys() }
 // this state knows about nodes stays.
 func (s *State) Replace(from *State, salt string) {
 	for _, domain := range s.Domains() {
-		s.SetConditions(domain, nil, salt)
+		s.SetLimits(domain, nil, salt)
 	}
 	from.domains.Scan(func(domain string, rules []*Rule) bool {
-		conditions := make([]quota.Condition, len(rules))
+		limits := make([]quota.Limit, len(rules))
 		for i, r := range rules {
-			conditions[i] = r.Condition
+			limits[i] = r.Limit
 		}
-		s.SetConditions(domain, conditions, salt)
+		s.SetLimits(domain, limits, salt)
 		return true
 	})
 }

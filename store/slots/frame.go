@@ -33,8 +33,8 @@ type Frame struct {
 // Item is what a node does with one counter.
 type Item struct {
 	Counter quota.ID
-	// Limit is the maximum that the caller's plan gives; 0 if the condition has no plans.
-	Limit uint32
+	// LimitValue is the maximum that the caller's plan gives; 0 if the condition has no plans.
+	LimitValue uint32
 	// Keep is the number of places that the node keeps. It has stopped using all others.
 	Keep uint32
 	// Want is the number of calls that wait for a place. The first one has waited for Waited ms, and the second
@@ -156,7 +156,7 @@ func (s *State) Incarnation(node string) uint64 {
 func (f *Frame) Append(b []byte) []byte {
 	b = wire.AppendUints(f.Process.Append(b), uint64(len(f.Items)))
 	for _, i := range f.Items {
-		b = wire.AppendUints(appendID(b, i.Counter), uint64(i.Limit), uint64(i.Keep), uint64(i.Want), uint64(i.Waited), uint64(i.Next), uint64(i.Spare), bit(i.Ask), i.Step)
+		b = wire.AppendUints(appendID(b, i.Counter), uint64(i.LimitValue), uint64(i.Keep), uint64(i.Want), uint64(i.Waited), uint64(i.Next), uint64(i.Spare), bit(i.Ask), i.Step)
 	}
 	return b
 }
@@ -178,7 +178,7 @@ func DecodeFrame(b []byte) (*Frame, error) {
 	f.Items = wire.List(r, "items", MaxItems, func() Item {
 		number := func(what string) uint32 { return uint32(r.Uint(what, 0, math.MaxUint32)) }
 		return Item{
-			Counter: readID(r), Limit: uint32(r.Uint("limit", 0, MaxPlaces)),
+			Counter: readID(r), LimitValue: uint32(r.Uint("limit", 0, MaxPlaces)),
 			Keep: number("keep"), Want: uint32(r.Uint("want", 0, MaxPlaces)), Waited: number("waited"), Next: number("next"), Spare: uint32(r.Uint("spare", 0, MaxPlaces)),
 			Ask: r.Uint("ask", 0, 1) == 1, Step: r.Uint("step", 0, math.MaxUint64),
 		}

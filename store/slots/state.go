@@ -58,9 +58,9 @@ const (
 // counter is who uses the places of a condition, or of one caller.
 type counter struct {
 	id quota.ID
-	// limit is the maximum that the caller's plan gives; 0 is the maximum of the condition.
-	limit  uint32
-	shares []share // by node
+	// limitValue is the maximum that the caller's plan gives; 0 is the maximum of the condition.
+	limitValue uint32
+	shares     []share // by node
 }
 
 // share is what one node holds of a counter, and what it waits for.
@@ -202,7 +202,7 @@ func (s *State) free(node string) (freed bool) {
 
 // take applies what a node says of a counter.
 func (s *State) take(c counter, node string, item Item, r *Rule) counter {
-	c.limit = item.Limit
+	c.limitValue = item.LimitValue
 	c.shares = slices.Clone(c.shares)
 	i, ok := slices.BinarySearchFunc(c.shares, node, func(sh share, node string) int { return strings.Compare(sh.node, node) })
 	if !ok {
@@ -255,8 +255,8 @@ func (c counter) waits(node string) bool {
 
 // max returns the maximum of the counter.
 func (c counter) max(r *Rule) uint32 {
-	if c.limit > 0 {
-		return c.limit
+	if c.limitValue > 0 {
+		return c.limitValue
 	}
 	return uint32(min(r.Max, math.MaxUint32))
 }

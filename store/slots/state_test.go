@@ -28,7 +28,7 @@ func TestNeverOver(t *testing.T) {
 		deploy := func(t *rapid.T) {
 			most := rapid.Uint64Range(1, 6).Draw(t, "max")
 			greatest = max(greatest, most)
-			s.SetConditions("d", []quota.Condition{{InFlight: true, Max: most}, {InFlight: true, Max: most, By: quota.ByConsumer, Plans: []quota.Plan{{Name: "p", Max: 7}}}}, "salt")
+			s.SetLimits("d", []quota.Limit{{InFlight: true, Max: most}, {InFlight: true, Max: most, By: quota.ByConsumer, Plans: []quota.Plan{{Name: "p", Max: 7}}}}, "salt")
 		}
 		deploy(t)
 		t.Repeat(map[string]func(*rapid.T){
@@ -100,7 +100,7 @@ func genItem(t *rapid.T) Item {
 		Waited: rapid.Uint32Range(0, 99).Draw(t, "waited"), Ask: rapid.Bool().Draw(t, "ask"), Step: rapid.Uint64Range(0, 99).Draw(t, "step"),
 	}
 	if i.Counter.Rule == 2 {
-		i.Counter.Caller[0], i.Limit = byte(rapid.IntRange(1, 2).Draw(t, "caller")), rapid.SampledFrom([]uint32{0, 7}).Draw(t, "limit")
+		i.Counter.Caller[0], i.LimitValue = byte(rapid.IntRange(1, 2).Draw(t, "caller")), rapid.SampledFrom([]uint32{0, 7}).Draw(t, "limit")
 	}
 	return i
 }
@@ -118,7 +118,7 @@ func TestFrameRoundTrip(t *testing.T) {
 			t.Fatal("a cut frame was accepted")
 		}
 		s := NewState()
-		s.SetConditions("d", []quota.Condition{{InFlight: true, Max: 1}}, "")
+		s.SetLimits("d", []quota.Limit{{InFlight: true, Max: 1}}, "")
 		res := s.Apply(f)
 		if back, err := DecodeResult(res.Append(nil), f); err != nil || !reflect.DeepEqual(back, res) {
 			t.Fatalf("%+v became %+v, %v", res, back, err)
@@ -131,7 +131,7 @@ func TestLowerMaximum(t *testing.T) {
 	t.Parallel()
 	s := NewState()
 	deploy := func(most uint64) {
-		s.SetConditions("d", []quota.Condition{{InFlight: true, Max: most}}, "")
+		s.SetLimits("d", []quota.Limit{{InFlight: true, Max: most}}, "")
 	}
 	deploy(5)
 	id := quota.ID{Rule: s.Rules("d")[0].ID}
@@ -153,7 +153,7 @@ func TestLowerMaximum(t *testing.T) {
 	if got := s.Info("b", id); got.Held != 1 {
 		t.Errorf("%+v with 1 of 2 in use", got)
 	}
-	s.SetConditions("d", nil, "")
+	s.SetLimits("d", nil, "")
 	if got := s.Info("b", id); !got.Gone || s.counters.Len() != 0 {
 		t.Errorf("%+v and %d counters without the condition", got, s.counters.Len())
 	}
@@ -168,7 +168,7 @@ func TestPausedNodeGetsOneSlot(t *testing.T) {
 		if limited {
 			s.LimitGrants()
 		}
-		s.SetConditions("d", []quota.Condition{{InFlight: true, Max: 8}}, "")
+		s.SetLimits("d", []quota.Limit{{InFlight: true, Max: 8}}, "")
 		id := quota.ID{Rule: 1}
 		s.Apply(&Frame{Process{"healthy", 1, 1}, []Item{{Counter: id, Want: 8}}})
 		s.Apply(&Frame{Process{"paused", 1, 1}, []Item{{Counter: id, Want: 10}}})

@@ -13,7 +13,7 @@ import (
 type Caveats struct {
 	// Misaligned is a condition with a window that spans several of the days or months that are the groups, or
 	// that extends beyond the query's end. It is nil if there is none.
-	Misaligned *quota.ConditionName
+	Misaligned *quota.LimitName
 	// Changes is the number of records whose consumer changed the plan or label that is the group within the
 	// window. FirstChange describes the first of them.
 	Changes     int
@@ -78,7 +78,7 @@ func (f *caveatFinder) crossesBoundary(r *Record, key string) bool {
 }
 
 // SplitsWindow reports whether a time lies inside a calendar window of a condition, rather than between two.
-func SplitsWindow(name quota.ConditionName, at time.Time) bool {
+func SplitsWindow(name quota.LimitName, at time.Time) bool {
 	if name.Period.Unit == quota.NoUnit {
 		return false
 	}
@@ -88,7 +88,7 @@ func SplitsWindow(name quota.ConditionName, at time.Time) bool {
 
 // Selects reports whether the query's Window and time range include a condition's window that ends at that
 // cluster time, in ms.
-func (q Query) Selects(name quota.ConditionName, ends int64) bool {
+func (q Query) Selects(name quota.LimitName, ends int64) bool {
 	if !q.Window.Matches(name) {
 		return false
 	}

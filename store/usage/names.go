@@ -52,7 +52,7 @@ func (f *Files) Records(q Query, people People, visit func(*Record) error) error
 // each visits the records that q chooses, without the names of callers.
 func (f *Files) each(q Query, visit func(b *Batch, i int) error) error {
 	type window struct {
-		name quota.ConditionName
+		name quota.LimitName
 		ends int64
 	}
 	var last window
@@ -61,7 +61,7 @@ func (f *Files) each(q Query, visit func(b *Batch, i int) error) error {
 	choose := func(b *Batch) error {
 		for i := range b.Records {
 			r := &b.Records[i]
-			if q.Domain != "" && r.Domain != q.Domain || q.Conditions != nil && !slices.Contains(q.Conditions, r.Name) {
+			if q.Domain != "" && r.Domain != q.Domain || q.Limits != nil && !slices.Contains(q.Limits, r.Name) {
 				continue
 			}
 			if !q.From.IsZero() || !q.To.IsZero() {

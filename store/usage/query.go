@@ -23,9 +23,9 @@ type Query struct {
 	Caller string
 	// Window chooses the conditions that Sum chooses from; the zero Window is all.
 	Window Window
-	// Conditions chooses conditions by their names; nil for all. One call counts on several conditions, so
+	// Limits chooses conditions by their names; nil for all. One call counts on several conditions, so
 	// their units must not be added up. Sum chooses by itself.
-	Conditions []quota.ConditionName
+	Limits []quota.LimitName
 }
 
 // Window is the window of conditions: either ResetSeconds, or the unit of a period.
@@ -35,7 +35,7 @@ type Window struct {
 }
 
 // Matches reports whether a condition has this window. The zero Window matches all.
-func (w Window) Matches(name quota.ConditionName) bool {
+func (w Window) Matches(name quota.LimitName) bool {
 	return w == Window{} || w == Window{name.ResetSeconds, name.Period.Unit}
 }
 
@@ -94,11 +94,11 @@ var ErrManySums = errors.New("more than a million groups: choose a shorter time,
 type Sums struct {
 	// Groups are sorted by key.
 	Groups []Sum
-	// Conditions are the conditions that were added up.
-	Conditions []quota.ConditionName
+	// Limits are the conditions that were added up.
+	Limits []quota.LimitName
 	// Others are conditions with another window that count the same callers. They were not added up: mostly, they
 	// have counted the same calls.
-	Others []quota.ConditionName
+	Others []quota.LimitName
 	Caveats
 }
 
@@ -106,17 +106,17 @@ type Sums struct {
 // zone in which the windows begin. Without q.Conditions, Sum uses conditions that together count each call
 // once (Choose).
 func (f *Files) Sum(q Query, by Group, zone *time.Location, people People) (Sums, error) {
-	var others []quota.ConditionName
-	if q.Conditions == nil {
-		all, err := f.Conditions(q)
+	var others []quota.LimitName
+	if q.Limits == nil {
+		all, err := f.Limits(q)
 		if err != nil {
 			return Sums{}, err
 		}
 		if q.Window != (Window{}) {
-			all = slices.DeleteFunc(all, func(c Condition) bool { return !q.Window.Matches(c.Name) })
+			all = slices.DeleteFunc(all, func(c Limit) bool { return !q.Window.Matches(c.Name) })
 		}
-		q.Conditions = Choose(all, by, q.Caller != "")
-		others = unchosen(all, q.Conditions)
+		q.Limits = Choose(all, by, q.Caller != "")
+		others = unchosen(all, q.Limits)
 	}
 	sums, caveats := map[string]*Sum{}, newCaveatFinder(q, by, zone)
 	err := f.Records(q, people, func(r *Record) error {
@@ -142,13 +142,13 @@ func (f *Files) Sum(q Query, by Group, zone *time.Location, people People) (Sums
 	for _, key := range slices.Sorted(maps.Keys(sums)) {
 		list = append(list, *sums[key])
 	}
-	return Sums{list, q.Conditions, others, caveats.Caveats}, nil
+	return Sums{list, q.Limits, others, caveats.Caveats}, nil
 }
 
 // unchosen lists the conditions that differ from a chosen one only in the window.
-func unchosen(all []Condition, chosen []quota.ConditionName) (others []quota.ConditionName) {
+func unchosen(all []Limit, chosen []quota.LimitName) (others []quota.LimitName) {
 	for _, c := range all {
-		differs := func(from quota.ConditionName) bool {
+		differs := func(from quota.LimitName) bool {
 			from.ResetSeconds, from.Period = c.Name.ResetSeconds, c.Name.Period
 			return from == c.Name
 		}
@@ -193,22 +193,22 @@ func (g Group) of(c *catalog.Consumer) string {
 	return c.Label(strings.TrimPrefix(string(g), groupLabel))
 }
 
-// Condition is a condition that has records.
-type Condition struct {
-	Name  quota.ConditionName
+// Limit is a condition that has records.
+type Limit struct {
+	Name  quota.LimitName
 	Meter bool
 	// Units is how many it has recorded in windows that lie in the time of the query.
 	Units int64
 }
 
-// Conditions lists the conditions with records of one domain or product, sorted by name.
-func (f *Files) Conditions(q Query) ([]Condition, error) {
-	found := map[quota.ConditionName]*Condition{}
+// Limits lists the conditions with records of one domain or product, sorted by name.
+func (f *Files) Limits(q Query) ([]Limit, error) {
+	found := map[quota.LimitName]*Limit{}
 	err := f.each(q, func(b *Batch, i int) error {
 		r := &b.Records[i]
 		one := found[r.Name]
 		if one == nil {
-			one = &Condition{Name: r.Name}
+			one = &Limit{Name: r.Name}
 			found[r.Name] = one
 		}
 		one.Meter = r.Meter
@@ -217,11 +217,11 @@ func (f *Files) Conditions(q Query) ([]Condition, error) {
 		}
 		return nil
 	})
-	list := make([]Condition, 0, len(found))
+	list := make([]Limit, 0, len(found))
 	for _, one := range found {
 		list = append(list, *one)
 	}
-	slices.SortFunc(list, func(a, b Condition) int {
+	slices.SortFunc(list, func(a, b Limit) int {
 		return cmp.Or(strings.Compare(a.Name.Endpoint, b.Name.Endpoint), strings.Compare(string(a.Name.By), string(b.Name.By)),
 			cmp.Compare(a.seconds(), b.seconds()), strings.Compare(fmt.Sprint(a.Name), fmt.Sprint(b.Name)))
 	})
@@ -231,14 +231,14 @@ func (f *Files) Conditions(q Query) ([]Condition, error) {
 // day is the length of a day in seconds.
 const day = 24 * 60 * 60
 
-func (c *Condition) seconds() uint32 { return max(c.Name.ResetSeconds, c.Name.Period.Unit.Seconds()) }
+func (c *Limit) seconds() uint32 { return max(c.Name.ResetSeconds, c.Name.Period.Unit.Seconds()) }
 
 // Choose returns conditions that together count each call once. Several conditions of a domain count the
 // same calls. Those by consumer come first: they count no calls that authentication has refused. If days are
 // the groups, windows of a day or less are next. Then the one with the most units has the longest history.
 // Conditions of endpoints count only if the endpoints are the groups, or if the domain has no condition of its own.
-func Choose(list []Condition, by Group, oneCaller bool) []quota.ConditionName {
-	better := func(a, b *Condition) bool {
+func Choose(list []Limit, by Group, oneCaller bool) []quota.LimitName {
+	better := func(a, b *Limit) bool {
 		return cmp.Or(
 			cmp.Compare(flag(a.Name.By == quota.ByConsumer, 1), flag(b.Name.By == quota.ByConsumer, 1)),
 			cmp.Compare(flag(!a.Name.Shadow, 1), flag(!b.Name.Shadow, 1)),
@@ -246,7 +246,7 @@ func Choose(list []Condition, by Group, oneCaller bool) []quota.ConditionName {
 			cmp.Compare(a.Units, b.Units), cmp.Compare(flag(a.Meter, 1), flag(b.Meter, 1)), cmp.Compare(b.seconds(), a.seconds()),
 		) > 0
 	}
-	best := map[string]*Condition{} // by endpoint
+	best := map[string]*Limit{} // by endpoint
 	for i := range list {
 		one := &list[i]
 		if (by.byConsumer() || oneCaller) && one.Name.By == quota.ByAll {
@@ -257,10 +257,10 @@ func Choose(list []Condition, by Group, oneCaller bool) []quota.ConditionName {
 		}
 	}
 	if own := best[""]; own != nil && (by != GroupEndpoint || len(best) == 1) {
-		return []quota.ConditionName{own.Name}
+		return []quota.LimitName{own.Name}
 	}
 	delete(best, "")
-	names := []quota.ConditionName{} // not nil: nil chooses all
+	names := []quota.LimitName{} // not nil: nil chooses all
 	for _, endpoint := range slices.Sorted(maps.Keys(best)) {
 		names = append(names, best[endpoint].Name)
 	}

@@ -139,7 +139,7 @@ func (r *Record) Begin() time.Time {
 	return begin(r.Name, r.Ends)
 }
 
-func begin(name quota.ConditionName, ends int64) time.Time {
+func begin(name quota.LimitName, ends int64) time.Time {
 	end := time.UnixMilli(ends).UTC()
 	if name.Period.Unit == quota.NoUnit {
 		return end.Add(-time.Duration(name.ResetSeconds) * time.Second)

@@ -32,8 +32,8 @@ func (p people) CallersOf(domain string, visit func(string, *catalog.Consumer) b
 var (
 	december = time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)
 	january  = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
-	monthly  = quota.Source{Rule: 1, Seed: quota.Seed{1}, Domain: "d", Name: quota.ConditionName{By: quota.ByConsumer, Period: quota.Period{Unit: quota.Month, Zone: "UTC"}}}
-	total    = quota.Source{Rule: 2, Domain: "d", Name: quota.ConditionName{ResetSeconds: 3600}}
+	monthly  = quota.Source{Rule: 1, Seed: quota.Seed{1}, Domain: "d", Name: quota.LimitName{By: quota.ByConsumer, Period: quota.Period{Unit: quota.Month, Zone: "UTC"}}}
+	total    = quota.Source{Rule: 2, Domain: "d", Name: quota.LimitName{ResetSeconds: 3600}}
 )
 
 func used(s quota.Source, who string, ends time.Time, units int64) quota.Record {
@@ -237,7 +237,7 @@ func TestSumWithinTime(t *testing.T) {
 		if err != nil || !slices.Equal(sums.Groups, []Sum{{Key: "acme", Units: 5}}) {
 			t.Errorf("December: %+v, %v; want 5 units", sums.Groups, err)
 		}
-		if q.Window == (Window{}) && !slices.Equal(sums.Others, []quota.ConditionName{seoul.Name}) {
+		if q.Window == (Window{}) && !slices.Equal(sums.Others, []quota.LimitName{seoul.Name}) {
 			t.Errorf("not added up: %v, want %v", sums.Others, seoul.Name)
 		}
 		q.Window.Unit = quota.Day
@@ -250,24 +250,24 @@ func TestSumWithinTime(t *testing.T) {
 
 // TestChoose: a call that counts on several conditions is added up once.
 func TestChoose(t *testing.T) {
-	hourly, monthly, endpoint := Condition{Name: total.Name, Units: 90}, Condition{Name: monthly.Name, Units: 50}, Condition{Name: total.Name, Units: 20}
+	hourly, monthly, endpoint := Limit{Name: total.Name, Units: 90}, Limit{Name: monthly.Name, Units: 50}, Limit{Name: total.Name, Units: 20}
 	endpoint.Name.Endpoint = "GET /x"
-	list := []Condition{hourly, monthly, endpoint}
-	daily := Condition{Name: monthly.Name, Units: 49}
+	list := []Limit{hourly, monthly, endpoint}
+	daily := Limit{Name: monthly.Name, Units: 49}
 	daily.Name.Period.Unit = quota.Day
 	for _, c := range []struct {
 		by   Group
-		from []Condition
-		want []quota.ConditionName
+		from []Limit
+		want []quota.LimitName
 	}{
-		{GroupNone, list, []quota.ConditionName{monthly.Name}},
-		{GroupCaller, list, []quota.ConditionName{monthly.Name}},
-		{GroupEndpoint, list, []quota.ConditionName{endpoint.Name}},
-		{GroupEndpoint, list[:2], []quota.ConditionName{monthly.Name}},
-		{GroupDay, list[2:], []quota.ConditionName{endpoint.Name}},
-		{GroupDay, []Condition{monthly, daily}, []quota.ConditionName{daily.Name}},
-		{GroupMonth, []Condition{monthly, daily}, []quota.ConditionName{monthly.Name}},
-		{GroupCaller, list[2:], []quota.ConditionName{}},
+		{GroupNone, list, []quota.LimitName{monthly.Name}},
+		{GroupCaller, list, []quota.LimitName{monthly.Name}},
+		{GroupEndpoint, list, []quota.LimitName{endpoint.Name}},
+		{GroupEndpoint, list[:2], []quota.LimitName{monthly.Name}},
+		{GroupDay, list[2:], []quota.LimitName{endpoint.Name}},
+		{GroupDay, []Limit{monthly, daily}, []quota.LimitName{daily.Name}},
+		{GroupMonth, []Limit{monthly, daily}, []quota.LimitName{monthly.Name}},
+		{GroupCaller, list[2:], []quota.LimitName{}},
 	} {
 		if got := Choose(c.from, c.by, false); !slices.Equal(got, c.want) || got == nil {
 			t.Errorf("by %q of %v: %v, want %v", c.by, c.from, got, c.want)
@@ -311,7 +311,7 @@ func TestBegin(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		name := quota.ConditionName{Period: quota.Period{Unit: c.unit, Zone: c.zone}}
+		name := quota.LimitName{Period: quota.Period{Unit: c.unit, Zone: c.zone}}
 		if got := begin(name, end.UnixMilli()).Format(time.RFC3339); got != c.begin {
 			t.Errorf("the %v that ends at %s begins at %s, want %s", c.unit, c.end, got, c.begin)
 		}

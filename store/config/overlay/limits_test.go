@@ -88,8 +88,8 @@ func TestLimits(t *testing.T) {
 }
 
 func TestPatternIsCompiledOnce(t *testing.T) {
-	allocations := func(condition string) float64 {
-		document, overlay := manyPaths(200), overlayOf(`{"target":"$..tags[?`+condition+`]","remove":true}`)
+	allocations := func(limit string) float64 {
+		document, overlay := manyPaths(200), overlayOf(`{"target":"$..tags[?`+limit+`]","remove":true}`)
 		return testing.AllocsPerRun(1, func() { merged(t, document, overlay) })
 	}
 	if plain, matched := allocations("@ == 'b'"), allocations("match(@, 'b.*')"); matched > plain+200*10 {

@@ -64,11 +64,11 @@ func (f *failures) nodeLost() {
 			}
 		}
 	})
-	switch conditions, err := f.c.readings(others[0], small.domain); {
+	switch limits, err := f.c.readings(others[0], small.domain); {
 	case err != nil:
 		f.Fatal(err)
-	case len(conditions) != 1 || conditions[0].Lost == 0 || count > small.limit || count+perhaps+int(conditions[0].Lost) < small.limit:
-		f.Errorf("%d calls were admitted of %d, %d more perhaps, and the quota reads %+v", count, small.limit, perhaps, conditions)
+	case len(limits) != 1 || limits[0].Lost == 0 || count > small.limit || count+perhaps+int(limits[0].Lost) < small.limit:
+		f.Errorf("%d calls were admitted of %d, %d more perhaps, and the quota reads %+v", count, small.limit, perhaps, limits)
 	}
 	f.start(lost)
 	f.healed()

@@ -232,13 +232,13 @@ func (r *round) keepLost(key string) {
 			r.lost[t] = int(read.Conditions[0].Lost)
 		}
 	}
-	conditions, err := r.c.readings(r.c.nodes[0], key)
+	limits, err := r.c.readings(r.c.nodes[0], key)
 	if err != nil {
 		return // sameReadings has told
 	}
-	for _, q := range conditions {
+	for _, q := range limits {
 		for t := range r.parts {
-			if t.domain == key && t.caller == "" && (q.Endpoint == nil && len(conditions) == 1 || q.Endpoint != nil && *q.Endpoint == "POST "+t.path) {
+			if t.domain == key && t.caller == "" && (q.Endpoint == nil && len(limits) == 1 || q.Endpoint != nil && *q.Endpoint == "POST "+t.path) {
 				r.lost[t] = int(q.Lost)
 			}
 		}
@@ -248,12 +248,12 @@ func (r *round) keepLost(key string) {
 func (r *round) sameReadings(key string) error {
 	var first string
 	for i, n := range r.c.nodes {
-		conditions, err := r.c.readings(n, key)
+		limits, err := r.c.readings(n, key)
 		if err != nil {
 			return fmt.Errorf("%s: %w", n.id, err)
 		}
 		text := ""
-		for _, q := range conditions {
+		for _, q := range limits {
 			name, ends := "", "no window"
 			if q.Endpoint != nil {
 				name = *q.Endpoint

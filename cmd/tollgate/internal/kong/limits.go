@@ -23,8 +23,8 @@ func (l *limit) sameWindow(o limit) bool {
 	return l.unit == o.unit && l.seconds == o.seconds && l.by == o.by
 }
 
-// condition is the limit as quotas have it.
-func (l *limit) condition() map[string]any {
+// limit is the limit as quotas have it.
+func (l *limit) limit() map[string]any {
 	c := map[string]any{"maxUsageQuota": l.max}
 	if l.unit != "" {
 		c["period"] = map[string]any{"unit": l.unit, "timeZone": "UTC"}
@@ -118,14 +118,14 @@ func (f *file) rateLimiting(p *plugin, t *traits, global bool) {
 		f.report.add(differs, p.subject, "Kong counts over all services, here each document counts alone: the file has routes without key-auth, or another limit than by consumer")
 	}
 	t.limits = tighten(t.limits, list)
-	conditions := []any{}
+	limits := []any{}
 	for _, l := range t.limits {
 		if i := slices.IndexFunc(f.plans, func(own plan) bool { return own.replaces(l) }); i >= 0 {
 			f.report.add(differs, p.subject, "the limit also holds for consumers with another one, as in the plan %s. Kong uses theirs in its place", f.plans[i].name)
 		}
-		conditions = append(conditions, l.condition())
+		limits = append(limits, l.limit())
 	}
-	t.domain[catalog.PluginUsageQuota] = map[string]any{"usageQuotaBeans": conditions, "onUnavailable": "admit"}
+	t.domain[catalog.PluginUsageQuota] = map[string]any{"usageQuotaBeans": limits, "onUnavailable": "admit"}
 }
 
 func clampStatus(status int64) int64 {
@@ -218,7 +218,7 @@ func (f *file) quotas() (quotas []any) {
 		}
 	}
 	for _, w := range windows {
-		condition, byPlan := w.condition(), map[string]any{}
+		limit, byPlan := w.limit(), map[string]any{}
 		for _, p := range f.plans {
 			most := w.max
 			if p.replaces(w) {
@@ -232,9 +232,9 @@ func (f *file) quotas() (quotas []any) {
 			}
 		}
 		if len(byPlan) > 0 {
-			condition["plans"] = byPlan
+			limit["plans"] = byPlan
 		}
-		quotas = append(quotas, condition)
+		quotas = append(quotas, limit)
 	}
 	return quotas
 }
