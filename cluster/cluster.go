@@ -124,11 +124,11 @@ func Open(cfg Config) *Cluster {
 	begin := time.Now()
 	c.desk = concurrency.Open(concurrency.Config{
 		Node: cfg.ID, Wait: cfg.QuotaWait, Sender: frameSender{c},
-		Now: func() time.Duration { return time.Since(begin) }, Ended: m.placesLost.Inc,
+		Now: func() time.Duration { return time.Since(begin) }, Ended: m.slotsLost.Inc,
 	})
 	registerMembership(cfg.Registerer, cfg.Transport, cfg.Store)
 	cfg.Store.ObserveQuota(c.ledger)
-	cfg.Store.ObservePlaces(c.desk)
+	cfg.Store.ObserveSlots(c.desk)
 	c.server = grpc.NewServer(
 		grpc.MaxRecvMsgSize(maxMessageBytes), grpc.MaxSendMsgSize(maxMessageBytes),
 		grpc.ConnectionTimeout(greetingTimeout), grpc.WaitForHandlers(true),

@@ -34,10 +34,10 @@ func (s frameSender) Send(ctx context.Context, frame []byte) (quota.Result, erro
 		})
 }
 
-// SendPlaces implements inflight.Sender.
-func (s frameSender) SendPlaces(ctx context.Context, f *slots.Frame) (slots.Result, error) {
+// SendSlots implements inflight.Sender.
+func (s frameSender) SendSlots(ctx context.Context, f *slots.Frame) (slots.Result, error) {
 	return send(ctx, s.c,
-		func(ctx context.Context) (slots.Result, error) { return s.c.merger.submitPlaces(ctx, f) },
+		func(ctx context.Context) (slots.Result, error) { return s.c.merger.submitSlots(ctx, f) },
 		func(ctx context.Context, leader clusterpb.ClusterClient) (slots.Result, error) {
 			r, err := leader.SubmitPlaces(ctx, &clusterpb.SubmitPlacesRequest{Frame: f.Append(nil)})
 			if err != nil {

@@ -11,10 +11,10 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// PlacesInUse asks all members at once how they use the places of a domain or product. Missing are the
+// SlotsInUse asks all members at once how they use the places of a domain or product. Missing are the
 // IDs, in order, of those that have not answered within 2 s. It needs no quorum.
-func (c *Cluster) PlacesInUse(ctx context.Context, key string) (uses []slots.Use, missing []string) {
-	responses, missing := askEach(ctx, c, func(ctx context.Context, s store.Server) ([]slots.Use, error) { return c.placesOf(ctx, s, key) })
+func (c *Cluster) SlotsInUse(ctx context.Context, key string) (uses []slots.Use, missing []string) {
+	responses, missing := askEach(ctx, c, func(ctx context.Context, s store.Server) ([]slots.Use, error) { return c.slotsOf(ctx, s, key) })
 	for _, of := range responses {
 		uses = merged(uses, of)
 	}
@@ -44,10 +44,10 @@ func merged(all, more []slots.Use) []slots.Use {
 	return all
 }
 
-// placesOf asks one member.
-func (c *Cluster) placesOf(ctx context.Context, s store.Server, key string) (uses []slots.Use, err error) {
+// slotsOf asks one member.
+func (c *Cluster) slotsOf(ctx context.Context, s store.Server, key string) (uses []slots.Use, err error) {
 	if s.ID == c.cfg.ID {
-		return c.Places(key), nil
+		return c.Slots(key), nil
 	}
 	peer, err := c.peers.at(s.ID, s.Address)
 	if err != nil {
@@ -70,7 +70,7 @@ func (c *Cluster) placesOf(ctx context.Context, s store.Server, key string) (use
 // Places answers a member that asks for this node's part.
 func (s *service) Places(_ context.Context, r *clusterpb.PlacesRequest) (*clusterpb.PlacesResponse, error) {
 	response := &clusterpb.PlacesResponse{}
-	for _, u := range s.c.Places(r.GetKey()) {
+	for _, u := range s.c.Slots(r.GetKey()) {
 		response.Uses = append(response.Uses, &clusterpb.PlaceUse{
 			Endpoint: u.Limit.Endpoint, By: string(u.Limit.By), Shadow: u.Limit.Shadow,
 			Caller: strings.ToValidUTF8(u.Caller, "\uFFFD"), Max: u.Max, Running: uint32(u.Running), Waiting: uint32(u.Waiting), Waited: u.Waited.Milliseconds(),

@@ -48,7 +48,7 @@ type pendingFrame struct {
 	result quota.Result
 	// places is the answer if the frame is about calls in flight.
 	inFlight bool
-	places   slots.Result
+	slots    slots.Result
 	err      error
 	done     chan struct{}
 }
@@ -73,14 +73,14 @@ func (g *merger) submit(ctx context.Context, frame []byte) (quota.Result, error)
 	return g.queue(frame).wait(ctx)
 }
 
-// submitPlaces is submit for a frame about calls in flight.
-func (g *merger) submitPlaces(ctx context.Context, f *slots.Frame) (slots.Result, error) {
+// submitSlots is submit for a frame about calls in flight.
+func (g *merger) submitSlots(ctx context.Context, f *slots.Frame) (slots.Result, error) {
 	p := g.add(&pendingFrame{node: f.Node + " in flight", frame: f.Append(nil), inFlight: true, done: make(chan struct{})})
 	_, err := p.wait(ctx)
 	if err != nil {
 		return slots.Result{}, err
 	}
-	return p.places, nil
+	return p.slots, nil
 }
 
 // queue puts a frame behind those that wait for the next entry.
@@ -190,7 +190,7 @@ func (g *merger) propose(ctx context.Context, entry []*pendingFrame) {
 	c := store.Command{Kind: store.KindFrames, Leases: g.leases}
 	for _, p := range entry {
 		if p.inFlight {
-			c.Places = append(c.Places, p.frame)
+			c.Slots = append(c.Slots, p.frame)
 		} else {
 			c.Frames = append(c.Frames, p.frame)
 		}
@@ -212,7 +212,7 @@ func finish(entry []*pendingFrame, res store.Result, err error) {
 		switch p.err = err; {
 		case err != nil:
 		case p.inFlight:
-			p.places, res.Places = res.Places[0], res.Places[1:]
+			p.slots, res.Slots = res.Slots[0], res.Slots[1:]
 		default:
 			p.result, res.Frames = res.Frames[0], res.Frames[1:]
 		}

@@ -9,9 +9,9 @@ import (
 // metrics is what the cluster counts of the frames on their way to the log; the
 // ledger counts the rest of tollgate_quota_.
 type metrics struct {
-	frameRetries, entries, placesLost prometheus.Counter
-	entryFrames                       prometheus.Histogram
-	diverged                          prometheus.Gauge
+	frameRetries, entries, slotsLost prometheus.Counter
+	entryFrames                      prometheus.Histogram
+	diverged                         prometheus.Gauge
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {
@@ -34,11 +34,11 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		Name: "tollgate_state_diverged",
 		Help: "1 if the replicated state of the node differs from that of the others. The node then decides no quotas. Report this as a bug.",
 	})
-	m.placesLost = prometheus.NewCounter(prometheus.CounterOpts{
+	m.slotsLost = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "tollgate_in_flight_ended_total",
 		Help: "Calls that the node has ended because the cluster did not hear the node, so that their places could go to others.",
 	})
-	reg.MustRegister(m.frameRetries, m.entries, m.placesLost, m.entryFrames, m.diverged)
+	reg.MustRegister(m.frameRetries, m.entries, m.slotsLost, m.entryFrames, m.diverged)
 	return m
 }
 

@@ -19,8 +19,8 @@ func (c *Cluster) Enter(call *slots.Call) (slots.Verdict, error) {
 	return c.desk.Enter(call)
 }
 
-// Places lists how this node uses the conditions of calls in flight of a domain or product.
-func (c *Cluster) Places(key string) []slots.Use { return c.desk.Places(key) }
+// Slots lists how this node uses the conditions of calls in flight of a domain or product.
+func (c *Cluster) Slots(key string) []slots.Use { return c.desk.Slots(key) }
 
 // holdersPoll is the time between two looks of the leader at the nodes that hold places.
 const holdersPoll = 500 * time.Millisecond
@@ -36,7 +36,7 @@ func (c *Cluster) watchHolders(ctx context.Context) {
 	case <-c.desk.InUse():
 	}
 	p := &prober{c: c, standing: map[string]*standing{}}
-	p.exits = &exitWatcher{transport: c.cfg.Transport, incarnation: c.store.PlaceIncarnation}
+	p.exits = &exitWatcher{transport: c.cfg.Transport, incarnation: c.store.SlotIncarnation}
 	defer p.exits.close()
 	defer p.forget(nil)
 	var keeper *concurrency.Keeper
@@ -50,7 +50,7 @@ func (c *Cluster) watchHolders(ctx context.Context) {
 		}
 		var holders []slots.Process
 		if c.store.IsLeader() {
-			holders = c.store.PlaceHolders()
+			holders = c.store.SlotHolders()
 		}
 		p.forget(holders)
 		if len(holders) == 0 {
@@ -62,7 +62,7 @@ func (c *Cluster) watchHolders(ctx context.Context) {
 		}
 		reach := p.reach(ctx, holders)
 		for _, lost := range keeper.Lost(time.Since(begin), holders, func(node string) concurrency.Reach { return reach[node] }) {
-			done, err := c.store.Propose(store.Command{Kind: store.KindFreePlaces, Process: lost}).Wait(ctx)
+			done, err := c.store.Propose(store.Command{Kind: store.KindFreeSlots, Process: lost}).Wait(ctx)
 			if err == nil && done.Freed {
 				c.cfg.Logger.Warn("a node is lost: the places of its calls are free", "id", lost.Node)
 			}

@@ -83,7 +83,7 @@ func (s *service) SubmitPlaces(ctx context.Context, r *clusterpb.SubmitPlacesReq
 	case s.c.store.Servers().Find(f.Node) == nil:
 		return nil, toWire(ErrNotMember)
 	}
-	res, err := s.c.merger.submitPlaces(ctx, f)
+	res, err := s.c.merger.submitSlots(ctx, f)
 	if err != nil {
 		return nil, toWire(err)
 	}

@@ -13,7 +13,7 @@ func (c control) InFlight(ctx context.Context, key string) (limits []quota.Limit
 	e, _ := c.n.store.Domain(key)
 	limits = slices.DeleteFunc(slices.Clone(e.Deployed.Limits), func(of quota.Limit) bool { return !of.InFlight })
 	if len(limits) > 0 {
-		uses, missing = c.n.cluster.PlacesInUse(ctx, key)
+		uses, missing = c.n.cluster.SlotsInUse(ctx, key)
 	}
 	return limits, uses, missing
 }

@@ -30,7 +30,7 @@ type Config struct {
 	// Quota decides calls.
 	Quota Quota
 	// Places decides which calls may run at the same time. nil: domains with such limits are not served.
-	Places plugin.Places
+	Places plugin.Slots
 	// Keys knows the API keys of consumers; nil knows none.
 	Keys plugin.Keys
 	// Logger gets debug lines per request and lines above debug for what an

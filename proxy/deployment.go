@@ -131,7 +131,7 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 	d.plugins, err = plugin.NewDomain(&plugin.Env{
 		Quota: p.cfg.Quota, Tokens: p.tokens, Admitted: d.metrics.admitted,
 		Shadowed: d.metrics.shadowed, Unsettled: d.metrics.unsettled, OverReserve: d.metrics.overReserve, OverQuota: d.metrics.overQuota,
-		Places: p.cfg.Places, Running: &d.metrics.running, Keys: p.cfg.Keys, Products: products,
+		Slots: p.cfg.Places, Running: &d.metrics.running, Keys: p.cfg.Keys, Products: products,
 		Servers: func(from *catalog.HTTPProxy) (*upstream.Group, error) { return called.group(from, before) }, Upstream: &d.metrics.upstream,
 		Retries: &plugin.Retries{InFlight: d.requests, Rejected: d.metrics.notRetried},
 		PreAPI:  &d.metrics.preAPI, Ended: d.metrics.preEnded,

@@ -38,7 +38,7 @@ func (m *runningMetrics) forget(domain prometheus.Labels) {
 	m.rejected.DeletePartialMatch(domain)
 }
 
-// runningCalls implements plugin.PlaceObserver for a domain.
+// runningCalls implements plugin.SlotObserver for a domain.
 type runningCalls struct {
 	running, waiting prometheus.Gauge
 	waited           prometheus.Observer

@@ -236,7 +236,7 @@ func (s *state) restore(id string) error {
 	}
 	s.catalog.Replace(from.catalog)
 	s.quota.Replace(from.quota, from.clusterID == s.clusterID)
-	s.places.Replace(from.places, s.clusterID)
+	s.slots.Replace(from.slots, s.clusterID)
 	s.sealed.add(from.sealed)
 	return nil
 }

@@ -58,8 +58,8 @@ const (
 	KindRestore
 	// KindSealed sets values that only nodes with the cluster key can read. RulesFifth.
 	KindSealed
-	// KindFreePlaces frees the places of a process that has ended or is cut off. RulesSixth.
-	KindFreePlaces
+	// KindFreeSlots frees the places of a process that has ended or is cut off. RulesSixth.
+	KindFreeSlots
 	// KindUsageSent says which usage records the receiver of --usage-webhook has confirmed. RulesSixth.
 	KindUsageSent
 	// KindRegions says what other regions have said, asked and answered. RulesSixth.
@@ -75,7 +75,7 @@ func (k Kind) since() Rules {
 		return RulesThird
 	case KindSealed:
 		return RulesFifth
-	case KindFreePlaces, KindUsageSent, KindRegions:
+	case KindFreeSlots, KindUsageSent, KindRegions:
 		return RulesSixth
 	}
 	return RulesFirst
@@ -151,7 +151,7 @@ func (c Command) Known(r Rules) Command {
 //	KindRestorePiece id:s total:u offset:u bytes:s
 //	KindRestore  id:s by
 //	KindSealed   count:u { key:s value:s }
-//	KindFreePlaces slots.Process
+//	KindFreeSlots slots.Process
 //	KindUsageSent index:u part:u
 //	KindRegions  ends as in KindFrames, entry:s (quota.RegionEntry) by
 //	by           catalog.Origin
@@ -174,7 +174,7 @@ type Command struct {
 	// the ends of calendar windows that are to be known before. Places are encoded frames about calls in
 	// flight.
 	Frames [][]byte
-	Places [][]byte
+	Slots  [][]byte
 	Leases quota.Params
 	Ends   []quota.CalendarEnd
 	// Consumer is the change of a KindConsumer.
@@ -195,7 +195,7 @@ type Command struct {
 	Restore RestorePiece
 	// Sealed are the values of a KindSealed.
 	Sealed []Sealed
-	// Process is the one of a KindFreePlaces.
+	// Process is the one of a KindFreeSlots.
 	Process slots.Process
 	// UsageSent is the record of a KindUsageSent.
 	UsageSent UsageSent
@@ -238,8 +238,8 @@ func (c *Command) Append(b []byte) []byte {
 			b = wire.AppendString(b, f)
 		}
 		if c.Rules >= RulesSixth {
-			b = wire.AppendUints(b, uint64(len(c.Places)))
-			for _, f := range c.Places {
+			b = wire.AppendUints(b, uint64(len(c.Slots)))
+			for _, f := range c.Slots {
 				b = wire.AppendString(b, f)
 			}
 		}
@@ -268,7 +268,7 @@ func (c *Command) Append(b []byte) []byte {
 		b = c.By.Append(wire.AppendString(wire.AppendString(b, c.Action), c.Of))
 	case KindSealed:
 		b = appendSealed(b, c.Sealed)
-	case KindFreePlaces:
+	case KindFreeSlots:
 		b = c.Process.Append(b)
 	case KindUsageSent:
 		b = c.UsageSent.append(b)
@@ -297,7 +297,7 @@ func (c *Command) appendEnds(b []byte) []byte {
 type decoded struct {
 	Command
 	frames []*quota.Frame
-	places []*slots.Frame
+	slots  []*slots.Frame
 	r      *wire.Reader
 }
 
@@ -379,7 +379,7 @@ func (d *decoded) payload() {
 		d.By = catalog.ReadOrigin(d.r)
 	case KindSealed:
 		d.Sealed = readSealed(d.r, MaxSealedAtOnce)
-	case KindFreePlaces:
+	case KindFreeSlots:
 		d.Process = slots.ReadProcess(d.r)
 	case KindUsageSent:
 		d.UsageSent = readUsageSent(d.r)
@@ -491,6 +491,6 @@ func (d *decoded) decodeFrames() {
 			d.r.Fail("%w", err)
 			return
 		}
-		d.Places, d.places = append(d.Places, raw), append(d.places, f)
+		d.Slots, d.slots = append(d.Slots, raw), append(d.slots, f)
 	}
 }

@@ -159,7 +159,7 @@ func genPiece(t *rapid.T) Piece {
 }
 
 // kinds are all kinds of command.
-var kinds = []Kind{KindInit, KindCatalog, KindFrames, KindMember, KindForget, KindCheckpoint, KindPiece, KindConsumer, KindReset, KindAdjust, KindSealed, KindFreePlaces, KindUsageSent, KindRegions}
+var kinds = []Kind{KindInit, KindCatalog, KindFrames, KindMember, KindForget, KindCheckpoint, KindPiece, KindConsumer, KindReset, KindAdjust, KindSealed, KindFreeSlots, KindUsageSent, KindRegions}
 
 // genCommand draws a command such as a leader proposes.
 func genCommand(t *rapid.T) Command {
@@ -188,13 +188,13 @@ func genCommand(t *rapid.T) Command {
 		}
 		if c.Rules >= RulesSixth && rapid.Bool().Draw(t, "places") {
 			f := slots.Frame{Process: genProcess(t), Items: []slots.Item{{Counter: quota.ID{Rule: 1}, Want: 1}}}
-			c.Places = [][]byte{f.Append(nil)}
+			c.Slots = [][]byte{f.Append(nil)}
 		}
 	case KindRegions:
 		c.Region = genRegionEntry(t)
 	case KindUsageSent:
 		c.UsageSent = UsageSent{rapid.Uint64Range(0, 9).Draw(t, "index"), rapid.IntRange(0, 9).Draw(t, "part")}
-	case KindFreePlaces:
+	case KindFreeSlots:
 		c.Process = genProcess(t)
 	case KindMember:
 		c.Member = Member{ID: genNode.Draw(t, "id"), AdminAddress: genAddress.Draw(t, "admin"), ProxyAddress: genAddress.Draw(t, "proxy")}

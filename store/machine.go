@@ -27,11 +27,11 @@ type Result struct {
 	Restored bool
 	// Frames has one result for each frame of a KindFrames command.
 	Frames []quota.Result
-	// Places is the same for the frames about calls in flight.
-	Places []slots.Result
+	// Slots is the same for the frames about calls in flight.
+	Slots []slots.Result
 	// Region answers the question of a KindRegions command.
 	Region quota.TransferResponse
-	// Freed is whether a KindFreePlaces command has freed places.
+	// Freed is whether a KindFreeSlots command has freed places.
 	Freed bool
 	// Err is why a command was refused and changed nothing, such as
 	// catalog.ErrNotFound.
@@ -47,8 +47,8 @@ type machine struct {
 
 	// observer is told of the quota's changes, under mu, in their order.
 	observer QuotaObserver
-	// places is told of the changes of calls in flight, as observer is.
-	places PlacesObserver
+	// slots is told of the changes of calls in flight, as observer is.
+	slots SlotsObserver
 
 	// deployed has a value whenever the live domains may have changed;
 	// deployedAt is the index at which they last did.
@@ -72,7 +72,7 @@ type machine struct {
 }
 
 func newMachine(initialized func(string, uint64), fatal func(error)) *machine {
-	m := &machine{fatal: fatal, checkpoints: newCheckpoints(), state: newState(), deployed: make(chan struct{}, 1), initialized: initialized, observer: nobody{}, places: noPlaces{}}
+	m := &machine{fatal: fatal, checkpoints: newCheckpoints(), state: newState(), deployed: make(chan struct{}, 1), initialized: initialized, observer: nobody{}, slots: noSlots{}}
 	m.callers.Store(m.state.catalog.Callers())
 	return m
 }
@@ -158,20 +158,20 @@ func (m *machine) Apply(index, term uint64, payload []byte) any {
 	before := m.state.rules
 	var gone, inFlight []string
 	if cmd.Kind == KindRestore {
-		gone, inFlight = m.state.quota.Domains(), m.state.places.Domains()
+		gone, inFlight = m.state.quota.Domains(), m.state.slots.Domains()
 	}
 	res := m.state.apply(index, term, &cmd)
 	if res.Restored {
 		m.observer.Restored()
 		m.tellRules(append(gone, m.state.quota.Domains()...)...)
-		m.replacePlaces(inFlight)
+		m.replaceSlots(inFlight)
 		m.callers.Store(m.state.catalog.Callers())
 	}
 	m.observe(res, before)
 	if cmd.Kind == KindRegions && cmd.Region.ChangesOutlook() { // the ledger forgets which regions were unreachable
 		m.tellRules()
 	}
-	m.observePlaces(res)
+	m.observeSlots(res)
 	m.record(index)
 	m.mu.Unlock()
 	if cmd.Kind == KindCheckpoint {
@@ -259,11 +259,11 @@ func (m *machine) Restore(r io.Reader) (applied uint64, err error) {
 		return 0, err
 	}
 	m.mu.Lock()
-	gone, inFlight := m.state.quota.Domains(), m.state.places.Domains()
+	gone, inFlight := m.state.quota.Domains(), m.state.slots.Domains()
 	m.state = s
 	m.observer.Restored()
 	m.tellRules(append(gone, s.quota.Domains()...)...)
-	m.replacePlaces(inFlight)
+	m.replaceSlots(inFlight)
 	m.callers.Store(s.catalog.Callers()) // last: a call with a new key must find the conditions of its owner
 	m.mu.Unlock()
 	if err := m.usage.Restored(s.applied); err != nil {

@@ -53,7 +53,7 @@ func Recover(dir, id string, logger *slog.Logger, confirm func(Recoverable) ([]S
 			if !stays[id] {
 				delete(s.members, id)
 				s.quota.Forget(id)
-				s.places.Forget(id)
+				s.slots.Forget(id)
 			}
 		}
 		s.quota.SetMembers(len(s.members))

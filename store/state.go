@@ -24,7 +24,7 @@ type state struct {
 	members    map[string]Member
 	catalog    *catalog.State
 	quota      *quota.State
-	places     *slots.State
+	slots      *slots.State
 	usageSent  UsageSent
 	pieces     *assembly // nil while there are none
 	// audit is what was asked for, the newest last. It is only ever appended to: copies
@@ -39,7 +39,7 @@ type state struct {
 }
 
 func newState() state {
-	return state{rules: RulesFirst, members: map[string]Member{}, catalog: catalog.NewState(), quota: quota.NewState(), places: slots.NewState()}
+	return state{rules: RulesFirst, members: map[string]Member{}, catalog: catalog.NewState(), quota: quota.NewState(), slots: slots.NewState()}
 }
 
 // apply is the transition. It reads nothing but its arguments.
@@ -51,9 +51,9 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 		s.quota.Advance(c.Time)
 	}
 	s.quota.BeginTerm(term)
-	s.places.Advance(s.quota.Now())
+	s.slots.Advance(s.quota.Now())
 	if s.rules >= RulesSeventh {
-		s.places.LimitGrants()
+		s.slots.LimitGrants()
 	}
 	s.dropPieces(term)
 	s.dropRestore()
@@ -79,9 +79,9 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 		for i, f := range c.frames {
 			res.Frames[i] = s.quota.Apply(f)
 		}
-		res.Places = make([]slots.Result, len(c.places))
-		for i, f := range c.places {
-			res.Places[i] = s.places.Apply(f)
+		res.Slots = make([]slots.Result, len(c.slots))
+		for i, f := range c.slots {
+			res.Slots[i] = s.slots.Apply(f)
 		}
 	case KindMember:
 		s.members[c.Member.ID] = c.Member
@@ -90,7 +90,7 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 		delete(s.members, c.Member.ID)
 		s.quota.SetMembers(len(s.members))
 		s.quota.Forget(c.Member.ID)
-		s.places.Forget(c.Member.ID)
+		s.slots.Forget(c.Member.ID)
 	case KindConsumer:
 		before := consumersBefore{some: s.consumers(c.Consumer.Domain, c.Consumer.ID)}
 		res.Err = s.catalog.ApplyConsumer(c.Consumer, s.quota.Now(), s.rules >= RulesSixth)
@@ -119,8 +119,8 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 		s.record(&c.By, c.Action, c.Of, 0)
 	case KindSealed:
 		res.Err = s.sealed.set(c.Sealed)
-	case KindFreePlaces:
-		res.Freed = s.places.Free(c.Process)
+	case KindFreeSlots:
+		res.Freed = s.slots.Free(c.Process)
 	case KindUsageSent:
 		if c.UsageSent.after(s.usageSent) {
 			s.usageSent = c.UsageSent
@@ -153,7 +153,7 @@ func (s *state) change(c catalog.Command, res *Result) {
 	if res.Catalog.Deployed || res.Catalog.Deleted {
 		inFlight, quotas := slots.Split(res.Catalog.Limits)
 		s.quota.SetLimits(res.Catalog.Key, quotas, s.clusterID)
-		s.places.SetLimits(res.Catalog.Key, inFlight, s.clusterID)
+		s.slots.SetLimits(res.Catalog.Key, inFlight, s.clusterID)
 		s.quota.SetSingleUse(res.Catalog.Key, res.Catalog.SingleUse > 0, int64(res.Catalog.SingleUse)*1000)
 	}
 }
@@ -187,7 +187,7 @@ type snapshot struct {
 	members    map[string]Member
 	catalog    *catalog.State
 	quota      *quota.Snapshot
-	places     *slots.State
+	slots      *slots.State
 	usageSent  UsageSent
 	pieces     *assembly
 	audit      []Audit
@@ -197,7 +197,7 @@ type snapshot struct {
 
 // snapshot is the state as of now. It costs a copy of the members.
 func (s *state) snapshot() *snapshot {
-	return &snapshot{s.applied, s.rules, s.clusterID, s.generation, maps.Clone(s.members), s.catalog.Clone(), s.quota.Snapshot(), s.places.Clone(), s.usageSent, s.pieces, audited(s.audit), s.restoring, s.sealed.copy()}
+	return &snapshot{s.applied, s.rules, s.clusterID, s.generation, maps.Clone(s.members), s.catalog.Clone(), s.quota.Snapshot(), s.slots.Clone(), s.usageSent, s.pieces, audited(s.audit), s.restoring, s.sealed.copy()}
 }
 
 // WriteTo implements io.WriterTo: it writes the canonical encoding of the state;
@@ -236,7 +236,7 @@ func (s *snapshot) WriteTo(w io.Writer) (int64, error) {
 		parts = append(parts, s.sealed)
 	}
 	if s.rules >= RulesSixth {
-		parts = append(parts, s.places, s.usageSent)
+		parts = append(parts, s.slots, s.usageSent)
 	}
 	for _, part := range parts {
 		length, _ := part.WriteTo(io.Discard)
@@ -340,7 +340,7 @@ func decodeState(b []byte) (state, error) {
 		return state{}, err
 	}
 	if inFlight != nil {
-		if s.places, err = slots.Decode(inFlight); err != nil {
+		if s.slots, err = slots.Decode(inFlight); err != nil {
 			return state{}, err
 		}
 		r := wire.NewReader(sent)

@@ -220,7 +220,7 @@ func (s *Store) Bootstrap() error {
 // since. It is for a replica that has caught up, before its first frame.
 func (s *Store) RaiseIncarnation() error {
 	return s.Log.RaiseIncarnation(read(s, func(st *state) uint64 {
-		return max(st.quota.Incarnation(s.cfg.ID), st.places.Incarnation(s.cfg.ID))
+		return max(st.quota.Incarnation(s.cfg.ID), st.slots.Incarnation(s.cfg.ID))
 	}))
 }
 

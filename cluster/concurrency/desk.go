@@ -137,14 +137,14 @@ func (c *counter) othersFirst(since time.Duration) bool {
 // slack is how much longer a call of another node must have waited than a call here. If there are places
 // enough for leases, the end of a call need not reach the log.
 func (c *counter) slack() time.Duration {
-	if c.held >= leasedPlaces {
+	if c.held >= leasedSlots {
 		return -20 * time.Millisecond
 	}
 	return 0
 }
 
-// leasedPlaces is the number of places from which on a node keeps them for its own calls first.
-const leasedPlaces = 32
+// leasedSlots is the number of places from which on a node keeps them for its own calls first.
+const leasedSlots = 32
 
 // seat gives free places to the calls that wait here.
 func (d *Desk) seat(c *counter) {

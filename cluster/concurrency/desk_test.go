@@ -19,7 +19,7 @@ type memoryLog struct {
 	down  bool
 }
 
-func (l *memoryLog) SendPlaces(ctx context.Context, f *slots.Frame) (slots.Result, error) {
+func (l *memoryLog) SendSlots(ctx context.Context, f *slots.Frame) (slots.Result, error) {
 	for ctx.Err() == nil {
 		l.mu.Lock()
 		if !l.down {
@@ -85,7 +85,7 @@ func TestEnter(t *testing.T) {
 		} else {
 			c.Pass.Leave()
 		}
-		if list := r.Places("d"); len(list) != 1 || list[0].Running != 1 || list[0].Max != 2 {
+		if list := r.Slots("d"); len(list) != 1 || list[0].Running != 1 || list[0].Max != 2 {
 			t.Errorf("%+v, want one running call", list)
 		}
 		b.Pass.Leave()
@@ -136,7 +136,7 @@ func TestRaisedPlan(t *testing.T) {
 			})
 		}
 		time.Sleep(5 * time.Second)
-		if list := r.Places("d"); len(list) != 1 || list[0].Running != 1 || list[0].Waiting != 2 || list[0].Max != 1 {
+		if list := r.Slots("d"); len(list) != 1 || list[0].Running != 1 || list[0].Waiting != 2 || list[0].Max != 1 {
 			t.Errorf("%+v, want one running and two waiting calls", list)
 		}
 		l.mu.Lock()
@@ -145,7 +145,7 @@ func TestRaisedPlan(t *testing.T) {
 		l.mu.Unlock()
 		r.RulesChanged(changed)
 		all.Wait()
-		if list := r.Places("d"); len(list) != 1 || list[0].Running != 3 || list[0].Max != 3 {
+		if list := r.Slots("d"); len(list) != 1 || list[0].Running != 3 || list[0].Max != 3 {
 			t.Errorf("%+v, want three running calls", list)
 		}
 	})

@@ -54,7 +54,7 @@ func (d *Desk) item(c *counter) slots.Item {
 		if i.Want > 1 {
 			i.Next = waited(c.queue[1])
 		}
-		i.Spare = min(c.running+i.Want, slots.MaxPlaces)
+		i.Spare = min(c.running+i.Want, slots.MaxSlots)
 	}
 	for _, w := range slices.Backward(c.queue) {
 		if w.seq != 0 { // so have all before it

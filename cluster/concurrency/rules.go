@@ -22,7 +22,7 @@ type rule struct {
 	level quota.Level
 }
 
-// RulesChanged implements store.PlacesObserver.
+// RulesChanged implements store.SlotsObserver.
 func (d *Desk) RulesChanged(changed map[string][]slots.Rule) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -157,8 +157,8 @@ func (r *rule) limitOf(call *slots.Call) uint32 {
 	return uint32(r.PlanLimit(r.callerOf(call).CallerPlan(r.PlanClaim)))
 }
 
-// Places lists how this node uses the conditions of a domain or product.
-func (d *Desk) Places(key string) []slots.Use {
+// Slots lists how this node uses the conditions of a domain or product.
+func (d *Desk) Slots(key string) []slots.Use {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	var list []slots.Use

@@ -25,9 +25,9 @@ type Config struct {
 
 // Sender brings frames to the leader.
 type Sender interface {
-	// SendPlaces returns when the log contains the frame, or when ctx ends. The frame may be sent several
+	// SendSlots returns when the log contains the frame, or when ctx ends. The frame may be sent several
 	// times.
-	SendPlaces(ctx context.Context, f *slots.Frame) (slots.Result, error)
+	SendSlots(ctx context.Context, f *slots.Frame) (slots.Result, error)
 }
 
 // newDesk returns a desk without goroutines.
@@ -82,7 +82,7 @@ func (r *Runner) Close(ctx context.Context) {
 	f := r.collect()
 	r.mu.Unlock()
 	if f != nil {
-		_, _ = r.cfg.Sender.SendPlaces(ctx, f) // else the places are free when the cluster notices the end
+		_, _ = r.cfg.Sender.SendSlots(ctx, f) // else the places are free when the cluster notices the end
 	}
 }
 
@@ -102,7 +102,7 @@ func (r *Runner) send(ctx context.Context) {
 			}
 			continue
 		}
-		res, err := r.cfg.Sender.SendPlaces(ctx, f)
+		res, err := r.cfg.Sender.SendSlots(ctx, f)
 		if err != nil { // this node is no member, or ctx has ended
 			select {
 			case <-time.After(tick):
@@ -137,8 +137,8 @@ func (r *Runner) tick(ctx context.Context) {
 	}
 }
 
-// PlacesChanged implements store.PlacesObserver: counters have changed in this node's replica.
-func (d *Desk) PlacesChanged(changed []quota.ID, info func(node string, id quota.ID) slots.Info) {
+// SlotsChanged implements store.SlotsObserver: counters have changed in this node's replica.
+func (d *Desk) SlotsChanged(changed []quota.ID, info func(node string, id quota.ID) slots.Info) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if changed == nil {

@@ -142,7 +142,7 @@ type mail struct {
 type simCall struct {
 	entry   *entry
 	who     caller
-	places  []quota.ID // while the call is open
+	slots   []quota.ID // while the call is open
 	taken   []quota.ID
 	until   time.Duration // the client's patience, or the end of the call
 	wait    time.Duration
@@ -492,7 +492,7 @@ func (n *simNode) apply() slots.Result {
 	if e.rules {
 		n.tell()
 	}
-	n.desk.PlacesChanged(n.state.TakeChanges(), n.state.Info)
+	n.desk.SlotsChanged(n.state.TakeChanges(), n.state.Info)
 	return res
 }
 
@@ -617,7 +617,7 @@ func (w *world) opened(c *simCall) {
 	}
 	w.turn(c)
 	for _, s := range c.entry.pass.seats {
-		c.places = append(c.places, s.counter.id)
+		c.slots = append(c.slots, s.counter.id)
 		j := w.of(s.counter.id)
 		j.open++
 		if j.open > int(most) {
@@ -644,10 +644,10 @@ func (w *world) turn(c *simCall) {
 }
 
 func (w *world) closed(c *simCall) {
-	for _, id := range c.places {
+	for _, id := range c.slots {
 		w.of(id).open--
 	}
-	c.places = nil
+	c.slots = nil
 	w.take(c, nil)
 }
 

@@ -13,11 +13,11 @@ func sharedURLs(plans []*planned) (wrong []error) {
 	files := map[string]string{}
 	for _, p := range plans {
 		for _, u := range p.publicURLs {
-			place := catalog.PlaceOf(u)
-			if other := files[place]; other != "" {
+			location := catalog.LocationOf(u)
+			if other := files[location]; other != "" {
 				wrong = append(wrong, fmt.Errorf("%s: has the public URL %s, as %s has: keep one", p.File, cli.Cell(u), other))
 			}
-			files[place] = p.File
+			files[location] = p.File
 		}
 	}
 	return wrong
@@ -30,13 +30,13 @@ func inOrder(plans []*planned, live []catalog.Summary) (order []*planned) {
 	for _, d := range live {
 		if d.DeployedRevision != nil {
 			for _, u := range d.PublicURLs {
-				owner[catalog.PlaceOf(u)] = d.Key
+				owner[catalog.LocationOf(u)] = d.Key
 			}
 		}
 	}
 	waits := func(p *planned) bool {
 		return slices.ContainsFunc(p.publicURLs, func(u string) bool {
-			other := owner[catalog.PlaceOf(u)]
+			other := owner[catalog.LocationOf(u)]
 			return other != p.Key && slices.ContainsFunc(plans, func(q *planned) bool { return q.Key == other })
 		})
 	}

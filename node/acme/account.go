@@ -37,9 +37,9 @@ func NewExternalAccount(id, key string) (ExternalAccount, error) {
 func (a *ca) accountOf(ctx context.Context, client *acmeca.Client, forgotten bool) (account acmeca.Account, err error) {
 	a.account.Lock()
 	defer a.account.Unlock()
-	place := a.accountPlace()
+	location := a.accountLocation()
 	if !forgotten {
-		if account, err = a.stored(place); err == nil && account.Status == acmeca.StatusValid {
+		if account, err = a.stored(location); err == nil && account.Status == acmeca.StatusValid {
 			return account, nil
 		}
 	}
@@ -65,7 +65,7 @@ func (a *ca) accountOf(ctx context.Context, client *acmeca.Client, forgotten boo
 		return account, err
 	}
 	sealed, err := a.c.sealAll(map[string][]byte{
-		place + ".json": registration, place + ".key": pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: keyDER}),
+		location + ".json": registration, location + ".key": pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: keyDER}),
 	})
 	if err == nil {
 		_, err = a.c.apply(ctx, sealed...)
@@ -74,15 +74,15 @@ func (a *ca) accountOf(ctx context.Context, client *acmeca.Client, forgotten boo
 }
 
 // stored reads an account from the log.
-func (a *ca) stored(place string) (account acmeca.Account, err error) {
-	registration, err := a.c.open(place + ".json")
+func (a *ca) stored(location string) (account acmeca.Account, err error) {
+	registration, err := a.c.open(location + ".json")
 	if err == nil {
 		err = json.Unmarshal(registration, &account)
 	}
 	if err != nil {
 		return account, err
 	}
-	text, err := a.c.open(place + ".key")
+	text, err := a.c.open(location + ".key")
 	if err != nil {
 		return account, err
 	}
@@ -99,19 +99,19 @@ func readKey(text []byte) (crypto.Signer, error) {
 	return x509.ParseECPrivateKey(block.Bytes)
 }
 
-// accountPlace is where the account is in the log. Release dde1f2a finds it there, too. Another
+// accountLocation is where the account is in the log. Release dde1f2a finds it there, too. Another
 // external account has another place.
-func (a *ca) accountPlace() string {
+func (a *ca) accountLocation() string {
 	email := strings.ToLower(a.c.cfg.Email)
 	user, _, _ := strings.Cut(email, "@")
 	if id := a.c.cfg.External.eab.KeyID; id != "" {
 		user += "-" + id
 	}
-	return placeOf(a.c.cfg.CA) + "/users/" + safe(email) + "/" + safe(user)
+	return locationOf(a.c.cfg.CA) + "/users/" + safe(email) + "/" + safe(user)
 }
 
-// placeOf is where values are that belong to a CA.
-func placeOf(directory string) string {
+// locationOf is where values are that belong to a CA.
+func locationOf(directory string) string {
 	name := directory
 	if u, err := url.Parse(directory); err == nil {
 		name = u.Host
@@ -122,10 +122,10 @@ func placeOf(directory string) string {
 	return "acme/" + safe(name)
 }
 
-var unsafeInPlaces = regexp.MustCompile(`[^\w@.-]`)
+var unsafeInLocations = regexp.MustCompile(`[^\w@.-]`)
 
 // safe is a name as certmagic writes it into places, with which release dde1f2a orders.
 func safe(name string) string {
 	name = strings.NewReplacer(" ", "_", "+", "_plus_", "*", "wildcard_", ":", "-", "..", "").Replace(strings.ToLower(name))
-	return unsafeInPlaces.ReplaceAllLiteralString(name, "")
+	return unsafeInLocations.ReplaceAllLiteralString(name, "")
 }

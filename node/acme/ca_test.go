@@ -147,7 +147,7 @@ func TestAccounts(t *testing.T) {
 	b, ca := newBench(t), startRejecting(t)
 	b.live("a", "https://a.test")
 	cfg := ca.at(b)
-	place := placeOf(cfg.CA) + "/users/ops@shop.test/ops"
+	location := locationOf(cfg.CA) + "/users/ops@shop.test/ops"
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
@@ -160,8 +160,8 @@ func TestAccounts(t *testing.T) {
 	c := openWith(cfg, b)
 	eventually(t, "an order has failed", func() bool { return c.failure("a.test").Count == 1 })
 	sealed, err := c.sealAll(map[string][]byte{
-		place + ".json": []byte(`{"status": "valid", "contact": ["mailto:ops@shop.test"], "termsOfServiceAgreed": true, "location": "` + ca.URL + `/account/old"}`),
-		place + ".key":  pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: keyDER}),
+		location + ".json": []byte(`{"status": "valid", "contact": ["mailto:ops@shop.test"], "termsOfServiceAgreed": true, "location": "` + ca.URL + `/account/old"}`),
+		location + ".key":  pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: keyDER}),
 	})
 	if err == nil {
 		_, err = c.apply(t.Context(), sealed...)

@@ -22,24 +22,24 @@ const Protocol = acmez.ACMETLS1Protocol
 // implements acmez.Solver.
 type challenges struct{ c *Certificates }
 
-// challengePlace is where the challenge of a host is in the log, also for release dde1f2a.
-func (c *Certificates) challengePlace(host string) string {
-	return placeOf(c.cfg.CA) + keyChallenges + safe(host) + ".json"
+// challengeLocation is where the challenge of a host is in the log, also for release dde1f2a.
+func (c *Certificates) challengeLocation(host string) string {
+	return locationOf(c.cfg.CA) + keyChallenges + safe(host) + ".json"
 }
 
 // Present implements acmez.Solver. All members that answer know the challenge when it returns: the
 // CA may ask any of them.
 func (s challenges) Present(ctx context.Context, challenge acmeca.Challenge) error {
-	place := s.c.challengePlace(challenge.Identifier.Value)
+	location := s.c.challengeLocation(challenge.Identifier.Value)
 	value, err := json.Marshal(challenge)
 	if err != nil {
 		return err
 	}
-	sealed, err := s.c.sealAll(map[string][]byte{place: value})
+	sealed, err := s.c.sealAll(map[string][]byte{location: value})
 	if err != nil {
 		return err
 	}
-	s.c.presented.Store(place, true)
+	s.c.presented.Store(location, true)
 	index, err := s.c.apply(ctx, sealed...)
 	if err == nil {
 		s.c.cfg.Await(ctx, index)
@@ -49,15 +49,15 @@ func (s challenges) Present(ctx context.Context, challenge acmeca.Challenge) err
 
 // CleanUp implements acmez.Solver. What cannot be removed now is tidied up later.
 func (s challenges) CleanUp(ctx context.Context, challenge acmeca.Challenge) error {
-	place := s.c.challengePlace(challenge.Identifier.Value)
-	s.c.presented.Delete(place)
-	_, err := s.c.apply(ctx, store.Sealed{Key: place})
+	location := s.c.challengeLocation(challenge.Identifier.Value)
+	s.c.presented.Delete(location)
+	_, err := s.c.apply(ctx, store.Sealed{Key: location})
 	return err
 }
 
 // challenge is the one that an order of a host has under way; nil: none.
 func (c *Certificates) challenge(host string) *acmeca.Challenge {
-	value, err := c.open(c.challengePlace(host))
+	value, err := c.open(c.challengeLocation(host))
 	if err != nil {
 		return nil
 	}

@@ -60,15 +60,15 @@ func (c *Certificates) open(key string) ([]byte, error) {
 
 // sealAll encrypts values for the log.
 func (c *Certificates) sealAll(values map[string][]byte) (list []store.Sealed, err error) {
-	for place, value := range values {
-		sealed, err := c.cfg.Keys.Seal(place, value)
+	for location, value := range values {
+		sealed, err := c.cfg.Keys.Seal(location, value)
 		if err != nil {
 			return nil, err
 		}
 		if len(sealed) > store.MaxSealedBytes {
-			return nil, fmt.Errorf("%s has %d bytes, at most %d fit", place, len(sealed), store.MaxSealedBytes)
+			return nil, fmt.Errorf("%s has %d bytes, at most %d fit", location, len(sealed), store.MaxSealedBytes)
 		}
-		list = append(list, store.Sealed{Key: place, Value: sealed})
+		list = append(list, store.Sealed{Key: location, Value: sealed})
 	}
 	return list, nil
 }

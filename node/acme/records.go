@@ -148,7 +148,7 @@ func (c *Certificates) seal(key string, value any) (store.Sealed, error) {
 func (c *Certificates) hosts() (hosts []string) {
 	for _, e := range c.cfg.Store.Deployed() {
 		for _, u := range e.Deployed.PublicURLs {
-			host, _, _ := strings.Cut(catalog.PlaceOf(u), "/")
+			host, _, _ := strings.Cut(catalog.LocationOf(u), "/")
 			if !strings.HasPrefix(host, "*") && !c.cfg.Covered(host) {
 				hosts = append(hosts, host)
 			}

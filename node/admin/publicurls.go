@@ -27,11 +27,11 @@ func (s *server) takenURLs(r *request, doc *catalog.Document) (warnings []catalo
 			continue
 		}
 		for _, u := range d.PublicURLs {
-			owner[catalog.PlaceOf(u)] = d.Key
+			owner[catalog.LocationOf(u)] = d.Key
 		}
 	}
 	for _, u := range doc.Domain.PublicURLs {
-		if key := owner[catalog.PlaceOf(u.String())]; key != "" {
+		if key := owner[catalog.LocationOf(u.String())]; key != "" {
 			warnings = append(warnings, catalog.Problem{Path: publicURLsPath,
 				Message: fmt.Sprintf("%s is the public URL of the domain %q: while that is so, this document cannot be deployed", u, key)})
 		}
@@ -42,7 +42,7 @@ func (s *server) takenURLs(r *request, doc *catalog.Document) (warnings []catalo
 // lostURLs warns of live public URLs that the next revision to be live does not have.
 func lostURLs(live, next []string) (warnings []catalog.Problem) {
 	for _, u := range live {
-		if !slices.ContainsFunc(next, func(v string) bool { return catalog.PlaceOf(u) == catalog.PlaceOf(v) }) {
+		if !slices.ContainsFunc(next, func(v string) bool { return catalog.LocationOf(u) == catalog.LocationOf(v) }) {
 			warnings = append(warnings, catalog.Problem{Path: publicURLsPath,
 				Message: fmt.Sprintf("does not have %s, which is a public URL of the live domain: its clients get no answer any more once this is live; --public-url (?publicUrl=) keeps it", u)})
 		}

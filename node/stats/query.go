@@ -100,15 +100,15 @@ type Point struct {
 // gathered are points under way to an answer, of which none is there twice.
 type gathered struct {
 	query Query
-	at    map[place]*reqstats.Counts
+	at    map[position]*reqstats.Counts
 }
 
-type place struct {
+type position struct {
 	at       int64
 	endpoint string
 }
 
-func gather(q Query) *gathered { return &gathered{q, map[place]*reqstats.Counts{}} }
+func gather(q Query) *gathered { return &gathered{q, map[position]*reqstats.Counts{}} }
 
 // add counts in what is asked for; ErrTooMany if there is no place for it.
 func (g *gathered) add(at int64, endpoint string, c *reqstats.Counts) error {
@@ -116,13 +116,13 @@ func (g *gathered) add(at int64, endpoint string, c *reqstats.Counts) error {
 	if at < g.query.From || at >= g.query.To || g.query.Endpoint != "" && g.query.Endpoint != endpoint {
 		return nil
 	}
-	to := g.at[place{at, endpoint}]
+	to := g.at[position{at, endpoint}]
 	if to == nil {
 		if len(g.at) == MaxPoints {
 			return ErrTooMany
 		}
 		to = &reqstats.Counts{}
-		g.at[place{at, endpoint}] = to
+		g.at[position{at, endpoint}] = to
 	}
 	to.Add(c)
 	return nil

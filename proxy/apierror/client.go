@@ -116,23 +116,23 @@ var Codes = []int{
 // MaxCodes is at least how many Codes there are.
 const MaxCodes = 32
 
-var places = func() map[int]int {
-	places := make(map[int]int)
+var positions = func() map[int]int {
+	positions := make(map[int]int)
 	for i, code := range Codes {
-		places[code] = i
+		positions[code] = i
 	}
-	return places
+	return positions
 }()
 
-// Place is where a code stands in Codes; ok is false if it does not.
-func Place(code int) (place int, ok bool) {
-	place, ok = places[code]
-	return place, ok
+// Position is where a code stands in Codes; ok is false if it does not.
+func Position(code int) (position int, ok bool) {
+	position, ok = positions[code]
+	return position, ok
 }
 
 // CheckCode says why a domain cannot have a status of its own for an error code.
 func CheckCode(code int) error {
-	if _, ok := Place(code); !ok {
+	if _, ok := Position(code); !ok {
 		return fmt.Errorf("belongs to %d, which no error of the gateway has: docs/errors.md lists the codes", code)
 	}
 	if code == UnknownDomain.Code {

@@ -29,17 +29,17 @@ type way struct {
 }
 
 // authentication returns the domain's step at an index of order, as this endpoint needs it.
-func (d *Domain) authentication(place int, e *catalog.Endpoint) Step {
-	plugins := order[place].plugins
+func (d *Domain) authentication(slot int, e *catalog.Endpoint) Step {
+	plugins := order[slot].plugins
 	switch {
 	case e.Access == nil:
 	case plugins[0] == catalog.PluginAPIKey || plugins[0] == catalog.PluginHMAC:
 		return nil
 	case plugins[0] == catalog.PluginJWT:
-		token, _ := d.shared[place].(*jwtAuth)
+		token, _ := d.shared[slot].(*jwtAuth)
 		return newAccess(d.from.Key, e.Access, d.keys, token)
 	}
-	return d.shared[place]
+	return d.shared[slot]
 }
 
 func newAccess(domain string, from *catalog.Access, keys *apiKey, token *jwtAuth) *access {

@@ -67,8 +67,8 @@ type Chain struct {
 	steps []Step
 	// returners has an entry for each step: the step itself if it is a Returner, otherwise nil.
 	returners []Returner
-	// places has the index in order of each step.
-	places []int
+	// slots has the index in order of each step.
+	slots []int
 	// afterAuth is the index of the first step after authentication and quotas. backend is the index
 	// of the first step that runs only if the call needs a backend.
 	afterAuth, backend int
@@ -106,7 +106,7 @@ func (d *Domain) Chain(e *catalog.Endpoint) (*Chain, error) {
 				ch.cost, ch.firstQuota = newUsageCost(d.env, e.Plugins.UsageCost), len(ch.steps)
 			}
 			r, _ := s.(Returner)
-			ch.steps, ch.returners, ch.places = append(ch.steps, s), append(ch.returners, r), append(ch.places, i)
+			ch.steps, ch.returners, ch.slots = append(ch.steps, s), append(ch.returners, r), append(ch.slots, i)
 		}
 	}
 	return ch, nil
@@ -177,7 +177,7 @@ func (ch *Chain) Finish(c *Call) error {
 // name returns the plugin name of step i. The quotas of domain and endpoint share one step. This
 // step has the name of the domain's quota if the domain has one.
 func (ch *Chain) name(i int) string {
-	plugins := order[ch.places[i]].plugins
+	plugins := order[ch.slots[i]].plugins
 	if q, ok := ch.steps[i].(*usageQuota); ok && !q.ofDomain {
 		return plugins[1]
 	}

@@ -15,16 +15,16 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// Places decides whether calls may run. Many calls may use it at the same time.
-type Places interface {
+// Slots decides whether calls may run. Many calls may use it at the same time.
+type Slots interface {
 	// Enter waits until the call has a place in each condition, or one of them refuses the call. An
 	// error says that nobody can decide now. An admitted call holds its places until Pass.Leave.
 	Enter(*slots.Call) (slots.Verdict, error)
 }
 
-// PlaceObserver gets what happens to the calls of a domain whose number is limited. Its methods may be
+// SlotObserver gets what happens to the calls of a domain whose number is limited. Its methods may be
 // called at the same time.
-type PlaceObserver interface {
+type SlotObserver interface {
 	// Asked reports a call that asks for a place, and Decided the answer to it.
 	Asked()
 	Decided(waited time.Duration)
@@ -37,8 +37,8 @@ type PlaceObserver interface {
 
 // concurrency is CONCURRENCY, and the same limits of products.
 type concurrency struct {
-	places   Places
-	observer PlaceObserver
+	slots    Slots
+	observer SlotObserver
 	shadowed Counter
 	// domain is empty if no limit of the domain applies, and endpoint if the endpoint has none.
 	domain, endpoint string
@@ -48,7 +48,7 @@ type concurrency struct {
 }
 
 func buildConcurrency(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, error) {
-	p := &concurrency{places: env.Places, observer: env.Running, shadowed: env.Shadowed}
+	p := &concurrency{slots: env.Slots, observer: env.Running, shadowed: env.Shadowed}
 	mine := catalog.Domain{Plugins: d.Plugins, Endpoints: []catalog.Endpoint{*e}}
 	for _, c := range mine.AllLimits() {
 		if !c.InFlight {
@@ -63,7 +63,7 @@ func buildConcurrency(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, e
 	if len(p.limits) == 0 && !env.consumers.limitsCalls() {
 		return nil, nil
 	}
-	if p.places == nil {
+	if p.slots == nil {
 		return nil, errors.New("this node cannot count the calls that run at the same time")
 	}
 	return p, nil
@@ -75,7 +75,7 @@ type placed struct {
 	call     slots.Call
 	client   leaving
 	pass     slots.Pass
-	observer PlaceObserver
+	observer SlotObserver
 }
 
 // ended frees the places: no backend works for the call any more.
@@ -101,7 +101,7 @@ func (p *concurrency) Serve(c *Call) (responded bool, err error) {
 		mine.call.Gone = mine.client.watch()
 	}
 	p.observer.Asked()
-	v, err := p.places.Enter(&mine.call)
+	v, err := p.slots.Enter(&mine.call)
 	p.observer.Decided(v.Waited)
 	left := mine.client.stop(v.Waited > 0)
 	if v.Pass != nil {

@@ -111,9 +111,9 @@ func (d *Domain) Explain(c *Call) (findings []Finding) {
 func (ch *Chain) Explain(c *Call) (findings []Finding) {
 	over := false
 	for i, s := range ch.steps {
-		f := Finding{Plugins: order[ch.places[i]].plugins, Decision: Unreached, Reason: "an earlier plugin answers the request"}
+		f := Finding{Plugins: order[ch.slots[i]].plugins, Decision: Unreached, Reason: "an earlier plugin answers the request"}
 		if !over {
-			f = explain(s, ch.places[i], c)
+			f = explain(s, ch.slots[i], c)
 			over = f.Ends()
 		} else if _, signed := s.(*hmacAuth); signed { // people may call Explain to see stringToSign
 			f.StringToSign = stringToSign(c)
@@ -123,8 +123,8 @@ func (ch *Chain) Explain(c *Call) (findings []Finding) {
 	return findings
 }
 
-func explain(s Step, place int, c *Call) Finding {
+func explain(s Step, slot int, c *Call) Finding {
 	f := s.Explain(c)
-	f.Plugins = order[place].plugins
+	f.Plugins = order[slot].plugins
 	return f
 }

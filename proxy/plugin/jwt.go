@@ -17,7 +17,7 @@ import (
 type jwtAuth struct {
 	verifier *jwtauth.Verifier
 	skew     time.Duration
-	from     tokenPlace
+	from     tokenLocation
 	// headers are the names of the headers that pass claims to the backend.
 	headers [][]byte
 	bearer  bearer

@@ -13,7 +13,7 @@ import (
 // order lists the plugins in the order in which a request passes them (docs/plugins.md).
 // Responses pass the Returners in reverse order. So HEADER changes the responses of MOCK and of
 // the backend, and CORS comes last and changes all responses of the domain.
-var order = [...]place{
+var order = [...]stage{
 	// CORS runs before the endpoint is known. Browsers send preflights with OPTIONS and without
 	// credentials, and few APIs have an endpoint for OPTIONS.
 	{[]string{catalog.PluginCORS}, ofDomain(buildCORS), nil},
@@ -65,10 +65,10 @@ var order = [...]place{
 }
 
 // firstAfterAuth is the index in order of the first step after authentication and its quotas.
-var firstAfterAuth = slices.IndexFunc(order[:], func(p place) bool { return p.plugins[0] == catalog.PluginForwardAuth })
+var firstAfterAuth = slices.IndexFunc(order[:], func(p stage) bool { return p.plugins[0] == catalog.PluginForwardAuth })
 
 // firstOfBackend is the index in order of the first step that runs only if the call needs a backend.
-var firstOfBackend = slices.IndexFunc(order[:], func(p place) bool { return p.plugins[0] == catalog.PluginConcurrency })
+var firstOfBackend = slices.IndexFunc(order[:], func(p stage) bool { return p.plugins[0] == catalog.PluginConcurrency })
 
 // Order lists the plugins of each step in the order in which a request passes them. The quotas
 // are listed twice: before and after authentication.
@@ -80,9 +80,9 @@ func Order() [][]string {
 	return all
 }
 
-// place is one entry of order: one plugin, or two that share a step. Its functions return nil if
+// stage is one entry of order: one plugin, or two that share a step. Its functions return nil if
 // the plugin is not configured. The step of an endpoint replaces the step of the domain.
-type place struct {
+type stage struct {
 	plugins []string
 	// domain builds the step that all endpoints share. It runs once for each domain.
 	domain func(env *Env, d *catalog.Domain) (Step, error)
@@ -108,10 +108,10 @@ type Env struct {
 	// OverReserve counts the units that calls cost beyond their reservation.
 	OverReserve Counter
 
-	// Places decides whether calls may run. nil: limits of running calls cannot be kept. Running
+	// Slots decides whether calls may run. nil: limits of running calls cannot be kept. Running
 	// observes the calls that they count.
-	Places  Places
-	Running PlaceObserver
+	Slots   Slots
+	Running SlotObserver
 
 	// Keys finds consumers by their credentials. Products are the products that include the domain.
 	Keys     Keys

@@ -8,27 +8,27 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// tokenPlace is where clients send their tokens: in a cookie if isCookie is true, otherwise in a
+// tokenLocation is where clients send their tokens: in a cookie if isCookie is true, otherwise in a
 // header. An empty name means the header Authorization.
-type tokenPlace struct {
+type tokenLocation struct {
 	name     []byte
 	isCookie bool
 }
 
 // placeOf reads the field `from` of the plugin JWT.
-func placeOf(from string) tokenPlace {
+func placeOf(from string) tokenLocation {
 	if name, ok := strings.CutPrefix(from, catalog.TokenInCookie); ok {
-		return tokenPlace{[]byte(name), true}
+		return tokenLocation{[]byte(name), true}
 	}
 	name := strings.TrimPrefix(from, catalog.TokenInHeader)
 	if strings.EqualFold(name, "Authorization") {
 		name = ""
 	}
-	return tokenPlace{[]byte(name), false}
+	return tokenLocation{[]byte(name), false}
 }
 
 // String describes the place for people.
-func (p tokenPlace) String() string {
+func (p tokenLocation) String() string {
 	switch {
 	case p.isCookie:
 		return "the cookie " + string(p.name)
@@ -41,7 +41,7 @@ func (p tokenPlace) String() string {
 // token returns the token at the place, or nil. one is false if there are several tokens, because
 // the backend might read a token that the gateway has not checked. The gate already refuses
 // several Authorization headers.
-func (p tokenPlace) token(fields header.List) (token []byte, one bool) {
+func (p tokenLocation) token(fields header.List) (token []byte, one bool) {
 	switch {
 	case p.isCookie:
 		return cookie(fields, p.name)

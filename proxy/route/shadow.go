@@ -24,12 +24,12 @@ func Shadowed(routes []Route) map[int]int {
 		slices.SortStableFunc(list, func(a, b entry) int { return compareWeight(a.pattern, b.pattern) })
 		list = slices.CompactFunc(list, func(a, b entry) bool { return a.pattern.text == b.pattern.text })
 		r := newRivals(newIndex(list))
-		for place, e := range list {
+		for position, e := range list {
 			at := r.find(e.pattern.Sample())
-			if at == none || int(at) == place {
+			if at == none || int(at) == position {
 				continue
 			}
-			if winner := list[at]; winner.pattern.covers(e.pattern) && r.alwaysBeats(at, int32(place)) {
+			if winner := list[at]; winner.pattern.covers(e.pattern) && r.alwaysBeats(at, int32(position)) {
 				shadowed[e.index] = winner.index
 			}
 		}
@@ -49,15 +49,15 @@ type rivals struct {
 
 func newRivals(ix *index) *rivals {
 	r := &rivals{index: ix, lastPlain: -1, heaviest: map[int32]int32{}}
-	for place, e := range ix.entries {
+	for position, e := range ix.entries {
 		if e.pattern.weight.doubles == 0 {
-			r.lastPlain = int32(place)
+			r.lastPlain = int32(position)
 		}
 	}
 	heaviest := int32(-1)
-	for _, place := range ix.prefixes {
-		r.heaviest[place] = heaviest
-		heaviest = max(heaviest, place)
+	for _, position := range ix.prefixes {
+		r.heaviest[position] = heaviest
+		heaviest = max(heaviest, position)
 	}
 	return r
 }

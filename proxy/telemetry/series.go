@@ -44,7 +44,7 @@ func countStatus(statuses *[6]atomic.Pointer[[100]atomic.Uint64], status int) {
 
 // rejected counts a refusal by the gateway.
 func (s *Series) rejected(code int) {
-	if i, ok := apierror.Place(code); ok {
+	if i, ok := apierror.Position(code); ok {
 		s.rejections[i].Add(1)
 	}
 }
@@ -78,7 +78,7 @@ func (s *Series) called(name string, status, code int) {
 	if t == nil {
 		return
 	}
-	if i, ok := apierror.Place(code); ok {
+	if i, ok := apierror.Position(code); ok {
 		t.failed[i].Add(1)
 		return
 	}

@@ -42,9 +42,9 @@ func (g *Group) Start() {
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	g.stop = stop
-	places := make(chan struct{}, checksAtOnce)
+	slots := make(chan struct{}, checksAtOnce)
 	for _, t := range g.targets {
-		g.running.Go(func() { g.watch(ctx, t, places) })
+		g.running.Go(func() { g.watch(ctx, t, slots) })
 	}
 }
 
@@ -57,7 +57,7 @@ func (g *Group) Stop() {
 	g.running.Wait()
 }
 
-func (g *Group) watch(ctx context.Context, t *target, places chan struct{}) {
+func (g *Group) watch(ctx context.Context, t *target, slots chan struct{}) {
 	ask := t.server.checker()
 	failed := 0
 	// The random start spreads the checks of all domains over time.
@@ -70,12 +70,12 @@ func (g *Group) watch(ctx context.Context, t *target, places chan struct{}) {
 			return
 		}
 		select {
-		case places <- struct{}{}:
+		case slots <- struct{}{}:
 		case <-ctx.Done():
 			return
 		}
 		err := ask(ctx, g.check)
-		<-places
+		<-slots
 		if ctx.Err() != nil {
 			return
 		}

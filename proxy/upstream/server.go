@@ -70,7 +70,7 @@ type Server struct {
 	tls        *tls.Config // nil for http
 	names      *names
 	transport  transport
-	uploads    places
+	uploads    semaphore
 }
 
 // New makes a Server from an http or https URL. The URL has a host, and optionally a port and a
@@ -117,10 +117,10 @@ func New(rawURL string, cfg Config) (*Server, error) {
 	s.names = newNames(&s.cfg, u.Hostname())
 	if cfg.Protocol == HTTP2 {
 		s.transport = newShared(s)
-		s.uploads = make(places, cfg.MaxConns) // every gRPC call has a body that is still arriving
+		s.uploads = make(semaphore, cfg.MaxConns) // every gRPC call has a body that is still arriving
 	} else {
 		s.transport = newWire(s)
-		s.uploads = make(places, max(1, cfg.MaxConns/uploadShare))
+		s.uploads = make(semaphore, max(1, cfg.MaxConns/uploadShare))
 	}
 	return s, nil
 }

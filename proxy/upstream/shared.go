@@ -34,7 +34,7 @@ type shared struct {
 	client *http.Transport
 	// requests has one place for each request. making has one place in total: one call makes a
 	// connection, and the other calls wait and then share this connection.
-	requests, making places
+	requests, making semaphore
 
 	mu   sync.Mutex
 	list []*sharedConn
@@ -59,7 +59,7 @@ func newShared(s *Server) *shared {
 	if s.tls != nil {
 		s.tls.NextProtos = []string{"h2"}
 	}
-	h := &shared{server: s, requests: make(places, s.cfg.MaxConns), making: make(places, 1)}
+	h := &shared{server: s, requests: make(semaphore, s.cfg.MaxConns), making: make(semaphore, 1)}
 	h.client = &http.Transport{
 		Protocols: &protocols, DisableCompression: true,
 		DialContext:            h.dial, // with the backend's own addresses and TLS

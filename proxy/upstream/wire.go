@@ -17,12 +17,12 @@ type wire struct {
 	server   *Server
 	pool     pool
 	readers  readers
-	switched places
+	switched semaphore
 }
 
 func newWire(s *Server) *wire {
 	return &wire{
-		server: s, readers: readers{size: s.cfg.MaxHeader}, switched: make(places, s.cfg.MaxConns),
+		server: s, readers: readers{size: s.cfg.MaxHeader}, switched: make(semaphore, s.cfg.MaxConns),
 		pool: pool{
 			dial: s.dial, fits: func(c *conn) bool { return s.names.has(c.addr) },
 			max: s.cfg.MaxConns, wait: s.cfg.ConnWait, idleTime: s.cfg.IdleTimeout, maxTime: s.cfg.MaxConnAge,

@@ -241,11 +241,11 @@ func (u *upload) cut() error {
 	return &SourceError{u.srcErr}
 }
 
-// places is a semaphore, for example for the uploads to a backend.
-type places chan struct{}
+// semaphore is a semaphore, for example for the uploads to a backend.
+type semaphore chan struct{}
 
 // enter waits for a free place. by is the deadline.
-func (p places) enter(by time.Time) error {
+func (p semaphore) enter(by time.Time) error {
 	select {
 	case p <- struct{}{}:
 		return nil
@@ -261,4 +261,4 @@ func (p places) enter(by time.Time) error {
 	}
 }
 
-func (p places) leave() { <-p }
+func (p semaphore) leave() { <-p }

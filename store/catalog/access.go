@@ -205,8 +205,8 @@ func (j *JWT) isAt(in, name string) bool {
 	if j.From == "" {
 		return in == "header" && strings.EqualFold(name, "Authorization")
 	}
-	place, of, _ := strings.Cut(j.From, ":")
-	return place == in && (name == of || in == "header" && strings.EqualFold(name, of))
+	location, of, _ := strings.Cut(j.From, ":")
+	return location == in && (name == of || in == "header" && strings.EqualFold(name, of))
 }
 
 func (k *APIKey) header() string {

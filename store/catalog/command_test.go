@@ -41,7 +41,7 @@ func genDraft(t *rapid.T) Draft {
 		d.SingleUse = rapid.Uint32Range(1, maxClockSkew).Draw(t, "skew")
 	}
 	if rapid.IntRange(0, 2).Draw(t, "public") == 0 {
-		d.PublicURLs = rapid.SliceOfNDistinct(rapid.SampledFrom([]string{"http://a.example", "https://a.example", "https://a.example/v1", "https://*.b.example/v2"}), 1, 3, PlaceOf).Draw(t, "public URLs")
+		d.PublicURLs = rapid.SliceOfNDistinct(rapid.SampledFrom([]string{"http://a.example", "https://a.example", "https://a.example/v1", "https://*.b.example/v2"}), 1, 3, LocationOf).Draw(t, "public URLs")
 	}
 	if rapid.IntRange(0, 4).Draw(t, "product") == 0 {
 		d.Offer = rapid.SampledFrom([]*Offer{{APIs: []string{"a"}}, {APIs: []string{"b", "A*"}, Issuer: "i", Claim: "c"}}).Draw(t, "offer")

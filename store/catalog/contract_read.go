@@ -46,12 +46,12 @@ func (c *contractReader) contract(item, operation value, v *Validate) *Contract 
 	var form []member // fields of a form of Swagger 2.0
 	for _, p := range c.parameters(operation, item) {
 		said := membersOf(p)
-		place := textOf(said["in"])
-		switch inBody := !c.openapi && (place == "body" || place == "formData"); {
+		location := textOf(said["in"])
+		switch inBody := !c.openapi && (location == "body" || location == "formData"); {
 		case !inBody && v.ChecksParameters():
-			c.parameter(result, p, said, place)
+			c.parameter(result, p, said, location)
 		case !inBody || !v.ChecksBody():
-		case place == "formData":
+		case location == "formData":
 			form = append(form, member{key: textOf(said["name"]), value: p})
 		case result.Body == nil:
 			result.Body = c.swaggerBody(operation, said)
@@ -114,10 +114,10 @@ func isTrue(v value) bool { return v.raw == "true" }
 var ignoredHeaders = []string{"accept", "content-type", "authorization"}
 
 // parameter adds a parameter, unless the operation itself has described it before.
-func (c *contractReader) parameter(to *Contract, in value, said map[string]value, place string) {
-	p := Parameter{Name: textOf(said["name"]), In: place, Required: isTrue(said["required"]), Empty: isTrue(said["allowEmptyValue"]), Schema: NoSchema}
+func (c *contractReader) parameter(to *Contract, in value, said map[string]value, location string) {
+	p := Parameter{Name: textOf(said["name"]), In: location, Required: isTrue(said["required"]), Empty: isTrue(said["allowEmptyValue"]), Schema: NoSchema}
 	switch {
-	case c.openapi && place == inQuerystring:
+	case c.openapi && location == inQuerystring:
 		c.needs = max(c.needs, laxSince)
 		if to.Query == nil {
 			to.Query = c.body(in)
@@ -126,16 +126,16 @@ func (c *contractReader) parameter(to *Contract, in value, said map[string]value
 	case p.Name == "":
 		c.fail(in, "has no name: %s needs the name of each parameter", PluginValidate)
 		return
-	case place != InPath && place != InQuery && place != InHeader && place != InCookie:
-		c.fail(in, "stands in %s: a parameter must stand in path, query, header or cookie", shorten(quote(place), maxShown))
+	case location != InPath && location != InQuery && location != InHeader && location != InCookie:
+		c.fail(in, "stands in %s: a parameter must stand in path, query, header or cookie", shorten(quote(location), maxShown))
 		return
-	case place == InHeader && slices.Contains(ignoredHeaders, strings.ToLower(p.Name)):
+	case location == InHeader && slices.Contains(ignoredHeaders, strings.ToLower(p.Name)):
 		return
 	case slices.ContainsFunc(to.Parameters, func(other Parameter) bool { return other.Name == p.Name && other.In == p.In }):
 		return
 	}
 	p.Form = Form{Style: StyleSimple}
-	if place == InQuery || place == InCookie {
+	if location == InQuery || location == InCookie {
 		p.Form = Form{Style: StyleForm, Explode: true}
 	}
 	if !c.openapi {
@@ -146,8 +146,8 @@ func (c *contractReader) parameter(to *Contract, in value, said map[string]value
 	}
 	if style, ok := said["style"]; ok {
 		p.Style = textOf(style)
-		if !slices.Contains(stylesOf[place], p.Style) {
-			c.wrong(style, `"`+strings.Join(stylesOf[place], `" or "`)+`" for a parameter in `+place)
+		if !slices.Contains(stylesOf[location], p.Style) {
+			c.wrong(style, `"`+strings.Join(stylesOf[location], `" or "`)+`" for a parameter in `+location)
 		}
 		if p.Explode = p.Style == StyleForm || p.Style == StyleCookie; p.Style == StyleCookie {
 			c.needs = max(c.needs, laxSince)

@@ -10,8 +10,8 @@ const (
 	MaxWaitMillis = 60_000
 )
 
-// placesSince are the rules of the log by which members know CONCURRENCY.
-const placesSince = 6
+// slotsSince are the rules of the log by which members know CONCURRENCY.
+const slotsSince = 6
 
 // Concurrency limits the calls that run at the same time (plugin CONCURRENCY, and products). Ours.
 type Concurrency struct {
@@ -39,7 +39,7 @@ type ConcurrencyLimit struct {
 const wantLimits = `a list of at least one {"max":8,"by":"consumer"}`
 
 func readConcurrency(o *object) *Concurrency {
-	o.p.needs = max(o.p.needs, placesSince) // members before do not know the plugin
+	o.p.needs = max(o.p.needs, slotsSince) // members before do not know the plugin
 	return &Concurrency{
 		RateLimitConfig: o.p.limitsInFlight(o.array("limits", true, wantLimits)),
 		OnUnavailable:   o.oneOf("onUnavailable", "reject", "admit"),

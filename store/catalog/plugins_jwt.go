@@ -28,7 +28,7 @@ func readJWT(o *object) *JWT {
 	}
 	j := &JWT{
 		ClockSkew: skew, Provider: readProvider(o), Providers: readProviders(o),
-		From: readTokenPlace(o), ClaimHeaders: readClaimHeaders(o), ScopeClaims: readScopeClaims(o),
+		From: readTokenLocation(o), ClaimHeaders: readClaimHeaders(o), ScopeClaims: readScopeClaims(o),
 	}
 	o.since(6, "scopeClaims")
 	for _, name := range []string{"providers", "from", "claimHeaders"} {
@@ -209,7 +209,7 @@ const (
 	TokenInCookie = "cookie:"
 )
 
-func readTokenPlace(o *object) string {
+func readTokenLocation(o *object) string {
 	const want = `"header:NAME" or "cookie:NAME"`
 	v, ok := o.take("from")
 	if !ok {

@@ -21,7 +21,7 @@ func (e *URLTakenError) Error() string {
 // have any, so that nothing of older logs is refused.
 func (s *State) free(key string, urls []string) error {
 	for _, u := range urls {
-		if other, taken := s.public.Get(PlaceOf(u)); taken && other != key {
+		if other, taken := s.public.Get(LocationOf(u)); taken && other != key {
 			return &URLTakenError{u, other}
 		}
 	}
@@ -31,13 +31,13 @@ func (s *State) free(key string, urls []string) error {
 // release frees the public URLs that a domain has live, claim takes them.
 func (s *State) release(e *Entry) {
 	for _, u := range e.Deployed.PublicURLs {
-		s.public.Delete(PlaceOf(u))
+		s.public.Delete(LocationOf(u))
 	}
 }
 
 func (s *State) claim(e *Entry) {
 	for _, u := range e.Deployed.PublicURLs {
-		s.public.Set(PlaceOf(u), e.Key)
+		s.public.Set(LocationOf(u), e.Key)
 	}
 	s.offer(e)
 }
@@ -73,11 +73,11 @@ func checkPublicURLs(list []string) error {
 	}
 	seen := map[string]bool{}
 	for _, u := range list {
-		place := PlaceOf(u)
-		if place == "" || seen[place] {
+		location := LocationOf(u)
+		if location == "" || seen[location] {
 			return errors.New("a public URL is empty, or stands there twice")
 		}
-		seen[place] = true
+		seen[location] = true
 		if err := checkLength("public URL", len(u), 1, maxPublicURLBytes); err != nil {
 			return err
 		}

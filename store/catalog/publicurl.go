@@ -36,16 +36,16 @@ type PublicURL struct {
 }
 
 // String is the URL as it is stored.
-func (u PublicURL) String() string { return u.Scheme + "://" + u.place() }
+func (u PublicURL) String() string { return u.Scheme + "://" + u.location() }
 
-// place is the URL without its scheme.
-func (u PublicURL) place() string { return u.Host + (&url.URL{Path: u.Path}).EscapedPath() }
+// location is the URL without its scheme.
+func (u PublicURL) location() string { return u.Host + (&url.URL{Path: u.Path}).EscapedPath() }
 
-// PlaceOf is what two domains cannot both have: a public URL, as it is stored, without its
+// LocationOf is what two domains cannot both have: a public URL, as it is stored, without its
 // scheme.
-func PlaceOf(stored string) string {
-	_, place, _ := strings.Cut(stored, "://")
-	return place
+func LocationOf(stored string) string {
+	_, location, _ := strings.Cut(stored, "://")
+	return location
 }
 
 // wantPublicURL is what messages say of a public URL.
@@ -149,7 +149,7 @@ func keyOf(u PublicURL) string {
 		return r
 	}, u.Host+u.Path)
 	if len(key) > MaxKeyBytes {
-		sum := sha256.Sum256([]byte(u.place()))
+		sum := sha256.Sum256([]byte(u.location()))
 		key = key[:MaxKeyBytes-9] + "-" + hex.EncodeToString(sum[:4])
 	}
 	return key
@@ -159,9 +159,9 @@ func keyOf(u PublicURL) string {
 func distinct(list []PublicURL) (out []PublicURL) {
 	at := map[string]int{}
 	for _, u := range list {
-		i, had := at[u.place()]
+		i, had := at[u.location()]
 		if !had {
-			at[u.place()] = len(out)
+			at[u.location()] = len(out)
 			out = append(out, u)
 			continue
 		}

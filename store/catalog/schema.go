@@ -12,20 +12,20 @@ import (
 type schemaReader struct {
 	*parser
 	refs references
-	// places has the number of each schema.
-	places map[schemaPlace]int
-	list   []schemaSource
-	texts  []string
-	bytes  int
+	// locations has the number of each schema.
+	locations map[schemaLocation]int
+	list      []schemaSource
+	texts     []string
+	bytes     int
 	// modern is true if schemas are those of JSON Schema, as from OpenAPI 3.1 on.
 	modern bool
 	// readOnlyKnown is whether a property of the document is readOnly, nil until somebody asks.
 	readOnlyKnown *bool
 }
 
-// schemaPlace names a schema by its offset in the document and by schemaSource.set, whose names
+// schemaLocation names a schema by its offset in the document and by schemaSource.set, whose names
 // stand in it in JSON.
-type schemaPlace struct {
+type schemaLocation struct {
 	at  int
 	set string
 }
@@ -50,7 +50,7 @@ const (
 )
 
 func newSchemaReader(p *parser, root value) *schemaReader {
-	s := &schemaReader{parser: p, refs: references{root: root}, places: map[schemaPlace]int{}}
+	s := &schemaReader{parser: p, refs: references{root: root}, locations: map[schemaLocation]int{}}
 	for _, v := range find([]value{root}, []string{"openapi"}) {
 		s.modern = strings.HasPrefix(strings.Trim(v.raw, `"`), "3.1")
 	}
@@ -64,15 +64,15 @@ func (s *schemaReader) use(v value) int { return s.enter(schemaSource{value: v})
 func (s *schemaReader) useInline(v value) int { return s.enter(schemaSource{value: v, inline: true}) }
 
 func (s *schemaReader) enter(from schemaSource) int {
-	place := schemaPlace{at: from.at}
+	location := schemaLocation{at: from.at}
 	if from.set != nil {
 		names, _ := json.Marshal(slices.Sorted(maps.Keys(from.set))) // texts always encode
-		place.set = string(names)
+		location.set = string(names)
 	}
-	if i, ok := s.places[place]; ok {
+	if i, ok := s.locations[location]; ok {
 		return i
 	}
-	s.places[place] = len(s.list)
+	s.locations[location] = len(s.list)
 	s.list = append(s.list, from)
 	return len(s.list) - 1
 }

@@ -87,7 +87,7 @@ var errTaken = errors.New("taken")
 func (m *model) taken(key string, urls []string) bool {
 	for other, i := range m.live {
 		for _, u := range m.saved[i].draft.PublicURLs {
-			if other != key && slices.ContainsFunc(urls, func(v string) bool { return PlaceOf(u) == PlaceOf(v) }) {
+			if other != key && slices.ContainsFunc(urls, func(v string) bool { return LocationOf(u) == LocationOf(v) }) {
 				return true
 			}
 		}
@@ -125,7 +125,7 @@ func TestStateAgainstModel(t *testing.T) {
 			got, err := s.Apply(c, 0)
 			want, wantErr := m.apply(c)
 			if taken := new(URLTakenError); errors.As(err, &taken) {
-				if live, ok := s.Entry(taken.Key); !ok || !slices.ContainsFunc(live.Deployed.PublicURLs, func(u string) bool { return PlaceOf(u) == PlaceOf(taken.URL) }) {
+				if live, ok := s.Entry(taken.Key); !ok || !slices.ContainsFunc(live.Deployed.PublicURLs, func(u string) bool { return LocationOf(u) == LocationOf(taken.URL) }) {
 					t.Fatalf("%v: that domain has not the URL", err)
 				}
 				err = errTaken

@@ -17,20 +17,20 @@ type counter struct {
 	// indexed is the end under which callers.ends lists the counter; 0 if it does not. kept
 	// is the list of callers that contains the counter.
 	indexed int64
-	kept    place
+	kept    storage
 
 	window window
 	// next is the window that follows without a gap; nil unless a holder has asked for it.
 	next *window
 }
 
-// place tells where callers keeps a counter.
-type place uint8
+// storage tells where callers keeps a counter.
+type storage uint8
 
 const (
-	nowhere   place = iota
-	atRest          // callers.resting has a record of it
-	amongBusy       // callers.busy has the counter itself
+	nowhere   storage = iota
+	atRest            // callers.resting has a record of it
+	amongBusy         // callers.busy has the counter itself
 )
 
 // clone returns a copy of the counter that the state may change. If the counter already

@@ -11,8 +11,8 @@ import (
 const (
 	MaxFrameBytes = 64 << 10
 	MaxItems      = 1024
-	// MaxPlaces is the greatest maximum of a condition.
-	MaxPlaces = 1_000_000
+	// MaxSlots is the greatest maximum of a condition.
+	MaxSlots = 1_000_000
 )
 
 // Process is a node's process, and the newest frame that was applied of it.
@@ -178,8 +178,8 @@ func DecodeFrame(b []byte) (*Frame, error) {
 	f.Items = wire.List(r, "items", MaxItems, func() Item {
 		number := func(what string) uint32 { return uint32(r.Uint(what, 0, math.MaxUint32)) }
 		return Item{
-			Counter: readID(r), LimitValue: uint32(r.Uint("limit", 0, MaxPlaces)),
-			Keep: number("keep"), Want: uint32(r.Uint("want", 0, MaxPlaces)), Waited: number("waited"), Next: number("next"), Spare: uint32(r.Uint("spare", 0, MaxPlaces)),
+			Counter: readID(r), LimitValue: uint32(r.Uint("limit", 0, MaxSlots)),
+			Keep: number("keep"), Want: uint32(r.Uint("want", 0, MaxSlots)), Waited: number("waited"), Next: number("next"), Spare: uint32(r.Uint("spare", 0, MaxSlots)),
 			Ask: r.Uint("ask", 0, 1) == 1, Step: r.Uint("step", 0, math.MaxUint64),
 		}
 	})

@@ -86,10 +86,10 @@ func Decode(b []byte) (*State, error) {
 		if r.Err() != nil {
 			return nil, r.Err()
 		}
-		c := counter{id: readID(r), limitValue: uint32(r.Uint("limit", 0, MaxPlaces))}
+		c := counter{id: readID(r), limitValue: uint32(r.Uint("limit", 0, MaxSlots))}
 		c.shares = wire.List(r, "shares", most, func() share {
 			return share{
-				node: r.String("node", 1, 64), held: uint32(r.Uint("held", 0, math.MaxUint32)), want: uint32(r.Uint("want", 0, MaxPlaces)),
+				node: r.String("node", 1, 64), held: uint32(r.Uint("held", 0, math.MaxUint32)), want: uint32(r.Uint("want", 0, MaxSlots)),
 				since: wire.Unzigzag(r.Uint("since", 0, math.MaxUint64)), next: wire.Unzigzag(r.Uint("next", 0, math.MaxUint64)), asked: r.Uint("asked", 0, math.MaxUint64),
 			}
 		})
@@ -117,9 +117,9 @@ func readRule(r *wire.Reader, domain string) *Rule {
 	one.Endpoint, one.By = r.String("endpoint", 0, 4096), quota.By(r.String("by", 0, 128))
 	flags := r.Uint("flags", 0, 7)
 	one.Shadow, one.Uncounted, one.AfterAuth = flags&1 != 0, flags&2 != 0, flags&4 != 0
-	one.Max, one.Wait = r.Uint("max", 1, MaxPlaces), uint32(r.Uint("wait", 0, math.MaxUint32))
+	one.Max, one.Wait = r.Uint("max", 1, MaxSlots), uint32(r.Uint("wait", 0, math.MaxUint32))
 	one.Plans = wire.List(r, "plans", quota.MaxPlans, func() quota.Plan {
-		return quota.Plan{Name: r.String("plan", 1, 64), Max: r.Uint("plan's maximum", 1, MaxPlaces)}
+		return quota.Plan{Name: r.String("plan", 1, 64), Max: r.Uint("plan's maximum", 1, MaxSlots)}
 	})
 	one.PlanClaim, one.MaxCallers = r.String("plan's claim", 0, 1024), uint32(r.Uint("callers", 0, math.MaxUint32))
 	return one

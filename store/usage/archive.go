@@ -159,7 +159,7 @@ func (f *Files) readArchive(a *Archive, since time.Time, onlyFormer bool, visit 
 	if info, err := in.Stat(); err != nil || info.ModTime().Before(since) {
 		return err
 	}
-	return read(in, place{}, Span{0, math.MaxUint64}, onlyFormer, func(b *Batch) error {
+	return read(in, location{}, Span{0, math.MaxUint64}, onlyFormer, func(b *Batch) error {
 		b.cluster = a.Cluster
 		return visit(b)
 	})

@@ -158,7 +158,7 @@ func newDecoder(from io.Reader) (*decoder, error) {
 }
 
 // newDecoderAt reads on from a place; without one, from the beginning.
-func newDecoderAt(from io.Reader, first place) (*decoder, error) {
+func newDecoderAt(from io.Reader, first location) (*decoder, error) {
 	if first.index == 0 {
 		return newDecoder(from)
 	}

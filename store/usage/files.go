@@ -60,7 +60,7 @@ type Files struct {
 	size     int64 // of out
 	first    int64 // cluster time of the first batch in out, ms; 0 if there is none
 	// next is the place from which Next has read last.
-	next place
+	next location
 	// pending has what the disk has refused so far. lost: it was too much, so this process adds nothing
 	// more.
 	pending []byte

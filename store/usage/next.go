@@ -7,9 +7,9 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// place is where a batch begins in its file. A receiver asks again and again for what follows the newest
+// location is where a batch begins in its file. A receiver asks again and again for what follows the newest
 // record that it has. Without the place, each question would read the whole file.
-type place struct {
+type location struct {
 	index uint64 // of the batch; 0 is no place
 	at    int64  // in bytes
 	// sources are those that the file has described before.
@@ -17,7 +17,7 @@ type place struct {
 }
 
 // isFor reports whether a file has the place, and nothing before it that span asks for.
-func (p *place) isFor(one *file, span Span) bool {
+func (p *location) isFor(one *file, span Span) bool {
 	return one.From < p.index && p.index <= one.To && p.index <= span.From+1
 }
 
@@ -38,7 +38,7 @@ func (f *Files) Next(index uint64, part, n int, people People) (list []Record, e
 		if first {
 			first = false
 			f.mu.Lock()
-			f.next = b.place
+			f.next = b.location
 			f.mu.Unlock()
 		}
 		for i := range b.Records {

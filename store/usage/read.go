@@ -26,7 +26,7 @@ func (f *Files) batches(span Span, since time.Time, onlyFormer bool, visit func(
 		if part.To <= part.From {
 			continue
 		}
-		var from place
+		var from location
 		if next.isFor(one, part) {
 			from = next
 		}
@@ -43,7 +43,7 @@ func (f *Files) batches(span Span, since time.Time, onlyFormer bool, visit func(
 }
 
 // readFile visits the batches of one file that begin at a place or later. size is that of the open file.
-func (f *Files) readFile(one *file, first place, span Span, size int64, since time.Time, onlyFormer bool, visit func(*Batch) error) error {
+func (f *Files) readFile(one *file, first location, span Span, size int64, since time.Time, onlyFormer bool, visit func(*Batch) error) error {
 	in, err := os.Open(f.path(one))
 	if errors.Is(err, os.ErrNotExist) && one.open { // it was closed meanwhile
 		closed := *one
@@ -72,7 +72,7 @@ func (f *Files) readFile(one *file, first place, span Span, size int64, since ti
 }
 
 // read visits the batches of one file from a place on.
-func read(from io.Reader, first place, span Span, onlyFormer bool, visit func(*Batch) error) error {
+func read(from io.Reader, first location, span Span, onlyFormer bool, visit func(*Batch) error) error {
 	d, err := newDecoderAt(from, first)
 	if err != nil {
 		return err
@@ -89,7 +89,7 @@ func read(from io.Reader, first place, span Span, onlyFormer bool, visit func(*B
 			return fmt.Errorf("%w: stop the node, delete the file, and start the node, which then copies it from another", err)
 		}
 		if isBatch && span.From < b.Index && b.Index <= span.To {
-			b.place = place{b.Index, at, sources}
+			b.location = location{b.Index, at, sources}
 			if err := visit(&b); err != nil {
 				return err
 			}

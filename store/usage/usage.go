@@ -43,8 +43,8 @@ type Batch struct {
 	cluster string
 	// more: this is only a part with former consumers, and the rest follows.
 	more bool
-	// place is where the batch was read.
-	place place
+	// location is where the batch was read.
+	location location
 }
 
 // Record is what one caller has used in one window. It never changes. What comes after the record of a

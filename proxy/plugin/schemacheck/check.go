@@ -14,7 +14,7 @@ type check struct {
 	// steps are those that are left: some rules would take longer than anybody waits.
 	steps   int
 	mistake mistake
-	active  []place // of rules that are cyclic
+	active  []location // of rules that are cyclic
 	scratch []byte
 	// made holds the texts of values that are made of texts. room holds the decoded texts of
 	// pairs, those of a query or form.
@@ -47,7 +47,7 @@ func (m *mistake) likelihood(at int32) int {
 	return 2
 }
 
-type place struct {
+type location struct {
 	*rule
 	at int32
 }
@@ -150,10 +150,10 @@ func (c *check) others(r *rule, at int32) bool {
 		return true
 	}
 	if r.cyclic {
-		if slices.Contains(c.active, place{r, at}) {
+		if slices.Contains(c.active, location{r, at}) {
 			return true // it is being checked
 		}
-		c.active = append(c.active, place{r, at})
+		c.active = append(c.active, location{r, at})
 		defer func() { c.active = c.active[:len(c.active)-1] }()
 	}
 	for _, other := range r.all {

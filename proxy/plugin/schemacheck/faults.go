@@ -57,6 +57,6 @@ func reasonOf(e *jsonschema.ValidationError) string {
 }
 
 // isWithin tells whether a pointer leads to a place, or into it.
-func isWithin(pointer, place []string) bool {
-	return len(pointer) >= len(place) && slices.Equal(pointer[:len(place)], place)
+func isWithin(pointer, location []string) bool {
+	return len(pointer) >= len(location) && slices.Equal(pointer[:len(location)], location)
 }

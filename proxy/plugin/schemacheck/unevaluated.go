@@ -34,7 +34,7 @@ func (c *check) knows(r *rule, at, member int32, n int, outer bool) bool {
 		return false
 	}
 	if r.cyclic {
-		asked := place{r, ^at}
+		asked := location{r, ^at}
 		if slices.Contains(c.active, asked) {
 			return false
 		}

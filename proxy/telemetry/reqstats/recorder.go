@@ -100,7 +100,7 @@ func (s *Series) Record(o Outcome) {
 		s.byGateway.Add(1)
 	}
 	if o.Code != 0 {
-		if i, ok := apierror.Place(o.Code); ok {
+		if i, ok := apierror.Position(o.Code); ok {
 			s.rejections[i].Add(1)
 		}
 	}

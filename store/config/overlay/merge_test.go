@@ -211,7 +211,7 @@ func TestLocate(t *testing.T) {
 		"$.paths['/gone'].get":                                                     "shop.json:5",
 		"?note":                                                                    "",
 	} {
-		if got := d.Locate([]catalog.Problem{{Path: path}})[0].Place(); got != want {
+		if got := d.Locate([]catalog.Problem{{Path: path}})[0].Location(); got != want {
 			t.Errorf("%s: got %s, want %s", path, got, want)
 		}
 	}
@@ -238,7 +238,7 @@ func TestLines(t *testing.T) {
 		{"{\r\n\"a\": \"x y\",\r\n \"\\/b\": 1}", "$['/b']", "f:3"},
 		{"{\n\"a\": [", "$.a", "f"}, // broken
 	} {
-		if got := Plain(File{"f", []byte(c.text)}).Locate([]catalog.Problem{{Path: c.path}})[0].Place(); got != c.want {
+		if got := Plain(File{"f", []byte(c.text)}).Locate([]catalog.Problem{{Path: c.path}})[0].Location(); got != c.want {
 			t.Errorf("%q, %s: got %s, want %s", c.text, c.path, got, c.want)
 		}
 	}

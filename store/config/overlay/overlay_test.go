@@ -47,14 +47,14 @@ func TestOverlay(t *testing.T) {
 	}
 }
 
-func TestOverlayPlaces(t *testing.T) {
+func TestOverlayLocations(t *testing.T) {
 	const overlay = "overlay: 1.0.0\nactions:\n  - target: $.paths.*.get\n    update:\n      x-toastcloud-apigw:\n        plugins: {HEADER: 1}\n"
 	d, err := Merge(File{"shop.json", []byte(shop)}, File{"overlay.yaml", []byte(overlay)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	got := d.Locate([]catalog.Problem{{Path: "$.paths['/items'].get['x-toastcloud-apigw'].plugins.HEADER"}})
-	if place := got[0].Place(); place != "overlay.yaml:6" {
-		t.Errorf("got %s", place)
+	if location := got[0].Location(); location != "overlay.yaml:6" {
+		t.Errorf("got %s", location)
 	}
 }

@@ -17,8 +17,8 @@ type Problem struct {
 	Line int `json:"line,omitempty"`
 }
 
-// Place is FILE:LINE, which editors and terminals make a link of.
-func (p Problem) Place() string {
+// Location is FILE:LINE, which editors and terminals make a link of.
+func (p Problem) Location() string {
 	if p.Line == 0 {
 		return p.File
 	}
@@ -30,9 +30,9 @@ func (p Problem) String() string {
 		return p.Path + ": " + p.Message
 	}
 	if p.Path == "$" {
-		return p.Place() + ": " + p.Message
+		return p.Location() + ": " + p.Message
 	}
-	return p.Place() + ": " + p.Path + ": " + p.Message
+	return p.Location() + ": " + p.Path + ": " + p.Message
 }
 
 // Problems is everything wrong with the files.

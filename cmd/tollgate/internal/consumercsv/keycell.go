@@ -186,6 +186,6 @@ func (rd *reader) noteWithoutKey() {
 	}
 	if n > 0 {
 		rd.list.Notes = append(rd.list.Notes, fmt.Sprintf("%s without a key in the file; the first is %s in row %d",
-			cli.Plural(n, "customer"), quoted(rd.list.Rows[first].ID), rd.list.places[first].row))
+			cli.Plural(n, "customer"), quoted(rd.list.Rows[first].ID), rd.list.locations[first].row))
 	}
 }

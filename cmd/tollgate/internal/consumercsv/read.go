@@ -24,12 +24,12 @@ type List struct {
 	// Warnings point out values that are probably wrong.
 	Warnings []string
 
-	columns map[string]int // by field
-	places  []place        // of Rows
+	columns   map[string]int // by field
+	locations []location     // of Rows
 }
 
-// place is where a customer is in the table: its first row, and the cell of each key.
-type place struct {
+// location is where a customer is in the table: its first row, and the cell of each key.
+type location struct {
 	row  int
 	keys []position
 }
@@ -163,7 +163,7 @@ func (rd *reader) row(r row) {
 	if c.Suspended, ok = rd.suspension(r); !ok {
 		return
 	}
-	at := place{row: r.number}
+	at := location{row: r.number}
 	for i, cell := range r.cells {
 		if fault := rd.cell(&c, &at, position{i, r.number}, cell); fault != "" {
 			rd.faults.add(cellName(i, r.number), "%s", fault)
@@ -185,7 +185,7 @@ func (rd *reader) row(r row) {
 }
 
 // cell reads one cell into a customer.
-func (rd *reader) cell(c *api.ConsumerRow, of *place, at position, cell string) (fault string) {
+func (rd *reader) cell(c *api.ConsumerRow, of *location, at position, cell string) (fault string) {
 	field := rd.fields[at.column]
 	if field == "" || holdsStatus(field) || cell == "" && field != columnID {
 		return ""
@@ -233,14 +233,14 @@ func (rd *reader) cell(c *api.ConsumerRow, of *place, at position, cell string) 
 }
 
 // add adds a customer. A second row of one adds keys, and must agree on everything else.
-func (rd *reader) add(c api.ConsumerRow, at place) {
+func (rd *reader) add(c api.ConsumerRow, at location) {
 	i, known := rd.ids[c.ID]
 	if !known {
 		rd.ids[c.ID] = len(rd.list.Rows)
-		rd.list.Rows, rd.list.places = append(rd.list.Rows, c), append(rd.list.places, at)
+		rd.list.Rows, rd.list.locations = append(rd.list.Rows, c), append(rd.list.locations, at)
 		return
 	}
-	old, first := &rd.list.Rows[i], &rd.list.places[i]
+	old, first := &rd.list.Rows[i], &rd.list.locations[i]
 	idAt := cellName(rd.list.columns[columnID], at.row)
 	switch {
 	case c.SHA256 == nil:
@@ -288,10 +288,10 @@ func (l *List) Cell(path string) string {
 		return path
 	}
 	i, _ := strconv.Atoi(m[1])
-	if i >= len(l.places) {
+	if i >= len(l.locations) {
 		return path
 	}
-	at := l.places[i]
+	at := l.locations[i]
 	if k, err := strconv.Atoi(m[3]); err == nil && m[2] == columnSHA256 && k < len(at.keys) {
 		return at.keys[k].String()
 	}

@@ -125,8 +125,8 @@ func (p *published) token(plugin *catalog.JWT, e *catalog.Endpoint) string {
 
 // credentials are the options of curl that put a token where JWT.From has it.
 func credentials(from, token string) string {
-	place, name, _ := strings.Cut(cmp.Or(from, "header:Authorization"), ":")
-	if place == "cookie" {
+	location, name, _ := strings.Cut(cmp.Or(from, "header:Authorization"), ":")
+	if location == "cookie" {
 		return `-b "` + name + "=" + token + `"`
 	}
 	return `-H "` + name + ": Bearer " + token + `"`

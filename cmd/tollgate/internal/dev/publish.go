@@ -87,7 +87,7 @@ func (p *published) isMoved(ctx context.Context, text []byte, opts catalog.Parse
 	}
 	return !slices.ContainsFunc(list, func(other catalog.Summary) bool {
 		return other.Key != p.key && other.Key != doc.Domain.Key && other.DeployedRevision != nil && slices.ContainsFunc(other.PublicURLs, func(u string) bool {
-			return slices.ContainsFunc(doc.Domain.PublicURLs, func(own catalog.PublicURL) bool { return catalog.PlaceOf(u) == catalog.PlaceOf(own.String()) })
+			return slices.ContainsFunc(doc.Domain.PublicURLs, func(own catalog.PublicURL) bool { return catalog.LocationOf(u) == catalog.LocationOf(own.String()) })
 		})
 	})
 }
@@ -175,7 +175,7 @@ func lines(kind string, problems overlay.Problems) string {
 	var b strings.Builder
 	for _, problem := range problems {
 		if problem.File != "" {
-			b.WriteString(problem.Place() + ": ")
+			b.WriteString(problem.Location() + ": ")
 		}
 		b.WriteString(kind)
 		if problem.Path != "$" {

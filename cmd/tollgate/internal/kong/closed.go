@@ -13,17 +13,17 @@ import (
 
 // beginnings closes paths that only begin like that of a route, as /admin-old does like /admin. Kong sends
 // them to this route. Here, a route with a shorter path would take them, and may let in others.
-func (f *file) beginnings(all router, list []*site, closed []place, traits map[*route]*traits) {
-	at := map[place]*site{} // nil for the closed ones
+func (f *file) beginnings(all router, list []*site, closed []location, traits map[*route]*traits) {
+	at := map[location]*site{} // nil for the closed ones
 	for _, s := range list {
-		at[s.place] = s
+		at[s.location] = s
 	}
 	for _, p := range closed {
 		at[p] = nil
 	}
 	above := func(host, path string) *site {
 		for i := strings.LastIndexByte(path, '/'); i >= 0; i = strings.LastIndexByte(path[:i], '/') {
-			if s, ok := at[place{host, path[:i]}]; ok {
+			if s, ok := at[location{host, path[:i]}]; ok {
 				return s
 			}
 		}
@@ -35,7 +35,7 @@ func (f *file) beginnings(all router, list []*site, closed []place, traits map[*
 			continue
 		}
 		f.report.add(differs, "", "the path of a route takes whole segments: /orders takes /orders/7, but not /orders-old, as in Kong")
-		for _, host := range r.route.places {
+		for _, host := range r.route.locations {
 			s := above(host, r.path)
 			if s == nil {
 				continue
@@ -71,8 +71,8 @@ var guards = []string{catalog.PluginAPIKey, catalog.PluginJWT, catalog.PluginIPA
 
 // hide has a document refuse the paths of places below that are closed, or that let in others. With
 // public URLs, nobody finds them here. But each document also has the URL /KEY/, where they would be open.
-func (s *site) hide(list []*site, closed []place) {
-	below := func(p place) {
+func (s *site) hide(list []*site, closed []location) {
+	below := func(p location) {
 		rest, ok := strings.CutPrefix(p.prefix, s.prefix+"/")
 		if !ok || p.host != s.host || s.has("/"+rest+"/**") {
 			return
@@ -88,14 +88,14 @@ func (s *site) hide(list []*site, closed []place) {
 	}
 	for _, other := range list {
 		if slices.ContainsFunc(guards, func(g string) bool { return !reflect.DeepEqual(s.domain[g], other.domain[g]) }) {
-			below(other.place)
+			below(other.location)
 		}
 	}
 }
 
 // needed leaves out closed places at which no other one would take the requests.
-func needed(closed []place, list []*site) []place {
-	return slices.DeleteFunc(closed, func(c place) bool {
+func needed(closed []location, list []*site) []location {
+	return slices.DeleteFunc(closed, func(c location) bool {
 		return !slices.ContainsFunc(list, func(s *site) bool {
 			wild, isWild := strings.CutPrefix(s.host, "*")
 			return (s.host == c.host || isWild && strings.HasSuffix(c.host, wild)) && strings.HasPrefix(c.prefix+"/", s.prefix+"/")

@@ -130,7 +130,7 @@ type apiDocument struct {
 
 // apis writes a document for each service. A service whose routes differ in their plugins, or in the path
 // that the backend gets, has several. It returns the places that are live, and those without a document.
-func (w *writer) apis(open []*site) (live []*site, failed []place) {
+func (w *writer) apis(open []*site) (live []*site, failed []location) {
 	var list []*apiDocument
 	known := map[string]*apiDocument{}
 	for _, s := range open {
@@ -165,7 +165,7 @@ func (w *writer) apis(open []*site) (live []*site, failed []place) {
 		}
 		if !w.write(d.key, d.fields, service.subject) {
 			for _, s := range d.sites {
-				failed = append(failed, s.place)
+				failed = append(failed, s.location)
 			}
 		} else {
 			live = append(live, d.sites...)
@@ -294,7 +294,7 @@ func memberOf(object *yaml.Node, name string) *yaml.Node {
 
 // closed writes a document for the URLs of routes that are not converted. Otherwise, a route with a
 // shorter path would take their requests.
-func (w *writer) closed(list []place) {
+func (w *writer) closed(list []location) {
 	urls := []string{}
 	for _, c := range list {
 		urls = append(urls, "https://"+c.host+c.prefix)

@@ -34,8 +34,8 @@ type route struct {
 	name    string
 	service *service
 	hosts   []string
-	// places are the hosts at which clients find the route here.
-	places        []string
+	// locations are the hosts at which clients find the route here.
+	locations     []string
 	paths         []path
 	methods       []string
 	strip         bool
@@ -279,13 +279,13 @@ func (f *file) route(o *object, s *service, opts *Options) {
 		f.report.add(differs, o.subject, "path_handling is v1, which joins slashes in another way: the backend gets the path as with v0")
 	}
 	o.known("https_redirect_status_code", "request_buffering", "response_buffering")
-	f.places(r, opts, reject)
+	f.locations(r, opts, reject)
 }
 
-// places finds the hosts at which clients call a route.
-func (f *file) places(r *route, opts *Options, reject func(string, ...any)) {
+// locations finds the hosts at which clients call a route.
+func (f *file) locations(r *route, opts *Options, reject func(string, ...any)) {
 	if len(r.hosts) == 0 {
-		if r.places = opts.Hosts; len(r.places) == 0 {
+		if r.locations = opts.Hosts; len(r.locations) == 0 {
 			reject("it has no hosts, so Kong takes requests for any host: --host says where clients call")
 		} else {
 			f.report.add(differs, r.subject, "Kong takes requests for any host, Tollgate those for %s", strings.Join(opts.Hosts, ", "))
@@ -307,7 +307,7 @@ func (f *file) places(r *route, opts *Options, reject func(string, ...any)) {
 		case strings.HasPrefix(host, "*."):
 			f.report.add(differs, r.subject, "%s matches one label, so not a.b%s", h, strings.TrimPrefix(host, "*"))
 		}
-		r.places = append(r.places, strings.ToLower(host))
+		r.locations = append(r.locations, strings.ToLower(host))
 	}
 }
 
@@ -315,14 +315,14 @@ func (f *file) places(r *route, opts *Options, reject func(string, ...any)) {
 func (f *file) spread() {
 	var named []string
 	for _, r := range f.routes {
-		named = append(named, r.places...)
+		named = append(named, r.locations...)
 	}
 	for _, r := range f.routes {
-		for _, place := range slices.Clone(r.places) {
-			below, wild := strings.CutPrefix(place, "*")
+		for _, location := range slices.Clone(r.locations) {
+			below, wild := strings.CutPrefix(location, "*")
 			for _, host := range named {
 				if wild && !strings.HasPrefix(host, "*") && strings.HasSuffix(host, below) && !r.isAt(host) {
-					r.places = append(r.places, host)
+					r.locations = append(r.locations, host)
 				}
 			}
 		}

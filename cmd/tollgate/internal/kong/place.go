@@ -9,9 +9,9 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// place is a URL that clients call: a host and the beginning of a path, by whole segments. One
+// location is a URL that clients call: a host and the beginning of a path, by whole segments. One
 // document serves it.
-type place struct{ host, prefix string }
+type location struct{ host, prefix string }
 
 // endpoint is an endpoint of a place, with the plugins of its methods.
 type endpoint struct {
@@ -21,7 +21,7 @@ type endpoint struct {
 
 // site is what a place has.
 type site struct {
-	place
+	location
 	owner     *rule
 	domain    map[string]any // plugins of the document
 	proxy     map[string]any // its HTTP_PROXY
@@ -43,12 +43,12 @@ func (r *rule) prefixOf() (prefix string, p *pattern, ok bool) {
 }
 
 // sites lists what clients can call, and closes what they could call by mistake.
-func (f *file) sites(opts *Options) (list []*site, closed []place) {
+func (f *file) sites(opts *Options) (list []*site, closed []location) {
 	routes := f.enabledRoutes()
 	traits := f.traitsOfAll(routes, opts)
 	all := newRouter(routes)
-	byURL := func(a, b place) int { return strings.Compare(a.host+a.prefix, b.host+b.prefix) }
-	for _, at := range slices.SortedFunc(maps.Keys(all.places()), byURL) {
+	byURL := func(a, b location) int { return strings.Compare(a.host+a.prefix, b.host+b.prefix) }
+	for _, at := range slices.SortedFunc(maps.Keys(all.locations()), byURL) {
 		if s := f.siteAt(at, all, traits); s != nil {
 			list = append(list, s)
 		} else {
@@ -94,24 +94,24 @@ func (f *file) traitsOfAll(routes []*route, opts *Options) map[*route]*traits {
 	return all
 }
 
-// places returns all places. It refuses the routes whose expression has no equivalent.
-func (list router) places() map[place]bool {
-	places := map[place]bool{}
+// locations returns all places. It refuses the routes whose expression has no equivalent.
+func (list router) locations() map[location]bool {
+	locations := map[location]bool{}
 	for _, r := range list {
 		prefix, _, ok := r.prefixOf()
 		if !ok && r.route.rejection == "" {
 			r.route.rejection = "nothing is like the regular expression " + r.path + ": write the endpoints by hand"
 		}
-		for _, host := range r.route.places {
-			places[place{host, prefix}] = true
+		for _, host := range r.route.locations {
+			locations[location{host, prefix}] = true
 		}
 	}
-	return places
+	return locations
 }
 
 // siteAt makes the site of a place; nil if the place must stay closed.
-func (f *file) siteAt(at place, all router, traits map[*route]*traits) *site {
-	s := &site{place: at}
+func (f *file) siteAt(at location, all router, traits map[*route]*traits) *site {
+	s := &site{location: at}
 	var above []*rule // expressions of shorter places that match here, too
 	blocked, differ := false, false
 	for _, r := range all {
@@ -164,7 +164,7 @@ func (f *file) siteAt(at place, all router, traits map[*route]*traits) *site {
 func (f *file) exactly(s *site, r *rule, e endpoint, all router, traits map[*route]*traits) endpoint {
 	exact := endpoint{"/", map[string]map[string]any{}}
 	for m, plugins := range e.methods {
-		if first := all.preferred(r, s.place, e.pattern, m); first.regex != nil {
+		if first := all.preferred(r, s.location, e.pattern, m); first.regex != nil {
 			exact.methods[m] = plugins
 			if plugins[catalog.PluginMock] == nil && !first.route.strip {
 				exact.methods[m] = f.withoutSlash(first, s.prefix, plugins, traits[first.route])
@@ -193,7 +193,7 @@ func (f *file) expression(s *site, r *rule, p pattern, all router, traits map[*r
 		if !r.route.takes(m) {
 			continue
 		}
-		first := all.preferred(r, s.place, e.pattern, m)
+		first := all.preferred(r, s.location, e.pattern, m)
 		plugins, ok := map[string]any(nil), false
 		if first.route.rejection == "" {
 			plugins, ok = f.adopt(s, first, traits[first.route], m)

@@ -107,7 +107,7 @@ func (list router) find(host, path, method string) *rule {
 }
 
 // preferred returns the rule that Kong prefers for the requests of an expression's endpoint.
-func (list router) preferred(r *rule, at place, pattern, method string) *rule {
+func (list router) preferred(r *rule, at location, pattern, method string) *rule {
 	compiled, err := endpoints.Compile(pattern)
 	if err != nil {
 		return r // nobody accepts the document
@@ -146,7 +146,7 @@ func (r *route) takes(method string) bool {
 }
 
 // isAt tells whether clients find the route at a host.
-func (r *route) isAt(host string) bool { return slices.Contains(r.places, host) }
+func (r *route) isAt(host string) bool { return slices.Contains(r.locations, host) }
 
 func (r *route) wildcard() bool {
 	return slices.ContainsFunc(r.hosts, func(h string) bool { return strings.Contains(h, "*") })
