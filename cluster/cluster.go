@@ -119,11 +119,11 @@ func Open(cfg Config) *Cluster {
 	}
 	c.ledger = ledger.Open(ledger.Config{
 		Node: cfg.ID, Incarnation: cfg.Store.Incarnation(), Wait: cfg.QuotaWait, Leases: cfg.Leases,
-		Sender: frameSender{c}, Relay: &relay{c: c}, Registerer: cfg.Registerer,
+		Sender: batchSender{c}, Relay: &relay{c: c}, Registerer: cfg.Registerer,
 	})
 	begin := time.Now()
 	c.desk = concurrency.Open(concurrency.Config{
-		Node: cfg.ID, Wait: cfg.QuotaWait, Sender: frameSender{c},
+		Node: cfg.ID, Wait: cfg.QuotaWait, Sender: batchSender{c},
 		Now: func() time.Duration { return time.Since(begin) }, Ended: m.slotsLost.Inc,
 	})
 	registerMembership(cfg.Registerer, cfg.Transport, cfg.Store)

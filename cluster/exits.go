@@ -111,10 +111,10 @@ func (e *exitWatcher) watch(ctx context.Context, s store.Server, w *concurrency.
 func (e *exitWatcher) idle(ctx context.Context, conn net.Conn, node string, stillOpen func(incarnation uint64)) error {
 	defer conn.Close()
 	in := bufio.NewReader(conn)
-	frames := http2.NewFramer(conn, in)
+	batches := http2.NewFramer(conn, in)
 	_, err := io.WriteString(conn, http2.ClientPreface)
 	if err == nil {
-		err = frames.WriteSettings()
+		err = batches.WriteSettings()
 	}
 	for err == nil && ctx.Err() == nil {
 		incarnation := e.incarnation(node)
@@ -124,23 +124,23 @@ func (e *exitWatcher) idle(ctx context.Context, conn net.Conn, node string, stil
 			err = nil
 		} else if err == nil {
 			_ = conn.SetReadDeadline(time.Now().Add(greetingTimeout))
-			err = acknowledge(frames)
+			err = acknowledge(batches)
 		}
 	}
 	return err
 }
 
 // acknowledge reads one frame and responds if HTTP/2 requires it.
-func acknowledge(frames *http2.Framer) error {
-	frame, err := frames.ReadFrame()
-	switch f := frame.(type) {
+func acknowledge(batches *http2.Framer) error {
+	batch, err := batches.ReadFrame()
+	switch f := batch.(type) {
 	case *http2.SettingsFrame:
 		if !f.IsAck() {
-			return frames.WriteSettingsAck()
+			return batches.WriteSettingsAck()
 		}
 	case *http2.PingFrame:
 		if !f.IsAck() {
-			return frames.WritePing(true, f.Data)
+			return batches.WritePing(true, f.Data)
 		}
 	}
 	return err

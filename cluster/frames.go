@@ -11,22 +11,22 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// frameAttempt bounds one attempt to have a frame decided, so that nobody waits for a
+// batchAttempt bounds one attempt to have a frame decided, so that nobody waits for a
 // leader that has gone silent once another leads.
-const frameAttempt = time.Second
+const batchAttempt = time.Second
 
-// frameSender brings frames to the leader.
-type frameSender struct{ c *Cluster }
+// batchSender brings frames to the leader.
+type batchSender struct{ c *Cluster }
 
-// Send implements ledger.FrameSender.
-func (s frameSender) Send(ctx context.Context, frame []byte) (quota.Result, error) {
+// Send implements ledger.BatchSender.
+func (s batchSender) Send(ctx context.Context, batch []byte) (quota.Result, error) {
 	return send(ctx, s.c,
 		func(ctx context.Context) (quota.Result, error) {
 			// The log keeps the frame; its buffer is the ledger's.
-			return s.c.merger.submit(ctx, append([]byte(nil), frame...))
+			return s.c.merger.submit(ctx, append([]byte(nil), batch...))
 		},
 		func(ctx context.Context, leader clusterpb.ClusterClient) (quota.Result, error) {
-			r, err := leader.SubmitFrame(ctx, &clusterpb.SubmitFrameRequest{Frame: frame})
+			r, err := leader.SubmitFrame(ctx, &clusterpb.SubmitFrameRequest{Frame: batch})
 			if err != nil {
 				return quota.Result{}, fromWire(err)
 			}
@@ -35,7 +35,7 @@ func (s frameSender) Send(ctx context.Context, frame []byte) (quota.Result, erro
 }
 
 // SendSlots implements inflight.Sender.
-func (s frameSender) SendSlots(ctx context.Context, f *slots.Frame) (slots.Result, error) {
+func (s batchSender) SendSlots(ctx context.Context, f *slots.Batch) (slots.Result, error) {
 	return send(ctx, s.c,
 		func(ctx context.Context) (slots.Result, error) { return s.c.merger.submitSlots(ctx, f) },
 		func(ctx context.Context, leader clusterpb.ClusterClient) (slots.Result, error) {
@@ -56,7 +56,7 @@ func send[R any](ctx context.Context, c *Cluster, here func(context.Context) (R,
 		if err == nil || errors.Is(err, ErrNotMember) || ctx.Err() != nil {
 			return res, err
 		}
-		c.metrics.frameRetries.Inc()
+		c.metrics.batchRetries.Inc()
 		pause := time.NewTimer(retryPause)
 		select {
 		case <-moved:
@@ -73,7 +73,7 @@ func sendOnce[R any](ctx context.Context, c *Cluster, moved <-chan struct{}, her
 	if id == "" {
 		return none, store.ErrNoLeader
 	}
-	ctx, cancel := context.WithTimeout(ctx, frameAttempt)
+	ctx, cancel := context.WithTimeout(ctx, batchAttempt)
 	defer cancel()
 	go func() {
 		select {

@@ -193,7 +193,7 @@ func TestTransfer(t *testing.T) {
 	err := under(t, c, leader, func() error { return leader.Cluster().Transfer(ctx, down.ID) })
 	refusal(t, "to a member that is down", err, true, down.ID)
 	nodetest.Eventually(t, "the cluster goes on", func() bool {
-		_, err := c.Leader().Store().Apply(ctx, store.Command{Kind: store.KindFrames})
+		_, err := c.Leader().Store().Apply(ctx, store.Command{Kind: store.KindBatches})
 		return err == nil
 	})
 	alone := nodetest.Start(t, 1)
@@ -227,7 +227,7 @@ func TestAddressChangesHands(t *testing.T) {
 	before := mine()
 	// The leader has something for the member all the time.
 	for end := time.Now().Add(time.Second); time.Now().Before(end); {
-		if _, err := c.Leader().Store().Apply(ctx, store.Command{Kind: store.KindFrames}); err != nil && !moved(err) {
+		if _, err := c.Leader().Store().Apply(ctx, store.Command{Kind: store.KindBatches}); err != nil && !moved(err) {
 			t.Fatal(err)
 		}
 	}
@@ -268,7 +268,7 @@ func TestMinorityCommitsNothing(t *testing.T) {
 	defer cancel()
 	for ctx.Err() == nil {
 		for _, n := range []*nodetest.Node{leader, double} {
-			if _, err := n.Store().Apply(ctx, store.Command{Kind: store.KindFrames}); err == nil {
+			if _, err := n.Store().Apply(ctx, store.Command{Kind: store.KindBatches}); err == nil {
 				t.Fatalf("%s has committed something with two of five", n.ID)
 			}
 		}

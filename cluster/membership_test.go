@@ -310,7 +310,7 @@ func TestWipedNode(t *testing.T) {
 	// Commits give the leader reason to send it something all the time.
 	for end := time.Now().Add(2 * time.Second); time.Now().Before(end); {
 		// Leadership may move on a busy machine.
-		if _, err := c.Nodes[1].Cluster().Apply(ctx, store.Command{Kind: store.KindFrames}); err != nil && !moved(err) {
+		if _, err := c.Nodes[1].Cluster().Apply(ctx, store.Command{Kind: store.KindBatches}); err != nil && !moved(err) {
 			t.Fatal(err)
 		}
 		if wiped.Ready() || !wiped.Store().Fresh() {

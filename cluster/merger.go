@@ -29,7 +29,7 @@ type merger struct {
 	metrics *metrics
 
 	mu      sync.Mutex
-	waiting []*pendingFrame
+	waiting []*pendingBatch
 	wake    chan struct{}
 
 	// responded is when the nodes of late were answered, took how long the newest entry
@@ -41,10 +41,10 @@ type merger struct {
 	wg   sync.WaitGroup
 }
 
-// pendingFrame is a frame on its way into the log.
-type pendingFrame struct {
+// pendingBatch is a frame on its way into the log.
+type pendingBatch struct {
 	node   string
-	frame  []byte
+	batch  []byte
 	result quota.Result
 	// places is the answer if the frame is about calls in flight.
 	inFlight bool
@@ -66,16 +66,16 @@ func (g *merger) close() {
 	g.wg.Wait()
 }
 
-// submit decides a frame that quota.DecodeFrame has accepted. It fails with the
+// submit decides a frame that quota.DecodeBatch has accepted. It fails with the
 // store's errors; after ErrUnknownOutcome or ctx's end the same frame must be
 // sent again.
-func (g *merger) submit(ctx context.Context, frame []byte) (quota.Result, error) {
-	return g.queue(frame).wait(ctx)
+func (g *merger) submit(ctx context.Context, batch []byte) (quota.Result, error) {
+	return g.queue(batch).wait(ctx)
 }
 
 // submitSlots is submit for a frame about calls in flight.
-func (g *merger) submitSlots(ctx context.Context, f *slots.Frame) (slots.Result, error) {
-	p := g.add(&pendingFrame{node: f.Node + " in flight", frame: f.Append(nil), inFlight: true, done: make(chan struct{})})
+func (g *merger) submitSlots(ctx context.Context, f *slots.Batch) (slots.Result, error) {
+	p := g.add(&pendingBatch{node: f.Node + " in flight", batch: f.Append(nil), inFlight: true, done: make(chan struct{})})
 	_, err := p.wait(ctx)
 	if err != nil {
 		return slots.Result{}, err
@@ -84,11 +84,11 @@ func (g *merger) submitSlots(ctx context.Context, f *slots.Frame) (slots.Result,
 }
 
 // queue puts a frame behind those that wait for the next entry.
-func (g *merger) queue(frame []byte) *pendingFrame {
-	return g.add(&pendingFrame{node: quota.FrameNode(frame), frame: frame, done: make(chan struct{})})
+func (g *merger) queue(batch []byte) *pendingBatch {
+	return g.add(&pendingBatch{node: quota.BatchNode(batch), batch: batch, done: make(chan struct{})})
 }
 
-func (g *merger) add(p *pendingFrame) *pendingFrame {
+func (g *merger) add(p *pendingBatch) *pendingBatch {
 	g.mu.Lock()
 	g.waiting = append(g.waiting, p)
 	g.mu.Unlock()
@@ -100,7 +100,7 @@ func (g *merger) add(p *pendingFrame) *pendingFrame {
 }
 
 // wait returns the result of the frame, or fails as submit does.
-func (p *pendingFrame) wait(ctx context.Context) (quota.Result, error) {
+func (p *pendingBatch) wait(ctx context.Context) (quota.Result, error) {
 	select {
 	case <-p.done:
 		return p.result, p.err
@@ -127,7 +127,7 @@ func (g *merger) run(ctx context.Context) {
 // are about to send more: an entry each would cost the cluster a write of all disks
 // each, and have every node wait for the entries of the others. So they are waited for,
 // for a part of what an entry takes.
-func (g *merger) next(ctx context.Context) []*pendingFrame {
+func (g *merger) next(ctx context.Context) []*pendingBatch {
 	ledger.Gather()
 	if missing := g.missing(); len(missing) > 0 {
 		t := time.NewTimer(min(g.took/2, mostGrace))
@@ -163,7 +163,7 @@ func (g *merger) missing() (nodes []string) {
 	for node, at := range g.responded {
 		if at.Before(late) {
 			delete(g.responded, node)
-		} else if !slices.ContainsFunc(g.waiting, func(p *pendingFrame) bool { return p.node == node }) {
+		} else if !slices.ContainsFunc(g.waiting, func(p *pendingBatch) bool { return p.node == node }) {
 			nodes = append(nodes, node)
 		}
 	}
@@ -171,12 +171,12 @@ func (g *merger) missing() (nodes []string) {
 }
 
 // take takes the frames of the next entry.
-func (g *merger) take() []*pendingFrame {
+func (g *merger) take() []*pendingBatch {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	n, size := 0, 0
-	for n < len(g.waiting) && (n == 0 || size+len(g.waiting[n].frame) <= maxEntryBytes) {
-		size += len(g.waiting[n].frame)
+	for n < len(g.waiting) && (n == 0 || size+len(g.waiting[n].batch) <= maxEntryBytes) {
+		size += len(g.waiting[n].batch)
 		n++
 	}
 	entry := g.waiting[:n:n]
@@ -186,17 +186,17 @@ func (g *merger) take() []*pendingFrame {
 
 // propose puts the frames into the log as one entry, in the order they came,
 // and answers them once it is applied.
-func (g *merger) propose(ctx context.Context, entry []*pendingFrame) {
-	c := store.Command{Kind: store.KindFrames, Leases: g.leases}
+func (g *merger) propose(ctx context.Context, entry []*pendingBatch) {
+	c := store.Command{Kind: store.KindBatches, Leases: g.leases}
 	for _, p := range entry {
 		if p.inFlight {
-			c.Slots = append(c.Slots, p.frame)
+			c.Slots = append(c.Slots, p.batch)
 		} else {
-			c.Frames = append(c.Frames, p.frame)
+			c.Batches = append(c.Batches, p.batch)
 		}
 	}
 	g.metrics.entries.Inc()
-	g.metrics.entryFrames.Observe(float64(len(entry)))
+	g.metrics.entryBatches.Observe(float64(len(entry)))
 	begin := time.Now()
 	res, err := g.log.Propose(c).Wait(ctx)
 	end := time.Now()
@@ -207,14 +207,14 @@ func (g *merger) propose(ctx context.Context, entry []*pendingFrame) {
 	finish(entry, res, err)
 }
 
-func finish(entry []*pendingFrame, res store.Result, err error) {
+func finish(entry []*pendingBatch, res store.Result, err error) {
 	for _, p := range entry {
 		switch p.err = err; {
 		case err != nil:
 		case p.inFlight:
 			p.slots, res.Slots = res.Slots[0], res.Slots[1:]
 		default:
-			p.result, res.Frames = res.Frames[0], res.Frames[1:]
+			p.result, res.Batches = res.Batches[0], res.Batches[1:]
 		}
 		close(p.done)
 	}

@@ -90,16 +90,16 @@ func testMerger(t *testing.T, log proposer) *merger {
 
 // takes is a frame of n calls on domain d, which has the first counter.
 func takes(node string, seq uint64, n uint32) []byte {
-	f := quota.Frame{Node: node, Incarnation: 1, Seq: seq, Takes: []quota.Take{{Items: []quota.Item{{ID: quota.ID{Rule: 1}}}, N: n, Units: 1}}}
+	f := quota.Batch{Node: node, Incarnation: 1, Seq: seq, Takes: []quota.Take{{Items: []quota.Item{{ID: quota.ID{Rule: 1}}}, N: n, Units: 1}}}
 	return f.Append(nil)
 }
 
-// bigTakes is how many decisions there are of a bigFrame.
+// bigTakes is how many decisions there are of a bigBatch.
 const bigTakes = 90
 
-// bigFrame is nearly as large as a frame may be. Its counters do not exist.
-func bigFrame(node string) []byte {
-	f := quota.Frame{Node: node, Incarnation: 1, Seq: 1}
+// bigBatch is nearly as large as a frame may be. Its counters do not exist.
+func bigBatch(node string) []byte {
+	f := quota.Batch{Node: node, Incarnation: 1, Seq: 1}
 	for range bigTakes {
 		t := quota.Take{N: 1}
 		for i := range uint64(quota.MaxCounters) {
@@ -125,9 +125,9 @@ func (g *merger) waits(t *testing.T, n int) {
 	}
 }
 
-// TestFramesMerge: what arrives while an entry is under way goes into the next
+// TestBatchesMerge: what arrives while an entry is under way goes into the next
 // one, in the order it came, and everybody gets the answer to his own frame.
-func TestFramesMerge(t *testing.T) {
+func TestBatchesMerge(t *testing.T) {
 	t.Parallel()
 	s, _ := testStore(t, true)
 	deploy(t, s, 20)
@@ -144,8 +144,8 @@ func TestFramesMerge(t *testing.T) {
 		})
 	}
 	submit("first", 5, 5)
-	if first := <-log.entries; len(first.Frames) != 1 {
-		t.Errorf("the first entry has %d frames", len(first.Frames))
+	if first := <-log.entries; len(first.Batches) != 1 {
+		t.Errorf("the first entry has %d frames", len(first.Batches))
 	}
 	left := uint32(15)
 	var order [][]byte
@@ -161,10 +161,10 @@ func TestFramesMerge(t *testing.T) {
 	if second.Leases != strictly {
 		t.Errorf("the second entry bounds leases by %+v, want %+v", second.Leases, strictly)
 	}
-	if second.Kind != store.KindFrames || len(second.Frames) != len(order) {
-		t.Fatalf("the second entry is of kind %d and has %d frames, want %d", second.Kind, len(second.Frames), len(order))
+	if second.Kind != store.KindBatches || len(second.Batches) != len(order) {
+		t.Fatalf("the second entry is of kind %d and has %d frames, want %d", second.Kind, len(second.Batches), len(order))
 	}
-	for i, f := range second.Frames {
+	for i, f := range second.Batches {
 		if !bytes.Equal(f, order[i]) {
 			t.Errorf("frame %d of the entry is not the one that came at that place", i)
 		}
@@ -181,32 +181,32 @@ func TestEntryBounds(t *testing.T) {
 	m := testMerger(t, log)
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	const frames = 50
-	for i := range frames {
-		raw := bigFrame(fmt.Sprint("n", i))
+	const batches = 50
+	for i := range batches {
+		raw := bigBatch(fmt.Sprint("n", i))
 		wg.Go(func() {
 			if res, err := m.submit(t.Context(), raw); err != nil || len(res.Decisions) != bigTakes {
 				t.Errorf("frame %d: %d decisions, %v", i, len(res.Decisions), err)
 			}
 		})
 		if i == 0 {
-			if first := <-log.entries; len(first.Frames) != 1 {
-				t.Errorf("the first entry has %d frames", len(first.Frames))
+			if first := <-log.entries; len(first.Batches) != 1 {
+				t.Errorf("the first entry has %d frames", len(first.Batches))
 			}
 		}
 	}
-	m.waits(t, frames-1)
+	m.waits(t, batches-1)
 	log.pass <- struct{}{}
-	for seen := 1; seen < frames; {
+	for seen := 1; seen < batches; {
 		entry := <-log.entries
 		size := 0
-		for _, f := range entry.Frames {
+		for _, f := range entry.Batches {
 			size += len(f)
 		}
-		if size > maxEntryBytes || len(entry.Frames) == 0 || size < maxEntryBytes/2 && seen+len(entry.Frames) < frames {
-			t.Errorf("an entry of %d frames has %d bytes, may have %d", len(entry.Frames), size, maxEntryBytes)
+		if size > maxEntryBytes || len(entry.Batches) == 0 || size < maxEntryBytes/2 && seen+len(entry.Batches) < batches {
+			t.Errorf("an entry of %d frames has %d bytes, may have %d", len(entry.Batches), size, maxEntryBytes)
 		}
-		seen += len(entry.Frames)
+		seen += len(entry.Batches)
 		log.pass <- struct{}{}
 	}
 }
@@ -274,9 +274,9 @@ func TestMergerClose(t *testing.T) {
 	log := &gated{s, make(chan store.Command, 100), make(chan struct{})}
 	m := newMerger(log, strictly, newMetrics(prometheus.NewRegistry()))
 	responses := make(chan error)
-	raw := bigFrame("n1")
-	const frames = 40
-	for range frames {
+	raw := bigBatch("n1")
+	const batches = 40
+	for range batches {
 		go func() {
 			_, err := m.submit(context.Background(), raw)
 			responses <- err
@@ -290,14 +290,14 @@ func TestMergerClose(t *testing.T) {
 	}()
 	close(log.pass)
 	timeout := time.After(patience)
-	for i := range frames {
+	for i := range batches {
 		select {
 		case err := <-responses:
 			if err != nil && err != store.ErrClosed && err != store.ErrUnknownOutcome {
 				t.Errorf("a frame under way: %v", err)
 			}
 		case <-timeout:
-			t.Fatalf("%d of %d frames got no answer", frames-i, frames)
+			t.Fatalf("%d of %d frames got no answer", batches-i, batches)
 		}
 	}
 	<-closed
@@ -312,7 +312,7 @@ type flaky struct {
 }
 
 func (f *flaky) Propose(c store.Command) *store.Proposal {
-	f.seen = append(f.seen, c.Frames...)
+	f.seen = append(f.seen, c.Batches...)
 	p := f.to.Propose(c)
 	if f.lost == 0 {
 		return p
@@ -324,9 +324,9 @@ func (f *flaky) Propose(c store.Command) *store.Proposal {
 	return f.dead.Propose(c)
 }
 
-// TestFrameIsSentAgain: when the answer to a frame is lost, the node sends the
+// TestBatchIsSentAgain: when the answer to a frame is lost, the node sends the
 // same frame, under the same number, until it is answered; its calls count once.
-func TestFrameIsSentAgain(t *testing.T) {
+func TestBatchIsSentAgain(t *testing.T) {
 	t.Parallel()
 	s, tr := testStore(t, true)
 	deploy(t, s, 10)
@@ -377,7 +377,7 @@ func TestMergerWaits(t *testing.T) {
 		t.Helper()
 		e := <-g.entries
 		g.pass <- struct{}{}
-		return len(e.Frames)
+		return len(e.Batches)
 	}
 	submit("n0", 1) // holds the others up, so that they share an entry
 	first := <-g.entries
@@ -385,8 +385,8 @@ func TestMergerWaits(t *testing.T) {
 	submit("n2", 1)
 	m.waits(t, 2)
 	g.pass <- struct{}{}
-	if n := entry(); len(first.Frames) != 1 || n != 2 {
-		t.Fatalf("entries of %d and %d frames, want 1 and 2", len(first.Frames), n)
+	if n := entry(); len(first.Batches) != 1 || n != 2 {
+		t.Fatalf("entries of %d and %d frames, want 1 and 2", len(first.Batches), n)
 	}
 	wg.Wait()
 	submit("n1", 2)

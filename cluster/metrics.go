@@ -9,14 +9,14 @@ import (
 // metrics is what the cluster counts of the frames on their way to the log; the
 // ledger counts the rest of tollgate_quota_.
 type metrics struct {
-	frameRetries, entries, slotsLost prometheus.Counter
-	entryFrames                      prometheus.Histogram
+	batchRetries, entries, slotsLost prometheus.Counter
+	entryBatches                     prometheus.Histogram
 	diverged                         prometheus.Gauge
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {
 	m := &metrics{
-		frameRetries: prometheus.NewCounter(prometheus.CounterOpts{
+		batchRetries: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "tollgate_quota_frame_retries_total",
 			Help: "Frames that the node sent again, for example because there was no leader.",
 		}),
@@ -24,7 +24,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 			Name: "tollgate_quota_log_entries_total",
 			Help: "On the leader: log entries with frames.",
 		}),
-		entryFrames: prometheus.NewHistogram(prometheus.HistogramOpts{
+		entryBatches: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "tollgate_quota_log_entry_frames",
 			Help:    "On the leader: frames in one log entry.",
 			Buckets: prometheus.ExponentialBuckets(1, 2, 8),
@@ -38,7 +38,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		Name: "tollgate_in_flight_ended_total",
 		Help: "Calls that the node has ended because the cluster did not hear the node, so that their places could go to others.",
 	})
-	reg.MustRegister(m.frameRetries, m.entries, m.slotsLost, m.entryFrames, m.diverged)
+	reg.MustRegister(m.batchRetries, m.entries, m.slotsLost, m.entryBatches, m.diverged)
 	return m
 }
 

@@ -52,7 +52,7 @@ func (s *service) Stats(ctx context.Context, r *clusterpb.StatsRequest) (*cluste
 }
 
 func (s *service) SubmitFrame(ctx context.Context, r *clusterpb.SubmitFrameRequest) (*clusterpb.SubmitFrameResponse, error) {
-	f, err := quota.DecodeFrame(r.GetFrame(), s.c.store.FrameVersion())
+	f, err := quota.DecodeBatch(r.GetFrame(), s.c.store.BatchVersion())
 	if err != nil {
 		return nil, toWire(reject("%v", err))
 	}
@@ -72,11 +72,11 @@ func (s *service) SubmitFrame(ctx context.Context, r *clusterpb.SubmitFrameReque
 }
 
 func (s *service) SubmitPlaces(ctx context.Context, r *clusterpb.SubmitPlacesRequest) (*clusterpb.SubmitPlacesResponse, error) {
-	f, err := slots.DecodeFrame(r.GetFrame())
+	f, err := slots.DecodeBatch(r.GetFrame())
 	switch {
 	case err != nil:
 		return nil, toWire(reject("%v", err))
-	case s.c.store.FrameVersion() < quota.Fourth:
+	case s.c.store.BatchVersion() < quota.Fourth:
 		return nil, toWire(store.ErrUpgrading)
 	case !s.c.store.IsLeader():
 		return nil, toWire(store.ErrNotLeader)
@@ -108,7 +108,7 @@ func (s *service) Relay(stream grpc.BidiStreamingServer[clusterpb.RelayRequest, 
 
 // serve answers one request of Relay.
 func (s *service) serve(r *clusterpb.RelayRequest) (quota.Result, error) {
-	f, err := quota.DecodeFrame(r.GetFrame(), s.c.store.FrameVersion())
+	f, err := quota.DecodeBatch(r.GetFrame(), s.c.store.BatchVersion())
 	switch {
 	case err != nil:
 		return quota.Result{}, reject("%v", err)

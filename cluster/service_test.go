@@ -26,7 +26,7 @@ func TestCallsOfStrangers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	frame := func(raw []byte) error {
+	batch := func(raw []byte) error {
 		_, err := leader.SubmitFrame(t.Context(), &clusterpb.SubmitFrameRequest{Frame: raw})
 		return fromWire(err)
 	}
@@ -34,18 +34,18 @@ func TestCallsOfStrangers(t *testing.T) {
 		_, err := leader.Apply(t.Context(), &clusterpb.ApplyRequest{Command: raw})
 		return fromWire(err)
 	}
-	if err := frame(takes("n1", 1<<40, 3)); err != nil {
+	if err := batch(takes("n1", 1<<40, 3)); err != nil {
 		t.Fatalf("a member's frame: %v", err)
 	}
 	index, digest := c.store.Digest()
-	if err := frame(takes("n9", 1, 3)); !errors.Is(err, ErrNotMember) {
+	if err := batch(takes("n9", 1, 3)); !errors.Is(err, ErrNotMember) {
 		t.Errorf("a frame of a node that is no member: %v", err)
 	}
 	var refused *Rejection
 	for name, err := range map[string]error{
-		"no frame":          frame(nil),
-		"a frame cut off":   frame(takes("n1", 1<<41, 3)[:5]),
-		"a frame of nobody": frame(takes("", 1, 3)),
+		"no frame":          batch(nil),
+		"a frame cut off":   batch(takes("n1", 1<<41, 3)[:5]),
+		"a frame of nobody": batch(takes("", 1, 3)),
 		"no command":        apply(nil),
 		"no known command":  apply([]byte{1, 99, 0}),
 		"a newer command":   apply([]byte{2, 1, 0, 0}),
@@ -66,7 +66,7 @@ func TestCallsOfStrangers(t *testing.T) {
 	follower := &service{c: &Cluster{store: idle, changes: make(chan struct{}, 1)}}
 	for name, err := range map[string]error{
 		"frame": errorOf(follower.SubmitFrame(t.Context(), &clusterpb.SubmitFrameRequest{Frame: takes("n1", 1, 3)})),
-		"apply": errorOf(follower.Apply(t.Context(), &clusterpb.ApplyRequest{Command: (&store.Command{Kind: store.KindFrames}).Append(nil)})),
+		"apply": errorOf(follower.Apply(t.Context(), &clusterpb.ApplyRequest{Command: (&store.Command{Kind: store.KindBatches}).Append(nil)})),
 		"read":  errorOf(follower.ReadIndex(t.Context(), &clusterpb.ReadIndexRequest{})),
 		"join":  errorOf(follower.Join(t.Context(), &clusterpb.JoinRequest{Id: "n2"})),
 		"leave": errorOf(follower.Leave(t.Context(), &clusterpb.LeaveRequest{Id: "n2"})),

@@ -231,7 +231,7 @@ func (c *Cluster) watchRecords(ctx context.Context) {
 		case <-tick.C:
 		}
 		for begin := time.Now(); time.Since(begin) < recordFor && c.store.HasUnrecorded(); {
-			if _, err := c.store.Apply(ctx, store.Command{Kind: store.KindFrames, Leases: c.cfg.Leases}); err != nil {
+			if _, err := c.store.Apply(ctx, store.Command{Kind: store.KindBatches, Leases: c.cfg.Leases}); err != nil {
 				break
 			}
 		}

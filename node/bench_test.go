@@ -21,7 +21,7 @@ func BenchmarkRaftCommit(b *testing.B) {
 	var took []time.Duration
 	for b.Loop() {
 		begin := time.Now()
-		if _, err := leader.Apply(context.Background(), store.Command{Kind: store.KindFrames}); err != nil {
+		if _, err := leader.Apply(context.Background(), store.Command{Kind: store.KindBatches}); err != nil {
 			leader = c.Leader().Store() // a busy machine may change the leader
 			continue
 		}

@@ -72,18 +72,18 @@ func (r *replicas) deploy(key string, document string) {
 	r.must(Command{Kind: KindCatalog, Catalog: &put})
 }
 
-// frame has n1 take units, of the domain's two rules.
-func (r *replicas) frame(seq uint64, key string, n uint32, want uint32) quota.Result {
+// batch has n1 take units, of the domain's two rules.
+func (r *replicas) batch(seq uint64, key string, n uint32, want uint32) quota.Result {
 	r.t.Helper()
 	rules := r.a.state.quota.Rules(key)
 	who := quota.DigestOf(rules[1].Seed, []byte("192.0.2.1"))
-	f := quota.Frame{Version: quota.Third, Node: "n1", Incarnation: 1, Seq: seq, Takes: []quota.Take{{
+	f := quota.Batch{Version: quota.Third, Node: "n1", Incarnation: 1, Seq: seq, Takes: []quota.Take{{
 		Items: []quota.Item{{ID: quota.ID{Rule: rules[0].ID}}, {ID: quota.ID{Rule: rules[1].ID, Caller: who}}}, N: n, Units: 1,
 	}}}
 	if want > 0 {
 		f.Reports = []quota.Report{{Counter: quota.ID{Rule: rules[0].ID}, Want: want}}
 	}
-	return r.must(Command{Kind: KindFrames, Leases: quota.Params{LeaseMillis: 200, MinLease: 2}, Frames: [][]byte{f.Append(nil)}}).Frames[0]
+	return r.must(Command{Kind: KindBatches, Leases: quota.Params{LeaseMillis: 200, MinLease: 2}, Batches: [][]byte{f.Append(nil)}}).Batches[0]
 }
 
 func (r *replicas) used(key string) string {
@@ -138,7 +138,7 @@ func TestBackup(t *testing.T) {
 	from.deploy("shop", `{"v":1}`)
 	from.deploy("shop", `{"v":2}`)
 	from.must(Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Domain: "shop", ID: "kim"}})
-	from.frame(1, "shop", 3, 20)
+	from.batch(1, "shop", 3, 20)
 	leased := from.a.state.quota.Readings("shop", from.now)[0].Leased
 	if leased == 0 {
 		t.Fatal("nothing is leased")
@@ -149,7 +149,7 @@ func TestBackup(t *testing.T) {
 	to.must(Command{Kind: KindInit, ClusterID: "c2"})
 	to.must(Command{Kind: KindMember, Member: Member{ID: "m1", AdminAddress: "c", ProxyAddress: "d"}})
 	to.deploy("other", `{"v":9}`)
-	to.frame(1, "other", 5, 20)
+	to.batch(1, "other", 5, 20)
 	before := to.a.state.quota.Rules("other")
 	to.restore(file)
 
@@ -177,7 +177,7 @@ func TestBackup(t *testing.T) {
 			}
 		}
 	}
-	if got := to.frame(2, "shop", 5, 0).Decisions[0]; got.Decided != 5 || got.Admitted != 4 {
+	if got := to.batch(2, "shop", 5, 0).Decisions[0]; got.Decided != 5 || got.Admitted != 4 {
 		t.Errorf("a caller who has used 3 of 7: %+v", got)
 	}
 	if last := state.audit[len(state.audit)-1]; last.Action != ActionRestore || last.Name != "kim" {
@@ -201,7 +201,7 @@ func TestBackupOfBefore(t *testing.T) {
 		r.deploy("shop", `{"v":1}`)
 		r.deploy("shop", `{"v":2}`)
 		r.must(Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Domain: "shop", ID: "kim"}})
-		r.frame(1, "shop", 3, 20)
+		r.batch(1, "shop", 3, 20)
 		if err := os.WriteFile(name, r.backup(), 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -228,8 +228,8 @@ func TestBackupByOlderRules(t *testing.T) {
 	put := catalog.Put(catalog.Draft{Key: "shop", Document: []byte(`{"v":1}`), Limits: backedUp[:1]}, true)
 	from.must(Command{Kind: KindCatalog, Catalog: &put})
 	rule := from.a.state.quota.Rules("shop")[0].ID
-	f := quota.Frame{Node: "n1", Incarnation: 1, Seq: 1, Takes: []quota.Take{take(3, rule)}, Reports: []quota.Report{{Counter: of(rule), Want: 20}}}
-	from.must(Command{Kind: KindFrames, Leases: quota.Params{LeaseMillis: 200, MinLease: 2}, Frames: [][]byte{f.Append(nil)}})
+	f := quota.Batch{Node: "n1", Incarnation: 1, Seq: 1, Takes: []quota.Take{take(3, rule)}, Reports: []quota.Report{{Counter: of(rule), Want: 20}}}
+	from.must(Command{Kind: KindBatches, Leases: quota.Params{LeaseMillis: 200, MinLease: 2}, Batches: [][]byte{f.Append(nil)}})
 	was := from.a.state.quota.Readings("shop", from.now)[0]
 	if was.Used != 3 || was.Leased == 0 {
 		t.Fatalf("there is %+v", was)

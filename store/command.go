@@ -32,8 +32,8 @@ const (
 	KindInit Kind = iota + 1
 	// KindCatalog changes the domains.
 	KindCatalog
-	// KindFrames decides quota frames.
-	KindFrames
+	// KindBatches decides quota frames.
+	KindBatches
 	// KindMember records where a member's listeners are.
 	KindMember
 	// KindForget drops what is remembered of a member that left.
@@ -136,7 +136,7 @@ func (c Command) Known(r Rules) Command {
 //	version:byte(2) kind:byte rules:u time:u term:u payload   by later rules
 //	KindInit     clusterID:s
 //	KindCatalog  catalog.Command
-//	KindFrames   leaseMillis:u longLeaseMillis:u minLease:u
+//	KindBatches   leaseMillis:u longLeaseMillis:u minLease:u
 //	             ends:u { rule:u end:u }                       since RulesThird
 //	             count:u { frame:s }                           (quota.Frame)
 //	             count:u { frame:s }                           (slots.Frame) since RulesSixth
@@ -153,7 +153,7 @@ func (c Command) Known(r Rules) Command {
 //	KindSealed   count:u { key:s value:s }
 //	KindFreeSlots slots.Process
 //	KindUsageSent index:u part:u
-//	KindRegions  ends as in KindFrames, entry:s (quota.RegionEntry) by
+//	KindRegions  ends as in KindBatches, entry:s (quota.RegionEntry) by
 //	by           catalog.Origin
 //	target       domain:s endpoint:s reset:u unit:u zone:s by:s shadow:u caller:16 bytes window:u
 //
@@ -170,13 +170,13 @@ type Command struct {
 	Term      uint64
 	ClusterID string
 	Catalog   *catalog.Command
-	// Frames are encoded quota frames; Leases bounds what they are granted. Ends are
+	// Batches are encoded quota frames; Leases bounds what they are granted. Ends are
 	// the ends of calendar windows that are to be known before. Places are encoded frames about calls in
 	// flight.
-	Frames [][]byte
-	Slots  [][]byte
-	Leases quota.Params
-	Ends   []quota.CalendarEnd
+	Batches [][]byte
+	Slots   [][]byte
+	Leases  quota.Params
+	Ends    []quota.CalendarEnd
 	// Consumer is the change of a KindConsumer.
 	Consumer catalog.ConsumerCommand
 	// Target is the window of a KindReset or a KindAdjust, Add what is added.
@@ -226,15 +226,15 @@ func (c *Command) Append(b []byte) []byte {
 		b = wire.AppendString(b, c.ClusterID)
 	case KindCatalog:
 		b = c.Catalog.Append(b)
-	case KindFrames:
+	case KindBatches:
 		b = wire.AppendUints(b, uint64(c.Leases.LeaseMillis))
 		b = wire.AppendUints(b, uint64(c.Leases.LongLeaseMillis))
 		b = wire.AppendUints(b, uint64(c.Leases.MinLease))
 		if c.Rules >= RulesThird {
 			b = c.appendEnds(b)
 		}
-		b = wire.AppendUints(b, uint64(len(c.Frames)))
-		for _, f := range c.Frames {
+		b = wire.AppendUints(b, uint64(len(c.Batches)))
+		for _, f := range c.Batches {
 			b = wire.AppendString(b, f)
 		}
 		if c.Rules >= RulesSixth {
@@ -296,9 +296,9 @@ func (c *Command) appendEnds(b []byte) []byte {
 // decoded is a command as it is applied: its frames are decoded too.
 type decoded struct {
 	Command
-	frames []*quota.Frame
-	slots  []*slots.Frame
-	r      *wire.Reader
+	batches []*quota.Batch
+	slots   []*slots.Batch
+	r       *wire.Reader
 }
 
 // DecodeCommand is the inverse of Command.Append. It checks the whole command,
@@ -344,8 +344,8 @@ func (d *decoded) payload() {
 		d.ClusterID = text("cluster ID")
 	case KindCatalog:
 		d.decodeCatalog()
-	case KindFrames:
-		d.decodeFrames()
+	case KindBatches:
+		d.decodeBatches()
 	case KindMember:
 		d.Member = Member{ID: text("ID"), AdminAddress: text("admin address"), ProxyAddress: text("proxy address")}
 	case KindForget:
@@ -456,12 +456,12 @@ func (d *decoded) decodeRegions() {
 	}
 }
 
-func (d *decoded) decodeFrames() {
+func (d *decoded) decodeBatches() {
 	number := func(what string) uint32 { return uint32(d.r.Uint(what, 0, math.MaxUint32)) }
 	d.Leases = quota.Params{LeaseMillis: number("lease"), LongLeaseMillis: number("long lease"), MinLease: number("smallest lease")}
-	decode := quota.DecodeOldFrame
+	decode := quota.DecodeOldBatch
 	if d.Rules >= RulesSecond {
-		decode = func(b []byte) (*quota.Frame, error) { return quota.DecodeFrame(b, d.Rules.quotas()) }
+		decode = func(b []byte) (*quota.Batch, error) { return quota.DecodeBatch(b, d.Rules.quotas()) }
 	}
 	if d.Rules >= RulesThird {
 		d.decodeEnds()
@@ -476,7 +476,7 @@ func (d *decoded) decodeFrames() {
 			d.r.Fail("%w", err)
 			return
 		}
-		d.Frames, d.frames = append(d.Frames, raw), append(d.frames, f)
+		d.Batches, d.batches = append(d.Batches, raw), append(d.batches, f)
 	}
 	if d.Rules < RulesSixth {
 		return
@@ -486,7 +486,7 @@ func (d *decoded) decodeFrames() {
 		if d.r.Err() != nil {
 			return
 		}
-		f, err := slots.DecodeFrame(raw)
+		f, err := slots.DecodeBatch(raw)
 		if err != nil {
 			d.r.Fail("%w", err)
 			return

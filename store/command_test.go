@@ -65,8 +65,8 @@ func genCatalog(t *rapid.T) *catalog.Command {
 	return &c
 }
 
-func genFrame(t *rapid.T, v quota.Version) []byte {
-	f := quota.Frame{
+func genBatch(t *rapid.T, v quota.Version) []byte {
+	f := quota.Batch{
 		Node:        genNode.Draw(t, "node"),
 		Incarnation: rapid.Uint64Range(1, 3).Draw(t, "incarnation"),
 		Seq:         rapid.Uint64Range(1, 9).Draw(t, "seq"),
@@ -159,7 +159,7 @@ func genPiece(t *rapid.T) Piece {
 }
 
 // kinds are all kinds of command.
-var kinds = []Kind{KindInit, KindCatalog, KindFrames, KindMember, KindForget, KindCheckpoint, KindPiece, KindConsumer, KindReset, KindAdjust, KindSealed, KindFreeSlots, KindUsageSent, KindRegions}
+var kinds = []Kind{KindInit, KindCatalog, KindBatches, KindMember, KindForget, KindCheckpoint, KindPiece, KindConsumer, KindReset, KindAdjust, KindSealed, KindFreeSlots, KindUsageSent, KindRegions}
 
 // genCommand draws a command such as a leader proposes.
 func genCommand(t *rapid.T) Command {
@@ -174,20 +174,20 @@ func genCommand(t *rapid.T) Command {
 		c.ClusterID = rapid.SampledFrom([]string{"c1", "c2", strings.Repeat("c", maxAddressBytes)}).Draw(t, "cluster")
 	case KindCatalog:
 		c.Catalog = genCatalog(t)
-	case KindFrames:
+	case KindBatches:
 		c.Leases = quota.Params{
 			LeaseMillis:     rapid.SampledFrom([]uint32{quota.MinLeaseMillis, quota.DefaultLeaseMillis, math.MaxUint32}).Draw(t, "lease"),
 			LongLeaseMillis: rapid.SampledFrom([]uint32{0, quota.DefaultLongLeaseMillis, math.MaxUint32}).Draw(t, "long lease"),
 			MinLease:        rapid.SampledFrom([]uint32{0, 1, 4, quota.MaxMinLease, math.MaxUint32}).Draw(t, "least"),
 		}
 		for range rapid.IntRange(0, 3).Draw(t, "frames") {
-			c.Frames = append(c.Frames, genFrame(t, c.Rules.quotas()))
+			c.Batches = append(c.Batches, genBatch(t, c.Rules.quotas()))
 		}
 		if c.Rules >= RulesThird && rapid.Bool().Draw(t, "ends") {
 			c.Ends = []quota.CalendarEnd{{Rule: genCounter.Draw(t, "rule"), End: rapid.Int64Range(1, 1_010_000).Draw(t, "end")}}
 		}
 		if c.Rules >= RulesSixth && rapid.Bool().Draw(t, "places") {
-			f := slots.Frame{Process: genProcess(t), Items: []slots.Item{{Counter: quota.ID{Rule: 1}, Want: 1}}}
+			f := slots.Batch{Process: genProcess(t), Items: []slots.Item{{Counter: quota.ID{Rule: 1}, Want: 1}}}
 			c.Slots = [][]byte{f.Append(nil)}
 		}
 	case KindRegions:
@@ -247,7 +247,7 @@ func TestCommandRoundTrip(t *testing.T) {
 func TestCommandBytes(t *testing.T) {
 	t.Parallel()
 	deploy := catalog.Deploy("a")
-	frame := quota.Frame{
+	batch := quota.Batch{
 		Node: "n1", Incarnation: 2, Seq: 3,
 		Returns: []quota.Return{{Counter: quota.ID{Rule: 7}, Window: 300, N: 5}},
 		Reports: []quota.Report{{Counter: quota.ID{Rule: 8}, Window: 300, Spent: 1, Back: 2, Want: 3, Renew: true}},
@@ -257,7 +257,7 @@ func TestCommandBytes(t *testing.T) {
 	for want, c := range map[string]Command{
 		"01 01 ac02 09 026331":        {Kind: KindInit, Time: 300, Term: 9, ClusterID: "c1"},
 		"01 02 00 00 02 0161":         {Kind: KindCatalog, Catalog: &deploy},
-		"01 03 01 00 d00f 8827 10 00": {Kind: KindFrames, Time: 1, Leases: quota.Params{LeaseMillis: 2000, LongLeaseMillis: 5000, MinLease: 16}},
+		"01 03 01 00 d00f 8827 10 00": {Kind: KindBatches, Time: 1, Leases: quota.Params{LeaseMillis: 2000, LongLeaseMillis: 5000, MinLease: 16}},
 		"01 04 01 00 026e31 0161 00":  {Kind: KindMember, Time: 1, Member: Member{ID: "n1", AdminAddress: "a", ProxyAddress: ""}},
 		"02 07 02 00 09 07 03 026162": {Kind: KindPiece, Rules: RulesSecond, Term: 9, Piece: Piece{7, 3, []byte("ab")}},
 		"01 05 01 8001 026e31":        {Kind: KindForget, Time: 1, Term: 128, Member: Member{ID: "n1"}},
@@ -265,7 +265,7 @@ func TestCommandBytes(t *testing.T) {
 			"01 07 ac02 05" +
 			"01 08 ac02 01 02 03 01" +
 			"01 02 07 02 04" +
-			"01 08 06": {Kind: KindFrames, Time: 1, Term: 9, Leases: quota.Params{LeaseMillis: 10, LongLeaseMillis: 20, MinLease: 1}, Frames: [][]byte{frame.Append(nil)}},
+			"01 08 06": {Kind: KindBatches, Time: 1, Term: 9, Leases: quota.Params{LeaseMillis: 10, LongLeaseMillis: 20, MinLease: 1}, Batches: [][]byte{batch.Append(nil)}},
 	} {
 		want = strings.ReplaceAll(want, " ", "")
 		if got := hex.EncodeToString(c.Append(nil)); got != want {
@@ -297,16 +297,16 @@ func TestOverlongNumbers(t *testing.T) {
 // message must say which.
 func TestDecodeCommandRejects(t *testing.T) {
 	t.Parallel()
-	frame := (&quota.Frame{Node: "n1", Incarnation: 1, Seq: 1}).Append(nil)
-	frames := func(count uint64, list ...[]byte) []byte {
-		b := protowire.AppendVarint([]byte{commandFirst, byte(KindFrames), 0, 0, 10, 20, 1}, count)
+	batch := (&quota.Batch{Node: "n1", Incarnation: 1, Seq: 1}).Append(nil)
+	batches := func(count uint64, list ...[]byte) []byte {
+		b := protowire.AppendVarint([]byte{commandFirst, byte(KindBatches), 0, 0, 10, 20, 1}, count)
 		for _, f := range list {
 			b = protowire.AppendBytes(b, f)
 		}
 		return b
 	}
 	withLeases := func(params ...uint64) []byte {
-		b := []byte{commandFirst, byte(KindFrames), 0, 0}
+		b := []byte{commandFirst, byte(KindBatches), 0, 0}
 		for _, p := range append(params, 0) {
 			b = protowire.AppendVarint(b, p)
 		}
@@ -336,21 +336,21 @@ func TestDecodeCommandRejects(t *testing.T) {
 		"no term":               {[]byte{1, 5, 0}, "term"},
 		"term cut off":          {[]byte{1, 5, 0, 0x80}, "term"},
 		"over the cap":          {append((&Command{Kind: KindForget, Member: Member{ID: "a"}}).Append(nil), make([]byte, MaxCommandBytes)...), fmt.Sprintf("must be at most %d", MaxCommandBytes)},
-		"fewer frames":          {frames(2, frame), "truncated frame"},
-		"more frames":           {frames(1, frame, frame), fmt.Sprintf("%d bytes too many", len(frame)+1)},
-		"absurdly many frames":  {frames(math.MaxUint64, frame), "truncated frame"},
-		"no count of frames":    {frames(0)[:7], "truncated number of frames"},
-		"no least lease":        {frames(0)[:6], "truncated smallest lease"},
-		"no long lease":         {frames(0)[:5], "truncated long lease"},
-		"no lease":              {frames(0)[:4], "truncated lease"},
+		"fewer frames":          {batches(2, batch), "truncated frame"},
+		"more frames":           {batches(1, batch, batch), fmt.Sprintf("%d bytes too many", len(batch)+1)},
+		"absurdly many frames":  {batches(math.MaxUint64, batch), "truncated frame"},
+		"no count of frames":    {batches(0)[:7], "truncated number of frames"},
+		"no least lease":        {batches(0)[:6], "truncated smallest lease"},
+		"no long lease":         {batches(0)[:5], "truncated long lease"},
+		"no lease":              {batches(0)[:4], "truncated lease"},
 		"lease over 32 bits":    {withLeases(1<<32, 1, 1), "lease is 4294967296"},
 		"long over 32 bits":     {withLeases(10, 1<<32, 1), "long lease is 4294967296"},
 		"least over 32 bits":    {withLeases(10, 1, 1<<32), "smallest lease is 4294967296"},
-		"frame is no frame":     {frames(1, []byte{9, 9}), "quota frame"},
-		"frame with a tail":     {frames(1, append(bytes.Clone(frame), 0)), "too many"},
-		"frame counts twice":    {frames(1, (&quota.Frame{Node: "n1", Seq: 1, Takes: []quota.Take{take(1, 5, 5)}}).Append(nil)), "distance of counters is 0"},
-		"frame of nobody":       {frames(1, (&quota.Frame{Seq: 1}).Append(nil)), "quota frame of version 3"},
-		"frame over its cap":    {frames(1, make([]byte, quota.MaxFrameBytes+1)), fmt.Sprintf("must be at most %d", quota.MaxFrameBytes)},
+		"frame is no frame":     {batches(1, []byte{9, 9}), "quota frame"},
+		"frame with a tail":     {batches(1, append(bytes.Clone(batch), 0)), "too many"},
+		"frame counts twice":    {batches(1, (&quota.Batch{Node: "n1", Seq: 1, Takes: []quota.Take{take(1, 5, 5)}}).Append(nil)), "distance of counters is 0"},
+		"frame of nobody":       {batches(1, (&quota.Batch{Seq: 1}).Append(nil)), "quota frame of version 3"},
+		"frame over its cap":    {batches(1, make([]byte, quota.MaxBatchBytes+1)), fmt.Sprintf("must be at most %d", quota.MaxBatchBytes)},
 		"member id too long":    {member(Member{ID: long}), "ID length is 256, must be 0 to 255"},
 		"admin too long":        {member(Member{ID: "n1", AdminAddress: long, ProxyAddress: ""}), "admin address length is 256, must be 0 to 255"},
 		"proxy too long":        {member(Member{ID: "n1", AdminAddress: "", ProxyAddress: long}), "proxy address length is 256, must be 0 to 255"},
@@ -381,30 +381,30 @@ func TestDecodeCommandRejects(t *testing.T) {
 func TestCommandAtTheCap(t *testing.T) {
 	t.Parallel()
 	// frame has so many bytes: charges of ten each, and a name that fills up.
-	frame := func(size int) []byte {
-		f := quota.Frame{Node: "n", Incarnation: 1, Seq: 1}
+	batch := func(size int) []byte {
+		f := quota.Batch{Node: "n", Incarnation: 1, Seq: 1}
 		for range (size-len(f.Append(nil)))/10 - 1 {
 			f.Charges = append(f.Charges, quota.Charge{Counter: of(1 << 56), N: 1})
 		}
 		f.Node = strings.Repeat("n", 1+size-len(f.Append(nil)))
 		return f.Append(nil)
 	}
-	c := Command{Kind: KindFrames, Time: 1}
-	full := frame(4000)
+	c := Command{Kind: KindBatches, Time: 1}
+	full := batch(4000)
 	for range MaxCommandBytes/(len(full)+2) - 1 {
-		c.Frames = append(c.Frames, full)
+		c.Batches = append(c.Batches, full)
 	}
 	// What is left is between one and two of them.
-	c.Frames = append(c.Frames, frame(2000), frame(1000))
-	c.Frames[len(c.Frames)-1] = frame(1000 + MaxCommandBytes - len(c.Append(nil)))
+	c.Batches = append(c.Batches, batch(2000), batch(1000))
+	c.Batches[len(c.Batches)-1] = batch(1000 + MaxCommandBytes - len(c.Append(nil)))
 	b := c.Append(nil)
 	if len(b) != MaxCommandBytes {
 		t.Fatalf("made a command of %d bytes, want %d", len(b), MaxCommandBytes)
 	}
-	if got, err := DecodeCommand(b); err != nil || len(got.Frames) != len(c.Frames) {
+	if got, err := DecodeCommand(b); err != nil || len(got.Batches) != len(c.Batches) {
 		t.Errorf("at the cap: %v", err)
 	}
-	c.Frames[0] = frame(len(full) + 1)
+	c.Batches[0] = batch(len(full) + 1)
 	if _, err := DecodeCommand(c.Append(nil)); err == nil || !strings.Contains(err.Error(), "of 25165825 bytes: must be at most 25165824") {
 		t.Errorf("a byte over the cap: %v", err)
 	}
@@ -414,11 +414,11 @@ func TestCommandAtTheCap(t *testing.T) {
 // encoded, and applying it leaves a state that a restart can read.
 func FuzzDecodeCommand(f *testing.F) {
 	put := catalog.Put(catalog.Draft{Key: "a", Name: "n", Endpoints: 1, Document: []byte("{}"), Limits: []quota.Limit{{Endpoint: "GET /", Max: 100, ResetSeconds: 2}}}, true)
-	frame := (&quota.Frame{Node: "n1", Incarnation: 1, Seq: 1, Reports: []quota.Report{{Counter: of(1), Want: 5, Renew: true}}, Takes: []quota.Take{take(3, 1)}, Charges: []quota.Charge{{Counter: of(1), N: 1}}}).Append(nil)
+	batch := (&quota.Batch{Node: "n1", Incarnation: 1, Seq: 1, Reports: []quota.Report{{Counter: of(1), Want: 5, Renew: true}}, Takes: []quota.Take{take(3, 1)}, Charges: []quota.Charge{{Counter: of(1), N: 1}}}).Append(nil)
 	for _, c := range []Command{
 		{Kind: KindInit, Time: 1, ClusterID: "c"},
 		{Kind: KindCatalog, Time: 2, Catalog: &put},
-		{Kind: KindFrames, Time: 3, Term: 3, Leases: leasing, Frames: [][]byte{frame, frame}},
+		{Kind: KindBatches, Time: 3, Term: 3, Leases: leasing, Batches: [][]byte{batch, batch}},
 		{Kind: KindMember, Time: 4, Member: Member{ID: "n1", AdminAddress: "127.0.0.1:1", ProxyAddress: "127.0.0.1:2"}},
 		{Kind: KindForget, Time: math.MaxInt64, Member: Member{ID: "n1"}},
 		{Kind: KindPiece, Rules: RulesSecond, Time: 5, Term: 3, Piece: Piece{Total: 9, Bytes: []byte("abc")}},
@@ -441,7 +441,7 @@ func FuzzDecodeCommand(f *testing.F) {
 			}
 		}
 		s := newState()
-		for _, setup := range []Command{{Kind: KindCatalog, Time: 1, Catalog: &put}, {Kind: KindFrames, Time: 1, Term: 3, Leases: leasing, Frames: [][]byte{frame}}} {
+		for _, setup := range []Command{{Kind: KindCatalog, Time: 1, Catalog: &put}, {Kind: KindBatches, Time: 1, Term: 3, Leases: leasing, Batches: [][]byte{batch}}} {
 			s.apply(1, 3, mustDecode(t, setup.Append(nil)))
 		}
 		s.apply(2, 3, mustDecode(t, b))

@@ -71,8 +71,8 @@ func replayFixture(t *testing.T, rules Rules, snapshot []byte) (sums string, fou
 		s.quota.TakeChanges()
 		step := append(chain[:], s.append(nil)...)
 		found = found || bytes.Equal(step[len(chain):], snapshot)
-		for i := range res.Frames {
-			step = res.Frames[i].Append(step)
+		for i := range res.Batches {
+			step = res.Batches[i].Append(step)
 		}
 		chain = sha256.Sum256(step)
 		if n%50 == 0 {

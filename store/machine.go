@@ -25,8 +25,8 @@ type Result struct {
 	Consumer bool
 	// Restored is whether a KindRestore command has put a backup in.
 	Restored bool
-	// Frames has one result for each frame of a KindFrames command.
-	Frames []quota.Result
+	// Batches has one result for each frame of a KindBatches command.
+	Batches []quota.Result
 	// Slots is the same for the frames about calls in flight.
 	Slots []slots.Result
 	// Region answers the question of a KindRegions command.

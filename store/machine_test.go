@@ -156,10 +156,10 @@ func TestObserver(t *testing.T) {
 		do(Command{Kind: KindCatalog, Time: 1000, Catalog: &c})
 	}
 	seq := uint64(0)
-	frame := func(at int64, fr quota.Frame) {
+	batch := func(at int64, fr quota.Batch) {
 		seq++
 		fr.Node, fr.Incarnation, fr.Seq = "n1", 1, seq
-		do(Command{Kind: KindFrames, Time: at, Leases: leasing, Frames: [][]byte{fr.Append(nil)}})
+		do(Command{Kind: KindBatches, Time: at, Leases: leasing, Batches: [][]byte{fr.Append(nil)}})
 	}
 	put("d", quota.Limit{Max: 100, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 3, ResetSeconds: 60})
 	put("c", quota.Limit{Max: 5, ResetSeconds: 60})
@@ -167,17 +167,17 @@ func TestObserver(t *testing.T) {
 	var o observed
 	f.watch(&o)
 	o.says(t, "at first", "c has 3:leasing@0", "d has 1:leasing@0 2e:leasing@0")
-	frame(2000, quota.Frame{Takes: []quota.Take{take(4, 1, 2)}})
+	batch(2000, quota.Batch{Takes: []quota.Take{take(4, 1, 2)}})
 	o.says(t, "a refused call", "2:exhausted@2000-62000")
-	frame(2000, quota.Frame{Takes: []quota.Take{take(4, 1, 2)}})
+	batch(2000, quota.Batch{Takes: []quota.Take{take(4, 1, 2)}})
 	o.says(t, "another one")
-	frame(2000, quota.Frame{Reports: []quota.Report{{Counter: of(1), Want: 10}}})
+	batch(2000, quota.Batch{Reports: []quota.Report{{Counter: of(1), Want: 10}}})
 	o.says(t, "a lease")
-	frame(2001, quota.Frame{Takes: []quota.Take{take(90, 1)}})
+	batch(2001, quota.Batch{Takes: []quota.Take{take(90, 1)}})
 	o.says(t, "calls beyond the pool", "1:draining@2000-62000")
-	frame(2002, quota.Frame{Reports: []quota.Report{{Counter: of(1), Window: 2000, Back: 10}}})
+	batch(2002, quota.Batch{Reports: []quota.Report{{Counter: of(1), Window: 2000, Back: 10}}})
 	o.says(t, "all given back", "1:strict@2000-62000")
-	frame(2003, quota.Frame{Takes: []quota.Take{take(90, 1), take(9, 3)}})
+	batch(2003, quota.Batch{Takes: []quota.Take{take(90, 1), take(9, 3)}})
 	o.says(t, "two at once", "1:exhausted@2000-62000", "3:exhausted@2003-62003")
 
 	snapshot := persisted(t, f)

@@ -33,14 +33,14 @@ func TestIncarnationOfACopy(t *testing.T) {
 	if s.Incarnation() != 1 {
 		t.Fatalf("incarnation %d", s.Incarnation())
 	}
-	later := quota.Frame{Node: "n1", Incarnation: 7, Seq: 1}
-	mustApply(t, s, Command{Kind: KindFrames, Frames: [][]byte{later.Append(nil)}})
+	later := quota.Batch{Node: "n1", Incarnation: 7, Seq: 1}
+	mustApply(t, s, Command{Kind: KindBatches, Batches: [][]byte{later.Append(nil)}})
 	if err := s.RaiseIncarnation(); err != nil || s.Incarnation() != 8 {
 		t.Errorf("incarnation %d, want 8: %v", s.Incarnation(), err)
 	}
-	frame := quota.Frame{Node: "n1", Incarnation: s.Incarnation(), Seq: 1, Takes: []quota.Take{take(1, 1)}}
-	res := mustApply(t, s, Command{Kind: KindFrames, Frames: [][]byte{frame.Append(nil)}})
-	if res.Frames[0].Stale {
+	batch := quota.Batch{Node: "n1", Incarnation: s.Incarnation(), Seq: 1, Takes: []quota.Take{take(1, 1)}}
+	res := mustApply(t, s, Command{Kind: KindBatches, Batches: [][]byte{batch.Append(nil)}})
+	if res.Batches[0].Stale {
 		t.Error("the frame is stale")
 	}
 }

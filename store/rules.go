@@ -111,8 +111,8 @@ func (s *Store) RaiseRules(r Rules) {
 // proposed.
 var ErrUpgrading = errors.New("a member runs an older release that does not know this yet, or does not answer: upgrade all nodes first")
 
-// FrameVersion is that of the newest frames that this node may propose while it leads.
-func (s *Store) FrameVersion() quota.Version { return s.proposing().quotas() }
+// BatchVersion is that of the newest frames that this node may propose while it leads.
+func (s *Store) BatchVersion() quota.Version { return s.proposing().quotas() }
 
 // proposing are the rules of this node's next proposal.
 func (s *Store) proposing() Rules { return max(s.Rules(), Rules(s.raised.Load())) }

@@ -81,13 +81,13 @@ func crowd(t testing.TB, domains, counters, document int) *machine {
 		do(Command{Kind: KindCatalog, Catalog: &put})
 		for part := range slices.Chunk(limits, 500) {
 			seq++
-			f := quota.Frame{Node: "n1", Incarnation: 1, Seq: seq}
+			f := quota.Batch{Node: "n1", Incarnation: 1, Seq: seq}
 			for range part {
 				id++
 				f.Takes = append(f.Takes, take(1, id))
 				f.Reports = append(f.Reports, quota.Report{Counter: of(id), Want: 10})
 			}
-			do(Command{Kind: KindFrames, Leases: leasing, Frames: [][]byte{f.Append(nil)}})
+			do(Command{Kind: KindBatches, Leases: leasing, Batches: [][]byte{f.Append(nil)}})
 		}
 	}
 	return m
@@ -95,11 +95,11 @@ func crowd(t testing.TB, domains, counters, document int) *machine {
 
 // touch is an entry that changes some counters of the first domain.
 func touch(m *machine, index, seq uint64) []byte {
-	f := quota.Frame{Node: "n2", Incarnation: 1, Seq: seq}
+	f := quota.Batch{Node: "n2", Incarnation: 1, Seq: seq}
 	for id := range uint64(10) {
 		f.Takes = append(f.Takes, take(1, id+1))
 	}
-	c := Command{Kind: KindFrames, Time: 1000, Term: 3, Leases: leasing, Frames: [][]byte{f.Append(nil)}}
+	c := Command{Kind: KindBatches, Time: 1000, Term: 3, Leases: leasing, Batches: [][]byte{f.Append(nil)}}
 	return c.Append(nil)
 }
 

@@ -70,14 +70,14 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 		if whole, res.Err = s.addPiece(index, term, c.Piece); whole != nil {
 			s.change(assembled(whole), &res)
 		}
-	case KindFrames:
+	case KindBatches:
 		for _, e := range c.Ends {
 			s.quota.SetEnd(e)
 		}
-		s.quota.BeginFrames(c.Leases)
-		res.Frames = make([]quota.Result, len(c.frames))
-		for i, f := range c.frames {
-			res.Frames[i] = s.quota.Apply(f)
+		s.quota.BeginBatches(c.Leases)
+		res.Batches = make([]quota.Result, len(c.batches))
+		for i, f := range c.batches {
+			res.Batches[i] = s.quota.Apply(f)
 		}
 		res.Slots = make([]slots.Result, len(c.slots))
 		for i, f := range c.slots {

@@ -87,22 +87,22 @@ func TestApply(t *testing.T) {
 		t.Errorf("deploy: %+v", res)
 	}
 	take := func(node string, seq uint64, n uint32) quota.Decision {
-		f := quota.Frame{Node: node, Incarnation: 1, Seq: seq, Takes: []quota.Take{take(n, 1)}}
-		res := apply(Command{Kind: KindFrames, Time: 1000, Frames: [][]byte{f.Append(nil)}})
-		return res.Frames[0].Decisions[0]
+		f := quota.Batch{Node: node, Incarnation: 1, Seq: seq, Takes: []quota.Take{take(n, 1)}}
+		res := apply(Command{Kind: KindBatches, Time: 1000, Batches: [][]byte{f.Append(nil)}})
+		return res.Batches[0].Decisions[0]
 	}
 	if got := take("n1", 1, 3); got.Admitted != 2 || got.RetryAfter != 60_000 {
 		t.Errorf("3 calls on a quota of 2: %+v", got)
 	}
 
 	// Time stands still rather than run back: the window goes on.
-	apply(Command{Kind: KindFrames, Time: 900})
+	apply(Command{Kind: KindBatches, Time: 900})
 	if got := s.quota.Now(); got != 1000 {
 		t.Errorf("time ran back to %d", got)
 	}
 
 	// A time that was stamped in another term than the entry's moves nothing.
-	stray := Command{Kind: KindFrames, Time: 5000, Term: 1}
+	stray := Command{Kind: KindBatches, Time: 5000, Term: 1}
 	index++
 	if s.apply(index, 2, mustDecode(t, stray.Append(nil))); s.quota.Now() != 1000 {
 		t.Errorf("a stamp of term 1 in an entry of term 2 moved time to %d", s.quota.Now())
@@ -152,8 +152,8 @@ func TestApplyLeases(t *testing.T) {
 	apply(Command{Kind: KindCatalog, Time: 1000, Catalog: &put})
 	ask := func(at int64, p quota.Params, r quota.Report) quota.Grant {
 		seq++
-		f := quota.Frame{Node: "n1", Incarnation: 1, Seq: seq, Reports: []quota.Report{r}, Takes: []quota.Take{take(1, 1)}}
-		return apply(Command{Kind: KindFrames, Time: at, Leases: p, Frames: [][]byte{f.Append(nil)}}).Frames[0].Grants[0]
+		f := quota.Batch{Node: "n1", Incarnation: 1, Seq: seq, Reports: []quota.Report{r}, Takes: []quota.Take{take(1, 1)}}
+		return apply(Command{Kind: KindBatches, Time: at, Leases: p, Batches: [][]byte{f.Append(nil)}}).Batches[0].Grants[0]
 	}
 	want := func(name string, got quota.Grant, units uint64, millis int64, phase quota.Phase) {
 		t.Helper()
@@ -180,10 +180,10 @@ func TestApplyLeases(t *testing.T) {
 	apply(Command{Kind: KindMember, Time: 1300, Member: Member{ID: "n1"}}) // 300 + 2 % + 60 ms are not over
 	term++
 	apply(Command{Kind: KindMember, Time: 1360, Member: Member{ID: "n1"}})
-	drain := quota.Frame{Node: "n3", Incarnation: 1, Seq: 1, Takes: []quota.Take{take(600, 1)}}
+	drain := quota.Batch{Node: "n3", Incarnation: 1, Seq: 1, Takes: []quota.Take{take(600, 1)}}
 	decide := func(at int64) quota.Decision {
 		drain.Seq++
-		return apply(Command{Kind: KindFrames, Time: at, Leases: leasing, Frames: [][]byte{drain.Append(nil)}}).Frames[0].Decisions[0]
+		return apply(Command{Kind: KindBatches, Time: at, Leases: leasing, Batches: [][]byte{drain.Append(nil)}}).Batches[0].Decisions[0]
 	}
 	if d := decide(1370); d.Decided != 499 || d.Admitted != 499 {
 		t.Errorf("with a lease renewed by the new term: %+v, want what the pool has, and no word of the rest", d)
@@ -232,7 +232,7 @@ func busyState(t interface{ Fatalf(string, ...any) }) *state {
 	}}, true)
 	draft := catalog.Put(catalog.Draft{Key: "d", Document: []byte(`{"y":2}`)}, false)
 	// The first counter is used up, the others are leased in part.
-	frame := quota.Frame{
+	batch := quota.Batch{
 		Node: "n1", Incarnation: 2, Seq: 7,
 		Reports: []quota.Report{{Counter: of(1), Want: 1}, {Counter: of(2), Want: 20}, {Counter: of(3), Want: 3}},
 		Takes:   []quota.Take{take(1, 1), take(4, 1, 2, 3)},
@@ -244,7 +244,7 @@ func busyState(t interface{ Fatalf(string, ...any) }) *state {
 		{Kind: KindCatalog, Time: 2000, Catalog: &draft},
 		{Kind: KindMember, Time: 3000, Member: Member{ID: "n1", AdminAddress: "127.0.0.1:9001", ProxyAddress: "127.0.0.1:8001"}},
 		{Kind: KindMember, Time: 3000, Member: Member{ID: "n2", AdminAddress: "127.0.0.1:9002", ProxyAddress: "127.0.0.1:8002"}},
-		{Kind: KindFrames, Time: 4000, Leases: leasing, Frames: [][]byte{frame.Append(nil)}},
+		{Kind: KindBatches, Time: 4000, Leases: leasing, Batches: [][]byte{batch.Append(nil)}},
 	} {
 		s.apply(uint64(i+1), 0, mustDecode(t, c.Append(nil)))
 	}
@@ -283,7 +283,7 @@ func FuzzDecodeStoreState(f *testing.F) {
 		}
 		// It must take commands without a panic.
 		put := catalog.Put(catalog.Draft{Key: "d", Document: []byte("{}"), Limits: []quota.Limit{{Endpoint: "GET /x", Max: 1, ResetSeconds: 60}}}, true)
-		frame := quota.Frame{
+		batch := quota.Batch{
 			Node: "n1", Incarnation: 2, Seq: 8,
 			Returns: []quota.Return{{Counter: of(1), Window: 4000, N: 3}, {Counter: of(2), Window: 4000, N: 1}},
 			Reports: []quota.Report{{Counter: of(1), Window: 4000, Spent: 3, Back: 2, Want: 4}, {Counter: of(2), Window: 4000, Spent: 1, Renew: true}},
@@ -291,7 +291,7 @@ func FuzzDecodeStoreState(f *testing.F) {
 			Charges: []quota.Charge{{Counter: of(3), N: 9}},
 		}
 		for i, c := range []Command{
-			{Kind: KindFrames, Time: 5000, Frames: [][]byte{frame.Append(nil)}},
+			{Kind: KindBatches, Time: 5000, Batches: [][]byte{batch.Append(nil)}},
 			{Kind: KindCatalog, Time: 5000, Catalog: &put},
 			{Kind: KindForget, Time: 5000, Member: Member{ID: "n1"}},
 		} {

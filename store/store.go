@@ -249,7 +249,7 @@ func (s *Store) Propose(c Command) *Proposal {
 		return &Proposal{log.Rejected(err)}
 	}
 	c.Time, c.Term, c.Rules = stamp.Time, stamp.Term, s.proposing()
-	if c.Kind == KindFrames && c.Rules >= RulesThird || c.Kind == KindRegions {
+	if c.Kind == KindBatches && c.Rules >= RulesThird || c.Kind == KindRegions {
 		c.Ends = s.ends(c.Time)
 	}
 	return &Proposal{s.Log.Propose(c.Append(nil))}

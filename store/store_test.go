@@ -100,11 +100,11 @@ func mustApply(t *testing.T, s *Store, c Command) Result {
 func fill(t *testing.T, s *Store) {
 	t.Helper()
 	put := catalog.Put(catalog.Draft{Key: "d", Name: "name", Document: []byte("{}"), Limits: []quota.Limit{{Max: 5, ResetSeconds: 3600}}}, true)
-	frame := quota.Frame{Node: "n1", Incarnation: 1, Seq: 1, Takes: []quota.Take{take(3, 1)}}
+	batch := quota.Batch{Node: "n1", Incarnation: 1, Seq: 1, Takes: []quota.Take{take(3, 1)}}
 	mustApply(t, s, Command{Kind: KindInit, ClusterID: s.ClusterID()})
 	mustApply(t, s, Command{Kind: KindCatalog, Catalog: &put})
 	mustApply(t, s, Command{Kind: KindMember, Member: Member{ID: "n1", AdminAddress: "127.0.0.1:1", ProxyAddress: "127.0.0.1:2"}})
-	mustApply(t, s, Command{Kind: KindFrames, Frames: [][]byte{frame.Append(nil)}})
+	mustApply(t, s, Command{Kind: KindBatches, Batches: [][]byte{batch.Append(nil)}})
 }
 
 // TestReopen: a store that was closed has the state it had, knows its cluster
@@ -182,7 +182,7 @@ func TestDirectoryInUse(t *testing.T) {
 	if want := filepath.Join(dir, "raft.db") + " is in use by another process"; err.Error() != want {
 		t.Errorf("%q, want %q", err, want)
 	}
-	mustApply(t, s, Command{Kind: KindFrames})
+	mustApply(t, s, Command{Kind: KindBatches})
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}

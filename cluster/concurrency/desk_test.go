@@ -19,7 +19,7 @@ type memoryLog struct {
 	down  bool
 }
 
-func (l *memoryLog) SendSlots(ctx context.Context, f *slots.Frame) (slots.Result, error) {
+func (l *memoryLog) SendSlots(ctx context.Context, f *slots.Batch) (slots.Result, error) {
 	for ctx.Err() == nil {
 		l.mu.Lock()
 		if !l.down {
@@ -201,7 +201,7 @@ func TestNewsFromBefore(t *testing.T) {
 	r := d.rulesFor(call, nil)[0]
 	_, _, w := d.request(call, r)
 	id := w.counter.id
-	news := func(f *slots.Frame, step uint64, held uint32) slots.Info {
+	news := func(f *slots.Batch, step uint64, held uint32) slots.Info {
 		return slots.Info{Counter: id, Incarnation: 1, Seq: f.Seq, Step: step, Held: held, Others: -1}
 	}
 	asks := d.collect()

@@ -8,7 +8,7 @@ import (
 )
 
 // collect returns the next frame; nil if there is nothing to say.
-func (d *Desk) collect() *slots.Frame {
+func (d *Desk) collect() *slots.Batch {
 	now := d.cfg.Now()
 	d.check()
 	if d.process.Incarnation == 0 || len(d.marked) == 0 && !d.isDue(now) {
@@ -16,7 +16,7 @@ func (d *Desk) collect() *slots.Frame {
 	}
 	d.process.Seq++
 	d.sent = now
-	f := &slots.Frame{Process: d.process}
+	f := &slots.Batch{Process: d.process}
 	n := min(len(d.marked), slots.MaxItems)
 	for _, c := range d.marked[:n] {
 		c.marked = false
@@ -66,7 +66,7 @@ func (d *Desk) item(c *counter) slots.Item {
 }
 
 // respond applies the answer to a frame.
-func (d *Desk) respond(f *slots.Frame, res slots.Result) {
+func (d *Desk) respond(f *slots.Batch, res slots.Result) {
 	d.check()
 	if res.Stale { // another process has this node's name
 		d.lose()

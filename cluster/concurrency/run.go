@@ -27,7 +27,7 @@ type Config struct {
 type Sender interface {
 	// SendSlots returns when the log contains the frame, or when ctx ends. The frame may be sent several
 	// times.
-	SendSlots(ctx context.Context, f *slots.Frame) (slots.Result, error)
+	SendSlots(ctx context.Context, f *slots.Batch) (slots.Result, error)
 }
 
 // newDesk returns a desk without goroutines.
@@ -88,7 +88,7 @@ func (r *Runner) Close(ctx context.Context) {
 
 // send sends one frame after the other, each until it is answered.
 func (r *Runner) send(ctx context.Context) {
-	var f *slots.Frame
+	var f *slots.Batch
 	for ctx.Err() == nil {
 		if f == nil {
 			r.mu.Lock()

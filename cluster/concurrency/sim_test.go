@@ -117,7 +117,7 @@ type simNode struct {
 	rate        float64
 	// down, stopped and cut are until when the process is gone, stands still, or is not reachable.
 	down, stopped, cut time.Duration
-	frame              *slots.Frame
+	batch              *slots.Batch
 	resend             time.Duration
 	mail               []mail
 	calls              []*simCall
@@ -218,7 +218,7 @@ func (n *simNode) start() {
 	n.incarnation++
 	n.desk = newDesk(Config{Node: n.id, Wait: 200 * ms, Now: n.clock, Ended: func() { n.w.Lost++ }})
 	n.desk.Resume(n.incarnation)
-	n.frame, n.mail, n.calls, n.links = nil, nil, nil, map[*simNode]*simLink{}
+	n.batch, n.mail, n.calls, n.links = nil, nil, nil, map[*simNode]*simLink{}
 	n.tell()
 }
 
@@ -499,8 +499,8 @@ func (n *simNode) apply() slots.Result {
 // send brings the node's frame to the leader, again and again until it is answered.
 func (n *simNode) send() {
 	w := n.w
-	if n.frame == nil {
-		if n.frame = n.desk.collect(); n.frame == nil {
+	if n.batch == nil {
+		if n.batch = n.desk.collect(); n.batch == nil {
 			return
 		}
 		n.resend = 0
@@ -509,7 +509,7 @@ func (n *simNode) send() {
 		return
 	}
 	n.resend = w.now + time.Duration(100+w.rand.IntN(400))*ms
-	f, err := slots.DecodeFrame(n.frame.Append(nil))
+	f, err := slots.DecodeBatch(n.batch.Append(nil))
 	if err != nil {
 		w.failed = err.Error()
 		return
@@ -533,9 +533,9 @@ func (n *simNode) send() {
 		back := w.now + w.delay()
 		of := n.incarnation
 		n.mail = append(n.mail, mail{back, func() {
-			if n.frame != nil && n.frame.Process == f.Process && n.incarnation == of && w.now >= n.cut {
-				n.desk.respond(n.frame, res)
-				n.frame = nil
+			if n.batch != nil && n.batch.Process == f.Process && n.incarnation == of && w.now >= n.cut {
+				n.desk.respond(n.batch, res)
+				n.batch = nil
 			}
 		}})
 	}})

@@ -20,7 +20,7 @@ func (w *world) upgrade() {
 
 // reported records how many slots a node may hold until its next report: those that it kept, and one grant. The
 // grant is either part of the response to this report, or a single slot later on.
-func (n *simNode) reported(f *slots.Frame, res slots.Result) {
+func (n *simNode) reported(f *slots.Batch, res slots.Result) {
 	if !n.w.upgraded || res.Stale || f.Process == n.lastReport {
 		return
 	}

@@ -25,19 +25,19 @@ type applier struct {
 
 // apply applies the result of the frame in flight.
 func (a *applier) apply(fl *inFlight, res quota.Result, err error) {
-	a.metrics.frames.Inc()
+	a.metrics.batches.Inc()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.done(fl.frame.Seq)
+	a.done(fl.batch.Seq)
 	switch {
 	case err == nil && res.Stale:
 		err = errStale
-	case err == nil && !fits(&fl.frame, &res):
+	case err == nil && !fits(&fl.batch, &res):
 		err = fmt.Errorf("%w: %w", ErrUndecided, errMisfit)
 	}
 	if err != nil {
-		for i := range fl.frame.Takes {
-			a.fail(fl.batches[i], err)
+		for i := range fl.batch.Takes {
+			a.fail(fl.groups[i], err)
 		}
 		for _, c := range fl.signatures {
 			c.response <- signatureResponse{err: err}
@@ -53,7 +53,7 @@ func (a *applier) apply(fl *inFlight, res quota.Result, err error) {
 	a.cluster.set(res.Now, fl.sent)
 	for i, g := range res.Grants {
 		fl.reported[i].asking = false
-		if fl.frame.Reports[i].Next {
+		if fl.batch.Reports[i].Next {
 			a.grantedNext(fl.reported[i], g, fl.sent)
 			continue
 		}
@@ -61,9 +61,9 @@ func (a *applier) apply(fl *inFlight, res quota.Result, err error) {
 	}
 	var again []*call
 	for i, d := range res.Decisions {
-		a.learnRejectedCost(&fl.frame.Takes[i], fl.batches[i], d, res.Now)
+		a.learnRejectedCost(&fl.batch.Takes[i], fl.groups[i], d, res.Now)
 		if d.AwaitsRegions {
-			noteRegionWait(fl.batches[i][0], d, fl.sent)
+			noteRegionWait(fl.groups[i][0], d, fl.sent)
 		}
 		left := a.respond(fl, i, d)
 		switch {
@@ -125,17 +125,17 @@ func (a *applier) granted(lc *localCounter, g quota.Grant, now int64, sent insta
 // the first d.Admitted are admitted, and the next ones are refused until d.Decided are
 // answered. The rest must ask again. Units for which no caller was left are returned.
 func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*call) {
-	t, batch := &fl.frame.Takes[i], fl.batches[i]
+	t, group := &fl.batch.Takes[i], fl.groups[i]
 	if d.Superseded {
-		a.fail(batch, errSuperseded)
+		a.fail(group, errSuperseded)
 		return nil
 	}
 	if d.Decided > 0 {
-		learnDecision(batch[0], batch[0].missing, d, fl.sent)
+		learnDecision(group[0], group[0].missing, d, fl.sent)
 	}
 	rejected := quota.Verdict{RetryAfter: time.Duration(d.RetryAfter) * time.Millisecond, ByCaller: d.ByCaller}
 	left, reject := d.Admitted, d.Decided-d.Admitted
-	for _, c := range batch {
+	for _, c := range group {
 		switch {
 		case left == 0 && reject == 0:
 			again = append(again, c)
@@ -229,11 +229,11 @@ func (a *applier) giveUp(t *quota.Take, d quota.Decision, units uint64) {
 // calls that asked for a single counter tell which counter has refused. Counters of callers
 // are left out: the refusal may come from the shared counter beyond MaxCallers, which nodes
 // do not know.
-func (a *applier) learnRejectedCost(t *quota.Take, batch []*call, d quota.Decision, now int64) {
+func (a *applier) learnRejectedCost(t *quota.Take, group []*call, d quota.Decision, now int64) {
 	if t.Units < 2 || d.Superseded || d.Decided == d.Admitted || d.RetryAfter <= rejectedForNowMillis || len(d.Taken) != 1 || d.Taken[0].Window == 0 {
 		return
 	}
-	targets := batch[0].targets
+	targets := group[0].targets
 	if len(targets) != 1 || targets[0].id.Caller != (quota.Digest{}) {
 		return
 	}
@@ -271,7 +271,7 @@ func learnDecision(c *call, counters uint64, d quota.Decision, sent instant) {
 }
 
 // fits reports whether the result has an entry for everything that the frame asks.
-func fits(f *quota.Frame, res *quota.Result) bool {
+func fits(f *quota.Batch, res *quota.Result) bool {
 	for i, d := range res.Decisions {
 		if i < len(f.Takes) && !d.Superseded && len(d.Taken) != len(f.Takes[i].Items) {
 			return false

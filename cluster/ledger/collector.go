@@ -37,7 +37,7 @@ func (c *collector) collect(fl *inFlight) bool {
 	size = c.collectReports(fl, size)
 	size = c.collectReturns(fl, size)
 	size = c.collectCharges(fl, size)
-	f := &fl.frame
+	f := &fl.batch
 	others := len(f.Takes) + len(f.Signatures) + len(f.Reports) + len(f.Returns) + len(f.Settles) + len(f.Charges)
 	if c.collectCorrections(fl, size, others > 0); others+len(f.Reports)+len(f.Corrections) == 0 {
 		return false
@@ -74,16 +74,16 @@ func (c *collector) collectCalls(fl *inFlight) (size int) {
 				each = targetBytes
 			}
 			size += takeBytes + each*len(one.targets)
-			if len(fl.frame.Takes) == maxTakes || size > frameBudget/2 {
+			if len(fl.batch.Takes) == maxTakes || size > batchBudget/2 {
 				break
 			}
 			i = fl.addTake(key, one)
 		}
-		fl.frame.Takes[i].N++
+		fl.batch.Takes[i].N++
 		if one.relays >= mostRelays && one.class.common != 0 && c.version >= quota.Fourth {
-			fl.frame.Takes[i].Recall = true
+			fl.batch.Takes[i].Recall = true
 		}
-		fl.batches[i] = append(fl.batches[i], one)
+		fl.groups[i] = append(fl.groups[i], one)
 		taken++
 	}
 	rest := copy(c.waiting, c.waiting[taken:])
@@ -99,8 +99,8 @@ func (c *collector) askFor(fl *inFlight) {
 	if c.closing {
 		return
 	}
-	for i := range fl.frame.Takes {
-		t, first := &fl.frame.Takes[i], fl.batches[i][0]
+	for i := range fl.batch.Takes {
+		t, first := &fl.batch.Takes[i], fl.groups[i][0]
 		for n, a := range first.targets {
 			if first.missing&(1<<n) == 0 {
 				continue
@@ -140,9 +140,9 @@ func (c *collector) callerPause(limit *quota.Limit, lc *localCounter, at instant
 
 // collectSignatures adds the uses of signatures.
 func (c *collector) collectSignatures(fl *inFlight, size int) int {
-	n := min(len(c.signatures), quota.MaxFrameItems, max(frameBudget*3/4-size, 0)/signatureBytes)
+	n := min(len(c.signatures), quota.MaxBatchItems, max(batchBudget*3/4-size, 0)/signatureBytes)
 	for _, one := range c.signatures[:n] {
-		fl.frame.Signatures = append(fl.frame.Signatures, one.SignatureUse)
+		fl.batch.Signatures = append(fl.batch.Signatures, one.SignatureUse)
 		fl.signatures = append(fl.signatures, one)
 		size += signatureBytes
 	}
@@ -233,7 +233,7 @@ func (c *collector) markDeferred(fl *inFlight) {
 	if len(c.deferred) == 0 {
 		return
 	}
-	f := &fl.frame
+	f := &fl.batch
 	others := len(f.Takes) + len(f.Signatures) + len(c.marked) + len(c.returns) + len(c.settles)
 	if others == 0 && !c.closing {
 		if fl.sent.mono < c.deferredUntil {
@@ -255,18 +255,18 @@ func (c *collector) collectReports(fl *inFlight, size int) int {
 	c.markDeferred(fl)
 	done := 0
 	for _, lc := range c.marked {
-		if len(fl.frame.Reports) == maxReports || size > frameBudget {
+		if len(fl.batch.Reports) == maxReports || size > batchBudget {
 			break
 		}
 		done++
 		lc.marked = false
 		if rep, ok := c.returnNext(lc); ok {
-			fl.frame.Reports = append(fl.frame.Reports, rep)
+			fl.batch.Reports = append(fl.batch.Reports, rep)
 			fl.reported = append(fl.reported, lc)
 			size += itemBytes
 		}
 		if rep, ok := c.report(lc, fl.sent); ok {
-			fl.frame.Reports = append(fl.frame.Reports, rep)
+			fl.batch.Reports = append(fl.batch.Reports, rep)
 			fl.reported = append(fl.reported, lc)
 			lc.asking = true
 			size += itemBytes
@@ -284,7 +284,7 @@ func (c *collector) report(lc *localCounter, at instant) (rep quota.Report, ok b
 	if c.recalled.has(lc.id, at.mono) {
 		lc.returnLease, lc.want = true, 0
 		if le != nil {
-			c.recalled.frame = c.seq + 1
+			c.recalled.batch = c.seq + 1
 		}
 	}
 	switch {
@@ -343,7 +343,7 @@ func (c *collector) mayLease(lc *localCounter, at instant) bool {
 // collectReturns adds the units that are returned for callers that gave up, and the settled
 // units.
 func (c *collector) collectReturns(fl *inFlight, size int) int {
-	n := min(len(c.settles), maxOthers, max(frameBudget-size, 0)/itemBytes)
+	n := min(len(c.settles), maxOthers, max(batchBudget-size, 0)/itemBytes)
 	if c.version < quota.Third { // First has no Settles: unused units are returned, and the others stay used
 		for _, s := range c.settles[:n] {
 			if s.Back > 0 {
@@ -351,15 +351,15 @@ func (c *collector) collectReturns(fl *inFlight, size int) int {
 			}
 		}
 	} else {
-		fl.frame.Settles = append(fl.frame.Settles, c.settles[:n]...)
+		fl.batch.Settles = append(fl.batch.Settles, c.settles[:n]...)
 		size += n * itemBytes
 	}
 	c.settles = append(c.settles[:0], c.settles[n:]...)
-	n = min(len(c.returns), maxOthers, max(frameBudget-size, 0)/itemBytes)
-	fl.frame.Returns = append(fl.frame.Returns, c.returns[:n]...)
+	n = min(len(c.returns), maxOthers, max(batchBudget-size, 0)/itemBytes)
+	fl.batch.Returns = append(fl.batch.Returns, c.returns[:n]...)
 	if c.version < quota.Third { // First allows fewer units in a Return; the rest stays used
-		for i := range fl.frame.Returns {
-			fl.frame.Returns[i].N = min(fl.frame.Returns[i].N, quota.MaxCalls)
+		for i := range fl.batch.Returns {
+			fl.batch.Returns[i].N = min(fl.batch.Returns[i].N, quota.MaxCalls)
 		}
 	}
 	c.returns = append(c.returns[:0], c.returns[n:]...)
@@ -375,10 +375,10 @@ func (c *collector) collectCharges(fl *inFlight, size int) int {
 			done++
 			continue
 		}
-		if len(fl.frame.Charges) == maxOthers || size > frameBudget {
+		if len(fl.batch.Charges) == maxOthers || size > batchBudget {
 			break
 		}
-		if len(fl.frame.Takes)+len(fl.frame.Reports)+len(fl.frame.Signatures) == 0 && !c.closing && done == 0 && !c.flush() {
+		if len(fl.batch.Takes)+len(fl.batch.Reports)+len(fl.batch.Signatures) == 0 && !c.closing && done == 0 && !c.flush() {
 			break // charges alone wait for the next tick
 		}
 		done++
@@ -387,7 +387,7 @@ func (c *collector) collectCharges(fl *inFlight, size int) int {
 			if c.version >= quota.Third {
 				most *= quota.MaxUnits
 			}
-			fl.frame.Charges = append(fl.frame.Charges, quota.Charge{Counter: lc.id, N: uint64(min(owed, most)), LimitValue: lc.owedLimit.Swap(0)})
+			fl.batch.Charges = append(fl.batch.Charges, quota.Charge{Counter: lc.id, N: uint64(min(owed, most)), LimitValue: lc.owedLimit.Swap(0)})
 			size += itemBytes
 			if rejected := lc.owedUnserved.Swap(0); rejected > 0 && c.recorded[lc.id.Rule] {
 				c.corrected.add(lc.id, 0, -rejected, 0)

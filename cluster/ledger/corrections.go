@@ -126,13 +126,13 @@ func (c *collector) collectCorrections(fl *inFlight, size int, others bool) {
 	for _, one := range cs.list {
 		switch {
 		case c.version < quota.Fourth || one.Served == 0 && one.Waits == 0: // earlier versions record nothing
-		case len(fl.frame.Corrections) == maxOthers || size+itemBytes > frameBudget:
+		case len(fl.batch.Corrections) == maxOthers || size+itemBytes > batchBudget:
 			left = append(left, one)
 		default:
 			part := one
 			part.Served = max(min(one.Served, mostCorrected), -mostCorrected)
 			part.Waits = max(min(one.Waits, mostCorrected), -mostCorrected)
-			fl.frame.Corrections = append(fl.frame.Corrections, part)
+			fl.batch.Corrections = append(fl.batch.Corrections, part)
 			size += itemBytes
 			if part != one {
 				one.Served, one.Waits = one.Served-part.Served, one.Waits-part.Waits

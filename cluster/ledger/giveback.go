@@ -64,7 +64,7 @@ func (l *Ledger) await(ctx context.Context, seq uint64) bool {
 		if ctx.Err() != nil {
 			return false
 		}
-		moved := l.frameResponded
+		moved := l.batchResponded
 		l.mu.Unlock()
 		select {
 		case <-moved:

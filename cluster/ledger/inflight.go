@@ -9,22 +9,22 @@ import (
 // inFlight is the frame in flight, with the calls and counters that wait for its result.
 // The next frame reuses it.
 type inFlight struct {
-	frame quota.Frame
+	batch quota.Batch
 	buf   []byte
 	// sent is the reading of the clocks from before the frame was first sent. Granted
 	// leases start at this time.
 	sent instant
-	// batches has the calls of each of frame.Takes. reported has the counter of each of
+	// groups has the calls of each of frame.Takes. reported has the counter of each of
 	// frame.Reports.
-	batches    [][]*call
-	index      map[batchKey]int
+	groups     [][]*call
+	index      map[groupKey]int
 	reported   []*localCounter
 	signatures []*signatureUse
 	scratch    []byte
 }
 
-// batchKey is what the calls of one Take have in common.
-type batchKey struct {
+// groupKey is what the calls of one Take have in common.
+type groupKey struct {
 	class   *class
 	missing uint64
 	units   uint32
@@ -35,8 +35,8 @@ type batchKey struct {
 }
 
 // key returns the key of the Take to which a call belongs.
-func (fl *inFlight) key(c *call) batchKey {
-	key := batchKey{class: c.class, missing: c.missing, units: c.units, reserve: c.reserve}
+func (fl *inFlight) key(c *call) groupKey {
+	key := groupKey{class: c.class, missing: c.missing, units: c.units, reserve: c.reserve}
 	if c.class.fixed == nil {
 		fl.scratch = fl.scratch[:0]
 		for _, a := range c.targets {
@@ -47,7 +47,7 @@ func (fl *inFlight) key(c *call) batchKey {
 	return key
 }
 
-// Bounds of the lists of one frame. They keep every frame below quota.MaxFrameBytes.
+// Bounds of the lists of one frame. They keep every frame below quota.MaxBatchBytes.
 const (
 	maxTakes   = 1024
 	maxReports = 512
@@ -58,30 +58,30 @@ const (
 	callerBytes    = targetBytes + 16 + 6
 	itemBytes      = 64
 	signatureBytes = 96
-	frameBudget    = quota.MaxFrameBytes - 1024
+	batchBudget    = quota.MaxBatchBytes - 1024
 )
 
 func (fl *inFlight) reset() {
 	if fl.index == nil {
-		fl.index = map[batchKey]int{}
+		fl.index = map[groupKey]int{}
 	}
 	clear(fl.index)
-	f := &fl.frame
+	f := &fl.batch
 	f.Takes, f.Reports, f.Returns, f.Charges = f.Takes[:0], f.Reports[:0], f.Returns[:0], f.Charges[:0]
 	f.Settles, f.Signatures, f.Corrections = f.Settles[:0], f.Signatures[:0], f.Corrections[:0]
 	clear(fl.signatures)
 	fl.signatures = fl.signatures[:0]
-	for i := range fl.batches {
-		clear(fl.batches[i])
-		fl.batches[i] = fl.batches[i][:0]
+	for i := range fl.groups {
+		clear(fl.groups[i])
+		fl.groups[i] = fl.groups[i][:0]
 	}
 	clear(fl.reported)
 	fl.reported = fl.reported[:0]
 }
 
 // addTake adds a Take for calls like c and returns its index.
-func (fl *inFlight) addTake(key batchKey, c *call) int {
-	i := len(fl.frame.Takes)
+func (fl *inFlight) addTake(key groupKey, c *call) int {
+	i := len(fl.batch.Takes)
 	fl.index[key] = i
 	t := quota.Take{Units: key.units, Reserve: key.reserve}
 	for n, a := range c.targets {
@@ -89,9 +89,9 @@ func (fl *inFlight) addTake(key batchKey, c *call) int {
 			t.Items = append(t.Items, quota.Item{ID: a.id, LimitValue: a.limitValue})
 		}
 	}
-	fl.frame.Takes = append(fl.frame.Takes, t)
-	if i == len(fl.batches) {
-		fl.batches = append(fl.batches, nil)
+	fl.batch.Takes = append(fl.batch.Takes, t)
+	if i == len(fl.groups) {
+		fl.groups = append(fl.groups, nil)
 	}
 	return i
 }

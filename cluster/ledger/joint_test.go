@@ -19,7 +19,7 @@ func (g *rig) deployProduct(limits ...quota.Limit) {
 	}
 	g.mu.Lock()
 	g.state.Advance(g.stamp())
-	g.state.BeginFrames(g.params)
+	g.state.BeginBatches(g.params)
 	g.state.SetLimits("partners", limits, "")
 	rules, changed := g.state.Rules("partners"), g.state.TakeChanges()
 	g.mu.Unlock()

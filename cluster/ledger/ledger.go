@@ -30,13 +30,13 @@ const (
 // may not have been counted.
 var ErrUndecided = errors.New("the quota could not be decided in time")
 
-// FrameSender lets the leader decide frames.
-type FrameSender interface {
+// BatchSender lets the leader decide frames.
+type BatchSender interface {
 	// Send gives a frame to the leader and returns the result, however many attempts that
 	// takes. It fails only if ctx ends or the node is not a member. The ledger sends one
 	// frame at a time, without holding its lock. After Send has returned, the ledger reuses
 	// the bytes for the next frame.
-	Send(ctx context.Context, frame []byte) (quota.Result, error)
+	Send(ctx context.Context, batch []byte) (quota.Result, error)
 }
 
 // Config is what Open needs. All fields are required.
@@ -50,7 +50,7 @@ type Config struct {
 	// Leases are the bounds that this node proposes for leases. The node asks for at least
 	// MinLease units. It uses the other fields to estimate how long a lease will last.
 	Leases quota.Params
-	Sender FrameSender
+	Sender BatchSender
 	Relay  Relay
 	// Registerer receives the ledger's metrics.
 	Registerer prometheus.Registerer
@@ -61,7 +61,7 @@ type Config struct {
 // the next frame, so many calls share the cost of one round trip.
 type Ledger struct {
 	budget  time.Duration
-	sender  FrameSender
+	sender  BatchSender
 	by      Relay
 	metrics *metrics
 	clock   clock

@@ -172,9 +172,9 @@ func soon(t *testing.T, closes func() time.Duration) {
 	t.Errorf("closing takes %v each time", took)
 }
 
-// TestCloseWithAFrameUnderWay: the calls of the frame in flight are answered, and the units
+// TestCloseWithABatchUnderWay: the calls of the frame in flight are answered, and the units
 // that it is granted go back.
-func TestCloseWithAFrameUnderWay(t *testing.T) {
+func TestCloseWithABatchUnderWay(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
 	g.hold = make(chan struct{})
 	g.start()
@@ -348,7 +348,7 @@ func TestEveryUnitIsSomewhere(t *testing.T) {
 	slow := func() { time.Sleep(rand.N(2 * budget)) }
 	g, ledgers := crowd(t, budget, slow,
 		quota.Limit{Max: 1 << 30, ResetSeconds: 3600}, quota.Limit{Endpoint: "e", Max: 1, ResetSeconds: 3600})
-	g.other("n3", quota.Frame{Takes: []quota.Take{takeOf(1, 2)}}) // makes the window strict from its start
+	g.other("n3", quota.Batch{Takes: []quota.Take{takeOf(1, 2)}}) // makes the window strict from its start
 	g.deploy(quota.Limit{Max: 1 << 30, ResetSeconds: 3600}, quota.Limit{Endpoint: "e", Max: 1 << 20, ResetSeconds: 3600})
 	var admitted, undecided atomic.Int64
 	var wg sync.WaitGroup

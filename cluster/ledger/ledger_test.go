@@ -65,7 +65,7 @@ func TestCallsOfAKindGoTogether(t *testing.T) {
 // TestWaitingGoesFirst: undecided calls ask again before later calls, and keep their order.
 func TestWaitingGoesFirst(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 60})
-	g.other("n2", quota.Frame{Takes: []quota.Take{takeOf(1, 1)}, Reports: []quota.Report{{Counter: of(1), Want: 40}}})
+	g.other("n2", quota.Batch{Takes: []quota.Take{takeOf(1, 1)}, Reports: []quota.Report{{Counter: of(1), Want: 40}}})
 	g.take(57)
 	window := g.state.Rules("d")[0].Window
 	early := g.calls(5, "")
@@ -80,7 +80,7 @@ func TestWaitingGoesFirst(t *testing.T) {
 	g.respond(f)
 	later := g.calls(1, "")
 	g.quiet("after a frame that decided nothing")
-	g.other("n2", quota.Frame{Reports: []quota.Report{{Counter: of(1), Window: window, Spent: 37, Back: 3}}})
+	g.other("n2", quota.Batch{Reports: []quota.Report{{Counter: of(1), Window: window, Spent: 37, Back: 3}}})
 	f = g.collect()
 	g.respond(f)
 	if f.Takes[0].N != 6 {
@@ -118,7 +118,7 @@ func TestCallerThatGivesUpHasItsUnitsBack(t *testing.T) {
 			g.steps()
 			n2 := func(r quota.Report) {
 				r.Counter, r.Window = of(1), g.state.Rules("d")[0].Window
-				g.other("n2", quota.Frame{Reports: []quota.Report{r}})
+				g.other("n2", quota.Batch{Reports: []quota.Report{r}})
 			}
 			n2(quota.Report{Want: 4})
 			g.deploy(quota.Limit{Max: c.limit, ResetSeconds: 60}, e)
@@ -185,7 +185,7 @@ func TestCallerThatGivesUpAfterItsLeaseWasCalledBack(t *testing.T) {
 			g.call("e")
 			g.steps()
 			domain := g.state.Rules("d")[0]
-			g.other("n2", quota.Frame{Reports: []quota.Report{{Counter: of(1), Window: domain.Window, Want: 4}}})
+			g.other("n2", quota.Batch{Reports: []quota.Report{{Counter: of(1), Window: domain.Window, Want: 4}}})
 			g.deploy(quota.Limit{Max: 5, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 60})
 			g.steps() // this node has no lease of the domain any more, and n2 holds all that is left
 			four := g.calls(4, "e")
@@ -208,7 +208,7 @@ func TestCallerThatGivesUpAfterItsLeaseWasCalledBack(t *testing.T) {
 			if !underWay {
 				go4()
 			}
-			g.other("n2", quota.Frame{Reports: []quota.Report{{Counter: of(1), Window: domain.Window, Back: 4}}})
+			g.other("n2", quota.Batch{Reports: []quota.Report{{Counter: of(1), Window: domain.Window, Back: 4}}})
 			g.steps()
 			g.reads("e, in the end", 2, 1, 0, quota.Strict)
 			g.reads("the domain, in the end", 1, 1, 0, quota.Strict)
@@ -351,9 +351,9 @@ func TestResponsesThatDoNotFit(t *testing.T) {
 	}
 }
 
-// TestFrameBounds: with thousands of counters and calls, frames stay within their bounds
+// TestBatchBounds: with thousands of counters and calls, frames stay within their bounds
 // and nothing is left out: calls in their order, reports, returns and charges.
-func TestFrameBounds(t *testing.T) {
+func TestBatchBounds(t *testing.T) {
 	const endpoints = 3000
 	limits := []quota.Limit{{Max: 1 << 40, ResetSeconds: 60}}
 	for i := range endpoints {
@@ -366,7 +366,7 @@ func TestFrameBounds(t *testing.T) {
 		list = append(list, g.call(name(i)), g.call(name(i)))
 	}
 	said := map[quota.ID]bool{}
-	check := func(f *quota.Frame) {
+	check := func(f *quota.Batch) {
 		t.Helper()
 		if len(f.Takes) > maxTakes || len(f.Reports) > maxReports || len(f.Returns) > maxOthers || len(f.Charges) > maxOthers {
 			t.Fatalf("a frame of %d takes, %d reports, %d returns, %d charges", len(f.Takes), len(f.Reports), len(f.Returns), len(f.Charges))
@@ -452,13 +452,13 @@ func TestWideCalls(t *testing.T) {
 	for i := range 300 {
 		list = append(list, g.call(fmt.Sprint(i)))
 	}
-	frames := 0
+	batches := 0
 	for f := g.step(); f != nil; f = g.step() {
-		frames++
+		batches++
 	}
 	are(t, "all", list, all(300, logged)...)
-	if frames < 2 || frames > 10 {
-		t.Errorf("it took %d frames", frames)
+	if batches < 2 || batches > 10 {
+		t.Errorf("it took %d frames", batches)
 	}
 	for _, r := range g.state.Readings("d", 0)[:quota.MaxCounters-1] {
 		if r.Used != 300 {
@@ -511,7 +511,7 @@ func TestOneDomainStopsNoOther(t *testing.T) {
 	g := newRig(t, append(limits, quota.Limit{Endpoint: "free", Max: 1, ResetSeconds: 60})...)
 	var waiting []*caller
 	for i, info := range g.state.Rules("d")[1:] {
-		g.other("n2", quota.Frame{Takes: []quota.Take{takeOf(1, info.ID)}, Reports: []quota.Report{{Counter: of(info.ID), Want: 4}}})
+		g.other("n2", quota.Batch{Takes: []quota.Take{takeOf(1, info.ID)}, Reports: []quota.Report{{Counter: of(info.ID), Want: 4}}})
 		waiting = append(waiting, g.calls(6, limits[i].Endpoint)...)
 	}
 	for range 10 {
@@ -542,18 +542,18 @@ func TestUndecidedCallsPause(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 10, ResetSeconds: 60, By: quota.ByHeader("x"), MaxCallers: 10})
 	kim := quota.ID{Rule: 1, Caller: quota.DigestOf(g.state.Rules("d")[0].Seed, []byte("kim"))}
 	takes := func(n uint32) quota.Take { return quota.Take{N: n, Units: 1, Items: []quota.Item{{ID: kim}}} }
-	g.other("n2", quota.Frame{Takes: []quota.Take{takes(1)}, Reports: []quota.Report{{Counter: kim, Want: 4}}})
-	g.other("n2", quota.Frame{Takes: []quota.Take{takes(5)}})
+	g.other("n2", quota.Batch{Takes: []quota.Take{takes(1)}, Reports: []quota.Report{{Counter: kim, Want: 4}}})
+	g.other("n2", quota.Batch{Takes: []quota.Take{takes(5)}})
 	one := g.callAs("kim")
-	frames := 0
+	batches := 0
 	for range 200 {
 		if g.step() != nil {
-			frames++
+			batches++
 		}
 		g.after(time.Millisecond)
 	}
-	if frames != 8 { // at 0, 2, 6, 14, 30, 62, 112 and 162 ms
-		t.Errorf("in 200 ms it was asked about %d times, want 8", frames)
+	if batches != 8 { // at 0, 2, 6, 14, 30, 62, 112 and 162 ms
+		t.Errorf("in 200 ms it was asked about %d times, want 8", batches)
 	}
 	two, lee := g.callAs("kim"), g.callAs("lee")
 	if f := g.step(); f == nil || len(f.Takes) != 1 || f.Takes[0].Items[0].ID == kim {
@@ -561,7 +561,7 @@ func TestUndecidedCallsPause(t *testing.T) {
 	}
 	are(t, "in the pause", []*caller{one, two, lee}, waits, waits, logged)
 	window := g.phaseWindow(kim)
-	g.other("n2", quota.Frame{Reports: []quota.Report{{Counter: kim, Window: window, Spent: 3, Back: 1}}})
+	g.other("n2", quota.Batch{Reports: []quota.Report{{Counter: kim, Window: window, Spent: 3, Back: 1}}})
 	g.step()
 	are(t, "one unit is back", []*caller{one, two}, logged, rejected)
 }

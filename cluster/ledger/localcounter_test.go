@@ -114,7 +114,7 @@ func TestWindowOutlastsItsLease(t *testing.T) {
 				admitted++ // the call that the log has decided
 			}
 			spend()
-			var f *quota.Frame
+			var f *quota.Batch
 			if underWay {
 				f = g.collect()
 				are(t, "the last unit", []*caller{g.call("")}, local)
@@ -281,7 +281,7 @@ func TestCallersLeaseIsRenewedOnce(t *testing.T) {
 func TestLeaseFollowsTheUse(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 1 << 30, ResetSeconds: 3600})
 	const perMilli, millis = 5, 6000
-	waited, late, frames := 0, 0, 0
+	waited, late, batches := 0, 0, 0
 	var due int64
 	var res quota.Result
 	for i := range millis {
@@ -303,7 +303,7 @@ func TestLeaseFollowsTheUse(t *testing.T) {
 			due = 0
 		case due == 0:
 			if f := g.collect(); f != nil {
-				frames++
+				batches++
 				res, due = g.decide(f), g.now.mono+3*ms
 			}
 		}
@@ -311,8 +311,8 @@ func TestLeaseFollowsTheUse(t *testing.T) {
 	if late > 0 || waited > 10*3*perMilli {
 		t.Errorf("%d calls waited, %d of them late", waited, late)
 	}
-	if frames > 40 {
-		t.Errorf("%d frames for %d ms of steady calls", frames, millis)
+	if batches > 40 {
+		t.Errorf("%d frames for %d ms of steady calls", batches, millis)
 	}
 	if le := g.counters[of(1)].lease.Load(); le.out > 4*perMilli*1000 {
 		t.Errorf("%d units are held at %d a second", le.out, perMilli*1000)
@@ -523,8 +523,8 @@ func testRandomCallsStayHere(t *testing.T, rate float64) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	const callers, seconds, warm = 100, 40, 5
 	const pause = 5 * time.Millisecond // a frame takes one to eight of them
-	var under *quota.Frame
-	made, waited, frames, responded := 0, 0, 0, 0
+	var under *quota.Batch
+	made, waited, batches, responded := 0, 0, 0, 0
 	for step := range seconds * int(time.Second/pause) {
 		counts := step >= warm*int(time.Second/pause)
 		for who := range callers {
@@ -545,7 +545,7 @@ func testRandomCallsStayHere(t *testing.T, rate float64) {
 		if g.checkLeases(); under == nil {
 			under, responded = g.collect(), step+1+rng.IntN(8)
 			if under != nil && counts {
-				frames++
+				batches++
 			}
 		}
 		g.after(pause)
@@ -553,8 +553,8 @@ func testRandomCallsStayHere(t *testing.T, rate float64) {
 	if waited > made/1000 {
 		t.Errorf("%v calls a second: %d of %d found no units", rate, waited, made)
 	}
-	if most := (seconds - warm) * int(int64(time.Second)/renewalTick) / 4 * 15 / 14; frames > most { // every fourth renewal tick
-		t.Errorf("%v calls a second: %d frames in %d s, want at most %d", rate, frames, seconds-warm, most)
+	if most := (seconds - warm) * int(int64(time.Second)/renewalTick) / 4 * 15 / 14; batches > most { // every fourth renewal tick
+		t.Errorf("%v calls a second: %d frames in %d s, want at most %d", rate, batches, seconds-warm, most)
 	}
 }
 

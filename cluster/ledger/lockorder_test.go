@@ -21,19 +21,19 @@ type machine struct {
 	params quota.Params
 }
 
-// Send implements FrameSender.
-func (m *machine) Send(_ context.Context, frame []byte) (quota.Result, error) {
+// Send implements BatchSender.
+func (m *machine) Send(_ context.Context, batch []byte) (quota.Result, error) {
 	m.mu.RLock() // the cluster reads the store for each frame
 	began := m.state.Now()
 	m.mu.RUnlock()
-	f, err := quota.DecodeFrame(slices.Clone(frame), quota.Third)
+	f, err := quota.DecodeBatch(slices.Clone(batch), quota.Third)
 	if err != nil {
 		return quota.Result{}, err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.state.Advance(max(began, time.Now().UnixMilli()))
-	m.state.BeginFrames(m.params)
+	m.state.BeginBatches(m.params)
 	res := m.state.Apply(f)
 	m.ledger.PhasesChanged(m.state.TakeChanges())
 	return res, nil

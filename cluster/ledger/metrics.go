@@ -12,7 +12,7 @@ type metrics struct {
 	local, replica                  *tally
 	strict, relayed, unavailable    prometheus.Counter
 	leased, givenBack, lost, drains prometheus.Counter
-	frames, signaturesFull          prometheus.Counter
+	batches, signaturesFull         prometheus.Counter
 	waiting                         prometheus.Histogram
 }
 
@@ -40,7 +40,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		lost:           counter("tollgate_quota_units_lost_total", "Leased units that count as used, because the node hung or was cut off and did not report them in time."),
 		drains:         counter("tollgate_quota_drains_total", "Leases that the leader called back, because a quota came near its end."),
 		signaturesFull: counter("tollgate_quota_claims_full_total", "Requests refused because the cluster cannot remember more signatures for singleUse."),
-		frames:         counter("tollgate_quota_frames_total", "Frames (batches of quota changes) that the leader has decided for the node."),
+		batches:        counter("tollgate_quota_frames_total", "Frames (batches of quota changes) that the leader has decided for the node."),
 		waiting: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "tollgate_quota_wait_seconds",
 			Help:    "Time that requests waited for the leader to decide their quota.",

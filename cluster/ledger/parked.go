@@ -14,26 +14,26 @@ const (
 // New calls of the same kinds are parked, too.
 type parked struct {
 	calls []*call
-	kinds map[batchKey]bool
+	kinds map[groupKey]bool
 	// until is when the calls ask again, in mono ns. pause is the length of the newest
 	// pause, in ns.
 	until, pause int64
 }
 
 // park parks undecided calls of one kind. The caller holds the lock.
-func (p *pending) park(kind batchKey, undecided []*call, now int64) {
+func (p *pending) park(kind groupKey, undecided []*call, now int64) {
 	parked := &p.parked
 	if len(parked.calls) == 0 {
 		parked.pause = min(max(2*parked.pause, leastPause), mostPause)
 		parked.until = now + parked.pause
-		parked.kinds = map[batchKey]bool{}
+		parked.kinds = map[groupKey]bool{}
 	}
 	parked.kinds[kind] = true
 	parked.calls = append(parked.calls, undecided...)
 }
 
 // has reports whether calls of a kind are parked.
-func (p *parked) has(kind batchKey) bool { return len(p.calls) > 0 && p.kinds[kind] }
+func (p *parked) has(kind groupKey) bool { return len(p.calls) > 0 && p.kinds[kind] }
 
 // unpark moves the parked calls to the calls that wait for the next frame. The caller holds
 // the lock.

@@ -53,10 +53,10 @@ type pending struct {
 	// deferredUntil is the earliest renewal tick for which one of deferred waits, in mono
 	// ns.
 	deferredUntil int64
-	// responded is the Seq of the newest answered frame. frameResponded is closed and
+	// responded is the Seq of the newest answered frame. batchResponded is closed and
 	// replaced with each answer.
 	responded      uint64
-	frameResponded chan struct{}
+	batchResponded chan struct{}
 	// wake holds a value when a frame may be due.
 	wake chan struct{}
 }
@@ -64,7 +64,7 @@ type pending struct {
 func newPending() pending {
 	return pending{
 		version: quota.First, counters: map[quota.ID]*localCounter{}, callers: newCallers(), relay: newRelay(), served: map[string]*served{},
-		commonRules: map[uint64]*rule{}, recorded: map[uint64]bool{}, frameResponded: make(chan struct{}), wake: make(chan struct{}, 1),
+		commonRules: map[uint64]*rule{}, recorded: map[uint64]bool{}, batchResponded: make(chan struct{}), wake: make(chan struct{}, 1),
 	}
 }
 
@@ -139,14 +139,14 @@ func (p *pending) giveBack(le *lease, n uint64) {
 func (p *pending) done(seq uint64) {
 	p.sending = false
 	p.responded = seq
-	close(p.frameResponded)
-	p.frameResponded = make(chan struct{})
+	close(p.batchResponded)
+	p.batchResponded = make(chan struct{})
 }
 
 // fail answers calls with an error and puts back the units that they have paid. The
 // caller holds the lock.
-func (p *pending) fail(batch []*call, err error) {
-	for _, c := range batch {
+func (p *pending) fail(group []*call, err error) {
+	for _, c := range group {
 		p.refund(c)
 		if c.state.CompareAndSwap(callWaiting, callDecided) {
 			c.response <- response{err: err}

@@ -27,7 +27,7 @@ func (l *Ledger) recallLocked(keys []string) {
 	if l.recalled.rules == nil || now >= l.recalled.until {
 		l.recalled.rules = map[uint64]bool{}
 	}
-	l.recalled.until, l.recalled.frame = now+recallPause, l.collector.seq
+	l.recalled.until, l.recalled.batch = now+recallPause, l.collector.seq
 	for _, key := range keys {
 		for _, cls := range (*l.classes.Load())[key] {
 			for i := range cls {
@@ -56,7 +56,7 @@ func (l *Ledger) returnsLeases() bool {
 			return true
 		}
 	}
-	return l.responded < l.recalled.frame
+	return l.responded < l.recalled.batch
 }
 
 // recall is the state of the latest Recall. It is protected by pending.mu.
@@ -64,9 +64,9 @@ type recall struct {
 	rules map[uint64]bool
 	// until is the end of the pause, in mono ns.
 	until int64
-	// frame is the latest frame that returns recalled leases, or that was built before the recall and may
+	// batch is the latest frame that returns recalled leases, or that was built before the recall and may
 	// therefore still be granted some.
-	frame uint64
+	batch uint64
 }
 
 // has reports whether the node must not hold a lease for the counter at that time, in mono ns.

@@ -128,7 +128,7 @@ func (l *Ledger) route(c *call) {
 
 // askHolder has undecided calls of one kind decided by the ledger that holds the units. The caller
 // holds the lock.
-func (l *Ledger) askHolder(kind batchKey, undecided []*call) {
+func (l *Ledger) askHolder(kind groupKey, undecided []*call) {
 	var again []*call
 	for _, c := range undecided {
 		c.relays++
@@ -233,7 +233,7 @@ func (l *Ledger) collectRelay(fl *inFlight) (to string, responded uint64, ok boo
 	}
 	l.collectRelayed(fl)
 	to = r.leader
-	if len(fl.frame.Takes)+len(r.returns) == 0 {
+	if len(fl.batch.Takes)+len(r.returns) == 0 {
 		if to = r.untold(fl.sent.mono); to == "" {
 			return "", 0, false
 		}
@@ -244,14 +244,14 @@ func (l *Ledger) collectRelay(fl *inFlight) (to string, responded uint64, ok boo
 		return "", 0, false
 	}
 	n := min(len(r.returns), maxOthers)
-	fl.frame.Returns = append(fl.frame.Returns, r.returns[:n]...)
+	fl.batch.Returns = append(fl.batch.Returns, r.returns[:n]...)
 	r.returns = append(r.returns[:0], r.returns[n:]...)
 	if r.asked[to] == nil {
 		r.asked[to] = &asked{}
 	}
 	r.seq++
 	r.running = true
-	f := &fl.frame
+	f := &fl.batch
 	f.Node, f.Incarnation, f.Seq, f.Version = l.node, l.collector.incarnation, r.seq, l.version
 	fl.buf = f.Append(fl.buf[:0])
 	return to, r.asked[to].responded, true
@@ -297,13 +297,13 @@ func (l *Ledger) collectRelayed(fl *inFlight) {
 		i, ok := fl.index[key]
 		if !ok {
 			size += takeBytes + callerBytes*len(one.targets)
-			if len(fl.frame.Takes) == maxTakes || size > frameBudget/2 {
+			if len(fl.batch.Takes) == maxTakes || size > batchBudget/2 {
 				break
 			}
 			i = fl.addTake(key, one)
 		}
-		fl.frame.Takes[i].N++
-		fl.batches[i] = append(fl.batches[i], one)
+		fl.batch.Takes[i].N++
+		fl.groups[i] = append(fl.groups[i], one)
 		taken++
 	}
 	rest := copy(calls, calls[taken:])
@@ -317,24 +317,24 @@ func (l *Ledger) applyRelay(fl *inFlight, to string, res quota.Result, err error
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.relay.running = false
-	if err == nil && (res.Stale || !responds(&fl.frame, &res)) {
+	if err == nil && (res.Stale || !responds(&fl.batch, &res)) {
 		err = errMisfit
 	}
 	at := l.relay.asked[to]
 	at.due = l.clock().mono + int64(tick)
 	if err != nil {
 		at.open = true
-		for i := range fl.frame.Takes {
-			l.waiting = append(l.waiting, fl.batches[i]...)
+		for i := range fl.batch.Takes {
+			l.waiting = append(l.waiting, fl.groups[i]...)
 		}
 		l.due()
 		return
 	}
-	at.responded, at.open, at.tries = fl.frame.Seq, false, 0
+	at.responded, at.open, at.tries = fl.batch.Seq, false, 0
 	before := len(l.waiting)
 	for i, d := range res.Decisions {
 		at.open = at.open || d.Admitted > 0
-		l.applyRelayed(fl.batches[i], &fl.frame.Takes[i], d, fl.sent)
+		l.applyRelayed(fl.groups[i], &fl.batch.Takes[i], d, fl.sent)
 	}
 	if len(l.waiting) > before {
 		l.due()
@@ -343,14 +343,14 @@ func (l *Ledger) applyRelay(fl *inFlight, to string, res quota.Result, err error
 
 // calls returns the number of calls in the frame.
 func (fl *inFlight) calls() (n int) {
-	for i := range fl.frame.Takes {
-		n += int(fl.frame.Takes[i].N)
+	for i := range fl.batch.Takes {
+		n += int(fl.batch.Takes[i].N)
 	}
 	return n
 }
 
 // responds reports whether the leader's answer has an entry for everything that it admits.
-func responds(f *quota.Frame, res *quota.Result) bool {
+func responds(f *quota.Batch, res *quota.Result) bool {
 	if len(res.Decisions) != len(f.Takes) {
 		return false
 	}
@@ -363,11 +363,11 @@ func responds(f *quota.Frame, res *quota.Result) bool {
 }
 
 // applyRelayed applies the decision on one Take. The first calls are admitted.
-func (l *Ledger) applyRelayed(batch []*call, t *quota.Take, d quota.Decision, sent instant) {
+func (l *Ledger) applyRelayed(group []*call, t *quota.Take, d quota.Decision, sent instant) {
 	if d.Admitted > 0 {
-		learnDecision(batch[0], batch[0].relayed, d, sent)
+		learnDecision(group[0], group[0].relayed, d, sent)
 	}
-	for i, c := range batch {
+	for i, c := range group {
 		if i >= int(d.Admitted) {
 			l.waiting = append(l.waiting, c)
 			continue

@@ -39,8 +39,8 @@ type rig struct {
 	// others are the ledgers of other nodes.
 	others []*Ledger
 	// deaf keeps the news of the log from all ledgers.
-	deaf   bool
-	frames []quota.Frame // all decided frames
+	deaf    bool
+	batches []quota.Batch // all decided frames
 	// If hold is set, each frame waits for a value from hold before it is decided.
 	hold chan struct{}
 	// If delay is set, it is called before each frame is decided.
@@ -105,7 +105,7 @@ func newRig(t *testing.T, limits ...quota.Limit) *rig {
 func (g *rig) deploy(limits ...quota.Limit) {
 	g.mu.Lock()
 	g.state.Advance(g.stamp())
-	g.state.BeginFrames(g.params)
+	g.state.BeginBatches(g.params)
 	g.state.SetLimits("d", limits, "")
 	counters, changed := g.state.Rules("d"), g.state.TakeChanges()
 	g.mu.Unlock()
@@ -140,8 +140,8 @@ func (g *rig) after(d time.Duration) {
 // sent.
 func (g *rig) toRenewalTick() { g.after(time.Duration(g.collector.deferredUntil - g.now.mono)) }
 
-// Send implements FrameSender.
-func (g *rig) Send(ctx context.Context, frame []byte) (quota.Result, error) {
+// Send implements BatchSender.
+func (g *rig) Send(ctx context.Context, batch []byte) (quota.Result, error) {
 	if g.hold != nil {
 		select {
 		case <-g.hold:
@@ -152,7 +152,7 @@ func (g *rig) Send(ctx context.Context, frame []byte) (quota.Result, error) {
 	if g.delay != nil {
 		g.delay()
 	}
-	f, err := quota.DecodeFrame(slices.Clone(frame), g.version)
+	f, err := quota.DecodeBatch(slices.Clone(batch), g.version)
 	if err != nil {
 		panic(fmt.Sprintf("the ledger sends what no leader can read: %v", err))
 	}
@@ -160,12 +160,12 @@ func (g *rig) Send(ctx context.Context, frame []byte) (quota.Result, error) {
 }
 
 // decide lets the log decide a frame.
-func (g *rig) decide(f *quota.Frame) quota.Result {
+func (g *rig) decide(f *quota.Batch) quota.Result {
 	g.mu.Lock()
 	g.state.Advance(g.stamp())
-	g.state.BeginFrames(g.params)
+	g.state.BeginBatches(g.params)
 	res := g.state.Apply(f)
-	g.frames = append(g.frames, *f)
+	g.batches = append(g.batches, *f)
 	var changed []quota.Info
 	if !g.deaf {
 		changed = g.state.TakeChanges()
@@ -180,7 +180,7 @@ func (g *rig) decide(f *quota.Frame) quota.Result {
 }
 
 // other lets the log decide a frame of another node.
-func (g *rig) other(node string, f quota.Frame) quota.Result {
+func (g *rig) other(node string, f quota.Batch) quota.Result {
 	g.seqs[node]++
 	f.Node, f.Incarnation, f.Seq = node, 1, g.seqs[node]
 	return g.decide(&f)
@@ -188,19 +188,19 @@ func (g *rig) other(node string, f quota.Frame) quota.Result {
 
 // take makes n2 take units of the first counter.
 func (g *rig) take(n uint32) quota.Decision {
-	return g.other("n2", quota.Frame{Takes: []quota.Take{takeOf(n, 1)}}).Decisions[0]
+	return g.other("n2", quota.Batch{Takes: []quota.Take{takeOf(n, 1)}}).Decisions[0]
 }
 
 // collect returns the next frame; nil if there is nothing to send.
-func (g *rig) collect() *quota.Frame {
+func (g *rig) collect() *quota.Batch {
 	g.t.Helper()
 	if !g.collector.collect(&g.inFlight) {
 		return nil
 	}
-	if len(g.inFlight.buf) > quota.MaxFrameBytes {
+	if len(g.inFlight.buf) > quota.MaxBatchBytes {
 		g.t.Fatalf("a frame of %d bytes", len(g.inFlight.buf))
 	}
-	f, err := quota.DecodeFrame(slices.Clone(g.inFlight.buf), g.version)
+	f, err := quota.DecodeBatch(slices.Clone(g.inFlight.buf), g.version)
 	if err != nil {
 		g.t.Fatalf("the ledger sends what no leader can read: %v", err)
 	}
@@ -208,13 +208,13 @@ func (g *rig) collect() *quota.Frame {
 }
 
 // respond lets the log decide the collected frame, and applies the result.
-func (g *rig) respond(f *quota.Frame) {
+func (g *rig) respond(f *quota.Batch) {
 	g.result = g.decide(f)
 	g.applier.apply(&g.inFlight, g.result, nil)
 }
 
 // step sends one frame, if there is something to send.
-func (g *rig) step() *quota.Frame {
+func (g *rig) step() *quota.Batch {
 	g.t.Helper()
 	f := g.collect()
 	if f != nil {

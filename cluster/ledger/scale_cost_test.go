@@ -107,24 +107,24 @@ func leaseAll(s *quota.State, counters, holders, round int) {
 			windows = append(windows, r.Window)
 		}
 	}
-	frame := quota.Frame{Incarnation: 1}
-	frame.Version = quota.Third
+	batch := quota.Batch{Incarnation: 1}
+	batch.Version = quota.Third
 	var encoded, result []byte
 	for first := 0; first < counters; first += maxReports {
 		for n := range holders {
-			frame.Node, frame.Seq = fmt.Sprintf("n%03d", n+1), frame.Seq+1
-			frame.Reports, frame.Takes = frame.Reports[:0], frame.Takes[:0]
+			batch.Node, batch.Seq = fmt.Sprintf("n%03d", n+1), batch.Seq+1
+			batch.Reports, batch.Takes = batch.Reports[:0], batch.Takes[:0]
 			for id := first + 1; id <= min(first+maxReports, counters); id++ {
 				rep := quota.Report{Counter: of(uint64(id)), Want: quota.DefaultMinLease}
 				if round > 0 {
 					rep = quota.Report{Counter: of(uint64(id)), Window: windows[id-1], Spent: 1, Want: 1, Renew: true}
 				} else if n == 0 { // opens the window
-					frame.Takes = append(frame.Takes, takeOf(1, uint64(id)))
+					batch.Takes = append(batch.Takes, takeOf(1, uint64(id)))
 				}
-				frame.Reports = append(frame.Reports, rep)
+				batch.Reports = append(batch.Reports, rep)
 			}
-			encoded = frame.Append(encoded[:0])
-			decoded, err := quota.DecodeFrame(encoded, quota.Third)
+			encoded = batch.Append(encoded[:0])
+			decoded, err := quota.DecodeBatch(encoded, quota.Third)
 			if err != nil {
 				panic(err)
 			}

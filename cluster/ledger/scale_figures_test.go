@@ -13,8 +13,8 @@ type scaleTally struct {
 	local, logged, undecided uint64
 	// Frames that the leader received, the repeated ones among them, and answered frames.
 	// round is the total time until the answers, in ns.
-	frames, retries, responded uint64
-	round                      int64
+	batches, retries, responded uint64
+	round                       int64
 	// What the sent frames contained. asks counts reports of nodes without a lease. idle
 	// counts reports that return a lease without units spent since the last report.
 	takes, reports, asks, idle uint64
@@ -29,9 +29,9 @@ type scaleTally struct {
 
 // sent counts the contents of a frame.
 func (t *scaleTally) sent(fl *inFlight) {
-	t.takes += uint64(len(fl.frame.Takes))
-	t.reports += uint64(len(fl.frame.Reports))
-	for _, rep := range fl.frame.Reports {
+	t.takes += uint64(len(fl.batch.Takes))
+	t.reports += uint64(len(fl.batch.Reports))
+	for _, rep := range fl.batch.Reports {
 		switch {
 		case rep.Window == 0:
 			t.asks++
@@ -88,7 +88,7 @@ func waitsOf(h *hdrhistogram.Histogram) scaleWaits {
 
 // scaleWall has the real time for decoding and applying frames, in ns for each frame and
 // for each item. The medians over all entries hide what else the machine did.
-type scaleWall struct{ perFrame, perItem *hdrhistogram.Histogram }
+type scaleWall struct{ perBatch, perItem *hdrhistogram.Histogram }
 
 func newScaleWall() scaleWall {
 	upTo := time.Second.Nanoseconds()
@@ -97,7 +97,7 @@ func newScaleWall() scaleWall {
 
 // applied adds the time that an entry took.
 func (w *scaleWall) applied(took time.Duration, e *scaleEntry) {
-	for h, n := range map[*hdrhistogram.Histogram]int{w.perFrame: len(e.frames), w.perItem: max(e.items, 1)} {
+	for h, n := range map[*hdrhistogram.Histogram]int{w.perBatch: len(e.batches), w.perItem: max(e.items, 1)} {
 		_ = h.RecordValues(min(took.Nanoseconds()/int64(n), h.HighestTrackableValue()), int64(n))
 	}
 }

@@ -48,8 +48,8 @@ const (
 	scaleEpoch = 1_750_000_000_000
 	// scaleWait is the wait budget of a call: the default.
 	scaleWait = 2 * time.Second
-	// scaleBatch is the interval at which a node makes the calls that are due, in ns.
-	scaleBatch = ms
+	// scaleGroup is the interval at which a node makes the calls that are due, in ns.
+	scaleGroup = ms
 	// scalePatience is the longest virtual time, in ns, that a simulation waits in the end:
 	// for windows to end, for calls to be answered, and for leases to return.
 	scalePatience = 5 * int64(time.Second)

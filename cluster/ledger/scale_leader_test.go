@@ -24,13 +24,13 @@ const (
 	diskTime, diskByteTime = 400_000, 6
 	// Entries are applied one after the other. BenchmarkScale also measures the real time:
 	// apply-ns.
-	applyFrameTime, applyItemTime = 1_000, 700
+	applyBatchTime, applyItemTime = 1_000, 700
 
 	// entryBytes is the largest size of all frames in one entry, as in package cluster.
 	entryBytes = 1 << 20
 
-	// entryHead and frameHead are what an entry has besides the bytes of its frames, for itself and for each frame.
-	entryHead, frameHead = 24, 3
+	// entryHead and batchHead are what an entry has besides the bytes of its frames, for itself and for each frame.
+	entryHead, batchHead = 24, 3
 
 	// messageBytes is the overhead of one message.
 	messageBytes = 200
@@ -39,10 +39,10 @@ const (
 // scaleLeader is the leader of a fleet: the frames that wait, one log entry in flight, and
 // the state machine.
 type scaleLeader struct {
-	f      *fleet
-	state  *quota.State
-	frames []scaleFrame // wait for the next entry
-	busy   bool
+	f       *fleet
+	state   *quota.State
+	batches []scaleBatch // wait for the next entry
+	busy    bool
 	// changes lists all counters that entered a phase. Followers know the first told of
 	// them.
 	changes []quota.Info
@@ -50,8 +50,8 @@ type scaleLeader struct {
 	buf     []byte
 }
 
-// scaleFrame is a frame at the leader. answer is called at the sender.
-type scaleFrame struct {
+// scaleBatch is a frame at the leader. answer is called at the sender.
+type scaleBatch struct {
 	from     *scaleNode
 	bytes    []byte
 	response func(quota.Result)
@@ -60,7 +60,7 @@ type scaleFrame struct {
 func (l *scaleLeader) init(f *fleet) {
 	l.f, l.state = f, newState()
 	l.state.Advance(scaleEpoch)
-	l.state.BeginFrames(f.params())
+	l.state.BeginBatches(f.params())
 	l.state.SetMembers(f.spec.nodes)
 	f.spec.limits(f.windows.limits(), setting(l.state))
 }
@@ -69,26 +69,26 @@ func (l *scaleLeader) init(f *fleet) {
 func (l *scaleLeader) node() *scaleNode { return l.f.nodes[0] }
 
 // receive accepts a frame.
-func (l *scaleLeader) receive(frame scaleFrame) {
-	if frame.from != l.node() {
-		l.f.in += uint64(len(frame.bytes)) + messageBytes
+func (l *scaleLeader) receive(batch scaleBatch) {
+	if batch.from != l.node() {
+		l.f.in += uint64(len(batch.bytes)) + messageBytes
 	}
-	l.f.frames++
-	l.frames = append(l.frames, frame)
+	l.f.batches++
+	l.batches = append(l.batches, batch)
 	l.propose()
 }
 
 // propose makes an entry of the waiting frames, if none is in flight.
 func (l *scaleLeader) propose() {
-	if l.busy || len(l.frames) == 0 {
+	if l.busy || len(l.batches) == 0 {
 		return
 	}
 	l.busy = true
 	l.announce() // an entry also tells the followers what was committed before
-	frames := l.take()
-	e := scaleEntry{begun: l.f.now, stamp: scaleEpoch + l.f.now/ms, frames: frames, followers: l.f.spec.nodes - 1, bytes: entryHead}
-	for _, frame := range frames {
-		e.bytes += len(frame.bytes) + frameHead
+	batches := l.take()
+	e := scaleEntry{begun: l.f.now, stamp: scaleEpoch + l.f.now/ms, batches: batches, followers: l.f.spec.nodes - 1, bytes: entryHead}
+	for _, batch := range batches {
+		e.bytes += len(batch.bytes) + batchHead
 	}
 	follower := l.f.nodes[len(l.f.nodes)-1]
 	e.commit = l.f.now + 2*e.diskTime() + appendTime + l.f.way(l.node(), follower) + l.f.way(follower, l.node())
@@ -96,15 +96,15 @@ func (l *scaleLeader) propose() {
 }
 
 // take removes and returns the frames of the next entry.
-func (l *scaleLeader) take() []scaleFrame {
+func (l *scaleLeader) take() []scaleBatch {
 	n, size := 0, 0
-	for n < len(l.frames) && (n == 0 || size+len(l.frames[n].bytes) <= entryBytes) {
-		size += len(l.frames[n].bytes)
+	for n < len(l.batches) && (n == 0 || size+len(l.batches[n].bytes) <= entryBytes) {
+		size += len(l.batches[n].bytes)
 		n++
 	}
-	frames := l.frames[:n:n]
-	l.frames = l.frames[n:]
-	return frames
+	batches := l.batches[:n:n]
+	l.batches = l.batches[n:]
+	return batches
 }
 
 // announce lets the followers apply what is committed.
@@ -124,21 +124,21 @@ func (l *scaleLeader) commit(e scaleEntry) {
 	began := time.Now()
 	l.state.Advance(e.stamp)
 	l.state.BeginTerm(1)
-	l.state.BeginFrames(l.f.params())
-	results := make([]quota.Result, len(e.frames))
-	for i := range e.frames {
-		frame, err := quota.DecodeFrame(e.frames[i].bytes, quota.Third)
+	l.state.BeginBatches(l.f.params())
+	results := make([]quota.Result, len(e.batches))
+	for i := range e.batches {
+		batch, err := quota.DecodeBatch(e.batches[i].bytes, quota.Third)
 		if err != nil {
 			panic(err)
 		}
-		e.items += len(frame.Returns) + len(frame.Reports) + len(frame.Takes) + len(frame.Charges)
-		results[i] = l.state.Apply(frame)
+		e.items += len(batch.Returns) + len(batch.Reports) + len(batch.Takes) + len(batch.Charges)
+		results[i] = l.state.Apply(batch)
 	}
 	l.f.applied(time.Since(began), &e)
 	l.heed(e)
 	for i := range results {
-		e.frameBytes += len(e.frames[i].bytes)
-		if e.frames[i].from != l.node() {
+		e.batchBytes += len(e.batches[i].bytes)
+		if e.batches[i].from != l.node() {
 			l.buf = results[i].Append(l.buf[:0])
 			e.resultBytes += len(l.buf) + messageBytes
 		}
@@ -146,9 +146,9 @@ func (l *scaleLeader) commit(e scaleEntry) {
 	l.f.count(&e)
 	l.f.after(e.done()-l.f.now, func() {
 		l.busy = false
-		for i := range e.frames {
-			from := e.frames[i].from
-			l.f.after(l.f.way(l.node(), from), func() { e.frames[i].response(results[i]) })
+		for i := range e.batches {
+			from := e.batches[i].from
+			l.f.after(l.f.way(l.node(), from), func() { e.batches[i].response(results[i]) })
 		}
 		l.propose()
 	})
@@ -171,18 +171,18 @@ func (l *scaleLeader) heed(e scaleEntry) {
 // scaleEntry is a log entry of the leader.
 type scaleEntry struct {
 	begun, commit, stamp int64
-	frames               []scaleFrame
+	batches              []scaleBatch
 	followers            int
-	// items is the number of items in the frames. frameBytes and resultBytes are the sizes
+	// items is the number of items in the frames. batchBytes and resultBytes are the sizes
 	// of the frames and of their results.
 	items                          int
-	bytes, frameBytes, resultBytes int
+	bytes, batchBytes, resultBytes int
 }
 
 func (e *scaleEntry) diskTime() int64 { return diskTime + diskByteTime*int64(e.bytes) }
 
 func (e *scaleEntry) applyTime() int64 {
-	return applyFrameTime*int64(len(e.frames)) + applyItemTime*int64(e.items)
+	return applyBatchTime*int64(len(e.batches)) + applyItemTime*int64(e.items)
 }
 
 // out returns the number of bytes that the leader sends for the entry.
@@ -190,7 +190,7 @@ func (e *scaleEntry) out() int { return e.followers*(e.bytes+messageBytes) + e.r
 
 // cpu returns the time that the leader's cores work on the entry, in ns.
 func (e *scaleEntry) cpu() int64 {
-	rpc := float64(rpcTime+memberTime*(e.followers+1))*float64(len(e.frames)) + rpcByteTime*float64(e.frameBytes+e.resultBytes) + rpcItemTime*float64(e.items)
+	rpc := float64(rpcTime+memberTime*(e.followers+1))*float64(len(e.batches)) + rpcByteTime*float64(e.batchBytes+e.resultBytes) + rpcItemTime*float64(e.items)
 	appends := float64(e.followers) * (appendTime + appendByteTime*float64(e.bytes))
 	return int64(rpc+appends) + e.diskTime() - diskTime/2 + e.applyTime()
 }

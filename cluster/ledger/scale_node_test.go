@@ -37,7 +37,7 @@ type scaleNode struct {
 // As in package cluster: the time limit of one attempt to send a frame, and the pause after
 // a failed one.
 const (
-	frameAttempt = time.Second
+	batchAttempt = time.Second
 	retryPause   = 20 * time.Millisecond
 )
 
@@ -58,7 +58,7 @@ func newScaleNode(f *fleet, i int) *scaleNode {
 	n.ledger = newLedger(Config{Node: fmt.Sprintf("n%03d", i+1), Incarnation: 1, Wait: scaleWait, Leases: f.params()}, simMetrics, n.clock)
 	n.ledger.applier.stripes = 2 // not the number of cores: a seed gives the same result on any machine
 	n.nextAt = n.gap()
-	f.after(scaleBatch*int64(i)/int64(f.spec.nodes), n.batch) // the nodes call at different moments
+	f.after(scaleGroup*int64(i)/int64(f.spec.nodes), n.group) // the nodes call at different moments
 	return n
 }
 
@@ -71,18 +71,18 @@ func (n *scaleNode) gap() int64 {
 	return int64(n.f.rng.ExpFloat64() / rate * float64(time.Second))
 }
 
-// batch makes the calls that are due, and does the work of the ledger's ticker.
-func (n *scaleNode) batch() {
-	n.f.after(scaleBatch, n.batch)
+// group makes the calls that are due, and does the work of the ledger's ticker.
+func (n *scaleNode) group() {
+	n.f.after(scaleGroup, n.group)
 	n.expire()
 	for n.calling && n.nextAt <= n.f.now {
 		n.call(n.f.counter())
 		n.nextAt += n.gap()
 	}
-	if n.ticks++; int64(n.ticks)*scaleBatch%int64(tick) == 0 {
+	if n.ticks++; int64(n.ticks)*scaleGroup%int64(tick) == 0 {
 		n.ledger.checkLeases()
 	}
-	if n.sending && n.f.now-n.tried >= int64(frameAttempt) {
+	if n.sending && n.f.now-n.tried >= int64(batchAttempt) {
 		n.retry()
 	}
 	n.step()
@@ -181,12 +181,12 @@ func (n *scaleNode) step() {
 func (n *scaleNode) send() {
 	n.tried = n.f.now
 	leader, attempt := &n.f.leader, n.attempt
-	frame := scaleFrame{from: n, bytes: slices.Clone(n.inFlight.buf), response: func(res quota.Result) {
+	batch := scaleBatch{from: n, bytes: slices.Clone(n.inFlight.buf), response: func(res quota.Result) {
 		if n.sending && n.attempt == attempt {
 			n.responded(res)
 		}
 	}}
-	n.f.after(n.f.way(n, leader.node()), func() { leader.receive(frame) })
+	n.f.after(n.f.way(n, leader.node()), func() { leader.receive(batch) })
 }
 
 // retry starts a new attempt after a pause, as package cluster does. The answer to the old
@@ -210,8 +210,8 @@ func (n *scaleNode) responded(res quota.Result) {
 	n.f.round += n.f.now - n.sentAt
 	n.f.responded++
 	n.ledger.applier.apply(&n.inFlight, res, nil)
-	for i := range n.inFlight.frame.Takes {
-		for _, c := range n.inFlight.batches[i] {
+	for i := range n.inFlight.batch.Takes {
+		for _, c := range n.inFlight.groups[i] {
 			select {
 			case a := <-c.response:
 				n.decided(c, a)

@@ -33,7 +33,7 @@ var scaleColumns = []scaleColumn{
 	{"undecided %", func(r *scaleRow) string { return r.share(r.x.undecided) }},
 	{"waits p50 / p99, ms", func(r *scaleRow) string { return r.x.waits.String() }},
 	{"entries/s", func(r *scaleRow) string { return r.second(r.x.entries) }},
-	{"frames/s", func(r *scaleRow) string { return r.second(r.x.frames) }},
+	{"frames/s", func(r *scaleRow) string { return r.second(r.x.batches) }},
 	{"items/s", func(r *scaleRow) string { return r.second(r.x.takes + r.x.reports) }},
 	{"in vain %", func(r *scaleRow) string {
 		return fmt.Sprintf("%.0f", 200*float64(min(r.x.asks, r.x.idle))/float64(max(r.x.takes+r.x.reports, 1)))

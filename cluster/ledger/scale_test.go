@@ -127,7 +127,7 @@ func BenchmarkScale(b *testing.B) {
 			}
 			x.report(b, spec.measured)
 			rows = append(rows, scaleRow{spec, x})
-			b.ReportMetric(float64(wall.perFrame.ValueAtPercentile(50)), "apply-ns/frame")
+			b.ReportMetric(float64(wall.perBatch.ValueAtPercentile(50)), "apply-ns/frame")
 			b.ReportMetric(float64(wall.perItem.ValueAtPercentile(50)), "apply-ns/item")
 			if e := x.exactness; e.over+e.early+e.late > 0 || x.finished && e.miscounted > 0 {
 				b.Errorf("a promise is broken: %+v", e)
@@ -147,7 +147,7 @@ func (x *scaleFigures) report(b *testing.B, measured time.Duration) {
 		"local-%": 100 * float64(x.local) / calls, "undecided-%": 100 * float64(x.undecided) / calls,
 		"p99-ms": x.calls.p99, "wait-p50-ms": x.waits.p50, "wait-p99-ms": x.waits.p99,
 		"round-ms":  float64(x.round) / float64(max(x.responded, 1)) / float64(ms),
-		"entries/s": entries / second, "frames/s": float64(x.frames) / second, "again/s": float64(x.retries) / second,
+		"entries/s": entries / second, "frames/s": float64(x.batches) / second, "again/s": float64(x.retries) / second,
 		"reports/s": float64(x.reports) / second, "takes/s": float64(x.takes) / second,
 		"asks/s": float64(x.asks) / second, "idle/s": float64(x.idle) / second,
 		"in-MB/s": float64(x.in) / second / 1e6, "out-MB/s": float64(x.out) / second / 1e6, "log-MB/s": float64(x.written) / second / 1e6,

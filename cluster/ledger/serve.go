@@ -24,7 +24,7 @@ type promise struct {
 // Serve decides calls of another node from the common leases of this node. It admits calls and never
 // refuses one. answered is the newest request whose answer the node has got. Units of later requests
 // return to their leases.
-func (l *Ledger) Serve(f *quota.Frame, responded uint64) quota.Result {
+func (l *Ledger) Serve(f *quota.Batch, responded uint64) quota.Result {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	to := l.served[f.Node]
@@ -155,7 +155,7 @@ func (l *Ledger) runsShort(lc *localCounter, le *lease, units uint32) {
 
 // Notice learns from a frame of another node which small counters are used, and leases them. The
 // frame must be on its way into the log before, because only a call opens a window.
-func (l *Ledger) Notice(f *quota.Frame) {
+func (l *Ledger) Notice(f *quota.Batch) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closing || l.version < quota.Fourth || !l.leads() {

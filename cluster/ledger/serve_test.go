@@ -25,7 +25,7 @@ func newLeader(t *testing.T, limit quota.Limit) *rig {
 // ask has the leader decide n calls of n2, and returns how many it admits.
 func (g *rig) ask(n uint32, seq, responded uint64) uint32 {
 	g.t.Helper()
-	f := &quota.Frame{Node: "n2", Incarnation: 1, Seq: seq}
+	f := &quota.Batch{Node: "n2", Incarnation: 1, Seq: seq}
 	if n > 0 {
 		f.Takes = []quota.Take{takeOf(n, 1)}
 	}

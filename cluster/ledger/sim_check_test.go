@@ -217,12 +217,12 @@ func (c *checker) collected(n *simNode) {
 	for lc, owed := range n.owes {
 		n.owes[lc] = lc.owed.Load()
 		paid, window := owed-n.owes[lc], int64(0)
-		for _, charge := range n.inFlight.frame.Charges {
+		for _, charge := range n.inFlight.batch.Charges {
 			if charge.Counter == lc.id {
 				paid -= int64(charge.N)
 			}
 		}
-		for _, report := range n.inFlight.frame.Reports {
+		for _, report := range n.inFlight.batch.Reports {
 			if report.Counter == lc.id {
 				window = report.Window
 			}
@@ -236,7 +236,7 @@ func (c *checker) collected(n *simNode) {
 
 // receives notes how many units the next frame gives back: at most what was used. Callers beyond
 // their bound share a counter, which tells nobody what was used.
-func (c *checker) receives(s *quota.State, f *quota.Frame) {
+func (c *checker) receives(s *quota.State, f *quota.Batch) {
 	if c.rejections[string(f.Append(nil))] != nil {
 		return // a repeated frame gives nothing back
 	}
@@ -289,7 +289,7 @@ func (c *checker) reads(s *quota.State, id quota.ID) (r quota.Reading) {
 func (c *checker) runs(s *quota.State, id quota.ID) int64 { return c.reads(s, id).Window }
 
 // applied notes that the log has applied a frame, with this result.
-func (c *checker) applied(s *quota.State, f *quota.Frame, res quota.Result) {
+func (c *checker) applied(s *quota.State, f *quota.Batch, res quota.Result) {
 	infos := map[uint64]quota.Rule{}
 	for _, info := range rulesOf(s) {
 		infos[info.ID] = info
@@ -480,10 +480,10 @@ func (c *checker) exhausted(s *quota.State, rule quota.Rule, id quota.ID, reject
 }
 
 // responded checks the answers that a node has given after applying a result.
-func (c *checker) responded(n *simNode, f simFrame, res quota.Result) {
-	lists := c.rejections[string(f.frame)]
-	for i, batch := range n.inFlight.batches[:len(n.inFlight.frame.Takes)] {
-		for _, call := range batch {
+func (c *checker) responded(n *simNode, f simBatch, res quota.Result) {
+	lists := c.rejections[string(f.batch)]
+	for i, group := range n.inFlight.groups[:len(n.inFlight.batch.Takes)] {
+		for _, call := range group {
 			rec := c.waiting[call]
 			select {
 			case a := <-call.response:
@@ -499,7 +499,7 @@ func (c *checker) responded(n *simNode, f simFrame, res quota.Result) {
 					c.w.giveBack(n, rec.call, rec)
 					c.w.mayReject(n, rec, rec.cost)
 				case a.verdict.Admitted:
-					for j, item := range n.inFlight.frame.Takes[i].Items {
+					for j, item := range n.inFlight.batch.Takes[i].Items {
 						rec.units = append(rec.units, counterWindow{item.ID.Rule, res.Decisions[i].Taken[j].Window})
 					}
 					c.admitted(rec)

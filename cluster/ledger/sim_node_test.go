@@ -103,12 +103,12 @@ func (n *simNode) step() {
 			lc.lease.Store(n.leases[lc])
 		})
 	}
-	n.send(append([]byte(nil), n.inFlight.buf...), n.inFlight.frame.Seq)
+	n.send(append([]byte(nil), n.inFlight.buf...), n.inFlight.batch.Seq)
 }
 
 // eachGivenBack visits the units that the frame in flight returns.
 func (n *simNode) eachGivenBack(f func(*localCounter, uint64)) {
-	for i, rep := range n.inFlight.frame.Reports {
+	for i, rep := range n.inFlight.batch.Reports {
 		if rep.Back > 0 {
 			f(n.inFlight.reported[i], rep.Back)
 		}
@@ -116,27 +116,27 @@ func (n *simNode) eachGivenBack(f func(*localCounter, uint64)) {
 }
 
 // send repeats a frame until it is answered.
-func (n *simNode) send(frame []byte, seq uint64) {
-	if !n.sending || n.inFlight.frame.Seq != seq {
+func (n *simNode) send(batch []byte, seq uint64) {
+	if !n.sending || n.inFlight.batch.Seq != seq {
 		return
 	}
 	if leader := n.w.leader; leader.up {
-		f := simFrame{n, n.incarnation, frame}
+		f := simBatch{n, n.incarnation, batch}
 		n.w.deliver(n, leader, func() { n.w.receive(leader, f) })
 	}
 	n.w.on(n, n.w.between(15, 40), func() {
-		if n.w.broken == retryUnderNewID && n.sending && n.inFlight.frame.Seq == seq {
-			n.inFlight.frame.Seq++
+		if n.w.broken == retryUnderNewID && n.sending && n.inFlight.batch.Seq == seq {
+			n.inFlight.batch.Seq++
 			n.ledger.collector.seq++
-			frame, seq = n.inFlight.frame.Append(nil), n.inFlight.frame.Seq
+			batch, seq = n.inFlight.batch.Append(nil), n.inFlight.batch.Seq
 		}
-		n.send(frame, seq)
+		n.send(batch, seq)
 	})
 }
 
 // responded applies a result, once.
-func (n *simNode) responded(f simFrame, res quota.Result) {
-	if !n.sending || f.inc != n.incarnation || string(f.frame) != string(n.inFlight.frame.Append(nil)) {
+func (n *simNode) responded(f simBatch, res quota.Result) {
+	if !n.sending || f.inc != n.incarnation || string(f.batch) != string(n.inFlight.batch.Append(nil)) {
 		return
 	}
 	n.sending = false

@@ -365,7 +365,7 @@ func (r *simRegion) ends(due []quota.CalendarEnd, now int64) {
 }
 
 // learns notes the ends of windows in which calls take units.
-func (r *simRegion) learns(f *quota.Frame, res quota.Result) {
+func (r *simRegion) learns(f *quota.Batch, res quota.Result) {
 	if r == nil || res.Stale {
 		return
 	}

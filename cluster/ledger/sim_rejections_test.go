@@ -62,13 +62,13 @@ func (r *simRejections) collected(n *simNode) {
 	}
 	list := r.unlogged[processOf(n.id, n.incarnation)]
 	for i := len(list) - 1; i >= 0 && list[i].seq == 0; i-- {
-		list[i].seq = n.inFlight.frame.Seq
+		list[i].seq = n.inFlight.batch.Seq
 	}
 }
 
 // staysPositive checks that a frame corrects only units that the log already has, so that no crash can leave a
 // negative record. With several limits or common leases, other nodes or later frames may bring the units.
-func (c *checker) staysPositive(f *quota.Frame, res quota.Result) {
+func (c *checker) staysPositive(f *quota.Batch, res quota.Result) {
 	w, process := c.w, processOf(f.Node, f.Incarnation)
 	if w.rejections.rng == nil || len(w.limits) > 1 || w.forAll || !w.kinds.plain() {
 		return
@@ -89,7 +89,7 @@ func (c *checker) staysPositive(f *quota.Frame, res quota.Result) {
 }
 
 // applied notes that the log has applied a frame.
-func (r *simRejections) applied(f *quota.Frame) {
+func (r *simRejections) applied(f *quota.Batch) {
 	process := processOf(f.Node, f.Incarnation)
 	for list := r.unlogged[process]; len(list) > 0 && list[0].seq != 0 && list[0].seq <= f.Seq; list = list[1:] {
 		r.unlogged[process] = list[1:]

@@ -50,8 +50,8 @@ func (n *simNode) stepRelay() {
 	if !ok {
 		return
 	}
-	seq, inc := n.request.frame.Seq, n.incarnation
-	request, err := quota.DecodeFrame(n.request.buf, w.version)
+	seq, inc := n.request.batch.Seq, n.incarnation
+	request, err := quota.DecodeBatch(n.request.buf, w.version)
 	if err != nil {
 		panic(err)
 	}
@@ -59,7 +59,7 @@ func (n *simNode) stepRelay() {
 		if res.Stale { // the request came twice
 			err = errNoResponse
 		}
-		if l := n.ledger; n.incarnation == inc && l.relay.running && n.request.frame.Seq == seq {
+		if l := n.ledger; n.incarnation == inc && l.relay.running && n.request.batch.Seq == seq {
 			l.applyRelay(&n.request, to, res, err)
 			w.check.relayed(n, err)
 			w.on(n, 0, n.step)
@@ -80,8 +80,8 @@ func (n *simNode) stepRelay() {
 
 // relayed checks the calls that the leader has admitted from its leases.
 func (c *checker) relayed(n *simNode, err error) {
-	for _, batch := range n.request.batches[:len(n.request.frame.Takes)] {
-		for _, call := range batch {
+	for _, group := range n.request.groups[:len(n.request.batch.Takes)] {
+		for _, call := range group {
 			if c.byLeader(n, call) && err != nil {
 				c.fail("a call was admitted without an answer of the leader")
 			}

@@ -75,7 +75,7 @@ type world struct {
 	term     uint64
 	base     int64 // cluster time at the start of the term
 	begun    int64 // the leader's monotonic clock at the same moment
-	pending  []simFrame
+	pending  []simBatch
 	inFlight *simEntry
 	log      []simEntry
 
@@ -91,24 +91,24 @@ type world struct {
 	region *simRegion
 }
 
-// simFrame is a frame at the leader.
-type simFrame struct {
+// simBatch is a frame at the leader.
+type simBatch struct {
 	from  *simNode
 	inc   uint64
-	frame []byte
+	batch []byte
 }
 
 // simEntry is one entry of the log.
 type simEntry struct {
-	term   uint64
-	stamp  int64
-	frames []simFrame
-	limits []quota.Limit // a deployment; nil if there is none
-	reset  *quota.Target // a reset; nil if there is none
-	carry  bool          // what consumers have used counts on the product, see sim_moves_test.go
-	ends   []quota.CalendarEnd
-	region *quota.RegionEntry // what the regions say; nil if there is nothing
-	backup []byte             // a state that replaces the present one; nil if there is none
+	term    uint64
+	stamp   int64
+	batches []simBatch
+	limits  []quota.Limit // a deployment; nil if there is none
+	reset   *quota.Target // a reset; nil if there is none
+	carry   bool          // what consumers have used counts on the product, see sim_moves_test.go
+	ends    []quota.CalendarEnd
+	region  *quota.RegionEntry // what the regions say; nil if there is nothing
+	backup  []byte             // a state that replaces the present one; nil if there is none
 }
 
 // simNode is one node.
@@ -322,17 +322,17 @@ func (w *world) leads() bool {
 }
 
 // receive accepts a frame at the leader.
-func (w *world) receive(to *simNode, f simFrame) {
+func (w *world) receive(to *simNode, f simBatch) {
 	if w.leader != to {
 		return
 	}
 	w.pending = append(w.pending, f)
 	if w.relays && f.from != to {
-		frame, err := quota.DecodeFrame(f.frame, w.version)
+		batch, err := quota.DecodeBatch(f.batch, w.version)
 		if err != nil {
 			panic(err)
 		}
-		to.ledger.Notice(frame)
+		to.ledger.Notice(batch)
 		w.on(to, 0, to.step)
 	}
 	w.propose()
@@ -343,7 +343,7 @@ func (w *world) propose() {
 	if w.inFlight != nil || len(w.pending) == 0 || !w.leads() {
 		return
 	}
-	e := &simEntry{term: w.term, stamp: w.stamp(), frames: w.pending}
+	e := &simEntry{term: w.term, stamp: w.stamp(), batches: w.pending}
 	e.ends = w.ends(e.stamp)
 	w.inFlight, w.pending = e, nil
 	w.after(w.between(0.5, 3), func() {
@@ -365,7 +365,7 @@ func (w *world) commit(e simEntry) {
 	at := len(w.log)
 	results := w.apply(w.truth, e, true)
 	w.records = append(w.records, w.truth.TakeRecords())
-	for i, f := range e.frames {
+	for i, f := range e.batches {
 		if n := f.from; w.leader.up {
 			w.deliver(w.leader, n, func() { n.responded(f, results[i]) })
 		}
@@ -385,7 +385,7 @@ func (w *world) apply(s *quota.State, e simEntry, truth bool) (results []quota.R
 	if w.broken != trustStoredExpiry {
 		s.BeginTerm(e.term)
 	}
-	s.BeginFrames(w.params)
+	s.BeginBatches(w.params)
 	s.SetMembers(len(w.nodes))
 	for _, end := range e.ends {
 		s.SetEnd(end)
@@ -406,8 +406,8 @@ func (w *world) apply(s *quota.State, e simEntry, truth bool) (results []quota.R
 			w.check.deploys(before, rulesOf(s))
 		}
 	}
-	for _, sf := range e.frames {
-		f, err := quota.DecodeFrame(sf.frame, w.version)
+	for _, sf := range e.batches {
+		f, err := quota.DecodeBatch(sf.batch, w.version)
 		if err != nil {
 			panic(err)
 		}

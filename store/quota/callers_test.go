@@ -36,7 +36,7 @@ func calling(n uint32, rule, who uint64, others ...uint64) Take {
 // decides applies one Take and returns the decision.
 func (d *desk) decides(t Take) Decision {
 	d.t.Helper()
-	return d.from("n1", Frame{Takes: []Take{t}}).Decisions[0]
+	return d.from("n1", Batch{Takes: []Take{t}}).Decisions[0]
 }
 
 // strictDesk returns a desk whose windows are strict from the first call.
@@ -57,7 +57,7 @@ func TestCallersCountByThemselves(t *testing.T) {
 	d.Advance(d.Now() + 30_000)
 	d.says("the first, in its next window", d.decides(calling(1, 1, 1)), 1, 1)
 	d.Advance(d.Now() + 60_000)
-	d.BeginFrames(strictly)
+	d.BeginBatches(strictly)
 	if n := d.Readings("d", 0)[0].Callers; n != 0 || d.sweep.Len() != 0 {
 		t.Errorf("%d callers at the end", n)
 	}
@@ -196,7 +196,7 @@ func TestCost(t *testing.T) {
 // giveBackOne returns the four units of a call.
 func (d *desk) giveBackOne(t *testing.T) {
 	t.Helper()
-	d.from("n1", Frame{Returns: []Return{{of(1), d.rules[1].total.window.serial, 4}}})
+	d.from("n1", Batch{Returns: []Return{{of(1), d.rules[1].total.window.serial, 4}}})
 	if r := d.Readings("d", 0)[0]; r.Used != 4 {
 		t.Fatalf("%+v", r)
 	}
@@ -213,10 +213,10 @@ func TestReservations(t *testing.T) {
 		t.Errorf("%+v", dec)
 	}
 	window := d.rules[1].total.window.serial
-	d.from("n1", Frame{Settles: []Settle{{of(1), window, 40, 35, 0}}})
+	d.from("n1", Batch{Settles: []Settle{{of(1), window, 40, 35, 0}}})
 	d.says("there is room now", d.decides(cost(40, true, take(1, 1))), 1, 1)
 	d.reserved(t, 85, 80)
-	d.from("n1", Frame{Settles: []Settle{{of(1), window, 40, 0, 3}}})
+	d.from("n1", Batch{Settles: []Settle{{of(1), window, 40, 0, 3}}})
 	d.reserved(t, 88, 40)
 	dec = d.decides(cost(53, false, take(1, 1)))
 	if d.says("more than could come back", dec, 1, 0); dec.RetryAfter != 60_000 {
@@ -227,9 +227,9 @@ func TestReservations(t *testing.T) {
 	if p := d.Readings("d", 0)[0].Phase; p == Exhausted {
 		t.Error("exhausted, with 40 units that may come back")
 	}
-	d.Apply(&Frame{Node: "n1", Incarnation: 2, Seq: 1}) // the process with the reservation is gone
+	d.Apply(&Batch{Node: "n1", Incarnation: 2, Seq: 1}) // the process with the reservation is gone
 	d.seqs["n2"] = 0
-	d.says("nothing comes back", d.from("n2", Frame{Takes: []Take{take(1, 1)}}).Decisions[0], 1, 0)
+	d.says("nothing comes back", d.from("n2", Batch{Takes: []Take{take(1, 1)}}).Decisions[0], 1, 0)
 	if p := d.Readings("d", 0)[0].Phase; p != Exhausted {
 		t.Errorf("%v", p)
 	}
@@ -259,7 +259,7 @@ func TestReset(t *testing.T) {
 		t.Errorf("again: %v", err)
 	}
 	d.says("five more, in the same millisecond", d.decides(take(6, 1)), 6, 5)
-	d.from("n1", Frame{Returns: []Return{{of(1), was, 3}}})
+	d.from("n1", Batch{Returns: []Return{{of(1), was, 3}}})
 	d.says("late returns", d.decides(take(1, 1)), 1, 0)
 	d.says("a caller", d.decides(calling(2, 2, 1)), 2, 2)
 	target = Target{Domain: "d", Name: LimitName{ResetSeconds: 60, By: ByIP}, Caller: caller(1)}
@@ -330,11 +330,11 @@ func TestShadow(t *testing.T) {
 	limit := condition("", 5, 60)
 	limit.Shadow = true
 	d := strictDesk(t, limit)
-	d.from("n1", Frame{Charges: []Charge{{Counter: of(1), N: 5}}})
+	d.from("n1", Batch{Charges: []Charge{{Counter: of(1), N: 5}}})
 	if r := d.Readings("d", 0)[0]; r.Used != 5 || r.Phase == Exhausted {
 		t.Errorf("%+v", r)
 	}
-	d.from("n1", Frame{Charges: []Charge{{Counter: of(1), N: 3}}})
+	d.from("n1", Batch{Charges: []Charge{{Counter: of(1), N: 3}}})
 	if r := d.Readings("d", 0)[0]; r.Used != 8 || r.Phase != Exhausted {
 		t.Errorf("%+v", r)
 	}
@@ -366,7 +366,7 @@ func TestSignaturesAreGoodOnce(t *testing.T) {
 	d := strictDesk(t)
 	use := func(name string, who uint64, at int64, want SignatureResult) {
 		t.Helper()
-		if got := d.from("n1", Frame{Signatures: []SignatureUse{{"d", caller(who), at}}}).Signatures[0]; got != want {
+		if got := d.from("n1", Batch{Signatures: []SignatureUse{{"d", caller(who), at}}}).Signatures[0]; got != want {
 			t.Errorf("%s: %d, want %d", name, got, want)
 		}
 	}
@@ -386,7 +386,7 @@ func TestSignaturesAreGoodOnce(t *testing.T) {
 	d.Advance(now + 64_999)
 	use("at the edge", 1, now, SignatureRejected)
 	d.Advance(now + 65_000)
-	d.BeginFrames(strictly)
+	d.BeginBatches(strictly)
 	if n := d.State.signatures.count; n != 1 {
 		t.Errorf("%d are kept, want the newest alone", n)
 	}
@@ -395,8 +395,8 @@ func TestSignaturesAreGoodOnce(t *testing.T) {
 	use("the newest, still", 5, now+65_000, SignatureRejected)
 	d.SetSingleUse("d", false, 0)
 	d.Advance(now + 1<<40)
-	d.BeginFrames(strictly)
-	d.BeginFrames(strictly)
+	d.BeginBatches(strictly)
+	d.BeginBatches(strictly)
 	if n := d.State.signatures.domains.Len(); n != 0 {
 		t.Errorf("%d domains are kept", n)
 	}
@@ -407,23 +407,23 @@ func TestSignaturesAreGoodOnce(t *testing.T) {
 func TestLeasedCallers(t *testing.T) {
 	d := newDesk(t, 3, Limit{Max: 1000, ResetSeconds: 60, By: ByIP, MaxCallers: 10})
 	id := ID{1, caller(1)}
-	if g := d.from("n1", Frame{Reports: []Report{{Counter: id, Want: 10}}}).Grants[0]; g.Units != 0 {
+	if g := d.from("n1", Batch{Reports: []Report{{Counter: id, Want: 10}}}).Grants[0]; g.Units != 0 {
 		t.Errorf("without a window: %+v", g)
 	}
 	d.decides(calling(1, 1, 1))
-	g := d.from("n1", Frame{Reports: []Report{{Counter: id, Want: 10}}}).Grants[0]
+	g := d.from("n1", Batch{Reports: []Report{{Counter: id, Want: 10}}}).Grants[0]
 	if g.Units != 10 || d.rules[1].callers.busy.Len() != 1 {
 		t.Errorf("%+v", g)
 	}
-	g = d.from("n1", Frame{Reports: []Report{{Counter: id, Window: g.Window, Spent: 4, Back: 6}}}).Grants[0]
+	g = d.from("n1", Batch{Reports: []Report{{Counter: id, Window: g.Window, Spent: 4, Back: 6}}}).Grants[0]
 	if w := d.rules[1].peek(caller(1)).window; g.Units != 0 || w.used != 5 || d.rules[1].callers.resting.Len() != 1 || d.rules[1].callers.busy.Len() != 0 {
 		t.Errorf("%+v, %+v", g, w)
 	}
-	g = d.from("n1", Frame{Reports: []Report{{Counter: id, Want: 10}}}).Grants[0]
+	g = d.from("n1", Batch{Reports: []Report{{Counter: id, Want: 10}}}).Grants[0]
 	d.Advance(d.Now() + 60_000)
-	d.BeginFrames(testLeases)
+	d.BeginBatches(testLeases)
 	d.decides(calling(1, 1, 1))
-	d.from("n1", Frame{Reports: []Report{{Counter: id, Window: g.Window, Spent: 4, Back: 6}}, Returns: []Return{{id, g.Window, 5}}})
+	d.from("n1", Batch{Reports: []Report{{Counter: id, Window: g.Window, Spent: 4, Back: 6}}, Returns: []Return{{id, g.Window, 5}}})
 	if w := d.rules[1].peek(caller(1)).window; w.used != 1 {
 		t.Errorf("late words count: %+v", w)
 	}
@@ -548,13 +548,13 @@ func (b *crowd) step() {
 			}
 		})
 	default:
-		b.frame()
+		b.batch()
 	}
 }
 
-func (b *crowd) frame() {
+func (b *crowd) batch() {
 	b.seq++
-	f := &Frame{Node: "n1", Incarnation: 1, Seq: b.seq, Version: Third}
+	f := &Batch{Node: "n1", Incarnation: 1, Seq: b.seq, Version: Third}
 	for range 1 + b.pick(3) {
 		t := Take{N: uint32(1 + b.pick(12)), Units: uint32(1 + b.pick(3)), Reserve: b.pick(4) == 0, Items: []Item{{ID: of(b.all)}}}
 		for _, rule := range []uint64{b.ip, b.consumer} {
@@ -578,7 +578,7 @@ func (b *crowd) frame() {
 	var results [2]Result
 	for i, s := range []*State{b.s, b.other} {
 		s.SetEnd(end)
-		s.BeginFrames(Params{LeaseMillis: 50, MinLease: 2})
+		s.BeginBatches(Params{LeaseMillis: 50, MinLease: 2})
 		results[i] = s.Apply(f)
 	}
 	b.record()
@@ -613,7 +613,7 @@ func (b *crowd) end() {
 	for range 20 { // all windows end, and are recorded
 		b.both(func(s *State) {
 			s.Advance(s.Now() + 3_700_000)
-			s.BeginFrames(strictly)
+			s.BeginBatches(strictly)
 		})
 		b.record()
 	}

@@ -28,7 +28,7 @@ func (r reader) number(name string) uint64 { return r.Uint(name, 0, math.MaxUint
 func (r reader) time(name string) int64 { return int64(r.Uint(name, 0, math.MaxInt64)) }
 
 // Append appends the encoding of the frame in f.Version.
-func (f *Frame) Append(b []byte) []byte {
+func (f *Batch) Append(b []byte) []byte {
 	if f.Version >= Third {
 		return f.appendThird(b)
 	}
@@ -58,36 +58,36 @@ func (f *Frame) Append(b []byte) []byte {
 	return b
 }
 
-// DecodeFrame is the inverse of Frame.Append, for frames up to the version newest. It
+// DecodeBatch is the inverse of Frame.Append, for frames up to the version newest. It
 // refuses truncated frames, frames with trailing bytes, and frames beyond the bounds.
-func DecodeFrame(b []byte, newest Version) (*Frame, error) {
-	return decodeFrame(b, wire.NewReader(b), newest)
+func DecodeBatch(b []byte, newest Version) (*Batch, error) {
+	return decodeBatch(b, wire.NewReader(b), newest)
 }
 
-// DecodeOldFrame is DecodeFrame for log entries by the first rules. Their numbers may take
+// DecodeOldBatch is DecodeBatch for log entries by the first rules. Their numbers may take
 // more bytes than necessary.
-func DecodeOldFrame(b []byte) (*Frame, error) { return decodeFrame(b, wire.NewOldReader(b), First) }
+func DecodeOldBatch(b []byte) (*Batch, error) { return decodeBatch(b, wire.NewOldReader(b), First) }
 
-// FrameNode returns the node that sent an encoded frame; empty if the bytes do not tell.
-func FrameNode(b []byte) string {
+// BatchNode returns the node that sent an encoded frame; empty if the bytes do not tell.
+func BatchNode(b []byte) string {
 	r := wire.NewOldReader(b)
-	_ = r.Next(frameThird)
+	_ = r.Next(batchThird)
 	return r.String("node", 0, maxNodeBytes)
 }
 
-func decodeFrame(b []byte, of *wire.Reader, newest Version) (*Frame, error) {
-	if len(b) > MaxFrameBytes {
-		return nil, fmt.Errorf("quota frame of %d bytes: must be at most %d", len(b), MaxFrameBytes)
+func decodeBatch(b []byte, of *wire.Reader, newest Version) (*Batch, error) {
+	if len(b) > MaxBatchBytes {
+		return nil, fmt.Errorf("quota frame of %d bytes: must be at most %d", len(b), MaxBatchBytes)
 	}
 	r := reader{of}
-	var f *Frame
-	switch third := r.Next(frameThird); {
+	var f *Batch
+	switch third := r.Next(batchThird); {
 	case third && newest < Third:
 		return nil, errVersion(Third)
 	case third:
-		f = r.frameThird(newest)
+		f = r.batchThird(newest)
 	default:
-		f = r.frameFirst()
+		f = r.batchFirst()
 	}
 	if err := r.Done(); err != nil {
 		return nil, fmt.Errorf("quota frame: %w", err)
@@ -95,16 +95,16 @@ func decodeFrame(b []byte, of *wire.Reader, newest Version) (*Frame, error) {
 	return f, nil
 }
 
-func (r reader) frameFirst() *Frame {
-	return &Frame{
+func (r reader) batchFirst() *Batch {
+	return &Batch{
 		Version:     First,
 		Node:        r.String("node", 1, maxNodeBytes),
 		Incarnation: r.number("incarnation"),
 		Seq:         r.Uint("seq", 1, 1<<63),
-		Returns:     wire.List(r.Reader, "returns", MaxFrameItems, r.giveBack),
-		Reports:     wire.List(r.Reader, "reports", MaxFrameItems, r.report),
-		Takes:       wire.List(r.Reader, "takes", MaxFrameItems, r.take),
-		Charges:     wire.List(r.Reader, "charges", MaxFrameItems, r.charge),
+		Returns:     wire.List(r.Reader, "returns", MaxBatchItems, r.giveBack),
+		Reports:     wire.List(r.Reader, "reports", MaxBatchItems, r.report),
+		Takes:       wire.List(r.Reader, "takes", MaxBatchItems, r.take),
+		Charges:     wire.List(r.Reader, "charges", MaxBatchItems, r.charge),
 	}
 }
 
@@ -177,7 +177,7 @@ func (r reader) result() Result {
 		Version: First,
 		Stale:   kind == 1,
 		Now:     r.time("now"),
-		Decisions: wire.List(r.Reader, "decisions", MaxFrameItems, func() Decision {
+		Decisions: wire.List(r.Reader, "decisions", MaxBatchItems, func() Decision {
 			return Decision{
 				Decided:    uint32(r.Uint("decided", 0, MaxCalls)),
 				Admitted:   uint32(r.Uint("admitted", 0, MaxCalls)),
@@ -185,7 +185,7 @@ func (r reader) result() Result {
 				Taken:      wire.List(r.Reader, "windows", MaxCounters, func() Taken { return Taken{Window: r.time("window")} }),
 			}
 		}),
-		Grants: wire.List(r.Reader, "grants", MaxFrameItems, func() Grant {
+		Grants: wire.List(r.Reader, "grants", MaxBatchItems, func() Grant {
 			return Grant{
 				Units: r.number("units"), LeaseMillis: r.time("lease"),
 				Window: r.time("window"), EndsIn: r.time("ends in"), Phase: r.phase(),

@@ -30,7 +30,7 @@ import (
 // length of a name, which is never 0. A result of version First begins with 0 or 1.
 
 const (
-	frameThird  = 0
+	batchThird  = 0
 	resultThird = 2
 
 	flagSuperseded = 1
@@ -73,8 +73,8 @@ func (r reader) digest() (d Digest) {
 
 func (r reader) flag(name string) bool { return r.Uint(name, 0, 1) == 1 }
 
-func (f *Frame) appendThird(b []byte) []byte {
-	b = append(b, frameThird)
+func (f *Batch) appendThird(b []byte) []byte {
+	b = append(b, batchThird)
 	b = wire.AppendString(b, f.Node)
 	b = wire.AppendUints(b, f.Incarnation, f.Seq, uint64(len(f.Returns)))
 	for _, r := range f.Returns {
@@ -130,20 +130,20 @@ func (r reader) flags(name string, n int, newest Version) uint64 {
 	return r.Uint(name, 0, 1<<n-1)
 }
 
-func (r reader) frameThird(newest Version) *Frame {
+func (r reader) batchThird(newest Version) *Batch {
 	var items slab[Item]
-	f := &Frame{
+	f := &Batch{
 		Version:     Third,
 		Node:        r.String("node", 1, maxNodeBytes),
 		Incarnation: r.number("incarnation"),
 		Seq:         r.Uint("seq", 1, 1<<63),
-		Returns: wire.List(r.Reader, "returns", MaxFrameItems, func() Return {
+		Returns: wire.List(r.Reader, "returns", MaxBatchItems, func() Return {
 			return Return{r.id(0, 0), r.time("window"), r.units("units", 1)}
 		}),
-		Settles: wire.List(r.Reader, "settles", MaxFrameItems, func() Settle {
+		Settles: wire.List(r.Reader, "settles", MaxBatchItems, func() Settle {
 			return Settle{r.id(0, 0), r.time("window"), r.units("reserved", 0), r.units("back", 0), r.units("over", 0)}
 		}),
-		Reports: wire.List(r.Reader, "reports", MaxFrameItems, func() Report {
+		Reports: wire.List(r.Reader, "reports", MaxBatchItems, func() Report {
 			one := Report{
 				Counter: r.id(0, 0), Window: r.time("window"), Spent: r.number("spent"), Back: r.number("back"),
 				Reserved: r.number("reserved"), Want: uint32(r.Uint("want", 0, math.MaxUint32)),
@@ -152,16 +152,16 @@ func (r reader) frameThird(newest Version) *Frame {
 			one.Renew, one.Common, one.Next = flags&1 != 0, flags&2 != 0, flags&4 != 0
 			return one
 		}),
-		Takes: wire.List(r.Reader, "takes", MaxFrameItems, func() Take { return r.takeThird(&items, newest) }),
-		Charges: wire.List(r.Reader, "charges", MaxFrameItems, func() Charge {
+		Takes: wire.List(r.Reader, "takes", MaxBatchItems, func() Take { return r.takeThird(&items, newest) }),
+		Charges: wire.List(r.Reader, "charges", MaxBatchItems, func() Charge {
 			return Charge{r.id(0, 0), r.units("units", 1), r.units("limit", 0)}
 		}),
-		Signatures: wire.List(r.Reader, "claims", MaxFrameItems, func() SignatureUse {
+		Signatures: wire.List(r.Reader, "claims", MaxBatchItems, func() SignatureUse {
 			return SignatureUse{r.String("domain", 1, maxDomainBytes), r.digest(), r.time("at")}
 		}),
 	}
 	if newest >= Fourth && r.Left() {
-		f.Corrections = wire.List(r.Reader, "corrections", MaxFrameItems, func() Correction {
+		f.Corrections = wire.List(r.Reader, "corrections", MaxBatchItems, func() Correction {
 			return Correction{r.id(0, 0), r.time("window"), wire.Unzigzag(r.units("served", 0)), wire.Unzigzag(r.units("waits", 0))}
 		})
 		if len(f.Corrections) == 0 {
@@ -217,7 +217,7 @@ func (r reader) resultThird(stale bool) Result {
 		Version: Third,
 		Stale:   stale,
 		Now:     r.time("now"),
-		Decisions: wire.List(r.Reader, "decisions", MaxFrameItems, func() Decision {
+		Decisions: wire.List(r.Reader, "decisions", MaxBatchItems, func() Decision {
 			d := Decision{Decided: uint32(r.Uint("decided", 0, MaxCalls)), Admitted: uint32(r.Uint("admitted", 0, MaxCalls))}
 			flags := r.Uint("flags", 0, flagSuperseded|flagByCaller|flagHeld|flagAwaitsRegions|flagUnreachable)
 			d.Superseded, d.ByCaller, d.Held = flags&flagSuperseded != 0, flags&flagByCaller != 0, flags&flagHeld != 0
@@ -229,13 +229,13 @@ func (r reader) resultThird(stale bool) Result {
 			}
 			return d
 		}),
-		Grants: wire.List(r.Reader, "grants", MaxFrameItems, func() Grant {
+		Grants: wire.List(r.Reader, "grants", MaxBatchItems, func() Grant {
 			return Grant{
 				Units: r.number("units"), LeaseMillis: r.time("lease"), Window: r.time("window"),
 				EndsIn: r.time("ends in"), Max: r.number("max"), Phase: r.phase(),
 			}
 		}),
-		Signatures: wire.List(r.Reader, "claims", MaxFrameItems, func() SignatureResult {
+		Signatures: wire.List(r.Reader, "claims", MaxBatchItems, func() SignatureResult {
 			return SignatureResult(r.Uint("claim", 0, uint64(SignatureSuperseded)))
 		}),
 	}

@@ -2,9 +2,9 @@ package quota
 
 // Bounds of a frame. Frames beyond them are neither encoded nor decoded.
 const (
-	MaxFrameBytes = 64 << 10
-	// MaxFrameItems is the largest length of each list in a frame.
-	MaxFrameItems = 2048
+	MaxBatchBytes = 64 << 10
+	// MaxBatchItems is the largest length of each list in a frame.
+	MaxBatchItems = 2048
 	// MaxCalls is the largest number of calls that one item stands for.
 	MaxCalls = 1 << 20
 	// MaxCounters is the largest number of conditions that apply to one call: those of the
@@ -18,9 +18,9 @@ const (
 	maxByBytes       = 128
 )
 
-// Frame carries everything that waits at one node. A node has one frame in flight, and
+// Batch carries everything that waits at one node. A node has one frame in flight, and
 // repeats this frame until it has the result.
-type Frame struct {
+type Batch struct {
 	// Node and Incarnation name the sender. Incarnation rises with every start of the node.
 	Node        string
 	Incarnation uint64
@@ -176,7 +176,7 @@ type Grant struct {
 
 // Apply applies a frame exactly once. If the frame was applied before, Apply counts nothing
 // and returns the same result as then.
-func (s *State) Apply(f *Frame) Result {
+func (s *State) Apply(f *Batch) Result {
 	ses := s.sessions[f.Node]
 	switch {
 	case ses == nil || f.Incarnation > ses.incarnation:
@@ -193,7 +193,7 @@ func (s *State) Apply(f *Frame) Result {
 }
 
 // once applies a frame that is new.
-func (s *State) once(h holder, f *Frame) Result {
+func (s *State) once(h holder, f *Batch) Result {
 	for _, r := range f.Returns {
 		s.with(r.Counter, r.Window, by{h, entry{served: -int64(r.N)}}, func(c *counter) { c.giveBack(s, r.Window, r.N) })
 	}
@@ -233,7 +233,7 @@ func (s *State) once(h holder, f *Frame) Result {
 }
 
 // items returns the number of items in all Takes.
-func (f *Frame) items() (n int) {
+func (f *Batch) items() (n int) {
 	for i := range f.Takes {
 		n += len(f.Takes[i].Items)
 	}

@@ -17,7 +17,7 @@ var strictly = Params{LeaseMillis: DefaultLeaseMillis, MinLease: MaxMinLease}
 func machine(limits ...Limit) *State {
 	s := NewState()
 	s.Upgrade(Third)
-	s.BeginFrames(strictly)
+	s.BeginBatches(strictly)
 	s.SetMembers(3)
 	s.Advance(1_000_000)
 	s.SetLimits("d", limits, "")
@@ -38,8 +38,8 @@ func (s *State) on(domain, endpoint string) (ids []uint64) {
 // calls returns n calls of an endpoint of "d".
 func (s *State) calls(endpoint string, n uint32) Take { return take(n, s.on("d", endpoint)...) }
 
-func frameOf(node string, incarnation, seq uint64, takes ...Take) *Frame {
-	return &Frame{Node: node, Incarnation: incarnation, Seq: seq, Takes: takes}
+func batchOf(node string, incarnation, seq uint64, takes ...Take) *Batch {
+	return &Batch{Node: node, Incarnation: incarnation, Seq: seq, Takes: takes}
 }
 
 func admitted(t *testing.T, res Result) uint32 {
@@ -52,7 +52,7 @@ func admitted(t *testing.T, res Result) uint32 {
 
 func TestEveryLimitIsCharged(t *testing.T) {
 	s := machine(condition("", 3, 60), condition("GET /x", 10, 60))
-	if got := admitted(t, s.Apply(frameOf("n1", 1, 1, s.calls("GET /x", 5)))); got != 3 {
+	if got := admitted(t, s.Apply(batchOf("n1", 1, 1, s.calls("GET /x", 5)))); got != 3 {
 		t.Fatalf("admitted %d, want 3: the domain's quota", got)
 	}
 	for _, r := range s.Readings("d", 0) {
@@ -64,7 +64,7 @@ func TestEveryLimitIsCharged(t *testing.T) {
 
 func TestCounterThatIsGoneAllowsEverything(t *testing.T) {
 	s := NewState() // version First
-	if got := admitted(t, s.Apply(frameOf("n1", 1, 1, take(5, 77)))); got != 5 {
+	if got := admitted(t, s.Apply(batchOf("n1", 1, 1, take(5, 77)))); got != 5 {
 		t.Errorf("admitted %d, want 5", got)
 	}
 }
@@ -73,7 +73,7 @@ func TestCounterThatIsGoneAllowsEverything(t *testing.T) {
 // node asks again by the new rules.
 func TestRuleThatIsGone(t *testing.T) {
 	s := machine(condition("", 3, 60))
-	d := s.Apply(frameOf("n1", 1, 1, take(2, 1, 77))).Decisions[0]
+	d := s.Apply(batchOf("n1", 1, 1, take(2, 1, 77))).Decisions[0]
 	if !d.Superseded || d.Decided != 0 || s.Readings("d", 0)[0].WindowEnds != 0 {
 		t.Errorf("%+v, and a window ends at %d", d, s.Readings("d", 0)[0].WindowEnds)
 	}
@@ -81,29 +81,29 @@ func TestRuleThatIsGone(t *testing.T) {
 
 func TestWindowEndsByClusterTime(t *testing.T) {
 	s := machine(condition("", 1, 2))
-	s.Apply(frameOf("n1", 1, 1, s.calls("", 1)))
+	s.Apply(batchOf("n1", 1, 1, s.calls("", 1)))
 	s.Advance(s.Now() + 500)
-	res := s.Apply(frameOf("n1", 1, 2, s.calls("", 1)))
+	res := s.Apply(batchOf("n1", 1, 2, s.calls("", 1)))
 	if d := res.Decisions[0]; d.Admitted != 0 || d.RetryAfter != 1500 {
 		t.Fatalf("decision %+v, want refused with 1500 ms left", d)
 	}
 	s.Advance(s.Now() - 400_000) // a leader whose clock is behind
-	if res := s.Apply(frameOf("n1", 1, 3, s.calls("", 1))); res.Decisions[0].RetryAfter != 1500 {
+	if res := s.Apply(batchOf("n1", 1, 3, s.calls("", 1))); res.Decisions[0].RetryAfter != 1500 {
 		t.Fatalf("time ran back: %+v", res)
 	}
 	s.Advance(s.Now() + 1499)
-	if got := admitted(t, s.Apply(frameOf("n1", 1, 4, s.calls("", 1)))); got != 0 {
+	if got := admitted(t, s.Apply(batchOf("n1", 1, 4, s.calls("", 1)))); got != 0 {
 		t.Fatal("admitted a millisecond before the window's end")
 	}
 	s.Advance(s.Now() + 1)
-	if got := admitted(t, s.Apply(frameOf("n1", 1, 5, s.calls("", 1)))); got != 1 {
+	if got := admitted(t, s.Apply(batchOf("n1", 1, 5, s.calls("", 1)))); got != 1 {
 		t.Fatal("refused in a new window")
 	}
 }
 
-func TestFrameCountsOnce(t *testing.T) {
+func TestBatchCountsOnce(t *testing.T) {
 	s := machine(condition("", 10, 60))
-	f := frameOf("n1", 1, 1, s.calls("", 4))
+	f := batchOf("n1", 1, 1, s.calls("", 4))
 	first := s.Apply(f)
 	s.Advance(s.Now() + 5000) // the answer was lost, so the node sends the frame again
 	if again := s.Apply(f); !reflect.DeepEqual(first, again) {
@@ -112,12 +112,12 @@ func TestFrameCountsOnce(t *testing.T) {
 	if used := s.Readings("d", 0)[0].Used; used != 4 {
 		t.Fatalf("used %d, want 4", used)
 	}
-	s.Apply(frameOf("n1", 1, 2, s.calls("", 1)))
+	s.Apply(batchOf("n1", 1, 2, s.calls("", 1)))
 	if res := s.Apply(f); !res.Stale {
 		t.Errorf("a frame older than the last: %+v, want stale", res)
 	}
-	s.Apply(frameOf("n1", 2, 1, s.calls("", 1)))
-	if res := s.Apply(frameOf("n1", 1, 3, s.calls("", 1))); !res.Stale {
+	s.Apply(batchOf("n1", 2, 1, s.calls("", 1)))
+	if res := s.Apply(batchOf("n1", 1, 3, s.calls("", 1))); !res.Stale {
 		t.Errorf("a frame of the incarnation before: %+v, want stale", res)
 	}
 	if used := s.Readings("d", 0)[0].Used; used != 6 {
@@ -126,8 +126,8 @@ func TestFrameCountsOnce(t *testing.T) {
 }
 
 // returning returns a frame that gives back n units of the running window.
-func (s *State) returning(node string, seq uint64, n uint32, takes ...Take) *Frame {
-	f := frameOf(node, 1, seq, takes...)
+func (s *State) returning(node string, seq uint64, n uint32, takes ...Take) *Batch {
+	f := batchOf(node, 1, seq, takes...)
 	info := s.Rules("d")[0].Info
 	f.Returns = []Return{{info.ID, info.Window, uint64(n)}}
 	return f
@@ -135,37 +135,37 @@ func (s *State) returning(node string, seq uint64, n uint32, takes ...Take) *Fra
 
 func TestUnitsAreGivenBackOnce(t *testing.T) {
 	s := machine(condition("", 10, 60))
-	s.Apply(frameOf("n1", 1, 1, s.calls("", 4)))
+	s.Apply(batchOf("n1", 1, 1, s.calls("", 4)))
 	f := s.returning("n1", 2, 3)
 	s.Apply(f)
 	s.Apply(f)
 	if used := s.Readings("d", 0)[0].Used; used != 1 {
 		t.Fatalf("used %d, want 1: four were taken and three given back", used)
 	}
-	if got := admitted(t, s.Apply(frameOf("n2", 1, 1, s.calls("", 20)))); got != 9 {
+	if got := admitted(t, s.Apply(batchOf("n2", 1, 1, s.calls("", 20)))); got != 9 {
 		t.Fatalf("admitted %d, want 9", got)
 	}
 }
 
 func TestNothingReturnsToAnExhaustedWindow(t *testing.T) {
 	s := machine(condition("", 2, 60))
-	s.Apply(frameOf("n1", 1, 1, s.calls("", 2)))
-	s.Apply(frameOf("n2", 1, 1, s.calls("", 1))) // refused: n2 has answered 20004
+	s.Apply(batchOf("n1", 1, 1, s.calls("", 2)))
+	s.Apply(batchOf("n2", 1, 1, s.calls("", 1))) // refused: n2 has answered 20004
 	if got := admitted(t, s.Apply(s.returning("n1", 2, 2, s.calls("", 1)))); got != 0 {
 		t.Fatal("admitted after another node has refused")
 	}
 	s.SetLimits("d", []Limit{condition("", 100, 60)}, "")
-	if got := admitted(t, s.Apply(frameOf("n1", 1, 3, s.calls("", 1)))); got != 0 {
+	if got := admitted(t, s.Apply(batchOf("n1", 1, 3, s.calls("", 1)))); got != 0 {
 		t.Fatal("a redeploy reopened an exhausted window")
 	}
 }
 
 func TestNothingReturnsToALaterWindow(t *testing.T) {
 	s := machine(condition("", 2, 1))
-	s.Apply(frameOf("n1", 1, 1, s.calls("", 2)))
+	s.Apply(batchOf("n1", 1, 1, s.calls("", 2)))
 	f := s.returning("n1", 2, 2)
 	s.Advance(s.Now() + 1000)
-	s.Apply(frameOf("n2", 1, 1, s.calls("", 1)))
+	s.Apply(batchOf("n2", 1, 1, s.calls("", 1)))
 	s.Apply(f)
 	if used := s.Readings("d", 0)[0].Used; used != 1 {
 		t.Fatalf("used %d, want 1", used)
@@ -174,24 +174,24 @@ func TestNothingReturnsToALaterWindow(t *testing.T) {
 
 func TestRedeployKeepsUsage(t *testing.T) {
 	s := machine(condition("", 5, 60))
-	s.Apply(frameOf("n1", 1, 1, s.calls("", 3)))
+	s.Apply(batchOf("n1", 1, 1, s.calls("", 3)))
 	s.SetLimits("d", []Limit{condition("", 4, 60)}, "")
-	if got := admitted(t, s.Apply(frameOf("n1", 1, 2, s.calls("", 5)))); got != 1 {
+	if got := admitted(t, s.Apply(batchOf("n1", 1, 2, s.calls("", 5)))); got != 1 {
 		t.Fatalf("admitted %d, want 1 of the lowered maximum", got)
 	}
 	s = machine(condition("", 5, 60))
-	s.Apply(frameOf("n1", 1, 1, s.calls("", 5))) // used up, but no call was refused
+	s.Apply(batchOf("n1", 1, 1, s.calls("", 5))) // used up, but no call was refused
 	s.SetLimits("d", []Limit{condition("", 7, 60)}, "")
-	if got := admitted(t, s.Apply(frameOf("n1", 1, 2, s.calls("", 5)))); got != 2 {
+	if got := admitted(t, s.Apply(batchOf("n1", 1, 2, s.calls("", 5)))); got != 2 {
 		t.Fatalf("admitted %d, want 2 of the raised maximum", got)
 	}
 }
 
 func TestForgottenNodeStartsAnew(t *testing.T) {
 	s := machine(condition("", 5, 60))
-	s.Apply(frameOf("n1", 7, 3, s.calls("", 1)))
+	s.Apply(batchOf("n1", 7, 3, s.calls("", 1)))
 	s.Forget("n1")
-	if got := admitted(t, s.Apply(frameOf("n1", 1, 1, s.calls("", 1)))); got != 1 {
+	if got := admitted(t, s.Apply(batchOf("n1", 1, 1, s.calls("", 1)))); got != 1 {
 		t.Fatalf("admitted %d, want 1", got)
 	}
 }
@@ -233,9 +233,9 @@ func anyTake(t *rapid.T, v Version) Take {
 	return one
 }
 
-func TestFrameRoundTrip(t *testing.T) {
+func TestBatchRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		f := &Frame{
+		f := &Batch{
 			Node:        rapid.StringMatching(`[a-z0-9]{1,8}`).Draw(t, "node"),
 			Incarnation: rapid.Uint64().Draw(t, "incarnation"),
 			Seq:         rapid.Uint64Range(1, 1<<62).Draw(t, "seq"),
@@ -257,20 +257,20 @@ func TestFrameRoundTrip(t *testing.T) {
 				f.Signatures = append(f.Signatures, SignatureUse{"d", anyDigest(t), anyWindow.Draw(t, "at")})
 			}
 		}
-		got, err := DecodeFrame(f.Append(nil), Third)
+		got, err := DecodeBatch(f.Append(nil), Third)
 		if err != nil || !reflect.DeepEqual(f, got) {
 			t.Fatalf("%+v\nbecame %+v, %v", f, got, err)
 		}
-		if _, err := DecodeFrame(f.Append(nil), First); (err == nil) != (f.Version == First) {
+		if _, err := DecodeBatch(f.Append(nil), First); (err == nil) != (f.Version == First) {
 			t.Fatalf("of version %d, by the first: %v", f.Version, err)
 		}
 	})
 }
 
-func TestBadFramesAreRejected(t *testing.T) {
-	first := func(seq uint64, takes ...Take) []byte { return frameOf("n1", 1, seq, takes...).Append(nil) }
+func TestBadBatchesAreRejected(t *testing.T) {
+	first := func(seq uint64, takes ...Take) []byte { return batchOf("n1", 1, seq, takes...).Append(nil) }
 	third := func(seq uint64, takes ...Take) []byte {
-		f := frameOf("n1", 1, seq, takes...)
+		f := batchOf("n1", 1, seq, takes...)
 		f.Version = Third
 		return f.Append(nil)
 	}
@@ -278,12 +278,12 @@ func TestBadFramesAreRejected(t *testing.T) {
 	costly.Units = MaxUnits + 1
 	good := first(1, take(3, 1, 2))
 	for name, c := range map[string]struct {
-		frame []byte
+		batch []byte
 		want  string
 	}{
 		"truncated":            {good[:len(good)-2], "truncated"},
 		"too long":             {append(slices.Clone(good), 0), "1 bytes too many"},
-		"oversized":            {make([]byte, MaxFrameBytes+1), "65537 bytes: must be at most 65536"},
+		"oversized":            {make([]byte, MaxBatchBytes+1), "65537 bytes: must be at most 65536"},
 		"no calls":             {first(1, take(0, 1)), "calls is 0, must be 1 to 1048576"},
 		"too many":             {first(1, take(MaxCalls+1, 1)), "calls is 1048577, must be 1 to 1048576"},
 		"seq 0":                {first(0), "seq is 0, must be 1"},
@@ -295,43 +295,43 @@ func TestBadFramesAreRejected(t *testing.T) {
 		"no counters, third":   {third(1, take(1)), "number of counters is 0, must be 1 to 64"},
 		"cost":                 {third(1, costly), "units is 1000000001, must be 1 to 1000000000"},
 	} {
-		if f, err := DecodeFrame(c.frame, Third); err == nil || !strings.Contains(err.Error(), c.want) {
+		if f, err := DecodeBatch(c.batch, Third); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %+v, error %v; want one that says %q", name, f, err, c.want)
 		}
 	}
 }
 
-func FuzzDecodeFrame(f *testing.F) {
+func FuzzDecodeBatch(f *testing.F) {
 	for _, v := range []Version{First, Third} {
-		frame := frameOf("n1", 1, 1, take(3, 1, 2))
-		frame.Version = v
-		f.Add(frame.Append(nil))
+		batch := batchOf("n1", 1, 1, take(3, 1, 2))
+		batch.Version = v
+		f.Add(batch.Append(nil))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		frame, err := DecodeFrame(b, Third)
+		batch, err := DecodeBatch(b, Third)
 		if err != nil {
 			return
 		}
 		s := machine(condition("", 300, 60), condition("GET /x", 500, 1), byIP(5))
-		s.BeginFrames(Params{LeaseMillis: 100, MinLease: 1})
-		s.Apply(frame) // must not panic
-		again, err := DecodeFrame(frame.Append(nil), Third)
-		if err != nil || !reflect.DeepEqual(frame, again) {
-			t.Fatalf("%+v\nbecame %+v, %v", frame, again, err)
+		s.BeginBatches(Params{LeaseMillis: 100, MinLease: 1})
+		s.Apply(batch) // must not panic
+		again, err := DecodeBatch(batch.Append(nil), Third)
+		if err != nil || !reflect.DeepEqual(batch, again) {
+			t.Fatalf("%+v\nbecame %+v, %v", batch, again, err)
 		}
 	})
 }
 
 func FuzzDecodeState(f *testing.F) {
 	s := machine(condition("", 300, 60), condition("GET /x", 500, 1), byIP(5))
-	s.BeginFrames(Params{LeaseMillis: 100, MinLease: 1})
-	s.Apply(frameOf("n1", 1, 1, s.calls("GET /x", 3)))
-	s.Apply(&Frame{Node: "n1", Incarnation: 1, Seq: 2, Reports: []Report{{Counter: of(1), Want: 10}}})
+	s.BeginBatches(Params{LeaseMillis: 100, MinLease: 1})
+	s.Apply(batchOf("n1", 1, 1, s.calls("GET /x", 3)))
+	s.Apply(&Batch{Node: "n1", Incarnation: 1, Seq: 2, Reports: []Report{{Counter: of(1), Want: 10}}})
 	f.Add(s.Append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if s, err := DecodeState(b, Third); err == nil {
 			s.Advance(s.Now() + 1)
-			s.Apply(frameOf("n1", 1<<62, 1, take(3, 1)))
+			s.Apply(batchOf("n1", 1<<62, 1, take(3, 1)))
 		}
 	})
 }
@@ -339,7 +339,7 @@ func FuzzDecodeState(f *testing.F) {
 // BenchmarkApply measures a frame with calls of ten endpoints.
 func BenchmarkApply(b *testing.B) {
 	s := machine(condition("", 1<<40, 3600), condition("GET /x", 1<<40, 3600))
-	f := frameOf("n1", 1, 0)
+	f := batchOf("n1", 1, 0)
 	for range 10 {
 		f.Takes = append(f.Takes, s.calls("GET /x", 16))
 	}

@@ -26,13 +26,13 @@ type desk struct {
 // newDesk returns a desk whose units are shared by that many members.
 func newDesk(t *testing.T, members int, limits ...Limit) *desk {
 	s := machine(limits...)
-	s.BeginFrames(testLeases)
+	s.BeginBatches(testLeases)
 	s.SetMembers(members)
 	return &desk{s, t, map[string]uint64{}}
 }
 
 // from applies a frame of the node's first incarnation.
-func (d *desk) from(node string, f Frame) Result {
+func (d *desk) from(node string, f Batch) Result {
 	d.t.Helper()
 	d.seqs[node]++
 	f.Node, f.Incarnation, f.Seq = node, 1, d.seqs[node]
@@ -50,7 +50,7 @@ func (d *desk) report(node string, r Report) Grant {
 	if r.Window == 0 && d.rules[r.Counter.Rule] != nil {
 		r.Window = d.rules[r.Counter.Rule].total.window.serial
 	}
-	return d.from(node, Frame{Reports: []Report{r}}).Grants[0]
+	return d.from(node, Batch{Reports: []Report{r}}).Grants[0]
 }
 
 // lease makes a node ask for units of the first counter.
@@ -62,13 +62,13 @@ func (d *desk) lease(node string, want uint32) Grant {
 // call makes n calls on the first counter, through a node.
 func (d *desk) call(node string, n uint32) Decision {
 	d.t.Helper()
-	return d.from(node, Frame{Takes: []Take{take(n, 1)}}).Decisions[0]
+	return d.from(node, Batch{Takes: []Take{take(n, 1)}}).Decisions[0]
 }
 
 // after advances cluster time. Enough entries pass for holders to return their units.
 func (d *desk) after(ms int64) {
 	for range drainEntries {
-		d.BeginFrames(d.params)
+		d.BeginBatches(d.params)
 	}
 	d.Advance(d.Now() + ms)
 }
@@ -277,7 +277,7 @@ func TestHoldersAreGivenTime(t *testing.T) {
 	d.lease("n2", 10)
 	d.call("n3", 80) // starts the draining
 	entry := func(ms int64) {
-		d.BeginFrames(d.params)
+		d.BeginBatches(d.params)
 		d.Advance(d.Now() + ms)
 	}
 	entry(3 * wait)
@@ -315,7 +315,7 @@ func TestExhaustedOnlyWhenNobodyHoldsAUnit(t *testing.T) {
 			d.BeginTerm(2) // the state waits for the lease again, whenever it was granted
 		}, Draining},
 		"the next one of a node": {func(d *desk) {
-			d.Apply(&Frame{Node: "n2", Incarnation: 2, Seq: 1, Reports: []Report{{Counter: of(1), Window: d.Now(), Back: 10}}})
+			d.Apply(&Batch{Node: "n2", Incarnation: 2, Seq: 1, Reports: []Report{{Counter: of(1), Window: d.Now(), Back: 10}}})
 		}, Draining},
 		"of a node that left": {func(d *desk) { d.Forget("n2"); d.SetMembers(2) }, Draining},
 	} {
@@ -338,7 +338,7 @@ func TestGiveBackIsCreditedOnce(t *testing.T) {
 	d := newDesk(t, 3, condition("", 1000, 60))
 	d.call("n1", 1)
 	d.lease("n1", 100)
-	f := &Frame{Node: "n1", Incarnation: 1, Seq: 3, Reports: []Report{{Counter: of(1), Window: d.serial, Spent: 20, Back: 80}}}
+	f := &Batch{Node: "n1", Incarnation: 1, Seq: 3, Reports: []Report{{Counter: of(1), Window: d.serial, Spent: 20, Back: 80}}}
 	first := d.Apply(f)
 	d.after(5)
 	if again := d.Apply(f); !reflect.DeepEqual(first, again) {
@@ -362,7 +362,7 @@ func TestOnlyTheHolderGivesBack(t *testing.T) {
 	d.call("n1", 1)
 	d.lease("n1", 100)
 	back := func(node string, incarnation uint64) {
-		f := Frame{Node: node, Incarnation: incarnation, Seq: 9, Reports: []Report{{Counter: of(1), Window: d.Now(), Spent: 1, Back: 50, Renew: true}}}
+		f := Batch{Node: node, Incarnation: incarnation, Seq: 9, Reports: []Report{{Counter: of(1), Window: d.Now(), Spent: 1, Back: 50, Renew: true}}}
 		if g := d.Apply(&f).Grants; len(g) != 1 || g[0].Units != 0 {
 			t.Errorf("%s, incarnation %d, renews to %+v", node, incarnation, g)
 		}
@@ -371,11 +371,11 @@ func TestOnlyTheHolderGivesBack(t *testing.T) {
 	back("n2", 1)
 	back("n", 1)
 	back("n1", 2) // a restarted node cannot return the units of the process before it, which may have spent them
-	if res := d.Apply(&Frame{Node: "n1", Incarnation: 1, Seq: 10, Reports: []Report{{Counter: of(1), Window: d.Now(), Back: 50}}}); !res.Stale {
+	if res := d.Apply(&Batch{Node: "n1", Incarnation: 1, Seq: 10, Reports: []Report{{Counter: of(1), Window: d.Now(), Back: 50}}}); !res.Stale {
 		t.Errorf("a frame that the dead process left behind: %+v", res)
 	}
 	d.reads("and its own word, too late", 1, 1, 100, 899, Leasing)
-	g := d.Apply(&Frame{Node: "n1", Incarnation: 2, Seq: 10, Reports: []Report{{Counter: of(1), Want: 20}}}).Grants[0]
+	g := d.Apply(&Batch{Node: "n1", Incarnation: 2, Seq: 10, Reports: []Report{{Counter: of(1), Want: 20}}}).Grants[0]
 	if g.Units != 20 {
 		t.Errorf("the new process is granted %+v, want units of its own only", g)
 	}
@@ -476,8 +476,8 @@ func TestGiveBackComesTooLate(t *testing.T) {
 
 func TestBeginTermRenews(t *testing.T) {
 	d := newDesk(t, 3, condition("", 1000, 60), condition("e", 100, 2), condition("f", 100, 60))
-	d.from("n1", Frame{Takes: []Take{take(1, 1, 2)}})
-	d.from("n1", Frame{Reports: []Report{{Counter: of(1), Want: 50}, {Counter: of(2), Want: 10}}})
+	d.from("n1", Batch{Takes: []Take{take(1, 1, 2)}})
+	d.from("n1", Batch{Reports: []Report{{Counter: of(1), Want: 50}, {Counter: of(2), Want: 10}}})
 	d.BeginTerm(5)
 	d.after(300)
 	d.lease("n2", 50)
@@ -522,7 +522,7 @@ func TestLeaseOfAShortWindow(t *testing.T) {
 		}
 	}
 	d := newDesk(t, 3, condition("", 1000, 3600))
-	d.BeginFrames(Params{LeaseMillis: 1, MinLease: 1})
+	d.BeginBatches(Params{LeaseMillis: 1, MinLease: 1})
 	d.call("n1", 1)
 	if g := d.lease("n1", 10); g.LeaseMillis != MinLeaseMillis {
 		t.Errorf("the shortest lease is %d ms, want %d", g.LeaseMillis, MinLeaseMillis)
@@ -533,13 +533,13 @@ func TestLeaseOfAShortWindow(t *testing.T) {
 // other, even if all units left there are leased.
 func TestRejectedCallsChargeThroughDebt(t *testing.T) {
 	d := newDesk(t, 3, condition("", 1, 60), condition("e", 100, 60))
-	d.from("n1", Frame{Takes: []Take{take(1, 2)}})
+	d.from("n1", Batch{Takes: []Take{take(1, 2)}})
 	d.report("n1", Report{Counter: of(2), Want: 10})
 	d.report("n2", Report{Counter: of(2), Want: 10})
-	d.from("n1", Frame{Takes: []Take{take(2, 1)}}) // exhausts the domain's counter
+	d.from("n1", Batch{Takes: []Take{take(2, 1)}}) // exhausts the domain's counter
 
 	// While the pool has units, they pay.
-	res := d.from("n3", Frame{Takes: []Take{take(70, 1, 2)}})
+	res := d.from("n3", Batch{Takes: []Take{take(70, 1, 2)}})
 	d.says("refused", res.Decisions[0], 70, 0)
 	d.reads("charged", 2, 71, 20, 9, Leasing)
 	for i, taken := range res.Decisions[0].Taken {
@@ -549,9 +549,9 @@ func TestRejectedCallsChargeThroughDebt(t *testing.T) {
 	}
 	// Beyond the pool, the charge becomes a debt, and the leases are called back. No call
 	// waits.
-	d.says("refused", d.from("n3", Frame{Takes: []Take{take(14, 1, 2)}}).Decisions[0], 14, 0)
+	d.says("refused", d.from("n3", Batch{Takes: []Take{take(14, 1, 2)}}).Decisions[0], 14, 0)
 	d.reads("charged", 2, 80, 20, 0, Draining)
-	d.from("n3", Frame{Charges: []Charge{{Counter: of(2), N: 4}}})
+	d.from("n3", Batch{Charges: []Charge{{Counter: of(2), N: 4}}})
 	if debt := d.rules[2].total.window.debt; debt != 9 {
 		t.Errorf("%d units are owed, want 5 and 4", debt)
 	}
@@ -563,7 +563,7 @@ func TestRejectedCallsChargeThroughDebt(t *testing.T) {
 	if debt := d.rules[2].total.window.debt; debt != 0 {
 		t.Errorf("%d units are owed still", debt)
 	}
-	d.says("one more than there are", d.from("n3", Frame{Takes: []Take{take(10, 2)}}).Decisions[0], 10, 9)
+	d.says("one more than there are", d.from("n3", Batch{Takes: []Take{take(10, 2)}}).Decisions[0], 10, 9)
 }
 
 // TestDebtOfALostLease: if the leased units never return, the debt ends with the window.
@@ -572,7 +572,7 @@ func TestDebtOfALostLease(t *testing.T) {
 	d := newDesk(t, 3, condition("", 100, 60))
 	d.call("n1", 1)
 	d.lease("n1", 10)
-	d.from("n3", Frame{Charges: []Charge{{Counter: of(1), N: 95}}})
+	d.from("n3", Batch{Charges: []Charge{{Counter: of(1), N: 95}}})
 	d.reads("charged", 1, 90, 10, 0, Draining)
 	d.after(wait)
 	d.says("past it", d.call("n3", 1), 1, 0)
@@ -580,7 +580,7 @@ func TestDebtOfALostLease(t *testing.T) {
 	if debt := d.rules[1].total.window.debt; debt != 0 {
 		t.Errorf("an exhausted window is owed %d units", debt)
 	}
-	d.from("n3", Frame{Charges: []Charge{{Counter: of(1), N: 95}}})
+	d.from("n3", Batch{Charges: []Charge{{Counter: of(1), N: 95}}})
 	d.reads("charged again", 1, 100, 0, 0, Exhausted)
 }
 
@@ -589,7 +589,7 @@ func TestDebtIsPaidOfARaisedLimit(t *testing.T) {
 	d := newDesk(t, 3, condition("", 100, 60))
 	d.call("n1", 1)
 	d.lease("n1", 10)
-	d.from("n3", Frame{Charges: []Charge{{Counter: of(1), N: 95}}})
+	d.from("n3", Batch{Charges: []Charge{{Counter: of(1), N: 95}}})
 	d.SetLimits("d", []Limit{condition("", 120, 60)}, "")
 	d.reads("raised", 1, 90, 10, 20, Draining)
 	d.report("n1", Report{Counter: of(1), Spent: 10})
@@ -598,9 +598,9 @@ func TestDebtIsPaidOfARaisedLimit(t *testing.T) {
 
 func TestChargeOpensAWindowAndCounts(t *testing.T) {
 	d := newDesk(t, 3, condition("", 100, 60))
-	d.from("n1", Frame{Charges: []Charge{{Counter: of(1), N: 30}, {Counter: of(77), N: 5}}})
+	d.from("n1", Batch{Charges: []Charge{{Counter: of(1), N: 30}, {Counter: of(77), N: 5}}})
 	d.reads("charged", 1, 30, 0, 70, Leasing)
-	d.from("n1", Frame{Charges: []Charge{{Counter: of(1), N: 71}}})
+	d.from("n1", Batch{Charges: []Charge{{Counter: of(1), N: 71}}})
 	d.reads("charged past the end", 1, 100, 0, 0, Exhausted)
 }
 
@@ -609,17 +609,17 @@ func TestChargeOpensAWindowAndCounts(t *testing.T) {
 func TestNarrowestCounterDecides(t *testing.T) {
 	d := newDesk(t, 3, condition("", 100, 60), condition("e", 1000, 60))
 	both := []Take{take(30, 1, 2)}
-	d.from("n1", Frame{Takes: both})
+	d.from("n1", Batch{Takes: both})
 	d.lease("n2", 10)
 	d.report("n2", Report{Counter: of(2), Want: 10})
-	d.from("n1", Frame{Takes: both})
-	d.says("beyond the first one's pool", d.from("n1", Frame{Takes: []Take{take(50, 1, 2)}}).Decisions[0], 30, 30)
+	d.from("n1", Batch{Takes: both})
+	d.says("beyond the first one's pool", d.from("n1", Batch{Takes: []Take{take(50, 1, 2)}}).Decisions[0], 30, 30)
 	d.reads("the narrow one", 1, 90, 10, 0, Draining)
 	d.reads("the other one", 2, 90, 10, 900, Leasing)
-	d.says("none is left", d.from("n1", Frame{Takes: both}).Decisions[0], 0, 0)
+	d.says("none is left", d.from("n1", Batch{Takes: both}).Decisions[0], 0, 0)
 	d.reads("the other one", 2, 90, 10, 900, Leasing)
 	d.report("n2", Report{Counter: of(1), Spent: 5, Back: 5})
-	d.says("all is back", d.from("n1", Frame{Takes: both}).Decisions[0], 30, 5)
+	d.says("all is back", d.from("n1", Batch{Takes: both}).Decisions[0], 30, 5)
 	d.reads("the other one", 2, 120, 10, 870, Leasing)
 }
 
@@ -712,7 +712,7 @@ func TestWantOpensNoWindow(t *testing.T) {
 		t.Error("the window began")
 	}
 	// In the frame of the first call, the node gets units: Takes are applied before.
-	res := d.from("n1", Frame{Reports: []Report{{Counter: of(1), Want: 10}}, Takes: []Take{take(1, 1)}})
+	res := d.from("n1", Batch{Reports: []Report{{Counter: of(1), Want: 10}}, Takes: []Take{take(1, 1)}})
 	if res.Grants[0].Units != 10 || res.Grants[0].Window != d.serial {
 		t.Errorf("with the first call: %+v", res)
 	}
@@ -724,7 +724,7 @@ func TestWantOpensNoWindow(t *testing.T) {
 	if d.rules[1].total.window.serial != start {
 		t.Error("the next window began")
 	}
-	if g := d.from("n1", Frame{Reports: []Report{{Counter: of(9), Want: 10}}}).Grants[0]; g != (Grant{Phase: Strict}) {
+	if g := d.from("n1", Batch{Reports: []Report{{Counter: of(9), Want: 10}}}).Grants[0]; g != (Grant{Phase: Strict}) {
 		t.Errorf("a counter that is gone: %+v", g)
 	}
 }
@@ -733,7 +733,7 @@ func TestWantOpensNoWindow(t *testing.T) {
 // the units are leased once.
 func TestSessionKeepsGrants(t *testing.T) {
 	d := newDesk(t, 3, condition("", 1000, 60))
-	f := &Frame{Node: "n1", Incarnation: 1, Seq: 1, Reports: []Report{{Counter: of(1), Want: 10}}, Takes: []Take{take(3, 1)}}
+	f := &Batch{Node: "n1", Incarnation: 1, Seq: 1, Reports: []Report{{Counter: of(1), Want: 10}}, Takes: []Take{take(3, 1)}}
 	first := d.Apply(f)
 	d.after(500)
 	restored, err := DecodeState(d.Append(nil), Third)
@@ -760,7 +760,7 @@ type spender struct {
 	name             string
 	incarnation, seq uint64
 	held             map[uint64]*heldUnits
-	last             *Frame
+	last             *Batch
 	lastResult       Result
 	// owing lists the units that its calls have taken in the log and may still return.
 	owing []Return
@@ -780,7 +780,7 @@ func newSpenders(t *rapid.T) *spenders {
 	b := &spenders{t: t, s: NewState(), admitted: map[[2]int64]uint64{}, limits: map[[2]int64]uint64{}}
 	b.s.Upgrade(rapid.SampledFrom([]Version{First, Third, Fourth}).Draw(t, "version"))
 	b.s.Advance(1_000_000)
-	b.s.BeginFrames(testLeases)
+	b.s.BeginBatches(testLeases)
 	b.s.SetMembers(3)
 	b.deploy()
 	for i := range 3 {
@@ -823,10 +823,10 @@ func (b *spenders) spend(n *spender) {
 	}
 }
 
-// frame makes a frame of a process and applies it.
-func (b *spenders) frame(n *spender) {
+// batch makes a frame of a process and applies it.
+func (b *spenders) batch(n *spender) {
 	n.seq++
-	f := &Frame{Node: n.name, Incarnation: n.incarnation, Seq: n.seq}
+	f := &Batch{Node: n.name, Incarnation: n.incarnation, Seq: n.seq}
 	if len(n.owing) > 0 && rapid.Bool().Draw(b.t, "return") {
 		for _, r := range n.owing {
 			f.Returns = append(f.Returns, r)
@@ -937,7 +937,7 @@ func (b *spenders) step() {
 	case "spend":
 		b.spend(n)
 	default:
-		b.frame(n)
+		b.batch(n)
 	}
 }
 
@@ -1004,7 +1004,7 @@ func TestRestoreWithLeases(t *testing.T) {
 			if restored, err = DecodeState(restored.Append(nil), restored.version); err != nil {
 				t.Fatal(err)
 			}
-			b.frame(n)
+			b.batch(n)
 			if got := restored.Apply(n.last); fmt.Sprintf("%+v", got) != fmt.Sprintf("%+v", n.lastResult) {
 				t.Fatalf("%+v gives %+v after the restore, %+v without", n.last, got, n.lastResult)
 			}
@@ -1024,7 +1024,7 @@ func TestRestoreWithLeases(t *testing.T) {
 // TestLongLeases: leases are long while the pool will last, and short near its end.
 func TestLongLeases(t *testing.T) {
 	d := newDesk(t, 3, condition("", 10_000, 3600))
-	d.BeginFrames(Params{LeaseMillis: 200, LongLeaseMillis: 2000, MinLease: 4})
+	d.BeginBatches(Params{LeaseMillis: 200, LongLeaseMillis: 2000, MinLease: 4})
 	granted := func(when string, want int64) {
 		t.Helper()
 		if g := d.lease("n1", 1); g.LeaseMillis != want {
@@ -1049,7 +1049,7 @@ func TestLongLeases(t *testing.T) {
 // holder may still follow.
 func TestNewTermWaitsForLongLeases(t *testing.T) {
 	d := newDesk(t, 3, condition("", 10_000, 3600))
-	d.BeginFrames(Params{LeaseMillis: 200, LongLeaseMillis: 2000, MinLease: 4})
+	d.BeginBatches(Params{LeaseMillis: 200, LongLeaseMillis: 2000, MinLease: 4})
 	d.call("n1", 1)
 	d.after(1000)
 	d.lease("n1", 10) // for 2000 ms

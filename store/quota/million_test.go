@@ -15,13 +15,13 @@ func BenchmarkMillionCallers(b *testing.B) {
 	for b.Loop() {
 		before := heap()
 		s := machine(Limit{Max: 100, ResetSeconds: 3600, By: ByIP, MaxCallers: callers})
-		f := frameOf("n1", 1, 0)
+		f := batchOf("n1", 1, 0)
 		f.Version = Third
 		took := elapsed(func() {
 			for n := range uint64(callers) {
 				if f.Takes = append(f.Takes, calling(1, 1, n*0x9e3779b97f4a7c15)); len(f.Takes) == 500 {
 					f.Seq++
-					s.BeginFrames(strictly)
+					s.BeginBatches(strictly)
 					s.Apply(f)
 					f.Takes = f.Takes[:0]
 				}
@@ -42,7 +42,7 @@ func BenchmarkMillionCallers(b *testing.B) {
 		s.Advance(s.Now() + 3_600_000)
 		longest := time.Duration(0)
 		for s.rules[1].callers.count() > 0 {
-			longest = max(longest, elapsed(func() { s.BeginFrames(strictly) }))
+			longest = max(longest, elapsed(func() { s.BeginBatches(strictly) }))
 		}
 		b.ReportMetric(longest.Seconds()*1e3, "ms/longest-entry")
 	}
@@ -52,62 +52,62 @@ func BenchmarkMillionCallers(b *testing.B) {
 // encoding the result. One item is a call of one of 100,000 rare callers. The other is a
 // report on the lease of one of 1,000 frequent callers.
 func BenchmarkCallers(b *testing.B) {
-	const aFrame = 50
+	const aBatch = 50
 	far := Limit{Max: 1 << 39, ResetSeconds: 3600, By: ByIP, MaxCallers: 1_000_000}
 	leasing := NewState().params
-	apply := func(s *State, f *Frame, buf []byte) []byte {
+	apply := func(s *State, f *Batch, buf []byte) []byte {
 		f.Seq++
 		f.Version = Third
-		decoded, err := DecodeFrame(f.Append(buf[:0]), Third)
+		decoded, err := DecodeBatch(f.Append(buf[:0]), Third)
 		if err != nil {
 			b.Fatal(err)
 		}
 		s.Advance(s.Now() + 1)
-		s.BeginFrames(leasing)
+		s.BeginBatches(leasing)
 		return s.Apply(decoded).Append(buf[:0])
 	}
 	b.Run("call", func(b *testing.B) {
 		const callers = 100_000
-		s, f, buf, next := machine(far), frameOf("n1", 1, 0), []byte(nil), uint64(0)
+		s, f, buf, next := machine(far), batchOf("n1", 1, 0), []byte(nil), uint64(0)
 		some := func() {
 			f.Takes = f.Takes[:0]
-			for range aFrame {
+			for range aBatch {
 				f.Takes = append(f.Takes, calling(1, 1, next%callers*0x9e3779b97f4a7c15))
 				next++
 			}
 			buf = apply(s, f, buf)
 		}
-		for range callers / aFrame {
+		for range callers / aBatch {
 			some()
 		}
 		b.ReportAllocs()
 		for b.Loop() {
 			some()
 		}
-		b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/aFrame, "ns/item")
+		b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/aBatch, "ns/item")
 	})
 	b.Run("report", func(b *testing.B) {
 		const callers = 1000
 		s, buf, next := machine(far), []byte(nil), uint64(0)
-		nodes := []*Frame{frameOf("n1", 1, 0), frameOf("n2", 1, 0), frameOf("n3", 1, 0)}
+		nodes := []*Batch{batchOf("n1", 1, 0), batchOf("n2", 1, 0), batchOf("n3", 1, 0)}
 		s.SetMembers(len(nodes))
 		some := func(report Report) {
 			f := nodes[next/callers%uint64(len(nodes))]
 			f.Reports = f.Reports[:0]
-			for range aFrame {
+			for range aBatch {
 				report.Counter = ID{Rule: of(1).Rule, Caller: caller(next % callers * 0x9e3779b97f4a7c15)}
 				f.Reports = append(f.Reports, report)
 				next++
 			}
 			buf = apply(s, f, buf)
 		}
-		opened := frameOf("n1", 1, 0)
+		opened := batchOf("n1", 1, 0)
 		for n := range uint64(callers) {
 			opened.Takes = append(opened.Takes[:0], calling(1, 1, n*0x9e3779b97f4a7c15))
 			buf = apply(s, opened, buf)
 		}
 		nodes[0].Seq = opened.Seq
-		for range callers / aFrame * len(nodes) {
+		for range callers / aBatch * len(nodes) {
 			some(Report{Want: 20})
 		}
 		if busy := s.rules[1].callers.busy.Len(); busy != callers {
@@ -117,7 +117,7 @@ func BenchmarkCallers(b *testing.B) {
 		for b.Loop() {
 			some(Report{Window: s.rules[1].peek(caller(0)).window.serial, Spent: 0, Want: 1, Renew: true})
 		}
-		b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/aFrame, "ns/item")
+		b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/aBatch, "ns/item")
 	})
 }
 

@@ -146,7 +146,7 @@ type pair struct {
 
 type sender struct {
 	incarnation, seq uint64
-	last             *Frame
+	last             *Batch
 	lastResult       Result
 	lastCalls        []modelCall
 }
@@ -165,7 +165,7 @@ func newPair(t *rapid.T) *pair {
 	}
 	p.s.Upgrade(rapid.SampledFrom([]Version{First, Third, Fourth}).Draw(t, "version"))
 	p.m.raises = p.s.version >= Fourth
-	p.s.BeginFrames(strictly)
+	p.s.BeginBatches(strictly)
 	p.s.SetMembers(3)
 	p.tick(1)
 	return p
@@ -183,8 +183,8 @@ func (p *pair) deploy() {
 	p.m.deploy(d, c)
 }
 
-// frame sends a new frame of a node, or repeats the last one.
-func (p *pair) frame() {
+// batch sends a new frame of a node, or repeats the last one.
+func (p *pair) batch() {
 	name := rapid.SampledFrom([]string{"n1", "n2"}).Draw(p.t, "node")
 	n := p.nodes[name]
 	if n.last != nil && rapid.IntRange(0, 4).Draw(p.t, "again") == 0 {
@@ -197,7 +197,7 @@ func (p *pair) frame() {
 		*n = sender{incarnation: n.incarnation + 1}
 	}
 	n.seq++
-	f := &Frame{Node: name, Incarnation: n.incarnation, Seq: n.seq}
+	f := &Batch{Node: name, Incarnation: n.incarnation, Seq: n.seq}
 	for i := range n.lastCalls {
 		c := n.lastCalls[i]
 		if d := n.lastResult.Decisions[i]; d.Admitted > 0 && rapid.Bool().Draw(p.t, "give back") {
@@ -289,7 +289,7 @@ func TestAgainstModel(t *testing.T) {
 			case 3:
 				p.recode()
 			default:
-				p.frame()
+				p.batch()
 			}
 			p.compare()
 		}

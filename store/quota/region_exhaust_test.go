@@ -47,7 +47,7 @@ func (a *regionA) expect(take Take, want string) {
 	a.seq++
 	take.Items, take.N = []Item{{ID: ID{Rule: a.Rules("d")[0].ID}}}, 1
 	got := "rejected"
-	switch d := a.Apply(&Frame{Node: "n", Incarnation: 1, Seq: a.seq, Version: Third, Takes: []Take{take}}).Decisions[0]; {
+	switch d := a.Apply(&Batch{Node: "n", Incarnation: 1, Seq: a.seq, Version: Third, Takes: []Take{take}}).Decisions[0]; {
 	case d.Admitted == 1:
 		got = "admitted"
 	case d.Unreachable:
@@ -153,7 +153,7 @@ func TestIdleRegionGivesUpLostLease(t *testing.T) {
 	a.expect(Take{Units: 1}, "admitted")
 	rule := a.Rules("d")[0]
 	lease := Report{Counter: ID{Rule: rule.ID}, Window: rule.Window, Want: 400}
-	if g := a.Apply(&Frame{Node: "dead", Incarnation: 1, Seq: 1, Version: Third, Reports: []Report{lease}}).Grants[0]; g.Units == 0 {
+	if g := a.Apply(&Batch{Node: "dead", Incarnation: 1, Seq: 1, Version: Third, Reports: []Report{lease}}).Grants[0]; g.Units == 0 {
 		t.Fatal("the node got no lease")
 	}
 	wants := []Want{{Target: Target{Domain: "d", Name: rule.Limit.Name(), Window: rule.Ends}, LimitValue: 2000, Used: 1000, Last: true}}
@@ -210,7 +210,7 @@ func TestOverflowWaitsForShares(t *testing.T) {
 	request := func(caller byte) Decision {
 		seq++
 		take := Take{Items: []Item{{ID: ID{Rule: s.Rules("d")[0].ID, Caller: Digest{caller}}}}, N: 1, Units: 1}
-		return s.Apply(&Frame{Node: "n", Incarnation: 1, Seq: seq, Version: Third, Takes: []Take{take}}).Decisions[0]
+		return s.Apply(&Batch{Node: "n", Incarnation: 1, Seq: seq, Version: Third, Takes: []Take{take}}).Decisions[0]
 	}
 	for caller := range byte(3) {
 		if d := request(caller + 1); d.Decided > 0 || !d.AwaitsRegions {

@@ -14,8 +14,8 @@ func TestRecall(t *testing.T) {
 	report := func(r Report) Grant {
 		seq++
 		r.Counter = id
-		b.BeginFrames(Params{LeaseMillis: 200, MinLease: 2})
-		return b.Apply(&Frame{Node: "n", Incarnation: 1, Seq: seq, Version: Third, Reports: []Report{r}}).Grants[0]
+		b.BeginBatches(Params{LeaseMillis: 200, MinLease: 2})
+		return b.Apply(&Batch{Node: "n", Incarnation: 1, Seq: seq, Version: Third, Reports: []Report{r}}).Grants[0]
 	}
 	takeShared(b, &seq, 20)
 	g := report(Report{Want: 100})

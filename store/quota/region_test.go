@@ -107,8 +107,8 @@ func ends(s *State) []CalendarEnd {
 func takeShared(s *State, seq *uint64, n int) (admitted int) {
 	for range n {
 		*seq++
-		s.BeginFrames(Params{LeaseMillis: 200, MinLease: 16})
-		f := &Frame{Node: "n", Incarnation: 1, Seq: *seq, Version: Third, Takes: []Take{{Items: []Item{{ID: ID{Rule: s.Rules("d")[0].ID}}}, N: 1, Units: 1}}}
+		s.BeginBatches(Params{LeaseMillis: 200, MinLease: 16})
+		f := &Batch{Node: "n", Incarnation: 1, Seq: *seq, Version: Third, Takes: []Take{{Items: []Item{{ID: ID{Rule: s.Rules("d")[0].ID}}}, N: 1, Units: 1}}}
 		admitted += int(s.Apply(f).Decisions[0].Admitted)
 	}
 	return admitted
@@ -292,9 +292,9 @@ func TestSharedPlans(t *testing.T) {
 	take := func(caller byte, limit uint64, n int) (admitted int) {
 		for range n {
 			seq++
-			a.BeginFrames(Params{LeaseMillis: 200, MinLease: 16})
+			a.BeginBatches(Params{LeaseMillis: 200, MinLease: 16})
 			id := ID{a.Rules("d")[0].ID, Digest{caller}}
-			f := &Frame{Node: "n", Incarnation: 1, Seq: seq, Version: Third, Takes: []Take{{Items: []Item{{id, limit}}, N: 1, Units: 1}}}
+			f := &Batch{Node: "n", Incarnation: 1, Seq: seq, Version: Third, Takes: []Take{{Items: []Item{{id, limit}}, N: 1, Units: 1}}}
 			admitted += int(a.Apply(f).Decisions[0].Admitted)
 		}
 		return admitted

@@ -128,8 +128,8 @@ const (
 	sweptPerCaller = 2
 )
 
-// BeginFrames starts a log entry of frames. From here on, p bounds the leases.
-func (s *State) BeginFrames(p Params) {
+// BeginBatches starts a log entry of frames. From here on, p bounds the leases.
+func (s *State) BeginBatches(p Params) {
 	s.params = p
 	s.entries++
 	s.dropLeft()

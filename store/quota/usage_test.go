@@ -20,14 +20,14 @@ func recordDesk(t *testing.T, limits ...Limit) *desk {
 	s.Advance(1_000_000_000)
 	s.SetLimits("d", limits, "")
 	d := &desk{s, t, map[string]uint64{}}
-	d.BeginFrames(testLeases)
+	d.BeginBatches(testLeases)
 	return d
 }
 
 // records passes time and returns the records as text: the units, "+" and the lost ones.
 func (d *desk) records(seconds int64) (list []string) {
 	d.Advance(d.Now() + seconds*1000)
-	d.BeginFrames(testLeases)
+	d.BeginBatches(testLeases)
 	for _, r := range d.TakeRecords() {
 		text := fmt.Sprintf("%d+%d", r.Units, r.Lost)
 		if r.Late {
@@ -57,10 +57,10 @@ func TestRecordWaitsForReports(t *testing.T) {
 	d.lease("n2", 50)
 	d.wants("a running window", d.records(3599))
 	d.wants("n1 and n2 have units", d.records(20))
-	d.from("n1", Frame{Reports: []Report{{Counter: of(1), Window: first.Window, Spent: 30, Back: first.Units - 30}}})
+	d.from("n1", Batch{Reports: []Report{{Counter: of(1), Window: first.Window, Spent: 30, Back: first.Units - 30}}})
 	d.wants("n2 has units", d.records(600))
 	d.wants("n2 is silent for an hour", d.records(3600), "33+50")
-	d.from("n2", Frame{Reports: []Report{{Counter: of(1), Window: first.Window, Spent: 20, Back: 30}}})
+	d.from("n2", Batch{Reports: []Report{{Counter: of(1), Window: first.Window, Spent: 20, Back: 30}}})
 	d.wants("n2 is back", d.records(0), "20+-50 late")
 	d.wants("nothing is left", d.records(7200))
 }
@@ -70,7 +70,7 @@ func TestRecordOfALostNode(t *testing.T) {
 	d := recordDesk(t, hourly(Limit{Max: 1000}))
 	d.call("n1", 3)
 	units := d.lease("n1", 100).Units
-	d.Apply(&Frame{Node: "n1", Incarnation: 2, Seq: 1})
+	d.Apply(&Batch{Node: "n1", Incarnation: 2, Seq: 1})
 	d.wants("the end", d.records(3611), fmt.Sprintf("3+%d", units))
 }
 
@@ -78,9 +78,9 @@ func TestRecordOfALostNode(t *testing.T) {
 func TestRecordOfRejectedCalls(t *testing.T) {
 	small := hourly(condition("GET /x", 5, 0))
 	d := recordDesk(t, hourly(Limit{Max: 100}), small)
-	d.says("8 calls", d.from("n1", Frame{Takes: []Take{take(8, 1, 2)}}).Decisions[0], 8, 5)
+	d.says("8 calls", d.from("n1", Batch{Takes: []Take{take(8, 1, 2)}}).Decisions[0], 8, 5)
 	d.reads("the domain", 1, 8, 0, 92, Leasing)
-	d.from("n1", Frame{Charges: []Charge{{Counter: of(1), N: 4}}})
+	d.from("n1", Batch{Charges: []Charge{{Counter: of(1), N: 4}}})
 	d.wants("the end", d.records(3611), "5+0", "5+0")
 }
 
@@ -89,10 +89,10 @@ func TestRecordOfReservations(t *testing.T) {
 	d := recordDesk(t, hourly(Limit{Max: 1000}))
 	reserving := take(2, 1)
 	reserving.Units, reserving.Reserve = 10, true
-	window := d.from("n1", Frame{Takes: []Take{reserving}}).Decisions[0].Taken[0].Window
-	d.from("n1", Frame{Settles: []Settle{{Counter: of(1), Window: window, Reserved: 10, Back: 7}}})
+	window := d.from("n1", Batch{Takes: []Take{reserving}}).Decisions[0].Taken[0].Window
+	d.from("n1", Batch{Settles: []Settle{{Counter: of(1), Window: window, Reserved: 10, Back: 7}}})
 	d.wants("one call runs", d.records(3700))
-	d.from("n1", Frame{Settles: []Settle{{Counter: of(1), Window: window, Reserved: 10, Over: 5}}})
+	d.from("n1", Batch{Settles: []Settle{{Counter: of(1), Window: window, Reserved: 10, Over: 5}}})
 	d.wants("both have ended", d.records(0), "18+0")
 }
 
@@ -149,7 +149,7 @@ func TestRecordOfCallers(t *testing.T) {
 // TestRecordOfAShadow: a shadow condition counts all calls. Its record has those that were served.
 func TestRecordOfAShadow(t *testing.T) {
 	d := recordDesk(t, hourly(Limit{Max: 5, Shadow: true}))
-	d.from("n1", Frame{Charges: []Charge{{Counter: of(1), N: 9}}, Corrections: []Correction{{Counter: of(1), Served: -2}}})
+	d.from("n1", Batch{Charges: []Charge{{Counter: of(1), N: 9}}, Corrections: []Correction{{Counter: of(1), Served: -2}}})
 	d.wants("the end", d.records(3611), "7+0")
 }
 
@@ -158,7 +158,7 @@ func TestRecordOfAShadow(t *testing.T) {
 func TestRecordsBegin(t *testing.T) {
 	s := machine(hourly(Limit{Max: 100}), hourly(Limit{Max: 100, By: ByIP, MaxCallers: 9}))
 	d := &desk{s, t, map[string]uint64{}}
-	calls := func() { d.from("n1", Frame{Takes: []Take{calling(3, 2, 1, 1)}}) }
+	calls := func() { d.from("n1", Batch{Takes: []Take{calling(3, 2, 1, 1)}}) }
 	calls()
 	d.Upgrade(Fourth)
 	calls()
@@ -173,7 +173,7 @@ func TestMeter(t *testing.T) {
 	most := take(MaxCalls, 1)
 	most.Units = MaxUnits
 	for range 3 {
-		if got := d.from("n1", Frame{Takes: []Take{most}}).Decisions[0]; got.Admitted != MaxCalls {
+		if got := d.from("n1", Batch{Takes: []Take{most}}).Decisions[0]; got.Admitted != MaxCalls {
 			t.Fatalf("a meter admits %d of %d calls", got.Admitted, MaxCalls)
 		}
 	}
@@ -190,7 +190,7 @@ func TestRestoreRecordsOnce(t *testing.T) {
 		calls := func(n uint32) {
 			rules := d.Rules("d")
 			slices.SortFunc(rules, func(a, b Rule) int { return int(a.ID) - int(b.ID) })
-			d.from("n1", Frame{Takes: []Take{calling(n, rules[1].ID, 1, rules[0].ID)}})
+			d.from("n1", Batch{Takes: []Take{calling(n, rules[1].ID, 1, rules[0].ID)}})
 		}
 		calls(3)
 		backup, err := DecodeState(d.Append(nil), Fourth)

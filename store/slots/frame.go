@@ -9,7 +9,7 @@ import (
 
 // Bounds of a frame.
 const (
-	MaxFrameBytes = 64 << 10
+	MaxBatchBytes = 64 << 10
 	MaxItems      = 1024
 	// MaxSlots is the greatest maximum of a condition.
 	MaxSlots = 1_000_000
@@ -22,9 +22,9 @@ type Process struct {
 	Seq         uint64
 }
 
-// Frame is what a node says. A node has one frame in flight, and repeats this frame until it has the
+// Batch is what a node says. A node has one frame in flight, and repeats this frame until it has the
 // result.
-type Frame struct {
+type Batch struct {
 	// Incarnation rises with every start of the node. Seq numbers the frames of an incarnation, from 1.
 	Process
 	Items []Item
@@ -153,7 +153,7 @@ func (s *State) Incarnation(node string) uint64 {
 //	counter rule:u caller:16 bytes
 
 // Append appends the encoding of the frame.
-func (f *Frame) Append(b []byte) []byte {
+func (f *Batch) Append(b []byte) []byte {
 	b = wire.AppendUints(f.Process.Append(b), uint64(len(f.Items)))
 	for _, i := range f.Items {
 		b = wire.AppendUints(appendID(b, i.Counter), uint64(i.LimitValue), uint64(i.Keep), uint64(i.Want), uint64(i.Waited), uint64(i.Next), uint64(i.Spare), bit(i.Ask), i.Step)
@@ -171,10 +171,10 @@ func ReadProcess(r *wire.Reader) Process {
 	return Process{r.String("node", 1, 64), r.Uint("incarnation", 0, math.MaxUint64), r.Uint("seq", 1, 1<<63)}
 }
 
-// DecodeFrame is the inverse of Frame.Append.
-func DecodeFrame(b []byte) (*Frame, error) {
+// DecodeBatch is the inverse of Frame.Append.
+func DecodeBatch(b []byte) (*Batch, error) {
 	r := wire.NewReader(b)
-	f := &Frame{Process: ReadProcess(r)}
+	f := &Batch{Process: ReadProcess(r)}
 	f.Items = wire.List(r, "items", MaxItems, func() Item {
 		number := func(what string) uint32 { return uint32(r.Uint(what, 0, math.MaxUint32)) }
 		return Item{
@@ -196,7 +196,7 @@ func (res Result) Append(b []byte) []byte {
 }
 
 // DecodeResult is the inverse of Result.Append, for the frame that the result answers.
-func DecodeResult(b []byte, f *Frame) (Result, error) {
+func DecodeResult(b []byte, f *Batch) (Result, error) {
 	r := wire.NewReader(b)
 	res := Result{Stale: r.Uint("stale", 0, 1) == 1}
 	res.Infos = wire.List(r, "infos", MaxItems, func() Info {

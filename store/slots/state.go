@@ -105,7 +105,7 @@ func (s *State) LimitGrants() { s.limitsGrants = true }
 func (s *State) Advance(t int64) { s.now = max(s.now, t) }
 
 // Apply applies a frame. A frame that comes again changes nothing.
-func (s *State) Apply(f *Frame) Result {
+func (s *State) Apply(f *Batch) Result {
 	ses, _ := s.sessions.Get(f.Node)
 	switch {
 	case f.Incarnation > ses.incarnation: // the process before has ended, and its calls with it
@@ -126,7 +126,7 @@ func (s *State) Apply(f *Frame) Result {
 }
 
 // respond tells a node what it holds now. Since the frame, it can only have got more.
-func (s *State) respond(f *Frame) Result {
+func (s *State) respond(f *Batch) Result {
 	res := Result{Infos: make([]Info, len(f.Items))}
 	for i, item := range f.Items {
 		res.Infos[i] = s.Info(f.Node, item.Counter)

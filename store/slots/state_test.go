@@ -56,7 +56,7 @@ func TestNeverOver(t *testing.T) {
 					p, seqs[n] = next, next
 				}
 				p.Seq++
-				f := &Frame{Process: *p, Items: rapid.SliceOfN(rapid.Custom(genItem), 0, 3).Draw(t, "items")}
+				f := &Batch{Process: *p, Items: rapid.SliceOfN(rapid.Custom(genItem), 0, 3).Draw(t, "items")}
 				first := s.Apply(f)
 				before := encoded(s)
 				if again := s.Apply(f); !reflect.DeepEqual(again, first) || !bytes.Equal(encoded(s), before) {
@@ -105,16 +105,16 @@ func genItem(t *rapid.T) Item {
 	return i
 }
 
-// TestFrameRoundTrip: each frame and each result has one encoding.
-func TestFrameRoundTrip(t *testing.T) {
+// TestBatchRoundTrip: each frame and each result has one encoding.
+func TestBatchRoundTrip(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		f := &Frame{Process: Process{node(t), rapid.Uint64().Draw(t, "incarnation"), 7}, Items: rapid.SliceOfN(rapid.Custom(genItem), 1, 4).Draw(t, "items")}
+		f := &Batch{Process: Process{node(t), rapid.Uint64().Draw(t, "incarnation"), 7}, Items: rapid.SliceOfN(rapid.Custom(genItem), 1, 4).Draw(t, "items")}
 		b := f.Append(nil)
-		if back, err := DecodeFrame(b); err != nil || !reflect.DeepEqual(back, f) {
+		if back, err := DecodeBatch(b); err != nil || !reflect.DeepEqual(back, f) {
 			t.Fatalf("%+v became %+v, %v", f, back, err)
 		}
-		if _, err := DecodeFrame(b[:len(b)-1]); err == nil {
+		if _, err := DecodeBatch(b[:len(b)-1]); err == nil {
 			t.Fatal("a cut frame was accepted")
 		}
 		s := NewState()
@@ -137,7 +137,7 @@ func TestLowerMaximum(t *testing.T) {
 	id := quota.ID{Rule: s.Rules("d")[0].ID}
 	say := func(node string, seq uint64, i Item) Info {
 		i.Counter = id
-		return s.Apply(&Frame{Process{node, 1, seq}, []Item{i}}).Infos[0]
+		return s.Apply(&Batch{Process{node, 1, seq}, []Item{i}}).Infos[0]
 	}
 	if got := say("a", 1, Item{Want: 5}); got.Held != 5 {
 		t.Fatalf("%+v, want 5 places", got)
@@ -170,12 +170,12 @@ func TestPausedNodeGetsOneSlot(t *testing.T) {
 		}
 		s.SetLimits("d", []quota.Limit{{InFlight: true, Max: 8}}, "")
 		id := quota.ID{Rule: 1}
-		s.Apply(&Frame{Process{"healthy", 1, 1}, []Item{{Counter: id, Want: 8}}})
-		s.Apply(&Frame{Process{"paused", 1, 1}, []Item{{Counter: id, Want: 10}}})
+		s.Apply(&Batch{Process{"healthy", 1, 1}, []Item{{Counter: id, Want: 8}}})
+		s.Apply(&Batch{Process{"paused", 1, 1}, []Item{{Counter: id, Want: 10}}})
 		s.Advance(1000)
-		s.Apply(&Frame{Process{"healthy", 1, 2}, []Item{{Counter: id, Want: 10}}})
+		s.Apply(&Batch{Process{"healthy", 1, 2}, []Item{{Counter: id, Want: 10}}})
 		s.Advance(1250)
-		s.Apply(&Frame{Process{"healthy", 1, 3}, []Item{{Counter: id, Want: 10, Waited: 250}}})
+		s.Apply(&Batch{Process{"healthy", 1, 3}, []Item{{Counter: id, Want: 10, Waited: 250}}})
 		if paused, healthy := s.Info("paused", id).Held, s.Info("healthy", id).Held; paused != want || healthy != 8-want {
 			t.Errorf("limited grants %v: the paused node holds %d slots and the healthy one %d, want %d and %d", limited, paused, healthy, want, 8-want)
 		}
