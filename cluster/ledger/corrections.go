@@ -16,17 +16,17 @@ const correctionPause = int64(time.Second)
 // corrections has what the next frame corrects. It is protected by pending.mu.
 type corrections struct {
 	list []quota.Correction
-	at   map[counterSerial]int // index in list
+	at   map[counterWindowID]int // index in list
 	// due is when a frame is sent for them alone, in mono ns; 0 if that is not planned yet.
 	due int64
 	// voided has the leased counters of the requests that Void has corrected.
 	voided []*localCounter
 }
 
-// counterSerial names a window of a counter. Serial 0 is the running window.
-type counterSerial struct {
-	id     quota.ID
-	serial int64
+// counterWindowID names a window of a counter. Serial 0 is the running window.
+type counterWindowID struct {
+	id       quota.ID
+	windowID int64
 }
 
 // mostCorrected bounds the units of one correction, so that the encoding can hold them.
@@ -34,14 +34,14 @@ const mostCorrected = quota.MaxCalls * quota.MaxUnits / 4
 
 // add corrects the tally of a window.
 func (cs *corrections) add(id quota.ID, window, served, waits int64) {
-	key := counterSerial{id, window}
+	key := counterWindowID{id, window}
 	if i, ok := cs.at[key]; ok {
 		one := &cs.list[i]
 		one.Served, one.Waits = one.Served+served, one.Waits+waits
 		return
 	}
 	if cs.at == nil {
-		cs.at = map[counterSerial]int{}
+		cs.at = map[counterWindowID]int{}
 	}
 	cs.at[key] = len(cs.list)
 	cs.list = append(cs.list, quota.Correction{Counter: id, Window: window, Served: served, Waits: waits})

@@ -169,7 +169,7 @@ var sourceChanges = map[string][]sourceChange{
 		becomes: "seldom {",
 	}, {
 		file:    "../../store/quota/lease.go",
-		is:      "r.Want > 0 && !c.hasSerial(r.Window) {",
+		is:      "r.Want > 0 && !c.hasWindowID(r.Window) {",
 		becomes: "false {",
 	}},
 	"a refusal of costly calls exhausts the window": {{
@@ -189,17 +189,17 @@ var sourceChanges = map[string][]sourceChange{
 	}},
 	"units come back to a later window": {{
 		file:    "../../store/quota/counter.go",
-		is:      " || !c.hasSerial(serial) || w.phase == Exhausted {",
+		is:      " || !c.hasWindowID(windowID) || w.phase == Exhausted {",
 		becomes: " || w.phase == Exhausted {",
 	}},
 	"a window's name comes again": {{
 		file:    "../../store/quota/counter.go",
-		is:      "\ts.serial = max(s.serial, s.now) + 1\n",
-		becomes: "\ts.serial = s.now\n",
+		is:      "\ts.windowID = max(s.windowID, s.now) + 1\n",
+		becomes: "\ts.windowID = s.now\n",
 	}},
 	"a raised window keeps its name": {{
 		file:    "../../store/quota/counter.go",
-		is:      "\tw.serial = s.nextSerial()\n",
+		is:      "\tw.windowID = s.nextWindowID()\n",
 		becomes: "",
 	}},
 	"a raised window forgets what was used": {{
@@ -284,8 +284,8 @@ var sourceChanges = map[string][]sourceChange{
 	}},
 	"a raised window forgets the units of its former name": {{
 		file:    "../../store/quota/usage.go",
-		is:      "t.first <= serial && serial <= newest",
-		becomes: "serial == newest",
+		is:      "t.first <= windowID && windowID <= newest",
+		becomes: "windowID == newest",
 	}},
 	"an expired lease is credited": {{
 		file:    "../../store/quota/counter.go",
@@ -294,8 +294,8 @@ var sourceChanges = map[string][]sourceChange{
 	}},
 	"units come back to an exhausted window": {{
 		file:    "../../store/quota/counter.go",
-		is:      " || !c.hasSerial(serial) || w.phase == Exhausted {\n\t\treturn\n\t}\n",
-		becomes: " || !c.hasSerial(serial) {\n\t\treturn\n\t}\n\tw.phase, w.rejectedCost = min(w.phase, Strict), 0\n",
+		is:      " || !c.hasWindowID(windowID) || w.phase == Exhausted {\n\t\treturn\n\t}\n",
+		becomes: " || !c.hasWindowID(windowID) {\n\t\treturn\n\t}\n\tw.phase, w.rejectedCost = min(w.phase, Strict), 0\n",
 	}},
 }
 

@@ -61,7 +61,7 @@ func (s *State) target(t Target) (*counter, error) {
 		s.spares.free()
 		c = s.get(r, t.Caller)
 	}
-	if c == nil || !c.running(s.now) || t.Window != 0 && t.Window != c.window.serial {
+	if c == nil || !c.running(s.now) || t.Window != 0 && t.Window != c.window.windowID {
 		return nil, ErrWindow
 	}
 	return c, nil
@@ -79,7 +79,7 @@ func (s *State) Reset(t Target) error {
 		return ErrShared
 	}
 	info := c.info()
-	info.Phase, info.Window, info.Ends = Leasing, s.nextSerial(), s.now // no window runs; the new serial makes nodes forget the old window
+	info.Phase, info.Window, info.Ends = Leasing, s.nextWindowID(), s.now // no window runs; the new serial makes nodes forget the old window
 	s.changed = append(s.changed, info)
 	if c.rule.total != nil {
 		s.close(c.rule, c, &c.window)

@@ -23,7 +23,7 @@ type callers struct {
 // record is a counter at rest, in short form.
 type record struct {
 	caller       Digest
-	serial       int64
+	windowID     int64
 	ends         int64
 	limitValue   uint64
 	used         uint64
@@ -108,7 +108,7 @@ func (r *rule) peek(d Digest) *counter {
 
 func (rec record) counter(r *rule) counter {
 	return counter{epoch: r.epoch, rule: r, caller: rec.caller, indexed: rec.ends, kept: atRest, window: window{
-		start: rec.ends - r.limit.Seconds()*1000, serial: rec.serial, ends: rec.ends, limitValue: rec.limitValue, used: rec.used,
+		start: rec.ends - r.limit.Seconds()*1000, windowID: rec.windowID, ends: rec.ends, limitValue: rec.limitValue, used: rec.used,
 		rejectedCost: rec.rejectedCost, phase: rec.phase, alerted: rec.alerted, tally: r.restingTally(rec),
 		elsewhere: r.elsewhere(rec.limitValue, rec.ends),
 	}}
@@ -142,23 +142,23 @@ func (sp *spares) free() {
 // rests reports whether a record can store the whole counter.
 func (c *counter) rests() bool {
 	w := &c.window
-	return c.next == nil && len(w.leases) == 0 && len(w.holdings) == 0 && w.lost == 0 && w.debt == 0 && w.adjust == 0 && w.formerSerial == 0 && w.phase != Draining &&
+	return c.next == nil && len(w.leases) == 0 && len(w.holdings) == 0 && w.lost == 0 && w.debt == 0 && w.adjust == 0 && w.formerWindowID == 0 && w.phase != Draining &&
 		len(w.moves) == 0 && len(w.empty) == 0 && w.had == 0 && w.asked == 0 && w.elsewhere == c.rule.elsewhere(w.limitValue, w.ends)
 }
 
 func (c *counter) record() record {
 	w := &c.window
-	return record{c.caller, w.serial, w.ends, w.limitValue, w.used, w.rejectedCost, w.phase, w.alerted, w.served}
+	return record{c.caller, w.windowID, w.ends, w.limitValue, w.used, w.rejectedCost, w.phase, w.alerted, w.served}
 }
 
 // keep stores a counter that came from get or caller.
 func (s *State) keep(c *counter) {
 	r := c.rule
-	if c.window.serial == 0 { // the window was never opened
+	if c.window.windowID == 0 { // the window was never opened
 		return
 	}
 	if c.shared {
-		if before := r.callers.shared; before == nil || before.window.serial != c.window.serial && before.window.serial != c.window.formerSerial {
+		if before := r.callers.shared; before == nil || before.window.windowID != c.window.windowID && before.window.windowID != c.window.formerWindowID {
 			s.addEvent(c, 0)
 			if before != nil {
 				former := before.window

@@ -133,7 +133,7 @@ func TestPlans(t *testing.T) {
 	before := d.rules[1].peek(caller(1)).window
 	d.says("pro", d.decides(by(2, 5)), 2, 2)
 	after := d.rules[1].peek(caller(1)).window
-	if after.serial == before.serial || after.ends != before.ends {
+	if after.windowID == before.windowID || after.ends != before.ends {
 		t.Errorf("the exhausted window goes on as %+v, was %+v", after, before)
 	}
 	d.says("no plan again", d.decides(by(2, 2)), 2, 1)
@@ -196,7 +196,7 @@ func TestCost(t *testing.T) {
 // giveBackOne returns the four units of a call.
 func (d *desk) giveBackOne(t *testing.T) {
 	t.Helper()
-	d.from("n1", Batch{Returns: []Return{{of(1), d.rules[1].total.window.serial, 4}}})
+	d.from("n1", Batch{Returns: []Return{{of(1), d.rules[1].total.window.windowID, 4}}})
 	if r := d.Readings("d", 0)[0]; r.Used != 4 {
 		t.Fatalf("%+v", r)
 	}
@@ -212,7 +212,7 @@ func TestReservations(t *testing.T) {
 	if d.says("for now", dec, 1, 0); dec.RetryAfter != 1000 {
 		t.Errorf("%+v", dec)
 	}
-	window := d.rules[1].total.window.serial
+	window := d.rules[1].total.window.windowID
 	d.from("n1", Batch{Settles: []Settle{{of(1), window, 40, 35, 0}}})
 	d.says("there is room now", d.decides(cost(40, true, take(1, 1))), 1, 1)
 	d.reserved(t, 85, 80)
@@ -247,7 +247,7 @@ func (d *desk) reserved(t *testing.T, used, reserved uint64) {
 func TestReset(t *testing.T) {
 	d := strictDesk(t, condition("", 5, 60), byIP(2))
 	d.says("five", d.decides(take(6, 1)), 6, 5)
-	was := d.rules[1].total.window.serial
+	was := d.rules[1].total.window.windowID
 	if err := d.Reset(Target{Domain: "d", Window: was}); !errors.Is(err, ErrNoLimit) {
 		t.Errorf("no such condition: %v", err)
 	}
@@ -274,7 +274,7 @@ func TestReset(t *testing.T) {
 func TestAdjust(t *testing.T) {
 	d := strictDesk(t, condition("", 5, 60))
 	d.says("five", d.decides(take(6, 1)), 6, 5)
-	was := d.rules[1].total.window.serial
+	was := d.rules[1].total.window.windowID
 	target := Target{Domain: "d", Name: LimitName{ResetSeconds: 60}, Window: was}
 	if err := d.Adjust(target, 3); err != nil {
 		t.Fatal(err)
@@ -571,7 +571,7 @@ func (b *crowd) batch() {
 	id := ID{b.ip, caller(uint64(b.pick(6)))}
 	var window int64
 	if c := b.s.rules[b.ip].peek(id.Caller); c != nil {
-		window = c.window.serial
+		window = c.window.windowID
 	}
 	f.Reports = append(f.Reports, Report{Counter: id, Window: window, Spent: uint64(b.pick(3)), Back: uint64(b.pick(3)), Want: uint32(b.pick(6))})
 	end := CalendarEnd{b.consumer, b.s.Now() + 700}

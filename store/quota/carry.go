@@ -38,7 +38,7 @@ func (s *State) Carry(domain string, name LimitName, other string, otherName Lim
 			continue // the caller shares a counter with others
 		}
 		w.elsewhere = to.elsewhere(w.limitValue, w.ends)
-		w.serial = s.nextSerial()
+		w.windowID = s.nextWindowID()
 		made := s.spares.next()
 		*made = counter{epoch: to.epoch, rule: to, caller: caller, window: w}
 		if made.startsStrict(s) {

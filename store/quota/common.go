@@ -40,7 +40,7 @@ func (c *counter) openNext(s *State, h holder) Grant {
 			return Grant{Phase: w.phase}
 		}
 		c.next = &window{
-			serial: s.nextSerial(), start: w.ends, ends: w.ends + limit.Seconds()*1000, limitValue: limit.Max,
+			windowID: s.nextWindowID(), start: w.ends, ends: w.ends + limit.Seconds()*1000, limitValue: limit.Max,
 			leases: []lease{{holder: h, units: limit.Max, term: s.terms.newest}},
 		}
 	}
@@ -52,7 +52,7 @@ func (c *counter) openNext(s *State, h holder) Grant {
 	rest := next.ends - s.now
 	t := rest + rest/50 + MinLeaseMillis
 	l.renew(s, t)
-	return Grant{Units: l.units, LeaseMillis: t, Window: next.serial, EndsIn: rest, Max: next.max(), Phase: next.phase}
+	return Grant{Units: l.units, LeaseMillis: t, Window: next.windowID, EndsIn: rest, Max: next.max(), Phase: next.phase}
 }
 
 // turn begins the next window if the running one has ended.

@@ -54,18 +54,18 @@ func (c *counter) id() ID { return ID{c.rule.id, c.caller} }
 
 // window is one run of a counter. The zero window was never open.
 type window struct {
-	// serial names the window. It is unique, and greater than all earlier serials. The
+	// windowID names the window. It is unique, and greater than all earlier serials. The
 	// start would not do as a name: after a reset, a new window can start in the same
 	// millisecond. In version First, the serial is the start.
-	serial int64
-	// formerSerial is the serial that the window had before it was raised; 0 if it was
+	windowID int64
+	// formerWindowID is the serial that the window had before it was raised; 0 if it was
 	// never raised. Units that calls took under the former serial still return to this
 	// window.
-	formerSerial int64
-	start        int64 // cluster time, ms
-	ends         int64
-	limitValue   uint64 // the maximum without adjust
-	adjust       int64  // what administrators have added to limit
+	formerWindowID int64
+	start          int64 // cluster time, ms
+	ends           int64
+	limitValue     uint64 // the maximum without adjust
+	adjust         int64  // what administrators have added to limit
 	// Of a shared condition: elsewhere is the part of limit that other regions have had from the beginning,
 	// and moves is what has moved since. had is what was free when the window last got an answer of another region; 0:
 	// it got none. asked is the time of the newest question to other regions; 0: there was none. open: it is not answered. last: there
@@ -125,7 +125,7 @@ func (a holder) compare(b holder) int {
 }
 
 // running reports whether the window runs at the cluster time now.
-func (c *counter) running(now int64) bool { return c.window.serial != 0 && now < c.window.ends }
+func (c *counter) running(now int64) bool { return c.window.windowID != 0 && now < c.window.ends }
 
 // max is the number of units that belong to the window, adjustments included.
 func (w *window) max() uint64 {
@@ -183,7 +183,7 @@ func (c *counter) open(s *State, limitValue uint64) bool {
 	if ends == 0 {
 		return false
 	}
-	c.window = window{serial: s.nextSerial(), start: s.now, ends: ends, limitValue: limitValue, elsewhere: c.rule.elsewhere(limitValue, ends)}
+	c.window = window{windowID: s.nextWindowID(), start: s.now, ends: ends, limitValue: limitValue, elsewhere: c.rule.elsewhere(limitValue, ends)}
 	if c.rule.callers != nil {
 		c.window.start = ends - c.rule.limit.Seconds()*1000 // record.counter computes the same start
 	}
@@ -199,13 +199,13 @@ func (c *counter) startsStrict(s *State) bool {
 	return c.shared || !c.isCommon(s) && c.share(s) < uint64(s.params.MinLease)
 }
 
-// nextSerial returns the serial of a new window.
-func (s *State) nextSerial() int64 {
+// nextWindowID returns the serial of a new window.
+func (s *State) nextWindowID() int64 {
 	if s.version < Third {
 		return s.now
 	}
-	s.serial = max(s.serial, s.now) + 1
-	return s.serial
+	s.windowID = max(s.windowID, s.now) + 1
+	return s.windowID
 }
 
 // share is the largest number of units that one node may lease now.
@@ -273,20 +273,20 @@ func (c *counter) payDebt() {
 	w.debt -= n
 }
 
-// hasSerial reports whether units that were taken under the serial belong to this window.
-func (c *counter) hasSerial(serial int64) bool {
+// hasWindowID reports whether units that were taken under the serial belong to this window.
+func (c *counter) hasWindowID(windowID int64) bool {
 	w := &c.window
-	if c.isShared() && w.formerSerial != 0 { // it may have had several names
-		return w.formerSerial <= serial && serial <= w.serial
+	if c.isShared() && w.formerWindowID != 0 { // it may have had several names
+		return w.formerWindowID <= windowID && windowID <= w.windowID
 	}
-	return serial == w.serial || serial == w.formerSerial && serial != 0
+	return windowID == w.windowID || windowID == w.formerWindowID && windowID != 0
 }
 
 // giveBack returns n units to the window with that serial. An exhausted window takes no
 // units back: it would admit a call after it has refused one (promise 3).
-func (c *counter) giveBack(s *State, serial int64, n uint64) {
+func (c *counter) giveBack(s *State, windowID int64, n uint64) {
 	w := &c.window
-	if !c.running(s.now) || !c.hasSerial(serial) || w.phase == Exhausted {
+	if !c.running(s.now) || !c.hasWindowID(windowID) || w.phase == Exhausted {
 		return
 	}
 	w.used -= min(n, w.used)
@@ -345,14 +345,14 @@ func (c *counter) raise(s *State, limitValue uint64, adjust int64) {
 // rename continues the window under a new serial.
 func (c *counter) rename(s *State) {
 	w := &c.window
-	if w.formerSerial == 0 || !c.isShared() {
-		w.formerSerial = w.serial
+	if w.formerWindowID == 0 || !c.isShared() {
+		w.formerWindowID = w.windowID
 	}
-	w.serial = s.nextSerial()
+	w.windowID = s.nextWindowID()
 }
 
 func (c *counter) info() Info {
-	return Info{ID: c.id(), Phase: c.window.phase, Window: c.window.serial, Ends: c.window.ends, Max: c.window.whole()}
+	return Info{ID: c.id(), Phase: c.window.phase, Window: c.window.windowID, Ends: c.window.ends, Max: c.window.whole()}
 }
 
 // read returns the state of the counter at the cluster time now.
@@ -367,7 +367,7 @@ func (c *counter) read(s *State, now int64) Reading {
 				r.Holders = append(r.Holders, Holding{l.holder.node, l.units})
 			}
 		}
-		r.Reserved, r.Window, r.WindowEnds, r.WindowMax = w.reserved(s), w.serial, w.ends, w.whole()
+		r.Reserved, r.Window, r.WindowEnds, r.WindowMax = w.reserved(s), w.windowID, w.ends, w.whole()
 		r.Here = w.max()
 		for _, m := range w.moves {
 			r.Moves = append(r.Moves, RegionMove{m.region, -m.units})

@@ -85,7 +85,7 @@ func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 		}
 		p.done(s)
 		if w := &p.c.window; decided > 0 && p.c.running(s.now) {
-			d.Taken[i] = Taken{Window: w.serial, EndsIn: w.ends - s.now, Max: w.whole(), Left: w.pool()}
+			d.Taken[i] = Taken{Window: w.windowID, EndsIn: w.ends - s.now, Max: w.whole(), Left: w.pool()}
 		}
 	}
 	d.Decided, d.Admitted, d.ByCaller = uint32(decided), uint32(admitted), by != nil && by.c.rule.callers != nil

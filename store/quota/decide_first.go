@@ -32,7 +32,7 @@ func (s *State) decideFirst(_ holder, t *Take, taken []Taken) Decision {
 			continue
 		}
 		c := r.total
-		d.Taken[i].Window = c.window.serial
+		d.Taken[i].Window = c.window.windowID
 		switch {
 		case rejected && c.window.phase != Exhausted && c.window.awaitsHolders(s):
 			c.chargeFirst(s, decided)

@@ -34,7 +34,7 @@ func (s *State) addEvent(c *counter, percent uint8) {
 	w := &c.window
 	s.events = append(s.events, Event{
 		Domain: c.rule.domain, Name: c.rule.limit.Name(), Caller: c.caller, Shared: c.shared,
-		Percent: percent, Used: w.used, Max: w.max(), Window: w.serial, Ends: w.ends,
+		Percent: percent, Used: w.used, Max: w.max(), Window: w.windowID, Ends: w.ends,
 	})
 }
 

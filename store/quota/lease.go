@@ -100,7 +100,7 @@ func (c *counter) respondToReport(s *State, h holder, r Report) Grant {
 	if r.Want > 0 {
 		c.grant(s, h, r)
 	}
-	g := Grant{Phase: w.phase, Window: w.serial, EndsIn: w.ends - s.now, Max: w.whole()}
+	g := Grant{Phase: w.phase, Window: w.windowID, EndsIn: w.ends - s.now, Max: w.whole()}
 	if l := w.leaseOf(h); l != nil && l.units > 0 && (r.Renew || r.Want > 0) && w.phase == Leasing {
 		g.LeaseMillis = c.leaseMillis(s)
 		l.renew(s, g.LeaseMillis)
@@ -114,7 +114,7 @@ func (c *counter) respondToReport(s *State, h holder, r Report) Grant {
 // lost.
 func (c *counter) writeOffForgotten(h holder, r Report) {
 	w := &c.window
-	if l := w.leaseOf(h); l != nil && r.Want > 0 && !c.hasSerial(r.Window) {
+	if l := w.leaseOf(h); l != nil && r.Want > 0 && !c.hasWindowID(r.Window) {
 		w.used += l.units
 		w.lost += l.units
 		l.units = 0
@@ -127,12 +127,12 @@ func (c *counter) writeOffForgotten(h holder, r Report) {
 // written off, comes too late and changes nothing.
 func (c *counter) applyReport(s *State, h holder, r Report) {
 	w := &c.window
-	if c.next != nil && c.next.serial == r.Window { // nobody has used it yet
+	if c.next != nil && c.next.windowID == r.Window { // nobody has used it yet
 		c.next = nil
 		return
 	}
 	l := w.leaseOf(h)
-	if l == nil || w.serial != r.Window || !c.running(s.now) {
+	if l == nil || w.windowID != r.Window || !c.running(s.now) {
 		return
 	}
 	spent := min(r.Spent, l.units)
@@ -160,7 +160,7 @@ func (w *window) reserve(s *State, h holder, n uint64) {
 // window, unless it is exhausted. Units beyond the reserved ones are charged.
 func (c *counter) settleReserved(s *State, h holder, r Settle) {
 	w := &c.window
-	if !c.running(s.now) || !c.hasSerial(r.Window) {
+	if !c.running(s.now) || !c.hasWindowID(r.Window) {
 		return
 	}
 	if l := w.leaseOf(h); l != nil {
@@ -187,7 +187,7 @@ func (c *counter) grant(s *State, h holder, r Report) {
 	if c.window.phase != Leasing || c.shared {
 		return
 	}
-	if r.Renew && r.Window != c.window.serial && c.window.first != 0 { // the holder must first account for the other window
+	if r.Renew && r.Window != c.window.windowID && c.window.first != 0 { // the holder must first account for the other window
 		return
 	}
 	want, share := uint64(r.Want), c.share(s)

@@ -48,7 +48,7 @@ func (d *desk) from(node string, f Batch) Result {
 func (d *desk) report(node string, r Report) Grant {
 	d.t.Helper()
 	if r.Window == 0 && d.rules[r.Counter.Rule] != nil {
-		r.Window = d.rules[r.Counter.Rule].total.window.serial
+		r.Window = d.rules[r.Counter.Rule].total.window.windowID
 	}
 	return d.from(node, Batch{Reports: []Report{r}}).Grants[0]
 }
@@ -109,7 +109,7 @@ func TestGrantIsAShareOfThePool(t *testing.T) {
 		d.call("n1", 1)
 		for i, want := range []uint64{c.first, c.second} {
 			g := d.lease(fmt.Sprint("n", i), c.want)
-			if g.Units != want || g.LeaseMillis != 1000 || g.EndsIn != 60_000 || g.Window != d.serial || g.Phase != Leasing {
+			if g.Units != want || g.LeaseMillis != 1000 || g.EndsIn != 60_000 || g.Window != d.windowID || g.Phase != Leasing {
 				t.Errorf("%+v: grant %d is %+v, want %d units", c, i+1, g, want)
 			}
 		}
@@ -338,7 +338,7 @@ func TestGiveBackIsCreditedOnce(t *testing.T) {
 	d := newDesk(t, 3, condition("", 1000, 60))
 	d.call("n1", 1)
 	d.lease("n1", 100)
-	f := &Batch{Node: "n1", Incarnation: 1, Seq: 3, Reports: []Report{{Counter: of(1), Window: d.serial, Spent: 20, Back: 80}}}
+	f := &Batch{Node: "n1", Incarnation: 1, Seq: 3, Reports: []Report{{Counter: of(1), Window: d.windowID, Spent: 20, Back: 80}}}
 	first := d.Apply(f)
 	d.after(5)
 	if again := d.Apply(f); !reflect.DeepEqual(first, again) {
@@ -543,7 +543,7 @@ func TestRejectedCallsChargeThroughDebt(t *testing.T) {
 	d.says("refused", res.Decisions[0], 70, 0)
 	d.reads("charged", 2, 71, 20, 9, Leasing)
 	for i, taken := range res.Decisions[0].Taken {
-		if w := d.rules[uint64(i+1)].total.window; taken.Window != w.serial || taken.Left != w.pool() || taken.Max != w.limitValue {
+		if w := d.rules[uint64(i+1)].total.window; taken.Window != w.windowID || taken.Left != w.pool() || taken.Max != w.limitValue {
 			t.Errorf("charged in %+v, which is %+v", taken, w)
 		}
 	}
@@ -708,20 +708,20 @@ func TestWantOpensNoWindow(t *testing.T) {
 	if g := d.lease("n1", 10); g != (Grant{}) {
 		t.Errorf("before the first call: %+v", g)
 	}
-	if d.rules[1].total.window.serial != 0 {
+	if d.rules[1].total.window.windowID != 0 {
 		t.Error("the window began")
 	}
 	// In the frame of the first call, the node gets units: Takes are applied before.
 	res := d.from("n1", Batch{Reports: []Report{{Counter: of(1), Want: 10}}, Takes: []Take{take(1, 1)}})
-	if res.Grants[0].Units != 10 || res.Grants[0].Window != d.serial {
+	if res.Grants[0].Units != 10 || res.Grants[0].Window != d.windowID {
 		t.Errorf("with the first call: %+v", res)
 	}
-	start := d.rules[1].total.window.serial
+	start := d.rules[1].total.window.windowID
 	d.after(1000)
 	if g := d.report("n1", Report{Counter: of(1), Window: start, Want: 10, Renew: true}); g != (Grant{}) {
 		t.Errorf("after its end: %+v", g)
 	}
-	if d.rules[1].total.window.serial != start {
+	if d.rules[1].total.window.windowID != start {
 		t.Error("the next window began")
 	}
 	if g := d.from("n1", Batch{Reports: []Report{{Counter: of(9), Want: 10}}}).Grants[0]; g != (Grant{Phase: Strict}) {
@@ -798,7 +798,7 @@ func (b *spenders) deploy() {
 func (b *spenders) watch() {
 	for id, r := range b.s.rules {
 		w := &r.total.window
-		k := [2]int64{int64(id), w.serial}
+		k := [2]int64{int64(id), w.windowID}
 		b.limits[k] = max(b.limits[k], w.max())
 	}
 }

@@ -115,7 +115,7 @@ func BenchmarkCallers(b *testing.B) {
 		}
 		b.ReportAllocs()
 		for b.Loop() {
-			some(Report{Window: s.rules[1].peek(caller(0)).window.serial, Spent: 0, Want: 1, Renew: true})
+			some(Report{Window: s.rules[1].peek(caller(0)).window.windowID, Spent: 0, Want: 1, Renew: true})
 		}
 		b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/aBatch, "ns/item")
 	})

@@ -65,10 +65,10 @@ func (s *Snapshot) Top(key string, now int64, n int, order func(*Reading) float6
 		}
 		var top []CallerReading
 		r.callers.each(func(rec record, busy *counter) bool {
-			c := CallerReading{Digest: rec.caller, Reading: Reading{Limit: r.limit, Used: rec.used, WindowMax: rec.limitValue, Window: rec.serial, WindowEnds: rec.ends, Phase: rec.phase}}
+			c := CallerReading{Digest: rec.caller, Reading: Reading{Limit: r.limit, Used: rec.used, WindowMax: rec.limitValue, Window: rec.windowID, WindowEnds: rec.ends, Phase: rec.phase}}
 			if busy != nil {
 				w := &busy.window
-				c = CallerReading{Digest: busy.caller, Reading: Reading{Limit: r.limit, Used: w.used, Leased: w.leased(), WindowMax: w.whole(), Window: w.serial, WindowEnds: w.ends, Phase: w.phase}}
+				c = CallerReading{Digest: busy.caller, Reading: Reading{Limit: r.limit, Used: w.used, Leased: w.leased(), WindowMax: w.whole(), Window: w.windowID, WindowEnds: w.ends, Phase: w.phase}}
 			}
 			if c.WindowEnds <= now || len(top) == n && order(&c.Reading) <= order(&top[n-1].Reading) {
 				return true

@@ -231,7 +231,7 @@ func (s *State) emptyWindows(r *rule) {
 		s.close(r, r.total, &r.total.window)
 		info := r.total.info()
 		r.total.window, r.total.next = window{}, nil
-		info.Phase, info.Window, info.Ends = Leasing, s.nextSerial(), s.now
+		info.Phase, info.Window, info.Ends = Leasing, s.nextWindowID(), s.now
 		s.changed = append(s.changed, info)
 		return
 	}

@@ -76,17 +76,17 @@ func (s *State) Replace(from *State, own bool) {
 func (s *State) restart(r *rule, c *counter, own bool) {
 	w := &c.window
 	c.epoch = s.epoch
-	if w.serial == 0 {
+	if w.windowID == 0 {
 		return
 	}
 	w.writeOff()
-	w.leases, w.formerSerial, w.drained = nil, 0, 0
-	w.serial = s.nextSerial()
+	w.leases, w.formerWindowID, w.drained = nil, 0, 0
+	w.windowID = s.nextWindowID()
 	if own {
 		w.tally = tally{}
 	}
-	if r.records(w.serial) {
-		w.first = w.serial
+	if r.records(w.windowID) {
+		w.first = w.windowID
 	}
 	if w.phase == Draining {
 		w.phase = Strict
@@ -99,7 +99,7 @@ func (s *State) restartAll(r *rule, own bool) *callers {
 	cs := newCallers()
 	r.callers.each(func(rec record, busy *counter) bool {
 		if busy == nil {
-			rec.serial = s.nextSerial()
+			rec.windowID = s.nextWindowID()
 			if own {
 				rec.served = 0
 			}

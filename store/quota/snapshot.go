@@ -54,7 +54,7 @@ func (s *State) view(domains *btree.Map[string, *domain], claims *btree.Map[stri
 	v.head = wire.AppendUints(nil, uint64(s.now), s.entries, s.terms.newest, uint64(s.params.LeaseMillis), uint64(s.params.LongLeaseMillis), uint64(s.params.MinLease),
 		uint64(s.members), s.lastID)
 	if s.version >= Third {
-		v.head = wire.AppendUints(v.head, uint64(s.serial), s.forgets)
+		v.head = wire.AppendUints(v.head, uint64(s.windowID), s.forgets)
 	}
 	if s.version >= Fourth {
 		v.head = wire.AppendUints(v.head, uint64(s.recorded))
@@ -166,7 +166,7 @@ func DecodeState(b []byte, v Version) (*State, error) {
 	s.members = int(r.Uint("members", 0, math.MaxInt32))
 	s.lastID = r.Uint("last ID", 0, maxRule)
 	if v >= Third {
-		s.serial, s.forgets = r.time("serial"), r.number("forgets")
+		s.windowID, s.forgets = r.time("serial"), r.number("forgets")
 	}
 	if v >= Fourth {
 		s.recorded = r.time("recorded")
@@ -232,7 +232,7 @@ func (r reader) rule(s *State) *rule {
 		}),
 	}}
 	if w := &one.total.window; w.start != 0 {
-		w.serial, w.ends = w.start, w.start+one.limit.Seconds()*1000
+		w.windowID, w.ends = w.start, w.start+one.limit.Seconds()*1000
 	}
 	return one
 }

@@ -53,7 +53,7 @@ func (r *rule) append(c *chunks, t *terms, v Version) {
 			c.b = busy.append(c.b, t, v)
 		} else {
 			c.b = append(append(c.b, rec.caller[:]...), 0)
-			c.b = wire.AppendUints(c.b, uint64(rec.serial), uint64(rec.ends), rec.limitValue, rec.used,
+			c.b = wire.AppendUints(c.b, uint64(rec.windowID), uint64(rec.ends), rec.limitValue, rec.used,
 				uint64(rec.rejectedCost), uint64(rec.phase), uint64(rec.alerted))
 			if v >= Fourth {
 				c.b = wire.AppendUints(c.b, wire.Zigzag(rec.served))
@@ -104,7 +104,7 @@ func (c *counter) append(b []byte, t *terms, v Version) []byte {
 }
 
 func (w *window) append(b []byte, t *terms) []byte {
-	b = wire.AppendUints(b, uint64(w.serial), uint64(w.formerSerial), uint64(w.start), uint64(w.ends), w.limitValue, wire.Zigzag(w.adjust),
+	b = wire.AppendUints(b, uint64(w.windowID), uint64(w.formerWindowID), uint64(w.start), uint64(w.ends), w.limitValue, wire.Zigzag(w.adjust),
 		w.used, w.lost, w.debt, uint64(w.rejectedCost), uint64(w.phase), uint64(w.alerted), w.drained, uint64(len(w.leases)))
 	for _, l := range w.leases {
 		b = wire.AppendString(b, l.holder.node)
@@ -130,7 +130,7 @@ func (r reader) counter(of *rule, s *State) *counter {
 
 func (r reader) window(term uint64) window {
 	return window{
-		serial: r.time("serial"), formerSerial: r.time("was"), start: r.time("start"), ends: r.time("ends"),
+		windowID: r.time("serial"), formerWindowID: r.time("was"), start: r.time("start"), ends: r.time("ends"),
 		limitValue: r.number("limit"), adjust: wire.Unzigzag(r.number("adjust")),
 		used: r.number("used"), lost: r.number("lost"), debt: r.number("debt"),
 		rejectedCost: uint32(r.Uint("refused from", 0, MaxUnits)), phase: r.phase(),
@@ -207,7 +207,7 @@ func (r reader) readCallers(of *rule, s *State) {
 			continue
 		}
 		rec := record{
-			caller: d, serial: r.time("serial"), ends: r.time("ends"), limitValue: r.number("limit"), used: r.number("used"),
+			caller: d, windowID: r.time("serial"), ends: r.time("ends"), limitValue: r.number("limit"), used: r.number("used"),
 			rejectedCost: uint32(r.Uint("refused from", 0, MaxUnits)), phase: r.phase(), alerted: uint8(r.Uint("alerted", 0, math.MaxUint8)),
 		}
 		if s.version >= Fourth {

@@ -48,7 +48,7 @@ func (s *Snapshot) appendEnded(c *chunks) {
 	c.b = wire.AppendUints(c.b, uint64(s.ended.Len()))
 	s.ended.Scan(func(e *ended) bool {
 		c.b = append(wire.AppendUints(c.b, e.rule), e.caller[:]...)
-		c.b = wire.AppendUints(c.b, uint64(e.serial), uint64(e.ends), uint64(e.closed), uint64(e.look))
+		c.b = wire.AppendUints(c.b, uint64(e.windowID), uint64(e.ends), uint64(e.closed), uint64(e.look))
 		c.b = e.tally.append(c.b)
 		return c.flush(chunk)
 	})
@@ -72,7 +72,7 @@ func (r reader) ended(s *State) {
 	}
 	var before *ended
 	for range r.Uint("number of ended windows", 0, maxCount) {
-		e := &ended{rule: r.number("rule"), caller: r.digest(), serial: r.time("serial"), ends: r.time("ends"), closed: r.time("closed"), look: r.time("look"), tally: r.tally()}
+		e := &ended{rule: r.number("rule"), caller: r.digest(), windowID: r.time("serial"), ends: r.time("ends"), closed: r.time("closed"), look: r.time("look"), tally: r.tally()}
 		if r.Err() != nil {
 			return
 		}

@@ -31,15 +31,15 @@ func (v Version) encoding() Version { return min(v, Third) }
 // State holds all counters, and what is needed to apply each frame exactly once. It is not
 // safe for concurrent use.
 type State struct {
-	version Version
-	now     int64
-	entries uint64 // log entries of frames that were applied
-	terms   terms
-	params  Params
-	members int
-	lastID  uint64
-	serial  int64  // of the newest window
-	forgets uint64 // number of members that have left
+	version  Version
+	now      int64
+	entries  uint64 // log entries of frames that were applied
+	terms    terms
+	params   Params
+	members  int
+	lastID   uint64
+	windowID int64  // of the newest window
+	forgets  uint64 // number of members that have left
 	// recorded is the newest serial before version Fourth, which has no tallies.
 	recorded int64
 

@@ -163,19 +163,19 @@ func (t *tally) take(h holder, units uint64, reserve bool) {
 
 // has reports whether units that a caller took under that serial belong to a window of the same caller whose
 // newest serial is the other.
-func (t *tally) has(serial, newest int64) bool {
-	return t.first != 0 && t.first <= serial && serial <= newest
+func (t *tally) has(windowID, newest int64) bool {
+	return t.first != 0 && t.first <= windowID && windowID <= newest
 }
 
 // records reports whether the window with that serial is recorded.
-func (r *rule) records(serial int64) bool { return serial > r.since }
+func (r *rule) records(windowID int64) bool { return windowID > r.since }
 
 // ended is a window that has ended and is not recorded yet.
 type ended struct {
-	rule   uint64
-	caller Digest
-	serial int64 // the newest
-	ends   int64
+	rule     uint64
+	caller   Digest
+	windowID int64 // the newest
+	ends     int64
 	// closed is when the window really ended. look is when to look at it again.
 	closed, look int64
 	tally
@@ -188,22 +188,22 @@ func (a *ended) before(b *ended) bool {
 	if n := a.caller.compare(b.caller); n != 0 {
 		return n < 0
 	}
-	return a.serial < b.serial
+	return a.windowID < b.windowID
 }
 
 // endedLook is an ended window and when to look at it.
 type endedLook struct {
-	at     int64
-	rule   uint64
-	caller Digest
-	serial int64
+	at       int64
+	rule     uint64
+	caller   Digest
+	windowID int64
 }
 
 func (a endedLook) before(b endedLook) bool {
 	if a.at != b.at {
 		return a.at < b.at
 	}
-	return (&ended{rule: a.rule, caller: a.caller, serial: a.serial}).before(&ended{rule: b.rule, caller: b.caller, serial: b.serial})
+	return (&ended{rule: a.rule, caller: a.caller, windowID: a.windowID}).before(&ended{rule: b.rule, caller: b.caller, windowID: b.windowID})
 }
 
 // close ends the tally of a window that has ended, was reset, or whose condition is gone.
@@ -213,7 +213,7 @@ func (s *State) close(r *rule, c *counter, w *window) {
 	if t.first == 0 || t.served == 0 && len(t.holdings) == 0 {
 		return
 	}
-	e := &ended{rule: r.id, caller: c.caller, serial: w.serial, ends: w.ends, closed: min(s.now, w.ends), tally: t}
+	e := &ended{rule: r.id, caller: c.caller, windowID: w.windowID, ends: w.ends, closed: min(s.now, w.ends), tally: t}
 	e.look = e.closed + recordAfter
 	if !s.record(r, e) {
 		e.holdings = slices.Clone(e.holdings) // the window may belong to a snapshot
@@ -223,7 +223,7 @@ func (s *State) close(r *rule, c *counter, w *window) {
 
 func (s *State) keepEnded(e *ended) {
 	s.ended.Set(e)
-	s.looks.Set(endedLook{e.look, e.rule, e.caller, e.serial})
+	s.looks.Set(endedLook{e.look, e.rule, e.caller, e.windowID})
 }
 
 // record gives the Record of an ended window if nothing can change it any more.
@@ -240,7 +240,7 @@ func (s *State) record(r *rule, e *ended) bool {
 		lost += int64(h.units) + h.reserved
 	}
 	if e.served != 0 || lost != 0 {
-		s.addRecord(r, Record{Caller: e.caller, Window: e.serial, Ends: e.ends, Units: e.served, Lost: lost})
+		s.addRecord(r, Record{Caller: e.caller, Window: e.windowID, Ends: e.ends, Units: e.served, Lost: lost})
 	}
 	return true
 }
@@ -265,9 +265,9 @@ func (s *State) settle(r *rule, c *counter, caller Digest, window int64, of by) 
 		return false
 	}
 	if window == 0 && c != nil && c.running(s.now) {
-		window = c.window.serial
+		window = c.window.windowID
 	}
-	if c != nil && c.window.has(window, c.window.serial) {
+	if c != nil && c.window.has(window, c.window.windowID) {
 		c.window.add(of.holder, of.entry)
 		return true
 	}
@@ -281,7 +281,7 @@ func (c *counter) owns(window int64, own *counter, of by, now int64) bool {
 	if window == 0 {
 		return of.entry != (entry{}) && c.running(now) && (own == nil || !own.running(now))
 	}
-	return c.hasSerial(window) // not tally.has: the serials of callers may lie between two of these
+	return c.hasWindowID(window) // not tally.has: the serials of callers may lie between two of these
 }
 
 // settleEnded applies an entry to a window that does not run any more. If the window is already
@@ -317,8 +317,8 @@ func (s *State) settleEnded(r *rule, caller Digest, window int64, of by) {
 
 // findEnded returns the ended window to which that serial belongs; nil if there is none.
 func (s *State) findEnded(r *rule, caller Digest, window int64) (found *ended) {
-	s.ended.Ascend(&ended{rule: r.id, caller: caller, serial: window}, func(one *ended) bool {
-		if one.rule == r.id && one.caller == caller && one.has(window, one.serial) {
+	s.ended.Ascend(&ended{rule: r.id, caller: caller, windowID: window}, func(one *ended) bool {
+		if one.rule == r.id && one.caller == caller && one.has(window, one.windowID) {
 			found = one
 		}
 		return false
@@ -328,7 +328,7 @@ func (s *State) findEnded(r *rule, caller Digest, window int64) (found *ended) {
 
 func (s *State) forgetEnded(e *ended) {
 	s.ended.Delete(e)
-	s.looks.Delete(endedLook{e.look, e.rule, e.caller, e.serial})
+	s.looks.Delete(endedLook{e.look, e.rule, e.caller, e.windowID})
 	s.dropRetired(e.rule)
 }
 
@@ -339,7 +339,7 @@ func (s *State) recordEnded(n int) {
 		if !ok || first.at > s.now {
 			return
 		}
-		e, _ := s.ended.Get(&ended{rule: first.rule, caller: first.caller, serial: first.serial})
+		e, _ := s.ended.Get(&ended{rule: first.rule, caller: first.caller, windowID: first.windowID})
 		if s.record(s.ruleOf(first.rule), e) {
 			s.forgetEnded(e)
 			continue

@@ -16,7 +16,7 @@ func (s *State) recordsSince(limit *Limit) int64 {
 
 // beginRecords begins to record, with the windows that open from now on.
 func (s *State) beginRecords() {
-	s.recorded = max(s.serial, s.now)
+	s.recorded = max(s.windowID, s.now)
 	for _, id := range slices.Sorted(maps.Keys(s.rules)) {
 		r := s.rule(id)
 		if r.callers != nil {
@@ -29,16 +29,16 @@ func (s *State) beginRecords() {
 
 // restingTally returns the tally of a caller at rest.
 func (r *rule) restingTally(rec record) tally {
-	if !r.records(rec.serial) {
+	if !r.records(rec.windowID) {
 		return tally{}
 	}
-	return tally{first: rec.serial, served: rec.served}
+	return tally{first: rec.windowID, served: rec.served}
 }
 
 // openTally begins the tally of a window that has just opened.
 func (s *State) openTally(c *counter) {
-	if c.rule.records(c.window.serial) {
-		c.window.first = c.window.serial
+	if c.rule.records(c.window.windowID) {
+		c.window.first = c.window.windowID
 		s.indexClosing(c)
 	}
 }
