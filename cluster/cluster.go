@@ -142,7 +142,7 @@ func Open(cfg Config) *Cluster {
 	})
 	c.wg.Go(func() { c.watchLeader(ctx) })
 	c.wg.Go(func() { c.watchMembership(ctx) })
-	c.wg.Go(func() { c.watchRules(ctx) })
+	c.wg.Go(func() { c.watchLevel(ctx) })
 	c.wg.Go(func() { c.watchDigests(ctx) })
 	c.wg.Go(func() { c.watchHolders(ctx) })
 	c.wg.Go(func() { c.watchUsage(ctx) })
@@ -254,7 +254,7 @@ func (c *Cluster) nameCluster(ctx context.Context) {
 	if id == "" {
 		id = uuid.NewString()
 	}
-	c.store.RaiseRules(store.KnownRules().Newest) // all members, who are this one, know them
+	c.store.RaiseLevel(store.KnownLevels().Newest) // all members, who are this one, know them
 	if _, err := c.store.Apply(ctx, store.Command{Kind: store.KindInit, ClusterID: id}); err != nil {
 		c.cfg.Logger.Warn("could not name the cluster yet", "error", err)
 	}

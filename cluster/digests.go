@@ -36,7 +36,7 @@ func (c *Cluster) watchDigests(ctx context.Context) {
 			return
 		case <-pause.C:
 		}
-		if c.store.IsLeader() && c.store.Rules() >= store.RulesSecond {
+		if c.store.IsLeader() && c.store.Level() >= store.Level2 {
 			c.checkpoint(ctx)
 		}
 	}

@@ -103,10 +103,10 @@ type Applied struct {
 // too. Errors are the store's, catalog.ErrNotFound and
 // catalog.ErrPrecondition.
 func (c *Cluster) Apply(ctx context.Context, cmd store.Command) (Applied, error) {
-	cmd = cmd.Known(c.store.Rules())
-	cmd.Rules = cmd.LeastRules()
+	cmd = cmd.Known(c.store.Level())
+	cmd.Level = cmd.LeastLevel()
 	// A leader of an older release could not say why it refuses.
-	if cmd.Rules > c.store.Rules() && commonRules(c.identifyAll(ctx, c.store.Servers())) < cmd.Rules {
+	if cmd.Level > c.store.Level() && commonLevel(c.identifyAll(ctx, c.store.Servers())) < cmd.Level {
 		return Applied{}, conflict("%v", store.ErrUpgrading)
 	}
 	encoded := cmd.Append(nil)
@@ -134,7 +134,7 @@ func (c *Cluster) applyHere(ctx context.Context, cmd store.Command) (Applied, er
 	}
 	res, err := c.store.Apply(ctx, cmd)
 	if errors.Is(err, store.ErrUpgrading) { // perhaps only for want of asking
-		c.raiseRules(ctx)
+		c.raiseLevel(ctx)
 		res, err = c.store.Apply(ctx, cmd)
 	}
 	if errors.Is(err, store.ErrUpgrading) {

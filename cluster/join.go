@@ -143,8 +143,8 @@ func (c *Cluster) checkJoiner(ctx context.Context, m store.Member, servers store
 	switch {
 	case who.GetProtocol() != protocol:
 		return false, reject("%s speaks version %d of the cluster protocol, this cluster version %d", m.ID, who.GetProtocol(), protocol)
-	case !rulesOf(who).Has(c.store.Rules()):
-		return false, reject("%s knows %v of the log, this cluster has come to rules %d: start it with the release that the others run", m.ID, rulesOf(who), c.store.Rules())
+	case !levelsOf(who).Has(c.store.Level()):
+		return false, reject("%s knows %v of the log, this cluster has come to rules %d: start it with the release that the others run", m.ID, levelsOf(who), c.store.Level())
 	case have != nil && have.Voter && who.GetFresh() && have.Address != m.ClusterAddress:
 		return false, conflict("%s is a member already, at %s: give the new node another ID, or let the old one leave first", m.ID, have.Address)
 	case have != nil && have.Address != m.ClusterAddress && m.ID != c.cfg.ID && c.responds(ctx, *have):

@@ -68,7 +68,7 @@ func testCluster(t *testing.T) *Cluster {
 // raised waits until the cluster has come to the newest rules. Then it changes no more by itself.
 func raised(t *testing.T, c *Cluster) {
 	t.Helper()
-	eventually(t, "the rules are raised", func() bool { return c.store.Rules() == store.KnownRules().Newest })
+	eventually(t, "the rules are raised", func() bool { return c.store.Level() == store.KnownLevels().Newest })
 }
 
 // impostor answers Identify, and nothing else: Raft gets no answer from it.
@@ -146,7 +146,7 @@ func TestReturnIsNoticed(t *testing.T) {
 func TestJoinThatFails(t *testing.T) {
 	t.Parallel()
 	c := testCluster(t)
-	newest := store.KnownRules().Newest
+	newest := store.KnownLevels().Newest
 	raised(t, c)
 	servers := c.store.Servers().List
 	index, digest := c.store.Digest()
@@ -241,21 +241,21 @@ func TestChangesOneAtATime(t *testing.T) {
 // TestRulesWaitForAll: the rules are not raised before every member knows them.
 func TestRulesWaitForAll(t *testing.T) {
 	t.Parallel()
-	newest := store.KnownRules().Newest
+	newest := store.KnownLevels().Newest
 	for _, r := range []struct {
 		name string
 		says *clusterpb.IdentifyResponse
-		want store.Rules
+		want store.FeatureLevel
 	}{
-		{"an older release", &clusterpb.IdentifyResponse{}, store.RulesFirst},
+		{"an older release", &clusterpb.IdentifyResponse{}, store.Level1},
 		{"this one", &clusterpb.IdentifyResponse{RulesOldest: 1, RulesNewest: uint32(newest)}, newest},
 		{"a newer one", &clusterpb.IdentifyResponse{RulesOldest: 2, RulesNewest: 9}, newest},
 	} {
-		if got := commonRules([]*clusterpb.IdentifyResponse{{RulesOldest: 1, RulesNewest: uint32(newest)}, r.says}); got != r.want {
+		if got := commonLevel([]*clusterpb.IdentifyResponse{{RulesOldest: 1, RulesNewest: uint32(newest)}, r.says}); got != r.want {
 			t.Errorf("%s: %d, want %d", r.name, got, r.want)
 		}
 	}
-	if got := commonRules([]*clusterpb.IdentifyResponse{{RulesOldest: 1, RulesNewest: uint32(newest)}, nil}); got != 0 {
+	if got := commonLevel([]*clusterpb.IdentifyResponse{{RulesOldest: 1, RulesNewest: uint32(newest)}, nil}); got != 0 {
 		t.Errorf("with a member that does not answer: %d", got)
 	}
 }
@@ -298,7 +298,7 @@ func TestBusyMemberHasNotMoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	moved := newImpostor(t, &clusterpb.IdentifyResponse{
-		Id: "n2", ClusterId: c.store.ClusterID(), Protocol: protocol, RulesOldest: 1, RulesNewest: uint32(store.KnownRules().Newest),
+		Id: "n2", ClusterId: c.store.ClusterID(), Protocol: protocol, RulesOldest: 1, RulesNewest: uint32(store.KnownLevels().Newest),
 	})
 	var refused *Rejection
 	if err := c.Announce(t.Context(), moved); !errors.As(err, &refused) || !strings.Contains(err.Error(), "n2 still answers at "+busy.Addr().String()) {

@@ -8,18 +8,18 @@ import (
 	"github.com/tollgate/tollgate/store"
 )
 
-// rulesOf is what a node says that it can apply; one that says nothing knows the
+// levelsOf is what a node says that it can apply; one that says nothing knows the
 // first rules only.
-func rulesOf(who *clusterpb.IdentifyResponse) store.RulesRange {
+func levelsOf(who *clusterpb.IdentifyResponse) store.LevelRange {
 	if who.GetRulesNewest() == 0 {
-		return store.RulesRange{Oldest: store.RulesFirst, Newest: store.RulesFirst}
+		return store.LevelRange{Oldest: store.Level1, Newest: store.Level1}
 	}
-	return store.RulesRange{Oldest: store.Rules(who.GetRulesOldest()), Newest: store.Rules(who.GetRulesNewest())}
+	return store.LevelRange{Oldest: store.FeatureLevel(who.GetRulesOldest()), Newest: store.FeatureLevel(who.GetRulesNewest())}
 }
 
-// watchRules raises the rules, while this node leads, to the newest that all members
+// watchLevel raises the rules, while this node leads, to the newest that all members
 // know. A member that does not answer has not said so.
-func (c *Cluster) watchRules(ctx context.Context) {
+func (c *Cluster) watchLevel(ctx context.Context) {
 	tick := time.NewTicker(membershipPoll)
 	defer tick.Stop()
 	for {
@@ -28,28 +28,28 @@ func (c *Cluster) watchRules(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		if c.store.IsLeader() && c.store.Rules() < store.KnownRules().Newest {
-			c.raiseRules(ctx)
+		if c.store.IsLeader() && c.store.Level() < store.KnownLevels().Newest {
+			c.raiseLevel(ctx)
 		}
 	}
 }
 
-// commonRules are the newest that all members know, 0 if one does not answer.
-func commonRules(responses []*clusterpb.IdentifyResponse) store.Rules {
-	common := store.KnownRules().Newest
+// commonLevel are the newest that all members know, 0 if one does not answer.
+func commonLevel(responses []*clusterpb.IdentifyResponse) store.FeatureLevel {
+	common := store.KnownLevels().Newest
 	for _, who := range responses {
 		if who == nil {
 			return 0
 		}
-		common = min(common, rulesOf(who).Newest)
+		common = min(common, levelsOf(who).Newest)
 	}
 	return common
 }
 
-func (c *Cluster) raiseRules(ctx context.Context) {
-	common := commonRules(c.identifyAll(ctx, c.store.Servers()))
-	if common > c.store.Rules() {
-		c.store.RaiseRules(common)
+func (c *Cluster) raiseLevel(ctx context.Context) {
+	common := commonLevel(c.identifyAll(ctx, c.store.Servers()))
+	if common > c.store.Level() {
+		c.store.RaiseLevel(common)
 		// The cluster has come to them with the next entry: this one.
 		if _, err := c.store.Apply(ctx, store.Command{Kind: store.KindCheckpoint}); err == nil {
 			c.cfg.Logger.Info("all members know newer rules: entries are applied by them from now on", "rules", uint32(common))

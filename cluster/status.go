@@ -35,8 +35,8 @@ type MemberStatus struct {
 	AppliedIndex uint64 `json:"appliedIndex"`
 	// Version is the release that it runs, Rules are the newest that it knows of the
 	// log; both are zero of a member that cannot be reached.
-	Version string      `json:"version"`
-	Rules   store.Rules `json:"rules"`
+	Version string             `json:"version"`
+	Rules   store.FeatureLevel `json:"rules"`
 	// ClockAheadSeconds is how far its clock is ahead of this node's, to some ms; nil of a
 	// member that cannot be reached.
 	ClockAheadSeconds *float64 `json:"clockAheadSeconds,omitempty"`
@@ -56,7 +56,7 @@ func (c *Cluster) Status(ctx context.Context) Status {
 		m.ID, m.ClusterAddress, m.Voter = s.ID, s.Address, s.Voter
 		if a := responses[i]; a != nil {
 			m.Role, m.Reachable, m.AppliedIndex = a.GetRole(), true, a.GetAppliedIndex()
-			m.Version, m.Rules, m.ClockAheadSeconds = a.GetVersion(), rulesOf(a).Newest, &ahead[i]
+			m.Version, m.Rules, m.ClockAheadSeconds = a.GetVersion(), levelsOf(a).Newest, &ahead[i]
 		}
 		st.Members = append(st.Members, m)
 	}
@@ -114,7 +114,7 @@ func (c *Cluster) Settle(ctx context.Context, domain string) {
 // identity answers Identify.
 func (c *Cluster) identity(asker string) *clusterpb.IdentifyResponse {
 	leader, leaderAddress := c.store.Leader()
-	known := store.KnownRules()
+	known := store.KnownLevels()
 	return &clusterpb.IdentifyResponse{
 		Id: c.cfg.ID, Protocol: protocol, ClusterId: c.store.ClusterID(),
 		Fresh: c.store.Fresh(), AppliedIndex: c.store.Applied(), Role: c.store.Role(),

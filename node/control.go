@@ -242,7 +242,7 @@ func (c control) Restore(ctx context.Context, b *store.Restorable) (uint64, []st
 // audit writes to the audit log what an administrator did. If this fails, only a warning appears:
 // the action itself has succeeded.
 func (c control) audit(ctx context.Context, action, of string) {
-	if c.n.store.Rules() < store.RulesThird {
+	if c.n.store.Level() < store.Level3 {
 		return
 	}
 	act := store.Command{Kind: store.KindAudit, By: admin.Origin(ctx), Action: action, Of: of}
@@ -281,7 +281,7 @@ func (c control) ChangeConsumer(ctx context.Context, change catalog.ConsumerComm
 	if _, err := c.Domain(ctx, change.Domain); err != nil {
 		return err
 	}
-	if c.n.store.Rules() < store.RulesSixth { // members could not read what is to stay as it is
+	if c.n.store.Level() < store.Level6 { // members could not read what is to stay as it is
 		change = change.Whole(c.n.store.ConsumerOf(change.Domain, change.ID))
 	}
 	done, err := c.n.cluster.Apply(ctx, store.Command{Kind: store.KindConsumer, Consumer: change, By: admin.Origin(ctx)})

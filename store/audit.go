@@ -25,10 +25,10 @@ type Audit struct {
 	Domain   string
 	Revision uint64
 	// Consumer is the ID of the consumer that was changed, Key the beginning of its API key; both
-	// may be empty. RulesSixth.
+	// may be empty. Level6.
 	Consumer, Key string
 	// Label is NAME=VALUE if the window of a quota by label was changed, and Amount is what an adjustment added to
-	// the limit. For a quota by consumer, Consumer is set instead of Label. RulesSeventh.
+	// the limit. For a quota by consumer, Consumer is set instead of Label. Level7.
 	Label  string
 	Amount int64
 }
@@ -69,9 +69,9 @@ func (s *state) record(by *catalog.Origin, action, domain string, revision uint6
 }
 
 // recordConsumer remembers a change of a consumer.
-func (s *state) recordConsumer(by *catalog.Origin, c *catalog.ConsumerCommand, rules Rules) {
+func (s *state) recordConsumer(by *catalog.Origin, c *catalog.ConsumerCommand, level FeatureLevel) {
 	s.record(by, consumerActions[c.Op], c.Domain, 0)
-	if rules >= RulesSixth && !by.IsZero() {
+	if level >= Level6 && !by.IsZero() {
 		last := &s.audit[len(s.audit)-1]
 		last.Consumer, last.Key = c.ID, c.Prefix
 	}
@@ -80,7 +80,7 @@ func (s *state) recordConsumer(by *catalog.Origin, c *catalog.ConsumerCommand, r
 // recordWindow records a reset or an adjustment of a quota window.
 func (s *state) recordWindow(c *Command, action string) {
 	s.record(&c.By, action, c.Target.Domain, 0)
-	if c.Rules < RulesSeventh || c.By.IsZero() {
+	if c.Level < Level7 || c.By.IsZero() {
 		return
 	}
 	last := &s.audit[len(s.audit)-1]
@@ -133,11 +133,11 @@ func (s *state) recordCatalog(c *catalog.Command, res catalog.Result) {
 // auditPart writes what is remembered, the newest last:
 //
 //	n:u { at:u name:s role:s address:s action:s domain:s revision:u }
-//	since RulesSixth, consumer:s key:s follow each revision
-//	since RulesSeventh, label:s amount:u(zigzag) follow each key
+//	since Level6, consumer:s key:s follow each revision
+//	since Level7, label:s amount:u(zigzag) follow each key
 type auditPart struct {
 	list  []Audit
-	rules Rules
+	level FeatureLevel
 }
 
 // WriteTo implements io.WriterTo.
@@ -150,10 +150,10 @@ func (p auditPart) WriteTo(w io.Writer) (int64, error) {
 			b = wire.AppendString(b, text)
 		}
 		b = wire.AppendUints(b, a.Revision)
-		if p.rules >= RulesSixth {
+		if p.level >= Level6 {
 			b = wire.AppendString(wire.AppendString(b, a.Consumer), a.Key)
 		}
-		if p.rules >= RulesSeventh {
+		if p.level >= Level7 {
 			b = wire.AppendUints(wire.AppendString(b, a.Label), wire.Zigzag(a.Amount))
 		}
 	}
@@ -161,7 +161,7 @@ func (p auditPart) WriteTo(w io.Writer) (int64, error) {
 	return int64(n), err
 }
 
-func decodeAudit(b []byte, rules Rules) ([]Audit, error) {
+func decodeAudit(b []byte, level FeatureLevel) ([]Audit, error) {
 	r := wire.NewReader(b)
 	text := func(what string) string { return r.String(what, 0, maxAddressBytes) }
 	list := wire.List(r, "changes", MaxAudit, func() Audit {
@@ -169,10 +169,10 @@ func decodeAudit(b []byte, rules Rules) ([]Audit, error) {
 			At: int64(r.Uint("at", 0, math.MaxInt64)), Name: text("name"), Role: text("role"), Address: text("address"),
 			Action: text("action"), Domain: text("domain"), Revision: r.Uint("revision", 0, math.MaxUint64),
 		}
-		if rules >= RulesSixth {
+		if level >= Level6 {
 			a.Consumer, a.Key = r.String("consumer", 0, MaxCallerBytes), text("key")
 		}
-		if rules >= RulesSeventh {
+		if level >= Level7 {
 			a.Label, a.Amount = r.String("label", 0, 2*MaxCallerBytes), wire.Unzigzag(r.Uint("amount", 0, math.MaxUint64))
 		}
 		return a

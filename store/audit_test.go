@@ -14,7 +14,7 @@ func kimDoes(t *testing.T, commands ...Command) *state {
 	t.Helper()
 	s := newState()
 	for i, c := range commands {
-		c.Rules, c.Time, c.Term = RulesThird, int64(1000*(i+1)), 1
+		c.Level, c.Time, c.Term = Level3, int64(1000*(i+1)), 1
 		d, err := decode(c.Append(nil))
 		if err != nil {
 			t.Fatal(err)
@@ -93,7 +93,7 @@ func TestAuditBounds(t *testing.T) {
 func TestAuditOfKeys(t *testing.T) {
 	t.Parallel()
 	kim := catalog.Origin{Name: "kim"}
-	for _, rules := range []Rules{RulesFifth, RulesSixth} {
+	for _, level := range []FeatureLevel{Level5, Level6} {
 		s := newState()
 		for i, c := range []Command{
 			{Kind: KindCatalog, Catalog: &catalog.Command{Op: catalog.OpPut, Draft: catalog.Draft{Key: "a", Document: []byte("{}")}}},
@@ -101,7 +101,7 @@ func TestAuditOfKeys(t *testing.T) {
 			{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.AddKey, Domain: "a", ID: "app", Prefix: "tg_12345678", Digest: [32]byte{1}}, By: kim},
 			{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.DeleteKey, Domain: "a", ID: "app", Prefix: "tg_12345678"}, By: kim},
 		} {
-			c.Rules, c.Time, c.Term = rules, int64(1000*(i+1)), 1
+			c.Level, c.Time, c.Term = level, int64(1000*(i+1)), 1
 			d, err := decode(c.Append(nil))
 			if err != nil {
 				t.Fatal(err)
@@ -115,11 +115,11 @@ func TestAuditOfKeys(t *testing.T) {
 			t.Fatal(err)
 		}
 		want := "app tg_12345678"
-		if rules == RulesFifth {
+		if level == Level5 {
 			want = " "
 		}
 		if last := again.audit[len(again.audit)-1]; last.Action != ActionDeleteKey || last.Consumer+" "+last.Key != want {
-			t.Errorf("by rules %d: %+v", rules, last)
+			t.Errorf("by rules %d: %+v", level, last)
 		}
 	}
 }

@@ -40,8 +40,8 @@ const (
 type BackupInfo struct {
 	Format int `json:"format"`
 	// Version is the release that wrote it, Rules those of its state.
-	Version string `json:"version"`
-	Rules   Rules  `json:"rules"`
+	Version string       `json:"version"`
+	Level   FeatureLevel `json:"rules"`
 	// ClusterID and Index say of which cluster it is, and up to which entry.
 	ClusterID string    `json:"clusterId"`
 	Index     uint64    `json:"index"`
@@ -62,7 +62,7 @@ func (s *Store) Backup(w io.Writer, version string, now time.Time) (BackupInfo, 
 	digest := sha256.New()
 	size, _ := shot.WriteTo(digest) // a hash refuses nothing
 	info := BackupInfo{
-		Format: backupFormat, Version: version, Rules: shot.rules, ClusterID: shot.clusterID, Index: shot.applied,
+		Format: backupFormat, Version: version, Level: shot.level, ClusterID: shot.clusterID, Index: shot.applied,
 		CreatedAt: now.UTC().Truncate(time.Second), Digest: hex.EncodeToString(digest.Sum(nil)), Size: size, Domains: len(shot.catalog.Summaries()),
 	}
 	line, err := json.Marshal(info)
@@ -122,8 +122,8 @@ func ReadBackup(raw []byte) (*Restorable, error) {
 	if r.Info.Format != backupFormat {
 		return nil, fmt.Errorf("the backup has the format %d, written by Tollgate %s: this release reads format %d", r.Info.Format, r.Info.Version, backupFormat)
 	}
-	if !KnownRules().Has(r.Info.Rules) {
-		return nil, fmt.Errorf("the backup was written by Tollgate %s and has rules %d: this release knows %v; restore it with that release", r.Info.Version, r.Info.Rules, KnownRules())
+	if !KnownLevels().Has(r.Info.Level) {
+		return nil, fmt.Errorf("the backup was written by Tollgate %s and has rules %d: this release knows %v; restore it with that release", r.Info.Version, r.Info.Level, KnownLevels())
 	}
 	if len(rest) < sha256.Size {
 		return nil, ErrDamaged

@@ -20,20 +20,20 @@ type replicas struct {
 	a, b *machine
 	at   uint64
 	now  int64
-	// rules are those that commands are applied by.
-	rules Rules
+	// level are those that commands are applied by.
+	level FeatureLevel
 }
 
 func newReplicas(t *testing.T) *replicas {
 	m := func() *machine { return newMachine(func(string, uint64) {}, func(err error) { t.Fatal(err) }) }
-	return &replicas{t: t, a: m(), b: m(), now: 1_000_000, rules: RulesThird}
+	return &replicas{t: t, a: m(), b: m(), now: 1_000_000, level: Level3}
 }
 
 func (r *replicas) apply(c Command) Result {
 	r.t.Helper()
 	r.at++
 	r.now += 10
-	c.Rules, c.Time, c.Term = r.rules, r.now, 1
+	c.Level, c.Time, c.Term = r.level, r.now, 1
 	raw := c.Append(nil)
 	res := r.a.Apply(r.at, 1, raw).(Result)
 	r.b.Apply(r.at, 1, raw)
@@ -75,13 +75,13 @@ func (r *replicas) deploy(key string, document string) {
 // batch has n1 take units, of the domain's two rules.
 func (r *replicas) batch(seq uint64, key string, n uint32, want uint32) quota.Result {
 	r.t.Helper()
-	rules := r.a.state.quota.Rules(key)
-	who := quota.DigestOf(rules[1].Seed, []byte("192.0.2.1"))
+	level := r.a.state.quota.Rules(key)
+	who := quota.DigestOf(level[1].Seed, []byte("192.0.2.1"))
 	f := quota.Batch{Version: quota.Third, Node: "n1", Incarnation: 1, Seq: seq, Takes: []quota.Take{{
-		Items: []quota.Item{{ID: quota.ID{Rule: rules[0].ID}}, {ID: quota.ID{Rule: rules[1].ID, Caller: who}}}, N: n, Units: 1,
+		Items: []quota.Item{{ID: quota.ID{Rule: level[0].ID}}, {ID: quota.ID{Rule: level[1].ID, Caller: who}}}, N: n, Units: 1,
 	}}}
 	if want > 0 {
-		f.Reports = []quota.Report{{Counter: quota.ID{Rule: rules[0].ID}, Want: want}}
+		f.Reports = []quota.Report{{Counter: quota.ID{Rule: level[0].ID}, Want: want}}
 	}
 	return r.must(Command{Kind: KindBatches, Leases: quota.Params{LeaseMillis: 200, MinLease: 2}, Batches: [][]byte{f.Append(nil)}}).Batches[0]
 }
@@ -218,12 +218,12 @@ func TestBackupOfBefore(t *testing.T) {
 	}
 }
 
-// TestBackupByOlderRules: a backup of a cluster that had not come to the newest rules is
+// TestBackupByOlderLevel: a backup of a cluster that had not come to the newest rules is
 // restored into one that has. What its windows had counted and leased is used there.
-func TestBackupByOlderRules(t *testing.T) {
+func TestBackupByOlderLevel(t *testing.T) {
 	t.Parallel()
 	from, to := newReplicas(t), newReplicas(t)
-	from.rules = RulesSecond
+	from.level = Level2
 	from.must(Command{Kind: KindInit, ClusterID: "c1"})
 	put := catalog.Put(catalog.Draft{Key: "shop", Document: []byte(`{"v":1}`), Limits: backedUp[:1]}, true)
 	from.must(Command{Kind: KindCatalog, Catalog: &put})
@@ -235,7 +235,7 @@ func TestBackupByOlderRules(t *testing.T) {
 		t.Fatalf("there is %+v", was)
 	}
 	file := from.backup()
-	if back, err := ReadBackup(file); err != nil || back.Info.Rules != RulesSecond {
+	if back, err := ReadBackup(file); err != nil || back.Info.Level != Level2 {
 		t.Fatalf("%+v, %v", back, err)
 	}
 	to.must(Command{Kind: KindInit, ClusterID: "c2"})
@@ -291,7 +291,7 @@ func TestDamagedBackup(t *testing.T) {
 	r.must(Command{Kind: KindInit, ClusterID: "c1"})
 	r.deploy("shop", `{"v":1}`)
 	file := r.backup()
-	if back, err := ReadBackup(file); err != nil || back.Info.Version != "1.2.3" || back.Info.Domains != 1 || back.Info.ClusterID != "c1" || back.Info.Rules != RulesThird {
+	if back, err := ReadBackup(file); err != nil || back.Info.Version != "1.2.3" || back.Info.Domains != 1 || back.Info.ClusterID != "c1" || back.Info.Level != Level3 {
 		t.Fatalf("%+v, %v", back, err)
 	}
 	for i := range file {

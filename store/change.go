@@ -19,7 +19,7 @@ func (s *Store) Apply(ctx context.Context, c Command) (Result, error) {
 	case KindPiece: // another node's: what the pieces come to was not checked
 		return Result{}, errors.New("a change is cut into pieces by the leader alone")
 	default:
-		if s.proposing() < c.LeastRules() {
+		if s.proposing() < c.LeastLevel() {
 			return Result{}, ErrUpgrading
 		}
 		return s.Propose(c).Wait(ctx)
@@ -27,10 +27,10 @@ func (s *Store) Apply(ctx context.Context, c Command) (Result, error) {
 	if res, done, err := s.unchanged(ctx, c.Catalog); done || err != nil {
 		return res, err
 	}
-	if s.proposing() < c.LeastRules() {
+	if s.proposing() < c.LeastLevel() {
 		return Result{}, ErrUpgrading
 	}
-	if s.proposing() < RulesSecond {
+	if s.proposing() < Level2 {
 		return s.Propose(c).Wait(ctx)
 	}
 	change := *c.Catalog

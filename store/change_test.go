@@ -48,11 +48,11 @@ func TestPieces(t *testing.T) {
 	}
 	piece := func(m *machine, index, term uint64, p Piece, of uint64) Result {
 		p.Of = of
-		c := Command{Kind: KindPiece, Rules: RulesSecond, Term: term, Time: 1000, Piece: p}
+		c := Command{Kind: KindPiece, Level: Level2, Term: term, Time: 1000, Piece: p}
 		return m.Apply(index, term, c.Append(nil)).(Result)
 	}
 	want := newMachine(func(string, uint64) {}, nil)
-	whole.Time, whole.Term, whole.Rules = 1000, 3, RulesSecond
+	whole.Time, whole.Term, whole.Level = 1000, 3, Level2
 	want.Apply(9, 3, whole.Append(nil))
 
 	m := newMachine(func(string, uint64) {}, nil)
@@ -85,7 +85,7 @@ func TestPieces(t *testing.T) {
 	// What a leader did not bring to an end leaves nothing behind.
 	for name, drop := range map[string]Command{
 		"the next term":      {Kind: KindMember, Term: 4, Member: Member{ID: "n1"}},
-		"a piece of nothing": {Kind: KindPiece, Rules: RulesSecond, Term: 3},
+		"a piece of nothing": {Kind: KindPiece, Level: Level2, Term: 3},
 	} {
 		piece(m, 11, 3, list[0], 0)
 		m.Apply(12, drop.Term, drop.Append(nil))
@@ -214,7 +214,7 @@ func BenchmarkImport(b *testing.B) {
 		index++
 		c := putOf("d", append([]byte(fmt.Sprint(index)), text...), true)
 		c.Catalog.Pack()
-		c.Rules = RulesSecond
+		c.Level = Level2
 		entry := c.Append(nil)
 		logged += len(entry)
 		m.Apply(index, 3, entry)

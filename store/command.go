@@ -16,11 +16,11 @@ import (
 // the largest document and its quota conditions.
 const MaxCommandBytes = 24 << 20
 
-// The first byte of a command. Commands of RulesFirst are as they were before there
+// The first byte of a command. Commands of Level1 are as they were before there
 // were rules.
 const (
 	commandFirst = 1
-	commandRules = 2
+	commandLevel = 2
 )
 
 // Kind says what a command does.
@@ -39,91 +39,91 @@ const (
 	// KindForget drops what is remembered of a member that left.
 	KindForget
 	// KindCheckpoint has every replica work out the digest of its state at this
-	// index. It changes nothing. RulesSecond.
+	// index. It changes nothing. Level2.
 	KindCheckpoint
 	// KindPiece brings a part of a KindCatalog command that is too large for
 	// one entry.
 	KindPiece
-	// KindConsumer changes the consumers of a domain. RulesThird.
+	// KindConsumer changes the consumers of a domain. Level3.
 	KindConsumer
 	// KindReset ends the running window of a counter, and KindAdjust adds to its
-	// maximum. RulesThird.
+	// maximum. Level3.
 	KindReset
 	KindAdjust
-	// KindAudit changes nothing but what is remembered of who did what. RulesThird.
+	// KindAudit changes nothing but what is remembered of who did what. Level3.
 	KindAudit
 	// KindRestorePiece brings a part of a backup, and KindRestore puts it in the place of
-	// what there is. RulesThird.
+	// what there is. Level3.
 	KindRestorePiece
 	KindRestore
-	// KindSealed sets values that only nodes with the cluster key can read. RulesFifth.
+	// KindSealed sets values that only nodes with the cluster key can read. Level5.
 	KindSealed
-	// KindFreeSlots frees the places of a process that has ended or is cut off. RulesSixth.
+	// KindFreeSlots frees the places of a process that has ended or is cut off. Level6.
 	KindFreeSlots
-	// KindUsageSent says which usage records the receiver of --usage-webhook has confirmed. RulesSixth.
+	// KindUsageSent says which usage records the receiver of --usage-webhook has confirmed. Level6.
 	KindUsageSent
-	// KindRegions says what other regions have said, asked and answered. RulesSixth.
+	// KindRegions says what other regions have said, asked and answered. Level6.
 	KindRegions
 )
 
 // since is the first rules that have a kind.
-func (k Kind) since() Rules {
+func (k Kind) since() FeatureLevel {
 	switch k {
 	case KindCheckpoint, KindPiece:
-		return RulesSecond
+		return Level2
 	case KindConsumer, KindReset, KindAdjust, KindAudit, KindRestorePiece, KindRestore:
-		return RulesThird
+		return Level3
 	case KindSealed:
-		return RulesFifth
+		return Level5
 	case KindFreeSlots, KindUsageSent, KindRegions:
-		return RulesSixth
+		return Level6
 	}
-	return RulesFirst
+	return Level1
 }
 
-// LeastRules are the first by which the command can be applied: what it holds needs
+// LeastLevel are the first by which the command can be applied: what it holds needs
 // them, or the node that made it has said so.
-func (c *Command) LeastRules() Rules {
-	least := max(c.Rules, c.Kind.since())
+func (c *Command) LeastLevel() FeatureLevel {
+	least := max(c.Level, c.Kind.since())
 	if c.Kind == KindConsumer && !c.Consumer.IsPlain() {
-		return max(least, RulesSixth)
+		return max(least, Level6)
 	}
 	if c.Caller != "" {
-		return max(least, RulesSeventh)
+		return max(least, Level7)
 	}
 	if c.Kind == KindRegions && c.Region.NeedsFifth() {
-		return max(least, RulesSeventh)
+		return max(least, Level7)
 	}
 	if c.Kind != KindCatalog {
 		return least
 	}
 	if c.Catalog.ChangesSuspension() {
-		least = max(least, RulesSeventh)
+		least = max(least, Level7)
 	}
 	if !(c.Catalog.IsPlain() && c.Catalog.By.IsZero()) {
-		least = max(least, RulesThird)
+		least = max(least, Level3)
 	}
 	if c.Catalog.Draft.PublicURLs != nil {
-		least = max(least, RulesFourth)
+		least = max(least, Level4)
 	}
 	if c.Catalog.Draft.Offer != nil || c.Catalog.Files != nil || c.Catalog.Op >= catalog.OpConsumers {
-		least = max(least, RulesSixth)
+		least = max(least, Level6)
 	}
-	return max(least, Rules(c.Catalog.Draft.Needs))
+	return max(least, FeatureLevel(c.Catalog.Draft.Needs))
 }
 
 // Known leaves out what a cluster of rules r cannot take in and can do without: who
 // asked for a change of the domains, from which files it comes, and the caller's name for the audit log.
-func (c Command) Known(r Rules) Command {
-	if r < RulesSeventh {
+func (c Command) Known(r FeatureLevel) Command {
+	if r < Level7 {
 		c.Caller = ""
 	}
-	if c.Kind != KindCatalog || r >= RulesSixth {
+	if c.Kind != KindCatalog || r >= Level6 {
 		return c
 	}
 	change := *c.Catalog
 	change.Files = nil
-	if r < RulesThird {
+	if r < Level3 {
 		change.By = catalog.Origin{}
 	}
 	c.Catalog = &change
@@ -132,21 +132,21 @@ func (c Command) Known(r Rules) Command {
 
 // Command is one entry of the log. Which fields count depends on its Kind:
 //
-//	version:byte(1) kind:byte time:u term:u payload           by RulesFirst
+//	version:byte(1) kind:byte time:u term:u payload           by Level1
 //	version:byte(2) kind:byte rules:u time:u term:u payload   by later rules
 //	KindInit     clusterID:s
 //	KindCatalog  catalog.Command
 //	KindBatches   leaseMillis:u longLeaseMillis:u minLease:u
-//	             ends:u { rule:u end:u }                       since RulesThird
+//	             ends:u { rule:u end:u }                       since Level3
 //	             count:u { frame:s }                           (quota.Frame)
-//	             count:u { frame:s }                           (slots.Frame) since RulesSixth
+//	             count:u { frame:s }                           (slots.Frame) since Level6
 //	KindMember   id:s admin:s proxy:s
 //	KindForget   id:s
 //	KindCheckpoint
 //	KindPiece    of:u total:u bytes:s, of a catalog.Command
 //	KindConsumer catalog.ConsumerCommand by
-//	KindReset    target by [ caller:s since RulesSeventh ]
-//	KindAdjust   target add:u(zigzag) by [ caller:s since RulesSeventh ]
+//	KindReset    target by [ caller:s since Level7 ]
+//	KindAdjust   target add:u(zigzag) by [ caller:s since Level7 ]
 //	KindAudit    action:s of:s by
 //	KindRestorePiece id:s total:u offset:u bytes:s
 //	KindRestore  id:s by
@@ -160,8 +160,8 @@ func (c Command) Known(r Rules) Command {
 // u is a uvarint, s a uvarint length and its bytes.
 type Command struct {
 	Kind Kind
-	// Rules are what it is applied by; 0 is RulesFirst.
-	Rules Rules
+	// Level are what it is applied by; 0 is Level1.
+	Level FeatureLevel
 	// Time is the cluster time, in milliseconds, at which a leader proposed
 	// the command, and Term the Raft term it believed to lead in. A time that
 	// was not stamped in the term of its log entry moves nothing: it belongs
@@ -213,11 +213,11 @@ const (
 
 // Append appends the command's encoding.
 func (c *Command) Append(b []byte) []byte {
-	if c.Rules <= RulesFirst {
+	if c.Level <= Level1 {
 		b = append(b, commandFirst, byte(c.Kind))
 	} else {
-		b = append(b, commandRules, byte(c.Kind))
-		b = wire.AppendUints(b, uint64(c.Rules))
+		b = append(b, commandLevel, byte(c.Kind))
+		b = wire.AppendUints(b, uint64(c.Level))
 	}
 	b = wire.AppendUints(b, uint64(c.Time))
 	b = wire.AppendUints(b, c.Term)
@@ -230,14 +230,14 @@ func (c *Command) Append(b []byte) []byte {
 		b = wire.AppendUints(b, uint64(c.Leases.LeaseMillis))
 		b = wire.AppendUints(b, uint64(c.Leases.LongLeaseMillis))
 		b = wire.AppendUints(b, uint64(c.Leases.MinLease))
-		if c.Rules >= RulesThird {
+		if c.Level >= Level3 {
 			b = c.appendEnds(b)
 		}
 		b = wire.AppendUints(b, uint64(len(c.Batches)))
 		for _, f := range c.Batches {
 			b = wire.AppendString(b, f)
 		}
-		if c.Rules >= RulesSixth {
+		if c.Level >= Level6 {
 			b = wire.AppendUints(b, uint64(len(c.Slots)))
 			for _, f := range c.Slots {
 				b = wire.AppendString(b, f)
@@ -279,7 +279,7 @@ func (c *Command) Append(b []byte) []byte {
 }
 
 func (c *Command) appendCaller(b []byte) []byte {
-	if c.Rules < RulesSeventh {
+	if c.Level < Level7 {
 		return b
 	}
 	return wire.AppendString(b, c.Caller)
@@ -314,21 +314,21 @@ func decode(b []byte) (decoded, error) {
 		return decoded{}, fmt.Errorf("command of %d bytes: must be at most %d", len(b), MaxCommandBytes)
 	case len(b) < 2:
 		return decoded{}, errors.New("command: truncated")
-	case b[0] != commandFirst && b[0] != commandRules:
-		return decoded{}, fmt.Errorf("command version %d: this node knows versions %d and %d", b[0], commandFirst, commandRules)
+	case b[0] != commandFirst && b[0] != commandLevel:
+		return decoded{}, fmt.Errorf("command version %d: this node knows versions %d and %d", b[0], commandFirst, commandLevel)
 	}
-	d := decoded{Command: Command{Kind: Kind(b[1]), Rules: RulesFirst}, r: wire.NewOldReader(b[2:])}
-	if b[0] == commandRules {
+	d := decoded{Command: Command{Kind: Kind(b[1]), Level: Level1}, r: wire.NewOldReader(b[2:])}
+	if b[0] == commandLevel {
 		d.r = wire.NewReader(b[2:])
-		d.Rules = Rules(d.r.Uint("rules", uint64(RulesFirst)+1, math.MaxUint32))
-		if d.r.Err() == nil && !KnownRules().Has(d.Rules) {
-			return d, &unknownRules{"a command", d.Rules}
+		d.Level = FeatureLevel(d.r.Uint("rules", uint64(Level1)+1, math.MaxUint32))
+		if d.r.Err() == nil && !KnownLevels().Has(d.Level) {
+			return d, &unknownLevel{"a command", d.Level}
 		}
 	}
 	d.Time = int64(d.r.Uint("time", 0, math.MaxInt64))
 	d.Term = d.r.Uint("term", 0, math.MaxUint64)
-	if d.r.Err() == nil && d.Rules < d.Kind.since() {
-		d.r.Fail("there is none by rules %d", d.Rules)
+	if d.r.Err() == nil && d.Level < d.Kind.since() {
+		d.r.Fail("there is none by rules %d", d.Level)
 	}
 	d.payload()
 	if err := d.r.Done(); err != nil {
@@ -354,8 +354,8 @@ func (d *decoded) payload() {
 	case KindPiece:
 		d.decodePiece()
 	case KindConsumer:
-		if d.Consumer = catalog.ReadConsumerCommand(d.r); d.Rules < RulesSixth && !d.Consumer.IsPlain() {
-			d.r.Fail("a consumer with labels, or with such an ID: there are none by rules %d", d.Rules)
+		if d.Consumer = catalog.ReadConsumerCommand(d.r); d.Level < Level6 && !d.Consumer.IsPlain() {
+			d.r.Fail("a consumer with labels, or with such an ID: there are none by rules %d", d.Level)
 		}
 		d.By = catalog.ReadOrigin(d.r)
 	case KindReset:
@@ -391,7 +391,7 @@ func (d *decoded) payload() {
 }
 
 func (d *decoded) decodeCaller() {
-	if d.Rules >= RulesSeventh {
+	if d.Level >= Level7 {
 		d.Caller = d.r.String("caller", 0, MaxCallerBytes)
 	}
 }
@@ -401,23 +401,23 @@ func (d *decoded) decodeCatalog() {
 		return
 	}
 	cmd, err := catalog.DecodeCommand(d.r.Rest())
-	if err == nil && cmd.Draft.Size > 0 && d.Rules < RulesSecond {
-		err = fmt.Errorf("a compressed document: there is none by rules %d", d.Rules)
+	if err == nil && cmd.Draft.Size > 0 && d.Level < Level2 {
+		err = fmt.Errorf("a compressed document: there is none by rules %d", d.Level)
 	}
-	if err == nil && !(cmd.IsPlain() && cmd.By.IsZero()) && d.Rules < RulesThird {
-		err = fmt.Errorf("conditions with callers, a roll back or an origin: there are none by rules %d", d.Rules)
+	if err == nil && !(cmd.IsPlain() && cmd.By.IsZero()) && d.Level < Level3 {
+		err = fmt.Errorf("conditions with callers, a roll back or an origin: there are none by rules %d", d.Level)
 	}
-	if err == nil && cmd.Draft.PublicURLs != nil && d.Rules < RulesFourth {
-		err = fmt.Errorf("public URLs: there are none by rules %d", d.Rules)
+	if err == nil && cmd.Draft.PublicURLs != nil && d.Level < Level4 {
+		err = fmt.Errorf("public URLs: there are none by rules %d", d.Level)
 	}
-	if err == nil && cmd.Draft.Offer != nil && d.Rules < RulesSixth {
-		err = fmt.Errorf("a product: there are none by rules %d", d.Rules)
+	if err == nil && cmd.Draft.Offer != nil && d.Level < Level6 {
+		err = fmt.Errorf("a product: there are none by rules %d", d.Level)
 	}
-	if err == nil && cmd.Op >= catalog.OpConsumers && d.Rules < RulesSixth {
-		err = fmt.Errorf("a change of many consumers: there is none by rules %d", d.Rules)
+	if err == nil && cmd.Op >= catalog.OpConsumers && d.Level < Level6 {
+		err = fmt.Errorf("a change of many consumers: there is none by rules %d", d.Level)
 	}
-	if err == nil && cmd.ChangesSuspension() && d.Rules < RulesSeventh {
-		err = fmt.Errorf("an import cannot suspend consumers at feature level %d", d.Rules)
+	if err == nil && cmd.ChangesSuspension() && d.Level < Level7 {
+		err = fmt.Errorf("an import cannot suspend consumers at feature level %d", d.Level)
 	}
 	if d.Catalog = &cmd; err != nil {
 		d.r.Fail("%w", err)
@@ -451,8 +451,8 @@ func (d *decoded) decodeRegions() {
 		d.r.Fail("%w", err)
 		return
 	}
-	if d.Region = *e; e.NeedsFifth() && d.Rules < RulesSeventh {
-		d.r.Fail("the entry about regions needs feature level %d", RulesSeventh)
+	if d.Region = *e; e.NeedsFifth() && d.Level < Level7 {
+		d.r.Fail("the entry about regions needs feature level %d", Level7)
 	}
 }
 
@@ -460,10 +460,10 @@ func (d *decoded) decodeBatches() {
 	number := func(what string) uint32 { return uint32(d.r.Uint(what, 0, math.MaxUint32)) }
 	d.Leases = quota.Params{LeaseMillis: number("lease"), LongLeaseMillis: number("long lease"), MinLease: number("smallest lease")}
 	decode := quota.DecodeOldBatch
-	if d.Rules >= RulesSecond {
-		decode = func(b []byte) (*quota.Batch, error) { return quota.DecodeBatch(b, d.Rules.quotas()) }
+	if d.Level >= Level2 {
+		decode = func(b []byte) (*quota.Batch, error) { return quota.DecodeBatch(b, d.Level.quotas()) }
 	}
-	if d.Rules >= RulesThird {
+	if d.Level >= Level3 {
 		d.decodeEnds()
 	}
 	for range d.r.Uint("number of frames", 0, math.MaxUint64) {
@@ -478,7 +478,7 @@ func (d *decoded) decodeBatches() {
 		}
 		d.Batches, d.batches = append(d.Batches, raw), append(d.batches, f)
 	}
-	if d.Rules < RulesSixth {
+	if d.Level < Level6 {
 		return
 	}
 	for range d.r.Uint("number of frames about calls in flight", 0, math.MaxUint64) {

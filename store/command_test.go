@@ -168,7 +168,7 @@ func genCommand(t *rapid.T) Command {
 		Time: rapid.OneOf(rapid.Int64Range(1_000_000, 1_010_000), rapid.SampledFrom([]int64{0, math.MaxInt64 / 4})).Draw(t, "time"),
 		Term: genTerm.Draw(t, "term"),
 	}
-	c.Rules = Rules(rapid.IntRange(int(c.Kind.since()), int(newestRules)).Draw(t, "rules"))
+	c.Level = FeatureLevel(rapid.IntRange(int(c.Kind.since()), int(newestLevel)).Draw(t, "rules"))
 	switch c.Kind {
 	case KindInit:
 		c.ClusterID = rapid.SampledFrom([]string{"c1", "c2", strings.Repeat("c", maxAddressBytes)}).Draw(t, "cluster")
@@ -181,12 +181,12 @@ func genCommand(t *rapid.T) Command {
 			MinLease:        rapid.SampledFrom([]uint32{0, 1, 4, quota.MaxMinLease, math.MaxUint32}).Draw(t, "least"),
 		}
 		for range rapid.IntRange(0, 3).Draw(t, "frames") {
-			c.Batches = append(c.Batches, genBatch(t, c.Rules.quotas()))
+			c.Batches = append(c.Batches, genBatch(t, c.Level.quotas()))
 		}
-		if c.Rules >= RulesThird && rapid.Bool().Draw(t, "ends") {
+		if c.Level >= Level3 && rapid.Bool().Draw(t, "ends") {
 			c.Ends = []quota.CalendarEnd{{Rule: genCounter.Draw(t, "rule"), End: rapid.Int64Range(1, 1_010_000).Draw(t, "end")}}
 		}
-		if c.Rules >= RulesSixth && rapid.Bool().Draw(t, "places") {
+		if c.Level >= Level6 && rapid.Bool().Draw(t, "places") {
 			f := slots.Batch{Process: genProcess(t), Items: []slots.Item{{Counter: quota.ID{Rule: 1}, Want: 1}}}
 			c.Slots = [][]byte{f.Append(nil)}
 		}
@@ -204,7 +204,7 @@ func genCommand(t *rapid.T) Command {
 		c.Piece = genPiece(t)
 	case KindConsumer:
 		c.Consumer = genConsumer(t)
-		c.Rules = max(c.Rules, c.LeastRules())
+		c.Level = max(c.Level, c.LeastLevel())
 	case KindSealed:
 		for range rapid.IntRange(0, 2).Draw(t, "sealed") {
 			value := []byte(rapid.SampledFrom([]string{"", "a", "b"}).Draw(t, "value"))
@@ -259,7 +259,7 @@ func TestCommandBytes(t *testing.T) {
 		"01 02 00 00 02 0161":         {Kind: KindCatalog, Catalog: &deploy},
 		"01 03 01 00 d00f 8827 10 00": {Kind: KindBatches, Time: 1, Leases: quota.Params{LeaseMillis: 2000, LongLeaseMillis: 5000, MinLease: 16}},
 		"01 04 01 00 026e31 0161 00":  {Kind: KindMember, Time: 1, Member: Member{ID: "n1", AdminAddress: "a", ProxyAddress: ""}},
-		"02 07 02 00 09 07 03 026162": {Kind: KindPiece, Rules: RulesSecond, Term: 9, Piece: Piece{7, 3, []byte("ab")}},
+		"02 07 02 00 09 07 03 026162": {Kind: KindPiece, Level: Level2, Term: 9, Piece: Piece{7, 3, []byte("ab")}},
 		"01 05 01 8001 026e31":        {Kind: KindForget, Time: 1, Term: 128, Member: Member{ID: "n1"}},
 		"01 03 01 09 0a 14 01 01 1a 026e31 02 03" +
 			"01 07 ac02 05" +
@@ -363,7 +363,7 @@ func TestDecodeCommandRejects(t *testing.T) {
 		"piece without bytes":   {[]byte{2, 7, 2, 0, 0, 3, 5}, "truncated piece"},
 		"piece with a tail":     {[]byte{2, 7, 2, 0, 0, 3, 5, 1, 'a', 'b'}, "1 bytes too many"},
 		"piece over its total":  {[]byte{2, 7, 2, 0, 0, 3, 1, 2, 'a', 'b'}, "piece length is 2, must be 0 to 1"},
-		"piece of too much":     {(&Command{Kind: KindPiece, Rules: RulesSecond, Piece: Piece{3, MaxCommandBytes + 1, []byte("a")}}).Append(nil), "total is 25165825"},
+		"piece of too much":     {(&Command{Kind: KindPiece, Level: Level2, Piece: Piece{3, MaxCommandBytes + 1, []byte("a")}}).Append(nil), "total is 25165825"},
 		"empty piece":           {[]byte{2, 7, 2, 0, 0, 3, 1, 0}, "an empty piece"},
 		"a piece too soon":      {[]byte{1, 7, 0, 0, 3, 5, 1, 'a'}, "kind 7: byte 2: there is none by rules 1"},
 	} {
@@ -421,7 +421,7 @@ func FuzzDecodeCommand(f *testing.F) {
 		{Kind: KindBatches, Time: 3, Term: 3, Leases: leasing, Batches: [][]byte{batch, batch}},
 		{Kind: KindMember, Time: 4, Member: Member{ID: "n1", AdminAddress: "127.0.0.1:1", ProxyAddress: "127.0.0.1:2"}},
 		{Kind: KindForget, Time: math.MaxInt64, Member: Member{ID: "n1"}},
-		{Kind: KindPiece, Rules: RulesSecond, Time: 5, Term: 3, Piece: Piece{Total: 9, Bytes: []byte("abc")}},
+		{Kind: KindPiece, Level: Level2, Time: 5, Term: 3, Piece: Piece{Total: 9, Bytes: []byte("abc")}},
 	} {
 		f.Add(c.Append(nil))
 	}

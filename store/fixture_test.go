@@ -21,31 +21,31 @@ import (
 // are of the same commands by those rules.
 func TestFixtures(t *testing.T) {
 	t.Parallel()
-	for rules, dir := range map[Rules]string{RulesFirst: "rules1/", RulesSecond: "rules2/"} {
+	for level, dir := range map[FeatureLevel]string{Level1: "rules1/", Level2: "rules2/"} {
 		snapshot, sums := fixture(t, dir+"snapshot.bin"), string(fixture(t, dir+"sums.txt"))
-		got, found := replayFixture(t, rules, snapshot)
+		got, found := replayFixture(t, level, snapshot)
 		wrote := strings.Split(sums, "\n")
 		for i, line := range strings.Split(got, "\n") {
 			if i >= len(wrote) || line != wrote[i] {
-				t.Fatalf("rules %d: by entry %d, something was applied otherwise than by the release that wrote it: %s", rules, 50*(i+1), line)
+				t.Fatalf("rules %d: by entry %d, something was applied otherwise than by the release that wrote it: %s", level, 50*(i+1), line)
 			}
 		}
 		if len(got) != len(sums) || len(sums) == 0 {
-			t.Errorf("rules %d: %d sums, want %d", rules, strings.Count(got, "\n"), len(wrote)-1)
+			t.Errorf("rules %d: %d sums, want %d", level, strings.Count(got, "\n"), len(wrote)-1)
 		}
 		if !found {
-			t.Errorf("rules %d: the snapshot is of no state on the way", rules)
+			t.Errorf("rules %d: the snapshot is of no state on the way", level)
 		}
 		back, err := decodeState(snapshot)
 		if err != nil || !bytes.Equal(back.append(nil), snapshot) {
-			t.Errorf("rules %d: the snapshot is read otherwise: %v", rules, err)
+			t.Errorf("rules %d: the snapshot is read otherwise: %v", level, err)
 		}
 	}
 }
 
 // replayFixture applies the fixture's commands by those rules. It returns the sums, and
 // whether the snapshot was the state on the way.
-func replayFixture(t *testing.T, rules Rules, snapshot []byte) (sums string, found bool) {
+func replayFixture(t *testing.T, level FeatureLevel, snapshot []byte) (sums string, found bool) {
 	t.Helper()
 	log := fixture(t, "rules1/log.bin")
 	s := newState()
@@ -60,8 +60,8 @@ func replayFixture(t *testing.T, rules Rules, snapshot []byte) (sums string, fou
 		}
 		log = log[a+b+c:]
 		cmd, err := decode(entry)
-		if err == nil && rules > RulesFirst {
-			cmd.Rules = rules
+		if err == nil && level > Level1 {
+			cmd.Level = level
 			cmd, err = decode(cmd.Append(nil))
 		}
 		if err != nil {
@@ -95,9 +95,9 @@ func fixture(t *testing.T, name string) []byte {
 func of(rule uint64) quota.ID { return quota.ID{Rule: rule} }
 
 // take is n calls on counters of all calls.
-func take(n uint32, rules ...uint64) quota.Take {
+func take(n uint32, level ...uint64) quota.Take {
 	t := quota.Take{N: n, Units: 1}
-	for _, id := range rules {
+	for _, id := range level {
 		t.Items = append(t.Items, quota.Item{ID: of(id)})
 	}
 	return t

@@ -16,7 +16,7 @@ func TestKeys(t *testing.T) {
 	s := &Store{machine: m}
 	index := uint64(1)
 	apply := func(c Command) error {
-		c.Rules = RulesThird
+		c.Level = Level3
 		index++
 		return m.Apply(index, 1, c.Append(nil)).(Result).Err
 	}

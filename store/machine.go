@@ -100,11 +100,11 @@ func (nobody) Restored()                                           {}
 func (nobody) PhasesChanged([]quota.Info)                          {}
 
 // observe tells the observer what a command has changed, which came by rules before.
-func (m *machine) observe(res Result, before Rules) {
+func (m *machine) observe(res Result, before FeatureLevel) {
 	switch {
 	case res.Catalog.Deployed || res.Catalog.Deleted:
 		m.tellRules(res.Catalog.Key)
-	case m.state.rules != before:
+	case m.state.level != before:
 		m.tellRules()
 	}
 	if changed := m.state.quota.TakeChanges(); len(changed) > 0 {
@@ -136,14 +136,14 @@ func (m *machine) tellRules(keys ...string) {
 	for _, key := range keys {
 		all[key] = m.state.quota.Rules(key)
 	}
-	m.observer.RulesChanged(all, m.state.rules.quotas())
+	m.observer.RulesChanged(all, m.state.level.quotas())
 }
 
 // Apply implements log.Machine. Committed bytes that cannot be decoded mean a
 // damaged log or a log written by a newer version.
 func (m *machine) Apply(index, term uint64, payload []byte) any {
 	cmd, err := decode(payload)
-	var unknown *unknownRules
+	var unknown *unknownLevel
 	if errors.As(err, &unknown) {
 		unknown.where = fmt.Sprintf("the entry at index %d of the log", index)
 		m.stop(unknown)
@@ -155,7 +155,7 @@ func (m *machine) Apply(index, term uint64, payload []byte) any {
 		defer m.mu.Unlock()
 		return Result{Err: m.stopped}
 	}
-	before := m.state.rules
+	before := m.state.level
 	var gone, inFlight []string
 	if cmd.Kind == KindRestore {
 		gone, inFlight = m.state.quota.Domains(), m.state.slots.Domains()

@@ -24,7 +24,7 @@ func BenchmarkMillionConsumers(b *testing.B) {
 		index := uint64(0)
 		apply := func(c Command) {
 			index++
-			c.Rules = RulesSixth
+			c.Level = Level6
 			if res := m.Apply(index, 1, c.Append(nil)).(Result); res.Err != nil {
 				b.Fatal(res.Err)
 			}

@@ -18,7 +18,7 @@ type script struct {
 func (a *script) do(c Command) error {
 	a.Helper()
 	a.index++
-	c.Rules = max(c.Rules, RulesSixth)
+	c.Level = max(c.Level, Level6)
 	if got, err := DecodeCommand(c.Append(nil)); err != nil {
 		a.Fatalf("%+v: %v", got, err)
 	}
@@ -145,8 +145,8 @@ func TestProductKeys(t *testing.T) {
 	}
 }
 
-// TestProductsHaveRules: an older member reads neither products nor what consumers have since.
-func TestProductsHaveRules(t *testing.T) {
+// TestProductsHaveLevel: an older member reads neither products nor what consumers have since.
+func TestProductsHaveLevel(t *testing.T) {
 	t.Parallel()
 	put := catalog.Put(catalog.Draft{Key: "k", Document: []byte("{}"), Offer: &catalog.Offer{APIs: []string{"a"}}}, true)
 	for _, c := range []Command{
@@ -154,13 +154,13 @@ func TestProductsHaveRules(t *testing.T) {
 		{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Domain: "k", ID: "c", Suspended: true}},
 		{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.DeleteConsumer, Domain: "k", ID: "c@example.com"}},
 	} {
-		if got := c.LeastRules(); got != RulesSixth {
+		if got := c.LeastLevel(); got != Level6 {
 			t.Errorf("%+v needs rules %d", c, got)
 		}
-		for rules, ok := range map[Rules]bool{RulesFifth: false, RulesSixth: true} {
-			c.Rules = rules
+		for level, ok := range map[FeatureLevel]bool{Level5: false, Level6: true} {
+			c.Level = level
 			if _, err := DecodeCommand(c.Append(nil)); (err == nil) != ok {
-				t.Errorf("by rules %d: %v", rules, err)
+				t.Errorf("by rules %d: %v", level, err)
 			}
 		}
 	}
@@ -171,25 +171,25 @@ func TestOldSharedKeys(t *testing.T) {
 	t.Parallel()
 	m := newMachine(func(string, uint64) {}, nil)
 	s, digest := &Store{machine: m}, sha256.Sum256([]byte("k"))
-	apply := func(c Command, rules Rules) error {
-		c.Rules = rules
+	apply := func(c Command, level FeatureLevel) error {
+		c.Level = level
 		return m.Apply(m.state.applied+1, 1, c.Append(nil)).(Result).Err
 	}
 	for _, domain := range []string{"a", "b", "c"} {
-		put, rules := catalog.Put(catalog.Draft{Key: domain, Document: []byte("{}")}, true), RulesFifth
+		put, level := catalog.Put(catalog.Draft{Key: domain, Document: []byte("{}")}, true), Level5
 		if domain == "c" {
-			rules = RulesSixth
+			level = Level6
 		}
-		if err := apply(Command{Kind: KindCatalog, Catalog: &put}, rules); err != nil {
+		if err := apply(Command{Kind: KindCatalog, Catalog: &put}, level); err != nil {
 			t.Fatal(err)
 		}
 		c := catalog.ConsumerCommand{Op: catalog.PutConsumer, Domain: domain, ID: domain}
-		if err := apply(Command{Kind: KindConsumer, Consumer: c}, rules); err != nil {
+		if err := apply(Command{Kind: KindConsumer, Consumer: c}, level); err != nil {
 			t.Fatal(err)
 		}
 		c = catalog.ConsumerCommand{Op: catalog.AddKey, Domain: domain, ID: domain, Prefix: "k", Digest: digest}
-		if err := apply(Command{Kind: KindConsumer, Consumer: c}, rules); (err == nil) != (rules == RulesFifth) {
-			t.Errorf("%s by rules %d: %v", domain, rules, err)
+		if err := apply(Command{Kind: KindConsumer, Consumer: c}, level); (err == nil) != (level == Level5) {
+			t.Errorf("%s by rules %d: %v", domain, level, err)
 		}
 	}
 	has := func(want string) {
@@ -207,7 +207,7 @@ func TestOldSharedKeys(t *testing.T) {
 	has("ab")
 	for i, domain := range []string{"a", "b"} {
 		c := catalog.ConsumerCommand{Op: catalog.DeleteKey, Domain: domain, ID: domain, Prefix: "k"}
-		if err := apply(Command{Kind: KindConsumer, Consumer: c}, RulesSixth); err != nil {
+		if err := apply(Command{Kind: KindConsumer, Consumer: c}, Level6); err != nil {
 			t.Fatal(err)
 		}
 		has([]string{"b", ""}[i])

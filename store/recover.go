@@ -46,8 +46,8 @@ func Recover(dir, id string, logger *slog.Logger, confirm func(Recoverable) ([]S
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		s := &m.state
-		s.rules = max(s.rules, RulesThird) // which have generations
-		s.quota.Upgrade(s.rules.quotas())
+		s.level = max(s.level, Level3) // which have generations
+		s.quota.Upgrade(s.level.quotas())
 		s.generation = max(s.generation, 1) + 1
 		for id := range s.members {
 			if !stays[id] {

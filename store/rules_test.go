@@ -11,17 +11,17 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// TestUnknownRules: an entry by rules that this release does not know ends the
+// TestUnknownLevel: an entry by rules that this release does not know ends the
 // applying: nothing of it nor of what follows is applied, and nothing is written of
 // the state. The error says where, which rules, and what to do.
-func TestUnknownRules(t *testing.T) {
+func TestUnknownLevel(t *testing.T) {
 	t.Parallel()
 	var fatal []error
 	m := newMachine(func(string, uint64) {}, func(err error) { fatal = append(fatal, err) })
-	member := Command{Kind: KindMember, Rules: RulesSecond, Member: Member{ID: "n1"}}
+	member := Command{Kind: KindMember, Level: Level2, Member: Member{ID: "n1"}}
 	m.Apply(7, 1, member.Append(nil))
 	index, before := m.digest()
-	later := Command{Kind: KindMember, Rules: newestRules + 1, Member: Member{ID: "n2"}}
+	later := Command{Kind: KindMember, Level: newestLevel + 1, Member: Member{ID: "n2"}}
 	for i := range uint64(2) {
 		if res := m.Apply(8+i, 1, later.Append(nil)).(Result); res.Err == nil {
 			t.Error("it was applied")
@@ -34,7 +34,7 @@ func TestUnknownRules(t *testing.T) {
 	if len(fatal) != 1 {
 		t.Fatalf("it was told %d times", len(fatal))
 	}
-	for _, want := range []string{"index 8", fmt.Sprint("rules ", newestRules+1), fmt.Sprint("rules 1 to ", newestRules), "upgrade"} {
+	for _, want := range []string{"index 8", fmt.Sprint("rules ", newestLevel+1), fmt.Sprint("rules 1 to ", newestLevel), "upgrade"} {
 		if !strings.Contains(fatal[0].Error(), want) {
 			t.Errorf("%q does not say %q", fatal[0], want)
 		}
@@ -44,36 +44,36 @@ func TestUnknownRules(t *testing.T) {
 	}
 }
 
-// TestRulesOfSnapshots: a state by later rules knows them when it is read again; one
+// TestLevelOfSnapshots: a state by later rules knows them when it is read again; one
 // by unknown rules is refused.
-func TestRulesOfSnapshots(t *testing.T) {
+func TestLevelOfSnapshots(t *testing.T) {
 	t.Parallel()
 	m := newMachine(func(string, uint64) {}, nil)
 	first := m.state.append(nil)
 	if first[0] != stateFirst {
 		t.Errorf("a state of the first rules begins with %d", first[0])
 	}
-	checkpoint := Command{Kind: KindCheckpoint, Rules: RulesSecond}
+	checkpoint := Command{Kind: KindCheckpoint, Level: Level2}
 	m.Apply(3, 1, checkpoint.Append(nil))
 	later := m.state.append(nil)
 	back, err := decodeState(later)
-	if err != nil || back.rules != RulesSecond || !bytes.Equal(back.append(nil), later) {
-		t.Errorf("rules %d, %v", back.rules, err)
+	if err != nil || back.level != Level2 || !bytes.Equal(back.append(nil), later) {
+		t.Errorf("rules %d, %v", back.level, err)
 	}
-	later[1] = byte(newestRules + 1)
-	if _, err := decodeState(later); err == nil || !strings.Contains(err.Error(), fmt.Sprint("the snapshot has rules ", newestRules+1)) {
+	later[1] = byte(newestLevel + 1)
+	if _, err := decodeState(later); err == nil || !strings.Contains(err.Error(), fmt.Sprint("the snapshot has rules ", newestLevel+1)) {
 		t.Errorf("unknown rules: %v", err)
 	}
 }
 
-// TestKindsHaveRules: a command of a kind that its rules do not have does not decode.
-func TestKindsHaveRules(t *testing.T) {
+// TestKindsHaveLevel: a command of a kind that its rules do not have does not decode.
+func TestKindsHaveLevel(t *testing.T) {
 	t.Parallel()
 	early := Command{Kind: KindCheckpoint}
 	if _, err := DecodeCommand(early.Append(nil)); err == nil {
 		t.Error("a checkpoint by the first rules")
 	}
-	for _, bad := range [][]byte{{commandRules, byte(KindCheckpoint), 1, 0, 0}, {commandRules, byte(KindCheckpoint)}, {commandRules, byte(KindCheckpoint), 0xff, 0xff, 0xff, 0xff, 0xff, 1, 0, 0}} {
+	for _, bad := range [][]byte{{commandLevel, byte(KindCheckpoint), 1, 0, 0}, {commandLevel, byte(KindCheckpoint)}, {commandLevel, byte(KindCheckpoint), 0xff, 0xff, 0xff, 0xff, 0xff, 1, 0, 0}} {
 		if _, err := DecodeCommand(bad); err == nil {
 			t.Errorf("%v was decoded", bad)
 		}
@@ -87,7 +87,7 @@ func TestCheckpoint(t *testing.T) {
 	m := newMachine(func(string, uint64) {}, nil)
 	member := Command{Kind: KindMember, Member: Member{ID: "n1"}}
 	m.Apply(2, 1, member.Append(nil))
-	checkpoint := Command{Kind: KindCheckpoint, Rules: RulesSecond}
+	checkpoint := Command{Kind: KindCheckpoint, Level: Level2}
 	m.Apply(3, 1, checkpoint.Append(nil))
 	_, want := m.digest()
 	m.Apply(4, 1, member.Append(nil))
@@ -111,11 +111,11 @@ func TestNewFields(t *testing.T) {
 	if err := s.Bootstrap(); err != nil {
 		t.Fatal(err)
 	}
-	s.RaiseRules(RulesThird)
+	s.RaiseLevel(Level3)
 	lead(t, s)
 	put := catalog.Put(doc.Draft(), false)
 	c := Command{Kind: KindCatalog, Catalog: &put}
-	c.Rules = c.LeastRules()
+	c.Level = c.LeastLevel()
 	// As it comes from another node.
 	sent, err := DecodeCommand(c.Append(nil))
 	if err != nil {
@@ -126,45 +126,45 @@ func TestNewFields(t *testing.T) {
 			t.Errorf("by the third rules: %v", err)
 		}
 	}
-	s.RaiseRules(RulesFourth)
-	if _, err := s.Apply(t.Context(), sent); err != nil || s.Rules() != RulesFourth {
-		t.Errorf("by rules %d: %v", s.Rules(), err)
+	s.RaiseLevel(Level4)
+	if _, err := s.Apply(t.Context(), sent); err != nil || s.Level() != Level4 {
+		t.Errorf("by rules %d: %v", s.Level(), err)
 	}
 }
 
-// TestFilesHaveRules: a cluster of older rules saves the document, and leaves out where it comes from.
-func TestFilesHaveRules(t *testing.T) {
+// TestFilesHaveLevel: a cluster of older rules saves the document, and leaves out where it comes from.
+func TestFilesHaveLevel(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, "n1", t.TempDir())
 	if err := s.Bootstrap(); err != nil {
 		t.Fatal(err)
 	}
 	lead(t, s)
-	for i, rules := range []Rules{RulesFirst, RulesFifth, RulesSixth} {
-		s.RaiseRules(rules)
+	for i, level := range []FeatureLevel{Level1, Level5, Level6} {
+		s.RaiseLevel(level)
 		put := catalog.Put(catalog.Draft{Key: "k", Document: fmt.Appendf(nil, `{"a":%d}`, i)}, true)
 		put.Files = []string{"openapi.json", "gateway.yaml"}
 		if _, err := s.Apply(t.Context(), Command{Kind: KindCatalog, Catalog: &put}); err != nil {
 			t.Fatal(err)
 		}
-		if got := s.Domains()[0].Files; s.Rules() != rules || (got != nil) != (rules == RulesSixth) {
-			t.Errorf("by rules %d, it comes from %q", s.Rules(), got)
+		if got := s.Domains()[0].Files; s.Level() != level || (got != nil) != (level == Level6) {
+			t.Errorf("by rules %d, it comes from %q", s.Level(), got)
 		}
 	}
 }
 
-// TestPublicURLsHaveRules: members of older rules would not refuse a URL that is taken.
-func TestPublicURLsHaveRules(t *testing.T) {
+// TestPublicURLsHaveLevel: members of older rules would not refuse a URL that is taken.
+func TestPublicURLsHaveLevel(t *testing.T) {
 	t.Parallel()
 	put := catalog.Put(catalog.Draft{Key: "k", Document: []byte("{}"), PublicURLs: []string{"https://a.example"}}, true)
 	c := Command{Kind: KindCatalog, Catalog: &put}
-	if got := c.LeastRules(); got != RulesFourth {
+	if got := c.LeastLevel(); got != Level4 {
 		t.Errorf("public URLs need rules %d", got)
 	}
-	for rules, ok := range map[Rules]bool{RulesThird: false, RulesFourth: true} {
-		c.Rules = rules
+	for level, ok := range map[FeatureLevel]bool{Level3: false, Level4: true} {
+		c.Level = level
 		if _, err := DecodeCommand(c.Append(nil)); (err == nil) != ok {
-			t.Errorf("by rules %d: %v", rules, err)
+			t.Errorf("by rules %d: %v", level, err)
 		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 func TestSealed(t *testing.T) {
 	t.Parallel()
 	r := newReplicas(t)
-	r.rules = RulesFifth
+	r.level = Level5
 	set := func(pairs ...string) {
 		t.Helper()
 		var list []Sealed
@@ -39,14 +39,14 @@ func TestSealed(t *testing.T) {
 	}
 }
 
-// TestSealedHasRules: members of older rules would stop at such an entry.
-func TestSealedHasRules(t *testing.T) {
+// TestSealedHasLevel: members of older rules would stop at such an entry.
+func TestSealedHasLevel(t *testing.T) {
 	t.Parallel()
 	c := Command{Kind: KindSealed, Sealed: []Sealed{{"k", []byte("v")}}}
-	if got := c.LeastRules(); got != RulesFifth {
+	if got := c.LeastLevel(); got != Level5 {
 		t.Errorf("it needs rules %d", got)
 	}
-	c.Rules = RulesFourth
+	c.Level = Level4
 	if _, err := DecodeCommand(c.Append(nil)); err == nil {
 		t.Error("it is read by rules 4")
 	}
@@ -57,7 +57,7 @@ func TestSealedHasRules(t *testing.T) {
 func TestRestoreSealed(t *testing.T) {
 	t.Parallel()
 	from, to := newReplicas(t), newReplicas(t)
-	from.rules, to.rules = RulesFifth, RulesFifth
+	from.level, to.level = Level5, Level5
 	from.must(Command{Kind: KindSealed, Sealed: []Sealed{{"a", []byte("old")}, {"b", []byte("only here")}}})
 	to.must(Command{Kind: KindSealed, Sealed: []Sealed{{"a", []byte("new")}}})
 	to.restore(from.backup())
@@ -70,7 +70,7 @@ func TestRestoreSealed(t *testing.T) {
 func TestSealedBounds(t *testing.T) {
 	t.Parallel()
 	for _, bad := range []Sealed{{"", []byte("v")}, {strings.Repeat("k", maxSealedKey+1), nil}, {"k", make([]byte, MaxSealedBytes+1)}} {
-		c := Command{Kind: KindSealed, Rules: RulesFifth, Sealed: []Sealed{bad}}
+		c := Command{Kind: KindSealed, Level: Level5, Sealed: []Sealed{bad}}
 		if _, err := DecodeCommand(c.Append(nil)); err == nil {
 			t.Errorf("a key of %d bytes with a value of %d is read", len(bad.Key), len(bad.Value))
 		}

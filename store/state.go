@@ -16,8 +16,8 @@ import (
 
 // state is everything that is replicated.
 type state struct {
-	applied   uint64 // index of the newest command
-	rules     Rules  // the newest that an entry was applied by
+	applied   uint64       // index of the newest command
+	level     FeatureLevel // the newest that an entry was applied by
 	clusterID string
 	// generation counts the recoveries of the cluster, from 1; 0 is 1.
 	generation uint64
@@ -39,20 +39,20 @@ type state struct {
 }
 
 func newState() state {
-	return state{rules: RulesFirst, members: map[string]Member{}, catalog: catalog.NewState(), quota: quota.NewState(), slots: slots.NewState()}
+	return state{level: Level1, members: map[string]Member{}, catalog: catalog.NewState(), quota: quota.NewState(), slots: slots.NewState()}
 }
 
 // apply is the transition. It reads nothing but its arguments.
 func (s *state) apply(index, term uint64, c *decoded) Result {
 	s.applied = index
-	s.rules = max(s.rules, c.Rules)
-	s.quota.Upgrade(s.rules.quotas())
+	s.level = max(s.level, c.Level)
+	s.quota.Upgrade(s.level.quotas())
 	if c.Term == term {
 		s.quota.Advance(c.Time)
 	}
 	s.quota.BeginTerm(term)
 	s.slots.Advance(s.quota.Now())
-	if s.rules >= RulesSeventh {
+	if s.level >= Level7 {
 		s.slots.LimitGrants()
 	}
 	s.dropPieces(term)
@@ -93,9 +93,9 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 		s.slots.Forget(c.Member.ID)
 	case KindConsumer:
 		before := consumersBefore{some: s.consumers(c.Consumer.Domain, c.Consumer.ID)}
-		res.Err = s.catalog.ApplyConsumer(c.Consumer, s.quota.Now(), s.rules >= RulesSixth)
+		res.Err = s.catalog.ApplyConsumer(c.Consumer, s.quota.Now(), s.level >= Level6)
 		if res.Consumer = res.Err == nil; res.Consumer {
-			s.recordConsumer(&c.By, &c.Consumer, c.Rules)
+			s.recordConsumer(&c.By, &c.Consumer, c.Level)
 			s.former = before.changed(s.catalog)
 		}
 	case KindReset:
@@ -139,7 +139,7 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 // change makes a change of the domains.
 func (s *state) change(c catalog.Command, res *Result) {
 	now := int64(0)
-	if s.rules >= RulesThird {
+	if s.level >= Level3 {
 		now = s.quota.Now()
 	}
 	before := s.consumersBefore(&c)
@@ -170,18 +170,18 @@ func (s *state) carry(moved *catalog.Result) {
 	}
 }
 
-// The first byte of a snapshot. States of RulesFirst are as they were before there
+// The first byte of a snapshot. States of Level1 are as they were before there
 // were rules.
 const (
 	stateFirst = 1
-	stateRules = 2
+	stateLevel = 2
 )
 
 // snapshot is a state as it was at one moment: it may be written while the state
 // goes on to change.
 type snapshot struct {
 	applied    uint64
-	rules      Rules
+	level      FeatureLevel
 	clusterID  string
 	generation uint64
 	members    map[string]Member
@@ -197,14 +197,14 @@ type snapshot struct {
 
 // snapshot is the state as of now. It costs a copy of the members.
 func (s *state) snapshot() *snapshot {
-	return &snapshot{s.applied, s.rules, s.clusterID, s.generation, maps.Clone(s.members), s.catalog.Clone(), s.quota.Snapshot(), s.slots.Clone(), s.usageSent, s.pieces, audited(s.audit), s.restoring, s.sealed.copy()}
+	return &snapshot{s.applied, s.level, s.clusterID, s.generation, maps.Clone(s.members), s.catalog.Clone(), s.quota.Snapshot(), s.slots.Clone(), s.usageSent, s.pieces, audited(s.audit), s.restoring, s.sealed.copy()}
 }
 
 // WriteTo implements io.WriterTo: it writes the canonical encoding of the state;
 // equal states have equal bytes. It goes through each part twice, first for its
 // length, and so needs no memory for it.
 //
-//	version:byte(1) applied:u clusterID:s           by RulesFirst
+//	version:byte(1) applied:u clusterID:s           by Level1
 //	version:byte(2) rules:u applied:u clusterID:s   by later rules
 //	                [ generation:u since rules 3 ]
 //	members:u { id:s admin:s proxy:s } catalog:s quota:s [ consumers:s histories:s audit:s restoring:s since rules 3 ]
@@ -212,12 +212,12 @@ func (s *state) snapshot() *snapshot {
 //	pieces: term:u of:u total:u bytes:s, where there are any
 func (s *snapshot) WriteTo(w io.Writer) (int64, error) {
 	b := []byte{stateFirst}
-	if s.rules > RulesFirst {
-		b = wire.AppendUints([]byte{stateRules}, uint64(s.rules))
+	if s.level > Level1 {
+		b = wire.AppendUints([]byte{stateLevel}, uint64(s.level))
 	}
 	b = wire.AppendUints(b, s.applied)
 	b = wire.AppendString(b, s.clusterID)
-	if s.rules >= RulesThird {
+	if s.level >= Level3 {
 		b = wire.AppendUints(b, s.generation)
 	}
 	b = wire.AppendUints(b, uint64(len(s.members)))
@@ -229,13 +229,13 @@ func (s *snapshot) WriteTo(w io.Writer) (int64, error) {
 	}
 	var written int64
 	parts := []io.WriterTo{s.catalog, s.quota}
-	if s.rules >= RulesThird {
-		parts = append(parts, s.catalog.ConsumersPart(s.rules >= RulesSixth), s.catalog.HistoriesPart(s.rules >= RulesSixth), auditPart{s.audit, s.rules}, s.restoring)
+	if s.level >= Level3 {
+		parts = append(parts, s.catalog.ConsumersPart(s.level >= Level6), s.catalog.HistoriesPart(s.level >= Level6), auditPart{s.audit, s.level}, s.restoring)
 	}
-	if s.rules >= RulesFifth {
+	if s.level >= Level5 {
 		parts = append(parts, s.sealed)
 	}
-	if s.rules >= RulesSixth {
+	if s.level >= Level6 {
 		parts = append(parts, s.slots, s.usageSent)
 	}
 	for _, part := range parts {
@@ -271,20 +271,20 @@ func (s *state) append(b []byte) []byte {
 // decodeState is the inverse of state.append.
 func decodeState(b []byte) (state, error) {
 	s := newState()
-	if len(b) == 0 || b[0] != stateFirst && b[0] != stateRules {
-		return state{}, fmt.Errorf("this node reads versions %d and %d", stateFirst, stateRules)
+	if len(b) == 0 || b[0] != stateFirst && b[0] != stateLevel {
+		return state{}, fmt.Errorf("this node reads versions %d and %d", stateFirst, stateLevel)
 	}
 	r := wire.NewReader(b[1:])
-	if b[0] == stateRules {
-		s.rules = Rules(r.Uint("rules", uint64(RulesFirst)+1, math.MaxUint32))
-		if r.Err() == nil && !KnownRules().Has(s.rules) {
-			return state{}, &unknownRules{"the snapshot", s.rules}
+	if b[0] == stateLevel {
+		s.level = FeatureLevel(r.Uint("rules", uint64(Level1)+1, math.MaxUint32))
+		if r.Err() == nil && !KnownLevels().Has(s.level) {
+			return state{}, &unknownLevel{"the snapshot", s.level}
 		}
 	}
 	const most = math.MaxInt32 // stops absurd lengths, not real ones
 	s.applied = r.Uint("applied", 0, math.MaxUint64)
 	s.clusterID = r.String("cluster ID", 0, maxAddressBytes)
-	if s.rules >= RulesThird {
+	if s.level >= Level3 {
 		s.generation = r.Uint("generation", 0, math.MaxUint64)
 	}
 	for range r.Uint("number of members", 0, most) {
@@ -296,15 +296,15 @@ func decodeState(b []byte) (state, error) {
 	}
 	cat, quo := r.Bytes("catalogue", 0, most), r.Bytes("quotas", 0, most)
 	var consumers, histories, audit, restoring []byte
-	if s.rules >= RulesThird {
+	if s.level >= Level3 {
 		consumers, histories, audit, restoring = r.Bytes("consumers", 0, most), r.Bytes("histories", 0, most), r.Bytes("audit", 0, most), r.Bytes("restoring", 0, most)
 	}
 	var sealed []byte
-	if s.rules >= RulesFifth {
+	if s.level >= Level5 {
 		sealed = r.Bytes("sealed", 0, most)
 	}
 	var inFlight, sent []byte
-	if s.rules >= RulesSixth {
+	if s.level >= Level6 {
 		inFlight, sent = r.Bytes("places", 0, most), r.Bytes("usage sent", 0, most)
 	}
 	if r.Left() {
@@ -318,13 +318,13 @@ func decodeState(b []byte) (state, error) {
 		return state{}, err
 	}
 	if consumers != nil {
-		if err := s.catalog.DecodeConsumers(consumers, s.rules >= RulesSixth); err != nil {
+		if err := s.catalog.DecodeConsumers(consumers, s.level >= Level6); err != nil {
 			return state{}, err
 		}
-		if err := s.catalog.DecodeHistories(histories, s.rules >= RulesSixth); err != nil {
+		if err := s.catalog.DecodeHistories(histories, s.level >= Level6); err != nil {
 			return state{}, err
 		}
-		if s.audit, err = decodeAudit(audit, s.rules); err != nil {
+		if s.audit, err = decodeAudit(audit, s.level); err != nil {
 			return state{}, err
 		}
 		if s.restoring, err = decodeRestoring(restoring); err != nil {
@@ -336,7 +336,7 @@ func decodeState(b []byte) (state, error) {
 			return state{}, err
 		}
 	}
-	if s.quota, err = quota.DecodeState(quo, s.rules.quotas()); err != nil {
+	if s.quota, err = quota.DecodeState(quo, s.level.quotas()); err != nil {
 		return state{}, err
 	}
 	if inFlight != nil {

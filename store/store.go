@@ -248,8 +248,8 @@ func (s *Store) Propose(c Command) *Proposal {
 	if err != nil {
 		return &Proposal{log.Rejected(err)}
 	}
-	c.Time, c.Term, c.Rules = stamp.Time, stamp.Term, s.proposing()
-	if c.Kind == KindBatches && c.Rules >= RulesThird || c.Kind == KindRegions {
+	c.Time, c.Term, c.Level = stamp.Time, stamp.Term, s.proposing()
+	if c.Kind == KindBatches && c.Level >= Level3 || c.Kind == KindRegions {
 		c.Ends = s.ends(c.Time)
 	}
 	return &Proposal{s.Log.Propose(c.Append(nil))}

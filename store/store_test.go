@@ -63,7 +63,7 @@ func found(t *testing.T, dir string) *Store {
 	if err := s.Bootstrap(); err != nil {
 		t.Fatal(err)
 	}
-	s.RaiseRules(newestRules)
+	s.RaiseLevel(newestLevel)
 	lead(t, s)
 	return s
 }

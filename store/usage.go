@@ -15,10 +15,10 @@ const usageDir = "usage"
 // record keeps what an entry of the log has recorded, and what consumers were before it.
 func (m *machine) record(index uint64) {
 	b := usage.Batch{Index: index, At: m.state.quota.Now(), Records: m.state.quota.TakeRecords()}
-	if m.state.rules >= RulesSixth { // earlier rules record nothing
+	if m.state.level >= Level6 { // earlier rules record nothing
 		b.Former = m.state.former
 	}
-	if m.state.rules >= RulesSeventh {
+	if m.state.level >= Level7 {
 		b.Generation = max(m.state.generation, 1)
 	}
 	m.state.former = nil

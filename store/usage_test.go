@@ -23,11 +23,11 @@ func TestEventIDsChangeWithLevelSeven(t *testing.T) {
 	q.Upgrade(quota.Fourth)
 	q.Advance(1_000_000)
 	q.SetLimits("d", []quota.Limit{{Max: 1, ResetSeconds: 3600}}, "")
-	for i, rules := range []Rules{RulesSixth, RulesSeventh} {
+	for i, level := range []FeatureLevel{Level6, Level7} {
 		take := quota.Take{Items: []quota.Item{{ID: quota.ID{Rule: q.Rules("d")[0].ID}}}, N: 1, Units: 1}
 		q.Apply(&quota.Batch{Node: "n1", Seq: uint64(i + 1), Takes: []quota.Take{take}})
 		q.Advance(q.Now() + 4_000_000)
-		applied(t, m, uint64(i+1), Command{Kind: KindBatches, Rules: rules, Leases: quota.Params{LeaseMillis: 200, LongLeaseMillis: 200, MinLease: 2}})
+		applied(t, m, uint64(i+1), Command{Kind: KindBatches, Level: level, Leases: quota.Params{LeaseMillis: 200, LongLeaseMillis: 200, MinLease: 2}})
 	}
 	list, err := files.Next(0, 0, 9, people{m.catalog()})
 	var ids []string

@@ -94,7 +94,7 @@ func newBench(t *testing.T) *bench {
 	if err := b.store.Bootstrap(); err != nil {
 		t.Fatal(err)
 	}
-	b.store.RaiseRules(store.RulesFifth)
+	b.store.RaiseLevel(store.Level5)
 	eventually(t, "the store leads", func() bool {
 		_, _, err := b.store.ReadIndex(t.Context())
 		return err == nil

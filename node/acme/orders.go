@@ -63,7 +63,7 @@ func (c *Certificates) run(ctx context.Context) {
 // leads tells whether this node is the one that orders. Older members cannot take a
 // certificate in.
 func (c *Certificates) leads() bool {
-	return c.cfg.Store.IsLeader() && c.cfg.Store.Rules() >= store.RulesFifth
+	return c.cfg.Store.IsLeader() && c.cfg.Store.Level() >= store.Level5
 }
 
 // lead orders until this node leads no more, and waits for the orders to end.

@@ -29,9 +29,9 @@ const (
 	opRollBack Op = 6
 	// opFrom stands, in the encoding alone, before an OpPut that has Files.
 	opFrom Op = 7
-	// OpConsumers changes many consumers of a domain, all or none. RulesSixth.
+	// OpConsumers changes many consumers of a domain, all or none. Level6.
 	OpConsumers Op = 8
-	// OpMove and OpCarry move the consumers of a domain to a product. RulesSixth.
+	// OpMove and OpCarry move the consumers of a domain to a product. Level6.
 	OpMove  Op = 9
 	OpCarry Op = 10
 )
