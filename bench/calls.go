@@ -159,12 +159,12 @@ func (s *Setup) loadText() string {
 
 // exactness judges the calls by the first of the setup's quotas; nil if it has
 // none.
-func (s *Setup) exactness(calls []load.Call) *report.Exactness {
+func (s *Setup) exactness(requests []load.Request) *report.Exactness {
 	if len(s.Quotas) == 0 {
 		return nil
 	}
 	q := s.Quotas[0]
-	on := slices.Clone(calls)
+	on := slices.Clone(requests)
 	for i := range on {
 		on[i].Counter = int32(s.counter(q, on[i].Counter))
 	}

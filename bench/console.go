@@ -47,7 +47,7 @@ func (c console) state(text string) {
 // progress shows a load under way.
 func (c console) progress(name string) func(load.Progress) {
 	return func(p load.Progress) {
-		text := fmt.Sprintf("%s  %s of %s  %.0f calls/s  p99 %.2f ms", name, seconds(p.Elapsed), seconds(p.Whole), float64(p.Calls)/p.Seconds, millis(p.P99))
+		text := fmt.Sprintf("%s  %s of %s  %.0f calls/s  p99 %.2f ms", name, seconds(p.Elapsed), seconds(p.Whole), float64(p.Requests)/p.Seconds, millis(p.P99))
 		if p.Warming {
 			text += "  warming up"
 		}
@@ -60,14 +60,14 @@ func (c console) progress(name string) func(load.Progress) {
 
 // result writes the line of a result; number is which of all it is.
 func (c console) result(number string, r *report.Result) {
-	calls, span := uint64(0), 0.0
+	requests, span := uint64(0), 0.0
 	for _, s := range r.Slices {
-		calls += s.Calls
+		requests += s.Requests
 		span += s.Seconds
 	}
 	text := fmt.Sprintf("%s  %-28s", number, r.Name())
 	if span > 0 {
-		text += fmt.Sprintf("  %8.0f calls/s  p99 %.2f ms", float64(calls)/span, r.Latency.P99)
+		text += fmt.Sprintf("  %8.0f calls/s  p99 %.2f ms", float64(requests)/span, r.Latency.P99)
 	}
 	for _, why := range r.Failed {
 		text += "\n    FAILED: " + strings.ReplaceAll(why, "\n", "\n    ")

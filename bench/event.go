@@ -103,15 +103,15 @@ func (p *point) redeploy(ctx context.Context, c *rig.Cluster, origin string, ove
 
 // longestSilence is the longest time between two decided calls of the nodes
 // other than the victim, and how many of their calls came to nothing.
-func (p *point) longestSilence(calls []load.Call, victim int) (silence time.Duration, lost int) {
+func (p *point) longestSilence(requests []load.Request, victim int) (silence time.Duration, lost int) {
 	var decided []time.Duration
-	for _, call := range calls {
-		if p.node(call.Counter) == victim {
+	for _, request := range requests {
+		if p.node(request.Counter) == victim {
 			continue
 		}
-		switch call.Verdict {
+		switch request.Verdict {
 		case load.Admitted, load.Rejected:
-			decided = append(decided, call.End)
+			decided = append(decided, request.End)
 		case load.Failed, load.Unknown:
 			lost++
 		}

@@ -17,7 +17,7 @@ const mostEarly = 0.001
 // may be lost by them, and units that a lost node held; where it has not, every
 // call must have been decided and answered as the scenario means it to be. Over
 // and late are wrong always.
-func (p *point) judge(r *report.Result, calls []load.Call) {
+func (p *point) judge(r *report.Result, requests []load.Request) {
 	bad := func(format string, args ...any) { r.Failed = append(r.Failed, fmt.Sprintf(format, args...)) }
 	judgeDecided(r)
 	c, faulty := r.Counts, p.During.faulty()
@@ -33,7 +33,7 @@ func (p *point) judge(r *report.Result, calls []load.Call) {
 		}
 		return
 	}
-	judgeExactness(r, calls, p.Quotas[0].Window, faulty)
+	judgeExactness(r, requests, p.Quotas[0].Window, faulty)
 }
 
 // judgeDecided puts in that nothing was decided.
@@ -49,7 +49,7 @@ func judgeDecided(r *report.Result) {
 // off for longer than its leases last; one that is not given a processor for as
 // long is no better off. That shows in the calls, which then take as long, and
 // is noted: what is wrong then is the machine, which has too much to do.
-func judgeExactness(r *report.Result, calls []load.Call, window time.Duration, faulty bool) {
+func judgeExactness(r *report.Result, requests []load.Request, window time.Duration, faulty bool) {
 	e := r.Exactness
 	bad := func(format string, args ...any) { r.Failed = append(r.Failed, fmt.Sprintf(format, args...)) }
 	if e.Over > 0 {
@@ -62,7 +62,7 @@ func judgeExactness(r *report.Result, calls []load.Call, window time.Duration, f
 	if faulty || float64(e.Early) <= mostEarly*units {
 		return
 	}
-	longest, lease := longestCall(calls), leaseOf(window)
+	longest, lease := longestRequest(requests), leaseOf(window)
 	if longest > lease {
 		r.Notes = append(r.Notes, fmt.Sprintf("%d of %.0f units were left over: calls took up to %.0f ms, so that nodes stood still for longer than the %.0f ms that they hold units for",
 			e.Early, units, millis(longest), millis(lease)))
@@ -76,10 +76,10 @@ func leaseOf(window time.Duration) time.Duration {
 	return min(quota.DefaultLeaseMillis*time.Millisecond, window/10)
 }
 
-// longestCall is how long the slowest answer took.
-func longestCall(calls []load.Call) (longest time.Duration) {
-	for i := range calls {
-		longest = max(longest, calls[i].End-calls[i].Begin)
+// longestRequest is how long the slowest answer took.
+func longestRequest(requests []load.Request) (longest time.Duration) {
+	for i := range requests {
+		longest = max(longest, requests[i].End-requests[i].Begin)
 	}
 	return longest
 }

@@ -11,11 +11,11 @@ import (
 )
 
 // history makes calls on a cell, 1 ms each and one after the other.
-func history(verdicts ...load.Verdict) []load.Call {
-	var list []load.Call
+func history(verdicts ...load.Verdict) []load.Request {
+	var list []load.Request
 	for i, v := range verdicts {
 		at := time.Duration(i) * time.Millisecond
-		list = append(list, load.Call{Verdict: v, Begin: at, End: at + time.Millisecond})
+		list = append(list, load.Request{Verdict: v, Begin: at, End: at + time.Millisecond})
 	}
 	return list
 }
@@ -28,19 +28,19 @@ func TestJudge(t *testing.T) {
 	slow := history(load.Admitted, load.Rejected)
 	slow[1].End += time.Second
 	for name, c := range map[string]struct {
-		setup  Setup
-		calls  []load.Call
-		counts report.Counts
-		failed string // "" is none
-		notes  string
+		setup    Setup
+		requests []load.Request
+		counts   report.Counts
+		failed   string // "" is none
+		notes    string
 	}{
-		"exact":             {setup: Setup{Quotas: one}, calls: history(load.Admitted, load.Admitted, load.Rejected)},
-		"over":              {setup: Setup{Quotas: one}, calls: history(load.Admitted, load.Admitted, load.Admitted), failed: "not exact: 1 calls were admitted past the limit of 2"},
-		"late":              {setup: Setup{Quotas: many}, calls: history(load.Rejected, load.Unknown, load.Admitted), failed: "not consistent: 1 calls were admitted that began after a refusal of the same window had been returned\nrefused early: 999 of 1000 units were left over in windows that refused calls"},
-		"early":             {setup: Setup{Quotas: many}, calls: history(load.Admitted, load.Rejected), failed: "refused early: 999 of 1000 units were left over in windows that refused calls"},
-		"early, stalled":    {setup: Setup{Quotas: many}, calls: slow, notes: "999 of 1000 units were left over: calls took up to 1001 ms, so that nodes stood still for longer than the 200 ms that they hold units for"},
-		"early, faults":     {setup: Setup{Quotas: many, During: KillLeader}, calls: history(load.Admitted, load.Rejected)},
-		"over, faults":      {setup: Setup{Quotas: one, During: KillLeader}, calls: history(load.Admitted, load.Admitted, load.Admitted), failed: "not exact: 1 calls were admitted past the limit of 2"},
+		"exact":             {setup: Setup{Quotas: one}, requests: history(load.Admitted, load.Admitted, load.Rejected)},
+		"over":              {setup: Setup{Quotas: one}, requests: history(load.Admitted, load.Admitted, load.Admitted), failed: "not exact: 1 calls were admitted past the limit of 2"},
+		"late":              {setup: Setup{Quotas: many}, requests: history(load.Rejected, load.Unknown, load.Admitted), failed: "not consistent: 1 calls were admitted that began after a refusal of the same window had been returned\nrefused early: 999 of 1000 units were left over in windows that refused calls"},
+		"early":             {setup: Setup{Quotas: many}, requests: history(load.Admitted, load.Rejected), failed: "refused early: 999 of 1000 units were left over in windows that refused calls"},
+		"early, stalled":    {setup: Setup{Quotas: many}, requests: slow, notes: "999 of 1000 units were left over: calls took up to 1001 ms, so that nodes stood still for longer than the 200 ms that they hold units for"},
+		"early, faults":     {setup: Setup{Quotas: many, During: KillLeader}, requests: history(load.Admitted, load.Rejected)},
+		"over, faults":      {setup: Setup{Quotas: one, During: KillLeader}, requests: history(load.Admitted, load.Admitted, load.Admitted), failed: "not exact: 1 calls were admitted past the limit of 2"},
 		"nothing decided":   {setup: Setup{Quotas: one}, counts: report.Counts{Offered: 9, Undecided: 9}, failed: "no call was decided: of 9 offered, 9 undecided, 0 failed, 0 without an answer"},
 		"errors":            {setup: Setup{}, counts: report.Counts{Admitted: 7, Failed: 2, Unknown: 1}, failed: "2 calls were answered with an error\n1 calls got no answer"},
 		"errors, faults":    {setup: Setup{Quotas: one, During: KillLeader}, counts: report.Counts{Admitted: 7, Failed: 2, Unknown: 1}},
@@ -48,11 +48,11 @@ func TestJudge(t *testing.T) {
 	} {
 		p := point{Setup: c.setup.settled()}
 		p.Nodes = 1
-		r := report.Result{Counts: c.counts, Exactness: p.exactness(c.calls)}
+		r := report.Result{Counts: c.counts, Exactness: p.exactness(c.requests)}
 		if c.counts == (report.Counts{}) {
 			r.Counts.Admitted = 1
 		}
-		p.judge(&r, c.calls)
+		p.judge(&r, c.requests)
 		if got := strings.Join(r.Failed, "\n"); got != c.failed {
 			t.Errorf("%s: failed:\n%s\nwant:\n%s", name, got, c.failed)
 		}
@@ -70,15 +70,15 @@ func TestJudge(t *testing.T) {
 // of the domain.
 func TestExactnessByFirstQuota(t *testing.T) {
 	s := Setup{Nodes: 2, Domains: 2, Endpoints: 2, Quotas: []Quota{{OnDomain, 3, time.Hour}}}.settled()
-	calls := history(load.Admitted, load.Admitted, load.Admitted, load.Admitted, load.Admitted, load.Admitted, load.Admitted)
-	for i := range calls {
-		calls[i].Counter = int32(i) // cells 0 to 3 are the first domain, 4 to 6 the second
+	requests := history(load.Admitted, load.Admitted, load.Admitted, load.Admitted, load.Admitted, load.Admitted, load.Admitted)
+	for i := range requests {
+		requests[i].Counter = int32(i) // cells 0 to 3 are the first domain, 4 to 6 the second
 	}
-	if e := s.exactness(calls); e.Counters != 2 || e.Over != 1 {
+	if e := s.exactness(requests); e.Counters != 2 || e.Over != 1 {
 		t.Errorf("by domain: %+v", e)
 	}
 	s.Quotas[0] = Quota{OnEndpoint, 1, time.Hour}
-	if e := s.exactness(calls); e.Counters != 4 || e.Over != 3 {
+	if e := s.exactness(requests); e.Counters != 4 || e.Over != 3 {
 		t.Errorf("by endpoint: %+v", e)
 	}
 }
@@ -86,12 +86,12 @@ func TestExactnessByFirstQuota(t *testing.T) {
 // TestUsed: what the quotas must read out is every call, up to the limit.
 func TestUsed(t *testing.T) {
 	p := point{Setup: Setup{Nodes: 1, Domains: 2, Endpoints: 2, Quotas: []Quota{{OnEndpoint, 3, time.Hour}, {OnDomain, 100, 2 * time.Hour}}}.settled()}
-	calls := history(load.Admitted, load.Admitted, load.Admitted, load.Rejected, load.Admitted)
-	calls[4].Counter = 3 // the second endpoint of the second domain
-	if !p.readable(calls, time.Minute) {
+	requests := history(load.Admitted, load.Admitted, load.Admitted, load.Rejected, load.Admitted)
+	requests[4].Counter = 3 // the second endpoint of the second domain
+	if !p.readable(requests, time.Minute) {
 		t.Fatal("nothing is unknown, and no window has ended, but it is not to be read")
 	}
-	want := p.wantUsed(calls)
+	want := p.wantUsed(requests)
 	endpoint := func(i int) *string { s := "GET " + pattern(i); return &s }
 	right := []api.Condition{
 		{Endpoint: endpoint(0), ResetTimeSeconds: 3600, Used: 3},
@@ -109,10 +109,10 @@ func TestUsed(t *testing.T) {
 		t.Errorf("%d conditions differ, first %s", n, first)
 	}
 	for name, no := range map[string]bool{
-		"an answer is missing":    p.readable(append(calls, load.Call{Verdict: load.Unknown}), time.Minute),
-		"the window may be over":  p.readable(calls, 40*time.Minute),
+		"an answer is missing":    p.readable(append(requests, load.Request{Verdict: load.Unknown}), time.Minute),
+		"the window may be over":  p.readable(requests, 40*time.Minute),
 		"there was no call":       p.readable(nil, time.Minute),
-		"a node died in the load": (&point{Setup: Setup{During: KillLeader, Quotas: p.Quotas}}).readable(calls, time.Minute),
+		"a node died in the load": (&point{Setup: Setup{During: KillLeader, Quotas: p.Quotas}}).readable(requests, time.Minute),
 	} {
 		if no {
 			t.Errorf("%s, but the quota is to read out exactly what the calls show", name)
@@ -122,14 +122,14 @@ func TestUsed(t *testing.T) {
 
 func TestLongestSilence(t *testing.T) {
 	p := point{Setup: Setup{Nodes: 3, Quotas: []Quota{{OnDomain, 3, time.Hour}}}.settled()}
-	at := func(node int32, ms int, v load.Verdict) load.Call {
-		return load.Call{Counter: node, Verdict: v, End: time.Duration(ms) * time.Millisecond}
+	at := func(node int32, ms int, v load.Verdict) load.Request {
+		return load.Request{Counter: node, Verdict: v, End: time.Duration(ms) * time.Millisecond}
 	}
-	calls := []load.Call{
+	requests := []load.Request{
 		at(0, 500, load.Admitted), at(1, 10, load.Admitted), at(2, 400, load.Rejected), at(1, 700, load.Rejected),
 		at(0, 550, load.Unknown), at(1, 450, load.Undecided), at(2, 460, load.Failed),
 	}
-	if silence, lost := p.longestSilence(calls, 0); silence != 390*time.Millisecond || lost != 1 {
+	if silence, lost := p.longestSilence(requests, 0); silence != 390*time.Millisecond || lost != 1 {
 		t.Errorf("%v, %d lost", silence, lost)
 	}
 }

@@ -58,12 +58,12 @@ func (r *run) measureInto(ctx context.Context, p *point, result *report.Result) 
 	}
 	fill(result, out)
 	w.fill(result)
-	result.Exactness = p.exactness(out.Calls)
+	result.Exactness = p.exactness(out.Requests)
 	result.Notes = append(result.Notes, in.notes...)
-	p.judge(result, out.Calls)
+	p.judge(result, out.Requests)
 	p.tell(result, out, in)
-	if p.readable(out.Calls, time.Since(began)) {
-		wrong, err := p.checkUsed(ctx, c, out.Calls)
+	if p.readable(out.Requests, time.Since(began)) {
+		wrong, err := p.checkUsed(ctx, c, out.Requests)
 		if err != nil {
 			return err
 		}
@@ -139,7 +139,7 @@ func (p *point) name() string {
 func (p *point) tell(result *report.Result, out *load.Outcome, in incident) {
 	note := func(format string, args ...any) { result.Notes = append(result.Notes, fmt.Sprintf(format, args...)) }
 	if in.victim >= 0 {
-		silence, lost := p.longestSilence(out.Calls, in.victim)
+		silence, lost := p.longestSilence(out.Requests, in.victim)
 		note("the other nodes had no decision for at most %.0f ms; %d of their requests failed or got no answer", millis(silence), lost)
 		if lost > 0 {
 			result.Failed = append(result.Failed, fmt.Sprintf("%d calls of nodes that nothing had happened to failed or got no answer", lost))

@@ -154,9 +154,9 @@ func (o *Own) Run(ctx context.Context) (*report.Run, error) {
 func (o *Own) judge(r *report.Result, out *load.Outcome) {
 	judgeDecided(r)
 	if o.Limit > 0 {
-		e := load.Exactness(out.Calls, o.Limit, o.Window, 1)
+		e := load.Exactness(out.Requests, o.Limit, o.Window, 1)
 		r.Exactness = &e
-		judgeExactness(r, out.Calls, o.Window, false)
+		judgeExactness(r, out.Requests, o.Window, false)
 	}
 }
 

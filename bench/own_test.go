@@ -16,11 +16,11 @@ import (
 
 // gateway answers as a Tollgate does whose quota admits so many calls.
 type gateway struct {
-	addr  string
-	admit int64
-	calls atomic.Int64
-	check func(*fasthttp.Request) bool // nil takes all
-	wrong atomic.Int64
+	addr     string
+	admit    int64
+	requests atomic.Int64
+	check    func(*fasthttp.Request) bool // nil takes all
+	wrong    atomic.Int64
 }
 
 const rejection = `{"header":{"resultCode":20004,"resultMessage":"20004 Usage quota exceeded","isSuccessful":false}}`
@@ -36,7 +36,7 @@ func openGateway(t *testing.T, admit int64, check func(*fasthttp.Request) bool) 
 		if g.check != nil && !g.check(&ctx.Request) {
 			g.wrong.Add(1)
 		}
-		if g.calls.Add(1) > g.admit {
+		if g.requests.Add(1) > g.admit {
 			ctx.Error(rejection, fasthttp.StatusForbidden)
 		}
 	}}
@@ -84,9 +84,9 @@ func TestOwnLoad(t *testing.T) {
 			}
 		}
 		r := run.Results[0]
-		after := g.calls.Load() - int64(r.Counts.Offered) // under way at the end
+		after := g.requests.Load() - int64(r.Counts.Offered) // under way at the end
 		if after < 0 || after > int64(o.Connections) || r.Counts.Admitted != uint64(admit) || r.Load != "closed loop, 4 connections" || len(r.Slices) != 1 {
-			t.Errorf("the gateway had %d calls and admitted %d: %+v, %s, %d slices", g.calls.Load(), admit, r.Counts, r.Load, len(r.Slices))
+			t.Errorf("the gateway had %d calls and admitted %d: %+v, %s, %d slices", g.requests.Load(), admit, r.Counts, r.Load, len(r.Slices))
 		}
 		wrong := strings.Join(Failed(run), "; ")
 		if strings.HasPrefix(strings.Join(r.Notes, ""), "20 of 20 units were left over: calls took up to ") {
@@ -98,8 +98,8 @@ func TestOwnLoad(t *testing.T) {
 	}
 }
 
-// TestOwnCalls: calls are made as they are asked for.
-func TestOwnCalls(t *testing.T) {
+// TestOwnRequests: calls are made as they are asked for.
+func TestOwnRequests(t *testing.T) {
 	for name, c := range map[string]struct {
 		auth  Auth
 		check func(*fasthttp.Request) bool
@@ -123,8 +123,8 @@ func TestOwnCalls(t *testing.T) {
 		o.Method, o.Header, o.Body = "PUT", [][2]string{{"X-A", "b"}}, []byte("body")
 		o.Auth, o.Secret, o.Issuer = c.auth, "s3cret", "me"
 		run, err := o.Run(t.Context())
-		if err != nil || len(Failed(run)) > 0 || g.wrong.Load() > 0 || g.calls.Load() == 0 {
-			t.Errorf("%s: %v; %d of %d calls were not as asked for; %v", name, err, g.wrong.Load(), g.calls.Load(), run)
+		if err != nil || len(Failed(run)) > 0 || g.wrong.Load() > 0 || g.requests.Load() == 0 {
+			t.Errorf("%s: %v; %d of %d calls were not as asked for; %v", name, err, g.wrong.Load(), g.requests.Load(), run)
 		}
 		if run.Results[0].Exactness != nil {
 			t.Errorf("%s: judged without a quota", name)

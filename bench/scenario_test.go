@@ -186,9 +186,9 @@ func TestCells(t *testing.T) {
 	}
 }
 
-// TestCallsMatch: what is called is an endpoint of the document, and the rewrite
+// TestRequestsMatch: what is called is an endpoint of the document, and the rewrite
 // of the pipeline takes it.
-func TestCallsMatch(t *testing.T) {
+func TestRequestsMatch(t *testing.T) {
 	compiled, err := route.Compile(pattern(17))
 	if err != nil {
 		t.Fatal(err)

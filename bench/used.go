@@ -26,8 +26,8 @@ type limit struct {
 
 // readable reports whether the quotas must read out exactly what the calls
 // show: nothing may be unknown of any call, and no window may have ended.
-func (p *point) readable(calls []load.Call, elapsed time.Duration) bool {
-	if p.During.faulty() || len(calls) == 0 {
+func (p *point) readable(requests []load.Request, elapsed time.Duration) bool {
+	if p.During.faulty() || len(requests) == 0 {
 		return false
 	}
 	for _, q := range p.Quotas {
@@ -35,8 +35,8 @@ func (p *point) readable(calls []load.Call, elapsed time.Duration) bool {
 			return false
 		}
 	}
-	for i := range calls {
-		if v := calls[i].Verdict; v != load.Admitted && v != load.Rejected {
+	for i := range requests {
+		if v := requests[i].Verdict; v != load.Admitted && v != load.Rejected {
 			return false
 		}
 	}
@@ -45,15 +45,15 @@ func (p *point) readable(calls []load.Call, elapsed time.Duration) bool {
 
 // wantUsed is what the conditions must read out: every call counts on every
 // condition without callers, up to its limit.
-func (p *point) wantUsed(calls []load.Call) map[limit]uint64 {
+func (p *point) wantUsed(requests []load.Request) map[limit]uint64 {
 	want := map[limit]uint64{}
 	for _, q := range p.Quotas {
 		if q.On == OnCaller { // it has no figure of its own
 			continue
 		}
 		counted := make([]uint64, p.counters(q))
-		for i := range calls {
-			counted[p.counter(q, calls[i].Counter)]++
+		for i := range requests {
+			counted[p.counter(q, requests[i].Counter)]++
 		}
 		for i, n := range counted {
 			at := limit{domain: i, seconds: uint32(q.Window / time.Second)}
@@ -68,8 +68,8 @@ func (p *point) wantUsed(calls []load.Call) map[limit]uint64 {
 
 // checkUsed compares what the quotas read out with the calls. It gives the nodes
 // time to report, and returns what is wrong then.
-func (p *point) checkUsed(ctx context.Context, c *rig.Cluster, calls []load.Call) (wrong []string, err error) {
-	want := p.wantUsed(calls)
+func (p *point) checkUsed(ctx context.Context, c *rig.Cluster, requests []load.Request) (wrong []string, err error) {
+	want := p.wantUsed(requests)
 	deadline := time.Now().Add(readPatience)
 	for i, key := range p.keys() {
 		for {

@@ -170,7 +170,7 @@ func (c *Cluster) Close(ctx context.Context) error {
 }
 
 // Take decides one call; see ledger.Ledger.Take.
-func (c *Cluster) Take(call *quota.Call) (quota.Verdict, error) {
+func (c *Cluster) Take(call *quota.Request) (quota.Verdict, error) {
 	if c.astray.Load() {
 		return quota.Verdict{}, ledger.ErrUndecided
 	}
@@ -178,7 +178,7 @@ func (c *Cluster) Take(call *quota.Call) (quota.Verdict, error) {
 }
 
 // TakeEach decides several calls, each by itself; see ledger.Ledger.TakeEach.
-func (c *Cluster) TakeEach(calls []*quota.Call, decided func(i int, v quota.Verdict, err error)) {
+func (c *Cluster) TakeEach(calls []*quota.Request, decided func(i int, v quota.Verdict, err error)) {
 	if !c.astray.Load() {
 		c.ledger.TakeEach(calls, decided)
 		return
@@ -189,7 +189,7 @@ func (c *Cluster) TakeEach(calls []*quota.Call, decided func(i int, v quota.Verd
 }
 
 // GiveBack returns units that calls have used; see ledger.Ledger.GiveBack.
-func (c *Cluster) GiveBack(ctx context.Context, call *quota.Call, window int64, units uint64) error {
+func (c *Cluster) GiveBack(ctx context.Context, call *quota.Request, window int64, units uint64) error {
 	if c.astray.Load() {
 		return ledger.ErrUndecided
 	}
@@ -197,7 +197,7 @@ func (c *Cluster) GiveBack(ctx context.Context, call *quota.Call, window int64, 
 }
 
 // Standings is where a call stands; see ledger.Ledger.Standings.
-func (c *Cluster) Standings(call *quota.Call, into []quota.Standing) []quota.Standing {
+func (c *Cluster) Standings(call *quota.Request, into []quota.Standing) []quota.Standing {
 	return c.ledger.Standings(call, into)
 }
 

@@ -110,7 +110,7 @@ func TestRemovedNode(t *testing.T) {
 			return gone
 		})
 		for range 3 {
-			if v, err := removed.Cluster().Take(&quota.Call{Domain: "d"}); err == nil {
+			if v, err := removed.Cluster().Take(&quota.Request{Domain: "d"}); err == nil {
 				t.Errorf("%s, it decides: %+v", when, v)
 			}
 		}
@@ -121,7 +121,7 @@ func TestRemovedNode(t *testing.T) {
 	check("restarted")
 	for _, n := range rest {
 		nodetest.Eventually(t, n.ID+" decides", func() bool {
-			v, err := n.Cluster().Take(&quota.Call{Domain: "d"})
+			v, err := n.Cluster().Take(&quota.Request{Domain: "d"})
 			return err == nil && v.Admitted
 		})
 	}
@@ -134,7 +134,7 @@ func TestRemovedNode(t *testing.T) {
 	}
 	removed.WaitReady()
 	nodetest.Eventually(t, "back, it decides", func() bool {
-		v, err := removed.Cluster().Take(&quota.Call{Domain: "d"})
+		v, err := removed.Cluster().Take(&quota.Request{Domain: "d"})
 		return err == nil && v.Admitted
 	})
 	c.Digest()

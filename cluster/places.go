@@ -12,7 +12,7 @@ import (
 )
 
 // Enter gives a call its places; see concurrency.Desk.Enter.
-func (c *Cluster) Enter(call *slots.Call) (slots.Verdict, error) {
+func (c *Cluster) Enter(call *slots.Request) (slots.Verdict, error) {
 	if c.astray.Load() {
 		return slots.Verdict{}, concurrency.ErrUndecided
 	}

@@ -51,7 +51,7 @@ func BenchmarkBackup(b *testing.B) {
 			return false
 		}
 		caller := callerNumber(i)
-		if v, err := c.Nodes[w%3].Cluster().Take(&quota.Call{Domain: "d", Endpoint: endpoint, Caller: &caller}); err != nil || !v.Admitted {
+		if v, err := c.Nodes[w%3].Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint, Caller: &caller}); err != nil || !v.Admitted {
 			b.Errorf("%+v, %v", v, err)
 		}
 		return true
@@ -96,7 +96,7 @@ func underLoad(b *testing.B, c *nodetest.Cluster, do func()) float64 {
 		callers(workers, func(w int) bool {
 			caller := callerNumber(uint64(1 + len(took[w])%1000))
 			begin := time.Now()
-			if v, err := c.Nodes[w%3].Cluster().Take(&quota.Call{Domain: "d", Endpoint: endpoint, Caller: &caller}); err != nil || !v.Admitted {
+			if v, err := c.Nodes[w%3].Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint, Caller: &caller}); err != nil || !v.Admitted {
 				b.Errorf("%+v, %v", v, err)
 			}
 			took[w] = append(took[w], time.Since(begin))

@@ -53,7 +53,7 @@ func benchmarkStrict(b *testing.B, engine store.Engine) {
 				wg.Go(func() {
 					for range next {
 						begin := time.Now()
-						if v, err := cl.Take(&quota.Call{Domain: "d", Endpoint: endpoint}); err != nil || !v.Admitted {
+						if v, err := cl.Take(&quota.Request{Domain: "d", Endpoint: endpoint}); err != nil || !v.Admitted {
 							b.Errorf("%+v, %v", v, err)
 						}
 						each[i] = append(each[i], time.Since(begin))
@@ -101,7 +101,7 @@ func offer(b *testing.B, c *nodetest.Cluster, rate, n int) {
 				if early := time.Until(due); early > time.Millisecond {
 					time.Sleep(early)
 				}
-				if v, err := nd.Cluster().Take(&quota.Call{Domain: "d", Endpoint: endpoint}); err != nil || !v.Admitted {
+				if v, err := nd.Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint}); err != nil || !v.Admitted {
 					b.Errorf("%+v, %v", v, err)
 				}
 			}

@@ -63,11 +63,11 @@ func TestLeaderBehind(t *testing.T) {
 	// Two more windows than the old leader may have started.
 	for range 4 {
 		nodetest.Eventually(t, "a window ends", func() bool {
-			v, err := c.Nodes[0].Cluster().Take(&quota.Call{Domain: "d", Endpoint: endpoint})
+			v, err := c.Nodes[0].Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint})
 			return err == nil && v.Admitted
 		})
 		nodetest.Eventually(t, "the window is used up", func() bool {
-			v, err := c.Nodes[0].Cluster().Take(&quota.Call{Domain: "d", Endpoint: endpoint})
+			v, err := c.Nodes[0].Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint})
 			return err == nil && !v.Admitted
 		})
 	}

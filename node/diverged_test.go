@@ -31,11 +31,11 @@ func TestDiverged(t *testing.T) {
 		return r.status == 503 && strings.Contains(r.body, "differs from the others'")
 	})
 	nodetest.Eventually(t, "it refuses clients", func() bool { return refusesClients(victim.ProxyAddr()) })
-	if v, err := victim.Cluster().Take(&quota.Call{Domain: "d", Endpoint: endpoint}); err == nil {
+	if v, err := victim.Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint}); err == nil {
 		t.Errorf("it decides: %+v", v)
 	}
 	nodetest.Eventually(t, "the others decide", func() bool {
-		v, err := c.Nodes[0].Cluster().Take(&quota.Call{Domain: "d", Endpoint: endpoint})
+		v, err := c.Nodes[0].Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint})
 		return err == nil && v.Admitted
 	})
 	for _, n := range c.Nodes[:2] {

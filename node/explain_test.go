@@ -51,7 +51,7 @@ func TestExplainAndDiff(t *testing.T) {
 	save("?deploy=true", swagger("shop", "Shop", "ok", quotaPlugin("1", "3600")))
 	diff(`{"key":"shop","draftRevision":2,"deployedRevision":2,"equal":true,"changes":[],"truncated":false}`)
 	for range 3 {
-		if e := explain(get); e.Domain == nil || e.Endpoint == nil || e.Endpoint.Pattern != "/x" || e.Response == nil || e.Response.Status != 200 || e.Call != nil {
+		if e := explain(get); e.Domain == nil || e.Endpoint == nil || e.Endpoint.Pattern != "/x" || e.Response == nil || e.Response.Status != 200 || e.Request != nil {
 			t.Fatalf("explained as %+v", e)
 		}
 	}

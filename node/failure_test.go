@@ -94,7 +94,7 @@ func TestMinorityDecidesNothing(t *testing.T) {
 	var calls sync.WaitGroup
 	for range 3 {
 		calls.Go(func() {
-			if v, err := cut.Cluster().Take(&quota.Call{Domain: "d", Endpoint: endpoint}); err == nil {
+			if v, err := cut.Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint}); err == nil {
 				t.Errorf("cut off, the node still decided: %+v", v)
 			}
 		})
@@ -227,10 +227,10 @@ func TestMembership(t *testing.T) {
 		return err == nil
 	})
 	nodetest.Eventually(t, "the node that left is not ready", func() bool { return !leaver.Ready() })
-	if _, err := leaver.Cluster().Take(&quota.Call{Domain: "d", Endpoint: endpoint}); err == nil {
+	if _, err := leaver.Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint}); err == nil {
 		t.Error("a node that left decides calls")
 	}
-	if v, err := via.Cluster().Take(&quota.Call{Domain: "d", Endpoint: endpoint}); err != nil || !v.Admitted {
+	if v, err := via.Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint}); err != nil || !v.Admitted {
 		t.Errorf("the others decide: %+v, %v", v, err)
 	}
 	// After a restart with the same command line, the node returns.

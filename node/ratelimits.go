@@ -66,7 +66,7 @@ func (n *Node) newRateLimits() *ratelimit.Service {
 
 // callerReading returns the counter of the caller for the condition of the endpoint, as this
 // replica knows it.
-func (n *Node) callerReading(c *quota.Call, now int64) quota.Reading {
+func (n *Node) callerReading(c *quota.Request, now int64) quota.Reading {
 	for _, r := range n.store.CallerReadings(c.Domain, now, c.Caller.CallerBy) {
 		if r.Endpoint == c.Endpoint {
 			return r

@@ -63,7 +63,7 @@ func TestUsageRecords(t *testing.T) {
 		wg.Go(func() {
 			cl, who := c.Nodes[client%3].Cluster(), client%consumers
 			for range 100 {
-				v, err := cl.Take(&quota.Call{Domain: "d", Stage: quota.AfterAuth, Caller: aConsumer(fmt.Sprint("c", who))})
+				v, err := cl.Take(&quota.Request{Domain: "d", Stage: quota.AfterAuth, Caller: aConsumer(fmt.Sprint("c", who))})
 				if err != nil {
 					t.Errorf("undecided: %v", err)
 				}

@@ -54,7 +54,7 @@ func TestUsageWebhook(t *testing.T) {
 				t.Fatal(r)
 			}
 			for range n {
-				if v, err := c.Leader().Cluster().Take(&quota.Call{Domain: "d", Stage: quota.AfterAuth, Caller: aConsumer(who)}); err != nil || !v.Admitted {
+				if v, err := c.Leader().Cluster().Take(&quota.Request{Domain: "d", Stage: quota.AfterAuth, Caller: aConsumer(who)}); err != nil || !v.Admitted {
 					t.Fatal(v, err)
 				}
 				want[who]++

@@ -36,7 +36,7 @@ func (v *invoice) reset() string {
 	return state
 }
 
-func (v *invoice) Take(c *quota.Call) (quota.Verdict, error) {
+func (v *invoice) Take(c *quota.Request) (quota.Verdict, error) {
 	switch {
 	case c.Stage == quota.AfterAuth && c.Domain == "exhausted":
 		return quota.Verdict{ByCaller: true}, nil
@@ -101,7 +101,7 @@ func TestOnlyServedRequestsAreBilled(t *testing.T) {
 	v := new(invoice)
 	g := startGateway(t, func(c *Config) {
 		c.Quota, c.Keys = v, consumers{}
-		c.Places = placesFunc(func(*slots.Call) (slots.Verdict, error) { return slots.Verdict{Level: quota.OfDomain}, nil })
+		c.Places = placesFunc(func(*slots.Request) (slots.Verdict, error) { return slots.Verdict{Level: quota.OfDomain}, nil })
 	})
 	for i, c := range cases {
 		g.deploy(t, uint64(i+2), parsed(t, c.api, c.backend, c.plugins, c.route))

@@ -3,7 +3,7 @@ package proxy
 import "github.com/tollgate/tollgate/proxy/internal/body"
 
 // readBody reads the body, or begins to.
-func (c *call) readBody() error {
+func (c *exchange) readBody() error {
 	if c.read {
 		return nil
 	}
@@ -17,7 +17,7 @@ func (c *call) readBody() error {
 }
 
 // HoldBody implements plugin.Bodies.
-func (c *call) HoldBody() (pieces [][]byte, whole bool, err error) {
+func (c *exchange) HoldBody() (pieces [][]byte, whole bool, err error) {
 	c.room.Wait = true
 	if err := c.readBody(); err != nil {
 		return nil, false, err

@@ -14,9 +14,9 @@ import (
 	"github.com/tollgate/tollgate/proxy/upstream"
 )
 
-// call is one request with the deployment that serves it. Calls are reused.
-type call struct {
-	plugin.Call
+// exchange is one request with the deployment that serves it. Calls are reused.
+type exchange struct {
+	plugin.Exchange
 	progress
 }
 
@@ -28,7 +28,7 @@ type progress struct {
 	// counted is the call as one of its client, none until that is known. address is
 	// the text of its address and prefix that of what has been cut off the path, where
 	// a trusted proxy says them.
-	counted         clientlimit.Call
+	counted         clientlimit.Request
 	address, prefix []byte
 	// domain is nil until it is known, and held from then on. chain is that of
 	// the endpoint, nil until that is known.
@@ -59,15 +59,15 @@ type progress struct {
 	read bool
 }
 
-func (p *Proxy) begin(front server.Front) *call {
-	c := p.calls.Get().(*call)
+func (p *Proxy) begin(front server.Front) *exchange {
+	c := p.requests.Get().(*exchange)
 	c.front = front
 	c.name()
-	c.series = p.metrics.calls.Unknown
+	c.series = p.metrics.requests.Unknown
 	return c
 }
 
-func (p *Proxy) release(c *call) {
+func (p *Proxy) release(c *exchange) {
 	if c.domain != nil {
 		c.domain.release()
 	}
@@ -76,22 +76,22 @@ func (p *Proxy) release(c *call) {
 		u.Close()
 	}
 	c.counted.End()
-	c.Call.Reset()
+	c.Exchange.Reset()
 	c.head.Reset()
 	c.progress = progress{proxy: p, head: c.head, room: server.Room{Held: c.room.Held}, address: c.address[:0], prefix: c.prefix[:0], rejection: c.rejection[:0]}
-	p.calls.Put(c)
+	p.requests.Put(c)
 }
 
 // whole is the way of a call: everything that can be is decided before a byte
 // of the body is read.
-func (c *call) whole() error {
+func (c *exchange) whole() error {
 	if err := c.admit(); err != nil || c.responded {
 		return err
 	}
 	if err := c.readBody(); err != nil {
 		return err
 	}
-	err := c.unlessLeft(c.chain.Finish(&c.Call))
+	err := c.unlessLeft(c.chain.Finish(&c.Exchange))
 	if err != nil {
 		var cut *upstream.SourceError
 		if errors.As(err, &cut) {
@@ -105,7 +105,7 @@ func (c *call) whole() error {
 // locate checks the request's head and finds the domain that it is for. Where
 // the head is refused it is looked for all the same: if it has CORS, a script
 // can only read an answer that says so.
-func (c *call) locate() error {
+func (c *exchange) locate() error {
 	err := c.check(c.front.ReadHead(&c.head))
 	c.identify(err == nil)
 	c.settleID()
@@ -127,7 +127,7 @@ func (c *call) locate() error {
 }
 
 // check has the gate check the head, unless err says that there is none.
-func (c *call) check(err error) error {
+func (c *exchange) check(err error) error {
 	if err == nil {
 		err = c.Request.Check(&c.head, c.proxy.cfg.MaxHeaderFields)
 	}
@@ -138,7 +138,7 @@ func (c *call) check(err error) error {
 }
 
 // version is the version that the request came with.
-func (c *call) version() upstream.Version {
+func (c *exchange) version() upstream.Version {
 	switch {
 	case c.front.Peer().HTTP2:
 		return upstream.Version20
@@ -149,7 +149,7 @@ func (c *call) version() upstream.Version {
 }
 
 // admit decides a call as far as that is possible without its body.
-func (c *call) admit() error {
+func (c *exchange) admit() error {
 	err := c.locate()
 	switch {
 	case !c.proxy.serves():
@@ -166,7 +166,7 @@ func (c *call) admit() error {
 	case c.domain.secure && c.Upstream.Forwarded.Scheme != "https":
 		return apierror.HTTPSRequired
 	}
-	if c.responded, err = c.domain.plugins.Admit(&c.Call); c.responded || err != nil {
+	if c.responded, err = c.domain.plugins.Admit(&c.Exchange); c.responded || err != nil {
 		return err
 	}
 	if err := c.route(); err != nil {
@@ -178,7 +178,7 @@ func (c *call) admit() error {
 	c.Upstream.Version, c.Upstream.Announced = c.version(), c.Request.Announced
 	c.Bodies, c.TooLarge = c, c.Request.Length > c.maxBody
 	c.front.LimitBody(c.maxBody)
-	c.responded, err = c.chain.Admit(&c.Call)
+	c.responded, err = c.chain.Admit(&c.Exchange)
 	if err == nil && !c.responded && c.Request.Method == "OPTIONS" {
 		c.countForward()
 	}
@@ -186,7 +186,7 @@ func (c *call) admit() error {
 }
 
 // route finds the endpoint.
-func (c *call) route() error {
+func (c *exchange) route() error {
 	// The table keeps nothing of the path, so it may look like a string.
 	path := unsafe.String(unsafe.SliceData(c.Request.Route), len(c.Request.Route))
 	i, ok := c.domain.routes.Find(c.Request.Method, path)
@@ -200,19 +200,19 @@ func (c *call) route() error {
 }
 
 // leave is the last that happens to an answer, whoever has made it.
-func (c *call) leave() error {
+func (c *exchange) leave() error {
 	if c.domain != nil {
-		c.domain.plugins.Return(&c.Call)
+		c.domain.plugins.Return(&c.Exchange)
 	}
 	return nil
 }
 
 // sender is the consumer who sent the call, and the consumer's product if it has one, for logs.
-func (c *call) sender() (consumer, product string) {
+func (c *exchange) sender() (consumer, product string) {
 	if c.domain == nil {
 		return "", ""
 	}
-	who := c.domain.plugins.Sender(&c.Call)
+	who := c.domain.plugins.Sender(&c.Exchange)
 	switch {
 	case who == nil:
 		return "", ""
@@ -223,7 +223,7 @@ func (c *call) sender() (consumer, product string) {
 }
 
 // key is the domain's for logs, empty until it is known.
-func (c *call) key() string {
+func (c *exchange) key() string {
 	if c.domain == nil {
 		return ""
 	}

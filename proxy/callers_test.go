@@ -43,26 +43,26 @@ func (c *noting) said() []string {
 	return said
 }
 
-func (c *noting) Take(call *quota.Call) (quota.Verdict, error) {
-	text := fmt.Sprintf("take %s %d of %d", call.Domain, call.Stage, call.Cost())
+func (c *noting) Take(request *quota.Request) (quota.Verdict, error) {
+	text := fmt.Sprintf("take %s %d of %d", request.Domain, request.Stage, request.Cost())
 	for _, by := range c.by {
-		text += fmt.Sprintf(" %s=%q", by, call.Caller.CallerBy(by))
+		text += fmt.Sprintf(" %s=%q", by, request.Caller.CallerBy(by))
 	}
 	if c.plan != "-" {
-		text += " plan=" + call.Caller.CallerPlan(c.plan)
+		text += " plan=" + request.Caller.CallerPlan(c.plan)
 	}
 	c.note("%s", text)
-	if v, ok := c.rejects[fmt.Sprintf("%s %d", call.Domain, call.Stage)]; ok {
+	if v, ok := c.rejects[fmt.Sprintf("%s %d", request.Domain, request.Stage)]; ok {
 		return v, nil
 	}
 	v := quota.Verdict{Admitted: true}
-	if call.Reserve {
-		v.Reservation = &noted{c, call.Stage}
+	if request.Reserve {
+		v.Reservation = &noted{c, request.Stage}
 	}
 	return v, nil
 }
 
-func (c *noting) Standings(call *quota.Call, into []quota.Standing) []quota.Standing {
+func (c *noting) Standings(request *quota.Request, into []quota.Standing) []quota.Standing {
 	return append(into,
 		quota.Standing{Name: quota.LimitName{ResetSeconds: 60}, Max: 10, Remaining: 7, ResetMillis: 1500, Known: true},
 		quota.Standing{Name: quota.LimitName{Endpoint: "GET /x", Period: quota.Period{Unit: quota.Month, Zone: "UTC"}, By: "claim:a\"b"}, Max: 5})
@@ -145,7 +145,7 @@ func TestSettling(t *testing.T) {
 	const cost = `GET /** "USAGE_COST":{"units":8,"settleHeader":"X-Units"}`
 	g := startGateway(t, func(c *Config) {
 		c.Quota, c.Keys = q, consumers{}
-		c.Places = placesFunc(func(*slots.Call) (slots.Verdict, error) { return slots.Verdict{Level: quota.OfDomain}, nil })
+		c.Places = placesFunc(func(*slots.Request) (slots.Verdict, error) { return slots.Verdict{Level: quota.OfDomain}, nil })
 	},
 		parsed(t, "busy", silent.url(), early+`,"CONCURRENCY":{"limits":[{"max":1}]}`, cost),
 		parsed(t, "worth", worth.url(), early, cost), parsed(t, "silent", silent.url(), early, cost), parsed(t, "gone", gone.url(), early, cost),
@@ -254,20 +254,20 @@ func TestSingleUse(t *testing.T) {
 	q := &noting{plan: "-", claims: map[string]bool{}}
 	g := startGateway(t, func(c *Config) { c.Quota = q }, parsed(t, "d", up.url(),
 		`"HMAC":{"secretKey":"test","clockSkew":60,"singleUse":true},"USAGE_QUOTA":{"onUnavailable":"admit","usageQuotaBeans":[{"maxUsageQuota":9,"resetTimeSeconds":60}]}`, "GET /**"))
-	call := func(n int) string {
+	request := func(n int) string {
 		return signed("test", fmt.Sprintf("/d/x?%d", n), stamp(time.Now()))
 	}
-	one := call(1)
+	one := request(1)
 	for _, c := range []struct {
 		request string
 		code    int
-	}{{strings.Replace(one, "/d/x?1", "/d/x?2", 1), 20001}, {one, 0}, {one, 20001}, {call(3), 0}} {
+	}{{strings.Replace(one, "/d/x?1", "/d/x?2", 1), 20001}, {one, 0}, {one, 20001}, {request(3), 0}} {
 		if a := ask(t, g.addr, c.request); a.code() != c.code {
 			t.Errorf("%q: %d %s, want %d", c.request, a.StatusCode, a.body, c.code)
 		}
 	}
 	q.broken = true
-	if a := ask(t, g.addr, call(4)); a.code() != 50300 {
+	if a := ask(t, g.addr, request(4)); a.code() != 50300 {
 		t.Errorf("undecided: %d %s", a.StatusCode, a.body)
 	}
 }

@@ -175,7 +175,7 @@ func TestTLSHandshakesAtOnce(t *testing.T) {
 		}
 		return &pair, nil
 	}}), domainOf("test", up.url(), everything...))
-	call := func(c *client) {
+	request := func(c *client) {
 		t.Helper()
 		c.send(withFields("/test/a", ""))
 		if a := c.read(); a == nil || a.StatusCode != 200 {
@@ -184,7 +184,7 @@ func TestTLSHandshakesAtOnce(t *testing.T) {
 	}
 	before := dialTLS(t, g.addr, &tls.Config{RootCAs: ca.pool})
 	defer before.Close()
-	call(before)
+	request(before)
 	places := max(1, runtime.GOMAXPROCS(0)/2)
 	for range places {
 		stranger := dial(t, g.addr)
@@ -200,7 +200,7 @@ func TestTLSHandshakesAtOnce(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- secure.Handshake() }()
 	eventually(t, "it has come", func() bool { return int(g.metric(t, "tollgate_proxy_connections")) == 2+places })
-	call(before)
+	request(before)
 	select {
 	case err := <-done:
 		t.Errorf("the handshake did not wait: %v", err)
@@ -210,7 +210,7 @@ func TestTLSHandshakesAtOnce(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
-	call(newClient(t, secure))
+	request(newClient(t, secure))
 }
 
 // TestTLSTurnedAway: one connection too many is told so over TLS.
@@ -359,7 +359,7 @@ func TestTLSReload(t *testing.T) {
 	serve("first.example")
 	g := startGateway(t, func(c *Config) { c.ClientTLS = now.Load }, domainOf("test", up.url(), everything...))
 	stop := make(chan struct{})
-	var calls atomic.Int64
+	var requests atomic.Int64
 	var wg sync.WaitGroup
 	cache := tls.NewLRUClientSessionCache(10)
 	for i := range 6 {
@@ -384,20 +384,20 @@ func TestTLSReload(t *testing.T) {
 				if err != nil || string(body) != "ok" {
 					t.Errorf("answered %d %q, %v", resp.StatusCode, body, err)
 				}
-				calls.Add(1)
+				requests.Add(1)
 			}
 		})
 	}
 	for i := range 20 {
 		name := fmt.Sprintf("n%d.example", i)
-		before := calls.Load()
+		before := requests.Load()
 		serve(name)
 		c := dialTLS(t, g.addr, &tls.Config{RootCAs: ca.pool})
 		if got := c.Conn.(*tls.Conn).ConnectionState().PeerCertificates[0].Subject.CommonName; got != name {
 			t.Errorf("shown %s, want %s", got, name)
 		}
 		_ = c.Close()
-		eventually(t, "calls go on", func() bool { return calls.Load() > before+10 || t.Failed() })
+		eventually(t, "calls go on", func() bool { return requests.Load() > before+10 || t.Failed() })
 	}
 	close(stop)
 	wg.Wait()

@@ -25,14 +25,14 @@ type somePlaces struct {
 	entered, left, gone atomic.Int64
 
 	mu   sync.Mutex
-	last *slots.Call
+	last *slots.Request
 }
 
 func newPlaces(t testing.TB, max int) *somePlaces {
 	return &somePlaces{t: t, free: make(chan struct{}, max)}
 }
 
-func (p *somePlaces) Enter(c *slots.Call) (slots.Verdict, error) {
+func (p *somePlaces) Enter(c *slots.Request) (slots.Verdict, error) {
 	began, waited := time.Now(), time.Duration(0)
 	select {
 	case p.free <- struct{}{}:
@@ -136,26 +136,26 @@ func testPlaceLasts(t *testing.T, protocol string, clientHTTP2 bool) {
 	protocols.SetUnencryptedHTTP2(clientHTTP2)
 	client := &http.Client{Transport: &http.Transport{Protocols: &protocols}}
 	t.Cleanup(client.CloseIdleConnections)
-	call := func(ctx context.Context, method, path string, body io.Reader) (*http.Response, error) {
+	request := func(ctx context.Context, method, path string, body io.Reader) (*http.Response, error) {
 		r, err := http.NewRequestWithContext(ctx, method, "http://"+g.addr+"/k"+path, body)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return client.Do(r)
 	}
-	calls := int64(0)
+	requests := int64(0)
 	ended := func(what string) {
 		t.Helper()
-		calls++
-		eventually(t, what+": the place is free", func() bool { return p.left.Load() == calls })
-		if n := p.entered.Load(); n != calls {
-			t.Fatalf("%s: %d calls have entered, want %d", what, n, calls)
+		requests++
+		eventually(t, what+": the place is free", func() bool { return p.left.Load() == requests })
+		if n := p.entered.Load(); n != requests {
+			t.Fatalf("%s: %d calls have entered, want %d", what, n, requests)
 		}
 	}
 	running := func(what string) {
 		t.Helper()
-		if p.entered.Load() != calls+1 || p.left.Load() != calls {
-			t.Fatalf("%s: %d calls have entered and %d have left while call %d runs", what, p.entered.Load(), p.left.Load(), calls+1)
+		if p.entered.Load() != requests+1 || p.left.Load() != requests {
+			t.Fatalf("%s: %d calls have entered and %d have left while call %d runs", what, p.entered.Load(), p.left.Load(), requests+1)
 		}
 	}
 	read := func(r *http.Response, err error) string {
@@ -168,13 +168,13 @@ func testPlaceLasts(t *testing.T, protocol string, clientHTTP2 bool) {
 		return fmt.Sprint(r.StatusCode, " ", string(text), err)
 	}
 
-	if got := read(call(t.Context(), "GET", "/short", nil)); got != "200 ok<nil>" {
+	if got := read(request(t.Context(), "GET", "/short", nil)); got != "200 ok<nil>" {
 		t.Error(got)
 	}
 	ended("a short answer")
 
 	ctx, leave := context.WithCancel(t.Context())
-	r, err := call(ctx, "GET", "/events", nil)
+	r, err := request(ctx, "GET", "/events", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -188,7 +188,7 @@ func testPlaceLasts(t *testing.T, protocol string, clientHTTP2 bool) {
 		<-begun
 	}
 	silent := make(chan error, 1)
-	go func() { _, err := call(ctx, "GET", "/silent", nil); silent <- err }()
+	go func() { _, err := request(ctx, "GET", "/silent", nil); silent <- err }()
 	<-begun
 	running("a silent backend")
 	leave()
@@ -205,14 +205,14 @@ func testPlaceLasts(t *testing.T, protocol string, clientHTTP2 bool) {
 			}
 		}
 	}()
-	if r, err = call(t.Context(), "POST", "/upload", in); err == nil {
+	if r, err = request(t.Context(), "POST", "/upload", in); err == nil {
 		_, _ = io.Copy(io.Discard, r.Body)
 		_ = r.Body.Close()
 	}
 	_ = in.Close()
 	ended("an upload that is longer than its answer")
 
-	r, err = call(t.Context(), "GET", "/events", nil)
+	r, err = request(t.Context(), "GET", "/events", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -227,7 +227,7 @@ func testPlaceLasts(t *testing.T, protocol string, clientHTTP2 bool) {
 		<-begun
 	}
 	go func() { <-begun; p.end() }()
-	if got := read(call(t.Context(), "GET", "/silent", nil)); !strings.HasPrefix(got, "503 ") || !strings.Contains(got, "50300") {
+	if got := read(request(t.Context(), "GET", "/silent", nil)); !strings.HasPrefix(got, "503 ") || !strings.Contains(got, "50300") {
 		t.Errorf("before the answer, a call that has lost its place got %s", got)
 	}
 	ended("a call that has lost its place before the answer")
@@ -235,7 +235,7 @@ func testPlaceLasts(t *testing.T, protocol string, clientHTTP2 bool) {
 		t.Errorf("%v failures of the backend are counted", n)
 	}
 
-	r, err = call(t.Context(), "GET", "/events", nil)
+	r, err = request(t.Context(), "GET", "/events", nil)
 	running("another stream")
 	close(finish)
 	if got := read(r, err); got != "200 data: 1\n\ndata: 2\n\n<nil>" {
@@ -332,9 +332,9 @@ func TestPlaceAndReset(t *testing.T) {
 }
 
 // placesFunc makes a function a plugin.Places.
-type placesFunc func(*slots.Call) (slots.Verdict, error)
+type placesFunc func(*slots.Request) (slots.Verdict, error)
 
-func (f placesFunc) Enter(c *slots.Call) (slots.Verdict, error) { return f(c) }
+func (f placesFunc) Enter(c *slots.Request) (slots.Verdict, error) { return f(c) }
 
 // TestWithoutPlace: what clients, logs and metrics say of calls without a place.
 func TestWithoutPlace(t *testing.T) {
@@ -347,7 +347,7 @@ func TestWithoutPlace(t *testing.T) {
 	var log *syncBuffer
 	g := startGateway(t, func(c *Config) {
 		log = logTo(t, c)
-		c.Places = placesFunc(func(c *slots.Call) (slots.Verdict, error) {
+		c.Places = placesFunc(func(c *slots.Request) (slots.Verdict, error) {
 			switch {
 			case c.Domain != "k":
 				t.Errorf("a call of the domain %q", c.Domain)
@@ -424,7 +424,7 @@ func TestPlacesOfProduct(t *testing.T) {
 	said := make(chan string, 1)
 	g := startGateway(t, func(c *Config) {
 		c.Keys = members{list: []*catalog.Consumer{{Domain: "p", ID: "acme", Plan: "team"}, {Domain: "shop", ID: "kim", Plan: "pro"}}, apis: map[string][]string{"p": {"shop"}}}
-		c.Places = placesFunc(func(c *slots.Call) (slots.Verdict, error) {
+		c.Places = placesFunc(func(c *slots.Request) (slots.Verdict, error) {
 			said <- fmt.Sprintf("%q %s %s/%s waits: %v", c.Domain, c.Product, c.ProductCaller.CallerBy(quota.ByConsumer), c.ProductCaller.CallerPlan(""), c.Gone != nil)
 			return slots.Verdict{Level: quota.OfProduct}, nil
 		})

@@ -66,7 +66,7 @@ type fragileTrace struct{ path string }
 
 func (fragileTrace) Begin(time.Time, []byte, []byte) telemetry.Trace { return new(fragileTrace) }
 func (*fragileTrace) ID() string                                     { return strings.Repeat("0", 32) }
-func (*fragileTrace) Call(string, *upstream.Request) plugin.Span {
+func (*fragileTrace) Request(string, *upstream.Request) plugin.Span {
 	return nil
 }
 

@@ -71,7 +71,7 @@ func (p *Proxy) Publish(all []Deployment) error {
 		}
 		next[key] = d
 	}
-	p.metrics.calls.KeepOnly(func(key string) (endpoints []string, deployed, changed bool) {
+	p.metrics.requests.KeepOnly(func(key string) (endpoints []string, deployed, changed bool) {
 		if d := next[key]; d != nil {
 			return d.ids, true, d.series == nil
 		}
@@ -79,7 +79,7 @@ func (p *Proxy) Publish(all []Deployment) error {
 	})
 	for key, d := range next {
 		if old[key] != d {
-			d.unrouted, d.series = p.metrics.calls.Of(key, d.ids)
+			d.unrouted, d.series = p.metrics.requests.Of(key, d.ids)
 		}
 	}
 	mounts, err := mounted(domains, next)

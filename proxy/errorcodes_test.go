@@ -106,7 +106,7 @@ func TestErrorCodes(t *testing.T) {
 	check(t, sold.addr, rejection{withFields("/shop/a", "X-Api-Key: tg_late\r\n"), 403, "40304 Consumer suspended"})
 
 	full := startGateway(t, func(c *Config) {
-		c.Places = placesFunc(func(*slots.Call) (slots.Verdict, error) { return slots.Verdict{Level: quota.OfDomain}, nil })
+		c.Places = placesFunc(func(*slots.Request) (slots.Verdict, error) { return slots.Verdict{Level: quota.OfDomain}, nil })
 	}, limited(up.url(), "", everything...))
 	check(t, full.addr, rejection{withFields("/k/a", ""), 429, "42901 Too many calls in flight (limit of the domain)"})
 

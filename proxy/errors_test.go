@@ -13,7 +13,7 @@ import (
 // rejectsAll is a quota that is exhausted for 2 s.
 type rejectsAll struct{ onlyTakes }
 
-func (rejectsAll) Take(*quota.Call) (quota.Verdict, error) {
+func (rejectsAll) Take(*quota.Request) (quota.Verdict, error) {
 	return quota.Verdict{RetryAfter: 1500 * time.Millisecond}, nil
 }
 

@@ -47,8 +47,8 @@ type Explanation struct {
 	Endpoint *ExplainedEndpoint `json:"endpoint"`
 	// Plugins are those that are configured, in the order in which they act.
 	Plugins []plugin.Finding `json:"plugins"`
-	// Call is the request to the backend, null when it is not called.
-	Call *ExplainedCall `json:"call"`
+	// Request is the request to the backend, null when it is not called.
+	Request *ExplainedRequest `json:"call"`
 	// Response is what the gateway itself would answer, null when the backend
 	// does, or when only a real call shows who does.
 	Response *plugin.Response `json:"answer"`
@@ -71,9 +71,9 @@ type ExplainedEndpoint struct {
 	Variables map[string]string `json:"variables"`
 }
 
-// ExplainedCall is a request to a backend. Fields that it does not
+// ExplainedRequest is a request to a backend. Fields that it does not
 // name go on as the client has sent them.
-type ExplainedCall struct {
+type ExplainedRequest struct {
 	Method string `json:"method"`
 	URL    string `json:"url"`
 	// Targets are the URLs of which one is called, where there are several; URL
@@ -88,12 +88,12 @@ type ExplainedCall struct {
 // Explain says what would become of a request if this node let it in. It calls
 // nobody but r.Counters, counts nothing and changes nothing.
 func (p *Proxy) Explain(r ExplainRequest) Explanation {
-	c := &call{progress: progress{proxy: p}}
+	c := &exchange{progress: progress{proxy: p}}
 	c.name()
 	return c.explained(p.explain(c, r))
 }
 
-func (p *Proxy) explain(c *call, r ExplainRequest) Explanation {
+func (p *Proxy) explain(c *exchange, r ExplainRequest) Explanation {
 	e := Explanation{Plugins: []plugin.Finding{}}
 	if err := c.pretend(r); err != nil {
 		c.domain, _ = c.mount()
@@ -118,7 +118,7 @@ func (p *Proxy) explain(c *call, r ExplainRequest) Explanation {
 	if d.secure && c.Upstream.Forwarded.Scheme == "http" {
 		return e.rejectedWith(apierror.HTTPSRequired)
 	}
-	if e.add(d.plugins.Explain(&c.Call)); e.Response != nil {
+	if e.add(d.plugins.Explain(&c.Exchange)); e.Response != nil {
 		return e
 	}
 	if err := c.route(); err != nil {
@@ -126,14 +126,14 @@ func (p *Proxy) explain(c *call, r ExplainRequest) Explanation {
 	}
 	e.Endpoint = c.explainEndpoint()
 	c.Prepare()
-	if e.add(c.chain.Explain(&c.Call)); e.Response == nil {
-		e.Call = c.explainUpstream()
+	if e.add(c.chain.Explain(&c.Exchange)); e.Response == nil {
+		e.Request = c.explainUpstream()
 	}
 	return e
 }
 
 // pretend makes a call of what nobody has sent, by way of the gate.
-func (c *call) pretend(r ExplainRequest) error {
+func (c *exchange) pretend(r ExplainRequest) error {
 	var block []byte
 	protocol := "HTTP/1.0" // which needs no Host
 	host := wholeURL.FindStringSubmatch(r.URL)
@@ -169,7 +169,7 @@ var wholeURL = regexp.MustCompile(`^(?i:https?)://([^/?#@\s]+)`)
 
 // pretendFrom is identify for a call that nobody has made. The scheme is that
 // of the port, unknown where a trusted proxy might have said another.
-func (c *call) pretendFrom(peer netip.Addr) {
+func (c *exchange) pretendFrom(peer netip.Addr) {
 	f := &c.Upstream.Forwarded
 	f.Scheme, f.Host = "http", c.Request.Host
 	if c.proxy.cfg.ClientTLS != nil {
@@ -212,7 +212,7 @@ func (e Explanation) rejectedWith(err error) Explanation {
 	return e
 }
 
-func (c *call) explainEndpoint() *ExplainedEndpoint {
+func (c *exchange) explainEndpoint() *ExplainedEndpoint {
 	method, pattern, _ := strings.Cut(c.endpoint, " ")
 	e := &ExplainedEndpoint{Method: method, Pattern: pattern, Variables: map[string]string{}}
 	if p, err := route.Compile(decoded(pattern)); err == nil {
@@ -224,31 +224,31 @@ func (c *call) explainEndpoint() *ExplainedEndpoint {
 }
 
 // explainUpstream reads what the plugins have made of the request.
-func (c *call) explainUpstream() *ExplainedCall {
+func (c *exchange) explainUpstream() *ExplainedRequest {
 	u := &c.Upstream
-	call := &ExplainedCall{
+	request := &ExplainedRequest{
 		Method: u.Method, URL: c.Plan[0].URL,
 		SetHeaders:     map[string]string{"Host": c.Plan[0].Host},
 		DroppedHeaders: []string{},
 	}
 	if len(u.HostHeader) > 0 {
-		call.SetHeaders["Host"] = string(u.HostHeader)
+		request.SetHeaders["Host"] = string(u.HostHeader)
 	}
 	if len(c.Plan) > 1 {
 		for _, t := range c.Plan {
-			call.Targets = append(call.Targets, t.URL)
+			request.Targets = append(request.Targets, t.URL)
 		}
 	}
 	for line := range strings.Lines(string(u.AppendForwarded(nil))) {
 		name, value, _ := strings.Cut(line, ": ")
-		call.SetHeaders[name] = strings.TrimSuffix(value, "\r\n")
+		request.SetHeaders[name] = strings.TrimSuffix(value, "\r\n")
 	}
 	if u.Without&header.RequestID == 0 {
-		call.SetHeaders["X-Request-Id"] = string(u.ID)
+		request.SetHeaders["X-Request-Id"] = string(u.ID)
 	}
 	for line := range strings.Lines(string(u.Set) + string(u.Consumer) + string(u.Claims)) {
 		name, value, _ := strings.Cut(line, ": ")
-		call.SetHeaders[name] = plugin.Shown(name, strings.TrimSuffix(value, "\r\n"))
+		request.SetHeaders[name] = plugin.Shown(name, strings.TrimSuffix(value, "\r\n"))
 	}
 	for _, f := range u.Fields {
 		if u.Forwarded.Chain && f.Rules&header.Provenance&^header.Forwarded != 0 {
@@ -256,13 +256,13 @@ func (c *call) explainUpstream() *ExplainedCall {
 		}
 		// The length is that of the body, whoever says it.
 		if f.Rules&header.Withheld != 0 && f.Rules&(header.ContentLength|header.Host|header.Replaced) == 0 {
-			call.DroppedHeaders = append(call.DroppedHeaders, string(f.Name))
+			request.DroppedHeaders = append(request.DroppedHeaders, string(f.Name))
 		}
 	}
 	if len(u.Via) > 0 {
-		call.SetHeaders["Via"] = u.ViaValue()
+		request.SetHeaders["Via"] = u.ViaValue()
 	}
-	slices.Sort(call.DroppedHeaders)
-	call.DroppedHeaders = slices.Compact(call.DroppedHeaders)
-	return call
+	slices.Sort(request.DroppedHeaders)
+	request.DroppedHeaders = slices.Compact(request.DroppedHeaders)
+	return request
 }

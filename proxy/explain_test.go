@@ -54,12 +54,12 @@ func TestExplainAgrees(t *testing.T) {
 		}
 		switch code {
 		case 20004, 20008, 40800, 41300, 50000, 50200, 50300, 50400:
-			if e.Response != nil || e.Call == nil {
+			if e.Response != nil || e.Request == nil {
 				t.Errorf("%s: decided as %+v", row.message, e.Response)
 			}
 		default:
 			agreed++
-			if e.Call != nil || e.Response == nil || e.Response.Status != row.status || e.Response.ResultCode != code || e.Response.ResultMessage != row.message {
+			if e.Request != nil || e.Response == nil || e.Response.Status != row.status || e.Response.ResultCode != code || e.Response.ResultMessage != row.message {
 				t.Errorf("%s: explained as %+v", row.message, e.Response)
 			}
 		}
@@ -261,7 +261,7 @@ func TestExplainEnds(t *testing.T) {
 		if e.Response != nil {
 			status = e.Response.Status
 		}
-		if got := strings.Join(steps, ", "); got != tc.steps || status != tc.status || (e.Call != nil) != (tc.status == 0) {
+		if got := strings.Join(steps, ", "); got != tc.steps || status != tc.status || (e.Request != nil) != (tc.status == 0) {
 			t.Errorf("%s %.40s: %d %s, want %d %s", tc.r.Method, tc.r.URL, status, got, tc.status, tc.steps)
 		}
 	}

@@ -24,7 +24,7 @@ var (
 
 // isGRPC tells a call of gRPC by its content type, which may name a codec or be that of gRPC-Web.
 // The latter is ordinary HTTP.
-func (c *call) isGRPC() bool {
+func (c *exchange) isGRPC() bool {
 	if !c.front.Peer().HTTP2 {
 		return false
 	}
@@ -37,7 +37,7 @@ func (c *call) isGRPC() bool {
 }
 
 // prepareGRPC takes the time limit of a call from the call itself.
-func (c *call) prepareGRPC() {
+func (c *exchange) prepareGRPC() {
 	if !c.isGRPC() {
 		return
 	}
@@ -61,7 +61,7 @@ func readGRPCTimeout(value []byte) time.Duration {
 }
 
 // rejectGRPC tells an error in the way of gRPC, whose clients do not read bodies.
-func (c *call) rejectGRPC(e *apierror.Sealed) {
+func (c *exchange) rejectGRPC(e *apierror.Sealed) {
 	a := &c.Response
 	a.Make(http.StatusOK, nil)
 	a.Add(contentType, grpcType)

@@ -139,20 +139,20 @@ type admitAll struct{ onlyTakes }
 // onlyTakes is the rest of a Quota that decides calls and nothing else.
 type onlyTakes struct{}
 
-func (onlyTakes) Standings(_ *quota.Call, into []quota.Standing) []quota.Standing { return into }
+func (onlyTakes) Standings(_ *quota.Request, into []quota.Standing) []quota.Standing { return into }
 
 func (onlyTakes) Claim(string, []byte, time.Time) (bool, error) { return true, nil }
 
-func (admitAll) Take(*quota.Call) (quota.Verdict, error) {
+func (admitAll) Take(*quota.Request) (quota.Verdict, error) {
 	return quota.Verdict{Admitted: true}, nil
 }
 
 // quotaFunc makes a function a Quota.
 type quotaFunc func(domain, endpoint string) (quota.Verdict, error)
 
-func (f quotaFunc) Take(c *quota.Call) (quota.Verdict, error) { return f(c.Domain, c.Endpoint) }
+func (f quotaFunc) Take(c *quota.Request) (quota.Verdict, error) { return f(c.Domain, c.Endpoint) }
 
-func (quotaFunc) Standings(c *quota.Call, into []quota.Standing) []quota.Standing {
+func (quotaFunc) Standings(c *quota.Request, into []quota.Standing) []quota.Standing {
 	return onlyTakes{}.Standings(c, into)
 }
 

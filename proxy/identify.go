@@ -13,7 +13,7 @@ import (
 
 // identify finds out whose call it is, and counts it among that client's: that
 // of the connection, unless a trusted proxy holds its other end and says more.
-func (c *call) identify(readable bool) {
+func (c *exchange) identify(readable bool) {
 	peer, f := c.front.Peer(), &c.Upstream.Forwarded
 	c.Client = peer.Address
 	f.Client, f.Peer, f.Scheme = peer.Text, peer.Text, peer.Scheme
@@ -27,7 +27,7 @@ func (c *call) identify(readable bool) {
 }
 
 // believe takes from the header what a trusted proxy says in it.
-func (c *call) believe(f *upstream.Forwarded) {
+func (c *exchange) believe(f *upstream.Forwarded) {
 	fields := c.Request.Fields
 	f.Chain = true
 	if client := clientOf(fields, c.Client, c.proxy.trusted); client != c.Client {

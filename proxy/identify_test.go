@@ -210,12 +210,12 @@ func TestBehindProxy(t *testing.T) {
 		defer c.Close()
 		open = append(open, c)
 	}
-	call := func(c *client, target, from string) *response {
+	request := func(c *client, target, from string) *response {
 		c.send(withFields(target, "X-Forwarded-For: "+from+"\r\n"))
 		return c.read()
 	}
 	for from, want := range map[string]int{"192.0.2.1": 200, "198.51.100.1": 403, "192.0.2.1, 198.51.100.1": 403, "198.51.100.1, 192.0.2.1": 200, "nobody": 403} {
-		if a := call(open[0], "/acl/a", from); a == nil || a.StatusCode != want {
+		if a := request(open[0], "/acl/a", from); a == nil || a.StatusCode != want {
 			t.Errorf("from %s: answered %+v, want %d", from, a, want)
 		}
 	}
@@ -224,7 +224,7 @@ func TestBehindProxy(t *testing.T) {
 	}
 	slow.await(t, 4)
 	for from, want := range map[string]int{"192.0.2.1": 429, "192.0.2.2": 200, "2001:db8::3": 429, "2001:db8:0:1::1": 403} {
-		if a := call(open[4], "/acl/a", from); a == nil || a.StatusCode != want {
+		if a := request(open[4], "/acl/a", from); a == nil || a.StatusCode != want {
 			t.Errorf("%s, who has two calls in flight or none: answered %+v, want %d", from, a, want)
 		}
 	}
@@ -232,7 +232,7 @@ func TestBehindProxy(t *testing.T) {
 	for _, c := range open[:4] {
 		c.read()
 	}
-	if a := call(open[0], "/acl/a", "192.0.2.1"); a == nil || a.StatusCode != 200 {
+	if a := request(open[0], "/acl/a", "192.0.2.1"); a == nil || a.StatusCode != 200 {
 		t.Errorf("when its calls are over: answered %+v", a)
 	}
 	for _, c := range open {
@@ -370,23 +370,23 @@ func TestExplainBehindProxy(t *testing.T) {
 		"Host": "h", "X-Forwarded-For": "192.0.2.1", "X-Forwarded-Proto": "https", "X-Forwarded-Prefix": "/p", "Forwarded": "for=6.6.6.6",
 	}}
 	e := g.Explain(r)
-	if e.Call == nil {
+	if e.Request == nil {
 		t.Fatalf("explained as %+v", e.Response)
 	}
 	for name, want := range map[string]string{
 		"X-Forwarded-For": "192.0.2.1, 10.0.0.1", "X-Forwarded-Proto": "https", "X-Forwarded-Host": "h",
 		"X-Forwarded-Prefix": "/p/test", "Forwarded": "for=192.0.2.1;host=h;proto=https",
 	} {
-		if got := e.Call.SetHeaders[name]; got != want {
+		if got := e.Request.SetHeaders[name]; got != want {
 			t.Errorf("%s: %q, want %q", name, got, want)
 		}
 	}
-	if fmt.Sprint(e.Call.DroppedHeaders) != "[Forwarded]" {
-		t.Errorf("dropped: %q", e.Call.DroppedHeaders)
+	if fmt.Sprint(e.Request.DroppedHeaders) != "[Forwarded]" {
+		t.Errorf("dropped: %q", e.Request.DroppedHeaders)
 	}
 	r.ClientIP = netip.MustParseAddr("192.0.2.9")
-	if e = g.Explain(r); e.Call == nil || e.Call.SetHeaders["X-Forwarded-For"] != "192.0.2.9" || len(e.Call.DroppedHeaders) != 4 {
-		t.Errorf("from a stranger explained as %+v", e.Call)
+	if e = g.Explain(r); e.Request == nil || e.Request.SetHeaders["X-Forwarded-For"] != "192.0.2.9" || len(e.Request.DroppedHeaders) != 4 {
+		t.Errorf("from a stranger explained as %+v", e.Request)
 	}
 }
 
@@ -405,7 +405,7 @@ func FuzzForwarded(f *testing.F) {
 		}
 		peer = subnet.Plain(peer)
 		p := &Proxy{trusted: trusted}
-		c := &call{progress: progress{proxy: p}}
+		c := &exchange{progress: progress{proxy: p}}
 		block := "Host: h\r\nX-Forwarded-For: 10.9.9.9\r\nX-Forwarded-For: " + forwardedFor + "\r\nX-Forwarded-Proto: " + proto +
 			"\r\nX-Forwarded-Host: " + host + "\r\nX-Forwarded-Prefix: " + prefix + "\r\n\r\n"
 		fields, _, err := httpsyntax.Fields(nil, []byte(block), 200)

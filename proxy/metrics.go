@@ -27,7 +27,7 @@ const (
 
 // metrics is every metric of the data plane.
 type metrics struct {
-	calls         *telemetry.Metrics
+	requests      *telemetry.Metrics
 	seconds       *prometheus.HistogramVec
 	failures      *prometheus.CounterVec
 	retries       *prometheus.CounterVec
@@ -66,7 +66,7 @@ func histogram(name, help string, labels ...string) *prometheus.HistogramVec {
 // it is nil.
 func newMetrics(reg prometheus.Registerer, endpoints int, stats *reqstats.Recorder, bodies, responses func() int64) (*metrics, error) {
 	m := &metrics{
-		calls:       telemetry.NewMetrics(endpoints, stats),
+		requests:    telemetry.NewMetrics(endpoints, stats),
 		seconds:     histogram("upstream_seconds", "Time until the response of a backend has arrived, without the part that is streamed.", labelDomain),
 		failures:    counter("upstream_failures_total", "Requests to backends without a usable response, by reason.", labelDomain, labelReason),
 		retries:     counter("upstream_retries_total", "Requests that the node sent again: the field retries asked for it, or a reused connection was closed.", labelDomain),
@@ -104,7 +104,7 @@ func newMetrics(reg prometheus.Registerer, endpoints int, stats *reqstats.Record
 	}
 	m.targets = newTargetMetrics()
 	var errs []error
-	all := []prometheus.Collector{m.calls, m.seconds, m.failures, m.retries, m.notRetried, m.preSeconds, m.preFailures, m.preEnded, m.admitted, m.shadowed, m.overQuota, m.unsettled, m.overReserve, m.invalid, m.panics, m.connections, m.turnedAway, m.unbegun, m.bodyBytes, m.responseBytes, m.acceptPause, m.tunnels}
+	all := []prometheus.Collector{m.requests, m.seconds, m.failures, m.retries, m.notRetried, m.preSeconds, m.preFailures, m.preEnded, m.admitted, m.shadowed, m.overQuota, m.unsettled, m.overReserve, m.invalid, m.panics, m.connections, m.turnedAway, m.unbegun, m.bodyBytes, m.responseBytes, m.acceptPause, m.tunnels}
 	for _, c := range slices.Concat(all, m.targets.collectors(), m.running.collectors()) {
 		errs = append(errs, reg.Register(c))
 	}
@@ -122,7 +122,7 @@ type domainMetrics struct {
 	shadowed, unsettled, overReserve prometheus.Counter
 	notRetried                       prometheus.Counter
 	invalid                          invalidRequests
-	running                          runningCalls
+	running                          runningRequests
 	tunnels                          prometheus.Gauge
 	// overQuota is plugin.Env.OverQuota.
 	overQuota func(product string, level quota.Level)
@@ -172,7 +172,7 @@ func (m *metrics) forget(key string) {
 	m.invalid.DeletePartialMatch(of)
 	m.tunnels.DeletePartialMatch(of)
 	m.running.forget(of)
-	for _, c := range []*prometheus.CounterVec{m.targets.calls, m.targets.failures, m.targets.ejections} {
+	for _, c := range []*prometheus.CounterVec{m.targets.requests, m.targets.failures, m.targets.ejections} {
 		c.DeletePartialMatch(of)
 	}
 }

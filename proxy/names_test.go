@@ -285,7 +285,7 @@ func TestSilentAddress(t *testing.T) {
 			}
 			g := namedGateway(t, network, &hourglass{now: time.Now()})
 			seen := map[string]bool{}
-			call := func() {
+			request := func() {
 				a := g.get(t, "/test/a")
 				if a.StatusCode != 200 {
 					t.Fatalf("answered %s", a.raw)
@@ -294,14 +294,14 @@ func TestSilentAddress(t *testing.T) {
 				g.table.Load().domains["test"].backends.closeIdle() // the next call has to connect
 			}
 			for range len(tc.addresses) {
-				call() // each is found out
+				request() // each is found out
 			}
 			for range 6 {
 				// On a busy machine, a connection can take so long that the gateway also tries the next address.
 				eventually(t, "a quick call", func() bool {
 					network.dials()
 					start := time.Now()
-					call()
+					request()
 					return time.Since(start) < 250*time.Millisecond
 				})
 				for _, address := range network.dials() {

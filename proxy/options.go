@@ -14,7 +14,7 @@ var maxForwards = []byte("Max-Forwards")
 // countForward counts Max-Forwards down, which says of an OPTIONS how many
 // gateways may still pass it on (RFC 9110 7.6.2). After the last one, the call is
 // answered here, with the methods of the endpoints that its path has.
-func (c *call) countForward() {
+func (c *exchange) countForward() {
 	for i := range c.Upstream.Fields {
 		f := &c.Upstream.Fields[i]
 		if !bytes.EqualFold(f.Name, maxForwards) {
@@ -36,7 +36,7 @@ func (c *call) countForward() {
 }
 
 // methods lists those of the endpoints that match the call's path.
-func (c *call) methods() (list []byte) {
+func (c *exchange) methods() (list []byte) {
 	path := unsafe.String(unsafe.SliceData(c.Request.Route), len(c.Request.Route)) // as in route
 	for _, method := range bytes.Split(allMethods, []byte(", ")) {
 		if _, ok := c.domain.routes.Find(string(method), path); ok {
@@ -47,7 +47,7 @@ func (c *call) methods() (list []byte) {
 }
 
 // options answers OPTIONS *, which asks about the gateway as such.
-func (c *call) options() {
+func (c *exchange) options() {
 	c.Response.Make(fasthttp.StatusOK, nil)
 	c.Response.Add(allow, allMethods)
 	c.responded = true

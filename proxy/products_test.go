@@ -65,7 +65,7 @@ type asked struct {
 	err     error
 }
 
-func (q *asked) Take(c *quota.Call) (quota.Verdict, error) {
+func (q *asked) Take(c *quota.Request) (quota.Verdict, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.said = fmt.Sprintf("%s%s units=%d %s/%s", c.Domain, c.Endpoint, c.Cost(), c.Caller.CallerBy(quota.ByConsumer), c.Caller.CallerPlan(""))
@@ -77,7 +77,7 @@ func (q *asked) Take(c *quota.Call) (quota.Verdict, error) {
 }
 
 // Standings has one condition of the domain, and one of the product.
-func (*asked) Standings(c *quota.Call, into []quota.Standing) []quota.Standing {
+func (*asked) Standings(c *quota.Request, into []quota.Standing) []quota.Standing {
 	into = append(into, quota.Standing{Level: quota.OfDomain, Name: quota.LimitName{ResetSeconds: 60}, Max: 9, Remaining: 7, ResetMillis: 1000, Known: true})
 	if c.Product != "" {
 		into = append(into, quota.Standing{Level: quota.OfProduct, Name: quota.LimitName{ResetSeconds: 60, By: quota.ByConsumer}, Max: 5, Remaining: 4, ResetMillis: 2000, Known: true})
@@ -356,8 +356,8 @@ func TestRateLimitFieldsOfProducts(t *testing.T) {
 	}
 }
 
-// TestUndecidedCallsOfProducts: onUnavailable of a domain admits no call that a product may refuse.
-func TestUndecidedCallsOfProducts(t *testing.T) {
+// TestUndecidedRequestsOfProducts: onUnavailable of a domain admits no call that a product may refuse.
+func TestUndecidedRequestsOfProducts(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
 	const admits = `"API_KEY":{},"USAGE_QUOTA":{"onUnavailable":"admit","order":"afterAuthentication","usageQuotaBeans":[{"maxUsageQuota":90,"resetTimeSeconds":60}]}`
@@ -392,7 +392,7 @@ func (m *movingConsumer) Caller(string, [sha256.Size]byte) (*catalog.Consumer, c
 	return &catalog.Consumer{Domain: "partners", Former: "shop", ID: "kim"}, catalog.KeyAllowed
 }
 
-func (m *movingConsumer) Take(c *quota.Call) (quota.Verdict, error) {
+func (m *movingConsumer) Take(c *quota.Request) (quota.Verdict, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.counted = append(m.counted, c.Domain+"+"+c.Product)

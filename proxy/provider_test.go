@@ -139,7 +139,7 @@ func TestClaimHeaders(t *testing.T) {
 		}
 	}
 	e := g.Explain(ExplainRequest{Method: "GET", URL: "/c/a", Headers: map[string]string{"Authorization": token, "X-User": "eve"}})
-	if e.Call == nil || e.Call.SetHeaders["X-User"] != "kim" {
+	if e.Request == nil || e.Request.SetHeaders["X-User"] != "kim" {
 		t.Errorf("explained as %+v", e)
 	}
 }

@@ -156,7 +156,7 @@ func TestPublicURLIsTold(t *testing.T) {
 		{Method: "GET", URL: "/v1/a", Headers: map[string]string{"host": "api.example"}},
 	} {
 		e := g.Explain(r)
-		if e.Domain == nil || e.Domain.Key != "shop" || e.Domain.PublicURL != "https://api.example/v1" || e.Call == nil || e.Call.URL != up.url()+"/a" && e.Call.URL != up.url()+"/a?b" {
+		if e.Domain == nil || e.Domain.Key != "shop" || e.Domain.PublicURL != "https://api.example/v1" || e.Request == nil || e.Request.URL != up.url()+"/a" && e.Request.URL != up.url()+"/a?b" {
 			t.Errorf("%+v: %+v, %+v", r, e.Domain, e.Response)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 var levels = [...]string{quota.NoLevel: "", quota.OfProduct: "product", quota.OfDomain: "domain", quota.OfEndpoint: "endpoint"}
 
 // record records the outcome of the request. The rest is recorded when the response has ended.
-func (c *call) record(code int, length int64) {
+func (c *exchange) record(code int, length int64) {
 	t := &c.outcome
 	reserved, charged := c.Reserved()
 	*t = telemetry.Outcome{

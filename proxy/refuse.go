@@ -11,7 +11,7 @@ import (
 
 // reject writes an error over whatever the answer has been so far: a failed
 // exchange leaves pieces of the backend's answer, even its status 200.
-func (c *call) reject(e *apierror.Sealed) {
+func (c *exchange) reject(e *apierror.Sealed) {
 	if c.isGRPC() {
 		c.rejectGRPC(e)
 		return
@@ -42,7 +42,7 @@ func (c *call) reject(e *apierror.Sealed) {
 
 // challenge says how the client can authenticate. An error that has become a 401 only
 // for this domain is of no plugin that could say so: all of them do.
-func (c *call) challenge(e *apierror.Sealed) {
+func (c *exchange) challenge(e *apierror.Sealed) {
 	if e.Status == fasthttp.StatusUnauthorized || e == apierror.ScopeMissing {
 		c.Response.Add(wwwAuthenticate, c.Challenge)
 		return
@@ -53,7 +53,7 @@ func (c *call) challenge(e *apierror.Sealed) {
 }
 
 // explained is the status that clients of the domain get, in place of the usual one.
-func (c *call) explained(e Explanation) Explanation {
+func (c *exchange) explained(e Explanation) Explanation {
 	if a := e.Response; c.domain != nil && a != nil && a.ResultCode != 0 {
 		a.Status = c.domain.errors.Status(a.ResultCode, a.Status)
 	}
@@ -70,7 +70,7 @@ var (
 const statusLeft = 499
 
 // unlessLeft ends a call whose client has left, which is no refusal.
-func (c *call) unlessLeft(err error) error {
+func (c *exchange) unlessLeft(err error) error {
 	if err != upstream.ErrLeft {
 		return err
 	}

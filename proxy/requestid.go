@@ -14,7 +14,7 @@ var requestIDName = []byte("X-Request-Id")
 
 // settleID settles the ID of the call: the client's, if it sent exactly one that
 // can be passed on, or else a new one.
-func (c *call) settleID() {
+func (c *exchange) settleID() {
 	if c.ID = givenID(c.Request.Fields); c.ID == nil {
 		c.ID = newID(&c.freshID)
 	}
@@ -61,7 +61,7 @@ func newID(room *[2 * 16]byte) []byte {
 
 // tellID puts the ID on the answer, unless a plugin's configuration has one
 // there.
-func (c *call) tellID() {
+func (c *exchange) tellID() {
 	if _, ok := c.Response.Fields.First(header.RequestID); !ok {
 		c.Response.Fields = append(c.Response.Fields, header.Field{Name: requestIDName, Value: c.ID, Rules: header.RequestID})
 	}

@@ -38,30 +38,30 @@ func (m *runningMetrics) forget(domain prometheus.Labels) {
 	m.rejected.DeletePartialMatch(domain)
 }
 
-// runningCalls implements plugin.SlotObserver for a domain.
-type runningCalls struct {
+// runningRequests implements plugin.SlotObserver for a domain.
+type runningRequests struct {
 	running, waiting prometheus.Gauge
 	waited           prometheus.Observer
 	rejected         func(product string, level quota.Level)
 }
 
-func (m *runningMetrics) domain(key string) runningCalls {
-	return runningCalls{
+func (m *runningMetrics) domain(key string) runningRequests {
+	return runningRequests{
 		running: m.running.WithLabelValues(key), waiting: m.waiting.WithLabelValues(key), waited: m.waited.WithLabelValues(key),
 		rejected: func(product string, level quota.Level) { m.rejected.WithLabelValues(key, levels[level], product).Inc() },
 	}
 }
 
-func (r *runningCalls) Asked() { r.waiting.Inc() }
+func (r *runningRequests) Asked() { r.waiting.Inc() }
 
-func (r *runningCalls) Decided(waited time.Duration) {
+func (r *runningRequests) Decided(waited time.Duration) {
 	r.waiting.Dec()
 	if waited > 0 {
 		r.waited.Observe(waited.Seconds())
 	}
 }
 
-func (r *runningCalls) Began() { r.running.Inc() }
-func (r *runningCalls) Ended() { r.running.Dec() }
+func (r *runningRequests) Began() { r.running.Inc() }
+func (r *runningRequests) Ended() { r.running.Dec() }
 
-func (r *runningCalls) Rejected(product string, level quota.Level) { r.rejected(product, level) }
+func (r *runningRequests) Rejected(product string, level quota.Level) { r.rejected(product, level) }

@@ -19,12 +19,12 @@ import (
 func (p *Proxy) serve(front server.Front) {
 	c := p.begin(front)
 	defer p.release(c)
-	p.respond(c, p.guard(c, (*call).whole))
+	p.respond(c, p.guard(c, (*exchange).whole))
 }
 
 // respond sends what has become of a call. Without an error the answer is
 // already there.
-func (p *Proxy) respond(c *call, err error) {
+func (p *Proxy) respond(c *exchange, err error) {
 	code := 0
 	c.Conclude()
 	if err != nil {
@@ -36,12 +36,12 @@ func (p *Proxy) respond(c *call, err error) {
 		c.reject(e)
 		code = e.Code
 	}
-	if p.guard(c, (*call).leave) != nil {
+	if p.guard(c, (*exchange).leave) != nil {
 		c.reject(apierror.Internal)
 	}
 	c.sending.Leaving = p.isLeaving()
 	c.complete()
-	c.sending.Call, c.sending.Broken = &c.counted, c.Broken
+	c.sending.Request, c.sending.Broken = &c.counted, c.Broken
 	if c.isGRPC() {
 		c.sending.Ending = endGRPC
 	}
@@ -49,7 +49,7 @@ func (p *Proxy) respond(c *call, err error) {
 		c.sending.Owner = c.domain
 	}
 	length := c.front.Send(&c.Response, &c.sending)
-	_ = p.guard(c, func(c *call) error { // the answer stands without its record
+	_ = p.guard(c, func(c *exchange) error { // the answer stands without its record
 		c.record(code, length)
 		return nil
 	})
@@ -59,14 +59,14 @@ func (p *Proxy) respond(c *call, err error) {
 }
 
 // complete adds the fields that each answer has.
-func (c *call) complete() {
+func (c *exchange) complete() {
 	c.tellID()
 	if _, ok := c.Response.Fields.First(header.Date); !ok {
 		c.Response.Add(dateName, c.proxy.clock.date(time.Now()))
 	}
 }
 
-func (c *call) logTo(log *slog.Logger, status, code int) {
+func (c *exchange) logTo(log *slog.Logger, status, code int) {
 	log.Debug("request", keyMethod, c.Request.Method, keyDomain, c.key(), keyEndpoint, c.endpoint,
 		keyStatus, status, keyCode, code, keyTookSeconds, time.Since(c.front.Began()).Seconds(), keyCause, c.Cause)
 }
@@ -78,7 +78,7 @@ func (p *Proxy) panicked(v any, where ...any) {
 }
 
 // guard runs one stretch of a call's way and turns a panic into an error.
-func (p *Proxy) guard(c *call, stretch func(*call) error) (err error) {
+func (p *Proxy) guard(c *exchange, stretch func(*exchange) error) (err error) {
 	defer func() {
 		if v := recover(); v != nil {
 			p.panicked(v, keyDomain, c.key(), keyEndpoint, c.endpoint)

@@ -66,19 +66,19 @@ func tlsOf(base *tls.Config, from *catalog.HTTPProxy) (*tls.Config, error) {
 
 // targetMetrics are the metrics by target, for all domains.
 type targetMetrics struct {
-	calls, failures, ejections *prometheus.CounterVec
+	requests, failures, ejections *prometheus.CounterVec
 }
 
 func newTargetMetrics() *targetMetrics {
 	return &targetMetrics{
-		calls:     counter("target_calls_total", "Requests to a target of HTTP_PROXY, with any result.", labelDomain, labelTarget),
+		requests:  counter("target_calls_total", "Requests to a target of HTTP_PROXY, with any result.", labelDomain, labelTarget),
 		failures:  counter("target_failures_total", "Requests to a target without a usable response, by reason. Another target may have answered.", labelDomain, labelTarget, labelReason),
 		ejections: counter("target_ejections_total", "How often a target lost its requests after failures in a row.", labelDomain, labelTarget),
 	}
 }
 
 func (m *targetMetrics) collectors() []prometheus.Collector {
-	return []prometheus.Collector{m.calls, m.failures, m.ejections}
+	return []prometheus.Collector{m.requests, m.failures, m.ejections}
 }
 
 // forget drops the series of a domain's targets but for those that are kept.
@@ -86,7 +86,7 @@ func (m *targetMetrics) forget(domain string, had, kept []string) {
 	for _, target := range had {
 		if !slices.Contains(kept, target) {
 			of := prometheus.Labels{labelDomain: domain, labelTarget: target}
-			m.calls.DeletePartialMatch(of)
+			m.requests.DeletePartialMatch(of)
 			m.failures.DeletePartialMatch(of)
 			m.ejections.DeletePartialMatch(of)
 		}
@@ -97,7 +97,7 @@ func (m *targetMetrics) observer(domain, target string, log *slog.Logger) *targe
 	o := &targetObserver{
 		domain: domain, target: target, log: log,
 		failures: failureLog{log: log, msg: "a backend failed, another one is called", domain: domain},
-		calls:    m.calls.WithLabelValues(domain, target), ejections: m.ejections.WithLabelValues(domain, target),
+		requests: m.requests.WithLabelValues(domain, target), ejections: m.ejections.WithLabelValues(domain, target),
 	}
 	for r := range upstream.Reasons {
 		if r != upstream.NoTarget {
@@ -109,17 +109,17 @@ func (m *targetMetrics) observer(domain, target string, log *slog.Logger) *targe
 
 // targetObserver is the upstream.TargetObserver of one target.
 type targetObserver struct {
-	domain, target   string
-	log              *slog.Logger
-	failures         failureLog
-	calls, ejections prometheus.Counter
-	byReason         [upstream.Reasons]prometheus.Counter
-	lines            [upstream.Events]sparse
+	domain, target      string
+	log                 *slog.Logger
+	failures            failureLog
+	requests, ejections prometheus.Counter
+	byReason            [upstream.Reasons]prometheus.Counter
+	lines               [upstream.Events]sparse
 }
 
 // Called implements upstream.TargetObserver.
 func (o *targetObserver) Called(err error, goesOn bool) {
-	o.calls.Inc()
+	o.requests.Inc()
 	failed, ok := err.(*upstream.Error)
 	if !ok {
 		return

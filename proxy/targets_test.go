@@ -153,14 +153,14 @@ func TestHostHeader(t *testing.T) {
 		}
 	}
 	e := g.Explain(ExplainRequest{Method: "GET", URL: "/client/a", Headers: map[string]string{"Host": "api.example"}})
-	if e.Call == nil || e.Call.SetHeaders["Host"] != "api.example" {
-		t.Errorf("explained as %+v", e.Call)
+	if e.Request == nil || e.Request.SetHeaders["Host"] != "api.example" {
+		t.Errorf("explained as %+v", e.Request)
 	}
 }
 
-// TestHashedCalls: calls of one user, and without the header of one client, stay
+// TestHashedRequests: calls of one user, and without the header of one client, stay
 // at one target, and Explain says at which.
-func TestHashedCalls(t *testing.T) {
+func TestHashedRequests(t *testing.T) {
 	t.Parallel()
 	var urls []string
 	for i := range 4 {
@@ -192,8 +192,8 @@ func TestHashedCalls(t *testing.T) {
 		if user != 0 {
 			r.Headers["X-User"] = name
 		}
-		if e := g.Explain(r); e.Call == nil || e.Call.URL != urls[int(first[1]-'0')]+"/a" || len(e.Call.Targets) != 4 {
-			t.Errorf("user %q, at %s, is explained as %+v", name, first, e.Call)
+		if e := g.Explain(r); e.Request == nil || e.Request.URL != urls[int(first[1]-'0')]+"/a" || len(e.Request.Targets) != 4 {
+			t.Errorf("user %q, at %s, is explained as %+v", name, first, e.Request)
 		}
 	}
 	if len(at) != 4 {
@@ -245,8 +245,8 @@ func TestExplainTargets(t *testing.T) {
 			t.Errorf("the reason lacks %q: %s", part, last.Reason)
 		}
 	}
-	if want := []string{up.url() + "/a/x", up.url() + "/b/x"}; e.Call == nil || !slices.Equal(e.Call.Targets, want) {
-		t.Errorf("explained as %+v", e.Call)
+	if want := []string{up.url() + "/a/x", up.url() + "/b/x"}; e.Request == nil || !slices.Equal(e.Request.Targets, want) {
+		t.Errorf("explained as %+v", e.Request)
 	}
 }
 
@@ -285,7 +285,7 @@ func TestRedirectsOfTargets(t *testing.T) {
 // whole.
 func TestRejectedCountsOnce(t *testing.T) {
 	t.Parallel()
-	const calls = 40
+	const requests = 40
 	up, check := startRecorder(t, says(ok200)), startRecorder(t, says(ok200))
 	gone := vacant(t)
 	var taken atomic.Int64
@@ -301,7 +301,7 @@ func TestRejectedCountsOnce(t *testing.T) {
 			return quota.Verdict{Admitted: true}, nil
 		})
 	}, d)
-	for i := range calls {
+	for i := range requests {
 		clock.Add(int64(time.Minute))        // so that each may meet the refusal
 		body := strings.Repeat("x", 1+i*400) // some stream
 		a := ask(t, g.addr, fmt.Sprintf("POST /test/a HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n%s", len(body), body))
@@ -313,7 +313,7 @@ func TestRejectedCountsOnce(t *testing.T) {
 		}
 	}
 	rejected := g.metric(t, "tollgate_proxy_target_failures_total", gone.Addr().String(), "connect")
-	if asked := len(check.requests()); taken.Load() != calls || asked != calls || rejected < 3 {
-		t.Errorf("%d calls took %d units and asked the Pre API %d times; %v were refused", calls, taken.Load(), asked, rejected)
+	if asked := len(check.requests()); taken.Load() != requests || asked != requests || rejected < 3 {
+		t.Errorf("%d calls took %d units and asked the Pre API %d times; %v were refused", requests, taken.Load(), asked, rejected)
 	}
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // beginTrace begins the record of the call, where calls are recorded.
-func (c *call) beginTrace() {
+func (c *exchange) beginTrace() {
 	tracer := c.proxy.cfg.Tracer
 	if tracer == nil {
 		return

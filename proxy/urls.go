@@ -38,7 +38,7 @@ func mounted(deployed []Deployment, served map[string]*domain) (t vhost.Table[*d
 
 // mount finds the domain that the URL is for, nil if there is none, and leaves the path
 // behind what names the domain.
-func (c *call) mount() (*domain, error) {
+func (c *exchange) mount() (*domain, error) {
 	r := &c.Request
 	if len(r.Path) == 0 { // of a head that cannot be read
 		return nil, nil
@@ -54,7 +54,7 @@ func (c *call) mount() (*domain, error) {
 
 // keepBase corrects what the backend of endpoint i is told: nothing was cut off the path
 // where the path of a public URL is also that of the backend.
-func (c *call) keepBase(i int) {
+func (c *exchange) keepBase(i int) {
 	if c.publicURL != "" {
 		c.Upstream.Forwarded.Mounted = bytes.TrimSuffix(c.Request.Mounted, c.domain.bases[i])
 	}

@@ -20,14 +20,14 @@ func viaOf(cluster string) []byte {
 }
 
 // name tells the call what this gateway calls itself.
-func (c *call) name() {
+func (c *exchange) name() {
 	if via := c.proxy.via.Load(); via != nil {
 		c.Via = *via
 	}
 }
 
 // circles reports whether the call has come through this cluster too often.
-func (c *call) circles() bool {
+func (c *exchange) circles() bool {
 	passes := 0
 	name := c.Via[min(len("1.1"), len(c.Via)):] // whatever version a call came with
 	for i := range c.Request.Fields {

@@ -13,7 +13,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 )
 
-func TestSignedCallsAreAccepted(t *testing.T) {
+func TestSignedRequestsAreAccepted(t *testing.T) {
 	targets := []Target{{URI: "/shop/a?x=1", Counter: 3}, {Method: "POST", URI: "/shop/b%20c", Body: []byte("b"), Counter: 4}}
 	prepare := HMAC("a key", targets...)
 	v := hmacsign.New("a key", time.Minute)
@@ -101,8 +101,8 @@ func TestTargetsAreCalledInTurn(t *testing.T) {
 		}
 		prepare := Plain(targets...)
 		called, made := make([]int, count), make([]int, 8)
-		for call := range 5 * count {
-			conn := call * call % len(made) // some come more often
+		for request := range 5 * count {
+			conn := request * request % len(made) // some come more often
 			var req fasthttp.Request
 			called[prepare(&req, conn, made[conn])]++
 			made[conn]++

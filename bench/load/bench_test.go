@@ -11,9 +11,9 @@ import (
 	"github.com/valyala/fasthttp"
 )
 
-// BenchmarkCall is what a call costs on the generator's side, without the
+// BenchmarkRequest is what a call costs on the generator's side, without the
 // system's part: the connection is memory.
-func BenchmarkCall(b *testing.B) {
+func BenchmarkRequest(b *testing.B) {
 	response := []byte("HTTP/1.1 200 OK\r\nServer: s\r\nDate: Sun, 22 Nov 2026 18:11:18 GMT\r\n" +
 		"Content-Type: application/json\r\nContent-Length: 12\r\n\r\n{\"id\":42345}")
 	for _, bench := range []struct {
@@ -38,7 +38,7 @@ func BenchmarkCall(b *testing.B) {
 					b.Fatal(err)
 				}
 				begin := l.clock()
-				if _, err := c.call(context.Background(), counter, begin, begin, 0); err != nil {
+				if _, err := c.request(context.Background(), counter, begin, begin, 0); err != nil {
 					b.Fatal(err)
 				}
 				c.made++
@@ -55,7 +55,7 @@ func BenchmarkLoopback(b *testing.B) {
 			addr := serve(b, func(ctx *fasthttp.RequestCtx) { ctx.SetBodyString(`{"id":42345}`) })
 			var before, after runtime.MemStats
 			runtime.ReadMemStats(&before)
-			var calls int
+			var requests int
 			var took time.Duration
 			for b.Loop() {
 				began := time.Now()
@@ -67,12 +67,12 @@ func BenchmarkLoopback(b *testing.B) {
 					b.Fatal(err)
 				}
 				took += time.Since(began)
-				calls += len(o.Calls)
+				requests += len(o.Requests)
 			}
 			runtime.ReadMemStats(&after)
-			b.ReportMetric(float64(took.Nanoseconds())/float64(calls), "ns/call")
-			b.ReportMetric(float64(after.Mallocs-before.Mallocs)/float64(calls), "allocs/call")
-			b.ReportMetric(float64(after.TotalAlloc-before.TotalAlloc)/float64(calls), "B/call")
+			b.ReportMetric(float64(took.Nanoseconds())/float64(requests), "ns/call")
+			b.ReportMetric(float64(after.Mallocs-before.Mallocs)/float64(requests), "allocs/call")
+			b.ReportMetric(float64(after.TotalAlloc-before.TotalAlloc)/float64(requests), "B/call")
 		})
 	}
 }
@@ -107,11 +107,11 @@ func BenchmarkExactness(b *testing.B) {
 		limit: 10_000, window: time.Second, length: 60 * time.Second, callers: 64,
 		think: time.Millisecond, slowest: 2 * time.Millisecond, rng: rand.New(rand.NewPCG(1, 2)),
 	}
-	calls := sim.run()
+	requests := sim.run()
 	for b.Loop() {
-		if e := Exactness(calls, 10_000, time.Second, 1); e.Windows < 50 {
+		if e := Exactness(requests, 10_000, time.Second, 1); e.Windows < 50 {
 			b.Fatalf("%+v", e)
 		}
 	}
-	b.ReportMetric(float64(len(calls)), "calls")
+	b.ReportMetric(float64(len(requests)), "calls")
 }

@@ -52,7 +52,7 @@ func (c *caller) run(ctx context.Context) error {
 		default:
 			due = begin
 		}
-		end, err := c.call(ctx, counter, begin, due, lateness)
+		end, err := c.request(ctx, counter, begin, due, lateness)
 		if err != nil {
 			return err
 		}
@@ -75,8 +75,8 @@ func (c *caller) prepare() (counter int, err error) {
 	return counter, nil
 }
 
-// call makes one call and records it. It returns when it was over.
-func (c *caller) call(ctx context.Context, counter int, begin, due, lateness time.Duration) (end time.Duration, err error) {
+// request makes one call and records it. It returns when it was over.
+func (c *caller) request(ctx context.Context, counter int, begin, due, lateness time.Duration) (end time.Duration, err error) {
 	l := c.load
 	if err := c.wire.dial(ctx); err != nil {
 		// Nothing was sent: no quota can have counted it.
@@ -94,7 +94,7 @@ func (c *caller) call(ctx context.Context, counter int, begin, due, lateness tim
 		verdict = min(l.judge(&c.resp), Unknown)
 	}
 	if counter >= 0 {
-		c.history.add(Call{Counter: int32(counter), Verdict: verdict, Begin: begin, End: end})
+		c.history.add(Request{Counter: int32(counter), Verdict: verdict, Begin: begin, End: end})
 	}
 	c.record(verdict, end, due, lateness)
 	return end, nil
@@ -111,7 +111,7 @@ func (c *caller) record(v Verdict, end, due, lateness time.Duration) {
 	if end >= l.plan.Warmup {
 		slice = int((end - l.plan.Warmup) / l.plan.Slice)
 	}
-	c.recorder.call(slice, v, end-due, lateness)
+	c.recorder.request(slice, v, end-due, lateness)
 }
 
 // unsent is how many calls of the connection were due by the end of an open

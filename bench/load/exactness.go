@@ -16,10 +16,10 @@ import (
 // A window that outlasts the load is one window, and is always judged; how
 // shorter ones are told apart, separate says. Used is of the windows that were
 // judged and refused calls.
-func Exactness(calls []Call, limit uint64, window time.Duration, counters int) report.Exactness {
+func Exactness(requests []Request, limit uint64, window time.Duration, counters int) report.Exactness {
 	e := report.Exactness{Limit: limit}
 	var used, usable uint64
-	for _, own := range byCounter(calls, counters) {
+	for _, own := range byCounter(requests, counters) {
 		if len(own) == 0 {
 			continue
 		}
@@ -53,24 +53,24 @@ type finding struct {
 }
 
 // byCounter sorts calls apart. Those on no counter are left out.
-func byCounter(calls []Call, counters int) [][]Call {
+func byCounter(requests []Request, counters int) [][]Request {
 	ends := make([]int, counters+1) // after the next loop but one, where each counter's calls end
-	for i := range calls {
-		if c := int(calls[i].Counter); c >= 0 && c < counters {
+	for i := range requests {
+		if c := int(requests[i].Counter); c >= 0 && c < counters {
 			ends[c+1]++
 		}
 	}
 	for c := range counters {
 		ends[c+1] += ends[c]
 	}
-	sorted := make([]Call, ends[counters])
-	for i := range calls {
-		if c := int(calls[i].Counter); c >= 0 && c < counters {
-			sorted[ends[c]] = calls[i]
+	sorted := make([]Request, ends[counters])
+	for i := range requests {
+		if c := int(requests[i].Counter); c >= 0 && c < counters {
+			sorted[ends[c]] = requests[i]
 			ends[c]++
 		}
 	}
-	parts := make([][]Call, counters)
+	parts := make([][]Request, counters)
 	begin := 0
 	for c := range counters {
 		parts[c] = sorted[begin:ends[c]]
@@ -80,10 +80,10 @@ func byCounter(calls []Call, counters int) [][]Call {
 }
 
 // extent is when the first of calls was begun and the last one over.
-func extent(calls []Call) (first, last time.Duration) {
-	first = calls[0].Begin
-	for i := range calls {
-		first, last = min(first, calls[i].Begin), max(last, calls[i].End)
+func extent(requests []Request) (first, last time.Duration) {
+	first = requests[0].Begin
+	for i := range requests {
+		first, last = min(first, requests[i].Begin), max(last, requests[i].End)
 	}
 	return first, last
 }
@@ -98,17 +98,17 @@ func surely(opened, window time.Duration) time.Duration {
 
 // judgeOne judges calls that were all made in one window. It is exact, and
 // linear in their number.
-func judgeOne(calls []Call, limit uint64) finding {
+func judgeOne(requests []Request, limit uint64) finding {
 	f := finding{windows: 1}
 	rejected := never // when the first refusal was returned
-	for i := range calls {
-		if c := &calls[i]; c.Verdict == Rejected {
+	for i := range requests {
+		if c := &requests[i]; c.Verdict == Rejected {
 			rejected = min(rejected, c.End)
 		}
 	}
 	var admitted, perhaps uint64
-	for i := range calls {
-		switch c := &calls[i]; {
+	for i := range requests {
+		switch c := &requests[i]; {
 		case c.Verdict == Admitted:
 			admitted++
 			if c.Begin > rejected {
@@ -133,7 +133,7 @@ const never = time.Duration(1<<63 - 1)
 // admitted: nobody knows of one without an answer; one that was not decided in
 // time may have been decided later; and one that failed may have done so behind
 // the quota.
-func mayHaveTaken(c *Call) bool { return c.Verdict != Admitted && c.Verdict != Rejected }
+func mayHaveTaken(c *Request) bool { return c.Verdict != Admitted && c.Verdict != Rejected }
 
 // above is how far n is above bound.
 func above(n, bound uint64) uint64 {

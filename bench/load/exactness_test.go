@@ -18,12 +18,12 @@ type at struct {
 	begin, end int
 }
 
-func history0(list ...at) []Call {
-	calls := make([]Call, len(list))
+func history0(list ...at) []Request {
+	requests := make([]Request, len(list))
 	for i, a := range list {
-		calls[i] = Call{Verdict: a.verdict, Begin: time.Duration(a.begin) * time.Millisecond, End: time.Duration(a.end) * time.Millisecond}
+		requests[i] = Request{Verdict: a.verdict, Begin: time.Duration(a.begin) * time.Millisecond, End: time.Duration(a.end) * time.Millisecond}
 	}
-	return calls
+	return requests
 }
 
 // times repeats a call.
@@ -51,10 +51,10 @@ func TestExactnessByHand(t *testing.T) {
 		return join(times(3, at{Admitted, from, from + 3}), more, times(2, at{Rejected, from + 10, from + 12}), times(2, at{Rejected, from + 990, from + 995}))
 	}
 	for _, test := range []struct {
-		name   string
-		calls  []at
-		window time.Duration
-		want   report.Exactness // Limit and Counters are filled in
+		name     string
+		requests []at
+		window   time.Duration
+		want     report.Exactness // Limit and Counters are filled in
 	}{
 		{"none", nil, long, report.Exactness{}},
 		{"only admitted", times(2, at{Admitted, 0, 5}), long, report.Exactness{Windows: 1}},
@@ -93,10 +93,10 @@ func TestExactnessByHand(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			test.want.Limit = 3
-			if len(test.calls) > 0 {
+			if len(test.requests) > 0 {
 				test.want.Counters = 1
 			}
-			if got := Exactness(history0(test.calls...), 3, test.window, 1); got != test.want {
+			if got := Exactness(history0(test.requests...), 3, test.window, 1); got != test.want {
 				t.Errorf("got  %+v\nwant %+v", got, test.want)
 			}
 		})
@@ -104,7 +104,7 @@ func TestExactnessByHand(t *testing.T) {
 }
 
 func TestExactnessByCounter(t *testing.T) {
-	var calls []Call
+	var requests []Request
 	for counter, verdicts := range [][]Verdict{
 		{Admitted, Admitted, Rejected},           // as it should be
 		{Admitted, Rejected},                     // early by 1
@@ -112,13 +112,13 @@ func TestExactnessByCounter(t *testing.T) {
 		{},                                       // not called
 	} {
 		for _, v := range verdicts {
-			calls = append(calls, Call{Counter: int32(counter), Verdict: v, Begin: time.Millisecond, End: 2 * time.Millisecond})
+			requests = append(requests, Request{Counter: int32(counter), Verdict: v, Begin: time.Millisecond, End: 2 * time.Millisecond})
 		}
 	}
-	calls = append(calls, Call{Counter: -1, Verdict: Admitted}, Call{Counter: 4, Verdict: Rejected})
-	rand.New(rand.NewPCG(1, 1)).Shuffle(len(calls), func(i, j int) { calls[i], calls[j] = calls[j], calls[i] })
+	requests = append(requests, Request{Counter: -1, Verdict: Admitted}, Request{Counter: 4, Verdict: Rejected})
+	rand.New(rand.NewPCG(1, 1)).Shuffle(len(requests), func(i, j int) { requests[i], requests[j] = requests[j], requests[i] })
 	want := report.Exactness{Limit: 2, Windows: 3, Counters: 3, Over: 1, Early: 1, Used: 1}
-	if got := Exactness(calls, 2, time.Hour, 4); got != want {
+	if got := Exactness(requests, 2, time.Hour, 4); got != want {
 		t.Errorf("got  %+v\nwant %+v", got, want)
 	}
 }
@@ -144,10 +144,10 @@ func drawSimulation(t *rapid.T) *simulation {
 func TestExactCounterIsNeverAccused(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		sim := drawSimulation(t)
-		calls := sim.run()
-		e := Exactness(calls, sim.limit, sim.window, 1)
+		requests := sim.run()
+		e := Exactness(requests, sim.limit, sim.window, 1)
 		if e.Over > 0 || e.Early > 0 || e.Late > 0 {
-			t.Fatalf("%d calls, %d windows, %d of them full: %+v", len(calls), sim.windows, sim.full, e)
+			t.Fatalf("%d calls, %d windows, %d of them full: %+v", len(requests), sim.windows, sim.full, e)
 		}
 		if e.Used > 1 || e.Windows > sim.windows {
 			t.Fatalf("%d windows, %d of them full: %+v", sim.windows, sim.full, e)
@@ -186,12 +186,12 @@ func TestEveryWindowIsJudged(t *testing.T) {
 func TestWrongCounterIsCaught(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		sim := saturated(t)
-		calls := sim.run()
+		requests := sim.run()
 		wrong := uint64(rapid.IntRange(1, 9).Draw(t, "wrong"))
-		if e := Exactness(calls, sim.limit-wrong, sim.window, 1); e.Over < wrong*uint64(e.Windows) || e.Windows < 1 || e.Early > 0 || e.Late > 0 {
+		if e := Exactness(requests, sim.limit-wrong, sim.window, 1); e.Over < wrong*uint64(e.Windows) || e.Windows < 1 || e.Early > 0 || e.Late > 0 {
 			t.Fatalf("%d more were admitted: %+v", wrong, e)
 		}
-		if e := Exactness(calls, sim.limit+wrong, sim.window, 1); e.Early != wrong*uint64(e.Windows) || e.Windows < 1 || e.Over > 0 || e.Late > 0 {
+		if e := Exactness(requests, sim.limit+wrong, sim.window, 1); e.Early != wrong*uint64(e.Windows) || e.Windows < 1 || e.Over > 0 || e.Late > 0 {
 			t.Fatalf("%d fewer were admitted: %+v", wrong, e)
 		}
 	})
@@ -202,18 +202,18 @@ func TestWrongCounterIsCaught(t *testing.T) {
 func TestLateAdmissionIsCaught(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		sim := saturated(t)
-		calls := sim.run()
+		requests := sim.run()
 		var middle []int // refused in the middle of the first window, which begins within 200 ms
-		for i, c := range calls {
+		for i, c := range requests {
 			if c.Verdict == Rejected && c.Begin > 500*time.Millisecond && c.End < 950*time.Millisecond {
 				middle = append(middle, i)
 			}
 		}
 		wrong := rapid.IntRange(1, min(3, len(middle))).Draw(t, "wrong")
 		for _, i := range middle[:wrong] {
-			calls[i].Verdict = Admitted
+			requests[i].Verdict = Admitted
 		}
-		if e := Exactness(calls, sim.limit, sim.window, 1); e.Late != uint64(wrong) || e.Over != uint64(wrong) || e.Early > 0 {
+		if e := Exactness(requests, sim.limit, sim.window, 1); e.Late != uint64(wrong) || e.Over != uint64(wrong) || e.Early > 0 {
 			t.Fatalf("%d were admitted late: %+v", wrong, e)
 		}
 	})

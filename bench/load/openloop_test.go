@@ -43,8 +43,8 @@ func TestOpenLoopHidesNoStall(t *testing.T) {
 	for tries := 0; o.Lateness.ValueAtQuantile(75) > mostLate && tries < 20; tries++ {
 		o = mustRun(t, atRate(t, 1000, 1)) // perhaps the machine has stalled, and not only the server
 	}
-	if o.Slices[0].Calls != 0 {
-		t.Errorf("%d calls were answered during the stall", o.Slices[0].Calls)
+	if o.Slices[0].Requests != 0 {
+		t.Errorf("%d calls were answered during the stall", o.Slices[0].Requests)
 	}
 	// One call may have been answered after the end, and is not counted.
 	if n := slower(o, 99*time.Millisecond) + int64(o.Counts.Unsent); n < 99 {
@@ -60,7 +60,7 @@ func TestOpenLoopHidesNoStall(t *testing.T) {
 
 	o = mustRun(t, atRate(t, 0, 1))
 	stalled := 0
-	for _, c := range o.Calls {
+	for _, c := range o.Requests {
 		if c.Begin < 200*time.Millisecond {
 			stalled++
 		}
@@ -78,8 +78,8 @@ func TestUnsent(t *testing.T) {
 	if c := o.Counts; c.Offered != 399 || c.Unsent != 399 {
 		t.Errorf("got %+v, want 399 calls that were not sent", c)
 	}
-	if len(o.Calls) != 1 || o.Calls[0].Verdict != Admitted {
-		t.Errorf("calls: %+v, want the one that was answered late", o.Calls)
+	if len(o.Requests) != 1 || o.Requests[0].Verdict != Admitted {
+		t.Errorf("calls: %+v, want the one that was answered late", o.Requests)
 	}
 }
 
@@ -95,9 +95,9 @@ func TestNoRespondAtTheEnd(t *testing.T) {
 	}
 }
 
-// TestCallsAreDue looks at when the calls of an open loop were sent: never
+// TestRequestsAreDue looks at when the calls of an open loop were sent: never
 // before they were due, each by its own connection, none left out.
-func TestCallsAreDue(t *testing.T) {
+func TestRequestsAreDue(t *testing.T) {
 	t.Parallel()
 	addr := serve(t, func(*fasthttp.RequestCtx) {})
 	p := short(addr, Target{URI: "/"})
@@ -114,11 +114,11 @@ func TestCallsAreDue(t *testing.T) {
 	}
 	o := mustRun(t, p)
 	// 700 calls a second for 200 ms.
-	if sum := len(o.Calls) + int(o.Counts.Unsent); sum != 140 {
-		t.Errorf("%d calls made and %d not, want 140 in all", len(o.Calls), o.Counts.Unsent)
+	if sum := len(o.Requests) + int(o.Counts.Unsent); sum != 140 {
+		t.Errorf("%d calls made and %d not, want 140 in all", len(o.Requests), o.Counts.Unsent)
 	}
 	seen := make([]int, p.Connections)
-	for _, c := range o.Calls {
+	for _, c := range o.Requests {
 		conn, n := int(c.Counter), seen[c.Counter]
 		seen[conn]++
 		if due := time.Duration(n*7+conn) * time.Second / 700; c.Begin < due-time.Microsecond {

@@ -28,9 +28,9 @@ type pacer struct {
 
 // place is where a connection waits for its next call to be due.
 type place struct {
-	// call is what it waits for, plus one; 0 when it does not wait.
-	call atomic.Int64
-	wake chan struct{}
+	// request is what it waits for, plus one; 0 when it does not wait.
+	request atomic.Int64
+	wake    chan struct{}
 }
 
 // nap is the least that the pacer sleeps. It bounds what waking costs where
@@ -82,7 +82,7 @@ func (s *pacer) run(clock func() time.Duration, a *alarm) error {
 // release wakes the connection that waits for call i.
 func (s *pacer) release(i int64) {
 	p := &s.places[i%int64(len(s.places))]
-	if p.call.CompareAndSwap(i+1, 0) {
+	if p.request.CompareAndSwap(i+1, 0) {
 		p.wake <- struct{}{}
 	}
 }
@@ -91,7 +91,7 @@ func (s *pacer) release(i int64) {
 func (s *pacer) releaseAll() {
 	s.passed.Store(1<<63 - 1)
 	for i := range s.places {
-		if s.places[i].call.Swap(0) != 0 {
+		if s.places[i].request.Swap(0) != 0 {
 			s.places[i].wake <- struct{}{}
 		}
 	}
@@ -101,10 +101,10 @@ func (s *pacer) releaseAll() {
 // the load is stopped.
 func (s *pacer) wait(conn int, i int64) {
 	p := &s.places[conn]
-	p.call.Store(i + 1)
+	p.request.Store(i + 1)
 	// The pacer stores passed, then looks at call; here it is the other way
 	// about, so one of the two sees the other.
-	if s.passed.Load() > i && p.call.CompareAndSwap(i+1, 0) {
+	if s.passed.Load() > i && p.request.CompareAndSwap(i+1, 0) {
 		return
 	}
 	<-p.wake

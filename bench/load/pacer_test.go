@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// TestPacerWakesForTheRightCall has a connection that waits for its third call
+// TestPacerWakesForTheRightRequest has a connection that waits for its third call
 // while the pacer comes to the calls before it, late.
-func TestPacerWakesForTheRightCall(t *testing.T) {
+func TestPacerWakesForTheRightRequest(t *testing.T) {
 	var stopped atomic.Bool
 	s := newPacer(&Plan{Connections: 2, Rate: 100, Slice: time.Second, Slices: 1}, &stopped)
 	woken := make(chan struct{})
@@ -16,7 +16,7 @@ func TestPacerWakesForTheRightCall(t *testing.T) {
 		s.wait(1, 5)
 		close(woken)
 	}()
-	waits := func() bool { return s.places[1].call.Load() == 6 }
+	waits := func() bool { return s.places[1].request.Load() == 6 }
 	for !waits() {
 		time.Sleep(time.Millisecond)
 	}

@@ -85,11 +85,11 @@ const (
 type Progress struct {
 	Elapsed, Whole time.Duration
 	Warming        bool
-	// Calls were answered since the last report, P99 is theirs.
-	Calls   uint64
-	Seconds float64
-	P99     time.Duration
-	Failed  uint64 // since the beginning, failed or without an answer
+	// Requests were answered since the last report, P99 is theirs.
+	Requests uint64
+	Seconds  float64
+	P99      time.Duration
+	Failed   uint64 // since the beginning, failed or without an answer
 }
 
 // Outcome is what a load showed.
@@ -106,15 +106,15 @@ type Outcome struct {
 	// slices, and of those without an answer and Unsent by the end of the last.
 	// Calls that are answered after it are not among them.
 	Counts report.Counts
-	// Calls are all calls on counters that were sent, those of the warm-up and
+	// Requests are all calls on counters that were sent, those of the warm-up and
 	// those answered after the last slice too, for Exactness: one connection's
 	// after the other's, 24 bytes each.
-	Calls []Call
+	Requests []Request
 }
 
-// Call is one call on a counter. It was sent after Begin and answered, or given
+// Request is one call on a counter. It was sent after Begin and answered, or given
 // up, before End; both are since the load began.
-type Call struct {
+type Request struct {
 	Counter    int32
 	Verdict    Verdict
 	Begin, End time.Duration

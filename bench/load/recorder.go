@@ -39,9 +39,9 @@ func newRecorders(p *Plan) []*recorder {
 	return all
 }
 
-// call counts a call that was answered, or given up, in a slice, below 0 for
+// request counts a call that was answered, or given up, in a slice, below 0 for
 // the warm-up.
-func (r *recorder) call(slice int, v Verdict, latency, lateness time.Duration) {
+func (r *recorder) request(slice int, v Verdict, latency, lateness time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if v >= Failed {
@@ -76,7 +76,7 @@ func (r *recorder) lost() {
 }
 
 // progress adds up what all recorders have seen since it was called last.
-func progress(all []*recorder) (calls uint64, p99 time.Duration, failed uint64) {
+func progress(all []*recorder) (requests uint64, p99 time.Duration, failed uint64) {
 	recent := newHistogram()
 	for _, r := range all {
 		next := newHistogram() // to merge under the lock would hold calls up
@@ -104,7 +104,7 @@ func outcome(p *Plan, all []*recorder) *Outcome {
 			}
 		}
 		o.Slices[i] = report.Slice{
-			Seconds: p.Slice.Seconds(), Calls: uint64(slice.TotalCount()),
+			Seconds: p.Slice.Seconds(), Requests: uint64(slice.TotalCount()),
 			P50: toMillis(slice.ValueAtQuantile(50)), P99: toMillis(slice.ValueAtQuantile(99)),
 		}
 		o.Latency.Merge(slice)

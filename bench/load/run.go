@@ -43,7 +43,7 @@ func Run(ctx context.Context, p Plan) (*Outcome, error) {
 		return nil, err
 	}
 	o := outcome(&p, l.recorders)
-	o.Calls = calls(l.callers)
+	o.Requests = requests(l.callers)
 	if l.pacer != nil {
 		for _, c := range l.callers {
 			o.Counts.Unsent += c.unsent()

@@ -70,7 +70,7 @@ func checkCounts(t *testing.T, p *Plan, o *Outcome) {
 	t.Helper()
 	var counts [Unknown + 1]uint64
 	responded := make([]uint64, p.Slices)
-	for _, c := range o.Calls {
+	for _, c := range o.Requests {
 		if c.Begin > c.End {
 			t.Fatalf("a call ended before it began: %+v", c)
 		}
@@ -89,18 +89,18 @@ func checkCounts(t *testing.T, p *Plan, o *Outcome) {
 	if sum := c.Admitted + c.Rejected + c.Undecided + c.Failed + c.Unknown + c.Unsent; c.Offered != sum {
 		t.Errorf("offered %d, the sum of the others is %d", c.Offered, sum)
 	}
-	var calls uint64
+	var requests uint64
 	for i, s := range o.Slices {
-		if s.Calls != responded[i] {
-			t.Errorf("slice %d: answered %d, the calls say %d", i, s.Calls, responded[i])
+		if s.Requests != responded[i] {
+			t.Errorf("slice %d: answered %d, the calls say %d", i, s.Requests, responded[i])
 		}
-		if s.Calls > 0 && (s.P50 <= 0 || s.P99 < s.P50) || s.Seconds != p.Slice.Seconds() {
+		if s.Requests > 0 && (s.P50 <= 0 || s.P99 < s.P50) || s.Seconds != p.Slice.Seconds() {
 			t.Errorf("slice %d: %+v", i, s)
 		}
-		calls += s.Calls
+		requests += s.Requests
 	}
-	if got := uint64(o.Latency.TotalCount()); got != calls {
-		t.Errorf("the histogram has %d calls, the slices %d", got, calls)
+	if got := uint64(o.Latency.TotalCount()); got != requests {
+		t.Errorf("the histogram has %d calls, the slices %d", got, requests)
 	}
 	if (o.Lateness != nil) != (p.Rate > 0) {
 		t.Errorf("rate %v: lateness is %v", p.Rate, o.Lateness)
@@ -114,7 +114,7 @@ func envelopeOf(code int) string {
 	return `{"header":{"resultCode":` + strconv.Itoa(code) + `,"resultMessage":"` + strconv.Itoa(code) + ` no","isSuccessful":false}}`
 }
 
-func TestCallsAreJudged(t *testing.T) {
+func TestRequestsAreJudged(t *testing.T) {
 	responses := []struct {
 		status int
 		body   string
@@ -148,7 +148,7 @@ func TestCallsAreJudged(t *testing.T) {
 	})
 	o := mustRun(t, short(addr, targets...))
 	called := make([]int, len(responses))
-	for _, c := range o.Calls {
+	for _, c := range o.Requests {
 		called[c.Counter]++
 		if want := responses[c.Counter].want; c.Verdict != want {
 			t.Fatalf("answer %d %s was taken for %d, want %d", responses[c.Counter].status, responses[c.Counter].body, c.Verdict, want)
@@ -168,13 +168,13 @@ func TestJudgeOfThePlan(t *testing.T) {
 		}
 		return Failed
 	}
-	o := enough(t, p, func(o *Outcome) bool { return len(o.Calls) > 0 })
-	if n := len(only(o.Calls, Rejected)); n == 0 || n != len(o.Calls) {
-		t.Errorf("%d of %d calls were refused", n, len(o.Calls))
+	o := enough(t, p, func(o *Outcome) bool { return len(o.Requests) > 0 })
+	if n := len(only(o.Requests, Rejected)); n == 0 || n != len(o.Requests) {
+		t.Errorf("%d of %d calls were refused", n, len(o.Requests))
 	}
 }
 
-func TestCallsOnNoCounterAreNotKept(t *testing.T) {
+func TestRequestsOnNoCounterAreNotKept(t *testing.T) {
 	addr := serve(t, func(*fasthttp.RequestCtx) {})
 	p := short(addr, Target{URI: "/", Counter: -1})
 	p.Counters = 0
@@ -185,8 +185,8 @@ func TestCallsOnNoCounterAreNotKept(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if len(o.Calls) != 0 || o.Counts.Admitted == 0 {
-		t.Errorf("%d calls kept, %+v", len(o.Calls), o.Counts)
+	if len(o.Requests) != 0 || o.Counts.Admitted == 0 {
+		t.Errorf("%d calls kept, %+v", len(o.Requests), o.Counts)
 	}
 }
 
@@ -242,8 +242,8 @@ func TestEveryKindOfBody(t *testing.T) {
 		Target{URI: "/?n=0", Counter: 0},
 	)
 	o := mustRun(t, p)
-	if n := len(only(o.Calls, Admitted)); n != len(o.Calls) || wrong != "" {
-		t.Errorf("%d of %d calls were answered; the server took offence at %q", n, len(o.Calls), wrong)
+	if n := len(only(o.Requests, Admitted)); n != len(o.Requests) || wrong != "" {
+		t.Errorf("%d of %d calls were answered; the server took offence at %q", n, len(o.Requests), wrong)
 	}
 }
 
@@ -332,7 +332,7 @@ func TestProgress(t *testing.T) {
 	}
 	var before Progress
 	for _, at := range seen {
-		if at.Calls == 0 || at.Failed-before.Failed != at.Calls || at.P99 <= 0 {
+		if at.Requests == 0 || at.Failed-before.Failed != at.Requests || at.P99 <= 0 {
 			t.Errorf("all calls fail, after %+v: %+v", before, at)
 		}
 		if at.Whole != p.whole() || at.Warming != (at.Elapsed < p.Warmup) || time.Duration(at.Seconds*1e9) > at.Elapsed-before.Elapsed+time.Microsecond {

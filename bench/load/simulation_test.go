@@ -28,17 +28,17 @@ type simulation struct {
 
 // simulated is a call and when it was decided.
 type simulated struct {
-	Call
+	Request
 	decided time.Duration
 	lost    bool
 }
 
 // run makes the calls of all callers, one caller's after the other's.
-func (s *simulation) run() []Call {
+func (s *simulation) run() []Request {
 	var all []simulated
 	for range s.callers {
 		for t := s.upTo(s.think); t < s.length; {
-			c := simulated{Call: Call{Begin: t, Verdict: Admitted}}
+			c := simulated{Request: Request{Begin: t, Verdict: Admitted}}
 			c.decided = t + s.upTo(s.slowest)
 			c.End = c.decided + s.upTo(s.slowest)
 			if c.lost = s.lost > 0 && s.rng.IntN(s.lost) == 0; c.lost {
@@ -49,14 +49,14 @@ func (s *simulation) run() []Call {
 		}
 	}
 	s.decide(all)
-	calls := make([]Call, len(all))
+	requests := make([]Request, len(all))
 	for i := range all {
-		calls[i] = all[i].Call
+		requests[i] = all[i].Request
 		if all[i].lost {
-			calls[i].Verdict = Verdict(int(Undecided) + s.rng.IntN(3))
+			requests[i].Verdict = Verdict(int(Undecided) + s.rng.IntN(3))
 		}
 	}
-	return calls
+	return requests
 }
 
 // decide gives the calls their verdicts, in the order they are decided in.

@@ -10,9 +10,9 @@ import (
 // Where the burst is of one window, that is exact; where it is of several, it is
 // what remains certain, together with overSliding.
 func overAnchored(b *burst, limit uint64, window time.Duration) (over uint64) {
-	ends := make([]time.Duration, len(b.calls))
-	for i := range b.calls {
-		ends[i] = b.calls[i].End
+	ends := make([]time.Duration, len(b.requests))
+	for i := range b.requests {
+		ends[i] = b.requests[i].End
 	}
 	slices.Sort(ends)
 	before := 0 // how many of ends lie before the end of the n-th window
@@ -26,17 +26,17 @@ func overAnchored(b *burst, limit uint64, window time.Duration) (over uint64) {
 		}
 		over = max(over, above(uint64(before), n*limit))
 	}
-	return max(over, overSliding(b.calls, ends, limit, window))
+	return max(over, overSliding(b.requests, ends, limit, window))
 }
 
 // overSliding is by how much admissions go past what windows can admit, wherever
 // those lie: a span shorter than n windows touches at most n + 1. calls are
 // sorted by Begin, ends are theirs, sorted.
-func overSliding(calls []Call, ends []time.Duration, limit uint64, window time.Duration) (over uint64) {
+func overSliding(requests []Request, ends []time.Duration, limit uint64, window time.Duration) (over uint64) {
 	for n := uint64(1); n <= 2; n++ {
 		before := 0 // how many were over before the span was
-		for began := range calls {
-			end := surely(calls[began].Begin, time.Duration(n)*window)
+		for began := range requests {
+			end := surely(requests[began].Begin, time.Duration(n)*window)
 			for before < len(ends) && ends[before] < end {
 				before++
 			}

@@ -45,9 +45,9 @@ func (l *load) watch(ctx context.Context) error {
 
 // report tells what happened in the time since the last report.
 func (l *load) report(now, since time.Duration) {
-	calls, p99, failed := progress(l.recorders)
+	requests, p99, failed := progress(l.recorders)
 	l.plan.Progress(Progress{
 		Elapsed: now, Whole: l.whole, Warming: now < l.plan.Warmup,
-		Calls: calls, Seconds: since.Seconds(), P99: p99, Failed: failed,
+		Requests: requests, Seconds: since.Seconds(), P99: p99, Failed: failed,
 	})
 }

@@ -9,7 +9,7 @@ import (
 
 // burst is admissions that follow one another closely: those between two cuts.
 type burst struct {
-	calls []Call // admitted, by Begin
+	requests []Request // admitted, by Begin
 	// opened is a time that the window of the first of them cannot have been
 	// opened before.
 	opened time.Duration
@@ -31,16 +31,16 @@ type burst struct {
 // a refusal of the window and over before its end, is late. A burst that was
 // over before the end of the window it began in is all of that window, since the
 // next burst is of another one: then it is judged as a whole.
-func judgeMany(calls []Call, limit uint64, window time.Duration) finding {
-	bursts := separate(calls, window)
-	findRejections(calls, bursts, window)
-	perhaps := takers(calls)
+func judgeMany(requests []Request, limit uint64, window time.Duration) finding {
+	bursts := separate(requests, window)
+	findRejections(requests, bursts, window)
+	perhaps := takers(requests)
 	var f finding
 	for i := range bursts {
 		b := &bursts[i]
 		end := surely(b.opened, window)
 		mixed := false // with calls of the window before
-		for _, c := range b.calls {
+		for _, c := range b.requests {
 			if c.End < b.before || c.Begin > b.rejected && c.End < end {
 				f.late++
 			}
@@ -50,7 +50,7 @@ func judgeMany(calls []Call, limit uint64, window time.Duration) finding {
 		if b.ended >= end || b.rejected == never || mixed {
 			continue
 		}
-		admitted := uint64(len(b.calls))
+		admitted := uint64(len(b.requests))
 		f.windows++
 		f.rejecting++
 		f.used += admitted
@@ -73,16 +73,16 @@ func judgeMany(calls []Call, limit uint64, window time.Duration) finding {
 //
 // A gateway that does not keep its promises may admit late, which looks like a
 // cut. As long as the window certainly still lasts, that is not taken for one.
-func separate(calls []Call, window time.Duration) []burst {
-	in := only(calls, Admitted)
+func separate(requests []Request, window time.Duration) []burst {
+	in := only(requests, Admitted)
 	if len(in) == 0 {
 		return nil
 	}
-	slices.SortFunc(in, func(a, b Call) int { return cmp.Compare(a.Begin, b.Begin) })
+	slices.SortFunc(in, func(a, b Request) int { return cmp.Compare(a.Begin, b.Begin) })
 	gaps := findGaps(in)
-	fillGaps(gaps, calls)
+	fillGaps(gaps, requests)
 
-	first, _ := extent(calls)
+	first, _ := extent(requests)
 	current := burst{opened: first}
 	begin := 0
 	var all []burst
@@ -91,17 +91,17 @@ func separate(calls []Call, window time.Duration) []burst {
 		if g.rejection < 0 || in[g.at].End < end {
 			continue
 		}
-		current.calls = in[begin:g.at]
+		current.requests = in[begin:g.at]
 		all = append(all, current)
 		begin = g.at
 		current = burst{opened: max(g.rejection, end), before: end}
 	}
-	current.calls = in[begin:]
+	current.requests = in[begin:]
 	all = append(all, current)
 	for i := range all {
 		b := &all[i]
 		b.rejected, b.responded = never, never
-		for _, c := range b.calls {
+		for _, c := range b.requests {
 			b.responded, b.ended = min(b.responded, c.End), max(b.ended, c.End)
 		}
 	}
@@ -118,7 +118,7 @@ type gap struct {
 }
 
 // findGaps finds the gaps between admissions, which are sorted by Begin.
-func findGaps(in []Call) (gaps []gap) {
+func findGaps(in []Request) (gaps []gap) {
 	ended := in[0].End
 	for i := range in {
 		if in[i].Begin > ended {
@@ -130,9 +130,9 @@ func findGaps(in []Call) (gaps []gap) {
 }
 
 // fillGaps finds the refusals that lie within gaps.
-func fillGaps(gaps []gap, calls []Call) {
-	for i := range calls {
-		c := &calls[i]
+func fillGaps(gaps []gap, requests []Request) {
+	for i := range requests {
+		c := &requests[i]
 		if c.Verdict != Rejected {
 			continue
 		}
@@ -147,9 +147,9 @@ func fillGaps(gaps []gap, calls []Call) {
 // begun after an admission of the burst had been answered, and was over before
 // the window's end, is of that window: not of an earlier one, since that had
 // been left behind, nor of a later one.
-func findRejections(calls []Call, bursts []burst, window time.Duration) {
-	for i := range calls {
-		c := &calls[i]
+func findRejections(requests []Request, bursts []burst, window time.Duration) {
+	for i := range requests {
+		c := &requests[i]
 		if c.Verdict != Rejected {
 			continue
 		}
@@ -167,11 +167,11 @@ type unexplained struct {
 }
 
 // takers finds the calls that may have taken a unit without being admitted.
-func takers(calls []Call) *unexplained {
+func takers(requests []Request) *unexplained {
 	u := &unexplained{}
-	for i := range calls {
-		if mayHaveTaken(&calls[i]) {
-			u.begins = append(u.begins, calls[i].Begin)
+	for i := range requests {
+		if mayHaveTaken(&requests[i]) {
+			u.begins = append(u.begins, requests[i].Begin)
 		}
 	}
 	slices.Sort(u.begins)
@@ -190,17 +190,17 @@ func (u *unexplained) explain(units uint64, rejected time.Duration) (left uint64
 }
 
 // only is the calls that came to the verdict.
-func only(calls []Call, v Verdict) []Call {
+func only(requests []Request, v Verdict) []Request {
 	n := 0
-	for i := range calls {
-		if calls[i].Verdict == v {
+	for i := range requests {
+		if requests[i].Verdict == v {
 			n++
 		}
 	}
-	some := make([]Call, 0, n)
-	for i := range calls {
-		if calls[i].Verdict == v {
-			some = append(some, calls[i])
+	some := make([]Request, 0, n)
+	for i := range requests {
+		if requests[i].Verdict == v {
+			some = append(some, requests[i])
 		}
 	}
 	return some

@@ -90,9 +90,9 @@ func numbered(most int) func(req *fasthttp.Request, conn, n int) int {
 	}
 }
 
-// TestNoCallIsSentTwice has a server that closes connections in all ways. A
+// TestNoRequestIsSentTwice has a server that closes connections in all ways. A
 // client that retried what looks repeatable would be seen at once.
-func TestNoCallIsSentTwice(t *testing.T) {
+func TestNoRequestIsSentTwice(t *testing.T) {
 	ways := []struct {
 		response string
 		closes   bool
@@ -111,7 +111,7 @@ func TestNoCallIsSentTwice(t *testing.T) {
 	const most = 100_000
 	var s *scripted
 	var o *Outcome
-	for slice := 100 * time.Millisecond; o == nil || len(o.Calls) < 10*len(ways) && slice < longEnough; slice *= 4 { // a busy machine takes longer for as many calls
+	for slice := 100 * time.Millisecond; o == nil || len(o.Requests) < 10*len(ways) && slice < longEnough; slice *= 4 { // a busy machine takes longer for as many calls
 		s = serveScript(t, func(n int) (string, bool) { w := ways[n%len(ways)]; return w.response, w.closes })
 		p := short(s.addr())
 		p.Prepare, p.Counters, p.Slice = numbered(most), 4*most, slice
@@ -119,7 +119,7 @@ func TestNoCallIsSentTwice(t *testing.T) {
 		s.stop()
 	}
 	unknown, lost := 0, 0
-	for _, c := range o.Calls {
+	for _, c := range o.Requests {
 		n := s.seen["/"+strconv.Itoa(int(c.Counter))]
 		if n > 1 {
 			t.Fatalf("call %d was sent %d times", c.Counter, n)
@@ -155,10 +155,10 @@ func TestResponsesThatAreNone(t *testing.T) {
 		s := serveScript(t, func(int) (string, bool) { return test.response, test.closes })
 		p := short(s.addr(), Target{URI: "/"})
 		p.Warmup, p.Slices = 0, 1
-		o := enough(t, p, func(o *Outcome) bool { return len(o.Calls) > 0 })
+		o := enough(t, p, func(o *Outcome) bool { return len(o.Requests) > 0 })
 		s.stop()
-		if n := len(only(o.Calls, test.want)); n != len(o.Calls) || n == 0 {
-			t.Errorf("%q, closes %v: %d of %d calls came to %d", test.response, test.closes, n, len(o.Calls), test.want)
+		if n := len(only(o.Requests, test.want)); n != len(o.Requests) || n == 0 {
+			t.Errorf("%q, closes %v: %d of %d calls came to %d", test.response, test.closes, n, len(o.Requests), test.want)
 		}
 	}
 }
@@ -183,8 +183,8 @@ func TestServerThatIsGone(t *testing.T) {
 	for _, n := range s.seen {
 		sent += n
 	}
-	if lost := len(o.Calls) - sent; lost < 0 || lost > p.Connections {
-		t.Errorf("%d calls kept, the server saw %d of them", len(o.Calls), sent)
+	if lost := len(o.Requests) - sent; lost < 0 || lost > p.Connections {
+		t.Errorf("%d calls kept, the server saw %d of them", len(o.Requests), sent)
 	}
 	if o.Counts.Unknown == 0 || o.Counts.Unknown > uint64(p.Connections)*uint64(1+p.whole()/redialPause) {
 		t.Errorf("%d calls without an answer, from a server that was gone for less than %v", o.Counts.Unknown, p.whole())
@@ -213,8 +213,8 @@ func TestServerThatResponsesTooLate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(only(o.Calls, Unknown)) < 4 || len(only(o.Calls, Admitted)) == 0 {
-		t.Errorf("%d calls without an answer, %d with one", len(only(o.Calls, Unknown)), len(only(o.Calls, Admitted)))
+	if len(only(o.Requests, Unknown)) < 4 || len(only(o.Requests, Admitted)) == 0 {
+		t.Errorf("%d calls without an answer, %d with one", len(only(o.Requests, Unknown)), len(only(o.Requests, Admitted)))
 	}
 }
 
@@ -244,7 +244,7 @@ func TestDeadlines(t *testing.T) {
 	var resp fasthttp.Response
 	req.Header.SetHost("parrot")
 	now := time.Unix(1_000_000, 0)
-	call := func(conn *parrot) {
+	request := func(conn *parrot) {
 		t.Helper()
 		responded, err := w.exchange(&req, &resp, now)
 		if err != nil || !responded || len(conn.deadlines) == 0 {
@@ -257,14 +257,14 @@ func TestDeadlines(t *testing.T) {
 	first, second := &parrot{response: []byte(fine)}, &parrot{response: []byte(fine)}
 	w.attach(first)
 	for range 100 {
-		call(first)
+		request(first)
 		now = now.Add(100 * time.Millisecond)
 	}
 	if len(first.deadlines) > 11 {
 		t.Errorf("the deadline was set %d times in 10 s", len(first.deadlines))
 	}
 	w.attach(second)
-	call(second)
+	request(second)
 
 	stopped.Store(true)
 	w.interrupt()

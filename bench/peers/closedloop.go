@@ -31,8 +31,8 @@ type closedLoop struct {
 	patience time.Duration
 	// counter is what the calls count on, -1 for nothing: they are kept then.
 	counter int
-	// call makes one call for a caller. Callers call at the same time.
-	call     func(ctx context.Context, caller int) load.Verdict
+	// request makes one call for a caller. Callers call at the same time.
+	request  func(ctx context.Context, caller int) load.Verdict
 	onSlice  func(i int)
 	progress func(load.Progress)
 
@@ -47,14 +47,14 @@ type closedLoop struct {
 
 // caller is one of those that call, with what it has not handed over yet.
 type caller struct {
-	loop    *closedLoop
-	number  int
-	hist    *hdrhistogram.Histogram
-	slice   int // that hist and counts are of, -1 of none
-	flushed time.Duration
-	counts  report.Counts
-	failed  uint64
-	calls   []load.Call
+	loop     *closedLoop
+	number   int
+	hist     *hdrhistogram.Histogram
+	slice    int // that hist and counts are of, -1 of none
+	flushed  time.Duration
+	counts   report.Counts
+	failed   uint64
+	requests []load.Request
 }
 
 func newLatencies() *hdrhistogram.Histogram { return hdrhistogram.New(1, mostMicros, 3) }
@@ -122,7 +122,7 @@ func (l *closedLoop) report(since time.Duration) {
 	elapsed := time.Since(l.began)
 	p := load.Progress{Elapsed: elapsed, Whole: l.whole(), Warming: elapsed < l.warmup, Seconds: since.Seconds()}
 	l.mu.Lock()
-	p.Calls, p.Failed = uint64(l.since.TotalCount()), l.failed
+	p.Requests, p.Failed = uint64(l.since.TotalCount()), l.failed
 	p.P99 = time.Duration(l.since.ValueAtQuantile(99)) * time.Microsecond
 	l.since.Reset()
 	l.mu.Unlock()
@@ -135,7 +135,7 @@ func (l *closedLoop) outcome() *load.Outcome {
 	out.Latency = newLatencies()
 	for _, h := range l.hists {
 		out.Slices = append(out.Slices, report.Slice{
-			Seconds: l.slice.Seconds(), Calls: uint64(h.TotalCount()),
+			Seconds: l.slice.Seconds(), Requests: uint64(h.TotalCount()),
 			P50: float64(h.ValueAtQuantile(50)) / 1e3, P99: float64(h.ValueAtQuantile(99)) / 1e3,
 		})
 		out.Latency.Merge(h)
@@ -152,7 +152,7 @@ func (c *caller) run(ctx context.Context) {
 		if begin >= l.whole() || ctx.Err() != nil {
 			return
 		}
-		verdict := l.call(ctx, c.number)
+		verdict := l.request(ctx, c.number)
 		end := time.Since(l.began)
 		c.record(verdict, begin, end)
 		if verdict == load.Unknown {
@@ -178,7 +178,7 @@ func (c *caller) record(verdict load.Verdict, begin, end time.Duration) {
 		c.flushed = end
 	}
 	if l.counter >= 0 {
-		c.calls = append(c.calls, load.Call{Counter: int32(l.counter), Verdict: verdict, Begin: begin, End: end})
+		c.requests = append(c.requests, load.Request{Counter: int32(l.counter), Verdict: verdict, Begin: begin, End: end})
 	}
 	if verdict == load.Failed || verdict == load.Unknown {
 		c.failed++
@@ -227,6 +227,6 @@ func (c *caller) handOver(next int) {
 	*own = report.Counts{}
 	l.failed += c.failed
 	c.failed = 0
-	l.out.Calls = append(l.out.Calls, c.calls...)
-	c.calls = c.calls[:0]
+	l.out.Requests = append(l.out.Requests, c.requests...)
+	c.requests = c.requests[:0]
 }

@@ -24,7 +24,7 @@ func TestClosedLoop(t *testing.T) {
 		loop := closedLoop{
 			callers: 2, warmup: 100 * time.Millisecond, slice: 500 * time.Millisecond, slices: 3, patience: time.Second,
 			counter: 7,
-			call: func(_ context.Context, caller int) load.Verdict {
+			request: func(_ context.Context, caller int) load.Verdict {
 				n := made[caller].Add(1)
 				switch {
 				case caller == 0 && n == 70:
@@ -48,17 +48,17 @@ func TestClosedLoop(t *testing.T) {
 		}
 		// A call that ends on a border is of the slice that begins there. The
 		// long one is made at 690 ms.
-		if want := []uint64{100, 86, 100}; !slices.Equal(calls(out.Slices), want) {
-			t.Errorf("calls of the slices are %v, expected %v", calls(out.Slices), want)
+		if want := []uint64{100, 86, 100}; !slices.Equal(requests(out.Slices), want) {
+			t.Errorf("calls of the slices are %v, expected %v", requests(out.Slices), want)
 		}
 		want := report.Counts{Offered: 286, Admitted: 50 + 36 + 50 + 21 - 1, Rejected: 29 + 50 + 50, Failed: 1}
 		if out.Counts != want {
 			t.Errorf("counts are %+v, expected %+v", out.Counts, want)
 		}
-		if len(out.Calls) != 160-14+160 {
-			t.Errorf("%d calls are kept, expected all %d, the warm-up's too", len(out.Calls), 160-14+160)
+		if len(out.Requests) != 160-14+160 {
+			t.Errorf("%d calls are kept, expected all %d, the warm-up's too", len(out.Requests), 160-14+160)
 		}
-		for _, c := range out.Calls {
+		for _, c := range out.Requests {
 			if took := c.End - c.Begin; c.Counter != 7 || took != 10*time.Millisecond && took != 150*time.Millisecond {
 				t.Errorf("a call is kept as %+v", c)
 			}
@@ -73,15 +73,15 @@ func TestClosedLoop(t *testing.T) {
 			t.Errorf("slices began at %v, expected %v ms", borders, want)
 		}
 		if len(shown) != 1 || shown[0].Whole != 1600*time.Millisecond || shown[0].Elapsed != time.Second || shown[0].Failed != 1 ||
-			shown[0].Calls == 0 || shown[0].Seconds != 1 || shown[0].Warming {
+			shown[0].Requests == 0 || shown[0].Seconds != 1 || shown[0].Warming {
 			t.Errorf("progress was shown as %+v", shown)
 		}
 	})
 }
 
-func calls(slices []report.Slice) (list []uint64) {
+func requests(slices []report.Slice) (list []uint64) {
 	for _, s := range slices {
-		list = append(list, s.Calls)
+		list = append(list, s.Requests)
 	}
 	return list
 }
@@ -93,7 +93,7 @@ func TestClosedLoopGivesUp(t *testing.T) {
 		began := time.Now()
 		loop := closedLoop{
 			callers: 3, slice: time.Second, slices: 2, patience: time.Minute, counter: -1,
-			call: func(ctx context.Context, caller int) load.Verdict {
+			request: func(ctx context.Context, caller int) load.Verdict {
 				if caller == 0 {
 					<-ctx.Done()
 				}
@@ -111,8 +111,8 @@ func TestClosedLoopGivesUp(t *testing.T) {
 		if want := (report.Counts{Offered: 400, Unknown: 400}); out.Counts != want {
 			t.Errorf("counts are %+v, expected %+v", out.Counts, want)
 		}
-		if n := out.Latency.TotalCount(); n != 0 || len(out.Calls) != 0 {
-			t.Errorf("there are %d latencies and %d calls", n, len(out.Calls))
+		if n := out.Latency.TotalCount(); n != 0 || len(out.Requests) != 0 {
+			t.Errorf("there are %d latencies and %d calls", n, len(out.Requests))
 		}
 	})
 }
@@ -122,7 +122,7 @@ func TestClosedLoopStopped(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		loop := closedLoop{
 			callers: 1, slice: time.Hour, slices: 1, patience: time.Hour, counter: -1,
-			call: func(ctx context.Context, _ int) load.Verdict {
+			request: func(ctx context.Context, _ int) load.Verdict {
 				cancel()
 				<-ctx.Done()
 				return load.Unknown

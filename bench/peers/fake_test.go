@@ -121,9 +121,9 @@ func fakeHAProxy(args []string) {
 	control := must(net.Listen("tcp", found(config, `^\s*stats socket ipv4@(\S+)`)))
 	go serveControl(control, func() string { return "last_status=ESTA\nlast_status=ESTA\n" })
 	limit := must(strconv.ParseInt(found(config, `path /end } { sc_http_req_cnt\(0\) gt ([0-9]+) }`), 10, 64))
-	var calls atomic.Int64
+	var requests atomic.Int64
 	_ = http.ListenAndServe(listen, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/end" && calls.Add(1) > limit {
+		if r.URL.Path == "/end" && requests.Add(1) > limit {
 			w.WriteHeader(http.StatusTooManyRequests)
 		}
 	}))
@@ -145,9 +145,9 @@ func serveControl(ln net.Listener, response func() string) {
 
 func fakeProxy(name, listen, origin string) {
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: origin})
-	var calls atomic.Int64
+	var requests atomic.Int64
 	must(0, http.ListenAndServe(listen, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		n := calls.Add(1)
+		n := requests.Add(1)
 		if os.Getenv(responsesWrong) == name && n > servesBefore {
 			w.WriteHeader(http.StatusBadGateway)
 			return

@@ -90,7 +90,7 @@ func (s *limitService) round(b *testing.B) {
 	var before, after float64
 	loop := &closedLoop{
 		callers: limitCallers, warmup: limitWarmup, slice: limitRound, slices: 1, patience: 5 * time.Second, counter: -1,
-		call: func(ctx context.Context, caller int) load.Verdict {
+		request: func(ctx context.Context, caller int) load.Verdict {
 			v, _ := s.caller.decide(ctx, caller, request, farLimit)
 			return v
 		},
@@ -106,11 +106,11 @@ func (s *limitService) round(b *testing.B) {
 		},
 	}
 	out, err := loop.run(context.Background())
-	if err != nil || loop.failed > 0 || out.Slices[0].Calls == 0 {
+	if err != nil || loop.failed > 0 || out.Slices[0].Requests == 0 {
 		b.Fatalf("%s: %d calls failed, %v", s.name, loop.failed, err)
 	}
 	one := out.Slices[0]
-	s.rounds = append(s.rounds, limitFigures{float64(one.Calls) / one.Seconds, (after - before) / float64(one.Calls), one.P50, one.P99})
+	s.rounds = append(s.rounds, limitFigures{float64(one.Requests) / one.Seconds, (after - before) / float64(one.Requests), one.P50, one.P99})
 }
 
 // BenchmarkRateLimitValues calls a node with 100,000 different values of one limit, each once.

@@ -73,7 +73,7 @@ func (c *Config) try(ctx context.Context, duty Duty, t trial, running *Running, 
 	}
 	r.Slices, r.Counts, r.Latency = out.Slices, out.Counts, load.Summarize(out.Latency)
 	if t.exact {
-		exactness := load.Exactness(out.Calls, c.Limit, time.Hour, 1)
+		exactness := load.Exactness(out.Requests, c.Limit, time.Hour, 1)
 		r.Exactness = &exactness
 		if r.Counts.Rejected == 0 {
 			r.Failed = append(r.Failed, fmt.Sprintf("the load did not go past the limit of %d an hour: %d were admitted", c.Limit, r.Counts.Admitted))
@@ -127,7 +127,7 @@ func (c *Config) loadRatelimit(ctx context.Context, t trial, warmup time.Duratio
 	var first atomic.Pointer[error]
 	loop := closedLoop{
 		callers: c.Connections, warmup: warmup, slice: c.Slice, slices: c.Slices, patience: c.Timeout, counter: counter,
-		call: func(ctx context.Context, i int) load.Verdict {
+		request: func(ctx context.Context, i int) load.Verdict {
 			verdict, err := caller.decide(ctx, i, request, limit)
 			if err != nil {
 				first.CompareAndSwap(nil, &err)

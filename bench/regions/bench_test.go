@@ -72,20 +72,20 @@ func (t *trial) moving(b *testing.B, victim int) {
 // A caller has 1,000 units a day. A call costs ten of them, and most callers come near their end, so that a day fits into some
 // minutes.
 const (
-	callerUnits = 1000
-	unitsOfCall = 10
-	callerCalls = 90
-	callerRate  = 4500 // calls a second of all callers
+	callerUnits    = 1000
+	unitsOfRequest = 10
+	callerRequests = 90
+	callerRate     = 4500 // calls a second of all callers
 )
 
 var callersFlag = flag.Int("callers", 10_000, "how many callers BenchmarkRegions has")
 
 // callers has many callers with a quota each, who stay in one region.
 func (t *trial) callers(b *testing.B) {
-	if err := t.share(b.Context(), "callers", callerUnits, unitsOfCall, `,"by":"header:X-Caller"`); err != nil {
+	if err := t.share(b.Context(), "callers", callerUnits, unitsOfRequest, `,"by":"header:X-Caller"`); err != nil {
 		b.Fatal(err)
 	}
-	length := time.Duration(*callersFlag) * callerCalls * time.Second / callerRate
+	length := time.Duration(*callersFlag) * callerRequests * time.Second / callerRate
 	rate := callerRate / float64(len(names))
 	tallies, err := t.run(b.Context(), *callersFlag, atHome, demand{length, [3]float64{rate, rate, rate}})
 	if err != nil {
@@ -93,8 +93,8 @@ func (t *trial) callers(b *testing.B) {
 	}
 	for i, sum := range tallies {
 		b.Logf("%s: %s", names[i], sum)
-		if most := slices.Max(sum.counters); most > callerUnits/unitsOfCall {
-			b.Errorf("%s: a caller had %d calls, %d allowed", names[i], most, callerUnits/unitsOfCall)
+		if most := slices.Max(sum.counters); most > callerUnits/unitsOfRequest {
+			b.Errorf("%s: a caller had %d calls, %d allowed", names[i], most, callerUnits/unitsOfRequest)
 		}
 	}
 	b.ReportMetric(waited(tallies), "%waited")
@@ -103,12 +103,12 @@ func (t *trial) callers(b *testing.B) {
 
 // waited returns the part of the calls, in percent, that took as long as a message to another region and back.
 func waited(tallies []*tally) float64 {
-	calls, slow := 0, 0
+	requests, slow := 0, 0
 	for _, t := range tallies {
-		calls += t.admitted + t.rejected + t.undecided
+		requests += t.admitted + t.rejected + t.undecided
 		slow += t.slow
 	}
-	return 100 * float64(slow) / float64(max(calls, 1))
+	return 100 * float64(slow) / float64(max(requests, 1))
 }
 
 // atHome makes calls of random callers of a region.

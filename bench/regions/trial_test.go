@@ -106,7 +106,7 @@ func (t *trial) run(ctx context.Context, counters int, prepare func(region int) 
 	var wg sync.WaitGroup
 	for i := range names {
 		tallies[i] = &tally{latency: hdrhistogram.New(1, int64(time.Minute/time.Microsecond), 3), counters: make([]int, counters)}
-		wg.Go(func() { errs[i] = t.call(ctx, i, prepare(i), demands, tallies[i]) })
+		wg.Go(func() { errs[i] = t.request(ctx, i, prepare(i), demands, tallies[i]) })
 	}
 	wg.Wait()
 	for i, err := range errs {
@@ -117,7 +117,7 @@ func (t *trial) run(ctx context.Context, counters int, prepare func(region int) 
 	return tallies, nil
 }
 
-func (t *trial) call(ctx context.Context, region int, prepare func(*fasthttp.Request, int, int) int, demands []demand, sum *tally) error {
+func (t *trial) request(ctx context.Context, region int, prepare func(*fasthttp.Request, int, int) int, demands []demand, sum *tally) error {
 	for _, d := range demands {
 		if t.dead[region].Load() {
 			return nil
@@ -130,7 +130,7 @@ func (t *trial) call(ctx context.Context, region int, prepare func(*fasthttp.Req
 			return err
 		}
 		sum.latency.Merge(out.Latency)
-		for _, c := range out.Calls {
+		for _, c := range out.Requests {
 			switch c.Verdict {
 			case load.Admitted:
 				sum.admitted++

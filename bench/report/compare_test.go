@@ -24,7 +24,7 @@ func twoRuns(t *testing.T) (a, b *Run) {
 func scale(r *Result, slower float64) {
 	for i := range r.Slices {
 		s := &r.Slices[i]
-		s.Calls = uint64(float64(s.Calls) / slower)
+		s.Requests = uint64(float64(s.Requests) / slower)
 		s.P50 *= slower
 		s.P99 *= slower
 	}

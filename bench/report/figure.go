@@ -25,19 +25,19 @@ type figure struct {
 // places the threads and memory, when the collector begins. What one call in a
 // hundred meets varies most by that.
 var (
-	callsPerSecond = figure{"calls/s", Slice.Throughput, true, 0.05}
-	medianLatency  = figure{"p50 ms", latencyOf(func(s Slice) float64 { return s.P50 }), false, 0.05}
-	tailLatency    = figure{"p99 ms", latencyOf(func(s Slice) float64 { return s.P99 }), false, 0.10}
-	cpuPerCall     = figure{"CPU µs/call", cpuOf, false, 0.05}
+	requestsPerSecond = figure{"calls/s", Slice.Throughput, true, 0.05}
+	medianLatency     = figure{"p50 ms", latencyOf(func(s Slice) float64 { return s.P50 }), false, 0.05}
+	tailLatency       = figure{"p99 ms", latencyOf(func(s Slice) float64 { return s.P99 }), false, 0.10}
+	cpuPerRequest     = figure{"CPU µs/call", cpuOf, false, 0.05}
 
-	figures = []figure{callsPerSecond, medianLatency, tailLatency, cpuPerCall}
+	figures = []figure{requestsPerSecond, medianLatency, tailLatency, cpuPerRequest}
 )
 
 // latencyOf leaves out slices without calls, as a failover can have them: they
 // have no latency.
 func latencyOf(of func(Slice) float64) func(Slice) float64 {
 	return func(s Slice) float64 {
-		if s.Calls == 0 {
+		if s.Requests == 0 {
 			return math.NaN()
 		}
 		return of(s)
@@ -47,10 +47,10 @@ func latencyOf(of func(Slice) float64) func(Slice) float64 {
 // cpuOf leaves out slices without calls, and those whose CPU time could not be
 // read, which no gateway does its work in: outside Linux that is all.
 func cpuOf(s Slice) float64 {
-	if s.Calls == 0 || s.CPUSeconds <= 0 {
+	if s.Requests == 0 || s.CPUSeconds <= 0 {
 		return math.NaN()
 	}
-	return s.CPUPerCall()
+	return s.CPUPerRequest()
 }
 
 // spread is a figure over the slices of a result.
@@ -91,17 +91,17 @@ func (s spread) span() float64 {
 	return (s.high() - s.low()) / s.median
 }
 
-// perCall is an amount of the whole load as a share of the calls answered; NaN
+// perRequest is an amount of the whole load as a share of the calls answered; NaN
 // without any.
-func (r *Result) perCall(amount float64) float64 {
-	var calls uint64
+func (r *Result) perRequest(amount float64) float64 {
+	var requests uint64
 	for _, s := range r.Slices {
-		calls += s.Calls
+		requests += s.Requests
 	}
-	if calls == 0 {
+	if requests == 0 {
 		return math.NaN()
 	}
-	return amount / float64(calls)
+	return amount / float64(requests)
 }
 
 // seconds is how long was measured.

@@ -9,36 +9,36 @@ import (
 // has no latency; one whose CPU time is not known has none.
 func TestFigureLeavesOut(t *testing.T) {
 	stalled := []Slice{
-		{Seconds: 1, Calls: 100, P50: 2, P99: 9, CPUSeconds: 0.01},
+		{Seconds: 1, Requests: 100, P50: 2, P99: 9, CPUSeconds: 0.01},
 		{Seconds: 1},
-		{Seconds: 1, Calls: 50, P50: 4, P99: 11},
-		{Calls: 7, P50: 3, P99: 10}, // of no length: it has no throughput
+		{Seconds: 1, Requests: 50, P50: 4, P99: 11},
+		{Requests: 7, P50: 3, P99: 10}, // of no length: it has no throughput
 	}
 	for _, c := range []struct {
 		figure figure
 		want   []float64
 	}{
-		{callsPerSecond, []float64{0, 50, 100}},
+		{requestsPerSecond, []float64{0, 50, 100}},
 		{medianLatency, []float64{2, 3, 4}},
 		{tailLatency, []float64{9, 10, 11}},
-		{cpuPerCall, []float64{100}},
+		{cpuPerRequest, []float64{100}},
 	} {
 		s := c.figure.over(stalled)
 		if !slices.Equal(s.values, c.want) || s.median != c.want[len(c.want)/2] {
 			t.Errorf("%s: got %v, median %v, want %v", c.figure.name, s.values, s.median, c.want)
 		}
 	}
-	if s := callsPerSecond.over(nil); s.known() || s.String() != "-" || s.span() != 0 {
+	if s := requestsPerSecond.over(nil); s.known() || s.String() != "-" || s.span() != 0 {
 		t.Errorf("of no slices: %v", s)
 	}
 }
 
 // Medians far apart are not enough while the slices are mixed.
 func TestCompareMixedSlices(t *testing.T) {
-	run := func(calls ...uint64) *Run {
+	run := func(requests ...uint64) *Run {
 		r := Result{Scenario: "proxy", System: tollgate, Speed: 1}
-		for _, n := range calls {
-			r.Slices = append(r.Slices, Slice{Seconds: 1, Calls: n, P50: 1, P99: 1, CPUSeconds: 0.1})
+		for _, n := range requests {
+			r.Slices = append(r.Slices, Slice{Seconds: 1, Requests: n, P50: 1, P99: 1, CPUSeconds: 0.1})
 		}
 		return &Run{Results: []Result{r}}
 	}

@@ -57,8 +57,8 @@ func (r *Run) drawGrowth() (drawings []drawing) {
 		}
 		x := newGrowthAxis(g)
 		rows := [][]*plot.Plot{{
-			x.panel(g, "Throughput", "calls/s", func(res *Result) spread { return callsPerSecond.over(res.Slices) }),
-			x.panel(g, "CPU time of the gateway", "µs a call", func(res *Result) spread { return cpuPerCall.over(res.Slices) }),
+			x.panel(g, "Throughput", "calls/s", func(res *Result) spread { return requestsPerSecond.over(res.Slices) }),
+			x.panel(g, "CPU time of the gateway", "µs a call", func(res *Result) spread { return cpuPerRequest.over(res.Slices) }),
 		}, {
 			x.panel(g, "Latency at the median", "ms", func(res *Result) spread { return medianLatency.over(res.Slices) }),
 			x.panel(g, "Latency at p99", "ms", func(res *Result) spread { return tailLatency.over(res.Slices) }),
@@ -66,7 +66,7 @@ func (r *Run) drawGrowth() (drawings []drawing) {
 		if slices.ContainsFunc(g.results, func(res *Result) bool { return res.Cluster != nil }) {
 			rows = append(rows, []*plot.Plot{
 				x.panel(g, "Log entries", "entries/s", func(res *Result) spread { return res.logRate() }),
-				x.panel(g, "Written to disk, all nodes", "bytes a call", func(res *Result) spread { return res.diskPerCall() }),
+				x.panel(g, "Written to disk, all nodes", "bytes a call", func(res *Result) spread { return res.diskPerRequest() }),
 			})
 		}
 		var names *legend
@@ -98,7 +98,7 @@ func one(v float64) spread {
 	return spread{values: []float64{v}, median: v}
 }
 
-// logRate is the log entries a second, diskPerCall the bytes that all nodes
+// logRate is the log entries a second, diskPerRequest the bytes that all nodes
 // wrote a call.
 func (r *Result) logRate() spread {
 	if r.Cluster == nil {
@@ -107,11 +107,11 @@ func (r *Result) logRate() spread {
 	return one(r.Cluster.LogEntries / r.seconds())
 }
 
-func (r *Result) diskPerCall() spread {
+func (r *Result) diskPerRequest() spread {
 	if r.Cluster == nil {
 		return one(math.NaN())
 	}
-	return one(r.perCall(r.Cluster.DiskBytes))
+	return one(r.perRequest(r.Cluster.DiskBytes))
 }
 
 // growthAxis lays out what a group varies: by value, logarithmic where the

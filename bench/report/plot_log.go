@@ -21,8 +21,8 @@ func (r *Run) drawLog() []drawing {
 	}
 	panels := []*plot.Plot{
 		bars(names, -1, "Log entries", "entries/s", g.each(func(res *Result) float64 { return res.logRate().median })),
-		bars(nil, -1, "Log entries by calls", "entries a 1,000 calls", g.each(func(res *Result) float64 { return 1000 * res.perCall(res.Cluster.LogEntries) })),
-		bars(nil, -1, "Written to disk, all nodes", "bytes a call", g.each(func(res *Result) float64 { return res.diskPerCall().median })),
+		bars(nil, -1, "Log entries by calls", "entries a 1,000 calls", g.each(func(res *Result) float64 { return 1000 * res.perRequest(res.Cluster.LogEntries) })),
+		bars(nil, -1, "Written to disk, all nodes", "bytes a call", g.each(func(res *Result) float64 { return res.diskPerRequest().median })),
 	}
 	return []drawing{{
 		name: "log", title: "What the main scenarios wrote",

@@ -40,8 +40,8 @@ func (r *Run) drawPeers() (drawings []drawing) {
 		}
 		ours := slices.Index(names, tollgate)
 		panels := []*plot.Plot{
-			bars(names, ours, "Throughput", "calls/s", g.each(func(res *Result) float64 { return callsPerSecond.over(res.Slices).median })),
-			bars(nil, ours, "CPU time", "µs a call", g.each(func(res *Result) float64 { return cpuPerCall.over(res.Slices).median })),
+			bars(names, ours, "Throughput", "calls/s", g.each(func(res *Result) float64 { return requestsPerSecond.over(res.Slices).median })),
+			bars(nil, ours, "CPU time", "µs a call", g.each(func(res *Result) float64 { return cpuPerRequest.over(res.Slices).median })),
 			bars(nil, ours, "Latency at p99", "ms", g.each(func(res *Result) float64 { return tailLatency.over(res.Slices).median })),
 		}
 		if slices.ContainsFunc(g.results, func(res *Result) bool { return res.Exactness != nil }) {

@@ -20,7 +20,7 @@ func (r *Run) drawTime() (drawings []drawing) {
 			continue
 		}
 		panels := []*plot.Plot{
-			res.timeline("Throughput", "calls/s", callsPerSecond),
+			res.timeline("Throughput", "calls/s", requestsPerSecond),
 			res.timeline("Latency at the median", "ms", medianLatency),
 			res.timeline("Latency at p99", "ms", tailLatency),
 		}

@@ -89,7 +89,7 @@ func (r *Run) drawFramed(c draw.Canvas, d drawing) {
 // drawable are the results with figures that can be relied on.
 func (r *Run) drawable() (results []*Result) {
 	for i := range r.Results {
-		if res := &r.Results[i]; len(res.Failed) == 0 && callsPerSecond.over(res.Slices).known() {
+		if res := &r.Results[i]; len(res.Failed) == 0 && requestsPerSecond.over(res.Slices).known() {
 			results = append(results, res)
 		}
 	}

@@ -75,7 +75,7 @@ func TestPlots(t *testing.T) {
 
 // What a run lacks, or has of an odd kind, is left out and breaks nothing.
 func TestPlotsOddRuns(t *testing.T) {
-	slice := Slice{Seconds: 1, Calls: 100, P50: 1, P99: 2, CPUSeconds: 0.1}
+	slice := Slice{Seconds: 1, Requests: 100, P50: 1, P99: 2, CPUSeconds: 0.1}
 	at := func(axis string, value float64) Result {
 		return Result{Scenario: "s", System: tollgate, Point: &Point{Axis: axis, Value: value}, Slices: []Slice{slice}}
 	}
@@ -95,7 +95,7 @@ func TestPlotsOddRuns(t *testing.T) {
 		}, nil},
 		{"no histogram", []Result{{Scenario: "a", System: tollgate, Slices: []Slice{slice}, Latency: Latency{P50: 1, P90: 2, P99: 3, Histogram: "broken"}}}, []string{"latency"}},
 		{"slices without calls, CPU time or length", []Result{
-			{Scenario: "failover", System: tollgate, Slices: []Slice{{Seconds: 1}, {Seconds: 1, Calls: 3}, {}}, Cluster: &Cluster{}},
+			{Scenario: "failover", System: tollgate, Slices: []Slice{{Seconds: 1}, {Seconds: 1, Requests: 3}, {}}, Cluster: &Cluster{}},
 			{Scenario: "failover", System: "caddy", Slices: []Slice{{Seconds: 1}}},
 		}, []string{"peers-failover", "time-failover", "log"}},
 		{"a peer alone", []Result{{Scenario: "proxy", System: "caddy", Slices: []Slice{slice}}}, []string{"peers-proxy"}},

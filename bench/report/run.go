@@ -94,10 +94,10 @@ type Point struct {
 // Slice is the figures of a stretch of time.
 type Slice struct {
 	Seconds float64 `json:"seconds"`
-	// Calls were answered in it; latencies in ms.
-	Calls uint64  `json:"calls"`
-	P50   float64 `json:"p50"`
-	P99   float64 `json:"p99"`
+	// Requests were answered in it; latencies in ms.
+	Requests uint64  `json:"calls"`
+	P50      float64 `json:"p50"`
+	P99      float64 `json:"p99"`
 	// CPUSeconds is what the gateway's processes used: of all nodes, or of the
 	// peer and what it needs; not the load, not the backend.
 	CPUSeconds float64 `json:"cpuSeconds"`
@@ -169,7 +169,7 @@ func (p *Point) String() string {
 }
 
 // Throughput is the answered calls a second of a slice.
-func (s Slice) Throughput() float64 { return float64(s.Calls) / s.Seconds }
+func (s Slice) Throughput() float64 { return float64(s.Requests) / s.Seconds }
 
-// CPUPerCall is the CPU time the gateway used for a call, µs.
-func (s Slice) CPUPerCall() float64 { return s.CPUSeconds / float64(max(s.Calls, 1)) * 1e6 }
+// CPUPerRequest is the CPU time the gateway used for a call, µs.
+func (s Slice) CPUPerRequest() float64 { return s.CPUSeconds / float64(max(s.Requests, 1)) * 1e6 }

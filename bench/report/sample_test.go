@@ -77,7 +77,7 @@ func (s *sample) mains() {
 		notes: []string{"the leader n1 was killed at 2.500 s; the longest gap without an admission was 0.612 s"},
 	})
 	failover := &s.run.Results[len(s.run.Results)-1]
-	failover.Slices[2].Calls = 900
+	failover.Slices[2].Requests = 900
 	failover.Slices[2].P99 = 610
 	failover.Latency.Max = 640
 	failover.Counts.Undecided = 14
@@ -140,13 +140,13 @@ func (s *sample) add(scenario string, c traits) {
 	}
 	r := Result{Scenario: scenario, System: c.system, Point: c.point, Load: c.load, Speed: 1480 * s.about(0.01), Exactness: c.quota, Notes: c.notes}
 	for range c.slices {
-		calls := c.rate * s.about(c.noise)
+		requests := c.rate * s.about(c.noise)
 		r.Slices = append(r.Slices, Slice{
-			Seconds: 1, Calls: uint64(calls),
+			Seconds: 1, Requests: uint64(requests),
 			P50: c.p50 * s.about(c.noise), P99: c.p99 * s.about(4*c.noise),
-			CPUSeconds: calls * c.cpu * s.about(c.noise) / 1e6,
+			CPUSeconds: requests * c.cpu * s.about(c.noise) / 1e6,
 		})
-		r.Counts.Offered += uint64(calls)
+		r.Counts.Offered += uint64(requests)
 	}
 	r.Counts.Rejected = uint64(float64(r.Counts.Offered) * c.rejected)
 	r.Counts.Admitted = r.Counts.Offered - r.Counts.Rejected
@@ -180,11 +180,11 @@ func (s *sample) latency(p50, p99 float64) Latency {
 	}
 	h := hdrhistogram.New(1, 60_000_000, 3)
 	sigma := math.Log(p99/p50) / 2.326 // deviations from p50 to p99
-	const calls, step = 1e5, 0.02
+	const requests, step = 1e5, 0.02
 	for x := 0.0; x < 5; x += step { // from -log10(1-p) to the next
 		share := math.Pow(10, -x)
 		us := 1000 * p50 * math.Exp(sigma*math.Sqrt2*math.Erfinv(1-2*share*math.Pow(10, -step/2)))
-		if err := h.RecordValues(int64(max(1, us)), int64(math.Ceil(calls*(share-math.Pow(10, -x-step))))); err != nil {
+		if err := h.RecordValues(int64(max(1, us)), int64(math.Ceil(requests*(share-math.Pow(10, -x-step))))); err != nil {
 			s.t.Fatal(err)
 		}
 	}

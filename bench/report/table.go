@@ -45,8 +45,8 @@ func (r *Run) WriteTable(w io.Writer) error {
 		res := &r.Results[i]
 		l := res.Latency
 		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t  %s\n", names[i+1], loads[i+1],
-			callsPerSecond.over(res.Slices), latencyText(res, l.P50), latencyText(res, l.P99), latencyText(res, l.P999),
-			latencyText(res, l.P9999), latencyText(res, l.Max), digits(cpuPerCall.over(res.Slices).median),
+			requestsPerSecond.over(res.Slices), latencyText(res, l.P50), latencyText(res, l.P99), latencyText(res, l.P999),
+			latencyText(res, l.P9999), latencyText(res, l.Max), digits(cpuPerRequest.over(res.Slices).median),
 			res.Counts.rejected(), res.Exactness, notes.of(res))
 	}
 	_ = tw.Flush() // table is memory

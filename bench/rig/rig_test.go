@@ -31,8 +31,8 @@ func limited(key, origin string, limit int) Domain {
 		key, key, origin, limit)}
 }
 
-// call makes a call of a node and returns its status and body.
-func call(t *testing.T, method, url, body string) (int, string) {
+// request makes a call of a node and returns its status and body.
+func request(t *testing.T, method, url, body string) (int, string) {
 	t.Helper()
 	req, err := http.NewRequest(method, url, strings.NewReader(body))
 	if err != nil {
@@ -95,11 +95,11 @@ func TestCluster(t *testing.T) {
 	if err := c.Deploy(ctx, domains...); err != nil {
 		t.Fatal(err)
 	}
-	calls := 0
+	requests := 0
 	for _, addr := range c.Addresses() {
 		for _, d := range domains {
-			calls++
-			if status, body := call(t, "GET", "http://"+addr+"/"+d.Key+"/x", ""); status != 200 || body != string(originResponse) {
+			requests++
+			if status, body := request(t, "GET", "http://"+addr+"/"+d.Key+"/x", ""); status != 200 || body != string(originResponse) {
 				t.Fatalf("%s at %s: %d %s", d.Key, addr, status, body)
 			}
 		}
@@ -112,8 +112,8 @@ func TestCluster(t *testing.T) {
 	for _, n := range did.Decisions {
 		sum += n
 	}
-	if sum != float64(calls) || did.LogEntries < 1 || did.DiskBytes < 1 || did.PeakMemory < 1<<20 {
-		t.Errorf("%d calls: %+v", calls, did)
+	if sum != float64(requests) || did.LogEntries < 1 || did.DiskBytes < 1 || did.PeakMemory < 1<<20 {
+		t.Errorf("%d calls: %+v", requests, did)
 	}
 	if used, err := c.CPU(); err != nil || used <= 0 {
 		t.Errorf("CPU %v, %v", used, err)
@@ -125,7 +125,7 @@ func TestCluster(t *testing.T) {
 	}); err != nil || !leader.Voter {
 		t.Fatalf("leader %+v, %v", leader, err)
 	}
-	testLostLeader(t, c, leader, calls)
+	testLostLeader(t, c, leader, requests)
 	c.Close()
 	for _, addr := range c.Addresses() {
 		if conn, err := net.Dial("tcp", addr); err == nil {
@@ -136,7 +136,7 @@ func TestCluster(t *testing.T) {
 }
 
 // testLostLeader kills the leader and starts it again.
-func testLostLeader(t *testing.T, c *Cluster, leader *Node, calls int) {
+func testLostLeader(t *testing.T, c *Cluster, leader *Node, requests int) {
 	t.Helper()
 	ctx := t.Context()
 	cpu, err := c.CPU()
@@ -166,8 +166,8 @@ func testLostLeader(t *testing.T, c *Cluster, leader *Node, calls int) {
 	for _, n := range f.Decisions {
 		sum += n
 	}
-	if used, err := c.CPU(); sum != float64(calls) || err != nil || used < cpu {
-		t.Errorf("a node has died since: %v of %d calls are counted, %v of %v s of CPU time, %v", sum, calls, used, cpu, err)
+	if used, err := c.CPU(); sum != float64(requests) || err != nil || used < cpu {
+		t.Errorf("a node has died since: %v of %d calls are counted, %v of %v s of CPU time, %v", sum, requests, used, cpu, err)
 	}
 	readings, err := c.Quota(ctx, "d0")
 	if err != nil || len(readings) != 1 || readings[0].Endpoint != nil || readings[0].MaxUsageQuota != 1000 || readings[0].ResetTimeSeconds != 3600 || readings[0].Used < 1 {
@@ -206,7 +206,7 @@ func TestOrigin(t *testing.T) {
 		{"POST", large, large},
 		{"PUT", "x", "x"},
 	} {
-		if status, got := call(t, c.method, o.URL()+"/any/path", c.body); status != 200 || got != c.want {
+		if status, got := request(t, c.method, o.URL()+"/any/path", c.body); status != 200 || got != c.want {
 			t.Errorf("%s of %d bytes: %d, %d bytes %.80s", c.method, len(c.body), status, len(got), got)
 		}
 	}

@@ -24,8 +24,8 @@ type caller func(ctx context.Context, s *soak) error
 
 // callers are the kinds, with how many of each are at work.
 var callers = map[string]struct {
-	at   int
-	call caller
+	at      int
+	request caller
 }{
 	"plain":              {4, plain},
 	"signed":             {2, signed},

@@ -21,22 +21,22 @@ func TestLameDuck(t *testing.T) {
 		t.Fatal(err)
 	}
 	var gone atomic.Bool
-	var calls atomic.Int64
+	var requests atomic.Int64
 	var wg sync.WaitGroup
 	kinds := []string{"plain", "signed", "token", "upload, chunks", "slow upload", "download, chunks", "events", "long poll", "WebSocket"}
 	for _, kind := range kinds {
 		for range 2 {
 			wg.Go(func() {
 				for !gone.Load() {
-					if err := callers[kind].call(t.Context(), s); err != nil {
+					if err := callers[kind].request(t.Context(), s); err != nil {
 						t.Errorf("%s: %v", kind, err)
 					}
-					calls.Add(1)
+					requests.Add(1)
 				}
 			})
 		}
 	}
-	for calls.Load() < 100 && !t.Failed() {
+	for requests.Load() < 100 && !t.Failed() {
 		time.Sleep(10 * time.Millisecond)
 	}
 	s.node.Signal(syscall.SIGTERM)
@@ -48,7 +48,7 @@ func TestLameDuck(t *testing.T) {
 		gone.Store(err != nil || resp.StatusCode != http.StatusOK)
 		time.Sleep(50 * time.Millisecond) // as often as the client looks
 	}
-	atEnd := calls.Load()
+	atEnd := requests.Load()
 	wg.Wait()
 	select {
 	case <-s.node.Done():
@@ -58,5 +58,5 @@ func TestLameDuck(t *testing.T) {
 	if state := s.node.State(); state == nil || !state.Success() {
 		t.Errorf("it ends with %v: %v", state, s.node.Err())
 	}
-	t.Logf("%d calls, %d of them behind the end of its readiness", calls.Load(), calls.Load()-atEnd)
+	t.Logf("%d calls, %d of them behind the end of its readiness", requests.Load(), requests.Load()-atEnd)
 }

@@ -162,7 +162,7 @@ func (s *soak) work(t *testing.T, origins []string, during time.Duration) {
 			wg.Go(func() {
 				for time.Now().Before(ends) && !t.Failed() {
 					ctx, cancel := context.WithTimeout(t.Context(), patience)
-					err := c.call(ctx, s)
+					err := c.request(ctx, s)
 					cancel()
 					if err != nil {
 						t.Errorf("%s: %v", kind, err)

@@ -129,15 +129,15 @@ func TestBenchFailsOnWrongCount(t *testing.T) {
 		limit:     {status: cli.Done},
 		limit + 2: {cli.Failed, "OVER 2", "tollgate-bench load: the run has failed\n  load: not exact: 2 calls were admitted past the limit of 30\n"},
 	} {
-		var calls atomic.Int64
+		var requests atomic.Int64
 		url := doctored(t, func(ctx *fasthttp.RequestCtx) {
-			if calls.Add(1) > admit {
+			if requests.Add(1) > admit {
 				ctx.Error(`{"header":{"resultCode":20004,"resultMessage":"20004 Usage quota exceeded","isSuccessful":false}}`, fasthttp.StatusForbidden)
 			}
 		})
 		var got outcome
-		for duration := 100 * time.Millisecond; calls.Load() <= admit && duration < time.Minute; duration *= 4 { // a busy machine takes longer for as many calls
-			calls.Store(0)
+		for duration := 100 * time.Millisecond; requests.Load() <= admit && duration < time.Minute; duration *= 4 { // a busy machine takes longer for as many calls
+			requests.Store(0)
 			got = execute(t, append(words("load --connections 4 --warmup 0s --limit 30 --window 1h --duration"), duration.String(), url))
 		}
 		if got.status != want.status || !strings.Contains(got.out, want.out) || got.err != want.err {

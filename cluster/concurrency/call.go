@@ -32,23 +32,23 @@ type seat struct {
 
 // Enter waits until the call has a place in each condition that applies, or until one of them refuses. An
 // error says that the cluster cannot decide.
-func (d *Desk) Enter(call *slots.Call) (slots.Verdict, error) {
+func (d *Desk) Enter(request *slots.Request) (slots.Verdict, error) {
 	var few [8]*rule
-	rules := d.rulesFor(call, few[:0])
+	rules := d.rulesFor(request, few[:0])
 	if len(rules) == 0 {
 		return slots.Verdict{Admitted: true}, nil
 	}
-	e := d.entry(call, rules)
+	e := d.entry(request, rules)
 	for e.goOn() {
-		e.verdict.Waited += d.wait(e.waiter, e.rules[0], call.Gone)
+		e.verdict.Waited += d.wait(e.waiter, e.rules[0], request.Gone)
 	}
 	return e.verdict, e.err
 }
 
 // entry is a call on its way to its places.
 type entry struct {
-	call *slots.Call
-	pass *pass
+	request *slots.Request
+	pass    *pass
 	// rules are the conditions whose places are still missing. waiter waits for the first of them.
 	rules   []*rule
 	waiter  *waiter
@@ -56,10 +56,10 @@ type entry struct {
 	err     error
 }
 
-func (d *Desk) entry(call *slots.Call, rules []*rule) *entry {
-	p := &pass{desk: d, end: call.End, uncounted: true}
+func (d *Desk) entry(request *slots.Request, rules []*rule) *entry {
+	p := &pass{desk: d, end: request.End, uncounted: true}
 	p.seats = p.few[:0]
-	return &entry{call: call, pass: p, rules: rules}
+	return &entry{request: request, pass: p, rules: rules}
 }
 
 // goOn takes one place after the other, until the call must wait. It returns false when the call is decided.
@@ -72,7 +72,7 @@ func (e *entry) goOn() (waiting bool) {
 		var s seat
 		if e.waiter != nil {
 			o, s, e.waiter = e.waiter.state, e.waiter.seat, nil
-		} else if o, s, e.waiter = d.request(e.call, r); e.waiter != nil {
+		} else if o, s, e.waiter = d.request(e.request, r); e.waiter != nil {
 			return true
 		}
 		switch {
@@ -104,8 +104,8 @@ func (e *entry) goOn() (waiting bool) {
 }
 
 // request asks for a place by one condition. If the call must wait, w is its place in the queue.
-func (d *Desk) request(call *slots.Call, r *rule) (o outcome, s seat, w *waiter) {
-	id, limitValue, name := r.counter(call)
+func (d *Desk) request(request *slots.Request, r *rule) (o outcome, s seat, w *waiter) {
+	id, limitValue, name := r.counter(request)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.check()
@@ -128,7 +128,7 @@ func (d *Desk) request(call *slots.Call, r *rule) (o outcome, s seat, w *waiter)
 		return rejected, seat{}, nil
 	}
 	w = d.queue(c, r.Wait > 0 && !r.Shadow)
-	w.call = call
+	w.request = request
 	return waits, seat{}, w
 }
 

@@ -86,9 +86,9 @@ type counter struct {
 
 // waiter is a call that waits for a place.
 type waiter struct {
-	seat  // its place, as soon as it has one
-	call  *slots.Call
-	since time.Duration
+	seat    // its place, as soon as it has one
+	request *slots.Request
+	since   time.Duration
 	// patient is true if the call waits although all places are taken.
 	patient bool
 	// seq is the first frame that counts the call.

@@ -53,10 +53,10 @@ func open(t testing.TB, limits ...quota.Limit) (*Runner, *memoryLog) {
 	return r, l
 }
 
-func enter(t *testing.T, r *Runner, call slots.Call) slots.Verdict {
+func enter(t *testing.T, r *Runner, request slots.Request) slots.Verdict {
 	t.Helper()
-	call.Domain = "d"
-	v, err := r.Enter(&call)
+	request.Domain = "d"
+	v, err := r.Enter(&request)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,20 +67,20 @@ func TestEnter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r, _ := open(t, quota.Limit{Max: 2, Wait: 1000})
-		a, b := enter(t, r, slots.Call{}), enter(t, r, slots.Call{})
+		a, b := enter(t, r, slots.Request{}), enter(t, r, slots.Request{})
 		if !a.Admitted || !b.Admitted {
 			t.Fatalf("%+v and %+v, two may run", a, b)
 		}
-		if c := enter(t, r, slots.Call{}); c.Admitted || c.Waited != time.Second || c.Rejected.Max != 2 || c.Level != quota.OfDomain || c.RetryAfter == 0 {
+		if c := enter(t, r, slots.Request{}); c.Admitted || c.Waited != time.Second || c.Rejected.Max != 2 || c.Level != quota.OfDomain || c.RetryAfter == 0 {
 			t.Errorf("the third call got %+v", c)
 		}
 		gone := make(chan struct{})
 		time.AfterFunc(300*ms, func() { close(gone) })
-		if c := enter(t, r, slots.Call{Gone: gone}); c.Admitted || c.Waited != 300*ms {
+		if c := enter(t, r, slots.Request{Gone: gone}); c.Admitted || c.Waited != 300*ms {
 			t.Errorf("the call of a client that left got %+v", c)
 		}
 		time.AfterFunc(400*ms, a.Pass.Leave)
-		if c := enter(t, r, slots.Call{}); !c.Admitted || c.Waited != 400*ms {
+		if c := enter(t, r, slots.Request{}); !c.Admitted || c.Waited != 400*ms {
 			t.Errorf("the call after a free place got %+v", c)
 		} else {
 			c.Pass.Leave()
@@ -97,14 +97,14 @@ func TestLevels(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r, _ := open(t, quota.Limit{Max: 1}, quota.Limit{Max: 9, By: quota.ByConsumer, Plans: []quota.Plan{{Name: "1", Max: 1}}}, quota.Limit{Max: 1, Endpoint: "GET /", Shadow: true})
-		a := enter(t, r, slots.Call{Caller: caller("a")})
+		a := enter(t, r, slots.Request{Caller: caller("a")})
 		for range 20 { // more than a has places
-			if b := enter(t, r, slots.Call{Caller: caller("a")}); b.Admitted || b.Rejected.By != quota.ByAll {
+			if b := enter(t, r, slots.Request{Caller: caller("a")}); b.Admitted || b.Rejected.By != quota.ByAll {
 				t.Fatalf("%+v, want a refusal by the condition of all", b)
 			}
 		}
 		a.Pass.Leave()
-		b := enter(t, r, slots.Call{Caller: caller("b"), Endpoint: "GET /"})
+		b := enter(t, r, slots.Request{Caller: caller("b"), Endpoint: "GET /"})
 		if !b.Admitted || b.Shadowed {
 			t.Errorf("%+v", b)
 		}
@@ -129,8 +129,8 @@ func TestRaisedPlan(t *testing.T) {
 		var all sync.WaitGroup
 		for range 3 {
 			all.Go(func() {
-				call := slots.Call{Domain: "d", Caller: member{"a"}}
-				if v, err := r.Enter(&call); err != nil || !v.Admitted || v.Waited > 10*time.Second {
+				request := slots.Request{Domain: "d", Caller: member{"a"}}
+				if v, err := r.Enter(&request); err != nil || !v.Admitted || v.Waited > 10*time.Second {
 					t.Errorf("%+v, %v", v, err)
 				}
 			})
@@ -158,7 +158,7 @@ func TestSilence(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			r, l := open(t, quota.Limit{Max: 2, Uncounted: uncounted})
 			ended := make(chan time.Time, 1)
-			a := enter(t, r, slots.Call{End: func() { ended <- time.Now() }})
+			a := enter(t, r, slots.Request{End: func() { ended <- time.Now() }})
 			time.Sleep(time.Minute)
 			l.setDown(true)
 			cut := time.Now()
@@ -173,14 +173,14 @@ func TestSilence(t *testing.T) {
 					t.Error("the call goes on without a place")
 				}
 			}
-			if v, err := r.Enter(&slots.Call{Domain: "d"}); uncounted != v.Admitted || uncounted == errors.Is(err, ErrUndecided) {
+			if v, err := r.Enter(&slots.Request{Domain: "d"}); uncounted != v.Admitted || uncounted == errors.Is(err, ErrUndecided) {
 				t.Errorf("a call while nobody decides: %+v, %v", v, err)
 			}
 			l.setDown(false)
 			time.Sleep(time.Second)
 			a.Pass.Leave()
 			for range 2 {
-				if v := enter(t, r, slots.Call{}); !v.Admitted {
+				if v := enter(t, r, slots.Request{}); !v.Admitted {
 					t.Errorf("%+v after the cluster is back", v)
 				}
 			}
@@ -197,9 +197,9 @@ func TestNewsFromBefore(t *testing.T) {
 	d := newDesk(Config{Node: "n", Now: func() time.Duration { return time.Hour }, Ended: func() {}})
 	d.RulesChanged(map[string][]slots.Rule{"d": s.Rules("d")})
 	d.Resume(1)
-	call := &slots.Call{Domain: "d"}
-	r := d.rulesFor(call, nil)[0]
-	_, _, w := d.request(call, r)
+	request := &slots.Request{Domain: "d"}
+	r := d.rulesFor(request, nil)[0]
+	_, _, w := d.request(request, r)
 	id := w.counter.id
 	news := func(f *slots.Batch, step uint64, held uint32) slots.Info {
 		return slots.Info{Counter: id, Incarnation: 1, Seq: f.Seq, Step: step, Held: held, Others: -1}
@@ -215,7 +215,7 @@ func TestNewsFromBefore(t *testing.T) {
 	if len(d.counters) != 0 {
 		t.Fatalf("the desk still knows %+v", d.counters)
 	}
-	_, _, w = d.request(call, r)
+	_, _, w = d.request(request, r)
 	if d.learn(news(asks, 2, 1)); w.state != waits {
 		t.Error("a call runs with a place that the node has returned")
 	}
@@ -230,9 +230,9 @@ func BenchmarkEnter(b *testing.B) {
 	end := func() {}
 	b.ReportAllocs()
 	b.RunParallel(func(pb *testing.PB) {
-		call := slots.Call{Domain: "d", End: end}
+		request := slots.Request{Domain: "d", End: end}
 		for pb.Next() {
-			if v, err := r.Enter(&call); err != nil || !v.Admitted {
+			if v, err := r.Enter(&request); err != nil || !v.Admitted {
 				b.Error(v, err)
 				return
 			} else {

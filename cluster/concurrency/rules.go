@@ -66,7 +66,7 @@ func (d *Desk) adjust(c *counter, of *domain) {
 	if len(c.queue) == 0 {
 		return
 	}
-	if limitValue := c.rule.limitOf(c.queue[0].call); c.limitValue != limitValue {
+	if limitValue := c.rule.limitOf(c.queue[0].request); c.limitValue != limitValue {
 		c.limitValue = limitValue
 		d.mark(c)
 	}
@@ -109,16 +109,16 @@ func inOrder(a, b *rule) int {
 }
 
 // rulesFor appends the conditions that apply to a call.
-func (d *Desk) rulesFor(call *slots.Call, few []*rule) []*rule {
+func (d *Desk) rulesFor(request *slots.Request, few []*rule) []*rule {
 	all := *d.rules.Load()
-	if of := all[call.Domain]; of != nil {
-		if own, ok := of.endpoints[call.Endpoint]; ok {
+	if of := all[request.Domain]; of != nil {
+		if own, ok := of.endpoints[request.Endpoint]; ok {
 			few = append(few, own...)
 		} else {
 			few = append(few, of.own...)
 		}
 	}
-	if of := all[call.Product]; of != nil && call.Product != "" {
+	if of := all[request.Product]; of != nil && request.Product != "" {
 		few = append(few, of.product...)
 		slices.SortFunc(few, inOrder)
 	}
@@ -126,35 +126,35 @@ func (d *Desk) rulesFor(call *slots.Call, few []*rule) []*rule {
 }
 
 // counter returns the counter of a call, and the maximum that the caller's plan gives. name is for people.
-func (r *rule) counter(call *slots.Call) (id quota.ID, limitValue uint32, name string) {
+func (r *rule) counter(request *slots.Request) (id quota.ID, limitValue uint32, name string) {
 	id.Rule = r.ID
 	if r.By == quota.ByAll {
 		return id, 0, ""
 	}
-	value := r.callerOf(call).CallerBy(r.By)
+	value := r.callerOf(request).CallerBy(r.By)
 	id.Caller = quota.DigestOf(r.Seed, value)
 	if _, label := r.By.Label(); label || r.By == quota.ByConsumer {
 		name = string(value)
 	} else {
 		name = hex.EncodeToString(id.Caller[:])
 	}
-	return id, r.limitOf(call), name
+	return id, r.limitOf(request), name
 }
 
 // callerOf returns the caller as the condition sees it.
-func (r *rule) callerOf(call *slots.Call) quota.Caller {
+func (r *rule) callerOf(request *slots.Request) quota.Caller {
 	if r.level == quota.OfProduct {
-		return call.ProductCaller
+		return request.ProductCaller
 	}
-	return call.Caller
+	return request.Caller
 }
 
 // limitOf returns the maximum that the caller's plan gives; 0 without plans.
-func (r *rule) limitOf(call *slots.Call) uint32 {
+func (r *rule) limitOf(request *slots.Request) uint32 {
 	if r.By == quota.ByAll || len(r.Plans) == 0 {
 		return 0
 	}
-	return uint32(r.PlanLimit(r.callerOf(call).CallerPlan(r.PlanClaim)))
+	return uint32(r.PlanLimit(r.callerOf(request).CallerPlan(r.PlanClaim)))
 }
 
 // Slots lists how this node uses the conditions of a domain or product.

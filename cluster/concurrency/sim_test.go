@@ -120,7 +120,7 @@ type simNode struct {
 	batch              *slots.Batch
 	resend             time.Duration
 	mail               []mail
-	calls              []*simCall
+	requests           []*simRequest
 	looked             time.Duration
 	// stands is since when the process has stood still unheard, and kept what it held some seconds later.
 	stands time.Duration
@@ -139,7 +139,7 @@ type mail struct {
 	read func()
 }
 
-type simCall struct {
+type simRequest struct {
 	entry   *entry
 	who     caller
 	slots   []quota.ID // while the call is open
@@ -218,7 +218,7 @@ func (n *simNode) start() {
 	n.incarnation++
 	n.desk = newDesk(Config{Node: n.id, Wait: 200 * ms, Now: n.clock, Ended: func() { n.w.Lost++ }})
 	n.desk.Resume(n.incarnation)
-	n.batch, n.mail, n.calls, n.links = nil, nil, nil, map[*simNode]*simLink{}
+	n.batch, n.mail, n.requests, n.links = nil, nil, nil, map[*simNode]*simLink{}
 	n.tell()
 }
 
@@ -263,7 +263,7 @@ func (w *world) stuck() {
 		return
 	}
 	for _, n := range w.nodes {
-		for _, c := range n.calls {
+		for _, c := range n.requests {
 			if wait := c.entry.waiter; wait != nil && wait.state == waits && n.clock()-wait.since > 500*ms {
 				if j := w.of(wait.counter.id); j.taken < int(w.max) && w.now-j.low > 300*ms {
 					w.fail("a call waits for %v with %d of %d places taken", n.clock()-wait.since, j.taken, w.max)
@@ -308,10 +308,10 @@ func (w *world) fault() {
 		n.stopped, n.stands, n.kept = w.now+long, w.now, map[quota.ID]uint32{}
 		w.Stopped++
 	case 2: // the process ends, and its connections to the backends with it
-		for _, c := range n.calls {
+		for _, c := range n.requests {
 			w.closed(c)
 		}
-		n.calls = nil
+		n.requests = nil
 		n.down = w.now + long/4
 		if w.rand.IntN(2) == 0 {
 			n.down = w.now + 100*ms // somebody starts it again at once
@@ -442,22 +442,22 @@ func (n *simNode) step() {
 		n.desk.look()
 	}
 	n.send()
-	for _, c := range n.calls {
+	for _, c := range n.requests {
 		n.goOn(c)
 	}
-	n.calls = slices.DeleteFunc(n.calls, func(c *simCall) bool { return c.until == 0 })
-	if rules := n.desk.rulesFor(&slots.Call{Domain: "d"}, nil); len(rules) > 0 && w.arrives() && w.now < simLength-7*time.Second {
+	n.requests = slices.DeleteFunc(n.requests, func(c *simRequest) bool { return c.until == 0 })
+	if rules := n.desk.rulesFor(&slots.Request{Domain: "d"}, nil); len(rules) > 0 && w.arrives() && w.now < simLength-7*time.Second {
 		who := caller(fmt.Sprint(w.rand.IntN(w.callers)))
-		c := &simCall{who: who, wait: time.Duration(rules[0].Wait) * ms, began: w.now}
-		c.entry = n.desk.entry(&slots.Call{Domain: "d", Caller: who, End: func() { w.closed(c); c.ended = true }}, rules)
+		c := &simRequest{who: who, wait: time.Duration(rules[0].Wait) * ms, began: w.now}
+		c.entry = n.desk.entry(&slots.Request{Domain: "d", Caller: who, End: func() { w.closed(c); c.ended = true }}, rules)
 		c.until = w.now + max(c.wait, 200*ms)
-		n.calls = append(n.calls, c)
+		n.requests = append(n.requests, c)
 		n.enter(c)
 	}
 }
 
 // enter moves a call on to the next place.
-func (n *simNode) enter(c *simCall) {
+func (n *simNode) enter(c *simRequest) {
 	before := len(c.entry.rules)
 	waiting := c.entry.goOn()
 	if waiting || len(c.entry.rules)+1 < before { // another condition's place than the one that it waited for
@@ -552,7 +552,7 @@ func (w *world) delay() time.Duration {
 }
 
 // goOn moves a call on.
-func (n *simNode) goOn(c *simCall) {
+func (n *simNode) goOn(c *simRequest) {
 	w := n.w
 	switch {
 	case c.until == 0:
@@ -571,7 +571,7 @@ func (n *simNode) goOn(c *simCall) {
 	}
 }
 
-func (n *simNode) decided(c *simCall) {
+func (n *simNode) decided(c *simRequest) {
 	w := n.w
 	c.until = 0
 	switch {
@@ -608,7 +608,7 @@ func (w *world) of(id quota.ID) *judged {
 }
 
 // opened checks the first promise: never more calls than places.
-func (w *world) opened(c *simCall) {
+func (w *world) opened(c *simRequest) {
 	most := w.max
 	if w.now-w.changed < 12*time.Second { // nodes that are cut off do not know yet
 		most = max(most, w.before)
@@ -627,7 +627,7 @@ func (w *world) opened(c *simCall) {
 }
 
 // turn checks that a place has gone to the node whose call has waited longest.
-func (w *world) turn(c *simCall) {
+func (w *world) turn(c *simRequest) {
 	if w.now < w.calm+15*time.Second || w.now < w.changed+time.Second || w.max > 12 {
 		return
 	}
@@ -643,7 +643,7 @@ func (w *world) turn(c *simCall) {
 	}
 }
 
-func (w *world) closed(c *simCall) {
+func (w *world) closed(c *simRequest) {
 	for _, id := range c.slots {
 		w.of(id).open--
 	}
@@ -652,7 +652,7 @@ func (w *world) closed(c *simCall) {
 }
 
 // take notes which places a call has now.
-func (w *world) take(c *simCall, seats []seat) {
+func (w *world) take(c *simRequest, seats []seat) {
 	for i, id := range c.taken {
 		j := w.of(id)
 		j.taken--
@@ -669,12 +669,12 @@ func (w *world) take(c *simCall, seats []seat) {
 
 // rejected checks that calls are refused only if all places were taken. After a fault, places may belong to a
 // node that is lost.
-func (w *world) rejected(c *simCall) {
-	id, _, _ := c.entry.rules[0].counter(&slots.Call{Caller: c.who})
+func (w *world) rejected(c *simRequest) {
+	id, _, _ := c.entry.rules[0].counter(&slots.Request{Caller: c.who})
 	j := w.of(id)
 	first := 0 // calls that have waited longer: a free place is on its way to them
 	for _, n := range w.nodes {
-		for _, o := range n.calls {
+		for _, o := range n.requests {
 			if o.entry.waiter != nil && o.entry.waiter.counter.id == id && o.entry.waiter.state == waits {
 				first++
 			}

@@ -59,7 +59,7 @@ func (a *applier) apply(fl *inFlight, res quota.Result, err error) {
 		}
 		a.granted(fl.reported[i], g, res.Now, fl.sent)
 	}
-	var again []*call
+	var again []*request
 	for i, d := range res.Decisions {
 		a.learnRejectedCost(&fl.batch.Takes[i], fl.groups[i], d, res.Now)
 		if d.AwaitsRegions {
@@ -79,7 +79,7 @@ func (a *applier) apply(fl *inFlight, res quota.Result, err error) {
 		}
 	}
 	a.putBehind(again)
-	if len(a.parked.calls) == 0 {
+	if len(a.parked.requests) == 0 {
 		a.parked.pause = 0
 	}
 }
@@ -124,7 +124,7 @@ func (a *applier) granted(lc *localCounter, g quota.Grant, now int64, sent insta
 // respond answers the calls of one Take. It skips callers that have given up. Of the others,
 // the first d.Admitted are admitted, and the next ones are refused until d.Decided are
 // answered. The rest must ask again. Units for which no caller was left are returned.
-func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*call) {
+func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*request) {
 	t, group := &fl.batch.Takes[i], fl.groups[i]
 	if d.Superseded {
 		a.fail(group, errSuperseded)
@@ -140,7 +140,7 @@ func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*call)
 		case left == 0 && reject == 0:
 			again = append(again, c)
 			continue
-		case !c.state.CompareAndSwap(callWaiting, callDecided):
+		case !c.state.CompareAndSwap(requestWaiting, requestDecided):
 			a.refund(c)
 			continue
 		case left > 0:
@@ -169,7 +169,7 @@ func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*call)
 // rejectedBy returns the widest level with a counter that had too few units. It looks only at
 // the counters that the log was asked for. If all had enough, one of them is exhausted, and any
 // may be.
-func (c *call) rejectedBy(d quota.Decision) quota.Level {
+func (c *request) rejectedBy(d quota.Decision) quota.Level {
 	by, asked, t := quota.NoLevel, quota.NoLevel, 0
 	for i, r := range c.class.rules {
 		if c.missing&(1<<i) == 0 {
@@ -187,7 +187,7 @@ func (c *call) rejectedBy(d quota.Decision) quota.Level {
 // reject handles the units that a refused call has paid from leases. If a caller's counter
 // has refused the call, all of them go back, because the call counts nowhere else. Else,
 // only units of callers' counters go back. The other units stay spent: refused calls count.
-func (a *applier) reject(c *call, byCaller bool) {
+func (a *applier) reject(c *request, byCaller bool) {
 	paid := 0
 	for i, one := range c.targets {
 		if c.missing&(1<<i) != 0 {
@@ -229,7 +229,7 @@ func (a *applier) giveUp(t *quota.Take, d quota.Decision, units uint64) {
 // calls that asked for a single counter tell which counter has refused. Counters of callers
 // are left out: the refusal may come from the shared counter beyond MaxCallers, which nodes
 // do not know.
-func (a *applier) learnRejectedCost(t *quota.Take, group []*call, d quota.Decision, now int64) {
+func (a *applier) learnRejectedCost(t *quota.Take, group []*request, d quota.Decision, now int64) {
 	if t.Units < 2 || d.Superseded || d.Decided == d.Admitted || d.RetryAfter <= rejectedForNowMillis || len(d.Taken) != 1 || d.Taken[0].Window == 0 {
 		return
 	}
@@ -252,7 +252,7 @@ const rejectedForNowMillis = int64(time.Second / time.Millisecond)
 
 // learnDecision remembers how the decided counters of a call stood when the log or the leader
 // decided the call.
-func learnDecision(c *call, counters uint64, d quota.Decision, sent instant) {
+func learnDecision(c *request, counters uint64, d quota.Decision, sent instant) {
 	if d.Taken == nil {
 		return
 	}

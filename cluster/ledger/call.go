@@ -10,8 +10,8 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// call is one call that waits to be decided.
-type call struct {
+// request is one call that waits to be decided.
+type request struct {
 	class   *class
 	targets []target // not shared with other calls
 	// missing has a bit for each of targets for which the call has no units yet.
@@ -20,13 +20,13 @@ type call struct {
 	paid    []*lease
 	units   uint32
 	reserve bool
-	// receipt belongs to the caller, so the ledger may fill it only after it has set callDecided.
+	// receipt belongs to the caller, so the ledger may fill it only after it has set requestDecided.
 	receipt *quota.Receipt
 	// relayed has a bit for each of missing that the leader is asked for. relays is how often the log
 	// has sent the call back to the leader.
 	relayed uint64
 	relays  int
-	// state changes once: the ledger sets callDecided, or the caller sets callGone.
+	// state changes once: the ledger sets requestDecided, or the caller sets requestGone.
 	state    atomic.Int32
 	response chan response // has room for one answer
 	budget   *time.Timer
@@ -43,16 +43,16 @@ type response struct {
 }
 
 const (
-	callWaiting int32 = iota
-	callDecided
-	callGone
+	requestWaiting int32 = iota
+	requestDecided
+	requestGone
 )
 
 // errSuperseded means that a rule of the call no longer exists.
 var errSuperseded = errors.New("the conditions have changed")
 
-var calls = sync.Pool{New: func() any {
-	c := &call{response: make(chan response, 1), budget: time.NewTimer(time.Hour)}
+var requests = sync.Pool{New: func() any {
+	c := &request{response: make(chan response, 1), budget: time.NewTimer(time.Hour)}
 	c.budget.Stop()
 	return c
 }}
@@ -61,7 +61,7 @@ var calls = sync.Pool{New: func() any {
 // Endpoint is set, on those of the endpoint. Take returns within the wait budget. After
 // ErrUndecided, the call may or may not have been counted; units that were taken for the
 // call go back.
-func (l *Ledger) Take(c *quota.Call) (quota.Verdict, error) {
+func (l *Ledger) Take(c *quota.Request) (quota.Verdict, error) {
 	// This is ask, written out: most calls end here, and the additional results of ask would cost
 	// them an eighth more time.
 	rules := l.rulesChanged.Load()
@@ -85,7 +85,7 @@ func (l *Ledger) Take(c *quota.Call) (quota.Verdict, error) {
 // TakeEach decides several calls of one client at the same time, as Take does, and calls decided
 // with the result of each. Each call counts by itself: a refused call neither refuses, skips nor
 // refunds another one.
-func (l *Ledger) TakeEach(all []*quota.Call, decided func(i int, v quota.Verdict, err error)) {
+func (l *Ledger) TakeEach(all []*quota.Request, decided func(i int, v quota.Verdict, err error)) {
 	core := cores.Get().(*int)
 	sent := l.askEach(all, *core, decided)
 	cores.Put(core)
@@ -99,8 +99,8 @@ func (l *Ledger) TakeEach(all []*quota.Call, decided func(i int, v quota.Verdict
 
 // askEach asks for several calls. The result has the calls that wait for the log, each in the
 // place of its call.
-func (l *Ledger) askEach(all []*quota.Call, core int, decided func(i int, v quota.Verdict, err error)) []*call {
-	sent := make([]*call, len(all))
+func (l *Ledger) askEach(all []*quota.Request, core int, decided func(i int, v quota.Verdict, err error)) []*request {
+	sent := make([]*request, len(all))
 	for i, c := range all {
 		v, w, err := l.ask(c, core)
 		if sent[i] = w; w == nil {
@@ -112,7 +112,7 @@ func (l *Ledger) askEach(all []*quota.Call, core int, decided func(i int, v quot
 
 // ask decides a call from what the node has. If the node cannot decide the call, ask sends
 // it to the log and returns it, for finish. core chooses the stripe of the leases.
-func (l *Ledger) ask(c *quota.Call, core int) (quota.Verdict, *call, error) {
+func (l *Ledger) ask(c *quota.Request, core int) (quota.Verdict, *request, error) {
 	rules := l.rulesChanged.Load()
 	cl := l.class(c)
 	if cl == nil {
@@ -132,7 +132,7 @@ func (l *Ledger) ask(c *quota.Call, core int) (quota.Verdict, *call, error) {
 
 // file sends a call to the log. It fails if the log cannot decide the call now; what the call has
 // taken then goes back. rules is closed when the rules change that the call was begun with.
-func (l *Ledger) file(w *call, rules <-chan struct{}) error {
+func (l *Ledger) file(w *request, rules <-chan struct{}) error {
 	w.begun, w.rules = time.Now(), rules
 	err := l.enqueue(w)
 	if err == nil {
@@ -142,12 +142,12 @@ func (l *Ledger) file(w *call, rules <-chan struct{}) error {
 	l.mu.Lock()
 	l.refund(w)
 	l.mu.Unlock()
-	calls.Put(w)
+	requests.Put(w)
 	return err
 }
 
 // finish waits for the decision of a call that ask has sent to the log.
-func (l *Ledger) finish(c *quota.Call, w *call) (quota.Verdict, error) {
+func (l *Ledger) finish(c *quota.Request, w *request) (quota.Verdict, error) {
 	begin := w.begun
 	for {
 		cl, rules := w.class, w.rules
@@ -175,12 +175,12 @@ func (l *Ledger) undecided() (quota.Verdict, error) {
 }
 
 // wait waits for the decision of a call in the log. The wait budget starts at begin.
-func (l *Ledger) wait(c *call, begin time.Time) (a response) {
+func (l *Ledger) wait(c *request, begin time.Time) (a response) {
 	c.budget.Reset(l.budget - time.Since(begin))
 	select {
 	case a = <-c.response:
 	case <-c.budget.C:
-		if c.state.CompareAndSwap(callWaiting, callGone) {
+		if c.state.CompareAndSwap(requestWaiting, requestGone) {
 			l.metrics.unavailable.Inc()
 			awaits, _ := l.awaitsRegions(c, time.Since(begin))
 			a.err = undecidedError(awaits)
@@ -189,7 +189,7 @@ func (l *Ledger) wait(c *call, begin time.Time) (a response) {
 		a = <-c.response
 	}
 	c.budget.Stop()
-	calls.Put(c)
+	requests.Put(c)
 	if a.err != errSuperseded {
 		l.metrics.waited(a, time.Since(begin))
 	}
@@ -218,7 +218,7 @@ func (l *Ledger) waitForRules(moved <-chan struct{}, begin time.Time) bool {
 
 // shadow counts a call on the shadow conditions, unless a caller's condition has refused
 // the call.
-func (l *Ledger) shadow(cl *class, c *quota.Call, v *quota.Verdict) {
+func (l *Ledger) shadow(cl *class, c *quota.Request, v *quota.Verdict) {
 	if len(cl.shadows) == 0 || v.ByCaller {
 		return
 	}
@@ -252,7 +252,7 @@ func (l *Ledger) oweShadow(a target, units uint64, served bool) {
 
 // shadowLater has the shadow conditions count an admitted call when its final number of units
 // is known.
-func (l *Ledger) shadowLater(targets []target, c *quota.Call, v *quota.Verdict) {
+func (l *Ledger) shadowLater(targets []target, c *quota.Request, v *quota.Verdict) {
 	r, ok := v.Reservation.(*reservation)
 	if !ok { // no other condition applies
 		r = &reservation{l: l, units: uint64(c.Cost())}

@@ -49,7 +49,7 @@ type target struct {
 
 // targets returns the counters that a call uses by these rules. If fixed is set, it is the
 // result. Else the counters are appended to few.
-func (l *Ledger) targets(rules []*rule, fixed []target, c *quota.Call, few []target) []target {
+func (l *Ledger) targets(rules []*rule, fixed []target, c *quota.Request, few []target) []target {
 	if fixed != nil {
 		return fixed
 	}

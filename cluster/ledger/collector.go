@@ -32,7 +32,7 @@ func (c *collector) collect(fl *inFlight) bool {
 	defer c.mu.Unlock()
 	fl.reset()
 	fl.sent = c.clock.steady() // before the reported units are counted, and before the frame is sent
-	size := c.collectCalls(fl)
+	size := c.collectRequests(fl)
 	size = c.collectSignatures(fl, size)
 	size = c.collectReports(fl, size)
 	size = c.collectReturns(fl, size)
@@ -49,21 +49,21 @@ func (c *collector) collect(fl *inFlight) bool {
 	return true
 }
 
-// collectCalls moves waiting calls into Takes. Calls that want the same share a Take.
-func (c *collector) collectCalls(fl *inFlight) (size int) {
-	if len(c.parked.calls) > 0 && fl.sent.mono >= c.parked.until {
+// collectRequests moves waiting calls into Takes. Calls that want the same share a Take.
+func (c *collector) collectRequests(fl *inFlight) (size int) {
+	if len(c.parked.requests) > 0 && fl.sent.mono >= c.parked.until {
 		c.unpark()
 	}
 	taken := 0
 	for _, one := range c.waiting {
-		if one.state.Load() == callGone {
+		if one.state.Load() == requestGone {
 			c.refund(one)
 			taken++
 			continue
 		}
 		key := fl.key(one)
 		if c.parked.has(key) {
-			c.parked.calls = append(c.parked.calls, one)
+			c.parked.requests = append(c.parked.requests, one)
 			taken++
 			continue
 		}
@@ -218,7 +218,7 @@ func (c *collector) untilDue(at instant) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	due := int64(time.Hour)
-	if len(c.parked.calls) > 0 {
+	if len(c.parked.requests) > 0 {
 		due = c.parked.until - at.mono
 	}
 	if len(c.deferred) > 0 {
@@ -359,7 +359,7 @@ func (c *collector) collectReturns(fl *inFlight, size int) int {
 	fl.batch.Returns = append(fl.batch.Returns, c.returns[:n]...)
 	if c.version < quota.Third { // First allows fewer units in a Return; the rest stays used
 		for i := range fl.batch.Returns {
-			fl.batch.Returns[i].N = min(fl.batch.Returns[i].N, quota.MaxCalls)
+			fl.batch.Returns[i].N = min(fl.batch.Returns[i].N, quota.MaxRequests)
 		}
 	}
 	c.returns = append(c.returns[:0], c.returns[n:]...)
@@ -383,7 +383,7 @@ func (c *collector) collectCharges(fl *inFlight, size int) int {
 		}
 		done++
 		if owed := lc.owed.Swap(0); owed > 0 {
-			most := int64(quota.MaxCalls)
+			most := int64(quota.MaxRequests)
 			if c.version >= quota.Third {
 				most *= quota.MaxUnits
 			}

@@ -30,7 +30,7 @@ type counterWindowID struct {
 }
 
 // mostCorrected bounds the units of one correction, so that the encoding can hold them.
-const mostCorrected = quota.MaxCalls * quota.MaxUnits / 4
+const mostCorrected = quota.MaxRequests * quota.MaxUnits / 4
 
 // add corrects the tally of a window.
 func (cs *corrections) add(id quota.ID, window, served, waits int64) {
@@ -62,7 +62,7 @@ func (p *pending) unserve(le *lease, units uint64) {
 }
 
 // waits notes that a call has paid from leases and waits for its decision. The caller holds the lock.
-func (p *pending) waits(c *call) {
+func (p *pending) waits(c *request) {
 	for _, le := range c.paid {
 		if le.recorded && !c.reserve { // reserved units are settled anyway
 			le.waits += int64(c.units)
@@ -71,7 +71,7 @@ func (p *pending) waits(c *call) {
 }
 
 // decides notes that a call waits no more. The caller holds the lock.
-func (p *pending) decides(c *call) {
+func (p *pending) decides(c *request) {
 	for _, le := range c.paid {
 		if le.recorded && !c.reserve {
 			if le.waits -= int64(c.units); le.waits < le.toldWaits {

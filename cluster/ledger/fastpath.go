@@ -20,7 +20,7 @@ var (
 
 // begin decides a call from what the node has. If the node cannot decide the call, begin
 // returns it, ready for the log. core chooses the stripe of the leases.
-func (l *Ledger) begin(cl *class, c *quota.Call, core int) (quota.Verdict, *call) {
+func (l *Ledger) begin(cl *class, c *quota.Request, core int) (quota.Verdict, *request) {
 	if len(cl.rules) == 0 {
 		return quota.Verdict{Admitted: true}, nil
 	}
@@ -46,12 +46,12 @@ func (l *Ledger) begin(cl *class, c *quota.Call, core int) (quota.Verdict, *call
 		}
 		return v, nil
 	}
-	w := calls.Get().(*call)
+	w := requests.Get().(*request)
 	w.class, w.missing, w.units, w.reserve, w.relayed, w.relays = cl, missing, units, c.Reserve, 0, 0
 	w.receipt = c.Receipt
 	w.targets = append(w.targets[:0], targets...)
 	w.paid = append(w.paid[:0], paid...)
-	w.state.Store(callWaiting)
+	w.state.Store(requestWaiting)
 	return quota.Verdict{}, w
 }
 

@@ -17,11 +17,11 @@ func usedUp(t *testing.T, seconds uint32) *rig {
 		quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 3600},
 		quota.Limit{Endpoint: "f", Max: 1000, ResetSeconds: 3600},
 	)
-	list := []*caller{g.call("e")}
+	list := []*caller{g.request("e")}
 	g.steps()
-	list = append(list, g.call(""))
+	list = append(list, g.request(""))
 	g.steps()
-	list = append(list, g.call(""))
+	list = append(list, g.request(""))
 	g.steps()
 	are(t, "two of three", list, logged, logged, rejected)
 	g.reads("the domain", 1, 2, 0, quota.Exhausted)
@@ -35,7 +35,7 @@ func TestReplicaRejects(t *testing.T) {
 	g := usedUp(t, 60)
 	g.after(500 * time.Millisecond)
 	for range 10 {
-		one := g.call("")
+		one := g.request("")
 		are(t, "a call", []*caller{one}, replica)
 		if got := one.verdict.RetryAfter; got > 59500*time.Millisecond || got < 59400*time.Millisecond {
 			t.Errorf("to be tried again after %v, the window goes on for 59.5s", got)
@@ -51,33 +51,33 @@ func TestReplicaRejects(t *testing.T) {
 // have used up the window.
 func TestReplicaRejectsWhatOthersExhaust(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 60})
-	one := g.call("")
+	one := g.request("")
 	g.steps()
 	g.take(96)
 	g.step() // returns the lease
 	g.take(5)
 	g.reads("without this node", 1, 100, 0, quota.Exhausted)
-	are(t, "the first and the next", []*caller{one, g.call("")}, logged, replica)
+	are(t, "the first and the next", []*caller{one, g.request("")}, logged, replica)
 
 	// A node without an answered frame knows no cluster time, so it asks the log.
 	g = newRig(t, quota.Limit{Max: 1, ResetSeconds: 60})
 	g.take(2)
-	one = g.call("")
+	one = g.request("")
 	are(t, "a node that knows no time", []*caller{one}, waits)
 	g.steps()
-	are(t, "it is refused in the log, the next one here", []*caller{one, g.call("")}, rejected, replica)
+	are(t, "it is refused in the log, the next one here", []*caller{one, g.request("")}, rejected, replica)
 }
 
 // TestRejectionChargesTheOthers: a call that the replica refuses counts on the other
 // conditions. A lease pays if there is one. Else the next tick sends a charge.
 func TestRejectionChargesTheOthers(t *testing.T) {
 	g := usedUp(t, 60)
-	are(t, "calls of e", g.calls(3, "e"), all(3, replica)...)
+	are(t, "calls of e", g.requests(3, "e"), all(3, replica)...)
 	if got := g.left(2); got != 1 {
 		t.Errorf("%d units of e are left, want 1", got)
 	}
 	g.quiet("for what leases have paid")
-	are(t, "more calls", append(g.calls(3, "e"), g.calls(5, "f")...), all(8, replica)...)
+	are(t, "more calls", append(g.requests(3, "e"), g.requests(5, "f")...), all(8, replica)...)
 	f := g.collect()
 	want := []quota.Charge{{Counter: of(2), N: 2}, {Counter: of(3), N: 5}}
 	if f == nil || !slices.Equal(f.Charges, want) || len(f.Takes)+len(f.Reports) != 0 {
@@ -88,7 +88,7 @@ func TestRejectionChargesTheOthers(t *testing.T) {
 	g.reads("e, whose four have not been reported", 2, 3, 4, quota.Leasing)
 
 	// Charges alone wait for the next tick, but go with any other frame.
-	g.calls(2, "f")
+	g.requests(2, "f")
 	g.quiet("before the tick")
 	g.after(tick - 1)
 	g.quiet("just before the tick")
@@ -96,7 +96,7 @@ func TestRejectionChargesTheOthers(t *testing.T) {
 	if f := g.step(); f == nil || !slices.Equal(f.Charges, []quota.Charge{{Counter: of(3), N: 2}}) {
 		t.Errorf("with the tick there is %+v", f)
 	}
-	g.calls(2, "f")
+	g.requests(2, "f")
 	g.mu.Lock()
 	g.markLocked(g.counters[of(2)], 0)
 	g.mu.Unlock()
@@ -115,7 +115,7 @@ func TestRejectingEndsBeforeTheWindow(t *testing.T) {
 	begun, sent := g.stamp(), g.now.mono // at the newest frame
 	rejecting := time.Duration(0)
 	for ; rejecting < 5*time.Second; rejecting += time.Millisecond {
-		if g.call("").outcome != replica {
+		if g.request("").outcome != replica {
 			break
 		}
 		passed := (g.now.mono - sent) / ms
@@ -129,13 +129,13 @@ func TestRejectingEndsBeforeTheWindow(t *testing.T) {
 	}
 	// From now on, the node asks the log.
 	g.waiting = nil
-	one := g.call("")
+	one := g.request("")
 	are(t, "then", []*caller{one}, waits)
 	g.steps()
 	are(t, "before the end", []*caller{one}, rejected)
-	are(t, "refused once more, it knows better", []*caller{g.call("")}, replica)
+	are(t, "refused once more, it knows better", []*caller{g.request("")}, replica)
 	g.after(time.Duration(info.Ends-g.stamp()) * time.Millisecond)
-	one = g.call("")
+	one = g.request("")
 	g.steps()
 	are(t, "at the end", []*caller{one}, logged)
 }
@@ -145,12 +145,12 @@ func TestRejectingEndsBeforeTheWindow(t *testing.T) {
 func TestRejectingEndsWithItsStamp(t *testing.T) {
 	g := usedUp(t, 3600)
 	g.after(time.Duration(maxStampAge) - 1)
-	are(t, "within the age of a stamp", []*caller{g.call("")}, replica)
+	are(t, "within the age of a stamp", []*caller{g.request("")}, replica)
 	g.after(1)
-	one := g.call("")
+	one := g.request("")
 	are(t, "past it", []*caller{one}, waits)
 	g.steps()
-	are(t, "asked", []*caller{one, g.call("")}, rejected, replica)
+	are(t, "asked", []*caller{one, g.request("")}, rejected, replica)
 }
 
 // TestRejectionIsOfItsWindow: late news of an ended window refuses no call in the next
@@ -161,11 +161,11 @@ func TestRejectionIsOfItsWindow(t *testing.T) {
 	g.take(101)
 	late := g.state.TakeChanges()
 	g.after(time.Second)
-	one := g.call("")
+	one := g.request("")
 	g.steps()
 	are(t, "in the next window", []*caller{one}, logged)
 	g.PhasesChanged(late)
-	are(t, "told of the one before", []*caller{g.call("")}, local)
+	are(t, "told of the one before", []*caller{g.request("")}, local)
 	if lc := g.counters[of(1)]; lc.phase != quota.Leasing {
 		t.Errorf("the window that runs is %v", lc.phase)
 	}
@@ -177,7 +177,7 @@ func TestRejectionIsOfItsWindow(t *testing.T) {
 func TestRejectedCounterSpendsNothing(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 60})
 	g.deaf = true
-	g.call("")
+	g.request("")
 	g.steps()
 	g.after(spends + 100*time.Millisecond) // the cluster waits for 1080 ms
 	g.take(96)
@@ -190,10 +190,10 @@ func TestRejectedCounterSpendsNothing(t *testing.T) {
 	if has != 4 {
 		t.Fatalf("%d units are here, want 4", has)
 	}
-	one := g.call("")
+	one := g.request("")
 	are(t, "unheard, with an ended lease", []*caller{one}, waits)
 	g.steps()
-	are(t, "then", []*caller{one, g.call("")}, rejected, replica)
+	are(t, "then", []*caller{one, g.request("")}, rejected, replica)
 }
 
 // TestClusterClock: the clock knows no time before the first stamp and after the stamp's
@@ -243,7 +243,7 @@ func TestRejectedCost(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 10, ResetSeconds: 60})
 	take := func(units uint32) (v quota.Verdict, asked bool) {
 		t.Helper()
-		c := &quota.Call{Domain: "d", Units: units}
+		c := &quota.Request{Domain: "d", Units: units}
 		v, w := g.begin(g.class(c), c, 0)
 		if w == nil {
 			return v, false

@@ -10,7 +10,7 @@ import (
 // takes back at most what it knows as used, and nothing if the window is exhausted. So
 // GiveBack first reports what this node has spent; other nodes may still have units to report.
 // It returns when the log has applied the return, or fails with ErrUndecided when ctx ends.
-func (l *Ledger) GiveBack(ctx context.Context, c *quota.Call, window int64, units uint64) error {
+func (l *Ledger) GiveBack(ctx context.Context, c *quota.Request, window int64, units uint64) error {
 	cl := l.class(c)
 	if cl == nil {
 		return ErrUndecided
@@ -51,7 +51,7 @@ func (l *Ledger) reportLocked(targets []target) (spent bool) {
 // returned has reached last. The caller holds the lock.
 func (l *Ledger) returnLocked(targets []target, window int64, units uint64) (last uint64) {
 	for _, a := range targets {
-		l.returns = append(l.returns, quota.Return{Counter: a.id, Window: window, N: min(units, quota.MaxUnits*quota.MaxCalls)})
+		l.returns = append(l.returns, quota.Return{Counter: a.id, Window: window, N: min(units, quota.MaxUnits*quota.MaxRequests)})
 	}
 	l.due()
 	return l.returned + uint64(len(l.returns))

@@ -16,7 +16,7 @@ type inFlight struct {
 	sent instant
 	// groups has the calls of each of frame.Takes. reported has the counter of each of
 	// frame.Reports.
-	groups     [][]*call
+	groups     [][]*request
 	index      map[groupKey]int
 	reported   []*localCounter
 	signatures []*signatureUse
@@ -35,7 +35,7 @@ type groupKey struct {
 }
 
 // key returns the key of the Take to which a call belongs.
-func (fl *inFlight) key(c *call) groupKey {
+func (fl *inFlight) key(c *request) groupKey {
 	key := groupKey{class: c.class, missing: c.missing, units: c.units, reserve: c.reserve}
 	if c.class.fixed == nil {
 		fl.scratch = fl.scratch[:0]
@@ -80,7 +80,7 @@ func (fl *inFlight) reset() {
 }
 
 // addTake adds a Take for calls like c and returns its index.
-func (fl *inFlight) addTake(key groupKey, c *call) int {
+func (fl *inFlight) addTake(key groupKey, c *request) int {
 	i := len(fl.batch.Takes)
 	fl.index[key] = i
 	t := quota.Take{Units: key.units, Reserve: key.reserve}

@@ -18,7 +18,7 @@ type joint struct {
 // class returns the class of a call. An endpoint without conditions of its own has the
 // class of the domain. The result is nil if this node's replica knows no conditions for the
 // domain: the domain may be deleted or not replicated yet, so the call cannot be decided.
-func (l *Ledger) class(c *quota.Call) *class {
+func (l *Ledger) class(c *quota.Request) *class {
 	all := *l.classes.Load()
 	own := &l.noRules
 	if c.Domain != "" || c.Product == "" {

@@ -28,15 +28,15 @@ func (g *rig) deployProduct(limits ...quota.Limit) {
 }
 
 // member returns a call by a consumer of "partners", who has a plan only there.
-func member(id, plan string) *quota.Call {
-	return &quota.Call{
+func member(id, plan string) *quota.Request {
+	return &quota.Request{
 		Domain: "d", Stage: quota.AfterAuth, Caller: simCaller{name: "partners/" + id},
 		Product: "partners", ProductCaller: simCaller{name: id, plan: plan},
 	}
 }
 
 // asks makes a call that the test does not wait for.
-func (g *rig) asks(c *quota.Call) *caller {
+func (g *rig) asks(c *quota.Request) *caller {
 	g.t.Helper()
 	cl := g.class(c)
 	if cl == nil {
@@ -45,7 +45,7 @@ func (g *rig) asks(c *quota.Call) *caller {
 	v, w := g.begin(cl, c, 0)
 	switch {
 	case w != nil && g.enqueue(w) == nil:
-		return &caller{call: w, outcome: waits}
+		return &caller{request: w, outcome: waits}
 	case w != nil:
 		return &caller{outcome: failed}
 	case v.Admitted:
@@ -55,7 +55,7 @@ func (g *rig) asks(c *quota.Call) *caller {
 }
 
 // decided makes a call and returns its verdict.
-func (g *rig) decided(c *quota.Call) quota.Verdict {
+func (g *rig) decided(c *quota.Request) quota.Verdict {
 	g.t.Helper()
 	one := g.asks(c)
 	for range 100 {
@@ -125,20 +125,20 @@ func TestProductAndDomainDecideTogether(t *testing.T) {
 				g.params = strictly
 			}
 			g.deployProduct(c.product...)
-			call := member("acme", "team")
-			call.Endpoint = "e"
+			request := member("acme", "team")
+			request.Endpoint = "e"
 			if len(c.domain) == 0 {
-				call.Domain = ""
+				request.Domain = ""
 			}
 			got := uint64(0)
-			v := g.decided(call)
-			for ; v.Admitted && got < 20; v = g.decided(call) {
+			v := g.decided(request)
+			for ; v.Admitted && got < 20; v = g.decided(request) {
 				got++
 			}
 			if got != c.want || v.Level != c.level {
 				t.Errorf("%s: %d calls are admitted, then level %d refuses; want %d and %d", name, got, v.Level, c.want, c.level)
 			}
-			if again := g.decided(call); again.Level != c.level {
+			if again := g.decided(request); again.Level != c.level {
 				t.Errorf("%s: the replica names level %d, want %d", name, again.Level, c.level)
 			}
 		}
@@ -153,7 +153,7 @@ func TestConsumersOfTwoOwners(t *testing.T) {
 	for range 3 {
 		g.decided(member("acme", ""))
 	}
-	g.decided(&quota.Call{Domain: "d", Stage: quota.AfterAuth, Caller: simCaller{name: "acme"}})
+	g.decided(&quota.Request{Domain: "d", Stage: quota.AfterAuth, Caller: simCaller{name: "acme"}})
 	ended, cancel := context.WithCancel(t.Context())
 	cancel() // the test sends the frames itself, so ReportSpent must not wait
 	g.ReportSpent(ended, "d")
@@ -175,11 +175,11 @@ func TestReservationOfBothOwners(t *testing.T) {
 	g.deployProduct(quota.Limit{Max: 100, ResetSeconds: 60}, quota.Limit{Max: 6, ResetSeconds: 60, Shadow: true})
 	g.start()
 	defer g.Close(t.Context())
-	call := member("acme", "")
-	call.Units, call.Reserve = 10, true
+	request := member("acme", "")
+	request.Units, request.Reserve = 10, true
 	take := func() quota.Verdict {
 		t.Helper()
-		v, err := g.Take(call)
+		v, err := g.Take(request)
 		if err != nil || !v.Admitted {
 			t.Fatalf("%+v, %v", v, err)
 		}
@@ -212,15 +212,15 @@ func TestGiveBackToProduct(t *testing.T) {
 	g.deployProduct(quota.Limit{Max: 100, ResetSeconds: 60})
 	g.start()
 	defer g.Close(t.Context())
-	call := member("acme", "")
-	call.Units = 10
-	if v, err := g.Take(call); err != nil || !v.Admitted {
+	request := member("acme", "")
+	request.Units = 10
+	if v, err := g.Take(request); err != nil || !v.Admitted {
 		t.Fatalf("%+v, %v", v, err)
 	}
 	g.mu.Lock()
 	window := g.state.Rules("partners")[0].Window
 	g.mu.Unlock()
-	if err := g.GiveBack(t.Context(), call, window, 4); err != nil {
+	if err := g.GiveBack(t.Context(), request, window, 4); err != nil {
 		t.Fatal(err)
 	}
 	g.mu.Lock()
@@ -236,11 +236,11 @@ func TestGiveBackToProduct(t *testing.T) {
 func TestStandingsOfBothOwners(t *testing.T) {
 	g := newRig(t, later(quota.Limit{Max: 10}), later(quota.Limit{Endpoint: "e", Max: 20}))
 	g.deployProduct(quota.Limit{Max: 30, ResetSeconds: 60})
-	call := member("acme", "")
-	call.Endpoint = "e"
-	g.decided(call)
+	request := member("acme", "")
+	request.Endpoint = "e"
+	g.decided(request)
 	got := map[quota.Level]uint64{}
-	for _, s := range g.Standings(call, nil) {
+	for _, s := range g.Standings(request, nil) {
 		got[s.Level] = s.Max
 		if !s.Known {
 			t.Errorf("nothing is known of level %d", s.Level)
@@ -255,10 +255,10 @@ func TestStandingsOfBothOwners(t *testing.T) {
 // made once for them.
 func TestProductChanges(t *testing.T) {
 	g := newRig(t, later(quota.Limit{Max: 100}))
-	call := member("acme", "")
+	request := member("acme", "")
 	ids := func() (ids []uint64) {
-		cl := g.class(call)
-		if cl != g.class(call) {
+		cl := g.class(request)
+		if cl != g.class(request) {
 			t.Error("the second call makes its class again")
 		}
 		for _, r := range cl.rules {
@@ -282,7 +282,7 @@ func TestProductChanges(t *testing.T) {
 	g.deployProduct()
 	check("after the product has gone", 1, 4)
 	g.deploy()
-	if cl := g.class(call); cl != nil {
+	if cl := g.class(request); cl != nil {
 		t.Error("a domain that this node does not know decides calls")
 	}
 }

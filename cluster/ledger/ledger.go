@@ -222,8 +222,8 @@ func (l *Ledger) abandon() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.unpark()
-	l.fail(l.relay.calls, ErrUndecided)
-	l.relay.calls = nil
+	l.fail(l.relay.requests, ErrUndecided)
+	l.relay.requests = nil
 	l.fail(l.waiting, ErrUndecided)
 	for _, c := range l.signatures {
 		c.response <- signatureResponse{err: ErrUndecided}

@@ -71,7 +71,7 @@ func (c *benchCaller) CallerPlan(string) string { return "" }
 // hotCaller returns a ledger with the leases of one caller for an hour, and a call of that caller.
 // The call counts on the condition of the domain "d". With a product, it also counts on two
 // conditions of the product.
-func hotCaller(product bool) (*Ledger, *quota.Call) {
+func hotCaller(product bool) (*Ledger, *quota.Request) {
 	l := newLedger(Config{Node: "n1", Incarnation: 1, Wait: time.Second, Leases: strictly}, simMetrics, systemClock())
 	by := func(id uint64, by quota.By) quota.Rule {
 		return quota.Rule{ID: id, Seed: quota.Seed{byte(id)}, Limit: quota.Limit{By: by}}
@@ -80,7 +80,7 @@ func hotCaller(product bool) (*Ledger, *quota.Call) {
 		"d": {by(1, quota.ByConsumer)}, "partners": {by(2, quota.ByConsumer), by(3, quota.ByLabel("organisation"))},
 	}, quota.Third)
 	who := &benchCaller{[]byte("0f0e0d0c-0b0a-4908-8706-050403020100")}
-	c := &quota.Call{Domain: "d", Caller: who}
+	c := &quota.Request{Domain: "d", Caller: who}
 	if product {
 		c.Product, c.ProductCaller = "partners", who
 	}

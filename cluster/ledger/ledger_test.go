@@ -10,12 +10,12 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// TestFirstCallAsksTheRestIsLocal: the first call of a window goes to the log, in a frame
+// TestFirstRequestAsksTheRestIsLocal: the first call of a window goes to the log, in a frame
 // that also asks for a lease. The next calls need no frame.
-func TestFirstCallAsksTheRestIsLocal(t *testing.T) {
+func TestFirstRequestAsksTheRestIsLocal(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
 	g.quiet("before the first call")
-	first := g.call("")
+	first := g.request("")
 	f := g.collect()
 	if f.Node != "n1" || f.Incarnation != 7 || f.Seq != 1 || len(f.Returns)+len(f.Charges) != 0 ||
 		len(f.Takes) != 1 || f.Takes[0].N != 1 || !slices.Equal(f.Takes[0].Items, takeOf(1, 1).Items) ||
@@ -26,7 +26,7 @@ func TestFirstCallAsksTheRestIsLocal(t *testing.T) {
 	g.respond(f)
 	are(t, "answered", []*caller{first}, logged)
 	g.quiet("with a lease")
-	are(t, "of the lease", g.calls(3, ""), all(3, local)...)
+	are(t, "of the lease", g.requests(3, ""), all(3, local)...)
 	g.reads("nobody has heard of them", 1, 1, 4, quota.Leasing)
 	if f := g.step(); f == nil || f.Seq != 2 || len(f.Takes) != 0 || f.Reports[0].Spent != 3 || !f.Reports[0].Renew {
 		t.Errorf("ahead of need there is %+v, want a report of three spent", f)
@@ -34,15 +34,15 @@ func TestFirstCallAsksTheRestIsLocal(t *testing.T) {
 	g.reads("then", 1, 4, 16, quota.Leasing)
 }
 
-// TestCallsOfAKindGoTogether: calls that arrive while a frame is in flight go into the next
+// TestRequestsOfAKindGoTogether: calls that arrive while a frame is in flight go into the next
 // one. Calls that use the same counters are one Take.
-func TestCallsOfAKindGoTogether(t *testing.T) {
+func TestRequestsOfAKindGoTogether(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 9, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 5, ResetSeconds: 60}, quota.Limit{Endpoint: "f", Max: 1, ResetSeconds: 60})
 	g.params = strictly
-	first := g.call("")
+	first := g.request("")
 	f := g.collect()
-	e, plain, other := g.calls(4, "e"), g.calls(3, "no conditions of its own"), g.calls(2, "f")
-	e = append(e, g.call("e"))
+	e, plain, other := g.requests(4, "e"), g.requests(3, "no conditions of its own"), g.requests(2, "f")
+	e = append(e, g.request("e"))
 	g.respond(f)
 	are(t, "the first", []*caller{first}, logged)
 	f = g.collect()
@@ -68,9 +68,9 @@ func TestWaitingGoesFirst(t *testing.T) {
 	g.other("n2", quota.Batch{Takes: []quota.Take{takeOf(1, 1)}, Reports: []quota.Report{{Counter: of(1), Want: 40}}})
 	g.take(57)
 	window := g.state.Rules("d")[0].Window
-	early := g.calls(5, "")
+	early := g.requests(5, "")
 	f := g.collect()
-	late := g.calls(2, "")
+	late := g.requests(2, "")
 	g.respond(f)
 	are(t, "two are left", early, logged, logged, waits, waits, waits)
 	f = g.collect()
@@ -78,7 +78,7 @@ func TestWaitingGoesFirst(t *testing.T) {
 		t.Fatalf("then there is %+v, want three and two calls", f.Takes)
 	}
 	g.respond(f)
-	later := g.calls(1, "")
+	later := g.requests(1, "")
 	g.quiet("after a frame that decided nothing")
 	g.other("n2", quota.Batch{Reports: []quota.Report{{Counter: of(1), Window: window, Spent: 37, Back: 3}}})
 	f = g.collect()
@@ -114,7 +114,7 @@ func TestCallerThatGivesUpHasItsUnitsBack(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			e := quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 60}
 			g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60}, e)
-			are(t, "to begin with", []*caller{g.call("e")}, waits)
+			are(t, "to begin with", []*caller{g.request("e")}, waits)
 			g.steps()
 			n2 := func(r quota.Report) {
 				r.Counter, r.Window = of(1), g.state.Rules("d")[0].Window
@@ -125,7 +125,7 @@ func TestCallerThatGivesUpHasItsUnitsBack(t *testing.T) {
 			g.steps() // returns this node's lease of the domain
 			n2(c.says)
 			has := g.left(2)
-			one := g.call("e")
+			one := g.request("e")
 			are(t, "then", []*caller{one}, waits)
 			if got := g.left(2); got != has-1 {
 				t.Fatalf("%d units of %d are left, want that one is paid", got, has)
@@ -182,13 +182,13 @@ func TestCallerThatGivesUpAfterItsLeaseWasCalledBack(t *testing.T) {
 	for name, underWay := range map[string]bool{"with the frame under way": true, "before they are asked again": false} {
 		t.Run(name, func(t *testing.T) {
 			g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 60})
-			g.call("e")
+			g.request("e")
 			g.steps()
 			domain := g.state.Rules("d")[0]
 			g.other("n2", quota.Batch{Reports: []quota.Report{{Counter: of(1), Window: domain.Window, Want: 4}}})
 			g.deploy(quota.Limit{Max: 5, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 60})
 			g.steps() // this node has no lease of the domain any more, and n2 holds all that is left
-			four := g.calls(4, "e")
+			four := g.requests(4, "e")
 			are(t, "then", four, all(4, waits)...)
 			if got := g.left(2); got != 0 {
 				t.Fatalf("%d units of e are left, want that the calls have paid all", got)
@@ -235,8 +235,8 @@ func TestUnitsGoToWhoIsThere(t *testing.T) {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			g := newRig(t, quota.Limit{Max: c.limit, ResetSeconds: 60})
 			g.params = strictly
-			gone := g.calls(c.gone, "")
-			there := g.calls(c.there, "")
+			gone := g.requests(c.gone, "")
+			there := g.requests(c.there, "")
 			f := g.collect()
 			for _, one := range gone {
 				one.goes()
@@ -256,20 +256,20 @@ func TestUnitsGoToWhoIsThere(t *testing.T) {
 	}
 }
 
-// TestUndecidedCallBurnsNothing: a call keeps no units if the ledger has no room for it, or
+// TestUndecidedRequestBurnsNothing: a call keeps no units if the ledger has no room for it, or
 // if its frame gets no answer.
-func TestUndecidedCallBurnsNothing(t *testing.T) {
+func TestUndecidedRequestBurnsNothing(t *testing.T) {
 	start := func(t *testing.T) *rig {
 		g := newRig(t, quota.Limit{Max: 1, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 60})
 		g.deaf = true // the node does not learn that the domain is exhausted, so the call waits for the log
-		g.call("e")
+		g.request("e")
 		g.steps()
 		return g
 	}
 	t.Run("no room", func(t *testing.T) {
 		g := start(t)
 		has := g.left(2)
-		g.waiting = slices.Repeat([]*call{{}}, maxWaiting)
+		g.waiting = slices.Repeat([]*request{{}}, maxWaiting)
 		if v, err := g.takeOne("d", "e"); err != ErrUndecided || v.Admitted {
 			t.Errorf("call %d: %+v, %v", maxWaiting+1, v, err)
 		}
@@ -280,12 +280,12 @@ func TestUndecidedCallBurnsNothing(t *testing.T) {
 			t.Errorf("the metrics count %v", got)
 		}
 		g.waiting = nil
-		are(t, "with room again", g.calls(1, "e"), waits)
+		are(t, "with room again", g.requests(1, "e"), waits)
 	})
 	t.Run("no answer", func(t *testing.T) {
 		g := start(t)
 		has := g.left(2)
-		one := g.call("e")
+		one := g.request("e")
 		g.collect()
 		g.applier.apply(&g.inFlight, quota.Result{}, errors.New("the node is no member"))
 		are(t, "then", []*caller{one}, failed)
@@ -296,7 +296,7 @@ func TestUndecidedCallBurnsNothing(t *testing.T) {
 	t.Run("closed", func(t *testing.T) {
 		g := start(t)
 		has := g.left(2)
-		one := g.call("e")
+		one := g.request("e")
 		g.abandon()
 		are(t, "then", []*caller{one}, failed)
 		if got := g.left(2); got != has {
@@ -325,7 +325,7 @@ func TestResponsesThatDoNotFit(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
-			list := g.calls(2, "")
+			list := g.requests(2, "")
 			res := g.decide(g.collect())
 			if c.change != nil {
 				c.change(&res)
@@ -341,7 +341,7 @@ func TestResponsesThatDoNotFit(t *testing.T) {
 				t.Errorf("it has granted %d units", g.left(1))
 			}
 			g.quiet("afterwards")
-			next := g.call("")
+			next := g.request("")
 			f := g.step()
 			if f.Seq != 2 || len(f.Returns) != 0 {
 				t.Errorf("the next frame is %+v", f)
@@ -363,7 +363,7 @@ func TestBatchBounds(t *testing.T) {
 	name := func(i int) string { return fmt.Sprintf("GET /%04d", i) }
 	var list []*caller
 	for i := range endpoints {
-		list = append(list, g.call(name(i)), g.call(name(i)))
+		list = append(list, g.request(name(i)), g.request(name(i)))
 	}
 	said := map[quota.ID]bool{}
 	check := func(f *quota.Batch) {
@@ -401,7 +401,7 @@ func TestBatchBounds(t *testing.T) {
 		}
 	}
 	// The node has all leases and returns them together.
-	are(t, "with leases", []*caller{g.call(name(0)), g.call(name(endpoints - 1))}, local, local)
+	are(t, "with leases", []*caller{g.request(name(0)), g.request(name(endpoints - 1))}, local, local)
 	g.after(spends - 100*time.Millisecond)
 	g.checkLeases()
 	clear(said)
@@ -415,11 +415,11 @@ func TestBatchBounds(t *testing.T) {
 	// A call that the domain refuses is charged on its endpoint.
 	g.deploy(append([]quota.Limit{{Max: 1, ResetSeconds: 60}}, limits[1:]...)...)
 	g.steps()
-	one := g.call("")
+	one := g.request("")
 	g.steps()
 	are(t, "the domain is used up", []*caller{one}, rejected)
 	for i := range endpoints {
-		if got := g.call(name(i)).outcome; got != replica {
+		if got := g.request(name(i)).outcome; got != replica {
 			t.Fatalf("call %d is %s", i, got)
 		}
 	}
@@ -436,9 +436,9 @@ func TestBatchBounds(t *testing.T) {
 	}
 }
 
-// TestWideCalls: frames stay within their bounds even if each call uses as many counters as
+// TestWideRequests: frames stay within their bounds even if each call uses as many counters as
 // allowed.
-func TestWideCalls(t *testing.T) {
+func TestWideRequests(t *testing.T) {
 	var limits []quota.Limit
 	for i := range quota.MaxCounters - 1 {
 		limits = append(limits, quota.Limit{Max: 1 << 30, ResetSeconds: uint32(60 + i)})
@@ -450,7 +450,7 @@ func TestWideCalls(t *testing.T) {
 	g.params = strictly
 	var list []*caller
 	for i := range 300 {
-		list = append(list, g.call(fmt.Sprint(i)))
+		list = append(list, g.request(fmt.Sprint(i)))
 	}
 	batches := 0
 	for f := g.step(); f != nil; f = g.step() {
@@ -471,10 +471,10 @@ func TestWideCalls(t *testing.T) {
 // removed counter counts nothing more.
 func TestRedeployKeepsLeases(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 60})
-	g.call("e")
+	g.request("e")
 	g.steps()
 	g.deploy(quota.Limit{Max: 900, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 61})
-	one := g.call("e")
+	one := g.request("e")
 	f := g.collect()
 	if len(f.Takes) != 1 || !slices.Equal(f.Takes[0].Items, takeOf(1, 3).Items) {
 		t.Errorf("with the domain's lease and a new counter there is %+v", f.Takes)
@@ -483,7 +483,7 @@ func TestRedeployKeepsLeases(t *testing.T) {
 	// again by the new rules.
 	g.deploy(quota.Limit{Max: 900, ResetSeconds: 60})
 	g.respond(f)
-	are(t, "then", []*caller{one, g.call("e")}, failed, local)
+	are(t, "then", []*caller{one, g.request("e")}, failed, local)
 	if one.err != errSuperseded {
 		t.Errorf("the call is answered %v", one.err)
 	}
@@ -512,7 +512,7 @@ func TestOneDomainStopsNoOther(t *testing.T) {
 	var waiting []*caller
 	for i, info := range g.state.Rules("d")[1:] {
 		g.other("n2", quota.Batch{Takes: []quota.Take{takeOf(1, info.ID)}, Reports: []quota.Report{{Counter: of(info.ID), Want: 4}}})
-		waiting = append(waiting, g.calls(6, limits[i].Endpoint)...)
+		waiting = append(waiting, g.requests(6, limits[i].Endpoint)...)
 	}
 	for range 10 {
 		g.step()
@@ -525,26 +525,26 @@ func TestOneDomainStopsNoOther(t *testing.T) {
 	if left[waits] < stuck {
 		t.Fatalf("only %d calls wait for n2", left[waits])
 	}
-	call := g.call("free")
+	request := g.request("free")
 	for range 3 { // the waiting calls fill a little more than one frame
 		g.step()
 	}
-	if got := call.is(); got != logged {
+	if got := request.is(); got != logged {
 		t.Errorf("the call of another kind is %v", got)
 	}
 }
 
-// TestUndecidedCallsPause: calls that wait for another node's units ask again after pauses
+// TestUndecidedRequestsPause: calls that wait for another node's units ask again after pauses
 // that double up to 50 ms, and at once when a phase changes. New calls of the same kind
 // wait with them. Calls of other kinds do not, not even those of another caller on the same
 // condition.
-func TestUndecidedCallsPause(t *testing.T) {
+func TestUndecidedRequestsPause(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 10, ResetSeconds: 60, By: quota.ByHeader("x"), MaxCallers: 10})
 	kim := quota.ID{Rule: 1, Caller: quota.DigestOf(g.state.Rules("d")[0].Seed, []byte("kim"))}
 	takes := func(n uint32) quota.Take { return quota.Take{N: n, Units: 1, Items: []quota.Item{{ID: kim}}} }
 	g.other("n2", quota.Batch{Takes: []quota.Take{takes(1)}, Reports: []quota.Report{{Counter: kim, Want: 4}}})
 	g.other("n2", quota.Batch{Takes: []quota.Take{takes(5)}})
-	one := g.callAs("kim")
+	one := g.requestAs("kim")
 	batches := 0
 	for range 200 {
 		if g.step() != nil {
@@ -555,7 +555,7 @@ func TestUndecidedCallsPause(t *testing.T) {
 	if batches != 8 { // at 0, 2, 6, 14, 30, 62, 112 and 162 ms
 		t.Errorf("in 200 ms it was asked about %d times, want 8", batches)
 	}
-	two, lee := g.callAs("kim"), g.callAs("lee")
+	two, lee := g.requestAs("kim"), g.requestAs("lee")
 	if f := g.step(); f == nil || len(f.Takes) != 1 || f.Takes[0].Items[0].ID == kim {
 		t.Errorf("then %+v is sent, want the other caller's call", f)
 	}

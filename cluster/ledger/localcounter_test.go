@@ -19,7 +19,7 @@ const spends = 990 * time.Millisecond
 func leased(t *testing.T) *rig {
 	t.Helper()
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
-	g.call("")
+	g.request("")
 	g.steps()
 	if got := g.left(1); got != 4 {
 		t.Fatalf("leased %d units, want 4", got)
@@ -33,18 +33,18 @@ func TestLeaseEnds(t *testing.T) {
 	for _, responded := range []time.Duration{0, 300 * time.Millisecond, spends - 1, spends, 5 * time.Second} {
 		t.Run(responded.String(), func(t *testing.T) {
 			g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
-			g.call("")
+			g.request("")
 			f := g.collect()
 			res := g.decide(f)
 			g.after(responded)
 			g.applier.apply(&g.inFlight, res, nil)
 			if responded < spends {
 				g.after(spends - responded - 1)
-				are(t, "a nanosecond before the end", []*caller{g.call("")}, local)
+				are(t, "a nanosecond before the end", []*caller{g.request("")}, local)
 				g.after(1)
 			}
 			has := g.left(1)
-			are(t, "from the end on", []*caller{g.call("")}, waits)
+			are(t, "from the end on", []*caller{g.request("")}, waits)
 			if got := g.left(1); got != has {
 				t.Errorf("%d units are left of %d: one that was taken too late is put back", got, has)
 			}
@@ -62,7 +62,7 @@ func TestPauseBetweenTakeAndClock(t *testing.T) {
 		g.after(spends)
 		return clocks()
 	}
-	one := g.call("")
+	one := g.request("")
 	if one.outcome != waits || taken != 1 {
 		t.Errorf("the call is %s, %d units were taken when the clock was read", one.outcome, taken)
 	}
@@ -72,19 +72,19 @@ func TestPauseBetweenTakeAndClock(t *testing.T) {
 // spends nothing more of the lease. The next frame reports what was spent.
 func TestLeaseEndsWithItsWindow(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 1}) // leases of 100 ms
-	g.call("")
+	g.request("")
 	g.steps()
 	g.after(960 * time.Millisecond)
-	g.call("")
+	g.request("")
 	g.steps() // renewed for 100 ms, 40 ms before the window ends
 	has := g.left(1)
 	g.after(40*time.Millisecond - 1)
-	are(t, "just before the end", []*caller{g.call("")}, local)
+	are(t, "just before the end", []*caller{g.request("")}, local)
 	g.after(1)
 	g.collector.lastRenewalTick = g.collector.renewalTime(g.clock()) / renewalTick
 	g.checkLeases()
 	g.quiet("when a window has ended,")
-	one := g.call("")
+	one := g.request("")
 	if f := g.step(); len(f.Reports) != 1 || f.Reports[0].Spent+f.Reports[0].Back != has || f.Reports[0].Renew || f.Reports[0].Want == 0 {
 		t.Errorf("of the lease of %d units is said %+v", has, f.Reports)
 	}
@@ -105,10 +105,10 @@ func TestWindowOutlastsItsLease(t *testing.T) {
 			g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 1}) // not so small that the leader leases it for all
 			admitted := uint64(0)
 			spend := func() {
-				g.call("")
+				g.request("")
 				g.steps()
 				for g.left(1) > 1 && g.counters[of(1)].lease.Load().alive(g.clock()) {
-					are(t, "a call", []*caller{g.call("")}, local)
+					are(t, "a call", []*caller{g.request("")}, local)
 					admitted++
 				}
 				admitted++ // the call that the log has decided
@@ -117,7 +117,7 @@ func TestWindowOutlastsItsLease(t *testing.T) {
 			var f *quota.Batch
 			if underWay {
 				f = g.collect()
-				are(t, "the last unit", []*caller{g.call("")}, local)
+				are(t, "the last unit", []*caller{g.request("")}, local)
 				admitted++
 			}
 			g.after(time.Second)
@@ -127,7 +127,7 @@ func TestWindowOutlastsItsLease(t *testing.T) {
 				g.respond(f)
 			}
 			for range 40 {
-				c := g.call("")
+				c := g.request("")
 				g.checkLeases()
 				g.steps()
 				if is := c.is(); is == local || is == logged {
@@ -150,22 +150,22 @@ func TestClocksThatComeApart(t *testing.T) {
 	} {
 		g := leased(t)
 		g.now.drift += apart
-		are(t, fmt.Sprintf("apart by %v", time.Duration(apart)), []*caller{g.call("")}, want)
+		are(t, fmt.Sprintf("apart by %v", time.Duration(apart)), []*caller{g.request("")}, want)
 		g.steps()
-		are(t, "renewed", []*caller{g.call("")}, local)
+		are(t, "renewed", []*caller{g.request("")}, local)
 	}
 	// After an interruption between the readings of the two clocks, the node reads them
 	// again.
 	g := leased(t)
 	g.odd = []instant{{g.now.mono, g.now.drift + int64(time.Second)}}
-	are(t, "one odd reading", []*caller{g.call("")}, local)
+	are(t, "one odd reading", []*caller{g.request("")}, local)
 }
 
 // TestRenewedAtHalfTime: a used lease is renewed after half of its time, and not before.
 // The new lease starts when the node asks for it.
 func TestRenewedAtHalfTime(t *testing.T) {
 	g := leased(t)
-	are(t, "a call", []*caller{g.call("")}, local)
+	are(t, "a call", []*caller{g.request("")}, local)
 	g.after(spends - 500*time.Millisecond - 1)
 	g.checkLeases()
 	g.quiet("before half its time is over")
@@ -187,22 +187,22 @@ func TestRenewedAtHalfTime(t *testing.T) {
 	}
 	res := g.decide(f)
 	g.after(300 * time.Millisecond)
-	are(t, "until then the old one is good", []*caller{g.call("")}, local)
+	are(t, "until then the old one is good", []*caller{g.request("")}, local)
 	g.applier.apply(&g.inFlight, res, nil)
 	g.after(spends - 300*time.Millisecond - 1)
-	are(t, "to the end of the new one", []*caller{g.call("")}, local)
+	are(t, "to the end of the new one", []*caller{g.request("")}, local)
 	g.after(1)
-	are(t, "from its end", []*caller{g.call("")}, waits)
+	are(t, "from its end", []*caller{g.request("")}, waits)
 	// The call's own frame renews the lease.
 	g.steps()
-	are(t, "renewed by that", []*caller{g.call("")}, local)
+	are(t, "renewed by that", []*caller{g.request("")}, local)
 }
 
 // TestEarlierRenewalTickCounts: if a report waits for a renewal tick and an earlier one is
 // then needed, the earlier one counts.
 func TestEarlierRenewalTickCounts(t *testing.T) {
 	g := leased(t)
-	g.call("")
+	g.request("")
 	for _, wait := range []time.Duration{200, 100, 150} {
 		g.reportLater(g.counters[of(1)], g.clock(), int64(wait*time.Millisecond))
 	}
@@ -227,7 +227,7 @@ func TestUnusedLeaseGoesBack(t *testing.T) {
 	if f == nil || len(f.Reports) != 1 || f.Reports[0] != (quota.Report{Counter: of(1), Window: f.Reports[0].Window, Back: 4}) {
 		t.Fatalf("unused, there is %+v", f)
 	}
-	are(t, "its units are gone before the word is out", []*caller{g.call("")}, waits)
+	are(t, "its units are gone before the word is out", []*caller{g.request("")}, waits)
 	g.respond(f)
 	g.reads("then", 1, 1, 0, quota.Leasing)
 	g.steps()
@@ -235,7 +235,7 @@ func TestUnusedLeaseGoesBack(t *testing.T) {
 
 	// A lease that was used once, and not again, is returned, too.
 	g = leased(t)
-	g.call("")
+	g.request("")
 	for range 4 {
 		g.after(spends - 500*time.Millisecond)
 		g.checkLeases()
@@ -262,13 +262,13 @@ func TestCallersLeaseIsRenewedOnce(t *testing.T) {
 			g.checkLeases()
 		}
 	}
-	g.callAs("kim")
+	g.requestAs("kim")
 	rest(10)
-	g.callAs("kim")
+	g.requestAs("kim")
 	rest(220) // leases last two seconds
-	are(t, "after its first lease", []*caller{g.callAs("kim")}, local)
+	are(t, "after its first lease", []*caller{g.requestAs("kim")}, local)
 	rest(400)
-	are(t, "after two that were not used", []*caller{g.callAs("kim")}, waits)
+	are(t, "after two that were not used", []*caller{g.requestAs("kim")}, waits)
 	g.steps()
 	r := g.state.Callers("d", 0, func(quota.By) []byte { return []byte("kim") })[0]
 	if r.Used != 4 || r.Leased != 0 {
@@ -286,7 +286,7 @@ func TestLeaseFollowsTheUse(t *testing.T) {
 	var res quota.Result
 	for i := range millis {
 		for range perMilli {
-			if g.call("").outcome != local {
+			if g.request("").outcome != local {
 				waited++
 				if i > millis/2 {
 					late++
@@ -330,9 +330,9 @@ func TestLeaseFollowsTheUse(t *testing.T) {
 // it. From then on, the log decides every call, and finds the last unit.
 func TestDraining(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 60})
-	g.call("")
+	g.request("")
 	g.steps()
-	are(t, "of the lease", []*caller{g.call("")}, local)
+	are(t, "of the lease", []*caller{g.request("")}, local)
 	loaded := g.counters[of(1)].lease.Load() // as a call sees the lease that has paused since
 	g.take(96)
 	g.reads("the pool is empty", 1, 96, 4, quota.Draining)
@@ -347,19 +347,19 @@ func TestDraining(t *testing.T) {
 	if loaded.take(0, 1) || g.left(1) != 0 {
 		t.Error("with the word under way, a unit can still be spent")
 	}
-	one := g.call("")
+	one := g.request("")
 	are(t, "a call", []*caller{one}, waits)
 	g.respond(f)
 	g.reads("all is back", 1, 97, 0, quota.Strict)
 
-	four := append(g.calls(3, ""), one)
+	four := append(g.requests(3, ""), one)
 	f = g.step()
 	if len(f.Reports) != 0 {
 		t.Errorf("in a strict window the node asks for %+v", f.Reports)
 	}
 	are(t, "strictly", four, logged, logged, rejected, logged) // one has waited longest, so it comes first
 	g.reads("at the end", 1, 100, 0, quota.Exhausted)
-	are(t, "afterwards", []*caller{g.call("")}, replica)
+	are(t, "afterwards", []*caller{g.request("")}, replica)
 	g.quiet("afterwards")
 }
 
@@ -368,7 +368,7 @@ func TestDraining(t *testing.T) {
 // next check.
 func TestDrainingOvertakesTheGrant(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 60})
-	one := g.call("")
+	one := g.request("")
 	f := g.collect()
 	res := g.decide(f)
 	g.take(96)
@@ -384,7 +384,7 @@ func TestDrainingOvertakesTheGrant(t *testing.T) {
 	g = leased(t)
 	g.deploy(quota.Limit{Max: 100, ResetSeconds: 60})
 	g.after(spends - 500*time.Millisecond)
-	g.call("")
+	g.request("")
 	g.checkLeases()
 	g.toRenewalTick()
 	res = g.decide(g.collect())
@@ -401,13 +401,13 @@ func TestDrainingOvertakesTheGrant(t *testing.T) {
 func TestMissedDrain(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 60})
 	g.deaf = true
-	g.call("")
+	g.request("")
 	g.steps()
-	g.call("")
+	g.request("")
 	g.take(98)
 	g.reads("the pool is empty", 1, 96, 4, quota.Draining)
 	g.quiet("unheard")
-	are(t, "what it holds is good", []*caller{g.call("")}, local)
+	are(t, "what it holds is good", []*caller{g.request("")}, local)
 	g.after(spends - 500*time.Millisecond)
 	g.checkLeases()
 	g.toRenewalTick()
@@ -422,9 +422,9 @@ func TestMissedDrain(t *testing.T) {
 // reports what it has spent, and can spend the rest.
 func TestExpiredHere(t *testing.T) {
 	g := leased(t)
-	are(t, "a call", []*caller{g.call("")}, local)
+	are(t, "a call", []*caller{g.request("")}, local)
 	g.after(5 * time.Second)
-	late := g.calls(2, "")
+	late := g.requests(2, "")
 	are(t, "past the end", late, waits, waits)
 	g.checkLeases()
 	f := g.collect()
@@ -432,22 +432,22 @@ func TestExpiredHere(t *testing.T) {
 		t.Errorf("it is reported as %+v", f.Reports)
 	}
 	g.respond(f)
-	are(t, "then", append(late, g.call("")), logged, logged, local)
+	are(t, "then", append(late, g.request("")), logged, logged, local)
 	g.reads("one was admitted here, two logged", 1, 4, g.counters[of(1)].lease.Load().out, quota.Leasing)
 }
 
 // TestNewWindowNewLease: a new window gets a new lease. The old lease is not extended.
 func TestNewWindowNewLease(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 1})
-	g.call("")
+	g.request("")
 	g.steps()
 	old := g.counters[of(1)].lease.Load()
 	g.after(time.Second)
-	one := g.call("") // no tick has checked the leases meanwhile
+	one := g.request("") // no tick has checked the leases meanwhile
 	g.steps()
 	are(t, "a call", []*caller{one}, logged)
 	g.steps()
-	two := g.call("")
+	two := g.request("")
 	g.steps()
 	now := g.counters[of(1)].lease.Load()
 	if now == nil || now == old || now.window == old.window || uint64(g.left(1)) > now.out {
@@ -483,12 +483,12 @@ func TestWhoIsWorthALease(t *testing.T) {
 		g.params = quota.Params{LeaseMillis: quota.DefaultLeaseMillis, LongLeaseMillis: c.longMs, MinLease: 4}
 		g.collector.leases = g.params
 		asked := 0
-		var calls []*caller
+		var requests []*caller
 		for range c.burst {
-			calls = append(calls, g.callAs("kim"))
+			requests = append(requests, g.requestAs("kim"))
 		}
-		for len(calls) < len(c.want) {
-			calls = append(calls, g.callAs("kim"))
+		for len(requests) < len(c.want) {
+			requests = append(requests, g.requestAs("kim"))
 			for range int64(c.pause) / int64(tick) { // as the ledger's loop does
 				for f := g.step(); f != nil; f = g.step() {
 					for _, r := range f.Reports {
@@ -501,22 +501,22 @@ func TestWhoIsWorthALease(t *testing.T) {
 				g.checkLeases()
 			}
 		}
-		are(t, c.name, calls, c.want...)
+		are(t, c.name, requests, c.want...)
 		if asked != c.leases {
 			t.Errorf("%s: %d leases were asked for, want %d", c.name, asked, c.leases)
 		}
 	}
 }
 
-// TestRandomCallsStayHere: a hundred callers call at random. Nearly all calls find units in
+// TestRandomRequestsStayHere: a hundred callers call at random. Nearly all calls find units in
 // a lease, and the leases need little more than one frame for each renewal tick.
-func TestRandomCallsStayHere(t *testing.T) {
+func TestRandomRequestsStayHere(t *testing.T) {
 	for _, rate := range []float64{3, 9} { // calls a second of each caller
-		testRandomCallsStayHere(t, rate)
+		testRandomRequestsStayHere(t, rate)
 	}
 }
 
-func testRandomCallsStayHere(t *testing.T, rate float64) {
+func testRandomRequestsStayHere(t *testing.T, rate float64) {
 	g := newRig(t, quota.Limit{Max: 1_000_000, ResetSeconds: 3600, By: quota.ByHeader("x"), MaxCallers: 1000})
 	g.params = quota.Params{LeaseMillis: quota.DefaultLeaseMillis, LongLeaseMillis: quota.DefaultLongLeaseMillis, MinLease: 4}
 	g.collector.leases = g.params
@@ -531,7 +531,7 @@ func testRandomCallsStayHere(t *testing.T, rate float64) {
 			if rng.Float64() >= rate*pause.Seconds() {
 				continue
 			}
-			if c := g.callAs(fmt.Sprint(who)); counts {
+			if c := g.requestAs(fmt.Sprint(who)); counts {
 				made++
 				if c.outcome == waits {
 					waited++

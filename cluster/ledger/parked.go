@@ -13,49 +13,49 @@ const (
 // ask again when a phase has changed, or after a pause, and then queue behind other calls.
 // New calls of the same kinds are parked, too.
 type parked struct {
-	calls []*call
-	kinds map[groupKey]bool
+	requests []*request
+	kinds    map[groupKey]bool
 	// until is when the calls ask again, in mono ns. pause is the length of the newest
 	// pause, in ns.
 	until, pause int64
 }
 
 // park parks undecided calls of one kind. The caller holds the lock.
-func (p *pending) park(kind groupKey, undecided []*call, now int64) {
+func (p *pending) park(kind groupKey, undecided []*request, now int64) {
 	parked := &p.parked
-	if len(parked.calls) == 0 {
+	if len(parked.requests) == 0 {
 		parked.pause = min(max(2*parked.pause, leastPause), mostPause)
 		parked.until = now + parked.pause
 		parked.kinds = map[groupKey]bool{}
 	}
 	parked.kinds[kind] = true
-	parked.calls = append(parked.calls, undecided...)
+	parked.requests = append(parked.requests, undecided...)
 }
 
 // has reports whether calls of a kind are parked.
-func (p *parked) has(kind groupKey) bool { return len(p.calls) > 0 && p.kinds[kind] }
+func (p *parked) has(kind groupKey) bool { return len(p.requests) > 0 && p.kinds[kind] }
 
 // unpark moves the parked calls to the calls that wait for the next frame. The caller holds
 // the lock.
 func (p *pending) unpark() {
 	parked := &p.parked
-	p.putBehind(parked.calls)
-	clear(parked.calls)
-	parked.calls = parked.calls[:0]
+	p.putBehind(parked.requests)
+	clear(parked.requests)
+	parked.requests = parked.requests[:0]
 }
 
 // putBehind queues undecided calls again, behind waiting calls of other kinds. Otherwise,
 // calls that wait for the units of a lost node could keep the calls of other domains from
 // being sent. Later calls of the same kinds stay behind the undecided ones. The caller
 // holds the lock.
-func (p *pending) putBehind(again []*call) {
+func (p *pending) putBehind(again []*request) {
 	if len(again) == 0 {
 		return
 	}
 	for _, c := range again {
 		c.class.askAgain = true
 	}
-	sorted, later := make([]*call, 0, len(p.waiting)+len(again)), []*call(nil)
+	sorted, later := make([]*request, 0, len(p.waiting)+len(again)), []*request(nil)
 	for _, c := range p.waiting {
 		if c.class.askAgain {
 			later = append(later, c)

@@ -25,7 +25,7 @@ type pending struct {
 	callers  *callers
 	leased   agenda
 
-	waiting    []*call
+	waiting    []*request
 	parked     parked
 	marked     []*localCounter // to report in the next frame
 	deferred   []*localCounter // to report with another frame, or at deferredUntil
@@ -70,12 +70,12 @@ func newPending() pending {
 
 // enqueue makes a call wait for the leader or for the next frame. It fails if the call cannot wait, or
 // if it depends on an unreachable region.
-func (l *Ledger) enqueue(c *call) error {
+func (l *Ledger) enqueue(c *request) error {
 	awaits, unreachable := l.awaitsRegions(c, 0)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.waits(c)
-	if unreachable || l.closing || len(l.waiting)+len(l.parked.calls)+len(l.relay.calls) >= maxWaiting || l.version < quota.Third && (c.units > 1 || c.reserve) {
+	if unreachable || l.closing || len(l.waiting)+len(l.parked.requests)+len(l.relay.requests) >= maxWaiting || l.version < quota.Third && (c.units > 1 || c.reserve) {
 		return undecidedError(awaits)
 	}
 	l.route(c)
@@ -102,7 +102,7 @@ func (p *pending) markLocked(lc *localCounter, want uint32) {
 
 // refund puts back the units that a call has paid without being admitted. The caller holds
 // the lock.
-func (p *pending) refund(c *call) {
+func (p *pending) refund(c *request) {
 	p.decides(c)
 	for _, le := range c.paid {
 		if c.reserve {
@@ -145,10 +145,10 @@ func (p *pending) done(seq uint64) {
 
 // fail answers calls with an error and puts back the units that they have paid. The
 // caller holds the lock.
-func (p *pending) fail(group []*call, err error) {
+func (p *pending) fail(group []*request, err error) {
 	for _, c := range group {
 		p.refund(c)
-		if c.state.CompareAndSwap(callWaiting, callDecided) {
+		if c.state.CompareAndSwap(requestWaiting, requestDecided) {
 			c.response <- response{err: err}
 		}
 	}
@@ -165,5 +165,5 @@ func (p *pending) busy() bool {
 		}
 	}
 	return p.sending || p.relay.running ||
-		len(p.waiting)+len(p.parked.calls)+len(p.relay.calls)+len(p.marked)+len(p.returns)+len(p.settles)+len(p.signatures)+len(p.owing)+len(p.corrected.list) > 0
+		len(p.waiting)+len(p.parked.requests)+len(p.relay.requests)+len(p.marked)+len(p.returns)+len(p.settles)+len(p.signatures)+len(p.owing)+len(p.corrected.list) > 0
 }

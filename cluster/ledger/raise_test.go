@@ -12,7 +12,7 @@ func TestDeploymentRaisesExhausted(t *testing.T) {
 	for _, by := range []quota.By{quota.ByAll, quota.ByIP} {
 		limit := quota.Limit{Max: 3, ResetSeconds: 3600, By: by, MaxCallers: 10}
 		g := newRig(t, limit)
-		one := func() *caller { return g.callAs("kim") }
+		one := func() *caller { return g.requestAs("kim") }
 		for range 4 {
 			one()
 		}

@@ -13,11 +13,11 @@ import (
 func lastUnit(t *testing.T) *rig {
 	t.Helper()
 	g := newRig(t, quota.Limit{Max: 200, ResetSeconds: 3600}, quota.Limit{Endpoint: "e", Max: 3, ResetSeconds: 3600})
-	g.call("")
+	g.request("")
 	g.steps()
 	g.take(uint32(199 - g.left(1))) // the pool is empty
 	for g.left(1) > 1 {
-		are(t, "from the lease", []*caller{g.call("")}, local)
+		are(t, "from the lease", []*caller{g.request("")}, local)
 	}
 	return g
 }
@@ -38,31 +38,31 @@ func (g *rig) report(id uint64) {
 	g.markLocked(g.counters[of(id)], 0)
 }
 
-func TestReportedUnitOfCallThatGivesUp(t *testing.T) {
+func TestReportedUnitOfRequestThatGivesUp(t *testing.T) {
 	g := lastUnit(t)
-	waiting := g.call("e")
+	waiting := g.request("e")
 	f := g.collect()
 	waiting.goes()
 	g.deaf = true
 	result := g.decide(f)
 	g.exhaust()
 	g.applier.apply(&g.inFlight, result, nil)
-	are(t, "after the refusal", []*caller{g.call("")}, waits)
+	are(t, "after the refusal", []*caller{g.request("")}, waits)
 }
 
 // A reservation that no report contains yet leaves the lease with fewer units than the cluster
 // counts. This must not make room for a unit that was reported.
 func TestReportedUnitBesideReservation(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 200, ResetSeconds: 3600}, quota.Limit{Endpoint: "e", Max: 3, ResetSeconds: 3600})
-	g.call("")
+	g.request("")
 	g.steps()
-	waiting := g.call("e")
+	waiting := g.request("e")
 	g.report(1)
 	g.collect()
-	are(t, "reserved from the lease", []*caller{g.makes(&quota.Call{Reserve: true, Units: 1})}, local)
+	are(t, "reserved from the lease", []*caller{g.makes(&quota.Request{Reserve: true, Units: 1})}, local)
 	before := g.left(1)
 	g.Ledger.mu.Lock()
-	g.refund(waiting.call)
+	g.refund(waiting.request)
 	g.Ledger.mu.Unlock()
 	if left := g.left(1); left != before {
 		t.Errorf("the lease has %d units, before %d: the reported unit came back", left, before)
@@ -81,5 +81,5 @@ func TestReportedUnitOfExpiredLease(t *testing.T) {
 	g.Ledger.mu.Lock()
 	g.unspend(le, 1)
 	g.Ledger.mu.Unlock()
-	are(t, "after the refusal", []*caller{g.call("")}, waits)
+	are(t, "after the refusal", []*caller{g.request("")}, waits)
 }

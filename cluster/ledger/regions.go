@@ -22,7 +22,7 @@ type regionWait struct {
 }
 
 // noteRegionWait remembers the counters that keep a request undecided. The caller holds the lock.
-func noteRegionWait(c *call, d quota.Decision, sent instant) {
+func noteRegionWait(c *request, d quota.Decision, sent instant) {
 	taken := d.Taken
 	for i, one := range c.targets {
 		if c.missing&(1<<i) == 0 {
@@ -48,7 +48,7 @@ func (lc *localCounter) askLogAgain() {
 
 // awaitsRegions reports whether the request's outcome has depended on other regions at any time while it waited,
 // and whether one of those is unreachable.
-func (l *Ledger) awaitsRegions(c *call, waited time.Duration) (awaits, unreachable bool) {
+func (l *Ledger) awaitsRegions(c *request, waited time.Duration) (awaits, unreachable bool) {
 	for _, one := range c.targets {
 		w := one.regionWait.Load()
 		if w == nil || uint64(c.units) <= w.left || one.limitValue > w.max || l.clock().mono-int64(waited) >= w.until {

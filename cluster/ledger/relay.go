@@ -12,18 +12,18 @@ type Relay interface {
 	// Relay lets the node to decide calls from its common leases (Ledger.Serve). It sends the
 	// request once. After an error, the node may or may not have decided the calls. The ledger
 	// calls Relay from one goroutine, without holding its lock.
-	Relay(ctx context.Context, to string, request []byte, responded uint64) (quota.Result, error)
+	Relay(ctx context.Context, to string, relayRequest []byte, responded uint64) (quota.Result, error)
 }
 
 // relayWait is how long a node waits for the answer to a request, in ns. After that, the log
 // decides the calls.
 const relayWait = 100 * time.Millisecond
 
-// A request with fewer than relayCalls calls delays the next one until relayPause after its start.
+// A request with fewer than relayRequests calls delays the next one until relayPause after its start.
 // Otherwise, each request would carry one call, and cost more CPU time than the call.
 const (
-	relayPause = 3 * time.Millisecond
-	relayCalls = 4
+	relayPause    = 3 * time.Millisecond
+	relayRequests = 4
 )
 
 // mostRelays is how often a call may find that the leader holds the units without being able to
@@ -33,8 +33,8 @@ const mostRelays = 5
 // relay has what waits for the next request to the leader. It is protected by pending.mu.
 type relay struct {
 	// leader is the node that leads; empty if this node knows none.
-	leader string
-	calls  []*call
+	leader   string
+	requests []*request
 	// returns has units that the leader has spent for calls of this node that did not use them.
 	returns []quota.Return
 	// seq numbers the requests. running: a request is on its way.
@@ -80,9 +80,9 @@ func (l *Ledger) Follow(leader string) {
 	if former == leader {
 		return
 	}
-	l.waiting = append(l.waiting, l.relay.calls...) // the log finds out who leads
-	clear(l.relay.calls)
-	l.relay.calls = l.relay.calls[:0]
+	l.waiting = append(l.waiting, l.relay.requests...) // the log finds out who leads
+	clear(l.relay.requests)
+	l.relay.requests = l.relay.requests[:0]
 	for _, v := range l.leased {
 		if lc := v.localCounter; former == l.node && lc.common && lc.lease.Load() != nil {
 			lc.returnLease = true
@@ -98,7 +98,7 @@ func (l *Ledger) leads() bool { return l.relay.leader == l.node }
 
 // relayed returns the counters of a call that the leader may have leased for all nodes, as bits of
 // call.missing. It returns 0 if the log should decide the call. The caller holds the lock.
-func (l *Ledger) relayed(c *call) (counters uint64) {
+func (l *Ledger) relayed(c *request) (counters uint64) {
 	if c.reserve || c.missing&c.class.common == 0 || l.version < quota.Fourth || l.relay.leader == "" || l.leads() || c.relays >= mostRelays {
 		return 0
 	}
@@ -112,7 +112,7 @@ func (l *Ledger) relayed(c *call) (counters uint64) {
 }
 
 // route makes a call wait for the leader's ledger or for the log. The caller holds the lock.
-func (l *Ledger) route(c *call) {
+func (l *Ledger) route(c *request) {
 	if l.leads() && c.missing&c.class.common != 0 && !c.reserve && l.payCommon(c) { // the next window has begun
 		l.decided(c)
 		return
@@ -122,14 +122,14 @@ func (l *Ledger) route(c *call) {
 		l.due()
 		return
 	}
-	l.relay.calls = append(l.relay.calls, c)
+	l.relay.requests = append(l.relay.requests, c)
 	l.relay.due()
 }
 
 // askHolder has undecided calls of one kind decided by the ledger that holds the units. The caller
 // holds the lock.
-func (l *Ledger) askHolder(kind groupKey, undecided []*call) {
-	var again []*call
+func (l *Ledger) askHolder(kind groupKey, undecided []*request) {
+	var again []*request
 	for _, c := range undecided {
 		c.relays++
 		switch {
@@ -148,7 +148,7 @@ func (l *Ledger) askHolder(kind groupKey, undecided []*call) {
 
 // payCommon pays the common counters of a call from the leases of this node. It returns false if the
 // leases have too few units. The caller holds the lock.
-func (l *Ledger) payCommon(c *call) bool {
+func (l *Ledger) payCommon(c *request) bool {
 	var few [8]promise
 	parts, common := few[:0], c.missing&c.class.common
 	for i, a := range c.targets {
@@ -172,13 +172,13 @@ func (l *Ledger) payCommon(c *call) bool {
 
 // decided admits a call if all its counters are paid. Else the log decides the others. The caller
 // holds the lock.
-func (l *Ledger) decided(c *call) {
+func (l *Ledger) decided(c *request) {
 	if c.missing != 0 {
 		l.waiting = append(l.waiting, c)
 		l.due()
 		return
 	}
-	if c.state.CompareAndSwap(callWaiting, callDecided) {
+	if c.state.CompareAndSwap(requestWaiting, requestDecided) {
 		l.decides(c)
 		l.fillReceipt(c.receipt, c.class, c.targets, c.paid, 0, nil)
 		c.response <- response{verdict: quota.Verdict{Admitted: true}, relayed: true}
@@ -198,7 +198,7 @@ func (l *Ledger) runRelay(ctx context.Context) {
 		case <-l.relay.wake:
 		}
 		for {
-			if pause := relayPause - time.Since(last); pause > 0 && fl.calls() < relayCalls {
+			if pause := relayPause - time.Since(last); pause > 0 && fl.requests() < relayRequests {
 				sleep(ctx, pause)
 			}
 			last = time.Now()
@@ -224,12 +224,12 @@ func (l *Ledger) collectRelay(fl *inFlight) (to string, responded uint64, ok boo
 	fl.sent = l.clock()
 	r := &l.relay
 	if l.closing || r.leader == "" || l.leads() {
-		l.waiting = append(l.waiting, r.calls...)
-		if len(r.calls) > 0 {
+		l.waiting = append(l.waiting, r.requests...)
+		if len(r.requests) > 0 {
 			l.due()
 		}
-		clear(r.calls)
-		r.calls = r.calls[:0]
+		clear(r.requests)
+		r.requests = r.requests[:0]
 	}
 	l.collectRelayed(fl)
 	to = r.leader
@@ -285,9 +285,9 @@ func (r *relay) untold(now int64) (node string) {
 // collectRelayed moves waiting calls into the request. Calls that want the same share a Take.
 func (l *Ledger) collectRelayed(fl *inFlight) {
 	size, taken := 0, 0
-	calls := l.relay.calls
-	for _, one := range calls {
-		if one.state.Load() == callGone {
+	requests := l.relay.requests
+	for _, one := range requests {
+		if one.state.Load() == requestGone {
 			l.refund(one)
 			taken++
 			continue
@@ -306,9 +306,9 @@ func (l *Ledger) collectRelayed(fl *inFlight) {
 		fl.groups[i] = append(fl.groups[i], one)
 		taken++
 	}
-	rest := copy(calls, calls[taken:])
-	clear(calls[rest:])
-	l.relay.calls = calls[:rest]
+	rest := copy(requests, requests[taken:])
+	clear(requests[rest:])
+	l.relay.requests = requests[:rest]
 }
 
 // applyRelay applies the answer to a request. Calls that the leader has not admitted go into the
@@ -341,8 +341,8 @@ func (l *Ledger) applyRelay(fl *inFlight, to string, res quota.Result, err error
 	}
 }
 
-// calls returns the number of calls in the frame.
-func (fl *inFlight) calls() (n int) {
+// requests returns the number of calls in the frame.
+func (fl *inFlight) requests() (n int) {
 	for i := range fl.batch.Takes {
 		n += int(fl.batch.Takes[i].N)
 	}
@@ -363,7 +363,7 @@ func responds(f *quota.Batch, res *quota.Result) bool {
 }
 
 // applyRelayed applies the decision on one Take. The first calls are admitted.
-func (l *Ledger) applyRelayed(group []*call, t *quota.Take, d quota.Decision, sent instant) {
+func (l *Ledger) applyRelayed(group []*request, t *quota.Take, d quota.Decision, sent instant) {
 	if d.Admitted > 0 {
 		learnDecision(group[0], group[0].relayed, d, sent)
 	}
@@ -379,7 +379,7 @@ func (l *Ledger) applyRelayed(group []*call, t *quota.Take, d quota.Decision, se
 
 // pay notes that common leases have paid the counters in relayed. by returns the lease for the nth of
 // them.
-func (c *call) pay(by func(n int) *lease) {
+func (c *request) pay(by func(n int) *lease) {
 	paid := make([]*lease, 0, len(c.targets))
 	own, common := 0, 0
 	for i := range c.targets {

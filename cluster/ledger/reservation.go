@@ -70,7 +70,7 @@ func (r *reservation) each(served bool, worth func(quota.ID) uint64) {
 		if units < r.units {
 			s.Back = r.units - units
 		} else {
-			s.Over = min(units-r.units, quota.MaxUnits*quota.MaxCalls)
+			s.Over = min(units-r.units, quota.MaxUnits*quota.MaxRequests)
 		}
 		l.settleLocked(p.lease, s)
 		if !served && l.recorded[p.id.Rule] {

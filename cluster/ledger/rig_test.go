@@ -76,12 +76,12 @@ func ruleOf(id uint64, endpoint string) quota.Rule {
 
 // classOf returns the class of an endpoint's calls.
 func (l *Ledger) classOf(domain, endpoint string) *class {
-	return l.class(&quota.Call{Domain: domain, Endpoint: endpoint})
+	return l.class(&quota.Request{Domain: domain, Endpoint: endpoint})
 }
 
 // takeOne decides a call.
 func (l *Ledger) takeOne(domain, endpoint string) (quota.Verdict, error) {
-	return l.Take(&quota.Call{Domain: domain, Endpoint: endpoint})
+	return l.Take(&quota.Request{Domain: domain, Endpoint: endpoint})
 }
 
 // rigLeases are short, and so small that nearly all units can be leased.
@@ -257,22 +257,24 @@ const (
 
 // caller is one call that the test does not wait for.
 type caller struct {
-	call    *call
+	request *request
 	outcome outcome
 	verdict quota.Verdict
 	err     error
 }
 
-func (g *rig) call(endpoint string) *caller { return g.makes(&quota.Call{Endpoint: endpoint}) }
+func (g *rig) request(endpoint string) *caller { return g.makes(&quota.Request{Endpoint: endpoint}) }
 
-// callAs makes a call for one caller.
-func (g *rig) callAs(who string) *caller { return g.makes(&quota.Call{Caller: simCaller{name: who}}) }
+// requestAs makes a call for one caller.
+func (g *rig) requestAs(who string) *caller {
+	return g.makes(&quota.Request{Caller: simCaller{name: who}})
+}
 
-func (g *rig) makes(call *quota.Call) *caller {
-	v, c := g.begin(g.classOf("d", call.Endpoint), call, 0)
+func (g *rig) makes(request *quota.Request) *caller {
+	v, c := g.begin(g.classOf("d", request.Endpoint), request, 0)
 	switch {
 	case c != nil && g.enqueue(c) == nil:
-		return &caller{call: c, outcome: waits}
+		return &caller{request: c, outcome: waits}
 	case c != nil:
 		return &caller{outcome: failed}
 	case v.Admitted:
@@ -281,10 +283,10 @@ func (g *rig) makes(call *quota.Call) *caller {
 	return &caller{outcome: replica, verdict: v}
 }
 
-// calls makes n calls.
-func (g *rig) calls(n int, endpoint string) (list []*caller) {
+// requests makes n calls.
+func (g *rig) requests(n int, endpoint string) (list []*caller) {
 	for range n {
-		list = append(list, g.call(endpoint))
+		list = append(list, g.request(endpoint))
 	}
 	return list
 }
@@ -295,7 +297,7 @@ func (c *caller) is() outcome {
 		return c.outcome
 	}
 	select {
-	case a := <-c.call.response:
+	case a := <-c.request.response:
 		c.verdict, c.err = a.verdict, a.err
 		switch {
 		case a.err != nil:
@@ -311,7 +313,7 @@ func (c *caller) is() outcome {
 }
 
 // goes makes the caller give up.
-func (c *caller) goes() bool { return c.call.state.CompareAndSwap(callWaiting, callGone) }
+func (c *caller) goes() bool { return c.request.state.CompareAndSwap(requestWaiting, requestGone) }
 
 // are compares the states of several calls.
 func are(t *testing.T, name string, list []*caller, want ...outcome) {

@@ -64,11 +64,11 @@ func (t *scaleTally) count(e *scaleEntry) {
 type scaleFigures struct {
 	// scaleTally has the counts of the measured time.
 	scaleTally
-	// calls has the waits of all decided calls, and waits those of the calls that did wait.
+	// requests has the waits of all decided calls, and waits those of the calls that did wait.
 	// tail has the waits on windows that had begun to drain.
-	calls, waits, tail scaleWaits
-	ends               scaleEnds
-	exactness          scaleExactness
+	requests, waits, tail scaleWaits
+	ends                  scaleEnds
+	exactness             scaleExactness
 	// finished: in the end, all calls were answered and all leases returned in time.
 	finished bool
 	// snapshot is the size of the state's snapshot while units were leased, in bytes.

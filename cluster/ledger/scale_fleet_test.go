@@ -74,9 +74,9 @@ type fleet struct {
 
 	scaleTally
 	scaleWall
-	calls   *hdrhistogram.Histogram // waits of all decided calls, µs
-	waits   *hdrhistogram.Histogram // of the calls that did wait
-	windows scaleWindows
+	requests *hdrhistogram.Histogram // waits of all decided calls, µs
+	waits    *hdrhistogram.Histogram // of the calls that did wait
+	windows  scaleWindows
 }
 
 func newFleet(spec scaleSpec) *fleet {
@@ -84,7 +84,7 @@ func newFleet(spec scaleSpec) *fleet {
 	if spec.skew > 0 {
 		f.zipf = rand.NewZipf(f.rng, spec.skew, 1, uint64(spec.counters-1))
 	}
-	f.calls, f.waits = waitHistogram(), waitHistogram()
+	f.requests, f.waits = waitHistogram(), waitHistogram()
 	f.windows.init(spec)
 	f.leader.init(f)
 	for i := range spec.nodes {
@@ -152,11 +152,11 @@ func (f *fleet) run() (x scaleFigures) {
 	never := func() bool { return false }
 	f.runUntil(int64(f.spec.warmup), never)
 	f.scaleTally, f.scaleWall = scaleTally{}, newScaleWall()
-	f.calls.Reset()
+	f.requests.Reset()
 	f.waits.Reset()
 	f.runUntil(int64(f.spec.warmup+f.spec.measured), never)
 	x.scaleTally = f.scaleTally
-	x.calls, x.waits = waitsOf(f.calls), waitsOf(f.waits)
+	x.requests, x.waits = waitsOf(f.requests), waitsOf(f.waits)
 	x.snapshot = len(f.leader.state.Append(nil))
 	f.runUntil(f.now+scalePatience, f.windows.ended)
 	x.ends, x.tail = f.windows.means(), waitsOf(f.windows.tail)
@@ -207,13 +207,13 @@ func (f *fleet) counter() uint64 {
 }
 
 // decided notes a decided call. local is true if the node decided it without the log.
-func (f *fleet) decided(c scaleCall, admitted, local bool) {
+func (f *fleet) decided(c scaleRequest, admitted, local bool) {
 	if admitted {
 		f.windows.admitted(c.counter, c.begun)
 	} else {
 		f.windows.rejected(f.now, c.counter)
 	}
-	record(f.calls, f.now-c.begun)
+	record(f.requests, f.now-c.begun)
 	if !local {
 		record(f.waits, f.now-c.begun)
 		f.windows.waited(f.now, c.counter, c.begun)

@@ -19,12 +19,12 @@ type scaleNode struct {
 	calling bool
 	nextAt  int64 // when the next call is due
 	ticks   int
-	waiting map[*call]scaleCall
+	waiting map[*request]scaleRequest
 	// queue has the calls that had to wait, in their order. Some of them are answered. free
 	// has calls that can be reused.
-	queue []queuedCall
+	queue []queuedRequest
 	gone  int // number of calls in queue that are done
-	free  []*call
+	free  []*request
 
 	inFlight inFlight
 	sending  bool
@@ -41,20 +41,20 @@ const (
 	retryPause   = 20 * time.Millisecond
 )
 
-// scaleCall is a waiting call.
-type scaleCall struct {
+// scaleRequest is a waiting call.
+type scaleRequest struct {
 	counter uint64
 	begun   int64
 }
 
-// queuedCall is a call in the queue. The call may have been answered and reused since.
-type queuedCall struct {
-	call  *call
-	begun int64
+// queuedRequest is a call in the queue. The call may have been answered and reused since.
+type queuedRequest struct {
+	request *request
+	begun   int64
 }
 
 func newScaleNode(f *fleet, i int) *scaleNode {
-	n := &scaleNode{f: f, classes: map[uint64]*class{}, waiting: map[*call]scaleCall{}, calling: true}
+	n := &scaleNode{f: f, classes: map[uint64]*class{}, waiting: map[*request]scaleRequest{}, calling: true}
 	n.ledger = newLedger(Config{Node: fmt.Sprintf("n%03d", i+1), Incarnation: 1, Wait: scaleWait, Leases: f.params()}, simMetrics, n.clock)
 	n.ledger.applier.stripes = 2 // not the number of cores: a seed gives the same result on any machine
 	n.nextAt = n.gap()
@@ -76,7 +76,7 @@ func (n *scaleNode) group() {
 	n.f.after(scaleGroup, n.group)
 	n.expire()
 	for n.calling && n.nextAt <= n.f.now {
-		n.call(n.f.counter())
+		n.request(n.f.counter())
 		n.nextAt += n.gap()
 	}
 	if n.ticks++; int64(n.ticks)*scaleGroup%int64(tick) == 0 {
@@ -88,41 +88,41 @@ func (n *scaleNode) group() {
 	n.step()
 }
 
-// call makes one call, in the same way as Ledger.begin and Take.
-func (n *scaleNode) call(id uint64) {
+// request makes one call, in the same way as Ledger.begin and Take.
+func (n *scaleNode) request(id uint64) {
 	l, f := n.ledger, n.f
 	cl := n.class(id)
 	if _, ok := l.reject(cl.rules, cl.fixed, 1, 0); ok {
-		f.decided(scaleCall{id, f.now}, false, true)
+		f.decided(scaleRequest{id, f.now}, false, true)
 		return
 	}
 	var few [8]*lease
 	paid, missing := l.spend(cl.fixed, 1, false, 0, few[:0])
 	if missing == 0 {
-		f.decided(scaleCall{id, f.now}, true, true)
+		f.decided(scaleRequest{id, f.now}, true, true)
 		return
 	}
-	c := n.newCall()
+	c := n.newRequest()
 	c.class, c.missing, c.paid, c.units = cl, missing, append(c.paid[:0], paid...), 1
 	c.targets = append(c.targets[:0], cl.fixed...)
-	c.state.Store(callWaiting)
+	c.state.Store(requestWaiting)
 	if l.enqueue(c) != nil {
 		l.refund(c)
 		n.free = append(n.free, c)
 		f.givenUp(id)
 		return
 	}
-	n.waiting[c] = scaleCall{id, f.now}
-	n.queue = append(n.queue, queuedCall{c, f.now})
+	n.waiting[c] = scaleRequest{id, f.now}
+	n.queue = append(n.queue, queuedRequest{c, f.now})
 }
 
-func (n *scaleNode) newCall() *call {
+func (n *scaleNode) newRequest() *request {
 	if last := len(n.free) - 1; last >= 0 {
 		c := n.free[last]
 		n.free = n.free[:last]
 		return c
 	}
-	return &call{response: make(chan response, 1)}
+	return &request{response: make(chan response, 1)}
 }
 
 // class returns the class of a counter's calls, which use only this counter.
@@ -149,8 +149,8 @@ func (n *scaleNode) expire() {
 		if n.f.now-q.begun < int64(scaleWait) {
 			break
 		}
-		if w, ok := n.waiting[q.call]; ok && w.begun == q.begun && q.call.state.CompareAndSwap(callWaiting, callGone) {
-			delete(n.waiting, q.call) // the ledger still uses the call
+		if w, ok := n.waiting[q.request]; ok && w.begun == q.begun && q.request.state.CompareAndSwap(requestWaiting, requestGone) {
+			delete(n.waiting, q.request) // the ledger still uses the call
 			n.f.givenUp(w.counter)
 		}
 	}
@@ -166,7 +166,7 @@ func (n *scaleNode) step() {
 		return
 	}
 	if !n.ledger.collector.collect(&n.inFlight) {
-		if parked := &n.ledger.parked; len(parked.calls) > 0 && n.retried != parked.until { // they ask again later
+		if parked := &n.ledger.parked; len(parked.requests) > 0 && n.retried != parked.until { // they ask again later
 			n.retried = parked.until
 			n.f.after(parked.until-n.f.now, n.step)
 		}
@@ -223,7 +223,7 @@ func (n *scaleNode) responded(res quota.Result) {
 }
 
 // decided notes the answer to a waiting call.
-func (n *scaleNode) decided(c *call, a response) {
+func (n *scaleNode) decided(c *request, a response) {
 	w := n.waiting[c]
 	delete(n.waiting, c)
 	if a.err != nil {

@@ -104,8 +104,8 @@ func TestScale(t *testing.T) {
 					t.Errorf("window %d admitted %d calls, its limit is %d", i, n, e.limit)
 				}
 			}
-			if calls := x.local + x.logged; x.local < calls/2 || x.undecided > 0 {
-				t.Errorf("of %d calls %d were decided at their nodes, and %d by nobody", calls, x.local, x.undecided)
+			if requests := x.local + x.logged; x.local < requests/2 || x.undecided > 0 {
+				t.Errorf("of %d calls %d were decided at their nodes, and %d by nobody", requests, x.local, x.undecided)
 			}
 		})
 	}
@@ -142,10 +142,10 @@ func BenchmarkScale(b *testing.B) {
 // report reports the results of the measured time.
 func (x *scaleFigures) report(b *testing.B, measured time.Duration) {
 	second, entries := measured.Seconds(), float64(max(x.entries, 1))
-	calls := float64(max(x.local+x.logged+x.undecided, 1))
+	requests := float64(max(x.local+x.logged+x.undecided, 1))
 	for unit, v := range map[string]float64{
-		"local-%": 100 * float64(x.local) / calls, "undecided-%": 100 * float64(x.undecided) / calls,
-		"p99-ms": x.calls.p99, "wait-p50-ms": x.waits.p50, "wait-p99-ms": x.waits.p99,
+		"local-%": 100 * float64(x.local) / requests, "undecided-%": 100 * float64(x.undecided) / requests,
+		"p99-ms": x.requests.p99, "wait-p50-ms": x.waits.p50, "wait-p99-ms": x.waits.p99,
 		"round-ms":  float64(x.round) / float64(max(x.responded, 1)) / float64(ms),
 		"entries/s": entries / second, "frames/s": float64(x.batches) / second, "again/s": float64(x.retries) / second,
 		"reports/s": float64(x.reports) / second, "takes/s": float64(x.takes) / second,

@@ -14,7 +14,7 @@ func newLeader(t *testing.T, limit quota.Limit) *rig {
 	g.version = quota.Fourth
 	g.deploy(limit)
 	g.Follow("n1")
-	g.calls(2, "")
+	g.requests(2, "")
 	g.steps()
 	if got := g.left(1); got != limit.Max-2 {
 		t.Fatalf("the leader has leased %d units, want %d", got, limit.Max-2)
@@ -63,7 +63,7 @@ func TestServe(t *testing.T) {
 	g.ask(0, 7, 6)
 	g.steps()
 	g.reads("when the answer has arrived", 1, 50, 0, quota.Leasing)
-	one := g.call("")
+	one := g.request("")
 	g.steps()
 	are(t, "the next call", []*caller{one}, rejected)
 }

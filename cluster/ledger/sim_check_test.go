@@ -9,7 +9,7 @@ import (
 // checker sees every answer of a schedule and compares it with the promises.
 type checker struct {
 	w       *world
-	waiting map[*call]*simCall
+	waiting map[*request]*simRequest
 	windows map[counterWindow]*windowLog
 	// rejections has the windows that refused calls, for each frame and each of its Takes.
 	rejections map[string][][]counterWindow
@@ -36,9 +36,9 @@ type checker struct {
 	mayBeLate bool
 	recorded  int // units in records
 
-	admittedCalls, rejectedCalls int
-	raised                       int // how many windows continue another one
-	relays                       int // calls that the leader has admitted from its leases
+	admittedRequests, rejectedRequests int
+	raised                             int // how many windows continue another one
+	relays                             int // calls that the leader has admitted from its leases
 }
 
 // counterWindow is one window of one counter.
@@ -81,12 +81,12 @@ func (wl *windowLog) all() (sum windowLog) {
 	return sum
 }
 
-// simCall is one call of a client.
-type simCall struct {
-	begun int64
-	cost  uint64 // in units
-	units []counterWindow
-	call  *quota.Call
+// simRequest is one call of a client.
+type simRequest struct {
+	begun   int64
+	cost    uint64 // in units
+	units   []counterWindow
+	request *quota.Request
 	// process asked the log to decide the call.
 	process string
 }
@@ -99,7 +99,7 @@ type gift struct {
 }
 
 // take notes what leases have paid for a call.
-func (r *simCall) take(targets []target, paid []*lease, missing uint64) {
+func (r *simRequest) take(targets []target, paid []*lease, missing uint64) {
 	n := 0
 	for i, a := range targets {
 		if missing&(1<<i) == 0 {
@@ -111,13 +111,13 @@ func (r *simCall) take(targets []target, paid []*lease, missing uint64) {
 
 func newChecker(w *world) checker {
 	return checker{
-		w: w, waiting: map[*call]*simCall{}, windows: map[counterWindow]*windowLog{}, rejections: map[string][][]counterWindow{},
+		w: w, waiting: map[*request]*simRequest{}, windows: map[counterWindow]*windowLog{}, rejections: map[string][][]counterWindow{},
 		asked: map[string]uint64{}, decided: map[string]uint64{}, lost: map[counterWindow]uint64{}, opened: map[counterWindow]moment{}, closes: map[counterWindow]int64{}, given: map[gift]int{}, ends: map[counterWindow]int64{}, own: map[quota.ID]callerWindow{},
 	}
 }
 
 // asks notes that a node could not decide a call by itself.
-func (c *checker) asks(n *simNode, cl *call, r *simCall) {
+func (c *checker) asks(n *simNode, cl *request, r *simRequest) {
 	c.waiting[cl] = r
 	r.process = processOf(n.id, n.incarnation)
 	c.asked[r.process]++
@@ -139,8 +139,8 @@ func (c *checker) log(k counterWindow) *windowLog {
 }
 
 // admitted notes that a client's call was admitted.
-func (c *checker) admitted(r *simCall) {
-	c.admittedCalls++
+func (c *checker) admitted(r *simRequest) {
+	c.admittedRequests++
 	c.byOwnLimit(r, r.units)
 	c.byOwners(r)
 	c.w.moves.admitted(c, r)
@@ -161,7 +161,7 @@ func (c *checker) admitted(r *simCall) {
 
 // rejected notes that a client got error 20004 because of that window.
 func (c *checker) rejected(counter uint64, window int64) {
-	c.rejectedCalls++
+	c.rejectedRequests++
 	if wl := c.log(counterWindow{counter, window}); wl.rejectedAt == 0 {
 		wl.rejectedAt = c.w.now
 		c.w.region.refused(counterWindow{counter, window})
@@ -169,14 +169,14 @@ func (c *checker) rejected(counter uint64, window int64) {
 }
 
 // rejectedByReplica notes a call that the node's replica has refused.
-func (c *checker) rejectedByReplica(n *simNode, r *simCall, v quota.Verdict) {
-	cl := n.ledger.class(r.call)
+func (c *checker) rejectedByReplica(n *simNode, r *simRequest, v quota.Verdict) {
+	cl := n.ledger.class(r.request)
 	var by []counterWindow
-	for _, a := range n.ledger.targets(cl.rules, cl.fixed, r.call, nil) {
+	for _, a := range n.ledger.targets(cl.rules, cl.fixed, r.request, nil) {
 		if ex := a.exhausted.Load(); ex != nil && a.limitValue <= ex.max {
 			by = append(by, counterWindow{a.id.Rule, ex.window})
 			c.rejected(a.id.Rule, ex.window)
-		} else if a.mayReject(r.call.Units) { // the counter has refused this cost, so it does not count the call
+		} else if a.mayReject(r.request.Units) { // the counter has refused this cost, so it does not count the call
 			by = append(by, counterWindow{counter: a.id.Rule})
 		} else if !v.ByCaller && a.id.Caller == (quota.Digest{}) {
 			c.charged(n, a)
@@ -186,16 +186,16 @@ func (c *checker) rejectedByReplica(n *simNode, r *simCall, v quota.Verdict) {
 }
 
 // byOwnLimit checks that only its own limit has decided a call of a request with several.
-func (c *checker) byOwnLimit(r *simCall, by []counterWindow) {
+func (c *checker) byOwnLimit(r *simRequest, by []counterWindow) {
 	if !c.w.kinds.several {
 		return
 	}
 	for _, rule := range rulesOf(c.w.truth) {
-		if rule.Endpoint == r.call.Endpoint && len(by) == 1 && by[0].counter == rule.ID {
+		if rule.Endpoint == r.request.Endpoint && len(by) == 1 && by[0].counter == rule.ID {
 			return
 		}
 	}
-	c.fail("a call on limit %s was decided by the counters %v, not by its own alone", r.call.Endpoint, by)
+	c.fail("a call on limit %s was decided by the counters %v, not by its own alone", r.request.Endpoint, by)
 }
 
 // charged notes that this counter counts a call that another counter has refused: the node pays
@@ -483,12 +483,12 @@ func (c *checker) exhausted(s *quota.State, rule quota.Rule, id quota.ID, reject
 func (c *checker) responded(n *simNode, f simBatch, res quota.Result) {
 	lists := c.rejections[string(f.batch)]
 	for i, group := range n.inFlight.groups[:len(n.inFlight.batch.Takes)] {
-		for _, call := range group {
-			rec := c.waiting[call]
+		for _, request := range group {
+			rec := c.waiting[request]
 			select {
-			case a := <-call.response:
-				delete(c.waiting, call)
-				rec.paidBy(call)
+			case a := <-request.response:
+				delete(c.waiting, request)
+				rec.paidBy(request)
 				switch {
 				case a.err != nil:
 					c.w.region.undecided(a.err)
@@ -496,14 +496,14 @@ func (c *checker) responded(n *simNode, f simBatch, res quota.Result) {
 					c.relays++
 					c.decided[processOf(n.id, n.incarnation)]++
 					c.admitted(rec)
-					c.w.giveBack(n, rec.call, rec)
+					c.w.giveBack(n, rec.request, rec)
 					c.w.mayReject(n, rec, rec.cost)
 				case a.verdict.Admitted:
 					for j, item := range n.inFlight.batch.Takes[i].Items {
 						rec.units = append(rec.units, counterWindow{item.ID.Rule, res.Decisions[i].Taken[j].Window})
 					}
 					c.admitted(rec)
-					c.w.giveBack(n, rec.call, rec)
+					c.w.giveBack(n, rec.request, rec)
 					c.w.settle(n, a.verdict.Reservation, rec)
 				default:
 					if len(lists[i]) > 0 {

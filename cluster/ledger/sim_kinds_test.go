@@ -150,9 +150,9 @@ func (c simCaller) CallerBy(quota.By) []byte { return []byte(c.name) }
 func (c simCaller) CallerPlan(string) string { return c.plan }
 
 // request returns the calls of a random request.
-func (w *world) request() []*quota.Call {
+func (w *world) request() []*quota.Request {
 	if w.kinds.several {
-		all := make([]*quota.Call, 1+w.rng.IntN(4))
+		all := make([]*quota.Request, 1+w.rng.IntN(4))
 		for i := range all {
 			all[i] = w.draw(w.limits[w.rng.IntN(len(w.limits))].Endpoint)
 		}
@@ -162,12 +162,12 @@ func (w *world) request() []*quota.Call {
 	if len(w.limits) > 1 && w.chance(2) {
 		endpoint = "e"
 	}
-	return []*quota.Call{w.draw(endpoint)}
+	return []*quota.Request{w.draw(endpoint)}
 }
 
 // draw returns a random call of an endpoint.
-func (w *world) draw(endpoint string) *quota.Call {
-	c := &quota.Call{Domain: "d", Endpoint: endpoint, Units: 1, Receipt: new(quota.Receipt)}
+func (w *world) draw(endpoint string) *quota.Request {
+	c := &quota.Request{Domain: "d", Endpoint: endpoint, Units: 1, Receipt: new(quota.Receipt)}
 	if w.kinds.callers > 0 {
 		who := simCaller{name: fmt.Sprint("c", w.rng.IntN(w.kinds.callers))}
 		if w.chance(4) {
@@ -187,7 +187,7 @@ func (w *world) draw(endpoint string) *quota.Call {
 
 // settle settles the reserved units of a call after a while, unless its node crashes
 // before. The gateway may then reject the call.
-func (w *world) settle(n *simNode, r quota.Reservation, rec *simCall) {
+func (w *world) settle(n *simNode, r quota.Reservation, rec *simRequest) {
 	if r == nil {
 		w.mayReject(n, rec, rec.cost)
 		return
@@ -205,7 +205,7 @@ func (w *world) settle(n *simNode, r quota.Reservation, rec *simCall) {
 
 // giveBack gives units back after a while: to the window that runs then, or to the one that
 // was called.
-func (w *world) giveBack(n *simNode, one *quota.Call, rec *simCall) {
+func (w *world) giveBack(n *simNode, one *quota.Request, rec *simRequest) {
 	if !w.kinds.gives || !w.chance(4) {
 		return
 	}

@@ -23,10 +23,10 @@ type simMoves struct {
 	recalled   map[string]bool
 	// carriedAt is when the use was carried over, real ns; 0 before.
 	carriedAt int64
-	// calls counts the admitted calls of each consumer. carried is what counted on the product's
+	// requests counts the admitted calls of each consumer. carried is what counted on the product's
 	// quota when the use was carried over. most is the largest maximum of the product.
-	calls, carried map[string]uint64
-	most           uint64
+	requests, carried map[string]uint64
+	most              uint64
 	// after counts the admitted calls that have begun after the use was carried over.
 	after int
 }
@@ -38,7 +38,7 @@ func (w *world) moveConsumers() {
 	ofProduct := byConsumer
 	ofProduct.Max, ofProduct.ResetSeconds = uint64(100+w.rng.IntN(1500)), productSeconds
 	w.limits = []quota.Limit{byConsumer, ofProduct}
-	w.moves = simMoves{on: true, calls: map[string]uint64{}, carried: map[string]uint64{}, recalled: map[string]bool{}, most: ofProduct.Max}
+	w.moves = simMoves{on: true, requests: map[string]uint64{}, carried: map[string]uint64{}, recalled: map[string]bool{}, most: ofProduct.Max}
 	w.after(w.between(100, 900), w.move)
 }
 
@@ -136,7 +136,7 @@ func (w *world) carry(s *quota.State) {
 }
 
 // moved makes calls those of the domain or of the product, as the node knows the consumers.
-func (w *world) moved(n *simNode, all []*quota.Call) []*quota.Call {
+func (w *world) moved(n *simNode, all []*quota.Request) []*quota.Request {
 	if !w.moves.on {
 		return all
 	}
@@ -150,7 +150,7 @@ func (w *world) moved(n *simNode, all []*quota.Call) []*quota.Call {
 
 // admitted checks that no consumer is admitted more calls than the product allows, before the move and
 // after it together. For a moment, nodes may still admit calls that were counted in advance.
-func (m *simMoves) admitted(c *checker, r *simCall) {
+func (m *simMoves) admitted(c *checker, r *simRequest) {
 	if !m.on {
 		return
 	}
@@ -159,11 +159,11 @@ func (m *simMoves) admitted(c *checker, r *simCall) {
 			m.most = max(m.most, limit.Max)
 		}
 	}
-	name := r.call.Caller.(simCaller).name
-	if m.calls[name]++; m.carriedAt == 0 || r.begun <= m.carriedAt {
+	name := r.request.Caller.(simCaller).name
+	if m.requests[name]++; m.carriedAt == 0 || r.begun <= m.carriedAt {
 		return
 	}
-	if m.after++; m.calls[name] > max(m.most, m.carried[name]) {
-		c.fail("promise 1: the consumer %s was admitted %d calls before and after the move, the product allows %d", name, m.calls[name], m.most)
+	if m.after++; m.requests[name] > max(m.most, m.carried[name]) {
+		c.fail("promise 1: the consumer %s was admitted %d calls before and after the move, the product allows %d", name, m.requests[name], m.most)
 	}
 }

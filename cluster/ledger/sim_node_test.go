@@ -29,7 +29,7 @@ func (n *simNode) boot() {
 	if n.w.kinds.forgetful {
 		n.ledger.callers.maxIdleTicks = callerShards // one tick here, because forget checks all shards in each tick
 	}
-	n.inFlight, n.request, n.sending, n.retry, n.leases = inFlight{}, inFlight{}, false, 0, map[*localCounter]*lease{}
+	n.inFlight, n.relayRequest, n.sending, n.retry, n.leases = inFlight{}, inFlight{}, false, 0, map[*localCounter]*lease{}
 	n.owes = map[*localCounter]int64{}
 	n.ledger.RulesChanged(rulesByOwner(n.state), n.w.version)
 	if n.w.leader != nil {
@@ -177,16 +177,16 @@ func (w *world) loopDelay() int64 {
 // stepLater plans the time at which parked calls ask again.
 func (n *simNode) stepLater() {
 	parked := &n.ledger.parked
-	if len(parked.calls) == 0 || n.retry == parked.until {
+	if len(parked.requests) == 0 || n.retry == parked.until {
 		return
 	}
 	n.retry = parked.until
 	n.w.on(n, int64(float64(parked.until-n.mono())/n.rate)+1, n.step)
 }
 
-// calls makes clients call the node, rate times a millisecond on average. The first call
+// requests makes clients call the node, rate times a millisecond on average. The first call
 // comes at the rate next.
-func (w *world) calls(n *simNode, rate, next float64) {
+func (w *world) requests(n *simNode, rate, next float64) {
 	if w.resting {
 		return
 	}
@@ -195,16 +195,16 @@ func (w *world) calls(n *simNode, rate, next float64) {
 		if n.up && !w.resting && w.now >= n.pausedUntil && w.ask(n, w.moved(n, w.request())) { // after a refusal, few calls are enough
 			next = 0.5
 		}
-		w.calls(n, rate, next)
+		w.requests(n, rate, next)
 	})
 }
 
 // ask makes the calls of one client's request, each with a verdict of its own. It returns true
 // if the node's replica has refused all of them.
-func (w *world) ask(n *simNode, all []*quota.Call) bool {
-	recs, decided := make([]*simCall, len(all)), make([]int, len(all))
+func (w *world) ask(n *simNode, all []*quota.Request) bool {
+	recs, decided := make([]*simRequest, len(all)), make([]int, len(all))
 	for i, one := range all {
-		recs[i] = &simCall{begun: w.now, cost: uint64(one.Units), call: one}
+		recs[i] = &simRequest{begun: w.now, cost: uint64(one.Units), request: one}
 	}
 	rejected := 0
 	sent := n.ledger.askEach(all, 0, func(i int, v quota.Verdict, err error) {
@@ -227,7 +227,7 @@ func (w *world) ask(n *simNode, all []*quota.Call) bool {
 			w.check.asks(n, c, recs[i])
 			w.check.byLeader(n, c) // the leader may have paid its own call from the next window
 			w.on(n, 0, n.step)
-			w.after(w.between(w.patience, 2.5*w.patience), func() { c.state.CompareAndSwap(callWaiting, callGone) })
+			w.after(w.between(w.patience, 2.5*w.patience), func() { c.state.CompareAndSwap(requestWaiting, requestGone) })
 		}
 		if decided[i] != 1 {
 			w.check.fail("a request with %d calls got %d verdicts for call %d", len(all), decided[i], i+1)
@@ -237,13 +237,13 @@ func (w *world) ask(n *simNode, all []*quota.Call) bool {
 }
 
 // admitted notes a call that leases have paid.
-func (w *world) admitted(n *simNode, rec *simCall, r quota.Reservation) {
-	cl := n.ledger.class(rec.call)
-	for _, a := range n.ledger.targets(cl.rules, cl.fixed, rec.call, nil) {
+func (w *world) admitted(n *simNode, rec *simRequest, r quota.Reservation) {
+	cl := n.ledger.class(rec.request)
+	for _, a := range n.ledger.targets(cl.rules, cl.fixed, rec.request, nil) {
 		rec.units = append(rec.units, counterWindow{a.id.Rule, a.lease.Load().window})
 	}
 	w.check.admitted(rec)
-	w.giveBack(n, rec.call, rec)
+	w.giveBack(n, rec.request, rec)
 	w.settle(n, r, rec)
 }
 

@@ -86,7 +86,7 @@ func (r *simRegion) watchWaiting() {
 		from, limit = max(from, r.now-r.now%(simPeriod*ms)), 2000*ms
 	}
 	for c, rec := range r.w.check.waiting {
-		if c.state.Load() == callWaiting && r.now > max(rec.begun, from)+limit {
+		if c.state.Load() == requestWaiting && r.now > max(rec.begun, from)+limit {
 			r.fail("a request waits in %s although every region is ready", r.name)
 			return
 		}

@@ -33,7 +33,7 @@ func (w *world) sell() {
 }
 
 // sold makes a call that of a consumer, who may belong to the product.
-func (w *world) sold(c *quota.Call) {
+func (w *world) sold(c *quota.Request) {
 	if c.Stage = quota.AfterAuth; w.chance(2) {
 		c.Product, c.ProductCaller = "p", c.Caller
 	}
@@ -59,20 +59,20 @@ func readingsOf(s *quota.State) []quota.Reading {
 }
 
 // byOwners checks that an admitted call counts on every condition of its domain and its product.
-func (c *checker) byOwners(r *simCall) {
+func (c *checker) byOwners(r *simRequest) {
 	if !c.w.kinds.products {
 		return
 	}
 	want := c.w.truth.Rules("d")
-	if r.call.Product != "" {
+	if r.request.Product != "" {
 		want = rulesOf(c.w.truth)
 	}
 	for _, rule := range want {
 		if !slices.ContainsFunc(r.units, func(k counterWindow) bool { return k.counter == rule.ID }) {
-			c.fail("a call with the product %q does not count on condition %d: it counts on %v", r.call.Product, rule.ID, r.units)
+			c.fail("a call with the product %q does not count on condition %d: it counts on %v", r.request.Product, rule.ID, r.units)
 		}
 	}
 	if len(r.units) != len(want) {
-		c.fail("a call with the product %q counts on %v, want %d conditions", r.call.Product, r.units, len(want))
+		c.fail("a call with the product %q counts on %v, want %d conditions", r.request.Product, r.units, len(want))
 	}
 }

@@ -383,17 +383,17 @@ func (r *simRegion) learns(f *quota.Batch, res quota.Result) {
 }
 
 // admitted checks that all regions together keep within the maximum.
-func (r *simRegion) admitted(call *simCall) {
+func (r *simRegion) admitted(request *simRequest) {
 	if r == nil {
 		return
 	}
 	who := ""
-	if call.call.Caller != nil && r.by != quota.ByAll {
-		who = call.call.Caller.(simCaller).name
+	if request.request.Caller != nil && r.by != quota.ByAll {
+		who = request.request.Caller.(simCaller).name
 	}
-	for _, k := range call.units {
+	for _, k := range request.units {
 		window := sharedWindow{r.names[k.counter], who, r.windows[k]}
-		if r.used[window] += call.cost; r.used[window] > r.most {
+		if r.used[window] += request.cost; r.used[window] > r.most {
 			r.fail("promise 1: %s admits unit %d of %d in the window of %q that ends at %d", r.name, r.used[window], r.most, who, window.ends)
 		}
 	}
@@ -476,8 +476,8 @@ func TestRegions(t *testing.T) {
 		l := newLand(seed, mutation(*simBroken))
 		l.run(9000 * ms)
 		for _, r := range l.regions {
-			admitted += r.w.check.admittedCalls
-			rejected += r.w.check.rejectedCalls
+			admitted += r.w.check.admittedRequests
+			rejected += r.w.check.rejectedRequests
 		}
 		left, all = left+l.left, all+l.all
 		if len(l.failed) > 0 {

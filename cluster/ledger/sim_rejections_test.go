@@ -39,7 +39,7 @@ func (w *world) drawRejections() {
 }
 
 // mayReject rejects some admitted requests, at once or after a wait. units is the request's final cost.
-func (w *world) mayReject(n *simNode, rec *simCall, units uint64) {
+func (w *world) mayReject(n *simNode, rec *simRequest, units uint64) {
 	r := &w.rejections
 	if r.rng == nil || r.rng.IntN(r.oneIn) != 0 {
 		return
@@ -51,7 +51,7 @@ func (w *world) mayReject(n *simNode, rec *simCall, units uint64) {
 			w.check.log(k).rejected += units
 			r.unlogged[process] = append(r.unlogged[process], simRejection{counterWindow: k, units: units})
 		}
-		rec.call.Receipt.Void(units)
+		rec.request.Receipt.Void(units)
 	})
 }
 

@@ -46,12 +46,12 @@ func (n *simNode) stepRelay() {
 	if !w.relays || n.ledger.relay.running {
 		return
 	}
-	to, responded, ok := n.ledger.collectRelay(&n.request)
+	to, responded, ok := n.ledger.collectRelay(&n.relayRequest)
 	if !ok {
 		return
 	}
-	seq, inc := n.request.batch.Seq, n.incarnation
-	request, err := quota.DecodeBatch(n.request.buf, w.version)
+	seq, inc := n.relayRequest.batch.Seq, n.incarnation
+	relayRequest, err := quota.DecodeBatch(n.relayRequest.buf, w.version)
 	if err != nil {
 		panic(err)
 	}
@@ -59,8 +59,8 @@ func (n *simNode) stepRelay() {
 		if res.Stale { // the request came twice
 			err = errNoResponse
 		}
-		if l := n.ledger; n.incarnation == inc && l.relay.running && n.request.batch.Seq == seq {
-			l.applyRelay(&n.request, to, res, err)
+		if l := n.ledger; n.incarnation == inc && l.relay.running && n.relayRequest.batch.Seq == seq {
+			l.applyRelay(&n.relayRequest, to, res, err)
 			w.check.relayed(n, err)
 			w.on(n, 0, n.step)
 		}
@@ -71,7 +71,7 @@ func (n *simNode) stepRelay() {
 			continue
 		}
 		w.deliver(n, leader, func() {
-			res := leader.ledger.Serve(request, responded)
+			res := leader.ledger.Serve(relayRequest, responded)
 			w.on(leader, 0, leader.step)
 			w.deliver(leader, n, func() { response(res, nil) })
 		})
@@ -80,9 +80,9 @@ func (n *simNode) stepRelay() {
 
 // relayed checks the calls that the leader has admitted from its leases.
 func (c *checker) relayed(n *simNode, err error) {
-	for _, group := range n.request.groups[:len(n.request.batch.Takes)] {
-		for _, call := range group {
-			if c.byLeader(n, call) && err != nil {
+	for _, group := range n.relayRequest.groups[:len(n.relayRequest.batch.Takes)] {
+		for _, request := range group {
+			if c.byLeader(n, request) && err != nil {
 				c.fail("a call was admitted without an answer of the leader")
 			}
 		}
@@ -91,20 +91,20 @@ func (c *checker) relayed(n *simNode, err error) {
 
 // byLeader notes that the leader has admitted a call from its leases. It returns false if the call has no
 // answer yet.
-func (c *checker) byLeader(n *simNode, call *call) bool {
+func (c *checker) byLeader(n *simNode, request *request) bool {
 	select {
-	case a := <-call.response:
-		rec := c.waiting[call]
-		delete(c.waiting, call)
+	case a := <-request.response:
+		rec := c.waiting[request]
+		delete(c.waiting, request)
 		if a.err != nil || !a.verdict.Admitted || !a.relayed {
 			c.fail("a relayed call was answered with %+v", a)
 			return true
 		}
 		c.relays++
 		c.decided[processOf(n.id, n.incarnation)]++
-		rec.paidBy(call)
+		rec.paidBy(request)
 		c.admitted(rec)
-		c.w.giveBack(n, rec.call, rec)
+		c.w.giveBack(n, rec.request, rec)
 		c.w.mayReject(n, rec, rec.cost)
 		return true
 	default:
@@ -121,7 +121,7 @@ type moment struct {
 // runsFor checks that a call counts in a window that runs: no call is admitted before the start of the
 // window, and no call that begins after its end. The clocks of another leader may differ, so the start
 // is checked within a term.
-func (c *checker) runsFor(r *simCall, k counterWindow) {
+func (c *checker) runsFor(r *simRequest, k counterWindow) {
 	const early, late = 5, 150 * ms // the rates of clocks differ, and machines are suspended without notice
 	if start, ok := c.opened[k]; ok && start.term == c.w.term && c.w.stamp() < start.at-early {
 		c.fail("promise 1: a call was admitted by counter %d in window %d, %d ms before the window began", k.counter, k.window, start.at-c.w.stamp())
@@ -132,7 +132,7 @@ func (c *checker) runsFor(r *simCall, k counterWindow) {
 }
 
 // paidBy notes which windows have paid for a call from leases.
-func (r *simCall) paidBy(c *call) {
+func (r *simRequest) paidBy(c *request) {
 	r.units = r.units[:0]
 	for _, le := range c.paid {
 		r.units = append(r.units, counterWindow{le.counter.Rule, le.window})

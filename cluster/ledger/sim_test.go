@@ -132,8 +132,8 @@ type simNode struct {
 
 	inFlight inFlight
 	sending  bool
-	// request is the newest request to the leader.
-	request inFlight
+	// relayRequest is the newest request to the leader.
+	relayRequest inFlight
 	// loops is when the loop gets a processor and makes the next frame.
 	loops int64
 	// retry is when the parked calls ask again, in mono ns.
@@ -204,7 +204,7 @@ func (w *world) start() {
 		if w.region != nil {
 			rate /= w.region.idle
 		}
-		w.calls(n, rate, rate)
+		w.requests(n, rate, rate)
 		w.tick(n)
 		w.looks(n)
 	}

@@ -141,7 +141,7 @@ var sourceChanges = map[string][]sourceChange{
 	"a refused call of a request refuses those after it": {{
 		file:    "call.go",
 		is:      "\tfor i, c := range all {\n\t\tv, w, err := l.ask(c, core)\n",
-		becomes: "\tv, w, err := quota.Verdict{Admitted: true}, (*call)(nil), error(nil)\n\tfor i, c := range all {\n\t\tif w != nil || v.Admitted {\n\t\t\tv, w, err = l.ask(c, core)\n\t\t}\n",
+		becomes: "\tv, w, err := quota.Verdict{Admitted: true}, (*request)(nil), error(nil)\n\tfor i, c := range all {\n\t\tif w != nil || v.Admitted {\n\t\t\tv, w, err = l.ask(c, core)\n\t\t}\n",
 	}},
 	"a refused call of a request gives back what those before it took": {{
 		file:    "call.go",

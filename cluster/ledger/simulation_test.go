@@ -25,8 +25,8 @@ func TestSimulation(t *testing.T) {
 	for seed := *simFrom; seed < *simFrom+*simSeeds; seed++ {
 		w := newWorld(seed, mutation(*simBroken))
 		w.run(w.length())
-		admitted += w.check.admittedCalls
-		refused += w.check.rejectedCalls
+		admitted += w.check.admittedRequests
+		refused += w.check.rejectedRequests
 		raised += w.check.raised
 		relays += w.check.relays
 		rejected += w.rejections.count

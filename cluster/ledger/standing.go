@@ -3,7 +3,7 @@ package ledger
 import "github.com/tollgate/tollgate/store/quota"
 
 // Standings appends how a call stands with each condition of its stage. It does not wait.
-func (l *Ledger) Standings(c *quota.Call, into []quota.Standing) []quota.Standing {
+func (l *Ledger) Standings(c *quota.Request, into []quota.Standing) []quota.Standing {
 	cl := l.class(c)
 	if cl == nil {
 		return into

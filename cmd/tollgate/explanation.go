@@ -38,8 +38,8 @@ func showExplanation(rq *api.ExplainRequest, response []byte, out *bytes.Buffer)
 		}
 	}
 	out.WriteString("\n")
-	if e.Call != nil {
-		showCall(e.Call, out)
+	if e.Request != nil {
+		showCall(e.Request, out)
 	}
 	if e.Response != nil {
 		showResponse(e.Response, out)
@@ -80,7 +80,7 @@ func showFindings(findings []plugin.Finding, out *bytes.Buffer) error {
 	return nil
 }
 
-func showCall(c *proxy.ExplainedCall, out *bytes.Buffer) {
+func showCall(c *proxy.ExplainedRequest, out *bytes.Buffer) {
 	fmt.Fprintf(out, "Calls     %s %s\n", cli.Cell(c.Method), cli.Cell(c.URL))
 	showFields("sets", c.SetHeaders, out)
 	for _, name := range c.DroppedHeaders {

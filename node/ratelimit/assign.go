@@ -200,7 +200,7 @@ func (a *assigning) assign(b *bucket) []*pb.RateLimitQuotaResponse_BucketAction 
 	}
 	now := a.now
 	ends := now - now%length + length
-	h.call = quota.Call{Domain: domain.Key, Endpoint: found.Limit.Rule, Caller: h, Reserve: true}
+	h.call = quota.Request{Domain: domain.Key, Endpoint: found.Limit.Rule, Caller: h, Reserve: true}
 	units := uint64(0)
 	if b.wants > 0 && ends-now > 2*marginMillis && found.Limit.Max > 0 {
 		units = min(b.wants*grantReports, max(left(a.s.Reading(&h.call, a.now))/grantShare, 1), uint64(found.Limit.Max), quota.MaxUnits)
@@ -233,7 +233,7 @@ func (a *assigning) assign(b *bucket) []*pb.RateLimitQuotaResponse_BucketAction 
 
 // take takes up to so many units, and returns how many it got. It asks for less until the rest
 // of the window has enough.
-func (a *assigning) take(c *quota.Call, units uint64) uint64 {
+func (a *assigning) take(c *quota.Request, units uint64) uint64 {
 	for ; units > 0; units /= 2 {
 		c.Units = uint32(units)
 		v, err := a.s.Quota.Take(c)

@@ -31,14 +31,14 @@ const (
 // Quota decides hits.
 type Quota interface {
 	// Take counts a call, and blocks until it is decided or the wait budget is over.
-	Take(*quota.Call) (quota.Verdict, error)
+	Take(*quota.Request) (quota.Verdict, error)
 	// TakeEach counts several calls, each by itself, and calls decided with the result of each.
 	// It blocks as Take does.
-	TakeEach(calls []*quota.Call, decided func(i int, v quota.Verdict, err error))
+	TakeEach(calls []*quota.Request, decided func(i int, v quota.Verdict, err error))
 	// GiveBack returns units that calls have used in the window with that serial.
-	GiveBack(ctx context.Context, c *quota.Call, window int64, units uint64) error
+	GiveBack(ctx context.Context, c *quota.Request, window int64, units uint64) error
 	// Standings appends where a call stands. It does not block.
-	Standings(*quota.Call, []quota.Standing) []quota.Standing
+	Standings(*quota.Request, []quota.Standing) []quota.Standing
 }
 
 // Config is what New needs.
@@ -49,7 +49,7 @@ type Config struct {
 	Now func(context.Context) (int64, error)
 	// Reading reads from the replica, as of a time of the cluster in ms, how the caller of a
 	// call stands.
-	Reading func(c *quota.Call, now int64) quota.Reading
+	Reading func(c *quota.Request, now int64) quota.Reading
 	// Wait is how long a call waits for its decision.
 	Wait time.Duration
 	// Headers adds the RateLimit headers to answers.
@@ -114,7 +114,7 @@ type hit struct {
 	hits    uint64
 	// returns is true for hits that are given back.
 	returns bool
-	call    quota.Call
+	call    quota.Request
 	caller  []byte
 	own     string
 
@@ -197,7 +197,7 @@ func (h *hit) read(domain *catalog.Domain, d *common.RateLimitDescriptor, addend
 	for i, e := range d.GetEntries() {
 		h.entries[i] = [2]string{e.GetKey(), e.GetValue()}
 	}
-	h.call = quota.Call{Domain: domain.Key, Caller: h}
+	h.call = quota.Request{Domain: domain.Key, Caller: h}
 	if d.GetLimit() != nil {
 		return h.bring(d.GetLimit())
 	}
@@ -263,7 +263,7 @@ func replace(hits []hit) {
 // count decides all hits of a call at the same time.
 func (s *Service) count(ctx context.Context, hits []hit) {
 	var wg sync.WaitGroup
-	calls, of := make([]*quota.Call, 0, len(hits)), make([]*hit, 0, len(hits))
+	calls, of := make([]*quota.Request, 0, len(hits)), make([]*hit, 0, len(hits))
 	for i := range hits {
 		switch h := &hits[i]; {
 		case h.limit == nil:

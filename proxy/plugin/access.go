@@ -76,7 +76,7 @@ type outcome struct {
 }
 
 // takeOutcome moves the result of a plugin from the call to an outcome.
-func takeOutcome(c *Call, plugin string, sent bool, err error) outcome {
+func takeOutcome(c *Exchange, plugin string, sent bool, err error) outcome {
 	o := outcome{sent: sent, plugin: plugin, cause: c.Cause, challenge: c.Challenge, retryAfter: c.RetryAfter}
 	if err != nil {
 		o.rejected, _ = err.(*apierror.Sealed)
@@ -87,7 +87,7 @@ func takeOutcome(c *Call, plugin string, sent bool, err error) outcome {
 
 // check checks all kinds of credentials that the ways need. A token with a consumer replaces a
 // missing key. If wait is true, check may wait for new keys of an identity provider.
-func (a *access) check(c *Call, wait bool) (key, token outcome) {
+func (a *access) check(c *Exchange, wait bool) (key, token outcome) {
 	switch {
 	case a.asksKey:
 		value, _ := c.Request.Fields.Value(a.keys.header)
@@ -119,7 +119,7 @@ func (o *outcome) forbids() bool { return o.rejected != nil && o.rejected.Status
 // decide returns nil if the client may call. Otherwise it returns the refusal that helps the
 // client most: a refusal of credentials that the client sent comes before one of missing
 // credentials.
-func (a *access) decide(c *Call, key, token *outcome) *outcome {
+func (a *access) decide(c *Exchange, key, token *outcome) *outcome {
 	if len(a.ways) == 0 || a.optional && !key.sent && !token.sent {
 		return nil
 	}
@@ -147,7 +147,7 @@ func (a *access) decide(c *Call, key, token *outcome) *outcome {
 	return best
 }
 
-func (a *access) Serve(c *Call) (responded bool, err error) {
+func (a *access) Serve(c *Exchange) (responded bool, err error) {
 	key, token := a.check(c, true)
 	o := a.decide(c, &key, &token)
 	if o == nil {
@@ -157,7 +157,7 @@ func (a *access) Serve(c *Call) (responded bool, err error) {
 	return false, o.rejected
 }
 
-func (a *access) Explain(c *Call) Finding {
+func (a *access) Explain(c *Exchange) Finding {
 	if len(a.ways) == 0 {
 		a.check(c, false)
 		return pass("the document says that the endpoint is public")

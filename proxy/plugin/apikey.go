@@ -29,7 +29,7 @@ func buildAPIKey(env *Env, d *catalog.Domain) (Step, error) {
 }
 
 // check finds the consumer by the key.
-func (k *apiKey) check(c *Call) error {
+func (k *apiKey) check(c *Exchange) error {
 	value, _ := c.Request.Fields.Value(k.header)
 	k.hide(c)
 	c.Challenge = k.authenticate
@@ -40,7 +40,7 @@ func (k *apiKey) check(c *Call) error {
 }
 
 // Serve implements Step. If a token may replace the key, JWT decides about a call without a key.
-func (k *apiKey) Serve(c *Call) (responded bool, err error) {
+func (k *apiKey) Serve(c *Exchange) (responded bool, err error) {
 	err = k.check(c)
 	if len(k.claims) > 0 && !k.isSent(c) {
 		return false, nil
@@ -48,21 +48,21 @@ func (k *apiKey) Serve(c *Call) (responded bool, err error) {
 	return false, err
 }
 
-func (k *apiKey) isSent(c *Call) bool {
+func (k *apiKey) isSent(c *Exchange) bool {
 	value, _ := c.Request.Fields.Value(k.header)
 	return len(value) > 0
 }
 
 // hide removes the API key, and what the client says about the consumer, from requests to other
 // servers.
-func (k *apiKey) hide(c *Call) {
+func (k *apiKey) hide(c *Exchange) {
 	c.Request.Hide(k.header, header.Replaced)
 	c.hideConsumer()
 }
 
 // Sender returns the consumer who sent the call, for logs; nil if there is none. It also works if a
 // step before API_KEY has ended the call, or if API_KEY has refused the consumer.
-func (d *Domain) Sender(c *Call) *catalog.Consumer {
+func (d *Domain) Sender(c *Exchange) *catalog.Consumer {
 	if c.Consumer != nil || d.keys == nil {
 		return c.Consumer
 	}
@@ -75,13 +75,13 @@ func (d *Domain) Sender(c *Call) *catalog.Consumer {
 }
 
 // rejectConsumer is the finding for a consumer that may not call.
-func rejectConsumer(c *Call, err error) Finding {
+func rejectConsumer(c *Exchange, err error) Finding {
 	rejection, _ := err.(*apierror.Sealed)
 	return reject(rejection, c.Cause.Error())
 }
 
 // Explain implements Step.
-func (k *apiKey) Explain(c *Call) Finding {
+func (k *apiKey) Explain(c *Exchange) Finding {
 	name := string(k.header)
 	switch err := k.check(c); {
 	case err == nil:

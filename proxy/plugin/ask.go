@@ -63,7 +63,7 @@ func splitURL(s string) (origin, path, query string, err error) {
 // prepare builds the request to the server. The request has the headers of the client, but not
 // its body or URL, nor headers that describe these. The request is never sent twice: the server
 // may count requests or log a user in.
-func (s *decisionServer) prepare(c *Call) *upstream.Request {
+func (s *decisionServer) prepare(c *Exchange) *upstream.Request {
 	r := &c.preAPI
 	r.Method, r.Path, r.Query = s.method, s.path, s.query
 	r.Fields, r.Without, r.Set = c.Request.Fields, header.Subject, nil
@@ -76,7 +76,7 @@ func (s *decisionServer) prepare(c *Call) *upstream.Request {
 
 // ask sends the request of prepare and stores the response in c.Answer. Its error is for the
 // client.
-func (s *decisionServer) ask(c *Call) error {
+func (s *decisionServer) ask(c *Exchange) error {
 	start := time.Now()
 	r := &c.preAPI
 	span := c.beginSpan(s.plugin, r)
@@ -99,7 +99,7 @@ func (s *decisionServer) ask(c *Call) error {
 }
 
 // end makes the response of the server the response to the client.
-func (s *decisionServer) end(c *Call) {
+func (s *decisionServer) end(c *Exchange) {
 	s.ended.Inc()
 	if s.method == "HEAD" && c.Request.Method != "HEAD" {
 		c.Response.WantBody()

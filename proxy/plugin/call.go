@@ -14,9 +14,9 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// Call is one client request on its way through the steps. Calls are reused: a step must not keep
+// Exchange is one client request on its way through the steps. Calls are reused: a step must not keep
 // any part of a Call after it returns.
-type Call struct {
+type Exchange struct {
 	// Response is the response for the client. It is valid after a step has answered.
 	Response upstream.Response
 	// Request is the request of the client. The gate has checked it.
@@ -25,12 +25,12 @@ type Call struct {
 	Upstream upstream.Request
 	// preAPI is the request to the server of PRE_API or FORWARD_AUTH.
 	preAPI upstream.Request
-	callState
+	exchangeState
 }
 
-// callState is the part of a Call that Reset sets to zero. The other parts are large and keep
+// exchangeState is the part of a Call that Reset sets to zero. The other parts are large and keep
 // their memory.
-type callState struct {
+type exchangeState struct {
 	// Via is the entry of this gateway in the header Via. It is empty until the gateway knows its
 	// cluster.
 	Via []byte
@@ -107,7 +107,7 @@ type callState struct {
 
 // Prepare copies the request of the client to Upstream. The caller has already set the fields of
 // Upstream that describe the client.
-func (c *Call) Prepare() {
+func (c *Exchange) Prepare() {
 	r, u := &c.Request, &c.Upstream
 	u.Method, u.Path, u.Query = r.Method, r.Path, r.Query
 	u.Fields, u.Framed, u.Via, u.ID = r.Fields, r.Framed, c.Via, c.ID
@@ -115,16 +115,16 @@ func (c *Call) Prepare() {
 }
 
 // Reset prepares the Call for the next request.
-func (c *Call) Reset() {
+func (c *Exchange) Reset() {
 	c.SettleUnits(c.Units) // no response has reported the real cost
 	c.accounts.release()
 	c.Request.Reset()
 	c.Upstream.Reset()
 	c.preAPI.Reset()
 	c.Response.Reset()
-	// Assign only callState. A whole Call would be built on the stack, and each idle connection
+	// Assign only exchangeState. A whole Call would be built on the stack, and each idle connection
 	// would keep that large stack.
-	c.callState = callState{path: c.path[:0], location: c.location[:0], list: c.list[:0]}
+	c.exchangeState = exchangeState{path: c.path[:0], location: c.location[:0], list: c.list[:0]}
 }
 
 // Step is one plugin of a domain or an endpoint. Many calls may use a Step at the same time.
@@ -132,13 +132,13 @@ type Step interface {
 	// Serve returns true if it has written the response into c.Answer. The call ends then. An
 	// error refuses the call: the client gets an *envelope.Sealed as it is, and 500 for any other
 	// error.
-	Serve(c *Call) (responded bool, err error)
+	Serve(c *Exchange) (responded bool, err error)
 	// Explain says what Serve would do, and changes c.Upstream as Serve does. It calls no server,
 	// counts nothing and writes no response.
-	Explain(c *Call) Finding
+	Explain(c *Exchange) Finding
 }
 
 // Returner is a Step that also changes responses. Return sees the responses of all later steps.
 type Returner interface {
-	Return(c *Call)
+	Return(c *Exchange)
 }

@@ -11,7 +11,7 @@ import (
 // accounting has the data of quotas and credentials for one call. It is separate from Call to
 // save memory: each open connection may keep a Call.
 type accounting struct {
-	call quota.Call
+	request quota.Request
 	// reserved are the reservations of the call that are not settled. standings are the values
 	// for the RateLimit headers.
 	reserved  []quota.Reservation
@@ -36,7 +36,7 @@ type accounting struct {
 var accountings = sync.Pool{New: func() any { return new(accounting) }}
 
 // accounting returns the accounting of the call, and creates it if necessary.
-func (c *Call) accounting() *accounting {
+func (c *Exchange) accounting() *accounting {
 	if c.accounts == nil {
 		c.accounts = accountings.Get().(*accounting)
 	}
@@ -56,7 +56,7 @@ func (n *accounting) release() {
 }
 
 // CallerBy implements quota.Caller.
-func (c *Call) CallerBy(by quota.By) []byte {
+func (c *Exchange) CallerBy(by quota.By) []byte {
 	switch by {
 	case quota.ByIP:
 		return c.address()
@@ -74,7 +74,7 @@ func (c *Call) CallerBy(by quota.By) []byte {
 }
 
 // CallerPlan implements quota.Caller. The plan of a consumer counts only where the consumer belongs.
-func (c *Call) CallerPlan(claim string) string {
+func (c *Exchange) CallerPlan(claim string) string {
 	switch {
 	case claim != "":
 		return string(c.claim(claim))
@@ -87,7 +87,7 @@ func (c *Call) CallerPlan(claim string) string {
 // consumerName returns the name that the quotas of the domain have for the consumer: the ID, behind
 // the product if there is one. It is empty without a consumer. A consumer that has moved from the domain
 // to the product keeps the name, and so what it has used.
-func (c *Call) consumerName() []byte {
+func (c *Exchange) consumerName() []byte {
 	n := c.accounting()
 	n.caller = n.caller[:0]
 	if c.product != nil && !c.moved {
@@ -100,7 +100,7 @@ func (c *Call) consumerName() []byte {
 }
 
 // label returns a label of the consumer, or nothing.
-func (c *Call) label(name string) []byte {
+func (c *Exchange) label(name string) []byte {
 	if c.Consumer == nil {
 		return nil
 	}
@@ -108,7 +108,7 @@ func (c *Call) label(name string) []byte {
 }
 
 // claim returns the value of a claim in the token, or nil.
-func (c *Call) claim(name string) []byte {
+func (c *Exchange) claim(name string) []byte {
 	if c.Token == nil {
 		return nil
 	}
@@ -117,7 +117,7 @@ func (c *Call) claim(name string) []byte {
 
 // callerPrefix returns the addresses that count as one client: a single IPv4 address, or a /64 of
 // IPv6.
-func (c *Call) callerPrefix() netip.Prefix {
+func (c *Exchange) callerPrefix() netip.Prefix {
 	bits := c.Client.BitLen()
 	if c.Client.Is6() {
 		bits = 64
@@ -128,7 +128,7 @@ func (c *Call) callerPrefix() netip.Prefix {
 
 // address returns the value by which quotas count the client's address. It is nil if the address
 // is unknown.
-func (c *Call) address() []byte {
+func (c *Exchange) address() []byte {
 	if !c.Client.IsValid() {
 		return nil
 	}
@@ -137,14 +137,14 @@ func (c *Call) address() []byte {
 	return n.caller
 }
 
-func (c *Call) callerAddress() string {
+func (c *Exchange) callerAddress() string {
 	if p := c.callerPrefix(); c.Client.Is6() {
 		return p.String()
 	}
 	return c.Client.String()
 }
 
-func (c *Call) callerBuffer(s string) []byte {
+func (c *Exchange) callerBuffer(s string) []byte {
 	n := c.accounting()
 	n.caller = append(n.caller[:0], s...)
 	return n.caller
@@ -152,7 +152,7 @@ func (c *Call) callerBuffer(s string) []byte {
 
 // headerLines returns the value of a header. Several lines become one value, separated by commas
 // (RFC 9110 5.3).
-func (c *Call) headerLines(name string) []byte {
+func (c *Exchange) headerLines(name string) []byte {
 	found, n := false, c.accounting()
 	n.caller = n.caller[:0]
 	for i := range c.Request.Fields {

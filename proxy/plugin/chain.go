@@ -41,7 +41,7 @@ func NewDomain(env *Env, from *catalog.Domain) (*Domain, error) {
 }
 
 // Admit runs CORS, the only step that needs no endpoint. CORS answers preflights.
-func (d *Domain) Admit(c *Call) (responded bool, err error) {
+func (d *Domain) Admit(c *Exchange) (responded bool, err error) {
 	if d.cors == nil {
 		return false, nil
 	}
@@ -54,7 +54,7 @@ func (d *Domain) Admit(c *Call) (responded bool, err error) {
 
 // Return adds the headers of the domain to a response or refusal. It runs last, just before the
 // client gets the response.
-func (d *Domain) Return(c *Call) {
+func (d *Domain) Return(c *Exchange) {
 	c.addRateLimitHeaders()
 	c.addCookies()
 	if r, ok := d.cors.(Returner); ok {
@@ -115,7 +115,7 @@ func (d *Domain) Chain(e *catalog.Endpoint) (*Chain, error) {
 // Admit runs the steps that need no backend. If the body is too large, Admit refuses the call after
 // authentication. So quotas count the call, as they count a call whose chunked body grows too
 // large, and no Pre API sees it.
-func (ch *Chain) Admit(c *Call) (responded bool, err error) {
+func (ch *Chain) Admit(c *Exchange) (responded bool, err error) {
 	for i, s := range ch.steps[:ch.backend] {
 		if i == ch.afterAuth && c.TooLarge {
 			return false, apierror.BodyTooLarge
@@ -147,7 +147,7 @@ func (ch *Chain) Admit(c *Call) (responded bool, err error) {
 }
 
 // Finish runs CONCURRENCY and HTTP_PROXY for a call that Admit has let through.
-func (ch *Chain) Finish(c *Call) error {
+func (ch *Chain) Finish(c *Exchange) error {
 	last := len(ch.steps) - 1
 	if ch.backend < last {
 		defer func() { // also after a panic
@@ -185,7 +185,7 @@ func (ch *Chain) name(i int) string {
 }
 
 // runReturners passes a response of step i to all earlier Returners, the nearest first.
-func (ch *Chain) runReturners(c *Call, i int) {
+func (ch *Chain) runReturners(c *Exchange, i int) {
 	for i--; i >= 0; i-- {
 		if r := ch.returners[i]; r != nil {
 			r.Return(c)

@@ -19,7 +19,7 @@ import (
 type Slots interface {
 	// Enter waits until the call has a place in each condition, or one of them refuses the call. An
 	// error says that nobody can decide now. An admitted call holds its places until Pass.Leave.
-	Enter(*slots.Call) (slots.Verdict, error)
+	Enter(*slots.Request) (slots.Verdict, error)
 }
 
 // SlotObserver gets what happens to the calls of a domain whose number is limited. Its methods may be
@@ -60,7 +60,7 @@ func buildConcurrency(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, e
 			p.endpoint = c.Endpoint
 		}
 	}
-	if len(p.limits) == 0 && !env.consumers.limitsCalls() {
+	if len(p.limits) == 0 && !env.consumers.limitsRequests() {
 		return nil, nil
 	}
 	if p.slots == nil {
@@ -72,7 +72,7 @@ func buildConcurrency(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, e
 // placed is a call that holds places, or waits for them.
 type placed struct {
 	upstream.Stay
-	call     slots.Call
+	request  slots.Request
 	client   leaving
 	pass     slots.Pass
 	observer SlotObserver
@@ -87,21 +87,21 @@ func (p *placed) ended() {
 }
 
 // Serve implements Step. The call holds its places until c.Upstream.Stay is over.
-func (p *concurrency) Serve(c *Call) (responded bool, err error) {
-	byProduct := c.product != nil && c.product.LimitsCalls
+func (p *concurrency) Serve(c *Exchange) (responded bool, err error) {
+	byProduct := c.product != nil && c.product.LimitsRequests
 	if len(p.limits) == 0 && !byProduct {
 		return false, nil
 	}
 	mine := &placed{observer: p.observer}
-	mine.call = slots.Call{Domain: p.domain, Endpoint: p.endpoint, Caller: c, End: mine.Cut}
+	mine.request = slots.Request{Domain: p.domain, Endpoint: p.endpoint, Caller: c, End: mine.Cut}
 	if byProduct {
-		mine.call.Product, mine.call.ProductCaller = c.product.Key, (*productCaller)(c)
+		mine.request.Product, mine.request.ProductCaller = c.product.Key, (*productCaller)(c)
 	}
-	if mine.client.of = c.Upstream.Client; mine.client.of != nil && (p.waits || byProduct && c.product.CallsWait) {
-		mine.call.Gone = mine.client.watch()
+	if mine.client.of = c.Upstream.Client; mine.client.of != nil && (p.waits || byProduct && c.product.RequestsWait) {
+		mine.request.Gone = mine.client.watch()
 	}
 	p.observer.Asked()
-	v, err := p.slots.Enter(&mine.call)
+	v, err := p.slots.Enter(&mine.request)
 	p.observer.Decided(v.Waited)
 	left := mine.client.stop(v.Waited > 0)
 	if v.Pass != nil {
@@ -201,13 +201,13 @@ func (l *leaving) stop(again bool) (left bool) {
 }
 
 // Explain implements Step.
-func (p *concurrency) Explain(c *Call) Finding {
-	byProduct := c.product != nil && c.product.LimitsCalls
+func (p *concurrency) Explain(c *Exchange) Finding {
+	byProduct := c.product != nil && c.product.LimitsRequests
 	if len(p.limits) == 0 && !byProduct {
 		return pass("no limit counts the running calls of this caller; those of products count their consumers")
 	}
 	var say []string
-	who := quotaCaller{Caller: c, call: c}
+	who := quotaCaller{Caller: c, request: c}
 	var uses []slots.Use
 	if c.InFlight != nil && len(p.limits) > 0 {
 		uses = c.InFlight(p.domain)

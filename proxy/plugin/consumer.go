@@ -33,9 +33,9 @@ type Product struct {
 	PassLabels []string
 	// Counts is true if the product has quotas. Refuses is true if one of them can refuse calls.
 	Counts, Rejects bool
-	// LimitsCalls is true if the product limits the calls that run at the same time. CallsWait is true
+	// LimitsRequests is true if the product limits the calls that run at the same time. RequestsWait is true
 	// if its calls may wait for a place.
-	LimitsCalls, CallsWait bool
+	LimitsRequests, RequestsWait bool
 	// QuotaClaims are the claims of tokens that the quotas use.
 	QuotaClaims []string
 }
@@ -47,7 +47,7 @@ func ProductOf(d *catalog.Domain) Product {
 	p := Product{Key: d.Key, Issuer: of.Issuer, Claim: of.Claim, PassLabels: of.PassLabels, QuotaClaims: quotaClaims(limits)}
 	for _, c := range limits {
 		if c.InFlight {
-			p.LimitsCalls, p.CallsWait = true, p.CallsWait || c.Wait > 0
+			p.LimitsRequests, p.RequestsWait = true, p.RequestsWait || c.Wait > 0
 		} else {
 			p.Counts, p.Rejects = true, p.Rejects || !c.Shadow
 		}
@@ -58,7 +58,7 @@ func ProductOf(d *catalog.Domain) Product {
 // Equal reports whether all fields of two products are equal.
 func (p Product) Equal(o Product) bool {
 	return p.Key == o.Key && p.Issuer == o.Issuer && p.Claim == o.Claim && p.Counts == o.Counts && p.Rejects == o.Rejects &&
-		p.LimitsCalls == o.LimitsCalls && p.CallsWait == o.CallsWait &&
+		p.LimitsRequests == o.LimitsRequests && p.RequestsWait == o.RequestsWait &&
 		slices.Equal(p.PassLabels, o.PassLabels) && slices.Equal(p.QuotaClaims, o.QuotaClaims)
 }
 
@@ -113,13 +113,13 @@ func (s *consumers) quotas() (counts, rejects bool) {
 	return counts, rejects
 }
 
-// limitsCalls reports whether products may limit the running calls of the domain.
-func (s *consumers) limitsCalls() bool {
+// limitsRequests reports whether products may limit the running calls of the domain.
+func (s *consumers) limitsRequests() bool {
 	if s.authenticate == nil && len(s.claims) == 0 { // no product can be known
 		return false
 	}
 	for _, p := range s.products {
-		if p.LimitsCalls {
+		if p.LimitsRequests {
 			return true
 		}
 	}
@@ -141,7 +141,7 @@ func (s *consumers) claimNames() (names []string) {
 }
 
 // byKey finds the consumer with an API key.
-func (s *consumers) byKey(c *Call, key []byte) error {
+func (s *consumers) byKey(c *Exchange, key []byte) error {
 	n := c.accounting()
 	n.keyDigest = sha256.Sum256(key)
 	who, access := s.keys.Caller(s.domain, n.keyDigest)
@@ -150,7 +150,7 @@ func (s *consumers) byKey(c *Call, key []byte) error {
 
 // followMove checks whether the request's consumer has moved from this API to a product since it was
 // authenticated. If so, it makes the product's consumer the caller and returns true.
-func (s *consumers) followMove(c *Call) bool {
+func (s *consumers) followMove(c *Exchange) bool {
 	if c.Consumer == nil || c.product != nil {
 		return false
 	}
@@ -161,7 +161,7 @@ func (s *consumers) followMove(c *Call) bool {
 // byToken finds the consumer to whom the verified token of the request belongs. A token without a
 // consumer is not an error. Consumers of products that don't include this API are ignored, because the
 // identity provider issued the token, and joining an unrelated product must not invalidate it here.
-func (s *consumers) byToken(c *Call) error {
+func (s *consumers) byToken(c *Exchange) error {
 	for _, claim := range s.claims {
 		value := c.claim(claim.name)
 		if len(value) == 0 || string(c.claim(issuerClaim)) != claim.issuer {
@@ -176,7 +176,7 @@ func (s *consumers) byToken(c *Call) error {
 
 // admit makes a consumer the caller. A product counts from the moment in which the gateway serves
 // it, because its quotas are known by then.
-func (s *consumers) admit(c *Call, who *catalog.Consumer, access catalog.KeyAccess) error {
+func (s *consumers) admit(c *Exchange, who *catalog.Consumer, access catalog.KeyAccess) error {
 	if access == catalog.KeyUnknown {
 		return apierror.KeyUnknown
 	}
@@ -226,7 +226,7 @@ func appendConsumer(dst []byte, who *catalog.Consumer, of *product) []byte {
 }
 
 // ProductKey returns the key of the caller's product; empty if the caller has none.
-func (c *Call) ProductKey() string {
+func (c *Exchange) ProductKey() string {
 	if c.product == nil {
 		return ""
 	}
@@ -234,15 +234,15 @@ func (c *Call) ProductKey() string {
 }
 
 // hideConsumer removes what the client says about the consumer from requests to other servers.
-func (c *Call) hideConsumer() { c.Request.HideAll(header.Consumer, header.Replaced) }
+func (c *Exchange) hideConsumer() { c.Request.HideAll(header.Consumer, header.Replaced) }
 
 // productCaller is a Call as the quotas of the product see it: there, the consumer has a plan, and
 // no prefix.
-type productCaller Call
+type productCaller Exchange
 
 // CallerBy implements quota.Caller.
 func (p *productCaller) CallerBy(by quota.By) []byte {
-	c := (*Call)(p)
+	c := (*Exchange)(p)
 	if by == quota.ByConsumer {
 		return c.callerBuffer(c.Consumer.ID)
 	}
@@ -251,7 +251,7 @@ func (p *productCaller) CallerBy(by quota.By) []byte {
 
 // CallerPlan implements quota.Caller.
 func (p *productCaller) CallerPlan(claim string) string {
-	c := (*Call)(p)
+	c := (*Exchange)(p)
 	if claim == "" {
 		return c.Consumer.Plan
 	}

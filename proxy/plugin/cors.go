@@ -105,7 +105,7 @@ func preflight(r *httpreq.Request) (origin, method []byte, ok bool) {
 }
 
 // Serve answers preflights.
-func (s *cors) Serve(c *Call) (responded bool, err error) {
+func (s *cors) Serve(c *Exchange) (responded bool, err error) {
 	origin, method, ok := preflight(&c.Request)
 	if !ok {
 		return false, nil
@@ -135,7 +135,7 @@ func (s *cors) Serve(c *Call) (responded bool, err error) {
 
 // decide returns why a preflight is refused, or nil. It stores the headers that the preflight
 // asks for in c.list.
-func (s *cors) decide(c *Call, origin, method []byte) *apierror.Sealed {
+func (s *cors) decide(c *Exchange, origin, method []byte) *apierror.Sealed {
 	if !s.origins.has(origin) {
 		return apierror.PreflightOrigin
 	}
@@ -198,7 +198,7 @@ func (s *cors) allow(a *upstream.Response, origin []byte) {
 
 // Return adds the CORS headers to a response. It first removes CORS headers of the backend or
 // MOCK: browsers refuse a response that names two allowed origins.
-func (s *cors) Return(c *Call) {
+func (s *cors) Return(c *Exchange) {
 	a := &c.Response
 	marked, varies := false, false
 	for i := range a.Fields {
@@ -244,7 +244,7 @@ func variesByOrigin(value []byte) bool {
 }
 
 // Explain implements Step.
-func (s *cors) Explain(c *Call) Finding {
+func (s *cors) Explain(c *Exchange) Finding {
 	origin, method, ok := preflight(&c.Request)
 	if !ok {
 		origin, _ = c.Request.Fields.First(header.Origin)

@@ -31,7 +31,7 @@ func FuzzPreflight(f *testing.F) {
 			return // line ends would add more headers
 		}
 		block := "Host: h\r\nOrigin: " + origin + "\r\nAccess-Control-Request-Method: " + method + "\r\nAccess-Control-Request-Headers: " + fields + "\r\n\r\n"
-		var c Call
+		var c Exchange
 		sent, _, err := httpsyntax.Fields(nil, []byte(block), 100)
 		if err != nil || c.Request.Check(&httpreq.Head{Method: []byte("OPTIONS"), Target: []byte("/k"), Fields: sent}, 100) != nil {
 			return

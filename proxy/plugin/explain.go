@@ -100,7 +100,7 @@ func Shown(name, value string) string {
 }
 
 // Explain says what CORS would do with a call. The list is empty if the domain has no CORS.
-func (d *Domain) Explain(c *Call) (findings []Finding) {
+func (d *Domain) Explain(c *Exchange) (findings []Finding) {
 	if d.cors != nil {
 		findings = append(findings, explain(d.cors, 0, c))
 	}
@@ -108,7 +108,7 @@ func (d *Domain) Explain(c *Call) (findings []Finding) {
 }
 
 // Explain says what each step would do with a call, in the order of the steps.
-func (ch *Chain) Explain(c *Call) (findings []Finding) {
+func (ch *Chain) Explain(c *Exchange) (findings []Finding) {
 	over := false
 	for i, s := range ch.steps {
 		f := Finding{Plugins: order[ch.slots[i]].plugins, Decision: Unreached, Reason: "an earlier plugin answers the request"}
@@ -123,7 +123,7 @@ func (ch *Chain) Explain(c *Call) (findings []Finding) {
 	return findings
 }
 
-func explain(s Step, slot int, c *Call) Finding {
+func explain(s Step, slot int, c *Exchange) Finding {
 	f := s.Explain(c)
 	f.Plugins = order[slot].plugins
 	return f

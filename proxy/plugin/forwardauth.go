@@ -70,7 +70,7 @@ func newForwardAuth(env *Env, from *catalog.ForwardAuth) (Step, error) {
 	return f, err
 }
 
-func (f *forwardAuth) Serve(c *Call) (responded bool, err error) {
+func (f *forwardAuth) Serve(c *Exchange) (responded bool, err error) {
 	if f.decisionServer == nil {
 		f.hide(c)
 		return false, nil
@@ -93,7 +93,7 @@ func (f *forwardAuth) Serve(c *Call) (responded bool, err error) {
 
 // appendOriginal appends headers with the method and URL of the client's request. FORWARD_AUTH
 // sets them itself, whatever the client sends.
-func appendOriginal(dst []byte, c *Call) []byte {
+func appendOriginal(dst []byte, c *Exchange) []byte {
 	dst = append(append(dst, "X-Forwarded-Method: "...), c.Request.Method...)
 	dst = append(dst, "\r\nX-Forwarded-Uri: "...)
 	dst = append(append(dst, c.Upstream.Forwarded.Prefix...), c.Request.Target...)
@@ -101,7 +101,7 @@ func appendOriginal(dst []byte, c *Call) []byte {
 }
 
 // hide removes the trusted headers of the client from requests to other servers.
-func (f *forwardAuth) hide(c *Call) {
+func (f *forwardAuth) hide(c *Exchange) {
 	for _, name := range f.trusted {
 		c.Request.Hide(name, header.Ours)
 	}
@@ -109,7 +109,7 @@ func (f *forwardAuth) hide(c *Call) {
 
 // keepHeaders keeps the headers for the backend and the cookies for the client. It copies them,
 // because the next response reuses the memory of this one.
-func (f *forwardAuth) keepHeaders(c *Call, n *accounting) {
+func (f *forwardAuth) keepHeaders(c *Exchange, n *accounting) {
 	for i := range c.Response.Fields {
 		field := &c.Response.Fields[i]
 		if field.Rules&header.SetCookie != 0 {
@@ -134,7 +134,7 @@ func (n *accounting) copyValue(value []byte) []byte {
 
 // addCookies adds the cookies of the service to the response for the client, whoever made that
 // response. The service may have renewed a session.
-func (c *Call) addCookies() {
+func (c *Exchange) addCookies() {
 	if c.accounts == nil {
 		return
 	}
@@ -146,7 +146,7 @@ func (c *Call) addCookies() {
 var setCookieName = []byte("Set-Cookie")
 
 // Explain implements Step.
-func (f *forwardAuth) Explain(c *Call) Finding {
+func (f *forwardAuth) Explain(c *Exchange) Finding {
 	f.hide(c)
 	if f.decisionServer == nil {
 		return pass("nobody is asked; the backend does not get what the client says in " + string(bytes.Join(f.trusted, []byte(", "))))

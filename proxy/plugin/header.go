@@ -65,7 +65,7 @@ func sortedNames(fields map[string]string) (names []string) {
 	return names
 }
 
-func (h *headers) Serve(c *Call) (responded bool, err error) {
+func (h *headers) Serve(c *Exchange) (responded bool, err error) {
 	u := &c.Upstream
 	for _, name := range h.names {
 		u.Hide(name, header.Replaced)
@@ -77,13 +77,13 @@ func (h *headers) Serve(c *Call) (responded bool, err error) {
 }
 
 // Return implements Returner.
-func (h *headers) Return(c *Call) {
+func (h *headers) Return(c *Exchange) {
 	for _, f := range h.response {
 		c.Response.Set(f[0], f[1])
 	}
 }
 
-func (h *headers) Explain(c *Call) Finding {
+func (h *headers) Explain(c *Exchange) Finding {
 	var say []string
 	if len(h.names) > 0 {
 		say = append(say, "sets "+string(bytes.Join(h.names, []byte(", ")))+" of the request")

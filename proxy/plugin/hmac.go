@@ -44,13 +44,13 @@ func buildHMAC(env *Env, d *catalog.Domain) (Step, error) {
 	return a, nil
 }
 
-func (h *hmacAuth) verify(c *Call, now time.Time) (reason hmacsign.Reason, timestamp []byte) {
+func (h *hmacAuth) verify(c *Exchange, now time.Time) (reason hmacsign.Reason, timestamp []byte) {
 	timestamp, _ = c.Request.Fields.First(header.Timestamp)
 	authorization, _ := c.Request.Fields.First(header.Authorization)
 	return h.verifier.Verify(c.Request.Method, c.Request.Target, timestamp, authorization, now), timestamp
 }
 
-func (h *hmacAuth) Serve(c *Call) (responded bool, err error) {
+func (h *hmacAuth) Serve(c *Exchange) (responded bool, err error) {
 	c.Challenge = h.authenticate
 	reason, timestamp := h.verify(c, time.Now())
 	if reason != hmacsign.OK {
@@ -74,7 +74,7 @@ func (h *hmacAuth) Serve(c *Call) (responded bool, err error) {
 	return false, nil
 }
 
-func (h *hmacAuth) Explain(c *Call) (f Finding) {
+func (h *hmacAuth) Explain(c *Exchange) (f Finding) {
 	now := time.Now()
 	reason, timestamp := h.verify(c, now)
 	switch reason {
@@ -100,13 +100,13 @@ func (h *hmacAuth) Explain(c *Call) (f Finding) {
 }
 
 // stringToSign returns the text that the client must sign.
-func stringToSign(c *Call) string {
+func stringToSign(c *Exchange) string {
 	timestamp, _ := c.Request.Fields.First(header.Timestamp)
 	return hmacsign.StringToSign(c.Request.Method, string(c.Request.Target), string(timestamp))
 }
 
 // mistake guesses which wrong text the client signed.
-func (h *hmacAuth) mistake(c *Call, timestamp []byte) string {
+func (h *hmacAuth) mistake(c *Exchange, timestamp []byte) string {
 	r := &c.Request
 	authorization, _ := r.Fields.First(header.Authorization)
 	what := h.verifier.Mistake(r.Method, string(r.Target), strings.TrimPrefix(string(r.Mounted), "/"), string(r.Host), string(timestamp), string(authorization))

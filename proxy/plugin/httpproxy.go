@@ -66,9 +66,9 @@ func buildOwnProxy(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, erro
 	return p, err
 }
 
-// settleCall charges the cost that the response reports. Without a valid cost, the call costs
+// settleRequest charges the cost that the response reports. Without a valid cost, the call costs
 // what it reserved.
-func (p *httpProxy) settleCall(c *Call) {
+func (p *httpProxy) settleRequest(c *Exchange) {
 	if p.settle == nil {
 		return
 	}
@@ -118,7 +118,7 @@ func newHTTPProxy(env *Env, from *catalog.HTTPProxy) (*httpProxy, error) {
 }
 
 // key returns the hash that selects the target, or 0 if no hash does.
-func (p *httpProxy) key(c *Call) uint64 {
+func (p *httpProxy) key(c *Exchange) uint64 {
 	if !p.hash {
 		return 0
 	}
@@ -131,7 +131,7 @@ func (p *httpProxy) key(c *Call) uint64 {
 	return upstream.HashOf(address[:])
 }
 
-func (p *httpProxy) Serve(c *Call) (responded bool, err error) {
+func (p *httpProxy) Serve(c *Exchange) (responded bool, err error) {
 	start := time.Now()
 	if p.clientHost {
 		c.Upstream.HostHeader = c.Upstream.Forwarded.Host
@@ -149,7 +149,7 @@ func (p *httpProxy) Serve(c *Call) (responded bool, err error) {
 	server := c.Response.Target
 	if err == nil {
 		p.observer.Responded(c.Response.Took)
-		p.settleCall(c)
+		p.settleRequest(c)
 		if p.redirects != nil {
 			p.redirects.rewrite(c, p.servers)
 		}
@@ -184,7 +184,7 @@ func (p *httpProxy) Serve(c *Call) (responded bool, err error) {
 
 // send sends the request. It sends the request a second time only if the backend had closed a
 // kept connection.
-func (p *httpProxy) send(c *Call) error {
+func (p *httpProxy) send(c *Exchange) error {
 	span := c.beginSpan(catalog.PluginHTTPProxy, &c.Upstream)
 	again, err := p.servers.Do(&c.Upstream, &c.Response, p.key(c))
 	if failed, ok := err.(*upstream.Error); c.accounts != nil && !(ok && failed.Unsent) {
@@ -198,7 +198,7 @@ func (p *httpProxy) send(c *Call) error {
 }
 
 // repeat sends the request again while the result asks for a retry and the limits allow one.
-func (p *httpProxy) repeat(c *Call, err error) error {
+func (p *httpProxy) repeat(c *Exchange, err error) error {
 	for n := p.retry.times; n > 0 && p.retry.wants(&c.Response, err) && p.retry.bound.enter(); n-- {
 		if failed, ok := err.(*upstream.Error); ok {
 			p.observer.Failed(c.Response.Target, failed)
@@ -209,12 +209,12 @@ func (p *httpProxy) repeat(c *Call, err error) error {
 	return err
 }
 
-func (p *httpProxy) resend(c *Call) error {
+func (p *httpProxy) resend(c *Exchange) error {
 	defer p.retry.bound.leave() // also when something panics
 	return p.send(c)
 }
 
-func (p *httpProxy) Explain(c *Call) Finding {
+func (p *httpProxy) Explain(c *Exchange) Finding {
 	if p.clientHost {
 		c.Upstream.HostHeader = c.Upstream.Forwarded.Host
 	}

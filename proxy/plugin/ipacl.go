@@ -32,7 +32,7 @@ func buildIPACL(d *catalog.Domain) (Step, error) {
 	return &ipacl{from.IsPermit, subnet.NewList(all)}, nil
 }
 
-func (a *ipacl) Serve(c *Call) (responded bool, err error) {
+func (a *ipacl) Serve(c *Exchange) (responded bool, err error) {
 	// An unknown address is refused by allow lists and by deny lists.
 	if _, listed := a.list.Find(c.Client); listed != a.permit || !c.Client.IsValid() {
 		return false, apierror.AddressNotAllowed
@@ -40,7 +40,7 @@ func (a *ipacl) Serve(c *Call) (responded bool, err error) {
 	return false, nil
 }
 
-func (a *ipacl) Explain(c *Call) Finding {
+func (a *ipacl) Explain(c *Exchange) Finding {
 	if !c.Client.IsValid() {
 		return unknown("no client address was given; it decides")
 	}

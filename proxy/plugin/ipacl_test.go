@@ -45,7 +45,7 @@ func TestIPACL(t *testing.T) {
 				if listed != permit {
 					want = apierror.AddressNotAllowed
 				}
-				c := &Call{callState: callState{Client: netip.MustParseAddr(address)}}
+				c := &Exchange{exchangeState: exchangeState{Client: netip.MustParseAddr(address)}}
 				if responded, err := acl.Serve(c); responded || err != want {
 					t.Errorf("%q permit=%v: %s: %v, want %v", tc.list, permit, address, err, want)
 				}
@@ -59,7 +59,7 @@ func TestIPACL(t *testing.T) {
 			for _, a := range tc.out {
 				check(a, false)
 			}
-			if _, err := acl.Serve(&Call{}); err != apierror.AddressNotAllowed {
+			if _, err := acl.Serve(&Exchange{}); err != apierror.AddressNotAllowed {
 				t.Errorf("%q permit=%v: an unknown address got in", tc.list, permit)
 			}
 		}

@@ -67,7 +67,7 @@ func buildJWT(env *Env, d *catalog.Domain) (Step, error) {
 }
 
 // verify checks the token of a call. If wait is true, it may wait for new keys.
-func (j *jwtAuth) verify(c *Call, now time.Time, wait bool) *jwtauth.Rejection {
+func (j *jwtAuth) verify(c *Exchange, now time.Time, wait bool) *jwtauth.Rejection {
 	j.hide(c)
 	sent, one := j.from.token(c.Request.Fields)
 	if !one {
@@ -82,7 +82,7 @@ func (j *jwtAuth) verify(c *Call, now time.Time, wait bool) *jwtauth.Rejection {
 
 // hide removes claim headers of the client, and what the client says about the consumer, from
 // requests to other servers.
-func (j *jwtAuth) hide(c *Call) {
+func (j *jwtAuth) hide(c *Exchange) {
 	for _, name := range j.headers {
 		c.Request.Hide(name, header.Replaced)
 	}
@@ -90,7 +90,7 @@ func (j *jwtAuth) hide(c *Call) {
 }
 
 // Serve implements Step. API_KEY lets a call without a key pass if the token may replace the key.
-func (j *jwtAuth) Serve(c *Call) (responded bool, err error) {
+func (j *jwtAuth) Serve(c *Exchange) (responded bool, err error) {
 	err = j.admit(c, true)
 	if j.lacksKey(c, err) {
 		c.By, c.Cause, c.Challenge = catalog.PluginAPIKey, nil, j.consumers.authenticate
@@ -101,13 +101,13 @@ func (j *jwtAuth) Serve(c *Call) (responded bool, err error) {
 
 // lacksKey reports whether the domain wants an API key, and the client has sent neither a key nor
 // the token of a consumer. err is the result of admit.
-func (j *jwtAuth) lacksKey(c *Call, err error) bool {
+func (j *jwtAuth) lacksKey(c *Exchange, err error) bool {
 	return j.consumers.authenticate != nil && c.Consumer == nil && (err == nil || err == apierror.JWTAuthorizationEmpty)
 }
 
 // admit returns the error for a call without a valid token, or for a token whose consumer may not
 // call. If wait is true, it may wait for new keys.
-func (j *jwtAuth) admit(c *Call, wait bool) error {
+func (j *jwtAuth) admit(c *Exchange, wait bool) error {
 	rejection := j.verify(c, time.Now(), wait)
 	switch {
 	case rejection == nil && c.Consumer == nil:
@@ -125,7 +125,7 @@ func (j *jwtAuth) admit(c *Call, wait bool) error {
 	return jwtRejections[rejection.Reason]
 }
 
-func (j *jwtAuth) Explain(c *Call) Finding {
+func (j *jwtAuth) Explain(c *Exchange) Finding {
 	now := time.Now()
 	rejection := j.verify(c, now, false)
 	if rejection == nil {
@@ -147,7 +147,7 @@ func (j *jwtAuth) Explain(c *Call) Finding {
 }
 
 // explainConsumer says to whom a valid token belongs.
-func (j *jwtAuth) explainConsumer(c *Call) Finding {
+func (j *jwtAuth) explainConsumer(c *Exchange) Finding {
 	good := j.from.String() + " holds a token that is good now"
 	if c.Consumer != nil { // API_KEY has found the consumer
 		return pass(good)

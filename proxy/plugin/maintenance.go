@@ -14,6 +14,6 @@ func buildMaintenance(d *catalog.Domain) (Step, error) {
 }
 
 // Explain implements Step.
-func (m maintenance) Explain(*Call) Finding {
+func (m maintenance) Explain(*Exchange) Finding {
 	return respond(m.mock, "isUse is true: every call of the domain is answered so")
 }

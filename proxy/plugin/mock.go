@@ -37,7 +37,7 @@ func newMock(r *catalog.Response) *mock {
 	return m
 }
 
-func (m *mock) Serve(c *Call) (responded bool, err error) {
+func (m *mock) Serve(c *Exchange) (responded bool, err error) {
 	if c.accounts != nil {
 		c.accounts.bill.reached = true
 	}
@@ -48,6 +48,6 @@ func (m *mock) Serve(c *Call) (responded bool, err error) {
 	return true, nil
 }
 
-func (m *mock) Explain(*Call) Finding {
+func (m *mock) Explain(*Exchange) Finding {
 	return respond(m, "the gateway answers in place of the backend")
 }

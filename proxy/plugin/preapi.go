@@ -27,7 +27,7 @@ func buildPreAPI(env *Env, _ *catalog.Domain, e *catalog.Endpoint) (Step, error)
 	return preAPI{s}, nil
 }
 
-func (p preAPI) Serve(c *Call) (responded bool, err error) {
+func (p preAPI) Serve(c *Exchange) (responded bool, err error) {
 	p.prepare(c)
 	if err := p.ask(c); err != nil {
 		return false, err
@@ -40,4 +40,4 @@ func (p preAPI) Serve(c *Call) (responded bool, err error) {
 	return true, nil
 }
 
-func (p preAPI) Explain(*Call) Finding { return p.explain("200") }
+func (p preAPI) Explain(*Exchange) Finding { return p.explain("200") }

@@ -18,9 +18,9 @@ import (
 type Counters func(domain string, caller func(quota.By) []byte) (now int64, readings []quota.Reading, err error)
 
 // Explain implements Step. It reads the counters and changes none.
-func (q *usageQuota) Explain(c *Call) Finding {
+func (q *usageQuota) Explain(c *Exchange) Finding {
 	units := ""
-	if n := q.call.Cost(); n > 1 {
+	if n := q.request.Cost(); n > 1 {
 		units = fmt.Sprintf(" for %d units", n)
 	}
 	if q.byBody {
@@ -33,10 +33,10 @@ func (q *usageQuota) Explain(c *Call) Finding {
 	if c.Counters == nil {
 		return unknown("a real call counts" + units + " on " + q.describe(c) + ", and gets 20004 if one of them is used up")
 	}
-	f := forecast{units: uint64(q.call.Cost())}
+	f := forecast{units: uint64(q.request.Cost())}
 	err := error(nil)
 	if len(q.limits) > 0 {
-		err = f.read(c, q.call.Domain, quotaCaller{Caller: c, call: c}, q.limits)
+		err = f.read(c, q.request.Domain, quotaCaller{Caller: c, request: c}, q.limits)
 	}
 	if byProduct && err == nil {
 		err = f.read(c, c.product.Key, quotaCaller{(*productCaller)(c), c, c.product.Key}, nil)
@@ -61,7 +61,7 @@ func (q *usageQuota) Explain(c *Call) Finding {
 // quotaCaller is a caller as the quotas of the domain or of a product see it.
 type quotaCaller struct {
 	quota.Caller
-	call *Call
+	request *Exchange
 	// product is the key of the product; empty for the domain.
 	product string
 }
@@ -85,7 +85,7 @@ type forecast struct {
 
 // read adds the conditions of a domain or product: those in only, or all that have counters if only
 // is nil.
-func (f *forecast) read(c *Call, key string, who quotaCaller, only []quota.Limit) error {
+func (f *forecast) read(c *Exchange, key string, who quotaCaller, only []quota.Limit) error {
 	now, readings, err := c.Counters(key, who.CallerBy)
 	if err != nil {
 		return err
@@ -110,7 +110,7 @@ func (f *forecast) read(c *Call, key string, who quotaCaller, only []quota.Limit
 func (f *forecast) add(now int64, cond *quota.Limit, r *quota.Reading, who quotaCaller) {
 	limit := who.limit(cond)
 	text := describe(cond, who, limit)
-	if r == nil || cond.By == quota.ByIP && !who.call.Client.IsValid() {
+	if r == nil || cond.By == quota.ByIP && !who.request.Client.IsValid() {
 		f.open = append(f.open, text)
 		return
 	}
@@ -182,9 +182,9 @@ func predict(r *quota.Reading, limit, units uint64) int {
 }
 
 // describe describes all conditions for people.
-func (q *usageQuota) describe(c *Call) string {
+func (q *usageQuota) describe(c *Exchange) string {
 	var say []string
-	who := quotaCaller{Caller: c, call: c}
+	who := quotaCaller{Caller: c, request: c}
 	for i := range q.limits {
 		say = append(say, describe(&q.limits[i], who, who.limit(&q.limits[i])))
 	}
@@ -234,7 +234,7 @@ func (w quotaCaller) shown(by quota.By) string {
 	case header:
 		return catalog.SecretPlaceholder
 	case by == quota.ByIP:
-		return w.call.callerAddress()
+		return w.request.callerAddress()
 	}
 	return string(value)
 }

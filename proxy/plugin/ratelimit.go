@@ -14,7 +14,7 @@ var (
 // addRateLimitHeaders adds the headers of draft-ietf-httpapi-ratelimit-headers-11.
 // RateLimit-Policy lists the conditions. RateLimit says how many units remain at least; it leaves
 // out conditions that this node does not know enough about.
-func (c *Call) addRateLimitHeaders() {
+func (c *Exchange) addRateLimitHeaders() {
 	n := c.accounts
 	if n == nil || len(n.standings) == 0 {
 		return

@@ -20,7 +20,7 @@ type redirects struct {
 }
 
 // rewrite rewrites the headers of a response from one of the servers.
-func (r *redirects) rewrite(c *Call, servers *upstream.Group) {
+func (r *redirects) rewrite(c *Exchange, servers *upstream.Group) {
 	for i := range c.Response.Fields {
 		f := &c.Response.Fields[i]
 		if f.Rules&(header.Location|header.SetCookie) == 0 {
@@ -40,7 +40,7 @@ func (r *redirects) rewrite(c *Call, servers *upstream.Group) {
 
 // appendLocation appends the new value of a Location to c.location. It appends nothing if the
 // Location does not change, for example because it leads to another site.
-func (r *redirects) appendLocation(c *Call, servers *upstream.Group, value []byte) {
+func (r *redirects) appendLocation(c *Exchange, servers *upstream.Group, value []byte) {
 	rest, ok := servers.Below(&c.Response, value, c.Upstream.HostHeader)
 	if !ok {
 		// The path of the backend itself may follow the prefix.
@@ -64,7 +64,7 @@ func (r *redirects) appendLocation(c *Call, servers *upstream.Group, value []byt
 }
 
 // appendMounted appends a path of the API to c.location, with the path of the domain before it.
-func appendMounted(c *Call, path []byte) {
+func appendMounted(c *Exchange, path []byte) {
 	if c.location = append(c.location, c.Request.Mounted...); len(c.Request.Mounted) == 0 && (len(path) == 0 || path[0] != '/') {
 		c.location = append(c.location, '/') // the API has the whole host
 	}
@@ -73,7 +73,7 @@ func appendMounted(c *Call, path []byte) {
 
 // appendCookie appends the new value of a Set-Cookie to c.location. It appends nothing if the
 // cookie does not change.
-func (r *redirects) appendCookie(c *Call, servers *upstream.Group, value []byte) {
+func (r *redirects) appendCookie(c *Exchange, servers *upstream.Group, value []byte) {
 	kept := 0 // value[:kept] is already copied or replaced
 	for at := 0; at < len(value); at++ {
 		begin := at
@@ -105,7 +105,7 @@ var pathAttribute = []byte("path")
 
 // appendCookiePath appends the new path of a cookie. It returns false if the path does not
 // change.
-func (r *redirects) appendCookiePath(c *Call, servers *upstream.Group, path []byte) bool {
+func (r *redirects) appendCookiePath(c *Exchange, servers *upstream.Group, path []byte) bool {
 	if len(path) < 2 || path[0] != '/' || path[1] == '/' {
 		return false // "/" is the whole host, and browsers ignore other values
 	}
@@ -129,7 +129,7 @@ func (r *redirects) appendCookiePath(c *Call, servers *upstream.Group, path []by
 
 // cutForwardedPrefix removes the prefix that the backend got in X-Forwarded-Prefix. ok is false
 // if the path does not begin with the prefix.
-func (r *redirects) cutForwardedPrefix(c *Call, path []byte) (behind []byte, ok bool) {
+func (r *redirects) cutForwardedPrefix(c *Exchange, path []byte) (behind []byte, ok bool) {
 	f := &c.Upstream.Forwarded
 	if len(f.Prefix)+len(f.Mounted) == 0 {
 		return nil, false
@@ -142,6 +142,6 @@ func (r *redirects) cutForwardedPrefix(c *Call, path []byte) (behind []byte, ok 
 
 // appendForwardedPrefix appends the prefix that proxies and the gateway have removed from the
 // path to c.location.
-func (r *redirects) appendForwardedPrefix(c *Call) []byte {
+func (r *redirects) appendForwardedPrefix(c *Exchange) []byte {
 	return append(append(c.location, c.Upstream.Forwarded.Prefix...), c.Request.Mounted...)
 }

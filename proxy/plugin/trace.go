@@ -4,9 +4,9 @@ import "github.com/tollgate/tollgate/proxy/upstream"
 
 // Trace is the trace of a call. Only the goroutine that serves the call uses it.
 type Trace interface {
-	// Call starts a span for a request that a plugin sends to another server. It adds the ID of
+	// Request starts a span for a request that a plugin sends to another server. It adds the ID of
 	// the span to r.
-	Call(plugin string, r *upstream.Request) Span
+	Request(plugin string, r *upstream.Request) Span
 }
 
 // Span is the span of one request to another server.
@@ -23,15 +23,15 @@ type URLer interface {
 
 // beginSpan starts a span for a request that a plugin sends. It returns nil if the call is not
 // traced.
-func (c *Call) beginSpan(plugin string, r *upstream.Request) Span {
+func (c *Exchange) beginSpan(plugin string, r *upstream.Request) Span {
 	if c.Trace == nil {
 		return nil
 	}
-	return c.Trace.Call(plugin, r)
+	return c.Trace.Request(plugin, r)
 }
 
 // endSpan ends a span of beginSpan.
-func (c *Call) endSpan(span Span, server URLer, r *upstream.Request, retried bool, err error) {
+func (c *Exchange) endSpan(span Span, server URLer, r *upstream.Request, retried bool, err error) {
 	if span == nil {
 		return
 	}

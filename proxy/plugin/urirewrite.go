@@ -44,7 +44,7 @@ func newURIRewrite(from *catalog.URIRewrite) (Step, error) {
 // malformedResult is the error for a rewritten path that the gate would refuse in a request.
 var malformedResult = apierror.Malformed("URI_REWRITE makes a path of it that may not be sent on")
 
-func (u *uriRewrite) apply(c *Call) (matched bool, err error) {
+func (u *uriRewrite) apply(c *Exchange) (matched bool, err error) {
 	path, matched, err := u.rule.Append(c.path[:0], c.Upstream.Path)
 	if err != nil || !matched {
 		return matched, err
@@ -72,7 +72,7 @@ func (u *uriRewrite) rejection(err error) *apierror.Sealed {
 	return malformedResult
 }
 
-func (u *uriRewrite) Serve(c *Call) (responded bool, err error) {
+func (u *uriRewrite) Serve(c *Exchange) (responded bool, err error) {
 	if _, err := u.apply(c); err != nil {
 		c.Cause = err
 		return false, u.rejection(err)
@@ -80,7 +80,7 @@ func (u *uriRewrite) Serve(c *Call) (responded bool, err error) {
 	return false, nil
 }
 
-func (u *uriRewrite) Explain(c *Call) Finding {
+func (u *uriRewrite) Explain(c *Exchange) Finding {
 	before := string(c.Upstream.Path)
 	matched, err := u.apply(c)
 	switch {
@@ -102,11 +102,11 @@ type brokenRewrite struct {
 	fault     error
 }
 
-func (b *brokenRewrite) Serve(c *Call) (responded bool, err error) {
+func (b *brokenRewrite) Serve(c *Exchange) (responded bool, err error) {
 	c.Cause = b.fault
 	return false, b.rejection
 }
 
-func (b *brokenRewrite) Explain(*Call) Finding {
+func (b *brokenRewrite) Explain(*Exchange) Finding {
 	return reject(b.rejection, b.fault.Error())
 }

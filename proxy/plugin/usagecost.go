@@ -92,7 +92,7 @@ func factorOf(model jsonscan.Weight) jsonscan.Weight {
 var readers = sync.Pool{New: func() any { return new(jsonscan.Reader) }}
 
 // begin computes how many units the call reserves. Its errors come from reading the body.
-func (u *usageCost) begin(c *Call) error {
+func (u *usageCost) begin(c *Exchange) error {
 	b := &c.accounting().bill
 	b.metered = u.response != nil
 	if u.request == nil && !u.from.IncludeUsage || c.TooLarge {
@@ -150,7 +150,7 @@ const maxExpansion = 32
 
 // measure computes how many units a request with this body reserves, and the weight of its model.
 // held is true if pieces are the whole body. fits is true if the decoded body fits in the buffer too.
-func (u *usageCost) measure(c *Call, b *bill, pieces [][]byte, held bool) (fits bool) {
+func (u *usageCost) measure(c *Exchange, b *bill, pieces [][]byte, held bool) (fits bool) {
 	hasModel, encoded := u.from.ModelFrom != "", isEncoded(c.Request.Fields)
 	needsJSON := hasModel || len(u.from.UnitsFrom) > 0
 	if needsJSON && c.Request.Length != 0 && declaresOtherFormat(c.Request.Fields) {
@@ -224,7 +224,7 @@ var acceptEncoding = []byte("Accept-Encoding")
 
 // disableCompression makes the backend respond without compression, so that the meter can read
 // the response.
-func (u *usageCost) disableCompression(c *Call) {
+func (u *usageCost) disableCompression(c *Exchange) {
 	if u.response != nil {
 		c.Upstream.Hide(acceptEncoding, header.Replaced)
 	}
@@ -232,7 +232,7 @@ func (u *usageCost) disableCompression(c *Call) {
 
 // settle charges the cost that the response reports. If the response is a stream, it charges the
 // cost at the end of the stream.
-func (u *usageCost) settle(c *Call) {
+func (u *usageCost) settle(c *Exchange) {
 	a, b := &c.Response, &c.accounting().bill
 	b.reached = true
 	if b.addedUsage && isEvents(a.Fields) && !isEncoded(a.Fields) {
@@ -268,7 +268,7 @@ func (u *usageCost) settle(c *Call) {
 // Conclude settles a call that no response has settled, and removes a call that was not served from
 // the usage records. Such a call still counts against the limits, unless its response was to report
 // the cost. Conclude must run before the call is logged.
-func (c *Call) Conclude() {
+func (c *Exchange) Conclude() {
 	n := c.accounts
 	if n == nil {
 		return
@@ -284,7 +284,7 @@ func (c *Call) Conclude() {
 
 // Reserved returns how many units a call has reserved if its response reports the cost, otherwise
 // 0. charged has the final cost when the response has ended; if it is nil, Units is final.
-func (c *Call) Reserved() (units int64, charged *atomic.Int64) {
+func (c *Exchange) Reserved() (units int64, charged *atomic.Int64) {
 	if c.accounts == nil || !c.accounts.bill.metered {
 		return 0, nil
 	}

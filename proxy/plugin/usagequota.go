@@ -16,9 +16,9 @@ type Quota interface {
 	// Take counts a call on the conditions of its domain and endpoint at its stage, and decides
 	// whether they admit the call. It blocks until there is a decision, or until the configured
 	// wait is over. After an error, it is unknown whether the call was counted.
-	Take(*quota.Call) (quota.Verdict, error)
+	Take(*quota.Request) (quota.Verdict, error)
 	// Standings appends the state of these conditions for the caller. It does not block.
-	Standings(*quota.Call, []quota.Standing) []quota.Standing
+	Standings(*quota.Request, []quota.Standing) []quota.Standing
 	// Claim marks a signature with this timestamp as used. It returns false if the signature was
 	// already used or is not acceptable. It blocks like Take.
 	Claim(domain string, signature []byte, at time.Time) (bool, error)
@@ -28,10 +28,10 @@ type Quota interface {
 // authentication. After authentication, it is also the quotas of products: one decision covers all.
 type usageQuota struct {
 	quota Quota
-	// call is the template for the calls to quota; the caller and the product are missing. Its
+	// request is the template for the calls to quota; the caller and the product are missing. Its
 	// domain is empty if no quota of the domain applies. Its endpoint is empty if the endpoint has no
 	// quota of its own, so that the calls of such endpoints are counted together.
-	call quota.Call
+	request quota.Request
 	// settles is true if the response reports the cost of a call. The response then settles all
 	// reservations of the call.
 	settles bool
@@ -56,7 +56,7 @@ func buildUsageQuota(stage quota.Stage) func(*Env, *catalog.Domain, *catalog.End
 	return func(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, error) {
 		mine := catalog.Domain{Plugins: d.Plugins, Endpoints: []catalog.Endpoint{*e}}
 		q := &usageQuota{
-			quota: env.Quota, call: quota.Call{Stage: stage},
+			quota: env.Quota, request: quota.Request{Stage: stage},
 			admit: d.AdmitsUndecided(e), admitted: env.Admitted, shadowed: env.Shadowed, rejected: env.OverQuota,
 		}
 		counts, rejects := env.consumers.quotas()
@@ -68,7 +68,7 @@ func buildUsageQuota(stage quota.Stage) func(*Env, *catalog.Domain, *catalog.End
 			if c.InFlight { // for CONCURRENCY
 				continue
 			}
-			q.call.Domain = d.Key
+			q.request.Domain = d.Key
 			switch {
 			case c.AfterAuth == (stage == quota.AfterAuth):
 				q.limits = append(q.limits, c)
@@ -84,26 +84,26 @@ func buildUsageQuota(stage quota.Stage) func(*Env, *catalog.Domain, *catalog.End
 		}
 		q.ofDomain = d.Plugins.UsageQuota != nil && len(d.Plugins.UsageQuota.Beans) > 0
 		if of := e.Plugins.UsageQuota; of != nil && len(of.Beans) > 0 {
-			q.call.Endpoint = e.ID()
+			q.request.Endpoint = e.ID()
 		} else {
 			q.ofDomain = true
 		}
 		if cost := e.Plugins.UsageCost; cost != nil {
-			q.call.Units = uint32(cost.Units)
+			q.request.Units = uint32(cost.Units)
 			q.settles = cost.SettleHeader != "" || cost.SettleFrom != nil
 			q.byBody = cost.ReadsBody()
 		}
-		q.call.Reserve = q.settles || later
+		q.request.Reserve = q.settles || later
 		return q, nil
 	}
 }
 
 // countsProduct reports whether the quotas of a product count the call at this stage.
-func (q *usageQuota) countsProduct(c *Call) bool {
-	return q.call.Stage == quota.AfterAuth && c.product != nil && c.product.Counts
+func (q *usageQuota) countsProduct(c *Exchange) bool {
+	return q.request.Stage == quota.AfterAuth && c.product != nil && c.product.Counts
 }
 
-func (q *usageQuota) Serve(c *Call) (responded bool, err error) {
+func (q *usageQuota) Serve(c *Exchange) (responded bool, err error) {
 	admitted := true
 	if len(q.limits) > 0 || q.countsProduct(c) { // otherwise, this stage counts only the consumers of products
 		admitted, err = q.take(c, true)
@@ -121,22 +121,22 @@ func (q *usageQuota) Serve(c *Call) (responded bool, err error) {
 
 // take counts the request against the limits of its product and, if withAPI is set, of its API. admitted is false
 // without an error if the request fails open.
-func (q *usageQuota) take(c *Call, withAPI bool) (admitted bool, err error) {
+func (q *usageQuota) take(c *Exchange, withAPI bool) (admitted bool, err error) {
 	byProduct := q.countsProduct(c)
 	n := c.accounting()
-	if n.call = q.call; !withAPI {
-		n.call.Domain, n.call.Endpoint = "", ""
+	if n.request = q.request; !withAPI {
+		n.request.Domain, n.request.Endpoint = "", ""
 	}
-	n.call.Caller, n.call.Receipt = c, &n.receipt
+	n.request.Caller, n.request.Receipt = c, &n.receipt
 	if byProduct {
-		n.call.Product, n.call.ProductCaller = c.product.Key, (*productCaller)(c)
+		n.request.Product, n.request.ProductCaller = c.product.Key, (*productCaller)(c)
 	}
 	if n.bill.units > 0 {
-		n.call.Units = uint32(n.bill.units)
+		n.request.Units = uint32(n.bill.units)
 	}
-	v, err := q.quota.Take(&n.call)
+	v, err := q.quota.Take(&n.request)
 	if q.headers {
-		n.standings = q.quota.Standings(&n.call, n.standings)
+		n.standings = q.quota.Standings(&n.request, n.standings)
 	}
 	if v.Shadowed {
 		c.Shadowed = true
@@ -153,7 +153,7 @@ func (q *usageQuota) take(c *Call, withAPI bool) (admitted bool, err error) {
 		c.Cause = err
 		return false, apierror.QuotaUndecided
 	}
-	c.Units = int64(n.call.Cost())
+	c.Units = int64(n.request.Cost())
 	n.bill.reserved, n.billed = c.Units, c.Units
 	if !v.Admitted {
 		c.refund(v.ByCaller)
@@ -175,15 +175,15 @@ func (q *usageQuota) take(c *Call, withAPI bool) (admitted bool, err error) {
 
 // settle charges what the earlier stage has reserved, unless the response will report the cost: no
 // later quota can refuse the call.
-func (q *usageQuota) settle(c *Call) {
-	if q.call.Stage == quota.AfterAuth && !q.settles {
+func (q *usageQuota) settle(c *Exchange) {
+	if q.request.Stage == quota.AfterAuth && !q.settles {
 		c.SettleUnits(c.Units)
 	}
 }
 
 // refund gives back the units of earlier conditions after a later condition has refused the call.
 // If a response was to report the cost, the call costs nothing.
-func (c *Call) refund(byCaller bool) {
+func (c *Exchange) refund(byCaller bool) {
 	n := c.accounting()
 	if n.bill.metered {
 		c.SettleUnits(0)
@@ -197,10 +197,10 @@ func (c *Call) refund(byCaller bool) {
 }
 
 // hasReserved reports whether the call has reservations that are not settled.
-func (c *Call) hasReserved() bool { return c.accounts != nil && len(c.accounts.reserved) > 0 }
+func (c *Exchange) hasReserved() bool { return c.accounts != nil && len(c.accounts.reserved) > 0 }
 
 // SettleUnits charges the real cost of the call. It does nothing if the call is already settled.
-func (c *Call) SettleUnits(units int64) {
+func (c *Exchange) SettleUnits(units int64) {
 	if !c.hasReserved() {
 		return
 	}

@@ -53,7 +53,7 @@ func buildValidate(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, erro
 }
 
 // Serve implements Step.
-func (v *validate) Serve(c *Call) (responded bool, err error) {
+func (v *validate) Serve(c *Exchange) (responded bool, err error) {
 	mistake := ""
 	if v.parameters {
 		mistake = v.Parameters(&c.Request)
@@ -76,7 +76,7 @@ func (v *validate) Serve(c *Call) (responded bool, err error) {
 }
 
 // Explain implements Step.
-func (v *validate) Explain(c *Call) Finding {
+func (v *validate) Explain(c *Exchange) Finding {
 	if v.parameters {
 		if mistake := v.Parameters(&c.Request); mistake != "" && v.report {
 			return pass("the request does not match the document, which is only reported: " + mistake)
@@ -104,7 +104,7 @@ func (v *validate) uncheckable() string {
 }
 
 // checkBody checks the body of the client. Its errors come from reading the body.
-func (v *validate) checkBody(c *Call) (mistake string, err error) {
+func (v *validate) checkBody(c *Exchange) (mistake string, err error) {
 	if c.Request.Length == 0 {
 		return v.NoBody(), nil
 	}

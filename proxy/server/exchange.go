@@ -81,9 +81,9 @@ type Sending struct {
 	Close, Linger bool
 	// Leaving tells the client to send its next request elsewhere, because the node stops.
 	Leaving bool
-	// Call counts the request until the response has ended. If the response ends after Send, Send
+	// Request counts the request until the response has ended. If the response ends after Send, Send
 	// takes over Call.
-	Call *clientlimit.Call
+	Request *clientlimit.Request
 	// Broken is called if a response breaks off while it arrives from the backend. The request path
 	// may have finished by then.
 	Broken func(*upstream.Error)

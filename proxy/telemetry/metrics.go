@@ -114,17 +114,17 @@ const (
 // Buckets are those of the histograms of times, in seconds.
 var Buckets = []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30}
 
-func callDesc(name, help string, labels ...string) *prometheus.Desc {
+func requestDesc(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc(prometheus.BuildFQName("tollgate", "proxy", name), help, append([]string{labelDomain, labelEndpoint}, labels...), nil)
 }
 
 var (
-	requestsDesc   = callDesc("requests_total", "Requests by HTTP status. The endpoint is METHOD /pattern, empty without a match, and other beyond --metrics-endpoints.", labelClass, labelCode)
-	rejectionsDesc = callDesc("refusals_total", "Requests that the gateway refused, by error code.", labelCode)
-	secondsDesc    = callDesc("request_seconds", "Time from the header of a request to the end of the response; for a WebSocket or an event stream, to its beginning.")
-	inDesc         = callDesc("received_bytes_total", "Bytes of request bodies that the node has read.")
-	outDesc        = callDesc("sent_bytes_total", "Bytes of response bodies.")
-	targetDesc     = callDesc("upstream_requests_total", "Requests to backends by HTTP status, or by error code if there was no usable response; 499: the client left first.", labelCode, labelTarget)
+	requestsDesc   = requestDesc("requests_total", "Requests by HTTP status. The endpoint is METHOD /pattern, empty without a match, and other beyond --metrics-endpoints.", labelClass, labelCode)
+	rejectionsDesc = requestDesc("refusals_total", "Requests that the gateway refused, by error code.", labelCode)
+	secondsDesc    = requestDesc("request_seconds", "Time from the header of a request to the end of the response; for a WebSocket or an event stream, to its beginning.")
+	inDesc         = requestDesc("received_bytes_total", "Bytes of request bodies that the node has read.")
+	outDesc        = requestDesc("sent_bytes_total", "Bytes of response bodies.")
+	targetDesc     = requestDesc("upstream_requests_total", "Requests to backends by HTTP status, or by error code if there was no usable response; 499: the client left first.", labelCode, labelTarget)
 )
 
 // Describe implements prometheus.Collector.

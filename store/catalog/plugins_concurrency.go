@@ -88,7 +88,7 @@ func (p *parser) limitsInFlight(items []value) (list []ConcurrencyLimit) {
 }
 
 // checkTogether checks how many conditions stand at one place, so that no call counts on more than
-// MaxCallLimits. v is the place of the limits.
+// MaxRequestLimits. v is the place of the limits.
 func (p *parser) checkTogether(v value, quotas int, c *Concurrency) {
 	if c != nil && quotas+len(c.RateLimitConfig) > MaxQuotaLimits {
 		p.fail(v, "makes %d conditions together with the quota beside it: at most %d are allowed", quotas+len(c.RateLimitConfig), MaxQuotaLimits)

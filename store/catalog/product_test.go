@@ -42,9 +42,9 @@ func limitsOf(endpoint string, n int) (list []quota.Limit) {
 	return list
 }
 
-// TestCallLimits: no deploy, of a product or of an API, and no roll back makes a call count on
+// TestRequestLimits: no deploy, of a product or of an API, and no roll back makes a call count on
 // more than 64 conditions. Other endpoints and other APIs do not matter.
-func TestCallLimits(t *testing.T) {
+func TestRequestLimits(t *testing.T) {
 	s := NewState()
 	deploy := func(c Command, want string) {
 		t.Helper()

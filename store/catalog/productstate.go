@@ -7,9 +7,9 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// MaxCallLimits is the largest number of conditions that count one call: those of the domain, of the
+// MaxRequestLimits is the largest number of conditions that count one call: those of the domain, of the
 // endpoint, and of the caller's product.
-const MaxCallLimits = 64
+const MaxRequestLimits = 64
 
 // LimitsError says why a revision cannot go live: too many conditions would count the calls of an API.
 type LimitsError struct {
@@ -22,7 +22,7 @@ type LimitsError struct {
 
 func (e *LimitsError) Error() string {
 	return fmt.Sprintf("a call of %q with a key of the product %q would count on %d quota conditions, %d of the API and %d of the product: at most %d are allowed",
-		e.API, e.Product, e.APILimits+e.ProductLimits, e.APILimits, e.ProductLimits, MaxCallLimits)
+		e.API, e.Product, e.APILimits+e.ProductLimits, e.APILimits, e.ProductLimits, MaxRequestLimits)
 }
 
 // offer tells Callers which APIs a product has. Keys of a product that is not live open no API.
@@ -46,8 +46,8 @@ func (s *State) deployable(key string, urls []string, limits []quota.Limit, offe
 	if err := s.free(key, urls); err != nil {
 		return err
 	}
-	own := perCall(limits)
-	if own <= MaxCallLimits-MaxQuotaLimits && offer == nil { // no product has more than the rest
+	own := perRequest(limits)
+	if own <= MaxRequestLimits-MaxQuotaLimits && offer == nil { // no product has more than the rest
 		return nil
 	}
 	err := error(nil)
@@ -56,16 +56,16 @@ func (s *State) deployable(key string, urls []string, limits []quota.Limit, offe
 		if e.Deployed.Number == 0 || (offer == nil) == (other == nil) {
 			return true
 		}
-		if own+len(e.Deployed.Limits) <= MaxCallLimits {
+		if own+len(e.Deployed.Limits) <= MaxRequestLimits {
 			return true
 		}
 		var both LimitsError
 		if offer != nil {
-			both = LimitsError{API: e.Key, Product: key, APILimits: perCall(e.Deployed.Limits), ProductLimits: own}
+			both = LimitsError{API: e.Key, Product: key, APILimits: perRequest(e.Deployed.Limits), ProductLimits: own}
 		} else {
 			both = LimitsError{API: key, Product: e.Key, APILimits: own, ProductLimits: len(e.Deployed.Limits)}
 		}
-		if both.APILimits+both.ProductLimits > MaxCallLimits && cmp.Or(offer, other).Takes(both.API) {
+		if both.APILimits+both.ProductLimits > MaxRequestLimits && cmp.Or(offer, other).Takes(both.API) {
 			err = &both
 		}
 		return err == nil
@@ -73,8 +73,8 @@ func (s *State) deployable(key string, urls []string, limits []quota.Limit, offe
 	return err
 }
 
-// perCall returns the number of conditions that count a call of the endpoint with the most.
-func perCall(limits []quota.Limit) int {
+// perRequest returns the number of conditions that count a call of the endpoint with the most.
+func perRequest(limits []quota.Limit) int {
 	common, own, most := 0, map[string]int{}, 0
 	for i := range limits {
 		if endpoint := limits[i].Endpoint; endpoint == "" {

@@ -6,8 +6,8 @@ import "errors"
 // region is unreachable, slow or not ready. The local cluster is healthy, so the request must not fail open.
 var ErrAwaitsRegions = errors.New("this region has no units left and is waiting for another region; see `tollgate regions`")
 
-// Call is what conditions need to know about a call.
-type Call struct {
+// Request is what conditions need to know about a call.
+type Request struct {
 	// Domain is the key of the domain; empty if only the conditions of the product apply.
 	// Endpoint is the ID of the endpoint whose conditions also apply; empty if the endpoint has
 	// none.
@@ -32,7 +32,7 @@ type Call struct {
 }
 
 // Cost returns the units that the call takes: at least 1.
-func (c *Call) Cost() uint32 { return max(c.Units, 1) }
+func (c *Request) Cost() uint32 { return max(c.Units, 1) }
 
 // Level is what a condition belongs to. The widest level comes first.
 type Level uint8

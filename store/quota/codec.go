@@ -111,7 +111,7 @@ func (r reader) batchFirst() *Batch {
 func (r reader) first(name string) ID { return ID{Rule: r.number(name)} }
 
 func (r reader) giveBack() Return {
-	return Return{r.first("counter"), r.time("window"), r.Uint("units", 1, MaxCalls)}
+	return Return{r.first("counter"), r.time("window"), r.Uint("units", 1, MaxRequests)}
 }
 
 func (r reader) report() Report {
@@ -131,12 +131,12 @@ func (r reader) take() Take {
 		last += r.Uint("distance of counters", 1, math.MaxUint64-last)
 		t.Items = append(t.Items, Item{ID: ID{Rule: last}})
 	}
-	t.N = uint32(r.Uint("calls", 1, MaxCalls))
+	t.N = uint32(r.Uint("calls", 1, MaxRequests))
 	return t
 }
 
 func (r reader) charge() Charge {
-	return Charge{Counter: r.first("counter"), N: r.Uint("calls", 1, MaxCalls)}
+	return Charge{Counter: r.first("counter"), N: r.Uint("calls", 1, MaxRequests)}
 }
 
 // Append appends the encoding of the result in res.Version.
@@ -179,8 +179,8 @@ func (r reader) result() Result {
 		Now:     r.time("now"),
 		Decisions: wire.List(r.Reader, "decisions", MaxBatchItems, func() Decision {
 			return Decision{
-				Decided:    uint32(r.Uint("decided", 0, MaxCalls)),
-				Admitted:   uint32(r.Uint("admitted", 0, MaxCalls)),
+				Decided:    uint32(r.Uint("decided", 0, MaxRequests)),
+				Admitted:   uint32(r.Uint("admitted", 0, MaxRequests)),
 				RetryAfter: r.time("retry after"),
 				Taken:      wire.List(r.Reader, "windows", MaxCounters, func() Taken { return Taken{Window: r.time("window")} }),
 			}

@@ -119,7 +119,7 @@ func (f *Batch) appendThird(b []byte) []byte {
 
 // units reads the number of units of one item.
 func (r reader) units(name string, least uint64) uint64 {
-	return r.Uint(name, least, MaxCalls*MaxUnits)
+	return r.Uint(name, least, MaxRequests*MaxUnits)
 }
 
 // flags reads up to n flags. All but the first came with version Fourth.
@@ -183,7 +183,7 @@ func (r reader) takeThird(items *slab[Item], newest Version) Take {
 		last = item.ID.Rule
 		t.Items = append(t.Items, item)
 	}
-	t.N = uint32(r.Uint("calls", 1, MaxCalls))
+	t.N = uint32(r.Uint("calls", 1, MaxRequests))
 	t.Units = uint32(r.Uint("units", 1, MaxUnits))
 	flags := r.flags("flags", 2, newest)
 	t.Reserve, t.Recall = flags&1 != 0, flags&2 != 0
@@ -218,7 +218,7 @@ func (r reader) resultThird(stale bool) Result {
 		Stale:   stale,
 		Now:     r.time("now"),
 		Decisions: wire.List(r.Reader, "decisions", MaxBatchItems, func() Decision {
-			d := Decision{Decided: uint32(r.Uint("decided", 0, MaxCalls)), Admitted: uint32(r.Uint("admitted", 0, MaxCalls))}
+			d := Decision{Decided: uint32(r.Uint("decided", 0, MaxRequests)), Admitted: uint32(r.Uint("admitted", 0, MaxRequests))}
 			flags := r.Uint("flags", 0, flagSuperseded|flagByCaller|flagHeld|flagAwaitsRegions|flagUnreachable)
 			d.Superseded, d.ByCaller, d.Held = flags&flagSuperseded != 0, flags&flagByCaller != 0, flags&flagHeld != 0
 			d.AwaitsRegions, d.Unreachable = flags&flagAwaitsRegions != 0, flags&flagUnreachable != 0

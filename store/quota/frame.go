@@ -5,8 +5,8 @@ const (
 	MaxBatchBytes = 64 << 10
 	// MaxBatchItems is the largest length of each list in a frame.
 	MaxBatchItems = 2048
-	// MaxCalls is the largest number of calls that one item stands for.
-	MaxCalls = 1 << 20
+	// MaxRequests is the largest number of calls that one item stands for.
+	MaxRequests = 1 << 20
 	// MaxCounters is the largest number of conditions that apply to one call: those of the
 	// domain and those of the endpoint.
 	MaxCounters = 64
@@ -50,7 +50,7 @@ type Item struct {
 // out the counters that the node has already paid from its leases.
 type Take struct {
 	Items   []Item // sorted by rule
-	N       uint32 // 1 to MaxCalls
+	N       uint32 // 1 to MaxRequests
 	Units   uint32 // 1 to MaxUnits
 	Reserve bool   // keep the units reserved until they are settled
 	// Recall calls back a common lease that has the units. Without Recall, the calls stay

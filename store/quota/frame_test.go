@@ -35,8 +35,8 @@ func (s *State) on(domain, endpoint string) (ids []uint64) {
 	return ids
 }
 
-// calls returns n calls of an endpoint of "d".
-func (s *State) calls(endpoint string, n uint32) Take { return take(n, s.on("d", endpoint)...) }
+// requests returns n calls of an endpoint of "d".
+func (s *State) requests(endpoint string, n uint32) Take { return take(n, s.on("d", endpoint)...) }
 
 func batchOf(node string, incarnation, seq uint64, takes ...Take) *Batch {
 	return &Batch{Node: node, Incarnation: incarnation, Seq: seq, Takes: takes}
@@ -52,7 +52,7 @@ func admitted(t *testing.T, res Result) uint32 {
 
 func TestEveryLimitIsCharged(t *testing.T) {
 	s := machine(condition("", 3, 60), condition("GET /x", 10, 60))
-	if got := admitted(t, s.Apply(batchOf("n1", 1, 1, s.calls("GET /x", 5)))); got != 3 {
+	if got := admitted(t, s.Apply(batchOf("n1", 1, 1, s.requests("GET /x", 5)))); got != 3 {
 		t.Fatalf("admitted %d, want 3: the domain's quota", got)
 	}
 	for _, r := range s.Readings("d", 0) {
@@ -81,29 +81,29 @@ func TestRuleThatIsGone(t *testing.T) {
 
 func TestWindowEndsByClusterTime(t *testing.T) {
 	s := machine(condition("", 1, 2))
-	s.Apply(batchOf("n1", 1, 1, s.calls("", 1)))
+	s.Apply(batchOf("n1", 1, 1, s.requests("", 1)))
 	s.Advance(s.Now() + 500)
-	res := s.Apply(batchOf("n1", 1, 2, s.calls("", 1)))
+	res := s.Apply(batchOf("n1", 1, 2, s.requests("", 1)))
 	if d := res.Decisions[0]; d.Admitted != 0 || d.RetryAfter != 1500 {
 		t.Fatalf("decision %+v, want refused with 1500 ms left", d)
 	}
 	s.Advance(s.Now() - 400_000) // a leader whose clock is behind
-	if res := s.Apply(batchOf("n1", 1, 3, s.calls("", 1))); res.Decisions[0].RetryAfter != 1500 {
+	if res := s.Apply(batchOf("n1", 1, 3, s.requests("", 1))); res.Decisions[0].RetryAfter != 1500 {
 		t.Fatalf("time ran back: %+v", res)
 	}
 	s.Advance(s.Now() + 1499)
-	if got := admitted(t, s.Apply(batchOf("n1", 1, 4, s.calls("", 1)))); got != 0 {
+	if got := admitted(t, s.Apply(batchOf("n1", 1, 4, s.requests("", 1)))); got != 0 {
 		t.Fatal("admitted a millisecond before the window's end")
 	}
 	s.Advance(s.Now() + 1)
-	if got := admitted(t, s.Apply(batchOf("n1", 1, 5, s.calls("", 1)))); got != 1 {
+	if got := admitted(t, s.Apply(batchOf("n1", 1, 5, s.requests("", 1)))); got != 1 {
 		t.Fatal("refused in a new window")
 	}
 }
 
 func TestBatchCountsOnce(t *testing.T) {
 	s := machine(condition("", 10, 60))
-	f := batchOf("n1", 1, 1, s.calls("", 4))
+	f := batchOf("n1", 1, 1, s.requests("", 4))
 	first := s.Apply(f)
 	s.Advance(s.Now() + 5000) // the answer was lost, so the node sends the frame again
 	if again := s.Apply(f); !reflect.DeepEqual(first, again) {
@@ -112,12 +112,12 @@ func TestBatchCountsOnce(t *testing.T) {
 	if used := s.Readings("d", 0)[0].Used; used != 4 {
 		t.Fatalf("used %d, want 4", used)
 	}
-	s.Apply(batchOf("n1", 1, 2, s.calls("", 1)))
+	s.Apply(batchOf("n1", 1, 2, s.requests("", 1)))
 	if res := s.Apply(f); !res.Stale {
 		t.Errorf("a frame older than the last: %+v, want stale", res)
 	}
-	s.Apply(batchOf("n1", 2, 1, s.calls("", 1)))
-	if res := s.Apply(batchOf("n1", 1, 3, s.calls("", 1))); !res.Stale {
+	s.Apply(batchOf("n1", 2, 1, s.requests("", 1)))
+	if res := s.Apply(batchOf("n1", 1, 3, s.requests("", 1))); !res.Stale {
 		t.Errorf("a frame of the incarnation before: %+v, want stale", res)
 	}
 	if used := s.Readings("d", 0)[0].Used; used != 6 {
@@ -135,37 +135,37 @@ func (s *State) returning(node string, seq uint64, n uint32, takes ...Take) *Bat
 
 func TestUnitsAreGivenBackOnce(t *testing.T) {
 	s := machine(condition("", 10, 60))
-	s.Apply(batchOf("n1", 1, 1, s.calls("", 4)))
+	s.Apply(batchOf("n1", 1, 1, s.requests("", 4)))
 	f := s.returning("n1", 2, 3)
 	s.Apply(f)
 	s.Apply(f)
 	if used := s.Readings("d", 0)[0].Used; used != 1 {
 		t.Fatalf("used %d, want 1: four were taken and three given back", used)
 	}
-	if got := admitted(t, s.Apply(batchOf("n2", 1, 1, s.calls("", 20)))); got != 9 {
+	if got := admitted(t, s.Apply(batchOf("n2", 1, 1, s.requests("", 20)))); got != 9 {
 		t.Fatalf("admitted %d, want 9", got)
 	}
 }
 
 func TestNothingReturnsToAnExhaustedWindow(t *testing.T) {
 	s := machine(condition("", 2, 60))
-	s.Apply(batchOf("n1", 1, 1, s.calls("", 2)))
-	s.Apply(batchOf("n2", 1, 1, s.calls("", 1))) // refused: n2 has answered 20004
-	if got := admitted(t, s.Apply(s.returning("n1", 2, 2, s.calls("", 1)))); got != 0 {
+	s.Apply(batchOf("n1", 1, 1, s.requests("", 2)))
+	s.Apply(batchOf("n2", 1, 1, s.requests("", 1))) // refused: n2 has answered 20004
+	if got := admitted(t, s.Apply(s.returning("n1", 2, 2, s.requests("", 1)))); got != 0 {
 		t.Fatal("admitted after another node has refused")
 	}
 	s.SetLimits("d", []Limit{condition("", 100, 60)}, "")
-	if got := admitted(t, s.Apply(batchOf("n1", 1, 3, s.calls("", 1)))); got != 0 {
+	if got := admitted(t, s.Apply(batchOf("n1", 1, 3, s.requests("", 1)))); got != 0 {
 		t.Fatal("a redeploy reopened an exhausted window")
 	}
 }
 
 func TestNothingReturnsToALaterWindow(t *testing.T) {
 	s := machine(condition("", 2, 1))
-	s.Apply(batchOf("n1", 1, 1, s.calls("", 2)))
+	s.Apply(batchOf("n1", 1, 1, s.requests("", 2)))
 	f := s.returning("n1", 2, 2)
 	s.Advance(s.Now() + 1000)
-	s.Apply(batchOf("n2", 1, 1, s.calls("", 1)))
+	s.Apply(batchOf("n2", 1, 1, s.requests("", 1)))
 	s.Apply(f)
 	if used := s.Readings("d", 0)[0].Used; used != 1 {
 		t.Fatalf("used %d, want 1", used)
@@ -174,31 +174,31 @@ func TestNothingReturnsToALaterWindow(t *testing.T) {
 
 func TestRedeployKeepsUsage(t *testing.T) {
 	s := machine(condition("", 5, 60))
-	s.Apply(batchOf("n1", 1, 1, s.calls("", 3)))
+	s.Apply(batchOf("n1", 1, 1, s.requests("", 3)))
 	s.SetLimits("d", []Limit{condition("", 4, 60)}, "")
-	if got := admitted(t, s.Apply(batchOf("n1", 1, 2, s.calls("", 5)))); got != 1 {
+	if got := admitted(t, s.Apply(batchOf("n1", 1, 2, s.requests("", 5)))); got != 1 {
 		t.Fatalf("admitted %d, want 1 of the lowered maximum", got)
 	}
 	s = machine(condition("", 5, 60))
-	s.Apply(batchOf("n1", 1, 1, s.calls("", 5))) // used up, but no call was refused
+	s.Apply(batchOf("n1", 1, 1, s.requests("", 5))) // used up, but no call was refused
 	s.SetLimits("d", []Limit{condition("", 7, 60)}, "")
-	if got := admitted(t, s.Apply(batchOf("n1", 1, 2, s.calls("", 5)))); got != 2 {
+	if got := admitted(t, s.Apply(batchOf("n1", 1, 2, s.requests("", 5)))); got != 2 {
 		t.Fatalf("admitted %d, want 2 of the raised maximum", got)
 	}
 }
 
 func TestForgottenNodeStartsAnew(t *testing.T) {
 	s := machine(condition("", 5, 60))
-	s.Apply(batchOf("n1", 7, 3, s.calls("", 1)))
+	s.Apply(batchOf("n1", 7, 3, s.requests("", 1)))
 	s.Forget("n1")
-	if got := admitted(t, s.Apply(batchOf("n1", 1, 1, s.calls("", 1)))); got != 1 {
+	if got := admitted(t, s.Apply(batchOf("n1", 1, 1, s.requests("", 1)))); got != 1 {
 		t.Fatalf("admitted %d, want 1", got)
 	}
 }
 
 // Generators for the parts of a frame.
 var (
-	anyUnits  = rapid.Uint64Range(1, MaxCalls)
+	anyUnits  = rapid.Uint64Range(1, MaxRequests)
 	anyWindow = rapid.Int64Range(0, 1<<50)
 	anyRule   = rapid.Uint64Range(1, 1<<40)
 )
@@ -285,7 +285,7 @@ func TestBadBatchesAreRejected(t *testing.T) {
 		"too long":             {append(slices.Clone(good), 0), "1 bytes too many"},
 		"oversized":            {make([]byte, MaxBatchBytes+1), "65537 bytes: must be at most 65536"},
 		"no calls":             {first(1, take(0, 1)), "calls is 0, must be 1 to 1048576"},
-		"too many":             {first(1, take(MaxCalls+1, 1)), "calls is 1048577, must be 1 to 1048576"},
+		"too many":             {first(1, take(MaxRequests+1, 1)), "calls is 1048577, must be 1 to 1048576"},
 		"seq 0":                {first(0), "seq is 0, must be 1"},
 		"no node":              {[]byte{0, 0}, "node length is 0, must be 1 to 64"},
 		"counter twice":        {first(1, take(1, 5, 5)), "distance of counters is 0, must be 1"},
@@ -325,7 +325,7 @@ func FuzzDecodeBatch(f *testing.F) {
 func FuzzDecodeState(f *testing.F) {
 	s := machine(condition("", 300, 60), condition("GET /x", 500, 1), byIP(5))
 	s.BeginBatches(Params{LeaseMillis: 100, MinLease: 1})
-	s.Apply(batchOf("n1", 1, 1, s.calls("GET /x", 3)))
+	s.Apply(batchOf("n1", 1, 1, s.requests("GET /x", 3)))
 	s.Apply(&Batch{Node: "n1", Incarnation: 1, Seq: 2, Reports: []Report{{Counter: of(1), Want: 10}}})
 	f.Add(s.Append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -341,7 +341,7 @@ func BenchmarkApply(b *testing.B) {
 	s := machine(condition("", 1<<40, 3600), condition("GET /x", 1<<40, 3600))
 	f := batchOf("n1", 1, 0)
 	for range 10 {
-		f.Takes = append(f.Takes, s.calls("GET /x", 16))
+		f.Takes = append(f.Takes, s.requests("GET /x", 16))
 	}
 	b.ReportAllocs()
 	for b.Loop() {

@@ -59,8 +59,8 @@ func (d *desk) lease(node string, want uint32) Grant {
 	return d.report(node, Report{Counter: of(1), Want: want})
 }
 
-// call makes n calls on the first counter, through a node.
-func (d *desk) call(node string, n uint32) Decision {
+// request makes n calls on the first counter, through a node.
+func (d *desk) request(node string, n uint32) Decision {
 	d.t.Helper()
 	return d.from(node, Batch{Takes: []Take{take(n, 1)}}).Decisions[0]
 }
@@ -106,7 +106,7 @@ func TestGrantIsAShareOfThePool(t *testing.T) {
 		{0, 1 << 20, 499, 250}, // no members are known yet
 	} {
 		d := newDesk(t, c.members, condition("", 1000, 60))
-		d.call("n1", 1)
+		d.request("n1", 1)
 		for i, want := range []uint64{c.first, c.second} {
 			g := d.lease(fmt.Sprint("n", i), c.want)
 			if g.Units != want || g.LeaseMillis != 1000 || g.EndsIn != 60_000 || g.Window != d.windowID || g.Phase != Leasing {
@@ -119,7 +119,7 @@ func TestGrantIsAShareOfThePool(t *testing.T) {
 
 func TestGrantAddsToTheLease(t *testing.T) {
 	d := newDesk(t, 1, condition("", 1000, 60))
-	d.call("n1", 1)
+	d.request("n1", 1)
 	d.lease("n1", 100)
 	if g := d.report("n1", Report{Counter: of(1), Spent: 60, Want: 30}); g.Units != 70 {
 		t.Errorf("40 left and 30 more are %+v", g)
@@ -139,9 +139,9 @@ func TestGrantAddsToTheLease(t *testing.T) {
 func TestShareTooSmallDrains(t *testing.T) {
 	for pool, want := range map[uint64]Phase{24: Leasing, 23: Draining} { // the smallest pool that is leased: 2 * 3 members * 4 units
 		d := newDesk(t, 3, condition("", 100, 60))
-		d.call("n1", 1)
+		d.request("n1", 1)
 		d.lease("n2", 5)
-		d.call("n1", uint32(94-pool))
+		d.request("n1", uint32(94-pool))
 		d.reads("before", 1, 95-pool, 5, pool, Leasing)
 		g := d.lease("n1", 1)
 		if g.Phase != want || (g.Units > 0) != (want == Leasing) {
@@ -153,7 +153,7 @@ func TestShareTooSmallDrains(t *testing.T) {
 	}
 	// Without open leases, the window becomes strict at once.
 	d := newDesk(t, 3, condition("", 100, 60))
-	d.call("n1", 77)
+	d.request("n1", 77)
 	if g := d.lease("n1", 1); g.Phase != Strict || g.Units != 0 {
 		t.Errorf("without leases: %+v", g)
 	}
@@ -161,9 +161,9 @@ func TestShareTooSmallDrains(t *testing.T) {
 
 func TestDrainingGrantsAndRenewsNothing(t *testing.T) {
 	d := newDesk(t, 1, condition("", 100, 60))
-	d.call("n1", 1)
+	d.request("n1", 1)
 	d.lease("n1", 40)
-	d.says("beyond the pool", d.call("n2", 60), 59, 59)
+	d.says("beyond the pool", d.request("n2", 60), 59, 59)
 	d.reads("then", 1, 60, 40, 0, Draining)
 	d.TakeChanges()
 	expires := d.rules[1].total.window.leases[0].waitedUntil(&d.terms)
@@ -183,23 +183,23 @@ func TestDrainingGrantsAndRenewsNothing(t *testing.T) {
 
 func TestDrainingEndsWithTheLastWord(t *testing.T) {
 	d := newDesk(t, 3, condition("", 100, 60))
-	d.call("n1", 1)
+	d.request("n1", 1)
 	d.lease("n1", 10)
 	d.lease("n2", 10)
-	d.says("all but the leases", d.call("n3", 85), 79, 79)
+	d.says("all but the leases", d.request("n3", 85), 79, 79)
 	d.report("n1", Report{Counter: of(1), Spent: 3, Back: 7})
 	d.reads("one is back", 1, 83, 10, 7, Draining)
-	d.says("what came back is taken", d.call("n3", 9), 7, 7)
-	d.says("no word of the rest", d.call("n3", 2), 0, 0)
+	d.says("what came back is taken", d.request("n3", 9), 7, 7)
+	d.says("no word of the rest", d.request("n3", 2), 0, 0)
 	d.report("n2", Report{Counter: of(1), Spent: 4}) // n2 still holds six units
-	d.says("no word of the rest", d.call("n3", 2), 0, 0)
+	d.says("no word of the rest", d.request("n3", 2), 0, 0)
 	d.TakeChanges()
 	d.report("n2", Report{Counter: of(1), Back: 6})
 	d.reads("both are back", 1, 94, 0, 6, Strict)
 	if changed := d.TakeChanges(); len(changed) != 1 || changed[0].ID != of(1) || changed[0].Phase != Strict {
 		t.Errorf("told %+v, want that counter 1 is strict", changed)
 	}
-	d.says("the rest", d.call("n3", 8), 8, 6)
+	d.says("the rest", d.request("n3", 8), 8, 6)
 	d.reads("at the end", 1, 100, 0, 0, Exhausted)
 }
 
@@ -207,60 +207,60 @@ func TestDrainingEndsWithTheLastWord(t *testing.T) {
 // expires. Units that were not returned count as used.
 func TestDrainingWaitsForUnexpiredLeasesOnly(t *testing.T) {
 	d := newDesk(t, 3, condition("", 100, 60))
-	d.call("n1", 1)
+	d.request("n1", 1)
 	d.lease("n1", 10)
 	d.after(400)
 	d.lease("n2", 10)
-	d.says("all but the leases", d.call("n3", 85), 79, 79)
+	d.says("all but the leases", d.request("n3", 85), 79, 79)
 	d.after(wait - 400)
-	d.says("n1's is over, n2's is not", d.call("n3", 1), 0, 0)
+	d.says("n1's is over, n2's is not", d.request("n3", 1), 0, 0)
 	d.after(399)
-	d.says("a millisecond before n2's end", d.call("n3", 1), 0, 0)
+	d.says("a millisecond before n2's end", d.request("n3", 1), 0, 0)
 	d.reads("then", 1, 80, 20, 0, Draining)
 	d.after(1)
-	d.says("at its end", d.call("n3", 1), 1, 0)
+	d.says("at its end", d.request("n3", 1), 1, 0)
 	d.reads("then", 1, 100, 0, 0, Exhausted)
 }
 
 func TestExpiredLeaseCountsAsUsed(t *testing.T) {
 	// A draining window: the units count as used when the draining ends.
 	d := newDesk(t, 3, condition("", 100, 60))
-	d.call("n1", 1)
+	d.request("n1", 1)
 	d.lease("n1", 10)
 	d.lease("n2", 10)
-	d.call("n3", 85)
+	d.request("n3", 85)
 	d.after(wait)
 	d.report("n2", Report{Counter: of(1), Spent: 2, Back: 8})
 	d.reads("n1 is lost, n2 is late and gives back", 1, 92, 0, 8, Strict)
-	d.says("the pool", d.call("n3", 9), 9, 8)
+	d.says("the pool", d.request("n3", 9), 9, 8)
 
 	// The next call ends the draining, even if the pool has enough units for the call.
 	d = newDesk(t, 3, condition("", 100, 60))
-	d.call("n1", 1)
+	d.request("n1", 1)
 	d.lease("n1", 10)
 	d.lease("n2", 10)
-	d.call("n3", 85)
+	d.request("n3", 85)
 	d.report("n2", Report{Counter: of(1), Spent: 2, Back: 8})
 	d.reads("n1 is awaited", 1, 82, 10, 8, Draining)
 	d.after(wait)
-	d.says("n1 is lost", d.call("n3", 3), 3, 3)
+	d.says("n1 is lost", d.request("n3", 3), 3, 3)
 	d.reads("then", 1, 95, 0, 5, Strict)
 
 	// A leasing window: the lease can still be renewed until the window has drained.
 	d = newDesk(t, 3, condition("", 100, 60))
-	d.call("n1", 1)
+	d.request("n1", 1)
 	d.lease("n1", 10)
 	d.after(wait + 5000)
 	if g := d.report("n1", Report{Counter: of(1), Spent: 4, Renew: true}); g.Units != 6 || g.LeaseMillis != 1000 {
 		t.Errorf("a lease that nobody has missed is renewed as %+v", g)
 	}
 	d.after(wait)
-	d.says("the pool is enough", d.call("n2", 80), 80, 80)
+	d.says("the pool is enough", d.request("n2", 80), 80, 80)
 	d.reads("then", 1, 85, 6, 9, Leasing)
-	d.says("past it", d.call("n2", 10), 9, 9)
+	d.says("past it", d.request("n2", 10), 9, 9)
 	d.reads("it is missed now", 1, 94, 6, 0, Draining)
 	d.after(0)
-	d.says("and lost", d.call("n2", 1), 1, 0)
+	d.says("and lost", d.request("n2", 1), 1, 0)
 	d.reads("then", 1, 100, 0, 0, Exhausted)
 	if r := d.Readings("d", 0)[0]; r.Lost != 6 {
 		t.Errorf("it tells of %d lost units, want 6", r.Lost)
@@ -272,26 +272,26 @@ func TestExpiredLeaseCountsAsUsed(t *testing.T) {
 // although their leases have expired long ago.
 func TestHoldersAreGivenTime(t *testing.T) {
 	d := newDesk(t, 3, condition("", 100, 60))
-	d.call("n1", 1)
+	d.request("n1", 1)
 	d.lease("n1", 10)
 	d.lease("n2", 10)
-	d.call("n3", 80) // starts the draining
+	d.request("n3", 80) // starts the draining
 	entry := func(ms int64) {
 		d.BeginBatches(d.params)
 		d.Advance(d.Now() + ms)
 	}
 	entry(3 * wait)
-	d.says("the next one", d.call("n3", 1), 0, 0)
+	d.says("the next one", d.request("n3", 1), 0, 0)
 	entry(1)
 	d.report("n1", Report{Counter: of(1), Spent: 7, Back: 3})
-	d.says("what came back", d.call("n3", 5), 3, 3)
+	d.says("what came back", d.request("n3", 5), 3, 3)
 	for range drainEntries - 3 {
 		entry(1)
-		d.says("n2 is awaited", d.call("n3", 1), 0, 0)
+		d.says("n2 is awaited", d.request("n3", 1), 0, 0)
 	}
 	d.reads("then", 1, 90, 10, 0, Draining)
 	entry(0)
-	d.says("n2 is lost", d.call("n3", 1), 1, 0)
+	d.says("n2 is lost", d.request("n3", 1), 1, 0)
 	d.reads("at the end", 1, 100, 0, 0, Exhausted)
 }
 
@@ -320,11 +320,11 @@ func TestExhaustedOnlyWhenNobodyHoldsAUnit(t *testing.T) {
 		"of a node that left": {func(d *desk) { d.Forget("n2"); d.SetMembers(2) }, Draining},
 	} {
 		d := newDesk(t, 3, condition("", 100, 60))
-		d.call("n1", 1)
+		d.request("n1", 1)
 		d.lease("n2", 10)
-		d.call("n1", 89)
+		d.request("n1", 89)
 		c.prepare(d)
-		got := d.call("n1", 1)
+		got := d.request("n1", 1)
 		if r := d.rules[1].total.read(d.State, d.now); r.Phase != c.want {
 			t.Errorf("%s: %v after %+v, want %v", name, r.Phase, got, c.want)
 		}
@@ -336,7 +336,7 @@ func TestExhaustedOnlyWhenNobodyHoldsAUnit(t *testing.T) {
 
 func TestGiveBackIsCreditedOnce(t *testing.T) {
 	d := newDesk(t, 3, condition("", 1000, 60))
-	d.call("n1", 1)
+	d.request("n1", 1)
 	d.lease("n1", 100)
 	f := &Batch{Node: "n1", Incarnation: 1, Seq: 3, Reports: []Report{{Counter: of(1), Window: d.windowID, Spent: 20, Back: 80}}}
 	first := d.Apply(f)
@@ -359,7 +359,7 @@ func TestGiveBackIsCreditedOnce(t *testing.T) {
 
 func TestOnlyTheHolderGivesBack(t *testing.T) {
 	d := newDesk(t, 3, condition("", 1000, 60))
-	d.call("n1", 1)
+	d.request("n1", 1)
 	d.lease("n1", 100)
 	back := func(node string, incarnation uint64) {
 		f := Batch{Node: node, Incarnation: incarnation, Seq: 9, Reports: []Report{{Counter: of(1), Window: d.Now(), Spent: 1, Back: 50, Renew: true}}}
@@ -387,7 +387,7 @@ func TestOnlyTheHolderGivesBack(t *testing.T) {
 // may be spent.
 func TestRejoinedNodeIsAnotherHolder(t *testing.T) {
 	d := newDesk(t, 3, condition("", 1000, 60))
-	d.call("n1", 1)
+	d.request("n1", 1)
 	d.lease("n1", 100)
 	d.lease("n0", 7)
 	d.lease("n2", 7)
@@ -411,9 +411,9 @@ func TestRejoinedNodeIsAnotherHolder(t *testing.T) {
 	if err != nil || !bytes.Equal(restored.Append(nil), d.Append(nil)) {
 		t.Fatalf("a snapshot of it: %v", err)
 	}
-	d.says("it is waited for", d.call("n2", 880), 879, 879)
+	d.says("it is waited for", d.request("n2", 880), 879, 879)
 	d.after(wait)
-	d.says("for a lease time", d.call("n2", 1), 1, 0)
+	d.says("for a lease time", d.request("n2", 1), 1, 0)
 }
 
 func TestGiveBackComesTooLate(t *testing.T) {
@@ -423,26 +423,26 @@ func TestGiveBackComesTooLate(t *testing.T) {
 		phase   Phase
 	}{
 		"exhausted": {func(d *desk) {
-			d.call("n2", 95)
+			d.request("n2", 95)
 			d.after(wait)
-			d.call("n2", 1)
+			d.request("n2", 1)
 		}, 100, Exhausted},
 		"lost, but not yet exhausted": {func(d *desk) {
-			d.call("n2", 95) // n2 holds eight units and returns five
+			d.request("n2", 95) // n2 holds eight units and returns five
 			d.after(wait)
 			d.report("n2", Report{Counter: of(1), Spent: 3, Back: 5})
 		}, 95, Strict},
 		"another window": {func(d *desk) {
 			d.after(60_000)
-			d.call("n2", 7)
+			d.request("n2", 7)
 		}, 7, Leasing},
 		"another window that it leased too": {func(d *desk) {
 			d.after(60_000)
-			d.call("n2", 7)
+			d.request("n2", 7)
 		}, 7, Leasing},
 	} {
 		d := newDesk(t, 3, condition("", 100, 60))
-		d.call("n1", 1)
+		d.request("n1", 1)
 		d.lease("n1", 10)
 		if name == "lost, but not yet exhausted" {
 			d.lease("n2", 8)
@@ -462,7 +462,7 @@ func TestGiveBackComesTooLate(t *testing.T) {
 	}
 	// When the window has ended and no new one runs, a return changes nothing either.
 	d := newDesk(t, 3, condition("", 100, 1))
-	d.call("n1", 1)
+	d.request("n1", 1)
 	d.lease("n1", 10)
 	old := d.Now()
 	d.after(1000)
@@ -516,22 +516,22 @@ func TestBeginTermRenews(t *testing.T) {
 func TestLeaseOfAShortWindow(t *testing.T) {
 	for reset, want := range map[uint32]int64{1: 100, 5: 500, 10: 1000, 3600: 1000} {
 		d := newDesk(t, 3, condition("", 1000, reset))
-		d.call("n1", 1)
+		d.request("n1", 1)
 		if g := d.lease("n1", 10); g.LeaseMillis != want {
 			t.Errorf("a window of %d s has leases of %d ms, want %d", reset, g.LeaseMillis, want)
 		}
 	}
 	d := newDesk(t, 3, condition("", 1000, 3600))
 	d.BeginBatches(Params{LeaseMillis: 1, MinLease: 1})
-	d.call("n1", 1)
+	d.request("n1", 1)
 	if g := d.lease("n1", 10); g.LeaseMillis != MinLeaseMillis {
 		t.Errorf("the shortest lease is %d ms, want %d", g.LeaseMillis, MinLeaseMillis)
 	}
 }
 
-// TestRejectedCallsChargeThroughDebt: a call that one counter refuses is charged on the
+// TestRejectedRequestsChargeThroughDebt: a call that one counter refuses is charged on the
 // other, even if all units left there are leased.
-func TestRejectedCallsChargeThroughDebt(t *testing.T) {
+func TestRejectedRequestsChargeThroughDebt(t *testing.T) {
 	d := newDesk(t, 3, condition("", 1, 60), condition("e", 100, 60))
 	d.from("n1", Batch{Takes: []Take{take(1, 2)}})
 	d.report("n1", Report{Counter: of(2), Want: 10})
@@ -570,12 +570,12 @@ func TestRejectedCallsChargeThroughDebt(t *testing.T) {
 // The usage never exceeds the maximum.
 func TestDebtOfALostLease(t *testing.T) {
 	d := newDesk(t, 3, condition("", 100, 60))
-	d.call("n1", 1)
+	d.request("n1", 1)
 	d.lease("n1", 10)
 	d.from("n3", Batch{Charges: []Charge{{Counter: of(1), N: 95}}})
 	d.reads("charged", 1, 90, 10, 0, Draining)
 	d.after(wait)
-	d.says("past it", d.call("n3", 1), 1, 0)
+	d.says("past it", d.request("n3", 1), 1, 0)
 	d.reads("then", 1, 100, 0, 0, Exhausted)
 	if debt := d.rules[1].total.window.debt; debt != 0 {
 		t.Errorf("an exhausted window is owed %d units", debt)
@@ -587,7 +587,7 @@ func TestDebtOfALostLease(t *testing.T) {
 // TestDebtIsPaidOfARaisedLimit: the new units pay the debt when the draining ends.
 func TestDebtIsPaidOfARaisedLimit(t *testing.T) {
 	d := newDesk(t, 3, condition("", 100, 60))
-	d.call("n1", 1)
+	d.request("n1", 1)
 	d.lease("n1", 10)
 	d.from("n3", Batch{Charges: []Charge{{Counter: of(1), N: 95}}})
 	d.SetLimits("d", []Limit{condition("", 120, 60)}, "")
@@ -627,7 +627,7 @@ func TestLimitLoweredDrains(t *testing.T) {
 	set := func(d *desk, limit uint64) { d.SetLimits("d", []Limit{condition("", limit, 60)}, "") }
 	start := func() *desk {
 		d := newDesk(t, 3, condition("", 100, 60))
-		d.call("n1", 50)
+		d.request("n1", 50)
 		d.lease("n1", 5)
 		d.lease("n2", 5)
 		d.TakeChanges()
@@ -644,22 +644,22 @@ func TestLimitLoweredDrains(t *testing.T) {
 	d.report("n1", Report{Counter: of(1), Spent: 2, Back: 3})
 	d.report("n2", Report{Counter: of(1), Spent: 0, Back: 5})
 	d.reads("all is back", 1, 52, 0, 7, Strict)
-	d.says("the rest", d.call("n1", 8), 8, 7)
+	d.says("the rest", d.request("n1", 8), 8, 7)
 
 	d = start()
 	set(d, 20)
 	d.reads("below what is used", 1, 50, 10, 0, Draining)
-	d.says("nobody is refused before all is back", d.call("n1", 1), 0, 0)
+	d.says("nobody is refused before all is back", d.request("n1", 1), 0, 0)
 	d.report("n1", Report{Counter: of(1), Spent: 5})
 	d.report("n2", Report{Counter: of(1), Spent: 1, Back: 4})
 	d.reads("all is back", 1, 56, 0, 0, Strict)
 	set(d, 60)
 	d.reads("raised again", 1, 56, 0, 4, Strict)
-	d.says("the rest", d.call("n1", 8), 8, 4)
+	d.says("the rest", d.request("n1", 8), 8, 4)
 	set(d, 1000)
-	d.says("raised after a refusal", d.call("n1", 1), 1, 0)
+	d.says("raised after a refusal", d.request("n1", 1), 1, 0)
 	d.after(60_000)
-	d.says("from the next window on", d.call("n1", 800), 800, 800)
+	d.says("from the next window on", d.request("n1", 800), 800, 800)
 
 	d = start()
 	set(d, 1000)
@@ -670,7 +670,7 @@ func TestLimitLoweredDrains(t *testing.T) {
 
 	// Without open leases, the window becomes strict at once.
 	d = newDesk(t, 3, condition("", 100, 60))
-	d.call("n1", 50)
+	d.request("n1", 50)
 	set(d, 49)
 	d.reads("nobody holds", 1, 50, 0, 0, Strict)
 }
@@ -680,7 +680,7 @@ func TestLimitLoweredDrains(t *testing.T) {
 func TestSmallWindowStartsStrict(t *testing.T) {
 	for limit, want := range map[uint64]Phase{23: Strict, 24: Leasing, 1: Strict} {
 		d := newDesk(t, 3, condition("", limit, 60))
-		d.call("n1", 1)
+		d.request("n1", 1)
 		if got := d.rules[1].total.window.phase; got != want {
 			t.Errorf("a window of %d for 3 members starts %v, want %v", limit, got, want)
 		}
@@ -689,13 +689,13 @@ func TestSmallWindowStartsStrict(t *testing.T) {
 		}
 	}
 	d := newDesk(t, 3, condition("", 23, 60))
-	d.call("n1", 1)
+	d.request("n1", 1)
 	if g := d.lease("n1", 5); g.Units != 0 || g.Phase != Strict {
 		t.Errorf("it is leased: %+v", g)
 	}
 	d.after(60_000)
 	d.SetMembers(2)
-	d.call("n1", 1)
+	d.request("n1", 1)
 	if g := d.lease("n1", 5); g.Units != 5 {
 		t.Errorf("with fewer members the next window is worth sharing: %+v", g)
 	}
@@ -1031,17 +1031,17 @@ func TestLongLeases(t *testing.T) {
 			t.Errorf("%s: leased for %d ms, want %d", when, g.LeaseMillis, want)
 		}
 	}
-	d.call("n1", 1)
+	d.request("n1", 1)
 	granted("at first", 200)
 	d.after(6)
 	granted("a few gone in 6 ms", 300) // so the pool lasts for at least 6 s
 	d.after(994)
 	granted("a few gone in a second", 2000)
-	d.call("n2", 2000) // a burst
+	d.request("n2", 2000) // a burst
 	granted("a fifth gone in a second", 200)
 	d.after(1000)
 	granted("and nothing in the next", 300)
-	d.call("n2", 4000)
+	d.request("n2", 4000)
 	granted("more than half gone", 200)
 }
 
@@ -1050,10 +1050,10 @@ func TestLongLeases(t *testing.T) {
 func TestNewTermWaitsForLongLeases(t *testing.T) {
 	d := newDesk(t, 3, condition("", 10_000, 3600))
 	d.BeginBatches(Params{LeaseMillis: 200, LongLeaseMillis: 2000, MinLease: 4})
-	d.call("n1", 1)
+	d.request("n1", 1)
 	d.after(1000)
 	d.lease("n1", 10) // for 2000 ms
-	d.call("n2", 6000)
+	d.request("n2", 6000)
 	d.report("n1", Report{Counter: of(1), Renew: true}) // for 200 ms, but the holder may still follow the grant of 2000 ms
 	expires := func(when string, want int64) {
 		t.Helper()

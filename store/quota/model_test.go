@@ -40,8 +40,8 @@ func (m *model) running(c *modelCounter, reset uint32) bool {
 	return c.start != 0 && m.now < c.start+int64(reset)*1000
 }
 
-// call decides one call.
-func (m *model) call(domain, endpoint string) bool {
+// request decides one call.
+func (m *model) request(domain, endpoint string) bool {
 	admitted := true
 	for _, limit := range m.limits[domain] {
 		if limit.Endpoint != "" && limit.Endpoint != endpoint {
@@ -148,11 +148,11 @@ type sender struct {
 	incarnation, seq uint64
 	last             *Batch
 	lastResult       Result
-	lastCalls        []modelCall
+	lastRequests     []modelRequest
 }
 
-// modelCall is the call that a Take stands for.
-type modelCall struct {
+// modelRequest is the call that a Take stands for.
+type modelRequest struct {
 	domain, endpoint string
 	n                uint32
 	starts           map[string]modelWindow
@@ -198,8 +198,8 @@ func (p *pair) batch() {
 	}
 	n.seq++
 	f := &Batch{Node: name, Incarnation: n.incarnation, Seq: n.seq}
-	for i := range n.lastCalls {
-		c := n.lastCalls[i]
+	for i := range n.lastRequests {
+		c := n.lastRequests[i]
 		if d := n.lastResult.Decisions[i]; d.Admitted > 0 && rapid.Bool().Draw(p.t, "give back") {
 			back := rapid.Uint32Range(1, d.Admitted).Draw(p.t, "units")
 			for j, item := range n.last.Takes[i].Items {
@@ -210,25 +210,25 @@ func (p *pair) batch() {
 			}
 		}
 	}
-	n.lastCalls = nil
+	n.lastRequests = nil
 	for range rapid.IntRange(0, 4).Draw(p.t, "calls") {
-		c := modelCall{
+		c := modelRequest{
 			domain:   rapid.SampledFrom(testDomains).Draw(p.t, "domain"),
 			endpoint: rapid.SampledFrom(testEndpoints).Draw(p.t, "endpoint"),
 			n:        rapid.Uint32Range(1, 8).Draw(p.t, "n"),
 		}
 		if ids := p.s.on(c.domain, c.endpoint); len(ids) > 0 {
 			f.Takes = append(f.Takes, take(c.n, ids...))
-			n.lastCalls = append(n.lastCalls, c)
+			n.lastRequests = append(n.lastRequests, c)
 		}
 	}
 	n.last = f
 	n.lastResult = p.s.Apply(f)
-	for i := range n.lastCalls {
-		c := &n.lastCalls[i]
+	for i := range n.lastRequests {
+		c := &n.lastRequests[i]
 		admitted := uint32(0)
 		for range c.n {
-			if p.m.call(c.domain, c.endpoint) {
+			if p.m.request(c.domain, c.endpoint) {
 				admitted++
 			}
 		}

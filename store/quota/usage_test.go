@@ -52,7 +52,7 @@ func (d *desk) wants(what string, got []string, want ...string) {
 // comes after an hour corrects the record.
 func TestRecordWaitsForReports(t *testing.T) {
 	d := recordDesk(t, hourly(Limit{Max: 1000}))
-	d.call("n1", 3)
+	d.request("n1", 3)
 	first := d.lease("n1", 100)
 	d.lease("n2", 50)
 	d.wants("a running window", d.records(3599))
@@ -68,14 +68,14 @@ func TestRecordWaitsForReports(t *testing.T) {
 // TestRecordOfALostNode: units of a process that has ended are lost. Nobody waits an hour for it.
 func TestRecordOfALostNode(t *testing.T) {
 	d := recordDesk(t, hourly(Limit{Max: 1000}))
-	d.call("n1", 3)
+	d.request("n1", 3)
 	units := d.lease("n1", 100).Units
 	d.Apply(&Batch{Node: "n1", Incarnation: 2, Seq: 1})
 	d.wants("the end", d.records(3611), fmt.Sprintf("3+%d", units))
 }
 
-// TestRecordOfRejectedCalls: refused calls use up a quota, and are not in its record.
-func TestRecordOfRejectedCalls(t *testing.T) {
+// TestRecordOfRejectedRequests: refused calls use up a quota, and are not in its record.
+func TestRecordOfRejectedRequests(t *testing.T) {
 	small := hourly(condition("GET /x", 5, 0))
 	d := recordDesk(t, hourly(Limit{Max: 100}), small)
 	d.says("8 calls", d.from("n1", Batch{Takes: []Take{take(8, 1, 2)}}).Decisions[0], 8, 5)
@@ -100,14 +100,14 @@ func TestRecordOfReservations(t *testing.T) {
 func TestRecordAfterChanges(t *testing.T) {
 	limit := hourly(Limit{Max: 5})
 	d := recordDesk(t, limit)
-	d.says("6 calls", d.call("n1", 6), 6, 5)
+	d.says("6 calls", d.request("n1", 6), 6, 5)
 	limit.Max = 9
 	d.SetLimits("d", []Limit{limit}, "")
-	d.says("after a higher maximum", d.call("n1", 2), 2, 2)
+	d.says("after a higher maximum", d.request("n1", 2), 2, 2)
 	if err := d.Reset(Target{Domain: "d", Name: limit.Name()}); err != nil {
 		t.Fatal(err)
 	}
-	d.call("n1", 1)
+	d.request("n1", 1)
 	d.wants("a reset", d.records(11), "7+0")
 	d.SetLimits("d", nil, "")
 	d.wants("a removed condition", d.records(11), "1+0")
@@ -158,23 +158,23 @@ func TestRecordOfAShadow(t *testing.T) {
 func TestRecordsBegin(t *testing.T) {
 	s := machine(hourly(Limit{Max: 100}), hourly(Limit{Max: 100, By: ByIP, MaxCallers: 9}))
 	d := &desk{s, t, map[string]uint64{}}
-	calls := func() { d.from("n1", Batch{Takes: []Take{calling(3, 2, 1, 1)}}) }
-	calls()
+	requests := func() { d.from("n1", Batch{Takes: []Take{calling(3, 2, 1, 1)}}) }
+	requests()
 	d.Upgrade(Fourth)
-	calls()
+	requests()
 	d.wants("a window from before", d.records(3700))
-	calls()
+	requests()
 	d.wants("the next one", d.records(3700), "3+0", "3+0")
 }
 
 // TestMeter: a meter refuses nothing, and its units are leased.
 func TestMeter(t *testing.T) {
 	d := recordDesk(t, hourly(Limit{Max: MeterMax, Meter: true}))
-	most := take(MaxCalls, 1)
+	most := take(MaxRequests, 1)
 	most.Units = MaxUnits
 	for range 3 {
-		if got := d.from("n1", Batch{Takes: []Take{most}}).Decisions[0]; got.Admitted != MaxCalls {
-			t.Fatalf("a meter admits %d of %d calls", got.Admitted, MaxCalls)
+		if got := d.from("n1", Batch{Takes: []Take{most}}).Decisions[0]; got.Admitted != MaxRequests {
+			t.Fatalf("a meter admits %d of %d calls", got.Admitted, MaxRequests)
 		}
 	}
 	if g := d.lease("n1", 1_000_000); g.Units != 1_000_000 {
@@ -187,12 +187,12 @@ func TestMeter(t *testing.T) {
 func TestRestoreRecordsOnce(t *testing.T) {
 	for _, own := range []bool{true, false} {
 		d := recordDesk(t, hourly(Limit{Max: 100}), hourly(Limit{Max: 100, By: ByIP, MaxCallers: 9}))
-		calls := func(n uint32) {
+		requests := func(n uint32) {
 			rules := d.Rules("d")
 			slices.SortFunc(rules, func(a, b Rule) int { return int(a.ID) - int(b.ID) })
 			d.from("n1", Batch{Takes: []Take{calling(n, rules[1].ID, 1, rules[0].ID)}})
 		}
-		calls(3)
+		requests(3)
 		backup, err := DecodeState(d.Append(nil), Fourth)
 		if err != nil {
 			t.Fatal(err)
@@ -200,10 +200,10 @@ func TestRestoreRecordsOnce(t *testing.T) {
 		if !own {
 			d = recordDesk(t)
 		} else {
-			calls(4)
+			requests(4)
 		}
 		d.Replace(backup, own)
-		calls(5)
+		requests(5)
 		got := d.records(3700)
 		slices.Sort(got)
 		if want := []string{"5+0", "5+0", "7+0", "7+0"}; own {

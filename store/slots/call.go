@@ -6,8 +6,8 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// Call asks for a place in each InFlight condition that applies to a call.
-type Call struct {
+// Request asks for a place in each InFlight condition that applies to a call.
+type Request struct {
 	// Domain, Endpoint, Product, Caller and ProductCaller are as in quota.Call. The callers are only
 	// used until Enter returns.
 	Domain, Endpoint, Product string

@@ -28,8 +28,8 @@ type Use struct {
 	// conns are its connections, refs those and its calls through trusted
 	// proxies. Both are guarded by clients.mu.
 	conns, refs int
-	// calls are those in flight.
-	calls atomic.Int64
+	// requests are those in flight.
+	requests atomic.Int64
 }
 
 // New bounds the connections of all clients together, and of each.
@@ -105,43 +105,43 @@ func (s *Clients) Leave(who *Use) {
 	s.drop(who)
 }
 
-// Call is a request that counts for a client until End. The zero value is none.
-type Call struct {
+// Request is a request that counts for a client until End. The zero value is none.
+type Request struct {
 	use *Use
 	of  *Clients // not nil: the client is held for this request only
 }
 
 // Begin counts a request of a client that has a connection.
-func (u *Use) Begin() Call {
-	u.calls.Add(1)
-	return Call{use: u}
+func (u *Use) Begin() Request {
+	u.requests.Add(1)
+	return Request{use: u}
 }
 
 // Begin counts a request that comes through a trusted proxy.
-func (s *Clients) Begin(ip netip.Addr) Call {
+func (s *Clients) Begin(ip netip.Addr) Request {
 	s.mu.Lock()
 	use := s.hold(ip)
 	s.mu.Unlock()
-	use.calls.Add(1)
-	return Call{use, s}
+	use.requests.Add(1)
+	return Request{use, s}
 }
 
 // InFlight is how many requests of the client are.
-func (c Call) InFlight() int64 { return c.use.calls.Load() }
+func (c Request) InFlight() int64 { return c.use.requests.Load() }
 
 // Key is what stands for the client.
 func (u *Use) Key() netip.Addr { return u.key }
 
 // Key is what stands for the client.
-func (c Call) Key() netip.Addr { return c.use.key }
+func (c Request) Key() netip.Addr { return c.use.key }
 
 // End counts the request out. c is none then.
-func (c *Call) End() {
+func (c *Request) End() {
 	use, of := c.use, c.of
-	if *c = (Call{}); use == nil {
+	if *c = (Request{}); use == nil {
 		return
 	}
-	use.calls.Add(-1)
+	use.requests.Add(-1)
 	if of != nil {
 		of.mu.Lock()
 		of.drop(use)
@@ -188,7 +188,7 @@ func (s *Clients) drop(who *Use) {
 		return
 	}
 	delete(s.by, who.key)
-	if len(s.free) < maxFree && who.calls.Load() == 0 {
+	if len(s.free) < maxFree && who.requests.Load() == 0 {
 		s.free = append(s.free, who)
 	}
 }

@@ -139,7 +139,7 @@ func (c *conn) stream(a *upstream.Response, lines []byte, how *server.Sending) {
 	s := streams.Get().(*stream)
 	s.body, s.client, s.broken = a.Coming, c, how.Broken
 	// The request counts as in flight until its response has ended.
-	s.call, *how.Call = *how.Call, clientlimit.Call{}
+	s.request, *how.Request = *how.Request, clientlimit.Request{}
 	boundUnsent(c.Conn)
 	n := a.Coming.Length()
 	if n < 0 && c.Old() {
@@ -229,10 +229,10 @@ type onlyWriter struct{ io.Writer }
 
 // stream is a response body that goes to the client while it arrives from the backend.
 type stream struct {
-	body   *upstream.Body
-	client *conn
-	broken func(*upstream.Error)
-	call   clientlimit.Call
+	body    *upstream.Body
+	client  *conn
+	broken  func(*upstream.Error)
+	request clientlimit.Request
 	// header receives the trailers; nil: no trailers are sent.
 	header *fasthttp.ResponseHeader
 }
@@ -260,8 +260,8 @@ func (s *stream) Read(p []byte) (n int, err error) {
 // Close releases the connection to the backend. Close must be called exactly once.
 func (s *stream) Close() (err error) {
 	defer s.client.contain(&err, nil)
-	call := s.call
-	defer call.End()
+	request := s.request
+	defer request.End()
 	err = s.body.Close()
 	*s = stream{}
 	streams.Put(s)

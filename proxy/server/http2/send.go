@@ -44,7 +44,7 @@ func (s *stream) Send(a *upstream.Response, how *server.Sending) (length int64) 
 		t.coming, a.Coming = a.Coming, nil
 		t.broken, t.ending = how.Broken, how.Ending
 		// The request counts as in flight until its response has ended.
-		t.call, *how.Call = *how.Call, clientlimit.Call{}
+		t.request, *how.Request = *how.Request, clientlimit.Request{}
 		if n := t.coming.Length(); n >= 0 {
 			h.Set("Content-Length", strconv.FormatInt(n, 10))
 		}

@@ -201,9 +201,9 @@ type response struct {
 
 	trailers [][2]string
 
-	call   clientlimit.Call // counts the request while coming is sent
-	broken func(*upstream.Error)
-	ending func(*upstream.Error) header.List
+	request clientlimit.Request // counts the request while coming is sent
+	broken  func(*upstream.Error)
+	ending  func(*upstream.Error) header.List
 }
 
 // drop releases the body, whether the body was sent or not.
@@ -214,6 +214,6 @@ func (a *response) drop() {
 	if a.coming != nil {
 		_ = a.coming.Close()
 	}
-	a.call.End()
+	a.request.End()
 	a.held, a.coming = nil, nil
 }

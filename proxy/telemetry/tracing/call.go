@@ -19,18 +19,18 @@ import (
 	"github.com/tollgate/tollgate/proxy/upstream"
 )
 
-// call is the record of a call: a server span. It implements telemetry.Trace.
-type call struct {
+// requestSpan is the record of a call: a server span. It implements telemetry.Trace.
+type requestSpan struct {
 	tracer trace.Tracer
 	ctx    context.Context // of the span
 	span   trace.Span
 }
 
 // ID implements telemetry.Trace.
-func (c *call) ID() string { return c.span.SpanContext().TraceID().String() }
+func (c *requestSpan) ID() string { return c.span.SpanContext().TraceID().String() }
 
 // Responded implements telemetry.Trace.
-func (c *call) Responded(t *telemetry.Outcome) {
+func (c *requestSpan) Responded(t *telemetry.Outcome) {
 	if !c.span.IsRecording() {
 		return
 	}
@@ -74,7 +74,7 @@ func (c *call) Responded(t *telemetry.Outcome) {
 }
 
 // Ended implements telemetry.Trace.
-func (c *call) Ended(bytesIn, bytesOut int64, cut string) {
+func (c *requestSpan) Ended(bytesIn, bytesOut int64, cut string) {
 	if c.span.IsRecording() {
 		c.span.SetAttributes(semconv.HTTPRequestBodySize(int(bytesIn)), semconv.HTTPResponseBodySize(int(bytesOut)))
 		if cut != "" {
@@ -85,8 +85,8 @@ func (c *call) Ended(bytesIn, bytesOut int64, cut string) {
 	c.span.End()
 }
 
-// Call implements plugin.Trace.
-func (c *call) Call(name string, r *upstream.Request) plugin.Span {
+// Request implements plugin.Trace.
+func (c *requestSpan) Request(name string, r *upstream.Request) plugin.Span {
 	ctx, span := c.tracer.Start(c.ctx, r.Method, trace.WithSpanKind(trace.SpanKindClient))
 	var to carrier
 	parentage.Inject(ctx, &to)

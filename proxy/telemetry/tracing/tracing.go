@@ -153,7 +153,7 @@ func (t *Tracer) Begin(at time.Time, parent, state []byte) telemetry.Trace {
 	}
 	// The name is settled when the endpoint is known.
 	ctx, span := t.tracer.Start(ctx, "HTTP", trace.WithTimestamp(at), trace.WithSpanKind(trace.SpanKindServer))
-	return &call{tracer: t.tracer, ctx: ctx, span: span}
+	return &requestSpan{tracer: t.tracer, ctx: ctx, span: span}
 }
 
 // Keys of attributes that no convention has.

@@ -18,9 +18,11 @@ import (
 // admitAll is a quota that nobody uses up.
 type admitAll struct{}
 
-func (admitAll) Take(*quota.Call) (quota.Verdict, error) { return quota.Verdict{Admitted: true}, nil }
+func (admitAll) Take(*quota.Request) (quota.Verdict, error) {
+	return quota.Verdict{Admitted: true}, nil
+}
 
-func (admitAll) Standings(_ *quota.Call, into []quota.Standing) []quota.Standing { return into }
+func (admitAll) Standings(_ *quota.Request, into []quota.Standing) []quota.Standing { return into }
 
 func (admitAll) Claim(string, []byte, time.Time) (bool, error) { return true, nil }
 
