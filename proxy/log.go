@@ -18,7 +18,7 @@ const (
 	keyEndpoint    = "endpoint"
 	keyError       = "error"
 	keyMethod      = "method"
-	keyMistake     = "mistake"
+	keyViolation   = "mistake"
 	keyOmitted     = "omitted"
 	keyPanic       = "panic"
 	keyReason      = "reason"
@@ -82,9 +82,9 @@ func (i *invalidRequests) Rejected() { i.total.Inc() }
 
 // Reported implements plugin.InvalidRequests. Clients repeat their mistakes at the rate of
 // requests: the log has one line in a while, the access log has all.
-func (i *invalidRequests) Reported(endpoint, mistake string) {
+func (i *invalidRequests) Reported(endpoint, clientError string) {
 	i.total.Inc()
 	if omitted, due := i.lines.line(time.Now()); due {
-		i.log.Warn("a request does not match the document, and passes", keyDomain, i.domain, keyEndpoint, endpoint, keyMistake, mistake, keyOmitted, omitted)
+		i.log.Warn("a request does not match the document, and passes", keyDomain, i.domain, keyEndpoint, endpoint, keyViolation, clientError, keyOmitted, omitted)
 	}
 }

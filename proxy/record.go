@@ -26,7 +26,7 @@ func (c *exchange) record(code int, length int64) {
 			Method: c.Request.Method, Path: c.Request.Target,
 			Domain: c.key(), Endpoint: c.endpoint, PublicURL: c.publicURL,
 			Status: c.Response.Status, ResultCode: code,
-			Plugin: c.By, QuotaUnits: c.Units, QuotaReserved: reserved, QuotaLevel: levels[c.Level], Waited: c.Waited, Shadowed: c.Shadowed, Mistake: c.Mistake,
+			Plugin: c.By, QuotaUnits: c.Units, QuotaReserved: reserved, QuotaLevel: levels[c.Level], Waited: c.Waited, Shadowed: c.Shadowed, ClientError: c.ClientError,
 			Upstream: c.Server, UpstreamTime: c.ServerTook,
 		},
 	}

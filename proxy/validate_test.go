@@ -50,7 +50,7 @@ func TestValidate(t *testing.T) {
 		described(t, "report", up.url(), `"VALIDATE":{"mode":"report"}`, petPaths),
 		described(t, "large", up.url(), `"VALIDATE":{"largeBodies":"pass","parameters":false}`, petPaths))
 	long := `{"name":"` + strings.Repeat("a", 20<<10) + `"}`
-	for _, c := range []struct{ path, kind, coding, body, mistake string }{
+	for _, c := range []struct{ path, kind, coding, body, clientError string }{
 		{"/pets/pets/7", "application/json", "", `{"name":"Rex"}`, ""},
 		{"/pets/pets/7?dry=true", "application/json; charset=utf-8", "", `{"name":"` + strings.Repeat("a", 6<<10) + `"}`, ""},
 		{"/pets/pets/x", "application/json", "", `{"name":"Rex"}`, "path parameter id must be a whole number, not a text"},
@@ -98,8 +98,8 @@ func TestValidate(t *testing.T) {
 				}
 				got, _ := io.ReadAll(a.Body)
 				a.Body.Close()
-				sent, want := len(up.requests())-before, fmt.Sprintf(`{"header":{"resultCode":40001,"resultMessage":"40001 Request does not match the document (%s)","isSuccessful":false}}`, c.mistake)
-				if c.mistake == "" && (a.StatusCode != 200 || sent != 1) || c.mistake != "" && (a.StatusCode != 400 || string(got) != want || sent != 0) {
+				sent, want := len(up.requests())-before, fmt.Sprintf(`{"header":{"resultCode":40001,"resultMessage":"40001 Request does not match the document (%s)","isSuccessful":false}}`, c.clientError)
+				if c.clientError == "" && (a.StatusCode != 200 || sent != 1) || c.clientError != "" && (a.StatusCode != 400 || string(got) != want || sent != 0) {
 					t.Errorf("%s %s (chunked: %v) %s %.40q: %d %s, the backend got %d requests", s.name, c.path, chunked, c.kind, c.body, a.StatusCode, got, sent)
 				}
 			}
@@ -121,7 +121,7 @@ func TestValidateTells(t *testing.T) {
 		described(t, "pets", up.url(), `"VALIDATE":{}`, petPaths),
 		described(t, "report", up.url(), `"VALIDATE":{"mode":"report"}`, petPaths))}
 	g.lines = lines
-	const mistake = "path parameter id must be a whole number, not a text"
+	const clientError = "path parameter id must be a whole number, not a text"
 	for domain, want := range map[string]int{"pets": 400, "report": 200} {
 		for i := range 2 {
 			id := fmt.Sprint(domain, i)
@@ -129,7 +129,7 @@ func TestValidateTells(t *testing.T) {
 			if a == nil || a.StatusCode != want {
 				t.Fatalf("%s: %v, want %d", domain, a, want)
 			}
-			if line := g.line(t, id); line["mistake"] != mistake {
+			if line := g.line(t, id); line["mistake"] != clientError {
 				t.Errorf("%s: %v", domain, line)
 			}
 		}
@@ -137,13 +137,13 @@ func TestValidateTells(t *testing.T) {
 			t.Errorf("%s: %v mistakes are counted, want 2", domain, n)
 		}
 	}
-	if text := log.String(); strings.Count(text, mistake) != 1 || !strings.Contains(text, "domain=report endpoint=\"POST /pets/{id}\"") {
+	if text := log.String(); strings.Count(text, clientError) != 1 || !strings.Contains(text, "domain=report endpoint=\"POST /pets/{id}\"") {
 		t.Errorf("the log has\n%s", text)
 	}
 	for target, want := range map[string]plugin.Decision{"/pets/pets/x": plugin.Rejected, "/pets/pets/7": plugin.Unknown, "/report/pets/x": plugin.Passed} {
 		e := g.Explain(ExplainRequest{Method: "POST", URL: target})
 		i := slices.IndexFunc(e.Plugins, func(f plugin.Finding) bool { return f.Plugins[0] == catalog.PluginValidate })
-		if i < 0 || e.Plugins[i].Decision != want || want != plugin.Unknown && !strings.Contains(e.Plugins[i].Reason, mistake) {
+		if i < 0 || e.Plugins[i].Decision != want || want != plugin.Unknown && !strings.Contains(e.Plugins[i].Reason, clientError) {
 			t.Errorf("%s: %+v, want %s", target, e.Plugins, want)
 		}
 	}

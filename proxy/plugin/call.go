@@ -62,8 +62,8 @@ type exchangeState struct {
 	Waited time.Duration
 	// Shadowed is true if a shadow condition would have refused the call.
 	Shadowed bool
-	// Mistake is the mistake that VALIDATE found in the request, or empty.
-	Mistake string
+	// ClientError is the mistake that VALIDATE found in the request, or empty.
+	ClientError string
 	// Consumer is the consumer whose API key or token the client sent, or nil. It is read-only.
 	// product is its product; nil if the consumer belongs to the domain.
 	Consumer *catalog.Consumer

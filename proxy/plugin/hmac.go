@@ -93,7 +93,7 @@ func (h *hmacAuth) Explain(c *Exchange) (f Finding) {
 	case hmacsign.AuthorizationEmpty:
 		f = reject(hmacRejections[reason], "Authorization is missing or empty")
 	default:
-		f = reject(hmacRejections[reason], "Authorization is not base64(HMAC-SHA1(secretKey, stringToSign))"+h.mistake(c, timestamp))
+		f = reject(hmacRejections[reason], "Authorization is not base64(HMAC-SHA1(secretKey, stringToSign))"+h.clientError(c, timestamp))
 	}
 	f.StringToSign = stringToSign(c)
 	return f
@@ -105,8 +105,8 @@ func stringToSign(c *Exchange) string {
 	return hmacsign.StringToSign(c.Request.Method, string(c.Request.Target), string(timestamp))
 }
 
-// mistake guesses which wrong text the client signed.
-func (h *hmacAuth) mistake(c *Exchange, timestamp []byte) string {
+// clientError guesses which wrong text the client signed.
+func (h *hmacAuth) clientError(c *Exchange, timestamp []byte) string {
 	r := &c.Request
 	authorization, _ := r.Fields.First(header.Authorization)
 	what := h.verifier.Mistake(r.Method, string(r.Target), strings.TrimPrefix(string(r.Mounted), "/"), string(r.Host), string(timestamp), string(authorization))

@@ -15,7 +15,7 @@ type InvalidRequests interface {
 	// Rejected counts a request that the gateway refused.
 	Rejected()
 	// Reported counts a request that the gateway let pass, and logs the mistake.
-	Reported(endpoint, mistake string)
+	Reported(endpoint, clientError string)
 }
 
 // validate is the plugin VALIDATE: requests must match the document.
@@ -54,34 +54,34 @@ func buildValidate(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, erro
 
 // Serve implements Step.
 func (v *validate) Serve(c *Exchange) (responded bool, err error) {
-	mistake := ""
+	clientError := ""
 	if v.parameters {
-		mistake = v.Parameters(&c.Request)
+		clientError = v.Parameters(&c.Request)
 	}
-	if mistake == "" && v.body {
-		if mistake, err = v.checkBody(c); err != nil {
+	if clientError == "" && v.body {
+		if clientError, err = v.checkBody(c); err != nil {
 			return false, err
 		}
 	}
-	if mistake == "" {
+	if clientError == "" {
 		return false, nil
 	}
-	c.Mistake = mistake
+	c.ClientError = clientError
 	if v.report {
-		v.invalid.Reported(v.endpoint, mistake)
+		v.invalid.Reported(v.endpoint, clientError)
 		return false, nil
 	}
 	v.invalid.Rejected()
-	return false, apierror.NotInDocument(mistake)
+	return false, apierror.NotInDocument(clientError)
 }
 
 // Explain implements Step.
 func (v *validate) Explain(c *Exchange) Finding {
 	if v.parameters {
-		if mistake := v.Parameters(&c.Request); mistake != "" && v.report {
-			return pass("the request does not match the document, which is only reported: " + mistake)
-		} else if mistake != "" {
-			return reject(apierror.NotInDocument(mistake), "the request does not match the document: "+mistake)
+		if clientError := v.Parameters(&c.Request); clientError != "" && v.report {
+			return pass("the request does not match the document, which is only reported: " + clientError)
+		} else if clientError != "" {
+			return reject(apierror.NotInDocument(clientError), "the request does not match the document: "+clientError)
 		}
 	}
 	switch {
@@ -104,15 +104,15 @@ func (v *validate) uncheckable() string {
 }
 
 // checkBody checks the body of the client. Its errors come from reading the body.
-func (v *validate) checkBody(c *Exchange) (mistake string, err error) {
+func (v *validate) checkBody(c *Exchange) (clientError string, err error) {
 	if c.Request.Length == 0 {
 		return v.NoBody(), nil
 	}
-	how, mistake := v.Of(c.Request.Fields.MediaType())
+	how, clientError := v.Of(c.Request.Fields.MediaType())
 	// Do not read the body of a gRPC call: it is not JSON, and the client may wait for a response
 	// before it sends more.
 	if how == nil || c.Upstream.Patience == upstream.Forever {
-		return mistake, nil
+		return clientError, nil
 	}
 	if c.Request.Length > int64(v.room) {
 		return v.uncheckable(), nil

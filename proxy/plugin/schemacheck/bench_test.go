@@ -48,8 +48,8 @@ func BenchmarkBody(b *testing.B) {
 			b.SetBytes(int64(len(body)))
 			b.ReportAllocs()
 			for b.Loop() {
-				if mistake := content.Check(body); mistake != "" {
-					b.Fatal(mistake)
+				if violation := content.Check(body); violation != "" {
+					b.Fatal(violation)
 				}
 			}
 		})
@@ -90,8 +90,8 @@ func BenchmarkParameters(b *testing.B) {
 	r := httpreq.Request{Route: []byte("/users/alice/items/7"), Query: []byte("?limit=20&sort=name&tag=a&tag=b")}
 	b.ReportAllocs()
 	for b.Loop() {
-		if mistake := endpoint.Parameters(&r); mistake != "" {
-			b.Fatal(mistake)
+		if violation := endpoint.Parameters(&r); violation != "" {
+			b.Fatal(violation)
 		}
 	}
 }

@@ -37,7 +37,7 @@ func (s *Set) body(from *catalog.BodyContract) *bodyRule {
 }
 
 // NoBody checks a request without a body. It returns what is wrong, empty if nothing is.
-func (e *Endpoint) NoBody() (mistake string) {
+func (e *Endpoint) NoBody() (violation string) {
 	if e.body != nil && e.body.required {
 		return "the body is missing"
 	}
@@ -49,7 +49,7 @@ func (e *Endpoint) TakesBody() bool { return e.body != nil }
 
 // Of finds out how a body of a media type is checked; nil: it is not. The mistake says that the
 // endpoint does not take this type.
-func (e *Endpoint) Of(mediaType []byte) (how *Content, mistake string) {
+func (e *Endpoint) Of(mediaType []byte) (how *Content, violation string) {
 	if e.body == nil || len(e.body.content) == 0 {
 		return nil, ""
 	}
@@ -93,7 +93,7 @@ func (c *Content) fits(mediaType string) int {
 
 // Check checks a whole body. It returns what is wrong, empty if nothing is. Nothing of the body is
 // kept.
-func (c *Content) Check(body []byte) (mistake string) {
+func (c *Content) Check(body []byte) (violation string) {
 	k := checks.Get().(*check)
 	defer k.release()
 	if c.mediaType == catalog.FormType {

@@ -12,10 +12,10 @@ import (
 type check struct {
 	tree
 	// steps are those that are left: some rules would take longer than anybody waits.
-	steps   int
-	mistake mistake
-	active  []location // of rules that are cyclic
-	scratch []byte
+	steps     int
+	violation violation
+	active    []location // of rules that are cyclic
+	scratch   []byte
 	// made holds the texts of values that are made of texts. room holds the decoded texts of
 	// pairs, those of a query or form.
 	made  []byte
@@ -23,8 +23,8 @@ type check struct {
 	pairs []pair
 }
 
-// mistake is why a value does not match. The zero mistake is none.
-type mistake struct {
+// violation is why a value does not match. The zero mistake is none.
+type violation struct {
 	at   int32 // the value; for a missing property, the object
 	what string
 	// missing is a property that is not there.
@@ -37,7 +37,7 @@ type mistake struct {
 
 // likelihood tells how likely a mistake in one of several schemas for a value is the one that was
 // made.
-func (m *mistake) likelihood(at int32) int {
+func (m *violation) likelihood(at int32) int {
 	switch {
 	case m.kind && m.at == at: // another schema was meant
 		return 0
@@ -74,7 +74,7 @@ func (c *check) release() {
 		c.pairs = nil
 	}
 	clear(c.pairs)
-	c.text, c.mistake, c.active, c.pairs = nil, mistake{}, c.active[:0], c.pairs[:0]
+	c.text, c.violation, c.active, c.pairs = nil, violation{}, c.active[:0], c.pairs[:0]
 	checks.Put(c)
 }
 
@@ -89,16 +89,16 @@ const tooComplex = "takes too long to check: it is nested too deep for its schem
 // root checks the tree from its first value on.
 func (c *check) root(r *rule) (ok bool) {
 	c.steps = leastSteps + stepsForValue*len(c.values)
-	c.mistake, c.active = mistake{}, c.active[:0]
+	c.violation, c.active = violation{}, c.active[:0]
 	if ok = c.is(r, 0); c.steps < 0 {
-		c.mistake = mistake{what: tooComplex}
+		c.violation = violation{what: tooComplex}
 		return false
 	}
 	return ok
 }
 
 func (c *check) wrong(at int32, what string) bool {
-	c.mistake = mistake{at: at, what: what}
+	c.violation = violation{at: at, what: what}
 	return false
 }
 
@@ -122,12 +122,12 @@ func (c *check) is(r *rule, at int32) bool {
 	}
 	if v.kind&r.types == 0 || r.whole && v.kind == number && !isWhole(c.raw(v)) {
 		c.wrong(at, "must be "+nameOf(r.types, r.whole)+", not "+nameOf(v.kind, false))
-		c.mistake.kind = true
+		c.violation.kind = true
 		return false
 	}
 	if r.allowed != nil && !c.isAmong(r.allowed, at) {
 		c.wrong(at, "must be "+r.allowed.shown)
-		c.mistake.choice = true
+		c.violation.choice = true
 		return false
 	}
 	ok := true
@@ -176,12 +176,12 @@ func (c *check) others(r *rule, at int32) bool {
 		if c.is(r.not, at) {
 			return c.wrong(at, "matches the schema in not")
 		}
-		c.mistake = mistake{}
+		c.violation = violation{}
 	}
 	if r.when != nil {
 		then := r.then
 		if !c.is(r.when, at) {
-			c.mistake = mistake{}
+			c.violation = violation{}
 			then = r.without
 		}
 		return c.is(then, at)
@@ -195,16 +195,16 @@ const longestChoice = 100
 // matching counts the rules that a value matches, up to enough. If it matches none, the mistake is
 // that of the rule which was most likely meant: where most of the value is right.
 func (c *check) matching(rules []*rule, at int32, enough int) (n int) {
-	var likely mistake
+	var likely violation
 	for i, r := range rules {
-		c.mistake = mistake{}
+		c.violation = violation{}
 		if c.is(r, at) {
 			if n++; n == enough {
 				break
 			}
 			continue
 		}
-		m := c.mistake
+		m := c.violation
 		if i > 0 && m.choice && likely.choice && m.at == likely.at && len(likely.what) < longestChoice {
 			likely.what += " or " + strings.TrimPrefix(m.what, "must be ")
 		}
@@ -212,13 +212,13 @@ func (c *check) matching(rules []*rule, at int32, enough int) (n int) {
 			likely = m
 		}
 	}
-	c.mistake = mistake{}
+	c.violation = violation{}
 	if n > 0 {
 		return n
 	}
-	if c.mistake = likely; likely.likelihood(at) == 0 {
+	if c.violation = likely; likely.likelihood(at) == 0 {
 		kinds := kindsOfAny(rules)
-		c.mistake.what = "must be " + nameOf(kinds, false) + ", not " + nameOf(c.values[at].kind, false)
+		c.violation.what = "must be " + nameOf(kinds, false) + ", not " + nameOf(c.values[at].kind, false)
 	}
 	return 0
 }
@@ -308,12 +308,12 @@ func (c *check) path(b []byte, at int32) []byte {
 
 // message says what is wrong where. root is the name of the whole value.
 func (c *check) message(root string) string {
-	b := c.path([]byte(root), c.mistake.at)
-	if c.mistake.missing != "" {
-		b = appendKey(b, []byte(c.mistake.missing))
+	b := c.path([]byte(root), c.violation.at)
+	if c.violation.missing != "" {
+		b = appendKey(b, []byte(c.violation.missing))
 	}
 	const longest = 300 // of names that clients choose, and of patterns and values in the document
-	return string(shorten(b, longest)) + " " + string(shorten([]byte(c.mistake.what), longest))
+	return string(shorten(b, longest)) + " " + string(shorten([]byte(c.violation.what), longest))
 }
 
 func shorten(b []byte, longest int) []byte {

@@ -11,8 +11,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// mistakeOf checks a JSON text against the first of some schemas.
-func mistakeOf(t testing.TB, body string, schemas ...string) string {
+// violationOf checks a JSON text against the first of some schemas.
+func violationOf(t testing.TB, body string, schemas ...string) string {
 	t.Helper()
 	rules, faults := compile(schemas)
 	if faults != nil {
@@ -21,8 +21,8 @@ func mistakeOf(t testing.TB, body string, schemas ...string) string {
 	return (&Content{mediaType: "application/json", rule: rules[0]}).Check([]byte(body))
 }
 
-// TestMistakes: the first mistake is named with its place.
-func TestMistakes(t *testing.T) {
+// TestViolations: the first mistake is named with its place.
+func TestViolations(t *testing.T) {
 	t.Parallel()
 	const order = `{"type":"object","required":["id","items"],"properties":{
 		"id":{"type":"integer","minimum":1,"exclusiveMaximum":100},
@@ -60,7 +60,7 @@ func TestMistakes(t *testing.T) {
 		`{"id":1,"items":` + strings.Repeat("[", 300):           "the body is nested too deep: at most 200 levels are allowed",
 		`{"id":1,"items":[],"` + strings.Repeat("é", 200) + `x`: "the body is not JSON",
 	} {
-		if got := mistakeOf(t, body, order); got != want {
+		if got := violationOf(t, body, order); got != want {
 			t.Errorf("%.80s: %q, want %q", body, got, want)
 		}
 	}
@@ -80,7 +80,7 @@ func TestAlternatives(t *testing.T) {
 		`7`:                                    "$ must be an object, not a number",
 		`{"kind":"cow","lives":1,"tricks":[]}`: `$.kind must be "cat" or "dog"`,
 	} {
-		if got := mistakeOf(t, body, pet); got != want {
+		if got := violationOf(t, body, pet); got != want {
 			t.Errorf("%s: %q, want %q", body, got, want)
 		}
 	}
@@ -92,17 +92,17 @@ func TestRecursion(t *testing.T) {
 	t.Parallel()
 	const tree = `{"type":"object","properties":{"name":{"type":"string"},"children":{"type":"array","items":{"$ref":"#/$defs/0"}}}}`
 	deep := strings.Repeat(`{"name":"a","children":[`, 60) + `{"name":1}` + strings.Repeat("]}", 60)
-	if got, want := mistakeOf(t, deep, tree), "$"+strings.Repeat(".children[0]", 60)+".name"; !strings.HasPrefix(got, want[:200]) {
+	if got, want := violationOf(t, deep, tree), "$"+strings.Repeat(".children[0]", 60)+".name"; !strings.HasPrefix(got, want[:200]) {
 		t.Errorf("%q, want %q", got, want)
 	}
 	pets := []string{`{"oneOf":[{"$ref":"#/$defs/1"},{"$ref":"#/$defs/2"}],"required":["name"]}`,
 		`{"allOf":[{"$ref":"#/$defs/0"},{"required":["lives"]}]}`, `{"allOf":[{"$ref":"#/$defs/0"},{"required":["tricks"]}]}`}
 	for body, want := range map[string]string{`{"name":"a","lives":9}`: "", `{"name":"a"}`: "$.lives is missing", `{"lives":9}`: "$.name is missing"} {
-		if got := mistakeOf(t, body, pets...); got != want {
+		if got := violationOf(t, body, pets...); got != want {
 			t.Errorf("%s: %q, want %q", body, got, want)
 		}
 	}
-	if got := mistakeOf(t, `1`, `{"$ref":"#/$defs/1"}`, `{"$ref":"#/$defs/0"}`); got != "" {
+	if got := violationOf(t, `1`, `{"$ref":"#/$defs/1"}`, `{"$ref":"#/$defs/0"}`); got != "" {
 		t.Errorf("references that lead nowhere: %q", got)
 	}
 	// Alternatives that lead back, for a parameter whose kind they decide.
@@ -114,10 +114,10 @@ func TestRecursion(t *testing.T) {
 	rule := `{"oneOf":[{"type":"object","properties":{"op":{"const":"and"},"of":{"type":"array","items":{"$ref":"#/$defs/0"}}}},
 		{"type":"object","properties":{"of":{"type":"array","items":{"$ref":"#/$defs/0"}},"op":{"const":"or"}}}]}`
 	body := strings.Repeat(`{"of":[`, 90) + strings.Repeat(`],"op":"or"}`, 90)
-	if got := mistakeOf(t, body, rule); got != "$ "+tooComplex {
+	if got := violationOf(t, body, rule); got != "$ "+tooComplex {
 		t.Errorf("%q", got)
 	}
-	if got := mistakeOf(t, `"`+strings.Repeat("a", 1<<20)+`"`, `{"pattern":"^(a|b|ab){1,900}x$"}`); got != "$ "+tooComplex {
+	if got := violationOf(t, `"`+strings.Repeat("a", 1<<20)+`"`, `{"pattern":"^(a|b|ab){1,900}x$"}`); got != "$ "+tooComplex {
 		t.Errorf("%q", got)
 	}
 }

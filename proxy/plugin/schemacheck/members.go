@@ -13,7 +13,7 @@ func (c *check) object(r *rule, at int32) bool {
 	}
 	for i, name := range o.required {
 		if i < 64 && seen&(1<<i) == 0 || i >= 64 && !c.has(at, name) {
-			c.mistake = mistake{at: at, what: "is missing", missing: name}
+			c.violation = violation{at: at, what: "is missing", missing: name}
 			return false
 		}
 	}
@@ -29,7 +29,7 @@ func (c *check) object(r *rule, at int32) bool {
 		}
 		for _, other := range others {
 			if !c.has(at, other) {
-				c.mistake = mistake{at: at, what: "is missing beside " + name, missing: other}
+				c.violation = violation{at: at, what: "is missing beside " + name, missing: other}
 				return false
 			}
 		}
@@ -68,7 +68,7 @@ func (c *check) isName(r *rule, name string, at int32) bool {
 	inner.values = append(inner.values[:0], value{kind: text, to: int32(len(name)), next: 1})
 	inner.text = []byte(name)
 	if !inner.root(r) {
-		return c.wrong(at, "has a name that "+inner.mistake.what)
+		return c.wrong(at, "has a name that "+inner.violation.what)
 	}
 	return true
 }
@@ -108,7 +108,7 @@ func (c *check) array(a *arrays, at int32) bool {
 		n++
 	}
 	if a.contains != nil {
-		c.mistake = mistake{}
+		c.violation = violation{}
 		switch {
 		case found < a.least:
 			return c.wrong(at, "has too few items that match the schema in contains")

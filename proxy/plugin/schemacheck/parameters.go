@@ -10,15 +10,15 @@ import (
 )
 
 // Parameters checks what stands outside the body. It returns what is wrong, empty if nothing is.
-func (e *Endpoint) Parameters(r *httpreq.Request) (mistake string) {
+func (e *Endpoint) Parameters(r *httpreq.Request) (violation string) {
 	if len(e.parameters) == 0 && e.query == nil {
 		return ""
 	}
 	c := checks.Get().(*check)
 	defer c.release()
 	if e.query != nil {
-		if mistake := c.wholeQuery(e.query, bytes.TrimPrefix(r.Query, []byte("?"))); mistake != "" {
-			return mistake
+		if violation := c.wholeQuery(e.query, bytes.TrimPrefix(r.Query, []byte("?"))); violation != "" {
+			return violation
 		}
 	}
 	if e.inQuery {
@@ -32,14 +32,14 @@ func (e *Endpoint) Parameters(r *httpreq.Request) (mistake string) {
 		p := &e.parameters[i]
 		switch p.In {
 		case catalog.InQuery:
-			mistake = c.inPairs(p, c.pairs)
+			violation = c.inPairs(p, c.pairs)
 		case catalog.InHeader:
-			mistake = c.given(p, headerLines(r.Fields, p.name))
+			violation = c.given(p, headerLines(r.Fields, p.name))
 		case catalog.InCookie:
 			if found := cookies(r.Fields); p.Style == catalog.StyleCookie {
-				mistake = c.inPairs(p, found)
+				violation = c.inPairs(p, found)
 			} else {
-				mistake = c.given(p, valuesOfName(found, p.name))
+				violation = c.given(p, valuesOfName(found, p.name))
 			}
 		case catalog.InPath:
 			value := []byte(nil)
@@ -49,11 +49,11 @@ func (e *Endpoint) Parameters(r *httpreq.Request) (mistake string) {
 				value = []byte(v)
 			}
 			if value != nil {
-				mistake = c.text1(p, value)
+				violation = c.text1(p, value)
 			}
 		}
-		if mistake != "" {
-			return mistake
+		if violation != "" {
+			return violation
 		}
 	}
 	return ""
@@ -170,8 +170,8 @@ func (c *check) given(p *parameter, values [][]byte) string {
 		return c.missing(p)
 	}
 	for _, v := range values {
-		if mistake := c.text1(p, v); mistake != "" {
-			return mistake
+		if violation := c.text1(p, v); violation != "" {
+			return violation
 		}
 	}
 	return ""
@@ -197,8 +197,8 @@ func (c *check) inPairs(p *parameter, pairs []pair) string {
 		if len(one.value) == 0 && p.Empty || c.isListOf(p, one.raw) {
 			continue
 		}
-		if mistake := c.text1(p, one.value); mistake != "" {
-			return mistake
+		if violation := c.text1(p, one.value); violation != "" {
+			return violation
 		}
 	}
 	if !found {
@@ -253,12 +253,12 @@ func (c *check) deep(p *parameter, pairs []pair) string {
 // object1 checks an object that is made of several pairs. One without members leaves no trace in
 // the query.
 func (c *check) object1(p *parameter, all *field) string {
-	mistake := ""
+	violation := ""
 	if all.fields != nil || p.Required {
-		mistake = c.attempts(p, func(asText bool) { c.field(all, p.rule, asText, nil) })
+		violation = c.attempts(p, func(asText bool) { c.field(all, p.rule, asText, nil) })
 	}
-	if mistake != "" && all.fields == nil {
+	if violation != "" && all.fields == nil {
 		return c.missing(p)
 	}
-	return mistake
+	return violation
 }

@@ -50,7 +50,7 @@ func read(t testing.TB, target, fields string) *httpreq.Request {
 func TestStyles(t *testing.T) {
 	t.Parallel()
 	const ints, point = `{"type":"array","items":{"type":"integer"},"maxItems":3}`, `{"type":"object","properties":{"x":{"type":"integer"},"name":{"type":"string"}},"required":["x"],"additionalProperties":false}`
-	for _, c := range []struct{ parameter, schema, right, wrong, mistake string }{
+	for _, c := range []struct{ parameter, schema, right, wrong, violation string }{
 		{`"in":"query","name":"a"`, `{"type":"integer"}`, "/?b=x&a=7", "/?a=7&a=x", "query parameter a must be a whole number, not a text"},
 		{`"in":"query","name":"a","required":true`, `{"type":"string"}`, "/?a=", "/?b=1", "query parameter a is missing"},
 		{`"in":"query","name":"a b[]"`, `{"type":"boolean"}`, "/?a+b%5b]=true", "/?a%20b[]=1", "query parameter a b[] must be true or false, not a text"},
@@ -70,7 +70,7 @@ func TestStyles(t *testing.T) {
 		{`"in":"cookie","name":"n"`, `{"type":"integer"}`, "Cookie: n=7", "Cookie: n=7\r\nCookie: n=b", "cookie parameter n must be a whole number, not a text"},
 	} {
 		e := endpoints(t, `"openapi":"3.1.0"`, fmt.Sprintf(`"/":{"get":{"parameters":[{%s,"schema":%s}]}}`, c.parameter, c.schema))["GET /"]
-		for request, want := range map[string]string{c.right: "", c.wrong: c.mistake} {
+		for request, want := range map[string]string{c.right: "", c.wrong: c.violation} {
 			target, fields := request, ""
 			if !strings.HasPrefix(request, "/") {
 				target, fields = "/", request+"\r\n"
@@ -137,9 +137,9 @@ func TestForms(t *testing.T) {
 		{older, "amount=7&ids=1,2", ""},
 		{older, "amount=7&ids=1,b", "$.ids[1] must be a whole number, not a text"},
 	} {
-		how, mistake := c.e.Of([]byte("Application/X-WWW-Form-Urlencoded"))
+		how, violation := c.e.Of([]byte("Application/X-WWW-Form-Urlencoded"))
 		if how == nil {
-			t.Fatal(mistake)
+			t.Fatal(violation)
 		}
 		if got := how.Check([]byte(c.body)); got != c.wants {
 			t.Errorf("%s: %q, want %q", c.body, got, c.wants)
@@ -259,7 +259,7 @@ func FuzzRequests(f *testing.F) {
 func TestOrdinaryRequests(t *testing.T) {
 	t.Parallel()
 	const pageable = `"required":true,"schema":{"type":"object","properties":{"page":{"type":"integer","minimum":0},"size":{"type":"integer"},"sort":{"type":"array","items":{"type":"string"}}}}`
-	for _, c := range []struct{ parameter, query, mistake string }{
+	for _, c := range []struct{ parameter, query, violation string }{
 		{`"name":"pageable",` + pageable, "", ""}, // springdoc
 		{`"name":"pageable",` + pageable, "page=0&sort=a&sort=b,desc&other=1", ""},
 		{`"name":"pageable",` + pageable, "sort=a", ""},
@@ -275,14 +275,14 @@ func TestOrdinaryRequests(t *testing.T) {
 		{`"name":"tags","explode":false,"schema":{"type":"array","items":{"enum":["a,b","c"]}}`, "tags=a%2cb,c", ""},
 	} {
 		e := endpoints(t, `"openapi":"3.1.0"`, `"/":{"get":{"parameters":[{"in":"query",`+c.parameter+`}]}}`)["GET /"]
-		if got := e.Parameters(read(t, "/?"+c.query, "")); got != c.mistake {
-			t.Errorf("%s: %q has %q, want %q", c.parameter, c.query, got, c.mistake)
+		if got := e.Parameters(read(t, "/?"+c.query, "")); got != c.violation {
+			t.Errorf("%s: %q has %q, want %q", c.parameter, c.query, got, c.violation)
 		}
 	}
 	e := endpoints(t, `"openapi":"3.1.0"`, `"/":{"post":{"requestBody":{"content":{"application/json":{"schema":{"type":"object"}},"application/*+json":{"schema":{"type":"object"}},
 		"application/x-www-form-urlencoded":{"schema":{"type":"object","properties":{"plain":{"type":"array","items":{"type":"string"}},"tags":{"type":["array","null"],"items":{"type":"string"}},
 		"more":{"anyOf":[{"type":"array","items":{"type":"string"}},{"type":"null"}]},"ids":{"type":["array","null"],"items":{"type":"integer"}}}}}}}}}`)["POST /"]
-	for _, c := range []struct{ mediaType, body, mistake string }{
+	for _, c := range []struct{ mediaType, body, violation string }{
 		{catalog.FormType, "plain=x&tags=x&more=x&ids=7", ""},
 		{catalog.FormType, "tags=x&tags=y&more=x&more=y", ""},
 		{catalog.FormType, `tags=["x"]&more=null&ids=`, ""},
@@ -296,8 +296,8 @@ func TestOrdinaryRequests(t *testing.T) {
 		if how != nil {
 			got = how.Check([]byte(c.body))
 		}
-		if got != c.mistake {
-			t.Errorf("%s %s: %q, want %q", c.mediaType, c.body, got, c.mistake)
+		if got != c.violation {
+			t.Errorf("%s %s: %q, want %q", c.mediaType, c.body, got, c.violation)
 		}
 	}
 }
@@ -307,7 +307,7 @@ func TestNewerParameters(t *testing.T) {
 	t.Parallel()
 	const page = `{"schema":{"type":"object","properties":{"page":{"type":"integer"},"tags":{"type":"array","items":{"type":"string"}}}}}`
 	const cookie = `"in":"cookie","style":"cookie"`
-	for _, c := range []struct{ parameter, query, cookie, mistake string }{
+	for _, c := range []struct{ parameter, query, cookie, violation string }{
 		{`"in":"querystring","name":"f","content":{"application/x-www-form-urlencoded":` + page + `}`, "page=1&tags=a&tags=b", "", ""},
 		{`"in":"querystring","name":"f","required":true,"content":{"application/x-www-form-urlencoded":` + page + `}`, "", "", ""},
 		{`"in":"querystring","name":"f","content":{"application/x-www-form-urlencoded":` + page + `}`, "page=x", "", "query.page must be a whole number, not a text"},
@@ -329,8 +329,8 @@ func TestNewerParameters(t *testing.T) {
 		if c.cookie != "" {
 			fields = "Cookie: " + c.cookie + "\r\n"
 		}
-		if got := e.Parameters(read(t, "/?"+c.query, fields)); got != c.mistake {
-			t.Errorf("%s: %q %q has %q, want %q", c.parameter, c.query, c.cookie, got, c.mistake)
+		if got := e.Parameters(read(t, "/?"+c.query, fields)); got != c.violation {
+			t.Errorf("%s: %q %q has %q, want %q", c.parameter, c.query, c.cookie, got, c.violation)
 		}
 	}
 	e := endpoints(t, `"openapi":"3.1.2","components":{"mediaTypes":{"Page":`+page+`}}`, `"/":{"post":{"requestBody":{"content":{"application/json":{"$ref":"#/components/mediaTypes/Page"}}}}}`)["POST /"]

@@ -86,6 +86,6 @@ func (c *check) knows(r *rule, at, member int32, n int, outer bool) bool {
 // quietly is is without a mistake.
 func (c *check) quietly(r *rule, at int32) bool {
 	ok := c.is(r, at)
-	c.mistake = mistake{}
+	c.violation = violation{}
 	return ok
 }

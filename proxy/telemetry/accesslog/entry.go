@@ -46,8 +46,8 @@ type Entry struct {
 	Waited time.Duration
 	// Shadowed is true if a shadow condition would have refused the call. Optional.
 	Shadowed bool
-	// Mistake is what VALIDATE has found wrong with the request. Optional.
-	Mistake string
+	// ClientError is what VALIDATE has found wrong with the request. Optional.
+	ClientError string
 	// BytesIn and BytesOut are the sizes of the bodies, without chunk sizes or frames.
 	BytesIn, BytesOut int64
 	// Upstream is the host and port of the backend; empty if the call did not reach one.
@@ -104,8 +104,8 @@ func (e *Entry) Append(dst []byte) []byte {
 	if e.Shadowed {
 		dst = append(dst, `,"shadowed":true`...)
 	}
-	if e.Mistake != "" {
-		dst = appendText(dst, `,"mistake":`, e.Mistake)
+	if e.ClientError != "" {
+		dst = appendText(dst, `,"mistake":`, e.ClientError)
 	}
 	dst = appendNumber(dst, `,"bytesIn":`, e.BytesIn)
 	dst = appendNumber(dst, `,"bytesOut":`, e.BytesOut)

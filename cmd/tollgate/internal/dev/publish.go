@@ -51,7 +51,7 @@ func (p *published) publish(ctx context.Context, document *overlay.Document) err
 	}
 	var rejected *api.Error
 	if errors.As(err, &rejected) && rejected.Status < http.StatusInternalServerError {
-		p.out.printf("%s", p.mistakes(document, rejected))
+		p.out.printf("%s", p.validationErrors(document, rejected))
 		return nil
 	}
 	if err != nil {
@@ -152,8 +152,8 @@ func (p *published) save(ctx context.Context, text []byte, opts catalog.ParseOpt
 	}
 }
 
-// mistakes tells what is wrong with a document, and what clients get meanwhile.
-func (p *published) mistakes(document *overlay.Document, rejected *api.Error) string {
+// validationErrors tells what is wrong with a document, and what clients get meanwhile.
+func (p *published) validationErrors(document *overlay.Document, rejected *api.Error) string {
 	list := rejected.Problems
 	if len(list) == 0 {
 		_, message, _ := strings.Cut(rejected.Message, " ") // the code

@@ -68,8 +68,8 @@ func Convert(text []byte, opts Options) (*Result, error) {
 	}
 	w.product(&opts)
 	f.tellRest()
-	if mistakes := *f.root.mistakes; len(mistakes) > 0 {
-		return nil, fmt.Errorf("has values of a wrong kind:\n%s", strings.Join(mistakes, "\n"))
+	if validationErrors := *f.root.validationErrors; len(validationErrors) > 0 {
+		return nil, fmt.Errorf("has values of a wrong kind:\n%s", strings.Join(validationErrors, "\n"))
 	}
 	w.result.Rejected, w.result.Report = len(rep[rejected]), rep.String()
 	return w.result, nil

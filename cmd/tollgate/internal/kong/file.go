@@ -107,9 +107,9 @@ func read(text []byte, opts *Options, rep *report) (*file, error) {
 	if dec.Decode(&more); more != nil {
 		return nil, errors.New("has several YAML documents, and Kong reads one: join them with `deck file merge`")
 	}
-	mistakes := changedTexts(&document)
-	mistakes = mistakes[:min(len(mistakes), maxMistakes)]
-	f := &file{root: (&object{mistakes: &mistakes}).child("", root, nil), upstreams: map[string]*upstream{}, report: rep}
+	validationErrors := changedTexts(&document)
+	validationErrors = validationErrors[:min(len(validationErrors), maxValidationErrors)]
+	f := &file{root: (&object{validationErrors: &validationErrors}).child("", root, nil), upstreams: map[string]*upstream{}, report: rep}
 	version := f.root.text("_format_version")
 	if version == "" {
 		return nil, errors.New("has no _format_version: it is not a file of Kong or decK. `deck gateway dump` writes one")
@@ -251,9 +251,9 @@ func (f *file) route(o *object, s *service, opts *Options) {
 		case isReference(text):
 			reject("the path %s is a reference to a value elsewhere", text)
 		case !strings.HasPrefix(strings.TrimPrefix(p.text, "^"), "/"):
-			o.mistake("paths", text, "a path that begins with /, or with ~/ for a regular expression")
+			o.validationError("paths", text, "a path that begins with /, or with ~/ for a regular expression")
 		case !isRegex && emptyOrDots.MatchString(text):
-			o.mistake("paths", text, "a path without empty segments, . and ..")
+			o.validationError("paths", text, "a path without empty segments, . and ..")
 		case !isRegex && !plainPath.MatchString(text):
 			reject("no request has the path %s: a regular expression begins with ~", text)
 		}

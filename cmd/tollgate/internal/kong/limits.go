@@ -91,7 +91,7 @@ func (f *file) limitsOf(p *plugin, keyed bool) (list []limit) {
 		n, ok := numberOf(most[i])
 		seconds, ok2 := numberOf(windows[i])
 		if !ok || !ok2 {
-			c.mistake("limit", fmt.Sprintf("%v in %v s", most[i], windows[i]), "a number in a number of seconds")
+			c.validationError("limit", fmt.Sprintf("%v in %v s", most[i], windows[i]), "a number in a number of seconds")
 		} else if n > 0 && seconds > 0 {
 			list = append(list, limit{plugin: p.name, seconds: seconds, by: by, max: n})
 		}

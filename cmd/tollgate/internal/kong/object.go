@@ -19,13 +19,13 @@ type object struct {
 	read     map[string]bool
 	// subject names the object in the report.
 	subject string
-	// mistakes are those of the whole file: values that Kong refuses, too.
-	mistakes *[]string
+	// validationErrors are those of the whole file: values that Kong refuses, too.
+	validationErrors *[]string
 }
 
 // child returns an object within o.
 func (o *object) child(subject string, v any, defaults map[string]any) *object {
-	made := &object{defaults: defaults, read: map[string]bool{}, subject: subject, mistakes: o.mistakes}
+	made := &object{defaults: defaults, read: map[string]bool{}, subject: subject, validationErrors: o.validationErrors}
 	switch v := v.(type) {
 	case nil:
 	case map[string]any:
@@ -36,22 +36,22 @@ func (o *object) child(subject string, v any, defaults map[string]any) *object {
 			made.members[textOf(name)] = member
 		}
 	default:
-		made.mistake("", v, "an object with fields")
+		made.validationError("", v, "an object with fields")
 	}
 	return made
 }
 
-// maxMistakes bounds the mistakes that an error tells.
-const maxMistakes = 20
+// maxValidationErrors bounds the mistakes that an error tells.
+const maxValidationErrors = 20
 
-// mistake notes a value that Kong refuses, too. Another value in its place could open a route.
-func (o *object) mistake(member string, v any, want string) {
+// validationError notes a value that Kong refuses, too. Another value in its place could open a route.
+func (o *object) validationError(member string, v any, want string) {
 	text := strings.Join(strings.Fields(fmt.Sprintf("%s %s", o.subject, member)), " ") + fmt.Sprintf(": is %.60q, must be %s", textOf(v), want)
 	if isReference(textOf(v)) {
 		text += ". Write the value into the file, or run `deck file render` with the variables"
 	}
-	if len(*o.mistakes) < maxMistakes && !slices.Contains(*o.mistakes, text) {
-		*o.mistakes = append(*o.mistakes, text)
+	if len(*o.validationErrors) < maxValidationErrors && !slices.Contains(*o.validationErrors, text) {
+		*o.validationErrors = append(*o.validationErrors, text)
 	}
 }
 
@@ -108,7 +108,7 @@ func (o *object) number(name string, otherwise int64) int64 {
 	}
 	n, ok := numberOf(v)
 	if !ok {
-		o.mistake(name, v, "a number")
+		o.validationError(name, v, "a number")
 		return otherwise
 	}
 	return n
@@ -142,7 +142,7 @@ func (o *object) flag(name string, otherwise bool) bool {
 	case false, "false":
 		return false
 	default:
-		o.mistake(name, v, "true or false")
+		o.validationError(name, v, "true or false")
 		return otherwise
 	}
 }
