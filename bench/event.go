@@ -11,8 +11,8 @@ import (
 	"github.com/tollgate/tollgate/bench/rig"
 )
 
-// deployPause lies between the beginnings of two deploys under load.
-const deployPause = 100 * time.Millisecond
+// deployInterval lies between the beginnings of two deploys under load.
+const deployInterval = 100 * time.Millisecond
 
 // incident is what happened in the middle of a load.
 type incident struct {
@@ -72,7 +72,7 @@ func (p *point) redeploy(ctx context.Context, c *rig.Cluster, origin string, ove
 	in := incident{victim: -1}
 	key := p.keys()[0]
 	var took []time.Duration
-	next := time.NewTicker(deployPause)
+	next := time.NewTicker(deployInterval)
 	defer next.Stop()
 	for {
 		select {

@@ -11,10 +11,10 @@ import (
 )
 
 const (
-	// readPatience is how long nodes may take to report what was spent: they do
+	// readTimeout is how long nodes may take to report what was spent: they do
 	// so when leases end, after 200 ms.
-	readPatience = 5 * time.Second
-	readPause    = 20 * time.Millisecond
+	readTimeout  = 5 * time.Second
+	readInterval = 20 * time.Millisecond
 )
 
 // limit is one condition of one domain.
@@ -70,7 +70,7 @@ func (p *point) wantUsed(requests []load.Request) map[limit]uint64 {
 // time to report, and returns what is wrong then.
 func (p *point) checkUsed(ctx context.Context, c *rig.Cluster, requests []load.Request) (wrong []string, err error) {
 	want := p.wantUsed(requests)
-	deadline := time.Now().Add(readPatience)
+	deadline := time.Now().Add(readTimeout)
 	for i, key := range p.keys() {
 		for {
 			readings, err := c.Quota(ctx, key)
@@ -86,7 +86,7 @@ func (p *point) checkUsed(ctx context.Context, c *rig.Cluster, requests []load.R
 					key, differing, len(readings), first))
 				break
 			}
-			if err := pause(ctx, readPause); err != nil {
+			if err := pause(ctx, readInterval); err != nil {
 				return nil, err
 			}
 		}

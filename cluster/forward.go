@@ -16,9 +16,9 @@ import (
 const (
 	// leaderWait is how long a change waits for a leader to be elected.
 	leaderWait = 3 * time.Second
-	// retryPause is the pause after a failed attempt, unless the leader moves
+	// retryInterval is the pause after a failed attempt, unless the leader moves
 	// before.
-	retryPause = 20 * time.Millisecond
+	retryInterval = 20 * time.Millisecond
 )
 
 // signal tells any number of goroutines that something happened.
@@ -61,7 +61,7 @@ func onLeader[T any](ctx context.Context, c *Cluster, local func() (T, error), r
 			}
 			until = until.Add(time.Since(begin)) // a large change may have been under way
 		}
-		pause := time.NewTimer(retryPause)
+		pause := time.NewTimer(retryInterval)
 		select {
 		case <-moved:
 		case <-pause.C:

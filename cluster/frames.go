@@ -57,7 +57,7 @@ func send[R any](ctx context.Context, c *Cluster, here func(context.Context) (R,
 			return res, err
 		}
 		c.metrics.batchRetries.Inc()
-		pause := time.NewTimer(retryPause)
+		pause := time.NewTimer(retryInterval)
 		select {
 		case <-moved:
 		case <-pause.C:

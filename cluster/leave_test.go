@@ -17,7 +17,7 @@ import (
 // TestLeave: who cannot leave, and why; nothing changes then.
 func TestLeave(t *testing.T) {
 	t.Parallel()
-	ctx := patience(t)
+	ctx := timeout(t)
 	c := nodetest.Start(t, 3)
 	leader := c.Leader()
 	var followers []*nodetest.Node
@@ -81,7 +81,7 @@ func TestLeave(t *testing.T) {
 // there to see it or not, also after a restart, and disturbs nobody.
 func TestRemovedNode(t *testing.T) {
 	t.Parallel()
-	ctx := patience(t)
+	ctx := timeout(t)
 	var cfg *nodetest.Config
 	c := nodetest.Start(t, 3, config(&cfg), func(cfg *nodetest.Config) { cfg.QuotaWait = 200 * time.Millisecond })
 	c.Deploy(document(1000))
@@ -143,7 +143,7 @@ func TestRemovedNode(t *testing.T) {
 // TestTransfer: leadership goes where it is sent, or stays.
 func TestTransfer(t *testing.T) {
 	t.Parallel()
-	ctx := patience(t)
+	ctx := timeout(t)
 	c := nodetest.Start(t, 3)
 	leader := c.Leader()
 	var followers []*nodetest.Node
@@ -204,7 +204,7 @@ func TestTransfer(t *testing.T) {
 // the name, of a member of ours gets nothing of ours, and gives nothing.
 func TestAddressChangesHands(t *testing.T) {
 	t.Parallel()
-	ctx := patience(t)
+	ctx := timeout(t)
 	c := nodetest.Start(t, 3)
 	c.Deploy(document(100))
 	gone := c.Nodes[2]

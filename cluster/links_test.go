@@ -12,7 +12,7 @@ import (
 func TestRespondToRegion(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
-	_, err := c.Nodes[1].Cluster().RespondToRegion(patience(t), "us", []byte("m"))
+	_, err := c.Nodes[1].Cluster().RespondToRegion(timeout(t), "us", []byte("m"))
 	refusal(t, "without --region", err, true, "--region")
 	for _, n := range c.Nodes {
 		n.Cluster().ResponseWith(func(_ context.Context, from string, message []byte) ([]byte, error) {
@@ -21,7 +21,7 @@ func TestRespondToRegion(t *testing.T) {
 	}
 	for _, n := range c.Nodes {
 		nodetest.Eventually(t, "the leader answers at "+n.ID, func() bool { // it can change meanwhile
-			got, err := n.Cluster().RespondToRegion(patience(t), "us", []byte("m"))
+			got, err := n.Cluster().RespondToRegion(timeout(t), "us", []byte("m"))
 			return err == nil && string(got) == c.Leader().ID+" answers m of us"
 		})
 	}

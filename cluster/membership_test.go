@@ -25,8 +25,8 @@ func document(limit int) string {
 			"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":%d,"resetTimeSeconds":3600}]}}}}`, limit)
 }
 
-func patience(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), nodetest.Patience)
+func timeout(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), nodetest.Timeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -138,7 +138,7 @@ func nobody(t *testing.T) string {
 // does not become a member, and the cluster stays as it was.
 func TestRefusedJoins(t *testing.T) {
 	t.Parallel()
-	ctx := patience(t)
+	ctx := timeout(t)
 	c := nodetest.Start(t, 3)
 	leader := c.Leader()
 	var followers []*nodetest.Node
@@ -248,7 +248,7 @@ func TestRefusedJoins(t *testing.T) {
 // members and more than once, all become members.
 func TestJoinsAtOnce(t *testing.T) {
 	t.Parallel()
-	ctx := patience(t)
+	ctx := timeout(t)
 	c := nodetest.Start(t, 2)
 	results := make(chan error)
 	joins := 0
@@ -284,7 +284,7 @@ func TestJoinsAtOnce(t *testing.T) {
 // leaves and joins as a new node. The quota that it held is not admitted twice.
 func TestWipedNode(t *testing.T) {
 	t.Parallel()
-	ctx := patience(t)
+	ctx := timeout(t)
 	c := nodetest.Start(t, 3)
 	c.Deploy(document(100))
 	wiped, admitted, perhaps := c.Nodes[2], 0, 0
@@ -338,7 +338,7 @@ func TestWipedNode(t *testing.T) {
 // nothing of the cluster.
 func TestNonvoter(t *testing.T) {
 	t.Parallel()
-	ctx := patience(t)
+	ctx := timeout(t)
 	c := nodetest.Start(t, 1)
 	c.Deploy(document(5))
 	leader := c.Nodes[0]

@@ -33,9 +33,9 @@ func newPeers(t *Transport) *peers {
 	return &peers{transport: t, conns: map[store.Server]*grpc.ClientConn{}}
 }
 
-// maxDialPause is the longest pause between two attempts to connect to a node that is down:
+// maxDialInterval is the longest pause between two attempts to connect to a node that is down:
 // a node that comes back waits for no longer than that.
-const maxDialPause = 100 * time.Millisecond
+const maxDialInterval = 100 * time.Millisecond
 
 // at is the node id, at an address.
 func (p *peers) at(id, addr string) (clusterpb.ClusterClient, error) {
@@ -63,7 +63,7 @@ func (p *peers) conn(id, addr string) (*grpc.ClientConn, error) {
 				return p.transport.dial(ctx, id, addr, forRPC)
 			}),
 			grpc.WithConnectParams(grpc.ConnectParams{
-				Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: maxDialPause},
+				Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: maxDialInterval},
 				MinConnectTimeout: time.Second,
 			}),
 			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 3 * time.Second}),

@@ -32,7 +32,7 @@ func (c *Cluster) patiently(ctx context.Context, cmd store.Command) error {
 		if !errors.Is(err, store.ErrNoLeader) && !errors.Is(err, store.ErrUnknownOutcome) || ctx.Err() != nil {
 			return err
 		}
-		pause := time.NewTimer(retryPause)
+		pause := time.NewTimer(retryInterval)
 		select {
 		case <-pause.C:
 		case <-ctx.Done():

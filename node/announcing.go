@@ -10,11 +10,11 @@ import (
 )
 
 const (
-	// announcePause is the time between two attempts to send the addresses of this node to the
-	// leader. After a refusal, the node waits for refusedPause. The reason may disappear: for
+	// announceInterval is the time between two attempts to send the addresses of this node to the
+	// leader. After a refusal, the node waits for refusedInterval. The reason may disappear: for
 	// example, a process still answers at the old address.
-	announcePause = 100 * time.Millisecond
-	refusedPause  = 2 * time.Second
+	announceInterval = 100 * time.Millisecond
+	refusedInterval  = 2 * time.Second
 	// announceTimeout limits one attempt, including the wait for a leader.
 	announceTimeout = 500 * time.Millisecond
 )
@@ -43,9 +43,9 @@ func (n *Node) announce(ctx context.Context) bool {
 				n.cfg.Logger.Error("the cluster does not accept this node", "error", err)
 			}
 			n.setRefusal(refusal.Message)
-			pause(ctx, refusedPause)
+			pause(ctx, refusedInterval)
 		default:
-			pause(ctx, announcePause)
+			pause(ctx, announceInterval)
 		}
 	}
 	return true

@@ -265,7 +265,7 @@ func TestReplays(t *testing.T) {
 	calls := 0
 	use := func(n *nodetest.Node, ahead time.Duration) (path string, headers []string, forgotten time.Time) {
 		t.Helper()
-		for begin := time.Now(); time.Since(begin) < nodetest.Patience; { // so close to the limit, a signature may expire on its way
+		for begin := time.Now(); time.Since(begin) < nodetest.Timeout; { // so close to the limit, a signature may expire on its way
 			calls++
 			at := time.Now().Add(ahead)
 			stamp := at.UTC().Format("2006-01-02T15:04:05.000Z")

@@ -8,10 +8,10 @@ import (
 )
 
 const (
-	// watchPause is the time between two checks whether the node may serve clients.
-	watchPause = 50 * time.Millisecond
-	// maxWarningPause is the longest time between two warnings about a closed client port.
-	maxWarningPause = time.Hour
+	// watchInterval is the time between two checks whether the node may serve clients.
+	watchInterval = 50 * time.Millisecond
+	// maxWarningInterval is the longest time between two warnings about a closed client port.
+	maxWarningInterval = time.Hour
 )
 
 // firstWarning is how long the client port may be closed before the log says why. The time until
@@ -42,9 +42,9 @@ func (n *Node) watchReadiness(ctx context.Context) {
 			closedSince, nextWarning = time.Now(), firstWarning
 		case !open && time.Since(closedSince) > nextWarning:
 			n.cfg.Logger.Warn("the client port is still closed", "reason", n.whyNotReady(), "seconds", int(time.Since(closedSince).Seconds()))
-			nextWarning = min(2*nextWarning, nextWarning+maxWarningPause)
+			nextWarning = min(2*nextWarning, nextWarning+maxWarningInterval)
 		}
-		if !pause(ctx, watchPause) {
+		if !pause(ctx, watchInterval) {
 			return
 		}
 	}

@@ -128,7 +128,7 @@ func TestClientTLSReload(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range 4 {
 		wg.Go(func() {
-			client := &http.Client{Timeout: nodetest.Patience, Transport: &http.Transport{DisableKeepAlives: i%2 == 0, TLSClientConfig: &tls.Config{RootCAs: ca.pool}}}
+			client := &http.Client{Timeout: nodetest.Timeout, Transport: &http.Transport{DisableKeepAlives: i%2 == 0, TLSClientConfig: &tls.Config{RootCAs: ca.pool}}}
 			defer client.CloseIdleConnections()
 			for {
 				select {
@@ -189,7 +189,7 @@ func TestClientTLSReload(t *testing.T) {
 	}
 	cache := tls.NewLRUClientSessionCache(1)
 	get := func() error {
-		client := &http.Client{Timeout: nodetest.Patience, Transport: &http.Transport{
+		client := &http.Client{Timeout: nodetest.Timeout, Transport: &http.Transport{
 			DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: ca.pool, Certificates: []tls.Certificate{pair}, ClientSessionCache: cache,
 				GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }},
 		}}
@@ -387,7 +387,7 @@ func TestTrustedProxiesOfNode(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_ = conn.SetDeadline(time.Now().Add(nodetest.Patience))
+		_ = conn.SetDeadline(time.Now().Add(nodetest.Timeout))
 		_, _ = io.WriteString(conn, tc.header+"GET /e/x HTTP/1.1\r\nHost: h\r\nConnection: close\r\nX-Forwarded-Proto: https\r\nX-Forwarded-For: 192.0.2.1\r\n\r\n")
 		got, _ := io.ReadAll(conn)
 		if !strings.Contains(string(got), tc.want) || tc.want == "" && len(got) > 0 {

@@ -77,7 +77,7 @@ func TestLeaderBehind(t *testing.T) {
 // lead makes a node the leader.
 func lead(t *testing.T, c *nodetest.Cluster, n *nodetest.Node) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), nodetest.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), nodetest.Timeout)
 	defer cancel()
 	nodetest.Eventually(t, n.ID+" leads", func() bool {
 		err := c.Leader().Cluster().Transfer(ctx, n.ID)

@@ -208,7 +208,7 @@ func TestMembership(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
 	c.Deploy(document([][2]int{{100, 3600}}, nil))
-	ctx, cancel := context.WithTimeout(context.Background(), nodetest.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), nodetest.Timeout)
 	defer cancel()
 	leaver := c.Leader()
 	var via *nodetest.Node

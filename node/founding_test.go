@@ -37,7 +37,7 @@ func TestWipedFounder(t *testing.T) {
 	founder.Start()
 	select {
 	case <-founder.Done():
-	case <-time.After(nodetest.Patience):
+	case <-time.After(nodetest.Timeout):
 		t.Fatal("it goes on")
 	}
 	if err := founder.Err(); err == nil || !strings.Contains(err.Error(), "cluster "+id) || !strings.Contains(err.Error(), "--join") {

@@ -17,7 +17,7 @@ import (
 // web is a client without kept connections, so each call needs a new one.
 var web = &http.Client{
 	Transport:     &http.Transport{DisableKeepAlives: true},
-	Timeout:       nodetest.Patience,
+	Timeout:       nodetest.Timeout,
 	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 }
 
@@ -132,7 +132,7 @@ func apiAtOnce(t *testing.T, n *nodetest.Node, method, path, body string) reply 
 
 // withLeader sends a request again if a busy machine has cost the cluster its leader: then, nothing was changed.
 func withLeader(send func() (reply, error)) (r reply, err error) {
-	for deadline := time.Now().Add(nodetest.Patience); ; {
+	for deadline := time.Now().Add(nodetest.Timeout); ; {
 		r, err = send()
 		if err != nil || !r.says("the cluster has no leader now") || time.Now().After(deadline) {
 			return r, err

@@ -15,8 +15,8 @@ const (
 	joinAttempt = 40 * time.Second
 	// askTimeout limits a request for the state of a node.
 	askTimeout = 2 * time.Second
-	// joinPause is the time between two attempts with all URLs of --join.
-	joinPause = 500 * time.Millisecond
+	// joinInterval is the time between two attempts with all URLs of --join.
+	joinInterval = 500 * time.Millisecond
 	// maxResponse limits the response of another node, in bytes.
 	maxResponse = 64 << 10
 )
@@ -37,7 +37,7 @@ func (n *Node) join(ctx context.Context) {
 			last = err.Error()
 			n.cfg.Logger.Warn("could not join; trying again", "error", err)
 		}
-		if !pause(ctx, joinPause) {
+		if !pause(ctx, joinInterval) {
 			return
 		}
 	}

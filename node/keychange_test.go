@@ -33,7 +33,7 @@ func TestKeyChange(t *testing.T) {
 	for _, n := range c.Nodes {
 		nodes[n.ProxyAddr()] = &sync.RWMutex{}
 	}
-	client := &http.Client{Timeout: nodetest.Patience, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{ServerName: "a.test", RootCAs: ca.pool}}}
+	client := &http.Client{Timeout: nodetest.Timeout, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{ServerName: "a.test", RootCAs: ca.pool}}}
 	var calls atomic.Uint64
 	var load sync.WaitGroup
 	done := make(chan struct{})

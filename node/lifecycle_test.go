@@ -207,14 +207,14 @@ func TestGracefulStop(t *testing.T) {
 	t.Parallel()
 	const electionTimeout = 30 * time.Second
 	c := nodetest.Start(t, 3, func(cfg *nodetest.Config) {
-		cfg.ElectionTimeout, cfg.DrainTimeout = electionTimeout, nodetest.Patience
+		cfg.ElectionTimeout, cfg.DrainTimeout = electionTimeout, nodetest.Timeout
 	})
 	slow, arrived, response := slowDomain(t)
 	c.Deploy(slow)
 	leader := c.Leader()
 	proxy, admin := leader.ProxyAddr(), leader.AdminAddr()
 
-	kept := &http.Client{Timeout: nodetest.Patience, Transport: &http.Transport{MaxIdleConnsPerHost: 4}}
+	kept := &http.Client{Timeout: nodetest.Timeout, Transport: &http.Transport{MaxIdleConnsPerHost: 4}}
 	defer kept.CloseIdleConnections()
 	if r := call(t, kept, "GET", proxy, "/none", ""); r.status != 404 { // opens the connection
 		t.Fatalf("before the stop: %v", r)
@@ -299,7 +299,7 @@ func TestDrainTimeout(t *testing.T) {
 	<-arrived
 	begin := time.Now()
 	n.Stop() // fails the test if the node does not stop
-	if took := time.Since(begin); took > nodetest.Patience/3 {
+	if took := time.Since(begin); took > nodetest.Timeout/3 {
 		t.Errorf("the stop took %v, the drain timeout is 200ms", took)
 	}
 	<-ended

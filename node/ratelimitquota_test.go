@@ -113,7 +113,7 @@ domain: shop
 descriptors:
 - {key: plan, value: free, descriptors: [{key: user, rate_limit: {unit: year, requests_per_unit: 5000}}]}
 `)
-	ctx, cancel := context.WithTimeout(t.Context(), nodetest.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), nodetest.Timeout)
 	defer cancel()
 	var admitted atomic.Int64
 	var wg sync.WaitGroup

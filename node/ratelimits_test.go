@@ -226,7 +226,7 @@ func TestRateLimitIsExact(t *testing.T) {
 			c.Deploy(rateLimits)
 			var ok, over, late, failed atomic.Int64
 			var refused atomic.Bool
-			ctx, cancel := context.WithTimeout(t.Context(), nodetest.Patience)
+			ctx, cancel := context.WithTimeout(t.Context(), nodetest.Timeout)
 			defer cancel()
 			var wg sync.WaitGroup
 			leader := c.Leader()

@@ -44,7 +44,7 @@ func startRegions(t *testing.T, sizes map[string]int, opts ...nodetest.Option) m
 // decided returns the status of a request, which it retries like a client while a region is unreachable. On a busy
 // machine, that can happen at any time.
 func decided(t *testing.T, rq *http.Request) int {
-	for deadline := time.Now().Add(nodetest.Patience); ; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(nodetest.Timeout); ; time.Sleep(10 * time.Millisecond) {
 		r, err := send(web, rq)
 		if err != nil {
 			t.Error(err)

@@ -72,7 +72,7 @@ func secure(t *testing.T, key string, certs ...tls.Certificate) *http.Client {
 		t.Fatal(err)
 	}
 	trust.Certificates = certs
-	return &http.Client{Timeout: nodetest.Patience, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: trust}}
+	return &http.Client{Timeout: nodetest.Timeout, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: trust}}
 }
 
 // securely calls the admin API. An empty token is not sent.

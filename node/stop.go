@@ -10,8 +10,8 @@ import (
 // StopGrace limits the time of a stop beyond LameDuck and DrainTimeout, even if a part hangs.
 const StopGrace = 4500 * time.Millisecond
 
-// hangPause is the time that a part has after its deadline before the node leaves it behind.
-const hangPause = 250 * time.Millisecond
+// hangInterval is the time that a part has after its deadline before the node leaves it behind.
+const hangInterval = 250 * time.Millisecond
 
 // startedStep is a step that has started, with the function that stops it.
 type startedStep struct {
@@ -78,7 +78,7 @@ func (n *Node) stop(ctx context.Context, s startedStep, drainDeadline, lastDeadl
 	defer cancel()
 	done := make(chan error, 1)
 	go func() { done <- s.stop(ctx) }()
-	hung := time.NewTimer(time.Until(deadline) + hangPause)
+	hung := time.NewTimer(time.Until(deadline) + hangInterval)
 	defer hung.Stop()
 	select {
 	case err := <-done:

@@ -35,7 +35,7 @@ func TestLameDuck(t *testing.T) {
 		}
 	}
 	// A client with an open connection is told to close it.
-	resp, err := (&http.Client{Transport: &http.Transport{}, Timeout: nodetest.Patience}).Get("http://" + n.ProxyAddr() + "/live/x")
+	resp, err := (&http.Client{Transport: &http.Transport{}, Timeout: nodetest.Timeout}).Get("http://" + n.ProxyAddr() + "/live/x")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,7 +97,7 @@ func TestHangingStep(t *testing.T) {
 				t.Errorf("the error is %v, want %q", err, want)
 			}
 			// StopGrace limits the timers. A busy machine needs longer.
-			if took > nodetest.Patience {
+			if took > nodetest.Timeout {
 				t.Errorf("the stop took %v", took)
 			}
 			if again := n.Close(t.Context()); fmt.Sprint(again) != fmt.Sprint(err) {
@@ -135,7 +135,7 @@ func TestStopDuringAdminCall(t *testing.T) {
 	if err := n.Close(t.Context()); err != nil {
 		t.Error(err)
 	}
-	if took := time.Since(began); took > nodetest.Patience/3 {
+	if took := time.Since(began); took > nodetest.Timeout/3 {
 		t.Errorf("the stop took %v", took)
 	}
 }

@@ -85,8 +85,8 @@ func TestWebhooksHonorRetryAfter(t *testing.T) {
 		"30":                            {30 * time.Second, 30 * time.Second},
 		"Sat, 01 Jan 2000 00:05:01 GMT": {5 * time.Minute, hookRetryAfter}, // the first attempt is at 00:00:01
 		"99999999999999999999":          {usageRetryAfter, hookRetryAfter},
-		"0":                             {2 * usageLook, hookPause},
-		"soon":                          {2 * usageLook, hookPause},
+		"0":                             {2 * usageLook, hookInterval},
+		"soon":                          {2 * usageLook, hookInterval},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			gap := func(client *http.Client, run func(context.Context)) time.Duration {

@@ -21,9 +21,9 @@ const (
 	usageBatch = 100
 	usageAhead = 100 * usageBatch
 	// usageLook is the time between two looks for new records. After a failure, the pause doubles up to
-	// usagePause.
-	usageLook  = time.Second
-	usagePause = time.Minute
+	// usageInterval.
+	usageLook     = time.Second
+	usageInterval = time.Minute
 	// usageRetryAfter is the longest Retry-After that the node honors, so that a wrong value cannot stop billing.
 	usageRetryAfter = time.Hour
 	// usageTimeout limits an attempt.
@@ -105,7 +105,7 @@ func (h *usageHook) run(ctx context.Context) {
 		requested = retryAfter(err, usageRetryAfter)
 		switch {
 		case err != nil:
-			if pause = min(max(2*pause, h.look), usagePause); ctx.Err() == nil {
+			if pause = min(max(2*pause, h.look), usageInterval); ctx.Err() == nil {
 				h.logger.Warn("usage records were not brought to --usage-webhook; the node tries again", "error", err, "pause", max(pause, requested).String())
 			}
 		case n == usageAhead: // there are more

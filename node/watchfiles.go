@@ -12,8 +12,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// filePause is the time between two checks whether a file has changed.
-const filePause = time.Second
+// fileInterval is the time between two checks whether a file has changed.
+const fileInterval = time.Second
 
 // watchedFiles are files that the node loads again when one of them changes. If this fails, the
 // node continues with the former content.
@@ -141,7 +141,7 @@ func (n *Node) watchSecrets() (func(context.Context) error, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		tick := time.NewTicker(filePause)
+		tick := time.NewTicker(fileInterval)
 		defer tick.Stop()
 		for {
 			select {

@@ -11,10 +11,10 @@ import (
 
 const (
 	// hookTimeout limits an attempt to deliver an event, and hookAttempts the number of attempts.
-	// The first pause between them is hookPause, and each further one is twice as long.
+	// The first pause between them is hookInterval, and each further one is twice as long.
 	hookTimeout  = 5 * time.Second
 	hookAttempts = 5
-	hookPause    = 500 * time.Millisecond
+	hookInterval = 500 * time.Millisecond
 	// hookRetryAfter is the longest Retry-After that the node honors, because later events wait in a bounded queue.
 	hookRetryAfter = time.Minute
 )
@@ -29,7 +29,7 @@ type webhook struct {
 
 func newWebhook(url string, key []byte, logger *slog.Logger) *webhook {
 	return &webhook{
-		receiver: newReceiver(url, key, hookTimeout), logger: logger, queue: make(chan api.Event, eventQueue), pause: hookPause,
+		receiver: newReceiver(url, key, hookTimeout), logger: logger, queue: make(chan api.Event, eventQueue), pause: hookInterval,
 	}
 }
 

@@ -22,7 +22,7 @@ func TestAddressOfClient(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			_ = conn.SetDeadline(time.Now().Add(patience))
+			_ = conn.SetDeadline(time.Now().Add(timeout))
 			c := newClient(t, conn)
 			c.send(withFields("/"+key+"/a", "X-Forwarded-For: 127.0.0.2\r\nX-Real-Ip: 127.0.0.2\r\nForwarded: for=127.0.0.2\r\n"))
 			want := 403

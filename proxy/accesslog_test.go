@@ -52,7 +52,7 @@ func logTo(t *testing.T, c *Config) *syncBuffer {
 	out := new(syncBuffer)
 	log := accesslog.New(out, c.Logger)
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
 		if err := log.Close(ctx); err != nil {
 			t.Error(err)

@@ -23,7 +23,7 @@ func TestEndpointMetrics(t *testing.T) {
 	want := func(when, name string, n float64, labels ...string) {
 		t.Helper()
 		var got float64
-		end := time.Now().Add(patience) // what is counted at an answer's end may come later
+		end := time.Now().Add(timeout) // what is counted at an answer's end may come later
 		for got = g.metric(t, name, labels...); got != n && time.Now().Before(end) && got < n; got = g.metric(t, name, labels...) {
 			time.Sleep(time.Millisecond)
 		}

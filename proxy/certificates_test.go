@@ -76,6 +76,6 @@ func dialTLS(t testing.TB, addr string, cfg *tls.Config) *client {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_ = c.SetDeadline(time.Now().Add(patience))
+	_ = c.SetDeadline(time.Now().Add(timeout))
 	return newClient(t, c)
 }

@@ -110,7 +110,7 @@ func TestTLSClientCertificates(t *testing.T) {
 			}
 			return tc.cert, nil
 		}}
-		client := &http.Client{Transport: &http.Transport{TLSClientConfig: cfg, DisableKeepAlives: true}, Timeout: patience}
+		client := &http.Client{Transport: &http.Transport{TLSClientConfig: cfg, DisableKeepAlives: true}, Timeout: timeout}
 		resp, err := client.Get("https://" + g.addr + "/test/a")
 		if err == nil {
 			resp.Body.Close()
@@ -229,7 +229,7 @@ func TestTLSTurnedAway(t *testing.T) {
 			return false
 		}
 		defer conn.Close()
-		_ = conn.SetDeadline(time.Now().Add(patience))
+		_ = conn.SetDeadline(time.Now().Add(timeout))
 		c := newClient(t, conn)
 		a := c.read()
 		if a != nil && (a.code() != 42900 || !a.Close) {
@@ -272,7 +272,7 @@ func TestTLSStreams(t *testing.T) {
 	}
 	defer conn.Close()
 	_ = conn.(*net.TCPConn).SetReadBuffer(128 << 10)
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(timeout))
 	slow := &slowConn{Conn: conn}
 	c := newClient(t, tls.Client(slow, &tls.Config{RootCAs: ca.pool, ServerName: "a.example"}))
 	c.send("GET /test/a HTTP/1.1\r\nHost: h\r\n\r\n")
@@ -364,7 +364,7 @@ func TestTLSReload(t *testing.T) {
 	cache := tls.NewLRUClientSessionCache(10)
 	for i := range 6 {
 		wg.Go(func() {
-			client := &http.Client{Timeout: patience, Transport: &http.Transport{
+			client := &http.Client{Timeout: timeout, Transport: &http.Transport{
 				DisableKeepAlives: i%2 == 0, TLSClientConfig: &tls.Config{RootCAs: ca.pool, ClientSessionCache: cache},
 			}}
 			defer client.CloseIdleConnections()

@@ -41,7 +41,7 @@ func (c *exchange) prepareGRPC() {
 	if !c.isGRPC() {
 		return
 	}
-	c.Upstream.Patience = upstream.Forever
+	c.Upstream.ResponseTimeout = upstream.Forever
 	if value, ok := c.Request.Fields.Value(grpcTimeout); ok {
 		c.Upstream.Timeout = readGRPCTimeout(value)
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// patience bounds every wait of these tests.
-const patience = 3 * time.Minute
+// timeout bounds every wait of these tests.
+const timeout = 3 * time.Minute
 
 // gateway is a Proxy that serves on a socket.
 type gateway struct {
@@ -39,8 +39,8 @@ func newGateway(t testing.TB, change func(*Config)) *gateway {
 	cfg := Config{Quota: admitAll{}, Logger: slog.New(slog.DiscardHandler), Registerer: g.reg}
 	cfg.UpstreamHold = 100 * time.Millisecond // a backend of a test may be slow
 	// A busy machine can stop a test for seconds. Only tests of a time limit have a short one.
-	cfg.HeaderTimeout, cfg.BodyTimeout, cfg.WriteTimeout, cfg.IdleTimeout = patience, patience, patience, patience
-	cfg.UpstreamTimeout, cfg.UpstreamIdleTimeout, cfg.UpstreamConnectTimeout, cfg.UpstreamConnWait = patience, patience, time.Minute, 10*time.Second
+	cfg.HeaderTimeout, cfg.BodyTimeout, cfg.WriteTimeout, cfg.IdleTimeout = timeout, timeout, timeout, timeout
+	cfg.UpstreamTimeout, cfg.UpstreamIdleTimeout, cfg.UpstreamConnectTimeout, cfg.UpstreamConnWait = timeout, timeout, time.Minute, 10*time.Second
 	if change != nil {
 		change(&cfg)
 	}
@@ -56,7 +56,7 @@ func newGateway(t testing.TB, change func(*Config)) *gateway {
 	served := make(chan error, 1)
 	go func() { served <- g.Serve(ln) }()
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
 		if err := g.Shutdown(ctx); err != nil {
 			t.Errorf("shutdown: %v", err)
@@ -177,7 +177,7 @@ func stopped(c *Config) {
 // eventually polls until ok or the test's patience ends.
 func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(timeout); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		if ok() {
 			return
 		}

@@ -56,7 +56,7 @@ func speakers(t *testing.T, change func(*Config), domains ...*catalog.Domain) (o
 		if s.g == over {
 			url = "https://" + s.g.addr
 		}
-		client := &http.Client{Transport: transport, Timeout: patience, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+		client := &http.Client{Transport: transport, Timeout: timeout, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 		all = append(all, speaker{s.name, url, client, s.wants})
 	}
 	return over, plain, all
@@ -310,7 +310,7 @@ func TestHTTP2Stop(t *testing.T) {
 		}
 		return len(up.requests()) > 0
 	})
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	stopped := make(chan error, 1)
 	go func() { stopped <- g.Shutdown(ctx) }()
@@ -391,7 +391,7 @@ func TestHTTP2FirstUpload(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	_ = c.SetDeadline(time.Now().Add(patience))
+	_ = c.SetDeadline(time.Now().Add(timeout))
 	const headers, data, reset, settings = 1, 0, 3, 4
 	frame := func(kind, flags, stream byte, payload string) string {
 		return string([]byte{byte(len(payload) >> 16), byte(len(payload) >> 8), byte(len(payload)), kind, flags, 0, 0, 0, stream}) + payload

@@ -172,7 +172,7 @@ func TestHTTP2TrustedIdle(t *testing.T) {
 		_, _ = io.WriteString(c, http2.ClientPreface)
 		f := http2.NewFramer(c, c)
 		_ = f.WriteSettings()
-		wait := patience
+		wait := timeout
 		if trusted {
 			wait = time.Second // that nothing comes is what is tested
 		}

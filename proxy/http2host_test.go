@@ -35,7 +35,7 @@ func TestHTTP2Host(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_ = c.SetDeadline(time.Now().Add(patience))
+		_ = c.SetDeadline(time.Now().Add(timeout))
 		_, _ = io.WriteString(c, http2.ClientPreface)
 		f := http2.NewFramer(c, c)
 		f.ReadMetaHeaders = hpack.NewDecoder(4096, nil)

@@ -81,7 +81,7 @@ func slowReaders(t *testing.T, g *gateway, n int) (leave func(), rejected bool) 
 		t.Cleanup(func() { _ = c.Close() })
 		all = append(all, c)
 		_ = c.(*net.TCPConn).SetReadBuffer(4 << 10)
-		_ = c.SetDeadline(time.Now().Add(patience))
+		_ = c.SetDeadline(time.Now().Add(timeout))
 		if _, err := io.WriteString(c, "GET /k/endless HTTP/1.1\r\nHost: h\r\n\r\n"); err != nil {
 			t.Fatal(err)
 		}
@@ -267,7 +267,7 @@ func TestHTTP2Windows(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer c.Close()
-			_ = c.SetDeadline(time.Now().Add(patience))
+			_ = c.SetDeadline(time.Now().Add(timeout))
 			if _, err := io.WriteString(c, http2.ClientPreface); err != nil {
 				t.Fatal(err)
 			}
@@ -293,7 +293,7 @@ func TestHTTP2Windows(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	_ = c.SetDeadline(time.Now().Add(patience))
+	_ = c.SetDeadline(time.Now().Add(timeout))
 	if _, err := io.ReadFull(c, make([]byte, len(http2.ClientPreface))); err != nil {
 		t.Fatal(err)
 	}

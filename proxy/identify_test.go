@@ -254,7 +254,7 @@ func TestBodyShareBehindProxy(t *testing.T) {
 	up := startRecorder(t, says(ok200))
 	g := startGateway(t, func(c *Config) {
 		trusting(t, "127.0.0.9")(c)
-		c.BodyMemory, c.BodyTimeout = 8<<20, patience
+		c.BodyMemory, c.BodyTimeout = 8<<20, timeout
 	}, domainOf("test", up.url(), everything...))
 	const length = 300 << 10
 	begin := func(from string) *client {

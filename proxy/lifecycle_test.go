@@ -134,7 +134,7 @@ func TestShutdownAtOnce(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-		case <-time.After(patience):
+		case <-time.After(timeout):
 			t.Fatal("it goes on serving")
 		}
 	}

@@ -73,7 +73,7 @@ func dialFrom(t testing.TB, addr string, i byte) *client {
 	if err != nil {
 		t.Skipf("no connection from 127.0.0.%d here: %v", i, err)
 	}
-	_ = c.SetDeadline(time.Now().Add(patience))
+	_ = c.SetDeadline(time.Now().Add(timeout))
 	return newClient(t, c)
 }
 

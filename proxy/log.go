@@ -29,9 +29,9 @@ const (
 	keyTookSeconds = "tookSeconds"
 )
 
-// failurePause is how long a failure of the same domain and reason is only
+// failureInterval is how long a failure of the same domain and reason is only
 // counted after one was logged: servers fail at the rate of requests.
-const failurePause = 10 * time.Second
+const failureInterval = 10 * time.Second
 
 // failureLog logs the failures of the servers of one domain.
 type failureLog struct {
@@ -41,7 +41,7 @@ type failureLog struct {
 	by [upstream.Reasons]sparse
 }
 
-// sparse lets one line of a kind through each failurePause, and counts the others.
+// sparse lets one line of a kind through each failureInterval, and counts the others.
 type sparse struct {
 	mu      sync.Mutex
 	last    time.Time
@@ -52,7 +52,7 @@ type sparse struct {
 func (s *sparse) line(now time.Time) (omitted int, due bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.last.IsZero() && now.Sub(s.last) < failurePause {
+	if !s.last.IsZero() && now.Sub(s.last) < failureInterval {
 		s.omitted++
 		return 0, false
 	}

@@ -111,7 +111,7 @@ func TestProviderTokens(t *testing.T) {
 			t.Errorf("%s %.60s: %+v, want %d", c.target, c.fields, a, c.status)
 		}
 	}
-	if age := g.metric(t, "tollgate_proxy_key_set_age_seconds", p.URL); age <= 0 || age > patience.Seconds() {
+	if age := g.metric(t, "tollgate_proxy_key_set_age_seconds", p.URL); age <= 0 || age > timeout.Seconds() {
 		t.Errorf("the keys are %v s old", age)
 	}
 	g.deploy(t, 2, parsed(t, "url", up.url(), "", "GET /a"))

@@ -77,7 +77,7 @@ func TestProxyProtocol(t *testing.T) {
 	for _, overTLS := range []bool{false, true} {
 		g := startGateway(t, func(c *Config) {
 			trusting(t, "127.0.0.9", "10.0.0.0/8")(c)
-			c.ProxyProtocol, c.HeaderTimeout = true, patience
+			c.ProxyProtocol, c.HeaderTimeout = true, timeout
 			if overTLS {
 				secured(&tls.Config{Certificates: []tls.Certificate{ca.pair("a.example")}})(c)
 			}
@@ -90,7 +90,7 @@ func TestProxyProtocol(t *testing.T) {
 					c.pieces(tc.header, piece)
 					if overTLS {
 						c = newClient(t, tls.Client(c.Conn, &tls.Config{RootCAs: ca.pool, ServerName: "a.example"}))
-						_ = c.SetDeadline(time.Now().Add(patience))
+						_ = c.SetDeadline(time.Now().Add(timeout))
 					}
 					c.send(withFields("/test/a", "X-Forwarded-For: 6.6.6.6\r\n"))
 					if tc.client == "" {

@@ -51,7 +51,7 @@ func echoServer(t testing.TB) *httptest.Server {
 
 func openSocket(t testing.TB, g *gateway, path string) *websocket.Conn {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	c, resp, err := websocket.Dial(ctx, "ws://"+g.addr+path, &websocket.DialOptions{Subprotocols: []string{"echo"}})
 	if err != nil {
@@ -65,7 +65,7 @@ func openSocket(t testing.TB, g *gateway, path string) *websocket.Conn {
 // echo sends a message and wants it back.
 func echo(t testing.TB, c *websocket.Conn, message string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	done := make(chan error, 1)
 	go func() { done <- c.Write(ctx, websocket.MessageText, []byte(message)) }()
@@ -97,7 +97,7 @@ func TestWebSocket(t *testing.T) {
 	for _, size := range []int{0, 1, 125, 126, 2047, 2048, 2049, 65535, 65536, 1 << 20} {
 		echo(t, c, pattern(size))
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	w, err := c.Writer(ctx, websocket.MessageText)
 	if err != nil {

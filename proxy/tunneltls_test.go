@@ -33,7 +33,7 @@ func TestTunnelOverTLS(t *testing.T) {
 				return c.Conn, nil
 			}
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		defer cancel()
 		c, resp, err := websocket.Dial(ctx, "wss://"+g.addr+"/test/a", &websocket.DialOptions{HTTPClient: &http.Client{Transport: transport}, Subprotocols: []string{"echo"}})
 		if err != nil {

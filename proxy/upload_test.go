@@ -143,7 +143,7 @@ func TestSlowReader(t *testing.T) {
 	c := dial(t, g.addr)
 	defer c.Close()
 	_ = c.Conn.(*net.TCPConn).SetReadBuffer(256 << 10)
-	_ = c.SetDeadline(time.Now().Add(6 * patience))
+	_ = c.SetDeadline(time.Now().Add(6 * timeout))
 	c.send("GET /test/a HTTP/1.1\r\nHost: h\r\n\r\n")
 	n, buf := 0, make([]byte, 512<<10)
 	for n < len(body) {

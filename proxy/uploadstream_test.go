@@ -104,7 +104,7 @@ func TestUploadCut(t *testing.T) {
 	start := func(timeout time.Duration) *gateway {
 		return startGateway(t, func(c *Config) { c.BodyTimeout, c.MaxRequestBody = timeout, 1<<20 }, domainOf("test", up.URL, everything...))
 	}
-	g, hasty := start(patience), start(time.Second)
+	g, hasty := start(timeout), start(time.Second)
 	some := strings.Repeat("x", 100_000)
 	for _, tc := range []struct {
 		name, raw string

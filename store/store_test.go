@@ -18,8 +18,8 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// patience is how long a test waits for a state before it fails.
-const patience = 3 * time.Minute
+// timeout is how long a test waits for a state before it fails.
+const timeout = 3 * time.Minute
 
 // tcp is a Network of one port.
 type tcp struct{ net.Listener }
@@ -70,9 +70,9 @@ func found(t *testing.T, dir string) *Store {
 
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); {
+	for deadline := time.Now().Add(timeout); !ok(); {
 		if time.Now().After(deadline) {
-			t.Fatalf("waited %v, and still not: %s", patience, what)
+			t.Fatalf("waited %v, and still not: %s", timeout, what)
 		}
 		time.Sleep(2 * time.Millisecond) // between two looks, not for a state
 	}

@@ -9,9 +9,9 @@ import (
 	"github.com/valyala/fasthttp"
 )
 
-// redialPause is how long a connection that could not be made again waits, so
+// redialInterval is how long a connection that could not be made again waits, so
 // that calls to a server that is down do not take the cores from the others.
-const redialPause = 10 * time.Millisecond
+const redialInterval = 10 * time.Millisecond
 
 // caller makes the calls of one connection.
 type caller struct {
@@ -81,7 +81,7 @@ func (c *caller) request(ctx context.Context, counter int, begin, due, lateness 
 	if err := c.wire.dial(ctx); err != nil {
 		// Nothing was sent: no quota can have counted it.
 		c.record(Unknown, l.clock(), due, lateness)
-		pause(ctx, redialPause)
+		pause(ctx, redialInterval)
 		return l.clock(), nil
 	}
 	verdict := Unknown

@@ -186,7 +186,7 @@ func TestServerThatIsGone(t *testing.T) {
 	if lost := len(o.Requests) - sent; lost < 0 || lost > p.Connections {
 		t.Errorf("%d calls kept, the server saw %d of them", len(o.Requests), sent)
 	}
-	if o.Counts.Unknown == 0 || o.Counts.Unknown > uint64(p.Connections)*uint64(1+p.whole()/redialPause) {
+	if o.Counts.Unknown == 0 || o.Counts.Unknown > uint64(p.Connections)*uint64(1+p.whole()/redialInterval) {
 		t.Errorf("%d calls without an answer, from a server that was gone for less than %v", o.Counts.Unknown, p.whole())
 	}
 }

@@ -17,8 +17,8 @@ const (
 	mostMicros = 60_000_000
 	// flushEvery is how often a caller's figures join those of the others.
 	flushEvery = time.Second
-	// errorPause keeps callers from spinning where nothing answers.
-	errorPause = 10 * time.Millisecond
+	// errorInterval keeps callers from spinning where nothing answers.
+	errorInterval = 10 * time.Millisecond
 )
 
 // closedLoop is a closed loop of calls that are not HTTP, which load.Run makes.
@@ -27,8 +27,8 @@ type closedLoop struct {
 	callers       int
 	warmup, slice time.Duration
 	slices        int
-	// patience bounds the wait for answers after the end.
-	patience time.Duration
+	// timeout bounds the wait for answers after the end.
+	timeout time.Duration
 	// counter is what the calls count on, -1 for nothing: they are kept then.
 	counter int
 	// request makes one call for a caller. Callers call at the same time.
@@ -66,7 +66,7 @@ func (l *closedLoop) whole() time.Duration {
 
 // run makes the load and returns once the last call is answered.
 func (l *closedLoop) run(ctx context.Context) (*load.Outcome, error) {
-	bounded, cancel := context.WithTimeout(ctx, l.whole()+l.patience)
+	bounded, cancel := context.WithTimeout(ctx, l.whole()+l.timeout)
 	defer cancel()
 	l.since = newLatencies()
 	for range l.slices {
@@ -156,7 +156,7 @@ func (c *caller) run(ctx context.Context) {
 		end := time.Since(l.began)
 		c.record(verdict, begin, end)
 		if verdict == load.Unknown {
-			pause := time.NewTimer(errorPause)
+			pause := time.NewTimer(errorInterval)
 			select {
 			case <-pause.C:
 			case <-ctx.Done():

@@ -22,7 +22,7 @@ func TestClosedLoop(t *testing.T) {
 		var shown []load.Progress
 		began := time.Now()
 		loop := closedLoop{
-			callers: 2, warmup: 100 * time.Millisecond, slice: 500 * time.Millisecond, slices: 3, patience: time.Second,
+			callers: 2, warmup: 100 * time.Millisecond, slice: 500 * time.Millisecond, slices: 3, timeout: time.Second,
 			counter: 7,
 			request: func(_ context.Context, caller int) load.Verdict {
 				n := made[caller].Add(1)
@@ -92,7 +92,7 @@ func TestClosedLoopGivesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		loop := closedLoop{
-			callers: 3, slice: time.Second, slices: 2, patience: time.Minute, counter: -1,
+			callers: 3, slice: time.Second, slices: 2, timeout: time.Minute, counter: -1,
 			request: func(ctx context.Context, caller int) load.Verdict {
 				if caller == 0 {
 					<-ctx.Done()
@@ -121,7 +121,7 @@ func TestClosedLoopStopped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		loop := closedLoop{
-			callers: 1, slice: time.Hour, slices: 1, patience: time.Hour, counter: -1,
+			callers: 1, slice: time.Hour, slices: 1, timeout: time.Hour, counter: -1,
 			request: func(ctx context.Context, _ int) load.Verdict {
 				cancel()
 				<-ctx.Done()

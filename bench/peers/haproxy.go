@@ -54,10 +54,10 @@ func startHAProxyQuota(l *launch) error {
 		}
 	}
 	for i, p := range l.running.processes {
-		if err := p.AwaitListening(l.ctx, startPatience, listen[i]); err != nil {
+		if err := p.AwaitListening(l.ctx, startTimeout, listen[i]); err != nil {
 			return err
 		}
-		err := p.Await(l.ctx, startPatience, gates[i].Name+" is connected to its peers", func(ctx context.Context) error {
+		err := p.Await(l.ctx, startTimeout, gates[i].Name+" is connected to its peers", func(ctx context.Context) error {
 			return connected(ctx, control[i], l.Instances-1)
 		})
 		if err != nil {

@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	// startPatience is what one process of a peer gets to be ready.
-	startPatience = time.Minute
-	// stopPatience is what all of them get to stop in good order.
-	stopPatience = time.Minute
+	// startTimeout is what one process of a peer gets to be ready.
+	startTimeout = time.Minute
+	// stopTimeout is what all of them get to stop in good order.
+	stopTimeout = time.Minute
 	// threads is how many cores a proxy uses: what the benchmark is for has two.
 	threads = 2
 )
@@ -46,7 +46,7 @@ func (r *Running) CPU() (float64, error) { return process.CPU(r.processes...) }
 // have ended. An error tells of those that had ended before, or did not stop in
 // good order.
 func (r *Running) Stop() error {
-	ctx, cancel := context.WithTimeout(context.Background(), stopPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
 	var errs []error
 	for _, p := range slices.Backward(r.processes) {

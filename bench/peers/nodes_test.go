@@ -45,7 +45,7 @@ func startNodes(b *testing.B, each ...[]string) *ownNodes {
 			b.Fatal(err)
 		}
 		b.Cleanup(func() { _ = p.Stop(context.Background()) })
-		if err := p.AwaitOK(context.Background(), startPatience, "http://"+list[1]+"/readyz"); err != nil {
+		if err := p.AwaitOK(context.Background(), startTimeout, "http://"+list[1]+"/readyz"); err != nil {
 			b.Fatal(err)
 		}
 		c.listen, c.admin, c.processes = append(c.listen, list[0]), append(c.admin, list[1]), append(c.processes, p)

@@ -18,8 +18,8 @@ import (
 // of the running program's own file.
 const FolderVariable = "TOLLGATE_BENCH_PEERS"
 
-// versionPatience bounds the time that a program may take to tell its version.
-const versionPatience = 10 * time.Second
+// versionTimeout bounds the time that a program may take to tell its version.
+const versionTimeout = 10 * time.Second
 
 // Program is an executable file that a peer needs.
 type Program struct {
@@ -79,7 +79,7 @@ var number = regexp.MustCompile(`[0-9]+(\.[0-9]+)+[-+~.0-9A-Za-z]*`)
 // printed is a version that a program prints when it is run with a flag.
 func printed(flag string) func(context.Context, string) (string, error) {
 	return func(ctx context.Context, path string) (string, error) {
-		ctx, cancel := context.WithTimeout(ctx, versionPatience)
+		ctx, cancel := context.WithTimeout(ctx, versionTimeout)
 		defer cancel()
 		out, err := exec.CommandContext(ctx, path, flag).CombinedOutput()
 		if err != nil {

@@ -53,7 +53,7 @@ func (l *launch) startProxy(program Program, name string, command func(config st
 	}
 	l.running.Addresses = []string{listen}
 	if l.HTTP2 || l.Cert != "" {
-		return p.AwaitListening(l.ctx, startPatience, listen)
+		return p.AwaitListening(l.ctx, startTimeout, listen)
 	}
-	return p.AwaitOK(l.ctx, startPatience, "http://"+listen+proxyPath)
+	return p.AwaitOK(l.ctx, startTimeout, "http://"+listen+proxyPath)
 }

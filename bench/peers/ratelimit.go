@@ -81,7 +81,7 @@ func startRedis(l *launch) (address string, err error) {
 	if err != nil {
 		return "", err
 	}
-	return address, p.AwaitListening(l.ctx, startPatience, address)
+	return address, p.AwaitListening(l.ctx, startTimeout, address)
 }
 
 // startRatelimitInstance starts one instance. ready waits until it decides by
@@ -114,7 +114,7 @@ func startRatelimitInstance(l *launch, name, redis string) (address string, read
 		}
 		defer caller.close()
 		request := rateLimitRequest(ratelimitDomain, ratelimitKey, farValue)
-		return p.Await(l.ctx, startPatience, name+" decides by the limits", func(ctx context.Context) error {
+		return p.Await(l.ctx, startTimeout, name+" decides by the limits", func(ctx context.Context) error {
 			_, err := caller.decide(ctx, 0, request, farLimit)
 			return err
 		})

@@ -89,7 +89,7 @@ func (s *limitService) round(b *testing.B) {
 	request := rateLimitRequest(ratelimitDomain, ratelimitKey, farValue)
 	var before, after float64
 	loop := &closedLoop{
-		callers: limitCallers, warmup: limitWarmup, slice: limitRound, slices: 1, patience: 5 * time.Second, counter: -1,
+		callers: limitCallers, warmup: limitWarmup, slice: limitRound, slices: 1, timeout: 5 * time.Second, counter: -1,
 		request: func(ctx context.Context, caller int) load.Verdict {
 			v, _ := s.caller.decide(ctx, caller, request, farLimit)
 			return v

@@ -126,7 +126,7 @@ func (c *Config) loadRatelimit(ctx context.Context, t trial, warmup time.Duratio
 	}
 	var first atomic.Pointer[error]
 	loop := closedLoop{
-		callers: c.Connections, warmup: warmup, slice: c.Slice, slices: c.Slices, patience: c.Timeout, counter: counter,
+		callers: c.Connections, warmup: warmup, slice: c.Slice, slices: c.Slices, timeout: c.Timeout, counter: counter,
 		request: func(ctx context.Context, i int) load.Verdict {
 			verdict, err := caller.decide(ctx, i, request, limit)
 			if err != nil {

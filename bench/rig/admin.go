@@ -9,16 +9,16 @@ import (
 
 // Bounds of calls of the admin API.
 const (
-	// adminPatience is above what the nodes bound by themselves.
-	adminPatience = 40 * time.Second
-	// leaderPatience bounds asking a node who leads: it asks the others, too.
-	leaderPatience    = 2500 * time.Millisecond
+	// adminTimeout is above what the nodes bound by themselves.
+	adminTimeout = 40 * time.Second
+	// leaderTimeout bounds asking a node who leads: it asks the others, too.
+	leaderTimeout     = 2500 * time.Millisecond
 	mostResponseBytes = 64 << 20
 )
 
 // newHTTP makes the client of all calls that are no load.
 func newHTTP() *http.Client {
-	return &http.Client{Timeout: adminPatience, Transport: &http.Transport{MaxIdleConnsPerHost: importers}, CheckRedirect: api.NoRedirect}
+	return &http.Client{Timeout: adminTimeout, Transport: &http.Transport{MaxIdleConnsPerHost: importers}, CheckRedirect: api.NoRedirect}
 }
 
 // api calls the admin API of a node.

@@ -17,9 +17,9 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
-// startPatience is how long a step of a cluster's start may take, on a machine
+// startTimeout is how long a step of a cluster's start may take, on a machine
 // that has other work.
-const startPatience = 3 * time.Minute
+const startTimeout = 3 * time.Minute
 
 // Config says what cluster to run.
 type Config struct {
@@ -91,7 +91,7 @@ func (c *Cluster) start(ctx context.Context) error {
 		}
 	}
 	for _, n := range c.Nodes {
-		err := n.process().Await(ctx, startPatience, n.ID+" sees all nodes and a leader", func(ctx context.Context) error { return c.formed(ctx, n) })
+		err := n.process().Await(ctx, startTimeout, n.ID+" sees all nodes and a leader", func(ctx context.Context) error { return c.formed(ctx, n) })
 		if err != nil {
 			return err
 		}
@@ -139,7 +139,7 @@ func (c *Cluster) Kill(ctx context.Context, n *Node) error {
 
 // AwaitReady waits until a node's /readyz says so.
 func (c *Cluster) AwaitReady(ctx context.Context, n *Node) error {
-	return n.process().AwaitOK(ctx, startPatience, "http://"+n.admin+api.ReadyPath)
+	return n.process().AwaitOK(ctx, startTimeout, "http://"+n.admin+api.ReadyPath)
 }
 
 // Err is nil while all nodes run that nobody has killed, else how the first one

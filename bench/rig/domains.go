@@ -43,7 +43,7 @@ func (c *Cluster) Deploy(ctx context.Context, domains ...Domain) error {
 		if p == nil {
 			continue
 		}
-		err := p.Await(ctx, startPatience, n.ID+" serves "+last.Key, func(ctx context.Context) error { return c.serves(ctx, n, last.Key) })
+		err := p.Await(ctx, startTimeout, n.ID+" serves "+last.Key, func(ctx context.Context) error { return c.serves(ctx, n, last.Key) })
 		if err != nil {
 			return err
 		}

@@ -31,7 +31,7 @@ func (n *Node) process() *process.Process { return n.live.Load() }
 // Leader is the node that was elected last, as the nodes know it that answer
 // soon.
 func (c *Cluster) Leader(ctx context.Context) (*Node, error) {
-	ctx, cancel := context.WithTimeout(ctx, leaderPatience)
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	responses := make(chan api.ClusterStatus, len(c.Nodes))
 	for _, n := range c.Nodes {

@@ -16,8 +16,8 @@ const (
 	// MostPayload is the largest body that it takes and sends back, bytes: the
 	// gateway's own default.
 	MostPayload = 10 << 20
-	// originPatience is how long its connections get when it closes.
-	originPatience = time.Minute
+	// originTimeout is how long its connections get when it closes.
+	originTimeout = time.Minute
 )
 
 // originResponse is what a call without a body is answered.
@@ -79,10 +79,10 @@ func (o *Origin) URL() string { return "http://" + o.addr }
 // Close stops the server. Connections that do not end within a minute are an
 // error, and left to the end of the process.
 func (o *Origin) Close() error {
-	ctx, cancel := context.WithTimeout(context.Background(), originPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), originTimeout)
 	defer cancel()
 	if err := o.server.ShutdownWithContext(ctx); err != nil {
-		return fmt.Errorf("the backend does not stop within %v: %w", originPatience, err)
+		return fmt.Errorf("the backend does not stop within %v: %w", originTimeout, err)
 	}
 	return <-o.served
 }

@@ -102,7 +102,7 @@ func (r *Regions) Close() {
 func (r *Regions) AwaitShares(ctx context.Context, domain string) error {
 	for _, c := range r.Clusters {
 		n := c.Nodes[0]
-		err := n.process().Await(ctx, startPatience, n.ID+" has a share of "+domain, func(ctx context.Context) error {
+		err := n.process().Await(ctx, startTimeout, n.ID+" has a share of "+domain, func(ctx context.Context) error {
 			var known api.Regions
 			if err := c.api(n).Call(ctx, http.MethodGet, api.RegionsPath, nil, &known); err != nil {
 				return err

@@ -119,7 +119,7 @@ func TestCluster(t *testing.T) {
 		t.Errorf("CPU %v, %v", used, err)
 	}
 	var leader *Node
-	if err := c.Nodes[0].process().Await(ctx, startPatience, "a node leads", func(context.Context) (err error) {
+	if err := c.Nodes[0].process().Await(ctx, startTimeout, "a node leads", func(context.Context) (err error) {
 		leader, err = c.Leader(ctx)
 		return err
 	}); err != nil || !leader.Voter {

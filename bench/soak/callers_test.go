@@ -16,8 +16,8 @@ import (
 	"github.com/tollgate/tollgate/proxy/hmacsign"
 )
 
-// patience bounds one call.
-const patience = 3 * time.Minute
+// timeout bounds one call.
+const timeout = 3 * time.Minute
 
 // caller makes one call of a kind, or one session, and says what was wrong.
 type caller func(ctx context.Context, s *soak) error

@@ -52,7 +52,7 @@ func TestLameDuck(t *testing.T) {
 	wg.Wait()
 	select {
 	case <-s.node.Done():
-	case <-time.After(patience):
+	case <-time.After(timeout):
 		t.Fatal("it does not end")
 	}
 	if state := s.node.State(); state == nil || !state.Success() {

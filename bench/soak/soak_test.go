@@ -71,7 +71,7 @@ func start(t *testing.T, more ...string) *soak {
 	roots := x509.NewCertPool()
 	roots.AddCert(s.ca.cert)
 	s.http = &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, MaxIdleConnsPerHost: 100}}
-	if err := s.node.AwaitOK(t.Context(), patience, s.admin.URL+"/readyz"); err != nil {
+	if err := s.node.AwaitOK(t.Context(), timeout, s.admin.URL+"/readyz"); err != nil {
 		t.Fatal(err)
 	}
 	s.token, err = jwtauth.Issue(secret, "", 24*time.Hour, time.Now(), nil)
@@ -133,7 +133,7 @@ func TestSoak(t *testing.T) {
 	grown := func() bool {
 		return after.goroutines > before.goroutines+20 || after.descriptors > before.descriptors+20
 	}
-	for end := time.Now().Add(patience); grown() && time.Now().Before(end); { // a busy node rests before all is given up
+	for end := time.Now().Add(timeout); grown() && time.Now().Before(end); { // a busy node rests before all is given up
 		after = s.atRest(t)
 	}
 	t.Logf("after %v: %v", *durationFlag, after)
@@ -161,7 +161,7 @@ func (s *soak) work(t *testing.T, origins []string, during time.Duration) {
 		for range c.at {
 			wg.Go(func() {
 				for time.Now().Before(ends) && !t.Failed() {
-					ctx, cancel := context.WithTimeout(t.Context(), patience)
+					ctx, cancel := context.WithTimeout(t.Context(), timeout)
 					err := c.request(ctx, s)
 					cancel()
 					if err != nil {
@@ -176,7 +176,7 @@ func (s *soak) work(t *testing.T, origins []string, during time.Duration) {
 	}
 	for kind, session := range sessions {
 		wg.Go(func() {
-			ctx, cancel := context.WithDeadline(t.Context(), ends.Add(patience))
+			ctx, cancel := context.WithDeadline(t.Context(), ends.Add(timeout))
 			defer cancel()
 			if err := session(ctx, s, ends); err != nil {
 				t.Errorf("%s: %v", kind, err)
@@ -220,7 +220,7 @@ func (s *soak) atRest(t *testing.T) size {
 	t.Helper()
 	s.http.CloseIdleConnections()
 	last := size{goroutines: 1 << 30}
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(500 * time.Millisecond) {
+	for end := time.Now().Add(timeout); time.Now().Before(end); time.Sleep(500 * time.Millisecond) {
 		now, err := s.size(t.Context())
 		if err != nil {
 			t.Fatal(err)

@@ -135,11 +135,11 @@ func (d *Desk) request(request *slots.Request, r *rule) (o outcome, s seat, w *w
 // wait waits until a call has a place, or until its time is over.
 func (d *Desk) wait(w *waiter, r *rule, gone <-chan struct{}) (waited time.Duration) {
 	begin := d.cfg.Now()
-	patience := d.cfg.Wait
+	timeout := d.cfg.Wait
 	if w.patient {
-		patience = time.Duration(r.Wait) * time.Millisecond
+		timeout = time.Duration(r.Wait) * time.Millisecond
 	}
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	for {
 		select {

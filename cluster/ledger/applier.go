@@ -80,7 +80,7 @@ func (a *applier) apply(fl *inFlight, res quota.Result, err error) {
 	}
 	a.putBehind(again)
 	if len(a.parked.requests) == 0 {
-		a.parked.pause = 0
+		a.parked.backoff = 0
 	}
 }
 

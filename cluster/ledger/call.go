@@ -196,18 +196,18 @@ func (l *Ledger) wait(c *request, begin time.Time) (a response) {
 	return a
 }
 
-// rulesPause is the longest time that a call waits for new rules after its old ones were
+// rulesInterval is the longest time that a call waits for new rules after its old ones were
 // superseded.
-const rulesPause = 50 * time.Millisecond
+const rulesInterval = 50 * time.Millisecond
 
-// waitForRules waits until this node's replica has new rules, or for rulesPause. It returns
+// waitForRules waits until this node's replica has new rules, or for rulesInterval. It returns
 // false if the wait budget is over.
 func (l *Ledger) waitForRules(moved <-chan struct{}, begin time.Time) bool {
 	left := l.budget - time.Since(begin)
 	if left <= 0 {
 		return false
 	}
-	t := time.NewTimer(min(left, rulesPause))
+	t := time.NewTimer(min(left, rulesInterval))
 	defer t.Stop()
 	select {
 	case <-moved:

@@ -10,8 +10,8 @@ import (
 // from a lease and still wait for the decision of another counter. The node corrects this. Only counters
 // whose windows are recorded need it.
 
-// correctionPause is how long corrections wait for a frame that is sent for another reason, in ns.
-const correctionPause = int64(time.Second)
+// correctionInterval is how long corrections wait for a frame that is sent for another reason, in ns.
+const correctionInterval = int64(time.Second)
 
 // corrections has what the next frame corrects. It is protected by pending.mu.
 type corrections struct {
@@ -116,7 +116,7 @@ func (c *collector) collectCorrections(fl *inFlight, size int, others bool) {
 		return
 	}
 	if cs.due == 0 {
-		cs.due = fl.sent.mono + correctionPause
+		cs.due = fl.sent.mono + correctionInterval
 	}
 	if !others && !c.closing && fl.sent.mono < cs.due {
 		return

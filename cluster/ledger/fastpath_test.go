@@ -222,7 +222,7 @@ func TestClusterClock(t *testing.T) {
 func TestSystemClock(t *testing.T) {
 	clock := systemClock()
 	first := clock()
-	for deadline := time.Now().Add(patience); ; {
+	for deadline := time.Now().Add(timeout); ; {
 		now := clock()
 		if drift := now.drift - first.drift; drift > maxDrift || drift < -maxDrift {
 			t.Fatalf("the clocks come apart by %v", time.Duration(drift))

@@ -62,7 +62,7 @@ func (g *rig) decided(c *quota.Request) quota.Verdict {
 		if one.is() != waits {
 			break
 		}
-		g.after(time.Duration(mostPause))
+		g.after(time.Duration(maxBackoff))
 		g.step()
 	}
 	if one.is() == waits || one.is() == failed {

@@ -18,9 +18,9 @@ import (
 // poll waits until ok returns true.
 func poll(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); time.Sleep(time.Millisecond) { // pause between two attempts
+	for deadline := time.Now().Add(timeout); !ok(); time.Sleep(time.Millisecond) { // pause between two attempts
 		if time.Now().After(deadline) {
-			t.Fatalf("waited %v, and still not: %s", patience, what)
+			t.Fatalf("waited %v, and still not: %s", timeout, what)
 		}
 	}
 }
@@ -80,7 +80,7 @@ func count(t *testing.T, got <-chan taken, n int) (admitted, rejected, undecided
 			default:
 				rejected++
 			}
-		case <-time.After(patience):
+		case <-time.After(timeout):
 			t.Fatalf("a caller gets no answer; %d admitted, %d refused, %d undecided", admitted, rejected, undecided)
 		}
 	}
@@ -109,7 +109,7 @@ func TestBudget(t *testing.T) {
 	}
 	close(g.hold)
 	poll(t, "what nobody was there for is back", func() bool { return !g.busy() && g.usage().Used == 0 })
-	g.budget = patience
+	g.budget = timeout
 	if admitted, _, _ := count(t, g.takers(3, ""), 3); admitted != 3 {
 		t.Errorf("%d of 3 callers are admitted afterwards", admitted)
 	}
@@ -303,7 +303,7 @@ func crowd(t *testing.T, budget time.Duration, delay func(), limits ...quota.Lim
 func TestExactUnderLoad(t *testing.T) {
 	for range 5 {
 		const limit, callers, each = 4000, 16, 500
-		g, ledgers := crowd(t, patience, nil, quota.Limit{Max: limit, ResetSeconds: 3600})
+		g, ledgers := crowd(t, timeout, nil, quota.Limit{Max: limit, ResetSeconds: 3600})
 		var admitted, rejected atomic.Int64
 		var over atomic.Bool
 		var wg sync.WaitGroup

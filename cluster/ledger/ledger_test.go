@@ -142,7 +142,7 @@ func TestCallerThatGivesUpHasItsUnitsBack(t *testing.T) {
 			}
 			if c.goes == asked {
 				g.quiet("before the pause is over")
-				g.after(time.Duration(mostPause))
+				g.after(time.Duration(maxBackoff))
 				f := g.collect()
 				if f == nil || len(f.Takes) != 1 {
 					t.Fatalf("it is asked again as %+v", f)
@@ -151,7 +151,7 @@ func TestCallerThatGivesUpHasItsUnitsBack(t *testing.T) {
 				one.goes()
 				g.respond(f)
 			}
-			g.after(time.Duration(mostPause))
+			g.after(time.Duration(maxBackoff))
 			back := uint32(0)
 			for f := g.step(); f != nil; f = g.step() {
 				for _, r := range f.Returns {

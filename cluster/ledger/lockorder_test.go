@@ -43,7 +43,7 @@ func (m *machine) Send(_ context.Context, batch []byte) (quota.Result, error) {
 // ledger that kept its lock while it sends a frame would deadlock.
 func TestLockOrder(t *testing.T) {
 	m := &machine{state: newState(), params: rigLeases}
-	m.ledger = newLedger(Config{Node: "n1", Incarnation: 1, Wait: patience, Leases: rigLeases, Sender: m}, newMetrics(prometheus.NewRegistry()), systemClock())
+	m.ledger = newLedger(Config{Node: "n1", Incarnation: 1, Wait: timeout, Leases: rigLeases, Sender: m}, newMetrics(prometheus.NewRegistry()), systemClock())
 	m.state.SetMembers(1)
 	deploy := func(limit uint64) {
 		m.mu.Lock()
@@ -76,7 +76,7 @@ func TestLockOrder(t *testing.T) {
 	}()
 	select {
 	case <-done:
-	case <-time.After(patience):
+	case <-time.After(timeout):
 		t.Fatal("the ledger stands still: it waits for the state machine, under its own lock")
 	}
 }

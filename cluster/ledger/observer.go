@@ -74,7 +74,7 @@ func (l *Ledger) PhasesChanged(changed []quota.Info) {
 			continue
 		}
 		l.unpark() // parked calls may have waited for this change
-		l.parked.pause = 0
+		l.parked.backoff = 0
 		lc.askLogAgain()
 		lc.learn(info.Phase, span{info.Window, info.Ends, info.Max})
 		if lc.next != nil && lc.next.window < info.Window { // the log has forgotten it
@@ -86,7 +86,7 @@ func (l *Ledger) PhasesChanged(changed []quota.Info) {
 		case le.window == info.Window && info.Phase == quota.Draining:
 			l.metrics.drains.Inc()
 			if lc.common && le.left() > 0 {
-				lc.inLogUntil = l.clock().mono + calledBackPause
+				lc.inLogUntil = l.clock().mono + calledBackInterval
 			}
 			l.markLocked(lc, 0)
 		case le.window == info.Window: // the cluster has stopped waiting for this lease

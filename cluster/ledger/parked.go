@@ -2,11 +2,11 @@ package ledger
 
 import "time"
 
-// Bounds of the pause before undecided calls ask again. The pause doubles from leastPause
-// to mostPause.
+// Bounds of the pause before undecided calls ask again. The pause doubles from minBackoff
+// to maxBackoff.
 const (
-	leastPause = int64(2 * time.Millisecond)
-	mostPause  = int64(50 * time.Millisecond)
+	minBackoff = int64(2 * time.Millisecond)
+	maxBackoff = int64(50 * time.Millisecond)
 )
 
 // parked has the calls that are undecided, because other nodes may still return units. They
@@ -17,15 +17,15 @@ type parked struct {
 	kinds    map[groupKey]bool
 	// until is when the calls ask again, in mono ns. pause is the length of the newest
 	// pause, in ns.
-	until, pause int64
+	until, backoff int64
 }
 
 // park parks undecided calls of one kind. The caller holds the lock.
 func (p *pending) park(kind groupKey, undecided []*request, now int64) {
 	parked := &p.parked
 	if len(parked.requests) == 0 {
-		parked.pause = min(max(2*parked.pause, leastPause), mostPause)
-		parked.until = now + parked.pause
+		parked.backoff = min(max(2*parked.backoff, minBackoff), maxBackoff)
+		parked.until = now + parked.backoff
 		parked.kinds = map[groupKey]bool{}
 	}
 	parked.kinds[kind] = true

@@ -7,9 +7,9 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// recallPause is how long a node takes no new leases after Recall, in ns. Requests are decided in the log in
+// recallInterval is how long a node takes no new leases after Recall, in ns. Requests are decided in the log in
 // the meantime. The pause ends on its own, so a move that is never finished has no lasting effect.
-const recallPause = int64(2 * time.Second)
+const recallInterval = int64(2 * time.Second)
 
 // Recall returns this node's leases for the per-consumer limits of some APIs or products, so that the log has
 // their exact counts. It returns when the log has applied that, or when ctx ends.
@@ -27,7 +27,7 @@ func (l *Ledger) recallLocked(keys []string) {
 	if l.recalled.rules == nil || now >= l.recalled.until {
 		l.recalled.rules = map[uint64]bool{}
 	}
-	l.recalled.until, l.recalled.batch = now+recallPause, l.collector.seq
+	l.recalled.until, l.recalled.batch = now+recallInterval, l.collector.seq
 	for _, key := range keys {
 		for _, cls := range (*l.classes.Load())[key] {
 			for i := range cls {

@@ -19,10 +19,10 @@ type Relay interface {
 // decides the calls.
 const relayWait = 100 * time.Millisecond
 
-// A request with fewer than relayRequests calls delays the next one until relayPause after its start.
+// A request with fewer than relayRequests calls delays the next one until relayInterval after its start.
 // Otherwise, each request would carry one call, and cost more CPU time than the call.
 const (
-	relayPause    = 3 * time.Millisecond
+	relayInterval = 3 * time.Millisecond
 	relayRequests = 4
 )
 
@@ -198,7 +198,7 @@ func (l *Ledger) runRelay(ctx context.Context) {
 		case <-l.relay.wake:
 		}
 		for {
-			if pause := relayPause - time.Since(last); pause > 0 && fl.requests() < relayRequests {
+			if pause := relayInterval - time.Since(last); pause > 0 && fl.requests() < relayRequests {
 				sleep(ctx, pause)
 			}
 			last = time.Now()

@@ -13,8 +13,8 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// patience is how long a test waits for a state before it fails.
-const patience = 3 * time.Minute
+// timeout is how long a test waits for a state before it fails.
+const timeout = 3 * time.Minute
 
 // strictly makes every window strict from its first call, so that every call needs a frame.
 var strictly = quota.Params{LeaseMillis: quota.DefaultLeaseMillis, MinLease: quota.MaxMinLease}
@@ -94,7 +94,7 @@ func newRig(t *testing.T, limits ...quota.Limit) *rig {
 		t: t, registry: prometheus.NewRegistry(), params: rigLeases, version: quota.Third, begun: 1_000_000,
 		now: instant{mono: 5000 * ms}, state: newState(), seqs: map[string]uint64{},
 	}
-	g.Ledger = newLedger(Config{Node: "n1", Incarnation: 7, Wait: patience, Leases: g.params, Sender: g}, newMetrics(g.registry), g.clocks)
+	g.Ledger = newLedger(Config{Node: "n1", Incarnation: 7, Wait: timeout, Leases: g.params, Sender: g}, newMetrics(g.registry), g.clocks)
 	g.applier.stripes = 1 // one stripe, so that the last unit is found in one place
 	g.state.SetMembers(1)
 	g.deploy(limits...)

@@ -50,9 +50,9 @@ const (
 	scaleWait = 2 * time.Second
 	// scaleGroup is the interval at which a node makes the calls that are due, in ns.
 	scaleGroup = ms
-	// scalePatience is the longest virtual time, in ns, that a simulation waits in the end:
+	// scaleTimeout is the longest virtual time, in ns, that a simulation waits in the end:
 	// for windows to end, for calls to be answered, and for leases to return.
-	scalePatience = 5 * int64(time.Second)
+	scaleTimeout = 5 * int64(time.Second)
 	// farLimit is a maximum that no simulation reaches.
 	farLimit = 1_000_000_000
 	// perDomain is the number of endpoints of a domain.
@@ -158,7 +158,7 @@ func (f *fleet) run() (x scaleFigures) {
 	x.scaleTally = f.scaleTally
 	x.requests, x.waits = waitsOf(f.requests), waitsOf(f.waits)
 	x.snapshot = len(f.leader.state.Append(nil))
-	f.runUntil(f.now+scalePatience, f.windows.ended)
+	f.runUntil(f.now+scaleTimeout, f.windows.ended)
 	x.ends, x.tail = f.windows.means(), waitsOf(f.windows.tail)
 	x.finished = f.finish()
 	x.exactness = f.windows.check(f.leader.state)
@@ -171,11 +171,11 @@ func (f *fleet) finish() bool {
 	for _, n := range f.nodes {
 		n.calling = false
 	}
-	f.runUntil(f.now+scalePatience, f.idle)
+	f.runUntil(f.now+scaleTimeout, f.idle)
 	for _, n := range f.nodes {
 		n.giveBack()
 	}
-	f.runUntil(f.now+scalePatience, f.idle)
+	f.runUntil(f.now+scaleTimeout, f.idle)
 	return f.idle()
 }
 

@@ -185,12 +185,12 @@ func (l *Ledger) Notice(f *quota.Batch) {
 }
 
 const (
-	// commonPause is the longest pause between two calls in the log after which the leader leases a
+	// commonInterval is the longest pause between two calls in the log after which the leader leases a
 	// counter, in ns. The leader does not lease counters of rarer calls.
-	commonPause = int64(2 * time.Second)
-	// calledBackPause is how long the log decides the calls of a counter after it has called back a
+	commonInterval = int64(2 * time.Second)
+	// calledBackInterval is how long the log decides the calls of a counter after it has called back a
 	// common lease, in ns. Some of its calls need the log, and would call back the next lease, too.
-	calledBackPause = int64(10 * time.Second)
+	calledBackInterval = int64(10 * time.Second)
 )
 
 // wantCommon asks for a common lease of a counter, unless its calls are rare. n is the number of calls
@@ -198,7 +198,7 @@ const (
 func (p *pending) wantCommon(lc *localCounter, n uint32, at instant) {
 	since := at.mono - lc.asked
 	lc.asked = at.mono
-	if n == 1 && since >= commonPause || at.mono < lc.inLogUntil || lc.asking {
+	if n == 1 && since >= commonInterval || at.mono < lc.inLogUntil || lc.asking {
 		return
 	}
 	if lc.id.Caller != (quota.Digest{}) && p.callers.find(lc.id) != lc { // see collector.askFor

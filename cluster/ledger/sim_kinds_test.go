@@ -118,7 +118,7 @@ func (w *world) recentVersion() quota.Version {
 // few calls, so that a unit that returns to a lease stays there for a while.
 func (w *world) payHalf() {
 	w.kinds = simKinds{halfPaid: true, callers: 5 + w.rng.IntN(12), forgetful: w.chance(2), settles: w.chance(3)}
-	w.patience = 0.5 + 4*w.rng.Float64()
+	w.timeout = 0.5 + 4*w.rng.Float64()
 	w.limits = []quota.Limit{
 		{Max: uint64(20 + w.rng.IntN(200)), ResetSeconds: longSeconds},
 		{Endpoint: "e", Max: 5000, ResetSeconds: longSeconds, By: quota.ByIP, MaxCallers: 1},

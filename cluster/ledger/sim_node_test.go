@@ -227,7 +227,7 @@ func (w *world) ask(n *simNode, all []*quota.Request) bool {
 			w.check.asks(n, c, recs[i])
 			w.check.byLeader(n, c) // the leader may have paid its own call from the next window
 			w.on(n, 0, n.step)
-			w.after(w.between(w.patience, 2.5*w.patience), func() { c.state.CompareAndSwap(requestWaiting, requestGone) })
+			w.after(w.between(w.timeout, 2.5*w.timeout), func() { c.state.CompareAndSwap(requestWaiting, requestGone) })
 		}
 		if decided[i] != 1 {
 			w.check.fail("a request with %d calls got %d verdicts for call %d", len(all), decided[i], i+1)

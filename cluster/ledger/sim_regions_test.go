@@ -118,7 +118,7 @@ func drawLand(seed uint64, broken mutation, faults bool) *land {
 	}
 	for i := range l.regions {
 		r := &simRegion{land: l, name: fmt.Sprint("r", i+1), names: map[uint64]quota.LimitName{}, windows: map[counterWindow]int64{}, by: by, idle: math.Pow(5, float64(l.rng.IntN(4)))}
-		w := &world{rng: rand.New(rand.NewPCG(seed, uint64(10+i))), seed: seed*3 + 2, broken: broken, region: r, version: quota.Fifth, patience: 2500}
+		w := &world{rng: rand.New(rand.NewPCG(seed, uint64(10+i))), seed: seed*3 + 2, broken: broken, region: r, version: quota.Fifth, timeout: 2500}
 		r.w, r.drained, r.rejected = w, map[callerWindowEnd]bool{}, map[callerWindowEnd]bool{}
 		w.check = newChecker(w)
 		w.faults = l.faults && l.rng.IntN(2) == 0

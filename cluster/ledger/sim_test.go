@@ -61,8 +61,8 @@ type world struct {
 	nodes  []*simNode
 	limits []quota.Limit
 	params quota.Params
-	// patience is the shortest time after which a caller gives up, in ms.
-	patience float64
+	// timeout is the shortest time after which a caller gives up, in ms.
+	timeout float64
 	// relays makes the leader lease small counters for all nodes.
 	relays bool
 	// forAll: the limits are such small ones.
@@ -163,9 +163,9 @@ func newWorld(seed uint64, broken mutation) *world {
 	case 1:
 		w.limits = append(w.limits, quota.Limit{Endpoint: "e", Max: w.limit(), ResetSeconds: longSeconds})
 	}
-	w.patience = 100
+	w.timeout = 100
 	if w.faults && w.chance(3) { // calls often give up after they have paid from one of their counters
-		w.patience = 0.5 + 4*w.rng.Float64()
+		w.timeout = 0.5 + 4*w.rng.Float64()
 	}
 	w.drawKinds()
 	w.drawRejections()

@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	// settledPause is how long a counter is not asked for again after the answers: the log does not have them yet.
-	settledPause = 50 * time.Millisecond
-	// helloPause is the time between two messages to a region if there is nothing to ask or to say.
-	helloPause = 2 * time.Second
-	// downPause is the same for a region that has not answered. Perhaps it has a new leader.
-	downPause = 300 * time.Millisecond
+	// settledInterval is how long a counter is not asked for again after the answers: the log does not have them yet.
+	settledInterval = 50 * time.Millisecond
+	// helloInterval is the time between two messages to a region if there is nothing to ask or to say.
+	helloInterval = 2 * time.Second
+	// downInterval is the same for a region that has not answered. Perhaps it has a new leader.
+	downInterval = 300 * time.Millisecond
 )
 
 // State is what the leader reads of its state machine.
@@ -112,7 +112,7 @@ func (d *Desk) Want(list []quota.Want, now time.Time) {
 		case i != nil && (!w.Last || i.want.Last && i.want.Asked == w.Asked):
 			i.want.Asked = w.Asked
 			continue
-		case i == nil && (!w.Last || done.asked == w.Asked) && now.Sub(done.at) < settledPause:
+		case i == nil && (!w.Last || done.asked == w.Asked) && now.Sub(done.at) < settledInterval:
 			continue
 		case i == nil:
 			i = &inquiry{}
@@ -152,9 +152,9 @@ func (d *Desk) Next(to string, now time.Time) *Question {
 			q.wants = append(q.wants, i.want)
 		}
 	}
-	news, pause := !st.Says(&o.told), helloPause
+	news, pause := !st.Says(&o.told), helloInterval
 	if o.down {
-		pause = downPause
+		pause = downInterval
 	}
 	if len(q.wants) == 0 && (!news || o.down) && now.Sub(o.hello) < pause {
 		return nil
@@ -294,7 +294,7 @@ func (d *Desk) settle(now time.Time) (list []quota.Settled) {
 	})
 	if len(d.settled) > 2*quota.MaxWants {
 		for t, done := range d.settled {
-			if now.Sub(done.at) >= settledPause {
+			if now.Sub(done.at) >= settledInterval {
 				delete(d.settled, t)
 			}
 		}

@@ -67,7 +67,7 @@ func TestInquiry(t *testing.T) {
 	if q := d.Next("ap", now); q != nil {
 		t.Errorf("a region that does not answer is asked %+v", q)
 	}
-	if q := d.Next("ap", now.Add(downPause)); q == nil || len(q.wants) != 0 {
+	if q := d.Next("ap", now.Add(downInterval)); q == nil || len(q.wants) != 0 {
 		t.Errorf("a region that has not answered gets no greeting, but %+v", q)
 	}
 }

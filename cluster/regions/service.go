@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// lookPause is the time between two looks whether there is something to say.
-	lookPause = 100 * time.Millisecond
+	// lookInterval is the time between two looks whether there is something to say.
+	lookInterval = 100 * time.Millisecond
 	// responseTimeout is how long another region may take to answer.
 	responseTimeout = 2 * time.Second
 	// recallWithin is how long an answer waits for units that nodes hold, or for the begin of a window. Nodes need some
@@ -99,7 +99,7 @@ func wakeUp(ch chan struct{}) {
 
 // run names the region in the log, and settles what no other region can be asked for.
 func (s *Service) run() {
-	tick := time.NewTicker(lookPause)
+	tick := time.NewTicker(lookInterval)
 	defer tick.Stop()
 	for s.ctx.Err() == nil {
 		if s.log.Leads() && s.log.Known() {
@@ -132,7 +132,7 @@ func (s *Service) apply(e *quota.RegionEntry) {
 
 // talk asks and tells another region.
 func (s *Service) talk(to string) {
-	tick := time.NewTicker(lookPause)
+	tick := time.NewTicker(lookInterval)
 	defer tick.Stop()
 	failing := false
 	for s.ctx.Err() == nil {

@@ -61,10 +61,10 @@ func TestWatcher(t *testing.T) {
 			}
 			began, at = time.Now(), nil
 		}
-		expect(time.Hour+time.Second, "a", watchPause)
+		expect(time.Hour+time.Second, "a", watchInterval)
 		for range 5 { // half written, for a while
 			set(func() { says += "b" })
-			expect(watchPause, "a")
+			expect(watchInterval, "a")
 		}
 		expect(time.Minute, "abbbbb", time.Second) // the next look
 		set(func() { says, busy = "c", true })
@@ -107,7 +107,7 @@ func TestWatcherAfterLongAttempt(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		w.run(ctx)
-		if want := []time.Duration{watchPause + 40*time.Second, 3*watchPause + 80*time.Second}; !slices.Equal(at, want) {
+		if want := []time.Duration{watchInterval + 40*time.Second, 3*watchInterval + 80*time.Second}; !slices.Equal(at, want) {
 			t.Errorf("applied at %v, want %v", at, want)
 		}
 	})

@@ -30,7 +30,7 @@ type devChild struct {
 // is live.
 func startDev(t *testing.T, args ...string) *devChild {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	t.Cleanup(cancel)
 	c := &devChild{cmd: exec.CommandContext(ctx, os.Args[0], append([]string{"dev"}, args...)...), tmp: t.TempDir()}
 	c.cmd.Env = append(os.Environ(), envChild+"=real", "TMPDIR="+c.tmp,

@@ -20,8 +20,8 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 )
 
-// whoPatience is how long a node may take to say which cluster it belongs to.
-const whoPatience = 5 * time.Second
+// whoTimeout is how long a node may take to say which cluster it belongs to.
+const whoTimeout = 5 * time.Second
 
 // region is one of the clusters that --admin-url names. Its client knows the URLs of this cluster alone.
 type region struct {
@@ -85,7 +85,7 @@ func (a *app) regions(ctx context.Context, c *client) ([]region, error) {
 
 // hasMembersAt reports whether every URL is the admin address of one of the cluster's own members.
 func (c *client) hasMembersAt(ctx context.Context, urls []string) bool {
-	ctx, cancel := context.WithTimeout(ctx, whoPatience)
+	ctx, cancel := context.WithTimeout(ctx, whoTimeout)
 	defer cancel()
 	status, err := (&api.Client{URL: c.urls[0], Token: c.token, HTTP: c.http}).Cluster(ctx)
 	return err == nil && !slices.ContainsFunc(urls, func(url string) bool {
@@ -125,7 +125,7 @@ func isUntrusted(err error) bool {
 
 // who asks all nodes at the same time which cluster they belong to.
 func (c *client) who(ctx context.Context) []belonging {
-	ctx, cancel := context.WithTimeout(ctx, whoPatience)
+	ctx, cancel := context.WithTimeout(ctx, whoTimeout)
 	defer cancel()
 	list := make([]belonging, len(c.urls))
 	done := make(chan struct{})

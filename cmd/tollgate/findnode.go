@@ -12,8 +12,8 @@ const (
 	// headStart is how long a node may take to say that it is ready before the next one
 	// is asked, too.
 	headStart = 200 * time.Millisecond
-	// askPatience bounds that question.
-	askPatience = time.Second
+	// askTimeout bounds that question.
+	askTimeout = time.Second
 )
 
 // inOrder are the URLs with a ready node first. A node that hangs, or that has left its
@@ -23,7 +23,7 @@ func (c *client) inOrder(ctx context.Context) []string {
 	if len(c.urls) == 1 {
 		return c.urls
 	}
-	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	type response struct {
 		url         string

@@ -157,7 +157,7 @@ func startChild(t *testing.T, kind string, args ...string) *child {
 // startChildTo starts a child whose standard output is stdout.
 func startChildTo(t *testing.T, stdout *os.File, kind string, args ...string) *child {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	t.Cleanup(cancel)
 	cmd := exec.CommandContext(ctx, os.Args[0], append(words("node --id n1 --data-dir /d"), args...)...)
 	cmd.Env = append(os.Environ(), envChild+"="+kind)

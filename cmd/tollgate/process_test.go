@@ -19,8 +19,8 @@ import (
 	runner "github.com/tollgate/tollgate/node/nodetest/process"
 )
 
-// patience is how long a test waits for a state before it fails.
-const patience = 3 * time.Minute
+// timeout is how long a test waits for a state before it fails.
+const timeout = 3 * time.Minute
 
 // process is one node as an operator runs it: a command line, which is the same
 // for every start, and a directory.
@@ -51,8 +51,8 @@ func (p *process) wait() int {
 	p.t.Helper()
 	select {
 	case <-p.run.Done():
-	case <-time.After(patience):
-		p.t.Fatalf("%s still runs after %v", p.id, patience)
+	case <-time.After(timeout):
+		p.t.Fatalf("%s still runs after %v", p.id, timeout)
 	}
 	return p.run.State().ExitCode()
 }
@@ -81,7 +81,7 @@ type fetched struct {
 }
 
 // patient is for calls that a node answers in its own time.
-var patient = &http.Client{Timeout: patience, Transport: &http.Transport{DisableKeepAlives: true}}
+var patient = &http.Client{Timeout: timeout, Transport: &http.Transport{DisableKeepAlives: true}}
 
 func fetch(client *http.Client, method, addr, path, body string) (fetched, error) {
 	req, err := http.NewRequest(method, "http://"+addr+path, strings.NewReader(body))
@@ -102,9 +102,9 @@ func fetch(client *http.Client, method, addr, path, body string) (fetched, error
 
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); {
+	for deadline := time.Now().Add(timeout); !ok(); {
 		if time.Now().After(deadline) {
-			t.Fatalf("waited %v, and still not: %s", patience, what)
+			t.Fatalf("waited %v, and still not: %s", timeout, what)
 		}
 		time.Sleep(5 * time.Millisecond) // between two looks, not for a state
 	}
@@ -328,7 +328,7 @@ func (c *processes) load(key string, perNode int, nodes []*process, quit <-chan 
 	for _, p := range nodes {
 		for range perNode {
 			wg.Go(func() {
-				client := &http.Client{Timeout: patience, Transport: &http.Transport{}}
+				client := &http.Client{Timeout: timeout, Transport: &http.Transport{}}
 				defer client.CloseIdleConnections()
 				for {
 					select {

@@ -74,7 +74,7 @@ func Open(cfg Config) *Certificates { return openWith(cfg, nil) }
 // openWith is Open; tests bring a CA.
 func openWith(cfg Config, from authority) *Certificates {
 	if cfg.Pause == 0 {
-		cfg.Pause = firstPause
+		cfg.Pause = firstInterval
 	}
 	c := &Certificates{cfg: cfg, ca: from}
 	if from == nil {

@@ -29,8 +29,8 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// patience is how long a test waits for a state before it fails.
-const patience = 3 * time.Minute
+// timeout is how long a test waits for a state before it fails.
+const timeout = 3 * time.Minute
 
 const (
 	keyOne = "first-key-of-a-cluster-0123456789"
@@ -39,9 +39,9 @@ const (
 
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); {
+	for deadline := time.Now().Add(timeout); !ok(); {
 		if time.Now().After(deadline) {
-			t.Fatalf("waited %v, and still not: %s", patience, what)
+			t.Fatalf("waited %v, and still not: %s", timeout, what)
 		}
 		time.Sleep(2 * time.Millisecond) // between two looks, not for a state
 	}
@@ -302,7 +302,7 @@ func TestFailures(t *testing.T) {
 	cfg.CA = "https://127.0.0.1:9/dir"
 	c = b.open(cfg)
 	eventually(t, "another CA is asked at once", func() bool { f := c.failure("a.test"); return f.CA == cfg.CA && f.Count == 1 })
-	if got := c.pause(100); got != lastPause {
+	if got := c.pause(100); got != lastInterval {
 		t.Errorf("after 100 failures, the pause is %v", got)
 	}
 }

@@ -11,17 +11,17 @@ import (
 )
 
 const (
-	// lookPause is how often a node looks whether it leads, or the live domains have changed.
-	lookPause = 200 * time.Millisecond
-	// tidyPause is the most between two looks at everything that is stored.
-	tidyPause = time.Minute
+	// lookInterval is how often a node looks whether it leads, or the live domains have changed.
+	lookInterval = 200 * time.Millisecond
+	// tidyInterval is the most between two looks at everything that is stored.
+	tidyInterval = time.Minute
 	// atOnce bounds the orders at a time: a host that the CA cannot reach holds one up.
 	atOnce = 4
-	// firstPause and lastPause are those after failures: who has repaired something waits for
+	// firstInterval and lastInterval are those after failures: who has repaired something waits for
 	// an hour at most. Let's Encrypt allows five failures of a host, and another one every 12
 	// minutes.
-	firstPause, lastPause = time.Minute, time.Hour
-	maxErrorBytes         = 1 << 10
+	firstInterval, lastInterval = time.Minute, time.Hour
+	maxErrorBytes               = 1 << 10
 )
 
 // shift is what a node does while it leads.
@@ -47,7 +47,7 @@ type finished struct {
 
 // run orders what is due while this node leads.
 func (c *Certificates) run(ctx context.Context) {
-	tick := time.NewTicker(lookPause)
+	tick := time.NewTicker(lookInterval)
 	defer tick.Stop()
 	for ctx.Err() == nil {
 		if c.leads() {
@@ -82,7 +82,7 @@ func (c *Certificates) lead(ctx context.Context, tick <-chan time.Time) {
 	}
 	for c.leads() {
 		now := c.cfg.Clock()
-		if now.Sub(s.tidied) >= tidyPause || now.Before(s.tidied) {
+		if now.Sub(s.tidied) >= tidyInterval || now.Before(s.tidied) {
 			s.tidied, s.due = now, now
 			c.tidy(ctx)
 		}
@@ -105,7 +105,7 @@ func (c *Certificates) lead(ctx context.Context, tick <-chan time.Time) {
 
 // order begins the orders that are due, as many as may run at a time.
 func (c *Certificates) order(s *shift, now time.Time) {
-	s.due = now.Add(tidyPause)
+	s.due = now.Add(tidyInterval)
 	for _, host := range c.hosts() {
 		due := c.due(host)
 		switch {
@@ -118,7 +118,7 @@ func (c *Certificates) order(s *shift, now time.Time) {
 			s.running[host] = true
 			c.wg.Go(func() {
 				c.renew(s.ctx, host)
-				s.over <- finished{host, now.Add(askPause)} // the CA has just said
+				s.over <- finished{host, now.Add(askInterval)} // the CA has just said
 			})
 		}
 	}
@@ -211,8 +211,8 @@ func (c *Certificates) renew(ctx context.Context, host string) {
 func (c *Certificates) pause(before int) time.Duration {
 	pause := c.cfg.Pause
 	for range before {
-		if pause *= 2; pause >= lastPause {
-			return lastPause
+		if pause *= 2; pause >= lastInterval {
+			return lastInterval
 		}
 	}
 	return pause

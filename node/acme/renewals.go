@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// askPause is between two questions when a certificate is to be renewed. The CA can name a
-	// longer pause, up to maxAskPause (RFC 9773 4.3.2).
-	askPause, maxAskPause = 12 * time.Hour, 24 * time.Hour
+	// askInterval is between two questions when a certificate is to be renewed. The CA can name a
+	// longer pause, up to maxAskInterval (RFC 9773 4.3.2).
+	askInterval, maxAskInterval = 12 * time.Hour, 24 * time.Hour
 	// askAgain is the pause after a question without an answer.
 	askAgain = time.Hour
 )
@@ -54,12 +54,12 @@ func (c *Certificates) ask(ctx context.Context, host string) (next time.Time) {
 	now := c.cfg.Clock()
 	had := c.certificate(host)
 	if had == nil {
-		return now.Add(askPause)
+		return now.Add(askInterval)
 	}
 	said, err := c.ca.renewal(ctx, had.shown.Leaf)
 	switch {
 	case errors.Is(err, acmeca.ErrUnsupported):
-		return now.Add(askPause)
+		return now.Add(askInterval)
 	case err != nil:
 		c.cfg.Logger.Debug("the CA does not say when a certificate is to be renewed", "host", host, "error", err)
 		return now.Add(askAgain)
@@ -77,10 +77,10 @@ func (c *Certificates) ask(ctx context.Context, host string) (next time.Time) {
 			return now.Add(askAgain)
 		}
 	}
-	next = now.Add(askPause)
+	next = now.Add(askInterval)
 	if said.RetryAfter != nil && said.RetryAfter.After(next) {
 		next = *said.RetryAfter
-		if last := now.Add(maxAskPause); next.After(last) {
+		if last := now.Add(maxAskInterval); next.After(last) {
 			next = last
 		}
 	}

@@ -14,8 +14,8 @@ const (
 	maxSuspects = 1024
 	// suspicion is how long an address is remembered after its last refusal.
 	suspicion = time.Minute
-	// rejectionLogPause is the least time between two lines about one address.
-	rejectionLogPause = time.Second
+	// rejectionLogInterval is the least time between two lines about one address.
+	rejectionLogInterval = time.Second
 )
 
 // rejections logs callers who try tokens, without letting them fill the log. A token is too
@@ -52,7 +52,7 @@ func (r *rejections) rejected(remote string, err error) {
 	}
 	s.last = now
 	s.unlogged++
-	switch rest := rejectionLogPause - now.Sub(s.logged); {
+	switch rest := rejectionLogInterval - now.Sub(s.logged); {
 	case s.pending: // the line to come counts this one too
 	case rest <= 0:
 		r.log(s, at, now, err)

@@ -20,9 +20,9 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// Patience is how long a test waits for a state before it fails. It is no
+// Timeout is how long a test waits for a state before it fails. It is no
 // bound that anything is held to.
-const Patience = 3 * time.Minute
+const Timeout = 3 * time.Minute
 
 // Cluster is some nodes of one cluster.
 type Cluster struct {
@@ -112,7 +112,7 @@ func (c *Cluster) stop() {
 // Start starts a node that is down.
 func (n *Node) Start() {
 	n.c.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
 	var err error
 	if n.Node, err = node.Open(ctx, n.cfg); err != nil {
@@ -199,9 +199,9 @@ func (c *Cluster) StartAll() {
 // Eventually waits until ok holds.
 func Eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(Patience); !ok(); {
+	for deadline := time.Now().Add(Timeout); !ok(); {
 		if time.Now().After(deadline) {
-			t.Fatalf("waited %v, and still not: %s", Patience, what)
+			t.Fatalf("waited %v, and still not: %s", Timeout, what)
 		}
 		time.Sleep(2 * time.Millisecond) // between two looks, not for a state
 	}
@@ -239,7 +239,7 @@ func (c *Cluster) Deploy(document string) {
 	if err != nil {
 		c.t.Fatalf("document: %v", err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
 	cmd := catalog.Put(doc.Draft(), true)
 	var done cluster.Applied
@@ -261,7 +261,7 @@ func (c *Cluster) Deploy(document string) {
 // Spread waits until all members that run serve what this node has applied.
 func (n *Node) Spread() {
 	n.c.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
 	index := n.Store().Applied()
 	for _, m := range n.c.Up() {

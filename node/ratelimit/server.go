@@ -41,8 +41,8 @@ type health struct {
 	s *Service
 }
 
-// watchPause is how often watchers are told of changes.
-const watchPause = time.Second
+// watchInterval is how often watchers are told of changes.
+const watchInterval = time.Second
 
 func (h *health) Check(_ context.Context, r *grpc_health_v1.HealthCheckRequest) (*grpc_health_v1.HealthCheckResponse, error) {
 	if name := r.GetService(); name != "" && name != "ratelimit" {
@@ -57,7 +57,7 @@ func (h *health) Check(_ context.Context, r *grpc_health_v1.HealthCheckRequest) 
 
 func (h *health) Watch(r *grpc_health_v1.HealthCheckRequest, to grpc_health_v1.Health_WatchServer) error {
 	told := grpc_health_v1.HealthCheckResponse_UNKNOWN
-	tick := time.NewTicker(watchPause)
+	tick := time.NewTicker(watchInterval)
 	defer tick.Stop()
 	for {
 		now, err := h.Check(to.Context(), r)

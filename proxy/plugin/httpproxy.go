@@ -136,8 +136,8 @@ func (p *httpProxy) Serve(c *Exchange) (responded bool, err error) {
 	if p.clientHost {
 		c.Upstream.HostHeader = c.Upstream.Forwarded.Host
 	}
-	if c.Upstream.Patience != upstream.Forever {
-		c.Upstream.Patience = p.timeout
+	if c.Upstream.ResponseTimeout != upstream.Forever {
+		c.Upstream.ResponseTimeout = p.timeout
 	}
 	repeats := p.retry.allows(&c.Upstream)
 	err = p.send(c)

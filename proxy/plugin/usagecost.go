@@ -100,7 +100,7 @@ func (u *usageCost) begin(c *Exchange) error {
 	}
 	// Do not read the body of a gRPC call: the client may wait for a response before it sends
 	// more. Any client can claim that content type, so it must not lower the price.
-	if c.Upstream.Patience == upstream.Forever {
+	if c.Upstream.ResponseTimeout == upstream.Forever {
 		if u.request != nil {
 			u.assumeMost(b)
 		}

@@ -111,7 +111,7 @@ func (v *validate) checkBody(c *Exchange) (clientError string, err error) {
 	how, clientError := v.Of(c.Request.Fields.MediaType())
 	// Do not read the body of a gRPC call: it is not JSON, and the client may wait for a response
 	// before it sends more.
-	if how == nil || c.Upstream.Patience == upstream.Forever {
+	if how == nil || c.Upstream.ResponseTimeout == upstream.Forever {
 		return clientError, nil
 	}
 	if c.Request.Length > int64(v.room) {

@@ -18,9 +18,9 @@ type Client interface {
 var ErrLeft = errors.New("the client has left")
 
 // firstLook is how long a backend is silent before the first call of Client.Look. Most responses
-// arrive earlier and cost no such call. The pauses between the calls double up to longestPause,
+// arrive earlier and cost no such call. The pauses between the calls double up to longestInterval,
 // because thousands of streams may be silent most of the time.
 const (
-	firstLook    = 500 * time.Millisecond
-	longestPause = 5 * time.Second
+	firstLook       = 500 * time.Millisecond
+	longestInterval = 5 * time.Second
 )

@@ -83,7 +83,7 @@ func (s *Server) attempt(req *Request, a *Response, deadline time.Time) (what fa
 	if a.Bodiless {
 		return uncertain, nil
 	}
-	a.times = times{pause: req.patience(&s.cfg)}
+	a.times = times{pause: req.timeout(&s.cfg)}
 	if req.Timeout > 0 {
 		a.times.by = deadline
 	}

@@ -31,7 +31,7 @@ func (h *shared) do(req *Request, a *Response, by time.Time) (rest, fate, error)
 	}
 	began := time.Now()
 	ctx, cancel := context.WithCancel(context.Background())
-	r.watch = watch{client: req.Client, cancel: cancel, patience: req.patience(&s.cfg)}
+	r.watch = watch{client: req.Client, cancel: cancel, timeout: req.timeout(&s.cfg)}
 	if req.Timeout > 0 {
 		r.watch.end = by
 	}

@@ -11,8 +11,8 @@ import (
 type watch struct {
 	client Client
 	cancel context.CancelFunc // ends the request
-	// patience is how long the backend may be silent, or may accept no bytes of an upload.
-	patience time.Duration
+	// timeout is how long the backend may be silent, or may accept no bytes of an upload.
+	timeout time.Duration
 	// end is the deadline of the whole call. The zero Time: there is no deadline.
 	end time.Time
 
@@ -59,7 +59,7 @@ func (w *watch) sending(server bool) {
 	}
 	w.by = w.end
 	if now := time.Now(); server {
-		if by := now.Add(w.patience); w.end.IsZero() || by.Before(w.end) {
+		if by := now.Add(w.timeout); w.end.IsZero() || by.Before(w.end) {
 			w.by = by
 		}
 		w.arm(now)
@@ -120,7 +120,7 @@ func (w *watch) check() {
 			return
 		}
 		if again == 0 {
-			w.gap = min(2*w.gap, longestPause)
+			w.gap = min(2*w.gap, longestInterval)
 			again = w.gap
 		}
 		w.look = now.Add(again)

@@ -68,7 +68,7 @@ const lastWait = time.Second
 func (s *Server) begin(c *conn, req *Request, deadline time.Time) *upload {
 	u := &upload{
 		server: s, conn: c, src: req.Coming, head: append([]byte(nil), req.head...),
-		chunked: req.chunked(), announced: req.announced(), pause: req.patience(&s.cfg), done: make(chan struct{}),
+		chunked: req.chunked(), announced: req.announced(), pause: req.timeout(&s.cfg), done: make(chan struct{}),
 	}
 	if req.Timeout > 0 {
 		u.end = deadline

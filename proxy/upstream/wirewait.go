@@ -62,7 +62,7 @@ func (c *conn) look() (again time.Duration, err error) {
 		return 0, ErrLeft
 	}
 	if again == 0 {
-		c.pause = min(2*c.pause, longestPause)
+		c.pause = min(2*c.pause, longestInterval)
 		again = c.pause
 	}
 	return again, nil

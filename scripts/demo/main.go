@@ -28,7 +28,7 @@ const (
 	quota = 10
 	// quotaExceeded is the result code of a request beyond it.
 	quotaExceeded = 20004
-	patience      = time.Minute
+	timeout       = time.Minute
 )
 
 func main() {
@@ -58,12 +58,12 @@ func run(ctx context.Context, program string, out io.Writer) (err error) {
 		return err
 	}
 	defer func() {
-		stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+		stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 		defer cancel()
 		err = errors.Join(err, p.Stop(stop))
 	}()
 	var urls []string
-	err = p.Await(ctx, patience, "the demo API is live", func(context.Context) error {
+	err = p.Await(ctx, timeout, "the demo API is live", func(context.Context) error {
 		text, err := os.ReadFile(log)
 		if urls = regexp.MustCompile(`http://\S+/petstore/pets`).FindAllString(string(text), -1); len(urls) != nodes {
 			return errors.Join(err, fmt.Errorf("it has told %d addresses, must tell %d", len(urls), nodes))
@@ -73,7 +73,7 @@ func run(ctx context.Context, program string, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	client := &http.Client{Timeout: patience, Transport: &http.Transport{DisableKeepAlives: true}} // Go would repeat a request on a kept connection
+	client := &http.Client{Timeout: timeout, Transport: &http.Transport{DisableKeepAlives: true}} // Go would repeat a request on a kept connection
 	for i := range 2 * quota {
 		said, err := call(ctx, client, urls[i%nodes], i+1)
 		fmt.Fprintf(out, "%4d  %s  %s\n", i+1, urls[i%nodes], said)

@@ -17,8 +17,8 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
-// patience is how long a page may take, builds included.
-const patience = 10 * time.Minute
+// timeout is how long a page may take, builds included.
+const timeout = 10 * time.Minute
 
 // ports are what stands in a test for the ports that the pages name: those that nodes
 // have by default, 700N, 800N and 900N, 810N for backends, and 944N for other regions. Anything may
@@ -136,13 +136,13 @@ func shell(t *testing.T, dir, script string, env ...string) (string, error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	defer p.Kill()
 	select {
 	case <-p.Done():
 	case <-ctx.Done():
-		err = fmt.Errorf("it runs longer than %v", patience)
+		err = fmt.Errorf("it runs longer than %v", timeout)
 	}
 	out, readErr := os.ReadFile(log)
 	if err == nil && !p.State().Success() {

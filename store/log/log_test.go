@@ -20,8 +20,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// patience limits how long a test waits for a state.
-const patience = 3 * time.Minute
+// timeout limits how long a test waits for a state.
+const timeout = 3 * time.Minute
 
 // tcp is a Network with one port.
 type tcp struct{ net.Listener }
@@ -127,9 +127,9 @@ func startLeader(t *testing.T, id, dir string) *replica {
 
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); {
+	for deadline := time.Now().Add(timeout); !ok(); {
 		if time.Now().After(deadline) {
-			t.Fatalf("waited %v, and still not: %s", patience, what)
+			t.Fatalf("waited %v, and still not: %s", timeout, what)
 		}
 		time.Sleep(2 * time.Millisecond) // between two checks of the state
 	}
@@ -279,7 +279,7 @@ func TestLeaderMoved(t *testing.T) {
 	if err := r.Bootstrap(); err != nil {
 		t.Fatal(err)
 	}
-	timeout := time.After(patience)
+	timeout := time.After(timeout)
 	for id := ""; id != "n1"; id, _ = r.Leader() {
 		select {
 		case <-r.LeaderMoved():
@@ -381,7 +381,7 @@ func TestNoStampBeforeTheClocks(t *testing.T) {
 	}()
 	select {
 	case <-locked:
-	case <-time.After(patience):
+	case <-time.After(timeout):
 		t.Error("the others are asked with the lock held")
 	}
 	for range 2 {

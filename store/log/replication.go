@@ -18,7 +18,7 @@ import (
 // It sends at most maxRequestBytes at a time. Raft only limits the number of entries, and
 // heartbeats wait behind a large request.
 //
-// It tries to reach a member every retryPause. Raft itself would pause for up to 10 s after the
+// It tries to reach a member every retryInterval. Raft itself would pause for up to 10 s after the
 // member is back.
 //
 // It keeps heartbeats from changing the term of a leader: see SetHeartbeatHandler.
@@ -54,8 +54,8 @@ type peerProgress struct {
 	failed time.Time
 }
 
-// retryPause is the time between two attempts to reach a member.
-const retryPause = 50 * time.Millisecond
+// retryInterval is the time between two attempts to reach a member.
+const retryInterval = 50 * time.Millisecond
 
 var errOtherTerm = errors.New("a heartbeat does not begin a term: an entry must come first")
 
@@ -92,7 +92,7 @@ func (r *replication) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 		if isHeartbeat(args) || !r.leads(args.Term, id) {
 			return err
 		}
-		pause := time.NewTimer(retryPause)
+		pause := time.NewTimer(retryInterval)
 		select {
 		case <-pause.C:
 		case <-r.closed:

@@ -190,7 +190,7 @@ func TestReset(t *testing.T) {
 	defer ln.Close()
 	n := newRaftNetwork(Config{ID: "n1", Network: tcp{ln}}, nil)
 	dial := func(id string) net.Conn {
-		c, err := n.Dial(raft.ServerAddress(withID(id, ln.Addr().String())), patience)
+		c, err := n.Dial(raft.ServerAddress(withID(id, ln.Addr().String())), timeout)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -205,7 +205,7 @@ func TestReset(t *testing.T) {
 	if _, err := other.Write([]byte("x")); err != nil {
 		t.Errorf("the other node's: %v", err)
 	}
-	if _, err := n.Dial("127.0.0.1:1", patience); !errors.Is(err, errNoServer) {
+	if _, err := n.Dial("127.0.0.1:1", timeout); !errors.Is(err, errNoServer) {
 		t.Errorf("an address without an ID: %v", err)
 	}
 }
@@ -230,7 +230,7 @@ func TestHungDisk(t *testing.T) {
 		if !errors.Is(err, ErrDiskHung) {
 			t.Error(err)
 		}
-	case <-time.After(patience):
+	case <-time.After(timeout):
 		t.Error("the leader goes on leading")
 	}
 	for _, s := range group {

@@ -14,8 +14,8 @@ const (
 	// askWithin is how long a transfer request counts as in flight, in ms. From version Fifth on, requests
 	// without units wait for it however long it takes.
 	askWithin = 1000
-	// askPause is the time between two questions for a counter, in ms.
-	askPause = 1000
+	// askInterval is the time between two questions for a counter, in ms.
+	askInterval = 1000
 	// keptPart is the part of its share that a region keeps for its own first calls, unless another region has
 	// nothing left: one in so many.
 	keptPart = 32
@@ -83,7 +83,7 @@ func (c *counter) target() Target {
 // ask notes a question to the other regions, and puts it among the wants.
 func (s *State) ask(c *counter, last bool) {
 	if w := &c.window; !w.isAsking(s.now) {
-		if !last && w.asked != 0 && s.now < w.asked+askPause {
+		if !last && w.asked != 0 && s.now < w.asked+askInterval {
 			return
 		}
 		w.asked, w.open = max(s.now, 1), true
@@ -98,7 +98,7 @@ func (w *window) isAsking(now int64) bool { return w.open && now < w.asked+askWi
 // askWithin at most and then rejects.
 func (s *State) mayAsk(c *counter) bool {
 	w := &c.window
-	return !c.rule.limit.RejectAtEnd && (!w.last || w.isAsking(s.now) || !w.open && s.now >= w.asked+askPause) &&
+	return !c.rule.limit.RejectAtEnd && (!w.last || w.isAsking(s.now) || !w.open && s.now >= w.asked+askInterval) &&
 		(s.regions.self == "" || len(s.regions.peers) > 0)
 }
 

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	testKey  = "0123456789abcdef0123456789abcdef"
-	patience = 3 * time.Minute
+	testKey = "0123456789abcdef0123456789abcdef"
+	timeout = 3 * time.Minute
 )
 
 func listen(t *testing.T) net.Listener {
@@ -72,7 +72,7 @@ func node(t *testing.T, region string, response func(context.Context, string, []
 
 func send(t *testing.T, l *Links, region, message string) (string, error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	response, err := l.Send(ctx, region, []byte(message))
 	return string(response), err
@@ -80,7 +80,7 @@ func send(t *testing.T, l *Links, region, message string) (string, error) {
 
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); time.Sleep(time.Millisecond) { // between two looks
+	for deadline := time.Now().Add(timeout); !ok(); time.Sleep(time.Millisecond) { // between two looks
 		if time.Now().After(deadline) {
 			t.Fatalf("not in time: %s", what)
 		}
@@ -160,7 +160,7 @@ func TestThreeRegions(t *testing.T) {
 			errs = append(errs, fmt.Errorf("the messages took %d new connections", n))
 		}
 		for _, c := range links["eu"].Contacts() {
-			if c.RoundTrip < 150*time.Millisecond || time.Since(c.Last) > patience || c.Err != "" || len(c.Addresses) != 1 {
+			if c.RoundTrip < 150*time.Millisecond || time.Since(c.Last) > timeout || c.Err != "" || len(c.Addresses) != 1 {
 				errs = append(errs, fmt.Errorf("%+v", c))
 			}
 		}

@@ -18,9 +18,9 @@ const (
 	maxMessages = 8
 	// sendTimeout limits a message, with all attempts.
 	sendTimeout = 30 * time.Second
-	// retryPause is the interval between the starts of two rounds through the addresses of an unreachable
+	// retryInterval is the interval between the starts of two rounds through the addresses of an unreachable
 	// region. Requests fail until the link is back, so it is short.
-	retryPause = 500 * time.Millisecond
+	retryInterval = 500 * time.Millisecond
 	// stable is how long a connection must have lasted for its address to be tried again in the same round.
 	stable = time.Second
 	// late is how long a message waits at least for its answer before the next one goes to another node.
@@ -105,7 +105,7 @@ func (p *peer) run(ctx context.Context) {
 		failed = 0
 		p.lost(problems)
 		select {
-		case <-time.After(retryPause - time.Since(round)):
+		case <-time.After(retryInterval - time.Since(round)):
 		case <-ctx.Done():
 		}
 		round = time.Now()

@@ -8,23 +8,23 @@ import (
 	"time"
 )
 
-// pollPause lies between two looks at a state, tryPatience bounds one look.
+// pollInterval lies between two looks at a state, tryTimeout bounds one look.
 const (
-	pollPause   = 20 * time.Millisecond
-	tryPatience = 2 * time.Second
+	pollInterval = 20 * time.Millisecond
+	tryTimeout   = 2 * time.Second
 )
 
 // Await tries until it succeeds, up to a patience. It gives up when ctx ends,
 // and when the process does, whose end is the error then. The context that try
 // gets bounds one attempt. what completes "waited 10s until …".
-func (p *Process) Await(ctx context.Context, patience time.Duration, what string, try func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (p *Process) Await(ctx context.Context, timeout time.Duration, what string, try func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	began := time.Now()
-	pause := time.NewTicker(pollPause)
+	pause := time.NewTicker(pollInterval)
 	defer pause.Stop()
 	for {
-		attempt, done := context.WithTimeout(ctx, tryPatience)
+		attempt, done := context.WithTimeout(ctx, tryTimeout)
 		err := try(attempt)
 		done()
 		if died := p.Err(); died != nil { // what answers is another's, or was its last word
@@ -45,8 +45,8 @@ func (p *Process) Await(ctx context.Context, patience time.Duration, what string
 
 // AwaitListening waits until the process takes connections at a host:port. See
 // Await.
-func (p *Process) AwaitListening(ctx context.Context, patience time.Duration, address string) error {
-	return p.Await(ctx, patience, p.name+" listens on "+address, func(ctx context.Context) error {
+func (p *Process) AwaitListening(ctx context.Context, timeout time.Duration, address string) error {
+	return p.Await(ctx, timeout, p.name+" listens on "+address, func(ctx context.Context) error {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 		if err != nil {
 			return err
@@ -56,9 +56,9 @@ func (p *Process) AwaitListening(ctx context.Context, patience time.Duration, ad
 }
 
 // AwaitOK waits until a GET of the URL is answered by 200. See Await.
-func (p *Process) AwaitOK(ctx context.Context, patience time.Duration, url string) error {
+func (p *Process) AwaitOK(ctx context.Context, timeout time.Duration, url string) error {
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-	return p.Await(ctx, patience, p.name+" answers "+url, func(ctx context.Context) error {
+	return p.Await(ctx, timeout, p.name+" answers "+url, func(ctx context.Context) error {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 		if err != nil {
 			return err

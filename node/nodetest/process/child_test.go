@@ -23,8 +23,8 @@ const roleVariable = "PROCESS_TEST_ROLE"
 // are built with the race detector.
 const quickExit = "GORACE=atexit_sleep_ms=0"
 
-// patience bounds the wait for a state.
-const patience = 3 * time.Minute
+// timeout bounds the wait for a state.
+const timeout = 3 * time.Minute
 
 // roles are what children do, with the arguments they were given. A child that
 // says "ready" has come so far that it can be tested.
@@ -57,7 +57,7 @@ var roles = map[string]func(args []string){
 func TestMain(m *testing.M) {
 	if role, ok := roles[os.Getenv(roleVariable)]; ok {
 		go func() { // should a test leave it behind
-			time.Sleep(2 * patience)
+			time.Sleep(2 * timeout)
 			os.Exit(9)
 		}()
 		role(os.Args[1:])
@@ -119,7 +119,7 @@ func awaitServing(address string) {
 			conn.Close()
 			return
 		}
-		time.Sleep(pollPause)
+		time.Sleep(pollInterval)
 	}
 }
 
@@ -147,7 +147,7 @@ func devour(file string) {
 	written, _, _ = strings.Cut(written, "\n")
 	say("written " + written)
 	say("ready")
-	time.Sleep(2 * patience)
+	time.Sleep(2 * timeout)
 	runtime.KeepAlive(memory)
 }
 
@@ -164,7 +164,7 @@ func child(t *testing.T, role string, ready bool, args ...string) *Process {
 	}
 	t.Cleanup(p.Kill)
 	if ready {
-		err := p.Await(t.Context(), patience, role+" is ready", func(context.Context) error {
+		err := p.Await(t.Context(), timeout, role+" is ready", func(context.Context) error {
 			if !strings.Contains(output(t, p), "ready\n") {
 				return fmt.Errorf("it is not")
 			}
@@ -190,9 +190,9 @@ func output(t *testing.T, p *Process) string {
 // await polls a state.
 func await(t *testing.T, what string, state func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !state(); time.Sleep(pollPause) {
+	for deadline := time.Now().Add(timeout); !state(); time.Sleep(pollInterval) {
 		if time.Now().After(deadline) {
-			t.Fatalf("waited %v until %s", patience, what)
+			t.Fatalf("waited %v until %s", timeout, what)
 		}
 	}
 }

@@ -36,7 +36,7 @@ func TestDied(t *testing.T) {
 				if died != p || died.State().ExitCode() != 1 {
 					t.Errorf("%v died", died.State())
 				}
-			case <-time.After(patience):
+			case <-time.After(timeout):
 				t.Error("its death was not told of")
 			}
 		}

@@ -73,7 +73,7 @@ func TestEndedByItself(t *testing.T) {
 func TestKillWholeGroup(t *testing.T) {
 	address := freeAddress(t)
 	p := child(t, "parent", true, "serves", address)
-	if err := p.AwaitListening(t.Context(), patience, address); err != nil {
+	if err := p.AwaitListening(t.Context(), timeout, address); err != nil {
 		t.Fatal(err)
 	}
 	p.Kill()
@@ -155,10 +155,10 @@ func TestTail(t *testing.T) {
 func TestAwait(t *testing.T) {
 	address := freeAddress(t)
 	p := child(t, "serves", false, address)
-	if err := p.AwaitListening(t.Context(), patience, address); err != nil {
+	if err := p.AwaitListening(t.Context(), timeout, address); err != nil {
 		t.Error(err)
 	}
-	if err := p.AwaitOK(t.Context(), patience, "http://"+address+"/ready"); err != nil {
+	if err := p.AwaitOK(t.Context(), timeout, "http://"+address+"/ready"); err != nil {
 		t.Error(err)
 	}
 }

@@ -15,7 +15,7 @@ import (
 func TestOrphaned(t *testing.T) {
 	address := freeAddress(t)
 	p := child(t, "starter", true, "serves", address)
-	if err := p.AwaitListening(t.Context(), patience, address); err != nil {
+	if err := p.AwaitListening(t.Context(), timeout, address); err != nil {
 		t.Fatal(err)
 	}
 	// Only it: its child has a process group of its own.

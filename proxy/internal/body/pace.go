@@ -21,8 +21,8 @@ type Pace struct {
 	paused time.Duration
 }
 
-// Patience is how long to wait for the next byte.
-func (p *Pace) Patience() time.Duration {
+// NextTimeout is how long to wait for the next byte.
+func (p *Pace) NextTimeout() time.Duration {
 	return min(p.Timeout-p.paused, max(slowStart, time.Duration(p.moved)*(time.Second/slowRate))-p.waited)
 }
 

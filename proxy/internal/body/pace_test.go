@@ -17,13 +17,13 @@ func TestPace(t *testing.T) {
 		{24_000, 10 * s, 30 * s}, {10 << 20, 10_000 * s, 30 * s}, {240, 11 * s, -s},
 	} {
 		p := Pace{Timeout: 30 * s, moved: tc.moved, waited: tc.waited}
-		if got := p.Patience(); got.Round(time.Millisecond) != tc.want {
+		if got := p.NextTimeout(); got.Round(time.Millisecond) != tc.want {
 			t.Errorf("%d bytes in %v: %v left, want %v", tc.moved, tc.waited, got, tc.want)
 		}
 	}
 	p := Pace{Timeout: s}
 	p.Note(300, s)
-	if got := p.Patience(); got != s {
+	if got := p.NextTimeout(); got != s {
 		t.Errorf("a pause of %v is left, want the timeout", got)
 	}
 }

@@ -141,7 +141,7 @@ func TestRotation(t *testing.T) {
 			if got := p.fetches(); got != i+2 {
 				t.Errorf("%d fetches, want %d", got, i+2)
 			}
-			time.Sleep(pause - time.Duration(i)*time.Millisecond) // a little early
+			time.Sleep(interval - time.Duration(i)*time.Millisecond) // a little early
 		}
 	})
 }
@@ -159,7 +159,7 @@ func TestInventedKeys(t *testing.T) {
 			time.Sleep(5 * time.Millisecond)
 		}
 		for i := 2; i < len(p.at); i++ {
-			if d := p.at[i].Sub(p.at[i-1]); d < pause {
+			if d := p.at[i].Sub(p.at[i-1]); d < interval {
 				t.Errorf("two fetches within %v", d)
 			}
 		}
@@ -254,7 +254,7 @@ func TestProviderDown(t *testing.T) {
 			t.Errorf("the problem is %v", err)
 		}
 		p.set(func() { p.down = false })
-		time.Sleep(pause)
+		time.Sleep(interval)
 		synctest.Wait()
 		if set.Current() == nil {
 			t.Error("the provider is back, and there are no keys")

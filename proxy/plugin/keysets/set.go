@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	// pause is the least time between two fetches that tokens ask for, and between failed ones
+	// interval is the least time between two fetches that tokens ask for, and between failed ones
 	// while there are no keys.
-	pause = 10 * time.Second
-	// patience is how long a token waits for the end of a pause.
-	patience = time.Second
+	interval = 10 * time.Second
+	// timeout is how long a token waits for the end of a pause.
+	timeout = time.Second
 	// fetchTimeout bounds a fetch, with the discovery document.
 	fetchTimeout = 5 * time.Second
 	// The time until the next fetch: by default, and its bounds.
@@ -105,14 +105,14 @@ func (s *Set) ask() *round {
 		return s.running
 	}
 	now := time.Now()
-	if s.due.Sub(now) <= patience {
+	if s.due.Sub(now) <= timeout {
 		return s.next
 	}
 	at := now
 	if !s.asked.IsZero() {
-		at = later(now, s.asked.Add(pause))
+		at = later(now, s.asked.Add(interval))
 	}
-	if at.Sub(now) > patience {
+	if at.Sub(now) > timeout {
 		return nil
 	}
 	s.due, s.asked = at, at
@@ -188,7 +188,7 @@ func (s *Set) fetch(ctx context.Context) time.Duration {
 // miss counts a fetch that has failed. The keys that there are stay.
 func (s *Set) miss(ctx context.Context, err error) time.Duration {
 	if context.Cause(ctx) == context.Canceled {
-		return pause // nobody needs the keys any more
+		return interval // nobody needs the keys any more
 	}
 	s.failures.Inc()
 	hasKeys := s.keys.Load() != nil
@@ -206,7 +206,7 @@ func (s *Set) miss(ctx context.Context, err error) time.Duration {
 	if hasKeys {
 		return minRefresh
 	}
-	return pause
+	return interval
 }
 
 // close ends the fetches.

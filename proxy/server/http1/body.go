@@ -70,14 +70,14 @@ func (s *bodySource) receive(p []byte) (int, error) {
 		}
 	}
 	start := time.Now()
-	patience := s.bodyPace.Patience()
+	timeout := s.bodyPace.NextTimeout()
 	brief := false
 	if !s.hold.IsZero() {
-		if left := s.hold.Sub(start); left < patience {
-			patience, brief = left, true
+		if left := s.hold.Sub(start); left < timeout {
+			timeout, brief = left, true
 		}
 	}
-	if err := s.Conn.SetReadDeadline(start.Add(patience)); err != nil {
+	if err := s.Conn.SetReadDeadline(start.Add(timeout)); err != nil {
 		return 0, err
 	}
 	if s.upload != nil && s.upload.Stopped() { // the deadline above may have replaced that of Halt

@@ -130,7 +130,7 @@ func (c *conn) send(p []byte) (written int, err error) {
 func (c *conn) writePaced(to net.Conn, p []byte) (written int, err error) {
 	for {
 		start := time.Now()
-		if err := to.SetWriteDeadline(start.Add(c.readPace.Patience())); err != nil {
+		if err := to.SetWriteDeadline(start.Add(c.readPace.NextTimeout())); err != nil {
 			return written, c.record.Unsent(len(p)-written, err)
 		}
 		n, err := to.Write(p[written:])

@@ -56,11 +56,11 @@ func newListener(ln net.Listener, s *Server) *listener {
 	}
 }
 
-// After an error, accepting is tried again after a pause. The pause doubles from firstPause to
-// lastPause.
+// After an error, accepting is tried again after a pause. The pause doubles from firstInterval to
+// lastInterval.
 const (
-	firstPause = 5 * time.Millisecond
-	lastPause  = time.Second
+	firstInterval = 5 * time.Millisecond
+	lastInterval  = time.Second
 )
 
 // Accept waits for a connection. Accept returns an error only if the listener is closed or has
@@ -80,7 +80,7 @@ func (l *listener) Accept() (net.Conn, error) {
 // requests finish, new connections get a response (50301).
 func (l *listener) run() {
 	defer close(l.ended)
-	pause := firstPause
+	pause := firstInterval
 	for {
 		c, err := l.Listener.Accept()
 		switch {
@@ -101,7 +101,7 @@ func (l *listener) run() {
 			return
 		case <-time.After(pause):
 		}
-		pause = min(2*pause, lastPause)
+		pause = min(2*pause, lastInterval)
 	}
 }
 

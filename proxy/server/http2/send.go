@@ -135,7 +135,7 @@ func (s *stream) write() {
 // returned. So a deadline of net/http limits the time for a short body.
 func (s *stream) finish(p []byte) {
 	if len(p) > 0 && len(p) <= shortBody {
-		_ = http.NewResponseController(s.w).SetWriteDeadline(time.Now().Add(patience * s.server.cfg.WriteTimeout)) // after an error, Write fails
+		_ = http.NewResponseController(s.w).SetWriteDeadline(time.Now().Add(timeout * s.server.cfg.WriteTimeout)) // after an error, Write fails
 		n, err := s.w.Write(p)
 		_ = s.record.Unsent(len(p)-n, err)
 		return
@@ -146,9 +146,9 @@ func (s *stream) finish(p []byte) {
 // shortBody is how many bytes net/http may hold back until the handler returns.
 const shortBody = 4 << 10
 
-// patience is how long a client may take for a piece of the response, as a multiple of the write
+// timeout is how long a client may take for a piece of the response, as a multiple of the write
 // timeout.
-const patience = 3
+const timeout = 3
 
 // send writes a piece and waits until net/http has written the piece to the connection. send
 // returns false after an error.
@@ -156,7 +156,7 @@ func (s *stream) send(p []byte) bool {
 	if len(p) == 0 {
 		return true
 	}
-	s.writing.start(patience * s.server.cfg.WriteTimeout)
+	s.writing.start(timeout * s.server.cfg.WriteTimeout)
 	defer s.writing.stop()
 	n, err := s.w.Write(p)
 	if err == nil {

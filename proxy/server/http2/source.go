@@ -67,7 +67,7 @@ func (s *source) receive(p []byte) (int, error) {
 	}
 	start := time.Now()
 	if !s.patient { // a patient body needs no limit: pings detect a dead connection
-		s.stream.reading.start(s.pace.Patience())
+		s.stream.reading.start(s.pace.NextTimeout())
 		defer s.stream.reading.stop()
 	}
 	n, err := s.stream.r.Body.Read(p)

@@ -141,7 +141,7 @@ func (s *stream) ReadBody(into *upstream.Request, account body.Account, room *se
 	} else if err := room.Held.Prepare(cfg.Bodies, account); err != nil {
 		return err
 	}
-	s.source.patient = into.Patience == upstream.Forever
+	s.source.patient = into.ResponseTimeout == upstream.Forever
 	s.upload = body.NewUpload(s, &s.body, room.Held)
 	into.Coming, into.Length = s.upload, length
 	room.Held, room.Begun = body.Held{}, room.Held.Pieces

@@ -19,8 +19,8 @@ import (
 const (
 	// maxQueue limits the lines that wait for the disk, in bytes.
 	maxQueue = 4 << 20
-	// batchPause is how long the writer waits after the first line, to write several lines at once.
-	batchPause = 20 * time.Millisecond
+	// batchInterval is how long the writer waits after the first line, to write several lines at once.
+	batchInterval = 20 * time.Millisecond
 	// fileMode is the mode of a new log file.
 	fileMode = 0o640
 )
@@ -208,7 +208,7 @@ func (l *Log) run(out *output) {
 		if !ending {
 			select {
 			case <-l.wake:
-				pause.Reset(batchPause)
+				pause.Reset(batchInterval)
 				select {
 				case <-pause.C:
 				case <-l.wake:

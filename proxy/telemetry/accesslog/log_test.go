@@ -18,11 +18,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-const patience = 3 * time.Minute
+const timeout = 3 * time.Minute
 
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(timeout); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		if ok() {
 			return
 		}
@@ -32,7 +32,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 
 func closeLog(t *testing.T, l *Log) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	if err := l.Close(ctx); err != nil {
 		t.Error(err)

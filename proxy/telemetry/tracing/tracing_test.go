@@ -24,7 +24,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-const patience = 3 * time.Minute
+const timeout = 3 * time.Minute
 
 // fakeCollector takes traces as a collector does.
 type fakeCollector struct {
@@ -124,7 +124,7 @@ func startRig(t *testing.T, cfg Config, domains ...*catalog.Domain) *rig {
 	served := make(chan error, 1)
 	go func() { served <- p.Serve(ln) }()
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
 		if err := p.Shutdown(ctx); err != nil {
 			t.Error(err)
@@ -165,7 +165,7 @@ func (r *rig) get(t *testing.T, target string, fields ...string) int {
 // await flushes until the collector has n spans, and returns them by kind and plugin.
 func (c *fakeCollector) await(t *testing.T, r *rig, n int) map[string]*span {
 	t.Helper()
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(timeout); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		if err := r.provider.ForceFlush(context.Background()); err != nil {
 			t.Fatal(err)
 		}
@@ -363,7 +363,7 @@ func TestSampling(t *testing.T) {
 
 func closeTracer(t *testing.T, tracer *Tracer) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	if err := tracer.Close(ctx); err != nil {
 		t.Error(err)

@@ -48,7 +48,7 @@ func members(t *testing.T, a *authority.CA, n int) (all []*member) {
 	var admins []string
 	for i := range n {
 		m := &member{t: t, id: fmt.Sprint("n", i+1), listen: nodetest.FreeAddr(t), admin: nodetest.FreeAddr(t)}
-		m.client = &api.Client{URL: "https://" + m.admin, HTTP: &http.Client{Timeout: nodetest.Patience, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: trust}, CheckRedirect: api.NoRedirect}}
+		m.client = &api.Client{URL: "https://" + m.admin, HTTP: &http.Client{Timeout: nodetest.Timeout, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: trust}, CheckRedirect: api.NoRedirect}}
 		admins = append(admins, m.client.URL)
 		all = append(all, m)
 	}
@@ -86,7 +86,7 @@ func (m *member) awaitReady() {
 
 func (m *member) stop() {
 	m.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), nodetest.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), nodetest.Timeout)
 	defer cancel()
 	if err := m.running.Stop(ctx); err != nil {
 		m.t.Errorf("%s: %v", m.id, err)
@@ -117,7 +117,7 @@ func TestOneCertificate(t *testing.T) {
 	killed := make(chan *member, 1)
 	a.TLS.Before(func() {
 		kill.Do(func() {
-			for end := time.Now().Add(nodetest.Patience); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+			for end := time.Now().Add(nodetest.Timeout); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 				status, err := all[0].client.Cluster(context.Background())
 				for _, m := range all {
 					if err == nil && m.id == status.Leader {

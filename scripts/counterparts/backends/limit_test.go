@@ -44,7 +44,7 @@ func TestLimitOfBackend(t *testing.T) {
 	c := nodetest.Start(t, 3, func(cfg *nodetest.Config) { cfg.QuotaWait = 2 * time.Second })
 	c.Deploy(fmt.Sprintf(`{"swagger":"2.0","info":{"title":"t","version":"1"},"basePath":"/k","schemes":["http"],"paths":{"/short":{"get":{}},"/long":{"get":{}}},
 		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://%s"},"CONCURRENCY":{"limits":[{"max":%d,"waitMillis":60000}]}}}}`, judge, places))
-	client := &http.Client{Timeout: nodetest.Patience, Transport: &http.Transport{}}
+	client := &http.Client{Timeout: nodetest.Timeout, Transport: &http.Transport{}}
 	defer client.CloseIdleConnections()
 
 	// stream reads a stream until its end, until ctx ends, or until the gateway ends it. begun counts it.

@@ -80,7 +80,7 @@ func TestRollingRestart(t *testing.T) {
 			for i := range 4 {
 				method := []string{"GET", "POST"}[i%2]
 				load.Go(func() {
-					client := &http.Client{Timeout: nodetest.Patience, Transport: &http.Transport{}}
+					client := &http.Client{Timeout: nodetest.Timeout, Transport: &http.Transport{}}
 					defer client.CloseIdleConnections()
 					for ctx.Err() == nil {
 						if err := call(client, method, url); err != nil {

@@ -25,8 +25,8 @@ import (
 
 var pictures = flag.String("pictures", "", "directory that gets pictures of the pages")
 
-// patience is how long a page may take to show what is waited for.
-const patience = 3 * time.Minute
+// timeout is how long a page may take to show what is waited for.
+const timeout = 3 * time.Minute
 
 // pause is a little longer than the page waits after a change of its width.
 const pause = 400 * time.Millisecond
@@ -62,7 +62,7 @@ func open(t *testing.T) *browser {
 		t.Skip("there is no Chromium (apt-get install chromium)")
 	}
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.NoSandbox, chromedp.Flag("disable-dev-shm-usage", true),
-		chromedp.WSURLReadTimeout(patience))
+		chromedp.WSURLReadTimeout(timeout))
 	allocated, stop := chromedp.NewExecAllocator(context.Background(), options...)
 	t.Cleanup(stop)
 	ctx, end := chromedp.NewContext(allocated, chromedp.WithErrorf(func(string, ...any) {})) // events that it does not know
@@ -120,7 +120,7 @@ func (b *browser) sound(host string) {
 
 func (b *browser) run(actions ...chromedp.Action) {
 	b.t.Helper()
-	ctx, stop := context.WithTimeout(b.ctx, patience)
+	ctx, stop := context.WithTimeout(b.ctx, timeout)
 	defer stop()
 	if err := chromedp.Run(ctx, actions...); err != nil {
 		b.t.Fatal(err)
@@ -140,7 +140,7 @@ func (b *browser) text() string { return eval[string](b, "document.body.innerTex
 // sees waits until the page shows a text.
 func (b *browser) sees(text string) {
 	b.t.Helper()
-	for deadline := time.Now().Add(patience); !strings.Contains(b.text(), text); time.Sleep(50 * time.Millisecond) { // between two looks
+	for deadline := time.Now().Add(timeout); !strings.Contains(b.text(), text); time.Sleep(50 * time.Millisecond) { // between two looks
 		if time.Now().After(deadline) {
 			b.picture("failed")
 			b.t.Fatalf("%s does not show %q, but:\n%s", eval[string](b, "location.href"), text, b.text())
@@ -215,7 +215,7 @@ func (b *browser) each(name string) {
 				emulation.SetEmulatedMedia().WithFeatures([]*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}}))
 			b.settle()
 			faults := eval[[]string](b, audit)
-			for end := time.Now().Add(patience); len(faults) > 0 && !b.t.Failed() && time.Now().Before(end); { // a busy browser draws late
+			for end := time.Now().Add(timeout); len(faults) > 0 && !b.t.Failed() && time.Now().Before(end); { // a busy browser draws late
 				time.Sleep(pause)
 				faults = eval[[]string](b, audit)
 			}

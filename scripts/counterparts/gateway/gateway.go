@@ -26,8 +26,8 @@ func (admitAll) Standings(_ *quota.Request, into []quota.Standing) []quota.Stand
 
 func (admitAll) Claim(string, []byte, time.Time) (bool, error) { return true, nil }
 
-// patience is how long a busy machine may take for a connection to a backend, and for the end of a gateway.
-const patience = time.Minute
+// timeout is how long a busy machine may take for a connection to a backend, and for the end of a gateway.
+const timeout = time.Minute
 
 // Gateway serves one document, without quotas.
 type Gateway struct {
@@ -43,7 +43,7 @@ type Gateway struct {
 func Start(t *testing.T, cfg proxy.Config, document string) *Gateway {
 	t.Helper()
 	cfg.Quota = admitAll{}
-	cfg.UpstreamConnectTimeout = patience // it is the machine that is slow
+	cfg.UpstreamConnectTimeout = timeout // it is the machine that is slow
 	p, err := proxy.New(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -57,7 +57,7 @@ func Start(t *testing.T, cfg proxy.Config, document string) *Gateway {
 	p.SetOpen(true)
 	go func() { _ = p.Serve(ln) }() // until Shutdown
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
 		if err := p.Shutdown(ctx); err != nil {
 			t.Error(err)

@@ -19,18 +19,18 @@ type adminClient struct {
 	token string
 }
 
-// leaderPatience bounds asking a node who leads: it asks the others, too.
-const leaderPatience = 2500 * time.Millisecond
+// leaderTimeout bounds asking a node who leads: it asks the others, too.
+const leaderTimeout = 2500 * time.Millisecond
 
-// adminPatience is above what the nodes themselves bound.
-const adminPatience = 45 * time.Second
+// adminTimeout is above what the nodes themselves bound.
+const adminTimeout = 45 * time.Second
 
 func newAdminClient(secret string) (adminClient, error) {
 	trust, err := nodes.AdminTrust("", secret)
 	if err != nil {
 		return adminClient{}, err
 	}
-	return adminClient{&http.Client{Timeout: adminPatience, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: trust}, CheckRedirect: api.NoRedirect}, secret}, nil
+	return adminClient{&http.Client{Timeout: adminTimeout, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: trust}, CheckRedirect: api.NoRedirect}, secret}, nil
 }
 
 // url is the admin URL at an address.
@@ -51,13 +51,13 @@ func (n *node) ready() error { return n.c.admin.of(n).CheckReady(context.Backgro
 
 // healed waits until every node is ready, and sees all as voters and one and
 // the same as leader.
-func (c *cluster) healed(patience time.Duration) error {
+func (c *cluster) healed(timeout time.Duration) error {
 	for _, n := range c.nodes {
-		if err := c.await(n.id+" is ready", patience, n.ready); err != nil {
+		if err := c.await(n.id+" is ready", timeout, n.ready); err != nil {
 			return err
 		}
 	}
-	return c.await("all nodes see all as voters they can reach, and the same leader", patience, func() error {
+	return c.await("all nodes see all as voters they can reach, and the same leader", timeout, func() error {
 		leader := ""
 		for _, n := range c.nodes {
 			s, err := c.admin.of(n).Cluster(context.Background())
@@ -87,7 +87,7 @@ func (c *cluster) leader() *node {
 		term uint64
 	}
 	quick := c.admin
-	quick.http = &http.Client{Timeout: leaderPatience, Transport: c.admin.http.Transport}
+	quick.http = &http.Client{Timeout: leaderTimeout, Transport: c.admin.http.Transport}
 	responses := make(chan seen, len(c.nodes))
 	for _, n := range c.nodes {
 		go func() { // bounded by the timeout
@@ -113,7 +113,7 @@ func (c *cluster) leader() *node {
 // move without any fault, and leave it open whether that was done.
 func (c *cluster) put(via *node, document []byte) error {
 	asked := false
-	return c.await("a document is imported through "+via.id, healPatience, func() error {
+	return c.await("a document is imported through "+via.id, healTimeout, func() error {
 		_, err := c.admin.of(via).Deploy(context.Background(), document)
 		if asked && api.StatusOf(err) == http.StatusConflict {
 			return nil // an attempt before this one did it
@@ -129,8 +129,8 @@ func (c *cluster) readings(via *node, domain string) ([]api.Condition, error) {
 }
 
 // leave has a member leave, until it has.
-func (c *cluster) leave(via func() *node, id string, patience time.Duration) error {
-	return c.await(id+" leaves the cluster", patience, func() error {
+func (c *cluster) leave(via func() *node, id string, timeout time.Duration) error {
+	return c.await(id+" leaves the cluster", timeout, func() error {
 		err := c.admin.of(via()).Leave(context.Background(), id)
 		if api.StatusOf(err) == http.StatusNotFound {
 			return nil // an attempt before this one did it, and was not answered

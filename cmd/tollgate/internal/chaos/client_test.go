@@ -16,10 +16,10 @@ import (
 
 // client makes calls one after the other and keeps their history.
 type client struct {
-	number   int
-	patience time.Duration
-	http     *http.Client
-	history  history
+	number  int
+	timeout time.Duration
+	http    *http.Client
+	history history
 }
 
 // Patience of clients. A patient one waits for longer than any answer may take,
@@ -31,9 +31,9 @@ const (
 	mostResponseBytes = 1 << 16
 )
 
-func newClient(number int, patience time.Duration) *client {
-	return &client{number: number, patience: patience, http: &http.Client{
-		Timeout:       patience,
+func newClient(number int, timeout time.Duration) *client {
+	return &client{number: number, timeout: timeout, http: &http.Client{
+		Timeout:       timeout,
 		Transport:     &http.Transport{DisableCompression: true},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
@@ -45,7 +45,7 @@ func (c *client) close() { c.http.CloseIdleConnections() }
 // connection broke.
 func (c *client) call(n *node, t *target) verdict {
 	t.asked.Add(1)
-	o := op{target: t, node: n.i, client: c.number, patience: c.patience, call: clock()}
+	o := op{target: t, node: n.i, client: c.number, timeout: c.timeout, call: clock()}
 	resp, err := c.post("http://"+n.at.listen+t.uri(), t.caller)
 	if err == nil {
 		var body []byte

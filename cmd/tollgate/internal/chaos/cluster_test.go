@@ -20,9 +20,9 @@ import (
 
 // Bounds of waiting for a state; nothing is held to them but that it comes.
 const (
-	healPatience = 3 * time.Minute
-	stopPatience = healPatience
-	pollPause    = 20 * time.Millisecond
+	healTimeout = 3 * time.Minute
+	stopTimeout = healTimeout
+	pollPause   = 20 * time.Millisecond
 )
 
 // quotaWait is the usual --quota-wait of the nodes: how long a call waits for a decision.
@@ -114,11 +114,11 @@ func (c *cluster) startAll() {
 		}
 	}
 	for _, nd := range c.nodes {
-		if err := c.await(nd.id+" is ready", healPatience, nd.ready); err != nil {
+		if err := c.await(nd.id+" is ready", healTimeout, nd.ready); err != nil {
 			c.t.Fatal(err)
 		}
 	}
-	if err := c.healed(healPatience); err != nil {
+	if err := c.healed(healTimeout); err != nil {
 		c.t.Fatal(err)
 	}
 }
@@ -202,7 +202,7 @@ func (n *node) pid() int {
 
 // terminate has a process stop in good order, or kills it.
 func terminate(p *process.Process) error {
-	ctx, cancel := context.WithTimeout(context.Background(), stopPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
 	return p.Stop(ctx)
 }
@@ -237,8 +237,8 @@ func (c *cluster) paused(o op) bool {
 
 // await tries until it succeeds, up to a patience. A node that has ended by
 // itself is a failure.
-func (c *cluster) await(what string, patience time.Duration, try func() error) error {
-	deadline := time.Now().Add(patience)
+func (c *cluster) await(what string, timeout time.Duration, try func() error) error {
+	deadline := time.Now().Add(timeout)
 	for {
 		err := try()
 		if err == nil {
@@ -248,7 +248,7 @@ func (c *cluster) await(what string, patience time.Duration, try func() error) e
 			return errors.Join(died...)
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("waited %v until %s: %w", patience, what, err)
+			return fmt.Errorf("waited %v until %s: %w", timeout, what, err)
 		}
 		time.Sleep(pollPause) // between two looks
 	}

@@ -11,7 +11,7 @@ import (
 func sound(t *target) history {
 	var h history
 	for i := range 2 * t.limit {
-		o := op{target: t, node: i % 3, client: i % 5, patience: time.Minute}
+		o := op{target: t, node: i % 3, client: i % 5, timeout: time.Minute}
 		o.call = time.Duration(i) * time.Millisecond
 		o.ret = o.call + 1500*time.Microsecond
 		if i >= t.limit {

@@ -30,7 +30,7 @@ func BenchmarkFailover(b *testing.B) {
 			b.Fatal(err)
 		}
 		for _, n := range c.nodes {
-			if err := c.await(n.id+" serves "+t.domain, healPatience, func() error { return serves(n, t.domain) }); err != nil {
+			if err := c.await(n.id+" serves "+t.domain, healTimeout, func() error { return serves(n, t.domain) }); err != nil {
 				b.Fatal(err)
 			}
 		}
@@ -104,7 +104,7 @@ func (c *cluster) failover(b *testing.B, round int, strict, leased *target) (all
 	if err := leader.start(); err != nil {
 		b.Fatal(err)
 	}
-	if err := c.healed(healPatience); err != nil {
+	if err := c.healed(healTimeout); err != nil {
 		b.Fatal(err)
 	}
 	for _, cl := range clients {

@@ -148,7 +148,7 @@ func (f *failures) ended(n *node) {
 	f.Helper()
 	select {
 	case <-n.process().Done():
-	case <-time.After(healPatience):
+	case <-time.After(healTimeout):
 		f.Fatalf("%s goes on", n.id)
 	}
 	if status := n.process().State().ExitCode(); status != cli.Failed {

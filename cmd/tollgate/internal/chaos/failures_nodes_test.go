@@ -89,7 +89,7 @@ func (f *failures) nodeLost() {
 
 	// For good.
 	lost.process().Kill()
-	if err := f.c.leave(func() *node { return others[0] }, lost.id, healPatience); err != nil {
+	if err := f.c.leave(func() *node { return others[0] }, lost.id, healTimeout); err != nil {
 		f.Fatal(err)
 	}
 	f.empty(lost)

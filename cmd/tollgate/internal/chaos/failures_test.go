@@ -155,7 +155,7 @@ func (f *failures) somebody() *target {
 // await waits for a state.
 func (f *failures) await(what string, try func() error) {
 	f.Helper()
-	if err := f.c.await(what, healPatience, try); err != nil {
+	if err := f.c.await(what, healTimeout, try); err != nil {
 		f.Fatal(err)
 	}
 }
@@ -163,7 +163,7 @@ func (f *failures) await(what string, try func() error) {
 // healed waits until all nodes are ready members again, and decide calls.
 func (f *failures) healed() {
 	f.Helper()
-	if err := f.c.healed(healPatience); err != nil {
+	if err := f.c.healed(healTimeout); err != nil {
 		f.Fatal(err)
 	}
 	f.serving(f.c.nodes...)

@@ -151,7 +151,7 @@ func (f *failures) anotherKey() {
 	}
 	n.args = was
 	of.start(n)
-	if err := c.healed(healPatience); err != nil {
+	if err := c.healed(healTimeout); err != nil {
 		f.Fatal(err)
 	}
 }

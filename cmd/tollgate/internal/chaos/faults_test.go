@@ -196,14 +196,14 @@ func (s *strikes) transfer(n *node, lasts time.Duration) error {
 // replaced dies before it leaves, and returns as a fresh node of its name.
 func (s *strikes) leaveAndReturn(st strike) error {
 	n := st.node
-	if err := s.c.healed(healPatience); err != nil {
+	if err := s.c.healed(healTimeout); err != nil {
 		return err
 	}
 	via := func() *node { return s.c.nodes[(n.i+1)%len(s.c.nodes)] }
 	if !st.gently {
 		n.process().Kill()
 	}
-	if err := s.c.leave(via, n.id, healPatience); err != nil {
+	if err := s.c.leave(via, n.id, healTimeout); err != nil {
 		return err
 	}
 	time.Sleep(st.lasts)
@@ -217,5 +217,5 @@ func (s *strikes) leaveAndReturn(st strike) error {
 	if err := n.start(); err != nil {
 		return err
 	}
-	return s.c.healed(healPatience)
+	return s.c.healed(healTimeout)
 }

@@ -46,7 +46,7 @@ func (r *round) figures() figures {
 	f := figures{calls: len(r.all), stalled: r.slow.longest}
 	for _, o := range r.all {
 		f.verdicts[o.verdict]++
-		if o.patience == patient && !r.c.paused(o) {
+		if o.timeout == patient && !r.c.paused(o) {
 			f.longest = max(f.longest, o.ret-o.call)
 		}
 	}
@@ -78,7 +78,7 @@ func (r *round) loss(st strike) loss {
 		if o.node == st.node.i || o.ret < st.begin || o.call > st.begin+felt || r.c.paused(o) {
 			continue
 		}
-		if o.patience == patient {
+		if o.timeout == patient {
 			l.wait = max(l.wait, o.ret-max(o.call, st.begin))
 		}
 		if o.verdict == undecided {

@@ -89,8 +89,8 @@ type op struct {
 	verdict   verdict
 	// retryAfter is what a 20004 says.
 	retryAfter time.Duration
-	// patience is how long the client would have waited.
-	patience time.Duration
+	// timeout is how long the client would have waited.
+	timeout time.Duration
 	// detail is the answer or error behind wrong and unknown.
 	detail string
 }

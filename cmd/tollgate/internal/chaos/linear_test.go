@@ -119,7 +119,7 @@ func checkRetryAfter(t *target, h history) []violation {
 func checkBounded(most time.Duration, h history, paused func(op) bool) []violation {
 	var hung history
 	for _, o := range h {
-		if o.ret-o.call > most && o.patience > most && !paused(o) {
+		if o.ret-o.call > most && o.timeout > most && !paused(o) {
 			hung = append(hung, o)
 		}
 	}

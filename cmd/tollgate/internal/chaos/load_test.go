@@ -88,8 +88,8 @@ func pause(ctx context.Context, d time.Duration) {
 
 // finish calls every target of one window that was called at all, until each
 // node has answered 20004. It returns those it could not bring that far.
-func (w *crowd) finish(m *menu, patience time.Duration) (open []*target) {
-	deadline := time.Now().Add(patience)
+func (w *crowd) finish(m *menu, timeout time.Duration) (open []*target) {
+	deadline := time.Now().Add(timeout)
 	work := make(chan *target)
 	var mu sync.Mutex
 	var wg sync.WaitGroup

@@ -14,8 +14,8 @@ const (
 	// mostChecked bounds the calls of one window that porcupine is given: what
 	// it does is exponential at worst.
 	mostChecked = 500
-	// checkPatience is how long it may take. Not to know is a failure.
-	checkPatience = 3 * time.Minute
+	// checkTimeout is how long it may take. Not to know is a failure.
+	checkTimeout = 3 * time.Minute
 	// mostPerhaps bounds the calls that may have used a unit in a history that
 	// is held to the exact model: each multiplies what there is to look at.
 	mostPerhaps = 6
@@ -89,7 +89,7 @@ func checkLinearizable(t *target, h history, exact bool, draw string) []violatio
 		return []violation{{fmt.Sprintf("the test gave porcupine %d calls of %v, more than %d", len(ops), t, mostChecked), nil}}
 	}
 	model := windowModel(t.limit, exact)
-	result, info := porcupine.CheckOperationsVerbose(model, ops, checkPatience)
+	result, info := porcupine.CheckOperationsVerbose(model, ops, checkTimeout)
 	if result == porcupine.Ok {
 		return nil
 	}

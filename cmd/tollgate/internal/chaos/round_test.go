@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	deployAtOnce   = 4
-	finishPatience = 5 * time.Minute
+	deployAtOnce  = 4
+	finishTimeout = 5 * time.Minute
 	// calmLoad is how long a round without faults is under load before it is
 	// brought to its end.
 	calmLoad = 2 * time.Second
@@ -81,14 +81,14 @@ func (r *round) run() (figures, []violation, error) {
 	time.Sleep(calmAfter)
 	ended := clock()
 	if err == nil {
-		err = r.c.healed(healPatience)
+		err = r.c.healed(healTimeout)
 	}
 	healed := clock() - ended
 	cancel()
 	wg.Wait()
 	var open []*target
 	if err == nil {
-		open = r.crowd.finish(r.menu, finishPatience)
+		open = r.crowd.finish(r.menu, finishTimeout)
 	}
 	r.all = r.crowd.histories()
 	r.parts = r.all.byTarget()
@@ -133,7 +133,7 @@ func (r *round) deployOne(via *node, key string) error {
 		return fmt.Errorf("deploying %s through %s: %w", key, via.id, err)
 	}
 	for _, n := range r.c.nodes {
-		if err := r.c.await(n.id+" serves "+key, healPatience, func() error { return serves(n, key) }); err != nil {
+		if err := r.c.await(n.id+" serves "+key, healTimeout, func() error { return serves(n, key) }); err != nil {
 			return err
 		}
 	}
@@ -174,7 +174,7 @@ func (r *round) check(open []*target) (found []violation) {
 	add(checkBounded(r.c.quotaWait+margin+r.slow.longest, r.all, r.c.paused))
 	add(checkResponses(r.all))
 	for _, t := range open {
-		add([]violation{{fmt.Sprintf("healed: %v is not used up on every node %v after the faults ended; its last calls:", t, finishPatience),
+		add([]violation{{fmt.Sprintf("healed: %v is not used up on every node %v after the faults ended; its last calls:", t, finishTimeout),
 			r.parts[t][max(0, len(r.parts[t])-mostShown):]}})
 	}
 	return found
@@ -211,7 +211,7 @@ func (r *round) readOut() (found []violation) {
 		if !used {
 			continue // windows that come and go
 		}
-		err := r.c.await("all nodes read the same quota of "+key+" out", healPatience, func() error { return r.sameReadings(key) })
+		err := r.c.await("all nodes read the same quota of "+key+" out", healTimeout, func() error { return r.sameReadings(key) })
 		if err != nil {
 			found = append(found, violation{err.Error(), nil})
 		}

@@ -54,7 +54,7 @@ func newField(plugins string) []byte {
 // leadership may move, and then the node gives another answer at first.
 func (c *cluster) refusesNewField(n *node, document []byte) error {
 	taken := false
-	err := c.await(n.id+" refuses a document with a new field", healPatience, func() error {
+	err := c.await(n.id+" refuses a document with a new field", healTimeout, func() error {
 		_, err := c.admin.of(n).Deploy(context.Background(), document)
 		if taken = err == nil; taken || strings.Contains(err.Error(), store.ErrUpgrading.Error()) {
 			return nil
@@ -100,7 +100,7 @@ func rollingUpgrade(t *testing.T, release string, document []byte) {
 			if err := n.start(); err != nil {
 				return err
 			}
-			if err := c.await(n.id+" is ready", healPatience, n.ready); err != nil {
+			if err := c.await(n.id+" is ready", healTimeout, n.ready); err != nil {
 				return err
 			}
 			restarts[i].end = clock()
@@ -111,7 +111,7 @@ func rollingUpgrade(t *testing.T, release string, document []byte) {
 				return err
 			}
 		}
-		return c.await("the new field is accepted", healPatience, func() error { return c.put(c.nodes[0], document) })
+		return c.await("the new field is accepted", healTimeout, func() error { return c.put(c.nodes[0], document) })
 	}
 	f, found, err := rd.run()
 	if err != nil {
@@ -124,7 +124,7 @@ func rollingUpgrade(t *testing.T, release string, document []byte) {
 	for _, o := range rd.all {
 		at := restarts[o.node]
 		away := o.ret >= at.begin && o.call <= at.end
-		if o.verdict != admitted && o.verdict != refused && o.patience == patient && !away {
+		if o.verdict != admitted && o.verdict != refused && o.timeout == patient && !away {
 			t.Errorf("lost at a node that did not restart: %v", o)
 		}
 	}

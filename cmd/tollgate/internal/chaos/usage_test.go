@@ -111,11 +111,11 @@ func TestInvoices(t *testing.T) {
 		if err := leader.start(); err != nil {
 			t.Error(err)
 		}
-		if err := c.healed(healPatience); err != nil {
+		if err := c.healed(healTimeout); err != nil {
 			t.Error(err)
 		}
 	}
-	if err := c.await("a quota refuses a call", healPatience, func() error {
+	if err := c.await("a quota refuses a call", healTimeout, func() error {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		if refused == 0 {
@@ -131,7 +131,7 @@ func TestInvoices(t *testing.T) {
 		t.Fatal(err)
 	}
 	var last string
-	if err := c.await("the usage is recorded", healPatience, func() error {
+	if err := c.await("the usage is recorded", healTimeout, func() error {
 		var u api.Usage
 		if err := c.admin.of(c.nodes[2]).Call(t.Context(), http.MethodGet, api.UsagePath+"?domain=sold&by=consumer", nil, &u); err != nil {
 			return err

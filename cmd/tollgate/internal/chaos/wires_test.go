@@ -23,8 +23,8 @@ type wires struct {
 	conns map[*wire]struct{}
 }
 
-// dialPatience is how long a proxy tries to reach its node.
-const dialPatience = 2 * time.Second
+// dialTimeout is how long a proxy tries to reach its node.
+const dialTimeout = 2 * time.Second
 
 // newWires lays wires for n nodes.
 func newWires(n int) (*wires, error) {
@@ -110,7 +110,7 @@ func (w *wires) serve(to int, near net.Conn) {
 	if now, _ := out.weather(); now.refused || !out.pass(time.Now(), c.stop) {
 		return
 	}
-	far, err := net.DialTimeout("tcp", w.places[to].cluster, dialPatience)
+	far, err := net.DialTimeout("tcp", w.places[to].cluster, dialTimeout)
 	if err != nil || !c.join(far) {
 		return
 	}

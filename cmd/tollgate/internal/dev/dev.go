@@ -44,8 +44,8 @@ type Config struct {
 	Out io.Writer
 }
 
-// stopPatience bounds the stop of all nodes together.
-const stopPatience = 5 * time.Second
+// stopTimeout bounds the stop of all nodes together.
+const stopTimeout = 5 * time.Second
 
 // session is one run.
 type session struct {
@@ -187,7 +187,7 @@ func (s *session) follow(ctx context.Context, files []*watched) error {
 
 // stop ends everything that start began.
 func (s *session) stop() error {
-	ctx, cancel := context.WithTimeout(context.Background(), stopPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
 	stopped := make(chan error, 1)
 	go func() {
@@ -200,7 +200,7 @@ func (s *session) stop() error {
 	select {
 	case err := <-stopped:
 		return err
-	case <-time.After(stopPatience + time.Second):
+	case <-time.After(stopTimeout + time.Second):
 		return errors.New("the nodes do not stop; the program ends without them")
 	}
 }

@@ -17,14 +17,14 @@ import (
 )
 
 const (
-	// startPatience bounds the start of all nodes together.
-	startPatience = 30 * time.Second
-	// readyPause is between two looks whether a node is ready.
-	readyPause = 10 * time.Millisecond
+	// startTimeout bounds the start of all nodes together.
+	startTimeout = 30 * time.Second
+	// readyInterval is between two looks whether a node is ready.
+	readyInterval = 10 * time.Millisecond
 	// drain is how long a stop waits for requests in flight.
 	drain = time.Second
-	// callPatience bounds a call of the admin API.
-	callPatience = 40 * time.Second
+	// callTimeout bounds a call of the admin API.
+	callTimeout = 40 * time.Second
 )
 
 // running is one node.
@@ -37,13 +37,13 @@ type running struct {
 // client calls the node's admin API. Nothing of the environment counts: the node is on
 // this machine and asks for no token.
 func (r *running) client() *api.Client {
-	return &api.Client{URL: r.node.AdminURL(), HTTP: &http.Client{Timeout: callPatience, Transport: &http.Transport{}, CheckRedirect: api.NoRedirect}}
+	return &api.Client{URL: r.node.AdminURL(), HTTP: &http.Client{Timeout: callTimeout, Transport: &http.Transport{}, CheckRedirect: api.NoRedirect}}
 }
 
 // start runs the nodes and waits until all are ready. They find each other as nodes on
 // several machines do.
 func (s *session) start(ctx context.Context, dir string) error {
-	ctx, cancel := context.WithTimeout(ctx, startPatience)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	var admins []string
 	if s.Nodes > 1 {
@@ -90,14 +90,14 @@ func settings() (cfg node.Config) {
 
 // awaitReady waits until the node serves clients.
 func (r *running) awaitReady(ctx context.Context) error {
-	look := time.NewTicker(readyPause)
+	look := time.NewTicker(readyInterval)
 	defer look.Stop()
 	for !r.node.Ready() {
 		select {
 		case <-r.node.Done():
 			return fmt.Errorf("the node %s has ended: %w", r.id, r.node.Err())
 		case <-ctx.Done():
-			return errors.Join(fmt.Errorf("the node %s is not ready after %v", r.id, startPatience), r.client().CheckReady(context.WithoutCancel(ctx)))
+			return errors.Join(fmt.Errorf("the node %s is not ready after %v", r.id, startTimeout), r.client().CheckReady(context.WithoutCancel(ctx)))
 		case <-look.C:
 		}
 	}

@@ -21,9 +21,9 @@ import (
 )
 
 const (
-	// publishPatience bounds the attempts to publish while the cluster has no leader.
-	publishPatience = 15 * time.Second
-	publishPause    = 100 * time.Millisecond
+	// publishTimeout bounds the attempts to publish while the cluster has no leader.
+	publishTimeout  = 15 * time.Second
+	publishInterval = 100 * time.Millisecond
 )
 
 // published is the API as clients find it.
@@ -130,14 +130,14 @@ func (p *published) complete(text []byte) catalog.ParseOptions {
 // save imports and deploys a document. It is repeated while the cluster has no leader:
 // publishing twice does no harm.
 func (p *published) save(ctx context.Context, text []byte, opts catalog.ParseOptions) (saved api.Saved, err error) {
-	patience, cancel := context.WithTimeout(ctx, publishPatience)
+	timeout, cancel := context.WithTimeout(ctx, publishTimeout)
 	defer cancel()
 	query := url.Values{"deploy": {"true"}, "replace": {"true"}, "endpointServer": opts.GivenServers()}
 	if opts.Key != "" {
 		query.Set("key", opts.Key)
 	}
 	for {
-		response, err := p.client.Do(patience, api.Request{Method: http.MethodPost, Path: api.DomainsPath, Query: query, Body: text, Files: append([]string{p.name()}, p.With...)})
+		response, err := p.client.Do(timeout, api.Request{Method: http.MethodPost, Path: api.DomainsPath, Query: query, Body: text, Files: append([]string{p.name()}, p.With...)})
 		if err == nil {
 			return saved, json.Unmarshal(response.Body, &saved)
 		}
@@ -145,9 +145,9 @@ func (p *published) save(ctx context.Context, text []byte, opts catalog.ParseOpt
 			return saved, err
 		}
 		select {
-		case <-patience.Done():
+		case <-timeout.Done():
 			return saved, err
-		case <-time.After(publishPause):
+		case <-time.After(publishInterval):
 		}
 	}
 }
