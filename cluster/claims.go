@@ -22,14 +22,14 @@ type Claim struct {
 // claims remembers the newest claim.
 type claims struct {
 	mu     sync.Mutex
-	newest Claim
+	latest Claim
 	count  uint64
 }
 
 func (c *claims) add(cluster, by string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.newest = Claim{cluster, by, time.Now()}
+	c.latest = Claim{cluster, by, time.Now()}
 	c.count++
 }
 
@@ -37,7 +37,7 @@ func (c *claims) add(cluster, by string) {
 func (c *claims) standing() (Claim, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.newest, c.newest.Cluster != "" && time.Since(c.newest.at) < claimLife
+	return c.latest, c.latest.Cluster != "" && time.Since(c.latest.at) < claimLife
 }
 
 func (c *claims) total() float64 {

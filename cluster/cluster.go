@@ -254,7 +254,7 @@ func (c *Cluster) nameCluster(ctx context.Context) {
 	if id == "" {
 		id = uuid.NewString()
 	}
-	c.store.RaiseLevel(store.KnownLevels().Newest) // all members, who are this one, know them
+	c.store.RaiseLevel(store.KnownLevels().Latest) // all members, who are this one, know them
 	if _, err := c.store.Apply(ctx, store.Command{Kind: store.KindInit, ClusterID: id}); err != nil {
 		c.cfg.Logger.Warn("could not name the cluster yet", "error", err)
 	}

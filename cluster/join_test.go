@@ -68,7 +68,7 @@ func testCluster(t *testing.T) *Cluster {
 // raised waits until the cluster has come to the newest rules. Then it changes no more by itself.
 func raised(t *testing.T, c *Cluster) {
 	t.Helper()
-	eventually(t, "the rules are raised", func() bool { return c.store.Level() == store.KnownLevels().Newest })
+	eventually(t, "the rules are raised", func() bool { return c.store.Level() == store.KnownLevels().Latest })
 }
 
 // impostor answers Identify, and nothing else: Raft gets no answer from it.
@@ -146,7 +146,7 @@ func TestReturnIsNoticed(t *testing.T) {
 func TestJoinThatFails(t *testing.T) {
 	t.Parallel()
 	c := testCluster(t)
-	newest := store.KnownLevels().Newest
+	latest := store.KnownLevels().Latest
 	raised(t, c)
 	servers := c.store.Servers().List
 	index, digest := c.store.Digest()
@@ -159,8 +159,8 @@ func TestJoinThatFails(t *testing.T) {
 		"an older release":     {&clusterpb.IdentifyResponse{Id: "n2", Fresh: true, Protocol: protocol}, "n2 knows rules 1 of the log, this cluster has come to rules 7"},
 		"another name":         {&clusterpb.IdentifyResponse{Id: "n3", Fresh: true, Protocol: protocol}, "is n3, not n2"},
 		"no name":              {&clusterpb.IdentifyResponse{}, "is , not n2"},
-		"never catches up":     {&clusterpb.IdentifyResponse{Id: "n2", Fresh: true, Protocol: protocol, RulesOldest: 1, RulesNewest: uint32(newest)}, "n2 did not catch up with the log in time"},
-		"ours, but never does": {&clusterpb.IdentifyResponse{Id: "n2", Protocol: protocol, RulesOldest: 1, RulesNewest: uint32(newest), ClusterId: c.store.ClusterID(), AppliedIndex: 1}, "it has applied 1 of"},
+		"never catches up":     {&clusterpb.IdentifyResponse{Id: "n2", Fresh: true, Protocol: protocol, RulesOldest: 1, RulesNewest: uint32(latest)}, "n2 did not catch up with the log in time"},
+		"ours, but never does": {&clusterpb.IdentifyResponse{Id: "n2", Protocol: protocol, RulesOldest: 1, RulesNewest: uint32(latest), ClusterId: c.store.ClusterID(), AppliedIndex: 1}, "it has applied 1 of"},
 	} {
 		var refused *Rejection
 		var err error
@@ -241,21 +241,21 @@ func TestChangesOneAtATime(t *testing.T) {
 // TestRulesWaitForAll: the rules are not raised before every member knows them.
 func TestRulesWaitForAll(t *testing.T) {
 	t.Parallel()
-	newest := store.KnownLevels().Newest
+	latest := store.KnownLevels().Latest
 	for _, r := range []struct {
 		name string
 		says *clusterpb.IdentifyResponse
 		want store.FeatureLevel
 	}{
 		{"an older release", &clusterpb.IdentifyResponse{}, store.Level1},
-		{"this one", &clusterpb.IdentifyResponse{RulesOldest: 1, RulesNewest: uint32(newest)}, newest},
-		{"a newer one", &clusterpb.IdentifyResponse{RulesOldest: 2, RulesNewest: 9}, newest},
+		{"this one", &clusterpb.IdentifyResponse{RulesOldest: 1, RulesNewest: uint32(latest)}, latest},
+		{"a newer one", &clusterpb.IdentifyResponse{RulesOldest: 2, RulesNewest: 9}, latest},
 	} {
-		if got := commonLevel([]*clusterpb.IdentifyResponse{{RulesOldest: 1, RulesNewest: uint32(newest)}, r.says}); got != r.want {
+		if got := commonLevel([]*clusterpb.IdentifyResponse{{RulesOldest: 1, RulesNewest: uint32(latest)}, r.says}); got != r.want {
 			t.Errorf("%s: %d, want %d", r.name, got, r.want)
 		}
 	}
-	if got := commonLevel([]*clusterpb.IdentifyResponse{{RulesOldest: 1, RulesNewest: uint32(newest)}, nil}); got != 0 {
+	if got := commonLevel([]*clusterpb.IdentifyResponse{{RulesOldest: 1, RulesNewest: uint32(latest)}, nil}); got != 0 {
 		t.Errorf("with a member that does not answer: %d", got)
 	}
 }
@@ -298,7 +298,7 @@ func TestBusyMemberHasNotMoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	moved := newImpostor(t, &clusterpb.IdentifyResponse{
-		Id: "n2", ClusterId: c.store.ClusterID(), Protocol: protocol, RulesOldest: 1, RulesNewest: uint32(store.KnownLevels().Newest),
+		Id: "n2", ClusterId: c.store.ClusterID(), Protocol: protocol, RulesOldest: 1, RulesNewest: uint32(store.KnownLevels().Latest),
 	})
 	var refused *Rejection
 	if err := c.Announce(t.Context(), moved); !errors.As(err, &refused) || !strings.Contains(err.Error(), "n2 still answers at "+busy.Addr().String()) {

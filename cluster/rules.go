@@ -12,9 +12,9 @@ import (
 // first rules only.
 func levelsOf(who *clusterpb.IdentifyResponse) store.LevelRange {
 	if who.GetRulesNewest() == 0 {
-		return store.LevelRange{Oldest: store.Level1, Newest: store.Level1}
+		return store.LevelRange{Oldest: store.Level1, Latest: store.Level1}
 	}
-	return store.LevelRange{Oldest: store.FeatureLevel(who.GetRulesOldest()), Newest: store.FeatureLevel(who.GetRulesNewest())}
+	return store.LevelRange{Oldest: store.FeatureLevel(who.GetRulesOldest()), Latest: store.FeatureLevel(who.GetRulesNewest())}
 }
 
 // watchLevel raises the rules, while this node leads, to the newest that all members
@@ -28,7 +28,7 @@ func (c *Cluster) watchLevel(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		if c.store.IsLeader() && c.store.Level() < store.KnownLevels().Newest {
+		if c.store.IsLeader() && c.store.Level() < store.KnownLevels().Latest {
 			c.raiseLevel(ctx)
 		}
 	}
@@ -36,12 +36,12 @@ func (c *Cluster) watchLevel(ctx context.Context) {
 
 // commonLevel are the newest that all members know, 0 if one does not answer.
 func commonLevel(responses []*clusterpb.IdentifyResponse) store.FeatureLevel {
-	common := store.KnownLevels().Newest
+	common := store.KnownLevels().Latest
 	for _, who := range responses {
 		if who == nil {
 			return 0
 		}
-		common = min(common, levelsOf(who).Newest)
+		common = min(common, levelsOf(who).Latest)
 	}
 	return common
 }

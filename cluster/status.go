@@ -56,7 +56,7 @@ func (c *Cluster) Status(ctx context.Context) Status {
 		m.ID, m.ClusterAddress, m.Voter = s.ID, s.Address, s.Voter
 		if a := responses[i]; a != nil {
 			m.Role, m.Reachable, m.AppliedIndex = a.GetRole(), true, a.GetAppliedIndex()
-			m.Version, m.Rules, m.ClockAheadSeconds = a.GetVersion(), levelsOf(a).Newest, &ahead[i]
+			m.Version, m.Rules, m.ClockAheadSeconds = a.GetVersion(), levelsOf(a).Latest, &ahead[i]
 		}
 		st.Members = append(st.Members, m)
 	}
@@ -121,7 +121,7 @@ func (c *Cluster) identity(asker string) *clusterpb.IdentifyResponse {
 		Clock:        c.cfg.Clock().UnixMilli(),
 		AskerRemoved: asker != "" && leader != "" && lacks(c.store.Servers(), asker),
 		Leader:       leader, LeaderAddress: leaderAddress,
-		RulesOldest: uint32(known.Oldest), RulesNewest: uint32(known.Newest),
+		RulesOldest: uint32(known.Oldest), RulesNewest: uint32(known.Latest),
 		Version: c.cfg.Version,
 	}
 }

@@ -289,8 +289,8 @@ func TestReplays(t *testing.T) {
 		}
 	}
 
-	newPath, newest, _ := use(c.Nodes[0], skew-time.Second)
-	refused(newPath, newest)
+	newPath, latest, _ := use(c.Nodes[0], skew-time.Second)
+	refused(newPath, latest)
 	path, oldest, forgotten := use(c.Nodes[1], time.Second-skew)
 	for time.Now().Before(forgotten.Add(time.Second)) {
 		refused(path, oldest)
@@ -299,7 +299,7 @@ func TestReplays(t *testing.T) {
 		n.Stop()
 	}
 	c.StartAll()
-	refused(newPath, newest)
+	refused(newPath, latest)
 	use(c.Nodes[2], skew-time.Second) // an unused signature is valid
 }
 

@@ -168,7 +168,7 @@ func genCommand(t *rapid.T) Command {
 		Time: rapid.OneOf(rapid.Int64Range(1_000_000, 1_010_000), rapid.SampledFrom([]int64{0, math.MaxInt64 / 4})).Draw(t, "time"),
 		Term: genTerm.Draw(t, "term"),
 	}
-	c.Level = FeatureLevel(rapid.IntRange(int(c.Kind.since()), int(newestLevel)).Draw(t, "rules"))
+	c.Level = FeatureLevel(rapid.IntRange(int(c.Kind.since()), int(latestLevel)).Draw(t, "rules"))
 	switch c.Kind {
 	case KindInit:
 		c.ClusterID = rapid.SampledFrom([]string{"c1", "c2", strings.Repeat("c", maxAddressBytes)}).Draw(t, "cluster")

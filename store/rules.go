@@ -44,7 +44,7 @@ const (
 	Level7 FeatureLevel = 7
 
 	oldestLevel = Level1
-	newestLevel = Level7
+	latestLevel = Level7
 )
 
 // quotas is the version of frames and counters that commands by r have.
@@ -61,20 +61,20 @@ func (r FeatureLevel) quotas() quota.Version {
 }
 
 // LevelRange are the rules that a node can apply, from Oldest to Newest.
-type LevelRange struct{ Oldest, Newest FeatureLevel }
+type LevelRange struct{ Oldest, Latest FeatureLevel }
 
 // KnownLevels are those of this release.
-func KnownLevels() LevelRange { return LevelRange{oldestLevel, newestLevel} }
+func KnownLevels() LevelRange { return LevelRange{oldestLevel, latestLevel} }
 
 // Has reports whether a node of this range can apply entries by r.
-func (k LevelRange) Has(r FeatureLevel) bool { return k.Oldest <= r && r <= k.Newest }
+func (k LevelRange) Has(r FeatureLevel) bool { return k.Oldest <= r && r <= k.Latest }
 
 // String is for messages.
 func (k LevelRange) String() string {
-	if k.Oldest == k.Newest {
+	if k.Oldest == k.Latest {
 		return fmt.Sprint("rules ", k.Oldest)
 	}
-	return fmt.Sprintf("rules %d to %d", k.Oldest, k.Newest)
+	return fmt.Sprintf("rules %d to %d", k.Oldest, k.Latest)
 }
 
 // unknownLevel: an entry or a snapshot is to be read by rules that this release

@@ -21,7 +21,7 @@ func TestUnknownLevel(t *testing.T) {
 	member := Command{Kind: KindMember, Level: Level2, Member: Member{ID: "n1"}}
 	m.Apply(7, 1, member.Append(nil))
 	index, before := m.digest()
-	later := Command{Kind: KindMember, Level: newestLevel + 1, Member: Member{ID: "n2"}}
+	later := Command{Kind: KindMember, Level: latestLevel + 1, Member: Member{ID: "n2"}}
 	for i := range uint64(2) {
 		if res := m.Apply(8+i, 1, later.Append(nil)).(Result); res.Err == nil {
 			t.Error("it was applied")
@@ -34,7 +34,7 @@ func TestUnknownLevel(t *testing.T) {
 	if len(fatal) != 1 {
 		t.Fatalf("it was told %d times", len(fatal))
 	}
-	for _, want := range []string{"index 8", fmt.Sprint("rules ", newestLevel+1), fmt.Sprint("rules 1 to ", newestLevel), "upgrade"} {
+	for _, want := range []string{"index 8", fmt.Sprint("rules ", latestLevel+1), fmt.Sprint("rules 1 to ", latestLevel), "upgrade"} {
 		if !strings.Contains(fatal[0].Error(), want) {
 			t.Errorf("%q does not say %q", fatal[0], want)
 		}
@@ -60,8 +60,8 @@ func TestLevelOfSnapshots(t *testing.T) {
 	if err != nil || back.level != Level2 || !bytes.Equal(back.append(nil), later) {
 		t.Errorf("rules %d, %v", back.level, err)
 	}
-	later[1] = byte(newestLevel + 1)
-	if _, err := decodeState(later); err == nil || !strings.Contains(err.Error(), fmt.Sprint("the snapshot has rules ", newestLevel+1)) {
+	later[1] = byte(latestLevel + 1)
+	if _, err := decodeState(later); err == nil || !strings.Contains(err.Error(), fmt.Sprint("the snapshot has rules ", latestLevel+1)) {
 		t.Errorf("unknown rules: %v", err)
 	}
 }

@@ -63,7 +63,7 @@ func found(t *testing.T, dir string) *Store {
 	if err := s.Bootstrap(); err != nil {
 		t.Fatal(err)
 	}
-	s.RaiseLevel(newestLevel)
+	s.RaiseLevel(latestLevel)
 	lead(t, s)
 	return s
 }
@@ -366,16 +366,16 @@ func TestDamagedSnapshot(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	var newest string
+	var latest string
 	if err := filepath.WalkDir(filepath.Join(dir, "snapshots"), func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.Name() == "state.bin" {
-			newest = max(newest, path) // they are named for term, index and time
+			latest = max(latest, path) // they are named for term, index and time
 		}
 		return err
 	}); err != nil {
 		t.Fatal(err)
 	}
-	overwrite(t, newest, "torn")
+	overwrite(t, latest, "torn")
 	s = mustOpen(t, "n1", dir)
 	lead(t, s)
 	if i, again := s.Digest(); i != index || again != sum {

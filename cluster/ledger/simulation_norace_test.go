@@ -259,7 +259,7 @@ var sourceChanges = map[string][]sourceChange{
 	}},
 	"a window is recorded before its holders have reported": {{
 		file:    "../../store/quota/usage.go",
-		is:      "if s.isNewest(h.holder) && s.now",
+		is:      "if s.isLatest(h.holder) && s.now",
 		becomes: "if false && s.now",
 	}},
 	"a report after the record is ignored": {{
@@ -284,8 +284,8 @@ var sourceChanges = map[string][]sourceChange{
 	}},
 	"a raised window forgets the units of its former name": {{
 		file:    "../../store/quota/usage.go",
-		is:      "t.first <= windowID && windowID <= newest",
-		becomes: "windowID == newest",
+		is:      "t.first <= windowID && windowID <= latest",
+		becomes: "windowID == latest",
 	}},
 	"an expired lease is credited": {{
 		file:    "../../store/quota/counter.go",

@@ -65,7 +65,7 @@ func showMembers(status api.ClusterStatus, out *bytes.Buffer) error {
 func upgrade(members []api.MemberStatus) string {
 	nodes := map[string][]string{} // by version
 	var versions []string
-	newest, oldest := uint64(0), uint64(math.MaxUint64)
+	latest, oldest := uint64(0), uint64(math.MaxUint64)
 	for _, m := range members {
 		if m.Version == "" { // it does not answer
 			continue
@@ -74,7 +74,7 @@ func upgrade(members []api.MemberStatus) string {
 			versions = append(versions, m.Version)
 		}
 		nodes[m.Version] = append(nodes[m.Version], cli.Cell(m.ID))
-		newest, oldest = max(newest, uint64(m.Rules)), min(oldest, uint64(m.Rules))
+		latest, oldest = max(latest, uint64(m.Rules)), min(oldest, uint64(m.Rules))
 	}
 	if len(versions) < 2 {
 		return ""
@@ -85,7 +85,7 @@ func upgrade(members []api.MemberStatus) string {
 		parts[i] = fmt.Sprintf("%s on %s", cli.Cell(v), strings.Join(nodes[v], ", "))
 	}
 	text := "An upgrade is under way: " + strings.Join(parts, "; ") + ".\n"
-	if oldest < newest {
+	if oldest < latest {
 		text += "Until all nodes run the newest of these versions, what only it can do gets 409.\n"
 	}
 	return text

@@ -252,9 +252,9 @@ func (o *overview) show(out *bytes.Buffer) error {
 	if o.Cluster.Leader != "" {
 		leader = "leader " + cli.Cell(o.Cluster.Leader)
 	}
-	reachable, newest := 0, uint64(0)
+	reachable, latest := 0, uint64(0)
 	for _, m := range o.Cluster.Members {
-		newest = max(newest, m.AppliedIndex)
+		latest = max(latest, m.AppliedIndex)
 		if m.Reachable {
 			reachable++
 		}
@@ -262,7 +262,7 @@ func (o *overview) show(out *bytes.Buffer) error {
 	fmt.Fprintf(out, "Cluster %s, %s, term %d, %d of %d members reachable\n", cli.Cell(o.Cluster.ClusterID), leader, o.Cluster.Term, reachable, len(o.Cluster.Members))
 	rows := make([][]string, len(o.Cluster.Members))
 	for i, m := range o.Cluster.Members {
-		lag, role := strconv.FormatUint(newest-m.AppliedIndex, 10), m.Role
+		lag, role := strconv.FormatUint(latest-m.AppliedIndex, 10), m.Role
 		if !m.Reachable {
 			lag, role = "?", "UNREACHABLE"
 		}

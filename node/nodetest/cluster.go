@@ -294,7 +294,7 @@ func (c *Cluster) Settled(domain string) {
 func (c *Cluster) Raised() {
 	c.t.Helper()
 	Eventually(c.t, "all have come to the newest rules", func() bool {
-		return !slices.ContainsFunc(c.Up(), func(n *Node) bool { return n.Store().Level() < store.KnownLevels().Newest })
+		return !slices.ContainsFunc(c.Up(), func(n *Node) bool { return n.Store().Level() < store.KnownLevels().Latest })
 	})
 	// The entry that raises them may be behind another one, which has done so already.
 	Eventually(c.t, "it is applied", func() bool {

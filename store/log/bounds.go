@@ -194,7 +194,7 @@ func (l *Log) watchBounds() {
 			return
 		case <-tick.C:
 		}
-		index, size := l.snapshots.newest()
+		index, size := l.snapshots.latest()
 		if l.recent.bytesSince(index) < max(l.cfg.bounds.snapshot, int(size)) {
 			continue
 		}

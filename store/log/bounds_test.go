@@ -147,7 +147,7 @@ func TestBounds(t *testing.T) {
 	if err := away.Close(); err != nil {
 		t.Fatal(err)
 	}
-	for index := uint64(0); index == 0; index, _ = leader.snapshots.newest() {
+	for index := uint64(0); index == 0; index, _ = leader.snapshots.latest() {
 		if _, err := leader.Propose(numberOfSize(16 << 10)).Wait(t.Context()); err != nil && !errors.Is(err, ErrNotLeader) {
 			t.Fatal(err)
 		}
@@ -156,7 +156,7 @@ func TestBounds(t *testing.T) {
 		first, err := leader.db.FirstIndex()
 		return err == nil && first > 2
 	})
-	index, _ := leader.snapshots.newest()
+	index, _ := leader.snapshots.latest()
 	first, _ := leader.db.FirstIndex()
 	if before := leader.recent.bytesSince(first-1) - leader.recent.bytesSince(index); before > 64<<10 {
 		t.Errorf("%d bytes are kept from before the snapshot", before)

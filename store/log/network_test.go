@@ -11,11 +11,11 @@ import (
 // deadlines is a connection that remembers its last deadline.
 type deadlines struct {
 	net.Conn
-	newest time.Time
+	latest time.Time
 }
 
 func (d *deadlines) SetDeadline(t time.Time) error {
-	d.newest = t
+	d.latest = t
 	return nil
 }
 
@@ -37,7 +37,7 @@ func TestLargeRequestsHaveTime(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		return c.newest.Sub(began)
+		return c.latest.Sub(began)
 	}
 	const large = 20 * raft.DefaultTimeoutScale
 	if got := exchange(transportTimeout, large/2, large/2); got < 20*transportTimeout {
@@ -52,7 +52,7 @@ func TestLargeRequestsHaveTime(t *testing.T) {
 	if err := d.SetDeadline(time.Time{}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := d.Write(make([]byte, large)); err != nil || !c.newest.IsZero() {
-		t.Errorf("what has no deadline was given one: %v, %v", c.newest, err)
+	if _, err := d.Write(make([]byte, large)); err != nil || !c.latest.IsZero() {
+		t.Errorf("what has no deadline was given one: %v, %v", c.latest, err)
 	}
 }

@@ -29,8 +29,8 @@ func newSnapshots(store raft.SnapshotStore, onWritten func()) (*snapshots, error
 	return s, err
 }
 
-// newest returns the index and the size of the newest snapshot; 0 without one.
-func (s *snapshots) newest() (index uint64, size int64) {
+// latest returns the index and the size of the newest snapshot; 0 without one.
+func (s *snapshots) latest() (index uint64, size int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.index, s.size

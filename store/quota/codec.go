@@ -60,8 +60,8 @@ func (f *Batch) Append(b []byte) []byte {
 
 // DecodeBatch is the inverse of Frame.Append, for frames up to the version newest. It
 // refuses truncated frames, frames with trailing bytes, and frames beyond the bounds.
-func DecodeBatch(b []byte, newest Version) (*Batch, error) {
-	return decodeBatch(b, wire.NewReader(b), newest)
+func DecodeBatch(b []byte, latest Version) (*Batch, error) {
+	return decodeBatch(b, wire.NewReader(b), latest)
 }
 
 // DecodeOldBatch is DecodeBatch for log entries by the first rules. Their numbers may take
@@ -75,17 +75,17 @@ func BatchNode(b []byte) string {
 	return r.String("node", 0, maxNodeBytes)
 }
 
-func decodeBatch(b []byte, of *wire.Reader, newest Version) (*Batch, error) {
+func decodeBatch(b []byte, of *wire.Reader, latest Version) (*Batch, error) {
 	if len(b) > MaxBatchBytes {
 		return nil, fmt.Errorf("quota frame of %d bytes: must be at most %d", len(b), MaxBatchBytes)
 	}
 	r := reader{of}
 	var f *Batch
 	switch third := r.Next(batchThird); {
-	case third && newest < Third:
+	case third && latest < Third:
 		return nil, errVersion(Third)
 	case third:
-		f = r.batchThird(newest)
+		f = r.batchThird(latest)
 	default:
 		f = r.batchFirst()
 	}

@@ -123,14 +123,14 @@ func (r reader) units(name string, least uint64) uint64 {
 }
 
 // flags reads up to n flags. All but the first came with version Fourth.
-func (r reader) flags(name string, n int, newest Version) uint64 {
-	if newest < Fourth {
+func (r reader) flags(name string, n int, latest Version) uint64 {
+	if latest < Fourth {
 		n = 1
 	}
 	return r.Uint(name, 0, 1<<n-1)
 }
 
-func (r reader) batchThird(newest Version) *Batch {
+func (r reader) batchThird(latest Version) *Batch {
 	var items slab[Item]
 	f := &Batch{
 		Version:     Third,
@@ -148,11 +148,11 @@ func (r reader) batchThird(newest Version) *Batch {
 				Counter: r.id(0, 0), Window: r.time("window"), Spent: r.number("spent"), Back: r.number("back"),
 				Reserved: r.number("reserved"), Want: uint32(r.Uint("want", 0, math.MaxUint32)),
 			}
-			flags := r.flags("flags", 3, newest)
+			flags := r.flags("flags", 3, latest)
 			one.Renew, one.Common, one.Next = flags&1 != 0, flags&2 != 0, flags&4 != 0
 			return one
 		}),
-		Takes: wire.List(r.Reader, "takes", MaxBatchItems, func() Take { return r.takeThird(&items, newest) }),
+		Takes: wire.List(r.Reader, "takes", MaxBatchItems, func() Take { return r.takeThird(&items, latest) }),
 		Charges: wire.List(r.Reader, "charges", MaxBatchItems, func() Charge {
 			return Charge{r.id(0, 0), r.units("units", 1), r.units("limit", 0)}
 		}),
@@ -160,7 +160,7 @@ func (r reader) batchThird(newest Version) *Batch {
 			return SignatureUse{r.String("domain", 1, maxDomainBytes), r.digest(), r.time("at")}
 		}),
 	}
-	if newest >= Fourth && r.Left() {
+	if latest >= Fourth && r.Left() {
 		f.Corrections = wire.List(r.Reader, "corrections", MaxBatchItems, func() Correction {
 			return Correction{r.id(0, 0), r.time("window"), wire.Unzigzag(r.units("served", 0)), wire.Unzigzag(r.units("waits", 0))}
 		})
@@ -171,7 +171,7 @@ func (r reader) batchThird(newest Version) *Batch {
 	return f
 }
 
-func (r reader) takeThird(items *slab[Item], newest Version) Take {
+func (r reader) takeThird(items *slab[Item], latest Version) Take {
 	n := int(r.Uint("number of counters", 1, MaxCounters))
 	t := Take{Items: items.take(n)[:0]}
 	last := uint64(0)
@@ -185,7 +185,7 @@ func (r reader) takeThird(items *slab[Item], newest Version) Take {
 	}
 	t.N = uint32(r.Uint("calls", 1, MaxRequests))
 	t.Units = uint32(r.Uint("units", 1, MaxUnits))
-	flags := r.flags("flags", 2, newest)
+	flags := r.flags("flags", 2, latest)
 	t.Reserve, t.Recall = flags&1 != 0, flags&2 != 0
 	return t
 }

@@ -41,7 +41,7 @@ func (c *counter) openNext(s *State, h holder) Grant {
 		}
 		c.next = &window{
 			windowID: s.nextWindowID(), start: w.ends, ends: w.ends + limit.Seconds()*1000, limitValue: limit.Max,
-			leases: []lease{{holder: h, units: limit.Max, term: s.terms.newest}},
+			leases: []lease{{holder: h, units: limit.Max, term: s.terms.latest}},
 		}
 	}
 	next := c.next

@@ -147,7 +147,7 @@ func (w *window) leased() (n uint64) {
 // incarnation has reserved count as used.
 func (w *window) reserved(s *State) (n uint64) {
 	for i := range w.leases {
-		if l := &w.leases[i]; l.reserved > 0 && s.isNewest(l.holder) {
+		if l := &w.leases[i]; l.reserved > 0 && s.isLatest(l.holder) {
 			n += l.reserved
 		}
 	}

@@ -41,7 +41,7 @@ func (c *counter) leaseMillis(s *State) int64 {
 // earlier, longer grant until it learns of this one, so the state waits for the longer of
 // the two.
 func (l *lease) renew(s *State, t int64) {
-	l.expires, l.term = l.waitedUntil(&s.terms), s.terms.newest
+	l.expires, l.term = l.waitedUntil(&s.terms), s.terms.latest
 	until := s.now + waitFor(t)
 	if l.length = max(l.length, t); until >= l.expires {
 		l.length = t
@@ -52,7 +52,7 @@ func (l *lease) renew(s *State, t int64) {
 // waitedUntil returns the cluster time, in ms, at which the state stops waiting for the
 // lease. Each new term extends the wait; only the newest term matters.
 func (l *lease) waitedUntil(t *terms) int64 {
-	if l.term >= t.newest {
+	if l.term >= t.latest {
 		return l.expires
 	}
 	return max(l.expires, t.began+waitFor(l.length))
@@ -151,7 +151,7 @@ func (c *counter) applyReport(s *State, h holder, r Report) {
 func (w *window) reserve(s *State, h holder, n uint64) {
 	i, ok := w.findLease(h)
 	if !ok {
-		w.leases = slices.Insert(w.leases, i, lease{holder: h, term: s.terms.newest})
+		w.leases = slices.Insert(w.leases, i, lease{holder: h, term: s.terms.latest})
 	}
 	w.leases[i].reserved += n
 }
@@ -211,7 +211,7 @@ func (c *counter) lend(s *State, h holder, units uint64) {
 	w := &c.window
 	i, ok := w.findLease(h)
 	if !ok {
-		w.leases = slices.Insert(w.leases, i, lease{holder: h, term: s.terms.newest})
+		w.leases = slices.Insert(w.leases, i, lease{holder: h, term: s.terms.latest})
 	}
 	w.leases[i].units += units
 	w.tally.lend(h, units)
@@ -219,7 +219,7 @@ func (c *counter) lend(s *State, h holder, units uint64) {
 
 // terms is what leases need to know about Raft terms.
 type terms struct {
-	newest uint64
+	latest uint64
 	began  int64 // cluster time of the term's first command, ms
 }
 
@@ -229,7 +229,7 @@ type terms struct {
 // new leader. BeginTerm touches no lease, however many there are: calls wait for a new
 // leader.
 func (s *State) BeginTerm(term uint64) {
-	if term > s.terms.newest {
+	if term > s.terms.latest {
 		s.terms = terms{term, s.now}
 	}
 }

@@ -920,7 +920,7 @@ func (b *spenders) step() {
 		b.s.Forget(n.name)
 		b.nodes[i] = &spender{name: n.name, incarnation: 1, held: map[uint64]*heldUnits{}}
 	case "term":
-		b.s.BeginTerm(b.s.terms.newest + 1)
+		b.s.BeginTerm(b.s.terms.latest + 1)
 	case "deploy":
 		b.deploy()
 		b.watch()
@@ -994,7 +994,7 @@ func TestRestoreWithLeases(t *testing.T) {
 		b.s.TakeChanges()
 		for range 8 {
 			n := rapid.SampledFrom(b.nodes).Draw(t, "node")
-			ms, term := int64(b.pick(0, 1, 60, 1100)), b.s.terms.newest+uint64(b.pick(0, 0, 1))
+			ms, term := int64(b.pick(0, 1, 60, 1100)), b.s.terms.latest+uint64(b.pick(0, 0, 1))
 			for _, s := range []*State{b.s, restored} {
 				s.Advance(s.Now() + ms)
 				s.BeginTerm(term)

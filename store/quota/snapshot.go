@@ -51,7 +51,7 @@ func (s *State) Snapshot() *Snapshot {
 // view returns a Snapshot of the state that is valid until the state changes.
 func (s *State) view(domains *btree.Map[string, *domain], claims *btree.Map[string, *domainSignatures]) *Snapshot {
 	v := &Snapshot{version: s.version, terms: s.terms, domains: domains, signatures: claims, retired: s.retired, ended: s.ended, sessions: make(map[string]session, len(s.sessions))}
-	v.head = wire.AppendUints(nil, uint64(s.now), s.entries, s.terms.newest, uint64(s.params.LeaseMillis), uint64(s.params.LongLeaseMillis), uint64(s.params.MinLease),
+	v.head = wire.AppendUints(nil, uint64(s.now), s.entries, s.terms.latest, uint64(s.params.LeaseMillis), uint64(s.params.LongLeaseMillis), uint64(s.params.MinLease),
 		uint64(s.members), s.lastID)
 	if s.version >= Third {
 		v.head = wire.AppendUints(v.head, uint64(s.windowID), s.forgets)
@@ -157,7 +157,7 @@ func DecodeState(b []byte, v Version) (*State, error) {
 	r := reader{wire.NewReader(b)}
 	s := NewState()
 	s.version = v
-	s.now, s.entries, s.terms.newest = r.time("now"), r.number("entries"), r.number("term")
+	s.now, s.entries, s.terms.latest = r.time("now"), r.number("entries"), r.number("term")
 	s.params = Params{
 		LeaseMillis:     uint32(r.Uint("lease", 0, math.MaxUint32)),
 		LongLeaseMillis: uint32(r.Uint("long lease", 0, math.MaxUint32)),
@@ -227,7 +227,7 @@ func (r reader) rule(s *State) *rule {
 		leases: wire.List(r.Reader, "leases", maxCount, func() lease {
 			return lease{
 				holder: holder{node: r.String("node", 0, maxNodeBytes), incarnation: r.number("incarnation")},
-				units:  r.number("units"), length: r.time("length"), expires: r.time("expires"), term: s.terms.newest,
+				units:  r.number("units"), length: r.time("length"), expires: r.time("expires"), term: s.terms.latest,
 			}
 		}),
 	}}

@@ -114,9 +114,9 @@ func (w *window) append(b []byte, t *terms) []byte {
 }
 
 func (r reader) counter(of *rule, s *State) *counter {
-	c := &counter{rule: of, window: r.window(s.terms.newest)}
+	c := &counter{rule: of, window: r.window(s.terms.latest)}
 	if s.version >= Fourth && r.flag("next") {
-		next := r.window(s.terms.newest)
+		next := r.window(s.terms.latest)
 		c.next = &next
 	}
 	if of.sharing != nil {

@@ -148,8 +148,8 @@ func (s *State) TakeChanges() []Info {
 	return list
 }
 
-// isNewest reports whether a holder is the newest incarnation of a member.
-func (s *State) isNewest(h holder) bool {
+// isLatest reports whether a holder is the newest incarnation of a member.
+func (s *State) isLatest(h holder) bool {
 	ses := s.sessions[h.node]
 	return ses != nil && ses.incarnation == h.incarnation && ses.forgets == h.forgets
 }

@@ -163,8 +163,8 @@ func (t *tally) take(h holder, units uint64, reserve bool) {
 
 // has reports whether units that a caller took under that serial belong to a window of the same caller whose
 // newest serial is the other.
-func (t *tally) has(windowID, newest int64) bool {
-	return t.first != 0 && t.first <= windowID && windowID <= newest
+func (t *tally) has(windowID, latest int64) bool {
+	return t.first != 0 && t.first <= windowID && windowID <= latest
 }
 
 // records reports whether the window with that serial is recorded.
@@ -234,7 +234,7 @@ func (s *State) record(r *rule, e *ended) bool {
 	lost := int64(0)
 	for i := range e.holdings {
 		h := &e.holdings[i]
-		if s.isNewest(h.holder) && s.now < e.closed+recordWithin {
+		if s.isLatest(h.holder) && s.now < e.closed+recordWithin {
 			return false
 		}
 		lost += int64(h.units) + h.reserved

@@ -87,7 +87,7 @@ func (f *Files) ImportArchive(cluster string, r io.Reader) error {
 	part := filepath.Join(f.dir, copyName)
 	defer os.Remove(part)
 	a := Archive{Cluster: cluster}
-	newest, err := copyArchive(part, r, &a)
+	latest, err := copyArchive(part, r, &a)
 	if err != nil {
 		return fmt.Errorf("usage records of cluster %s: %w", cluster, err)
 	}
@@ -97,8 +97,8 @@ func (f *Files) ImportArchive(cluster string, r io.Reader) error {
 	if a.To == 0 || known && f.archives[i].To >= a.To {
 		return nil
 	}
-	if newest > 0 { // archives expire by this time
-		err = os.Chtimes(part, time.Time{}, time.UnixMilli(newest))
+	if latest > 0 { // archives expire by this time
+		err = os.Chtimes(part, time.Time{}, time.UnixMilli(latest))
 	}
 	if err = errors.Join(err, os.Rename(part, filepath.Join(f.dir, a.name())), syncDir(f.dir)); err != nil {
 		return err
@@ -113,7 +113,7 @@ func (f *Files) ImportArchive(cluster string, r io.Reader) error {
 }
 
 // copyArchive writes all batches into one file. newest is the cluster time of the last one.
-func copyArchive(name string, r io.Reader, a *Archive) (newest int64, err error) {
+func copyArchive(name string, r io.Reader, a *Archive) (latest int64, err error) {
 	d, err := newDecoder(r)
 	if err != nil {
 		return 0, err
@@ -135,7 +135,7 @@ func copyArchive(name string, r io.Reader, a *Archive) (newest int64, err error)
 			break
 		}
 		if isBatch {
-			newest, buf = b.At, enc.batch(buf, &b)
+			latest, buf = b.At, enc.batch(buf, &b)
 		} else { // the next sources begin anew
 			d.sources, a.To = nil, max(a.To, to)
 		}
@@ -143,7 +143,7 @@ func copyArchive(name string, r io.Reader, a *Archive) (newest int64, err error)
 	if err == io.EOF {
 		err = errors.Join(w.Flush(), out.Sync())
 	}
-	return newest, errors.Join(err, out.Close())
+	return latest, errors.Join(err, out.Close())
 }
 
 // readArchive visits the batches of an archive.

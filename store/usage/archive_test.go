@@ -20,7 +20,7 @@ func TestArchive(t *testing.T) {
 	copyTo := func() {
 		t.Helper()
 		var sent bytes.Buffer
-		if err := from.Export(&sent, Span{To: from.newest().To}); err != nil {
+		if err := from.Export(&sent, Span{To: from.latest().To}); err != nil {
 			t.Fatal(err)
 		}
 		if err := to.ImportArchive("other", &sent); err != nil {

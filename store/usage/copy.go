@@ -74,14 +74,14 @@ func (f *Files) Import(r io.Reader) (added bool, err error) {
 	defer os.Remove(part)
 	for {
 		d.sources = nil
-		span, newest, err := f.importFile(d, part)
+		span, latest, err := f.importFile(d, part)
 		if err == io.EOF {
 			return added, nil
 		}
 		if err != nil {
 			return added, fmt.Errorf("copying usage records: %w", err)
 		}
-		fresh, err := f.adopt(part, span, newest)
+		fresh, err := f.adopt(part, span, latest)
 		if err != nil {
 			return added, fmt.Errorf("copying usage records: %w", err)
 		}
@@ -91,7 +91,7 @@ func (f *Files) Import(r io.Reader) (added bool, err error) {
 
 // importFile writes the batches up to the next covered range. newest is the cluster time of the last
 // one.
-func (f *Files) importFile(d *decoder, part string) (span Span, newest int64, err error) {
+func (f *Files) importFile(d *decoder, part string) (span Span, latest int64, err error) {
 	out, err := os.Create(part)
 	if err != nil {
 		return span, 0, err
@@ -106,7 +106,7 @@ func (f *Files) importFile(d *decoder, part string) (span Span, newest int64, er
 		if span.From, span.To, isBatch, err = d.next(&b); err != nil || !isBatch {
 			break
 		}
-		newest, buf = b.At, enc.batch(buf[:0], &b)
+		latest, buf = b.At, enc.batch(buf[:0], &b)
 	}
 	if err == nil {
 		err = errors.Join(w.Flush(), out.Sync())
@@ -114,11 +114,11 @@ func (f *Files) importFile(d *decoder, part string) (span Span, newest int64, er
 	if closed := out.Close(); err == nil {
 		err = closed
 	}
-	return span, newest, err
+	return span, latest, err
 }
 
 // adopt puts a copied file among the others if its whole range is missing.
-func (f *Files) adopt(part string, span Span, newest int64) (bool, error) {
+func (f *Files) adopt(part string, span Span, latest int64) (bool, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i := range f.files {
@@ -127,8 +127,8 @@ func (f *Files) adopt(part string, span Span, newest int64) (bool, error) {
 		}
 	}
 	one := file{Span: span}
-	if newest > 0 { // files expire by this time
-		if err := os.Chtimes(part, time.Time{}, time.UnixMilli(newest)); err != nil {
+	if latest > 0 { // files expire by this time
+		if err := os.Chtimes(part, time.Time{}, time.UnixMilli(latest)); err != nil {
 			return false, err
 		}
 	}

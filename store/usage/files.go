@@ -138,12 +138,12 @@ func (f *Files) sort() {
 	})
 }
 
-// newest is the open file.
-func (f *Files) newest() *file { return &f.files[len(f.files)-1] }
+// latest is the open file.
+func (f *Files) latest() *file { return &f.files[len(f.files)-1] }
 
 // resume continues the open file behind its last whole batch.
 func (f *Files) resume() error {
-	one := f.newest()
+	one := f.latest()
 	out, err := os.OpenFile(f.path(one), os.O_RDWR, 0)
 	if err != nil {
 		return err
@@ -206,10 +206,10 @@ func (f *Files) Add(b Batch) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.out == nil || f.lost != nil || b.Index <= f.newest().To {
+	if f.out == nil || f.lost != nil || b.Index <= f.latest().To {
 		return
 	}
-	f.newest().To = b.Index
+	f.latest().To = b.Index
 	if len(b.Records)+len(b.Former) == 0 {
 		return
 	}
@@ -254,7 +254,7 @@ func (f *Files) Sync(index uint64) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if old := f.first != 0 && time.Since(time.UnixMilli(f.first)) > mostDays*24*time.Hour; f.out == out && (old || f.size >= mostBytes) {
-		return f.rotate(f.newest().To) // little is left to write
+		return f.rotate(f.latest().To) // little is left to write
 	}
 	return nil
 }
@@ -266,7 +266,7 @@ func (f *Files) flush(index uint64) (*os.File, error) {
 	if f.out == nil {
 		return nil, errClosed
 	}
-	if one := f.newest(); index > one.From && f.lost == nil {
+	if one := f.latest(); index > one.From && f.lost == nil {
 		f.pending = appendCovered(f.pending, one.From, min(index, one.To))
 	}
 	return f.out, f.write()
@@ -277,7 +277,7 @@ func (f *Files) rotate(from uint64) error {
 	if err := f.write(); err != nil {
 		return err
 	}
-	old := *f.newest()
+	old := *f.latest()
 	if old.To == old.From && from == old.From {
 		return nil
 	}
@@ -288,7 +288,7 @@ func (f *Files) rotate(from uint64) error {
 		f.files = f.files[:len(f.files)-1]
 		err = os.Remove(f.path(&old))
 	} else if err == nil {
-		*f.newest() = closed
+		*f.latest() = closed
 		err = os.Rename(f.path(&old), f.path(&closed))
 	}
 	if err == nil {
@@ -316,7 +316,7 @@ func (f *Files) Restored(index uint64) error {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.out == nil || index <= f.newest().To {
+	if f.out == nil || index <= f.latest().To {
 		return nil
 	}
 	return f.rotate(index)

@@ -28,7 +28,7 @@ var errEnough = errors.New("enough records")
 // record would never get the records that are copied into the gap.
 func (f *Files) Next(index uint64, part, n int, people People) (list []Record, err error) {
 	f.mu.Lock()
-	span := Span{max(index, 1) - 1, f.newest().To} // a gap that opens from now on comes after this span
+	span := Span{max(index, 1) - 1, f.latest().To} // a gap that opens from now on comes after this span
 	f.mu.Unlock()
 	if gaps := f.Gaps(span); len(gaps) > 0 {
 		span.To = gaps[0].From

@@ -29,7 +29,7 @@ func TestNext(t *testing.T) {
 		for range 60 {
 			switch entry++; random.IntN(8) {
 			case 0:
-				if err := f.rotate(f.newest().To); err != nil {
+				if err := f.rotate(f.latest().To); err != nil {
 					t.Fatal(err)
 				}
 			case 1:

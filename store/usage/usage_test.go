@@ -106,7 +106,7 @@ func TestCrash(t *testing.T) {
 	if err := f.Sync(9); err != nil {
 		t.Fatal(err)
 	}
-	name := f.path(f.newest())
+	name := f.path(f.latest())
 	whole, err := os.ReadFile(name)
 	if err != nil {
 		t.Fatal(err)
@@ -135,7 +135,7 @@ func TestCopy(t *testing.T) {
 	for i := range uint64(30) {
 		old.Add(batch(i+1, used(monthly, fmt.Sprint("c", i), january, 1)))
 		if i == 10 {
-			if err := old.rotate(old.newest().To); err != nil {
+			if err := old.rotate(old.latest().To); err != nil {
 				t.Fatal(err)
 			}
 		}

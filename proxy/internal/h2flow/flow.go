@@ -45,7 +45,7 @@ type Control struct {
 	// their first window. It has the streams on which a body may come. newest is the last that began.
 	spare  int
 	extra  map[uint32]int
-	newest uint32
+	latest uint32
 	told   bool // the first SETTINGS were sent
 	ended  bool
 	// watched has the functions of Watch by stream. finished are those whose stream ends with the
@@ -152,14 +152,14 @@ func (c *Control) Written() {
 func (c *Control) Watch(ended func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if _, open := c.extra[c.newest]; !open || c.ended {
+	if _, open := c.extra[c.latest]; !open || c.ended {
 		go ended() // the caller may hold a lock
 		return
 	}
 	if c.watched == nil {
 		c.watched = map[uint32]func(){}
 	}
-	c.watched[c.newest] = ended
+	c.watched[c.latest] = ended
 }
 
 func tell(ended func()) {
@@ -193,8 +193,8 @@ func (c *Control) update(f *head, at int) (more int) {
 func (c *Control) begin(stream uint32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if stream > c.newest {
-		c.newest, c.extra[stream] = stream, 0
+	if stream > c.latest {
+		c.latest, c.extra[stream] = stream, 0
 	}
 }
 

@@ -228,7 +228,7 @@ func (f *failures) olderNode() {
 	of := &failures{T: f.T, c: c}
 	for _, n := range c.nodes {
 		of.member(newer, n.id, "one with its rules", func(m api.MemberStatus) bool {
-			return m.Rules > 0 && (m.Rules < store.KnownLevels().Newest) == (n == old)
+			return m.Rules > 0 && (m.Rules < store.KnownLevels().Latest) == (n == old)
 		})
 	}
 	of.lead(newer)
