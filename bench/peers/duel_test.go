@@ -108,7 +108,7 @@ func (plan *duelPlan) scheme() string {
 func (plan *duelPlan) peer(b *testing.B, name, origin string) *dueller {
 	b.Helper()
 	i := slices.IndexFunc(Peers, func(p Peer) bool { return p.Name == name && p.Duty == Proxy })
-	running, err := Peers[i].Start(context.Background(), Site{Folders: Folders(), Dir: b.TempDir(), Origin: origin, HTTP2: plan.http2, Cert: plan.cert})
+	running, err := Peers[i].Start(context.Background(), Site{Directories: Directories(), Dir: b.TempDir(), Origin: origin, HTTP2: plan.http2, Cert: plan.cert})
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -17,7 +17,7 @@ import (
 
 // fakeRatelimit decides by the fake Redis.
 func fakeRatelimit([]string) {
-	folder := filepath.Join(os.Getenv("RUNTIME_ROOT"), os.Getenv("RUNTIME_SUBDIRECTORY"), "config")
+	directory := filepath.Join(os.Getenv("RUNTIME_ROOT"), os.Getenv("RUNTIME_SUBDIRECTORY"), "config")
 	var config struct {
 		Domain      string
 		Descriptors []struct {
@@ -28,7 +28,7 @@ func fakeRatelimit([]string) {
 			} `yaml:"rate_limit"`
 		}
 	}
-	must(0, yaml.Unmarshal(must(os.ReadFile(filepath.Join(folder, "limits.yaml"))), &config))
+	must(0, yaml.Unmarshal(must(os.ReadFile(filepath.Join(directory, "limits.yaml"))), &config))
 	redis := must(net.Dial("tcp", os.Getenv("REDIS_URL")))
 	responses := bufio.NewScanner(redis)
 	var mu sync.Mutex

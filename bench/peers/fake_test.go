@@ -188,13 +188,13 @@ func fakePrograms(t *testing.T, names ...string) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	folder := t.TempDir()
+	directory := t.TempDir()
 	for _, name := range names {
-		if err := os.Symlink(self, filepath.Join(folder, name)); err != nil {
+		if err := os.Symlink(self, filepath.Join(directory, name)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	return []string{folder}
+	return []string{directory}
 }
 
 func fakePeers() []Peer {
@@ -212,7 +212,7 @@ func fakePeers() []Peer {
 func startFake(t *testing.T, peer *Peer, origin string) *Running {
 	t.Helper()
 	running, err := peer.Start(context.WithoutCancel(t.Context()), Site{
-		Folders: fakePrograms(t, "nginx", "haproxy", "caddy", "redis-server", "ratelimit"), Dir: t.TempDir(), Origin: origin, Instances: 3, Limit: 5,
+		Directories: fakePrograms(t, "nginx", "haproxy", "caddy", "redis-server", "ratelimit"), Dir: t.TempDir(), Origin: origin, Instances: 3, Limit: 5,
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -67,8 +67,8 @@ func (r *Running) dead() error {
 
 // Site is where a peer is started.
 type Site struct {
-	// Folders are where its programs are looked for, see Folders.
-	Folders []string
+	// Directories are where its programs are looked for, see Folders.
+	Directories []string
 	// Dir is a folder for its files, made if it is not there.
 	Dir string
 	// Origin is the host:port of the backend that a proxy passes calls
@@ -107,7 +107,7 @@ func (p *Peer) Start(ctx context.Context, site Site) (*Running, error) {
 	l := &launch{ctx: ctx, Site: site, paths: map[string]string{}, running: &Running{}}
 	var versions []string
 	for i, program := range p.Programs {
-		path, err := program.find(site.Folders)
+		path, err := program.find(site.Directories)
 		if err != nil {
 			return nil, &MissingError{err}
 		}

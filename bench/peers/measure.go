@@ -39,8 +39,8 @@ type Config struct {
 	// Progress, if not nil, is called about once a second of a load.
 	Progress func(load.Progress)
 
-	folders []string // instead of Folders, for tests
-	peers   []Peer   // instead of Peers, for tests
+	directories []string // instead of Folders, for tests
+	peers       []Peer   // instead of Peers, for tests
 }
 
 func (c *Config) check() error {
@@ -89,8 +89,8 @@ func Measure(ctx context.Context, cfg Config) (results []report.Result, missing 
 	if cfg.Limit == 0 {
 		cfg.Limit = defaultLimit
 	}
-	if cfg.folders == nil {
-		cfg.folders = Folders()
+	if cfg.directories == nil {
+		cfg.directories = Directories()
 	}
 	if cfg.peers == nil {
 		cfg.peers = Peers
@@ -146,7 +146,7 @@ func (c *Config) measure(ctx context.Context, peer *Peer, trials []trial) ([]rep
 		results = append(results, report.Result{Scenario: t.scenario, System: peer.Name, Notes: slices.Clone(peer.Notes)})
 	}
 	running, err := peer.Start(ctx, Site{
-		Folders: c.folders, Dir: filepath.Join(c.Dir, peer.Name+"-"+results[0].Scenario), Origin: c.Origin,
+		Directories: c.directories, Dir: filepath.Join(c.Dir, peer.Name+"-"+results[0].Scenario), Origin: c.Origin,
 		Instances: instances, Limit: c.Limit,
 	})
 	if err != nil {

@@ -27,7 +27,7 @@ func config(t *testing.T, names ...string) Config {
 	return Config{
 		Dir: t.TempDir(), Origin: origin.Listener.Addr().String(), Connections: 6,
 		Warmup: 20 * time.Millisecond, Slice: 150 * time.Millisecond, Slices: 2, Limit: 3,
-		folders: fakePrograms(t, names...), peers: fakePeers(),
+		directories: fakePrograms(t, names...), peers: fakePeers(),
 	}
 }
 

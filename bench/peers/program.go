@@ -12,11 +12,11 @@ import (
 	"time"
 )
 
-// FolderVariable is the environment variable that names the folder where peers
+// DirectoryVariable is the environment variable that names the folder where peers
 // are looked for first. Without it that is bin/peers, where make bench-peers
 // puts those that it builds: below the working directory, and beside the folder
 // of the running program's own file.
-const FolderVariable = "TOLLGATE_BENCH_PEERS"
+const DirectoryVariable = "TOLLGATE_BENCH_PEERS"
 
 // versionTimeout bounds the time that a program may take to tell its version.
 const versionTimeout = 10 * time.Second
@@ -38,31 +38,31 @@ var (
 	ratelimit   = Program{"ratelimit", built("github.com/envoyproxy/ratelimit")}
 )
 
-// Folders are where programs are looked for, in this order: what make
+// Directories are where programs are looked for, in this order: what make
 // bench-peers has built, the PATH, and where systems keep servers, which is not
 // on everybody's PATH.
-func Folders() []string {
-	var folders []string
-	if own := os.Getenv(FolderVariable); own != "" {
-		folders = append(folders, own)
+func Directories() []string {
+	var directories []string
+	if own := os.Getenv(DirectoryVariable); own != "" {
+		directories = append(directories, own)
 	} else {
-		folders = append(folders, filepath.Join("bin", "peers"))
+		directories = append(directories, filepath.Join("bin", "peers"))
 		if self, err := os.Executable(); err == nil {
-			folders = append(folders, filepath.Join(filepath.Dir(self), "peers"))
+			directories = append(directories, filepath.Join(filepath.Dir(self), "peers"))
 		}
 	}
-	folders = append(folders, filepath.SplitList(os.Getenv("PATH"))...)
-	return append(folders, "/usr/local/sbin", "/usr/sbin", "/sbin")
+	directories = append(directories, filepath.SplitList(os.Getenv("PATH"))...)
+	return append(directories, "/usr/local/sbin", "/usr/sbin", "/sbin")
 }
 
 // find is the program's file in the first of the folders that has it. The error
 // is for people who miss it.
-func (p Program) find(folders []string) (path string, err error) {
-	for _, folder := range folders {
-		if folder == "" { // in a PATH: the working directory, where nobody keeps a peer
+func (p Program) find(directories []string) (path string, err error) {
+	for _, directory := range directories {
+		if directory == "" { // in a PATH: the working directory, where nobody keeps a peer
 			continue
 		}
-		path, err := filepath.Abs(filepath.Join(folder, p.Name))
+		path, err := filepath.Abs(filepath.Join(directory, p.Name))
 		if err != nil {
 			continue
 		}
@@ -70,7 +70,7 @@ func (p Program) find(folders []string) (path string, err error) {
 			return path, nil
 		}
 	}
-	return "", fmt.Errorf("%s is not installed: it is not in %s, nor on the PATH; make bench-peers installs what can be had", p.Name, folders[0])
+	return "", fmt.Errorf("%s is not installed: it is not in %s, nor on the PATH; make bench-peers installs what can be had", p.Name, directories[0])
 }
 
 // number is a version, wherever it stands in a line.

@@ -16,31 +16,31 @@ func TestFind(t *testing.T) {
 		}
 	}
 	program := Program{Name: "server"}
-	folders := []string{first, "", second}
-	_, err := program.find(folders)
+	directories := []string{first, "", second}
+	_, err := program.find(directories)
 	if err == nil || !strings.Contains(err.Error(), "server is not installed") || !strings.Contains(err.Error(), first) || !strings.Contains(err.Error(), "make bench-peers") {
 		t.Errorf("no such program: %v", err)
 	}
 	write(filepath.Join(first, "server"), 0o600) // no program
 	write(filepath.Join(second, "server"), 0o700)
-	if path, err := program.find(folders); err != nil || path != filepath.Join(second, "server") {
+	if path, err := program.find(directories); err != nil || path != filepath.Join(second, "server") {
 		t.Errorf("the program in the second folder is found at %q, error %v", path, err)
 	}
 	write(filepath.Join(first, "other"), 0o700)
 	write(filepath.Join(second, "other"), 0o700)
-	if path, err := (Program{Name: "other"}).find(folders); err != nil || path != filepath.Join(first, "other") {
+	if path, err := (Program{Name: "other"}).find(directories); err != nil || path != filepath.Join(first, "other") {
 		t.Errorf("the program in both folders is found at %q, error %v", path, err)
 	}
 }
 
-func TestFolders(t *testing.T) {
+func TestDirectories(t *testing.T) {
 	t.Setenv("PATH", "/first"+string(os.PathListSeparator)+"/second")
-	t.Setenv(FolderVariable, "")
-	if got := Folders(); got[0] != filepath.Join("bin", "peers") || !slices.Contains(got, "/second") || !slices.Contains(got, "/usr/sbin") {
+	t.Setenv(DirectoryVariable, "")
+	if got := Directories(); got[0] != filepath.Join("bin", "peers") || !slices.Contains(got, "/second") || !slices.Contains(got, "/usr/sbin") {
 		t.Errorf("programs are looked for in %q", got)
 	}
-	t.Setenv(FolderVariable, "/own")
-	if got := Folders(); !slices.Equal(got[:3], []string{"/own", "/first", "/second"}) {
+	t.Setenv(DirectoryVariable, "/own")
+	if got := Directories(); !slices.Equal(got[:3], []string{"/own", "/first", "/second"}) {
 		t.Errorf("with a folder of one's own, programs are looked for in %q", got)
 	}
 }

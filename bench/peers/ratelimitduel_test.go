@@ -37,7 +37,7 @@ type limitFigures struct{ rate, cpu, p50, p99 float64 }
 func BenchmarkRateLimit(b *testing.B) {
 	i := slices.IndexFunc(Peers, func(p Peer) bool { return p.Duty == RatelimitQuota })
 	dir := b.TempDir()
-	running, err := Peers[i].Start(context.Background(), Site{Folders: Folders(), Dir: dir, Instances: quotaInstances, Limit: 1000})
+	running, err := Peers[i].Start(context.Background(), Site{Directories: Directories(), Dir: dir, Instances: quotaInstances, Limit: 1000})
 	if err != nil {
 		b.Skipf("make bench-peers builds it, and it needs a Redis: %v", err)
 	}

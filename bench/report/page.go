@@ -113,8 +113,8 @@ func (p *page) head() {
 		"each other, not with those of other machines. *CPU* is the CPU time of all processes of the gateway for one request. Each\n" +
 		"figure is the median of several seconds.")
 	if len(p.plots) > 0 {
-		folder := (&url.URL{Path: path.Dir(filepath.ToSlash(p.plots[0]))}).String()
-		p.sayf("[The folder of the run](%s) has all figures in `report.json`, and a plot for each scenario.", folder)
+		directory := (&url.URL{Path: path.Dir(filepath.ToSlash(p.plots[0]))}).String()
+		p.sayf("[The folder of the run](%s) has all figures in `report.json`, and a plot for each scenario.", directory)
 	}
 }
 

@@ -84,11 +84,11 @@ func Load(path string) (*Run, error) {
 	return r, nil
 }
 
-// FolderName names the folder of a run by the time it began, in UTC, and the
+// DirectoryName names the folder of a run by the time it began, in UTC, and the
 // commit, such as 2026-11-22T17-45-24Z-cc558a7a8723: it sorts by time, and no
 // file system minds it. Of the revision 12 digits are kept, "+dirty" becomes
 // "-dirty".
-func FolderName(began time.Time, commit string) string {
+func DirectoryName(began time.Time, commit string) string {
 	revision, dirty := strings.CutSuffix(shortCommit(commit), dirtySuffix)
 	name := began.UTC().Format("2006-01-02T15-04-05Z") + "-" + strings.Map(func(c rune) rune {
 		switch {

@@ -127,7 +127,7 @@ func TestLoadToleratesMore(t *testing.T) {
 	}
 }
 
-func TestFolderName(t *testing.T) {
+func TestDirectoryName(t *testing.T) {
 	began := time.Date(2026, 11, 22, 18, 45, 24, 999, time.FixedZone("CET", 3600))
 	for commit, want := range map[string]string{
 		"cc558a7": "2026-11-22T17-45-24Z-cc558a7",
@@ -137,7 +137,7 @@ func TestFolderName(t *testing.T) {
 		"":         "2026-11-22T17-45-24Z-unknown",
 		"../a b\\": "2026-11-22T17-45-24Z-.._a_b_",
 	} {
-		if got := FolderName(began, commit); got != want {
+		if got := DirectoryName(began, commit); got != want {
 			t.Errorf("%q: got %s, want %s", commit, got, want)
 		}
 	}

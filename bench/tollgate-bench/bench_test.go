@@ -84,7 +84,7 @@ func TestBench(t *testing.T) {
 	if !strings.Contains(got.err, "3 points to measure, which takes about ") || !strings.Contains(got.err, "[3/3]  failover ") {
 		t.Errorf("progress:\n%s", got.err)
 	}
-	kept := filepath.Join(results, report.FolderName(run.Began, run.Commit))
+	kept := filepath.Join(results, report.DirectoryName(run.Began, run.Commit))
 	for _, file := range []string{report.File, tableFile, "latency.png", "latency.svg"} {
 		if _, err := os.Stat(filepath.Join(kept, file)); err != nil {
 			t.Error(err)

@@ -97,7 +97,7 @@ func (a *app) runBench(cmd *cobra.Command, f *runFlags) error {
 	if err != nil {
 		return interrupted(cmd.Context(), err)
 	}
-	dir := filepath.Join(f.out, report.FolderName(run.Began, run.Commit))
+	dir := filepath.Join(f.out, report.DirectoryName(run.Began, run.Commit))
 	kept, printed := keep(run, dir, f.page), a.printRun(run, f.json)
 	if kept == nil {
 		fmt.Fprintf(a.Stderr, "kept in %s\n", dir)

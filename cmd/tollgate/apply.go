@@ -74,7 +74,7 @@ func (a *app) applyCommand() *cobra.Command {
 				if prune && !yes && !dryRun && a.Terminal {
 					return cli.Usagef("--watch cannot ask before it deletes domains: add --yes to --prune")
 				}
-				return a.watchFolder(cmd, &f, from, recursive, prune, dryRun)
+				return a.watchDirectory(cmd, &f, from, recursive, prune, dryRun)
 			}
 			ap := &applying{app: a, client: c, ctx: cmd.Context(), quiet: f.json}
 			all, err := ap.plan(from, recursive, prune)
@@ -143,14 +143,14 @@ func (ap *applying) plan(from string, recursive, prune bool) (runs, error) {
 	return ap.planAll(documents, prune)
 }
 
-// folder is what the documents of a folder say.
-type folder struct {
+// directory is what the documents of a folder say.
+type directory struct {
 	documents []*planned
 	wrong     []error
 }
 
 // read reads the documents of a folder.
-func (ap *applying) read(from string, recursive, prune bool) (f folder, err error) {
+func (ap *applying) read(from string, recursive, prune bool) (f directory, err error) {
 	files, below, err := documentFiles(from, recursive)
 	if err != nil {
 		return f, err
@@ -166,7 +166,7 @@ func (ap *applying) read(from string, recursive, prune bool) (f folder, err erro
 }
 
 // compare plans what the documents change.
-func (ap *applying) compare(f folder, prune bool) error {
+func (ap *applying) compare(f directory, prune bool) error {
 	byKey := map[string]string{}
 	wrong := f.wrong
 	for _, d := range f.documents {

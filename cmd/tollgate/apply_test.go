@@ -81,9 +81,9 @@ func TestApply(t *testing.T) {
 	expect("apply -f "+dir+" --prune", cli.Done, "shop: unchanged\n")
 }
 
-// TestApplyFolders: --prune never deletes a domain whose document stands in a subfolder,
+// TestApplyDirectories: --prune never deletes a domain whose document stands in a subfolder,
 // and asks a person before it deletes any.
-func TestApplyFolders(t *testing.T) {
+func TestApplyDirectories(t *testing.T) {
 	t.Parallel()
 	n := nodetest.Start(t, 1).Nodes[0]
 	dir := t.TempDir()

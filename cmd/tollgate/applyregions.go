@@ -12,7 +12,7 @@ import (
 type runs []*applying
 
 // planAll plans what a folder changes in each region. It changes nothing.
-func (ap *applying) planAll(f folder, prune bool) (all runs, err error) {
+func (ap *applying) planAll(f directory, prune bool) (all runs, err error) {
 	regions, err := ap.regions(ap.ctx, ap.client)
 	if err != nil {
 		return nil, err

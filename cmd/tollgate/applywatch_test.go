@@ -177,8 +177,8 @@ func TestGitWrites(t *testing.T) {
 		os.WriteFile(filepath.Join(tree, ".git"), []byte("gitdir: ../main/.git/worktrees/tree\n"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	for _, c := range []struct{ lock, folder string }{{filepath.Join(main, ".git"), main}, {own, tree}} {
-		apis := filepath.Join(c.folder, "apis")
+	for _, c := range []struct{ lock, directory string }{{filepath.Join(main, ".git"), main}, {own, tree}} {
+		apis := filepath.Join(c.directory, "apis")
 		if gitWrites(apis) {
 			t.Errorf("%s: busy without a lock", apis)
 		}

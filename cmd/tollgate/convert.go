@@ -78,20 +78,20 @@ func (a *app) convertCommand() *cobra.Command {
 
 // writeConverted writes the files of a conversion. Without force, it replaces none. Only the owner can
 // read them: a document can have a secret.
-func writeConverted(folder string, result *kong.Result, force bool) error {
+func writeConverted(directory string, result *kong.Result, force bool) error {
 	files := append(result.Files, kong.File{Name: reportFile, Text: []byte(result.Report)})
 	if !force {
 		for _, f := range files {
-			if _, err := os.Lstat(filepath.Join(folder, f.Name)); !errors.Is(err, fs.ErrNotExist) {
-				return fmt.Errorf("%s exists: choose another folder, or replace its files with --force", filepath.Join(folder, f.Name))
+			if _, err := os.Lstat(filepath.Join(directory, f.Name)); !errors.Is(err, fs.ErrNotExist) {
+				return fmt.Errorf("%s exists: choose another folder, or replace its files with --force", filepath.Join(directory, f.Name))
 			}
 		}
 	}
-	if err := os.MkdirAll(folder, 0o755); err != nil {
+	if err := os.MkdirAll(directory, 0o755); err != nil {
 		return err
 	}
 	for _, f := range files {
-		if err := os.WriteFile(filepath.Join(folder, f.Name), f.Text, 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(directory, f.Name), f.Text, 0o600); err != nil {
 			return err
 		}
 	}

@@ -26,10 +26,10 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-var folder = flag.String("documents", "", "a folder with documents, in place of those that modules have")
+var directory = flag.String("documents", "", "a folder with documents, in place of those that modules have")
 
-// folders of documents, by module.
-var folders = map[string]string{
+// directories of documents, by module.
+var directories = map[string]string{
 	"github.com/pb33f/libopenapi":               "test_specs",
 	"github.com/grpc-ecosystem/grpc-gateway/v2": "examples",
 }
@@ -54,10 +54,10 @@ func isFaulty(name string) bool {
 // readAll finds the documents.
 func readAll(t *testing.T) (files []string) {
 	t.Helper()
-	roots := []string{*folder}
-	if *folder == "" {
+	roots := []string{*directory}
+	if *directory == "" {
 		roots = nil
-		for module, in := range folders {
+		for module, in := range directories {
 			dir, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", module).Output()
 			if err != nil {
 				t.Fatal(module, err)
@@ -161,7 +161,7 @@ func TestDocuments(t *testing.T) {
 		}
 	}
 	t.Logf("%d documents, %d operations, %d wrong requests", r.documents, r.operations, r.wrong)
-	if *folder == "" && (r.documents < 50 || r.operations < 1500 || r.wrong < 1500) {
+	if *directory == "" && (r.documents < 50 || r.operations < 1500 || r.wrong < 1500) {
 		t.Error("there should be 50 documents, 1500 operations and 1500 wrong requests at least")
 	}
 }

@@ -22,7 +22,7 @@ import (
 	"github.com/tollgate/tollgate/node"
 )
 
-const folder = "../../kubernetes/"
+const directory = "../../kubernetes/"
 
 var update = flag.Bool("update", false, "write the manifests that the chart makes")
 
@@ -31,7 +31,7 @@ type values = map[string]any
 
 // render is what `helm template` does.
 func render(release string, set values) (map[string]string, error) {
-	chart, err := loader.Load(folder + "chart")
+	chart, err := loader.Load(directory + "chart")
 	if err != nil {
 		return nil, err
 	}
@@ -66,7 +66,7 @@ func TestPlain(t *testing.T) {
 		"servicemonitor.yaml": template(t, "tollgate", values{"serviceMonitor": values{"enabled": true}}, "servicemonitor"),
 		"documents.yaml":      template(t, "tollgate", values{"documents": values{"configMap": "apis"}}, "documents"),
 	} {
-		raw, err := os.ReadFile(folder + file)
+		raw, err := os.ReadFile(directory + file)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -76,7 +76,7 @@ func TestPlain(t *testing.T) {
 		}
 		if !*update {
 			t.Errorf("%s differs from the chart: `go -C scripts/counterparts test ./kubernetes -update` writes it", file)
-		} else if err := os.WriteFile(folder+file, []byte(want), 0o644); err != nil {
+		} else if err := os.WriteFile(directory+file, []byte(want), 0o644); err != nil {
 			t.Error(err)
 		}
 	}
@@ -100,7 +100,7 @@ func TestChart(t *testing.T) {
 	}
 	for name, set := range map[string]values{"default": {}, "one node": {"replicas": 1}, "all": all} {
 		t.Run(name, func(t *testing.T) {
-			for _, m := range lint.RunAll(folder+"chart", set, "default").Messages {
+			for _, m := range lint.RunAll(directory+"chart", set, "default").Messages {
 				if m.Severity > support.InfoSev {
 					t.Errorf("helm lint: %v", m)
 				}
@@ -165,7 +165,7 @@ func portsOf(s *corev1.Service) (ports []int32) {
 
 // TestValues: a value that is unknown, wrong or missing is refused with its name.
 func TestValues(t *testing.T) {
-	chart, err := loader.Load(folder + "chart")
+	chart, err := loader.Load(directory + "chart")
 	if err != nil {
 		t.Fatal(err)
 	}

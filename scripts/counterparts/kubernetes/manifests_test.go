@@ -55,7 +55,7 @@ func read(t *testing.T, manifests string) (set *appsv1.StatefulSet, services map
 
 // TestManifests: what refers to something else in the manifests finds it.
 func TestManifests(t *testing.T) {
-	raw, err := os.ReadFile(folder + "tollgate.yaml")
+	raw, err := os.ReadFile(directory + "tollgate.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,7 +115,7 @@ func checkManifests(t *testing.T, manifests string) {
 // TestServiceMonitor: the nodes' certificates are good for the name that Prometheus asks
 // for, and their series get the job that alert rules and dashboard look for.
 func TestServiceMonitor(t *testing.T) {
-	raw, err := os.ReadFile(folder + "servicemonitor.yaml")
+	raw, err := os.ReadFile(directory + "servicemonitor.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -132,7 +132,7 @@ func TestServiceMonitor(t *testing.T) {
 	if err := yaml.Unmarshal(raw, &monitor); err != nil {
 		t.Fatal(err)
 	}
-	manifests, err := os.ReadFile(folder + "tollgate.yaml")
+	manifests, err := os.ReadFile(directory + "tollgate.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
