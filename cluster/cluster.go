@@ -131,7 +131,7 @@ func Open(cfg Config) *Cluster {
 	cfg.Store.ObserveSlots(c.desk)
 	c.server = grpc.NewServer(
 		grpc.MaxRecvMsgSize(maxMessageBytes), grpc.MaxSendMsgSize(maxMessageBytes),
-		grpc.ConnectionTimeout(greetingTimeout), grpc.WaitForHandlers(true),
+		grpc.ConnectionTimeout(handshakeTimeout), grpc.WaitForHandlers(true),
 	)
 	c.shareQuotas()
 	clusterpb.RegisterClusterServer(c.server, &service{c: c})

@@ -123,7 +123,7 @@ func (e *exitWatcher) idle(ctx context.Context, conn net.Conn, node string, stil
 			stillOpen(incarnation)
 			err = nil
 		} else if err == nil {
-			_ = conn.SetReadDeadline(time.Now().Add(greetingTimeout))
+			_ = conn.SetReadDeadline(time.Now().Add(handshakeTimeout))
 			err = acknowledge(batches)
 		}
 	}

@@ -15,9 +15,9 @@ import (
 // errFirstRelease: a node of release 2b1396f answers.
 var errFirstRelease = errors.New("a node of release 2b1396f answers there, which cannot run beside this release: stop all nodes, then start all with this release")
 
-// firstGreeting asks a node of release 2b1396f for a connection as a node of a cluster
+// firstHandshake asks a node of release 2b1396f for a connection as a node of a cluster
 // "?" would. Such a node refuses with a byte of its own; nodes of later releases hang up.
-const firstGreeting = "TGT1G\x01?"
+const firstHandshake = "TGT1G\x01?"
 
 // isFirstRelease asks what answers at addr over plain TCP.
 func (t *Transport) isFirstRelease(ctx context.Context, addr string) bool {
@@ -32,7 +32,7 @@ func (t *Transport) isFirstRelease(ctx context.Context, addr string) bool {
 		}
 	}
 	var response [1]byte
-	if _, err := io.WriteString(c, firstGreeting); err != nil {
+	if _, err := io.WriteString(c, firstHandshake); err != nil {
 		return false
 	}
 	_, err = io.ReadFull(c, response[:])

@@ -24,10 +24,10 @@ import (
 // everybody. It takes part in Raft only once a leader that is about to make it a
 // member has invited it. So a node that has lost its state, and with it its votes,
 // does not vote again under its old name.
-const greetingMagic = "TGT2"
+const handshakeMagic = "TGT2"
 
-// greeting is what a connection begins with.
-type greeting struct {
+// handshake is what a connection begins with.
+type handshake struct {
 	purpose byte
 	// cluster is the dialler's, empty while it belongs to none.
 	cluster, from, to string
@@ -40,7 +40,7 @@ const (
 )
 
 // answer is what is said to a greeting.
-type greetingResponse struct {
+type handshakeResponse struct {
 	verdict     byte
 	cluster, id string
 }
@@ -67,7 +67,7 @@ type otherError struct{ id string }
 func (e *otherError) Error() string { return "another node answers there, " + e.id }
 
 // err is why a greeting was refused, nil if it was not.
-func (a greetingResponse) err() error {
+func (a handshakeResponse) err() error {
 	switch a.verdict {
 	case responseWelcome:
 		return nil
@@ -82,30 +82,30 @@ func (a greetingResponse) err() error {
 }
 
 // writeTo writes the greeting at once.
-func (g greeting) writeTo(c net.Conn) error {
-	b := append([]byte(greetingMagic), g.purpose)
+func (g handshake) writeTo(c net.Conn) error {
+	b := append([]byte(handshakeMagic), g.purpose)
 	_, err := c.Write(appendStrings(b, g.cluster, g.from, g.to))
 	return err
 }
 
-func readGreeting(c net.Conn) (g greeting, err error) {
-	head := make([]byte, len(greetingMagic)+1)
+func readHandshake(c net.Conn) (g handshake, err error) {
+	head := make([]byte, len(handshakeMagic)+1)
 	if _, err := io.ReadFull(c, head); err != nil {
 		return g, err
 	}
-	if string(head[:len(greetingMagic)]) != greetingMagic {
+	if string(head[:len(handshakeMagic)]) != handshakeMagic {
 		return g, errors.New("not a Tollgate node of this version")
 	}
-	g.purpose = head[len(greetingMagic)]
+	g.purpose = head[len(handshakeMagic)]
 	return g, readStrings(c, &g.cluster, &g.from, &g.to)
 }
 
-func (a greetingResponse) writeTo(c net.Conn) error {
+func (a handshakeResponse) writeTo(c net.Conn) error {
 	_, err := c.Write(appendStrings([]byte{a.verdict}, a.cluster, a.id))
 	return err
 }
 
-func readResponse(c net.Conn) (a greetingResponse, err error) {
+func readResponse(c net.Conn) (a handshakeResponse, err error) {
 	var verdict [1]byte
 	if _, err := io.ReadFull(c, verdict[:]); err != nil {
 		return a, err

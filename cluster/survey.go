@@ -29,7 +29,7 @@ func (s Survivor) Ahead(index, term uint64) bool {
 // Survey asks members how far their logs go, on behalf of the member self, which does not
 // run. identity is that of the cluster; authority is nil where it has no key.
 func Survey(ctx context.Context, self, identity string, authority *pki.Authority, members []store.Server) []Survivor {
-	t := &Transport{network: TCP{}, id: self, logger: slog.New(slog.DiscardHandler), greeting: map[net.Conn]struct{}{}, self: absent(identity)}
+	t := &Transport{network: TCP{}, id: self, logger: slog.New(slog.DiscardHandler), handshake: map[net.Conn]struct{}{}, self: absent(identity)}
 	if authority != nil {
 		t.certificates = &certificates{authority: authority, id: self}
 	}

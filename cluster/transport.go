@@ -15,8 +15,8 @@ import (
 	"github.com/tollgate/tollgate/store"
 )
 
-// greetingTimeout bounds a greeting, TLS included.
-const greetingTimeout = 3 * time.Second
+// handshakeTimeout bounds a greeting, TLS included.
+const handshakeTimeout = 3 * time.Second
 
 // Network is how a node reaches the network; tests cut nodes off with it.
 type Network interface {
@@ -57,11 +57,11 @@ type Transport struct {
 	// member has answered.
 	stranger atomic.Pointer[string]
 
-	mu       sync.Mutex
-	self     Identity
-	greeting map[net.Conn]struct{}
-	closed   bool
-	invited  atomic.Bool
+	mu        sync.Mutex
+	self      Identity
+	handshake map[net.Conn]struct{}
+	closed    bool
+	invited   atomic.Bool
 
 	raft, rpc *acceptQueue
 	wg        sync.WaitGroup
@@ -70,7 +70,7 @@ type Transport struct {
 // Listen opens the cluster port of the node id. With the authority of a cluster
 // key, connections are TLS, and both ends must show a certificate of it.
 func Listen(network Network, addr, id string, authority *pki.Authority, logger *slog.Logger) (*Transport, error) {
-	t := &Transport{network: network, id: id, logger: logger, greeting: map[net.Conn]struct{}{}}
+	t := &Transport{network: network, id: id, logger: logger, handshake: map[net.Conn]struct{}{}}
 	if authority != nil {
 		t.certificates = &certificates{authority: authority, id: id}
 	}
@@ -112,7 +112,7 @@ func (t *Transport) Close() error {
 		return nil
 	}
 	t.closed = true
-	for c := range t.greeting {
+	for c := range t.handshake {
 		c.Close()
 	}
 	t.mu.Unlock()
@@ -138,7 +138,7 @@ func (t *Transport) accept() {
 		if t.closed {
 			c.Close()
 		} else {
-			t.greeting[c] = struct{}{}
+			t.handshake[c] = struct{}{}
 			t.wg.Go(func() { t.welcome(c) })
 		}
 		t.mu.Unlock()
@@ -149,7 +149,7 @@ func (t *Transport) accept() {
 func (t *Transport) welcome(c net.Conn) {
 	conn, purpose, err := t.receive(c)
 	t.mu.Lock()
-	delete(t.greeting, c)
+	delete(t.handshake, c)
 	t.mu.Unlock()
 	if err != nil {
 		t.logger.Debug("cluster port: connection refused", "from", c.RemoteAddr(), "error", err)
@@ -168,7 +168,7 @@ func (t *Transport) welcome(c net.Conn) {
 
 // receive answers a greeting. An error means that the connection is refused.
 func (t *Transport) receive(c net.Conn) (net.Conn, byte, error) {
-	if err := c.SetDeadline(time.Now().Add(greetingTimeout)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		return nil, 0, err
 	}
 	cluster := t.self.Identity()
@@ -179,7 +179,7 @@ func (t *Transport) receive(c net.Conn) (net.Conn, byte, error) {
 		}
 		c = tls.Server(c, cfg)
 	}
-	g, err := readGreeting(c)
+	g, err := readHandshake(c)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -188,7 +188,7 @@ func (t *Transport) receive(c net.Conn) (net.Conn, byte, error) {
 			return nil, 0, err
 		}
 	}
-	a := greetingResponse{t.judge(g, cluster), cluster, t.id}
+	a := handshakeResponse{t.judge(g, cluster), cluster, t.id}
 	if err := a.writeTo(c); err != nil {
 		return nil, 0, err
 	}
@@ -208,7 +208,7 @@ type peer struct {
 func (p peer) Peer() string { return p.id }
 
 // judge says what to answer to a greeting, for a node of the given cluster.
-func (t *Transport) judge(g greeting, cluster string) byte {
+func (t *Transport) judge(g handshake, cluster string) byte {
 	foreign := g.cluster != "" && cluster != "" && g.cluster != cluster
 	t.hearOf(g.cluster, cluster)
 	uninvited := g.purpose == forRaft && t.self.Fresh() && !t.invited.Load()
@@ -255,7 +255,7 @@ func (t *Transport) Superseded() string {
 // dial connects to the cluster port of the node id, which is at addr unless it
 // has moved.
 func (t *Transport) dial(ctx context.Context, id, addr string, purpose byte) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, greetingTimeout)
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	at := t.moved.at(id, addr)
 	conn, err := t.dialAt(ctx, id, at, purpose)
@@ -287,13 +287,13 @@ func (t *Transport) Stranger() string {
 
 // dialAt connects to the node id at addr and nowhere else.
 func (t *Transport) dialAt(ctx context.Context, id, addr string, purpose byte) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, greetingTimeout)
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	c, err := t.network.Dial(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
-	conn, err := t.greet(ctx, c, id, purpose)
+	conn, err := t.sendHandshake(ctx, c, id, purpose)
 	if err != nil {
 		c.Close()
 		if t.certificates == nil && errors.Is(err, errStranger) && t.isFirstRelease(ctx, addr) {
@@ -304,7 +304,7 @@ func (t *Transport) dialAt(ctx context.Context, id, addr string, purpose byte) (
 	return conn, nil
 }
 
-func (t *Transport) greet(ctx context.Context, c net.Conn, id string, purpose byte) (net.Conn, error) {
+func (t *Transport) sendHandshake(ctx context.Context, c net.Conn, id string, purpose byte) (net.Conn, error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		if err := c.SetDeadline(deadline); err != nil {
 			return nil, err
@@ -318,8 +318,8 @@ func (t *Transport) greet(ctx context.Context, c net.Conn, id string, purpose by
 		}
 		c = tls.Client(c, cfg)
 	}
-	err := greeting{purpose, cluster, t.id, id}.writeTo(c)
-	var a greetingResponse
+	err := handshake{purpose, cluster, t.id, id}.writeTo(c)
+	var a handshakeResponse
 	if err == nil {
 		a, err = readResponse(c)
 	}

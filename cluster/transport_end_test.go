@@ -38,7 +38,7 @@ func inTime(t *testing.T, do func() time.Duration) {
 	t.Helper()
 	var took time.Duration
 	for range 20 {
-		if took = do(); took < greetingTimeout/2 {
+		if took = do(); took < handshakeTimeout/2 {
 			return
 		}
 	}

@@ -115,10 +115,10 @@ func checkAlive(t *testing.T, p, from *Transport, came <-chan byte) {
 	checkEcho(t, c)
 }
 
-// TestGreeting: nodes of two clusters refuse each other, in both directions and
+// TestHandshake: nodes of two clusters refuse each other, in both directions and
 // for all purposes; a node of none is welcome everywhere and, once it is
 // invited, welcomes all.
-func TestGreeting(t *testing.T) {
+func TestHandshake(t *testing.T) {
 	t.Parallel()
 	for _, token := range []string{"", tokenA} {
 		ports := map[string]*Transport{}
@@ -396,9 +396,9 @@ func says(what string) func(net.Conn) net.Conn {
 	}
 }
 
-// TestSlowGreeting: who does not finish the greeting is dropped when its time
+// TestSlowHandshake: who does not finish the greeting is dropped when its time
 // is up, and holds nobody else up meanwhile.
-func TestSlowGreeting(t *testing.T) {
+func TestSlowHandshake(t *testing.T) {
 	t.Parallel()
 	for _, token := range []string{"", tokenA} {
 		p := port(t, "red", token)
@@ -419,7 +419,7 @@ func TestSlowGreeting(t *testing.T) {
 			}
 			checkAlive(t, p, p, came)
 			p.mu.Lock()
-			underWay = len(p.greeting)
+			underWay = len(p.handshake)
 			p.mu.Unlock()
 		}
 		if underWay == 0 {
@@ -440,7 +440,7 @@ func TestSlowGreeting(t *testing.T) {
 			eventually(t, "no greeting is remembered", func() bool {
 				p.mu.Lock()
 				defer p.mu.Unlock()
-				return len(p.greeting) == 0
+				return len(p.handshake) == 0
 			})
 		})
 	}

@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// greetEvery is the time between two greetings on a connection.
-	greetEvery = time.Second
+	// heartbeatInterval is the time between two greetings on a connection.
+	heartbeatInterval = time.Second
 	// silence is how long a node may send nothing, although it was greeted, before its connection ends.
 	// Within this time, TCP repeats a lost packet three times.
 	silence = 3 * time.Second
@@ -158,18 +158,18 @@ func (l listening) Read(b []byte) (int, error) {
 
 // watch greets the node until the connection is over, and tells how long each greeting took. It closes
 // the connection. A node that is busy with a large message may answer late, but it does not fall silent.
-func (c *conn) watch(ctx context.Context, greeted func(time.Duration)) {
+func (c *conn) watch(ctx context.Context, onHeartbeat func(time.Duration)) {
 	defer c.http.Close()
-	tick := time.NewTicker(greetEvery)
+	tick := time.NewTicker(heartbeatInterval)
 	defer tick.Stop()
 	for {
 		began := time.Now()
-		greeting, cancel := context.WithTimeout(ctx, silence)
-		_, err := c.request(greeting, http.MethodGet, nil)
+		heartbeat, cancel := context.WithTimeout(ctx, silence)
+		_, err := c.request(heartbeat, http.MethodGet, nil)
 		cancel()
 		switch {
 		case err == nil:
-			greeted(time.Since(began))
+			onHeartbeat(time.Since(began))
 		case ctx.Err() != nil:
 			c.leave(ctx.Err())
 			return

@@ -173,7 +173,7 @@ func TestLostConnection(t *testing.T) {
 	l := open(t, Config{Region: "eu", Peers: map[string][]string{"us": {urlOf(way)}}})
 	again(t, func() error {
 		began := time.Now()
-		eventually(t, "the connection lasts", func() bool { return l.Contacts()[0].Last.After(began.Add(retryInterval + greetEvery)) })
+		eventually(t, "the connection lasts", func() bool { return l.Contacts()[0].Last.After(began.Add(retryInterval + heartbeatInterval)) })
 		way.drop()
 		_, err := send(t, l, "us", "m")
 		return err

@@ -83,7 +83,7 @@ func (p *peer) run(ctx context.Context) {
 			logged[at] = nil
 			began := time.Now()
 			p.use(c)
-			watches.Go(func() { c.watch(ctx, p.greeted) })
+			watches.Go(func() { c.watch(ctx, p.onHeartbeat) })
 			err = c.wait(ctx)
 			p.leave(c, err)
 			if time.Since(began) > stable {
@@ -224,8 +224,8 @@ func (p *peer) sentOne(err error) {
 	}
 }
 
-// greeted notes that the region has answered a greeting.
-func (p *peer) greeted(roundTrip time.Duration) {
+// onHeartbeat notes that the region has answered a greeting.
+func (p *peer) onHeartbeat(roundTrip time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.last, p.roundTrip = time.Now(), roundTrip

@@ -24,8 +24,8 @@ const (
 	// statusRejected is the status of an answer that other nodes of the region would give, too.
 	statusRejected = http.StatusUnprocessableEntity
 
-	// greetTimeout limits the handshake of a new connection, and the headers of a request.
-	greetTimeout = 5 * time.Second
+	// heartbeatTimeout limits the handshake of a new connection, and the headers of a request.
+	heartbeatTimeout = 5 * time.Second
 	// responseTimeout limits Config.Answer. The leader of the region may have to be elected first.
 	responseTimeout = 5 * time.Second
 	// idleTimeout is how long a connection stays open without greetings.
@@ -46,7 +46,7 @@ func (l *Links) serve(secure *tls.Config) {
 	mux.HandleFunc("POST "+pathPrefix+"{region}", l.responding.wrap(l.respond))
 	l.server = &http.Server{
 		Handler: mux, TLSConfig: secure.Clone(), Protocols: new(http.Protocols), MaxHeaderBytes: maxHeaderBytes,
-		ReadHeaderTimeout: greetTimeout, ReadTimeout: sendTimeout, WriteTimeout: sendTimeout + responseTimeout, IdleTimeout: idleTimeout,
+		ReadHeaderTimeout: heartbeatTimeout, ReadTimeout: sendTimeout, WriteTimeout: sendTimeout + responseTimeout, IdleTimeout: idleTimeout,
 		HTTP2:       &http.HTTP2Config{MaxConcurrentStreams: 2 * maxMessages, WriteByteTimeout: idleTimeout},
 		ConnState:   new(strangers).note,
 		BaseContext: func(net.Listener) context.Context { return l.ctx },
