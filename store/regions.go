@@ -29,7 +29,7 @@ type RegionSays struct {
 // SayRegion returns what this region tells another one.
 func (s *Store) SayRegion(to string) RegionSays {
 	return read(s, func(st *state) RegionSays {
-		epoch, number := st.quota.NextQuestion(to)
+		epoch, number := st.quota.NextTransferRequest(to)
 		return RegionSays{st.quota.Say(to), epoch, number}
 	})
 }

@@ -200,7 +200,7 @@ type simState struct {
 }
 
 func (s simState) Say(to string) (quota.Statement, uint64, uint64) {
-	epoch, number := s.s.NextQuestion(to)
+	epoch, number := s.s.NextTransferRequest(to)
 	return s.s.Say(to), epoch, number
 }
 

@@ -50,10 +50,10 @@ type Desk struct {
 	mu sync.Mutex
 	// others has the other regions by name.
 	others map[string]*other
-	// inquiries are the counters that need units. settled has those that have got their answers lately.
-	inquiries map[quota.Target]*inquiry
-	settled   map[quota.Target]settlement
-	order     []quota.Target // of inquiries: the oldest comes first
+	// transferRequests are the counters that need units. settled has those that have got their answers lately.
+	transferRequests map[quota.Target]*transferRequest
+	settled          map[quota.Target]settlement
+	order            []quota.Target // of inquiries: the oldest comes first
 }
 
 // other is another region.
@@ -69,8 +69,8 @@ type other struct {
 	hello time.Time
 }
 
-// inquiry is a counter that needs units.
-type inquiry struct {
+// transferRequest is a counter that needs units.
+type transferRequest struct {
 	want quota.Want
 	// open are the regions that have not answered yet.
 	open []string
@@ -82,8 +82,8 @@ type settlement struct {
 	asked int64
 }
 
-// Question is a message to another region.
-type Question struct {
+// Outgoing is a message to another region.
+type Outgoing struct {
 	To string
 	// Message is its encoding.
 	Message []byte
@@ -95,7 +95,7 @@ type Question struct {
 
 // NewDesk returns the desk of a region, with the names of the others.
 func NewDesk(self string, others []string, state State) *Desk {
-	d := &Desk{self: self, state: state, others: map[string]*other{}, inquiries: map[quota.Target]*inquiry{}, settled: map[quota.Target]settlement{}}
+	d := &Desk{self: self, state: state, others: map[string]*other{}, transferRequests: map[quota.Target]*transferRequest{}, settled: map[quota.Target]settlement{}}
 	for _, name := range others {
 		d.others[name] = &other{}
 	}
@@ -107,7 +107,7 @@ func (d *Desk) Want(list []quota.Want, now time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, w := range list {
-		i := d.inquiries[w.Target]
+		i := d.transferRequests[w.Target]
 		switch done := d.settled[w.Target]; {
 		case i != nil && (!w.Last || i.want.Last && i.want.Asked == w.Asked):
 			i.want.Asked = w.Asked
@@ -115,8 +115,8 @@ func (d *Desk) Want(list []quota.Want, now time.Time) {
 		case i == nil && (!w.Last || done.asked == w.Asked) && now.Sub(done.at) < settledInterval:
 			continue
 		case i == nil:
-			i = &inquiry{}
-			d.inquiries[w.Target] = i
+			i = &transferRequest{}
+			d.transferRequests[w.Target] = i
 			d.order = append(d.order, w.Target)
 		}
 		// A region that has answered before may give more now: this region has nothing left.
@@ -137,7 +137,7 @@ func (d *Desk) reachable() (names []string) {
 
 // Next returns the next message to a region; nil if there is nothing to ask or to say, or if a question is under
 // way.
-func (d *Desk) Next(to string, now time.Time) *Question {
+func (d *Desk) Next(to string, now time.Time) *Outgoing {
 	if d.isBusy(to) { // saves a look at the state
 		return nil
 	}
@@ -146,9 +146,9 @@ func (d *Desk) Next(to string, now time.Time) *Question {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	o := d.others[to]
-	q := &Question{To: to, said: st}
+	q := &Outgoing{To: to, said: st}
 	for _, target := range d.order {
-		if i := d.inquiries[target]; len(q.wants) < quota.MaxWants && slices.Contains(i.open, to) {
+		if i := d.transferRequests[target]; len(q.wants) < quota.MaxWants && slices.Contains(i.open, to) {
 			q.wants = append(q.wants, i.want)
 		}
 	}
@@ -181,7 +181,7 @@ func (d *Desk) isBusy(region string) bool {
 
 // Responded takes the reply to a question, or the error in its place. It returns the entry that the log needs; nil if
 // it needs none.
-func (d *Desk) Responded(q *Question, reply []byte, err error, now time.Time) (*quota.RegionEntry, error) {
+func (d *Desk) Responded(q *Outgoing, reply []byte, err error, now time.Time) (*quota.RegionEntry, error) {
 	var m *quota.RegionEntry
 	if err == nil {
 		m, err = d.read(q.To, reply)
@@ -208,7 +208,7 @@ func (d *Desk) Responded(q *Question, reply []byte, err error, now time.Time) (*
 	// wants are still open.
 	if repeated := e.Response != nil && !e.Response.Rejected && e.Response.Sum != q.sum; !repeated {
 		for _, w := range q.wants {
-			if i := d.inquiries[w.Target]; i != nil && i.want.Last == w.Last {
+			if i := d.transferRequests[w.Target]; i != nil && i.want.Last == w.Last {
 				i.close(q.To)
 			}
 		}
@@ -217,7 +217,7 @@ func (d *Desk) Responded(q *Question, reply []byte, err error, now time.Time) (*
 		}
 	}
 	if err != nil { // nobody waits for a region that does not answer
-		for _, i := range d.inquiries {
+		for _, i := range d.transferRequests {
 			i.close(q.To)
 		}
 	}
@@ -231,7 +231,7 @@ func (d *Desk) Responded(q *Question, reply []byte, err error, now time.Time) (*
 }
 
 // stock returns what a reply says about the counters for which this region has no units and got none.
-func stock(q *Question, reply *quota.RegionEntry) *quota.Stock {
+func stock(q *Outgoing, reply *quota.RegionEntry) *quota.Stock {
 	st := &quota.Stock{From: q.To, Taken: reply.Heard.Taken, Unsettled: reply.Recall}
 	mayHaveMore := map[quota.Target]bool{}
 	for _, t := range st.Unsettled {
@@ -260,7 +260,7 @@ func (d *Desk) reachability(logged []string) *quota.Reachability {
 }
 
 // close notes that a region has answered, or will not answer.
-func (i *inquiry) close(region string) {
+func (i *transferRequest) close(region string) {
 	i.open = slices.DeleteFunc(i.open, func(name string) bool { return name == region })
 }
 
@@ -283,12 +283,12 @@ func (d *Desk) Settled(now time.Time) *quota.RegionEntry {
 // settle ends the inquiries that all regions have answered, as many as an entry can have.
 func (d *Desk) settle(now time.Time) (list []quota.Settled) {
 	d.order = slices.DeleteFunc(d.order, func(t quota.Target) bool {
-		i := d.inquiries[t]
+		i := d.transferRequests[t]
 		if len(i.open) > 0 || len(list) == quota.MaxWants {
 			return false
 		}
 		list = append(list, quota.Settled{Target: t, Asked: i.want.Asked})
-		delete(d.inquiries, t)
+		delete(d.transferRequests, t)
 		d.settled[t] = settlement{now, i.want.Asked}
 		return true
 	})

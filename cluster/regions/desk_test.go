@@ -24,7 +24,7 @@ func statement(from string, number uint64) quota.Statement {
 }
 
 // respond is what a region replies that has nothing to give.
-func respond(from string, q *Question) []byte {
+func respond(from string, q *Outgoing) []byte {
 	st := statement(from, 1)
 	m := quota.RegionEntry{Self: from, Heard: &st, Response: &quota.TransferResponse{From: from, Epoch: 5, Number: 1, Sum: q.sum}}
 	return m.Append(nil)
@@ -34,8 +34,8 @@ func want(caller byte, last bool) quota.Want {
 	return quota.Want{Target: quota.Target{Domain: "d", Caller: quota.Digest{caller}, Window: 9}, LimitValue: 10, Last: last}
 }
 
-// TestInquiry: a counter is settled when all regions have answered, and a region is asked again if nothing is left.
-func TestInquiry(t *testing.T) {
+// TestTransferRequest: a counter is settled when all regions have answered, and a region is asked again if nothing is left.
+func TestTransferRequest(t *testing.T) {
 	now := time.Unix(1000, 0)
 	d := NewDesk("eu", []string{"ap", "us"}, fixed{statement("eu", 1)})
 	d.Want([]quota.Want{want(1, false)}, now)
@@ -122,7 +122,7 @@ func TestResentUnits(t *testing.T) {
 // TestOtherSender: a region speaks for itself alone.
 func TestOtherSender(t *testing.T) {
 	d := NewDesk("eu", []string{"ap", "us"}, fixed{statement("eu", 1)})
-	for _, bad := range [][]byte{respond("us", &Question{}), nil, []byte("GET / HTTP/1.1")} {
+	for _, bad := range [][]byte{respond("us", &Outgoing{}), nil, []byte("GET / HTTP/1.1")} {
 		if _, err := d.Asked("ap", bad); err == nil {
 			t.Errorf("region ap may say %q", bad)
 		}

@@ -158,7 +158,7 @@ func (s *Service) talk(to string) {
 	}
 }
 
-func (s *Service) ask(q *Question) error {
+func (s *Service) ask(q *Outgoing) error {
 	ctx, cancel := context.WithTimeout(s.ctx, responseTimeout)
 	defer cancel()
 	reply, err := s.links.Send(ctx, q.To, q.Message)

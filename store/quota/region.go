@@ -256,8 +256,8 @@ func (s *State) Region(linked []string) string {
 	return s.regions.self
 }
 
-// NextQuestion returns the epoch and the number of the next question to a region.
-func (s *State) NextQuestion(to string) (epoch, number uint64) {
+// NextTransferRequest returns the epoch and the number of the next question to a region.
+func (s *State) NextTransferRequest(to string) (epoch, number uint64) {
 	if p := s.regions.peers[to]; p != nil {
 		return s.regions.epoch, p.accepted + 1
 	}

@@ -130,7 +130,7 @@ func TestGiveOnce(t *testing.T) {
 	if last.Used != 50 {
 		t.Fatalf("without units, region a wants %+v", last)
 	}
-	epoch, number := a.NextQuestion("b")
+	epoch, number := a.NextTransferRequest("b")
 	ask := &TransferRequest{From: "a", Epoch: epoch, Number: number, Wants: []Want{last}}
 	first := b.ApplyRegions(&RegionEntry{Ask: ask})
 	if again := b.ApplyRegions(&RegionEntry{Ask: ask}); !reflect.DeepEqual(again, first) || len(first.Given) != 1 || first.Given[0].Units != 50 {
