@@ -83,7 +83,7 @@ type Cluster struct {
 	server  *grpc.Server
 	merger  *merger
 	ledger  *ledger.Ledger
-	desk    *concurrency.Runner
+	limiter *concurrency.Runner
 	metrics *metrics
 	regions *regions.Service // nil if this node shares no quotas
 	// respond answers a message of another region on the leader; nil if this node shares no quotas.
@@ -122,13 +122,13 @@ func Open(cfg Config) *Cluster {
 		Sender: batchSender{c}, Relay: &relay{c: c}, Registerer: cfg.Registerer,
 	})
 	begin := time.Now()
-	c.desk = concurrency.Open(concurrency.Config{
+	c.limiter = concurrency.Open(concurrency.Config{
 		Node: cfg.ID, Wait: cfg.QuotaWait, Sender: batchSender{c},
 		Now: func() time.Duration { return time.Since(begin) }, Ended: m.slotsLost.Inc,
 	})
 	registerMembership(cfg.Registerer, cfg.Transport, cfg.Store)
 	cfg.Store.ObserveQuota(c.ledger)
-	cfg.Store.ObserveSlots(c.desk)
+	cfg.Store.ObserveSlots(c.limiter)
 	c.server = grpc.NewServer(
 		grpc.MaxRecvMsgSize(maxMessageBytes), grpc.MaxSendMsgSize(maxMessageBytes),
 		grpc.ConnectionTimeout(handshakeTimeout), grpc.WaitForHandlers(true),
@@ -157,7 +157,7 @@ func (c *Cluster) Close(ctx context.Context) error {
 		if c.regions != nil {
 			c.regions.Close()
 		}
-		c.desk.Close(ctx)
+		c.limiter.Close(ctx)
 		c.ledger.Close(ctx)
 		c.stepDown()
 		c.stop()
@@ -216,7 +216,7 @@ func (c *Cluster) Resume() error {
 	c.resumeOnce.Do(func() {
 		if c.resumeErr = c.store.RaiseIncarnation(); c.resumeErr == nil {
 			c.ledger.Resume(c.store.Incarnation())
-			c.desk.Resume(c.store.Incarnation())
+			c.limiter.Resume(c.store.Incarnation())
 		}
 	})
 	return c.resumeErr

@@ -16,11 +16,11 @@ func (c *Cluster) Enter(call *slots.Request) (slots.Verdict, error) {
 	if c.astray.Load() {
 		return slots.Verdict{}, concurrency.ErrUndecided
 	}
-	return c.desk.Enter(call)
+	return c.limiter.Enter(call)
 }
 
 // Slots lists how this node uses the conditions of calls in flight of a domain or product.
-func (c *Cluster) Slots(key string) []slots.Use { return c.desk.Slots(key) }
+func (c *Cluster) Slots(key string) []slots.Use { return c.limiter.Slots(key) }
 
 // holdersPoll is the time between two looks of the leader at the nodes that hold places.
 const holdersPoll = 500 * time.Millisecond
@@ -33,13 +33,13 @@ func (c *Cluster) watchHolders(ctx context.Context) {
 	select {
 	case <-ctx.Done():
 		return
-	case <-c.desk.InUse():
+	case <-c.limiter.InUse():
 	}
 	p := &prober{c: c, standing: map[string]*standing{}}
 	p.exits = &exitWatcher{transport: c.cfg.Transport, incarnation: c.store.SlotIncarnation}
 	defer p.exits.close()
 	defer p.forget(nil)
-	var keeper *concurrency.Keeper
+	var failureDetector *concurrency.FailureDetector
 	term := uint64(0)
 	for {
 		p.exits.follow(ctx, c.store.Servers().List) // on followers too, because the leader itself may exit
@@ -54,14 +54,14 @@ func (c *Cluster) watchHolders(ctx context.Context) {
 		}
 		p.forget(holders)
 		if len(holders) == 0 {
-			keeper = nil
+			failureDetector = nil
 			continue
 		}
-		if now := c.store.Term(); keeper == nil || now != term { // earlier leaders may have heard nodes lately
-			keeper, term = concurrency.NewKeeper(), now
+		if now := c.store.Term(); failureDetector == nil || now != term { // earlier leaders may have heard nodes lately
+			failureDetector, term = concurrency.NewFailureDetector(), now
 		}
 		reach := p.reach(ctx, holders)
-		for _, lost := range keeper.Lost(time.Since(begin), holders, func(node string) concurrency.Reach { return reach[node] }) {
+		for _, lost := range failureDetector.Lost(time.Since(begin), holders, func(node string) concurrency.Reach { return reach[node] }) {
 			done, err := c.store.Propose(store.Command{Kind: store.KindFreeSlots, Process: lost}).Wait(ctx)
 			if err == nil && done.Freed {
 				c.cfg.Logger.Warn("a node is lost: the places of its calls are free", "id", lost.Node)

@@ -15,7 +15,7 @@ const retryAfter = time.Second
 
 // pass is the places of a running call: a part of the list Desk.passes.
 type pass struct {
-	desk       *Desk
+	limiter    *Limiter
 	prev, next *pass
 	seats      []seat
 	few        [2]seat // seats, without another allocation
@@ -32,7 +32,7 @@ type seat struct {
 
 // Enter waits until the call has a place in each condition that applies, or until one of them refuses. An
 // error says that the cluster cannot decide.
-func (d *Desk) Enter(request *slots.Request) (slots.Verdict, error) {
+func (d *Limiter) Enter(request *slots.Request) (slots.Verdict, error) {
 	var few [8]*rule
 	rules := d.rulesFor(request, few[:0])
 	if len(rules) == 0 {
@@ -56,8 +56,8 @@ type entry struct {
 	err     error
 }
 
-func (d *Desk) entry(request *slots.Request, rules []*rule) *entry {
-	p := &pass{desk: d, end: request.End, uncounted: true}
+func (d *Limiter) entry(request *slots.Request, rules []*rule) *entry {
+	p := &pass{limiter: d, end: request.End, uncounted: true}
 	p.seats = p.few[:0]
 	return &entry{request: request, pass: p, rules: rules}
 }
@@ -65,7 +65,7 @@ func (d *Desk) entry(request *slots.Request, rules []*rule) *entry {
 // goOn takes one place after the other, until the call must wait. It returns false when the call is decided.
 // All calls take their places in the same order, so no two calls wait for each other.
 func (e *entry) goOn() (waiting bool) {
-	d := e.pass.desk
+	d := e.pass.limiter
 	for ; len(e.rules) > 0; e.rules = e.rules[1:] {
 		r := e.rules[0]
 		var o outcome
@@ -104,7 +104,7 @@ func (e *entry) goOn() (waiting bool) {
 }
 
 // request asks for a place by one condition. If the call must wait, w is its place in the queue.
-func (d *Desk) request(request *slots.Request, r *rule) (o outcome, s seat, w *waiter) {
+func (d *Limiter) request(request *slots.Request, r *rule) (o outcome, s seat, w *waiter) {
 	id, limitValue, name := r.counter(request)
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -133,7 +133,7 @@ func (d *Desk) request(request *slots.Request, r *rule) (o outcome, s seat, w *w
 }
 
 // wait waits until a call has a place, or until its time is over.
-func (d *Desk) wait(w *waiter, r *rule, gone <-chan struct{}) (waited time.Duration) {
+func (d *Limiter) wait(w *waiter, r *rule, gone <-chan struct{}) (waited time.Duration) {
 	begin := d.cfg.Now()
 	timeout := d.cfg.Wait
 	if w.patient {
@@ -159,14 +159,14 @@ func (d *Desk) wait(w *waiter, r *rule, gone <-chan struct{}) (waited time.Durat
 
 // giveUp ends the waiting of a call whose time is over, or whose client has left. If the cluster has not
 // answered yet and may still do so, the call goes on to wait.
-func (d *Desk) giveUp(w *waiter, final bool) {
+func (d *Limiter) giveUp(w *waiter, final bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.stopWaiting(w, final)
 }
 
 // start adds a call to those that run. It returns false if the call has lost a place that it needs.
-func (d *Desk) start(p *pass) bool {
+func (d *Limiter) start(p *pass) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, s := range p.seats {
@@ -189,18 +189,18 @@ func (p *pass) unlink() {
 
 // Leave implements slots.Pass.
 func (p *pass) Leave() {
-	p.desk.vacate(p)
+	p.limiter.vacate(p)
 }
 
 // vacate frees the places of a call.
-func (d *Desk) vacate(p *pass) {
+func (d *Limiter) vacate(p *pass) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	p.unlink()
 	d.returnAll(p)
 }
 
-func (d *Desk) returnAll(p *pass) {
+func (d *Limiter) returnAll(p *pass) {
 	for _, s := range p.seats {
 		if s.life == d.life {
 			d.leave(s.counter)

@@ -33,8 +33,8 @@ const (
 // maxWaiting is the largest number of calls that wait at a node.
 const maxWaiting = 10_000
 
-// Desk gives places to the calls of a node. Its methods may be called at the same time.
-type Desk struct {
+// Limiter gives places to the calls of a node. Its methods may be called at the same time.
+type Limiter struct {
 	cfg   Config
 	rules atomic.Pointer[map[string]*domain]
 	wake  chan struct{}
@@ -114,7 +114,7 @@ func (w *waiter) end(o outcome) {
 
 // mark says that the next frame is to be about the counter. The caller holds the lock, as in all functions
 // that follow.
-func (d *Desk) mark(c *counter) {
+func (d *Limiter) mark(c *counter) {
 	if !c.marked {
 		c.marked = true
 		d.marked = append(d.marked, c)
@@ -126,7 +126,7 @@ func (d *Desk) mark(c *counter) {
 }
 
 // isValid reports whether the places of this node are still its own.
-func (d *Desk) isValid() bool { return d.cfg.Now() < d.until }
+func (d *Limiter) isValid() bool { return d.cfg.Now() < d.until }
 
 // othersFirst reports whether a free place belongs to another node, whose first call has waited longer than
 // since.
@@ -147,7 +147,7 @@ func (c *counter) slack() time.Duration {
 const leasedSlots = 32
 
 // seat gives free places to the calls that wait here.
-func (d *Desk) seat(c *counter) {
+func (d *Limiter) seat(c *counter) {
 	for len(c.queue) > 0 && c.running < c.held && d.isValid() && !c.othersFirst(c.queue[0].since) {
 		w := c.queue[0]
 		d.unqueue(w)
@@ -163,14 +163,14 @@ func (d *Desk) seat(c *counter) {
 }
 
 // use gives a place to a call.
-func (d *Desk) use(c *counter) seat {
+func (d *Limiter) use(c *counter) seat {
 	c.running++
 	c.most = max(c.most, c.running)
 	return seat{c, d.life}
 }
 
 // queue puts a new call behind those that wait.
-func (d *Desk) queue(c *counter, patient bool) *waiter {
+func (d *Limiter) queue(c *counter, patient bool) *waiter {
 	w := &waiter{seat: seat{counter: c}, since: d.cfg.Now(), patient: patient, ready: make(chan struct{})}
 	c.queue = append(c.queue, w)
 	d.waiting++
@@ -180,7 +180,7 @@ func (d *Desk) queue(c *counter, patient bool) *waiter {
 }
 
 // unqueue removes a call from the queue.
-func (d *Desk) unqueue(w *waiter) {
+func (d *Limiter) unqueue(w *waiter) {
 	c := w.counter
 	for i := range c.queue {
 		if c.queue[i] == w {
@@ -196,7 +196,7 @@ func (d *Desk) unqueue(w *waiter) {
 }
 
 // stopWaiting is giveUp under the lock.
-func (d *Desk) stopWaiting(w *waiter, final bool) {
+func (d *Limiter) stopWaiting(w *waiter, final bool) {
 	if w.state != waits {
 		return
 	}
@@ -214,7 +214,7 @@ func (d *Desk) stopWaiting(w *waiter, final bool) {
 }
 
 // leave frees a place.
-func (d *Desk) leave(c *counter) {
+func (d *Limiter) leave(c *counter) {
 	c.running--
 	if c.others || len(c.queue) > 0 {
 		d.seat(c)

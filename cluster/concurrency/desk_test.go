@@ -194,7 +194,7 @@ func TestNewsFromBefore(t *testing.T) {
 	t.Parallel()
 	s := slots.NewState()
 	s.SetLimits("d", []quota.Limit{{InFlight: true, Max: 2, Wait: 1000}}, "")
-	d := newDesk(Config{Node: "n", Now: func() time.Duration { return time.Hour }, Ended: func() {}})
+	d := newLimiter(Config{Node: "n", Now: func() time.Duration { return time.Hour }, Ended: func() {}})
 	d.RulesChanged(map[string][]slots.Rule{"d": s.Rules("d")})
 	d.Resume(1)
 	request := &slots.Request{Domain: "d"}

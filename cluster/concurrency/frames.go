@@ -8,7 +8,7 @@ import (
 )
 
 // collect returns the next frame; nil if there is nothing to say.
-func (d *Desk) collect() *slots.Batch {
+func (d *Limiter) collect() *slots.Batch {
 	now := d.cfg.Now()
 	d.check()
 	if d.process.Incarnation == 0 || len(d.marked) == 0 && !d.isDue(now) {
@@ -30,7 +30,7 @@ func (d *Desk) collect() *slots.Batch {
 
 // isDue reports whether the node must say that it lives. A new process has none of the places of the one
 // before. A node that holds places would lose them, and its waiting calls their turn.
-func (d *Desk) isDue(now time.Duration) bool {
+func (d *Limiter) isDue(now time.Duration) bool {
 	if d.process.Seq == 0 && len(*d.rules.Load()) > 0 {
 		return true
 	}
@@ -41,7 +41,7 @@ func (d *Desk) isDue(now time.Duration) bool {
 }
 
 // item says what the node does with a counter. The node stops using the places that it does not keep.
-func (d *Desk) item(c *counter) slots.Item {
+func (d *Limiter) item(c *counter) slots.Item {
 	if c.others {
 		c.held = min(c.held, c.running)
 	}
@@ -66,7 +66,7 @@ func (d *Desk) item(c *counter) slots.Item {
 }
 
 // respond applies the answer to a frame.
-func (d *Desk) respond(f *slots.Batch, res slots.Result) {
+func (d *Limiter) respond(f *slots.Batch, res slots.Result) {
 	d.check()
 	if res.Stale { // another process has this node's name
 		d.lose()
@@ -81,7 +81,7 @@ func (d *Desk) respond(f *slots.Batch, res slots.Result) {
 
 // learn applies what the log says of a counter. It may come from the answer to a frame and from this node's
 // replica, in any order.
-func (d *Desk) learn(info slots.Info) {
+func (d *Limiter) learn(info slots.Info) {
 	d.check()
 	c := d.counters[info.Counter]
 	if c == nil || info.Incarnation != d.process.Incarnation || info.Seq < c.seq || info.Step < c.step {
@@ -119,7 +119,7 @@ func (d *Desk) learn(info slots.Info) {
 }
 
 // drop removes a counter whose condition does not exist any more. Its calls go on.
-func (d *Desk) drop(c *counter) {
+func (d *Limiter) drop(c *counter) {
 	for _, w := range append([]*waiter(nil), c.queue...) {
 		d.unqueue(w)
 		w.end(free)
@@ -128,7 +128,7 @@ func (d *Desk) drop(c *counter) {
 }
 
 // look is called at each tick. It returns places that no call has used lately.
-func (d *Desk) look() {
+func (d *Limiter) look() {
 	d.check()
 	for c := range d.blocked {
 		d.mark(c)
@@ -150,14 +150,14 @@ func (d *Desk) look() {
 }
 
 // check ends the calls when the cluster has not heard this node for too long.
-func (d *Desk) check() {
+func (d *Limiter) check() {
 	if d.until > 0 && !d.isValid() {
 		d.lose()
 	}
 }
 
 // lose gives up all places, and ends the calls that need one.
-func (d *Desk) lose() {
+func (d *Limiter) lose() {
 	d.until = 0
 	d.life++
 	for p := d.passes.next; p != &d.passes; p = d.passes.next {

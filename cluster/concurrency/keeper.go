@@ -20,9 +20,9 @@ const (
 	Responses
 )
 
-// Keeper finds out which processes have lost their places. Each leader has its own, from the moment at which
+// FailureDetector finds out which processes have lost their places. Each leader has its own, from the moment at which
 // it begins to lead.
-type Keeper struct {
+type FailureDetector struct {
 	heard map[string]heard
 }
 
@@ -32,14 +32,14 @@ type heard struct {
 	at      time.Duration
 }
 
-// NewKeeper returns a Keeper that has heard nobody.
-func NewKeeper() *Keeper { return &Keeper{map[string]heard{}} }
+// NewFailureDetector returns a Keeper that has heard nobody.
+func NewFailureDetector() *FailureDetector { return &FailureDetector{map[string]heard{}} }
 
 // Lost returns those of holders whose places are free. now is the leader's clock.
 //
 // A process that has ended runs no calls. A process that is cut off has ended its calls after Lease. A process
 // that stands still has not, and may go on with them at any time.
-func (k *Keeper) Lost(now time.Duration, holders []slots.Process, reach func(node string) Reach) (lost []slots.Process) {
+func (k *FailureDetector) Lost(now time.Duration, holders []slots.Process, reach func(node string) Reach) (lost []slots.Process) {
 	last := k.heard
 	k.heard = make(map[string]heard, len(holders))
 	for _, p := range holders {

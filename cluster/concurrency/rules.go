@@ -23,7 +23,7 @@ type rule struct {
 }
 
 // RulesChanged implements store.SlotsObserver.
-func (d *Desk) RulesChanged(changed map[string][]slots.Rule) {
+func (d *Limiter) RulesChanged(changed map[string][]slots.Rule) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	all := map[string]*domain{}
@@ -46,11 +46,11 @@ func (d *Desk) RulesChanged(changed map[string][]slots.Rule) {
 }
 
 // InUse returns a channel that is closed once a concurrency limit has been deployed.
-func (d *Desk) InUse() <-chan struct{} { return d.inUse }
+func (d *Limiter) InUse() <-chan struct{} { return d.inUse }
 
 // adjust gives a counter the newest version of its condition. Otherwise, its waiting calls would keep the maximum
 // that their plan had before.
-func (d *Desk) adjust(c *counter, of *domain) {
+func (d *Limiter) adjust(c *counter, of *domain) {
 	list := of.own
 	switch c.rule.level {
 	case quota.OfProduct:
@@ -109,7 +109,7 @@ func inOrder(a, b *rule) int {
 }
 
 // rulesFor appends the conditions that apply to a call.
-func (d *Desk) rulesFor(request *slots.Request, few []*rule) []*rule {
+func (d *Limiter) rulesFor(request *slots.Request, few []*rule) []*rule {
 	all := *d.rules.Load()
 	if of := all[request.Domain]; of != nil {
 		if own, ok := of.endpoints[request.Endpoint]; ok {
@@ -158,7 +158,7 @@ func (r *rule) limitOf(request *slots.Request) uint32 {
 }
 
 // Slots lists how this node uses the conditions of a domain or product.
-func (d *Desk) Slots(key string) []slots.Use {
+func (d *Limiter) Slots(key string) []slots.Use {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	var list []slots.Use

@@ -30,9 +30,9 @@ type Sender interface {
 	SendSlots(ctx context.Context, f *slots.Batch) (slots.Result, error)
 }
 
-// newDesk returns a desk without goroutines.
-func newDesk(cfg Config) *Desk {
-	d := &Desk{cfg: cfg, wake: make(chan struct{}, 1), inUse: make(chan struct{}), counters: map[quota.ID]*counter{}, blocked: map[*counter]struct{}{}, process: slots.Process{Node: cfg.Node}}
+// newLimiter returns a desk without goroutines.
+func newLimiter(cfg Config) *Limiter {
+	d := &Limiter{cfg: cfg, wake: make(chan struct{}, 1), inUse: make(chan struct{}), counters: map[quota.ID]*counter{}, blocked: map[*counter]struct{}{}, process: slots.Process{Node: cfg.Node}}
 	d.passes.prev, d.passes.next = &d.passes, &d.passes
 	d.rules.Store(&map[string]*domain{})
 	return d
@@ -40,7 +40,7 @@ func newDesk(cfg Config) *Desk {
 
 // Runner sends the frames of a desk.
 type Runner struct {
-	*Desk
+	*Limiter
 	stop context.CancelFunc
 	wg   sync.WaitGroup
 }
@@ -48,7 +48,7 @@ type Runner struct {
 // Open starts a desk. It sends nothing before Resume.
 func Open(cfg Config) *Runner {
 	ctx, stop := context.WithCancel(context.Background())
-	r := &Runner{Desk: newDesk(cfg), stop: stop}
+	r := &Runner{Limiter: newLimiter(cfg), stop: stop}
 	r.wg.Go(func() { r.send(ctx) })
 	r.wg.Go(func() { r.tick(ctx) })
 	return r
@@ -56,14 +56,14 @@ func Open(cfg Config) *Runner {
 
 // Resume gives the desk the incarnation of this process, which must be greater than those of all processes
 // before. It must be called before the first call.
-func (d *Desk) Resume(incarnation uint64) {
+func (d *Limiter) Resume(incarnation uint64) {
 	d.mu.Lock()
 	d.process.Incarnation = incarnation
 	d.mu.Unlock()
 	d.poke()
 }
 
-func (d *Desk) poke() {
+func (d *Limiter) poke() {
 	select {
 	case d.wake <- struct{}{}:
 	default:
@@ -138,7 +138,7 @@ func (r *Runner) tick(ctx context.Context) {
 }
 
 // SlotsChanged implements store.SlotsObserver: counters have changed in this node's replica.
-func (d *Desk) SlotsChanged(changed []quota.ID, info func(node string, id quota.ID) slots.Info) {
+func (d *Limiter) SlotsChanged(changed []quota.ID, info func(node string, id quota.ID) slots.Info) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if changed == nil {

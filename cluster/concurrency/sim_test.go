@@ -54,15 +54,15 @@ func (a *tally) add(b tally) {
 
 // world is nodes that share a log. The log is never wrong: package store/log has tests of its own.
 type world struct {
-	rand   *rand.Rand
-	now    time.Duration
-	nodes  []*simNode
-	log    []logged
-	leader *simNode // nil during an election
-	elects time.Duration
-	keeper *Keeper
-	judge  map[quota.ID]*judged
-	max    uint64
+	rand            *rand.Rand
+	now             time.Duration
+	nodes           []*simNode
+	log             []logged
+	leader          *simNode // nil during an election
+	elects          time.Duration
+	failureDetector *FailureDetector
+	judge           map[quota.ID]*judged
+	max             uint64
 	// changed is when the maximum was lowered, and before what it was.
 	changed time.Duration
 	before  uint64
@@ -110,7 +110,7 @@ type simNode struct {
 	w           *world
 	id          string
 	incarnation uint64
-	desk        *Desk
+	limiter     *Limiter
 	state       *slots.State
 	applied     int
 	lag         time.Duration // of the replica
@@ -201,10 +201,10 @@ func (w *world) append(apply func(*slots.State) slots.Result) {
 }
 
 func (w *world) elect() {
-	w.leader, w.keeper = nil, nil
+	w.leader, w.failureDetector = nil, nil
 	for _, i := range w.rand.Perm(len(w.nodes)) {
 		if n := w.nodes[i]; n.reachable() {
-			w.leader, w.keeper, w.led = n, NewKeeper(), w.now
+			w.leader, w.failureDetector, w.led = n, NewFailureDetector(), w.now
 			return
 		}
 	}
@@ -216,8 +216,8 @@ func (n *simNode) reachable() bool { return n.runs() && n.w.now >= n.cut }
 // start starts a process. Its connections to the backends are new.
 func (n *simNode) start() {
 	n.incarnation++
-	n.desk = newDesk(Config{Node: n.id, Wait: 200 * ms, Now: n.clock, Ended: func() { n.w.Lost++ }})
-	n.desk.Resume(n.incarnation)
+	n.limiter = newLimiter(Config{Node: n.id, Wait: 200 * ms, Now: n.clock, Ended: func() { n.w.Lost++ }})
+	n.limiter.Resume(n.incarnation)
 	n.batch, n.mail, n.requests, n.links = nil, nil, nil, map[*simNode]*simLink{}
 	n.tell()
 }
@@ -229,7 +229,7 @@ func (n *simNode) tell() {
 	for _, d := range n.state.Domains() {
 		all[d] = n.state.Rules(d)
 	}
-	n.desk.RulesChanged(all)
+	n.limiter.RulesChanged(all)
 }
 
 const simLength = 40 * time.Second
@@ -347,7 +347,7 @@ func (w *world) lead() {
 		return
 	}
 	w.standing(l.state)
-	for _, p := range w.keeper.Lost(l.clock(), l.state.Holders(), w.reach) {
+	for _, p := range w.failureDetector.Lost(l.clock(), l.state.Holders(), w.reach) {
 		free := mail{w.now + w.delay(), func() {
 			if l == w.leader {
 				w.append(func(s *slots.State) slots.Result {
@@ -439,17 +439,17 @@ func (n *simNode) step() {
 	}
 	if w.now-n.looked >= tick {
 		n.looked = w.now
-		n.desk.look()
+		n.limiter.look()
 	}
 	n.send()
 	for _, c := range n.requests {
 		n.goOn(c)
 	}
 	n.requests = slices.DeleteFunc(n.requests, func(c *simRequest) bool { return c.until == 0 })
-	if rules := n.desk.rulesFor(&slots.Request{Domain: "d"}, nil); len(rules) > 0 && w.arrives() && w.now < simLength-7*time.Second {
+	if rules := n.limiter.rulesFor(&slots.Request{Domain: "d"}, nil); len(rules) > 0 && w.arrives() && w.now < simLength-7*time.Second {
 		who := caller(fmt.Sprint(w.rand.IntN(w.callers)))
 		c := &simRequest{who: who, wait: time.Duration(rules[0].Wait) * ms, began: w.now}
-		c.entry = n.desk.entry(&slots.Request{Domain: "d", Caller: who, End: func() { w.closed(c); c.ended = true }}, rules)
+		c.entry = n.limiter.entry(&slots.Request{Domain: "d", Caller: who, End: func() { w.closed(c); c.ended = true }}, rules)
 		c.until = w.now + max(c.wait, 200*ms)
 		n.requests = append(n.requests, c)
 		n.enter(c)
@@ -492,7 +492,7 @@ func (n *simNode) apply() slots.Result {
 	if e.rules {
 		n.tell()
 	}
-	n.desk.SlotsChanged(n.state.TakeChanges(), n.state.Info)
+	n.limiter.SlotsChanged(n.state.TakeChanges(), n.state.Info)
 	return res
 }
 
@@ -500,7 +500,7 @@ func (n *simNode) apply() slots.Result {
 func (n *simNode) send() {
 	w := n.w
 	if n.batch == nil {
-		if n.batch = n.desk.collect(); n.batch == nil {
+		if n.batch = n.limiter.collect(); n.batch == nil {
 			return
 		}
 		n.resend = 0
@@ -534,7 +534,7 @@ func (n *simNode) send() {
 		of := n.incarnation
 		n.mail = append(n.mail, mail{back, func() {
 			if n.batch != nil && n.batch.Process == f.Process && n.incarnation == of && w.now >= n.cut {
-				n.desk.respond(n.batch, res)
+				n.limiter.respond(n.batch, res)
 				n.batch = nil
 			}
 		}})
@@ -566,7 +566,7 @@ func (n *simNode) goOn(c *simRequest) {
 	case c.entry.waiter.state != waits:
 		n.enter(c)
 	case w.now >= c.until:
-		n.desk.giveUp(c.entry.waiter, n.clock()-c.entry.waiter.since >= 200*ms)
+		n.limiter.giveUp(c.entry.waiter, n.clock()-c.entry.waiter.since >= 200*ms)
 		c.until += 200 * ms
 	}
 }
@@ -633,7 +633,7 @@ func (w *world) turn(c *simRequest) {
 	}
 	last := c.entry.pass.seats[len(c.entry.pass.seats)-1].counter.id
 	for _, n := range w.nodes {
-		of := n.desk.counters[last]
+		of := n.limiter.counters[last]
 		if of == nil || len(of.queue) == 0 || w.leader == nil || w.leader.state.Info(n.id, last).Held > of.held { // a place is on its way
 			continue
 		}

@@ -48,7 +48,7 @@ func (w *world) checkGrants() {
 		if w.late || w.now < max(n.cut, n.stopped, n.down, w.led)+time.Second {
 			continue
 		}
-		for id, c := range n.desk.counters {
+		for id, c := range n.limiter.counters {
 			if len(c.queue) > 0 {
 				waiting[id] = max(waiting[id], n.clock()-c.queue[0].since)
 			}

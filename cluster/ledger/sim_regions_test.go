@@ -56,10 +56,10 @@ type sharedWindow struct {
 // simRegion is one region.
 type simRegion struct {
 	*land
-	w    *world
-	name string
-	desk *regions.Desk
-	cut  bool
+	w           *world
+	name        string
+	coordinator *regions.Coordinator
+	cut         bool
 	// names has the conditions by the IDs of their rules, windows the ends of windows.
 	names    map[uint64]quota.LimitName
 	windows  map[counterWindow]int64
@@ -218,7 +218,7 @@ func (s simState) Reachable() ([]string, bool) { return s.s.Reachable(), s.s.Tra
 
 // lead begins the work of a new leader.
 func (r *simRegion) lead() {
-	r.desk = regions.NewDesk(r.name, r.others(), simState{r.w.leader.state, r.w})
+	r.coordinator = regions.NewCoordinator(r.name, r.others(), simState{r.w.leader.state, r.w})
 }
 
 // others returns the names of the other regions.
@@ -246,19 +246,19 @@ func (r *simRegion) talk(to *simRegion) {
 			r.propose(&quota.RegionEntry{Self: r.name, Linked: r.others()}, func(quota.TransferResponse) {})
 			return
 		}
-		r.propose(r.desk.Settled(r.time()), func(quota.TransferResponse) {})
-		desk := r.desk
-		q := desk.Next(to.name, r.time())
+		r.propose(r.coordinator.Settled(r.time()), func(quota.TransferResponse) {})
+		coordinator := r.coordinator
+		q := coordinator.Next(to.name, r.time())
 		if q == nil {
 			return
 		}
 		done := false
 		got := func(reply []byte, err error) {
-			if r.desk != desk || !r.w.leads() {
+			if r.coordinator != coordinator || !r.w.leads() {
 				return
 			}
 			if !done || r.rng.IntN(2) == 0 { // some replies come twice, and some after the time
-				e, _ := desk.Responded(q, reply, err, r.time())
+				e, _ := coordinator.Responded(q, reply, err, r.time())
 				r.propose(e, func(quota.TransferResponse) {})
 			}
 			done = true
@@ -277,17 +277,17 @@ func (r *simRegion) asked(from *simRegion, message []byte, reply func([]byte)) {
 	if !r.w.leads() || !r.isNamed() {
 		return
 	}
-	e, err := r.desk.Asked(from.name, message)
+	e, err := r.coordinator.Asked(from.name, message)
 	if err != nil {
 		r.fail("%s asks %s: %v", from.name, r.name, err)
 		return
 	}
 	if e == nil {
-		b := r.desk.Reply(from.name, nil, quota.TransferResponse{})
+		b := r.coordinator.Reply(from.name, nil, quota.TransferResponse{})
 		r.send(from, func() { reply(b) })
 		return
 	}
-	if first := r.desk.Recall(e); first != nil {
+	if first := r.coordinator.Recall(e); first != nil {
 		r.propose(first, func(quota.TransferResponse) { r.respondLater(e, r.now+200*ms, from, reply) })
 		return
 	}
@@ -299,7 +299,7 @@ func (r *simRegion) respondLater(e *quota.RegionEntry, end int64, from *simRegio
 	if !r.w.leads() {
 		return
 	}
-	if r.desk.Waits(e) && r.now < end {
+	if r.coordinator.Waits(e) && r.now < end {
 		r.at(2*ms, func() { r.respondLater(e, end, from, reply) })
 		return
 	}
@@ -307,7 +307,7 @@ func (r *simRegion) respondLater(e *quota.RegionEntry, end int64, from *simRegio
 		if e.Ask != nil {
 			r.noteDrained(e.Ask)
 		}
-		b := r.desk.Reply(from.name, e.Ask, a)
+		b := r.coordinator.Reply(from.name, e.Ask, a)
 		r.send(from, func() { reply(b) })
 	})
 }
@@ -349,8 +349,8 @@ func (r *simRegion) apply(s *quota.State, e simEntry, truth bool) {
 	if !truth {
 		return
 	}
-	if r.desk != nil {
-		r.desk.Want(wants, r.time())
+	if r.coordinator != nil {
+		r.coordinator.Want(wants, r.time())
 	}
 	for _, rule := range s.Rules("d") {
 		r.names[rule.ID] = rule.Limit.Name()

@@ -41,9 +41,9 @@ type State interface {
 	Reachable() (names []string, tracked bool)
 }
 
-// Desk decides what to ask which region, and what an answer changes. It does no I/O and reads no clock. Its methods may be
+// Coordinator decides what to ask which region, and what an answer changes. It does no I/O and reads no clock. Its methods may be
 // called at any time.
-type Desk struct {
+type Coordinator struct {
 	self  string
 	state State
 
@@ -93,9 +93,9 @@ type Outgoing struct {
 	sum uint64
 }
 
-// NewDesk returns the desk of a region, with the names of the others.
-func NewDesk(self string, others []string, state State) *Desk {
-	d := &Desk{self: self, state: state, others: map[string]*other{}, transferRequests: map[quota.Target]*transferRequest{}, settled: map[quota.Target]settlement{}}
+// NewCoordinator returns the desk of a region, with the names of the others.
+func NewCoordinator(self string, others []string, state State) *Coordinator {
+	d := &Coordinator{self: self, state: state, others: map[string]*other{}, transferRequests: map[quota.Target]*transferRequest{}, settled: map[quota.Target]settlement{}}
 	for _, name := range others {
 		d.others[name] = &other{}
 	}
@@ -103,7 +103,7 @@ func NewDesk(self string, others []string, state State) *Desk {
 }
 
 // Want notes counters that need units.
-func (d *Desk) Want(list []quota.Want, now time.Time) {
+func (d *Coordinator) Want(list []quota.Want, now time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, w := range list {
@@ -125,7 +125,7 @@ func (d *Desk) Want(list []quota.Want, now time.Time) {
 }
 
 // reachable returns the regions that have answered the newest message.
-func (d *Desk) reachable() (names []string) {
+func (d *Coordinator) reachable() (names []string) {
 	for name, o := range d.others {
 		if !o.down {
 			names = append(names, name)
@@ -137,7 +137,7 @@ func (d *Desk) reachable() (names []string) {
 
 // Next returns the next message to a region; nil if there is nothing to ask or to say, or if a question is under
 // way.
-func (d *Desk) Next(to string, now time.Time) *Outgoing {
+func (d *Coordinator) Next(to string, now time.Time) *Outgoing {
 	if d.isBusy(to) { // saves a look at the state
 		return nil
 	}
@@ -173,7 +173,7 @@ func (d *Desk) Next(to string, now time.Time) *Outgoing {
 }
 
 // isBusy reports whether a question to the region is under way. Only one goroutine asks it.
-func (d *Desk) isBusy(region string) bool {
+func (d *Coordinator) isBusy(region string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.others[region].busy
@@ -181,7 +181,7 @@ func (d *Desk) isBusy(region string) bool {
 
 // Responded takes the reply to a question, or the error in its place. It returns the entry that the log needs; nil if
 // it needs none.
-func (d *Desk) Responded(q *Outgoing, reply []byte, err error, now time.Time) (*quota.RegionEntry, error) {
+func (d *Coordinator) Responded(q *Outgoing, reply []byte, err error, now time.Time) (*quota.RegionEntry, error) {
 	var m *quota.RegionEntry
 	if err == nil {
 		m, err = d.read(q.To, reply)
@@ -249,7 +249,7 @@ func stock(q *Outgoing, reply *quota.RegionEntry) *quota.Stock {
 }
 
 // reachability returns the regions that respond, or nil if the log already lists exactly those.
-func (d *Desk) reachability(logged []string) *quota.Reachability {
+func (d *Coordinator) reachability(logged []string) *quota.Reachability {
 	names := slices.DeleteFunc(d.reachable(), func(name string) bool {
 		return !d.others[name].contacted && !slices.Contains(logged, name)
 	})
@@ -266,7 +266,7 @@ func (i *transferRequest) close(region string) {
 
 // Settled returns an entry that settles the counters for which no region is left to ask, and corrects the log's list of
 // reachable regions. It returns nil if the log needs neither.
-func (d *Desk) Settled(now time.Time) *quota.RegionEntry {
+func (d *Coordinator) Settled(now time.Time) *quota.RegionEntry {
 	logged, tracked := d.state.Reachable()
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -281,7 +281,7 @@ func (d *Desk) Settled(now time.Time) *quota.RegionEntry {
 }
 
 // settle ends the inquiries that all regions have answered, as many as an entry can have.
-func (d *Desk) settle(now time.Time) (list []quota.Settled) {
+func (d *Coordinator) settle(now time.Time) (list []quota.Settled) {
 	d.order = slices.DeleteFunc(d.order, func(t quota.Target) bool {
 		i := d.transferRequests[t]
 		if len(i.open) > 0 || len(list) == quota.MaxWants {
@@ -304,7 +304,7 @@ func (d *Desk) settle(now time.Time) (list []quota.Settled) {
 
 // Asked takes the message of another region. It returns the entry that the log needs before the reply; nil if it needs
 // none.
-func (d *Desk) Asked(from string, message []byte) (*quota.RegionEntry, error) {
+func (d *Coordinator) Asked(from string, message []byte) (*quota.RegionEntry, error) {
 	m, err := d.read(from, message)
 	if err != nil {
 		return nil, err
@@ -321,7 +321,7 @@ func (d *Desk) Asked(from string, message []byte) (*quota.RegionEntry, error) {
 
 // Recall returns the entry that the log needs before that of Asked, if the other region has nothing left and
 // nodes here hold units; nil if it needs none. The answer then waits while Waits returns true.
-func (d *Desk) Recall(e *quota.RegionEntry) *quota.RegionEntry {
+func (d *Coordinator) Recall(e *quota.RegionEntry) *quota.RegionEntry {
 	if e.Ask == nil {
 		return nil
 	}
@@ -332,7 +332,7 @@ func (d *Desk) Recall(e *quota.RegionEntry) *quota.RegionEntry {
 }
 
 // Waits reports whether the question in e should be answered later, because there will soon be more to give.
-func (d *Desk) Waits(e *quota.RegionEntry) bool {
+func (d *Coordinator) Waits(e *quota.RegionEntry) bool {
 	if e.Ask == nil {
 		return false
 	}
@@ -342,7 +342,7 @@ func (d *Desk) Waits(e *quota.RegionEntry) bool {
 
 // Reply returns the reply to a message. ask is the transfer request in the message, if any, and a is the log's
 // response to it.
-func (d *Desk) Reply(to string, ask *quota.TransferRequest, a quota.TransferResponse) []byte {
+func (d *Coordinator) Reply(to string, ask *quota.TransferRequest, a quota.TransferResponse) []byte {
 	st, _, _ := d.state.Say(to)
 	m := quota.RegionEntry{Self: d.self, Heard: &st}
 	if ask != nil {
@@ -354,7 +354,7 @@ func (d *Desk) Reply(to string, ask *quota.TransferRequest, a quota.TransferResp
 var errSender = errors.New("the message names another sender")
 
 // read decodes a message of a region, and checks that it speaks for itself alone.
-func (d *Desk) read(from string, message []byte) (*quota.RegionEntry, error) {
+func (d *Coordinator) read(from string, message []byte) (*quota.RegionEntry, error) {
 	m, err := quota.DecodeRegionEntry(message)
 	switch {
 	case err != nil:

@@ -37,7 +37,7 @@ func want(caller byte, last bool) quota.Want {
 // TestTransferRequest: a counter is settled when all regions have answered, and a region is asked again if nothing is left.
 func TestTransferRequest(t *testing.T) {
 	now := time.Unix(1000, 0)
-	d := NewDesk("eu", []string{"ap", "us"}, fixed{statement("eu", 1)})
+	d := NewCoordinator("eu", []string{"ap", "us"}, fixed{statement("eu", 1)})
 	d.Want([]quota.Want{want(1, false)}, now)
 	ap, us := d.Next("ap", now), d.Next("us", now)
 	if len(ap.wants) != 1 || len(us.wants) != 1 || d.Next("ap", now) != nil {
@@ -76,10 +76,10 @@ func TestTransferRequest(t *testing.T) {
 // open.
 func TestRepeatedResponse(t *testing.T) {
 	now := time.Unix(1000, 0)
-	d := NewDesk("eu", []string{"us"}, fixed{statement("eu", 1)})
+	d := NewCoordinator("eu", []string{"us"}, fixed{statement("eu", 1)})
 	d.Want([]quota.Want{want(1, true)}, now)
 	lost := d.Next("us", now)
-	d = NewDesk("eu", []string{"us"}, fixed{statement("eu", 1)}) // another leader
+	d = NewCoordinator("eu", []string{"us"}, fixed{statement("eu", 1)}) // another leader
 	d.Want([]quota.Want{want(2, true)}, now)
 	if e, _ := d.Responded(d.Next("us", now), respond("us", lost), nil, now); e.Response == nil || len(e.Settled) != 0 {
 		t.Errorf("the answer to another question gives the entry %+v", e)
@@ -96,7 +96,7 @@ func TestRepeatedResponse(t *testing.T) {
 // TestNobodyThere: calls do not wait if no other region answers.
 func TestNobodyThere(t *testing.T) {
 	now := time.Unix(1000, 0)
-	d := NewDesk("eu", []string{"us"}, fixed{statement("eu", 1)})
+	d := NewCoordinator("eu", []string{"us"}, fixed{statement("eu", 1)})
 	_, _ = d.Responded(d.Next("us", now), nil, errors.New("cut"), now)
 	if d.Want([]quota.Want{want(1, true)}, now); d.Settled(now) == nil || d.Settled(now) != nil {
 		t.Error("a counter is not settled, or twice")
@@ -112,7 +112,7 @@ func (owing) Unconfirmed(string) *quota.TransferResponse {
 
 // TestResentUnits checks that unconfirmed units reach the other region's log although it does not ask again.
 func TestResentUnits(t *testing.T) {
-	eu, us := NewDesk("eu", []string{"us"}, owing{fixed{statement("eu", 1)}}), NewDesk("us", []string{"eu"}, fixed{statement("us", 1)})
+	eu, us := NewCoordinator("eu", []string{"us"}, owing{fixed{statement("eu", 1)}}), NewCoordinator("us", []string{"eu"}, fixed{statement("us", 1)})
 	e, err := us.Asked("eu", eu.Next("us", time.Unix(1000, 0)).Message)
 	if err != nil || e == nil || !reflect.DeepEqual(e.Response, owing{}.Unconfirmed("us")) {
 		t.Errorf("the message gives the entry %+v, %v", e, err)
@@ -121,7 +121,7 @@ func TestResentUnits(t *testing.T) {
 
 // TestOtherSender: a region speaks for itself alone.
 func TestOtherSender(t *testing.T) {
-	d := NewDesk("eu", []string{"ap", "us"}, fixed{statement("eu", 1)})
+	d := NewCoordinator("eu", []string{"ap", "us"}, fixed{statement("eu", 1)})
 	for _, bad := range [][]byte{respond("us", &Outgoing{}), nil, []byte("GET / HTTP/1.1")} {
 		if _, err := d.Asked("ap", bad); err == nil {
 			t.Errorf("region ap may say %q", bad)

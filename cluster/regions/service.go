@@ -45,11 +45,11 @@ type Links interface {
 
 // Service runs a Desk.
 type Service struct {
-	desk   *Desk
-	log    Log
-	links  Links
-	self   string
-	logger *slog.Logger
+	coordinator *Coordinator
+	log         Log
+	links       Links
+	self        string
+	logger      *slog.Logger
 
 	// wake has a value for each region when there is something to ask.
 	wake map[string]chan struct{}
@@ -61,7 +61,7 @@ type Service struct {
 
 // Open starts a Service for the region self.
 func Open(self string, log Log, links Links, logger *slog.Logger) *Service {
-	s := &Service{desk: NewDesk(self, links.Regions(), log), log: log, links: links, self: self, logger: logger, wake: map[string]chan struct{}{}}
+	s := &Service{coordinator: NewCoordinator(self, links.Regions(), log), log: log, links: links, self: self, logger: logger, wake: map[string]chan struct{}{}}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	for _, name := range links.Regions() {
 		s.wake[name] = make(chan struct{}, 1)
@@ -84,7 +84,7 @@ func (s *Service) Want(list []quota.Want) {
 	if !s.log.Leads() {
 		return
 	}
-	s.desk.Want(list, time.Now())
+	s.coordinator.Want(list, time.Now())
 	for _, ch := range s.wake {
 		wakeUp(ch)
 	}
@@ -106,7 +106,7 @@ func (s *Service) run() {
 			if !s.isNamed() {
 				s.apply(&quota.RegionEntry{Self: s.self, Linked: s.links.Regions()})
 			}
-			s.apply(s.desk.Settled(time.Now()))
+			s.apply(s.coordinator.Settled(time.Now()))
 		}
 		select {
 		case <-tick.C:
@@ -137,7 +137,7 @@ func (s *Service) talk(to string) {
 	failing := false
 	for s.ctx.Err() == nil {
 		if s.log.Leads() && s.isNamed() {
-			if q := s.desk.Next(to, time.Now()); q != nil {
+			if q := s.coordinator.Next(to, time.Now()); q != nil {
 				err := s.ask(q)
 				if failed := err != nil; failed != failing && s.ctx.Err() == nil {
 					failing = failed
@@ -162,7 +162,7 @@ func (s *Service) ask(q *Outgoing) error {
 	ctx, cancel := context.WithTimeout(s.ctx, responseTimeout)
 	defer cancel()
 	reply, err := s.links.Send(ctx, q.To, q.Message)
-	e, err := s.desk.Responded(q, reply, err, time.Now())
+	e, err := s.coordinator.Responded(q, reply, err, time.Now())
 	s.apply(e)
 	return err
 }
@@ -175,9 +175,9 @@ func (s *Service) Respond(ctx context.Context, from string, message []byte) ([]b
 	if !s.isNamed() {
 		return nil, ErrNotReady
 	}
-	e, err := s.desk.Asked(from, message)
+	e, err := s.coordinator.Asked(from, message)
 	if err != nil || e == nil {
-		return s.desk.Reply(from, nil, quota.TransferResponse{}), err
+		return s.coordinator.Reply(from, nil, quota.TransferResponse{}), err
 	}
 	if err := s.recall(ctx, e); err != nil {
 		return nil, err
@@ -186,19 +186,19 @@ func (s *Service) Respond(ctx context.Context, from string, message []byte) ([]b
 	if err != nil {
 		return nil, err
 	}
-	return s.desk.Reply(from, e.Ask, a), nil
+	return s.coordinator.Reply(from, e.Ask, a), nil
 }
 
 // recall has nodes give back what the question in e needs, and waits until there is no more to come.
 func (s *Service) recall(ctx context.Context, e *quota.RegionEntry) error {
-	if first := s.desk.Recall(e); first != nil {
+	if first := s.coordinator.Recall(e); first != nil {
 		if _, err := s.log.Apply(ctx, *first); err != nil {
 			return err
 		}
 	}
 	look := time.NewTicker(recallLook)
 	defer look.Stop()
-	for end := time.Now().Add(recallWithin); s.desk.Waits(e) && time.Now().Before(end); {
+	for end := time.Now().Add(recallWithin); s.coordinator.Waits(e) && time.Now().Before(end); {
 		select {
 		case <-look.C:
 		case <-ctx.Done():
