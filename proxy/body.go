@@ -8,7 +8,7 @@ func (c *exchange) readBody() error {
 		return nil
 	}
 	c.read = true
-	err := c.front.ReadBody(&c.Upstream, c.proxy.budget.Of(c.counted.Key()), &c.room)
+	err := c.downstream.ReadBody(&c.Upstream, c.proxy.budget.Of(c.counted.Key()), &c.bodyBuffer)
 	if err != nil {
 		c.Cause = err
 		return body.Rejection(err)
@@ -18,17 +18,17 @@ func (c *exchange) readBody() error {
 
 // HoldBody implements plugin.Bodies.
 func (c *exchange) HoldBody() (pieces [][]byte, whole bool, err error) {
-	c.room.Wait = true
+	c.bodyBuffer.Wait = true
 	if err := c.readBody(); err != nil {
 		return nil, false, err
 	}
 	switch {
 	case c.Upstream.Coming != nil:
-		return c.room.Begun, false, nil
-	case len(c.room.Held.Pieces) > 0: // a step may have changed what the backend gets
-		return c.room.Held.Pieces, true, nil
-	case len(c.room.Window[0]) > 0:
-		return c.room.Window[:], true, nil
+		return c.bodyBuffer.Begun, false, nil
+	case len(c.bodyBuffer.Held.Pieces) > 0: // a step may have changed what the backend gets
+		return c.bodyBuffer.Held.Pieces, true, nil
+	case len(c.bodyBuffer.Window[0]) > 0:
+		return c.bodyBuffer.Window[:], true, nil
 	}
 	return nil, true, nil
 }

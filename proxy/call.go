@@ -22,9 +22,9 @@ type exchange struct {
 
 // progress is what a call has besides what its steps see.
 type progress struct {
-	proxy *Proxy
-	front server.Front
-	head  httpreq.Head
+	proxy      *Proxy
+	downstream server.Downstream
+	head       httpreq.Head
 	// counted is the call as one of its client, none until that is known. address is
 	// the text of its address and prefix that of what has been cut off the path, where
 	// a trusted proxy says them.
@@ -53,15 +53,15 @@ type progress struct {
 	// outcome is what the access log, metrics and statistics get of the request.
 	outcome telemetry.Outcome
 	// sending says how the answer goes out, room holds the request's body.
-	sending server.Sending
-	room    server.Room
+	sending    server.Sending
+	bodyBuffer server.BodyBuffer
 	// read is true when the body has been read, or is coming.
 	read bool
 }
 
-func (p *Proxy) begin(front server.Front) *exchange {
+func (p *Proxy) begin(downstream server.Downstream) *exchange {
 	c := p.requests.Get().(*exchange)
-	c.front = front
+	c.downstream = downstream
 	c.name()
 	c.series = p.metrics.requests.Unknown
 	return c
@@ -71,14 +71,14 @@ func (p *Proxy) release(c *exchange) {
 	if c.domain != nil {
 		c.domain.release()
 	}
-	c.room.Held.Release()
+	c.bodyBuffer.Held.Release()
 	if u := c.Upstream.Coming; u != nil { // nobody has begun to send it
 		u.Close()
 	}
 	c.counted.End()
 	c.Exchange.Reset()
 	c.head.Reset()
-	c.progress = progress{proxy: p, head: c.head, room: server.Room{Held: c.room.Held}, address: c.address[:0], prefix: c.prefix[:0], rejection: c.rejection[:0]}
+	c.progress = progress{proxy: p, head: c.head, bodyBuffer: server.BodyBuffer{Held: c.bodyBuffer.Held}, address: c.address[:0], prefix: c.prefix[:0], rejection: c.rejection[:0]}
 	p.requests.Put(c)
 }
 
@@ -106,7 +106,7 @@ func (c *exchange) whole() error {
 // the head is refused it is looked for all the same: if it has CORS, a script
 // can only read an answer that says so.
 func (c *exchange) locate() error {
-	err := c.check(c.front.ReadHead(&c.head))
+	err := c.check(c.downstream.ReadHead(&c.head))
 	c.identify(err == nil)
 	c.settleID()
 	c.beginTrace()
@@ -140,9 +140,9 @@ func (c *exchange) check(err error) error {
 // version is the version that the request came with.
 func (c *exchange) version() upstream.Version {
 	switch {
-	case c.front.Peer().HTTP2:
+	case c.downstream.Peer().HTTP2:
 		return upstream.Version20
-	case c.front.Old():
+	case c.downstream.Old():
 		return upstream.Version10
 	}
 	return upstream.Version11
@@ -174,10 +174,10 @@ func (c *exchange) admit() error {
 	}
 	c.Prepare()
 	c.prepareGRPC()
-	c.Upstream.Interim, c.Upstream.Client = c.front, c.front
+	c.Upstream.Interim, c.Upstream.Client = c.downstream, c.downstream
 	c.Upstream.Version, c.Upstream.Announced = c.version(), c.Request.Announced
 	c.Bodies, c.TooLarge = c, c.Request.Length > c.maxBody
-	c.front.LimitBody(c.maxBody)
+	c.downstream.LimitBody(c.maxBody)
 	c.responded, err = c.chain.Admit(&c.Exchange)
 	if err == nil && !c.responded && c.Request.Method == "OPTIONS" {
 		c.countForward()

@@ -90,7 +90,7 @@ func (p *Proxy) Publish(all []Deployment) error {
 			had.retire()
 		}
 		if next[key] == nil {
-			p.front.Cut(key)
+			p.downstream.Cut(key)
 			p.metrics.forget(key)
 		} else {
 			p.metrics.targets.forget(key, had.backends.labels(), next[key].backends.labels())

@@ -25,7 +25,7 @@ var (
 // isGRPC tells a call of gRPC by its content type, which may name a codec or be that of gRPC-Web.
 // The latter is ordinary HTTP.
 func (c *exchange) isGRPC() bool {
-	if !c.front.Peer().HTTP2 {
+	if !c.downstream.Peer().HTTP2 {
 		return false
 	}
 	value, _ := c.Request.Fields.First(header.ContentType)

@@ -14,7 +14,7 @@ import (
 // identify finds out whose call it is, and counts it among that client's: that
 // of the connection, unless a trusted proxy holds its other end and says more.
 func (c *exchange) identify(readable bool) {
-	peer, f := c.front.Peer(), &c.Upstream.Forwarded
+	peer, f := c.downstream.Peer(), &c.Upstream.Forwarded
 	c.Client = peer.Address
 	f.Client, f.Peer, f.Scheme = peer.Text, peer.Text, peer.Scheme
 	f.Host = c.Request.Host

@@ -42,7 +42,7 @@ func (p *Proxy) Shutdown(ctx context.Context) error {
 		p.phase.CompareAndSwap(starting, stopping)
 	}
 	p.mu.Unlock()
-	err := p.front.Shutdown(ctx, p.serves())
+	err := p.downstream.Shutdown(ctx, p.serves())
 	p.publishing.Lock()
 	defer p.publishing.Unlock()
 	for _, d := range p.table.Load().domains {

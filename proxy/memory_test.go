@@ -33,17 +33,17 @@ func (m *memory) Record(a *telemetry.Outcome) {
 
 func (m *memory) ReadHead(h *httpreq.Head) error { return http1.ReadHead([]byte(m.head), h, 100) }
 
-func (*memory) ReadBody(*upstream.Request, body.Account, *server.Room) error { return nil }
-func (*memory) Look() (left bool, again time.Duration)                       { return false, time.Minute }
+func (*memory) ReadBody(*upstream.Request, body.Account, *server.BodyBuffer) error { return nil }
+func (*memory) Look() (left bool, again time.Duration)                             { return false, time.Minute }
 
 func (m *memory) Send(a *upstream.Response, _ *server.Sending) int64 {
 	m.response.Make(a.Status, append([]byte(nil), a.Body...))
 	return int64(len(a.Body))
 }
 
-// TestFrontInMemory: a request takes the same way whatever brings it. Nothing of that way
+// TestDownstreamInMemory: a request takes the same way whatever brings it. Nothing of that way
 // needs a connection.
-func TestFrontInMemory(t *testing.T) {
+func TestDownstreamInMemory(t *testing.T) {
 	up := startRecorder(t, says(ok200))
 	g := startGateway(t, nil, parsed(t, "shop", up.url(), `"IPACL":{"isPermit":true,"ipList":[{"ip":"192.0.2.0/24"}]}`, `GET /mock "MOCK":{"statusCode":201,"body":"mine"}`, "GET /a"))
 	for _, tc := range []struct {

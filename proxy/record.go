@@ -22,7 +22,7 @@ func (c *exchange) record(code int, length int64) {
 		Series: c.series, Trace: c.trace, Host: c.Upstream.Forwarded.Host, Scheme: c.Upstream.Forwarded.Scheme,
 		Sent: length, Charged: charged, Log: c.proxy.cfg.AccessLog,
 		Entry: accesslog.Entry{
-			Time: c.front.Began(), RequestID: c.ID, ClientAddress: c.Upstream.Forwarded.Client,
+			Time: c.downstream.Began(), RequestID: c.ID, ClientAddress: c.Upstream.Forwarded.Client,
 			Method: c.Request.Method, Path: c.Request.Target,
 			Domain: c.key(), Endpoint: c.endpoint, PublicURL: c.publicURL,
 			Status: c.Response.Status, ResultCode: code,
@@ -43,13 +43,13 @@ func (c *exchange) record(code int, length int64) {
 	if !c.proxy.cfg.LogQueries {
 		t.Path = withoutQuery(t.Path)
 	}
-	c.front.Record(t)
+	c.downstream.Record(t)
 }
 
 // respondUnread sends an error to a client whose request is not read, and logs the error.
 func (p *Proxy) respondUnread(to io.Writer, address []byte, say *apierror.Sealed) error {
-	var room [2 * 16]byte
-	id, begun := newID(&room), time.Now()
+	var bodyBuffer [2 * 16]byte
+	id, begun := newID(&bodyBuffer), time.Now()
 	_, err := to.Write(http1.RawResponse(say, id, p.clock.date(begun)))
 	if log := p.cfg.AccessLog; log != nil {
 		e := accesslog.Entry{

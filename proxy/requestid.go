@@ -48,15 +48,15 @@ func isRequestID(b []byte) bool {
 
 // newID writes 128 random bits into room, in hexadecimal. They come from the
 // runtime's generator, which asks the system only when the process begins.
-func newID(room *[2 * 16]byte) []byte {
+func newID(bodyBuffer *[2 * 16]byte) []byte {
 	var b [16]byte
 	for i := range 2 {
 		for n, j := rand.Uint64(), 8*i; j < 8*i+8; n, j = n>>8, j+1 {
 			b[j] = byte(n)
 		}
 	}
-	hex.Encode(room[:], b[:])
-	return room[:]
+	hex.Encode(bodyBuffer[:], b[:])
+	return bodyBuffer[:]
 }
 
 // tellID puts the ID on the answer, unless a plugin's configuration has one

@@ -16,8 +16,8 @@ import (
 
 // serve is the outermost wrapper: whatever happens to a call becomes status, body, log
 // line and metric here.
-func (p *Proxy) serve(front server.Front) {
-	c := p.begin(front)
+func (p *Proxy) serve(downstream server.Downstream) {
+	c := p.begin(downstream)
 	defer p.release(c)
 	p.respond(c, p.guard(c, (*exchange).whole))
 }
@@ -48,7 +48,7 @@ func (p *Proxy) respond(c *exchange, err error) {
 	if c.domain != nil {
 		c.sending.Owner = c.domain
 	}
-	length := c.front.Send(&c.Response, &c.sending)
+	length := c.downstream.Send(&c.Response, &c.sending)
 	_ = p.guard(c, func(c *exchange) error { // the answer stands without its record
 		c.record(code, length)
 		return nil
@@ -68,7 +68,7 @@ func (c *exchange) complete() {
 
 func (c *exchange) logTo(log *slog.Logger, status, code int) {
 	log.Debug("request", keyMethod, c.Request.Method, keyDomain, c.key(), keyEndpoint, c.endpoint,
-		keyStatus, status, keyCode, code, keyTookSeconds, time.Since(c.front.Began()).Seconds(), keyCause, c.Cause)
+		keyStatus, status, keyCode, code, keyTookSeconds, time.Since(c.downstream.Began()).Seconds(), keyCause, c.Cause)
 }
 
 // panicked counts a panic and logs it with its stack.

@@ -27,7 +27,7 @@ func (c *exchange) beginTrace() {
 			}
 		}
 	}
-	c.trace = tracer.Begin(c.front.Began(), parent, state)
+	c.trace = tracer.Begin(c.downstream.Began(), parent, state)
 	c.Trace = c.trace
 }
 

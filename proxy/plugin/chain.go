@@ -151,8 +151,8 @@ func (ch *Chain) Finish(c *Exchange) error {
 	last := len(ch.steps) - 1
 	if ch.backend < last {
 		defer func() { // also after a panic
-			if c.Upstream.Stay != nil {
-				c.Upstream.Stay.Done()
+			if c.Upstream.BackendSession != nil {
+				c.Upstream.BackendSession.Done()
 			}
 		}()
 		c.By = ch.name(ch.backend)

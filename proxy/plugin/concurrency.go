@@ -71,7 +71,7 @@ func buildConcurrency(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, e
 
 // placed is a call that holds places, or waits for them.
 type placed struct {
-	upstream.Stay
+	upstream.BackendSession
 	request  slots.Request
 	client   leaving
 	pass     slots.Pass
@@ -108,7 +108,7 @@ func (p *concurrency) Serve(c *Exchange) (responded bool, err error) {
 		p.observer.Began()
 		mine.pass = v.Pass
 		mine.Begin(mine.ended)
-		c.Upstream.Stay = &mine.Stay
+		c.Upstream.BackendSession = &mine.BackendSession
 	}
 	c.Waited = v.Waited
 	if v.Shadowed {

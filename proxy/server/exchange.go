@@ -32,10 +32,10 @@ type Peer struct {
 	Client *clientlimit.Use
 }
 
-// Front is one request of a client, and sends the response to the client. The request path calls
+// Downstream is one request of a client, and sends the response to the client. The request path calls
 // the methods from one goroutine, in this order: ReadHead, ReadBody if the body is needed, Send,
 // Record.
-type Front interface {
+type Downstream interface {
 	Peer() *Peer
 	// Began returns the time at which the request head was complete.
 	Began() time.Time
@@ -50,7 +50,7 @@ type Front interface {
 	// ReadBody reads the request body for r. A short body is read completely. A longer body
 	// streams: r.Coming returns the bytes while they arrive. account pays for the memory that room
 	// holds.
-	ReadBody(r *upstream.Request, account body.Account, room *Room) error
+	ReadBody(r *upstream.Request, account body.Account, bodyBuffer *BodyBuffer) error
 	// Look reports whether the client has left. EarlyHints passes a 103 response to the client.
 	upstream.Client
 	upstream.Interim
@@ -62,8 +62,8 @@ type Front interface {
 	Record(a *telemetry.Outcome)
 }
 
-// Room holds the request body, or the part that is in memory. A Room is reused.
-type Room struct {
+// BodyBuffer holds the request body, or the part that is in memory. A Room is reused.
+type BodyBuffer struct {
 	Held   body.Held
 	Window [1][]byte // a body that lies in the buffer of the connection
 	// With Wait, ReadBody reads as much as may be held in memory, even if the client pauses. If the

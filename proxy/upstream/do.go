@@ -51,7 +51,7 @@ func (s *Server) do(req *Request, a *Response, deadline time.Time, again bool) (
 	}
 	for refusals := 1; ; {
 		what, err := s.attempt(req, a, deadline)
-		if err = req.Stay.explain(err); err == ErrCut {
+		if err = req.BackendSession.explain(err); err == ErrCut {
 			return retried, err
 		}
 		switch {

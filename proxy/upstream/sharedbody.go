@@ -13,7 +13,7 @@ import (
 type sharedRest struct {
 	of       *shared
 	watch    watch
-	stay     *sharedStay // nil if the call has no Stay
+	session  *sharedSession // nil if the call has no Stay
 	response *http.Response
 	// upload is the request body if that body is still arriving. held is the request body if that
 	// body is complete. Either may be nil.
@@ -75,8 +75,8 @@ func (r *sharedRest) read(p []byte, t *times) (n int, err error) {
 		if cut := r.upload.failed(); cut != nil {
 			err = cut
 		}
-		if r.stay != nil {
-			err = r.stay.of.explain(err)
+		if r.session != nil {
+			err = r.session.of.explain(err)
 		}
 		r.err = err
 	}
@@ -163,5 +163,5 @@ func (r *sharedRest) close() {
 	}
 	r.watch.stop()
 	r.of.requests.leave()
-	r.stay.close()
+	r.session.close()
 }

@@ -36,19 +36,19 @@ func (h *shared) do(req *Request, a *Response, by time.Time) (rest, fate, error)
 		r.watch.end = by
 	}
 	var trace httptrace.ClientTrace
-	if req.Stay != nil {
-		if !req.Stay.enter(&r.watch) {
+	if req.BackendSession != nil {
+		if !req.BackendSession.enter(&r.watch) {
 			c.Release()
 			return nil, uncertain, ErrCut
 		}
-		r.stay = &sharedStay{of: req.Stay, conn: c.conn}
-		r.stay.watch(&trace)
+		r.session = &sharedSession{of: req.BackendSession, conn: c.conn}
+		r.session.watch(&trace)
 	}
 	if req.Interim != nil {
 		trace.Got1xxResponse = r.watch.interim(req)
 	}
 	message := h.message(req, r)
-	if req.Interim != nil || req.Stay != nil {
+	if req.Interim != nil || req.BackendSession != nil {
 		ctx = httptrace.WithClientTrace(ctx, &trace)
 	}
 	if r.upload != nil {
@@ -60,8 +60,8 @@ func (h *shared) do(req *Request, a *Response, by time.Time) (rest, fate, error)
 	r.response, err = c.RoundTrip(message.WithContext(ctx))
 	ended := r.watch.pause()
 	r.held.keep()
-	if err != nil && r.stay != nil && !errors.Is(err, context.Canceled) { // net/http has waited for the end
-		r.stay.note(&r.stay.ended)
+	if err != nil && r.session != nil && !errors.Is(err, context.Canceled) { // net/http has waited for the end
+		r.session.note(&r.session.ended)
 	}
 	if err == nil {
 		err = h.take(a, r.response)

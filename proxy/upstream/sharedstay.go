@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// sharedStay keeps the place of an HTTP/2 exchange in the Stay of its call until the stream has
+// sharedSession keeps the place of an HTTP/2 exchange in the Stay of its call until the stream has
 // ended. net/http resets a stream in the background, after the exchange has closed.
-type sharedStay struct {
-	of   *Stay
+type sharedSession struct {
+	of   *BackendSession
 	conn *heardConn
 
 	mu sync.Mutex
@@ -23,7 +23,7 @@ type sharedStay struct {
 const lateHeader = time.Second
 
 // watch adds a hook that learns which stream belongs to the request.
-func (s *sharedStay) watch(trace *httptrace.ClientTrace) {
+func (s *sharedSession) watch(trace *httptrace.ClientTrace) {
 	// net/http calls the hook while it still locks the connection for writes, so that the newest
 	// stream is that of this request.
 	trace.WroteHeaders = func() {
@@ -33,7 +33,7 @@ func (s *sharedStay) watch(trace *httptrace.ClientTrace) {
 }
 
 // close ends the exchange. s may be nil.
-func (s *sharedStay) close() {
+func (s *sharedSession) close() {
 	if s == nil {
 		return
 	}
@@ -54,7 +54,7 @@ func (s *sharedStay) close() {
 }
 
 // note sets a flag, and leaves when both the stream and the exchange have ended.
-func (s *sharedStay) note(flag *bool) {
+func (s *sharedSession) note(flag *bool) {
 	s.mu.Lock()
 	*flag = true
 	leaves := s.ended && s.closed && !s.left

@@ -5,11 +5,11 @@ import (
 	"sync"
 )
 
-// Stay is the time that a call spends with its backends: from before the first byte until the last
+// BackendSession is the time that a call spends with its backends: from before the first byte until the last
 // connection of the call is idle or closed. Retries belong to the same Stay, and so do streams and
 // tunnels that go on after Do. A nil Stay watches nothing. The methods may be called at the same
 // time.
-type Stay struct {
+type BackendSession struct {
 	ended func()
 
 	mu sync.Mutex
@@ -30,14 +30,14 @@ type exchange interface {
 var ErrCut = errors.New("the gateway has ended the call")
 
 // Begin begins the stay of a call. ended is called once, when the stay is over.
-func (s *Stay) Begin(ended func()) { s.ended, s.uses = ended, 1 }
+func (s *BackendSession) Begin(ended func()) { s.ended, s.uses = ended, 1 }
 
 // Done says that Do will not be called again. The stay lasts until the last response has ended.
-func (s *Stay) Done() { s.leave() }
+func (s *BackendSession) Done() { s.leave() }
 
 // Cut ends the call: the running request or response fails, and no other request begins. Cut may be
 // called after the end of the stay.
-func (s *Stay) Cut() {
+func (s *BackendSession) Cut() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.cut = true
@@ -47,7 +47,7 @@ func (s *Stay) Cut() {
 }
 
 // wasCut reports whether the call must end.
-func (s *Stay) wasCut() bool {
+func (s *BackendSession) wasCut() bool {
 	if s == nil {
 		return false
 	}
@@ -58,7 +58,7 @@ func (s *Stay) wasCut() bool {
 
 // enter notes that e is about to send its first byte. The result is false if the call must end: e
 // must not send anything.
-func (s *Stay) enter(e exchange) bool {
+func (s *BackendSession) enter(e exchange) bool {
 	if s == nil {
 		return true
 	}
@@ -74,7 +74,7 @@ func (s *Stay) enter(e exchange) bool {
 
 // detach protects the connection of the running exchange from Cut, before other calls get it. The
 // result is true if Cut has already closed the connection.
-func (s *Stay) detach() (cut bool) {
+func (s *BackendSession) detach() (cut bool) {
 	if s == nil {
 		return false
 	}
@@ -85,7 +85,7 @@ func (s *Stay) detach() (cut bool) {
 }
 
 // leave notes that the connection of an exchange is idle or closed.
-func (s *Stay) leave() {
+func (s *BackendSession) leave() {
 	if s == nil {
 		return
 	}
@@ -99,7 +99,7 @@ func (s *Stay) leave() {
 }
 
 // explain returns ErrCut in place of the error that Cut has caused.
-func (s *Stay) explain(err error) error {
+func (s *BackendSession) explain(err error) error {
 	if err != nil && s.wasCut() {
 		return ErrCut
 	}

@@ -22,8 +22,8 @@ type Tunnel struct {
 	rest   []byte
 	closed sync.Once
 	// load is the number of calls in flight. Close decrements load. nil: nobody counts.
-	load *atomic.Int64
-	stay *Stay // of the call
+	load    *atomic.Int64
+	session *BackendSession // of the call
 	// clientEnded and backendEnded are true once that side has closed its direction in order.
 	clientEnded, backendEnded atomic.Bool
 }
@@ -61,7 +61,7 @@ func (w *wire) switchOver(r *wireRest, req *Request, a *Response) error {
 	a.pass(req, Version11)
 	a.Add(connectionName, upgradeName)
 	a.Add(upgradeName, chosen)
-	t := &Tunnel{wire: w, conn: r.conn, stay: r.stay}
+	t := &Tunnel{wire: w, conn: r.conn, session: r.session}
 	if n := r.buf.Buffered(); n > 0 {
 		rest, _ := r.buf.Peek(n)
 		t.rest = bytes.Clone(rest)
@@ -119,12 +119,12 @@ func (t *Tunnel) CloseWrite() error {
 // Close closes the connection. Close may be called more than once, and during a Read.
 func (t *Tunnel) Close() error {
 	t.closed.Do(func() {
-		t.stay.detach()
-		if t.stay != nil && !(t.clientEnded.Load() && t.backendEnded.Load()) { // see wireRest.close
+		t.session.detach()
+		if t.session != nil && !(t.clientEnded.Load() && t.backendEnded.Load()) { // see wireRest.close
 			t.conn.cut()
 		}
 		t.wire.closeOwn(t.conn)
-		defer t.stay.leave()
+		defer t.session.leave()
 		if t.load != nil {
 			t.load.Add(-1)
 		}

@@ -74,10 +74,10 @@ func (w *wire) ask(c *conn, req *Request, a *Response, deadline time.Time) (_ *w
 			r.close()
 		}
 	}()
-	if !req.Stay.enter(c) {
+	if !req.BackendSession.enter(c) {
 		return nil, uncertain, ErrCut
 	}
-	r.stay, r.hasBody = req.Stay, req.Coming != nil || len(req.Body) > 0
+	r.session, r.hasBody = req.BackendSession, req.Coming != nil || len(req.Body) > 0
 	if err := c.start(req.Client, deadline); err != nil {
 		if kept {
 			what = idleClosed

@@ -16,8 +16,8 @@ type wireRest struct {
 	conn *conn
 	buf  *bufio.Reader
 	// upload sends the request body. upload is nil if the body was complete at the start.
-	upload *upload
-	stay   *Stay // of the call
+	upload  *upload
+	session *BackendSession // of the call
 	// hasBody is true if the request has a body.
 	hasBody bool
 
@@ -57,7 +57,7 @@ func (r *wireRest) read(p []byte, t *times) (n int, err error) {
 		if cut := r.upload.cut(); cut != nil {
 			err = cut
 		}
-		err = r.stay.explain(err)
+		err = r.session.explain(err)
 		r.err = err
 	}
 	if n > 0 && err != io.EOF {
@@ -133,24 +133,24 @@ func (r *wireRest) trailers(to header.List) header.List {
 // close implements rest. The connection returns to the pool only if the body was read to its end
 // and the backend has sent no further bytes.
 func (r *wireRest) close() {
-	w, c, stay := r.wire, r.conn, r.stay
+	w, c, session := r.wire, r.conn, r.session
 	keep := r.keep && r.ended() && r.buf.Buffered() == 0
 	if r.upload != nil && !r.upload.finish() {
 		keep = false
 	}
 	// A slot is about to be released, so the backend must not keep receiving the request. Without a
 	// slot, a complete request is still delivered after its client has left.
-	if stay != nil && r.hasBody && !r.ended() {
+	if session != nil && r.hasBody && !r.ended() {
 		c.cut()
 	}
 	w.readers.put(r.buf)
 	*r = wireRest{}
 	wireRests.Put(r)
 	c.client, c.upload = nil, nil
-	if stay.detach() {
+	if session.detach() {
 		keep = false
 	}
-	defer stay.leave()
+	defer session.leave()
 	switch {
 	case c.own:
 		w.closeOwn(c)

@@ -69,7 +69,7 @@ func (c *conn) LimitBody(most int64) { c.body.Limit(most) }
 // ReadBody implements server.Front. A short body stays in the buffer of the connection. A longer
 // body is held in memory, up to a limit. A body above this limit streams. A body of unknown length
 // also streams as soon as the client pauses. With room.Wait, a pause changes nothing.
-func (c *conn) ReadBody(into *upstream.Request, account body.Account, room *server.Room) error {
+func (c *conn) ReadBody(into *upstream.Request, account body.Account, room *server.BodyBuffer) error {
 	r := &c.body
 	for n := r.Rest(); n >= 0 && n <= c.bodyRoom(); {
 		if whole, ok := r.Window(); ok {

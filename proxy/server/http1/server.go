@@ -27,7 +27,7 @@ import (
 // Config is what a Server needs. The limits are those of proxy.Config.
 type Config struct {
 	// Handle serves one request. Handle may be called concurrently.
-	Handle func(server.Front)
+	Handle func(server.Downstream)
 	// Rejected writes the error response say to a client whose request is not read, and records the
 	// refusal.
 	Rejected func(to io.Writer, address []byte, say *apierror.Sealed) error

@@ -19,7 +19,7 @@ import (
 // Config is what a Server needs. The limits are those of proxy.Config.
 type Config struct {
 	// Handle serves one request. Handle may be called concurrently.
-	Handle func(server.Front)
+	Handle func(server.Downstream)
 	// Panicked counts and logs a panic.
 	Panicked func(v any, where ...any)
 

@@ -123,7 +123,7 @@ func (s *stream) LimitBody(most int64) { s.body.Limit(most) }
 
 // ReadBody implements server.Front. A body of known length is held in memory if the body is short
 // enough. Any other body streams from its first byte, unless room.Wait is set.
-func (s *stream) ReadBody(into *upstream.Request, account body.Account, room *server.Room) error {
+func (s *stream) ReadBody(into *upstream.Request, account body.Account, room *server.BodyBuffer) error {
 	cfg, length := &s.server.cfg, s.body.Rest()
 	if length == 0 {
 		return nil
