@@ -292,11 +292,11 @@ func (c control) ChangeConsumer(ctx context.Context, change catalog.ConsumerComm
 }
 
 // TakeIn implements admin.Consumers.
-func (c control) TakeIn(ctx context.Context, domain string, list []catalog.Intake, dryRun bool) ([]catalog.IntakeChange, []catalog.IntakeFault, error) {
+func (c control) TakeIn(ctx context.Context, domain string, list []catalog.ConsumerImport, dryRun bool) ([]catalog.ConsumerImportChange, []catalog.ConsumerImportFault, error) {
 	if _, err := c.Domain(ctx, domain); err != nil {
 		return nil, nil, err
 	}
-	rest, changes, faults := c.n.store.PlanIntake(domain, list)
+	rest, changes, faults := c.n.store.PlanConsumerImport(domain, list)
 	if faults != nil || rest == nil {
 		return changes, faults, nil
 	}

@@ -39,7 +39,7 @@ func TestAuditOfAdjustment(t *testing.T) {
 func TestImportSuspensionNeedsLevel7(t *testing.T) {
 	t.Parallel()
 	for suspension, want := range map[catalog.Suspension]FeatureLevel{catalog.SuspensionSet: Level7, catalog.SuspensionLifted: Level6} {
-		rest, _, _ := catalog.NewState().PlanIntake("a", []catalog.Intake{{ID: "kim", Suspension: suspension}})
+		rest, _, _ := catalog.NewState().PlanConsumerImport("a", []catalog.ConsumerImport{{ID: "kim", Suspension: suspension}})
 		change := catalog.TakeIn("a", rest)
 		c := Command{Kind: KindCatalog, Catalog: &change, Level: Level6}
 		if _, err := DecodeCommand(c.Append(nil)); c.LeastLevel() != want || (err == nil) != (want == Level6) {

@@ -43,8 +43,8 @@ func (s *Store) CountConsumers(domain string) (n int) {
 	return n
 }
 
-// PlanIntake tells what a change of many consumers would do now; see catalog.State.PlanIntake. It
+// PlanConsumerImport tells what a change of many consumers would do now; see catalog.State.PlanConsumerImport. It
 // holds nobody up.
-func (s *Store) PlanIntake(domain string, list []catalog.Intake) (rest []catalog.Intake, changes []catalog.IntakeChange, faults []catalog.IntakeFault) {
-	return s.machine.catalog().PlanIntake(domain, list)
+func (s *Store) PlanConsumerImport(domain string, list []catalog.ConsumerImport) (rest []catalog.ConsumerImport, changes []catalog.ConsumerImportChange, faults []catalog.ConsumerImportFault) {
+	return s.machine.catalog().PlanConsumerImport(domain, list)
 }

@@ -2,10 +2,10 @@ package ledger
 
 import "container/heap"
 
-// agenda is a heap of local counters with a lease, sorted by the time of their next check.
+// leaseQueue is a heap of local counters with a lease, sorted by the time of their next check.
 // If a check became due earlier than planned, the heap has two visits of the counter. The
 // later visit is void.
-type agenda []visit
+type leaseQueue []visit
 
 // visit is a local counter and the time at which to check it, in mono ns.
 type visit struct {
@@ -13,12 +13,12 @@ type visit struct {
 	*localCounter
 }
 
-func (a agenda) Len() int           { return len(a) }
-func (a agenda) Less(i, j int) bool { return a[i].at < a[j].at }
-func (a agenda) Swap(i, j int)      { a[i], a[j] = a[j], a[i] }
-func (a *agenda) Push(v any)        { *a = append(*a, v.(visit)) }
+func (a leaseQueue) Len() int           { return len(a) }
+func (a leaseQueue) Less(i, j int) bool { return a[i].at < a[j].at }
+func (a leaseQueue) Swap(i, j int)      { a[i], a[j] = a[j], a[i] }
+func (a *leaseQueue) Push(v any)        { *a = append(*a, v.(visit)) }
 
-func (a *agenda) Pop() any {
+func (a *leaseQueue) Pop() any {
 	last := len(*a) - 1
 	v := (*a)[last]
 	(*a)[last] = visit{}
@@ -27,7 +27,7 @@ func (a *agenda) Pop() any {
 }
 
 // add plans a check at a time, in mono ns, unless an earlier one is already planned.
-func (a *agenda) add(lc *localCounter, at int64) {
+func (a *leaseQueue) add(lc *localCounter, at int64) {
 	if lc.visit == 0 || at < lc.visit {
 		lc.visit = at
 		heap.Push(a, visit{at, lc})
@@ -36,7 +36,7 @@ func (a *agenda) add(lc *localCounter, at int64) {
 
 // next removes and returns a local counter whose check is due at now, in mono ns; nil if
 // there is none.
-func (a *agenda) next(now int64) *localCounter {
+func (a *leaseQueue) next(now int64) *localCounter {
 	for len(*a) > 0 && (*a)[0].at <= now {
 		if v := heap.Pop(a).(visit); v.at == v.localCounter.visit {
 			v.localCounter.visit = 0

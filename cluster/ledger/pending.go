@@ -23,7 +23,7 @@ type pending struct {
 	version  quota.Version
 	counters map[quota.ID]*localCounter // the counters of all calls; callers has the others
 	callers  *callers
-	leased   agenda
+	leased   leaseQueue
 
 	waiting    []*request
 	parked     parked

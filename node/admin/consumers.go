@@ -29,7 +29,7 @@ type Consumers interface {
 	ChangeConsumer(ctx context.Context, c catalog.ConsumerCommand) error
 	// TakeIn creates and changes many consumers, all or none. The list rises by ID. If there are
 	// faults, or with dryRun, it changes nothing.
-	TakeIn(ctx context.Context, domain string, list []catalog.Intake, dryRun bool) ([]catalog.IntakeChange, []catalog.IntakeFault, error)
+	TakeIn(ctx context.Context, domain string, list []catalog.ConsumerImport, dryRun bool) ([]catalog.ConsumerImportChange, []catalog.ConsumerImportFault, error)
 	// MoveConsumers makes the consumers of a domain those of a product, and returns their number. late
 	// are the members that do not know it yet. Until a later call finds none, what the consumers have
 	// used does not count on the quotas of the product.

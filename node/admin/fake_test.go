@@ -255,7 +255,7 @@ func (f *fakeControl) ChangeConsumer(ctx context.Context, c catalog.ConsumerComm
 	return f.note(ctx, "change %d of %s in %s", c.Op, c.ID, c.Domain)
 }
 
-func (f *fakeControl) TakeIn(ctx context.Context, domain string, list []catalog.Intake, dryRun bool) ([]catalog.IntakeChange, []catalog.IntakeFault, error) {
+func (f *fakeControl) TakeIn(ctx context.Context, domain string, list []catalog.ConsumerImport, dryRun bool) ([]catalog.ConsumerImportChange, []catalog.ConsumerImportFault, error) {
 	return nil, nil, f.note(ctx, "take %d consumers into %s, dry run %t", len(list), domain, dryRun)
 }
 

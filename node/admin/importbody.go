@@ -21,7 +21,7 @@ const maxImportValueBytes = 1 << 20
 type importReader struct {
 	dec      *json.Decoder
 	source   *io.LimitedReader
-	list     []catalog.Intake
+	list     []catalog.ConsumerImport
 	problems []catalog.Problem
 	cleared  map[string]bool
 }
@@ -53,12 +53,12 @@ func longestList(raw []byte) (longest int) {
 
 // readImport reads the body of an import. It returns problems with individual consumers, or an error if the body as
 // a whole is unusable.
-func readImport(raw []byte) ([]catalog.Intake, []catalog.Problem, error) {
+func readImport(raw []byte) ([]catalog.ConsumerImport, []catalog.Problem, error) {
 	longest := longestList(raw)
 	if longest > api.MaxImportConsumers {
 		return nil, nil, rejection(http.StatusRequestEntityTooLarge, "an import can have at most %d consumers: split the list", api.MaxImportConsumers)
 	}
-	ir := importReader{list: make([]catalog.Intake, 0, longest), source: &io.LimitedReader{R: bytes.NewReader(raw), N: maxImportValueBytes}}
+	ir := importReader{list: make([]catalog.ConsumerImport, 0, longest), source: &io.LimitedReader{R: bytes.NewReader(raw), N: maxImportValueBytes}}
 	ir.dec = json.NewDecoder(ir.source)
 	ir.dec.DisallowUnknownFields()
 	switch err := ir.body(); {
@@ -115,9 +115,9 @@ func (ir *importReader) consumers() error {
 		if err := ir.dec.Decode(&row); err != nil {
 			return fmt.Errorf("consumers[%d]: %s", len(ir.list), strings.TrimPrefix(err.Error(), "json: "))
 		}
-		in := catalog.Intake{ID: row.ID}
+		in := catalog.ConsumerImport{ID: row.ID}
 		if len(ir.problems) < maxTold { // beyond that, the import fails and further problems are not reported
-			in = intake(&row, bad)
+			in = consumerImport(&row, bad)
 		}
 		ir.list = append(ir.list, in)
 	}

@@ -52,7 +52,7 @@ func TestImportClearsLabels(t *testing.T) {
 		if err != nil || problems != nil {
 			t.Fatal(err, problems)
 		}
-		rest, _, faults := s.PlanIntake("a", list)
+		rest, _, faults := s.PlanConsumerImport("a", list)
 		change := catalog.TakeIn("a", rest)
 		if change, err = catalog.DecodeCommand(change.Append(nil)); err != nil || faults != nil {
 			t.Fatal(err, faults)

@@ -29,7 +29,7 @@ func (s *server) takeIn(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	order, duplicates := sortIntakes(list)
+	order, duplicates := sortConsumerImports(list)
 	problems = append(problems, duplicates...)
 	if problems != nil {
 		return nil, wrong("the list of consumers", told(problems))
@@ -69,13 +69,13 @@ func told(problems []catalog.Problem) []catalog.Problem {
 	return problems[:min(len(problems), maxTold)]
 }
 
-// sortIntakes sorts consumers by ID and reports duplicates. order has their original positions.
-func sortIntakes(list []catalog.Intake) (order []int, problems []catalog.Problem) {
+// sortConsumerImports sorts consumers by ID and reports duplicates. order has their original positions.
+func sortConsumerImports(list []catalog.ConsumerImport) (order []int, problems []catalog.Problem) {
 	order = make([]int, len(list))
 	for i := range order {
 		order[i] = i
 	}
-	sort.Sort(intakesByID{list, order})
+	sort.Sort(consumerImportsByID{list, order})
 	for i := 1; i < len(list) && len(problems) < maxTold; i++ {
 		if list[i].ID == list[i-1].ID {
 			problems = append(problems, catalog.Problem{Path: fmt.Sprintf("$.consumers[%d].id", order[i]), Message: fmt.Sprintf("$.consumers[%d] has this ID, too", order[i-1])})
@@ -84,27 +84,27 @@ func sortIntakes(list []catalog.Intake) (order []int, problems []catalog.Problem
 	return order, problems
 }
 
-// intakesByID sorts a list in place together with its positions, which saves a copy of a large import.
-type intakesByID struct {
-	list  []catalog.Intake
+// consumerImportsByID sorts a list in place together with its positions, which saves a copy of a large import.
+type consumerImportsByID struct {
+	list  []catalog.ConsumerImport
 	order []int
 }
 
-func (s intakesByID) Len() int { return len(s.list) }
+func (s consumerImportsByID) Len() int { return len(s.list) }
 
-func (s intakesByID) Less(i, j int) bool {
+func (s consumerImportsByID) Less(i, j int) bool {
 	c := strings.Compare(s.list[i].ID, s.list[j].ID)
 	return c < 0 || c == 0 && s.order[i] < s.order[j]
 }
 
-func (s intakesByID) Swap(i, j int) {
+func (s consumerImportsByID) Swap(i, j int) {
 	s.list[i], s.list[j] = s.list[j], s.list[i]
 	s.order[i], s.order[j] = s.order[j], s.order[i]
 }
 
-// intake reads one consumer of a list.
-func intake(row *api.ConsumerRow, bad func(field, message string)) catalog.Intake {
-	in := catalog.Intake{ID: row.ID}
+// consumerImport reads one consumer of a list.
+func consumerImport(row *api.ConsumerRow, bad func(field, message string)) catalog.ConsumerImport {
+	in := catalog.ConsumerImport{ID: row.ID}
 	if fault := catalog.ConsumerFault(row.ID); fault != "" {
 		bad("id", fault)
 	}
@@ -164,7 +164,7 @@ func intake(row *api.ConsumerRow, bad func(field, message string)) catalog.Intak
 const maxPlansWarned = 20
 
 // takeInWarnings are the warnings of single consumers, each once.
-func (s *server) takeInWarnings(r *request, key string, list []catalog.Intake) []catalog.Problem {
+func (s *server) takeInWarnings(r *request, key string, list []catalog.ConsumerImport) []catalog.Problem {
 	plans := map[string]bool{"": true}
 	for i := range list {
 		if len(plans) <= maxPlansWarned {

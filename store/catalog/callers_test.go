@@ -41,7 +41,7 @@ func TestSharedKeyAfterMove(t *testing.T) {
 			}
 		}
 		for domain, id := range map[string]string{"books": "books-user", "p": "chat-user"} {
-			if _, _, faults := s.PlanIntake(domain, []Intake{{ID: id, Keys: [][sha256.Size]byte{key}}}); faults != nil {
+			if _, _, faults := s.PlanConsumerImport(domain, []ConsumerImport{{ID: id, Keys: [][sha256.Size]byte{key}}}); faults != nil {
 				t.Errorf("%v: importing the key that %s already has: %v", order, id, faults[0].Err)
 			}
 		}

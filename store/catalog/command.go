@@ -57,7 +57,7 @@ type Command struct {
 	// To is the product of OpMove and OpCarry; unused otherwise.
 	To string
 	// Consumers are what OpConsumers changes, rising by ID; unused otherwise.
-	Consumers []Intake
+	Consumers []ConsumerImport
 	// Revision has OpDeploy make a former revision live instead of the draft; 0:
 	// the draft. Unused otherwise.
 	Revision uint64
@@ -89,7 +89,7 @@ func RollBack(key string, revision uint64) Command {
 func Delete(key string) Command { return Command{Op: OpDelete, Key: key} }
 
 // TakeIn is the command that changes many consumers of the domain key.
-func TakeIn(key string, list []Intake) Command {
+func TakeIn(key string, list []ConsumerImport) Command {
 	return Command{Op: OpConsumers, Key: key, Consumers: list}
 }
 
@@ -128,7 +128,7 @@ func (c *Command) Check() error {
 	case OpMove, OpCarry:
 		return cmp.Or(unused(), checkLength("key", len(c.Key), 1, MaxKeyBytes), checkLength("product", len(c.To), 1, MaxKeyBytes))
 	case OpConsumers:
-		return cmp.Or(unused(), checkLength("key", len(c.Key), 1, MaxKeyBytes), checkIntakes(c.Consumers))
+		return cmp.Or(unused(), checkLength("key", len(c.Key), 1, MaxKeyBytes), checkConsumerImports(c.Consumers))
 	}
 	return fmt.Errorf("unknown operation %d", c.Op)
 }
@@ -145,7 +145,7 @@ func (c *Command) Check() error {
 //	from    07 | n uint | n × name string | put
 //	move    09 | key string | product string
 //	carry   0a | key string | product string
-//	take in 08 | key string | what appendIntakes describes
+//	take in 08 | key string | what appendConsumerImports describes
 //
 //	draft   key string | name string | endpoints uint | document | conditions
 //
@@ -172,7 +172,7 @@ func (c *Command) Append(b []byte) []byte {
 	case OpMove, OpCarry:
 		return wire.AppendString(wire.AppendString(b, c.Key), c.To)
 	case OpConsumers:
-		return appendIntakes(wire.AppendString(b, c.Key), c.Consumers)
+		return appendConsumerImports(wire.AppendString(b, c.Key), c.Consumers)
 	default:
 		return wire.AppendString(b, c.Key)
 	}
@@ -231,7 +231,7 @@ func DecodeCommand(b []byte) (Command, error) {
 		c.Key, c.To = d.String("key", 1, MaxKeyBytes), d.String("product", 1, MaxKeyBytes)
 	case OpConsumers:
 		c.Key = d.String("key", 1, MaxKeyBytes)
-		c.Consumers = d.intakes()
+		c.Consumers = d.consumerImports()
 	case opRollBack:
 		c.Op = OpDeploy
 		c.Key, c.Revision = d.String("key", 1, MaxKeyBytes), d.Uint("revision", 1, math.MaxUint64)

@@ -9,9 +9,9 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// Intake is what a change of many consumers does to one of them: it creates or changes the
+// ConsumerImport is what a change of many consumers does to one of them: it creates or changes the
 // consumer, and adds keys.
-type Intake struct {
+type ConsumerImport struct {
 	// ID, Name, Plan, Labels and Keep are as in a ConsumerCommand.
 	ID         string
 	Name, Plan string
@@ -19,7 +19,7 @@ type Intake struct {
 	Keep       ConsumerFields
 	// Suspension needs feature level 7, unless it is SuspensionKept.
 	Suspension Suspension
-	// ClearLabels are labels that the consumer loses unless Labels has them. It is not encoded: PlanIntake turns
+	// ClearLabels are labels that the consumer loses unless Labels has them. It is not encoded: PlanConsumerImport turns
 	// it into Labels.
 	ClearLabels map[string]bool
 	// Keys are the digests of keys that the consumer gets, and has not.
@@ -38,7 +38,7 @@ const (
 
 // ChangesSuspension reports whether the command is an import that suspends consumers or lifts suspensions.
 func (c *Command) ChangesSuspension() bool {
-	return slices.ContainsFunc(c.Consumers, func(in Intake) bool { return in.Suspension != SuspensionKept })
+	return slices.ContainsFunc(c.Consumers, func(in ConsumerImport) bool { return in.Suspension != SuspensionKept })
 }
 
 // KeyOwnerError refuses a key that a consumer has already.
@@ -56,12 +56,12 @@ func (e *KeyOwnerError) Error() string {
 func (e *KeyOwnerError) Is(err error) bool { return err == ErrKeyTaken }
 
 // putOf is the ConsumerCommand for the fields.
-func (in *Intake) putOf(domain string) ConsumerCommand {
+func (in *ConsumerImport) putOf(domain string) ConsumerCommand {
 	return ConsumerCommand{Op: PutConsumer, Domain: domain, ID: in.ID, Name: in.Name, Plan: in.Plan, Labels: in.Labels, Keep: in.Keep | KeepClaim | KeepSuspended}
 }
 
 // check tells whether an intake is within its bounds.
-func (in *Intake) check() error {
+func (in *ConsumerImport) check() error {
 	put := in.putOf("a")
 	if err := put.Check(); err != nil {
 		return err
@@ -74,7 +74,7 @@ func (in *Intake) check() error {
 
 // taken is the consumer after an intake, at cluster time now. The consumer of before is nil if there
 // is none.
-func (s *State) taken(old *Consumer, domain string, in *Intake, now int64) (*Consumer, error) {
+func (s *State) taken(old *Consumer, domain string, in *ConsumerImport, now int64) (*Consumer, error) {
 	put := in.putOf(domain)
 	put = put.Whole(old)
 	made := &Consumer{Domain: domain, ID: in.ID, Name: put.Name, Plan: put.Plan, Labels: put.Labels, Claim: put.Claim, Suspended: put.Suspended}
@@ -104,7 +104,7 @@ func (s *State) taken(old *Consumer, domain string, in *Intake, now int64) (*Con
 }
 
 // takeIn changes many consumers of a domain, all or none. The errors are those of taken.
-func (s *State) takeIn(domain string, list []Intake, now int64) error {
+func (s *State) takeIn(domain string, list []ConsumerImport, now int64) error {
 	made := make([]*Consumer, len(list))
 	keys := make(map[[sha256.Size]byte]struct{}, len(list))
 	var err error
@@ -125,8 +125,8 @@ func (s *State) takeIn(domain string, list []Intake, now int64) error {
 	return nil
 }
 
-// IntakeChange is what an intake changes.
-type IntakeChange struct {
+// ConsumerImportChange is what an intake changes.
+type ConsumerImportChange struct {
 	ID string
 	// Created is true if there was no such consumer.
 	Created bool
@@ -135,15 +135,15 @@ type IntakeChange struct {
 	Keys   int
 }
 
-// IntakeFault is why an intake is refused. Key is the index of its key that is to blame, or -1.
-type IntakeFault struct {
+// ConsumerImportFault is why an intake is refused. Key is the index of its key that is to blame, or -1.
+type ConsumerImportFault struct {
 	Index, Key int
 	Err        error
 }
 
-// PlanIntake leaves out of a list what the domain has already, and tells what the rest changes.
+// PlanConsumerImport leaves out of a list what the domain has already, and tells what the rest changes.
 // Nothing remains if everything is there. The list rises by ID.
-func (s *State) PlanIntake(domain string, list []Intake) (rest []Intake, changes []IntakeChange, faults []IntakeFault) {
+func (s *State) PlanConsumerImport(domain string, list []ConsumerImport) (rest []ConsumerImport, changes []ConsumerImportChange, faults []ConsumerImportFault) {
 	given := map[[sha256.Size]byte]int32{} // indexes into list
 	for i, in := range list {
 		old := s.Consumer(domain, in.ID)
@@ -161,20 +161,20 @@ func (s *State) PlanIntake(domain string, list []Intake) (rest []Intake, changes
 				missing = append(missing, k)
 				given[k] = int32(i)
 			case owner.Domain != domain || owner.ID != in.ID:
-				faults = append(faults, IntakeFault{i, at, &KeyOwnerError{owner.Domain, owner.ID}})
+				faults = append(faults, ConsumerImportFault{i, at, &KeyOwnerError{owner.Domain, owner.ID}})
 			}
 		}
 		in.Keys = missing
 		in.resolve(old)
 		made, err := s.taken(old, domain, &in, 0)
 		if err != nil {
-			faults = append(faults, IntakeFault{i, -1, err})
+			faults = append(faults, ConsumerImportFault{i, -1, err})
 			continue
 		}
-		change := IntakeChange{ID: in.ID, Created: old == nil, Fields: changedFields(old, made), Keys: len(missing)}
+		change := ConsumerImportChange{ID: in.ID, Created: old == nil, Fields: changedFields(old, made), Keys: len(missing)}
 		if change.Created || len(change.Fields) > 0 || change.Keys > 0 {
 			if rest == nil { // growing step by step would allocate five times as much
-				rest, changes = make([]Intake, 0, len(list)-i), make([]IntakeChange, 0, len(list)-i)
+				rest, changes = make([]ConsumerImport, 0, len(list)-i), make([]ConsumerImportChange, 0, len(list)-i)
 			}
 			rest, changes = append(rest, in), append(changes, change)
 		}
@@ -184,7 +184,7 @@ func (s *State) PlanIntake(domain string, list []Intake) (rest []Intake, changes
 
 // resolve adapts an intake to the consumer as it is now, which may be nil. It drops a Suspension that changes
 // nothing, so that such an import also works below feature level 7, and it replaces ClearLabels by removals.
-func (in *Intake) resolve(old *Consumer) {
+func (in *ConsumerImport) resolve(old *Consumer) {
 	if suspended := old != nil && old.Suspended; suspended == (in.Suspension == SuspensionSet) {
 		in.Suspension = SuspensionKept
 	}
@@ -239,8 +239,8 @@ func (s *Callers) owner(key [sha256.Size]byte) *Consumer {
 	return s.keys.first[key]
 }
 
-// checkIntakes checks what an OpConsumers has.
-func checkIntakes(list []Intake) error {
+// checkConsumerImports checks what an OpConsumers has.
+func checkConsumerImports(list []ConsumerImport) error {
 	if len(list) == 0 {
 		return errors.New("a change of no consumer")
 	}
@@ -255,12 +255,12 @@ func checkIntakes(list []Intake) error {
 	return nil
 }
 
-// appendIntakes appends what an OpConsumers has:
+// appendConsumerImports appends what an OpConsumers has:
 //
 //	n uint | n × ( id string | name string | plan string | more | [ suspension uint ] | k uint | k × 32 bytes )
 //
 // more is described at appendMore. Here, its bit moreSuspended means that suspension follows.
-func appendIntakes(b []byte, list []Intake) []byte {
+func appendConsumerImports(b []byte, list []ConsumerImport) []byte {
 	b = wire.AppendUints(b, uint64(len(list)))
 	for i := range list {
 		in := &list[i]
@@ -277,12 +277,12 @@ func appendIntakes(b []byte, list []Intake) []byte {
 	return b
 }
 
-// maxIntakes bounds the consumers of a change: each has more than 4 bytes.
-const maxIntakes = 6 << 20
+// maxConsumerImports bounds the consumers of a change: each has more than 4 bytes.
+const maxConsumerImports = 6 << 20
 
-func (d *decoder) intakes() []Intake {
-	list := wire.List(d.Reader, "consumers", maxIntakes, func() Intake {
-		in := Intake{ID: d.String("consumer", 1, MaxConsumerBytes), Name: d.String("name", 0, maxNameBytes), Plan: d.common("plan", 0, maxPlanBytes)}
+func (d *decoder) consumerImports() []ConsumerImport {
+	list := wire.List(d.Reader, "consumers", maxConsumerImports, func() ConsumerImport {
+		in := ConsumerImport{ID: d.String("consumer", 1, MaxConsumerBytes), Name: d.String("name", 0, maxNameBytes), Plan: d.common("plan", 0, maxPlanBytes)}
 		claim, suspended := "", false
 		if in.Labels, claim, suspended, in.Keep = d.more(); claim != "" {
 			d.Fail("a change of many consumers with a claim")
@@ -294,7 +294,7 @@ func (d *decoder) intakes() []Intake {
 		return in
 	})
 	if d.Err() == nil {
-		if err := checkIntakes(list); err != nil {
+		if err := checkConsumerImports(list); err != nil {
 			d.Fail("%v", err)
 		}
 	}

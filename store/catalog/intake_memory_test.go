@@ -8,16 +8,16 @@ import (
 )
 
 // A node with 1 GiB has to plan an import of a million consumers.
-func TestPlanIntakeMemory(t *testing.T) {
-	list := make([]Intake, 20_000)
+func TestPlanConsumerImportMemory(t *testing.T) {
+	list := make([]ConsumerImport, 20_000)
 	for i := range list {
 		id := fmt.Sprintf("c%05d", i)
-		list[i] = Intake{ID: id, Keys: [][sha256.Size]byte{sha256.Sum256([]byte(id))}}
+		list[i] = ConsumerImport{ID: id, Keys: [][sha256.Size]byte{sha256.Sum256([]byte(id))}}
 	}
 	s := NewState()
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	rest, _, faults := s.PlanIntake("shop", list)
+	rest, _, faults := s.PlanConsumerImport("shop", list)
 	runtime.ReadMemStats(&after)
 	if len(rest) != len(list) || faults != nil {
 		t.Fatalf("%d consumers are planned, with the faults %v", len(rest), faults)

@@ -11,12 +11,12 @@ import (
 	"pgregory.net/rapid"
 )
 
-func genIntakes(t *rapid.T) []Intake {
+func genConsumerImports(t *rapid.T) []ConsumerImport {
 	ids := rapid.SliceOfNDistinct(rapid.SampledFrom([]string{"a", "b", "c", "kim@acme.example"}), 1, 4, rapid.ID).Draw(t, "ids")
 	slices.Sort(ids)
-	list := make([]Intake, len(ids))
+	list := make([]ConsumerImport, len(ids))
 	for i, id := range ids {
-		list[i] = Intake{ID: id, Name: rapid.StringN(0, 9, -1).Draw(t, "name"), Plan: rapid.SampledFrom([]string{"", "pro"}).Draw(t, "plan")}
+		list[i] = ConsumerImport{ID: id, Name: rapid.StringN(0, 9, -1).Draw(t, "name"), Plan: rapid.SampledFrom([]string{"", "pro"}).Draw(t, "plan")}
 		if rapid.Bool().Draw(t, "labels") {
 			list[i].Keep = KeepLabels | KeepName
 			list[i].Labels = []Label{{"a", rapid.SampledFrom([]string{"", "x"}).Draw(t, "label")}, {"b", "y"}}
@@ -56,7 +56,7 @@ func TestTakeInAgainstSingleCommands(t *testing.T) {
 			}
 		}
 		for now := int64(2); now < 5; now++ {
-			list, before := genIntakes(t), consumersOf(state)
+			list, before := genConsumerImports(t), consumersOf(state)
 			_, err := state.Apply(TakeIn("shop", list), now)
 			if err != nil {
 				if !errors.Is(err, ErrKeyTaken) || !bytes.Equal(consumersOf(state), before) {
@@ -77,7 +77,7 @@ func TestTakeInAgainstSingleCommands(t *testing.T) {
 					t.Fatal("the consumers differ from those of single commands")
 				}
 			}
-			rest, changes, faults := planned.PlanIntake("shop", list)
+			rest, changes, faults := planned.PlanConsumerImport("shop", list)
 			if faults != nil {
 				continue
 			}
@@ -89,7 +89,7 @@ func TestTakeInAgainstSingleCommands(t *testing.T) {
 					t.Fatalf("planned, but %v", err)
 				}
 			}
-			if rest, _, faults := planned.PlanIntake("shop", list); rest != nil || faults != nil {
+			if rest, _, faults := planned.PlanConsumerImport("shop", list); rest != nil || faults != nil {
 				t.Fatalf("a second time, %v remains, and %v is wrong", rest, faults)
 			}
 			for _, in := range list {

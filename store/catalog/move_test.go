@@ -19,8 +19,8 @@ func TestMove(t *testing.T) {
 		}
 	}
 	key := sha256.Sum256([]byte("k"))
-	list := []Intake{{ID: "kim", Plan: "pro", Keys: [][sha256.Size]byte{key}}, {ID: "lee"}}
-	for domain, list := range map[string][]Intake{"shop": list, "other": {{ID: "max"}}, "p": {{ID: "lee"}}} {
+	list := []ConsumerImport{{ID: "kim", Plan: "pro", Keys: [][sha256.Size]byte{key}}, {ID: "lee"}}
+	for domain, list := range map[string][]ConsumerImport{"shop": list, "other": {{ID: "max"}}, "p": {{ID: "lee"}}} {
 		if _, err := apply(TakeIn(domain, list)); err != nil {
 			t.Fatal(err)
 		}

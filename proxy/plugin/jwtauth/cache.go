@@ -38,15 +38,15 @@ type set struct {
 // entry is a token that is good at from and later, and before until, both in
 // seconds of Unix time. The zero entry is good never.
 type entry struct {
-	digest      digest
-	era         *era
-	token       *Token
-	from, until int64
-	uses        uint8
+	digest        digest
+	keyGeneration *keyGeneration
+	token         *Token
+	from, until   int64
+	uses          uint8
 }
 
 // isFree tells whether nobody can ask for the entry any more.
-func (e *entry) isFree(now int64) bool { return e.until <= now || e.era.over.Load() }
+func (e *entry) isFree(now int64) bool { return e.until <= now || e.keyGeneration.over.Load() }
 
 // NewCache makes an empty Cache.
 func NewCache() *Cache { return new(Cache) }

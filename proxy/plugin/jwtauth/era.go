@@ -9,10 +9,10 @@ import (
 	"github.com/tollgate/tollgate/store/config/jwks"
 )
 
-// era is a time in which a Verifier has the same keys. When one of its providers has other
+// keyGeneration is a time in which a Verifier has the same keys. When one of its providers has other
 // keys, the next era begins, and the tokens of the last one are forgotten: the key of such a
 // token may have been withdrawn.
-type era struct {
+type keyGeneration struct {
 	// digester has a key of its own, so that no other era finds the tokens of this one. It is
 	// nil if the process may not use it (FIPS 140 only); then nothing is remembered.
 	digester cipher.AEAD
@@ -21,8 +21,8 @@ type era struct {
 	over atomic.Bool
 }
 
-func newEra(providers []Provider) *era {
-	e := &era{sets: make([]*jwks.Set, len(providers))}
+func newKeyGeneration(providers []Provider) *keyGeneration {
+	e := &keyGeneration{sets: make([]*jwks.Set, len(providers))}
 	key := make([]byte, 32)
 	_, _ = rand.Read(key) // never fails (Go 1.24)
 	if block, err := aes.NewCipher(key); err == nil {
@@ -35,19 +35,19 @@ func newEra(providers []Provider) *era {
 }
 
 // current is the era of the keys that the providers have now.
-func (v *Verifier) current() *era {
+func (v *Verifier) current() *keyGeneration {
 	for {
-		now := v.era.Load()
+		now := v.keyGeneration.Load()
 		if now.lasts(v.cfg.Providers) {
 			return now
 		}
-		if v.era.CompareAndSwap(now, newEra(v.cfg.Providers)) {
+		if v.keyGeneration.CompareAndSwap(now, newKeyGeneration(v.cfg.Providers)) {
 			now.over.Store(true)
 		}
 	}
 }
 
-func (e *era) lasts(providers []Provider) bool {
+func (e *keyGeneration) lasts(providers []Provider) bool {
 	for i := range providers {
 		if providers[i].Keys.Current() != e.sets[i] {
 			return false
@@ -67,4 +67,6 @@ type digest [16]byte
 var noNonce [12]byte
 
 // digest writes that of a token into d.
-func (e *era) digest(d *digest, token []byte) { e.digester.Seal(d[:0], noNonce[:], nil, token) }
+func (e *keyGeneration) digest(d *digest, token []byte) {
+	e.digester.Seal(d[:0], noNonce[:], nil, token)
+}

@@ -40,21 +40,21 @@ type Config struct {
 
 // Verifier checks the tokens of one domain. It is safe for concurrent use.
 type Verifier struct {
-	cfg        Config
-	secret     any // a []byte, boxed once
-	algorithms []string
-	checks     sync.Pool // of *check
-	era        atomic.Pointer[era]
+	cfg           Config
+	secret        any // a []byte, boxed once
+	algorithms    []string
+	checks        sync.Pool // of *check
+	keyGeneration atomic.Pointer[keyGeneration]
 }
 
 // check is what one token is checked with: golang-jwt asks a function without
 // arguments what the time is, so a parser can serve one call at a time.
 type check struct {
-	parser *jwt.Parser
-	claims claims
-	now    time.Time
-	digest digest
-	era    *era
+	parser        *jwt.Parser
+	claims        claims
+	now           time.Time
+	digest        digest
+	keyGeneration *keyGeneration
 	// renew is the provider whose newer keys may accept the token, negative for none.
 	renew int
 }
@@ -69,7 +69,7 @@ func New(secretKey, issuer string, clockSkew time.Duration) *Verifier {
 // Open makes a Verifier. It accepts nothing without a secret key and providers.
 func Open(cfg Config) *Verifier {
 	v := &Verifier{cfg: cfg, secret: []byte(cfg.SecretKey), algorithms: jwks.Algorithms}
-	v.era.Store(newEra(cfg.Providers))
+	v.keyGeneration.Store(newKeyGeneration(cfg.Providers))
 	issuer := ""
 	if cfg.SecretKey != "" {
 		v.algorithms, issuer = []string{jwt.SigningMethodHS256.Alg()}, cfg.Issuer
@@ -118,7 +118,7 @@ func (v *Verifier) Check(authorization []byte, now time.Time, ask bool) (*Token,
 	defer v.checks.Put(c)
 	for {
 		good, rejection := v.checkOnce(c, token, now)
-		if rejection == nil || !ask || c.renew < 0 || !v.cfg.Providers[c.renew].Keys.Renew(c.era.sets[c.renew]) {
+		if rejection == nil || !ask || c.renew < 0 || !v.cfg.Providers[c.renew].Keys.Renew(c.keyGeneration.sets[c.renew]) {
 			return good, rejection
 		}
 	}
@@ -126,10 +126,10 @@ func (v *Verifier) Check(authorization []byte, now time.Time, ask bool) (*Token,
 
 // checkOnce checks a token with the keys that there are.
 func (v *Verifier) checkOnce(c *check, token []byte, now time.Time) (*Token, *Rejection) {
-	c.renew, c.era = -1, v.current()
-	remembers := v.cfg.Cache != nil && c.era.digester != nil
+	c.renew, c.keyGeneration = -1, v.current()
+	remembers := v.cfg.Cache != nil && c.keyGeneration.digester != nil
 	if remembers {
-		c.era.digest(&c.digest, token)
+		c.keyGeneration.digest(&c.digest, token)
 		if good := v.cfg.Cache.get(&c.digest, now.Unix()); good != nil {
 			return good, nil
 		}
@@ -158,7 +158,7 @@ func (v *Verifier) checkOnce(c *check, token []byte, now time.Time) (*Token, *Re
 	good := v.cfg.Keep.of(&c.claims)
 	if remembers && good.size() <= maxKept {
 		from, until := c.claims.interval(v.cfg.ClockSkew)
-		v.cfg.Cache.add(entry{digest: c.digest, era: c.era, token: good, from: from, until: until}, now.Unix())
+		v.cfg.Cache.add(entry{digest: c.digest, keyGeneration: c.keyGeneration, token: good, from: from, until: until}, now.Unix())
 	}
 	return good, nil
 }

@@ -44,7 +44,7 @@ func (v *Verifier) publicKey(c *check, t *jwt.Token) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	set := c.era.sets[i]
+	set := c.keyGeneration.sets[i]
 	if set == nil {
 		c.renew = i
 		return nil, noKeys

@@ -292,7 +292,7 @@ func TestWithdrawnKey(t *testing.T) {
 	if got := check1(v, token); got != unknownKey.text {
 		t.Errorf("the key is gone: %q", got)
 	}
-	if e := (&entry{era: before, until: at.Unix() + 3600}); !e.isFree(at.Unix()) {
+	if e := (&entry{keyGeneration: before, until: at.Unix() + 3600}); !e.isFree(at.Unix()) {
 		t.Error("its tokens still need their places")
 	}
 }
