@@ -22,8 +22,8 @@ type Way struct {
 	Scopes []string
 }
 
-// memberSecurity is the member of Extension that has the document's security count.
-const memberSecurity = "security"
+// fieldSecurity is the member of Extension that has the document's security count.
+const fieldSecurity = "security"
 
 const securityOfDocument = "document"
 
@@ -51,8 +51,8 @@ func (p *parser) readSecurity(root, ext *object, plugins *DomainPlugins) {
 	if ext == nil {
 		return
 	}
-	ext.since(4, memberSecurity)
-	if v, ok := ext.take(memberSecurity); !ok {
+	ext.since(4, fieldSecurity)
+	if v, ok := ext.take(fieldSecurity); !ok {
 		if plugins.JWT != nil && plugins.JWT.ScopeClaims != nil {
 			p.warn(ext.in, "has scopeClaims in %s, which have no effect without \"security\":\"document\"", PluginJWT)
 		}
@@ -77,7 +77,7 @@ func (p *parser) newAccessReader(root value, plugins *DomainPlugins) *accessRead
 	}
 	for _, v := range found {
 		if v.kind() == kindObject {
-			for _, m := range v.members() {
+			for _, m := range v.fields() {
 				a.schemes[m.key] = m.value
 			}
 		}
@@ -102,9 +102,9 @@ func (a *accessReader) of(o *object) *Access {
 			a.wrong(item, `an object, such as {"oauth":["read"]}`)
 			continue
 		}
-		if members := item.members(); len(members) == 0 {
+		if fields := item.fields(); len(fields) == 0 {
 			access.Optional = true
-		} else if way, ok := a.way(members); ok {
+		} else if way, ok := a.way(fields); ok {
 			access.Ways = append(access.Ways, way)
 		}
 	}
@@ -122,7 +122,7 @@ func (a *accessReader) of(o *object) *Access {
 	return access
 }
 
-func (a *accessReader) way(schemes []member) (way Way, ok bool) {
+func (a *accessReader) way(schemes []field) (way Way, ok bool) {
 	ok = true
 	for _, m := range schemes {
 		isKey, fault := a.scheme(m.key)
@@ -175,7 +175,7 @@ func (a *accessReader) scheme(name string) (isKey bool, fault string) {
 	}
 	said := map[string]string{}
 	if v.kind() == kindObject {
-		for _, m := range v.members() {
+		for _, m := range v.fields() {
 			if m.kind() == kindString {
 				said[m.key] = m.text()
 			}

@@ -46,8 +46,8 @@ func (p *parser) adopt(text string) string {
 		return text
 	}
 	a := adopter{p: p, refs: references{root: root}}
-	members := root.members()
-	for _, m := range members {
+	fields := root.fields()
+	for _, m := range fields {
 		switch m.key {
 		case "openapi":
 			a.version(m)
@@ -57,11 +57,11 @@ func (p *parser) adopt(text string) string {
 			a.server(m.value)
 		}
 	}
-	for _, m := range members {
+	for _, m := range fields {
 		if m.key != "paths" || m.kind() != kindObject {
 			continue
 		}
-		for _, item := range m.members() {
+		for _, item := range m.fields() {
 			if item.kind() == kindObject && strings.HasPrefix(item.key, "/") {
 				a.pathItem(item.value)
 			}
@@ -73,7 +73,7 @@ func (p *parser) adopt(text string) string {
 	return string(apply(text, a.edits))
 }
 
-func (a *adopter) version(m member) {
+func (a *adopter) version(m field) {
 	version := strings.Trim(m.raw, `"`)
 	if a.newer = strings.HasPrefix(version+".", "3.2."); a.newer {
 		a.edits = append(a.edits, edit{m.at, m.at + len(m.raw), adoptedVersion + "," + quote(keptVersion) + ":" + m.raw})
@@ -115,14 +115,14 @@ func (a *adopter) server(servers value) {
 }
 
 func (a *adopter) pathItem(item value) {
-	members := item.members()
-	for i, m := range members {
+	fields := item.fields()
+	for i, m := range fields {
 		switch {
 		case m.key == keptItem: // of a document that an older release exported
-			a.edits = append(a.edits, cut(members, i))
+			a.edits = append(a.edits, cut(fields, i))
 			return
 		case m.key == "$ref":
-			a.reference(item, members)
+			a.reference(item, fields)
 			return
 		case a.newer && (m.key == "query" || m.key == "additionalOperations"):
 			a.edits = append(a.edits, edit{m.keyAt, m.keyAt + len(m.rawKey), quote(kept + m.key)})
@@ -135,7 +135,7 @@ const maxReferences = 20
 
 // reference writes out a path item that stands elsewhere in the document. What stands in
 // the item itself goes before. One that leads to another file, or nowhere, stays.
-func (a *adopter) reference(item value, members []member) {
+func (a *adopter) reference(item value, fields []field) {
 	if a.added > MaxDocumentBytes {
 		return
 	}
@@ -144,7 +144,7 @@ func (a *adopter) reference(item value, members []member) {
 	own := 0 // members that stand in the item itself
 	for hop := range maxReferences {
 		next := value{}
-		for _, m := range members {
+		for _, m := range fields {
 			switch {
 			case m.key == "$ref" && m.kind() == kindString:
 				next, _ = a.refs.find(m.text())
@@ -167,7 +167,7 @@ func (a *adopter) reference(item value, members []member) {
 			a.p.fail(item, "the document has more than %d bytes with the path items written out that $ref leads to: at most %d are allowed", MaxDocumentBytes, MaxDocumentBytes)
 			return
 		}
-		members = next.members()
+		fields = next.fields()
 	}
 	if len(list) > own {
 		a.edits = append(a.edits, edit{item.at, item.at + len(item.raw), "{" + strings.Join(list, ",") + "}"})
@@ -207,7 +207,7 @@ func (r *references) at(pointer string) (value, bool) {
 		in = map[string]value{}
 		switch parent.kind() {
 		case kindObject:
-			for _, m := range parent.members() {
+			for _, m := range parent.fields() {
 				in[m.key] = m.value
 			}
 		case kindArray:
@@ -229,10 +229,10 @@ func asItCame(root value) (edits []edit) {
 	if !strings.Contains(root.raw, `"`+kept) {
 		return nil
 	}
-	members := root.members()
-	for i, m := range members {
+	fields := root.fields()
+	for i, m := range fields {
 		if m.key == keptVersion {
-			edits = append(edits, cut(members, i))
+			edits = append(edits, cut(fields, i))
 			for _, v := range find([]value{root}, []string{"openapi"}) {
 				edits = append(edits, edit{v.at, v.at + len(v.raw), m.raw})
 			}
@@ -244,8 +244,8 @@ func asItCame(root value) (edits []edit) {
 		}
 		for _, server := range servers.items() {
 			for _, original := range find([]value{server}, []string{keptURL}) {
-				members := server.members()
-				edits = append(edits, cut(members, slices.IndexFunc(members, func(m member) bool { return m.key == keptURL })))
+				fields := server.fields()
+				edits = append(edits, cut(fields, slices.IndexFunc(fields, func(m field) bool { return m.key == keptURL })))
 				for _, v := range find([]value{server}, []string{"url"}) {
 					edits = append(edits, edit{v.at, v.at + len(v.raw), original.raw})
 				}
@@ -256,12 +256,12 @@ func asItCame(root value) (edits []edit) {
 		if item.kind() != kindObject {
 			continue
 		}
-		members := item.members()
-		if i := slices.IndexFunc(members, func(m member) bool { return m.key == keptItem }); i >= 0 {
-			edits = append(edits, edit{item.at, item.at + len(item.raw), members[i].raw})
+		fields := item.fields()
+		if i := slices.IndexFunc(fields, func(m field) bool { return m.key == keptItem }); i >= 0 {
+			edits = append(edits, edit{item.at, item.at + len(item.raw), fields[i].raw})
 			continue
 		}
-		for _, m := range members {
+		for _, m := range fields {
 			if m.key == keptQuery || m.key == keptMethods {
 				edits = append(edits, edit{m.keyAt, m.keyAt + len(m.rawKey), quote(strings.TrimPrefix(m.key, kept))})
 			}
@@ -271,7 +271,7 @@ func asItCame(root value) (edits []edit) {
 }
 
 // cut takes a member out of an object, with a comma.
-func cut(list []member, i int) edit {
+func cut(list []field, i int) edit {
 	m := list[i]
 	switch {
 	case i+1 < len(list): // the comma behind it
@@ -284,7 +284,7 @@ func cut(list []member, i int) edit {
 
 // notServed warns of a member of a path item that was rewritten, at the place where its
 // author has it. ok is false for any other member.
-func (p *parser) notServed(m member) (ok bool) {
+func (p *parser) notServed(m field) (ok bool) {
 	message := ""
 	switch m.key {
 	case keptQuery:
@@ -296,7 +296,7 @@ func (p *parser) notServed(m member) (ok bool) {
 		return false
 	}
 	if message != "" {
-		p.warnings.add(m.at, m.path.parent.member(strings.TrimPrefix(m.key, kept)), message)
+		p.warnings.add(m.at, m.path.parent.field(strings.TrimPrefix(m.key, kept)), message)
 	}
 	return true
 }

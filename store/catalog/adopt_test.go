@@ -25,7 +25,7 @@ func TestStoredForAllReleases(t *testing.T) {
 	}
 	paths := value{raw: string(doc.JSON)}
 	for _, item := range find([]value{paths}, []string{"paths"}, nil) {
-		for _, m := range item.members() {
+		for _, m := range item.fields() {
 			if m.kind() == kindObject && m.key != "get" && !strings.HasPrefix(m.key, "x-") {
 				t.Errorf("%s is stored, which the first releases refuse", m.path)
 			}

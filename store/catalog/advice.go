@@ -41,7 +41,7 @@ type adviser struct {
 func (p *parser) advise(root value, d *Domain) {
 	a := &adviser{parser: p, refs: references{root: root}, domain: d}
 	var paths value
-	for _, m := range root.members() {
+	for _, m := range root.fields() {
 		a.topLevel(m)
 		switch m.key {
 		case "paths":
@@ -57,7 +57,7 @@ func (p *parser) advise(root value, d *Domain) {
 	if paths.raw == "" {
 		return
 	}
-	for _, item := range paths.members() {
+	for _, item := range paths.fields() {
 		if item.kind() == kindObject {
 			a.pathItem(item)
 		}
@@ -66,7 +66,7 @@ func (p *parser) advise(root value, d *Domain) {
 
 // topLevel names the nearest field for one that the specification does not have: a slip
 // in paths leaves an API without endpoints.
-func (a *adviser) topLevel(m member) {
+func (a *adviser) topLevel(m field) {
 	version, fields := "Swagger 2.0", swaggerFields
 	if a.openapi {
 		version, fields = "OpenAPI 3", openapiFields
@@ -87,7 +87,7 @@ func (a *adviser) topLevel(m member) {
 
 // extensionSlip looks at extensions, which may have any name: plugins under a name like
 // that of the gateway's own are not read. ok tells that m is an extension.
-func (a *adviser) extensionSlip(m member) (ok bool) {
+func (a *adviser) extensionSlip(m field) (ok bool) {
 	if len(m.key) < 2 || !strings.EqualFold(m.key[:2], "x-") {
 		return false
 	}
@@ -141,7 +141,7 @@ func (a *adviser) security(v value) {
 		return
 	}
 	if d.APIKey != nil || d.JWT != nil {
-		for _, m := range v.items()[0].members() {
+		for _, m := range v.items()[0].fields() {
 			if _, fault := a.schemes.scheme(m.key); fault != "" {
 				// The advice to remove "security" from the extension only applies to documents that have it there.
 				fault, _, _ = strings.Cut(fault, ", or remove ")
@@ -151,7 +151,7 @@ func (a *adviser) security(v value) {
 		}
 	}
 	a.warn(v, "demands %s, and the gateway checks nothing of it: the backend must, or the domain needs the plugin %s, %s or %s",
-		shorten(v.items()[0].members()[0].key, maxShown), PluginAPIKey, PluginJWT, PluginHMAC)
+		shorten(v.items()[0].fields()[0].key, maxShown), PluginAPIKey, PluginJWT, PluginHMAC)
 }
 
 // public warns, once, of an endpoint that the document says is public, and that the plugins of the
@@ -173,7 +173,7 @@ func (a *adviser) checks(requirement value) (checked, scopes bool) {
 	if a.schemes == nil {
 		a.schemes = a.newAccessReader(a.refs.root, &a.domain.Plugins)
 	}
-	for _, m := range requirement.members() {
+	for _, m := range requirement.fields() {
 		if _, fault := a.schemes.scheme(m.key); fault != "" {
 			return false, false
 		}
@@ -205,14 +205,14 @@ func (a *adviser) balance(root value) {
 // anyMethod is what AWS API Gateway exports for all methods at once.
 const anyMethod = "x-amazon-apigateway-any-method"
 
-func (a *adviser) pathItem(item member) {
+func (a *adviser) pathItem(item field) {
 	var shared value
-	for _, m := range item.members() {
+	for _, m := range item.fields() {
 		if m.key == "parameters" {
 			shared = m.value
 		}
 	}
-	for _, m := range item.members() {
+	for _, m := range item.fields() {
 		switch {
 		case m.key == "servers":
 			a.otherServers(m.value, item.key, "")
@@ -229,7 +229,7 @@ func (a *adviser) operation(pattern, method string, shared, operation value) {
 	if shared.raw != "" && shared.kind() == kindArray {
 		parameters = shared.items()
 	}
-	for _, m := range operation.members() {
+	for _, m := range operation.fields() {
 		switch m.key {
 		case "servers":
 			a.otherServers(m.value, pattern, method)
@@ -277,7 +277,7 @@ var negated = regexp.MustCompile(`\[\^[^\]]*\]`)
 func (a *adviser) slashes(pattern string, v value) {
 	v = a.follow(v)
 	var name, in, expression string
-	for _, m := range v.members() {
+	for _, m := range v.fields() {
 		switch {
 		case m.key == "name" && m.kind() == kindString:
 			name = m.text()

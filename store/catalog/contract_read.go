@@ -43,16 +43,16 @@ func mediaType(s string) string {
 // contract reads what an operation takes, as far as that is checked.
 func (c *contractReader) contract(item, operation value, v *Validate) *Contract {
 	result := &Contract{}
-	var form []member // fields of a form of Swagger 2.0
+	var form []field // fields of a form of Swagger 2.0
 	for _, p := range c.parameters(operation, item) {
-		said := membersOf(p)
+		said := fieldsOf(p)
 		location := textOf(said["in"])
 		switch inBody := !c.openapi && (location == "body" || location == "formData"); {
 		case !inBody && v.ChecksParameters():
 			c.parameter(result, p, said, location)
 		case !inBody || !v.ChecksBody():
 		case location == "formData":
-			form = append(form, member{key: textOf(said["name"]), value: p})
+			form = append(form, field{key: textOf(said["name"]), value: p})
 		case result.Body == nil:
 			result.Body = c.swaggerBody(operation, said)
 		}
@@ -91,10 +91,10 @@ func (c *contractReader) parameters(operation, item value) (all []value) {
 	return all
 }
 
-// membersOf are the members of an object by name.
-func membersOf(v value) map[string]value {
+// fieldsOf are the members of an object by name.
+func fieldsOf(v value) map[string]value {
 	said := map[string]value{}
-	for _, m := range v.members() {
+	for _, m := range v.fields() {
 		said[m.key] = m.value
 	}
 	return said
@@ -160,7 +160,7 @@ func (c *contractReader) parameter(to *Contract, in value, said map[string]value
 		p.Schema = c.use(schema)
 	}
 	if content, ok := said["content"]; ok && content.kind() == kindObject {
-		for _, m := range content.members() {
+		for _, m := range content.fields() {
 			if !IsJSON(mediaType(m.key)) || m.kind() != kindObject {
 				continue
 			}
@@ -182,17 +182,17 @@ var stylesOf = map[string][]string{
 
 // body reads a requestBody, or a parameter that is the whole query.
 func (c *contractReader) body(in value) *BodyContract {
-	said := membersOf(in)
+	said := fieldsOf(in)
 	body := &BodyContract{Required: isTrue(said["required"])}
 	content, ok := said["content"]
 	if !ok || content.kind() != kindObject {
 		return body
 	}
-	for _, m := range content.members() {
+	for _, m := range content.fields() {
 		one := Content{Type: mediaType(m.key), Schema: NoSchema}
 		if m.kind() == kindObject && (IsJSON(one.Type) || one.Type == FormType || strings.HasSuffix(one.Type, "*")) {
 			described, _ := c.followed(m.value) // components/mediaTypes
-			of := membersOf(described)
+			of := fieldsOf(described)
 			if schema, ok := of["schema"]; ok {
 				one.Schema = c.use(schema)
 			}
@@ -211,11 +211,11 @@ func formsOf(encoding value) map[string]Form {
 		return nil
 	}
 	var forms map[string]Form
-	for _, m := range encoding.members() {
+	for _, m := range encoding.fields() {
 		if m.kind() != kindObject {
 			continue
 		}
-		said := membersOf(m.value)
+		said := fieldsOf(m.value)
 		f := Form{Style: StyleForm, Explode: true}
 		if style := textOf(said["style"]); slices.Contains(stylesOf[InQuery], style) {
 			f = Form{Style: style, Explode: style == StyleForm}

@@ -64,7 +64,7 @@ func (c *contractReader) swaggerBody(operation value, said map[string]value) *Bo
 }
 
 // swaggerForm makes one schema of the fields of a form.
-func (c *contractReader) swaggerForm(operation value, fields []member) *BodyContract {
+func (c *contractReader) swaggerForm(operation value, fields []field) *BodyContract {
 	body := &BodyContract{}
 	var properties, required []string
 	var forms map[string]Form
@@ -74,7 +74,7 @@ func (c *contractReader) swaggerForm(operation value, fields []member) *BodyCont
 			continue
 		}
 		seen[m.key] = true
-		said := membersOf(m.value)
+		said := fieldsOf(m.value)
 		properties = append(properties, quote(m.key)+`:{"$ref":`+refTo(c.useInline(m.value))+"}")
 		if isTrue(said["required"]) {
 			body.Required = true

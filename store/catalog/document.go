@@ -17,7 +17,7 @@ const (
 )
 
 // IsExtension tells whether a member of a document has the name of Extension, or its other spelling.
-func IsExtension(member string) bool { return member == Extension || member == extensionAlias }
+func IsExtension(field string) bool { return field == Extension || field == extensionAlias }
 
 // Document is a document that passed Parse: the bytes to store and what they
 // mean.
@@ -243,12 +243,12 @@ func (p *parser) version(o *object) bool {
 // format checks and keeps in what format the document came.
 func (p *parser) format(ext *object) {
 	if ext != nil {
-		if v, ok := ext.take(memberFormat); ok && v.raw != quote(formatYAML) {
+		if v, ok := ext.take(fieldFormat); ok && v.raw != quote(formatYAML) {
 			p.wrong(v, quote(formatYAML))
 		}
 	}
 	if p.yaml { // in front, where an export's import puts it too
-		p.sets = append([][2]string{{memberFormat, quote(formatYAML)}}, p.sets...)
+		p.sets = append([][2]string{{fieldFormat, quote(formatYAML)}}, p.sets...)
 	}
 }
 

@@ -731,7 +731,7 @@ func TestParseOddValues(t *testing.T) {
 		}
 		switch v.kind() {
 		case kindObject:
-			for _, m := range v.members() {
+			for _, m := range v.fields() {
 				for _, odd := range []string{`""`, `"x-cloudtoast-apigw"`, `"get"`, `"plugins"`, `"a'\\\n"`, `"\ud800"`} {
 					try(m.keyAt, m.keyAt+len(m.rawKey), odd)
 				}

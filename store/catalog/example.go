@@ -51,7 +51,7 @@ func (d *Domain) rewrites(e *Endpoint) bool {
 func (d *Domain) PublicNotes() (notes []Problem) {
 	for _, u := range d.PublicURLs {
 		if u.Path == "" {
-			notes = append(notes, Problem{extensionPath.member(memberPublicURLs).String(),
+			notes = append(notes, Problem{extensionPath.field(fieldPublicURLs).String(),
 				fmt.Sprintf("%s has no path, so all requests to that host are for this API, but for those of public URLs with a path; /{key} of other domains does not work there", u)})
 		}
 	}
@@ -65,6 +65,6 @@ func (d *Domain) Notes() []Problem {
 	if d.Plugins.CORS != nil || options || len(d.Endpoints) == 0 {
 		return nil
 	}
-	return []Problem{{extensionPath.member("plugins").member(PluginCORS).String(),
+	return []Problem{{extensionPath.field("plugins").field(PluginCORS).String(),
 		"is not set, so web pages of other sites cannot call this API; other clients can"}}
 }

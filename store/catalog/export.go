@@ -42,13 +42,13 @@ func withoutFormat(root value) (edits []edit) {
 		if ext.kind() != kindObject {
 			continue
 		}
-		list := ext.members()
-		all := root.members()
-		if last := len(all) - 1; isProduct(&object{list: all}) && len(list) == 1 && list[0].key == memberFormat && all[last].key == Extension {
+		list := ext.fields()
+		all := root.fields()
+		if last := len(all) - 1; isProduct(&object{list: all}) && len(list) == 1 && list[0].key == fieldFormat && all[last].key == Extension {
 			return []edit{cut(all, last)}
 		}
 		for i, m := range list {
-			if m.key == memberFormat {
+			if m.key == fieldFormat {
 				edits = append(edits, cut(list, i))
 			}
 		}
@@ -62,7 +62,7 @@ func CameAsYAML(stored []byte) bool {
 	if err != nil {
 		return false
 	}
-	for _, v := range find([]value{{raw: text}}, []string{Extension}, []string{memberFormat}) {
+	for _, v := range find([]value{{raw: text}}, []string{Extension}, []string{fieldFormat}) {
 		return v.raw == quote(formatYAML)
 	}
 	return false
@@ -75,9 +75,9 @@ func TitleOf(stored []byte) string {
 		return ""
 	}
 	root := []value{{raw: text}}
-	titles := append(find(root, []string{"info"}, []string{"title"}), find(root, []string{Extension}, []string{memberName})...)
+	titles := append(find(root, []string{"info"}, []string{"title"}), find(root, []string{Extension}, []string{fieldName})...)
 	if o, ok := (&parser{}).object(root[0], ""); ok && isProduct(o) {
-		titles = find(root, []string{"title", memberProduct})
+		titles = find(root, []string{"title", fieldProduct})
 		slices.SortFunc(titles, func(a, b value) int { return strings.Compare(b.path.key, a.path.key) }) // the title first
 	}
 	for _, v := range titles {
@@ -110,7 +110,7 @@ func find(from []value, steps ...[]string) []value {
 			if v.kind() != kindObject {
 				continue
 			}
-			for _, m := range v.members() {
+			for _, m := range v.fields() {
 				if len(names) == 0 || slices.Contains(names, m.key) {
 					next = append(next, m.value)
 				}
@@ -197,15 +197,15 @@ func Rename(stored []byte, key, name string) ([]byte, error) {
 		// The path that names the domain goes on doing so: another one would
 		// go before the path at the backend.
 		p.edits = append(p.edits, edit{b.at, b.at + len(b.raw), quote(withKey(b.text(), old, key))})
-		if said(memberKey) {
-			p.set(memberKey, quote(key))
+		if said(fieldKey) {
+			p.set(fieldKey, quote(key))
 		}
 	default:
-		p.set(memberKey, quote(key))
+		p.set(fieldKey, quote(key))
 	}
 	titles := find([]value{o.in}, []string{"info"}, []string{"title"})
-	if said(memberName) || len(titles) == 0 {
-		p.set(memberName, quote(name))
+	if said(fieldName) || len(titles) == 0 {
+		p.set(fieldName, quote(name))
 	} else {
 		for _, v := range titles {
 			p.edits = append(p.edits, edit{v.at, v.at + len(v.raw), quote(name)})

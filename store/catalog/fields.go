@@ -233,7 +233,7 @@ var quotaFields = []Field{
 
 // ProductFields are the members of a product's document. docs/products.md has them.
 var ProductFields = []Field{
-	{Name: memberProduct, Kind: Text, Required: true, Help: "key of the product, which no domain has"},
+	{Name: fieldProduct, Kind: Text, Required: true, Help: "key of the product, which no domain has"},
 	{Name: "title", Kind: Text, Default: "the key", Help: "name for people"},
 	{Name: "apis", Kind: List, Required: true, Low: 1, High: MaxProductAPIs, Help: "keys of domains; `*` stands for any text, and also takes later domains"},
 	{Name: "quotas", Kind: List, High: MaxQuotaLimits, Help: "conditions with the fields of [`usageQuotaBeans`](plugins.md#usage_quota); they count the calls to all APIs together"},

@@ -9,13 +9,13 @@ import (
 // The members of Extension beside the plugins. They say what the rest of the
 // document leaves open or says otherwise, and are read first.
 const (
-	memberKey            = "key"
-	memberName           = "name"
-	memberSchemes        = "schemes"
-	memberEndpointServer = "endpointServer"
-	// memberFormat is the format in which the document came; an export has
+	fieldKey            = "key"
+	fieldName           = "name"
+	fieldSchemes        = "schemes"
+	fieldEndpointServer = "endpointServer"
+	// fieldFormat is the format in which the document came; an export has
 	// none, since it is in that format.
-	memberFormat = "format"
+	fieldFormat = "format"
 )
 
 const formatYAML = "yaml"
@@ -23,7 +23,7 @@ const formatYAML = "yaml"
 // beside is where a message says that a value could come from.
 const beside = "or send it with the document"
 
-var extensionPath = (*path)(nil).member(Extension)
+var extensionPath = (*path)(nil).field(Extension)
 
 // set has the stored document say raw under a member of Extension.
 func (p *parser) set(name, raw string) { p.sets = append(p.sets, [2]string{name, raw}) }
@@ -58,8 +58,8 @@ func (p *parser) store(root, ext *object) {
 }
 
 // given reports what is wrong with a value that was given beside the document.
-func (p *parser) given(o *object, member, what, fault string) {
-	p.problems.add(o.in.at, extensionPath.member(member), what+" sent with the document "+fault)
+func (p *parser) given(o *object, field, what, fault string) {
+	p.problems.add(o.in.at, extensionPath.field(field), what+" sent with the document "+fault)
 }
 
 // title is info.title, "" where there is none and none is needed.
@@ -95,8 +95,8 @@ func (p *parser) title(o *object, needed bool) (title string) {
 
 // nameByKey names the domain of a document without a title by its key.
 func (p *parser) nameByKey(o *object, key string) {
-	p.set(memberName, quote(key))
-	p.warnings.add(o.in.at, o.in.path.member("info").member("title"), fmt.Sprintf("is empty: the domain takes its key, %s, for its name; --name (?name=) gives it another", key))
+	p.set(fieldName, quote(key))
+	p.warnings.add(o.in.at, o.in.path.field("info").field("title"), fmt.Sprintf("is empty: the domain takes its key, %s, for its name; --name (?name=) gives it another", key))
 }
 
 // names reads the domain's name, and the title that a replacement must have.
@@ -104,7 +104,7 @@ func (p *parser) names(o, ext *object) (name, title string) {
 	var own value
 	said := false
 	if ext != nil {
-		own, said = ext.take(memberName)
+		own, said = ext.take(fieldName)
 	}
 	if name = p.title(o, !said && p.opts.Name == ""); name != "" {
 		title = name
@@ -119,9 +119,9 @@ func (p *parser) names(o, ext *object) (name, title string) {
 	}
 	if given := p.opts.Name; given != "" && given != name {
 		if fault := nameFault(given); fault != "" {
-			p.given(o, memberName, "the name", fault+": must be "+wantName)
+			p.given(o, fieldName, "the name", fault+": must be "+wantName)
 		}
-		p.set(memberName, quote(given))
+		p.set(fieldName, quote(given))
 		name = given
 	}
 	if title == "" {
@@ -136,7 +136,7 @@ func (p *parser) key(o, ext *object, b base) string {
 	var own value
 	said := false
 	if ext != nil {
-		if own, said = ext.take(memberKey); said {
+		if own, said = ext.take(fieldKey); said {
 			s, ok := p.text(own, wantKey)
 			if fault := keyFault(s); ok && fault != "" {
 				p.fail(own, "%s: must be %s", fault, wantKey)
@@ -148,20 +148,20 @@ func (p *parser) key(o, ext *object, b base) string {
 	switch {
 	case given != "":
 		if fault := keyFault(given); fault != "" {
-			p.given(o, memberKey, "the key", fault+": must be "+wantKey)
+			p.given(o, fieldKey, "the key", fault+": must be "+wantKey)
 		}
 		if given != key {
-			p.set(memberKey, quote(given))
+			p.set(fieldKey, quote(given))
 		}
 		return given
 	case said:
 		return key
 	case p.public != nil && (p.opts.PublicURLs != nil || !b.said || keyFault(key) != ""):
 		key = keyOf(p.public[0])
-		p.set(memberKey, quote(key))
+		p.set(fieldKey, quote(key))
 		return key
 	case !b.said:
-		p.problems.add(o.in.at, o.in.path.member(b.owner), fmt.Sprintf(`is missing: must name the domain's key, such as "/my-api"; %s (?key=, --key)`, beside))
+		p.problems.add(o.in.at, o.in.path.field(b.owner), fmt.Sprintf(`is missing: must name the domain's key, such as "/my-api"; %s (?key=, --key)`, beside))
 		return ""
 	case b.kind() != kindString || b.path == "" && !p.openapi && strings.Trim(b.text(), "/") != "":
 		return "" // reported by basePath
@@ -181,7 +181,7 @@ func (p *parser) schemes(o, ext *object) []string {
 		v, said = o.take("schemes")
 	}
 	if ext != nil {
-		if own, ok := ext.take(memberSchemes); ok {
+		if own, ok := ext.take(fieldSchemes); ok {
 			v, said = own, true
 		}
 	}
@@ -194,13 +194,13 @@ func (p *parser) schemes(o, ext *object) []string {
 	given := strings.Split(p.opts.Scheme, ",")
 	for i, s := range given {
 		if given[i] = schemeOf(strings.TrimSpace(s)); given[i] == "" {
-			p.given(o, memberSchemes, "the scheme", fmt.Sprintf("is %s: must be http, https, or both with a comma between", shorten(quote(s), maxShown)))
+			p.given(o, fieldSchemes, "the scheme", fmt.Sprintf("is %s: must be http, https, or both with a comma between", shorten(quote(s), maxShown)))
 			return list
 		}
 	}
 	slices.Sort(given)
 	if given = slices.Compact(given); !slices.Equal(given, list) {
-		p.set(memberSchemes, `["`+strings.Join(given, `","`)+`"]`)
+		p.set(fieldSchemes, `["`+strings.Join(given, `","`)+`"]`)
 	}
 	return given
 }

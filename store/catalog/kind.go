@@ -2,16 +2,16 @@ package catalog
 
 import "regexp"
 
-// documentMember is a member that only documents have at their top, for a text that cannot be read.
-var documentMember = regexp.MustCompile(`(?m)^(openapi|swagger|descriptors|product)\s*:|^\s*\{?\s*["'](openapi|swagger|descriptors|product)["']\s*:`)
+// documentField is a member that only documents have at their top, for a text that cannot be read.
+var documentField = regexp.MustCompile(`(?m)^(openapi|swagger|descriptors|product)\s*:|^\s*\{?\s*["'](openapi|swagger|descriptors|product)["']\s*:`)
 
 // IsDocument tells whether a text is meant as a document, with or without mistakes.
 func IsDocument(raw []byte) bool {
 	text, _, err := readText(raw)
 	if err != nil {
-		return documentMember.Match(raw)
+		return documentField.Match(raw)
 	}
-	return len(find([]value{{raw: text}}, []string{"openapi", "swagger", "descriptors", memberProduct})) > 0
+	return len(find([]value{{raw: text}}, []string{"openapi", "swagger", "descriptors", fieldProduct})) > 0
 }
 
 // IsProduct tells whether a text is meant as a product, with or without mistakes.

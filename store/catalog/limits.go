@@ -124,7 +124,7 @@ func (p *parser) rateLimitConfig(o, ext *object, d *Domain) {
 	p.format(ext)
 	p.store(o, ext)
 	if ext != nil {
-		ext.take(memberFormat)
+		ext.take(fieldFormat)
 		ext.done(Extension)
 		o.take(Extension)
 	}

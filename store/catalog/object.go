@@ -75,7 +75,7 @@ func show(v value) string {
 type object struct {
 	p     *parser
 	in    value
-	list  []member
+	list  []field
 	names []string
 }
 
@@ -86,7 +86,7 @@ func (p *parser) object(v value, want string) (*object, bool) {
 		p.wrong(v, want)
 		return nil, false
 	}
-	return &object{p: p, in: v, list: v.members()}, true
+	return &object{p: p, in: v, list: v.fields()}, true
 }
 
 // take is the member of that name, if there is one.
@@ -110,7 +110,7 @@ func (o *object) has(name string) bool {
 
 // stands tells whether there is a member of that name, for who does not know yet what the object is.
 func (o *object) stands(name string) bool {
-	return slices.ContainsFunc(o.list, func(m member) bool { return m.key == name })
+	return slices.ContainsFunc(o.list, func(m field) bool { return m.key == name })
 }
 
 // since says from which number of the log's rules on there is a member of that name.
@@ -137,7 +137,7 @@ func (o *object) missing(name, want string) {
 			want += "; the name " + shorten(quote(m.key), maxShown) + " stands there"
 		}
 	}
-	o.p.problems.add(o.in.at, o.in.path.member(name), "is missing: must be "+want)
+	o.p.problems.add(o.in.at, o.in.path.field(name), "is missing: must be "+want)
 }
 
 // done reports every member that nobody asked for.

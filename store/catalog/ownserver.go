@@ -115,15 +115,15 @@ func (p *parser) replaceServers(proxy *object, url string) {
 			return
 		}
 	}
-	p.addMember(proxy.in, said)
+	p.addField(proxy.in, said)
 }
 
-// addMember writes a member at the beginning of an object.
-func (p *parser) addMember(in value, member string) {
+// addField writes a member at the beginning of an object.
+func (p *parser) addField(in value, field string) {
 	if in.raw != "{}" {
-		member += ","
+		field += ","
 	}
-	p.edits = append(p.edits, edit{in.at + 1, in.at + 1, member})
+	p.edits = append(p.edits, edit{in.at + 1, in.at + 1, field})
 }
 
 // giveOwnServer gives an endpoint without HTTP_PROXY the server that is named for it. ext and
@@ -143,11 +143,11 @@ func (p *parser) giveOwnServer(operation value, ext *object, plugins value, e *E
 	said := quote(PluginHTTPProxy) + `:{"url":` + quote(url) + `}`
 	switch {
 	case plugins.raw != "" && plugins.kind() == kindObject:
-		p.addMember(plugins, said)
+		p.addField(plugins, said)
 	case ext != nil:
-		p.addMember(ext.in, `"plugins":{`+said+`}`)
+		p.addField(ext.in, `"plugins":{`+said+`}`)
 	default:
-		p.addMember(operation, quote(Extension)+`:{"plugins":{`+said+`}}`)
+		p.addField(operation, quote(Extension)+`:{"plugins":{`+said+`}}`)
 	}
 }
 
@@ -155,7 +155,7 @@ func (p *parser) giveOwnServer(operation value, ext *object, plugins value, e *E
 func (p *parser) unusedServers(root *object) {
 	for _, endpoint := range slices.Sorted(maps.Keys(p.opts.OwnServers)) {
 		if !p.named[endpoint] {
-			p.problems.add(root.in.at, root.in.path.member("paths"), fmt.Sprintf("has no endpoint %s, for which a backend was sent with the document (?endpointServer=, --endpoint-server): write method and path as the document does", shorten(quote(endpoint), maxShown)))
+			p.problems.add(root.in.at, root.in.path.field("paths"), fmt.Sprintf("has no endpoint %s, for which a backend was sent with the document (?endpointServer=, --endpoint-server): write method and path as the document does", shorten(quote(endpoint), maxShown)))
 		}
 	}
 }

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	methodMembers = "get, post, put, delete, head, patch, options"
-	methodNames   = "GET, POST, PUT, DELETE, HEAD, PATCH, OPTIONS"
+	methodFields = "get, post, put, delete, head, patch, options"
+	methodNames  = "GET, POST, PUT, DELETE, HEAD, PATCH, OPTIONS"
 )
 
 // isMethod tells the seven methods an endpoint can have.
@@ -27,7 +27,7 @@ func (p *parser) paths(o *object, d *Domain) {
 	const want = "an object of paths"
 	v, ok := o.take("paths")
 	if !ok && p.openapi {
-		p.warnings.add(o.in.at, o.in.path.member("paths"), "is missing: the domain has no endpoint, every call is answered 40401")
+		p.warnings.add(o.in.at, o.in.path.field("paths"), "is missing: the domain has no endpoint, every call is answered 40401")
 		return
 	}
 	if !ok {
@@ -38,7 +38,7 @@ func (p *parser) paths(o *object, d *Domain) {
 		p.wrong(v, want)
 		return
 	}
-	for _, m := range v.members() {
+	for _, m := range v.fields() {
 		switch {
 		case m.key == Extension || m.key == extensionAlias:
 			p.misplaced(m.value)
@@ -75,11 +75,11 @@ func (p *parser) warnEndpoints(paths value, d *Domain) {
 	if hints == nil {
 		return
 	}
-	for _, item := range paths.members() {
+	for _, item := range paths.fields() {
 		if item.kind() != kindObject {
 			continue
 		}
-		for _, m := range item.members() {
+		for _, m := range item.fields() {
 			if hint := hints[strings.ToUpper(m.key)+" "+item.key]; hint != "" {
 				p.warn(m.value, "%s", hint)
 			}
@@ -88,7 +88,7 @@ func (p *parser) warnEndpoints(paths value, d *Domain) {
 }
 
 // pattern checks what any path pattern must be.
-func (p *parser) pattern(m member) {
+func (p *parser) pattern(m field) {
 	switch {
 	case m.key == "$ref":
 		p.fail(m.value, "is not followed: bundle the files into one document first")
@@ -105,12 +105,12 @@ func (p *parser) pattern(m member) {
 	}
 }
 
-func (p *parser) pathItem(root value, path member, d *Domain) {
+func (p *parser) pathItem(root value, path field, d *Domain) {
 	if path.kind() != kindObject {
-		p.wrong(path.value, "an object with the path's endpoints: "+methodMembers)
+		p.wrong(path.value, "an object with the path's endpoints: "+methodFields)
 		return
 	}
-	for _, m := range path.members() {
+	for _, m := range path.fields() {
 		method := strings.ToUpper(m.key)
 		if !isMethod(method) || m.key != strings.ToLower(method) {
 			p.notEndpoint(m, method)
@@ -138,7 +138,7 @@ func (p *parser) pathItem(root value, path member, d *Domain) {
 
 // notEndpoint reports members of a path item that look like endpoints and
 // would silently be none.
-func (p *parser) notEndpoint(m member, method string) {
+func (p *parser) notEndpoint(m field, method string) {
 	switch {
 	case p.notServed(m):
 	case m.key == "$ref":
@@ -149,11 +149,11 @@ func (p *parser) notEndpoint(m member, method string) {
 	case p.openapi && m.key == "trace":
 		p.warn(m.value, "the method TRACE is not served: a call of it is answered 50100")
 	case method == "TRACE" || method == "CONNECT":
-		p.fail(m.value, "the method %s is not served: must be one of %s", method, methodMembers)
+		p.fail(m.value, "the method %s is not served: must be one of %s", method, methodFields)
 	case isMethod(method):
 		p.fail(m.value, "must be spelled %q: methods are in lower case here", strings.ToLower(method))
 	case m.kind() == kindObject:
-		p.fail(m.value, "is not a method: must be one of %s", methodMembers)
+		p.fail(m.value, "is not a method: must be one of %s", methodFields)
 	}
 }
 

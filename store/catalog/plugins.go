@@ -86,7 +86,7 @@ func pluginNames(keep func(plugin) bool) string {
 // extension finds the object that holds the plugins of o and opens it. Where
 // its key is not spelled the canonical way, the stored document will.
 func (p *parser) extension(o *object) (ext *object, ok bool) {
-	var found *member
+	var found *field
 	for i, m := range o.list {
 		switch {
 		case m.key != Extension && m.key != extensionAlias:
@@ -105,11 +105,11 @@ func (p *parser) extension(o *object) (ext *object, ok bool) {
 	return p.object(found.value, `an object such as {"plugins":{}}`)
 }
 
-// pluginMembers lists the plugins in an extension.
-func (p *parser) pluginMembers(ext *object) (v value, list []member, ok bool) {
+// pluginFields lists the plugins in an extension.
+func (p *parser) pluginFields(ext *object) (v value, list []field, ok bool) {
 	v, ok = ext.take("plugins")
 	if ext.in.path.parent == nil { // the domain's
-		for _, name := range []string{memberKey, memberName, memberSchemes, memberEndpointServer, memberFormat, memberSecurity, memberPublicURLs} {
+		for _, name := range []string{fieldKey, fieldName, fieldSchemes, fieldEndpointServer, fieldFormat, fieldSecurity, fieldPublicURLs} {
 			ext.take(name)
 		}
 	}
@@ -119,7 +119,7 @@ func (p *parser) pluginMembers(ext *object) (v value, list []member, ok bool) {
 		return v, nil, true
 	}
 	if ok {
-		list = v.members()
+		list = v.fields()
 	}
 	return v, list, ok
 }
@@ -127,7 +127,7 @@ func (p *parser) pluginMembers(ext *object) (v value, list []member, ok bool) {
 // plugin reads one plugin at a domain (e is nil) or at an endpoint (d is
 // nil). What cannot stay where it is is read all the same, to say at once
 // what else is wrong with it.
-func (p *parser) plugin(m member, d *DomainPlugins, e *EndpointPlugins) {
+func (p *parser) plugin(m field, d *DomainPlugins, e *EndpointPlugins) {
 	here := func(pl plugin) bool {
 		return d != nil && pl.domain != nil || e != nil && pl.endpoint != nil
 	}
@@ -184,11 +184,11 @@ func (p *parser) endpointPlugins(operation *object, e *EndpointPlugins) {
 		p.giveOwnServer(operation.in, nil, value{}, e)
 		return
 	}
-	v, list, _ := p.pluginMembers(ext)
+	v, list, _ := p.pluginFields(ext)
 	for _, m := range list {
 		p.plugin(m, nil, e)
 	}
-	if i := slices.IndexFunc(list, func(m member) bool { return m.key == PluginConcurrency }); i >= 0 && e.UsageQuota != nil {
+	if i := slices.IndexFunc(list, func(m field) bool { return m.key == PluginConcurrency }); i >= 0 && e.UsageQuota != nil {
 		p.checkTogether(list[i].value, len(e.UsageQuota.Beans), e.Concurrency)
 	}
 	if e.HTTPProxy == nil {
@@ -204,7 +204,7 @@ func (p *parser) domainPlugins(root, ext *object, d *DomainPlugins, b base) (pro
 	seen := map[string]value{}
 	if ext != nil {
 		into = ext.in
-		if v, list, ok := p.pluginMembers(ext); ok {
+		if v, list, ok := p.pluginFields(ext); ok {
 			into = v
 			for _, m := range list {
 				p.plugin(m, d, nil)
@@ -236,4 +236,4 @@ func (p *parser) domainPlugins(root, ext *object, d *DomainPlugins, b base) (pro
 	return proxy
 }
 
-var httpProxyPath = extensionPath.member("plugins").member(PluginHTTPProxy)
+var httpProxyPath = extensionPath.field("plugins").field(PluginHTTPProxy)

@@ -103,7 +103,7 @@ var inBraces = regexp.MustCompile(`\{([A-Za-z_]+)\}`)
 func (p *parser) warnOfErrorValues(v value) {
 	switch v.kind() {
 	case kindObject:
-		for _, m := range v.members() {
+		for _, m := range v.fields() {
 			p.warnOfErrorValues(m.value)
 		}
 	case kindArray:

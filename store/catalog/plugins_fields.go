@@ -87,13 +87,13 @@ func (o *object) headers(name string, request bool) map[string]string {
 		o.p.wrong(v, want)
 		return nil
 	}
-	members := v.members()
-	if len(members) > maxHeaders {
-		o.p.fail(v, "has %d headers, at most %d are allowed", len(members), maxHeaders)
+	fields := v.fields()
+	if len(fields) > maxHeaders {
+		o.p.fail(v, "has %d headers, at most %d are allowed", len(fields), maxHeaders)
 		return nil
 	}
 	headers, spelled := map[string]string{}, map[string]string{}
-	for _, m := range members {
+	for _, m := range fields {
 		lower := strings.ToLower(m.key)
 		if fault := headerFault(lower, request); fault != "" {
 			o.p.fail(m.value, "%s", fault)

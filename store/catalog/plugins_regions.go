@@ -68,7 +68,7 @@ func (o *object) regions(b *UsageQuotaBean) {
 
 // rejectRegions reports regions at a limit of calls in flight.
 func (o *object) rejectRegions() {
-	o.list = slices.DeleteFunc(slices.Clone(o.list), func(m member) bool {
+	o.list = slices.DeleteFunc(slices.Clone(o.list), func(m field) bool {
 		if m.key != "regions" && m.key != "atEnd" {
 			return false
 		}

@@ -43,7 +43,7 @@ type path struct {
 	index  int // of an array; -1 where key counts
 }
 
-func (p *path) member(key string) *path { return &path{parent: p, key: key, index: -1} }
+func (p *path) field(key string) *path { return &path{parent: p, key: key, index: -1} }
 
 func (p *path) item(i int) *path { return &path{parent: p, index: i} }
 
@@ -72,7 +72,7 @@ func (p *path) String() string {
 func Path(keys ...string) string {
 	var p *path
 	for _, key := range keys {
-		p = p.member(key)
+		p = p.field(key)
 	}
 	return p.String()
 }

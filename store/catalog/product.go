@@ -41,7 +41,7 @@ const (
 // productSince is the first version of the rules with products.
 const productSince = 6
 
-const memberProduct = "product"
+const fieldProduct = "product"
 
 // Takes reports whether an API belongs to the product.
 func (f *Offer) Takes(domain string) bool {
@@ -77,7 +77,7 @@ func (f *Product) limits() (all []quota.Limit) {
 
 // isProduct reports whether a document is that of a product, and not of an API.
 func isProduct(o *object) bool {
-	return !o.stands("swagger") && !o.stands("openapi") && o.stands(memberProduct)
+	return !o.stands("swagger") && !o.stands("openapi") && o.stands(fieldProduct)
 }
 
 // product reads the document of a product.
@@ -86,7 +86,7 @@ func (p *parser) product(o, ext *object, d *Domain) {
 	f := &Product{}
 	d.Product = f
 	d.Key, d.Name = p.nameProduct(o, p.opts.Key, p.opts.Name)
-	v, _ := o.take(memberProduct)
+	v, _ := o.take(fieldProduct)
 	if fault := keyFault(d.Key); fault != "" {
 		p.fail(v, "%s; must be the key of the product, %s", fault, wantKey)
 	} else if IsLimitsKey(d.Key) {
@@ -106,7 +106,7 @@ func (p *parser) product(o, ext *object, d *Domain) {
 	p.format(ext)
 	p.store(o, ext)
 	if ext != nil {
-		ext.take(memberFormat)
+		ext.take(fieldFormat)
 		ext.done(Extension)
 		o.take(Extension)
 	}
@@ -117,7 +117,7 @@ const wantProductName = "the name of the product, 1 to 256 characters"
 
 // nameProduct returns the key and the name of a product. A given key or name replaces that of the document.
 func (p *parser) nameProduct(o *object, givenKey, givenName string) (key, name string) {
-	v, _ := o.take(memberProduct)
+	v, _ := o.take(fieldProduct)
 	key = p.renamed(v, givenKey, "the key of the product, "+wantKey)
 	title, ok := o.take("title")
 	switch {

@@ -21,7 +21,7 @@ func (p *parser) withBase(text string) string {
 		return text
 	}
 	own := find([]value{root}, []string{Extension, extensionAlias})
-	servers := find(own, []string{memberEndpointServer})
+	servers := find(own, []string{fieldEndpointServer})
 	if proxies := find(own, []string{"plugins"}, []string{PluginHTTPProxy}); len(proxies) == 0 && p.opts.Backend == "" {
 		for _, v := range servers {
 			if v.kind() == kindString {
@@ -63,9 +63,9 @@ func withoutPublicURLs(text string) string {
 		if ext.kind() != kindObject {
 			continue
 		}
-		for i, m := range ext.members() {
-			if m.key == memberPublicURLs {
-				return string(apply(text, []edit{cut(ext.members(), i)}))
+		for i, m := range ext.fields() {
+			if m.key == fieldPublicURLs {
+				return string(apply(text, []edit{cut(ext.fields(), i)}))
 			}
 		}
 	}

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// memberPublicURLs is the member of Extension with the public URLs.
-const memberPublicURLs = "publicUrls"
+// fieldPublicURLs is the member of Extension with the public URLs.
+const fieldPublicURLs = "publicUrls"
 
 // OwnPublicURLs, in ParseOptions.PublicURLs, stands for those that the document says
 // itself: servers, or schemes, host and basePath.
@@ -21,7 +21,7 @@ func (p *parser) publicURLs(o, ext *object) []PublicURL {
 	var list []PublicURL
 	own, said := value{}, false
 	if ext != nil {
-		own, said = ext.take(memberPublicURLs)
+		own, said = ext.take(fieldPublicURLs)
 	}
 	switch {
 	case p.opts.PublicURLs != nil:
@@ -32,7 +32,7 @@ func (p *parser) publicURLs(o, ext *object) []PublicURL {
 		return nil
 	}
 	if list = distinct(list); len(list) > MaxPublicURLs {
-		p.problems.add(o.in.at, extensionPath.member(memberPublicURLs), fmt.Sprintf("has %d URLs, at most %d are allowed", len(list), MaxPublicURLs))
+		p.problems.add(o.in.at, extensionPath.field(fieldPublicURLs), fmt.Sprintf("has %d URLs, at most %d are allowed", len(list), MaxPublicURLs))
 	}
 	if len(list) == 0 {
 		return nil // reported
@@ -43,14 +43,14 @@ func (p *parser) publicURLs(o, ext *object) []PublicURL {
 			break
 		}
 		if err := p.opts.PublicHost(u.Host); err != nil {
-			p.warnings.add(o.in.at, extensionPath.member(memberPublicURLs), fmt.Sprintf("%s: %v", u, err))
+			p.warnings.add(o.in.at, extensionPath.field(fieldPublicURLs), fmt.Sprintf("%s: %v", u, err))
 		}
 	}
 	raw := make([]string, len(list))
 	for i, u := range list {
 		raw[i] = quote(u.String())
 	}
-	p.set(memberPublicURLs, "["+strings.Join(raw, ",")+"]")
+	p.set(fieldPublicURLs, "["+strings.Join(raw, ",")+"]")
 	return list
 }
 
@@ -85,7 +85,7 @@ func (p *parser) givenURLs(o *object) (list []PublicURL) {
 		}
 		u, err := parsePublicURL(s)
 		if err != nil {
-			p.given(o, memberPublicURLs, "the public URL "+shorten(quote(s), maxShown), err.Error())
+			p.given(o, fieldPublicURLs, "the public URL "+shorten(quote(s), maxShown), err.Error())
 			continue
 		}
 		list = append(list, u)
@@ -116,7 +116,7 @@ func (p *parser) ownURLs(o *object) (list []PublicURL) {
 		if p.openapi {
 			owner = "servers"
 		}
-		p.problems.add(o.in.at, o.in.path.member(owner), "names no URL with a host that could be the public URL: give the URL itself (?publicUrl=, --public-url)")
+		p.problems.add(o.in.at, o.in.path.field(owner), "names no URL with a host that could be the public URL: give the URL itself (?publicUrl=, --public-url)")
 	}
 	return list
 }
@@ -183,5 +183,5 @@ func plainURL(s string) string {
 
 // isPublic tells whether a document has public URLs, or is given some.
 func (p *parser) isPublic(root value) bool {
-	return p.opts.PublicURLs != nil || len(find([]value{root}, []string{Extension, extensionAlias}, []string{memberPublicURLs})) > 0
+	return p.opts.PublicURLs != nil || len(find([]value{root}, []string{Extension, extensionAlias}, []string{fieldPublicURLs})) > 0
 }

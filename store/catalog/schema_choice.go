@@ -8,7 +8,7 @@ import (
 // alternatives reads oneOf and anyOf. A discriminator chooses one of them.
 func (c *conversion) alternatives() {
 	for _, name := range [...]string{"oneOf", "anyOf"} {
-		m, ok := c.members[name]
+		m, ok := c.fields[name]
 		if !ok {
 			continue
 		}
@@ -24,11 +24,11 @@ func (c *conversion) alternatives() {
 // discriminated is the beginning of a schema whose if matches values that name their
 // alternative, and whose then is that alternative; empty if there is no discriminator.
 func (c *conversion) discriminated(list value) string {
-	d := c.members["discriminator"]
+	d := c.fields["discriminator"]
 	if !c.openapi || d.raw == "" || d.kind() != kindObject || list.kind() != kindArray {
 		return ""
 	}
-	said := membersOf(d)
+	said := fieldsOf(d)
 	property := textOf(said["propertyName"])
 	if property == "" {
 		return ""
@@ -49,7 +49,7 @@ func (c *conversion) discriminated(list value) string {
 		}
 	}
 	if mapping := said["mapping"]; mapping.raw != "" && mapping.kind() == kindObject {
-		for _, m := range mapping.members() {
+		for _, m := range mapping.fields() {
 			to := textOf(m.value)
 			target, ok := c.refs.find(to)
 			if !ok {

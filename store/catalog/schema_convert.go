@@ -9,10 +9,10 @@ import (
 // OpenAPI 3.0 have a dialect of their own.
 type conversion struct {
 	*schemaReader
-	members map[string]value
-	out     []string // finished members
-	all     []string // schemas that must match, too
-	nulled  bool     // the type has null
+	fields map[string]value
+	out    []string // finished members
+	all    []string // schemas that must match, too
+	nulled bool     // the type has null
 	// set are the properties that the server sets (readOnly), also those of other schemas for the
 	// same value.
 	set map[string]bool
@@ -42,11 +42,11 @@ func (s *schemaReader) convertIn(v value, inline bool, set map[string]bool) stri
 		s.wrong(v, `a schema, such as {"type":"string"}`)
 		return "true"
 	}
-	c := conversion{schemaReader: s, members: map[string]value{}, set: s.readOnly(v, set)}
-	for _, m := range v.members() {
-		c.members[m.key] = m.value
+	c := conversion{schemaReader: s, fields: map[string]value{}, set: s.readOnly(v, set)}
+	for _, m := range v.fields() {
+		c.fields[m.key] = m.value
 	}
-	ref, isRef := c.members["$ref"]
+	ref, isRef := c.fields["$ref"]
 	if isRef {
 		target, ok := s.target(ref)
 		if !ok {
@@ -71,24 +71,24 @@ func (c *conversion) put(name, json string) { c.out = append(c.out, quote(name)+
 
 // isNullable reads what versions before 3.1 have in place of the type null.
 func (c *conversion) isNullable() bool {
-	return isTrue(c.members["nullable"]) || isTrue(c.members["x-nullable"])
+	return isTrue(c.fields["nullable"]) || isTrue(c.fields["x-nullable"])
 }
 
 func (c *conversion) keywords(v value, inline bool) {
 	c.types()
 	c.bounds()
 	for _, name := range plainKeywords {
-		if m, ok := c.members[name]; ok {
+		if m, ok := c.fields[name]; ok {
 			c.put(name, m.raw)
 		}
 	}
 	for _, name := range schemaKeywords {
-		if m, ok := c.members[name]; ok {
+		if m, ok := c.fields[name]; ok {
 			c.put(name, c.convert(m, false))
 		}
 	}
 	for _, name := range listKeywords {
-		if m, ok := c.members[name]; ok {
+		if m, ok := c.fields[name]; ok {
 			if name == "allOf" {
 				c.all = append(c.all, c.together(m)...)
 			} else {
@@ -97,16 +97,16 @@ func (c *conversion) keywords(v value, inline bool) {
 		}
 	}
 	for _, name := range mapKeywords {
-		if m, ok := c.members[name]; ok {
+		if m, ok := c.fields[name]; ok {
 			c.put(name, c.mapped(m))
 		}
 	}
 	for _, name := range otherKeywords {
-		if m, ok := c.members[name]; ok {
+		if m, ok := c.fields[name]; ok {
 			c.fail(m, "is not supported by %s: write a $ref", PluginValidate)
 		}
 	}
-	if items, ok := c.members["items"]; ok {
+	if items, ok := c.fields["items"]; ok {
 		if items.kind() == kindArray { // of drafts before 2020-12
 			c.put("prefixItems", "["+strings.Join(c.listed(items), ",")+"]")
 		} else {
@@ -114,7 +114,7 @@ func (c *conversion) keywords(v value, inline bool) {
 		}
 	}
 	c.alternatives()
-	if required, ok := c.members["required"]; ok && !inline {
+	if required, ok := c.fields["required"]; ok && !inline {
 		c.put("required", c.required(required))
 	}
 }
@@ -138,7 +138,7 @@ func (c *conversion) mapped(v value) string {
 		return "{}"
 	}
 	var list []string
-	for _, m := range v.members() {
+	for _, m := range v.fields() {
 		list = append(list, m.rawKey+":"+c.convert(m.value, false))
 	}
 	return "{" + strings.Join(list, ",") + "}"
@@ -146,7 +146,7 @@ func (c *conversion) mapped(v value) string {
 
 // types reads type and format.
 func (c *conversion) types() {
-	v, ok := c.members["type"]
+	v, ok := c.fields["type"]
 	if ok && v.raw == `""` { // of Azure API Management
 		c.warn(v, "is empty, so the value can have any type")
 		c.needs, ok = max(c.needs, laxSince), false
@@ -158,7 +158,7 @@ func (c *conversion) types() {
 			c.put("type", typeText(v))
 		}
 	}
-	switch format := textOf(c.members["format"]); {
+	switch format := textOf(c.fields["format"]); {
 	case format == "int32":
 		c.all = append(c.all, `{"minimum":-2147483648,"maximum":2147483647}`)
 	case format == "int64":
@@ -184,21 +184,21 @@ func typeText(v value) string {
 }
 
 func (c *conversion) hasAny(names ...string) bool {
-	return slices.ContainsFunc(names, func(name string) bool { _, ok := c.members[name]; return ok })
+	return slices.ContainsFunc(names, func(name string) bool { _, ok := c.fields[name]; return ok })
 }
 
 // bounds reads exclusive bounds, which are true or false before OpenAPI 3.1.
 func (c *conversion) bounds() {
 	for _, side := range [...][2]string{{"minimum", "exclusiveMinimum"}, {"maximum", "exclusiveMaximum"}} {
-		exclusive, ok := c.members[side[1]]
+		exclusive, ok := c.fields[side[1]]
 		switch {
 		case !ok:
 		case exclusive.kind() != kindBoolean:
 			c.put(side[1], exclusive.raw)
 		case isTrue(exclusive):
-			if bound, ok := c.members[side[0]]; ok {
+			if bound, ok := c.fields[side[0]]; ok {
 				c.put(side[1], bound.raw)
-				delete(c.members, side[0])
+				delete(c.fields, side[0])
 			}
 		}
 	}

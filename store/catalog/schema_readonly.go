@@ -20,7 +20,7 @@ func (s *schemaReader) readOnly(v value, set map[string]bool) map[string]bool {
 		if !ok || properties.kind() != kindObject {
 			return
 		}
-		for _, m := range properties.members() {
+		for _, m := range properties.fields() {
 			if s.isReadOnly(m.value) {
 				if found == nil {
 					found = map[string]bool{}
@@ -51,7 +51,7 @@ func (s *schemaReader) everySchema(v value, each func(said map[string]value)) {
 			continue
 		}
 		seen[v.at] = true
-		said := membersOf(v)
+		said := fieldsOf(v)
 		if ref, ok := said["$ref"]; ok && ref.kind() == kindString {
 			if target, ok := s.refs.find(ref.text()); ok {
 				next = append(next, target)
@@ -113,7 +113,7 @@ func (s *schemaReader) isReadOnly(v value) bool {
 		if v.kind() != kindObject {
 			return false
 		}
-		said := membersOf(v)
+		said := fieldsOf(v)
 		if isTrue(said["readOnly"]) {
 			return true
 		}

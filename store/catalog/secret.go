@@ -128,7 +128,7 @@ func secretsOf(root value) (list []value) {
 func hidden(v value) (list []value) {
 	switch v.kind() {
 	case kindObject:
-		for _, m := range v.members() {
+		for _, m := range v.fields() {
 			if IsSecret(ownerOf(v.path), m.key) {
 				list = append(list, m.value)
 			} else {

@@ -15,7 +15,7 @@ func (p *parser) ownServer(into value, ext *object, b base, isProxy bool, d *Dom
 	}
 	v, said := value{}, false
 	if ext != nil {
-		v, said = ext.take(memberEndpointServer)
+		v, said = ext.take(fieldEndpointServer)
 	}
 	if !said {
 		if !isProxy {
@@ -56,7 +56,7 @@ func (p *parser) checkGiven(o *object, given, prefix string, b base) {
 		}
 	}
 	if fault != "" {
-		p.problems.add(o.in.at, httpProxyPath.member("url"), fmt.Sprintf("%s (%s) %s", showURL(given), whose, fault))
+		p.problems.add(o.in.at, httpProxyPath.field("url"), fmt.Sprintf("%s (%s) %s", showURL(given), whose, fault))
 	}
 }
 
@@ -67,7 +67,7 @@ func (p *parser) checkGiven(o *object, given, prefix string, b base) {
 func (p *parser) giveServer(o, ext *object, b base, proxy value, d *DomainPlugins) {
 	said := ""
 	if ext != nil {
-		if v, ok := ext.take(memberEndpointServer); ok {
+		if v, ok := ext.take(fieldEndpointServer); ok {
 			said, _ = p.text(v, wantServer)
 		}
 	}
@@ -81,7 +81,7 @@ func (p *parser) giveServer(o, ext *object, b base, proxy value, d *DomainPlugin
 	p.checkGiven(o, url, prefix, b)
 	url = joinURL(url, prefix)
 	if said != "" || d.HTTPProxy == nil || d.HTTPProxy.URL != url {
-		p.set(memberEndpointServer, quote(url))
+		p.set(fieldEndpointServer, quote(url))
 	}
 	if !isProxy {
 		p.addProxy(ext, url)

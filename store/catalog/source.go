@@ -101,7 +101,7 @@ func Parts(json string, at int) iter.Seq[Part] {
 	return func(yield func(Part) bool) {
 		switch v := (value{raw: json, at: at}); v.kind() {
 		case kindObject:
-			for _, m := range v.members() {
+			for _, m := range v.fields() {
 				if !yield(Part{m.key, m.rawKey, m.raw, m.keyAt, m.at}) {
 					return
 				}

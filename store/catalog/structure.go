@@ -63,7 +63,7 @@ func (s *structureWalk) walkObject(pos, depth int, p *path) int {
 		keyAt := pos
 		pos = skipString(s.text, pos)
 		key := decodeString(s.text[keyAt:pos])
-		at := p.member(key)
+		at := p.field(key)
 		switch n {
 		case 0:
 			first = key

@@ -152,8 +152,8 @@ type value struct {
 	path *path
 }
 
-// member is one member of an object, at its value.
-type member struct {
+// field is one member of an object, at its value.
+type field struct {
 	key    string // decoded
 	keyAt  int    // offset of the key's opening quote in the whole text
 	rawKey string // with quotes
@@ -179,17 +179,17 @@ func (v value) kind() kind {
 // text decodes a string value.
 func (v value) text() string { return decodeString(v.raw) }
 
-// members lists an object's members in document order.
-func (v value) members() []member {
-	var list []member
+// fields lists an object's members in document order.
+func (v value) fields() []field {
+	var list []field
 	for pos := 1; v.raw[pos] != '}'; {
 		if v.raw[pos] == ',' {
 			pos++
 		}
 		colon := skipString(v.raw, pos)
 		end := skip(v.raw, colon+1)
-		m := member{keyAt: v.at + pos, rawKey: v.raw[pos:colon], key: decodeString(v.raw[pos:colon])}
-		m.value = value{v.raw[colon+1 : end], v.at + colon + 1, v.path.member(m.key)}
+		m := field{keyAt: v.at + pos, rawKey: v.raw[pos:colon], key: decodeString(v.raw[pos:colon])}
+		m.value = value{v.raw[colon+1 : end], v.at + colon + 1, v.path.field(m.key)}
 		list = append(list, m)
 		pos = end
 	}

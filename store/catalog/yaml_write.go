@@ -55,7 +55,7 @@ func yamlNode(v value) *yaml.Node {
 	switch v.kind() {
 	case kindObject:
 		n := &yaml.Node{Kind: yaml.MappingNode}
-		for _, m := range v.members() {
+		for _, m := range v.fields() {
 			n.Content = append(n.Content, yamlText(m.key), yamlNode(m.value))
 		}
 		if n.Content == nil {

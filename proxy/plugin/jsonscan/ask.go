@@ -44,18 +44,18 @@ func AskForUsage(body []byte) [][]byte {
 	if options == nil {
 		return [][]byte{body[:begin], []byte(`"` + streamOptions + `":{"` + includeUsage + `":true},`), body[begin:]}
 	}
-	members := map[string]json.RawMessage{}
-	if json.Unmarshal(options, &members) != nil {
+	fields := map[string]json.RawMessage{}
+	if json.Unmarshal(options, &fields) != nil {
 		return nil
 	}
-	if set, ok := members[includeUsage]; ok && string(set) != "null" {
+	if set, ok := fields[includeUsage]; ok && string(set) != "null" {
 		return nil
 	}
-	if members == nil { // it was null
-		members = map[string]json.RawMessage{}
+	if fields == nil { // it was null
+		fields = map[string]json.RawMessage{}
 	}
-	members[includeUsage] = json.RawMessage("true")
-	text, err := json.Marshal(members)
+	fields[includeUsage] = json.RawMessage("true")
+	text, err := json.Marshal(fields)
 	if err != nil {
 		return nil
 	}

@@ -197,8 +197,8 @@ func (c *check) field(f *field, r *rule, asText bool, forms map[string]catalog.F
 		end(n)
 	case f.fields != nil || f.name == nil:
 		end := c.open(object, f.name)
-		for _, member := range f.fields {
-			c.field(member, r.part(string(member.name)), asText, forms)
+		for _, field := range f.fields {
+			c.field(field, r.part(string(field.name)), asText, forms)
 		}
 		end(len(f.fields))
 	case kinds != every && kinds&array != 0 && (kinds&^array == 0 || len(f.values) > 1 || !isOne(kinds, f.values[0])):

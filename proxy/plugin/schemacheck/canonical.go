@@ -21,13 +21,13 @@ func (t *tree) appendCanonical(b []byte, at int32) []byte {
 		}
 		return append(b, ']')
 	case object:
-		members := make([]int32, 0, v.count)
+		fields := make([]int32, 0, v.count)
 		for i := at + 1; i < v.next; i = t.values[i].next {
-			members = append(members, i)
+			fields = append(fields, i)
 		}
-		slices.SortStableFunc(members, func(a, b int32) int { return bytes.Compare(t.name(&t.values[a]), t.name(&t.values[b])) })
+		slices.SortStableFunc(fields, func(a, b int32) int { return bytes.Compare(t.name(&t.values[a]), t.name(&t.values[b])) })
 		b = append(b, '{')
-		for _, i := range members {
+		for _, i := range fields {
 			m := &t.values[i]
 			b = append(appendText(b, t.text[m.key:m.keyTo], m.keyEscaped), ':')
 			b = append(t.appendCanonical(b, i), ',')

@@ -161,7 +161,7 @@ func TestLikeLibrary(t *testing.T) {
 
 // anySchema draws a schema of few names and values, so that many match.
 func anySchema(t *rapid.T, depth int) string {
-	var members []string
+	var fields []string
 	seen := map[string]bool{}
 	for range rapid.IntRange(0, 3).Draw(t, "keywords") {
 		name := rapid.SampledFrom(keywords).Draw(t, "keyword")
@@ -204,9 +204,9 @@ func anySchema(t *rapid.T, depth int) string {
 		default:
 			value = sub()
 		}
-		members = append(members, fmt.Sprintf("%q:%s", name, value))
+		fields = append(fields, fmt.Sprintf("%q:%s", name, value))
 	}
-	return "{" + strings.Join(members, ",") + "}"
+	return "{" + strings.Join(fields, ",") + "}"
 }
 
 var keywords = []string{

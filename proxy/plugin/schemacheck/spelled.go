@@ -198,18 +198,18 @@ func (c *check) text1(p *parameter, b []byte) string {
 	if isList {
 		return c.attempts(p, func(asText bool) { c.list(p.rule.item(), asText, parts) })
 	}
-	var members []pair
+	var fields []pair
 	if p.Explode {
 		for _, part := range parts {
 			name, value, _ := bytes.Cut(part, []byte("="))
-			members = append(members, pair{name: name, value: value})
+			fields = append(fields, pair{name: name, value: value})
 		}
 	} else {
 		for i := 0; i+1 < len(parts); i += 2 {
-			members = append(members, pair{name: parts[i], value: parts[i+1]})
+			fields = append(fields, pair{name: parts[i], value: parts[i+1]})
 		}
 	}
-	return c.attempts(p, func(asText bool) { c.members(p.rule, asText, members) })
+	return c.attempts(p, func(asText bool) { c.members(p.rule, asText, fields) })
 }
 
 // commas are how clients encode a comma.

@@ -26,7 +26,7 @@ func (c *check) unevaluated(r *rule, at int32) bool {
 
 // knows tells whether a rule that a value matches says something about its member, or its n-th
 // item.
-func (c *check) knows(r *rule, at, member int32, n int, outer bool) bool {
+func (c *check) knows(r *rule, at, field int32, n int, outer bool) bool {
 	if r == nil {
 		return false
 	}
@@ -41,7 +41,7 @@ func (c *check) knows(r *rule, at, member int32, n int, outer bool) bool {
 		c.active = append(c.active, asked)
 		defer func() { c.active = c.active[:len(c.active)-1] }()
 	}
-	name := c.key(&c.values[member])
+	name := c.key(&c.values[field])
 	if o := r.objects; o != nil && c.values[at].kind == object {
 		if o.properties[name].known || o.additional != nil || !outer && o.unevaluated != nil {
 			return true
@@ -52,24 +52,24 @@ func (c *check) knows(r *rule, at, member int32, n int, outer bool) bool {
 			}
 		}
 		for of, other := range o.dependentRules {
-			if c.has(at, of) && c.knows(other, at, member, n, false) {
+			if c.has(at, of) && c.knows(other, at, field, n, false) {
 				return true
 			}
 		}
 	}
 	if a := r.arrays; a != nil && c.values[at].kind == array {
-		if n < len(a.prefix) || a.items != nil || !outer && a.unevaluatedItems != nil || a.contains != nil && c.quietly(a.contains, member) {
+		if n < len(a.prefix) || a.items != nil || !outer && a.unevaluatedItems != nil || a.contains != nil && c.quietly(a.contains, field) {
 			return true
 		}
 	}
 	for _, other := range r.all {
-		if c.knows(other, at, member, n, false) {
+		if c.knows(other, at, field, n, false) {
 			return true
 		}
 	}
 	for _, list := range [...][]*rule{r.any, r.one} {
 		for _, other := range list {
-			if c.knows(other, at, member, n, false) && c.quietly(other, at) {
+			if c.knows(other, at, field, n, false) && c.quietly(other, at) {
 				return true
 			}
 		}
@@ -78,9 +78,9 @@ func (c *check) knows(r *rule, at, member int32, n int, outer bool) bool {
 		return false
 	}
 	if !c.quietly(r.when, at) {
-		return c.knows(r.without, at, member, n, false)
+		return c.knows(r.without, at, field, n, false)
 	}
-	return c.knows(r.when, at, member, n, false) || c.knows(r.then, at, member, n, false)
+	return c.knows(r.when, at, field, n, false) || c.knows(r.then, at, field, n, false)
 }
 
 // quietly is is without a mistake.

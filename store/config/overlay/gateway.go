@@ -126,9 +126,9 @@ func (a *adding) file(f *node) {
 	switch {
 	case !f.isObject():
 		a.fail(f, nil, "must be an object with %s", list(topFields))
-	case f.member("overlay") != nil:
+	case f.field("overlay") != nil:
 		a.overlay(f)
-	case f.member("openapi") != nil || f.member("swagger") != nil:
+	case f.field("openapi") != nil || f.field("swagger") != nil:
 		a.fail(f, nil, "has openapi or swagger, so it is a document of its own: the file beside a document has only what the gateway adds")
 	default:
 		a.gateway(f)
@@ -205,7 +205,7 @@ func (a *adding) isEmpty(m *node) bool { return m.isNull() && a.from.Empty(m.val
 // merge adds a member of the file to an object of the document: objects merge, everything else
 // replaces, null removes.
 func (a *adding) merge(into, m *node, path []string) {
-	old := into.member(m.key)
+	old := into.field(m.key)
 	switch {
 	case a.exceeded():
 	case a.isEmpty(m):

@@ -51,7 +51,7 @@ func Merge(document File, beside ...File) (*Document, error) {
 		return nil, err
 	}
 	d.root = root(into)
-	if !d.root.isObject() || d.root.member("openapi") == nil && d.root.member("swagger") == nil {
+	if !d.root.isObject() || d.root.field("openapi") == nil && d.root.field("swagger") == nil {
 		return nil, d.Locate([]catalog.Problem{{Path: "$", Message: "has neither openapi nor swagger, so it is no document: name the document first, and this file with --with"}})
 	}
 	for _, f := range beside {
@@ -75,7 +75,7 @@ func Merge(document File, beside ...File) (*Document, error) {
 
 // keepFormat notes that the document came as YAML, in which people get it back.
 func (d *Document) keepFormat() {
-	if ext := d.root.member(catalog.Extension); ext != nil && ext.isObject() && ext.member("format") == nil {
+	if ext := d.root.field(catalog.Extension); ext != nil && ext.isObject() && ext.field("format") == nil {
 		format := &node{key: "format", name: `"format"`, from: ext.from, at: ext.at, json: `"yaml"`}
 		ext.add(format)
 		ext.list, ext.index = append([]*node{format}, ext.list[:len(ext.list)-1]...), nil // it goes first

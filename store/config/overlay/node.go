@@ -132,17 +132,17 @@ func (n *node) position(key string) int {
 	return -1
 }
 
-// member is the one with a key; nil if there is none.
-func (n *node) member(key string) *node {
+// field is the one with a key; nil if there is none.
+func (n *node) field(key string) *node {
 	if i := n.position(key); i >= 0 {
 		return n.list[i]
 	}
 	return nil
 }
 
-// exactMember is like member, but treats the two names of the extension as different keys.
-func (n *node) exactMember(key string) *node {
-	m := n.member(key)
+// exactField is like member, but treats the two names of the extension as different keys.
+func (n *node) exactField(key string) *node {
+	m := n.field(key)
 	if m == nil || m.key == key {
 		return m
 	}
@@ -264,11 +264,11 @@ func (n *node) value() any {
 	switch {
 	case n.decoded != nil || n.isNull():
 	case n.isObject():
-		members := make(map[string]any, len(n.parts()))
+		fields := make(map[string]any, len(n.parts()))
 		for _, m := range n.list {
-			members[m.key] = m.value()
+			fields[m.key] = m.value()
 		}
-		n.decoded = members
+		n.decoded = fields
 	case n.isArray():
 		items := make([]any, len(n.parts()))
 		for i, item := range n.list {
@@ -292,7 +292,7 @@ func (n *node) pointer(ref string) *node {
 		return nil
 	}
 	for name := range strings.SplitSeq(pointer, "/") {
-		if n = n.member(strings.NewReplacer("~1", "/", "~0", "~").Replace(name)); n == nil {
+		if n = n.field(strings.NewReplacer("~1", "/", "~0", "~").Replace(name)); n == nil {
 			return nil
 		}
 	}

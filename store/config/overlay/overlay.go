@@ -43,11 +43,11 @@ func (o *overlaying) wrong(at *node, name, format string, args ...any) {
 }
 
 func (a *adding) overlay(f *node) {
-	if version := f.member("overlay"); !strings.HasPrefix(version.text()+".", "1.") {
+	if version := f.field("overlay"); !strings.HasPrefix(version.text()+".", "1.") {
 		a.fail(version, []string{"overlay"}, "must be 1.0, 1.1 or 1.2, not %s", version.json)
 		return
 	}
-	actions := f.member("actions")
+	actions := f.field("actions")
 	for _, m := range f.parts() {
 		if actions == nil && spelling.Nearest(m.key, []string{"actions"}) != "" {
 			a.fail(m, []string{m.key}, "is unknown; did you mean actions?")
@@ -132,7 +132,7 @@ func (o *overlaying) action(action *node) {
 // fields are those of an action, with those of the shared action that it refers to.
 func (o *overlaying) fields(action *node) (map[string]*node, bool) {
 	fields := map[string]*node{}
-	if ref := action.member("$ref"); ref != nil {
+	if ref := action.field("$ref"); ref != nil {
 		name, ok := strings.CutPrefix(ref.text(), "#/components/actions/")
 		var shared *node
 		if ok && o.shared != nil {
@@ -142,7 +142,7 @@ func (o *overlaying) fields(action *node) (map[string]*node, bool) {
 			o.wrong(ref, "$ref", "must lead to an action of this file, such as #/components/actions/limit")
 			return nil, false
 		}
-		if shared = shared.member("fields"); shared != nil && shared.isObject() {
+		if shared = shared.field("fields"); shared != nil && shared.isObject() {
 			for _, m := range shared.parts() {
 				fields[m.key] = m
 			}
@@ -211,7 +211,7 @@ func (o *overlaying) update(into, from *node, isTarget bool) {
 		o.stopped = true
 	case into.isObject() && from.isObject():
 		for _, m := range from.parts() {
-			if old := into.member(m.key); old != nil {
+			if old := into.field(m.key); old != nil {
 				o.update(old, m, false)
 			} else {
 				o.insert(into, m)

@@ -34,10 +34,10 @@ func (a *adding) endpoints(added *node) (again func()) {
 		path       []string
 	}
 	var all []merged
-	if paths := a.to.member("paths"); paths == nil || paths.isNull() {
+	if paths := a.to.field("paths"); paths == nil || paths.isNull() {
 		a.to.put(&node{key: "paths", name: `"paths"`, from: a.from, at: added.at, json: "{}"})
 	}
-	paths := a.to.member("paths")
+	paths := a.to.field("paths")
 	for _, from := range added.parts() {
 		path := []string{"add", from.key}
 		if !strings.HasPrefix(from.key, "/") {
@@ -47,7 +47,7 @@ func (a *adding) endpoints(added *node) (again func()) {
 		if !a.object(from, path) {
 			continue
 		}
-		item := paths.member(from.key)
+		item := paths.field(from.key)
 		if item == nil {
 			item = &node{key: from.key, name: from.name, from: from.from, at: from.at, json: "{}"}
 			paths.put(item)
@@ -60,7 +60,7 @@ func (a *adding) endpoints(added *node) (again func()) {
 				m.key, m.name = method, `"`+method+`"`
 			}
 			switch {
-			case item.member(m.key) != nil:
+			case item.field(m.key) != nil:
 				a.fail(m, at, "stands in %s as well: move this entry from add to paths", a.document)
 			case !isMethod || a.object(m, at):
 				a.merge(item, m, at)
@@ -87,7 +87,7 @@ func (a *adding) item(item *node, everything bool) {
 		return // the other pass reports it
 	case item.isNull() && item.key != all && !a.isEmpty(item):
 		if !everything {
-			a.to.member("paths").remove(found[0])
+			a.to.field("paths").remove(found[0])
 		}
 		return
 	case a.isEmpty(item):
@@ -127,14 +127,14 @@ func (a *adding) item(item *node, everything bool) {
 
 // items are the path items of the document that a key means.
 func (a *adding) items(key string) []*node {
-	paths := a.to.member("paths")
+	paths := a.to.field("paths")
 	if paths == nil || !paths.isObject() {
 		return nil
 	}
 	var found, candidates []*node
 	if key == all {
 		candidates = paths.parts()
-	} else if item := paths.member(key); item != nil {
+	} else if item := paths.field(key); item != nil {
 		candidates = []*node{item}
 	}
 	for _, item := range candidates {
@@ -150,7 +150,7 @@ func (a *adding) items(key string) []*node {
 func (a *adding) operations(item *node) []*node {
 	next := item
 	for range 20 { // references that follow one another
-		ref := next.member("$ref")
+		ref := next.field("$ref")
 		if ref == nil {
 			break
 		}
@@ -158,7 +158,7 @@ func (a *adding) operations(item *node) []*node {
 			break
 		}
 		for _, m := range next.parts() {
-			if slices.Contains(methods, m.key) && item.member(m.key) == nil {
+			if slices.Contains(methods, m.key) && item.field(m.key) == nil {
 				a.insert(item, m)
 			}
 		}

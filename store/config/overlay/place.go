@@ -108,7 +108,7 @@ func (n *node) child(step []string) *node {
 	}
 	name := step[1] + strings.NewReplacer(`\'`, `'`, `\\`, `\`).Replace(step[2])
 	begin, cut := strings.CutSuffix(name, "…") // long names are cut off
-	if found := n.member(name); found != nil || !cut || !n.isObject() {
+	if found := n.field(name); found != nil || !cut || !n.isObject() {
 		return found
 	}
 	for _, m := range n.parts() {

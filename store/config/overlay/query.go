@@ -309,7 +309,7 @@ func (e *evaluation) segment(found []*node, q *query, segment *spec.Segment, n *
 func (e *evaluation) selector(found []*node, q *query, selector spec.Selector, n *node) []*node {
 	switch s := selector.(type) {
 	case spec.Name:
-		if m := n.exactMember(string(s)); m != nil {
+		if m := n.exactField(string(s)); m != nil {
 			found = append(found, m)
 		}
 	case spec.WildcardSelector:
@@ -372,7 +372,7 @@ func (e *evaluation) test(selector *spec.FilterSelector, f *filter, n *node) boo
 // fields decodes only the named fields of a value, which saves decoding the whole document for a filter after "..".
 func (e *evaluation) fields(n *node, names []string) (fields map[string]any) {
 	for _, name := range names {
-		if m := n.exactMember(name); m != nil {
+		if m := n.exactField(name); m != nil {
 			if fields == nil {
 				fields = map[string]any{}
 			}
