@@ -201,8 +201,8 @@ func (c *Cluster) Standings(call *quota.Request, into []quota.Standing) []quota.
 	return c.ledger.Standings(call, into)
 }
 
-// Claim uses a signature that is good once; see ledger.Ledger.UseSignature.
-func (c *Cluster) Claim(domain string, signature []byte, at time.Time) (bool, error) {
+// UseSignature uses a signature that is good once; see ledger.Ledger.UseSignature.
+func (c *Cluster) UseSignature(domain string, signature []byte, at time.Time) (bool, error) {
 	if c.astray.Load() {
 		return false, ledger.ErrUndecided
 	}

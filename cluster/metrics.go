@@ -48,7 +48,7 @@ func registerMembership(reg prometheus.Registerer, t *Transport, s *store.Store)
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "tollgate_cluster_claims_total",
 			Help: "Connections from nodes of another cluster that take this node for one of their own.",
-		}, t.claims.total),
+		}, t.conflicts.total),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "tollgate_raft_stalled_followers",
 			Help: "On the leader: members that answer, but store no new log entries.",

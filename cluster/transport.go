@@ -49,7 +49,7 @@ type Transport struct {
 	// certificates is nil without a cluster key.
 	certificates *certificates
 	logger       *slog.Logger
-	claims       claims
+	conflicts    conflicts
 	moved        moved
 	// later is a later generation of this node's cluster; nil if it has heard of none.
 	later atomic.Pointer[string]
@@ -224,7 +224,7 @@ func (t *Transport) judge(g handshake, cluster string) byte {
 	// A dialler that neither makes this node a member nor is of the same cluster takes
 	// it for a member that it misses.
 	if g.purpose != forJoin && g.cluster != "" && g.cluster != cluster && !t.invited.Load() {
-		t.claims.add(g.cluster, g.from)
+		t.conflicts.add(g.cluster, g.from)
 	}
 	switch {
 	case foreign:

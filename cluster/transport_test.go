@@ -241,9 +241,9 @@ func TestWrongNode(t *testing.T) {
 	}
 }
 
-// TestClaims: a node learns that a cluster takes it for one of its own, from who
+// TestConflicts: a node learns that a cluster takes it for one of its own, from who
 // means it, and from nobody else.
-func TestClaims(t *testing.T) {
+func TestConflicts(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name            string
@@ -266,9 +266,9 @@ func TestClaims(t *testing.T) {
 		if conn, err := portOf(t, "n2", c.theirs, c.key).dial(t.Context(), c.to, p.Addr(), c.purpose); err == nil {
 			conn.Close()
 		}
-		claim, standing := p.claims.standing()
-		if standing != c.claimed || standing && (claim.Cluster != "red" || claim.By != "n2") {
-			t.Errorf("%s: %+v %v, want %v", c.name, claim, standing, c.claimed)
+		conflict, standing := p.conflicts.standing()
+		if standing != c.claimed || standing && (conflict.Cluster != "red" || conflict.By != "n2") {
+			t.Errorf("%s: %+v %v, want %v", c.name, conflict, standing, c.claimed)
 		}
 	}
 }

@@ -69,7 +69,7 @@ func (n *Node) whyClaimed() string {
 	return claimMessage(n.cfg.ID, claim)
 }
 
-func claimMessage(id string, c cluster.Claim) string {
+func claimMessage(id string, c cluster.Conflict) string {
 	return "cluster " + c.Cluster + " has " + id + " as a member: its member " + c.By + " calls this node; " +
 		"to return to it, start this node with --join and an empty data directory"
 }

@@ -68,7 +68,7 @@ func (c *noting) Standings(request *quota.Request, into []quota.Standing) []quot
 		quota.Standing{Name: quota.LimitName{Endpoint: "GET /x", Period: quota.Period{Unit: quota.Month, Zone: "UTC"}, By: "claim:a\"b"}, Max: 5})
 }
 
-func (c *noting) Claim(domain string, signature []byte, at time.Time) (bool, error) {
+func (c *noting) UseSignature(domain string, signature []byte, at time.Time) (bool, error) {
 	if c.broken {
 		return false, io.ErrNoProgress
 	}

@@ -141,7 +141,7 @@ type onlyTakes struct{}
 
 func (onlyTakes) Standings(_ *quota.Request, into []quota.Standing) []quota.Standing { return into }
 
-func (onlyTakes) Claim(string, []byte, time.Time) (bool, error) { return true, nil }
+func (onlyTakes) UseSignature(string, []byte, time.Time) (bool, error) { return true, nil }
 
 func (admitAll) Take(*quota.Request) (quota.Verdict, error) {
 	return quota.Verdict{Admitted: true}, nil
@@ -156,7 +156,7 @@ func (quotaFunc) Standings(c *quota.Request, into []quota.Standing) []quota.Stan
 	return onlyTakes{}.Standings(c, into)
 }
 
-func (quotaFunc) Claim(string, []byte, time.Time) (bool, error) { return true, nil }
+func (quotaFunc) UseSignature(string, []byte, time.Time) (bool, error) { return true, nil }
 
 // get asks for a target and wants an answer.
 func (g *gateway) get(t testing.TB, target string) *response {

@@ -63,7 +63,7 @@ func (h *hmacAuth) Serve(c *Exchange) (responded bool, err error) {
 	// of real clients.
 	at, _ := hmacsign.ParseTimestamp(timestamp)
 	signature, _ := c.Request.Fields.First(header.Authorization)
-	first, err := h.singleUse.Claim(h.domain, signature, at)
+	first, err := h.singleUse.UseSignature(h.domain, signature, at)
 	if err != nil {
 		c.Cause = err
 		return false, apierror.QuotaUndecided

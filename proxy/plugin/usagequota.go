@@ -19,9 +19,9 @@ type Quota interface {
 	Take(*quota.Request) (quota.Verdict, error)
 	// Standings appends the state of these conditions for the caller. It does not block.
 	Standings(*quota.Request, []quota.Standing) []quota.Standing
-	// Claim marks a signature with this timestamp as used. It returns false if the signature was
+	// UseSignature marks a signature with this timestamp as used. It returns false if the signature was
 	// already used or is not acceptable. It blocks like Take.
-	Claim(domain string, signature []byte, at time.Time) (bool, error)
+	UseSignature(domain string, signature []byte, at time.Time) (bool, error)
 }
 
 // usageQuota is USAGE_QUOTA and ENDPOINT_USAGE_QUOTA at one stage: before or after

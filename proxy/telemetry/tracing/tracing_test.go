@@ -92,7 +92,7 @@ type onlyTakes struct{}
 
 func (onlyTakes) Standings(_ *quota.Request, into []quota.Standing) []quota.Standing { return into }
 
-func (onlyTakes) Claim(string, []byte, time.Time) (bool, error) { return true, nil }
+func (onlyTakes) UseSignature(string, []byte, time.Time) (bool, error) { return true, nil }
 
 func (admitAll) Take(*quota.Request) (quota.Verdict, error) {
 	return quota.Verdict{Admitted: true}, nil
