@@ -251,11 +251,11 @@ func (c *exchange) explainUpstream() *ExplainedRequest {
 		request.SetHeaders[name] = plugin.Shown(name, strings.TrimSuffix(value, "\r\n"))
 	}
 	for _, f := range u.Fields {
-		if u.Forwarded.Chain && f.Rules&header.Provenance&^header.Forwarded != 0 {
+		if u.Forwarded.Chain && f.Traits&header.Provenance&^header.Forwarded != 0 {
 			continue // it is believed
 		}
 		// The length is that of the body, whoever says it.
-		if f.Rules&header.Withheld != 0 && f.Rules&(header.ContentLength|header.Host|header.Replaced) == 0 {
+		if f.Traits&header.Withheld != 0 && f.Traits&(header.ContentLength|header.Host|header.Replaced) == 0 {
 			request.DroppedHeaders = append(request.DroppedHeaders, string(f.Name))
 		}
 	}

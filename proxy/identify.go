@@ -51,7 +51,7 @@ func (c *exchange) believe(f *upstream.Forwarded) {
 func clientOf(fields header.List, peer netip.Addr, trusted subnet.List) netip.Addr {
 	for i := len(fields) - 1; i >= 0; i-- {
 		f := &fields[i]
-		if f.Rules&header.ForwardedFor == 0 {
+		if f.Traits&header.ForwardedFor == 0 {
 			continue
 		}
 		for rest, more := f.Value, true; more; {
@@ -125,9 +125,9 @@ func isPort(b []byte) bool {
 
 // lastElement is the last one of a field that lists several: what the proxy
 // that is connected has added, or all that it lets through.
-func lastElement(fields header.List, rule header.Rules) []byte {
+func lastElement(fields header.List, rule header.Traits) []byte {
 	for i := len(fields) - 1; i >= 0; i-- {
-		if fields[i].Rules&rule != 0 {
+		if fields[i].Traits&rule != 0 {
 			_, element, _ := cutLast(fields[i].Value)
 			return element
 		}
@@ -153,7 +153,7 @@ func schemeOf(fields header.List) string {
 func appendPrefix(dst []byte, fields header.List) []byte {
 	start := len(dst)
 	for i := range fields {
-		if fields[i].Rules&header.ForwardedPrefix == 0 {
+		if fields[i].Traits&header.ForwardedPrefix == 0 {
 			continue
 		}
 		element, rest, done := header.NextToken(fields[i].Value)

@@ -25,10 +25,10 @@ func (c *exchange) settleID() {
 func givenID(fields header.List) (id []byte) {
 	for i := range fields {
 		f := &fields[i]
-		if f.Rules&header.RequestID == 0 {
+		if f.Traits&header.RequestID == 0 {
 			continue
 		}
-		if id != nil || f.Rules&header.Hop != 0 || !isRequestID(f.Value) {
+		if id != nil || f.Traits&header.Hop != 0 || !isRequestID(f.Value) {
 			return nil
 		}
 		id = f.Value
@@ -63,6 +63,6 @@ func newID(bodyBuffer *[2 * 16]byte) []byte {
 // there.
 func (c *exchange) tellID() {
 	if _, ok := c.Response.Fields.First(header.RequestID); !ok {
-		c.Response.Fields = append(c.Response.Fields, header.Field{Name: requestIDName, Value: c.ID, Rules: header.RequestID})
+		c.Response.Fields = append(c.Response.Fields, header.Field{Name: requestIDName, Value: c.ID, Traits: header.RequestID})
 	}
 }

@@ -33,7 +33,7 @@ func (c *exchange) beginTrace() {
 
 // isEndToEnd tells whether a field belongs to a trace and goes through gateways.
 func isEndToEnd(f *header.Field) bool {
-	return f.Rules&header.Trace != 0 && f.Rules&header.Hop == 0
+	return f.Traits&header.Trace != 0 && f.Traits&header.Hop == 0
 }
 
 // isParent tells traceparent from tracestate.

@@ -32,7 +32,7 @@ func (c *exchange) circles() bool {
 	name := c.Via[min(len("1.1"), len(c.Via)):] // whatever version a call came with
 	for i := range c.Request.Fields {
 		f := &c.Request.Fields[i]
-		if f.Rules&header.Via == 0 || len(c.Via) == 0 {
+		if f.Traits&header.Via == 0 || len(c.Via) == 0 {
 			continue
 		}
 		entry, rest, done := header.NextToken(f.Value)

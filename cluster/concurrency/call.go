@@ -26,7 +26,7 @@ type pass struct {
 
 // seat is a place that a call uses. It is lost when the desk begins another life.
 type seat struct {
-	counter *counter
+	counter *localSlots
 	life    uint32
 }
 
@@ -113,7 +113,7 @@ func (d *Limiter) request(request *slots.Request, r *rule) (o outcome, s seat, w
 	if c == nil {
 		// The desk may have forgotten this counter after its newest frame about it. Older news would give the node places that it
 		// has returned.
-		c = &counter{id: id, name: name, seq: d.responded}
+		c = &localSlots{id: id, name: name, seq: d.responded}
 		d.counters[id] = c
 	}
 	c.rule = r

@@ -43,12 +43,12 @@ type Limiter struct {
 	inUseOnce sync.Once
 
 	mu       sync.Mutex
-	counters map[quota.ID]*counter
+	counters map[quota.ID]*localSlots
 	// marked lists the counters that the next frame is about.
-	marked []*counter
+	marked []*localSlots
 	// blocked contains the counters whose free slots are set aside for a node that may be paused. They are reported at
 	// the next tick, which lets the log pass over that node.
-	blocked map[*counter]struct{}
+	blocked map[*localSlots]struct{}
 	// process is this node's, with its newest frame. It has no incarnation until the node may send.
 	process slots.Process
 	// responded is the newest frame with an answer.
@@ -63,8 +63,8 @@ type Limiter struct {
 	ticks   int
 }
 
-// counter is this node's part of a counter.
-type counter struct {
+// localSlots is this node's part of a counter.
+type localSlots struct {
 	id         quota.ID
 	rule       *rule
 	name       string // of the caller, for people
@@ -114,7 +114,7 @@ func (w *waiter) end(o outcome) {
 
 // mark says that the next frame is to be about the counter. The caller holds the lock, as in all functions
 // that follow.
-func (d *Limiter) mark(c *counter) {
+func (d *Limiter) mark(c *localSlots) {
 	if !c.marked {
 		c.marked = true
 		d.marked = append(d.marked, c)
@@ -130,13 +130,13 @@ func (d *Limiter) isValid() bool { return d.cfg.Now() < d.until }
 
 // othersFirst reports whether a free place belongs to another node, whose first call has waited longer than
 // since.
-func (c *counter) othersFirst(since time.Duration) bool {
+func (c *localSlots) othersFirst(since time.Duration) bool {
 	return c.others && c.othersSince <= since+c.slack()
 }
 
 // slack is how much longer a call of another node must have waited than a call here. If there are places
 // enough for leases, the end of a call need not reach the log.
-func (c *counter) slack() time.Duration {
+func (c *localSlots) slack() time.Duration {
 	if c.held >= leasedSlots {
 		return -20 * time.Millisecond
 	}
@@ -147,7 +147,7 @@ func (c *counter) slack() time.Duration {
 const leasedSlots = 32
 
 // seat gives free places to the calls that wait here.
-func (d *Limiter) seat(c *counter) {
+func (d *Limiter) seat(c *localSlots) {
 	for len(c.queue) > 0 && c.running < c.held && d.isValid() && !c.othersFirst(c.queue[0].since) {
 		w := c.queue[0]
 		d.unqueue(w)
@@ -163,14 +163,14 @@ func (d *Limiter) seat(c *counter) {
 }
 
 // use gives a place to a call.
-func (d *Limiter) use(c *counter) seat {
+func (d *Limiter) use(c *localSlots) seat {
 	c.running++
 	c.most = max(c.most, c.running)
 	return seat{c, d.life}
 }
 
 // queue puts a new call behind those that wait.
-func (d *Limiter) queue(c *counter, patient bool) *waiter {
+func (d *Limiter) queue(c *localSlots, patient bool) *waiter {
 	w := &waiter{seat: seat{counter: c}, since: d.cfg.Now(), patient: patient, ready: make(chan struct{})}
 	c.queue = append(c.queue, w)
 	d.waiting++
@@ -214,7 +214,7 @@ func (d *Limiter) stopWaiting(w *waiter, final bool) {
 }
 
 // leave frees a place.
-func (d *Limiter) leave(c *counter) {
+func (d *Limiter) leave(c *localSlots) {
 	c.running--
 	if c.others || len(c.queue) > 0 {
 		d.seat(c)

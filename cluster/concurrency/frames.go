@@ -41,7 +41,7 @@ func (d *Limiter) isDue(now time.Duration) bool {
 }
 
 // item says what the node does with a counter. The node stops using the places that it does not keep.
-func (d *Limiter) item(c *counter) slots.Item {
+func (d *Limiter) item(c *localSlots) slots.Item {
 	if c.others {
 		c.held = min(c.held, c.running)
 	}
@@ -119,7 +119,7 @@ func (d *Limiter) learn(info slots.Info) {
 }
 
 // drop removes a counter whose condition does not exist any more. Its calls go on.
-func (d *Limiter) drop(c *counter) {
+func (d *Limiter) drop(c *localSlots) {
 	for _, w := range append([]*waiter(nil), c.queue...) {
 		d.unqueue(w)
 		w.end(free)

@@ -50,7 +50,7 @@ func (d *Limiter) InUse() <-chan struct{} { return d.inUse }
 
 // adjust gives a counter the newest version of its condition. Otherwise, its waiting calls would keep the maximum
 // that their plan had before.
-func (d *Limiter) adjust(c *counter, of *domain) {
+func (d *Limiter) adjust(c *localSlots, of *domain) {
 	list := of.own
 	switch c.rule.level {
 	case quota.OfProduct:

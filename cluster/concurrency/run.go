@@ -32,7 +32,7 @@ type Sender interface {
 
 // newLimiter returns a desk without goroutines.
 func newLimiter(cfg Config) *Limiter {
-	d := &Limiter{cfg: cfg, wake: make(chan struct{}, 1), inUse: make(chan struct{}), counters: map[quota.ID]*counter{}, blocked: map[*counter]struct{}{}, process: slots.Process{Node: cfg.Node}}
+	d := &Limiter{cfg: cfg, wake: make(chan struct{}, 1), inUse: make(chan struct{}), counters: map[quota.ID]*localSlots{}, blocked: map[*localSlots]struct{}{}, process: slots.Process{Node: cfg.Node}}
 	d.passes.prev, d.passes.next = &d.passes, &d.passes
 	d.rules.Store(&map[string]*domain{})
 	return d

@@ -17,7 +17,7 @@ type network struct {
 	owner map[string]string // node by address
 	leads map[string]string // where an address leads to, if elsewhere
 	cut   map[[2]string]bool
-	conns map[*conn]struct{}
+	conns map[*faultyConn]struct{}
 	// rate is what a link carries in each direction, in bytes a second; 0 is no
 	// bound. busy is until when a link has something to carry already.
 	rate int
@@ -25,7 +25,7 @@ type network struct {
 }
 
 func newNetwork() *network {
-	return &network{owner: map[string]string{}, leads: map[string]string{}, cut: map[[2]string]bool{}, conns: map[*conn]struct{}{}, busy: map[[2]string]time.Time{}}
+	return &network{owner: map[string]string{}, leads: map[string]string{}, cut: map[[2]string]bool{}, conns: map[*faultyConn]struct{}{}, busy: map[[2]string]time.Time{}}
 }
 
 // port is the network as one node sees it; it implements cluster.Network.
@@ -63,7 +63,7 @@ func (p port) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	wrapped := &conn{Conn: c, net: p.network, from: p.node, to: to}
+	wrapped := &faultyConn{Conn: c, net: p.network, from: p.node, to: to}
 	p.mu.Lock()
 	p.conns[wrapped] = struct{}{}
 	p.mu.Unlock()
@@ -97,8 +97,8 @@ func (n *network) isCut(from, to string) bool {
 	return n.cut[[2]string{from, to}]
 }
 
-// conn is one connection, seen from the end that dialled.
-type conn struct {
+// faultyConn is one connection, seen from the end that dialled.
+type faultyConn struct {
 	net.Conn
 	net      *network
 	from, to string
@@ -113,7 +113,7 @@ const packet = 4 << 10
 const burst = 10 * time.Millisecond
 
 // Write drops what a cut cable would, and takes the time of a slow one.
-func (c *conn) Write(b []byte) (sent int, err error) {
+func (c *faultyConn) Write(b []byte) (sent int, err error) {
 	for first := true; first || sent < len(b); first = false {
 		if c.net.isCut(c.from, c.to) {
 			return len(b), nil
@@ -148,7 +148,7 @@ func (n *network) carry(from, to string, bytes int) (time.Duration, bool) {
 }
 
 // Read drops what a cut cable would, until the deadline or Close.
-func (c *conn) Read(b []byte) (int, error) {
+func (c *faultyConn) Read(b []byte) (int, error) {
 	for {
 		n, err := c.Conn.Read(b)
 		if err != nil || !c.net.isCut(c.from, c.to) {
@@ -158,7 +158,7 @@ func (c *conn) Read(b []byte) (int, error) {
 }
 
 // Close forgets the connection.
-func (c *conn) Close() error {
+func (c *faultyConn) Close() error {
 	c.net.mu.Lock()
 	delete(c.net.conns, c)
 	c.net.mu.Unlock()

@@ -6,7 +6,7 @@ import (
 )
 
 func TestLookup(t *testing.T) {
-	for name, want := range map[string]Rules{
+	for name, want := range map[string]Traits{
 		"Host":            Host | Protected | Ours,
 		"hOST":            Host | Protected | Ours,
 		"Hos":             0,
@@ -28,13 +28,13 @@ func TestLookup(t *testing.T) {
 			t.Errorf("%.40s: %b, want %b", name, got, want)
 		}
 	}
-	for name, r := range rules {
+	for name, r := range traits {
 		if got := Lookup([]byte(strings.ToUpper(name))); got != r {
 			t.Errorf("%s: %b, want %b", name, got, r)
 		}
 	}
-	singles := map[Rules]string{}
-	for name, r := range rules {
+	singles := map[Traits]string{}
+	for name, r := range traits {
 		if other, twice := singles[r&Single]; twice && r&Single != 0 {
 			t.Errorf("%s and %s have one bit", name, other)
 		}
@@ -81,7 +81,7 @@ func TestList(t *testing.T) {
 	if _, ok := l.First(Origin); ok {
 		t.Error("found what is not there")
 	}
-	wire := func(without Rules) string {
+	wire := func(without Traits) string {
 		return strings.ReplaceAll(string(l.AppendEndToEnd([]byte("< "), without)), "\r\n", " ")
 	}
 	if got := wire(0); got != "< X-A: vX-A Content-Type: vContent-Type x-a: vx-a X-B: vX-B " {

@@ -10,9 +10,9 @@ import "bytes"
 // Field is one header field. The slices belong to the code that has filled the list.
 type Field struct {
 	Name, Value []byte
-	// Rules contains the rules that Lookup returns for Name. Other rules may be added later, such
+	// Traits contains the rules that Lookup returns for Name. Other rules may be added later, such
 	// as Hop for a name that Connection lists.
-	Rules Rules
+	Traits Traits
 }
 
 // List contains header fields in the order in which they are sent.
@@ -20,9 +20,9 @@ type List []Field
 
 // First returns the value of the first field that has one of the rules. ok is false if there is no
 // such field.
-func (l List) First(rules Rules) (value []byte, ok bool) {
+func (l List) First(traits Traits) (value []byte, ok bool) {
 	for i := range l {
-		if l[i].Rules&rules != 0 {
+		if l[i].Traits&traits != 0 {
 			return l[i].Value, true
 		}
 	}
@@ -57,10 +57,10 @@ func (l List) index(name []byte) int {
 
 // Without returns the list without the fields that have one of the rules. The result overwrites the
 // array of l.
-func (l List) Without(rules Rules) List {
+func (l List) Without(traits Traits) List {
 	kept := l[:0]
 	for _, f := range l {
-		if f.Rules&rules == 0 {
+		if f.Traits&traits == 0 {
 			kept = append(kept, f)
 		}
 	}
@@ -68,29 +68,29 @@ func (l List) Without(rules Rules) List {
 }
 
 // Mark adds rules to all fields with the given name. The case of the name does not matter.
-func (l List) Mark(name []byte, rules Rules) {
+func (l List) Mark(name []byte, traits Traits) {
 	for i := range l {
 		if len(l[i].Name) == len(name) && bytes.EqualFold(l[i].Name, name) {
-			l[i].Rules |= rules
+			l[i].Traits |= traits
 		}
 	}
 }
 
 // MarkAll adds rules to all fields that have one of the rules in of.
-func (l List) MarkAll(of, rules Rules) {
+func (l List) MarkAll(of, traits Traits) {
 	for i := range l {
-		if l[i].Rules&of != 0 {
-			l[i].Rules |= rules
+		if l[i].Traits&of != 0 {
+			l[i].Traits |= traits
 		}
 	}
 }
 
 // AppendEndToEnd appends the fields that a gateway passes on to dst, each as a line of HTTP/1.1.
 // Fields that have one of the rules in without are left out.
-func (l List) AppendEndToEnd(dst []byte, without Rules) []byte {
+func (l List) AppendEndToEnd(dst []byte, without Traits) []byte {
 	without |= Withheld
 	for i := range l {
-		if l[i].Rules&without != 0 {
+		if l[i].Traits&without != 0 {
 			continue
 		}
 		dst = AppendLine(dst, l[i].Name, l[i].Value)

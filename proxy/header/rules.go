@@ -1,13 +1,13 @@
 package header
 
-// Rules is what a gateway must know about a header field. Most rules follow from the name of the
+// Traits is what a gateway must know about a header field. Most rules follow from the name of the
 // field.
-type Rules uint32
+type Traits uint32
 
 // The first rules say how the gateway treats a field. The other rules say which field it is.
 const (
 	// Hop fields concern one connection. The gateway never passes these fields on (RFC 9110 7.6.1).
-	Hop Rules = 1 << iota
+	Hop Traits = 1 << iota
 	// Ours fields are written or withheld by the gateway. The backend believes that their values
 	// come from the gateway, so the values of a client must not reach the backend.
 	Ours
@@ -72,7 +72,7 @@ const Withheld = Hop | Ours | Replaced
 // name would be ambiguous: some programs read the first, and some the last.
 const Single = Authorization | Timestamp | Host | ContentLength | TransferEncoding | ContentType | Expect | Origin | RequestMethod
 
-var rules = map[string]Rules{
+var traits = map[string]Traits{
 	"authorization":     Authorization | Protected,
 	"x-tc-timestamp":    Timestamp | Protected,
 	"host":              Host | Protected | Ours,
@@ -137,7 +137,7 @@ var rules = map[string]Rules{
 // table holds the rules at the hash of each name. If this place is taken, the rules are in the next
 // free place. A map would take four times as long, and each request has a dozen fields.
 var table = func() (t [256]entry) {
-	for name, r := range rules {
+	for name, r := range traits {
 		i := hash([]byte(name))
 		for t[i].name != "" {
 			i++
@@ -148,8 +148,8 @@ var table = func() (t [256]entry) {
 }()
 
 type entry struct {
-	name  string
-	rules Rules
+	name   string
+	traits Traits
 }
 
 func hash(name []byte) uint8 {
@@ -158,13 +158,13 @@ func hash(name []byte) uint8 {
 }
 
 // Lookup returns the rules for a name. The case of the name does not matter.
-func Lookup(name []byte) Rules {
+func Lookup(name []byte) Traits {
 	if len(name) == 0 {
 		return 0
 	}
 	for i := hash(name); table[i].name != ""; i++ {
 		if e := &table[i]; len(e.name) == len(name) && hasPrefix(name, e.name) {
-			return e.rules
+			return e.traits
 		}
 	}
 	if name[0]|0x20 != 'x' {
@@ -172,7 +172,7 @@ func Lookup(name []byte) Rules {
 	}
 	for _, f := range families {
 		if hasPrefix(name, f.prefix) {
-			return f.rules
+			return f.traits
 		}
 	}
 	return 0
@@ -198,7 +198,7 @@ func hasPrefix(name []byte, prefix string) bool {
 // families are groups of names with the same prefix. Each prefix must begin with x.
 var families = [...]struct {
 	prefix string
-	rules  Rules
+	traits Traits
 }{
 	{"x-forwarded-", Protected | Ours},
 	{"x-tc-", Protected},

@@ -19,20 +19,20 @@ var (
 )
 
 // readFields checks the header fields. seen is the rules of all of them together.
-func (r *Request) readFields(h *Head) (seen header.Rules, err error) {
+func (r *Request) readFields(h *Head) (seen header.Traits, err error) {
 	r.Fields, r.Length = h.Fields, h.Length
 	for i := range r.Fields {
 		f := &r.Fields[i]
 		if err := checkField(f); err != nil {
 			return 0, err
 		}
-		if f.Rules == 0 {
+		if f.Traits == 0 {
 			continue
 		}
-		if seen&f.Rules&header.Single != 0 {
+		if seen&f.Traits&header.Single != 0 {
 			return 0, duplicate
 		}
-		seen |= f.Rules
+		seen |= f.Traits
 		if err := r.note(f); err != nil {
 			return 0, err
 		}
@@ -77,20 +77,20 @@ var nameChars = func() (t [256]bool) {
 // note checks the values of the fields that the gateway itself acts on.
 func (r *Request) note(f *header.Field) error {
 	switch {
-	case f.Rules&header.Host != 0:
+	case f.Traits&header.Host != 0:
 		if !IsHost(f.Value) {
 			return badHost
 		}
 		r.Host = f.Value
-	case f.Rules&header.ContentLength != 0:
+	case f.Traits&header.ContentLength != 0:
 		if httpsyntax.Length(f.Value) != r.Length {
 			return badFraming
 		}
-	case f.Rules&header.TransferEncoding != 0:
+	case f.Traits&header.TransferEncoding != 0:
 		if r.Length != Chunked {
 			return badFraming
 		}
-	case f.Rules&header.Expect != 0:
+	case f.Traits&header.Expect != 0:
 		if !is(f.Value, "100-continue") {
 			return apierror.UnknownExpectation
 		}

@@ -57,10 +57,10 @@ func (r *Request) Salvage(h *Head) {
 		if checkField(&f) != nil {
 			continue
 		}
-		if f.Rules&header.Host != 0 && IsHost(f.Value) {
+		if f.Traits&header.Host != 0 && IsHost(f.Value) {
 			r.Host = f.Value
 		}
-		if f.Rules&(header.Origin|header.RequestID|header.Trace) != 0 && len(kept) < maxSalvaged {
+		if f.Traits&(header.Origin|header.RequestID|header.Trace) != 0 && len(kept) < maxSalvaged {
 			kept = append(kept, f)
 		}
 	}

@@ -97,13 +97,13 @@ func (r *Request) Reset() {
 }
 
 // Hide keeps a field from everybody behind the gateway, wherever the client sends it.
-func (r *Request) Hide(name []byte, why header.Rules) {
+func (r *Request) Hide(name []byte, why header.Traits) {
 	r.Fields.Mark(name, why)
 	r.Announced.Mark(name, why)
 }
 
 // HideAll is Hide for the fields that have one of the rules in of.
-func (r *Request) HideAll(of, why header.Rules) {
+func (r *Request) HideAll(of, why header.Traits) {
 	r.Fields.MarkAll(of, why)
 	r.Announced.MarkAll(of, why)
 }

@@ -79,7 +79,7 @@ func TestHosts(t *testing.T) {
 	check := func(authority string, hosts ...string) error {
 		h := Head{Method: []byte("GET"), Target: []byte("/"), Authority: []byte(authority)}
 		for _, host := range hosts {
-			h.Fields = append(h.Fields, header.Field{Name: []byte("Host"), Value: []byte(host), Rules: header.Lookup([]byte("Host"))})
+			h.Fields = append(h.Fields, header.Field{Name: []byte("Host"), Value: []byte(host), Traits: header.Lookup([]byte("Host"))})
 		}
 		var r Request
 		err := r.Check(&h, 10)

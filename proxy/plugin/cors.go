@@ -145,7 +145,7 @@ func (s *cors) decide(c *Exchange, origin, method []byte) *apierror.Sealed {
 	c.list = c.list[:0]
 	for i := range c.Request.Fields {
 		f := &c.Request.Fields[i]
-		if f.Rules&header.RequestHeaders == 0 {
+		if f.Traits&header.RequestHeaders == 0 {
 			continue
 		}
 		token, rest, done := header.NextToken(f.Value)

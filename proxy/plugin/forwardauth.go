@@ -112,13 +112,13 @@ func (f *forwardAuth) hide(c *Exchange) {
 func (f *forwardAuth) keepHeaders(c *Exchange, n *accounting) {
 	for i := range c.Response.Fields {
 		field := &c.Response.Fields[i]
-		if field.Rules&header.SetCookie != 0 {
+		if field.Traits&header.SetCookie != 0 {
 			n.cookies = append(n.cookies, n.copyValue(field.Value))
 		}
 		for _, name := range f.pass {
 			if len(name) == len(field.Name) && bytes.EqualFold(name, field.Name) {
 				// It is in Fields, so that HEADER can replace it.
-				c.Upstream.Fields = append(c.Upstream.Fields, header.Field{Name: name, Value: n.copyValue(field.Value), Rules: header.Lookup(name)})
+				c.Upstream.Fields = append(c.Upstream.Fields, header.Field{Name: name, Value: n.copyValue(field.Value), Traits: header.Lookup(name)})
 				break
 			}
 		}

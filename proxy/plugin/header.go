@@ -20,7 +20,7 @@ type headers struct {
 	lines []byte
 	// own has the rules of the headers in names that the gateway would set itself: X-Forwarded-*,
 	// Forwarded and X-Request-Id. The configured values replace those of the gateway.
-	own header.Rules
+	own header.Traits
 	// traced is true if names includes traceparent or tracestate.
 	traced bool
 	// response lists the headers to set in responses.

@@ -23,11 +23,11 @@ type redirects struct {
 func (r *redirects) rewrite(c *Exchange, servers *upstream.Group) {
 	for i := range c.Response.Fields {
 		f := &c.Response.Fields[i]
-		if f.Rules&(header.Location|header.SetCookie) == 0 {
+		if f.Traits&(header.Location|header.SetCookie) == 0 {
 			continue
 		}
 		begin := len(c.location)
-		if f.Rules&header.Location != 0 {
+		if f.Traits&header.Location != 0 {
 			r.appendLocation(c, servers, f.Value)
 		} else {
 			r.appendCookie(c, servers, f.Value)

@@ -107,7 +107,7 @@ func (a *Response) Set(name, value []byte) {
 
 // Add adds a field. The Answer keeps name and value.
 func (a *Response) Add(name, value []byte) {
-	a.Fields = append(a.Fields, header.Field{Name: name, Value: value, Rules: header.Lookup(name)})
+	a.Fields = append(a.Fields, header.Field{Name: name, Value: value, Traits: header.Lookup(name)})
 }
 
 // Delete removes all fields with this name, in upper or lower case.
@@ -144,7 +144,7 @@ func (a *Response) pass(req *Request, version Version) {
 	// Upgrade requires the field Connection: Upgrade (RFC 9110 7.8).
 	if a.Status == statusUpgradeRequired {
 		if _, ok := kept.First(header.Upgrade); ok {
-			kept = append(kept, header.Field{Name: connectionName, Value: upgradeName, Rules: header.Lookup(connectionName)})
+			kept = append(kept, header.Field{Name: connectionName, Value: upgradeName, Traits: header.Lookup(connectionName)})
 		}
 	}
 	// The two lists are swapped, so that both arrays are reused.
@@ -157,7 +157,7 @@ var viaName = []byte("Via")
 // one.
 func (a *Response) addVia(fields header.List, via []byte, version Version) header.List {
 	for i := len(fields) - 1; i >= 0; i-- {
-		if f := &fields[i]; f.Rules&header.Via != 0 {
+		if f := &fields[i]; f.Traits&header.Via != 0 {
 			begin := len(a.text)
 			a.text = appendEntry(append(append(a.text, f.Value...), ", "...), via, version)
 			f.Value = a.text[begin:]
@@ -169,5 +169,5 @@ func (a *Response) addVia(fields header.List, via []byte, version Version) heade
 		a.text = appendEntry(a.text, via, version)
 		via = a.text[begin:]
 	}
-	return append(fields, header.Field{Name: viaName, Value: via, Rules: header.Via})
+	return append(fields, header.Field{Name: viaName, Value: via, Traits: header.Via})
 }

@@ -39,8 +39,8 @@ func play(t testing.TB, method string, pieces io.Reader, whole bool) (a *Respons
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.transport.(*wire).pool.dial = func(time.Time) (*conn, error) { return newConn(tape{nil, pieces}, netip.Addr{}), nil }
-	s.transport.(*wire).pool.fits = func(*conn) bool { return true }
+	s.transport.(*wire).pool.dial = func(time.Time) (*backendConn, error) { return newConn(tape{nil, pieces}, netip.Addr{}), nil }
+	s.transport.(*wire).pool.fits = func(*backendConn) bool { return true }
 	a = &Response{}
 	defer s.CloseIdle()
 	if _, err = s.Do(&Request{Method: method, Path: []byte("/"), Whole: whole, Once: true}, a); err != nil {
@@ -102,7 +102,7 @@ func FuzzResponse(f *testing.F) {
 				if !header.IsToken(field.Name) || bytes.ContainsAny(field.Value, "\r\n\x00") {
 					t.Fatalf("field %q: %q", field.Name, field.Value)
 				}
-				if field.Rules&header.Hop != 0 {
+				if field.Traits&header.Hop != 0 {
 					t.Fatalf("%q is hop-by-hop", field.Name)
 				}
 			}

@@ -32,7 +32,7 @@ func TestLocalErrorsSpareTargets(t *testing.T) {
 		for _, weights := range [][]int{{1}, {1, 1}} {
 			w := newWorld(t, RoundRobin, nil, weights...)
 			for _, target := range w.targets {
-				target.server.transport.(*wire).pool.dial = func(time.Time) (*conn, error) { return nil, cause }
+				target.server.transport.(*wire).pool.dial = func(time.Time) (*backendConn, error) { return nil, cause }
 				if failed := w.checked(target, noFiles, 0); failed != 0 {
 					t.Error("a health check without a socket counts as failed")
 				}

@@ -57,7 +57,7 @@ func (r *Request) AppendForwarded(dst []byte) []byte {
 // comma, so that another value can follow.
 func (r *Request) appendChain(dst []byte) []byte {
 	for i := range r.Fields {
-		if f := &r.Fields[i]; f.Rules&header.ForwardedFor != 0 && len(f.Value) > 0 {
+		if f := &r.Fields[i]; f.Traits&header.ForwardedFor != 0 && len(f.Value) > 0 {
 			dst = append(append(dst, f.Value...), ", "...)
 		}
 	}

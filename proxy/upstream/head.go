@@ -143,18 +143,18 @@ func (h *head) readStatus(line []byte) error {
 // note evaluates the fields that describe the framing and the connection.
 func (h *head) note(f header.Field) error {
 	switch {
-	case f.Rules&header.ContentLength != 0:
+	case f.Traits&header.ContentLength != 0:
 		n := httpsyntax.Length(f.Value)
 		if n < 0 || h.length >= 0 {
 			return errLength
 		}
 		h.length = n
-	case f.Rules&header.TransferEncoding != 0:
+	case f.Traits&header.TransferEncoding != 0:
 		if h.chunked || !bytes.EqualFold(f.Value, []byte("chunked")) {
 			return errTransfer
 		}
 		h.chunked = true
-	case f.Rules&header.Connection != 0:
+	case f.Traits&header.Connection != 0:
 		h.noteConnection(f.Value)
 	}
 	return nil
@@ -197,8 +197,8 @@ const statusUpgradeRequired = 426
 // (RFC 9110 15.5.22).
 func (h *head) keepUpgrade() {
 	for i := range h.fields {
-		if f := &h.fields[i]; f.Rules&header.Upgrade != 0 {
-			f.Rules &^= header.Hop
+		if f := &h.fields[i]; f.Traits&header.Upgrade != 0 {
+			f.Traits &^= header.Hop
 		}
 	}
 }
@@ -206,7 +206,7 @@ func (h *head) keepUpgrade() {
 // markListed marks the fields that Connection lists as hop-by-hop.
 func (h *head) markListed() {
 	for i := range h.fields {
-		if h.fields[i].Rules&header.Connection == 0 {
+		if h.fields[i].Traits&header.Connection == 0 {
 			continue
 		}
 		token, rest, done := header.NextToken(h.fields[i].Value)

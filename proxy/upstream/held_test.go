@@ -27,10 +27,12 @@ func TestRefusedMemoryIsNotShared(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.CloseIdle()
-	s.transport.(*wire).pool.fits = func(*conn) bool { return true }
+	s.transport.(*wire).pool.fits = func(*backendConn) bool { return true }
 	get := func(a *Response, body string) error {
 		say := fmt.Sprintf("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
-		s.transport.(*wire).pool.dial = func(time.Time) (*conn, error) { return newConn(tape{nil, strings.NewReader(say)}, netip.Addr{}), nil }
+		s.transport.(*wire).pool.dial = func(time.Time) (*backendConn, error) {
+			return newConn(tape{nil, strings.NewReader(say)}, netip.Addr{}), nil
+		}
 		_, err := s.Do(&Request{Method: "GET", Path: []byte("/"), Once: true}, a)
 		return err
 	}

@@ -11,15 +11,15 @@ import (
 // Close. A timer runs while connections are idle.
 type pool struct {
 	// dial makes a connection. by is the deadline.
-	dial func(by time.Time) (*conn, error)
+	dial func(by time.Time) (*backendConn, error)
 	// fits reports whether the address of a connection still allows its reuse.
-	fits func(*conn) bool
+	fits func(*backendConn) bool
 
 	max                     int
 	wait, idleTime, maxTime time.Duration
 
 	mu   sync.Mutex
-	idle []*conn // the least recently used connection first
+	idle []*backendConn // the least recently used connection first
 	// open counts all connections: idle, in use, and being made.
 	open     int
 	waiting  []*waiter // the longest waiting call first
@@ -28,12 +28,12 @@ type pool struct {
 
 // waiter is a call that waits for a connection. The call receives a connection, or nil: the call
 // may then make a connection.
-type waiter struct{ given chan *conn }
+type waiter struct{ given chan *backendConn }
 
 var errBusy = errors.New("all connections are in use")
 
 // acquire returns a connection. The connection belongs to the caller until release or discard.
-func (p *pool) acquire(by time.Time) (*conn, error) {
+func (p *pool) acquire(by time.Time) (*backendConn, error) {
 	now := time.Now()
 	if !now.Before(by) {
 		return nil, errTimeout
@@ -57,7 +57,7 @@ func (p *pool) acquire(by time.Time) (*conn, error) {
 // take returns an idle connection or a place in the queue. If both are nil, the caller may make a
 // connection. take checks for a free connection and joins the queue under the same lock. Otherwise
 // a connection that is released between the two steps would miss the waiter.
-func (p *pool) take() (*conn, *waiter) {
+func (p *pool) take() (*backendConn, *waiter) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if n := len(p.idle); n > 0 {
@@ -70,12 +70,12 @@ func (p *pool) take() (*conn, *waiter) {
 		p.open++
 		return nil, nil
 	}
-	w := &waiter{make(chan *conn, 1)}
+	w := &waiter{make(chan *backendConn, 1)}
 	p.waiting = append(p.waiting, w)
 	return nil, w
 }
 
-func (p *pool) make(by time.Time) (*conn, error) {
+func (p *pool) make(by time.Time) (*backendConn, error) {
 	ok := false
 	defer func() { // also after a panic
 		if !ok {
@@ -88,10 +88,10 @@ func (p *pool) make(by time.Time) (*conn, error) {
 }
 
 // await waits until another call releases a connection or a place.
-func (p *pool) await(w *waiter, by, now time.Time) (*conn, error) {
+func (p *pool) await(w *waiter, by, now time.Time) (*backendConn, error) {
 	timer := time.NewTimer(min(p.wait, by.Sub(now)))
 	defer timer.Stop()
-	var c *conn
+	var c *backendConn
 	select {
 	case c = <-w.given:
 	case <-timer.C:
@@ -131,12 +131,12 @@ func (p *pool) next() *waiter {
 }
 
 // usable reports whether an idle connection may carry another request.
-func (p *pool) usable(c *conn, now time.Time) bool {
+func (p *pool) usable(c *backendConn, now time.Time) bool {
 	return now.Sub(c.lastUse) <= p.idleTime && now.Sub(c.born) <= p.maxTime && p.fits(c)
 }
 
 // release returns a connection to the pool.
-func (p *pool) release(c *conn) {
+func (p *pool) release(c *backendConn) {
 	c.used, c.lastUse = true, time.Now()
 	if c.lastUse.Sub(c.born) > p.maxTime || !p.fits(c) {
 		p.discard(c)
@@ -156,7 +156,7 @@ func (p *pool) release(c *conn) {
 }
 
 // discard closes a connection and frees its place.
-func (p *pool) discard(c *conn) {
+func (p *pool) discard(c *backendConn) {
 	_ = c.Close()
 	p.leave()
 }
@@ -180,7 +180,7 @@ func (p *pool) sweep() {
 	for n < len(p.idle) && now.Sub(p.idle[n].lastUse) >= p.idleTime {
 		n++
 	}
-	old := append([]*conn(nil), p.idle[:n]...)
+	old := append([]*backendConn(nil), p.idle[:n]...)
 	p.idle = append(p.idle[:0], p.idle[n:]...)
 	clear(p.idle[len(p.idle):cap(p.idle)])
 	if p.sweeping = len(p.idle) > 0; p.sweeping {

@@ -18,8 +18,8 @@ func TestNoLostWakeUp(t *testing.T) {
 		defer end.Close()
 		defer other.Close()
 		p := pool{
-			dial: func(time.Time) (*conn, error) { return newConn(end, netip.Addr{}), nil },
-			fits: func(*conn) bool { return true },
+			dial: func(time.Time) (*backendConn, error) { return newConn(end, netip.Addr{}), nil },
+			fits: func(*backendConn) bool { return true },
 			max:  1, wait: time.Second, idleTime: 1000 * time.Hour, maxTime: 1000 * time.Hour,
 		}
 		const callers, rounds = 4, 100_000

@@ -145,7 +145,7 @@ func (r *sharedRest) trailers(to header.List) header.List {
 	for name, values := range r.response.Trailer {
 		if rules := header.Lookup([]byte(name)); rules&notTrailers == 0 {
 			for _, value := range values {
-				to = append(to, header.Field{Name: []byte(name), Value: []byte(value), Rules: rules})
+				to = append(to, header.Field{Name: []byte(name), Value: []byte(value), Traits: rules})
 			}
 		}
 	}

@@ -33,7 +33,7 @@ func (h *shared) message(req *Request, r *sharedRest) *http.Request {
 	}
 	without := req.omitted() | header.Withheld
 	for i := range req.Fields {
-		if f := &req.Fields[i]; f.Rules&without == 0 {
+		if f := &req.Fields[i]; f.Traits&without == 0 {
 			m.Header[string(f.Name)] = append(m.Header[string(f.Name)], string(f.Value))
 		}
 	}
@@ -116,7 +116,7 @@ func (h *shared) take(a *Response, from *http.Response) error {
 	a.head = head{status: from.StatusCode, fields: a.appendFields(a.head.fields[:0], from.Header), length: from.ContentLength}
 	if len(from.Trailer) > 0 { // the announced trailers
 		names := strings.Join(slices.Collect(maps.Keys(from.Trailer)), ", ")
-		a.head.fields = append(a.head.fields, header.Field{Name: trailerName, Value: []byte(names), Rules: header.Lookup(trailerName)})
+		a.head.fields = append(a.head.fields, header.Field{Name: trailerName, Value: []byte(names), Traits: header.Lookup(trailerName)})
 	}
 	a.Status, a.Phrase = from.StatusCode, nil
 	return nil
@@ -130,7 +130,7 @@ func (a *Response) appendFields(list header.List, from http.Header) header.List 
 			a.text = append(append(a.text, name...), value...)
 			text := a.text[begin:len(a.text):len(a.text)]
 			f := header.Field{Name: text[:len(name):len(name)], Value: text[len(name):]}
-			f.Rules = header.Lookup(f.Name)
+			f.Traits = header.Lookup(f.Name)
 			list = append(list, f)
 		}
 	}

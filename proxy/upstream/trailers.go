@@ -13,7 +13,7 @@ import (
 // itself sets.
 
 // Hide removes a field from the request to the backend, from the header and from the trailers.
-func (r *Request) Hide(name []byte, why header.Rules) {
+func (r *Request) Hide(name []byte, why header.Traits) {
 	r.Fields.Mark(name, why)
 	r.Announced.Mark(name, why)
 }
@@ -24,7 +24,7 @@ func (r *Request) chunked() bool {
 }
 
 func (r *Request) mayFollow(f header.Field) bool {
-	return f.Rules&(notTrailers|r.Without|header.Withheld) == 0
+	return f.Traits&(notTrailers|r.Without|header.Withheld) == 0
 }
 
 // announced returns a copy of the announced fields that may follow the body.

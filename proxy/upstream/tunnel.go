@@ -17,7 +17,7 @@ import (
 // goroutine may read while another goroutine writes.
 type Tunnel struct {
 	wire *wire
-	conn *conn
+	conn *backendConn
 	// rest holds the bytes that the backend sent directly after the response head.
 	rest   []byte
 	closed sync.Once
@@ -30,7 +30,7 @@ type Tunnel struct {
 
 // ownConn makes a connection for a request that may switch to another protocol. These connections
 // do not count in the pool. Their number has the same limit as the pool.
-func (w *wire) ownConn(by time.Time) (*conn, error) {
+func (w *wire) ownConn(by time.Time) (*backendConn, error) {
 	if w.switched.enter(time.Now().Add(w.server.cfg.ConnWait)) != nil {
 		return nil, errBusy
 	}
@@ -43,7 +43,7 @@ func (w *wire) ownConn(by time.Time) (*conn, error) {
 	return c, nil
 }
 
-func (w *wire) closeOwn(c *conn) {
+func (w *wire) closeOwn(c *backendConn) {
 	_ = c.Close()
 	w.switched.leave()
 }

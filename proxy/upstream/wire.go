@@ -24,7 +24,7 @@ func newWire(s *Server) *wire {
 	return &wire{
 		server: s, readers: readers{size: s.cfg.MaxHeader}, switched: make(semaphore, s.cfg.MaxConns),
 		pool: pool{
-			dial: s.dial, fits: func(c *conn) bool { return s.names.has(c.addr) },
+			dial: s.dial, fits: func(c *backendConn) bool { return s.names.has(c.addr) },
 			max: s.cfg.MaxConns, wait: s.cfg.ConnWait, idleTime: s.cfg.IdleTimeout, maxTime: s.cfg.MaxConnAge,
 		},
 	}
@@ -56,7 +56,7 @@ func (w *wire) do(req *Request, a *Response, by time.Time) (rest, fate, error) {
 }
 
 // acquire returns a connection for a request.
-func (w *wire) acquire(req *Request, deadline time.Time) (*conn, error) {
+func (w *wire) acquire(req *Request, deadline time.Time) (*backendConn, error) {
 	if len(req.Upgrade) > 0 {
 		return w.ownConn(deadline)
 	}
@@ -64,7 +64,7 @@ func (w *wire) acquire(req *Request, deadline time.Time) (*conn, error) {
 }
 
 // ask sends a request on a connection and reads the response head.
-func (w *wire) ask(c *conn, req *Request, a *Response, deadline time.Time) (_ *wireRest, what fate, err error) {
+func (w *wire) ask(c *backendConn, req *Request, a *Response, deadline time.Time) (_ *wireRest, what fate, err error) {
 	kept := c.used
 	r := wireRests.Get().(*wireRest)
 	r.wire, r.conn, r.buf = w, c, w.readers.get(c)

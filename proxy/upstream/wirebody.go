@@ -13,7 +13,7 @@ import (
 // wireRest is the part of an HTTP/1.1 response after the head.
 type wireRest struct {
 	wire *wire
-	conn *conn
+	conn *backendConn
 	buf  *bufio.Reader
 	// upload sends the request body. upload is nil if the body was complete at the start.
 	upload  *upload
@@ -123,7 +123,7 @@ func (r *wireRest) trailers(to header.List) header.List {
 			break // cannot happen: the lines were checked before
 		}
 		lines = after
-		if f, err := httpsyntax.Field(line); err == nil && f.Rules&notTrailers == 0 {
+		if f, err := httpsyntax.Field(line); err == nil && f.Traits&notTrailers == 0 {
 			to = append(to, f)
 		}
 	}

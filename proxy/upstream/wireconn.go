@@ -12,8 +12,8 @@ import (
 	"github.com/tollgate/tollgate/proxy/internal/socket"
 )
 
-// conn is one connection to the backend.
-type conn struct {
+// backendConn is one connection to the backend.
+type backendConn struct {
 	net.Conn
 	// addr is the remote address. The zero Addr: the address is unknown.
 	addr netip.Addr
@@ -41,9 +41,9 @@ type conn struct {
 	pause time.Duration
 }
 
-func newConn(plain net.Conn, addr netip.Addr) *conn {
+func newConn(plain net.Conn, addr netip.Addr) *backendConn {
 	now := time.Now()
-	c := &conn{Conn: socket.New(plain), addr: addr, born: now, lastUse: now}
+	c := &backendConn{Conn: socket.New(plain), addr: addr, born: now, lastUse: now}
 	c.sock, _ = c.Conn.(*socket.Conn)
 	return c
 }
@@ -58,11 +58,11 @@ var errSpoiled = errors.New("the server has closed the connection, or sent what 
 // nothing was sent. If the connection holds bytes, no request has asked for them, and they would
 // become the response to this request. With TLS, readable bytes are nearly always the backend's
 // close message. If they are something else, the only cost is a new handshake.
-func (c *conn) silent() bool { return c.sock == nil || c.sock.Silent() }
+func (c *backendConn) silent() bool { return c.sock == nil || c.sock.Silent() }
 
 // later leaves the sending of a request to the next receive: sending and reading together need
 // fewer system calls. The result is false if the connection does not support this.
-func (c *conn) later(request []byte) bool {
+func (c *backendConn) later(request []byte) bool {
 	if c.sock == nil || c.secure {
 		return false
 	}
@@ -71,7 +71,7 @@ func (c *conn) later(request []byte) bool {
 }
 
 // receive sends the request that later has stored, if any, and reads once.
-func (c *conn) receive(p []byte) (int, error) {
+func (c *backendConn) receive(p []byte) (int, error) {
 	if c.request == nil {
 		return c.Conn.Read(p)
 	}
@@ -102,7 +102,7 @@ func (c *conn) receive(p []byte) (int, error) {
 // delivering buffered data, and a slow backend would keep working on a request that the gateway
 // considers finished. cut closes the socket below TLS, because TLS would wait until its closing
 // message is sent.
-func (c *conn) cut() {
+func (c *backendConn) cut() {
 	plain := c.Conn
 	if secure, ok := plain.(*tls.Conn); ok {
 		plain = secure.NetConn()

@@ -36,7 +36,7 @@ func (e *SourceError) Unwrap() error { return e.Err }
 // backend may respond before the whole body has arrived.
 type upload struct {
 	server  *Server
-	conn    *conn
+	conn    *backendConn
 	src     Source
 	head    []byte // nil after the head was sent
 	chunked bool
@@ -65,7 +65,7 @@ type upload struct {
 const lastWait = time.Second
 
 // begin takes over the request body and starts to send the request.
-func (s *Server) begin(c *conn, req *Request, deadline time.Time) *upload {
+func (s *Server) begin(c *backendConn, req *Request, deadline time.Time) *upload {
 	u := &upload{
 		server: s, conn: c, src: req.Coming, head: append([]byte(nil), req.head...),
 		chunked: req.chunked(), announced: req.announced(), pause: req.timeout(&s.cfg), done: make(chan struct{}),

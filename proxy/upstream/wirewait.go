@@ -3,20 +3,20 @@ package upstream
 import "time"
 
 // start sets the deadline for reads and writes. The connection is new, or has just left the pool.
-func (c *conn) start(client Client, by time.Time) error {
+func (c *backendConn) start(client Client, by time.Time) error {
 	c.client, c.by, c.pause = client, by, firstLook
 	return c.SetDeadline(c.wake(c.lastUse, by, firstLook))
 }
 
 // await sets the deadline for the next reads.
-func (c *conn) await(now, by time.Time) error {
+func (c *backendConn) await(now, by time.Time) error {
 	c.by, c.pause = by, firstLook
 	return c.SetReadDeadline(c.wake(now, by, firstLook))
 }
 
 // wake returns the time at which a waiting Read must stop: at by, or earlier for a call of
 // Client.Look.
-func (c *conn) wake(now, by time.Time, after time.Duration) time.Time {
+func (c *backendConn) wake(now, by time.Time, after time.Duration) time.Time {
 	if c.client == nil {
 		return by
 	}
@@ -27,7 +27,7 @@ func (c *conn) wake(now, by time.Time, after time.Duration) time.Time {
 }
 
 // Read implements net.Conn. Read fails with ErrLeft if the client has disconnected.
-func (c *conn) Read(p []byte) (int, error) {
+func (c *backendConn) Read(p []byte) (int, error) {
 	for {
 		n, err := c.receive(p)
 		if err == nil || c.client == nil || !isTimeout(err) {
@@ -41,7 +41,7 @@ func (c *conn) Read(p []byte) (int, error) {
 
 // goOn decides whether a Read continues after its deadline. If the final deadline has passed, goOn
 // returns late.
-func (c *conn) goOn(late error) error {
+func (c *backendConn) goOn(late error) error {
 	if c.upload != nil {
 		return c.upload.goOn(late)
 	}
@@ -56,7 +56,7 @@ func (c *conn) goOn(late error) error {
 }
 
 // look calls Client.Look, and returns the pause until the next call.
-func (c *conn) look() (again time.Duration, err error) {
+func (c *backendConn) look() (again time.Duration, err error) {
 	left, again := c.client.Look()
 	if left {
 		return 0, ErrLeft

@@ -104,7 +104,7 @@ type regions struct {
 	// lostAt is when state was last lost, in cluster time, ms; 0: never.
 	lostAt int64
 	said   uint64 // number of the newest statement
-	peers  map[string]*peer
+	peers  map[string]*remoteRegion
 	// rules has the IDs of the shared conditions, sorted. leaving has those that are gone, and remembered until
 	// their windows end. Both can be derived.
 	rules, leaving []uint64
@@ -112,8 +112,8 @@ type regions struct {
 	needs []Want
 }
 
-// peer is another region.
-type peer struct {
+// remoteRegion is another region.
+type remoteRegion struct {
 	// removed is the newest epoch of a removed region. Nothing of that epoch counts any more.
 	removed uint64
 	heard   Statement // the newest; Epoch 0: none
@@ -131,19 +131,19 @@ type peer struct {
 }
 
 // isRemoved reports whether the region was removed and has not come back.
-func (p *peer) isRemoved() bool { return p.heard.Epoch == 0 && p.removed != 0 }
+func (p *remoteRegion) isRemoved() bool { return p.heard.Epoch == 0 && p.removed != 0 }
 
 // hasReceived reports whether the responses up to number taken include the latest one. A response of an
 // earlier epoch is lost, so the region will never receive it.
-func (p *peer) hasReceived(taken uint64) bool {
+func (p *remoteRegion) hasReceived(taken uint64) bool {
 	return p.heard.Epoch != p.epoch || taken >= p.response.Number
 }
 
 // peer returns a region's record, which it makes if there is none. Snapshots do not share records.
-func (s *State) peer(name string) *peer {
+func (s *State) peer(name string) *remoteRegion {
 	p := s.regions.peers[name]
 	if p == nil {
-		p = &peer{}
+		p = &remoteRegion{}
 		s.regions.peers[name] = p
 	}
 	return p

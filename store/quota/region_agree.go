@@ -309,7 +309,7 @@ func (s *State) stance(r *rule, region string) (does stance, until int64) {
 }
 
 // said returns what the region has said of a condition; nil if it does not have it.
-func (p *peer) said(r *rule) *Stated {
+func (p *remoteRegion) said(r *rule) *Stated {
 	for i := range p.heard.Limits {
 		if one := &p.heard.Limits[i]; one.Limit.Domain == r.domain && one.Limit.Name == r.limit.Name() {
 			return one

@@ -208,7 +208,7 @@ func (r reader) regions(g *regions, v Version) {
 			return
 		}
 		last = name
-		g.peers[name] = &peer{removed: r.number("removed"), heard: r.statement(), epoch: r.number("epoch"), response: r.respond(), accepted: r.number("accepted"), unknown: r.time("unknown"),
+		g.peers[name] = &remoteRegion{removed: r.number("removed"), heard: r.statement(), epoch: r.number("epoch"), response: r.respond(), accepted: r.number("accepted"), unknown: r.time("unknown"),
 			past: wire.List(r.Reader, "past", maxCount, func() past { return past{ReadTarget(r.Reader), r.time("at")} })}
 		g.peers[name].unreachable = v >= Fifth && r.flag("unreachable")
 	}

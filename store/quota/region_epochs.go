@@ -16,7 +16,7 @@ type past struct {
 const longestPast = int64(400 * 24 * 3_600_000)
 
 // endEpoch remembers what the region has told of its conditions. Snapshots do not share the list.
-func (p *peer) endEpoch(now int64) {
+func (p *remoteRegion) endEpoch(now int64) {
 	list := slices.DeleteFunc(slices.Clone(p.past), func(one past) bool { return one.at < now-longestPast })
 	for i := range p.heard.Limits {
 		name := p.heard.Limits[i].Limit
@@ -31,7 +31,7 @@ func (p *peer) endEpoch(now int64) {
 
 // usedBefore returns the end of the running window if the region may have used units of it in a former epoch, and a later
 // time if it may have used units of the next window, because its clock is ahead. It returns 0 if the region has used nothing.
-func (s *State) usedBefore(p *peer, r *rule) int64 {
+func (s *State) usedBefore(p *remoteRegion, r *rule) int64 {
 	by := p.unknown
 	for i := range p.past {
 		if one := &p.past[i]; one.limit.Domain == r.domain && one.limit.Name == r.limit.Name() {

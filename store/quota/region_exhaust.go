@@ -182,7 +182,7 @@ func (s *State) Unconfirmed(to string) *TransferResponse {
 
 // inTransit returns the counters whose units are on their way to the region, if it has received the responses
 // up to number taken.
-func (p *peer) inTransit(taken uint64) map[Target]bool {
+func (p *remoteRegion) inTransit(taken uint64) map[Target]bool {
 	if p.hasReceived(taken) {
 		return nil
 	}

@@ -74,7 +74,7 @@ func (s *State) ReadRegions() RegionsReading {
 
 // onTheWay returns the units of running windows that the region has not confirmed. If it has begun a new epoch, they are
 // lost.
-func (p *peer) onTheWay(now int64) (units uint64) {
+func (p *remoteRegion) onTheWay(now int64) (units uint64) {
 	if p.hasReceived(p.heard.Taken) {
 		return 0
 	}

@@ -91,7 +91,7 @@ func NewState() *State {
 		params:  Params{LeaseMillis: DefaultLeaseMillis, LongLeaseMillis: DefaultLongLeaseMillis, MinLease: DefaultMinLease},
 		rules:   map[uint64]*rule{}, sessions: map[string]*session{}, signatures: newUsedSignatures(), calendar: endings(), sweep: endings(),
 		ended:   btree.NewBTreeGOptions((*ended).before, btree.Options{NoLocks: true}),
-		regions: regions{peers: map[string]*peer{}},
+		regions: regions{peers: map[string]*remoteRegion{}},
 		looks:   btree.NewBTreeGOptions(endedLook.before, btree.Options{NoLocks: true}), closings: endings(), retired: map[uint64]*rule{},
 	}
 }

@@ -54,11 +54,11 @@ func (s *State) SetLimits(domain string, limits []quota.Limit, salt string) {
 		}
 		list = append(list, r)
 		s.rules.Set(r.ID, r)
-		s.eachOf(r.ID, func(c counter) { s.put(s.share(c, r, "")) }) // the maximum may have changed
+		s.eachOf(r.ID, func(c semaphore) { s.put(s.share(c, r, "")) }) // the maximum may have changed
 	}
 	for _, r := range kept {
 		s.rules.Delete(r.ID)
-		s.eachOf(r.ID, func(c counter) {
+		s.eachOf(r.ID, func(c semaphore) {
 			s.counters.Delete(c)
 			s.changed = append(s.changed, c.id)
 		})

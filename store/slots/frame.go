@@ -124,7 +124,7 @@ func (s *State) TakeChanges() []quota.ID {
 // Holders lists the processes that hold places or wait for some.
 func (s *State) Holders() []Process {
 	seen := map[string]bool{}
-	s.counters.Scan(func(c counter) bool {
+	s.counters.Scan(func(c semaphore) bool {
 		for _, sh := range c.shares {
 			seen[sh.node] = true
 		}

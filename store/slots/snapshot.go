@@ -34,7 +34,7 @@ func (s *State) WriteTo(w io.Writer) (int64, error) {
 	})
 	b = wire.AppendUints(b, uint64(s.counters.Len()))
 	var grants []byte
-	s.counters.Scan(func(c counter) bool {
+	s.counters.Scan(func(c semaphore) bool {
 		b = wire.AppendUints(appendID(b, c.id), uint64(c.limitValue), uint64(len(c.shares)))
 		for _, sh := range c.shares {
 			b = wire.AppendUints(wire.AppendString(b, sh.node), uint64(sh.held), uint64(sh.want), wire.Zigzag(sh.since), wire.Zigzag(sh.next), sh.asked)
@@ -86,7 +86,7 @@ func Decode(b []byte) (*State, error) {
 		if r.Err() != nil {
 			return nil, r.Err()
 		}
-		c := counter{id: readID(r), limitValue: uint32(r.Uint("limit", 0, MaxSlots))}
+		c := semaphore{id: readID(r), limitValue: uint32(r.Uint("limit", 0, MaxSlots))}
 		c.shares = wire.List(r, "shares", most, func() share {
 			return share{
 				node: r.String("node", 1, 64), held: uint32(r.Uint("held", 0, math.MaxUint32)), want: uint32(r.Uint("want", 0, MaxSlots)),

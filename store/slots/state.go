@@ -27,7 +27,7 @@ type State struct {
 	lastID   uint64
 	rules    *btree.Map[uint64, *Rule]
 	domains  *btree.Map[string, []*Rule]
-	counters *btree.BTreeG[counter]
+	counters *btree.BTreeG[semaphore]
 	sessions *btree.Map[string, session]
 	// changed lists the counters that have changed since TakeChanges.
 	changed []quota.ID
@@ -55,8 +55,8 @@ const (
 	confirmSlack = 20
 )
 
-// counter is who uses the places of a condition, or of one caller.
-type counter struct {
+// semaphore is who uses the places of a condition, or of one caller.
+type semaphore struct {
 	id quota.ID
 	// limitValue is the maximum that the caller's plan gives; 0 is the maximum of the condition.
 	limitValue uint32
@@ -84,7 +84,7 @@ type share struct {
 func NewState() *State {
 	return &State{
 		rules: btree.NewMap[uint64, *Rule](0), domains: btree.NewMap[string, []*Rule](0), sessions: btree.NewMap[string, session](0),
-		counters: btree.NewBTreeGOptions(func(a, b counter) bool { return compare(a.id, b.id) < 0 }, btree.Options{NoLocks: true}),
+		counters: btree.NewBTreeGOptions(func(a, b semaphore) bool { return compare(a.id, b.id) < 0 }, btree.Options{NoLocks: true}),
 	}
 }
 
@@ -134,15 +134,15 @@ func (s *State) respond(f *Batch) Result {
 	return res
 }
 
-func (s *State) counter(id quota.ID) counter {
-	if c, ok := s.counters.Get(counter{id: id}); ok {
+func (s *State) counter(id quota.ID) semaphore {
+	if c, ok := s.counters.Get(semaphore{id: id}); ok {
 		return c
 	}
-	return counter{id: id}
+	return semaphore{id: id}
 }
 
 // put stores a counter, unless nobody uses it.
-func (s *State) put(c counter) {
+func (s *State) put(c semaphore) {
 	if len(c.shares) == 0 {
 		s.counters.Delete(c)
 	} else {
@@ -152,9 +152,9 @@ func (s *State) put(c counter) {
 }
 
 // eachOf visits the counters of a rule. visit may change them.
-func (s *State) eachOf(rule uint64, visit func(counter)) {
-	var list []counter
-	s.counters.Ascend(counter{id: quota.ID{Rule: rule}}, func(c counter) bool {
+func (s *State) eachOf(rule uint64, visit func(semaphore)) {
+	var list []semaphore
+	s.counters.Ascend(semaphore{id: quota.ID{Rule: rule}}, func(c semaphore) bool {
 		if c.id.Rule == rule {
 			list = append(list, c)
 		}
@@ -181,8 +181,8 @@ func (s *State) Forget(node string) {
 }
 
 func (s *State) free(node string) (freed bool) {
-	var list []counter
-	s.counters.Scan(func(c counter) bool {
+	var list []semaphore
+	s.counters.Scan(func(c semaphore) bool {
 		if slices.ContainsFunc(c.shares, func(sh share) bool { return sh.node == node }) {
 			list = append(list, c)
 		}
@@ -201,7 +201,7 @@ func (s *State) free(node string) (freed bool) {
 }
 
 // take applies what a node says of a counter.
-func (s *State) take(c counter, node string, item Item, r *Rule) counter {
+func (s *State) take(c semaphore, node string, item Item, r *Rule) semaphore {
 	c.limitValue = item.LimitValue
 	c.shares = slices.Clone(c.shares)
 	i, ok := slices.BinarySearchFunc(c.shares, node, func(sh share, node string) int { return strings.Compare(sh.node, node) })
@@ -244,17 +244,17 @@ func (sh share) turn() int64 {
 	return sh.since
 }
 
-func (c counter) find(node string) (int, bool) {
+func (c semaphore) find(node string) (int, bool) {
 	return slices.BinarySearchFunc(c.shares, node, func(sh share, node string) int { return strings.Compare(sh.node, node) })
 }
 
-func (c counter) waits(node string) bool {
+func (c semaphore) waits(node string) bool {
 	i, ok := c.find(node)
 	return ok && c.shares[i].want > 0
 }
 
 // max returns the maximum of the counter.
-func (c counter) max(r *Rule) uint32 {
+func (c semaphore) max(r *Rule) uint32 {
 	if c.limitValue > 0 {
 		return c.limitValue
 	}
@@ -262,7 +262,7 @@ func (c counter) max(r *Rule) uint32 {
 }
 
 // free returns the number of places that no node holds.
-func (c counter) free(r *Rule) uint32 {
+func (c semaphore) free(r *Rule) uint32 {
 	held := uint32(0)
 	for _, sh := range c.shares {
 		held += sh.held
@@ -275,7 +275,7 @@ func (c counter) free(r *Rule) uint32 {
 //
 // reporter is the node whose frame is being applied, if any. It is evidently running, so its grant may have any
 // size, whereas other nodes get a single slot.
-func (s *State) share(c counter, r *Rule, reporter string) counter {
+func (s *State) share(c semaphore, r *Rule, reporter string) semaphore {
 	c.shares = slices.Clone(c.shares)
 	var responded *share
 	for free := c.free(r); free > 0; free-- {
@@ -312,7 +312,7 @@ func (s *State) awaitConfirmation(sh *share) {
 }
 
 // tidy removes the shares of nodes that neither hold places nor wait for some.
-func (c counter) tidy() counter {
+func (c semaphore) tidy() semaphore {
 	c.shares = slices.DeleteFunc(c.shares, func(sh share) bool { return sh.held == 0 && sh.want == 0 })
 	return c
 }

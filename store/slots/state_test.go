@@ -64,7 +64,7 @@ func TestNeverOver(t *testing.T) {
 				}
 			},
 			"": func(t *rapid.T) {
-				s.counters.Scan(func(c counter) bool {
+				s.counters.Scan(func(c semaphore) bool {
 					held := uint64(0)
 					for _, sh := range c.shares {
 						held += uint64(sh.held)

@@ -29,8 +29,8 @@ const (
 	maxTextBytes = 2 << 10
 )
 
-// conn is a connection to a node of another region.
-type conn struct {
+// regionConn is a connection to a node of another region.
+type regionConn struct {
 	url    string // https://HOST:PORT
 	region string
 	own    func() string // ID of this cluster
@@ -60,9 +60,9 @@ func (e *elsewhere) Error() string { return e.text }
 // dialRepeatedly is like dial, but starts further attempts while the first one is silent, and returns the
 // first outcome. An attempt that began during an outage may hang although the link has returned, because its
 // packets were dropped.
-func dialRepeatedly(ctx context.Context, secure *tls.Config, address, region string, own func() string) (*conn, error) {
+func dialRepeatedly(ctx context.Context, secure *tls.Config, address, region string, own func() string) (*regionConn, error) {
 	type outcome struct {
-		c   *conn
+		c   *regionConn
 		err error
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -91,14 +91,14 @@ func dialRepeatedly(ctx context.Context, secure *tls.Config, address, region str
 }
 
 // dial connects to a node, and makes sure that it belongs to the region.
-func dial(ctx context.Context, secure *tls.Config, address, region string, own func() string) (*conn, error) {
+func dial(ctx context.Context, secure *tls.Config, address, region string, own func() string) (*regionConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, silence)
 	defer cancel()
 	u, err := url.Parse(address)
 	if err != nil {
 		return nil, err
 	}
-	c := &conn{url: strings.TrimSuffix(address, "/"), region: region, own: own, heard: new(atomic.Int64), left: make(chan struct{})}
+	c := &regionConn{url: strings.TrimSuffix(address, "/"), region: region, own: own, heard: new(atomic.Int64), left: make(chan struct{})}
 	transport := &http.Transport{
 		TLSClientConfig: secure.Clone(), // a transport changes its configuration
 		Protocols:       new(http.Protocols),
@@ -158,7 +158,7 @@ func (l listening) Read(b []byte) (int, error) {
 
 // watch greets the node until the connection is over, and tells how long each greeting took. It closes
 // the connection. A node that is busy with a large message may answer late, but it does not fall silent.
-func (c *conn) watch(ctx context.Context, onHeartbeat func(time.Duration)) {
+func (c *regionConn) watch(ctx context.Context, onHeartbeat func(time.Duration)) {
 	defer c.http.Close()
 	tick := time.NewTicker(heartbeatInterval)
 	defer tick.Stop()
@@ -191,14 +191,14 @@ func (c *conn) watch(ctx context.Context, onHeartbeat func(time.Duration)) {
 }
 
 // leave ends the use of the connection for new messages. Messages under way can still end.
-func (c *conn) leave(why error) {
+func (c *regionConn) leave(why error) {
 	c.once.Do(func() {
 		c.why = why
 		close(c.left)
 	})
 }
 
-func (c *conn) isLeft() bool {
+func (c *regionConn) isLeft() bool {
 	select {
 	case <-c.left:
 		return true
@@ -208,7 +208,7 @@ func (c *conn) isLeft() bool {
 }
 
 // wait returns why the connection was left.
-func (c *conn) wait(ctx context.Context) error {
+func (c *regionConn) wait(ctx context.Context) error {
 	select {
 	case <-c.left:
 		return c.why
@@ -218,13 +218,13 @@ func (c *conn) wait(ctx context.Context) error {
 }
 
 // ask brings a message to the node.
-func (c *conn) ask(ctx context.Context, message []byte) ([]byte, error) {
+func (c *regionConn) ask(ctx context.Context, message []byte) ([]byte, error) {
 	return c.request(ctx, http.MethodPost, message)
 }
 
 // request sends one request: a greeting with GET, a message with POST. The error is a *refusal if other nodes would
 // refuse, too, and *elsewhere if another node may answer.
-func (c *conn) request(ctx context.Context, method string, message []byte) ([]byte, error) {
+func (c *regionConn) request(ctx context.Context, method string, message []byte) ([]byte, error) {
 	req, err := http.NewRequestWithContext(ctx, method, c.url+pathPrefix+url.PathEscape(c.region), bytes.NewReader(message))
 	if err != nil {
 		return nil, err

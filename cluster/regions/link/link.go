@@ -52,7 +52,7 @@ var ErrAskAnother = errors.New("another node of the region may be able to answer
 // Links connect a node to the other regions. All methods may be called from any goroutine.
 type Links struct {
 	cfg   Config
-	peers map[string]*peer
+	peers map[string]*remoteRegion
 
 	ctx        context.Context
 	stop       context.CancelFunc
@@ -114,7 +114,7 @@ func Open(cfg Config) (*Links, error) {
 	if cfg.Cluster == nil {
 		cfg.Cluster = func() string { return "" }
 	}
-	l := &Links{cfg: cfg, peers: map[string]*peer{}}
+	l := &Links{cfg: cfg, peers: map[string]*remoteRegion{}}
 	l.ctx, l.stop = context.WithCancel(context.Background())
 	for region, urls := range cfg.Peers {
 		p := newPeer(region, urls, secure, &cfg)

@@ -29,8 +29,8 @@ const (
 	maxReasons = 8
 )
 
-// peer is another region, with a connection to one of its nodes.
-type peer struct {
+// remoteRegion is another region, with a connection to one of its nodes.
+type remoteRegion struct {
 	region string
 	urls   []string
 	secure *tls.Config
@@ -40,7 +40,7 @@ type peer struct {
 	sending, responding chan struct{}
 
 	mu   sync.Mutex
-	conn *conn // nil: there is none
+	conn *regionConn // nil: there is none
 	// problems are why no node could be reached in the last round, in the order of urls; nil while a node
 	// can be reached, or while that is not known yet.
 	problems []error
@@ -53,8 +53,8 @@ type peer struct {
 	sent, failures uint64
 }
 
-func newPeer(region string, urls []string, secure *tls.Config, cfg *Config) *peer {
-	return &peer{
+func newPeer(region string, urls []string, secure *tls.Config, cfg *Config) *remoteRegion {
+	return &remoteRegion{
 		region: region, urls: urls, secure: secure, own: cfg.Cluster, logger: cfg.Logger,
 		sending: make(chan struct{}, maxMessages), responding: make(chan struct{}, maxMessages),
 		changed: make(chan struct{}),
@@ -63,7 +63,7 @@ func newPeer(region string, urls []string, secure *tls.Config, cfg *Config) *pee
 
 // run keeps a connection to a node of the region. It goes through the addresses in their order, and
 // begins again after the last one.
-func (p *peer) run(ctx context.Context) {
+func (p *remoteRegion) run(ctx context.Context) {
 	var watches sync.WaitGroup
 	defer watches.Wait()
 	problems := make([]error, len(p.urls))  // why an address failed the last time
@@ -113,13 +113,17 @@ func (p *peer) run(ctx context.Context) {
 }
 
 // use makes c the connection for new messages.
-func (p *peer) use(c *conn) { p.change(func() { p.conn, p.problems, p.rejected = c, nil, nil }) }
+func (p *remoteRegion) use(c *regionConn) {
+	p.change(func() { p.conn, p.problems, p.rejected = c, nil, nil })
+}
 
 // lost notes that no node can be reached. New messages fail at once, until there is a connection again.
-func (p *peer) lost(problems []error) { p.change(func() { p.problems = slices.Clone(problems) }) }
+func (p *remoteRegion) lost(problems []error) {
+	p.change(func() { p.problems = slices.Clone(problems) })
+}
 
 // leave sends no new messages through c.
-func (p *peer) leave(c *conn, why error) {
+func (p *remoteRegion) leave(c *regionConn, why error) {
 	c.leave(why)
 	p.change(func() {
 		if p.conn == c {
@@ -128,7 +132,7 @@ func (p *peer) leave(c *conn, why error) {
 	})
 }
 
-func (p *peer) change(do func()) {
+func (p *remoteRegion) change(do func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	do()
@@ -137,7 +141,7 @@ func (p *peer) change(do func()) {
 }
 
 // current returns the connection. It waits for one, unless no node of the region could be reached.
-func (p *peer) current(ctx context.Context) (*conn, error) {
+func (p *remoteRegion) current(ctx context.Context) (*regionConn, error) {
 	for {
 		p.mu.Lock()
 		c, problems, changed := p.conn, p.problems, p.changed
@@ -174,7 +178,7 @@ func all(urls []string, problems []error) error {
 }
 
 // send brings a message to the region.
-func (p *peer) send(ctx context.Context, message []byte) (response []byte, err error) {
+func (p *remoteRegion) send(ctx context.Context, message []byte) (response []byte, err error) {
 	select {
 	case p.sending <- struct{}{}:
 		defer func() { <-p.sending }()
@@ -211,7 +215,7 @@ func (p *peer) send(ctx context.Context, message []byte) (response []byte, err e
 }
 
 // sentOne notes how a message has ended.
-func (p *peer) sentOne(err error) {
+func (p *remoteRegion) sentOne(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.sent++
@@ -225,14 +229,14 @@ func (p *peer) sentOne(err error) {
 }
 
 // onHeartbeat notes that the region has answered a greeting.
-func (p *peer) onHeartbeat(roundTrip time.Duration) {
+func (p *remoteRegion) onHeartbeat(roundTrip time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.last, p.roundTrip = time.Now(), roundTrip
 }
 
 // cluster returns the ID of the cluster to which the connection leads; empty if that is not known now.
-func (p *peer) cluster() string {
+func (p *remoteRegion) cluster() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.conn == nil {
@@ -243,7 +247,7 @@ func (p *peer) cluster() string {
 }
 
 // meet notes that another cluster than the linked one has the name of the region. The log gets it once.
-func (p *peer) meet(other, linked string) {
+func (p *remoteRegion) meet(other, linked string) {
 	p.mu.Lock()
 	former := p.double
 	p.double = other
@@ -255,13 +259,13 @@ func (p *peer) meet(other, linked string) {
 }
 
 // asked notes that the region has asked.
-func (p *peer) asked() {
+func (p *remoteRegion) asked() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.last = time.Now()
 }
 
-func (p *peer) contact() Contact {
+func (p *remoteRegion) contact() Contact {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c := Contact{Region: p.region, Addresses: slices.Clone(p.urls), Last: p.last, RoundTrip: p.roundTrip}

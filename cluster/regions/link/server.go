@@ -62,7 +62,7 @@ func (l *Links) serve(secure *tls.Config) {
 
 // from returns the region that sends a request. If the two ends do not fit together, it writes an error response that
 // names the setting to correct, and returns nil.
-func (l *Links) from(w http.ResponseWriter, r *http.Request) *peer {
+func (l *Links) from(w http.ResponseWriter, r *http.Request) *remoteRegion {
 	_, from, _ := pki.PeerOf(r.TLS.PeerCertificates[0]) // the handshake has checked it
 	to, own := r.PathValue("region"), l.cfg.Region
 	p := l.peers[from]

@@ -56,12 +56,12 @@ func Split(line []byte) (header.Field, error) {
 		return header.Field{}, BadName
 	}
 	name := line[:colon]
-	return header.Field{Name: name, Value: header.Trim(line[colon+1:]), Rules: header.Lookup(name)}, nil
+	return header.Field{Name: name, Value: header.Trim(line[colon+1:]), Traits: header.Lookup(name)}, nil
 }
 
 // Fields appends the fields of a header block to a list, as Split reads them, up to the empty line
 // at the end of the block or until the list has more than most. seen is the rules of all of them.
-func Fields(list header.List, block []byte, most int) (all header.List, seen header.Rules, err error) {
+func Fields(list header.List, block []byte, most int) (all header.List, seen header.Traits, err error) {
 	for len(block) > 0 && len(list) <= most {
 		line, rest, err := Line(block)
 		if err != nil {
@@ -75,7 +75,7 @@ func Fields(list header.List, block []byte, most int) (all header.List, seen hea
 			return list, seen, err
 		}
 		list, block = append(list, f), rest
-		seen |= f.Rules
+		seen |= f.Traits
 	}
 	return list, seen, nil
 }

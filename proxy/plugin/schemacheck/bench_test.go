@@ -31,8 +31,8 @@ func orders(n int) []byte {
 
 // BenchmarkBody checks bodies, also with the library that only compiles the schemas here.
 func BenchmarkBody(b *testing.B) {
-	rules, _ := compile([]string{ordersSchema})
-	content := &Content{mediaType: "application/json", rule: rules[0]}
+	validators, _ := compile([]string{ordersSchema})
+	content := &Content{mediaType: "application/json", validator: validators[0]}
 	from, err := jsonschema.UnmarshalJSON(strings.NewReader(ordersSchema))
 	if err != nil {
 		b.Fatal(err)

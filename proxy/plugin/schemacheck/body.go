@@ -7,8 +7,8 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// bodyRule is what bodies must be.
-type bodyRule struct {
+// bodyValidator is what bodies must be.
+type bodyValidator struct {
 	required bool
 	content  []*Content
 	types    string // those of content, for people
@@ -17,15 +17,15 @@ type bodyRule struct {
 // Content checks bodies of one media type. It is read-only.
 type Content struct {
 	mediaType string
-	*rule
+	*validator
 	forms map[string]catalog.Form
 }
 
-func (s *Set) body(from *catalog.BodyContract) *bodyRule {
-	b := &bodyRule{required: from.Required}
+func (s *Set) body(from *catalog.BodyContract) *bodyValidator {
+	b := &bodyValidator{required: from.Required}
 	var types []string
 	for _, one := range from.Content {
-		b.content = append(b.content, &Content{one.Type, s.rule(one.Schema), one.Forms})
+		b.content = append(b.content, &Content{one.Type, s.validator(one.Schema), one.Forms})
 		types = append(types, one.Type)
 	}
 	const few = 5
@@ -66,11 +66,11 @@ func (e *Endpoint) Of(mediaType []byte) (how *Content, violation string) {
 		}
 		return nil, "the header Content-Type must be " + e.body.types
 	}
-	if how.rule == nil || !catalog.IsJSON(given) && given != catalog.FormType {
+	if how.validator == nil || !catalog.IsJSON(given) && given != catalog.FormType {
 		return nil, ""
 	}
 	if how.mediaType != given { // it is a range
-		how = &Content{given, how.rule, how.forms}
+		how = &Content{given, how.validator, how.forms}
 	}
 	return how, ""
 }
@@ -102,7 +102,7 @@ func (c *Content) Check(body []byte) (violation string) {
 	if err := k.read(body); err != nil {
 		return "the body " + err.Error()
 	}
-	if k.root(c.rule) {
+	if k.root(c.validator) {
 		return ""
 	}
 	return k.message("$")
@@ -154,7 +154,7 @@ func (c *check) form(name string, how *Content, body []byte) string {
 	for i := range c.pairs {
 		one := &c.pairs[i]
 		key, rest := one.name, []byte(nil)
-		if at := bytes.IndexByte(key, '['); at > 0 && how.rule.part(string(key)) == nil {
+		if at := bytes.IndexByte(key, '['); at > 0 && how.validator.part(string(key)) == nil {
 			key, rest = key[:at], key[at:]
 		}
 		if f := all.in(key); rest != nil {
@@ -166,8 +166,8 @@ func (c *check) form(name string, how *Content, body []byte) string {
 	first := ""
 	for _, asText := range [...]bool{false, true} {
 		c.start()
-		c.field(&all, how.rule, asText, how.forms)
-		if c.root(how.rule) {
+		c.field(&all, how.validator, asText, how.forms)
+		if c.root(how.validator) {
 			return ""
 		}
 		if first == "" {
@@ -178,7 +178,7 @@ func (c *check) form(name string, how *Content, body []byte) string {
 }
 
 // field adds what was sent for a field.
-func (c *check) field(f *field, r *rule, asText bool, forms map[string]catalog.Form) {
+func (c *check) field(f *field, r *validator, asText bool, forms map[string]catalog.Form) {
 	kinds := r.accepts()
 	switch {
 	case f.fields != nil && kinds != every && kinds&array != 0 && kinds&object == 0:

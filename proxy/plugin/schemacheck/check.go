@@ -48,7 +48,7 @@ func (m *violation) likelihood(at int32) int {
 }
 
 type location struct {
-	*rule
+	*validator
 	at int32
 }
 
@@ -87,7 +87,7 @@ const (
 const tooComplex = "takes too long to check: it is nested too deep for its schema, or too long for a pattern"
 
 // root checks the tree from its first value on.
-func (c *check) root(r *rule) (ok bool) {
+func (c *check) root(r *validator) (ok bool) {
 	c.steps = leastSteps + stepsForValue*len(c.values)
 	c.violation, c.active = violation{}, c.active[:0]
 	if ok = c.is(r, 0); c.steps < 0 {
@@ -103,7 +103,7 @@ func (c *check) wrong(at int32, what string) bool {
 }
 
 // is tells whether the value at a place matches a rule. If it does not, the mistake says why.
-func (c *check) is(r *rule, at int32) bool {
+func (c *check) is(r *validator, at int32) bool {
 	if r == nil {
 		return true
 	}
@@ -145,7 +145,7 @@ func (c *check) is(r *rule, at int32) bool {
 }
 
 // others checks the rules for the same value.
-func (c *check) others(r *rule, at int32) bool {
+func (c *check) others(r *validator, at int32) bool {
 	if r.all == nil && r.any == nil && r.one == nil && r.not == nil && r.when == nil {
 		return true
 	}
@@ -194,9 +194,9 @@ const longestChoice = 100
 
 // matching counts the rules that a value matches, up to enough. If it matches none, the mistake is
 // that of the rule which was most likely meant: where most of the value is right.
-func (c *check) matching(rules []*rule, at int32, enough int) (n int) {
+func (c *check) matching(validators []*validator, at int32, enough int) (n int) {
 	var likely violation
-	for i, r := range rules {
+	for i, r := range validators {
 		c.violation = violation{}
 		if c.is(r, at) {
 			if n++; n == enough {
@@ -217,7 +217,7 @@ func (c *check) matching(rules []*rule, at int32, enough int) (n int) {
 		return n
 	}
 	if c.violation = likely; likely.likelihood(at) == 0 {
-		kinds := kindsOfAny(rules)
+		kinds := kindsOfAny(validators)
 		c.violation.what = "must be " + nameOf(kinds, false) + ", not " + nameOf(c.values[at].kind, false)
 	}
 	return 0

@@ -14,11 +14,11 @@ import (
 // violationOf checks a JSON text against the first of some schemas.
 func violationOf(t testing.TB, body string, schemas ...string) string {
 	t.Helper()
-	rules, faults := compile(schemas)
+	validators, faults := compile(schemas)
 	if faults != nil {
 		t.Fatalf("%s: %v", schemas, faults)
 	}
-	return (&Content{mediaType: "application/json", rule: rules[0]}).Check([]byte(body))
+	return (&Content{mediaType: "application/json", validator: validators[0]}).Check([]byte(body))
 }
 
 // TestViolations: the first mistake is named with its place.
@@ -111,10 +111,10 @@ func TestRecursion(t *testing.T) {
 		`"/":{"get":{"parameters":[{"in":"query","name":"a","style":"deepObject","schema":{"type":"object","allOf":[{"$ref":"#/components/schemas/A"}]}}]}}`)["GET /"]
 	_ = e.Parameters(read(t, "/?a[b]=1", ""))
 	// Each level doubles the ways through these schemas.
-	rule := `{"oneOf":[{"type":"object","properties":{"op":{"const":"and"},"of":{"type":"array","items":{"$ref":"#/$defs/0"}}}},
+	validator := `{"oneOf":[{"type":"object","properties":{"op":{"const":"and"},"of":{"type":"array","items":{"$ref":"#/$defs/0"}}}},
 		{"type":"object","properties":{"of":{"type":"array","items":{"$ref":"#/$defs/0"}},"op":{"const":"or"}}}]}`
 	body := strings.Repeat(`{"of":[`, 90) + strings.Repeat(`],"op":"or"}`, 90)
-	if got := violationOf(t, body, rule); got != "$ "+tooComplex {
+	if got := violationOf(t, body, validator); got != "$ "+tooComplex {
 		t.Errorf("%q", got)
 	}
 	if got := violationOf(t, `"`+strings.Repeat("a", 1<<20)+`"`, `{"pattern":"^(a|b|ab){1,900}x$"}`); got != "$ "+tooComplex {
@@ -141,7 +141,7 @@ func TestLikeLibrary(t *testing.T) {
 		if err != nil {
 			t.Fatal(err, whole)
 		}
-		rules, faults := compile(schemas)
+		validators, faults := compile(schemas)
 		if faults != nil {
 			t.Fatal(faults)
 		}
@@ -151,7 +151,7 @@ func TestLikeLibrary(t *testing.T) {
 			if err != nil {
 				t.Fatal(err, body)
 			}
-			got := (&Content{mediaType: "application/json", rule: rules[0]}).Check([]byte(body))
+			got := (&Content{mediaType: "application/json", validator: validators[0]}).Check([]byte(body))
 			if err := want.Validate(v); (err == nil) != (got == "") {
 				t.Fatalf("schema %s\nvalue %s\ngot %q, want %v", whole, body, got, err)
 			}

@@ -24,19 +24,19 @@ func Check(schemas []string) []catalog.SchemaFault {
 // their references: it would look for each schema in a list, which takes minutes if thousands
 // refer to each other.
 type compiler struct {
-	library *jsonschema.Compiler
-	rules   []*rule // by the number of the schema
+	library    *jsonschema.Compiler
+	validators []*validator // by the number of the schema
 	// skipped are the patterns that are not checked.
 	skipped []catalog.SchemaFault
 }
 
-func compile(schemas []string) (rules []*rule, faults []catalog.SchemaFault) {
+func compile(schemas []string) (validators []*validator, faults []catalog.SchemaFault) {
 	c, faults := compileAll(schemas)
-	return c.rules, faults
+	return c.validators, faults
 }
 
 func compileAll(schemas []string) (c *compiler, faults []catalog.SchemaFault) {
-	c = &compiler{library: jsonschema.NewCompiler(), rules: make([]*rule, len(schemas))}
+	c = &compiler{library: jsonschema.NewCompiler(), validators: make([]*validator, len(schemas))}
 	c.library.DefaultDraft(jsonschema.Draft2020)
 	c.library.AssertFormat()
 	c.library.UseLoader(noLoader{})
@@ -44,10 +44,10 @@ func compileAll(schemas []string) (c *compiler, faults []catalog.SchemaFault) {
 	first := make(map[string]int, len(schemas)) // by text: most parameters of a large document have the same few schemas
 	for i, text := range schemas {
 		if at, ok := first[text]; ok {
-			c.rules[i] = c.rules[at]
+			c.validators[i] = c.validators[at]
 			continue
 		}
-		first[text], c.rules[i] = i, new(rule)
+		first[text], c.validators[i] = i, new(validator)
 	}
 	found, skipped := map[int][]catalog.SchemaFault{}, []catalog.SchemaFault(nil)
 	for i, text := range schemas {
@@ -65,10 +65,10 @@ func compileAll(schemas []string) (c *compiler, faults []catalog.SchemaFault) {
 		}
 	}
 	if c.skipped = skipped; skipped != nil {
-		settle(c.rules)
+		settle(c.validators)
 	}
 	if faults == nil {
-		markCycles(c.rules)
+		markCycles(c.validators)
 	}
 	return c, faults
 }
@@ -92,7 +92,7 @@ func (c *compiler) compile(i int, schema string) []catalog.SchemaFault {
 	if err != nil {
 		return faultsOf(err)
 	}
-	c.fill(c.rules[i], s)
+	c.fill(c.validators[i], s)
 	return nil
 }
 
@@ -116,12 +116,12 @@ func hideReferences(v any) {
 
 const refPrefix = "#/$defs/"
 
-// rule makes a rule of a compiled schema; nil for one that everything matches.
-func (c *compiler) rule(s *jsonschema.Schema) *rule {
+// validator makes a rule of a compiled schema; nil for one that everything matches.
+func (c *compiler) validator(s *jsonschema.Schema) *validator {
 	if s == nil || s.Bool != nil && *s.Bool {
 		return nil
 	}
-	r := new(rule)
+	r := new(validator)
 	c.fill(r, s)
 	if r.bare && len(r.all) == 1 {
 		return r.all[0]
@@ -130,24 +130,24 @@ func (c *compiler) rule(s *jsonschema.Schema) *rule {
 }
 
 // anything is a rule that lets everything pass, where it matters that there is one.
-var anything = &rule{types: every, accepted: every}
+var anything = &validator{types: every, accepted: every}
 
 // present is the rule of a schema, nil only if there is no schema.
-func (c *compiler) present(s *jsonschema.Schema) *rule {
-	if r := c.rule(s); r != nil || s == nil {
+func (c *compiler) present(s *jsonschema.Schema) *validator {
+	if r := c.validator(s); r != nil || s == nil {
 		return r
 	}
 	return anything
 }
 
-func (c *compiler) list(from []*jsonschema.Schema) (list []*rule) {
+func (c *compiler) list(from []*jsonschema.Schema) (list []*validator) {
 	for _, s := range from {
-		list = append(list, c.rule(s))
+		list = append(list, c.validator(s))
 	}
 	return list
 }
 
-func (c *compiler) fill(r *rule, s *jsonschema.Schema) {
+func (c *compiler) fill(r *validator, s *jsonschema.Schema) {
 	r.types = every
 	if s.Bool != nil {
 		r.never = !*s.Bool
@@ -162,13 +162,13 @@ func (c *compiler) fill(r *rule, s *jsonschema.Schema) {
 	}
 	if s.Const != nil {
 		if r.allowed != nil {
-			r.all = append(r.all, &rule{types: every, allowed: r.allowed})
+			r.all = append(r.all, &validator{types: every, allowed: r.allowed})
 		}
 		r.allowed = valuesOf([]any{*s.Const})
 	}
 	r.all = append(r.all, c.list(s.AllOf)...)
 	r.any, r.one = c.list(s.AnyOf), c.list(s.OneOf)
-	r.not, r.when, r.then, r.without = c.rule(s.Not), c.present(s.If), c.rule(s.Then), c.rule(s.Else)
+	r.not, r.when, r.then, r.without = c.validator(s.Not), c.present(s.If), c.validator(s.Then), c.validator(s.Else)
 	if s.Not != nil && r.not == nil {
 		r.never = true
 	}
@@ -176,8 +176,8 @@ func (c *compiler) fill(r *rule, s *jsonschema.Schema) {
 	r.bare = !r.never && r.types == every && r.allowed == nil && r.all == nil && r.any == nil && r.one == nil && r.not == nil && r.when == nil &&
 		r.objects == nil && r.arrays == nil && r.texts == nil && r.numbers == nil
 	if number, ok := strings.CutPrefix(s.Comment, refPrefix); ok {
-		if i, err := strconv.Atoi(number); err == nil && i < len(c.rules) {
-			r.all = append(r.all, c.rules[i])
+		if i, err := strconv.Atoi(number); err == nil && i < len(c.validators) {
+			r.all = append(r.all, c.validators[i])
 		}
 	}
 }
@@ -244,11 +244,11 @@ func (c *compiler) objects(s *jsonschema.Schema) *objects {
 		return nil
 	}
 	o := &objects{
-		properties: map[string]property{}, required: s.Required, unevaluated: c.present(s.UnevaluatedProperties), names: c.rule(s.PropertyNames),
+		properties: map[string]property{}, required: s.Required, unevaluated: c.present(s.UnevaluatedProperties), names: c.validator(s.PropertyNames),
 		fewest: intOr(s.MinProperties, 0), most: intOr(s.MaxProperties, -1), dependents: s.DependentRequired,
 	}
 	for name, of := range s.Properties {
-		o.properties[name] = property{rule: c.rule(of), known: true}
+		o.properties[name] = property{validator: c.validator(of), known: true}
 	}
 	for i, name := range s.Required {
 		if i < 64 {
@@ -258,27 +258,27 @@ func (c *compiler) objects(s *jsonschema.Schema) *objects {
 		}
 	}
 	for expression, of := range s.PatternProperties {
-		p := patternRule{expression.(*pattern), c.rule(of)}
+		p := patternValidator{expression.(*pattern), c.validator(of)}
 		if p.skipped { // any name may match
 			c.skip(s.Location, "patternProperties", p.text)
-			p.rule = nil
+			p.validator = nil
 		}
 		o.patterns = append(o.patterns, p)
 	}
-	slices.SortFunc(o.patterns, func(a, b patternRule) int { return strings.Compare(a.String(), b.String()) })
+	slices.SortFunc(o.patterns, func(a, b patternValidator) int { return strings.Compare(a.String(), b.String()) })
 	switch of := s.AdditionalProperties.(type) {
 	case bool:
 		if o.additional = anything; !of {
-			o.additional = &rule{never: true}
+			o.additional = &validator{never: true}
 		}
 	case *jsonschema.Schema:
 		o.additional = c.present(of)
 	}
 	for name, of := range s.DependentSchemas {
-		if o.dependentRules == nil {
-			o.dependentRules = map[string]*rule{}
+		if o.dependentValidators == nil {
+			o.dependentValidators = map[string]*validator{}
 		}
-		o.dependentRules[name] = c.rule(of)
+		o.dependentValidators[name] = c.validator(of)
 	}
 	return o
 }

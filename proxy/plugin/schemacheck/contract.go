@@ -13,23 +13,23 @@ import (
 )
 
 // Set has the schemas of a domain. It is read-only.
-type Set struct{ rules []*rule }
+type Set struct{ validators []*validator }
 
 // NewSet compiles the schemas of a domain.
 func NewSet(d *catalog.Domain) (*Set, error) {
-	rules, faults := compile(d.Schemas)
+	validators, faults := compile(d.Schemas)
 	if faults != nil {
 		return nil, fmt.Errorf("schema %d: %s", faults[0].Schema, faults[0].Message)
 	}
-	return &Set{rules}, nil
+	return &Set{validators}, nil
 }
 
-// rule is that of a schema.
-func (s *Set) rule(schema int) *rule {
-	if schema == catalog.NoSchema || schema >= len(s.rules) {
+// validator is that of a schema.
+func (s *Set) validator(schema int) *validator {
+	if schema == catalog.NoSchema || schema >= len(s.validators) {
 		return nil
 	}
-	return s.rules[schema]
+	return s.validators[schema]
 }
 
 // Endpoint checks the requests of one endpoint. It is read-only.
@@ -39,15 +39,15 @@ type Endpoint struct {
 	inQuery bool
 	// pattern finds the variables of the path; nil: no parameter needs one.
 	pattern *route.Pattern
-	body    *bodyRule
+	body    *bodyValidator
 	// query is what the whole query must be; nil: parameters describe it.
-	query *bodyRule
+	query *bodyValidator
 }
 
 type parameter struct {
 	catalog.Parameter
 	name []byte
-	*rule
+	*validator
 	kinds kind
 	// segment is which part of the path the parameter is, counted from 1; 0: pattern says it.
 	segment int
@@ -62,10 +62,10 @@ func (s *Set) Endpoint(e *catalog.Endpoint, pattern string) (*Endpoint, error) {
 	of := &Endpoint{}
 	segments := strings.Split(pattern, "/")
 	for _, p := range e.Contract.Parameters {
-		one := parameter{Parameter: p, name: []byte(p.Name), rule: s.rule(p.Schema)}
+		one := parameter{Parameter: p, name: []byte(p.Name), validator: s.validator(p.Schema)}
 		one.kinds = one.accepts()
 		if isForm := p.In == catalog.InQuery && p.Style == catalog.StyleForm || p.Style == catalog.StyleCookie; isForm && p.Explode && one.kinds&^null == object {
-			one.isSpread, one.fields = true, one.rule.fieldNames()
+			one.isSpread, one.fields = true, one.validator.fieldNames()
 		}
 		switch p.In {
 		case catalog.InQuery:

@@ -5,8 +5,8 @@ import "slices"
 // markCycles finds rules that lead back to themselves for one and the same value, as in a pet that
 // is a cat or a dog, both of which are all that a pet is. It also finds the kinds of values that each
 // rule accepts.
-func markCycles(rules []*rule) {
-	m := marker{state: map[*rule]int{}, next: slices.Clone(rules)}
+func markCycles(validators []*validator) {
+	m := marker{state: map[*validator]int{}, next: slices.Clone(validators)}
 	for len(m.next) > 0 {
 		r := m.next[len(m.next)-1]
 		m.next = m.next[:len(m.next)-1]
@@ -15,8 +15,8 @@ func markCycles(rules []*rule) {
 }
 
 type marker struct {
-	state map[*rule]int
-	next  []*rule // for other values
+	state map[*validator]int
+	next  []*validator // for other values
 }
 
 const (
@@ -24,7 +24,7 @@ const (
 	visited
 )
 
-func (m *marker) visit(r *rule) {
+func (m *marker) visit(r *validator) {
 	if r == nil || r == anything || m.state[r] == visited {
 		return
 	}
@@ -35,20 +35,20 @@ func (m *marker) visit(r *rule) {
 		return
 	}
 	m.state[r], r.accepted = visiting, every
-	for _, list := range [...][]*rule{r.all, r.any, r.one, {r.not, r.when, r.then, r.without}} {
+	for _, list := range [...][]*validator{r.all, r.any, r.one, {r.not, r.when, r.then, r.without}} {
 		for _, other := range list {
 			m.visit(other)
 		}
 	}
 	if o := r.objects; o != nil {
-		for _, other := range o.dependentRules {
+		for _, other := range o.dependentValidators {
 			m.visit(other)
 		}
 		for _, p := range o.properties {
-			m.next = append(m.next, p.rule)
+			m.next = append(m.next, p.validator)
 		}
 		for _, p := range o.patterns {
-			m.next = append(m.next, p.rule)
+			m.next = append(m.next, p.validator)
 		}
 		m.next = append(m.next, o.additional, o.unevaluated, o.names)
 	}
@@ -59,7 +59,7 @@ func (m *marker) visit(r *rule) {
 }
 
 // acceptedBy is rule.accepted. Rules that lead back to themselves count as if they took everything.
-func acceptedBy(r *rule) kind {
+func acceptedBy(r *validator) kind {
 	kinds := r.types
 	if r.allowed != nil {
 		kinds &= r.allowed.kinds

@@ -1,6 +1,6 @@
 package schemacheck
 
-func (c *check) object(r *rule, at int32) bool {
+func (c *check) object(r *validator, at int32) bool {
 	o, v := r.objects, &c.values[at]
 	seen := uint64(0)
 	for i := at + 1; i < v.next; i = c.values[i].next {
@@ -34,7 +34,7 @@ func (c *check) object(r *rule, at int32) bool {
 			}
 		}
 	}
-	for name, other := range o.dependentRules {
+	for name, other := range o.dependentValidators {
 		if c.has(at, name) && !c.is(other, at) {
 			return false
 		}
@@ -44,13 +44,13 @@ func (c *check) object(r *rule, at int32) bool {
 
 // property checks one member of an object.
 func (c *check) property(o *objects, p property, name string, at int32) bool {
-	if p.known && !c.is(p.rule, at) {
+	if p.known && !c.is(p.validator, at) {
 		return false
 	}
 	known := p.known
 	for _, other := range o.patterns {
 		if c.matches(other.pattern, []byte(name)) {
-			if known = true; !c.is(other.rule, at) {
+			if known = true; !c.is(other.validator, at) {
 				return false
 			}
 		}
@@ -62,7 +62,7 @@ func (c *check) property(o *objects, p property, name string, at int32) bool {
 }
 
 // isName checks the name of a member as if it was a value.
-func (c *check) isName(r *rule, name string, at int32) bool {
+func (c *check) isName(r *validator, name string, at int32) bool {
 	inner := checks.Get().(*check)
 	defer inner.release()
 	inner.values = append(inner.values[:0], value{kind: text, to: int32(len(name)), next: 1})

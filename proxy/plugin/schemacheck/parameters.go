@@ -128,10 +128,10 @@ func valuesOfName(pairs []pair, name []byte) (values [][]byte) {
 }
 
 // wholeQuery checks a query that is one value.
-func (c *check) wholeQuery(of *bodyRule, query []byte) string {
+func (c *check) wholeQuery(of *bodyValidator, query []byte) string {
 	for _, how := range of.content {
 		switch {
-		case how.rule == nil:
+		case how.validator == nil:
 		case how.mediaType == catalog.FormType: // an empty object leaves no trace
 			if len(query) == 0 && !of.required {
 				return ""
@@ -142,7 +142,7 @@ func (c *check) wholeQuery(of *bodyRule, query []byte) string {
 			if c.read(c.unescaped(bytes.ReplaceAll(query, []byte("+"), []byte("%2B")))) != nil {
 				return "the query is not JSON"
 			}
-			if !c.root(how.rule) {
+			if !c.root(how.validator) {
 				return c.message("query")
 			}
 			return ""
@@ -222,7 +222,7 @@ func (c *check) repeated(p *parameter, pairs []pair) string {
 		return ""
 	}
 	return c.attempts(p, func(asText bool) {
-		c.list(p.rule.item(), asText, values)
+		c.list(p.validator.item(), asText, values)
 	})
 }
 
@@ -255,7 +255,7 @@ func (c *check) deep(p *parameter, pairs []pair) string {
 func (c *check) object1(p *parameter, all *field) string {
 	violation := ""
 	if all.fields != nil || p.Required {
-		violation = c.attempts(p, func(asText bool) { c.field(all, p.rule, asText, nil) })
+		violation = c.attempts(p, func(asText bool) { c.field(all, p.validator, asText, nil) })
 	}
 	if violation != "" && all.fields == nil {
 		return c.missing(p)

@@ -2,9 +2,9 @@ package schemacheck
 
 import "github.com/santhosh-tekuri/jsonschema/v6"
 
-// rule is a compiled schema in the form that values are checked with. It is read-only. A nil rule
+// validator is a compiled schema in the form that values are checked with. It is read-only. A nil rule
 // lets everything pass.
-type rule struct {
+type validator struct {
 	// never: nothing matches. types are the kinds that match. whole: a number must have no
 	// fraction.
 	never bool
@@ -20,8 +20,8 @@ type rule struct {
 	allowed *values
 
 	// Rules for the same value.
-	all, any, one            []*rule
-	not, when, then, without *rule
+	all, any, one            []*validator
+	not, when, then, without *validator
 
 	// Rules for one kind of values; nil: there are none.
 	*objects
@@ -43,36 +43,36 @@ type values struct {
 type objects struct {
 	// properties have the names that the rule knows. required are those that must be there; each
 	// of the first 64 has a bit in property.required.
-	properties     map[string]property
-	required       []string
-	patterns       []patternRule
-	additional     *rule // of other properties
-	unevaluated    *rule // of properties that no rule for the same value knows
-	names          *rule
-	fewest, most   int // properties; most is -1 without a limit
-	dependents     map[string][]string
-	dependentRules map[string]*rule
+	properties          map[string]property
+	required            []string
+	patterns            []patternValidator
+	additional          *validator // of other properties
+	unevaluated         *validator // of properties that no rule for the same value knows
+	names               *validator
+	fewest, most        int // properties; most is -1 without a limit
+	dependents          map[string][]string
+	dependentValidators map[string]*validator
 }
 
 type property struct {
-	*rule
+	*validator
 	known    bool // else it is only required
 	required uint64
 }
 
-type patternRule struct {
+type patternValidator struct {
 	*pattern
-	*rule
+	*validator
 }
 
 type arrays struct {
-	prefix           []*rule
-	items            *rule // behind prefix
-	unevaluatedItems *rule
+	prefix           []*validator
+	items            *validator // behind prefix
+	unevaluatedItems *validator
 	shortest         int
 	longest          int // -1: any length
 	unique           bool
-	contains         *rule
+	contains         *validator
 	least            int // items that match contains
 	atMost           int // -1: any number
 }
@@ -89,7 +89,7 @@ type numbers struct {
 }
 
 // accepts are the kinds of values that a rule lets pass as far as types tell.
-func (r *rule) accepts() kind {
+func (r *validator) accepts() kind {
 	if r == nil {
 		return every
 	}
@@ -97,8 +97,8 @@ func (r *rule) accepts() kind {
 }
 
 // kindsOfAny are the kinds that one of the rules accepts.
-func kindsOfAny(rules []*rule) (kinds kind) {
-	for _, r := range rules {
+func kindsOfAny(validators []*validator) (kinds kind) {
+	for _, r := range validators {
 		kinds |= r.accepts()
 	}
 	return kinds

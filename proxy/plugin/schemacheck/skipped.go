@@ -42,10 +42,10 @@ func (c *compiler) skip(location, keyword, expression string) {
 
 // settle removes what a skipped pattern would turn into a mistake: a pattern that lets everything
 // pass must not decide what is forbidden.
-func settle(rules []*rule) {
-	users := map[*rule][]*rule{} // of each rule
-	var open []*rule             // those that a skipped pattern decides
-	next, seen := append([]*rule(nil), rules...), map[*rule]bool{}
+func settle(validators []*validator) {
+	users := map[*validator][]*validator{} // of each rule
+	var open []*validator                  // those that a skipped pattern decides
+	next, seen := append([]*validator(nil), validators...), map[*validator]bool{}
 	for len(next) > 0 {
 		r := next[len(next)-1]
 		next = next[:len(next)-1]
@@ -63,7 +63,7 @@ func settle(rules []*rule) {
 			}
 		}
 	}
-	unsure := map[*rule]bool{}
+	unsure := map[*validator]bool{}
 	for len(open) > 0 {
 		r := open[len(open)-1]
 		open = open[:len(open)-1]
@@ -81,7 +81,7 @@ func settle(rules []*rule) {
 		}
 		for _, one := range r.one {
 			if unsure[one] {
-				r.all, r.one = append(r.all, &rule{types: every, any: r.one}), nil
+				r.all, r.one = append(r.all, &validator{types: every, any: r.one}), nil
 				break
 			}
 		}
@@ -92,19 +92,19 @@ func settle(rules []*rule) {
 }
 
 // others are the rules that a rule refers to.
-func (r *rule) others() (list []*rule) {
-	for _, some := range [...][]*rule{r.all, r.any, r.one, {r.not, r.when, r.then, r.without}} {
+func (r *validator) others() (list []*validator) {
+	for _, some := range [...][]*validator{r.all, r.any, r.one, {r.not, r.when, r.then, r.without}} {
 		list = append(list, some...)
 	}
 	if o := r.objects; o != nil {
-		for _, other := range o.dependentRules {
+		for _, other := range o.dependentValidators {
 			list = append(list, other)
 		}
 		for _, p := range o.properties {
-			list = append(list, p.rule)
+			list = append(list, p.validator)
 		}
 		for _, p := range o.patterns {
-			list = append(list, p.rule)
+			list = append(list, p.validator)
 		}
 		list = append(list, o.additional, o.unevaluated, o.names)
 	}

@@ -122,9 +122,11 @@ func (c *check) open(k kind, key []byte) (end func(count int)) {
 }
 
 // list adds a list.
-func (c *check) list(items *rule, asText bool, values [][]byte) { c.listOf(items, asText, nil, values) }
+func (c *check) list(items *validator, asText bool, values [][]byte) {
+	c.listOf(items, asText, nil, values)
+}
 
-func (c *check) listOf(items *rule, asText bool, key []byte, values [][]byte) {
+func (c *check) listOf(items *validator, asText bool, key []byte, values [][]byte) {
 	kinds := items.accepts()
 	end := c.open(array, key)
 	for _, v := range values {
@@ -134,7 +136,7 @@ func (c *check) listOf(items *rule, asText bool, key []byte, values [][]byte) {
 }
 
 // members adds an object.
-func (c *check) members(r *rule, asText bool, members []pair) {
+func (c *check) members(r *validator, asText bool, members []pair) {
 	end := c.open(object, nil)
 	for _, m := range members {
 		c.one(r.part(string(m.name)).accepts(), asText, m.name, m.value)
@@ -149,7 +151,7 @@ func (c *check) attempts(p *parameter, add func(asText bool)) string {
 	for _, asText := range [...]bool{false, true} {
 		c.start()
 		add(asText)
-		if c.root(p.rule) {
+		if c.root(p.validator) {
 			return ""
 		}
 		if first == "" {
@@ -166,14 +168,14 @@ func (c *check) scalar(p *parameter, b []byte) string {
 
 // text1 checks a parameter whose whole value is one text.
 func (c *check) text1(p *parameter, b []byte) string {
-	if p.rule == nil {
+	if p.validator == nil {
 		return ""
 	}
 	if p.Style == catalog.StyleJSON {
 		if err := c.read(b); err != nil {
 			return p.label() + " " + err.Error()
 		}
-		if !c.root(p.rule) {
+		if !c.root(p.validator) {
 			return c.message(p.label())
 		}
 		return ""
@@ -196,7 +198,7 @@ func (c *check) text1(p *parameter, b []byte) string {
 	}
 	parts := split(p, b)
 	if isList {
-		return c.attempts(p, func(asText bool) { c.list(p.rule.item(), asText, parts) })
+		return c.attempts(p, func(asText bool) { c.list(p.validator.item(), asText, parts) })
 	}
 	var fields []pair
 	if p.Explode {
@@ -209,7 +211,7 @@ func (c *check) text1(p *parameter, b []byte) string {
 			fields = append(fields, pair{name: parts[i], value: parts[i+1]})
 		}
 	}
-	return c.attempts(p, func(asText bool) { c.members(p.rule, asText, fields) })
+	return c.attempts(p, func(asText bool) { c.members(p.validator, asText, fields) })
 }
 
 // commas are how clients encode a comma.
@@ -226,7 +228,7 @@ func (c *check) isListOf(p *parameter, raw []byte) bool {
 	for i := range items {
 		items[i] = c.unescaped(items[i])
 	}
-	return c.attempts(p, func(asText bool) { c.list(p.rule.item(), asText, items) }) == ""
+	return c.attempts(p, func(asText bool) { c.list(p.validator.item(), asText, items) }) == ""
 }
 
 // split cuts a list into its items.

@@ -3,8 +3,8 @@ package schemacheck
 import "slices"
 
 // unevaluated checks members and items that no rule for the same value knows.
-func (c *check) unevaluated(r *rule, at int32) bool {
-	var left *rule
+func (c *check) unevaluated(r *validator, at int32) bool {
+	var left *validator
 	switch v := &c.values[at]; {
 	case v.kind == object && r.objects != nil:
 		left = r.objects.unevaluated
@@ -26,7 +26,7 @@ func (c *check) unevaluated(r *rule, at int32) bool {
 
 // knows tells whether a rule that a value matches says something about its member, or its n-th
 // item.
-func (c *check) knows(r *rule, at, field int32, n int, outer bool) bool {
+func (c *check) knows(r *validator, at, field int32, n int, outer bool) bool {
 	if r == nil {
 		return false
 	}
@@ -51,7 +51,7 @@ func (c *check) knows(r *rule, at, field int32, n int, outer bool) bool {
 				return true
 			}
 		}
-		for of, other := range o.dependentRules {
+		for of, other := range o.dependentValidators {
 			if c.has(at, of) && c.knows(other, at, field, n, false) {
 				return true
 			}
@@ -67,7 +67,7 @@ func (c *check) knows(r *rule, at, field int32, n int, outer bool) bool {
 			return true
 		}
 	}
-	for _, list := range [...][]*rule{r.any, r.one} {
+	for _, list := range [...][]*validator{r.any, r.one} {
 		for _, other := range list {
 			if c.knows(other, at, field, n, false) && c.quietly(other, at) {
 				return true
@@ -84,7 +84,7 @@ func (c *check) knows(r *rule, at, field int32, n int, outer bool) bool {
 }
 
 // quietly is is without a mistake.
-func (c *check) quietly(r *rule, at int32) bool {
+func (c *check) quietly(r *validator, at int32) bool {
 	ok := c.is(r, at)
 	c.violation = violation{}
 	return ok

@@ -9,13 +9,13 @@ import (
 )
 
 // bodySource reads the body of the current request from its connection.
-type bodySource conn
+type bodySource clientConn
 
 // directRead is the size in bytes from which a read bypasses the buffer.
 const directRead = 2 << 10
 
 // beginBody prepares the body of the current request for reading.
-func (c *conn) beginBody(length int64, expectant, trailers bool) {
+func (c *clientConn) beginBody(length int64, expectant, trailers bool) {
 	cfg := &c.listener.server.cfg
 	// A client that has already sent a part of the body does not wait for "100 Continue".
 	c.expectant = expectant && c.r == c.w
@@ -65,7 +65,7 @@ var continueResponse = []byte("HTTP/1.1 100 Continue\r\n\r\n")
 func (s *bodySource) receive(p []byte) (int, error) {
 	if s.expectant {
 		s.expectant = false
-		if _, err := (*conn)(s).Write(continueResponse); err != nil {
+		if _, err := (*clientConn)(s).Write(continueResponse); err != nil {
 			return 0, err
 		}
 	}
@@ -108,7 +108,7 @@ func (s *bodySource) receive(p []byte) (int, error) {
 const holdTime = 100 * time.Millisecond
 
 // bodyRoom is the length of the longest body that fits into the buffer, in bytes.
-func (c *conn) bodyRoom() int64 {
+func (c *clientConn) bodyRoom() int64 {
 	if c.r == c.w {
 		return int64(len(c.buf.b) - c.head)
 	}

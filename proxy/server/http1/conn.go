@@ -22,7 +22,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/telemetry"
 )
 
-// conn is the connection of one client. Facts about the client are computed once for each
+// clientConn is the connection of one client. Facts about the client are computed once for each
 // connection, not for each request.
 //
 // conn also finds the requests in the bytes of the client. fasthttp never sees these bytes, for
@@ -31,7 +31,7 @@ import (
 // (request line and header fields) and keeps the head. Read then gives fasthttp a short stand-in: a
 // request without a body that leads to the same kind of response. The handler reads the real body
 // from conn.
-type conn struct {
+type clientConn struct {
 	net.Conn
 	// sock is Conn if no layer (PROXY header, TLS) lies between conn and the socket, else nil.
 	sock     *socket.Conn
@@ -95,8 +95,8 @@ type conn struct {
 	err      error
 }
 
-func newConn(c net.Conn, l *listener) *conn {
-	cc := &conn{Conn: socket.New(c), listener: l, peer: server.Peer{Scheme: "http", Text: unknownAddress}}
+func newConn(c net.Conn, l *listener) *clientConn {
+	cc := &clientConn{Conn: socket.New(c), listener: l, peer: server.Peer{Scheme: "http", Text: unknownAddress}}
 	if port, err := netip.ParseAddrPort(c.RemoteAddr().String()); err == nil {
 		cc.setAddress(subnet.Plain(port.Addr()))
 	}
@@ -106,12 +106,12 @@ func newConn(c net.Conn, l *listener) *conn {
 
 var unknownAddress = []byte("unknown")
 
-func (c *conn) setAddress(ip netip.Addr) {
+func (c *clientConn) setAddress(ip netip.Addr) {
 	c.peer.Address, c.peer.Text = ip, ip.AppendTo(nil)
 }
 
 // Write writes p and waits for the client as long as the client keeps reading.
-func (c *conn) Write(p []byte) (written int, err error) {
+func (c *clientConn) Write(p []byte) (written int, err error) {
 	defer c.contain(&err, nil)
 	if c.early != 0 {
 		return c.sendRest(p)
@@ -119,7 +119,7 @@ func (c *conn) Write(p []byte) (written int, err error) {
 	return c.send(p)
 }
 
-func (c *conn) send(p []byte) (written int, err error) {
+func (c *clientConn) send(p []byte) (written int, err error) {
 	if c.secure != nil {
 		return c.secure.Write(p) // secure writes to paced, and paced waits for the client
 	}
@@ -127,7 +127,7 @@ func (c *conn) send(p []byte) (written int, err error) {
 }
 
 // writePaced writes p to a socket and waits for the client as long as the client keeps reading.
-func (c *conn) writePaced(to net.Conn, p []byte) (written int, err error) {
+func (c *clientConn) writePaced(to net.Conn, p []byte) (written int, err error) {
 	for {
 		start := time.Now()
 		if err := to.SetWriteDeadline(start.Add(c.readPace.NextTimeout())); err != nil {
@@ -146,7 +146,7 @@ func (c *conn) writePaced(to net.Conn, p []byte) (written int, err error) {
 // SetDeadline never returns an error, even if the connection is closed. fasthttp calls SetDeadline
 // before the handler of a hijacked connection. After an error, fasthttp would never call this
 // handler.
-func (c *conn) SetDeadline(t time.Time) error {
+func (c *clientConn) SetDeadline(t time.Time) error {
 	if c.handed.Load() {
 		return nil
 	}
@@ -164,10 +164,10 @@ const (
 // lingerOnClose makes Close read for a moment before Close closes the socket. If a socket is closed
 // while it contains unread data, the system sends a reset. A client that is still sending would
 // then lose the response.
-func (c *conn) lingerOnClose() { c.linger.Store(true) }
+func (c *clientConn) lingerOnClose() { c.linger.Store(true) }
 
 // Close closes the connection. Only the first call has an effect.
-func (c *conn) Close() error {
+func (c *clientConn) Close() error {
 	if c.handed.Load() {
 		return nil
 	}

@@ -36,7 +36,7 @@ func (r remoteConn) String() string       { return r.addr }
 // pause. The write ends after a pause in which the client has read nothing, or at a deadline that a
 // caller has set.
 func TestPaced(t *testing.T) {
-	c := &conn{readPace: body.Pace{Timeout: time.Second}}
+	c := &clientConn{readPace: body.Pace{Timeout: time.Second}}
 	sock := &stutterConn{take: []int{3, 4, 5}}
 	p := &paced{Conn: sock, client: c}
 	if n, err := p.Write([]byte("0123456789ab")); n != 12 || err != nil || string(sock.written) != "0123456789ab" {

@@ -19,7 +19,7 @@ var errPanicked = errors.New("the connection panicked")
 // rescue is deferred around the handling of a whole request. Proxy.guard recovers most panics.
 // After any other panic, the response may be incomplete, so rescue replaces the response with
 // 50000.
-func (c *conn) rescue(ctx *fasthttp.RequestCtx) {
+func (c *clientConn) rescue(ctx *fasthttp.RequestCtx) {
 	v := recover()
 	if v == nil {
 		return
@@ -40,10 +40,10 @@ func (c *conn) rescue(ctx *fasthttp.RequestCtx) {
 
 // contain is deferred in functions that fasthttp calls, and in goroutines that work for the
 // connection. After a panic, contain sets *err and calls after. Both err and after may be nil.
-func (c *conn) contain(err *error, after func()) { c.contained(recover(), err, after) }
+func (c *clientConn) contain(err *error, after func()) { c.contained(recover(), err, after) }
 
 // contained does the work of contain. v is the result of recover.
-func (c *conn) contained(v any, err *error, after func()) {
+func (c *clientConn) contained(v any, err *error, after func()) {
 	if v == nil {
 		return
 	}
@@ -59,7 +59,7 @@ func (c *conn) contained(v any, err *error, after func()) {
 
 // finish records the end of the last response. This response was sent or never will be. After a
 // panic in finish, the record is lost, but no request fails.
-func (c *conn) finish() {
+func (c *clientConn) finish() {
 	defer c.contain(nil, nil)
 	if c.streams {
 		c.record.End(c.body.Received)

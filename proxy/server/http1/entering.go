@@ -24,7 +24,7 @@ const challengeProtocol = "acme-tls/1"
 
 // prepare finds out whether the connection comes from a trusted proxy. prepare also wraps Conn in
 // the layers for the PROXY header and for TLS. prepare does not read or write yet.
-func (c *conn) prepare() {
+func (c *clientConn) prepare() {
 	p := c.listener.server
 	c.peer.Trusted = p.cfg.Trusted.Contains(c.peer.Address)
 	if p.cfg.ClientTLS == nil && !(p.cfg.ProxyProtocol && c.peer.Trusted) {
@@ -46,7 +46,7 @@ func (c *conn) prepare() {
 // handshake. Both together may take HeaderTimeout. The goroutine that serves the connection calls
 // enter, so a slow client delays no other client. If enter returns false, the caller must close the
 // connection without a response.
-func (c *conn) enter() bool {
+func (c *clientConn) enter() bool {
 	if c.Conn.SetDeadline(time.Now().Add(c.listener.server.cfg.HeaderTimeout)) != nil {
 		return false
 	}
@@ -76,7 +76,7 @@ func (c *conn) enter() bool {
 }
 
 // respondPlain sends an error response to a client that speaks HTTP without TLS: HTTPS is required.
-func (c *conn) respondPlain(err error) {
+func (c *clientConn) respondPlain(err error) {
 	var plain tls.RecordHeaderError
 	if !errors.As(err, &plain) || plain.Conn == nil || !beginsRequest(plain.RecordHeader[:]) {
 		return
@@ -105,7 +105,7 @@ func beginsRequest(b []byte) bool {
 // middle of a TLS record.
 type paced struct {
 	net.Conn
-	client *conn
+	client *clientConn
 	// bounded is true while a caller has set a write deadline. Write then obeys this deadline.
 	bounded atomic.Bool
 	// handshaking is true until endHandshake. working is true while the connection holds a place in

@@ -15,7 +15,7 @@ import (
 )
 
 // begin prepares the connection for a request that fasthttp passes to the handler.
-func (c *conn) begin(ctx *fasthttp.RequestCtx) {
+func (c *clientConn) begin(ctx *fasthttp.RequestCtx) {
 	c.ctx = ctx
 	c.unserved = false
 	c.readPace = body.Pace{Timeout: c.listener.server.cfg.WriteTimeout}
@@ -24,7 +24,7 @@ func (c *conn) begin(ctx *fasthttp.RequestCtx) {
 }
 
 // done is called after the request was handled. fasthttp writes the response next.
-func (c *conn) done() {
+func (c *clientConn) done() {
 	if c.ctx.Response.ConnectionClose() {
 		if c.upload != nil { // Close waits for the upload
 			c.outlived.Store(true)
@@ -36,16 +36,16 @@ func (c *conn) done() {
 }
 
 // Peer implements server.Front.
-func (c *conn) Peer() *server.Peer { return &c.peer }
+func (c *clientConn) Peer() *server.Peer { return &c.peer }
 
 // Began implements server.Front.
-func (c *conn) Began() time.Time { return c.ctx.Time() }
+func (c *clientConn) Began() time.Time { return c.ctx.Time() }
 
 // Old implements server.Front.
-func (c *conn) Old() bool { return !c.ctx.Request.Header.IsHTTP11() }
+func (c *clientConn) Old() bool { return !c.ctx.Request.Header.IsHTTP11() }
 
 // ReadHead implements server.Front.
-func (c *conn) ReadHead(h *httpreq.Head) error {
+func (c *clientConn) ReadHead(h *httpreq.Head) error {
 	most := c.listener.server.cfg.MaxHeaderFields
 	var m manner
 	var err error
@@ -64,12 +64,12 @@ func (c *conn) ReadHead(h *httpreq.Head) error {
 }
 
 // LimitBody implements server.Front.
-func (c *conn) LimitBody(most int64) { c.body.Limit(most) }
+func (c *clientConn) LimitBody(most int64) { c.body.Limit(most) }
 
 // ReadBody implements server.Front. A short body stays in the buffer of the connection. A longer
 // body is held in memory, up to a limit. A body above this limit streams. A body of unknown length
 // also streams as soon as the client pauses. With room.Wait, a pause changes nothing.
-func (c *conn) ReadBody(into *upstream.Request, account body.Account, room *server.BodyBuffer) error {
+func (c *clientConn) ReadBody(into *upstream.Request, account body.Account, room *server.BodyBuffer) error {
 	r := &c.body
 	for n := r.Rest(); n >= 0 && n <= c.bodyRoom(); {
 		if whole, ok := r.Window(); ok {
@@ -104,7 +104,7 @@ func (c *conn) ReadBody(into *upstream.Request, account body.Account, room *serv
 
 // EarlyHints implements upstream.Interim. EarlyHints passes a 103 response to the client (RFC
 // 8297). Clients of HTTP/1.0 get no 103, because HTTP/1.0 allows only one response to a request.
-func (c *conn) EarlyHints(fields header.List) {
+func (c *clientConn) EarlyHints(fields header.List) {
 	if c.Old() {
 		return
 	}
@@ -116,7 +116,7 @@ func (c *conn) EarlyHints(fields header.List) {
 }
 
 // Record implements server.Front.
-func (c *conn) Record(a *telemetry.Outcome) {
+func (c *clientConn) Record(a *telemetry.Outcome) {
 	if c.streams = c.upload != nil; !c.streams {
 		a.BytesIn = c.body.Received()
 	}
@@ -127,7 +127,7 @@ func (c *conn) Record(a *telemetry.Outcome) {
 // body is short, the gateway reads the rest later, before the next request. The connection is
 // closed after the response if the client waits for "100 Continue" or has much left to send, and
 // also if the body streamed or had an error.
-func (c *conn) settle() {
+func (c *clientConn) settle() {
 	b := &c.body
 	if !c.underWay() && b.Skip() {
 		return

@@ -28,7 +28,7 @@ var preface = []byte("PRI * HTTP/2.0\r\n\r\n")
 
 // handOver passes the connection to the HTTP/2 server. fasthttp is still waiting for a request:
 // after handOver, Read must tell fasthttp that the connection has ended.
-func (c *conn) handOver(to net.Conn) {
+func (c *clientConn) handOver(to net.Conn) {
 	c.readPace = body.Pace{Timeout: c.listener.server.cfg.WriteTimeout}
 	c.peer.HTTP2 = true
 	c.handed.Store(true)
@@ -38,19 +38,19 @@ func (c *conn) handOver(to net.Conn) {
 }
 
 // speaksHTTP2 reports whether the client and the node agreed on HTTP/2 in the TLS handshake.
-func (c *conn) speaksHTTP2() bool {
+func (c *clientConn) speaksHTTP2() bool {
 	return c.listener.server.cfg.HTTP2 != nil && c.secure != nil && c.secure.ConnectionState().NegotiatedProtocol == http2Name
 }
 
 // beginsHTTP2 reports whether the first request head is the beginning of HTTP/2 without TLS.
-func (c *conn) beginsHTTP2() bool {
+func (c *clientConn) beginsHTTP2() bool {
 	cfg := &c.listener.server.cfg
 	return cfg.H2C && cfg.HTTP2 != nil && c.secure == nil && bytes.Equal(c.present(), preface)
 }
 
 // over is called when a connection is closed. over removes a connection of the HTTP/2 server from
 // the listener.
-func (c *conn) over() {
+func (c *clientConn) over() {
 	if c.handed.Load() {
 		c.listener.forget(c)
 	}
@@ -60,7 +60,7 @@ func (c *conn) over() {
 // first.
 type resumed struct {
 	net.Conn
-	client *conn
+	client *clientConn
 	first  []byte
 }
 

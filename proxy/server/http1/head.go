@@ -55,7 +55,7 @@ var standIns = [2][2][]byte{
 
 // Read waits for the next request and gives fasthttp the stand-in for the request head. io.EOF ends
 // the connection; fasthttp then writes no response.
-func (c *conn) Read(p []byte) (n int, err error) {
+func (c *clientConn) Read(p []byte) (n int, err error) {
 	defer c.contain(&err, nil)
 	if len(c.stand) == 0 {
 		c.endUpload()
@@ -82,11 +82,11 @@ func (c *conn) Read(p []byte) (n int, err error) {
 
 // present returns the head of the current request. If the request is refused, the head may be
 // incomplete.
-func (c *conn) present() []byte { return c.buf.b[c.scan.start:c.head] }
+func (c *clientConn) present() []byte { return c.buf.b[c.scan.start:c.head] }
 
 // next waits for the next request head. next returns false if no head comes. If a head cannot be
 // read, next returns true, and refusal is the error response.
-func (c *conn) next() bool {
+func (c *clientConn) next() bool {
 	c.endUpload()
 	if !c.leaveBody() {
 		return false
@@ -153,7 +153,7 @@ func (c *conn) next() bool {
 
 // arrange moves the unread bytes to the beginning of the buffer. arrange replaces a large buffer
 // with a small one if the unread bytes take less than half of the small one.
-func (c *conn) arrange() {
+func (c *clientConn) arrange() {
 	pool := c.listener.server.buffers
 	left := c.w - c.r
 	switch {
@@ -172,7 +172,7 @@ func (c *conn) arrange() {
 
 // grow replaces the small buffer with a large one. grow returns false if the buffer is already
 // large.
-func (c *conn) grow() bool {
+func (c *clientConn) grow() bool {
 	if len(c.buf.b) > smallBuffer {
 		return false
 	}
@@ -185,7 +185,7 @@ func (c *conn) grow() bool {
 }
 
 // look reports whether the buffer contains a complete head, or bytes that can only be refused.
-func (c *conn) look(maxHeader int) bool {
+func (c *clientConn) look(maxHeader int) bool {
 	end, err := c.scan.scan(c.buf.b[:c.w])
 	switch {
 	case err != nil:
@@ -209,7 +209,7 @@ func (c *conn) look(maxHeader int) bool {
 
 // broken handles a read error before the end of a head. broken returns true if the client gets an
 // error response: the client has sent a part of the head, and then was too slow or stopped sending.
-func (c *conn) broken(err error) bool {
+func (c *clientConn) broken(err error) bool {
 	switch {
 	case c.w == c.scan.start:
 		return false
@@ -226,7 +226,7 @@ func (c *conn) broken(err error) bool {
 
 // leaveBody reads the rest of a body that nobody wanted. leaveBody returns false if the rest is too
 // long or cannot be read.
-func (c *conn) leaveBody() bool {
+func (c *clientConn) leaveBody() bool {
 	if c.body.Done() {
 		return true
 	}
@@ -245,7 +245,7 @@ func (c *conn) leaveBody() bool {
 
 // await waits for the first bytes of a head. Most connections spend nearly all of their time here.
 // So a waiting connection holds no buffer, unless it uses TLS or began with a PROXY header.
-func (c *conn) await() (int, error) {
+func (c *clientConn) await() (int, error) {
 	if c.sock == nil {
 		return c.Conn.Read(c.buf.b)
 	}
@@ -254,7 +254,7 @@ func (c *conn) await() (int, error) {
 }
 
 // idle is a conn that waits for its next request head.
-type idle conn
+type idle clientConn
 
 // Take implements socket.Buffer.
 func (i *idle) Take() []byte {
@@ -263,11 +263,11 @@ func (i *idle) Take() []byte {
 }
 
 // Drop implements socket.Buffer.
-func (i *idle) Drop() { (*conn)(i).dropBuffer() }
+func (i *idle) Drop() { (*clientConn)(i).dropBuffer() }
 
 // dropBuffer returns the buffer to the pool. dropBuffer is called when the connection waits or
 // ends.
-func (c *conn) dropBuffer() {
+func (c *clientConn) dropBuffer() {
 	if c.buf != nil {
 		c.listener.server.buffers.put(c.buf)
 		c.buf, c.r, c.w, c.head = nil, 0, 0, 0

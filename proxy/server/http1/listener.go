@@ -27,7 +27,7 @@ type listener struct {
 	pauses      prometheus.Counter
 
 	// admitted passes the accepted connections to fasthttp.
-	admitted chan *conn
+	admitted chan *clientConn
 	// Close closes done. end closes ending. run closes ended when it accepts no more connections;
 	// err is the reason.
 	done, ending, ended chan struct{}
@@ -42,7 +42,7 @@ type listener struct {
 	left chan struct{}
 
 	mu     sync.Mutex
-	conns  map[*conn]struct{}
+	conns  map[*clientConn]struct{}
 	closed bool
 	warned time.Time
 }
@@ -51,8 +51,8 @@ func newListener(ln net.Listener, s *Server) *listener {
 	return &listener{
 		Listener: ln, server: s, log: s.log,
 		connections: s.cfg.Metrics.Connections, pauses: s.cfg.Metrics.Pauses,
-		admitted: make(chan *conn), done: make(chan struct{}), ending: make(chan struct{}), ended: make(chan struct{}),
-		leaving: make(chan struct{}, maxLeaving), left: make(chan struct{}), conns: make(map[*conn]struct{}),
+		admitted: make(chan *clientConn), done: make(chan struct{}), ending: make(chan struct{}), ended: make(chan struct{}),
+		leaving: make(chan struct{}, maxLeaving), left: make(chan struct{}), conns: make(map[*clientConn]struct{}),
 	}
 }
 
@@ -120,7 +120,7 @@ func (l *listener) take(c net.Conn) {
 
 // pass gives fasthttp a connection. After Close, fasthttp takes no more connections, so pass
 // refuses the connection.
-func (l *listener) pass(c *conn) {
+func (l *listener) pass(c *clientConn) {
 	select {
 	case l.admitted <- c:
 	case <-l.done:
@@ -141,7 +141,7 @@ func isExhaustion(err error) bool {
 }
 
 // admit counts a connection. If the connection is not allowed, admit refuses it and returns nil.
-func (l *listener) admit(c net.Conn) *conn {
+func (l *listener) admit(c net.Conn) *clientConn {
 	cc := newConn(c, l)
 	cc.prepare()
 	who, rejected := l.server.cfg.Clients.Enter(cc.peer.Address, cc.peer.Trusted)
@@ -181,7 +181,7 @@ const stoppingLinger = 100 * time.Millisecond
 // sends the response, so other connections are not delayed. The goroutine first reads the PROXY
 // header and does the TLS handshake, if the connection has them. After the response, the goroutine
 // reads for a moment. Otherwise the client could lose the response.
-func (l *listener) turnAway(c *conn, reason string) {
+func (l *listener) turnAway(c *clientConn, reason string) {
 	l.server.cfg.Metrics.TurnedAway.WithLabelValues(reason).Inc()
 	say, linger := apierror.Full, lingerTime
 	switch reason {
@@ -226,7 +226,7 @@ func (l *listener) turnAway(c *conn, reason string) {
 
 // rename counts a connection for the client that the PROXY header names, and not for the proxy.
 // rename returns false if this client already has as many connections as allowed.
-func (l *listener) rename(c *conn, ip netip.Addr) bool {
+func (l *listener) rename(c *clientConn, ip netip.Addr) bool {
 	trusted := l.server.cfg.Trusted.Contains(ip)
 	l.mu.Lock()
 	_, open := l.conns[c]
@@ -244,14 +244,14 @@ func (l *listener) rename(c *conn, ip netip.Addr) bool {
 	return ok
 }
 
-func (l *listener) warnOfClient(c *conn) {
+func (l *listener) warnOfClient(c *clientConn) {
 	l.warn("turning a client away: it has as many connections as --max-conns-per-client allows", keyAddress, string(c.peer.Text), keyMaxEach, l.server.cfg.MaxConnsPerClient)
 }
 
 // failed counts and logs a connection that failed before its first request. If a trusted proxy
 // sends no PROXY header, the settings of the proxy or of the gateway are wrong. So failed logs a
 // warning.
-func (l *listener) failed(c *conn, step string, err error) {
+func (l *listener) failed(c *clientConn, step string, err error) {
 	l.server.cfg.Metrics.Unbegun.WithLabelValues(step).Inc()
 	if errors.Is(err, errNoHeader) {
 		l.warn("closing a connection of a trusted proxy", keyAddress, string(c.peer.Text), keyError, err)
@@ -275,7 +275,7 @@ func (l *listener) warn(msg string, args ...any) {
 
 // forget stops counting a connection. forget must be done with the metric and with the client before
 // it closes left: after Shutdown, no connection is counted.
-func (l *listener) forget(c *conn) {
+func (l *listener) forget(c *clientConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if _, ok := l.conns[c]; !ok {
@@ -314,10 +314,10 @@ func (l *listener) end() error {
 }
 
 // list returns the open connections.
-func (l *listener) list() []*conn {
+func (l *listener) list() []*clientConn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	conns := make([]*conn, 0, len(l.conns))
+	conns := make([]*clientConn, 0, len(l.conns))
 	for c := range l.conns {
 		conns = append(conns, c)
 	}

@@ -18,7 +18,7 @@ const resetAfter = 100 * time.Millisecond
 // size of any chunk may begin with a zero (RFC 9112 7.1). In a body without chunks, the next byte
 // is not known in advance. There, the gateway notices that the client has left when it sends the
 // next piece.
-func (c *conn) Look() (left bool, again time.Duration) {
+func (c *clientConn) Look() (left bool, again time.Duration) {
 	ended, gone, err := peerState(c.Conn)
 	switch r := &c.record; {
 	case err != nil:
@@ -45,7 +45,7 @@ func (c *conn) Look() (left bool, again time.Duration) {
 
 // sendRest is Write after Look has sent the early byte. An early H is the first byte of p, so
 // sendRest skips this byte. An early zero is not a part of p.
-func (c *conn) sendRest(p []byte) (int, error) {
+func (c *clientConn) sendRest(p []byte) (int, error) {
 	early := c.early
 	c.early = 0
 	if early != 'H' || len(p) == 0 {

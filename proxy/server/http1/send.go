@@ -26,7 +26,7 @@ var scratch = sync.Pool{New: func() any { return new([]byte) }}
 
 // Send implements server.Front. Send passes the response to fasthttp. fasthttp writes the
 // response after the handler has returned.
-func (c *conn) Send(a *upstream.Response, how *server.Sending) (length int64) {
+func (c *clientConn) Send(a *upstream.Response, how *server.Sending) (length int64) {
 	resp := &c.ctx.Response
 	if how.Close || how.Leaving || c.closes {
 		resp.SetConnectionClose()
@@ -134,7 +134,7 @@ func checkFields(set func(*fasthttp.ResponseHeader, header.List, []byte) []byte)
 }
 
 // stream sends a response body that is still arriving from the backend.
-func (c *conn) stream(a *upstream.Response, lines []byte, how *server.Sending) {
+func (c *clientConn) stream(a *upstream.Response, lines []byte, how *server.Sending) {
 	resp := &c.ctx.Response
 	s := streams.Get().(*stream)
 	s.body, s.client, s.broken = a.Coming, c, how.Broken
@@ -155,7 +155,7 @@ func (c *conn) stream(a *upstream.Response, lines []byte, how *server.Sending) {
 
 // announce adds the names of the trailers to the response header. announce returns false if the
 // client does not accept trailers or the backend has not announced any.
-func (c *conn) announce(a *upstream.Response) bool {
+func (c *clientConn) announce(a *upstream.Response) bool {
 	return c.trailers && len(a.Announced) > 0 && !c.Old() && c.ctx.Response.Header.SetTrailerBytes(a.Announced) == nil
 }
 
@@ -179,7 +179,7 @@ func isAnnounced(h *fasthttp.ResponseHeader, name []byte) bool {
 
 // streamUntilClose sends a body of unknown length to a client of HTTP/1.0. HTTP/1.0 has no chunks:
 // the end of the connection is the end of the body. fasthttp cannot write such responses.
-func (c *conn) streamUntilClose(s *stream, head []byte) {
+func (c *clientConn) streamUntilClose(s *stream, head []byte) {
 	head = append(head[:len(head)-len("\r\n")], "Connection: close\r\n\r\n"...)
 	c.ctx.HijackSetNoResponse(true)
 	c.ctx.Hijack(func(client net.Conn) {
@@ -213,7 +213,7 @@ func ownHead(a *upstream.Response, lines []byte) []byte {
 // wholeBody is a complete response body that is being sent to a client.
 type wholeBody struct {
 	*upstream.Held
-	client *conn
+	client *clientConn
 }
 
 // Close releases the memory of the body.
@@ -230,7 +230,7 @@ type onlyWriter struct{ io.Writer }
 // stream is a response body that goes to the client while it arrives from the backend.
 type stream struct {
 	body    *upstream.Body
-	client  *conn
+	client  *clientConn
 	broken  func(*upstream.Error)
 	request clientlimit.Request
 	// header receives the trailers; nil: no trailers are sent.
@@ -273,7 +273,7 @@ var pieces = sync.Pool{New: func() any { return new([upstream.Piece]byte) }}
 
 // ReadFrom writes each piece of r as soon as the piece arrives. fasthttp would collect the pieces
 // of a body of known length until its own buffer is full.
-func (c *conn) ReadFrom(r io.Reader) (sent int64, err error) {
+func (c *clientConn) ReadFrom(r io.Reader) (sent int64, err error) {
 	defer c.contain(&err, nil)
 	buf := pieces.Get().(*[upstream.Piece]byte)
 	defer pieces.Put(buf)
@@ -297,7 +297,7 @@ func (c *conn) ReadFrom(r io.Reader) (sent int64, err error) {
 
 // reset closes the connection with a TCP reset, so that the client does not mistake the close for
 // the end of the body.
-func (c *conn) reset() {
+func (c *clientConn) reset() {
 	conn := bottom(c.Conn) // below TLS, so that TLS sends no closing alert
 	if tcp, ok := conn.(interface{ SetLinger(int) error }); ok {
 		_ = tcp.SetLinger(0)

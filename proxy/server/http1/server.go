@@ -139,7 +139,7 @@ func (s *Server) Serve(ln net.Listener) error {
 
 // handle is the request handler for fasthttp.
 func (s *Server) handle(ctx *fasthttp.RequestCtx) {
-	c := ctx.Conn().(*conn)
+	c := ctx.Conn().(*clientConn)
 	defer c.rescue(ctx)
 	c.begin(ctx)
 	defer c.done()

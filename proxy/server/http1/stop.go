@@ -29,7 +29,7 @@ const (
 
 // rest waits for the first bytes of a request. The wait ends early when the node stops. A request
 // that has arrived by then is still read and served.
-func (c *conn) rest(wait time.Duration, first bool) (n int, err error) {
+func (c *clientConn) rest(wait time.Duration, first bool) (n int, err error) {
 	p := c.listener.server
 	now := time.Now()
 	if err := c.Conn.SetReadDeadline(now.Add(wait)); err != nil {

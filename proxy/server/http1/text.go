@@ -56,7 +56,7 @@ func readHead(text []byte, h *httpreq.Head, maxFields int) (m manner, err error)
 	if h.Old = string(version) == "HTTP/1.0"; !h.Old && string(version) != "HTTP/1.1" {
 		return m, badVersion
 	}
-	var seen header.Rules
+	var seen header.Traits
 	if h.Fields, seen, err = httpsyntax.Fields(h.Fields, block, maxFields); err != nil {
 		return m, rejection(err)
 	}
@@ -95,10 +95,10 @@ func rejection(err error) error {
 
 // readConnection marks the fields that Connection lists as hop-by-hop. readConnection also collects
 // the protocols to which the client wants to switch (RFC 9110 7.8).
-func (m *manner) readConnection(h *httpreq.Head, seen header.Rules) error {
+func (m *manner) readConnection(h *httpreq.Head, seen header.Traits) error {
 	upgrades := false
 	for i := range h.Fields {
-		if h.Fields[i].Rules&header.Connection == 0 {
+		if h.Fields[i].Traits&header.Connection == 0 {
 			continue
 		}
 		token, rest, done := header.NextToken(h.Fields[i].Value)
@@ -126,7 +126,7 @@ func (m *manner) readConnection(h *httpreq.Head, seen header.Rules) error {
 // allowed: they could carry requests that the gateway does not check.
 func appendProtocols(list []byte, fields header.List) []byte {
 	for i := range fields {
-		if fields[i].Rules&header.Upgrade == 0 {
+		if fields[i].Traits&header.Upgrade == 0 {
 			continue
 		}
 		token, rest, done := header.NextToken(fields[i].Value)
@@ -155,23 +155,23 @@ func isHTTP(name []byte) bool {
 }
 
 // appendTokens appends the field names that are listed in the fields with the given rule.
-func appendTokens(names, fields header.List, rule header.Rules) header.List {
+func appendTokens(names, fields header.List, rule header.Traits) header.List {
 	for i := range fields {
-		if fields[i].Rules&rule == 0 {
+		if fields[i].Traits&rule == 0 {
 			continue
 		}
 		token, rest, done := header.NextToken(fields[i].Value)
 		for ; !done; token, rest, done = header.NextToken(rest) {
-			names = append(names, header.Field{Name: token, Rules: header.Lookup(token)})
+			names = append(names, header.Field{Name: token, Traits: header.Lookup(token)})
 		}
 	}
 	return names
 }
 
 // lists reports whether a field with the given rule contains the token what.
-func lists(fields header.List, rule header.Rules, what string) bool {
+func lists(fields header.List, rule header.Traits, what string) bool {
 	for i := range fields {
-		if fields[i].Rules&rule == 0 {
+		if fields[i].Traits&rule == 0 {
 			continue
 		}
 		token, rest, done := header.NextToken(fields[i].Value)

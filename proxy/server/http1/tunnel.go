@@ -15,7 +15,7 @@ import (
 // tunnel is a client connection that has switched to another protocol, such as WebSocket. The
 // gateway passes the bytes in both directions and does not check them.
 type tunnel struct {
-	client *conn
+	client *clientConn
 	server *upstream.Tunnel
 	owner  server.Owner
 	head   []byte // of the response
@@ -88,7 +88,7 @@ func (s *tunnels) wait(ctx context.Context) error {
 
 // tunnel switches the connection to the protocol that the client and the backend have agreed on.
 // The switch happens after the handler has returned. head is the head of the response.
-func (c *conn) tunnel(server *upstream.Tunnel, head []byte, owner server.Owner) {
+func (c *clientConn) tunnel(server *upstream.Tunnel, head []byte, owner server.Owner) {
 	t := &tunnel{client: c, server: server, owner: owner, head: head, idle: c.listener.server.cfg.IdleTimeout}
 	t.early = append(t.early, (*bodySource)(c).Buffered()...)
 	owner.Hold()

@@ -19,12 +19,12 @@ const (
 	closeTimeout = time.Second
 )
 
-// conn is the connection that net/http serves. net/http reads each frame in two steps, and writes
+// clientConn is the connection that net/http serves. net/http reads each frame in two steps, and writes
 // the head and the body of a response one after the other. Each step would be a system call and,
 // over TLS, a record. So conn reads ahead, and a goroutine sends the written bytes. On a busy node,
 // this goroutine runs after the goroutines that are ready, and so sends several frames at once. On
 // an idle node, this goroutine runs immediately.
-type conn struct {
+type clientConn struct {
 	net.Conn
 	close func() error // closes Conn, once
 	// flow sees all frames.
@@ -41,8 +41,8 @@ type conn struct {
 	err     error
 }
 
-func newConn(c net.Conn, control *h2flow.Control) *conn {
-	cc := &conn{Conn: c, flow: control, close: sync.OnceValue(func() error {
+func newConn(c net.Conn, control *h2flow.Control) *clientConn {
+	cc := &clientConn{Conn: c, flow: control, close: sync.OnceValue(func() error {
 		control.End()
 		return c.Close()
 	})}
@@ -51,7 +51,7 @@ func newConn(c net.Conn, control *h2flow.Control) *conn {
 }
 
 // Read implements net.Conn. Only one goroutine may call it at a time.
-func (c *conn) Read(p []byte) (n int, err error) {
+func (c *clientConn) Read(p []byte) (n int, err error) {
 	if c.r == c.w {
 		if len(p) >= len(c.in) {
 			n, err = c.Conn.Read(p)
@@ -73,7 +73,7 @@ var buffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // Write implements net.Conn. Write returns before p is sent. If sending fails, the connection is
 // closed.
-func (c *conn) Write(p []byte) (int, error) {
+func (c *clientConn) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for c.err == nil && c.waiting != nil && len(*c.waiting) >= maxWaiting {
@@ -94,7 +94,7 @@ func (c *conn) Write(p []byte) (int, error) {
 }
 
 // send sends the waiting bytes until no bytes are left.
-func (c *conn) send() {
+func (c *clientConn) send() {
 	runtime.Gosched() // goroutines that are ready may have more to write
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -120,7 +120,7 @@ func (c *conn) send() {
 }
 
 // Close implements net.Conn. Close first sends the waiting bytes.
-func (c *conn) Close() error {
+func (c *clientConn) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.err == nil {

@@ -61,7 +61,7 @@ func (c *client) Close() error {
 	return nil
 }
 
-func writeAll(t *testing.T, c *conn, pieces ...string) {
+func writeAll(t *testing.T, c *clientConn, pieces ...string) {
 	t.Helper()
 	for _, p := range pieces {
 		if n, err := c.Write([]byte(p)); n != len(p) || err != nil {

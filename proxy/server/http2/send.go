@@ -74,8 +74,8 @@ func (s *stream) setFields(h http.Header, fields header.List) {
 	for i := range fields {
 		f := &fields[i]
 		values[i], text = text[:len(f.Value)], text[len(f.Value):]
-		typed = typed || f.Rules&header.ContentType != 0
-		if f.Rules&header.Hop != 0 {
+		typed = typed || f.Traits&header.ContentType != 0
+		if f.Traits&header.Hop != 0 {
 			continue
 		}
 		if name := canonical(f.Name); h[name] == nil {

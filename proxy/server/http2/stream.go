@@ -107,7 +107,7 @@ func (s *stream) ReadHead(h *httpreq.Head) error {
 
 func (s *stream) field(name, value string) header.Field {
 	f := header.Field{Name: s.copied(name), Value: s.copied(value)}
-	f.Rules = header.Lookup(f.Name)
+	f.Traits = header.Lookup(f.Name)
 	return f
 }
 

@@ -9,7 +9,7 @@ import (
 
 // baseOf is the path that the backend gets for a place with a prefix: the path of the service, and what
 // strip_path leaves of the prefix.
-func (r *rule) baseOf(prefix string) string {
+func (r *routePath) baseOf(prefix string) string {
 	if r.route.strip && r.regex != nil {
 		prefix = ""
 	} else if r.route.strip {
@@ -22,7 +22,7 @@ func (r *rule) baseOf(prefix string) string {
 }
 
 // proxyOf is HTTP_PROXY for a rule, with the path base in the URL.
-func (f *file) proxyOf(r *rule, base string, t *traits) map[string]any {
+func (f *file) proxyOf(r *routePath, base string, t *traits) map[string]any {
 	s := r.route.service
 	if base == "" {
 		base = "/"

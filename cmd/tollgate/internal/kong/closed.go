@@ -55,8 +55,8 @@ func (f *file) beginnings(all router, list []*site, closed []location, traits ma
 }
 
 // sameEffect tells whether two rules let in the same clients, and send the same request to the same backend.
-func sameEffect(a, b *rule, traits map[*route]*traits) bool {
-	keepsPath := func(r *rule) bool { return !r.route.strip || strings.Trim(r.path, "/") == "" }
+func sameEffect(a, b *routePath, traits map[*route]*traits) bool {
+	keepsPath := func(r *routePath) bool { return !r.route.strip || strings.Trim(r.path, "/") == "" }
 	return traits[a.route] != nil && reflect.DeepEqual(traits[a.route], traits[b.route]) && a.route.service == b.route.service &&
 		a.route.preserveHost == b.route.preserveHost && keepsPath(a) && keepsPath(b)
 }

@@ -22,7 +22,7 @@ type endpoint struct {
 // site is what a place has.
 type site struct {
 	location
-	owner     *rule
+	owner     *routePath
 	domain    map[string]any // plugins of the document
 	proxy     map[string]any // its HTTP_PROXY
 	endpoints []endpoint
@@ -34,7 +34,7 @@ const unknownPath = "/\x01"
 
 // prefixOf is where a rule has its place, and its pattern if it is a regular expression. ok is false if
 // the expression has no equivalent.
-func (r *rule) prefixOf() (prefix string, p *pattern, ok bool) {
+func (r *routePath) prefixOf() (prefix string, p *pattern, ok bool) {
 	if r.regex == nil {
 		return strings.TrimRight(r.path, "/"), nil, true
 	}
@@ -112,7 +112,7 @@ func (list router) locations() map[location]bool {
 // siteAt makes the site of a place; nil if the place must stay closed.
 func (f *file) siteAt(at location, all router, traits map[*route]*traits) *site {
 	s := &site{location: at}
-	var above []*rule // expressions of shorter places that match here, too
+	var above []*routePath // expressions of shorter places that match here, too
 	blocked, differ := false, false
 	for _, r := range all {
 		if r.regex == nil || !r.route.isAt(at.host) {
@@ -161,7 +161,7 @@ func (f *file) siteAt(at location, all router, traits map[*route]*traits) *site 
 
 // exactly makes the endpoint for requests of the place itself from that of an expression. Where Kong prefers
 // a path, the remainder has the endpoint.
-func (f *file) exactly(s *site, r *rule, e endpoint, all router, traits map[*route]*traits) endpoint {
+func (f *file) exactly(s *site, r *routePath, e endpoint, all router, traits map[*route]*traits) endpoint {
 	exact := endpoint{"/", map[string]map[string]any{}}
 	for m, plugins := range e.methods {
 		if first := all.preferred(r, s.location, e.pattern, m); first.regex != nil {
@@ -175,9 +175,9 @@ func (f *file) exactly(s *site, r *rule, e endpoint, all router, traits map[*rou
 }
 
 // expressions makes the endpoints of a regular expression at a site: one, or two if others could take its requests.
-func (f *file) expressions(s *site, r *rule, p pattern, all router, traits map[*route]*traits) []endpoint {
+func (f *file) expressions(s *site, r *routePath, p pattern, all router, traits map[*route]*traits) []endpoint {
 	list := []endpoint{f.expression(s, r, p, all, traits)}
-	others := slices.ContainsFunc(all, func(other *rule) bool { return other.regex != nil && other != r && other.route.isAt(s.host) })
+	others := slices.ContainsFunc(all, func(other *routePath) bool { return other.regex != nil && other != r && other.route.isAt(s.host) })
 	if end, ok := p.ending(); ok && others {
 		list = append(list, f.expression(s, r, end, all, traits))
 	}
@@ -187,7 +187,7 @@ func (f *file) expressions(s *site, r *rule, p pattern, all router, traits map[*
 // expression makes the endpoint of a regular expression at a site. Where Kong prefers another route, the
 // endpoint leads there. If the route is refused, the endpoint refuses requests: another one would take them
 // otherwise.
-func (f *file) expression(s *site, r *rule, p pattern, all router, traits map[*route]*traits) endpoint {
+func (f *file) expression(s *site, r *routePath, p pattern, all router, traits map[*route]*traits) endpoint {
 	e := endpoint{or(p.rest, "/"), map[string]map[string]any{}}
 	for _, m := range methods {
 		if !r.route.takes(m) {
@@ -239,7 +239,7 @@ func (f *file) remainder(s *site, all router, traits map[*route]*traits) {
 
 // withoutSlash are the plugins for a request of the place itself. The gateway would put a slash behind
 // the path of the backend, which many backends take for another path. nil: the slash is right.
-func (f *file) withoutSlash(r *rule, prefix string, plugins map[string]any, t *traits) map[string]any {
+func (f *file) withoutSlash(r *routePath, prefix string, plugins map[string]any, t *traits) map[string]any {
 	base := r.baseOf(prefix)
 	at := strings.LastIndexByte(base, '/')
 	if at < 0 || prefix == "" && r.route.service.slash {
@@ -263,7 +263,7 @@ func (f *file) withoutSlash(r *rule, prefix string, plugins map[string]any, t *t
 
 // adopt returns the plugins of an endpoint that leads to a rule. The first rule of a place decides about
 // the plugins of its document; ok is false if those of another one differ.
-func (f *file) adopt(s *site, r *rule, t *traits, method string) (plugins map[string]any, ok bool) {
+func (f *file) adopt(s *site, r *routePath, t *traits, method string) (plugins map[string]any, ok bool) {
 	proxy := f.proxyOf(r, r.baseOf(s.prefix), t)
 	if s.owner == nil {
 		s.owner, s.domain, s.proxy, s.https = r, t.domain, proxy, r.route.httpsOnly

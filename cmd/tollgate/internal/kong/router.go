@@ -9,8 +9,8 @@ import (
 	endpoints "github.com/tollgate/tollgate/proxy/route"
 )
 
-// rule is a route of Kong with one of its paths. Kong looks at each path alone.
-type rule struct {
+// routePath is a route of Kong with one of its paths. Kong looks at each path alone.
+type routePath struct {
 	route *route
 	// path is how requests begin; empty: they all match. With regex, the expression counts.
 	path  string
@@ -28,17 +28,17 @@ const (
 
 // router selects a route as Kong does: https://developer.konghq.com/gateway/traffic-control/routing.
 // The route that asks for the most attributes comes first.
-type router []*rule
+type router []*routePath
 
 func newRouter(routes []*route) router {
 	var list router
 	for _, r := range routes {
 		if len(r.paths) == 0 {
-			list = append(list, &rule{route: r})
+			list = append(list, &routePath{route: r})
 		}
 		for _, p := range r.paths {
 			if p.regex != nil || plainPath.MatchString(p.text) {
-				list = append(list, &rule{r, p.text, p.regex})
+				list = append(list, &routePath{r, p.text, p.regex})
 			}
 		}
 	}
@@ -46,7 +46,7 @@ func newRouter(routes []*route) router {
 	return list
 }
 
-func (r *rule) asks() (a attribute) {
+func (r *routePath) asks() (a attribute) {
 	if len(r.route.hosts) > 0 {
 		a |= byHost
 	}
@@ -60,7 +60,7 @@ func (r *rule) asks() (a attribute) {
 }
 
 // compareRules is negative if a comes before b.
-func compareRules(a, b *rule) int {
+func compareRules(a, b *routePath) int {
 	prefer := func(first, second bool) int {
 		switch {
 		case first == second:
@@ -97,7 +97,7 @@ func compareRules(a, b *rule) int {
 
 // find returns the rule for a request; nil if there is none. host is one of those that the conversion
 // publishes.
-func (list router) find(host, path, method string) *rule {
+func (list router) find(host, path, method string) *routePath {
 	for _, r := range list {
 		if r.route.isAt(host) && r.matches(path) && r.route.takes(method) {
 			return r
@@ -107,7 +107,7 @@ func (list router) find(host, path, method string) *rule {
 }
 
 // preferred returns the rule that Kong prefers for the requests of an expression's endpoint.
-func (list router) preferred(r *rule, at location, pattern, method string) *rule {
+func (list router) preferred(r *routePath, at location, pattern, method string) *routePath {
 	compiled, err := endpoints.Compile(pattern)
 	if err != nil {
 		return r // nobody accepts the document
@@ -127,10 +127,10 @@ func (list router) preferred(r *rule, at location, pattern, method string) *rule
 
 // withoutExpressions returns the rules without a regular expression.
 func (list router) withoutExpressions() router {
-	return slices.DeleteFunc(slices.Clone(list), func(r *rule) bool { return r.regex != nil })
+	return slices.DeleteFunc(slices.Clone(list), func(r *routePath) bool { return r.regex != nil })
 }
 
-func (r *rule) matches(path string) bool {
+func (r *routePath) matches(path string) bool {
 	if r.regex != nil {
 		at := r.regex.FindStringIndex(path)
 		return at != nil && at[0] == 0
