@@ -14,6 +14,9 @@ import (
 // once every member has said that it knows the next one.
 type FeatureLevel uint32
 
+// Rules is the name under which the admin client's MemberStatus exposed FeatureLevel in release 1.0.
+type Rules = FeatureLevel
+
 // The rules that this release can apply. DESIGN.md says how one is retired.
 const (
 	// Level1 are those of every entry before there were numbers.
