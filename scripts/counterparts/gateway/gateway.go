@@ -24,7 +24,7 @@ func (admitAll) Take(*quota.Request) (quota.Verdict, error) {
 
 func (admitAll) Standings(_ *quota.Request, into []quota.Standing) []quota.Standing { return into }
 
-func (admitAll) Claim(string, []byte, time.Time) (bool, error) { return true, nil }
+func (admitAll) UseSignature(string, []byte, time.Time) (bool, error) { return true, nil }
 
 // timeout is how long a busy machine may take for a connection to a backend, and for the end of a gateway.
 const timeout = time.Minute
