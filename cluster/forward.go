@@ -4,13 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
+
+	"github.com/google/uuid"
+	"google.golang.org/grpc"
 
 	"github.com/tollgate/tollgate/cluster/clusterpb"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
 )
 
 const (
@@ -187,4 +192,250 @@ func (c *Cluster) Refresh(ctx context.Context) (now int64, err error) {
 		return 0, err
 	}
 	return r.now, c.store.WaitApplied(ctx, r.index)
+}
+
+// service answers other nodes. It never forwards: who asks finds the leader.
+type service struct {
+	clusterpb.UnimplementedClusterServer
+	c *Cluster
+}
+
+func (s *service) Identify(ctx context.Context, r *clusterpb.IdentifyRequest) (*clusterpb.IdentifyResponse, error) {
+	if addr := r.GetAskerAddress(); addr != "" {
+		// Where it fails, the asker stays where the membership has it.
+		_ = s.c.found(ctx, r.GetAsker(), addr)
+	}
+	who := s.c.identity(r.GetAsker())
+	if r.GetLog() {
+		who.LastIndex, who.LastTerm = s.c.store.Last()
+	}
+	return who, nil
+}
+
+func (s *service) Digest(ctx context.Context, r *clusterpb.DigestRequest) (*clusterpb.DigestResponse, error) {
+	var right []byte
+	if len(r.GetDigest()) > 0 {
+		right = r.GetDigest()
+	}
+	return &clusterpb.DigestResponse{Digest: s.c.compareDigest(ctx, r.GetIndex(), right)}, nil
+}
+
+func (s *service) Served(ctx context.Context, r *clusterpb.ServedRequest) (*clusterpb.ServedResponse, error) {
+	return &clusterpb.ServedResponse{}, toWire(s.c.cfg.Local.AwaitServed(ctx, r.GetIndex()))
+}
+
+func (s *service) Stats(ctx context.Context, r *clusterpb.StatsRequest) (*clusterpb.StatsResponse, error) {
+	points, err := s.c.cfg.Local.Stats(ctx, StatsQuery{
+		Domain: r.GetDomain(), Endpoint: r.GetEndpoint(), From: r.GetFrom(), To: r.GetTo(), Step: r.GetStep(),
+	})
+	if err != nil {
+		return nil, toWire(err)
+	}
+	return &clusterpb.StatsResponse{Points: points}, nil
+}
+
+func (s *service) SubmitFrame(ctx context.Context, r *clusterpb.SubmitFrameRequest) (*clusterpb.SubmitFrameResponse, error) {
+	f, err := quota.DecodeBatch(r.GetFrame(), s.c.store.BatchVersion())
+	if err != nil {
+		return nil, toWire(reject("%v", err))
+	}
+	if !s.c.store.IsLeader() {
+		return nil, toWire(store.ErrNotLeader)
+	}
+	if s.c.store.Servers().Find(f.Node) == nil {
+		return nil, toWire(ErrNotMember)
+	}
+	waiting := s.c.merger.queue(r.GetFrame())
+	s.c.ledger.Notice(f)
+	res, err := waiting.wait(ctx)
+	if err != nil {
+		return nil, toWire(err)
+	}
+	return &clusterpb.SubmitFrameResponse{Result: res.Append(nil)}, nil
+}
+
+func (s *service) SubmitPlaces(ctx context.Context, r *clusterpb.SubmitPlacesRequest) (*clusterpb.SubmitPlacesResponse, error) {
+	f, err := slots.DecodeBatch(r.GetFrame())
+	switch {
+	case err != nil:
+		return nil, toWire(reject("%v", err))
+	case s.c.store.BatchVersion() < quota.Fourth:
+		return nil, toWire(store.ErrUpgrading)
+	case !s.c.store.IsLeader():
+		return nil, toWire(store.ErrNotLeader)
+	case s.c.store.Servers().Find(f.Node) == nil:
+		return nil, toWire(ErrNotMember)
+	}
+	res, err := s.c.merger.submitSlots(ctx, f)
+	if err != nil {
+		return nil, toWire(err)
+	}
+	return &clusterpb.SubmitPlacesResponse{Result: res.Append(nil)}, nil
+}
+
+func (s *service) Relay(stream grpc.BidiStreamingServer[clusterpb.RelayRequest, clusterpb.RelayResponse]) error {
+	for {
+		r, err := stream.Recv()
+		if err != nil {
+			return err
+		}
+		res, err := s.serve(r)
+		if err != nil {
+			return toWire(err)
+		}
+		if err := stream.Send(&clusterpb.RelayResponse{Result: res.Append(nil)}); err != nil {
+			return err
+		}
+	}
+}
+
+// serve answers one request of Relay.
+func (s *service) serve(r *clusterpb.RelayRequest) (quota.Result, error) {
+	f, err := quota.DecodeBatch(r.GetFrame(), s.c.store.BatchVersion())
+	switch {
+	case err != nil:
+		return quota.Result{}, reject("%v", err)
+	case s.c.astray.Load():
+		return quota.Result{}, store.ErrNotLeader
+	case s.c.store.Servers().Find(f.Node) == nil:
+		return quota.Result{}, ErrNotMember
+	}
+	return s.c.ledger.Serve(f, r.GetAnswered()), nil
+}
+
+func (s *service) Report(ctx context.Context, r *clusterpb.ReportRequest) (*clusterpb.ReportResponse, error) {
+	if keys := r.GetRecall(); len(keys) > 0 {
+		s.c.ledger.Recall(ctx, keys...)
+	}
+	s.c.ledger.ReportSpent(ctx, r.GetDomain())
+	return &clusterpb.ReportResponse{}, nil
+}
+
+func (s *service) Apply(ctx context.Context, r *clusterpb.ApplyRequest) (*clusterpb.ApplyResponse, error) {
+	cmd, err := store.DecodeCommand(r.GetCommand())
+	if err != nil {
+		return nil, toWire(reject("%v", err))
+	}
+	done, err := s.c.applyHere(ctx, cmd)
+	if err != nil {
+		return nil, toWire(err)
+	}
+	return &clusterpb.ApplyResponse{Index: done.Index, Revision: done.Revision, Serial: done.Serial}, nil
+}
+
+func (s *service) ReadIndex(ctx context.Context, _ *clusterpb.ReadIndexRequest) (*clusterpb.ReadIndexResponse, error) {
+	index, now, err := s.c.store.ReadIndex(ctx)
+	if err != nil {
+		return nil, toWire(err)
+	}
+	return &clusterpb.ReadIndexResponse{Index: index, Now: now}, nil
+}
+
+func (s *service) Join(ctx context.Context, r *clusterpb.JoinRequest) (*clusterpb.JoinResponse, error) {
+	index, err := s.c.joinHere(ctx, store.Member{
+		ID: r.GetId(), ClusterAddress: r.GetClusterAddress(),
+		AdminAddress: r.GetAdminAddress(), ProxyAddress: r.GetProxyAddress(), Voter: r.GetVoter(),
+	}, r.GetAnnounce())
+	if err != nil {
+		return nil, toWire(err)
+	}
+	return &clusterpb.JoinResponse{Index: index}, nil
+}
+
+func (s *service) Leave(ctx context.Context, r *clusterpb.LeaveRequest) (*clusterpb.LeaveResponse, error) {
+	if err := s.c.leaveHere(ctx, r.GetId()); err != nil {
+		return nil, toWire(err)
+	}
+	return &clusterpb.LeaveResponse{}, nil
+}
+
+func (s *service) Transfer(_ context.Context, r *clusterpb.TransferRequest) (*clusterpb.TransferResponse, error) {
+	if err := s.c.transferHere(r.GetId()); err != nil {
+		return nil, toWire(err)
+	}
+	return &clusterpb.TransferResponse{}, nil
+}
+
+// Restore puts a backup in the place of the domains, quotas and consumers, and returns
+// once this node has applied it. Its pieces may be sent again while leaders move. Errors
+// are those of Apply, and store.ErrNoRestore.
+func (c *Cluster) Restore(ctx context.Context, backup *store.Restorable, by catalog.Origin) (Applied, error) {
+	id := uuid.NewString()
+	err := backup.Pieces(id, func(p store.RestorePiece) error {
+		return c.patiently(ctx, store.Command{Kind: store.KindRestorePiece, Restore: p})
+	})
+	if err != nil {
+		return Applied{}, err
+	}
+	return c.Apply(ctx, store.Command{Kind: store.KindRestore, Restore: store.RestorePiece{ID: id}, By: by})
+}
+
+// patiently applies a command that does no harm if it is applied twice.
+func (c *Cluster) patiently(ctx context.Context, cmd store.Command) error {
+	for {
+		_, err := c.Apply(ctx, cmd)
+		if !errors.Is(err, store.ErrNoLeader) && !errors.Is(err, store.ErrUnknownOutcome) || ctx.Err() != nil {
+			return err
+		}
+		pause := time.NewTimer(retryInterval)
+		select {
+		case <-pause.C:
+		case <-ctx.Done():
+		}
+		pause.Stop()
+	}
+}
+
+const (
+	// servedWait bounds how long a deploy waits for the members to serve it.
+	servedWait = 2 * time.Second
+	// silence is how long a deploy waits for a member that says nothing.
+	silence = time.Second
+)
+
+// AwaitServed returns once all members that answer serve the domains as they are
+// at an index of the log, and in any case after 2 s. Pending are the IDs of the
+// members that do not, or that did not say so; there may be none.
+func (c *Cluster) AwaitServed(ctx context.Context, index uint64) (pending []string) {
+	ctx, cancel := context.WithTimeout(ctx, servedWait)
+	defer cancel()
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for _, s := range c.store.Servers().List {
+		wg.Go(func() {
+			if err := c.awaitServedBy(ctx, s, index); err != nil {
+				mu.Lock()
+				defer mu.Unlock()
+				pending = append(pending, s.ID)
+			}
+		})
+	}
+	wg.Wait()
+	slices.Sort(pending)
+	return pending
+}
+
+// awaitServedBy waits for one member, for as long as it answers.
+func (c *Cluster) awaitServedBy(ctx context.Context, s store.Server, index uint64) error {
+	if s.ID == c.cfg.ID {
+		return c.cfg.Local.AwaitServed(ctx, index)
+	}
+	peer, err := c.peers.at(s.ID, s.Address)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	wg.Go(func() {
+		alive, done := context.WithTimeout(ctx, silence)
+		defer done()
+		if _, err := peer.Identify(alive, &clusterpb.IdentifyRequest{Asker: c.cfg.ID}); err != nil {
+			cancel()
+		}
+	})
+	_, err = peer.Served(ctx, &clusterpb.ServedRequest{Index: index})
+	return fromWire(err)
 }

@@ -3,18 +3,22 @@ package store
 import (
 	"bytes"
 	"crypto/sha256"
+	"encoding/binary"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"math"
+	"path/filepath"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/tollgate/tollgate/store/catalog"
-
+	"github.com/tollgate/tollgate/store/log"
+	"github.com/tollgate/tollgate/store/usage"
 	"github.com/tollgate/tollgate/store/wire"
 )
 
@@ -22,7 +26,7 @@ import (
 //
 //	tollgate backup\n
 //	a line of JSON: BackupInfo
-//	the usage records, in skippable frames of zstd: see backupusage.go
+//	the usage records, in skippable frames of zstd: see backup.go
 //	the state, as in a snapshot, compressed (zstd)
 //	32 bytes: SHA-256 of all that stands before
 
@@ -275,4 +279,182 @@ func decodeRestoring(b []byte) (*restoring, error) {
 		return nil, fmt.Errorf("a restore: %w", err)
 	}
 	return got, nil
+}
+
+// The usage records of a backup stand before the state, in skippable frames of zstd:
+//
+//	magic:4 bytes size:4 bytes cluster:s bytes
+//
+// The bytes of one cluster, joined, are what usage.Files.Export has written. They do not go through the log
+// when the backup is restored.
+
+const (
+	usageMagic      = 0x184D2A57
+	usageFrameBytes = 1 << 20
+)
+
+// clusterUsage is the usage records of one cluster in a backup.
+type clusterUsage struct {
+	cluster string
+	parts   []io.Reader
+}
+
+// usageFrames writes what it gets in frames.
+type usageFrames struct {
+	to      io.Writer
+	cluster string
+	buf     []byte
+}
+
+// Write implements io.Writer.
+func (f *usageFrames) Write(p []byte) (int, error) {
+	f.buf = append(f.buf, p...)
+	if len(f.buf) < usageFrameBytes {
+		return len(p), nil
+	}
+	return len(p), f.flush()
+}
+
+func (f *usageFrames) flush() error {
+	name := wire.AppendString(nil, f.cluster)
+	heading := binary.LittleEndian.AppendUint32(nil, usageMagic)
+	heading = binary.LittleEndian.AppendUint32(heading, uint32(len(name)+len(f.buf)))
+	for _, b := range [][]byte{heading, name, f.buf} {
+		if _, err := f.to.Write(b); err != nil {
+			return err
+		}
+	}
+	f.buf = f.buf[:0]
+	return nil
+}
+
+// backupUsage writes the usage records up to an entry of the log, and those of other clusters.
+func (s *Store) backupUsage(w io.Writer, clusterID string, applied uint64) error {
+	records := s.machine.usage
+	if records == nil {
+		return nil
+	}
+	write := func(cluster string, export func(io.Writer) error) error {
+		f := &usageFrames{to: w, cluster: cluster}
+		return errors.Join(export(f), f.flush())
+	}
+	err := write(clusterID, func(w io.Writer) error { return records.Export(w, usage.Span{To: applied}) })
+	for _, a := range records.Archives() {
+		if err == nil {
+			err = write(a.Cluster, func(w io.Writer) error { return records.ExportArchive(w, a.Cluster) })
+		}
+	}
+	return err
+}
+
+// splitUsage returns the usage records in front of the compressed state.
+func splitUsage(b []byte) (list []clusterUsage, state []byte, err error) {
+	for len(b) >= 8 && binary.LittleEndian.Uint32(b) == usageMagic {
+		size := uint64(binary.LittleEndian.Uint32(b[4:]))
+		if b = b[8:]; size > uint64(len(b)) {
+			return nil, nil, ErrDamaged
+		}
+		r := wire.NewReader(b[:size])
+		cluster, part := r.String("cluster", 0, maxAddressBytes), r.Rest()
+		if r.Err() != nil {
+			return nil, nil, ErrDamaged
+		}
+		if n := len(list); n == 0 || list[n-1].cluster != cluster {
+			list = append(list, clusterUsage{cluster: cluster})
+		}
+		last := &list[len(list)-1]
+		last.parts = append(last.parts, bytes.NewReader(part))
+		b = b[size:]
+	}
+	return list, b, nil
+}
+
+// RestoreUsage adds the usage records of a backup to those of this node, from which the other nodes copy
+// them. Records that are here already change nothing. It may be called once.
+func (s *Store) RestoreUsage(b *Restorable) error {
+	for _, one := range b.usage {
+		all, err := io.MultiReader(one.parts...), error(nil)
+		if one.cluster == s.ClusterID() {
+			_, err = s.machine.usage.Import(all)
+		} else {
+			err = s.machine.usage.ImportArchive(one.cluster, all)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Recovery is what Recover has found and made.
+type Recovery struct {
+	log.Recovered
+	ClusterID string
+	// Generation is the one that begins, from 2.
+	Generation uint64
+	Domains    int
+}
+
+// Recoverable is what there is to be recovered.
+type Recoverable struct {
+	log.Recovered
+	// Identity is the node's, to others of its cluster.
+	Identity string
+}
+
+// Recover makes a cluster in which one node, which does not run, votes alone: for when the
+// majority is gone for good. Everything in its log counts from then on, and what only
+// others had is lost. It begins a new generation of the cluster, to which nodes of former
+// ones are foreign. confirm is called before anything is changed, and may call it off. It
+// gives the members that stay beside this node: without a vote, until they join anew. id
+// is as in log.Recover.
+func Recover(dir, id string, logger *slog.Logger, confirm func(Recoverable) ([]Server, error)) (r Recovery, err error) {
+	var stopped error
+	stays := map[string]bool{}
+	records, err := usage.Open(filepath.Join(dir, usageDir), logger) // entries may be applied here for the first time
+	if err != nil {
+		return r, err
+	}
+	defer func() { err = errors.Join(err, records.Close()) }()
+	m := newMachine(func(string, uint64) {}, func(err error) { stopped = err })
+	m.usage = records
+	finish := func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		s := &m.state
+		s.level = max(s.level, Level3) // which have generations
+		s.quota.Upgrade(s.level.quotas())
+		s.generation = max(s.generation, 1) + 1
+		for id := range s.members {
+			if !stays[id] {
+				delete(s.members, id)
+				s.quota.Forget(id)
+				s.slots.Forget(id)
+			}
+		}
+		s.quota.SetMembers(len(s.members))
+		s.quota.LoseUnits(time.Now().UnixMilli())
+		r.ClusterID, r.Generation, r.Domains = s.clusterID, s.generation, len(s.catalog.Summaries())
+	}
+	r.Recovered, err = log.Recover(dir, id, m, logger, func(found log.Recovered) ([]Server, error) {
+		r.Recovered = found
+		id, err := found.Stable(keyClusterID)
+		if err != nil {
+			return nil, err
+		}
+		generation, err := readGeneration(&found)
+		if err != nil {
+			return nil, err
+		}
+		others, err := confirm(Recoverable{found, identityOf(string(id), generation)})
+		stays[found.ID] = true
+		for _, o := range others {
+			stays[o.ID] = true
+		}
+		return others, err
+	}, finish)
+	if stopped != nil {
+		err = stopped
+	}
+	return r, err
 }

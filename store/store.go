@@ -7,6 +7,7 @@ package store
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"math"
@@ -20,7 +21,9 @@ import (
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/log"
+	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/usage"
 	"github.com/tollgate/tollgate/store/wire"
 )
@@ -264,4 +267,199 @@ func (p *Proposal) Wait(ctx context.Context) (Result, error) {
 		return Result{}, err
 	}
 	return res.(Result), nil
+}
+
+// Digest is the index of the newest applied command and a hash of the whole
+// replicated state: replicas at equal index have equal digests.
+func (s *Store) Digest() (index uint64, sum [sha256.Size]byte) { return s.machine.digest() }
+
+// Applied is the index of the newest applied command.
+func (s *Store) Applied() uint64 {
+	s.machine.mu.RLock()
+	defer s.machine.mu.RUnlock()
+	return s.machine.state.applied
+}
+
+// ReplicatedClusterID is the cluster's ID as the log says it; empty before the
+// founder has written it.
+func (s *Store) ReplicatedClusterID() string {
+	return read(s, func(st *state) string { return st.clusterID })
+}
+
+// DeployedChanged has a value whenever the live domains may have changed since
+// the last one was received. It is for one receiver.
+func (s *Store) DeployedChanged() <-chan struct{} { return s.machine.deployed }
+
+// DeployedIndex is the index of the log at which the live domains last changed.
+func (s *Store) DeployedIndex() uint64 { return s.machine.deployedAt.Load() }
+
+// Deployed lists the domains that are live, sorted by key.
+func (s *Store) Deployed() []catalog.Entry {
+	return read(s, func(st *state) []catalog.Entry { return st.catalog.Deployed() })
+}
+
+// Domains lists all domains, sorted by key.
+func (s *Store) Domains() []catalog.Summary {
+	return read(s, func(st *state) []catalog.Summary { return st.catalog.Summaries() })
+}
+
+// Domain is one domain; ok is false when there is none of that key.
+func (s *Store) Domain(key string) (e catalog.Entry, ok bool) {
+	s.machine.mu.RLock()
+	defer s.machine.mu.RUnlock()
+	return s.machine.state.catalog.Entry(key)
+}
+
+// Deployable tells whether a draft could go live now: its errors are URLTakenError and
+// LimitsError of the catalogue.
+func (s *Store) Deployable(d *catalog.Draft) error { return s.machine.catalog().Deployable(d) }
+
+// ObserveQuota tells o all counters, and from then on what changes of them.
+func (s *Store) ObserveQuota(o QuotaObserver) { s.machine.watch(o) }
+
+// OnQuotaEvents has what happens to quotas told, as commands are applied: tell is called
+// under the state machine's lock, and must not block. Events of commands that are applied
+// again, as a replica catches up, are told again.
+func (s *Store) OnQuotaEvents(tell func([]quota.Event)) { s.machine.events.Store(&tell) }
+
+// QuotaDomains lists the live domains that have quota conditions, sorted by key.
+func (s *Store) QuotaDomains() []string {
+	return read(s, func(st *state) []string { return st.quota.Domains() })
+}
+
+// Readings reads the quota conditions of a live domain out as of cluster time
+// now, in milliseconds.
+func (s *Store) Readings(key string, now int64) []quota.Reading {
+	return read(s, func(st *state) []quota.Reading { return st.quota.Readings(key, now) })
+}
+
+// CallerReadings reads the conditions with By of a live domain out for one caller each, as
+// of cluster time now, in ms; see quota.State.Callers.
+func (s *Store) CallerReadings(key string, now int64, value func(quota.By) []byte) []quota.Reading {
+	return read(s, func(st *state) []quota.Reading { return st.quota.Callers(key, now, value) })
+}
+
+// TopCallers reads out who comes first by an order in a live domain's conditions with By; see
+// quota.Snapshot.Top. It goes through all callers, and holds nobody up.
+func (s *Store) TopCallers(key string, now int64, n int, order func(*quota.Reading) float64) []quota.CallerReading {
+	shot, _ := s.machine.snapshot()
+	return shot.quota.Top(key, now, n, order)
+}
+
+// FirstCallers is TopCallers for some domains and one caller of each condition, by domain.
+func (s *Store) FirstCallers(keys []string, now int64) map[string][]quota.CallerReading {
+	if len(keys) == 0 {
+		return nil
+	}
+	shot, _ := s.machine.snapshot()
+	all := make(map[string][]quota.CallerReading, len(keys))
+	for _, key := range keys {
+		all[key] = shot.quota.Top(key, now, 1, quota.Nearest)
+	}
+	return all
+}
+
+// QuotaRule is a condition in force, found by its name. Of a period the time zone may be
+// left out, where that leaves one.
+func (s *Store) QuotaRule(key string, name quota.LimitName) (rule quota.Rule, ok bool) {
+	s.machine.mu.RLock()
+	defer s.machine.mu.RUnlock()
+	return s.machine.state.quota.Lookup(key, name)
+}
+
+// read runs f with the state held still.
+func read[T any](s *Store, f func(*state) T) T {
+	s.machine.mu.RLock()
+	defer s.machine.mu.RUnlock()
+	return f(&s.machine.state)
+}
+
+// Member is a node as the cluster knows it: its name and where others reach its cluster port,
+// admin API and clients' port.
+type Member struct {
+	ID             string `json:"id"`
+	ClusterAddress string `json:"clusterAddress"`
+	AdminAddress   string `json:"adminAddress"`
+	ProxyAddress   string `json:"proxyAddress"`
+	Voter          bool   `json:"voter"`
+}
+
+// Members are the members that have told where their listeners are, by ID.
+func (s *Store) Members() map[string]Member {
+	servers := s.Servers().List
+	return read(s, func(st *state) map[string]Member {
+		m := make(map[string]Member, len(st.members))
+		for id, member := range st.members {
+			m[id] = member
+		}
+		for _, server := range servers {
+			if member, ok := m[server.ID]; ok {
+				member.ClusterAddress, member.Voter = server.Address, server.Voter
+				m[server.ID] = member
+			}
+		}
+		return m
+	})
+}
+
+// Caller finds who calls a domain with the API key of a digest: a consumer of the domain, or of a
+// product. It waits for nothing; see catalog.Callers.ByKey.
+func (s *Store) Caller(domain string, key [sha256.Size]byte) (*catalog.Consumer, catalog.KeyAccess) {
+	return s.machine.callers.Load().ByKey(domain, key)
+}
+
+// CallerByClaim finds who calls a domain with a verified token of an issuer, a claim of which has
+// that value: a consumer of a product. It waits for nothing; see catalog.Callers.ByClaim.
+func (s *Store) CallerByClaim(domain, issuer, claim, value string) (*catalog.Consumer, catalog.KeyAccess) {
+	return s.machine.callers.Load().ByClaim(domain, issuer, claim, value)
+}
+
+// ConsumerOf is a domain's consumer of an ID; nil if there is none.
+func (s *Store) ConsumerOf(domain, id string) *catalog.Consumer {
+	return read(s, func(st *state) *catalog.Consumer { return st.catalog.Consumer(domain, id) })
+}
+
+// FindConsumers lists up to n consumers of a domain that are selected, sorted by ID. It holds
+// nobody up.
+func (s *Store) FindConsumers(domain string, by catalog.ConsumerSearch, n int) []*catalog.Consumer {
+	return s.machine.catalog().FindConsumers(domain, by, n)
+}
+
+// Moving reports whether a move of consumers from a domain to a product has begun and is not complete.
+func (s *Store) Moving(domain, product string) bool {
+	return s.machine.catalog().Moving(domain, product)
+}
+
+// CountConsumers is the number of a domain's consumers.
+func (s *Store) CountConsumers(domain string) (n int) {
+	s.machine.catalog().EachConsumerOf(domain, func(*catalog.Consumer) bool {
+		n++
+		return true
+	})
+	return n
+}
+
+// PlanConsumerImport tells what a change of many consumers would do now; see catalog.State.PlanConsumerImport. It
+// holds nobody up.
+func (s *Store) PlanConsumerImport(domain string, list []catalog.ConsumerImport) (rest []catalog.ConsumerImport, changes []catalog.ConsumerImportChange, faults []catalog.ConsumerImportFault) {
+	return s.machine.catalog().PlanConsumerImport(domain, list)
+}
+
+// keyRelease has the version that last opened the data.
+var keyRelease = []byte("TollgateRelease")
+
+// beforeNumbers names the releases that did not store their versions.
+const beforeNumbers = "dde1f2a or older"
+
+// TakeOver notes that this version uses the data from now on. It returns the version that used them
+// before; "" if the data are new or were used by the same version.
+func (s *Store) TakeOver(version string) (former string, err error) {
+	stored, err := s.Stable(keyRelease)
+	if err != nil || string(stored) == version {
+		return "", err
+	}
+	if former = string(stored); former == "" && s.ClusterID() != "" {
+		former = beforeNumbers
+	}
+	return former, s.SetStable(keyRelease, []byte(version))
 }

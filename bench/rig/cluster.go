@@ -3,15 +3,24 @@
 package rig
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/valyala/fasthttp"
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest/process"
@@ -222,4 +231,183 @@ func (c *Cluster) formed(ctx context.Context, n *Node) error {
 		return errors.New("it sees no leader")
 	}
 	return nil
+}
+
+// Node is one node of a cluster: a command line, which is the same for every
+// start, and a directory.
+type Node struct {
+	// ID is its name in the cluster.
+	ID string
+	// Voter tells whether it has a vote.
+	Voter bool
+
+	listen, admin, peers string // host:port
+	args                 []string
+	log                  string // file
+
+	live atomic.Pointer[process.Process] // nil once killed
+}
+
+// process is the node's running process. It must have been started.
+func (n *Node) process() *process.Process { return n.live.Load() }
+
+// Leader is the node that was elected last, as the nodes know it that answer
+// soon.
+func (c *Cluster) Leader(ctx context.Context) (*Node, error) {
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
+	defer cancel()
+	responses := make(chan api.ClusterStatus, len(c.Nodes))
+	for _, n := range c.Nodes {
+		go func() { // bounded by the patience, and waited for
+			s, _ := c.api(n).Cluster(ctx) // the others are asked as well
+			responses <- s
+		}()
+	}
+	var best api.ClusterStatus
+	for range c.Nodes {
+		if s := <-responses; s.Leader != "" && s.Term >= best.Term {
+			best = s
+		}
+	}
+	if ctx.Err() != nil && best.Leader == "" {
+		return nil, ctx.Err()
+	}
+	for _, n := range c.Nodes {
+		if n.ID == best.Leader {
+			return n, nil
+		}
+	}
+	if best.Leader == "" {
+		return nil, errors.New("no node knows a leader")
+	}
+	return nil, fmt.Errorf("the nodes say that %q leads, which is none of them", best.Leader)
+}
+
+// Bounds of calls of the admin API.
+const (
+	// adminTimeout is above what the nodes bound by themselves.
+	adminTimeout = 40 * time.Second
+	// leaderTimeout bounds asking a node who leads: it asks the others, too.
+	leaderTimeout     = 2500 * time.Millisecond
+	mostResponseBytes = 64 << 20
+)
+
+// newHTTP makes the client of all calls that are no load.
+func newHTTP() *http.Client {
+	return &http.Client{Timeout: adminTimeout, Transport: &http.Transport{MaxIdleConnsPerHost: importers}, CheckRedirect: api.NoRedirect}
+}
+
+// api calls the admin API of a node.
+func (c *Cluster) api(n *Node) *api.Client {
+	return &api.Client{URL: "http://" + n.admin, HTTP: c.http}
+}
+
+// unknownCommit is the commit of a program that does not tell.
+const unknownCommit = "unknown"
+
+// Commit is the commit that a Tollgate program was built from, with "+dirty"
+// behind it where the checkout had changes. A program that is no Tollgate is an
+// error.
+func Commit(ctx context.Context, binary string) (string, error) {
+	out, err := exec.CommandContext(ctx, binary, "version", "--json").Output()
+	if err != nil {
+		return "", fmt.Errorf("%s version --json: %w", binary, err)
+	}
+	var v struct{ Version, Commit string }
+	if err := json.Unmarshal(out, &v); err != nil || v.Version == "" {
+		return "", fmt.Errorf("%s version --json answers %q, which no tollgate does", binary, out)
+	}
+	return Revision(v.Version, v.Commit), nil
+}
+
+// Revision is the commit of a program that tells its version and its commit.
+// One that does not know its commit may have been named for it, as by
+// git describe; one that was not is of "unknown".
+func Revision(version, commit string) string {
+	switch {
+	case commit != "":
+		return commit
+	case version == "" || version == "(devel)":
+		return unknownCommit
+	}
+	if clean, dirty := strings.CutSuffix(version, "-dirty"); dirty {
+		return clean + "+dirty"
+	}
+	return version
+}
+
+// Bounds of the backend.
+const (
+	// MostPayload is the largest body that it takes and sends back, bytes: the
+	// gateway's own default.
+	MostPayload = 10 << 20
+	// originTimeout is how long its connections get when it closes.
+	originTimeout = time.Minute
+)
+
+// originResponse is what a call without a body is answered.
+var originResponse = []byte(`{"id":42,"name":"an item of the backend","tags":["bench","json"],"price":"9.90"}`)
+
+// Origin is the backend behind the gateways. It runs in the
+// benchmark's own process, and costs as little as one can.
+type Origin struct {
+	server *fasthttp.Server
+	addr   string
+	served chan error
+}
+
+// OpenOrigin starts a backend on a free port of loopback. It answers
+// 200 to everything: the body that it was sent, if it was sent one or the method
+// is POST, N bytes for /bytes/N, else a small JSON.
+func OpenOrigin() (*Origin, error) {
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return nil, fmt.Errorf("the backend: %w", err)
+	}
+	o := &Origin{
+		server: &fasthttp.Server{
+			Handler:               respond,
+			NoDefaultServerHeader: true,
+			MaxRequestBodySize:    MostPayload,
+			CloseOnShutdown:       true,
+		},
+		addr:   ln.Addr().String(),
+		served: make(chan error, 1),
+	}
+	go func() { o.served <- o.server.Serve(ln) }() // Close waits for it
+	return o, nil
+}
+
+func respond(ctx *fasthttp.RequestCtx) {
+	if body := ctx.Request.Body(); len(body) > 0 || ctx.IsPost() {
+		ctx.SetContentType("application/octet-stream")
+		ctx.SetBody(body)
+		return
+	}
+	if n, ok := bytes.CutPrefix(ctx.Path(), []byte("/bytes/")); ok {
+		if size, err := strconv.Atoi(string(n)); err == nil && size >= 0 && size <= MostPayload {
+			ctx.SetContentType("application/octet-stream")
+			ctx.SetBody(make([]byte, size))
+			return
+		}
+	}
+	ctx.SetContentType("application/json")
+	ctx.SetBody(originResponse)
+}
+
+// Addr is its host:port.
+func (o *Origin) Addr() string { return o.addr }
+
+// URL is its base URL, without a slash at the end.
+func (o *Origin) URL() string { return "http://" + o.addr }
+
+// Close stops the server. Connections that do not end within a minute are an
+// error, and left to the end of the process.
+func (o *Origin) Close() error {
+	ctx, cancel := context.WithTimeout(context.Background(), originTimeout)
+	defer cancel()
+	if err := o.server.ShutdownWithContext(ctx); err != nil {
+		return fmt.Errorf("the backend does not stop within %v: %w", originTimeout, err)
+	}
+	return <-o.served
 }

@@ -2,7 +2,10 @@ package ledger
 
 import (
 	"cmp"
+	"encoding/binary"
+	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/tollgate/tollgate/store/quota"
@@ -151,4 +154,200 @@ func (l *Ledger) rule(one quota.Rule, gone map[*localCounter]bool) *rule {
 	delete(gone, r.total)
 	r.total.learn(one.Phase, span{one.Window, one.Ends, one.Info.Max})
 	return r
+}
+
+// joint is the class of calls that count on the conditions of a domain and of a product.
+type joint struct {
+	// product is the class of the product from which both was made.
+	product *class
+	// both is nil if more conditions apply than one call can have.
+	both *class
+}
+
+// class returns the class of a call. An endpoint without conditions of its own has the
+// class of the domain. The result is nil if this node's replica knows no conditions for the
+// domain: the domain may be deleted or not replicated yet, so the call cannot be decided.
+func (l *Ledger) class(c *quota.Request) *class {
+	all := *l.classes.Load()
+	own := &l.noRules
+	if c.Domain != "" || c.Product == "" {
+		d := all[c.Domain]
+		cls, ok := d[c.Endpoint]
+		if !ok {
+			cls = d[""]
+		}
+		if cls == nil {
+			return nil
+		}
+		own = &cls[c.Stage]
+	}
+	if c.Product == "" {
+		return own
+	}
+	product := all[c.Product][""]
+	if product == nil { // it has no conditions: the store tells these before it shows the keys
+		return own
+	}
+	return own.with(c.Product, &product[c.Stage])
+}
+
+// with returns the class of the calls that also count on the conditions of a product. The class
+// is made by the first such call, and again when the product has new conditions. If two calls
+// make it at the same time, each uses its own, which does no harm: both have the same counters.
+func (cl *class) with(product string, of *class) *class {
+	known := cl.joined.Load()
+	if known != nil {
+		if j := (*known)[product]; j.product == of {
+			return j.both
+		}
+	}
+	more := map[string]joint{}
+	if known != nil {
+		more = maps.Clone(*known)
+	}
+	both := cl.join(of)
+	more[product] = joint{of, both}
+	cl.joined.CompareAndSwap(known, &more)
+	return both
+}
+
+// join returns a class with the rules of both; nil if these are too many for one call. Nobody
+// can publish so many.
+func (cl *class) join(product *class) *class {
+	if len(cl.rules)+len(product.rules) > quota.MaxCounters {
+		return nil
+	}
+	both := &class{rules: slices.Clone(cl.rules), shadows: slices.Clone(cl.shadows)}
+	for _, r := range product.rules {
+		both.rules = append(both.rules, r.ofProduct())
+	}
+	for _, r := range product.shadows {
+		both.shadows = append(both.shadows, r.ofProduct())
+	}
+	both.finish()
+	return both
+}
+
+// ofProduct returns a copy of the rule that counts consumers of the product.
+func (r *rule) ofProduct() *rule {
+	own := *r
+	own.level = quota.OfProduct
+	return &own
+}
+
+// maxCallers is the largest number of callers that a node remembers. Calls of other callers
+// are decided in the log, one by one.
+const maxCallers = 1 << 18
+
+// callerShards is the number of shards. Each tick checks one of them for idle callers.
+const callerShards = 64
+
+// callerIdleTicks is how long a caller is remembered after its last call, in ticks.
+const callerIdleTicks = 4 * callerShards
+
+// callers has the local counters of callers that have called lately.
+type callers struct {
+	shards [callerShards]callerShard
+	// shardLimit is the largest number of callers in a shard. maxIdleTicks is how long a
+	// caller is remembered after its last call, in ticks.
+	shardLimit   int
+	maxIdleTicks int64
+	tick         atomic.Int64
+	// cache has some of the counters in the shards, each in the slot of its digest.
+	// Frequent callers are found here, without the lock of a shard.
+	cache [cachedCallers]atomic.Pointer[localCounter]
+}
+
+// cachedCallers is the number of slots in the cache. Together they take 64 KiB.
+const cachedCallers = 1 << 13
+
+type callerShard struct {
+	mu       sync.RWMutex
+	counters map[quota.ID]*localCounter
+}
+
+func newCallers() *callers {
+	cs := &callers{shardLimit: maxCallers / callerShards, maxIdleTicks: callerIdleTicks}
+	for i := range cs.shards {
+		cs.shards[i].counters = map[quota.ID]*localCounter{}
+	}
+	return cs
+}
+
+func (cs *callers) shard(id quota.ID) *callerShard {
+	return &cs.shards[binary.LittleEndian.Uint64(id.Caller[:])%callerShards]
+}
+
+func (cs *callers) slot(id quota.ID) *atomic.Pointer[localCounter] {
+	return &cs.cache[binary.LittleEndian.Uint64(id.Caller[8:])%cachedCallers]
+}
+
+// find returns a caller's local counter; nil if the node does not remember the caller.
+func (cs *callers) find(id quota.ID) *localCounter {
+	near := cs.slot(id)
+	if lc := near.Load(); lc != nil && lc.id == id {
+		return lc
+	}
+	s := cs.shard(id)
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	lc := s.counters[id]
+	if lc != nil {
+		near.Store(lc) // under the lock, so that forget cannot run in between
+	}
+	return lc
+}
+
+// get returns a caller's local counter. If the shard is full, the counter is new and serves
+// only this call.
+func (cs *callers) get(id quota.ID) *localCounter {
+	lc := cs.find(id)
+	if lc == nil {
+		lc = cs.make(id)
+	}
+	if tick := cs.tick.Load(); lc.seen.Load() != tick {
+		lc.seen.Store(tick)
+	}
+	return lc
+}
+
+func (cs *callers) make(id quota.ID) *localCounter {
+	s := cs.shard(id)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	lc := s.counters[id]
+	if lc == nil {
+		lc = &localCounter{id: id}
+		if len(s.counters) < cs.shardLimit {
+			s.counters[id] = lc
+		}
+	}
+	return lc
+}
+
+// forget removes callers from one shard if they have been idle for a while and the node
+// holds nothing of them. The ledger calls forget at each tick, under its lock.
+func (cs *callers) forget() {
+	tick := cs.tick.Add(1)
+	s := &cs.shards[tick%callerShards]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for id, lc := range s.counters {
+		if tick-lc.seen.Load() > cs.maxIdleTicks && lc.lease.Load() == nil && lc.next == nil && lc.owed.Load() == 0 && !lc.marked && !lc.deferred && !lc.asking {
+			delete(s.counters, id)
+			cs.slot(id).CompareAndSwap(lc, nil)
+		}
+	}
+}
+
+// each visits all local counters of callers.
+func (cs *callers) each(visit func(*localCounter)) {
+	for i := range cs.shards {
+		s := &cs.shards[i]
+		s.mu.RLock()
+		for _, lc := range s.counters {
+			visit(lc)
+		}
+		s.mu.RUnlock()
+	}
 }

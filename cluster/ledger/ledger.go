@@ -5,9 +5,12 @@
 package ledger
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -297,4 +300,257 @@ func (l *Ledger) checkLease(lc *localCounter, at instant) (next int64) {
 		l.markLocked(lc, 0)
 	}
 	return at.mono // check again at the next tick
+}
+
+// RulesChanged implements store.QuotaObserver. changed has the new rules of some domains; a
+// removed domain has none. Calls read the map without a lock, so RulesChanged replaces the
+// map by a changed copy, one for all domains.
+func (l *Ledger) RulesChanged(changed map[string][]quota.Rule, v quota.Version) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.version = max(l.version, v)
+	l.unpark() // ask again by the new rules
+	all := maps.Clone(*l.classes.Load())
+	gone := map[*localCounter]bool{}
+	for domain, rules := range changed {
+		for _, cls := range all[domain] {
+			for i := range cls {
+				for _, r := range append(cls[i].rules, cls[i].shadows...) {
+					delete(l.commonRules, r.ID)
+					delete(l.recorded, r.ID)
+					if r.total != nil {
+						gone[r.total] = true
+					}
+				}
+			}
+		}
+		delete(all, domain)
+		if len(rules) > 0 {
+			all[domain] = l.classify(rules, gone)
+		}
+	}
+	for _, lc := range slices.SortedFunc(maps.Keys(gone), func(a, b *localCounter) int { return cmp.Compare(a.id.Rule, b.id.Rule) }) {
+		delete(l.counters, lc.id)
+		if le := lc.lease.Load(); le != nil && le.recorded { // nothing else returns it now
+			lc.returnLease = true
+			l.markLocked(lc, 0)
+		}
+	}
+	l.classes.Store(&all)
+	moved := make(chan struct{})
+	close(*l.rulesChanged.Swap(&moved))
+}
+
+// Restored implements store.QuotaObserver. After a restore, earlier refusals mean nothing,
+// so the ledger forgets them.
+func (l *Ledger) Restored() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	forget := func(lc *localCounter) {
+		lc.exhausted.Store(nil)
+		lc.rejectedCost.Store(nil)
+	}
+	for _, lc := range l.counters {
+		forget(lc)
+	}
+	l.callers.each(forget)
+}
+
+// PhasesChanged implements store.QuotaObserver. If a counter drains, or its window was
+// ended, the next frame returns the node's units. Callers that this node does not remember
+// are skipped.
+func (l *Ledger) PhasesChanged(changed []quota.Info) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, info := range changed {
+		lc := l.counter(info.ID)
+		if lc == nil {
+			continue
+		}
+		l.unpark() // parked calls may have waited for this change
+		l.parked.backoff = 0
+		lc.askLogAgain()
+		lc.learn(info.Phase, span{info.Window, info.Ends, info.Max})
+		if lc.next != nil && lc.next.window < info.Window { // the log has forgotten it
+			lc.next = nil
+		}
+		le := lc.lease.Load()
+		switch {
+		case le == nil:
+		case le.window == info.Window && info.Phase == quota.Draining:
+			l.metrics.drains.Inc()
+			if lc.common && le.left() > 0 {
+				lc.inLogUntil = l.clock().mono + calledBackInterval
+			}
+			l.markLocked(lc, 0)
+		case le.window == info.Window: // the cluster has stopped waiting for this lease
+			l.metrics.lost.Add(float64(le.out))
+			l.markLocked(lc, 0)
+		case le.window < info.Window: // the window was reset or raised
+			lc.returnLease = true
+			l.markLocked(lc, 0)
+		}
+	}
+	l.due()
+}
+
+// counter returns the local counter with that ID; nil if the node has none. The caller
+// holds the lock.
+func (p *pending) counter(id quota.ID) *localCounter {
+	if id.Caller != (quota.Digest{}) {
+		return p.callers.find(id)
+	}
+	return p.counters[id]
+}
+
+// instant is one reading of the node's two clocks.
+type instant struct {
+	// mono is the monotonic clock, in ns since the node started.
+	mono int64
+	// drift is how far the wall clock has moved away from the monotonic clock since then,
+	// in ns. While a machine is suspended, the monotonic clock stands still and the wall
+	// clock does not.
+	drift int64
+}
+
+// clock reads the node's clocks. Simulations have their own clocks.
+type clock func() instant
+
+// maxDrift is how far the two clocks may move apart while the node may spend a lease. A
+// shorter suspension of the machine goes unnoticed. So the cluster waits for a lost lease
+// by more than maxDrift (quota.WaitMillis).
+const maxDrift = (quota.WaitMillis - 10) * int64(time.Millisecond)
+
+func systemClock() clock {
+	begin := time.Now()
+	wall := begin.UnixNano()
+	return func() instant {
+		now := time.Now()
+		mono := now.Sub(begin).Nanoseconds()
+		return instant{mono, now.UnixNano() - wall - mono}
+	}
+}
+
+// clusterClock gives an upper bound of cluster time: the stamp of the newest frame, plus
+// the time since before that frame was sent.
+type clusterClock struct{ sample atomic.Pointer[stamp] }
+
+type stamp struct {
+	now  int64 // cluster time, ms
+	sent int64 // mono, ns, read before the frame was sent
+}
+
+// steady reads the clocks again until no interruption has separated the readings of the
+// two. After eight more attempts it gives up. Granted leases start at this reading.
+func (c clock) steady() instant {
+	at := c()
+	for range 8 {
+		again := c()
+		if d := again.drift - at.drift; d < int64(time.Millisecond) && d > -int64(time.Millisecond) {
+			return at
+		}
+		at = again
+	}
+	return at
+}
+
+// maxStampAge is how long a stamp is useful, in ns.
+const maxStampAge = int64(10 * time.Second)
+
+func (c *clusterClock) set(now int64, sent instant) { c.sample.Store(&stamp{now, sent.mono}) }
+
+// atMost returns a cluster time, in ms, that has certainly not been passed. It returns
+// false if there is no recent stamp. The rates of two clocks may differ by up to 1 %.
+func (c *clusterClock) atMost(at instant) (int64, bool) {
+	s := c.sample.Load()
+	if s == nil {
+		return 0, false
+	}
+	age := at.mono - s.sent
+	return s.now + (age+age/100)/int64(time.Millisecond) + 1, age < maxStampAge
+}
+
+// Gather lets other goroutines run, so that they can add to the next batch before it is
+// made. Without Gather, the first caller that was just answered gets a batch of its own,
+// and the others wait for two round trips instead of one.
+func Gather() {
+	for range 16 {
+		runtime.Gosched()
+	}
+}
+
+// metrics has the metrics of a ledger. Their names begin with tollgate_quota_.
+type metrics struct {
+	local, replica                  *tally
+	strict, relayed, unavailable    prometheus.Counter
+	leased, givenBack, lost, drains prometheus.Counter
+	batches, signaturesFull         prometheus.Counter
+	waiting                         prometheus.Histogram
+}
+
+func newMetrics(reg prometheus.Registerer) *metrics {
+	counter := func(name, help string) prometheus.Counter {
+		c := prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
+		reg.MustRegister(c)
+		return c
+	}
+	decisions := func(way string) prometheus.CounterOpts {
+		return prometheus.CounterOpts{
+			Name:        "tollgate_quota_decisions_total",
+			Help:        "Requests by the way their quota was decided: local (leased units), relayed (units that the leader has leased for all nodes), strict (the log), replica (known to be exhausted) or unavailable (no decision within --quota-wait).",
+			ConstLabels: prometheus.Labels{"way": way},
+		}
+	}
+	m := &metrics{
+		local:          newTally(),
+		replica:        newTally(),
+		strict:         prometheus.NewCounter(decisions("strict")),
+		relayed:        prometheus.NewCounter(decisions("relayed")),
+		unavailable:    prometheus.NewCounter(decisions("unavailable")),
+		leased:         counter("tollgate_quota_units_leased_total", "Units that the node has leased."),
+		givenBack:      counter("tollgate_quota_units_given_back_total", "Leased units that the node returned unused."),
+		lost:           counter("tollgate_quota_units_lost_total", "Leased units that count as used, because the node hung or was cut off and did not report them in time."),
+		drains:         counter("tollgate_quota_drains_total", "Leases that the leader called back, because a quota came near its end."),
+		signaturesFull: counter("tollgate_quota_claims_full_total", "Requests refused because the cluster cannot remember more signatures for singleUse."),
+		batches:        counter("tollgate_quota_frames_total", "Frames (batches of quota changes) that the leader has decided for the node."),
+		waiting: prometheus.NewHistogram(prometheus.HistogramOpts{
+			Name:    "tollgate_quota_wait_seconds",
+			Help:    "Time that requests waited for the leader to decide their quota.",
+			Buckets: prometheus.ExponentialBuckets(0.0005, 2, 13),
+		}),
+	}
+	reg.MustRegister(
+		prometheus.NewCounterFunc(decisions("local"), m.local.sum),
+		prometheus.NewCounterFunc(decisions("replica"), m.replica.sum),
+		m.strict, m.relayed, m.unavailable, m.waiting,
+	)
+	return m
+}
+
+// tally is a counter that many cores can increase without competing for one number.
+type tally struct{ stripes []stripe }
+
+func newTally() *tally { return &tally{make([]stripe, runtime.GOMAXPROCS(0))} }
+
+func (t *tally) add(core int) { t.stripes[core%len(t.stripes)].units.Add(1) }
+
+func (t *tally) sum() float64 {
+	n := int64(0)
+	for i := range t.stripes {
+		n += t.stripes[i].units.Load()
+	}
+	return float64(n)
+}
+
+// waited counts a call that waited for the log, decided or not.
+func (m *metrics) waited(a response, d time.Duration) {
+	m.waiting.Observe(d.Seconds())
+	switch {
+	case a.err != nil:
+		m.unavailable.Inc()
+	case a.relayed:
+		m.relayed.Inc()
+	default:
+		m.strict.Inc()
+	}
 }

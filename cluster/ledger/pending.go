@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"sync"
+	"time"
 
 	"github.com/tollgate/tollgate/store/quota"
 )
@@ -166,4 +167,137 @@ func (p *pending) busy() bool {
 	}
 	return p.sending || p.relay.running ||
 		len(p.waiting)+len(p.parked.requests)+len(p.relay.requests)+len(p.marked)+len(p.returns)+len(p.settles)+len(p.signatures)+len(p.owing)+len(p.corrected.list) > 0
+}
+
+// Bounds of the pause before undecided calls ask again. The pause doubles from minBackoff
+// to maxBackoff.
+const (
+	minBackoff = int64(2 * time.Millisecond)
+	maxBackoff = int64(50 * time.Millisecond)
+)
+
+// parked has the calls that are undecided, because other nodes may still return units. They
+// ask again when a phase has changed, or after a pause, and then queue behind other calls.
+// New calls of the same kinds are parked, too.
+type parked struct {
+	requests []*request
+	kinds    map[groupKey]bool
+	// until is when the calls ask again, in mono ns. pause is the length of the newest
+	// pause, in ns.
+	until, backoff int64
+}
+
+// park parks undecided calls of one kind. The caller holds the lock.
+func (p *pending) park(kind groupKey, undecided []*request, now int64) {
+	parked := &p.parked
+	if len(parked.requests) == 0 {
+		parked.backoff = min(max(2*parked.backoff, minBackoff), maxBackoff)
+		parked.until = now + parked.backoff
+		parked.kinds = map[groupKey]bool{}
+	}
+	parked.kinds[kind] = true
+	parked.requests = append(parked.requests, undecided...)
+}
+
+// has reports whether calls of a kind are parked.
+func (p *parked) has(kind groupKey) bool { return len(p.requests) > 0 && p.kinds[kind] }
+
+// unpark moves the parked calls to the calls that wait for the next frame. The caller holds
+// the lock.
+func (p *pending) unpark() {
+	parked := &p.parked
+	p.putBehind(parked.requests)
+	clear(parked.requests)
+	parked.requests = parked.requests[:0]
+}
+
+// putBehind queues undecided calls again, behind waiting calls of other kinds. Otherwise,
+// calls that wait for the units of a lost node could keep the calls of other domains from
+// being sent. Later calls of the same kinds stay behind the undecided ones. The caller
+// holds the lock.
+func (p *pending) putBehind(again []*request) {
+	if len(again) == 0 {
+		return
+	}
+	for _, c := range again {
+		c.class.askAgain = true
+	}
+	sorted, later := make([]*request, 0, len(p.waiting)+len(again)), []*request(nil)
+	for _, c := range p.waiting {
+		if c.class.askAgain {
+			later = append(later, c)
+		} else {
+			sorted = append(sorted, c)
+		}
+	}
+	for _, c := range again {
+		c.class.askAgain = false
+	}
+	p.waiting = append(append(sorted, again...), later...)
+}
+
+// regionWaitLasts is how long a regionWait stays valid, in ns. When it expires, the next request asks the log
+// again, which is how the node notices units that came back locally, or that it has lost its own quorum.
+const regionWaitLasts = int64(time.Second)
+
+// regionWait records that the log left requests undecided on a counter because of other regions.
+type regionWait struct {
+	until int64 // mono, ns
+	// The wait applies to requests that cost more than left, unless their plan allows more than max.
+	left, max uint64
+	// unreachable is set if such requests can fail without asking the log. It applies until rules is closed,
+	// which also happens when a region becomes reachable or is removed.
+	unreachable bool
+	rules       <-chan struct{}
+}
+
+// noteRegionWait remembers the counters that keep a request undecided. The caller holds the lock.
+func noteRegionWait(c *request, d quota.Decision, sent instant) {
+	taken := d.Taken
+	for i, one := range c.targets {
+		if c.missing&(1<<i) == 0 {
+			continue
+		}
+		if t := taken[0]; t.EndsIn > 0 {
+			until := sent.mono + min(regionWaitLasts, t.EndsIn*int64(time.Millisecond))
+			// An adjustment can lower the window's maximum below the plan that the log has just seen.
+			one.regionWait.Store(&regionWait{until, t.Left, max(t.Max, one.limitValue), d.Unreachable, c.rules})
+		}
+		taken = taken[1:]
+	}
+}
+
+// askLogAgain sends the counter's next request to the log, because units may have arrived.
+func (lc *localCounter) askLogAgain() {
+	if w := lc.regionWait.Load(); w != nil && w.unreachable {
+		again := *w
+		again.unreachable = false
+		lc.regionWait.Store(&again)
+	}
+}
+
+// awaitsRegions reports whether the request's outcome has depended on other regions at any time while it waited,
+// and whether one of those is unreachable.
+func (l *Ledger) awaitsRegions(c *request, waited time.Duration) (awaits, unreachable bool) {
+	for _, one := range c.targets {
+		w := one.regionWait.Load()
+		if w == nil || uint64(c.units) <= w.left || one.limitValue > w.max || l.clock().mono-int64(waited) >= w.until {
+			continue
+		}
+		awaits = true
+		select {
+		case <-w.rules:
+		default:
+			unreachable = unreachable || w.unreachable
+		}
+	}
+	return awaits, unreachable
+}
+
+// undecidedError returns the error for a request that got no decision.
+func undecidedError(awaitsRegions bool) error {
+	if awaitsRegions {
+		return quota.ErrAwaitsRegions
+	}
+	return ErrUndecided
 }

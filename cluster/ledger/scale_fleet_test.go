@@ -4,6 +4,7 @@ import (
 	"container/heap"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
@@ -232,4 +233,458 @@ func (f *fleet) givenUp(counter uint64) {
 	if f.windows.ending(counter) == nil {
 		f.undecided++
 	}
+}
+
+// The leader's machine, and the costs of its work. The times were measured on the machine
+// of bench/SCALE.md. Each end of an exchange over loopback counts as half of its cost.
+const (
+	leaderCores = 8
+	leaderWire  = 1.25 // bytes sent in a ns: 10 Gbit/s
+
+	// A frame is an RPC with an answer. Its items are decoded, and their results encoded.
+	rpcTime, rpcByteTime = 30_000, 1.7 // ns, ns a byte
+	rpcItemTime          = 200         // ns
+	// The leader looks for the sender in a copy of the list of members.
+	memberTime = 140 // ns a member
+	// Each follower gets an entry in a message of its own.
+	appendTime, appendByteTime = 20_000, 0.5
+	// An entry is synced to disk at the leader, and then at the followers. diskByteTime and
+	// half of diskTime are the CPU time of bbolt.
+	diskTime, diskByteTime = 400_000, 6
+	// Entries are applied one after the other. BenchmarkScale also measures the real time:
+	// apply-ns.
+	applyBatchTime, applyItemTime = 1_000, 700
+
+	// entryBytes is the largest size of all frames in one entry, as in package cluster.
+	entryBytes = 1 << 20
+
+	// entryHead and batchHead are what an entry has besides the bytes of its frames, for itself and for each frame.
+	entryHead, batchHead = 24, 3
+
+	// messageBytes is the overhead of one message.
+	messageBytes = 200
+)
+
+// scaleLeader is the leader of a fleet: the frames that wait, one log entry in flight, and
+// the state machine.
+type scaleLeader struct {
+	f       *fleet
+	state   *quota.State
+	batches []scaleBatch // wait for the next entry
+	busy    bool
+	// changes lists all counters that entered a phase. Followers know the first told of
+	// them.
+	changes []quota.Info
+	told    int
+	buf     []byte
+}
+
+// scaleBatch is a frame at the leader. answer is called at the sender.
+type scaleBatch struct {
+	from     *scaleNode
+	bytes    []byte
+	response func(quota.Result)
+}
+
+func (l *scaleLeader) init(f *fleet) {
+	l.f, l.state = f, newState()
+	l.state.Advance(scaleEpoch)
+	l.state.BeginBatches(f.params())
+	l.state.SetMembers(f.spec.nodes)
+	f.spec.limits(f.windows.limits(), setting(l.state))
+}
+
+// node returns the leading node.
+func (l *scaleLeader) node() *scaleNode { return l.f.nodes[0] }
+
+// receive accepts a frame.
+func (l *scaleLeader) receive(batch scaleBatch) {
+	if batch.from != l.node() {
+		l.f.in += uint64(len(batch.bytes)) + messageBytes
+	}
+	l.f.batches++
+	l.batches = append(l.batches, batch)
+	l.propose()
+}
+
+// propose makes an entry of the waiting frames, if none is in flight.
+func (l *scaleLeader) propose() {
+	if l.busy || len(l.batches) == 0 {
+		return
+	}
+	l.busy = true
+	l.announce() // an entry also tells the followers what was committed before
+	batches := l.take()
+	e := scaleEntry{begun: l.f.now, stamp: scaleEpoch + l.f.now/ms, batches: batches, followers: l.f.spec.nodes - 1, bytes: entryHead}
+	for _, batch := range batches {
+		e.bytes += len(batch.bytes) + batchHead
+	}
+	follower := l.f.nodes[len(l.f.nodes)-1]
+	e.commit = l.f.now + 2*e.diskTime() + appendTime + l.f.way(l.node(), follower) + l.f.way(follower, l.node())
+	l.f.after(e.commit-l.f.now, func() { l.commit(e) })
+}
+
+// take removes and returns the frames of the next entry.
+func (l *scaleLeader) take() []scaleBatch {
+	n, size := 0, 0
+	for n < len(l.batches) && (n == 0 || size+len(l.batches[n].bytes) <= entryBytes) {
+		size += len(l.batches[n].bytes)
+		n++
+	}
+	batches := l.batches[:n:n]
+	l.batches = l.batches[n:]
+	return batches
+}
+
+// announce lets the followers apply what is committed.
+func (l *scaleLeader) announce() {
+	if l.told == len(l.changes) {
+		return
+	}
+	l.told = len(l.changes)
+	for _, n := range l.f.nodes[1:] {
+		changes := l.told
+		l.f.after(l.f.way(l.node(), n), func() { n.hear(changes) })
+	}
+}
+
+// commit applies an entry and answers its frames.
+func (l *scaleLeader) commit(e scaleEntry) {
+	began := time.Now()
+	l.state.Advance(e.stamp)
+	l.state.BeginTerm(1)
+	l.state.BeginBatches(l.f.params())
+	results := make([]quota.Result, len(e.batches))
+	for i := range e.batches {
+		batch, err := quota.DecodeBatch(e.batches[i].bytes, quota.Third)
+		if err != nil {
+			panic(err)
+		}
+		e.items += len(batch.Returns) + len(batch.Reports) + len(batch.Takes) + len(batch.Charges)
+		results[i] = l.state.Apply(batch)
+	}
+	l.f.applied(time.Since(began), &e)
+	l.heed(e)
+	for i := range results {
+		e.batchBytes += len(e.batches[i].bytes)
+		if e.batches[i].from != l.node() {
+			l.buf = results[i].Append(l.buf[:0])
+			e.resultBytes += len(l.buf) + messageBytes
+		}
+	}
+	l.f.count(&e)
+	l.f.after(e.done()-l.f.now, func() {
+		l.busy = false
+		for i := range e.batches {
+			from := e.batches[i].from
+			l.f.after(l.f.way(l.node(), from), func() { e.batches[i].response(results[i]) })
+		}
+		l.propose()
+	})
+}
+
+// heed notes the phases that an entry has changed. The followers learn of them with the
+// next entry, or after a pause if there is none.
+func (l *scaleLeader) heed(e scaleEntry) {
+	news := l.state.TakeChanges()
+	if len(news) == 0 {
+		return
+	}
+	l.f.windows.entered(e.commit, news)
+	l.changes = append(l.changes, news...)
+	l.node().hear(len(l.changes))
+	idle := 20*ms + l.f.rng.Int64N(20*ms) // one to two times Raft's commit timeout
+	l.f.after(idle, l.announce)
+}
+
+// scaleEntry is a log entry of the leader.
+type scaleEntry struct {
+	begun, commit, stamp int64
+	batches              []scaleBatch
+	followers            int
+	// items is the number of items in the frames. batchBytes and resultBytes are the sizes
+	// of the frames and of their results.
+	items                          int
+	bytes, batchBytes, resultBytes int
+}
+
+func (e *scaleEntry) diskTime() int64 { return diskTime + diskByteTime*int64(e.bytes) }
+
+func (e *scaleEntry) applyTime() int64 {
+	return applyBatchTime*int64(len(e.batches)) + applyItemTime*int64(e.items)
+}
+
+// out returns the number of bytes that the leader sends for the entry.
+func (e *scaleEntry) out() int { return e.followers*(e.bytes+messageBytes) + e.resultBytes }
+
+// cpu returns the time that the leader's cores work on the entry, in ns.
+func (e *scaleEntry) cpu() int64 {
+	rpc := float64(rpcTime+memberTime*(e.followers+1))*float64(len(e.batches)) + rpcByteTime*float64(e.batchBytes+e.resultBytes) + rpcItemTime*float64(e.items)
+	appends := float64(e.followers) * (appendTime + appendByteTime*float64(e.bytes))
+	return int64(rpc+appends) + e.diskTime() - diskTime/2 + e.applyTime()
+}
+
+// bounds returns when the entry is done, as limited by its own path, by the leader's cores,
+// and by the leader's network. Only one entry is in flight, so the latest of the three
+// starts the next entry.
+func (e *scaleEntry) bounds() (path, cores, wire int64) {
+	return e.commit + e.applyTime(), e.begun + e.cpu()/leaderCores, e.begun + int64(float64(e.out())/leaderWire)
+}
+
+func (e *scaleEntry) done() int64 {
+	path, cores, wire := e.bounds()
+	return max(path, cores, wire)
+}
+
+// scaleNode is one node: its ledger, and a model of the loop that sends its frames.
+type scaleNode struct {
+	f      *fleet
+	ledger *Ledger
+	// classes has one class for each counter that the node has used.
+	classes map[uint64]*class
+	heard   int // number of the leader's changes that the node knows
+
+	calling bool
+	nextAt  int64 // when the next call is due
+	ticks   int
+	waiting map[*request]scaleRequest
+	// queue has the calls that had to wait, in their order. Some of them are answered. free
+	// has calls that can be reused.
+	queue []queuedRequest
+	gone  int // number of calls in queue that are done
+	free  []*request
+
+	inFlight inFlight
+	sending  bool
+	retried  int64 // when the parked calls ask again
+	attempt  int   // number of the present attempt to send the frame
+	sentAt   int64
+	tried    int64 // when the attempt started
+}
+
+// As in package cluster: the time limit of one attempt to send a frame, and the pause after
+// a failed one.
+const (
+	batchAttempt = time.Second
+	retryPause   = 20 * time.Millisecond
+)
+
+// scaleRequest is a waiting call.
+type scaleRequest struct {
+	counter uint64
+	begun   int64
+}
+
+// queuedRequest is a call in the queue. The call may have been answered and reused since.
+type queuedRequest struct {
+	request *request
+	begun   int64
+}
+
+func newScaleNode(f *fleet, i int) *scaleNode {
+	n := &scaleNode{f: f, classes: map[uint64]*class{}, waiting: map[*request]scaleRequest{}, calling: true}
+	n.ledger = newLedger(Config{Node: fmt.Sprintf("n%03d", i+1), Incarnation: 1, Wait: scaleWait, Leases: f.params()}, simMetrics, n.clock)
+	n.ledger.applier.stripes = 2 // not the number of cores: a seed gives the same result on any machine
+	n.nextAt = n.gap()
+	f.after(scaleGroup*int64(i)/int64(f.spec.nodes), n.group) // the nodes call at different moments
+	return n
+}
+
+func (n *scaleNode) clock() instant { return instant{mono: n.f.now} }
+
+// gap returns the time until the node's next call, in ns.
+func (n *scaleNode) gap() int64 {
+	s := &n.f.spec
+	rate := (s.rate + float64(s.endings)*s.endingRate) / float64(s.nodes)
+	return int64(n.f.rng.ExpFloat64() / rate * float64(time.Second))
+}
+
+// group makes the calls that are due, and does the work of the ledger's ticker.
+func (n *scaleNode) group() {
+	n.f.after(scaleGroup, n.group)
+	n.expire()
+	for n.calling && n.nextAt <= n.f.now {
+		n.request(n.f.counter())
+		n.nextAt += n.gap()
+	}
+	if n.ticks++; int64(n.ticks)*scaleGroup%int64(tick) == 0 {
+		n.ledger.checkLeases()
+	}
+	if n.sending && n.f.now-n.tried >= int64(batchAttempt) {
+		n.retry()
+	}
+	n.step()
+}
+
+// request makes one call, in the same way as Ledger.begin and Take.
+func (n *scaleNode) request(id uint64) {
+	l, f := n.ledger, n.f
+	cl := n.class(id)
+	if _, ok := l.reject(cl.rules, cl.fixed, 1, 0); ok {
+		f.decided(scaleRequest{id, f.now}, false, true)
+		return
+	}
+	var few [8]*lease
+	paid, missing := l.spend(cl.fixed, 1, false, 0, few[:0])
+	if missing == 0 {
+		f.decided(scaleRequest{id, f.now}, true, true)
+		return
+	}
+	c := n.newRequest()
+	c.class, c.missing, c.paid, c.units = cl, missing, append(c.paid[:0], paid...), 1
+	c.targets = append(c.targets[:0], cl.fixed...)
+	c.state.Store(requestWaiting)
+	if l.enqueue(c) != nil {
+		l.refund(c)
+		n.free = append(n.free, c)
+		f.givenUp(id)
+		return
+	}
+	n.waiting[c] = scaleRequest{id, f.now}
+	n.queue = append(n.queue, queuedRequest{c, f.now})
+}
+
+func (n *scaleNode) newRequest() *request {
+	if last := len(n.free) - 1; last >= 0 {
+		c := n.free[last]
+		n.free = n.free[:last]
+		return c
+	}
+	return &request{response: make(chan response, 1)}
+}
+
+// class returns the class of a counter's calls, which use only this counter.
+func (n *scaleNode) class(id uint64) *class {
+	cl := n.classes[id]
+	if cl == nil {
+		lc := &localCounter{id: of(id)}
+		for _, info := range n.f.leader.changes[:n.heard] {
+			if info.ID == of(id) {
+				lc.learn(info.Phase, span{info.Window, info.Ends, info.Max})
+			}
+		}
+		n.ledger.counters[of(id)] = lc
+		cl = &class{rules: []*rule{{}}, fixed: []target{{localCounter: lc}}}
+		n.classes[id] = cl
+	}
+	return cl
+}
+
+// expire gives up the calls whose wait budget is over.
+func (n *scaleNode) expire() {
+	for ; n.gone < len(n.queue); n.gone++ {
+		q := n.queue[n.gone]
+		if n.f.now-q.begun < int64(scaleWait) {
+			break
+		}
+		if w, ok := n.waiting[q.request]; ok && w.begun == q.begun && q.request.state.CompareAndSwap(requestWaiting, requestGone) {
+			delete(n.waiting, q.request) // the ledger still uses the call
+			n.f.givenUp(w.counter)
+		}
+	}
+	if n.gone > len(n.queue)/2 {
+		n.queue = slices.Delete(n.queue, 0, n.gone)
+		n.gone = 0
+	}
+}
+
+// step does the work of the ledger's loop: it sends one frame after the other.
+func (n *scaleNode) step() {
+	if n.sending {
+		return
+	}
+	if !n.ledger.collector.collect(&n.inFlight) {
+		if parked := &n.ledger.parked; len(parked.requests) > 0 && n.retried != parked.until { // they ask again later
+			n.retried = parked.until
+			n.f.after(parked.until-n.f.now, n.step)
+		}
+		return
+	}
+	n.sending, n.sentAt = true, n.f.now
+	n.f.sent(&n.inFlight)
+	n.send()
+}
+
+// send sends the frame to the leader, and the answer back.
+func (n *scaleNode) send() {
+	n.tried = n.f.now
+	leader, attempt := &n.f.leader, n.attempt
+	batch := scaleBatch{from: n, bytes: slices.Clone(n.inFlight.buf), response: func(res quota.Result) {
+		if n.sending && n.attempt == attempt {
+			n.responded(res)
+		}
+	}}
+	n.f.after(n.f.way(n, leader.node()), func() { leader.receive(batch) })
+}
+
+// retry starts a new attempt after a pause, as package cluster does. The answer to the old
+// attempt is ignored.
+func (n *scaleNode) retry() {
+	n.attempt++
+	n.f.retries++
+	n.tried = n.f.now + int64(retryPause)
+	attempt := n.attempt
+	n.f.after(int64(retryPause), func() {
+		if n.attempt == attempt {
+			n.send()
+		}
+	})
+}
+
+// responded applies the frame's result.
+func (n *scaleNode) responded(res quota.Result) {
+	n.sending = false
+	n.attempt++
+	n.f.round += n.f.now - n.sentAt
+	n.f.responded++
+	n.ledger.applier.apply(&n.inFlight, res, nil)
+	for i := range n.inFlight.batch.Takes {
+		for _, c := range n.inFlight.groups[i] {
+			select {
+			case a := <-c.response:
+				n.decided(c, a)
+			default:
+			}
+		}
+	}
+	n.step()
+}
+
+// decided notes the answer to a waiting call.
+func (n *scaleNode) decided(c *request, a response) {
+	w := n.waiting[c]
+	delete(n.waiting, c)
+	if a.err != nil {
+		n.f.givenUp(w.counter)
+	} else {
+		n.f.decided(w, a.verdict.Admitted, false)
+	}
+	n.free = append(n.free, c)
+}
+
+// hear applies the leader's first changes, up to that number, at the node's replica.
+func (n *scaleNode) hear(changes int) {
+	if changes <= n.heard {
+		return
+	}
+	news := n.f.leader.changes[n.heard:changes]
+	n.heard = changes
+	n.ledger.PhasesChanged(news)
+	n.f.windows.told(n.f.now, news, n.f.spec.nodes)
+	n.step()
+}
+
+// giveBack makes the ledger return all its units, as when it closes.
+func (n *scaleNode) giveBack() {
+	l := n.ledger
+	before := len(l.marked)
+	l.closing = true
+	for _, lc := range l.counters {
+		if lc.lease.Load() != nil {
+			lc.returnLease = true
+			l.markLocked(lc, 0)
+		}
+	}
+	slices.SortFunc(l.marked[before:], func(a, b *localCounter) int { return int(a.id.Rule) - int(b.id.Rule) })
+	n.step()
 }

@@ -1,9 +1,15 @@
 package ledger
 
 import (
+	"flag"
 	"fmt"
+	"os"
+	"slices"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/HdrHistogram/hdrhistogram-go"
 
 	"github.com/tollgate/tollgate/store/quota"
 )
@@ -159,4 +165,402 @@ func (x *scaleFigures) report(b *testing.B, measured time.Duration) {
 	} {
 		b.ReportMetric(v, unit)
 	}
+}
+
+var scaleTables = flag.String("tables", "", "file that BenchmarkScale writes its figures to, as the tables of bench/SCALE.md")
+
+// scaleRow is a simulation and its result.
+type scaleRow struct {
+	spec scaleSpec
+	x    scaleFigures
+}
+
+// scaleColumn is a column of a table.
+type scaleColumn struct {
+	name string
+	cell func(*scaleRow) string
+}
+
+var scaleColumns = []scaleColumn{
+	{"nodes", func(r *scaleRow) string { return fmt.Sprint(r.spec.nodes) }},
+	{"counters", func(r *scaleRow) string { return digits(float64(r.spec.counters)) }},
+	{"way, ms", func(r *scaleRow) string { return digits(r.spec.delay.Seconds() * 1000) }},
+	{"leases, s", func(r *scaleRow) string { return fmt.Sprintf("%v–%v", r.spec.lease.Seconds(), r.spec.long.Seconds()) }},
+	{"calls/s", func(r *scaleRow) string { return digits(r.spec.rate) }},
+	{"local %", func(r *scaleRow) string { return r.share(r.x.local) }},
+	{"undecided %", func(r *scaleRow) string { return r.share(r.x.undecided) }},
+	{"waits p50 / p99, ms", func(r *scaleRow) string { return r.x.waits.String() }},
+	{"entries/s", func(r *scaleRow) string { return r.second(r.x.entries) }},
+	{"frames/s", func(r *scaleRow) string { return r.second(r.x.batches) }},
+	{"items/s", func(r *scaleRow) string { return r.second(r.x.takes + r.x.reports) }},
+	{"in vain %", func(r *scaleRow) string {
+		return fmt.Sprintf("%.0f", 200*float64(min(r.x.asks, r.x.idle))/float64(max(r.x.takes+r.x.reports, 1)))
+	}},
+	{"leader in / out, MB/s", func(r *scaleRow) string { return r.mega(r.x.in) + " / " + r.mega(r.x.out) }},
+	{"log, MB/s", func(r *scaleRow) string { return r.mega(r.x.written) }},
+	{"leader cores", func(r *scaleRow) string { return r.cores(r.x.cpu) }},
+	{"applying", func(r *scaleRow) string { return r.cores(r.x.applying) }},
+	{"leases back, ms", func(r *scaleRow) string { return r.ended(r.x.ends.back) }},
+	{"used up, ms", func(r *scaleRow) string { return r.ended(r.x.ends.exhausted) }},
+	{"tail p50 / p99, ms", func(r *scaleRow) string { return r.x.tail.String() }},
+	{"unused", func(r *scaleRow) string { return fmt.Sprint(r.x.exactness.lost + r.x.exactness.unused) }},
+}
+
+// share returns n as a percentage of the calls.
+func (r *scaleRow) share(n uint64) string {
+	return fmt.Sprintf("%.1f", 100*float64(n)/float64(max(r.x.local+r.x.logged+r.x.undecided, 1)))
+}
+
+// second returns n for each measured second. mega returns the same in millions.
+func (r *scaleRow) second(n uint64) string { return digits(float64(n) / r.spec.measured.Seconds()) }
+func (r *scaleRow) mega(n uint64) string {
+	return digits(float64(n) / r.spec.measured.Seconds() / 1e6)
+}
+
+// cores returns how many cores d ns of work keep busy.
+func (r *scaleRow) cores(d int64) string {
+	return fmt.Sprintf("%.2f", float64(d)/float64(r.spec.measured))
+}
+
+// ended returns a time in ms, if all windows have ended that were meant to.
+func (r *scaleRow) ended(d float64) string {
+	if r.x.ends.n < r.spec.endings {
+		return "-"
+	}
+	return digits(d)
+}
+
+// String returns the waits in ms.
+func (w scaleWaits) String() string {
+	if w.n == 0 {
+		return "-"
+	}
+	return digits(w.p50) + " / " + digits(w.p99)
+}
+
+// digits returns a number with three significant digits, but with its whole integer part,
+// and with commas between thousands.
+func digits(v float64) string {
+	if v < 1000 {
+		return fmt.Sprintf("%.3g", v)
+	}
+	s := fmt.Sprintf("%.0f", v)
+	for i := len(s) - 3; i > 0; i -= 3 {
+		s = s[:i] + "," + s[i:]
+	}
+	return s
+}
+
+// writeScale writes a table for each group of simulations.
+func writeScale(b *testing.B, path string, rows []scaleRow) {
+	var s strings.Builder
+	for len(rows) > 0 {
+		n := 1
+		for n < len(rows) && rows[n].spec.group == rows[0].spec.group {
+			n++
+		}
+		table(&s, rows[:n])
+		rows = rows[n:]
+	}
+	if err := os.WriteFile(path, []byte(s.String()), 0o644); err != nil {
+		b.Fatal(err)
+	}
+}
+
+// table writes a table of one group. Values that are the same in all rows stand above the
+// table.
+func table(s *strings.Builder, rows []scaleRow) {
+	fmt.Fprintf(s, "### %s\n\n", rows[0].spec.group)
+	var same []string
+	var columns []scaleColumn
+	for _, c := range scaleColumns {
+		first := c.cell(&rows[0])
+		if slices.ContainsFunc(rows, func(r scaleRow) bool { return c.cell(&r) != first }) {
+			columns = append(columns, c)
+		} else {
+			same = append(same, c.name+": "+first)
+		}
+	}
+	fmt.Fprintf(s, "%s.\n\n", strings.Join(same, "; "))
+	for _, c := range columns {
+		fmt.Fprintf(s, "| %s ", c.name)
+	}
+	fmt.Fprintf(s, "|\n|%s\n", strings.Repeat("--:|", len(columns)))
+	for i := range rows {
+		for _, c := range columns {
+			fmt.Fprintf(s, "| %s ", c.cell(&rows[i]))
+		}
+		s.WriteString("|\n")
+	}
+	s.WriteString("\n")
+}
+
+// scaleTally has the counts of a fleet.
+type scaleTally struct {
+	// Calls on windows that do not end: admitted from a lease, decided in the log, or not
+	// decided in time.
+	local, logged, undecided uint64
+	// Frames that the leader received, the repeated ones among them, and answered frames.
+	// round is the total time until the answers, in ns.
+	batches, retries, responded uint64
+	round                       int64
+	// What the sent frames contained. asks counts reports of nodes without a lease. idle
+	// counts reports that return a lease without units spent since the last report.
+	takes, reports, asks, idle uint64
+	// Log entries, and how many of them were limited by their own path, by the leader's
+	// cores, and by the leader's network.
+	entries, byPath, byCores, byWire uint64
+	// Bytes received and sent by the leader, and bytes of log entries.
+	in, out, written uint64
+	// Time that the leader's cores worked, and the part of it for applying entries, in ns.
+	cpu, applying int64
+}
+
+// sent counts the contents of a frame.
+func (t *scaleTally) sent(fl *inFlight) {
+	t.takes += uint64(len(fl.batch.Takes))
+	t.reports += uint64(len(fl.batch.Reports))
+	for _, rep := range fl.batch.Reports {
+		switch {
+		case rep.Window == 0:
+			t.asks++
+		case rep.Back > 0 && rep.Spent == 0:
+			t.idle++
+		}
+	}
+}
+
+// count counts a log entry.
+func (t *scaleTally) count(e *scaleEntry) {
+	t.entries++
+	t.written += uint64(e.bytes)
+	t.out += uint64(e.out())
+	t.in += uint64(e.followers) * messageBytes
+	t.cpu += e.cpu()
+	t.applying += e.applyTime()
+	switch path, cores, wire := e.bounds(); {
+	case path >= max(cores, wire):
+		t.byPath++
+	case cores >= wire:
+		t.byCores++
+	default:
+		t.byWire++
+	}
+}
+
+// scaleFigures is the result of a simulation. All of it is in virtual time, so the same
+// seed gives the same result.
+type scaleFigures struct {
+	// scaleTally has the counts of the measured time.
+	scaleTally
+	// requests has the waits of all decided calls, and waits those of the calls that did wait.
+	// tail has the waits on windows that had begun to drain.
+	requests, waits, tail scaleWaits
+	ends                  scaleEnds
+	exactness             scaleExactness
+	// finished: in the end, all calls were answered and all leases returned in time.
+	finished bool
+	// snapshot is the size of the state's snapshot while units were leased, in bytes.
+	snapshot int
+}
+
+// scaleWaits is a distribution of waits, in ms.
+type scaleWaits struct {
+	n             int64
+	p50, p99, max float64
+}
+
+func waitsOf(h *hdrhistogram.Histogram) scaleWaits {
+	at := func(p float64) float64 { return float64(h.ValueAtPercentile(p)) / 1000 }
+	return scaleWaits{h.TotalCount(), at(50), at(99), float64(h.Max()) / 1000}
+}
+
+// scaleWall has the real time for decoding and applying frames, in ns for each frame and
+// for each item. The medians over all entries hide what else the machine did.
+type scaleWall struct{ perBatch, perItem *hdrhistogram.Histogram }
+
+func newScaleWall() scaleWall {
+	upTo := time.Second.Nanoseconds()
+	return scaleWall{hdrhistogram.New(1, upTo, 3), hdrhistogram.New(1, upTo, 3)}
+}
+
+// applied adds the time that an entry took.
+func (w *scaleWall) applied(took time.Duration, e *scaleEntry) {
+	for h, n := range map[*hdrhistogram.Histogram]int{w.perBatch: len(e.batches), w.perItem: max(e.items, 1)} {
+		_ = h.RecordValues(min(took.Nanoseconds()/int64(n), h.HighestTrackableValue()), int64(n))
+	}
+}
+
+// scaleWindows watches the windows of all counters: how many calls they admit, and how
+// those end that are meant to end.
+type scaleWindows struct {
+	counters uint64   // number of counters whose windows do not end; those that end have higher IDs
+	admits   []uint32 // admitted calls of each counter
+	ends     []scaleWindow
+	tail     *hdrhistogram.Histogram
+	// early counts calls that were refused by counters far from their end. late counts
+	// admitted calls that began after a refusal was answered.
+	early, late uint64
+}
+
+// scaleWindow is a window that ends. It has the times, in ns, at which the window entered
+// its phases, refused the first call, and was known as exhausted to all nodes.
+type scaleWindow struct {
+	limit                       uint64
+	draining, strict, exhausted int64
+	rejected, heard             int64
+	ears                        int
+}
+
+// scaleEnds describes how n windows ended. It has mean times in ms, counted from the start
+// of draining: until the leases were back, until the window was exhausted, and until the
+// last node knew.
+type scaleEnds struct {
+	n                      int
+	back, exhausted, known float64
+}
+
+// scaleExactness counts errors, in units or calls. All must be 0, with one exception: if
+// calls gave up undecided, exhausted windows may have unused units, which were taken for
+// these calls.
+type scaleExactness struct {
+	// over counts calls that were admitted beyond a limit. early and late are as in
+	// scaleWindows.
+	over, early, late uint64
+	// lost counts units that the state wrote off, although no node has failed. unused
+	// counts the units that exhausted windows did not use.
+	lost, unused uint64
+	// miscounted counts the counters whose usage differs from what was admitted.
+	miscounted uint64
+}
+
+// init chooses limits that the windows reach one after the other during the measured time.
+func (w *scaleWindows) init(s scaleSpec) {
+	w.counters = uint64(s.counters)
+	w.admits = make([]uint32, s.counters+s.endings)
+	w.tail = waitHistogram()
+	for i := range s.endings {
+		at := s.warmup.Seconds() + s.measured.Seconds()*float64(i+1)/float64(s.endings+2)
+		w.ends = append(w.ends, scaleWindow{limit: uint64(s.endingRate * at)})
+	}
+}
+
+func (w *scaleWindows) limits() (limits []uint64) {
+	for i := range w.ends {
+		limits = append(limits, w.ends[i].limit)
+	}
+	return limits
+}
+
+// ending returns the window of a counter that is meant to end; nil for other counters.
+func (w *scaleWindows) ending(id uint64) *scaleWindow {
+	if id <= w.counters {
+		return nil
+	}
+	return &w.ends[id-w.counters-1]
+}
+
+// ended reports whether all nodes know that all these windows are exhausted.
+func (w *scaleWindows) ended() bool {
+	for i := range w.ends {
+		if w.ends[i].heard == 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// entered notes that counters have entered a phase.
+func (w *scaleWindows) entered(now int64, news []quota.Info) {
+	for _, info := range news {
+		if e := w.ending(info.ID.Rule); e != nil {
+			switch info.Phase {
+			case quota.Draining:
+				e.draining = now
+			case quota.Strict:
+				e.strict = now
+			case quota.Exhausted:
+				e.exhausted = now
+			}
+		}
+	}
+}
+
+// told notes that one more of the nodes has learned of these phases.
+func (w *scaleWindows) told(now int64, news []quota.Info, nodes int) {
+	for _, info := range news {
+		if e := w.ending(info.ID.Rule); e != nil && info.Phase == quota.Exhausted {
+			if e.ears++; e.ears == nodes {
+				e.heard = now
+			}
+		}
+	}
+}
+
+// admitted notes an admitted call that began at begun.
+func (w *scaleWindows) admitted(id uint64, begun int64) {
+	w.admits[id-1]++
+	if e := w.ending(id); e != nil && e.rejected > 0 && begun > e.rejected {
+		w.late++
+	}
+}
+
+// rejected notes a refused call.
+func (w *scaleWindows) rejected(now int64, id uint64) {
+	switch e := w.ending(id); {
+	case e == nil:
+		w.early++
+	case e.rejected == 0:
+		e.rejected = now
+	}
+}
+
+// waited notes how long a call has waited. The calls that began after the start of draining
+// are the tail.
+func (w *scaleWindows) waited(now int64, id uint64, begun int64) {
+	if e := w.ending(id); e != nil && e.draining > 0 && begun >= e.draining {
+		record(w.tail, now-begun)
+	}
+}
+
+// means returns the mean times of the windows that have ended.
+func (w *scaleWindows) means() (m scaleEnds) {
+	for _, e := range w.ends {
+		if e.heard == 0 {
+			continue
+		}
+		m.n++
+		m.back += float64(e.strict-e.draining) / float64(ms)
+		m.exhausted += float64(e.exhausted-e.draining) / float64(ms)
+		m.known += float64(e.heard-e.draining) / float64(ms)
+	}
+	n := float64(max(m.n, 1))
+	m.back, m.exhausted, m.known = m.back/n, m.exhausted/n, m.known/n
+	return m
+}
+
+// check compares the admitted calls with the state. The nodes must have reported all calls
+// before.
+func (w *scaleWindows) check(s *quota.State) (x scaleExactness) {
+	x.early, x.late = w.early, w.late
+	for _, key := range s.Domains() {
+		infos, readings := s.Rules(key), s.Readings(key, 0)
+		for i, r := range readings {
+			admitted := uint64(w.admits[infos[i].ID-1])
+			x.over += admitted - min(admitted, r.Max)
+			x.lost += r.Lost
+			switch {
+			case r.Phase == quota.Exhausted:
+				x.unused += r.Max - min(r.Max, admitted+r.Lost)
+			case r.Used != admitted+r.Lost || r.Leased > 0:
+				x.miscounted++
+			}
+		}
+	}
+	return x
+}
+
+// record adds a time in ns to a histogram in µs.
+func record(h *hdrhistogram.Histogram, d int64) {
+	_ = h.RecordValue(min(d/1000, h.HighestTrackableValue()))
 }

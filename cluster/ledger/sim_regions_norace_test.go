@@ -22,40 +22,40 @@ func TestRegionsCanFail(t *testing.T) {
 	const few, many = "100", "400"
 	for name, change := range map[string]struct{ file, is, becomes, seeds string }{
 		"an answer is taken in twice": {
-			"region_move.go", "if a.Epoch != g.epoch || a.Number != p.accepted+1 {", "if a.Epoch != g.epoch {", many,
+			"region_transfer.go", "if a.Epoch != g.epoch || a.Number != p.accepted+1 {", "if a.Epoch != g.epoch {", many,
 		},
 		"a region gives units that its nodes hold": {
-			"region_move.go", "	pool := w.pool()\n", "	pool := w.free()\n", many,
+			"region_transfer.go", "	pool := w.pool()\n", "	pool := w.free()\n", many,
 		},
 		"units come from another window": {
-			"region_move.go", "r.end(s.now) != want.Window || want.Window == 0", "r.end(s.now) == 0", many,
+			"region_transfer.go", "r.end(s.now) != want.Window || want.Window == 0", "r.end(s.now) == 0", many,
 		},
 		"a region does not ask before it refuses": {
-			"region_exhaust.go", "		if s.mayAsk(c) {\n", "		if false {\n", few,
+			"region_transfer.go", "		if s.mayAsk(c) {\n", "		if false {\n", few,
 		},
 		"a region asks once, although it has got units": {
-			"region_move.go", ", c.window.last = max(c.window.free(), 1), false", " = max(c.window.free(), 1)", few,
+			"region_transfer.go", ", c.window.last = max(c.window.free(), 1), false", " = max(c.window.free(), 1)", few,
 		},
 		"regions give each other all they have": {
-			"region_move.go", "return max(part, pool-pool/2)", "return pool", few,
+			"region_transfer.go", "return max(part, pool-pool/2)", "return pool", few,
 		},
 		"nodes do not give back what another region needs": {
-			"region_recall.go", "return w.leased() > w.pool()", "return false", few,
+			"region_transfer.go", "return w.leased() > w.pool()", "return false", few,
 		},
 		"a region whose clock is behind gives nothing": {
-			"region_recall.go", "r.ends-now <= earlyWithin", "false", few,
+			"region_transfer.go", "r.ends-now <= earlyWithin", "false", few,
 		},
 		"a repeated answer settles other questions": {
-			"../../cluster/regions/desk.go", "e.Response.Sum != q.sum", "false", few,
+			"../../cluster/regions/coordinator.go", "e.Response.Sum != q.sum", "false", few,
 		},
 		"a region has its share again after a restore": {
-			"replace.go", "	s.LoseUnits(s.now)\n", "", many,
+			"state.go", "	s.LoseUnits(s.now)\n", "", many,
 		},
 		"new terms hold before the others keep within them": {
-			"region_agree.go", "	if !all || r.sharing.until", "	if r.sharing.until", many,
+			"region_agreement.go", "	if !all || r.sharing.until", "	if r.sharing.until", many,
 		},
 		"new terms hold in the running window": {
-			"region_agree.go", "	if sh.until < end {\n", "	if false {\n", many,
+			"region_agreement.go", "	if sh.until < end {\n", "	if false {\n", many,
 		},
 		"a condition that comes back begins anew": {
 			"rule.go", "r.sharing != nil && r.mayRun(s.now) {", "false {", many,
@@ -76,7 +76,7 @@ func TestRegionOutagesCanFail(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")
 	}
-	const exhaust = "region_exhaust.go"
+	const exhaust = "region_transfer.go"
 	for name, change := range map[string]mutate.Change{
 		"an unreachable region counts as empty":          {File: exhaust, Is: "	case unreachable:\n", Becomes: "	case unreachable && false:\n"},
 		"a region that is not ready counts as empty":     {File: exhaust, Is: "	case unsettled || !agreed:\n", Becomes: "	case !agreed:\n"},
@@ -84,7 +84,7 @@ func TestRegionOutagesCanFail(t *testing.T) {
 		"a region does not wait for the agreement":       {File: exhaust, Is: "return !sh.gone && end > sh.until && len(sh.later) == 0", Becomes: "return sh == nil"},
 		"a region is empty before its window begins":     {File: exhaust, Is: "r == nil || r.ends < want.Window:", Becomes: "r == nil:"},
 		"a region stays unreachable":                     {File: exhaust, Is: "p.unreachable = !slices", Becomes: "p.unreachable = p.unreachable || !slices"},
-		"two regions pass the last units back and forth": {File: "region_move.go", Is: "short := s.version >= Fifth &&", Becomes: "short := s.version < Fifth &&"},
+		"two regions pass the last units back and forth": {File: "region_transfer.go", Is: "short := s.version >= Fifth &&", Becomes: "short := s.version < Fifth &&"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

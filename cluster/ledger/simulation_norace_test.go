@@ -129,22 +129,22 @@ var sourceChanges = map[string][]sourceChange{
 		becomes: "_, _ = at, i",
 	}},
 	"the next window begins before the running one ends": {{
-		file:    "next.go",
+		file:    "serve.go",
 		is:      "next == nil || at.mono < next.starts {",
 		becomes: "next == nil {",
 	}},
 	bothOwners: {{
-		file:    "joint.go",
+		file:    "class.go",
 		is:      "\tfor _, r := range product.rules {\n\t\tboth.rules = append(both.rules, r.ofProduct())\n\t}\n",
 		becomes: "",
 	}},
 	"a refused call of a request refuses those after it": {{
-		file:    "call.go",
+		file:    "request.go",
 		is:      "\tfor i, c := range all {\n\t\tv, w, err := l.ask(c, core)\n",
 		becomes: "\tv, w, err := quota.Verdict{Admitted: true}, (*request)(nil), error(nil)\n\tfor i, c := range all {\n\t\tif w != nil || v.Admitted {\n\t\t\tv, w, err = l.ask(c, core)\n\t\t}\n",
 	}},
 	"a refused call of a request gives back what those before it took": {{
-		file:    "call.go",
+		file:    "request.go",
 		is:      "\t\t\tdecided(i, v, err)\n\t\t}\n\t}\n\treturn sent\n",
 		becomes: "\t\t\tdecided(i, v, err)\n\t\t\tfor j := 0; j < i && err == nil && !v.Admitted; j++ {\n\t\t\t\tfor _, a := range l.class(all[j]).fixed {\n\t\t\t\t\tif le := a.lease.Load(); le != nil {\n\t\t\t\t\t\tle.putBack(int64(all[j].Cost()))\n\t\t\t\t\t}\n\t\t\t\t}\n\t\t\t}\n\t\t}\n\t}\n\treturn sent\n",
 	}},
@@ -213,12 +213,12 @@ var sourceChanges = map[string][]sourceChange{
 		becomes: "if false {",
 	}},
 	"a rejected request stays in the usage record": {{
-		file:    "receipt.go",
+		file:    "corrections.go",
 		is:      "l.corrected.add(item.Counter, item.Window, -int64(units), 0)",
 		becomes: "",
 	}},
 	"a rejected request is corrected in the running window": {{
-		file:    "receipt.go",
+		file:    "corrections.go",
 		is:      "l.corrected.add(item.Counter, item.Window,",
 		becomes: "l.corrected.add(item.Counter, 0,",
 	}},
@@ -233,7 +233,7 @@ var sourceChanges = map[string][]sourceChange{
 		becomes: "",
 	}},
 	recallReturns: {{
-		file:    "recall.go",
+		file:    "giveback.go",
 		is:      "l.markLocked(v.localCounter, 0)",
 		becomes: "",
 	}},

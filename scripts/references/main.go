@@ -4,9 +4,15 @@ package main
 
 import (
 	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path"
+	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -50,4 +56,275 @@ func texts(name string, content []byte) ([]text, error) {
 		return []text{{1, string(content)}}, nil
 	}
 	return nil, nil
+}
+
+// text is a piece of a file that begins at a line.
+type text struct {
+	line int
+	text string
+}
+
+// comments are the groups of comments of a Go file, each in one piece: what they
+// cite may go over the end of a line.
+func comments(name string, source []byte) ([]text, error) {
+	files := token.NewFileSet()
+	file, err := parser.ParseFile(files, name, source, parser.ParseComments|parser.SkipObjectResolution)
+	if err != nil {
+		return nil, err
+	}
+	var all []text
+	for _, group := range file.Comments {
+		all = append(all, text{files.Position(group.Pos()).Line, group.Text()})
+	}
+	return all, nil
+}
+
+var (
+	document = regexp.MustCompile(`(?:[\w.-]+/)*[\w.-]+\.md\b|\bdocs/[\w./-]*\w`)
+	link     = regexp.MustCompile(`\]\(([^)\s]+)\)`)
+)
+
+// checker knows the documents that are cited.
+type checker struct {
+	files fs.FS
+	names []string
+	bad   []string
+	// declared has the declarations of all Go files; nil until a page needs them.
+	declared declarations
+}
+
+// check lists what the named files cite that is not there.
+func check(files fs.FS, names []string) ([]string, error) {
+	c := &checker{files: files, names: names}
+	for _, name := range names {
+		content, err := fs.ReadFile(files, name)
+		if err != nil {
+			continue // removed, and not yet out of git's index
+		}
+		pieces, err := texts(name, content)
+		if err != nil {
+			return nil, err
+		}
+		for _, piece := range pieces {
+			if err := c.look(name, piece); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return c.bad, nil
+}
+
+// look checks one piece of a file.
+func (c *checker) look(name string, piece text) error {
+	fail := func(at int, format string, args ...any) {
+		line := piece.line + strings.Count(piece.text[:at], "\n")
+		c.bad = append(c.bad, fmt.Sprintf("%s:%d: ", name, line)+fmt.Sprintf(format, args...))
+	}
+	// A line end is as good as a space, and as long.
+	flat := strings.ReplaceAll(piece.text, "\n", " ")
+	if path.Ext(name) == ".md" {
+		c.lookLinks(name, piece.text, fail)
+		return c.lookNames(name, piece.text, fail)
+	}
+	for _, m := range document.FindAllStringIndex(flat, -1) {
+		file := flat[m[0]:m[1]]
+		if m[0] > 0 && (strings.ContainsRune("/*$", rune(flat[m[0]-1])) || strings.Contains(flat[max(0, m[0]-8):m[0]], "://")) {
+			continue // of a URL or a pattern
+		}
+		if !c.exists(path.Join(path.Dir(name), file)) && !c.exists(file) {
+			fail(m[0], "there is no %s", file)
+		}
+	}
+	return nil
+}
+
+// lookLinks checks the relative links of a page.
+func (c *checker) lookLinks(name, page string, fail func(int, string, ...any)) {
+	for _, m := range link.FindAllStringSubmatchIndex(page, -1) {
+		target, anchor, _ := strings.Cut(page[m[2]:m[3]], "#")
+		if strings.Contains(target, "://") || strings.HasPrefix(target, "mailto:") {
+			continue
+		}
+		file := name
+		if target != "" {
+			file = path.Join(path.Dir(name), target)
+		}
+		if !c.exists(file) {
+			fail(m[0], "there is no %s", file)
+			continue
+		}
+		if anchor == "" || path.Ext(file) != ".md" {
+			continue
+		}
+		if content, err := fs.ReadFile(c.files, file); err != nil || !anchorsOf(string(content))[anchor] {
+			fail(m[0], "%s has no heading #%s", file, anchor)
+		}
+	}
+}
+
+func (c *checker) exists(name string) bool {
+	_, err := fs.Stat(c.files, path.Clean(name))
+	return err == nil
+}
+
+// declarations are the names that Go files declare: "Open", "Method", "Type.Method", "Type.field",
+// and the same after the name of the package.
+type declarations map[string]bool
+
+// declaredIn returns the declarations of Go files.
+func declaredIn(files fs.FS, names []string) (declarations, error) {
+	all := declarations{}
+	for _, name := range names {
+		if path.Ext(name) != ".go" || strings.Contains(name, "/testdata/") {
+			continue
+		}
+		source, err := fs.ReadFile(files, name)
+		if err != nil {
+			continue // removed, but still in the index of git
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), name, source, parser.SkipObjectResolution)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
+		}
+		all.addFile(file)
+	}
+	return all, nil
+}
+
+func (d declarations) addFile(file *ast.File) {
+	add := func(name string) {
+		d[name], d[file.Name.Name+"."+name] = true, true
+	}
+	for _, decl := range file.Decls {
+		switch decl := decl.(type) {
+		case *ast.FuncDecl:
+			add(decl.Name.Name)
+			add(receiver(decl) + decl.Name.Name)
+		case *ast.GenDecl:
+			for _, spec := range decl.Specs {
+				switch spec := spec.(type) {
+				case *ast.ValueSpec:
+					for _, name := range spec.Names {
+						add(name.Name)
+					}
+				case *ast.TypeSpec:
+					add(spec.Name.Name)
+					for _, member := range members(spec.Type) {
+						add(spec.Name.Name + "." + member)
+					}
+				}
+			}
+		}
+	}
+}
+
+// receiver returns the type of a method with a dot behind it. The result is empty for functions.
+func receiver(f *ast.FuncDecl) string {
+	if f.Recv == nil {
+		return ""
+	}
+	of := f.Recv.List[0].Type
+	for {
+		switch t := of.(type) {
+		case *ast.StarExpr:
+			of = t.X
+		case *ast.IndexExpr: // a type with a parameter
+			of = t.X
+		case *ast.IndexListExpr:
+			of = t.X
+		case *ast.Ident:
+			return t.Name + "."
+		default:
+			return ""
+		}
+	}
+}
+
+// members returns the fields of a struct, or the methods of an interface.
+func members(of ast.Expr) (names []string) {
+	var list *ast.FieldList
+	switch t := of.(type) {
+	case *ast.StructType:
+		list = t.Fields
+	case *ast.InterfaceType:
+		list = t.Methods
+	default:
+		return nil
+	}
+	for _, field := range list.List {
+		for _, name := range field.Names {
+			names = append(names, name.Name)
+		}
+	}
+	return names
+}
+
+var (
+	heading = regexp.MustCompile(`^#{1,6} +(.*?) *$`)
+	noSlug  = regexp.MustCompile(`[^\p{L}\p{N} _-]`)
+)
+
+// anchorsOf are the names by which links lead to a page's headings, as GitHub
+// and others make them.
+func anchorsOf(page string) map[string]bool {
+	anchors := map[string]bool{}
+	for line := range strings.Lines(page) {
+		if h := heading.FindStringSubmatch(strings.TrimRight(line, "\n")); h != nil {
+			slug := strings.ToLower(noSlug.ReplaceAllString(h[1], ""))
+			anchors[strings.ReplaceAll(slug, " ", "-")] = true
+		}
+	}
+	return anchors
+}
+
+// guides explain the code. All names in them must exist.
+var guides = []string{"ARCHITECTURE.md", "CONTRIBUTING.md"}
+
+var (
+	// code is an inline piece of code, or a whole block of code.
+	code = regexp.MustCompile("(?s)```.*?```|`[^`]+`")
+	// linkedCode is a link from a piece of code to a Go file.
+	linkedCode = regexp.MustCompile("\\[`([^`]+)`\\]\\(([^)\\s]+\\.go)\\)")
+	identifier = regexp.MustCompile(`^[A-Za-z_]\w*$`)
+	// qualified is a name with its type or its package, such as Store.Apply or quota.State.
+	qualified = regexp.MustCompile(`^[A-Za-z_]\w*(\.[A-Za-z_]\w*)+$`)
+	filePath  = regexp.MustCompile(`^[\w.-]+(/[\w.-]+)+/?$`)
+)
+
+// lookNames checks the names of Go code, files and packages in a page. A guide may name only what
+// exists. A design also names files of data directories and words of protocols, so only those names
+// are checked there that certainly belong to Go code.
+func (c *checker) lookNames(name, page string, fail func(int, string, ...any)) error {
+	for _, m := range linkedCode.FindAllStringSubmatchIndex(page, -1) {
+		file := path.Join(path.Dir(name), page[m[4]:m[5]])
+		declared, err := declaredIn(c.files, []string{file})
+		if err != nil {
+			return err
+		}
+		if symbol := page[m[2]:m[3]]; c.exists(file) && !declared[symbol] {
+			fail(m[0], "%s does not declare %s", file, symbol)
+		}
+	}
+	isGuide := slices.Contains(guides, name)
+	if !isGuide && path.Base(name) != "DESIGN.md" {
+		return nil
+	}
+	for _, m := range code.FindAllStringIndex(page, -1) {
+		text := strings.Trim(page[m[0]:m[1]], "`")
+		isGo := qualified.MatchString(text) && text != strings.ToLower(text) || isGuide && identifier.MatchString(text)
+		if !isGo && !(isGuide && filePath.MatchString(text)) || c.exists(text) || c.exists(path.Join(path.Dir(name), text)) {
+			continue
+		}
+		if c.declared == nil {
+			all, err := declaredIn(c.files, c.names)
+			if err != nil {
+				return err
+			}
+			c.declared = all
+		}
+		if !c.declared[text] {
+			fail(m[0], "there is no %s", text)
+		}
+	}
+	return nil
 }

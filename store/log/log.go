@@ -6,6 +6,7 @@ package log
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -36,7 +37,7 @@ const (
 	// longer.
 	transportTimeout = time.Second
 
-	// These limits count entries. Those in bounds.go count bytes.
+	// These limits count entries. Those in snapshots.go count bytes.
 	snapshotInterval  = 30 * time.Second
 	snapshotThreshold = 16384
 	trailingLogs      = 16384
@@ -303,3 +304,166 @@ func (l *Log) isFollowerIn(term uint64) bool {
 }
 
 var _ io.Closer = (*Log)(nil)
+
+// Machine is the replicated state. Each member has one. All members apply the same entries in the
+// same order, so all machines have the same state.
+//
+// The log calls Apply, Snapshot and Restore one at a time, from its own goroutines. The first call
+// may come before Start returns. Other readers of the machine need a lock.
+type Machine interface {
+	// Apply applies a committed entry. term is the term in which a leader wrote the entry. The
+	// effect must depend only on the state and these arguments. Proposal.Wait returns the result on
+	// the node that proposed the entry. Apply must not keep payload. If Apply cannot read payload,
+	// it must panic: otherwise this replica would differ from the others for ever.
+	Apply(index, term uint64, payload []byte) any
+	// Snapshot returns the current state. Apply waits for Snapshot, so Snapshot must be fast, also
+	// for a large state. The log calls WriteTo once, at any later time, at the same time as Apply.
+	Snapshot() io.WriterTo
+	// Restore replaces the state by that of a snapshot. It returns the index of the newest entry in
+	// the snapshot. If it fails, it must not change the state.
+	Restore(r io.Reader) (applied uint64, err error)
+}
+
+// fsm connects a Machine with raft.
+type fsm struct {
+	machine Machine
+	// applied is the index of the newest entry that machine has applied.
+	applied Progress
+	// configured is the index of the newest committed membership; 0 if unknown.
+	configured atomic.Uint64
+}
+
+// Apply implements raft.FSM.
+func (f *fsm) Apply(entry *raft.Log) any {
+	res := f.machine.Apply(entry.Index, entry.Term, entry.Data)
+	f.applied.Reach(entry.Index)
+	return res
+}
+
+// StoreConfiguration implements raft.ConfigurationStore. Raft gives the index of a configuration
+// only here: GetConfiguration returns 0.
+func (f *fsm) StoreConfiguration(index uint64, _ raft.Configuration) { f.configured.Store(index) }
+
+// Snapshot implements raft.FSM.
+func (f *fsm) Snapshot() (raft.FSMSnapshot, error) { return snapshot{f.machine.Snapshot()}, nil }
+
+// Restore implements raft.FSM.
+func (f *fsm) Restore(r io.ReadCloser) error {
+	defer r.Close()
+	index, err := f.machine.Restore(r)
+	if err != nil {
+		return fmt.Errorf("snapshot: %w", err)
+	}
+	f.configured.Store(0) // unknown: a snapshot does not contain it
+	f.applied.Reach(index)
+	return nil
+}
+
+// snapshot is a state that is about to be written.
+type snapshot struct{ state io.WriterTo }
+
+// Persist implements raft.FSMSnapshot.
+func (s snapshot) Persist(sink raft.SnapshotSink) error {
+	if _, err := s.state.WriteTo(sink); err != nil {
+		_ = sink.Cancel()
+		return fmt.Errorf("writing the snapshot: %w", err)
+	}
+	return sink.Close()
+}
+
+// Release implements raft.FSMSnapshot.
+func (snapshot) Release() {}
+
+// Progress is an index that only grows. Goroutines can wait for a value. The zero value has index
+// 0.
+type Progress struct {
+	mu    sync.Mutex
+	index uint64
+	waits map[chan struct{}]uint64 // each with its index
+}
+
+// Reach raises the index to i. A lower i has no effect.
+func (p *Progress) Reach(i uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.index = max(p.index, i)
+	for done, until := range p.waits {
+		if until <= p.index {
+			close(done)
+			delete(p.waits, done)
+		}
+	}
+}
+
+// Index returns the current index.
+func (p *Progress) Index() uint64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.index
+}
+
+// Wait returns when the index has reached i, or with the error of ctx.
+func (p *Progress) Wait(ctx context.Context, i uint64) error {
+	reached, stop := p.wait(i)
+	defer stop()
+	select {
+	case <-reached:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// wait returns a channel that is closed when the index has reached i. The caller calls stop when it
+// no longer waits.
+func (p *Progress) wait(i uint64) (reached <-chan struct{}, stop func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	done := make(chan struct{})
+	if p.index >= i {
+		close(done)
+		return done, func() {}
+	}
+	if p.waits == nil {
+		p.waits = map[chan struct{}]uint64{}
+	}
+	p.waits[done] = i
+	return done, func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		delete(p.waits, done)
+	}
+}
+
+// Errors of this package. Callers never see an error of the raft package.
+var (
+	// ErrNotLeader means that this node does not lead. Nothing was proposed.
+	ErrNotLeader = errors.New("this node is not the leader")
+	// ErrNoLeader means that this node knows no leader. Nothing was proposed.
+	ErrNoLeader = errors.New("the cluster has no leader now")
+	// ErrUnknownOutcome means that a command may still be applied, or never. This node lost
+	// leadership, or time ran out.
+	ErrUnknownOutcome = errors.New("the outcome is unknown: leadership was lost or time ran out with the command under way")
+	// ErrClosed means that the log is closed. A command that was under way has an unknown outcome.
+	ErrClosed = errors.New("the store is closed")
+)
+
+// translate returns the error of this package for an error of raft. After ErrEnqueueTimeout,
+// nothing was proposed, because we do not set BatchApplyCh. After ErrLeadershipLost, the entry may
+// still be committed.
+func translate(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress), errors.Is(err, raft.ErrEnqueueTimeout):
+		return ErrNotLeader
+	case errors.Is(err, raft.ErrLeadershipLost), errors.Is(err, raft.ErrAbortedByRestore):
+		return ErrUnknownOutcome
+	case errors.Is(err, raft.ErrRaftShutdown):
+		return ErrClosed
+	default:
+		// For example, the disk refuses the log. Raft then steps down, and the entry may have
+		// reached other members.
+		return fmt.Errorf("%w (%v)", ErrUnknownOutcome, err)
+	}
+}

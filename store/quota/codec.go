@@ -213,3 +213,263 @@ func sorted[V any](m map[string]V) []string {
 	slices.Sort(keys)
 	return keys
 }
+
+// The encodings of version Third. u and s mean the same as in codec.go. An id is
+// rule<<1|caller:u, and 16 bytes if caller is 1.
+//
+//	frame   0:byte node:s incarnation:u seq:u
+//	        returns:u { id window:u n:u }
+//	        settles:u { id window:u reserved:u back:u over:u }
+//	        reports:u { id window:u spent:u back:u reserved:u want:u flags:u(1 renew, 2 common, 4 next) }
+//	        takes:u   { items:u { id, its rule as the distance from the one before; limit:u } n:u units:u flags:u(1 reserve, 2 recall) }
+//	        charges:u { id n:u limit:u }
+//	        claims:u  { domain:s 16 bytes at:u }
+//	        [ corrections:u { id window:u served:u(zigzag) waits:u(zigzag) } ]        not written if empty
+//	result  2|stale:u now:u
+//	        decisions:u { decided:u admitted:u flags:u(1 superseded, 2 byCaller, 4 held, 8 awaitsRegions, 16 unreachable) retryAfter:u
+//	                      taken:u { window:u endsIn:u max:u left:u } }
+//	        grants:u    { units:u leaseMillis:u window:u endsIn:u max:u phase:u }
+//	        claims:u    { result:u }
+//
+// The flags common, next, recall and held, and the corrections came with version Fourth.
+//
+// The first byte tells the versions apart. A frame of version First begins with the
+// length of a name, which is never 0. A result of version First begins with 0 or 1.
+
+const (
+	batchThird  = 0
+	resultThird = 2
+
+	flagSuperseded = 1
+	flagByCaller   = 2
+	flagHeld       = 4
+	// These two came with version Fifth.
+	flagAwaitsRegions = 8
+	flagUnreachable   = 16
+)
+
+func appendID(b []byte, id ID, last uint64) []byte {
+	own := id.Caller == Digest{}
+	b = wire.AppendUints(b, (id.Rule-last)<<1|bit(!own))
+	if !own {
+		b = append(b, id.Caller[:]...)
+	}
+	return b
+}
+
+// maxRule is the greatest ID of a rule. It leaves room for the shift in appendID.
+const maxRule = math.MaxUint64 >> 2
+
+// id reads an ID. Its rule must be greater than last by at least least.
+func (r reader) id(last, least uint64) ID {
+	n := r.Uint("rule", least<<1, maxRule<<1|1)
+	id := ID{Rule: last + n>>1}
+	if n&1 != 0 {
+		id.Caller = r.digest()
+		if id.Caller == (Digest{}) {
+			r.Fail("a caller without a digest")
+		}
+	}
+	return id
+}
+
+func (r reader) digest() (d Digest) {
+	copy(d[:], r.Fixed("digest", len(d)))
+	return d
+}
+
+func (r reader) flag(name string) bool { return r.Uint(name, 0, 1) == 1 }
+
+func (f *Batch) appendThird(b []byte) []byte {
+	b = append(b, batchThird)
+	b = wire.AppendString(b, f.Node)
+	b = wire.AppendUints(b, f.Incarnation, f.Seq, uint64(len(f.Returns)))
+	for _, r := range f.Returns {
+		b = wire.AppendUints(appendID(b, r.Counter, 0), uint64(r.Window), r.N)
+	}
+	b = wire.AppendUints(b, uint64(len(f.Settles)))
+	for _, r := range f.Settles {
+		b = wire.AppendUints(appendID(b, r.Counter, 0), uint64(r.Window), r.Reserved, r.Back, r.Over)
+	}
+	b = wire.AppendUints(b, uint64(len(f.Reports)))
+	for _, r := range f.Reports {
+		b = wire.AppendUints(appendID(b, r.Counter, 0), uint64(r.Window), r.Spent, r.Back, r.Reserved, uint64(r.Want), bit(r.Renew)|bit(r.Common)<<1|bit(r.Next)<<2)
+	}
+	b = wire.AppendUints(b, uint64(len(f.Takes)))
+	for _, t := range f.Takes {
+		b = wire.AppendUints(b, uint64(len(t.Items)))
+		last := uint64(0)
+		for _, item := range t.Items {
+			b = wire.AppendUints(appendID(b, item.ID, last), item.LimitValue)
+			last = item.ID.Rule
+		}
+		b = wire.AppendUints(b, uint64(t.N), uint64(t.Units), bit(t.Reserve)|bit(t.Recall)<<1)
+	}
+	b = wire.AppendUints(b, uint64(len(f.Charges)))
+	for _, c := range f.Charges {
+		b = wire.AppendUints(appendID(b, c.Counter, 0), c.N, c.LimitValue)
+	}
+	b = wire.AppendUints(b, uint64(len(f.Signatures)))
+	for _, c := range f.Signatures {
+		b = append(wire.AppendString(b, c.Domain), c.Digest[:]...)
+		b = wire.AppendUints(b, uint64(c.At))
+	}
+	if len(f.Corrections) == 0 {
+		return b
+	}
+	b = wire.AppendUints(b, uint64(len(f.Corrections)))
+	for _, r := range f.Corrections {
+		b = wire.AppendUints(appendID(b, r.Counter, 0), uint64(r.Window), wire.Zigzag(r.Served), wire.Zigzag(r.Waits))
+	}
+	return b
+}
+
+// units reads the number of units of one item.
+func (r reader) units(name string, least uint64) uint64 {
+	return r.Uint(name, least, MaxRequests*MaxUnits)
+}
+
+// flags reads up to n flags. All but the first came with version Fourth.
+func (r reader) flags(name string, n int, latest Version) uint64 {
+	if latest < Fourth {
+		n = 1
+	}
+	return r.Uint(name, 0, 1<<n-1)
+}
+
+func (r reader) batchThird(latest Version) *Batch {
+	var items slab[Item]
+	f := &Batch{
+		Version:     Third,
+		Node:        r.String("node", 1, maxNodeBytes),
+		Incarnation: r.number("incarnation"),
+		Seq:         r.Uint("seq", 1, 1<<63),
+		Returns: wire.List(r.Reader, "returns", MaxBatchItems, func() Return {
+			return Return{r.id(0, 0), r.time("window"), r.units("units", 1)}
+		}),
+		Settles: wire.List(r.Reader, "settles", MaxBatchItems, func() Settle {
+			return Settle{r.id(0, 0), r.time("window"), r.units("reserved", 0), r.units("back", 0), r.units("over", 0)}
+		}),
+		Reports: wire.List(r.Reader, "reports", MaxBatchItems, func() Report {
+			one := Report{
+				Counter: r.id(0, 0), Window: r.time("window"), Spent: r.number("spent"), Back: r.number("back"),
+				Reserved: r.number("reserved"), Want: uint32(r.Uint("want", 0, math.MaxUint32)),
+			}
+			flags := r.flags("flags", 3, latest)
+			one.Renew, one.Common, one.Next = flags&1 != 0, flags&2 != 0, flags&4 != 0
+			return one
+		}),
+		Takes: wire.List(r.Reader, "takes", MaxBatchItems, func() Take { return r.takeThird(&items, latest) }),
+		Charges: wire.List(r.Reader, "charges", MaxBatchItems, func() Charge {
+			return Charge{r.id(0, 0), r.units("units", 1), r.units("limit", 0)}
+		}),
+		Signatures: wire.List(r.Reader, "claims", MaxBatchItems, func() SignatureUse {
+			return SignatureUse{r.String("domain", 1, maxDomainBytes), r.digest(), r.time("at")}
+		}),
+	}
+	if latest >= Fourth && r.Left() {
+		f.Corrections = wire.List(r.Reader, "corrections", MaxBatchItems, func() Correction {
+			return Correction{r.id(0, 0), r.time("window"), wire.Unzigzag(r.units("served", 0)), wire.Unzigzag(r.units("waits", 0))}
+		})
+		if len(f.Corrections) == 0 {
+			r.Fail("an empty list of corrections")
+		}
+	}
+	return f
+}
+
+func (r reader) takeThird(items *slab[Item], latest Version) Take {
+	n := int(r.Uint("number of counters", 1, MaxCounters))
+	t := Take{Items: items.take(n)[:0]}
+	last := uint64(0)
+	for range n {
+		item := Item{r.id(last, 1), r.units("limit", 0)}
+		if item.ID.Rule > maxRule || item.ID.Rule < last {
+			r.Fail("a rule beyond %d", uint64(maxRule))
+		}
+		last = item.ID.Rule
+		t.Items = append(t.Items, item)
+	}
+	t.N = uint32(r.Uint("calls", 1, MaxRequests))
+	t.Units = uint32(r.Uint("units", 1, MaxUnits))
+	flags := r.flags("flags", 2, latest)
+	t.Reserve, t.Recall = flags&1 != 0, flags&2 != 0
+	return t
+}
+
+func (res Result) appendThird(b []byte) []byte {
+	b = wire.AppendUints(b, resultThird|bit(res.Stale), uint64(res.Now), uint64(len(res.Decisions)))
+	for _, d := range res.Decisions {
+		flags := flagSuperseded*bit(d.Superseded) | flagByCaller*bit(d.ByCaller) | flagHeld*bit(d.Held) |
+			flagAwaitsRegions*bit(d.AwaitsRegions) | flagUnreachable*bit(d.Unreachable)
+		b = wire.AppendUints(b, uint64(d.Decided), uint64(d.Admitted), flags, uint64(d.RetryAfter), uint64(len(d.Taken)))
+		for _, t := range d.Taken {
+			b = wire.AppendUints(b, uint64(t.Window), uint64(t.EndsIn), t.Max, t.Left)
+		}
+	}
+	b = wire.AppendUints(b, uint64(len(res.Grants)))
+	for _, g := range res.Grants {
+		b = wire.AppendUints(b, g.Units, uint64(g.LeaseMillis), uint64(g.Window), uint64(g.EndsIn), g.Max, uint64(g.Phase))
+	}
+	b = wire.AppendUints(b, uint64(len(res.Signatures)))
+	for _, c := range res.Signatures {
+		b = wire.AppendUints(b, uint64(c))
+	}
+	return b
+}
+
+func (r reader) resultThird(stale bool) Result {
+	var taken slab[Taken]
+	return Result{
+		Version: Third,
+		Stale:   stale,
+		Now:     r.time("now"),
+		Decisions: wire.List(r.Reader, "decisions", MaxBatchItems, func() Decision {
+			d := Decision{Decided: uint32(r.Uint("decided", 0, MaxRequests)), Admitted: uint32(r.Uint("admitted", 0, MaxRequests))}
+			flags := r.Uint("flags", 0, flagSuperseded|flagByCaller|flagHeld|flagAwaitsRegions|flagUnreachable)
+			d.Superseded, d.ByCaller, d.Held = flags&flagSuperseded != 0, flags&flagByCaller != 0, flags&flagHeld != 0
+			d.AwaitsRegions, d.Unreachable = flags&flagAwaitsRegions != 0, flags&flagUnreachable != 0
+			d.RetryAfter = r.time("retry after")
+			d.Taken = taken.take(int(r.Uint("number of counters", 0, MaxCounters)))
+			for i := range d.Taken {
+				d.Taken[i] = Taken{r.time("window"), r.time("ends in"), r.number("max"), r.number("left")}
+			}
+			return d
+		}),
+		Grants: wire.List(r.Reader, "grants", MaxBatchItems, func() Grant {
+			return Grant{
+				Units: r.number("units"), LeaseMillis: r.time("lease"), Window: r.time("window"),
+				EndsIn: r.time("ends in"), Max: r.number("max"), Phase: r.phase(),
+			}
+		}),
+		Signatures: wire.List(r.Reader, "claims", MaxBatchItems, func() SignatureResult {
+			return SignatureResult(r.Uint("claim", 0, uint64(SignatureSuperseded)))
+		}),
+	}
+}
+
+// errVersion is the error for a frame whose version is too new for its log entry.
+func errVersion(v Version) error { return fmt.Errorf("quota frame of version %d", v) }
+
+// slab hands out short lists. Many lists share one allocation.
+type slab[T any] struct {
+	free []T
+	room int // length of the next allocation, in elements
+}
+
+const leastRoom, mostRoom = 8, 128
+
+// take returns a list of n zero elements; nil if n is 0.
+func (s *slab[T]) take(n int) []T {
+	if n == 0 {
+		return nil
+	}
+	if n > len(s.free) {
+		s.room = max(s.room, n, leastRoom)
+		s.free = make([]T, s.room)
+		s.room = min(2*s.room, mostRoom)
+	}
+	list := s.free[:n:n]
+	s.free = s.free[n:]
+	return list
+}

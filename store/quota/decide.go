@@ -361,3 +361,147 @@ func (s *State) charge(ch Charge) {
 		s.keep(c)
 	}
 }
+
+// decideFirst is decide in version First. It charges the calls on every counter, and admits
+// as many as the counter with the fewest units allows. It decides only the calls whose
+// result every counter can tell. If one counter refuses in any case, decideFirst decides
+// all calls and charges the others without waiting. A counter that no longer exists allows
+// everything.
+func (s *State) decideFirst(_ holder, t *Take, taken []Taken) Decision {
+	d := Decision{Taken: taken}
+	decided, rejected := uint64(t.N), false
+	for _, item := range t.Items {
+		r := s.rule(item.ID.Rule)
+		if r == nil {
+			continue
+		}
+		c := r.total
+		c.open(s, c.rule.limit.Max)
+		c.endDraining(s)
+		if n := c.decidableFirst(s, uint64(t.N)); n < uint64(t.N) {
+			c.drain(s)
+			decided = min(decided, n)
+		}
+		rejected = rejected || c.window.phase == Exhausted
+	}
+	if rejected {
+		decided = uint64(t.N)
+	}
+	admitted := decided
+	for i, item := range t.Items {
+		r := s.rule(item.ID.Rule)
+		if r == nil || decided == 0 {
+			continue
+		}
+		c := r.total
+		d.Taken[i].Window = c.window.windowID
+		switch {
+		case rejected && c.window.phase != Exhausted && c.window.awaitsHolders(s):
+			c.chargeFirst(s, decided)
+			admitted = 0
+		default:
+			allowed := c.takeFirst(s, decided)
+			admitted = min(admitted, allowed)
+			if allowed < decided {
+				d.RetryAfter = max(d.RetryAfter, c.window.ends-s.now)
+			}
+		}
+	}
+	d.Decided, d.Admitted = uint32(decided), uint32(admitted)
+	return d
+}
+
+// decidableFirst returns how many of n calls can be decided now. Beyond the pool, the
+// result is open while a node may still return units.
+func (c *counter) decidableFirst(s *State, n uint64) uint64 {
+	w := &c.window
+	if w.phase == Exhausted || !w.awaitsHolders(s) {
+		return n
+	}
+	return min(n, w.pool())
+}
+
+// takeFirst charges n decidable calls and returns how many of them the condition allows. A
+// call beyond the pool is refused, so it exhausts the window.
+func (c *counter) takeFirst(s *State, n uint64) uint64 {
+	w := &c.window
+	if w.phase == Exhausted {
+		return 0
+	}
+	pool := w.pool()
+	if n <= pool {
+		w.used += n
+		return n
+	}
+	w.used += pool
+	w.writeOff() // not awaited: the holders of all remaining leases are lost
+	w.debt = 0
+	c.exhaust(s)
+	return pool
+}
+
+// chargeFirst charges n calls that another condition has refused, without waiting for
+// leases. If the pool is too small, the rest becomes a debt that returned units pay.
+func (c *counter) chargeFirst(s *State, n uint64) {
+	w := &c.window
+	if w.phase == Exhausted || !w.awaitsHolders(s) {
+		c.takeFirst(s, n)
+		return
+	}
+	now := min(n, w.pool())
+	w.used += now
+	if now < n {
+		w.debt += n - now
+		c.drain(s)
+	}
+}
+
+// Event says that a window has reached one of the condition's Alerts. An Event with Percent
+// 0 says that callers beyond Condition.MaxCallers now share a counter.
+type Event struct {
+	Domain string
+	Name   LimitName
+	// Caller is the caller of the counter; zero for a condition of all calls. Shared is
+	// true for the counter that callers beyond Condition.MaxCallers share.
+	Caller Digest
+	Shared bool
+	// Percent is the reached alert; 0 if there is none.
+	Percent uint8
+	// Used is the number of used units of the maximum Max, without leased units.
+	Used, Max uint64
+	// Window is the serial of the window. Ends is its end, in cluster time, ms.
+	Window, Ends int64
+}
+
+// alert adds an event for each alert that the window has reached, once for each.
+func (s *State) alert(c *counter) {
+	s.watchUnits(c)
+	w := &c.window
+	for i, percent := range c.rule.limit.Alerts {
+		if s.version < Third || w.alerted&(1<<i) != 0 || !c.running(s.now) || c.isShared() && w.max() == 0 || !reached(w.used, w.max(), percent) {
+			continue
+		}
+		w.alerted |= 1 << i
+		s.addEvent(c, percent)
+	}
+}
+
+func (s *State) addEvent(c *counter, percent uint8) {
+	w := &c.window
+	s.events = append(s.events, Event{
+		Domain: c.rule.domain, Name: c.rule.limit.Name(), Caller: c.caller, Shared: c.shared,
+		Percent: percent, Used: w.used, Max: w.max(), Window: w.windowID, Ends: w.ends,
+	})
+}
+
+// reached reports whether used is at least that percentage of most.
+func reached(used, most uint64, percent uint8) bool {
+	return used/100 >= most || used*100 >= most*uint64(percent) // the first comparison keeps the products from overflowing
+}
+
+// TakeEvents returns the events since the last call of TakeEvents.
+func (s *State) TakeEvents() []Event {
+	list := s.events
+	s.events = nil
+	return list
+}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"maps"
 	"math"
+	"slices"
 
 	"github.com/tidwall/btree"
 
@@ -22,7 +23,7 @@ import (
 //	         start:u windowMax:u used:u lost:u debt:u phase:u drained:u
 //	         leases:u { node:s incarnation:u units:u length:u expires:u }
 //
-// snapshot_third.go has the encoding of version Third.
+// snapshot.go has the encoding of version Third.
 
 const maxCount = math.MaxUint32 // maximum length of a list: stops absurd lengths, not real ones
 
@@ -235,4 +236,341 @@ func (r reader) rule(s *State) *rule {
 		w.windowID, w.ends = w.start, w.start+one.limit.Seconds()*1000
 	}
 	return one
+}
+
+// The encoding of the state in version Third. What is missing here is as in snapshot.go.
+//
+//	state    now:u … lastID:u serial:u forgets:u [ recorded:u regions ] domains:u { key:s rules:u rule* }
+//	         sessions:u { node:s incarnation:u forgets:u seq:u result }
+//	         claims:u { domain:s on:u skew:u forgotten:u signatures:u { at:u 16 bytes } }
+//	rule     id:u endpoint:s reset:u unit:u zone:s by:s shadow:u flags:u(1 afterAuth, 2 fixed, 4 meter, 8 shared) max:u
+//	         plans:u { name:s max:u } planClaim:s maxCallers:u alerts:s ends:u seed:16 bytes
+//	         counter                                            without by
+//	         callers:u { 16 bytes kind:u(0 resting|1 busy) … } shared:u(0|1) [ counter ]   with it
+//	resting  serial:u ends:u limit:u used:u refusedFrom:u phase:u alerted:u [ served:u(zigzag) ]
+//	busy     counter
+//	counter  window, and from version Fourth on next:u(0|1) [ window ] tally
+//	window   serial:u was:u start:u ends:u limit:u adjust:u(zigzag) used:u lost:u debt:u refusedFrom:u
+//	         phase:u alerted:u drained:u
+//	         leases:u { node:s incarnation:u forgets:u units:u reserved:u length:u expires:u }
+//
+// recorded, meter, shared, served, next and tally came with version Fourth. snapshot.go has the tallies,
+// and what follows the claims, region_codec.go what regions share. Callers are sorted by digest.
+
+func (r *rule) append(c *chunks, t *terms, v Version) {
+	limit := &r.limit
+	b := wire.AppendString(wire.AppendUints(c.b, r.id), limit.Endpoint)
+	b = wire.AppendUints(b, uint64(limit.ResetSeconds), uint64(limit.Period.Unit))
+	b = wire.AppendString(wire.AppendString(b, limit.Period.Zone), string(limit.By))
+	b = wire.AppendUints(b, bit(limit.Shadow), bit(limit.AfterAuth)|bit(limit.Fixed)<<1|bit(limit.Meter)<<2|bit(r.sharing != nil)<<3, limit.Max, uint64(len(limit.Plans)))
+	for _, p := range limit.Plans {
+		b = wire.AppendUints(wire.AppendString(b, p.Name), p.Max)
+	}
+	b = wire.AppendUints(wire.AppendString(b, limit.PlanClaim), uint64(limit.MaxCallers))
+	b = wire.AppendUints(wire.AppendString(b, limit.Alerts), uint64(r.ends))
+	c.b = append(b, r.seed[:]...)
+	if r.sharing != nil {
+		c.b = r.sharing.append(c.b, limit)
+	}
+	if r.total != nil {
+		c.b = r.total.append(c.b, t, v)
+		return
+	}
+	c.b = wire.AppendUints(c.b, uint64(r.callers.count()))
+	r.callers.each(func(rec record, busy *counter) bool {
+		if busy != nil {
+			c.b = append(append(c.b, busy.caller[:]...), 1)
+			c.b = busy.append(c.b, t, v)
+		} else {
+			c.b = append(append(c.b, rec.caller[:]...), 0)
+			c.b = wire.AppendUints(c.b, uint64(rec.windowID), uint64(rec.ends), rec.limitValue, rec.used,
+				uint64(rec.rejectedCost), uint64(rec.phase), uint64(rec.alerted))
+			if v >= Fourth {
+				c.b = wire.AppendUints(c.b, wire.Zigzag(rec.served))
+			}
+		}
+		return c.flush(chunk)
+	})
+	c.b = wire.AppendUints(c.b, bit(r.callers.shared != nil))
+	if r.callers.shared != nil {
+		c.b = r.callers.shared.append(c.b, t, v)
+	}
+}
+
+// each visits all callers, sorted by digest, until visit returns false. visit gets a
+// record, or a counter if the caller is busy.
+func (cs *callers) each(visit func(record, *counter) bool) {
+	rest := cs.busy.Iter()
+	defer rest.Release()
+	more := rest.First()
+	goOn := true
+	cs.resting.Scan(func(rec record) bool {
+		for more && goOn && rest.Item().caller.compare(rec.caller) < 0 {
+			goOn = visit(record{}, rest.Item().counter)
+			more = rest.Next()
+		}
+		goOn = goOn && visit(rec, nil)
+		return goOn
+	})
+	for more && goOn {
+		goOn = visit(record{}, rest.Item().counter)
+		more = rest.Next()
+	}
+}
+
+func (c *counter) append(b []byte, t *terms, v Version) []byte {
+	b = c.window.append(b, t)
+	if v < Fourth {
+		return b
+	}
+	b = wire.AppendUints(b, bit(c.next != nil))
+	if c.next != nil {
+		b = c.next.append(b, t)
+	}
+	if c.rule.sharing != nil {
+		b = c.window.appendShares(b)
+	}
+	return c.window.tally.append(b)
+}
+
+func (w *window) append(b []byte, t *terms) []byte {
+	b = wire.AppendUints(b, uint64(w.windowID), uint64(w.formerWindowID), uint64(w.start), uint64(w.ends), w.limitValue, wire.Zigzag(w.adjust),
+		w.used, w.lost, w.debt, uint64(w.rejectedCost), uint64(w.phase), uint64(w.alerted), w.drained, uint64(len(w.leases)))
+	for _, l := range w.leases {
+		b = wire.AppendString(b, l.holder.node)
+		b = wire.AppendUints(b, l.holder.incarnation, l.holder.forgets, l.units, l.reserved, uint64(l.length), uint64(l.waitedUntil(t)))
+	}
+	return b
+}
+
+func (r reader) counter(of *rule, s *State) *counter {
+	c := &counter{rule: of, window: r.window(s.terms.latest)}
+	if s.version >= Fourth && r.flag("next") {
+		next := r.window(s.terms.latest)
+		c.next = &next
+	}
+	if of.sharing != nil {
+		r.windowShares(&c.window)
+	}
+	if s.version >= Fourth {
+		c.window.tally = r.tally()
+	}
+	return c
+}
+
+func (r reader) window(term uint64) window {
+	return window{
+		windowID: r.time("serial"), formerWindowID: r.time("was"), start: r.time("start"), ends: r.time("ends"),
+		limitValue: r.number("limit"), adjust: wire.Unzigzag(r.number("adjust")),
+		used: r.number("used"), lost: r.number("lost"), debt: r.number("debt"),
+		rejectedCost: uint32(r.Uint("refused from", 0, MaxUnits)), phase: r.phase(),
+		alerted: uint8(r.Uint("alerted", 0, math.MaxUint8)), drained: r.number("drained"),
+		leases: wire.List(r.Reader, "leases", maxCount, func() lease {
+			return lease{
+				holder: holder{r.String("node", 0, maxNodeBytes), r.number("incarnation"), r.number("forgets")},
+				units:  r.number("units"), reserved: r.number("reserved"),
+				length: r.time("length"), expires: r.time("expires"), term: term,
+			}
+		}),
+	}
+}
+
+func (r reader) ruleThird(s *State) *rule {
+	one := &rule{id: r.Uint("id", 0, maxRule)}
+	limit := &one.limit
+	limit.Endpoint = r.String("endpoint", 0, maxEndpointBytes)
+	limit.ResetSeconds = uint32(r.Uint("reset", 0, math.MaxUint32))
+	limit.Period.Unit = Unit(r.Uint("unit", 0, uint64(Month)))
+	limit.Period.Zone = r.String("zone", 0, maxNameBytes)
+	limit.By = By(r.String("by", 0, maxByBytes))
+	limit.Shadow = r.flag("shadow")
+	flags := r.Uint("flags", 0, 3|bit(s.version >= Fourth)*(4|8))
+	limit.AfterAuth, limit.Fixed, limit.Meter = flags&1 != 0, flags&2 != 0, flags&4 != 0
+	limit.Max = r.number("max")
+	limit.Plans = r.plans()
+	limit.PlanClaim = r.String("plan claim", 0, maxByBytes)
+	limit.MaxCallers = uint32(r.Uint("callers at most", 0, MaxMaxCallers))
+	if alerts := r.String("alerts", 0, MaxAlerts); alerts != "" {
+		limit.Alerts = []uint8(alerts)
+	}
+	one.ends = r.time("ends")
+	one.seed = Seed(r.digest())
+	one.since = s.recordsSince(limit)
+	if flags&8 != 0 {
+		one.sharing = r.sharing(limit)
+		one.sharing.self = s.regions.self
+	}
+	if limit.By == ByAll {
+		one.total = r.counter(one, s)
+	} else {
+		r.readCallers(one, s)
+	}
+	return one
+}
+
+func (r reader) plans() []Plan {
+	return wire.List(r.Reader, "plans", MaxPlans, func() Plan { return Plan{r.String("plan", 1, maxNameBytes), r.number("max")} })
+}
+
+func (r reader) readCallers(of *rule, s *State) {
+	cs := newCallers()
+	of.callers = cs
+	var last Digest
+	for i := range r.Uint("number of callers", 0, maxCount) {
+		d := r.digest()
+		busy := r.flag("busy")
+		if r.Err() != nil {
+			return
+		}
+		if i > 0 && d.compare(last) <= 0 {
+			r.Fail("a caller does not come after the one before")
+			return
+		}
+		last = d
+		if busy {
+			c := r.counter(of, s)
+			c.caller, c.indexed, c.kept = d, c.lastEnd(), amongBusy
+			cs.busy.Load(busyCaller{d, c})
+			if cs.ends.Set(callerEnd{c.indexed, d}); c.rests() {
+				r.Fail("a caller at rest is encoded as a busy one")
+			}
+			continue
+		}
+		rec := record{
+			caller: d, windowID: r.time("serial"), ends: r.time("ends"), limitValue: r.number("limit"), used: r.number("used"),
+			rejectedCost: uint32(r.Uint("refused from", 0, MaxUnits)), phase: r.phase(), alerted: uint8(r.Uint("alerted", 0, math.MaxUint8)),
+		}
+		if s.version >= Fourth {
+			rec.served = wire.Unzigzag(r.number("served"))
+		}
+		cs.resting.Load(rec)
+		cs.ends.Set(callerEnd{rec.ends, d})
+	}
+	if r.flag("shared") {
+		cs.shared = r.counter(of, s)
+		cs.shared.shared = true
+	}
+}
+
+func appendSignatures(c *chunks, domains *btree.Map[string, *domainSignatures]) {
+	c.b = wire.AppendUints(c.b, uint64(domains.Len()))
+	domains.Scan(func(key string, sig *domainSignatures) bool {
+		c.b = wire.AppendString(c.b, key)
+		c.b = wire.AppendUints(c.b, bit(sig.on), uint64(sig.skew), uint64(sig.forgotten), uint64(sig.used.Len()))
+		sig.used.Scan(func(one signature) bool {
+			c.b = append(wire.AppendUints(c.b, uint64(one.at)), one.digest[:]...)
+			return c.flush(chunk)
+		})
+		return c.flush(chunk)
+	})
+}
+
+func (r reader) signatures(s *State) {
+	last := ""
+	for i := range r.Uint("number of domains with claims", 0, maxCount) {
+		key := r.String("domain", 0, maxDomainBytes)
+		if i > 0 && key <= last {
+			r.Fail("claims of %q do not come after those of %q", key, last)
+		}
+		last = key
+		sig := newDomainSignatures(s.epoch)
+		sig.on, sig.skew, sig.forgotten = r.flag("on"), r.time("skew"), r.time("forgotten")
+		before := signature{at: -1}
+		for range r.Uint("number of claims", 0, MaxSignatures) {
+			one := signature{r.time("at"), r.digest()}
+			if r.Err() != nil {
+				return
+			}
+			if one.at < before.at || one.at == before.at && one.digest.compare(before.digest) <= 0 {
+				r.Fail("a claim does not come after the one before")
+				return
+			}
+			before = one
+			sig.used.Load(one)
+			s.signatures.count++
+		}
+		if r.Err() != nil {
+			return
+		}
+		s.signatures.domains.Set(key, sig)
+		s.signatures.sweep.Set(signatureEnd{sig.ends(), key})
+	}
+}
+
+// The encoding of what was served. It came with version Fourth.
+//
+//	tally    first:u served:u(zigzag) holdings:u { node:s incarnation:u forgets:u units:u reserved:u(zigzag) }
+//	retired  rules:u { domain:s rule }                            rule as in snapshot.go
+//	ended    windows:u { rule:u 16 bytes serial:u ends:u closed:u look:u tally }
+//
+// Both lists are sorted, and follow the claims.
+
+func (t *tally) append(b []byte) []byte {
+	b = wire.AppendUints(b, uint64(t.first), wire.Zigzag(t.served), uint64(len(t.holdings)))
+	for _, h := range t.holdings {
+		b = wire.AppendString(b, h.holder.node)
+		b = wire.AppendUints(b, h.holder.incarnation, h.holder.forgets, h.units, wire.Zigzag(h.reserved))
+	}
+	return b
+}
+
+func (r reader) tally() tally {
+	return tally{
+		first: r.time("first"), served: wire.Unzigzag(r.number("served")),
+		holdings: wire.List(r.Reader, "holdings", maxCount, func() holding {
+			return holding{
+				holder: holder{r.String("node", 0, maxNodeBytes), r.number("incarnation"), r.number("forgets")},
+				units:  r.number("units"), reserved: wire.Unzigzag(r.number("reserved")),
+			}
+		}),
+	}
+}
+
+func (s *Snapshot) appendEnded(c *chunks) {
+	c.b = wire.AppendUints(c.b, uint64(len(s.retired)))
+	for _, id := range slices.Sorted(maps.Keys(s.retired)) {
+		r := s.retired[id]
+		c.b = wire.AppendString(c.b, r.domain)
+		if r.append(c, &s.terms, s.version); !c.flush(chunk) {
+			return
+		}
+	}
+	c.b = wire.AppendUints(c.b, uint64(s.ended.Len()))
+	s.ended.Scan(func(e *ended) bool {
+		c.b = append(wire.AppendUints(c.b, e.rule), e.caller[:]...)
+		c.b = wire.AppendUints(c.b, uint64(e.windowID), uint64(e.ends), uint64(e.closed), uint64(e.look))
+		c.b = e.tally.append(c.b)
+		return c.flush(chunk)
+	})
+}
+
+func (r reader) ended(s *State) {
+	last := uint64(0)
+	for i := range r.Uint("number of retired rules", 0, maxCount) {
+		domain := r.String("domain", 0, maxDomainBytes)
+		one := r.ruleThird(s)
+		if r.Err() != nil {
+			return
+		}
+		if s.rules[one.id] != nil || i > 0 && one.id <= last {
+			r.Fail("the retired rule %d is there already, or does not come after the one before", one.id)
+			return
+		}
+		last = one.id
+		one.domain, one.retired = domain, true
+		s.retired[one.id] = one
+	}
+	var before *ended
+	for range r.Uint("number of ended windows", 0, maxCount) {
+		e := &ended{rule: r.number("rule"), caller: r.digest(), windowID: r.time("serial"), ends: r.time("ends"), closed: r.time("closed"), look: r.time("look"), tally: r.tally()}
+		if r.Err() != nil {
+			return
+		}
+		if s.ruleOf(e.rule) == nil || before != nil && !before.before(e) {
+			r.Fail("an ended window has no rule, or does not come after the one before")
+			return
+		}
+		before = e
+		s.keepEnded(e)
+	}
 }

@@ -10,9 +10,12 @@ package slots
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
 	"math"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/tidwall/btree"
 
@@ -315,4 +318,145 @@ func (s *State) awaitConfirmation(sh *share) {
 func (c semaphore) tidy() semaphore {
 	c.shares = slices.DeleteFunc(c.shares, func(sh share) bool { return sh.held == 0 && sh.want == 0 })
 	return c
+}
+
+// Rule is a deployed condition.
+type Rule struct {
+	ID     uint64
+	Domain string
+	quota.Limit
+	// Seed is the seed of the callers' digests.
+	Seed quota.Seed
+}
+
+// Split parts the conditions of calls in flight from those of quotas. Both keep their order.
+func Split(all []quota.Limit) (inFlight, quotas []quota.Limit) {
+	for _, c := range all {
+		if c.InFlight {
+			inFlight = append(inFlight, c)
+		} else {
+			quotas = append(quotas, c)
+		}
+	}
+	return inFlight, quotas
+}
+
+// SetLimits deploys the conditions of a domain. A condition that had the same name before keeps
+// its counters. New rules mix salt into their seeds.
+func (s *State) SetLimits(domain string, limits []quota.Limit, salt string) {
+	old, _ := s.domains.Delete(domain)
+	if len(old) == 0 && len(limits) == 0 {
+		return
+	}
+	s.step++
+	kept := map[quota.LimitName]*Rule{}
+	for _, r := range old {
+		kept[r.Name()] = r
+	}
+	var list []*Rule
+	for _, c := range limits {
+		r := &Rule{Domain: domain, Limit: c}
+		if before := kept[c.Name()]; before != nil {
+			r.ID, r.Seed = before.ID, before.Seed
+			delete(kept, c.Name())
+		} else {
+			s.lastID++
+			r.ID = s.lastID
+			sum := sha256.Sum256(binary.BigEndian.AppendUint64([]byte(salt+" places "), r.ID))
+			r.Seed = quota.Seed(sum[:len(r.Seed)])
+		}
+		list = append(list, r)
+		s.rules.Set(r.ID, r)
+		s.eachOf(r.ID, func(c semaphore) { s.put(s.share(c, r, "")) }) // the maximum may have changed
+	}
+	for _, r := range kept {
+		s.rules.Delete(r.ID)
+		s.eachOf(r.ID, func(c semaphore) {
+			s.counters.Delete(c)
+			s.changed = append(s.changed, c.id)
+		})
+	}
+	if len(list) > 0 {
+		s.domains.Set(domain, list)
+	}
+}
+
+// Rules lists the conditions of a domain in the order of its document.
+func (s *State) Rules(domain string) []Rule {
+	known, _ := s.domains.Get(domain)
+	list := make([]Rule, len(known))
+	for i, r := range known {
+		list[i] = *r
+	}
+	return list
+}
+
+// Domains lists the domains with conditions, sorted.
+func (s *State) Domains() []string { return s.domains.Keys() }
+
+// Replace takes over the conditions of a backup, with new IDs. Running calls do not count on them. What
+// this state knows about nodes stays.
+func (s *State) Replace(from *State, salt string) {
+	for _, domain := range s.Domains() {
+		s.SetLimits(domain, nil, salt)
+	}
+	from.domains.Scan(func(domain string, rules []*Rule) bool {
+		limits := make([]quota.Limit, len(rules))
+		for i, r := range rules {
+			limits[i] = r.Limit
+		}
+		s.SetLimits(domain, limits, salt)
+		return true
+	})
+}
+
+// Request asks for a place in each InFlight condition that applies to a call.
+type Request struct {
+	// Domain, Endpoint, Product, Caller and ProductCaller are as in quota.Call. The callers are only
+	// used until Enter returns.
+	Domain, Endpoint, Product string
+	Caller, ProductCaller     quota.Caller
+	// Gone is closed when the client has left: the call then stops waiting. It may be nil.
+	Gone <-chan struct{}
+	// End closes the connection to the backend, because the call has lost its place: the cluster no
+	// longer hears this node. End may come at any time between Enter and Leave, from another
+	// goroutine. It must not block.
+	End func()
+}
+
+// Verdict says whether a call may run.
+type Verdict struct {
+	Admitted bool
+	// Pass is what an admitted call holds; nil if no condition applies.
+	Pass Pass
+	// Waited is how long the call has waited for its places.
+	Waited time.Duration
+	// Rejected is the condition that has refused the call, and Level what it belongs to.
+	Rejected *quota.Limit
+	Level    quota.Level
+	// RetryAfter is when a refused call may try again.
+	RetryAfter time.Duration
+	// Shadowed is true if a shadow condition would have refused the call.
+	Shadowed bool
+}
+
+// Pass is the places of a running call.
+type Pass interface {
+	// Leave frees the places. The call's connection to the backend must be idle or closed. Leave must
+	// be called once, and does not block.
+	Leave()
+}
+
+// Use is how a node uses one counter: the places of all calls, or of one caller.
+type Use struct {
+	Limit quota.LimitName
+	// Caller is the caller's name, or its digest if the condition counts by something else than the
+	// consumer or a label. It is empty for a condition without By.
+	Caller string
+	// Max is the maximum for this caller.
+	Max uint64
+	// Running is the number of calls that run at this node, and Waiting the number that wait.
+	Running, Waiting int
+	// Waited is how long the first waiting call has waited.
+	Waited time.Duration
 }

@@ -2,12 +2,15 @@ package usage
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 )
 
@@ -150,4 +153,155 @@ func (f *Files) GiveUp(span Span) error {
 	}
 	_, err := f.adopt(part, span, 0)
 	return err
+}
+
+// An archive has the records of another cluster, which a backup has brought. The entries of that
+// cluster's log have nothing to do with those of this one, so an archive has a file of its own:
+//
+//	usage/0b7f….00000000000f4240.archive     the cluster's ID, and the newest entry
+//
+// It changes only when a later backup of the same cluster is restored.
+
+// Archive names an archive.
+type Archive struct {
+	// Cluster is the ID of the other cluster.
+	Cluster string
+	// To is the newest entry that is covered.
+	To uint64
+}
+
+func (a *Archive) name() string { return fmt.Sprintf("%s.%016x.archive", a.Cluster, a.To) }
+
+func parseArchive(name string) (a Archive, err error) {
+	cluster, rest, _ := strings.Cut(name, ".")
+	a.Cluster = cluster
+	_, err = fmt.Sscanf(rest, "%x.archive", &a.To)
+	return a, err
+}
+
+// Archives lists the archives, sorted by cluster.
+func (f *Files) Archives() []Archive {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.Clone(f.archives)
+}
+
+// findArchive returns the place of a cluster's archive, or where it would be. The caller holds the lock.
+func (f *Files) findArchive(cluster string) (int, bool) {
+	return slices.BinarySearchFunc(f.archives, cluster, func(a Archive, cluster string) int { return cmp.Compare(a.Cluster, cluster) })
+}
+
+// ExportArchive writes an archive, for ImportArchive.
+func (f *Files) ExportArchive(w io.Writer, cluster string) error {
+	f.mu.Lock()
+	i, ok := f.findArchive(cluster)
+	if !ok {
+		f.mu.Unlock()
+		return fmt.Errorf("no usage records of cluster %s", cluster)
+	}
+	a := f.archives[i]
+	f.mu.Unlock()
+	out, enc, buf := bufio.NewWriterSize(w, 1<<16), newEncoder(), []byte(magic)
+	err := f.readArchive(&a, time.Time{}, false, func(b *Batch) error {
+		buf = enc.batch(buf, b)
+		_, err := out.Write(buf)
+		buf = buf[:0]
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if _, err := out.Write(appendCovered(buf, 0, a.To)); err != nil {
+		return err
+	}
+	return out.Flush()
+}
+
+// ImportArchive adds what Export or ExportArchive has written in another cluster. It changes nothing if
+// the archive here covers as much.
+func (f *Files) ImportArchive(cluster string, r io.Reader) error {
+	if cluster == "" || strings.ContainsAny(cluster, `./\`) {
+		return fmt.Errorf("usage records of a cluster with the ID %q", cluster)
+	}
+	f.copying.Lock()
+	defer f.copying.Unlock()
+	part := filepath.Join(f.dir, copyName)
+	defer os.Remove(part)
+	a := Archive{Cluster: cluster}
+	latest, err := copyArchive(part, r, &a)
+	if err != nil {
+		return fmt.Errorf("usage records of cluster %s: %w", cluster, err)
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	i, known := f.findArchive(cluster)
+	if a.To == 0 || known && f.archives[i].To >= a.To {
+		return nil
+	}
+	if latest > 0 { // archives expire by this time
+		err = os.Chtimes(part, time.Time{}, time.UnixMilli(latest))
+	}
+	if err = errors.Join(err, os.Rename(part, filepath.Join(f.dir, a.name())), syncDir(f.dir)); err != nil {
+		return err
+	}
+	if known {
+		former := f.archives[i]
+		f.archives[i] = a
+		return os.Remove(filepath.Join(f.dir, former.name()))
+	}
+	f.archives = slices.Insert(f.archives, i, a)
+	return nil
+}
+
+// copyArchive writes all batches into one file. newest is the cluster time of the last one.
+func copyArchive(name string, r io.Reader, a *Archive) (latest int64, err error) {
+	d, err := newDecoder(r)
+	if err != nil {
+		return 0, err
+	}
+	out, err := os.Create(name)
+	if err != nil {
+		return 0, err
+	}
+	w, enc, buf := bufio.NewWriterSize(out, 1<<16), newEncoder(), []byte(magic)
+	var b Batch
+	for {
+		if _, err = w.Write(buf); err != nil {
+			break
+		}
+		buf = buf[:0]
+		_, to, isBatch, next := d.next(&b)
+		if next != nil {
+			err = next
+			break
+		}
+		if isBatch {
+			latest, buf = b.At, enc.batch(buf, &b)
+		} else { // the next sources begin anew
+			d.sources, a.To = nil, max(a.To, to)
+		}
+	}
+	if err == io.EOF {
+		err = errors.Join(w.Flush(), out.Sync())
+	}
+	return latest, errors.Join(err, out.Close())
+}
+
+// readArchive visits the batches of an archive.
+func (f *Files) readArchive(a *Archive, since time.Time, onlyFormer bool, visit func(*Batch) error) error {
+	in, err := os.Open(filepath.Join(f.dir, a.name()))
+	if errors.Is(err, os.ErrNotExist) { // a later one has replaced it
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer in.Close()
+	if info, err := in.Stat(); err != nil || info.ModTime().Before(since) {
+		return err
+	}
+	return read(in, location{}, Span{0, math.MaxUint64}, onlyFormer, func(b *Batch) error {
+		b.cluster = a.Cluster
+		return visit(b)
+	})
 }

@@ -1,0 +1,290 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/tollgate/tollgate/bench/load"
+	"github.com/tollgate/tollgate/bench/report"
+	"github.com/tollgate/tollgate/bench/rig"
+	"github.com/tollgate/tollgate/node/nodetest/process"
+)
+
+// deployInterval lies between the beginnings of two deploys under load.
+const deployInterval = 100 * time.Millisecond
+
+// incident is what happened in the middle of a load.
+type incident struct {
+	notes []string
+	err   error
+	// victim is the number of the node that was killed, -1 if none was.
+	victim int
+}
+
+// happen has the setup's event happen while a load of the length whole goes on.
+// over is closed once it is over.
+func (p *point) happen(ctx context.Context, c *rig.Cluster, origin string, whole time.Duration, over <-chan struct{}) incident {
+	switch p.During {
+	case KillLeader:
+		return killLeader(ctx, c, whole)
+	case Deploy:
+		return p.redeploy(ctx, c, origin, over)
+	}
+	return incident{victim: -1}
+}
+
+// killLeader kills the leader after a quarter of the load, and starts it again
+// after half of it.
+func killLeader(ctx context.Context, c *rig.Cluster, whole time.Duration) incident {
+	in := incident{victim: -1}
+	began := time.Now()
+	if in.err = pause(ctx, whole/4); in.err != nil {
+		return in
+	}
+	leader, err := c.Leader(ctx)
+	if err != nil {
+		in.err = fmt.Errorf("looking for the leader to be killed: %w", err)
+		return in
+	}
+	if in.err = c.Kill(ctx, leader); in.err != nil {
+		return in
+	}
+	in.victim = slices.Index(c.Nodes, leader)
+	killed := time.Since(began)
+	if in.err = pause(ctx, whole/2-killed); in.err != nil {
+		return in
+	}
+	started := time.Now()
+	if in.err = c.Start(leader); in.err != nil {
+		return in
+	}
+	if in.err = c.AwaitReady(ctx, leader); in.err != nil {
+		return in
+	}
+	in.notes = append(in.notes, fmt.Sprintf("the leader was killed %.1f s after the load began, and started again %.1f s later; it was ready %.2f s after that",
+		killed.Seconds(), started.Sub(began).Seconds()-killed.Seconds(), time.Since(started).Seconds()))
+	return in
+}
+
+// redeploy deploys revision after revision of the first domain.
+func (p *point) redeploy(ctx context.Context, c *rig.Cluster, origin string, over <-chan struct{}) incident {
+	in := incident{victim: -1}
+	key := p.keys()[0]
+	var took []time.Duration
+	next := time.NewTicker(deployInterval)
+	defer next.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			in.err = ctx.Err()
+			return in
+		case <-over:
+			if len(took) > 0 {
+				slices.Sort(took)
+				in.notes = append(in.notes, fmt.Sprintf("%d deploys under load took %.1f ms at the median, %.1f ms at most",
+					len(took), millis(took[len(took)/2]), millis(took[len(took)-1])))
+			}
+			return in
+		case <-next.C:
+		}
+		doc, err := p.document(key, origin, len(took)+2)
+		if err != nil {
+			in.err = err
+			return in
+		}
+		began := time.Now()
+		if in.err = c.Put(ctx, rig.Domain{Key: key, Document: doc}); in.err != nil {
+			return in
+		}
+		took = append(took, time.Since(began))
+	}
+}
+
+// longestSilence is the longest time between two decided calls of the nodes
+// other than the victim, and how many of their calls came to nothing.
+func (p *point) longestSilence(requests []load.Request, victim int) (silence time.Duration, lost int) {
+	var decided []time.Duration
+	for _, request := range requests {
+		if p.node(request.Counter) == victim {
+			continue
+		}
+		switch request.Verdict {
+		case load.Admitted, load.Rejected:
+			decided = append(decided, request.End)
+		case load.Failed, load.Unknown:
+			lost++
+		}
+	}
+	slices.SortFunc(decided, cmp.Compare)
+	for i := range len(decided) - 1 {
+		silence = max(silence, decided[i+1]-decided[i])
+	}
+	return silence, lost
+}
+
+// pause waits, unless ctx ends before.
+func pause(ctx context.Context, d time.Duration) error {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func millis(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
+
+// watch reads the nodes' figures while they are loaded. But for the CPU time
+// they are read aside: the load does not wait for them.
+type watch struct {
+	ctx     context.Context // of the load
+	cluster *rig.Cluster
+	slices  int
+	// faulty: at the end of the load a node may be down, so that figures are
+	// to be read later.
+	faulty bool
+	wg     sync.WaitGroup // of those who read
+
+	cpu           []float64 // at each border of slices
+	untold        bool      // the system does not tell CPU times
+	before, after rig.Figures
+
+	mu  sync.Mutex
+	err error // the first
+}
+
+// onSlice is the load's.
+func (w *watch) onSlice(i int) {
+	used, err := w.cluster.CPU()
+	if errors.Is(err, process.ErrNoProc) {
+		w.untold, err = true, nil
+	}
+	w.cpu = append(w.cpu, used)
+	w.failed(err)
+	switch {
+	case i == 0:
+		w.read(&w.before)
+	case i == w.slices && !w.faulty:
+		w.read(&w.after)
+	}
+}
+
+// read reads the nodes' figures into f.
+func (w *watch) read(f *rig.Figures) {
+	w.wg.Go(func() {
+		figures, err := w.cluster.Figures(w.ctx)
+		w.failed(err)
+		*f = figures
+	})
+}
+
+func (w *watch) failed(err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.err == nil {
+		w.err = err
+	}
+}
+
+// fill puts what the nodes did meanwhile into a result that has its slices.
+func (w *watch) fill(r *report.Result) {
+	if w.untold {
+		r.Notes = append(r.Notes, "CPU time, memory and disk bytes are not known: they are read from /proc, which is Linux's")
+	} else {
+		for i := range r.Slices {
+			r.Slices[i].CPUSeconds = max(0, w.cpu[i+1]-w.cpu[i]) // sums of the same times can differ in the last digit
+		}
+	}
+	did := w.after.Since(w.before)
+	nodes, nonvoters := w.cluster.Size()
+	r.Cluster = &report.Cluster{
+		Nodes: nodes, Nonvoters: nonvoters,
+		LogEntries: did.LogEntries, DiskBytes: did.DiskBytes, Decisions: did.Decisions, PeakMemory: did.PeakMemory,
+	}
+}
+
+// fill puts what a load showed into a result.
+func fill(r *report.Result, out *load.Outcome) {
+	r.Slices, r.Counts = out.Slices, out.Counts
+	r.Latency = load.Summarize(out.Latency)
+	if out.Lateness != nil {
+		late := load.Summarize(out.Lateness)
+		r.Lateness = &late
+	}
+}
+
+// console tells a person how far the run is: on a terminal in one line that is
+// written again each second, and in a line for each result, which is all that
+// there is elsewhere.
+type console struct {
+	w        io.Writer
+	terminal bool
+}
+
+// Codes of terminals: back to the beginning of the line, and clear it.
+const clearLine = "\r\x1b[K"
+
+// widest is what fits in a line of any terminal.
+const widest = 79
+
+// line writes a line that stays.
+func (c console) line(format string, args ...any) {
+	text := fmt.Sprintf(format, args...)
+	if c.terminal {
+		text = clearLine + text
+	}
+	fmt.Fprintln(c.w, text) // nobody to tell if it fails
+}
+
+// state writes over the state that was shown before.
+func (c console) state(text string) {
+	if !c.terminal {
+		return
+	}
+	if r := []rune(text); len(r) > widest {
+		text = string(r[:widest])
+	}
+	fmt.Fprint(c.w, clearLine+text)
+}
+
+// progress shows a load under way.
+func (c console) progress(name string) func(load.Progress) {
+	return func(p load.Progress) {
+		text := fmt.Sprintf("%s  %s of %s  %.0f calls/s  p99 %.2f ms", name, seconds(p.Elapsed), seconds(p.Whole), float64(p.Requests)/p.Seconds, millis(p.P99))
+		if p.Warming {
+			text += "  warming up"
+		}
+		if p.Failed > 0 {
+			text += fmt.Sprintf("  %d FAILED", p.Failed)
+		}
+		c.state(text)
+	}
+}
+
+// result writes the line of a result; number is which of all it is.
+func (c console) result(number string, r *report.Result) {
+	requests, span := uint64(0), 0.0
+	for _, s := range r.Slices {
+		requests += s.Requests
+		span += s.Seconds
+	}
+	text := fmt.Sprintf("%s  %-28s", number, r.Name())
+	if span > 0 {
+		text += fmt.Sprintf("  %8.0f calls/s  p99 %.2f ms", float64(requests)/span, r.Latency.P99)
+	}
+	for _, why := range r.Failed {
+		text += "\n    FAILED: " + strings.ReplaceAll(why, "\n", "\n    ")
+	}
+	c.line("%s", text)
+}
+
+func seconds(d time.Duration) string { return fmt.Sprintf("%.0f s", d.Seconds()) }

@@ -1,0 +1,321 @@
+package concurrency
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
+)
+
+// collect returns the next frame; nil if there is nothing to say.
+func (d *Limiter) collect() *slots.Batch {
+	now := d.cfg.Now()
+	d.check()
+	if d.process.Incarnation == 0 || len(d.marked) == 0 && !d.isDue(now) {
+		return nil
+	}
+	d.process.Seq++
+	d.sent = now
+	f := &slots.Batch{Process: d.process}
+	n := min(len(d.marked), slots.MaxItems)
+	for _, c := range d.marked[:n] {
+		c.marked = false
+		if d.counters[c.id] == c { // else the condition is gone
+			f.Items = append(f.Items, d.item(c))
+		}
+	}
+	d.marked = append(d.marked[:0], d.marked[n:]...)
+	return f
+}
+
+// isDue reports whether the node must say that it lives. A new process has none of the places of the one
+// before. A node that holds places would lose them, and its waiting calls their turn.
+func (d *Limiter) isDue(now time.Duration) bool {
+	if d.process.Seq == 0 && len(*d.rules.Load()) > 0 {
+		return true
+	}
+	if d.waiting > 0 {
+		return now-d.sent >= waitingRenewal
+	}
+	return d.until > 0 && now-d.sent >= renewal && len(d.counters) > 0
+}
+
+// item says what the node does with a counter. The node stops using the places that it does not keep.
+func (d *Limiter) item(c *localSlots) slots.Item {
+	if c.others {
+		c.held = min(c.held, c.running)
+	}
+	c.seq = d.process.Seq
+	i := slots.Item{Counter: c.id, LimitValue: c.limitValue, Keep: c.held, Want: uint32(len(c.queue)), Ask: c.asks, Step: c.step}
+	c.asks = false
+	if i.Want > 0 {
+		waited := func(w *waiter) uint32 { return uint32((d.cfg.Now() - w.since) / time.Millisecond) }
+		i.Waited = waited(c.queue[0])
+		if i.Want > 1 {
+			i.Next = waited(c.queue[1])
+		}
+		i.Spare = min(c.running+i.Want, slots.MaxSlots)
+	}
+	for _, w := range slices.Backward(c.queue) {
+		if w.seq != 0 { // so have all before it
+			break
+		}
+		w.seq = d.process.Seq
+	}
+	return i
+}
+
+// respond applies the answer to a frame.
+func (d *Limiter) respond(f *slots.Batch, res slots.Result) {
+	d.check()
+	if res.Stale { // another process has this node's name
+		d.lose()
+		return
+	}
+	d.responded = f.Seq
+	d.until = d.sent + Lease
+	for _, info := range res.Infos {
+		d.learn(info)
+	}
+}
+
+// learn applies what the log says of a counter. It may come from the answer to a frame and from this node's
+// replica, in any order.
+func (d *Limiter) learn(info slots.Info) {
+	d.check()
+	c := d.counters[info.Counter]
+	if c == nil || info.Incarnation != d.process.Incarnation || info.Seq < c.seq || info.Step < c.step {
+		return
+	}
+	c.step = info.Step
+	if info.Gone {
+		d.drop(c)
+		return
+	}
+	c.held = info.Held
+	if info.SetAside {
+		d.blocked[c] = struct{}{}
+	} else {
+		delete(d.blocked, c)
+	}
+	c.others = info.Others >= 0
+	c.othersSince = d.cfg.Now() - time.Duration(min(info.Others, int64(time.Hour/time.Millisecond)))*time.Millisecond
+	if info.Asked {
+		d.mark(c)
+	}
+	d.seat(c)
+	if info.Full {
+		for i := 0; i < len(c.queue); {
+			w := c.queue[i]
+			if w.patient || w.seq == 0 || w.seq > info.Seq {
+				i++
+				continue
+			}
+			d.unqueue(w)
+			d.mark(c)
+			w.end(rejected)
+		}
+	}
+}
+
+// drop removes a counter whose condition does not exist any more. Its calls go on.
+func (d *Limiter) drop(c *localSlots) {
+	for _, w := range append([]*waiter(nil), c.queue...) {
+		d.unqueue(w)
+		w.end(free)
+	}
+	delete(d.counters, c.id)
+}
+
+// look is called at each tick. It returns places that no call has used lately.
+func (d *Limiter) look() {
+	d.check()
+	for c := range d.blocked {
+		d.mark(c)
+	}
+	clear(d.blocked)
+	if d.ticks++; d.ticks%restTicks != 0 {
+		return
+	}
+	for id, c := range d.counters {
+		switch {
+		case c.held > c.most:
+			c.held = c.most
+			d.mark(c)
+		case c.held == 0 && len(c.queue) == 0 && !c.marked && c.seq <= d.responded:
+			delete(d.counters, id)
+		}
+		c.most = c.running
+	}
+}
+
+// check ends the calls when the cluster has not heard this node for too long.
+func (d *Limiter) check() {
+	if d.until > 0 && !d.isValid() {
+		d.lose()
+	}
+}
+
+// lose gives up all places, and ends the calls that need one.
+func (d *Limiter) lose() {
+	d.until = 0
+	d.life++
+	for p := d.passes.next; p != &d.passes; p = d.passes.next {
+		p.unlink()
+		if !p.uncounted {
+			p.end()
+			d.cfg.Ended()
+		}
+	}
+	for _, c := range d.counters {
+		c.held, c.running, c.most = 0, 0, 0
+		d.mark(c)
+	}
+}
+
+// Config is what a Desk is opened with; all fields are required.
+type Config struct {
+	// Node is the ID of this node.
+	Node string
+	// Wait is how long a call waits for the cluster to answer.
+	Wait time.Duration
+	// Now is a clock that never runs back.
+	Now func() time.Duration
+	// Sender brings frames to the leader.
+	Sender Sender
+	// Ended is called for each call that has lost its place. It must not block.
+	Ended func()
+}
+
+// Sender brings frames to the leader.
+type Sender interface {
+	// SendSlots returns when the log contains the frame, or when ctx ends. The frame may be sent several
+	// times.
+	SendSlots(ctx context.Context, f *slots.Batch) (slots.Result, error)
+}
+
+// newLimiter returns a desk without goroutines.
+func newLimiter(cfg Config) *Limiter {
+	d := &Limiter{cfg: cfg, wake: make(chan struct{}, 1), inUse: make(chan struct{}), counters: map[quota.ID]*localSlots{}, blocked: map[*localSlots]struct{}{}, process: slots.Process{Node: cfg.Node}}
+	d.passes.prev, d.passes.next = &d.passes, &d.passes
+	d.rules.Store(&map[string]*domain{})
+	return d
+}
+
+// Runner sends the frames of a desk.
+type Runner struct {
+	*Limiter
+	stop context.CancelFunc
+	wg   sync.WaitGroup
+}
+
+// Open starts a desk. It sends nothing before Resume.
+func Open(cfg Config) *Runner {
+	ctx, stop := context.WithCancel(context.Background())
+	r := &Runner{Limiter: newLimiter(cfg), stop: stop}
+	r.wg.Go(func() { r.send(ctx) })
+	r.wg.Go(func() { r.tick(ctx) })
+	return r
+}
+
+// Resume gives the desk the incarnation of this process, which must be greater than those of all processes
+// before. It must be called before the first call.
+func (d *Limiter) Resume(incarnation uint64) {
+	d.mu.Lock()
+	d.process.Incarnation = incarnation
+	d.mu.Unlock()
+	d.poke()
+}
+
+func (d *Limiter) poke() {
+	select {
+	case d.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Close returns all places, unless ctx ends before. No call may run any more.
+func (r *Runner) Close(ctx context.Context) {
+	r.stop()
+	r.wg.Wait()
+	r.mu.Lock()
+	for _, c := range r.counters {
+		c.held = 0
+		r.mark(c)
+	}
+	f := r.collect()
+	r.mu.Unlock()
+	if f != nil {
+		_, _ = r.cfg.Sender.SendSlots(ctx, f) // else the places are free when the cluster notices the end
+	}
+}
+
+// send sends one frame after the other, each until it is answered.
+func (r *Runner) send(ctx context.Context) {
+	var f *slots.Batch
+	for ctx.Err() == nil {
+		if f == nil {
+			r.mu.Lock()
+			f = r.collect()
+			r.mu.Unlock()
+		}
+		if f == nil {
+			select {
+			case <-r.wake:
+			case <-ctx.Done():
+			}
+			continue
+		}
+		res, err := r.cfg.Sender.SendSlots(ctx, f)
+		if err != nil { // this node is no member, or ctx has ended
+			select {
+			case <-time.After(tick):
+			case <-ctx.Done():
+			}
+			continue
+		}
+		r.mu.Lock()
+		r.respond(f, res)
+		r.mu.Unlock()
+		f = nil
+	}
+}
+
+// tick looks at the leases while frames are on their way.
+func (r *Runner) tick(ctx context.Context) {
+	t := time.NewTicker(tick)
+	defer t.Stop()
+	for {
+		select {
+		case <-t.C:
+			r.mu.Lock()
+			r.look()
+			due := r.isDue(r.cfg.Now())
+			r.mu.Unlock()
+			if due {
+				r.poke()
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// SlotsChanged implements store.SlotsObserver: counters have changed in this node's replica.
+func (d *Limiter) SlotsChanged(changed []quota.ID, info func(node string, id quota.ID) slots.Info) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if changed == nil {
+		for id := range d.counters {
+			d.learn(info(d.cfg.Node, id))
+		}
+	}
+	for _, id := range changed {
+		if d.counters[id] != nil {
+			d.learn(info(d.cfg.Node, id))
+		}
+	}
+}

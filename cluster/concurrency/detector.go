@@ -1,0 +1,86 @@
+package concurrency
+
+import (
+	"time"
+
+	"github.com/tollgate/tollgate/store/slots"
+)
+
+// Reach is what the leader knows of another node's process.
+type Reach uint8
+
+const (
+	// Cut: nothing answers at the address of the node, or connections are refused for an unknown reason.
+	Cut Reach = iota
+	// Ended: a Witness has seen the process end.
+	Ended
+	// Stands: the machine accepts connections for a process that does not answer.
+	Stands
+	// Responses: the process answers.
+	Responses
+)
+
+// FailureDetector finds out which processes have lost their places. Each leader has its own, from the moment at which
+// it begins to lead.
+type FailureDetector struct {
+	heard map[string]heard
+}
+
+// heard is the newest frame of a process, and when the leader has seen it.
+type heard struct {
+	process slots.Process
+	at      time.Duration
+}
+
+// NewFailureDetector returns a Keeper that has heard nobody.
+func NewFailureDetector() *FailureDetector { return &FailureDetector{map[string]heard{}} }
+
+// Lost returns those of holders whose places are free. now is the leader's clock.
+//
+// A process that has ended runs no calls. A process that is cut off has ended its calls after Lease. A process
+// that stands still has not, and may go on with them at any time.
+func (k *FailureDetector) Lost(now time.Duration, holders []slots.Process, reach func(node string) Reach) (lost []slots.Process) {
+	last := k.heard
+	k.heard = make(map[string]heard, len(holders))
+	for _, p := range holders {
+		h, ok := last[p.Node]
+		if !ok || h.process != p {
+			h = heard{p, now}
+		}
+		k.heard[p.Node] = h
+		switch r := reach(p.Node); {
+		case r == Ended, r != Stands && now-h.at >= Silence:
+			lost = append(lost, p)
+		}
+	}
+	return lost
+}
+
+// Witness decides whether another node's process has ended, based on what happens to an idle connection to it.
+//
+// A refused connection proves nothing by itself, because a firewall can refuse connections to a running process, and
+// can reset established ones as well. Only the peer's kernel closes a connection in order, so a process has ended if
+// that happens and the next connection is refused. The zero value has seen nothing.
+type Witness struct {
+	// seen is the peer's latest incarnation at a time when the connection was still open.
+	seen   uint64
+	closed bool
+	ended  uint64
+}
+
+// Open records that the connection was still open after the peer's incarnation had been looked up.
+func (w *Witness) Open(incarnation uint64) { w.seen, w.closed = incarnation, false }
+
+// Closed records the end of the connection. byPeer is false for a reset or a timeout.
+func (w *Witness) Closed(byPeer bool) { w.closed = byPeer }
+
+// DialFailed records a failed attempt to connect.
+func (w *Witness) DialFailed(rejected bool) {
+	if w.closed && rejected {
+		w.ended = w.seen
+	}
+	w.closed = false
+}
+
+// Ended reports whether the given incarnation of the peer is known to have ended.
+func (w *Witness) Ended(incarnation uint64) bool { return incarnation == w.ended }

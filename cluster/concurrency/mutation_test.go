@@ -1,0 +1,80 @@
+//go:build !race
+
+package concurrency
+
+import (
+	"fmt"
+	"regexp"
+	"testing"
+
+	"github.com/tollgate/tollgate/store/testutil/mutate"
+)
+
+// simDefault is the number of schedules in a test run.
+const simDefault = 500
+
+// missingRules are the rules that the simulation must find when they are missing.
+var missingRules = map[string]mutate.Change{
+	"a node that nobody hears ends its calls":              lacks("batches.go", "if d.until > 0 && !d.isValid() {", "if false {"),
+	"old frames give no places":                            lacks("batches.go", "info.Seq < c.seq || info.Step", "info.Step"),
+	"a new process takes over no places":                   lacks("batches.go", "info.Incarnation != d.process.Incarnation || ", ""),
+	"the newest change counts":                             lacks("batches.go", " || info.Step < c.step", ""),
+	"a place that goes back is not used":                   lacks("batches.go", "Keep: c.held", "Keep: c.running"),
+	"a call returns a lost place to nobody":                lacks("limiter.go", "if s.life == d.life {", "if true {"),
+	"a process that was heard keeps its places":            lacks("../../store/slots/state.go", " || ses.seq != p.Seq {", " {"),
+	"a new process has none of the places before":          lacks("../../store/slots/state.go", "\t\ts.free(f.Node)\n\tcase", "\tcase"),
+	"a process that stands still gets no more places":      lacks("../../store/slots/state.go", "<= silent", "<= 1000*silent"),
+	"an answer must be newer than the question":            lacks("../../store/slots/state.go", "if item.Step >= own.asked {", "if true {"),
+	"the first call gets the first place":                  lacks("../../store/slots/state.go", " || sh.turn() < first.turn())", ")"),
+	"a forgotten counter takes no older news":              lacks("limiter.go", ", seq: d.responded}", "}"),
+	"a free place goes to another node if its call waited": lacks("limiter.go", "return c.others && c.othersSince <= since+c.slack()", "return false"),
+	"the leader waits until a lost node has ended calls":   lacks("detector.go", "now-h.at >= Silence", "now-h.at >= Silence/2"),
+	"a new frame shows that a node lives":                  lacks("detector.go", "if !ok || h.process != p {", "if !ok {"),
+	"a process that stands still keeps its places":         lacks("detector.go", "r != Stands && ", ""),
+	"a process that has ended has no places":               lacks("detector.go", "r == Ended, ", ""),
+	"a node has at most one unconfirmed grant":             lacks("../../store/slots/state.go", "first == nil || first.unconfirmed", "first == nil"),
+	"a paused node loses its turn":                         lacks("../../store/slots/state.go", " && !overdue", " && (overdue || true)"),
+	"a node reports while slots are set aside":             lacks("batches.go", "if info.SetAside {", "if false {"),
+	"a refused connection alone proves nothing":            lacks("detector.go", "w.closed && rejected", "refused"),
+	"a reset connection proves nothing":                    lacks("detector.go", "w.closed = byPeer", "w.closed = true"),
+	"the end of one process says nothing about the next":   lacks("detector.go", "incarnation == w.ended", "w.ended > 0"),
+}
+
+// showsAt has rules whose absence few schedules show: the search begins at one of these. Where the simulation has
+// changed, the search finds another one, but takes longer.
+var showsAt = map[string]int{
+	"a new process has none of the places before":        525,
+	"the leader waits until a lost node has ended calls": 163,
+	"a process that has ended has no places":             109,
+	"a node that nobody hears ends its calls":            163,
+	"a process that stands still keeps its places":       329,
+	"a new process takes over no places":                 548,
+	"a node reports while slots are set aside":           242,
+	"a process that was heard keeps its places":          531,
+	"an answer must be newer than the question":          1440,
+	"a forgotten counter takes no older news":            10_009,
+}
+
+func lacks(file, is, becomes string) mutate.Change {
+	return mutate.Change{File: file, Is: is, Becomes: becomes}
+}
+
+// TestSimulationCanFail takes out one rule at a time. Each time, the simulation must find a schedule that breaks a
+// promise.
+func TestSimulationCanFail(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make check runs it")
+	}
+	for name, change := range missingRules {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			from := fmt.Sprint(max(1, showsAt[name]))
+			out := mutate.Test(t, []mutate.Change{change}, "TestSimulation$", "-seed", from, "-seeds", "2000")
+			broke := regexp.MustCompile(`seed \d+: .*`).FindString(out)
+			if broke == "" {
+				t.Fatalf("no schedule broke a promise: the simulation would not notice that this rule is missing\n%s", out)
+			}
+			t.Log(broke)
+		})
+	}
+}

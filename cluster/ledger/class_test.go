@@ -1,0 +1,373 @@
+package ledger
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/tollgate/tollgate/store/quota"
+)
+
+// In the tests below, the domain "d" and the product "partners" have conditions. The consumers of
+// the product call the domain.
+
+// deployProduct deploys the conditions of "partners".
+func (g *rig) deployProduct(limits ...quota.Limit) {
+	for i := range limits {
+		limits[i].AfterAuth = true
+	}
+	g.mu.Lock()
+	g.state.Advance(g.stamp())
+	g.state.BeginBatches(g.params)
+	g.state.SetLimits("partners", limits, "")
+	rules, changed := g.state.Rules("partners"), g.state.TakeChanges()
+	g.mu.Unlock()
+	g.RulesChanged(map[string][]quota.Rule{"partners": rules}, quota.Third)
+	g.PhasesChanged(changed)
+}
+
+// member returns a call by a consumer of "partners", who has a plan only there.
+func member(id, plan string) *quota.Request {
+	return &quota.Request{
+		Domain: "d", Stage: quota.AfterAuth, Caller: simCaller{name: "partners/" + id},
+		Product: "partners", ProductCaller: simCaller{name: id, plan: plan},
+	}
+}
+
+// asks makes a call that the test does not wait for.
+func (g *rig) asks(c *quota.Request) *caller {
+	g.t.Helper()
+	cl := g.class(c)
+	if cl == nil {
+		return &caller{outcome: failed}
+	}
+	v, w := g.begin(cl, c, 0)
+	switch {
+	case w != nil && g.enqueue(w) == nil:
+		return &caller{request: w, outcome: waits}
+	case w != nil:
+		return &caller{outcome: failed}
+	case v.Admitted:
+		return &caller{outcome: local, verdict: v}
+	}
+	return &caller{outcome: replica, verdict: v}
+}
+
+// decided makes a call and returns its verdict.
+func (g *rig) decided(c *quota.Request) quota.Verdict {
+	g.t.Helper()
+	one := g.asks(c)
+	for range 100 {
+		if one.is() != waits {
+			break
+		}
+		g.after(time.Duration(maxBackoff))
+		g.step()
+	}
+	if one.is() == waits || one.is() == failed {
+		g.t.Fatalf("the call is %s: %v", one.is(), one.err)
+	}
+	return one.verdict
+}
+
+// used returns the used units of a condition, as the log knows them.
+func (g *rig) used(key string, at int, who string) uint64 {
+	g.t.Helper()
+	g.steps()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if who != "" {
+		return g.state.Callers(key, g.stamp(), func(quota.By) []byte { return []byte(who) })[at].Used
+	}
+	return g.state.Readings(key, g.stamp())[at].Used
+}
+
+func later(c quota.Limit) quota.Limit {
+	c.AfterAuth, c.ResetSeconds = true, 3600
+	return c
+}
+
+// TestProductAndDomainDecideTogether: each level refuses at its maximum, and names itself.
+func TestProductAndDomainDecideTogether(t *testing.T) {
+	perConsumer := quota.Limit{By: quota.ByConsumer, Max: 3, MaxCallers: 10, ResetSeconds: 3600, Plans: []quota.Plan{{Name: "team", Max: 5}}}
+	for name, c := range map[string]struct {
+		domain  []quota.Limit
+		product []quota.Limit
+		want    uint64
+		level   quota.Level
+	}{
+		"the consumer's plan": {product: []quota.Limit{perConsumer}, want: 5, level: quota.OfProduct},
+		"the product's budget": {
+			domain:  []quota.Limit{later(quota.Limit{Max: 9})},
+			product: []quota.Limit{perConsumer, {Max: 4, ResetSeconds: 60}}, want: 4, level: quota.OfProduct,
+		},
+		"the domain": {
+			domain:  []quota.Limit{later(quota.Limit{Max: 2})},
+			product: []quota.Limit{{Max: 9, ResetSeconds: 60}}, want: 2, level: quota.OfDomain,
+		},
+		"the endpoint": {
+			domain:  []quota.Limit{later(quota.Limit{Max: 9}), later(quota.Limit{Endpoint: "e", Max: 1})},
+			product: []quota.Limit{{Max: 9, ResetSeconds: 60}}, want: 1, level: quota.OfEndpoint,
+		},
+		"the domain, where plans of products count for nothing": {
+			domain:  []quota.Limit{later(quota.Limit{By: quota.ByConsumer, Max: 2, MaxCallers: 9, Plans: []quota.Plan{{Name: "team", Max: 8}}})},
+			product: []quota.Limit{perConsumer}, want: 2, level: quota.OfDomain,
+		},
+		"a domain whose conditions came before authentication": {
+			domain:  []quota.Limit{{Max: 1, ResetSeconds: 60}},
+			product: []quota.Limit{perConsumer}, want: 5, level: quota.OfProduct,
+		},
+	} {
+		for _, slow := range []bool{false, true} { // slow: the log decides each call
+			g := newRig(t, c.domain...)
+			if slow {
+				g.params = strictly
+			}
+			g.deployProduct(c.product...)
+			request := member("acme", "team")
+			request.Endpoint = "e"
+			if len(c.domain) == 0 {
+				request.Domain = ""
+			}
+			got := uint64(0)
+			v := g.decided(request)
+			for ; v.Admitted && got < 20; v = g.decided(request) {
+				got++
+			}
+			if got != c.want || v.Level != c.level {
+				t.Errorf("%s: %d calls are admitted, then level %d refuses; want %d and %d", name, got, v.Level, c.want, c.level)
+			}
+			if again := g.decided(request); again.Level != c.level {
+				t.Errorf("%s: the replica names level %d, want %d", name, again.Level, c.level)
+			}
+		}
+	}
+}
+
+// TestConsumersOfTwoOwners: acme of the product is not acme of the domain.
+func TestConsumersOfTwoOwners(t *testing.T) {
+	by := quota.Limit{By: quota.ByConsumer, Max: 100, MaxCallers: 10, ResetSeconds: 3600}
+	g := newRig(t, later(by))
+	g.deployProduct(by)
+	for range 3 {
+		g.decided(member("acme", ""))
+	}
+	g.decided(&quota.Request{Domain: "d", Stage: quota.AfterAuth, Caller: simCaller{name: "acme"}})
+	ended, cancel := context.WithCancel(t.Context())
+	cancel() // the test sends the frames itself, so ReportSpent must not wait
+	g.ReportSpent(ended, "d")
+	g.ReportSpent(ended, "partners")
+	for _, c := range []struct {
+		key, who string
+		want     uint64
+	}{{"d", "partners/acme", 3}, {"d", "acme", 1}, {"partners", "acme", 3}, {"partners", "partners/acme", 0}} {
+		if got := g.used(c.key, 0, c.who); got != c.want {
+			t.Errorf("%s has counted %d calls of %s, want %d", c.key, got, c.who, c.want)
+		}
+	}
+}
+
+// TestReservationOfBothOwners: settling and refunding reach the conditions of both owners, and
+// their shadows.
+func TestReservationOfBothOwners(t *testing.T) {
+	g := newRig(t, later(quota.Limit{Max: 100}), later(quota.Limit{Max: 100, Shadow: true}))
+	g.deployProduct(quota.Limit{Max: 100, ResetSeconds: 60}, quota.Limit{Max: 6, ResetSeconds: 60, Shadow: true})
+	g.start()
+	defer g.Close(t.Context())
+	request := member("acme", "")
+	request.Units, request.Reserve = 10, true
+	take := func() quota.Verdict {
+		t.Helper()
+		v, err := g.Take(request)
+		if err != nil || !v.Admitted {
+			t.Fatalf("%+v, %v", v, err)
+		}
+		return v
+	}
+	for range 2 {
+		take().Reservation.Settle(4)
+	}
+	take().Reservation.Refund(true)
+	for _, key := range []string{"d", "partners"} {
+		g.ReportSpent(t.Context(), key)
+	}
+	g.mu.Lock()
+	for _, key := range []string{"d", "partners"} {
+		for i, r := range g.state.Readings(key, g.stamp()) {
+			if r.Used != 8 || r.Reserved != 0 {
+				t.Errorf("condition %d of %s has counted %d units and reserved %d, want 8 and 0", i, key, r.Used, r.Reserved)
+			}
+		}
+	}
+	g.mu.Unlock()
+	if v := take(); !v.Shadowed {
+		t.Errorf("beyond the product's shadow the verdict is %+v", v)
+	}
+}
+
+// TestGiveBackToProduct: units go back to the counter whose window is named.
+func TestGiveBackToProduct(t *testing.T) {
+	g := newRig(t, later(quota.Limit{Max: 100}))
+	g.deployProduct(quota.Limit{Max: 100, ResetSeconds: 60})
+	g.start()
+	defer g.Close(t.Context())
+	request := member("acme", "")
+	request.Units = 10
+	if v, err := g.Take(request); err != nil || !v.Admitted {
+		t.Fatalf("%+v, %v", v, err)
+	}
+	g.mu.Lock()
+	window := g.state.Rules("partners")[0].Window
+	g.mu.Unlock()
+	if err := g.GiveBack(t.Context(), request, window, 4); err != nil {
+		t.Fatal(err)
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for key, want := range map[string]uint64{"d": 10, "partners": 6} {
+		if got := g.state.Readings(key, g.stamp())[0].Used; got != want {
+			t.Errorf("%s has counted %d units, want %d", key, got, want)
+		}
+	}
+}
+
+// TestStandingsOfBothOwners: a client sees each condition with its level.
+func TestStandingsOfBothOwners(t *testing.T) {
+	g := newRig(t, later(quota.Limit{Max: 10}), later(quota.Limit{Endpoint: "e", Max: 20}))
+	g.deployProduct(quota.Limit{Max: 30, ResetSeconds: 60})
+	request := member("acme", "")
+	request.Endpoint = "e"
+	g.decided(request)
+	got := map[quota.Level]uint64{}
+	for _, s := range g.Standings(request, nil) {
+		got[s.Level] = s.Max
+		if !s.Known {
+			t.Errorf("nothing is known of level %d", s.Level)
+		}
+	}
+	if len(got) != 3 || got[quota.OfDomain] != 10 || got[quota.OfEndpoint] != 20 || got[quota.OfProduct] != 30 {
+		t.Errorf("the maxima by level are %v", got)
+	}
+}
+
+// TestProductChanges: calls go by the newest conditions of domain and product, and the class is
+// made once for them.
+func TestProductChanges(t *testing.T) {
+	g := newRig(t, later(quota.Limit{Max: 100}))
+	request := member("acme", "")
+	ids := func() (ids []uint64) {
+		cl := g.class(request)
+		if cl != g.class(request) {
+			t.Error("the second call makes its class again")
+		}
+		for _, r := range cl.rules {
+			ids = append(ids, r.ID)
+		}
+		return ids
+	}
+	check := func(when string, want ...uint64) {
+		t.Helper()
+		if got := ids(); !slices.Equal(got, want) {
+			t.Errorf("%s, the call counts on the rules %d, want %d", when, got, want)
+		}
+	}
+	check("without conditions of the product", 1)
+	g.deployProduct(quota.Limit{Max: 10, ResetSeconds: 60})
+	check("with one", 1, 2)
+	g.deployProduct(quota.Limit{Max: 10, ResetSeconds: 60}, quota.Limit{Max: 10, ResetSeconds: 30})
+	check("with two", 1, 2, 3)
+	g.deploy(later(quota.Limit{Max: 100}), later(quota.Limit{Max: 9, By: quota.ByIP, MaxCallers: 5}))
+	check("with two of the domain", 1, 2, 3, 4)
+	g.deployProduct()
+	check("after the product has gone", 1, 4)
+	g.deploy()
+	if cl := g.class(request); cl != nil {
+		t.Error("a domain that this node does not know decides calls")
+	}
+}
+
+// TestMostLimitsOfTwoOwners: a call can have 64 conditions. With more, it is undecided.
+func TestMostLimitsOfTwoOwners(t *testing.T) {
+	many := func(n int) (list []quota.Limit) {
+		for i := range n {
+			list = append(list, quota.Limit{Max: 100, ResetSeconds: uint32(60 + i), AfterAuth: true})
+		}
+		return list
+	}
+	g := newRig(t, many(32)...)
+	g.deployProduct(many(32)...)
+	if v := g.decided(member("acme", "")); !v.Admitted {
+		t.Errorf("with 64 conditions the verdict is %+v", v)
+	}
+	g.deployProduct(many(33)...)
+	if got := g.asks(member("acme", "")).is(); got != failed {
+		t.Errorf("with 65 conditions the call is %s, want %s", got, failed)
+	}
+}
+
+// TestCallersAreFound: each caller has one local counter until it is forgotten, and then a
+// new one. This also holds for callers that share a slot of the cache.
+func TestCallersAreFound(t *testing.T) {
+	cs := newCallers()
+	ids := make([]quota.ID, 3*cachedCallers)
+	had := map[*localCounter]bool{}
+	for i := range ids {
+		ids[i] = quota.ID{Rule: 1, Caller: quota.DigestOf(quota.Seed{}, fmt.Append(nil, i))}
+		if cs.find(ids[i]) != nil {
+			t.Fatal("a caller is found before it has called")
+		}
+		had[cs.get(ids[i])] = true
+	}
+	if len(had) != len(ids) {
+		t.Fatalf("%d callers have %d local counters", len(ids), len(had))
+	}
+	for range 2 {
+		for _, id := range ids {
+			if lc := cs.find(id); !had[lc] || lc.id != id {
+				t.Fatalf("found is %+v", lc)
+			}
+		}
+	}
+	for range callerIdleTicks + 2*callerShards {
+		cs.forget()
+	}
+	for _, id := range ids {
+		if cs.find(id) != nil {
+			t.Fatal("a caller is found that was forgotten")
+		}
+		if had[cs.get(id)] {
+			t.Fatal("the local counter of a forgotten caller is used again")
+		}
+	}
+}
+
+// TestForgottenWhileCalling: a caller that is forgotten during a call is not found any
+// more.
+func TestForgottenWhileCalling(t *testing.T) {
+	cs := newCallers()
+	cs.maxIdleTicks = -1 // forget each caller at once
+	id := quota.ID{Rule: 1, Caller: quota.Digest{callerShards - 1}}
+	var calling sync.WaitGroup
+	for range 2 {
+		calling.Go(func() {
+			for range 100_000 {
+				cs.get(id)
+			}
+		})
+	}
+	s := cs.shard(id)
+	for range 100_000 {
+		cs.tick.Store(callerShards - 2) // so that the next tick checks this caller's shard
+		cs.forget()
+		s.mu.RLock()
+		near, held := cs.slot(id).Load(), s.counters[id]
+		s.mu.RUnlock()
+		if near != nil && near != held {
+			t.Fatal("found is who was forgotten")
+		}
+	}
+	calling.Wait()
+}

@@ -1,0 +1,440 @@
+package ledger
+
+import (
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tollgate/tollgate/store/quota"
+)
+
+// request is one call that waits to be decided.
+type request struct {
+	class   *class
+	targets []target // not shared with other calls
+	// missing has a bit for each of targets for which the call has no units yet.
+	missing uint64
+	// paid lists the leases from which the call has taken units.
+	paid    []*lease
+	units   uint32
+	reserve bool
+	// receipt belongs to the caller, so the ledger may fill it only after it has set requestDecided.
+	receipt *quota.Receipt
+	// relayed has a bit for each of missing that the leader is asked for. relays is how often the log
+	// has sent the call back to the leader.
+	relayed uint64
+	relays  int
+	// state changes once: the ledger sets requestDecided, or the caller sets requestGone.
+	state    atomic.Int32
+	response chan response // has room for one answer
+	budget   *time.Timer
+	// begun is when the call was sent to the log. rules is closed when the rules of that time
+	// change.
+	begun time.Time
+	rules <-chan struct{}
+}
+
+type response struct {
+	verdict quota.Verdict
+	err     error
+	relayed bool // the leader has decided the call from its leases
+}
+
+const (
+	requestWaiting int32 = iota
+	requestDecided
+	requestGone
+)
+
+// errSuperseded means that a rule of the call no longer exists.
+var errSuperseded = errors.New("the conditions have changed")
+
+var requests = sync.Pool{New: func() any {
+	c := &request{response: make(chan response, 1), budget: time.NewTimer(time.Hour)}
+	c.budget.Stop()
+	return c
+}}
+
+// Take decides a call at its stage. The call counts on the conditions of the domain and, if
+// Endpoint is set, on those of the endpoint. Take returns within the wait budget. After
+// ErrUndecided, the call may or may not have been counted; units that were taken for the
+// call go back.
+func (l *Ledger) Take(c *quota.Request) (quota.Verdict, error) {
+	// This is ask, written out: most calls end here, and the additional results of ask would cost
+	// them an eighth more time.
+	rules := l.rulesChanged.Load()
+	cl := l.class(c)
+	if cl == nil {
+		return l.undecided()
+	}
+	core := cores.Get().(*int)
+	v, w := l.begin(cl, c, *core)
+	cores.Put(core)
+	if w == nil {
+		l.shadow(cl, c, &v)
+		return v, nil
+	}
+	if err := l.file(w, *rules); err != nil {
+		return quota.Verdict{}, err
+	}
+	return l.finish(c, w)
+}
+
+// TakeEach decides several calls of one client at the same time, as Take does, and calls decided
+// with the result of each. Each call counts by itself: a refused call neither refuses, skips nor
+// refunds another one.
+func (l *Ledger) TakeEach(all []*quota.Request, decided func(i int, v quota.Verdict, err error)) {
+	core := cores.Get().(*int)
+	sent := l.askEach(all, *core, decided)
+	cores.Put(core)
+	for i, w := range sent {
+		if w != nil {
+			v, err := l.finish(all[i], w)
+			decided(i, v, err)
+		}
+	}
+}
+
+// askEach asks for several calls. The result has the calls that wait for the log, each in the
+// place of its call.
+func (l *Ledger) askEach(all []*quota.Request, core int, decided func(i int, v quota.Verdict, err error)) []*request {
+	sent := make([]*request, len(all))
+	for i, c := range all {
+		v, w, err := l.ask(c, core)
+		if sent[i] = w; w == nil {
+			decided(i, v, err)
+		}
+	}
+	return sent
+}
+
+// ask decides a call from what the node has. If the node cannot decide the call, ask sends
+// it to the log and returns it, for finish. core chooses the stripe of the leases.
+func (l *Ledger) ask(c *quota.Request, core int) (quota.Verdict, *request, error) {
+	rules := l.rulesChanged.Load()
+	cl := l.class(c)
+	if cl == nil {
+		v, err := l.undecided()
+		return v, nil, err
+	}
+	v, w := l.begin(cl, c, core)
+	if w == nil {
+		l.shadow(cl, c, &v)
+		return v, nil, nil
+	}
+	if err := l.file(w, *rules); err != nil {
+		return quota.Verdict{}, nil, err
+	}
+	return v, w, nil
+}
+
+// file sends a call to the log. It fails if the log cannot decide the call now; what the call has
+// taken then goes back. rules is closed when the rules change that the call was begun with.
+func (l *Ledger) file(w *request, rules <-chan struct{}) error {
+	w.begun, w.rules = time.Now(), rules
+	err := l.enqueue(w)
+	if err == nil {
+		return nil
+	}
+	l.metrics.unavailable.Inc()
+	l.mu.Lock()
+	l.refund(w)
+	l.mu.Unlock()
+	requests.Put(w)
+	return err
+}
+
+// finish waits for the decision of a call that ask has sent to the log.
+func (l *Ledger) finish(c *quota.Request, w *request) (quota.Verdict, error) {
+	begin := w.begun
+	for {
+		cl, rules := w.class, w.rules
+		a := l.wait(w, begin)
+		if a.err == nil {
+			l.shadow(cl, c, &a.verdict)
+		}
+		if a.err != errSuperseded {
+			return a.verdict, a.err
+		}
+		if !l.waitForRules(rules, begin) {
+			return l.undecided()
+		}
+		var v quota.Verdict
+		var err error
+		if v, w, err = l.ask(c, 0); w == nil {
+			return v, err
+		}
+	}
+}
+
+func (l *Ledger) undecided() (quota.Verdict, error) {
+	l.metrics.unavailable.Inc()
+	return quota.Verdict{}, ErrUndecided
+}
+
+// wait waits for the decision of a call in the log. The wait budget starts at begin.
+func (l *Ledger) wait(c *request, begin time.Time) (a response) {
+	c.budget.Reset(l.budget - time.Since(begin))
+	select {
+	case a = <-c.response:
+	case <-c.budget.C:
+		if c.state.CompareAndSwap(requestWaiting, requestGone) {
+			l.metrics.unavailable.Inc()
+			awaits, _ := l.awaitsRegions(c, time.Since(begin))
+			a.err = undecidedError(awaits)
+			return a // the ledger still uses c, so c does not go back to the pool
+		}
+		a = <-c.response
+	}
+	c.budget.Stop()
+	requests.Put(c)
+	if a.err != errSuperseded {
+		l.metrics.waited(a, time.Since(begin))
+	}
+	return a
+}
+
+// rulesInterval is the longest time that a call waits for new rules after its old ones were
+// superseded.
+const rulesInterval = 50 * time.Millisecond
+
+// waitForRules waits until this node's replica has new rules, or for rulesInterval. It returns
+// false if the wait budget is over.
+func (l *Ledger) waitForRules(moved <-chan struct{}, begin time.Time) bool {
+	left := l.budget - time.Since(begin)
+	if left <= 0 {
+		return false
+	}
+	t := time.NewTimer(min(left, rulesInterval))
+	defer t.Stop()
+	select {
+	case <-moved:
+	case <-t.C:
+	}
+	return true
+}
+
+// shadow counts a call on the shadow conditions, unless a caller's condition has refused
+// the call.
+func (l *Ledger) shadow(cl *class, c *quota.Request, v *quota.Verdict) {
+	if len(cl.shadows) == 0 || v.ByCaller {
+		return
+	}
+	var few [8]target
+	at := l.clock()
+	targets := l.targets(cl.shadows, nil, c, few[:0])
+	for _, a := range targets {
+		if ends := a.usedUpFor(l, at, a.limitValue); ends > 0 {
+			v.Shadowed = true
+		}
+	}
+	if v.Admitted {
+		l.fillShadows(c.Receipt, cl.shadows, targets)
+	}
+	if v.Admitted && c.Reserve {
+		l.shadowLater(targets, c, v)
+		return
+	}
+	for _, a := range targets {
+		l.oweShadow(a, uint64(c.Cost()), v.Admitted)
+	}
+}
+
+// oweShadow charges a shadow condition, and tells whether the call was served.
+func (l *Ledger) oweShadow(a target, units uint64, served bool) {
+	if !served {
+		a.owedUnserved.Add(int64(units)) // before owe, so that a frame has both
+	}
+	l.owe(a, units)
+}
+
+// shadowLater has the shadow conditions count an admitted call when its final number of units
+// is known.
+func (l *Ledger) shadowLater(targets []target, c *quota.Request, v *quota.Verdict) {
+	r, ok := v.Reservation.(*reservation)
+	if !ok { // no other condition applies
+		r = &reservation{l: l, units: uint64(c.Cost())}
+		v.Reservation = r
+	}
+	r.shadows = slices.Clone(targets)
+}
+
+// owe charges a counter in one of the next frames, for a call that is already decided.
+func (l *Ledger) owe(a target, units uint64) {
+	if a.limitValue > a.owedLimit.Load() {
+		a.owedLimit.Store(a.limitValue)
+	}
+	if before := a.owed.Add(int64(units)) - int64(units); before == 0 {
+		l.mu.Lock()
+		l.owing = append(l.owing, a.localCounter)
+		l.mu.Unlock()
+	}
+}
+
+// reservation is the units that an admitted call has reserved.
+type reservation struct {
+	l     *Ledger
+	units uint64
+	parts []reservedPart
+	// shadows count the call once its final number of units is known.
+	shadows []target
+}
+
+// reservedPart is the reserved units of one counter.
+type reservedPart struct {
+	id     quota.ID
+	window int64
+	// lease is the lease that has paid the units; nil if they were taken in the log.
+	lease *lease
+}
+
+// reserved returns the reservation of an admitted call. paid are the leases that have paid.
+// taken is what the log has taken from the counters in missing.
+func (l *Ledger) reserved(targets []target, paid []*lease, missing uint64, units uint32, taken []quota.Taken) *reservation {
+	r := &reservation{l: l, units: uint64(units), parts: make([]reservedPart, 0, len(targets))}
+	p, t := 0, 0
+	for i, a := range targets {
+		part := reservedPart{id: a.id}
+		if missing&(1<<i) == 0 {
+			part.lease, part.window = paid[p], paid[p].window
+			p++
+		} else {
+			part.window = taken[t].Window
+			t++
+		}
+		r.parts = append(r.parts, part)
+	}
+	return r
+}
+
+// Settle implements quota.Reservation.
+func (r *reservation) Settle(units uint64) {
+	r.each(true, func(quota.ID) uint64 { return units })
+}
+
+// Refund implements quota.Reservation.
+func (r *reservation) Refund(byCaller bool) {
+	r.each(false, func(id quota.ID) uint64 {
+		if byCaller || id.Caller != (quota.Digest{}) {
+			return 0
+		}
+		return r.units
+	})
+}
+
+// each settles the units of each counter. worth returns the final number of units. They are those of a
+// served call, or were charged to a refused one.
+func (r *reservation) each(served bool, worth func(quota.ID) uint64) {
+	l := r.l
+	for _, a := range r.shadows {
+		if units := worth(a.id); units > 0 {
+			l.oweShadow(a, units, served)
+		}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, p := range r.parts {
+		units := worth(p.id)
+		s := quota.Settle{Counter: p.id, Window: p.window, Reserved: r.units}
+		if units < r.units {
+			s.Back = r.units - units
+		} else {
+			s.Over = min(units-r.units, quota.MaxUnits*quota.MaxRequests)
+		}
+		l.settleLocked(p.lease, s)
+		if !served && l.recorded[p.id.Rule] {
+			l.corrected.add(p.id, p.window, -int64(units), 0)
+		}
+	}
+	r.parts, r.shadows = nil, nil
+}
+
+// settleLocked settles reserved units. Units that were not yet reported as spent are
+// settled in the lease, all others in the log. Only the numbers matter, not which call has
+// reserved which units. The caller holds the lock.
+func (p *pending) settleLocked(le *lease, s quota.Settle) {
+	if le != nil && le.reserved >= s.Reserved {
+		le.reserved -= s.Reserved
+		back := s.Back
+		s.Reserved, s.Back = 0, 0
+		if back > 0 && !le.putBack(int64(back)) {
+			p.giveBack(le, back)
+		}
+	}
+	if s.Reserved == 0 && s.Over == 0 {
+		return
+	}
+	p.settles = append(p.settles, s)
+	p.due()
+}
+
+// unreserve cancels a reservation. The caller holds the lock.
+func (p *pending) unreserve(le *lease, units uint32) {
+	n := uint64(units)
+	p.settleLocked(le, quota.Settle{Counter: le.counter, Window: le.window, Reserved: n, Back: n})
+}
+
+// signatureUse is the use of a signature that waits for the log.
+type signatureUse struct {
+	quota.SignatureUse
+	response chan signatureResponse // has room for one answer
+}
+
+type signatureResponse struct {
+	result quota.SignatureResult
+	err    error
+}
+
+// UseSignature reports whether this is the first use of a signature in the domain. at is
+// the timestamp of the signature. UseSignature returns within the wait budget. After
+// ErrUndecided, the signature may or may not count as used.
+func (l *Ledger) UseSignature(domain string, signature []byte, at time.Time) (bool, error) {
+	begin := time.Now()
+	one := quota.SignatureUse{Domain: domain, Digest: quota.DigestOf(quota.Seed{}, signature), At: max(at.UnixMilli(), 0)}
+	timer := time.NewTimer(l.budget)
+	defer timer.Stop()
+	for {
+		moved := *l.rulesChanged.Load()
+		c := &signatureUse{one, make(chan signatureResponse, 1)}
+		if !l.enqueueSignature(c) {
+			_, err := l.undecided()
+			return false, err
+		}
+		var a signatureResponse
+		select {
+		case a = <-c.response:
+		case <-timer.C:
+			_, err := l.undecided()
+			return false, err
+		}
+		switch {
+		case a.err != nil:
+			return false, a.err
+		case a.result == quota.SignatureSuperseded:
+			if !l.waitForRules(moved, begin) {
+				_, err := l.undecided()
+				return false, err
+			}
+		case a.result == quota.SignaturesFull:
+			l.metrics.signaturesFull.Inc()
+			return false, nil
+		default:
+			return a.result == quota.SignatureAccepted, nil
+		}
+	}
+}
+
+// enqueueSignature makes the use of a signature wait for the next frame. It returns false
+// if no more can wait.
+func (p *pending) enqueueSignature(c *signatureUse) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.closing || p.version < quota.Third || len(p.signatures) >= maxWaiting {
+		return false
+	}
+	p.signatures = append(p.signatures, c)
+	p.due()
+	return true
+}

@@ -1,0 +1,231 @@
+package store
+
+import (
+	"bufio"
+	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/tollgate/tollgate/store/catalog"
+)
+
+// TestUnknownLevel: an entry by rules that this release does not know ends the
+// applying: nothing of it nor of what follows is applied, and nothing is written of
+// the state. The error says where, which rules, and what to do.
+func TestUnknownLevel(t *testing.T) {
+	t.Parallel()
+	var fatal []error
+	m := newMachine(func(string, uint64) {}, func(err error) { fatal = append(fatal, err) })
+	member := Command{Kind: KindMember, Level: Level2, Member: Member{ID: "n1"}}
+	m.Apply(7, 1, member.Append(nil))
+	index, before := m.digest()
+	later := Command{Kind: KindMember, Level: latestLevel + 1, Member: Member{ID: "n2"}}
+	for i := range uint64(2) {
+		if res := m.Apply(8+i, 1, later.Append(nil)).(Result); res.Err == nil {
+			t.Error("it was applied")
+		}
+	}
+	m.Apply(10, 1, member.Append(nil))
+	if i, sum := m.digest(); i != index || sum != before {
+		t.Errorf("the state went on to index %d", i)
+	}
+	if len(fatal) != 1 {
+		t.Fatalf("it was told %d times", len(fatal))
+	}
+	for _, want := range []string{"index 8", fmt.Sprint("rules ", latestLevel+1), fmt.Sprint("rules 1 to ", latestLevel), "upgrade"} {
+		if !strings.Contains(fatal[0].Error(), want) {
+			t.Errorf("%q does not say %q", fatal[0], want)
+		}
+	}
+	if _, err := m.Snapshot().WriteTo(io.Discard); err == nil {
+		t.Error("a snapshot was written")
+	}
+}
+
+// TestLevelOfSnapshots: a state by later rules knows them when it is read again; one
+// by unknown rules is refused.
+func TestLevelOfSnapshots(t *testing.T) {
+	t.Parallel()
+	m := newMachine(func(string, uint64) {}, nil)
+	first := m.state.append(nil)
+	if first[0] != stateFirst {
+		t.Errorf("a state of the first rules begins with %d", first[0])
+	}
+	checkpoint := Command{Kind: KindCheckpoint, Level: Level2}
+	m.Apply(3, 1, checkpoint.Append(nil))
+	later := m.state.append(nil)
+	back, err := decodeState(later)
+	if err != nil || back.level != Level2 || !bytes.Equal(back.append(nil), later) {
+		t.Errorf("rules %d, %v", back.level, err)
+	}
+	later[1] = byte(latestLevel + 1)
+	if _, err := decodeState(later); err == nil || !strings.Contains(err.Error(), fmt.Sprint("the snapshot has rules ", latestLevel+1)) {
+		t.Errorf("unknown rules: %v", err)
+	}
+}
+
+// TestKindsHaveLevel: a command of a kind that its rules do not have does not decode.
+func TestKindsHaveLevel(t *testing.T) {
+	t.Parallel()
+	early := Command{Kind: KindCheckpoint}
+	if _, err := DecodeCommand(early.Append(nil)); err == nil {
+		t.Error("a checkpoint by the first rules")
+	}
+	for _, bad := range [][]byte{{commandLevel, byte(KindCheckpoint), 1, 0, 0}, {commandLevel, byte(KindCheckpoint)}, {commandLevel, byte(KindCheckpoint), 0xff, 0xff, 0xff, 0xff, 0xff, 1, 0, 0}} {
+		if _, err := DecodeCommand(bad); err == nil {
+			t.Errorf("%v was decoded", bad)
+		}
+	}
+}
+
+// TestCheckpoint: a checkpoint's digest is that of the state at its index, also when
+// more has been applied since.
+func TestCheckpoint(t *testing.T) {
+	t.Parallel()
+	m := newMachine(func(string, uint64) {}, nil)
+	member := Command{Kind: KindMember, Member: Member{ID: "n1"}}
+	m.Apply(2, 1, member.Append(nil))
+	checkpoint := Command{Kind: KindCheckpoint, Level: Level2}
+	m.Apply(3, 1, checkpoint.Append(nil))
+	_, want := m.digest()
+	m.Apply(4, 1, member.Append(nil))
+	got, err := m.checkpoints.at(t.Context(), 3)
+	if err != nil || got.Digest != want {
+		t.Errorf("%x, want %x: %v", got.Digest, want, err)
+	}
+	m.checkpoints.wg.Wait()
+}
+
+// TestNewFields: a document with a field that some members may not know is saved only
+// once the cluster has come to the rules that have the field.
+func TestNewFields(t *testing.T) {
+	t.Parallel()
+	doc, err := catalog.Parse([]byte(`{"swagger":"2.0","info":{"title":"D","version":"1"},"basePath":"/d","schemes":["http"],"paths":{},
+		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:9","timeoutMillis":50}}}}`), catalog.ParseOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := mustOpen(t, "n1", t.TempDir())
+	if err := s.Bootstrap(); err != nil {
+		t.Fatal(err)
+	}
+	s.RaiseLevel(Level3)
+	lead(t, s)
+	put := catalog.Put(doc.Draft(), false)
+	c := Command{Kind: KindCatalog, Catalog: &put}
+	c.Level = c.LeastLevel()
+	// As it comes from another node.
+	sent, err := DecodeCommand(c.Append(nil))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []Command{c, sent} {
+		if _, err := s.Apply(t.Context(), c); !errors.Is(err, ErrUpgrading) {
+			t.Errorf("by the third rules: %v", err)
+		}
+	}
+	s.RaiseLevel(Level4)
+	if _, err := s.Apply(t.Context(), sent); err != nil || s.Level() != Level4 {
+		t.Errorf("by rules %d: %v", s.Level(), err)
+	}
+}
+
+// TestFilesHaveLevel: a cluster of older rules saves the document, and leaves out where it comes from.
+func TestFilesHaveLevel(t *testing.T) {
+	t.Parallel()
+	s := mustOpen(t, "n1", t.TempDir())
+	if err := s.Bootstrap(); err != nil {
+		t.Fatal(err)
+	}
+	lead(t, s)
+	for i, level := range []FeatureLevel{Level1, Level5, Level6} {
+		s.RaiseLevel(level)
+		put := catalog.Put(catalog.Draft{Key: "k", Document: fmt.Appendf(nil, `{"a":%d}`, i)}, true)
+		put.Files = []string{"openapi.json", "gateway.yaml"}
+		if _, err := s.Apply(t.Context(), Command{Kind: KindCatalog, Catalog: &put}); err != nil {
+			t.Fatal(err)
+		}
+		if got := s.Domains()[0].Files; s.Level() != level || (got != nil) != (level == Level6) {
+			t.Errorf("by rules %d, it comes from %q", s.Level(), got)
+		}
+	}
+}
+
+// TestPublicURLsHaveLevel: members of older rules would not refuse a URL that is taken.
+func TestPublicURLsHaveLevel(t *testing.T) {
+	t.Parallel()
+	put := catalog.Put(catalog.Draft{Key: "k", Document: []byte("{}"), PublicURLs: []string{"https://a.example"}}, true)
+	c := Command{Kind: KindCatalog, Catalog: &put}
+	if got := c.LeastLevel(); got != Level4 {
+		t.Errorf("public URLs need rules %d", got)
+	}
+	for level, ok := range map[FeatureLevel]bool{Level3: false, Level4: true} {
+		c.Level = level
+		if _, err := DecodeCommand(c.Append(nil)); (err == nil) != ok {
+			t.Errorf("by rules %d: %v", level, err)
+		}
+	}
+}
+
+// TestOlderLogs: what commit 2b1396f has in its logs and snapshots is read, and
+// comes to the state that commit made of it, to the byte. The file was written
+// by that commit; it is never written anew.
+func TestOlderLogs(t *testing.T) {
+	t.Parallel()
+	file, err := os.Open("testdata/2b1396f.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	f := newMachine(func(string, uint64) {}, nil)
+	var entries, states int
+	lines := bufio.NewScanner(file)
+	lines.Buffer(nil, 1<<20)
+	for lines.Scan() {
+		what, rest, _ := strings.Cut(lines.Text(), " ")
+		switch what {
+		case "entry":
+			var index, term uint64
+			var text string
+			if _, err := fmt.Sscan(rest, &index, &term, &text); err != nil {
+				t.Fatal(err)
+			}
+			data, err := hex.DecodeString(text)
+			if err != nil {
+				t.Fatal(err)
+			}
+			cmd, err := DecodeCommand(data)
+			if err != nil || !bytes.Equal(cmd.Append(nil), data) {
+				t.Fatalf("entry %d is not what is written today: %v", index, err)
+			}
+			f.Apply(index, term, data)
+			entries++
+		case "state":
+			if got := fmt.Sprintf("%x", sha256.Sum256(persisted(t, f))); got != rest {
+				t.Fatalf("after %d entries the state is %s, was %s", entries, got, rest)
+			}
+			states++
+		case "snapshot":
+			if got := fmt.Sprintf("%x", persisted(t, f)); got != rest {
+				t.Fatalf("the snapshot is\n%s\nwas\n%s", got, rest)
+			}
+			old, err := hex.DecodeString(rest)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if s, err := decodeState(old); err != nil || !bytes.Equal(s.append(nil), old) {
+				t.Fatalf("the snapshot is read otherwise: %v", err)
+			}
+			states++
+		}
+	}
+	if err := lines.Err(); err != nil || entries < 100 || states < 10 {
+		t.Errorf("%d entries, %d states, %v", entries, states, err)
+	}
+}

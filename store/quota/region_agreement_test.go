@@ -1,0 +1,290 @@
+package quota
+
+import (
+	"flag"
+	"math/rand/v2"
+	"strings"
+	"testing"
+
+	"github.com/tollgate/tollgate/store/testutil/mutate"
+)
+
+var agreeSeeds = flag.Uint64("agreeseeds", 3000, "schedules of TestAgreement")
+
+// TestAgreement: people change the shares of a quota in some regions and back, remove it and deploy it again. Statements come late, in
+// any order, and again. Regions lose state. The shares that all regions use in a window never exceed the maximum together.
+func TestAgreement(t *testing.T) {
+	t.Parallel()
+	raised := 0
+	for seed := range *agreeSeeds {
+		l := newAgreement(seed)
+		for range 150 {
+			l.step()
+			if sum := l.check(); sum > agreeMax {
+				t.Fatalf("seed %d: the regions use %d of %d units in one window", seed, sum, agreeMax)
+			}
+		}
+		raised += l.raised
+	}
+	if raised < int(*agreeSeeds) {
+		t.Errorf("only %d changes have held in %d schedules", raised, *agreeSeeds)
+	}
+}
+
+// TestAgreementCanFail switches off one rule at a time.
+func TestAgreementCanFail(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make check runs it")
+	}
+	for name, change := range map[string]mutate.Change{
+		"a statement counts that has not heard this region": {File: "region_agreement.go", Is: "	if capped && knows {\n", Becomes: "	if _ = knows; capped {\n"},
+		"a region does not wait for the others' caps":       {File: "region_agreement.go", Is: "	if !all || r.sharing.until", Becomes: "	if r.sharing.until"},
+		"a cap holds in the running window only":            {File: "region_agreement.go", Is: "sh.later = append(slices.Clone(sh.later), t)", Becomes: "sh.later = []Terms{t}"},
+		"a removed quota keeps its share":                   {File: "region_agreement.go", Is: "sh.gone, sh.later = true, nil", Becomes: "sh.gone = true"},
+		"lost state keeps its share":                        {File: "region_agreement.go", Is: "sh.now, sh.later, sh.until, sh.unsure, sh.lost = nil, nil,", Becomes: "sh.until, sh.unsure, sh.lost ="},
+		"the others forget what a region had before a loss": {File: "region_agreement.go", Is: "			list = append(list, past{name, now})\n", Becomes: ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			out := mutate.Test(t, []mutate.Change{change}, "TestAgreement$", "-agreeseeds", "30000")
+			if !strings.Contains(out, ": the regions use ") {
+				t.Fatalf("no schedule exceeds the maximum: the test would not notice that this rule is missing\n%s", out)
+			}
+		})
+	}
+}
+
+// agreeMax is the maximum of all terms: they differ in the shares.
+const agreeMax = 100
+
+// agreement is a schedule of some regions without calls.
+type agreement struct {
+	rng     *rand.Rand
+	states  []*State
+	now     int64
+	choices []Limit
+	// said has all statements so far, by the receiver.
+	said map[string][]Statement
+	// stopped: the first region is lost for good, and the others may be told so.
+	stopped bool
+	// copies has an old state of each region.
+	copies [][]byte
+	// used has the largest share of each region, for each end of a window.
+	used   map[int64][]uint64
+	raised int
+}
+
+func newAgreement(seed uint64) *agreement {
+	l := &agreement{rng: rand.New(rand.NewPCG(seed, 3)), now: 360_000_000, said: map[string][]Statement{}, used: map[int64][]uint64{}}
+	l.states = make([]*State, 2+l.rng.IntN(2))
+	l.copies = make([][]byte, len(l.states))
+	for range 2 {
+		weights := make([]uint32, len(l.states))
+		for i := range weights {
+			weights[i] = uint32(1 + l.rng.IntN(9))
+		}
+		l.choices = append(l.choices, sharedLimit(agreeMax, weights...))
+	}
+	for i := range l.states {
+		l.states[i] = l.fresh(i)
+		l.copies[i] = l.states[i].Append(nil)
+	}
+	return l
+}
+
+// fresh returns the state of a region without any data.
+func (l *agreement) fresh(i int) *State {
+	s := NewState()
+	s.Upgrade(Fourth)
+	s.Advance(l.now)
+	e := &RegionEntry{Self: l.name(i)}
+	for j := range l.states {
+		if j != i {
+			e.Linked = append(e.Linked, l.name(j))
+		}
+	}
+	s.ApplyRegions(e)
+	return s
+}
+
+// lose has a region lose state: its units, what is newer than a copy, or everything.
+func (l *agreement) lose(i int) {
+	s := l.states[i]
+	switch n := l.rng.IntN(5); {
+	case n == 4:
+		l.stopped = l.stopped || i == 0
+	case n == 0:
+		s.LoseUnits(s.Now())
+	case n == 1:
+		l.copies[i] = s.Append(nil)
+	case n == 2:
+		old, err := DecodeState(l.copies[i], Fourth)
+		if err != nil {
+			panic(err)
+		}
+		s.Replace(old, true)
+	case i == 0: // somebody must remember the window
+		now := max(s.Now(), l.now) + 1
+		l.now = now // each epoch needs a time of its own
+		l.states[i] = l.fresh(i)
+	}
+}
+
+func (l *agreement) name(i int) string { return string(rune('a' + i)) }
+
+// step does one random thing in one region.
+func (l *agreement) step() {
+	i := l.rng.IntN(len(l.states))
+	if i == 0 && l.stopped {
+		i = 1
+	}
+	s, name := l.states[i], l.name(i)
+	switch n := l.rng.IntN(100); {
+	case n < 4 && l.stopped:
+		s.ApplyRegions(&RegionEntry{Remove: l.name(0)})
+	case n < 8:
+		s.SetLimits("d", l.choices[l.rng.IntN(len(l.choices)):][:1], "")
+	case n < 9:
+		s.SetLimits("d", nil, "")
+	case n < 10:
+		l.lose(i)
+	case n < 13:
+		l.now += l.rng.Int64N(1_800_000)
+		for _, s := range l.states { // the clocks are apart
+			s.Advance(l.now + l.rng.Int64N(clockMargin))
+			l.end(s)
+		}
+	case n < 55:
+		to := l.name(l.rng.IntN(len(l.states)))
+		l.said[to] = append(l.said[to], s.Say(to))
+	default:
+		list := l.said[name]
+		if len(list) == 0 {
+			return
+		}
+		at := len(list) - 1
+		if l.rng.IntN(3) == 0 {
+			at = l.rng.IntN(len(list))
+		}
+		s.ApplyRegions(&RegionEntry{Heard: &list[at]})
+	}
+	l.end(l.states[i])
+}
+
+// end tells a region the ends of its windows.
+func (l *agreement) end(s *State) {
+	for _, end := range ends(s) {
+		s.SetEnd(end)
+	}
+	s.dropLeft()
+}
+
+// check returns the most units that all regions use in one window.
+func (l *agreement) check() (most uint64) {
+	for i, s := range l.states {
+		if i == 0 && l.stopped {
+			continue
+		}
+		for _, id := range s.regions.rules {
+			r := s.rules[id]
+			end := r.end(s.now)
+			if r.isGone() || end == 0 {
+				continue
+			}
+			if l.used[end] == nil {
+				l.used[end] = make([]uint64, len(l.states))
+			}
+			own := &l.used[end][i]
+			*own = max(*own, agreeMax-r.elsewhere(agreeMax, end))
+			if r.isAgreed() {
+				l.raised++
+			}
+		}
+	}
+	for _, shares := range l.used {
+		sum := uint64(0)
+		for _, n := range shares {
+			sum += n
+		}
+		most = max(most, sum)
+	}
+	return most
+}
+
+// TestNewQuotaAfterLoss: when a region has lost state or was removed, a new quota has its share in the other regions at once. One that
+// the region may have used before has to wait for the next window.
+func TestNewQuotaAfterLoss(t *testing.T) {
+	for name, lose := range map[string]func(a, b *State) *State{
+		"removed": func(a, b *State) *State {
+			a.ApplyRegions(&RegionEntry{Remove: "b"})
+			return b
+		},
+		"restored": func(_, b *State) *State {
+			b.LoseUnits(b.Now())
+			return b
+		},
+		"without its data": func(a, _ *State) *State {
+			s := NewState()
+			s.Upgrade(Fourth)
+			s.SetMembers(1)
+			s.Advance(a.Now())
+			s.ApplyRegions(&RegionEntry{Self: "b", Linked: []string{"a"}})
+			s.SetLimits("d", []Limit{sharedLimit(100, 1, 1)}, "")
+			return s
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a, b := twoRegions(sharedLimit(100, 1, 1))
+			a.SetLimits("gone", []Limit{sharedLimit(100, 0, 1)}, "") // region b has all of it
+			b.SetLimits("gone", []Limit{sharedLimit(100, 0, 1)}, "")
+			talk(a, b)
+			a.SetLimits("gone", nil, "")
+			for _, s := range []*State{a, b} {
+				s.Advance(s.Now() + 300_000)
+			}
+			b = lose(a, b)
+			talk(a, b)
+			for _, domain := range []string{"new", "gone"} {
+				for _, s := range []*State{a, b} {
+					s.SetLimits(domain, []Limit{sharedLimit(100, 1, 1)}, "")
+				}
+			}
+			talk(a, b)
+			share := map[string][2]uint64{}
+			for _, c := range a.ReadRegions().Limits {
+				share[c.Domain] = [2]uint64{c.Share, c.Next}
+			}
+			if share["d"] != [2]uint64{50, 50} || share["new"] != [2]uint64{50, 50} || share["gone"] != [2]uint64{0, 50} {
+				t.Errorf("region a has the shares %v in this window and the next", share)
+			}
+			for _, c := range b.ReadRegions().Limits {
+				if c.Share != 0 {
+					t.Errorf("region b has %d units of %s", c.Share, c.Domain)
+				}
+			}
+		})
+	}
+}
+
+// TestRemovedAhead: the clock of a removed region was ahead, so it has used units of the next window, too.
+func TestRemovedAhead(t *testing.T) {
+	const hour = 3_600_000
+	a, b := twoRegions(sharedLimit(100, 1, 1))
+	a.Advance(101*hour - 20_000)
+	b.Advance(101*hour + 1)
+	talk(a, b)
+	if r := b.ReadRegions().Limits[0]; r.Share != 50 {
+		t.Fatalf("region b begins the next window with %d units", r.Share)
+	}
+	a.SetLimits("d", []Limit{sharedLimit(100, 1)}, "")
+	a.ApplyRegions(&RegionEntry{Remove: "b"})
+	for window, want := range []uint64{50, 50, 100} {
+		if r := a.ReadRegions().Limits[0]; r.Share != want {
+			t.Errorf("region a has %d units in window %d, want %d", r.Share, window, want)
+		}
+		a.Advance(int64(101+window)*hour + 1)
+		for _, end := range ends(a) {
+			a.SetEnd(end)
+		}
+	}
+}

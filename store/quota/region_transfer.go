@@ -1,0 +1,548 @@
+package quota
+
+import (
+	"math/bits"
+	"slices"
+	"strings"
+)
+
+// Regions move units to each other in the middle of a window. The giving region takes them out of its window
+// in the same entry that remembers the answer, and the asking region takes each answer in once. So units
+// are in one region, on their way, or lost until the window ends.
+
+const (
+	// askWithin is how long a transfer request counts as in flight, in ms. From version Fifth on, requests
+	// without units wait for it however long it takes.
+	askWithin = 1000
+	// askInterval is the time between two questions for a counter, in ms.
+	askInterval = 1000
+	// keptPart is the part of its share that a region keeps for its own first calls, unless another region has
+	// nothing left: one in so many.
+	keptPart = 32
+	// MaxWants is the largest number of counters in a question.
+	MaxWants = 1024
+)
+
+// move is what a region has given to this window, less what it has got of it.
+type move struct {
+	region string
+	units  int64
+}
+
+// moved is what other regions have given to the window, less what they have got of it.
+func (w *window) moved() (n int64) {
+	for i := range w.moves {
+		n += w.moves[i].units
+	}
+	return n
+}
+
+// addMove notes units that a region has given. It replaces the list, which snapshots may share.
+func (w *window) addMove(region string, units int64) {
+	i, ok := slices.BinarySearchFunc(w.moves, region, func(m move, name string) int { return strings.Compare(m.region, name) })
+	own := slices.Clone(w.moves)
+	if !ok {
+		own = slices.Insert(own, i, move{region: region})
+	}
+	own[i].units += units
+	w.moves = own
+}
+
+// isShared reports whether the counter's units can move between regions.
+func (c *counter) isShared() bool { return c.rule.sharing != nil && !c.shared }
+
+// watchUnits asks for units of other regions when a quarter is left of those that the window had when it last got
+// an answer.
+func (s *State) watchUnits(c *counter) {
+	w := &c.window
+	if !c.isShared() || !c.running(s.now) || w.phase == Exhausted {
+		return
+	}
+	free, had := w.free(), w.had
+	if had == 0 {
+		had = w.max()
+	}
+	if free > 0 && free <= had/4 {
+		s.ask(c, false)
+	}
+}
+
+// free is the number of units that are not used, leased ones included.
+func (w *window) free() uint64 { return w.max() - min(w.max(), w.used) }
+
+func (s *State) want(c *counter, last bool) {
+	w := &c.window
+	s.regions.needs = append(s.regions.needs, Want{Target: c.target(), LimitValue: w.limitValue, Used: w.used, Last: last, Asked: w.asked})
+}
+
+// target names the counter to other regions.
+func (c *counter) target() Target {
+	return Target{Domain: c.rule.domain, Name: c.rule.limit.Name(), Caller: c.caller, Window: c.window.ends}
+}
+
+// ask notes a question to the other regions, and puts it among the wants.
+func (s *State) ask(c *counter, last bool) {
+	if w := &c.window; !w.isAsking(s.now) {
+		if !last && w.asked != 0 && s.now < w.asked+askInterval {
+			return
+		}
+		w.asked, w.open = max(s.now, 1), true
+	}
+	s.want(c, last)
+}
+
+// isAsking reports whether a question is under way.
+func (w *window) isAsking(now int64) bool { return w.open && now < w.asked+askWithin }
+
+// mayAsk reports whether requests without units wait for other regions before version Fifth, which waits for
+// askWithin at most and then rejects.
+func (s *State) mayAsk(c *counter) bool {
+	w := &c.window
+	return !c.rule.limit.RejectAtEnd && (!w.last || w.isAsking(s.now) || !w.open && s.now >= w.asked+askInterval) &&
+		(s.regions.self == "" || len(s.regions.peers) > 0)
+}
+
+// askOnce starts the transfer request that mayAsk allows.
+func (s *State) askOnce(c *counter) {
+	w := &c.window
+	first := !w.last || !w.isAsking(s.now)
+	if first {
+		w.last, w.open = true, false
+	}
+	s.ask(c, first)
+}
+
+// settleWait notes that a question is answered. Calls wait for it no more.
+func (s *State) settleWait(one Settled) {
+	s.withShared(one.Target, func(c *counter) {
+		if w := &c.window; w.asked == one.Asked {
+			w.open, w.had = false, max(w.free(), 1)
+		}
+	})
+}
+
+// withShared calls do with a counter that other regions know, if its window runs and has that end.
+func (s *State) withShared(t Target, do func(*counter)) {
+	r := s.findShared(t.Domain, t.Name)
+	if r == nil || (r.total == nil) == (t.Caller == Digest{}) {
+		return
+	}
+	s.spares.free()
+	c := r.total
+	if c == nil {
+		c = s.get(r, t.Caller)
+	}
+	if c == nil || !c.running(s.now) || c.window.ends != t.Window {
+		return
+	}
+	do(c)
+	if r.callers != nil {
+		s.keep(c)
+	}
+}
+
+// respond answers the question of another region. The same question gets the same answer.
+func (s *State) respond(a *TransferRequest) TransferResponse {
+	p := s.peer(a.From)
+	least := max(p.epoch, p.removed+1)
+	if a.Epoch < least {
+		return TransferResponse{From: s.regions.self, Of: s.regions.epoch, Epoch: least, Number: p.response.Number, Rejected: true}
+	}
+	if a.Epoch > p.epoch {
+		p.epoch, p.response = a.Epoch, TransferResponse{}
+	}
+	switch {
+	case a.Number == p.response.Number:
+		return p.response
+	case a.Number < p.response.Number:
+		return TransferResponse{From: s.regions.self, Of: s.regions.epoch, Epoch: p.epoch, Number: p.response.Number, Rejected: true}
+	}
+	p.response = TransferResponse{From: s.regions.self, Of: s.regions.epoch, Epoch: a.Epoch, Number: a.Number, Sum: a.Sum()}
+	if s.version >= Fifth { // an idle region must still get past drainEntries, to give up on a lost node
+		s.entries++
+	}
+	for i := range a.Wants {
+		if units := s.give(a.From, &a.Wants[i]); units > 0 {
+			p.response.Given = append(p.response.Given, Given{a.Wants[i].Target, units})
+		}
+	}
+	return p.response
+}
+
+// give takes units out of the running window for another region, and returns how many. They are free: no call
+// has used them, and no node holds them.
+func (s *State) give(to string, want *Want) (units uint64) {
+	r := s.findShared(want.Domain, want.Name)
+	if r == nil || r.end(s.now) != want.Window || want.Window == 0 || (r.total == nil) == (want.Caller == Digest{}) {
+		return 0
+	}
+	s.spares.free()
+	c := s.counter(ID{r.id, want.Caller})
+	if c.shared {
+		return 0
+	}
+	before, opened := c.window, !c.running(s.now)
+	if !c.openFor(s, want.LimitValue) {
+		return 0
+	}
+	if opened {
+		s.close(r, c, &before)
+	}
+	w := &c.window
+	// Two regions that are both short would pass the remaining units back and forth, and neither would ever
+	// be empty. So the one whose name sorts first keeps what it has until its requests are decided, and the
+	// other gives everything.
+	switch short := s.version >= Fifth && w.last && s.now < w.asked+askWithin; {
+	case short && s.regions.self < to && (w.open || w.rejectedCost == 0):
+	case short && want.Last:
+		units = w.pool()
+	default:
+		units = w.spare(want, s.now)
+	}
+	if units > 0 {
+		w.addMove(to, -int64(units))
+		w.setEmpty(to, false)
+		w.had = max(w.free(), 1)
+	}
+	if r.callers != nil {
+		s.keep(c)
+	}
+	return units
+}
+
+// spare returns how many units the window can give. The free units are divided by what both regions have used.
+func (w *window) spare(want *Want, now int64) uint64 {
+	pool := w.pool()
+	high, low := bits.Mul64(pool, want.Used)
+	part, _ := bits.Div64(high, low, max(want.Used+w.used+w.leased(), 1)+uint64(bit(want.Used == 0)))
+	if want.Last {
+		// Not all: if two regions asked each other, all units would be on their way, and both would refuse calls.
+		return max(part, pool-pool/2)
+	}
+	return min(part, pool-min(pool, (w.limitValue-w.elsewhere)/keptPart))
+}
+
+// accept takes the answer of another region in, once.
+func (s *State) accept(a *TransferResponse) {
+	p, g := s.peer(a.From), &s.regions
+	if a.Of <= p.removed {
+		return // the units of a removed region may belong to others
+	}
+	if a.Rejected {
+		// This region has forgotten which answers it had, or it was removed.
+		if a.Epoch > g.epoch || a.Epoch == g.epoch && a.Number > p.accepted+1 {
+			g.epoch = max(g.epoch, a.Epoch)
+			s.loseUnits(s.now)
+		}
+		return
+	}
+	if a.Epoch != g.epoch || a.Number != p.accepted+1 {
+		return
+	}
+	p.accepted = a.Number
+	for _, one := range a.Given {
+		s.withShared(one.Target, func(c *counter) {
+			c.window.addMove(a.From, int64(one.Units))
+			c.window.setEmpty(a.From, false)
+			c.window.had, c.window.last = max(c.window.free(), 1), false // there may be more when these are used up
+			c.refill(s)
+		})
+	}
+}
+
+// refill uses units that have come from another region. A window whose calls were decided one by one is leased
+// again, under a new serial, if it has enough.
+func (c *counter) refill(s *State) {
+	w := &c.window
+	c.payDebt()
+	if w.phase == Strict && w.rejectedCost == 0 && w.leased() == 0 && c.share(s) >= 2*uint64(s.params.MinLease) {
+		c.rename(s)
+		w.phase = Leasing
+	}
+	s.announce(c) // calls wait for the units
+}
+
+// A region that has nothing left gets all that is free in the others. What nodes hold there is not free,
+// although they may be idle. So before a region answers such a question, it calls these units back. And if its
+// clock is behind, so that the window has not begun there, the answer waits for that.
+
+// earlyWithin is how far the clocks of two regions may be apart for that, in ms.
+const earlyWithin = 200
+
+// Held looks at the counters of a question that is about to be answered, at the time now, in ms. It returns those
+// whose nodes hold units that should be called back first (RegionEntry.Recall). coming: some are on their way
+// back, or a window is about to begin.
+func (s *State) Held(wants []Want, now int64) (held []Target, coming bool) {
+	for i := range wants {
+		want := &wants[i]
+		r := s.shared(want.Domain, want.Name)
+		if !want.Last || r == nil || (r.total == nil) == (want.Caller == Digest{}) {
+			continue
+		}
+		if now < r.ends && r.ends < want.Window {
+			coming = coming || r.ends-now <= earlyWithin
+			continue
+		}
+		c := r.total
+		if c == nil {
+			c = r.peek(want.Caller)
+		}
+		if c == nil || !c.running(s.now) || c.window.ends != want.Window || !c.window.gives() {
+			continue
+		}
+		switch c.window.phase {
+		case Leasing:
+			held = append(held, want.Target)
+		case Draining:
+			coming = true
+		}
+	}
+	return held, coming
+}
+
+// gives reports whether the window gives what its nodes hold, too: they hold more than is free.
+func (w *window) gives() bool { return w.leased() > w.pool() }
+
+// recall calls back what nodes hold of a counter.
+func (s *State) recall(t Target) {
+	s.withShared(t, func(c *counter) {
+		if c.window.gives() {
+			c.drain(s)
+		}
+	})
+}
+
+// A region that runs out of units may reject requests only once it knows that the whole quota is used up: a
+// rejection lasts until the window ends, so it must never rest on silence. From version Fifth on, the log
+// therefore records which regions have reported that they have nothing left, and which are unreachable. Until
+// every region that could hold units has reported, requests stay undecided.
+
+// askAgainAfter is the interval, in ms, between transfer requests to a region that is reachable but can
+// neither give units nor report that it has none.
+const askAgainAfter = 100
+
+// shortage is what happens to requests for which this region has too few units.
+type shortage uint8
+
+const (
+	// rejectShort rejects them: no other region can help.
+	rejectShort shortage = iota
+	// askForUnits makes them wait for the response to a transfer request.
+	askForUnits
+	// waitForRegions makes them wait, because a reachable region is not ready yet.
+	waitForRegions
+	// failUnreachable fails them at once, because only an unreachable region could help.
+	failUnreachable
+)
+
+// Stock is what a region has said about the counters of a transfer request for which it gave no units.
+type Stock struct {
+	From string
+	// Taken is Statement.Taken of the same reply. It shows which of this region's transfers the report covers.
+	Taken uint64
+	// Empty lists the counters of which the region has nothing left, and Unsettled those for which it cannot
+	// say so yet.
+	Empty, Unsettled []Target
+}
+
+// Reachability lists the regions that respond to this region's leader. All others are unreachable.
+type Reachability struct{ Regions []string }
+
+// TracksRegions reports whether entries may carry RegionEntry.Stock and RegionEntry.Reachable.
+func (s *State) TracksRegions() bool { return s.version >= Fifth }
+
+// Reachable returns the regions that the log considers reachable, sorted.
+func (s *State) Reachable() (names []string) {
+	for name, p := range s.regions.peers {
+		if !p.unreachable {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+func (s *State) setReachable(names []string) {
+	for name, p := range s.regions.peers {
+		p.unreachable = !slices.Contains(names, name)
+	}
+}
+
+// shortage returns what happens to requests that the counter has too few units for. It changes nothing.
+func (s *State) shortage(c *counter) shortage {
+	// The counter of callers beyond MaxCallers gets no transfers, but it does depend on the agreement.
+	if !c.isShared() && (s.version < Fifth || c.rule.sharing == nil || !c.rule.awaitsShare(c.window.ends)) {
+		return rejectShort
+	}
+	if s.version < Fifth {
+		if s.mayAsk(c) {
+			return askForUnits
+		}
+		return rejectShort
+	}
+	r, w := c.rule, &c.window
+	agreed := !r.awaitsShare(w.ends)
+	switch {
+	case s.regions.self == "":
+		return waitForRegions
+	case agreed && r.limit.RejectAtEnd:
+		return rejectShort
+	}
+	var reachable, unsettled, unreachable bool
+	for _, name := range s.sources(c) {
+		switch p := s.regions.peers[name]; {
+		case p != nil && p.isRemoved():
+		case p == nil || p.unreachable:
+			unreachable = unreachable || !agreed || !slices.Contains(w.empty, name)
+		default:
+			reachable, unsettled = true, unsettled || !slices.Contains(w.empty, name)
+		}
+	}
+	// Reachable regions are asked even if they were empty earlier, because they may have received units since.
+	due := !w.last || w.open || unsettled && s.now >= w.asked+askAgainAfter
+	switch {
+	case reachable && due && !r.limit.RejectAtEnd && c.isShared():
+		return askForUnits
+	case unreachable:
+		return failUnreachable
+	case unsettled || !agreed:
+		return waitForRegions
+	}
+	return rejectShort
+}
+
+// requestUnits is like shortage, and also starts or repeats the transfer request if one is due.
+func (s *State) requestUnits(c *counter) shortage {
+	outcome, w := s.shortage(c), &c.window
+	switch {
+	case outcome != askForUnits:
+	case s.version < Fifth:
+		s.askOnce(c)
+	default:
+		if !w.last || !w.open {
+			w.last, w.open, w.asked = true, true, max(s.now, w.asked+1)
+		}
+		s.want(c, true) // repeated while requests wait, so that a new leader hears of it
+	}
+	return outcome
+}
+
+// awaitsShare reports whether this region's share of the window with that end still depends on an
+// agreement. A region that has lost state awaits nothing: it has no share until the window ends.
+func (r *rule) awaitsShare(end int64) bool {
+	sh := r.sharing
+	return !sh.gone && end > sh.until && len(sh.later) == 0
+}
+
+// sources returns the other regions on which the counter's window depends: those that may hold its units
+// or, before the shares are agreed, all that must agree.
+func (s *State) sources(c *counter) (names []string) {
+	r, w := c.rule, &c.window
+	if r.awaitsShare(w.ends) {
+		return s.partners(r)
+	}
+	terms := r.sharing.in(w.ends)
+	if len(terms) == 0 {
+		terms = []Terms{r.limit.terms()}
+	}
+	for _, t := range terms {
+		for _, one := range t.Regions {
+			names = append(names, one.Name)
+		}
+	}
+	for _, m := range w.moves {
+		names = append(names, m.region)
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return name == s.regions.self })
+}
+
+// noteStock records a region's report. The region does not count as empty if it reported before it received
+// units that this region gave, or if it lacks the limit, which releases before feature level 7 do not report.
+func (s *State) noteStock(st *Stock) {
+	p := s.peer(st.From)
+	inTransit := p.inTransit(st.Taken)
+	outdated := p.heard.Epoch == p.epoch && st.Taken+1 < p.response.Number // only the latest transfer is remembered
+	for _, t := range st.Empty {
+		s.withShared(t, func(c *counter) { c.window.setEmpty(st.From, !outdated && !inTransit[t] && p.said(c.rule) != nil) })
+	}
+	for _, t := range st.Unsettled {
+		s.withShared(t, func(c *counter) { c.window.setEmpty(st.From, false) })
+	}
+}
+
+// setEmpty records whether a region has nothing left. It replaces the list, which snapshots may share.
+func (w *window) setEmpty(region string, empty bool) {
+	switch i, listed := slices.BinarySearch(w.empty, region); {
+	case empty && !listed:
+		w.empty = slices.Insert(slices.Clone(w.empty), i, region)
+	case !empty && listed:
+		w.empty = slices.Delete(slices.Clone(w.empty), i, i+1)
+	}
+}
+
+// Unconfirmed returns the latest response to a region if it carries units that the region has not confirmed.
+// The response may have been lost, so it is sent again with every message until it is confirmed.
+func (s *State) Unconfirmed(to string) *TransferResponse {
+	if p := s.regions.peers[to]; p != nil && p.onTheWay(s.now) > 0 {
+		a := p.response
+		return &a
+	}
+	return nil
+}
+
+// inTransit returns the counters whose units are on their way to the region, if it has received the responses
+// up to number taken.
+func (p *remoteRegion) inTransit(taken uint64) map[Target]bool {
+	if p.hasReceived(taken) {
+		return nil
+	}
+	set := make(map[Target]bool, len(p.response.Given))
+	for _, g := range p.response.Given {
+		set[g.Target] = true
+	}
+	return set
+}
+
+// Unsettled returns the counters of another region's transfer request for which this region cannot say that
+// it has nothing left. The leader calls it after the request was applied.
+func (s *State) Unsettled(wants []Want) (list []Target) {
+	var inTransit []map[Target]bool
+	for _, p := range s.regions.peers { // the order does not matter
+		inTransit = append(inTransit, p.inTransit(p.heard.Taken))
+	}
+	for i := range wants {
+		want := &wants[i]
+		travels := slices.ContainsFunc(inTransit, func(set map[Target]bool) bool { return set[want.Target] })
+		if want.Last && (travels || s.mayHaveUnits(want)) {
+			list = append(list, want.Target)
+		}
+	}
+	return list
+}
+
+// mayHaveUnits reports whether this region has units of the wanted window, or may yet get some without a
+// transfer.
+func (s *State) mayHaveUnits(want *Want) bool {
+	r := s.shared(want.Domain, want.Name)
+	switch {
+	case r == nil || r.ends < want.Window: // the limit is not deployed here, or the window has not begun
+		return true
+	case r.end(s.now) != want.Window: // the window is over here
+		return false
+	case r.awaitsShare(want.Window):
+		return true
+	}
+	c := r.total
+	if c == nil {
+		c = r.peek(want.Caller)
+	}
+	if c == nil || !c.running(s.now) { // a caller beyond MaxCallers has no units that could move
+		return r.callers == nil || r.callers.count() < int(r.limit.MaxCallers) && (r.callers.shared == nil || !r.callers.shared.running(s.now))
+	}
+	w := &c.window
+	mayReturn := w.leased()
+	if w.phase != Exhausted {
+		mayReturn += w.reserved(s)
+	}
+	return w.pool()+mayReturn > 0 || w.elsewhere > r.elsewhere(w.limitValue, w.ends)
+}

@@ -1,0 +1,352 @@
+package slots
+
+import (
+	"bytes"
+	"io"
+	"math"
+
+	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/wire"
+)
+
+// Bounds of a frame.
+const (
+	MaxBatchBytes = 64 << 10
+	MaxItems      = 1024
+	// MaxSlots is the greatest maximum of a condition.
+	MaxSlots = 1_000_000
+)
+
+// Process is a node's process, and the newest frame that was applied of it.
+type Process struct {
+	Node        string
+	Incarnation uint64
+	Seq         uint64
+}
+
+// Batch is what a node says. A node has one frame in flight, and repeats this frame until it has the
+// result.
+type Batch struct {
+	// Incarnation rises with every start of the node. Seq numbers the frames of an incarnation, from 1.
+	Process
+	Items []Item
+}
+
+// Item is what a node does with one counter.
+type Item struct {
+	Counter quota.ID
+	// LimitValue is the maximum that the caller's plan gives; 0 if the condition has no plans.
+	LimitValue uint32
+	// Keep is the number of places that the node keeps. It has stopped using all others.
+	Keep uint32
+	// Want is the number of calls that wait for a place. The first one has waited for Waited ms, and the second
+	// one for Next ms.
+	Want, Waited, Next uint32
+	// Spare is the number of places that the node would like to have for later calls.
+	Spare uint32
+	// Ask: a call must know whether all places are taken. The other nodes then return those that no call
+	// uses, and say so.
+	Ask bool
+	// Step is the newest change of the counter that the node knows.
+	Step uint64
+}
+
+// Info is what a node must know of a counter.
+type Info struct {
+	Counter quota.ID
+	// Incarnation is the process of the node that the info is about.
+	Incarnation uint64
+	// Step orders what the node learns. Seq is the newest frame of the node that the info takes into
+	// account.
+	Step, Seq uint64
+	// Held is the number of places that the node holds.
+	Held uint32
+	// Others is for how long the first call at another node has waited, in ms; -1 if none waits. It is
+	// Over if the nodes hold more places than there are.
+	Others int64
+	// Asked: the node must say what it keeps.
+	Asked bool
+	// Full: all places are taken, and no node has one that it does not use.
+	Full bool
+	// SetAside: the node waits while free slots are set aside for a node that has not confirmed its last grant.
+	// Only a frame can end that, so the node must keep reporting.
+	SetAside bool
+	// Gone: the condition does not exist any more.
+	Gone bool
+}
+
+// Over is the value of Info.Others that comes before all waiting calls.
+const Over = math.MaxInt64
+
+// Result answers a frame.
+type Result struct {
+	// Stale: a newer frame of the node, or of a later process, was applied before.
+	Stale bool
+	// Infos has one entry for each item of the frame.
+	Infos []Info
+}
+
+// Info returns what a node must know of a counter.
+func (s *State) Info(node string, id quota.ID) Info {
+	ses, _ := s.sessions.Get(node)
+	info := Info{Counter: id, Incarnation: ses.incarnation, Step: s.step, Seq: ses.seq, Others: -1}
+	r, ok := s.rules.Get(id.Rule)
+	if !ok {
+		info.Gone = true
+		return info
+	}
+	c := s.counter(id)
+	held, asked, unconfirmed := uint64(0), false, false
+	for _, sh := range c.shares {
+		held += uint64(sh.held)
+		switch {
+		case sh.node == node:
+			info.Held, info.Asked = sh.held, sh.asked > 0
+		case s.waits(sh):
+			info.Others = max(info.Others, s.now-sh.turn(), 0)
+		}
+		asked = asked || sh.node != node && sh.asked > 0
+		unconfirmed = unconfirmed || sh.unconfirmed
+	}
+	info.SetAside = unconfirmed && c.waits(node) && held < uint64(c.max(r))
+	info.Full = c.waits(node) && !asked && held >= uint64(c.max(r))
+	if held > uint64(c.max(r)) {
+		info.Others = Over
+	}
+	return info
+}
+
+// TakeChanges returns the counters that have changed since the last call.
+func (s *State) TakeChanges() []quota.ID {
+	list := s.changed
+	s.changed = nil
+	return list
+}
+
+// Holders lists the processes that hold places or wait for some.
+func (s *State) Holders() []Process {
+	seen := map[string]bool{}
+	s.counters.Scan(func(c semaphore) bool {
+		for _, sh := range c.shares {
+			seen[sh.node] = true
+		}
+		return true
+	})
+	var list []Process
+	s.sessions.Scan(func(node string, ses session) bool {
+		if seen[node] {
+			list = append(list, Process{node, ses.incarnation, ses.seq})
+		}
+		return true
+	})
+	return list
+}
+
+// Incarnation returns the newest incarnation of a node whose frames were applied; 0 if there were none.
+func (s *State) Incarnation(node string) uint64 {
+	ses, _ := s.sessions.Get(node)
+	return ses.incarnation
+}
+
+// The encodings are sequences of uvarints (u), and of strings (s), each with its length before it.
+//
+//	frame   node:s incarnation:u seq:u items:u { counter limit:u keep:u want:u waited:u next:u spare:u ask:u step:u }
+//	result  stale:u infos:u { step:u seq:u held:u others:u flags:u(1 asked, 2 full, 4 gone, 8 set aside: since level 7) }
+//	counter rule:u caller:16 bytes
+
+// Append appends the encoding of the frame.
+func (f *Batch) Append(b []byte) []byte {
+	b = wire.AppendUints(f.Process.Append(b), uint64(len(f.Items)))
+	for _, i := range f.Items {
+		b = wire.AppendUints(appendID(b, i.Counter), uint64(i.LimitValue), uint64(i.Keep), uint64(i.Want), uint64(i.Waited), uint64(i.Next), uint64(i.Spare), bit(i.Ask), i.Step)
+	}
+	return b
+}
+
+// Append appends the encoding of the process.
+func (p Process) Append(b []byte) []byte {
+	return wire.AppendUints(wire.AppendString(b, p.Node), p.Incarnation, p.Seq)
+}
+
+// ReadProcess is the inverse of Process.Append.
+func ReadProcess(r *wire.Reader) Process {
+	return Process{r.String("node", 1, 64), r.Uint("incarnation", 0, math.MaxUint64), r.Uint("seq", 1, 1<<63)}
+}
+
+// DecodeBatch is the inverse of Frame.Append.
+func DecodeBatch(b []byte) (*Batch, error) {
+	r := wire.NewReader(b)
+	f := &Batch{Process: ReadProcess(r)}
+	f.Items = wire.List(r, "items", MaxItems, func() Item {
+		number := func(what string) uint32 { return uint32(r.Uint(what, 0, math.MaxUint32)) }
+		return Item{
+			Counter: readID(r), LimitValue: uint32(r.Uint("limit", 0, MaxSlots)),
+			Keep: number("keep"), Want: uint32(r.Uint("want", 0, MaxSlots)), Waited: number("waited"), Next: number("next"), Spare: uint32(r.Uint("spare", 0, MaxSlots)),
+			Ask: r.Uint("ask", 0, 1) == 1, Step: r.Uint("step", 0, math.MaxUint64),
+		}
+	})
+	return f, r.Done()
+}
+
+// Append appends the encoding of the result.
+func (res Result) Append(b []byte) []byte {
+	b = wire.AppendUints(b, bit(res.Stale), uint64(len(res.Infos)))
+	for _, i := range res.Infos {
+		b = wire.AppendUints(b, i.Step, i.Seq, uint64(i.Held), uint64(i.Others+1), bit(i.Asked)|bit(i.Full)<<1|bit(i.Gone)<<2|bit(i.SetAside)<<3)
+	}
+	return b
+}
+
+// DecodeResult is the inverse of Result.Append, for the frame that the result answers.
+func DecodeResult(b []byte, f *Batch) (Result, error) {
+	r := wire.NewReader(b)
+	res := Result{Stale: r.Uint("stale", 0, 1) == 1}
+	res.Infos = wire.List(r, "infos", MaxItems, func() Info {
+		i := Info{Step: r.Uint("step", 0, math.MaxUint64), Seq: r.Uint("seq", 0, math.MaxUint64), Held: uint32(r.Uint("held", 0, math.MaxUint32)), Others: int64(r.Uint("others", 0, 1<<63)) - 1}
+		flags := r.Uint("flags", 0, 15)
+		i.Asked, i.Full, i.Gone, i.SetAside = flags&1 != 0, flags&2 != 0, flags&4 != 0, flags&8 != 0
+		return i
+	})
+	if r.Err() == nil && !res.Stale && len(res.Infos) != len(f.Items) {
+		r.Fail("%d infos for %d items", len(res.Infos), len(f.Items))
+	}
+	for i := range res.Infos {
+		if r.Err() == nil {
+			res.Infos[i].Counter, res.Infos[i].Incarnation = f.Items[i].Counter, f.Incarnation
+		}
+	}
+	return res, r.Done()
+}
+
+func appendID(b []byte, id quota.ID) []byte {
+	return append(wire.AppendUints(b, id.Rule), id.Caller[:]...)
+}
+
+func readID(r *wire.Reader) quota.ID {
+	id := quota.ID{Rule: r.Uint("rule", 1, math.MaxUint64)}
+	copy(id.Caller[:], r.Fixed("caller", len(id.Caller)))
+	return id
+}
+
+func bit(b bool) uint64 {
+	if b {
+		return 1
+	}
+	return 0
+}
+
+// The encoding of a state. Cluster time is not part of it, because the store has it.
+//
+//	state     step:u lastID:u sessions:u { process heard:u } domains:u { key:s rules:u rule* } counters:u { counter } grant*
+//	rule      id:u seed:16 bytes endpoint:s by:s flags:u(1 shadow, 2 uncounted, 4 afterAuth) max:u wait:u
+//	          plans:u { name:s max:u } planClaim:s maxCallers:u
+//	counter   rule:u caller:16 bytes limit:u shares:u { node:s held:u want:u since:u(zigzag) next:u(zigzag) asked:u }
+//	grant     rule:u caller:16 bytes node:s granted:u                 (unconfirmed grants; since feature level 7)
+
+// WriteTo implements io.WriterTo. Equal states have equal bytes.
+func (s *State) WriteTo(w io.Writer) (int64, error) {
+	b := wire.AppendUints(nil, s.step, s.lastID, uint64(s.sessions.Len()))
+	s.sessions.Scan(func(node string, ses session) bool {
+		b = wire.AppendUints(Process{node, ses.incarnation, ses.seq}.Append(b), uint64(ses.heard))
+		return true
+	})
+	b = wire.AppendUints(b, uint64(s.domains.Len()))
+	s.domains.Scan(func(domain string, rules []*Rule) bool {
+		b = wire.AppendUints(wire.AppendString(b, domain), uint64(len(rules)))
+		for _, r := range rules {
+			b = r.append(b)
+		}
+		return true
+	})
+	b = wire.AppendUints(b, uint64(s.counters.Len()))
+	var grants []byte
+	s.counters.Scan(func(c semaphore) bool {
+		b = wire.AppendUints(appendID(b, c.id), uint64(c.limitValue), uint64(len(c.shares)))
+		for _, sh := range c.shares {
+			b = wire.AppendUints(wire.AppendString(b, sh.node), uint64(sh.held), uint64(sh.want), wire.Zigzag(sh.since), wire.Zigzag(sh.next), sh.asked)
+			if sh.unconfirmed {
+				grants = wire.AppendUints(wire.AppendString(appendID(grants, c.id), sh.node), uint64(sh.granted))
+			}
+		}
+		return true
+	})
+	return bytes.NewReader(append(b, grants...)).WriteTo(w)
+}
+
+func (r *Rule) append(b []byte) []byte {
+	b = append(wire.AppendUints(b, r.ID), r.Seed[:]...)
+	b = wire.AppendString(wire.AppendString(b, r.Endpoint), string(r.By))
+	b = wire.AppendUints(b, bit(r.Shadow)|bit(r.Uncounted)<<1|bit(r.AfterAuth)<<2, r.Max, uint64(r.Wait), uint64(len(r.Plans)))
+	for _, p := range r.Plans {
+		b = wire.AppendUints(wire.AppendString(b, p.Name), p.Max)
+	}
+	return wire.AppendUints(wire.AppendString(b, r.PlanClaim), uint64(r.MaxCallers))
+}
+
+// Decode is the inverse of State.WriteTo.
+func Decode(b []byte) (*State, error) {
+	const most = math.MaxInt32 // stops absurd lengths
+	r := wire.NewReader(b)
+	s := NewState()
+	s.step = r.Uint("step", 0, math.MaxUint64)
+	s.lastID = r.Uint("last ID", 0, math.MaxUint64)
+	for range r.Uint("number of sessions", 0, most) {
+		if r.Err() != nil {
+			return nil, r.Err()
+		}
+		p := ReadProcess(r)
+		s.sessions.Set(p.Node, session{p.Incarnation, p.Seq, int64(r.Uint("heard", 0, math.MaxInt64))})
+	}
+	for range r.Uint("number of domains", 0, most) {
+		if r.Err() != nil {
+			return nil, r.Err()
+		}
+		domain := r.String("domain", 1, 64)
+		rules := wire.List(r, "rules", most, func() *Rule { return readRule(r, domain) })
+		s.domains.Set(domain, rules)
+		for _, one := range rules {
+			s.rules.Set(one.ID, one)
+		}
+	}
+	for range r.Uint("number of counters", 0, most) {
+		if r.Err() != nil {
+			return nil, r.Err()
+		}
+		c := semaphore{id: readID(r), limitValue: uint32(r.Uint("limit", 0, MaxSlots))}
+		c.shares = wire.List(r, "shares", most, func() share {
+			return share{
+				node: r.String("node", 1, 64), held: uint32(r.Uint("held", 0, math.MaxUint32)), want: uint32(r.Uint("want", 0, MaxSlots)),
+				since: wire.Unzigzag(r.Uint("since", 0, math.MaxUint64)), next: wire.Unzigzag(r.Uint("next", 0, math.MaxUint64)), asked: r.Uint("asked", 0, math.MaxUint64),
+			}
+		})
+		if _, ok := s.rules.Get(c.id.Rule); !ok && r.Err() == nil {
+			r.Fail("a counter of the rule %d, which does not exist", c.id.Rule)
+		}
+		s.counters.Set(c)
+	}
+	for r.Left() {
+		c := s.counter(readID(r))
+		node, granted := r.String("node", 1, 64), r.Uint("time of the grant", 0, math.MaxInt64)
+		if i, ok := c.find(node); ok {
+			c.shares[i].unconfirmed, c.shares[i].granted = true, int64(granted)
+		} else {
+			r.Fail("a grant to the node %q, which holds no slots", node)
+		}
+	}
+	return s, r.Done()
+}
+
+func readRule(r *wire.Reader, domain string) *Rule {
+	one := &Rule{ID: r.Uint("rule", 1, math.MaxUint64), Domain: domain}
+	copy(one.Seed[:], r.Fixed("seed", len(one.Seed)))
+	one.InFlight = true
+	one.Endpoint, one.By = r.String("endpoint", 0, 4096), quota.By(r.String("by", 0, 128))
+	flags := r.Uint("flags", 0, 7)
+	one.Shadow, one.Uncounted, one.AfterAuth = flags&1 != 0, flags&2 != 0, flags&4 != 0
+	one.Max, one.Wait = r.Uint("max", 1, MaxSlots), uint32(r.Uint("wait", 0, math.MaxUint32))
+	one.Plans = wire.List(r, "plans", quota.MaxPlans, func() quota.Plan {
+		return quota.Plan{Name: r.String("plan", 1, 64), Max: r.Uint("plan's maximum", 1, MaxSlots)}
+	})
+	one.PlanClaim, one.MaxCallers = r.String("plan's claim", 0, 1024), uint32(r.Uint("callers", 0, math.MaxUint32))
+	return one
+}
