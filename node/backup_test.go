@@ -3,15 +3,19 @@ package node_test
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	adminapi "github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store"
 )
 
 // limited returns a domain with a quota that this test does not exhaust by itself.
@@ -175,4 +179,111 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Errorf("after another restore %d calls were admitted, want the 6 that were left", admitted)
 	}
 	to.Digest()
+}
+
+// TestRestoreNamesKeys: a backup makes deleted API keys valid again, and ends newer ones. Before
+// anything changes, the response lists both.
+func TestRestoreNamesKeys(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 1)
+	n := c.Nodes[0]
+	c.Raised()
+	c.Deploy(limited("x", 10))
+	if r := api(t, n, "PUT", "/v1/domains/d/consumers/kim", `{}`); r.status != 200 {
+		t.Fatal(r)
+	}
+	add := func() (prefix string) {
+		t.Helper()
+		made := decodeInto[struct{ Prefix string }](t, api(t, n, "POST", "/v1/domains/d/consumers/kim/keys", ""))
+		return made.Prefix
+	}
+	stolen, kept := add(), add()
+	file := backup(t, n)
+	if r := api(t, n, "DELETE", "/v1/domains/d/consumers/kim/keys/"+stolen, ""); r.status != 200 {
+		t.Fatal(r)
+	}
+	newer := add()
+
+	r := restore(t, n, file, "")
+	if r.status != 409 || !strings.Contains(r.body, "the key "+stolen+"… becomes valid again") || !strings.Contains(r.body, "the key "+newer+"… ends") || strings.Contains(r.body, kept) {
+		t.Errorf("not confirmed: %v", r)
+	}
+	if list := api(t, n, "GET", "/v1/domains/d/consumers/kim", ""); strings.Contains(list.body, stolen) {
+		t.Errorf("an unconfirmed restore has changed something: %v", list)
+	}
+	done := decodeInto[adminapi.Restored](t, restore(t, n, file, "?confirm=true"))
+	if want := []adminapi.RestoredKey{{Domain: "d", Consumer: "kim", Prefix: stolen, Valid: true}, {Domain: "d", Consumer: "kim", Prefix: newer}}; !slices.Equal(done.Keys, want) || done.KeysRestored != 1 || done.KeysEnded != 1 {
+		t.Errorf("the restore lists %+v, want %+v", done, want)
+	}
+}
+
+// TestRecover: two of three nodes are gone for good. The third continues alone, as the second
+// generation of the same cluster, with its domains and the use of its quotas. A former member that
+// returns with its data gets an error that tells to empty it, and can then join.
+func TestRecover(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Deploy(limited("kept", 10))
+	for range 4 {
+		if status, body := get(t, c.Nodes[2]); status != 200 {
+			t.Fatalf("%d %s", status, body)
+		}
+	}
+	c.Settled("d")
+	c.Digest()
+	id := c.Nodes[2].Store().ClusterID()
+	for _, n := range c.Nodes {
+		n.Stop()
+	}
+	left := c.Nodes[2]
+	dir := left.Config().DataDir
+
+	off := errors.New("not yet")
+	if _, err := store.Recover(dir, "", slog.New(slog.DiscardHandler), func(found store.Recoverable) ([]store.Server, error) {
+		if found.ID != left.ID || len(found.Before) != 3 || found.Index == 0 {
+			t.Errorf("found %+v", found)
+		}
+		return nil, off
+	}); !errors.Is(err, off) {
+		t.Fatalf("called off: %v", err)
+	}
+	r, err := store.Recover(dir, "", slog.New(slog.DiscardHandler), func(store.Recoverable) ([]store.Server, error) { return nil, nil })
+	if err != nil || r.ClusterID != id || r.Generation != 2 || r.Domains != 1 {
+		t.Fatalf("%+v, %v", r, err)
+	}
+	left.Start()
+	left.WaitReady()
+	if got := left.Store().ClusterID(); got != id || len(left.Store().Servers().List) != 1 {
+		t.Errorf("it is of %s, with %+v", got, left.Store().Servers().List)
+	}
+	admitted := 0
+	for range 10 {
+		if status, _ := get(t, left); status == 200 {
+			admitted++
+		}
+	}
+	if admitted != 6 {
+		t.Errorf("%d calls were admitted, want the 6 that were left", admitted)
+	}
+
+	back := c.Nodes[0]
+	back.Start()
+	nodetest.Eventually(t, "the former member is told what to do", func() bool {
+		r := api(t, back, "GET", "/readyz", "")
+		return r.status == 503 && strings.Contains(r.body, "recovered without this node") && strings.Contains(r.body, id+"-g2")
+	})
+	if !left.Ready() {
+		t.Error("the recovered node is not ready any more")
+	}
+	back.Stop()
+	back.Config().DataDir = t.TempDir()
+	back.Config().Bootstrap, back.Config().Join = false, []string{left.AdminURL()}
+	back.Start()
+	back.WaitReady()
+	if got := len(left.Store().Servers().List); got != 2 {
+		t.Errorf("there are %d members", got)
+	}
+	if status, _ := get(t, back); status != 403 {
+		t.Errorf("the new member answers %d, the quota is used up", status)
+	}
 }

@@ -15,9 +15,14 @@ import (
 	"github.com/tollgate/tollgate/cluster"
 	"github.com/tollgate/tollgate/cluster/pki"
 	"github.com/tollgate/tollgate/proxy"
+	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/proxy/plugin/rewrite"
+	"github.com/tollgate/tollgate/proxy/plugin/schemacheck"
+	"github.com/tollgate/tollgate/proxy/route"
 	"github.com/tollgate/tollgate/proxy/server/subnet"
 	"github.com/tollgate/tollgate/proxy/telemetry/tracing"
 	"github.com/tollgate/tollgate/store"
+	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -348,4 +353,31 @@ func loopback(addr string) bool {
 	}
 	ip, err := netip.ParseAddr(host)
 	return host == "localhost" || err == nil && ip.IsLoopback()
+}
+
+// Check finds mistakes in the settings and their files, without starting a node. It adds the
+// defaults to cfg and writes nothing.
+func Check(cfg *Config) error {
+	if err := cfg.Validate(); err != nil {
+		return err
+	}
+	n := &Node{cfg: *cfg}
+	return n.loadSecrets()
+}
+
+// ParseOptions returns the options for new documents. They include the checks of the data plane, so
+// that it can serve every accepted document.
+func ParseOptions() catalog.ParseOptions {
+	return catalog.ParseOptions{
+		New: true, Advise: true,
+		Pattern: func(pattern string) error {
+			_, err := route.Compile(pattern)
+			return err
+		},
+		Endpoints:   proxy.Reach,
+		Rewrite:     rewrite.Check,
+		RewriteHint: rewrite.Hint,
+		ErrorCode:   apierror.CheckCode,
+		Schemas:     schemacheck.Check,
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/tollgate/tollgate/node/admin"
 	"github.com/tollgate/tollgate/node/admin/api"
@@ -13,6 +14,7 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
+	"github.com/tollgate/tollgate/store/usage"
 )
 
 // control implements admin.Control: it is all that the admin API can do with the node.
@@ -430,4 +432,34 @@ func (c control) Ready() ([]admin.Check, bool) {
 		ready = ready && check.Problem == ""
 	}
 	return checks, ready
+}
+
+// InFlight implements admin.Quotas.
+func (c control) InFlight(ctx context.Context, key string) (limits []quota.Limit, uses []slots.Use, missing []string) {
+	e, _ := c.n.store.Domain(key)
+	limits = slices.DeleteFunc(slices.Clone(e.Deployed.Limits), func(of quota.Limit) bool { return !of.InFlight })
+	if len(limits) > 0 {
+		uses, missing = c.n.cluster.SlotsInUse(ctx, key)
+	}
+	return limits, uses, missing
+}
+
+// Usage implements admin.Usage.
+func (c control) Usage(ctx context.Context, q usage.Query, by usage.Group, zone *time.Location) (usage.Sums, bool, error) {
+	now, err := c.n.cluster.Refresh(ctx)
+	if err != nil {
+		return usage.Sums{}, false, err
+	}
+	// Both are checked before the sum, which would otherwise miss what arrives in between without a warning.
+	pending := c.n.store.UsagePending(q, now)
+	_, missing := c.n.store.Usage().Missing()
+	sums, err := c.n.store.UsageSum(q, by, zone)
+	if err != nil {
+		return usage.Sums{}, false, err
+	}
+	if _, known := c.n.store.Domain(q.Domain); !known && len(sums.Groups) == 0 && !pending { // a deleted domain has records
+		return usage.Sums{}, false, catalog.ErrNotFound
+	}
+	sums.Pending = pending
+	return sums, !missing, nil
 }

@@ -2,16 +2,201 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/tollgate/tollgate/cluster"
+	"github.com/tollgate/tollgate/cluster/pki"
 	"github.com/tollgate/tollgate/cluster/regions/link"
 	"github.com/tollgate/tollgate/node/admin"
 	"github.com/tollgate/tollgate/store"
+	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
 )
+
+// The flags for other regions.
+const (
+	flagRegion      = "region"
+	flagLink        = "link"
+	flagLinkListen  = "link-listen"
+	flagLinkKeyFile = "link-key-file"
+)
+
+// LinkConfig connects the cluster to those of other regions. All nodes of a region need the same Region
+// and Others.
+type LinkConfig struct {
+	// Region is the name of the region that the cluster is. Empty: the cluster shares no quotas.
+	Region string
+	// Listen is the host:port for the nodes of other regions. Empty: there is no such port.
+	Listen string
+	// KeyFile contains the key of all regions, with at least pki.MinKeyLength characters. While the key
+	// changes, the file has two lines, as ClusterKey.
+	KeyFile string
+	// Others are the other regions. A region is NAME=URL. URLs without a name belong to the region before them.
+	Others []string
+}
+
+// peers returns the URLs of the other regions by their names.
+func (c *LinkConfig) peers() (map[string][]string, error) {
+	peers := map[string][]string{}
+	last := ""
+	for item := range strings.SplitSeq(strings.Join(c.Others, ","), ",") {
+		item = strings.TrimSpace(item)
+		if item == "" {
+			continue
+		}
+		name, url, named := strings.Cut(item, "=")
+		switch {
+		case !named && last == "":
+			return nil, fmt.Errorf("%q: begin with the name of the region, such as us=https://gw1.us.example:9443", item)
+		case !named:
+			name, url = last, item
+		case peers[name] != nil:
+			return nil, fmt.Errorf("region %s is there twice: give all its URLs in one --%s %s=URL,URL", name, flagLink, name)
+		}
+		if fault := catalog.RegionFault(name); fault != "" {
+			return nil, fmt.Errorf("%q: %s", item, fault)
+		}
+		if err := link.CheckURL(url); err != nil {
+			return nil, fmt.Errorf("region %s: %q %w", name, url, err)
+		}
+		last = name
+		peers[name] = append(peers[name], url)
+	}
+	return peers, nil
+}
+
+func (c *LinkConfig) problems() (errs []error) {
+	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
+	peers, err := c.peers()
+	if err != nil {
+		bad("--%s: %w", flagLink, err)
+	}
+	fault := catalog.RegionFault(c.Region)
+	switch {
+	case c.Region != "" && fault != "":
+		bad("--%s %q: %s", flagRegion, c.Region, fault)
+	case c.Region == "" && (len(c.Others) > 0 || c.Listen != "" || c.KeyFile != ""):
+		bad("--%s: give the name of this region too, such as eu; all its nodes need the same", flagRegion)
+	case c.Region != "" && len(c.Others) == 0:
+		bad("--%s %s: give --%s NAME=URL too, for each other region", flagRegion, c.Region, flagLink)
+	case c.Region != "" && peers[c.Region] != nil:
+		bad("--%s %s: is this region itself: name the other regions only", flagLink, c.Region)
+	case len(peers) >= quota.MaxRegions:
+		bad("--%s: names %d regions, can name at most %d", flagLink, len(peers), quota.MaxRegions-1)
+	}
+	if c.Listen != "" {
+		if err := cluster.CheckListen(c.Listen); err != nil {
+			bad("--%s %q: %w", flagLinkListen, c.Listen, err)
+		}
+	}
+	if c.KeyFile == "" && (len(c.Others) > 0 || c.Listen != "") {
+		bad("--%s: give the file with the key of all regions too; `tollgate keygen` makes a key", flagLinkKeyFile)
+	}
+	return errs
+}
+
+// readLinkKey reads the key of all regions.
+func (n *Node) readLinkKey() error {
+	file := n.cfg.Links.KeyFile
+	if file == "" {
+		return nil
+	}
+	raw, err := ReadSecretFile(file, maxTokenFileBytes)
+	if err != nil {
+		return fmt.Errorf("--%s %w", flagLinkKeyFile, err)
+	}
+	keys := strings.Fields(string(raw))
+	n.secrets.link = strings.Join(keys, "\n")
+	switch err := pki.CheckKeys(n.secrets.link); {
+	case len(keys) == 0:
+		return fmt.Errorf("--%s %s: is empty; `tollgate keygen` makes a key", flagLinkKeyFile, file)
+	case err != nil:
+		return fmt.Errorf("--%s %s: %w", flagLinkKeyFile, file, err)
+	}
+	for _, key := range pki.SplitKeys(n.cfg.nodesSecret()) {
+		if slices.Contains(keys, key) {
+			return fmt.Errorf("--%s %s: is the cluster key, which other regions must not have; `tollgate keygen` makes another key", flagLinkKeyFile, file)
+		}
+	}
+	return nil
+}
+
+// openLinks connects the node to the other regions.
+func (n *Node) openLinks() (func(context.Context) error, error) {
+	if n.cfg.Links.Region == "" {
+		return nil, nil
+	}
+	peers, err := n.cfg.Links.peers()
+	if err != nil {
+		return nil, err
+	}
+	n.links, err = link.Open(link.Config{
+		Region: n.cfg.Links.Region, Cluster: n.store.ClusterID, Key: n.secrets.link, Listener: n.linkListener, Peers: peers,
+		Respond: n.respondToRegion, Logger: n.cfg.Logger,
+	})
+	if err != nil {
+		return nil, err
+	}
+	n.registry.MustRegister(n.links)
+	ctx, cancel := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	wg.Go(func() { n.compareRegion(ctx) })
+	return func(context.Context) error {
+		cancel()
+		wg.Wait()
+		n.links.Close()
+		return nil
+	}, nil
+}
+
+// regionLook is the time between two looks at the name that the cluster has for this region.
+const regionLook = time.Second
+
+// compareRegion warns once if this node has another name for the region than its cluster. The leader decides the
+// name. When a node with another name becomes the leader, the region loses its shares until the windows end.
+func (n *Node) compareRegion(ctx context.Context) {
+	tick := time.NewTicker(regionLook)
+	defer tick.Stop()
+	for own := n.cfg.Links.Region; ; {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+		if name := n.store.Region(nil); name != "" && name != own {
+			n.cfg.Logger.Warn("this node has another --region than its cluster: give all nodes the same one, or the region loses its units when the leader changes",
+				"node", own, "cluster", name)
+			return
+		}
+	}
+}
+
+// respondToRegion has the leader answer a message of another region.
+func (n *Node) respondToRegion(ctx context.Context, from string, message []byte) ([]byte, error) {
+	if !n.isPrepared() {
+		return nil, fmt.Errorf("%w: %w", cluster.ErrStarting, link.ErrAskAnother)
+	}
+	response, err := n.cluster.RespondToRegion(ctx, from, message)
+	for _, here := range []error{store.ErrNoLeader, store.ErrUnknownOutcome, store.ErrClosed, cluster.ErrNotMember} {
+		if errors.Is(err, here) {
+			return nil, fmt.Errorf("%w: %w", err, link.ErrAskAnother)
+		}
+	}
+	return response, err
+}
+
+// Contacts returns how this node was last in contact with each other region, sorted by name.
+func (n *Node) Contacts() []link.Contact {
+	if n.links == nil {
+		return nil
+	}
+	return n.links.Contacts()
+}
 
 // lostAfter is how long a region must have been silent before it can be removed. Regions greet each other
 // every second.

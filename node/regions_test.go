@@ -1,7 +1,10 @@
 package node_test
 
 import (
+	"fmt"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -143,5 +146,223 @@ func TestSharedQuota(t *testing.T) {
 	}
 	if n := admitted.Load(); n != most {
 		t.Errorf("the regions have admitted %d calls together, want %d", n, most)
+	}
+}
+
+const linkKey = "link-56789abcdef0123456789abcdef0"
+
+// keyFile returns a file with a text that only its owner can read.
+func keyFile(t *testing.T, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "link.key")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// TestLinkSettings: a mistake in the settings for other regions has a message with its cure.
+func TestLinkSettings(t *testing.T) {
+	t.Parallel()
+	good := keyFile(t, linkKey+"\r\n")
+	us := []string{"us=https://us1:9443", "https://us2:9443"}
+	open := keyFile(t, linkKey)
+	if err := os.Chmod(open, 0o644); err != nil {
+		t.Fatal(err)
+	}
+	for name, c := range map[string]struct {
+		links node.LinkConfig
+		want  string // empty: it is right
+	}{
+		"right":                  {node.LinkConfig{Region: "eu", KeyFile: good, Others: us}, ""},
+		"a list in a file":       {node.LinkConfig{Region: "eu", KeyFile: good, Others: []string{"us=https://us1:9443,https://us2:9443", "ap=https://ap"}}, ""},
+		"two keys":               {node.LinkConfig{Region: "eu", KeyFile: keyFile(t, "new-"+linkKey+"\n"+linkKey+"\n"), Others: us}, ""},
+		"no region":              {node.LinkConfig{KeyFile: good, Others: us}, "--region: give the name of this region too"},
+		"no links":               {node.LinkConfig{Region: "eu"}, "--region eu: give --link NAME=URL too"},
+		"a bad region":           {node.LinkConfig{Region: "e u", KeyFile: good, Others: us}, `--region "e u": a region has a name of`},
+		"itself":                 {node.LinkConfig{Region: "us", KeyFile: good, Others: us}, "--link us: is this region itself"},
+		"a region twice":         {node.LinkConfig{Region: "eu", KeyFile: good, Others: []string{"us=https://a:1", "us=https://b:1"}}, "--link: region us is there twice: give all its URLs in one --link us=URL,URL"},
+		"http":                   {node.LinkConfig{Region: "eu", KeyFile: good, Others: []string{"us=http://us1:9443"}}, `--link: region us: "http://us1:9443" must be https://`},
+		"no name":                {node.LinkConfig{Region: "eu", KeyFile: good, Others: []string{"https://us1:9443"}}, `--link: "https://us1:9443": begin with the name of the region, such as us=https://`},
+		"a bad address":          {node.LinkConfig{Region: "eu", KeyFile: good, Others: us, Listen: "9443"}, `--link-listen "9443": must be HOST:PORT`},
+		"no key":                 {node.LinkConfig{Region: "eu", Others: us}, "--link-key-file: give the file with the key of all regions too"},
+		"a missing key":          {node.LinkConfig{Region: "eu", KeyFile: "/nowhere", Others: us}, "--link-key-file /nowhere: no such file"},
+		"an empty key":           {node.LinkConfig{Region: "eu", KeyFile: keyFile(t, "\n"), Others: us}, "is empty; `tollgate keygen` makes a key"},
+		"a short key":            {node.LinkConfig{Region: "eu", KeyFile: keyFile(t, "short"), Others: us}, "the key has 5 characters, must have at least 32"},
+		"a key for everybody":    {node.LinkConfig{Region: "eu", KeyFile: open, Others: us}, "everybody on this machine can read or change it"},
+		"the key of the cluster": {node.LinkConfig{Region: "eu", KeyFile: keyFile(t, secret), Others: us}, "is the cluster key, which other regions must not have"},
+	} {
+		cfg := alone(t)
+		cfg.ClusterKey, cfg.Links = secret, c.links
+		err := node.Check(&cfg)
+		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: %v, want %q", name, err, c.want)
+		}
+	}
+}
+
+// TestLinks: the nodes of two regions are in contact, and a follower answers as well as a leader.
+func TestLinks(t *testing.T) {
+	t.Parallel()
+	key := keyFile(t, linkKey)
+	ports := map[string][]string{"eu": {nodetest.FreeAddr(t)}, "us": {nodetest.FreeAddr(t), nodetest.FreeAddr(t), nodetest.FreeAddr(t)}}
+	region := func(name, other string) *nodetest.Cluster {
+		next := 0
+		return nodetest.Start(t, len(ports[name]), func(cfg *nodetest.Config) {
+			cfg.Links = node.LinkConfig{Region: name, KeyFile: key, Listen: ports[name][next], Others: []string{other + "=https://" + strings.Join(ports[other], ",https://")}}
+			next++
+		})
+	}
+	us, eu := region("us", "eu"), region("eu", "us")
+	for _, n := range append(us.Nodes, eu.Nodes...) {
+		nodetest.Eventually(t, n.ID+" is in contact", func() bool {
+			list := n.Contacts()
+			return len(list) == 1 && list[0].Err == "" && list[0].RoundTrip > 0
+		})
+	}
+	if r := api(t, eu.Nodes[0], "GET", "/metrics", ""); !strings.Contains(r.body, `tollgate_link_round_trip_seconds{region="us"}`) {
+		t.Error("there are no metrics of links")
+	}
+}
+
+// TestTwoNamesOfOneRegion: a node whose --region is not that of its cluster warns.
+func TestTwoNamesOfOneRegion(t *testing.T) {
+	t.Parallel()
+	key, names := keyFile(t, linkKey), []string{"eu", "us"}
+	logs := make([]lockedBuffer, len(names))
+	next := 0
+	nodetest.Start(t, len(names), func(cfg *nodetest.Config) {
+		cfg.Links = node.LinkConfig{Region: names[next], KeyFile: key, Others: []string{"ap=https://127.0.0.1:1"}}
+		cfg.Logger = logs[next].logger()
+		next++
+	})
+	nodetest.Eventually(t, "one of the nodes warns", func() bool {
+		return strings.Contains(logs[0].String()+logs[1].String(), "this node has another --region than its cluster")
+	})
+}
+
+// sharedAPI is an API with a quota of two regions.
+func sharedAPI(most int) string {
+	return fmt.Sprintf(`{"openapi":"3.0.0","info":{"title":"s","version":"1"},"paths":{"/x":{"get":{"x-toastcloud-apigw":{"plugins":{"MOCK":{"statusCode":200,"body":"ok"}}}}}},
+		"x-toastcloud-apigw":{"key":"s","plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:9"},
+		"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":%d,"period":{"unit":"month","timeZone":"UTC"},"regions":{"eu":1,"us":1}}]}}}}`, most)
+}
+
+// regionsRead is what the test reads of GET /v1/regions.
+type regionsRead struct {
+	Region string
+	Others []struct {
+		Name    string
+		Removed bool
+	}
+	Conditions []struct {
+		MaxUsageQuota, Share, NextShare uint64
+		WaitsFor                        []string
+	}
+}
+
+// TestLostRegion: a change of a quota waits for a lost region until somebody removes it. A region that answers
+// cannot be removed.
+func TestLostRegion(t *testing.T) {
+	t.Parallel()
+	regions := startRegions(t, map[string]int{"eu": 1, "us": 1})
+	eu, us := regions["eu"].Nodes[0], regions["us"].Nodes[0]
+	for _, c := range regions {
+		c.Deploy(sharedAPI(100))
+	}
+	read := func() regionsRead { return decodeInto[regionsRead](t, api(t, eu, "GET", "/v1/regions", "")) }
+	waits := func(r regionsRead) int { return len(r.Conditions[0].WaitsFor) }
+	nodetest.Eventually(t, "both regions agree", func() bool { r := read(); return waits(r) == 0 && r.Conditions[0].Share == 50 })
+	if r := read(); r.Region != "eu" || len(r.Others) != 1 || r.Others[0].Name != "us" {
+		t.Errorf("region eu knows %+v", r)
+	}
+	api(t, eu, "DELETE", "/v1/regions/us", "").is(t, 409)
+	api(t, eu, "DELETE", "/v1/regions/ap", "").is(t, 404)
+
+	us.Kill()
+	regions["eu"].Deploy(sharedAPI(200))
+	if r := read(); waits(r) != 1 || r.Conditions[0].NextShare != 50 {
+		t.Errorf("without region us, region eu has %+v", r)
+	}
+	nodetest.Eventually(t, "region us counts as lost", func() bool { return api(t, eu, "DELETE", "/v1/regions/us", "").status == 200 })
+	if r := read(); waits(r) != 0 || !r.Others[0].Removed || r.Conditions[0].Share != 50 || r.Conditions[0].NextShare != 100 {
+		t.Errorf("after the removal of region us, region eu has %+v", r)
+	}
+}
+
+// TestRegionOutage deploys a shared quota while one region is down. Until that region is back and has the quota,
+// requests are neither rejected nor admitted, and afterwards the whole quota can be used.
+func TestRegionOutage(t *testing.T) {
+	t.Parallel()
+	const limit = 10
+	regions := startRegions(t, map[string]int{"eu": 1, "us": 1}, func(cfg *nodetest.Config) { cfg.QuotaWait = 3 * time.Second })
+	eu, us := regions["eu"].Nodes[0], regions["us"].Nodes[0]
+	document := strings.Replace(sharedAPI(limit), `"USAGE_QUOTA":{`, `"USAGE_QUOTA":{"onUnavailable":"admit",`, 1)
+	request := func() reply { return call(t, web, "GET", eu.Self().ProxyAddress, "/s/x", "") }
+	undecided := func(when string) {
+		t.Helper()
+		if r := request(); r.status != http.StatusServiceUnavailable || r.code != 50300 || r.header.Get("Retry-After") != "1" {
+			t.Fatalf("%s: %v with Retry-After %q", when, r, r.header.Get("Retry-After"))
+		}
+	}
+	reachable := func() bool { names, _ := eu.Store().ReachableRegions(); return len(names) == 1 }
+
+	us.Stop()
+	nodetest.Eventually(t, "us is known to be unreachable", func() bool { return eu.Store().Region([]string{"us"}) != "" && !reachable() })
+	if r := api(t, eu, "PUT", "/v1/domains/s?deploy=true", document); !strings.Contains(r.body, "region us is unreachable") {
+		t.Errorf("the deploy does not warn: %v", r)
+	}
+	if r := api(t, eu, "POST", "/v1/domains/s/deploy", ""); !strings.Contains(r.body, "region us is unreachable") {
+		t.Errorf("the deploy of a draft does not warn: %v", r)
+	}
+	undecided("while us is down")
+	before, began := eu.Store().Applied(), time.Now()
+	for range 200 {
+		undecided("while us is down")
+	}
+	if entries, allowed := eu.Store().Applied()-before, 20+3*uint64(time.Since(began).Seconds()); entries > allowed {
+		t.Errorf("200 requests cost %d log entries", entries)
+	}
+
+	us.Start()
+	nodetest.Eventually(t, "us is reachable", reachable)
+	admitted := 0
+	drain := func() (r reply) {
+		for r = request(); r.status == http.StatusOK && admitted <= limit; r = request() {
+			admitted++
+		}
+		return r
+	}
+	nodetest.Eventually(t, "eu has used its share", func() bool {
+		if r := drain(); r.code != 50300 {
+			t.Fatalf("before us has the quota, after %d requests: %v", admitted, r)
+		}
+		return admitted >= limit/2
+	})
+
+	regions["us"].Deploy(document)
+	nodetest.Eventually(t, "the quota is exhausted", func() bool { return drain().code == 20004 })
+	if admitted != limit {
+		t.Errorf("%d requests were admitted, want %d", admitted, limit)
+	}
+	if r := api(t, eu, "GET", "/v1/domains/s/quota", ""); !strings.Contains(r.body, `"region":"eu"`) {
+		t.Errorf("the reading does not name its region: %v", r)
+	}
+}
+
+// TestAdjustedCallerWaitsForRegion: lowering a caller's limit does not let its requests fail open while they wait for
+// another region.
+func TestAdjustedCallerWaitsForRegion(t *testing.T) {
+	t.Parallel()
+	regions := startRegions(t, map[string]int{"eu": 1, "us": 1}, func(cfg *nodetest.Config) { cfg.QuotaWait = 3 * time.Second })
+	eu := regions["eu"].Nodes[0]
+	// us never gets the quota, so it stays reachable but cannot report that it has nothing left.
+	regions["eu"].Deploy(strings.NewReplacer(`"USAGE_QUOTA":{`, `"USAGE_QUOTA":{"onUnavailable":"admit",`,
+		`"regions":`, `"by":"ip","regions":`).Replace(sharedAPI(10)))
+	request := func() reply { return call(t, web, "GET", eu.Self().ProxyAddress, "/s/x", "") }
+	nodetest.Eventually(t, "eu has its share", func() bool { return request().status == http.StatusOK })
+	api(t, eu, "POST", "/v1/domains/s/quota/adjust", `{"window":"month","by":"ip","caller":"127.0.0.1","add":-4}`).is(t, 200)
+	if r := request(); r.code != 50300 {
+		t.Errorf("a request without units: %v", r)
 	}
 }

@@ -7,13 +7,19 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/netip"
 	"path/filepath"
+	"strings"
 	"sync"
 	"time"
+
+	"github.com/pires/go-proxyproto"
+	"golang.org/x/net/netutil"
 
 	"github.com/tollgate/tollgate/cluster"
 	"github.com/tollgate/tollgate/node/admin"
 	"github.com/tollgate/tollgate/proxy"
+	"github.com/tollgate/tollgate/proxy/server/subnet"
 )
 
 // Limits for connections to the admin port. The longest call, a join, has admin.DefaultJoinTimeout.
@@ -105,4 +111,174 @@ func (n *Node) openClients() (func(context.Context) error, error) {
 // dialHTTP returns a DialContext for HTTP clients that uses the network of the node.
 func dialHTTP(network cluster.Network) func(ctx context.Context, _, addr string) (net.Conn, error) {
 	return func(ctx context.Context, _, addr string) (net.Conn, error) { return network.Dial(ctx, addr) }
+}
+
+const (
+	// watchInterval is the time between two checks whether the node may serve clients.
+	watchInterval = 50 * time.Millisecond
+	// maxWarningInterval is the longest time between two warnings about a closed client port.
+	maxWarningInterval = time.Hour
+)
+
+// firstWarning is how long the client port may be closed before the log says why. The time until
+// the next warning doubles. Tests wait for less.
+var firstWarning = 10 * time.Second
+
+// watchReadiness opens the client port when the node is a member and has caught up. It closes the
+// port if the node is removed, if another cluster claims the node, or if its state differs from
+// that of the others. Without a leader, the port stays open, because domains without quotas need
+// none.
+func (n *Node) watchReadiness(ctx context.Context) {
+	open := false
+	closedSince, nextWarning := time.Now(), firstWarning
+	for {
+		member, _ := n.cluster.Membership()
+		mayServe := member && n.whyRefused() == "" && n.whyClaimed() == "" && n.cluster.Diverged() == ""
+		switch {
+		case !open && mayServe && n.caughtUp(ctx):
+			if err := n.openClientPort(); err != nil {
+				n.fail(err)
+				return
+			}
+			open = true
+		case open && !mayServe:
+			open = false
+			n.closeClientPort(ctx)
+			n.cfg.Logger.Warn("the client port is closed", "reason", n.whyNotReady())
+			closedSince, nextWarning = time.Now(), firstWarning
+		case !open && time.Since(closedSince) > nextWarning:
+			n.cfg.Logger.Warn("the client port is still closed", "reason", n.whyNotReady(), "seconds", int(time.Since(closedSince).Seconds()))
+			nextWarning = min(2*nextWarning, nextWarning+maxWarningInterval)
+		}
+		if !pause(ctx, watchInterval) {
+			return
+		}
+	}
+}
+
+// openClientPort starts to serve clients.
+func (n *Node) openClientPort() error {
+	n.proxy.SetCluster(n.store.ClusterID())
+	n.proxy.SetOpen(true) // before the first connection
+	n.limits.SetOpen(true)
+	if n.currentPhase() == stopping {
+		return nil
+	}
+	if err := n.proxyListener.Open(); err != nil {
+		return listenError("listen", n.ProxyAddr(), err)
+	}
+	n.setPhase(serving) // after the port is open, because /readyz then reports ready
+	n.cfg.Logger.Info("ready", "id", n.cfg.ID, "proxy", n.ProxyAddr(), "admin", n.AdminAddr(), "cluster", n.ClusterAddr())
+	return nil
+}
+
+// closeClientPort stops serving clients while the node itself continues. Connected clients get
+// 50301.
+func (n *Node) closeClientPort(ctx context.Context) {
+	n.setPhase(starting)
+	n.proxy.SetOpen(false)
+	n.limits.SetOpen(false)
+	n.refuseClients(ctx)
+}
+
+// refuseClients refuses new connections, so that clients go to other nodes. Existing connections
+// stay open.
+func (n *Node) refuseClients(ctx context.Context) {
+	if err := n.proxyListener.Shut(ctx); err != nil {
+		n.fail(fmt.Errorf("client listener %s: %w", n.ProxyAddr(), err))
+	}
+}
+
+// whyNotReady returns the problems in /readyz as one line.
+func (n *Node) whyNotReady() string {
+	var why []string
+	checks, _ := control{n}.Ready()
+	for _, check := range checks {
+		if check.Problem != "" {
+			why = append(why, check.Name+": "+check.Problem)
+		}
+	}
+	return strings.Join(why, "; ")
+}
+
+// Limits of the port for HTTP. All its responses are short.
+const (
+	redirectTimeout   = 5 * time.Second
+	redirectMaxHeader = 16 << 10
+	redirectMaxConns  = 1000
+)
+
+// openRedirects opens the port for HTTP. It answers the challenges of a CA, and redirects
+// everything else to https.
+func (n *Node) openRedirects() (func(context.Context) error, error) {
+	if n.httpListener == nil {
+		return nil, nil
+	}
+	handler := http.Handler(http.HandlerFunc(redirect))
+	if ordered := n.ordered.Load(); ordered != nil {
+		handler = ordered.Challenges(handler)
+	}
+	server := &http.Server{
+		Handler: handler, ReadTimeout: redirectTimeout, WriteTimeout: redirectTimeout, MaxHeaderBytes: redirectMaxHeader,
+		ErrorLog: slog.NewLogLogger(n.cfg.Logger.Handler(), slog.LevelDebug),
+	}
+	server.SetKeepAlivesEnabled(false)
+	l := netutil.LimitListener(n.httpListener, redirectMaxConns)
+	if n.cfg.DataPlane.ProxyProtocol {
+		l = &proxyproto.Listener{Listener: l, ReadHeaderTimeout: redirectTimeout, ConnPolicy: n.proxyHeader}
+	}
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
+			n.fail(fmt.Errorf("--%s %s: %w", flagHTTPListen, n.httpListener.Addr(), err))
+		}
+	})
+	return func(ctx context.Context) error {
+		err := server.Shutdown(ctx)
+		if err != nil {
+			err = server.Close() // after the deadline, it does not wait
+		}
+		wg.Wait()
+		return err
+	}, nil
+}
+
+// proxyHeader requires a PROXY header from trusted proxies and reads none from others, like the
+// client port.
+func (n *Node) proxyHeader(o proxyproto.ConnPolicyOptions) (proxyproto.Policy, error) {
+	if from, err := netip.ParseAddrPort(o.Upstream.String()); err == nil {
+		if subnet.NewList(n.cfg.DataPlane.TrustedProxies).Contains(subnet.Plain(from.Addr())) {
+			return proxyproto.REQUIRE, nil
+		}
+	}
+	return proxyproto.SKIP, nil
+}
+
+// redirect sends a client to the same URL with https and the default port.
+func redirect(w http.ResponseWriter, r *http.Request) {
+	host := r.Host
+	if name, _, err := net.SplitHostPort(host); err == nil {
+		host = name
+		if ip, err := netip.ParseAddr(name); err == nil && ip.Is6() {
+			host = "[" + name + "]"
+		}
+	}
+	if host == "" {
+		http.Error(w, "the request names no host", http.StatusBadRequest)
+		return
+	}
+	status := http.StatusPermanentRedirect // the client then repeats method and body
+	if r.Method == http.MethodGet || r.Method == http.MethodHead {
+		status = http.StatusMovedPermanently
+	}
+	w.Header().Set("Location", "https://"+host+r.URL.RequestURI())
+	w.WriteHeader(status)
+}
+
+// HTTPAddr returns the address of the port for HTTP; empty if there is none.
+func (n *Node) HTTPAddr() string {
+	if n.httpListener == nil {
+		return ""
+	}
+	return n.httpListener.Addr().String()
 }

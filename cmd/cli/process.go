@@ -9,11 +9,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/url"
 	"os"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/mattn/go-isatty"
 	"github.com/spf13/cobra"
+
+	"github.com/tollgate/tollgate/node"
+	"github.com/tollgate/tollgate/proxy/httpreq"
 )
 
 // Exit statuses of a program.
@@ -147,4 +152,113 @@ func (p *Process) PrintJSON(v any) error {
 		return err
 	}
 	return p.Print(Line(b))
+}
+
+// SplitAddress finds the request target in a URL: what follows the host, as it
+// stands. A URL library would spell it in its own way. host is false where the
+// address is only a target.
+func SplitAddress(address string) (target string, host bool, err error) {
+	if strings.HasPrefix(address, "/") {
+		return address, false, nil
+	}
+	u, err := url.Parse(address)
+	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" {
+		return "", false, Usagef("%q must be a URL such as http://127.0.0.1:8001/shop/items, or only its path and query", address)
+	}
+	if u.User != nil {
+		return "", false, Usagef("%q has a user before the host, which would take the place of the signature", address)
+	}
+	_, rest, _ := strings.Cut(address, "://")
+	at := strings.IndexAny(rest, "/?#")
+	switch {
+	case at < 0:
+		return "/", true, nil
+	case rest[at] == '/':
+		return rest[at:], true, nil
+	}
+	return "/" + rest[at:], true, nil
+}
+
+// CheckCall refuses what a gateway refuses before it looks at a signature.
+func CheckCall(method, target string) error {
+	var r httpreq.Request
+	err := r.Check(&httpreq.Head{Method: []byte(method), Target: []byte(target), Old: true}, 0)
+	if err != nil {
+		return Usagef("%s %s: the gateway would answer: %w", Cell(method), Cell(target), err)
+	}
+	return nil
+}
+
+// Environment variables of the commands that sign for a client.
+const (
+	EnvSecretKey     = "TOLLGATE_SECRET_KEY"
+	EnvSecretKeyFile = "TOLLGATE_SECRET_KEY_FILE"
+)
+
+// maxSecretKeyBytes is the longest secretKey that a domain can have.
+const maxSecretKeyBytes = 4096
+
+// maxLineEnds are the bytes behind the key that a secret key file may have.
+const maxLineEnds = 16
+
+// SecretKeyFlags say where a command finds the secretKey of a domain's HMAC or JWT
+// plugin.
+type SecretKeyFlags struct{ Key, File string }
+
+// Add adds them to a command.
+func (f *SecretKeyFlags) Add(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringVar(&f.Key, "secret-key", "", "secret `KEY` of the domain; other users and the history of the shell can see it, so prefer --secret-key-file (env "+EnvSecretKey+")")
+	flags.StringVar(&f.File, "secret-key-file", "", "`FILE` with the secret key of the domain; a line end after the key is ignored (env "+EnvSecretKeyFile+")")
+}
+
+// SecretKey takes the secret key from the flags or else the environment.
+func (p *Process) SecretKey(f *SecretKeyFlags) (string, error) {
+	switch {
+	case f.Key != "" && f.File != "":
+		return "", Usagef("--secret-key and --secret-key-file: give only one of them")
+	case f.Key != "":
+		return checkSecretKey("--secret-key", f.Key)
+	case f.File != "":
+		return readSecretKey("--secret-key-file", f.File)
+	case p.Env[EnvSecretKey] != "" && p.Env[EnvSecretKeyFile] != "":
+		return "", Usagef("%s and %s: set only one of them", EnvSecretKey, EnvSecretKeyFile)
+	case p.Env[EnvSecretKey] != "":
+		return checkSecretKey(EnvSecretKey, p.Env[EnvSecretKey])
+	case p.Env[EnvSecretKeyFile] != "":
+		return readSecretKey(EnvSecretKeyFile, p.Env[EnvSecretKeyFile])
+	}
+	return "", Usagef("the domain's secret key is missing: --secret-key-file or %s gives it", EnvSecretKey)
+}
+
+// readSecretKey reads a secret key file; setting is what named it. A key may
+// have spaces at its ends; line ends behind it are not of it. A second line is
+// refused: with it, every signature would be wrong.
+func readSecretKey(setting, file string) (string, error) {
+	raw, err := node.ReadSecretFile(file, 2*maxSecretKeyBytes+maxLineEnds)
+	if err != nil {
+		return "", Usagef("%s %w", setting, err)
+	}
+	key := strings.TrimRight(string(raw), "\r\n")
+	if strings.ContainsAny(key, "\r\n") {
+		return "", Usagef("%s %s: has more than one line, must be the key alone; --secret-key takes a key that has line ends", setting, file)
+	}
+	if !utf8.ValidString(key) {
+		return "", Usagef("%s %s: is not UTF-8, as the secretKey of every domain is", setting, file)
+	}
+	return checkSecretKey(setting+" "+file, key)
+}
+
+// checkSecretKey refuses what no domain can have.
+func checkSecretKey(setting, key string) (string, error) {
+	var problem string
+	switch {
+	case key == "":
+		problem = "is empty"
+	case len(key) > maxSecretKeyBytes:
+		problem = fmt.Sprintf("is longer than %d bytes: is it the right one?", maxSecretKeyBytes)
+	default:
+		return key, nil
+	}
+	return "", Usagef("%s: %s", setting, problem)
 }

@@ -1,10 +1,19 @@
 package cli
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
+	"io"
+	"strconv"
 	"strings"
+	"unicode"
 
+	"github.com/mattn/go-runewidth"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/tollgate/tollgate/store/config/spelling"
 )
 
 // FlagJSON asks for JSON, at every command that has an answer.
@@ -77,3 +86,116 @@ func helpCommand(root *cobra.Command) *cobra.Command {
 		},
 	}
 }
+
+// flagError is what is wrong with a flag, with the one that was probably meant.
+func flagError(cmd *cobra.Command, err error) error {
+	var invalid *pflag.InvalidValueError
+	var number *strconv.NumError
+	if errors.As(err, &invalid) && errors.As(err, &number) {
+		want := "a number"
+		if strings.HasPrefix(invalid.GetFlag().Value.Type(), "int") {
+			want = "a whole number"
+		}
+		return Usagef("--%s %s: must be %s", invalid.GetFlag().Name, invalid.GetValue(), want)
+	}
+	var unknown *pflag.NotExistError
+	if !errors.As(err, &unknown) || len(unknown.GetSpecifiedName()) < 2 {
+		return &UsageError{err}
+	}
+	var names []string
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if !f.Hidden {
+			names = append(names, f.Name)
+		}
+	})
+	if near := spelling.Nearest(unknown.GetSpecifiedName(), names); near != "" {
+		return Usagef("%w; did you mean --%s?", err, near)
+	}
+	return &UsageError{err}
+}
+
+// Closest is the name that takes the fewest changes of a letter to become.
+func Closest(name string, names []string) string {
+	best, least := "", len(name)+1
+	for _, candidate := range names {
+		if d := spelling.Distance(name, candidate); d < least {
+			best, least = candidate, d
+		}
+	}
+	return best
+}
+
+// Line ends b with exactly one newline.
+func Line(b []byte) []byte { return append(bytes.TrimRight(b, "\n"), '\n') }
+
+// Table writes rows under a header, in columns as wide as a terminal shows
+// them: a Hangul syllable or a Chinese character takes two places.
+func Table(out io.Writer, header string, rows [][]string) error {
+	lines := [][]string{strings.Split(header, "|")}
+	for _, row := range rows {
+		line := make([]string, len(row))
+		for i := range row {
+			line[i] = Cell(row[i])
+		}
+		lines = append(lines, line)
+	}
+	widths := make([]int, len(lines[0]))
+	for _, line := range lines {
+		for i, text := range line {
+			widths[i] = max(widths[i], displayed.StringWidth(text))
+		}
+	}
+	var b strings.Builder
+	for _, line := range lines {
+		for i, text := range line {
+			b.WriteString(text)
+			if i < len(line)-1 {
+				b.WriteString(strings.Repeat(" ", widths[i]-displayed.StringWidth(text)+2))
+			}
+		}
+		b.WriteByte('\n')
+	}
+	_, err := io.WriteString(out, b.String())
+	return err
+}
+
+// displayed tells how wide text is. It does not look at the locale, so that a
+// table is the same everywhere.
+var displayed = &runewidth.Condition{StrictEmojiNeutral: true}
+
+// Cell is text from elsewhere, fit for a line of a terminal: what is not
+// printable, such as a tab or an escape sequence, is spelled out.
+func Cell(s string) string {
+	if s == "" {
+		return "-"
+	}
+	var b strings.Builder
+	for _, c := range s {
+		if unicode.IsPrint(c) {
+			b.WriteRune(c)
+			continue
+		}
+		quoted := strconv.QuoteRune(c)
+		b.WriteString(quoted[1 : len(quoted)-1])
+	}
+	return b.String()
+}
+
+// YesNo is how tables say it.
+func YesNo(b bool) string {
+	if b {
+		return "yes"
+	}
+	return "no"
+}
+
+// Plural counts things.
+func Plural(n int, thing string) string {
+	if n == 1 {
+		return "1 " + thing
+	}
+	return strconv.Itoa(n) + " " + thing + "s"
+}
+
+// ShellQuote makes one word of s for a POSIX shell.
+func ShellQuote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }

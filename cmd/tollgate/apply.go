@@ -351,3 +351,102 @@ func (ap *applying) describe(p *planned, dryRun bool) {
 		writeChanges(p.Diff, out)
 	}
 }
+
+// runs are what apply does in each region that --admin-url names.
+type runs []*applying
+
+// planAll plans what a folder changes in each region. It changes nothing.
+func (ap *applying) planAll(f directory, prune bool) (all runs, err error) {
+	regions, err := ap.regions(ap.ctx, ap.client)
+	if err != nil {
+		return nil, err
+	}
+	for _, r := range regions {
+		one := &applying{app: ap.app, client: r.client, region: r, ctx: ap.ctx, quiet: ap.quiet, stop: ap.stop, limits: ap.limits}
+		err := one.compare(f.copied(), prune)
+		if err != nil && r.name != "" {
+			err = fmt.Errorf("region %s: %w", r.name, err)
+		}
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, one)
+	}
+	return all, nil
+}
+
+// confirmDeletes names the domains that are to be deleted, and asks.
+func (all runs) confirmDeletes() error {
+	var keys []string
+	for _, ap := range all {
+		for _, p := range ap.plans {
+			if p.Action == actionDelete && !slices.Contains(keys, cli.Cell(p.Key)) {
+				keys = append(keys, cli.Cell(p.Key))
+			}
+		}
+	}
+	if keys == nil {
+		return nil
+	}
+	return all[0].Confirm(fmt.Sprintf("Delete %s, with their quotas: %s?", cli.Plural(len(keys), "domain"), strings.Join(keys, ", ")))
+}
+
+// finish does what is planned in one region after the other, or shows it.
+func (all runs) finish(dryRun bool) error {
+	regions := make([]region, len(all))
+	for i, ap := range all {
+		regions[i] = ap.region
+	}
+	next := 0
+	return inTurn(regions, func(region) error {
+		next++
+		return all[next-1].finish(dryRun)
+	})
+}
+
+// isUpToDate reports whether nothing is to be done.
+func (all runs) isUpToDate() bool {
+	return !slices.ContainsFunc(all, func(ap *applying) bool {
+		return slices.ContainsFunc(ap.plans, func(p *planned) bool { return p.Action != actionNone })
+	})
+}
+
+// sharedURLs reports documents that have the same public URL: only one of them could be live.
+func sharedURLs(plans []*planned) (wrong []error) {
+	files := map[string]string{}
+	for _, p := range plans {
+		for _, u := range p.publicURLs {
+			location := catalog.LocationOf(u)
+			if other := files[location]; other != "" {
+				wrong = append(wrong, fmt.Errorf("%s: has the public URL %s, as %s has: keep one", p.File, cli.Cell(u), other))
+			}
+			files[location] = p.File
+		}
+	}
+	return wrong
+}
+
+// inOrder puts a domain that gives up a public URL before the one that takes it: a deploy of
+// the second would be refused until then. The others stay in their order.
+func inOrder(plans []*planned, live []catalog.Summary) (order []*planned) {
+	owner := map[string]string{} // the live domains by their public URLs
+	for _, d := range live {
+		if d.DeployedRevision != nil {
+			for _, u := range d.PublicURLs {
+				owner[catalog.LocationOf(u)] = d.Key
+			}
+		}
+	}
+	waits := func(p *planned) bool {
+		return slices.ContainsFunc(p.publicURLs, func(u string) bool {
+			other := owner[catalog.LocationOf(u)]
+			return other != p.Key && slices.ContainsFunc(plans, func(q *planned) bool { return q.Key == other })
+		})
+	}
+	for len(plans) > 0 {
+		next := max(0, slices.IndexFunc(plans, func(p *planned) bool { return !waits(p) }))
+		order = append(order, plans[next])
+		plans = slices.Concat(plans[:next], plans[next+1:])
+	}
+	return order
+}

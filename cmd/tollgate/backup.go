@@ -6,16 +6,22 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/tollgate/tollgate/cluster"
+	"github.com/tollgate/tollgate/cluster/pki"
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/store"
 )
 
 func (a *app) backupCommand() *cobra.Command {
@@ -162,4 +168,183 @@ func (a *app) restoreCommand() *cobra.Command {
 	f.add(cmd)
 	cmd.Flags().BoolVar(&confirm, "confirm", false, "replace the domains of the cluster")
 	return cmd
+}
+
+func (a *app) recoverCommand() *cobra.Command {
+	var r recovery
+	var members []string
+	cmd := &cobra.Command{
+		Use:   "recover --data-dir DIR --yes",
+		Short: "Continue with one node after the majority is lost for good",
+		Long: "Let one node continue alone, after the majority of its cluster is lost for good. The node must be stopped.\n" +
+			"Choose the node with the newest log entry: changes that only the other nodes had are lost. Entries of this\n" +
+			"node that a majority never confirmed become valid.\n" +
+			"The command first asks the other members, and refuses if a majority of them answers. The cluster keeps its\n" +
+			"ID. Other nodes must join again with empty data directories. With --members, the named nodes stay members,\n" +
+			"without a vote until they join again, and only the node with the newest data recovers.\n" +
+			"Without --yes, the command only shows what it would do.",
+		Example: "  tollgate recover --data-dir /var/lib/tollgate --yes\n" +
+			"  tollgate recover --data-dir /var/lib/tollgate --members n2=10.0.0.2:7001,n3=10.0.0.3:7001 --yes",
+		Args: cli.Takes(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if r.dataDir == "" {
+				return cli.Usagef("--data-dir is missing: the data directory of the node that is left")
+			}
+			var err error
+			if r.survivors, err = parseMembers(members); err != nil {
+				return err
+			}
+			return a.recover(cmd.Context(), &r)
+		},
+	}
+	cmd.Flags().StringVar(&r.dataDir, "data-dir", "", "`DIR` with the data of the node")
+	cmd.Flags().StringVar(&r.id, "id", "", "`ID` of the node, if its data does not contain it (release 2b1396f)")
+	cmd.Flags().StringSliceVar(&members, "members", nil, "remaining members, `ID=ADDRESS,…`, with the addresses of their cluster ports")
+	cmd.Flags().BoolVar(&r.yes, "yes", false, "recover the node")
+	addKeyFile(cmd, &r.keyFile)
+	return cmd
+}
+
+// recovery is what recover is told.
+type recovery struct {
+	dataDir, id, keyFile string
+	survivors            []store.Server
+	yes                  bool
+}
+
+// parseMembers reads --members.
+func parseMembers(list []string) (members []store.Server, err error) {
+	for _, item := range list {
+		id, addr, ok := strings.Cut(item, "=")
+		if !ok {
+			return nil, cli.Usagef("--members %s: must be ID=ADDRESS, such as n2=10.0.0.2:7001", cli.Cell(item))
+		}
+		if err := cluster.CheckID(id); err != nil {
+			return nil, cli.Usagef("--members %s: the ID %w", cli.Cell(item), err)
+		}
+		if err := cluster.CheckAddress(addr); err != nil {
+			return nil, cli.Usagef("--members %s: the address %w", cli.Cell(item), err)
+		}
+		if slices.ContainsFunc(members, func(m store.Server) bool { return m.ID == id }) {
+			return nil, cli.Usagef("--members: %s is there twice", id)
+		}
+		members = append(members, store.Server{ID: id, Address: addr})
+	}
+	return members, nil
+}
+
+var errNotConfirmed = errors.New("not confirmed")
+
+func (a *app) recover(ctx context.Context, r *recovery) error {
+	key, err := a.clusterKeyOf(r.keyFile)
+	if err != nil {
+		return err
+	}
+	var authority *pki.Authority
+	if key != "" {
+		if authority, err = pki.Derive(key); err != nil {
+			return err
+		}
+	}
+	done, err := store.Recover(r.dataDir, r.id, slog.New(slog.DiscardHandler), func(found store.Recoverable) ([]store.Server, error) {
+		others, err := r.others(found)
+		if err != nil {
+			return nil, err
+		}
+		asked := cluster.Survey(ctx, found.ID, found.Identity, authority, others)
+		a.tell(found, asked)
+		if err := r.reject(found, asked); err != nil {
+			return nil, err
+		}
+		if !r.yes {
+			return nil, errNotConfirmed
+		}
+		return r.survivors, nil
+	})
+	if errors.Is(err, errNotConfirmed) {
+		return cli.Usagef("nothing was changed; --yes does it")
+	}
+	if err != nil {
+		return err
+	}
+	who := "is " + cli.Cell(done.ID) + " alone now"
+	if len(r.survivors) > 0 {
+		who = "has " + cli.Plural(1+len(r.survivors), "member") + " now, of which " + cli.Cell(done.ID) + " votes"
+	}
+	return a.Print(fmt.Appendf(nil, "Cluster %s %s, generation %d, with %s. Start it as before; start the others with --join and empty\ndata directories.\n",
+		cli.Cell(done.ClusterID), who, done.Generation, cli.Plural(done.Domains, "domain")))
+}
+
+// others are the members but this one, where --members or the membership has them. It
+// takes this one out of --members.
+func (r *recovery) others(found store.Recoverable) (others []store.Server, err error) {
+	r.survivors = slices.DeleteFunc(r.survivors, func(m store.Server) bool { return m.ID == found.ID })
+	for _, m := range found.Before {
+		if m.ID == found.ID {
+			continue
+		}
+		for _, s := range r.survivors {
+			if s.ID == m.ID {
+				m.Address = s.Address
+			}
+		}
+		others = append(others, m)
+	}
+	for _, s := range r.survivors {
+		if !slices.ContainsFunc(others, func(m store.Server) bool { return m.ID == s.ID }) {
+			return nil, cli.Usagef("--members: %s is no member of this cluster: the others are %s", s.ID, ids(others))
+		}
+	}
+	return others, nil
+}
+
+func ids(members []store.Server) string {
+	var list []string
+	for _, m := range members {
+		list = append(list, cli.Cell(m.ID))
+	}
+	return strings.Join(list, ", ")
+}
+
+// tell says what there is, and what may be lost.
+func (a *app) tell(found store.Recoverable, asked []cluster.Survivor) {
+	fmt.Fprintf(a.Stderr, "Node %s has the log up to entry %d of term %d. Its cluster has had %s.\n",
+		cli.Cell(found.ID), found.Index, found.Term, cli.Plural(len(found.Before), "member"))
+	var others []store.Server
+	for _, s := range asked {
+		others = append(others, s.Server)
+		if s.Err != nil {
+			fmt.Fprintf(a.Stderr, "%s does not answer: %s\n", cli.Cell(s.ID), cli.Cell(s.Err.Error()))
+		} else {
+			fmt.Fprintf(a.Stderr, "%s answers, and has the log up to entry %d of term %d.\n", cli.Cell(s.ID), s.Index, s.Term)
+		}
+	}
+	if len(others) > 0 {
+		fmt.Fprintf(a.Stderr, "Without %s, what only they had is lost: changes that were answered, and what is used of quotas. What this\nnode has counts from now on, whether or not it was committed. None of them may run, or come back with its data.\n", ids(others))
+	}
+}
+
+// reject says why this node must not recover: a majority is there, or another of the
+// survivors has more.
+func (r *recovery) reject(found store.Recoverable, asked []cluster.Survivor) error {
+	voters, response := 0, []store.Server{}
+	for _, m := range found.Before {
+		if m.Voter {
+			voters++
+		}
+	}
+	for _, s := range asked {
+		if s.Err == nil && s.Voter {
+			response = append(response, s.Server)
+		}
+	}
+	if len(response) > voters/2 {
+		return fmt.Errorf("a majority of the cluster is there: %s answer, of %s. Start this node as before, and nothing is lost", ids(response), cli.Plural(voters, "voter"))
+	}
+	for _, s := range asked {
+		if len(r.survivors) > 0 && s.Ahead(found.Index, found.Term) {
+			return fmt.Errorf("%s has more, up to entry %d of term %d: recover that node", cli.Cell(s.ID), s.Index, s.Term)
+		}
+	}
+	return nil
 }

@@ -1,16 +1,27 @@
 package main
 
 import (
+	"bytes"
+	"cmp"
 	"context"
+	"crypto/tls"
 	"crypto/x509"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
 	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
@@ -106,4 +117,259 @@ func (e *rejectedError) Error() string {
 		text += "; --token-file or " + envToken + " gives it"
 	}
 	return text + placedLines(placed(e.response.Problems, e.document))
+}
+
+// Environment variables of the commands that talk to a node.
+const (
+	envAdminURL       = "TOLLGATE_ADMIN_URL"
+	envAdminCA        = "TOLLGATE_ADMIN_CA"
+	envToken          = "TOLLGATE_TOKEN"
+	envTokenFile      = "TOLLGATE_TOKEN_FILE"
+	envClusterKey     = node.EnvClusterKey
+	envClusterKeyFile = "TOLLGATE_CLUSTER_KEY_FILE"
+)
+
+const (
+	defaultAdminURL = "127.0.0.1:9001"
+	exampleAdminURL = "https://127.0.0.1:9001"
+	// defaultCallTimeout leaves a join, which may take 30 s, its time.
+	defaultCallTimeout = 40 * time.Second
+)
+
+// nodeFlags are the flags of every command that connects to a node.
+type nodeFlags struct {
+	adminURL, adminCA, keyFile string
+	timeout                    time.Duration
+}
+
+func (f *nodeFlags) add(cmd *cobra.Command, timeout time.Duration) {
+	flags := cmd.Flags()
+	flags.StringVar(&f.adminURL, "admin-url", "", "admin `URL` of a node; the command tries several URLs, with commas between them, in turn; it changes each region to which they belong (env "+envAdminURL+", default "+defaultAdminURL+")")
+	flags.StringVar(&f.adminCA, node.AdminCA, "", "PEM `FILE` with the CA certificates to trust; tollgate ca prints that of a cluster (env "+envAdminCA+")")
+	addKeyFile(cmd, &f.keyFile)
+	flags.DurationVar(&f.timeout, "timeout", timeout, "how long to wait for the response of a node")
+}
+
+func addKeyFile(cmd *cobra.Command, into *string) {
+	cmd.Flags().StringVar(into, node.ClusterKeyFile, "", "`FILE` with the key of the cluster, in place of --admin-ca (env "+envClusterKeyFile+" or "+envClusterKey+")")
+}
+
+// clientFlags are the flags of every command that calls a node's admin API.
+type clientFlags struct {
+	nodeFlags
+	token, tokenFile string
+	json             bool
+}
+
+func (f *clientFlags) add(cmd *cobra.Command) {
+	f.nodeFlags.add(cmd, defaultCallTimeout)
+	flags := cmd.Flags()
+	flags.StringVar(&f.token, "token", "", "`TOKEN` for the admin API; other users of this machine can see it, so prefer --token-file (env "+envToken+")")
+	flags.StringVar(&f.tokenFile, "token-file", "", "`FILE` with the token for the admin API (env "+envTokenFile+")")
+	flags.BoolVar(&f.json, cli.FlagJSON, false, "print the JSON response of the node, for scripts")
+}
+
+// client makes the client that flags and environment ask for.
+func (a *app) client(f *clientFlags) (*client, error) {
+	c, err := a.connection(&f.nodeFlags, false)
+	if err != nil {
+		return nil, err
+	}
+	if c.token, err = a.secretOf("--token", f.token, "--token-file", f.tokenFile, envToken, envTokenFile); err != nil {
+		return nil, err
+	}
+	for _, base := range c.urls {
+		if address, plain := strings.CutPrefix(base, "http://"); c.token != "" && plain && !loopbackURL(base) {
+			fmt.Fprintf(a.Stderr, "warning: --admin-url %s: everybody on the way to that machine can read the token; https://%s is safe, if the node has a cluster key\n", base, address)
+		}
+	}
+	return c, nil
+}
+
+// connection makes a client without a token. With lax, a node on this machine
+// is not asked to prove who it is: to derive the cluster's certificate for each
+// health check would cost more than the node takes.
+func (a *app) connection(f *nodeFlags, lax bool) (*client, error) {
+	key, err := a.clusterKeyOf(f.keyFile)
+	if err != nil {
+		return nil, err
+	}
+	ca := cmp.Or(f.adminCA, a.Env[envAdminCA])
+	urls, err := a.adminURLs(f, key != "" || ca != "")
+	if err != nil {
+		return nil, err
+	}
+	if f.timeout <= 0 {
+		return nil, cli.Usagef("--timeout %v: must be more than 0", f.timeout)
+	}
+	trust := &tls.Config{InsecureSkipVerify: true}
+	if slices.ContainsFunc(urls, func(u string) bool { return strings.HasPrefix(u, "https:") && !(lax && loopbackURL(u)) }) {
+		if trust, err = node.AdminTrust(ca, key); err != nil {
+			return nil, &cli.UsageError{Err: err}
+		}
+	}
+	transport := http.DefaultTransport.(*http.Transport).Clone()
+	transport.TLSClientConfig = trust
+	return &client{urls: urls, http: &http.Client{
+		Timeout: f.timeout, Transport: transport,
+		CheckRedirect: api.NoRedirect,
+	}}, nil
+}
+
+// adminURLs reads the list of admin URLs. One without a scheme is https where
+// there is something to know the node by, or where it is on another machine.
+func (a *app) adminURLs(f *nodeFlags, trusts bool) ([]string, error) {
+	name, value := "--admin-url", f.adminURL
+	if value == "" {
+		name, value = envAdminURL, a.Env[envAdminURL]
+	}
+	if value == "" {
+		value = defaultAdminURL
+	}
+	var urls []string
+	for part := range strings.SplitSeq(value, ",") {
+		part = strings.TrimSpace(part)
+		whole := part
+		if part != "" && !strings.Contains(part, "://") {
+			whole = "https://" + part
+			if !trusts && loopbackURL(whole) {
+				whole = "http://" + part
+			}
+		}
+		u, err := url.Parse(whole)
+		if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
+			return nil, cli.Usagef("%s: %q must be HOST:PORT, or an http or https URL such as %s", name, part, exampleAdminURL)
+		}
+		urls = append(urls, strings.TrimRight(whole, "/"))
+	}
+	return urls, nil
+}
+
+// loopbackURL tells whether a URL leads to this machine for sure.
+func loopbackURL(address string) bool {
+	u, err := url.Parse(address)
+	if err != nil {
+		return false
+	}
+	ip, err := netip.ParseAddr(u.Hostname())
+	return strings.EqualFold(u.Hostname(), "localhost") || err == nil && ip.Unmap().IsLoopback()
+}
+
+const (
+	// headStart is how long a node may take to say that it is ready before the next one
+	// is asked, too.
+	headStart = 200 * time.Millisecond
+	// askTimeout bounds that question.
+	askTimeout = time.Second
+)
+
+// inOrder are the URLs with a ready node first. A node that hangs, or that has left its
+// cluster, answers calls late or knows no leader, while the others serve. If no node is
+// ready, those that answer at all come first.
+func (c *client) inOrder(ctx context.Context) []string {
+	if len(c.urls) == 1 {
+		return c.urls
+	}
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	type response struct {
+		url         string
+		ready, came bool
+	}
+	first := func(url string) []string {
+		others := slices.DeleteFunc(slices.Clone(c.urls), func(other string) bool { return other == url })
+		return append([]string{url}, others...)
+	}
+	best := c.urls
+	responses := make(chan response, len(c.urls))
+	waiting := c.urls
+	for open := 0; open > 0 || len(waiting) > 0; {
+		var next <-chan time.Time
+		if len(waiting) > 0 {
+			url := waiting[0]
+			waiting = waiting[1:]
+			open++
+			go func() { // ends with ctx at the latest
+				node := &api.Client{URL: url, HTTP: c.http}
+				_, ready, err := node.Ready(ctx)
+				responses <- response{url, ready, err == nil}
+			}()
+			next = time.After(headStart)
+		}
+		select {
+		case a := <-responses:
+			open--
+			if a.ready {
+				return first(a.url)
+			}
+			if a.came {
+				best = first(a.url)
+			}
+		case <-next:
+		}
+	}
+	return best
+}
+
+// call sends one request and prints the answer: its JSON as it came, or what
+// show makes of it for people.
+func (a *app) call(cmd *cobra.Command, f *clientFlags, rq api.Request, show func(response []byte, out *bytes.Buffer) error) error {
+	return a.callForTag(cmd, f, rq, func(response *api.Answer, out *bytes.Buffer) error { return show(response.Body, out) })
+}
+
+// callForTag is call where the answer's ETag is shown too.
+func (a *app) callForTag(cmd *cobra.Command, f *clientFlags, rq api.Request, show func(response *api.Answer, out *bytes.Buffer) error) error {
+	c, err := a.client(f)
+	if err != nil {
+		return err
+	}
+	if !rq.Reads() {
+		regions, err := a.regions(cmd.Context(), c)
+		if err != nil {
+			return err
+		}
+		if len(regions) > 1 {
+			return cli.Usagef("--admin-url names nodes of %d regions, %s: this command changes one region", len(regions), regionNames(regions))
+		}
+	}
+	return a.ask(cmd.Context(), region{client: c}, f, rq, show)
+}
+
+// ask sends one request to a region and prints the answer.
+func (a *app) ask(ctx context.Context, r region, f *clientFlags, rq api.Request, show func(response *api.Answer, out *bytes.Buffer) error) error {
+	response, err := r.do(ctx, rq)
+	var rejected *rejectedError
+	if f.json && errors.As(err, &rejected) {
+		return errors.Join(err, a.printJSON(r, rejected.response.Body))
+	}
+	if err != nil {
+		return err
+	}
+	if f.json {
+		return a.printJSON(r, response.Body)
+	}
+	if err := a.Print([]byte(r.title())); err != nil { // before the warnings
+		return err
+	}
+	var out bytes.Buffer
+	if err := show(response, &out); err != nil {
+		return err
+	}
+	return a.Print(out.Bytes())
+}
+
+// read decodes an answer of a node.
+func read(response []byte, into any) error {
+	if err := json.Unmarshal(response, into); err != nil {
+		return fmt.Errorf("the node's answer is not what this version of tollgate expects: %w", err)
+	}
+	return nil
+}
+
+// warn lists warnings on stderr: stdout is for what was asked. document is what they are about; nil if
+// it is not known.
+func (a *app) warn(warnings []catalog.Problem, document *overlay.Document) {
+	for _, p := range placed(warnings, document) {
+		fmt.Fprintf(a.Stderr, "warning: %s\n", cli.Cell(p.String()))
+	}
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,14 +10,19 @@ import (
 	"os"
 	"os/signal"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/dev"
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/store"
 )
@@ -183,4 +189,222 @@ func logger(w io.Writer, level, format string) *slog.Logger {
 		return slog.New(slog.NewTextHandler(w, &opts))
 	}
 	return slog.New(slog.NewJSONHandler(w, &opts))
+}
+
+// nodeHelp prints the help of `tollgate node`: an example first, then the settings in their groups.
+func nodeHelp(cmd *cobra.Command, _ []string) {
+	var b strings.Builder
+	fmt.Fprintf(&b, "Example:\n%s\n\n%s\n\nUsage:\n  %s\n\nFlags:\n", cmd.Example, cmd.Long, cmd.UseLine())
+	others := pflag.NewFlagSet("", pflag.ContinueOnError)
+	others.SortFlags = false
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if _, ok := node.SettingNamed(f.Name); !ok {
+			others.AddFlag(f)
+		}
+	})
+	for _, group := range node.SettingGroups {
+		flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+		flags.SortFlags = false
+		for _, name := range group.Names {
+			flags.AddFlag(cmd.Flags().Lookup(name))
+		}
+		fmt.Fprintf(&b, "\n%s:\n%s", group.Title, flags.FlagUsages())
+	}
+	fmt.Fprintf(&b, "\nOther:\n%s", others.FlagUsages())
+	cmd.Print(b.String())
+}
+
+// openNode starts a real node.
+func openNode(ctx context.Context, cfg node.Config) (runningNode, error) {
+	n, err := node.Open(ctx, cfg)
+	if err != nil {
+		return nil, err // not a nil *node.Node in an interface
+	}
+	return n, nil
+}
+
+// flagCheck has a node's settings checked and shown instead of run.
+const flagCheck = "check"
+
+// maskedSecret stands for a secret where settings are shown.
+const maskedSecret = "********"
+
+// checkNode looks for what would keep the node from starting, and prints what it
+// would run with: a file that --config takes, each line with where it comes from.
+func (a *app) checkNode(all *settings, cfg node.Config) error {
+	if err := node.Check(&cfg); err != nil {
+		return &cli.UsageError{Err: headline(err)}
+	}
+	var rows [][2]string
+	widest := 0
+	for _, s := range node.Settings {
+		at, ok := all.given[s.Name]
+		switch {
+		case !ok: // the key came by another way
+			rows = append(rows, [2]string{"# the cluster's key: " + maskedSecret, envClusterKey})
+			continue
+		case s.Value(&cfg) != nil:
+			at.value = s.Value(&cfg) // with what a default follows from
+		}
+		text, err := yamlLine(s, at.value)
+		if err != nil {
+			return err
+		}
+		if text == "" {
+			continue
+		}
+		widest = max(widest, len(text))
+		rows = append(rows, [2]string{text, at.from})
+	}
+	if all.token.from != "" {
+		rows = append(rows, [2]string{"# a former secret: " + maskedSecret, all.token.from})
+	}
+	var out bytes.Buffer
+	for _, row := range rows {
+		fmt.Fprintf(&out, "%-*s  # %s\n", widest, row[0], row[1])
+	}
+	return a.Print(out.Bytes())
+}
+
+// yamlLine is a setting as the configuration file has it, "" where it is empty.
+func yamlLine(s node.Setting, value any) (string, error) {
+	switch v := value.(type) {
+	case nil:
+		return "", nil
+	case string:
+		if v == "" {
+			return "", nil
+		}
+	case []string:
+		if len(v) == 0 {
+			return "", nil
+		}
+		item, err := flowList(v)
+		return s.Name + ": " + item, err
+	case bool:
+	default:
+		value = fmt.Sprint(v) // a duration or a number as people write it
+		return fmt.Sprintf("%s: %s", s.Name, value), nil
+	}
+	line, err := yaml.Marshal(map[string]any{s.Name: value})
+	return string(bytes.TrimSpace(line)), err
+}
+
+// flowList is a list in one line of YAML.
+func flowList(list []string) (string, error) {
+	var node yaml.Node
+	if err := node.Encode(list); err != nil {
+		return "", err
+	}
+	node.Style = yaml.FlowStyle
+	line, err := yaml.Marshal(&node)
+	return string(bytes.TrimSpace(line)), err
+}
+
+// envContainer is set in the image only.
+const envContainer = node.EnvPrefix + "CONTAINER"
+
+// mounted is where a container looks for the document of an API.
+const mounted = "/api.yaml"
+
+// imageVariables are the environment variables of the image itself, as the Dockerfile has
+// them.
+var imageVariables = map[string]string{
+	envContainer:        "true",
+	"TOLLGATE_DATA_DIR": "/data",
+	"TOLLGATE_LISTEN":   ":8001",
+	"TOLLGATE_ADMIN":    ":9001",
+	"TOLLGATE_CLUSTER":  ":7001",
+}
+
+// containerCommand is what a container runs without a command: `dev`, unless anybody has
+// set a variable of Tollgate. A node that lacks a setting must complain, not show a demo.
+func containerCommand(env map[string]string) string {
+	for name, value := range env {
+		if strings.HasPrefix(name, node.EnvPrefix) && value != imageVariables[name] {
+			return "node"
+		}
+	}
+	return "dev"
+}
+
+// inContainer changes what `dev` does in a container: clients are outside of it, and only
+// the volume takes files.
+func inContainer(cfg *dev.Config) {
+	cfg.Public = true
+	cfg.Program = "docker run --rm tollgate"
+	if cfg.DataDir == "" {
+		cfg.DataDir = imageVariables["TOLLGATE_DATA_DIR"]
+	}
+	if _, err := os.Stat(mounted); err == nil && cfg.File == "" {
+		cfg.File = mounted
+	}
+}
+
+// memoryShare is the part of the memory of a container that Go may use. The rest is for what Go
+// does not count, such as the program itself and buffers of the kernel.
+const memoryShare = 0.9
+
+// limitMemory has Go collect garbage before the memory of the cgroup is full: otherwise the
+// kernel ends the node in the middle of a large deploy. GOMEMLIMIT comes first.
+func limitMemory(logger *slog.Logger, limit memlimit.Provider) {
+	_, err := memlimit.Set(memlimit.WithRatio(memoryShare), memlimit.WithProvider(limit))
+	if err != nil && !errors.Is(err, memlimit.ErrNoCgroup) && !errors.Is(err, memlimit.ErrCgroupsNotSupported) {
+		logger.Warn("the memory limit of this container cannot be read; GOMEMLIMIT sets one", "error", err)
+	}
+}
+
+const (
+	// stopTime is how long a stop may take beyond --lame-duck and
+	// --drain-timeout, stopReserve how long before that a process that hangs is
+	// ended.
+	stopTime    = 5 * time.Second
+	stopReserve = 250 * time.Millisecond
+)
+
+// watchdog ends the process, whatever hangs, when it has taken longer to stop
+// than it may: a process that was told to stop must not stay.
+type watchdog struct {
+	app     *app
+	limit   time.Duration
+	running atomic.Pointer[runningNode] // nil while it starts
+
+	mu    sync.Mutex
+	timer *time.Timer
+	over  bool
+}
+
+// begin starts the time that a stop may take.
+func (w *watchdog) begin() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.timer == nil && !w.over {
+		w.timer = time.AfterFunc(w.limit, w.bite)
+	}
+}
+
+func (w *watchdog) bite() {
+	step := "the start"
+	if n := w.running.Load(); n != nil {
+		step = (*n).Stopping()
+	}
+	said := make(chan struct{})
+	go func() {
+		defer close(said)
+		fmt.Fprintf(w.app.Stderr, "tollgate node: the stop hangs at: %s; the process ends without it\n", step)
+	}()
+	select {
+	case <-said:
+	case <-time.After(stopReserve / 2): // it may be the log that hangs
+	}
+	w.app.exit(cli.Failed)
+}
+
+// end is called when the stop is over.
+func (w *watchdog) end() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.over = true; w.timer != nil {
+		w.timer.Stop()
+	}
 }

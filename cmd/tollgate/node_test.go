@@ -3,15 +3,26 @@ package main
 import (
 	"bufio"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
+	"net"
+	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime/debug"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
 
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node"
@@ -288,6 +299,283 @@ func TestSecretsOfAProcess(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, rest := c.exit(t); got != cli.Done || !strings.Contains(rest, "reloading certificates and token files, reopening") {
+		t.Errorf("exit status %d: %s", got, rest)
+	}
+}
+
+// TestNodeCheck: --check prints what the node would run with and where it comes
+// from, as a file that means the same, and starts and writes nothing.
+func TestNodeCheck(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(t.TempDir(), "data")
+	config := writeFile(t, "node.yaml", "id: file\nquota-wait: 3s\nmax-conns: 500\njoin: [\"https://a:1\", \"https://b:2\"]\n")
+	args := []string{"--config", config, "--data-dir", dir, "--body-memory=64MiB"}
+	env := []string{"TOLLGATE_ID=n1", "TOLLGATE_CLUSTER_KEY=" + secret32}
+	got := command{args: append([]string{"node", "--check"}, args...), env: env}.run(t.Context())
+	if got.status != cli.Done || got.err != "" {
+		t.Fatalf("%+v", got)
+	}
+	lines := map[string]string{}
+	for line := range strings.Lines(got.out) {
+		text, from, _ := strings.Cut(strings.TrimRight(line, "\n"), "  # ")
+		lines[strings.TrimSpace(text)] = strings.TrimSpace(from)
+	}
+	for text, from := range map[string]string{
+		"id: n1": "TOLLGATE_ID", "data-dir: " + dir: "--data-dir", "quota-wait: 3s": "quota-wait in " + config,
+		"max-conns: 500": "max-conns in " + config, "max-conns-per-client: 250": "default", "body-memory: 64MiB": "--body-memory",
+		`join: ['https://a:1', 'https://b:2']`: "join in " + config, "bootstrap: false": "default", "log-level: info": "default",
+		"# the cluster's key: ********": "TOLLGATE_CLUSTER_KEY",
+	} {
+		if lines[text] != from {
+			t.Errorf("%q comes from %q, want %q", text, lines[text], from)
+		}
+	}
+	if strings.Contains(got.out, secret32) {
+		t.Errorf("it shows the secret:\n%s", got.out)
+	}
+	if _, err := os.Stat(dir); !os.IsNotExist(err) {
+		t.Errorf("the data directory: %v", err)
+	}
+	// What it prints, given back, means the same.
+	printed := writeFile(t, "printed.yaml", got.out)
+	want, _ := configOf(t, env, args...)
+	again, o := configOf(t, env[1:], "--config", printed)
+	if want == nil || again == nil {
+		t.Fatalf("%+v", o)
+	}
+	again.Logger = want.Logger
+	check(t, again, *want)
+}
+
+// TestNodeCheckFindsFiles: what a node would fail at is found without one.
+func TestNodeCheckFindsFiles(t *testing.T) {
+	t.Parallel()
+	empty := writeFile(t, "empty", "")
+	for args, want := range map[string]string{
+		"--quota-wait 2m":                                            "--quota-wait 2m0s: must be more than 0 and at most 1m0s",
+		"--upstream-ca /nowhere":                                     "--upstream-ca /nowhere: no such file or directory",
+		"--upstream-ca " + empty:                                     "--upstream-ca " + empty + ": holds no certificate (PEM)",
+		"--tls-cert /nowhere":                                        "--tls-cert and --tls-key: give a key for each certificate, in the same order: 1 and 0 are given",
+		"--tls-cert " + empty + " --tls-key /nowhere":                "--tls-key /nowhere: no such file or directory",
+		"--client-ca " + empty:                                       "--client-ca: clients show certificates over TLS only: give --tls-cert and --tls-key too",
+		"--trusted-proxies 10.0.0.0/8 --trusted-proxies 10.0.0.1/33": `--trusted-proxies: "10.0.0.1/33" is neither an address nor a subnet, such as 10.0.0.0/8`,
+		"--proxy-protocol":                                           "--proxy-protocol: only trusted proxies are asked for a PROXY header: give --trusted-proxies too",
+		"--admin-token-file /nowhere":                                "--admin-token-file /nowhere: no such file or directory",
+		"--listen 0.0.0.0:1 --id ../n":                               "the node's settings have 2 problems\n  --id \"../n\": must be 1 to 64 of A-Z a-z 0-9 . _ -\n  --listen 0.0.0.0:1 names no address that others could reach: give --advertise-listen HOST:PORT too",
+	} {
+		got := command{args: words("node --check --id n1 --data-dir /d " + args)}.run(t.Context())
+		if want := (outcome{cli.Usage, "", "tollgate node: " + want + "\nSee: tollgate node --help\n"}); got != want {
+			t.Errorf("%s\n got %+v\nwant %+v", args, got, want)
+		}
+	}
+}
+
+// TestContainer: a container without settings shows an API. With any setting, also a wrong
+// one, the container is a node, as in every release.
+func TestContainer(t *testing.T) {
+	t.Parallel()
+	dockerfile, err := os.ReadFile("../../Dockerfile")
+	if err != nil {
+		t.Fatal(err)
+	}
+	image := regexp.MustCompile(`TOLLGATE_[A-Z_]+=\S+`).FindAllString(string(dockerfile), -1)
+	for setting, want := range map[string]string{
+		"PATH=/bin":                  "dev",
+		"TOLLGATE_ID=":               "dev",
+		"TOLLGATE_ID=n1":             "node",
+		"TOLLGATE_LISTEN=:80":        "node",
+		"TOLLGATE_TOKEN=x":           "node",
+		"TOLLGATE_CLUSTER_KEYFILE=x": "node",
+	} {
+		env := map[string]string{}
+		for _, variable := range append(image, setting) {
+			name, value, _ := strings.Cut(variable, "=")
+			env[name] = value
+		}
+		if got := containerCommand(env); got != want {
+			t.Errorf("with %s, the container runs %s, want %s", setting, got, want)
+		}
+	}
+	got := command{env: append(image, "TOLLGATE_CLUSTER_KEY_FILE=/none")}.run(t.Context())
+	if !strings.HasPrefix(got.err, "tollgate node: --cluster-key-file /none") {
+		t.Errorf("a node without its key: %+v", got)
+	}
+}
+
+// TestLimitMemory: Go stays below the memory of the container, unless GOMEMLIMIT says otherwise.
+func TestLimitMemory(t *testing.T) {
+	before := debug.SetMemoryLimit(-1)
+	defer debug.SetMemoryLimit(before)
+	t.Setenv("GOMEMLIMIT", "1GiB")
+	limitMemory(slog.New(slog.DiscardHandler), memlimit.Limit(1<<32))
+	if got := debug.SetMemoryLimit(-1); got != before {
+		t.Errorf("with GOMEMLIMIT, the limit becomes %d, was %d", got, before)
+	}
+	t.Setenv("GOMEMLIMIT", "")
+	limitMemory(slog.New(slog.DiscardHandler), memlimit.Limit(1<<32))
+	if got, want := debug.SetMemoryLimit(-1), int64(1<<32*9/10); got != want {
+		t.Errorf("the limit is %d, want %d", got, want)
+	}
+}
+
+// TestNotify: systemd hears when a node listens, and when it stops.
+func TestNotify(t *testing.T) {
+	name := filepath.Join(t.TempDir(), "notify")
+	socket, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: name, Net: "unixgram"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer socket.Close()
+	t.Setenv("NOTIFY_SOCKET", name)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	ended := make(chan outcome, 1)
+	go func() { ended <- command{args: nodeArgs, open: opens(&fakeNode{})}.run(ctx) }()
+	for _, want := range []string{"READY=1", "STOPPING=1"} {
+		b := make([]byte, 100)
+		if err := socket.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
+			t.Fatal(err)
+		}
+		n, err := socket.Read(b)
+		if err != nil || string(b[:n]) != want {
+			t.Fatalf("systemd hears %q, %v, want %q", b[:n], err, want)
+		}
+		cancel()
+	}
+	if got := <-ended; got != (outcome{cli.Done, "", ""}) {
+		t.Errorf("%+v", got)
+	}
+}
+
+// realNode are the flags of a node that founds a cluster of its own, and its
+// addresses for clients and for the admin API.
+func realNode(t *testing.T) (flags []string, listen, admin string) {
+	listen, admin = nodetest.FreeAddr(t), nodetest.FreeAddr(t)
+	return []string{"--data-dir", t.TempDir(), "--bootstrap", "--founding-wait", "1ms",
+		"--listen", listen, "--admin", admin, "--cluster", "127.0.0.1:0"}, listen, admin
+}
+
+func waitReady(t *testing.T, admin string) {
+	t.Helper()
+	eventually(t, "the node is ready", func() bool {
+		return command{args: words("ready"), env: []string{"TOLLGATE_ADMIN_URL=" + admin}}.run(t.Context()).status == cli.Done
+	})
+}
+
+// ask calls a domain that there is not, and returns the call's ID.
+func ask(t *testing.T, listen, id string) string {
+	req, err := http.NewRequestWithContext(t.Context(), "GET", "http://"+listen+"/nope/"+id, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	req.Header.Set("X-Request-Id", id)
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		t.Error(err)
+		return ""
+	}
+	_, _ = io.Copy(io.Discard, resp.Body)
+	resp.Body.Close()
+	return resp.Header.Get("X-Request-Id")
+}
+
+// TestAccessLogRotates: whoever renames the access log and sends SIGHUP, as
+// logrotate does, finds a line for every call, under load and behind a stop.
+func TestAccessLogRotates(t *testing.T) {
+	t.Parallel()
+	flags, listen, admin := realNode(t)
+	path := filepath.Join(t.TempDir(), "access.log")
+	c := startChild(t, "real", append(flags, "--access-log", path)...)
+	waitReady(t, admin)
+	var wg sync.WaitGroup
+	var made atomic.Int64
+	done := make(chan struct{})
+	for w := range 4 {
+		wg.Go(func() {
+			for i := 0; ; i++ {
+				select {
+				case <-done:
+					return
+				default:
+					ask(t, listen, fmt.Sprintf("%d-%d", w, i))
+					made.Add(1)
+				}
+			}
+		})
+	}
+	const turns = 5
+	for i := range turns {
+		before := made.Load()
+		eventually(t, "calls are made", func() bool { return made.Load() > before+20 })
+		if err := os.Rename(path, fmt.Sprintf("%s.%d", path, i)); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.cmd.Process.Signal(syscall.SIGHUP); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, "the file is made anew", func() bool { _, err := os.Stat(path); return err == nil })
+	}
+	close(done)
+	wg.Wait()
+	http.DefaultClient.CloseIdleConnections()
+	if err := c.cmd.Process.Signal(syscall.SIGTERM); err != nil {
+		t.Fatal(err)
+	}
+	if got, rest := c.exit(t); got != cli.Done {
+		t.Errorf("exit status %d: %s", got, rest)
+	}
+	files, _ := filepath.Glob(path + "*")
+	lines := int64(0)
+	for _, f := range files {
+		text, err := os.ReadFile(f)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for line := range strings.Lines(string(text)) {
+			if !json.Valid([]byte(line)) || !strings.HasSuffix(line, "}\n") {
+				t.Errorf("%s: %q", f, line)
+			}
+			lines++
+		}
+	}
+	if len(files) != turns+1 || lines != made.Load() {
+		t.Errorf("%d files with %d lines for %d calls", len(files), lines, made.Load())
+	}
+}
+
+// TestAccessLogReaderLeaves: a node whose standard output nobody reads any more
+// goes on, and counts.
+func TestAccessLogReaderLeaves(t *testing.T) {
+	t.Parallel()
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	flags, listen, admin := realNode(t)
+	c := startChildTo(t, w, "real", append(flags, "--access-log", "-")...)
+	w.Close()
+	waitReady(t, admin)
+	ask(t, listen, "read")
+	buf := make([]byte, 4096)
+	if n, err := r.Read(buf); err != nil || !strings.Contains(string(buf[:n]), `"requestId":"read"`) {
+		t.Errorf("read %q, %v", buf[:n], err)
+	}
+	r.Close()
+	eventually(t, "a line is lost", func() bool {
+		ask(t, listen, "lost")
+		resp, err := http.Get("http://" + admin + "/metrics")
+		if err != nil {
+			return false
+		}
+		defer resp.Body.Close()
+		text, _ := io.ReadAll(resp.Body)
+		_, rest, _ := strings.Cut(string(text), `tollgate_access_log_dropped_total{reason="failed"} `)
+		return rest != "" && rest[0] != '0'
+	})
+	if err := c.cmd.Process.Signal(syscall.SIGTERM); err != nil {
+		t.Fatal(err)
+	}
+	if got, rest := c.exit(t); got != cli.Done || !strings.Contains(rest, "the access log cannot be written") {
 		t.Errorf("exit status %d: %s", got, rest)
 	}
 }

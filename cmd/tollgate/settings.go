@@ -1,16 +1,23 @@
 package main
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/spf13/pflag"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node"
+	"github.com/tollgate/tollgate/store/config/spelling"
 )
 
 // flagValue lets a flag be read by its setting (pflag.Value). value is nil
@@ -202,4 +209,233 @@ func (all *settings) config() (node.Config, error) {
 		cfg.Token, err = checkSecret(all.token.from, text)
 	}
 	return cfg, err
+}
+
+// source is one place that settings come from.
+type source struct {
+	// name says how a person there spells a setting.
+	name   func(node.Setting) string
+	values map[string]any
+}
+
+func fromFlags(flags *pflag.FlagSet) source {
+	values := map[string]any{}
+	flags.Visit(func(f *pflag.Flag) {
+		if v, ok := f.Value.(*flagValue); ok {
+			values[f.Name] = v.value
+		}
+	})
+	return source{func(s node.Setting) string { return "--" + s.Name }, values}
+}
+
+// fromEnv reads the settings' variables. An empty one is as good as none.
+func fromEnv(env map[string]string) (source, error) {
+	values := map[string]any{}
+	var errs []error
+	for _, s := range slices.Concat(node.Settings, node.Former) {
+		text := env[s.Env()]
+		if text == "" {
+			continue
+		}
+		value, err := s.Parse(text)
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", s.Env(), err))
+			continue
+		}
+		values[s.Name] = value
+	}
+	return source{node.Setting.Env, values}, errors.Join(errs...)
+}
+
+// configFile is the file to read, "" for none.
+func configFile(flags *pflag.FlagSet, env map[string]string) string {
+	if f := flags.Lookup(flagConfig); f != nil && f.Changed {
+		return f.Value.String()
+	}
+	return strings.TrimSpace(env[node.EnvPrefix+"CONFIG"])
+}
+
+// maxConfigBytes bounds a configuration file: a bigger one is the wrong file.
+const maxConfigBytes = 1 << 20
+
+// fromFile reads a YAML file of settings. A key that is none is refused: a
+// misspelt setting must not quietly keep its default.
+func fromFile(path string) (source, error) {
+	src := source{func(s node.Setting) string { return s.Name + " in " + path }, map[string]any{}}
+	if path == "" {
+		return src, nil
+	}
+	root, err := readYAML(path)
+	if err != nil {
+		return src, fmt.Errorf("--config %w", err)
+	}
+	if root == nil {
+		return src, nil
+	}
+	var errs []error
+	bad := func(where *yaml.Node, format string, args ...any) {
+		errs = append(errs, fmt.Errorf("%s:%d: %s", path, where.Line, fmt.Sprintf(format, args...)))
+	}
+	for i := 0; i+1 < len(root.Content); i += 2 {
+		key, at := root.Content[i], root.Content[i+1]
+		s, known := node.SettingNamed(key.Value)
+		if !known {
+			bad(key, "unknown setting %q%s", key.Value, didYouMean(key.Value))
+			continue
+		}
+		if _, twice := src.values[s.Name]; twice {
+			bad(key, "%s is given twice", s.Name)
+			continue
+		}
+		value, err := fromYAML(s, at)
+		if err != nil {
+			bad(at, "%s %v", s.Name, err)
+			continue
+		}
+		src.values[s.Name] = value
+	}
+	return src, errors.Join(errs...)
+}
+
+// readYAML is the mapping at the root of a file, nil if the file is empty.
+func readYAML(path string) (*yaml.Node, error) {
+	raw, err := node.ReadTextFile(path, maxConfigBytes)
+	if err != nil {
+		return nil, err
+	}
+	if !utf8.Valid(raw) {
+		return nil, fmt.Errorf("%s: is not UTF-8: save it as UTF-8", path)
+	}
+	dec := yaml.NewDecoder(bytes.NewReader(raw))
+	var doc, second yaml.Node
+	if err := dec.Decode(&doc); errors.Is(err, io.EOF) {
+		return nil, nil
+	} else if err != nil {
+		if before, _, found := bytes.Cut(raw, []byte("\u00a0")); found {
+			return nil, fmt.Errorf("%s:%d: has a no-break space, as web pages and word processors write it: put an ordinary space there", path, 1+bytes.Count(before, []byte("\n")))
+		}
+		return nil, fmt.Errorf("%s: is not YAML: %s", path, strings.TrimPrefix(err.Error(), "yaml: "))
+	}
+	if err := dec.Decode(&second); !errors.Is(err, io.EOF) {
+		return nil, fmt.Errorf("%s: must be one YAML document", path)
+	}
+	root := doc.Content[0]
+	if root.Kind == yaml.ScalarNode && root.Tag == "!!null" {
+		return nil, nil
+	}
+	if root.Kind != yaml.MappingNode {
+		return nil, fmt.Errorf("%s: must be lines of \"setting: value\", such as \"id: n1\"", path)
+	}
+	return root, nil
+}
+
+// fromYAML reads the setting from a node of a file. Where text is wanted a
+// number will do: it stands there as it was written.
+func fromYAML(s node.Setting, at *yaml.Node) (any, error) {
+	if at.Kind == yaml.AliasNode {
+		at = at.Alias
+	}
+	if at.Kind == yaml.SequenceNode && s.Kind.IsList() {
+		return listFromYAML(at)
+	}
+	if at.Kind != yaml.ScalarNode {
+		return nil, fmt.Errorf("must be %s, is %s", nounFor(s), nounOf(at))
+	}
+	switch at.Tag {
+	case "!!null":
+		return nil, errors.New("has no value; leave the line out, or give one")
+	case "!!bool":
+		if s.Kind != node.Toggle {
+			return nil, fmt.Errorf("must be %s, is true or false; put it in quotes if it is meant", nounFor(s))
+		}
+	default:
+		if s.Kind == node.Toggle {
+			return nil, fmt.Errorf("must be true or false, is %q", at.Value)
+		}
+	}
+	return s.Parse(at.Value)
+}
+
+func listFromYAML(at *yaml.Node) (any, error) {
+	list := make([]string, len(at.Content))
+	for i, item := range at.Content {
+		if item.Kind != yaml.ScalarNode || item.Tag != "!!str" || item.Value == "" {
+			return nil, fmt.Errorf("must be a list of texts; item %d is none", i+1)
+		}
+		list[i] = item.Value
+	}
+	return list, nil
+}
+
+// nounFor is what the setting wants, in words.
+func nounFor(s node.Setting) string {
+	switch s.Kind {
+	case node.Toggle:
+		return "true or false"
+	case node.Duration:
+		return "a duration such as 2s"
+	case node.Number:
+		return "a whole number"
+	case node.Ratio:
+		return "a number from 0 to 1"
+	case node.Bytes:
+		return "a size such as 10MiB"
+	}
+	if s.Kind.IsList() {
+		return "a list"
+	}
+	return "a text"
+}
+
+func nounOf(node *yaml.Node) string {
+	if node.Kind == yaml.SequenceNode {
+		return "a list"
+	}
+	return "a group of settings"
+}
+
+// didYouMean names the setting that a key is nearest to, or all of them.
+func didYouMean(key string) string {
+	if near := spelling.Nearest(key, node.SettingNames()); near != "" {
+		return fmt.Sprintf("; did you mean %q?", near)
+	}
+	return "; known are " + strings.Join(node.SettingNames(), ", ")
+}
+
+// clientVariables are the environment variables that are none of a node's
+// settings.
+var clientVariables = []string{envAdminURL, envToken, envTokenFile, cli.EnvSecretKey, cli.EnvSecretKeyFile, envContainer}
+
+// serviceVariable matches what Kubernetes tells the containers of a pod of a
+// service that is called tollgate, or tollgate- and something.
+var serviceVariable = regexp.MustCompile(`^TOLLGATE_([A-Z0-9_]+_)?(SERVICE_(HOST|PORT)(_[A-Z0-9_]+)?|PORT(_[0-9]+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?)$`)
+
+// nodeVariables are the environment variables that a node reads.
+func nodeVariables() []string {
+	names := []string{node.EnvPrefix + strings.ToUpper(flagConfig), envClusterKey}
+	for _, s := range node.Settings {
+		names = append(names, s.Env())
+	}
+	return names
+}
+
+// unknownVariables are the variables that look like settings and are none.
+func unknownVariables(env map[string]string) []string {
+	known := append(nodeVariables(), clientVariables...)
+	var unknown []string
+	for name := range env {
+		if strings.HasPrefix(name, node.EnvPrefix) && !slices.Contains(known, name) && !serviceVariable.MatchString(name) {
+			unknown = append(unknown, name)
+		}
+	}
+	slices.Sort(unknown)
+	return unknown
+}
+
+// warnOfEnvironment names what stands in the environment and does nothing
+// there: a misspelt setting must not quietly keep its default.
+func (a *app) warnOfEnvironment(cfg node.Config) {
+	for _, name := range unknownVariables(a.Env) {
+		cfg.Logger.Warn("nothing reads this environment variable", "variable", name, "didYouMean", cli.Closest(name, append(nodeVariables(), clientVariables...)))
+	}
 }

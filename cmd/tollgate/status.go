@@ -317,3 +317,115 @@ func (o *overview) show(out *bytes.Buffer) error {
 	}
 	return nil
 }
+
+func (a *app) certificatesCommand() *cobra.Command {
+	var f clientFlags
+	cmd := &cobra.Command{
+		Use:   "certificates",
+		Short: "List the certificates of the nodes, and orders that have failed",
+		Long: "List the certificates that the nodes show, those that end first at the top, with the next renewal of those that\n" +
+			"the cluster orders itself. Hosts without a certificate, and those whose last order has failed, come first.",
+		Args: cli.Takes(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.CertificatesPath}, func(response []byte, out *bytes.Buffer) error {
+				var all api.Certificates
+				if err := read(response, &all); err != nil {
+					return err
+				}
+				return showCertificates(all, out)
+			})
+		},
+	}
+	f.add(cmd)
+	return cmd
+}
+
+func showCertificates(all api.Certificates, out *bytes.Buffer) error {
+	if len(all.Missing) > 0 {
+		fmt.Fprintf(out, "The list is without the certificates of %s.\n", strings.Join(all.Missing, ", "))
+	}
+	moment := func(at int64) string {
+		if at == 0 {
+			return "-"
+		}
+		return time.Unix(at, 0).UTC().Format(time.RFC3339)
+	}
+	var rows [][]string
+	failed := map[string]api.CertificateOrder{}
+	for _, o := range all.Orders {
+		failed[o.Host] = o
+	}
+	for _, c := range all.Certificates {
+		problem, renews := "", c.RenewsAt
+		if c.RenewsAt != 0 && len(c.Names) > 0 { // ordered by the cluster, for one host
+			o := failed[c.Names[0]]
+			problem, renews = o.Error, max(renews, o.NextAt)
+			delete(failed, c.Names[0])
+		}
+		rows = append(rows, []string{strings.Join(c.Names, ","), c.Issuer, moment(c.EndsAt), moment(renews), c.Use, strings.Join(c.Nodes, ","), problem})
+	}
+	var none [][]string
+	for _, o := range all.Orders {
+		if _, without := failed[o.Host]; without {
+			none = append(none, []string{o.Host, "-", "-", moment(o.NextAt), "clients", "-", cmp.Or(o.Error, "none: it is being ordered")})
+		}
+	}
+	return cli.Table(out, "NAMES|ISSUER|ENDS|RENEWS|USE|NODES|ERROR", append(none, rows...))
+}
+
+// defaultReadyTimeout is what a health check has patience for.
+const defaultReadyTimeout = 3 * time.Second
+
+func (a *app) readyCommand() *cobra.Command {
+	var f nodeFlags
+	cmd := &cobra.Command{
+		Use:   "ready",
+		Short: "Show whether a node is ready, for health checks",
+		Long: "Ask a node whether it is ready, and print its response, a line for each check. The command needs no token, and\n" +
+			"accepts any certificate of a node on this machine, because it exchanges no secrets.\n" +
+			"The exit status is 0 if the node is ready, and 1 if it is not or does not answer.",
+		Args: cli.Takes(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			c, err := a.connection(&f, true)
+			if err != nil {
+				return err
+			}
+			checks, ready, err := c.ready(cmd.Context())
+			if err != nil {
+				return err
+			}
+			if err := a.Print(checks); err != nil {
+				return err
+			}
+			if !ready {
+				return errors.New("the node is not ready")
+			}
+			return nil
+		},
+	}
+	f.add(cmd, defaultReadyTimeout)
+	return cmd
+}
+
+// ready asks the first node that can be reached.
+func (c *client) ready(ctx context.Context) (checks []byte, ready bool, err error) {
+	var text string
+	err = c.each(ctx, c.urls, true, func(node *api.Client) error {
+		text, ready, err = node.Ready(ctx)
+		// A node on this machine is asked without its secrets: whether it has any
+		// is not to be known beforehand.
+		if speaksTLS(err) && loopbackURL(node.URL) {
+			node.URL = "https" + strings.TrimPrefix(node.URL, "http")
+			text, ready, err = node.Ready(ctx)
+		}
+		return err
+	})
+	if err != nil {
+		return nil, false, err
+	}
+	var lines strings.Builder
+	for l := range strings.Lines(text) {
+		lines.WriteString(cli.Cell(strings.TrimRight(l, "\n")) + "\n")
+	}
+	return []byte(lines.String()), ready, nil
+}

@@ -2,17 +2,24 @@ package acme
 
 import (
 	"context"
+	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/base64"
+	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
+	"regexp"
+	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/mholt/acmez/v3"
@@ -137,4 +144,183 @@ func (a *ca) renewal(ctx context.Context, leaf *x509.Certificate) (acmeca.Renewa
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	return a.client().GetRenewalInfo(ctx, leaf)
+}
+
+// ExternalAccount is an account that a customer has at a CA (RFC 8555 7.3.4). The zero value is none.
+type ExternalAccount struct{ eab acmeca.EAB }
+
+// NewExternalAccount returns the account with an ID and a key in base64. CAs show the key in any
+// kind of base64.
+func NewExternalAccount(id, key string) (ExternalAccount, error) {
+	key = strings.TrimRight(strings.NewReplacer("+", "-", "/", "_").Replace(strings.TrimSpace(key)), "=")
+	if raw, err := base64.RawURLEncoding.DecodeString(key); err != nil || len(raw) == 0 {
+		return ExternalAccount{}, errors.New("must have the key that the CA shows, in base64")
+	}
+	return ExternalAccount{acmeca.EAB{KeyID: id, MACKey: key}}, nil
+}
+
+// accountOf returns the account at the CA, and makes it if there is none, or if the CA has
+// forgotten the stored one.
+func (a *ca) accountOf(ctx context.Context, client *acmeca.Client, forgotten bool) (account acmeca.Account, err error) {
+	a.account.Lock()
+	defer a.account.Unlock()
+	location := a.accountLocation()
+	if !forgotten {
+		if account, err = a.stored(location); err == nil && account.Status == acmeca.StatusValid {
+			return account, nil
+		}
+	}
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return account, err
+	}
+	account = acmeca.Account{Contact: []string{"mailto:" + a.c.cfg.Email}, TermsOfServiceAgreed: true, PrivateKey: key}
+	if eab := a.c.cfg.External.eab; eab.KeyID != "" {
+		if err := account.SetExternalAccountBinding(ctx, client, eab); err != nil {
+			return account, fmt.Errorf("the external account: %w", err)
+		}
+	}
+	if account, err = client.NewAccount(ctx, account); err != nil {
+		return account, fmt.Errorf("making an account: %w", err)
+	}
+	registration, err := json.Marshal(account)
+	if err != nil {
+		return account, err
+	}
+	keyDER, err := x509.MarshalECPrivateKey(key)
+	if err != nil {
+		return account, err
+	}
+	sealed, err := a.c.sealAll(map[string][]byte{
+		location + ".json": registration, location + ".key": pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: keyDER}),
+	})
+	if err == nil {
+		_, err = a.c.apply(ctx, sealed...)
+	}
+	return account, err
+}
+
+// stored reads an account from the log.
+func (a *ca) stored(location string) (account acmeca.Account, err error) {
+	registration, err := a.c.open(location + ".json")
+	if err == nil {
+		err = json.Unmarshal(registration, &account)
+	}
+	if err != nil {
+		return account, err
+	}
+	text, err := a.c.open(location + ".key")
+	if err != nil {
+		return account, err
+	}
+	account.PrivateKey, err = readKey(text)
+	return account, err
+}
+
+// readKey reads the key of an account.
+func readKey(text []byte) (crypto.Signer, error) {
+	block, _ := pem.Decode(text)
+	if block == nil {
+		return nil, errors.New("the key of the account is no PEM text")
+	}
+	return x509.ParseECPrivateKey(block.Bytes)
+}
+
+// accountLocation is where the account is in the log. Release dde1f2a finds it there, too. Another
+// external account has another place.
+func (a *ca) accountLocation() string {
+	email := strings.ToLower(a.c.cfg.Email)
+	user, _, _ := strings.Cut(email, "@")
+	if id := a.c.cfg.External.eab.KeyID; id != "" {
+		user += "-" + id
+	}
+	return locationOf(a.c.cfg.CA) + "/users/" + safe(email) + "/" + safe(user)
+}
+
+// locationOf is where values are that belong to a CA.
+func locationOf(directory string) string {
+	name := directory
+	if u, err := url.Parse(directory); err == nil {
+		name = u.Host
+		if path := strings.Trim(strings.ReplaceAll(u.Path, "/", "-"), "-"); path != "" {
+			name += "-" + path
+		}
+	}
+	return "acme/" + safe(name)
+}
+
+var unsafeInLocations = regexp.MustCompile(`[^\w@.-]`)
+
+// safe is a name as certmagic writes it into places, with which release dde1f2a orders.
+func safe(name string) string {
+	name = strings.NewReplacer(" ", "_", "+", "_plus_", "*", "wildcard_", ":", "-", "..", "").Replace(strings.ToLower(name))
+	return unsafeInLocations.ReplaceAllLiteralString(name, "")
+}
+
+// maxLater is the latest time for another attempt that a CA is believed. Let's Encrypt has limits
+// by the week.
+const maxLater = 7 * 24 * time.Hour
+
+// laterError is an error of a CA that does not want to be asked again before a time.
+type laterError struct {
+	error
+	at time.Time
+}
+
+// Unwrap is for errors.As.
+func (e *laterError) Unwrap() error { return e.error }
+
+// heard is the Retry-After of the last response of an order, in Unix milliseconds; 0: the response
+// was no error, or had none. acmez does not tell.
+type heard struct{ at atomic.Int64 }
+
+type heardKey struct{}
+
+// listen returns a context for requests whose Retry-After is heard.
+func listen(ctx context.Context) (context.Context, *heard) {
+	h := &heard{}
+	return context.WithValue(ctx, heardKey{}, h), h
+}
+
+// add adds the time to the error of an order.
+func (h *heard) add(err error) error {
+	if at := h.at.Load(); at > 0 {
+		return &laterError{err, time.UnixMilli(at)}
+	}
+	return err
+}
+
+// patient sends requests to a CA and hears until when the CA wants no others.
+type patient struct {
+	http.RoundTripper
+	clock func() time.Time
+}
+
+// RoundTrip implements http.RoundTripper.
+func (p patient) RoundTrip(r *http.Request) (*http.Response, error) {
+	resp, err := p.RoundTripper.RoundTrip(r)
+	if h, ok := r.Context().Value(heardKey{}).(*heard); ok && err == nil {
+		h.at.Store(0)
+		if resp.StatusCode >= http.StatusBadRequest {
+			if at := retryAfter(resp.Header.Get("Retry-After"), p.clock()); !at.IsZero() {
+				h.at.Store(at.UnixMilli())
+			}
+		}
+	}
+	return resp, err
+}
+
+// retryAfter reads the header: seconds, or a date. It returns the zero time for anything else.
+func retryAfter(text string, now time.Time) time.Time {
+	at, err := http.ParseTime(text)
+	if seconds, notNumber := strconv.ParseUint(text, 10, 31); notNumber == nil {
+		at, err = now.Add(time.Duration(seconds)*time.Second), nil
+	}
+	if err != nil || !at.After(now) {
+		return time.Time{}
+	}
+	if last := now.Add(maxLater); at.After(last) {
+		return last
+	}
+	return at
 }

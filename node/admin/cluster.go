@@ -1,13 +1,20 @@
 package admin
 
 import (
+	"cmp"
+	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"slices"
+	"strings"
+	"sync"
 
+	"github.com/tollgate/tollgate/cluster/regions/link"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/quota"
 )
 
 func (s *server) getCluster(r *request) (any, error) { return s.status(r), nil }
@@ -115,4 +122,194 @@ func merge(first, later []catalog.Problem) []catalog.Problem {
 		}
 	}
 	return all
+}
+
+// Regions is what the admin API needs of its node for the other regions.
+type Regions interface {
+	// Regions returns what this node knows of the others. It needs no quorum.
+	Regions() RegionsReading
+	// RemoveRegion has the cluster wait no longer for what a lost region says. ErrNoRegion is one of its errors.
+	RemoveRegion(ctx context.Context, name string) error
+}
+
+// ErrNoRegion: the cluster knows no region of that name. 404.
+var ErrNoRegion = errors.New("no such region")
+
+// RegionsReading is what a node knows of other regions.
+type RegionsReading struct {
+	quota.RegionsReading
+	// Contacts are those of this node, sorted by region.
+	Contacts []link.Contact
+	// Windows are those of the Conditions, in the same order.
+	Windows []quota.Reading
+}
+
+func (s *server) getRegions(*request) (any, error) {
+	reading := s.Control.Regions()
+	out := api.Regions{Region: reading.Self, Others: []api.Region{}, Conditions: make([]api.SharedCondition, len(reading.Limits))}
+	for _, o := range reading.Others {
+		out.Others = append(out.Others, api.Region{Name: o.Name, Removed: o.Removed, OnTheWay: o.OnTheWay})
+	}
+	for _, c := range reading.Contacts {
+		i, known := slices.BinarySearchFunc(out.Others, c.Region, func(o api.Region, name string) int { return cmp.Compare(o.Name, name) })
+		if !known {
+			out.Others = slices.Insert(out.Others, i, api.Region{Name: c.Region})
+		}
+		o := &out.Others[i]
+		o.Addresses, o.RoundTripMillis, o.Error = c.Addresses, float64(c.RoundTrip.Microseconds())/1000, c.Err
+		if !c.Last.IsZero() {
+			at := c.Last.UTC().Format(timeForm)
+			o.LastContactAt = &at
+		}
+	}
+	for i, c := range reading.Limits {
+		out.Conditions[i] = api.SharedCondition{
+			Domain: c.Domain, Share: c.Share, NextShare: c.Next, WaitsFor: append([]string{}, c.WaitsFor...), Hint: shareHint(reading.Self, &c, out.Others),
+			Condition: newLimit(reading.Windows[i]),
+		}
+	}
+	return out, nil
+}
+
+// shareHint says why the shares of a quota are not as deployed, and what helps. If a region gives no answer, those that
+// answer may wait for it, too.
+func shareHint(self string, c *quota.SharedReading, others []api.Region) string {
+	waitsFor := c.WaitsFor
+	if len(waitsFor) == 0 {
+		if c.Share == 0 && c.Next == 0 && hasUnits(self, &c.Limit) {
+			return fmt.Sprintf("%s: the region has lost its state, or got another name. It has no units of its own until the running window ends, and gets them from other regions", self)
+		}
+		return ""
+	}
+	var silent []string
+	for _, o := range others {
+		if slices.Contains(waitsFor, o.Name) && (o.Error != "" || o.Addresses == nil) {
+			silent = append(silent, o.Name)
+		}
+	}
+	if silent == nil {
+		return fmt.Sprintf("%s: the link works, but the change is not confirmed. If this lasts longer than some seconds, deploy the same document in all regions, and see what `tollgate regions` says there",
+			strings.Join(waitsFor, ", "))
+	}
+	return fmt.Sprintf("%s: no answer. The change waits until the region is back. If it is lost for good, stop all its nodes, and run `tollgate regions remove %s` in each other region",
+		strings.Join(silent, ", "), silent[0])
+}
+
+// hasUnits reports whether a region's part of the maximum is one unit at least.
+func hasUnits(region string, c *quota.Limit) bool {
+	own, all := uint64(0), uint64(0)
+	for _, r := range c.Regions {
+		all += uint64(r.Weight)
+		if r.Name == region {
+			own = uint64(r.Weight)
+		}
+	}
+	return own > 0 && c.Max >= all
+}
+
+func (s *server) removeRegion(r *request) (any, error) {
+	name := r.PathValue("name")
+	err := s.Control.RemoveRegion(r.Context(), name)
+	if errors.Is(err, ErrNoRegion) {
+		return nil, notFound("there is no other region %q", printable(name))
+	} else if err != nil {
+		return nil, err
+	}
+	return api.RemovedRegion{Name: name, Removed: true}, nil
+}
+
+// unknownRegions finds quotas that name a region to which no link leads. They would wait for that region
+// forever.
+func (s *server) unknownRegions(d *catalog.Domain) (problems []catalog.Problem) {
+	reading := sync.OnceValue(s.Control.Regions)
+	eachShared(d, func(c *quota.Limit, path string) {
+		here := reading()
+		for _, r := range c.Regions {
+			known := here.Self == "" || here.Self == r.Name || // without a name, the cluster refuses the quota itself
+				slices.ContainsFunc(here.Others, func(o quota.RegionReading) bool { return o.Name == r.Name }) ||
+				slices.ContainsFunc(here.Contacts, func(o link.Contact) bool { return o.Region == r.Name })
+			if !known {
+				problems = append(problems, catalog.Problem{Path: path + step(r.Name), Message: "is a region to which no --link leads: the quota would wait for it and fail every request. Correct the name, or connect the region first"})
+			}
+		}
+	})
+	return problems
+}
+
+// regionWarnings warns about quotas that give this region no share, or that depend on an unreachable region.
+func (s *server) regionWarnings(d *catalog.Domain) (warnings []catalog.Problem) {
+	reading := sync.OnceValue(s.Control.Regions)
+	eachShared(d, func(c *quota.Limit, path string) {
+		self := reading().Self
+		if self != "" && !slices.ContainsFunc(c.Regions, func(r quota.RegionShare) bool { return r.Name == self }) {
+			warnings = append(warnings, catalog.Problem{Path: path, Message: fmt.Sprintf("gives no share to this region, %s: its calls wait until other regions give units", self)})
+		}
+		here := reading()
+		agreed := slices.ContainsFunc(here.Limits, func(live quota.SharedReading) bool {
+			return live.Domain == d.Key && live.Limit.Equal(*c) && len(live.WaitsFor) == 0
+		})
+		for _, name := range here.unreachable() {
+			effect := "the new limit and shares cannot take effect before it responds, and requests that this region has no units for fail with HTTP 503 (error 50300)"
+			if agreed && (c.RejectAtEnd || !slices.ContainsFunc(c.Regions, func(r quota.RegionShare) bool { return r.Name == name })) {
+				continue
+			} else if agreed {
+				effect = "once this region has used its share, requests fail with HTTP 503 (error 50300) until it responds"
+			}
+			warnings = append(warnings, catalog.Problem{Path: path, Message: fmt.Sprintf("region %s is unreachable: %s; see `tollgate regions`", name, effect)})
+		}
+	})
+	return warnings
+}
+
+// unreachable returns the regions that this node or its leader cannot reach, except for removed ones.
+func (r *RegionsReading) unreachable() (names []string) {
+	for _, o := range r.Others {
+		failing := slices.ContainsFunc(r.Contacts, func(c link.Contact) bool { return c.Region == o.Name && (c.Err != "" || c.Last.IsZero()) })
+		if !o.Removed && (o.Unreachable || failing) {
+			names = append(names, o.Name)
+		}
+	}
+	return names
+}
+
+// eachShared visits the conditions that name regions. path is where the document names them.
+func eachShared(d *catalog.Domain, visit func(c *quota.Limit, path string)) {
+	at := map[string]int{} // conditions so far, by endpoint
+	for _, c := range d.AllLimits() {
+		i := at[c.Endpoint]
+		if at[c.Endpoint]++; len(c.Regions) == 0 {
+			continue
+		}
+		list := quotaPath(&c, d.Product != nil)
+		if d.Product == nil {
+			list += ".usageQuotaBeans"
+		}
+		visit(&c, fmt.Sprintf("%s[%d].regions", list, i))
+	}
+}
+
+// sharedUnits tells what regions have of a condition.
+func sharedUnits(q *quota.Reading) (out api.SharedUnits) {
+	if len(q.Regions) == 0 {
+		return out
+	}
+	out.Regions = map[string]uint32{}
+	for _, r := range q.Regions {
+		out.Regions[r.Name] = r.Weight
+	}
+	if q.RejectAtEnd {
+		out.AtEnd = catalog.AtEndRefuse
+	}
+	if q.WindowEnds == 0 {
+		return out
+	}
+	out.RegionMax, out.CameFrom, out.WentTo = &q.Here, map[string]uint64{}, map[string]uint64{}
+	for _, m := range q.Moves {
+		if m.Units > 0 {
+			out.WentTo[m.Region] = uint64(m.Units)
+		} else if m.Units < 0 {
+			out.CameFrom[m.Region] = uint64(-m.Units)
+		}
+	}
+	return out
 }

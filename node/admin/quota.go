@@ -1,13 +1,23 @@
 package admin
 
 import (
+	"cmp"
+	"context"
 	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/slots"
 )
 
 // timeForm is RFC 3339 with milliseconds, always as many digits.
@@ -148,4 +158,225 @@ func newLimit(q quota.Reading) api.Condition {
 		out.Meter, out.MaxUsageQuota, out.WindowMax, out.Pool = true, 0, nil, 0
 	}
 	return out
+}
+
+// Quotas is what the admin API needs of its node to change running windows. A change
+// returns once all members that answer have applied it.
+type Quotas interface {
+	// Callers reads the conditions of a domain out for one caller each, by what each
+	// tells callers apart by: value says what the caller is to it, nothing where it is
+	// none. Conditions without By are not among them.
+	Callers(ctx context.Context, key string, value func(quota.By) []byte) ([]quota.Reading, error)
+	// Top reads out up to n callers of each condition with By, who have used most or, with
+	// nearest, who have the smallest part of their maximum left.
+	Top(ctx context.Context, key string, n int, nearest bool) ([]quota.CallerReading, error)
+	// InFlight lists the limits of running calls that are live, and how all members use them. missing are
+	// the members that have not answered.
+	InFlight(ctx context.Context, key string) (limits []quota.Limit, uses []slots.Use, missing []string)
+	// ResetQuota ends a running window; AdjustQuota adds to its maximum. value is the
+	// caller's, nil for a condition without By. Errors are quota.ErrNoLimit,
+	// quota.ErrWindow and those of other changes.
+	ResetQuota(ctx context.Context, t quota.Target, value []byte) error
+	AdjustQuota(ctx context.Context, t quota.Target, value []byte, add int64) error
+}
+
+// callerValue is a caller's value as conditions by it count it; ok is false where it can be
+// none.
+func callerValue(by quota.By, caller string) (value []byte, ok bool) {
+	if by != quota.ByIP {
+		return []byte(caller), true
+	}
+	addr, err := netip.ParseAddr(caller)
+	if err != nil {
+		return nil, false
+	}
+	return quota.AddressValue(addr), true
+}
+
+// target reads the body of a reset or an adjustment.
+func (r *request) target(more ...field) (t quota.Target, value []byte, problems []catalog.Problem, err error) {
+	if t.Domain, err = r.domainKey(); err != nil {
+		return t, nil, nil, err
+	}
+	var endpoint, by, caller *string
+	var shadow *bool
+	var window, windowID json.RawMessage
+	fields := append([]field{
+		{"endpoint", &endpoint}, {"window", (*anything)(&window)}, {"by", &by}, {"shadow", &shadow}, {"caller", &caller}, {"windowId", (*anything)(&windowID)},
+	}, more...)
+	if problems, err = r.command(fields...); err != nil {
+		return t, nil, nil, err
+	}
+	bad := func(path, message string) { problems = append(problems, catalog.Problem{Path: path, Message: message}) }
+	if endpoint != nil {
+		t.Name.Endpoint = *endpoint
+	}
+	if by != nil {
+		t.Name.By = quota.By(*by).Stored()
+	}
+	t.Name.Shadow = shadow != nil && *shadow
+	if fault := readWindow(window, &t.Name); fault != "" {
+		bad("$.window", fault)
+	}
+	if len(windowID) > 0 && string(windowID) != "null" {
+		if t.Window, err = strconv.ParseInt(string(windowID), 10, 64); err != nil || t.Window < 1 {
+			bad("$.windowId", "must be the windowId of the read-out, a whole number")
+		}
+	}
+	switch {
+	case t.Name.By == quota.ByAll && caller != nil:
+		bad("$.caller", "needs by: a condition without it counts all callers together")
+	case t.Name.By != quota.ByAll && caller == nil:
+		bad("$.caller", "is missing: must be the caller whose window it is")
+	case caller != nil:
+		var ok bool
+		if value, ok = callerValue(t.Name.By, *caller); !ok {
+			bad("$.caller", "must be an IP address")
+		}
+	}
+	return t, value, problems, nil
+}
+
+// readWindow reads a window: resetTimeSeconds, or a period's unit.
+func readWindow(raw json.RawMessage, name *quota.LimitName) (fault string) {
+	const want = "must be a condition's resetTimeSeconds, or its period's unit"
+	if len(raw) == 0 || string(raw) == "null" {
+		return "is missing: " + want
+	}
+	var unit string
+	if json.Unmarshal(raw, &unit) == nil {
+		var ok bool
+		if name.Period.Unit, ok = quota.ParseUnit(unit); !ok {
+			return want
+		}
+		return ""
+	}
+	seconds, err := strconv.ParseUint(string(raw), 10, 32)
+	if err != nil || seconds == 0 {
+		return want
+	}
+	name.ResetSeconds = uint32(seconds)
+	return ""
+}
+
+func (s *server) resetQuota(r *request) (any, error) {
+	t, value, problems, err := r.target()
+	if err != nil {
+		return nil, err
+	}
+	if problems != nil {
+		return nil, wrong("the reset", problems)
+	}
+	if err := s.Control.ResetQuota(r.Context(), t, value); err != nil {
+		return nil, s.windowError(r, t, value, err)
+	}
+	return api.QuotaChanged{Key: t.Domain, Reset: true}, nil
+}
+
+func (s *server) adjustQuota(r *request) (any, error) {
+	var add json.RawMessage
+	t, value, problems, err := r.target(field{"add", (*anything)(&add)})
+	if err != nil {
+		return nil, err
+	}
+	n, err := strconv.ParseInt(string(add), 10, 64)
+	if err != nil || n == 0 || n > catalog.MaxQuota || n < -catalog.MaxQuota {
+		problems = append(problems, catalog.Problem{Path: "$.add", Message: "must be a whole number from -1000000000000 to 1000000000000 other than 0: what is added to the maximum"})
+	}
+	if problems != nil {
+		return nil, wrong("the adjustment", problems)
+	}
+	if err := s.Control.AdjustQuota(r.Context(), t, value, n); err != nil {
+		return nil, s.windowError(r, t, value, err)
+	}
+	return api.QuotaChanged{Key: t.Domain, Added: n}, nil
+}
+
+func noLimit(key string, err error) error {
+	if errors.Is(err, quota.ErrNoLimit) {
+		return notFound("the domain %q has no quota with this endpoint, window, by and shadow", key)
+	}
+	return noDomain(key, err)
+}
+
+// windowError explains why a reset or an adjustment failed. The state machine only knows digests of callers, so it
+// cannot distinguish a mistyped consumer from one that has not sent a request yet.
+func (s *server) windowError(r *request, t quota.Target, caller []byte, err error) error {
+	// The error may come from the leader, in which case only its text is left.
+	var rejected *Rejection
+	if !errors.As(err, &rejected) || !strings.HasPrefix(rejected.Message, quota.ErrWindow.Error()) {
+		return noLimit(t.Domain, err)
+	}
+	subject := "this quota"
+	switch _, isLabel := t.Name.By.Label(); {
+	case t.Name.By == quota.ByConsumer:
+		if err := s.unknownConsumer(r, t.Domain, string(caller)); err != nil {
+			return err
+		}
+		subject = fmt.Sprintf("the consumer %q", printable(string(caller)))
+	case isLabel:
+		subject = fmt.Sprintf("the value %q of %s", printable(string(caller)), t.Name.By)
+	case t.Name.By != quota.ByAll: // the value of a header may be a credential
+		subject = "this caller"
+	}
+	if t.Window != 0 {
+		return rejection(http.StatusConflict, "window %d is not the current window of %s: run tollgate quota --json to get the current ID", t.Window, subject)
+	}
+	return rejection(http.StatusConflict, "%s has no current window, so nothing was changed: a window opens with the first request that it counts", subject)
+}
+
+// unknownConsumer returns an error if the quotas of an API or product know no consumer by this name. It returns nil
+// if they do, or if that cannot be determined.
+func (s *server) unknownConsumer(r *request, key, name string) error {
+	owner, id, qualified := strings.Cut(name, "/")
+	if !qualified {
+		owner, id = key, name
+	}
+	if _, err := s.Control.Consumer(r.Context(), owner, id); !errors.Is(err, catalog.ErrNoConsumer) && !errors.Is(err, ErrNotFound) {
+		return nil
+	}
+	all, err := s.Control.Domains(r.Context())
+	if err != nil {
+		return nil
+	}
+	hint := fmt.Sprintf("run tollgate consumers %s to list them", printable(owner))
+	for _, d := range all {
+		if qualified || d.Offer == nil || !d.Offer.Takes(key) {
+			continue
+		}
+		if c, err := s.Control.Consumer(r.Context(), d.Key, id); err == nil && c.Former == key {
+			return nil // a consumer that has moved keeps its name
+		} else if err == nil {
+			hint = fmt.Sprintf("for the consumer of the product %q, use the caller %s/%s", d.Key, d.Key, id)
+		}
+	}
+	return notFound("%q has no consumer %q: %s", printable(owner), printable(id), hint)
+}
+
+// inFlight makes the read-out of limits from what all nodes have told. With only, it has the caller whom
+// limits know by this name.
+func inFlight(limits []quota.Limit, uses []slots.Use, only func(quota.By) string) []api.InFlight {
+	list := make([]api.InFlight, len(limits))
+	for i, c := range limits {
+		l := api.InFlight{By: string(c.By), Shadow: c.Shadow, Max: c.Max, WaitMillis: c.Wait}
+		if c.Endpoint != "" {
+			l.Endpoint = &c.Endpoint
+		}
+		for _, u := range uses {
+			if u.Limit != c.Name() || only != nil && c.By != quota.ByAll && u.Caller != only(c.By) {
+				continue
+			}
+			used := api.InUse{Running: u.Running, Waiting: u.Waiting, WaitedSeconds: u.Waited.Seconds()}
+			l.Running, l.Waiting, l.WaitedSeconds = l.Running+used.Running, l.Waiting+used.Waiting, max(l.WaitedSeconds, used.WaitedSeconds)
+			if c.By != quota.ByAll {
+				l.Callers = append(l.Callers, api.PlaceCaller{Caller: u.Caller, Max: u.Max, InUse: used})
+			}
+		}
+		slices.SortFunc(l.Callers, func(a, b api.PlaceCaller) int {
+			return cmp.Or(cmp.Compare(b.Running+b.Waiting, a.Running+a.Waiting), cmp.Compare(a.Caller, b.Caller))
+		})
+		l.Callers = l.Callers[:min(len(l.Callers), maxTop)]
+		list[i] = l
+	}
+	return list
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
+	"strings"
 
 	"github.com/tollgate/tollgate/cluster"
 	"github.com/tollgate/tollgate/store"
@@ -500,4 +501,54 @@ type ExplainRequest struct {
 	URL      string              `json:"url"`
 	Headers  map[string][]string `json:"headers"`
 	ClientIP string              `json:"clientIp,omitempty"`
+}
+
+// FilesHeader names the files that a document comes from, the document first, then those that stand
+// beside it (`--with`). The names are percent-encoded, with commas between them. It is a header because
+// older releases refuse a query that they do not know.
+const FilesHeader = "Tollgate-Files"
+
+func joinFiles(names []string) string {
+	encoded := make([]string, len(names))
+	for i, name := range names {
+		encoded[i] = url.QueryEscape(name)
+	}
+	return strings.Join(encoded, ",")
+}
+
+// SplitFiles gives the names of a FilesHeader, without those that cannot be read.
+func SplitFiles(header string) (names []string) {
+	for encoded := range strings.SplitSeq(header, ",") {
+		if name, err := url.QueryUnescape(strings.TrimSpace(encoded)); err == nil && name != "" {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// A key that a node creates is CreatedKeyStart and CreatedKeyDigits letters and digits.
+const (
+	CreatedKeyStart  = "tg_"
+	CreatedKeyDigits = 43
+	// shownDigits are those that name the key.
+	shownDigits = 8
+)
+
+// CreatedKeyPrefix returns the part of a key that names it; empty if no node has created the key.
+func CreatedKeyPrefix(key string) string {
+	if len(key) != len(CreatedKeyStart)+CreatedKeyDigits {
+		return ""
+	}
+	if prefix := key[:len(CreatedKeyStart)+shownDigits]; IsCreatedKeyPrefix(prefix) {
+		return prefix
+	}
+	return ""
+}
+
+// IsCreatedKeyPrefix reports whether a text is the prefix of a key that a node can have created.
+func IsCreatedKeyPrefix(text string) bool {
+	digits, ok := strings.CutPrefix(text, CreatedKeyStart)
+	return ok && len(digits) == shownDigits && !strings.ContainsFunc(digits, func(r rune) bool {
+		return (r < '0' || r > '9') && (r < 'a' || r > 'z') && (r < 'A' || r > 'Z')
+	})
 }

@@ -6,11 +6,17 @@ package process
 import (
 	"context"
 	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/http"
 	"os"
 	"os/exec"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 )
 
 // Command is what to run.
@@ -201,3 +207,154 @@ func (p *Process) Stop(ctx context.Context) error {
 	}
 	return fmt.Errorf("%s did not stop in good order: %w", p.name, p.Err())
 }
+
+// pollInterval lies between two looks at a state, tryTimeout bounds one look.
+const (
+	pollInterval = 20 * time.Millisecond
+	tryTimeout   = 2 * time.Second
+)
+
+// Await tries until it succeeds, up to a patience. It gives up when ctx ends,
+// and when the process does, whose end is the error then. The context that try
+// gets bounds one attempt. what completes "waited 10s until …".
+func (p *Process) Await(ctx context.Context, timeout time.Duration, what string, try func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	began := time.Now()
+	pause := time.NewTicker(pollInterval)
+	defer pause.Stop()
+	for {
+		attempt, done := context.WithTimeout(ctx, tryTimeout)
+		err := try(attempt)
+		done()
+		if died := p.Err(); died != nil { // what answers is another's, or was its last word
+			return died
+		}
+		if err == nil {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("waited %v until %s: %w; the last of the output of %s:\n%s",
+				time.Since(began).Round(time.Millisecond), what, err, p.name, Tail(p.log))
+		case <-p.done:
+		case <-pause.C:
+		}
+	}
+}
+
+// AwaitListening waits until the process takes connections at a host:port. See
+// Await.
+func (p *Process) AwaitListening(ctx context.Context, timeout time.Duration, address string) error {
+	return p.Await(ctx, timeout, p.name+" listens on "+address, func(ctx context.Context) error {
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+		if err != nil {
+			return err
+		}
+		return conn.Close()
+	})
+}
+
+// AwaitOK waits until a GET of the URL is answered by 200. See Await.
+func (p *Process) AwaitOK(ctx context.Context, timeout time.Duration, url string) error {
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	return p.Await(ctx, timeout, p.name+" answers "+url, func(ctx context.Context) error {
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+		if err != nil {
+			return err
+		}
+		resp, err := client.Do(req)
+		if err != nil {
+			return err
+		}
+		resp.Body.Close()
+		if resp.StatusCode != http.StatusOK {
+			return fmt.Errorf("the answer is %s", resp.Status)
+		}
+		return nil
+	})
+}
+
+// lastLines and lastBytes bound what is shown of a log.
+const (
+	lastLines = 15
+	lastBytes = 8 << 10
+)
+
+// Tail is the last lines of a log, set in.
+func Tail(path string) string {
+	text, err := readLast(path, lastBytes)
+	if err != nil {
+		return "  (its log cannot be read: " + err.Error() + ")"
+	}
+	if strings.TrimSpace(text) == "" {
+		return "  (it wrote nothing)"
+	}
+	lines := strings.Split(strings.TrimRight(text, "\n"), "\n")
+	lines = lines[max(0, len(lines)-lastLines):]
+	return "  " + strings.Join(lines, "\n  ")
+}
+
+func readLast(path string, most int64) (string, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return "", err
+	}
+	raw, err := io.ReadAll(io.NewSectionReader(f, max(0, info.Size()-most), most))
+	return string(raw), err
+}
+
+// Free ports are looked for below those that systems hand out to outgoing
+// connections: such a one could be gone when the child wants it.
+const (
+	lowestPort, highestPort = 10_000, 30_000
+	portAttempts            = 500
+)
+
+// handedOut has the ports that FreePort has given away: the child that it was
+// for may not listen on it yet, or not at this moment.
+var handedOut = struct {
+	sync.Mutex
+	ports map[int]bool
+}{ports: map[int]bool{}}
+
+// FreePort is a TCP port of 10000 to 29999 that nothing listens on at
+// 127.0.0.1. It gives no port twice. Another process may take the port before
+// the child for which it is does; the child then says so.
+func FreePort() (int, error) {
+	handedOut.Lock()
+	defer handedOut.Unlock()
+	var last error
+	for range portAttempts {
+		port := lowestPort + rand.IntN(highestPort-lowestPort)
+		if handedOut.ports[port] {
+			continue
+		}
+		ln, err := net.Listen("tcp", address(port))
+		if err != nil {
+			last = err
+			continue
+		}
+		ln.Close()
+		handedOut.ports[port] = true
+		return port, nil
+	}
+	return 0, fmt.Errorf("found no free port between %d and %d in %d attempts, %d are handed out; the last error: %w",
+		lowestPort, highestPort-1, portAttempts, len(handedOut.ports), last)
+}
+
+// FreeAddress is FreePort's as a host:port of loopback.
+func FreeAddress() (string, error) {
+	port, err := FreePort()
+	if err != nil {
+		return "", err
+	}
+	return address(port), nil
+}
+
+func address(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }

@@ -4,6 +4,7 @@ import (
 	"encoding/csv"
 	"io"
 	"maps"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -65,4 +66,60 @@ func text(s *string) string {
 		return ""
 	}
 	return *s
+}
+
+var (
+	leadingFormula = regexp.MustCompile(`^[ "]*[=+@-]`)
+	signedNumber   = regexp.MustCompile(`^[+-]\d+(\.\d+)?$`)
+	// A spreadsheet that expects another separator splits a cell at semicolons, tabs and line breaks, even between
+	// quotation marks, so a formula can also start after one of those.
+	embeddedFormula = regexp.MustCompile(`([;\t\r\n])([ "]*[=+@-])`)
+	// embeddedEscape matches an embedded formula that has one or more apostrophes in front.
+	embeddedEscape = regexp.MustCompile(`([;\t\r\n])'('*[ "]*[=+@-])`)
+)
+
+// escapeFormulas puts an apostrophe before anything that a spreadsheet would run as a formula. All other text
+// stays as it is, so that a billing program can match it.
+func escapeFormulas(text string) string {
+	if leadingFormula.MatchString(text) && !signedNumber.MatchString(text) {
+		text = "'" + text
+	}
+	return escapeEmbeddedFormulas(text)
+}
+
+// escapeEmbeddedFormulas inserts an apostrophe wherever a later part of the text could become a formula cell.
+func escapeEmbeddedFormulas(text string) string {
+	if !strings.ContainsAny(text, ";\t\r\n") {
+		return text
+	}
+	return embeddedFormula.ReplaceAllString(text, "$1'$2")
+}
+
+// WriteUsage writes usage as CSV for billing programs and spreadsheets.
+func WriteUsage(w io.Writer, u *api.Usage) error {
+	if _, err := io.WriteString(w, "\ufeff"); err != nil {
+		return err
+	}
+	key := u.By
+	if key == "" {
+		key = "domain"
+	}
+	header := []string{key, "units", "lost"}
+	if u.By == "consumer" {
+		header = []string{key, "name", "units", "lost"}
+	}
+	out := csv.NewWriter(w)
+	_ = out.Write(header) // out keeps its first error
+	for _, g := range u.Groups {
+		cells := []string{escapeFormulas(g.Key)}
+		switch u.By {
+		case "":
+			cells[0] = escapeFormulas(u.Domain)
+		case "consumer":
+			cells = append(cells, escapeFormulas(g.Name))
+		}
+		_ = out.Write(append(cells, strconv.FormatInt(g.Units, 10), strconv.FormatInt(g.Lost, 10)))
+	}
+	out.Flush()
+	return out.Error()
 }

@@ -1,17 +1,24 @@
 package dev
 
 import (
+	"bytes"
 	"context"
+	_ "embed"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"time"
 
+	"github.com/tollgate/tollgate/cluster"
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/admin/api"
 )
@@ -117,4 +124,208 @@ func stopNodes(ctx context.Context, nodes []*running) error {
 	}
 	wg.Wait()
 	return errors.Join(errs...)
+}
+
+// The ports of the first node are those that `tollgate node` has by default. The others
+// lie as far from the port for clients as these do.
+const (
+	defaultPort = 8001
+	toAdmin     = 1000  // 9001
+	toCluster   = -1000 // 7001
+	toBackend   = 99    // 8100
+	// nextPorts is the step to other ports where these are taken, attempts how many steps
+	// are tried.
+	nextPorts = 10
+	attempts  = 50
+)
+
+// ports are the listeners of a run, open from the beginning: nobody else can take a port
+// between the look for a free one and its use. A node gets its own through Listen.
+type ports struct {
+	cluster.TCP
+	first   int    // port for clients of the first node
+	moved   string // the address that was taken, where the ports are not the default ones
+	nodes   []addresses
+	backend net.Listener
+
+	open map[string]net.Listener
+}
+
+// addresses are those of a node.
+type addresses struct{ listen, admin, cluster string }
+
+// reserve opens the ports of so many nodes. port is that of the first node for clients, or
+// 0 for the default or the next that is free.
+func reserve(port, nodes int, public, demo bool) (*ports, error) {
+	if port != 0 {
+		p := &ports{first: port}
+		return p, p.openAll(nodes, public, demo, true)
+	}
+	moved := ""
+	for i := range attempts {
+		p := &ports{first: defaultPort + i*nextPorts, moved: moved}
+		err := p.openAll(nodes, public, demo, false)
+		var taken *takenError
+		if !errors.As(err, &taken) {
+			return p, err
+		}
+		if moved == "" {
+			moved = taken.address
+		}
+	}
+	return nil, fmt.Errorf("the ports from %d to %d are taken: --port names another one", defaultPort, defaultPort+attempts*nextPorts)
+}
+
+// takenError says that another program listens at an address.
+type takenError struct{ address string }
+
+func (e *takenError) Error() string {
+	return e.address + " is taken by another program: --port names another port"
+}
+
+// openAll opens the ports, or none. With anyOther, only the ports for clients must be the
+// expected ones.
+func (p *ports) openAll(nodes int, public, demo, anyOther bool) (err error) {
+	p.open = map[string]net.Listener{}
+	defer func() {
+		if err != nil {
+			p.release()
+		}
+	}()
+	host := "127.0.0.1"
+	if public {
+		host = "0.0.0.0"
+	}
+	for i := range nodes {
+		var a addresses
+		if a.listen, err = p.listen(host, p.first+i, false); err != nil {
+			return err
+		}
+		if a.admin, err = p.listen("127.0.0.1", p.first+i+toAdmin, anyOther); err != nil {
+			return err
+		}
+		if a.cluster, err = p.listen("127.0.0.1", p.first+i+toCluster, anyOther); err != nil {
+			return err
+		}
+		p.nodes = append(p.nodes, a)
+	}
+	port := 0 // the backend of an API may have any
+	if demo {
+		port = p.first + toBackend
+	}
+	address, err := p.listen("127.0.0.1", port, true)
+	if err != nil {
+		return err
+	}
+	p.backend, err = p.Listen(address)
+	return err
+}
+
+// listen opens a port and returns its address. With orAny, a port that cannot be had is
+// replaced by any free one.
+func (p *ports) listen(host string, port int, orAny bool) (string, error) {
+	address := net.JoinHostPort(host, strconv.Itoa(port))
+	ln, err := p.TCP.Listen(address)
+	if err != nil && orAny {
+		ln, err = p.TCP.Listen(net.JoinHostPort(host, "0"))
+	}
+	if errors.Is(err, syscall.EADDRINUSE) {
+		return "", &takenError{address}
+	}
+	if err != nil {
+		return "", fmt.Errorf("--port: cannot listen at %s: %w", address, err)
+	}
+	_, number, _ := net.SplitHostPort(ln.Addr().String()) // of a listener
+	address = net.JoinHostPort(host, number)
+	p.open[address] = ln
+	return address, nil
+}
+
+// Listen gives a port away that is open already (cluster.Network).
+func (p *ports) Listen(address string) (net.Listener, error) {
+	ln, ok := p.open[address]
+	if !ok {
+		return p.TCP.Listen(address)
+	}
+	delete(p.open, address)
+	return ln, nil
+}
+
+// release closes the ports that nobody has taken.
+func (p *ports) release() {
+	for _, ln := range p.open {
+		ln.Close()
+	}
+	clear(p.open)
+}
+
+// backendURL is where the backend of the demo API is.
+func (p *ports) backendURL() string { return "http://" + p.backend.Addr().String() }
+
+// url is where clients on this machine call a node.
+func (a addresses) url() string {
+	_, port, _ := net.SplitHostPort(a.listen) // it has been listened at
+	return "http://127.0.0.1:" + port
+}
+
+// petstore is the document of the demo API, for a backend at demoBackend.
+//
+//go:embed petstore.json
+var petstore []byte
+
+const demoBackend = "http://127.0.0.1:8100"
+
+// demoDocument is the document of the demo API, for a backend at url.
+func demoDocument(url string) []byte {
+	return bytes.ReplaceAll(petstore, []byte(demoBackend), []byte(url))
+}
+
+// backend is the server behind the demo API. It tells callers which request has reached it.
+type backend struct {
+	server  *http.Server
+	wg      sync.WaitGroup
+	arrived atomic.Int64
+}
+
+// received is what the backend answers.
+type received struct {
+	// Request counts the requests that have reached the backend.
+	Request int64             `json:"request"`
+	Method  string            `json:"method"`
+	Path    string            `json:"path"` // with the query, as on the request line
+	Headers map[string]string `json:"headers"`
+}
+
+// serveBackend serves until close.
+func serveBackend(ln net.Listener) *backend {
+	b := &backend{}
+	b.server = &http.Server{Handler: b, ReadTimeout: 10 * time.Second, WriteTimeout: 10 * time.Second, IdleTimeout: time.Minute}
+	b.wg.Go(func() { _ = b.server.Serve(ln) }) // ends with close
+	return b
+}
+
+// longestDelay bounds how long a request can have the backend wait.
+const longestDelay = 5 * time.Second
+
+// ServeHTTP answers any request with what has arrived of it. With a query such as delay=2s, it waits first, as
+// a slow backend does.
+func (b *backend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if delay, err := time.ParseDuration(r.URL.Query().Get("delay")); err == nil {
+		select {
+		case <-time.After(min(delay, longestDelay)):
+		case <-r.Context().Done():
+			return
+		}
+	}
+	headers := map[string]string{"Host": r.Host}
+	for name, values := range r.Header {
+		headers[name] = strings.Join(values, ", ")
+	}
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(received{b.arrived.Add(1), r.Method, r.RequestURI, headers}) // the caller may have gone
+}
+
+func (b *backend) close() {
+	b.server.Close()
+	b.wg.Wait()
 }

@@ -150,3 +150,234 @@ func (f *file) key(c *consumer, o *object) {
 		f.report.add(differs, c.subject, "a key ends after %s seconds in Kong, and does not end here", o.text("ttl"))
 	}
 }
+
+// limit is a maximum of calls in a window.
+type limit struct {
+	// plugin is Kong's plugin. A closer plugin of the same name replaces the limit.
+	plugin string
+	// unit is the calendar period; empty: seconds count.
+	unit    string
+	seconds int64
+	by      string
+	max     int64
+}
+
+func (l *limit) sameWindow(o limit) bool {
+	return l.unit == o.unit && l.seconds == o.seconds && l.by == o.by
+}
+
+// limit is the limit as quotas have it.
+func (l *limit) limit() map[string]any {
+	c := map[string]any{"maxUsageQuota": l.max}
+	if l.unit != "" {
+		c["period"] = map[string]any{"unit": l.unit, "timeZone": "UTC"}
+	} else {
+		c["resetTimeSeconds"] = l.seconds
+	}
+	if l.by != "" {
+		c["by"] = l.by
+	}
+	return c
+}
+
+// tighten adds limits to a list. The smaller of two for one window counts.
+func tighten(list []limit, more []limit) []limit {
+	for _, l := range more {
+		if i := slices.IndexFunc(list, l.sameWindow); i < 0 {
+			list = append(list, l)
+		} else if l.max < list[i].max {
+			list[i] = l
+		}
+	}
+	return list
+}
+
+// limitsOf reads the limits of rate-limiting, and of its advanced form. keyed tells whether the
+// consumers are known.
+func (f *file) limitsOf(p *plugin, keyed bool) (list []limit) {
+	c := p.config
+	by := "ip"
+	switch how := or(or(c.text("limit_by"), c.text("identifier")), "consumer"); how {
+	case "consumer", "credential":
+		if keyed {
+			by = "consumer"
+		}
+		if keyed && how == "credential" {
+			f.report.add(differs, p.subject, "the keys of a consumer count together")
+		}
+	case "service":
+		by = ""
+	case "header":
+		by = "header:" + strings.ToLower(c.text("header_name"))
+		f.report.add(differs, p.subject, "requests without the header count together, not by address")
+	case "ip":
+	default:
+		f.report.add(differs, p.subject, "Kong counts by %s, here by address", how)
+	}
+	c.known("policy", "header_name", "path", "fault_tolerant", "hide_client_headers", "redis", "sync_rate", "strategy", "namespace", "dictionary_name",
+		"window_type", "lock_dictionary_name", "retry_after_jitter_max", "disable_penalty", "error_message", "enforce_consumer_groups", "consumer_groups", "error_code",
+		"redis_host", "redis_port", "redis_password", "redis_username", "redis_ssl", "redis_ssl_verify", "redis_server_name", "redis_timeout", "redis_database")
+	for _, unit := range []string{"second", "minute", "hour", "day", "month", "year"} {
+		most := c.number(unit, 0)
+		switch {
+		case most <= 0:
+		case unit == "second":
+			list = append(list, limit{plugin: p.name, seconds: 1, by: by, max: most})
+		case unit == "year":
+			f.report.add(missing, p.subject, "the limit of %d a year: there is no calendar year. A quota with resetTimeSeconds: 31536000 is close", most)
+		default:
+			list = append(list, limit{plugin: p.name, unit: unit, by: by, max: most})
+		}
+	}
+	most, windows := c.list("limit"), c.list("window_size")
+	for i := range min(len(most), len(windows)) {
+		n, ok := numberOf(most[i])
+		seconds, ok2 := numberOf(windows[i])
+		if !ok || !ok2 {
+			c.validationError("limit", fmt.Sprintf("%v in %v s", most[i], windows[i]), "a number in a number of seconds")
+		} else if n > 0 && seconds > 0 {
+			list = append(list, limit{plugin: p.name, seconds: seconds, by: by, max: n})
+		}
+	}
+	if len(list) > 0 {
+		f.report.add(differs, p.subject, "all nodes count together, exactly. Clients get the limits in RateLimit headers only if the quota has \"headers\": true")
+	}
+	return list
+}
+
+// rateLimiting converts the limits of a route. Those for all requests become quotas of the product, if
+// all routes need a key.
+func (f *file) rateLimiting(p *plugin, t *traits, global bool) {
+	list := f.limitsOf(p, t.keyed)
+	if len(list) == 0 {
+		return
+	}
+	t.domain[catalog.PluginErrors] = map[string]any{"statuses": map[string]any{"20004": clampStatus(p.config.number("error_code", 429))}}
+	if global && f.allKeyed && !slices.ContainsFunc(list, func(l limit) bool { return l.by != "consumer" }) {
+		f.shared = tighten(f.shared, list)
+		return
+	}
+	if global {
+		f.report.add(differs, p.subject, "Kong counts over all services, here each document counts alone: the file has routes without key-auth, or another limit than by consumer")
+	}
+	t.limits = tighten(t.limits, list)
+	limits := []any{}
+	for _, l := range t.limits {
+		if i := slices.IndexFunc(f.plans, func(own plan) bool { return own.replaces(l) }); i >= 0 {
+			f.report.add(differs, p.subject, "the limit also holds for consumers with another one, as in the plan %s. Kong uses theirs in its place", f.plans[i].name)
+		}
+		limits = append(limits, l.limit())
+	}
+	t.domain[catalog.PluginUsageQuota] = map[string]any{"usageQuotaBeans": limits, "onUnavailable": "admit"}
+}
+
+func clampStatus(status int64) int64 {
+	if status < 400 || status > 599 {
+		return 429
+	}
+	return status
+}
+
+// open are plugins that refuse no consumer.
+var open = []string{"cors", "correlation-id", "request-transformer", "response-transformer", "request-transformer-advanced", "response-transformer-advanced",
+	"request-size-limiting", "proxy-cache", "proxy-cache-advanced"}
+
+// plan has the limits of a group, or of a single consumer.
+type plan struct {
+	name   string
+	limits []limit
+}
+
+// replaces tells whether the limits of the plan hold in place of l. In Kong, a plugin for a consumer replaces
+// the plugin of the same name for a route, a service or all requests.
+func (p *plan) replaces(l limit) bool {
+	return slices.ContainsFunc(p.limits, func(own limit) bool { return own.plugin == l.plugin })
+}
+
+// readPlans makes plans of the limits of consumers and groups.
+func (f *file) readPlans() {
+	f.planOf = map[*consumer]string{}
+	for _, g := range f.groups {
+		members := slices.DeleteFunc(slices.Clone(f.consumers), func(c *consumer) bool { return !slices.Contains(c.groups, g.name) })
+		limits := f.limitsFor(g.plugins, members...)
+		if fault := catalog.PlanFault(g.name); fault != "" {
+			f.report.add(missing, g.subject, "the plan, because its name %s", fault)
+			continue
+		}
+		f.plans = append(f.plans, plan{g.name, limits})
+		for _, c := range members {
+			if f.planOf[c] != "" {
+				f.report.add(differs, c.subject, "it is in several groups: its plan is %s", f.planOf[c])
+			} else {
+				f.planOf[c] = g.name
+			}
+		}
+	}
+	for _, c := range f.consumers {
+		own := plan{fmt.Sprintf("%.60s", "own-"+c.id), f.limitsFor(c.plugins, c)}
+		if len(own.limits) == 0 {
+			continue
+		}
+		if i := slices.IndexFunc(f.plans, func(p plan) bool { return p.name == f.planOf[c] }); i >= 0 {
+			own.limits = tighten(own.limits, slices.DeleteFunc(slices.Clone(f.plans[i].limits), own.replaces))
+		}
+		f.plans, f.planOf[c] = append(f.plans, own), own.name
+	}
+}
+
+// limitsFor reads the limits in the plugins of some consumers. If another plugin may refuse their requests,
+// they lose their keys.
+func (f *file) limitsFor(list []*plugin, of ...*consumer) (limits []limit) {
+	for _, p := range list {
+		switch {
+		case p.name == "rate-limiting" || p.name == "rate-limiting-advanced":
+			limits = tighten(limits, f.limitsOf(p, true))
+			f.unreadConfig(p)
+		case harmless[p.name] != "":
+			f.report.add(settings, p.subject, "%s", harmless[p.name])
+		case slices.Contains(open, p.name):
+			f.report.add(missing, p.subject, "only limits can be for single consumers")
+		default:
+			f.report.add(rejected, p.subject, "the keys of these consumers are left out, because the plugin may refuse their requests")
+			for _, c := range of {
+				c.keys = nil
+			}
+		}
+	}
+	for i := range limits {
+		limits[i].by = "consumer"
+	}
+	return limits
+}
+
+// quotas are those of the product: the limits for all requests, and those of the plans.
+func (f *file) quotas() (quotas []any) {
+	windows := slices.Clone(f.shared)
+	for _, p := range f.plans {
+		for _, l := range p.limits {
+			if !slices.ContainsFunc(windows, l.sameWindow) {
+				windows = append(windows, limit{"", l.unit, l.seconds, l.by, catalog.MaxQuota})
+			}
+		}
+	}
+	for _, w := range windows {
+		limit, byPlan := w.limit(), map[string]any{}
+		for _, p := range f.plans {
+			most := w.max
+			if p.replaces(w) {
+				most = catalog.MaxQuota
+			}
+			if i := slices.IndexFunc(p.limits, w.sameWindow); i >= 0 {
+				most = min(most, p.limits[i].max)
+			}
+			if most != w.max {
+				byPlan[p.name] = most
+			}
+		}
+		if len(byPlan) > 0 {
+			limit["plans"] = byPlan
+		}
+		quotas = append(quotas, limit)
+	}
+	return quotas
+}

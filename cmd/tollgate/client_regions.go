@@ -1,0 +1,405 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/consumercsv"
+	"github.com/tollgate/tollgate/node"
+	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/store/catalog"
+)
+
+// whoTimeout is how long a node may take to say which cluster it belongs to.
+const whoTimeout = 5 * time.Second
+
+// region is one of the clusters that --admin-url names. Its client knows the URLs of this cluster alone.
+type region struct {
+	*client
+	// name is for people; id is that of the cluster. Both are empty if there is only one region.
+	name, id string
+	// missed is set if this is the only region that responds, and silent addresses may belong to others.
+	missed *missedError
+}
+
+// regionsOf returns the regions that flags and environment name.
+func (a *app) regionsOf(ctx context.Context, f *clientFlags) ([]region, error) {
+	c, err := a.client(f)
+	if err != nil {
+		return nil, err
+	}
+	return a.regions(ctx, c)
+}
+
+// regions groups the URLs by cluster, in the order in which they are given. A change goes to each region.
+func (a *app) regions(ctx context.Context, c *client) ([]region, error) {
+	one := []region{{client: c}}
+	if len(c.urls) == 1 {
+		return one, nil
+	}
+	var list []region
+	var silent, silentURLs []string // addresses without a cluster, with and without the reason
+	named, strange := false, false
+	for i, who := range c.who(ctx) {
+		var rejected *rejectedError
+		switch at := slices.IndexFunc(list, func(r region) bool { return r.id == who.ClusterID }); {
+		case errors.As(who.err, &rejected):
+			return nil, fmt.Errorf("nothing was changed: %s does not say which cluster it belongs to: %w", c.urls[i], who.err)
+		case who.ClusterID == "":
+			silent = append(silent, fmt.Sprintf("%s: %v", c.urls[i], cmp.Or(who.lost, errNoCluster)))
+			silentURLs = append(silentURLs, c.urls[i])
+			strange = strange || isUntrusted(who.lost)
+		case at >= 0:
+			list[at].urls = append(list[at].urls, c.urls[i])
+		default:
+			own := *c
+			own.urls = []string{c.urls[i]}
+			list = append(list, region{client: &own, name: cli.Cell(cmp.Or(who.Region, who.ClusterID)), id: who.ClusterID})
+			named = named || who.Region != ""
+		}
+	}
+	switch {
+	case len(list) > 1 && silent != nil:
+		return nil, fmt.Errorf("nothing was changed: the addresses belong to %d regions, and some do not say to which: repeat the command when they answer, or leave them out\n%s",
+			len(list), strings.Join(silent, "\n"))
+	case named && strange:
+		return nil, fmt.Errorf("nothing was changed: an address may belong to another region than %s, whose certificates are unknown: --%s takes a file with those that `tollgate ca` prints in each region\n%s",
+			list[0].name, node.AdminCA, strings.Join(silent, "\n"))
+	case len(list) > 1:
+		return list, nil
+	case named && silent != nil && !list[0].hasMembersAt(ctx, silentURLs):
+		one[0].missed = &missedError{list[0].name, silent, repeatCure}
+	}
+	return one, nil
+}
+
+// hasMembersAt reports whether every URL is the admin address of one of the cluster's own members.
+func (c *client) hasMembersAt(ctx context.Context, urls []string) bool {
+	ctx, cancel := context.WithTimeout(ctx, whoTimeout)
+	defer cancel()
+	status, err := (&api.Client{URL: c.urls[0], Token: c.token, HTTP: c.http}).Cluster(ctx)
+	return err == nil && !slices.ContainsFunc(urls, func(url string) bool {
+		_, address, _ := strings.Cut(strings.TrimSuffix(url, "/"), "://")
+		return !slices.ContainsFunc(status.Members, func(m api.MemberStatus) bool { return m.AdminAddress == address })
+	})
+}
+
+const repeatCure = "It is safe to repeat the command when the cause is gone."
+
+// missedError reports a command that succeeded in one region while other addresses did not respond.
+type missedError struct {
+	reached string
+	silent  []string
+	cure    string
+}
+
+func (e *missedError) Error() string {
+	return fmt.Sprintf("only region %s was reached; these addresses did not respond and may belong to other regions:\n%s\n%s",
+		e.reached, strings.Join(e.silent, "\n"), e.cure)
+}
+
+// belonging is what a node says of itself. err is its refusal, and lost is why no answer came.
+type belonging struct {
+	api.Self
+	err, lost error
+}
+
+var errNoCluster = errors.New("belongs to no cluster")
+
+// isUntrusted reports whether a connection failed because of the certificate at the other end.
+func isUntrusted(err error) bool {
+	var network *net.OpError
+	var lost *api.LostError
+	return errors.As(err, &lost) && !lost.Sent && !errors.As(err, &network) && !errors.Is(err, context.DeadlineExceeded)
+}
+
+// who asks all nodes at the same time which cluster they belong to.
+func (c *client) who(ctx context.Context) []belonging {
+	ctx, cancel := context.WithTimeout(ctx, whoTimeout)
+	defer cancel()
+	list := make([]belonging, len(c.urls))
+	done := make(chan struct{})
+	for i, url := range c.urls {
+		go func() { // ends with ctx at the latest
+			defer func() { done <- struct{}{} }()
+			self, err := (&api.Client{URL: url, Token: c.token, HTTP: c.http}).Self(ctx)
+			if status := api.StatusOf(err); status == http.StatusUnauthorized || status == http.StatusForbidden {
+				list[i].err = explained(url, err)
+			} else {
+				list[i].Self, list[i].lost = self, err
+			}
+		}()
+	}
+	for range c.urls {
+		<-done
+	}
+	return list
+}
+
+// everywhere sends a request that changes something to each region of --admin-url, one after the other, and shows the answers.
+func (a *app) everywhere(cmd *cobra.Command, f *clientFlags, rq api.Request, show func(response []byte, out *bytes.Buffer) error) error {
+	regions, err := a.regionsOf(cmd.Context(), f)
+	if err != nil {
+		return err
+	}
+	if err := checkIfMatch(regions, rq.IfMatch); err != nil {
+		return err
+	}
+	var missing error
+	had := 0
+	err = inTurn(regions, func(r region) error {
+		err := a.ask(cmd.Context(), r, f, rq, func(response *api.Answer, out *bytes.Buffer) error { return show(response.Body, out) })
+		var rejected *rejectedError
+		if len(regions) > 1 && rq.Method == http.MethodDelete && errors.As(err, &rejected) && rejected.response.Status == http.StatusNotFound {
+			fmt.Fprintf(a.Stderr, "note: region %s has nothing to delete: %s\n", r.name, err)
+			missing = err
+			return nil
+		}
+		if err == nil {
+			had++
+		}
+		return err
+	})
+	if err == nil && had == 0 {
+		return missing
+	}
+	return err
+}
+
+// checkIfMatch refuses an ETag for several regions, because each region has its own.
+func checkIfMatch(regions []region, etag string) error {
+	if len(regions) > 1 && etag != "" && etag != "*" {
+		return cli.Usagef("--if-match: the ETag is that of one region, and --admin-url names %d: change one after the other", len(regions))
+	}
+	return nil
+}
+
+// inTurn changes one region after the other, and stops at the first that refuses. It also fails if a region may
+// have been missed.
+func inTurn(regions []region, do func(region) error) error {
+	for i, r := range regions {
+		if err := do(r); err != nil && len(regions) > 1 {
+			return &partlyError{err, regions, i, repeatCure}
+		} else if err != nil {
+			return err
+		}
+	}
+	if missed := regions[0].missed; missed != nil {
+		return missed
+	}
+	return nil
+}
+
+// partlyError is a change that not all regions have.
+type partlyError struct {
+	err     error
+	regions []region
+	at      int // the region that has refused
+	cure    string
+}
+
+func (e *partlyError) Unwrap() error { return e.err }
+
+// Error says where the change is. Each further line is one fact.
+func (e *partlyError) Error() string {
+	text := fmt.Sprintf("region %s: %s", e.regions[e.at].name, e.err)
+	if e.at > 0 {
+		text += "\nchanged: " + regionNames(e.regions[:e.at])
+	}
+	if rest := e.regions[e.at+1:]; len(rest) > 0 {
+		text += "\nnot asked: " + regionNames(rest)
+	}
+	return text + "\n" + e.cure
+}
+
+func regionNames(list []region) string {
+	names := make([]string, len(list))
+	for i, r := range list {
+		names[i] = r.name
+	}
+	return strings.Join(names, ", ")
+}
+
+// printJSON prints what a region has answered, on a line of its own. If there are several regions, the line
+// says which one it is.
+func (a *app) printJSON(r region, response []byte) error {
+	if r.name == "" {
+		return a.Print(cli.Line(response))
+	}
+	return a.PrintJSON(struct {
+		Region    string          `json:"region"`
+		ClusterID string          `json:"clusterId"`
+		Response  json.RawMessage `json:"answer"`
+	}{r.name, r.id, response})
+}
+
+// title is the line above what people read of a region; empty if there is only one.
+func (r region) title() string {
+	if r.name == "" {
+		return ""
+	}
+	return "Region " + r.name + ":\n"
+}
+
+// givenKey is a key that a region gets, as the admin API takes it. The zero givenKey has the region create one.
+type givenKey struct {
+	SHA256 string `json:"sha256,omitempty"`
+	// Prefix is empty if no region has created the key.
+	Prefix string `json:"prefix,omitempty"`
+}
+
+// name is how the regions call the key.
+func (k givenKey) name() string {
+	digest, err := hex.DecodeString(k.SHA256)
+	if k.Prefix != "" || err != nil || len(digest) != sha256.Size {
+		return k.Prefix
+	}
+	return catalog.DigestPrefix([sha256.Size]byte(digest))
+}
+
+// addKeyEverywhere gives a consumer the same key in several regions. If there is none yet, the first region
+// creates it.
+func (a *app) addKeyEverywhere(ctx context.Context, f *clientFlags, regions []region, domain, consumer string, key givenKey) error {
+	has := map[string]bool{} // regions that have the key, by ID
+	for _, r := range regions {
+		var c api.Consumer
+		response, err := r.do(ctx, api.Request{Method: http.MethodGet, Path: api.ConsumerPath(domain, consumer)})
+		if err == nil {
+			err = read(response.Body, &c)
+		}
+		if err != nil {
+			return fmt.Errorf("nothing was changed: region %s: %w", r.name, err)
+		}
+		has[r.id] = key.SHA256 != "" && slices.ContainsFunc(c.Keys, func(k api.Key) bool { return k.Prefix == key.name() })
+	}
+	created := key.SHA256 == ""
+	err := inTurn(regions, func(r region) error {
+		if has[r.id] {
+			fmt.Fprintf(a.Stderr, "Region %s has the key already.\n", r.name)
+			return nil
+		}
+		body, err := json.Marshal(key)
+		if err != nil {
+			return err
+		}
+		response, err := r.do(ctx, api.Request{Method: http.MethodPost, Path: api.KeysPath(domain, consumer), Body: body})
+		if err != nil {
+			return err
+		}
+		var k api.NewKey
+		if err := read(response.Body, &k); err != nil {
+			return err
+		}
+		if k.Key != "" {
+			key = givenKey{consumercsv.SHA256(k.Key), k.Prefix}
+		}
+		if f.json {
+			return a.printJSON(r, response.Body)
+		}
+		if k.Key != "" {
+			fmt.Fprintf(a.Stderr, "This is the only time that the key is shown:\n")
+			if err := a.Print([]byte(k.Key + "\n")); err != nil {
+				return err
+			}
+		}
+		fmt.Fprintf(a.Stderr, "Region %s: the key is valid on all nodes; its name is %s\n", r.name, cli.Cell(k.Prefix))
+		return nil
+	})
+	var partly *partlyError
+	if created && errors.As(err, &partly) && partly.at > 0 {
+		partly.cure = keyFileCure
+	}
+	return err
+}
+
+const keyFileCure = "Write the key to a file and repeat the command with --key-file FILE, so that all regions have the same key."
+
+// rollBack makes a revision live again in each region that --admin-url names. Regions number their revisions
+// themselves, so the document of the first region decides.
+func (a *app) rollBack(cmd *cobra.Command, f *clientFlags, key string, revision uint64, ifMatch string) error {
+	regions, err := a.regionsOf(cmd.Context(), f)
+	if err != nil {
+		return err
+	}
+	if err := checkIfMatch(regions, ifMatch); err != nil {
+		return err
+	}
+	numbers := map[string]uint64{regions[0].id: revision}
+	if len(regions) > 1 {
+		document, err := regions[0].document(cmd.Context(), key, revision)
+		if err != nil {
+			return fmt.Errorf("nothing was changed: region %s: %w", regions[0].name, err)
+		}
+		for _, r := range regions[1:] {
+			if numbers[r.id], err = r.revisionOf(cmd.Context(), key, document, revision); err != nil {
+				return fmt.Errorf("nothing was changed: region %s: %w", r.name, err)
+			}
+		}
+	}
+	return inTurn(regions, func(r region) error {
+		body, err := json.Marshal(api.RollBack{Revision: numbers[r.id]})
+		if err != nil {
+			return err
+		}
+		return a.ask(cmd.Context(), r, f, deployRequest(key, ifMatch, body), func(response *api.Answer, out *bytes.Buffer) error {
+			return a.showDeployed(response.Body, out)
+		})
+	})
+}
+
+// document returns the document of a revision as JSON, without its secrets.
+func (c *client) document(ctx context.Context, key string, revision uint64) ([]byte, error) {
+	response, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: api.RevisionsPath(key) + "/" + strconv.FormatUint(revision, 10)})
+	if err != nil {
+		return nil, err
+	}
+	return response.Body, nil
+}
+
+// revisionOf returns the number of the revision with a document: the given number if it fits, or else the newest
+// that does.
+func (c *client) revisionOf(ctx context.Context, key string, document []byte, number uint64) (uint64, error) {
+	response, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: api.RevisionsPath(key)})
+	if err != nil {
+		return 0, err
+	}
+	var list []api.Revision
+	if err := read(response.Body, &list); err != nil {
+		return 0, err
+	}
+	var same []uint64
+	for _, r := range list {
+		text, err := c.document(ctx, key, r.Revision)
+		if err != nil {
+			return 0, err
+		}
+		if bytes.Equal(text, document) {
+			if r.Revision == number {
+				return number, nil
+			}
+			same = append(same, r.Revision)
+		}
+	}
+	switch {
+	case same == nil:
+		return 0, fmt.Errorf("no revision has the document of revision %d: roll back each region by a number of its own", number)
+	case len(same) > 1 && bytes.Contains(document, []byte(catalog.SecretPlaceholder)):
+		return 0, fmt.Errorf("the revisions %d and %d may differ in their secrets: roll back each region by a number of its own", same[1], same[0])
+	}
+	return same[0], nil
+}

@@ -1,0 +1,317 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"math"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/store"
+)
+
+func (a *app) membersCommand() *cobra.Command {
+	var f clientFlags
+	cmd := &cobra.Command{
+		Use:   "members",
+		Short: "List the nodes of the cluster",
+		Args:  cli.Takes(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.ClusterPath}, func(response []byte, out *bytes.Buffer) error {
+				status, err := readStatus(response)
+				if err != nil {
+					return err
+				}
+				return showMembers(status, out)
+			})
+		},
+	}
+	f.add(cmd)
+	return cmd
+}
+
+func readStatus(response []byte) (api.ClusterStatus, error) {
+	var status api.ClusterStatus
+	return status, read(response, &status)
+}
+
+func showMembers(status api.ClusterStatus, out *bytes.Buffer) error {
+	leader := "no leader is known"
+	if status.Leader != "" {
+		leader = "leader " + cli.Cell(status.Leader)
+	}
+	fmt.Fprintf(out, "Cluster %s, %s, term %d\n", cli.Cell(status.ClusterID), leader, status.Term)
+	rows := make([][]string, len(status.Members))
+	for i, m := range status.Members {
+		rows[i] = []string{m.ID, m.Role, cli.YesNo(m.Voter), cli.YesNo(m.Reachable), strconv.FormatUint(m.AppliedIndex, 10),
+			m.ProxyAddress, m.AdminAddress, m.ClusterAddress, m.Version, strconv.FormatUint(uint64(m.Rules), 10)}
+	}
+	// Scripts count columns: new ones stand at the end.
+	if err := cli.Table(out, "ID|ROLE|VOTER|REACHABLE|APPLIED|PROXY|ADMIN|CLUSTER|VERSION|RULES", rows); err != nil {
+		return err
+	}
+	out.WriteString(upgrade(status.Members))
+	return nil
+}
+
+// upgrade says how far a rolling upgrade is; "" if all members run one version.
+func upgrade(members []api.MemberStatus) string {
+	nodes := map[string][]string{} // by version
+	var versions []string
+	latest, oldest := uint64(0), uint64(math.MaxUint64)
+	for _, m := range members {
+		if m.Version == "" { // it does not answer
+			continue
+		}
+		if nodes[m.Version] == nil {
+			versions = append(versions, m.Version)
+		}
+		nodes[m.Version] = append(nodes[m.Version], cli.Cell(m.ID))
+		latest, oldest = max(latest, uint64(m.Rules)), min(oldest, uint64(m.Rules))
+	}
+	if len(versions) < 2 {
+		return ""
+	}
+	slices.Sort(versions)
+	parts := make([]string, len(versions))
+	for i, v := range versions {
+		parts[i] = fmt.Sprintf("%s on %s", cli.Cell(v), strings.Join(nodes[v], ", "))
+	}
+	text := "An upgrade is under way: " + strings.Join(parts, "; ") + ".\n"
+	if oldest < latest {
+		text += "Until all nodes run the newest of these versions, what only it can do gets 409.\n"
+	}
+	return text
+}
+
+func (a *app) joinCommand() *cobra.Command {
+	var f clientFlags
+	var m store.Member
+	var nonvoter bool
+	cmd := &cobra.Command{
+		Use:   "join ID --cluster-address HOST:PORT --admin-address HOST:PORT --proxy-address HOST:PORT",
+		Short: "Add a running node to the cluster",
+		Long:  "Add a running node to the cluster. A node with --join does this itself; use the command for a node without it.",
+		Args:  cli.Takes("ID"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			m.ID, m.Voter = args[0], !nonvoter
+			var missing []string
+			for _, name := range []string{"cluster-address", "admin-address", "proxy-address"} {
+				if cmd.Flags().Lookup(name).Value.String() == "" {
+					missing = append(missing, "--"+name)
+				}
+			}
+			if missing != nil {
+				return cli.Usagef("%s must be given: the addresses where the other nodes and clients reach %s", strings.Join(missing, ", "), cli.Cell(m.ID))
+			}
+			return a.change(cmd, &f, api.JoinPath, m, func(api.ClusterStatus) string {
+				return cli.Cell(m.ID) + " is a member of the cluster"
+			})
+		},
+	}
+	f.add(cmd)
+	flags := cmd.Flags()
+	flags.StringVar(&m.ClusterAddress, "cluster-address", "", "`HOST:PORT` of the node for other nodes")
+	flags.StringVar(&m.AdminAddress, "admin-address", "", "`HOST:PORT` of the admin API of the node")
+	flags.StringVar(&m.ProxyAddress, "proxy-address", "", "`HOST:PORT` of the node for clients")
+	flags.BoolVar(&nonvoter, "nonvoter", false, "add the node without a vote")
+	return cmd
+}
+
+func (a *app) leaveCommand() *cobra.Command {
+	var f clientFlags
+	cmd := &cobra.Command{
+		Use:   "leave ID",
+		Short: "Remove a node from the cluster",
+		Args:  cli.Takes("ID"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return a.change(cmd, &f, api.LeavePath, api.MemberID{ID: args[0]}, func(api.ClusterStatus) string {
+				return cli.Cell(args[0]) + " has left the cluster"
+			})
+		},
+	}
+	f.add(cmd)
+	return cmd
+}
+
+func (a *app) transferCommand() *cobra.Command {
+	var f clientFlags
+	cmd := &cobra.Command{
+		Use:   "transfer [ID]",
+		Short: "Make another node the leader",
+		Args:  cli.Takes("[ID]"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var body api.MemberID
+			if len(args) == 1 {
+				body.ID = args[0]
+			}
+			return a.change(cmd, &f, api.TransferPath, body, func(status api.ClusterStatus) string {
+				if status.Leader == "" {
+					return "leadership was handed over; the new leader is not known yet"
+				}
+				return "the leader is " + cli.Cell(status.Leader)
+			})
+		},
+	}
+	f.add(cmd)
+	return cmd
+}
+
+// change sends a command of the cluster and says in a sentence what it did.
+func (a *app) change(cmd *cobra.Command, f *clientFlags, path string, body any, sentence func(api.ClusterStatus) string) error {
+	raw, err := json.Marshal(body)
+	if err != nil {
+		return err
+	}
+	return a.call(cmd, f, api.Request{Method: http.MethodPost, Path: path, Body: raw}, func(response []byte, out *bytes.Buffer) error {
+		status, err := readStatus(response)
+		if err != nil {
+			return err
+		}
+		out.WriteString(sentence(status) + "\n")
+		return nil
+	})
+}
+
+func (a *app) regionsCommand() *cobra.Command {
+	var f clientFlags
+	cmd := &cobra.Command{
+		Use:   "regions",
+		Short: "Show the regions that share quotas, and what belongs to each",
+		Long: "Show the other regions with the last contact, and the quotas that the regions share: the share of this region,\n" +
+			"the units that came from others or went there, and the regions that have not confirmed a change yet.",
+		Args: cli.Takes(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.RegionsPath}, showRegions)
+		},
+	}
+	f.add(cmd)
+	cmd.AddCommand(a.removeRegionCommand())
+	return cmd
+}
+
+func showRegions(response []byte, out *bytes.Buffer) error {
+	var all api.Regions
+	if err := read(response, &all); err != nil {
+		return err
+	}
+	if all.Region == "" {
+		out.WriteString("This cluster shares no quotas with other regions; --region and --link of its nodes change that.\n")
+		return nil
+	}
+	fmt.Fprintf(out, "Region %s\n", cli.Cell(all.Region))
+	rows := make([][]string, len(all.Others))
+	for i, o := range all.Others {
+		state, last, trip := "linked", "", ""
+		switch {
+		case o.Removed:
+			state = "removed"
+		case o.Error != "":
+			state = "NO ANSWER: " + o.Error
+		case o.Addresses == nil:
+			state = "NO --link LEADS THERE"
+		}
+		if o.LastContactAt != nil {
+			last = *o.LastContactAt
+		}
+		if o.RoundTripMillis > 0 {
+			trip = fmt.Sprintf("%.1f ms", o.RoundTripMillis)
+		}
+		rows[i] = []string{o.Name, last, trip, strconv.FormatUint(o.OnTheWay, 10), state}
+	}
+	if err := cli.Table(out, "OTHER REGION|LAST CONTACT|ROUND TRIP|ON THE WAY|STATE", rows); err != nil {
+		return err
+	}
+	if len(all.Conditions) == 0 {
+		out.WriteString("\nNo quota that is live names regions.\n")
+		return nil
+	}
+	out.WriteString("\n")
+	rows = make([][]string, len(all.Conditions))
+	for i, c := range all.Conditions {
+		rows[i] = []string{c.Domain, endpointOf(c.Endpoint), whose(&c.Condition), per(&c.Condition), strconv.FormatUint(c.MaxUsageQuota, 10), weights(c.Regions),
+			strconv.FormatUint(c.Share, 10), strconv.FormatUint(c.NextShare, 10), strings.Join(c.WaitsFor, ", ")}
+	}
+	if err := cli.Table(out, "DOMAIN|ENDPOINT|BY|PER|MAX|REGIONS|SHARE HERE|NEXT WINDOW|WAITS FOR", rows); err != nil {
+		return err
+	}
+	var said []string
+	for _, c := range all.Conditions {
+		if c.Hint != "" && !slices.Contains(said, c.Hint) {
+			said = append(said, c.Hint)
+			fmt.Fprintf(out, "\n%s\n", cli.Cell(c.Hint))
+		}
+	}
+	return nil
+}
+
+// weights lists regions with their weights, such as "ap 1, eu 2".
+func weights[N uint32 | uint64](of map[string]N) string {
+	var list []string
+	for _, name := range slices.Sorted(maps.Keys(of)) {
+		list = append(list, fmt.Sprintf("%s %d", name, of[name]))
+	}
+	return strings.Join(list, ", ")
+}
+
+// showShared shows what belongs to this region of the quotas that regions share.
+func showShared(q *api.Quota, out *bytes.Buffer) error {
+	var rows [][]string
+	for _, c := range q.Conditions {
+		if c.Regions == nil {
+			continue
+		}
+		here := ""
+		if c.RegionMax != nil {
+			here = strconv.FormatUint(*c.RegionMax, 10)
+		}
+		end := "asks the others"
+		if c.AtEnd != "" {
+			end = "refuses"
+		}
+		rows = append(rows, []string{endpointOf(c.Endpoint), whose(&c), per(&c), weights(c.Regions), here, weights(c.CameFrom), weights(c.WentTo), end})
+	}
+	if rows == nil {
+		return nil
+	}
+	out.WriteString("\n")
+	return cli.Table(out, "SHARED QUOTA|BY|PER|REGIONS|HERE NOW|CAME FROM|WENT TO|AT THE END", rows)
+}
+
+func (a *app) removeRegionCommand() *cobra.Command {
+	var f clientFlags
+	var yes bool
+	cmd := &cobra.Command{
+		Use:   "remove NAME",
+		Short: "Go on without a region that is lost",
+		Long: "Go on without a region that is lost: changes of quotas no longer wait for it. All its nodes must be stopped, or\n" +
+			"else the regions together can admit more than the maximum. Run the command in each other region, or name all of\n" +
+			"them in --admin-url. Then deploy the quotas without the region, so that the others get its share. A region that\n" +
+			"answers cannot be removed.",
+		Example: "  tollgate regions remove ap",
+		Args:    cli.Takes("NAME"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			name := cli.Cell(args[0])
+			if !yes {
+				if err := a.Confirm(fmt.Sprintf("Remove the region %s? All its nodes must be stopped.", name)); err != nil {
+					return err
+				}
+			}
+			return a.everywhere(cmd, &f, api.Request{Method: http.MethodDelete, Path: api.RegionPath(args[0])}, func(_ []byte, out *bytes.Buffer) error {
+				fmt.Fprintf(out, "%s: removed; no change waits for it any more\n", name)
+				return nil
+			})
+		},
+	}
+	f.add(cmd)
+	cmd.Flags().BoolVar(&yes, "yes", false, "remove the region without asking")
+	return cmd
+}

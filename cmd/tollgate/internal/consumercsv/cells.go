@@ -1,0 +1,422 @@
+// Package consumercsv reads and writes lists of customers with the keys that they have: the tables
+// that people keep in spreadsheets.
+package consumercsv
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/store/catalog"
+)
+
+const month = `(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*`
+
+// A spreadsheet takes some text for something else: a formula, a number, a date, a truth value or an error. An
+// apostrophe in front has it stay text.
+var (
+	taken = regexp.MustCompile(`(?is)^([=+@\t\r-].*|[\d\s.,:/%'-]*\d[\d\s.,:/%e+'-]*|true|false|(?-i:#[A-Z/0]+[!?]?|#{3,}|Err:\d+)|` +
+		`\d+[\s./-]*` + month + `([\s./-]*\d+)*|` + month + `([\s./,-]*\d+)+)$`)
+	protected = regexp.MustCompile(`^'+`)
+	// formulaOfText is how other programs keep a spreadsheet from changing a text: ="0017".
+	formulaOfText = regexp.MustCompile(`^="((?:[^"]|"")*)"$`)
+)
+
+// protect is text as it stands in a file for a spreadsheet; unprotect is its inverse.
+func protect(text string) string {
+	if strings.Contains(text, "'") { // unprotect must not mistake the text's own apostrophes for escapes
+		text = embeddedEscape.ReplaceAllString(text, "$1''$2")
+	}
+	switch text = escapeEmbeddedFormulas(text); {
+	case isPadded(text):
+		return "'" + text + "'"
+	case taken.MatchString(protected.ReplaceAllString(text, "")):
+		return "'" + text
+	}
+	return text
+}
+
+func unprotect(cell string) string {
+	rest, marked := strings.CutPrefix(cell, "'")
+	switch {
+	case marked && strings.HasSuffix(rest, "'") && isPadded(rest):
+		cell = rest[:len(rest)-1]
+	case marked && taken.MatchString(protected.ReplaceAllString(rest, "")):
+		cell = rest
+	case strings.HasPrefix(cell, `="`):
+		if m := formulaOfText.FindStringSubmatch(cell); m != nil {
+			return strings.ReplaceAll(m[1], `""`, `"`)
+		}
+	}
+	if !strings.Contains(cell, "'") {
+		return cell
+	}
+	return embeddedEscape.ReplaceAllString(cell, "$1$2")
+}
+
+// isPadded reports whether text, apart from apostrophes around it, would lose characters to trim.
+func isPadded(text string) bool {
+	text = strings.Trim(text, "'")
+	return trim(text) != text
+}
+
+// maxShownRunes bounds the values that messages quote.
+const maxShownRunes = 60
+
+func shorten(value string) string {
+	n := 0
+	for i := range value {
+		if n++; n > maxShownRunes {
+			return value[:i] + "…"
+		}
+	}
+	return value
+}
+
+// quoted formats a value for a message.
+func quoted(value string) string { return strconv.Quote(shorten(value)) }
+
+// trim removes what nobody sees around the text of a cell.
+func trim(cell string) string {
+	return strings.TrimFunc(cell, func(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) })
+}
+
+var (
+	// rounded is a long number that a spreadsheet has shortened, such as 1.23E+11. A hexadecimal key can
+	// look like one, but has no sign and no point: 5e83596334400305.
+	rounded = regexp.MustCompile(`^\d([.,]\d+)?[eE][+-]\d{1,3}$|^\d[.,]\d+[eE]\d{1,3}$`)
+	// grouped is a number of more than 12 digits with separators.
+	grouped = regexp.MustCompile(`^\d{1,3}([.,]\d{3}){4,}$`)
+	// failed is what a spreadsheet shows for a formula that it cannot compute, or a narrow column.
+	failed = regexp.MustCompile(`^(#[A-Z/0]+[!?]?|#{3,}|Err:\d+)$`)
+	// decimal is a whole number that a program has turned into a fraction.
+	decimal = regexp.MustCompile(`^\d+\.0$`)
+	masked  = regexp.MustCompile(`\*{3}|\.{3}|…|•`)
+)
+
+// hintText says how a spreadsheet keeps digits as they are.
+const hintText = "the spreadsheet has turned it into a number. Give the column the format Text, enter the values again, and save the file"
+
+// spoiled says how a program has changed a cell that must be exact; empty: it has not.
+func spoiled(cell string, exact bool) string {
+	switch {
+	case failed.MatchString(cell):
+		return "is " + quoted(cell) + ", an error of the spreadsheet: correct the cell and save the file again"
+	case exact && rounded.MatchString(cell):
+		return "is " + quoted(cell) + ": " + hintText
+	case exact && decimal.MatchString(cell):
+		return "is " + quoted(cell) + ": a program has turned it into a fraction. Save the column as text"
+	}
+	return ""
+}
+
+// spreadsheetDigits are the digits of a number that spreadsheets keep; the others become 0.
+const spreadsheetDigits = 15
+
+// cutOff tells whether a spreadsheet may have replaced the last digits of a number by zeros.
+func cutOff(cell string) bool {
+	return len(cell) > spreadsheetDigits && strings.Trim(cell, "0123456789") == "" && strings.Trim(cell[spreadsheetDigits:], "0") == ""
+}
+
+// isLongNumber tells whether a cell has more digits than a spreadsheet keeps.
+func isLongNumber(cell string) bool {
+	return len(cell) > spreadsheetDigits && strings.Trim(cell, "0123456789") == ""
+}
+
+// cellName is how a spreadsheet names a cell; column counts from 0, row from 1.
+func cellName(column, row int) string {
+	letters := ""
+	for n := column + 1; n > 0; n = (n - 1) / 26 {
+		letters = string(rune('A'+(n-1)%26)) + letters
+	}
+	return fmt.Sprint(letters, row)
+}
+
+// The words that other systems use for a consumer's status, both in headers and in cells.
+var (
+	suspendedWords = []string{"suspended", "revoked", "disabled", "blocked", "banned", "locked", "inactive", "deactivated", "deleted",
+		"archived", "expired", "cancelled", "canceled", "closed", "terminated", "paused", "frozen", "rejected"}
+	activeWords = []string{"active", "activated", "enabled", "approved", "valid"}
+	// Spreadsheets save truth values in the user's language.
+	trueWords  = []string{"true", "t", "yes", "y", "1", "x", "on", "wahr", "ja", "vrai", "oui", "verdadero"}
+	falseWords = []string{"false", "f", "no", "n", "0", "off", "falsch", "nein", "faux", "non", "falso"}
+
+	// date is what a column such as revoked_at holds for a revoked key. MySQL writes 0000-00-00 for "never".
+	date = regexp.MustCompile(`^([12]\d{3}[-/.]\d\d?[-/.]\d\d?|\d\d?[-/.]\d\d?[-/.](\d\d|[12]\d{3}))\b`)
+)
+
+// isNull reports whether a cell is a placeholder for a missing value.
+func isNull(value string) bool {
+	return len(value) <= 4 && slices.Contains([]string{"", "null", `\n`, "none", "nil", "n/a", "-"}, strings.ToLower(value))
+}
+
+// readStatus reads a cell of a column that holdsStatus. known is false if the cell says nothing. A value that is not
+// understood is a fault, because ignoring it could admit a consumer who was locked out.
+func readStatus(field, value string) (suspended, known bool, fault string) {
+	word := strings.ToLower(value)
+	isTrue, isFalse := slices.Contains(trueWords, word), slices.Contains(falseWords, word)
+	switch {
+	case slices.Contains(suspendedWords, word):
+		return true, true, ""
+	case slices.Contains(activeWords, word):
+		return false, true, ""
+	case field == columnStatus && isNull(value):
+		return false, false, ""
+	case field == columnStatus:
+		return false, false, fmt.Sprintf("the status %s is unknown: write active or suspended, or skip the column with --column ignore=NAME", quoted(value))
+	case isTrue || isFalse:
+		return isTrue == (field == columnSuspended), true, ""
+	case field == columnSuspended && (isNull(value) || date.MatchString(value)):
+		return !isNull(value), true, ""
+	}
+	return false, false, fmt.Sprintf("is %s, which does not say whether the consumer is suspended: write true or false, or skip the column with --column ignore=NAME", quoted(value))
+}
+
+// suspension reads the status columns of a row. A consumer is suspended if any of them says so. The result is nil
+// if none says anything.
+func (rd *reader) suspension(r row) (result *bool, ok bool) {
+	for _, i := range rd.statuses {
+		suspended, known, fault := readStatus(rd.fields[i], unprotect(r.cell(i)))
+		if fault != "" {
+			rd.faults.add(cellName(i, r.number), "%s", fault)
+			return nil, false
+		}
+		if known && (result == nil || suspended) {
+			result = &suspended
+		}
+	}
+	return result, true
+}
+
+// hasStatusWord reports whether a column holds statuses, as opposed to states such as California.
+func (rd *reader) hasStatusWord(column int) bool {
+	found := errors.New("found")
+	return found == rd.below.each(func(r row) error {
+		if _, known, _ := readStatus(columnStatus, r.cell(column)); known {
+			return found
+		}
+		return nil
+	})
+}
+
+// hasExpired reports whether a cell starts with an ISO 8601 date that has passed.
+func hasExpired(value string) bool {
+	day, err := time.Parse(time.DateOnly, value[:min(len(value), len(time.DateOnly))])
+	return err == nil && time.Since(day) > 24*time.Hour
+}
+
+const (
+	// MinKeyChars is the length from which on nobody guesses a random key.
+	MinKeyChars = 16
+	// maxKeyChars bounds a key: it is sent in a header.
+	maxKeyChars = 4096
+)
+
+// KeyFault says why clients cannot use a key; empty: they can. weak allows short ones.
+func KeyFault(key string, weak bool) string {
+	switch {
+	case key == "":
+		return "is empty"
+	case strings.ContainsFunc(key, func(r rune) bool { return r <= ' ' || r > '~' }):
+		return "has a space, or a character that is not ASCII: no header can carry it"
+	case len(key) > maxKeyChars:
+		return fmt.Sprintf("has %d characters, must have at most %d", len(key), maxKeyChars)
+	case len(key) < MinKeyChars && !weak:
+		return fmt.Sprintf("has %s, and others can guess it: must have at least %d; --weak accepts it", cli.Plural(len(key), "character"), MinKeyChars)
+	}
+	return ""
+}
+
+// SHA256 is all that a cluster knows of a key, as hexadecimal digits.
+func SHA256(key string) string {
+	sum := sha256.Sum256([]byte(key))
+	return hex.EncodeToString(sum[:])
+}
+
+var (
+	// bracketed is a list as JSON, Python, PostgreSQL or SQL writes it.
+	bracketed = regexp.MustCompile(`(?is)^(?:(?:array)?\[(.*)\]|\{(.*)\}|\((.*)\))$`)
+	// windowsGUID is a single key, although it looks like a PostgreSQL array. PostgreSQL writes UUIDs in lower case.
+	windowsGUID = regexp.MustCompile(`^\{[0-9A-F]{8}(-[0-9A-F]{4}){3}-[0-9A-F]{12}\}$`)
+	// thousands is one number with separators, not a list of short keys.
+	thousands = regexp.MustCompile(`^\d{1,3}(,\d{3})+$`)
+)
+
+// splitKeys splits a cell into its keys.
+func splitKeys(value string) (keys []string, fault string) {
+	if !strings.ContainsAny(value, ",;|[]{}() \t\r\n") || value[0] == '{' && windowsGUID.MatchString(value) {
+		return []string{value}, ""
+	}
+	if strings.Count(value, ",")+strings.Count(value, ";")+strings.Count(value, "|") > 2*catalog.MaxConsumerKeys || len(value) > catalog.MaxConsumerKeys*(maxKeyChars+8) {
+		return nil, catalog.ErrManyKeys.Error()
+	}
+	if value[0] == '[' && json.Unmarshal([]byte(value), &keys) == nil {
+		return keys, ""
+	}
+	keys = nil
+	m := bracketed.FindStringSubmatch(value)
+	if m != nil {
+		value = m[1] + m[2] + m[3]
+	}
+	parts := strings.FieldsFunc(value, func(r rune) bool { return strings.ContainsRune(",;\r\n", r) })
+	for _, part := range parts {
+		for _, key := range splitLoosely(trim(part)) {
+			if n := len(key); n >= 2 && (key[0] == '"' || key[0] == '\'') && key[n-1] == key[0] {
+				key = key[1 : n-1]
+			}
+			isList := m != nil || len(parts) > 1
+			if isList && strings.ContainsAny(key, `"\[]{}`) || strings.IndexAny(key, "[{") == 0 && !strings.ContainsAny(key, "]}") {
+				return nil, `is not a readable list of keys: write "KEY1,KEY2" with the quotation marks, or use one row per key`
+			}
+			keys = append(keys, key)
+		}
+	}
+	return keys, ""
+}
+
+// splitLoosely splits at white space and bars, but only if all parts look like keys. Otherwise "Bearer KEY" or a
+// token such as "17|KEY" would yield a key that anybody can guess.
+func splitLoosely(value string) []string {
+	parts := strings.FieldsFunc(value, func(r rune) bool { return r == '|' || r == ' ' || r == '\t' })
+	long := !slices.ContainsFunc(parts, func(p string) bool { return len(p) < MinKeyChars })
+	alike := strings.Contains(value, "|") && !slices.ContainsFunc(parts, func(p string) bool { return len(p) != len(parts[0]) })
+	if len(parts) > 1 && (long || alike) {
+		return parts
+	}
+	return []string{value}
+}
+
+// keyCell reads a cell with keys or their digests, and returns the digests.
+func (rd *reader) keyCell(field, value string, at position) (sums []string, fault string) {
+	if strings.Contains(value, ",") && thousands.MatchString(value) {
+		return nil, fmt.Sprintf("is %s: %s", quoted(value), hintText)
+	}
+	keys, fault := splitKeys(value)
+	for _, key := range keys {
+		if isNull(key) {
+			continue
+		}
+		sum, fault := rd.key(field, key, at)
+		if fault != "" {
+			return nil, fault
+		}
+		sums = append(sums, sum)
+	}
+	if len(sums) > 0 && keys[0] != value {
+		rd.lists.add(at)
+	}
+	return sums, fault
+}
+
+// key checks one key or digest, and returns the digest.
+func (rd *reader) key(field, value string, at position) (sum, fault string) {
+	if field == columnSHA256 {
+		if sum = strings.ToLower(value); len(sum) != 64 || strings.Trim(sum, "0123456789abcdef") != "" {
+			return "", "must be the SHA-256 of the key: 64 hexadecimal digits"
+		}
+		return sum, ""
+	}
+	switch {
+	case masked.MatchString(value):
+		return "", "is hidden in part: the other gateway shows the whole key in its database or its export"
+	case value[0] == '\'':
+		return "", "begins with an apostrophe, which another program may have added: remove it. If the key is right, give the column sha256"
+	case grouped.MatchString(value):
+		return "", fmt.Sprintf("is %s: %s", quoted(value), hintText)
+	case !rd.numbers && cutOff(value):
+		return "", fmt.Sprintf("ends with zeros after %d digits, as if a spreadsheet had replaced the others: if the key is right, give the column sha256", spreadsheetDigits)
+	}
+	numeric := strings.Trim(value, "0123456789") == ""
+	if fault = KeyFault(value, rd.weak); fault != "" {
+		if numeric && len(value) < MinKeyChars {
+			fault += ", but check first whether a spreadsheet has dropped a leading zero"
+		}
+		return "", "the key " + fault
+	}
+	if strings.Contains(value, "|") {
+		rd.bars.add(at)
+	}
+	l := rd.lengths[len(value)]
+	if l.keys++; numeric && value[0] != '0' {
+		l.numeric.add(at)
+	}
+	rd.lengths[len(value)] = l
+	return SHA256(value), ""
+}
+
+// tally counts cells and remembers the first one.
+type tally struct {
+	count int
+	first position
+}
+
+func (t *tally) add(at position) {
+	if t.count++; t.count == 1 {
+		t.first = at
+	}
+}
+
+// keysOfLength counts the keys of one length, and those among them that a spreadsheet would take for a number.
+type keysOfLength struct {
+	keys    int
+	numeric tally
+}
+
+// reviewKeys adds the notes and warnings that depend on all keys of the table.
+func (rd *reader) reviewKeys() {
+	if t := rd.lists; t.count > 0 {
+		rd.list.Notes = append(rd.list.Notes, fmt.Sprintf("%s with a list of keys; the first is %s", cli.Plural(t.count, "cell"), t.first))
+	}
+	if t := rd.bars; t.count > 0 {
+		rd.list.Warnings = append(rd.list.Warnings, fmt.Sprintf("%s: read as a single key that contains |; if it is a list, separate the keys with commas (%s like this)", t.first, cli.Plural(t.count, "key")))
+	}
+	usual := 0
+	for length, l := range rd.lengths {
+		if most := rd.lengths[usual].keys; l.keys > most || l.keys == most && length > usual {
+			usual = length
+		}
+	}
+	var short tally
+	for length, l := range rd.lengths {
+		if t := l.numeric; length < usual && t.count > 0 {
+			if short.count == 0 || t.first.before(short.first) {
+				short.first = t.first
+			}
+			short.count += t.count
+		}
+	}
+	if short.count > 0 && short.count <= rd.lengths[usual].keys {
+		rd.list.Warnings = append(rd.list.Warnings, fmt.Sprintf("%s: this numeric key is shorter than the usual %d characters (%s like this), so a spreadsheet has probably dropped a leading zero: "+
+			"format the column as Text and enter the keys again", short.first, usual, cli.Plural(short.count, "key")))
+	}
+	rd.noteWithoutKey()
+}
+
+// noteWithoutKey mentions customers without a key in a table of keys, because such a row can be a total.
+func (rd *reader) noteWithoutKey() {
+	if !slices.ContainsFunc(rd.fields, holdsKeys) {
+		return
+	}
+	first, n := -1, 0
+	for i := range rd.list.Rows {
+		if rd.list.Rows[i].SHA256 != nil {
+			continue
+		}
+		if n++; first < 0 {
+			first = i
+		}
+	}
+	if n > 0 {
+		rd.list.Notes = append(rd.list.Notes, fmt.Sprintf("%s without a key in the file; the first is %s in row %d",
+			cli.Plural(n, "customer"), quoted(rd.list.Rows[first].ID), rd.list.locations[first].row))
+	}
+}

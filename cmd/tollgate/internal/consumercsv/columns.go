@@ -1,0 +1,351 @@
+package consumercsv
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config/spelling"
+)
+
+// The fields that a column can hold. A column such as label:region has the label region.
+const (
+	columnID     = "id"
+	columnTitle  = "name"
+	columnPlan   = "plan"
+	columnKey    = "key"
+	columnSHA256 = "sha256"
+	columnLabel  = "label:"
+	// Three ways to say whether a consumer is suspended; see cells.go.
+	columnSuspended = "suspended"
+	columnActive    = "active"
+	columnStatus    = "status"
+	// columnIgnore is for a column that the user wants to skip.
+	columnIgnore = "ignore"
+	// columnExpiry is never imported, because keys don't expire, but it must not go unnoticed.
+	columnExpiry = "expiry"
+)
+
+// plainColumns are the fields other than labels and the status.
+var plainColumns = []string{columnID, columnTitle, columnPlan, columnKey, columnSHA256}
+
+// Column assigns a field to the column with a given header.
+type Column struct{ Field, Header string }
+
+// ParseColumn parses FIELD=HEADER, the value of --column.
+func ParseColumn(value string) (Column, error) {
+	field, header, _ := strings.Cut(value, "=")
+	c := Column{columnName(field), trim(header)}
+	fields := append(slices.Clone(plainColumns), columnSuspended, columnActive, columnStatus, columnIgnore)
+	if label, ok := strings.CutPrefix(c.Field, columnLabel); c.Header != "" && (ok && catalog.LabelFault(label) == "" || slices.Contains(fields, c.Field)) {
+		return c, nil
+	}
+	return c, fmt.Errorf("must be FIELD=HEADER, such as id=Email, where FIELD is %s or label:NAME", strings.Join(fields, ", "))
+}
+
+// match says how a column got its field. A stronger match overrides weaker ones for the same field.
+type match int
+
+const (
+	inferred match = iota // from a header that other programs use
+	exact
+	chosen // with --column
+)
+
+// maxHeaderBytes is the length beyond which a cell is not considered as a header.
+const maxHeaderBytes = 1024
+
+var (
+	camelCase = regexp.MustCompile(`([a-z])([A-Z])`)
+	noLabel   = regexp.MustCompile(`[^a-z0-9]+`)
+	// responseHint matches the end of headers such as "Suspended (Y/N)" and disabled_flag.
+	responseHint = regexp.MustCompile(` (y n|yn|yes no|true false|t f|0 1|1 0|flag)$`)
+	// mayBeStatus matches the words of a header that we cannot interpret, but that may lock a customer out.
+	mayBeStatus = regexp.MustCompile(`\b(status|state|suspension|revocation|` + strings.Join(slices.Concat(suspendedWords, activeWords), "|") + `)\b`)
+
+	// inferences match the words of a header.
+	inferences = []struct {
+		field  string
+		header *regexp.Regexp
+	}{
+		{columnID, regexp.MustCompile(`^((customer|consumer|client|user|account|developer|subscriber|tenant|app|custom) ?(id|number|no)|user ?name|login)$`)},
+		{columnKey, regexp.MustCompile(`^((x |customer |consumer |client |primary |secondary )?(api|access|secret|auth|licen[sc]e|subscription|customer|consumer|client|primary|secondary)? ?(key|token)|(api |client )?secret)( ?s| ?\d+)?$`)},
+		{columnSuspended, regexp.MustCompile(`^` + statusSubject + `(is ?)?(` + strings.Join(suspendedWords, "|") + `|suspension)( (at|on|since|date))?$`)},
+		{columnActive, regexp.MustCompile(`^` + statusSubject + `(is ?)?(` + strings.Join(activeWords, "|") + `)$`)},
+		{columnStatus, regexp.MustCompile(`^` + statusSubject + `(status|state)$`)},
+		{columnExpiry, regexp.MustCompile(`^` + statusSubject + `((expires|expiry|expiration|expire)( (at|on|date))?|valid (until|to))$`)},
+	}
+)
+
+const statusSubject = `((account|customer|consumer|client|user|subscription|access|token|(api ?)?key) ?)?`
+
+// recognize returns the field that a header cell names, or "".
+func recognize(cell string, columns []Column) (string, match) {
+	if cell == "" || len(cell) > maxHeaderBytes {
+		return "", inferred
+	}
+	for _, c := range columns {
+		if c.names(cell) {
+			return c.Field, chosen
+		}
+	}
+	if name := columnName(cell); name == columnSuspended || slices.Contains(plainColumns, name) || strings.HasPrefix(name, columnLabel) {
+		return name, exact
+	}
+	name := responseHint.ReplaceAllString(words(cell), "")
+	for _, i := range inferences {
+		if i.header.MatchString(name) {
+			return i.field, inferred
+		}
+	}
+	return "", inferred
+}
+
+func (c Column) names(cell string) bool {
+	return strings.EqualFold(plainHeader(cell), plainHeader(c.Header))
+}
+
+func plainHeader(cell string) string { return strings.Join(strings.Fields(unprotect(cell)), " ") }
+
+// words normalizes customerId, customer_id and "Customer-ID" to "customer id".
+func words(cell string) string {
+	return strings.TrimSpace(noLabel.ReplaceAllString(strings.ToLower(camelCase.ReplaceAllString(cell, "$1 $2")), " "))
+}
+
+// columnName normalizes the letter case and spacing of a header cell.
+func columnName(cell string) string {
+	name := strings.ToLower(plainHeader(cell))
+	if label, ok := strings.CutPrefix(strings.Replace(name, " :", ":", 1), columnLabel); ok {
+		return columnLabel + strings.TrimSpace(label)
+	}
+	switch name {
+	case "sha-256", "sha 256":
+		return columnSHA256
+	case "api key", "api-key", "api_key", "apikey":
+		return columnKey
+	}
+	return name
+}
+
+func holdsKeys(field string) bool { return field == columnKey || field == columnSHA256 }
+
+func holdsStatus(field string) bool {
+	return field == columnSuspended || field == columnActive || field == columnStatus
+}
+
+const (
+	// maxSkippedNotes bounds the notes about columns that are not imported.
+	maxSkippedNotes = 20
+	// maxStatusColumns bounds the columns that are read for every row, even a short one.
+	maxStatusColumns = 16
+)
+
+// readHeader assigns a field to each column.
+func (rd *reader) readHeader(columns []Column) error {
+	cells := rd.header.cells
+	for _, c := range columns {
+		if !slices.ContainsFunc(cells, c.names) {
+			return fmt.Errorf("has no column %s in row %d, which --column %s names", quoted(c.Header), rd.header.number, c.Field)
+		}
+	}
+	rd.fields = make([]string, len(cells))
+	matches := make([]match, len(cells))
+	strongest := map[string]match{}
+	statuses := 0
+	for i, cell := range cells {
+		rd.fields[i], matches[i] = recognize(cell, columns)
+		if strings.HasPrefix(rd.fields[i], columnLabel) {
+			rd.labels = append(rd.labels, rd.fields[i][len(columnLabel):])
+		}
+		if holdsStatus(rd.fields[i]) {
+			statuses++
+		}
+		group := fieldGroup(rd.fields[i])
+		strongest[group] = max(strongest[group], matches[i])
+	}
+	if len(rd.labels) > api.MaxImportLabels {
+		return fmt.Errorf("has %d label columns, but at most %d are allowed, and a consumer can have at most %d labels", len(rd.labels), api.MaxImportLabels, catalog.MaxLabels)
+	}
+	if statuses > maxStatusColumns {
+		return fmt.Errorf("has %d status columns, but at most %d are allowed", statuses, maxStatusColumns)
+	}
+	hasKeys := slices.ContainsFunc(rd.fields, holdsKeys)
+	skipped := 0
+	for i, cell := range cells {
+		field := rd.fields[i]
+		overridden := matches[i] < strongest[fieldGroup(field)] && !holdsStatus(field)
+		isRegion := field == columnStatus && matches[i] == inferred && words(cell) == "state" && !rd.hasStatusWord(i)
+		if field != "" && field != columnIgnore && !overridden && !isRegion {
+			rd.addColumn(i, matches[i])
+			continue
+		}
+		rd.fields[i] = ""
+		if cell == "" {
+			rd.unnamed = append(rd.unnamed, i)
+		}
+		if cell == "" || field == columnIgnore {
+			continue
+		}
+		name := columnName(shorten(cell))
+		if near := nearestField(name, hasKeys); field == "" && near != "" && strongest[fieldGroup(near)] != chosen {
+			rd.faults.add(rd.headerCell(i), "the column %s is unknown: rename it to %s, or remove it", quoted(cell), near)
+		}
+		if field == "" && len(rd.list.Warnings) < maxSkippedNotes && mayBeStatus.MatchString(words(shorten(cell))) {
+			rd.list.Warnings = append(rd.list.Warnings, fmt.Sprintf("%s: the column %s suspends no consumer: if it should, add --column status=NAME, suspended=NAME or active=NAME",
+				rd.headerCell(i), quoted(cell)))
+		}
+		if skipped++; skipped <= maxSkippedNotes {
+			rd.note(i, "the column %s is not imported; as label:%s it would be", quoted(cell), labelOf(name))
+		}
+	}
+	if skipped > maxSkippedNotes {
+		rd.list.Notes = append(rd.list.Notes, fmt.Sprintf("%d more columns are not imported", skipped-maxSkippedNotes))
+	}
+	_, key := rd.list.columns[columnKey]
+	if at, sum := rd.list.columns[columnSHA256]; key && sum {
+		rd.faults.add(rd.headerCell(at), "there are a column key and a column sha256: one of them is enough")
+	}
+	return nil
+}
+
+// fieldGroup is the same for fields that replace each other.
+func fieldGroup(field string) string {
+	if holdsKeys(field) {
+		return columnKey
+	}
+	return field
+}
+
+// addColumn accepts a column whose field is known, unless that is ambiguous.
+func (rd *reader) addColumn(i int, m match) {
+	field, cell, at := rd.fields[i], rd.header.cells[i], rd.headerCell(i)
+	first, twice := rd.list.columns[field]
+	label, isLabel := strings.CutPrefix(field, columnLabel)
+	switch {
+	case holdsStatus(field):
+		rd.statuses = append(rd.statuses, i)
+		if m == inferred {
+			rd.note(i, "the column %s decides which consumers are suspended", quoted(cell))
+		}
+	case field == columnExpiry:
+		rd.list.Warnings = append(rd.list.Warnings, fmt.Sprintf("%s: the column %s is not imported, because keys do not expire: suspend each consumer when its access ends", at, quoted(cell)))
+	case twice && m == inferred:
+		rd.faults.add(at, "both %s and %s could be the column %s: choose one with --column %[3]s=NAME", quoted(rd.header.cells[first]), quoted(cell), field)
+	case twice && !(m == chosen && holdsKeys(field)):
+		rd.faults.add(at, "the column %s stands there twice", quoted(field))
+	case isLabel && catalog.LabelFault(label) != "":
+		rd.faults.add(at, "%s", catalog.LabelFault(label))
+	case m == inferred:
+		rd.note(i, "the column %s is read as %s", quoted(cell), field)
+	}
+	if !twice {
+		rd.list.columns[field] = i
+	}
+}
+
+func (rd *reader) headerCell(column int) string { return cellName(column, rd.header.number) }
+
+func (rd *reader) note(column int, format string, args ...any) {
+	rd.list.Notes = append(rd.list.Notes, rd.headerCell(column)+": "+fmt.Sprintf(format, args...))
+}
+
+// secret is in the names of columns that probably have the keys.
+var secret = regexp.MustCompile(`\b(key|secret|token)s?$`)
+
+// nearestField returns the field that an unknown header was probably meant to name, or "".
+func nearestField(name string, hasKeys bool) string {
+	if near := spelling.Nearest(name, append([]string{columnSuspended}, plainColumns...)); near != "" {
+		return near
+	}
+	if !hasKeys && secret.MatchString(name) {
+		return columnKey
+	}
+	return ""
+}
+
+// labelOf suggests a label name for a header.
+func labelOf(name string) string {
+	if label := strings.Trim(noLabel.ReplaceAllString(name, "-"), "-"); label != "" {
+		return label
+	}
+	return "NAME"
+}
+
+// separators are what programs write between cells. If several fit equally well, the first one wins.
+const separators = ",;\t|"
+
+// maxTitleRows bounds the rows above the header.
+const maxTitleRows = 50
+
+// ErrNoHeader means that no row at the top of a table has an ID column.
+var ErrNoHeader = errors.New("has no header with the column id, such as id,name,plan,key")
+
+// table finds the header of a text and returns it with a scanner for the rows below. Titles and notes above the
+// header are ignored.
+func table(text string, columns []Column) (header row, below scanner, err error) {
+	if !utf8.ValidString(text) {
+		valid, _, _ := strings.Cut(strings.ToValidUTF8(text, "\x00"), "\x00")
+		return row{}, below, fmt.Errorf("is not UTF-8 in line %d: save it as “CSV UTF-8”", 1+strings.Count(valid, "\n"))
+	}
+	// The first line break shows the file's convention. Other line breaks are data.
+	if first := strings.IndexByte(text, '\n'); first < 0 {
+		text = strings.ReplaceAll(text, "\r", "\n")
+	} else if strings.HasSuffix(text[:first], "\r") {
+		text = strings.ReplaceAll(text, "\r\n", "\n")
+	}
+	best, seen := 0, "it is empty"
+	var tooWide error
+	for i := range len(separators) {
+		s := scanner{text: text, separator: separators[i]}
+		for n := range maxTitleRows {
+			r, err := s.next(nil)
+			if errors.Is(err, errManyColumns) {
+				tooWide = err
+			}
+			if err != nil && i == 0 && (n == 0 || errors.Is(err, errUnclosedQuote)) {
+				seen = err.Error()
+			}
+			if len(r.cells) == 0 {
+				break
+			}
+			if i == 0 && n == 0 {
+				seen = "the first row is " + quoted(strings.Join(r.cells, ","))
+			}
+			if known := knownColumns(r, columns); known > best {
+				best, header, below = known, r, s
+			}
+		}
+	}
+	if best > 0 {
+		return header, below, nil
+	}
+	if tooWide != nil {
+		return row{}, below, tooWide
+	}
+	if i := slices.IndexFunc(columns, func(c Column) bool { return c.Field == columnID }); i >= 0 {
+		return row{}, below, fmt.Errorf("has no header with the column %s, which --column names; %s", quoted(columns[i].Header), seen)
+	}
+	return row{}, below, fmt.Errorf("%w; %s", ErrNoHeader, seen)
+}
+
+// knownColumns counts the columns that a row names; 0 if it is not a header.
+func knownColumns(r row, columns []Column) (n int) {
+	hasID := false
+	chosenID := slices.ContainsFunc(columns, func(c Column) bool { return c.Field == columnID })
+	for _, cell := range r.cells {
+		field, match := recognize(cell, columns)
+		hasID = hasID || field == columnID && (match == chosen || !chosenID)
+		if field != "" {
+			n++
+		}
+	}
+	if !hasID {
+		return 0
+	}
+	return n
+}

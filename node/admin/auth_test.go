@@ -1,0 +1,465 @@
+package admin
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/tollgate/tollgate/node/admin/api"
+)
+
+const token = "0123456789abcdef0123456789abcdef"
+
+// tokenFor is a token of each role.
+func tokenFor(role Role) string { return string(role) + "-" + token }
+
+// withTokens configures an API with a token for each role, its name the
+// role's in capitals.
+func withTokens(cfg *Config) {
+	var file strings.Builder
+	for _, role := range roles {
+		fmt.Fprintf(&file, "%s %s %s\n", role, strings.ToUpper(string(role)), tokenFor(role))
+	}
+	tokens, err := ParseTokens(file.String())
+	if err != nil {
+		panic(err)
+	}
+	cfg.Tokens = func() *Tokens { return tokens }
+}
+
+func TestToken(t *testing.T) {
+	auth := func(values ...string) http.Header { return http.Header{"Authorization": values} }
+	admin := tokenFor(RoleAdmin)
+	missing := failed(40100, "this needs a token: send the header Authorization: Bearer TOKEN")
+	odd := failed(40100, "the Authorization header must be one, and read: Bearer TOKEN")
+	unknown := failed(40100, "the token is unknown here: the node's --admin-token-file does not have it")
+	challenge := map[string]string{"WWW-Authenticate": `Bearer realm="tollgate admin"`}
+	run(t, []call{
+		{name: "right", do: "GET /v1/cluster", header: auth("Bearer " + admin), status: 200, want: statusJSON},
+		{name: "other case of the scheme", do: "GET /v1/cluster", header: auth("bearer " + admin), status: 200, want: statusJSON},
+		{name: "by any host name", do: "GET /v1/cluster", header: http.Header{"Authorization": {"Bearer " + admin}, "Host": {"node-1.example:9001"}}, status: 200, want: statusJSON},
+		{name: "none", do: "GET /v1/cluster", status: 401, want: missing, heads: challenge},
+		{name: "none, no call", do: "GET /nowhere", status: 401, want: missing},
+		{name: "none, metrics", do: "GET /metrics", status: 401, want: missing},
+		{name: "none, join", do: "POST /v1/cluster/join", body: joinBody, status: 401, want: missing},
+		{name: "wrong", do: "GET /v1/cluster", header: auth("Bearer " + admin[1:]), status: 401, want: unknown, heads: challenge},
+		{name: "empty", do: "GET /v1/cluster", header: auth("Bearer "), status: 401, want: unknown},
+		{name: "basic", do: "GET /v1/cluster", header: auth("Basic " + admin), status: 401, want: odd},
+		{name: "two", do: "GET /v1/cluster", header: auth("Bearer "+admin, "Bearer "+admin), status: 401, want: odd},
+		{name: "in the query", do: "GET /v1/cluster?token=" + admin, status: 401, want: missing},
+		{name: "health needs none", do: "GET /healthz", status: 200, want: "ok\n"},
+		{name: "readiness needs none", do: "GET /readyz", header: http.Header{"Host": {"probe.example"}}, status: 200, want: "leader: ok\ncaught up: ok\n"},
+	}, withTokens)
+}
+
+func TestBrowsers(t *testing.T) {
+	const join = "POST /v1/cluster/transfer"
+	run(t, []call{
+		{name: "page elsewhere", do: "GET /v1/cluster", header: http.Header{"Origin": {"https://evil.example"}}, status: 403,
+			want: failed(40300, "requests of web pages from https://evil.example are not allowed")},
+		{name: "page of no origin", do: "GET /v1/cluster", header: http.Header{"Origin": {"null"}}, status: 403,
+			want: failed(40300, "requests of web pages from null are not allowed")},
+		{name: "own page", do: "GET /v1/cluster", header: http.Header{"Origin": {"http://127.0.0.1:9001"}}, status: 200, want: statusJSON},
+		{name: "other port", do: "GET /v1/cluster", header: http.Header{"Origin": {"http://127.0.0.1:3000"}}, status: 403,
+			want: failed(40300, "requests of web pages from http://127.0.0.1:3000 are not allowed")},
+		{name: "marked cross-site", do: join, header: http.Header{"Sec-Fetch-Site": {"cross-site"}}, status: 403,
+			want: failed(40300, "requests that another web site causes are not allowed")},
+		{name: "rebound name", do: "GET /v1/cluster", header: http.Header{"Host": {"evil.example:9001"}}, status: 403,
+			want: failed(40300, "the host name evil.example:9001 is not allowed: without a token this API answers at its IP address and localhost only")},
+		{name: "localhost", do: "GET /v1/cluster", header: http.Header{"Host": {"localhost:9001"}}, status: 200, want: statusJSON},
+		{name: "IPv6", do: "GET /v1/cluster", header: http.Header{"Host": {"[::1]"}}, status: 200, want: statusJSON},
+	}, nil)
+}
+
+// panicking is a Control that fails in the way nobody foresaw.
+type panicking struct{ *fakeControl }
+
+func (panicking) Cluster(context.Context) api.ClusterStatus { panic("boom") }
+
+func TestPanic(t *testing.T) {
+	var log bytes.Buffer
+	h := New(Config{Control: panicking{newFake()}, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	w := get(h, "/v1/cluster")
+	if want := failed(50000, "internal error; the node's log says more"); w.Code != 500 || w.Body.String() != want {
+		t.Errorf("%d %s", w.Code, w.Body)
+	}
+	if !strings.Contains(log.String(), "boom") {
+		t.Errorf("log: %s", log.String())
+	}
+}
+
+func TestAudit(t *testing.T) {
+	var log bytes.Buffer
+	h := New(Config{Control: newFake(), Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	get(h, "/v1/cluster")
+	if log.Len() > 0 {
+		t.Errorf("a read was logged: %s", log.String())
+	}
+	r := httptest.NewRequest(http.MethodDelete, "/v1/domains/shop?confirm=shop", nil)
+	r.Host = "127.0.0.1"
+	h.ServeHTTP(httptest.NewRecorder(), r)
+	if got := log.String(); !strings.Contains(got, "method=DELETE path=/v1/domains/shop remote=192.0.2.1:1234 status=200") {
+		t.Errorf("log: %s", got)
+	}
+	log.Reset()
+	r = httptest.NewRequest(http.MethodPost, "/v1/domains/shop/deploy", nil)
+	r.Host = "127.0.0.1"
+	h.ServeHTTP(httptest.NewRecorder(), r)
+	if got := log.String(); !strings.Contains(got, "path=/v1/domains/shop/deploy remote=192.0.2.1:1234 status=200 domain=shop revision=3 deployed=true") {
+		t.Errorf("log of a deploy: %s", got)
+	}
+	log.Reset()
+	r = httptest.NewRequest(http.MethodGet, "/v1/cluster", nil)
+	h.ServeHTTP(httptest.NewRecorder(), r) // of example.com
+	if got := log.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "method=GET path=/v1/cluster remote=192.0.2.1:1234 status=403 error=") {
+		t.Errorf("log: %s", got)
+	}
+}
+
+// TestSlowBody: a body that does not come ends with the call's deadline, over
+// a real connection, and a call after it works.
+func TestSlowBody(t *testing.T) {
+	server := httptest.NewServer(New(Config{Control: newFake(), Timeout: 50 * time.Millisecond}))
+	defer server.Close()
+	body, stalled := io.Pipe()
+	defer stalled.Close()
+	resp, err := server.Client().Post(server.URL+"/v1/domains", "application/json", body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	got, _ := io.ReadAll(resp.Body)
+	if resp.StatusCode != 400 || !strings.Contains(string(got), "40000 the body did not arrive whole") {
+		t.Errorf("%d %s", resp.StatusCode, got)
+	}
+	again, err := server.Client().Get(server.URL + "/v1/cluster")
+	if err != nil {
+		t.Fatal(err)
+	}
+	again.Body.Close()
+	if again.StatusCode != 200 {
+		t.Errorf("after it: %d", again.StatusCode)
+	}
+}
+
+// FuzzDecode: whatever valid JSON comes, decode ends, and takes a member over
+// only from where encoding/json finds it too.
+func FuzzDecode(f *testing.F) {
+	for _, seed := range []string{joinBody, `{}`, `[]`, `{"id":null,"id":"x"}`, `{"ID":"x","voter":true}`, ` {"a b":{"id":"x"}}`, `"\ud800"`} {
+		f.Add([]byte(seed))
+	}
+	f.Fuzz(func(t *testing.T, raw []byte) {
+		if checkJSON(raw) != nil {
+			return
+		}
+		var id *string
+		var voter *bool
+		problems := decode(raw, []field{{"id", &id}, {"voter", &voter}})
+		var plain map[string]any
+		if err := json.Unmarshal(raw, &plain); err != nil && problems == nil && string(bytes.TrimSpace(raw)) != "null" {
+			t.Fatalf("%s: no object, no problem", raw)
+		}
+		if problems != nil {
+			return
+		}
+		if want, ok := plain["id"].(string); ok != (id != nil) || ok && *id != want {
+			t.Errorf("%s: id %v, want %q", raw, id, want)
+		}
+		if want, ok := plain["voter"].(bool); ok != (voter != nil) || ok && *voter != want {
+			t.Errorf("%s: voter %v, want %v", raw, voter, want)
+		}
+	})
+}
+
+// rights is what each role may do: a line a call, with the least role that may
+// make it.
+var rights = []struct {
+	do, body string
+	least    Role
+}{
+	{"GET /v1/cluster", "", RoleRead},
+	{"HEAD /v1/cluster", "", RoleRead},
+	{"GET /v1/cluster?clocks=true", "", RoleRead},
+	{"GET /v1/whoami", "", RoleMetrics},
+	{"GET /v1/cluster/self", "", RoleRead},
+	{"POST /v1/cluster/join", joinBody, RoleAdmin},
+	{"POST /v1/cluster/leave", `{"id":"n1"}`, RoleAdmin},
+	{"POST /v1/cluster/transfer", "", RoleAdmin},
+	{"GET /v1/domains", "", RoleRead},
+	{"GET /v1/products", "", RoleRead},
+	{"GET /v1/usage?domain=shop", "", RoleRead},
+	{"POST /v1/domains", shop, RoleDeploy},
+	{"POST /v1/domains?deploy=true", shop, RoleDeploy},
+	{"POST /v1/domains?dryRun=false", shop, RoleDeploy},
+	{"POST /v1/domains?dryRun=true", shop, RoleRead},
+	{"POST /v1/domains?deploy=true&dryRun=true", shop, RoleRead},
+	{"GET /v1/domains/shop", "", RoleRead},
+	{"GET /v1/domains/shop?deployed=true&secrets=false", "", RoleRead},
+	{"GET /v1/domains/shop?secrets=true", "", RoleAdmin},
+	{"HEAD /v1/domains/shop?secrets=true", "", RoleAdmin},
+	{"PUT /v1/domains/shop", shop, RoleDeploy},
+	{"PUT /v1/domains/shop?dryRun=true", shop, RoleRead},
+	{"DELETE /v1/domains/shop?confirm=shop", "", RoleAdmin},
+	{"POST /v1/domains/shop/deploy", "", RoleDeploy},
+	{"POST /v1/domains/shop/clone", `{"key":"shop2"}`, RoleDeploy},
+	{"GET /v1/domains/shop/quota", "", RoleRead},
+	{"POST /v1/domains/shop/quota/reset", `{"window":60}`, RoleAdmin},
+	{"POST /v1/domains/shop/quota/adjust", `{"window":"month","add":5}`, RoleAdmin},
+	{"GET /v1/domains/shop/consumers", "", RoleRead},
+	{"POST /v1/domains/shop/consumers", `{"consumers":[{"id":"kim"}]}`, RoleAdmin},
+	{"POST /v1/domains/shop/consumers?dryRun=true", `{"consumers":[{"id":"kim"}]}`, RoleAdmin},
+	{"POST /v1/domains/shop/move", `{"to":"partners"}`, RoleAdmin},
+	{"GET /v1/domains/shop/consumers/kim", "", RoleRead},
+	{"PUT /v1/domains/shop/consumers/kim", `{"plan":"pro"}`, RoleAdmin},
+	{"DELETE /v1/domains/shop/consumers/kim", "", RoleAdmin},
+	{"POST /v1/domains/shop/consumers/kim/keys", "", RoleAdmin},
+	{"DELETE /v1/domains/shop/consumers/kim/keys/tg_12345678", "", RoleAdmin},
+	{"GET /v1/domains/shop/diff", "", RoleRead},
+	{"GET /v1/domains/shop/revisions", "", RoleRead},
+	{"GET /v1/domains/shop/revisions/2", "", RoleRead},
+	{"GET /v1/domains/shop/revisions/2?secrets=true", "", RoleAdmin},
+	{"POST /v1/domains/shop/deploy", `{"revision":2}`, RoleDeploy},
+	{"GET /v1/domains/shop/stats?step=60", "", RoleRead},
+	{"GET /v1/regions", "", RoleRead},
+	{"DELETE /v1/regions/ap", "", RoleAdmin},
+	{"GET /v1/audit", "", RoleRead},
+	{"GET /v1/backup", "", RoleAdmin},
+	{"POST /v1/restore?confirm=true", backupFile, RoleAdmin},
+	{"GET /v1/overview", "", RoleRead},
+	{"GET /v1/certificates", "", RoleRead},
+	{"GET /v1/events/recent", "", RoleRead},
+	{"POST /v1/explain", `{"method":"GET","url":"/shop/x"}`, RoleRead},
+	{"GET /metrics", "", RoleMetrics},
+}
+
+// TestRoles makes every call with a token of every role: who may is answered
+// 200, who may not 403 with what is missing, and nothing was done.
+func TestRoles(t *testing.T) {
+	seen := map[string]bool{}
+	for _, right := range rights {
+		method, target, _ := strings.Cut(right.do, " ")
+		path, _, _ := strings.Cut(target, "?")
+		seen[method+" "+strings.NewReplacer("/shop", "/{key}", "/kim", "/{id}", "/tg_12345678", "/{prefix}", "/revisions/2", "/revisions/{n}", "/regions/ap", "/regions/{name}").Replace(path)] = true
+		for _, role := range roles {
+			fake := newFake()
+			cfg := Config{Control: fake, Gatherer: prometheus.NewRegistry()}
+			withTokens(&cfg)
+			r := httptest.NewRequest(method, target, strings.NewReader(right.body))
+			r.Header.Set("Authorization", "Bearer "+tokenFor(role))
+			w := httptest.NewRecorder()
+			New(cfg).ServeHTTP(w, r)
+			if role.allows(right.least) {
+				if w.Code != http.StatusOK {
+					t.Errorf("%s by %s: %d %s", right.do, role, w.Code, w.Body)
+				}
+				continue
+			}
+			want := failed(40300, fmt.Sprintf("this needs the role %s; the token of %s has the role %s", right.least, strings.ToUpper(string(role)), role))
+			got := w.Body.String()
+			// A reader's dry run is a read, and its import is not: the role that
+			// is asked for first may be the lesser one.
+			lesser := failed(40300, fmt.Sprintf("this needs the role %s; the token of %s has the role %s", RoleRead, strings.ToUpper(string(role)), role))
+			if w.Code != http.StatusForbidden || got != want && (role.allows(RoleRead) || got != lesser) || len(fake.calls) > 0 {
+				t.Errorf("%s by %s: %d %s, asked %v", right.do, role, w.Code, got, fake.calls)
+			}
+		}
+	}
+	for _, rt := range (&server{}).routes() {
+		if !seen[rt.method+" "+rt.path] {
+			t.Errorf("%s %s is not tested", rt.method, rt.path)
+		}
+	}
+}
+
+// TestOrderOfRoles pins which role includes which.
+func TestOrderOfRoles(t *testing.T) {
+	for i, a := range roles {
+		for j, b := range roles {
+			if a.allows(b) != (i >= j) {
+				t.Errorf("%s allows %s: %t", a, b, a.allows(b))
+			}
+		}
+		if Role("").allows(a) || roleNode.allows(a) || Role("root").allows(a) {
+			t.Errorf("who has no role may do what needs %s", a)
+		}
+	}
+}
+
+// TestNodeCertificate: a node's certificate lets that node join and ask who a
+// node is, and nothing else.
+func TestNodeCertificate(t *testing.T) {
+	shows := func(id string, err error) func(*Config) {
+		return func(cfg *Config) {
+			withTokens(cfg)
+			cfg.Peer = func(*tls.ConnectionState) (string, error) { return id, err }
+		}
+	}
+	missing := failed(40100, "this needs a token: send the header Authorization: Bearer TOKEN")
+	for _, c := range []struct {
+		name, do, body string
+		peer           func(*Config)
+		status         int
+		want           string
+	}{
+		{"joins", "POST /v1/cluster/join", joinBody, shows("n4", nil), 200, statusJSON},
+		{"asks who", "GET /v1/cluster/self", "", shows("n4", nil), 200,
+			`{"id":"n1","clusterAddress":"127.0.0.1:7001","adminAddress":"127.0.0.1:9001","proxyAddress":"127.0.0.1:8001","voter":false,"clusterId":"c","fresh":false}`},
+		{"joins another", "POST /v1/cluster/join", joinBody, shows("n5", nil), 403, failed(40300, "the certificate is that of node n5: it cannot join n4")},
+		{"none", "POST /v1/cluster/join", joinBody, shows("", nil), 401, missing},
+		{"foreign", "POST /v1/cluster/join", joinBody, shows("", errors.New("signed by nobody")), 401,
+			failed(40100, "the certificate that was shown is not a node's of this cluster: signed by nobody")},
+		{"reads", "GET /v1/cluster", "", shows("n4", nil), 401, failed(40100, "this needs a token: the certificate of node n4 is not enough")},
+		{"leaves", "POST /v1/cluster/leave", `{"id":"n4"}`, shows("n4", nil), 401, failed(40100, "this needs a token: the certificate of node n4 is not enough")},
+		{"metrics", "GET /metrics", "", shows("n4", nil), 401, failed(40100, "this needs a token: the certificate of node n4 is not enough")},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			fake := newFake()
+			cfg := Config{Control: fake, Gatherer: prometheus.NewRegistry()}
+			c.peer(&cfg)
+			method, target, _ := strings.Cut(c.do, " ")
+			r := httptest.NewRequest(method, target, strings.NewReader(c.body))
+			r.TLS = &tls.ConnectionState{}
+			w := httptest.NewRecorder()
+			New(cfg).ServeHTTP(w, r)
+			if w.Code != c.status || w.Body.String() != c.want || (len(fake.calls) > 0) != (c.status == 200 && strings.HasSuffix(c.do, "/join")) {
+				t.Errorf("%d %s, asked %v", w.Code, w.Body, fake.calls)
+			}
+		})
+	}
+}
+
+func TestParseTokens(t *testing.T) {
+	a, b := strings.Repeat("a", 32), strings.Repeat("b", 40)
+	tokens, err := ParseTokens("# who may\n\n  read  dash-board " + a + "\r\n\tadmin\tkim@example.com\t" + b + "\n#admin x " + a)
+	if err != nil || tokens.Len() != 2 {
+		t.Fatal(err)
+	}
+	for token, want := range map[string]Caller{a: {RoleRead, "dash-board"}, b: {RoleAdmin, "kim@example.com"}, "": {}, a + "a": {}} {
+		if got, ok := tokens.find(token); got != want || ok != (want != Caller{}) {
+			t.Errorf("%s: %v %t", token, got, ok)
+		}
+	}
+	_, err = ParseTokens("root kim " + a + "\nread\nread k,m " + a + "1\nread kim short\n\nread kim " + b + "\nadmin lee " + b + "\nread kim " + b + "\x7f\nread a b c")
+	want := `line 1: there is no role "root": must be read, deploy, admin or metrics
+line 2: must be ROLE NAME TOKEN, three words, has 1
+line 3: the name "k,m" must be 1 to 64 of A-Z a-z 0-9 . _ @ -
+line 4: the token of kim has 5 characters, must have at least 32; ` + "`openssl rand -hex 32`" + ` makes one
+line 7: the token of lee is the same as in line 6: each needs one of its own
+line 8: the token of kim must be of ASCII letters, digits and signs
+line 9: must be ROLE NAME TOKEN, three words, has 4`
+	if err == nil || err.Error() != want {
+		t.Errorf("got\n%v\nwant\n%s", err, want)
+	}
+	if _, err := ParseTokens("# nobody\n"); err == nil || err.Error() != "has no token: nobody could call" {
+		t.Errorf("empty: %v", err)
+	}
+	var many strings.Builder
+	for i := range maxTokens + 1 {
+		fmt.Fprintf(&many, "read n %032d\n", i)
+	}
+	if _, err := ParseTokens(many.String()); err == nil || err.Error() != "line 1001: more than 1000 tokens" {
+		t.Errorf("too many: %v", err)
+	}
+}
+
+// TestWrongTokens: of an address with wrong tokens, the log has a line a second, with the
+// count.
+func TestWrongTokens(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log bytes.Buffer
+		cfg := Config{Control: newFake(), Logger: slog.New(slog.NewTextHandler(&log, nil))}
+		withTokens(&cfg)
+		h := New(cfg)
+		ask := func(address, token string) (status int) {
+			r := httptest.NewRequest("GET", "/v1/cluster", nil)
+			r.RemoteAddr = address
+			r.Header.Set("Authorization", "Bearer "+token)
+			w := httptest.NewRecorder()
+			h.ServeHTTP(w, r)
+			return w.Code
+		}
+		for i := range 50 {
+			if status := ask(fmt.Sprintf("192.0.2.1:%d", i+1), "wrong"); status != 401 {
+				t.Fatalf("refusal %d: %d", i+1, status)
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+		if status := ask("192.0.2.1:99", tokenFor(RoleRead)); status != 200 {
+			t.Errorf("the right token from there: %d", status)
+		}
+		ask("192.0.2.2:1", "wrong")
+		time.Sleep(2 * time.Minute)
+		ask("192.0.2.1:1", "wrong")
+		time.Sleep(2 * time.Second) // the last line falls due
+		synctest.Wait()
+		told := 0
+		var last time.Time
+		for line := range strings.Lines(log.String()) {
+			if !strings.Contains(line, "admin calls refused") {
+				t.Errorf("odd line: %s", line)
+			}
+			if !strings.Contains(line, "address=192.0.2.1 ") {
+				continue
+			}
+			var at time.Time
+			var count int
+			for _, field := range strings.Fields(line) {
+				if text, ok := strings.CutPrefix(field, "time="); ok {
+					at, _ = time.Parse(time.RFC3339Nano, text)
+				}
+				_, _ = fmt.Sscanf(field, "count=%d", &count)
+			}
+			if at.Sub(last) < time.Second || count < 1 {
+				t.Errorf("a line after %v: %s", at.Sub(last), line)
+			}
+			last, told = at, told+count
+		}
+		if told != 51 {
+			t.Errorf("the log counts %d of 51 refusals:\n%s", told, log.String())
+		}
+	})
+}
+
+// TestRejectionsAreBounded: addresses without end take no memory without end.
+func TestRejectionsAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log bytes.Buffer
+		r := newRejections(slog.New(slog.NewTextHandler(&log, nil)))
+		err := errors.New("no")
+		for i := range 3 * maxSuspects {
+			r.rejected(fmt.Sprintf("10.%d.%d.1:1", i>>8, i&0xff), err)
+		}
+		if len(r.suspects) > maxSuspects+1 {
+			t.Errorf("%d addresses are remembered", len(r.suspects))
+		}
+		time.Sleep(2 * suspicion)
+		synctest.Wait()
+		if !strings.Contains(log.String(), "address=others count="+fmt.Sprint(2*maxSuspects-1)) {
+			t.Error("the addresses beyond the bound have no line")
+		}
+		r.rejected("[2001:db8::1]:1", err)
+		r.rejected("[2001:db8::ffff]:1", err)
+		r.rejected("[2001:db8:0:1::1]:1", err)
+		time.Sleep(2 * time.Second)
+		synctest.Wait()
+		if text := log.String(); !strings.Contains(text, "address=2001:db8::/64 count=1") || !strings.Contains(text, "address=2001:db8:0:1::/64 count=1") {
+			t.Errorf("IPv6 clients are not known by their /64:\n%s", text[max(0, len(text)-1000):])
+		}
+		if len(r.suspects) > 3 {
+			t.Errorf("%d addresses are remembered when all is quiet", len(r.suspects))
+		}
+	})
+}

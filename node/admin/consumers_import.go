@@ -1,0 +1,346 @@
+package admin
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"sort"
+	"strings"
+
+	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/store/catalog"
+)
+
+// maxTold bounds the changes, and the problems, that a response lists.
+const maxTold = 1000
+
+// takeIn creates and changes many consumers.
+func (s *server) takeIn(r *request) (any, error) {
+	key, err := r.domainKey()
+	if err != nil {
+		return nil, err
+	}
+	raw, err := r.read(api.MaxImportBytes)
+	if err != nil {
+		return nil, err
+	}
+	list, problems, err := readImport(raw)
+	if err != nil {
+		return nil, err
+	}
+	order, duplicates := sortConsumerImports(list)
+	problems = append(problems, duplicates...)
+	if problems != nil {
+		return nil, wrong("the list of consumers", told(problems))
+	}
+	changes, faults, err := s.Control.TakeIn(r.Context(), key, list, r.query.is("dryRun"))
+	if err != nil {
+		return nil, noDomain(key, err)
+	}
+	if faults != nil {
+		for _, f := range faults {
+			path := fmt.Sprintf("$.consumers[%d]", order[f.Index])
+			if f.Key >= 0 {
+				path += fmt.Sprintf(".sha256[%d]", f.Key)
+			}
+			problems = append(problems, catalog.Problem{Path: path, Message: f.Err.Error()})
+		}
+		e := rejection(http.StatusConflict, "nothing is changed: %d consumers cannot be as they are in the list", len(faults))
+		e.Details = told(problems)
+		return nil, e
+	}
+	out := api.TakenIn{Unchanged: len(list) - len(changes), Changes: []api.ConsumerChange{}, Warnings: s.takeInWarnings(r, key, list)}
+	for _, c := range changes {
+		if c.Created {
+			out.Created++
+		} else {
+			out.Changed++
+		}
+		out.Keys += c.Keys
+		if len(out.Changes) < maxTold {
+			out.Changes = append(out.Changes, api.ConsumerChange{ID: c.ID, Created: c.Created, Fields: append([]string{}, c.Fields...), Keys: c.Keys})
+		}
+	}
+	return out, nil
+}
+
+func told(problems []catalog.Problem) []catalog.Problem {
+	return problems[:min(len(problems), maxTold)]
+}
+
+// sortConsumerImports sorts consumers by ID and reports duplicates. order has their original positions.
+func sortConsumerImports(list []catalog.ConsumerImport) (order []int, problems []catalog.Problem) {
+	order = make([]int, len(list))
+	for i := range order {
+		order[i] = i
+	}
+	sort.Sort(consumerImportsByID{list, order})
+	for i := 1; i < len(list) && len(problems) < maxTold; i++ {
+		if list[i].ID == list[i-1].ID {
+			problems = append(problems, catalog.Problem{Path: fmt.Sprintf("$.consumers[%d].id", order[i]), Message: fmt.Sprintf("$.consumers[%d] has this ID, too", order[i-1])})
+		}
+	}
+	return order, problems
+}
+
+// consumerImportsByID sorts a list in place together with its positions, which saves a copy of a large import.
+type consumerImportsByID struct {
+	list  []catalog.ConsumerImport
+	order []int
+}
+
+func (s consumerImportsByID) Len() int { return len(s.list) }
+
+func (s consumerImportsByID) Less(i, j int) bool {
+	c := strings.Compare(s.list[i].ID, s.list[j].ID)
+	return c < 0 || c == 0 && s.order[i] < s.order[j]
+}
+
+func (s consumerImportsByID) Swap(i, j int) {
+	s.list[i], s.list[j] = s.list[j], s.list[i]
+	s.order[i], s.order[j] = s.order[j], s.order[i]
+}
+
+// consumerImport reads one consumer of a list.
+func consumerImport(row *api.ConsumerRow, bad func(field, message string)) catalog.ConsumerImport {
+	in := catalog.ConsumerImport{ID: row.ID}
+	if fault := catalog.ConsumerFault(row.ID); fault != "" {
+		bad("id", fault)
+	}
+	if row.Name == nil {
+		in.Keep |= catalog.KeepName
+	} else if in.Name = *row.Name; catalog.NameOfConsumerFault(in.Name) != "" {
+		bad("name", catalog.NameOfConsumerFault(in.Name))
+	}
+	if row.Plan == nil {
+		in.Keep |= catalog.KeepPlan
+	} else if in.Plan = *row.Plan; catalog.PlanFault(in.Plan) != "" {
+		bad("plan", catalog.PlanFault(in.Plan))
+	}
+	if row.Suspended != nil {
+		if in.Suspension = catalog.SuspensionLifted; *row.Suspended {
+			in.Suspension = catalog.SuspensionSet
+		}
+	}
+	in.Keep |= catalog.KeepLabels
+	if len(row.Labels) > catalog.MaxLabels {
+		bad("labels", catalog.ErrManyLabels.Error())
+		return in
+	}
+	for _, name := range slices.Sorted(maps.Keys(row.Labels)) {
+		l := catalog.Label{Name: strings.ToLower(name), Value: row.Labels[name]}
+		fault := catalog.LabelFault(l.Name)
+		if fault == "" && l.Value != "" {
+			fault = catalog.LabelValueFault(l.Value)
+		}
+		if fault == "" && slices.ContainsFunc(in.Labels, func(other catalog.Label) bool { return other.Name == l.Name }) {
+			fault = "stands there twice, in another letter case"
+		}
+		if fault != "" {
+			bad("labels"+step(printable(name)), fault)
+		}
+		in.Labels = append(in.Labels, l)
+	}
+	catalog.SortLabels(in.Labels)
+	if len(row.SHA256) > catalog.MaxConsumerKeys {
+		bad("sha256", catalog.ErrManyKeys.Error())
+		return in
+	}
+	for i, text := range row.SHA256 {
+		digest, fault := readDigest(text)
+		if fault == "" && slices.Contains(in.Keys, digest) {
+			fault = "stands there twice"
+		}
+		if fault != "" {
+			bad(fmt.Sprintf("sha256[%d]", i), fault)
+		}
+		in.Keys = append(in.Keys, digest)
+	}
+	return in
+}
+
+// maxPlansWarned bounds the plans about which an answer warns.
+const maxPlansWarned = 20
+
+// takeInWarnings are the warnings of single consumers, each once.
+func (s *server) takeInWarnings(r *request, key string, list []catalog.ConsumerImport) []catalog.Problem {
+	plans := map[string]bool{"": true}
+	for i := range list {
+		if len(plans) <= maxPlansWarned {
+			plans[list[i].Plan] = true
+		}
+	}
+	warnings := []catalog.Problem{}
+	for _, plan := range slices.Sorted(maps.Keys(plans)) {
+		for _, w := range s.consumerWarnings(r, &catalog.Consumer{Domain: key}, &catalog.ConsumerCommand{Plan: plan}) {
+			w.Path = "$.consumers"
+			if !slices.Contains(warnings, w) {
+				warnings = append(warnings, w)
+			}
+		}
+	}
+	return warnings
+}
+
+// maxImportValueBytes bounds the JSON of one consumer, far above what its fields can hold. Without it, a single
+// consumer with millions of labels would be decoded before anything could count them.
+const maxImportValueBytes = 1 << 20
+
+// importReader decodes an api.ConsumerRows one consumer at a time, so that the rows are never all in memory.
+type importReader struct {
+	dec      *json.Decoder
+	source   *io.LimitedReader
+	list     []catalog.ConsumerImport
+	problems []catalog.Problem
+	cleared  map[string]bool
+}
+
+// longestList returns the length of the longest list among the fields of a JSON object, without decoding or
+// validating anything. An empty list counts as 1.
+func longestList(raw []byte) (longest int) {
+	depth, length, inString := 0, 0, false
+	for i := 0; i < len(raw); i++ {
+		switch c := raw[i]; {
+		case c == '\\':
+			i++
+		case c == '"':
+			inString = !inString
+		case inString:
+		case c == '[' || c == '{':
+			if depth++; depth == 2 {
+				length = 1
+			}
+		case c == ']' || c == '}':
+			depth--
+		case c == ',' && depth == 2:
+			length++
+		}
+		longest = max(longest, length)
+	}
+	return longest
+}
+
+// readImport reads the body of an import. It returns problems with individual consumers, or an error if the body as
+// a whole is unusable.
+func readImport(raw []byte) ([]catalog.ConsumerImport, []catalog.Problem, error) {
+	longest := longestList(raw)
+	if longest > api.MaxImportConsumers {
+		return nil, nil, rejection(http.StatusRequestEntityTooLarge, "an import can have at most %d consumers: split the list", api.MaxImportConsumers)
+	}
+	ir := importReader{list: make([]catalog.ConsumerImport, 0, longest), source: &io.LimitedReader{R: bytes.NewReader(raw), N: maxImportValueBytes}}
+	ir.dec = json.NewDecoder(ir.source)
+	ir.dec.DisallowUnknownFields()
+	switch err := ir.body(); {
+	case err != nil && ir.source.N == 0:
+		return nil, nil, rejection(http.StatusRequestEntityTooLarge, "a consumer can take at most %d bytes of JSON, and $.consumers[%d] is larger", maxImportValueBytes, len(ir.list))
+	case err != nil:
+		if err := checkJSON(raw); err != nil {
+			return nil, nil, err
+		}
+		return nil, nil, wrong("the list of consumers", []catalog.Problem{{Path: "$", Message: strings.TrimPrefix(err.Error(), "json: ")}})
+	case len(ir.list) == 0:
+		return nil, []catalog.Problem{{Path: "$.consumers", Message: "must be a list of at least one consumer"}}, nil
+	}
+	for i := range ir.list {
+		ir.list[i].ClearLabels = ir.cleared
+	}
+	return ir.list, ir.problems, nil
+}
+
+func (ir *importReader) body() error {
+	if token, err := ir.dec.Token(); err != nil || token != json.Delim('{') {
+		return errors.New("must be an object with the field consumers")
+	}
+	for ir.dec.More() {
+		token, err := ir.dec.Token()
+		switch name, _ := token.(string); {
+		case err != nil:
+		case strings.EqualFold(name, "consumers"):
+			err = ir.consumers()
+		case name == "clearLabels":
+			err = ir.clearLabels()
+		default:
+			err = fmt.Errorf("unknown field %q", printable(name))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	_, err := ir.dec.Token() // the closing brace
+	return err
+}
+
+func (ir *importReader) consumers() error {
+	if token, err := ir.dec.Token(); err != nil || token != json.Delim('[') {
+		return errors.New("consumers must be a list")
+	}
+	ir.list, ir.problems = ir.list[:0], nil // if the field is repeated, the last one counts
+	bad := func(field, message string) {
+		ir.problems = append(ir.problems, catalog.Problem{Path: fmt.Sprintf("$.consumers[%d].%s", len(ir.list), field), Message: message})
+	}
+	var row api.ConsumerRow
+	for ir.dec.More() {
+		row, ir.source.N = api.ConsumerRow{}, maxImportValueBytes
+		if err := ir.dec.Decode(&row); err != nil {
+			return fmt.Errorf("consumers[%d]: %s", len(ir.list), strings.TrimPrefix(err.Error(), "json: "))
+		}
+		in := catalog.ConsumerImport{ID: row.ID}
+		if len(ir.problems) < maxTold { // beyond that, the import fails and further problems are not reported
+			in = consumerImport(&row, bad)
+		}
+		ir.list = append(ir.list, in)
+	}
+	_, err := ir.dec.Token() // the closing bracket
+	return err
+}
+
+func (ir *importReader) clearLabels() error {
+	var names []string
+	ir.source.N = maxImportValueBytes
+	if err := ir.dec.Decode(&names); err != nil {
+		return err
+	}
+	if len(names) > api.MaxImportLabels {
+		return fmt.Errorf("clearLabels can have at most %d names", api.MaxImportLabels)
+	}
+	ir.cleared = make(map[string]bool, len(names))
+	for _, name := range names {
+		name = strings.ToLower(name)
+		if fault := catalog.LabelFault(name); fault != "" {
+			return errors.New("clearLabels: " + fault)
+		}
+		ir.cleared[name] = true
+	}
+	return nil
+}
+
+// moveConsumers moves the consumers of a domain to a product.
+func (s *server) moveConsumers(r *request) (any, error) {
+	key, err := r.domainKey()
+	if err != nil {
+		return nil, err
+	}
+	var to *string
+	problems, err := r.command(field{"to", &to})
+	if err != nil {
+		return nil, err
+	}
+	if problems == nil && (to == nil || *to == "") {
+		problems = []catalog.Problem{{Path: "$.to", Message: "is missing: must be the key of a product"}}
+	}
+	if problems != nil {
+		return nil, wrong("the move", problems)
+	}
+	moved, late, err := s.Control.MoveConsumers(r.Context(), key, *to)
+	if errors.Is(err, ErrNotFound) {
+		return nil, notFound("there is no domain %q, or no product %q", key, printable(*to))
+	} else if err != nil {
+		return nil, err
+	}
+	return api.MovedConsumers{Moved: moved, Pending: append([]string{}, late...)}, nil
+}

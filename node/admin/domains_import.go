@@ -1,0 +1,342 @@
+package admin
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"mime"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/quota"
+)
+
+// maxSaveTries bounds how often an import begins again because another one
+// changed the domain while it looked at it.
+const maxSaveTries = 20
+
+// save imports the body as the draft of its domain. key, if not empty, is the
+// domain's, whatever the document says; without replace a draft of another title
+// is left alone.
+func (s *server) save(r *request, key string, replace bool) (any, error) {
+	if r.query.is("diff") && !r.query.is("dryRun") {
+		return nil, wrong("the query", []catalog.Problem{{Path: "?diff", Message: "goes with dryRun=true: an import that saves has GET …/diff behind it"}})
+	}
+	if _, err := r.query.note(); err != nil {
+		return nil, err
+	}
+	raw, err := r.read(catalog.MaxDocumentBytes)
+	if err != nil {
+		return nil, err
+	}
+	for range maxSaveTries {
+		im := &importing{s: s, r: r, key: key, files: filesOf(r.Header)}
+		response, err := im.save(raw, replace)
+		// What was read of the draft holds at the change as well. A condition
+		// of the caller's own is the caller's to repeat.
+		if !errors.Is(err, ErrPrecondition) || !r.limit.IsZero() {
+			return response, err
+		}
+	}
+	return nil, rejection(http.StatusConflict, "others change this domain all the time; nothing was saved, try again")
+}
+
+// importing is one try to import a document.
+type importing struct {
+	s   *server
+	r   *request
+	key string
+	// files are those that the document comes from; nil if they are not known.
+	files []string
+
+	// bound: the document is made of what it replaces, or was let in by it.
+	bound  bool
+	entry  catalog.Entry // what the document replaces; zero where it is new
+	stored []byte        // the document of its draft
+	known  bool          // entry has been read
+	err    error         // of reading it
+}
+
+func (im *importing) save(raw []byte, replace bool) (any, error) {
+	r := im.r
+	doc, err := im.parse(raw)
+	if err != nil {
+		return nil, err
+	}
+	key := doc.Domain.Key
+	dryRun := r.query.is("dryRun")
+	im.read(key)
+	if im.err != nil {
+		return nil, im.err
+	}
+	im.bound = im.bound || !replace
+	if !r.limit.IsZero() && (im.known || dryRun) && !r.limit.Holds(im.entry.Draft.Serial) {
+		return nil, ErrPrecondition
+	}
+	if im.entry.Key != "" && !replace {
+		if had := catalog.TitleOf(im.stored); had != doc.Title {
+			return nil, rejection(http.StatusConflict, "the domain %q has the title %q, but the document has the title %q; to replace the domain, use tollgate import --replace, ?replace=true or PUT /v1/domains/%s; to create another domain, use another key (--key, ?key=)", key, printable(had), printable(doc.Title), key)
+		}
+	}
+	if had := im.entry; had.Key != "" && (had.Draft.Offer == nil) != (doc.Domain.Product == nil) {
+		is, other := "an API", "a product"
+		if had.Draft.Offer != nil {
+			is, other = other, is
+		}
+		return nil, rejection(http.StatusConflict, "%q is %s, and the document has %s with the same key: choose another key, or delete %[1]q first", key, is, other)
+	}
+	warnings := doc.Warnings
+	deploy := r.query.is("deploy")
+	var counted func(quota.LimitName) string
+	if deploy {
+		if err := im.s.checkDeploy(doc, im.entry.Deployed); err != nil {
+			return nil, err
+		}
+		counted = im.s.countedQuotas(r, key)
+	}
+	warnings = append(warnings, removedPlugins(doc.JSON, im.entry.Deployed, im.entry.Draft)...)
+	warnings = append(warnings, removedQuotas(doc.Domain.AllLimits(), counted, im.entry.Deployed, im.entry.Draft)...)
+	if !deploy || dryRun {
+		warnings = append(warnings, im.s.takenURLs(r, doc)...)
+		var full *catalog.LimitsError
+		if err := im.s.Control.Deployable(doc); errors.As(err, &full) {
+			warnings = append(warnings, catalog.Problem{Path: "$", Message: full.Error() + "; while that is so, this document cannot be deployed"})
+		}
+	}
+	warnings = append(warnings, lostURLs(im.entry.Deployed.PublicURLs, doc.Draft().PublicURLs)...)
+	warnings = append(warnings, im.s.movedPaths(im.entry.Deployed, doc.Domain)...)
+	warnings = append(warnings, im.s.regionWarnings(doc.Domain)...)
+	warnings = append(warnings, im.s.productWarnings(r, doc, im.entry.Deployed)...)
+	if dryRun {
+		response := im.respond(doc, Saved{}, false, warnings)
+		if r.query.is("diff") {
+			err = im.compare(doc, &response)
+		}
+		return response, err
+	}
+	limit := r.limit
+	if limit.IsZero() && im.bound {
+		limit = catalog.Precondition{Absent: true}
+		if im.entry.Draft.Serial != 0 {
+			limit = catalog.Precondition{Serials: []uint64{im.entry.Draft.Serial}}
+		}
+	}
+	done, err := im.s.Control.PutDomain(r.Context(), doc, PutOptions{Deploy: deploy, If: limit, Note: r.query["note"], Files: im.files})
+	if err != nil {
+		return nil, err
+	}
+	if r.query["note"] != "" && im.entry.Draft.Serial == done.Serial && im.entry.Deployed.Serial == done.Serial {
+		warnings = append(warnings, catalog.Problem{Path: "?note", Message: "is not kept: the document is as it was, so there is no new revision that the note could belong to"})
+	}
+	return im.respond(doc, done, deploy, warnings), nil
+}
+
+func (im *importing) respond(doc *catalog.Document, done Saved, deployed bool, warnings []catalog.Problem) api.Saved {
+	response := im.r.newSaved(doc.Domain.Key, done, deployed, warnings)
+	response.Example, response.Product = doc.Domain.Example(), doc.Domain.Product != nil
+	response.Notes, response.PublicURLs = doc.Domain.PublicNotes(), doc.Draft().PublicURLs
+	if im.known && im.entry.Key == "" {
+		response.Notes = append(response.Notes, doc.Domain.Notes()...)
+	}
+	return response
+}
+
+// compare fills in what the document changes.
+func (im *importing) compare(doc *catalog.Document, into *api.Saved) error {
+	e := im.entry
+	if e.Draft.Serial != 0 {
+		setETag(im.r.w, e.Draft.Serial)
+	}
+	deployed, err := storedDocument(e.Key, e.Deployed)
+	if err != nil {
+		return err
+	}
+	unchanged := bytes.Equal(im.stored, doc.JSON) && bytes.Equal(deployed, doc.JSON)
+	e.Key, e.Draft.Document, e.Draft.Size = doc.Domain.Key, doc.JSON, 0
+	d, err := difference(e)
+	into.Unchanged, into.Diff = &unchanged, &d
+	return err
+}
+
+// parse reads and checks the document, unless the dry run before this import did.
+func (im *importing) parse(raw []byte) (*catalog.Document, error) {
+	sum := im.sumOf(raw)
+	if doc := im.planned(sum); doc != nil {
+		im.plan(sum, raw, doc)
+		return doc, nil
+	}
+	opts := im.s.Parse
+	q := im.r.query
+	opts.Key, opts.Name, opts.Scheme = im.key, q["name"], q["scheme"]
+	opts.PublicURLs, opts.Beside = q.all("publicUrl"), len(im.files) > 1
+	opts.Stored = func(key string) []byte {
+		im.read(key)
+		im.bound = true
+		return im.stored
+	}
+	err := opts.GiveServers(q.all("endpointServer"))
+	var doc *catalog.Document
+	if err == nil {
+		doc, err = catalog.Parse(raw, opts)
+	}
+	problems, err := addProblems(nil, err)
+	switch {
+	case err != nil:
+		return nil, err
+	case im.err != nil:
+		return nil, im.err
+	case problems == nil:
+		doc.Warnings = slices.Clip(doc.Warnings) // each call adds its own
+		im.plan(sum, raw, doc)
+		return doc, nil
+	case !catalog.Readable(raw):
+		return nil, rejection(http.StatusBadRequest, "%s", problems[0].Message)
+	}
+	return nil, wrong("the document", problems)
+}
+
+// read looks at what the document replaces, once.
+func (im *importing) read(key string) {
+	if im.known {
+		return
+	}
+	im.known = true
+	im.entry, im.err = im.s.Control.Domain(im.r.Context(), key)
+	if errors.Is(im.err, ErrNotFound) {
+		im.entry, im.err = catalog.Entry{}, nil
+	}
+	if im.err == nil {
+		im.stored, im.err = storedDocument(key, im.entry.Draft)
+	}
+}
+
+// filesOf are the files that a request names, as far as they can be kept.
+func filesOf(h http.Header) (files []string) {
+	for _, name := range api.SplitFiles(h.Get(api.FilesHeader)) {
+		if len(files) < catalog.MaxFiles && len(name) <= catalog.MaxFileBytes && utf8.ValidString(name) {
+			files = append(files, name)
+		}
+	}
+	return files
+}
+
+const typeJSON = "application/json"
+
+// isYAML tells the media types that YAML goes by (RFC 9512, and older ones).
+func isYAML(mediaType string) bool {
+	switch mediaType {
+	case api.TypeYAML, "application/x-yaml", "text/yaml", "text/x-yaml", "text/vnd.yaml":
+		return true
+	}
+	return strings.HasPrefix(mediaType, "application/") && strings.HasSuffix(mediaType, "+yaml")
+}
+
+// wantsYAML tells in what format a document is answered: JSON, unless YAML is
+// asked for by name, and the one that it came in where both are.
+func wantsYAML(h http.Header, stored []byte) bool {
+	var json, yaml bool
+	for part := range strings.SplitSeq(strings.Join(h.Values("Accept"), ","), ",") {
+		mediaType, args, err := mime.ParseMediaType(part)
+		if err != nil || strings.Trim(args["q"], "0.") == "" && args["q"] != "" {
+			continue
+		}
+		json = json || mediaType == typeJSON
+		yaml = yaml || isYAML(mediaType)
+	}
+	return yaml && (!json || catalog.CameAsYAML(stored))
+}
+
+// planTime is how long the document of a dry run waits for its import.
+const planTime = time.Minute
+
+// plans has the documents of the last dry runs. `apply` and the console import each document
+// right after its dry run: reading and compiling a large one twice takes seconds and hundreds of
+// megabytes. The documents have MaxDocumentBytes together, as they came. Calls may run at the
+// same time.
+type plans struct {
+	mu   sync.Mutex
+	list []*plan // the oldest first
+}
+
+// plan is a document that was read.
+type plan struct {
+	sum  [sha256.Size]byte
+	size int
+	doc  *catalog.Document
+	// bound: secrets of the draft with this serial are in the document.
+	bound  bool
+	serial uint64
+}
+
+// sumOf is the digest of all that decides what a document becomes.
+func (im *importing) sumOf(raw []byte) (sum [sha256.Size]byte) {
+	h := sha256.New()
+	q := im.r.query
+	fmt.Fprintf(h, "%t %q %q %q %q %q\n", len(im.files) > 1, im.key, q["name"], q["scheme"], q.all("publicUrl"), q.all("endpointServer"))
+	h.Write(raw)
+	return [sha256.Size]byte(h.Sum(nil))
+}
+
+// put keeps a document for its import.
+func (p *plans) put(of *plan) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.list = append(p.list, of)
+	size := 0
+	for i, kept := range slices.Backward(p.list) {
+		if size += kept.size; size > catalog.MaxDocumentBytes {
+			p.list = slices.Delete(p.list, 0, i+1)
+			break
+		}
+	}
+	time.AfterFunc(planTime, func() { p.drop(of) })
+}
+
+func (p *plans) drop(of *plan) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.list = slices.DeleteFunc(p.list, func(kept *plan) bool { return kept == of })
+}
+
+// take returns the document with this digest once; nil if there is none.
+func (p *plans) take(sum [sha256.Size]byte) (of *plan) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.list = slices.DeleteFunc(p.list, func(kept *plan) bool {
+		if kept.sum == sum {
+			of = kept
+		}
+		return kept.sum == sum
+	})
+	return of
+}
+
+// plan keeps the document of a dry run.
+func (im *importing) plan(sum [sha256.Size]byte, raw []byte, doc *catalog.Document) {
+	if im.r.query.is("dryRun") {
+		im.s.plans.put(&plan{sum: sum, size: len(raw), doc: doc, bound: im.bound, serial: im.entry.Draft.Serial})
+	}
+}
+
+// planned is the document of the dry run before this import; nil if there was none, or if the
+// draft has changed whose secrets it has.
+func (im *importing) planned(sum [sha256.Size]byte) *catalog.Document {
+	of := im.s.plans.take(sum)
+	if of == nil {
+		return nil
+	}
+	if of.bound {
+		im.read(of.doc.Domain.Key)
+		if im.bound = true; im.err != nil || im.entry.Draft.Serial != of.serial {
+			return nil
+		}
+	}
+	return of.doc
+}

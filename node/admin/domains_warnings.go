@@ -1,0 +1,313 @@
+package admin
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/usage"
+)
+
+// maxNamed bounds how many endpoints or quotas a warning names.
+const maxNamed = 10
+
+// removedPlugins warns of the plugins that the next document lacks and a revision before it
+// has: a document that was generated anew has none, and would open the API. Plugins with
+// quotas are for removedQuotas.
+func removedPlugins(next []byte, before ...catalog.Revision) (warnings []catalog.Problem) {
+	var kept map[catalog.PluginUse]bool // also those that were told
+	for _, rev := range before {
+		stored, err := rev.JSON()
+		if err != nil || rev.Number == 0 || bytes.Equal(stored, next) {
+			continue
+		}
+		if kept == nil {
+			kept = map[catalog.PluginUse]bool{}
+			for _, use := range catalog.PluginsOf(next) {
+				kept[use] = true
+			}
+		}
+		endpoints := map[string][]string{} // by plugin
+		var names []string
+		for _, use := range catalog.PluginsOf(stored) {
+			if kept[use] || use.Plugin == catalog.PluginUsageQuota || use.Plugin == catalog.PluginEndpointUsageQuota || use.Plugin == catalog.PluginConcurrency {
+				continue
+			}
+			kept[use] = true
+			if use.Endpoint == "" {
+				warnings = append(warnings, catalog.Problem{Path: "$" + step(catalog.Extension) + ".plugins." + use.Plugin,
+					Message: fmt.Sprintf("revision %d has %s, and this document does not", rev.Number, use.Plugin)})
+				continue
+			}
+			if endpoints[use.Plugin] == nil {
+				names = append(names, use.Plugin)
+			}
+			endpoints[use.Plugin] = append(endpoints[use.Plugin], use.Endpoint)
+		}
+		for _, name := range names {
+			warnings = append(warnings, catalog.Problem{Path: "$.paths",
+				Message: fmt.Sprintf("revision %d has %s at %s, and this document does not", rev.Number, name, some(endpoints[name]))})
+		}
+	}
+	return warnings
+}
+
+// some names the first of a list, and how many more there are.
+func some(list []string) string {
+	for i, name := range list[:min(len(list), maxNamed)] {
+		list[i] = printable(name)
+	}
+	if more := len(list) - maxNamed; more > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(list[:maxNamed], ", "), more)
+	}
+	return strings.Join(list, ", ")
+}
+
+// removedQuotas warns of the conditions that a revision before has and the next document
+// lacks. counted says what a live condition has counted, empty for nothing; nil: nobody asks.
+func removedQuotas(next []quota.Limit, counted func(quota.LimitName) string, before ...catalog.Revision) (warnings []catalog.Problem) {
+	kept := map[quota.LimitName]bool{} // also those that were told
+	for _, c := range next {
+		kept[c.Name()] = true
+	}
+	for _, rev := range before {
+		more := 0
+		for _, c := range rev.Limits {
+			if kept[c.Name()] {
+				continue
+			}
+			kept[c.Name()] = true
+			message := ""
+			if counted != nil {
+				message = counted(c.Name())
+			}
+			switch {
+			case message != "":
+			case c.Fixed: // a limit of the rate limit service, which apply shows among the changes
+				continue
+			case len(warnings) >= maxNamed:
+				more++
+				continue
+			default:
+				message = fmt.Sprintf("revision %d has a %s, and this document does not", rev.Number, limitText(&c))
+			}
+			warnings = append(warnings, catalog.Problem{Path: quotaPath(&c, rev.Offer != nil), Message: message})
+		}
+		if more > 0 {
+			warnings = append(warnings, catalog.Problem{Path: "$", Message: fmt.Sprintf("revision %d has %d more quotas that this document does not have", rev.Number, more)})
+		}
+	}
+	return warnings
+}
+
+// countedQuotas tells what the live conditions of a domain have counted in their windows, as
+// far as that is known: what fails here is no failure of a deploy.
+func (s *server) countedQuotas(r *request, key string) func(quota.LimitName) string {
+	var texts map[quota.LimitName]string
+	return func(name quota.LimitName) string {
+		if texts == nil {
+			texts = map[quota.LimitName]string{}
+			readings, _ := s.Control.Quota(r.Context(), key)
+			for _, reading := range readings {
+				texts[reading.Name()] = countedText(&reading)
+			}
+		}
+		return texts[name]
+	}
+}
+
+func callsText(n uint64) string {
+	if n == 1 {
+		return "1 call"
+	}
+	return fmt.Sprintf("%d calls", n)
+}
+
+// limitText names a condition for people.
+func limitText(c *quota.Limit) string {
+	text := fmt.Sprintf("quota of %s in %d seconds", callsText(c.Max), c.ResetSeconds)
+	switch {
+	case c.InFlight:
+		text = fmt.Sprintf("limit of %s at the same time", callsText(c.Max))
+	case c.Period.Unit != quota.NoUnit:
+		text = fmt.Sprintf("quota of %s a %s", callsText(c.Max), c.Period.Unit)
+	}
+	if c.By != quota.ByAll {
+		text += " by " + string(c.By)
+	}
+	if len(c.Regions) > 0 {
+		text += fmt.Sprintf(" of %d regions", len(c.Regions))
+	}
+	if c.Shadow {
+		text += " (shadow)"
+	}
+	return text
+}
+
+// countedText says what a condition that goes has counted, empty if that is nothing.
+func countedText(c *quota.Reading) string {
+	switch {
+	case c.By != quota.ByAll && c.Callers > 0:
+		return fmt.Sprintf("the condition by %s that is live has counters of callers (%d), which this deploy drops; one with the same window, by and shadow at the same endpoint goes on counting",
+			c.By, c.Callers)
+	case c.Used == 0:
+		return ""
+	case c.Period.Unit != quota.NoUnit:
+		return fmt.Sprintf("the condition by the %s that is live has counted %s of at most %d in its window: this deploy drops its counter; one with the same period at the same endpoint goes on counting",
+			c.Period.Unit, callsText(c.Used), c.Max)
+	}
+	return fmt.Sprintf("the condition of %d seconds that is live has counted %s of at most %d in its window: this deploy drops its counter; one with the same resetTimeSeconds at the same endpoint goes on counting",
+		c.ResetSeconds, callsText(c.Used), c.Max)
+}
+
+// quotaPath is where the document of an API or a product has a condition.
+func quotaPath(c *quota.Limit, ofProduct bool) string {
+	switch {
+	case ofProduct && c.InFlight:
+		return "$.concurrency"
+	case ofProduct:
+		return "$.quotas"
+	}
+	method, pattern, ofEndpoint := strings.Cut(c.Endpoint, " ")
+	in, plugin := "$", catalog.PluginUsageQuota
+	if ofEndpoint {
+		in, plugin = "$.paths"+step(pattern)+step(strings.ToLower(method)), catalog.PluginEndpointUsageQuota
+	}
+	if c.InFlight {
+		plugin = catalog.PluginConcurrency
+	}
+	return in + step(catalog.Extension) + ".plugins." + plugin
+}
+
+// usageWarnings explains why the sums for a query may be misleading.
+func (s *server) usageWarnings(r *request, ask *usageQuery, sums *usage.Sums) (list []api.UsageWarning) {
+	if name := s.misaligned(r, ask, sums); name != nil {
+		list = append(list, api.UsageWarning{Code: api.UsageMisaligned, Message: misalignedMessage(*name, ask)})
+	}
+	if c := sums.FirstChange; sums.Changes > 0 {
+		others := ""
+		if sums.Changes > 1 {
+			others = fmt.Sprintf(" (%d windows are affected in all)", sums.Changes)
+		}
+		list = append(list, api.UsageWarning{Code: api.UsageConsumerChanged, Message: fmt.Sprintf(
+			"the %s of consumer %s changed from %q to %q within a window, and all units of that window are shown under %[4]q%s. A meter with a shorter window attributes usage more precisely",
+			ask.by, c.Consumer, c.From, c.To, others)})
+	}
+	if sums.Pending {
+		list = append(list, api.UsageWarning{Code: api.UsagePending,
+			Message: "some windows have ended but are still being recorded, so their usage is missing. Try again in a few seconds; if a node is unreachable, recording can take up to an hour"})
+	}
+	return list
+}
+
+// misaligned returns a condition whose windows do not line up with the query, or nil. If nothing was summed, it
+// looks at the live conditions, because misalignment may be why the query has missed their records.
+func (s *server) misaligned(r *request, ask *usageQuery, sums *usage.Sums) *quota.LimitName {
+	if sums.Misaligned != nil {
+		return sums.Misaligned
+	}
+	names := sums.Limits
+	if len(names) == 0 {
+		if e, err := s.Control.Domain(r.Context(), ask.Domain); err == nil {
+			for i := range e.Deployed.Limits {
+				if c := &e.Deployed.Limits[i]; c.IsRecorded() && ask.Window.Matches(c.Name()) {
+					names = append(names, c.Name())
+				}
+			}
+		}
+	}
+	for i := range names {
+		if usage.SplitsWindow(names[i], ask.From) {
+			return &names[i]
+		}
+	}
+	return nil
+}
+
+func misalignedMessage(name quota.LimitName, ask *usageQuery) string {
+	windows, remedy := fmt.Sprintf("%d s", name.ResetSeconds), "Use a meter with a calendar period to avoid this"
+	if p := name.Period; p.Unit != quota.NoUnit {
+		windows, remedy = fmt.Sprintf("one %s in %s", p.Unit, p.Zone), fmt.Sprintf("Ask for whole %ss, or add a meter with a shorter period", p.Unit)
+		if p.Zone != ask.zone.String() {
+			remedy = fmt.Sprintf("Use --time-zone %s, or add a meter in %s", p.Zone, ask.zone)
+		}
+	}
+	return fmt.Sprintf("the recorded windows (%s) do not line up with the requested days or months in time zone %s. Each window counts where it begins, so requests can land on the wrong day or month. %s",
+		windows, ask.zone, remedy)
+}
+
+var publicURLsPath = "$" + step(catalog.Extension) + ".publicUrls"
+
+// takenURLs warns of public URLs that other live domains have: a deploy of the document
+// would be refused. It is told as far as it can be: what fails here is no failure of the
+// import.
+func (s *server) takenURLs(r *request, doc *catalog.Document) (warnings []catalog.Problem) {
+	if len(doc.Domain.PublicURLs) == 0 {
+		return nil
+	}
+	list, err := s.Control.Domains(r.Context())
+	if err != nil {
+		return nil
+	}
+	owner := map[string]string{} // by the URL without its scheme
+	for _, d := range list {
+		if d.DeployedRevision == nil || d.Key == doc.Domain.Key {
+			continue
+		}
+		for _, u := range d.PublicURLs {
+			owner[catalog.LocationOf(u)] = d.Key
+		}
+	}
+	for _, u := range doc.Domain.PublicURLs {
+		if key := owner[catalog.LocationOf(u.String())]; key != "" {
+			warnings = append(warnings, catalog.Problem{Path: publicURLsPath,
+				Message: fmt.Sprintf("%s is the public URL of the domain %q: while that is so, this document cannot be deployed", u, key)})
+		}
+	}
+	return warnings
+}
+
+// lostURLs warns of live public URLs that the next revision to be live does not have.
+func lostURLs(live, next []string) (warnings []catalog.Problem) {
+	for _, u := range live {
+		if !slices.ContainsFunc(next, func(v string) bool { return catalog.LocationOf(u) == catalog.LocationOf(v) }) {
+			warnings = append(warnings, catalog.Problem{Path: publicURLsPath,
+				Message: fmt.Sprintf("does not have %s, which is a public URL of the live domain: its clients get no answer any more once this is live; --public-url (?publicUrl=) keeps it", u)})
+		}
+	}
+	return warnings
+}
+
+// movedPaths warns where a public URL, or its end, changes the path that the backend gets for
+// clients that use the key of the domain: with a public URL, it is that of the document.
+func (s *server) movedPaths(live catalog.Revision, next *catalog.Domain) []catalog.Problem {
+	if live.Number == 0 || next.Limits != nil || (live.PublicURLs == nil) == (next.PublicURLs == nil) || len(next.Endpoints) == 0 {
+		return nil
+	}
+	before := s.reread(live)
+	if before == nil {
+		return nil
+	}
+	was, wasPath := splitURL(before.Domain.Plugins.HTTPProxy.Servers()[0].URL)
+	is, isPath := splitURL(next.Plugins.HTTPProxy.Servers()[0].URL)
+	if wasPath == isPath {
+		return nil
+	}
+	pattern := next.Endpoints[0].Pattern
+	return []catalog.Problem{{Path: "$" + step(catalog.Extension) + ".plugins." + catalog.PluginHTTPProxy, Message: fmt.Sprintf(
+		"for clients of /%s%s, the backend gets %s%s; it was %s%s; the url %s/ keeps that path (--endpoint-server, ?endpointServer=)",
+		next.Key, pattern, is+isPath, pattern, was+wasPath, pattern, is+wasPath)}}
+}
+
+// splitURL cuts a URL in front of its path, which has no slash at its end.
+func splitURL(url string) (server, path string) {
+	scheme, rest, _ := strings.Cut(url, "://")
+	if i := strings.IndexByte(rest, '/'); i >= 0 {
+		rest, path = rest[:i], strings.TrimRight(rest[i:], "/")
+	}
+	return scheme + "://" + rest, path
+}

@@ -1,0 +1,435 @@
+package admin
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"mime"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tollgate/tollgate/cluster"
+	"github.com/tollgate/tollgate/store"
+	"github.com/tollgate/tollgate/store/catalog"
+)
+
+// maxCommandBytes caps the bodies that are no documents.
+const maxCommandBytes = 4 << 10
+
+// read is the request's body, of at most limit bytes.
+func (r *request) read(limit int64) ([]byte, error) {
+	if err := checkContentType(r.Header); err != nil {
+		return nil, err
+	}
+	// Not every ResponseWriter can; the server's own timeouts hold then.
+	control := http.NewResponseController(r.w)
+	if control.SetReadDeadline(r.deadline) == nil {
+		// The deadline is the body's alone: one that passed while the call
+		// is still at work would count as the client's going away.
+		defer func() { _ = control.SetReadDeadline(time.Time{}) }()
+	}
+	raw, err := io.ReadAll(http.MaxBytesReader(r.w, r.Body, limit))
+	var tooLarge *http.MaxBytesError
+	switch {
+	case errors.As(err, &tooLarge) && r.ContentLength > limit:
+		return nil, rejection(http.StatusRequestEntityTooLarge, "the body has %d bytes, and this call takes at most %d", r.ContentLength, limit)
+	case errors.As(err, &tooLarge):
+		return nil, rejection(http.StatusRequestEntityTooLarge, "the body is larger than the %d bytes that this call takes", limit)
+	case err != nil:
+		return nil, rejection(http.StatusBadRequest, "the body did not arrive whole: %v", err)
+	}
+	return raw, nil
+}
+
+// checkContentType refuses what an HTML form can send, since a form on any
+// web page can send it here, and what is neither JSON nor YAML anyway.
+func checkContentType(h http.Header) error {
+	if enc := h.Get("Content-Encoding"); enc != "" && !strings.EqualFold(enc, "identity") {
+		return rejection(http.StatusUnsupportedMediaType, "Content-Encoding %s is not understood: send the body as it is", printable(enc))
+	}
+	value := h.Get("Content-Type")
+	if value == "" {
+		return nil
+	}
+	mediaType, args, err := mime.ParseMediaType(value)
+	if err != nil || mediaType != typeJSON && !(strings.HasPrefix(mediaType, "application/") && strings.HasSuffix(mediaType, "+json")) && !isYAML(mediaType) {
+		return rejection(http.StatusUnsupportedMediaType, "Content-Type %s is not understood: send application/json, or a document as application/yaml", printable(value))
+	}
+	if charset := args["charset"]; charset != "" && !strings.EqualFold(charset, "utf-8") {
+		return rejection(http.StatusUnsupportedMediaType, "charset %s is not understood: send UTF-8", printable(charset))
+	}
+	return nil
+}
+
+func checkJSON(raw []byte) error {
+	var v json.RawMessage
+	err := json.Unmarshal(raw, &v)
+	if err == nil {
+		return nil
+	}
+	var syntax *json.SyntaxError
+	if errors.As(err, &syntax) {
+		line := 1 + bytes.Count(raw[:max(syntax.Offset-1, 0)], []byte("\n"))
+		return rejection(http.StatusBadRequest, "the body is not JSON: line %d: %v", line, err)
+	}
+	return rejection(http.StatusBadRequest, "the body is not JSON: %v", err)
+}
+
+// field is one member of a command's body: a name, and where its value goes,
+// a *string, **string, **bool, for an object *json.RawMessage, or for any value *anything. null is as
+// good as absent.
+type field struct {
+	name string
+	into any
+}
+
+// command reads the small object that a command is.
+func (r *request) command(fields ...field) (problems []catalog.Problem, err error) {
+	return r.object(maxCommandBytes, fields...)
+}
+
+// object reads a body of at most limit bytes. An empty body is an empty object.
+// What is wrong in it comes as problems; err is for what could not be read at
+// all.
+func (r *request) object(limit int64, fields ...field) (problems []catalog.Problem, err error) {
+	raw, err := r.read(limit)
+	if err != nil || len(bytes.TrimSpace(raw)) == 0 {
+		return nil, err
+	}
+	if err := checkJSON(raw); err != nil {
+		return nil, err
+	}
+	return decode(raw, fields), nil
+}
+
+// decode is stricter than encoding/json: it knows no unknown, repeated or
+// case-folded names. raw is valid JSON.
+func decode(raw []byte, fields []field) []catalog.Problem {
+	if got := kindOf(raw); got != "an object" {
+		return []catalog.Problem{{Path: "$", Message: "must be an object, is " + got}}
+	}
+	var problems []catalog.Problem
+	bad := func(name, format string, args ...any) {
+		problems = append(problems, catalog.Problem{Path: pathOf(name), Message: fmt.Sprintf(format, args...)})
+	}
+	dec := json.NewDecoder(bytes.NewReader(raw))
+	_, _ = dec.Token() // the {
+	seen := map[string]bool{}
+	for dec.More() {
+		token, _ := dec.Token()
+		name, _ := token.(string)
+		var value json.RawMessage
+		_ = dec.Decode(&value)
+		if seen[name] {
+			bad(name, "is given more than once")
+			continue
+		}
+		seen[name] = true
+		f, known := find(fields, name)
+		if !known {
+			bad(name, "unknown field; known: %s", names(fields))
+			continue
+		}
+		got := kindOf(value)
+		if want := f.kind(); want != "" && got != want && got != "null" {
+			bad(name, "must be %s, is %s", want, got)
+			continue
+		}
+		_ = json.Unmarshal(value, f.into) // of the right kind: cannot fail
+	}
+	return problems
+}
+
+// anything takes a value of whatever kind, as it stands there.
+type anything json.RawMessage
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (a *anything) UnmarshalJSON(b []byte) error {
+	*a = append((*a)[:0], b...)
+	return nil
+}
+
+func (f field) kind() string {
+	switch f.into.(type) {
+	case **bool:
+		return "true or false"
+	case *json.RawMessage:
+		return "an object"
+	case *anything:
+		return ""
+	}
+	return "a string"
+}
+
+func find(fields []field, name string) (field, bool) {
+	for _, f := range fields {
+		if f.name == name {
+			return f, true
+		}
+	}
+	return field{}, false
+}
+
+func names(fields []field) string {
+	if len(fields) == 0 {
+		return "none"
+	}
+	list := make([]string, len(fields))
+	for i, f := range fields {
+		list[i] = f.name
+	}
+	return strings.Join(list, ", ")
+}
+
+// kindOf names what a JSON value is, by its first byte.
+func kindOf(raw []byte) string {
+	switch bytes.TrimLeft(raw, " \t\r\n")[0] {
+	case '{':
+		return "an object"
+	case '[':
+		return "an array"
+	case '"':
+		return "a string"
+	case 't', 'f':
+		return "true or false"
+	case 'n':
+		return "null"
+	}
+	return "a number"
+}
+
+var plainName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
+
+// pathOf is the JSON path of a member of the body.
+func pathOf(name string) string {
+	if plainName.MatchString(name) {
+		return "$." + printable(name)
+	}
+	return "$['" + printable(name) + "']"
+}
+
+// kind is what a query parameter holds.
+type kind int
+
+const (
+	boolean kind = iota // "true" or "false"
+	text
+	severalTexts // may be given several times
+)
+
+// params are the query parameters that a call knows.
+type params map[string]kind
+
+// query is what a request gave for them.
+type query map[string]string
+
+// is tells whether a boolean parameter was given as true.
+func (q query) is(name string) bool { return q[name] == "true" }
+
+// between stands between the values of one parameter in a query. No value has it.
+const between = "\n"
+
+// all lists the values of a parameter that may be given several times.
+func (q query) all(name string) []string {
+	if q[name] == "" {
+		return nil
+	}
+	return strings.Split(q[name], between)
+}
+
+// read checks a raw query. A parameter that a call does not know is refused:
+// a misspelt dryRun must not become a change.
+func (p params) read(raw string) (query, error) {
+	values, err := url.ParseQuery(raw)
+	if err != nil {
+		return nil, rejection(http.StatusBadRequest, "the query is not readable: %v", err)
+	}
+	var problems []catalog.Problem
+	bad := func(name, format string, args ...any) {
+		problems = append(problems, catalog.Problem{Path: "?" + name, Message: fmt.Sprintf(format, args...)})
+	}
+	q := query{}
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		value := values[name]
+		kind, known := p[name]
+		switch {
+		case !known:
+			bad(printable(name), "unknown parameter; %s", p.names())
+		case kind == severalTexts && strings.Contains(strings.Join(value, ""), between):
+			bad(name, "has a line break")
+		case kind == severalTexts:
+			q[name] = strings.Join(value, between)
+		case len(value) > 1:
+			bad(name, "is given %d times; give it once", len(value))
+		case kind == boolean && value[0] != "true" && value[0] != "false":
+			bad(name, "must be true or false, is %q", printable(value[0]))
+		default:
+			q[name] = value[0]
+		}
+	}
+	if problems != nil {
+		return nil, wrong("the query", problems)
+	}
+	return q, nil
+}
+
+func (p params) names() string {
+	if len(p) == 0 {
+		return "this call takes none"
+	}
+	return "this call takes " + strings.Join(slices.Sorted(maps.Keys(p)), ", ")
+}
+
+// problemsOf lists everything that is wrong with a member as such, before the
+// cluster is asked: its name, and addresses that nobody could connect to.
+func problemsOf(m store.Member) []catalog.Problem {
+	var problems []catalog.Problem
+	bad := func(path, message string) {
+		problems = append(problems, catalog.Problem{Path: path, Message: message})
+	}
+	if message := checkID(m.ID); message != "" {
+		bad("$.id", message)
+	}
+	seen := map[string]string{}
+	for _, a := range []struct{ path, addr string }{
+		{"$.clusterAddress", m.ClusterAddress},
+		{"$.adminAddress", m.AdminAddress},
+		{"$.proxyAddress", m.ProxyAddress},
+	} {
+		if err := cluster.CheckAddress(a.addr); err != nil {
+			bad(a.path, given(a.addr, "; ", err))
+			continue
+		}
+		if other, taken := seen[a.addr]; taken {
+			bad(a.path, "is the same as "+other+": each needs a port of its own")
+		}
+		seen[a.addr] = a.path
+	}
+	return problems
+}
+
+// checkID says what is wrong with a member's name, "" if nothing is.
+func checkID(id string) string {
+	if err := cluster.CheckID(id); err != nil {
+		return given(id, ", ", err)
+	}
+	return ""
+}
+
+// given is what a value must be, and what it is.
+func given(value, separator string, must error) string {
+	if value == "" {
+		return "is missing: " + must.Error()
+	}
+	return must.Error() + separator + "is " + strconv.Quote(printable(value))
+}
+
+// The fields of a conditional request (RFC 9110, 13.1).
+const (
+	ifMatch     = "If-Match"
+	ifNoneMatch = "If-None-Match"
+)
+
+// etag is the entity tag of a draft: its serial. It never comes again, not
+// after the domain is deleted either, and is the same with and without secrets.
+func etag(serial uint64) string { return `"` + strconv.FormatUint(serial, 10) + `"` }
+
+// setETag puts a draft's tag on an answer, the field spelled as its RFC does.
+func setETag(w http.ResponseWriter, serial uint64) { w.Header()["ETag"] = []string{etag(serial)} }
+
+// precondition is what a request asks of the draft that it would change.
+func precondition(h http.Header) (catalog.Precondition, error) {
+	match, none := strings.Join(h.Values(ifMatch), ","), strings.Join(h.Values(ifNoneMatch), ",")
+	_, hasMatch := h[ifMatch]
+	_, hasNone := h[ifNoneMatch]
+	switch {
+	case hasMatch && hasNone:
+		return catalog.Precondition{}, rejection(http.StatusBadRequest, "%s and %s: send only one of them", ifMatch, ifNoneMatch)
+	case hasNone && strings.TrimSpace(none) != "*":
+		return catalog.Precondition{}, rejection(http.StatusBadRequest, "%s must be *, which asks that there is no such domain, is %s", ifNoneMatch, printable(none))
+	case hasNone:
+		return catalog.Precondition{Absent: true}, nil
+	case !hasMatch:
+		return catalog.Precondition{}, nil
+	case strings.TrimSpace(match) == "*":
+		return catalog.Precondition{Present: true}, nil
+	}
+	serials, err := serialsOf(match)
+	if err != nil {
+		return catalog.Precondition{}, err
+	}
+	if len(serials) == 0 { // tags, but none that a draft could ever have
+		return catalog.Precondition{}, ErrPrecondition
+	}
+	return catalog.Precondition{Serials: serials}, nil
+}
+
+// serialsOf reads a list of entity tags. Weak ones and those of others are
+// read and match nothing.
+func serialsOf(list string) ([]uint64, error) {
+	var serials []uint64
+	tags := 0
+	for rest := strings.Trim(list, " \t,"); rest != ""; rest = strings.TrimLeft(rest, " \t,") {
+		tag, after, ok := cutTag(rest)
+		if tags++; !ok || tags > catalog.MaxPreconditionSerials {
+			return nil, rejection(http.StatusBadRequest, `%s must be * or a list of at most %d entity tags as an ETag gives them, such as "123", is %s`,
+				ifMatch, catalog.MaxPreconditionSerials, printable(list))
+		}
+		rest = after
+		if n, err := strconv.ParseUint(tag, 10, 63); err == nil && n > 0 && etag(n) == `"`+tag+`"` {
+			serials = append(serials, n)
+		}
+	}
+	if tags == 0 {
+		return nil, rejection(http.StatusBadRequest, `%s is empty: must be * or an entity tag such as "123"`, ifMatch)
+	}
+	slices.Sort(serials)
+	return slices.Compact(serials), nil
+}
+
+// cutTag takes the first tag off a list: what stands between its quotes, or
+// the whole where it is weak.
+func cutTag(list string) (tag, after string, ok bool) {
+	strong, weak := strings.CutPrefix(list, "W/")
+	if !strings.HasPrefix(strong, `"`) {
+		return "", "", false
+	}
+	end := strings.IndexByte(strong[1:], '"')
+	if end < 0 {
+		return "", "", false
+	}
+	tag, after = strong[1:1+end], strong[end+2:]
+	if after != "" && !strings.ContainsRune(" \t,", rune(after[0])) || strings.ContainsFunc(tag, func(c rune) bool { return c < '!' || c == 0x7f }) {
+		return "", "", false
+	}
+	if weak {
+		tag = "W/" + tag
+	}
+	return tag, after, true
+}
+
+// preconditionText says what a 412 is about.
+func preconditionText(r *http.Request) string {
+	if value := strings.Join(r.Header.Values(ifMatch), ","); value != "" {
+		return fmt.Sprintf("the draft is not the one that %s names, %s: it was changed or deleted since; get it again, and repeat the change on it", ifMatch, printable(value))
+	}
+	return fmt.Sprintf("there is such a domain already, and %s: * asks that there is none", ifNoneMatch)
+}
+
+// rejectPrecondition refuses a condition at a call that would ignore it.
+func rejectPrecondition(h http.Header) error {
+	for _, name := range []string{ifMatch, ifNoneMatch} {
+		if _, ok := h[name]; ok {
+			return rejection(http.StatusBadRequest, "%s is not looked at by this call: leave it out", name)
+		}
+	}
+	return nil
+}

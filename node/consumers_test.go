@@ -1,0 +1,639 @@
+package node_test
+
+import (
+	"crypto/sha256"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/proxy/hmacsign"
+)
+
+// callersDomain returns a domain with API keys and a quota for each consumer.
+func callersDomain(plugins string) string {
+	return `{"swagger":"2.0","info":{"title":"Callers","version":"1"},"basePath":"/c","schemes":["http"],
+		"paths":{"/x":{"get":{}},"/mock":{"get":{"x-toastcloud-apigw":{"plugins":{"MOCK":{"statusCode":200,"body":"ok"}}}}}},
+		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:9"},` + plugins + `}}}`
+}
+
+// with sends a request with headers.
+func with(t *testing.T, n *nodetest.Node, path string, headers ...string) reply {
+	t.Helper()
+	r, err := tryWith(n, path, headers...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+func tryWith(n *nodetest.Node, path string, headers ...string) (reply, error) {
+	req, err := http.NewRequest(http.MethodGet, "http://"+n.ProxyAddr()+path, nil)
+	if err != nil {
+		return reply{}, err
+	}
+	for i := 0; i < len(headers); i += 2 {
+		req.Header.Add(headers[i], headers[i+1])
+	}
+	return send(web, req)
+}
+
+// is checks the status of a response.
+func (r reply) is(t *testing.T, status int) {
+	t.Helper()
+	if r.status != status {
+		t.Fatalf("%v, want %d", r, status)
+	}
+}
+
+// TestConsumers: every node accepts a new key at once, and counts it for its consumer. After its
+// deletion, no node accepts the key.
+func TestConsumers(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Raised()
+	api(t, c.Nodes[0], "POST", "/v1/domains?deploy=true", callersDomain(`"API_KEY":{},"USAGE_QUOTA":{"headers":true,"usageQuotaBeans":[
+		{"maxUsageQuota":5,"resetTimeSeconds":3600,"by":"consumer","plans":{"pro":8}}]}`)).is(t, 200)
+	keys := map[string]string{}
+	for i, id := range []string{"kim", "lee"} {
+		api(t, c.Nodes[i], "PUT", "/v1/domains/c/consumers/"+id, `{"name":"N"}`).is(t, 200)
+		var made struct{ Key, Prefix string }
+		api(t, c.Nodes[i], "POST", "/v1/domains/c/consumers/"+id+"/keys", "").into(t, &made)
+		if !strings.HasPrefix(made.Key, "tg_") || len(made.Key) != 46 || made.Key[:11] != made.Prefix {
+			t.Fatalf("%+v", made)
+		}
+		keys[id] = made.Key
+	}
+	for _, n := range c.Nodes {
+		if r := with(t, n, "/c/mock"); r.code != 40100 || r.status != 401 {
+			t.Errorf("without a key: %v", r)
+		}
+		if r := with(t, n, "/c/mock", "X-Api-Key", keys["kim"]+"x"); r.code != 40100 {
+			t.Errorf("another key: %v", r)
+		}
+	}
+	count := func(id string, n int) (admitted int) {
+		t.Helper()
+		for i := range n {
+			switch r := with(t, c.Nodes[i%3], "/c/mock", "X-Api-Key", keys[id]); {
+			case r.status == 200:
+				admitted++
+			case r.code != 20004 || r.header.Get("RateLimit") == "" || !strings.Contains(r.header.Get("RateLimit-Policy"), `"domain-3600s-consumer";q=`):
+				t.Errorf("%s: %v %v", id, r, r.header)
+			}
+		}
+		return admitted
+	}
+	if n := count("kim", 9); n != 5 {
+		t.Errorf("kim: %d admitted, want 5", n)
+	}
+	if n := count("lee", 3); n != 3 {
+		t.Errorf("lee: %d admitted, want 3", n)
+	}
+	api(t, c.Nodes[2], "PUT", "/v1/domains/c/consumers/kim", `{"plan":"pro"}`).is(t, 200)
+	if n := count("kim", 6); n != 3 {
+		t.Errorf("kim, pro: %d admitted, want 3", n)
+	}
+	var read struct {
+		Conditions []struct {
+			Used, WindowID uint64
+			Callers        int
+		}
+		Top []struct {
+			Caller string
+			Used   uint64
+		}
+	}
+	api(t, c.Nodes[1], "GET", "/v1/domains/c/quota?caller=kim&top=1", "").into(t, &read)
+	if len(read.Conditions) != 1 || read.Conditions[0].Used != 8 || len(read.Top) != 1 || read.Top[0].Caller != "kim" {
+		t.Errorf("%+v", read)
+	}
+	api(t, c.Nodes[1], "POST", "/v1/domains/c/quota/reset", fmt.Sprintf(`{"window":3600,"by":"consumer","caller":"kim","windowId":%d}`, read.Conditions[0].WindowID)).is(t, 200)
+	api(t, c.Nodes[1], "POST", "/v1/domains/c/quota/reset", fmt.Sprintf(`{"window":3600,"by":"consumer","caller":"kim","windowId":%d}`, read.Conditions[0].WindowID)).is(t, 409)
+	if n := count("kim", 9); n != 8 {
+		t.Errorf("kim, after a reset: %d admitted, want 8", n)
+	}
+	api(t, c.Nodes[0], "POST", "/v1/domains/c/quota/adjust", `{"window":3600,"by":"consumer","caller":"kim","add":2}`).is(t, 200)
+	if n := count("kim", 3); n != 2 {
+		t.Errorf("kim, adjusted: %d admitted, want 2", n)
+	}
+	api(t, c.Nodes[0], "DELETE", "/v1/domains/c/consumers/lee/keys/"+keys["lee"][:11], "").is(t, 200)
+	for _, n := range c.Nodes {
+		if r := with(t, n, "/c/mock", "X-Api-Key", keys["lee"]); r.code != 40100 {
+			t.Errorf("a deleted key: %v", r)
+		}
+	}
+	c.Digest()
+}
+
+// TestCallersExact: many callers use all nodes at once. Each caller gets exactly its maximum,
+// however often it calls.
+func TestCallersExact(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Raised()
+	const callers, limit, calls = 40, 30, 45
+	api(t, c.Nodes[0], "POST", "/v1/domains?deploy=true", callersDomain(fmt.Sprintf(`"USAGE_QUOTA":{"usageQuotaBeans":[
+		{"maxUsageQuota":%d,"resetTimeSeconds":3600,"by":"header:X-Tenant"}]}`, limit))).is(t, 200)
+	var wg sync.WaitGroup
+	var admitted [callers]atomic.Int64
+	for who := range callers {
+		for _, n := range c.Nodes {
+			wg.Go(func() {
+				for range calls / 3 {
+					if r, err := tryWith(n, "/c/mock", "X-Tenant", fmt.Sprint("t", who)); r.status == 200 {
+						admitted[who].Add(1)
+					} else if r.code != 20004 {
+						t.Errorf("%v, %v", r, err)
+					}
+				}
+			})
+		}
+	}
+	wg.Wait()
+	for who := range callers {
+		if n := admitted[who].Load(); n != limit {
+			t.Errorf("t%d: %d admitted, want %d", who, n, limit)
+		}
+	}
+	c.Digest()
+}
+
+// TestCalendarCostAndSingleUse: a quota for a month counts the cost of calls. A signature is valid
+// once, whichever node gets it.
+func TestCalendarCostAndSingleUse(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Raised()
+	api(t, c.Nodes[0], "POST", "/v1/domains?deploy=true", strings.Replace(callersDomain(`"HMAC":{"secretKey":"test","clockSkew":60,"singleUse":true},
+		"USAGE_QUOTA":{"order":"afterAuthentication","usageQuotaBeans":[{"maxUsageQuota":10,"period":{"unit":"month","timeZone":"Asia/Seoul"}}]}`),
+		`"plugins":{"MOCK"`, `"plugins":{"USAGE_COST":{"units":4},"MOCK"`, 1)).is(t, 200)
+	admitted := 0
+	for i := range 4 {
+		at := time.Now().UTC().Format("2006-01-02T15:04:05.000Z")
+		signed := []string{"X-TC-Timestamp", at, "Authorization", hmacsign.Sign("test", "GET", fmt.Sprintf("/c/mock?i=%d", i), at)}
+		for _, n := range c.Nodes {
+			r := with(t, n, fmt.Sprintf("/c/mock?i=%d", i), signed...)
+			switch {
+			case r.status == 200:
+				admitted++
+			case r.code == 20004 && r.header.Get("Retry-After") == "":
+				t.Errorf("%v", r)
+			case r.code != 20001 && r.code != 20004:
+				t.Errorf("%v", r)
+			}
+			if n != c.Nodes[0] && r.code != 20001 {
+				t.Errorf("a signature that was used: %v", r)
+			}
+		}
+	}
+	if admitted != 2 {
+		t.Errorf("%d calls of 4 units were admitted, want 2 of 10 units", admitted)
+	}
+	c.Digest()
+}
+
+// TestOddCallers: similar or long values are different callers. A consumer that was deleted and
+// created again keeps its use.
+func TestOddCallers(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 1)
+	c.Raised()
+	n := c.Nodes[0]
+	const limit = 2
+	bean := fmt.Sprintf(`"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":%d,"resetTimeSeconds":3600,"by":"%%s"}]}`, limit)
+	api(t, n, "POST", "/v1/domains?deploy=true", callersDomain(fmt.Sprintf(bean, "header:X-Tenant"))).is(t, 200)
+	admitted := func(path string, headers ...string) (count int) {
+		t.Helper()
+		for range limit + 1 {
+			if r := with(t, n, path, headers...); r.status == 200 {
+				count++
+			} else if r.code != 20004 {
+				t.Fatalf("%.40q: %v", headers, r)
+			}
+		}
+		return count
+	}
+	long := strings.Repeat("x", 7000)
+	for _, who := range []string{"", "kim", "Kim", "k\u0456m", "k\u00edm", "ki\u0301m", "k im", `k"im`, "k%69m", long, long + "x", long[1:] + "y"} {
+		if got := admitted("/c/mock", "X-Tenant", who); got != limit {
+			t.Errorf("%.40q: %d admitted, want %d", who, got, limit)
+		}
+	}
+	if r := with(t, n, "/c/mock", "X-Tenant", strings.Repeat("x", 64<<10)); r.code != 43100 {
+		t.Errorf("a header of 64 KiB: %v", r)
+	}
+
+	api(t, n, "POST", "/v1/domains?deploy=true", strings.Replace(callersDomain(`"API_KEY":{},`+fmt.Sprintf(bean, "consumer")), `"basePath":"/c"`, `"basePath":"/k"`, 1)).is(t, 200)
+	for _, id := range []string{"a%2Fb", "a/b", "%6bim%20", "k%D1%96m", "..", strings.Repeat("a", 300)} {
+		if r := api(t, n, "PUT", "/v1/domains/k/consumers/"+id, `{}`); r.status < 400 || r.status >= 500 {
+			t.Errorf("a consumer %.20q: %v", id, r)
+		}
+	}
+	made := func() (key string) {
+		t.Helper()
+		api(t, n, "PUT", "/v1/domains/k/consumers/kim", `{}`).is(t, 200)
+		var response struct{ Key string }
+		api(t, n, "POST", "/v1/domains/k/consumers/kim/keys", "").into(t, &response)
+		return response.Key
+	}
+	first := made()
+	if got := admitted("/k/mock", "X-Api-Key", first); got != limit {
+		t.Errorf("kim: %d admitted, want %d", got, limit)
+	}
+	api(t, n, "DELETE", "/v1/domains/k/consumers/kim", "").is(t, 200)
+	if r := with(t, n, "/k/mock", "X-Api-Key", first); r.code != 40100 {
+		t.Errorf("a deleted consumer's key: %v", r)
+	}
+	if got := admitted("/k/mock", "X-Api-Key", made()); got != 0 {
+		t.Errorf("kim, made again: %d admitted, want none", got)
+	}
+}
+
+// TestReplays: no node accepts a used signature again. This holds for the newest valid timestamp,
+// also after a restart of all nodes, and for the oldest one, while the cluster forgets the
+// signature.
+func TestReplays(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Raised()
+	const skew = time.Minute
+	api(t, c.Nodes[0], "POST", "/v1/domains?deploy=true", callersDomain(`"HMAC":{"secretKey":"test","clockSkew":60,"singleUse":true}`)).is(t, 200)
+	calls := 0
+	use := func(n *nodetest.Node, ahead time.Duration) (path string, headers []string, forgotten time.Time) {
+		t.Helper()
+		for begin := time.Now(); time.Since(begin) < nodetest.Timeout; { // so close to the limit, a signature may expire on its way
+			calls++
+			at := time.Now().Add(ahead)
+			stamp := at.UTC().Format("2006-01-02T15:04:05.000Z")
+			path = fmt.Sprintf("/c/mock?i=%d", calls)
+			headers = []string{"X-TC-Timestamp", stamp, "Authorization", hmacsign.Sign("test", "GET", path, stamp)}
+			if r := with(t, n, path, headers...); r.status == 200 {
+				return path, headers, at.Add(skew + 5*time.Second)
+			} else if r.code != 20001 && r.code != 50300 {
+				t.Fatalf("%v", r)
+			}
+		}
+		t.Fatal("no signature is taken")
+		return "", nil, time.Time{}
+	}
+	refused := func(path string, headers []string) {
+		t.Helper()
+		for _, n := range c.Nodes {
+			if r := with(t, n, path, headers...); r.code != 20001 && r.code != 50300 {
+				t.Fatalf("a replay at %s: %v", n.ID, r)
+			}
+		}
+	}
+
+	newPath, latest, _ := use(c.Nodes[0], skew-time.Second)
+	refused(newPath, latest)
+	path, oldest, forgotten := use(c.Nodes[1], time.Second-skew)
+	for time.Now().Before(forgotten.Add(time.Second)) {
+		refused(path, oldest)
+	}
+	for _, n := range c.Nodes {
+		n.Stop()
+	}
+	c.StartAll()
+	refused(newPath, latest)
+	use(c.Nodes[2], skew-time.Second) // an unused signature is valid
+}
+
+// TestPoliteClient: a client that follows the RateLimit headers does not have to wait while the
+// quota is nearly unused.
+func TestPoliteClient(t *testing.T) {
+	t.Parallel()
+	const most, window = 10_000, 3600
+	n := nodetest.Start(t, 1).Nodes[0]
+	api(t, n, "POST", "/v1/domains?deploy=true", callersDomain(fmt.Sprintf(
+		`"USAGE_QUOTA":{"headers":true,"usageQuotaBeans":[{"maxUsageQuota":%d,"resetTimeSeconds":%d}]}`, most, window))).is(t, 200)
+	for i := range 200 {
+		r := with(t, n, "/c/mock")
+		var left, within int
+		field := r.header.Get("RateLimit")
+		if field == "" {
+			continue
+		}
+		if _, err := fmt.Sscanf(field, `"domain-3600s";r=%d;t=%d`, &left, &within); err != nil {
+			t.Fatalf("%q: %v", field, err)
+		}
+		if within < 1 || within > left && left < most/2 {
+			t.Fatalf("call %d: %s, while %d of %d are left", i, field, most-i-1, most)
+		}
+	}
+}
+
+// keyed is an API that asks for keys and answers itself.
+func keyed(key string) string {
+	return fmt.Sprintf(`{"swagger":"2.0","info":{"title":%[1]q,"version":"1"},"basePath":"/%[1]s",
+		"paths":{"/x":{"get":{"x-toastcloud-apigw":{"plugins":{"MOCK":{"statusCode":200,"body":"ok"}}}}}},
+		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:9"},"API_KEY":{}}}}`, key)
+}
+
+// digest is how a test writes the SHA-256 of a key.
+func digest(key string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(key))) }
+
+// keyStatus calls an API at a node with a key.
+func keyStatus(t *testing.T, n *nodetest.Node, domain, key string) int {
+	t.Helper()
+	req, err := http.NewRequest("GET", "http://"+n.ProxyAddr()+"/"+domain+"/x", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	req.Header.Set("X-Api-Key", key)
+	r, err := send(web, req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r.status
+}
+
+// TestExistingKey: a client that moves in calls all nodes with the key that it has already.
+func TestExistingKey(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 2)
+	c.Raised()
+	c.Deploy(keyed("shop"))
+	const path, key = "/v1/domains/shop/consumers/kim", "kept-from-the-old-gateway"
+	api(t, c.Nodes[0], "PUT", path, "{}").is(t, 200)
+	made := decodeInto[map[string]string](t, api(t, c.Nodes[0], "POST", path+"/keys", `{"sha256":"`+digest(key)+`"}`))
+	if made["key"] != "" || made["prefix"] != "sha256-"+digest(key)[:8] || made["createdAt"] == "" {
+		t.Errorf("the answer is %v", made)
+	}
+	for i, n := range c.Nodes {
+		if got := keyStatus(t, n, "shop", key); got != 200 {
+			t.Errorf("node %d answers %d to the key", i, got)
+		}
+	}
+	api(t, c.Nodes[0], "POST", path+"/keys", `{"sha256":"`+digest(key)+`"}`).is(t, 409)
+	for _, wrong := range []string{"", "12ab", digest("") /* of nothing */, key} {
+		api(t, c.Nodes[0], "POST", path+"/keys", `{"sha256":"`+wrong+`"}`).is(t, 422)
+	}
+	api(t, c.Nodes[1], "DELETE", path+"/keys/"+made["prefix"], "").is(t, 200)
+	if got := keyStatus(t, c.Nodes[0], "shop", key); got != 401 {
+		t.Errorf("the deleted key gets %d", got)
+	}
+	// A key that another region has created keeps its name.
+	named := decodeInto[map[string]string](t, api(t, c.Nodes[0], "POST", path+"/keys", `{"sha256":"`+digest(key)+`","prefix":"tg_0aZ9bY8x"}`))
+	if named["prefix"] != "tg_0aZ9bY8x" {
+		t.Errorf("the answer is %v", named)
+	}
+	for _, wrong := range []string{`"prefix":"tg_0aZ9bY8x"`, `"sha256":"` + digest("other") + `","prefix":"sha256-12345678"`, `"sha256":"` + digest("other") + `","prefix":"tg_0aZ9bY8-"`} {
+		api(t, c.Nodes[0], "POST", path+"/keys", "{"+wrong+"}").is(t, 422)
+	}
+}
+
+// takenIn is what a test reads of the answer to a change of many consumers.
+type takenIn struct {
+	Created, Changed, Unchanged, Keys int
+	Changes                           []struct {
+		ID     string
+		Fields []string
+	}
+}
+
+// TestTakeInConsumers: a change of many consumers is made as a whole or not at all, a second one changes
+// nothing, and all keys work at all nodes when the answer comes.
+func TestTakeInConsumers(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Raised()
+	c.Deploy(keyed("shop"))
+	const path, many = "/v1/domains/shop/consumers", 5000 // more than one entry of the log holds
+	rows := make([]string, many)
+	key := func(i int) string { return fmt.Sprintf("kept-key-of-customer-%d", i) }
+	for i := range rows {
+		rows[i] = fmt.Sprintf(`{"id":"c%d","name":"Customer %d","plan":"pro","labels":{"region":"eu"},"sha256":["%s"]}`, i, i, digest(key(i)))
+	}
+	body := func(rows ...string) string { return `{"consumers":[` + strings.Join(rows, ",") + `]}` }
+
+	api(t, c.Nodes[0], "PUT", path+"/kim", "{}").is(t, 200)
+	api(t, c.Nodes[0], "POST", path+"/kim/keys", `{"sha256":"`+digest(key(many-1))+`"}`).is(t, 200)
+	r := api(t, c.Nodes[0], "POST", path, body(rows...))
+	if r.is(t, 409); !strings.Contains(r.body, `{"path":"$.consumers[4999].sha256[0]","message":"the consumer \"kim\" of \"shop\" has this key"}`) {
+		t.Errorf("the answer is %.300s", r.body)
+	}
+	if got := keyStatus(t, c.Nodes[0], "shop", key(0)); got != 401 {
+		t.Errorf("after a refused change, a key of it gets %d", got)
+	}
+	api(t, c.Nodes[0], "DELETE", path+"/kim", "").is(t, 200)
+
+	if got := decodeInto[takenIn](t, api(t, c.Nodes[1], "POST", path+"?dryRun=true", body(rows...))); got.Created != many || got.Keys != many {
+		t.Errorf("a dry run tells %d new consumers and %d keys", got.Created, got.Keys)
+	}
+	if got := decodeInto[takenIn](t, api(t, c.Nodes[1], "POST", path, body(rows...))); got.Created != many || got.Keys != many || len(got.Changes) != 1000 {
+		t.Errorf("%d new consumers and %d keys, %d told", got.Created, got.Keys, len(got.Changes))
+	}
+	for i, n := range c.Nodes {
+		for _, k := range []int{0, many / 2, many - 1} {
+			if got := keyStatus(t, n, "shop", key(k)); got != 200 {
+				t.Errorf("node %d answers %d to key %d", i, got, k)
+			}
+		}
+	}
+	labels := make([]string, 16) // the most that a consumer can have
+	for i := range labels {
+		labels[i] = fmt.Sprintf(`"l%d":"%s"`, i, strings.Repeat("x", 256))
+	}
+	huge := make([]string, 6500)
+	for i := range huge {
+		huge[i] = fmt.Sprintf(`{"id":"h%d","labels":{%s}}`, i, strings.Join(labels, ","))
+	}
+	if r := api(t, c.Nodes[0], "POST", path+"?dryRun=true", body(huge...)); r.status != 422 || !strings.Contains(r.body, "6500 consumers are too many for one change: split the list into 2 parts") {
+		t.Errorf("more than the log takes at once: %d %.300s", r.status, r.body)
+	}
+	index := c.Leader().Store().Applied()
+	if got := decodeInto[takenIn](t, api(t, c.Leader(), "POST", path, body(rows...))); got.Unchanged != many || got.Created+got.Changed+got.Keys != 0 {
+		t.Errorf("a second time, the answer is %+v", got)
+	}
+	if now := c.Leader().Store().Applied(); now > index+2 { // others are of the cluster itself
+		t.Errorf("a change that changes nothing took %d entries of the log", now-index)
+	}
+	got := decodeInto[takenIn](t, api(t, c.Nodes[2], "POST", path, body(`{"id":"c7","labels":{"region":"","tier":"gold"}}`, `{"id":"c8","plan":"pro"}`)))
+	if got.Changed != 1 || got.Unchanged != 1 || !slices.Equal(got.Changes[0].Fields, []string{"label:tier", "label:region"}) {
+		t.Errorf("the answer is %+v", got)
+	}
+	if seven := api(t, c.Nodes[0], "GET", path+"/c7", ""); !strings.Contains(seven.body, `"labels":{"tier":"gold"}`) || !strings.Contains(seven.body, `"name":"Customer 7","plan":"pro"`) {
+		t.Errorf("the consumer is %s", seven.body)
+	}
+}
+
+// inService has the nodes that a load balancer would use. A node that is out of service is locked
+// for writing.
+type inService map[string]*sync.RWMutex
+
+// TestKeyChange: the cluster key changes node by node: first to the new key with the old one, then
+// to the new one alone. Clients notice nothing. Quotas, which need the other nodes, still work, and
+// so does the ordered certificate, which is encrypted.
+func TestKeyChange(t *testing.T) {
+	t.Parallel()
+	ca := newTestCA(t)
+	c := nodetest.Start(t, 3, ordering, func(cfg *nodetest.Config) { cfg.QuotaWait = time.Minute })
+	c.Raised()
+	cert, key := ca.pair("ordered", "a.test")
+	order(t, c.Nodes[0], cert, key, "a.test")
+	c.Deploy(strings.Replace(swagger("d", "D", "", `"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":1000000,"resetTimeSeconds":3600}]}`),
+		`"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY"`, `"x-toastcloud-apigw":{"publicUrls":["https://a.test"],"plugins":{"HTTP_PROXY"`, 1))
+
+	nodes := inService{}
+	for _, n := range c.Nodes {
+		nodes[n.ProxyAddr()] = &sync.RWMutex{}
+	}
+	client := &http.Client{Timeout: nodetest.Timeout, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{ServerName: "a.test", RootCAs: ca.pool}}}
+	var calls atomic.Uint64
+	var load sync.WaitGroup
+	done := make(chan struct{})
+	for addr, here := range nodes {
+		load.Go(func() {
+			for {
+				select {
+				case <-done:
+					return
+				default:
+				}
+				here.RLock()
+				req, err := http.NewRequest("GET", "https://"+addr+"/x", nil)
+				if err == nil {
+					req.Host = "a.test"
+					var r reply
+					if r, err = send(client, req); err == nil && r.status != 200 {
+						t.Errorf("a call is answered %v", r)
+					}
+				}
+				here.RUnlock()
+				if err != nil {
+					t.Error(err)
+				}
+				calls.Add(1)
+			}
+		})
+	}
+	next := strings.Repeat("n", 40)
+	for _, keys := range []string{next + "\n" + secret, next} {
+		for _, n := range c.Nodes {
+			here := nodes[n.ProxyAddr()]
+			before := calls.Load()
+			here.Lock()
+			n.Stop()
+			n.Config().ClusterKey = keys
+			n.Start()
+			n.WaitReady()
+			here.Unlock()
+			nodetest.Eventually(t, "clients have called", func() bool { return calls.Load() > before+20 || t.Failed() })
+		}
+	}
+	close(done)
+	load.Wait()
+	if used := c.Leader().Store().Readings("d", time.Now().UnixMilli()); len(used) != 1 || used[0].Used+used[0].Leased < calls.Load() {
+		t.Errorf("%d calls were admitted, counted are %+v", calls.Load(), used)
+	}
+	c.Digest()
+}
+
+// TestMoveConsumersUnderLoad: 1,000 consumers move from a domain to a product while they call three
+// nodes. No call gets 401 or 403 for its key, and nobody is admitted more calls than the quota, although
+// the domain loses its own quota after the move.
+func TestMoveConsumersUnderLoad(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Raised()
+	const many, busy, most = 1000, 40, 60
+	const quota = `{"maxUsageQuota":60,"resetTimeSeconds":3600,"by":"consumer"}`
+	domain := func(plugins string) string {
+		return `{"swagger":"2.0","info":{"title":"shop","version":"1"},"basePath":"/shop",
+			"paths":{"/x":{"get":{"x-toastcloud-apigw":{"plugins":{"MOCK":{"statusCode":200,"body":"ok"}}}}}},
+			"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:9"},"API_KEY":{}` + plugins + `}}}`
+	}
+	c.Deploy(domain(`,"USAGE_QUOTA":{"usageQuotaBeans":[` + quota + `]}`))
+	c.Deploy(`{"product":"partners","apis":["shop"],"quotas":[` + quota + `]}`)
+	key := func(i int) string { return fmt.Sprintf("kept-key-of-customer-%d", i) }
+	rows := make([]string, many)
+	for i := range rows {
+		rows[i] = fmt.Sprintf(`{"id":"c%d","sha256":["%s"]}`, i, digest(key(i)))
+	}
+	api(t, c.Nodes[0], "POST", "/v1/domains/shop/consumers", `{"consumers":[`+strings.Join(rows, ",")+`]}`).is(t, 200)
+
+	var admitted, refused [many]atomic.Int64
+	call := func(i, node int) {
+		req, _ := http.NewRequest("GET", "http://"+c.Nodes[node].ProxyAddr()+"/shop/x", nil)
+		req.Header.Set("X-Api-Key", key(i))
+		r, err := send(web, req)
+		var network net.Error
+		switch {
+		case errors.As(err, &network):
+		case err != nil:
+			t.Error(err)
+		case r.status == 200:
+			admitted[i].Add(1)
+		case r.code == 20004:
+			refused[i].Add(1)
+		default:
+			t.Errorf("c%d at node %d gets %v", i, node, r)
+		}
+	}
+	// load makes n calls. Most are of the busy consumers, who use up their quota in the end.
+	load := func(n int, then func()) {
+		var callers sync.WaitGroup
+		var begun atomic.Int64
+		for range 8 {
+			callers.Go(func() {
+				for range n / 8 {
+					i := rand.IntN(busy)
+					if rand.IntN(4) == 0 {
+						i = rand.IntN(many)
+					}
+					call(i, rand.IntN(3))
+					begun.Add(1)
+				}
+			})
+		}
+		nodetest.Eventually(t, "calls are under way", func() bool { return begun.Load() > int64(n/4) })
+		then()
+		callers.Wait()
+	}
+	first := ""
+	load(2000, func() {
+		nodetest.Eventually(t, "no node is pending", func() bool { // a busy one may be: the administrator then repeats the command
+			r := api(t, c.Nodes[1], "POST", "/v1/domains/shop/move", `{"to":"partners"}`)
+			if r.is(t, 200); first == "" {
+				first = r.body
+			}
+			return strings.Contains(r.body, `"pending":[]`)
+		})
+		if !strings.Contains(first, `"moved":1000,`) {
+			t.Errorf("the answer is %s", first)
+		}
+	})
+	c.Deploy(domain("")) // from now on, the quota of the product decides alone
+	load(2400, func() {})
+	least := int64(most)
+	for i := range busy {
+		for refused[i].Load() == 0 && !t.Failed() {
+			call(i, i%3)
+		}
+		if got := admitted[i].Load(); got > most {
+			t.Errorf("c%d is admitted %d calls, at most %d may be", i, got, most)
+		} else {
+			least = min(least, got)
+		}
+	}
+	t.Logf("each of %d consumers is admitted %d to %d calls", busy, least, most)
+	if least < most*8/10 {
+		t.Errorf("a consumer is admitted %d calls of %d", least, most)
+	}
+	if r := api(t, c.Nodes[0], "GET", "/v1/domains/shop/consumers", ""); strings.TrimSpace(r.body) != "[]" {
+		t.Errorf("the domain still has the consumers %.200s", r.body)
+	}
+	api(t, c.Nodes[0], "POST", "/v1/domains/partners/move", `{"to":"shop"}`).is(t, 409)
+	api(t, c.Nodes[0], "POST", "/v1/domains/shop/move", `{"to":"nobody"}`).is(t, 404)
+}

@@ -1,0 +1,515 @@
+package node_test
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store"
+	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/quota"
+)
+
+// conditionally sends a request with If-Match, or with another header "NAME: VALUE".
+func conditionally(t *testing.T, n *nodetest.Node, method, path, body, limit string) reply {
+	t.Helper()
+	name, value, named := strings.Cut(limit, ": ")
+	if !named {
+		name, value = "If-Match", limit
+	}
+	r, err := withLeader(func() (reply, error) {
+		req, err := http.NewRequest(method, n.AdminURL()+path, strings.NewReader(body))
+		if err != nil {
+			return reply{}, err
+		}
+		req.Header.Set(name, value)
+		return send(web, req)
+	})
+	if err != nil {
+		t.Error(err)
+	}
+	return r
+}
+
+// TestETag: the ETag of a draft changes with each new draft, is the same at all nodes, and never
+// returns.
+func TestETag(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	at := func(i int) *nodetest.Node { return c.Nodes[i%3] }
+	seen := map[string]bool{}
+	fresh := func(r reply) string {
+		t.Helper()
+		tag := r.header.Get("ETag")
+		if r.status != 200 || tag == "" || seen[tag] {
+			t.Fatalf("%v has the ETag %s, seen %v", r, tag, seen)
+		}
+		seen[tag] = true
+		return tag
+	}
+	document := swagger("shop", "Shop", "ok", "")
+	first := fresh(conditionally(t, at(0), "POST", "/v1/domains", document, "If-None-Match: *"))
+	for i := range 3 {
+		for _, path := range []string{"/v1/domains/shop", "/v1/domains/shop?secrets=true"} {
+			if r := api(t, at(i), "GET", path, ""); r.header.Get("ETag") != first {
+				t.Errorf("%s at %s: %s, want %s", path, at(i).ID, r.header.Get("ETag"), first)
+			}
+		}
+	}
+	if r := api(t, at(1), "POST", "/v1/domains/shop/deploy", ""); r.header.Get("ETag") != first {
+		t.Errorf("deploy: %s, want %s", r.header.Get("ETag"), first)
+	}
+	if r := conditionally(t, at(2), "PUT", "/v1/domains/shop?deploy=true", document, first); r.status != 200 || r.header.Get("ETag") != first {
+		t.Errorf("the same document again: %v with %s, want %s", r, r.header.Get("ETag"), first)
+	}
+	second := fresh(conditionally(t, at(1), "PUT", "/v1/domains/shop", swagger("shop", "Shop", "second", ""), first))
+	third := fresh(api(t, at(2), "POST", "/v1/domains?deploy=true", swagger("shop", "Shop", "third", "")))
+	for i, r := range []reply{
+		conditionally(t, at(0), "PUT", "/v1/domains/shop", document, first),
+		conditionally(t, at(1), "POST", "/v1/domains", document, second),
+		conditionally(t, at(2), "POST", "/v1/domains", document, "If-None-Match: *"),
+		conditionally(t, at(0), "POST", "/v1/domains/shop/deploy", "", second),
+		conditionally(t, at(1), "DELETE", "/v1/domains/shop?confirm=shop", "", second),
+	} {
+		if r.status != 412 || r.code != 41200 || r.header.Get("ETag") != "" {
+			t.Errorf("stale condition %d: %v", i, r)
+		}
+	}
+	if r := conditionally(t, at(2), "DELETE", "/v1/domains/shop?confirm=shop", "", third); r.status != 200 {
+		t.Fatal(r)
+	}
+	fresh(api(t, at(0), "POST", "/v1/domains", document))
+	for tag := range seen {
+		if r := api(t, at(1), "GET", "/v1/domains/shop", ""); r.header.Get("ETag") == tag {
+			continue
+		}
+		if r := conditionally(t, at(1), "PUT", "/v1/domains/shop", document, tag); r.status != 412 {
+			t.Errorf("an ETag of before the delete: %v", r)
+		}
+	}
+}
+
+// TestRacingAdministrators: several administrators read the same draft and change it at the same
+// time, through different nodes. Exactly one succeeds.
+func TestRacingAdministrators(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	tag := api(t, c.Nodes[0], "POST", "/v1/domains", swagger("shop", "Shop", "0", "")).header.Get("ETag")
+	for round := range 10 {
+		const racers = 6
+		replies := make([]reply, racers)
+		var wg sync.WaitGroup
+		for i := range racers {
+			wg.Go(func() {
+				body := swagger("shop", "Shop", fmt.Sprintf("%d by %d", round, i), "")
+				replies[i] = conditionally(t, c.Nodes[i%3], "PUT", "/v1/domains/shop", body, tag)
+			})
+		}
+		wg.Wait()
+		winner := -1
+		for i, r := range replies {
+			switch {
+			case r.status == 200 && winner < 0:
+				winner = i
+			case r.status == 200:
+				t.Fatalf("round %d: both %d and %d won", round, winner, i)
+			case r.status != 412:
+				t.Fatalf("round %d, %d: %v", round, i, r)
+			}
+		}
+		if winner < 0 {
+			t.Fatalf("round %d: nobody won", round)
+		}
+		tag = replies[winner].header.Get("ETag")
+		if r := api(t, c.Nodes[(winner+1)%3], "GET", "/v1/domains/shop", ""); r.header.Get("ETag") != tag || !strings.Contains(r.body, fmt.Sprintf("%d by %d", round, winner)) {
+			t.Fatalf("round %d: the draft is not the winner's: %v", round, r)
+		}
+	}
+	c.Digest()
+}
+
+// documented has documents of different forms. Each has the URLs that its readers would call, and
+// the path that the backend gets for them.
+var documented = []struct{ query, document, urls, path string }{
+	{"", `{"openapi":"3.0.3","info":{"title":"absolute"},"servers":[{"url":"https://api.shop.example/v1"}],PATHS}`,
+		"https://api.shop.example/v1/items/7", "/v1/items/7"},
+	{"", `{"openapi":"3.0.3","info":{"title":"deeper on the same host"},"servers":[{"url":"https://api.shop.example/v1/admin"}],PATHS}`,
+		"https://api.shop.example/v1/admin/items/7", "/v1/admin/items/7"},
+	{"", `{"openapi":"3.0.3","info":{"title":"beside it"},"servers":[{"url":"https://api.shop.example/v10/"}],PATHS}`,
+		"https://api.shop.example/v10/items/7", "/v10/items/7"},
+	{"", `{"openapi":"3.0.3","info":{"title":"a whole host"},"servers":[{"url":"https://whole.example"}],PATHS}`,
+		"https://whole.example/items/7", "/items/7"},
+	{"", `{"openapi":"3.0.0","info":{"title":"variables"},"servers":[{"url":"https://{region}.cloud.example/{version}","variables":{"region":{"default":"eu","enum":["eu","us"]},"version":{"default":"2026-01"}}}],PATHS}`,
+		"https://eu.cloud.example/2026-01/items/7", "/2026-01/items/7"},
+	{"", "openapi: 3.0.1\ninfo: {title: a port that is a number}\nservers:\n- url: https://ports.example:{port}/api\n  variables: {port: {default: 8443}}\nPATHS\n",
+		"https://ports.example:8443/api/items/7", "/api/items/7"},
+	{"", `{"openapi":"3.1.0","info":{"title":"production and test"},"servers":[{"url":"https://live.example/api"},{"url":"https://test.example/api/"},{"url":"http://localhost:3000/api"}],PATHS}`,
+		"https://live.example/api/items/7 https://test.example/api/items/7", "/api/items/7"},
+	{"", `{"openapi":"3.1.1","info":{"title":"without a scheme"},"servers":[{"url":"//plain.example/api"}],PATHS}`,
+		"https://plain.example/api/items/7", "/api/items/7"},
+	{"", `{"openapi":"3.2.0","info":{"title":"newer"},"servers":[{"url":"https://newer.example/api","name":"live"}],PATHS}`,
+		"https://newer.example/api/items/7", "/api/items/7"},
+	{"", `{"openapi":"3.0.3","info":{"title":"upper case"},"servers":[{"url":"HTTPS://API.Upper.Example/API"}],PATHS}`,
+		"https://API.Upper.Example/API/items/7", "/API/items/7"},
+	{"", `{"openapi":"3.0.3","info":{"title":"other letters"},"servers":[{"url":"https://bücher.example/caf%C3%A9"}],PATHS}`,
+		"https://bücher.example/caf%C3%A9/items/7", "/caf%C3%A9/items/7"},
+	{"", `{"openapi":"3.0.3","info":{"title":"a deep path"},"servers":[{"url":"https://deep.example/a/b/c/d.e~f"}],PATHS}`,
+		"https://deep.example/a/b/c/d.e~f/items/7", "/a/b/c/d.e~f/items/7"},
+	{"", `{"openapi":"3.0.3","info":{"title":"a developer's own"},"servers":[{"url":"http://localhost:8080/dev"}],PATHS}`,
+		"http://localhost:8080/dev/items/7", "/dev/items/7"},
+	{"", `{"swagger":"2.0","info":{"title":"Swagger"},"host":"old.example","basePath":"/v2","schemes":["https"],PATHS}`,
+		"https://old.example/v2/items/7", "/v2/items/7"},
+	{"", `{"swagger":"2.0","info":{"title":"Swagger without a path"},"host":"bare.example",PATHS}`,
+		"https://bare.example/items/7", "/items/7"},
+	{"", `{"swagger":"2.0","info":{"title":"Swagger with a port"},"host":"port.example:8080","basePath":"/","schemes":["http","ws"],PATHS}`,
+		"http://port.example:8080/items/7", "/items/7"},
+	{"https://given.example/v1", `{"openapi":"3.0.3","info":{"title":"no servers"},PATHS}`,
+		"https://given.example/v1/items/7", "/items/7"},
+	{"https://given.example/shop", `{"openapi":"3.0.3","info":{"title":"a relative server"},"servers":[{"url":"/api/v3"}],PATHS}`,
+		"https://given.example/shop/items/7", "/api/v3/items/7"},
+	{"https://*.tenants.example", `{"openapi":"3.0.3","info":{"title":"tenants"},"servers":[{"url":"https://{tenant}.tenants.example/api","variables":{"tenant":{"default":"demo"}}}],PATHS}`,
+		"https://one.tenants.example/items/7 https://two.tenants.example/items/7", "/api/items/7"},
+	{"-", `{"openapi":"3.0.3","info":{"title":"its own field"},"servers":[{"url":"/own"}],PATHS,"x-toastcloud-apigw":{"publicUrls":["https://own.example/x","http://own.example/y"]}}`,
+		"https://own.example/x/items/7 http://own.example/y/items/7", "/own/items/7"},
+}
+
+// TestDocumentedURLs: clients can call each API at exactly the URL in its document, with and
+// without TLS.
+func TestDocumentedURLs(t *testing.T) {
+	t.Parallel()
+	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.RequestURI) }))
+	t.Cleanup(backend.Close)
+	ca := newTestCA(t)
+	names := []string{"xn--bcher-kva.example"}
+	for _, d := range documented {
+		for _, address := range strings.Fields(d.urls) {
+			if u, err := url.Parse(address); err == nil && !strings.Contains(u.Host, "ü") {
+				names = append(names, u.Hostname())
+			}
+		}
+	}
+	cert, key := ca.pair("server", names...)
+	nodes := 0
+	c := nodetest.Start(t, 2, func(cfg *nodetest.Config) {
+		if nodes++; nodes == 2 {
+			cfg.TLSCert, cfg.TLSKey = []string{cert}, []string{key}
+		}
+	})
+	for _, d := range documented {
+		query := url.Values{"deploy": {"true"}, "endpointServer": {backend.URL}, "publicUrl": {d.query}}
+		switch d.query {
+		case "":
+			query.Set("publicUrl", "document")
+		case "-":
+			query.Del("publicUrl")
+		}
+		paths := `"paths":{"/items/{id}":{"get":{}}}`
+		if d.document[0] != '{' {
+			paths = `paths: {"/items/{id}": {get: {}}}`
+		}
+		document := strings.Replace(d.document, "PATHS", paths, 1)
+		if r := api(t, c.Nodes[0], http.MethodPost, "/v1/domains?"+query.Encode(), document); r.status != http.StatusOK {
+			t.Errorf("%s: %v", document, r)
+		}
+	}
+	for _, d := range documented {
+		for _, address := range strings.Fields(d.urls) {
+			_, rest, _ := strings.Cut(address, "://")
+			for i, scheme := range []string{"http", "https"} {
+				curl := exec.Command("curl", "-sS", "--max-time", "60", "--noproxy", "*", "--cacert", ca.file, "--connect-to", "::"+c.Nodes[i].ProxyAddr(), scheme+"://"+rest+"?a=b")
+				curl.Env = append(curl.Environ(), "LC_ALL=C.UTF-8") // so that curl accepts names with other letters
+				if out, err := curl.CombinedOutput(); err != nil || string(out) != d.path+"?a=b" {
+					t.Errorf("%v: %v, %s; want %s", curl.Args[len(curl.Args)-1], err, out, d.path)
+				}
+			}
+		}
+	}
+}
+
+// TestPublicURLIsRefused: two live domains cannot have the same public URL, through any node, and
+// whether the URL comes with a document, a deploy or a roll back.
+func TestPublicURLIsRefused(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 2)
+	put := func(key, more, publicURL string) (int, string) {
+		r := api(t, c.Nodes[1], http.MethodPut, "/v1/domains/"+key+"?endpointServer=http://127.0.0.1:1&publicUrl="+url.QueryEscape(publicURL)+more, `{"openapi":"3.0.3","info":{"title":"T"},"paths":{"/a":{"get":{}}}}`)
+		return r.status, r.String()
+	}
+	for _, tc := range []struct {
+		key, more, url string
+		status         int
+		says           string
+	}{
+		{"one", "&deploy=true", "https://api.example/v1", http.StatusOK, ""},
+		{"two", "&deploy=true", "http://API.example/v1/", http.StatusConflict, `of the domain \"one\"`},
+		{"two", "", "http://API.example/v1/", http.StatusOK, `of the domain \"one\"`}, // only a warning
+		{"one", "&deploy=true", "https://api.example/v2", http.StatusOK, "does not have https://api.example/v1"},
+		{"two", "&deploy=true", "http://api.example/v1", http.StatusOK, ""},
+	} {
+		if status, body := put(tc.key, tc.more, tc.url); status != tc.status || !strings.Contains(body, tc.says) {
+			t.Errorf("%+v: %s", tc, body)
+		}
+	}
+	if r := api(t, c.Nodes[0], http.MethodPost, "/v1/domains/one/deploy", `{"revision":1}`); r.status != http.StatusConflict || !r.says(`of the domain "two"`) {
+		t.Errorf("the roll back: %v", r)
+	}
+	if r := api(t, c.Nodes[1], http.MethodGet, "/v1/domains", ""); !strings.Contains(r.body, `"publicUrls":["https://api.example/v2"]`) || !strings.Contains(r.body, `"publicUrls":["http://api.example/v1"]`) {
+		t.Errorf("the domains: %v", r)
+	}
+}
+
+// TestOwnAddressAsTarget: no document can send calls to the admin port or the cluster port of a
+// member, whether by the URL of a backend, by that of a Pre API, or by the one given beside the
+// document.
+func TestOwnAddressAsTarget(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 2, func(cfg *nodetest.Config) {
+		if cfg.ID == "n1" {
+			_, port, _ := net.SplitHostPort(cfg.Admin)
+			cfg.AdvertiseAdmin = "gw.example:" + port
+		}
+	})
+	first, second := c.Nodes[0], c.Nodes[1]
+	advertised := first.Self().AdminAddress
+	at := func(host, addr string) string {
+		_, port, _ := net.SplitHostPort(addr)
+		return net.JoinHostPort(host, port)
+	}
+	preAPI := func(u string) string {
+		return strings.Replace(swagger("shop", "Shop", "", ""), `"MOCK":{`, `"PRE_API":{"method":"GET","url":"`+u+`"},"MOCK":{`, 1)
+	}
+	proxy := func(u string) string {
+		return strings.Replace(swagger("shop", "Shop", "", ""), "http://127.0.0.1:1", u, 1)
+	}
+	targets := func(u string) string {
+		return strings.Replace(swagger("shop", "Shop", "", ""), `{"url":"http://127.0.0.1:1"}`, `{"targets":[{"url":"http://127.0.0.1:1"},{"url":"`+u+`"}]}`, 1)
+	}
+	const plain = `{"swagger":"2.0","info":{"title":"t"},"basePath":"/k","schemes":["http"],"paths":{}}`
+	for name, what := range map[string]struct{ url, says string }{
+		"own admin":         {"http://" + first.AdminAddr() + "/v1/domains", "is the admin address of this node"},
+		"own, unspecified":  {"http://" + at("0.0.0.0", first.AdminAddr()), "is the admin address of this node"},
+		"own, as IPv6 too":  {"http://" + at("::", first.ClusterAddr()), "is the cluster address of this node"},
+		"own, by https":     {"https://" + first.AdminAddr(), "is the admin address of this node"},
+		"own, advertised":   {"http://" + strings.ToUpper(advertised), "is the admin address of this node"},
+		"own, dot at end":   {"http://" + strings.Replace(advertised, ":", ".:", 1), "is the admin address of this node"},
+		"own cluster":       {"http://" + first.ClusterAddr(), "is the cluster address of this node"},
+		"a member's admin":  {"http://" + second.AdminAddr(), "is the admin address of the member n2"},
+		"a member's port 7": {"http://" + second.ClusterAddr(), "is the cluster address of the member n2"},
+	} {
+		for where, doc := range map[string]string{"backend": proxy(what.url), "second target": targets(what.url), "Pre API": preAPI(what.url)} {
+			if r := api(t, first, "POST", "/v1/domains?dryRun=true", doc); r.status != 422 || !r.says(what.says) || !r.says("name the backend") {
+				t.Errorf("%s as %s: %v", name, where, r)
+			}
+		}
+		if r := api(t, first, "POST", "/v1/domains?dryRun=true&endpointServer="+url.QueryEscape(what.url), plain); r.status != 422 || !r.says(what.says) {
+			t.Errorf("%s beside a document: %v", name, r)
+		}
+	}
+	// Other ports of the same host and client ports are allowed.
+	for _, good := range []string{"http://" + first.ProxyAddr(), "http://" + strings.Split(first.AdminAddr(), ":")[0] + ":1", "http://localhost:1"} {
+		if r := api(t, first, "POST", "/v1/domains?dryRun=true", proxy(good)); r.status != 200 {
+			t.Errorf("%s: %v", good, r)
+		}
+	}
+}
+
+// TestTargetOnAllAddresses: a port that listens on all addresses is recognized under every name of
+// the machine.
+func TestTargetOnAllAddresses(t *testing.T) {
+	t.Parallel()
+	cfg := alone(t)
+	tokens := tokenFile(t, "admin")
+	cfg.ClusterKey, cfg.AdminTokenFile, cfg.Admin, cfg.AdvertiseAdmin = secret, tokens, "0.0.0.0:0", "gw.example:9001"
+	c := nodetest.Start(t, 1, func(c *nodetest.Config) {
+		cfg.ID, cfg.DataDir, cfg.Network, cfg.Logger = c.ID, c.DataDir, c.Network, c.Logger
+		*c = cfg
+	})
+	n := c.Nodes[0]
+	_, port, _ := net.SplitHostPort(n.AdminAddr())
+	client := secure(t, secret)
+	for _, host := range []string{"127.0.0.1", "127.9.9.9", "localhost", "LOCALHOST.", "[::1]", "[::ffff:127.0.0.1]", "0.0.0.0", "gw.example:9001"} {
+		u := "http://" + host
+		if !strings.Contains(host, ":9001") {
+			u += ":" + port
+		}
+		doc := strings.Replace(swagger("shop", "Shop", "", ""), "http://127.0.0.1:1", u, 1)
+		r := securely(t, client, n, tokenOf("admin"), "POST", "/v1/domains?dryRun=true", doc)
+		if r.status != 422 || !r.says("is the admin address of this node") {
+			t.Errorf("%s: %v", u, r)
+		}
+	}
+}
+
+// TestWhatHasNoEffect: a response says if a part of the request has no effect: a note without a
+// revision, or keys for a domain that needs none.
+func TestWhatHasNoEffect(t *testing.T) {
+	t.Parallel()
+	n := nodetest.Start(t, 1).Nodes[0]
+	doc := swagger("d", "D", "ok", "")
+	for i, query := range []string{"?deploy=true&note=first", "?deploy=true&note=again", "?deploy=true&replace=true&note=again", "?deploy=true"} {
+		r := api(t, n, "POST", "/v1/domains"+query, doc)
+		if r.status != 200 || strings.Contains(r.body, `"?note"`) != (i == 1 || i == 2) {
+			t.Errorf("%s: %v", query, r)
+		}
+	}
+	r := api(t, n, "PUT", "/v1/domains/d/consumers/kim", `{}`)
+	if r.status != 200 || !strings.Contains(r.body, "no plugin API_KEY") {
+		t.Errorf("without API_KEY: %v", r)
+	}
+	api(t, n, "PUT", "/v1/domains/d", strings.Replace(doc, `"plugins":{"HTTP_PROXY"`, `"plugins":{"API_KEY":{},"HTTP_PROXY"`, 1)).is(t, 200)
+	r = api(t, n, "PUT", "/v1/domains/d/consumers/kim", `{}`)
+	if r.status != 200 || strings.Contains(r.body, "warnings") {
+		t.Errorf("with API_KEY: %v", r)
+	}
+}
+
+// TestServedByAll: when a deploy has answered, every node serves it, except those in the response.
+func TestServedByAll(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	// deploy deploys a domain that answers with body. A busy machine may change the leader
+	// meanwhile.
+	deploy := func(through func() *nodetest.Node, body string) (pending []string) {
+		t.Helper()
+		nodetest.Eventually(t, "a deploy", func() bool {
+			r := apiAtOnce(t, through(), "PUT", "/v1/domains/d?deploy=true", swagger("d", "D", body, ""))
+			var saved struct{ Pending []string }
+			if err := json.Unmarshal([]byte(r.body), &saved); r.status == 200 && (err != nil || saved.Pending == nil) {
+				t.Fatal(r)
+			}
+			pending = saved.Pending
+			return r.status == 200
+		})
+		return pending
+	}
+	for i := range 9 {
+		body := strconv.Itoa(i)
+		named := deploy(func() *nodetest.Node { return c.Nodes[i%3] }, body)
+		for _, n := range c.Nodes {
+			if r := call(t, web, "GET", n.ProxyAddr(), "/d/x", ""); r.body != body && !slices.Contains(named, n.ID) {
+				t.Errorf("deploy %d: %s serves %v", i, n.ID, r)
+			}
+		}
+	}
+	down := c.Nodes[0]
+	if down == c.Leader() {
+		down = c.Nodes[1]
+	}
+	down.Kill()
+	named := deploy(c.Leader, "last")
+	if !slices.Contains(named, down.ID) {
+		t.Errorf("pending are %v, want %s among them", named, down.ID)
+	}
+}
+
+// TestUnreadDocument: a newer release has saved a live document that this release cannot read. A
+// node that already serves the API continues with the document before. A node that has never served
+// it is not ready.
+func TestUnreadDocument(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 1)
+	n := c.Nodes[0]
+	c.Deploy(swagger("d", "D", "first", ""))
+	newer := catalog.Put(catalog.Draft{Key: "d", Name: "D", Endpoints: 1, Document: []byte(strings.Replace(swagger("d", "D", "second", ""), `"MOCK"`, `"OF_A_LATER_RELEASE":{},"MOCK"`, 1))}, true)
+	if _, err := n.Store().Apply(t.Context(), store.Command{Kind: store.KindCatalog, Catalog: &newer}); err != nil {
+		t.Fatal(err)
+	}
+	if err := n.AwaitServed(t.Context(), n.Store().Applied()); err != nil {
+		t.Fatal(err)
+	}
+	if r := call(t, web, "GET", n.ProxyAddr(), "/d/x", ""); r.body != "first" || !n.Ready() {
+		t.Errorf("%v, ready %v", r, n.Ready())
+	}
+	n.Stop()
+	n.Start()
+	nodetest.Eventually(t, "the node names the domain", func() bool {
+		r := api(t, n, "GET", "/readyz", "")
+		return r.status == 503 && strings.Contains(r.body, "this release cannot read the live documents of d:")
+	})
+}
+
+// largeDocument returns a document of that size that compresses badly.
+func largeDocument(size int) string {
+	r := rand.NewChaCha8([32]byte{1})
+	raw := make([]byte, 900)
+	var paths strings.Builder
+	for i := 0; paths.Len() < size; i++ {
+		_, _ = r.Read(raw)
+		fmt.Fprintf(&paths, `,"/p%d":{"get":{"description":%q,"responses":{"200":{"description":"ok"}}}}`, i, base64.StdEncoding.EncodeToString(raw))
+	}
+	return `{"swagger":"2.0","info":{"title":"Large","version":"1"},"basePath":"/large","paths":{` + paths.String()[1:] +
+		`},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:9"}}}}`
+}
+
+// TestLargeImportOverASlowLink: the nodes have connections of 20 Mbit/s. A follower and the leader
+// import and deploy a large document, while the log still decides calls.
+func TestLargeImportOverASlowLink(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("long: make check runs it")
+	}
+	c := nodetest.Start(t, 3, func(cfg *nodetest.Config) { cfg.MinLease, cfg.ElectionTimeout = 1_000_000, 10*time.Second })
+	c.Deploy(document([][2]int{{1_000_000, 3600}}, nil))
+	c.Raised() // with older rules, the document would be a single entry
+	leader := c.Leader()
+	term := leader.Store().Term()
+	c.Throttle(20_000_000 / 8)
+	defer c.Throttle(0)
+	stop := make(chan struct{})
+	var calls sync.WaitGroup
+	var decided, undecided atomic.Int64
+	for _, n := range c.Nodes {
+		cl := n.Cluster()
+		calls.Go(func() {
+			for {
+				select {
+				case <-stop:
+					return
+				default:
+				}
+				if _, err := cl.Take(&quota.Request{Domain: "d", Endpoint: endpoint}); err != nil {
+					undecided.Add(1)
+				} else {
+					decided.Add(1)
+				}
+			}
+		})
+	}
+	large := largeDocument(5_000_000)
+	for i, n := range c.Nodes {
+		before := decided.Load()
+		body := strings.Replace(large, `"Large"`, fmt.Sprintf(`"Large %d"`, i), 1)
+		// A busy machine may cost the cluster its leader. The test then tries again, as the
+		// response says.
+		nodetest.Eventually(t, fmt.Sprintf("%d bytes are imported at %s", len(body), n.ID), func() bool {
+			r := api(t, n, "POST", "/v1/domains?deploy=true&replace=true", body)
+			if r.status != 200 {
+				t.Log(r)
+			}
+			return r.status == 200
+		})
+		if decided.Load() == before {
+			t.Error("no call was decided meanwhile")
+		}
+	}
+	close(stop)
+	calls.Wait()
+	t.Logf("%d of %d calls were decided in time; the term was %d, is %d", decided.Load(), decided.Load()+undecided.Load(), term, c.Leader().Store().Term())
+	c.Throttle(0)
+	c.Digest()
+}

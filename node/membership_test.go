@@ -1,0 +1,447 @@
+package node_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os"
+	"reflect"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/tollgate/tollgate/node"
+	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store"
+)
+
+// wipe empties the data directory of a stopped node.
+func wipe(t *testing.T, n *nodetest.Node) {
+	t.Helper()
+	if err := os.RemoveAll(n.Config().DataDir); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// readyz returns the response of /readyz.
+func readyz(t *testing.T, n *nodetest.Node) reply {
+	t.Helper()
+	return api(t, n, "GET", "/readyz", "")
+}
+
+// TestWipedFounder: the first node has lost its disk and starts with its old command line. It
+// creates no second cluster, because the others still dial it. It names their cluster.
+func TestWipedFounder(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	founder := c.Nodes[0]
+	id := founder.Store().ClusterID()
+	founder.Stop()
+	wipe(t, founder)
+	founder.Config().FoundingWait = 10 * time.Second // the others are as busy as this machine
+	founder.Start()
+	select {
+	case <-founder.Done():
+	case <-time.After(nodetest.Timeout):
+		t.Fatal("it goes on")
+	}
+	if err := founder.Err(); err == nil || !strings.Contains(err.Error(), "cluster "+id) || !strings.Contains(err.Error(), "--join") {
+		t.Errorf("it ends with %v", err)
+	}
+	if founder.Store().ClusterID() != "" || founder.Ready() {
+		t.Error("it belongs to a cluster")
+	}
+}
+
+// TestFounderIsClaimed: a node has created a cluster before it could hear the others. When it hears
+// them, it serves no clients.
+func TestFounderIsClaimed(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	founder := c.Nodes[0]
+	id := founder.Store().ClusterID()
+	founder.Stop()
+	wipe(t, founder)
+	founder.Isolate()
+	founder.Start()
+	founder.WaitReady() // nobody has claimed it yet
+	founder.Rejoin()
+	nodetest.Eventually(t, "it is not ready, and says why", func() bool {
+		r := readyz(t, founder)
+		return r.status == 503 && strings.Contains(r.body, "cluster "+id)
+	})
+	nodetest.Eventually(t, "it refuses clients", func() bool { return refusesClients(founder.ProxyAddr()) })
+	// Claims have no effect on a cluster with several members, even while its leader changes.
+	nodetest.Eventually(t, "a member of the cluster is ready", func() bool {
+		r := readyz(t, c.Nodes[1])
+		if r.status != 200 && !strings.Contains(r.body, "member: ok") {
+			t.Fatalf("%s: %v", c.Nodes[1].ID, r)
+		}
+		return r.status == 200
+	})
+}
+
+// TestFoundTogether: nodes with the same command line, which names all of them, create one cluster,
+// whatever their order. Until the last one is there, nobody creates it.
+func TestFoundTogether(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 0)
+	var urls []string
+	for range 3 {
+		n := c.Add(func(cfg *nodetest.Config) { cfg.Bootstrap, cfg.FoundingWait = true, 50*time.Millisecond })
+		urls = append(urls, "http://"+n.Config().Admin)
+	}
+	for _, n := range c.Nodes {
+		n.Config().Join = urls
+	}
+	c.Nodes[2].Start()
+	c.Nodes[0].Start()
+	for range 20 {
+		time.Sleep(20 * time.Millisecond) // some time for what must not happen
+		if c.Nodes[0].Store().ClusterID() != "" || c.Nodes[2].Store().ClusterID() != "" {
+			t.Fatal("a cluster was founded while a node was missing")
+		}
+	}
+	c.Nodes[1].Start()
+	for _, n := range c.Nodes {
+		n.WaitReady()
+	}
+	id := c.Nodes[0].Store().ClusterID()
+	for _, n := range c.Nodes {
+		if got := n.Store().ClusterID(); got != id {
+			t.Errorf("%s belongs to %s, want %s", n.ID, got, id)
+		}
+		nodetest.Eventually(t, n.ID+" knows three members", func() bool { return len(n.Store().Servers().List) == 3 })
+	}
+	// An empty node with the same command line returns to its cluster.
+	last := c.Nodes[0]
+	last.Stop()
+	wipe(t, last)
+	last.Start()
+	last.WaitReady()
+	if got := last.Store().ClusterID(); got != id {
+		t.Errorf("it belongs to %s, want %s", got, id)
+	}
+}
+
+// TestMoved: the cluster finds a follower that returns with new addresses.
+func TestMoved(t *testing.T) {
+	t.Parallel()
+	for name, option := range map[string]nodetest.Option{"plain": func(*nodetest.Config) {}, "secured": secured(t)} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := nodetest.Start(t, 3, option)
+			var moved *nodetest.Node
+			for _, n := range c.Nodes[1:] {
+				if n != c.Leader() {
+					moved = n
+				}
+			}
+			moved.Stop()
+			moved.Move()
+			begin := time.Now()
+			moved.Start()
+			moved.WaitReady()
+			t.Logf("ready after %v", time.Since(begin))
+			nodetest.Eventually(t, "all know where it is", func() bool {
+				for _, n := range c.Nodes {
+					s := n.Store().Servers().Find(moved.ID)
+					if s == nil || s.Address != moved.ClusterAddr() || !s.Voter || n.Store().Members()[moved.ID].AdminAddress != moved.AdminAddr() {
+						return false
+					}
+				}
+				return true
+			})
+			c.Digest()
+		})
+	}
+}
+
+// TestAllMoved: if all nodes return with new addresses, they find each other through --join.
+func TestAllMoved(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Deploy(swagger("d", "D", "ok", ""))
+	for _, n := range c.Nodes {
+		n.Stop()
+	}
+	var urls []string
+	for _, n := range c.Nodes {
+		n.Move()
+		urls = append(urls, "http://"+n.Config().Admin)
+	}
+	c.Nodes[0].Config().Join = nil // the first node never had --join
+	for _, n := range c.Nodes[1:] {
+		n.Config().Join = urls[:1]
+	}
+	begin := time.Now()
+	for _, n := range c.Nodes {
+		n.Start()
+	}
+	for _, n := range c.Nodes {
+		n.WaitReady()
+	}
+	t.Logf("ready after %v", time.Since(begin))
+	nodetest.Eventually(t, "the membership has the addresses", func() bool {
+		for _, n := range c.Nodes {
+			if s := c.Nodes[0].Store().Servers().Find(n.ID); s == nil || s.Address != n.ClusterAddr() {
+				return false
+			}
+		}
+		return true
+	})
+	if r := call(t, web, "GET", c.Nodes[2].ProxyAddr(), "/d/x", ""); r.status != 200 {
+		t.Error(r)
+	}
+}
+
+// TestCopiedDirectory: the cluster refuses a copy of a member that runs beside it. The copy says
+// why.
+func TestCopiedDirectory(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	original := c.Nodes[2]
+	original.Stop()
+	dir := t.TempDir() + "/copy"
+	if err := os.CopyFS(dir, os.DirFS(original.Config().DataDir)); err != nil {
+		t.Fatal(err)
+	}
+	original.Start()
+	original.WaitReady()
+	twin := nodetest.Start(t, 0).Add(func(cfg *nodetest.Config) {
+		cfg.ID, cfg.DataDir, cfg.Join = original.ID, dir, original.Config().Join
+	})
+	twin.Start()
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(readyz(t, twin))
+		}
+	})
+	nodetest.Eventually(t, "the copy says why it is not let in", func() bool {
+		r := readyz(t, twin)
+		return r.status == 503 && strings.Contains(r.body, original.ID+" still answers at "+original.ClusterAddr())
+	})
+	if s := c.Nodes[0].Store().Servers().Find(original.ID); s.Address != original.ClusterAddr() {
+		t.Errorf("the membership has %s at %s", original.ID, s.Address)
+	}
+	// With another ID, the node refuses the directory.
+	cfg := *twin.Config()
+	twin.Stop()
+	cfg.ID = "n9"
+	if n, err := node.Open(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), "belongs to node "+original.ID) {
+		t.Errorf("as n9: %v", err)
+		if n != nil {
+			_ = n.Close(t.Context())
+		}
+	}
+}
+
+// TestNoQuorum: without a majority, calls that need a common decision soon get 503 with
+// Retry-After. A node still answers what it knows. When the majority is back, everything is as
+// before.
+func TestNoQuorum(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3, wait(300*time.Millisecond))
+	// These quotas are too small for leases, so no unit is lost with a node.
+	for key, plugins := range map[string]string{
+		"d":     quotaPlugin("60", "3600"),
+		"admit": strings.Replace(quotaPlugin("60", "3600"), `"USAGE_QUOTA":{`, `"USAGE_QUOTA":{"onUnavailable":"admit",`, 1),
+		"free":  "",
+	} {
+		c.Deploy(swagger(key, key, "ok", plugins))
+	}
+	for _, n := range c.Nodes {
+		nodetest.Eventually(t, n.ID+" admits a call", func() bool {
+			return call(t, web, "GET", n.ProxyAddr(), "/d/x", "").status == 200
+		})
+	}
+	left := c.Nodes[0]
+	// An undecided call may be counted and taken back. This opens a window without any use.
+	window, before := regexp.MustCompile(`"windowEndsAt":[^}]*`), ""
+	nodetest.Eventually(t, "only the admitted calls count", func() bool {
+		before = window.ReplaceAllString(picture(t, left), "")
+		return strings.Contains(before, `"used":3,`)
+	})
+	c.Nodes[1].Kill()
+	c.Nodes[2].Kill()
+	nodetest.Eventually(t, "the one that is left knows no leader", func() bool {
+		id, _ := left.Store().Leader()
+		return id == ""
+	})
+
+	begin := time.Now()
+	var wg sync.WaitGroup
+	for _, b := range []struct{ method, path, body string }{
+		{"POST", "/v1/domains", swagger("new", "New", "", "")},
+		{"PUT", "/v1/domains/d?deploy=true", swagger("d", "changed", "", "")},
+		{"POST", "/v1/domains/d/deploy", ""},
+		{"POST", "/v1/domains/d/clone", `{"key":"copy"}`},
+		{"DELETE", "/v1/domains/d?confirm=d", ""},
+		{"GET", "/v1/domains", ""},
+		{"GET", "/v1/domains/d", ""},
+		{"GET", "/v1/domains/d/quota", ""},
+		{"POST", "/v1/cluster/join", `{"id":"n9","clusterAddress":"127.0.0.1:1","adminAddress":"127.0.0.1:2","proxyAddress":"127.0.0.1:3"}`},
+		{"POST", "/v1/cluster/leave", `{"id":"n2"}`},
+		{"POST", "/v1/cluster/transfer", `{"id":"n2"}`},
+	} {
+		wg.Go(func() {
+			r, err := tryCall(web, b.method, left.AdminAddr(), b.path, b.body)
+			if err != nil || r.status != 503 || r.code != 50300 || r.header.Get("Retry-After") == "" || !r.says("no leader") {
+				t.Errorf("%s %s: %v %v, Retry-After %q; want 503, 50300", b.method, b.path, r, err, r.header.Get("Retry-After"))
+			}
+		})
+	}
+	wg.Wait()
+	if took := time.Since(begin); took > 30*time.Second {
+		t.Errorf("the answers took %v", took)
+	}
+	if r := api(t, left, "GET", "/readyz", ""); r.status != 503 || !strings.Contains(r.body, "leader: no leader is known now\n") {
+		t.Errorf("/readyz: %v", r)
+	}
+	if r := api(t, left, "GET", "/healthz", ""); r.status != 200 {
+		t.Errorf("/healthz: %v", r)
+	}
+	var status struct {
+		Leader  string
+		Members []struct {
+			ID, Role  string
+			Reachable bool
+		}
+	}
+	api(t, left, "GET", "/v1/cluster", "").into(t, &status)
+	if status.Leader != "" || len(status.Members) != 3 {
+		t.Errorf("/v1/cluster: %+v", status)
+	}
+	for _, m := range status.Members {
+		if m.Reachable != (m.ID == left.ID) {
+			t.Errorf("/v1/cluster: %+v", m)
+		}
+	}
+
+	undecided := func() (n int) {
+		r := api(t, left, "GET", "/metrics", "")
+		_, rest, _ := strings.Cut(r.body, `tollgate_quota_decisions_total{way="unavailable"} `)
+		_, _ = fmt.Sscan(rest, &n)
+		return n
+	}
+	told := undecided()
+	for path, want := range map[string]string{
+		"/d/x":     `503 {"header":{"resultCode":50300,"resultMessage":"50300 Usage quota cannot be decided now","isSuccessful":false}}`,
+		"/admit/x": "200 ok",
+		"/free/x":  "200 ok",
+	} {
+		begin := time.Now()
+		if r := call(t, web, "GET", left.ProxyAddr(), path, ""); r.String() != want {
+			t.Errorf("%s: %v, want %s", path, r, want)
+		}
+		if took := time.Since(begin); took > 15*time.Second {
+			t.Errorf("%s took %v, the wait budget is 300ms", path, took)
+		}
+	}
+	if n := undecided() - told; n != 2 {
+		t.Errorf("the metrics tell of %d undecided calls, want 2", n)
+	}
+
+	c.Nodes[1].Start()
+	c.Nodes[2].Start()
+	for _, n := range c.Nodes {
+		n.WaitReady()
+	}
+	after := ""
+	nodetest.Eventually(t, "what was not decided is taken back", func() bool {
+		after = window.ReplaceAllString(picture(t, left), "")
+		return after == before || !strings.Contains(after, `"used":1`)
+	})
+	if after != before {
+		t.Errorf("it is not as it was:\n%s\nwant\n%s", after, before)
+	}
+	c.Digest()
+}
+
+// TestMembersByHTTP: nodes join, lead and leave through the admin API.
+func TestMembersByHTTP(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	leader := c.Leader()
+	var followers []*nodetest.Node
+	for _, n := range c.Nodes {
+		if n != leader {
+			followers = append(followers, n)
+		}
+	}
+	nd := c.Add()
+	nd.Start() // waits until somebody adds it
+	self := nd.Self()
+	join, err := json.Marshal(map[string]any{"id": self.ID, "clusterAddress": self.ClusterAddress, "adminAddress": self.AdminAddress, "proxyAddress": self.ProxyAddress, "voter": true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	// check compares what all members show.
+	check := func(voters ...string) {
+		t.Helper()
+		for _, n := range c.Up() {
+			if n.Store().Servers().Find(n.ID) == nil {
+				continue
+			}
+			nodetest.Eventually(t, n.ID+" shows "+strings.Join(voters, ", "), func() bool {
+				var st struct {
+					ClusterID, Leader string
+					Members           []struct {
+						ID, ClusterAddress, AdminAddress, ProxyAddress string
+						Voter, Reachable                               bool
+					}
+				}
+				api(t, n, "GET", "/v1/cluster", "").into(t, &st)
+				ok := st.ClusterID == leader.Store().ClusterID() && st.Leader != "" && len(st.Members) == len(voters)
+				for _, m := range st.Members {
+					ok = ok && m.Voter && m.Reachable && m.AdminAddress != "" && m.ProxyAddress != "" && m.ClusterAddress != "" && strings.Contains(strings.Join(voters, " "), m.ID)
+				}
+				return ok
+			})
+		}
+	}
+	for range 2 { // a second join changes nothing
+		if r := api(t, followers[0], "POST", "/v1/cluster/join", string(join)); r.status != 200 || !strings.Contains(r.body, self.ProxyAddress) {
+			t.Fatalf("join: %v", r)
+		}
+	}
+	nd.WaitReady()
+	check("n1", "n2", "n3", "n4")
+	// willing repeats a change that the cluster refuses because a member is too busy to answer.
+	willing := func(path, body string) {
+		t.Helper()
+		nodetest.Eventually(t, path+" "+body, func() bool {
+			r := api(t, nd, "POST", path, body)
+			if r.status != 200 && r.status != 409 {
+				t.Fatalf("%s %s: %v", path, body, r)
+			}
+			return r.status == 200
+		})
+	}
+	itself := fmt.Sprintf(`{"id":%q}`, nd.ID)
+	nodetest.Eventually(t, "the new node leads", func() bool { // a busy machine may change the leader again
+		willing("/v1/cluster/transfer", itself)
+		return c.Leader() == nd
+	})
+	willing("/v1/cluster/transfer", "")
+	willing("/v1/cluster/leave", itself) // a node can remove itself
+	nodetest.Eventually(t, "it is not ready, and says why", func() bool {
+		r := api(t, nd, "GET", "/readyz", "")
+		return r.status == http.StatusServiceUnavailable && strings.Contains(r.body, "member: this node was removed from the cluster; restart it with --join to return\n")
+	})
+	nodetest.Eventually(t, "it refuses clients", func() bool { return refusesClients(nd.ProxyAddr()) })
+	if r := api(t, followers[0], "POST", "/v1/cluster/leave", fmt.Sprintf(`{"id":%q}`, nd.ID)); r.status != 404 || r.code != 40400 {
+		t.Errorf("leaving again: %v", r)
+	}
+	nodetest.Eventually(t, "a follower knows three members", func() bool { return len(followers[0].Store().Servers().List) == 3 })
+	nd.Stop()
+	check("n1", "n2", "n3")
+	var s store.Servers
+	nodetest.Eventually(t, "all have the same members", func() bool {
+		s = leader.Store().Servers()
+		return reflect.DeepEqual(followers[0].Store().Servers().List, s.List) && reflect.DeepEqual(followers[1].Store().Servers().List, s.List)
+	})
+	c.Digest()
+}

@@ -1,0 +1,476 @@
+package node_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/tollgate/tollgate/node"
+	"github.com/tollgate/tollgate/node/nodetest"
+)
+
+// alone returns the configuration of a single node, with ports that stay free.
+func alone(t *testing.T) node.Config {
+	return node.Config{
+		ID: "n1", DataDir: filepath.Join(t.TempDir(), "n1"), Bootstrap: true,
+		Listen: nodetest.FreeAddr(t), Admin: nodetest.FreeAddr(t), Cluster: nodetest.FreeAddr(t),
+	}
+}
+
+// listening opens a port for the test.
+func listening(t *testing.T) net.Listener {
+	t.Helper()
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { ln.Close() })
+	return ln
+}
+
+// nothingLeft checks that a node that is not running holds no port.
+func nothingLeft(t *testing.T, cfg node.Config) {
+	t.Helper()
+	for _, addr := range []string{cfg.Listen, cfg.Admin, cfg.Cluster} {
+		ln, err := net.Listen("tcp", addr)
+		if err != nil {
+			t.Errorf("%s is held: %v", addr, err)
+			continue
+		}
+		ln.Close()
+	}
+}
+
+// refusesClients reports whether an address refuses connections.
+func refusesClients(addr string) bool {
+	c, err := net.Dial("tcp", addr)
+	if err == nil {
+		c.Close()
+	}
+	return errors.Is(err, syscall.ECONNREFUSED)
+}
+
+// TestPortTaken: if a port is in use, the error names the flag and the address, and nothing is left
+// behind. When the port is free, the node starts.
+func TestPortTaken(t *testing.T) {
+	for _, flag := range []string{"listen", "admin", "cluster"} {
+		t.Run(flag, func(t *testing.T) {
+			cfg := alone(t)
+			taken, err := net.Listen("tcp", *map[string]*string{"listen": &cfg.Listen, "admin": &cfg.Admin, "cluster": &cfg.Cluster}[flag])
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer taken.Close()
+			before := runtime.NumGoroutine()
+			n, err := node.Open(t.Context(), cfg)
+			if err == nil {
+				n.Close(t.Context())
+				t.Fatal("it starts on a port that is taken")
+			}
+			want := "--" + flag + " " + taken.Addr().String() + ": cannot listen there: "
+			if !strings.HasPrefix(err.Error(), want) || !strings.Contains(err.Error(), "address already in use") || strings.Contains(err.Error(), "\n") {
+				t.Errorf("%q, want %q and why", err, want)
+			}
+			nodetest.Eventually(t, "no goroutine of the node is left", func() bool { return runtime.NumGoroutine() <= before })
+			taken.Close()
+			nothingLeft(t, cfg)
+			n, err = node.Open(t.Context(), cfg)
+			if err != nil {
+				t.Fatalf("with the port free: %v", err)
+			}
+			if err := n.Close(t.Context()); err != nil {
+				t.Error(err)
+			}
+			nothingLeft(t, cfg)
+		})
+	}
+}
+
+// TestDataDirectory: if a node cannot use its directory, the error names the directory and the
+// reason, and nothing is left behind. A node that already runs there is not disturbed.
+func TestDataDirectory(t *testing.T) {
+	t.Parallel()
+	var used *nodetest.Config
+	running := nodetest.Start(t, 1, func(cfg *nodetest.Config) { used = cfg }).Nodes[0]
+	file := filepath.Join(t.TempDir(), "file")
+	if err := os.WriteFile(file, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	damaged := filepath.Join(t.TempDir(), "damaged")
+	if err := os.MkdirAll(damaged, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(filepath.Join(damaged, "raft.db"), []byte("no database"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for dir, why := range map[string]string{
+		used.DataDir: "raft.db is in use by another process",
+		file:         "not a directory",
+		file + "/n1": "not a directory",
+		damaged:      "raft.db",
+	} {
+		cfg := alone(t)
+		cfg.DataDir = dir
+		n, err := node.Open(t.Context(), cfg)
+		if err == nil {
+			n.Close(t.Context())
+			t.Errorf("%s: it starts", dir)
+			continue
+		}
+		if !strings.HasPrefix(err.Error(), "--data-dir "+dir+": ") || !strings.Contains(err.Error(), why) {
+			t.Errorf("%q, want --data-dir %s and %q", err, dir, why)
+		}
+		nothingLeft(t, cfg)
+	}
+	if !running.Ready() {
+		t.Error("the node in the directory is not ready any more")
+	}
+}
+
+// TestBootstrapAgain: the command line that created a cluster also starts the node again, without a
+// new cluster.
+func TestBootstrapAgain(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 1)
+	n := c.Nodes[0]
+	c.Deploy(document([][2]int{{5, 3600}}, nil))
+	var first tally
+	load(c, 1, 3, endpoint, &first)
+	c.Raised()
+	id, digest := n.Store().ClusterID(), c.Digest()
+	for range 2 {
+		n.Stop()
+		n.Start() // with --bootstrap, as before
+		n.WaitReady()
+		if got := n.Store().ClusterID(); got != id {
+			t.Errorf("the cluster was %s, is %s", id, got)
+		}
+		if got := c.Digest(); got != digest {
+			t.Errorf("digest %x after the restart, %x before", got, digest)
+		}
+	}
+	var second tally
+	load(c, 1, 3, endpoint, &second)
+	if second.admitted.Load() != 2 || second.refused.Load() != 1 {
+		t.Errorf("of 5, 3 were used before the restart; now %d of 3 are admitted", second.admitted.Load())
+	}
+}
+
+// TestMemberWithBootstrap: --bootstrap has no effect on a node with state, whoever created the
+// cluster.
+func TestMemberWithBootstrap(t *testing.T) {
+	t.Parallel()
+	var cfg *nodetest.Config
+	c := nodetest.Start(t, 2, func(c *nodetest.Config) { cfg = c })
+	id := c.Nodes[0].Store().ClusterID()
+	c.Nodes[1].Stop()
+	cfg.Bootstrap, cfg.Join = true, nil
+	c.Nodes[1].Start()
+	c.Nodes[1].WaitReady()
+	if got := c.Nodes[1].Store(); got.ClusterID() != id || len(got.Servers().List) != 2 {
+		t.Errorf("cluster %s with %v, want %s with two members", got.ClusterID(), got.Servers().List, id)
+	}
+	c.Leader()
+	c.Digest()
+}
+
+// slowDomain returns a domain "slow" whose backend waits for the test before it answers.
+func slowDomain(t *testing.T) (document string, arrived <-chan struct{}, response chan<- struct{}) {
+	t.Helper()
+	came, do := make(chan struct{}, 16), make(chan struct{})
+	ln := listening(t)
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		came <- struct{}{}
+		<-do
+		fmt.Fprint(w, "at last")
+	})}
+	go func() { _ = server.Serve(ln) }()
+	t.Cleanup(func() { server.Close() })
+	return `{"swagger":"2.0","info":{"title":"slow","version":"1"},"basePath":"/slow","schemes":["http"],
+		"paths":{"/x":{"get":{}}},
+		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://` + ln.Addr().String() + `"},
+			"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":1000,"resetTimeSeconds":3600}]}}}}`, came, do
+}
+
+// TestGracefulStop: a leader that stops finishes its calls, refuses new connections, and hands over
+// leadership.
+func TestGracefulStop(t *testing.T) {
+	t.Parallel()
+	const electionTimeout = 30 * time.Second
+	c := nodetest.Start(t, 3, func(cfg *nodetest.Config) {
+		cfg.ElectionTimeout, cfg.DrainTimeout = electionTimeout, nodetest.Timeout
+	})
+	slow, arrived, response := slowDomain(t)
+	c.Deploy(slow)
+	leader := c.Leader()
+	proxy, admin := leader.ProxyAddr(), leader.AdminAddr()
+
+	kept := &http.Client{Timeout: nodetest.Timeout, Transport: &http.Transport{MaxIdleConnsPerHost: 4}}
+	defer kept.CloseIdleConnections()
+	if r := call(t, kept, "GET", proxy, "/none", ""); r.status != 404 { // opens the connection
+		t.Fatalf("before the stop: %v", r)
+	}
+	const calls = 4
+	inFlight := make(chan reply, calls)
+	for range calls {
+		go func() {
+			r, err := tryCall(web, "GET", proxy, "/slow/x", "")
+			if err != nil {
+				r.body = err.Error()
+			}
+			inFlight <- r
+		}()
+	}
+	for range calls {
+		<-arrived
+	}
+
+	stopped := make(chan error, 1)
+	stopping := leader.Node // after the stop, leader has no node
+	go func() { stopped <- stopping.Close(context.Background()) }()
+	// While the node stops, it says so.
+	nodetest.Eventually(t, "the node is not ready", func() bool { return !stopping.Ready() })
+	if r := call(t, web, "GET", admin, "/readyz", ""); r.status != 503 || !strings.Contains(r.body, "serving: stopping\n") || r.header.Get("Retry-After") == "" {
+		t.Errorf("/readyz: %v", r)
+	}
+	if r := call(t, web, "GET", admin, "/healthz", ""); r.status != 200 {
+		t.Errorf("/healthz: %v", r)
+	}
+	nodetest.Eventually(t, "new connections are refused", func() bool { return refusesClients(proxy) })
+	nodetest.Eventually(t, "a client that had a connection has to connect anew", func() bool {
+		r, err := tryCall(kept, "GET", proxy, "/none", "")
+		if err == nil && r.status != 404 {
+			t.Errorf("on a connection from before the stop: %v", r)
+		}
+		return errors.Is(err, syscall.ECONNREFUSED)
+	})
+	select {
+	case err := <-stopped:
+		t.Fatalf("the node stopped with calls in flight: %v", err)
+	default:
+	}
+	close(response)
+	for range calls {
+		if r := <-inFlight; r.status != 200 || r.body != "at last" {
+			t.Errorf("a call in flight: %v", r)
+		}
+	}
+	if err := <-stopped; err != nil {
+		t.Fatal(err)
+	}
+	gone := time.Now()
+	leader.Node = nil
+	next := c.Leader()
+	// Otherwise, the others would first wait for an election timeout.
+	if took := time.Since(gone); took > electionTimeout {
+		t.Errorf("the others were without a leader for %v", took)
+	}
+	if r := call(t, web, "GET", next.ProxyAddr(), "/slow/x", ""); r.status != 200 {
+		t.Errorf("at the next leader: %v", r)
+	}
+	leader.Start()
+	leader.WaitReady()
+	c.Digest()
+}
+
+// TestDrainTimeout: a node stops although calls do not end.
+func TestDrainTimeout(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 1, func(cfg *nodetest.Config) { cfg.DrainTimeout = 200 * time.Millisecond })
+	slow, arrived, response := slowDomain(t)
+	defer close(response)
+	c.Deploy(slow)
+	n := c.Nodes[0]
+	ended := make(chan struct{})
+	proxy := n.ProxyAddr()
+	go func() {
+		defer close(ended)
+		_, _ = tryCall(web, "GET", proxy, "/slow/x", "")
+	}()
+	<-arrived
+	begin := time.Now()
+	n.Stop() // fails the test if the node does not stop
+	if took := time.Since(begin); took > nodetest.Timeout/3 {
+		t.Errorf("the stop took %v, the drain timeout is 200ms", took)
+	}
+	<-ended
+}
+
+// TestNotReady: a node without a cluster refuses clients, says why it is not ready, and is alive.
+func TestNotReady(t *testing.T) {
+	defer node.ComplainAfter(time.Millisecond)()
+	var log lockedBuffer
+	n := nodetest.Start(t, 0).Add(func(cfg *nodetest.Config) { cfg.Logger = log.logger() })
+	n.Start()
+	if !refusesClients(n.ProxyAddr()) {
+		t.Error("the client port is open")
+	}
+	nodetest.Eventually(t, "the log says why the client port is closed", func() bool {
+		return strings.Contains(log.String(), `msg="the client port is still closed" reason="member: this node belongs to no cluster yet`)
+	})
+	r := api(t, n, "GET", "/readyz", "")
+	for _, line := range []string{"member: this node belongs to no cluster yet: join it at a member with POST /v1/cluster/join\n", "leader: no leader is known now\n", "serving: catching up with the cluster\n"} {
+		if r.status != 503 || !strings.Contains(r.body, line) {
+			t.Errorf("/readyz: %v, want 503 and %q", r, line)
+		}
+	}
+	if r := api(t, n, "GET", "/healthz", ""); r.status != 200 || r.body != "ok\n" {
+		t.Errorf("/healthz: %v", r)
+	}
+	if r := api(t, n, "GET", "/v1/cluster", ""); r.status != 200 || !strings.Contains(r.body, `"members":[]`) {
+		t.Errorf("/v1/cluster: %v", r)
+	}
+	if r := call(t, web, "GET", n.AdminAddr(), "/v1/domains", ""); r.status != 503 || r.code != 50300 || r.header.Get("Retry-After") == "" {
+		t.Errorf("/v1/domains: %v", r)
+	}
+}
+
+// TestOpenGivesUp: if the start takes too long, nothing is left behind.
+func TestOpenGivesUp(t *testing.T) {
+	cfg := alone(t)
+	before := runtime.NumGoroutine()
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if n, err := node.Open(ctx, cfg); err == nil {
+		n.Close(t.Context())
+		t.Fatal("it starts")
+	}
+	nodetest.Eventually(t, "no goroutine of the node is left", func() bool { return runtime.NumGoroutine() <= before })
+	nothingLeft(t, cfg)
+}
+
+// TestLameDuck: a node that was told to stop reports this at once, serves for the time of
+// --lame-duck, and then refuses connections.
+func TestLameDuck(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 1, func(cfg *nodetest.Config) { cfg.LameDuck = node.MaxLameDuck })
+	c.Deploy(swagger("live", "Live", "an answer", ""))
+	n := c.Nodes[0]
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	stopped := make(chan error, 1)
+	running := n.Node
+	go func() { stopped <- running.Close(ctx) }()
+	nodetest.Eventually(t, "/readyz says that it stops", func() bool {
+		r := api(t, n, "GET", "/readyz", "")
+		return r.status == 503 && strings.Contains(r.body, "serving: stopping\n")
+	})
+	for range 20 {
+		if r := call(t, web, "GET", n.ProxyAddr(), "/live/x", ""); r.status != 200 || r.body != "an answer" {
+			t.Fatalf("a lame duck answers %v", r)
+		}
+	}
+	// A client with an open connection is told to close it.
+	resp, err := (&http.Client{Transport: &http.Transport{}, Timeout: nodetest.Timeout}).Get("http://" + n.ProxyAddr() + "/live/x")
+	if err != nil {
+		t.Fatal(err)
+	}
+	resp.Body.Close()
+	if resp.StatusCode != 200 || !resp.Close {
+		t.Errorf("a lame duck answers %s, Connection: close is %v", resp.Status, resp.Close)
+	}
+	select {
+	case err := <-stopped:
+		t.Fatalf("it stopped before its time: %v", err)
+	default:
+	}
+	if got := running.Stopping(); got != "lame duck" {
+		t.Errorf("it is at %q", got)
+	}
+	cancel() // Close must not wait any longer
+	if err := <-stopped; err != nil {
+		t.Error(err)
+	}
+	if _, err := net.Dial("tcp", n.ProxyAddr()); err == nil {
+		t.Error("the client port still answers")
+	}
+	n.Node = nil
+}
+
+// TestNoLameDuckWithoutClients: a node that never served clients does not wait for them.
+func TestNoLameDuckWithoutClients(t *testing.T) {
+	t.Parallel()
+	n := nodetest.Start(t, 0).Add(func(cfg *nodetest.Config) { cfg.LameDuck = node.MaxLameDuck })
+	n.Start()
+	n.Stop() // otherwise, the test never ends
+}
+
+// TestHangingStep: whichever part hangs, all others stop, the error names the part, and the node
+// stops in time.
+func TestHangingStep(t *testing.T) {
+	t.Parallel()
+	probe := nodetest.Start(t, 1)
+	steps := probe.Nodes[0].StopSteps()
+	if want := "membership domains rate limits clients admin statistics events cluster store listeners"; strings.Join(steps, " ") != want {
+		t.Errorf("a stop goes through %v, want %s", steps, want)
+	}
+	for _, name := range steps {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			const drain = 100 * time.Millisecond
+			cfg := alone(t)
+			cfg.DrainTimeout = drain
+			n, err := node.Open(t.Context(), cfg)
+			if err != nil {
+				t.Fatal(err)
+			}
+			release := n.HangIn(name)
+			defer release()
+			began := time.Now()
+			err = n.Close(t.Context())
+			took := time.Since(began)
+			if want := name + ": hangs; it was left behind"; err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("the error is %v, want %q", err, want)
+			}
+			// StopGrace limits the timers. A busy machine needs longer.
+			if took > nodetest.Timeout {
+				t.Errorf("the stop took %v", took)
+			}
+			if again := n.Close(t.Context()); fmt.Sprint(again) != fmt.Sprint(err) {
+				t.Errorf("the second Close says %v", again)
+			}
+		})
+	}
+}
+
+// TestStopTimesFit: the sum of all stopWithin is less than StopGrace.
+func TestStopTimesFit(t *testing.T) {
+	t.Parallel()
+	if sum := node.StopStepTimes(); sum > node.StopGrace {
+		t.Errorf("the steps have %v together, StopGrace is %v", sum, node.StopGrace)
+	}
+}
+
+// TestStopDuringAdminCall: a node stops although an admin call does not end, such as one whose body
+// never arrives.
+func TestStopDuringAdminCall(t *testing.T) {
+	t.Parallel()
+	cfg := alone(t)
+	cfg.DrainTimeout = 200 * time.Millisecond
+	n, err := node.Open(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn, err := net.Dial("tcp", n.AdminAddr())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	fmt.Fprintf(conn, "POST /v1/domains HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 100\r\n\r\n{")
+	began := time.Now()
+	if err := n.Close(t.Context()); err != nil {
+		t.Error(err)
+	}
+	if took := time.Since(began); took > nodetest.Timeout/3 {
+		t.Errorf("the stop took %v", took)
+	}
+}

@@ -1,0 +1,350 @@
+package node_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
+	"github.com/tollgate/tollgate/store/quota"
+)
+
+// document returns a domain "d" with quotas for the domain and for GET /x/**. Each condition is a
+// maximum and a number of seconds.
+func document(domain, endpoint [][2]int) string {
+	beans := func(list [][2]int) string {
+		s := ""
+		for i, b := range list {
+			if i > 0 {
+				s += ","
+			}
+			s += fmt.Sprintf(`{"maxUsageQuota":%d,"resetTimeSeconds":%d}`, b[0], b[1])
+		}
+		return s
+	}
+	plugins := `"HTTP_PROXY":{"url":"http://127.0.0.1:1"}`
+	if len(domain) > 0 {
+		plugins += `,"USAGE_QUOTA":{"usageQuotaBeans":[` + beans(domain) + `]}`
+	}
+	own := `"MOCK":{"statusCode":200,"headers":{},"body":"ok"}`
+	if len(endpoint) > 0 {
+		own += `,"ENDPOINT_USAGE_QUOTA":{"usageQuotaBeans":[` + beans(endpoint) + `]}`
+	}
+	return `{"swagger":"2.0","info":{"title":"d","version":"1"},"basePath":"/d","schemes":["http"],
+		"paths":{"/x/**":{"get":{"x-toastcloud-apigw":{"plugins":{` + own + `}}}}},
+		"x-toastcloud-apigw":{"plugins":{` + plugins + `}}}`
+}
+
+const endpoint = "GET /x/**"
+
+type takeFunc = func(*quota.Request) (quota.Verdict, error)
+
+// tally is the result of a load.
+type tally struct {
+	admitted, refused, undecided atomic.Int64
+	// late counts admitted calls that began after a 20004.
+	late atomic.Int64
+	// exhausted is true after the first 20004.
+	exhausted atomic.Bool
+}
+
+// load makes calls from several clients through all nodes, one call at a time for each client.
+func load(c *nodetest.Cluster, clients, calls int, endpoint string, t *tally) {
+	var wg sync.WaitGroup
+	nodes := c.Up()
+	for i := range clients {
+		wg.Go(func() {
+			cl := nodes[i%len(nodes)].Cluster()
+			for range calls / clients {
+				t.call(cl.Take, endpoint)
+			}
+		})
+	}
+	wg.Wait()
+}
+
+func (t *tally) call(take takeFunc, endpoint string) {
+	after := t.exhausted.Load()
+	v, err := take(&quota.Request{Domain: "d", Endpoint: endpoint})
+	switch {
+	case err != nil:
+		t.undecided.Add(1)
+	case v.Admitted:
+		t.admitted.Add(1)
+		if after {
+			t.late.Add(1)
+		}
+	default:
+		t.refused.Add(1)
+		t.exhausted.Store(true)
+	}
+}
+
+// TestExactlyTheLimit: 64 clients on three nodes get exactly the limit, whichever condition is the
+// smallest, and nothing after a refusal.
+func TestExactlyTheLimit(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	for _, limit := range []int{1, 7, 100, 10_000} {
+		for _, limits := range []struct {
+			name             string
+			domain, endpoint [][2]int
+		}{
+			{"domain", [][2]int{{limit, 3600}}, nil},
+			{"endpoint", nil, [][2]int{{limit, 3601}}},
+			{"both, domain narrower", [][2]int{{limit, 3602}, {limit * 3, 7200}}, [][2]int{{limit * 2, 3602}}},
+			{"both, endpoint narrower", [][2]int{{limit * 2, 3603}}, [][2]int{{limit, 3603}, {limit * 3, 7203}}},
+		} {
+			t.Run(fmt.Sprintf("%d, %s", limit, limits.name), func(t *testing.T) {
+				c.Deploy(document(limits.domain, limits.endpoint))
+				var got tally
+				load(c, 64, limit+limit/2+640, endpoint, &got)
+				if got.admitted.Load() != int64(limit) || got.late.Load() != 0 || got.undecided.Load() != 0 {
+					t.Errorf("admitted %d of a limit of %d, %d of them begun after a 20004; %d undecided",
+						got.admitted.Load(), limit, got.late.Load(), got.undecided.Load())
+				}
+			})
+		}
+	}
+	c.Digest()
+}
+
+// TestEveryWindowIsExact: under load, each window of a second admits exactly its maximum. A window
+// begins with the first call after the one before. So the first call after n full windows comes at
+// least n seconds after the very first.
+func TestEveryWindowIsExact(t *testing.T) {
+	t.Parallel()
+	const limit, windows = 200, 5
+	// The time of the cluster is in ms. A stamp is up to 2 ms late: one at the beginning of the
+	// term, one since then.
+	const resolution = 2 * time.Millisecond
+	c := nodetest.Start(t, 3)
+	c.Deploy(document([][2]int{{limit, 1}}, nil))
+	var mu sync.Mutex
+	var admitted []time.Time // time of the response
+	var wg sync.WaitGroup
+	begin := time.Now()
+	for i := range 24 {
+		wg.Go(func() {
+			cl := c.Nodes[i%3].Cluster()
+			for n := 0; n < limit*windows; {
+				v, err := cl.Take(&quota.Request{Domain: "d", Endpoint: endpoint})
+				if err != nil {
+					t.Errorf("undecided: %v", err)
+					return
+				}
+				mu.Lock()
+				if v.Admitted {
+					admitted = append(admitted, time.Now())
+				}
+				n = len(admitted)
+				mu.Unlock()
+			}
+		})
+	}
+	wg.Wait()
+	for n := 1; n < windows; n++ {
+		if after := admitted[n*limit].Sub(begin); after < time.Duration(n)*(time.Second-resolution) {
+			t.Errorf("call %d was admitted %v after the first: %d windows of a second admit %d", n*limit+1, after, n, n*limit)
+		}
+	}
+	c.Digest()
+}
+
+// TestReadOutShowsEveryRespondedCall: every node shows all calls that were answered before the
+// question, whether they used leases or the log.
+func TestReadOutShowsEveryRespondedCall(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Deploy(document([][2]int{{100_000, 3600}}, [][2]int{{50, 3600}}))
+	calls := 0
+	for round := range 4 {
+		for range 9 * (round + 1) {
+			if _, err := c.Nodes[calls%3].Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint}); err != nil {
+				t.Fatal(err)
+			}
+			calls++
+		}
+		for _, n := range c.Nodes {
+			// If a member is busy for a second, its last report counts.
+			nodetest.Eventually(t, fmt.Sprintf("%s reads %d calls", n.ID, calls), func() bool {
+				n.Cluster().Settle(t.Context(), "d")
+				now, err := n.Cluster().Refresh(t.Context())
+				return err == nil && !slices.ContainsFunc(n.Store().Readings("d", now), func(r quota.Reading) bool { return r.Used != min(uint64(calls), r.Max) })
+			})
+		}
+	}
+	c.Digest()
+}
+
+// startMeteredProduct starts a cluster in which kim, a consumer of the API c, and acme, a consumer of a product, have
+// each sent one request. lee has sent none.
+func startMeteredProduct(t *testing.T, nodes int) *nodetest.Node {
+	c := nodetest.Start(t, nodes)
+	c.Raised()
+	n := c.Nodes[nodes-1]
+	deployAt(t, c, callersDomain(`"API_KEY":{},"USAGE_QUOTA":{"usageQuotaBeans":[
+		{"maxUsageQuota":1,"resetTimeSeconds":3600,"by":"consumer","alertPercent":[100]},{"meter":true,"resetTimeSeconds":7200,"by":"consumer"}]}`))
+	deployAt(t, c, `{"product":"partners","apis":["c"],"quotas":[{"maxUsageQuota":1,"resetTimeSeconds":3600,"by":"label:org","alertPercent":[100]}]}`)
+	api(t, n, "POST", "/v1/domains/c/consumers", `{"consumers":[{"id":"kim","sha256":["`+digest("kim")+`"]},{"id":"lee"}]}`).is(t, 200)
+	api(t, n, "POST", "/v1/domains/partners/consumers", `{"consumers":[{"id":"acme","labels":{"org":"inc"},"sha256":["`+digest("acme")+`"]}]}`).is(t, 200)
+	for _, key := range []string{"kim", "acme"} {
+		with(t, n, "/c/mock", "X-Api-Key", key).is(t, 200)
+	}
+	return n
+}
+
+func TestAlertsNameConsumers(t *testing.T) {
+	t.Parallel()
+	n := startMeteredProduct(t, 1)
+	type named struct{ Domain, Consumer, Product, Caller string }
+	var events []named
+	nodetest.Eventually(t, "three alerts", func() bool {
+		events = decodeInto[[]named](t, api(t, n, "GET", "/v1/events/recent", ""))
+		return len(events) >= 3
+	})
+	for _, want := range []named{{"c", "kim", "", "kim"}, {"c", "acme", "partners", "partners/acme"}, {"partners", "", "", "inc"}} {
+		if !slices.Contains(events, want) {
+			t.Errorf("%+v is not among %+v", want, events)
+		}
+	}
+}
+
+func TestAdjustSaysWhatHappened(t *testing.T) {
+	t.Parallel()
+	n := startMeteredProduct(t, 2)
+	for _, c := range []struct {
+		body   string
+		status int
+		want   string
+	}{
+		{`"window":7200,"caller":"kim"`, 422, "this is a meter"},
+		{`"window":3600,"caller":"kmi"`, 404, `"c" has no consumer "kmi"`},
+		{`"window":3600,"caller":"partners/kim"`, 404, `"partners" has no consumer "kim"`},
+		{`"window":3600,"caller":"acme"`, 404, "use the caller partners/acme"},
+		{`"window":3600,"caller":"lee"`, 409, `the consumer "lee" has no current window`},
+		{`"window":3600,"caller":"kim","windowId":999999`, 409, "window 999999 is not the current window"},
+	} {
+		r := api(t, n, "POST", "/v1/domains/c/quota/adjust", `{"by":"consumer","add":5,`+c.body+`}`)
+		var refusal struct {
+			Header struct{ ResultMessage string }
+		}
+		if err := json.Unmarshal([]byte(r.body), &refusal); err != nil || r.status != c.status || !strings.Contains(refusal.Header.ResultMessage, c.want) {
+			t.Errorf("%s: got %v, want %d with %q", c.body, r, c.status, c.want)
+		}
+	}
+
+	api(t, n, "POST", "/v1/domains/c/quota/adjust", `{"window":3600,"by":"consumer","caller":"kim","add":5}`).is(t, 200)
+	api(t, n, "POST", "/v1/domains/partners/quota/adjust", `{"window":3600,"by":"label:org","caller":"inc","add":-1}`).is(t, 200)
+	api(t, n, "POST", "/v1/domains/c/quota/reset", `{"window":3600,"by":"consumer","caller":"partners/acme"}`).is(t, 200)
+	type entry struct {
+		Action, Consumer, Label string
+		Amount                  int64
+	}
+	got := decodeInto[[]entry](t, api(t, n, "GET", "/v1/audit?limit=3", ""))
+	if want := []entry{{"quota.reset", "partners/acme", "", 0}, {"quota.adjust", "", "org=inc", -1}, {"quota.adjust", "kim", "", 5}}; !slices.Equal(got, want) {
+		t.Errorf("the audit log has %+v, want %+v", got, want)
+	}
+}
+
+func TestImportSuspends(t *testing.T) {
+	t.Parallel()
+	n := startMeteredProduct(t, 1)
+	for _, c := range []struct {
+		fields string
+		code   int
+	}{{`,"suspended":true`, 40304}, {`,"name":"Kim"`, 40304}, {`,"suspended":false`, 20004}} {
+		api(t, n, "POST", "/v1/domains/c/consumers", `{"consumers":[{"id":"kim"`+c.fields+`}]}`).is(t, 200)
+		if r := with(t, n, "/c/mock", "X-Api-Key", "kim"); r.code != c.code {
+			t.Errorf("after an import with %s: %v, want %d", c.fields, r, c.code)
+		}
+	}
+}
+
+// smallLimit admits some calls a second, so the leader leases it for all nodes.
+var smallLimit = [][2]int{{300, 60}}
+
+// TestSmallLimit: 64 clients on three nodes get exactly a limit that the leader leases for all.
+func TestSmallLimit(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Deploy(document(smallLimit, nil))
+	var got tally
+	load(c, 64, 2000, endpoint, &got)
+	if got.admitted.Load() != 300 || got.late.Load() != 0 || got.undecided.Load() != 0 {
+		t.Errorf("admitted %d of a limit of 300, %d of them begun after a 20004; %d undecided", got.admitted.Load(), got.late.Load(), got.undecided.Load())
+	}
+	c.Digest()
+}
+
+// TestSmallLimitWithoutLeader: if the leader is killed, the units that it had leased count as used, and
+// are shown as lost. All others are admitted.
+func TestSmallLimitWithoutLeader(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Deploy(document(smallLimit, nil))
+	var got tally
+	load(c, 12, 120, endpoint, &got)
+	c.Leader().Kill()
+	load(c, 12, 600, endpoint, &got)
+	r := c.Leader().Store().Readings("d", time.Now().UnixMilli())[0]
+	admitted, undecided := got.admitted.Load(), got.undecided.Load()
+	if admitted > 300 || got.late.Load() != 0 || got.refused.Load() == 0 {
+		t.Errorf("admitted %d of a limit of 300, %d of them begun after a 20004; %d refused", admitted, got.late.Load(), got.refused.Load())
+	}
+	if uint64(admitted+undecided)+r.Lost < 300 {
+		t.Errorf("admitted %d of a limit of 300, %d undecided; only %d are shown as lost", admitted, undecided, r.Lost)
+	}
+}
+
+// TestBudgets: the cost in a response counts on the quotas of domain and endpoint, by claim with a
+// plan and a calendar month, by header, and in shadow.
+func TestBudgets(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Raised()
+	api(t, c.Nodes[0], "POST", "/v1/domains?deploy=true", strings.NewReplacer(
+		`"plugins":{"MOCK"`, `"plugins":{"ENDPOINT_USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":5000,"resetTimeSeconds":60,"by":"header:X-Team"}]},
+			"USAGE_COST":{"units":300,"settleFrom":[{"at":["/usage/total_tokens"]}]},"MOCK"`,
+		`"body":"ok"`, `"body":"{\"usage\":{\"total_tokens\":100}}"`,
+	).Replace(callersDomain(`"JWT":{"secretKey":"s","clockSkew":0},"USAGE_QUOTA":{"order":"afterAuthentication","usageQuotaBeans":[
+		{"maxUsageQuota":300,"period":{"unit":"month","timeZone":"Asia/Seoul"},"by":"claim:customer","plans":{"team":1000},"planClaim":"plan","alertPercent":[80]},
+		{"maxUsageQuota":5000,"resetTimeSeconds":3600},{"maxUsageQuota":700,"resetTimeSeconds":3600,"shadow":true}]}`))).is(t, 200)
+	token, err := jwtauth.Issue("s", "", time.Hour, time.Now(), map[string]any{"customer": "acme", "plan": "team"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	// Each call reserves 300 units until its response arrives, so the last two cannot start.
+	admitted := 0
+	for i := range 10 {
+		if r := with(t, c.Nodes[i%3], "/c/mock", "Authorization", "Bearer "+token, "X-Team", "acme"); r.status == http.StatusOK {
+			admitted++
+		} else if r.code != 20004 {
+			t.Errorf("%v", r)
+		}
+	}
+	if admitted != 8 {
+		t.Errorf("%d calls were admitted, want 8", admitted)
+	}
+	type limit struct {
+		By                     string
+		Used, Reserved, Leased uint64
+	}
+	var read struct{ Conditions []limit }
+	nodetest.Eventually(t, "all is settled", func() bool {
+		api(t, c.Nodes[1], "GET", "/v1/domains/c/quota?caller=acme", "").into(t, &read)
+		return !slices.ContainsFunc(read.Conditions, func(r limit) bool { return r.Reserved+r.Leased > 0 })
+	})
+	for _, r := range read.Conditions {
+		if r.Used != 800 {
+			t.Errorf("%+v, want 800 units used", r)
+		}
+	}
+}

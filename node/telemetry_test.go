@@ -1,0 +1,388 @@
+package node_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"reflect"
+	"runtime"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/tollgate/tollgate/node"
+	adminapi "github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/nodetest"
+)
+
+// TestQuotaMetrics: every node reports the use of the quotas without asking others, for a limited
+// number of conditions. It also reports its version.
+func TestQuotaMetrics(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 2, func(cfg *nodetest.Config) { cfg.Version, cfg.DataPlane.MetricsEndpoints = "v1.2.3", 3 })
+	c.Deploy(document([][2]int{{3, 3600}, {70, 7200}}, [][2]int{{50, 3600}}))
+	more := strings.Replace(document([][2]int{{9, 60}}, nil), `"basePath":"/d"`, `"basePath":"/e"`, 1)
+	c.Deploy(more)
+	for range 4 { // one call is refused, but counts on the other conditions
+		call(t, web, "GET", c.Nodes[0].ProxyAddr(), "/d/x/1", "")
+	}
+	nodetest.Eventually(t, "both know what is used", func() bool {
+		for _, n := range c.Nodes {
+			text := call(t, web, "GET", n.AdminAddr(), "/metrics", "").body
+			for _, want := range []string{
+				`tollgate_quota_used{domain="d",endpoint="",window="3600"} 3`,
+				`tollgate_quota_maximum{domain="d",endpoint="",window="3600"} 3`,
+				`tollgate_quota_used{domain="d",endpoint="",window="7200"} 4`,
+				`tollgate_quota_maximum{domain="d",endpoint="",window="7200"} 70`,
+				`tollgate_quota_used{domain="d",endpoint="GET /x/**",window="3600"} 4`,
+				`tollgate_quota_maximum{domain="d",endpoint="GET /x/**",window="3600"} 50`,
+				fmt.Sprintf(`tollgate_build_info{goversion=%q,version="v1.2.3"} 1`, runtime.Version()),
+			} {
+				if !strings.Contains(text, want+"\n") {
+					return false
+				}
+			}
+			if strings.Contains(text, `tollgate_quota_used{domain="e"`) {
+				t.Fatalf("more than 3 conditions:\n%s", text)
+			}
+		}
+		return true
+	})
+}
+
+// TestRefusalInAccessLog: if a quota refuses a call, the line names the plugin of the quota, and
+// the consumer of the key, although no plugin has checked the key yet.
+func TestRefusalInAccessLog(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "access.log")
+	n := nodetest.Start(t, 1, func(cfg *nodetest.Config) { cfg.AccessLog = path }).Nodes[0]
+	api(t, n, "POST", "/v1/domains?deploy=true", `{"swagger":"2.0","info":{"title":"L","version":"1"},"basePath":"/l","schemes":["http"],"paths":{
+		"/few":{"get":{"x-toastcloud-apigw":{"plugins":{"MOCK":{"statusCode":200,"body":"ok"},"ENDPOINT_USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":2,"resetTimeSeconds":3600}]}}}}},
+		"/many":{"get":{"x-toastcloud-apigw":{"plugins":{"MOCK":{"statusCode":200,"body":"ok"}}}}}},
+		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:9"},"API_KEY":{},"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":7,"resetTimeSeconds":3600}]}}}}`).is(t, 200)
+	api(t, n, "PUT", "/v1/domains/l/consumers/kim", `{"name":"Kim"}`).is(t, 200)
+	var made struct{ Key string }
+	api(t, n, "POST", "/v1/domains/l/consumers/kim/keys", "").into(t, &made)
+	var want []string
+	for i, c := range []struct{ path, key, line string }{
+		{"/l/few", made.Key, "200 MOCK kim"},
+		{"/l/few", made.Key, "200 MOCK kim"},
+		{"/l/few", made.Key, "403 ENDPOINT_USAGE_QUOTA kim"}, // by the log
+		{"/l/few", made.Key, "403 ENDPOINT_USAGE_QUOTA kim"}, // by the node
+		{"/l/few", "tg_guessed", "403 ENDPOINT_USAGE_QUOTA <nil>"},
+		{"/l/many", made.Key, "200 MOCK kim"},
+		{"/l/many", "", "401 API_KEY <nil>"},
+		{"/l/many", made.Key, "403 USAGE_QUOTA kim"},
+		{"/l/many", "", "403 USAGE_QUOTA <nil>"},
+	} {
+		id := fmt.Sprint("call-", i)
+		with(t, n, c.path, "X-Api-Key", c.key, "X-Request-Id", id)
+		want = append(want, id+" "+c.line)
+	}
+	var got []string
+	nodetest.Eventually(t, "all lines are written", func() bool {
+		text, _ := os.ReadFile(path)
+		got = nil
+		for line := range strings.Lines(string(text)) {
+			var e map[string]any
+			if json.Unmarshal([]byte(line), &e) == nil {
+				got = append(got, fmt.Sprint(e["requestId"], " ", e["status"], " ", e["plugin"], " ", e["consumer"]))
+			}
+		}
+		return len(got) == len(want)
+	})
+	slices.Sort(got) // lines may be in another order
+	for i := range want {
+		if got[i] != want[i] {
+			t.Errorf("%s, want %s", got[i], want[i])
+		}
+	}
+}
+
+// TestTracesFlushed: when a node has stopped, the collector has all its spans. The metrics count
+// them.
+func TestTracesFlushed(t *testing.T) {
+	t.Parallel()
+	var got atomic.Int64
+	collector := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		n, _ := io.Copy(io.Discard, r.Body)
+		got.Add(n)
+	}))
+	defer collector.Close()
+	c := nodetest.Start(t, 1, func(cfg *nodetest.Config) { cfg.OTLPEndpoint, cfg.TraceRatio = collector.URL, 1 })
+	n := c.Nodes[0]
+	call(t, web, "GET", n.ProxyAddr(), "/nope", "")
+	if text := call(t, web, "GET", n.AdminAddr(), "/metrics", "").body; !strings.Contains(text, `tollgate_trace_spans_total{state="ended"}`) {
+		t.Errorf("no spans are told:\n%s", text)
+	}
+	n.Stop()
+	if got.Load() == 0 {
+		t.Error("the collector got nothing")
+	}
+}
+
+// TestOTLPEndpoint: an impossible URL is refused. The error does not repeat the URL, which may
+// contain a password.
+func TestOTLPEndpoint(t *testing.T) {
+	t.Parallel()
+	cfg := node.Config{ID: "n1", DataDir: "/d", Listen: "127.0.0.1:0", Admin: "127.0.0.1:0", Cluster: "127.0.0.1:0", OTLPEndpoint: "http://u:secret@h"}
+	if err := cfg.Validate(); err == nil || !strings.Contains(err.Error(), "--otlp-endpoint: must have no user") || strings.Contains(err.Error(), "secret") {
+		t.Error(err)
+	}
+}
+
+// sent counts the responses of clients, for a comparison with the statistics.
+type sent struct {
+	successes, failures, byGateway, bytes uint64
+	refusals                              map[string]uint64
+}
+
+// call sends a request and counts the response.
+func (s *sent) call(t *testing.T, n *nodetest.Node, path string) {
+	t.Helper()
+	r := call(t, web, "GET", n.ProxyAddr(), path, "")
+	if r.status < 400 {
+		s.successes++
+	} else {
+		s.failures++
+	}
+	if r.code != 0 {
+		s.refusals[fmt.Sprint(r.code)]++
+	}
+	if r.code != 0 || strings.HasSuffix(path, "/mock") {
+		s.byGateway++
+	}
+	s.bytes += uint64(len(r.body))
+}
+
+// total returns the number of calls.
+func (s *sent) total() uint64 { return s.successes + s.failures }
+
+func statsOf(t *testing.T, n *nodetest.Node, query string) (s adminapi.Stats) {
+	t.Helper()
+	api(t, n, "GET", "/v1/domains/s/stats"+query, "").into(t, &s)
+	return s
+}
+
+// has waits until a node reports exactly the calls that were sent. A call counts when its response
+// has ended, which may be a moment after the client has it.
+func (s *sent) has(t *testing.T, n *nodetest.Node, query string) adminapi.Stats {
+	t.Helper()
+	var got adminapi.Stats
+	nodetest.Eventually(t, fmt.Sprintf("%s tells all %d calls", n.ID, s.total()), func() bool {
+		got = statsOf(t, n, query)
+		return got.Sum.Total >= s.total()
+	})
+	if got.Sum.Successes != s.successes || got.Sum.Failures != s.failures || got.Sum.ByGateway != s.byGateway || got.Sum.BytesOut != s.bytes ||
+		!reflect.DeepEqual(got.Sum.Refusals, s.refusals) || len(got.Missing) > 0 {
+		t.Errorf("%s: %+v, missing %v\nwant %+v", n.ID, got.Sum, got.Missing, *s)
+	}
+	return got
+}
+
+// TestStatsAreExact: each of three nodes reports all calls exactly: while they run, after their
+// minute, and after restarts. The response names members that are down. A killed node loses at most
+// its current minute.
+func TestStatsAreExact(t *testing.T) {
+	t.Parallel()
+	up := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/broken":
+			w.WriteHeader(http.StatusInternalServerError)
+		case "/missing":
+			w.WriteHeader(http.StatusNotFound)
+		}
+		_, _ = w.Write([]byte(r.URL.Path))
+	}))
+	t.Cleanup(up.Close)
+	var ahead atomic.Int64 // added to the clocks of all nodes
+	c := nodetest.Start(t, 3, func(cfg *nodetest.Config) {
+		cfg.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+	})
+	c.Deploy(`{"swagger":"2.0","info":{"title":"S","version":"1"},"basePath":"/s","schemes":["http"],
+		"paths":{"/ok":{"get":{}},"/broken":{"get":{}},"/missing":{"get":{}},
+			"/mock":{"get":{"x-toastcloud-apigw":{"plugins":{"MOCK":{"statusCode":404,"headers":{},"body":"m"}}}}},
+			"/limited":{"get":{"x-toastcloud-apigw":{"plugins":{"ENDPOINT_USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":5,"resetTimeSeconds":86400}]}}}}}},
+		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"` + up.URL + `"}}}}`)
+	all := &sent{refusals: map[string]uint64{}}
+	round := func() {
+		t.Helper()
+		for i, n := range c.Nodes {
+			for range 3 + i {
+				for _, path := range []string{"/s/ok", "/s/broken", "/s/missing", "/s/mock", "/s/limited", "/s/nope"} {
+					all.call(t, n, path)
+				}
+			}
+			call(t, web, "GET", n.ProxyAddr(), "/other/ok", "") // a domain that does not exist
+		}
+	}
+	round()
+	if all.refusals["20004"] != 12-5 || all.refusals["40401"] != 12 || all.successes != 12+5 || all.byGateway != 12+12+7 {
+		t.Fatalf("%+v", *all)
+	}
+	for _, n := range c.Nodes {
+		all.has(t, n, "")
+	}
+	next := func() {
+		ahead.Add(int64(time.Minute))
+		for _, n := range c.Nodes {
+			n.FlushStats()
+		}
+	}
+	next()
+	round()
+	got := all.has(t, c.Nodes[1], "")
+	minutes := map[int64]uint64{}
+	for i, p := range got.Points {
+		minutes[p.At] += p.Total
+		if before := max(i-1, 0); i > 0 && (got.Points[before].At > p.At || got.Points[before].At == p.At && got.Points[before].Endpoint >= p.Endpoint) || p.Total == 0 {
+			t.Errorf("point %d: %+v behind %+v", i, p, got.Points[before])
+		}
+	}
+	if len(minutes) < 2 {
+		t.Errorf("the calls of more than a minute are in %v", minutes)
+	}
+	limited := statsOf(t, c.Nodes[2], "?step=86400&endpoint=GET%20/limited")
+	if limited.Sum.Total != 24 || limited.Sum.Successes != 5 || limited.Sum.Refusals["20004"] != 19 || limited.Sum.P50Millis <= 0 || limited.Sum.P99Millis < limited.Sum.P50Millis || limited.Sum.MeanMillis <= 0 {
+		t.Errorf("%+v", limited)
+	}
+
+	for _, n := range c.Nodes { // in the same minute as its calls
+		n.Stop()
+		n.Start()
+		n.WaitReady()
+	}
+	round()
+	for _, n := range c.Nodes {
+		all.has(t, n, "?step=600")
+	}
+
+	next()
+	written := all.total()
+	lost := &sent{refusals: map[string]uint64{}}
+	dead := c.Nodes[2]
+	for range 10 {
+		lost.call(t, dead, "/s/mock")
+	}
+	dead.Kill()
+	var alone adminapi.Stats
+	nodetest.Eventually(t, "n2 answers in time", func() bool {
+		alone = statsOf(t, c.Nodes[0], "")
+		return len(alone.Missing) < 2
+	})
+	if !reflect.DeepEqual(alone.Missing, []string{"n3"}) || alone.Sum.Total == 0 || alone.Sum.Total >= written {
+		t.Errorf("while n3 is down: %d of %d calls, missing %v", alone.Sum.Total, written, alone.Missing)
+	}
+	dead.Start()
+	dead.WaitReady()
+	nodetest.Eventually(t, "all answer again", func() bool {
+		got = statsOf(t, c.Nodes[0], "")
+		return len(got.Missing) == 0
+	})
+	if got.Sum.Total < written || got.Sum.Total > written+lost.total() {
+		t.Errorf("after a kill there are %d calls, want %d and up to %d more", got.Sum.Total, written, lost.total())
+	}
+	if r := api(t, c.Nodes[0], "GET", "/v1/domains/nope/stats", ""); r.status != 404 || r.code != 40400 {
+		t.Errorf("an unknown domain: %v", r)
+	}
+}
+
+// TestOverviewOfCluster: each node shows what all nodes have seen: backends that are down, callers
+// that have used most of a quota, and the number of requests.
+func TestOverviewOfCluster(t *testing.T) {
+	t.Parallel()
+	up := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	t.Cleanup(up.Close)
+	gone := httptest.NewServer(http.NotFoundHandler())
+	gone.Close()
+	c := nodetest.Start(t, 2)
+	document := func(key, server, plugins string) string {
+		return fmt.Sprintf(`{"swagger":"2.0","info":{"title":%q,"version":"1"},"basePath":"/%s","schemes":["http"],"paths":{"/x":{"get":{}}},
+			"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":%q}%s}}}`, key, key, server, plugins)
+	}
+	c.Deploy(document("fine", up.URL, `,"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":10,"resetTimeSeconds":86400,"by":"ip"}]}`))
+	c.Deploy(document("lost", gone.URL, ""))
+	for range 9 {
+		call(t, web, "GET", c.Nodes[0].ProxyAddr(), "/fine/x", "")
+		call(t, web, "GET", c.Nodes[1].ProxyAddr(), "/lost/x", "")
+	}
+	for _, n := range c.Nodes {
+		var o adminapi.Overview
+		nodetest.Eventually(t, n.ID+" knows all", func() bool {
+			api(t, n, "GET", "/v1/overview", "").into(t, &o)
+			return len(o.Domains) == 2 && sum(o.Domains[0].ServerErrors) == 9 && sum(o.Domains[1].Requests) == 9 && o.Domains[1].Quota != nil &&
+				len(o.Missing) == 0 && o.Cluster.Leader != "" // a busy node may not answer in time
+		})
+		lost, fine := o.Domains[0], o.Domains[1]
+		if lost.Key != "lost" || len(lost.Down) != 1 || fmt.Sprint(lost.Down[0].Nodes) != "[n2]" || "http://"+lost.Down[0].Target != gone.URL ||
+			lost.Problems[0].Kind != adminapi.ProblemBackendDown || lost.ServerErrorShare != 1 {
+			t.Errorf("%+v", lost)
+		}
+		if q := fine.Quota; q.By != "ip" || q.WindowMax != 10 || len(fine.Down) != 0 || fine.ServerErrorShare != 0 {
+			t.Errorf("%+v, %+v", fine, q)
+		}
+		if len(o.Cluster.Members) != 2 {
+			t.Errorf("%+v", o)
+		}
+	}
+	c.Nodes[1].Kill() // the cluster then has no majority
+	var o adminapi.Overview
+	api(t, c.Nodes[0], "GET", "/v1/overview", "").into(t, &o)
+	if len(o.Domains) != 2 || fmt.Sprint(o.Missing) != "[n2]" {
+		t.Errorf("without n2: %+v", o)
+	}
+}
+
+func sum(list []uint64) (all uint64) {
+	for _, n := range list {
+		all += n
+	}
+	return all
+}
+
+// TestCertificates: the overview lists the certificates for clients, for the admin API and for
+// backends.
+func TestCertificates(t *testing.T) {
+	t.Parallel()
+	ca := newTestCA(t)
+	cert, key := ca.pair("a", "a.example")
+	c := nodetest.Start(t, 1, func(cfg *nodetest.Config) {
+		cfg.Listen, cfg.TLSCert, cfg.TLSKey = "127.0.0.1:0", []string{cert}, []string{key}
+	})
+	own, ownKey := ca.pair("gateway", "gateway.example")
+	pems := map[string]string{}
+	for name, file := range map[string]string{"certificate": own, "key": ownKey} {
+		raw, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		pems[name] = string(raw)
+	}
+	pair, err := json.Marshal(pems)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Deploy(fmt.Sprintf(`{"swagger":"2.0","info":{"title":"S","version":"1"},"basePath":"/s","schemes":["http"],"paths":{"/x":{"get":{}}},
+		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"https://127.0.0.1:1","clientCertificate":%s}}}}`, pair))
+	var got adminapi.Certificates
+	api(t, c.Nodes[0], "GET", adminapi.CertificatesPath, "").into(t, &got)
+	var all []string
+	for _, one := range got.Certificates {
+		all = append(all, fmt.Sprint(one.Use, one.Domain, one.Names, one.File, one.Nodes))
+	}
+	slices.Sort(all)
+	if want := []string{"backends[gateway.example 127.0.0.1][n1]", "clients[a.example 127.0.0.1]" + cert + "[n1]"}; !slices.Equal(all, want) {
+		t.Errorf("%q\nwant %q", all, want)
+	}
+	var o adminapi.Overview
+	api(t, c.Nodes[0], "GET", adminapi.OverviewPath, "").into(t, &o)
+	if len(o.Certificates) != 2 { // both end tomorrow
+		t.Errorf("%+v", o.Certificates)
+	}
+}
