@@ -4,6 +4,7 @@ package proxy
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"log/slog"
 	"path/filepath"
@@ -66,4 +67,95 @@ func BenchmarkToken(b *testing.B) {
 	const end = "\r\n\r\nok"
 	cpubench.Compare(b, cpubench.NewLoad(b, cpubench.Serve(b, "ok"), request("plain"), end),
 		cpubench.NewLoad(b, g.addr, request("plain"), end), cpubench.NewLoad(b, g.addr, request("token"), end), "plain", "token")
+}
+
+// BenchmarkTLSAgainstPlain compares the CPU time of a request over a kept TLS
+// connection with that of one over a plain connection. They take turns in one
+// run. What clients and backend take is measured without the gateway,
+// plain and over TLS, and taken off: of TLS, half is the client's.
+//
+// It reports medians over the rounds. Give it -benchtime 50x or more.
+func BenchmarkTLSAgainstPlain(b *testing.B) {
+	ca := newAuthority(b)
+	served := &tls.Config{Certificates: []tls.Certificate{ca.pair("a.example")}, NextProtos: []string{"http/1.1"}, MinVersion: tls.VersionTLS12}
+	server := blunt(b)
+	plain := startGateway(b, nil, domainOf("plain", server, "GET /members/{id}"))
+	secure := startGateway(b, secured(served), domainOf("plain", server, "GET /members/{id}"))
+	const request, end = "GET /plain/members/1?x=1" + usual, "\r\n\r\nok"
+	kinds := []*cpubench.Load{
+		cpubench.NewLoad(b, server[len("http://"):], request, end),
+		cpubench.NewLoad(b, bluntTLS(b, served), request, end),
+		cpubench.NewLoad(b, plain.addr, request, end),
+		cpubench.NewLoad(b, secure.addr, request, end),
+	}
+	for i, l := range kinds {
+		if i%2 == 1 {
+			for _, c := range l.Clients {
+				c.Conn = tls.Client(c.Conn, &tls.Config{RootCAs: ca.pool, ServerName: "a.example"})
+			}
+		}
+	}
+	var without, with, ratio, both []float64
+	cpubench.Take(b, kinds, func(us []float64) {
+		client := (us[1] - us[0]) / 2
+		off, on := us[2]-us[0], us[3]-us[0]-client
+		without, with, ratio = append(without, off), append(with, on), append(ratio, 100*on/off)
+		both = append(both, us[3]-us[0])
+	})
+	b.ReportMetric(cpubench.Median(without), "plain-cpu-µs/req")
+	b.ReportMetric(cpubench.Median(with), "tls-cpu-µs/req")
+	b.ReportMetric(cpubench.Median(ratio), "tls-%-of-plain")
+	b.ReportMetric(cpubench.Median(both), "tls-and-client-cpu-µs/req")
+}
+
+// bluntTLS is a backend's address over TLS.
+func bluntTLS(b *testing.B, cfg *tls.Config) string {
+	ln, err := tls.Listen("tcp", "127.0.0.1:0", cfg)
+	if err != nil {
+		b.Fatal(err)
+	}
+	cpubench.ServeOn(b, ln, "ok")
+	return ln.Addr().String()
+}
+
+// BenchmarkHandshake is what a new TLS connection and one request on it cost,
+// client and gateway together.
+func BenchmarkHandshake(b *testing.B) {
+	ca := newAuthority(b)
+	g := startGateway(b, secured(&tls.Config{Certificates: []tls.Certificate{ca.pair("a.example")}}), domainOf("plain", blunt(b), "GET /members/{id}"))
+	request, end := []byte("GET /plain/members/1?x=1"+usual), []byte("\r\n\r\nok")
+	before := cpubench.CPUTime(b)
+	for b.Loop() {
+		c := cpubench.Dial(b, g.addr)
+		c.Conn = tls.Client(c.Conn, &tls.Config{RootCAs: ca.pool, ServerName: "a.example"})
+		c.Ask(b, request, end)
+		_ = c.Close()
+	}
+	b.ReportMetric(float64((cpubench.CPUTime(b)-before).Microseconds())/float64(b.N), "cpu-µs/op")
+}
+
+// BenchmarkPublicURLs compares the CPU time of a request by a public URL where it is the
+// only one with that where there are 10,000, in the way of BenchmarkFullAgainstBare.
+func BenchmarkPublicURLs(b *testing.B) {
+	server := blunt(b)
+	with := func(n int) string {
+		g := newGateway(b, nil)
+		var domains []Deployment
+		for at := 0; at < n; {
+			d := domainOf(fmt.Sprint("k", at), server, "GET /members/{id}")
+			for end := min(n, at+32); at < end; at++ {
+				withPublic(b, d, fmt.Sprintf("https://api-%d.example.com/v1", at))
+			}
+			domains = append(domains, Deployment{d, 1})
+		}
+		if err := g.Publish(domains); err != nil {
+			b.Fatal(err)
+		}
+		g.SetOpen(true)
+		return g.addr
+	}
+	const end = "\r\n\r\nok"
+	request := "GET /v1/members/1?x=1" + strings.Replace(usual, "gateway", "api-0", 1)
+	cpubench.Compare(b, cpubench.NewLoad(b, cpubench.Serve(b, "ok"), request, end),
+		cpubench.NewLoad(b, with(1), request, end), cpubench.NewLoad(b, with(10_000), request, end), "one", "many")
 }

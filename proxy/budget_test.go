@@ -2,15 +2,20 @@ package proxy
 
 import (
 	"bufio"
+	"encoding/binary"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
+	"unicode/utf16"
 
 	"github.com/tollgate/tollgate/store/quota"
 )
@@ -382,4 +387,286 @@ func TestRejectedCostsNothing(t *testing.T) {
 		t.Errorf("answered %s", a.raw)
 	}
 	q.settles(t, "the refused call", "take d 0 of 8", "take d 1 of 8", "settle 0: 0")
+}
+
+// formats are the answers of each format in docs/budgets.md, and what they cost by the example
+// there.
+var formats = map[string]formatSample{
+	"OpenAI chat completions": {
+		`{"choices":[{"message":{"content":"Hi"}}],"usage":{"prompt_tokens":21,"completion_tokens":7,"total_tokens":28,"prompt_tokens_details":{"cached_tokens":10,"cache_write_tokens":8}}}`,
+		`data: {"choices":[{"delta":{"content":"Hi"}}],"usage":null}
+
+data: {"choices":[],"usage":{"prompt_tokens":21,"completion_tokens":7,"total_tokens":28,"prompt_tokens_details":{"cached_tokens":10,"cache_write_tokens":8}}}
+
+data: [DONE]
+
+`, 21 - 5 + 2 + 28},
+	"OpenAI responses": {
+		`{"object":"response","output":[],"usage":{"input_tokens":21,"input_tokens_details":{"cached_tokens":0,"cache_write_tokens":8},"output_tokens":7,"total_tokens":28}}`,
+		`event: response.created
+data: {"type":"response.created","response":{"usage":null}}
+
+event: response.completed
+data: {"type":"response.completed","response":{"usage":{"input_tokens":21,"input_tokens_details":{"cached_tokens":0,"cache_write_tokens":8},"output_tokens":7,"total_tokens":28}}}
+
+`, 21 + 2 + 28},
+	"Anthropic messages": {
+		`{"type":"message","usage":{"input_tokens":21,"cache_read_input_tokens":10,"cache_creation_input_tokens":4,"output_tokens":7}}`,
+		`event: message_start
+data: {"type":"message_start","message":{"usage":{"input_tokens":21,"cache_read_input_tokens":10,"cache_creation_input_tokens":4,"output_tokens":1}}}
+
+event: ping
+data: {"type":"ping"}
+
+event: message_delta
+data: {"type":"message_delta","delta":{"stop_reason":null},"usage":{"output_tokens":3}}
+
+event: message_delta
+data: {"type":"message_delta","delta":{"stop_reason":"end_turn"},"usage":{"output_tokens":7}}
+
+event: message_stop
+data: {"type":"message_stop"}
+
+`, 21 + 1 + 5 + 35},
+	"Gemini": {
+		`{"candidates":[],"usageMetadata":{"promptTokenCount":21,"toolUsePromptTokenCount":5,"candidatesTokenCount":7,"thoughtsTokenCount":2,"totalTokenCount":35}}`,
+		`[{"candidates":[],"usageMetadata":{"promptTokenCount":21,"candidatesTokenCount":3,"totalTokenCount":24}}
+,
+{"candidates":[],"usageMetadata":{"promptTokenCount":21,"toolUsePromptTokenCount":5,"candidatesTokenCount":7,"thoughtsTokenCount":2,"totalTokenCount":35}}
+]`, 21 + 5 + 36},
+}
+
+type formatSample struct {
+	whole, stream string
+	cost          int
+}
+
+const (
+	iterations = `"iterations":[{"type":"compaction","input_tokens":150000,"output_tokens":3000},{"type":"message","input_tokens":2000,"output_tokens":100}]`
+	cacheWrite = `"input_tokens":10,"cache_creation_input_tokens":300,"cache_creation":{"ephemeral_5m_input_tokens":100,"ephemeral_1h_input_tokens":200}`
+)
+
+// specialCases are further responses for a format.
+var specialCases = map[string][]formatSample{
+	"Anthropic messages": {{
+		`{"usage":{"input_tokens":2000,` + iterations + `,"output_tokens":100}}`,
+		`data: {"message":{"usage":{"input_tokens":2000,"iterations":null,"output_tokens":1}}}` + "\n\n" +
+			strings.Repeat(`data: {"usage":{"input_tokens":2000,`+iterations+`,"output_tokens":100}}`+"\n\n", 2),
+		167_500,
+	}, {
+		`{"usage":{` + cacheWrite + `,"iterations":[],"output_tokens":2}}`,
+		`data: {"message":{"usage":{` + cacheWrite + "}}}\n\n" + `data: {"usage":{"cache_creation_input_tokens":300,"output_tokens":2}}` + "\n\n",
+		10 + 125 + 400 + 10,
+	}},
+}
+
+var formatExample = regexp.MustCompile("(?s)\n### ([^\n]+)\n.*?```json\n\\{(.*?)\\}\n```")
+
+// TestBudgetFormats runs the examples of docs/budgets.md against answers in their formats.
+func TestBudgetFormats(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../docs/budgets.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	examples := formatExample.FindAllSubmatch(page, -1)
+	if len(examples) != len(formats) {
+		t.Errorf("the page has %d formats, and the test %d", len(examples), len(formats))
+	}
+	for _, e := range examples {
+		name, cost := string(e[1]), string(e[2])
+		for _, f := range append(specialCases[name], formats[name]) {
+			t.Run(name, func(t *testing.T) {
+				up := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					if r.URL.Path == "/whole" {
+						w.Header().Set("Content-Type", "application/json")
+						_, _ = io.WriteString(w, f.whole)
+						return
+					}
+					if strings.HasPrefix(f.stream, "[") {
+						w.Header().Set("Content-Type", "application/json")
+					} else {
+						w.Header().Set("Content-Type", "text/event-stream")
+					}
+					for line := range strings.Lines(f.stream) {
+						_, _ = io.WriteString(w, line)
+						_ = http.NewResponseController(w).Flush()
+					}
+				}))
+				defer up.Close()
+				q := &noting{plan: "-"}
+				g := startGateway(t, func(c *Config) { c.Quota = q; c.UpstreamHold = 1 }, parsed(t, "d", up.URL, strings.Replace(quota90, "90", "1000000", 1), "GET /** "+cost))
+				for _, path := range []string{"/d/whole", "/d/stream"} {
+					g.get(t, path)
+					q.settles(t, path, "take d 0 of 4000", fmt.Sprintf("settle 0: %d", f.cost))
+				}
+			})
+		}
+	}
+}
+
+// TestModelNamedOnce: a request is settled by its model's weight only if the whole body names the model exactly once,
+// however long the body is.
+func TestModelNamedOnce(t *testing.T) {
+	t.Parallel()
+	const cost = `"USAGE_COST":{"units":5,"maxUnits":80,"modelFrom":"/model","modelWeights":{"large":10,"*":1},"settleFrom":[{"at":["/total"]}]}`
+	up := handled(t, func(w http.ResponseWriter, r *http.Request) {
+		n, _ := io.Copy(io.Discard, r.Body)
+		fmt.Fprintf(w, `{"read":%d,"total":7}`, n)
+	})
+	q := &noting{plan: "-"}
+	_, _, all := speakers(t, func(c *Config) { c.Quota, c.BodyBuffer = q, 64<<10 }, parsed(t, "d", up.URL, quota90, "POST /** "+cost))
+	text := `"text":"` + strings.Repeat("x", 100_000) + `"`
+	for _, c := range []struct {
+		name, body       string
+		gzip             bool
+		reserved, charge int
+	}{
+		{"cheap first, expensive last", `{"model":"small",` + text + `,"model":"large"}`, false, 80, 70},
+		{"cheap first", `{"model":"small",` + text + `}`, false, 80, 7},
+		{"cheap last", `{` + text + `,"model":"small"}`, false, 80, 7},
+		{"no model", `{` + text + `}`, false, 80, 70},
+		{"short, cheap last", `{"model":"large","model":"small"}`, false, 50, 70},
+		{"short, no model", `{}`, false, 5, 7},
+		{"compressed, both", `{"model":"small",` + text + `,"model":"large"}`, true, 80, 70},
+		{"compressed, cheap", `{"model":"small",` + text + `}`, true, 80, 7},
+	} {
+		if c.gzip {
+			c.body = zipped(c.body)
+		}
+		for i, s := range all {
+			r, err := http.NewRequest("POST", s.url+"/d/x", strings.NewReader(c.body))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if c.gzip {
+				r.Header.Set("Content-Encoding", "gzip")
+			}
+			if i%2 == 1 {
+				r.ContentLength = -1
+			}
+			a, err := s.client.Do(r)
+			if err != nil {
+				t.Fatal(err)
+			}
+			got, _ := io.ReadAll(a.Body)
+			a.Body.Close()
+			if want := fmt.Sprintf(`{"read":%d,"total":7}`, len(c.body)); string(got) != want {
+				t.Errorf("%s: %s: got %s, want %s", s.name, c.name, got, want)
+			}
+			q.settles(t, s.name+": "+c.name, fmt.Sprint("take d 0 of ", c.reserved), fmt.Sprint("settle 0: ", c.charge))
+		}
+	}
+}
+
+// TestUnreadableBodyPaysMost: a client cannot lower its price by sending a body that the backend understands and the
+// gateway does not.
+func TestUnreadableBodyPaysMost(t *testing.T) {
+	t.Parallel()
+	const (
+		cost = `"USAGE_COST":{"units":5,"maxUnits":80,"modelFrom":"/model","modelWeights":{"large":10,"*":1},"settleFrom":[{"at":["/total"]}]}`
+		json = "application/json"
+	)
+	up := handled(t, func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		fmt.Fprint(w, `{"total":7}`)
+	})
+	q := &noting{plan: "-"}
+	_, _, all := speakers(t, func(c *Config) { c.Quota, c.BodyBuffer = q, 64<<10 }, parsed(t, "d", up.URL, quota90, "POST /** "+cost),
+		parsed(t, "bytes", up.URL, quota90, `POST /** "USAGE_COST":{"units":5,"unitsPerByte":1,"maxUnits":80,"settleFrom":[{"at":["/total"]}]}`))
+	wide, _ := binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune(`{"model":"large"}`)))
+	long := `"text":"` + strings.Repeat("x", 100_000) + `"`
+	for _, c := range []struct {
+		name, api, contentType, body string
+		reserved, charge             int
+	}{
+		{"UTF-16", "d", json, string(wide), 80, 70},
+		{"UTF-7", "d", json + "; Charset=utf-7", `{"+AG0-odel":"large"}`, 80, 70},
+		{"long UTF-7", "d", json + "; charset=utf-7", `{"model":"small",` + long + `,"+AG0-odel":"large"}`, 80, 70},
+		{"form", "d", "application/x-www-form-urlencoded", "model=large", 80, 70},
+		{"multipart with a JSON preamble", "d", "multipart/form-data; boundary=b", "{\"a\":\"\r\n--b\r\nContent-Disposition: form-data; name=model\r\n\r\nlarge\r\n--b--\r\n\"}", 80, 70},
+		{"comment", "d", json, `{"model":"small","a":[/*[*/],"model":"large"}`, 80, 70},
+		{"long, unquoted field", "d", json, `{"model":"small",` + long + `,model:"large"}`, 80, 70},
+		{"list of models", "d", json, `{"model":["large"]}`, 50, 70},
+		{"gRPC content type", "d", "application/grpc+json", `{"model":"large"}`, 80, 70},
+		{"every kind of value", "d", json + `; charset="UTF-8"`, "\ufeff{\r\n\t\"model\" : \"small\" , \"a\":[true,false,null,-1.5E+3,{\"é\":\"/*\"}],\"b\":null}", 5, 7},
+		{"JSON from curl -d", "d", "application/x-www-form-urlencoded", `{"model":"small"}`, 5, 7},
+		{"no body", "d", json, "", 5, 7},
+		{"only the length counts", "bytes", "multipart/form-data; boundary=b", "--b--", 10, 7},
+	} {
+		for _, s := range all {
+			if c.name == "gRPC content type" && s.wants != "HTTP/2.0" {
+				continue
+			}
+			t.Run(c.name+"/"+s.name, func(t *testing.T) {
+				a, err := s.client.Post(s.url+"/"+c.api+"/x", c.contentType, strings.NewReader(c.body))
+				if err != nil {
+					t.Fatal(err)
+				}
+				_, _ = io.Copy(io.Discard, a.Body)
+				a.Body.Close()
+				q.settles(t, c.name, fmt.Sprintf("take %s 0 of %d", c.api, c.reserved), fmt.Sprint("settle 0: ", c.charge))
+			})
+		}
+	}
+}
+
+// BenchmarkEvents measures how long each event of a stream takes, from the backend's write to
+// the client's read, with and without settleFrom.
+func BenchmarkEvents(b *testing.B) {
+	const event = `data: {"id":"chatcmpl-1","object":"chat.completion.chunk","created":1,"model":"m","choices":[{"index":0,"delta":{"content":" word"},"finish_reason":null}],"usage":null}` + "\n\n"
+	const events = 100
+	for name, cost := range map[string]string{"plain": "", "settled": chatCost} {
+		b.Run(name, func(b *testing.B) {
+			sent := make(chan time.Time, 1)
+			next := make(chan bool)
+			up := startRecorder(b, func(c net.Conn, _ int, _ string) bool {
+				_, _ = io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n")
+				for range events {
+					sent <- time.Now()
+					_, _ = fmt.Fprintf(c, "%x\r\n%s\r\n", len(event), event)
+					<-next
+				}
+				_, err := io.WriteString(c, "0\r\n\r\n")
+				return err == nil
+			})
+			g := startGateway(b, func(c *Config) { c.UpstreamHold = 0 }, parsed(b, "test", up.url(), quota90, "GET /** "+cost))
+			c, err := net.Dial("tcp", g.addr)
+			if err != nil {
+				b.Fatal(err)
+			}
+			defer c.Close()
+			r := bufio.NewReader(c)
+			var first, rest []time.Duration
+			text := make([]byte, len(event))
+			for b.Loop() {
+				if _, err := io.WriteString(c, "GET /test/a HTTP/1.1\r\nHost: h\r\n\r\n"); err != nil {
+					b.Fatal(err)
+				}
+				resp, err := http.ReadResponse(r, nil)
+				if err != nil {
+					b.Fatal(err)
+				}
+				for i := range events {
+					if _, err := io.ReadFull(resp.Body, text); err != nil {
+						b.Fatal(err)
+					}
+					if took := time.Since(<-sent); i == 0 {
+						first = append(first, took)
+					} else {
+						rest = append(rest, took)
+					}
+					next <- true
+				}
+				if _, err := io.Copy(io.Discard, resp.Body); err != nil {
+					b.Fatal(err)
+				}
+			}
+			slices.Sort(first)
+			slices.Sort(rest)
+			b.ReportMetric(float64(first[len(first)/2].Nanoseconds())/1e3, "µs-first")
+			b.ReportMetric(float64(rest[len(rest)/2].Nanoseconds())/1e3, "µs-event")
+			b.ReportMetric(float64(rest[len(rest)*99/100].Nanoseconds())/1e3, "µs-event-p99")
+		})
+	}
 }

@@ -1,16 +1,21 @@
 package proxy
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"net/url"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"unicode/utf8"
 
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/plugin"
 	"github.com/tollgate/tollgate/proxy/route"
 	"github.com/tollgate/tollgate/proxy/route/vhost"
+	"github.com/tollgate/tollgate/proxy/telemetry"
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/catalog"
 )
@@ -216,4 +221,234 @@ func decoded(pattern string) string {
 		return pattern
 	}
 	return b.String()
+}
+
+// domain is a deployment in the form that serves.
+type domain struct {
+	proxy  *Proxy
+	key    string
+	serial uint64
+	// products are those that include the domain.
+	products []plugin.Product
+	// sold counts the calls of their consumers, by the same.
+	sold    []salesSeries
+	routes  *route.Table
+	plugins *plugin.Domain
+	chains  []*plugin.Chain     // by route.Route.Index
+	ids     []string            // of the endpoints, by the same
+	series  []*telemetry.Series // by the same
+	maxBody []int64             // of requests, in bytes, by the same
+	bases   [][]byte            // those of baseOf, by the same; nil without public URLs
+	// unrouted counts the calls that no endpoint matches.
+	unrouted *telemetry.Series
+	backends *backends
+	metrics  *domainMetrics
+	// secure is true where a call must have come by https.
+	secure bool
+	// errors is how clients get the errors of the gateway.
+	errors *apierror.Form
+	// from is what Explain reads; no request does.
+	from *catalog.Domain
+
+	// inFlight counts the requests that hold the domain; retired is set when no
+	// new ones will.
+	inFlight atomic.Int64
+	retired  atomic.Bool
+	// tunnels counts the connections that hold the domain and are no requests any more.
+	tunnels atomic.Int64
+}
+
+// hold keeps the domain's connections open until release.
+func (d *domain) hold() { d.inFlight.Add(1) }
+
+// requests counts those in flight.
+func (d *domain) requests() int64 { return d.inFlight.Load() - d.tunnels.Load() }
+
+func (d *domain) release() {
+	if d.inFlight.Add(-1) == 0 && d.retired.Load() {
+		d.backends.closeIdle()
+	}
+}
+
+// retire ends the checks of the targets, and lets the connections go when the last request
+// is done. A request that looked the domain up just before may still hold it afterwards:
+// whoever brings the count to zero closes, however often that happens.
+func (d *domain) retire() {
+	d.retired.Store(true)
+	d.backends.stop()
+	d.retireSold()
+	if d.inFlight.Load() == 0 {
+		d.backends.closeIdle()
+	}
+}
+
+// serves is plugin.Env.Serves. An OPTIONS endpoint is there for browsers that ask
+// before they call, often for every path.
+func (d *domain) serves(target []byte) bool {
+	if end := bytes.IndexAny(target, "?#"); end >= 0 {
+		target = target[:end]
+	}
+	path, err := url.PathUnescape(string(target))
+	if err != nil {
+		return false
+	}
+	if path == "" {
+		path = "/"
+	}
+	for _, method := range [...]string{"GET", "POST", "PUT", "DELETE", "HEAD", "PATCH"} {
+		if _, ok := d.routes.Find(method, path); ok {
+			return true
+		}
+	}
+	return false
+}
+
+// A call that goes on with another protocol belongs to its domain (exchange.Owner).
+
+// Name implements exchange.Owner.
+func (d *domain) Name() string { return d.key }
+
+// Hold implements exchange.Owner.
+func (d *domain) Hold() { d.hold() }
+
+// Release implements exchange.Owner.
+func (d *domain) Release() { d.release() }
+
+// Opened implements exchange.Owner.
+func (d *domain) Opened(change float64) {
+	d.metrics.tunnels.Add(change)
+	d.tunnels.Add(int64(change))
+}
+
+// Deployed implements exchange.Owner.
+func (d *domain) Deployed() bool { return d.proxy.table.Load().domains[d.key] != nil }
+
+// mounted gives the domains that are served their URLs. Two live documents never have the
+// same public URL, but a domain whose new document cannot be served goes on with an older
+// one: its URLs come last.
+func mounted(deployed []Deployment, served map[string]*domain) (t vhost.Table[*domain], err error) {
+	var errs []error
+	for _, older := range []bool{false, true} {
+		for _, dep := range deployed {
+			if dep.Domain == nil {
+				continue
+			}
+			d := served[dep.Domain.Key]
+			if d == nil || older != (d.serial != dep.Serial) {
+				continue
+			}
+			t.SetKey(d.key, d)
+			for _, u := range d.from.PublicURLs {
+				if !t.Add(u.Host, u.Path, u.String(), d) {
+					errs = append(errs, fmt.Errorf("domain %s: its older document has the public URL %s, which another domain has now", d.key, u))
+				}
+			}
+		}
+	}
+	return t, errors.Join(errs...)
+}
+
+// mount finds the domain that the URL is for, nil if there is none, and leaves the path
+// behind what names the domain.
+func (c *exchange) mount() (*domain, error) {
+	r := &c.Request
+	if len(r.Path) == 0 { // of a head that cannot be read
+		return nil, nil
+	}
+	found, ok, err := c.proxy.table.Load().mounts.Find(r.Host, r.Path, r.Route)
+	if !ok || err != nil {
+		return nil, err
+	}
+	r.Mount(found.Path, found.Route)
+	c.Upstream.Forwarded.Mounted, c.publicURL = r.Mounted, found.URL
+	return found.API, nil
+}
+
+// keepBase corrects what the backend of endpoint i is told: nothing was cut off the path
+// where the path of a public URL is also that of the backend.
+func (c *exchange) keepBase(i int) {
+	if c.publicURL != "" {
+		c.Upstream.Forwarded.Mounted = bytes.TrimSuffix(c.Request.Mounted, c.domain.bases[i])
+	}
+}
+
+// baseOf is the path that the URLs of all these backends have, without a slash at its end;
+// nil if they have different ones.
+func baseOf(from *catalog.HTTPProxy) []byte {
+	base := ""
+	for i, target := range from.Servers() {
+		u, err := url.Parse(target.URL)
+		if err != nil || i > 0 && strings.TrimRight(u.EscapedPath(), "/") != base {
+			return nil
+		}
+		base = strings.TrimRight(u.EscapedPath(), "/")
+	}
+	return []byte(base)
+}
+
+// products are the deployed products, sorted by key.
+type products []offer
+
+// offer is a product with the domains that it includes.
+type offer struct {
+	from *catalog.Product
+	own  plugin.Product
+}
+
+// split tells domains and products apart.
+func split(all []Deployment) (domains []Deployment, offers products) {
+	for _, dep := range all {
+		if dep.Domain != nil && dep.Domain.Product != nil {
+			offers = append(offers, offer{dep.Domain.Product, plugin.ProductOf(dep.Domain)})
+		} else {
+			domains = append(domains, dep)
+		}
+	}
+	slices.SortFunc(offers, func(a, b offer) int { return strings.Compare(a.own.Key, b.own.Key) })
+	return domains, offers
+}
+
+// of lists the products that include a domain.
+func (p products) of(domain string) (list []plugin.Product) {
+	for i := range p {
+		if p[i].from.Takes(domain) {
+			list = append(list, p[i].own)
+		}
+	}
+	return list
+}
+
+// salesSeries counts the calls that the consumers of one product send to a domain. In the statistics,
+// the product has the place of a domain, and the domain that of an endpoint. The first call makes the
+// series, because a product may include many domains that its consumers do not call.
+type salesSeries struct {
+	atomic.Pointer[reqstats.Series]
+}
+
+// soldBy returns the series of a product's calls. It is nil without a product.
+func (d *domain) soldBy(product string) *reqstats.Series {
+	i, ok := slices.BinarySearchFunc(d.products, product, func(p plugin.Product, key string) int { return strings.Compare(p.Key, key) })
+	if !ok {
+		return nil
+	}
+	if s := d.sold[i].Load(); s != nil {
+		return s
+	}
+	stats := d.proxy.cfg.Stats
+	s := stats.Series(product, d.key)
+	if !d.sold[i].CompareAndSwap(nil, s) {
+		stats.Retire(s) // another call was faster
+		return d.sold[i].Load()
+	}
+	if d.retired.Load() { // retireSold may have missed the series
+		stats.Retire(s)
+	}
+	return s
+}
+
+// retireSold ends the series that soldBy has made. The domain must have retired.
+func (d *domain) retireSold() {
+	for i := range d.sold {
+		d.proxy.cfg.Stats.Retire(d.sold[i].Load())
+	}
 }

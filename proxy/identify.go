@@ -2,6 +2,8 @@ package proxy
 
 import (
 	"bytes"
+	"encoding/hex"
+	"math/rand/v2"
 	"net/netip"
 	"unsafe"
 
@@ -166,4 +168,143 @@ func appendPrefix(dst []byte, fields header.List) []byte {
 		}
 	}
 	return dst
+}
+
+// maxRequestID is how many bytes of a client's X-Request-Id are passed on.
+const maxRequestID = 128
+
+var requestIDName = []byte("X-Request-Id")
+
+// settleID settles the ID of the call: the client's, if it sent exactly one that
+// can be passed on, or else a new one.
+func (c *exchange) settleID() {
+	if c.ID = givenID(c.Request.Fields); c.ID == nil {
+		c.ID = newID(&c.freshID)
+	}
+}
+
+// givenID is the ID that a client gave its call; nil: none, or none that is
+// passed on.
+func givenID(fields header.List) (id []byte) {
+	for i := range fields {
+		f := &fields[i]
+		if f.Traits&header.RequestID == 0 {
+			continue
+		}
+		if id != nil || f.Traits&header.Hop != 0 || !isRequestID(f.Value) {
+			return nil
+		}
+		id = f.Value
+	}
+	return id
+}
+
+// isRequestID tells whether b is 1 to 128 visible characters of ASCII.
+func isRequestID(b []byte) bool {
+	for _, c := range b {
+		if c <= ' ' || c >= 0x7f {
+			return false
+		}
+	}
+	return len(b) > 0 && len(b) <= maxRequestID
+}
+
+// newID writes 128 random bits into room, in hexadecimal. They come from the
+// runtime's generator, which asks the system only when the process begins.
+func newID(bodyBuffer *[2 * 16]byte) []byte {
+	var b [16]byte
+	for i := range 2 {
+		for n, j := rand.Uint64(), 8*i; j < 8*i+8; n, j = n>>8, j+1 {
+			b[j] = byte(n)
+		}
+	}
+	hex.Encode(bodyBuffer[:], b[:])
+	return bodyBuffer[:]
+}
+
+// tellID puts the ID on the answer, unless a plugin's configuration has one
+// there.
+func (c *exchange) tellID() {
+	if _, ok := c.Response.Fields.First(header.RequestID); !ok {
+		c.Response.Fields = append(c.Response.Fields, header.Field{Name: requestIDName, Value: c.ID, Traits: header.RequestID})
+	}
+}
+
+// beginTrace begins the record of the call, where calls are recorded.
+func (c *exchange) beginTrace() {
+	tracer := c.proxy.cfg.Tracer
+	if tracer == nil {
+		return
+	}
+	var parent, state []byte
+	if traceID(c.Request.Fields) != nil {
+		for i := range c.Request.Fields {
+			f := &c.Request.Fields[i]
+			switch {
+			case !isEndToEnd(f):
+			case isParent(f):
+				parent = f.Value
+			case state == nil:
+				state = f.Value
+			default: // W3C Trace Context 3.3: several are one list
+				state = append(append(state[:len(state):len(state)], ','), f.Value...)
+			}
+		}
+	}
+	c.trace = tracer.Begin(c.downstream.Began(), parent, state)
+	c.Trace = c.trace
+}
+
+// isEndToEnd tells whether a field belongs to a trace and goes through gateways.
+func isEndToEnd(f *header.Field) bool {
+	return f.Traits&header.Trace != 0 && f.Traits&header.Hop == 0
+}
+
+// isParent tells traceparent from tracestate.
+func isParent(f *header.Field) bool { return len(f.Name) == len("traceparent") }
+
+// traceID is that of the trace which a request belongs to, by its traceparent
+// (W3C Trace Context 3.2); nil where there is none, or none that is valid.
+func traceID(fields header.List) []byte {
+	var parent []byte
+	for i := range fields {
+		f := &fields[i]
+		if !isEndToEnd(f) || !isParent(f) {
+			continue
+		}
+		if parent != nil {
+			return nil
+		}
+		parent = f.Value
+	}
+	// version "-" trace-id "-" parent-id "-" trace-flags
+	const length = 2 + 1 + 32 + 1 + 16 + 1 + 2
+	switch {
+	case len(parent) < length,
+		len(parent) > length && (string(parent[:2]) == "00" || parent[length] != '-'),
+		string(parent[:2]) == "ff",
+		parent[2] != '-', parent[35] != '-', parent[52] != '-',
+		!isHex(parent[:2]), !isHex(parent[53:length]):
+		return nil
+	}
+	id, from := parent[3:35], parent[36:52]
+	if !isHex(id) || !isHex(from) || len(bytes.Trim(id, "0")) == 0 || len(bytes.Trim(from, "0")) == 0 {
+		return nil
+	}
+	return id
+}
+
+func isHex(b []byte) bool {
+	for _, c := range b {
+		if (c < '0' || c > '9') && (c < 'a' || c > 'f') {
+			return false
+		}
+	}
+	return true
+}
+
+// withoutQuery cuts the query off a target.
+func withoutQuery(target []byte) []byte {
+	path, _, _ := bytes.Cut(target, []byte{'?'})
+	return path
 }

@@ -1,13 +1,25 @@
 package proxy
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"log/slog"
 	"net"
+	"net/netip"
+	"os"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/tollgate/tollgate/proxy/header"
+	"github.com/tollgate/tollgate/proxy/httpreq"
 	"github.com/tollgate/tollgate/proxy/internal/body"
+	"github.com/tollgate/tollgate/proxy/server"
+	"github.com/tollgate/tollgate/proxy/server/http1"
+	"github.com/tollgate/tollgate/proxy/telemetry"
+	"github.com/tollgate/tollgate/proxy/upstream"
 )
 
 // each is what 100 KiB of a longer body hold, and what a client may hold where
@@ -169,4 +181,191 @@ func TestClientLimits(t *testing.T) {
 		a := c.read()
 		return a != nil && a.StatusCode == 200
 	})
+}
+
+// TestConfig: what is out of bounds is named with its bounds, all at once.
+func TestConfig(t *testing.T) {
+	t.Parallel()
+	_, err := New(Config{MaxConns: -1, MaxHeader: 1, UpstreamTimeout: time.Millisecond, IdleTimeout: 2 * time.Hour})
+	if err == nil {
+		t.Fatal("accepted")
+	}
+	for _, want := range []string{"Quota is nil", "MaxConns is -1: it must be between 1 and 1000000", "MaxHeader is 1:", "UpstreamTimeout is 1ms: it must be between 10ms and 1h0m0s", "IdleTimeout is 2h0m0s"} {
+		if !strings.Contains(err.Error(), want) {
+			t.Errorf("the error lacks %q:\n%v", want, err)
+		}
+	}
+	if _, err := New(Config{Quota: admitAll{}}); err != nil {
+		t.Errorf("only defaults: %v", err)
+	}
+}
+
+// memory is a front without a connection: a request as text, and its answer.
+type memory struct {
+	head     string // without a body
+	peer     server.Peer
+	response upstream.Response
+	recorded telemetry.Outcome
+}
+
+func (m *memory) Peer() *server.Peer   { return &m.peer }
+func (*memory) Began() time.Time       { return time.Now() }
+func (*memory) Old() bool              { return false }
+func (*memory) LimitBody(int64)        {}
+func (*memory) EarlyHints(header.List) {}
+func (m *memory) Record(a *telemetry.Outcome) {
+	m.recorded = *a
+}
+
+func (m *memory) ReadHead(h *httpreq.Head) error { return http1.ReadHead([]byte(m.head), h, 100) }
+
+func (*memory) ReadBody(*upstream.Request, body.Account, *server.BodyBuffer) error { return nil }
+func (*memory) Look() (left bool, again time.Duration)                             { return false, time.Minute }
+
+func (m *memory) Send(a *upstream.Response, _ *server.Sending) int64 {
+	m.response.Make(a.Status, append([]byte(nil), a.Body...))
+	return int64(len(a.Body))
+}
+
+// TestDownstreamInMemory: a request takes the same way whatever brings it. Nothing of that way
+// needs a connection.
+func TestDownstreamInMemory(t *testing.T) {
+	up := startRecorder(t, says(ok200))
+	g := startGateway(t, nil, parsed(t, "shop", up.url(), `"IPACL":{"isPermit":true,"ipList":[{"ip":"192.0.2.0/24"}]}`, `GET /mock "MOCK":{"statusCode":201,"body":"mine"}`, "GET /a"))
+	for _, tc := range []struct {
+		target, from string
+		status       int
+		body, by     string
+	}{
+		{"/shop/mock", "192.0.2.1", 201, "mine", "MOCK"},
+		{"/shop/a", "192.0.2.1", 200, "ok", "HTTP_PROXY"},
+		{"/shop/a", "198.51.100.1", 403, `{"header":{"resultCode":40300,"resultMessage":"40300 IP address not allowed","isSuccessful":false}}`, "IPACL"},
+		{"/shop/none", "192.0.2.1", 404, `{"header":{"resultCode":40401,"resultMessage":"40401 No endpoint matches","isSuccessful":false}}`, ""},
+	} {
+		address := netip.MustParseAddr(tc.from)
+		who, _ := g.clients.Enter(address, false)
+		m := &memory{head: "GET " + tc.target + " HTTP/1.1\r\nHost: h\r\n\r\n", peer: server.Peer{Address: address, Text: []byte(tc.from), Scheme: "http", Client: who}}
+		g.serve(m)
+		g.clients.Leave(who)
+		if m.response.Status != tc.status || string(m.response.Body) != tc.body || m.recorded.Plugin != tc.by || m.recorded.Status != tc.status {
+			t.Errorf("%s from %s: %d %s by %s", tc.target, tc.from, m.response.Status, m.response.Body, m.recorded.Plugin)
+		}
+	}
+	if known, _ := g.clients.Known(); known != 0 {
+		t.Errorf("%d clients are counted still", known)
+	}
+}
+
+// TestMaxConns: one connection too many is told so and closed.
+func TestMaxConns(t *testing.T) {
+	t.Parallel()
+	up := startRecorder(t, says(ok200))
+	g := startGateway(t, func(c *Config) { c.MaxConns, c.MaxConnsPerClient = 2, 2 }, domainOf("test", up.url(), everything...))
+	const get = "GET /test/a HTTP/1.1\r\nHost: h\r\n\r\n"
+	var first [2]*client
+	for i := range first {
+		first[i] = dial(t, g.addr)
+		defer first[i].Close()
+		first[i].send(get)
+		if a := first[i].read(); a == nil || a.StatusCode != 200 {
+			t.Fatalf("connection %d: %+v", i, a)
+		}
+	}
+	c := dial(t, g.addr)
+	if a := c.read(); a == nil || a.StatusCode != 503 || a.code() != 50301 || !a.Close || a.Header.Get("Content-Type") != "application/json;charset=UTF-8" {
+		t.Errorf("connection 2: %+v", a)
+	}
+	c.wantClosed()
+	c.Close()
+	if n := g.metric(t, "tollgate_proxy_connections_refused_total"); n != 1 {
+		t.Errorf("%v refused connections counted, want 1", n)
+	}
+	if n := g.metric(t, "tollgate_proxy_connections"); n != 2 {
+		t.Errorf("%v connections counted, want 2", n)
+	}
+	first[0].Close()
+	eventually(t, "the place is free", func() bool { return g.metric(t, "tollgate_proxy_connections") == 1 })
+	if a := g.get(t, "/test/a"); a.StatusCode != 200 {
+		t.Errorf("after one has left: %d", a.StatusCode)
+	}
+}
+
+// faultyListener fails to accept a few times first.
+type faultyListener struct {
+	net.Listener
+	errs []error
+}
+
+func (l *faultyListener) Accept() (net.Conn, error) {
+	if len(l.errs) > 0 {
+		err := l.errs[0]
+		l.errs = l.errs[1:]
+		return nil, &net.OpError{Op: "accept", Net: "tcp", Err: os.NewSyscallError("accept4", err)}
+	}
+	return l.Listener.Accept()
+}
+
+// TestAcceptSurvives: running out of file descriptors ends with the shortage,
+// not with the server; a broken listener is reported.
+func TestAcceptSurvives(t *testing.T) {
+	t.Parallel()
+	up := startRecorder(t, says(ok200))
+	var logs syncBuffer
+	g := startGateway(t, func(c *Config) { c.Logger = slog.New(slog.NewTextHandler(&logs, nil)) }, domainOf("test", up.url(), everything...))
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	served := make(chan error, 1)
+	go func() {
+		served <- g.Serve(&faultyListener{ln, []error{syscall.EMFILE, syscall.ENFILE, syscall.ECONNABORTED, syscall.ENOBUFS}})
+	}()
+	if a := ask(t, ln.Addr().String(), "GET /test/a HTTP/1.1\r\nHost: h\r\n\r\n"); a == nil || a.StatusCode != 200 {
+		t.Errorf("answered %+v", a)
+	}
+	if n := g.metric(t, "tollgate_proxy_accept_pauses_total"); n != 3 {
+		t.Errorf("%v pauses counted, want 3", n)
+	}
+	if s := logs.String(); strings.Count(s, "accepting no clients") != 1 || !strings.Contains(s, "maxConns=10000") {
+		t.Errorf("want one warning that names the setting:\n%s", s)
+	}
+	if err := g.Shutdown(context.Background()); err != nil {
+		t.Error(err)
+	}
+	if err := <-served; err != nil {
+		t.Errorf("serve: %v", err)
+	}
+
+	g = newGateway(t, nil)
+	ln, err = net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	if err := g.Serve(&faultyListener{ln, []error{syscall.EPERM}}); !errors.Is(err, syscall.EPERM) {
+		t.Errorf("a broken listener: %v", err)
+	}
+}
+
+// TestShutdownInPause: stopping does not wait for a pause in accepting to end.
+func TestShutdownInPause(t *testing.T) {
+	t.Parallel()
+	g := newGateway(t, nil)
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	errs := make([]error, 1000)
+	for i := range errs {
+		errs[i] = syscall.EMFILE
+	}
+	served := make(chan error, 1)
+	go func() { served <- g.Serve(&faultyListener{ln, errs}) }()
+	eventually(t, "a long pause", func() bool { return g.metric(t, "tollgate_proxy_accept_pauses_total") >= 4 })
+	if err := g.Shutdown(context.Background()); err != nil {
+		t.Error(err)
+	}
+	if err := <-served; err != nil {
+		t.Error(err)
+	}
 }

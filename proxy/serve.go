@@ -3,15 +3,24 @@ package proxy
 import (
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
 	"net/http"
 	"runtime/debug"
+	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/server"
+	"github.com/tollgate/tollgate/proxy/server/http1"
+	"github.com/tollgate/tollgate/proxy/telemetry"
+	"github.com/tollgate/tollgate/proxy/telemetry/accesslog"
+	"github.com/tollgate/tollgate/proxy/upstream"
+	"github.com/tollgate/tollgate/store/quota"
 )
 
 // serve is the outermost wrapper: whatever happens to a call becomes status, body, log
@@ -104,4 +113,136 @@ func (c *clock) date(now time.Time) []byte {
 		c.now.Store(t)
 	}
 	return t.date
+}
+
+// levels are the levels of quotas in logs and metrics.
+var levels = [...]string{quota.NoLevel: "", quota.OfProduct: "product", quota.OfDomain: "domain", quota.OfEndpoint: "endpoint"}
+
+// record records the outcome of the request. The rest is recorded when the response has ended.
+func (c *exchange) record(code int, length int64) {
+	t := &c.outcome
+	reserved, charged := c.Reserved()
+	*t = telemetry.Outcome{
+		Series: c.series, Trace: c.trace, Host: c.Upstream.Forwarded.Host, Scheme: c.Upstream.Forwarded.Scheme,
+		Sent: length, Charged: charged, Log: c.proxy.cfg.AccessLog,
+		Entry: accesslog.Entry{
+			Time: c.downstream.Began(), RequestID: c.ID, ClientAddress: c.Upstream.Forwarded.Client,
+			Method: c.Request.Method, Path: c.Request.Target,
+			Domain: c.key(), Endpoint: c.endpoint, PublicURL: c.publicURL,
+			Status: c.Response.Status, ResultCode: code,
+			Plugin: c.By, QuotaUnits: c.Units, QuotaReserved: reserved, QuotaLevel: levels[c.Level], Waited: c.Waited, Shadowed: c.Shadowed, ClientError: c.ClientError,
+			Upstream: c.Server, UpstreamTime: c.ServerTook,
+		},
+	}
+	if t.Consumer, t.Product = c.sender(); t.Product != "" {
+		t.Sold = c.domain.soldBy(t.Product)
+	}
+	if t.Log != nil {
+		if c.trace != nil {
+			t.TraceID = []byte(c.trace.ID())
+		} else {
+			t.TraceID = traceID(c.Request.Fields)
+		}
+	}
+	if !c.proxy.cfg.LogQueries {
+		t.Path = withoutQuery(t.Path)
+	}
+	c.downstream.Record(t)
+}
+
+// respondUnread sends an error to a client whose request is not read, and logs the error.
+func (p *Proxy) respondUnread(to io.Writer, address []byte, say *apierror.Sealed) error {
+	var bodyBuffer [2 * 16]byte
+	id, begun := newID(&bodyBuffer), time.Now()
+	_, err := to.Write(http1.RawResponse(say, id, p.clock.date(begun)))
+	if log := p.cfg.AccessLog; log != nil {
+		e := accesslog.Entry{
+			Time: begun, RequestID: id, ClientAddress: address,
+			Status: say.Status, ResultCode: say.Code, BytesOut: int64(len(say.Body)), Total: time.Since(begun),
+		}
+		if err != nil {
+			e.BytesOut, e.Cut = 0, accesslog.Client
+		}
+		log.Put(log.Record(&e))
+	}
+	return err
+}
+
+// Keys of log lines.
+const (
+	keyCause       = "cause"
+	keyCode        = "code"
+	keyDomain      = "domain"
+	keyEndpoint    = "endpoint"
+	keyError       = "error"
+	keyMethod      = "method"
+	keyViolation   = "mistake"
+	keyOmitted     = "omitted"
+	keyPanic       = "panic"
+	keyReason      = "reason"
+	keySeconds     = "seconds"
+	keyServer      = "server"
+	keyStack       = "stack"
+	keyStatus      = "status"
+	keyTookSeconds = "tookSeconds"
+)
+
+// failureInterval is how long a failure of the same domain and reason is only
+// counted after one was logged: servers fail at the rate of requests.
+const failureInterval = 10 * time.Second
+
+// failureLog logs the failures of the servers of one domain.
+type failureLog struct {
+	log         *slog.Logger
+	msg, domain string
+
+	by [upstream.Reasons]sparse
+}
+
+// sparse lets one line of a kind through each failureInterval, and counts the others.
+type sparse struct {
+	mu      sync.Mutex
+	last    time.Time
+	omitted int
+}
+
+// line reports whether a line is due, and how many were omitted since the last one.
+func (s *sparse) line(now time.Time) (omitted int, due bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.last.IsZero() && now.Sub(s.last) < failureInterval {
+		s.omitted++
+		return 0, false
+	}
+	omitted, s.last, s.omitted = s.omitted, now, 0
+	return omitted, true
+}
+
+// add logs a failure with its reason, or counts it for the next line.
+func (l *failureLog) add(server string, e *upstream.Error, now time.Time) {
+	omitted, due := l.by[e.Reason].line(now)
+	if !due {
+		return
+	}
+	l.log.Warn(l.msg, keyDomain, l.domain, keyServer, server, keyReason, e.Reason.String(), keyError, e.Err, keyOmitted, omitted)
+}
+
+// invalidRequests is the plugin.InvalidRequests of a domain.
+type invalidRequests struct {
+	total  prometheus.Counter
+	log    *slog.Logger
+	domain string
+	lines  sparse
+}
+
+// Rejected implements plugin.InvalidRequests.
+func (i *invalidRequests) Rejected() { i.total.Inc() }
+
+// Reported implements plugin.InvalidRequests. Clients repeat their mistakes at the rate of
+// requests: the log has one line in a while, the access log has all.
+func (i *invalidRequests) Reported(endpoint, clientError string) {
+	i.total.Inc()
+	if omitted, due := i.lines.line(time.Now()); due {
+		i.log.Warn("a request does not match the document, and passes", keyDomain, i.domain, keyEndpoint, endpoint, keyViolation, clientError, keyOmitted, omitted)
+	}
 }

@@ -2,10 +2,14 @@ package plugin
 
 import (
 	"bytes"
+	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
+	"github.com/tollgate/tollgate/proxy/server/subnet"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
@@ -192,4 +196,127 @@ func scopesOf(ways []way) string {
 		}
 	}
 	return strings.Join(all, ", or ")
+}
+
+// newChallenge returns a value for WWW-Authenticate (RFC 9110 11.6.1), which tells clients what
+// credentials the domain needs. more has further parameters, each after a comma. The scheme is
+// never Basic, because browsers would then show a password dialog.
+//
+// The realm is the key of the domain, because domains on one host do not share credentials. A key
+// needs no escapes.
+func newChallenge(scheme, domain, more string) []byte {
+	return []byte(scheme + ` realm="` + domain + `"` + more)
+}
+
+// challenger is a step that refuses with 401.
+type challenger interface {
+	// challenge returns the WWW-Authenticate value for a client without credentials.
+	challenge() []byte
+}
+
+// Challenges lists the challenges of all authentication plugins. A 401 that comes from none of
+// these plugins needs them.
+func (d *Domain) Challenges() (all [][]byte) {
+	for _, s := range d.shared {
+		if c, ok := s.(challenger); ok {
+			all = append(all, c.challenge())
+		}
+	}
+	return all
+}
+
+func (k *apiKey) challenge() []byte { return k.authenticate }
+
+func (h *hmacAuth) challenge() []byte { return h.authenticate }
+
+func (j *jwtAuth) challenge() []byte { return j.bearer.authenticate }
+
+// bearer has the challenges of JWT (RFC 6750 3).
+type bearer struct {
+	// authenticate is for requests without a token. It names no error, because the client may not
+	// know that it needs a token. noToken is for "Bearer" without a token.
+	authenticate, noToken []byte
+	// rejected has a challenge for each reason to refuse a token.
+	rejected map[*jwtauth.Rejection][]byte
+}
+
+func newBearer(domain string) bearer {
+	value := func(more string) []byte { return newChallenge("Bearer", domain, more) }
+	b := bearer{
+		authenticate: value(""),
+		noToken:      value(`, error="invalid_request", error_description="There is no token behind Bearer"`),
+		rejected:     map[*jwtauth.Rejection][]byte{},
+	}
+	for _, r := range jwtauth.Rejections() {
+		text := r.Error()
+		b.rejected[r] = value(`, error="invalid_token", error_description="` + strings.ToUpper(text[:1]) + text[1:] + `"`)
+	}
+	return b
+}
+
+// of returns the challenge for a refused value of Authorization.
+func (b *bearer) of(rejection *jwtauth.Rejection, authorization []byte) []byte {
+	scheme, _, more := bytes.Cut(authorization, []byte{' '})
+	isBearer := bytes.EqualFold(scheme, []byte("Bearer"))
+	switch {
+	case rejection.Reason == jwtauth.AuthorizationEmpty:
+		return b.authenticate
+	case rejection.Reason == jwtauth.Expired:
+	case isBearer && !more:
+		return b.noToken
+	case !isBearer && more: // credentials of another scheme
+		return b.authenticate
+	}
+	return b.rejected[rejection]
+}
+
+// ipacl is the plugin IPACL: the address of the client decides who may call. It believes
+// X-Forwarded-For only from trusted proxies, because any client can send this header.
+type ipacl struct {
+	permit bool
+	list   subnet.List
+}
+
+func buildIPACL(d *catalog.Domain) (Step, error) {
+	from := d.Plugins.IPACL
+	if from == nil {
+		return nil, nil
+	}
+	all := make([]netip.Prefix, 0, len(from.IPList))
+	for _, entry := range from.IPList {
+		p, err := subnet.Parse(entry.IP)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, p)
+	}
+	return &ipacl{from.IsPermit, subnet.NewList(all)}, nil
+}
+
+func (a *ipacl) Serve(c *Exchange) (responded bool, err error) {
+	// An unknown address is refused by allow lists and by deny lists.
+	if _, listed := a.list.Find(c.Client); listed != a.permit || !c.Client.IsValid() {
+		return false, apierror.AddressNotAllowed
+	}
+	return false, nil
+}
+
+func (a *ipacl) Explain(c *Exchange) Finding {
+	if !c.Client.IsValid() {
+		return unknown("no client address was given; it decides")
+	}
+	where := fmt.Sprintf("%v is not in the list", c.Client)
+	within, listed := a.list.Find(c.Client)
+	if listed {
+		where = fmt.Sprintf("%v is in %v", c.Client, within)
+	}
+	if a.permit {
+		where += ", and only what is listed may call"
+	} else {
+		where += ", and all but what is listed may call"
+	}
+	if listed != a.permit {
+		return reject(apierror.AddressNotAllowed, where)
+	}
+	return pass(where)
 }

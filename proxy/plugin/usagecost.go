@@ -2,6 +2,7 @@ package plugin
 
 import (
 	"bytes"
+	"io"
 	"sync"
 	"sync/atomic"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/plugin/jsonscan"
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/quota"
 )
 
 // Bodies reads the request body for steps that run before HTTP_PROXY.
@@ -289,4 +291,162 @@ func (c *Exchange) Reserved() (units int64, charged *atomic.Int64) {
 		return 0, nil
 	}
 	return c.accounts.bill.reserved, c.accounts.bill.charged
+}
+
+// withoutUsage removes the event with the token usage from a streamed response.
+func withoutUsage(a *upstream.Response) {
+	x := new(jsonscan.Extra)
+	switch {
+	case a.Coming != nil:
+		a.Coming.Through(x)
+	case a.Held != nil:
+		a.Held.Replace(x.All(a.Held.Bytes()))
+	default:
+		a.Body = x.All(a.Body)
+	}
+}
+
+// meter reads the cost of a call from its response. It may exist longer than the call.
+type meter struct {
+	cost       *usageCost
+	reader     *jsonscan.Reader
+	model      jsonscan.Weight
+	scan       *modelScan // may replace model
+	reserve    int64
+	status     int
+	compressed bool // the meter cannot read the body
+	reserved   []quota.Reservation
+	charged    atomic.Int64
+}
+
+// Pass implements upstream.Watcher.
+func (m *meter) Pass(p []byte) {
+	if !m.compressed {
+		m.reader.Write(p)
+	}
+}
+
+// End implements upstream.Watcher.
+func (m *meter) End(whole bool) {
+	units := m.charge(whole)
+	m.charged.Store(units)
+	for _, r := range m.reserved {
+		r.Settle(uint64(units))
+	}
+}
+
+// charge returns the cost of the call, in units. If the response reports a cost but is
+// incomplete, the call costs at least what it reserved. An error response without a cost is free.
+// Any other response without a cost costs what the call reserved.
+func (m *meter) charge(whole bool) (units int64) {
+	var sum jsonscan.Sum
+	found := false
+	for i, weight := range m.cost.weights {
+		if n, ok := m.reader.Number(i); ok {
+			sum.Add(n, weight)
+			found = true
+		}
+	}
+	switch {
+	case found:
+		units = sum.Units(m.scan.weightOr(m.model))
+		if !whole && !m.reader.Done() {
+			units = max(units, m.reserve)
+		}
+	case m.status >= 400:
+		return 0
+	default:
+		m.cost.unsettled.Inc()
+		return m.reserve
+	}
+	if units > m.reserve {
+		m.cost.overReserve.Add(float64(units - m.reserve))
+	}
+	return units
+}
+
+var (
+	eventStream = []byte("text/event-stream")
+)
+
+func isEvents(fields header.List) bool { return bytes.EqualFold(fields.MediaType(), eventStream) }
+
+// modelWeight returns the weight of the model in a request body that r has read to the end. It is the highest weight
+// if the backend might see a different model from r. A long body must name its model, whereas a short one may omit it.
+func (u *usageCost) modelWeight(r *jsonscan.Reader, long bool) jsonscan.Weight {
+	name := r.Text()
+	if r.Ambiguous() || r.Foreign() || long && len(name) == 0 {
+		return jsonscan.Weight(u.from.TopWeight())
+	}
+	return jsonscan.Weight(u.from.ModelWeight(string(name)))
+}
+
+// declaresOtherFormat reports whether the Content-Type tells the backend to read the body as something other than
+// UTF-8 JSON, even if it looks like JSON. The type of URL-encoded forms is exempt, because curl -d sends it by default.
+func declaresOtherFormat(fields header.List) bool {
+	if _, has := fields.First(header.ContentType); !has {
+		return false
+	}
+	value, once := fields.Only(contentTypeName)
+	if kind, _, _ := bytes.Cut(fields.MediaType(), []byte("/")); !once || bytes.EqualFold(kind, []byte("multipart")) {
+		return true
+	}
+	for parameter := range bytes.SplitSeq(value, []byte(";")) {
+		name, charset, _ := bytes.Cut(parameter, []byte("="))
+		if bytes.EqualFold(header.Trim(name), []byte("charset")) && !readsLikeUTF8(bytes.Trim(charset, " \t\"")) {
+			return true
+		}
+	}
+	return false
+}
+
+var contentTypeName = []byte("Content-Type")
+
+// readsLikeUTF8 reports whether a JSON text has the same structure and ASCII strings in a charset as in UTF-8.
+func readsLikeUTF8(charset []byte) bool {
+	for _, known := range [...]string{"utf-8", "utf8", "us-ascii", "iso-8859-1"} {
+		if bytes.EqualFold(charset, []byte(known)) {
+			return true
+		}
+	}
+	return false
+}
+
+// modelScan looks for the model in a request body that is too long to be held, while the body is forwarded.
+type modelScan struct {
+	upstream.Source
+	cost   *usageCost
+	reader jsonscan.Reader
+	// left is the number of bytes still to come, and negative if the length is unknown.
+	left int64
+	// weight is 0 until the whole body has been scanned. The response may be read at the same time.
+	weight atomic.Int64
+}
+
+// scanModel inserts a modelScan between the client's body and the backend.
+func (u *usageCost) scanModel(req *upstream.Request) *modelScan {
+	s := &modelScan{Source: req.Coming, cost: u, left: req.Length}
+	s.reader.Start(u.request, false)
+	req.Coming = s
+	return s
+}
+
+// Next implements upstream.Source. It sets the weight before the last bytes are sent, and thus before the backend can
+// respond to the complete request.
+func (s *modelScan) Next() ([]byte, error) {
+	p, err := s.Source.Next()
+	s.reader.Write(p)
+	s.left -= int64(len(p))
+	if err == io.EOF || err == nil && s.left == 0 {
+		s.weight.Store(int64(factorOf(s.cost.modelWeight(&s.reader, true))))
+	}
+	return p, err
+}
+
+// weightOr returns the weight of the model, or otherwise if s is nil or has not seen the whole body.
+func (s *modelScan) weightOr(otherwise jsonscan.Weight) jsonscan.Weight {
+	if s == nil || s.weight.Load() == 0 {
+		return otherwise
+	}
+	return jsonscan.Weight(s.weight.Load())
 }

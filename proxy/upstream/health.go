@@ -1,10 +1,21 @@
 package upstream
 
 import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
 	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/protobuf/proto"
 )
 
 // These constants control how a Group ejects targets and takes them back.
@@ -266,4 +277,229 @@ func (g *Group) Healthy(tell func(label string, healthy bool)) {
 	for _, t := range g.targets {
 		tell(t.label, !g.fails(t) && now >= t.from.Load())
 	}
+}
+
+// lose counts a failure of a target. The result is the number of failures in a row.
+func (g *Group) lose(t *target) int32 {
+	row := t.row.Add(1)
+	if row == 1 {
+		t.lost.Store(int64(g.moment()))
+	}
+	return row
+}
+
+// note records the result of a call to the only target. There is no other target to call, so the
+// result changes only what Down reports.
+func (g *Group) note(t *target, status int, err error) {
+	failed, isOurs := err.(*Error) // errors.As would allocate
+	switch {
+	case err != nil && (!isOurs || failed.local || failed.Reason != Connect && failed.Reason != Broken && failed.Reason != Timeout):
+		// This error says nothing about the target.
+	case err != nil, status == 502, status == 503, status == 504:
+		g.lose(t)
+	case t.row.Load() != 0:
+		t.row.Store(0)
+	}
+}
+
+// Down calls tell for each target that is down, with the time since when. A target is down if its
+// health check fails, or if all its last calls failed, at least rowOfFailures of them. Without new
+// calls and checks, a target stays down. Down skips targets with weight 0.
+func (g *Group) Down(tell func(label string, since time.Time)) {
+	now := g.now()
+	for _, t := range g.targets {
+		since := moment(0)
+		switch {
+		case t.weight == 0:
+			continue
+		case g.fails(t):
+			since = moment(t.failsSince.Load())
+		case t.row.Load() >= rowOfFailures || int64(g.moment()) < t.from.Load():
+			since = moment(t.lost.Load())
+		default:
+			continue
+		}
+		tell(t.label, now.Add(-time.Duration(g.moment()-since)))
+	}
+}
+
+// Check is a health check. The check is either a GET, which passes with a status of 200 to 399, or
+// a call of the gRPC health service, which passes with SERVING.
+type Check struct {
+	// Path is the whole path, optionally with a query. The path of the target's URL is not put
+	// before Path.
+	Path string
+	// GRPC selects the gRPC health service. Service is the service to ask about; empty means the
+	// whole server.
+	GRPC    bool
+	Service string
+	// Interval is the pause between two checks of a target, plus or minus 10 %. Timeout bounds one
+	// check: the connection and the response head.
+	Interval, Timeout time.Duration
+}
+
+const (
+	// checksToFail is the number of checks in a row that must fail before the target counts as
+	// failing. One check may be lost. One passed check is enough to return.
+	checksToFail = 2
+	// recheckAfter is the longest pause after a first failed check. The next check then decides.
+	recheckAfter = time.Second
+	// checksAtOnce bounds the checks of a Group that run at the same time.
+	checksAtOnce = 8
+)
+
+// Start begins the checks, if the Group has any. Start must be called at most once, and Stop must
+// follow.
+func (g *Group) Start() {
+	if g.check == nil {
+		return
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	g.stop = stop
+	slots := make(chan struct{}, checksAtOnce)
+	for _, t := range g.targets {
+		g.running.Go(func() { g.watch(ctx, t, slots) })
+	}
+}
+
+// Stop cancels the running checks and waits for their end. Stop may be called without Start, and
+// more than once.
+func (g *Group) Stop() {
+	if g.stop != nil {
+		g.stop()
+	}
+	g.running.Wait()
+}
+
+func (g *Group) watch(ctx context.Context, t *target, slots chan struct{}) {
+	ask := t.server.checker()
+	failed := 0
+	// The random start spreads the checks of all domains over time.
+	timer := time.NewTimer(rand.N(min(g.check.Interval, recheckAfter)))
+	defer timer.Stop()
+	for {
+		select {
+		case <-timer.C:
+		case <-ctx.Done():
+			return
+		}
+		select {
+		case slots <- struct{}{}:
+		case <-ctx.Done():
+			return
+		}
+		err := ask(ctx, g.check)
+		<-slots
+		if ctx.Err() != nil {
+			return
+		}
+		failed = g.checked(t, err, failed)
+		pause := g.check.Interval
+		if failed > 0 && failed < checksToFail {
+			pause = min(pause, recheckAfter)
+		}
+		timer.Reset(pause - pause/10 + rand.N(pause/5))
+	}
+}
+
+// checker returns a function that checks the backend once. Each check makes a new connection: a
+// kept connection would not show that the backend accepts no new connections.
+func (s *Server) checker() func(context.Context, *Check) error {
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		c, err := s.dialContext(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return c.Conn, nil
+	}
+	transport := &http.Transport{
+		DialContext: dial, DialTLSContext: dial, // the same addresses and TLS as for calls
+		DisableKeepAlives: true, DisableCompression: true,
+		MaxResponseHeaderBytes: int64(s.cfg.MaxHeader),
+	}
+	if s.cfg.Protocol == HTTP2 {
+		transport.Protocols = new(http.Protocols)
+		transport.Protocols.SetHTTP2(s.tls != nil)
+		transport.Protocols.SetUnencryptedHTTP2(s.tls == nil)
+	}
+	origin := "http://" + s.host
+	if s.tls != nil {
+		origin = "https://" + s.host
+	}
+	return func(ctx context.Context, check *Check) error {
+		ctx, cancel := context.WithTimeout(ctx, check.Timeout)
+		defer cancel()
+		req, err := check.request(ctx, origin)
+		if err != nil {
+			return err
+		}
+		req.Header.Set("User-Agent", "tollgate-check")
+		resp, err := transport.RoundTrip(req) // RoundTrip follows no redirects
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+		if check.GRPC {
+			return readHealth(resp)
+		}
+		if resp.StatusCode < 200 || resp.StatusCode > 399 {
+			return fmt.Errorf("status %d", resp.StatusCode)
+		}
+		return nil
+	}
+}
+
+func (c *Check) request(ctx context.Context, origin string) (*http.Request, error) {
+	if c.GRPC {
+		return askHealth(ctx, origin, c.Service)
+	}
+	return http.NewRequestWithContext(ctx, http.MethodGet, origin+c.Path, nil)
+}
+
+// messageHead is the size of the prefix of each gRPC message: one byte that says whether the
+// message is compressed, and four bytes for its length.
+const messageHead = 5
+
+// maxHealth bounds the response of a health service, in bytes.
+const maxHealth = 1 << 10
+
+// askHealth makes a request that calls grpc.health.v1.Health/Check.
+func askHealth(ctx context.Context, origin, service string) (*http.Request, error) {
+	message, err := proto.Marshal(&grpc_health_v1.HealthCheckRequest{Service: service})
+	if err != nil {
+		return nil, err
+	}
+	framed := append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(message))), message...)
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, origin+"/grpc.health.v1.Health/Check", bytes.NewReader(framed))
+	if err == nil {
+		req.Header.Set("Content-Type", "application/grpc")
+		req.Header.Set("Te", "trailers")
+	}
+	return req, err
+}
+
+// readHealth returns an error unless the health service responds with SERVING.
+func readHealth(resp *http.Response) error {
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxHealth)) // the trailers follow the body
+	if err != nil {
+		return err
+	}
+	status, message := resp.Trailer.Get("Grpc-Status"), resp.Trailer.Get("Grpc-Message")
+	if status == "" { // a response without a message has the status in its header
+		status, message = resp.Header.Get("Grpc-Status"), resp.Header.Get("Grpc-Message")
+	}
+	if resp.StatusCode != http.StatusOK || status != "0" {
+		return fmt.Errorf("the health service answered %d, grpc-status %q %s", resp.StatusCode, status, message)
+	}
+	var health grpc_health_v1.HealthCheckResponse
+	if len(body) < messageHead || body[0] != 0 {
+		return errors.New("the health service answered without a message")
+	}
+	if err := proto.Unmarshal(body[messageHead:], &health); err != nil {
+		return err
+	}
+	if health.Status != grpc_health_v1.HealthCheckResponse_SERVING {
+		return fmt.Errorf("the health service says %s", health.Status)
+	}
+	return nil
 }

@@ -14,7 +14,10 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
+
+	"github.com/tollgate/tollgate/proxy/header"
 )
 
 // Config bounds the resources that a backend may use. All fields except TLS, Memory, Network and
@@ -145,3 +148,163 @@ func or(s, otherwise string) string {
 	}
 	return s
 }
+
+// transport sends requests to a backend and reads the responses, in one protocol. A transport
+// manages connections. Its callers manage retries, health, memory, and the held part of a body. The
+// methods may be called at the same time.
+type transport interface {
+	// do sends a request and reads the response head into a. by is the deadline. The caller must
+	// close r. r is nil after an error, and if a.Switched holds the connection. After an error,
+	// what says what the backend has done with the request.
+	do(req *Request, a *Response, by time.Time) (r rest, what fate, err error)
+	// closeIdle closes the connections without requests.
+	closeIdle()
+	// conns returns the number of open connections.
+	conns() int
+}
+
+// fate says what a backend has done with a request that got no response.
+type fate uint8
+
+const (
+	// uncertain: the backend may have processed the request.
+	uncertain fate = iota
+	// idleClosed: a kept connection was closed before the first byte of a response. Most likely,
+	// the backend closed the connection while it was idle.
+	idleClosed
+	// unprocessed: the backend has certainly not processed the request.
+	unprocessed
+)
+
+// rest is the part of a response after the head. Only one goroutine uses a rest.
+type rest interface {
+	// read reads at least one byte of the body, and waits as long as t allows. After a timeout that
+	// t.hold caused, read may be called again. io.EOF means that the body is complete.
+	read(p []byte, t *times) (n int, err error)
+	// left returns the number of body bytes that are still to be read, or -1 if the length is
+	// unknown until the end.
+	left() int64
+	// ended reports whether the whole body has been read. ended does not wait, and may therefore
+	// miss an end that has not been read yet.
+	ended() bool
+	// trailers appends the trailers. The body must have ended.
+	trailers(to header.List) header.List
+	// buffers returns the number of bytes of memory that are needed to pass the body on.
+	buffers() int
+	// close releases the connection. close aborts a request or response that has not ended.
+	close()
+}
+
+// times bounds the waits for a response body.
+type times struct {
+	// pause bounds the wait for the next byte. by is the deadline for the whole body. hold is the
+	// time until which the body is held. by and hold may be zero: there is no such limit.
+	pause    time.Duration
+	by, hold time.Time
+}
+
+// until returns the end of a wait that begins now.
+func (t *times) until(now time.Time) time.Time {
+	next := now.Add(t.pause)
+	for _, other := range [...]time.Time{t.by, t.hold} {
+		if !other.IsZero() && other.Before(next) {
+			next = other
+		}
+	}
+	return next
+}
+
+// Reason says why a call failed.
+type Reason uint8
+
+const (
+	// Timeout: the response head did not arrive within the call's Timeout, the body paused for too
+	// long, or there was no connection within ConnectTimeout.
+	Timeout Reason = iota
+	// Connect: the name look-up, the connection or the TLS handshake failed.
+	Connect
+	// Busy: all Config.MaxConns connections were in use for Config.ConnWait.
+	Busy
+	// Broken: the connection broke, or the backend sent no valid response.
+	Broken
+	// TooLarge: the response body has more than Config.MaxBody bytes.
+	TooLarge
+	// Full: Config.Memory had too little memory left for the response.
+	Full
+	// NoTarget: no target of a Group was tried, see Group.Do.
+	NoTarget
+	// Reasons is the number of reasons.
+	Reasons
+)
+
+func (r Reason) String() string {
+	return [Reasons]string{"timeout", "connect", "busy", "broken", "too_large", "full", "no_target"}[r]
+}
+
+// Error is the error of a call without a response that can be passed on.
+type Error struct {
+	Reason Reason
+	Err    error
+	// Unsent is true if no byte of the request was sent, or if the backend has certainly not
+	// processed the request.
+	Unsent bool
+	// local is true if the cause lies with the gateway or the client, so that the error must not count
+	// against the target.
+	local bool
+}
+
+func (e *Error) Error() string { return e.Reason.String() + ": " + e.Err.Error() }
+func (e *Error) Unwrap() error { return e.Err }
+
+var errManyUploads = errors.New("too many bodies are still coming")
+
+var errFull = errors.New("the memory for answers is used up (a quarter of --body-memory)")
+
+// unsent is fail for a request of which no byte was sent.
+func (s *Server) unsent(err error, otherwise Reason) *Error {
+	e := s.fail(err, otherwise)
+	e.Unsent, e.local = true, outOfResources(err)
+	return e
+}
+
+// outOfResources reports whether this machine had no file descriptor or memory left for a connection.
+func outOfResources(err error) bool {
+	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOBUFS) || errors.Is(err, syscall.ENOMEM)
+}
+
+// fail turns any error into an *Error. otherwise is the Reason for errors that are not an *Error
+// already, and neither a timeout nor a lack of free connections or uploads.
+func (s *Server) fail(err error, otherwise Reason) *Error {
+	var own *Error
+	switch {
+	case errors.As(err, &own):
+		return own
+	case isTimeout(err):
+		return &Error{Reason: Timeout, Err: err}
+	case errors.Is(err, errManyUploads):
+		return &Error{Reason: Busy, Err: fmt.Errorf("%d bodies that are still coming are being sent, half of all connections (--upstream-max-conns)", cap(s.uploads))}
+	case errors.Is(err, errBusy):
+		return &Error{Reason: Busy, Err: fmt.Errorf("all %d connections (--upstream-max-conns) were in use for %v (--upstream-conn-wait)", s.cfg.MaxConns, s.cfg.ConnWait)}
+	}
+	return &Error{Reason: otherwise, Err: err}
+}
+
+// Client is the client that waits for the response to a Request. A backend may be silent for a long
+// time. If the client has disconnected, the work of the backend is useless.
+type Client interface {
+	// Look reports whether the client has disconnected. again is the time after which Look can say
+	// more; 0 means that no check is in progress. The goroutine that calls Do or reads the Body
+	// calls Look when the backend has been silent for a while.
+	Look() (left bool, again time.Duration)
+}
+
+// ErrLeft is the error of a call whose client has disconnected. The backend is not at fault.
+var ErrLeft = errors.New("the client has left")
+
+// firstLook is how long a backend is silent before the first call of Client.Look. Most responses
+// arrive earlier and cost no such call. The pauses between the calls double up to longestInterval,
+// because thousands of streams may be silent most of the time.
+const (
+	firstLook       = 500 * time.Millisecond
+	longestInterval = 5 * time.Second
+)

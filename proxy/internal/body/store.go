@@ -2,6 +2,8 @@ package body
 
 import (
 	"errors"
+	"net/netip"
+	"sync"
 )
 
 // ErrNoMemory: the budget has no more for this body.
@@ -137,4 +139,127 @@ func (h *Held) giveBack(i int) {
 		h.account.Give(m.size)
 		h.Pieces[i] = nil
 	}
+}
+
+// Budget is how many bytes of memory bodies may hold, together and for each
+// client. Its methods may be called at the same time.
+type Budget struct {
+	total, each int64
+
+	mu      sync.Mutex
+	held    int64
+	clients map[netip.Addr]int64
+}
+
+// NewBudget makes a Budget of so many bytes in all, and for one client.
+func NewBudget(total, each int64) *Budget {
+	return &Budget{total: total, each: each, clients: make(map[netip.Addr]int64)}
+}
+
+// Take takes n bytes for a client, or reports that it may not have them.
+func (b *Budget) Take(client netip.Addr, n int) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	has := b.clients[client]
+	if b.held+int64(n) > b.total || has+int64(n) > b.each {
+		return false
+	}
+	b.held += int64(n)
+	b.clients[client] = has + int64(n)
+	return true
+}
+
+// Hold takes n bytes for a client that it uses already, whatever is left.
+func (b *Budget) Hold(client netip.Addr, n int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.held += int64(n)
+	b.clients[client] += int64(n)
+}
+
+// Share is how many bytes one client may have.
+func (b *Budget) Share() int64 { return b.each }
+
+// Give gives back what a client has taken.
+func (b *Budget) Give(client netip.Addr, n int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.held -= int64(n)
+	if left := b.clients[client] - int64(n); left > 0 {
+		b.clients[client] = left
+	} else {
+		delete(b.clients, client)
+	}
+}
+
+// Held is how many bytes are taken.
+func (b *Budget) Held() int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.held
+}
+
+// Of is the account of one client; the zero Addr is one like any other.
+func (b *Budget) Of(client netip.Addr) Account { return Account{b, client} }
+
+// Account is one client's side of a Budget.
+type Account struct {
+	budget *Budget
+	client netip.Addr
+}
+
+// Take takes n bytes, or reports that it may not have them.
+func (a Account) Take(n int) bool { return a.budget.Take(a.client, n) }
+
+// Hold takes n bytes that are in use already, whatever is left.
+func (a Account) Hold(n int) { a.budget.Hold(a.client, n) }
+
+// Give gives n bytes back.
+func (a Account) Give(n int) { a.budget.Give(a.client, n) }
+
+// Memory gives out pieces of memory of one size. They are not the garbage
+// collector's where the system has another way: its heap may grow to twice of
+// what is held, and shrinks late. Its methods may be called at the same time.
+type Memory struct {
+	size int
+	// warmest bounds the memory of free pieces that is kept for the next body.
+	warmest int
+
+	mu sync.Mutex
+	// warm are free pieces as they were given back, cold those whose memory
+	// the system has again.
+	warm, cold [][]byte
+}
+
+func (m *Memory) take() []byte {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.warm) == 0 {
+		if len(m.cold) == 0 {
+			m.cold = moreMemory(m.cold, m.size)
+		}
+		m.warm, m.cold = move(m.warm, m.cold)
+	}
+	p := m.warm[len(m.warm)-1]
+	m.warm = m.warm[:len(m.warm)-1]
+	return p
+}
+
+func (m *Memory) give(p []byte) {
+	p = p[:m.size]
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if (len(m.warm)+1)*m.size <= m.warmest {
+		m.warm = append(m.warm, p)
+	} else if cool(p) {
+		m.cold = append(m.cold, p)
+	}
+}
+
+// move takes the last of from to the end of to.
+func move(to, from [][]byte) (_, _ [][]byte) {
+	last := len(from) - 1
+	to = append(to, from[last])
+	from[last] = nil
+	return to, from[:last]
 }

@@ -8,7 +8,10 @@ package jwtauth
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
+	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -187,4 +190,246 @@ func bare(authorization []byte) []byte {
 		return bytes.TrimLeft(authorization[len(scheme):], " ")
 	}
 	return authorization
+}
+
+// Reason is the outcome of Verify.
+type Reason uint8
+
+// The outcomes in the order of the checks, which clients see in
+// the message: docs/compatibility.md.
+const (
+	// OK is a request whose token is good.
+	OK Reason = iota
+	// AuthorizationEmpty is a request with no Authorization or an empty one.
+	AuthorizationEmpty
+	// Expired is a token that is authentic, but whose exp and the leeway after
+	// it have passed, whatever else is wrong with its claims.
+	Expired
+	// Invalid is anything else.
+	Invalid
+	// NoKeys is a token that nobody can judge: this node has never had the keys of its
+	// issuer.
+	NoKeys
+)
+
+// String is what the error code table of the seed has in parentheses.
+func (r Reason) String() string {
+	switch r {
+	case OK:
+		return "OK"
+	case AuthorizationEmpty:
+		return "The authorization field is empty"
+	case Expired:
+		return "Exceeded expiration time"
+	case NoKeys:
+		return "The keys of the issuer are not available"
+	}
+	return "Invalid authorization"
+}
+
+// Rejection says which check a token has not passed.
+type Rejection struct {
+	Reason Reason
+	text   string
+}
+
+// Error is a sentence for people. It has no word of the token, and no character that a quoted
+// text of a header needs to escape.
+func (r *Rejection) Error() string { return r.text }
+
+// The refusals.
+var (
+	missing       = rejection(AuthorizationEmpty, "the request has no token")
+	twice         = rejection(Invalid, "the request has several tokens")
+	malformed     = rejection(Invalid, "the token is malformed")
+	badAlgorithm  = rejection(Invalid, "the algorithm of the token is not accepted")
+	critical      = rejection(Invalid, "the token has extensions that the gateway does not know")
+	badSignature  = rejection(Invalid, "the signature of the token is wrong")
+	otherIssuer   = rejection(Invalid, "the token is of another issuer")
+	unknownKey    = rejection(Invalid, "the issuer has no such key")
+	otherKey      = rejection(Invalid, "the key of the token is for another algorithm")
+	severalKeys   = rejection(Invalid, "the token does not say which key of the issuer it needs")
+	noKeys        = rejection(NoKeys, "the gateway could not get the keys of the issuer yet")
+	expired       = rejection(Expired, "the token has expired")
+	early         = rejection(Invalid, "the token is not valid yet")
+	noExpiry      = rejection(Invalid, "the token has no exp")
+	badClaims     = rejection(Invalid, "a date or the issuer in the token is malformed")
+	otherAudience = rejection(Invalid, "the token is for another audience")
+)
+
+var rejections []*Rejection
+
+func rejection(reason Reason, text string) *Rejection {
+	r := &Rejection{reason, text}
+	rejections = append(rejections, r)
+	return r
+}
+
+// Rejections lists all that Check returns.
+func Rejections() []*Rejection { return rejections }
+
+// Twice is the refusal of a request with several tokens, of which programs behind the gateway
+// could read another one.
+func Twice() *Rejection { return twice }
+
+// rejectionOf finds the check in an error of golang-jwt, which may name several.
+func rejectionOf(err error) *Rejection {
+	var own *Rejection
+	switch {
+	case errors.As(err, &own):
+		return own
+	case errors.Is(err, errCritical):
+		return critical
+	case errors.Is(err, jwt.ErrTokenUnverifiable):
+		return badAlgorithm
+	case errors.Is(err, jwt.ErrTokenSignatureInvalid):
+		return badSignature
+	case errors.Is(err, jwt.ErrTokenExpired): // among others
+		return expired
+	case errors.Is(err, jwt.ErrTokenNotValidYet):
+		return early
+	case errors.Is(err, jwt.ErrTokenInvalidIssuer):
+		return otherIssuer
+	case errors.Is(err, jwt.ErrTokenRequiredClaimMissing):
+		return noExpiry
+	case errors.Is(err, jwt.ErrTokenInvalidClaims):
+		return badClaims
+	}
+	return malformed
+}
+
+// Provider is who signs tokens.
+type Provider struct {
+	// Issuer is the iss of its tokens; empty is any, also none.
+	Issuer string
+	// Audience has the values of which a token needs one; empty accepts any.
+	Audience []string
+	Keys     Keys
+}
+
+// Keys has the keys of a provider. Every request calls it, many at the same time.
+type Keys interface {
+	// Current is the newest set, nil if there never was one. It does not block.
+	Current() *jwks.Set
+	// Renew reports whether there is another set than old, which may be nil. It may wait for
+	// one, for a bounded time.
+	Renew(old *jwks.Set) bool
+}
+
+// Fixed is a set that never changes.
+type Fixed struct{ Set *jwks.Set }
+
+// Current implements Keys.
+func (f Fixed) Current() *jwks.Set { return f.Set }
+
+// Renew implements Keys.
+func (Fixed) Renew(*jwks.Set) bool { return false }
+
+// publicKey is the key that a token needs, or several, of which one must have signed it. The token's
+// iss selects the provider.
+func (v *Verifier) publicKey(c *check, t *jwt.Token) (any, error) {
+	i, err := v.provider(&c.claims)
+	if err != nil {
+		return nil, err
+	}
+	set := c.keyGeneration.sets[i]
+	if set == nil {
+		c.renew = i
+		return nil, noKeys
+	}
+	id, _ := t.Header["kid"].(string)
+	keys, sure, err := set.Find(id, t.Method.Alg())
+	switch {
+	case err == nil && !sure:
+		// A provider without key IDs shows a new key only by a signature that is wrong.
+		c.renew = i
+	case errors.Is(err, jwks.ErrUnknown):
+		c.renew = i
+		return nil, unknownKey
+	case errors.Is(err, jwks.ErrAlgorithm):
+		return nil, otherKey
+	case err != nil:
+		return nil, severalKeys
+	}
+	if len(keys) == 1 {
+		return keys[0], nil
+	}
+	var all jwt.VerificationKeySet
+	for _, key := range keys {
+		all.Keys = append(all.Keys, key)
+	}
+	return all, nil
+}
+
+// provider finds the provider of a token by its claims, which nobody has checked yet.
+func (v *Verifier) provider(c *claims) (int, error) {
+	issuer, err := c.GetIssuer()
+	if err != nil {
+		return 0, badClaims
+	}
+	for i := range v.cfg.Providers {
+		if p := &v.cfg.Providers[i]; p.Issuer == "" || p.Issuer == issuer {
+			return i, nil
+		}
+	}
+	return 0, otherIssuer
+}
+
+// accepts reports whether the algorithm of a token is one that keys are for.
+func (v *Verifier) accepts(t *jwt.Token) bool {
+	return t != nil && t.Method != nil && slices.Contains(v.algorithms, t.Method.Alg())
+}
+
+// isAudience reports whether a token is for this API. Cognito's access tokens have no aud,
+// but client_id.
+func (v *Verifier) isAudience(c *claims) bool {
+	wanted := v.cfg.Audience
+	if v.cfg.SecretKey == "" {
+		i, _ := v.provider(c) // as for its key
+		wanted = v.cfg.Providers[i].Audience
+	}
+	if len(wanted) == 0 {
+		return true
+	}
+	raw := c.all["aud"]
+	if raw == nil || string(raw) == "null" {
+		raw = c.all["client_id"]
+	}
+	var one string
+	if json.Unmarshal(raw, &one) == nil {
+		return slices.Contains(wanted, one)
+	}
+	var several []string
+	return json.Unmarshal(raw, &several) == nil && slices.ContainsFunc(several, func(s string) bool { return slices.Contains(wanted, s) })
+}
+
+// Issue makes a token that a Verifier with the same key and issuer accepts from
+// now until ttl later, in whole seconds; a ttl below zero makes one that has
+// expired. An empty issuer leaves iss out. extra are further claims, which
+// cannot be exp, iat or iss.
+func Issue(secretKey, issuer string, ttl time.Duration, now time.Time, extra map[string]any) (string, error) {
+	if secretKey == "" {
+		return "", errors.New("the secret key is empty")
+	}
+	all := jwt.MapClaims{}
+	for name, value := range extra {
+		switch name {
+		case "exp", "iat", "iss":
+			return "", fmt.Errorf("the claim %s follows from ttl, now and issuer: leave it out", name)
+		}
+		all[name] = value
+	}
+	all["iat"] = now.Unix()
+	all["exp"] = now.Add(ttl).Unix()
+	if issuer != "" {
+		all["iss"] = issuer
+	}
+	token, err := jwt.NewWithClaims(jwt.SigningMethodHS256, all).SignedString([]byte(secretKey))
+	if err != nil {
+		return "", fmt.Errorf("sign the token: %w", err)
+	}
+	if len(token) > MaxTokenBytes {
+		return "", fmt.Errorf("the token has %d bytes, a gateway takes at most %d: leave claims out", len(token), MaxTokenBytes)
+	}
+	return token, nil
 }

@@ -1,11 +1,21 @@
 package jwtauth
 
 import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"crypto/sha512"
 	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"hash"
+	"math"
+	"math/big"
+	"reflect"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+	"unicode/utf8"
 )
 
 // The token of RFC 7515 A.1, whose exp is 2011-03-22T18:43:00Z.
@@ -295,4 +305,197 @@ func TestManyAtOnce(t *testing.T) {
 		})
 	}
 	wg.Wait()
+}
+
+// Tokens are made and, the slow way, checked here by hand, so that golang-jwt
+// is not its own judge.
+
+const secret = "secret"
+
+var at = time.Date(2019, 4, 1, 0, 0, 0, 0, time.UTC) // 1554076800
+
+const (
+	plainHeader = `{"alg":"HS256"}` // as jose4j makes it
+	typedHeader = `{"typ":"JWT","alg":"HS256"}`
+)
+
+// made is a token with this header and payload, signed with SHA-256 whatever
+// the header says.
+func made(key, header, payload string) string {
+	return signedBy(sha256.New, key, header, payload)
+}
+
+func signedBy(h func() hash.Hash, key, header, payload string) string {
+	text := segment(header) + "." + segment(payload)
+	mac := hmac.New(h, []byte(key))
+	mac.Write([]byte(text))
+	return text + "." + base64.RawURLEncoding.EncodeToString(mac.Sum(nil))
+}
+
+func segment(s string) string { return base64.RawURLEncoding.EncodeToString([]byte(s)) }
+
+// expiring is a payload with an exp so much after at, and more members.
+func expiring(after time.Duration, more ...string) string {
+	exp := fmt.Sprintf(`"exp":%d`, at.Add(after).Unix())
+	return "{" + strings.Join(append([]string{exp}, more...), ",") + "}"
+}
+
+// slowVerify is the obvious Verify: every rule on its own, in the order of the
+// rows.
+func slowVerify(key, issuer string, skew time.Duration, authorization string, now time.Time) Reason {
+	if authorization == "" {
+		return AuthorizationEmpty
+	}
+	if len(authorization) > 6 && strings.EqualFold(authorization[:7], "bearer ") {
+		authorization = strings.TrimLeft(authorization[7:], " ")
+	}
+	parts := strings.Split(authorization, ".")
+	if key == "" || len(parts) != 3 || len(authorization) > 8192 {
+		return Invalid
+	}
+	var decoded [3][]byte
+	for i, part := range parts {
+		b, err := base64.RawURLEncoding.DecodeString(part)
+		if err != nil || base64.RawURLEncoding.EncodeToString(b) != part {
+			return Invalid
+		}
+		decoded[i] = b
+	}
+	var header, claims map[string]any
+	if json.Unmarshal(decoded[0], &header) != nil || header["alg"] != "HS256" {
+		return Invalid
+	}
+	if _, critical := header["crit"]; critical {
+		return Invalid
+	}
+	mac := hmac.New(sha256.New, []byte(key))
+	mac.Write([]byte(parts[0] + "." + parts[1]))
+	if string(mac.Sum(nil)) != string(decoded[2]) {
+		return Invalid
+	}
+	dec := json.NewDecoder(strings.NewReader(string(decoded[1])))
+	dec.UseNumber()
+	if !utf8.Valid(decoded[1]) || !json.Valid(decoded[1]) || dec.Decode(&claims) != nil {
+		return Invalid
+	}
+	exp, isDate := slowDate(claims["exp"])
+	after := func(d time.Duration) *big.Rat { return big.NewRat(now.Add(d).UnixNano(), 1e9) }
+	switch {
+	case !isDate:
+		return Invalid
+	case after(-skew).Cmp(exp) >= 0:
+		return Expired
+	}
+	if nbf, has := claims["nbf"]; has {
+		from, isDate := slowDate(nbf)
+		if !isDate || after(skew).Cmp(from) < 0 {
+			return Invalid
+		}
+	}
+	if issuer != "" && claims["iss"] != issuer {
+		return Invalid
+	}
+	return OK
+}
+
+func slowDate(claim any) (seconds *big.Rat, ok bool) {
+	number, ok := claim.(json.Number)
+	if !ok || strings.HasPrefix(number.String(), "-") {
+		return nil, false
+	}
+	f, _ := number.Float64()
+	if f >= 253402300800 { // the year 10000
+		return nil, false
+	}
+	return new(big.Rat).SetFloat64(f), true
+}
+
+// sha512Token is a token that is right in all but its algorithm.
+func sha512Token(payload string) string {
+	return signedBy(sha512.New, secret, `{"alg":"HS512"}`, payload)
+}
+
+func TestIssue(t *testing.T) {
+	token, err := Issue(secret, "joe", time.Hour, at, map[string]any{"sub": "7", "nbf": at.Unix(), "roles": []string{"a"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for now, want := range map[time.Time]Reason{
+		at: OK, at.Add(time.Hour - 1): OK, at.Add(time.Hour): Expired, at.Add(-1): Invalid,
+	} {
+		if got := New(secret, "joe", 0).Verify([]byte(token), now); got != want {
+			t.Errorf("at %v: %v, want %v", now, got, want)
+		}
+		if got := slowVerify(secret, "joe", 0, token, now); got != want {
+			t.Errorf("at %v, the slow way: %v, want %v", now, got, want)
+		}
+	}
+	payload, _ := base64.RawURLEncoding.DecodeString(strings.Split(token, ".")[1])
+	var got map[string]any
+	if err := json.Unmarshal(payload, &got); err != nil {
+		t.Fatal(err)
+	}
+	want := map[string]any{"exp": 1554080400.0, "iat": 1554076800.0, "nbf": 1554076800.0, "iss": "joe", "sub": "7", "roles": []any{"a"}}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("claims %v, want %v", got, want)
+	}
+}
+
+func TestIssueWithoutIssuer(t *testing.T) {
+	token, err := Issue(secret, "", -time.Second, at, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := New(secret, "", 0).Verify([]byte(token), at); got != Expired {
+		t.Errorf("%v", got)
+	}
+	if strings.Contains(token, segment(`"iss"`)) {
+		t.Error("has an issuer")
+	}
+}
+
+func TestIssueRejects(t *testing.T) {
+	for _, c := range []struct {
+		secret string
+		extra  map[string]any
+		want   string
+	}{
+		{"", nil, "the secret key is empty"},
+		{secret, map[string]any{"exp": 1}, "the claim exp follows from ttl, now and issuer: leave it out"},
+		{secret, map[string]any{"iat": 1}, "the claim iat follows from ttl, now and issuer: leave it out"},
+		{secret, map[string]any{"iss": "eve"}, "the claim iss follows from ttl, now and issuer: leave it out"},
+		{secret, map[string]any{"x": math.NaN()}, "sign the token: json: unsupported value: NaN"},
+		{secret, map[string]any{"x": strings.Repeat("x", 8000)}, "the token has 10820 bytes, a gateway takes at most 8192: leave claims out"},
+	} {
+		token, err := Issue(c.secret, "joe", time.Hour, at, c.extra)
+		if err == nil || err.Error() != c.want || token != "" {
+			t.Errorf("%q %v, want %s", token, err, c.want)
+		}
+	}
+}
+
+func BenchmarkVerifyCached(b *testing.B) {
+	v := Open(Config{SecretKey: secret, Issuer: "joe", ClockSkew: time.Minute, Cache: NewCache()})
+	sent := []byte("Bearer " + made(secret, typedHeader, expiring(time.Hour, `"iss":"joe"`, `"sub":"7"`, `"iat":1554076800`)))
+	b.ReportAllocs()
+	for b.Loop() {
+		v.Verify(sent, at)
+	}
+}
+
+func BenchmarkVerify(b *testing.B) {
+	v := New(secret, "joe", time.Minute)
+	for name, token := range map[string]string{
+		"good":   made(secret, typedHeader, expiring(time.Hour, `"iss":"joe"`, `"sub":"7"`, `"iat":1554076800`)),
+		"forged": made("other", typedHeader, expiring(time.Hour, `"iss":"joe"`)),
+		"large":  padded(MaxTokenBytes, `"iss":"joe"`),
+	} {
+		b.Run(name, func(b *testing.B) {
+			sent := []byte("Bearer " + token)
+			b.ReportAllocs()
+			for b.Loop() {
+				v.Verify(sent, at)
+			}
+		})
+	}
 }

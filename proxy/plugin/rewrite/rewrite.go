@@ -22,8 +22,15 @@
 package rewrite
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"regexp"
+	"strings"
+	"sync"
+	"unicode/utf8"
+
+	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
 )
 
 const (
@@ -123,4 +130,193 @@ func (r *Rewrite) Append(dst, path []byte) (out []byte, matched bool, err error)
 		}
 	}
 	return out, true, nil
+}
+
+// faultOf says why a path must not be sent on, "" if it may. The rules are
+// those of the gate for what a client sends: groups put together, such as
+// /{a}/{b} made into /{a}{b}, can come to what no client could have sent.
+// That percent-encoded bytes are UTF-8
+// needs no check here: the gate has checked the path, groups begin and end
+// between characters, and so does the text of a rewriteUri.
+func faultOf(path []byte) string {
+	if len(path) == 0 || path[0] != '/' {
+		return `does not begin with "/"`
+	}
+	if len(path) > 1 && path[1] == '/' {
+		return `begins with "//", which would name a host`
+	}
+	var s httpsyntax.Segment
+	for i := 0; i < len(path); i++ {
+		c := path[i]
+		switch {
+		case c <= ' ' || c >= utf8.RuneSelf-1:
+			return "has a space, a control or a non-ASCII character"
+		case c == '?' || c == '#':
+			return `has "?" or "#"`
+		case c == '/':
+			if s.IsDots() {
+				return "has a dot segment"
+			}
+			s = httpsyntax.Segment{}
+			continue
+		case c == '%':
+			var ok bool
+			if c, ok = httpsyntax.Unhex(path[i:]); !ok {
+				return "has a percent sign that encodes nothing"
+			}
+			i += 2
+		}
+		switch {
+		case c < ' ' || c == utf8.RuneSelf-1:
+			return "has an encoded control character"
+		case c == '/' || c == '\\':
+			return "has a backslash or an encoded slash"
+		}
+		s.Add(c)
+	}
+	if s.IsDots() {
+		return "has a dot segment"
+	}
+	return ""
+}
+
+// scratch is what one Append works with.
+type scratch struct {
+	// text is the path with its percent-encoding decoded. offsets says where in
+	// the path each byte of text begins, and where its end is; it is empty
+	// where nothing was encoded.
+	text    []byte
+	offsets []int32
+	decoded []byte // keeps the memory of text
+	// bounds are where the groups of a match begin and end in text, -1 where
+	// a group took no part.
+	bounds []int32
+	// marks and jobs belong to the matcher.
+	marks []uint64
+	jobs  []job
+}
+
+// maxKept bounds what a scratch holds on to, in entries of its largest slice.
+const maxKept = 1 << 15
+
+var scratches = sync.Pool{New: func() any { return new(scratch) }}
+
+// release gives s back, unless an outsize path has made it large.
+func (s *scratch) release() {
+	s.text = nil
+	if max(cap(s.decoded), cap(s.offsets), cap(s.jobs)) <= maxKept {
+		scratches.Put(s)
+	}
+}
+
+// read decodes a path.
+func (s *scratch) read(path []byte) {
+	s.text, s.offsets = path, s.offsets[:0]
+	if bytes.IndexByte(path, '%') < 0 {
+		return
+	}
+	s.decoded = s.decoded[:0]
+	for i := 0; i < len(path); i++ {
+		s.offsets = append(s.offsets, int32(i))
+		c := path[i]
+		if decoded, ok := httpsyntax.Unhex(path[i:]); ok {
+			c = decoded
+			i += 2
+		}
+		s.decoded = append(s.decoded, c)
+	}
+	s.offsets = append(s.offsets, int32(len(path)))
+	s.text = s.decoded
+}
+
+// group is what a group holds, as path spells it; nothing for group 0.
+func (s *scratch) group(path []byte, n int) []byte {
+	from, to := s.bounds[2*n], s.bounds[2*n+1]
+	if from < 0 || n == 0 {
+		return nil
+	}
+	if len(s.offsets) > 0 {
+		from, to = s.offsets[from], s.offsets[to]
+	}
+	return path[from:to]
+}
+
+// checkDecoded refuses percent-encoded text that the gate would not let in.
+func checkDecoded(text string) error {
+	var decoded []byte
+	for i := 0; i < len(text); i++ {
+		c := text[i]
+		if b, ok := httpsyntax.Unhex(text[i:]); ok {
+			c = b
+			i += 2
+		}
+		decoded = append(decoded, c)
+	}
+	if !utf8.Valid(decoded) {
+		return errors.New("percent-encoded bytes are not UTF-8")
+	}
+	for _, r := range string(decoded) {
+		if isControl(r) {
+			return errors.New("has an encoded control character")
+		}
+	}
+	return nil
+}
+
+// checkText is what uriPattern and rewriteUri have in common.
+func checkText(s string) error {
+	switch {
+	case s == "":
+		return errors.New("is empty")
+	case len(s) > MaxBytes:
+		return fmt.Errorf("is %d bytes long, at most %d are allowed", len(s), MaxBytes)
+	case !utf8.ValidString(s):
+		return errors.New("is not UTF-8")
+	}
+	for i, r := range s {
+		if isControl(r) {
+			return fmt.Errorf("has the control character %U at byte %d: a request path never has one", r, i)
+		}
+	}
+	return nil
+}
+
+// isControl counts the line and paragraph separators too, as the gate does.
+func isControl(r rune) bool {
+	return r < 0x20 || r >= 0x7f && r < 0xa0 || r == 0x2028 || r == 0x2029
+}
+
+// antSegment is a segment that means something to an Ant pattern and something
+// else, or nothing, to a regular expression.
+var antSegment = regexp.MustCompile(`/\*{1,2}(/|$)`)
+
+// Hint says what a rewrite does otherwise than people expect, and what to do; ""
+// for nothing. wide tells that more than one path comes to it.
+func Hint(uriPattern, rewriteURI string, wide bool) string {
+	if antSegment.MatchString(uriPattern) {
+		return "uriPattern looks like an Ant pattern and is a regular expression, in which * repeats what stands before it: write (.*) for **, {name} for one segment"
+	}
+	expr, _, err := translate(uriPattern)
+	if err != nil {
+		if strings.Contains(uriPattern, "(?=") || strings.Contains(uriPattern, "(?!") || strings.Contains(uriPattern, "(?<=") || strings.Contains(uriPattern, "(?<!") {
+			return "uriPattern has a look-ahead or look-behind, which regular expressions have not here: give the paths that are meant endpoints of their own, each with its rewrite"
+		}
+		return ""
+	}
+	re, err := regexp.Compile(expr)
+	if err != nil {
+		return ""
+	}
+	anchored := strings.TrimSuffix(strings.TrimPrefix(expr, "^"), "$")
+	if bare, err := regexp.Compile(anchored); err == nil {
+		re = bare
+	}
+	prefix, whole := re.LiteralPrefix()
+	switch {
+	case prefix != "" && prefix[0] != '/':
+		return fmt.Sprintf("uriPattern must match the whole path, which begins with a slash, and this one begins with %.40q: it matches no path; write /%.40s, or .* before it", prefix, prefix)
+	case whole && wide && prefix != "":
+		return fmt.Sprintf("uriPattern must match the whole path: it matches %.80s alone and nothing below it; write %.80s(.*) and %%1 in rewriteUri for all that begins so", prefix, prefix)
+	}
+	return ""
 }

@@ -2,10 +2,13 @@ package schemacheck
 
 import (
 	"bytes"
+	"encoding/json"
+	"regexp"
 	"slices"
 
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/httpreq"
+	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
@@ -261,4 +264,264 @@ func (c *check) object1(p *parameter, all *field) string {
 		return c.missing(p)
 	}
 	return violation
+}
+
+// This file makes values of texts that are no JSON. The schema says which kind a text means.
+
+// pair is a name with its value, both decoded. raw is the value as it was sent.
+type pair struct{ name, value, raw []byte }
+
+// readPairs reads a query, or the body of a form.
+func (c *check) readPairs(text []byte) {
+	c.pairs, c.room = c.pairs[:0], c.room[:0]
+	if cap(c.room) < len(text) {
+		c.room = make([]byte, 0, len(text)) // pairs refer to it: it must not move
+	}
+	for len(text) > 0 {
+		var one []byte
+		if one, text, _ = bytes.Cut(text, []byte("&")); len(one) == 0 {
+			continue
+		}
+		name, value, _ := bytes.Cut(one, []byte("="))
+		c.pairs = append(c.pairs, pair{c.unescaped(name), c.unescaped(value), value})
+	}
+}
+
+// unescaped undoes the encoding of a form. What is no encoding stays.
+func (c *check) unescaped(b []byte) []byte {
+	if !bytes.ContainsAny(b, "%+") {
+		return b
+	}
+	begin := len(c.room)
+	for i := 0; i < len(b); i++ {
+		switch b[i] {
+		case '+':
+			c.room = append(c.room, ' ')
+			continue
+		case '%':
+			if v, ok := httpsyntax.Unhex(b[i:]); ok {
+				c.room = append(c.room, v)
+				i += 2
+				continue
+			}
+		}
+		c.room = append(c.room, b[i])
+	}
+	return c.room[begin:len(c.room):len(c.room)]
+}
+
+// start begins a value that is made of texts.
+func (c *check) start() { c.values, c.text = c.values[:0], c.made[:0] }
+
+// put appends a text to those that the values refer to.
+func (c *check) put(b []byte) (from, to int32) {
+	from = int32(len(c.text))
+	c.text = append(c.text, b...)
+	c.made = c.text
+	return from, int32(len(c.text))
+}
+
+// embedded adds a value of a form that is a JSON text. ok is false if it is none.
+func (c *check) embedded(key, b []byte) (ok bool) {
+	before := len(c.values)
+	from, to := c.put(key)
+	start, _ := c.put(b)
+	c.pos, c.depth = int(start), 0
+	if c.readValue(int(from), int(to), false) != nil || c.pos < len(c.text) {
+		c.values = c.values[:before]
+		return false
+	}
+	return true
+}
+
+// one adds a value that is no list. With asText, a text that could be a number is none if the rule
+// takes texts as well.
+func (c *check) one(kinds kind, asText bool, key, b []byte) {
+	if kinds&text == 0 && len(b) > 0 && (b[0] == '{' || b[0] == '[') && c.embedded(key, b) {
+		return
+	}
+	v := value{kind: text}
+	if kinds != every && (!asText || kinds&text == 0) {
+		v.kind = kindOf(kinds, b)
+	}
+	v.key, v.keyTo = c.put(key)
+	v.from, v.to = c.put(b)
+	c.values = append(c.values, v)
+	c.values[len(c.values)-1].next = int32(len(c.values))
+}
+
+// kindOf tells which of some kinds a text means; text if it is none of the others.
+func kindOf(kinds kind, b []byte) kind {
+	switch word := string(b); {
+	case kinds&number != 0 && len(b) > 0 && numberLength(b) == len(b):
+		return number
+	case kinds&boolean != 0 && (word == "true" || word == "false"):
+		return boolean
+	case kinds&null != 0 && (word == "null" || word == "" && kinds&text == 0):
+		return null
+	}
+	return text
+}
+
+// isOne tells whether a text can be a value of these kinds by itself. Otherwise it is the only item
+// of a list.
+func isOne(kinds kind, b []byte) bool {
+	return kinds&kindOf(kinds, b) != 0 || len(b) > 0 && (b[0] == '{' || b[0] == '[') && json.Valid(b)
+}
+
+// open begins an array or object, which the result ends.
+func (c *check) open(k kind, key []byte) (end func(count int)) {
+	at := len(c.values)
+	v := value{kind: k}
+	v.key, v.keyTo = c.put(key)
+	c.values = append(c.values, v)
+	return func(count int) { c.values[at].next, c.values[at].count = int32(len(c.values)), int32(count) }
+}
+
+// list adds a list.
+func (c *check) list(items *validator, asText bool, values [][]byte) {
+	c.listOf(items, asText, nil, values)
+}
+
+func (c *check) listOf(items *validator, asText bool, key []byte, values [][]byte) {
+	kinds := items.accepts()
+	end := c.open(array, key)
+	for _, v := range values {
+		c.one(kinds, asText, nil, v)
+	}
+	end(len(values))
+}
+
+// members adds an object.
+func (c *check) members(r *validator, asText bool, members []pair) {
+	end := c.open(object, nil)
+	for _, m := range members {
+		c.one(r.part(string(m.name)).accepts(), asText, m.name, m.value)
+	}
+	end(len(members))
+}
+
+// attempts checks what add makes. A text such as 5 can be a number or a text if a schema takes
+// both.
+func (c *check) attempts(p *parameter, add func(asText bool)) string {
+	first := ""
+	for _, asText := range [...]bool{false, true} {
+		c.start()
+		add(asText)
+		if c.root(p.validator) {
+			return ""
+		}
+		if first == "" {
+			first = c.message(p.label())
+		}
+	}
+	return first
+}
+
+// scalar checks a text that is no list.
+func (c *check) scalar(p *parameter, b []byte) string {
+	return c.attempts(p, func(asText bool) { c.one(p.kinds, asText, nil, b) })
+}
+
+// text1 checks a parameter whose whole value is one text.
+func (c *check) text1(p *parameter, b []byte) string {
+	if p.validator == nil {
+		return ""
+	}
+	if p.Style == catalog.StyleJSON {
+		if err := c.read(b); err != nil {
+			return p.label() + " " + err.Error()
+		}
+		if !c.root(p.validator) {
+			return c.message(p.label())
+		}
+		return ""
+	}
+	switch p.Style {
+	case catalog.StyleLabel:
+		b = bytes.TrimPrefix(b, []byte("."))
+	case catalog.StyleMatrix:
+		b = bytes.TrimPrefix(b, []byte(";"))
+		if p.kinds&object == 0 || !p.Explode {
+			b = bytes.TrimPrefix(b, append(p.name[:len(p.name):len(p.name)], '='))
+		}
+	}
+	isList, isObject := p.kinds != every && p.kinds&array != 0, p.kinds != every && p.kinds&object != 0
+	if !isList && !isObject {
+		return c.scalar(p, b)
+	}
+	if p.kinds&^(array|object) != 0 && c.scalar(p, b) == "" {
+		return ""
+	}
+	parts := split(p, b)
+	if isList {
+		return c.attempts(p, func(asText bool) { c.list(p.validator.item(), asText, parts) })
+	}
+	var fields []pair
+	if p.Explode {
+		for _, part := range parts {
+			name, value, _ := bytes.Cut(part, []byte("="))
+			fields = append(fields, pair{name: name, value: value})
+		}
+	} else {
+		for i := 0; i+1 < len(parts); i += 2 {
+			fields = append(fields, pair{name: parts[i], value: parts[i+1]})
+		}
+	}
+	return c.attempts(p, func(asText bool) { c.members(p.validator, asText, fields) })
+}
+
+// commas are how clients encode a comma.
+var commas = regexp.MustCompile(`%2[cC]`)
+
+// isListOf tells whether a value of the query is a list whose items have encoded commas: only a
+// plain comma stands between two items (RFC 6570 3.2.1). Many clients encode that one as well, so
+// a list that does not match may still do so with its commas decoded.
+func (c *check) isListOf(p *parameter, raw []byte) bool {
+	if p.kinds == every || p.kinds&array == 0 || delimiter(p.Form) != "," || !commas.Match(raw) {
+		return false
+	}
+	items := bytes.Split(raw, []byte(","))
+	for i := range items {
+		items[i] = c.unescaped(items[i])
+	}
+	return c.attempts(p, func(asText bool) { c.list(p.validator.item(), asText, items) }) == ""
+}
+
+// split cuts a list into its items.
+func split(p *parameter, b []byte) [][]byte {
+	between := delimiter(p.Form)
+	switch {
+	case p.Style == catalog.StyleLabel && p.Explode:
+		between = "."
+	case p.Style == catalog.StyleMatrix && p.Explode && p.kinds&array != 0:
+		between = ";" + p.Name + "="
+	case p.Style == catalog.StyleMatrix && p.Explode:
+		between = ";"
+	}
+	return parts(b, between)
+}
+
+// delimiter is what stands between the items of a list.
+func delimiter(f catalog.Form) string {
+	switch f.Style {
+	case catalog.StyleSpaces:
+		return " "
+	case catalog.StylePipes:
+		return "|"
+	case catalog.StyleTabs:
+		return "\t"
+	}
+	return ","
+}
+
+func parts(b []byte, between string) [][]byte {
+	if len(b) == 0 {
+		return nil
+	}
+	list := bytes.Split(b, []byte(between))
+	for i := range list {
+		list[i] = bytes.TrimSpace(list[i])
+	}
+	return list
 }

@@ -1,13 +1,18 @@
 package http1
 
 import (
+	"context"
 	"io"
 	"net"
 	"os"
 	"testing"
 	"time"
 
+	"github.com/valyala/fasthttp"
+
+	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/internal/body"
+	"github.com/tollgate/tollgate/proxy/internal/socket"
 )
 
 // TestPeerAddress: the address of a client always has the same form, whatever form the system
@@ -106,3 +111,111 @@ func (lateError) Error() string   { return "late" }
 func (lateError) Timeout() bool   { return true }
 func (lateError) Temporary() bool { return true }
 func (lateError) Unwrap() error   { return os.ErrDeadlineExceeded }
+
+// stalledConn is a connection whose next Read begins after its deadline.
+type stalledConn struct {
+	net.Conn
+	stalled bool
+}
+
+func (s *stalledConn) NetConn() net.Conn { return s.Conn }
+
+func (s *stalledConn) Read(p []byte) (int, error) {
+	if s.stalled {
+		s.stalled = false
+		return 0, lateError{}
+	}
+	return s.Conn.Read(p)
+}
+
+// TestStalledNode: if a busy node reads too late, bytes that have arrived are still read: the
+// beginning of a request while the node stops, and a body that may stream.
+func TestStalledNode(t *testing.T) {
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	far, err := net.Dial("tcp", ln.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer far.Close()
+	near, err := ln.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer near.Close()
+	s := &Server{}
+	s.draining.Store(true)
+	c := newConn(near, newListener(nil, s))
+	if _, ok := c.Conn.(*socket.Conn); !ok {
+		t.Skip("not on this system")
+	}
+	from := &stalledConn{Conn: c.Conn}
+	c.Conn, c.buf = from, &buffer{make([]byte, 8)}
+	for name, read := range map[string]func() (int, error){
+		"request": func() (int, error) { return c.rest(time.Minute, false) },
+		"body": func() (int, error) {
+			c.bodyPace, c.hold = body.Pace{Timeout: time.Minute}, time.Now().Add(time.Second)
+			return (*bodySource)(c).receive(c.buf.b)
+		},
+	} {
+		if _, err := io.WriteString(far, "x"); err != nil {
+			t.Fatal(err)
+		}
+		for !hasInput(c.Conn) {
+			time.Sleep(time.Millisecond)
+		}
+		from.stalled = true
+		if n, err := read(); n != 1 || err != nil {
+			t.Errorf("%s: %d bytes, %v", name, n, err)
+		}
+	}
+}
+
+// TestFieldsAreKept: the gateway does not start if its responses would lose header fields.
+func TestFieldsAreKept(t *testing.T) {
+	if err := checkFields(setFields); err != nil {
+		t.Error(err)
+	}
+	for name, set := range map[string]func(*fasthttp.ResponseHeader, header.List, []byte) []byte{
+		"the field is not found": func(*fasthttp.ResponseHeader, header.List, []byte) []byte { panic(errFields) },
+		"the field is a copy": func(h *fasthttp.ResponseHeader, fields header.List, lines []byte) []byte {
+			h.Set("X", "y")
+			return lines
+		},
+		"names are spelled anew": func(h *fasthttp.ResponseHeader, fields header.List, lines []byte) []byte {
+			for _, f := range fields {
+				h.SetBytesKV(f.Name, f.Value)
+			}
+			return lines
+		},
+	} {
+		if checkFields(set) == nil {
+			t.Errorf("%s: nobody notices", name)
+		}
+	}
+}
+
+// TestTunnelBehindStop: after the time for a shutdown is over, a new tunnel is refused, and the
+// shutdown does not wait for this tunnel.
+func TestTunnelBehindStop(t *testing.T) {
+	over, cancel := context.WithCancel(t.Context())
+	cancel()
+	var all tunnels
+	if early := new(tunnel); !all.add(early) {
+		t.Fatal("the first one is refused")
+	} else {
+		all.remove(early)
+	}
+	all.mu.Lock()
+	all.closed = true // wait sets this if ctx ends first
+	all.mu.Unlock()
+	if all.add(new(tunnel)) {
+		t.Error("one that comes later is let in")
+	}
+	if err := all.wait(over); err != nil && err != context.Canceled {
+		t.Error(err)
+	}
+}

@@ -217,3 +217,116 @@ func (a *response) drop() {
 	a.request.End()
 	a.held, a.coming = nil, nil
 }
+
+// window is how many bytes of a body are read ahead. Reading ahead shows whether the body has
+// ended.
+const window = 1 << 10
+
+// source is the body of a stream, without frames, as net/http returns it. source implements
+// body.Source.
+type source struct {
+	stream *stream
+	buf    []byte
+	r, w   int
+	pace   body.Pace
+	// patient is true for a body that may pause without a time limit.
+	patient bool
+}
+
+func (s *source) begin(of *stream) {
+	*s = source{stream: of, buf: s.buf, pace: body.Pace{Timeout: of.server.cfg.BodyTimeout}}
+}
+
+// Buffered implements body.Source.
+func (s *source) Buffered() []byte { return s.buf[s.r:s.w] }
+
+// Discard implements body.Source.
+func (s *source) Discard(n int) { s.r += n }
+
+// Fill implements body.Source.
+func (s *source) Fill() error {
+	if s.buf == nil {
+		s.buf = make([]byte, window)
+	}
+	if s.r == s.w {
+		s.r, s.w = 0, 0
+	}
+	n, err := s.receive(s.buf[s.w:])
+	s.w += n
+	if n > 0 {
+		return nil // the next call brings the error again
+	}
+	return err
+}
+
+// Read implements body.Source.
+func (s *source) Read(p []byte) (int, error) {
+	if s.r < s.w {
+		n := copy(p, s.buf[s.r:s.w])
+		s.r += n
+		return n, nil
+	}
+	n, err := s.receive(p)
+	if n > 0 {
+		err = nil
+	}
+	return n, err
+}
+
+func (s *source) receive(p []byte) (int, error) {
+	if s.stream.upload.Stopped() {
+		return 0, body.ErrStopped
+	}
+	start := time.Now()
+	if !s.patient { // a patient body needs no limit: pings detect a dead connection
+		s.stream.reading.start(s.pace.NextTimeout())
+		defer s.stream.reading.stop()
+	}
+	n, err := s.stream.r.Body.Read(p)
+	s.pace.Note(n, time.Since(start))
+	return n, err
+}
+
+// wait limits how long a stream waits for its client. The deadlines of net/http are not enough, for
+// two reasons. First, a deadline that has passed cannot be moved, so the deadline would also end a
+// stream that waits for the backend. Second, each change of a deadline is a message to the
+// goroutine that serves the connection.
+type wait struct {
+	// end ends the wait. end is called while the stream waits.
+	end   func()
+	timer *time.Timer
+
+	mu sync.Mutex
+	by time.Time // zero if the stream does not wait
+}
+
+func newWait(end func()) *wait {
+	w := &wait{end: end}
+	w.timer = time.AfterFunc(time.Hour, w.check)
+	w.timer.Stop()
+	return w
+}
+
+// start begins a wait that may last for d. stop ends it.
+func (w *wait) start(d time.Duration) {
+	w.mu.Lock()
+	w.by = time.Now().Add(d)
+	w.mu.Unlock()
+	w.timer.Reset(d)
+}
+
+func (w *wait) stop() {
+	w.timer.Stop()
+	w.mu.Lock()
+	w.by = time.Time{}
+	w.mu.Unlock()
+}
+
+// check runs when the timer expires. The wait may have ended before.
+func (w *wait) check() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.by.IsZero() && !time.Now().Before(w.by) {
+		w.end()
+	}
+}

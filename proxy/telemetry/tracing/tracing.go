@@ -3,14 +3,21 @@
 package tracing
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/url"
+	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracehttp"
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/sdk/resource"
@@ -18,7 +25,9 @@ import (
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/tollgate/tollgate/proxy/plugin"
 	"github.com/tollgate/tollgate/proxy/telemetry"
+	"github.com/tollgate/tollgate/proxy/upstream"
 )
 
 const (
@@ -164,3 +173,205 @@ const (
 	keyRequestID  = attribute.Key("tollgate.request_id")
 	keyCut        = attribute.Key("tollgate.cut")
 )
+
+// requestSpan is the record of a call: a server span. It implements telemetry.Trace.
+type requestSpan struct {
+	tracer trace.Tracer
+	ctx    context.Context // of the span
+	span   trace.Span
+}
+
+// ID implements telemetry.Trace.
+func (c *requestSpan) ID() string { return c.span.SpanContext().TraceID().String() }
+
+// Responded implements telemetry.Trace.
+func (c *requestSpan) Responded(t *telemetry.Outcome) {
+	if !c.span.IsRecording() {
+		return
+	}
+	method := t.Method
+	if method == "" {
+		method = "_OTHER" // what the convention calls those that are not known
+	}
+	path, _, _ := bytes.Cut(t.Path, []byte{'?'}) // queries are in no span
+	_, pattern, _ := strings.Cut(t.Endpoint, " ")
+	attributes := []attribute.KeyValue{
+		semconv.HTTPRequestMethodKey.String(method),
+		semconv.URLScheme(t.Scheme), semconv.URLPath(string(path)),
+		semconv.HTTPResponseStatusCode(t.Status), semconv.ClientAddress(string(t.ClientAddress)),
+		keyRequestID.String(string(t.RequestID)),
+	}
+	attributes = append(attributes, serverOf(string(t.Host))...)
+	name := method
+	if t.Method == "" {
+		name = "HTTP"
+	}
+	if pattern != "" {
+		route := "/" + t.Domain + pattern
+		name += " " + route
+		attributes = append(attributes, semconv.HTTPRoute(route))
+	}
+	if t.Domain != "" {
+		attributes = append(attributes, keyDomain.String(t.Domain))
+	}
+	if t.Plugin != "" {
+		attributes = append(attributes, keyPlugin.String(t.Plugin))
+	}
+	if t.ResultCode != 0 {
+		attributes = append(attributes, keyResultCode.Int(t.ResultCode))
+	}
+	if t.Status >= 500 { // what a client has done wrong is no error of a server span
+		attributes = append(attributes, semconv.ErrorTypeKey.String(strconv.Itoa(t.Status)))
+		c.span.SetStatus(codes.Error, "")
+	}
+	c.span.SetName(name)
+	c.span.SetAttributes(attributes...)
+}
+
+// Ended implements telemetry.Trace.
+func (c *requestSpan) Ended(bytesIn, bytesOut int64, cut string) {
+	if c.span.IsRecording() {
+		c.span.SetAttributes(semconv.HTTPRequestBodySize(int(bytesIn)), semconv.HTTPResponseBodySize(int(bytesOut)))
+		if cut != "" {
+			c.span.SetAttributes(keyCut.String(cut))
+			c.span.SetStatus(codes.Error, "the answer was cut off")
+		}
+	}
+	c.span.End()
+}
+
+// Request implements plugin.Trace.
+func (c *requestSpan) Request(name string, r *upstream.Request) plugin.Span {
+	ctx, span := c.tracer.Start(c.ctx, r.Method, trace.WithSpanKind(trace.SpanKindClient))
+	var to carrier
+	parentage.Inject(ctx, &to)
+	r.Trace = append(append(append(r.Trace[:0], "traceparent: "...), to.parent...), "\r\n"...)
+	if to.state != "" {
+		r.Trace = append(append(append(r.Trace, "tracestate: "...), to.state...), "\r\n"...)
+	}
+	return request{span, name}
+}
+
+// request is the record of a request to another server: a client span. It
+// implements plugin.Span.
+type request struct {
+	span   trace.Span
+	plugin string
+}
+
+// End implements plugin.Span.
+func (q request) End(server plugin.URLer, r *upstream.Request, status int, resent bool, err error) {
+	defer q.span.End()
+	if !q.span.IsRecording() {
+		return
+	}
+	attributes := []attribute.KeyValue{semconv.HTTPRequestMethodKey.String(r.Method), keyPlugin.String(q.plugin)}
+	full := server.URL(r.Path, nil) // a query may hold keys
+	if u, err := url.Parse(full); err == nil && full != "" {
+		attributes = append(attributes, semconv.URLFull(full))
+		host := u.Host
+		if u.Port() == "" {
+			host = net.JoinHostPort(u.Hostname(), map[string]string{"http": "80", "https": "443"}[u.Scheme])
+		}
+		attributes = append(attributes, serverOf(host)...)
+	}
+	if status != 0 {
+		attributes = append(attributes, semconv.HTTPResponseStatusCode(status))
+	}
+	if resent {
+		attributes = append(attributes, semconv.HTTPRequestResendCount(1))
+	}
+	switch {
+	case err != nil:
+		attributes = append(attributes, semconv.ErrorTypeKey.String(reasonOf(err)))
+		q.span.SetStatus(codes.Error, err.Error())
+	case status >= 400:
+		attributes = append(attributes, semconv.ErrorTypeKey.String(strconv.Itoa(status)))
+		q.span.SetStatus(codes.Error, "")
+	}
+	q.span.SetAttributes(attributes...)
+}
+
+// reasonOf is one of few words for why there is no answer.
+func reasonOf(err error) string {
+	var failed *upstream.Error
+	var cut *upstream.SourceError
+	switch {
+	case errors.As(err, &failed):
+		return failed.Reason.String()
+	case errors.As(err, &cut):
+		return "request_body"
+	}
+	return "_OTHER"
+}
+
+// serverOf are the attributes of a host and port.
+func serverOf(host string) []attribute.KeyValue {
+	name, port, err := net.SplitHostPort(host)
+	if err != nil {
+		if host == "" {
+			return nil
+		}
+		return []attribute.KeyValue{semconv.ServerAddress(host)}
+	}
+	attributes := []attribute.KeyValue{semconv.ServerAddress(name)}
+	if n, err := strconv.Atoi(port); err == nil {
+		attributes = append(attributes, semconv.ServerPort(n))
+	}
+	return attributes
+}
+
+// counts is how many spans there were. It is a span processor that only counts.
+type counts struct{ ended, sent, failed atomic.Uint64 }
+
+// Register tells reg about the numbers of spans.
+func (t *Tracer) Register(reg prometheus.Registerer) error {
+	counter := func(state string, n *atomic.Uint64) error {
+		return reg.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name:        "tollgate_trace_spans_total",
+			Help:        "Spans of traces, by state: ended (recorded), sent (the collector accepted them) or failed (it did not). The others wait or were dropped, because the queue was full.",
+			ConstLabels: prometheus.Labels{"state": state},
+		}, func() float64 { return float64(n.Load()) }))
+	}
+	return errors.Join(counter("ended", &t.counts.ended), counter("sent", &t.counts.sent), counter("failed", &t.counts.failed))
+}
+
+// OnStart implements sdktrace.SpanProcessor.
+func (*counts) OnStart(context.Context, sdktrace.ReadWriteSpan) {}
+
+// OnEnd implements sdktrace.SpanProcessor.
+func (c *counts) OnEnd(s sdktrace.ReadOnlySpan) {
+	if s.SpanContext().IsSampled() {
+		c.ended.Add(1)
+	}
+}
+
+// Shutdown implements sdktrace.SpanProcessor.
+func (*counts) Shutdown(context.Context) error { return nil }
+
+// ForceFlush implements sdktrace.SpanProcessor.
+func (*counts) ForceFlush(context.Context) error { return nil }
+
+// exporter counts what is sent, and keeps errors from the SDK, which would write
+// each to standard error.
+type exporter struct {
+	sdktrace.SpanExporter
+	counts *counts
+	log    *slog.Logger
+	warned time.Time // one call of ExportSpans is made at a time
+}
+
+// ExportSpans implements sdktrace.SpanExporter.
+func (e *exporter) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
+	err := e.SpanExporter.ExportSpans(ctx, spans)
+	if err == nil {
+		e.counts.sent.Add(uint64(len(spans)))
+		return nil
+	}
+	e.counts.failed.Add(uint64(len(spans)))
+	if time.Since(e.warned) >= time.Minute {
+		e.warned = time.Now()
+		e.log.Warn("spans of traces cannot be sent, and are lost", "spans", len(spans), "error", err)
+	}
+	return nil
+}

@@ -1,0 +1,198 @@
+package proxy
+
+import (
+	"bytes"
+	"fmt"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/valyala/fasthttp"
+
+	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/proxy/header"
+	"github.com/tollgate/tollgate/proxy/upstream"
+)
+
+// reject writes an error over whatever the answer has been so far: a failed
+// exchange leaves pieces of the backend's answer, even its status 200.
+func (c *exchange) reject(e *apierror.Sealed) {
+	if c.isGRPC() {
+		c.rejectGRPC(e)
+		return
+	}
+	var form *apierror.Form
+	if c.domain != nil {
+		form = c.domain.errors
+	}
+	a, status := &c.Response, form.Status(e.Code, e.Status)
+	body, lasts := form.Body(c.rejection[:0], e, apierror.Occasion{RequestID: c.ID, RetryAfter: c.RetryAfter})
+	if !lasts {
+		c.rejection = body
+	}
+	a.Make(status, body)
+	a.Lasting = lasts
+	a.Add(contentType, form.ContentType())
+	if status == fasthttp.StatusUnauthorized || e == apierror.ScopeMissing { // which says what a better token needs
+		c.challenge(e)
+	}
+	if c.RetryAfter > 0 {
+		a.Add(retryAfter, strconv.AppendInt(c.retryAfter[:0], c.RetryAfter, 10))
+	}
+	if e.Closes {
+		c.sending.Close, c.sending.Linger = true, true
+	}
+	c.Rejected = true
+}
+
+// challenge says how the client can authenticate. An error that has become a 401 only
+// for this domain is of no plugin that could say so: all of them do.
+func (c *exchange) challenge(e *apierror.Sealed) {
+	if e.Status == fasthttp.StatusUnauthorized || e == apierror.ScopeMissing {
+		c.Response.Add(wwwAuthenticate, c.Challenge)
+		return
+	}
+	for _, value := range c.domain.plugins.Challenges() {
+		c.Response.Add(wwwAuthenticate, value)
+	}
+}
+
+// explained is the status that clients of the domain get, in place of the usual one.
+func (c *exchange) explained(e Explanation) Explanation {
+	if a := e.Response; c.domain != nil && a != nil && a.ResultCode != 0 {
+		a.Status = c.domain.errors.Status(a.ResultCode, a.Status)
+	}
+	return e
+}
+
+var (
+	retryAfter      = []byte("Retry-After")
+	wwwAuthenticate = []byte("WWW-Authenticate")
+)
+
+// statusLeft is what logs and metrics say of a call whose client has left before
+// there was an answer. Nobody gets it.
+const statusLeft = 499
+
+// unlessLeft ends a call whose client has left, which is no refusal.
+func (c *exchange) unlessLeft(err error) error {
+	if err != upstream.ErrLeft {
+		return err
+	}
+	c.By, c.responded = "", true
+	c.Response.Make(statusLeft, nil)
+	c.sending.Close = true
+	return nil
+}
+
+// gRPC over HTTP/2, as github.com/grpc/grpc describes the protocol: each call is a POST whose
+// result stands in the trailers.
+
+var (
+	grpcType    = []byte("application/grpc")
+	grpcTimeout = []byte("Grpc-Timeout")
+	grpcStatus  = []byte("Grpc-Status")
+	grpcMessage = []byte("Grpc-Message")
+)
+
+// isGRPC tells a call of gRPC by its content type, which may name a codec or be that of gRPC-Web.
+// The latter is ordinary HTTP.
+func (c *exchange) isGRPC() bool {
+	if !c.downstream.Peer().HTTP2 {
+		return false
+	}
+	value, _ := c.Request.Fields.First(header.ContentType)
+	if len(value) < len(grpcType) || !bytes.EqualFold(value[:len(grpcType)], grpcType) {
+		return false
+	}
+	rest := value[len(grpcType):]
+	return len(rest) == 0 || rest[0] == '+' || rest[0] == ';' || rest[0] == ' '
+}
+
+// prepareGRPC takes the time limit of a call from the call itself.
+func (c *exchange) prepareGRPC() {
+	if !c.isGRPC() {
+		return
+	}
+	c.Upstream.ResponseTimeout = upstream.Forever
+	if value, ok := c.Request.Fields.Value(grpcTimeout); ok {
+		c.Upstream.Timeout = readGRPCTimeout(value)
+	}
+}
+
+// readGRPCTimeout reads up to eight digits and a unit; 0 for anything else.
+func readGRPCTimeout(value []byte) time.Duration {
+	if len(value) < 2 || len(value) > 9 {
+		return 0
+	}
+	n, err := strconv.ParseUint(string(value[:len(value)-1]), 10, 32)
+	unit := map[byte]time.Duration{'H': time.Hour, 'M': time.Minute, 'S': time.Second, 'm': time.Millisecond, 'u': time.Microsecond, 'n': 1}[value[len(value)-1]]
+	if err != nil {
+		return 0
+	}
+	return min(time.Duration(n), upstream.Forever/max(unit, 1)) * unit
+}
+
+// rejectGRPC tells an error in the way of gRPC, whose clients do not read bodies.
+func (c *exchange) rejectGRPC(e *apierror.Sealed) {
+	a := &c.Response
+	a.Make(http.StatusOK, nil)
+	a.Add(contentType, grpcType)
+	a.Add(grpcStatus, strconv.AppendInt(nil, int64(grpcCode(e)), 10))
+	a.Add(grpcMessage, escapeGRPC(e.Error()))
+	if e.Closes {
+		c.sending.Close, c.sending.Linger = true, true
+	}
+	c.Rejected = true
+}
+
+// endGRPC tells in the trailers that the backend has failed in the middle of its answer: clients repeat
+// calls that end with 14 (UNAVAILABLE).
+func endGRPC(failed *upstream.Error) header.List {
+	e := apierror.Unreachable
+	if failed.Reason == upstream.Timeout {
+		e = apierror.TimedOut
+	}
+	return header.List{
+		{Name: grpcStatus, Value: strconv.AppendInt(nil, int64(grpcCode(e)), 10)},
+		{Name: grpcMessage, Value: escapeGRPC(e.Error())},
+	}
+}
+
+// grpcCode is the status of gRPC for an error of the gateway.
+func grpcCode(e *apierror.Sealed) int {
+	const invalidArgument, deadlineExceeded, permissionDenied, resourceExhausted, unimplemented, internal, unavailable, unauthenticated = 3, 4, 7, 8, 12, 13, 14, 16
+	if e.Code == apierror.QuotaExceeded.Code {
+		return resourceExhausted
+	}
+	if e.Code == apierror.InvalidRequest {
+		return invalidArgument
+	}
+	switch e.Status {
+	case http.StatusUnauthorized:
+		return unauthenticated
+	case http.StatusForbidden:
+		return permissionDenied
+	case http.StatusNotFound, http.StatusNotImplemented:
+		return unimplemented
+	case http.StatusRequestEntityTooLarge, http.StatusTooManyRequests:
+		return resourceExhausted
+	case http.StatusRequestTimeout, http.StatusGatewayTimeout:
+		return deadlineExceeded
+	case http.StatusBadGateway, http.StatusServiceUnavailable:
+		return unavailable
+	}
+	return internal
+}
+
+// escapeGRPC percent-encodes a message as its header has it.
+func escapeGRPC(message string) (escaped []byte) {
+	for _, b := range []byte(message) {
+		if b < ' ' || b >= 0x7f || b == '%' {
+			escaped = fmt.Appendf(escaped, "%%%02X", b)
+		} else {
+			escaped = append(escaped, b)
+		}
+	}
+	return escaped
+}

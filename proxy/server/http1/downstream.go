@@ -1,0 +1,276 @@
+package http1
+
+import (
+	"errors"
+	"io"
+	"os"
+	"time"
+
+	"github.com/valyala/fasthttp"
+
+	"github.com/tollgate/tollgate/proxy/header"
+	"github.com/tollgate/tollgate/proxy/httpreq"
+	"github.com/tollgate/tollgate/proxy/internal/body"
+	"github.com/tollgate/tollgate/proxy/server"
+	"github.com/tollgate/tollgate/proxy/telemetry"
+	"github.com/tollgate/tollgate/proxy/upstream"
+)
+
+// begin prepares the connection for a request that fasthttp passes to the handler.
+func (c *clientConn) begin(ctx *fasthttp.RequestCtx) {
+	c.ctx = ctx
+	c.unserved = false
+	c.readPace = body.Pace{Timeout: c.listener.server.cfg.WriteTimeout}
+	c.record.Begin()
+	c.chunked, c.closes = false, false
+}
+
+// done is called after the request was handled. fasthttp writes the response next.
+func (c *clientConn) done() {
+	if c.ctx.Response.ConnectionClose() {
+		if c.upload != nil { // Close waits for the upload
+			c.outlived.Store(true)
+		} else {
+			c.dropBuffer()
+		}
+	}
+	c.ctx = nil
+}
+
+// Peer implements server.Front.
+func (c *clientConn) Peer() *server.Peer { return &c.peer }
+
+// Began implements server.Front.
+func (c *clientConn) Began() time.Time { return c.ctx.Time() }
+
+// Old implements server.Front.
+func (c *clientConn) Old() bool { return !c.ctx.Request.Header.IsHTTP11() }
+
+// ReadHead implements server.Front.
+func (c *clientConn) ReadHead(h *httpreq.Head) error {
+	most := c.listener.server.cfg.MaxHeaderFields
+	var m manner
+	var err error
+	if c.rejection != nil {
+		err = c.rejection
+	} else {
+		m, err = readHead(c.present(), h, most)
+	}
+	if err != nil {
+		salvage(c.present(), h, most)
+		return err
+	}
+	c.closes, c.trailers = m.closes, m.trailers
+	c.beginBody(h.Length, m.expectant, len(h.Announced) > 0)
+	return nil
+}
+
+// LimitBody implements server.Front.
+func (c *clientConn) LimitBody(most int64) { c.body.Limit(most) }
+
+// ReadBody implements server.Front. A short body stays in the buffer of the connection. A longer
+// body is held in memory, up to a limit. A body above this limit streams. A body of unknown length
+// also streams as soon as the client pauses. With room.Wait, a pause changes nothing.
+func (c *clientConn) ReadBody(into *upstream.Request, account body.Account, room *server.BodyBuffer) error {
+	r := &c.body
+	for n := r.Rest(); n >= 0 && n <= c.bodyRoom(); {
+		if whole, ok := r.Window(); ok {
+			if room.Window[0] = whole; len(whole) > 0 {
+				into.Body = room.Window[:]
+			}
+			return nil
+		}
+		if err := (*bodySource)(c).Fill(); err != nil {
+			return err
+		}
+	}
+	cfg := &c.listener.server.cfg
+	length := r.Rest()
+	if !room.Wait && (length < 0 || length > int64(cfg.BodyBuffer)) {
+		c.hold = time.Now().Add(holdTime)
+	}
+	err := room.Held.Collect(cfg.Bodies, account, r, cfg.BodyBuffer)
+	c.hold = time.Time{}
+	switch err {
+	case io.EOF:
+		into.Body, into.Trailers = room.Held.Pieces, r.Trailers()
+	case nil, body.ErrPause:
+		c.upload = body.NewUpload(c, r, room.Held)
+		into.Coming, into.Length = c.upload, length
+		room.Held, room.Begun = body.Held{}, room.Held.Pieces
+	default:
+		return err
+	}
+	return nil
+}
+
+// EarlyHints implements upstream.Interim. EarlyHints passes a 103 response to the client (RFC
+// 8297). Clients of HTTP/1.0 get no 103, because HTTP/1.0 allows only one response to a request.
+func (c *clientConn) EarlyHints(fields header.List) {
+	if c.Old() {
+		return
+	}
+	lines := append([]byte(nil), "HTTP/1.1 103 Early Hints\r\n"...)
+	for i := range fields {
+		lines = header.AppendLine(lines, fields[i].Name, fields[i].Value)
+	}
+	_, _ = c.Write(append(lines, "\r\n"...)) // if this fails, the response fails, too
+}
+
+// Record implements server.Front.
+func (c *clientConn) Record(a *telemetry.Outcome) {
+	if c.streams = c.upload != nil; !c.streams {
+		a.BytesIn = c.body.Received()
+	}
+	c.record.Respond(a)
+}
+
+// settle decides what happens to the connection if nobody has read the whole request body. If the
+// body is short, the gateway reads the rest later, before the next request. The connection is
+// closed after the response if the client waits for "100 Continue" or has much left to send, and
+// also if the body streamed or had an error.
+func (c *clientConn) settle() {
+	b := &c.body
+	if !c.underWay() && b.Skip() {
+		return
+	}
+	// The upstream answered without reading the whole body.
+	if c.upload != nil || b.Err() != nil || c.expectant || b.Rest() > lingerBytes {
+		c.ctx.Response.SetConnectionClose()
+	}
+	if c.ctx.Response.ConnectionClose() {
+		c.lingerOnClose()
+	}
+}
+
+// bodySource reads the body of the current request from its connection.
+type bodySource clientConn
+
+// directRead is the size in bytes from which a read bypasses the buffer.
+const directRead = 2 << 10
+
+// beginBody prepares the body of the current request for reading.
+func (c *clientConn) beginBody(length int64, expectant, trailers bool) {
+	cfg := &c.listener.server.cfg
+	// A client that has already sent a part of the body does not wait for "100 Continue".
+	c.expectant = expectant && c.r == c.w
+	c.bodyPace = body.Pace{Timeout: cfg.BodyTimeout}
+	c.body.Start((*bodySource)(c), length, body.Limits{Body: cfg.MaxBody, Trailers: cfg.MaxHeader, Keep: trailers})
+}
+
+// Buffered implements body.Source.
+func (s *bodySource) Buffered() []byte {
+	if s.buf == nil {
+		return nil
+	}
+	return s.buf.b[s.r:s.w]
+}
+
+// Discard implements body.Source.
+func (s *bodySource) Discard(n int) { s.r += n }
+
+// Fill implements body.Source.
+func (s *bodySource) Fill() error {
+	if s.r == s.w {
+		s.r, s.w = s.head, s.head
+	}
+	n, err := s.receive(s.buf.b[s.w:])
+	s.w += n
+	return err
+}
+
+// Read implements body.Source.
+func (s *bodySource) Read(p []byte) (int, error) {
+	if s.r == s.w {
+		if len(p) >= directRead {
+			return s.receive(p)
+		}
+		if err := s.Fill(); err != nil {
+			return 0, err
+		}
+	}
+	n := copy(p, s.buf.b[s.r:s.w])
+	s.r += n
+	return n, nil
+}
+
+var continueResponse = []byte("HTTP/1.1 100 Continue\r\n\r\n")
+
+// receive waits for bytes of the body. receive returns at least one byte or an error.
+func (s *bodySource) receive(p []byte) (int, error) {
+	if s.expectant {
+		s.expectant = false
+		if _, err := (*clientConn)(s).Write(continueResponse); err != nil {
+			return 0, err
+		}
+	}
+	start := time.Now()
+	timeout := s.bodyPace.NextTimeout()
+	brief := false
+	if !s.hold.IsZero() {
+		if left := s.hold.Sub(start); left < timeout {
+			timeout, brief = left, true
+		}
+	}
+	if err := s.Conn.SetReadDeadline(start.Add(timeout)); err != nil {
+		return 0, err
+	}
+	if s.upload != nil && s.upload.Stopped() { // the deadline above may have replaced that of Halt
+		return 0, body.ErrStopped
+	}
+	n, err := s.Conn.Read(p)
+	for brief && n == 0 && isLate(err) && hasInput(s.Conn) { // the gateway has paused, not the client
+		if err := s.Conn.SetReadDeadline(time.Now().Add(holdTime)); err != nil {
+			return 0, err
+		}
+		n, err = s.Conn.Read(p)
+	}
+	if n > 0 || brief && isLate(err) {
+		s.bodyPace.Note(n, time.Since(start))
+	}
+	switch {
+	case n > 0:
+		return n, nil
+	case brief && isLate(err):
+		s.hold = time.Now().Add(holdTime)
+		return 0, body.ErrPause
+	}
+	return 0, err
+}
+
+// holdTime is how long ReadBody waits for the end of a body that may stream. After that, the
+// gateway sends the bytes that have arrived, because the backend may be waiting for them.
+const holdTime = 100 * time.Millisecond
+
+// bodyRoom is the length of the longest body that fits into the buffer, in bytes.
+func (c *clientConn) bodyRoom() int64 {
+	if c.r == c.w {
+		return int64(len(c.buf.b) - c.head)
+	}
+	return int64(len(c.buf.b) - c.r)
+}
+
+// isLate reports whether err means that a deadline has passed.
+func isLate(err error) bool { return errors.Is(err, os.ErrDeadlineExceeded) }
+
+// A connection implements body.Owner for the upload that reads a body from the connection.
+
+// Contain implements body.Owner.
+func (c *clientConn) Contain(err *error) { c.contained(recover(), err, nil) }
+
+// Halt implements body.Owner.
+func (c *clientConn) Halt() {
+	_ = c.Conn.SetReadDeadline(time.Unix(1, 0)) // if the connection is closed, Read fails anyway
+}
+
+// Trailers implements body.Owner.
+func (c *clientConn) Trailers() []byte { return c.body.Trailers() }
+
+// underWay reports whether the upload is still reading the body.
+func (c *clientConn) underWay() bool { return c.upload.UnderWay() }
+
+// endUpload waits until the upload has stopped reading the body.
+func (c *clientConn) endUpload() {
+	c.upload.End()
+	c.upload = nil
+}

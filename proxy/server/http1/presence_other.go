@@ -1,9 +1,0 @@
-//go:build !linux
-
-package http1
-
-import "net"
-
-// peerState knows nothing here: the gateway notices that a client has left when a write to the
-// client fails.
-func peerState(net.Conn) (ended, gone bool, err error) { return false, false, nil }

@@ -1,0 +1,431 @@
+package upstream
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"sync"
+	"time"
+
+	"github.com/tollgate/tollgate/proxy/header"
+	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
+)
+
+// wire is the transport for HTTP/1.1. Each request has a connection for itself. The connection is
+// kept for the next request.
+type wire struct {
+	server   *Server
+	pool     pool
+	readers  readers
+	switched semaphore
+}
+
+func newWire(s *Server) *wire {
+	return &wire{
+		server: s, readers: readers{size: s.cfg.MaxHeader}, switched: make(semaphore, s.cfg.MaxConns),
+		pool: pool{
+			dial: s.dial, fits: func(c *backendConn) bool { return s.names.has(c.addr) },
+			max: s.cfg.MaxConns, wait: s.cfg.ConnWait, idleTime: s.cfg.IdleTimeout, maxTime: s.cfg.MaxConnAge,
+		},
+	}
+}
+
+func (w *wire) closeIdle() { w.pool.closeIdle() }
+func (w *wire) conns() int { return w.pool.conns() }
+
+// do implements transport.
+func (w *wire) do(req *Request, a *Response, by time.Time) (rest, fate, error) {
+	req.head = req.appendHead(req.head[:0], w.server.host, w.server.base)
+	for {
+		c, err := w.acquire(req, by)
+		if err != nil {
+			return nil, uncertain, w.server.unsent(err, Connect)
+		}
+		r, what, err := w.ask(c, req, a, by)
+		switch {
+		case err == errSpoiled: // try another connection
+			continue
+		case what == idleClosed: // the other connections were idle for at least as long
+			w.pool.closeIdle()
+		}
+		if r == nil { // a nil *wireRest in an interface is not nil
+			return nil, what, err
+		}
+		return r, what, err
+	}
+}
+
+// acquire returns a connection for a request.
+func (w *wire) acquire(req *Request, deadline time.Time) (*backendConn, error) {
+	if len(req.Upgrade) > 0 {
+		return w.ownConn(deadline)
+	}
+	return w.pool.acquire(deadline)
+}
+
+// ask sends a request on a connection and reads the response head.
+func (w *wire) ask(c *backendConn, req *Request, a *Response, deadline time.Time) (_ *wireRest, what fate, err error) {
+	kept := c.used
+	r := wireRests.Get().(*wireRest)
+	r.wire, r.conn, r.buf = w, c, w.readers.get(c)
+	open := true
+	defer func() { // also after a panic
+		if open {
+			r.close()
+		}
+	}()
+	if !req.BackendSession.enter(c) {
+		return nil, uncertain, ErrCut
+	}
+	r.session, r.hasBody = req.BackendSession, req.Coming != nil || len(req.Body) > 0
+	if err := c.start(req.Client, deadline); err != nil {
+		if kept {
+			what = idleClosed
+		}
+		return nil, what, w.server.fail(err, Broken)
+	}
+	responded, err := w.exchange(r, req, a, deadline)
+	switch {
+	case kept && errors.Is(err, errSpoiled):
+		return nil, uncertain, errSpoiled
+	case err != nil:
+		if cut := r.upload.cut(); cut != nil {
+			return nil, uncertain, cut
+		}
+		if err = w.server.broken(err); kept && !responded && reasonOf(err) == Broken {
+			what = idleClosed
+		}
+		return nil, what, err
+	}
+	if open = a.Switched == nil; !open {
+		return nil, uncertain, nil
+	}
+	open = false
+	return r, uncertain, nil
+}
+
+func reasonOf(err error) Reason {
+	if failed, ok := err.(*Error); ok {
+		return failed.Reason
+	}
+	return Reasons
+}
+
+// exchange writes the request and reads the response head. answered is true if the first byte of
+// the response has arrived.
+func (w *wire) exchange(r *wireRest, req *Request, a *Response, deadline time.Time) (responded bool, err error) {
+	var sendErr error
+	switch whole := req.inOnePiece(); {
+	case whole != nil && r.conn.later(whole): // Peek sends the request
+	case r.conn.used && !r.conn.silent():
+		return false, errSpoiled
+	case req.Coming != nil:
+		var end time.Time
+		if req.Timeout > 0 {
+			end = deadline
+		}
+		if err := r.conn.SetDeadline(r.conn.wake(time.Now(), end, firstLook)); err != nil {
+			return false, err
+		}
+		r.upload = w.server.begin(r.conn, req, deadline)
+		r.conn.upload = r.upload
+	default:
+		// start has set only the time of the first call of Client.Look.
+		if err := r.conn.SetWriteDeadline(r.conn.by); err != nil {
+			return false, err
+		}
+		sendErr = req.writeTo(r.conn)
+	}
+	// A backend may reject a large body in the middle and close the connection. The response can
+	// then be available although the request was not sent completely.
+	if _, err := r.buf.Peek(1); err != nil {
+		if r.upload != nil {
+			r.upload.stop()
+			sendErr = r.upload.sendErr
+		}
+		if sendErr != nil && err != ErrLeft {
+			err = sendErr
+		}
+		return false, err
+	}
+	if r.upload != nil {
+		if err := r.upload.responseBegun(); err != nil {
+			return true, err
+		}
+	}
+	if err := receiveHead(r.buf, req, a); err != nil {
+		return true, err
+	}
+	h := &a.head
+	r.keep = !h.closes && !h.old && sendErr == nil
+	if a.Status == 101 {
+		return true, w.switchOver(r, req, a)
+	}
+	version := Version11
+	if h.old {
+		version = Version10
+	}
+	a.pass(req, version)
+	length := h.length
+	switch {
+	case a.Bodiless:
+		// The backend may still send a body, against the rules. This body would become the response
+		// for the next client, so the connection is not reused.
+		length, r.keep = 0, false
+	case h.chunked:
+		length = httpsyntax.Chunked
+	case length < 0:
+		length, r.untilClose = math.MaxInt64, true
+	}
+	r.framing.Start(length, httpsyntax.Limits{Body: math.MaxInt64, Trailers: r.buf.Size(), Keep: true})
+	return true, nil
+}
+
+// maxInterim bounds the number of 1xx responses before the final response.
+const maxInterim = 10
+
+// receiveHead reads the head of the final response, and skips the interim responses. If req.Interim
+// is set, it receives each 103.
+func receiveHead(r *bufio.Reader, req *Request, a *Response) error {
+	for range maxInterim + 1 {
+		text, err := readHead(r)
+		if errors.Is(err, io.EOF) {
+			err = io.ErrUnexpectedEOF
+		}
+		if err != nil {
+			return err
+		}
+		if err := a.take(text); err != nil {
+			return err
+		}
+		_, _ = r.Discard(len(text)) // cannot fail: the bytes are in the buffer
+		switch {
+		case a.Status == 101 && len(req.Upgrade) == 0:
+			return errors.New("the answer's status is 101, which nobody asked for")
+		case a.Status >= 200 || a.Status == 101:
+			return nil
+		case a.Status == 103 && req.Interim != nil:
+			req.Interim.EarlyHints(a.head.endToEnd(false, len(req.ID) > 0))
+		}
+	}
+	return fmt.Errorf("more than %d interim answers", maxInterim)
+}
+
+// start sets the deadline for reads and writes. The connection is new, or has just left the pool.
+func (c *backendConn) start(client Client, by time.Time) error {
+	c.client, c.by, c.pause = client, by, firstLook
+	return c.SetDeadline(c.wake(c.lastUse, by, firstLook))
+}
+
+// await sets the deadline for the next reads.
+func (c *backendConn) await(now, by time.Time) error {
+	c.by, c.pause = by, firstLook
+	return c.SetReadDeadline(c.wake(now, by, firstLook))
+}
+
+// wake returns the time at which a waiting Read must stop: at by, or earlier for a call of
+// Client.Look.
+func (c *backendConn) wake(now, by time.Time, after time.Duration) time.Time {
+	if c.client == nil {
+		return by
+	}
+	if look := now.Add(after); by.IsZero() || look.Before(by) {
+		return look
+	}
+	return by
+}
+
+// Read implements net.Conn. Read fails with ErrLeft if the client has disconnected.
+func (c *backendConn) Read(p []byte) (int, error) {
+	for {
+		n, err := c.receive(p)
+		if err == nil || c.client == nil || !isTimeout(err) {
+			return n, err
+		}
+		if err = c.goOn(err); err != nil {
+			return n, err
+		}
+	}
+}
+
+// goOn decides whether a Read continues after its deadline. If the final deadline has passed, goOn
+// returns late.
+func (c *backendConn) goOn(late error) error {
+	if c.upload != nil {
+		return c.upload.goOn(late)
+	}
+	if !c.by.IsZero() && !time.Now().Before(c.by) {
+		return late
+	}
+	again, err := c.look()
+	if err != nil {
+		return err
+	}
+	return c.SetReadDeadline(c.wake(time.Now(), c.by, again))
+}
+
+// look calls Client.Look, and returns the pause until the next call.
+func (c *backendConn) look() (again time.Duration, err error) {
+	left, again := c.client.Look()
+	if left {
+		return 0, ErrLeft
+	}
+	if again == 0 {
+		c.pause = min(2*c.pause, longestInterval)
+		again = c.pause
+	}
+	return again, nil
+}
+
+// wireRest is the part of an HTTP/1.1 response after the head.
+type wireRest struct {
+	wire *wire
+	conn *backendConn
+	buf  *bufio.Reader
+	// upload sends the request body. upload is nil if the body was complete at the start.
+	upload  *upload
+	session *BackendSession // of the call
+	// hasBody is true if the request has a body.
+	hasBody bool
+
+	framing    httpsyntax.Framing
+	untilClose bool // the body ends when the connection ends
+	keep       bool // the connection can carry another request
+	err        error
+}
+
+var wireRests = sync.Pool{New: func() any { return new(wireRest) }}
+
+// left implements rest.
+func (r *wireRest) left() int64 {
+	if r.untilClose || r.framing.Chunked() {
+		return -1
+	}
+	return r.framing.Left()
+}
+
+// ended implements rest.
+func (r *wireRest) ended() bool { return r.framing.Ended() && r.err == nil }
+
+// buffers implements rest.
+func (r *wireRest) buffers() int { return r.buf.Size() + Piece }
+
+// read implements rest.
+func (r *wireRest) read(p []byte, t *times) (n int, err error) {
+	if r.err != nil {
+		return 0, r.err
+	}
+	for n < len(p) && err == nil && (n == 0 || r.ready()) {
+		var m int
+		m, err = r.step(p[n:], t)
+		n += m
+	}
+	if err != nil && err != io.EOF && !isTimeout(err) {
+		if cut := r.upload.cut(); cut != nil {
+			err = cut
+		}
+		err = r.session.explain(err)
+		r.err = err
+	}
+	if n > 0 && err != io.EOF {
+		return n, nil // the next call returns the error
+	}
+	return n, err
+}
+
+// ready reports whether the next step can run without waiting.
+func (r *wireRest) ready() bool {
+	// Without chunks, one step has already read the buffer.
+	return r.framing.Chunked() && r.buf.Buffered() > 0
+}
+
+// step reads some bytes of the body, or the bytes between two chunks. io.EOF means the end of the
+// body. If the connection ends earlier, the error is a different one, unless the body lasts until
+// the end of the connection. After a timeout, step can be called again.
+func (r *wireRest) step(p []byte, t *times) (n int, err error) {
+	if r.framing.Ended() {
+		return 0, io.EOF
+	}
+	if r.buf.Buffered() == 0 {
+		now := time.Now()
+		if err := r.conn.await(now, t.until(now)); err != nil {
+			return 0, err
+		}
+	}
+	if !r.framing.Data() {
+		return 0, r.between()
+	}
+	n, err = r.buf.Read(p[:min(int64(len(p)), r.framing.Left())])
+	r.framing.Take(n)
+	if err == io.EOF && !r.untilClose {
+		err = io.ErrUnexpectedEOF
+	}
+	return n, err
+}
+
+// between reads the bytes between two chunks, or after the last chunk.
+func (r *wireRest) between() error {
+	if _, err := r.buf.Peek(1); err == io.EOF {
+		return io.ErrUnexpectedEOF
+	} else if err != nil {
+		return err
+	}
+	have, _ := r.buf.Peek(r.buf.Buffered())
+	n, err := r.framing.Parse(have)
+	_, _ = r.buf.Discard(n) // cannot fail: the bytes are in the buffer
+	if err != nil {
+		return malformed(err)
+	}
+	if r.framing.Ended() {
+		return io.EOF
+	}
+	return nil
+}
+
+// trailers implements rest.
+func (r *wireRest) trailers(to header.List) header.List {
+	for lines := r.framing.Trailers(); len(lines) > 0; {
+		line, after, err := httpsyntax.Line(lines)
+		if err != nil {
+			break // cannot happen: the lines were checked before
+		}
+		lines = after
+		if f, err := httpsyntax.Field(line); err == nil && f.Traits&notTrailers == 0 {
+			to = append(to, f)
+		}
+	}
+	return to
+}
+
+// close implements rest. The connection returns to the pool only if the body was read to its end
+// and the backend has sent no further bytes.
+func (r *wireRest) close() {
+	w, c, session := r.wire, r.conn, r.session
+	keep := r.keep && r.ended() && r.buf.Buffered() == 0
+	if r.upload != nil && !r.upload.finish() {
+		keep = false
+	}
+	// A slot is about to be released, so the backend must not keep receiving the request. Without a
+	// slot, a complete request is still delivered after its client has left.
+	if session != nil && r.hasBody && !r.ended() {
+		c.cut()
+	}
+	w.readers.put(r.buf)
+	*r = wireRest{}
+	wireRests.Put(r)
+	c.client, c.upload = nil, nil
+	if session.detach() {
+		keep = false
+	}
+	defer session.leave()
+	switch {
+	case c.own:
+		w.closeOwn(c)
+	case keep:
+		w.pool.release(c)
+	default:
+		w.pool.discard(c)
+	}
+}

@@ -1,0 +1,438 @@
+package upstream
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"net/netip"
+	"net/textproto"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tollgate/tollgate/proxy/internal/h2flow"
+)
+
+// Protocol is the protocol that a backend speaks.
+type Protocol uint8
+
+const (
+	// HTTP1 is HTTP/1.1.
+	HTTP1 Protocol = iota
+	// HTTP2 is HTTP/2. https backends use HTTP/2 over TLS. http backends use HTTP/2 from the first
+	// byte on, without an upgrade from HTTP/1.1.
+	HTTP2
+)
+
+// shared is the transport for HTTP/2. Each connection carries many requests at a time. net/http
+// reads and writes the frames.
+type shared struct {
+	server *Server
+	client *http.Transport
+	// requests has one place for each request. making has one place in total: one call makes a
+	// connection, and the other calls wait and then share this connection.
+	requests, making semaphore
+
+	mu   sync.Mutex
+	list []*sharedConn
+}
+
+// sharedConn is one HTTP/2 connection.
+type sharedConn struct {
+	*http.ClientConn
+	addr netip.Addr
+	born time.Time
+	// used is true after the first request on the connection.
+	used atomic.Bool
+	// conn is what net/http reads and writes.
+	conn *heardConn
+}
+
+var errNotHTTP2 = errors.New("the server does not speak HTTP/2, which protocol in HTTP_PROXY says")
+
+func newShared(s *Server) *shared {
+	var protocols http.Protocols
+	protocols.SetUnencryptedHTTP2(true) // net/http sees a conn, and not the TLS below
+	if s.tls != nil {
+		s.tls.NextProtos = []string{"h2"}
+	}
+	h := &shared{server: s, requests: make(semaphore, s.cfg.MaxConns), making: make(semaphore, 1)}
+	h.client = &http.Transport{
+		Protocols: &protocols, DisableCompression: true,
+		DialContext:            h.dial, // with the backend's own addresses and TLS
+		MaxResponseHeaderBytes: int64(s.cfg.MaxHeader), IdleConnTimeout: s.cfg.IdleTimeout,
+		// The gateway sends no pings: gRPC servers close a connection with more than one ping in 5
+		// minutes. A dead connection is found in two other ways: by TCP, and by a request that gets
+		// no response.
+		HTTP2: &http.HTTP2Config{MaxReceiveBufferPerConnection: connWindow, MaxReceiveBufferPerStream: h2flow.MostWindow},
+	}
+	return h
+}
+
+const (
+	// connWindow bounds the unread body bytes that one connection holds. Streams that fit into
+	// connWindow never wait for each other.
+	connWindow = 1 << 30
+	// spareWindow is the part of connWindow that is available to streams with a fast reader.
+	spareWindow = 64 << 20
+)
+
+type dialedKey struct{}
+
+// dial makes a connection for net/http. dial stores the address and the read time in the sharedConn
+// of open.
+func (h *shared) dial(ctx context.Context, _, _ string) (net.Conn, error) {
+	c, err := h.server.dialContext(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if secure, ok := c.Conn.(*tls.Conn); ok && secure.ConnectionState().NegotiatedProtocol != "h2" {
+		_ = c.Close()
+		return nil, errNotHTTP2
+	}
+	heard := &heardConn{Conn: c.Conn, flow: h2flow.NewClient(connWindow, spareWindow, h.server.cfg.Memory)}
+	of := ctx.Value(dialedKey{}).(*sharedConn)
+	of.addr, of.conn = c.addr, heard
+	return heard, nil
+}
+
+// heardConn is a connection that counts its unread bodies in the memory budget for responses.
+type heardConn struct {
+	net.Conn
+	flow *h2flow.Control
+	// last is the time at which the backend last sent any bytes, in nanoseconds of Unix time.
+	last atomic.Int64
+}
+
+// Read implements net.Conn.
+func (c *heardConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	c.last.Store(time.Now().UnixNano())
+	c.flow.Received(p[:n])
+	return n, err
+}
+
+// Write implements net.Conn.
+func (c *heardConn) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(c.flow.Sent(p))
+	c.flow.Written()
+	return min(n, len(p)), err
+}
+
+// Close implements net.Conn.
+func (c *heardConn) Close() error {
+	defer c.flow.End()
+	return c.Conn.Close()
+}
+
+// open reserves a request on a connection. open makes a new connection if all others are full, too
+// old or broken.
+func (h *shared) open(by time.Time) (*sharedConn, error) {
+	// Check the memory budget first: the gateway cannot refuse the data of a stream that is already
+	// open.
+	if err := h.server.take(h2flow.FirstWindow); err != nil {
+		return nil, err
+	}
+	h.server.give(h2flow.FirstWindow)
+	if c := h.free(); c != nil {
+		return c, nil
+	}
+	if latest := time.Now().Add(h.server.cfg.ConnectTimeout); latest.Before(by) {
+		by = latest
+	}
+	if h.making.enter(by) != nil {
+		return nil, errTimeout
+	}
+	defer h.making.leave()
+	if c := h.free(); c != nil {
+		return c, nil
+	}
+	c := &sharedConn{born: time.Now()}
+	ctx, cancel := context.WithDeadline(context.WithValue(context.Background(), dialedKey{}, c), by)
+	defer cancel()
+	var err error
+	if c.ClientConn, err = h.client.NewClientConn(ctx, "http", net.JoinHostPort(h.server.names.host, strconv.Itoa(h.server.port))); err != nil {
+		return nil, err
+	}
+	if err := c.Reserve(); err != nil {
+		_ = c.Close()
+		return nil, err
+	}
+	h.mu.Lock()
+	h.list = append(h.list, c)
+	h.mu.Unlock()
+	return c, nil
+}
+
+// free reserves a request on an existing connection. The result is nil if no connection has room.
+func (h *shared) free() *sharedConn {
+	h.mu.Lock()
+	all := slices.Clone(h.list)
+	h.mu.Unlock()
+	now := time.Now()
+	for _, c := range all {
+		switch {
+		// names.has may wait for a look-up.
+		case c.Err() != nil || now.Sub(c.born) > h.server.cfg.MaxConnAge || !h.server.names.has(c.addr):
+			h.forget(c)
+		case c.InFlight() < (connWindow-spareWindow)/h2flow.FirstWindow && c.Available() > 0 && c.Reserve() == nil:
+			return c
+		}
+	}
+	return nil
+}
+
+// forget stops new requests on a connection. Running requests continue. The connection closes after
+// Config.IdleTimeout without requests.
+func (h *shared) forget(c *sharedConn) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if i := slices.Index(h.list, c); i >= 0 {
+		h.list = slices.Delete(h.list, i, i+1)
+	}
+}
+
+// closeIdle implements transport.
+func (h *shared) closeIdle() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.list = slices.DeleteFunc(h.list, func(c *sharedConn) bool {
+		idle := c.InFlight() == 0
+		if idle {
+			_ = c.Close()
+		}
+		return idle
+	})
+}
+
+// conns implements transport.
+func (h *shared) conns() int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return len(h.list)
+}
+
+// do implements transport.
+func (h *shared) do(req *Request, a *Response, by time.Time) (rest, fate, error) {
+	s := h.server
+	if h.requests.enter(time.Now().Add(s.cfg.ConnWait)) != nil {
+		return nil, uncertain, s.unsent(errBusy, Busy)
+	}
+	r := &sharedRest{of: h}
+	open := true
+	defer func() { // also after a panic
+		if open {
+			r.close()
+		}
+	}()
+	c, err := h.open(by)
+	if err != nil {
+		return nil, uncertain, s.unsent(err, Connect)
+	}
+	began := time.Now()
+	ctx, cancel := context.WithCancel(context.Background())
+	r.watch = watch{client: req.Client, cancel: cancel, timeout: req.timeout(&s.cfg)}
+	if req.Timeout > 0 {
+		r.watch.end = by
+	}
+	var trace httptrace.ClientTrace
+	if req.BackendSession != nil {
+		if !req.BackendSession.enter(&r.watch) {
+			c.Release()
+			return nil, uncertain, ErrCut
+		}
+		r.session = &sharedSession{of: req.BackendSession, conn: c.conn}
+		r.session.watch(&trace)
+	}
+	if req.Interim != nil {
+		trace.Got1xxResponse = r.watch.interim(req)
+	}
+	message := h.message(req, r)
+	if req.Interim != nil || req.BackendSession != nil {
+		ctx = httptrace.WithClientTrace(ctx, &trace)
+	}
+	if r.upload != nil {
+		r.watch.beginUpload()
+	} else {
+		r.watch.begin(began, by)
+	}
+	used := c.used.Swap(true)
+	r.response, err = c.RoundTrip(message.WithContext(ctx))
+	ended := r.watch.pause()
+	r.held.keep()
+	if err != nil && r.session != nil && !errors.Is(err, context.Canceled) { // net/http has waited for the end
+		r.session.note(&r.session.ended)
+	}
+	if err == nil {
+		err = h.take(a, r.response)
+	}
+	if err == nil {
+		a.pass(req, Version20)
+		r.length = r.response.ContentLength
+		open = false
+		return r, uncertain, nil
+	}
+	if cut := r.upload.failed(); cut != nil {
+		return nil, uncertain, cut
+	}
+	if ended != nil {
+		if c.conn.last.Load() < began.UnixNano() { // the backend was silent: the connection may be dead
+			h.forget(c)
+		}
+		return nil, uncertain, s.broken(ended)
+	}
+	failed := s.fail(err, Broken)
+	what := uncertain
+	if failed.local = hasPrefix(err, unsendable); !failed.local {
+		what = afterFailure(err, used)
+	}
+	if what == unprocessed {
+		h.forget(c)
+	}
+	failed.Unsent = what == unprocessed || failed.local
+	if failed.Unsent && r.upload != nil && r.upload.repeatable() {
+		req.Coming, r.upload = r.upload, nil
+	}
+	return nil, what, failed
+}
+
+// interim passes interim responses on. net/http calls the hook in the goroutine that reads the
+// connection. This goroutine must not wait for a client.
+func (w *watch) interim(req *Request) func(int, textproto.MIMEHeader) error {
+	told := 0
+	return func(code int, from textproto.MIMEHeader) error {
+		if told++; told > maxInterim {
+			return fmt.Errorf("more than %d interim answers", maxInterim)
+		}
+		if code == http.StatusEarlyHints {
+			var own Response
+			h := head{status: code, fields: own.appendFields(nil, http.Header(from))}
+			w.tell(func() { req.Interim.EarlyHints(h.endToEnd(false, len(req.ID) > 0)) })
+		}
+		return nil
+	}
+}
+
+// streamError has the fields of the error with which net/http reports that one stream has failed.
+// errors.As can fill a streamError from this error.
+type streamError struct {
+	StreamID, Code uint32
+	Cause          error
+}
+
+func (e streamError) Error() string { return fmt.Sprintf("stream error %d", e.Code) }
+
+// refusedStream is the error code for a stream that the backend has not begun to process (RFC 9113
+// 8.7).
+const refusedStream = 7
+
+// refusals are the errors of net/http for requests that the backend has certainly not processed
+// (RFC 9113 6.8). net/http exports no names for these errors, so the code compares their text.
+var refusals = []string{
+	"http2: Transport received Server's graceful shutdown GOAWAY",
+	"http2: Transport received GOAWAY from server",
+	"http2: client conn not usable",
+	"http2: client conn could not be established",
+}
+
+// unsendable are the errors of net/http for requests that it will not send, such as one with a larger
+// header than the backend has announced that it accepts.
+var unsendable = []string{
+	"http: invalid ",
+	"http2: invalid request ",
+	"http2: invalid Host ",
+	"http2: invalid HTTP ",
+	"http2: invalid Trailer ",
+	"http2: idna: ",
+	"http2: request header list larger than",
+}
+
+func hasPrefix(err error, prefixes []string) bool {
+	text := err.Error()
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(text, prefix) })
+}
+
+// afterFailure says whether a request without a response may be sent again. used is true if the
+// connection had carried other requests before.
+func afterFailure(err error, used bool) fate {
+	var failed streamError
+	if errors.As(err, &failed) {
+		if failed.Code == refusedStream {
+			return unprocessed
+		}
+		return uncertain
+	}
+	if hasPrefix(err, refusals) {
+		return unprocessed
+	}
+	if used {
+		return idleClosed
+	}
+	return uncertain
+}
+
+// sharedSession keeps the place of an HTTP/2 exchange in the Stay of its call until the stream has
+// ended. net/http resets a stream in the background, after the exchange has closed.
+type sharedSession struct {
+	of   *BackendSession
+	conn *heardConn
+
+	mu sync.Mutex
+	// begun is true after the request header was sent. ended is true after the end of the stream,
+	// and closed after the end of the exchange.
+	begun, ended, closed, left bool
+}
+
+// lateHeader is how long a request header can still follow after the request was cancelled, if
+// other requests were blocking the connection.
+const lateHeader = time.Second
+
+// watch adds a hook that learns which stream belongs to the request.
+func (s *sharedSession) watch(trace *httptrace.ClientTrace) {
+	// net/http calls the hook while it still locks the connection for writes, so that the newest
+	// stream is that of this request.
+	trace.WroteHeaders = func() {
+		s.note(&s.begun)
+		s.conn.flow.Watch(func() { s.note(&s.ended) })
+	}
+}
+
+// close ends the exchange. s may be nil.
+func (s *sharedSession) close() {
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	waits := !s.begun
+	s.mu.Unlock()
+	if waits {
+		time.AfterFunc(lateHeader, func() {
+			s.mu.Lock()
+			unsent := !s.begun
+			s.mu.Unlock()
+			if unsent {
+				s.note(&s.ended)
+			}
+		})
+	}
+	s.note(&s.closed)
+}
+
+// note sets a flag, and leaves when both the stream and the exchange have ended.
+func (s *sharedSession) note(flag *bool) {
+	s.mu.Lock()
+	*flag = true
+	leaves := s.ended && s.closed && !s.left
+	s.left = s.left || leaves
+	s.mu.Unlock()
+	if leaves {
+		s.of.leave()
+	}
+}

@@ -1,0 +1,298 @@
+package upstream
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/tollgate/tollgate/proxy/header"
+	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
+)
+
+// message converts the request for net/http. message stores the request body in r, because the body
+// must end together with the response.
+func (h *shared) message(req *Request, r *sharedRest) *http.Request {
+	s := h.server
+	host, path := s.host, s.base+string(req.Path)
+	if len(req.HostHeader) > 0 {
+		host = string(req.HostHeader)
+	}
+	// net/http would read such a path as a host. It removes the prefix again, provided that it matches Request.Host.
+	if strings.HasPrefix(path, "//") {
+		path = "//" + host + path
+	}
+	m := &http.Request{
+		Method: req.Method, Host: host, Header: make(http.Header, len(req.Fields)+8),
+		URL: &url.URL{Scheme: s.scheme(), Host: s.host, Opaque: path},
+	}
+	if len(req.Query) > 0 {
+		m.URL.RawQuery, m.URL.ForceQuery = string(req.Query[1:]), len(req.Query) == 1
+	}
+	without := req.omitted() | header.Withheld
+	for i := range req.Fields {
+		if f := &req.Fields[i]; f.Traits&without == 0 {
+			m.Header[string(f.Name)] = append(m.Header[string(f.Name)], string(f.Value))
+		}
+	}
+	req.head = req.appendOwn(req.head[:0])
+	addLines(m.Header, req.head)
+	m.Header["Te"] = trailersToken
+	if _, ok := req.Fields.Value(userAgent); !ok {
+		m.Header["User-Agent"] = none
+	}
+	for _, f := range req.Announced {
+		if req.mayFollow(f) {
+			if m.Trailer == nil {
+				m.Trailer = http.Header{}
+			}
+			m.Trailer[http.CanonicalHeaderKey(string(f.Name))] = nil
+		}
+	}
+	switch {
+	case req.Coming != nil:
+		up, again := req.Coming.(*sharedUpload)
+		if !again {
+			up = newSharedUpload(req.Coming)
+		}
+		up.server = s
+		r.upload, req.Coming = up, nil
+		m.Body, m.ContentLength = &sending{upload: up, watch: &r.watch, trailers: m.Trailer}, req.Length
+	case len(req.Body) > 0 || m.Trailer != nil:
+		setTrailers(m.Trailer, req.Trailers)
+		r.held = &heldBody{pieces: slices.Clone(req.Body)}
+		m.Body, m.ContentLength = r.held, req.bodyLength()
+	}
+	return m
+}
+
+var (
+	trailersToken = []string{"trailers"}
+	none          = []string{""} // prevents the default User-Agent of net/http
+	userAgent     = []byte("User-Agent")
+)
+
+// addLines adds fields that are written as HTTP/1.1 lines.
+func addLines(to http.Header, lines []byte) {
+	for len(lines) > 0 {
+		line, after, err := httpsyntax.Line(lines)
+		if err != nil {
+			return // cannot happen: the gateway wrote these lines
+		}
+		lines = after
+		if f, err := httpsyntax.Split(line); err == nil {
+			to[string(f.Name)] = append(to[string(f.Name)], string(f.Value))
+		}
+	}
+}
+
+// setTrailers sets the values of the announced trailers. Other trailers are dropped.
+func setTrailers(announced http.Header, lines []byte) {
+	if announced == nil {
+		return
+	}
+	all := http.Header{}
+	addLines(all, lines)
+	for name, values := range all {
+		if name = http.CanonicalHeaderKey(name); hasKey(announced, name) {
+			announced[name] = append(announced[name], values...)
+		}
+	}
+}
+
+func hasKey(h http.Header, name string) bool {
+	_, ok := h[name]
+	return ok
+}
+
+// take copies the head of a response into a.
+func (h *shared) take(a *Response, from *http.Response) error {
+	if from.StatusCode > 599 {
+		return fmt.Errorf("the answer's status is %d: it must be 100 to 599", from.StatusCode)
+	}
+	a.text = a.text[:0]
+	a.head = head{status: from.StatusCode, fields: a.appendFields(a.head.fields[:0], from.Header), length: from.ContentLength}
+	if len(from.Trailer) > 0 { // the announced trailers
+		names := strings.Join(slices.Collect(maps.Keys(from.Trailer)), ", ")
+		a.head.fields = append(a.head.fields, header.Field{Name: trailerName, Value: []byte(names), Traits: header.Lookup(trailerName)})
+	}
+	a.Status, a.Phrase = from.StatusCode, nil
+	return nil
+}
+
+// appendFields converts fields of net/http. The text is stored in a.text.
+func (a *Response) appendFields(list header.List, from http.Header) header.List {
+	for name, values := range from {
+		for _, value := range values {
+			begin := len(a.text)
+			a.text = append(append(a.text, name...), value...)
+			text := a.text[begin:len(a.text):len(a.text)]
+			f := header.Field{Name: text[:len(name):len(name)], Value: text[len(name):]}
+			f.Traits = header.Lookup(f.Name)
+			list = append(list, f)
+		}
+	}
+	return list
+}
+
+// sharedRest is the part of an HTTP/2 response after the head.
+type sharedRest struct {
+	of       *shared
+	watch    watch
+	session  *sharedSession // nil if the call has no Stay
+	response *http.Response
+	// upload is the request body if that body is still arriving. held is the request body if that
+	// body is complete. Either may be nil.
+	upload *sharedUpload
+	held   *heldBody
+	// length is the number of body bytes that are still to be read, or negative if the length is
+	// unknown.
+	length int64
+	done   bool
+	err    error
+
+	// ahead delivers the result of a read that took longer than its caller could wait. got is the
+	// result that has arrived.
+	ahead chan got
+	got   got
+}
+
+// got is the result of a read, with its buffer.
+type got struct {
+	buf  *[Piece]byte
+	left []byte
+	err  error
+}
+
+// left implements rest.
+func (r *sharedRest) left() int64 { return r.length }
+
+// ended implements rest.
+func (r *sharedRest) ended() bool { return r.done }
+
+// buffers implements rest.
+func (r *sharedRest) buffers() int { return 2 * Piece }
+
+// read implements rest.
+func (r *sharedRest) read(p []byte, t *times) (n int, err error) {
+	if r.done || r.err != nil {
+		return 0, r.status()
+	}
+	now := time.Now()
+	if !t.hold.IsZero() || r.ahead != nil || r.got.buf != nil {
+		n, err = r.readAhead(p, t, now)
+	} else {
+		r.watch.begin(now, t.until(now))
+		n, err = r.response.Body.Read(p)
+		if ended := r.watch.pause(); err != nil && err != io.EOF && ended != nil {
+			err = ended
+		}
+	}
+	if r.length > 0 {
+		if r.length -= int64(n); r.length == 0 && err == nil { // the trailers follow the last byte
+			var none [1]byte
+			_, err = r.read(none[:], t)
+		}
+	}
+	switch {
+	case err == io.EOF:
+		r.done = true
+	case err != nil && !(isTimeout(err) && r.ahead != nil):
+		if cut := r.upload.failed(); cut != nil {
+			err = cut
+		}
+		if r.session != nil {
+			err = r.session.of.explain(err)
+		}
+		r.err = err
+	}
+	return n, err
+}
+
+func (r *sharedRest) status() error {
+	if r.done {
+		return io.EOF
+	}
+	return r.err
+}
+
+var aheads = sync.Pool{New: func() any { return new([Piece]byte) }}
+
+// readAhead is read in a separate goroutine, which may run longer than the call of readAhead. An
+// interrupted read of net/http would end the whole request.
+func (r *sharedRest) readAhead(p []byte, t *times, now time.Time) (n int, err error) {
+	if r.got.buf == nil {
+		if r.ahead == nil {
+			r.ahead = make(chan got, 1)
+			go func(from io.Reader, to chan<- got) {
+				buf := aheads.Get().(*[Piece]byte)
+				n, err := from.Read(buf[:])
+				to <- got{buf, buf[:n], err}
+			}(r.response.Body, r.ahead)
+		}
+		if err := r.awaitAhead(t, now); err != nil {
+			return 0, err
+		}
+	}
+	n = copy(p, r.got.left)
+	if r.got.left = r.got.left[n:]; len(r.got.left) > 0 {
+		return n, nil
+	}
+	err = r.got.err
+	aheads.Put(r.got.buf)
+	r.got = got{}
+	return n, err
+}
+
+// awaitAhead waits for the running read.
+func (r *sharedRest) awaitAhead(t *times, now time.Time) error {
+	if t.hold.IsZero() {
+		r.watch.begin(now, t.until(now))
+		r.got = <-r.ahead
+		if ended := r.watch.pause(); ended != nil && r.got.err != nil && r.got.err != io.EOF {
+			r.got.err = ended
+		}
+		r.ahead = nil
+		return nil
+	}
+	timer := time.NewTimer(t.until(now).Sub(now))
+	defer timer.Stop()
+	select {
+	case r.got = <-r.ahead:
+		r.ahead = nil
+		return nil
+	case <-timer.C:
+		return errTimeout
+	}
+}
+
+// trailers implements rest.
+func (r *sharedRest) trailers(to header.List) header.List {
+	for name, values := range r.response.Trailer {
+		if rules := header.Lookup([]byte(name)); rules&notTrailers == 0 {
+			for _, value := range values {
+				to = append(to, header.Field{Name: []byte(name), Value: []byte(value), Traits: rules})
+			}
+		}
+	}
+	return to
+}
+
+// close implements rest.
+func (r *sharedRest) close() {
+	if !r.done && r.watch.cancel != nil {
+		r.watch.cancel() // otherwise Close waits for the backend
+	}
+	r.upload.finish()
+	if r.response != nil {
+		_ = r.response.Body.Close()
+	}
+	r.watch.stop()
+	r.of.requests.leave()
+	r.session.close()
+}
