@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"context"
 	"encoding/hex"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/webhook"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -36,7 +38,7 @@ type events struct {
 	alerts  prometheus.Counter
 	dropped prometheus.Counter
 	queue   chan quota.Event
-	hook    *webhook // nil: there is none
+	hook    *webhook.EventSender // nil: there is none
 
 	mu        sync.Mutex
 	listeners map[chan api.Event]bool
@@ -51,7 +53,7 @@ type events struct {
 	linesInSecond int
 }
 
-func newEvents(leads func() bool, name func(*quota.Event) string, logger *slog.Logger, reg prometheus.Registerer, hook *webhook) *events {
+func newEvents(leads func() bool, name func(*quota.Event) string, logger *slog.Logger, reg prometheus.Registerer, hook *webhook.EventSender) *events {
 	e := &events{
 		leads: leads, name: name, logger: logger, hook: hook, queue: make(chan quota.Event, eventQueue), listeners: map[chan api.Event]bool{},
 		alerts: prometheus.NewCounter(prometheus.CounterOpts{
@@ -67,13 +69,13 @@ func newEvents(leads func() bool, name func(*quota.Event) string, logger *slog.L
 
 // openEvents starts to report events.
 func (n *Node) openEvents() (func(context.Context) error, error) {
-	var hook *webhook
+	var hook *webhook.EventSender
 	if url := n.cfg.EventWebhook; url != "" {
 		key, err := signingKey("event-webhook-key-file", n.cfg.EventWebhookKeyFile)
 		if err != nil {
 			return nil, err
 		}
-		hook = newWebhook(url, key, n.cfg.Logger)
+		hook = webhook.NewEventSender(url, key, n.cfg.Logger)
 	}
 	leads := func() bool { return n.store.IsLeader() }
 	n.events = newEvents(leads, n.store.NameAlerted, n.cfg.Logger, n.registry, hook)
@@ -81,7 +83,7 @@ func (n *Node) openEvents() (func(context.Context) error, error) {
 	var wg sync.WaitGroup
 	wg.Go(func() { n.events.run(ctx) })
 	if hook != nil {
-		wg.Go(func() { hook.run(ctx) })
+		wg.Go(func() { hook.Run(ctx) })
 	}
 	n.store.OnQuotaEvents(func(list []quota.Event) {
 		if n.currentPhase() == serving { // a replica that catches up sees old events
@@ -155,7 +157,7 @@ func (e *events) publish(one quota.Event) {
 		e.logger.Warn("a quota has come to a threshold", append(attrs,
 			"callerDigest", event.CallerDigest, "percent", one.Percent, "used", one.Used, "maxUsageQuota", one.Max, "windowEndsAt", event.WindowEndsAt)...)
 	}
-	if e.hook != nil && !e.hook.enqueue(event) {
+	if e.hook != nil && !e.hook.Enqueue(event) {
 		e.dropped.Inc()
 	}
 }
@@ -237,4 +239,55 @@ func typeOf(e *quota.Event) string {
 		return "quotaCallers"
 	}
 	return "quotaAlert"
+}
+
+// openUsageHook starts to send usage records, if there is a receiver.
+func (n *Node) openUsageHook() (func(context.Context) error, error) {
+	if n.cfg.UsageWebhook == "" {
+		return nil, nil
+	}
+	key, err := signingKey("usage-webhook-key-file", n.cfg.UsageWebhookKeyFile)
+	if err != nil {
+		return nil, err
+	}
+	token, err := bearerToken("usage-webhook-token-file", n.cfg.UsageWebhookTokenFile)
+	if err != nil {
+		return nil, err
+	}
+	h := webhook.NewUsageSender(webhook.UsageConfig{
+		URL: n.cfg.UsageWebhook, Key: key, Token: token,
+		Log: n.store, ClusterID: n.store.ClusterID, Logger: n.cfg.Logger, Registry: n.registry,
+	})
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		h.Run(ctx)
+	}()
+	return func(context.Context) error {
+		cancel()
+		<-done
+		return nil
+	}, nil
+}
+
+// signingKey reads the key in the file of a setting; nil if there is no file.
+func signingKey(setting, file string) ([]byte, error) {
+	if file == "" {
+		return nil, nil
+	}
+	raw, err := ReadSecretFile(file, maxTokenFileBytes)
+	if err != nil {
+		return nil, fmt.Errorf("--%s %w", setting, err)
+	}
+	return bytes.TrimSpace(raw), nil
+}
+
+// bearerToken reads the token in the file of a setting. It returns "" if there is no file.
+func bearerToken(setting, file string) (string, error) {
+	token, err := signingKey(setting, file)
+	if err == nil && file != "" && (len(token) == 0 || bytes.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' })) {
+		err = fmt.Errorf("--%s %s: must contain only the token, without \"Bearer\", spaces or further lines", setting, file)
+	}
+	return string(token), err
 }

@@ -1,4 +1,4 @@
-package node
+package webhook
 
 import (
 	"context"
@@ -25,7 +25,7 @@ import (
 	"github.com/tollgate/tollgate/store/usage"
 )
 
-// usageList is a usageLog with some records in memory.
+// usageList is a UsageLog with some records in memory.
 type usageList struct {
 	records []usage.Record
 	sent    int
@@ -48,9 +48,12 @@ func (l *usageList) ConfirmUsage(_ context.Context, last *usage.Record) error {
 	return nil
 }
 
-func hookFor(log usageLog, url string, timeout time.Duration) *usageHook {
-	h := newUsageHook(newReceiver(url, nil, timeout), log, func() string { return "test" }, slog.New(slog.DiscardHandler), prometheus.NewRegistry())
-	h.look = time.Millisecond
+func senderFor(log UsageLog, url string, timeout time.Duration) *UsageSender {
+	h := NewUsageSender(UsageConfig{
+		URL: url, Log: log, ClusterID: func() string { return "test" }, Logger: slog.New(slog.DiscardHandler), Registry: prometheus.NewRegistry(),
+	})
+	h.client.Timeout = timeout
+	h.pollInterval = time.Millisecond
 	return h
 }
 
@@ -160,7 +163,7 @@ func testBadUsageReceiver(t *testing.T) {
 	})}
 	defer server.Close()
 	go func() { _ = server.Serve(network) }()
-	h := hookFor(log, "http://receiver.test", usageTimeout)
+	h := senderFor(log, "http://receiver.test", usageTimeout)
 	transport := &http.Transport{DialContext: network.dial}
 	defer transport.CloseIdleConnections()
 	h.client.Transport = transport
@@ -168,7 +171,7 @@ func testBadUsageReceiver(t *testing.T) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		h.run(ctx)
+		h.Run(ctx)
 	}()
 	select {
 	case <-done:
@@ -190,8 +193,8 @@ func TestUsagePauses(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		log := newUsageList(2 * usageAhead)
-		h := hookFor(log, "http://receiver.test", time.Second)
-		h.look = usageLook
+		h := senderFor(log, "http://receiver.test", time.Second)
+		h.pollInterval = usagePollInterval
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		refused := 0
@@ -205,7 +208,7 @@ func TestUsagePauses(t *testing.T) {
 			return nil, errors.New("nobody is there")
 		})
 		began := time.Now()
-		h.run(ctx)
+		h.Run(ctx)
 		if refused < 60 || refused > 70 {
 			t.Errorf("%d attempts in an hour", refused)
 		}
@@ -218,7 +221,7 @@ func TestUsagePauses(t *testing.T) {
 		})
 		later, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()
-		h.run(later)
+		h.Run(later)
 		if since := testutil.ToFloat64(h.failingSince); since != 0 || log.sent != len(log.records) {
 			t.Errorf("failing since %v after %d of %d records", since, log.sent, len(log.records))
 		}
@@ -230,7 +233,7 @@ func TestUsageRedirect(t *testing.T) {
 	t.Parallel()
 	hook := httptest.NewServer(http.RedirectHandler("/new", http.StatusMovedPermanently))
 	defer hook.Close()
-	_, err := hookFor(newUsageList(1), hook.URL, time.Hour).sendAll(t.Context())
+	_, err := senderFor(newUsageList(1), hook.URL, time.Hour).sendAll(t.Context())
 	if want := "it answers 301, and the node follows no redirect: set the URL"; !strings.Contains(fmt.Sprint(err), want) {
 		t.Errorf("%v, want %q", err, want)
 	}

@@ -1,12 +1,10 @@
-package node
+package webhook
 
 import (
 	"context"
 	"encoding/json"
 	"log/slog"
 	"net/http"
-	"os"
-	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -48,24 +46,9 @@ func TestUsageEventSeries(t *testing.T) {
 // TestUsageRequests checks that each request has the bearer token and at most the 100 events that Lago accepts.
 func TestUsageRequests(t *testing.T) {
 	t.Parallel()
-	file := filepath.Join(t.TempDir(), "token")
-	read := func(content string) (string, error) {
-		if err := os.WriteFile(file, []byte(content), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		return bearerToken("usage-webhook-token-file", file)
-	}
-	for _, bad := range []string{"\n", "Bearer om_1", "om_1\nom_2"} {
-		if _, err := read(bad); err == nil {
-			t.Errorf("%q was accepted as a token", bad)
-		}
-	}
 	log := newUsageList(250)
-	h := hookFor(log, "http://receiver.test", time.Hour)
-	var err error
-	if h.token, err = read("om_1\n"); err != nil {
-		t.Fatal(err)
-	}
+	h := senderFor(log, "http://receiver.test", time.Hour)
+	h.token = "om_1"
 	h.client.Transport = roundTrip(func(r *http.Request) (*http.Response, error) {
 		var events []api.UsageEvent
 		if err := json.NewDecoder(r.Body).Decode(&events); err != nil || len(events) > 100 || r.Header.Get("Authorization") != "Bearer om_1" {
@@ -83,10 +66,10 @@ func TestWebhooksHonorRetryAfter(t *testing.T) {
 	t.Parallel()
 	for value, want := range map[string]struct{ usage, event time.Duration }{
 		"30":                            {30 * time.Second, 30 * time.Second},
-		"Sat, 01 Jan 2000 00:05:01 GMT": {5 * time.Minute, hookRetryAfter}, // the first attempt is at 00:00:01
-		"99999999999999999999":          {usageRetryAfter, hookRetryAfter},
-		"0":                             {2 * usageLook, hookInterval},
-		"soon":                          {2 * usageLook, hookInterval},
+		"Sat, 01 Jan 2000 00:05:01 GMT": {5 * time.Minute, eventRetryAfter}, // the first attempt is at 00:00:01
+		"99999999999999999999":          {usageRetryAfter, eventRetryAfter},
+		"0":                             {2 * usagePollInterval, eventBackoff},
+		"soon":                          {2 * usagePollInterval, eventBackoff},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			gap := func(client *http.Client, run func(context.Context)) time.Duration {
@@ -102,12 +85,12 @@ func TestWebhooksHonorRetryAfter(t *testing.T) {
 				run(ctx)
 				return attempts[1].Sub(attempts[0])
 			}
-			events := newWebhook("http://receiver.test", nil, slog.New(slog.DiscardHandler))
-			records := hookFor(newUsageList(1), "http://receiver.test", time.Hour)
-			records.look = usageLook
+			events := NewEventSender("http://receiver.test", nil, slog.New(slog.DiscardHandler))
+			records := senderFor(newUsageList(1), "http://receiver.test", time.Hour)
+			records.pollInterval = usagePollInterval
 			done := make(chan time.Duration)
 			go func() { done <- gap(events.client, func(ctx context.Context) { events.deliver(ctx, api.Event{}) }) }()
-			if usage, event := gap(records.client, records.run), <-done; usage != want.usage || event != want.event {
+			if usage, event := gap(records.client, records.Run), <-done; usage != want.usage || event != want.event {
 				t.Errorf("Retry-After: %s: waited %v for usage and %v for events, want %+v", value, usage, event, want)
 			}
 		})

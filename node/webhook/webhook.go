@@ -1,4 +1,6 @@
-package node
+// Package webhook delivers quota events and usage records to the operator's HTTP endpoints. Requests are
+// optionally signed with HMAC-SHA256, and failed ones are retried with exponential backoff.
+package webhook
 
 import (
 	"bytes"
@@ -6,17 +8,21 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/url"
 	"strconv"
 	"time"
+
+	"github.com/tollgate/tollgate/node/admin/api"
 )
 
-// restTimeout limits the time for the body of a response.
-const restTimeout = time.Second
+// drainTimeout limits the time for the body of a response.
+const drainTimeout = time.Second
 
 // receiver is a server of the user that gets events.
 type receiver struct {
@@ -26,27 +32,6 @@ type receiver struct {
 	// token is sent as a bearer token unless it is empty.
 	token  string
 	client *http.Client
-}
-
-// signingKey reads the key in the file of a setting; nil if there is no file.
-func signingKey(setting, file string) ([]byte, error) {
-	if file == "" {
-		return nil, nil
-	}
-	raw, err := ReadSecretFile(file, maxTokenFileBytes)
-	if err != nil {
-		return nil, fmt.Errorf("--%s %w", setting, err)
-	}
-	return bytes.TrimSpace(raw), nil
-}
-
-// bearerToken reads the token in the file of a setting. It returns "" if there is no file.
-func bearerToken(setting, file string) (string, error) {
-	token, err := signingKey(setting, file)
-	if err == nil && file != "" && (len(token) == 0 || bytes.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' })) {
-		err = fmt.Errorf("--%s %s: must contain only the token, without \"Bearer\", spaces or further lines", setting, file)
-	}
-	return string(token), err
 }
 
 // statusError is a response that does not confirm a request.
@@ -111,7 +96,7 @@ func (r receiver) post(ctx context.Context, contentType string, body []byte) err
 	}
 	defer resp.Body.Close()
 	// Only a connection whose response was read serves the next request. The status counts, whatever follows.
-	defer time.AfterFunc(restTimeout, cancel).Stop()
+	defer time.AfterFunc(drainTimeout, cancel).Stop()
 	_, _ = io.Copy(io.Discard, io.LimitReader(resp.Body, 64<<10))
 	switch resp.StatusCode / 100 {
 	case 2:
@@ -120,4 +105,79 @@ func (r receiver) post(ctx context.Context, contentType string, body []byte) err
 		return fmt.Errorf("it answers %d, and the node follows no redirect: set the URL to which this one leads", resp.StatusCode)
 	}
 	return &statusError{resp.StatusCode, parseRetryAfter(resp.Header.Get("Retry-After"))}
+}
+
+const (
+	// eventQueue is the number of events that can wait for delivery.
+	eventQueue = 1024
+	// eventTimeout limits an attempt to deliver an event, and eventAttempts the number of attempts.
+	// The first pause between them is eventBackoff, and each further one is twice as long.
+	eventTimeout  = 5 * time.Second
+	eventAttempts = 5
+	eventBackoff  = 500 * time.Millisecond
+	// eventRetryAfter is the longest Retry-After that the node honors, because later events wait in a bounded queue.
+	eventRetryAfter = time.Minute
+)
+
+// EventSender delivers events to a URL, one at a time.
+type EventSender struct {
+	receiver
+	logger *slog.Logger
+	queue  chan api.Event
+	pause  time.Duration
+}
+
+// NewEventSender returns a sender that signs its requests with key, unless key is empty. Call Run to start it.
+func NewEventSender(url string, key []byte, logger *slog.Logger) *EventSender {
+	return &EventSender{
+		receiver: newReceiver(url, key, eventTimeout), logger: logger, queue: make(chan api.Event, eventQueue), pause: eventBackoff,
+	}
+}
+
+// Enqueue accepts an event for delivery. It returns false if too many events wait.
+func (h *EventSender) Enqueue(e api.Event) bool {
+	select {
+	case h.queue <- e:
+		return true
+	default:
+		return false
+	}
+}
+
+// Run delivers events until ctx ends.
+func (h *EventSender) Run(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case e := <-h.queue:
+			h.deliver(ctx, e)
+		}
+	}
+}
+
+// deliver tries to deliver an event up to eventAttempts times.
+func (h *EventSender) deliver(ctx context.Context, e api.Event) {
+	body, err := json.Marshal(e)
+	if err != nil { // cannot happen: it has only plain fields
+		return
+	}
+	pause := h.pause
+	for attempt := 1; ; attempt++ {
+		if err = h.post(ctx, "application/json", body); err == nil || ctx.Err() != nil {
+			return
+		}
+		if attempt == eventAttempts {
+			h.logger.Error("an event was not brought to the webhook", "error", err, "attempts", attempt, "domain", e.Domain, "percent", e.Percent)
+			return
+		}
+		t := time.NewTimer(max(pause, retryAfter(err, eventRetryAfter)))
+		select {
+		case <-ctx.Done():
+			t.Stop()
+			return
+		case <-t.C:
+		}
+		pause *= 2
+	}
 }

@@ -1,4 +1,4 @@
-package node
+package webhook
 
 import (
 	"context"
@@ -20,37 +20,53 @@ const (
 	// largest number in memory.
 	usageBatch = 100
 	usageAhead = 100 * usageBatch
-	// usageLook is the time between two looks for new records. After a failure, the pause doubles up to
-	// usageInterval.
-	usageLook     = time.Second
-	usageInterval = time.Minute
+	// usagePollInterval is the time between two looks for new records. After a failure, the pause doubles up to
+	// usageMaxBackoff.
+	usagePollInterval = time.Second
+	usageMaxBackoff   = time.Minute
 	// usageRetryAfter is the longest Retry-After that the node honors, so that a wrong value cannot stop billing.
 	usageRetryAfter = time.Hour
 	// usageTimeout limits an attempt.
 	usageTimeout = 30 * time.Second
 )
 
-// usageLog is what the webhook for usage needs of the store; see store.Store.
-type usageLog interface {
+// UsageLog is what the webhook for usage needs of the store; see store.Store.
+type UsageLog interface {
 	UnsentUsage(n int) ([]usage.Record, error)
 	ConfirmUsage(ctx context.Context, last *usage.Record) error
 }
 
-// usageHook brings usage records to a URL, at least once each, in the order of the log.
-type usageHook struct {
+// UsageSender brings usage records to a URL, at least once each, in the order of the log.
+type UsageSender struct {
 	receiver
-	log          usageLog
+	log          UsageLog
 	cluster      func() string // returns the cluster's ID
 	logger       *slog.Logger
-	look         time.Duration
+	pollInterval time.Duration
 	failures     prometheus.Counter
 	failingSince prometheus.Gauge
 	fails        bool // since the newest attempt
 }
 
-func newUsageHook(to receiver, from usageLog, cluster func() string, logger *slog.Logger, reg prometheus.Registerer) *usageHook {
-	h := &usageHook{
-		receiver: to, log: from, cluster: cluster, logger: logger, look: usageLook,
+// UsageConfig configures a UsageSender.
+type UsageConfig struct {
+	URL string
+	// Key signs each request and Token is sent as a bearer token. Both are optional.
+	Key   []byte
+	Token string
+	Log   UsageLog
+	// ClusterID returns the cluster's ID, which is part of each event.
+	ClusterID func() string
+	Logger    *slog.Logger
+	Registry  prometheus.Registerer
+}
+
+// NewUsageSender returns a sender and registers its metrics. Call Run to start it.
+func NewUsageSender(cfg UsageConfig) *UsageSender {
+	to := newReceiver(cfg.URL, cfg.Key, usageTimeout)
+	to.token = cfg.Token
+	h := &UsageSender{
+		receiver: to, log: cfg.Log, cluster: cfg.ClusterID, logger: cfg.Logger, pollInterval: usagePollInterval,
 		failures: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "tollgate_usage_webhook_failures_total", Help: "Failed attempts to send usage records to --usage-webhook.",
 		}),
@@ -58,40 +74,13 @@ func newUsageHook(to receiver, from usageLog, cluster func() string, logger *slo
 			Name: "tollgate_usage_webhook_failing_since_seconds", Help: "Unix time since when --usage-webhook has confirmed no usage records, although there are some; 0 if all is well, and on nodes that do not lead.",
 		}),
 	}
-	reg.MustRegister(h.failures, h.failingSince)
+	cfg.Registry.MustRegister(h.failures, h.failingSince)
 	return h
 }
 
-// openUsageHook starts to send usage records, if there is a receiver.
-func (n *Node) openUsageHook() (func(context.Context) error, error) {
-	if n.cfg.UsageWebhook == "" {
-		return nil, nil
-	}
-	key, err := signingKey("usage-webhook-key-file", n.cfg.UsageWebhookKeyFile)
-	if err != nil {
-		return nil, err
-	}
-	to := newReceiver(n.cfg.UsageWebhook, key, usageTimeout)
-	if to.token, err = bearerToken("usage-webhook-token-file", n.cfg.UsageWebhookTokenFile); err != nil {
-		return nil, err
-	}
-	h := newUsageHook(to, n.store, n.store.ClusterID, n.cfg.Logger, n.registry)
-	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		h.run(ctx)
-	}()
-	return func(context.Context) error {
-		cancel()
-		<-done
-		return nil
-	}, nil
-}
-
-// run sends records until ctx ends.
-func (h *usageHook) run(ctx context.Context) {
-	pause, requested := h.look, time.Duration(0)
+// Run sends records until ctx ends.
+func (h *UsageSender) Run(ctx context.Context) {
+	pause, requested := h.pollInterval, time.Duration(0)
 	for {
 		t := time.NewTimer(max(pause, requested))
 		select {
@@ -105,19 +94,19 @@ func (h *usageHook) run(ctx context.Context) {
 		requested = retryAfter(err, usageRetryAfter)
 		switch {
 		case err != nil:
-			if pause = min(max(2*pause, h.look), usageInterval); ctx.Err() == nil {
+			if pause = min(max(2*pause, h.pollInterval), usageMaxBackoff); ctx.Err() == nil {
 				h.logger.Warn("usage records were not brought to --usage-webhook; the node tries again", "error", err, "pause", max(pause, requested).String())
 			}
 		case n == usageAhead: // there are more
 			pause = 0
 		default:
-			pause = h.look
+			pause = h.pollInterval
 		}
 	}
 }
 
 // note counts the result of an attempt.
-func (h *usageHook) note(err error) {
+func (h *UsageSender) note(err error) {
 	switch {
 	case err == nil:
 		h.failingSince.Set(0)
@@ -130,7 +119,7 @@ func (h *usageHook) note(err error) {
 }
 
 // sendAll sends the next records in batches, and returns their number.
-func (h *usageHook) sendAll(ctx context.Context) (int, error) {
+func (h *UsageSender) sendAll(ctx context.Context) (int, error) {
 	list, err := h.log.UnsentUsage(usageAhead)
 	if err != nil {
 		return 0, err
@@ -145,7 +134,7 @@ func (h *usageHook) sendAll(ctx context.Context) (int, error) {
 }
 
 // send sends one batch.
-func (h *usageHook) send(ctx context.Context, list []usage.Record) error {
+func (h *UsageSender) send(ctx context.Context, list []usage.Record) error {
 	events := make([]api.UsageEvent, len(list))
 	for i := range list {
 		events[i] = newUsageEvent(&list[i], h.cluster())
