@@ -16,7 +16,7 @@ import (
 	"github.com/tollgate/tollgate/node/acme"
 )
 
-// The flags for certificates that the cluster orders, and of the port for HTTP.
+// Flags for automatic certificates and the plain HTTP port.
 const (
 	flagACMEEmail  = "acme-email"
 	flagACMECA     = "acme-ca"
@@ -26,19 +26,18 @@ const (
 	flagHTTPListen = "http-listen"
 )
 
-// ACMEConfig configures how the cluster orders certificates for the hosts of live public URLs.
+// ACMEConfig configures automatic certificates for the hosts of deployed public URLs.
 type ACMEConfig struct {
-	// Email belongs to the account at the CA. Empty: the cluster orders no certificates.
+	// Email is the contact address of the ACME account. Setting it enables automatic certificates.
 	Email string
-	// CA is the URL of the ACME directory. Config has no default, so that no test orders from a
-	// real CA by mistake.
+	// CA is the ACME directory URL. It has no default here, so that a test cannot accidentally order from a
+	// real CA.
 	CA string
-	// Root is a PEM file with the CA certificates for the URL in CA. Empty: those of the system.
+	// Root is a PEM file of roots for verifying the CA's server. It defaults to the system roots.
 	Root string
-	// ExternalKeyID and ExternalKeyFile identify an account that a customer already has at the CA.
-	// Empty: the CA needs none.
+	// ExternalKeyID and ExternalKeyFile are the credentials for CAs that require external account binding.
 	ExternalKeyID, ExternalKeyFile string
-	// Pause is the time between the first failure and the next attempt; 0 is a minute.
+	// Pause is the backoff after the first failed order. It defaults to one minute.
 	Pause time.Duration
 }
 
@@ -73,7 +72,7 @@ func (c *Config) acmeProblems() (errs []error) {
 	return errs
 }
 
-// readExternalAccount reads the key of the account that the customer has at the CA.
+// readExternalAccount loads the key for external account binding.
 func (n *Node) readExternalAccount() error {
 	file := n.cfg.ACME.ExternalKeyFile
 	if file == "" {
@@ -93,7 +92,7 @@ func (n *Node) readExternalAccount() error {
 // clientsUseTLS reports whether the client port accepts only TLS.
 func (c *Config) clientsUseTLS() bool { return len(c.TLSCert) > 0 || c.ACME.Email != "" }
 
-// openCertificates starts to order certificates, if Config wants them.
+// openCertificates starts ordering certificates if ACME is enabled.
 func (n *Node) openCertificates() (func(context.Context) error, error) {
 	if n.cfg.ACME.Email == "" {
 		return nil, nil
@@ -112,7 +111,7 @@ func (n *Node) openCertificates() (func(context.Context) error, error) {
 	}, nil
 }
 
-// hasCertificate reports whether a file of --tls-cert has a certificate for the host.
+// hasCertificate reports whether a --tls-cert file covers the host.
 func (n *Node) hasCertificate(host string) bool {
 	c := n.secrets.clients.Load()
 	if c == nil {
@@ -126,12 +125,12 @@ func (n *Node) hasCertificate(host string) bool {
 	return false
 }
 
-// chooseCertificate adds the certificates that the cluster has ordered to c, which has those of
-// files. If a file has a certificate for a name, the file is used. A client without a server name,
-// or with an unknown one, gets the first file. Without files, it gets a TLS alert.
+// chooseCertificate makes c serve ACME certificates as well as those it loaded from files, which take
+// precedence. A client that sends no server name, or an unknown one, gets the first file's certificate, or a
+// TLS alert if there are no files.
 func (n *Node) chooseCertificate(c *tls.Config) {
 	files := c.Certificates
-	c.NextProtos = append(c.NextProtos, acme.Protocol) // after the protocols of ordinary clients
+	c.NextProtos = append(c.NextProtos, acme.Protocol) // lowest preference
 	c.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		if !acme.IsChallenge(hello) {
 			for i := range files {
@@ -149,7 +148,7 @@ func (n *Node) chooseCertificate(c *tls.Config) {
 
 var errWildcard = errors.New("the cluster can order no certificate for a wildcard: give the nodes one with --" + flagClientCert)
 
-// checkPublicHost returns why the host of a public URL cannot get a certificate.
+// checkPublicHost returns an error if a public URL's host cannot get a certificate.
 func (n *Node) checkPublicHost(host string) error {
 	if n.cfg.ACME.Email != "" && host[0] == '*' && !n.hasCertificate("any"+host[1:]) {
 		return errWildcard
@@ -157,7 +156,7 @@ func (n *Node) checkPublicHost(host string) error {
 	return nil
 }
 
-// certificates returns the certificates that this node shows to others now.
+// certificates returns the certificates that this node currently presents.
 func (n *Node) certificates() (list []cluster.Certificate) {
 	add := func(use, domain, file string, cert *tls.Certificate) {
 		if cert != nil && cert.Leaf != nil {
@@ -174,7 +173,7 @@ func (n *Node) certificates() (list []cluster.Certificate) {
 			list = append(list, cluster.Certificate{Use: cluster.CertificateClients, Names: []string{s.Host}, Ends: s.Ends, Issuer: s.Issuer, Renews: s.Renews})
 		}
 	}
-	if c := n.secrets.limits.Load(); c != nil { // for clients of the rate limit service
+	if c := n.secrets.limits.Load(); c != nil { // the rate limit service
 		add(cluster.CertificateClients, "", n.cfg.RateLimit.TLSCert, &c.Certificates[0])
 	}
 	add(cluster.CertificateAdmin, "", n.cfg.AdminTLSCert, n.secrets.certificate.Load())
@@ -186,7 +185,7 @@ func (n *Node) certificates() (list []cluster.Certificate) {
 	return list
 }
 
-// standings returns the state of the certificates that the cluster orders.
+// standings returns the status of each ACME certificate.
 func (n *Node) standings() []acme.Standing {
 	if ordered := n.ordered.Load(); ordered != nil {
 		return ordered.Standings()
@@ -194,7 +193,7 @@ func (n *Node) standings() []acme.Standing {
 	return nil
 }
 
-// namesOf returns the names and IP addresses of a certificate.
+// namesOf returns a certificate's DNS names and IP addresses.
 func namesOf(leaf *x509.Certificate) []string {
 	names := append([]string{}, leaf.DNSNames...)
 	for _, ip := range leaf.IPAddresses {
@@ -209,20 +208,19 @@ func namesOf(leaf *x509.Certificate) []string {
 var certificateEnds = prometheus.NewDesc("tollgate_certificate_ends_seconds",
 	"Unix time at which a certificate of a file ends, or of a document: use is clients, admin or backend.", []string{"use", "domain", "file"}, nil)
 
-// certificateMetrics reports when the certificates end that people must renew. It implements
-// prometheus.Collector.
+// certificateMetrics exports the expiry times of certificates that must be renewed manually.
 type certificateMetrics struct{ *Node }
 
 // Describe implements prometheus.Collector.
 func (certificateMetrics) Describe(ch chan<- *prometheus.Desc) { ch <- certificateEnds }
 
-// Collect implements prometheus.Collector. If a domain has several certificates, it reports the one
-// that ends first.
+// Collect implements prometheus.Collector. For an API with several certificates, it reports the earliest
+// expiry.
 func (m certificateMetrics) Collect(ch chan<- prometheus.Metric) {
 	type key struct{ use, domain, file string }
 	ends := map[key]float64{}
 	for _, c := range m.certificates() {
-		if c.File == "" && c.Domain == "" { // the cluster renews it
+		if c.File == "" && c.Domain == "" { // renewed automatically
 			continue
 		}
 		k, at := key{c.Use, c.Domain, c.File}, float64(c.Ends.Unix())

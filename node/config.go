@@ -26,7 +26,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// Flags for the certificates of the admin port and the client port, and for trusted proxies.
+// Flags for TLS on the admin and client ports, and for trusted proxies.
 const (
 	flagTLSCert        = "admin-tls-cert"
 	flagTLSKey         = "admin-tls-key"
@@ -36,137 +36,126 @@ const (
 	flagTrustedProxies = "trusted-proxies"
 )
 
-// Config configures a node. Each optional field says what its zero value means. Settings has the
-// defaults and limits.
+// Config configures a node. A zero duration, count or size selects the default. See Settings for the defaults
+// and allowed ranges.
 type Config struct {
-	// ID is the permanent name of the node in the cluster: 1 to 64 characters of A-Z a-z 0-9 . _ -.
+	// ID is the node's permanent name in the cluster: 1 to 64 characters from A-Z a-z 0-9 . _ -.
 	ID string
-	// DataDir is the directory for the state of the node. It is created if it is missing.
+	// DataDir is the directory that stores the node's state. It is created if necessary.
 	DataDir string
-	// Listen is the host:port for clients, Admin the one for the admin API, and Cluster the one for
-	// other nodes. Port 0 selects a free port.
+	// Listen, Admin and Cluster are the host:port addresses for clients, the admin API and other nodes. Port 0
+	// selects a free port.
 	Listen, Admin, Cluster string
-	// AdvertiseListen, AdvertiseAdmin and AdvertiseCluster are the addresses of these ports for
-	// others. Empty: the same.
+	// AdvertiseListen, AdvertiseAdmin and AdvertiseCluster are the addresses at which others reach those ports.
+	// They default to the listen addresses.
 	AdvertiseListen, AdvertiseAdmin, AdvertiseCluster string
-	// Bootstrap creates a new cluster, unless DataDir has state. Together with Join, one of the
-	// nodes creates the cluster: the one with the smallest ID, as soon as all nodes answer and none
-	// has state.
+	// Bootstrap creates a new cluster unless DataDir already contains state. If Join is also set, the node with
+	// the smallest ID creates the cluster once every node has confirmed that it has no state.
 	Bootstrap bool
-	// FoundingWait is how long the node listens before it creates a cluster. Meanwhile, members of
-	// an existing cluster could claim it. 0 is the default.
+	// FoundingWait is how long the node listens before it creates a cluster, which gives an existing cluster
+	// time to contact it.
 	FoundingWait time.Duration
-	// DiskTimeout limits a write to DataDir while this node leads. The node then ends, so that
-	// another one can lead. 0 is the default.
+	// DiskTimeout is the timeout for a write to DataDir on the leader. A leader that exceeds it exits so that
+	// another node can take over.
 	DiskTimeout time.Duration
-	// ElectionTimeout is how long a follower waits for the leader before it starts an election; 0
-	// is the default. Without a leader, the cluster may decide no quotas for up to three timeouts.
-	// All nodes need the same value.
+	// ElectionTimeout is how long a follower waits to hear from the leader before it starts an election. Losing
+	// the leader can stall quota decisions for up to three times this long. It must be the same on all nodes.
 	ElectionTimeout time.Duration
-	// Join are admin URLs of members. The node tries them in turn until one adds it to the cluster.
-	// A node that is already a member needs none.
+	// Join lists the admin URLs of members. The node tries each until one adds it to the cluster. An existing
+	// member does not need it.
 	Join []string
-	// Nonvoter makes the node a member without a vote.
+	// Nonvoter makes the node join as a non-voting member.
 	Nonvoter bool
-	// ClusterKey is the secret of all nodes, with at least pki.MinKeyLength characters. The
-	// certificates of the nodes come from it, and the admin API then always uses TLS. Without a
-	// key, the cluster port must stay on loopback. While the key changes, the field has two lines:
-	// the new key, which the node uses, and the old key, which it still accepts.
+	// ClusterKey is the secret shared by all nodes, at least pki.MinKeyLength characters long. Node
+	// certificates are derived from it, and setting it enables TLS on the admin API. Without it, the cluster
+	// port must listen on loopback. During a key rotation it has two lines: the new key, which the node uses,
+	// and the old key, which it still accepts.
 	ClusterKey string
-	// Token is the single secret of earlier releases, with at least pki.MinKeyLength characters, or
-	// empty. Without ClusterKey, it is the key of the cluster, and the admin port uses plain HTTP
-	// unless AdminTLSCert is set. Without AdminTokenFile, it is the token of an administrator.
+	// Token is the optional legacy shared secret, at least pki.MinKeyLength characters long. If ClusterKey is
+	// empty, Token serves as the cluster key, but the admin port uses plain HTTP unless AdminTLSCert is set. If
+	// AdminTokenFile is empty, it also serves as an admin token.
 	Token string
-	// AdminTokenFile contains the tokens of the admin API (admin.ParseTokens). The node reads the
-	// file again when it changes. Without the file, everybody is an administrator, and the admin
-	// API must stay on loopback.
+	// AdminTokenFile lists the admin API tokens (see admin.ParseTokens) and is reloaded when it changes.
+	// Without it, the admin API is unauthenticated and must listen on loopback.
 	AdminTokenFile string
-	// AdminTLSCert and AdminTLSKey are PEM files for the admin port. The node reads them again when
-	// they change. Without them, the certificate comes from ClusterKey. Without that, the port uses
-	// plain HTTP.
+	// AdminTLSCert and AdminTLSKey are PEM files for the admin port, reloaded when they change. By default the
+	// certificate is derived from ClusterKey. If that is also empty, the port uses plain HTTP.
 	AdminTLSCert, AdminTLSKey string
-	// AdminCA is a PEM file with the CA certificates for the URLs in Join. Without the file, the
-	// node trusts certificates that belong to ClusterKey. Without that, it trusts those of the
-	// system.
+	// AdminCA is a PEM file of roots for verifying the URLs in Join. By default the node trusts certificates
+	// derived from ClusterKey, or the system roots if there is no key.
 	AdminCA string
-	// QuotaWait limits the wait for a quota decision. The call then gets 50300. 0 is the default.
+	// QuotaWait is how long a request waits for a quota decision before it fails with HTTP 503 (error 50300).
 	QuotaWait time.Duration
-	// LeaseTime is how long nodes may spend leased units near the end of a quota, while this node
-	// leads; 0 is the default. In windows shorter than ten leases, a lease lasts a tenth of the
-	// window.
+	// LeaseTime is the lease duration when a quota is nearly exhausted. Only the leader's value is used. A
+	// lease never lasts more than a tenth of the window.
 	LeaseTime time.Duration
-	// LongLeaseTime is the same far from the end of a quota. 0 is the default. A value below
-	// LeaseTime counts as LeaseTime.
+	// LongLeaseTime is the lease duration when plenty of quota remains. It is raised to LeaseTime if it is
+	// shorter.
 	LongLeaseTime time.Duration
-	// MinLease is the smallest lease in units; 0 is the default. If the share of a node is smaller,
-	// the log decides each call.
+	// MinLease is the smallest lease, in units. When a node's share is smaller, each request is decided through
+	// the Raft log.
 	MinLease int
-	// LameDuck is how long a node still serves after it was told to stop. Meanwhile, /readyz
-	// reports that it is not ready, so that load balancers notice. The limit is MaxLameDuck.
+	// LameDuck is how long a stopping node keeps serving while /readyz fails, which gives load balancers time
+	// to notice. It must not exceed MaxLameDuck.
 	LameDuck time.Duration
-	// DrainTimeout is how long the node then waits for running calls; 0 is the default.
+	// DrainTimeout is how long the node waits for in-flight requests after the lame-duck period.
 	DrainTimeout time.Duration
-	// TLSCert and TLSKey are PEM files for the client port, in the same order. The node reads them
-	// again when they change. Clients that ask for an unknown name get the first certificate.
-	// Without files, the port uses plain HTTP.
+	// TLSCert and TLSKey are matching lists of PEM files for the client port, reloaded when they change. The
+	// first certificate is the fallback for unknown server names. If they are empty, the port uses plain HTTP.
 	TLSCert, TLSKey []string
-	// ClientCA is a PEM file with the CA certificates for client certificates. Empty: the node asks
-	// for none.
+	// ClientCA is a PEM file of roots for verifying client certificates. If it is empty, none are requested.
 	ClientCA string
-	// ACME makes the cluster order certificates. The client port then accepts only TLS.
+	// ACME enables automatic certificates, which makes the client port TLS-only.
 	ACME ACMEConfig
-	// HTTPListen is the host:port that redirects clients to https and answers the challenges of a
-	// CA. Empty: there is no such port.
+	// HTTPListen is an optional host:port that redirects to HTTPS and serves ACME challenges.
 	HTTPListen string
-	// RateLimit configures the ports of the rate limit service.
+	// RateLimit configures the rate limit service.
 	RateLimit RateLimitConfig
-	// Links connect the cluster to other regions.
+	// Links configures the connections to other regions.
 	Links LinkConfig
-	// TrustedProxies are addresses and subnets of proxies that may tell who the client is. Validate
+	// TrustedProxies lists the addresses and subnets of proxies that may report the client's address. Validate
 	// copies them to DataPlane.
 	TrustedProxies []string
-	// UpstreamCA is a PEM file with the CA certificates for https backends and Pre APIs. Empty:
-	// those of the system.
+	// UpstreamCA is a PEM file of roots for verifying HTTPS backends and Pre APIs. It defaults to the system
+	// roots.
 	UpstreamCA string
-	// LogStore is the store.Engine of the log. Empty: the engine that has the log now.
+	// LogStore selects the store.Engine for the Raft log. If it is empty, the log keeps its current engine.
 	LogStore string
-	// AccessLog is the path of the access log. accesslog.Stdout is standard output. Empty or "off":
-	// there is no log.
+	// AccessLog is the access log's path, or accesslog.Stdout for standard output. An empty string or "off"
+	// disables the log.
 	AccessLog string
-	// AccessLogTo replaces AccessLog, if it is not nil. Its Write is called once at a time.
+	// AccessLogTo, if set, overrides AccessLog. Its Write method is never called concurrently.
 	AccessLogTo io.Writer
-	// StatsMaxBytes limits the statistics file in DataDir; 0 is the default.
+	// StatsMaxBytes caps the size of the statistics file in DataDir.
 	StatsMaxBytes int64
-	// UsageDays is how many days the node keeps usage records; 0 is the default.
+	// UsageDays is the retention period for usage records.
 	UsageDays int
-	// EventWebhook is the URL that receives events, such as alerts of quotas. Empty: there is none.
-	// EventWebhookKeyFile contains the key that signs them. Empty: they are not signed.
+	// EventWebhook is an optional URL that receives events such as quota alerts. If EventWebhookKeyFile is set,
+	// requests are signed with the key in that file.
 	EventWebhook, EventWebhookKeyFile string
-	// UsageWebhook and UsageWebhookKeyFile are the same for usage records.
+	// UsageWebhook and UsageWebhookKeyFile do the same for usage records.
 	UsageWebhook, UsageWebhookKeyFile string
-	// UsageWebhookTokenFile contains the bearer token for UsageWebhook. Empty: no token is sent.
+	// UsageWebhookTokenFile optionally contains a bearer token for UsageWebhook.
 	UsageWebhookTokenFile string
-	// OTLPEndpoint is the URL of the collector for traces. Empty: there are no traces. TraceRatio
-	// is the part of new traces that the node records, from 0 to 1.
+	// OTLPEndpoint is the trace collector's URL. Setting it enables tracing. TraceRatio is the fraction of new
+	// traces to sample, from 0 to 1.
 	OTLPEndpoint string
 	TraceRatio   float64
-	// Version is the version of the program, for metrics and traces.
+	// Version is the program version reported in metrics and traces.
 	Version string
-	// DataPlane has the limits for clients, backends and Pre APIs. The node sets all other fields
-	// of DataPlane.
+	// DataPlane sets the limits for clients, backends and Pre APIs. The node fills in its other fields.
 	DataPlane proxy.Config
-	// Logger receives messages for operators; nil discards them.
+	// Logger receives the node's log messages. If it is nil, they are discarded.
 	Logger *slog.Logger
-	// Network connects the node to others; nil is TCP. Tests use it to cut nodes off.
+	// Network defaults to TCP. Tests replace it to simulate partitions.
 	Network cluster.Network
-	// CheckpointEvery is the time between two comparisons of all replicas while this node leads; 0
-	// is 30 s. Tests use less.
+	// CheckpointEvery is how often the leader checks that all replicas agree. It defaults to 30 seconds.
 	CheckpointEvery time.Duration
-	// Clock returns the time; nil is time.Now. Tests use it for nodes with a wrong clock.
+	// Clock defaults to time.Now. Tests replace it to simulate clock skew.
 	Clock func() time.Time
 }
 
-// Validate adds the defaults. It returns all mistakes at once, each with its flag.
+// Validate fills in the defaults and returns all validation errors together, each naming its flag.
 func (c *Config) Validate() error {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -220,7 +209,7 @@ func (c *Config) Validate() error {
 	}
 	if c.OTLPEndpoint != "" {
 		if err := tracing.CheckEndpoint(c.OTLPEndpoint); err != nil {
-			bad("--otlp-endpoint: %w", err) // without the URL, which may contain a password
+			bad("--otlp-endpoint: %w", err) // omit the URL, which may contain a password
 		}
 	}
 	if (c.AdminTLSCert == "") != (c.AdminTLSKey == "") {
@@ -234,8 +223,7 @@ func (c *Config) Validate() error {
 	return errors.Join(append(errs, c.addressProblems()...)...)
 }
 
-// clientProblems returns the mistakes in the settings of the client port. It copies the trusted
-// proxies to DataPlane.
+// clientProblems validates the client port settings and copies the trusted proxies to DataPlane.
 func (c *Config) clientProblems() (errs []error) {
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	if certs, keys := len(c.TLSCert), len(c.TLSKey); certs != keys {
@@ -259,13 +247,13 @@ func (c *Config) clientProblems() (errs []error) {
 	return errs
 }
 
-// addressProblems returns the mistakes in the addresses. An address is wrong if nobody can use it,
-// or if others can reach it although the secret for it is missing.
+// addressProblems validates the addresses. It rejects unusable ones, and ports that are exposed to the network
+// without the secret that protects them.
 func (c *Config) addressProblems() (errs []error) {
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	for _, a := range []struct {
 		flag, listen, advertise string
-		missing                 string // the secrets that the port lacks
+		missing                 string // flags required before the port may be exposed
 	}{
 		{"listen", c.Listen, c.AdvertiseListen, ""},
 		{"admin", c.Admin, c.AdvertiseAdmin, c.missingForAdmin()},
@@ -289,11 +277,10 @@ func (c *Config) addressProblems() (errs []error) {
 	return errs
 }
 
-// missingForAdmin returns the flags that are missing if others can reach the admin port.
+// missingForAdmin returns the flags that must be set before the admin port may be exposed.
 func (c *Config) missingForAdmin() string {
 	var missing []string
-	// Clusters with the single secret of earlier releases may use this port without TLS, and must
-	// still start.
+	// Clusters that use the legacy token may expose this port without TLS, and they must still start.
 	if c.nodesSecret() == "" && c.AdminTLSCert == "" {
 		missing = append(missing, "--"+ClusterKeyFile)
 	}
@@ -303,7 +290,7 @@ func (c *Config) missingForAdmin() string {
 	return strings.Join(missing, " and ")
 }
 
-// missingForCluster returns the flag that is missing if others can reach the cluster port.
+// missingForCluster returns the flag that must be set before the cluster port may be exposed.
 func (c *Config) missingForCluster() string {
 	if c.nodesSecret() == "" {
 		return "--" + ClusterKeyFile
@@ -311,11 +298,9 @@ func (c *Config) missingForCluster() string {
 	return ""
 }
 
-// nodesSecret returns the secret from which the certificates of the nodes come. Empty: they have
-// none.
+// nodesSecret returns the secret from which node certificates are derived, if any.
 func (c *Config) nodesSecret() string { return cmp.Or(c.ClusterKey, c.Token) }
 
-// adminScheme returns the URL scheme of the admin API.
 func (c *Config) adminScheme() string {
 	if c.ClusterKey != "" || c.AdminTLSCert != "" {
 		return "https"
@@ -330,8 +315,7 @@ func (c *Config) leases() quota.Params {
 	}
 }
 
-// reachable reports whether others could connect to an address to listen on. The port does not
-// matter.
+// reachable reports whether other machines could dial the host of a listen address.
 func reachable(listen string) bool {
 	host, _, err := net.SplitHostPort(listen)
 	return err == nil && cluster.CheckAddress(net.JoinHostPort(host, "1")) == nil
@@ -355,8 +339,8 @@ func loopback(addr string) bool {
 	return host == "localhost" || err == nil && ip.IsLoopback()
 }
 
-// Check finds mistakes in the settings and their files, without starting a node. It adds the
-// defaults to cfg and writes nothing.
+// Check validates the settings and the files they name without starting a node. It fills in cfg's defaults and
+// writes nothing to disk.
 func Check(cfg *Config) error {
 	if err := cfg.Validate(); err != nil {
 		return err
@@ -365,8 +349,8 @@ func Check(cfg *Config) error {
 	return n.loadSecrets()
 }
 
-// ParseOptions returns the options for new documents. They include the checks of the data plane, so
-// that it can serve every accepted document.
+// ParseOptions returns the options for parsing a new API spec. They include the data plane's own checks, so
+// that any spec that is accepted can also be served.
 func ParseOptions() catalog.ParseOptions {
 	return catalog.ParseOptions{
 		New: true, Advise: true,

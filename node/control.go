@@ -17,7 +17,7 @@ import (
 	"github.com/tollgate/tollgate/store/usage"
 )
 
-// control implements admin.Control: it is all that the admin API can do with the node.
+// control implements admin.Control, the admin API's only access to the node.
 type control struct{ n *Node }
 
 // Cluster implements admin.Control.
@@ -27,7 +27,7 @@ func (c control) Cluster(ctx context.Context) api.ClusterStatus {
 
 // Join implements admin.Control.
 func (c control) Join(ctx context.Context, m store.Member) error {
-	_, known := c.n.store.Members()[m.ID] // members also call Join when they start again
+	_, known := c.n.store.Members()[m.ID] // members also call Join after a restart
 	err := c.n.cluster.Join(ctx, m)
 	if err == nil && !known {
 		c.audit(ctx, store.ActionJoin, m.ID)
@@ -37,7 +37,7 @@ func (c control) Join(ctx context.Context, m store.Member) error {
 
 // Leave implements admin.Control.
 func (c control) Leave(ctx context.Context, id string) error {
-	if id == c.n.cfg.ID { // before it leaves: afterwards, this node can propose nothing
+	if id == c.n.cfg.ID { // audit first, because a node that has left cannot propose
 		c.audit(ctx, store.ActionLeave, id)
 		return c.n.cluster.Leave(ctx, id)
 	}
@@ -105,8 +105,8 @@ func (c control) DeleteDomain(ctx context.Context, key string, limit catalog.Pre
 	return err
 }
 
-// change changes the domains. If the live documents change, it waits until the members serve them.
-// Members that do not answer are in Saved.Pending.
+// change applies a catalog command. If live is set, it also waits until the members serve the result, and lists
+// those that don't respond in Saved.Pending.
 func (c control) change(ctx context.Context, cmd catalog.Command, live bool) (admin.Saved, error) {
 	note := cmd.By.Note
 	cmd.By = admin.Origin(ctx)
@@ -168,7 +168,7 @@ func (c control) AdjustQuota(ctx context.Context, t quota.Target, value []byte, 
 	return c.changeWindow(ctx, store.Command{Kind: store.KindAdjust, Target: t, Add: add}, value)
 }
 
-// changeWindow changes a running window. It waits until the members that answer have applied the
+// changeWindow resets or adjusts the current window, and waits until all reachable members have applied the
 // change.
 func (c control) changeWindow(ctx context.Context, cmd store.Command, value []byte) error {
 	if _, err := c.n.cluster.Refresh(ctx); err != nil {
@@ -241,8 +241,8 @@ func (c control) Restore(ctx context.Context, b *store.Restorable) (uint64, []st
 	return done.Index, c.n.cluster.AwaitServed(ctx, done.Index), nil
 }
 
-// audit writes to the audit log what an administrator did. If this fails, only a warning appears:
-// the action itself has succeeded.
+// audit records an admin action in the audit log. A failure is only logged, because the action itself has
+// already succeeded.
 func (c control) audit(ctx context.Context, action, of string) {
 	if c.n.store.Level() < store.Level3 {
 		return
@@ -283,7 +283,7 @@ func (c control) ChangeConsumer(ctx context.Context, change catalog.ConsumerComm
 	if _, err := c.Domain(ctx, change.Domain); err != nil {
 		return err
 	}
-	if c.n.store.Level() < store.Level6 { // members could not read what is to stay as it is
+	if c.n.store.Level() < store.Level6 { // older members cannot decode a partial update
 		change = change.Whole(c.n.store.ConsumerOf(change.Domain, change.ID))
 	}
 	done, err := c.n.cluster.Apply(ctx, store.Command{Kind: store.KindConsumer, Consumer: change, By: admin.Origin(ctx)})
@@ -337,8 +337,8 @@ func (c control) MoveConsumers(ctx context.Context, domain, product string) (mov
 		return moved, nil, err
 	}
 	// A node that has not applied the move does not count requests against the product, so the counts are not
-	// carried over while such a node is serving. A silent node can only spend its leases, which count as used.
-	// Waiting for it would leave the consumers with an unused quota for as long as it is down.
+	// carried over while such a node is serving. An unreachable node can only spend its leases, which already
+	// count as used. Waiting for it would give the consumers a fresh quota for as long as it is down.
 	late = c.n.cluster.AwaitServed(ctx, index)
 	silent := c.n.cluster.RecallLeases(ctx, domain, product)
 	if slices.ContainsFunc(late, func(id string) bool { return !slices.Contains(silent, id) }) {
@@ -368,8 +368,8 @@ func (c control) Explain(ctx context.Context, r proxy.ExplainRequest) (proxy.Exp
 	return c.n.proxy.Explain(r), nil
 }
 
-// counters implements plugin.Counters. Without a leader, it soon returns an error, so that the rest
-// of the explanation does not wait.
+// counters implements plugin.Counters. It uses a short timeout so that a missing leader does not delay the rest
+// of the explanation.
 func (c control) counters(ctx context.Context, key string, caller func(quota.By) []byte) (now int64, list []quota.Reading, err error) {
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
@@ -450,14 +450,14 @@ func (c control) Usage(ctx context.Context, q usage.Query, by usage.Group, zone 
 	if err != nil {
 		return usage.Sums{}, false, err
 	}
-	// Both are checked before the sum, which would otherwise miss what arrives in between without a warning.
+	// Check both before summing. Otherwise a record that arrived in between would be omitted without a warning.
 	pending := c.n.store.UsagePending(q, now)
 	_, missing := c.n.store.Usage().Missing()
 	sums, err := c.n.store.UsageSum(q, by, zone)
 	if err != nil {
 		return usage.Sums{}, false, err
 	}
-	if _, known := c.n.store.Domain(q.Domain); !known && len(sums.Groups) == 0 && !pending { // a deleted domain has records
+	if _, known := c.n.store.Domain(q.Domain); !known && len(sums.Groups) == 0 && !pending { // a deleted API may still have records
 		return usage.Sums{}, false, catalog.ErrNotFound
 	}
 	sums.Pending = pending

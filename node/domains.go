@@ -18,19 +18,17 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// domains gives the live documents to the proxy and to the rate limit service.
+// domains publishes the deployed APIs to the proxy and the rate limit service.
 type domains struct {
 	store  *store.Store
 	proxy  *proxy.Proxy
 	limits *ratelimit.Service
 	logger *slog.Logger
-	// published is the index up to which the proxy serves the log.
+	// published is the latest log index that the proxy's routes reflect.
 	published store.Progress
-	// served has the documents of the last call of Publish, by key. A deploy then parses only one
-	// document.
+	// served caches the published APIs by name, so that a deploy only parses the spec that changed.
 	served map[string]proxy.Deployment
-	// unreadable has the names of domains that are not served, because this release cannot read
-	// their live documents.
+	// unreadable lists the APIs that are not served because this release cannot parse their specs.
 	unreadable atomic.Pointer[string]
 }
 
@@ -38,7 +36,7 @@ func newDomains(s *store.Store, p *proxy.Proxy, limits *ratelimit.Service, logge
 	return &domains{store: s, proxy: p, limits: limits, logger: logger, served: map[string]proxy.Deployment{}}
 }
 
-// openDomains starts to give the live documents to the proxy.
+// openDomains starts the goroutine that publishes each deploy.
 func (n *Node) openDomains() (func(context.Context) error, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -61,11 +59,10 @@ func (d *domains) run(ctx context.Context) {
 	}
 }
 
-// publish gives the live documents to the proxy. If this release cannot read a document, the proxy
-// keeps the one before. This can happen although documents are checked at the import, because
-// another release may have checked them.
+// publish passes the deployed APIs to the proxy. Specs are validated on import, but possibly by a different
+// release, so parsing can still fail here. In that case the previous revision keeps serving.
 func (d *domains) publish() {
-	index := d.store.Applied() // read first: the proxy then serves at least this index
+	index := d.store.Applied() // read first, so that the published state is at least this recent
 	live := d.store.Deployed()
 	served := make(map[string]proxy.Deployment, len(live))
 	set := make([]proxy.Deployment, 0, len(live))
@@ -103,8 +100,8 @@ func (d *domains) publish() {
 	d.published.Reach(index)
 }
 
-// problem returns why this node must get no requests. If it does not serve a domain, its clients
-// get 40400, while other nodes serve the domain.
+// problem returns the reason this node should receive no traffic, if any. A node that cannot serve an API would
+// respond with HTTP 404 (error 40400) while other nodes serve it normally.
 func (d *domains) problem() string {
 	if names := d.unreadable.Load(); names != nil && *names != "" {
 		return "this release cannot read the live documents of " + *names + ": the log says why; run the release that the other nodes run"
@@ -112,7 +109,7 @@ func (d *domains) problem() string {
 	return ""
 }
 
-// parseStored parses the document of a revision.
+// parseStored parses a stored revision's spec.
 func parseStored(r *catalog.Revision) (*catalog.Document, error) {
 	stored, err := r.JSON()
 	if err != nil {
@@ -121,26 +118,26 @@ func parseStored(r *catalog.Revision) (*catalog.Document, error) {
 	return catalog.Parse(stored, catalog.ParseOptions{})
 }
 
-// await waits until the proxy serves everything that was deployed up to index.
+// await waits until the proxy serves every deploy up to index.
 func (d *domains) await(ctx context.Context, index uint64) error {
 	if err := d.store.WaitApplied(ctx, index); err != nil {
 		return err
 	}
-	// After DeployedIndex, no document has changed, so published may stay there.
+	// Nothing was deployed after DeployedIndex, so published may never advance beyond it.
 	return d.published.Wait(ctx, min(index, d.store.DeployedIndex()))
 }
 
-// importOptions returns ParseOptions with two more checks. Backends must not be admin or cluster
-// ports of this cluster, and hosts of public URLs must be able to get a certificate.
+// importOptions extends ParseOptions with two checks: a backend must not be one of this cluster's admin or
+// cluster ports, and each public host must be able to get a certificate.
 func (n *Node) importOptions() catalog.ParseOptions {
 	opts := ParseOptions()
 	opts.Target, opts.PublicHost = n.checkTarget, n.checkPublicHost
 	return opts
 }
 
-// checkTarget refuses the URL of a backend if it leads to an admin port or a cluster port.
-// Otherwise, clients of the gateway could call these ports. checkTarget knows the addresses of all
-// members. Of host names, it recognizes localhost and the name of this machine.
+// checkTarget rejects a backend URL that points to a member's admin or cluster port, because that would expose
+// the port to the gateway's clients. It does not resolve host names, but it recognizes localhost and this
+// machine's name.
 func (n *Node) checkTarget(u *url.URL) error {
 	port := u.Port()
 	if port == "" {
@@ -169,7 +166,7 @@ func (n *Node) checkTarget(u *url.URL) error {
 	return nil
 }
 
-// sameAddress reports whether two HOST:PORT are the same, also in different spellings.
+// sameAddress reports whether two host:port addresses are equal after normalization.
 func sameAddress(a, b string) bool {
 	hostA, portA, errA := net.SplitHostPort(a)
 	hostB, portB, errB := net.SplitHostPort(b)
@@ -179,7 +176,7 @@ func sameAddress(a, b string) bool {
 	return plainHost(hostA) == plainHost(hostB)
 }
 
-// plainHost returns a host in a single spelling.
+// plainHost normalizes a host name or IP address.
 func plainHost(host string) string {
 	host = strings.TrimSuffix(strings.ToLower(host), ".")
 	if ip, err := netip.ParseAddr(host); err == nil {
@@ -188,7 +185,7 @@ func plainHost(host string) string {
 	return host
 }
 
-// listensAt reports whether target reaches a socket of this machine that listens on addr.
+// listensAt reports whether dialing target would reach a local socket that listens on addr.
 func listensAt(addr, target string) bool {
 	_, port, err := net.SplitHostPort(addr)
 	host, targetPort, targetErr := net.SplitHostPort(target)
@@ -196,7 +193,7 @@ func listensAt(addr, target string) bool {
 		return false
 	}
 	ip, err := netip.ParseAddr(host)
-	// A connection to 0.0.0.0 or [::] reaches this machine.
+	// Dialing 0.0.0.0 or [::] connects to the local machine.
 	if plainHost(host) == "localhost" || err == nil && ip.Unmap().IsUnspecified() {
 		return loopback(addr) || unspecified(addr)
 	}
@@ -210,7 +207,7 @@ func listensAt(addr, target string) bool {
 	return err == nil && strings.EqualFold(name, host)
 }
 
-// ofThisMachine reports whether the address belongs to this machine.
+// ofThisMachine reports whether ip is assigned to a local interface.
 func ofThisMachine(ip netip.Addr) bool {
 	addrs, err := net.InterfaceAddrs()
 	if err != nil {

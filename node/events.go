@@ -18,18 +18,17 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// Limits for events. Events beyond them are dropped and counted, so that a slow receiver does not
-// delay the log.
+// Bounds on event delivery. Excess events are dropped and counted, so that a slow receiver cannot delay the
+// Raft log.
 const (
 	eventQueue = 1024
-	// maxRecent is the number of events that the node remembers.
+	// maxRecent is the number of events kept in memory.
 	maxRecent = 1000
-	// eventLines is the number of events that the log shows in a second.
+	// eventLines is the maximum number of events logged per second.
 	eventLines = 10
 )
 
-// events reports what happens to quotas: in the log of the leader, as a metric, to listeners of the
-// admin API, and to a webhook.
+// events distributes quota events to the leader's log, a metric, admin API subscribers and the webhook.
 type events struct {
 	leads func() bool
 	// name returns the consumer ID or label value that an event is about, or "".
@@ -38,17 +37,17 @@ type events struct {
 	alerts  prometheus.Counter
 	dropped prometheus.Counter
 	queue   chan quota.Event
-	hook    *webhook.EventSender // nil: there is none
+	hook    *webhook.EventSender // nil if no webhook is configured
 
 	mu        sync.Mutex
 	listeners map[chan api.Event]bool
-	// sharedBy describes the newest condition with more callers than maxCallers. The others share a
-	// counter until sharedUntil.
+	// sharedBy describes the latest limit to exceed maxCallers. Its additional callers share one counter until
+	// sharedUntil.
 	sharedBy    string
 	sharedUntil time.Time
-	// recent are the last events, the oldest first.
+	// recent contains the latest events, oldest first.
 	recent []api.RecentEvent
-	// secondBegan and linesInSecond limit the lines in the log.
+	// secondBegan and linesInSecond rate-limit the log lines.
 	secondBegan   time.Time
 	linesInSecond int
 }
@@ -67,7 +66,7 @@ func newEvents(leads func() bool, name func(*quota.Event) string, logger *slog.L
 	return e
 }
 
-// openEvents starts to report events.
+// openEvents starts event delivery.
 func (n *Node) openEvents() (func(context.Context) error, error) {
 	var hook *webhook.EventSender
 	if url := n.cfg.EventWebhook; url != "" {
@@ -86,7 +85,7 @@ func (n *Node) openEvents() (func(context.Context) error, error) {
 		wg.Go(func() { hook.Run(ctx) })
 	}
 	n.store.OnQuotaEvents(func(list []quota.Event) {
-		if n.currentPhase() == serving { // a replica that catches up sees old events
+		if n.currentPhase() == serving { // skip old events that are replayed while catching up
 			n.events.enqueue(list)
 		}
 	})
@@ -97,7 +96,7 @@ func (n *Node) openEvents() (func(context.Context) error, error) {
 	}, nil
 }
 
-// enqueue accepts events. The log calls it while it applies an entry, so it does not wait.
+// enqueue queues events. It must not block, because it is called while a log entry is being applied.
 func (e *events) enqueue(list []quota.Event) {
 	for _, one := range list {
 		select {
@@ -108,7 +107,7 @@ func (e *events) enqueue(list []quota.Event) {
 	}
 }
 
-// run reports the events until ctx ends.
+// run publishes queued events until ctx is canceled.
 func (e *events) run(ctx context.Context) {
 	for {
 		select {
@@ -138,7 +137,7 @@ func (e *events) publish(one quota.Event) {
 		}
 	}
 	e.mu.Unlock()
-	if !e.leads() { // all nodes have the event, but only the leader logs it and calls the webhook
+	if !e.leads() { // every node sees the event, but only the leader logs it and calls the webhook
 		return
 	}
 	if one.Percent == 0 {
@@ -162,7 +161,7 @@ func (e *events) publish(one quota.Event) {
 	}
 }
 
-// list returns the last events, the newest first.
+// list returns the recent events, latest first.
 func (e *events) list() []api.RecentEvent {
 	if e == nil { // the node is starting
 		return []api.RecentEvent{}
@@ -174,8 +173,8 @@ func (e *events) list() []api.RecentEvent {
 	return list
 }
 
-// sharedCounters names a condition whose callers share a counter now; empty if there is none. It
-// knows only events since this node serves.
+// sharedCounters describes a limit whose callers currently share a counter, or returns "". It only knows about
+// events since this node started serving.
 func (e *events) sharedCounters() string {
 	if e == nil {
 		return ""
@@ -188,7 +187,7 @@ func (e *events) sharedCounters() string {
 	return fmt.Sprintf("%s: new ones share a counter until %s", e.sharedBy, e.sharedUntil.UTC().Format(time.RFC3339))
 }
 
-// mayLog reports whether the log may show another event in this second.
+// mayLog reports whether another event may be logged in the current second.
 func (e *events) mayLog() bool {
 	if now := time.Now(); now.Sub(e.secondBegan) >= time.Second {
 		e.secondBegan, e.linesInSecond = now, 0
@@ -197,7 +196,7 @@ func (e *events) mayLog() bool {
 	return e.linesInSecond <= eventLines
 }
 
-// listen returns a channel with all new events. stop ends it.
+// listen subscribes to new events until stop is called.
 func (e *events) listen() (list <-chan api.Event, stop func()) {
 	l := make(chan api.Event, eventQueue)
 	e.mu.Lock()
@@ -210,7 +209,7 @@ func (e *events) listen() (list <-chan api.Event, stop func()) {
 	}
 }
 
-// newEvent returns an event in the form of the admin API. caller is the name behind the event's digest, or "".
+// newEvent converts an event to its admin API form. caller is the name behind the event's digest, if known.
 func newEvent(e quota.Event, caller string) api.Event {
 	out := api.Event{
 		Type: typeOf(&e), Domain: e.Domain, By: string(e.Name.By), Shadow: e.Name.Shadow, Percent: int(e.Percent), Used: e.Used, MaxUsageQuota: e.Max,
@@ -241,7 +240,7 @@ func typeOf(e *quota.Event) string {
 	return "quotaAlert"
 }
 
-// openUsageHook starts to send usage records, if there is a receiver.
+// openUsageHook starts sending usage records if a usage webhook is configured.
 func (n *Node) openUsageHook() (func(context.Context) error, error) {
 	if n.cfg.UsageWebhook == "" {
 		return nil, nil
@@ -271,7 +270,7 @@ func (n *Node) openUsageHook() (func(context.Context) error, error) {
 	}, nil
 }
 
-// signingKey reads the key in the file of a setting; nil if there is no file.
+// signingKey reads a key file, or returns nil if file is empty. setting names the flag in errors.
 func signingKey(setting, file string) ([]byte, error) {
 	if file == "" {
 		return nil, nil
@@ -283,7 +282,7 @@ func signingKey(setting, file string) ([]byte, error) {
 	return bytes.TrimSpace(raw), nil
 }
 
-// bearerToken reads the token in the file of a setting. It returns "" if there is no file.
+// bearerToken reads and validates a token file, or returns "" if file is empty.
 func bearerToken(setting, file string) (string, error) {
 	token, err := signingKey(setting, file)
 	if err == nil && file != "" && (len(token) == 0 || bytes.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' })) {

@@ -12,10 +12,10 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 )
 
-// refreshTimeout limits one attempt to catch up with the leader.
+// refreshTimeout is the timeout for one attempt to catch up with the leader.
 const refreshTimeout = 2 * time.Second
 
-// openMembership makes the node a member, and opens the client port while it is one.
+// openMembership starts joining the cluster, and keeps the client port open while the node is a member.
 func (n *Node) openMembership() (func(context.Context) error, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -28,8 +28,7 @@ func (n *Node) openMembership() (func(context.Context) error, error) {
 	}, nil
 }
 
-// findCluster tells the cluster that this member is back. A new node joins a cluster or creates
-// one.
+// findCluster announces a restarted member to its cluster. A new node joins or creates a cluster instead.
 func (n *Node) findCluster(ctx context.Context) {
 	switch {
 	case !n.store.Fresh() && n.announce(ctx), ctx.Err() != nil:
@@ -46,8 +45,9 @@ func (n *Node) findCluster(ctx context.Context) {
 	}
 }
 
-// caughtUp waits until the replica and the proxy have everything that the leader had at the time of
-// the call. Then it makes new quota frames of this node newer than those before its restart.
+// caughtUp waits until the replica and the proxy have reached the leader's current state, and reports whether
+// they did. It also ensures that this node's new quota batches are ordered after those it sent before a
+// restart.
 func (n *Node) caughtUp(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
@@ -61,9 +61,9 @@ func (n *Node) caughtUp(ctx context.Context) bool {
 	return n.domains.await(ctx, n.store.DeployedIndex()) == nil
 }
 
-// whyClaimed returns a message if another cluster claims this node as a member. The claim counts
-// only if the cluster of this node never had other members. Otherwise, the node belongs to its own
-// cluster.
+// whyClaimed describes a membership conflict, in which another cluster lists this node as a member. It ignores
+// the conflict if this node's own cluster has ever had other members, because the node then clearly belongs
+// there.
 func (n *Node) whyClaimed() string {
 	claim, standing := n.transport.Claimed()
 	if !standing || n.store.HadOthers() {
@@ -77,7 +77,7 @@ func claimMessage(id string, c cluster.Conflict) string {
 		"to return to it, start this node with --join and an empty data directory"
 }
 
-// whyRefused returns why the cluster does not accept this node; empty if it does.
+// whyRefused returns the reason the cluster rejects this node, or "".
 func (n *Node) whyRefused() string {
 	if later := n.transport.Superseded(); later != "" {
 		return "the cluster was recovered without this node, and goes on as " + later + ": empty this node's data directory and start it with --join"
@@ -93,7 +93,7 @@ func (n *Node) setRefusal(why string) {
 	n.refusal = why
 }
 
-// whyNotJoined returns the error of the last attempt to join, in one line; empty if there is none.
+// whyNotJoined returns the latest join error as a single line, or "".
 func (n *Node) whyNotJoined() string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -108,7 +108,7 @@ func (n *Node) setJoinFailure(err error) {
 	}
 }
 
-// pause waits. It returns false if ctx ends first.
+// pause sleeps for d. It returns false if ctx is canceled first.
 func pause(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -120,17 +120,16 @@ func pause(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// A cluster must be created only once. Otherwise, two clusters would each admit the whole quota.
-// This could happen if a node has lost its disk, or cannot reach the others. So there are two
-// guards:
+// A cluster must be bootstrapped only once, because two clusters would each admit the full quota. A node that
+// has lost its disk or is partitioned could otherwise create a second one. Two guards prevent this:
 //
-//   - With --bootstrap and --join, a node creates a cluster only if all nodes of --join answer, none
-//     of them has ever belonged to a cluster, and this node has the smallest ID. So all nodes can
-//     have the same command line.
-//   - In any case, the node first listens at its cluster port for a while, because the members of a
-//     cluster never stop dialling a missing member.
+//   - With --bootstrap and --join, a node creates a cluster only if every node in --join responds, none has
+//     ever belonged to a cluster, and this node has the smallest ID. This lets all nodes use the same command
+//     line.
+//   - The node always listens on its cluster port for a while first, because an existing cluster never stops
+//     dialing a missing member.
 
-// createCluster creates a cluster, unless another one claims this node.
+// createCluster bootstraps a cluster, unless an existing one lists this node as a member.
 func (n *Node) createCluster(ctx context.Context) error {
 	if !pause(ctx, time.Until(n.listeningSince.Add(n.cfg.FoundingWait))) {
 		return ctx.Err()
@@ -138,10 +137,10 @@ func (n *Node) createCluster(ctx context.Context) error {
 	if claim, standing := n.transport.Claimed(); standing {
 		return errors.New("--bootstrap: no second cluster is founded: " + claimMessage(n.cfg.ID, claim))
 	}
-	if !n.store.Fresh() { // somebody has added the node to a cluster meanwhile
+	if !n.store.Fresh() { // the node was added to a cluster while it waited
 		return nil
 	}
-	if len(n.cfg.Join) > 0 { // another node may have created the cluster meanwhile
+	if len(n.cfg.Join) > 0 { // another node may have created the cluster in the meantime
 		if isFounder, err := n.isFounder(ctx); err != nil || !isFounder {
 			return errors.Join(err, errNotFounder)
 		}
@@ -150,15 +149,15 @@ func (n *Node) createCluster(ctx context.Context) error {
 		return fmt.Errorf("--bootstrap: %w", err)
 	}
 	n.cfg.Logger.Info("founded a cluster", "id", n.cfg.ID, "cluster", n.store.ClusterID())
-	n.announce(ctx) // writes the addresses of this node to the log
+	n.announce(ctx) // records this node's addresses in the log
 	return nil
 }
 
 var errNotFounder = errors.New("another node of --join creates the cluster")
 
-// isFounder reports whether this node creates the cluster of the nodes in --join. Until all of them
-// answer, it returns an error. If one of them already belongs to a cluster, the result is false:
-// this node then joins that cluster.
+// isFounder reports whether this node should bootstrap the cluster for the nodes in --join. It returns false if
+// any of them already belongs to a cluster, which this node should then join. Otherwise it returns an error
+// until all of them respond.
 func (n *Node) isFounder(ctx context.Context) (bool, error) {
 	others, err := n.askAll(ctx)
 	for _, o := range others {
@@ -187,18 +186,18 @@ func (c control) Self() api.Self {
 }
 
 const (
-	// joinAttempt limits a request to join. The leader answers when this node has caught up.
+	// joinAttempt is the timeout for a join request. The leader only responds once this node has caught up.
 	joinAttempt = 40 * time.Second
-	// askTimeout limits a request for the state of a node.
+	// askTimeout is the timeout for querying another node's state.
 	askTimeout = 2 * time.Second
-	// joinInterval is the time between two attempts with all URLs of --join.
+	// joinInterval is the delay between passes over the --join URLs.
 	joinInterval = 500 * time.Millisecond
-	// maxResponse limits the response of another node, in bytes.
+	// maxResponse is the maximum size of another node's response, in bytes.
 	maxResponse = 64 << 10
 )
 
-// join tries the URLs of --join until this node is a member. With --bootstrap, if no node belongs
-// to a cluster, one of them creates it.
+// join tries the --join URLs until this node is a member. With --bootstrap, one of the nodes creates the
+// cluster if none exists yet.
 func (n *Node) join(ctx context.Context) {
 	last := ""
 	for {
@@ -240,7 +239,7 @@ func (n *Node) joinOnce(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// joinThrough sends a request to join to one member.
+// joinThrough sends a join request to one member.
 func (n *Node) joinThrough(ctx context.Context, url string) error {
 	ctx, cancel := context.WithTimeout(ctx, joinAttempt)
 	defer cancel()
@@ -251,7 +250,7 @@ func (n *Node) joinThrough(ctx context.Context, url string) error {
 	return member.Join(ctx, n.Self())
 }
 
-// askSelf asks the node at an admin URL for its state.
+// askSelf fetches the state of the node at an admin URL.
 func (n *Node) askSelf(ctx context.Context, url string) (who api.Self, err error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -262,7 +261,7 @@ func (n *Node) askSelf(ctx context.Context, url string) (who api.Self, err error
 	return other.Self(ctx)
 }
 
-// askAll asks all nodes of --join for their state at the same time.
+// askAll fetches the state of all --join nodes concurrently.
 func (n *Node) askAll(ctx context.Context) ([]api.Self, error) {
 	responses, errs := make([]api.Self, len(n.cfg.Join)), make([]error, len(n.cfg.Join))
 	var wg sync.WaitGroup
@@ -278,20 +277,20 @@ func (n *Node) askAll(ctx context.Context) ([]api.Self, error) {
 }
 
 const (
-	// announceInterval is the time between two attempts to send the addresses of this node to the
-	// leader. After a refusal, the node waits for refusedInterval. The reason may disappear: for
-	// example, a process still answers at the old address.
+	// announceInterval is the delay between attempts to send this node's addresses to the leader, and
+	// refusedInterval is the delay after a rejection. Rejections are retried because they can be temporary, as
+	// when a process is still listening on the old address.
 	announceInterval = 100 * time.Millisecond
 	refusedInterval  = 2 * time.Second
-	// announceTimeout limits one attempt, including the wait for a leader.
+	// announceTimeout is the timeout for one attempt, including the wait for a leader.
 	announceTimeout = 500 * time.Millisecond
 )
 
-// announce sends the addresses of this node to the leader, and tries again until there is one. It
-// returns false if the node is no longer a member.
+// announce sends this node's addresses to the leader, retrying until it succeeds. It returns false if the node
+// is no longer a member.
 func (n *Node) announce(ctx context.Context) bool {
 	for ctx.Err() == nil {
-		// A removed node finds no leader that could tell it.
+		// Check locally, because a removed node will never hear from a leader.
 		if _, removed := n.cluster.Membership(); removed {
 			return false
 		}
@@ -319,22 +318,21 @@ func (n *Node) announce(ctx context.Context) bool {
 	return true
 }
 
-// announceOnce sends the addresses of this node to the leader.
 func (n *Node) announceOnce(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, announceTimeout)
 	defer cancel()
 	return n.cluster.Announce(ctx, n.Self())
 }
 
-// meetMembers connects to all members at their known addresses and at the URLs of --join. This
-// helps if this node, or others, have new addresses.
+// meetMembers dials every member at its known address and through the --join URLs, in case any addresses have
+// changed.
 func (n *Node) meetMembers(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { n.cluster.MeetAll(ctx) })
 	for _, url := range n.cfg.Join {
 		wg.Go(func() {
 			if who, err := n.askSelf(ctx, url); err == nil && who.ClusterID == n.store.ClusterID() {
-				_ = n.cluster.Meet(ctx, who.ID, who.ClusterAddress) // another member may answer
+				_ = n.cluster.Meet(ctx, who.ID, who.ClusterAddress) // another member may respond
 			}
 		})
 	}

@@ -1,5 +1,5 @@
-// Package node runs one node of a cluster. Node.steps lists its parts in the order in which they
-// start and stop.
+// Package node wires the store, cluster, proxy and admin API into one running Tollgate node. Node.steps lists
+// the components in startup order; they shut down in reverse.
 package node
 
 import (
@@ -27,54 +27,54 @@ import (
 	"github.com/tollgate/tollgate/store"
 )
 
-// Node is a running node.
+// Node is a running gateway node.
 type Node struct {
 	cfg      Config
 	registry *prometheus.Registry
 
 	proxyListener *listener.Listener
 	adminListener net.Listener
-	httpListener  net.Listener // nil: there is none
-	linkListener  net.Listener // nil: there is none
+	httpListener  net.Listener // optional
+	linkListener  net.Listener // optional
 	transport     *cluster.Transport
 	others        *cluster.Others
 	store         *store.Store
-	links         *link.Links // nil: there are no other regions
+	links         *link.Links // nil unless other regions are configured
 	cluster       *cluster.Cluster
 	proxy         *proxy.Proxy
 	admin         *http.Server
 	domains       *domains
 	limits        *ratelimit.Service
 
-	// ordered are the certificates that the cluster orders; nil: it orders none.
+	// ordered manages the ACME certificates. It is nil if ACME is disabled.
 	ordered atomic.Pointer[acme.Certificates]
 
 	rateLimitAddr, rateLimitHTTPAddr string
 	events                           *events
 
-	// prepared is closed when all parts exist that local needs.
+	// prepared is closed once the components that local needs exist.
 	prepared chan struct{}
 
 	calls *reqstats.Recorder
 	stats *stats.Stats
 
-	accessLog *accesslog.Log  // nil: there is none
-	tracer    *tracing.Tracer // nil: there are no traces
+	accessLog *accesslog.Log  // nil if disabled
+	tracer    *tracing.Tracer // nil if disabled
 
 	secrets secrets
-	files   []*watchedFiles // with secrets
+	files   []*watchedFiles // secret files to reload
 
 	mu          sync.Mutex
 	phase       phase
-	started     []startedStep // steps that have started, in their order
-	refusal     string        // why the cluster does not accept this node
-	joinFailure string        // why this node could not join a cluster
+	started     []startedStep // in startup order
+	refusal     string        // why the cluster rejects this node
+	joinFailure string        // the latest join error
 
 	listeningSince time.Time // when the cluster port was opened
 
-	stoppingStep atomic.Value // string: the step that is stopping now
+	stoppingStep atomic.Value // the name of the step being stopped
 
-	// failed is closed when a part of the node has failed for good. failure is the reason.
+	// failed is closed when a component fails permanently, and failure records the cause.
 	failed    chan struct{}
 	failOnce  sync.Once
 	failure   error
@@ -82,7 +82,7 @@ type Node struct {
 	closeErr  error
 }
 
-// phase is a phase in the life of a node.
+// phase is a stage of the node's lifecycle.
 type phase int
 
 const (
@@ -91,60 +91,61 @@ const (
 	stopping
 )
 
-// step starts a part of a node. The function that it returns stops the part.
+// step starts one component and returns the function that stops it.
 type step struct {
 	name  string
 	start func() (stop func(context.Context) error, err error)
-	// stopWithin is the time that the part has to stop after the drain timeout. All of them
-	// together are shorter than StopGrace.
+	// stopWithin is the time the component gets to stop once the drain timeout has expired. The sum over all
+	// steps must be less than StopGrace.
 	stopWithin time.Duration
 }
 
-// steps returns the parts in the order in which they start. They stop in the reverse order.
+// steps returns the components in startup order. They stop in reverse order.
 func (n *Node) steps() []step {
 	return []step{
-		// First, so that a node with an unreadable or public secret never listens.
+		// First, so that a node with an unreadable or world-readable secret never listens.
 		{"secrets", n.watchSecrets, 100 * time.Millisecond},
-		// Early, because a port may be in use.
+		// Early, to fail fast if a port is in use.
 		{"listeners", n.openListeners, 200 * time.Millisecond},
-		// Before the data plane, which writes to both until it has stopped. They write the rest
-		// when no client waits for this node any more.
+		// Before the data plane, which writes to both until it stops. They flush once no client is waiting on
+		// this node.
 		{"access log", n.openAccessLog, 100 * time.Millisecond},
 		{"traces", n.openTraces, 100 * time.Millisecond},
-		// Before everything that reads or changes the state.
+		// Before anything that reads or changes the state.
 		{"store", n.openStore, 1000 * time.Millisecond},
-		// Before the cluster, which asks other regions until it has stopped.
+		// Before the cluster, which sends requests to other regions until it stops.
 		{"links", n.openLinks, 50 * time.Millisecond},
-		// It decides calls and knows the other nodes. It stops after all calls of this node, and
-		// hands over leadership last.
+		// The cluster decides quotas, so it stops after all requests have finished. Its last act is to transfer
+		// leadership.
 		{"cluster", n.openCluster, 1500 * time.Millisecond},
-		// After the store, which reports what happens to quotas.
+		// After the store, which emits the quota events.
 		{"events", n.openEvents, 50 * time.Millisecond},
 		{"usage webhook", n.openUsageHook, 50 * time.Millisecond},
-		// Before the data plane, so that the last calls count, too.
+		// Before the data plane, so that the final requests are counted.
 		{"statistics", n.openStats, 200 * time.Millisecond},
-		// Before the admin API and the client port, which use it. The client port also stops it.
+		// Before the admin API and the client port, which use it. The clients step shuts it down.
 		{"data plane", n.makeProxy, 0},
-		// Early, so that /healthz and /readyz answer while the other parts start and stop.
+		// Early, so that /healthz and /readyz respond while the remaining components start and stop.
 		{"admin", n.openAdmin, 250 * time.Millisecond},
-		// Before the client port, which needs them for its first connection. The leader stops
-		// ordering before it hands over leadership.
+		// Before the client port, which needs certificates for its first connection. This also makes a leader
+		// stop ordering before it transfers leadership.
 		{"certificates", n.openCertificates, 100 * time.Millisecond},
-		// The port stays closed until the node is ready. Its calls end first when the node stops.
+		// The port stays closed until the node is ready. On shutdown, its requests drain before the components
+		// above stop.
 		{"clients", n.openClients, 250 * time.Millisecond},
-		// After the client port, to which it redirects clients.
+		// After the client port, which is the redirect target.
 		{"redirects", n.openRedirects, 100 * time.Millisecond},
-		// It answers other gateways, and refuses calls until the node is ready.
+		// The service rejects requests until the node is ready.
 		{"rate limits", n.openRateLimits, 100 * time.Millisecond},
-		// After the proxy and the rate limit service, which get the live documents.
+		// After the proxy and the rate limit service, to which it publishes the deployed APIs.
 		{"domains", n.openDomains, 100 * time.Millisecond},
-		// Last, because it opens the client port when the node is a member and has caught up.
+		// Last, because it opens the client port once the node has joined and caught up.
 		{"membership", n.openMembership, 250 * time.Millisecond},
 	}
 }
 
-// Open starts a node. It returns when the ports of the node answer. The node may then still join
-// its cluster or catch up: /readyz and Ready report when it is ready. ctx limits the start.
+// Open starts a node and returns once it is listening. The node may still be joining its cluster or catching
+// up, so use Ready or /readyz to find out when it can serve. ctx applies only to startup.
 func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -166,11 +167,11 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	return n, nil
 }
 
-// Done returns a channel that is closed when a part of the node has failed for good. Err returns
-// the reason. The caller should then close the node.
+// Done returns a channel that is closed when a component fails permanently. The caller should then check Err
+// and close the node.
 func (n *Node) Done() <-chan struct{} { return n.failed }
 
-// Err returns why the node has failed; nil while Done is open.
+// Err returns the reason the node failed, or nil if Done is not yet closed.
 func (n *Node) Err() error {
 	select {
 	case <-n.failed:
@@ -187,31 +188,31 @@ func (n *Node) fail(err error) {
 	})
 }
 
-// ProxyAddr returns the address of the client port, with the real port instead of 0.
+// ProxyAddr returns the address that the client port is bound to.
 func (n *Node) ProxyAddr() string { return n.proxyListener.Addr().String() }
 
-// AdminAddr returns the address of the admin port, with the real port instead of 0.
+// AdminAddr returns the address that the admin port is bound to.
 func (n *Node) AdminAddr() string { return n.adminListener.Addr().String() }
 
-// AdminURL returns the URL of the admin API for programs on this machine.
+// AdminURL returns the admin API's URL for local clients.
 func (n *Node) AdminURL() string { return n.cfg.adminScheme() + "://" + n.AdminAddr() }
 
-// ClusterAddr returns the address of the cluster port, with the real port instead of 0.
+// ClusterAddr returns the address that the cluster port is bound to.
 func (n *Node) ClusterAddr() string { return n.transport.Addr() }
 
-// Cluster returns the cluster part of the node, for tests and benchmarks.
+// Cluster returns the node's cluster component, for tests and benchmarks.
 func (n *Node) Cluster() *cluster.Cluster { return n.cluster }
 
-// Store returns the replica of the node, for tests and benchmarks.
+// Store returns the node's replica, for tests and benchmarks.
 func (n *Node) Store() *store.Store { return n.store }
 
-// Ready reports whether all checks of /readyz pass.
+// Ready reports whether all /readyz checks pass.
 func (n *Node) Ready() bool {
 	_, ready := control{n}.Ready()
 	return ready
 }
 
-// AwaitServed waits until the node serves everything that was deployed up to index.
+// AwaitServed waits until the node serves every deploy up to index.
 func (n *Node) AwaitServed(ctx context.Context, index uint64) error {
 	if err := n.store.WaitApplied(ctx, index); err != nil {
 		return err
@@ -219,7 +220,7 @@ func (n *Node) AwaitServed(ctx context.Context, index uint64) error {
 	return n.domains.await(ctx, index)
 }
 
-// local answers requests of other members. It implements cluster.Local.
+// local implements cluster.Local, which handles requests from other members.
 type local struct{ n *Node }
 
 // AwaitServed implements cluster.Local.
@@ -253,7 +254,7 @@ func (n *Node) currentPhase() phase {
 	return n.phase
 }
 
-// advertise returns the address for others: the given one, or the one that the node listens on.
+// advertise returns the configured advertise address, or else the listen address.
 func advertise(given, listening string) string {
 	if given != "" {
 		return given
@@ -261,7 +262,7 @@ func advertise(given, listening string) string {
 	return listening
 }
 
-// Self returns this node as a member.
+// Self returns this node's membership record.
 func (n *Node) Self() store.Member {
 	return store.Member{
 		ID:             n.cfg.ID,
@@ -341,7 +342,7 @@ func (n *Node) openStore() (func(context.Context) error, error) {
 	n.registry.MustRegister(&quotas{n.store, func() int64 { return n.cfg.Clock().UnixMilli() }, n.cfg.DataPlane.MetricsEndpoints})
 	n.transport.Serve(n.store)
 	n.listeningSince = time.Now()
-	go func() { // ends with the process, or when the store fails
+	go func() { // runs until the store fails or the process exits
 		if err, failed := <-n.store.Failed(); failed {
 			n.fail(err)
 		}
@@ -361,25 +362,26 @@ func (n *Node) openCluster() (func(context.Context) error, error) {
 	return n.cluster.Close, nil
 }
 
-// StopGrace limits the time of a stop beyond LameDuck and DrainTimeout, even if a part hangs.
+// StopGrace is the most time that a shutdown can take beyond LameDuck and DrainTimeout, even if a component
+// hangs.
 const StopGrace = 4500 * time.Millisecond
 
-// hangInterval is the time that a part has after its deadline before the node leaves it behind.
+// hangInterval is how long a component may overrun its deadline before Close abandons it.
 const hangInterval = 250 * time.Millisecond
 
-// startedStep is a step that has started, with the function that stops it.
+// startedStep pairs a running step with its stop function.
 type startedStep struct {
 	step
 	stop func(context.Context) error
 }
 
-// Close stops the node. First, /readyz reports that the node is not ready, and each response closes
-// its connection. After LameDuck, the client port refuses connections. Then Close waits for running
-// calls, returns leases and hands over leadership.
+// Close shuts the node down gracefully. First /readyz starts failing and every response closes its connection.
+// After LameDuck, the client port stops accepting connections. Close then drains in-flight requests, returns
+// leases and transfers leadership.
 //
-// After the deadline of ctx or the drain timeout, whichever comes first, Close stops without
-// waiting. It leaves parts behind that hang, and names them in its error. So it always returns
-// within LameDuck, DrainTimeout and StopGrace. It may be called twice.
+// Draining ends at ctx's deadline or the drain timeout, whichever comes first. Components that hang are
+// abandoned and named in the error, so Close always returns within the sum of LameDuck, DrainTimeout and
+// StopGrace. It is idempotent.
 func (n *Node) Close(ctx context.Context) error {
 	n.closeOnce.Do(func() {
 		wasServing := n.currentPhase() == serving
@@ -401,8 +403,7 @@ func (n *Node) Close(ctx context.Context) error {
 	return n.closeErr
 }
 
-// lameDuck waits while the node still serves and /readyz reports that it stops. Load balancers then
-// send new requests to other nodes.
+// lameDuck keeps the node serving while /readyz fails, so that load balancers can move traffic to other nodes.
 func (n *Node) lameDuck(ctx context.Context) {
 	if n.cfg.LameDuck == 0 {
 		return
@@ -417,8 +418,8 @@ func (n *Node) lameDuck(ctx context.Context) {
 	}
 }
 
-// stop stops one part. The part may use the rest of the drain timeout, and has at least its own
-// stopWithin, but no time after lastDeadline.
+// stop stops one component. The component gets the rest of the drain timeout or its own stopWithin, whichever
+// is longer, but no time beyond lastDeadline.
 func (n *Node) stop(ctx context.Context, s startedStep, drainDeadline, lastDeadline time.Time) error {
 	n.stoppingStep.Store(s.name)
 	deadline := drainDeadline
@@ -442,7 +443,7 @@ func (n *Node) stop(ctx context.Context, s startedStep, drainDeadline, lastDeadl
 	}
 }
 
-// Stopping returns the name of the part that is stopping now; empty before Close.
+// Stopping returns the name of the component being stopped, or "" before Close is called.
 func (n *Node) Stopping() string {
 	name, _ := n.stoppingStep.Load().(string)
 	return name

@@ -13,7 +13,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// The flags for the ports of the rate limit service.
+// Flags for the rate limit service.
 const (
 	flagRateLimitListen = "ratelimit-listen"
 	flagRateLimitHTTP   = "ratelimit-http"
@@ -24,13 +24,11 @@ const (
 
 // RateLimitConfig configures the ports of the rate limit service.
 type RateLimitConfig struct {
-	// Listen is the host:port for gRPC, and HTTP the one for JSON. Empty: there is no such port.
+	// Listen and HTTP are the optional host:port addresses for gRPC and JSON.
 	Listen, HTTP string
-	// TLSCert and TLSKey are PEM files. The node reads them again when they change. Without them,
-	// both ports work without TLS.
+	// TLSCert and TLSKey are PEM files that enable TLS on both ports. They are reloaded when they change.
 	TLSCert, TLSKey string
-	// ClientCA is a PEM file with the CA certificates for clients. Empty: clients need no
-	// certificate.
+	// ClientCA is a PEM file of roots. If it is set, clients must present a certificate.
 	ClientCA string
 	// Headers adds the RateLimit headers to responses.
 	Headers bool
@@ -54,7 +52,7 @@ func (c *RateLimitConfig) problems() (errs []error) {
 	return errs
 }
 
-// newRateLimits creates the rate limit service. It refuses calls until SetOpen.
+// newRateLimits creates the rate limit service, which rejects requests until SetOpen is called.
 func (n *Node) newRateLimits() *ratelimit.Service {
 	return ratelimit.New(ratelimit.Config{
 		Quota: n.cluster, Reading: n.callerReading, Wait: n.cfg.QuotaWait,
@@ -64,8 +62,7 @@ func (n *Node) newRateLimits() *ratelimit.Service {
 	})
 }
 
-// callerReading returns the counter of the caller for the condition of the endpoint, as this
-// replica knows it.
+// callerReading returns this replica's view of the caller's counter for the request's endpoint.
 func (n *Node) callerReading(c *quota.Request, now int64) quota.Reading {
 	for _, r := range n.store.CallerReadings(c.Domain, now, c.Caller.CallerBy) {
 		if r.Endpoint == c.Endpoint {
@@ -75,7 +72,7 @@ func (n *Node) callerReading(c *quota.Request, now int64) quota.Reading {
 	return quota.Reading{}
 }
 
-// watchRateLimitTLS loads the certificates of the rate limit service.
+// watchRateLimitTLS loads the rate limit service's certificates and watches them for changes.
 func (n *Node) watchRateLimitTLS() error {
 	of := &n.cfg.RateLimit
 	if of.TLSCert == "" {
@@ -102,7 +99,7 @@ func (n *Node) watchRateLimitTLS() error {
 	}, files...)
 }
 
-// openRateLimits opens the configured ports of the rate limit service.
+// openRateLimits starts the rate limit service on its configured ports.
 func (n *Node) openRateLimits() (func(context.Context) error, error) {
 	var secured *tls.Config
 	if n.secrets.limits.Load() != nil {
@@ -137,7 +134,7 @@ func (n *Node) openRateLimits() (func(context.Context) error, error) {
 			select {
 			case <-done:
 			case <-ctx.Done():
-				server.Stop() // calls that wait for a leader end when the cluster part stops
+				server.Stop() // requests waiting for a leader end when the cluster step stops
 			}
 			return nil
 		})
@@ -156,7 +153,7 @@ func (n *Node) openRateLimits() (func(context.Context) error, error) {
 		server := n.limits.HTTP(n.cfg.Logger, secured)
 		stops = append(stops, func(ctx context.Context) error {
 			if server.Shutdown(ctx) != nil {
-				return server.Close() // after the deadline, it does not wait
+				return server.Close() // the deadline has passed
 			}
 			return nil
 		})
@@ -173,7 +170,7 @@ func (n *Node) openRateLimits() (func(context.Context) error, error) {
 	return stop, nil
 }
 
-// RateLimitAddr returns the address of the rate limit service for gRPC, and RateLimitHTTPAddr the
-// one for JSON. Empty: there is no such port.
+// RateLimitAddr and RateLimitHTTPAddr return the rate limit service's gRPC and JSON addresses, or "" if the
+// port is disabled.
 func (n *Node) RateLimitAddr() string     { return n.rateLimitAddr }
 func (n *Node) RateLimitHTTPAddr() string { return n.rateLimitHTTPAddr }

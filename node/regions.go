@@ -18,7 +18,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// The flags for other regions.
+// Flags for links to other regions.
 const (
 	flagRegion      = "region"
 	flagLink        = "link"
@@ -26,21 +26,21 @@ const (
 	flagLinkKeyFile = "link-key-file"
 )
 
-// LinkConfig connects the cluster to those of other regions. All nodes of a region need the same Region
-// and Others.
+// LinkConfig connects the cluster to other regions. Region and Others must be the same on all nodes in a
+// region.
 type LinkConfig struct {
-	// Region is the name of the region that the cluster is. Empty: the cluster shares no quotas.
+	// Region names this cluster's region. If it is empty, the cluster shares no quotas.
 	Region string
-	// Listen is the host:port for the nodes of other regions. Empty: there is no such port.
+	// Listen is an optional host:port that accepts connections from other regions.
 	Listen string
-	// KeyFile contains the key of all regions, with at least pki.MinKeyLength characters. While the key
-	// changes, the file has two lines, as ClusterKey.
+	// KeyFile contains the key shared by all regions, at least pki.MinKeyLength characters long. Like
+	// ClusterKey, it has two lines during a rotation.
 	KeyFile string
-	// Others are the other regions. A region is NAME=URL. URLs without a name belong to the region before them.
+	// Others lists the other regions as NAME=URL. A URL without a name belongs to the preceding region.
 	Others []string
 }
 
-// peers returns the URLs of the other regions by their names.
+// peers maps each other region's name to its URLs.
 func (c *LinkConfig) peers() (map[string][]string, error) {
 	peers := map[string][]string{}
 	last := ""
@@ -100,7 +100,7 @@ func (c *LinkConfig) problems() (errs []error) {
 	return errs
 }
 
-// readLinkKey reads the key of all regions.
+// readLinkKey loads the key shared by all regions.
 func (n *Node) readLinkKey() error {
 	file := n.cfg.Links.KeyFile
 	if file == "" {
@@ -154,11 +154,11 @@ func (n *Node) openLinks() (func(context.Context) error, error) {
 	}, nil
 }
 
-// regionLook is the time between two looks at the name that the cluster has for this region.
+// regionLook is the interval at which compareRegion polls.
 const regionLook = time.Second
 
-// compareRegion warns once if this node has another name for the region than its cluster. The leader decides the
-// name. When a node with another name becomes the leader, the region loses its shares until the windows end.
+// compareRegion logs one warning if this node's region name differs from the cluster's. The leader sets the
+// name, so if a misconfigured node is elected, the region loses its shares until the current windows end.
 func (n *Node) compareRegion(ctx context.Context) {
 	tick := time.NewTicker(regionLook)
 	defer tick.Stop()
@@ -176,7 +176,7 @@ func (n *Node) compareRegion(ctx context.Context) {
 	}
 }
 
-// respondToRegion has the leader answer a message of another region.
+// respondToRegion forwards another region's message to the leader and returns the response.
 func (n *Node) respondToRegion(ctx context.Context, from string, message []byte) ([]byte, error) {
 	if !n.isPrepared() {
 		return nil, fmt.Errorf("%w: %w", cluster.ErrStarting, link.ErrAskAnother)
@@ -190,7 +190,7 @@ func (n *Node) respondToRegion(ctx context.Context, from string, message []byte)
 	return response, err
 }
 
-// Contacts returns how this node was last in contact with each other region, sorted by name.
+// Contacts returns this node's latest contact with each other region, sorted by name.
 func (n *Node) Contacts() []link.Contact {
 	if n.links == nil {
 		return nil
@@ -198,8 +198,8 @@ func (n *Node) Contacts() []link.Contact {
 	return n.links.Contacts()
 }
 
-// lostAfter is how long a region must have been silent before it can be removed. Regions greet each other
-// every second.
+// lostAfter is how long a region must be silent before it can be removed. Regions exchange heartbeats every
+// second.
 const lostAfter = 5 * time.Second
 
 // Regions implements admin.Regions.
@@ -207,7 +207,7 @@ func (c control) Regions() (out admin.RegionsReading) {
 	now := c.n.cfg.Clock().UnixMilli()
 	out.RegionsReading, out.Contacts = c.n.store.Regions(), c.n.Contacts()
 	out.Self = c.n.cfg.Links.Region
-	windows := map[string][]quota.Reading{} // by domain
+	windows := map[string][]quota.Reading{} // by API name
 	for _, shared := range out.Limits {
 		if windows[shared.Domain] == nil {
 			windows[shared.Domain] = c.n.store.Readings(shared.Domain, now)

@@ -17,12 +17,11 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// ReadSecretFile reads a file with a secret, like ReadTextFile. If everybody on the machine can
-// read or write the file, it fails, and the error contains the command that corrects this. The
-// group may read the file, because Kubernetes and systemd need that.
+// ReadSecretFile is like ReadTextFile, but rejects a world-readable or world-writable file with an error that
+// shows how to fix it. Group access is allowed because Kubernetes and systemd need it.
 func ReadSecretFile(path string, limit int64) ([]byte, error) {
 	return readText(path, limit, func(info fs.FileInfo) error {
-		// Other kinds of files are pipes of a shell.
+		// Only check regular files, since shells also pass pipes.
 		if perm := info.Mode().Perm(); info.Mode().IsRegular() && perm&0o006 != 0 {
 			return fmt.Errorf("%s: everybody on this machine can read or change it (mode %04o): chmod o-rw %s", path, perm, path)
 		}
@@ -30,9 +29,8 @@ func ReadSecretFile(path string, limit int64) ([]byte, error) {
 	})
 }
 
-// ReadTextFile reads a text of at most limit bytes, because a larger file is probably the wrong
-// one. The result is UTF-8: ReadTextFile removes a byte-order mark, and converts UTF-16 with a
-// mark.
+// ReadTextFile reads a text file as UTF-8. It strips a byte-order mark, and converts UTF-16 if the mark calls
+// for it. A file larger than limit bytes is rejected, because it is probably the wrong one.
 func ReadTextFile(path string, limit int64) ([]byte, error) {
 	return readText(path, limit, func(fs.FileInfo) error { return nil })
 }
@@ -53,7 +51,7 @@ func readText(path string, limit int64, check func(fs.FileInfo) error) ([]byte, 
 	return ReadText(path, f, limit)
 }
 
-// ReadText reads from like ReadTextFile; errors call it path.
+// ReadText is like ReadTextFile for an io.Reader. path is only used in errors.
 func ReadText(path string, from io.Reader, limit int64) ([]byte, error) {
 	raw, err := io.ReadAll(io.LimitReader(from, limit+1))
 	switch {
@@ -62,7 +60,7 @@ func ReadText(path string, from io.Reader, limit int64) ([]byte, error) {
 	case int64(len(raw)) > limit:
 		return nil, fmt.Errorf("%s: is larger than %d bytes: is it the right file?", path, limit)
 	}
-	for _, start := range []string{"PK\x03\x04", "\xd0\xcf\x11\xe0"} { // new and old files of Office
+	for _, start := range []string{"PK\x03\x04", "\xd0\xcf\x11\xe0"} { // current and legacy Office formats
 		if bytes.HasPrefix(raw, []byte(start)) {
 			return nil, fmt.Errorf("%s: is a spreadsheet or an archive, and no text: save a spreadsheet as “CSV UTF-8”", path)
 		}
@@ -77,7 +75,7 @@ func ReadText(path string, from io.Reader, limit int64) ([]byte, error) {
 	return text, nil
 }
 
-// pathOnce puts the path in front of an error that may already contain it.
+// pathOnce prefixes err with path, without repeating a path that err already contains.
 func pathOnce(path string, err error) error {
 	if err == nil {
 		return nil
@@ -89,11 +87,11 @@ func pathOnce(path string, err error) error {
 	return fmt.Errorf("%s: %w", path, err)
 }
 
-// fileInterval is the time between two checks whether a file has changed.
+// fileInterval is how often watched files are checked for changes.
 const fileInterval = time.Second
 
-// watchedFiles are files that the node loads again when one of them changes. If this fails, the
-// node continues with the former content.
+// watchedFiles is a set of files that are reloaded together when any of them changes. If a reload fails, the
+// previous content stays in use.
 type watchedFiles struct {
 	what  string // the setting, for the log
 	paths []string
@@ -101,12 +99,12 @@ type watchedFiles struct {
 
 	mu   sync.Mutex
 	seen []os.FileInfo // nil for a missing file
-	// broken is why the files could not be loaded since brokenSince; nil if they could.
+	// broken is the latest load error, or nil. Loads have been failing since brokenSince.
 	broken      error
 	brokenSince time.Time
 }
 
-// watchFiles loads files now, and again when one of them changes.
+// watchFiles calls load now, and again whenever one of the files changes.
 func (n *Node) watchFiles(what string, load func() error, paths ...string) error {
 	w := &watchedFiles{what: what, paths: paths, load: load}
 	w.changed()
@@ -140,11 +138,11 @@ func sameFile(a, b os.FileInfo) bool {
 	return os.SameFile(a, b) && a.Size() == b.Size() && a.ModTime().Equal(b.ModTime()) && a.Mode() == b.Mode()
 }
 
-// reload loads the files if they have changed, or always.
+// reload reloads the files if they have changed or if always is set.
 func (n *Node) reload(w *watchedFiles, always bool) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	// Look at the files before reading them. The next check then notices a change in between.
+	// Stat before reading, so that the next check notices a change made in between.
 	if changed := w.changed(); !changed && !always {
 		return nil
 	}
@@ -161,7 +159,7 @@ func (n *Node) reload(w *watchedFiles, always bool) error {
 	return nil
 }
 
-// brokenFiles describes the files that could not be loaded; empty if there are none.
+// brokenFiles describes the files that failed to reload, or returns "".
 func (n *Node) brokenFiles() string {
 	var list []string
 	for _, w := range n.files {
@@ -177,7 +175,7 @@ func (n *Node) brokenFiles() string {
 var fileBroken = prometheus.NewDesc("tollgate_file_broken_since_seconds",
 	"Unix time since when a file of tokens or certificates is unusable, by its setting; 0 if it is in order.", []string{"setting"}, nil)
 
-// fileMetrics reports files that could not be loaded. It implements prometheus.Collector.
+// fileMetrics exports which files failed to reload.
 type fileMetrics struct{ *Node }
 
 // Describe implements prometheus.Collector.
@@ -196,8 +194,8 @@ func (m fileMetrics) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// Reload loads all files with certificates and tokens, and opens the access log again. SIGHUP calls
-// it. If a file fails, the former content stays in use.
+// Reload reloads all certificate and token files and reopens the access log. It is called on SIGHUP. If a file
+// fails to load, its previous content stays in use.
 func (n *Node) Reload() error {
 	var errs []error
 	for _, w := range n.files {
@@ -206,7 +204,7 @@ func (n *Node) Reload() error {
 	return errors.Join(append(errs, n.reopenAccessLog())...)
 }
 
-// watchSecrets loads all secrets, and checks their files for changes.
+// watchSecrets loads all secrets and starts watching their files.
 func (n *Node) watchSecrets() (func(context.Context) error, error) {
 	if err := n.loadSecrets(); err != nil {
 		return nil, err

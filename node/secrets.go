@@ -18,39 +18,38 @@ import (
 )
 
 const (
-	// maxTokenFileBytes limits a token file. There is room for a thousand long lines.
+	// maxTokenFileBytes is the maximum size of a token file, enough for a thousand long lines.
 	maxTokenFileBytes = 1 << 20
-	// maxPEMBytes limits a file with certificates or a key.
+	// maxPEMBytes is the maximum size of a certificate or key file.
 	maxPEMBytes = 1 << 20
 )
 
-// secrets are all keys, tokens and certificates of the node. Those from files change with the
-// files.
+// secrets contains the node's keys, tokens and certificates. The atomic fields are replaced when their files
+// change.
 type secrets struct {
-	// authority makes and checks the certificates of the nodes; nil without a cluster key.
+	// authority issues and verifies node certificates. It is nil without a cluster key.
 	authority *pki.Authority
-	// tokens are the tokens of the admin API; nil if everybody may use it.
+	// tokens is nil if the admin API is unauthenticated.
 	tokens atomic.Pointer[admin.Tokens]
-	// certificate is for the admin port; nil for plain HTTP.
+	// certificate is the admin port's certificate, or nil for plain HTTP.
 	certificate atomic.Pointer[tls.Certificate]
-	// member is the certificate that this node shows to the admin ports of other members; nil
-	// without a cluster key.
+	// member is the client certificate for other members' admin ports. It is nil without a cluster key.
 	member *tls.Certificate
-	// clients configures TLS at the client port; nil for plain HTTP.
+	// clients is the client port's TLS configuration, or nil for plain HTTP.
 	clients atomic.Pointer[tls.Config]
-	// limits configures TLS at the ports of the rate limit service; nil without TLS.
+	// limits is the rate limit service's TLS configuration, or nil if TLS is disabled.
 	limits atomic.Pointer[tls.Config]
-	// upstreams configures TLS to https backends; nil trusts the certificates of the system.
+	// upstreams is the TLS configuration for backends, or nil to trust the system roots.
 	upstreams *tls.Config
-	// acme has the CA certificates for the URL of --acme-ca; nil for those of the system.
+	// acme verifies the --acme-ca server, or is nil to trust the system roots.
 	acme *x509.CertPool
-	// link is the key of all regions; empty: there are no others.
+	// link is the key shared by all regions, if there are several.
 	link string
-	// external is the account that the customer has at the CA of --acme-ca.
+	// external is the ACME external account binding.
 	external acme.ExternalAccount
 }
 
-// loadSecrets loads all secrets that the settings name.
+// loadSecrets loads every configured secret.
 func (n *Node) loadSecrets() error {
 	if key := n.cfg.nodesSecret(); key != "" {
 		var err error
@@ -109,7 +108,7 @@ func (n *Node) loadTokens() error {
 	}
 	var tokens *admin.Tokens
 	had := n.secrets.tokens.Load()
-	if had == nil { // a node with a mistake in the file does not start
+	if had == nil { // at startup, any error in the file is fatal
 		tokens, err = admin.ParseTokens(string(raw))
 	} else {
 		tokens, err = had.Reread(string(raw))
@@ -140,7 +139,7 @@ func (n *Node) loadCertificate() error {
 	return nil
 }
 
-// readPair reads a certificate and its key. The flags are for errors.
+// readPair reads a certificate and its key. The flag names are only used in errors.
 func readPair(certFlag, certFile, keyFlag, keyFile string) (tls.Certificate, error) {
 	var none tls.Certificate
 	key, err := ReadSecretFile(keyFile, maxPEMBytes)
@@ -158,8 +157,7 @@ func readPair(certFlag, certFile, keyFlag, keyFile string) (tls.Certificate, err
 	return pair, nil
 }
 
-// watchClientTLS loads the files for the client port. There may be none, if the cluster orders the
-// certificates.
+// watchClientTLS loads and watches the client port's TLS files. With ACME, there may be none.
 func (n *Node) watchClientTLS() error {
 	files, what := slices.Concat(n.cfg.TLSCert, n.cfg.TLSKey), flagClientCert
 	if n.cfg.ClientCA != "" {
@@ -174,9 +172,8 @@ func (n *Node) watchClientTLS() error {
 	return n.watchFiles("--"+what, n.loadClientTLS, files...)
 }
 
-// loadClientTLS makes the TLS configuration for new client connections. Existing connections stay
-// open. Old session tickets become invalid, so clients must show a certificate again, which the new
-// CA checks.
+// loadClientTLS builds the TLS configuration for new client connections, leaving existing ones open. It
+// invalidates old session tickets, so clients must present their certificates again for the new CA to verify.
 func (n *Node) loadClientTLS() error {
 	c := &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: []string{"h2", "http/1.1"}}
 	for i, cert := range n.cfg.TLSCert {
@@ -203,8 +200,8 @@ func (n *Node) loadClientTLS() error {
 	return nil
 }
 
-// issueCertificates makes the certificates from the cluster key. This needs the addresses of the
-// node.
+// issueCertificates derives this node's certificates from the cluster key. The node's addresses must already be
+// known.
 func (n *Node) issueCertificates() error {
 	if n.secrets.authority == nil {
 		return nil
@@ -220,7 +217,7 @@ func (n *Node) issueCertificates() error {
 	return nil
 }
 
-// adminNames returns the names and addresses under which people reach the admin port.
+// adminNames returns the host names and IP addresses for the admin port's certificate.
 func (n *Node) adminNames() []string {
 	names := []string{"localhost", "127.0.0.1", "::1"}
 	add := func(name string) {
@@ -242,7 +239,7 @@ func (n *Node) adminNames() []string {
 	return names
 }
 
-// adminTLS returns the TLS configuration of the admin port; nil for plain HTTP.
+// adminTLS returns the admin port's TLS configuration, or nil for plain HTTP.
 func (n *Node) adminTLS() *tls.Config {
 	if n.secrets.certificate.Load() == nil {
 		return nil
@@ -255,7 +252,7 @@ func (n *Node) adminTLS() *tls.Config {
 		},
 	}
 	if n.secrets.authority != nil {
-		// Most callers need no certificate. Where they need one, peer checks it, so that they get a
+		// Most clients need no certificate. When one is required, peer verifies it, so that the client gets a
 		// readable error instead of a failed handshake.
 		c.ClientAuth = tls.RequestClientCert
 		c.ClientCAs = n.secrets.authority.Pool()
@@ -263,8 +260,7 @@ func (n *Node) adminTLS() *tls.Config {
 	return c
 }
 
-// peer returns the ID of the node that the certificate of a connection belongs to; empty without a
-// certificate.
+// peer returns the node ID in a connection's client certificate, or "" if there is no certificate.
 func (n *Node) peer(cs *tls.ConnectionState) (id string, err error) {
 	if len(cs.PeerCertificates) == 0 {
 		return "", nil
@@ -273,12 +269,11 @@ func (n *Node) peer(cs *tls.ConnectionState) (id string, err error) {
 	return id, err
 }
 
-// adminDialTimeout limits the TLS handshake with the admin port of another node.
+// adminDialTimeout is the TLS handshake timeout for another node's admin port.
 const adminDialTimeout = 5 * time.Second
 
-// AdminTrust returns the TLS configuration for clients of the admin API. They trust the
-// certificates in caFile. Without the file, they trust the certificates that belong to clusterKey.
-// Without both, they trust those of the system.
+// AdminTrust returns a TLS configuration for admin API clients. It trusts the roots in caFile if that is set,
+// otherwise certificates derived from clusterKey, and otherwise the system roots.
 func AdminTrust(caFile, clusterKey string) (*tls.Config, error) {
 	c := &tls.Config{MinVersion: tls.VersionTLS12}
 	switch {
@@ -292,7 +287,7 @@ func AdminTrust(caFile, clusterKey string) (*tls.Config, error) {
 		if err != nil {
 			return nil, fmt.Errorf("the cluster key: %w", err)
 		}
-		// The name does not matter: only members have the key, and any member may answer.
+		// Skip the host name check: only members have the key, and any member will do.
 		c.InsecureSkipVerify = true
 		c.VerifyConnection = func(cs tls.ConnectionState) error {
 			if _, _, err := authority.Verify(cs.PeerCertificates); err != nil {
@@ -304,7 +299,7 @@ func AdminTrust(caFile, clusterKey string) (*tls.Config, error) {
 	return c, nil
 }
 
-// readRoots reads a PEM file with trusted certificates.
+// readRoots reads a PEM file of trusted certificates.
 func readRoots(file string) (*x509.CertPool, error) {
 	raw, err := ReadTextFile(file, maxPEMBytes)
 	if err != nil {
@@ -317,8 +312,8 @@ func readRoots(file string) (*x509.CertPool, error) {
 	return roots, nil
 }
 
-// adminClient returns a client for the admin API at url. It uses the network and the certificate of
-// this node, and trusts the certificates of AdminTrust.
+// adminClient returns a client for the admin API at url. It uses this node's network and certificate, and
+// verifies the server with AdminTrust.
 func (n *Node) adminClient(url string) (*api.Client, error) {
 	trust, err := AdminTrust(n.cfg.AdminCA, n.cfg.nodesSecret())
 	if err != nil {
@@ -327,7 +322,7 @@ func (n *Node) adminClient(url string) (*api.Client, error) {
 	if n.secrets.member != nil {
 		trust.Certificates = []tls.Certificate{*n.secrets.member}
 	}
-	token := "" // without TLS, the token shows that a node calls
+	token := "" // without TLS, the legacy token identifies the caller as a node
 	if n.cfg.ClusterKey == "" {
 		token = n.cfg.Token
 	}

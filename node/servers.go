@@ -22,7 +22,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/server/subnet"
 )
 
-// Limits for connections to the admin port. The longest call, a join, has admin.DefaultJoinTimeout.
+// Limits for admin connections. The slowest request, a join, is bounded by admin.DefaultJoinTimeout.
 const (
 	adminHeaderTimeout = 10 * time.Second
 	adminReadTimeout   = 30 * time.Second
@@ -30,7 +30,7 @@ const (
 	adminMaxHeader     = 16 << 10
 )
 
-// openAdmin opens the admin API.
+// openAdmin starts the admin API server.
 func (n *Node) openAdmin() (func(context.Context) error, error) {
 	stopping := make(chan struct{})
 	cfg := admin.Config{Control: control{n}, Gatherer: n.registry, Logger: n.cfg.Logger, Clock: n.cfg.Clock, Parse: n.importOptions(), Stopping: stopping}
@@ -61,14 +61,14 @@ func (n *Node) openAdmin() (func(context.Context) error, error) {
 	return func(ctx context.Context) error {
 		err := n.admin.Shutdown(ctx)
 		if err != nil {
-			err = n.admin.Close() // after the deadline, it does not wait
+			err = n.admin.Close() // the deadline has passed
 		}
 		wg.Wait()
 		return err
 	}, nil
 }
 
-// makeProxy creates the data plane. It serves no clients yet.
+// makeProxy creates the data plane without starting to serve.
 func (n *Node) makeProxy() (func(context.Context) error, error) {
 	var err error
 	cfg := n.cfg.DataPlane
@@ -78,7 +78,7 @@ func (n *Node) makeProxy() (func(context.Context) error, error) {
 	}
 	cfg.KeysDir, cfg.KeysAllowed = filepath.Join(n.cfg.DataDir, "keys"), n.checkTarget
 	cfg.AccessLog, cfg.Stats = n.accessLog, n.calls
-	if n.tracer != nil { // a nil *Tracer in the interface would not be nil
+	if n.tracer != nil { // avoid storing a typed nil in the interface
 		cfg.Tracer = n.tracer
 	}
 	n.proxy, err = proxy.New(cfg)
@@ -89,7 +89,7 @@ func (n *Node) makeProxy() (func(context.Context) error, error) {
 	return nil, err
 }
 
-// openClients serves the connections of the client port. watchReadiness opens the port.
+// openClients starts the client port's accept loop. The port itself stays closed until watchReadiness opens it.
 func (n *Node) openClients() (func(context.Context) error, error) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -108,26 +108,25 @@ func (n *Node) openClients() (func(context.Context) error, error) {
 	}, nil
 }
 
-// dialHTTP returns a DialContext for HTTP clients that uses the network of the node.
+// dialHTTP adapts the node's network to http.Transport.DialContext.
 func dialHTTP(network cluster.Network) func(ctx context.Context, _, addr string) (net.Conn, error) {
 	return func(ctx context.Context, _, addr string) (net.Conn, error) { return network.Dial(ctx, addr) }
 }
 
 const (
-	// watchInterval is the time between two checks whether the node may serve clients.
+	// watchInterval is how often the node checks whether it may serve clients.
 	watchInterval = 50 * time.Millisecond
-	// maxWarningInterval is the longest time between two warnings about a closed client port.
+	// maxWarningInterval is the longest interval between warnings about a closed client port.
 	maxWarningInterval = time.Hour
 )
 
-// firstWarning is how long the client port may be closed before the log says why. The time until
-// the next warning doubles. Tests wait for less.
+// firstWarning is how long the client port can stay closed before the reason is logged. Later warnings back off
+// exponentially. Tests shorten it.
 var firstWarning = 10 * time.Second
 
-// watchReadiness opens the client port when the node is a member and has caught up. It closes the
-// port if the node is removed, if another cluster claims the node, or if its state differs from
-// that of the others. Without a leader, the port stays open, because domains without quotas need
-// none.
+// watchReadiness opens the client port once the node has joined and caught up. It closes the port if the node
+// is removed, if another cluster lists it as a member, or if its replica diverges. Losing the leader does not
+// close the port, because APIs without quotas don't need one.
 func (n *Node) watchReadiness(ctx context.Context) {
 	open := false
 	closedSince, nextWarning := time.Now(), firstWarning
@@ -156,10 +155,9 @@ func (n *Node) watchReadiness(ctx context.Context) {
 	}
 }
 
-// openClientPort starts to serve clients.
 func (n *Node) openClientPort() error {
 	n.proxy.SetCluster(n.store.ClusterID())
-	n.proxy.SetOpen(true) // before the first connection
+	n.proxy.SetOpen(true) // before the first connection can arrive
 	n.limits.SetOpen(true)
 	if n.currentPhase() == stopping {
 		return nil
@@ -167,13 +165,13 @@ func (n *Node) openClientPort() error {
 	if err := n.proxyListener.Open(); err != nil {
 		return listenError("listen", n.ProxyAddr(), err)
 	}
-	n.setPhase(serving) // after the port is open, because /readyz then reports ready
+	n.setPhase(serving) // only now, because it makes /readyz succeed
 	n.cfg.Logger.Info("ready", "id", n.cfg.ID, "proxy", n.ProxyAddr(), "admin", n.AdminAddr(), "cluster", n.ClusterAddr())
 	return nil
 }
 
-// closeClientPort stops serving clients while the node itself continues. Connected clients get
-// 50301.
+// closeClientPort stops serving clients without stopping the node. Requests on existing connections fail with
+// HTTP 503 (error 50301).
 func (n *Node) closeClientPort(ctx context.Context) {
 	n.setPhase(starting)
 	n.proxy.SetOpen(false)
@@ -181,15 +179,15 @@ func (n *Node) closeClientPort(ctx context.Context) {
 	n.refuseClients(ctx)
 }
 
-// refuseClients refuses new connections, so that clients go to other nodes. Existing connections
-// stay open.
+// refuseClients makes the client port refuse new connections, so that clients try other nodes. Existing
+// connections stay open.
 func (n *Node) refuseClients(ctx context.Context) {
 	if err := n.proxyListener.Shut(ctx); err != nil {
 		n.fail(fmt.Errorf("client listener %s: %w", n.ProxyAddr(), err))
 	}
 }
 
-// whyNotReady returns the problems in /readyz as one line.
+// whyNotReady returns the failing /readyz checks as one line.
 func (n *Node) whyNotReady() string {
 	var why []string
 	checks, _ := control{n}.Ready()
@@ -201,15 +199,15 @@ func (n *Node) whyNotReady() string {
 	return strings.Join(why, "; ")
 }
 
-// Limits of the port for HTTP. All its responses are short.
+// Limits for the plain HTTP port, which only sends short responses.
 const (
 	redirectTimeout   = 5 * time.Second
 	redirectMaxHeader = 16 << 10
 	redirectMaxConns  = 1000
 )
 
-// openRedirects opens the port for HTTP. It answers the challenges of a CA, and redirects
-// everything else to https.
+// openRedirects starts the plain HTTP port, which serves ACME challenges and redirects everything else to
+// HTTPS.
 func (n *Node) openRedirects() (func(context.Context) error, error) {
 	if n.httpListener == nil {
 		return nil, nil
@@ -236,15 +234,15 @@ func (n *Node) openRedirects() (func(context.Context) error, error) {
 	return func(ctx context.Context) error {
 		err := server.Shutdown(ctx)
 		if err != nil {
-			err = server.Close() // after the deadline, it does not wait
+			err = server.Close() // the deadline has passed
 		}
 		wg.Wait()
 		return err
 	}, nil
 }
 
-// proxyHeader requires a PROXY header from trusted proxies and reads none from others, like the
-// client port.
+// proxyHeader applies the client port's policy: a PROXY header is required from trusted proxies and not read
+// from other peers.
 func (n *Node) proxyHeader(o proxyproto.ConnPolicyOptions) (proxyproto.Policy, error) {
 	if from, err := netip.ParseAddrPort(o.Upstream.String()); err == nil {
 		if subnet.NewList(n.cfg.DataPlane.TrustedProxies).Contains(subnet.Plain(from.Addr())) {
@@ -254,7 +252,7 @@ func (n *Node) proxyHeader(o proxyproto.ConnPolicyOptions) (proxyproto.Policy, e
 	return proxyproto.SKIP, nil
 }
 
-// redirect sends a client to the same URL with https and the default port.
+// redirect sends the client to the same URL over HTTPS on the default port.
 func redirect(w http.ResponseWriter, r *http.Request) {
 	host := r.Host
 	if name, _, err := net.SplitHostPort(host); err == nil {
@@ -267,7 +265,7 @@ func redirect(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the request names no host", http.StatusBadRequest)
 		return
 	}
-	status := http.StatusPermanentRedirect // the client then repeats method and body
+	status := http.StatusPermanentRedirect // preserves the method and body
 	if r.Method == http.MethodGet || r.Method == http.MethodHead {
 		status = http.StatusMovedPermanently
 	}
@@ -275,7 +273,7 @@ func redirect(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(status)
 }
 
-// HTTPAddr returns the address of the port for HTTP; empty if there is none.
+// HTTPAddr returns the plain HTTP port's address, or "" if it is disabled.
 func (n *Node) HTTPAddr() string {
 	if n.httpListener == nil {
 		return ""

@@ -12,13 +12,13 @@ import (
 	"github.com/tollgate/tollgate/proxy"
 )
 
-// EnvPrefix is the beginning of all environment variables.
+// EnvPrefix is the prefix of all Tollgate environment variables.
 const EnvPrefix = "TOLLGATE_"
 
-// Kind is the type of a setting. The help shows this word.
+// Kind is a setting's type, as shown in the help.
 type Kind string
 
-// The kinds. Their Go types are string, []string for lists, bool, time.Duration, int, float64 and
+// Setting kinds. Values have the Go type string, []string (for lists), bool, time.Duration, int, float64 or
 // Size.
 const (
 	Text     Kind = "string"
@@ -38,30 +38,29 @@ const (
 // IsList reports whether values of this kind are lists.
 func (k Kind) IsList() bool { return k == List || k == Files || k == Subnets || k == Regions }
 
-// Setting declares one setting: the flag --Name, an environment variable, and a key of the
-// configuration file. The flags with their help, the checks and docs/settings.md come from the list
-// Settings.
+// Setting declares a setting that can be given as a flag, an environment variable or a config file key. The
+// flags, help, validation and docs/settings.md are all generated from Settings.
 type Setting struct {
 	Name string
 	Kind Kind
-	// Default is the value of a setting that nobody sets; nil is empty.
+	// Default is the default value, if any.
 	Default any
-	// Low and High limit durations, numbers and sizes; nil is no limit. A Low of one nanosecond
-	// means "more than 0".
+	// Low and High are optional bounds for durations, numbers and sizes. A Low of one nanosecond means "more
+	// than 0".
 	Low, High any
-	// OneOf lists the allowed values, if there are few.
+	// OneOf lists the allowed values of an enumeration.
 	OneOf []string
-	// Help is a line for the command line and the reference. Only the reference also has Note.
+	// Help appears in both the command-line help and the reference, and Note only in the reference.
 	Help, Note string
 
-	// field returns a pointer to the value in Config. It is nil for settings that are needed before
-	// there is a Config.
+	// field returns a pointer to the value in Config. It is nil for settings that are needed before a Config
+	// exists.
 	field func(*Config) any
-	// limit is the name of the field in proxy.Config. The default and the limits come from there.
+	// limit names the proxy.Config field that supplies the default and bounds.
 	limit string
 }
 
-// SettingNamed finds a setting by its name, also in Former.
+// SettingNamed looks up a setting by name in Settings and Former.
 func SettingNamed(name string) (Setting, bool) {
 	for _, list := range [][]Setting{Settings, Former} {
 		if i := slices.IndexFunc(list, func(s Setting) bool { return s.Name == name }); i >= 0 {
@@ -80,13 +79,12 @@ func SettingNames() []string {
 	return names
 }
 
-// Env returns the environment variable of the setting.
+// Env returns the name of the setting's environment variable.
 func (s Setting) Env() string {
 	return EnvPrefix + strings.ToUpper(strings.ReplaceAll(s.Name, "-", "_"))
 }
 
-// Parse parses a value from a flag or an environment variable. It does not check the limits:
-// Config.Validate does that.
+// Parse parses a flag or environment value. Bounds are checked later, by Config.Validate.
 func (s Setting) Parse(text string) (any, error) {
 	switch s.Kind {
 	case Toggle:
@@ -142,7 +140,7 @@ func splitList(text string) ([]string, error) {
 	return list, nil
 }
 
-// Put stores a value in c. The value must have the type of the kind.
+// Put stores value in c. Its Go type must match the setting's Kind.
 func (s Setting) Put(c *Config, value any) {
 	if s.field == nil || value == nil {
 		return
@@ -169,7 +167,7 @@ func (s Setting) Put(c *Config, value any) {
 	}
 }
 
-// Value returns the value in c; nil if Config does not have this setting.
+// Value returns the setting's value in c, or nil if Config has no field for it.
 func (s Setting) Value(c *Config) any {
 	if s.field == nil {
 		return nil
@@ -196,8 +194,8 @@ func (s Setting) Value(c *Config) any {
 	return nil
 }
 
-// applyDefaults replaces zero values by the defaults. It returns an error for each value beyond its
-// limits.
+// applyDefaults replaces zero values with their defaults, and returns an error for each value that is out of
+// bounds.
 func (c *Config) applyDefaults() (errs []error) {
 	limits := map[string]*proxy.OutOfBounds{}
 	for _, p := range c.DataPlane.OutOfBounds() {
@@ -235,7 +233,7 @@ func applyDefault[T int | Size | time.Duration](s Setting, at *T) []error {
 	return nil
 }
 
-// Bounds describes the allowed values in words; empty if there are no limits.
+// Bounds describes the allowed values, or returns "" if they are unrestricted.
 func (s Setting) Bounds() string {
 	switch {
 	case s.OneOf != nil:
@@ -250,7 +248,7 @@ func (s Setting) Bounds() string {
 	return fmt.Sprintf("%v to %v", s.Low, s.High)
 }
 
-// rawBounds is like Bounds, but sizes are numbers. Errors show the value in the same form.
+// rawBounds is like Bounds, but prints sizes as plain numbers to match the value shown in errors.
 func (s Setting) rawBounds() string {
 	if low, ok := s.Low.(Size); ok {
 		return fmt.Sprintf("%d to %d", int64(low), int64(s.High.(Size)))
@@ -258,16 +256,16 @@ func (s Setting) rawBounds() string {
 	return s.Bounds()
 }
 
-// Size is a number of bytes. Its text has a unit if possible: 65536, 64KiB, 10MiB, 1GiB.
+// Size is a number of bytes, written with a unit where possible: 65536, 64KiB, 10MiB, 1GiB.
 type Size int64
 
-// sizeUnits are the units, the largest first.
+// sizeUnits is ordered from largest to smallest.
 var sizeUnits = [...]struct {
 	name  string
 	bytes Size
 }{{"TiB", 1 << 40}, {"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}}
 
-// String returns the size as a whole number, with the largest possible unit.
+// String formats the size in the largest unit that divides it evenly.
 func (s Size) String() string {
 	for _, u := range sizeUnits {
 		if s != 0 && s%u.bytes == 0 {

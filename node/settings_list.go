@@ -10,7 +10,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// Names of settings that other code needs.
+// Setting names that are used outside this list.
 const (
 	ClusterKeyFile = "cluster-key-file"
 	AdminTokenFile = "admin-token-file"
@@ -20,15 +20,15 @@ const (
 )
 
 const (
-	// EnvClusterKey is the environment variable with the cluster key itself.
+	// EnvClusterKey is the environment variable that can contain the cluster key itself.
 	EnvClusterKey = EnvPrefix + "CLUSTER_KEY"
-	// MaxLameDuck is the limit of --lame-duck.
+	// MaxLameDuck is the largest allowed --lame-duck.
 	MaxLameDuck = 10 * time.Minute
-	// MaxDiskTimeout is the limit of --disk-timeout.
+	// MaxDiskTimeout is the largest allowed --disk-timeout.
 	MaxDiskTimeout = time.Minute
 )
 
-// Settings are all settings of a node, in the order of the help.
+// Settings lists every node setting, in help order.
 var Settings = withLimits([]Setting{
 	{Name: "id", Kind: Text, field: func(c *Config) any { return &c.ID },
 		Help: "permanent name of this node in the cluster: 1 to 64 of A-Z a-z 0-9 . _ -"},
@@ -235,14 +235,13 @@ var Settings = withLimits([]Setting{
 		Help: "format of the log on standard error"},
 })
 
-// Former are settings of earlier releases. A node still accepts them, with a warning that names
-// their successors.
+// Former lists deprecated settings. They still work, but produce a warning that names the replacement.
 var Former = []Setting{
 	{Name: "token", Kind: Text, Help: "the cluster's shared secret"},
 	{Name: "token-file", Kind: File, Help: "file that holds the cluster's shared secret"},
 }
 
-// withLimits copies the defaults and limits of the data plane to its settings.
+// withLimits copies the data plane's defaults and bounds into the corresponding settings.
 func withLimits(settings []Setting) []Setting {
 	limits := proxy.Limits()
 	for i := range settings {
@@ -263,7 +262,7 @@ func withLimits(settings []Setting) []Setting {
 	return settings
 }
 
-// convert returns a value of the data plane in the type of the setting.
+// convert converts a data plane value to the setting's Go type.
 func (s Setting) convert(value any) any {
 	if s.Kind != Bytes {
 		return value
@@ -276,13 +275,13 @@ func (s Setting) convert(value any) any {
 
 func leaseTime(millis int) time.Duration { return time.Duration(millis) * time.Millisecond }
 
-// SettingGroup is a group of settings.
+// SettingGroup is a titled section of settings.
 type SettingGroup struct {
 	Title string
 	Names []string
 }
 
-// SettingGroups are the groups in which the help and docs/settings.md show the settings.
+// SettingGroups organizes the settings in the help and in docs/settings.md.
 var SettingGroups = []SettingGroup{
 	{"Node and addresses", []string{"id", "data-dir", "listen", "admin", "cluster", "advertise-listen", "advertise-admin", "advertise-cluster"}},
 	{"Cluster", []string{"bootstrap", "join", "nonvoter", "founding-wait", "cluster-key-file"}},

@@ -21,7 +21,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// registerProcess registers the metrics of the process and its version.
+// registerProcess registers the process, runtime and build metrics.
 func (n *Node) registerProcess() {
 	version := n.cfg.Version
 	if version == "" {
@@ -35,13 +35,12 @@ func (n *Node) registerProcess() {
 	n.registry.MustRegister(build, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 }
 
-// quotas reports the use of the quotas, as this replica knows it, without asking other nodes. It
-// implements prometheus.Collector.
+// quotas exports quota usage from the local replica, without contacting other nodes.
 type quotas struct {
 	store *store.Store
-	// now returns the time in ms. Windows that have ended since then count as empty.
+	// now returns the Unix time in milliseconds. Windows that have ended are reported as empty.
 	now func() int64
-	// limit is the number of conditions that have metrics.
+	// limit is the maximum number of limits to export.
 	limit int
 }
 
@@ -70,7 +69,7 @@ func (q *quotas) Collect(ch chan<- prometheus.Metric) {
 	left, now := q.limit, q.now()
 	for _, key := range q.store.QuotaDomains() {
 		for _, r := range q.store.Readings(key, now) {
-			if r.IsForOwn() && r.Callers == 0 { // a domain of the rate limit service has seven such conditions
+			if r.IsForOwn() && r.Callers == 0 { // skip unused ones: each rate limit service domain has seven
 				continue
 			}
 			if left--; left < 0 {
@@ -81,7 +80,7 @@ func (q *quotas) Collect(ch chan<- prometheus.Metric) {
 				collectCallers(ch, &r, append(labels, string(r.By), strconv.FormatBool(r.Shadow)))
 				continue
 			}
-			if r.Shadow { // the same condition can exist twice, once as a shadow
+			if r.Shadow { // a limit can exist in both enforced and shadow form
 				ch <- prometheus.MustNewConstMetric(shadowUsed, prometheus.GaugeValue, float64(r.Used), labels...)
 				continue
 			}
@@ -100,7 +99,7 @@ func collectCallers(ch chan<- prometheus.Metric, r *quota.Reading, labels []stri
 	ch <- prometheus.MustNewConstMetric(quotaShared, prometheus.GaugeValue, shared, labels...)
 }
 
-// windowOf returns the label for the window of a condition.
+// windowOf returns the value of a limit's window label.
 func windowOf(c *quota.Limit) string {
 	if c.Period.Unit != quota.NoUnit {
 		return c.Period.Unit.String() + " " + c.Period.Zone
@@ -108,13 +107,13 @@ func windowOf(c *quota.Limit) string {
 	return strconv.Itoa(int(c.ResetSeconds))
 }
 
-// Registry returns all metrics of the node. The tables in docs/monitor.md come from it.
+// Registry returns the node's metrics registry. The tables in docs/monitor.md are generated from it.
 func (n *Node) Registry() *prometheus.Registry { return n.registry }
 
-// accessLogOff is the value of --access-log that switches the log off.
+// accessLogOff is the --access-log value that disables the log.
 const accessLogOff = "off"
 
-// openAccessLog opens the access log, unless it is off.
+// openAccessLog opens the access log if it is enabled.
 func (n *Node) openAccessLog() (func(context.Context) error, error) {
 	if n.cfg.AccessLogTo != nil {
 		n.accessLog = accesslog.New(n.cfg.AccessLogTo, n.cfg.Logger)
@@ -132,7 +131,7 @@ func (n *Node) openAccessLog() (func(context.Context) error, error) {
 	return log.Close, log.Register(n.registry)
 }
 
-// reopenAccessLog opens the file again, after somebody has renamed the old one.
+// reopenAccessLog reopens the file after log rotation.
 func (n *Node) reopenAccessLog() error {
 	if n.accessLog == nil {
 		return nil
@@ -144,7 +143,7 @@ func (n *Node) reopenAccessLog() error {
 	return nil
 }
 
-// openTraces starts to send traces, if there is a collector.
+// openTraces starts exporting traces if a collector is configured.
 func (n *Node) openTraces() (func(context.Context) error, error) {
 	if n.cfg.OTLPEndpoint == "" {
 		return nil, nil
@@ -160,11 +159,10 @@ func (n *Node) openTraces() (func(context.Context) error, error) {
 	return n.closeTraces, n.tracer.Register(n.registry)
 }
 
-// flushTime limits how long a stop waits for the collector.
+// flushTime is how long shutdown waits for the trace collector.
 const flushTime = time.Second
 
-// closeTraces sends the remaining spans. If the collector does not accept them, the log has a
-// warning, and the stop continues.
+// closeTraces flushes the remaining spans. A failure is logged but does not fail the shutdown.
 func (n *Node) closeTraces(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, flushTime)
 	defer cancel()
@@ -174,7 +172,7 @@ func (n *Node) closeTraces(ctx context.Context) error {
 	return nil
 }
 
-// openStats starts the statistics.
+// openStats starts recording request statistics.
 func (n *Node) openStats() (func(context.Context) error, error) {
 	var err error
 	n.calls = reqstats.New()
@@ -185,7 +183,7 @@ func (n *Node) openStats() (func(context.Context) error, error) {
 	if err != nil {
 		return nil, err
 	}
-	return func(context.Context) error { return n.stats.Close() }, nil // without ctx: Close does not wait for a disk that hangs
+	return func(context.Context) error { return n.stats.Close() }, nil // needs no ctx, because Close does not wait for a hung disk
 }
 
 // Stats implements cluster.Local.
@@ -199,13 +197,13 @@ func (l local) Stats(_ context.Context, q cluster.StatsQuery) ([]byte, error) {
 		return nil, &cluster.Rejection{Message: err.Error()}
 	}
 	if err != nil {
-		n.cfg.Logger.Debug("no statistics for a member that asks", "error", err) // the log already has this error
+		n.cfg.Logger.Debug("no statistics for a member that asks", "error", err) // already logged elsewhere
 		return nil, err
 	}
 	return stats.EncodePoints(points), nil
 }
 
-// Stats implements admin.Stats. It needs no leader if this node knows the domain.
+// Stats implements admin.Stats. It works without a leader if this node knows the API.
 func (c control) Stats(ctx context.Context, q stats.Query) ([]stats.Point, []string, error) {
 	if _, known := c.n.store.Domain(q.Domain); !known {
 		if _, err := c.Domain(ctx, q.Domain); err != nil {
@@ -229,8 +227,8 @@ func (c control) Stats(ctx context.Context, q stats.Query) ([]stats.Point, []str
 	return points, missing, err
 }
 
-// maxCallersSeen limits the callers that an overview compares to find those that have used most of
-// their quotas. If there are more, it shows no callers of the remaining domains.
+// maxCallersSeen caps the number of callers that an overview scans to find those closest to their limits. An
+// API that would exceed the cap is shown without callers.
 const maxCallersSeen = 100_000
 
 // Overview implements cluster.Local.
@@ -247,7 +245,7 @@ func (l local) Overview(context.Context) (o cluster.Overview, err error) {
 	return o, nil
 }
 
-// Overview implements admin.Overviews. Domains and quotas come from the replica of this node.
+// Overview implements admin.Overviews. APIs and quotas come from the local replica.
 func (c control) Overview(ctx context.Context) (admin.Overview, error) {
 	responses, missing := c.n.cluster.Overview(ctx)
 	out := admin.Overview{Domains: c.n.store.Domains(), Quotas: c.runningQuotas(), Missing: missing}
@@ -274,11 +272,11 @@ func (c control) Overview(ctx context.Context) (admin.Overview, error) {
 	return out, nil
 }
 
-// runningQuotas returns the running windows that can refuse calls, by domain.
+// runningQuotas returns the current windows of enforced limits, by API name.
 func (c control) runningQuotas() map[string][]quota.Reading {
 	all, now := map[string][]quota.Reading{}, c.n.cfg.Clock().UnixMilli()
 	seen := 0
-	var some []string // domains with a counter for each caller
+	var some []string // APIs with per-caller counters
 	for _, key := range c.n.store.QuotaDomains() {
 		callers := 0
 		for _, r := range c.n.store.Readings(key, now) {
