@@ -11,25 +11,25 @@ import (
 )
 
 var (
-	// ErrNoLimit means that the domain has no such condition.
+	// ErrNoLimit means that the API has no such limit.
 	ErrNoLimit = errors.New("no such condition")
-	// ErrWindow means that the named window does not run, or that no window runs.
+	// ErrWindow means that the given window is not the current one, or that no window is open.
 	ErrWindow = errors.New("that window does not run")
-	// ErrShared means that other regions have units of the window.
+	// ErrShared means that the window cannot be reset because other regions hold some of its units.
 	ErrShared = errors.New("a quota of several regions cannot be reset, because the others keep what they have; add to the maximum instead")
 )
 
-// Target names a window that an administrator wants to change.
+// Target identifies a window, either for an administrative change or in a message to another region.
 type Target struct {
 	Domain string
 	Name   LimitName
-	// Caller is the caller of the counter; zero for a condition of all calls.
+	// Caller selects a per-caller counter. It is zero if the limit counts all requests together.
 	Caller Digest
-	// Window is the serial that the running window must have; 0 accepts any.
+	// Window is the ID that the current window must have, or 0 to accept any.
 	Window int64
 }
 
-// Append appends the encoding of the target. The comment of store.Command shows the format.
+// Append appends the target's encoding, which is documented at store.Command.
 func (t Target) Append(b []byte) []byte {
 	b = wire.AppendString(wire.AppendString(b, t.Domain), t.Name.Endpoint)
 	b = wire.AppendUints(b, uint64(t.Name.ResetSeconds), uint64(t.Name.Period.Unit))
@@ -38,7 +38,7 @@ func (t Target) Append(b []byte) []byte {
 	return wire.AppendUints(b, uint64(t.Window))
 }
 
-// ReadTarget reads what Target.Append wrote.
+// ReadTarget decodes the output of Target.Append.
 func ReadTarget(of *wire.Reader) Target {
 	r := reader{of}
 	return Target{
@@ -53,7 +53,7 @@ func ReadTarget(of *wire.Reader) Target {
 	}
 }
 
-// target returns the counter, ready to be changed.
+// target returns a mutable counter for t.
 func (s *State) target(t Target) (*counter, error) {
 	r := s.find(t.Domain, t.Name)
 	if r == nil || (r.total == nil) == (t.Caller == Digest{}) {
@@ -70,9 +70,9 @@ func (s *State) target(t Target) (*counter, error) {
 	return c, nil
 }
 
-// Reset ends the running window. The next call opens a new one. Nodes may still spend units
-// that they have leased from the old window; these count in the old window. Reset fails
-// with ErrNoLimit, ErrWindow or ErrShared.
+// Reset ends the current window, so that the next request opens a new one. Nodes may still spend units that
+// they leased from the old window, and those count against the old window. Reset fails with ErrNoLimit,
+// ErrWindow or ErrShared.
 func (s *State) Reset(t Target) error {
 	c, err := s.target(t)
 	if err != nil {
@@ -82,7 +82,7 @@ func (s *State) Reset(t Target) error {
 		return ErrShared
 	}
 	info := c.info()
-	info.Phase, info.Window, info.Ends = Leasing, s.nextWindowID(), s.now // no window runs; the new serial makes nodes forget the old window
+	info.Phase, info.Window, info.Ends = Leasing, s.nextWindowID(), s.now // a new ID makes nodes forget the old window
 	s.changed = append(s.changed, info)
 	if c.rule.total != nil {
 		s.close(c.rule, c, &c.window)
@@ -93,14 +93,14 @@ func (s *State) Reset(t Target) error {
 	return nil
 }
 
-// Adjust adds to the maximum of the running window, even if the window is exhausted. A
-// later deployment keeps the addition. Adjust fails with ErrNoLimit or ErrWindow.
+// Adjust adds units to the current window's limit, even if the window is exhausted. The addition survives later
+// deploys. Adjust fails with ErrNoLimit or ErrWindow.
 func (s *State) Adjust(t Target, add int64) error {
 	c, err := s.target(t)
 	if err != nil {
 		return err
 	}
-	const most = 1 << 50 // keeps all sums far from overflowing
+	const most = 1 << 50 // keeps every sum far from overflow
 	adjust := max(min(c.window.adjust+max(min(add, most), -most), most), -most)
 	c.raise(s, c.window.limitValue, adjust)
 	s.alert(c)
@@ -110,8 +110,7 @@ func (s *State) Adjust(t Target, add int64) error {
 	return nil
 }
 
-// Lookup finds a condition by its name, for example to get the seed of its callers'
-// digests. A Period may leave out the time zone if only one condition fits.
+// Lookup finds a limit by name. The name's Period may omit the time zone if only one limit matches.
 func (s *State) Lookup(key string, name LimitName) (rule Rule, ok bool) {
 	found := 0
 	for _, r := range s.Rules(key) {
@@ -127,18 +126,18 @@ func (s *State) Lookup(key string, name LimitName) (rule Rule, ok bool) {
 	return rule, found == 1
 }
 
-// Carried is a caller whose use counts on another condition from now on.
+// Carried is a caller whose usage moves from one limit to another.
 type Carried struct {
-	// From is the caller's value for the first condition, To that for the other one, with the Plan.
+	// From and To identify the caller to the old and the new limit. Plan is its plan under the new one.
 	From, To, Plan string
 }
 
-// Carry adds what callers have used of one condition to their use of another one, which has windows
-// of the same length. The caller's window then ends when that of the first condition does.
+// Carry adds the callers' usage under one limit to their usage under another with the same window length. Each
+// caller's new window ends when its old one does, and the old limit is left unchanged.
 //
-// Units that nodes hold count as used: nobody knows yet whether calls have spent them. So the other
-// condition never admits more than its maximum, if all calls that count on the first condition alone
-// had begun before. The first condition stays as it is.
+// Leased units count as used, because the log cannot know whether they were spent. The new limit is therefore
+// never exceeded, provided that every request that counts only against the old one was decided before the
+// carry.
 func (s *State) Carry(domain string, name LimitName, other string, otherName LimitName, list []Carried) {
 	from, to := s.find(domain, name), s.find(other, otherName)
 	if from == nil || to == nil || from.callers == nil || to.callers == nil {
@@ -153,7 +152,7 @@ func (s *State) Carry(domain string, name LimitName, other string, otherName Lim
 		caller := DigestOf(to.seed, []byte(one.To))
 		w := window{start: c.window.start, ends: c.window.ends, limitValue: to.limit.PlanLimit(one.Plan), used: c.window.used + c.window.leased(), moves: c.window.moves}
 		if before := s.get(to, caller); before != nil {
-			// As with Reset, nodes may still spend what they have leased of this window.
+			// As with Reset, nodes may still spend their leases on the replaced window.
 			if before.running(s.now) {
 				w.used += before.window.used + before.window.leased()
 				for _, m := range before.window.moves {
@@ -162,7 +161,7 @@ func (s *State) Carry(domain string, name LimitName, other string, otherName Lim
 			}
 			s.remove(to, callerEnd{before.indexed, caller})
 		} else if to.callers.count() >= int(to.limit.MaxCallers) {
-			continue // the caller shares a counter with others
+			continue // the caller uses the overflow counter
 		}
 		w.elsewhere = to.elsewhere(w.limitValue, w.ends)
 		w.windowID = s.nextWindowID()
@@ -171,14 +170,14 @@ func (s *State) Carry(domain string, name LimitName, other string, otherName Lim
 		if made.startsStrict(s) {
 			made.window.phase = Strict
 		}
-		s.openTally(made) // what was served before is in the record of the first condition
+		s.openTally(made) // earlier usage is billed under the old limit
 		s.announce(made)
 		s.keep(made)
 	}
 }
 
-// AddressValue returns the value by which ByIP identifies a client: the whole address for
-// IPv4, the /64 network for IPv6.
+// AddressValue returns the value that identifies a client for ByIP: an IPv4 address, or the /64 network of an
+// IPv6 address.
 func AddressValue(addr netip.Addr) []byte {
 	addr = addr.Unmap().WithZone("")
 	if addr.Is6() {
@@ -189,16 +188,16 @@ func AddressValue(addr netip.Addr) []byte {
 	return raw[:]
 }
 
-// CallerReading is the state of one caller's counter, for people to read.
+// CallerReading is a Reading of one caller's counter.
 type CallerReading struct {
 	Reading
 	Digest Digest
-	// Value is the value that identifies the caller; empty if the reader does not know it.
+	// Value identifies the caller. It is empty if only the digest is known.
 	Value string
 }
 
-// Callers returns one caller's state for each condition with By of a domain. value returns
-// what identifies the caller to such a condition; empty if nothing does.
+// Callers returns one caller's state under each of an API's per-caller limits. The value function returns what
+// identifies the caller for a given By, or nothing.
 func (s *State) Callers(key string, now int64, value func(By) []byte) (list []Reading) {
 	d, _ := s.domains.Get(key)
 	if d == nil {
@@ -218,13 +217,13 @@ func (s *State) Callers(key string, now int64, value func(By) []byte) (list []Re
 	return list
 }
 
-// MostUsed and Nearest are orders of callers, for Top: by what they have used, and by the part
-// of their maximum that they have used.
+// MostUsed and Nearest are sort keys for Top. They rank callers by units used and by the fraction of their
+// limit used.
 func MostUsed(r *Reading) float64 { return float64(r.Used) }
 func Nearest(r *Reading) float64  { return float64(r.Used) / float64(max(r.WindowMax, 1)) }
 
-// Top returns, for each condition with By of a domain, up to n callers that come first by an
-// order in their running windows, the greatest first. It visits all callers.
+// Top returns the n highest-ranking callers with an open window for each of an API's per-caller limits, in
+// descending order. It scans every caller.
 func (s *Snapshot) Top(key string, now int64, n int, order func(*Reading) float64) (list []CallerReading) {
 	d, _ := s.domains.Get(key)
 	if d == nil {

@@ -1,14 +1,14 @@
 package quota
 
-// Bounds of a frame. Frames beyond them are neither encoded nor decoded.
+// Size limits for a batch. Larger batches are neither encoded nor decoded.
 const (
 	MaxBatchBytes = 64 << 10
-	// MaxBatchItems is the largest length of each list in a frame.
+	// MaxBatchItems is the maximum length of each list in a batch.
 	MaxBatchItems = 2048
-	// MaxRequests is the largest number of calls that one item stands for.
+	// MaxRequests is the maximum number of requests that one item can represent.
 	MaxRequests = 1 << 20
-	// MaxCounters is the largest number of conditions that apply to one call: those of the
-	// domain and those of the endpoint.
+	// MaxCounters is the maximum number of limits that can apply to one request, counting both the API's and
+	// the endpoint's.
 	MaxCounters = 64
 
 	maxNodeBytes     = 64
@@ -18,16 +18,16 @@ const (
 	maxByBytes       = 128
 )
 
-// Batch carries everything that waits at one node. A node has one frame in flight, and
-// repeats this frame until it has the result.
+// Batch carries everything that a node is waiting to send to the log. A node has one batch in flight at a time
+// and retries it until it gets the result.
 type Batch struct {
-	// Node and Incarnation name the sender. Incarnation rises with every start of the node.
+	// Node and Incarnation identify the sender. Incarnation increases every time the node starts.
 	Node        string
 	Incarnation uint64
-	// Seq numbers the frames of an incarnation, from 1.
+	// Seq numbers an incarnation's batches, starting at 1.
 	Seq uint64
-	// The state applies the lists in this order: Returns, Settles, what Reports return,
-	// Takes, Charges, what Reports ask for, Signatures, Corrections.
+	// The lists are applied in this order: Returns, Settles, the units returned by Reports, Takes, Charges, the
+	// units requested by Reports, Signatures, Corrections.
 	Returns     []Return
 	Settles     []Settle
 	Reports     []Report
@@ -35,147 +35,140 @@ type Batch struct {
 	Charges     []Charge
 	Signatures  []SignatureUse
 	Corrections []Correction
-	// Version is the version of the encoding. First has no callers.
+	// Version selects the encoding. First cannot express callers.
 	Version Version
 }
 
-// Item is one counter that a Take uses.
+// Item is one of the counters in a Take.
 type Item struct {
 	ID ID
-	// LimitValue is the maximum that the caller's plan gives; 0 if the condition has no plans.
+	// LimitValue is the limit under the caller's plan, or 0 if there are no plans.
 	LimitValue uint64
 }
 
-// Take asks for N calls that need Units units each of every counter in Items. Items leaves
-// out the counters that the node has already paid from its leases.
+// Take asks the log to decide N requests, each of which needs Units units from every counter in Items. Counters
+// that the node has already paid from its leases are omitted.
 type Take struct {
 	Items   []Item // sorted by rule
 	N       uint32 // 1 to MaxRequests
 	Units   uint32 // 1 to MaxUnits
-	Reserve bool   // keep the units reserved until they are settled
-	// Recall calls back a common lease that has the units. Without Recall, the calls stay
-	// undecided, and Decision.Held is set.
+	Reserve bool   // reserve the units until they are settled
+	// Recall recalls a common lease if it holds the units. Otherwise the requests stay undecided and
+	// Decision.Held is set.
 	Recall bool
 }
 
-// Report says what a holder has done with its lease, and what it asks for.
+// Report tells the log what a holder has done with its lease, and may ask for more units.
 type Report struct {
 	Counter ID
-	// Window is the serial of the leased window.
+	// Window is the ID of the leased window.
 	Window int64
-	// Spent is the number of units spent since the last report. Back is the number of units
-	// that the holder returns; it has already subtracted them from its own count. Reserved
-	// is the part of Spent that is still to be settled.
+	// Spent counts the units spent since the last report, and Reserved is the part of those that still has to
+	// be settled. Back counts the units that the holder returns, which it has already stopped spending.
 	Spent, Back, Reserved uint64
-	// Want is the number of additional units that the holder asks for in the running
-	// window; 0 for none. A Report opens no window: only calls do.
+	// Want is the number of additional units requested from the current window. Only requests open a window,
+	// never reports.
 	Want uint32
-	// Renew extends the lease without more units.
+	// Renew extends the lease without adding units.
 	Renew bool
-	// Common says that the holder spends the units for the calls of all nodes.
+	// Common is set if the holder spends the units on behalf of all nodes.
 	Common bool
-	// Next asks for the window after the running one, which then begins when the running one ends.
-	// Grant describes the next window. Only common leases have it.
+	// Next asks to open the following window in advance, in which case the Grant describes that window. It
+	// applies only to common leases.
 	Next bool
 }
 
-// Return returns N units that no call has used. Either a Take has taken them for callers
-// that gave up, or a call has paid them from a lease that was closed before the call ended.
+// Return gives back N unused units. Either a Take acquired them for requests that timed out, or a request paid
+// them from a lease that was closed before the request was decided.
 type Return struct {
 	Counter ID
 	Window  int64
 	N       uint64
 }
 
-// Charge counts N units of calls that the node has already decided. Either another
-// condition has refused the calls, and refused calls count. Or the condition is a shadow: its units
-// count as served, but for those in Corrections.
+// Charge counts N units for requests that the node has already decided. This happens when another limit
+// rejected them, since rejected requests still count, and for shadow limits. A shadow's units count as served
+// unless a Correction says otherwise.
 type Charge struct {
 	Counter ID
 	N       uint64
-	// LimitValue is like Item.Limit.
+	// LimitValue has the same meaning as in Item.
 	LimitValue uint64
 }
 
-// Settle gives the final number of units that were reserved.
+// Settle replaces a reservation with the final cost.
 type Settle struct {
 	Counter ID
 	Window  int64
-	// Reserved is the number of units that are settled. Back is the part of them that
-	// returns to the window.
+	// Reserved is the number of units being settled, and Back is how many of them return to the window.
 	Reserved, Back uint64
-	// Over is the number of units used beyond the reserved ones.
+	// Over is the cost in excess of the reservation.
 	Over uint64
 }
 
-// Result answers a frame.
+// Result is the outcome of applying a Batch.
 type Result struct {
-	// Stale: the state has already applied a newer frame of this node, or a frame of a
-	// later incarnation. This frame changed nothing, and the result of its calls is
-	// unknown.
+	// Stale is set if a later batch from this node, or from a later incarnation, has already been applied. The
+	// batch then changed nothing, and the outcome of its requests is unknown.
 	Stale bool
-	// Now is the cluster time, ms, at which the frame was applied.
+	// Now is the cluster time at which the batch was applied, in ms.
 	Now int64
-	// Each list has one entry for each entry of a list in the frame: Decisions for Takes,
-	// Grants for Reports, Signatures for Signatures.
+	// These lists correspond, element by element, to the batch's Takes, Reports and Signatures.
 	Decisions  []Decision
 	Grants     []Grant
 	Signatures []SignatureResult
-	// Version is the version of the encoding.
+	// Version selects the encoding.
 	Version Version
 }
 
-// Decision answers a Take. The first Decided of its N calls are decided. The first Admitted
-// of these are admitted, and the others are refused. The remaining calls are undecided and
-// were not charged; the node must ask for them again.
+// Decision is the outcome of a Take. Of its N requests, the first Admitted are admitted and the rest of the
+// first Decided are rejected. Any others are undecided and were not charged, so the node must send them again.
 type Decision struct {
 	Decided, Admitted uint32
-	// Superseded: one of the rules no longer exists, and nothing was decided. The node must
-	// ask again when its replica has the new rules.
+	// Superseded is set if one of the rules no longer exists. Nothing was decided, and the node must retry once
+	// its replica has the new rules.
 	Superseded bool
-	// ByCaller: a condition with By has refused the calls.
+	// ByCaller is set if a per-caller limit rejected the requests.
 	ByCaller bool
-	// Held: the undecided calls need units of a common lease. The node should ask its holder.
+	// Held is set if the undecided requests need units from a common lease, so the node should ask the lease's
+	// holder.
 	Held bool
-	// AwaitsRegions: no request was decided, because the outcome depends on other regions. The counters
-	// concerned have an entry in Taken, without a Window. Unreachable: one of those regions is known to be
-	// unreachable, so the requests should fail rather than wait.
+	// AwaitsRegions is set if nothing was decided because the outcome depends on other regions. The counters
+	// concerned have an entry in Taken, without a Window. Unreachable is also set if one of those regions is
+	// known to be down, in which case the requests should fail rather than wait.
 	AwaitsRegions, Unreachable bool
-	// RetryAfter is the time in ms until the last exceeded window ends; 0 if no call was
-	// refused. It is at most rejectedForNowMillis if the calls were refused only for now.
+	// RetryAfter is the time until the last exceeded window ends, in ms, or 0 if nothing was rejected. For a
+	// temporary rejection it is at most rejectedForNowMillis.
 	RetryAfter int64
-	// Taken has one entry for each of Take.Items, in the same order.
+	// Taken has one entry per element of Take.Items.
 	Taken []Taken
 }
 
-// Taken is the state of one counter after a Take.
+// Taken is a counter's state after a Take.
 type Taken struct {
-	// Window is the serial of the window from which the units were taken; 0 if none were.
+	// Window is the ID of the window that supplied the units, or 0 if none were taken.
 	Window int64
-	// EndsIn is the time until the window ends, in ms. Max is the maximum of the window.
-	// Left is the number of units left in the pool.
+	// EndsIn is the time left in the window, in ms. Max is the window's limit, and Left is the size of its
+	// pool.
 	EndsIn    int64
 	Max, Left uint64
 }
 
-// Grant answers a Report.
+// Grant is the response to a Report.
 type Grant struct {
-	// Units is the number of units in the holder's lease after the report. It is 0 if the
-	// holder has no lease, or none that it may spend.
+	// Units is the size of the holder's lease after the report. It is 0 if the holder has no lease that it may
+	// spend.
 	Units uint64
-	// LeaseMillis is how long the holder may spend the units, in ms. The time starts before
-	// the frame was first sent.
+	// LeaseMillis is how long the holder may spend the units, counted from just before it first sent the batch.
 	LeaseMillis int64
-	// Window is the serial of the running window. EndsIn is the time until the window ends,
-	// in ms.
+	// Window is the current window's ID, and EndsIn is the time left in it, in ms.
 	Window, EndsIn int64
-	// Max is the maximum of the window.
+	// Max is the window's limit.
 	Max   uint64
 	Phase Phase
 }
 
-// Apply applies a frame exactly once. If the frame was applied before, Apply counts nothing
-// and returns the same result as then.
+// Apply applies a batch exactly once. Applying it again counts nothing and returns the original result.
 func (s *State) Apply(f *Batch) Result {
 	ses := s.sessions[f.Node]
 	switch {
@@ -192,7 +185,7 @@ func (s *State) Apply(f *Batch) Result {
 	return res
 }
 
-// once applies a frame that is new.
+// once applies a batch that has not been seen before.
 func (s *State) once(h holder, f *Batch) Result {
 	for _, r := range f.Returns {
 		s.with(r.Counter, r.Window, by{h, entry{served: -int64(r.N)}}, func(c *counter) { c.giveBack(s, r.Window, r.N) })
@@ -232,7 +225,7 @@ func (s *State) once(h holder, f *Batch) Result {
 	return res
 }
 
-// items returns the number of items in all Takes.
+// items returns the total number of items in the batch's Takes.
 func (f *Batch) items() (n int) {
 	for i := range f.Takes {
 		n += len(f.Takes[i].Items)
@@ -240,8 +233,8 @@ func (f *Batch) items() (n int) {
 	return n
 }
 
-// with calls do with the counter, if its window runs. If window is the serial of the shared counter,
-// with uses the shared counter. The entry counts in the tally of that window, whether it runs or not.
+// with calls do with the counter that id refers to, or with the overflow counter if that owns the window. For a
+// caller, it does so only while the window is open. The entry is added to the window's tally in any case.
 func (s *State) with(id ID, window int64, of by, do func(*counter)) {
 	r := s.rule(id.Rule)
 	switch {

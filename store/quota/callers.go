@@ -6,21 +6,20 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// callers has a counter for each caller of a rule. Most counters are at rest: no node holds
-// their units. Such a counter is stored as a record without pointers, so that a million of
-// them cost little. The others are stored as counters. The state of a counter alone decides
-// how it is stored (rests).
+// callers holds a rule's per-caller counters. Most of them are at rest, meaning that no node has a lease on
+// them, and are stored as pointer-free records so that a million callers stay cheap. The representation depends
+// only on the counter's state (see rests).
 type callers struct {
 	resting *btree.BTreeG[record]
 	busy    *btree.BTreeG[busyCaller]
-	// ends lists all callers by the end of their window. It can be derived from resting and
-	// busy, so snapshots do not contain it.
+	// ends orders all callers by the end of their window. It is derived from resting and busy, so snapshots
+	// omit it.
 	ends *btree.BTreeG[callerEnd]
-	// shared counts the callers beyond Condition.MaxCallers; nil until there are any.
+	// shared is the overflow counter for callers beyond Limit.MaxCallers. It is nil until it is needed.
 	shared *counter
 }
 
-// record is a counter at rest, in short form.
+// record is the compact form of a counter at rest.
 type record struct {
 	caller       Digest
 	windowID     int64
@@ -33,13 +32,13 @@ type record struct {
 	served       int64
 }
 
-// busyCaller is a counter, sorted by its caller.
+// busyCaller is a counter keyed by its caller.
 type busyCaller struct {
 	caller Digest
 	*counter
 }
 
-// callerEnd is a caller and the end of its window.
+// callerEnd is an entry in callers.ends.
 type callerEnd struct {
 	at     int64 // cluster time, ms
 	caller Digest
@@ -56,17 +55,15 @@ func newCallers() *callers {
 	}
 }
 
-// clone returns a copy that the state may change. The copy shares ends, because snapshots
-// never read it.
+// clone returns a mutable copy. The copy shares ends, which snapshots never read.
 func (cs *callers) clone() *callers {
 	return &callers{resting: cs.resting.Copy(), busy: cs.busy.Copy(), ends: cs.ends, shared: cs.shared}
 }
 
-// count returns the number of callers with a counter of their own.
+// count returns the number of callers that have their own counter.
 func (cs *callers) count() int { return cs.resting.Len() + cs.busy.Len() }
 
-// firstEnd returns the earliest end of a caller's window; the greatest number if there is
-// none.
+// firstEnd returns the earliest end of any caller's window, or math.MaxInt64 if there are no callers.
 func (cs *callers) firstEnd() int64 {
 	if e, ok := cs.ends.Min(); ok {
 		return e.at
@@ -74,8 +71,7 @@ func (cs *callers) firstEnd() int64 {
 	return math.MaxInt64
 }
 
-// get returns a caller's counter, ready to be changed; nil if there is none. keep stores it
-// afterwards.
+// get returns a mutable counter for the caller, or nil if there is none. Call keep to store changes.
 func (s *State) get(r *rule, d Digest) *counter {
 	cs := r.callers
 	if b, ok := cs.busy.Get(busyCaller{caller: d}); ok {
@@ -94,7 +90,7 @@ func (s *State) get(r *rule, d Digest) *counter {
 	return nil
 }
 
-// peek returns a caller's counter for reading; nil if there is none.
+// peek returns a read-only counter for the caller, or nil if there is none.
 func (r *rule) peek(d Digest) *counter {
 	if b, ok := r.callers.busy.Get(busyCaller{caller: d}); ok {
 		return b.counter
@@ -114,14 +110,13 @@ func (rec record) counter(r *rule) counter {
 	}}
 }
 
-// spares are counters that are used again and again. When a command changes a caller at
-// rest, its record becomes a counter only for that time.
+// spares is a pool of counters, into which records are expanded for the duration of one command.
 type spares struct {
 	all  []*counter
 	used int
 }
 
-// next returns a counter that is valid until free.
+// next returns a counter that stays valid until free is called.
 func (sp *spares) next() *counter {
 	if sp.used == len(sp.all) {
 		sp.all = append(sp.all, new(counter))
@@ -130,8 +125,8 @@ func (sp *spares) next() *counter {
 	return sp.all[sp.used-1]
 }
 
-// free makes all spares available again. It clears their rules: a removed rule, with a
-// million callers, would otherwise stay in memory.
+// free returns all spares to the pool. It clears their rules, which could otherwise keep a removed rule and all
+// its callers in memory.
 func (sp *spares) free() {
 	for _, c := range sp.all[:sp.used] {
 		c.rule = nil
@@ -139,7 +134,7 @@ func (sp *spares) free() {
 	sp.used = 0
 }
 
-// rests reports whether a record can store the whole counter.
+// rests reports whether the counter fits in a record.
 func (c *counter) rests() bool {
 	w := &c.window
 	return c.next == nil && len(w.leases) == 0 && len(w.holdings) == 0 && w.lost == 0 && w.debt == 0 && w.adjust == 0 && w.formerWindowID == 0 && w.phase != Draining &&
@@ -151,7 +146,7 @@ func (c *counter) record() record {
 	return record{c.caller, w.windowID, w.ends, w.limitValue, w.used, w.rejectedCost, w.phase, w.alerted, w.served}
 }
 
-// keep stores a counter that came from get or caller.
+// keep stores a counter obtained from get or caller.
 func (s *State) keep(c *counter) {
 	r := c.rule
 	if c.window.windowID == 0 { // the window was never opened
@@ -188,14 +183,14 @@ func (s *State) keep(c *counter) {
 	switch {
 	case rests:
 		cs.resting.Set(c.record())
-	case c.kept != amongBusy: // c may be a spare, so the list gets a copy
+	case c.kept != amongBusy: // c may be a spare, so store a copy
 		own := *c
 		own.kept = amongBusy
 		cs.busy.Set(busyCaller{c.caller, &own})
 	}
 }
 
-// remove removes a caller's counter. The window is recorded.
+// remove deletes a caller's counter and queues its window for recording.
 func (s *State) remove(r *rule, e callerEnd) {
 	if r.records(math.MaxInt64) {
 		if c := r.peek(e.caller); c != nil {
@@ -209,8 +204,7 @@ func (s *State) remove(r *rule, e callerEnd) {
 	}
 }
 
-// sweeping runs change, which adds or removes callers. If the earliest end changes,
-// sweeping updates the rule's place in State.sweep.
+// sweeping calls change, which adds or removes callers, and then updates the rule's position in State.sweep.
 func (s *State) sweeping(r *rule, change func()) {
 	before := r.callers.firstEnd()
 	change()
@@ -220,15 +214,15 @@ func (s *State) sweeping(r *rule, change func()) {
 	}
 }
 
-// sweepNext puts a rule into State.sweep, at the earliest end of its callers' windows.
+// sweepNext schedules the rule in State.sweep for the earliest end of its callers' windows.
 func (s *State) sweepNext(r *rule) {
 	if first := r.callers.firstEnd(); first < math.MaxInt64 {
 		s.sweep.Set(ruleEnd{r.sweptAt(first), r.id})
 	}
 }
 
-// sweptAt returns when a caller is removed whose window has that end. Until a window can be recorded,
-// it costs least where it is.
+// sweptAt returns when to remove a caller whose window ends at end. A recorded window stays in place until it
+// can be recorded, because that is the cheapest place to keep it.
 func (r *rule) sweptAt(end int64) int64 {
 	if r.since == math.MaxInt64 || end == math.MaxInt64 {
 		return end
@@ -236,8 +230,8 @@ func (r *rule) sweptAt(end int64) int64 {
 	return end + recordAfter
 }
 
-// removeEnded removes up to n callers whose windows have ended, in the order of the ends.
-// This loses nothing: the next call of such a caller starts a new counter.
+// removeEnded removes up to n callers whose windows have ended, oldest first. Nothing is lost, because their
+// next request starts a new window anyway.
 func (s *State) removeEnded(n int) {
 	for range n {
 		first, ok := s.sweep.Min()
@@ -250,9 +244,9 @@ func (s *State) removeEnded(n int) {
 	}
 }
 
-// caller returns the counter for a call of caller d, ready to be changed. While the
-// caller's own window runs, that is its own counter. Else it is the shared counter, if its
-// window runs or if there are already MaxCallers callers. Else it is a new counter.
+// caller returns the mutable counter for a request from d. That is the caller's own counter while its window is
+// open. Otherwise it is the overflow counter if that is in use or MaxCallers has been reached, and a new
+// counter if not.
 func (s *State) caller(r *rule, d Digest) *counter {
 	c := s.get(r, d)
 	if c != nil && c.running(s.now) {

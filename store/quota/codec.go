@@ -8,10 +8,9 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// The encodings are sequences of uvarints (u) and of strings, a string being a
-// uvarint length and its bytes (s).
+// Encodings consist of uvarints (u) and length-prefixed strings (s). Version First uses these:
 //
-//	frame   node:s incarnation:u seq:u
+//	batch   node:s incarnation:u seq:u
 //	        returns:u { counter:u window:u n:u }
 //	        reports:u { counter:u window:u spent:u back:u want:u renew:u(0|1) }
 //	        takes:u   { counters:u { counter:u, as its distance from the one before } n:u }
@@ -20,14 +19,14 @@ import (
 //	        decisions:u { decided:u admitted:u retryAfter:u windows:u { window:u } }
 //	        grants:u    { units:u leaseMillis:u window:u endsIn:u phase:u }
 
-// reader reads the encodings of this package.
+// reader decodes this package's encodings.
 type reader struct{ *wire.Reader }
 
 func (r reader) number(name string) uint64 { return r.Uint(name, 0, math.MaxUint64) }
 
 func (r reader) time(name string) int64 { return int64(r.Uint(name, 0, math.MaxInt64)) }
 
-// Append appends the encoding of the frame in f.Version.
+// Append appends the batch, encoded according to f.Version.
 func (f *Batch) Append(b []byte) []byte {
 	if f.Version >= Third {
 		return f.appendThird(b)
@@ -58,17 +57,17 @@ func (f *Batch) Append(b []byte) []byte {
 	return b
 }
 
-// DecodeBatch is the inverse of Frame.Append, for frames up to the version newest. It
-// refuses truncated frames, frames with trailing bytes, and frames beyond the bounds.
+// DecodeBatch decodes the output of Batch.Append for versions up to latest. It rejects batches that are
+// truncated, have trailing bytes or exceed the size limits.
 func DecodeBatch(b []byte, latest Version) (*Batch, error) {
 	return decodeBatch(b, wire.NewReader(b), latest)
 }
 
-// DecodeOldBatch is DecodeBatch for log entries by the first rules. Their numbers may take
-// more bytes than necessary.
+// DecodeOldBatch is like DecodeBatch for log entries of feature level 1, whose varints may be longer than
+// necessary.
 func DecodeOldBatch(b []byte) (*Batch, error) { return decodeBatch(b, wire.NewOldReader(b), First) }
 
-// BatchNode returns the node that sent an encoded frame; empty if the bytes do not tell.
+// BatchNode returns the sender of an encoded batch, or "" if it cannot be decoded.
 func BatchNode(b []byte) string {
 	r := wire.NewOldReader(b)
 	_ = r.Next(batchThird)
@@ -121,8 +120,8 @@ func (r reader) report() Report {
 	}
 }
 
-// take reads each counter as the distance from the one before. The distance must be
-// positive: a repeated counter would be charged twice for one call.
+// take decodes a Take whose counters are delta-encoded. Each delta must be positive, because a repeated counter
+// would be charged twice for one request.
 func (r reader) take() Take {
 	n := r.Uint("number of counters", 1, MaxCounters)
 	t := Take{Items: make([]Item, 0, n), Units: 1}
@@ -139,7 +138,7 @@ func (r reader) charge() Charge {
 	return Charge{Counter: r.first("counter"), N: r.Uint("calls", 1, MaxRequests)}
 }
 
-// Append appends the encoding of the result in res.Version.
+// Append appends the result, encoded according to res.Version.
 func (res Result) Append(b []byte) []byte {
 	if res.Version >= Third {
 		return res.appendThird(b)
@@ -158,7 +157,7 @@ func (res Result) Append(b []byte) []byte {
 	return b
 }
 
-// DecodeResult is the inverse of Result.Append.
+// DecodeResult decodes the output of Result.Append.
 func DecodeResult(b []byte) (Result, error) {
 	r := reader{wire.NewReader(b)}
 	res := r.result()
@@ -196,7 +195,6 @@ func (r reader) result() Result {
 
 func (r reader) phase() Phase { return Phase(r.Uint("phase", 0, uint64(Exhausted))) }
 
-// bit returns 1 for true and 0 for false.
 func bit(b bool) uint64 {
 	if b {
 		return 1
@@ -204,7 +202,7 @@ func bit(b bool) uint64 {
 	return 0
 }
 
-// sorted returns the keys of a map in order, so that encodings do not depend on map order.
+// sorted returns a map's keys in order, so that encodings do not depend on map iteration.
 func sorted[V any](m map[string]V) []string {
 	keys := make([]string, 0, len(m))
 	for k := range m {
@@ -214,27 +212,26 @@ func sorted[V any](m map[string]V) []string {
 	return keys
 }
 
-// The encodings of version Third. u and s mean the same as in codec.go. An id is
-// rule<<1|caller:u, and 16 bytes if caller is 1.
+// Version Third uses these encodings. An id is rule<<1|caller:u, followed by 16 bytes if caller is 1.
 //
-//	frame   0:byte node:s incarnation:u seq:u
+//	batch   0:byte node:s incarnation:u seq:u
 //	        returns:u { id window:u n:u }
 //	        settles:u { id window:u reserved:u back:u over:u }
 //	        reports:u { id window:u spent:u back:u reserved:u want:u flags:u(1 renew, 2 common, 4 next) }
 //	        takes:u   { items:u { id, its rule as the distance from the one before; limit:u } n:u units:u flags:u(1 reserve, 2 recall) }
 //	        charges:u { id n:u limit:u }
-//	        claims:u  { domain:s 16 bytes at:u }
+//	        signatures:u  { domain:s 16 bytes at:u }
 //	        [ corrections:u { id window:u served:u(zigzag) waits:u(zigzag) } ]        not written if empty
 //	result  2|stale:u now:u
 //	        decisions:u { decided:u admitted:u flags:u(1 superseded, 2 byCaller, 4 held, 8 awaitsRegions, 16 unreachable) retryAfter:u
 //	                      taken:u { window:u endsIn:u max:u left:u } }
 //	        grants:u    { units:u leaseMillis:u window:u endsIn:u max:u phase:u }
-//	        claims:u    { result:u }
+//	        signatures:u    { result:u }
 //
-// The flags common, next, recall and held, and the corrections came with version Fourth.
+// Version Fourth added the corrections and the common, next, recall and held flags.
 //
-// The first byte tells the versions apart. A frame of version First begins with the
-// length of a name, which is never 0. A result of version First begins with 0 or 1.
+// The first byte identifies the version. In version First, a batch begins with the length of a name, which is
+// never 0, and a result begins with 0 or 1.
 
 const (
 	batchThird  = 0
@@ -243,7 +240,7 @@ const (
 	flagSuperseded = 1
 	flagByCaller   = 2
 	flagHeld       = 4
-	// These two came with version Fifth.
+	// These two were added in version Fifth.
 	flagAwaitsRegions = 8
 	flagUnreachable   = 16
 )
@@ -257,10 +254,10 @@ func appendID(b []byte, id ID, last uint64) []byte {
 	return b
 }
 
-// maxRule is the greatest ID of a rule. It leaves room for the shift in appendID.
+// maxRule is the largest rule ID. It leaves room for the shift in appendID.
 const maxRule = math.MaxUint64 >> 2
 
-// id reads an ID. Its rule must be greater than last by at least least.
+// id decodes an ID whose rule is stored as a delta from last. The delta must not be less than least.
 func (r reader) id(last, least uint64) ID {
 	n := r.Uint("rule", least<<1, maxRule<<1|1)
 	id := ID{Rule: last + n>>1}
@@ -324,12 +321,12 @@ func (f *Batch) appendThird(b []byte) []byte {
 	return b
 }
 
-// units reads the number of units of one item.
+// units decodes one item's number of units.
 func (r reader) units(name string, least uint64) uint64 {
 	return r.Uint(name, least, MaxRequests*MaxUnits)
 }
 
-// flags reads up to n flags. All but the first came with version Fourth.
+// flags decodes up to n flags. Versions before Fourth allow only the first.
 func (r reader) flags(name string, n int, latest Version) uint64 {
 	if latest < Fourth {
 		n = 1
@@ -448,18 +445,18 @@ func (r reader) resultThird(stale bool) Result {
 	}
 }
 
-// errVersion is the error for a frame whose version is too new for its log entry.
+// errVersion returns the error for a batch that is too new for its log entry.
 func errVersion(v Version) error { return fmt.Errorf("quota frame of version %d", v) }
 
-// slab hands out short lists. Many lists share one allocation.
+// slab allocates many short slices from one larger allocation.
 type slab[T any] struct {
 	free []T
-	room int // length of the next allocation, in elements
+	room int // size of the next allocation, in elements
 }
 
 const leastRoom, mostRoom = 8, 128
 
-// take returns a list of n zero elements; nil if n is 0.
+// take returns a zeroed slice of length n, or nil if n is 0.
 func (s *slab[T]) take(n int) []T {
 	if n == 0 {
 		return nil

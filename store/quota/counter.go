@@ -5,36 +5,35 @@ import (
 	"slices"
 )
 
-// counter counts the calls of one condition, or the calls of one caller. The first counted
-// call opens a window. A counter of all calls keeps an ended window until the next call.
+// counter counts the requests of a whole limit or of one caller. The first counted request opens a window. A
+// limit-wide counter keeps its ended window until the next request.
 type counter struct {
-	epoch uint64 // State.epoch when the counter was copied or made
-	rule  *rule  // the rule of the same epoch
-	// caller is the caller whose calls are counted; zero for all calls. shared is true for
-	// the counter that the callers beyond Condition.MaxCallers share.
+	epoch uint64 // State.epoch when the counter was created or copied
+	rule  *rule  // belongs to the same epoch
+	// caller is zero for a limit-wide counter. shared marks the overflow counter, which is used by all callers
+	// beyond Limit.MaxCallers.
 	caller Digest
 	shared bool
-	// indexed is the end under which callers.ends lists the counter; 0 if it does not. kept
-	// is the list of callers that contains the counter.
+	// indexed is the counter's key in callers.ends, or 0 if it is not listed there. kept says where callers
+	// stores the counter.
 	indexed int64
 	kept    storage
 
 	window window
-	// next is the window that follows without a gap; nil unless a holder has asked for it.
+	// next is the following window, if a holder has opened it in advance.
 	next *window
 }
 
-// storage tells where callers keeps a counter.
+// storage says where callers stores a counter.
 type storage uint8
 
 const (
 	nowhere   storage = iota
-	atRest            // callers.resting has a record of it
-	amongBusy         // callers.busy has the counter itself
+	atRest            // as a record in callers.resting
+	amongBusy         // as a counter in callers.busy
 )
 
-// clone returns a copy of the counter that the state may change. If the counter already
-// belongs to the epoch, clone returns the counter itself.
+// clone returns a mutable copy of the counter, or the counter itself if it already belongs to the epoch.
 func (c *counter) clone(epoch uint64, of *rule) *counter {
 	if c.epoch == epoch {
 		return c
@@ -52,24 +51,22 @@ func (c *counter) clone(epoch uint64, of *rule) *counter {
 
 func (c *counter) id() ID { return ID{c.rule.id, c.caller} }
 
-// window is one run of a counter. The zero window was never open.
+// window is one counting period of a counter. The zero value has never been opened.
 type window struct {
-	// windowID names the window. It is unique, and greater than all earlier serials. The
-	// start would not do as a name: after a reset, a new window can start in the same
-	// millisecond. In version First, the serial is the start.
+	// windowID is unique and greater than all earlier IDs. The start time would not work as an ID, because a
+	// new window can start in the same millisecond after a reset. Version First does use the start time.
 	windowID int64
-	// formerWindowID is the serial that the window had before it was raised; 0 if it was
-	// never raised. Units that calls took under the former serial still return to this
-	// window.
+	// formerWindowID is the window's ID before it was raised, or 0. Units taken under that ID still return to
+	// this window.
 	formerWindowID int64
 	start          int64 // cluster time, ms
 	ends           int64
-	limitValue     uint64 // the maximum without adjust
-	adjust         int64  // what administrators have added to limit
-	// Of a shared condition: elsewhere is the part of limit that other regions have had from the beginning,
-	// and moves is what has moved since. had is what was free when the window last got an answer of another region; 0:
-	// it got none. asked is the time of the newest question to other regions; 0: there was none. open: it is not answered. last: there
-	// was a question because no units were left.
+	limitValue     uint64 // the limit before adjustments
+	adjust         int64  // added to the limit by administrators
+	// These fields apply when regions share the limit. elsewhere is the part of the limit that other regions
+	// started with, and moves records the transfers since then. had is the number of free units after the
+	// latest transfer response, and asked is the time of the latest transfer request; both are 0 until there is
+	// one. open is set while that request is pending, and last if it was sent because no units were left.
 	elsewhere uint64
 	moves     []move
 	had       uint64
@@ -78,42 +75,40 @@ type window struct {
 	last      bool
 	// empty lists the regions that have reported that they have nothing left, sorted.
 	empty []string
-	used  uint64 // may exceed the maximum if that was lowered
-	lost  uint64 // the part of used whose holders did not report in time
-	// debt is the units that refused calls still owe, because other nodes held all that was
-	// left. Returned units pay the debt first.
+	used  uint64 // can exceed the limit if the limit was lowered
+	lost  uint64 // the part of used that holders did not report in time
+	// debt is what rejected requests still owe because the remaining units were all leased. Returned units pay
+	// it off first.
 	debt uint64
-	// rejectedCost is the smallest cost that was refused for good; 0 if none was. In an
-	// exhausted window it is 1.
+	// rejectedCost is the lowest cost that has been rejected permanently, or 0 if none has. It is 1 in an
+	// exhausted window.
 	rejectedCost uint32
 	phase        Phase
-	alerted      uint8   // one bit for each of Condition.Alerts that was reached
-	drained      uint64  // State.entries when draining began; 0 in other phases
+	alerted      uint8   // bit i is set once Limit.Alerts[i] has fired
+	drained      uint64  // State.entries when draining began, or 0 in other phases
 	leases       []lease // sorted by holder
 	tally
 }
 
-// lease is the units of a window that one incarnation of a node holds. The holder may spend
-// them until its own clock says that the lease has ended. Leased units are neither used nor
-// in the pool. That changes when the holder reports in the log, or when the state stops
-// waiting for the report.
+// lease is a block of a window's units held by one incarnation of a node, which may spend them until its own
+// clock says that the lease has expired. Leased units are neither used nor in the pool until the holder reports
+// them or the state machine stops waiting.
 type lease struct {
 	holder holder
 	units  uint64
-	// reserved is the part of window.used that the holder's calls have reserved and not
-	// settled. Some of these units may return. No clock ends a reservation.
+	// reserved is the part of window.used that the holder has reserved but not settled, so some of it may come
+	// back. Reservations never expire.
 	reserved uint64
-	length   int64 // ms, of the longest grant that the holder may still follow
-	// expires is the cluster time, in ms, at which the state may stop waiting for the
-	// holder's report. It holds for the commands of term. A later term postpones it
-	// (waitedUntil).
+	length   int64 // the longest grant that the holder may still be using, in ms
+	// expires is the cluster time, in ms, at which the state machine may stop waiting for a report. It is valid
+	// within term, and a later term extends it (see waitedUntil).
 	expires int64
 	term    uint64
 }
 
-// holder is one incarnation of a node. A restarted process cannot report for the process
-// before it, which may have spent its units. Nor can a new node with the name of a node
-// that has left: forgets tells the two apart.
+// holder identifies one incarnation of a node. A restarted process must not report on its predecessor's leases,
+// which may have been spent. The same goes for a new node that reuses the name of a removed one, and forgets
+// tells those two apart.
 type holder struct {
 	node        string
 	incarnation uint64
@@ -124,18 +119,18 @@ func (a holder) compare(b holder) int {
 	return cmp.Or(cmp.Compare(a.node, b.node), cmp.Compare(a.incarnation, b.incarnation), cmp.Compare(a.forgets, b.forgets))
 }
 
-// running reports whether the window runs at the cluster time now.
+// running reports whether the window is open at cluster time now.
 func (c *counter) running(now int64) bool { return c.window.windowID != 0 && now < c.window.ends }
 
-// max is the number of units that belong to the window, adjustments included.
+// max returns the window's capacity in this region, including adjustments and transfers.
 func (w *window) max() uint64 {
 	return uint64(max(int64(w.limitValue-w.elsewhere)+w.adjust+w.moved(), 0))
 }
 
-// whole is the maximum of the window, with the units of all regions.
+// whole returns the window's limit across all regions.
 func (w *window) whole() uint64 { return uint64(max(int64(w.limitValue)+w.adjust, 0)) }
 
-// leased is the number of units that nodes hold.
+// leased returns the number of units that nodes hold.
 func (w *window) leased() (n uint64) {
 	for i := range w.leases {
 		n += w.leases[i].units
@@ -143,8 +138,8 @@ func (w *window) leased() (n uint64) {
 	return n
 }
 
-// reserved is the number of reserved units that may still return. Units that a dead
-// incarnation has reserved count as used.
+// reserved returns the number of reserved units that may still come back. A dead incarnation's reservations
+// count as used.
 func (w *window) reserved(s *State) (n uint64) {
 	for i := range w.leases {
 		if l := &w.leases[i]; l.reserved > 0 && s.isLatest(l.holder) {
@@ -154,27 +149,25 @@ func (w *window) reserved(s *State) (n uint64) {
 	return n
 }
 
-// pool is the number of units that are neither used nor leased.
+// pool returns the number of units that are neither used nor leased.
 func (w *window) pool() uint64 {
 	most := w.max()
 	return most - min(most, w.used+w.leased())
 }
 
-// drainEntries is the least number of log entries between the start of draining and the
-// moment at which the state gives up expired leases. If the log stood still, no node could
-// return anything. And nodes learn that they must return their units only when they apply
-// an entry.
+// drainEntries is the minimum number of log entries between the start of draining and writing off expired
+// leases. Time alone is not enough, because nodes learn of the recall by applying an entry and cannot return
+// anything while the log is stalled.
 const drainEntries = 8
 
-// awaitsHolders reports whether to wait for the holders of leases: one of them may still
-// spend units, or has not had the time to return them.
+// awaitsHolders reports whether some holder may still spend its units or has not yet had a chance to return
+// them.
 func (w *window) awaitsHolders(s *State) bool {
 	asked := w.phase > Leasing && s.entries >= w.drained+drainEntries
 	return slices.ContainsFunc(w.leases, func(l lease) bool { return l.units > 0 && (l.waitedUntil(&s.terms) > s.now || !asked) })
 }
 
-// open opens a window if none runs. It returns false if the end of the new window is
-// unknown. A window that is too small to be leased is strict from the first call.
+// open opens a window unless one is already open. It returns false if the new window's end is not known yet.
 func (c *counter) open(s *State, limitValue uint64) bool {
 	if c.running(s.now) {
 		return true
@@ -185,7 +178,7 @@ func (c *counter) open(s *State, limitValue uint64) bool {
 	}
 	c.window = window{windowID: s.nextWindowID(), start: s.now, ends: ends, limitValue: limitValue, elsewhere: c.rule.elsewhere(limitValue, ends)}
 	if c.rule.callers != nil {
-		c.window.start = ends - c.rule.limit.Seconds()*1000 // record.counter computes the same start
+		c.window.start = ends - c.rule.limit.Seconds()*1000 // matches record.counter
 	}
 	if c.startsStrict(s) {
 		c.window.phase = Strict
@@ -194,12 +187,11 @@ func (c *counter) open(s *State, limitValue uint64) bool {
 	return true
 }
 
-// startsStrict reports whether a new window is too small to be leased.
+// startsStrict reports whether a new window is too small to lease.
 func (c *counter) startsStrict(s *State) bool {
 	return c.shared || !c.isCommon(s) && c.share(s) < uint64(s.params.MinLease)
 }
 
-// nextWindowID returns the serial of a new window.
 func (s *State) nextWindowID() int64 {
 	if s.version < Third {
 		return s.now
@@ -208,10 +200,10 @@ func (s *State) nextWindowID() int64 {
 	return s.windowID
 }
 
-// share is the largest number of units that one node may lease now.
+// share returns the most units that one node may lease right now.
 func (c *counter) share(s *State) uint64 { return c.window.pool() / uint64(2*max(s.members, 1)) }
 
-// enterPhase moves the window to a later phase and announces the change.
+// enterPhase advances the window to a later phase and announces the change.
 func (c *counter) enterPhase(s *State, p Phase) {
 	if p > c.window.phase {
 		c.window.phase = p
@@ -219,15 +211,14 @@ func (c *counter) enterPhase(s *State, p Phase) {
 	}
 }
 
-// announce adds the counter to the changes that the ledgers are told. Ledgers do not know
-// shared counters.
+// announce queues a notification for the ledgers. They do not track overflow counters.
 func (s *State) announce(c *counter) {
 	if !c.shared {
 		s.changed = append(s.changed, c.info())
 	}
 }
 
-// drain calls all leases back. If there are none, the window becomes strict at once.
+// drain recalls all leases. If there are none, the window becomes strict immediately.
 func (c *counter) drain(s *State) {
 	if c.window.phase == Leasing {
 		c.window.drained = s.entries
@@ -236,8 +227,7 @@ func (c *counter) drain(s *State) {
 	c.endDraining(s)
 }
 
-// endDraining makes the window strict when no holder is awaited. The units of lost holders
-// count as used.
+// endDraining makes the window strict once there is no holder left to wait for. Unreturned units count as used.
 func (c *counter) endDraining(s *State) {
 	w := &c.window
 	if w.phase != Draining || w.awaitsHolders(s) {
@@ -251,8 +241,8 @@ func (c *counter) endDraining(s *State) {
 	c.enterPhase(s, Strict)
 }
 
-// writeOff closes all leases. Their holders may have spent all units, so the units count as
-// used and lost. Reservations stay open and can still be settled.
+// writeOff closes all leases and counts their units as used and lost, since the holders may have spent them.
+// Reservations stay open and can still be settled.
 func (w *window) writeOff() {
 	w.used += w.leased()
 	w.lost += w.leased()
@@ -265,7 +255,7 @@ func (w *window) writeOff() {
 	}
 }
 
-// payDebt pays the debt of refused calls from the pool.
+// payDebt pays as much of the debt as the pool allows.
 func (c *counter) payDebt() {
 	w := &c.window
 	n := min(w.debt, w.pool())
@@ -273,17 +263,17 @@ func (c *counter) payDebt() {
 	w.debt -= n
 }
 
-// hasWindowID reports whether units that were taken under the serial belong to this window.
+// hasWindowID reports whether units taken under that ID belong to this window.
 func (c *counter) hasWindowID(windowID int64) bool {
 	w := &c.window
-	if c.isShared() && w.formerWindowID != 0 { // it may have had several names
+	if c.isShared() && w.formerWindowID != 0 { // transfers can change the ID more than once
 		return w.formerWindowID <= windowID && windowID <= w.windowID
 	}
 	return windowID == w.windowID || windowID == w.formerWindowID && windowID != 0
 }
 
-// giveBack returns n units to the window with that serial. An exhausted window takes no
-// units back: it would admit a call after it has refused one (promise 3).
+// giveBack returns n units to the given window. An exhausted window ignores them, because it would otherwise
+// admit a request after rejecting one (guarantee 3 in docs/quotas.md).
 func (c *counter) giveBack(s *State, windowID int64, n uint64) {
 	w := &c.window
 	if !c.running(s.now) || !c.hasWindowID(windowID) || w.phase == Exhausted {
@@ -293,8 +283,8 @@ func (c *counter) giveBack(s *State, windowID int64, n uint64) {
 	c.payDebt()
 }
 
-// setLimit changes the maximum of a running window and keeps its usage. Before version Fourth, an
-// exhausted window keeps its maximum.
+// setLimit changes an open window's limit and keeps its usage. Before version Fourth, it has no effect on an
+// exhausted window.
 func (c *counter) setLimit(s *State, limitValue uint64) {
 	w := &c.window
 	switch {
@@ -307,17 +297,16 @@ func (c *counter) setLimit(s *State, limitValue uint64) {
 	}
 }
 
-// drainExcess calls the leases back if used and leased units exceed the maximum.
+// drainExcess recalls the leases if used and leased units together exceed the limit.
 func (c *counter) drainExcess(s *State) {
 	if w := &c.window; w.used+w.leased() > w.max() {
 		c.drain(s)
 	}
 }
 
-// raise sets limit and adjust, also in a window that has refused calls. If the maximum
-// rises, such a window continues under a new serial, with the same end and the same usage.
-// Nodes that know the old serial as exhausted thus stay right (promise 3). Open leases of
-// the old serial count as lost.
+// raise sets the window's limit and adjustment. If that increases the capacity of a window that has already
+// rejected requests, the window continues under a new ID with the same end and usage, so nodes that know the
+// old ID as exhausted remain correct (guarantee 3). Open leases under the old ID count as lost.
 func (c *counter) raise(s *State, limitValue uint64, adjust int64) {
 	w := &c.window
 	before := w.max()
@@ -332,7 +321,7 @@ func (c *counter) raise(s *State, limitValue uint64, adjust int64) {
 	}
 	w.last = false
 	w.writeOff()
-	c.next = nil // serials rise with time
+	c.next = nil // window IDs must increase with time
 	c.rename(s)
 	w.rejectedCost, w.phase, w.drained = 0, Leasing, 0
 	c.payDebt()
@@ -342,7 +331,7 @@ func (c *counter) raise(s *State, limitValue uint64, adjust int64) {
 	s.announce(c)
 }
 
-// rename continues the window under a new serial.
+// rename continues the window under a new ID.
 func (c *counter) rename(s *State) {
 	w := &c.window
 	if w.formerWindowID == 0 || !c.isShared() {
@@ -355,7 +344,7 @@ func (c *counter) info() Info {
 	return Info{ID: c.id(), Phase: c.window.phase, Window: c.window.windowID, Ends: c.window.ends, Max: c.window.whole()}
 }
 
-// read returns the state of the counter at the cluster time now.
+// read returns the counter's state at cluster time now.
 func (c *counter) read(s *State, now int64) Reading {
 	c = c.at(now)
 	r := Reading{Limit: c.rule.limit, Pool: c.rule.limit.Max, WindowMax: c.rule.limit.Max}

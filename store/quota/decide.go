@@ -2,37 +2,34 @@ package quota
 
 import "math"
 
-// part is what one counter contributes to a decision.
+// part is one counter's contribution to a decision.
 type part struct {
 	c *counter
-	// opened is true if the window was opened for these calls. before is the window before
-	// that.
+	// opened is set if the window was opened for these requests, in which case before is the previous one.
 	opened bool
 	before window
-	// fits is the number of calls for which the counter has units.
+	// fits is the number of requests that the counter has units for.
 	fits uint64
-	// counted is true if the counter has counted anything.
+	// counted is set once the counter has been charged.
 	counted bool
-	// final and known describe the calls beyond fits:
-	//   - final: the counter refuses them until the window ends.
-	//   - known, but not final: the counter refuses them for now. Reserved units may return.
-	//   - not known: the answer depends on leased units that may return.
+	// final and known describe the requests that do not fit:
+	//   - If final is set, they are rejected until the window ends.
+	//   - If only known is set, they are rejected temporarily, because reserved units may come back.
+	//   - If neither is set, the outcome depends on leased units that may come back.
 	final, known bool
-	// shortage says whether the outcome is unknown because it depends on other regions.
+	// shortage is the outcome of consulting other regions, if the limit is shared.
 	shortage shortage
 }
 
-// decide admits as many calls as the counter with the fewest units has room for, and
-// charges them on every counter. The other calls:
-//   - If a caller's counter refuses them, no other counter counts them.
-//   - Else, if a counter of all calls refuses them, the other counters of all calls count
-//     them. Counters of callers do not.
-//   - Else they stay undecided, and the leases are called back.
+// decide admits as many requests as the tightest counter allows and charges them to every counter. For the
+// remaining requests:
+//   - If a per-caller counter rejects them, no other counter is charged.
+//   - If a limit-wide counter rejects them, the other limit-wide counters are charged, but per-caller counters
+//     are not.
+//   - Otherwise they stay undecided, and the leases are recalled.
 //
-// If no call is decided, no window is opened.
-//
-// taken has room for each of t.Items. decide stores there how each counter stands
-// afterwards.
+// No window is opened unless a request is decided. The state of each counter afterwards is stored in taken,
+// which has one element per item.
 func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 	d := Decision{Taken: taken}
 	s.spares.free()
@@ -45,7 +42,7 @@ func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 	n, units := uint64(t.N), uint64(t.Units)
 	admitted := n
 	for i := range parts {
-		if parts[i].c == nil { // the end of its window is not known yet
+		if parts[i].c == nil { // its window's end is not known yet
 			undo(parts)
 			return d
 		}
@@ -109,8 +106,8 @@ func (d *Decision) awaitRegions(s *State, parts []part) {
 	}
 }
 
-// parts finds the counters of a Take. It returns false if a rule is gone. A part has no
-// counter if the end of its new window is unknown.
+// parts looks up the counters of a Take, and returns false if a rule no longer exists. A part's counter is nil
+// if the end of its new window is unknown.
 func (s *State) parts(parts []part, t *Take) ([]part, bool) {
 	for _, item := range t.Items {
 		if r := s.rules[item.ID.Rule]; r == nil || (r.total == nil) == (item.ID.Caller == Digest{}) {
@@ -129,7 +126,7 @@ func (s *State) parts(parts []part, t *Take) ([]part, bool) {
 	return parts, true
 }
 
-// counter returns the counter with that ID, ready to be changed. The rule must exist.
+// counter returns a mutable counter for id. The rule must exist.
 func (s *State) counter(id ID) *counter {
 	r := s.rule(id.Rule)
 	if r.total != nil {
@@ -138,9 +135,9 @@ func (s *State) counter(id ID) *counter {
 	return s.caller(r, id.Caller)
 }
 
-// openFor opens a window if none runs, and updates its maximum. Without plans, the maximum
-// is the deployed one. With plans, it is the highest that a call has shown in this window.
-// It returns false if the end of a new window is unknown.
+// openFor opens a window if necessary and brings its limit up to date. With plans, the limit is the highest one
+// that any request has shown in this window; otherwise it is the deployed value. openFor returns false if the
+// end of a new window is unknown.
 func (c *counter) openFor(s *State, shown uint64) bool {
 	limit := &c.rule.limit
 	limitValue := limit.Max
@@ -158,7 +155,7 @@ func (c *counter) openFor(s *State, shown uint64) bool {
 	case limitValue > w.limitValue && len(limit.Plans) > 0 && !c.shared:
 		c.raise(s, limitValue, w.adjust)
 	case limitValue != w.limitValue && len(limit.Plans) == 0:
-		c.setLimit(s, limitValue) // a deployment changed Max after the counter was last used
+		c.setLimit(s, limitValue) // a deploy changed Max since the counter was last used
 	case w.elsewhere != c.rule.elsewhere(w.limitValue, w.ends):
 		c.raise(s, w.limitValue, w.adjust) // the regions have agreed on a share
 	}
@@ -166,7 +163,7 @@ func (c *counter) openFor(s *State, shown uint64) bool {
 	return true
 }
 
-// judge determines how many of the calls fit, and what happens to the others.
+// judge works out how many of the requests fit, and what happens to the rest.
 func (p *part) judge(s *State, t *Take) {
 	w, n, units := &p.c.window, uint64(t.N), uint64(t.Units)
 	if w.rejects(t.Units) {
@@ -181,7 +178,7 @@ func (p *part) judge(s *State, t *Take) {
 		out = w.leased()
 	}
 	p.final = rest+out+w.reserved(s) < units
-	if p.c.rule.limit.Fixed { // no node may admit anything once a call is refused
+	if p.c.rule.limit.Fixed { // once a request is rejected, no node may admit another
 		p.final = out == 0 && rest < units
 	}
 	p.known = p.final || out == 0
@@ -198,14 +195,13 @@ func (p *part) judge(s *State, t *Take) {
 	}
 }
 
-// rejects reports whether calls of this cost are refused until the window ends.
+// rejects reports whether requests of this cost are rejected until the window ends.
 func (w *window) rejects(units uint32) bool {
 	return w.phase == Exhausted || w.rejectedCost != 0 && units >= w.rejectedCost
 }
 
-// rejecter returns the part that refuses the calls beyond the admitted ones; nil if none
-// does. Counters of callers come first. Then a refusal for good comes before a refusal for
-// now.
+// rejecter returns the part that rejects the requests that were not admitted, or nil. Per-caller counters take
+// precedence over limit-wide ones, and permanent rejections over temporary ones.
 func rejecter(parts []part, admitted, n uint64) (by *part) {
 	if admitted == n {
 		return nil
@@ -228,12 +224,11 @@ func rejecter(parts []part, admitted, n uint64) (by *part) {
 	return by
 }
 
-// rejectedForNowMillis is how long a client should wait after a refusal for now, in ms.
+// rejectedForNowMillis is how long a client should wait after a temporary rejection.
 const rejectedForNowMillis = 1000
 
-// reject applies the refusal by another part, or by this one, to this counter. If this
-// counter refuses the calls, refuse returns the time in ms until it may admit such calls
-// again; else 0.
+// reject updates this counter after by has rejected the remaining requests. If this counter rejects them too,
+// it returns the time in ms until they could be admitted, and otherwise 0.
 func (p *part) reject(s *State, by *part, admitted, n uint64, t *Take) int64 {
 	callers := by.c.rule.callers != nil
 	switch {
@@ -256,7 +251,7 @@ func (p *part) reject(s *State, by *part, admitted, n uint64, t *Take) int64 {
 	return 0
 }
 
-// rejectCost notes that a call of this cost was refused for good.
+// rejectCost records that a request of this cost was rejected permanently.
 func (c *counter) rejectCost(s *State, units uint32) {
 	w := &c.window
 	if w.rejects(units) {
@@ -268,7 +263,7 @@ func (c *counter) rejectCost(s *State, units uint32) {
 	}
 }
 
-// exhaust makes the window exhausted. The state no longer waits for its leases.
+// exhaust marks the window as exhausted and stops waiting for its leases.
 func (c *counter) exhaust(s *State) {
 	w := &c.window
 	w.writeOff()
@@ -279,9 +274,9 @@ func (c *counter) exhaust(s *State) {
 	c.enterPhase(s, Exhausted)
 }
 
-// chargeRejected charges n calls that another condition has refused, without waiting for
-// leases. If the pool is too small, the rest becomes a debt that returned units pay. If no
-// units return, this counter would have refused the calls itself.
+// chargeRejected charges n requests that another limit rejected, without waiting for leases. Whatever the pool
+// cannot cover becomes a debt for returned units to pay. If no units can come back, this counter would have
+// rejected the requests too, and records that.
 func (c *counter) chargeRejected(s *State, n uint64, units uint32) {
 	w, each := &c.window, uint64(units)
 	if w.rejects(units) {
@@ -303,8 +298,7 @@ func (c *counter) chargeRejected(s *State, n uint64, units uint32) {
 	}
 }
 
-// done stores the counter. If its window was opened for these calls and counted none, done
-// closes the window again.
+// done stores the counter, first undoing a newly opened window that was not charged.
 func (p *part) done(s *State) {
 	switch {
 	case p.opened && !p.counted:
@@ -318,7 +312,7 @@ func (p *part) done(s *State) {
 	}
 }
 
-// undo closes the windows that were opened for undecided calls.
+// undo reverts the windows that were opened for undecided requests.
 func undo(parts []part) {
 	for i := range parts {
 		if p := &parts[i]; p.c != nil && p.opened {
@@ -327,7 +321,7 @@ func undo(parts []part) {
 	}
 }
 
-// charge counts calls that the node has already decided.
+// charge counts requests that the node has already decided.
 func (s *State) charge(ch Charge) {
 	r := s.rule(ch.Counter.Rule)
 	if r == nil || (r.total == nil) == (ch.Counter.Caller == Digest{}) {
@@ -362,11 +356,10 @@ func (s *State) charge(ch Charge) {
 	}
 }
 
-// decideFirst is decide in version First. It charges the calls on every counter, and admits
-// as many as the counter with the fewest units allows. It decides only the calls whose
-// result every counter can tell. If one counter refuses in any case, decideFirst decides
-// all calls and charges the others without waiting. A counter that no longer exists allows
-// everything.
+// decideFirst implements decide for version First. It charges every counter and admits as many requests as the
+// tightest one allows, but decides only those whose outcome is certain on all counters. If one counter is
+// exhausted, all requests are decided and the other counters are charged without waiting. A counter that no
+// longer exists allows everything.
 func (s *State) decideFirst(_ holder, t *Take, taken []Taken) Decision {
 	d := Decision{Taken: taken}
 	decided, rejected := uint64(t.N), false
@@ -411,8 +404,8 @@ func (s *State) decideFirst(_ holder, t *Take, taken []Taken) Decision {
 	return d
 }
 
-// decidableFirst returns how many of n calls can be decided now. Beyond the pool, the
-// result is open while a node may still return units.
+// decidableFirst returns how many of n requests can be decided now. Those beyond the pool cannot while a node
+// may still return units.
 func (c *counter) decidableFirst(s *State, n uint64) uint64 {
 	w := &c.window
 	if w.phase == Exhausted || !w.awaitsHolders(s) {
@@ -421,8 +414,8 @@ func (c *counter) decidableFirst(s *State, n uint64) uint64 {
 	return min(n, w.pool())
 }
 
-// takeFirst charges n decidable calls and returns how many of them the condition allows. A
-// call beyond the pool is refused, so it exhausts the window.
+// takeFirst charges n decidable requests and returns how many are allowed. A request beyond the pool is
+// rejected and exhausts the window.
 func (c *counter) takeFirst(s *State, n uint64) uint64 {
 	w := &c.window
 	if w.phase == Exhausted {
@@ -434,14 +427,13 @@ func (c *counter) takeFirst(s *State, n uint64) uint64 {
 		return n
 	}
 	w.used += pool
-	w.writeOff() // not awaited: the holders of all remaining leases are lost
+	w.writeOff() // any remaining holders are lost
 	w.debt = 0
 	c.exhaust(s)
 	return pool
 }
 
-// chargeFirst charges n calls that another condition has refused, without waiting for
-// leases. If the pool is too small, the rest becomes a debt that returned units pay.
+// chargeFirst implements chargeRejected for version First.
 func (c *counter) chargeFirst(s *State, n uint64) {
 	w := &c.window
 	if w.phase == Exhausted || !w.awaitsHolders(s) {
@@ -456,24 +448,23 @@ func (c *counter) chargeFirst(s *State, n uint64) {
 	}
 }
 
-// Event says that a window has reached one of the condition's Alerts. An Event with Percent
-// 0 says that callers beyond Condition.MaxCallers now share a counter.
+// Event reports that a window has reached one of its limit's Alerts. If Percent is 0, it reports instead that
+// callers beyond Limit.MaxCallers have started to use the overflow counter.
 type Event struct {
 	Domain string
 	Name   LimitName
-	// Caller is the caller of the counter; zero for a condition of all calls. Shared is
-	// true for the counter that callers beyond Condition.MaxCallers share.
+	// Caller is zero for a limit-wide counter. Shared marks the overflow counter.
 	Caller Digest
 	Shared bool
-	// Percent is the reached alert; 0 if there is none.
+	// Percent is the threshold that was reached.
 	Percent uint8
-	// Used is the number of used units of the maximum Max, without leased units.
+	// Used does not include leased units.
 	Used, Max uint64
-	// Window is the serial of the window. Ends is its end, in cluster time, ms.
+	// Window is the window's ID, and Ends is its end in cluster time, in ms.
 	Window, Ends int64
 }
 
-// alert adds an event for each alert that the window has reached, once for each.
+// alert emits one event for each threshold that the window has newly reached.
 func (s *State) alert(c *counter) {
 	s.watchUnits(c)
 	w := &c.window
@@ -494,12 +485,12 @@ func (s *State) addEvent(c *counter, percent uint8) {
 	})
 }
 
-// reached reports whether used is at least that percentage of most.
+// reached reports whether used is at least percent percent of most.
 func reached(used, most uint64, percent uint8) bool {
-	return used/100 >= most || used*100 >= most*uint64(percent) // the first comparison keeps the products from overflowing
+	return used/100 >= most || used*100 >= most*uint64(percent) // the first test guards against overflow
 }
 
-// TakeEvents returns the events since the last call of TakeEvents.
+// TakeEvents returns and clears the pending events.
 func (s *State) TakeEvents() []Event {
 	list := s.events
 	s.events = nil

@@ -2,44 +2,42 @@ package quota
 
 import "slices"
 
-// The state waits for a lease a little longer than the holder may spend it. The rates of
-// two clocks may differ by up to 2 %. A suspension of the holder's machine may be too short
-// for the holder to notice. And stamps are cut to milliseconds.
+// The state machine waits slightly longer for a lease than the holder may spend it. The margin covers clock
+// rates that differ by up to 2%, suspensions too short for the holder to notice, and timestamps truncated to
+// milliseconds.
 const (
 	WaitPercent = 2
 	WaitMillis  = 60
 )
 
-// LeaseMillis returns how long, in ms, a holder may spend a lease. The window has run for
-// elapsed ms, and pool of its maximum most are left. The result is a twentieth of the time
-// that the pool will last at the present rate, within the bounds of p.
+// LeaseMillis returns the duration of a lease on a window that has been open for elapsed ms and has pool of its
+// most units left. It is a twentieth of the time that the pool will last at the current rate, within the bounds
+// of p.
 //
-// Near the maximum, a lease must be short: when a holder is lost, calls wait until its
-// lease has expired. Far from the maximum, a lease may be long: short leases of many
-// counters would expire unused and need constant renewal.
+// Leases must be short when the limit is close, because requests have to wait for a lost holder's lease to
+// expire. Far from the limit they should be long, because short leases on many counters would expire unused or
+// need constant renewal.
 func (c *Limit) LeaseMillis(p Params, elapsed int64, pool, most uint64) int64 {
 	tenth := max(MinLeaseMillis, c.Seconds()*1000/10)
 	shortest := max(MinLeaseMillis, min(int64(p.LeaseMillis), tenth))
 	longest := min(max(int64(p.LongLeaseMillis), shortest), tenth)
-	// times is the pool divided by the units that are gone. 1000 or more is far from the
-	// maximum.
+	// times is the ratio of remaining to consumed units, capped at 1000.
 	times := min(pool/max(most-min(most, pool), 1), 1000)
 	return max(shortest, min(longest, max(elapsed, 0)*int64(times)/20))
 }
 
-// leaseMillis returns how long a lease lasts that is granted now, in ms.
+// leaseMillis returns the duration of a lease granted now.
 func (c *counter) leaseMillis(s *State) int64 {
 	w := &c.window
-	if c.isCommon(s) && c.isShort() { // the holder has all units and needs no renewal
+	if c.isCommon(s) && c.isShort() { // the holder has every unit, so it never renews
 		rest := w.ends - s.now
-		return rest + rest/50 + MinLeaseMillis // the holder's clock may be 1 % fast
+		return rest + rest/50 + MinLeaseMillis // the holder's clock may run 1% fast
 	}
 	return c.rule.limit.LeaseMillis(s.params, s.now-w.start, w.pool(), w.max())
 }
 
-// renew notes that the lease was granted or renewed now, for t ms. The holder may follow an
-// earlier, longer grant until it learns of this one, so the state waits for the longer of
-// the two.
+// renew records that the lease was just granted or renewed for t ms. The holder may keep using an earlier,
+// longer grant until it hears of this one, so the longer of the two counts.
 func (l *lease) renew(s *State, t int64) {
 	l.expires, l.term = l.waitedUntil(&s.terms), s.terms.latest
 	until := s.now + waitFor(t)
@@ -49,8 +47,8 @@ func (l *lease) renew(s *State, t int64) {
 	l.expires = max(l.expires, until)
 }
 
-// waitedUntil returns the cluster time, in ms, at which the state stops waiting for the
-// lease. Each new term extends the wait; only the newest term matters.
+// waitedUntil returns the cluster time, in ms, at which to stop waiting for the lease. A new term restarts the
+// wait.
 func (l *lease) waitedUntil(t *terms) int64 {
 	if l.term >= t.latest {
 		return l.expires
@@ -58,10 +56,10 @@ func (l *lease) waitedUntil(t *terms) int64 {
 	return max(l.expires, t.began+waitFor(l.length))
 }
 
-// waitFor returns how long the state waits for a lease of t ms, in ms.
+// waitFor returns how long to wait for a lease of t ms, in ms.
 func waitFor(t int64) int64 { return t + t*WaitPercent/100 + WaitMillis }
 
-// leaseOf returns the holder's lease; nil if there is none.
+// leaseOf returns the holder's lease, or nil.
 func (w *window) leaseOf(h holder) *lease {
 	if i, ok := w.findLease(h); ok {
 		return &w.leases[i]
@@ -73,9 +71,8 @@ func (w *window) findLease(h holder) (int, bool) {
 	return slices.BinarySearchFunc(w.leases, h, func(l lease, h holder) int { return l.holder.compare(h) })
 }
 
-// orphan removes a node's name from its leases. The state still waits for them. A node that
-// joins later under the same name may count its incarnations anew. It must not pass for the
-// holder of these leases, whose units may be spent.
+// orphan detaches a removed node's leases from its name, although they are still awaited. A node that later
+// joins under the same name may reuse incarnation numbers, and must not be mistaken for their holder.
 func (w *window) orphan(node string) {
 	for i := range w.leases {
 		if l := &w.leases[i]; l.holder.node == node {
@@ -85,7 +82,7 @@ func (w *window) orphan(node string) {
 	slices.SortStableFunc(w.leases, func(a, b lease) int { return a.holder.compare(b.holder) })
 }
 
-// respondToReport grants what a report asks for.
+// respondToReport grants the units or the renewal that a report asks for.
 func (c *counter) respondToReport(s *State, h holder, r Report) Grant {
 	w := &c.window
 	if !c.running(s.now) {
@@ -109,9 +106,8 @@ func (c *counter) respondToReport(s *State, h holder, r Report) Grant {
 	return g
 }
 
-// writeOffForgotten closes the lease of a holder that asks for units as if it had none. The
-// holder has forgotten the lease and may have spent it, so its units count as used and
-// lost.
+// writeOffForgotten closes the lease of a holder that asks for units as if it had none. It has forgotten the
+// lease and may have spent it, so the units count as used and lost.
 func (c *counter) writeOffForgotten(h holder, r Report) {
 	w := &c.window
 	if l := w.leaseOf(h); l != nil && r.Want > 0 && !c.hasWindowID(r.Window) {
@@ -122,12 +118,12 @@ func (c *counter) writeOffForgotten(h holder, r Report) {
 	}
 }
 
-// applyReport moves units that a holder has spent or returned out of its lease. Only a
-// report in the log does that. A report about another window, or about a lease that was
-// written off, comes too late and changes nothing.
+// applyReport removes spent and returned units from the holder's lease. This is the only way for leased units
+// to reach the pool. A report on another window, or on a lease that was written off, is too late and has no
+// effect.
 func (c *counter) applyReport(s *State, h holder, r Report) {
 	w := &c.window
-	if c.next != nil && c.next.windowID == r.Window { // nobody has used it yet
+	if c.next != nil && c.next.windowID == r.Window { // the next window is returned unused
 		c.next = nil
 		return
 	}
@@ -147,7 +143,7 @@ func (c *counter) applyReport(s *State, h holder, r Report) {
 	c.endDraining(s)
 }
 
-// reserve notes that calls of a holder have reserved n units.
+// reserve records that a holder's requests have reserved n units.
 func (w *window) reserve(s *State, h holder, n uint64) {
 	i, ok := w.findLease(h)
 	if !ok {
@@ -156,8 +152,8 @@ func (w *window) reserve(s *State, h holder, n uint64) {
 	w.leases[i].reserved += n
 }
 
-// settleReserved settles units that a holder has reserved. Unused units return to the
-// window, unless it is exhausted. Units beyond the reserved ones are charged.
+// settleReserved settles a holder's reservation. Unused units return to the window unless it is exhausted, and
+// any excess is charged.
 func (c *counter) settleReserved(s *State, h holder, r Settle) {
 	w := &c.window
 	if !c.running(s.now) || !c.hasWindowID(r.Window) {
@@ -167,27 +163,27 @@ func (c *counter) settleReserved(s *State, h holder, r Settle) {
 		l.reserved -= min(l.reserved, r.Reserved)
 		w.prune(h)
 	}
-	if r.Over > 0 { // the call was admitted: charge it even if the pool is empty
+	if r.Over > 0 { // the request was already admitted, so charge even an empty pool
 		w.used += r.Over
 		c.drainExcess(s)
 	}
 	c.giveBack(s, r.Window, min(r.Back, r.Reserved))
 }
 
-// prune removes a holder's lease if it is empty.
+// prune removes the holder's lease if it is empty.
 func (w *window) prune(h holder) {
 	if i, ok := w.findLease(h); ok && w.leases[i].units == 0 && w.leases[i].reserved == 0 {
 		w.leases = slices.Delete(w.leases, i, i+1)
 	}
 }
 
-// grant leases up to r.Want units to the holder. If a share is below the smallest lease, the
-// window starts draining instead.
+// grant leases up to r.Want units to the holder. If a node's share has fallen below the minimum lease, it
+// starts draining the window instead.
 func (c *counter) grant(s *State, h holder, r Report) {
 	if c.window.phase != Leasing || c.shared {
 		return
 	}
-	if r.Renew && r.Window != c.window.windowID && c.window.first != 0 { // the holder must first account for the other window
+	if r.Renew && r.Window != c.window.windowID && c.window.first != 0 { // the holder must account for its old window first
 		return
 	}
 	want, share := uint64(r.Want), c.share(s)
@@ -203,7 +199,7 @@ func (c *counter) grant(s *State, h holder, r Report) {
 	c.lend(s, h, min(want, share))
 }
 
-// lend moves units from the pool to the lease of a holder.
+// lend moves units from the pool into the holder's lease.
 func (c *counter) lend(s *State, h holder, units uint64) {
 	if units == 0 {
 		return
@@ -217,16 +213,15 @@ func (c *counter) lend(s *State, h holder, units uint64) {
 	w.tally.lend(h, units)
 }
 
-// terms is what leases need to know about Raft terms.
+// terms tracks the current Raft term.
 type terms struct {
 	latest uint64
-	began  int64 // cluster time of the term's first command, ms
+	began  int64 // cluster time of the term's first command, in ms
 }
 
-// BeginTerm says that the following commands were proposed in that Raft term. In a new
-// term, the state waits for every open lease as if it had been granted now. The clock of
-// the former leader may have been wrong, so its deadlines mean nothing to the clock of the
-// new leader. BeginTerm touches no lease, however many there are: calls wait for a new
+// BeginTerm declares the Raft term of the commands that follow. In a new term, every open lease is awaited as
+// if it had just been granted, because the old leader's clock may have been wrong and its deadlines mean
+// nothing on the new leader's. BeginTerm takes constant time, since requests are already waiting for the new
 // leader.
 func (s *State) BeginTerm(term uint64) {
 	if term > s.terms.latest {
@@ -234,27 +229,27 @@ func (s *State) BeginTerm(term uint64) {
 	}
 }
 
-// Small maxima that admit some calls a second have a common lease: the leader leases the units
-// alone, and its ledger spends them for the calls of all nodes. To the state, this is a lease as
-// any other.
+// A limit that is too small to split between nodes, but admits several requests per second, uses a common
+// lease: only the leader leases its units, and spends them on behalf of all nodes. To the state machine, it is
+// an ordinary lease.
 
-// commonWhole is the longest window of which the leader gets all units at once, in ms. If the
-// leader is lost, the units are lost until the window ends.
+// commonWhole is the longest window, in ms, that the leader leases in full. If the leader is lost, so are the
+// units until the window ends.
 const commonWhole = 2000
 
-// isCommon reports whether only the leader leases the counter.
+// isCommon reports whether only the leader may lease the counter.
 func (c *counter) isCommon(s *State) bool {
 	return s.version >= Fourth && !c.shared && c.rule.limit.IsCommon(s.params)
 }
 
-// isShort reports whether the leader gets all units of a window at once.
+// isShort reports whether the leader leases each window in full.
 func (c *counter) isShort() bool { return c.rule.limit.Seconds()*1000 <= commonWhole }
 
-// commonShare returns how many units the holder of a common lease wants, and how many it may get.
+// commonShare returns how many units the holder of a common lease wants, and how many it may have.
 func (c *counter) commonShare(h holder, want uint64) (uint64, uint64) {
 	w := &c.window
 	for i := range w.leases {
-		if l := &w.leases[i]; l.units > 0 && l.holder != h { // a former leader still has units
+		if l := &w.leases[i]; l.units > 0 && l.holder != h { // a previous leader still holds units
 			return 0, 0
 		}
 	}
@@ -264,9 +259,9 @@ func (c *counter) commonShare(h holder, want uint64) (uint64, uint64) {
 	return want, (w.pool() + 1) / 2
 }
 
-// openNext opens the window after the running one, and leases all of it to the holder. Many callers
-// can thus get their next windows in one log entry. A condition with plans has no next windows: a
-// lower plan must hold from the next window, and only a call shows the plan.
+// openNext opens the following window in advance and leases all of it to the holder, which lets one log entry
+// open windows for many callers. Limits with plans are excluded, because a downgrade must take effect in the
+// next window and only a request reveals the plan.
 func (c *counter) openNext(s *State, h holder) Grant {
 	w, limit := &c.window, &c.rule.limit
 	if c.next == nil {
@@ -289,14 +284,14 @@ func (c *counter) openNext(s *State, h holder) Grant {
 	return Grant{Units: l.units, LeaseMillis: t, Window: next.windowID, EndsIn: rest, Max: next.max(), Phase: next.phase}
 }
 
-// turn begins the next window if the running one has ended.
+// turn switches to the next window once the current one has ended.
 func (c *counter) turn(now int64) {
 	if c.next != nil && now >= c.window.ends {
 		c.window, c.next = *c.next, nil
 	}
 }
 
-// at returns the counter as it is at the cluster time now, for reading.
+// at returns a read-only view of the counter at cluster time now.
 func (c *counter) at(now int64) *counter {
 	if c.next == nil || now < c.window.ends {
 		return c
@@ -306,7 +301,7 @@ func (c *counter) at(now int64) *counter {
 	return &own
 }
 
-// lastEnd returns the end of the newest window that is open.
+// lastEnd returns the end of the latest open window.
 func (c *counter) lastEnd() int64 {
 	if c.next != nil {
 		return c.next.ends
@@ -314,7 +309,7 @@ func (c *counter) lastEnd() int64 {
 	return c.window.ends
 }
 
-// isHeld reports whether the holder of a common lease can still decide calls.
+// isHeld reports whether the holder of a common lease can still decide requests.
 func (c *counter) isHeld(s *State) bool {
 	if c.window.phase != Leasing || !c.isCommon(s) {
 		return false

@@ -6,94 +6,87 @@ import (
 	"strings"
 )
 
-// Limit limits the calls of a domain, or of one of its endpoints, in each window.
-// Endpoint, ResetSeconds or Period, By, Shadow and InFlight together are its name: no two conditions
-// of a domain agree in all of them.
+// Limit caps the requests to an API or one of its endpoints in each window. Within an API, a limit is
+// identified by its LimitName.
 type Limit struct {
-	// Endpoint is the ID of the endpoint, such as "GET /x/**"; empty for a condition of the
-	// whole domain.
+	// Endpoint is an endpoint ID such as "GET /x/**". It is empty if the limit covers the whole API.
 	Endpoint string
-	// Max is the number of units that a window admits, 1 to 10^12.
+	// Max is the number of units per window, from 1 to 10^12.
 	Max uint64
-	// ResetSeconds is the length of a window, 1 to 31,536,000 s; 0 if Period is set.
+	// ResetSeconds is the window length, from 1 to 31,536,000, or 0 if Period is set.
 	ResetSeconds uint32
-	// Period is set if windows follow the calendar.
+	// Period is set for calendar windows.
 	Period Period
-	// By gives each caller a counter of its own. Empty: one counter for all calls.
+	// By gives each caller a separate counter. If it is empty, all requests count together.
 	By By
-	// Shadow makes the condition count without ever refusing a call.
+	// Shadow makes the limit count requests without ever rejecting one.
 	Shadow bool
-	// Fixed makes windows begin at the multiples of ResetSeconds since 1970, and a refused
-	// call use up the rest of its window, whatever it costs, unless the call reserves its
-	// units. No call has a Fixed condition beside another one.
+	// Fixed aligns windows to multiples of ResetSeconds since the Unix epoch. A rejected request then uses up
+	// the rest of its window whatever its cost, unless it was only reserving units. A Fixed limit is always the
+	// only limit on a request.
 	Fixed bool
-	// InFlight makes Max the number of calls that may run at the same time. There is no window then.
-	// Package places counts these conditions. By version 6 of store.Rules.
+	// InFlight makes this a concurrency limit: Max is the number of simultaneous requests, and there is no
+	// window. Package slots counts these. It needs feature level 6.
 	InFlight bool
-	// Wait is how long a call may wait for a place, in ms. Only InFlight conditions have it.
+	// Wait is how long a request may wait for a slot, in ms. It applies only with InFlight.
 	Wait uint32
-	// Uncounted lets calls run without a place while the cluster cannot decide. Only InFlight
-	// conditions have it.
+	// Uncounted lets requests run without a slot while the cluster is unavailable. It applies only with
+	// InFlight.
 	Uncounted bool
 
-	// Meter makes the condition count without a maximum: Max is MeterMax. Windows have at least an hour. By
-	// version 6 of store.Rules.
+	// Meter counts usage without limiting it, in windows of at least an hour. Max is then MeterMax. It needs
+	// feature level 6.
 	Meter bool
 
-	// Regions share the units of each calendar window. The list is sorted by name. Empty: the units
-	// belong to this cluster alone. By version 6 of store.Rules.
+	// Regions lists the regions that share each calendar window, sorted by name. If it is empty, this cluster
+	// has all the units. It needs feature level 6.
 	Regions []RegionShare
-	// RejectAtEnd refuses a call without asking the other Regions for units first.
+	// RejectAtEnd rejects requests without first asking other regions for units.
 	RejectAtEnd bool
 
-	// AfterAuth applies the condition after authentication.
+	// AfterAuth applies the limit after authentication.
 	AfterAuth bool
-	// Plans give callers with these plans another maximum. The list is sorted by name. Only
-	// conditions by consumer or by claim can have plans.
+	// Plans override Max for some callers, and are sorted by name. Only limits by consumer or by claim can have
+	// them.
 	Plans []Plan
-	// PlanClaim is the JWT claim that names the caller's plan. Empty: the consumer has the
-	// plan.
+	// PlanClaim is the JWT claim that names the caller's plan. If it is empty, the consumer's plan applies.
 	PlanClaim string
-	// MaxCallers is the number of callers with a counter of their own, 1 to MaxMaxCallers;
-	// 0 without By. Further callers share one counter.
+	// MaxCallers is how many callers get their own counter, from 1 to MaxMaxCallers, or 0 without By. Any
+	// further callers share an overflow counter.
 	MaxCallers uint32
-	// Alerts are rising percentages of the maximum, 1 to 100. A window causes an Event when
-	// it reaches one. There are at most MaxAlerts.
+	// Alerts lists up to MaxAlerts percentages of the limit, from 1 to 100 in ascending order. A window emits
+	// an Event when it reaches one.
 	Alerts []uint8
 }
 
-// Bounds of conditions.
+// Bounds on the fields of a Limit.
 const (
 	DefaultMaxCallers, MaxMaxCallers = 1_000_000, 10_000_000
 	MaxAlerts                        = 8
-	// MaxPlans is the largest number of plans of a condition.
-	MaxPlans = 64
-	// MaxRegions is the largest number of regions that share a condition.
-	MaxRegions = 16
-	MaxWeight  = 1000
-	// MaxUnits is the most units that one call may take.
+	MaxPlans                         = 64
+	MaxRegions                       = 16
+	MaxWeight                        = 1000
+	// MaxUnits is the highest cost of one request.
 	MaxUnits = 1_000_000_000
-	// MeterMax is the maximum of a Meter. Nobody reaches it.
+	// MeterMax is a meter's limit, which is too high to be reached.
 	MeterMax = 1 << 60
 )
 
-// RegionShare is the part of the units with which a region begins each window: Weight of the sum of all
-// weights.
+// RegionShare gives a region Weight divided by the sum of all weights of each window's units.
 type RegionShare struct {
 	Name   string // 1 to 64 bytes
 	Weight uint32 // 1 to MaxWeight
 }
 
-// Plan is the maximum for callers with one plan.
+// Plan is the limit for callers on one plan.
 type Plan struct {
 	Name string // 1 to 64 bytes
-	Max  uint64 // as Condition.Max
+	Max  uint64 // same range as Limit.Max
 }
 
-// PlanLimit returns the maximum for a caller with that plan. It is Max if the condition does
-// not know the plan.
+// PlanLimit returns the limit for a caller on that plan, or Max if the plan is unknown.
 func (c *Limit) PlanLimit(plan string) uint64 {
-	if c.IsForOwn() { // the name of the plan is the maximum
+	if c.IsForOwn() { // the plan's name is the limit
 		limitValue, err := strconv.ParseUint(plan, 10, 32)
 		if err != nil {
 			return c.Max
@@ -106,10 +99,10 @@ func (c *Limit) PlanLimit(plan string) uint64 {
 	return c.Max
 }
 
-// IsForOwn reports whether the callers bring their maximum.
+// IsForOwn reports whether each request supplies its own limit.
 func (c *Limit) IsForOwn() bool { return c.Fixed && len(c.Plans) > 0 }
 
-// Least returns the smallest maximum that a caller can have.
+// Least returns the lowest limit that any caller can have.
 func (c *Limit) Least() uint64 {
 	least := c.Max
 	for _, p := range c.Plans {
@@ -118,7 +111,7 @@ func (c *Limit) Least() uint64 {
 	return least
 }
 
-// Most returns the greatest maximum that a caller can have.
+// Most returns the highest limit that any caller can have.
 func (c *Limit) Most() uint64 {
 	most := c.Max
 	for _, p := range c.Plans {
@@ -127,39 +120,39 @@ func (c *Limit) Most() uint64 {
 	return most
 }
 
-// The leader leases units for all nodes if a condition has fewer units than commonLeases of the
-// smallest leases, and at least commonRate of them for each second of a window. Ordinary leases of
-// such a condition would be too small. With a lower rate, the lease would mostly be unused.
+// A limit gets a common lease if it has fewer units than commonLeases minimum leases, which makes ordinary
+// leases too small, and allows at least commonRate units per second. At lower rates, the lease would mostly go
+// unused.
 const (
 	commonLeases = 24
 	commonRate   = 5
 )
 
-// IsCommon reports whether only the leader leases units of the condition, and spends them for the
-// calls of all nodes. Clients of Fixed conditions give units back, which only the log can take. Each
-// node accounts itself for the units of recorded windows.
+// IsCommon reports whether the leader leases the limit's units on behalf of all nodes. Fixed limits are
+// excluded because their clients return units, which only the log can accept, and recorded limits because each
+// node must account for its own units.
 func (c *Limit) IsCommon(p Params) bool {
 	return !c.Fixed && !c.IsRecorded() && len(c.Regions) == 0 && c.Most() < commonLeases*uint64(p.MinLease) && c.Least() >= commonRate*uint64(c.Seconds())
 }
 
-// Seconds returns the nominal length of a window, in seconds.
+// Seconds returns the nominal window length.
 func (c *Limit) Seconds() int64 {
 	return int64(max(c.ResetSeconds, c.Period.Unit.Seconds()))
 }
 
-// IsPlain reports whether version First can express the condition: it counts all calls, in
-// windows of seconds, before authentication, and has no other option.
+// IsPlain reports whether version First can express the limit: it counts all requests before authentication, in
+// windows of ResetSeconds, with no other option.
 func (c *Limit) IsPlain() bool {
 	return c.Period == Period{} && c.By == ByAll && !c.Shadow && !c.Fixed && !c.InFlight && !c.Meter && len(c.Regions) == 0 && !c.RejectAtEnd && !c.AfterAuth && len(c.Plans) == 0 && c.PlanClaim == "" && c.MaxCallers == 0 && len(c.Alerts) == 0
 }
 
-// Equal reports whether all fields of two conditions are equal.
+// Equal reports whether two limits are identical.
 func (c Limit) Equal(o Limit) bool {
 	return c.Name() == o.Name() && c.Max == o.Max && c.Fixed == o.Fixed && c.Wait == o.Wait && c.Uncounted == o.Uncounted && c.Meter == o.Meter && slices.Equal(c.Regions, o.Regions) && c.RejectAtEnd == o.RejectAtEnd && c.AfterAuth == o.AfterAuth && c.PlanClaim == o.PlanClaim &&
 		c.MaxCallers == o.MaxCallers && slices.Equal(c.Plans, o.Plans) && slices.Equal(c.Alerts, o.Alerts)
 }
 
-// LimitName names a condition within its domain.
+// LimitName identifies a limit within its API.
 type LimitName struct {
 	Endpoint     string
 	ResetSeconds uint32
@@ -173,19 +166,17 @@ func (c *Limit) Name() LimitName {
 	return LimitName{c.Endpoint, c.ResetSeconds, c.Period, c.By, c.Shadow, c.InFlight}
 }
 
-// Period is a calendar window. The zero Period means none.
+// Period describes calendar windows. The zero value means that windows do not follow the calendar.
 type Period struct {
 	Unit Unit
-	// Zone is the name of a time zone in the IANA database, such as "Asia/Seoul": 1 to 64
-	// bytes.
+	// Zone is an IANA time zone such as "Asia/Seoul", 1 to 64 bytes long.
 	Zone string
 }
 
 // Unit is the length of a calendar window.
 type Unit uint8
 
-// The units. Weeks begin on Monday. The log contains these numbers, so they must not
-// change.
+// Weeks begin on Monday. These values are stored in the log and must not change.
 const (
 	NoUnit Unit = iota
 	Minute
@@ -199,23 +190,23 @@ var unitNames = [...]string{"", "minute", "hour", "day", "week", "month"}
 
 func (u Unit) String() string { return unitNames[u] }
 
-// ParseUnit is the inverse of Unit.String. ok is false if s names no unit.
+// ParseUnit is the inverse of Unit.String.
 func ParseUnit(s string) (u Unit, ok bool) {
 	i := slices.Index(unitNames[:], s)
 	return Unit(max(i, 0)), i > 0
 }
 
-// Seconds returns the nominal length of a unit, in seconds. A month counts as 30 days.
+// Seconds returns the unit's nominal length. A month counts as 30 days.
 func (u Unit) Seconds() uint32 {
 	return [...]uint32{0, 60, 3600, 86_400, 7 * 86_400, 30 * 86_400}[u]
 }
 
-// By tells how to identify the callers of a condition: "ip", "consumer", "header:NAME" or
-// "label:NAME" with the name in lower case, or "claim:NAME" for a claim of the verified JWT.
+// By says what identifies a caller: "ip", "consumer", "header:NAME" or "label:NAME" with NAME in lower case, or
+// "claim:NAME" for a claim in the verified JWT.
 type By string
 
 const (
-	// ByAll counts all calls together.
+	// ByAll counts all requests together.
 	ByAll      By = ""
 	ByIP       By = "ip"
 	ByConsumer By = "consumer"
@@ -225,17 +216,16 @@ const (
 	byLabel  = "label:"
 )
 
-// ByHeader identifies callers by the value of a header. The name must be in lower case.
+// ByHeader identifies callers by a header. The name must be in lower case.
 func ByHeader(name string) By { return By(byHeader + name) }
 
-// ByClaim identifies callers by a claim of the verified JWT.
+// ByClaim identifies callers by a claim in the verified JWT.
 func ByClaim(name string) By { return By(byClaim + name) }
 
-// ByLabel identifies callers by a label of their consumer. The name must be in lower case. By
-// version 6 of store.Rules.
+// ByLabel identifies callers by a consumer label. The name must be in lower case. It needs feature level 6.
 func ByLabel(name string) By { return By(byLabel + name) }
 
-// Stored returns b as conditions have it: names of headers and labels are in lower case.
+// Stored returns the canonical form of b, in which header and label names are in lower case.
 func (b By) Stored() By {
 	if name, ok := b.Header(); ok {
 		return ByHeader(strings.ToLower(name))
@@ -246,14 +236,11 @@ func (b By) Stored() By {
 	return b
 }
 
-// Header returns the name of the header that identifies callers. ok is false if something
-// else does.
+// Header returns the header name if b identifies callers by a header.
 func (b By) Header() (name string, ok bool) { return strings.CutPrefix(string(b), byHeader) }
 
-// Claim returns the name of the claim that identifies callers. ok is false if something
-// else does.
+// Claim returns the claim name if b identifies callers by a claim.
 func (b By) Claim() (name string, ok bool) { return strings.CutPrefix(string(b), byClaim) }
 
-// Label returns the name of the label that identifies callers. ok is false if something else
-// does.
+// Label returns the label name if b identifies callers by a label.
 func (b By) Label() (name string, ok bool) { return strings.CutPrefix(string(b), byLabel) }

@@ -1,12 +1,11 @@
-// Package quota is the state machine that counts calls against usage quotas.
+// Package quota implements the replicated state machine that counts requests against quotas and rate limits.
 //
-// A state and a command give a new state and a result. The package reads no clock, does no
-// I/O, draws no random numbers and depends on no map order. It knows nothing of Raft or of
-// the rest of Tollgate. Replicas that apply the same commands in the same order have equal
-// states, byte for byte (State.Append).
+// It is deterministic: it reads no clock, does no I/O, draws no random numbers and never depends on map order.
+// Replicas that apply the same commands in the same order therefore have byte-identical states (see
+// State.Append). It does not depend on Raft or on the rest of Tollgate.
 //
-// Time is cluster time: milliseconds since the Unix epoch, as leaders stamp them into the
-// log. Cluster time never runs back; it stands still instead.
+// All times are cluster time, which is the milliseconds since the Unix epoch that leaders stamp on log entries.
+// Cluster time can pause but never runs backward.
 package quota
 
 import (
@@ -16,51 +15,47 @@ import (
 	"time"
 )
 
-// Verdict is the decision on one call.
+// Verdict is the decision on one request.
 type Verdict struct {
-	// Admitted is true when no condition was exceeded.
+	// Admitted is set if no limit was exceeded.
 	Admitted bool
-	// RetryAfter is the time until the last of the exceeded windows ends; zero when
-	// admitted. It is one second if the call may succeed earlier: other calls have reserved
-	// units and may return some of them.
+	// RetryAfter is the time until the last exceeded window ends, or zero if the request was admitted. It is
+	// one second if units reserved by other requests may come back sooner.
 	RetryAfter time.Duration
-	// ByCaller is true when a condition with By refused the call.
+	// ByCaller is set if a per-caller limit rejected the request.
 	ByCaller bool
-	// Level is the widest level with a condition that refused the call; NoLevel when admitted.
+	// Level is the widest level at which a limit rejected the request, or NoLevel.
 	Level Level
-	// Shadowed is true when a shadow condition would have refused the call.
+	// Shadowed is set if a shadow limit would have rejected the request.
 	Shadowed bool
-	// Reservation is set when the call was admitted and had asked to Reserve; else it is
-	// nil.
+	// Reservation is set if the request asked to reserve its units and was admitted.
 	Reservation Reservation
 }
 
-// Reservation is the units that a call has taken before the final number is known. The
-// owner must call one of the methods, once. The methods do not block.
+// Reservation holds a request's units until its final cost is known. Its owner must call exactly one of the
+// methods, once. Neither blocks.
 type Reservation interface {
-	// Settle gives the final number of units. If the call reserved more, the rest returns
-	// to the window, unless the window is exhausted. If the call reserved less, the
-	// difference is charged.
+	// Settle sets the final cost. Any surplus returns to the window unless that is exhausted, and any shortfall
+	// is charged.
 	Settle(units uint64)
-	// Refund says that a later condition has refused the call. The call then does not count
-	// on conditions with By. If the later condition has By, the call does not count on
-	// conditions without By either.
+	// Refund reports that a later limit rejected the request, which then no longer counts against per-caller
+	// limits. If that later limit was itself per caller, the request does not count against the other limits
+	// either.
 	Refund(byCaller bool)
 }
 
-// Phase is the state of a counter's window. Within a window, the phase only moves forward.
+// Phase is the state of a window. It only moves forward.
 type Phase uint8
 
 const (
-	// Leasing: nodes hold blocks of units and spend them without asking.
+	// Leasing means that nodes hold blocks of units and spend them locally.
 	Leasing Phase = iota
-	// Draining: no node gets new units, and all nodes return their unspent units.
+	// Draining means that no new leases are granted, and nodes are returning their unspent units.
 	Draining
-	// Strict: no node holds units. Each call takes its units in the log.
+	// Strict means that no node holds units, so every request is decided in the log.
 	Strict
-	// Exhausted: a call has been refused for good. The window admits no further call until
-	// its end. Neither returned units nor a deployment of a higher Max reopen the window.
-	// An adjustment or a higher plan continues it under a new serial (counter.raise).
+	// Exhausted means that a request was rejected permanently, so the window admits no more, even if units are
+	// returned. Raising the limit continues the window under a new ID (see counter.raise).
 	Exhausted
 )
 
@@ -68,47 +63,44 @@ func (p Phase) String() string {
 	return [...]string{"leasing", "draining", "strict", "exhausted"}[p]
 }
 
-// Params bound the leases. Each log entry of frames carries them, so replicas use the same
-// values even if their nodes are configured differently.
+// Params bound the size and duration of leases. Every log entry with batches carries them, so that replicas
+// agree even if their nodes are configured differently.
 type Params struct {
-	// LeaseMillis is the time, in ms, for which a node may spend a lease when the counter
-	// is near its maximum: 10 to 60,000. If a window is shorter than ten leases, a lease
-	// lasts a tenth of the window.
+	// LeaseMillis is the lease duration when a counter is close to its limit, from 10 to 60,000. It is capped
+	// at a tenth of the window.
 	LeaseMillis uint32
-	// LongLeaseMillis is the longest time of a lease, in ms, while most units are left: up
-	// to 60,000. A value below LeaseMillis counts as LeaseMillis.
+	// LongLeaseMillis is the longest lease duration, which applies while most units are left. It is at most
+	// 60,000, and is treated as at least LeaseMillis.
 	LongLeaseMillis uint32
-	// MinLease is the smallest useful lease, in units: 1 to 10^6. A counter starts draining
-	// when a node's share falls below MinLease.
+	// MinLease is the smallest useful lease, from 1 to 10^6 units. A counter starts draining when a node's
+	// share falls below it.
 	MinLease uint32
 }
 
-// Bounds and defaults of Params. A lease outlives a lost node, and near the maximum all
-// calls wait until the lease has expired. If the lost node was the leader, the calls also
-// wait for an election. With the defaults, both together usually take less than a second.
+// Bounds and defaults for Params. Close to the limit, requests must wait for a lost node's lease to expire, and
+// also for an election if that node was the leader. With the defaults, the two together usually take less than
+// a second.
 const (
 	DefaultLeaseMillis, MinLeaseMillis, MaxLeaseMillis = 200, 10, 60_000
 	DefaultLongLeaseMillis                             = 2000
 	DefaultMinLease, MaxMinLease                       = 16, 1_000_000
 )
 
-// ID names a counter. No other counter ever gets the same ID.
+// ID identifies a counter. IDs are never reused.
 type ID struct {
-	// Rule is the ID of the deployed condition.
+	// Rule is the ID of the deployed limit.
 	Rule uint64
-	// Caller is the caller whose calls are counted; zero for the counter of all calls.
+	// Caller is zero for a limit-wide counter.
 	Caller Digest
 }
 
-// Digest stands for a caller. The log contains digests in place of addresses and keys.
+// Digest identifies a caller in the log, which never contains addresses or keys.
 type Digest [16]byte
 
-// Seed makes the digests of each rule different, so that digests of two rules cannot be
-// compared.
+// Seed salts a rule's digests, so that they cannot be matched with another rule's.
 type Seed [16]byte
 
-// DigestOf returns the digest of a caller's value. Up to 39 bytes cost one block of
-// SHA-256.
+// DigestOf returns the digest of a caller's identifying value. Up to 39 bytes take a single SHA-256 block.
 func DigestOf(seed Seed, value []byte) Digest {
 	var few [128]byte
 	sum := sha256.Sum256(append(append(few[:0], seed[:]...), value...))
@@ -117,65 +109,61 @@ func DigestOf(seed Seed, value []byte) Digest {
 
 func (d Digest) compare(o Digest) int { return bytes.Compare(d[:], o[:]) }
 
-// Rule is what the ledger of a node needs to know about a condition.
+// Rule is a deployed limit, as a node's ledger sees it.
 type Rule struct {
 	ID uint64
 	Limit
-	// Seed is the seed of the callers' digests.
+	// Seed salts the callers' digests.
 	Seed Seed
-	// Info describes the counter of all calls. It is zero if the condition has By.
+	// Info describes the limit-wide counter. It is zero for a per-caller limit.
 	Info
 }
 
-// Info is what the ledger of a node needs to know about a counter.
+// Info is a counter's state, as a node's ledger sees it.
 type Info struct {
 	ID ID
-	// Phase, Window and Ends describe the running window. Window is the serial of the
-	// window: unique, and greater than all earlier ones. It is 0 if no window has run.
+	// Phase, Window and Ends describe the current window. Window is its ID, or 0 if none was ever opened.
 	Phase  Phase
 	Window int64
 	Ends   int64 // cluster time, ms
-	// Max is the window's maximum.
+	// Max is the window's limit.
 	Max uint64
 }
 
-// Reading is the state of one condition, for people to read.
+// Reading is a limit's state, for display.
 type Reading struct {
 	Limit
-	// Used is the number of units that the running window has admitted or charged, as far
-	// as the nodes have reported; zero when no window runs. Used exceeds Max if Max was
-	// lowered below it.
+	// Used counts the units admitted or charged in the current window, as far as nodes have reported them. It
+	// can exceed Max if Max was lowered.
 	Used uint64
-	// Lost is the part of Used that was leased to nodes that did not report in time. Those
-	// nodes may or may not have admitted calls with these units.
+	// Lost is the part of Used that was leased to nodes that did not report in time, so it may never have been
+	// spent.
 	Lost uint64
-	// Leased is the number of units that nodes hold and may have spent. Holders lists the
-	// units of each node.
+	// Leased counts the units that nodes hold and may already have spent. Holders breaks it down by node.
 	Leased  uint64
 	Holders []Holding
-	// Reserved is the part of Used that calls have reserved and not settled yet.
+	// Reserved is the part of Used that is not settled yet.
 	Reserved uint64
-	// Pool is the number of units that are neither used nor leased.
+	// Pool counts the units that are neither used nor leased.
 	Pool uint64
-	// WindowMax is the maximum of the running window, adjustments included. If regions share the units,
-	// Here is what belongs to this region now, and Moves is what it has given to the others since the window began.
+	// WindowMax is the current window's limit, including adjustments. For a limit that regions share, Here is
+	// this region's current part, and Moves lists its net transfers to the others.
 	WindowMax uint64
 	Here      uint64
 	Moves     []RegionMove
-	// Phase is meaningless when no window runs.
+	// Phase is meaningless unless a window is open.
 	Phase Phase
-	// Window is the serial of the running window; zero when none runs.
+	// Window is the current window's ID, or zero.
 	Window int64
-	// WindowEnds is the cluster time, in milliseconds since the Unix epoch,
-	// at which the running window ends; zero when none runs.
+	// WindowEnds is the current window's end in cluster time, or zero.
 	WindowEnds int64
-	// Callers is the number of callers with a counter of their own. Shared is true while
-	// further callers share one counter.
+	// Callers is the number of callers with their own counter. Shared is set while the overflow counter is in
+	// use.
 	Callers int
 	Shared  bool
 }
 
-// Holding is the number of units that a node holds of a window.
+// Holding is the size of one node's lease.
 type Holding struct {
 	Node  string
 	Units uint64
@@ -185,35 +173,33 @@ type Holding struct {
 // region is unreachable, slow or not ready. The local cluster is healthy, so the request must not fail open.
 var ErrAwaitsRegions = errors.New("this region has no units left and is waiting for another region; see `tollgate regions`")
 
-// Request is what conditions need to know about a call.
+// Request describes a client request to the limits that decide it.
 type Request struct {
-	// Domain is the key of the domain; empty if only the conditions of the product apply.
-	// Endpoint is the ID of the endpoint whose conditions also apply; empty if the endpoint has
-	// none.
+	// Domain is the API's name, or empty if only the product's limits apply. Endpoint is the ID of the endpoint
+	// if that has limits too.
 	Domain, Endpoint string
-	// Product is the key of the product whose consumer calls; empty if there is none. The
-	// conditions of domain and product decide the call together.
+	// Product is the name of the consumer's product, if any. The API's and the product's limits are decided
+	// together.
 	Product string
-	// Stage selects the conditions that decide the call now.
+	// Stage selects the limits to apply.
 	Stage Stage
-	// Units is the cost of the call on each condition: up to MaxUnits. 0 means 1.
+	// Units is the request's cost under each limit, up to MaxUnits. Zero means 1.
 	Units uint32
-	// Reserve reserves the units of an admitted call until they are settled.
+	// Reserve keeps an admitted request's units reserved until they are settled.
 	Reserve bool
-	// Receipt, if it is not nil, gets the recorded windows that count the call if it is admitted.
+	// Receipt, if not nil, receives the recorded windows that count the request once it is admitted.
 	Receipt *Receipt
-	// Caller identifies the caller. Only conditions with By use it, and only until the
-	// decision returns.
+	// Caller identifies the caller to per-caller limits. It is not used after the decision returns.
 	Caller Caller
-	// ProductCaller is Caller for the conditions of the product, where the consumer has another
-	// name and a plan. It is nil without a Product.
+	// ProductCaller does the same for the product's limits, where the consumer has a different name and a plan.
+	// It is nil without a Product.
 	ProductCaller Caller
 }
 
-// Cost returns the units that the call takes: at least 1.
+// Cost returns the request's cost, which is at least 1.
 func (c *Request) Cost() uint32 { return max(c.Units, 1) }
 
-// Level is what a condition belongs to. The widest level comes first.
+// Level is the scope of a limit, ordered from widest to narrowest.
 type Level uint8
 
 const (
@@ -223,7 +209,7 @@ const (
 	OfEndpoint
 )
 
-// Widest returns the wider one of two levels. NoLevel counts for nothing.
+// Widest returns the wider of two levels, ignoring NoLevel.
 func (l Level) Widest(other Level) Level {
 	if l == NoLevel || other != NoLevel && other < l {
 		return other
@@ -231,7 +217,7 @@ func (l Level) Widest(other Level) Level {
 	return l
 }
 
-// Stage is the place in the path of a request at which the call is decided.
+// Stage is the point in the request pipeline at which a limit applies.
 type Stage uint8
 
 const (
@@ -241,30 +227,26 @@ const (
 
 // Caller identifies the caller of a request. Its methods must not block or allocate.
 type Caller interface {
-	// CallerBy returns the value that identifies the caller to a condition, such as an
-	// address or the value of a header; empty if the call has none. The value is read-only
-	// and valid until the next call of CallerBy.
+	// CallerBy returns the value that identifies the caller, such as an address or a header value, or nothing
+	// if the request lacks it. The result is read-only and valid until the next call.
 	CallerBy(By) []byte
-	// CallerPlan returns the name of the caller's plan; empty if there is none. The plan is
-	// the value of that claim of the verified JWT. Without a claim, it is the plan of the
-	// consumer.
+	// CallerPlan returns the caller's plan, if any. It comes from the given claim in the verified JWT, or from
+	// the consumer if claim is empty.
 	CallerPlan(claim string) string
 }
 
-// Standing is what the client is told about one condition: how much is left, and until
-// when.
+// Standing is what a client is told about one limit: how much is left, and for how long.
 type Standing struct {
 	Name  LimitName
 	Level Level
-	// Max is the maximum of the caller's window.
+	// Max is the limit of the caller's window.
 	Max uint64
-	// Remaining is the number of units that are certainly left. It is 0 only if none is
-	// left.
+	// Remaining is a lower bound on the units left. It is 0 only if there really are none.
 	Remaining uint64
-	// ResetMillis is the time, in ms, until more units may be left: until the window ends,
-	// or until this node gets more units. It is 0 if no window runs.
+	// ResetMillis is the time until more units may be available, either because the window ends or because this
+	// node gets a new lease. It is 0 if no window is open.
 	ResetMillis int64
-	// Known is false if this node cannot tell what remains.
+	// Known is false if this node cannot tell how much remains.
 	Known bool
 }
 
@@ -280,8 +262,8 @@ type Receipt struct {
 // ReceiptItem is one counter that counted the request.
 type ReceiptItem struct {
 	Counter ID
-	// Window is the serial of the window. It is 0 for a shadow limit, because nodes charge those without
-	// learning the window.
+	// Window is the window's ID. It is 0 for a shadow limit, because nodes charge those without learning the
+	// window.
 	Window int64
 }
 

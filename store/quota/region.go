@@ -6,28 +6,26 @@ import (
 	"slices"
 )
 
-// Some conditions share their units among regions (Condition.Regions). Each region is a cluster with a log
-// of its own. A window begins with the region's share of the maximum, and regions move units to each other.
-// This file has what a region remembers of the others. region_agreement.go decides which shares hold, and
-// region_transfer.go moves units.
+// Regions can share a limit (see Limit.Regions). Each region is a separate cluster with its own log. It starts
+// every window with its share of the limit, and regions transfer units to each other on demand. This file
+// tracks the other regions, region_agreement.go decides which shares apply, and region_transfer.go moves units.
 
-// RegionEntry is what an entry of the log says about the regions. Empty parts say nothing.
+// RegionEntry is a log entry, or a message between regions. All its parts are optional.
 type RegionEntry struct {
-	// Self is the name of this region, and Linked are the others to which it has links.
+	// Self is this region's name, and Linked lists the regions that it has links to.
 	Self   string
 	Linked []string
-	// Remove is a region that is lost: the others need not wait for what it says. If it comes back, it
-	// begins anew.
+	// Remove names a lost region that is no longer awaited. If it comes back, it starts from scratch.
 	Remove string
-	// Heard is what another region has said.
+	// Heard is a statement from another region.
 	Heard *Statement
-	// Ask is the question of another region, and Answer the answer of another region.
+	// Ask and Response are a transfer request and a transfer response from another region.
 	Ask      *TransferRequest
 	Response *TransferResponse
 	// Recall lists the counters whose leases are recalled (see State.Held). In a reply to another region, it
 	// lists the counters that may still have units here (see State.Unsettled); older releases ignore it there.
 	Recall []Target
-	// Settled are counters whose calls wait for no other region any more.
+	// Settled lists the counters whose transfer requests are complete.
 	Settled []Settled
 	// Stock and Reachable need version Fifth. They appear only in the log, never in messages between regions.
 	Stock     *Stock
@@ -42,23 +40,23 @@ func (e *RegionEntry) ChangesOutlook() bool {
 	return e.Reachable != nil || e.Remove != "" || len(e.Linked) > 0
 }
 
-// Settled is a counter for which a question is answered.
+// Settled is a counter whose transfer request is complete.
 type Settled struct {
 	Target
-	// Asked is that of the Want. Calls go on waiting for the answers to a later question.
+	// Asked repeats Want.Asked, so that a later transfer request is not settled by mistake.
 	Asked int64
 }
 
-// TransferRequest is the question of a region for units. A question with the number of the one before gets the same
-// answer.
+// TransferRequest asks another region for units. Repeating a request's number yields the same response.
 type TransferRequest struct {
 	From string
-	// Epoch rises when the region has lost state. Number counts the questions to this region from 1.
+	// Epoch increases whenever the sender loses state. Number counts its requests to this region, starting at
+	// 1.
 	Epoch, Number uint64
 	Wants         []Want
 }
 
-// Sum tells the wants of one question from those of another.
+// Sum returns a checksum of the request's wants.
 func (a *TransferRequest) Sum() uint64 {
 	sum := sha256.Sum256(a.appendWants(nil))
 	return binary.LittleEndian.Uint64(sum[:])
@@ -66,63 +64,63 @@ func (a *TransferRequest) Sum() uint64 {
 
 // Want is a counter that needs units.
 type Want struct {
-	// Target.Window is the end of the window, in cluster time, ms.
+	// Target.Window is the window's end in cluster time rather than its ID.
 	Target
-	// LimitValue is the maximum of the caller's whole window, and Used what the asking region has used of it.
+	// LimitValue is the caller's limit across all regions, and Used is the requesting region's usage.
 	LimitValue, Used uint64
-	// Last: the region has no free units, and refuses calls if it gets none.
+	// Last is set if the region has too few units left to admit its waiting requests.
 	Last bool
-	// Asked is when the region began to ask, in cluster time, ms. Other regions are not told.
+	// Asked is the cluster time, in ms, at which the transfer request began. It is not sent to other regions.
 	Asked int64
 }
 
-// TransferResponse answers an Ask.
+// TransferResponse is the response to a TransferRequest.
 type TransferResponse struct {
 	From string
-	// Of is the epoch of the answering region.
+	// Of is the responding region's epoch.
 	Of uint64
-	// Epoch and Number are those of the question.
+	// Epoch and Number identify the request.
 	Epoch, Number uint64
-	// Sum is that of the question: see Ask.Sum.
+	// Sum is the request's TransferRequest.Sum.
 	Sum   uint64
 	Given []Given
-	// Rejected: nothing was done, because the asking region has lost state: Epoch is the least epoch that the
-	// answering region accepts, and Number the newest question that it has answered.
+	// Rejected is set if nothing was done because the requesting region has lost state. Epoch is then the
+	// lowest acceptable epoch, and Number is the latest request that was served.
 	Rejected bool
 }
 
-// Given is what a counter gets.
+// Given is the number of units transferred for one counter.
 type Given struct {
 	Target
 	Units uint64
 }
 
-// regions is what the state knows of its own region and of the others.
+// regions is the state of this region and what it knows about the others.
 type regions struct {
 	self  string
 	epoch uint64
-	// lostAt is when state was last lost, in cluster time, ms; 0: never.
+	// lostAt is the cluster time, in ms, at which state was last lost, or 0.
 	lostAt int64
-	said   uint64 // number of the newest statement
+	said   uint64 // the number of the latest statement
 	peers  map[string]*remoteRegion
-	// rules has the IDs of the shared conditions, sorted. leaving has those that are gone, and remembered until
-	// their windows end. Both can be derived.
+	// rules holds the sorted IDs of all shared limits. leaving holds the subset that is no longer deployed but
+	// is kept until its windows end. Both are derived from the rules.
 	rules, leaving []uint64
-	// needs lists what TakeWants returns. Replicas may differ in it.
+	// needs collects the results for TakeWants. It is not replicated state.
 	needs []Want
 }
 
-// remoteRegion is another region.
+// remoteRegion is what this region knows about another.
 type remoteRegion struct {
-	// removed is the newest epoch of a removed region. Nothing of that epoch counts any more.
+	// removed is the epoch in which the region was removed. Messages from that epoch or earlier are ignored.
 	removed uint64
-	heard   Statement // the newest; Epoch 0: none
-	// past has the conditions of former epochs. unknown is when the region had last lost state before the first contact;
-	// 0: never.
+	heard   Statement // the latest statement, or zero
+	// past lists the limits that the region had in earlier epochs. unknown is when it last lost state before
+	// the first contact, or 0.
 	past    []past
 	unknown int64
-	// epoch and answer belong to the newest question that was answered. accepted is the newest answer that
-	// was taken in.
+	// epoch and response belong to the latest transfer request from the region. accepted is the number of the
+	// latest response received from it.
 	epoch    uint64
 	response TransferResponse
 	accepted uint64
@@ -139,7 +137,7 @@ func (p *remoteRegion) hasReceived(taken uint64) bool {
 	return p.heard.Epoch != p.epoch || taken >= p.response.Number
 }
 
-// peer returns a region's record, which it makes if there is none. Snapshots do not share records.
+// peer returns the entry for a region, creating it if necessary. Snapshots do not share these entries.
 func (s *State) peer(name string) *remoteRegion {
 	p := s.regions.peers[name]
 	if p == nil {
@@ -149,7 +147,7 @@ func (s *State) peer(name string) *remoteRegion {
 	return p
 }
 
-// ApplyRegions applies an entry about the regions. It returns the answer to the entry's question.
+// ApplyRegions applies a region entry and returns the response to its transfer request, if it has one.
 func (s *State) ApplyRegions(e *RegionEntry) (a TransferResponse) {
 	if e.Self != "" && e.Self != s.regions.self {
 		s.name(e.Self)
@@ -188,25 +186,25 @@ func (s *State) ApplyRegions(e *RegionEntry) (a TransferResponse) {
 	return a
 }
 
-// name gives this region a name.
+// name sets this region's name.
 func (s *State) name(self string) {
 	former := s.regions.self
 	s.regions.self = self
 	for _, id := range s.regions.rules {
 		s.rule(id).sharing.self = self
 	}
-	if former != "" { // the shares of the former name are not those of the new one
+	if former != "" { // the old name's shares do not carry over
 		s.loseUnits(s.now)
 	} else {
 		s.regions.epoch = max(s.regions.epoch, uint64(s.now), 1)
 	}
 }
 
-// LoseUnits is for a state that is older than the region was: it no longer knows which units it has given
-// away. Until the end of the running windows, it has only what other regions give it. at is the present time,
+// LoseUnits declares that the state was rolled back, so the region no longer knows which units it has given
+// away. Until the current windows end, it has only what other regions transfer to it. at is the current time,
 // in ms.
 func (s *State) LoseUnits(at int64) {
-	if s.regions.self != "" || len(s.regions.rules) > 0 { // a backup can come before the name of the region
+	if s.regions.self != "" || len(s.regions.rules) > 0 { // a backup can be restored before the region is named
 		s.loseUnits(at)
 	}
 }
@@ -225,7 +223,7 @@ func (s *State) loseUnits(at int64) {
 	}
 }
 
-// emptyWindows ends the running windows of a rule. What they count belongs to an older state.
+// emptyWindows ends a rule's open windows, whose counts are out of date.
 func (s *State) emptyWindows(r *rule) {
 	if r.total != nil {
 		s.close(r, r.total, &r.total.window)
@@ -246,7 +244,7 @@ func (s *State) emptyWindows(r *rule) {
 	}
 }
 
-// Region returns the name of this region. It is empty if it does not know one of the linked regions yet.
+// Region returns this region's name, or "" if any of the linked regions is not in the log yet.
 func (s *State) Region(linked []string) string {
 	for _, name := range linked {
 		if s.regions.peers[name] == nil {
@@ -256,7 +254,7 @@ func (s *State) Region(linked []string) string {
 	return s.regions.self
 }
 
-// NextTransferRequest returns the epoch and the number of the next question to a region.
+// NextTransferRequest returns the epoch and number for the next transfer request to a region.
 func (s *State) NextTransferRequest(to string) (epoch, number uint64) {
 	if p := s.regions.peers[to]; p != nil {
 		return s.regions.epoch, p.accepted + 1
@@ -264,15 +262,15 @@ func (s *State) NextTransferRequest(to string) (epoch, number uint64) {
 	return s.regions.epoch, 1
 }
 
-// TakeWants returns the counters that have needed units since the last call. A counter may come again and again
-// until it gets an answer.
+// TakeWants returns and clears the counters that need units. A counter can appear repeatedly until its request
+// is settled.
 func (s *State) TakeWants() []Want {
 	list := s.regions.needs
 	s.regions.needs = nil
 	return list
 }
 
-// indexShared puts a rule into the lists of shared conditions.
+// indexShared adds a rule to the lists of shared limits.
 func (s *State) indexShared(r *rule) {
 	if r.sharing == nil {
 		return
@@ -298,46 +296,45 @@ func (s *State) forgetShared(r *rule) {
 	}
 }
 
-// RegionsReading is what this region knows of the others, for people to read.
+// RegionsReading describes the other regions and the shared limits, for display.
 type RegionsReading struct {
-	// Self is the name of this region; empty if it has none.
+	// Self is this region's name, if it has one.
 	Self string
-	// Others are the regions that have said something, or that shared conditions name, sorted.
+	// Others lists the regions that are linked or that a shared limit names, sorted.
 	Others []RegionReading
-	// Limits are the shared ones, those of a domain together.
+	// Limits lists the shared limits, grouped by API.
 	Limits []SharedReading
 }
 
-// RegionReading is another region.
+// RegionReading describes another region.
 type RegionReading struct {
 	Name string
-	// Heard: the region has said what it has deployed. Removed: it counts as lost, until it comes back.
+	// Heard is set once the region has reported its limits. Removed is set from its removal until it comes
+	// back.
 	Heard, Removed bool
 	// Unreachable is set while the region does not respond to this region's leader.
 	Unreachable bool
-	// OnTheWay is the number of units that were given to the region, and that it has not confirmed.
+	// OnTheWay counts the units sent to the region that it has not confirmed.
 	OnTheWay uint64
 }
 
-// SharedReading is a condition whose units belong to several regions.
+// SharedReading describes a limit that several regions share.
 type SharedReading struct {
 	Domain string
 	Limit
-	// Share is what this region has of Max at the beginning of the running window, and Next the same of the next
-	// window.
+	// Share and Next are this region's initial part of Max in the current and the next window.
 	Share, Next uint64
-	// WaitsFor are the regions that have not confirmed the deployed maximum and shares.
+	// WaitsFor lists the regions that have not confirmed the deployed limit and shares.
 	WaitsFor []string
 }
 
-// RegionMove is the number of units that a region has given, less what it has got. It is below zero if it has got
-// more.
+// RegionMove is the net number of units given to a region. It is negative if more were received.
 type RegionMove struct {
 	Region string
 	Units  int64
 }
 
-// ReadRegions returns what this region knows of the others.
+// ReadRegions describes the other regions and the shared limits.
 func (s *State) ReadRegions() RegionsReading {
 	g := &s.regions
 	out := RegionsReading{Self: g.self}
@@ -370,8 +367,8 @@ func (s *State) ReadRegions() RegionsReading {
 	return out
 }
 
-// onTheWay returns the units of running windows that the region has not confirmed. If it has begun a new epoch, they are
-// lost.
+// onTheWay returns the unconfirmed units sent to the region for windows that are still open. If the region has
+// started a new epoch, they are lost and not counted.
 func (p *remoteRegion) onTheWay(now int64) (units uint64) {
 	if p.hasReceived(p.heard.Taken) {
 		return 0

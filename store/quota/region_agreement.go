@@ -11,35 +11,35 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// sharing is what a region keeps of a shared condition, beside the deployed Condition.
+// sharing is a region's state for a shared limit, in addition to the deployed Limit.
 //
-// The regions never use more than the terms of one deployment allow together, although each learns late what
-// the others do. So a region goes on with its share until it knows that all others want the same new terms.
-// Then it keeps within the old and the new ones (cap), and takes the share of the new ones alone when it knows
-// that all others keep within them, too (raise).
+// Each region hears of the others' deploys late, yet together they must never exceed what a single deploy
+// allows. A region therefore keeps its share until it knows that all others want the same new terms. It then
+// stays within both the old and the new terms (cap), and switches to the new ones alone once it knows that all
+// others stay within them too.
 type sharing struct {
-	// self is the name of this region. It is not encoded with the rule.
+	// self is this region's name. It is not encoded with the rule.
 	self string
-	// gone: the condition is not deployed any more. It is remembered until its windows end, because it may
-	// come back.
+	// gone is set if the limit is no longer deployed. It is kept until its windows end, in case it is deployed
+	// again.
 	gone bool
-	// number is that of the first statement with the deployed terms.
+	// number identifies the first statement that announced the deployed terms.
 	number uint64
-	// The share is the least of all terms: of now in windows that end at until or before, and of later in others.
-	// Without terms, the region has no share.
+	// The region's share is the minimum over a list of terms, or nothing if the list is empty. now applies to
+	// windows that end by until, and later applies to the rest.
 	now, later []Terms
 	until      int64
-	// lost: the region has no share up to until, because it has lost state.
+	// lost is set if the region has no share before until because it has lost state.
 	lost bool
-	// unsure: the end of the running window is not known yet. If the region lost state in this window,
-	// it has no share of it.
+	// unsure is set until the current window's end is known. If the region lost state during that window, it
+	// gets no share of it.
 	unsure bool
 }
 
-// maxTerms is how many terms a share can be the least of. With more, there is no share.
+// maxTerms is the longest list of terms. A region that would need more has no share.
 const maxTerms = 4
 
-// in returns the terms for a window with that end.
+// in returns the terms for the window that ends at end.
 func (sh *sharing) in(end int64) []Terms {
 	if end <= sh.until {
 		return sh.now
@@ -47,7 +47,7 @@ func (sh *sharing) in(end int64) []Terms {
 	return sh.later
 }
 
-// elsewhere returns how many units of a maximum do not belong to this region when its window begins.
+// elsewhere returns the part of limitValue that other regions start the window with.
 func (r *rule) elsewhere(limitValue uint64, end int64) uint64 {
 	if r.sharing == nil {
 		return 0
@@ -63,7 +63,7 @@ func (r *rule) elsewhere(limitValue uint64, end int64) uint64 {
 	return limitValue - least
 }
 
-// end returns the end of the running window; 0 if it is unknown.
+// end returns the current window's end, or 0 if it is unknown.
 func (r *rule) end(now int64) int64 {
 	if r.ends > now {
 		return r.ends
@@ -71,25 +71,25 @@ func (r *rule) end(now int64) int64 {
 	return 0
 }
 
-// leave begins the time in which the condition is only remembered.
+// leave marks the limit as no longer deployed.
 func (sh *sharing) leave(r *rule) {
 	sh.keepNow(r.ends)
 	sh.gone, sh.later = true, nil
 }
 
-// mayRun reports whether the newest window still runs in a region whose clock is behind.
+// mayRun reports whether the latest window could still be open in a region whose clock is behind.
 func (r *rule) mayRun(now int64) bool { return r.ends != 0 && now < r.ends+clockMargin }
 
-// lose takes all shares away until the running window has ended, and until all regions agree again.
+// lose drops the region's share until the current window has ended and all regions have agreed again.
 func (sh *sharing) lose(r *rule, now int64) {
 	sh.now, sh.later, sh.until, sh.unsure, sh.lost = nil, nil, max(sh.until, r.end(now)), true, true
 }
 
-// clockMargin is how far the clocks of two regions may be apart, in ms. The clock may also be behind that of a lost state: a
-// window that begins so soon after the loss may have begun before it.
+// clockMargin is the tolerated clock skew between regions, in ms. It also applies to a restored state, so a
+// window that starts this soon after a loss is assumed to have started before it.
 const clockMargin = int64(time.Minute / time.Millisecond)
 
-// learnEnd notes the end of the running window. The former one ended at before; 0: there was none.
+// learnEnd is called when the current window's end becomes known. before is the previous window's end, or 0.
 func (s *State) learnEnd(r *rule, before int64) {
 	if !r.sharing.unsure {
 		return
@@ -98,20 +98,20 @@ func (s *State) learnEnd(r *rule, before int64) {
 		if r.sharing.until < r.ends {
 			r.sharing.until, r.sharing.lost = r.ends, true
 		}
-		return // the next window may come soon
+		return // the next window may be affected too
 	}
 	r.sharing.unsure = false
 }
 
-// mayHaveBegun reports whether the window that ends at r.ends may have begun by that time. The former one ended at before; 0 if
-// that is unknown.
+// mayHaveBegun reports whether the window that ends at r.ends could have started by the given time. before is
+// the previous window's end, or 0 if that is unknown.
 func (r *rule) mayHaveBegun(before, by int64) bool {
 	longest := r.limit.Seconds() * 1000 * 32 / 30 // a month has up to 31 days, and a day up to 25 hours
 	begun := max(before, r.ends-longest)
 	return begun <= by+min(clockMargin, (r.ends-begun)/8)
 }
 
-// keepNow lets a change of later have no effect on windows up to that end.
+// keepNow shields the windows up to end from changes to later.
 func (sh *sharing) keepNow(end int64) {
 	if sh.until < end {
 		sh.now, sh.until, sh.lost = sh.later, end, false
@@ -122,7 +122,7 @@ func (sh *sharing) isCapped(t Terms) bool {
 	return len(sh.later) == 0 || slices.ContainsFunc(sh.later, t.equal)
 }
 
-// cap keeps the share within these terms, too, from the next window on.
+// cap additionally restricts the share to t, starting with the next window.
 func (sh *sharing) cap(t Terms, end int64) {
 	sh.keepNow(end)
 	if sh.later = append(slices.Clone(sh.later), t); len(sh.later) > maxTerms {
@@ -130,47 +130,47 @@ func (sh *sharing) cap(t Terms, end int64) {
 	}
 }
 
-// Statement is what a region tells another one of its shared conditions.
+// Statement tells another region which shared limits this one has, and on what terms.
 type Statement struct {
 	From string
-	// Epoch rises when the region has lost state. Number rises when the statement changes.
+	// Epoch increases when the region loses state, and Number when the statement changes.
 	Epoch, Number uint64
-	// HeardEpoch and Heard are those of the newest statement of the receiver that the region knows.
+	// HeardEpoch and Heard identify the latest statement that the sender has from the receiver.
 	HeardEpoch, Heard uint64
-	// Taken is the number of the receiver's newest answer that the region has taken in.
+	// Taken is the number of the latest transfer response that the sender has from the receiver.
 	Taken uint64
-	// LostAt is when the region last lost state, in its cluster time, ms; 0: never.
+	// LostAt is when the sender last lost state, in its own cluster time, or 0.
 	LostAt int64
 	Limits []Stated
 }
 
-// Stated is what a region says of one shared condition.
+// Stated is the part of a Statement about one limit.
 type Stated struct {
-	// Limit has no Caller and no Window.
+	// Limit has neither a Caller nor a Window.
 	Limit Target
-	// Terms is the digest of the deployed terms; zero if the condition is gone.
+	// Terms is the digest of the deployed terms, or zero if the limit is no longer deployed.
 	Terms Digest
-	// Capped: in windows that end after Until, the region keeps within these terms.
+	// Capped is set if the region stays within these terms in all windows that end after Until.
 	Capped bool
 	Until  int64 // cluster time, ms
-	// Lost: up to Until, the region has no share, because it has lost state.
+	// Lost is set if the region has no share before Until because it has lost state.
 	Lost bool
 }
 
-// say begins a new statement.
+// say starts a new statement and returns its number.
 func (s *State) say() uint64 {
 	s.regions.said++
 	return s.regions.said
 }
 
-// Say returns what this region tells another one.
+// Say returns the current statement for another region.
 func (s *State) Say(to string) Statement {
 	g := &s.regions
 	st := Statement{From: g.self, Epoch: g.epoch, Number: g.said, LostAt: g.lostAt}
 	if p := g.peers[to]; p != nil {
 		st.HeardEpoch, st.Heard, st.Taken = p.heard.Epoch, p.heard.Number, p.accepted
 		if p.heard.Epoch == 0 && p.removed > 0 {
-			st.HeardEpoch = p.removed + 1 // the region must begin anew: see hear
+			st.HeardEpoch = p.removed + 1 // forces the region to start over; see hear
 		}
 	}
 	for _, id := range g.rules {
@@ -188,7 +188,7 @@ func (s *State) Say(to string) Statement {
 	return st
 }
 
-// IsNews reports whether a statement says something that this region does not know.
+// IsNews reports whether a statement is newer than the one in the log.
 func (s *State) IsNews(st *Statement) bool {
 	p := s.regions.peers[st.From]
 	if p == nil {
@@ -197,15 +197,15 @@ func (s *State) IsNews(st *Statement) bool {
 	return st.Epoch > p.removed && st.compare(&p.heard) > 0
 }
 
-// compare orders two statements of a region to the same receiver by their age.
+// compare orders two statements with the same sender and receiver by age.
 func (st *Statement) compare(o *Statement) int {
 	return cmp.Or(cmp.Compare(st.Epoch, o.Epoch), cmp.Compare(st.Number, o.Number), cmp.Compare(st.HeardEpoch, o.HeardEpoch), cmp.Compare(st.Heard, o.Heard), cmp.Compare(st.Taken, o.Taken))
 }
 
-// Says reports whether two statements of a region to the same receiver say the same.
+// Says reports whether two statements with the same sender and receiver are equivalent.
 func (st *Statement) Says(o *Statement) bool { return st.compare(o) == 0 }
 
-// hear takes a statement in.
+// hear applies another region's statement.
 func (s *State) hear(st *Statement) {
 	if st.From == "" || st.From == s.regions.self || !s.IsNews(st) {
 		return
@@ -218,7 +218,7 @@ func (s *State) hear(st *Statement) {
 		p.endEpoch(s.now)
 	}
 	p.heard = *st
-	// The other region has heard this one before, and this one does not remember that.
+	// If the sender has seen a statement that this region does not remember making, this region has lost state.
 	forgotten := st.HeardEpoch > g.epoch || st.HeardEpoch == g.epoch && st.Heard > g.said || st.HeardEpoch != 0 && st.HeardEpoch < g.epoch && g.lostAt == 0
 	if forgotten {
 		g.epoch = max(g.epoch, st.HeardEpoch)
@@ -226,7 +226,7 @@ func (s *State) hear(st *Statement) {
 	}
 }
 
-// agree looks which shared conditions can go on to their deployed terms.
+// agree advances every shared limit as far toward its deployed terms as the statements allow.
 func (s *State) agree() {
 	for _, id := range s.regions.rules {
 		if r := s.rules[id]; !r.sharing.gone && !r.sharing.unsure && !r.isAgreed() {
@@ -235,7 +235,7 @@ func (s *State) agree() {
 	}
 }
 
-// isAgreed reports whether the deployed terms alone hold from the next window on.
+// isAgreed reports whether only the deployed terms apply from the next window on.
 func (r *rule) isAgreed() bool {
 	return len(r.sharing.later) == 1 && r.sharing.later[0].equal(r.limit.terms())
 }
@@ -255,11 +255,11 @@ func (s *State) agreeOn(r *rule) {
 		r.sharing.cap(deployed, end)
 		s.say()
 	}
-	if !all || r.sharing.until < until && end < until { // the window of another region ends later
+	if !all || r.sharing.until < until && end < until { // another region's window ends later
 		return
 	}
 	r = s.rule(r.id)
-	if len(r.sharing.in(end)) > 0 { // the running window goes on as it is
+	if len(r.sharing.in(end)) > 0 { // leave the current window unchanged
 		until = max(until, end)
 	}
 	r.sharing.keepNow(until)
@@ -267,36 +267,36 @@ func (s *State) agreeOn(r *rule) {
 	s.say()
 }
 
-// stance is what another region does about the deployed terms of a condition.
+// stance is another region's position on a limit's deployed terms.
 type stance uint8
 
 const (
-	// silent: nobody knows what the region does.
+	// silent means that the region has not sent a statement.
 	silent stance = iota
-	// differs: it wants other terms.
+	// differs means that it has deployed different terms.
 	differs
-	// wants: it wants these terms, too, or does not have the condition.
+	// wants means that it has deployed the same terms, or does not have the limit.
 	wants
-	// keeps: it also keeps within these terms, and knows that this region wants them.
+	// keeps means that it also stays within these terms, and knows that this region wants them.
 	keeps
 )
 
-// stance returns what a region does about the deployed terms, and the end of the last window for which that
-// does not hold.
+// stance returns a region's position on the deployed terms, and the end of the last window to which that does
+// not yet apply.
 func (s *State) stance(r *rule, region string) (does stance, until int64) {
 	p := s.regions.peers[region]
 	switch {
 	case p == nil || p.heard.Epoch == 0 && p.removed == 0:
 		return silent, 0
-	case p.heard.Epoch == 0: // it counts as lost
+	case p.heard.Epoch == 0: // the region was removed
 		return keeps, s.usedBefore(p, r)
 	}
-	// What it has said before it knew what this region wants may change without a word.
+	// A statement made before the region knew our terms could be retracted without notice.
 	knows := p.heard.HeardEpoch == s.regions.epoch && p.heard.Heard >= r.sharing.number
 	capped := true
 	if said := p.said(r); said != nil {
 		if until = said.Until; said.Lost && s.usedBefore(p, r) == 0 {
-			until = 0 // the condition is new for all
+			until = 0 // the limit is new in every region
 		}
 		if said.Terms != (Digest{}) {
 			capped = said.Capped
@@ -312,7 +312,7 @@ func (s *State) stance(r *rule, region string) (does stance, until int64) {
 	return wants, until
 }
 
-// said returns what the region has said of a condition; nil if it does not have it.
+// said returns the region's statement about a limit, or nil if it does not have that limit.
 func (p *remoteRegion) said(r *rule) *Stated {
 	for i := range p.heard.Limits {
 		if one := &p.heard.Limits[i]; one.Limit.Domain == r.domain && one.Limit.Name == r.limit.Name() {
@@ -322,8 +322,8 @@ func (p *remoteRegion) said(r *rule) *Stated {
 	return nil
 }
 
-// partners returns the other regions that may have a share of the condition, sorted. A region that has lost state does not
-// know which regions had one, so all count.
+// partners returns the sorted names of the other regions that might have a share of the limit. It includes
+// every known region, because after a loss of state it is unknown which ones had a share.
 func (s *State) partners(r *rule) []string {
 	names := map[string]bool{}
 	for name := range s.regions.peers {
@@ -340,7 +340,7 @@ func (s *State) partners(r *rule) []string {
 	return slices.Sorted(maps.Keys(names))
 }
 
-// Terms say how many units each region has at the beginning of a window.
+// Terms determine how many units each region starts a window with.
 type Terms struct {
 	Max     uint64
 	Plans   []Plan
@@ -353,14 +353,14 @@ func (t Terms) equal(o Terms) bool {
 	return t.Max == o.Max && slices.Equal(t.Plans, o.Plans) && slices.Equal(t.Regions, o.Regions)
 }
 
-// Digest names the terms in statements. It is never zero.
+// Digest identifies the terms in statements. It is never zero.
 func (t Terms) Digest() Digest {
 	sum := sha256.Sum256(t.append(nil))
 	return Digest(sum[:])
 }
 
-// share returns the units of a region, of a maximum of limit units. What the weights do not divide evenly goes
-// to the regions with the largest remainders, and to the first ones of these.
+// share returns a region's part of limitValue. Units left over after dividing by weight go to the regions with
+// the largest remainders, with ties broken by list order.
 func (t Terms) share(region string, limitValue uint64) uint64 {
 	sum := uint64(0)
 	for _, r := range t.Regions {
@@ -389,8 +389,8 @@ func (t Terms) share(region string, limitValue uint64) uint64 {
 	return own
 }
 
-// limitValue returns the maximum that these terms give a caller to whom the condition gives limit. The condition
-// may have changed since. Where several plans have that maximum, the least counts.
+// limitValue returns the limit under these terms for a caller who has limitValue under the deployed limit,
+// which may have changed since. If several plans match, the lowest result applies.
 func (t Terms) limitValue(limit *Limit, limitValue uint64) uint64 {
 	if t.equal(limit.terms()) {
 		return limitValue
@@ -408,8 +408,7 @@ func (t Terms) limitValue(limit *Limit, limitValue uint64) uint64 {
 	return least
 }
 
-// sharedSeed returns the seed of a shared condition. It is the same in all regions, so that they have the same
-// digests of callers.
+// sharedSeed returns a shared limit's seed. It is the same in every region, so that caller digests match.
 func sharedSeed(domain string, name LimitName) Seed {
 	sum := sha256.Sum256(Target{Domain: domain, Name: name}.Append(binary.BigEndian.AppendUint32(nil, 1)))
 	return Seed(sum[:len(Seed{})])
@@ -423,20 +422,21 @@ func (t Terms) append(b []byte) []byte {
 	return appendShares(b, t.Regions)
 }
 
-// A region that has lost state, or was removed, does not know what it has used of the running windows. The other
-// regions know which conditions it had: it names each condition to them before it has a share. So they remember the
-// conditions of its former epochs, and a condition that is not among them is new for all.
+// A region that has lost state or was removed does not know how much of the current windows it has used.
+// However, it announces every limit before it gets a share, so the other regions can remember which limits it
+// had in earlier epochs. Any limit that is not among those is new to every region.
 
-// past is a condition that a region had in a former epoch. The epoch had ended by at, in cluster time, ms.
+// past is a limit that a region had in an epoch that ended no later than at, in cluster time.
 type past struct {
 	limit Target
 	at    int64
 }
 
-// longestPast is how long past conditions are remembered, in ms: no window is longer.
+// longestPast is how long past limits are remembered, in ms. It is longer than any window.
 const longestPast = int64(400 * 24 * 3_600_000)
 
-// endEpoch remembers what the region has told of its conditions. Snapshots do not share the list.
+// endEpoch adds the limits in the region's latest statement to its past. It replaces the list rather than
+// modifying it.
 func (p *remoteRegion) endEpoch(now int64) {
 	list := slices.DeleteFunc(slices.Clone(p.past), func(one past) bool { return one.at < now-longestPast })
 	for i := range p.heard.Limits {
@@ -450,8 +450,9 @@ func (p *remoteRegion) endEpoch(now int64) {
 	p.past = list
 }
 
-// usedBefore returns the end of the running window if the region may have used units of it in a former epoch, and a later
-// time if it may have used units of the next window, because its clock is ahead. It returns 0 if the region has used nothing.
+// usedBefore returns 0 if the region cannot have used any of the current window in an earlier epoch. Otherwise
+// it returns the window's end, or a later time if a fast clock could have let the region use the next window
+// too.
 func (s *State) usedBefore(p *remoteRegion, r *rule) int64 {
 	by := p.unknown
 	for i := range p.past {
@@ -462,7 +463,7 @@ func (s *State) usedBefore(p *remoteRegion, r *rule) int64 {
 	switch {
 	case by == 0:
 		return 0
-	case r.end(s.now) == 0: // nobody knows yet when the running window ends
+	case r.end(s.now) == 0: // the current window's end is not known yet
 		return s.now + 1
 	case by+clockMargin >= r.ends:
 		return r.ends + 1

@@ -9,8 +9,8 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// The encoding of what regions know of each other. It came with version Fourth. u and s mean the same as in
-// codec.go, target the same as in Target.Append.
+// Region entries and state are encoded as follows from version Fourth on. See codec.go for u and s, and
+// Target.Append for target.
 //
 //	entry      self:s linked:u { name:s } remove:s parts:u(1 heard, 2 ask, 4 answer, 8 stock, 16 reachable)
 //	           [ statement ] [ ask ] [ answer ] recall:u { target } settled:u { target asked:u }
@@ -27,10 +27,10 @@ import (
 //	terms      max:u plans:u { name:s max:u } regions:u { name:s weight:u }
 //	shares     elsewhere:u moves:u { region:s units:u(zigzag) } had:u asked:u flags:u(1 open, 2 last, 4 empty) [ empty:u { name:s } ]
 //
-// A rule with the flag shared has its sharing before its counters, and each window of such a rule ends with
-// its shares. stock, reachable, unreachable and empty came with version Fifth.
+// If a rule has the shared flag, sharing precedes its counters, and shares follows each of its windows. Version
+// Fifth added stock, reachable, unreachable and empty.
 
-// MaxRegionBytes is the longest name of a region.
+// MaxRegionBytes is the maximum length of a region's name.
 const MaxRegionBytes = 64
 
 const (
@@ -45,7 +45,7 @@ const (
 	sharingLost   = 4
 )
 
-// Append appends the encoding of the entry.
+// Append appends the entry's encoding.
 func (e *RegionEntry) Append(b []byte) []byte {
 	b = appendNames(wire.AppendString(b, e.Self), e.Linked)
 	b = wire.AppendString(b, e.Remove)
@@ -106,7 +106,7 @@ func (a *TransferRequest) appendWants(b []byte) []byte {
 	return b
 }
 
-// DecodeRegionEntry is the inverse of RegionEntry.Append.
+// DecodeRegionEntry decodes the output of RegionEntry.Append.
 func DecodeRegionEntry(b []byte) (*RegionEntry, error) {
 	r := reader{wire.NewReader(b)}
 	e := &RegionEntry{Self: r.region("self", 0), Linked: r.names("linked"), Remove: r.region("remove", 0)}
@@ -121,7 +121,7 @@ func DecodeRegionEntry(b []byte) (*RegionEntry, error) {
 		})}
 	}
 	if parts&partResponse != 0 {
-		a := r.respond()
+		a := r.response()
 		e.Response = &a
 	}
 	e.Recall = r.targets("recall")
@@ -170,7 +170,7 @@ func (a *TransferResponse) append(b []byte) []byte {
 	return b
 }
 
-func (r reader) respond() TransferResponse {
+func (r reader) response() TransferResponse {
 	return TransferResponse{
 		From: r.region("from", 0), Of: r.number("of"), Epoch: r.number("epoch"), Number: r.number("number"), Rejected: r.flag("refused"), Sum: r.number("sum"),
 		Given: wire.List(r.Reader, "given", MaxWants, func() Given {
@@ -208,7 +208,7 @@ func (r reader) regions(g *regions, v Version) {
 			return
 		}
 		last = name
-		g.peers[name] = &remoteRegion{removed: r.number("removed"), heard: r.statement(), epoch: r.number("epoch"), response: r.respond(), accepted: r.number("accepted"), unknown: r.time("unknown"),
+		g.peers[name] = &remoteRegion{removed: r.number("removed"), heard: r.statement(), epoch: r.number("epoch"), response: r.response(), accepted: r.number("accepted"), unknown: r.time("unknown"),
 			past: wire.List(r.Reader, "past", maxCount, func() past { return past{ReadTarget(r.Reader), r.time("at")} })}
 		g.peers[name].unreachable = v >= Fifth && r.flag("unreachable")
 	}

@@ -6,30 +6,29 @@ import (
 	"strings"
 )
 
-// Regions move units to each other in the middle of a window. The giving region takes them out of its window
-// in the same entry that remembers the answer, and the asking region takes each answer in once. So units
-// are in one region, on their way, or lost until the window ends.
+// Regions transfer units to each other during a window. The giver deducts them in the same log entry that
+// stores its response, and the receiver applies each response once. Every unit is therefore in one region, in
+// transit, or lost until the window ends.
 
 const (
 	// askWithin is how long a transfer request counts as in flight, in ms. From version Fifth on, requests
 	// without units wait for it however long it takes.
 	askWithin = 1000
-	// askInterval is the time between two questions for a counter, in ms.
+	// askInterval is the minimum time between early transfer requests for a counter, in ms.
 	askInterval = 1000
-	// keptPart is the part of its share that a region keeps for its own first calls, unless another region has
-	// nothing left: one in so many.
+	// A region keeps 1/keptPart of its share for its own first requests, unless another region has run out.
 	keptPart = 32
-	// MaxWants is the largest number of counters in a question.
+	// MaxWants is the maximum number of counters in a transfer request.
 	MaxWants = 1024
 )
 
-// move is what a region has given to this window, less what it has got of it.
+// move is the net number of units that a window has received from one region.
 type move struct {
 	region string
 	units  int64
 }
 
-// moved is what other regions have given to the window, less what they have got of it.
+// moved returns the net number of units that the window has received from all regions.
 func (w *window) moved() (n int64) {
 	for i := range w.moves {
 		n += w.moves[i].units
@@ -37,7 +36,7 @@ func (w *window) moved() (n int64) {
 	return n
 }
 
-// addMove notes units that a region has given. It replaces the list, which snapshots may share.
+// addMove records a transfer from a region. It replaces the list, which snapshots may share.
 func (w *window) addMove(region string, units int64) {
 	i, ok := slices.BinarySearchFunc(w.moves, region, func(m move, name string) int { return strings.Compare(m.region, name) })
 	own := slices.Clone(w.moves)
@@ -51,8 +50,7 @@ func (w *window) addMove(region string, units int64) {
 // isShared reports whether the counter's units can move between regions.
 func (c *counter) isShared() bool { return c.rule.sharing != nil && !c.shared }
 
-// watchUnits asks for units of other regions when a quarter is left of those that the window had when it last got
-// an answer.
+// watchUnits requests units early, when a quarter remains of what the window had after the latest response.
 func (s *State) watchUnits(c *counter) {
 	w := &c.window
 	if !c.isShared() || !c.running(s.now) || w.phase == Exhausted {
@@ -67,7 +65,7 @@ func (s *State) watchUnits(c *counter) {
 	}
 }
 
-// free is the number of units that are not used, leased ones included.
+// free returns the number of unused units, including leased ones.
 func (w *window) free() uint64 { return w.max() - min(w.max(), w.used) }
 
 func (s *State) want(c *counter, last bool) {
@@ -75,12 +73,12 @@ func (s *State) want(c *counter, last bool) {
 	s.regions.needs = append(s.regions.needs, Want{Target: c.target(), LimitValue: w.limitValue, Used: w.used, Last: last, Asked: w.asked})
 }
 
-// target names the counter to other regions.
+// target identifies the counter to other regions.
 func (c *counter) target() Target {
 	return Target{Domain: c.rule.domain, Name: c.rule.limit.Name(), Caller: c.caller, Window: c.window.ends}
 }
 
-// ask notes a question to the other regions, and puts it among the wants.
+// ask starts a transfer request unless one is in flight, and queues the counter for TakeWants.
 func (s *State) ask(c *counter, last bool) {
 	if w := &c.window; !w.isAsking(s.now) {
 		if !last && w.asked != 0 && s.now < w.asked+askInterval {
@@ -91,7 +89,7 @@ func (s *State) ask(c *counter, last bool) {
 	s.want(c, last)
 }
 
-// isAsking reports whether a question is under way.
+// isAsking reports whether a transfer request is in flight.
 func (w *window) isAsking(now int64) bool { return w.open && now < w.asked+askWithin }
 
 // mayAsk reports whether requests without units wait for other regions before version Fifth, which waits for
@@ -112,7 +110,7 @@ func (s *State) askOnce(c *counter) {
 	s.ask(c, first)
 }
 
-// settleWait notes that a question is answered. Calls wait for it no more.
+// settleWait completes a counter's transfer request.
 func (s *State) settleWait(one Settled) {
 	s.withShared(one.Target, func(c *counter) {
 		if w := &c.window; w.asked == one.Asked {
@@ -121,7 +119,7 @@ func (s *State) settleWait(one Settled) {
 	})
 }
 
-// withShared calls do with a counter that other regions know, if its window runs and has that end.
+// withShared calls do with the counter that t refers to, provided that its window is open and ends at t.Window.
 func (s *State) withShared(t Target, do func(*counter)) {
 	r := s.findShared(t.Domain, t.Name)
 	if r == nil || (r.total == nil) == (t.Caller == Digest{}) {
@@ -141,7 +139,7 @@ func (s *State) withShared(t Target, do func(*counter)) {
 	}
 }
 
-// respond answers the question of another region. The same question gets the same answer.
+// respond serves another region's transfer request. A repeated request gets the same response.
 func (s *State) respond(a *TransferRequest) TransferResponse {
 	p := s.peer(a.From)
 	least := max(p.epoch, p.removed+1)
@@ -169,8 +167,8 @@ func (s *State) respond(a *TransferRequest) TransferResponse {
 	return p.response
 }
 
-// give takes units out of the running window for another region, and returns how many. They are free: no call
-// has used them, and no node holds them.
+// give deducts units from the current window for another region, and returns how many. They come from the pool,
+// so they are neither used nor leased.
 func (s *State) give(to string, want *Want) (units uint64) {
 	r := s.findShared(want.Domain, want.Name)
 	if r == nil || r.end(s.now) != want.Window || want.Window == 0 || (r.total == nil) == (want.Caller == Digest{}) {
@@ -210,26 +208,27 @@ func (s *State) give(to string, want *Want) (units uint64) {
 	return units
 }
 
-// spare returns how many units the window can give. The free units are divided by what both regions have used.
+// spare returns how many units the window can give. The pool is split in proportion to the two regions' usage.
 func (w *window) spare(want *Want, now int64) uint64 {
 	pool := w.pool()
 	high, low := bits.Mul64(pool, want.Used)
 	part, _ := bits.Div64(high, low, max(want.Used+w.used+w.leased(), 1)+uint64(bit(want.Used == 0)))
 	if want.Last {
-		// Not all: if two regions asked each other, all units would be on their way, and both would refuse calls.
+		// Give at least half, but not everything: two regions that ask each other would have all their units in
+		// transit.
 		return max(part, pool-pool/2)
 	}
 	return min(part, pool-min(pool, (w.limitValue-w.elsewhere)/keptPart))
 }
 
-// accept takes the answer of another region in, once.
+// accept applies another region's transfer response, at most once.
 func (s *State) accept(a *TransferResponse) {
 	p, g := s.peer(a.From), &s.regions
 	if a.Of <= p.removed {
-		return // the units of a removed region may belong to others
+		return // a removed region's units may have been reassigned
 	}
 	if a.Rejected {
-		// This region has forgotten which answers it had, or it was removed.
+		// This region has lost track of its responses, or was removed.
 		if a.Epoch > g.epoch || a.Epoch == g.epoch && a.Number > p.accepted+1 {
 			g.epoch = max(g.epoch, a.Epoch)
 			s.loseUnits(s.now)
@@ -244,14 +243,14 @@ func (s *State) accept(a *TransferResponse) {
 		s.withShared(one.Target, func(c *counter) {
 			c.window.addMove(a.From, int64(one.Units))
 			c.window.setEmpty(a.From, false)
-			c.window.had, c.window.last = max(c.window.free(), 1), false // there may be more when these are used up
+			c.window.had, c.window.last = max(c.window.free(), 1), false // ask again when these run out
 			c.refill(s)
 		})
 	}
 }
 
-// refill uses units that have come from another region. A window whose calls were decided one by one is leased
-// again, under a new serial, if it has enough.
+// refill puts newly received units to use. If there are enough, a strict window goes back to leasing under a
+// new ID.
 func (c *counter) refill(s *State) {
 	w := &c.window
 	c.payDebt()
@@ -259,19 +258,19 @@ func (c *counter) refill(s *State) {
 		c.rename(s)
 		w.phase = Leasing
 	}
-	s.announce(c) // calls wait for the units
+	s.announce(c) // wakes waiting requests
 }
 
-// A region that has nothing left gets all that is free in the others. What nodes hold there is not free,
-// although they may be idle. So before a region answers such a question, it calls these units back. And if its
-// clock is behind, so that the window has not begun there, the answer waits for that.
+// Leased units cannot be transferred, even if their holders are idle. Before responding to a region that has
+// run out, the giver therefore recalls its leases. If its clock is slightly behind, it also waits for the
+// window to begin.
 
-// earlyWithin is how far the clocks of two regions may be apart for that, in ms.
+// earlyWithin is the longest that a response waits for a window to begin, in ms.
 const earlyWithin = 200
 
-// Held looks at the counters of a question that is about to be answered, at the time now, in ms. It returns those
-// whose nodes hold units that should be called back first (RegionEntry.Recall). coming: some are on their way
-// back, or a window is about to begin.
+// Held inspects a transfer request before it is served, at time now in ms. It returns the counters whose leases
+// should be recalled first (see RegionEntry.Recall). coming is set if a recall is already in progress or a
+// window is about to begin.
 func (s *State) Held(wants []Want, now int64) (held []Target, coming bool) {
 	for i := range wants {
 		want := &wants[i]
@@ -300,10 +299,10 @@ func (s *State) Held(wants []Want, now int64) (held []Target, coming bool) {
 	return held, coming
 }
 
-// gives reports whether the window gives what its nodes hold, too: they hold more than is free.
+// gives reports whether a recall is worthwhile, because more units are leased than are in the pool.
 func (w *window) gives() bool { return w.leased() > w.pool() }
 
-// recall calls back what nodes hold of a counter.
+// recall drains a counter on behalf of another region.
 func (s *State) recall(t Target) {
 	s.withShared(t, func(c *counter) {
 		if c.window.gives() {

@@ -8,48 +8,46 @@ import (
 	"strings"
 )
 
-// rule is one deployed condition with its counters.
+// rule is a deployed limit with its counters.
 type rule struct {
-	epoch  uint64 // State.epoch when the rule was copied or made
+	epoch  uint64 // State.epoch when the rule was created or copied
 	domain string
 	at     int // index in domain.rules
 
 	id    uint64
 	limit Limit
 	seed  Seed
-	// ends is the end of the calendar window, in cluster time, ms; 0 while the end is
-	// unknown.
+	// ends is the end of the current calendar window in cluster time, or 0 while it is unknown.
 	ends int64
-	// Windows with a serial after since are recorded. retired: the condition is gone, and its last windows
-	// are not recorded yet.
+	// Windows whose ID is greater than since are recorded. retired is set if the limit has been removed but its
+	// last windows still have to be recorded.
 	since   int64
 	retired bool
-	// sharing is set if regions share the units.
+	// sharing is set if regions share the limit.
 	sharing *sharing
-	// total counts all calls. callers has one counter for each caller. Exactly one of the
-	// two is set.
+	// Exactly one of total, the limit-wide counter, and callers is set.
 	total   *counter
 	callers *callers
 }
 
-// compareRules defines the order of a domain's rules.
+// compareRules defines the order of an API's rules.
 func compareRules(a, b *rule) int {
 	x, y := &a.limit, &b.limit
 	shadow := func(c *Limit) uint64 { return bit(c.Shadow) }
 	return cmp.Or(
 		strings.Compare(x.Endpoint, y.Endpoint), cmp.Compare(x.ResetSeconds, y.ResetSeconds),
 		cmp.Compare(x.Period.Unit, y.Period.Unit), strings.Compare(x.Period.Zone, y.Period.Zone),
-		strings.Compare(string(x.By), string(y.By)), cmp.Compare(shadow(x), shadow(y)), cmp.Compare(a.id, b.id), // a condition can be gone and deployed again in another form
+		strings.Compare(string(x.By), string(y.By)), cmp.Compare(shadow(x), shadow(y)), cmp.Compare(a.id, b.id), // a removed rule can coexist with its successor
 	)
 }
 
-// domain holds the rules of one domain, sorted.
+// domain holds one API's rules, sorted.
 type domain struct {
 	epoch uint64
 	rules []*rule
 }
 
-// nextEnd returns the end of a window that opens now; 0 if the end is unknown.
+// nextEnd returns the end of a window that opens now, or 0 if it is unknown.
 func (r *rule) nextEnd(now int64) int64 {
 	switch length := r.limit.Seconds() * 1000; {
 	case r.limit.Fixed:
@@ -62,13 +60,13 @@ func (r *rule) nextEnd(now int64) int64 {
 	return 0
 }
 
-// SetLimits deploys the conditions of a domain. A condition that had the same name
-// before keeps its counters and their usage. All other counters are removed, those of shared conditions
-// after the end of their windows. An empty list removes the domain. New rules mix salt into their digests.
+// SetLimits deploys an API's limits, or removes the API if the list is empty. A limit keeps its counters and
+// usage as long as its name stays the same. Other counters are removed, although shared ones are kept until
+// their windows end. New rules mix salt into their digests.
 func (s *State) SetLimits(key string, limits []Limit, salt string) {
 	type form struct {
 		LimitName
-		shared bool // a condition that becomes shared begins anew
+		shared bool // a limit that becomes shared starts from zero
 	}
 	formOf := func(c *Limit) form { return form{c.Name(), len(c.Regions) > 0} }
 	kept := map[form]*rule{}
@@ -119,7 +117,7 @@ func (s *State) SetLimits(key string, limits []Limit, salt string) {
 	s.agree()
 }
 
-// leave keeps the rule of a shared condition that is not deployed any more.
+// leave keeps the rule of a shared limit that is no longer deployed.
 func (s *State) leave(r *rule) *rule {
 	if r = r.clone(s.epoch); !r.sharing.gone {
 		r.sharing.leave(r)
@@ -128,7 +126,7 @@ func (s *State) leave(r *rule) *rule {
 	return r
 }
 
-// dropLeft removes the rules of shared conditions that are gone, after the end of their windows.
+// dropLeft removes undeployed shared limits once their windows have ended.
 func (s *State) dropLeft() {
 	for _, id := range s.regions.leaving {
 		r := s.rules[id]
@@ -169,8 +167,7 @@ func newRule(s *State, domain string, limit Limit, salt string) *rule {
 	return r
 }
 
-// clone returns a copy of the rule that the state may change. If the rule already belongs
-// to the epoch, clone returns the rule itself.
+// clone returns a mutable copy of the rule, or the rule itself if it already belongs to the epoch.
 func (r *rule) clone(epoch uint64) *rule {
 	if r.epoch == epoch {
 		return r
@@ -189,7 +186,7 @@ func (r *rule) clone(epoch uint64) *rule {
 	return &own
 }
 
-// add puts a domain into the state.
+// add inserts an API into the state.
 func (s *State) add(key string, d *domain) {
 	slices.SortFunc(d.rules, compareRules)
 	d.epoch = s.epoch
@@ -201,7 +198,7 @@ func (s *State) add(key string, d *domain) {
 	}
 }
 
-// index puts a rule into the lists of windows whose ends matter.
+// index adds a rule to the indexes that track window ends.
 func (s *State) index(r *rule) {
 	if r.limit.Period.Unit != NoUnit && !r.isGone() {
 		s.calendar.Set(ruleEnd{r.ends, r.id})
@@ -213,7 +210,7 @@ func (s *State) index(r *rule) {
 	s.indexTally(r)
 }
 
-// forgetRule removes a rule from the state's maps and lists.
+// forgetRule removes a rule from all maps and indexes.
 func (s *State) forgetRule(r *rule) {
 	delete(s.rules, r.id)
 	s.calendar.Delete(ruleEnd{r.ends, r.id})
@@ -223,7 +220,7 @@ func (s *State) forgetRule(r *rule) {
 	}
 }
 
-// rule returns the rule with that ID, ready to be changed; nil if there is none.
+// rule returns the mutable rule with that ID, or nil.
 func (s *State) rule(id uint64) *rule {
 	r := s.rules[id]
 	if r == nil {
@@ -238,7 +235,7 @@ func (s *State) rule(id uint64) *rule {
 	return r
 }
 
-// ownRule returns a copy of a rule that a snapshot shares, and puts it in the place of the rule.
+// ownRule replaces a rule that a snapshot shares with a copy, and returns the copy.
 func (s *State) ownRule(r *rule) *rule {
 	d, _ := s.domains.Get(r.domain)
 	if d.epoch != s.epoch {
@@ -250,8 +247,7 @@ func (s *State) ownRule(r *rule) *rule {
 	return r
 }
 
-// find returns the rule with that condition name, ready to be changed; nil if there is
-// none.
+// find returns the mutable rule for the named limit, or nil.
 func (s *State) find(key string, name LimitName) *rule {
 	d, _ := s.domains.Get(key)
 	if d == nil {
@@ -265,7 +261,7 @@ func (s *State) find(key string, name LimitName) *rule {
 	return nil
 }
 
-// findShared is find for a condition that regions share, which may be gone.
+// findShared is like find for a shared limit, which may no longer be deployed.
 func (s *State) findShared(key string, name LimitName) *rule {
 	if r := s.shared(key, name); r != nil {
 		return s.rule(r.id)
@@ -273,7 +269,7 @@ func (s *State) findShared(key string, name LimitName) *rule {
 	return nil
 }
 
-// shared is findShared for reading.
+// shared is the read-only form of findShared.
 func (s *State) shared(key string, name LimitName) *rule {
 	d, _ := s.domains.Get(key)
 	if d == nil {
@@ -287,10 +283,10 @@ func (s *State) shared(key string, name LimitName) *rule {
 	return nil
 }
 
-// isGone reports whether the condition is only remembered.
+// isGone reports whether the rule belongs to a shared limit that is no longer deployed.
 func (r *rule) isGone() bool { return r.sharing != nil && r.sharing.gone }
 
-// ruleEnd is a rule and the end of one of its windows.
+// ruleEnd pairs a rule with the end of one of its windows.
 type ruleEnd struct {
 	at   int64 // cluster time, ms
 	rule uint64
@@ -306,8 +302,8 @@ type CalendarEnd struct {
 	End  int64 // cluster time, ms
 }
 
-// CalendarDue lists up to n rules whose calendar window has ended by the cluster time at,
-// or whose end is unknown. End is the end of the previous window; 0 if there was none.
+// CalendarDue lists up to n rules whose calendar window has ended by cluster time at, or has no known end. Each
+// End is the previous window's end, or 0.
 func (s *State) CalendarDue(at int64, n int) (due []CalendarEnd, periods []Period) {
 	s.calendar.Scan(func(e ruleEnd) bool {
 		if e.at > at || len(due) == n {
@@ -320,8 +316,8 @@ func (s *State) CalendarDue(at int64, n int) (due []CalendarEnd, periods []Perio
 	return due, periods
 }
 
-// SetEnd sets the end of a rule's running calendar window. SetEnd ignores an end in the
-// past, and any end while the known window still runs.
+// SetEnd sets the end of a rule's current calendar window. It has no effect if that end is in the past or the
+// previous window is still open.
 func (s *State) SetEnd(e CalendarEnd) {
 	if known := s.rules[e.Rule]; known == nil || known.limit.Period.Unit == NoUnit || known.isGone() || e.End <= s.now || known.ends > s.now {
 		return

@@ -6,57 +6,53 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// The HMAC plugin can accept each signature only once (singleUse). The state then keeps a
-// used signature until the plugin refuses its timestamp. After that, the state refuses the
-// timestamp, too. So a second use never passes, whatever any clock says.
+// With singleUse, the HMAC plugin accepts each signature only once. The state machine remembers a used
+// signature until the plugin would reject its timestamp, and rejects that timestamp itself from then on. A
+// replay therefore never passes, whatever any clock says.
 const (
-	// MaxSignatures is the largest number of used signatures that the state keeps. Beyond
-	// it, all signatures are refused.
+	// MaxSignatures is the maximum number of remembered signatures. At that number, all new ones are rejected.
 	MaxSignatures = 4_000_000
-	// signatureMargin is how much longer than the plugin's clockSkew a signature is kept,
-	// in ms. The clock of a node and cluster time differ by less.
+	// signatureMargin is how long a signature is kept beyond the plugin's clockSkew, in ms. It exceeds the
+	// difference between any node's clock and cluster time.
 	signatureMargin = 5000
-	// maxSkew is the greatest clockSkew, in ms.
+	// maxSkew is the largest allowed clockSkew, in ms.
 	maxSkew = 86_400_000
-	// signaturesSwept is the number of expired signatures that are removed for each new
-	// one.
+	// signaturesSwept is how many expired signatures are removed for each new one.
 	signaturesSwept = 2
 )
 
-// SignatureUse is one use of a signature in a domain.
+// SignatureUse is one use of a signature at an API.
 type SignatureUse struct {
 	Domain string
-	// Digest stands for the signature. At is the timestamp of the signature, in ms since
-	// the Unix epoch.
+	// Digest identifies the signature, and At is its timestamp in ms since the Unix epoch.
 	Digest Digest
 	At     int64
 }
 
-// SignatureResult is the answer to a SignatureUse.
+// SignatureResult is the outcome of a SignatureUse.
 type SignatureResult uint8
 
 const (
-	// SignatureAccepted: this is the first use.
+	// SignatureAccepted means that this is the first use.
 	SignatureAccepted SignatureResult = iota
-	// SignatureRejected: the signature was used before, or its timestamp is too old or too
-	// new to tell.
+	// SignatureRejected means that the signature was used before, or that its timestamp is too old or too new
+	// to tell.
 	SignatureRejected
-	// SignaturesFull: the state has no room for another signature.
+	// SignaturesFull means that MaxSignatures has been reached.
 	SignaturesFull
-	// SignatureSuperseded: by the log, the domain does not check for repeated signatures.
+	// SignatureSuperseded means that, according to the log, the API does not check for replays.
 	SignatureSuperseded
 )
 
-// usedSignatures has the used signatures of all domains.
+// usedSignatures holds the used signatures of all APIs.
 type usedSignatures struct {
 	domains btree.Map[string, *domainSignatures]
 	count   int
-	// sweep lists the domains by the time at which something can be removed. It can be
-	// derived from domains.
+	// sweep orders the APIs by when they next have something to remove. It is derived from domains.
 	sweep *btree.BTreeG[signatureEnd]
 }
 
-// signatureEnd is a domain and the time at which something of it can be removed.
+// signatureEnd is an entry in usedSignatures.sweep.
 type signatureEnd struct {
 	at     int64 // cluster time, ms
 	domain string
@@ -68,20 +64,18 @@ func newUsedSignatures() usedSignatures {
 	}, btree.Options{NoLocks: true})}
 }
 
-// domainSignatures has the used signatures of one domain.
+// domainSignatures holds one API's used signatures.
 type domainSignatures struct {
 	epoch uint64
-	// skew is the plugin's clockSkew, in ms. on is false while the domain does not check
-	// for repeated signatures.
+	// skew is the plugin's clockSkew, in ms. on is set while the API checks for replays.
 	skew int64
 	on   bool
-	// forgotten is the newest timestamp of all removed signatures. Signatures up to this
-	// timestamp are refused: a larger skew could make a removed one valid again.
+	// forgotten is the latest timestamp of any removed signature. Signatures up to it are rejected, because a
+	// larger skew could otherwise make a removed one valid again.
 	forgotten int64
 	used      *btree.BTreeG[signature]
 }
 
-// signature is one used signature.
 type signature struct {
 	at     int64
 	digest Digest
@@ -93,8 +87,7 @@ func newDomainSignatures(epoch uint64) *domainSignatures {
 	}, btree.Options{NoLocks: true})}
 }
 
-// ends returns the time at which the first signature can be removed, or else the domain
-// itself.
+// ends returns when the oldest signature can be removed or, if there is none, when the API's entry can.
 func (sig *domainSignatures) ends() int64 {
 	if first, ok := sig.used.Min(); ok {
 		return first.at + sig.skew + signatureMargin
@@ -105,7 +98,7 @@ func (sig *domainSignatures) ends() int64 {
 	return sig.forgotten + maxSkew + signatureMargin
 }
 
-// changeSignatures changes the signatures of a domain. It adds the domain if necessary.
+// changeSignatures calls change with an API's mutable signatures, creating the entry if necessary.
 func (s *State) changeSignatures(key string, change func(*domainSignatures)) {
 	sig, _ := s.signatures.domains.Get(key)
 	switch {
@@ -122,8 +115,8 @@ func (s *State) changeSignatures(key string, change func(*domainSignatures)) {
 	s.signatures.sweep.Set(signatureEnd{sig.ends(), key})
 }
 
-// SetSingleUse turns the check for repeated signatures on or off for a domain. skew is the
-// plugin's clockSkew, in ms. Used signatures stay used until they expire.
+// SetSingleUse enables or disables an API's replay check. skew is the plugin's clockSkew, in ms. Used
+// signatures are kept until they expire either way.
 func (s *State) SetSingleUse(key string, on bool, skew int64) {
 	if _, known := s.signatures.domains.Get(key); !known && !on {
 		return
@@ -135,8 +128,7 @@ func (s *State) SetSingleUse(key string, on bool, skew int64) {
 	})
 }
 
-// removeSignatures removes up to n expired signatures, and the domains that are left
-// without any.
+// removeSignatures removes up to n expired signatures, and the entries of APIs that no longer need one.
 func (s *State) removeSignatures(n int) {
 	for range n {
 		first, ok := s.signatures.sweep.Min()
@@ -156,7 +148,7 @@ func (s *State) removeSignatures(n int) {
 	}
 }
 
-// useSignature decides one use of a signature.
+// useSignature accepts or rejects one use of a signature.
 func (s *State) useSignature(c SignatureUse) SignatureResult {
 	s.removeSignatures(signaturesSwept)
 	sig, _ := s.signatures.domains.Get(c.Domain)

@@ -13,8 +13,7 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// The encoding of the whole state. Equal states have equal bytes. u and s mean the same
-// as in codec.go. In version First:
+// The state's encoding is canonical, so equal states have equal bytes. See codec.go for u and s. In version First:
 //
 //	state    now:u entries:u term:u leaseMillis:u longLeaseMillis:u minLease:u members:u lastID:u
 //	         domains:u  { key:s counters:u counter* }
@@ -23,15 +22,14 @@ import (
 //	         start:u windowMax:u used:u lost:u debt:u phase:u drained:u
 //	         leases:u { node:s incarnation:u units:u length:u expires:u }
 //
-// snapshot.go has the encoding of version Third.
+// Later versions are described at rule.append.
 
-const maxCount = math.MaxUint32 // maximum length of a list: stops absurd lengths, not real ones
+const maxCount = math.MaxUint32 // a sanity limit on list lengths
 
-// Snapshot is the State at one moment. It does not change with the state, and may be read
-// while the state changes.
+// Snapshot is an immutable view of a State, which can be read while the state keeps changing.
 type Snapshot struct {
 	version    Version
-	head       []byte // the encoding of everything before the domains
+	head       []byte // the encoding of everything that precedes the APIs
 	terms      terms
 	domains    *btree.Map[string, *domain]
 	sessions   map[string]session
@@ -40,8 +38,7 @@ type Snapshot struct {
 	ended      *btree.BTreeG[*ended]
 }
 
-// Snapshot returns the current state. It copies only the sessions. Counters are copied
-// later, when the state first changes them.
+// Snapshot captures the current state. It copies only the sessions; counters are copied on write.
 func (s *State) Snapshot() *Snapshot {
 	shared := s.view(s.domains.Copy(), s.signatures.domains.Copy())
 	shared.retired, shared.ended = maps.Clone(s.retired), s.ended.Copy()
@@ -49,7 +46,7 @@ func (s *State) Snapshot() *Snapshot {
 	return shared
 }
 
-// view returns a Snapshot of the state that is valid until the state changes.
+// view returns a Snapshot that is valid only until the state changes.
 func (s *State) view(domains *btree.Map[string, *domain], claims *btree.Map[string, *domainSignatures]) *Snapshot {
 	v := &Snapshot{version: s.version, terms: s.terms, domains: domains, signatures: claims, retired: s.retired, ended: s.ended, sessions: make(map[string]session, len(s.sessions))}
 	v.head = wire.AppendUints(nil, uint64(s.now), s.entries, s.terms.latest, uint64(s.params.LeaseMillis), uint64(s.params.LongLeaseMillis), uint64(s.params.MinLease),
@@ -70,17 +67,17 @@ func (s *State) view(domains *btree.Map[string, *domain], claims *btree.Map[stri
 	return v
 }
 
-// Append appends the canonical encoding of the state, for snapshots and digests.
+// Append appends the state's canonical encoding, as used for snapshots and digests.
 func (s *State) Append(b []byte) []byte {
 	buf := bytes.NewBuffer(b)
-	_, _ = s.view(&s.domains, &s.signatures.domains).WriteTo(buf) // a bytes.Buffer returns no error
+	_, _ = s.view(&s.domains, &s.signatures.domains).WriteTo(buf) // a bytes.Buffer never fails
 	return buf.Bytes()
 }
 
-// chunk is the size of one write of an encoding, in bytes.
+// chunk is the size of each write, in bytes.
 const chunk = 32 << 10
 
-// chunks writes an encoding piece by piece.
+// chunks buffers an encoding and writes it in pieces.
 type chunks struct {
 	w       io.Writer
 	b       []byte
@@ -88,8 +85,7 @@ type chunks struct {
 	err     error
 }
 
-// flush writes the collected bytes if there are at least least of them. It returns false
-// after an error.
+// flush writes the buffer if it holds at least least bytes. It returns false once a write has failed.
 func (c *chunks) flush(least int) bool {
 	if c.err == nil && len(c.b) >= least {
 		var n int
@@ -99,7 +95,7 @@ func (c *chunks) flush(least int) bool {
 	return c.err == nil
 }
 
-// WriteTo implements io.WriterTo. It writes the canonical encoding.
+// WriteTo writes the canonical encoding.
 func (s *Snapshot) WriteTo(w io.Writer) (int64, error) {
 	c := &chunks{w: w, b: append(make([]byte, 0, 2*chunk), s.head...)}
 	s.domains.Scan(func(key string, d *domain) bool {
@@ -153,7 +149,7 @@ func (c *counter) appendFirst(b []byte, t *terms) []byte {
 	return b
 }
 
-// DecodeState is the inverse of State.Append for a state of version v.
+// DecodeState decodes the output of State.Append for a state of version v.
 func DecodeState(b []byte, v Version) (*State, error) {
 	r := reader{wire.NewReader(b)}
 	s := NewState()
@@ -238,11 +234,11 @@ func (r reader) rule(s *State) *rule {
 	return one
 }
 
-// The encoding of the state in version Third. What is missing here is as in snapshot.go.
+// From version Third on, the state is encoded as follows. The omitted fields are the same as in version First.
 //
 //	state    now:u … lastID:u serial:u forgets:u [ recorded:u regions ] domains:u { key:s rules:u rule* }
 //	         sessions:u { node:s incarnation:u forgets:u seq:u result }
-//	         claims:u { domain:s on:u skew:u forgotten:u signatures:u { at:u 16 bytes } }
+//	         signatures:u { domain:s on:u skew:u forgotten:u signatures:u { at:u 16 bytes } }
 //	rule     id:u endpoint:s reset:u unit:u zone:s by:s shadow:u flags:u(1 afterAuth, 2 fixed, 4 meter, 8 shared) max:u
 //	         plans:u { name:s max:u } planClaim:s maxCallers:u alerts:s ends:u seed:16 bytes
 //	         counter                                            without by
@@ -254,8 +250,8 @@ func (r reader) rule(s *State) *rule {
 //	         phase:u alerted:u drained:u
 //	         leases:u { node:s incarnation:u forgets:u units:u reserved:u length:u expires:u }
 //
-// recorded, meter, shared, served, next and tally came with version Fourth. snapshot.go has the tallies,
-// and what follows the claims, region_codec.go what regions share. Callers are sorted by digest.
+// Callers are sorted by digest. Version Fourth added recorded, meter, shared, served, next and tally. See
+// tally.append for tallies and what follows the signatures, and region_codec.go for regions.
 
 func (r *rule) append(c *chunks, t *terms, v Version) {
 	limit := &r.limit
@@ -297,8 +293,8 @@ func (r *rule) append(c *chunks, t *terms, v Version) {
 	}
 }
 
-// each visits all callers, sorted by digest, until visit returns false. visit gets a
-// record, or a counter if the caller is busy.
+// each visits the callers in digest order until visit returns false. It passes a counter for a busy caller and
+// a record otherwise.
 func (cs *callers) each(visit func(record, *counter) bool) {
 	rest := cs.busy.Iter()
 	defer rest.Release()
@@ -497,13 +493,13 @@ func (r reader) signatures(s *State) {
 	}
 }
 
-// The encoding of what was served. It came with version Fourth.
+// Served units are encoded as follows from version Fourth on.
 //
 //	tally    first:u served:u(zigzag) holdings:u { node:s incarnation:u forgets:u units:u reserved:u(zigzag) }
-//	retired  rules:u { domain:s rule }                            rule as in snapshot.go
+//	retired  rules:u { domain:s rule }                            rule as in rule.append
 //	ended    windows:u { rule:u 16 bytes serial:u ends:u closed:u look:u tally }
 //
-// Both lists are sorted, and follow the claims.
+// Both lists are sorted, and follow the signatures.
 
 func (t *tally) append(b []byte) []byte {
 	b = wire.AppendUints(b, uint64(t.first), wire.Zigzag(t.served), uint64(len(t.holdings)))

@@ -6,74 +6,68 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// Version selects the encoding of frames and the way in which Apply works. Apply may change
-// its behavior only with a new version (store.Rules).
+// Version selects the batch encoding and the behavior of Apply, which may change only with a new version. Each
+// feature level maps to one version.
 type Version uint8
 
 const (
-	// First has only conditions that count all calls. The name of a window is its start.
+	// First supports only limit-wide counters, and identifies a window by its start time.
 	First Version = 1
-	// Third has callers, costs, reservations and adjustments. It came with version 3 of
-	// store.Rules.
+	// Third adds callers, costs, reservations and adjustments, at feature level 3.
 	Third Version = 3
-	// Fourth continues an exhausted window when a deployment raises its maximum, and has common
-	// leases (Report.Common). It came with version 6 of store.Rules. It has the encodings of Third
-	// with more flags.
+	// Fourth adds common leases and reopens an exhausted window when a deploy raises its limit, at feature
+	// level 6. It uses Third's encodings with more flags.
 	Fourth Version = 4
-	// Fifth rejects a shared quota only once every region has reported it empty. It came with
-	// feature level 7.
+	// Fifth rejects a shared quota only once every region has reported it empty, at feature level 7.
 	Fifth Version = 5
 )
 
 // encoding returns the version whose encoding v uses.
 func (v Version) encoding() Version { return min(v, Third) }
 
-// State holds all counters, and what is needed to apply each frame exactly once. It is not
-// safe for concurrent use.
+// State holds all counters, along with the sessions that make each batch apply exactly once. It is not safe for
+// concurrent use.
 type State struct {
 	version  Version
 	now      int64
-	entries  uint64 // log entries of frames that were applied
+	entries  uint64 // the number of applied entries that count toward drainEntries
 	terms    terms
 	params   Params
 	members  int
 	lastID   uint64
-	windowID int64  // of the newest window
-	forgets  uint64 // number of members that have left
-	// recorded is the newest serial before version Fourth, which has no tallies.
+	windowID int64  // the latest window ID issued
+	forgets  uint64 // the number of members that have left
+	// recorded is the last window ID issued before version Fourth. Windows up to it have no tally.
 	recorded int64
 
 	regions    regions
 	domains    btree.Map[string, *domain]
-	rules      map[uint64]*rule // of all domains
+	rules      map[uint64]*rule // across all APIs
 	sessions   map[string]*session
 	signatures usedSignatures
-	// calendar lists the rules with calendar windows, by the end of the window. sweep lists
-	// the rules with callers, by the end of the first caller's window. Both can be derived
-	// from rules.
+	// calendar orders the rules with calendar windows by window end, and sweep orders per-caller rules by their
+	// earliest window end. Both are derived from rules.
 	calendar, sweep *btree.BTreeG[ruleEnd]
-	// ended has the windows that are not recorded yet, and looks lists them by the time of the next
-	// look. closings lists the rules by the end of the window that all calls or the further callers share.
-	// Both lists can be derived. retired has the rules of removed conditions, until their windows are
-	// recorded.
+	// ended holds the windows that await recording, and looks orders them by their next check. closings orders
+	// rules by the end of their limit-wide or overflow window. Both of those indexes are derived. retired keeps
+	// removed rules until their windows are recorded.
 	ended    *btree.BTreeG[*ended]
 	looks    *btree.BTreeG[endedLook]
 	closings *btree.BTreeG[ruleEnd]
 	retired  map[uint64]*rule
-	// epoch counts the snapshots. Snapshots may share the data of earlier epochs, so the
-	// state copies such data before changing it.
+	// epoch counts snapshots. Data from an earlier epoch may be shared with a snapshot, so it is copied before
+	// it is changed.
 	epoch uint64
 
 	spares spares
-	// changed lists the counters that entered a phase since TakeChanges. events lists what
-	// happened since TakeEvents. Replicas may differ in both.
+	// changed and events collect the results for TakeChanges and TakeEvents. They are not replicated state.
 	changed []Info
 	events  []Event
-	// records lists what was recorded since TakeRecords. Replicas do not differ in it.
+	// records collects the results for TakeRecords, which are the same on every replica.
 	records []Record
 }
 
-// session is what the state remembers of a node in order to apply its frames exactly once.
+// session remembers a node's latest batch, so that a retry is not applied twice.
 type session struct {
 	incarnation uint64
 	forgets     uint64 // State.forgets when the session began
@@ -96,7 +90,7 @@ func NewState() *State {
 	}
 }
 
-// Upgrade applies all further commands by version v. A lower version changes nothing.
+// Upgrade switches to version v for all later commands. A lower version has no effect.
 func (s *State) Upgrade(v Version) {
 	before := s.version
 	s.version = max(s.version, v)
@@ -105,8 +99,7 @@ func (s *State) Upgrade(v Version) {
 	}
 }
 
-// Incarnation returns the newest incarnation of a node whose frames were applied; 0 if
-// there were none.
+// Incarnation returns the latest incarnation from which a node's batch was applied, or 0.
 func (s *State) Incarnation(node string) uint64 {
 	if ses := s.sessions[node]; ses != nil {
 		return ses.incarnation
@@ -114,21 +107,21 @@ func (s *State) Incarnation(node string) uint64 {
 	return 0
 }
 
-// Now is the cluster time of the newest command, in ms.
+// Now returns the cluster time of the latest command, in ms.
 func (s *State) Now() int64 { return s.now }
 
-// Advance moves cluster time forward to t. An earlier t changes nothing.
+// Advance moves cluster time forward to t. An earlier t has no effect.
 func (s *State) Advance(t int64) { s.now = max(s.now, t) }
 
-// Many windows can end in the same moment, so the state removes ended callers and expired
-// signatures a few at a time. Each log entry of frames removes up to sweptPerEntry of both.
-// Each new caller removes up to sweptPerCaller callers more.
+// Many windows can end at once, so cleanup is incremental. Each log entry with batches removes up to
+// sweptPerEntry ended callers and as many expired signatures, and each new caller removes up to sweptPerCaller
+// more callers.
 const (
 	sweptPerEntry  = 256
 	sweptPerCaller = 2
 )
 
-// BeginBatches starts a log entry of frames. From here on, p bounds the leases.
+// BeginBatches starts a log entry with batches, whose leases are bounded by p.
 func (s *State) BeginBatches(p Params) {
 	s.params = p
 	s.entries++
@@ -141,14 +134,14 @@ func (s *State) BeginBatches(p Params) {
 // SetMembers sets the number of nodes that share the units.
 func (s *State) SetMembers(n int) { s.members = n }
 
-// TakeChanges returns the counters that entered a phase since the last call.
+// TakeChanges returns and clears the counters that have changed phase.
 func (s *State) TakeChanges() []Info {
 	list := s.changed
 	s.changed = nil
 	return list
 }
 
-// isLatest reports whether a holder is the newest incarnation of a member.
+// isLatest reports whether a holder is the latest incarnation of a current member.
 func (s *State) isLatest(h holder) bool {
 	ses := s.sessions[h.node]
 	return ses != nil && ses.incarnation == h.incarnation && ses.forgets == h.forgets
@@ -158,22 +151,21 @@ func (s *State) isLatest(h holder) bool {
 // until they expire.
 func (s *State) Forget(node string) {
 	delete(s.sessions, node)
-	if s.version >= Third { // a later session of this name is another holder
+	if s.version >= Third { // a later session with this name is a different holder
 		s.forgets++
 		return
 	}
-	for id, r := range s.rules { // the order does not matter: each rule changes by itself
+	for id, r := range s.rules { // the order does not matter, because rules are independent
 		if slices.ContainsFunc(r.total.window.leases, func(l lease) bool { return l.holder.node == node }) {
 			s.rule(id).total.window.orphan(node)
 		}
 	}
 }
 
-// Domains lists the domains with conditions, sorted.
+// Domains returns the sorted names of the APIs that have limits.
 func (s *State) Domains() []string { return s.domains.Keys() }
 
-// Rules lists the rules of a domain. The domain's own rules come first, then those of its
-// endpoints.
+// Rules returns an API's rules, with the API-wide ones before those for endpoints.
 func (s *State) Rules(key string) []Rule {
 	d, ok := s.domains.Get(key)
 	if !ok {
@@ -193,9 +185,8 @@ func (s *State) Rules(key string) []Rule {
 	return list
 }
 
-// Readings returns the state of a domain's conditions at the cluster time now, or at the
-// newest command if that is later. The domain's own conditions come first, then those of
-// its endpoints.
+// Readings returns the state of an API's limits, in the order of Rules. It reads them at cluster time now, or
+// at the latest command's time if that is later.
 func (s *State) Readings(key string, now int64) []Reading {
 	d, ok := s.domains.Get(key)
 	if !ok {
@@ -221,17 +212,15 @@ func (r *rule) read(s *State, now int64) Reading {
 	return one
 }
 
-// Replace replaces the rules and counters with those of another state, such as a backup.
-// Replace takes over the data of from.
+// Replace swaps in the rules and counters of another state, such as a backup, and takes ownership of from.
 //
-// What this state knows about nodes stays: sessions, terms and cluster time. No lease
-// survives. Units that were leased in the backup count as used. Current leases lose their
-// counters and windows, because all rules get new IDs and all windows get new serials. Used
-// signatures of both states are kept, so that no signature becomes valid again.
+// Sessions, terms and cluster time are kept, but no lease survives. Units that were leased in the backup count
+// as used, and current leases become void because every rule and window gets a new ID. The used signatures of
+// both states are merged, so that none becomes valid again.
 //
-// Units are recorded once. The windows of this state end. If own is set, the backup is of this cluster:
-// its windows then begin with nothing served, because this state has recorded those calls. Else,
-// the windows go on with what the backup says.
+// Every unit is recorded once. This state's windows are closed, and if the backup came from this cluster (own),
+// its windows restart with nothing served, because those requests are already recorded. Another cluster's
+// windows keep their tallies.
 func (s *State) Replace(from *State, own bool) {
 	offset := s.lastID
 	s.lastID += from.lastID
@@ -279,7 +268,7 @@ func (s *State) Replace(from *State, own bool) {
 		})
 		return true
 	})
-	var off []string // domains that check signatures here, but do not exist in from
+	var off []string // APIs that check signatures here but are missing in from
 	s.signatures.domains.Scan(func(key string, sig *domainSignatures) bool {
 		if _, known := claimed.domains.Get(key); !known && sig.on {
 			off = append(off, key)
@@ -293,7 +282,7 @@ func (s *State) Replace(from *State, own bool) {
 	s.LoseUnits(s.now)
 }
 
-// restart continues a counter under a new serial, without leases.
+// restart continues a counter under a new window ID, without leases.
 func (s *State) restart(r *rule, c *counter, own bool) {
 	w := &c.window
 	c.epoch = s.epoch
@@ -315,7 +304,7 @@ func (s *State) restart(r *rule, c *counter, own bool) {
 	c.payDebt()
 }
 
-// restartAll restarts all counters of a rule's callers.
+// restartAll restarts every per-caller counter of a rule.
 func (s *State) restartAll(r *rule, own bool) *callers {
 	cs := newCallers()
 	r.callers.each(func(rec record, busy *counter) bool {
@@ -344,7 +333,7 @@ func (s *State) restartAll(r *rule, own bool) *callers {
 	return cs
 }
 
-// adopt takes over the windows of another cluster that have ended and are not recorded yet.
+// adopt takes over another cluster's windows that have ended but are not recorded yet.
 func (s *State) adopt(from *State, offset uint64) {
 	if from.version < Fourth || s.version < Fourth {
 		return

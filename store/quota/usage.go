@@ -7,93 +7,90 @@ import (
 	"time"
 )
 
-// A window has two counts. The count that limits is in window. The count of what was served is its
-// tally. Only the tally is recorded: nothing in it refuses a call, and no clock closes it early.
+// A window keeps two counts: the one that enforces the limit, and a tally of what was actually served. Only the
+// tally is recorded for billing. It never rejects a request, and no timeout closes it early.
 
 const (
-	// recordedSeconds is the length of the shortest windows that are recorded. Shorter ones are limits of
-	// the rate, and would give a record for each caller and second.
+	// recordedSeconds is the shortest window that is recorded. Shorter ones are rate limits, and would produce
+	// a record per caller every few seconds.
 	recordedSeconds = 3600
-	// recordAfter is how long after its end a window is recorded at the earliest, in ms. Meanwhile, nodes
-	// report what they have spent, and calls get their decisions.
+	// recordAfter is the minimum delay between a window's end and its record, in ms. It gives nodes time to
+	// report and pending requests time to be decided.
 	recordAfter = int64(10 * time.Second / time.Millisecond)
-	// recordWithin is how long a window waits for holders that do not report, in ms.
+	// recordWithin is how long a window waits for silent holders, in ms.
 	recordWithin = int64(time.Hour / time.Millisecond)
-	// recordRetry is the time between two looks at a window that waits, in ms.
+	// recordRetry is the interval between checks of a waiting window, in ms.
 	recordRetry = int64(time.Minute / time.Millisecond)
 )
 
-// IsRecorded reports whether the windows of the condition give Records. Calls on Fixed conditions are
-// served by another gateway.
+// IsRecorded reports whether the limit's windows produce Records. Fixed limits do not, because another gateway
+// serves their requests.
 func (c *Limit) IsRecorded() bool {
 	return !c.Fixed && !c.InFlight && c.Seconds() >= recordedSeconds
 }
 
-// Source names the condition of a Record.
+// Source identifies the limit that a Record belongs to.
 type Source struct {
-	// Rule is the ID of the deployed condition. Seed is the seed of its callers' digests.
+	// Rule is the deployed limit's ID, and Seed salts its callers' digests.
 	Rule uint64
 	Seed Seed
-	// Domain is the key of the domain or product.
+	// Domain is the name of the API or product.
 	Domain string
 	Name   LimitName
 	Meter  bool
 }
 
-// Record is what a caller has used in a window that has ended.
+// Record is one caller's usage in a window that has ended.
 type Record struct {
 	Source
-	// Caller is the caller; zero for a condition of all calls, and for the callers beyond
-	// Condition.MaxCallers, for which Shared is true.
+	// Caller is zero for a limit-wide counter and for the overflow counter, which Shared marks.
 	Caller Digest
 	Shared bool
-	// Window is the newest serial of the window.
+	// Window is the window's latest ID.
 	Window int64
-	// Ends is the end of the window, in cluster time, ms. A window that was reset keeps its end.
+	// Ends is the window's end in cluster time, in ms. A window that was reset keeps its scheduled end.
 	Ends int64
-	// Units is the number of units that were served. Lost is the number of units that a lost node
-	// may have served besides.
+	// Units counts the units served. Lost counts additional units that a lost node may have served.
 	Units, Lost int64
-	// Late: the window was already recorded, and this corrects its Record. Units and Lost may then be
-	// negative. Ends is the time of the correction.
+	// Late marks a correction to an earlier Record. Units and Lost can then be negative, and Ends is the time
+	// of the correction.
 	Late bool
 }
 
-// Correction corrects the tally of a window. The state takes reported and charged units as served.
-// Window 0 is the running window.
+// Correction adjusts a window's tally, which by default counts all reported and charged units as served. Window
+// 0 means the current window.
 type Correction struct {
 	Counter ID
 	Window  int64
-	// Served is the number of units that were served besides. It is negative if units were charged to
-	// refused calls.
+	// Served is added to the served units. It is negative for units that were charged to rejected requests.
 	Served int64
-	// Waits is the change of the number of units whose calls still wait for their decision.
+	// Waits is the change in the number of units whose requests are still undecided.
 	Waits int64
 }
 
 // tally counts what a window has served.
 type tally struct {
-	// first is the serial under which the window was opened; 0 if the window is not recorded.
+	// first is the ID under which the window was opened, or 0 if the window is not recorded.
 	first int64
-	// served is below zero while a correction has come before what it corrects.
+	// served can be negative if a correction arrives before the units that it corrects.
 	served   int64
 	holdings []holding // sorted by holder
 }
 
-// holding is what a holder has yet to account for.
+// holding is what a holder still has to account for.
 type holding struct {
 	holder holder
-	// units are leased, and not reported as spent or returned.
+	// units are leased and have not been reported as spent or returned.
 	units uint64
-	// reserved belong to calls that run, or wait for their decision. Their number is below zero while they
-	// are settled, but not yet reported.
+	// reserved units belong to requests that are running or undecided. The number is negative if they were
+	// settled before they were reported.
 	reserved int64
 }
 
-// entry is a change of a tally that a frame brings.
+// entry is the change that one item of a batch makes to a tally.
 type entry struct {
 	served int64
-	// units is subtracted from what the holder has to account for, and reserves is added.
+	// units is subtracted from holding.units, and reserves is added to holding.reserved.
 	units    uint64
 	reserves int64
 }
@@ -116,7 +113,7 @@ func (r *Correction) entry() entry {
 	return entry{served: r.Served, reserves: r.Waits}
 }
 
-// add applies an entry of a holder. It replaces the list of holdings, which snapshots may share.
+// add applies a holder's entry. The list of holdings must not be shared with a snapshot.
 func (t *tally) add(h holder, e entry) {
 	t.served += e.served
 	if e.units == 0 && e.reserves == 0 {
@@ -139,7 +136,7 @@ func (t *tally) add(h holder, e entry) {
 	}
 }
 
-// lend notes that a holder has got units.
+// lend records that a holder has leased units.
 func (t *tally) lend(h holder, units uint64) {
 	if t.first == 0 {
 		return
@@ -151,7 +148,7 @@ func (t *tally) lend(h holder, units uint64) {
 	t.holdings[i].units += units
 }
 
-// take notes units that admitted calls have taken in the log.
+// take records units that the log granted to admitted requests.
 func (t *tally) take(h holder, units uint64, reserve bool) {
 	switch {
 	case t.first == 0:
@@ -162,22 +159,22 @@ func (t *tally) take(h holder, units uint64, reserve bool) {
 	}
 }
 
-// has reports whether units that a caller took under that serial belong to a window of the same caller whose
-// newest serial is the other.
+// has reports whether windowID belongs to this tally's window, whose latest ID is latest. Both IDs must be from
+// the same caller.
 func (t *tally) has(windowID, latest int64) bool {
 	return t.first != 0 && t.first <= windowID && windowID <= latest
 }
 
-// records reports whether the window with that serial is recorded.
+// records reports whether the window with that ID is recorded.
 func (r *rule) records(windowID int64) bool { return windowID > r.since }
 
-// ended is a window that has ended and is not recorded yet.
+// ended is a window that has ended but is not recorded yet.
 type ended struct {
 	rule     uint64
 	caller   Digest
-	windowID int64 // the newest
+	windowID int64 // its latest ID
 	ends     int64
-	// closed is when the window really ended. look is when to look at it again.
+	// closed is when the window actually ended, and look is when to check it next.
 	closed, look int64
 	tally
 }
@@ -192,7 +189,7 @@ func (a *ended) before(b *ended) bool {
 	return a.windowID < b.windowID
 }
 
-// endedLook is an ended window and when to look at it.
+// endedLook schedules a check of an ended window.
 type endedLook struct {
 	at       int64
 	rule     uint64
@@ -207,7 +204,7 @@ func (a endedLook) before(b endedLook) bool {
 	return (&ended{rule: a.rule, caller: a.caller, windowID: a.windowID}).before(&ended{rule: b.rule, caller: b.caller, windowID: b.windowID})
 }
 
-// close ends the tally of a window that has ended, was reset, or whose condition is gone.
+// close closes the tally of a window that has ended, was reset, or belongs to a removed limit.
 func (s *State) close(r *rule, c *counter, w *window) {
 	t := w.tally
 	w.tally = tally{}
@@ -217,7 +214,7 @@ func (s *State) close(r *rule, c *counter, w *window) {
 	e := &ended{rule: r.id, caller: c.caller, windowID: w.windowID, ends: w.ends, closed: min(s.now, w.ends), tally: t}
 	e.look = e.closed + recordAfter
 	if !s.record(r, e) {
-		e.holdings = slices.Clone(e.holdings) // the window may belong to a snapshot
+		e.holdings = slices.Clone(e.holdings) // a snapshot may share the window
 		s.keepEnded(e)
 	}
 }
@@ -227,7 +224,7 @@ func (s *State) keepEnded(e *ended) {
 	s.looks.Set(endedLook{e.look, e.rule, e.caller, e.windowID})
 }
 
-// record gives the Record of an ended window if nothing can change it any more.
+// record emits an ended window's Record and returns true, unless the window can still change.
 func (s *State) record(r *rule, e *ended) bool {
 	if s.now < e.closed+recordAfter {
 		return false
@@ -252,15 +249,15 @@ func (s *State) addRecord(r *rule, one Record) {
 	s.records = append(s.records, one)
 }
 
-// TakeRecords returns the records since the last call of TakeRecords. All replicas give the same ones
-// with the same command.
+// TakeRecords returns and clears the pending records. Every replica produces the same records for the same
+// command.
 func (s *State) TakeRecords() []Record {
 	list := s.records
 	s.records = nil
 	return list
 }
 
-// settle applies an entry to the window with that serial. It returns true if that is the window of c.
+// settle applies an entry to the window with that ID, and reports whether that is c's window.
 func (s *State) settle(r *rule, c *counter, caller Digest, window int64, of by) bool {
 	if of.entry == (entry{}) || r.since == math.MaxInt64 {
 		return false
@@ -276,17 +273,17 @@ func (s *State) settle(r *rule, c *counter, caller Digest, window int64, of by) 
 	return false
 }
 
-// owns reports whether units under that serial belong to this shared counter. Window 0 is the running
-// window: that of the caller's own counter if it runs.
+// owns reports whether units under that window ID belong to this overflow counter. Window 0 means the current
+// window, which is the caller's own if that is open.
 func (c *counter) owns(window int64, own *counter, of by, now int64) bool {
 	if window == 0 {
 		return of.entry != (entry{}) && c.running(now) && (own == nil || !own.running(now))
 	}
-	return c.hasWindowID(window) // not tally.has: the serials of callers may lie between two of these
+	return c.hasWindowID(window) // tally.has would also match other callers' IDs in between
 }
 
-// settleEnded applies an entry to a window that does not run any more. If the window is already
-// recorded, the entry gives a Record of its own.
+// settleEnded applies an entry to a window that has ended. If the window was already recorded, the entry
+// produces a late Record.
 func (s *State) settleEnded(r *rule, caller Digest, window int64, of by) {
 	if window == 0 || !r.records(window) || of.entry == (entry{}) {
 		return
@@ -294,7 +291,7 @@ func (s *State) settleEnded(r *rule, caller Digest, window int64, of by) {
 	if r.retired && r.callers != nil {
 		s.closeCaller(r, caller)
 	}
-	for _, who := range [...]Digest{caller, {}} { // the caller may have used the shared counter
+	for _, who := range [...]Digest{caller, {}} { // the caller may have used the overflow counter
 		found := s.findEnded(r, who, window)
 		if found == nil {
 			continue
@@ -316,7 +313,7 @@ func (s *State) settleEnded(r *rule, caller Digest, window int64, of by) {
 	}
 }
 
-// findEnded returns the ended window to which that serial belongs; nil if there is none.
+// findEnded returns the ended window that the ID belongs to, or nil.
 func (s *State) findEnded(r *rule, caller Digest, window int64) (found *ended) {
 	s.ended.Ascend(&ended{rule: r.id, caller: caller, windowID: window}, func(one *ended) bool {
 		if one.rule == r.id && one.caller == caller && one.has(window, one.windowID) {
@@ -333,7 +330,7 @@ func (s *State) forgetEnded(e *ended) {
 	s.dropRetired(e.rule)
 }
 
-// recordEnded looks at up to n windows that have ended.
+// recordEnded checks up to n ended windows that are due.
 func (s *State) recordEnded(n int) {
 	for range n {
 		first, ok := s.looks.Min()
@@ -352,7 +349,7 @@ func (s *State) recordEnded(n int) {
 	}
 }
 
-// recordsSince returns rule.since for a condition.
+// recordsSince returns the value of rule.since for a limit.
 func (s *State) recordsSince(limit *Limit) int64 {
 	if s.version < Fourth || !limit.IsRecorded() {
 		return math.MaxInt64
@@ -360,7 +357,7 @@ func (s *State) recordsSince(limit *Limit) int64 {
 	return s.recorded
 }
 
-// beginRecords begins to record, with the windows that open from now on.
+// beginRecords enables recording for the windows that open from now on.
 func (s *State) beginRecords() {
 	s.recorded = max(s.windowID, s.now)
 	for _, id := range slices.Sorted(maps.Keys(s.rules)) {
@@ -381,7 +378,7 @@ func (r *rule) restingTally(rec record) tally {
 	return tally{first: rec.windowID, served: rec.served}
 }
 
-// openTally begins the tally of a window that has just opened.
+// openTally starts the tally of a newly opened window.
 func (s *State) openTally(c *counter) {
 	if c.rule.records(c.window.windowID) {
 		c.window.first = c.window.windowID
@@ -389,7 +386,7 @@ func (s *State) openTally(c *counter) {
 	}
 }
 
-// indexClosing puts the window of a counter of all or of the further callers into closings.
+// indexClosing adds a limit-wide or overflow counter's window to State.closings.
 func (s *State) indexClosing(c *counter) {
 	if c != nil && c.caller == (Digest{}) && c.window.first != 0 {
 		s.closings.Set(ruleEnd{c.window.ends + recordAfter, c.rule.id})
@@ -404,8 +401,8 @@ func (s *State) indexTally(r *rule) {
 	}
 }
 
-// closeEnded closes the tallies of windows that have ended without a call since, and looks at up to n
-// windows that wait to be recorded. Counters of all calls are few: there is one for each condition.
+// closeEnded closes the tallies of windows that ended with no later request, and checks up to n windows that
+// await recording. The first step is unbounded, but there is at most one such window per limit.
 func (s *State) closeEnded(n int) {
 	for first, ok := s.closings.Min(); ok && first.at <= s.now; first, ok = s.closings.Min() {
 		s.closings.Delete(first)
@@ -418,7 +415,7 @@ func (s *State) closeEnded(n int) {
 			r.callers.shared = r.callers.shared.clone(r.epoch, r)
 			c = r.callers.shared
 		}
-		if c != nil && c.window.ends+recordAfter == first.at { // else, the window was not opened after all
+		if c != nil && c.window.ends+recordAfter == first.at { // otherwise, opening the window was undone
 			s.close(r, c, &c.window)
 		}
 	}
@@ -426,7 +423,7 @@ func (s *State) closeEnded(n int) {
 	s.recordEnded(n)
 }
 
-// retire keeps the rule of a removed condition until all its windows are recorded.
+// retire keeps a removed limit's rule until all its windows are recorded.
 func (s *State) retire(r *rule) {
 	if r.since == math.MaxInt64 {
 		return
@@ -444,7 +441,7 @@ func (s *State) retire(r *rule) {
 	s.dropRetired(r.id)
 }
 
-// ruleOf returns a rule for reading, which may be retired.
+// ruleOf returns a read-only rule, which may be retired.
 func (s *State) ruleOf(id uint64) *rule {
 	if r := s.rules[id]; r != nil {
 		return r
@@ -452,7 +449,7 @@ func (s *State) ruleOf(id uint64) *rule {
 	return s.retired[id]
 }
 
-// retiredRule returns the rule of a removed condition, ready to be changed; nil if there is none.
+// retiredRule returns the mutable rule of a removed limit, or nil.
 func (s *State) retiredRule(id uint64) *rule {
 	r := s.retired[id]
 	if r != nil && r.epoch != s.epoch {
@@ -462,7 +459,7 @@ func (s *State) retiredRule(id uint64) *rule {
 	return r
 }
 
-// dropRetired forgets the rule of a removed condition if all its windows are recorded.
+// dropRetired forgets a retired rule once all its windows are recorded.
 func (s *State) dropRetired(id uint64) {
 	r := s.retired[id]
 	if r == nil || r.callers != nil && r.callers.count() > 0 {
@@ -478,7 +475,7 @@ func (s *State) dropRetired(id uint64) {
 	}
 }
 
-// closeRetired closes the tallies of up to n callers whose conditions are gone.
+// closeRetired closes the tallies of up to n callers of retired rules.
 func (s *State) closeRetired(n int) {
 	if len(s.retired) == 0 {
 		return
@@ -493,15 +490,14 @@ func (s *State) closeRetired(n int) {
 	}
 }
 
-// closeCaller closes the tally of one caller whose condition is gone.
+// closeCaller closes the tally of one caller of a retired rule.
 func (s *State) closeCaller(r *rule, d Digest) {
 	if c := r.peek(d); c != nil {
 		s.remove(r, callerEnd{c.indexed, d})
 	}
 }
 
-// HasUnrecorded reports whether an entry of frames at the cluster time at would record windows, or remove
-// callers whose windows have ended.
+// HasUnrecorded reports whether a log entry at cluster time at would record windows or remove ended callers.
 func (s *State) HasUnrecorded(at int64) bool {
 	if s.version < Fourth {
 		return false
@@ -538,12 +534,12 @@ func (s *State) Unrecorded(key string, caller []byte, now int64, selects func(na
 	return false
 }
 
-// unrecorded is Unrecorded for one rule.
+// unrecorded implements Unrecorded for one rule.
 func (s *State) unrecorded(r *rule, caller []byte, now int64, selects func(LimitName, int64) bool) (found bool) {
 	if r.retired { // all its windows are over
 		now = math.MaxInt64
 	}
-	skipped := int64(0) // most windows have the same end, so selects is asked only once for it
+	skipped := int64(0) // most windows share an end, so selects is called once for it
 	selected := func(ends int64) bool {
 		if ends != skipped && selects(r.limit.Name(), ends) {
 			return true
