@@ -141,9 +141,9 @@ func (im *importing) save(raw []byte, replace bool) (any, error) {
 func (im *importing) respond(doc *catalog.Document, done Saved, deployed bool, warnings []catalog.Problem) api.Saved {
 	response := im.r.newSaved(doc.Domain.Key, done, deployed, warnings)
 	response.Example, response.Product = doc.Domain.Example(), doc.Domain.Product != nil
-	response.Notes, response.PublicURLs = doc.Domain.PublicNotes(), doc.Draft().PublicURLs
+	response.Notes, response.PublicURLs = catalog.PublicNotes(doc.Domain), doc.Draft().PublicURLs
 	if im.known && im.entry.Key == "" {
-		response.Notes = append(response.Notes, doc.Domain.Notes()...)
+		response.Notes = append(response.Notes, catalog.Notes(doc.Domain)...)
 	}
 	return response
 }

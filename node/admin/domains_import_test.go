@@ -21,7 +21,7 @@ func TestImportOptions(t *testing.T) {
 	want := mustParse(t, shop, opts)
 	run(t, []call{
 		{name: "all", do: "POST /v1/domains?" + query, body: shop, status: 200,
-			want:  `{"key":"other","revision":1,"deployed":false,"warnings":[],"pending":[],"example":"GET /other/x → http://10.0.0.9/x","notes":` + problemsJSON(want.Domain.Notes()) + `}`,
+			want:  `{"key":"other","revision":1,"deployed":false,"warnings":[],"pending":[],"example":"GET /other/x → http://10.0.0.9/x","notes":` + problemsJSON(catalog.Notes(want.Domain)) + `}`,
 			asked: fmt.Sprintf("domain other; put other {Deploy:false MustBeNew:false} %s", want.JSON)},
 		{name: "bad ones", do: "POST /v1/domains?key=a/b&scheme=ftp", body: shop, status: 422,
 			want: failed(42200, "the document is refused: 2 problems",

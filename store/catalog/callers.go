@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // KeyAccess is what the key of a consumer, or a token in its place, may do at an API.
@@ -30,7 +32,7 @@ type Callers struct {
 
 // offered is an Offer with an index of its APIs.
 type offered struct {
-	*Offer
+	*config.Offer
 	names    map[string]struct{}
 	patterns []string
 }
@@ -113,7 +115,7 @@ func (s *Callers) replace(old, made *Consumer) {
 }
 
 // offer sets the APIs of a product.
-func (s *Callers) offer(product string, f *Offer) {
+func (s *Callers) offer(product string, f *config.Offer) {
 	o := &offered{Offer: f, names: map[string]struct{}{}}
 	for _, api := range f.APIs {
 		if strings.Contains(api, "*") {
@@ -138,7 +140,7 @@ func (o *offered) takes(domain string) bool {
 	if _, ok := o.names[domain]; ok {
 		return true
 	}
-	return slices.ContainsFunc(o.patterns, func(p string) bool { return takes(p, domain) })
+	return slices.ContainsFunc(o.patterns, func(p string) bool { return config.MatchesAPI(p, domain) })
 }
 
 // hasKey reports whether a consumer of a domain has a key. An empty domain stands for all domains.

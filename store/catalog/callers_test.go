@@ -3,6 +3,8 @@ package catalog
 import (
 	"crypto/sha256"
 	"testing"
+
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // Before feature level 6, several APIs could have the same key. Each API must keep recognizing its own consumer when
@@ -17,7 +19,7 @@ func TestSharedKeyAfterMove(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		for _, d := range []Draft{{Key: "shop"}, {Key: "chat"}, {Key: "books"}, {Key: "p", Offer: &Offer{APIs: []string{"shop", "chat"}}}} {
+		for _, d := range []config.Draft{{Key: "shop"}, {Key: "chat"}, {Key: "books"}, {Key: "p", Offer: &config.Offer{APIs: []string{"shop", "chat"}}}} {
 			d.Document = []byte("{}")
 			apply(Put(d, true))
 		}

@@ -7,65 +7,13 @@
 // order, so that every node comes to the same bytes.
 package catalog
 
-import "github.com/tollgate/tollgate/store/quota"
-
-// Bounds of a domain. Documents beyond them are refused by Parse, commands
-// beyond them by Command.Check. They may be raised later, never lowered: the
-// Raft log holds commands that were checked against the old ones.
-const (
-	// MaxDocumentBytes bounds a document as it is sent and as it is stored. A command
-	// with one that does not compress must fit into store.MaxCommandBytes.
-	MaxDocumentBytes = 20 << 20
-	// MaxDepth bounds how deep objects and arrays of a document may nest.
-	MaxDepth = 100
-	// MaxKeyBytes bounds a domain's key.
-	MaxKeyBytes = 64
-	// MaxNameRunes bounds a domain's name, in characters.
-	MaxNameRunes = 256
-	// MaxPatternBytes bounds an endpoint's path pattern.
-	MaxPatternBytes = 1024
-	// MaxEndpoints bounds the endpoints of one domain.
-	MaxEndpoints = 50_000
-	// MaxLimits bounds the quota conditions of one domain with its
-	// endpoints.
-	MaxLimits = 40_000
-	// MaxQuotaLimits bounds the conditions of a single quota.
-	MaxQuotaLimits = 32
-	// MaxQuota is the largest maxUsageQuota, in calls.
-	MaxQuota = 1_000_000_000_000
-	// MaxResetSeconds is the largest resetTimeSeconds: 365 days.
-	MaxResetSeconds = 31_536_000
+import (
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/quota"
 )
 
-// Draft is a checked document on its way into the catalogue.
-type Draft struct {
-	Key  string
-	Name string
-	// Endpoints is their number, for lists.
-	Endpoints int
-	// Document is Document.JSON. The catalogue keeps it: it is read-only.
-	Document []byte
-	// Size is 0, or the bytes of the document if Document is compressed
-	// (Command.Pack).
-	Size int
-	// Limits are Domain.Conditions, in force once the draft is deployed.
-	Limits []quota.Limit
-	// SingleUse is the clockSkew, in seconds, of signatures that are good once; 0: they
-	// are not.
-	SingleUse uint32
-	// PublicURLs are Domain.PublicURLs as they are spelled in the document. No other live
-	// domain may have one of them when the draft is deployed.
-	PublicURLs []string
-	// Offer is set for a product.
-	Offer *Offer
-	// Needs is the number of the log's rules that every member must know before the
-	// draft is saved: a member that does not know a field could not read the document.
-	// 0: every release reads it. It is not part of a command's encoding.
-	Needs uint32
-}
-
-// IsPlain reports whether the draft needs no rules beyond the second.
-func (d *Draft) IsPlain() bool { return isPlain(d.Limits) && d.SingleUse == 0 }
+// Problem is an alias of config.Problem, which the admin client exposes under this name.
+type Problem = config.Problem
 
 // Revision is one saved state of a domain. Its slices are read-only.
 type Revision struct {
@@ -84,7 +32,7 @@ type Revision struct {
 	Limits     []quota.Limit
 	SingleUse  uint32
 	PublicURLs []string
-	Offer      *Offer
+	Offer      *config.Offer
 }
 
 // Entry is one domain of the catalogue.
@@ -114,7 +62,7 @@ type Summary struct {
 	// PublicURLs are those that are live, or those of the draft if nothing is.
 	PublicURLs []string `json:"publicUrls,omitempty"`
 	// Offer is set for a product: what is live, or that of the draft if nothing is.
-	Offer *Offer `json:"-"`
+	Offer *config.Offer `json:"-"`
 	// Files are those that the live document comes from, or the draft if nothing is live.
 	Files []string `json:"files,omitempty"`
 }

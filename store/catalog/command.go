@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/wire"
 )
 
@@ -46,7 +47,7 @@ const (
 type Command struct {
 	Op Op
 	// Draft is what OpPut saves; unused otherwise.
-	Draft Draft
+	Draft config.Draft
 	// Deploy makes OpPut deploy what it saves; unused otherwise.
 	Deploy bool
 	// MustBeNew has OpPut fail with ErrExists if there is a domain of that
@@ -75,7 +76,7 @@ type Command struct {
 func (c *Command) IsPlain() bool { return c.Draft.IsPlain() && c.Revision == 0 }
 
 // Put is the command that saves d and, with deploy, makes it live.
-func Put(d Draft, deploy bool) Command { return Command{Op: OpPut, Draft: d, Deploy: deploy} }
+func Put(d config.Draft, deploy bool) Command { return Command{Op: OpPut, Draft: d, Deploy: deploy} }
 
 // Deploy is the command that makes the draft of key live.
 func Deploy(key string) Command { return Command{Op: OpDeploy, Key: key} }
@@ -119,16 +120,16 @@ func (c *Command) Check() error {
 		if c.Key != "" {
 			return errUnused
 		}
-		return c.Draft.check()
+		return c.Draft.Check()
 	case OpDeploy, OpDelete:
 		if err := unused(); err != nil {
 			return err
 		}
-		return checkLength("key", len(c.Key), 1, MaxKeyBytes)
+		return config.CheckLength("key", len(c.Key), 1, config.MaxKeyBytes)
 	case OpMove, OpCarry:
-		return cmp.Or(unused(), checkLength("key", len(c.Key), 1, MaxKeyBytes), checkLength("product", len(c.To), 1, MaxKeyBytes))
+		return cmp.Or(unused(), config.CheckLength("key", len(c.Key), 1, config.MaxKeyBytes), config.CheckLength("product", len(c.To), 1, config.MaxKeyBytes))
 	case OpConsumers:
-		return cmp.Or(unused(), checkLength("key", len(c.Key), 1, MaxKeyBytes), checkConsumerImports(c.Consumers))
+		return cmp.Or(unused(), config.CheckLength("key", len(c.Key), 1, config.MaxKeyBytes), checkConsumerImports(c.Consumers))
 	}
 	return fmt.Errorf("unknown operation %d", c.Op)
 }
@@ -220,21 +221,21 @@ func DecodeCommand(b []byte) (Command, error) {
 			d.Fail("flags are %#x, only %#x are known", flags, flagDeploy|flagMustBeNew)
 		}
 		c.Deploy, c.MustBeNew = flags&flagDeploy != 0, flags&flagMustBeNew != 0
-		c.Draft.Key = d.String("key", 1, MaxKeyBytes)
-		c.Draft.Name = d.String("name", 0, maxNameBytes)
-		c.Draft.Endpoints = int(d.Uint("endpoints", 0, MaxEndpoints))
+		c.Draft.Key = d.String("key", 1, config.MaxKeyBytes)
+		c.Draft.Name = d.String("name", 0, config.MaxNameBytes)
+		c.Draft.Endpoints = int(d.Uint("endpoints", 0, config.MaxEndpoints))
 		c.Draft.Document, c.Draft.Size = d.document()
 		c.Draft.Limits, c.Draft.SingleUse, c.Draft.PublicURLs, c.Draft.Offer = d.limits()
 	case OpDeploy, OpDelete:
-		c.Key = d.String("key", 1, MaxKeyBytes)
+		c.Key = d.String("key", 1, config.MaxKeyBytes)
 	case OpMove, OpCarry:
-		c.Key, c.To = d.String("key", 1, MaxKeyBytes), d.String("product", 1, MaxKeyBytes)
+		c.Key, c.To = d.String("key", 1, config.MaxKeyBytes), d.String("product", 1, config.MaxKeyBytes)
 	case OpConsumers:
-		c.Key = d.String("key", 1, MaxKeyBytes)
+		c.Key = d.String("key", 1, config.MaxKeyBytes)
 		c.Consumers = d.consumerImports()
 	case opRollBack:
 		c.Op = OpDeploy
-		c.Key, c.Revision = d.String("key", 1, MaxKeyBytes), d.Uint("revision", 1, math.MaxUint64)
+		c.Key, c.Revision = d.String("key", 1, config.MaxKeyBytes), d.Uint("revision", 1, math.MaxUint64)
 	default:
 		d.Fail("unknown operation %d", c.Op)
 	}

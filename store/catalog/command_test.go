@@ -11,40 +11,40 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
-	"github.com/tollgate/tollgate/store/wire"
-
 	_ "github.com/tollgate/tollgate/store/testutil/seeded"
+	"github.com/tollgate/tollgate/store/wire"
 )
 
 // Few keys, so that commands meet.
-var genKey = rapid.SampledFrom([]string{"a", "b", "A", "key.~-_", strings.Repeat("k", MaxKeyBytes)})
+var genKey = rapid.SampledFrom([]string{"a", "b", "A", "key.~-_", strings.Repeat("k", config.MaxKeyBytes)})
 
-func genDraft(t *rapid.T) Draft {
-	d := Draft{
+func genDraft(t *rapid.T) config.Draft {
+	d := config.Draft{
 		Key:       genKey.Draw(t, "key"),
-		Name:      rapid.StringN(0, MaxNameRunes, maxNameBytes).Draw(t, "name"),
-		Endpoints: rapid.IntRange(0, MaxEndpoints).Draw(t, "endpoints"),
+		Name:      rapid.StringN(0, config.MaxNameRunes, config.MaxNameBytes).Draw(t, "name"),
+		Endpoints: rapid.IntRange(0, config.MaxEndpoints).Draw(t, "endpoints"),
 		Document:  rapid.SliceOfN(rapid.Byte(), 1, 20).Draw(t, "document"),
 	}
 	for i := range rapid.IntRange(0, 3).Draw(t, "conditions") {
 		d.Limits = append(d.Limits, quota.Limit{
 			Endpoint:     rapid.StringN(0, 20, -1).Draw(t, "endpoint"),
-			Max:          rapid.Uint64Range(1, MaxQuota).Draw(t, "max"),
-			ResetSeconds: rapid.Uint32Range(1, MaxResetSeconds/3-1).Draw(t, "seconds")*3 + uint32(i),
+			Max:          rapid.Uint64Range(1, config.MaxQuota).Draw(t, "max"),
+			ResetSeconds: rapid.Uint32Range(1, config.MaxResetSeconds/3-1).Draw(t, "seconds")*3 + uint32(i),
 		})
 		if rapid.IntRange(0, 2).Draw(t, "kind") == 0 {
 			genCaller(t, &d.Limits[i], i)
 		}
 	}
 	if rapid.IntRange(0, 3).Draw(t, "single use") == 0 {
-		d.SingleUse = rapid.Uint32Range(1, maxClockSkew).Draw(t, "skew")
+		d.SingleUse = rapid.Uint32Range(1, config.MaxClockSkew).Draw(t, "skew")
 	}
 	if rapid.IntRange(0, 2).Draw(t, "public") == 0 {
-		d.PublicURLs = rapid.SliceOfNDistinct(rapid.SampledFrom([]string{"http://a.example", "https://a.example", "https://a.example/v1", "https://*.b.example/v2"}), 1, 3, LocationOf).Draw(t, "public URLs")
+		d.PublicURLs = rapid.SliceOfNDistinct(rapid.SampledFrom([]string{"http://a.example", "https://a.example", "https://a.example/v1", "https://*.b.example/v2"}), 1, 3, config.LocationOf).Draw(t, "public URLs")
 	}
 	if rapid.IntRange(0, 4).Draw(t, "product") == 0 {
-		d.Offer = rapid.SampledFrom([]*Offer{{APIs: []string{"a"}}, {APIs: []string{"b", "A*"}, Issuer: "i", Claim: "c"}}).Draw(t, "offer")
+		d.Offer = rapid.SampledFrom([]*config.Offer{{APIs: []string{"a"}}, {APIs: []string{"b", "A*"}, Issuer: "i", Claim: "c"}}).Draw(t, "offer")
 	}
 	return d
 }
@@ -64,7 +64,7 @@ func genCaller(t *rapid.T, c *quota.Limit, i int) {
 	}
 	for _, name := range []string{"a", "b"} {
 		if rapid.Bool().Draw(t, "plan") {
-			c.Plans = append(c.Plans, quota.Plan{Name: name, Max: rapid.Uint64Range(1, MaxQuota).Draw(t, "max")})
+			c.Plans = append(c.Plans, quota.Plan{Name: name, Max: rapid.Uint64Range(1, config.MaxQuota).Draw(t, "max")})
 		}
 	}
 	if rapid.Bool().Draw(t, "alerts") {
@@ -78,9 +78,9 @@ func genCaller(t *rapid.T, c *quota.Limit, i int) {
 // genInFlight makes condition i one for calls that run at the same time.
 func genInFlight(t *rapid.T, c *quota.Limit, i int) {
 	*c = quota.Limit{
-		Endpoint: c.Endpoint + strings.Repeat("z", i), Max: rapid.Uint64Range(1, MaxInFlight).Draw(t, "places"),
+		Endpoint: c.Endpoint + strings.Repeat("z", i), Max: rapid.Uint64Range(1, config.MaxInFlight).Draw(t, "places"),
 		By: c.By, MaxCallers: c.MaxCallers, Shadow: c.Shadow, AfterAuth: true,
-		InFlight: true, Wait: rapid.Uint32Range(0, MaxWaitMillis).Draw(t, "wait"), Uncounted: rapid.Bool().Draw(t, "uncounted"),
+		InFlight: true, Wait: rapid.Uint32Range(0, config.MaxWaitMillis).Draw(t, "wait"), Uncounted: rapid.Bool().Draw(t, "uncounted"),
 	}
 }
 
@@ -154,27 +154,27 @@ func TestCommandRoundTrip(t *testing.T) {
 func TestCommandBytes(t *testing.T) {
 	limits := []quota.Limit{{Max: 1, ResetSeconds: 300}, {Endpoint: "GET /", Max: 2, ResetSeconds: 3}}
 	for want, c := range map[string]Command{
-		"01 01 0161 026e6e 03 027b7d 02 00 01 ac02 05474554202f 02 03": Put(Draft{Key: "a", Name: "nn", Endpoints: 3, Document: []byte("{}"), Limits: limits}, true),
-		"01 00 0161 00 00 0178 00":                                     Put(Draft{Key: "a", Document: []byte("x")}, false),
-		"07 02 0166 0167 01 00 0161 00 00 0178 00":                     {Op: OpPut, Draft: Draft{Key: "a", Document: []byte("x")}, Files: []string{"f", "g"}},
+		"01 01 0161 026e6e 03 027b7d 02 00 01 ac02 05474554202f 02 03": Put(config.Draft{Key: "a", Name: "nn", Endpoints: 3, Document: []byte("{}"), Limits: limits}, true),
+		"01 00 0161 00 00 0178 00":                                     Put(config.Draft{Key: "a", Document: []byte("x")}, false),
+		"07 02 0166 0167 01 00 0161 00 00 0178 00":                     {Op: OpPut, Draft: config.Draft{Key: "a", Document: []byte("x")}, Files: []string{"f", "g"}},
 		"09 0161 0170": Move("a", "p"),
 		"0a 0161 0170": Carry("a", "p"),
 		"08 0161 02 0162 016e 0170 00 00 0163 00 00 0c 01 0178 00 05 00": TakeIn("a", []ConsumerImport{{ID: "b", Name: "n", Plan: "p"}, {ID: "c", Keep: KeepLabels | KeepName, Labels: []Label{{"x", ""}}}}),
-		"01 00 0161 00 00 00 8020 0178 00":                               Put(Draft{Key: "a", Document: []byte("x"), Size: 4096}, false),
-		"01 00 0161 00 00 0178 808040 3c":                                Put(Draft{Key: "a", Document: []byte("x"), SingleUse: 60}, false),
-		"01 00 0161 00 00 0178 01 00 00 05 00 05 0355544308636c61696d3a696403010370726f09046b696e64e80701 50": Put(Draft{Key: "a", Document: []byte("x"), Limits: []quota.Limit{{
+		"01 00 0161 00 00 00 8020 0178 00":                               Put(config.Draft{Key: "a", Document: []byte("x"), Size: 4096}, false),
+		"01 00 0161 00 00 0178 808040 3c":                                Put(config.Draft{Key: "a", Document: []byte("x"), SingleUse: 60}, false),
+		"01 00 0161 00 00 0178 01 00 00 05 00 05 0355544308636c61696d3a696403010370726f09046b696e64e80701 50": Put(config.Draft{Key: "a", Document: []byte("x"), Limits: []quota.Limit{{
 			Max: 5, Period: quota.Period{Unit: quota.Month, Zone: "UTC"}, By: "claim:id", Shadow: true, AfterAuth: true,
 			Plans: []quota.Plan{{Name: "pro", Max: 9}}, PlanClaim: "kind", MaxCallers: 1000, Alerts: []uint8{80},
 		}}}, false),
-		"01 00 0161 00 00 0178 01 00 00 05 00 00 00 00 0a 00 00 00 00 d00f 01": Put(Draft{Key: "a", Document: []byte("x"), Limits: []quota.Limit{{
+		"01 00 0161 00 00 0178 01 00 00 05 00 00 00 00 0a 00 00 00 00 d00f 01": Put(config.Draft{Key: "a", Document: []byte("x"), Limits: []quota.Limit{{
 			Max: 5, AfterAuth: true, InFlight: true, Wait: 2000, Uncounted: true,
 		}}}, false),
-		"01 00 0161 00 00 0178 01 00 00 05 00 03 03555443 00 20 00 00 00 00 02 026575 02 027573 e807 01": Put(Draft{Key: "a", Document: []byte("x"), Limits: []quota.Limit{{
+		"01 00 0161 00 00 0178 01 00 00 05 00 03 03555443 00 20 00 00 00 00 02 026575 02 027573 e807 01": Put(config.Draft{Key: "a", Document: []byte("x"), Limits: []quota.Limit{{
 			Max: 5, Period: quota.Period{Unit: quota.Day, Zone: "UTC"}, Regions: []quota.RegionShare{{Name: "eu", Weight: 2}, {Name: "us", Weight: 1000}}, RejectAtEnd: true,
 		}}}, false),
 		"02 0161":                        Deploy("a"),
 		"03 0161":                        Delete("a"),
-		"04 00 01 00 0161 00 00 0178 00": {Op: OpPut, Draft: Draft{Key: "a", Document: []byte("x")}, If: Precondition{Absent: true}},
+		"04 00 01 00 0161 00 00 0178 00": {Op: OpPut, Draft: config.Draft{Key: "a", Document: []byte("x")}, If: Precondition{Absent: true}},
 		"04 01 02 0161":                  {Op: OpDeploy, Key: "a", If: Precondition{Present: true}},
 		"04 02 02 01 ac02 03 0161":       {Op: OpDelete, Key: "a", If: Precondition{Serials: []uint64{1, 300}}},
 	} {
@@ -235,12 +235,12 @@ func TestDecodeCommandRejects(t *testing.T) {
 // DecodeCommand must agree on each.
 func TestCommandCaps(t *testing.T) {
 	base := func() Command {
-		c := Put(Draft{
-			Key: strings.Repeat("k", MaxKeyBytes), Name: strings.Repeat("𐍈", MaxNameRunes), Endpoints: MaxEndpoints,
-			Document: bytes.Repeat([]byte{'x'}, MaxDocumentBytes),
-			Limits:   []quota.Limit{{Endpoint: strings.Repeat("e", maxEndpointBytes), Max: MaxQuota, ResetSeconds: MaxResetSeconds}},
+		c := Put(config.Draft{
+			Key: strings.Repeat("k", config.MaxKeyBytes), Name: strings.Repeat("𐍈", config.MaxNameRunes), Endpoints: config.MaxEndpoints,
+			Document: bytes.Repeat([]byte{'x'}, config.MaxDocumentBytes),
+			Limits:   []quota.Limit{{Endpoint: strings.Repeat("e", config.MaxEndpointBytes), Max: config.MaxQuota, ResetSeconds: config.MaxResetSeconds}},
 		}, true)
-		for i := range MaxLimits - 1 {
+		for i := range config.MaxLimits - 1 {
 			c.Draft.Limits = append(c.Draft.Limits, quota.Limit{Endpoint: fmt.Sprint(i), Max: 1, ResetSeconds: 1})
 		}
 		return c
@@ -272,12 +272,12 @@ func TestCommandCaps(t *testing.T) {
 		}
 	}
 	for _, c := range []Command{
-		{Op: OpPut, Key: "a", Draft: Draft{Key: "a", Document: []byte("x")}},
+		{Op: OpPut, Key: "a", Draft: config.Draft{Key: "a", Document: []byte("x")}},
 		{Op: OpDeploy, Key: "a", Deploy: true},
 		{Op: OpDelete, Key: "a", MustBeNew: true},
-		{Op: OpDelete, Key: "a", Draft: Draft{Name: "n"}},
+		{Op: OpDelete, Key: "a", Draft: config.Draft{Name: "n"}},
 		{Op: OpDeploy},
-		{Op: OpDelete, Key: strings.Repeat("k", MaxKeyBytes+1)},
+		{Op: OpDelete, Key: strings.Repeat("k", config.MaxKeyBytes+1)},
 		{},
 	} {
 		if c.Check() == nil {
@@ -288,7 +288,7 @@ func TestCommandCaps(t *testing.T) {
 
 // FuzzDecodeCommand: whatever is accepted has exactly this encoding.
 func FuzzDecodeCommand(f *testing.F) {
-	for _, c := range []Command{Deploy("a"), Delete("b"), Put(Draft{Key: "a", Name: "n", Endpoints: 1, Document: []byte("{}"), Limits: []quota.Limit{{Endpoint: "GET /", Max: 1, ResetSeconds: 2}, {Max: 3, ResetSeconds: 9, By: "ip", MaxCallers: 7, Alerts: []uint8{1, 100}},
+	for _, c := range []Command{Deploy("a"), Delete("b"), Put(config.Draft{Key: "a", Name: "n", Endpoints: 1, Document: []byte("{}"), Limits: []quota.Limit{{Endpoint: "GET /", Max: 1, ResetSeconds: 2}, {Max: 3, ResetSeconds: 9, By: "ip", MaxCallers: 7, Alerts: []uint8{1, 100}},
 		{Max: 5, Period: quota.Period{Unit: quota.Day, Zone: "UTC"}, Regions: []quota.RegionShare{{Name: "eu", Weight: 2}, {Name: "us", Weight: 1}}, RejectAtEnd: true}}}, true)} {
 		f.Add(c.Append(nil))
 	}

@@ -8,6 +8,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/tidwall/btree"
+
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // Bounds of consumers.
@@ -72,16 +74,16 @@ type Key struct {
 
 // NameOfConsumerFault says what is wrong with a consumer's name; empty: nothing.
 func NameOfConsumerFault(name string) string {
-	if utf8.RuneCountInString(name) > MaxNameRunes || !utf8.ValidString(name) {
-		return fmt.Sprintf("must be up to %d characters", MaxNameRunes)
+	if utf8.RuneCountInString(name) > config.MaxNameRunes || !utf8.ValidString(name) {
+		return fmt.Sprintf("must be up to %d characters", config.MaxNameRunes)
 	}
 	return ""
 }
 
 // PlanFault says what is wrong with a consumer's plan; empty: nothing.
 func PlanFault(plan string) string {
-	if len(plan) > maxPlanBytes || !utf8.ValidString(plan) {
-		return fmt.Sprintf("must be up to %d bytes", maxPlanBytes)
+	if len(plan) > config.MaxPlanBytes || !utf8.ValidString(plan) {
+		return fmt.Sprintf("must be up to %d bytes", config.MaxPlanBytes)
 	}
 	return ""
 }
@@ -121,7 +123,7 @@ func (s *State) ApplyConsumer(c ConsumerCommand, now int64, unique bool) error {
 	if c.Op == PutConsumer {
 		c = c.Whole(old)
 		made := &Consumer{Domain: c.Domain, ID: c.ID, Name: c.Name, Plan: c.Plan, Labels: c.Labels, Claim: c.Claim, Suspended: c.Suspended}
-		if len(made.Labels) > MaxLabels {
+		if len(made.Labels) > config.MaxLabels {
 			return ErrManyLabels
 		}
 		if owner := s.callers.claimOwner(made); owner != nil {

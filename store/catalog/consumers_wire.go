@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 	"unique"
 
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/wire"
 )
 
@@ -124,11 +125,11 @@ func (c *ConsumerCommand) Check() error {
 		return errUnused
 	}
 	return cmp.Or(
-		checkLength("key", len(c.Domain), 1, MaxKeyBytes), id,
-		checkLength("name", len(c.Name), 0, maxNameBytes),
-		checkLength("plan", len(c.Plan), 0, maxPlanBytes),
-		checkLength("prefix", len(c.Prefix), 0, maxKeyPrefixBytes),
-		checkLength("claim", len(c.Claim), 0, MaxClaimValueBytes),
+		config.CheckLength("key", len(c.Domain), 1, config.MaxKeyBytes), id,
+		config.CheckLength("name", len(c.Name), 0, config.MaxNameBytes),
+		config.CheckLength("plan", len(c.Plan), 0, config.MaxPlanBytes),
+		config.CheckLength("prefix", len(c.Prefix), 0, maxKeyPrefixBytes),
+		config.CheckLength("claim", len(c.Claim), 0, MaxClaimValueBytes),
 		checkLabels(c.Labels, c.Keep&KeepLabels != 0),
 	)
 }
@@ -165,10 +166,10 @@ func (c *ConsumerCommand) Append(b []byte) []byte {
 // ReadConsumerCommand reads what ConsumerCommand.Append wrote.
 func ReadConsumerCommand(of *wire.Reader) ConsumerCommand {
 	r := decoder{of}
-	c := ConsumerCommand{Op: ConsumerOp(r.Byte()), Domain: r.String("domain", 1, MaxKeyBytes), ID: r.String("consumer", 1, MaxConsumerBytes)}
+	c := ConsumerCommand{Op: ConsumerOp(r.Byte()), Domain: r.String("domain", 1, config.MaxKeyBytes), ID: r.String("consumer", 1, MaxConsumerBytes)}
 	switch c.Op {
 	case PutConsumer, putMore:
-		c.Name, c.Plan = r.String("name", 0, maxNameBytes), r.common("plan", 0, maxPlanBytes)
+		c.Name, c.Plan = r.String("name", 0, config.MaxNameBytes), r.common("plan", 0, config.MaxPlanBytes)
 		if c.Op == putMore {
 			c.Op = PutConsumer
 			if c.Labels, c.Claim, c.Suspended, c.Keep = r.more(); !c.hasMore() {
@@ -301,8 +302,8 @@ func (s *State) DecodeConsumers(b []byte, more bool) error {
 	last := &Consumer{}
 	for range d.Uint("number of consumers", 0, math.MaxUint32) {
 		c := &Consumer{
-			Domain: d.String("domain", 1, MaxKeyBytes), ID: d.String("consumer", 1, MaxConsumerBytes),
-			Name: d.String("name", 0, maxNameBytes), Plan: d.common("plan", 0, maxPlanBytes),
+			Domain: d.String("domain", 1, config.MaxKeyBytes), ID: d.String("consumer", 1, MaxConsumerBytes),
+			Name: d.String("name", 0, config.MaxNameBytes), Plan: d.common("plan", 0, config.MaxPlanBytes),
 			Keys: wire.List(d.Reader, "keys", MaxConsumerKeys, func() Key {
 				return Key{d.String("prefix", 1, maxKeyPrefixBytes), d.digest(), int64(d.Uint("created", 0, math.MaxInt64))}
 			}),

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"unicode/utf8"
 
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/wire"
 )
 
@@ -22,7 +23,7 @@ func checkFiles(files []string) error {
 		if !utf8.ValidString(name) {
 			return errors.New("the name of a file is not UTF-8")
 		}
-		if err := checkLength("name of a file", len(name), 1, MaxFileBytes); err != nil {
+		if err := config.CheckLength("name of a file", len(name), 1, MaxFileBytes); err != nil {
 			return err
 		}
 	}

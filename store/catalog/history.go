@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/wire"
 )
 
@@ -139,7 +140,7 @@ func (s *State) DecodeHistories(b []byte, files bool) error {
 	d := decoder{wire.NewReader(b)}
 	previous := ""
 	for range d.Uint("number of histories", 0, math.MaxUint32) {
-		key := d.String("key", 1, MaxKeyBytes)
+		key := d.String("key", 1, config.MaxKeyBytes)
 		e, ok := s.Entry(key)
 		if d.Err() == nil && (!ok || key <= previous) {
 			d.Fail("the history of %q, which is no domain or does not come after %q", key, previous)

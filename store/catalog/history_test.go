@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // saved is a state after some drafts of one domain, by kim.
@@ -13,7 +15,7 @@ func saved(t *testing.T, n int, document func(i int) []byte) *State {
 	t.Helper()
 	s := NewState()
 	for i := 1; i <= n; i++ {
-		c := Put(Draft{Key: "a", Name: "A", Document: document(i)}, i == 1)
+		c := Put(config.Draft{Key: "a", Name: "A", Document: document(i)}, i == 1)
 		c.By = Origin{Name: "kim", Role: "deploy", Address: "192.0.2.1", Note: fmt.Sprint("note ", i)}
 		if i%2 == 1 {
 			c.Files = []string{"openapi.json", fmt.Sprint("gateway", i, ".yaml")}
@@ -95,7 +97,7 @@ func decoded(t *testing.T, s *State) *State {
 func TestHistoryFromBefore(t *testing.T) {
 	s := NewState()
 	for _, now := range []int64{0, 5} {
-		if _, err := s.Apply(Put(Draft{Key: "a", Document: small(int(now))}, false), now); err != nil {
+		if _, err := s.Apply(Put(config.Draft{Key: "a", Document: small(int(now))}, false), now); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -106,7 +108,7 @@ func TestHistoryFromBefore(t *testing.T) {
 	if _, err := s.Apply(Delete("a"), 6); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Apply(Put(Draft{Key: "a", Document: small(9)}, false), 7); err != nil {
+	if _, err := s.Apply(Put(config.Draft{Key: "a", Document: small(9)}, false), 7); err != nil {
 		t.Fatal(err)
 	}
 	if e, _ := s.Entry("a"); len(e.History) != 1 || e.History[0].Number != 1 {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/wire"
 )
 
@@ -78,7 +79,7 @@ func (s *State) taken(old *Consumer, domain string, in *ConsumerImport, now int6
 	put := in.putOf(domain)
 	put = put.Whole(old)
 	made := &Consumer{Domain: domain, ID: in.ID, Name: put.Name, Plan: put.Plan, Labels: put.Labels, Claim: put.Claim, Suspended: put.Suspended}
-	if len(made.Labels) > MaxLabels {
+	if len(made.Labels) > config.MaxLabels {
 		return nil, ErrManyLabels
 	}
 	if in.Suspension != SuspensionKept {
@@ -199,7 +200,7 @@ func (in *ConsumerImport) resolve(old *Consumer) {
 		}
 	}
 	SortLabels(in.Labels)
-	if len(in.Labels) > MaxLabels { // more changes than a command can hold, so it gets the result instead
+	if len(in.Labels) > config.MaxLabels { // more changes than a command can hold, so it gets the result instead
 		in.Labels, in.Keep = changedLabels(old.Labels, in.Labels), in.Keep&^KeepLabels
 	}
 }
@@ -282,7 +283,7 @@ const maxConsumerImports = 6 << 20
 
 func (d *decoder) consumerImports() []ConsumerImport {
 	list := wire.List(d.Reader, "consumers", maxConsumerImports, func() ConsumerImport {
-		in := ConsumerImport{ID: d.String("consumer", 1, MaxConsumerBytes), Name: d.String("name", 0, maxNameBytes), Plan: d.common("plan", 0, maxPlanBytes)}
+		in := ConsumerImport{ID: d.String("consumer", 1, MaxConsumerBytes), Name: d.String("name", 0, config.MaxNameBytes), Plan: d.common("plan", 0, config.MaxPlanBytes)}
 		claim, suspended := "", false
 		if in.Labels, claim, suspended, in.Keep = d.more(); claim != "" {
 			d.Fail("a change of many consumers with a claim")

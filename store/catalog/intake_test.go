@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/tollgate/tollgate/store/config"
 )
 
 func genConsumerImports(t *rapid.T) []ConsumerImport {
@@ -42,7 +44,7 @@ func TestTakeInAgainstSingleCommands(t *testing.T) {
 		state, slow, planned := NewState(), NewState(), NewState()
 		for _, s := range []*State{state, slow, planned} {
 			for _, key := range []string{"shop", "other"} {
-				if _, err := s.Apply(Put(Draft{Key: key, Document: []byte("{}")}, true), 1); err != nil {
+				if _, err := s.Apply(Put(config.Draft{Key: key, Document: []byte("{}")}, true), 1); err != nil {
 					t.Fatal(err)
 				}
 			}

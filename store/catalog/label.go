@@ -5,40 +5,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"unicode"
-	"unicode/utf8"
 
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/wire"
 )
 
 // Label says something about a consumer, such as organisation=acme-inc.
 type Label struct{ Name, Value string }
-
-// Bounds of labels.
-const (
-	// MaxLabels bounds the labels of a consumer.
-	MaxLabels          = 16
-	maxLabelNameBytes  = 64
-	maxLabelValueBytes = 256
-)
-
-// LabelFault says what is wrong with the name of a label; empty: nothing. Names are parts of
-// headers, which know no upper case.
-func LabelFault(name string) string {
-	if len(name) < 1 || len(name) > maxLabelNameBytes || strings.ContainsFunc(name, func(r rune) bool { return r != '-' && (r < '0' || r > '9') && (r < 'a' || r > 'z') }) {
-		return fmt.Sprintf("a label has a name of 1 to %d of a-z 0-9 -", maxLabelNameBytes)
-	}
-	return ""
-}
-
-// LabelValueFault says what is wrong with the value of a label; empty: nothing. Headers contain
-// it.
-func LabelValueFault(value string) string {
-	if len(value) < 1 || len(value) > maxLabelValueBytes || !utf8.ValidString(value) || strings.TrimSpace(value) != value || strings.ContainsFunc(value, unicode.IsControl) {
-		return fmt.Sprintf("the value of a label is a text of 1 to %d bytes, without spaces around it and control characters", maxLabelValueBytes)
-	}
-	return ""
-}
 
 // Label is the value of a label; empty if the consumer does not have it.
 func (c *Consumer) Label(name string) string {
@@ -52,13 +25,13 @@ func (c *Consumer) Label(name string) string {
 
 // checkLabels checks labels that rise. removes: one without a value takes a label away.
 func checkLabels(list []Label, removes bool) error {
-	if len(list) > MaxLabels {
-		return fmt.Errorf("%d labels, at most %d are allowed", len(list), MaxLabels)
+	if len(list) > config.MaxLabels {
+		return fmt.Errorf("%d labels, at most %d are allowed", len(list), config.MaxLabels)
 	}
 	for i, l := range list {
-		fault := LabelFault(l.Name)
+		fault := config.LabelFault(l.Name)
 		if fault == "" && !(removes && l.Value == "") {
-			fault = LabelValueFault(l.Value)
+			fault = config.LabelValueFault(l.Value)
 		}
 		if fault != "" {
 			return errors.New(fault)
@@ -104,7 +77,7 @@ func appendLabels(b []byte, list []Label) []byte {
 }
 
 func (d *decoder) labels() []Label {
-	return wire.List(d.Reader, "labels", MaxLabels, func() Label {
-		return Label{d.common("label", 1, maxLabelNameBytes), d.String("label's value", 0, maxLabelValueBytes)}
+	return wire.List(d.Reader, "labels", config.MaxLabels, func() Label {
+		return Label{d.common("label", 1, config.MaxLabelNameBytes), d.String("label's value", 0, config.MaxLabelValueBytes)}
 	})
 }

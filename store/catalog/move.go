@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/wire"
 )
@@ -99,7 +100,7 @@ func appendFormer(b []byte, c *Consumer) []byte {
 }
 
 func (d *decoder) former(c *Consumer) {
-	if c.Former = d.common("former domain", 0, MaxKeyBytes); c.Former != "" {
+	if c.Former = d.common("former domain", 0, config.MaxKeyBytes); c.Former != "" {
 		c.Moving = d.Uint("moving", 0, 1) == 1
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"crypto/sha256"
 	"errors"
 	"testing"
+
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // TestMove: the consumers of an API become those of a product, with keys and plans. A move that cannot be
@@ -12,7 +14,7 @@ import (
 func TestMove(t *testing.T) {
 	s := NewState()
 	apply := func(c Command) (Result, error) { return s.Apply(c, 1) }
-	for _, d := range []Draft{{Key: "shop"}, {Key: "other"}, {Key: "p", Offer: &Offer{APIs: []string{"shop"}}}, {Key: "draft", Offer: &Offer{APIs: []string{"shop"}}}} {
+	for _, d := range []config.Draft{{Key: "shop"}, {Key: "other"}, {Key: "p", Offer: &config.Offer{APIs: []string{"shop"}}}, {Key: "draft", Offer: &config.Offer{APIs: []string{"shop"}}}} {
 		d.Document = []byte("{}")
 		if _, err := apply(Put(d, d.Key != "draft")); err != nil {
 			t.Fatal(err)

@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"errors"
 	"testing"
+
+	"github.com/tollgate/tollgate/store/config"
 )
 
 func TestPutThatMustBeNew(t *testing.T) {
 	s := NewState()
 	put := func(key string) error {
-		c := Put(Draft{Key: key, Name: key, Document: []byte("{}")}, false)
+		c := Put(config.Draft{Key: key, Name: key, Document: []byte("{}")}, false)
 		c.MustBeNew = true
 		decoded, err := DecodeCommand(c.Append(nil))
 		if err != nil || !decoded.MustBeNew {

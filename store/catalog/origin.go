@@ -5,6 +5,7 @@ import (
 	"errors"
 	"unicode/utf8"
 
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/wire"
 )
 
@@ -35,10 +36,10 @@ func (o *Origin) Check() error {
 		note = errors.New("the note is not UTF-8")
 	}
 	return cmp.Or(note,
-		checkLength("name", len(o.Name), 0, maxOriginBytes),
-		checkLength("role", len(o.Role), 0, maxOriginBytes),
-		checkLength("address", len(o.Address), 0, maxOriginBytes),
-		checkLength("note", len(o.Note), 0, maxNoteBytes))
+		config.CheckLength("name", len(o.Name), 0, maxOriginBytes),
+		config.CheckLength("role", len(o.Role), 0, maxOriginBytes),
+		config.CheckLength("address", len(o.Address), 0, maxOriginBytes),
+		config.CheckLength("note", len(o.Note), 0, maxNoteBytes))
 }
 
 // Append appends the origin's encoding:

@@ -5,6 +5,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/wire"
 )
 
@@ -22,7 +23,7 @@ const packWindow = 1 << 20
 // Pack compresses the draft of OpPut, where that makes it smaller.
 func (c *Command) Pack() {
 	d := &c.Draft
-	if d.Size != 0 || len(d.Document) < minPacked || len(d.Document) > MaxDocumentBytes {
+	if d.Size != 0 || len(d.Document) < minPacked || len(d.Document) > config.MaxDocumentBytes {
 		return
 	}
 	// An encoder of its own: they are large, and documents are rare.
@@ -46,7 +47,7 @@ func unpack(b []byte, size int) ([]byte, error) {
 		return b, nil
 	}
 	dec, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
-		zstd.WithDecoderMaxMemory(MaxDocumentBytes), zstd.WithDecoderMaxWindow(packWindow))
+		zstd.WithDecoderMaxMemory(config.MaxDocumentBytes), zstd.WithDecoderMaxWindow(packWindow))
 	if err != nil {
 		return nil, err
 	}

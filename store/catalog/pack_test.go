@@ -6,6 +6,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // noise is bytes that cannot be compressed.
@@ -25,10 +27,10 @@ func TestPack(t *testing.T) {
 	}{
 		"small":       {[]byte("{}"), false},
 		"text":        {[]byte(strings.Repeat(`{"path":"/things"},`, 1000)), true},
-		"the largest": {bytes.Repeat([]byte("x"), MaxDocumentBytes), true},
+		"the largest": {bytes.Repeat([]byte("x"), config.MaxDocumentBytes), true},
 		"noise":       {noise(100_000), false},
 	} {
-		put := Put(Draft{Key: "a", Document: c.doc}, true)
+		put := Put(config.Draft{Key: "a", Document: c.doc}, true)
 		put.Pack()
 		if err := put.Check(); err != nil {
 			t.Errorf("%s: %v", name, err)
@@ -64,7 +66,7 @@ func TestPack(t *testing.T) {
 // TestDamagedDocument: what cannot be decompressed, or is more or less than it
 // says, is an error, and costs no memory beyond the bound.
 func TestDamagedDocument(t *testing.T) {
-	put := Put(Draft{Key: "a", Document: bytes.Repeat([]byte("x"), 100_000)}, false)
+	put := Put(config.Draft{Key: "a", Document: bytes.Repeat([]byte("x"), 100_000)}, false)
 	put.Pack()
 	good := put.Draft.Document
 	for name, r := range map[string]Revision{

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -31,23 +32,23 @@ func (s *State) offer(e *Entry) {
 	case e.Deployed.Offer != nil:
 		s.callers.offer(e.Key, e.Deployed.Offer)
 	case e.Draft.Offer != nil:
-		s.callers.offer(e.Key, &Offer{})
+		s.callers.offer(e.Key, &config.Offer{})
 	}
 }
 
 // Deployable returns an error if a draft cannot go live now.
-func (s *State) Deployable(d *Draft) error {
+func (s *State) Deployable(d *config.Draft) error {
 	return s.deployable(d.Key, d.PublicURLs, d.Limits, d.Offer)
 }
 
 // deployable returns an error if a revision cannot go live beside the others. It accepts all revisions that were
 // saved before rules 4.
-func (s *State) deployable(key string, urls []string, limits []quota.Limit, offer *Offer) error {
+func (s *State) deployable(key string, urls []string, limits []quota.Limit, offer *config.Offer) error {
 	if err := s.free(key, urls); err != nil {
 		return err
 	}
 	own := perRequest(limits)
-	if own <= MaxRequestLimits-MaxQuotaLimits && offer == nil { // no product has more than the rest
+	if own <= MaxRequestLimits-config.MaxQuotaLimits && offer == nil { // no product has more than the rest
 		return nil
 	}
 	err := error(nil)

@@ -1,9 +1,9 @@
 package catalog
 
 import (
-	"errors"
 	"fmt"
 
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/wire"
 )
 
@@ -21,7 +21,7 @@ func (e *URLTakenError) Error() string {
 // have any, so that nothing of older logs is refused.
 func (s *State) free(key string, urls []string) error {
 	for _, u := range urls {
-		if other, taken := s.public.Get(LocationOf(u)); taken && other != key {
+		if other, taken := s.public.Get(config.LocationOf(u)); taken && other != key {
 			return &URLTakenError{u, other}
 		}
 	}
@@ -31,13 +31,13 @@ func (s *State) free(key string, urls []string) error {
 // release frees the public URLs that a domain has live, claim takes them.
 func (s *State) release(e *Entry) {
 	for _, u := range e.Deployed.PublicURLs {
-		s.public.Delete(LocationOf(u))
+		s.public.Delete(config.LocationOf(u))
 	}
 }
 
 func (s *State) claim(e *Entry) {
 	for _, u := range e.Deployed.PublicURLs {
-		s.public.Set(LocationOf(u), e.Key)
+		s.public.Set(config.LocationOf(u), e.Key)
 	}
 	s.offer(e)
 }
@@ -55,32 +55,13 @@ func appendPublicURLs(b []byte, list []string) []byte {
 }
 
 func (d *decoder) publicURLs() []string {
-	list := wire.List(d.Reader, "public URLs", MaxPublicURLs, func() string {
-		return d.String("public URL", 1, maxPublicURLBytes)
+	list := wire.List(d.Reader, "public URLs", config.MaxPublicURLs, func() string {
+		return d.String("public URL", 1, config.MaxPublicURLBytes)
 	})
 	if d.Err() == nil {
-		if err := checkPublicURLs(list); err != nil || len(list) == 0 {
+		if err := config.CheckPublicURLs(list); err != nil || len(list) == 0 {
 			d.Fail("%d public URLs: %v", len(list), err)
 		}
 	}
 	return list
-}
-
-// checkPublicURLs checks bounds, and that no URL stands there twice.
-func checkPublicURLs(list []string) error {
-	if len(list) > MaxPublicURLs {
-		return fmt.Errorf("%d public URLs, at most %d are allowed", len(list), MaxPublicURLs)
-	}
-	seen := map[string]bool{}
-	for _, u := range list {
-		location := LocationOf(u)
-		if location == "" || seen[location] {
-			return errors.New("a public URL is empty, or stands there twice")
-		}
-		seen[location] = true
-		if err := checkLength("public URL", len(u), 1, maxPublicURLBytes); err != nil {
-			return err
-		}
-	}
-	return nil
 }

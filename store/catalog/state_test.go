@@ -4,14 +4,17 @@ import (
 	"bytes"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"maps"
 	"reflect"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/tollgate/tollgate/store/quota"
 	"pgregory.net/rapid"
+
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/quota"
 )
 
 // model is the catalogue as the list of everything that happened.
@@ -21,7 +24,7 @@ type model struct {
 	since map[string]int // key → number of saved revisions when it was deleted last
 }
 
-type modelRevision struct{ draft Draft }
+type modelRevision struct{ draft config.Draft }
 
 func (m *model) draft(key string) int {
 	for i := len(m.saved) - 1; i >= m.since[key]; i-- {
@@ -87,7 +90,7 @@ var errTaken = errors.New("taken")
 func (m *model) taken(key string, urls []string) bool {
 	for other, i := range m.live {
 		for _, u := range m.saved[i].draft.PublicURLs {
-			if other != key && slices.ContainsFunc(urls, func(v string) bool { return LocationOf(u) == LocationOf(v) }) {
+			if other != key && slices.ContainsFunc(urls, func(v string) bool { return config.LocationOf(u) == config.LocationOf(v) }) {
 				return true
 			}
 		}
@@ -125,7 +128,7 @@ func TestStateAgainstModel(t *testing.T) {
 			got, err := s.Apply(c, 0)
 			want, wantErr := m.apply(c)
 			if taken := new(URLTakenError); errors.As(err, &taken) {
-				if live, ok := s.Entry(taken.Key); !ok || !slices.ContainsFunc(live.Deployed.PublicURLs, func(u string) bool { return LocationOf(u) == LocationOf(taken.URL) }) {
+				if live, ok := s.Entry(taken.Key); !ok || !slices.ContainsFunc(live.Deployed.PublicURLs, func(u string) bool { return config.LocationOf(u) == config.LocationOf(taken.URL) }) {
 					t.Fatalf("%v: that domain has not the URL", err)
 				}
 				err = errTaken
@@ -199,7 +202,7 @@ func TestStateSameCommandsSameBytes(t *testing.T) {
 
 func TestStateSerialIsNeverReused(t *testing.T) {
 	s := NewState()
-	put := Put(Draft{Key: "a", Document: []byte("x")}, true)
+	put := Put(config.Draft{Key: "a", Document: []byte("x")}, true)
 	apply := func(c Command) Result {
 		t.Helper()
 		r, err := s.Apply(c, 0)
@@ -230,10 +233,10 @@ func TestStateSerialIsNeverReused(t *testing.T) {
 func TestStateBytes(t *testing.T) {
 	s := NewState()
 	for _, c := range []Command{
-		Put(Draft{Key: "b", Name: "B", Endpoints: 2, Document: []byte("{}"), Limits: []quota.Limit{{Max: 1, ResetSeconds: 2}}}, true),
-		Put(Draft{Key: "b", Document: []byte("x")}, false),
-		Put(Draft{Key: "a", Document: []byte("y")}, false),
-		Put(Draft{Key: "c", Document: []byte("z")}, true),
+		Put(config.Draft{Key: "b", Name: "B", Endpoints: 2, Document: []byte("{}"), Limits: []quota.Limit{{Max: 1, ResetSeconds: 2}}}, true),
+		Put(config.Draft{Key: "b", Document: []byte("x")}, false),
+		Put(config.Draft{Key: "a", Document: []byte("y")}, false),
+		Put(config.Draft{Key: "c", Document: []byte("z")}, true),
 	} {
 		if _, err := s.Apply(c, 0); err != nil {
 			t.Fatal(err)
@@ -320,4 +323,87 @@ func FuzzDecodeState(f *testing.F) {
 			t.Fatalf("after deploying all: %v", err)
 		}
 	})
+}
+
+// limitsOf makes n conditions of an endpoint.
+func limitsOf(endpoint string, n int) (list []quota.Limit) {
+	for i := range n {
+		list = append(list, quota.Limit{Endpoint: endpoint, Max: 1, ResetSeconds: uint32(i + 1)})
+	}
+	return list
+}
+
+// TestRequestLimits: no deploy, of a product or of an API, and no roll back makes a call count on
+// more than 64 conditions. Other endpoints and other APIs do not matter.
+func TestRequestLimits(t *testing.T) {
+	s := NewState()
+	deploy := func(c Command, want string) {
+		t.Helper()
+		_, err := s.Apply(c, 1)
+		var rejected *LimitsError
+		got := ""
+		if errors.As(err, &rejected) {
+			got = fmt.Sprintf("%s %d, %s %d", rejected.API, rejected.APILimits, rejected.Product, rejected.ProductLimits)
+		} else if err != nil {
+			t.Fatal(err)
+		}
+		if got != want {
+			t.Errorf("%q, want %q", got, want)
+		}
+	}
+	put := func(key string, offer *config.Offer, lists ...[]quota.Limit) Command {
+		return Put(config.Draft{Key: key, Document: []byte("{}"), Offer: offer, Limits: slices.Concat(lists...)}, true)
+	}
+	full := [][]quota.Limit{limitsOf("", 20), limitsOf("GET /a", 32), limitsOf("GET /b", 32)}
+	deploy(put("shop", nil, full...), "")
+	deploy(put("other", nil, limitsOf("", 32), limitsOf("GET /a", 32)), "")
+	deploy(put("partners", &config.Offer{APIs: []string{"sh*"}}, limitsOf("", 13)), "shop 52, partners 13")
+	deploy(put("partners", &config.Offer{APIs: []string{"sh*"}}, limitsOf("", 12)), "")
+	deploy(put("shop", nil, append(full, limitsOf("GET /c", 32))...), "")
+	deploy(put("shop", nil, limitsOf("", 21), full[1]), "shop 53, partners 12")
+	deploy(put("shoes", nil, limitsOf("", 32), limitsOf("GET /x", 21)), "shoes 53, partners 12")
+	deploy(put("partners", &config.Offer{APIs: []string{"other"}}), "")
+	deploy(put("shop", nil, limitsOf("", 21), full[1]), "")
+	deploy(RollBack("partners", 1), "shop 53, partners 12")
+}
+
+// TestPublicURLsAreTaken: the state decides which domain has a public URL, also when a
+// domain goes back to an older revision.
+func TestPublicURLsAreTaken(t *testing.T) {
+	t.Parallel()
+	s := NewState()
+	put := func(key string, urls ...string) Command {
+		return Put(config.Draft{Key: key, Document: []byte("{}"), PublicURLs: urls}, true)
+	}
+	apply := func(c Command, by string) {
+		t.Helper()
+		_, err := s.Apply(c, 1)
+		var taken *URLTakenError
+		if by == "" && err != nil || by != "" && (!errors.As(err, &taken) || taken.Key != by) {
+			t.Fatalf("%+v: %v, want a refusal that names %q", c, err, by)
+		}
+		if s = decoded(t, s); s == nil { // a restart changes nothing
+			t.Fatal("no state")
+		}
+	}
+	const u, v = "https://a.example/v1", "https://a.example/v2"
+	apply(put("a", u), "")
+	apply(put("b", "http://a.example/v1"), "a")
+	if _, ok := s.Entry("b"); ok {
+		t.Fatal("a refused domain was saved")
+	}
+	apply(put("b", v), "")
+	apply(put("a", v), "b")
+	apply(put("a"), "") // revision 2 of a frees u
+	apply(put("b", u), "")
+	apply(RollBack("a", 1), "b")
+	apply(RollBack("b", 1), "")
+	apply(RollBack("a", 1), "")
+	apply(Deploy("b"), "a")
+	apply(Delete("a"), "")
+	apply(Deploy("b"), "")
+	restored := NewState()
+	restored.Replace(s)
+	s = restored
+	apply(put("c", u), "b")
 }

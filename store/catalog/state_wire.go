@@ -6,6 +6,7 @@ import (
 	"io"
 	"math"
 
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/wire"
 )
 
@@ -112,9 +113,9 @@ func DecodeState(b []byte) (*State, error) {
 // entry reads a domain of a state that has used the serials up to serial.
 func (d *decoder) entry(serial uint64) Entry {
 	e := Entry{
-		Key:       d.String("key", 1, MaxKeyBytes),
-		Name:      d.String("name", 0, maxNameBytes),
-		Endpoints: int(d.Uint("endpoints", 0, MaxEndpoints)),
+		Key:       d.String("key", 1, config.MaxKeyBytes),
+		Name:      d.String("name", 0, config.MaxNameBytes),
+		Endpoints: int(d.Uint("endpoints", 0, config.MaxEndpoints)),
 		Draft:     d.revision(serial, math.MaxUint64),
 	}
 	switch deployed := d.Byte(); deployed {

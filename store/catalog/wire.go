@@ -1,11 +1,9 @@
 package catalog
 
 import (
-	"cmp"
 	"errors"
-	"fmt"
-	"slices"
 
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/wire"
 )
@@ -39,13 +37,9 @@ import (
 //
 // Every value has one encoding, so that equal states have equal bytes.
 
-const (
-	maxNameBytes     = 4 * MaxNameRunes
-	maxEndpointBytes = len("OPTIONS ") + MaxPatternBytes
-	maxByBytes       = 128
-)
+const maxByBytes = 128
 
-func appendLimits(b []byte, list []quota.Limit, singleUse uint32, public []string, offer *Offer) []byte {
+func appendLimits(b []byte, list []quota.Limit, singleUse uint32, public []string, offer *config.Offer) []byte {
 	n := uint64(len(list))
 	if len(public) > 0 {
 		n |= flagPublicURLs
@@ -134,16 +128,16 @@ type decoder struct{ *wire.Reader }
 // document copies: what was decoded must not pin, or change with, the buffer.
 func (d *decoder) document() (doc []byte, size int) {
 	if d.Next(0) {
-		size = int(d.Uint("document size", 1, MaxDocumentBytes))
+		size = int(d.Uint("document size", 1, config.MaxDocumentBytes))
 	}
-	return append([]byte(nil), d.Bytes("document", 1, MaxDocumentBytes)...), size
+	return append([]byte(nil), d.Bytes("document", 1, config.MaxDocumentBytes)...), size
 }
 
-func (d *decoder) limits() (_ []quota.Limit, singleUse uint32, public []string, offer *Offer) {
-	n := d.Uint("number of conditions", 0, flagOffer|flagPublicURLs|flagSingleUse|MaxLimits)
+func (d *decoder) limits() (_ []quota.Limit, singleUse uint32, public []string, offer *config.Offer) {
+	n := d.Uint("number of conditions", 0, flagOffer|flagPublicURLs|flagSingleUse|config.MaxLimits)
 	if n&flagSingleUse != 0 {
 		n &^= flagSingleUse
-		singleUse = uint32(d.Uint("single use", 1, maxClockSkew))
+		singleUse = uint32(d.Uint("single use", 1, config.MaxClockSkew))
 	}
 	if n&flagPublicURLs != 0 {
 		n &^= flagPublicURLs
@@ -153,8 +147,8 @@ func (d *decoder) limits() (_ []quota.Limit, singleUse uint32, public []string, 
 		n &^= flagOffer
 		offer = d.offer()
 	}
-	if n > MaxLimits {
-		d.Fail("%d conditions, at most %d are allowed", n, MaxLimits)
+	if n > config.MaxLimits {
+		d.Fail("%d conditions, at most %d are allowed", n, config.MaxLimits)
 	}
 	if n == 0 || d.Err() != nil {
 		return nil, singleUse, public, offer
@@ -164,7 +158,7 @@ func (d *decoder) limits() (_ []quota.Limit, singleUse uint32, public []string, 
 		list[i] = d.limit()
 	}
 	if d.Err() == nil {
-		if err := checkLimits(list); err != nil {
+		if err := config.CheckLimits(list); err != nil {
 			d.Fail("%v", err)
 		}
 	}
@@ -172,16 +166,16 @@ func (d *decoder) limits() (_ []quota.Limit, singleUse uint32, public []string, 
 }
 
 func (d *decoder) limit() quota.Limit {
-	c := quota.Limit{Endpoint: d.String("endpoint", 0, maxEndpointBytes)}
+	c := quota.Limit{Endpoint: d.String("endpoint", 0, config.MaxEndpointBytes)}
 	if !d.Next(0) {
-		c.Max = d.Uint("maxUsageQuota", 1, MaxQuota)
-		c.ResetSeconds = uint32(d.Uint("resetTimeSeconds", 1, MaxResetSeconds))
+		c.Max = d.Uint("maxUsageQuota", 1, config.MaxQuota)
+		c.ResetSeconds = uint32(d.Uint("resetTimeSeconds", 1, config.MaxResetSeconds))
 		return c
 	}
-	c.Max = d.Uint("maxUsageQuota", 1, MaxQuota)
-	c.ResetSeconds = uint32(d.Uint("resetTimeSeconds", 0, MaxResetSeconds))
+	c.Max = d.Uint("maxUsageQuota", 1, config.MaxQuota)
+	c.ResetSeconds = uint32(d.Uint("resetTimeSeconds", 0, config.MaxResetSeconds))
 	c.Period.Unit = quota.Unit(d.Uint("unit", 0, uint64(quota.Month)))
-	c.Period.Zone = d.String("zone", 0, maxZoneBytes)
+	c.Period.Zone = d.String("zone", 0, config.MaxZoneBytes)
 	c.By = quota.By(d.String("by", 0, maxByBytes))
 	flags := d.Uint("flags", 0, flagShadow|flagAfterAuth|flagFixed|flagInFlight|flagMeter|flagRegions)
 	c.Shadow, c.AfterAuth, c.Fixed, c.InFlight = flags&flagShadow != 0, flags&flagAfterAuth != 0, flags&flagFixed != 0, flags&flagInFlight != 0
@@ -192,15 +186,15 @@ func (d *decoder) limit() quota.Limit {
 		c.Max = quota.MeterMax
 	}
 	c.Plans = wire.List(d.Reader, "plans", quota.MaxPlans, func() quota.Plan {
-		return quota.Plan{Name: d.String("plan", 1, maxPlanBytes), Max: d.Uint("plan's maximum", 1, MaxQuota)}
+		return quota.Plan{Name: d.String("plan", 1, config.MaxPlanBytes), Max: d.Uint("plan's maximum", 1, config.MaxQuota)}
 	})
-	c.PlanClaim = d.String("planClaim", 0, maxClaimBytes)
+	c.PlanClaim = d.String("planClaim", 0, config.MaxClaimBytes)
 	c.MaxCallers = uint32(d.Uint("maxCallers", 0, quota.MaxMaxCallers))
 	if alerts := d.String("alerts", 0, quota.MaxAlerts); alerts != "" {
 		c.Alerts = []uint8(alerts)
 	}
 	if c.InFlight {
-		c.Wait, c.Uncounted = uint32(d.Uint("waitMillis", 0, MaxWaitMillis)), d.Uint("uncounted", 0, 1) == 1
+		c.Wait, c.Uncounted = uint32(d.Uint("waitMillis", 0, config.MaxWaitMillis)), d.Uint("uncounted", 0, 1) == 1
 	}
 	if flags&flagRegions != 0 {
 		d.regions(&c)
@@ -211,92 +205,51 @@ func (d *decoder) limit() quota.Limit {
 	return c
 }
 
-// checkLimits checks bounds, and that no two conditions would share a
-// counter.
-func checkLimits(list []quota.Limit) error {
-	if len(list) > MaxLimits {
-		return fmt.Errorf("%d conditions, at most %d are allowed", len(list), MaxLimits)
-	}
-	seen := make(map[quota.LimitName]bool, len(list))
-	for i := range list {
-		c := &list[i]
-		name := c.Name()
-		if err := checkLimit(c); err != nil {
-			return err
-		}
-		if seen[name] {
-			return fmt.Errorf("two conditions of %q have the resetTimeSeconds %d, the period %v, by %q, shadow %v and inFlight %v", c.Endpoint, c.ResetSeconds, c.Period, c.By, c.Shadow, c.InFlight)
-		}
-		seen[name] = true
-	}
-	return nil
-}
-
-func checkLimit(c *quota.Limit) error {
-	switch {
-	case len(c.Endpoint) > maxEndpointBytes:
-		return fmt.Errorf("an endpoint of %d bytes, at most %d are allowed", len(c.Endpoint), maxEndpointBytes)
-	case c.Meter && (c.Max != quota.MeterMax || !c.IsRecorded() || c.Shadow || len(c.Plans) > 0 || len(c.Alerts) > 0):
-		return errors.New("a meter with a maximum, a short window, plans or alerts")
-	case !c.Meter && (c.Max < 1 || c.Max > MaxQuota):
-		return fmt.Errorf("maxUsageQuota is %d, must be 1 to %d", c.Max, uint64(MaxQuota))
-	case c.InFlight && (c.Most() > MaxInFlight || c.Wait > MaxWaitMillis):
-		return fmt.Errorf("%d calls in flight, which wait %d ms: at most %d and %d are allowed", c.Most(), c.Wait, MaxInFlight, MaxWaitMillis)
-	case c.InFlight && (c.ResetSeconds != 0 || c.Period != quota.Period{} || c.Fixed || !c.AfterAuth || len(c.Alerts) > 0):
-		return errors.New("calls in flight with a window, alerts or a place before authentication")
-	case !c.InFlight && (c.Wait != 0 || c.Uncounted):
-		return errors.New("a quota whose calls wait for places")
-	case !c.InFlight && c.Period.Unit == quota.NoUnit && (c.ResetSeconds < 1 || c.ResetSeconds > MaxResetSeconds || c.Period.Zone != ""):
-		return fmt.Errorf("resetTimeSeconds is %d, must be 1 to %d", c.ResetSeconds, MaxResetSeconds)
-	case c.Period.Unit != quota.NoUnit && (c.ResetSeconds != 0 || c.Period.Zone == ""):
-		return fmt.Errorf("a period of the zone %q, with resetTimeSeconds %d", c.Period.Zone, c.ResetSeconds)
-	case c.Fixed && c.ResetSeconds == 0:
-		return errors.New("a fixed window without a length")
-	case (c.By == quota.ByAll) != (c.MaxCallers == 0):
-		return fmt.Errorf("by %q with maxCallers %d", c.By, c.MaxCallers)
-	case c.By == quota.ByAll && (len(c.Plans) > 0 || c.PlanClaim != ""):
-		return fmt.Errorf("%d plans of no callers", len(c.Plans))
-	}
-	byName := func(a, b quota.Plan) int { return cmp.Compare(a.Name, b.Name) }
-	if !slices.IsSortedFunc(c.Plans, byName) || len(slices.CompactFunc(slices.Clone(c.Plans), func(a, b quota.Plan) bool { return a.Name == b.Name })) != len(c.Plans) {
-		return errors.New("plans are not in the order of their names")
-	}
-	for i, percent := range c.Alerts {
-		if percent < 1 || percent > 100 || i > 0 && percent <= c.Alerts[i-1] {
-			return fmt.Errorf("alerts %v: must be 1 to 100 and rise", c.Alerts)
-		}
-	}
-	return checkRegions(c)
-}
-
-// isPlain reports whether conditions are such as there were by rules 1 and 2.
-func isPlain(list []quota.Limit) bool {
-	return !slices.ContainsFunc(list, func(c quota.Limit) bool { return !c.IsPlain() })
-}
-
-func checkLength(what string, n, least, most int) error {
-	if n < least || n > most {
-		return fmt.Errorf("%s has %d bytes, must have %d to %d", what, n, least, most)
-	}
-	return nil
-}
-
 var errUnused = errors.New("a field is set that this command does not have")
 
-// check tells whether the draft is within the bounds of its encoding.
-func (d *Draft) check() error {
-	endpoints := error(nil)
-	if d.Endpoints < 0 || d.Endpoints > MaxEndpoints {
-		endpoints = fmt.Errorf("%d endpoints, must be 0 to %d", d.Endpoints, MaxEndpoints)
+// appendRegions appends what flagRegions announces, if anything.
+func appendRegions(b []byte, c *quota.Limit) []byte {
+	if len(c.Regions) == 0 {
+		return b
 	}
-	return cmp.Or(
-		checkLength("key", len(d.Key), 1, MaxKeyBytes),
-		checkLength("name", len(d.Name), 0, maxNameBytes),
-		endpoints,
-		checkLength("document", len(d.Document), 1, MaxDocumentBytes),
-		checkLength("document before it was compressed", d.Size, 0, MaxDocumentBytes),
-		checkLimits(d.Limits),
-		checkPublicURLs(d.PublicURLs),
-		d.Offer.check(),
-	)
+	b = wire.AppendUints(b, uint64(len(c.Regions)))
+	for _, r := range c.Regions {
+		b = wire.AppendUints(wire.AppendString(b, r.Name), uint64(r.Weight))
+	}
+	reject := uint64(0)
+	if c.RejectAtEnd {
+		reject = 1
+	}
+	return wire.AppendUints(b, reject)
+}
+
+func (d *decoder) regions(c *quota.Limit) {
+	c.Regions = wire.List(d.Reader, "regions", quota.MaxRegions, func() quota.RegionShare {
+		return quota.RegionShare{Name: d.String("region", 1, config.MaxRegionBytes), Weight: uint32(d.Uint("region's weight", 1, quota.MaxWeight))}
+	})
+	if d.Err() == nil && len(c.Regions) == 0 {
+		d.Fail("a list of no regions")
+	}
+	c.RejectAtEnd = d.Uint("refuse at the end", 0, 1) == 1
+}
+
+// appendOffer appends the encoding of f. For an API, f is nil, and nothing is appended.
+func appendOffer(b []byte, f *config.Offer) []byte {
+	if f == nil {
+		return b
+	}
+	b = wire.AppendUints(b, uint64(len(f.APIs)))
+	for _, api := range f.APIs {
+		b = wire.AppendString(b, api)
+	}
+	return wire.AppendString(wire.AppendString(b, f.Issuer), f.Claim)
+}
+
+func (d *decoder) offer() *config.Offer {
+	f := &config.Offer{APIs: wire.List(d.Reader, "APIs", config.MaxProductAPIs, func() string { return d.String("API", 1, config.MaxKeyBytes) })}
+	f.Issuer, f.Claim = d.String("issuer", 0, config.MaxIssuerBytes), d.String("claim", 0, config.MaxClaimBytes)
+	if err := f.Check(); err != nil && d.Err() == nil {
+		d.Fail("%v", err)
+	}
+	return f
 }

@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"testing"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // FuzzMerge: whatever the files hold, the result is JSON, or each problem has its place.
@@ -27,6 +27,6 @@ func FuzzMerge(f *testing.F) {
 		if !json.Valid(d.Text) {
 			t.Fatalf("no JSON: %s", d.Text)
 		}
-		d.Locate([]catalog.Problem{{Path: "$.paths['/a'].get"}, {Path: "$.servers[0]"}})
+		d.Locate([]config.Problem{{Path: "$.paths['/a'].get"}, {Path: "$.servers[0]"}})
 	})
 }

@@ -6,8 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/source"
 	"github.com/tollgate/tollgate/store/config/spelling"
+	"github.com/tollgate/tollgate/store/config/toast"
 )
 
 // all stands for all paths, or for all operations of a path.
@@ -16,8 +18,8 @@ const all = "*"
 // What a file beside the document may have: at the top and in an operation. Security needs the
 // definitions of its schemes. Swagger 2.0 has host, basePath and schemes in place of servers.
 var (
-	topFields       = []string{catalog.Extension, "servers", "security", "paths", "add", "components", "securityDefinitions", "host", "basePath", "schemes"}
-	operationFields = []string{catalog.Extension, "servers", "security"}
+	topFields       = []string{source.Extension, "servers", "security", "paths", "add", "components", "securityDefinitions", "host", "basePath", "schemes"}
+	operationFields = []string{source.Extension, "servers", "security"}
 	methods         = []string{"get", "post", "put", "delete", "head", "patch", "options"}
 )
 
@@ -25,7 +27,7 @@ var (
 type adding struct {
 	to       *node  // the document
 	document string // its name
-	from     *source
+	from     *sourceFile
 	problems Problems
 	failed   map[*node]bool // the values of the file that problems are about
 	// removals are the nulls of the file. One may stand for many endpoints, and must remove
@@ -70,14 +72,14 @@ func (a *adding) insert(into, m *node) {
 // exceeded reports whether the document has outgrown its limits. One entry of a file can apply to every endpoint, and
 // an overlay can double the document with each action, so this is checked as the document grows.
 func (a *adding) exceeded() bool {
-	a.tooLarge = a.tooLarge || a.to.size() > catalog.MaxDocumentBytes || a.added > maxAdded
+	a.tooLarge = a.tooLarge || a.to.size() > config.MaxDocumentBytes || a.added > maxAdded
 	return a.tooLarge
 }
 
 // failTooLarge replaces all problems by the one that has stopped the work.
 func (a *adding) failTooLarge(at *node, path string) {
-	message := fmt.Sprintf("makes %s too large: a document can have at most %d MiB, and one file can add at most %d values to it", a.document, catalog.MaxDocumentBytes>>20, maxAdded)
-	a.problems = Problems{{File: a.from.name, Line: a.from.Line(at.at), Problem: catalog.Problem{Path: path, Message: message}}}
+	message := fmt.Sprintf("makes %s too large: a document can have at most %d MiB, and one file can add at most %d values to it", a.document, config.MaxDocumentBytes>>20, maxAdded)
+	a.problems = Problems{{File: a.from.name, Line: a.from.Line(at.at), Problem: config.Problem{Path: path, Message: message}}}
 }
 
 type removal struct {
@@ -88,18 +90,18 @@ type removal struct {
 
 // fail reports a problem of a value once, however many endpoints the value is for.
 func (a *adding) fail(at *node, path []string, format string, args ...any) {
-	a.failAt(at, catalog.Path(path...), fmt.Sprintf(format, args...))
+	a.failAt(at, source.PathOf(path...), fmt.Sprintf(format, args...))
 }
 
 func (a *adding) failAt(at *node, path, message string) {
 	if !a.failed[at] && !a.tooLarge && len(a.problems) < maxProblems {
 		a.failed[at] = true
-		a.problems = append(a.problems, Problem{File: a.from.name, Line: a.from.Line(at.at), Problem: catalog.Problem{Path: path, Message: message}})
+		a.problems = append(a.problems, Problem{File: a.from.name, Line: a.from.Line(at.at), Problem: config.Problem{Path: path, Message: message}})
 	}
 }
 
 // add adds a file of either form to a document.
-func add(to *node, document string, from *source) Problems {
+func add(to *node, document string, from *sourceFile) Problems {
 	a := &adding{to: to, document: cmp.Or(document, "the document"), from: from, failed: map[*node]bool{}, named: map[*node]bool{}, removalOf: map[*node]*removal{}}
 	a.file(root(from))
 	for _, report := range a.absent {
@@ -149,7 +151,7 @@ func (a *adding) gateway(f *node) {
 			a.components(m)
 		case slices.Contains(topFields, canonical(m.key)):
 			a.merge(a.to, m, at)
-		case strings.HasPrefix(m.key, "x-") && spelling.Distance(m.key, catalog.Extension) > 3: // a place for anchors of YAML
+		case strings.HasPrefix(m.key, "x-") && spelling.Distance(m.key, source.Extension) > 3: // a place for anchors of YAML
 		default:
 			a.unknown(m, at, "the file", topFields)
 		}
@@ -181,13 +183,13 @@ func (a *adding) unknown(m *node, path []string, owner string, known []string) {
 	if near := spelling.Nearest(m.key, known); near != "" {
 		hint = fmt.Sprintf("; did you mean %s?", near)
 	} else if m.key == "plugins" || isPlugin(m.key) {
-		hint = fmt.Sprintf("; plugins stand in %s, as in %s: {plugins: {CORS: …}}", catalog.Extension, catalog.Extension)
+		hint = fmt.Sprintf("; plugins stand in %s, as in %s: {plugins: {CORS: …}}", source.Extension, source.Extension)
 	}
 	a.fail(m, path, "is unknown here: %s has only what the gateway adds, which is %s%s", owner, list(known), hint)
 }
 
 func isPlugin(name string) bool {
-	return slices.ContainsFunc(catalog.Descriptions(), func(d catalog.Description) bool { return d.Name == name })
+	return slices.ContainsFunc(toast.Descriptions(), func(d toast.Description) bool { return d.Name == name })
 }
 
 // object reports anything but an object.

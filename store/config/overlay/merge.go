@@ -9,7 +9,8 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/source"
 )
 
 // File is a file with the name that messages have. The name is empty for standard input.
@@ -18,9 +19,9 @@ type File struct {
 	Text []byte
 }
 
-// source is a file that was read.
-type source struct {
-	*catalog.Source
+// sourceFile is a file that was read.
+type sourceFile struct {
+	*source.File
 	name string
 	// opened counts the values of this file that have become nodes.
 	opened int
@@ -52,7 +53,7 @@ func Merge(document File, beside ...File) (*Document, error) {
 	}
 	d.root = root(into)
 	if !d.root.isObject() || d.root.field("openapi") == nil && d.root.field("swagger") == nil {
-		return nil, d.Locate([]catalog.Problem{{Path: "$", Message: "has neither openapi nor swagger, so it is no document: name the document first, and this file with --with"}})
+		return nil, d.Locate([]config.Problem{{Path: "$", Message: "has neither openapi nor swagger, so it is no document: name the document first, and this file with --with"}})
 	}
 	for _, f := range beside {
 		from, err := read(f)
@@ -75,7 +76,7 @@ func Merge(document File, beside ...File) (*Document, error) {
 
 // keepFormat notes that the document came as YAML, in which people get it back.
 func (d *Document) keepFormat() {
-	if ext := d.root.field(catalog.Extension); ext != nil && ext.isObject() && ext.field("format") == nil {
+	if ext := d.root.field(source.Extension); ext != nil && ext.isObject() && ext.field("format") == nil {
 		format := &node{key: "format", name: `"format"`, from: ext.from, at: ext.at, json: `"yaml"`}
 		ext.add(format)
 		ext.list, ext.index = append([]*node{format}, ext.list[:len(ext.list)-1]...), nil // it goes first
@@ -87,18 +88,18 @@ func notDocument(err error) error {
 	var problems Problems
 	if errors.As(err, &problems) {
 		for i := range problems {
-			problems[i].Message = strings.Replace(problems[i].Message, catalog.WantDocument, "a file with plugins in JSON or YAML", 1)
+			problems[i].Message = strings.Replace(problems[i].Message, source.WantDocument, "a file with plugins in JSON or YAML", 1)
 		}
 	}
 	return err
 }
 
-func read(f File) (*source, error) {
-	text, err := catalog.ReadSource(f.Text)
+func read(f File) (*sourceFile, error) {
+	text, err := source.Read(f.Text)
 	if err == nil {
-		return &source{Source: text, name: f.Name}, nil
+		return &sourceFile{File: text, name: f.Name}, nil
 	}
-	var problems catalog.Problems
+	var problems config.Problems
 	if !errors.As(err, &problems) {
 		return nil, fmt.Errorf("%s: %w", f.Name, err)
 	}

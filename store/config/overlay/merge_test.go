@@ -8,7 +8,8 @@ import (
 	"testing"
 	"unicode/utf16"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/toast"
 )
 
 const shop = `{
@@ -211,7 +212,7 @@ func TestLocate(t *testing.T) {
 		"$.paths['/gone'].get":                                                     "shop.json:5",
 		"?note":                                                                    "",
 	} {
-		if got := d.Locate([]catalog.Problem{{Path: path}})[0].Location(); got != want {
+		if got := d.Locate([]config.Problem{{Path: path}})[0].Location(); got != want {
 			t.Errorf("%s: got %s, want %s", path, got, want)
 		}
 	}
@@ -224,7 +225,7 @@ func TestPlain(t *testing.T) {
 	if err != nil || string(d.Text) != text {
 		t.Fatalf("got %q, %v", d.Text, err)
 	}
-	if got := d.Locate([]catalog.Problem{{Path: "$.paths['/a']"}, {Path: "$", Message: "not YAML: line 4: x"}}); got[0].Line != 3 || got[1].Line != 4 {
+	if got := d.Locate([]config.Problem{{Path: "$.paths['/a']"}, {Path: "$", Message: "not YAML: line 4: x"}}); got[0].Line != 3 || got[1].Line != 4 {
 		t.Errorf("got %v", got)
 	}
 }
@@ -238,7 +239,7 @@ func TestLines(t *testing.T) {
 		{"{\r\n\"a\": \"x y\",\r\n \"\\/b\": 1}", "$['/b']", "f:3"},
 		{"{\n\"a\": [", "$.a", "f"}, // broken
 	} {
-		if got := Plain(File{"f", []byte(c.text)}).Locate([]catalog.Problem{{Path: c.path}})[0].Location(); got != c.want {
+		if got := Plain(File{"f", []byte(c.text)}).Locate([]config.Problem{{Path: c.path}})[0].Location(); got != c.want {
 			t.Errorf("%q, %s: got %s, want %s", c.text, c.path, got, c.want)
 		}
 	}
@@ -252,12 +253,12 @@ func TestStored(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	opts := catalog.ParseOptions{New: true}
-	got, err := catalog.Parse(d.Text, opts)
+	opts := toast.ParseOptions{New: true}
+	got, err := toast.Parse(d.Text, opts)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want, err := catalog.Parse([]byte(document+plugins), opts); err != nil || !bytes.Equal(got.JSON, want.JSON) {
+	if want, err := toast.Parse([]byte(document+plugins), opts); err != nil || !bytes.Equal(got.JSON, want.JSON) {
 		t.Errorf("got %s\nwant %s, %v", got.JSON, want.JSON, err)
 	}
 }

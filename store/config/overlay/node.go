@@ -5,7 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/source"
 )
 
 // node is a value of a document, with the place that it came from. What nobody has looked into stays
@@ -13,7 +14,7 @@ import (
 type node struct {
 	key  string // of a member; empty for an item and for the root
 	name string // the key as it is spelled, with quotes
-	from *source
+	from *sourceFile
 	at   int // where the key, or the item, begins in the JSON of from
 
 	json    string // of the value as it was read; its first byte tells the kind
@@ -31,7 +32,7 @@ type node struct {
 }
 
 // root is the value that a whole file is.
-func root(from *source) *node { return &node{from: from, json: from.JSON} }
+func root(from *sourceFile) *node { return &node{from: from, json: from.JSON} }
 
 func (n *node) isObject() bool { return n.json[0] == '{' }
 func (n *node) isArray() bool  { return n.json[0] == '[' }
@@ -82,7 +83,7 @@ func (n *node) open() {
 		return
 	}
 	n.opened = true
-	for p := range catalog.Parts(n.json, n.valueAt) {
+	for p := range source.Parts(n.json, n.valueAt) {
 		n.list = append(n.list, &node{key: p.Key, name: p.Name, from: n.from, at: p.At, json: p.JSON, valueAt: p.ValueAt, parent: n})
 	}
 	n.from.opened += len(n.list)
@@ -153,8 +154,8 @@ func (n *node) exactField(key string) *node {
 }
 
 func canonical(key string) string {
-	if catalog.IsExtension(key) {
-		return catalog.Extension
+	if source.IsExtension(key) {
+		return source.Extension
 	}
 	return key
 }
@@ -288,7 +289,7 @@ func (n *node) value() any {
 // pointer is what a reference such as "#/components/pathItems/a" leads to; nil if it is not there.
 func (n *node) pointer(ref string) *node {
 	pointer, ok := strings.CutPrefix(ref, "#/")
-	if !ok || strings.Count(pointer, "/") > catalog.MaxDepth {
+	if !ok || strings.Count(pointer, "/") > config.MaxDepth {
 		return nil
 	}
 	for name := range strings.SplitSeq(pointer, "/") {

@@ -9,7 +9,8 @@ import (
 
 	"github.com/theory/jsonpath/spec"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/source"
 	"github.com/tollgate/tollgate/store/config/spelling"
 )
 
@@ -37,7 +38,7 @@ type overlaying struct {
 func (o *overlaying) wrong(at *node, name, format string, args ...any) {
 	path := fmt.Sprintf("$.actions[%d]", o.index)
 	if name != "" {
-		path += strings.TrimPrefix(catalog.Path(name), "$")
+		path += strings.TrimPrefix(source.PathOf(name), "$")
 	}
 	o.failAt(at, path, fmt.Sprintf(format, args...))
 }
@@ -114,8 +115,8 @@ func (o *overlaying) action(action *node) {
 	}
 	for _, into := range slices.Backward(found) { // inner values before those around them
 		switch {
-		case into.depth()+height > catalog.MaxDepth+1: // the import checks the exact limit
-			o.wrong(target, "target", "would nest %s too deeply: a document can have at most %d levels", o.document, catalog.MaxDepth)
+		case into.depth()+height > config.MaxDepth+1: // the import checks the exact limit
+			o.wrong(target, "target", "would nest %s too deeply: a document can have at most %d levels", o.document, config.MaxDepth)
 			o.stopped = true
 			return
 		case !remove:

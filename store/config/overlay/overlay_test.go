@@ -3,7 +3,7 @@ package overlay
 import (
 	"testing"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 func TestOverlay(t *testing.T) {
@@ -53,7 +53,7 @@ func TestOverlayLocations(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := d.Locate([]catalog.Problem{{Path: "$.paths['/items'].get['x-toastcloud-apigw'].plugins.HEADER"}})
+	got := d.Locate([]config.Problem{{Path: "$.paths['/items'].get['x-toastcloud-apigw'].plugins.HEADER"}})
 	if location := got[0].Location(); location != "overlay.yaml:6" {
 		t.Errorf("got %s", location)
 	}

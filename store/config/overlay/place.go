@@ -6,12 +6,13 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/source"
 )
 
 // Problem is one at a line of a file. File is empty if the problem is not about a value of a document.
 type Problem struct {
-	catalog.Problem
+	config.Problem
 	File string `json:"file,omitempty"`
 	// Line counts from 1; 0 if it is not known.
 	Line int `json:"line,omitempty"`
@@ -54,7 +55,7 @@ var (
 
 // Locate says for each problem of the document which file and line the value came from. If the
 // document lacks a value, the place is that of the innermost value around it.
-func (d *Document) Locate(problems []catalog.Problem) Problems {
+func (d *Document) Locate(problems []config.Problem) Problems {
 	located := make(Problems, len(problems))
 	for i, p := range problems {
 		located[i] = d.locate(p)
@@ -62,11 +63,11 @@ func (d *Document) Locate(problems []catalog.Problem) Problems {
 	return located
 }
 
-func (d *Document) locate(p catalog.Problem) Problem {
+func (d *Document) locate(p config.Problem) Problem {
 	if d.root == nil {
-		d.root = &node{from: &source{name: d.file.Name}, json: "{}"}
-		if from, _ := catalog.ReadSource(d.file.Text); from != nil {
-			d.root = root(&source{Source: from, name: d.file.Name})
+		d.root = &node{from: &sourceFile{name: d.file.Name}, json: "{}"}
+		if from, _ := source.Read(d.file.Text); from != nil {
+			d.root = root(&sourceFile{File: from, name: d.file.Name})
 		}
 	}
 	rest, isPath := strings.CutPrefix(p.Path, "$")
@@ -78,7 +79,7 @@ func (d *Document) locate(p catalog.Problem) Problem {
 		found.Line, _ = strconv.Atoi(line[1]) // digits
 		return found
 	}
-	if d.root.from.Source == nil {
+	if d.root.from.File == nil {
 		return found
 	}
 	at := d.root

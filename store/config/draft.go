@@ -1,0 +1,218 @@
+package config
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/tollgate/tollgate/store/quota"
+)
+
+// Draft is a checked document on its way into the catalogue.
+type Draft struct {
+	Key  string
+	Name string
+	// Endpoints is their number, for lists.
+	Endpoints int
+	// Document is Document.JSON. The catalogue keeps it: it is read-only.
+	Document []byte
+	// Size is 0, or the bytes of the document if Document is compressed
+	// (Command.Pack).
+	Size int
+	// Limits are Domain.Conditions, in force once the draft is deployed.
+	Limits []quota.Limit
+	// SingleUse is the clockSkew, in seconds, of signatures that are good once; 0: they
+	// are not.
+	SingleUse uint32
+	// PublicURLs are Domain.PublicURLs as they are spelled in the document. No other live
+	// domain may have one of them when the draft is deployed.
+	PublicURLs []string
+	// Offer is set for a product.
+	Offer *Offer
+	// Needs is the number of the log's rules that every member must know before the
+	// draft is saved: a member that does not know a field could not read the document.
+	// 0: every release reads it. It is not part of a command's encoding.
+	Needs uint32
+}
+
+// IsPlain reports whether the draft needs no rules beyond the second.
+func (d *Draft) IsPlain() bool { return isPlain(d.Limits) && d.SingleUse == 0 }
+
+// SingleUseSeconds is Draft.SingleUse.
+func (d *Domain) SingleUseSeconds() uint32 {
+	if h := d.Plugins.HMAC; h != nil && h.SingleUse {
+		return uint32(h.ClockSkew)
+	}
+	return 0
+}
+
+// checkRegions checks the regions of a condition.
+func checkRegions(c *quota.Limit) error {
+	switch {
+	case len(c.Regions) == 0 && c.RejectAtEnd:
+		return errors.New("a condition of one region that does not ask the others")
+	case len(c.Regions) == 0:
+		return nil
+	case len(c.Regions) > quota.MaxRegions:
+		return fmt.Errorf("%d regions, at most %d are allowed", len(c.Regions), quota.MaxRegions)
+	case c.Period.Unit == quota.NoUnit || c.Meter || c.InFlight || c.Fixed:
+		return errors.New("regions of a condition without a calendar window or without a maximum")
+	}
+	for i, r := range c.Regions {
+		fault := RegionFault(r.Name)
+		switch {
+		case fault != "":
+			return fmt.Errorf("the region %q: %s", r.Name, fault)
+		case r.Weight < 1 || r.Weight > quota.MaxWeight:
+			return fmt.Errorf("the region %q has the weight %d, must be 1 to %d", r.Name, r.Weight, quota.MaxWeight)
+		case i > 0 && cmp.Compare(c.Regions[i-1].Name, r.Name) >= 0:
+			return errors.New("regions are not in the order of their names")
+		}
+	}
+	return nil
+}
+
+// Offer returns the part of a product that drafts contain. It is nil for an API.
+func (d *Domain) Offer() *Offer {
+	if d.Product == nil {
+		return nil
+	}
+	return &d.Product.Offer
+}
+
+// Check returns an error if the offer exceeds the bounds of its encoding.
+func (f *Offer) Check() error {
+	switch {
+	case f == nil:
+		return nil
+	case len(f.APIs) > MaxProductAPIs:
+		return fmt.Errorf("%d APIs, at most %d are allowed", len(f.APIs), MaxProductAPIs)
+	case (f.Issuer == "") != (f.Claim == ""):
+		return fmt.Errorf("the issuer %q with the claim %q", f.Issuer, f.Claim)
+	}
+	for _, api := range f.APIs {
+		if err := CheckLength("API", len(api), 1, MaxKeyBytes); err != nil {
+			return err
+		}
+	}
+	if err := CheckLength("issuer", len(f.Issuer), 0, MaxIssuerBytes); err != nil {
+		return err
+	}
+	return CheckLength("claim", len(f.Claim), 0, MaxClaimBytes)
+}
+
+// CheckPublicURLs checks bounds, and that no URL stands there twice.
+func CheckPublicURLs(list []string) error {
+	if len(list) > MaxPublicURLs {
+		return fmt.Errorf("%d public URLs, at most %d are allowed", len(list), MaxPublicURLs)
+	}
+	seen := map[string]bool{}
+	for _, u := range list {
+		location := LocationOf(u)
+		if location == "" || seen[location] {
+			return errors.New("a public URL is empty, or stands there twice")
+		}
+		seen[location] = true
+		if err := CheckLength("public URL", len(u), 1, MaxPublicURLBytes); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// PublicURLStrings are the domain's as the catalogue keeps them.
+func (d *Domain) PublicURLStrings() (list []string) {
+	for _, u := range d.PublicURLs {
+		list = append(list, u.String())
+	}
+	return list
+}
+
+// CheckLimits checks bounds, and that no two conditions would share a
+// counter.
+func CheckLimits(list []quota.Limit) error {
+	if len(list) > MaxLimits {
+		return fmt.Errorf("%d conditions, at most %d are allowed", len(list), MaxLimits)
+	}
+	seen := make(map[quota.LimitName]bool, len(list))
+	for i := range list {
+		c := &list[i]
+		name := c.Name()
+		if err := checkLimit(c); err != nil {
+			return err
+		}
+		if seen[name] {
+			return fmt.Errorf("two conditions of %q have the resetTimeSeconds %d, the period %v, by %q, shadow %v and inFlight %v", c.Endpoint, c.ResetSeconds, c.Period, c.By, c.Shadow, c.InFlight)
+		}
+		seen[name] = true
+	}
+	return nil
+}
+
+func checkLimit(c *quota.Limit) error {
+	switch {
+	case len(c.Endpoint) > MaxEndpointBytes:
+		return fmt.Errorf("an endpoint of %d bytes, at most %d are allowed", len(c.Endpoint), MaxEndpointBytes)
+	case c.Meter && (c.Max != quota.MeterMax || !c.IsRecorded() || c.Shadow || len(c.Plans) > 0 || len(c.Alerts) > 0):
+		return errors.New("a meter with a maximum, a short window, plans or alerts")
+	case !c.Meter && (c.Max < 1 || c.Max > MaxQuota):
+		return fmt.Errorf("maxUsageQuota is %d, must be 1 to %d", c.Max, uint64(MaxQuota))
+	case c.InFlight && (c.Most() > MaxInFlight || c.Wait > MaxWaitMillis):
+		return fmt.Errorf("%d calls in flight, which wait %d ms: at most %d and %d are allowed", c.Most(), c.Wait, MaxInFlight, MaxWaitMillis)
+	case c.InFlight && (c.ResetSeconds != 0 || c.Period != quota.Period{} || c.Fixed || !c.AfterAuth || len(c.Alerts) > 0):
+		return errors.New("calls in flight with a window, alerts or a place before authentication")
+	case !c.InFlight && (c.Wait != 0 || c.Uncounted):
+		return errors.New("a quota whose calls wait for places")
+	case !c.InFlight && c.Period.Unit == quota.NoUnit && (c.ResetSeconds < 1 || c.ResetSeconds > MaxResetSeconds || c.Period.Zone != ""):
+		return fmt.Errorf("resetTimeSeconds is %d, must be 1 to %d", c.ResetSeconds, MaxResetSeconds)
+	case c.Period.Unit != quota.NoUnit && (c.ResetSeconds != 0 || c.Period.Zone == ""):
+		return fmt.Errorf("a period of the zone %q, with resetTimeSeconds %d", c.Period.Zone, c.ResetSeconds)
+	case c.Fixed && c.ResetSeconds == 0:
+		return errors.New("a fixed window without a length")
+	case (c.By == quota.ByAll) != (c.MaxCallers == 0):
+		return fmt.Errorf("by %q with maxCallers %d", c.By, c.MaxCallers)
+	case c.By == quota.ByAll && (len(c.Plans) > 0 || c.PlanClaim != ""):
+		return fmt.Errorf("%d plans of no callers", len(c.Plans))
+	}
+	byName := func(a, b quota.Plan) int { return cmp.Compare(a.Name, b.Name) }
+	if !slices.IsSortedFunc(c.Plans, byName) || len(slices.CompactFunc(slices.Clone(c.Plans), func(a, b quota.Plan) bool { return a.Name == b.Name })) != len(c.Plans) {
+		return errors.New("plans are not in the order of their names")
+	}
+	for i, percent := range c.Alerts {
+		if percent < 1 || percent > 100 || i > 0 && percent <= c.Alerts[i-1] {
+			return fmt.Errorf("alerts %v: must be 1 to 100 and rise", c.Alerts)
+		}
+	}
+	return checkRegions(c)
+}
+
+// isPlain reports whether conditions are such as there were by rules 1 and 2.
+func isPlain(list []quota.Limit) bool {
+	return !slices.ContainsFunc(list, func(c quota.Limit) bool { return !c.IsPlain() })
+}
+
+func CheckLength(what string, n, least, most int) error {
+	if n < least || n > most {
+		return fmt.Errorf("%s has %d bytes, must have %d to %d", what, n, least, most)
+	}
+	return nil
+}
+
+// Check tells whether the draft is within the bounds of its encoding.
+func (d *Draft) Check() error {
+	endpoints := error(nil)
+	if d.Endpoints < 0 || d.Endpoints > MaxEndpoints {
+		endpoints = fmt.Errorf("%d endpoints, must be 0 to %d", d.Endpoints, MaxEndpoints)
+	}
+	return cmp.Or(
+		CheckLength("key", len(d.Key), 1, MaxKeyBytes),
+		CheckLength("name", len(d.Name), 0, MaxNameBytes),
+		endpoints,
+		CheckLength("document", len(d.Document), 1, MaxDocumentBytes),
+		CheckLength("document before it was compressed", d.Size, 0, MaxDocumentBytes),
+		CheckLimits(d.Limits),
+		CheckPublicURLs(d.PublicURLs),
+		d.Offer.Check(),
+	)
+}

@@ -1,0 +1,112 @@
+package config
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/tollgate/tollgate/store/quota"
+)
+
+// RateLimitConfig is a configuration of Envoy's rate limit service, in the format of the reference
+// (github.com/envoyproxy/ratelimit): limits for descriptors, which are lists of keys and values.
+type RateLimitConfig struct {
+	// Domain is the name that clients of the service send.
+	Domain string
+	// Descriptors are the first entries of descriptors.
+	Descriptors []Descriptor
+}
+
+// Descriptor is one entry of a descriptor.
+type Descriptor struct {
+	Key string
+	// Value is that of the entry, where * stands for any text; empty: any value.
+	Value string
+	// Limit holds for descriptors that end with this entry; nil: none does.
+	Limit *Limit
+	// Descriptors are the entries that may follow.
+	Descriptors []Descriptor
+	// QuotaMode reports a refusal without refusing.
+	QuotaMode bool
+	// ShareThreshold gives all values that match a Value with * one counter.
+	ShareThreshold bool
+	// DetailedMetric and ValueToMetric have metrics name the values of entries.
+	DetailedMetric, ValueToMetric bool
+}
+
+// Limit is how many hits a window admits.
+type Limit struct {
+	// Rule is the endpoint of the quota condition that counts the hits; empty if the limit is
+	// Unlimited.
+	Rule string
+	// Max is hits for each Unit: second, minute, hour, day, week, month or year.
+	Max  uint32
+	Unit string
+	// Unlimited admits all hits.
+	Unlimited bool
+	// Shadow counts and refuses nobody.
+	Shadow bool
+	// Name is one that Replaces of others can name: those limits then do not hold.
+	Name     string
+	Replaces []string
+}
+
+// LimitSeconds are the lengths of windows, which begin at their multiples since 1970. A month has
+// 30 days and a year 365, as in the reference.
+var LimitSeconds = map[string]uint32{
+	"second": 1, "minute": 60, "hour": 3600, "day": 86_400, "week": 7 * 86_400, "month": 30 * 86_400, "year": 365 * 86_400,
+}
+
+// ByDescriptor tells the callers of a limit apart: by the values of the descriptor.
+const ByDescriptor = quota.By("claim:descriptor")
+
+// OwnLimit is the endpoint of the condition for descriptors that bring a limit of their own
+// for each unit. No limit of a document has a name that begins with a dot.
+func OwnLimit(unit string) string { return "." + unit }
+
+// LimitsKey is the key under which the limits of a domain of the rate limit service are kept. No
+// API can have it: their keys have no ~ behind this beginning.
+func LimitsKey(domain string) string {
+	var b strings.Builder
+	b.WriteString(LimitsPrefix)
+	for _, c := range []byte(domain) {
+		if c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '-' || c == '.' {
+			b.WriteByte(c)
+		} else {
+			fmt.Fprintf(&b, "~%02x", c)
+		}
+	}
+	return b.String()
+}
+
+const LimitsPrefix = "ratelimit~"
+
+// IsLimitsKey tells whether a domain of the catalogue has limits of the rate limit service.
+func IsLimitsKey(key string) bool { return strings.HasPrefix(key, LimitsPrefix) }
+
+// Limits lists the quota conditions of the limits. A condition admits one hit at least: hits
+// on a limit of 0 cost two.
+func (l *RateLimitConfig) Limits() (all []quota.Limit) {
+	for _, unit := range slices.Sorted(maps.Keys(LimitSeconds)) {
+		all = append(all, quota.Limit{
+			Endpoint: OwnLimit(unit), Max: 1, ResetSeconds: LimitSeconds[unit], Fixed: true, By: ByDescriptor, MaxCallers: quota.DefaultMaxCallers,
+			Plans: []quota.Plan{{Name: "own", Max: math.MaxUint32}},
+		})
+	}
+	var add func([]Descriptor)
+	add = func(list []Descriptor) {
+		for i := range list {
+			if limit := list[i].Limit; limit != nil && limit.Rule != "" {
+				all = append(all, quota.Limit{
+					Endpoint: limit.Rule, Max: max(uint64(limit.Max), 1), ResetSeconds: LimitSeconds[limit.Unit], Fixed: true,
+					By: ByDescriptor, MaxCallers: quota.DefaultMaxCallers,
+				})
+			}
+			add(list[i].Descriptors)
+		}
+	}
+	add(l.Descriptors)
+	return all
+}

@@ -1,0 +1,369 @@
+package source
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"github.com/tollgate/tollgate/store/config"
+)
+
+// This file reads a JSON text where it stands: documents are stored as their
+// author wrote them, key order and number spellings included, which a trip
+// through Go values would lose. encoding/json judges and compacts the text
+// first (yaml_read.go makes JSON of YAML); what follows relies on that, and walks text without white space.
+
+// ReadText checks that raw is JSON or YAML in UTF-8 and returns it as JSON
+// without white space.
+func ReadText(raw []byte) (text string, isYAML bool, err error) {
+	if len(raw) > config.MaxDocumentBytes {
+		return "", false, RootProblem("the document has %d bytes, at most %d (%d MiB) are allowed", len(raw), config.MaxDocumentBytes, config.MaxDocumentBytes>>20)
+	}
+	raw = bytes.TrimPrefix(fromUTF16(raw), []byte("\ufeff"))
+	if len(bytes.TrimSpace(raw)) == 0 {
+		return "", false, RootProblem("the document is empty: must be %s", WantDocument)
+	}
+	if at := firstInvalid(raw); at >= 0 {
+		line, column := position(raw, at)
+		return "", false, RootProblem("not UTF-8 at line %d, column %d: byte 0x%02x; must be JSON or YAML in UTF-8", line, column, raw[at])
+	}
+	if at := len(raw) - len(bytes.TrimLeft(raw, " \t\r\n")); isComment(raw, at) {
+		return "", false, commentProblem(raw, at)
+	}
+	if isYAML = !LooksLikeJSON(raw); isYAML {
+		text, err = YAMLToJSON(raw)
+	} else {
+		text, err = Compact(raw)
+	}
+	return text, isYAML, err
+}
+
+// fromUTF16 is a text in UTF-8 that came in UTF-16 and says so, as Windows writes the
+// output of a command into a file; any other is returned as it is.
+func fromUTF16(raw []byte) []byte {
+	var order binary.ByteOrder
+	switch {
+	case bytes.HasPrefix(raw, []byte{0xff, 0xfe}):
+		order = binary.LittleEndian
+	case bytes.HasPrefix(raw, []byte{0xfe, 0xff}):
+		order = binary.BigEndian
+	default:
+		return raw
+	}
+	units := make([]uint16, len(raw)/2)
+	for i := range units {
+		units[i] = order.Uint16(raw[2*i:])
+	}
+	return []byte(string(utf16.Decode(units)))
+}
+
+// Readable tells whether a text is JSON or YAML at all.
+func Readable(raw []byte) bool {
+	_, _, err := ReadText(raw)
+	return err == nil
+}
+
+// LooksLikeJSON tells which of the two the author meant, so that a slip in it
+// is explained in its terms: nearly all JSON with a slip in it would be no YAML
+// either, and some would be other YAML.
+func LooksLikeJSON(raw []byte) bool {
+	raw = bytes.TrimLeft(raw, " \t\r\n")
+	if raw[0] == '[' || json.Valid(raw) {
+		return true
+	}
+	if raw[0] != '{' {
+		return false
+	}
+	raw = bytes.TrimLeft(raw[1:], " \t\r\n")
+	return len(raw) == 0 || raw[0] == '"' || raw[0] == '}'
+}
+
+// Compact checks that raw is JSON and returns it without white space.
+func Compact(raw []byte) (string, error) {
+	var whole json.RawMessage
+	if err := json.Unmarshal(raw, &whole); err != nil {
+		at := len(raw)
+		if syntax, ok := err.(*json.SyntaxError); ok {
+			at = int(syntax.Offset) - 1
+		}
+		if isComment(raw, at) {
+			return "", commentProblem(raw, at)
+		}
+		line, column := position(raw, at)
+		hint := ""
+		if before := bytes.TrimRight(raw[:min(at, len(raw))], " \t\r\n"); at < len(raw) && (raw[at] == '}' || raw[at] == ']') && bytes.HasSuffix(before, []byte(",")) {
+			hint = " (remove the comma before it)"
+		}
+		return "", RootProblem("not JSON at line %d, column %d: %v%s; must be %s", line, column, err, hint, WantDocument)
+	}
+	var b bytes.Buffer
+	b.Grow(len(raw))
+	if err := json.Compact(&b, raw); err != nil { // it was valid a line ago
+		return "", RootProblem("not JSON: %v", err)
+	}
+	return b.String(), nil
+}
+
+// isComment tells whether a comment of JavaScript begins at an offset.
+func isComment(raw []byte, at int) bool {
+	return bytes.HasPrefix(raw[min(at, len(raw)):], []byte("//")) || bytes.HasPrefix(raw[min(at, len(raw)):], []byte("/*"))
+}
+
+func commentProblem(raw []byte, at int) error {
+	line, column := position(raw, at)
+	return RootProblem("a comment begins at line %d, column %d, and JSON has no comments: remove it, or write the document in YAML, whose comments begin with #", line, column)
+}
+
+// firstInvalid is the offset of the first byte that is not UTF-8, or -1.
+func firstInvalid(b []byte) int {
+	for at := 0; at < len(b); {
+		r, size := utf8.DecodeRune(b[at:])
+		if r == utf8.RuneError && size == 1 {
+			return at
+		}
+		at += size
+	}
+	return -1
+}
+
+func RootProblem(format string, args ...any) error {
+	return config.Problems{{Path: "$", Message: fmt.Sprintf(format, args...)}}
+}
+
+// kind is the type of a JSON value, as people call it.
+type kind string
+
+const (
+	KindObject  kind = "an object"
+	KindArray   kind = "an array"
+	KindString  kind = "a string"
+	KindNumber  kind = "a number"
+	KindBoolean kind = "a boolean"
+	KindNull    kind = "null"
+)
+
+// Value is one value of a compact JSON text.
+type Value struct {
+	Raw  string // its JSON text
+	At   int    // offset of raw in the whole text
+	Path *Path
+}
+
+// Field is one member of an object, at its value.
+type Field struct {
+	Key    string // decoded
+	KeyAt  int    // offset of the key's opening quote in the whole text
+	RawKey string // with quotes
+	Value
+}
+
+func (v Value) Kind() kind {
+	switch v.Raw[0] {
+	case '{':
+		return KindObject
+	case '[':
+		return KindArray
+	case '"':
+		return KindString
+	case 't', 'f':
+		return KindBoolean
+	case 'n':
+		return KindNull
+	}
+	return KindNumber
+}
+
+// Text decodes a string value.
+func (v Value) Text() string { return DecodeString(v.Raw) }
+
+// Fields lists an object's members in document order.
+func (v Value) Fields() []Field {
+	var list []Field
+	for pos := 1; v.Raw[pos] != '}'; {
+		if v.Raw[pos] == ',' {
+			pos++
+		}
+		colon := skipString(v.Raw, pos)
+		end := skip(v.Raw, colon+1)
+		m := Field{KeyAt: v.At + pos, RawKey: v.Raw[pos:colon], Key: DecodeString(v.Raw[pos:colon])}
+		m.Value = Value{v.Raw[colon+1 : end], v.At + colon + 1, v.Path.Field(m.Key)}
+		list = append(list, m)
+		pos = end
+	}
+	return list
+}
+
+// Items lists an array's items.
+func (v Value) Items() []Value {
+	var list []Value
+	for pos := 1; v.Raw[pos] != ']'; {
+		if v.Raw[pos] == ',' {
+			pos++
+		}
+		end := skip(v.Raw, pos)
+		list = append(list, Value{v.Raw[pos:end], v.At + pos, v.Path.item(len(list))})
+		pos = end
+	}
+	return list
+}
+
+// skip returns the end of the value that begins at pos.
+func skip(s string, pos int) int {
+	switch s[pos] {
+	case '"':
+		return skipString(s, pos)
+	case '{', '[':
+		for depth := 0; ; pos++ {
+			switch s[pos] {
+			case '"':
+				pos = skipString(s, pos) - 1
+			case '{', '[':
+				depth++
+			case '}', ']':
+				if depth--; depth == 0 {
+					return pos + 1
+				}
+			}
+		}
+	}
+	for pos < len(s) && s[pos] != ',' && s[pos] != '}' && s[pos] != ']' {
+		pos++
+	}
+	return pos
+}
+
+// skipString returns the end of the string whose opening quote is at pos.
+func skipString(s string, pos int) int {
+	for pos++; s[pos] != '"'; pos++ {
+		if s[pos] == '\\' {
+			pos++
+		}
+	}
+	return pos + 1
+}
+
+func DecodeString(raw string) string {
+	if !strings.Contains(raw, `\`) {
+		return raw[1 : len(raw)-1]
+	}
+	var s string
+	if err := json.Unmarshal([]byte(raw), &s); err != nil {
+		panic("catalog: text was not checked: " + err.Error())
+	}
+	return s
+}
+
+// Quote spells s as a JSON string, without the escapes that only HTML needs.
+func Quote(s string) string {
+	var b bytes.Buffer
+	e := json.NewEncoder(&b)
+	e.SetEscapeHTML(false)
+	if err := e.Encode(s); err != nil {
+		panic(err) // a string always encodes
+	}
+	return strings.TrimSuffix(b.String(), "\n")
+}
+
+// Edit replaces text[from:to].
+type Edit struct {
+	From, To int
+	With     string
+}
+
+// Apply makes the edits, which do not overlap.
+func Apply(text string, edits []Edit) []byte {
+	slices.SortStableFunc(edits, func(a, b Edit) int { return a.From - b.From })
+	b := make([]byte, 0, len(text)+64)
+	pos := 0
+	for _, e := range edits {
+		b = append(append(b, text[pos:e.From]...), e.With...)
+		pos = e.To
+	}
+	return append(b, text[pos:]...)
+}
+
+// position is the line and column of a byte, counted from 1, columns in
+// characters.
+func position(raw []byte, at int) (line, column int) {
+	before := raw[:max(0, min(at, len(raw)))]
+	start := bytes.LastIndexByte(before, '\n') + 1
+	return bytes.Count(before, []byte("\n")) + 1, utf8.RuneCount(before[start:]) + 1
+}
+
+// Cut takes a member out of an object, with a comma.
+func Cut(list []Field, i int) Edit {
+	m := list[i]
+	switch {
+	case i+1 < len(list): // the comma behind it
+		return Edit{m.KeyAt, list[i+1].KeyAt, ""}
+	case i > 0: // the comma before it
+		return Edit{list[i-1].At + len(list[i-1].Raw), m.At + len(m.Raw), ""}
+	}
+	return Edit{m.KeyAt, m.At + len(m.Raw), ""}
+}
+
+// Indent is a compact text as people read it.
+func Indent(text string) []byte {
+	if indentedSize(text) > config.MaxDocumentBytes {
+		return []byte(text)
+	}
+	var b bytes.Buffer
+	if err := json.Indent(&b, []byte(text), "", "  "); err != nil {
+		return nil
+	}
+	b.WriteByte('\n')
+	return b.Bytes()
+}
+
+// Find goes from values to members of any of the names, or to all, where there are
+// none, step by step.
+func Find(from []Value, steps ...[]string) []Value {
+	for _, names := range steps {
+		var next []Value
+		for _, v := range from {
+			if v.Kind() != KindObject {
+				continue
+			}
+			for _, m := range v.Fields() {
+				if len(names) == 0 || slices.Contains(names, m.Key) {
+					next = append(next, m.Value)
+				}
+			}
+		}
+		from = next
+	}
+	return from
+}
+
+// indentedSize is what json.Indent would need, which nesting can make a
+// hundred times what it is given.
+func indentedSize(text string) int {
+	size, depth := len(text)+1, 0
+	line := func() { size += 1 + 2*depth }
+	for pos := 0; pos < len(text); pos++ {
+		switch text[pos] {
+		case '"':
+			pos = skipString(text, pos) - 1
+		case ':':
+			size++
+		case ',':
+			line()
+		case '{', '[':
+			if next := text[pos+1]; next == '}' || next == ']' {
+				pos++
+				continue
+			}
+			depth++
+			line()
+		case '}', ']':
+			depth--
+			line()
+		}
+	}
+	return size
+}

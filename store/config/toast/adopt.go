@@ -1,0 +1,293 @@
+package toast
+
+import (
+	"fmt"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/source"
+)
+
+// This file rewrites what new documents have and stored ones cannot: every release
+// reads the stored documents again at each start, and serves no domain whose document it
+// does not understand. What was rewritten is kept beside it under a name that all
+// releases pass over, so that an export has the document as it came (asItCame).
+
+// kept is in front of the names of what was rewritten.
+const kept = source.Extension + "-"
+
+const (
+	// keptVersion is the author's openapi; the document says adoptedVersion.
+	keptVersion    = kept + "openapi"
+	adoptedVersion = `"3.1.2"`
+	// keptItem is a path item as it came; its $ref is written out beside it.
+	keptItem = kept + "pathItem"
+	// keptQuery and keptMethods are what OpenAPI 3.2 has for other methods.
+	keptQuery   = kept + "query"
+	keptMethods = kept + "additionalOperations"
+	// keptURL is the URL of a server that begins with a placeholder; url has its path.
+	keptURL = kept + "url"
+)
+
+// adopter rewrites one document.
+type adopter struct {
+	p     *parser
+	refs  references
+	edits []source.Edit
+	added int // bytes that references brought in
+	newer bool
+}
+
+// adopt is a new document as it is stored.
+func (p *parser) adopt(text string) string {
+	root := source.Value{Raw: text}
+	if root.Kind() != source.KindObject {
+		return text
+	}
+	a := adopter{p: p, refs: references{root: root}}
+	fields := root.Fields()
+	for _, m := range fields {
+		switch m.Key {
+		case "openapi":
+			a.version(m)
+		case "info":
+			a.title(m.Value)
+		case "servers":
+			a.server(m.Value)
+		}
+	}
+	for _, m := range fields {
+		if m.Key != "paths" || m.Kind() != source.KindObject {
+			continue
+		}
+		for _, item := range m.Fields() {
+			if item.Kind() == source.KindObject && strings.HasPrefix(item.Key, "/") {
+				a.pathItem(item.Value)
+			}
+		}
+	}
+	if a.edits == nil {
+		return text
+	}
+	return string(source.Apply(text, a.edits))
+}
+
+func (a *adopter) version(m source.Field) {
+	version := strings.Trim(m.Raw, `"`)
+	if a.newer = strings.HasPrefix(version+".", "3.2."); a.newer {
+		a.edits = append(a.edits, source.Edit{From: m.At, To: m.At + len(m.Raw), With: adoptedVersion + "," + source.Quote(keptVersion) + ":" + m.Raw})
+	}
+}
+
+// title makes a text of a title that YAML took for something else, such as a year.
+func (a *adopter) title(info source.Value) {
+	for _, v := range source.Find([]source.Value{info}, []string{"title"}) {
+		switch v.Kind() {
+		case source.KindNumber, source.KindBoolean:
+			a.edits = append(a.edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(v.Raw)})
+		case source.KindNull:
+			a.edits = append(a.edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: `""`})
+		case source.KindString: // a block of YAML ends with a line end
+			if s := v.Text(); strings.TrimSpace(s) != "" && s != strings.TrimRight(s, "\r\n") {
+				a.edits = append(a.edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(strings.TrimRight(s, "\r\n"))})
+			}
+		}
+	}
+}
+
+// placeholder is a variable of Postman at the beginning of a URL. It stands for the backend.
+var placeholder = regexp.MustCompile(`^\{\{[^{}]*\}\}(/.*)?$`)
+
+// server leaves a placeholder out of the URL of the first server, whose path counts.
+func (a *adopter) server(servers source.Value) {
+	if servers.Kind() != source.KindArray || len(servers.Items()) == 0 {
+		return
+	}
+	for _, v := range source.Find(servers.Items()[:1], []string{"url"}) {
+		if v.Kind() != source.KindString {
+			continue
+		}
+		if found := placeholder.FindStringSubmatch(v.Text()); found != nil {
+			a.edits = append(a.edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote("/"+strings.Trim(found[1], "/")) + "," + source.Quote(keptURL) + ":" + v.Raw})
+		}
+	}
+}
+
+func (a *adopter) pathItem(item source.Value) {
+	fields := item.Fields()
+	for i, m := range fields {
+		switch {
+		case m.Key == keptItem: // of a document that an older release exported
+			a.edits = append(a.edits, source.Cut(fields, i))
+			return
+		case m.Key == "$ref":
+			a.reference(item, fields)
+			return
+		case a.newer && (m.Key == "query" || m.Key == "additionalOperations"):
+			a.edits = append(a.edits, source.Edit{From: m.KeyAt, To: m.KeyAt + len(m.RawKey), With: source.Quote(kept + m.Key)})
+		}
+	}
+}
+
+// maxReferences bounds how many references follow one another.
+const maxReferences = 20
+
+// reference writes out a path item that stands elsewhere in the document. What stands in
+// the item itself goes before. One that leads to another file, or nowhere, stays.
+func (a *adopter) reference(item source.Value, fields []source.Field) {
+	if a.added > config.MaxDocumentBytes {
+		return
+	}
+	list := []string{source.Quote(keptItem) + ":" + item.Raw}
+	seen := map[string]bool{}
+	own := 0 // members that stand in the item itself
+	for hop := range maxReferences {
+		next := source.Value{}
+		for _, m := range fields {
+			switch {
+			case m.Key == "$ref" && m.Kind() == source.KindString:
+				next, _ = a.refs.find(m.Text())
+			case m.Key == "$ref" || seen[m.Key]:
+			case a.newer && (m.Key == "query" || m.Key == "additionalOperations"):
+				seen[m.Key] = true
+				list = append(list, source.Quote(kept+m.Key)+":"+m.Raw)
+			default:
+				seen[m.Key] = true
+				list = append(list, m.RawKey+":"+m.Raw)
+			}
+		}
+		if hop == 0 {
+			own = len(list)
+		}
+		if next.Raw == "" || next.Kind() != source.KindObject {
+			break
+		}
+		if a.added += len(next.Raw); a.added > config.MaxDocumentBytes {
+			a.p.fail(item, "the document has more than %d bytes with the path items written out that $ref leads to: at most %d are allowed", config.MaxDocumentBytes, config.MaxDocumentBytes)
+			return
+		}
+		fields = next.Fields()
+	}
+	if len(list) > own {
+		a.edits = append(a.edits, source.Edit{From: item.At, To: item.At + len(item.Raw), With: "{" + strings.Join(list, ",") + "}"})
+	}
+}
+
+// references finds what stands elsewhere in a document.
+type references struct {
+	root source.Value
+	// objects are the members of those that were looked into, by their pointer.
+	objects map[string]map[string]source.Value
+}
+
+// find is the value that a reference such as "#/components/pathItems/a" leads to.
+func (r *references) find(reference string) (source.Value, bool) {
+	pointer, local := strings.CutPrefix(reference, "#")
+	if plain, err := url.PathUnescape(pointer); err == nil {
+		pointer = plain
+	}
+	if !local || pointer != "" && pointer[0] != '/' || strings.Count(pointer, "/") > config.MaxDepth {
+		return source.Value{}, false
+	}
+	return r.at(pointer)
+}
+
+func (r *references) at(pointer string) (source.Value, bool) {
+	i := strings.LastIndexByte(pointer, '/')
+	if i < 0 {
+		return r.root, true
+	}
+	in, known := r.objects[pointer[:i]]
+	if !known {
+		parent, ok := r.at(pointer[:i])
+		if !ok {
+			return source.Value{}, false
+		}
+		in = map[string]source.Value{}
+		switch parent.Kind() {
+		case source.KindObject:
+			for _, m := range parent.Fields() {
+				in[m.Key] = m.Value
+			}
+		case source.KindArray:
+			for i, item := range parent.Items() {
+				in[strconv.Itoa(i)] = item
+			}
+		}
+		if r.objects == nil {
+			r.objects = map[string]map[string]source.Value{}
+		}
+		r.objects[pointer[:i]] = in
+	}
+	v, ok := in[strings.NewReplacer("~1", "/", "~0", "~").Replace(pointer[i+1:])]
+	return v, ok
+}
+
+// asItCame undoes adopt in an export.
+func asItCame(root source.Value) (edits []source.Edit) {
+	if !strings.Contains(root.Raw, `"`+kept) {
+		return nil
+	}
+	fields := root.Fields()
+	for i, m := range fields {
+		if m.Key == keptVersion {
+			edits = append(edits, source.Cut(fields, i))
+			for _, v := range source.Find([]source.Value{root}, []string{"openapi"}) {
+				edits = append(edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: m.Raw})
+			}
+		}
+	}
+	for _, servers := range source.Find([]source.Value{root}, []string{"servers"}) {
+		if servers.Kind() != source.KindArray {
+			continue
+		}
+		for _, server := range servers.Items() {
+			for _, original := range source.Find([]source.Value{server}, []string{keptURL}) {
+				fields := server.Fields()
+				edits = append(edits, source.Cut(fields, slices.IndexFunc(fields, func(m source.Field) bool { return m.Key == keptURL })))
+				for _, v := range source.Find([]source.Value{server}, []string{"url"}) {
+					edits = append(edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: original.Raw})
+				}
+			}
+		}
+	}
+	for _, item := range source.Find([]source.Value{root}, []string{"paths"}, nil) {
+		if item.Kind() != source.KindObject {
+			continue
+		}
+		fields := item.Fields()
+		if i := slices.IndexFunc(fields, func(m source.Field) bool { return m.Key == keptItem }); i >= 0 {
+			edits = append(edits, source.Edit{From: item.At, To: item.At + len(item.Raw), With: fields[i].Raw})
+			continue
+		}
+		for _, m := range fields {
+			if m.Key == keptQuery || m.Key == keptMethods {
+				edits = append(edits, source.Edit{From: m.KeyAt, To: m.KeyAt + len(m.RawKey), With: source.Quote(strings.TrimPrefix(m.Key, kept))})
+			}
+		}
+	}
+	return edits
+}
+
+// notServed warns of a member of a path item that was rewritten, at the place where its
+// author has it. ok is false for any other member.
+func (p *parser) notServed(m source.Field) (ok bool) {
+	message := ""
+	switch m.Key {
+	case keptQuery:
+		message = "the method QUERY is not served: a call of it is answered 50100"
+	case keptMethods:
+		message = fmt.Sprintf("these methods are not served: a call of one is answered 50100; the gateway has %s", methodNames)
+	case keptItem:
+	default:
+		return false
+	}
+	if message != "" {
+		p.warnings.Add(m.At, m.Path.Parent.Field(strings.TrimPrefix(m.Key, kept)), message)
+	}
+	return true
+}

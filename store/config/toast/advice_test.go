@@ -1,0 +1,29 @@
+package toast
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/tollgate/tollgate/store/config"
+)
+
+// The warning about an unenforced security scheme names the actual cause, and never asks for a plugin that the API
+// already has.
+func TestSecurityWarningNamesCause(t *testing.T) {
+	for _, c := range []struct{ plugins, scheme, want string }{
+		{`"API_KEY":{}`, `{"type":"apiKey","in":"header","name":"X-Token"}`, `"X-Token", and API_KEY reads the header X-Api-Key`},
+		{`"API_KEY":{}`, `{"type":"apiKey","in":"query","name":"key"}`, `in the query "key"`},
+		{`"API_KEY":{}`, `{"type":"http","scheme":"bearer"}`, `needs the plugin JWT`},
+		{`"API_KEY":{}`, `{"type":"http","scheme":"basic"}`, `"http basic", which no plugin checks`},
+		{`"JWT":{"secretKey":"s"}`, `{"type":"apiKey","in":"header","name":"X-Token"}`, `needs the plugin API_KEY`},
+	} {
+		doc, err := Parse([]byte(`{"openapi":"3.0.3","info":{"title":"t"},"servers":[{"url":"/k"}],"security":[{"auth":[]}],"paths":{"/x":{"get":{}}},
+			"components":{"securitySchemes":{"auth":`+c.scheme+`}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"},`+c.plugins+`}}}`), ParseOptions{Advise: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := config.Problems(doc.Warnings).Error(); !strings.Contains(got, c.want) || strings.Contains(got, "API_KEY, JWT or HMAC") {
+			t.Errorf("%s with %s: got %q, want %q", c.scheme, c.plugins, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,237 @@
+package toast
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/source"
+)
+
+// maxParameters bounds the parameters of an endpoint.
+const maxParameters = 1000
+
+// contractReader reads the contracts of a document.
+type contractReader struct {
+	*schemaReader
+	// consumes are the media types of Swagger 2.0 for operations that name none.
+	consumes []string
+}
+
+func (p *parser) newContractReader(root source.Value) *contractReader {
+	c := &contractReader{schemaReader: newSchemaReader(p, root)}
+	if !p.openapi {
+		c.consumes = c.mediaTypes(root)
+	}
+	return c
+}
+
+// schemas gives the domain the schemas of its contracts.
+func (p *parser) schemas(d *config.Domain) {
+	if p.contracts == nil {
+		return
+	}
+	d.Schemas = p.contracts.schemas()
+	if check := p.opts.Schemas; check != nil && p.problems.Empty() {
+		p.contracts.report(check(d.Schemas))
+	}
+}
+
+// mediaType is the name of a media type without its parameters.
+func mediaType(s string) string {
+	s, _, _ = strings.Cut(s, ";")
+	return strings.ToLower(strings.TrimSpace(s))
+}
+
+// contract reads what an operation takes, as far as that is checked.
+func (c *contractReader) contract(item, operation source.Value, v *config.Validate) *config.Contract {
+	result := &config.Contract{}
+	var form []source.Field // fields of a form of Swagger 2.0
+	for _, p := range c.parameters(operation, item) {
+		said := fieldsOf(p)
+		location := textOf(said["in"])
+		switch inBody := !c.openapi && (location == "body" || location == "formData"); {
+		case !inBody && v.ChecksParameters():
+			c.parameter(result, p, said, location)
+		case !inBody || !v.ChecksBody():
+		case location == "formData":
+			form = append(form, source.Field{Key: textOf(said["name"]), Value: p})
+		case result.Body == nil:
+			result.Body = c.swaggerBody(operation, said)
+		}
+	}
+	if form != nil {
+		result.Body = c.swaggerForm(operation, form)
+	}
+	if c.openapi && v.ChecksBody() {
+		for _, body := range source.Find([]source.Value{operation}, []string{"requestBody"}) {
+			if body, ok := c.followed(body); ok {
+				result.Body = c.body(body)
+			}
+		}
+	}
+	if len(result.Parameters) > maxParameters {
+		c.fail(operation, "has %d parameters, at most %d are allowed with %s", len(result.Parameters), maxParameters, config.PluginValidate)
+	}
+	return result
+}
+
+// parameters lists those of an operation, then those of its path.
+func (c *contractReader) parameters(operation, item source.Value) (all []source.Value) {
+	for _, of := range []source.Value{operation, item} {
+		for _, list := range source.Find([]source.Value{of}, []string{"parameters"}) {
+			if list.Kind() != source.KindArray {
+				c.wrong(list, "a list of parameters")
+				continue
+			}
+			for _, v := range list.Items() {
+				if p, ok := c.followed(v); ok {
+					all = append(all, p)
+				}
+			}
+		}
+	}
+	return all
+}
+
+// fieldsOf are the members of an object by name.
+func fieldsOf(v source.Value) map[string]source.Value {
+	said := map[string]source.Value{}
+	for _, m := range v.Fields() {
+		said[m.Key] = m.Value
+	}
+	return said
+}
+
+// textOf is a text, empty if v is none.
+func textOf(v source.Value) string {
+	if v.Raw == "" || v.Kind() != source.KindString {
+		return ""
+	}
+	return strings.Clone(v.Text())
+}
+
+func isTrue(v source.Value) bool { return v.Raw == "true" }
+
+// ignoredHeaders are described elsewhere in a document of OpenAPI, not by parameters.
+var ignoredHeaders = []string{"accept", "content-type", "authorization"}
+
+// parameter adds a parameter, unless the operation itself has described it before.
+func (c *contractReader) parameter(to *config.Contract, in source.Value, said map[string]source.Value, location string) {
+	p := config.Parameter{Name: textOf(said["name"]), In: location, Required: isTrue(said["required"]), Empty: isTrue(said["allowEmptyValue"]), Schema: config.NoSchema}
+	switch {
+	case c.openapi && location == config.InQuerystring:
+		c.needs = max(c.needs, laxSince)
+		if to.Query == nil {
+			to.Query = c.body(in)
+		}
+		return
+	case p.Name == "":
+		c.fail(in, "has no name: %s needs the name of each parameter", config.PluginValidate)
+		return
+	case location != config.InPath && location != config.InQuery && location != config.InHeader && location != config.InCookie:
+		c.fail(in, "stands in %s: a parameter must stand in path, query, header or cookie", source.Shorten(source.Quote(location), source.MaxShown))
+		return
+	case location == config.InHeader && slices.Contains(ignoredHeaders, strings.ToLower(p.Name)):
+		return
+	case slices.ContainsFunc(to.Parameters, func(other config.Parameter) bool { return other.Name == p.Name && other.In == p.In }):
+		return
+	}
+	p.Form = config.Form{Style: config.StyleSimple}
+	if location == config.InQuery || location == config.InCookie {
+		p.Form = config.Form{Style: config.StyleForm, Explode: true}
+	}
+	if !c.openapi {
+		p.Form = collectionForm(textOf(said["collectionFormat"]))
+		p.Schema = c.useInline(in)
+		to.Parameters = append(to.Parameters, p)
+		return
+	}
+	if style, ok := said["style"]; ok {
+		p.Style = textOf(style)
+		if !slices.Contains(stylesOf[location], p.Style) {
+			c.wrong(style, `"`+strings.Join(stylesOf[location], `" or "`)+`" for a parameter in `+location)
+		}
+		if p.Explode = p.Style == config.StyleForm || p.Style == config.StyleCookie; p.Style == config.StyleCookie {
+			c.needs = max(c.needs, laxSince)
+		}
+	}
+	if explode, ok := said["explode"]; ok {
+		p.Explode = isTrue(explode)
+	}
+	if schema, ok := said["schema"]; ok {
+		p.Schema = c.use(schema)
+	}
+	if content, ok := said["content"]; ok && content.Kind() == source.KindObject {
+		for _, m := range content.Fields() {
+			if !config.IsJSON(mediaType(m.Key)) || m.Kind() != source.KindObject {
+				continue
+			}
+			of, _ := c.followed(m.Value) // components/mediaTypes
+			if schema := source.Find([]source.Value{of}, []string{"schema"}); len(schema) > 0 {
+				p.Style, p.Schema = config.StyleJSON, c.use(schema[0])
+			}
+		}
+	}
+	to.Parameters = append(to.Parameters, p)
+}
+
+var stylesOf = map[string][]string{
+	config.InPath:   {config.StyleSimple, config.StyleLabel, config.StyleMatrix},
+	config.InQuery:  {config.StyleForm, config.StyleSpaces, config.StylePipes, config.StyleDeep},
+	config.InHeader: {config.StyleSimple},
+	config.InCookie: {config.StyleForm, config.StyleCookie},
+}
+
+// body reads a requestBody, or a parameter that is the whole query.
+func (c *contractReader) body(in source.Value) *config.BodyContract {
+	said := fieldsOf(in)
+	body := &config.BodyContract{Required: isTrue(said["required"])}
+	content, ok := said["content"]
+	if !ok || content.Kind() != source.KindObject {
+		return body
+	}
+	for _, m := range content.Fields() {
+		one := config.Content{Type: mediaType(m.Key), Schema: config.NoSchema}
+		if m.Kind() == source.KindObject && (config.IsJSON(one.Type) || one.Type == config.FormType || strings.HasSuffix(one.Type, "*")) {
+			described, _ := c.followed(m.Value) // components/mediaTypes
+			of := fieldsOf(described)
+			if schema, ok := of["schema"]; ok {
+				one.Schema = c.use(schema)
+			}
+			if encoding, ok := of["encoding"]; ok && one.Type == config.FormType {
+				one.Forms = formsOf(encoding)
+			}
+		}
+		body.Content = append(body.Content, one)
+	}
+	return body
+}
+
+// formsOf reads how the fields of a form spell lists.
+func formsOf(encoding source.Value) map[string]config.Form {
+	if encoding.Kind() != source.KindObject {
+		return nil
+	}
+	var forms map[string]config.Form
+	for _, m := range encoding.Fields() {
+		if m.Kind() != source.KindObject {
+			continue
+		}
+		said := fieldsOf(m.Value)
+		f := config.Form{Style: config.StyleForm, Explode: true}
+		if style := textOf(said["style"]); slices.Contains(stylesOf[config.InQuery], style) {
+			f = config.Form{Style: style, Explode: style == config.StyleForm}
+		}
+		if explode, ok := said["explode"]; ok {
+			f.Explode = isTrue(explode)
+		}
+		if f != (config.Form{Style: config.StyleForm, Explode: true}) && f.Style != config.StyleDeep {
+			if forms == nil {
+				forms = map[string]config.Form{}
+			}
+			forms[strings.Clone(m.Key)] = f
+		}
+	}
+	return forms
+}

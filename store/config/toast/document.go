@@ -1,0 +1,286 @@
+package toast
+
+import (
+	"fmt"
+	"net/url"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/source"
+)
+
+// Document is a document that passed Parse: the bytes to store and what they
+// mean.
+type Document struct {
+	// JSON is the document as it is stored: compact, in the author's key
+	// order, our extension under its canonical spelling. YAML is stored so too.
+	JSON []byte
+	// Title is info.title, or the name where there is none.
+	Title string
+	// Domain is what it configures.
+	Domain *config.Domain
+	// Needs is Draft.Needs.
+	Needs uint32
+	// Warnings name what is accepted but does not do what it seems to.
+	Warnings []config.Problem
+}
+
+// Draft is the document as the catalogue takes it.
+func (d *Document) Draft() config.Draft {
+	return config.Draft{
+		Key:        d.Domain.Key,
+		Name:       d.Domain.Name,
+		Endpoints:  len(d.Domain.Endpoints),
+		Document:   d.JSON,
+		Limits:     d.Domain.AllLimits(),
+		SingleUse:  d.Domain.SingleUseSeconds(),
+		Needs:      d.Needs,
+		PublicURLs: d.Domain.PublicURLStrings(),
+		Offer:      d.Domain.Offer(),
+	}
+}
+
+// ParseOptions are the parts of Parse that its caller decides. The zero value
+// reads a document by itself, as a stored one is read.
+type ParseOptions struct {
+	// New says that the document is no stored one: rules that are younger than the first
+	// releases hold for it, and what they come to is written into it, so that every
+	// release reads the stored document alike. What they refuse stays readable where it
+	// is stored.
+	New bool
+	// Advise has Parse warn of what will not work as the document says.
+	Advise bool
+	// Key, Name, Scheme ("http", "https" or "http,https") and Backend,
+	// a URL, decide what the document leaves open or says otherwise. They are
+	// kept in it, beside the plugins.
+	Key, Name, Scheme, Backend string
+	// Beside says that plugins stood in files beside the document (store/config/overlay). Then the document is
+	// an ordinary one, whose path goes behind Backend.
+	Beside bool
+	// OwnServers are URLs by endpoint, such as "GET /x", in place of Backend.
+	OwnServers map[string]string
+	// PublicURLs, if there are any, take the place of those in the document, and are kept
+	// in it. OwnPublicURLs stands for the URLs of the document itself.
+	PublicURLs []string
+	// Stored, if not nil, is the stored document of a domain, nil if there is
+	// none: SecretPlaceholder keeps the secret that stands in its place there.
+	// It is called at most once.
+	Stored func(key string) []byte
+	// Pattern, if not nil, judges an endpoint's path pattern beyond what
+	// Parse checks by itself; its error becomes a problem.
+	Pattern func(pattern string) error
+	// Endpoints, if not nil, says for each endpoint why no call reaches it as
+	// it was meant, "" where calls do; it becomes a warning.
+	Endpoints func([]config.Endpoint) []string
+	// Rewrite, if not nil, judges the syntax of a URI_REWRITE; its error
+	// becomes a warning.
+	Rewrite func(uriPattern, rewriteURI string) error
+	// RewriteHint, if not nil, says what a URI_REWRITE does otherwise than
+	// people expect and what to do, "" for nothing; wide tells that paths of
+	// more than one form come to it.
+	RewriteHint func(uriPattern, rewriteURI string, wide bool) string
+	// Target, if not nil, says why no call may go to a URL of a backend
+	// or Pre API; its error becomes a problem.
+	Target func(*url.URL) error
+	// PublicHost, if not nil, says what will be missing for the host of a public URL; its
+	// error becomes a warning.
+	PublicHost func(host string) error
+	// ErrorCode, if not nil, says why no status can be set for an error code; its error
+	// becomes a problem.
+	ErrorCode func(code int) error
+	// Schemas, if not nil, says why Domain.Schemas cannot be used; each fault becomes a
+	// problem.
+	Schemas func([]string) []config.SchemaFault
+	// Built, if not nil, tells which plugins this version of the data plane
+	// has; a document with another one is refused.
+	Built func(plugin string) bool
+}
+
+// What release 90e5765 can read at most: larger documents wait until every member knows
+// the rules largerSince.
+const (
+	oldDocumentBytes = 8 << 20
+	oldEndpoints     = 20_000
+	largerSince      = 4
+)
+
+// Parse reads a document, JSON or YAML, Swagger 2.0 or OpenAPI 3, as the
+// configuration of a domain. Its error is of type Problems and lists everything that is
+// wrong, each with its JSON path, in document order.
+//
+// Parse of a Document's JSON, or of its Export with secrets, gives an equal
+// Document.
+func Parse(raw []byte, opts ParseOptions) (*Document, error) {
+	text, isYAML, err := source.ReadText(raw)
+	if err != nil {
+		return nil, err
+	}
+	p := &parser{opts: opts, yaml: isYAML}
+	d := &config.Domain{}
+	title := ""
+	ok := source.CheckStructure(text, &p.problems)
+	if ok && opts.New && p.problems.Empty() {
+		if adopted := p.withBase(p.adopt(text)); adopted != text {
+			text = adopted
+			ok = source.CheckStructure(text, &p.problems)
+		}
+	}
+	if ok {
+		title = p.document(source.Value{Raw: text}, d)
+	}
+	if problems := p.problems.Problems(); problems != nil {
+		return nil, problems
+	}
+	if opts.Advise && d.Limits == nil && d.Product == nil {
+		p.advise(source.Value{Raw: text}, d)
+	}
+	stored := source.Apply(text, p.edits)
+	if len(stored) > config.MaxDocumentBytes {
+		return nil, source.RootProblem("the document has %d bytes with what was given beside it, such as its backend, at most %d are allowed", len(stored), config.MaxDocumentBytes)
+	}
+	if len(stored) > oldDocumentBytes || len(d.Endpoints) > oldEndpoints {
+		p.needs = max(p.needs, largerSince)
+	}
+	return &Document{JSON: stored, Title: title, Domain: d, Needs: p.needs, Warnings: p.warnings.Problems()}, nil
+}
+
+func (p *parser) document(root source.Value, d *config.Domain) (title string) {
+	o, ok := p.object(root, source.WantDocument+", which is an object")
+	if !ok || !isLimits(o) && !isProduct(o) && !p.version(o) {
+		return ""
+	}
+	ext, isExt := p.extension(o)
+	if !isExt {
+		ext = nil
+	}
+	if isLimits(o) {
+		p.rateLimitConfig(o, ext, d)
+		return d.Name
+	}
+	if isProduct(o) {
+		p.product(o, ext, d)
+		return d.Name
+	}
+	d.Name, title = p.names(o, ext)
+	b := p.basePath(o)
+	p.public = p.publicURLs(o, ext)
+	d.PublicURLs = p.public
+	d.Key = p.key(o, ext, b)
+	if p.opts.New && config.IsLimitsKey(d.Key) {
+		p.fail(root, "has the key %s: keys that begin with %s belong to the rate limit service", source.Quote(d.Key), config.LimitsPrefix)
+	}
+	if d.Name == "" && p.opts.New && p.problems.Empty() {
+		p.nameByKey(o, d.Key)
+		d.Name, title = d.Key, d.Key
+	}
+	d.Schemes = p.schemes(o, ext)
+	p.domain = d.Key
+	proxy := p.domainPlugins(o, ext, &d.Plugins, b)
+	if p.public != nil {
+		p.prefix = b.path
+	}
+	p.readSecurity(o, ext, &d.Plugins)
+	p.format(ext)
+	p.store(o, ext)
+	p.paths(o, d)
+	p.schemas(d)
+	p.unusedServers(o)
+	p.warnOfPlain(d, proxy)
+	p.checkQuotas(d)
+	if n := len(d.AllLimits()); n > config.MaxLimits {
+		p.fail(root, "has %d quota conditions, at most %d are allowed", n, config.MaxLimits)
+	}
+	return title
+}
+
+// version tells whether it makes sense to read on: a document of another
+// format would be wrong all over. YAML that leaves the quotes out makes a
+// number of a version.
+func (p *parser) version(o *object) bool {
+	const want, want3 = `"2.0"`, `"3.0.x", "3.1.x" or "3.2.x"`
+	spelled := func(v source.Value) string {
+		if v.Kind() == source.KindString {
+			return v.Text()
+		}
+		return v.Raw
+	}
+	openapi, isOpenAPI := o.take("openapi")
+	v, isSwagger := o.take("swagger")
+	switch {
+	case isOpenAPI && isSwagger:
+		p.fail(openapi, "stands beside swagger: a document is of one version, keep one of the two")
+	case isOpenAPI:
+		if version := spelled(openapi); !strings.HasPrefix(version+".", "3.0.") && !strings.HasPrefix(version+".", "3.1.") {
+			p.fail(openapi, "must be %s, not %s: Swagger 2.0 and OpenAPI 3.0 to 3.2 are read", want3, show(openapi))
+			return false
+		}
+		p.openapi = true
+	case !isSwagger:
+		o.missing("swagger", want+", or openapi "+want3)
+	default:
+		switch spelled(v) {
+		case "2.0", "2":
+		default:
+			p.fail(v, "must be %s, not %s: Swagger 2.0 and OpenAPI 3.0 to 3.2 are read", want, show(v))
+			return false
+		}
+	}
+	return true
+}
+
+// format checks and keeps in what format the document came.
+func (p *parser) format(ext *object) {
+	if ext != nil {
+		if v, ok := ext.take(fieldFormat); ok && v.Raw != source.Quote(formatYAML) {
+			p.wrong(v, source.Quote(formatYAML))
+		}
+	}
+	if p.yaml { // in front, where an export's import puts it too
+		p.sets = append([][2]string{{fieldFormat, source.Quote(formatYAML)}}, p.sets...)
+	}
+}
+
+const wantName = "the domain's name, 1 to 256 characters"
+
+func nameFault(name string) string {
+	switch {
+	case strings.TrimSpace(name) == "":
+		return "is empty"
+	case utf8.RuneCountInString(name) > config.MaxNameRunes:
+		return fmt.Sprintf("has %d characters", utf8.RuneCountInString(name))
+	case strings.ContainsFunc(name, unicode.IsControl):
+		return "contains a control character"
+	case strings.ContainsRune(name, utf8.RuneError):
+		return "contains U+FFFD, which broken text turns into"
+	}
+	return ""
+}
+
+const wantKey = "1 to 64 of A-Z a-z 0-9 . _ ~ -"
+
+func keyFault(key string) string {
+	switch {
+	case key == "":
+		return "has no key"
+	case key == "." || key == "..":
+		return "has the key " + source.Quote(key) + ", which is a path step of its own"
+	case strings.Contains(key, "/"):
+		return source.Shorten(source.Quote(key), source.MaxShown) + " has a slash: a key has no path"
+	case len(key) > config.MaxKeyBytes:
+		return source.Shorten(source.Quote(key), source.MaxShown) + " is too long for a key"
+	}
+	for _, r := range key {
+		if !isUnreserved(r) {
+			return source.Quote(string(r)) + " is not allowed in a key"
+		}
+	}
+	return ""
+}
+
+// isUnreserved tells the characters of a key: RFC 3986's unreserved ones,
+// which have one spelling only in a URL.
+func isUnreserved(r rune) bool {
+	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("._~-", r)
+}

@@ -1,0 +1,133 @@
+package toast
+
+import (
+	"bytes"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/tollgate/tollgate/store/config"
+)
+
+func TestExport(t *testing.T) {
+	stored := `{"swagger":"2.0","info":{"title":"t<>"},"basePath":"/k","paths":{"/a":{"get":{"x-own":[],"x":{},"n":1.50}}},"secretKey":"kept","x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://h"},"HMAC":{"secretKey":"hunter2","clockSkew":0}}}}`
+	mustParse(t, stored, ParseOptions{})
+	want := `{
+  "swagger": "2.0",
+  "info": {
+    "title": "t<>"
+  },
+  "basePath": "/k",
+  "paths": {
+    "/a": {
+      "get": {
+        "x-own": [],
+        "x": {},
+        "n": 1.50
+      }
+    }
+  },
+  "secretKey": "kept",
+  "x-toastcloud-apigw": {
+    "plugins": {
+      "HTTP_PROXY": {
+        "url": "http://h"
+      },
+      "HMAC": {
+        "secretKey": "SECRET",
+        "clockSkew": 0
+      }
+    }
+  }
+}
+`
+	before := strings.Clone(stored)
+	for secret, secrets := range map[string]bool{"hunter2": true, SecretPlaceholder: false} {
+		if got := string(Export([]byte(stored), secrets)); got != strings.Replace(want, "SECRET", secret, 1) {
+			t.Errorf("secrets %t:\n%s", secrets, got)
+		}
+	}
+	if stored != before {
+		t.Error("Export changed its input")
+	}
+	problems := problemsOf(t, string(Export([]byte(stored), false)), ParseOptions{})
+	wantOne(t, problems, "$['x-toastcloud-apigw'].plugins.HMAC.secretKey", "export with secrets")
+}
+
+// TestExportHidesEverySecret goes through spellings that no stored document
+// has: what leaves without secrets must be without, whatever it was.
+func TestExportHidesEverySecret(t *testing.T) {
+	for _, text := range []string{
+		`{"x-cloudtoast-apigw":{"plugins":{"JWT":{"secretKey":"hunter2"}}}}`,
+		`{"paths":{"/a":{"get":{"x-toastcloud-apigw":{"plugins":{"NEW":{"list":[{"SecretKey":"hunter2"}]}}}}}}}`,
+		`{"x-toastcloud-apigw":{"plugins":{"JWT":{"secret\u004bey":"hunter2","secretKey":["hunter2"]}}},"x-toastcloud-apigw":{"plugins":{"HMAC":{"secretKey":{"a":"hunter2"}}}}}`,
+	} {
+		if got := string(Export([]byte(text), false)); !strings.Contains(got, SecretPlaceholder) || strings.Contains(got, "hunter2") {
+			t.Errorf("%s became %s", text, got)
+		}
+	}
+	for _, broken := range []string{"", `{"x-toastcloud-apigw":`, "\xff", `{"a":1} x`} {
+		if got := Export([]byte(broken), false); got != nil {
+			t.Errorf("%q was exported as %q", broken, got)
+		}
+	}
+}
+
+func TestRename(t *testing.T) {
+	stored := []byte(`{"swagger":"2.0","info":{"x":{"title":"kept"},"title":"t"},"title":"kept","basePath":"/k","paths":{},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://h"},"JWT":{"secretKey":"s"}}},"a":{"basePath":"/kept"}}`)
+	before := bytes.Clone(stored)
+	got, err := Rename(stored, "New.Key", `"Ä" <&>`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := strings.NewReplacer(`"title":"t"`, `"title":"\"Ä\" <&>"`, `"basePath":"/k"`, `"basePath":"/New.Key"`).Replace(string(stored))
+	if string(got) != want || !bytes.Equal(stored, before) {
+		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+	doc := mustParse(t, string(got), ParseOptions{})
+	if doc.Domain.Key != "New.Key" || doc.Domain.Name != `"Ä" <&>` || doc.Domain.Plugins.JWT.SecretKey != "s" {
+		t.Errorf("%+v", doc.Domain)
+	}
+
+	_, err = Rename(stored, "a/b", "")
+	var problems config.Problems
+	if !errors.As(err, &problems) || len(problems) != 2 || problems[0].Path != "$.key" || problems[1].Path != "$.name" {
+		t.Errorf("want problems with key and name, got %v", err)
+	}
+	for _, bad := range [][2]string{{"", "n"}, {"..", "n"}, {strings.Repeat("a", 65), "n"}, {"k\xff", "n"}, {"k", "\xff"}, {"k", "a\x00"}} {
+		if _, err := Rename(stored, bad[0], bad[1]); err == nil {
+			t.Errorf("%q was accepted", bad)
+		}
+	}
+	if _, err := Rename([]byte("{"), "k", "n"); err == nil {
+		t.Error("no document was renamed")
+	}
+}
+
+// TestRenameKeepsTheWay: a clone is called at the same path of the backend,
+// whatever names the domain.
+func TestRenameKeepsTheWay(t *testing.T) {
+	for raw, opts := range map[string]ParseOptions{
+		"openapi: 3.0.0\ninfo: {title: t}\nservers: [{url: https://h/a/}]\npaths: {}\n":                                               {Backend: "http://up"},
+		"openapi: 3.0.0\ninfo: {title: t}\nservers: [{url: 'https://h/{v}', variables: {v: {default: a}}}]\npaths: {}\n":              {Backend: "http://up"},
+		"openapi: 3.0.0\ninfo: {title: t}\nservers: [{url: https://h/a}]\npaths: {}\n":                                                {Backend: "http://up", Key: "b"},
+		"openapi: 3.0.0\ninfo: {title: t}\npaths: {}\n":                                                                               {Backend: "http://up", Key: "b"},
+		"swagger: 2.0\ninfo: {title: t}\nbasePath: /a\npaths: {}\n":                                                                   {Backend: "http://up", Key: "b", Name: "n"},
+		"swagger: 2.0\ninfo: {title: t}\nbasePath: /a\npaths: {}\nx-toastcloud-apigw: {key: a, name: n, endpointServer: http://up}\n": {},
+		"swagger: 2.0\ninfo: {title: t}\nbasePath: /a/b\npaths: {}\n":                                                                 {Backend: "http://up", Key: "b"},
+	} {
+		doc := mustParse(t, raw, opts)
+		renamed, err := Rename(doc.JSON, "other", "Other")
+		if err != nil {
+			t.Fatal(err)
+		}
+		clone := mustParse(t, string(renamed), ParseOptions{})
+		if d := clone.Domain; d.Key != "other" || d.Name != "Other" || d.Plugins.HTTPProxy.URL != doc.Domain.Plugins.HTTPProxy.URL {
+			t.Errorf("%s\nbecame %s\nof key %s, name %s, at %s", doc.JSON, renamed, d.Key, d.Name, d.Plugins.HTTPProxy.URL)
+		}
+	}
+	doc := mustParse(t, "swagger: 2.0\ninfo: {title: t}\nbasePath: /a\npaths: {}\n", ParseOptions{Backend: "http://up", Key: "b"})
+	if _, err := Rename(doc.JSON, "a", "t"); err == nil || !strings.Contains(err.Error(), "choose another") {
+		t.Errorf("a clone whose key is the document's own path: %v", err)
+	}
+}

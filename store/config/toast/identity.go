@@ -1,0 +1,243 @@
+package toast
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tollgate/tollgate/store/config/source"
+)
+
+// The members of Extension beside the plugins. They say what the rest of the
+// document leaves open or says otherwise, and are read first.
+const (
+	fieldKey            = "key"
+	fieldName           = "name"
+	fieldSchemes        = "schemes"
+	fieldEndpointServer = "endpointServer"
+	// fieldFormat is the format in which the document came; an export has
+	// none, since it is in that format.
+	fieldFormat = "format"
+)
+
+const formatYAML = "yaml"
+
+// beside is where a message says that a value could come from.
+const beside = "or send it with the document"
+
+var extensionPath = (*source.Path)(nil).Field(source.Extension)
+
+// set has the stored document say raw under a member of Extension.
+func (p *parser) set(name, raw string) { p.sets = append(p.sets, [2]string{name, raw}) }
+
+// store makes the edits that sets asks for. ext is nil where the document has
+// no Extension.
+func (p *parser) store(root, ext *object) {
+	added := ""
+	for _, s := range p.sets {
+		if ext != nil {
+			if v, ok := ext.take(s[0]); ok {
+				if v.Raw != s[1] {
+					p.edits = append(p.edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: s[1]})
+				}
+				continue
+			}
+		}
+		added += source.Quote(s[0]) + ":" + s[1] + ","
+	}
+	if added == "" {
+		return
+	}
+	if ext != nil {
+		if ext.in.Raw == "{}" {
+			added = strings.TrimSuffix(added, ",")
+		}
+		p.edits = append(p.edits, source.Edit{From: ext.in.At + 1, To: ext.in.At + 1, With: added})
+		return
+	}
+	end := root.in.At + len(root.in.Raw) - 1
+	p.edits = append(p.edits, source.Edit{From: end, To: end, With: "," + source.Quote(source.Extension) + ":{" + strings.TrimSuffix(added, ",") + "}"})
+}
+
+// given reports what is wrong with a value that was given beside the document.
+func (p *parser) given(o *object, field, what, fault string) {
+	p.problems.Add(o.in.At, extensionPath.Field(field), what+" sent with the document "+fault)
+}
+
+// title is info.title, "" where there is none and none is needed.
+func (p *parser) title(o *object, needed bool) (title string) {
+	const want = "an object with the domain's name as its title"
+	v, ok := o.take("info")
+	if !ok {
+		if needed && !p.opts.New {
+			o.missing("info", want)
+		}
+		return ""
+	}
+	info, ok := p.object(v, want)
+	if !ok {
+		return ""
+	}
+	v, ok = info.take("title")
+	if !ok && needed && !p.opts.New {
+		info.missing("title", wantName)
+	}
+	if !ok {
+		return ""
+	}
+	title, ok = p.text(v, wantName)
+	if p.opts.New && strings.TrimSpace(title) == "" {
+		return "" // nameByKey
+	}
+	if fault := nameFault(title); ok && fault != "" && needed {
+		p.fail(v, "%s: must be %s; %s (?name=, --name)", fault, wantName, beside)
+	}
+	return title
+}
+
+// nameByKey names the domain of a document without a title by its key.
+func (p *parser) nameByKey(o *object, key string) {
+	p.set(fieldName, source.Quote(key))
+	p.warnings.Add(o.in.At, o.in.Path.Field("info").Field("title"), fmt.Sprintf("is empty: the domain takes its key, %s, for its name; --name (?name=) gives it another", key))
+}
+
+// names reads the domain's name, and the title that a replacement must have.
+func (p *parser) names(o, ext *object) (name, title string) {
+	var own source.Value
+	said := false
+	if ext != nil {
+		own, said = ext.take(fieldName)
+	}
+	if name = p.title(o, !said && p.opts.Name == ""); name != "" {
+		title = name
+	}
+	if said {
+		if s, ok := p.text(own, wantName); ok {
+			if fault := nameFault(s); fault != "" {
+				p.fail(own, "%s: must be %s", fault, wantName)
+			}
+			name = s
+		}
+	}
+	if given := p.opts.Name; given != "" && given != name {
+		if fault := nameFault(given); fault != "" {
+			p.given(o, fieldName, "the name", fault+": must be "+wantName)
+		}
+		p.set(fieldName, source.Quote(given))
+		name = given
+	}
+	if title == "" {
+		title = name
+	}
+	return name, title
+}
+
+// key reads the domain's key.
+func (p *parser) key(o, ext *object, b base) string {
+	key := strings.TrimPrefix(b.path, "/")
+	var own source.Value
+	said := false
+	if ext != nil {
+		if own, said = ext.take(fieldKey); said {
+			s, ok := p.text(own, wantKey)
+			if fault := keyFault(s); ok && fault != "" {
+				p.fail(own, "%s: must be %s", fault, wantKey)
+			}
+			key = s
+		}
+	}
+	given := p.opts.Key
+	switch {
+	case given != "":
+		if fault := keyFault(given); fault != "" {
+			p.given(o, fieldKey, "the key", fault+": must be "+wantKey)
+		}
+		if given != key {
+			p.set(fieldKey, source.Quote(given))
+		}
+		return given
+	case said:
+		return key
+	case p.public != nil && (p.opts.PublicURLs != nil || !b.said || keyFault(key) != ""):
+		key = keyOf(p.public[0])
+		p.set(fieldKey, source.Quote(key))
+		return key
+	case !b.said:
+		p.problems.Add(o.in.At, o.in.Path.Field(b.owner), fmt.Sprintf(`is missing: must name the domain's key, such as "/my-api"; %s (?key=, --key)`, beside))
+		return ""
+	case b.Kind() != source.KindString || b.path == "" && !p.openapi && strings.Trim(b.Text(), "/") != "":
+		return "" // reported by basePath
+	}
+	if fault := keyFault(key); fault != "" && !p.missingDefault(b) {
+		p.fail(b.Value, `%s; must be "/" and the domain's key, %s; %s (?key=, --key)`, fault, wantKey, beside)
+	}
+	return key
+}
+
+// schemes reads by what clients reach the domain: all of those named, both
+// where none is. servers sets none: it says where the backend is.
+func (p *parser) schemes(o, ext *object) []string {
+	list := []string{"http", "https"}
+	v, said := source.Value{}, false
+	if !p.openapi {
+		v, said = o.take("schemes")
+	}
+	if ext != nil {
+		if own, ok := ext.take(fieldSchemes); ok {
+			v, said = own, true
+		}
+	}
+	if said {
+		list = p.schemeList(v)
+	}
+	if p.opts.Scheme == "" {
+		return list
+	}
+	given := strings.Split(p.opts.Scheme, ",")
+	for i, s := range given {
+		if given[i] = schemeOf(strings.TrimSpace(s)); given[i] == "" {
+			p.given(o, fieldSchemes, "the scheme", fmt.Sprintf("is %s: must be http, https, or both with a comma between", source.Shorten(source.Quote(s), source.MaxShown)))
+			return list
+		}
+	}
+	slices.Sort(given)
+	if given = slices.Compact(given); !slices.Equal(given, list) {
+		p.set(fieldSchemes, `["`+strings.Join(given, `","`)+`"]`)
+	}
+	return given
+}
+
+func (p *parser) schemeList(v source.Value) []string {
+	const want = `a list of "http", "https", "ws" and "wss"`
+	if v.Kind() != source.KindArray {
+		p.wrong(v, want)
+		return nil
+	}
+	var list []string
+	for _, item := range v.Items() {
+		scheme := ""
+		if item.Kind() == source.KindString {
+			scheme = schemeOf(item.Text())
+		}
+		if scheme == "" {
+			p.wrong(item, `"http", "https", "ws" or "wss"`)
+		}
+		list = append(list, scheme)
+	}
+	if list == nil {
+		return []string{"http", "https"}
+	}
+	slices.Sort(list)
+	return slices.Compact(list)
+}
+
+// schemeOf is http or https; a WebSocket begins as a call by one of them.
+func schemeOf(s string) string {
+	switch s {
+	case "http", "ws":
+		return "http"
+	case "https", "wss":
+		return "https"
+	}
+	return ""
+}

@@ -1,0 +1,181 @@
+package toast
+
+import (
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/source"
+)
+
+// limitUnits are the names of units, for people.
+const limitUnits = "second, minute, hour, day, week, month or year"
+
+const (
+	maxDescriptorDepth = 16
+	maxDescriptorBytes = 256
+)
+
+// isLimits tells such a configuration from an API.
+func isLimits(o *object) bool {
+	return !o.stands("swagger") && !o.stands("openapi") && (o.stands("descriptors") || o.stands("domain"))
+}
+
+// rateLimitConfig reads the document as a configuration of the rate limit service.
+func (p *parser) rateLimitConfig(o, ext *object, d *config.Domain) {
+	p.needs = max(p.needs, 4)
+	const want = "the name of the domain that clients of the rate limit service send"
+	v, ok := o.need("domain", want)
+	if !ok {
+		return
+	}
+	l := &config.RateLimitConfig{Domain: p.plain(v, want)}
+	d.Limits, d.Key, d.Name, d.Schemes = l, config.LimitsKey(l.Domain), l.Domain, nil
+	if l.Domain == "" {
+		p.fail(v, "is empty: must be %s", want)
+	} else if len(d.Key) > config.MaxKeyBytes {
+		p.fail(v, "is too long: must have %d bytes at most, where each byte other than letters, digits, . and - counts as three", config.MaxKeyBytes-len(config.LimitsPrefix))
+	}
+	if p.opts.Key != "" && p.opts.Key != d.Key {
+		p.fail(v, "gives the limits the key %s, not %s: leave the key out", source.Quote(d.Key), source.Shorten(source.Quote(p.opts.Key), source.MaxShown))
+	}
+	l.Descriptors = p.descriptors(o, nil)
+	if n := len(l.Limits()); n > config.MaxLimits {
+		p.fail(v, "has %d limits, at most %d are allowed", n-len(config.LimitSeconds), config.MaxLimits-len(config.LimitSeconds))
+	}
+	p.format(ext)
+	p.store(o, ext)
+	if ext != nil {
+		ext.take(fieldFormat)
+		ext.done(source.Extension)
+		o.take(source.Extension)
+	}
+	o.done("a configuration of the rate limit service")
+}
+
+// plain is a text, which YAML may take for a number or a truth value.
+func (p *parser) plain(v source.Value, want string) string {
+	if k := v.Kind(); k == source.KindNumber || k == source.KindBoolean {
+		return strings.Clone(v.Raw)
+	}
+	s, _ := p.text(v, want)
+	return s
+}
+
+// descriptors reads a list of entries; above are those before them.
+func (p *parser) descriptors(o *object, above []string) (list []config.Descriptor) {
+	v, ok := o.take("descriptors")
+	if !ok || v.Raw == "null" {
+		return nil
+	}
+	const want = `a list of descriptors, such as {"key":"user","rate_limit":{"unit":"minute","requests_per_unit":10}}`
+	if v.Kind() != source.KindArray {
+		p.wrong(v, want)
+		return nil
+	}
+	if len(above) == maxDescriptorDepth {
+		p.fail(v, "is nested too deep: a descriptor has %d entries at most", maxDescriptorDepth)
+		return nil
+	}
+	seen := map[string]bool{}
+	for _, item := range v.Items() {
+		in, ok := p.object(item, `a descriptor, such as {"key":"user","rate_limit":{"unit":"minute","requests_per_unit":10}}`)
+		if !ok {
+			continue
+		}
+		one, name := p.descriptor(in, above)
+		if seen[name] {
+			p.fail(item, "stands here twice: %s", source.Shorten(source.Quote(name), source.MaxShown))
+		}
+		seen[name] = true
+		list = append(list, one)
+	}
+	return list
+}
+
+func (p *parser) descriptor(o *object, above []string) (d config.Descriptor, name string) {
+	const wantKey = "the key of the entry, a text"
+	if v, ok := o.need("key", wantKey); ok {
+		if d.Key = p.plain(v, wantKey); d.Key == "" {
+			p.fail(v, "is empty: must be %s", wantKey)
+		}
+	}
+	if v, ok := o.take("value"); ok && v.Raw != "null" {
+		d.Value = p.plain(v, "the value of the entry, a text")
+	}
+	if name = d.Key; d.Value != "" {
+		name += "_" + d.Value
+	}
+	if len(name) > maxDescriptorBytes {
+		p.fail(o.in, "has a key and value of %d bytes, at most %d are allowed", len(name), maxDescriptorBytes)
+	}
+	path := append(slices.Clone(above), name)
+	shadow := o.boolean("shadow_mode", false, "true or false")
+	d.QuotaMode = o.boolean("quota_mode", false, "true or false")
+	d.DetailedMetric, d.ValueToMetric = o.boolean("detailed_metric", false, "true or false"), o.boolean("value_to_metric", false, "true or false")
+	if d.ShareThreshold = o.boolean("share_threshold", false, "true or false"); d.ShareThreshold && !strings.Contains(name, "*") {
+		v, _ := o.take("share_threshold")
+		p.fail(v, "goes only with a value that has a *")
+	}
+	o.take("metadata") // for people
+	if v, ok := o.take("rate_limit"); ok && v.Raw != "null" {
+		d.Limit = p.limit(v, shadow)
+		if l := d.Limit; l != nil && !l.Unlimited {
+			l.Rule = strings.Join(path, ".")
+			if len(l.Rule) > config.MaxEndpointBytes {
+				p.fail(o.in, "has %d bytes with the entries above it, at most %d are allowed", len(l.Rule), config.MaxEndpointBytes)
+			}
+		}
+	}
+	d.Descriptors = p.descriptors(o, path)
+	o.done("a descriptor")
+	return d, name
+}
+
+func (p *parser) limit(v source.Value, shadow bool) *config.Limit {
+	o, ok := p.object(v, `an object such as {"unit":"minute","requests_per_unit":10}`)
+	if !ok {
+		return nil
+	}
+	l := &config.Limit{Shadow: shadow, Unlimited: o.boolean("unlimited", false, "true or false")}
+	unit, hasUnit := o.take("unit")
+	if hasUnit {
+		l.Unit = strings.ToLower(p.plain(unit, limitUnits))
+	}
+	switch known := config.LimitSeconds[l.Unit] != 0; {
+	case l.Unlimited && known:
+		p.fail(unit, "does not go with unlimited")
+	case l.Unlimited:
+	case !hasUnit:
+		o.missing("unit", limitUnits)
+	case !known:
+		p.wrong(unit, limitUnits)
+	}
+	if o.has("requests_per_unit") {
+		l.Max = uint32(o.integer("requests_per_unit", 0, math.MaxUint32))
+	}
+	if v, ok := o.take("name"); ok && v.Raw != "null" {
+		l.Name = p.plain(v, "a text")
+	}
+	for _, item := range o.array("replaces", false, `a list such as [{"name":"other"}]`) {
+		in, ok := p.object(item, `an object such as {"name":"other"}`)
+		if !ok {
+			continue
+		}
+		name := ""
+		if v, ok := in.need("name", "the name of another limit"); ok && v.Raw != "null" {
+			name = p.plain(v, "the name of another limit")
+		}
+		in.done("an entry of replaces")
+		switch name {
+		case "":
+			p.fail(item, "names no limit")
+		case l.Name:
+			p.fail(item, "names the limit that it stands in")
+		}
+		l.Replaces = append(l.Replaces, name)
+	}
+	o.done("rate_limit")
+	return l
+}

@@ -1,0 +1,133 @@
+package toast
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/tollgate/tollgate/store/config"
+)
+
+// a public key of nobody: the example of RFC 8037 A.2.
+const (
+	jwk    = `{"kty":"OKP","crv":"Ed25519","kid":"1","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}`
+	jwkPEM = `"-----BEGIN PUBLIC KEY-----\nMCowBQYDK2VwAyEA11qYAYKxCrfVS/7TyWQHOg7hcvPapiMlrwIaaPcHURo=\n-----END PUBLIC KEY-----\n"`
+)
+
+// parseJWT reads a domain with this plugin, and with more in its operation.
+func parseJWT(object, operation string) (*Document, error) {
+	return Parse(fmt.Appendf(nil, `{"swagger":"2.0","info":{"title":"x"},"basePath":"/x","paths":{"/x":{"get":{"x-toastcloud-apigw":{"plugins":{%s}}}}},
+		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://h"},"JWT":%s}}}`, operation, object), ParseOptions{Advise: true, Target: func(u *url.URL) error {
+		if u.Host == "admin" {
+			return errors.New("is not for clients")
+		}
+		return nil
+	}})
+}
+
+// TestJWT: where the keys come from, and what the import says of it. An answer without a colon
+// is a warning of the plugin.
+func TestJWT(t *testing.T) {
+	const https, open = `"issuer":"https://idp.example"`, "has no audience"
+	for _, c := range []struct{ object, want string }{
+		{`{"secretKey":"s"}`, ""},
+		{`{"secretKey":"s","issuer":"me","audience":["a"],"from":"cookie:t","claimHeaders":{"X-User":"sub"}}`, ""},
+		{`{` + https + `,"audience":["a"]}`, ""},
+		{`{"issuer":"https://idp.example/","audience":["a"]}`, ""},
+		{`{"issuer":"any text","audience":["a"],"jwksUrl":"https://idp.example/keys?p=1"}`, ""},
+		{`{"audience":["a"],"keys":{"keys":[` + jwk + `]}}`, ""},
+		{`{"audience":["a"],"keys":` + jwkPEM + `}`, ""},
+		{`{"providers":[{` + https + `,"audience":["a"]},{"issuer":"me","audience":["a"],"keys":` + jwkPEM + `}],"from":"header:X-Token"}`, ""},
+		{`{"issuer":"http://localhost:8080/realms/shop","audience":["a"]}`, ""},
+
+		{`{` + https + `}`, "warning: JWT: " + open},
+		{`{"providers":[{` + https + `}]}`, "warning: JWT.providers[0]: " + open},
+		{`{"issuer":"http://idp.example","audience":["a"]}`, "warning: JWT.issuer: is fetched without TLS"},
+
+		{`{}`, "JWT.secretKey: is missing"},
+		{`{"issuer":"me"}`, `JWT.issuer: "me" must start with "http://" or "https://"`},
+		{`{"issuer":"https://idp.example?a=b"}`, "JWT.issuer: \"https://idp.example?a=b\" has a query"},
+		{`{"issuer":"https://admin"}`, "JWT.issuer: \"https://admin\" is not for clients"},
+		{`{"jwksUrl":"https://admin"}`, "JWT.jwksUrl: \"https://admin\" is not for clients"},
+		{`{"secretKey":"s","jwksUrl":"https://h"}`, "JWT.jwksUrl: does not go with secretKey"},
+		{`{"secretKey":"s","providers":[{` + https + `}]}`, "JWT.providers: does not go with secretKey"},
+		{`{"jwksUrl":"https://h","keys":` + jwkPEM + `}`, "JWT.jwksUrl: does not go with keys"},
+		{`{` + https + `,"providers":[{` + https + `}]}`, "JWT.issuer: does not go with providers"},
+		{`{"providers":[]}`, "JWT.providers: has 0 providers"},
+		{`{"providers":[` + strings.Repeat(`{},`, 8) + `{}]}`, "JWT.providers: has 9 providers"},
+		{`{"providers":[{` + https + `},{` + https + `}]}`, "JWT.providers[1].issuer: is the issuer of another provider"},
+		{`{"providers":[{"issuer":"","keys":` + jwkPEM + `}]}`, "JWT.providers[0].issuer: is empty"},
+		{`{"providers":[{"issuer":"https://h","secretKey":"s"}]}`, "JWT.providers[0].secretKey: is unknown"},
+		{`{` + https + `,"audience":[]}`, "JWT.audience: has 0 values"},
+		{`{` + https + `,"audience":[""]}`, "JWT.audience[0]: is empty"},
+		{`{"keys":{"keys":[{"kty":"oct","k":"c2VjcmV0"}]}}`, "JWT.keys: has no key that checks signatures"},
+		{`{"keys":{"keys":[{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo","d":"nWGxne_9WmC6hEr0kuwsxERJxWl7MmkZcDusAxyuf2A"}]}}`, "JWT.keys: has a private key"},
+		{`{"keys":1}`, "JWT.keys: must be a JWK set"},
+		{`{"secretKey":"s","from":"X-Token"}`, `JWT.from: must be "header:NAME" or "cookie:NAME"`},
+		{`{"secretKey":"s","from":"header:Host"}`, "JWT.from: has no header"},
+		{`{"secretKey":"s","from":"cookie:a b"}`, `JWT.from: must be`},
+		{`{"secretKey":"s","claimHeaders":{"Authorization":"sub"}}`, "JWT.claimHeaders.Authorization: has another meaning"},
+		{`{"secretKey":"s","claimHeaders":{"X_User":"sub"}}`, "JWT.claimHeaders.X_User: has an underscore"},
+		{`{"secretKey":"s","claimHeaders":{"X-User":"sub","x-user":"sub"}}`, "JWT.claimHeaders.x-user: is the same header"},
+		{`{"secretKey":"s","claimHeaders":{"X-User":""}}`, "JWT.claimHeaders.X-User: must name a claim"},
+		{`{"secretKey":"s","claimHeaders":{"X-User":"/a~2"}}`, "JWT.claimHeaders.X-User: is no JSON Pointer"},
+		{`{"secretKey":"s","scopeClaims":["roles"]}`, "warning: $['x-toastcloud-apigw']: has scopeClaims in JWT, which have no effect"},
+		{`{"secretKey":"s","scopeClaims":[]}`, "JWT.scopeClaims: has 0 claims"},
+		{`{"secretKey":"s","scopeClaims":"roles"}`, "JWT.scopeClaims: must be a list of 1 to 8 claims"},
+		{`{"secretKey":"s","scopeClaims":["roles",""]}`, "JWT.scopeClaims[1]: must name a claim"},
+		{`{"secretKey":"s","scopeClaims":["/a~2"]}`, "JWT.scopeClaims[0]: is no JSON Pointer"},
+	} {
+		doc, err := parseJWT(c.object, "")
+		got := ""
+		var problems config.Problems
+		if errors.As(err, &problems) {
+			got = problems[0].Path + ": " + problems[0].Message
+		} else if len(doc.Warnings) > 0 {
+			got = "warning: " + doc.Warnings[0].Path + ": " + doc.Warnings[0].Message
+		}
+		got = strings.ReplaceAll(strings.ReplaceAll(got, "$['x-toastcloud-apigw'].plugins.", ""), "['X-User']", ".X-User")
+		got = strings.NewReplacer("['x-user']", ".x-user", "['X_User']", ".X_User").Replace(got)
+		if !strings.HasPrefix(got, c.want) || c.want == "" && got != "" {
+			t.Errorf("%s: %q, want %q", c.object, got, c.want)
+		}
+	}
+}
+
+// TestJWTNeeds: members of an older release get no document with the new fields, and all others
+// as before.
+func TestJWTNeeds(t *testing.T) {
+	quota := func(by string) string {
+		return `"ENDPOINT_USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":1,"resetTimeSeconds":1,"by":"claim:` + by + `"}]}`
+	}
+	for _, c := range []struct {
+		object, operation string
+		needs             uint32
+	}{
+		{`{"secretKey":"s","issuer":"me","clockSkew":1}`, quota("sub"), 0},
+		{`{"secretKey":"s"}`, quota("/realm/tier"), 4},
+		{`{"secretKey":"s","audience":["a"]}`, "", 4},
+		{`{"secretKey":"s","from":"cookie:a"}`, "", 4},
+		{`{"secretKey":"s","claimHeaders":{"X-A":"a"}}`, "", 4},
+		{`{"issuer":"https://idp.example"}`, "", 4},
+		{`{"secretKey":"s","scopeClaims":["roles"]}`, "", 6},
+		{`{"keys":{"keys":[{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}}`, "", 4},
+		{`{"keys":{"keys":[{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo","x5t":"a"}]}}`, "", 6},
+	} {
+		doc, err := parseJWT(c.object, c.operation)
+		if err != nil || doc.Needs != c.needs {
+			t.Errorf("%s %s: %v, %v, want %d", c.object, c.operation, doc, err, c.needs)
+		}
+	}
+	for object, want := range map[string]int64{
+		`{"secretKey":"s"}`: 0, `{"issuer":"https://idp.example"}`: 60, `{"issuer":"https://idp.example","clockSkew":0}`: 0, `{"issuer":"https://idp.example","clockSkew":5}`: 5,
+	} {
+		if doc, err := parseJWT(object, ""); err != nil || doc.Domain.Plugins.JWT.ClockSkew != want {
+			t.Errorf("%s: %v, %v, want a clockSkew of %d", object, doc, err, want)
+		}
+	}
+	if _, err := parseJWT(`{"secretKey":"s","claimHeaders":{"X-User":"sub"}}`, `"HEADER":{"requestHeaders":{"x-user":"me"}}`); err == nil || !strings.Contains(err.Error(), "is a header in claimHeaders") {
+		t.Errorf("HEADER sets a header of claims: %v", err)
+	}
+}

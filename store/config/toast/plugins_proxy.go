@@ -1,0 +1,350 @@
+package toast
+
+import (
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/source"
+)
+
+const (
+	maxWeight        = 1000
+	maxCheckSeconds  = 3600
+	minCheckMillis   = 10
+	maxCheckMillis   = 60_000
+	maxPEMBytes      = 256 << 10
+	maxPrivateKeyPEM = 16 << 10
+	maxRequestBody   = 1 << 40
+	minTimeoutMillis = 10
+	maxTimeoutMillis = 3_600_000
+)
+
+// readHTTPProxy reads HTTP_PROXY. base is the domain's for an endpoint, which the endpoint's
+// fields replace; nil for that of the domain itself.
+func readHTTPProxy(o *object, base *config.HTTPProxy) *config.HTTPProxy {
+	p := &config.HTTPProxy{}
+	if base != nil {
+		*p = *base
+	}
+	if base == nil || o.has("url") || o.has("targets") {
+		p.URL, p.Targets = readServers(o)
+	}
+	if o.has("balance") {
+		p.Balance, p.HashHeader = o.oneOf("balance", config.LeastRequests, config.RoundRobin, config.Hash), ""
+	}
+	if o.has("hashHeader") {
+		p.HashHeader = readHashHeader(o, p.Balance)
+	}
+	if o.has("healthCheck") {
+		p.HealthCheck = readHealthCheck(o)
+	}
+	if o.has("caCertificate") {
+		p.CACertificate = readCACertificate(o)
+	}
+	if o.has("clientCertificate") {
+		p.ClientCertificate = readClientCertificate(o)
+	}
+	if o.has("hostHeader") {
+		p.HostHeader = o.oneOf("hostHeader", config.HostOfTarget, config.HostOfClient)
+	}
+	if o.has("rewriteRedirects") {
+		on := o.boolean("rewriteRedirects", false, "true (Location under the backend's address is made the gateway's) or false (it stays)")
+		p.RewriteRedirects = &on
+	}
+	if o.has("maxRequestBody") {
+		p.MaxRequestBody = o.integer("maxRequestBody", 1, maxRequestBody)
+	}
+	if o.has("timeoutMillis") {
+		o.since(4, "timeoutMillis")
+		p.TimeoutMillis = o.integer("timeoutMillis", minTimeoutMillis, maxTimeoutMillis)
+	}
+	readRetries(o, p)
+	readProtocol(o, p)
+	return p
+}
+
+func readProtocol(o *object, p *config.HTTPProxy) {
+	o.since(4, "protocol")
+	if o.has("protocol") {
+		p.Protocol = o.oneOf("protocol", config.HTTP1, config.H2, config.H2C)
+	}
+	v, ok := o.take("protocol")
+	if !ok {
+		v = o.in
+	}
+	if p.HealthCheck != nil && p.HealthCheck.GRPC && p.Protocol != config.H2 && p.Protocol != config.H2C {
+		o.p.fail(v, "grpc in healthCheck needs the protocol h2 or h2c")
+	}
+	for _, t := range p.Servers() {
+		switch isTLS := isHTTPS(t.URL); {
+		case p.Protocol == config.H2 && !isTLS:
+			o.p.fail(v, "h2 needs https URLs: for HTTP/2 without TLS, write h2c")
+			return
+		case p.Protocol == config.H2C && isTLS:
+			o.p.fail(v, "h2c needs http URLs: for HTTP/2 over TLS, write h2")
+			return
+		}
+	}
+}
+
+func isHTTPS(url string) bool {
+	return len(url) > len("https:") && strings.EqualFold(url[:len("https:")], "https:")
+}
+
+const maxRetries = 5
+
+func readRetries(o *object, p *config.HTTPProxy) {
+	o.since(4, "retries")
+	if o.has("retries") {
+		p.Retries = o.integer("retries", 0, maxRetries)
+	}
+	o.since(4, "retryOn")
+	if !o.has("retryOn") {
+		return
+	}
+	const want = "a list of at least one HTTP status from 400 to 599, such as [502, 503, 504]"
+	p.RetryOn = nil
+	for _, item := range o.array("retryOn", true, want) {
+		status, ok := wholeNumber(item, 400, 599)
+		if !ok {
+			o.p.wrong(item, "an HTTP status from 400 to 599")
+		}
+		p.RetryOn = append(p.RetryOn, int(status))
+	}
+	if v, _ := o.take("retryOn"); p.Retries == 0 {
+		o.p.warn(v, "has no effect without retries: add \"retries\":1")
+	}
+}
+
+// warnOfPlain warns of what acts on https servers only where there are none. in is the
+// domain's HTTP_PROXY, the zero value where there is none.
+func (p *parser) warnOfPlain(d *config.Domain, in source.Value) {
+	if in.Raw == "" || in.Kind() != source.KindObject || d.Plugins.HTTPProxy == nil || usesTLS(d.Plugins.HTTPProxy) {
+		return
+	}
+	for i := range d.Endpoints {
+		if own := d.Endpoints[i].Plugins.HTTPProxy; own != nil && usesTLS(own) {
+			return
+		}
+	}
+	for _, v := range source.Find([]source.Value{in}, []string{"caCertificate", "clientCertificate"}) {
+		p.warn(v, "has no effect: no backend of the domain is called by https")
+	}
+}
+
+// readServers reads url or targets; there must be one of the two.
+func readServers(o *object) (url string, targets []config.Target) {
+	single, isURL := o.take("url")
+	list, isList := o.take("targets")
+	switch {
+	case isURL && isList:
+		later := single
+		if list.At > single.At {
+			later = list
+		}
+		o.p.fail(later, "url and targets exclude each other: url is for one backend, targets for several")
+		return o.url("url", false), readTargets(o)
+	case isList:
+		return "", readTargets(o)
+	case !isURL:
+		o.missing("url", `an http or https URL, such as "http://10.0.0.5:8080"; for several backends, targets`)
+		return "", nil
+	}
+	return o.url("url", false), nil
+}
+
+func readTargets(o *object) (targets []config.Target) {
+	const want = `a list of at least one {"url":"http://10.0.0.5:8080","weight":1}`
+	items := o.array("targets", true, want)
+	if len(items) > config.MaxTargets {
+		o.p.fail(items[config.MaxTargets], "there are %d targets, at most %d are allowed", len(items), config.MaxTargets)
+		return nil
+	}
+	seen := map[string]bool{}
+	for _, item := range items {
+		entry, ok := o.p.object(item, `an object such as {"url":"http://10.0.0.5:8080","weight":1}`)
+		if !ok {
+			continue
+		}
+		t := config.Target{URL: entry.url("url", false)}
+		if v, said := entry.take("weight"); said {
+			weight := entry.integer("weight", 0, maxWeight)
+			if _, valid := wholeNumber(v, 0, 0); valid {
+				entry.since(4, "weight") // those before refuse 0
+			} else if weight == 0 {
+				weight = 1 // it is a problem already
+			}
+			t.Weight = &weight
+		}
+		entry.done("an entry of targets")
+		if same := sameServer(t.URL); t.URL != "" && seen[same] {
+			v, _ := entry.take("url")
+			o.p.fail(v, "%s is a target already: give that one more weight instead", showURL(t.URL))
+		} else {
+			seen[same] = true
+		}
+		targets = append(targets, t)
+	}
+	if len(targets) > 0 && !slices.ContainsFunc(targets, func(t config.Target) bool { return t.Share() > 0 }) {
+		v, _ := o.take("targets")
+		o.p.fail(v, "have weight 0, all of them: no call would go anywhere")
+	}
+	return targets
+}
+
+// sameServer is one spelling of the URL of a backend.
+func sameServer(url string) string {
+	scheme, rest, _ := strings.Cut(url, "://")
+	authority, path, _ := strings.Cut(rest, "/")
+	scheme, authority = strings.ToLower(scheme), strings.ToLower(authority)
+	switch scheme {
+	case "http":
+		authority = strings.TrimSuffix(authority, ":80")
+	case "https":
+		authority = strings.TrimSuffix(authority, ":443")
+	}
+	return scheme + "://" + authority + "/" + strings.TrimRight(path, "/")
+}
+
+func readHashHeader(o *object, balance string) string {
+	const want = `the name of a header, such as "X-User"`
+	v, ok := o.take("hashHeader")
+	if !ok {
+		return ""
+	}
+	name, ok := o.p.text(v, want)
+	switch {
+	case !ok:
+		return ""
+	case name == "" || len(name) > maxHeaderNameBytes || tokenFault(name) != "":
+		o.p.wrong(v, fmt.Sprintf("%s: 1 to %d letters, digits and !#$%%&'*+-.^_`|~", want, maxHeaderNameBytes))
+	case balance != config.Hash:
+		o.p.fail(v, `goes with "balance":"hash" only`)
+	}
+	return name
+}
+
+func readHealthCheck(o *object) *config.HealthCheck {
+	const want = `an object such as {"path":"/healthz","intervalSeconds":10,"timeoutMillis":2000}`
+	v, ok := o.take("healthCheck")
+	if !ok {
+		return nil
+	}
+	in, ok := o.p.object(v, want)
+	if !ok {
+		return nil
+	}
+	h := &config.HealthCheck{}
+	const wantPath = `a path, such as "/healthz"; it stands for itself, without the path of the target's URL before it`
+	path, hasPath := in.take("path")
+	in.since(6, "grpc")
+	if in.has("grpc") {
+		h.GRPC = in.boolean("grpc", false, "true (the health service of gRPC is asked) or false (a path is)")
+	}
+	service, hasService := in.take("service")
+	if hasService {
+		h.Service = in.text("service", false, `the name of a service, such as "shop.Items"`)
+	}
+	switch {
+	case h.GRPC && hasPath:
+		o.p.fail(path, `does not go with "grpc":true, which has a path of its own`)
+	case !h.GRPC && hasService:
+		o.p.fail(service, `goes with "grpc":true only`)
+	}
+	if h.GRPC {
+		// The health service has a path of its own.
+	} else if v, ok := in.need("path", wantPath); ok {
+		if h.Path, ok = o.p.text(v, wantPath); ok {
+			if !strings.HasPrefix(h.Path, "/") {
+				o.p.wrong(v, wantPath)
+			} else if fault := urlFault("http://h"+h.Path, true); fault != "" {
+				o.p.fail(v, "%s %s", show(v), fault)
+			}
+		}
+	}
+	h.IntervalSeconds = in.optional("intervalSeconds", 1, maxCheckSeconds)
+	h.TimeoutMillis = in.optional("timeoutMillis", minCheckMillis, maxCheckMillis)
+	in.done("healthCheck")
+	return h
+}
+
+// optional is integer for a number that may be missing, which is zero.
+func (o *object) optional(name string, least, most int64) int64 {
+	if _, ok := o.take(name); !ok {
+		return 0
+	}
+	return o.integer(name, least, most)
+}
+
+// certificates reads PEM with certificates and nothing else.
+func (o *object) certificates(name string, needed bool) string {
+	const want = "certificates in PEM, each from -----BEGIN CERTIFICATE----- to -----END CERTIFICATE-----"
+	text := o.text(name, needed, want)
+	v, ok := o.take(name)
+	if !ok || v.Kind() != source.KindString {
+		return ""
+	}
+	if len(text) > maxPEMBytes {
+		o.p.fail(v, "has %d bytes, at most %d are allowed", len(text), maxPEMBytes)
+		return ""
+	}
+	n := 0
+	for rest := []byte(text); ; n++ {
+		var block *pem.Block
+		if block, rest = pem.Decode(rest); block == nil {
+			break
+		}
+		switch {
+		case block.Type != "CERTIFICATE":
+			o.p.fail(v, "has a block of the type %s: must be %s", source.Shorten(source.Quote(block.Type), source.MaxShown), want)
+			return ""
+		default:
+			if _, err := x509.ParseCertificate(block.Bytes); err != nil {
+				o.p.fail(v, "certificate %d cannot be read (%s): must be %s", n+1, source.Shorten(err.Error(), source.MaxShown), want)
+				return ""
+			}
+		}
+	}
+	if n == 0 {
+		o.p.fail(v, "has no certificate: must be %s", want)
+		return ""
+	}
+	return text
+}
+
+func readCACertificate(o *object) string { return o.certificates("caCertificate", false) }
+
+func readClientCertificate(o *object) *config.ClientCertificate {
+	v, ok := o.take("clientCertificate")
+	if !ok {
+		return nil
+	}
+	in, ok := o.p.object(v, `an object such as {"certificate":"-----BEGIN CERTIFICATE-----…","key":"-----BEGIN PRIVATE KEY-----…"}`)
+	if !ok {
+		return nil
+	}
+	c := &config.ClientCertificate{Certificate: in.certificates("certificate", true), Key: in.secretUpTo("key", maxPrivateKeyPEM)}
+	in.done("clientCertificate")
+	if c.Certificate == "" || c.Key == "" {
+		return c // told already
+	}
+	if _, err := c.Pair(); err != nil {
+		at, _ := in.take("key")
+		o.p.fail(at, "%v", err) // which repeats nothing of it
+	}
+	return c
+}
+
+// secure tells whether a server is called by https.
+func usesTLS(p *config.HTTPProxy) bool {
+	for _, t := range p.Servers() {
+		if isHTTPS(t.URL) {
+			return true
+		}
+	}
+	return false
+}

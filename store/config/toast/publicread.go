@@ -1,0 +1,190 @@
+package toast
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/source"
+)
+
+// fieldPublicURLs is the member of Extension with the public URLs.
+const fieldPublicURLs = "publicUrls"
+
+// OwnPublicURLs, in ParseOptions.PublicURLs, stands for those that the document says
+// itself: servers, or schemes, host and basePath.
+const OwnPublicURLs = "document"
+
+// publicSince are the rules of the log by which members know public URLs.
+const publicSince = 4
+
+// publicURLs reads where clients find the domain.
+func (p *parser) publicURLs(o, ext *object) []config.PublicURL {
+	var list []config.PublicURL
+	own, said := source.Value{}, false
+	if ext != nil {
+		own, said = ext.take(fieldPublicURLs)
+	}
+	switch {
+	case p.opts.PublicURLs != nil:
+		list = p.givenURLs(o)
+	case said:
+		list = p.publicList(own)
+	default:
+		return nil
+	}
+	if list = distinct(list); len(list) > config.MaxPublicURLs {
+		p.problems.Add(o.in.At, extensionPath.Field(fieldPublicURLs), fmt.Sprintf("has %d URLs, at most %d are allowed", len(list), config.MaxPublicURLs))
+	}
+	if len(list) == 0 {
+		return nil // reported
+	}
+	p.needs = max(p.needs, publicSince)
+	for _, u := range list {
+		if p.opts.PublicHost == nil {
+			break
+		}
+		if err := p.opts.PublicHost(u.Host); err != nil {
+			p.warnings.Add(o.in.At, extensionPath.Field(fieldPublicURLs), fmt.Sprintf("%s: %v", u, err))
+		}
+	}
+	raw := make([]string, len(list))
+	for i, u := range list {
+		raw[i] = source.Quote(u.String())
+	}
+	p.set(fieldPublicURLs, "["+strings.Join(raw, ",")+"]")
+	return list
+}
+
+// publicList reads the member of Extension.
+func (p *parser) publicList(v source.Value) (list []config.PublicURL) {
+	const want = `a list of 1 to 32 URLs, such as ["https://api.shop.example/v1"]`
+	if v.Kind() != source.KindArray || len(v.Items()) == 0 {
+		p.wrong(v, want)
+		return nil
+	}
+	for _, item := range v.Items() {
+		s, ok := p.text(item, wantPublicURL)
+		if !ok {
+			continue
+		}
+		u, err := parsePublicURL(s)
+		if err != nil {
+			p.fail(item, "%s: %v", source.Shorten(source.Quote(s), source.MaxShown), err)
+			continue
+		}
+		list = append(list, u)
+	}
+	return list
+}
+
+// givenURLs reads the public URLs that came with the document.
+func (p *parser) givenURLs(o *object) (list []config.PublicURL) {
+	for _, s := range p.opts.PublicURLs {
+		if s == OwnPublicURLs {
+			list = append(list, p.ownURLs(o)...)
+			continue
+		}
+		u, err := parsePublicURL(s)
+		if err != nil {
+			p.given(o, fieldPublicURLs, "the public URL "+source.Shorten(source.Quote(s), source.MaxShown), err.Error())
+			continue
+		}
+		list = append(list, u)
+	}
+	return list
+}
+
+// ownURLs are the URLs that the document says itself. Those that no client elsewhere can
+// use are left out, and named in a warning.
+func (p *parser) ownURLs(o *object) (list []config.PublicURL) {
+	var local []config.PublicURL
+	for _, v := range p.documentURLs(o) {
+		u, err := parsePublicURL(plainURL(v.text))
+		switch {
+		case err != nil:
+			p.warn(v.Value, "%s is no public URL of the domain: %v", source.Shorten(source.Quote(v.text), source.MaxShown), err)
+		case u.Host == "localhost" || strings.HasSuffix(u.Host, ".localhost"):
+			local = append(local, u)
+		default:
+			list = append(list, u)
+		}
+	}
+	if list == nil {
+		list = local
+	}
+	if list == nil {
+		owner := "host"
+		if p.openapi {
+			owner = "servers"
+		}
+		p.problems.Add(o.in.At, o.in.Path.Field(owner), "names no URL with a host that could be the public URL: give the URL itself (?publicUrl=, --public-url)")
+	}
+	return list
+}
+
+// spelledURL is a URL of a document, and where it stands.
+type spelledURL struct {
+	source.Value
+	text string
+}
+
+// documentURLs lists the URLs of servers, or of schemes, host and basePath.
+func (p *parser) documentURLs(o *object) (list []spelledURL) {
+	if p.openapi {
+		for _, server := range source.Find([]source.Value{o.in}, []string{"servers"}) {
+			if server.Kind() != source.KindArray {
+				continue // reported by basePath
+			}
+			for _, item := range server.Items() {
+				for _, v := range source.Find([]source.Value{item}, []string{"url"}) {
+					if v.Kind() == source.KindString {
+						list = append(list, spelledURL{v, withDefaults(item, v.Text(), true)})
+					}
+				}
+			}
+		}
+		return list
+	}
+	host, path, scheme := source.Value{}, "", "https"
+	for _, m := range o.list {
+		switch {
+		case m.Key == "host" && m.Kind() == source.KindString:
+			host = m.Value
+		case m.Key == "basePath" && m.Kind() == source.KindString:
+			path = "/" + strings.TrimLeft(m.Text(), "/")
+		case m.Key == "schemes" && m.Kind() == source.KindArray:
+			if !slices.ContainsFunc(m.Items(), func(v source.Value) bool { return v.Kind() == source.KindString && schemeOf(v.Text()) == "https" }) && len(m.Items()) > 0 {
+				scheme = "http"
+			}
+		}
+	}
+	if host.Raw == "" {
+		return nil
+	}
+	return []spelledURL{{host, scheme + "://" + host.Text() + path}}
+}
+
+// plainURL leaves out of a URL of a document what a public URL does not have.
+func plainURL(s string) string {
+	s, _, _ = strings.Cut(s, "#")
+	s, _, _ = strings.Cut(s, "?")
+	scheme, rest, ok := strings.Cut(s, "//")
+	if !ok {
+		return s
+	}
+	if scheme = schemeOf(strings.ToLower(strings.TrimSuffix(scheme, ":"))); scheme == "" {
+		scheme = "https" // it is that of the page that shows the document
+	}
+	host, path, _ := strings.Cut(rest, "/")
+	if i := strings.LastIndexByte(host, ':'); i > strings.LastIndexByte(host, ']') {
+		host = host[:i]
+	}
+	return scheme + "://" + host + "/" + path
+}
+
+// isPublic tells whether a document has public URLs, or is given some.
+func (p *parser) isPublic(root source.Value) bool {
+	return p.opts.PublicURLs != nil || len(source.Find([]source.Value{root}, []string{source.Extension, source.ExtensionAlias}, []string{fieldPublicURLs})) > 0
+}
