@@ -1,7 +1,5 @@
-// Package admin is the admin HTTP API of a node: JSON over
-// HTTP on a listener of its own, in front of a Control. It decides nothing
-// about the cluster; it reads, checks and refuses what can be refused without
-// asking, and gives every answer its form.
+// Package admin implements a node's admin API, a JSON HTTP API on a dedicated listener. It authenticates and
+// validates requests and formats responses, but leaves all decisions about the cluster to a Control.
 package admin
 
 import (
@@ -22,50 +20,46 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// Bounds that hold where Config leaves them zero.
+// Request timeouts.
 const (
-	// DefaultTimeout bounds every call but join, besides what its body takes.
+	// DefaultTimeout is the default for Config.Timeout. Requests with large bodies get extra time.
 	DefaultTimeout = 10 * time.Second
-	// bytesASecond is what a slow line, or a cluster that is starved of CPU, takes in
-	// of a large document: the largest has a minute more.
+	// bytesASecond is the slowest upload rate that we allow for, as on a slow link or an overloaded cluster. It
+	// gives the largest spec an extra minute.
 	bytesASecond = 128 << 10
-	// DefaultJoinTimeout bounds a join, which waits until the new member has
-	// caught up.
+	// DefaultJoinTimeout is longer because a join waits for the new member to catch up.
 	DefaultJoinTimeout = 30 * time.Second
 )
 
-// Config says what the API is made of.
+// Config configures the admin API.
 type Config struct {
-	// Control does what is asked. Required.
+	// Control carries out the requests. It is required.
 	Control Control
-	// Tokens are the bearer tokens, one of which everything but /healthz and
-	// /readyz asks for; it is called for each request, at any time. nil asks
-	// for none: everybody is an administrator, but only requests are answered
-	// whose Host is an IP address or localhost (see guard).
+	// Tokens returns the valid bearer tokens. It is called for each request, possibly concurrently. /healthz,
+	// /readyz and the console's files need no token. If Tokens is nil, every caller is an admin, but the Host
+	// header must be an IP address or localhost (see checkBrowser).
 	Tokens func() *Tokens
-	// Peer is the ID of the node whose certificate a connection showed, ""
-	// where none was shown, or why it is none of the cluster's. Such a node
-	// may join without a token. nil knows no certificates.
+	// Peer returns the node ID in a connection's client certificate, "" if there is no certificate, or an error
+	// if it does not belong to this cluster. A node with a valid certificate can join without a token. If Peer
+	// is nil, certificates are ignored.
 	Peer func(*tls.ConnectionState) (id string, err error)
-	// Gatherer is what /metrics shows; nil means that there is no /metrics.
+	// Gatherer supplies /metrics. If it is nil, the route is disabled.
 	Gatherer prometheus.Gatherer
-	// Logger receives a line for each change and each refused caller; nil
-	// discards them.
+	// Logger records each change and each rejected caller. It is optional.
 	Logger *slog.Logger
-	// Timeout bounds each call, JoinTimeout a join: reading the request and
-	// asking Control together. 0 means the default above.
+	// Timeout and JoinTimeout cover both reading a request and executing it. JoinTimeout applies to joins. Zero
+	// selects the default.
 	Timeout, JoinTimeout time.Duration
-	// Stopping is closed as the server begins to stop: streams end then. nil: they end
-	// with their clients only.
+	// Stopping is closed when the server starts to shut down, which ends event streams. If it is nil, a stream
+	// lasts until its client disconnects.
 	Stopping <-chan struct{}
-	// Clock is the node's; nil is time.Now.
+	// Clock defaults to time.Now.
 	Clock func() time.Time
-	// Parse holds what every document is parsed with. Backend comes
-	// from the request.
+	// Parse is the base set of options for parsing specs. Each request adds its own, such as the backend.
 	Parse catalog.ParseOptions
 }
 
-// server is the API over one Control.
+// server handles admin requests on top of a Control.
 type server struct {
 	Config
 	mux        *http.ServeMux
@@ -73,8 +67,7 @@ type server struct {
 	plans      plans
 }
 
-// New is the handler of the whole admin listener. It may serve many requests
-// at once.
+// New returns the handler for the admin listener. It is safe for concurrent use.
 func New(cfg Config) http.Handler {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
@@ -93,64 +86,58 @@ func New(cfg Config) http.Handler {
 	return s
 }
 
-// Errors a Control answers with, beside *Refusal. They may be wrapped. They are
-// those of the rooms below, so that a node passes on what it is told.
+// Errors that a Control may return, possibly wrapped, in addition to *Rejection. Most are aliases for errors in
+// lower layers, so that a node can pass them through.
 var (
-	// ErrNotFound: no such domain or revision. 404.
+	// ErrNotFound means that the API or revision does not exist (HTTP 404).
 	ErrNotFound = catalog.ErrNotFound
-	// ErrNoMember: no such member. 404.
+	// ErrNoMember means that the member does not exist (HTTP 404).
 	ErrNoMember = cluster.ErrNoMember
-	// ErrPrecondition: the domain's draft is not as If-Match or If-None-Match
-	// says. 412.
+	// ErrPrecondition means that the draft does not satisfy If-Match or If-None-Match (HTTP 412).
 	ErrPrecondition = catalog.ErrPrecondition
-	// ErrNoLeader: nothing was changed, there is no leader now. 503.
+	// ErrNoLeader means that nothing was changed because there is no leader (HTTP 503).
 	ErrNoLeader = store.ErrNoLeader
-	// ErrUnknownOutcome: the change may or may not have happened. 503.
+	// ErrUnknownOutcome means that the change may or may not have been applied (HTTP 503).
 	ErrUnknownOutcome = store.ErrUnknownOutcome
-	// ErrNotServing: the node has not caught up, and so has nothing to say of
-	// what it serves. 503.
+	// ErrNotServing means that the node is still catching up and serves no APIs yet (HTTP 503).
 	ErrNotServing = errors.New("this node serves nothing yet: it is still catching up with the cluster")
 )
 
-// Rejection is a request that was understood and refused; nothing was changed.
-// It is 409 for a conflict with what is, else 422.
+// Rejection is the error for a well-formed request that was rejected without changing anything. It maps to HTTP
+// 409 for a conflict with the current state, and 422 otherwise.
 type Rejection = cluster.Rejection
 
-// Control is what the admin API needs of its node. Methods may be called at
-// the same time from many goroutines; each returns by ctx's deadline. Reads of
-// domains and quotas see every write that was answered, on any node, before
-// the read began. Who asks stands in the context (Origin).
+// Control is the admin API's interface to its node. Methods may be called concurrently and must return by ctx's
+// deadline. Reads of APIs and quotas are linearizable: they see every write that any node acknowledged before
+// the read began. Use Origin to get the caller's identity from the context.
 type Control interface {
-	// Cluster tells what this node knows; it needs no quorum.
+	// Cluster returns this node's view of the cluster. It needs no quorum.
 	Cluster(ctx context.Context) api.ClusterStatus
-	// Self tells what this node is; it needs no quorum.
+	// Self describes this node. It needs no quorum.
 	Self() api.Self
-	// Join adds a member: reachability, non-voter, caught up, then voter. It
-	// is nil too when m was a member in this form before. m is well formed.
+	// Join adds a member: it checks that m is reachable, adds it as a non-voter, waits for it to catch up and
+	// then promotes it. Joining again with the same details succeeds. m has already been validated.
 	Join(ctx context.Context, m store.Member) error
-	// Leave removes a member, the leader and this node included.
+	// Leave removes a member, which may be the leader or this node.
 	Leave(ctx context.Context, id string) error
-	// Transfer hands leadership to the member id, or to any voter if empty.
+	// Transfer transfers leadership to the given member, or to any voter if id is empty.
 	Transfer(ctx context.Context, id string) error
 
-	// Domains lists all domains, sorted by key.
+	// Domains lists all APIs, sorted by name.
 	Domains(ctx context.Context) ([]catalog.Summary, error)
-	// Domain is one domain's draft and deployed revision.
+	// Domain returns an API's draft and deployed revision.
 	Domain(ctx context.Context, key string) (catalog.Entry, error)
-	// PutDomain stores a checked document as the draft of its key. What else
-	// it does is said by opts.
+	// PutDomain saves a validated spec as its API's draft.
 	PutDomain(ctx context.Context, doc *catalog.Document, opts PutOptions) (Saved, error)
-	// Deployable tells why a document could not go live now, beside the others that this node
-	// knows; nil if it could. Read the domain first: this waits for nobody.
+	// Deployable returns an error if doc cannot be deployed alongside the other APIs. It only consults the
+	// local replica, so call Domain first to bring that up to date.
 	Deployable(doc *catalog.Document) error
-	// DeployDomain makes a revision live, the draft if it is 0, and returns once
-	// this node serves it. cond is checked in the same command. ErrNoRevision of the
-	// catalogue is one more error of it.
+	// DeployDomain deploys a revision, or the draft if revision is 0, and returns once this node serves it. The
+	// precondition is checked atomically with the change. It may also return catalog.ErrNoRevision.
 	DeployDomain(ctx context.Context, key string, revision uint64, limit catalog.Precondition) (Saved, error)
-	// DeleteDomain removes a domain with its quota. cond is checked in the
-	// same command.
+	// DeleteDomain deletes an API and its quotas. The precondition is checked atomically with the change.
 	DeleteDomain(ctx context.Context, key string, limit catalog.Precondition) error
-	// Quota reads the conditions of a deployed domain.
+	// Quota returns the current state of a deployed API's limits.
 	Quota(ctx context.Context, key string) ([]quota.Reading, error)
 	Quotas
 	Consumers
@@ -162,40 +149,35 @@ type Control interface {
 	Overviews
 	Regions
 
-	// Explain tells what this node would do with a request, by what it serves
-	// now, or ErrNotServing. It calls nobody, counts nothing and needs no
-	// quorum; nothing in it is secret.
+	// Explain describes how this node would handle a request, or returns ErrNotServing. It contacts no backend,
+	// consumes no quota and needs no quorum. The result contains no secrets.
 	Explain(ctx context.Context, r proxy.ExplainRequest) (proxy.Explanation, error)
 
-	// Ready returns a line for each check of readiness, failed ones with a
-	// reason, and whether all passed.
+	// Ready returns the result of each readiness check, and whether all of them passed.
 	Ready() (checks []Check, ready bool)
 }
 
-// PutOptions changes what PutDomain does.
+// PutOptions are the options for PutDomain.
 type PutOptions struct {
-	// Deploy makes the draft live in the same command; PutDomain returns
-	// once this node serves it.
+	// Deploy also deploys the draft in the same command. PutDomain then returns once this node serves it.
 	Deploy bool
-	// MustBeNew refuses a key that is taken, with a Refusal that is a
-	// conflict, in the same command as well: two clones to one key must not
-	// both succeed.
+	// MustBeNew makes PutDomain return a conflict Rejection if the name is taken. The check is atomic, so two
+	// clones to the same name cannot both succeed.
 	MustBeNew bool
-	// If must hold of the draft, in the same command as well; else
-	// ErrPrecondition, before MustBeNew is looked at.
+	// If is a precondition on the draft. It is checked atomically, before MustBeNew, and fails with
+	// ErrPrecondition.
 	If catalog.Precondition
-	// Note is kept with the revision, and so are Files, those that the document comes from.
+	// Note and Files, the spec's source files, are stored with the revision.
 	Note  string
 	Files []string
 }
 
-// Saved is what a change of a domain came to.
+// Saved is the result of changing an API.
 type Saved struct {
-	// Revision was saved or deployed; Serial is the draft's, which no other
-	// draft of this cluster ever had or will have.
+	// Revision is the revision that was saved or deployed. Serial identifies the draft and is never reused
+	// within the cluster.
 	Revision, Serial uint64
-	// Pending are the members that did not serve it yet when the answer was
-	// given, though they can be reached.
+	// Pending lists the reachable members that were not yet serving the change when the response was sent.
 	Pending []string
 }
 
@@ -204,6 +186,6 @@ type Check struct {
 	Name string
 	// Problem is empty when the check passes.
 	Problem string
-	// Note is what people should know although the check passes; it may be empty.
+	// Note is an optional remark for operators about a check that passes.
 	Note string
 }

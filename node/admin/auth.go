@@ -23,10 +23,10 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// ServeHTTP lets a request in and keeps its panic from the process.
+// ServeHTTP authenticates and dispatches a request, and recovers from panics.
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
-	h.Set("Cache-Control", "no-store") // exports hold secrets
+	h.Set("Cache-Control", "no-store") // exports can contain secrets
 	h.Set("X-Content-Type-Options", "nosniff")
 	defer func() {
 		p := recover()
@@ -47,8 +47,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	r = withAsker(r, caller)
-	// The mux would redirect an unclean path, and a client's next request
-	// would be another one than it meant.
+	// Reject an unclean path, because the mux would redirect the client to a request that it did not intend.
 	if p := r.URL.EscapedPath(); path.Clean(p) != p && p != console.Path {
 		s.noSuchCall(w, r)
 		return
@@ -56,12 +55,11 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mux.ServeHTTP(w, r)
 }
 
-// roleNode is of a node of the cluster that shows its certificate. It may do
-// what the routes say, and nothing that a token's role may.
+// roleNode is the role of a member that authenticates with its certificate. It grants access only to routes
+// that explicitly allow nodes.
 const roleNode Role = "node"
 
-// guard tells who calls, or why nobody may come in like that. What the caller
-// may do is decided by each call (permit).
+// guard authenticates a request. Authorization happens per route, in permit.
 func (s *server) guard(r *http.Request) (Caller, error) {
 	if r.URL.Path == api.HealthPath || r.URL.Path == api.ReadyPath || isConsole(r.URL.Path) {
 		return Caller{}, nil
@@ -74,7 +72,7 @@ func (s *server) guard(r *http.Request) (Caller, error) {
 	return caller, s.checkBrowser(r)
 }
 
-// identify finds out who calls, by token or by certificate.
+// identify authenticates the caller by token or certificate.
 func (s *server) identify(r *http.Request) (Caller, error) {
 	if s.Tokens == nil {
 		return Caller{Role: RoleAdmin}, nil
@@ -94,7 +92,7 @@ func (s *server) identify(r *http.Request) (Caller, error) {
 	return caller, nil
 }
 
-// identifyNode finds out who calls without a token.
+// identifyNode authenticates a caller that sent no token.
 func (s *server) identifyNode(r *http.Request) (Caller, error) {
 	missing := unauthorized("this needs a token: send the header Authorization: Bearer TOKEN")
 	if s.Peer == nil || r.TLS == nil {
@@ -110,8 +108,8 @@ func (s *server) identifyNode(r *http.Request) (Caller, error) {
 	return Caller{Role: roleNode, Name: id}, nil
 }
 
-// permit says why a caller may not do what needs a role, nil if it may. nodes
-// tells that nodes may too.
+// permit returns an error unless the caller has the needed role. If nodes is set, a node certificate is also
+// sufficient.
 func (s *server) permit(r *http.Request, needed Role, nodes bool) error {
 	caller := callerOf(r)
 	switch {
@@ -123,12 +121,12 @@ func (s *server) permit(r *http.Request, needed Role, nodes bool) error {
 	return rejection(http.StatusForbidden, "this needs the role %s; the token of %s has the role %s", needed, caller.Name, caller.Role)
 }
 
-// crossSite knows the requests that a browser marks as caused by another site.
+// crossSite detects requests that the browser marks as cross-site.
 var crossSite = http.NewCrossOriginProtection()
 
-// checkBrowser keeps web pages out. A page elsewhere can make a browser on
-// this machine send requests, and by DNS rebinding even read the answers;
-// without a token that would suffice. A rebound name is never an IP address.
+// checkBrowser defends against cross-site request forgery and DNS rebinding. Any web page can make a local
+// browser send requests here, and with rebinding it can also read the responses, which is all it takes when no
+// token is required. Rebinding needs a host name, so IP addresses are safe.
 func (s *server) checkBrowser(r *http.Request) error {
 	if origin := r.Header.Get("Origin"); origin != "" {
 		if u, err := url.Parse(origin); err != nil || !strings.EqualFold(u.Host, r.Host) {
@@ -144,8 +142,7 @@ func (s *server) checkBrowser(r *http.Request) error {
 	return nil
 }
 
-// localName tells whether host, with or without a port, is an IP address or
-// localhost.
+// localName reports whether host, with or without a port, is an IP address or localhost.
 func localName(host string) bool {
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		host = h
@@ -158,28 +155,27 @@ func localName(host string) bool {
 }
 
 const (
-	// MinTokenLength is what keeps a token from being guessed.
+	// MinTokenLength is the minimum length of a token, so that it cannot be guessed.
 	MinTokenLength = 32
-	// maxTokens bounds a token file: every call is compared with all of them.
+	// maxTokens caps the token file, because each request is compared against every token.
 	maxTokens = 1000
 )
 
-// Role is what the bearer of a token may do.
+// Role determines what a token may do.
 type Role string
 
-// The roles. RoleAdmin may do what RoleDeploy may, that what RoleRead may, and
-// that what RoleMetrics may.
+// Each role includes the permissions of those listed before it.
 const (
 	RoleMetrics Role = "metrics" // GET /metrics
-	RoleRead    Role = "read"    // what only reads, without secrets
+	RoleRead    Role = "read"    // read-only access, without secrets
 	RoleDeploy  Role = "deploy"  // import, deploy, clone
 	RoleAdmin   Role = "admin"   // everything
 )
 
-// roles are all of them, the least first.
+// roles is ordered from least to most privileged.
 var roles = []Role{RoleMetrics, RoleRead, RoleDeploy, RoleAdmin}
 
-// allows tells whether a bearer of r may do what needs the role needed.
+// allows reports whether r includes the needed role.
 func (r Role) allows(needed Role) bool { return r.rank() >= needed.rank() }
 
 func (r Role) rank() int {
@@ -191,13 +187,13 @@ func (r Role) rank() int {
 	return -1
 }
 
-// Caller is who a token belongs to.
+// Caller identifies a token's owner.
 type Caller struct {
 	Role Role
 	Name string
 }
 
-// Tokens are the tokens that a node lets in. They do not change.
+// Tokens is an immutable set of valid tokens.
 type Tokens struct{ list []tokenOf }
 
 type tokenOf struct {
@@ -205,16 +201,15 @@ type tokenOf struct {
 	caller Caller
 }
 
-// OneToken lets in who has the token, as an administrator called "token".
+// OneToken returns a set with a single admin token, whose owner is named "token".
 func OneToken(token string) *Tokens {
 	return &Tokens{[]tokenOf{{sha256.Sum256([]byte(token)), Caller{RoleAdmin, "token"}}}}
 }
 
-// Len is how many tokens there are.
+// Len returns the number of tokens.
 func (t *Tokens) Len() int { return len(t.list) }
 
-// find is whose token it is. It compares the sums of all tokens, so that the
-// time it takes tells nothing of any.
+// find returns a token's owner. It compares against every digest in constant time to avoid a timing leak.
 func (t *Tokens) find(token string) (Caller, bool) {
 	sum := sha256.Sum256([]byte(token))
 	at := -1
@@ -231,9 +226,8 @@ func (t *Tokens) find(token string) (Caller, bool) {
 
 var namePattern = regexp.MustCompile(`^[A-Za-z0-9._@-]{1,64}$`)
 
-// ParseTokens reads a token file: a line "ROLE NAME TOKEN" each, with blank
-// lines and lines that begin with # between. It reports everything that is
-// wrong, a line each, and no token in it.
+// ParseTokens parses a token file, which has one "ROLE NAME TOKEN" entry per line. Blank lines and lines
+// starting with # are ignored. The error lists every invalid line and never includes a token.
 func ParseTokens(text string) (*Tokens, error) {
 	t, err := (&Tokens{}).Reread(text)
 	if err != nil {
@@ -242,10 +236,9 @@ func ParseTokens(text string) (*Tokens, error) {
 	return t, nil
 }
 
-// Reread reads the file again, which t was read from. Where lines are wrong, the
-// tokens of the others hold, and so does every token of t that a wrong line still has,
-// with its former role. All others of t end: whoever took them out of the file meant
-// that. The error says what is wrong.
+// Reread parses a new version of the file that t came from. Even if it returns an error, the result contains
+// the tokens on all valid lines. A token from t that appears on an invalid line keeps its previous role. All
+// other tokens in t are revoked, since their removal was deliberate.
 func (t *Tokens) Reread(text string) (*Tokens, error) {
 	next := &Tokens{}
 	var errs []error
@@ -284,7 +277,7 @@ func (t *Tokens) Reread(text string) (*Tokens, error) {
 	return next, errors.Join(errs...)
 }
 
-// readToken reads the words of a line.
+// readToken parses the fields of one line.
 func readToken(words []string) (tokenOf, error) {
 	if len(words) != 3 {
 		return tokenOf{}, fmt.Errorf("must be ROLE NAME TOKEN, three words, has %d", len(words))
@@ -304,7 +297,7 @@ func readToken(words []string) (tokenOf, error) {
 	return one, nil
 }
 
-// among are the tokens of t that stand among words.
+// among returns the tokens in t that appear in words.
 func (t *Tokens) among(words []string) (list []tokenOf) {
 	for _, word := range words {
 		sum := sha256.Sum256([]byte(word))
@@ -326,18 +319,18 @@ func printableASCII(s string) bool {
 	return true
 }
 
-// Bounds of what is remembered of callers whose token was refused.
+// Bounds on tracking failed authentication attempts.
 const (
-	// maxSuspects bounds the addresses; the others share one place.
+	// maxSuspects is the number of addresses tracked individually. The rest share one entry.
 	maxSuspects = 1024
-	// suspicion is how long an address is remembered after its last refusal.
+	// suspicion is how long an address is tracked after its last failure.
 	suspicion = time.Minute
-	// rejectionLogInterval is the least time between two lines about one address.
+	// rejectionLogInterval is the minimum interval between log lines for one address.
 	rejectionLogInterval = time.Second
 )
 
-// rejections logs callers who try tokens, without letting them fill the log. A token is too
-// long to be guessed, so the lines are enough.
+// rejections logs failed authentication attempts, rate-limited so that they cannot flood the log. Tokens are
+// too long to guess, so no lockout is needed.
 type rejections struct {
 	logger *slog.Logger
 
@@ -345,20 +338,20 @@ type rejections struct {
 	suspects map[netip.Prefix]*suspect
 }
 
-// suspect is an address from which tokens were refused.
+// suspect tracks the failed attempts from one address.
 type suspect struct {
-	last     time.Time // of the failures
-	logged   time.Time // of the newest line
-	unlogged int       // refusals after that line
-	pending  bool      // a line for unlogged is under way
+	last     time.Time // time of the latest failure
+	logged   time.Time // time of the latest log line
+	unlogged int       // failures since that line
+	pending  bool      // a line for unlogged is scheduled
 }
 
 func newRejections(logger *slog.Logger) *rejections {
 	return &rejections{logger: logger, suspects: map[netip.Prefix]*suspect{}}
 }
 
-// rejected counts a refusal of a caller at remote and logs it, at once or with the others of
-// the same second.
+// rejected records a failed attempt from remote. It logs the attempt immediately, or aggregates it with others
+// in the same second.
 func (r *rejections) rejected(remote string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -371,7 +364,7 @@ func (r *rejections) rejected(remote string, err error) {
 	s.last = now
 	s.unlogged++
 	switch rest := rejectionLogInterval - now.Sub(s.logged); {
-	case s.pending: // the line to come counts this one too
+	case s.pending: // the scheduled line will include it
 	case rest <= 0:
 		r.log(s, at, now, err)
 	default:
@@ -385,7 +378,7 @@ func (r *rejections) rejected(remote string, err error) {
 	}
 }
 
-// log writes the line. r.mu is held.
+// log writes the log line. The caller must hold r.mu.
 func (r *rejections) log(s *suspect, at netip.Prefix, now time.Time, err error) {
 	address := at.Addr().String()
 	switch {
@@ -398,8 +391,8 @@ func (r *rejections) log(s *suspect, at netip.Prefix, now time.Time, err error) 
 	s.logged, s.unlogged = now, 0
 }
 
-// admit remembers one more address, if there is room once the quiet ones are
-// forgotten. r.mu is held.
+// admit starts tracking an address, evicting idle ones if necessary. If the table is still full, it returns the
+// shared entry. The caller must hold r.mu.
 func (r *rejections) admit(at netip.Prefix, now time.Time) (*suspect, netip.Prefix) {
 	if len(r.suspects) >= maxSuspects {
 		for p, s := range r.suspects {
@@ -419,8 +412,8 @@ func (r *rejections) admit(at netip.Prefix, now time.Time) (*suspect, netip.Pref
 	return s, at
 }
 
-// networkOf is whom an address belongs to: itself, and for IPv6 its /64. It is
-// no valid prefix where remote is no IP address.
+// networkOf returns the prefix under which remote is tracked: the address itself for IPv4, or its /64 for IPv6.
+// The prefix is invalid if remote is not an IP address.
 func networkOf(remote string) netip.Prefix {
 	host, _, err := net.SplitHostPort(remote)
 	if err != nil {
@@ -435,14 +428,14 @@ func networkOf(remote string) netip.Prefix {
 	if ip.Is6() {
 		bits = 64
 	}
-	p, _ := ip.Prefix(bits) // bits fit: no error
+	p, _ := ip.Prefix(bits) // cannot fail
 	return p
 }
 
-// askerKey is the context's key of the asker.
+// askerKey is the context key for an asker.
 type askerKey struct{}
 
-// asker is who sent a request that guard has let in, and from where.
+// asker is an authenticated caller and its address.
 type asker struct {
 	Caller
 	address string
@@ -456,14 +449,13 @@ func withAsker(r *http.Request, c Caller) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), askerKey{}, a))
 }
 
-// callerOf is who sent a request that guard has let in.
+// callerOf returns the caller that guard authenticated.
 func callerOf(r *http.Request) Caller {
 	a, _ := r.Context().Value(askerKey{}).(asker)
 	return a.Caller
 }
 
-// Origin is who asked for what a Control is asked to do, by the context that it is
-// given.
+// Origin returns the caller's identity from a context passed to a Control method.
 func Origin(ctx context.Context) catalog.Origin {
 	a, _ := ctx.Value(askerKey{}).(asker)
 	return catalog.Origin{Name: a.Name, Role: string(a.Role), Address: a.address}

@@ -14,27 +14,25 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// Backups is what the admin API needs of its node to back up and restore.
+// Backups is the part of Control that backs up and restores the cluster.
 type Backups interface {
-	// Backup writes what the cluster has now, every write that was answered before
-	// included. begin is called before the first byte is written.
+	// Backup writes the cluster's state, including every acknowledged write. It calls begin before writing the
+	// first byte.
 	Backup(ctx context.Context, w io.Writer, begin func()) error
-	// KeyChanges returns the API keys that a restore would change, and how many become valid
-	// again or end.
+	// KeyChanges returns the API keys that a restore would affect, and how many it would reinstate and revoke.
 	KeyChanges(ctx context.Context, b *store.Restorable) (list []store.KeyChange, restored, ended int, err error)
-	// Restore puts a backup in the place of domains, quotas and consumers, and returns
-	// once the members that answer serve it. pending are those that do not yet.
+	// Restore replaces all APIs, quotas and consumers with the backup's, and waits until the reachable members
+	// serve them. pending lists the members that don't yet.
 	Restore(ctx context.Context, b *store.Restorable) (index uint64, pending []string, err error)
 }
 
-// backupWrite bounds the writing of one part of a backup.
+// backupWrite is the timeout for each write of a backup stream.
 const backupWrite = 30 * time.Second
 
-// restoreTimeout is for what a restore takes beside its body.
+// restoreTimeout is the timeout for a restore, not counting the allowance for its body.
 const restoreTimeout = time.Minute
 
-// mountBackup serves a backup as a stream. It has no deadline as a whole: it takes as
-// long as the client takes.
+// mountBackup registers the backup route. The response is streamed and has no overall deadline.
 func (s *server) mountBackup() {
 	s.mux.Handle(api.BackupPath, s.getOnly(func(w http.ResponseWriter, r *http.Request) {
 		if err := s.permit(r, RoleAdmin, false); err != nil {
@@ -53,7 +51,7 @@ func (s *server) mountBackup() {
 			w.Header().Set("Content-Disposition", `attachment; filename="tollgate.backup"`)
 			w.WriteHeader(http.StatusOK)
 		}
-		if r.Method == http.MethodHead { // nothing is read of the cluster for it
+		if r.Method == http.MethodHead { // don't take a backup just for HEAD
 			begin()
 			return
 		}
@@ -62,14 +60,14 @@ func (s *server) mountBackup() {
 		case err != nil && !begun:
 			s.reject(w, r, err)
 		case err != nil:
-			// What was written ends before its sum: nobody takes it for whole.
+			// The stream ends before its checksum, so it cannot be mistaken for a complete backup.
 			s.Logger.Error("a backup broke off", "error", err)
 			panic(http.ErrAbortHandler)
 		}
 	}))
 }
 
-// paced is a response whose every part has a deadline of its own.
+// paced sets a new write deadline before each write.
 type paced struct {
 	w       io.Writer
 	control *http.ResponseController
@@ -80,13 +78,13 @@ func (p *paced) Write(b []byte) (int, error) {
 	return p.w.Write(b)
 }
 
-// restore takes a backup. Over domains that are there it has to be confirmed.
+// restore restores the backup in the request body. Overwriting existing APIs requires confirmation.
 func (s *server) restore(r *request) (any, error) {
 	if given := r.Header.Get("Content-Type"); given != "" {
 		if media, _, err := mime.ParseMediaType(given); err != nil || media != "application/octet-stream" {
 			return nil, rejection(http.StatusUnsupportedMediaType, "Content-Type %s is not understood: send the backup as application/octet-stream", printable(given))
 		}
-	} else if r.Header.Get("Authorization") == "" { // a web page could send it
+	} else if r.Header.Get("Authorization") == "" { // a web page could send such a request
 		return nil, rejection(http.StatusUnsupportedMediaType, "Content-Type is missing: send the backup as application/octet-stream")
 	}
 	domains, err := s.Control.Domains(r.Context())
@@ -138,7 +136,7 @@ func (s *server) restore(r *request) (any, error) {
 	}, nil
 }
 
-// unconfirmed refuses a restore over domains, and lists the API keys that it would change.
+// unconfirmed rejects an unconfirmed restore over existing APIs, listing the API keys that it would affect.
 func unconfirmed(domains int, keys []store.KeyChange, restored, ended int) error {
 	what := fmt.Sprintf("%d domains, which a restore replaces with all their quotas and consumers", domains)
 	if domains == 1 {

@@ -21,7 +21,7 @@ func (s *server) getCluster(r *request) (any, error) { return s.status(r), nil }
 
 func (s *server) getSelf(*request) (any, error) { return s.Control.Self(), nil }
 
-// status is what every call of /v1/cluster answers: how things stand now.
+// status returns the current cluster status, which is the response to membership requests.
 func (s *server) status(r *request) api.ClusterStatus {
 	status := s.Control.Cluster(r.Context())
 	if status.Members == nil {
@@ -83,7 +83,7 @@ func (s *server) transfer(r *request) (any, error) {
 	return s.status(r), nil
 }
 
-// memberID reads a body of {"id"}.
+// memberID reads the id field from the request body.
 func memberID(r *request, what string, required bool) (string, error) {
 	var id *string
 	problems, err := r.command(field{"id", &id})
@@ -112,8 +112,8 @@ func noMember(id string, err error) error {
 	return err
 }
 
-// merge adds the later problems of places that have none yet: a field of the
-// wrong type is not missing as well.
+// merge appends the problems in later whose paths are not yet in first, so that a field with the wrong type is
+// not also reported as missing.
 func merge(first, later []catalog.Problem) []catalog.Problem {
 	all := slices.Clip(first)
 	for _, p := range later {
@@ -124,23 +124,23 @@ func merge(first, later []catalog.Problem) []catalog.Problem {
 	return all
 }
 
-// Regions is what the admin API needs of its node for the other regions.
+// Regions is the part of Control that manages other regions.
 type Regions interface {
-	// Regions returns what this node knows of the others. It needs no quorum.
+	// Regions returns this node's view of the other regions. It needs no quorum.
 	Regions() RegionsReading
-	// RemoveRegion has the cluster wait no longer for what a lost region says. ErrNoRegion is one of its errors.
+	// RemoveRegion stops the cluster from waiting for a lost region. It may return ErrNoRegion.
 	RemoveRegion(ctx context.Context, name string) error
 }
 
-// ErrNoRegion: the cluster knows no region of that name. 404.
+// ErrNoRegion means that the region does not exist (HTTP 404).
 var ErrNoRegion = errors.New("no such region")
 
-// RegionsReading is what a node knows of other regions.
+// RegionsReading is a node's view of the other regions.
 type RegionsReading struct {
 	quota.RegionsReading
-	// Contacts are those of this node, sorted by region.
+	// Contacts are this node's contacts, sorted by region.
 	Contacts []link.Contact
-	// Windows are those of the Conditions, in the same order.
+	// Windows contains the current window for each entry in Limits.
 	Windows []quota.Reading
 }
 
@@ -171,8 +171,8 @@ func (s *server) getRegions(*request) (any, error) {
 	return out, nil
 }
 
-// shareHint says why the shares of a quota are not as deployed, and what helps. If a region gives no answer, those that
-// answer may wait for it, too.
+// shareHint explains why a quota's shares differ from the deployed ones, and how to fix that. It blames
+// unreachable regions first, because the others may be waiting for them too.
 func shareHint(self string, c *quota.SharedReading, others []api.Region) string {
 	waitsFor := c.WaitsFor
 	if len(waitsFor) == 0 {
@@ -195,7 +195,7 @@ func shareHint(self string, c *quota.SharedReading, others []api.Region) string 
 		strings.Join(silent, ", "), silent[0])
 }
 
-// hasUnits reports whether a region's part of the maximum is one unit at least.
+// hasUnits reports whether a region's share of the limit is at least one unit.
 func hasUnits(region string, c *quota.Limit) bool {
 	own, all := uint64(0), uint64(0)
 	for _, r := range c.Regions {
@@ -218,14 +218,13 @@ func (s *server) removeRegion(r *request) (any, error) {
 	return api.RemovedRegion{Name: name, Removed: true}, nil
 }
 
-// unknownRegions finds quotas that name a region to which no link leads. They would wait for that region
-// forever.
+// unknownRegions finds quotas that name a region with no link, which they would wait for forever.
 func (s *server) unknownRegions(d *catalog.Domain) (problems []catalog.Problem) {
 	reading := sync.OnceValue(s.Control.Regions)
 	eachShared(d, func(c *quota.Limit, path string) {
 		here := reading()
 		for _, r := range c.Regions {
-			known := here.Self == "" || here.Self == r.Name || // without a name, the cluster refuses the quota itself
+			known := here.Self == "" || here.Self == r.Name || // a cluster with no region name rejects the quota anyway
 				slices.ContainsFunc(here.Others, func(o quota.RegionReading) bool { return o.Name == r.Name }) ||
 				slices.ContainsFunc(here.Contacts, func(o link.Contact) bool { return o.Region == r.Name })
 			if !known {
@@ -272,9 +271,10 @@ func (r *RegionsReading) unreachable() (names []string) {
 	return names
 }
 
-// eachShared visits the conditions that name regions. path is where the document names them.
+// eachShared calls visit for each limit that is shared between regions. path is the JSON path of its regions
+// field.
 func eachShared(d *catalog.Domain, visit func(c *quota.Limit, path string)) {
-	at := map[string]int{} // conditions so far, by endpoint
+	at := map[string]int{} // limits seen so far, by endpoint
 	for _, c := range d.AllLimits() {
 		i := at[c.Endpoint]
 		if at[c.Endpoint]++; len(c.Regions) == 0 {
@@ -288,7 +288,7 @@ func eachShared(d *catalog.Domain, visit func(c *quota.Limit, path string)) {
 	}
 }
 
-// sharedUnits tells what regions have of a condition.
+// sharedUnits describes how a limit is split between regions.
 func sharedUnits(q *quota.Reading) (out api.SharedUnits) {
 	if len(q.Regions) == 0 {
 		return out

@@ -22,27 +22,25 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// Consumers is what the admin API needs of its node for the consumers of domains. Reads
-// see every write that was answered before; a write returns once all members that answer
-// go by it.
+// Consumers is the part of Control that manages consumers. Reads see every acknowledged write, and a write
+// returns once all reachable members enforce it.
 type Consumers interface {
-	// Consumers lists up to n consumers of a domain that are selected, sorted by ID.
+	// Consumers returns up to n of an API's consumers that match the search, sorted by ID.
 	Consumers(ctx context.Context, domain string, by catalog.ConsumerSearch, n int) ([]*catalog.Consumer, error)
-	// Consumer is one of them; ErrNoConsumer if there is none.
+	// Consumer returns one consumer, or catalog.ErrNoConsumer.
 	Consumer(ctx context.Context, domain, id string) (*catalog.Consumer, error)
-	// ChangeConsumer makes a change. Its errors are those of catalog.State and of
-	// other changes.
+	// ChangeConsumer applies a change. It returns errors from catalog.State as well as the usual write errors.
 	ChangeConsumer(ctx context.Context, c catalog.ConsumerCommand) error
-	// TakeIn creates and changes many consumers, all or none. The list rises by ID. If there are
-	// faults, or with dryRun, it changes nothing.
+	// TakeIn atomically creates or updates many consumers. list must be sorted by ID. Nothing changes if there
+	// are faults or if dryRun is set.
 	TakeIn(ctx context.Context, domain string, list []catalog.ConsumerImport, dryRun bool) ([]catalog.ConsumerImportChange, []catalog.ConsumerImportFault, error)
-	// MoveConsumers makes the consumers of a domain those of a product, and returns their number. late
-	// are the members that do not know it yet. Until a later call finds none, what the consumers have
-	// used does not count on the quotas of the product.
+	// MoveConsumers moves an API's consumers to a product and returns how many it moved. late lists the members
+	// that have not applied the move. The consumers' existing usage only counts toward the product's quotas
+	// once a call returns with late empty.
 	MoveConsumers(ctx context.Context, domain, product string) (moved int, late []string, err error)
 }
 
-// Bounds of the list of consumers.
+// Page sizes for listing consumers.
 const (
 	defaultConsumers = 1000
 	maxConsumers     = 10_000
@@ -87,7 +85,7 @@ func newConsumer(c *catalog.Consumer) api.Consumer {
 	return out
 }
 
-// consumer is the domain and the consumer that the path names.
+// consumer returns the API name and consumer ID from the path.
 func (r *request) consumer() (key, id string, err error) {
 	if key, err = r.domainKey(); err != nil {
 		return "", "", err
@@ -126,7 +124,7 @@ func (s *server) deleteConsumer(r *request) (any, error) {
 	return api.DeletedConsumer{ID: id, Deleted: true}, nil
 }
 
-// newKey makes an API key: 32 random bytes in base62.
+// newKey generates an API key from 32 random bytes, encoded in base62.
 func newKey() string {
 	var raw [32]byte
 	_, _ = rand.Read(raw[:]) // never fails (Go 1.24)
@@ -134,7 +132,7 @@ func newKey() string {
 	return api.CreatedKeyStart + strings.Repeat("0", api.CreatedKeyDigits-len(text)) + text
 }
 
-// postKey makes a key, or adds one that the client has already.
+// postKey generates an API key, or registers one that the client already has.
 func (s *server) postKey(r *request) (any, error) {
 	key, id, err := r.consumer()
 	if err != nil {
@@ -182,7 +180,7 @@ func (s *server) postKey(r *request) (any, error) {
 	return nil, notFound("the key was taken away again")
 }
 
-// readDigest reads the SHA-256 digest of a key that a client has already.
+// readDigest parses the SHA-256 digest of an existing API key.
 func readDigest(text string) (digest [sha256.Size]byte, fault string) {
 	raw, err := hex.DecodeString(text)
 	if err != nil || len(raw) != sha256.Size {
@@ -210,7 +208,7 @@ func (s *server) deleteKey(r *request) (any, error) {
 	return api.DeletedKey{Prefix: prefix, Deleted: true}, nil
 }
 
-// noConsumer gives the errors of consumers their text.
+// noConsumer converts consumer lookup errors to HTTP 404 responses.
 func noConsumer(key, id string, err error) error {
 	switch {
 	case errors.Is(err, catalog.ErrNoConsumer):
@@ -221,10 +219,10 @@ func noConsumer(key, id string, err error) error {
 	return noDomain(key, err)
 }
 
-// maxConsumerBody has room for a consumer with all its labels.
+// maxConsumerBody is large enough for a consumer with the maximum number of labels.
 const maxConsumerBody = 64 << 10
 
-// putConsumer makes a consumer, or changes the fields that the body has.
+// putConsumer creates a consumer, or updates the fields present in the body.
 func (s *server) putConsumer(r *request) (any, error) {
 	key, id, err := r.consumer()
 	if err != nil {
@@ -249,7 +247,7 @@ func (s *server) putConsumer(r *request) (any, error) {
 	return out, nil
 }
 
-// consumerChange reads the body of putConsumer.
+// consumerChange parses putConsumer's request body.
 func (r *request) consumerChange(key, id string) (put catalog.ConsumerCommand, problems []catalog.Problem, err error) {
 	var name, plan, given, claim *string
 	var suspended *bool
@@ -291,7 +289,7 @@ func (r *request) consumerChange(key, id string) (put catalog.ConsumerCommand, p
 	return put, problems, nil
 }
 
-// readLabels reads the labels that a consumer gets; null or an empty text takes one away.
+// readLabels parses a consumer's labels. A null or empty value removes the label.
 func readLabels(raw json.RawMessage, problems []catalog.Problem) (list []catalog.Label, _ []catalog.Problem) {
 	if len(raw) == 0 || bytes.Equal(raw, []byte("null")) {
 		return nil, problems
@@ -318,12 +316,12 @@ func readLabels(raw json.RawMessage, problems []catalog.Problem) (list []catalog
 	return list, problems
 }
 
-// consumerWarnings tells what has no effect for a consumer: keys if the domain asks nobody for one,
-// a plan that no quota knows, and the value of a claim that nobody reads.
+// consumerWarnings warns about consumer settings that have no effect: keys for an API that requires none, a
+// plan that no quota defines, or a claim value that is never checked.
 func (s *server) consumerWarnings(r *request, c *catalog.Consumer, put *catalog.ConsumerCommand) (warnings []catalog.Problem) {
 	e, err := s.Control.Domain(r.Context(), c.Domain)
 	if err != nil {
-		return nil // the change is made
+		return nil // the change has already succeeded
 	}
 	warn := func(path, format string, args ...any) {
 		warnings = append(warnings, catalog.Problem{Path: path, Message: fmt.Sprintf(format, args...)})
@@ -356,7 +354,7 @@ func (s *server) consumerWarnings(r *request, c *catalog.Consumer, put *catalog.
 	return warnings
 }
 
-// plansOf lists the plans that conditions have for consumers.
+// plansOf returns the consumer plans that the limits define.
 func plansOf(lists ...[]quota.Limit) (names []string) {
 	for _, c := range slices.Concat(lists...) {
 		if c.PlanClaim != "" || c.IsForOwn() {
@@ -370,7 +368,7 @@ func plansOf(lists ...[]quota.Limit) (names []string) {
 	return slices.Compact(names)
 }
 
-// isAPI reports whether a domain gets requests. Products and the limits of other gateways get none.
+// isAPI reports whether a catalog entry serves requests, unlike a product or a rate limit service domain.
 func isAPI(d *catalog.Summary) bool { return d.Offer == nil && !catalog.IsLimitsKey(d.Key) }
 
 func (s *server) listProducts(r *request) (any, error) {
@@ -391,7 +389,7 @@ func (s *server) listProducts(r *request) (any, error) {
 	return list, err
 }
 
-// productsWith lists the live products that name an API. It returns none if it cannot read them.
+// productsWith returns the deployed products that list an API, or nil if the lookup fails.
 func (s *server) productsWith(r *request, key string) (list []string) {
 	all, err := s.Control.Domains(r.Context())
 	if err != nil {
@@ -405,12 +403,12 @@ func (s *server) productsWith(r *request, key string) (list []string) {
 	return list
 }
 
-// maxAPIsRead bounds the documents that are read for the warnings of a product.
+// maxAPIsRead caps the number of specs that are read to produce a product's warnings.
 const maxAPIsRead = 100
 
-// productWarnings warns before a document goes live. For a product, it names the APIs that do not admit the product's
-// consumers. For a new API, it names the products that include the API by a pattern. An error here does not stop the
-// change.
+// productWarnings returns product-related warnings for a deploy. For a product, it lists the APIs that won't
+// accept its consumers. For a new API, it lists the products whose patterns match it. Errors are ignored so
+// that they don't block the change.
 func (s *server) productWarnings(r *request, doc *catalog.Document, live catalog.Revision) []catalog.Problem {
 	if doc.Domain.Limits != nil || doc.Domain.Product == nil && (live.Number != 0 || doc.Domain.Plugins.APIKey == nil) {
 		return nil
@@ -431,7 +429,7 @@ func (s *server) productWarnings(r *request, doc *catalog.Document, live catalog
 	return warnings
 }
 
-// closedAPIs warns of the APIs of a product that do not admit its consumers.
+// closedAPIs warns about a product's APIs that don't accept its consumers.
 func (s *server) closedAPIs(r *request, p *catalog.Product, all []catalog.Summary) (warnings []catalog.Problem) {
 	read := 0
 	for i, key := range p.APIs {
@@ -456,7 +454,7 @@ func (s *server) closedAPIs(r *request, p *catalog.Product, all []catalog.Summar
 	return warnings
 }
 
-// closed says why an API does not admit the consumers of a product. It is empty if the API admits them.
+// closed explains why an API doesn't accept a product's consumers, or returns "" if it does.
 func (s *server) closed(r *request, p *catalog.Product, key string) string {
 	e, err := s.Control.Domain(r.Context(), key)
 	if err != nil {

@@ -16,10 +16,10 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// maxTold bounds the changes, and the problems, that a response lists.
+// maxTold is the maximum number of changes or problems in a response.
 const maxTold = 1000
 
-// takeIn creates and changes many consumers.
+// takeIn handles a bulk consumer import.
 func (s *server) takeIn(r *request) (any, error) {
 	key, err := r.domainKey()
 	if err != nil {
@@ -73,7 +73,7 @@ func told(problems []catalog.Problem) []catalog.Problem {
 	return problems[:min(len(problems), maxTold)]
 }
 
-// sortConsumerImports sorts consumers by ID and reports duplicates. order has their original positions.
+// sortConsumerImports sorts consumers by ID and reports duplicates. order contains their original positions.
 func sortConsumerImports(list []catalog.ConsumerImport) (order []int, problems []catalog.Problem) {
 	order = make([]int, len(list))
 	for i := range order {
@@ -88,7 +88,7 @@ func sortConsumerImports(list []catalog.ConsumerImport) (order []int, problems [
 	return order, problems
 }
 
-// consumerImportsByID sorts a list in place together with its positions, which saves a copy of a large import.
+// consumerImportsByID sorts a list and its positions together, which avoids copying a large import.
 type consumerImportsByID struct {
 	list  []catalog.ConsumerImport
 	order []int
@@ -106,7 +106,7 @@ func (s consumerImportsByID) Swap(i, j int) {
 	s.order[i], s.order[j] = s.order[j], s.order[i]
 }
 
-// consumerImport reads one consumer of a list.
+// consumerImport validates and converts one row.
 func consumerImport(row *api.ConsumerRow, bad func(field, message string)) catalog.ConsumerImport {
 	in := catalog.ConsumerImport{ID: row.ID}
 	if fault := catalog.ConsumerFault(row.ID); fault != "" {
@@ -164,10 +164,10 @@ func consumerImport(row *api.ConsumerRow, bad func(field, message string)) catal
 	return in
 }
 
-// maxPlansWarned bounds the plans about which an answer warns.
+// maxPlansWarned is the maximum number of plans that a response warns about.
 const maxPlansWarned = 20
 
-// takeInWarnings are the warnings of single consumers, each once.
+// takeInWarnings returns the consumers' warnings, without duplicates.
 func (s *server) takeInWarnings(r *request, key string, list []catalog.ConsumerImport) []catalog.Problem {
 	plans := map[string]bool{"": true}
 	for i := range list {
@@ -187,8 +187,8 @@ func (s *server) takeInWarnings(r *request, key string, list []catalog.ConsumerI
 	return warnings
 }
 
-// maxImportValueBytes bounds the JSON of one consumer, far above what its fields can hold. Without it, a single
-// consumer with millions of labels would be decoded before anything could count them.
+// maxImportValueBytes caps one consumer's JSON, far above any valid size. Without it, a single consumer with
+// millions of labels would be decoded before anything could count them.
 const maxImportValueBytes = 1 << 20
 
 // importReader decodes an api.ConsumerRows one consumer at a time, so that the rows are never all in memory.
@@ -279,7 +279,7 @@ func (ir *importReader) consumers() error {
 	if token, err := ir.dec.Token(); err != nil || token != json.Delim('[') {
 		return errors.New("consumers must be a list")
 	}
-	ir.list, ir.problems = ir.list[:0], nil // if the field is repeated, the last one counts
+	ir.list, ir.problems = ir.list[:0], nil // if the field is repeated, the last one wins
 	bad := func(field, message string) {
 		ir.problems = append(ir.problems, catalog.Problem{Path: fmt.Sprintf("$.consumers[%d].%s", len(ir.list), field), Message: message})
 	}
@@ -319,7 +319,7 @@ func (ir *importReader) clearLabels() error {
 	return nil
 }
 
-// moveConsumers moves the consumers of a domain to a product.
+// moveConsumers moves an API's consumers to a product.
 func (s *server) moveConsumers(r *request) (any, error) {
 	key, err := r.domainKey()
 	if err != nil {

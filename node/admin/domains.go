@@ -12,8 +12,7 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// newSaved is the answer to a change, and sets the draft's ETag; done is zero
-// after a dry run.
+// newSaved builds the response to a change and sets the draft's ETag. done is zero for a dry run.
 func (r *request) newSaved(key string, done Saved, deployed bool, warnings []catalog.Problem) api.Saved {
 	if done.Serial != 0 {
 		setETag(r.w, done.Serial)
@@ -42,7 +41,7 @@ func (s *server) postDomain(r *request) (any, error) {
 	return s.save(r, r.query["key"], r.query.is("replace"))
 }
 
-// putDomain names the domain by its URL, and needs no leave to replace it.
+// putDomain saves a spec under the name in the URL. Unlike POST, it replaces an existing API without ?replace.
 func (s *server) putDomain(r *request) (any, error) {
 	key, err := r.domainKey()
 	if err != nil {
@@ -68,7 +67,7 @@ func (s *server) getDomain(r *request) (any, error) {
 	return s.export(r, entry.Key, rev)
 }
 
-// export answers with the document of a revision.
+// export responds with a revision's spec.
 func (s *server) export(r *request, key string, rev catalog.Revision) (any, error) {
 	stored, err := storedDocument(key, rev)
 	if err != nil {
@@ -86,7 +85,7 @@ func (s *server) export(r *request, key string, rev catalog.Revision) (any, erro
 	return document{body: out, yaml: asYAML}, nil
 }
 
-// storedDocument is the document of a revision.
+// storedDocument returns a revision's spec as JSON.
 func storedDocument(key string, rev catalog.Revision) ([]byte, error) {
 	doc, err := rev.JSON()
 	if err != nil {
@@ -95,7 +94,7 @@ func storedDocument(key string, rev catalog.Revision) ([]byte, error) {
 	return doc, nil
 }
 
-// deleteDomain asks for the key twice: a domain takes its quotas with it.
+// deleteDomain deletes an API. The caller must confirm the name, because the API's quotas are deleted too.
 func (s *server) deleteDomain(r *request) (any, error) {
 	key, err := r.domainKey()
 	if err != nil {
@@ -135,8 +134,7 @@ func (s *server) deployDomain(r *request) (any, error) {
 	}
 	for range maxSaveTries {
 		response, err := s.deploy(r, key, revision)
-		// What was read of the draft holds at the deploy as well. A condition of the
-		// caller's own is the caller's to repeat.
+		// Retry if the draft changed after it was checked, unless the precondition came from the caller.
 		if !errors.Is(err, ErrPrecondition) || !r.limit.IsZero() {
 			return response, err
 		}
@@ -144,7 +142,7 @@ func (s *server) deployDomain(r *request) (any, error) {
 	return nil, rejection(http.StatusConflict, "others change this domain all the time; nothing was deployed, try again")
 }
 
-// deploy is one try to make a revision live, 0 for the draft.
+// deploy makes one attempt to deploy a revision, or the draft if revision is 0.
 func (s *server) deploy(r *request, key string, revision uint64) (any, error) {
 	entry, err := s.entry(r)
 	if err != nil {
@@ -170,7 +168,7 @@ func (s *server) deploy(r *request, key string, revision uint64) (any, error) {
 	warnings := s.deployWarnings(r, entry, rev, doc)
 	done, err := s.Control.DeployDomain(r.Context(), key, revision, limit)
 	switch {
-	case errors.Is(err, catalog.ErrNoRevision): // others have saved meanwhile
+	case errors.Is(err, catalog.ErrNoRevision): // concurrent saves evicted the revision
 		return nil, noRevision(&entry, revision)
 	case err != nil:
 		return nil, noDomain(key, err)
@@ -178,9 +176,8 @@ func (s *server) deploy(r *request, key string, revision uint64) (any, error) {
 	return r.newSaved(key, done, true, warnings), nil
 }
 
-// deployWarnings repeats what saving the revision warned of, since now it is to be
-// live, and tells what its deploy drops, and that the draft is another. What fails
-// here is no failure of the deploy.
+// deployWarnings returns the warnings for a deploy: those from saving the revision, anything the deploy
+// removes, and whether the draft differs. Errors are ignored so that they don't block the deploy.
 func (s *server) deployWarnings(r *request, entry catalog.Entry, rev catalog.Revision, doc *catalog.Document) (warnings []catalog.Problem) {
 	if doc == nil {
 		return nil
@@ -200,14 +197,14 @@ func (s *server) deployWarnings(r *request, entry catalog.Entry, rev catalog.Rev
 	return warnings
 }
 
-// reread is a revision's document with its warnings, nil where it cannot be read.
+// reread parses a stored revision to recover its warnings. It returns nil if that fails.
 func (s *server) reread(rev catalog.Revision) *catalog.Document {
 	stored, err := rev.JSON()
 	if err != nil {
 		return nil
 	}
 	opts := s.Parse
-	opts.New, opts.Target = false, nil // judged when it was imported
+	opts.New, opts.Target = false, nil // these checks only apply on import
 	doc, err := catalog.Parse(stored, opts)
 	if err != nil {
 		return nil
@@ -215,9 +212,8 @@ func (s *server) reread(rev catalog.Revision) *catalog.Document {
 	return doc
 }
 
-// checkDeploy refuses to make a document without endpoints live: a slip in its paths
-// would take the API down. Where what is live has none either, nothing is taken down. Quotas must name
-// regions that are known.
+// checkDeploy rejects a spec with no endpoints, because a typo in its paths would take the API down. That is
+// allowed if the deployed spec has no endpoints either. It also rejects quotas that name unknown regions.
 func (s *server) checkDeploy(doc *catalog.Document, live catalog.Revision) error {
 	if doc != nil {
 		if problems := s.unknownRegions(doc.Domain); problems != nil {
@@ -236,7 +232,7 @@ func (s *server) checkDeploy(doc *catalog.Document, live catalog.Revision) error
 	return wrong("the deploy", merge(problems, doc.Warnings))
 }
 
-// cloneDomain copies the draft, its secrets included.
+// cloneDomain copies an API's draft, including its secrets, to a new name.
 func (s *server) cloneDomain(r *request) (any, error) {
 	if _, err := r.domainKey(); err != nil {
 		return nil, err
@@ -288,8 +284,7 @@ func (s *server) cloneDomain(r *request) (any, error) {
 	return r.newSaved(*key, done, false, doc.Warnings), nil
 }
 
-// addProblems merges the problems that err consists of; another err is
-// returned as it is.
+// addProblems merges err into problems if it is a catalog.Problems, and returns any other error unchanged.
 func addProblems(problems []catalog.Problem, err error) ([]catalog.Problem, error) {
 	var more catalog.Problems
 	if errors.As(err, &more) {
@@ -298,7 +293,7 @@ func addProblems(problems []catalog.Problem, err error) ([]catalog.Problem, erro
 	return problems, err
 }
 
-// entry is the domain that the path names.
+// entry looks up the API named in the path.
 func (s *server) entry(r *request) (catalog.Entry, error) {
 	key, err := r.domainKey()
 	if err != nil {
@@ -308,12 +303,12 @@ func (s *server) entry(r *request) (catalog.Entry, error) {
 	return entry, noDomain(key, err)
 }
 
-// keyPattern and keyForm are what a key of the catalogue can be.
+// keyPattern matches a valid API name, and keyForm describes it in errors.
 var keyPattern = regexp.MustCompile(`^[A-Za-z0-9._~-]{1,64}$`)
 
 const keyForm = "1 to 64 of A-Z a-z 0-9 . _ ~ -"
 
-// domainKey is the key of the path, if it can be one.
+// domainKey validates and returns the API name in the path.
 func (r *request) domainKey() (string, error) {
 	key := r.PathValue("key")
 	if !keyPattern.MatchString(key) || key == "." || key == ".." {

@@ -18,13 +18,11 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// maxSaveTries bounds how often an import begins again because another one
-// changed the domain while it looked at it.
+// maxSaveTries is the maximum number of attempts when a save or deploy races with concurrent changes.
 const maxSaveTries = 20
 
-// save imports the body as the draft of its domain. key, if not empty, is the
-// domain's, whatever the document says; without replace a draft of another title
-// is left alone.
+// save imports the request body as an API's draft. A non-empty key overrides the name in the spec. Unless
+// replace is set, it won't overwrite a draft that has a different title.
 func (s *server) save(r *request, key string, replace bool) (any, error) {
 	if r.query.is("diff") && !r.query.is("dryRun") {
 		return nil, wrong("the query", []catalog.Problem{{Path: "?diff", Message: "goes with dryRun=true: an import that saves has GET …/diff behind it"}})
@@ -39,8 +37,7 @@ func (s *server) save(r *request, key string, replace bool) (any, error) {
 	for range maxSaveTries {
 		im := &importing{s: s, r: r, key: key, files: filesOf(r.Header)}
 		response, err := im.save(raw, replace)
-		// What was read of the draft holds at the change as well. A condition
-		// of the caller's own is the caller's to repeat.
+		// Retry if the draft changed after it was read, unless the precondition came from the caller.
 		if !errors.Is(err, ErrPrecondition) || !r.limit.IsZero() {
 			return response, err
 		}
@@ -48,20 +45,20 @@ func (s *server) save(r *request, key string, replace bool) (any, error) {
 	return nil, rejection(http.StatusConflict, "others change this domain all the time; nothing was saved, try again")
 }
 
-// importing is one try to import a document.
+// importing is the state of one import attempt.
 type importing struct {
 	s   *server
 	r   *request
 	key string
-	// files are those that the document comes from; nil if they are not known.
+	// files lists the spec's source files, if known.
 	files []string
 
-	// bound: the document is made of what it replaces, or was let in by it.
+	// bound is set if the import depends on the existing draft, which must then be unchanged when it commits.
 	bound  bool
-	entry  catalog.Entry // what the document replaces; zero where it is new
-	stored []byte        // the document of its draft
-	known  bool          // entry has been read
-	err    error         // of reading it
+	entry  catalog.Entry // the existing API, or zero for a new one
+	stored []byte        // the existing draft's spec
+	known  bool          // whether entry has been loaded
+	err    error         // the error from loading it
 }
 
 func (im *importing) save(raw []byte, replace bool) (any, error) {
@@ -148,7 +145,7 @@ func (im *importing) respond(doc *catalog.Document, done Saved, deployed bool, w
 	return response
 }
 
-// compare fills in what the document changes.
+// compare adds the import's diff to the response.
 func (im *importing) compare(doc *catalog.Document, into *api.Saved) error {
 	e := im.entry
 	if e.Draft.Serial != 0 {
@@ -165,7 +162,7 @@ func (im *importing) compare(doc *catalog.Document, into *api.Saved) error {
 	return err
 }
 
-// parse reads and checks the document, unless the dry run before this import did.
+// parse parses and validates the spec, or reuses the result of a preceding dry run.
 func (im *importing) parse(raw []byte) (*catalog.Document, error) {
 	sum := im.sumOf(raw)
 	if doc := im.planned(sum); doc != nil {
@@ -193,7 +190,7 @@ func (im *importing) parse(raw []byte) (*catalog.Document, error) {
 	case im.err != nil:
 		return nil, im.err
 	case problems == nil:
-		doc.Warnings = slices.Clip(doc.Warnings) // each call adds its own
+		doc.Warnings = slices.Clip(doc.Warnings) // each request appends to the cached slice
 		im.plan(sum, raw, doc)
 		return doc, nil
 	case !catalog.Readable(raw):
@@ -202,7 +199,7 @@ func (im *importing) parse(raw []byte) (*catalog.Document, error) {
 	return nil, wrong("the document", problems)
 }
 
-// read looks at what the document replaces, once.
+// read loads the existing API, at most once.
 func (im *importing) read(key string) {
 	if im.known {
 		return
@@ -217,7 +214,7 @@ func (im *importing) read(key string) {
 	}
 }
 
-// filesOf are the files that a request names, as far as they can be kept.
+// filesOf returns the source file names from the request, dropping any that cannot be stored.
 func filesOf(h http.Header) (files []string) {
 	for _, name := range api.SplitFiles(h.Get(api.FilesHeader)) {
 		if len(files) < catalog.MaxFiles && len(name) <= catalog.MaxFileBytes && utf8.ValidString(name) {
@@ -229,7 +226,7 @@ func filesOf(h http.Header) (files []string) {
 
 const typeJSON = "application/json"
 
-// isYAML tells the media types that YAML goes by (RFC 9512, and older ones).
+// isYAML reports whether mediaType is a YAML type, from RFC 9512 or older usage.
 func isYAML(mediaType string) bool {
 	switch mediaType {
 	case api.TypeYAML, "application/x-yaml", "text/yaml", "text/x-yaml", "text/vnd.yaml":
@@ -238,8 +235,8 @@ func isYAML(mediaType string) bool {
 	return strings.HasPrefix(mediaType, "application/") && strings.HasSuffix(mediaType, "+yaml")
 }
 
-// wantsYAML tells in what format a document is answered: JSON, unless YAML is
-// asked for by name, and the one that it came in where both are.
+// wantsYAML reports whether to export a spec as YAML. The default is JSON. If the client explicitly accepts
+// both, the spec's original format is used.
 func wantsYAML(h http.Header, stored []byte) bool {
 	var json, yaml bool
 	for part := range strings.SplitSeq(strings.Join(h.Values("Accept"), ","), ",") {
@@ -253,29 +250,28 @@ func wantsYAML(h http.Header, stored []byte) bool {
 	return yaml && (!json || catalog.CameAsYAML(stored))
 }
 
-// planTime is how long the document of a dry run waits for its import.
+// planTime is how long a dry run's result stays cached.
 const planTime = time.Minute
 
-// plans has the documents of the last dry runs. `apply` and the console import each document
-// right after its dry run: reading and compiling a large one twice takes seconds and hundreds of
-// megabytes. The documents have MaxDocumentBytes together, as they came. Calls may run at the
-// same time.
+// plans caches the specs parsed by recent dry runs. `apply` and the console import each spec right after its
+// dry run, and parsing a large one twice costs seconds and hundreds of megabytes. The cached specs' source
+// sizes add up to at most MaxDocumentBytes. It is safe for concurrent use.
 type plans struct {
 	mu   sync.Mutex
-	list []*plan // the oldest first
+	list []*plan // oldest first
 }
 
-// plan is a document that was read.
+// plan is a cached, parsed spec.
 type plan struct {
 	sum  [sha256.Size]byte
 	size int
 	doc  *catalog.Document
-	// bound: secrets of the draft with this serial are in the document.
+	// bound is set if doc includes secrets from the draft with this serial.
 	bound  bool
 	serial uint64
 }
 
-// sumOf is the digest of all that decides what a document becomes.
+// sumOf returns the cache key: a digest of every input that affects parsing.
 func (im *importing) sumOf(raw []byte) (sum [sha256.Size]byte) {
 	h := sha256.New()
 	q := im.r.query
@@ -284,7 +280,7 @@ func (im *importing) sumOf(raw []byte) (sum [sha256.Size]byte) {
 	return [sha256.Size]byte(h.Sum(nil))
 }
 
-// put keeps a document for its import.
+// put caches a spec, evicting the oldest ones if necessary.
 func (p *plans) put(of *plan) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -305,7 +301,7 @@ func (p *plans) drop(of *plan) {
 	p.list = slices.DeleteFunc(p.list, func(kept *plan) bool { return kept == of })
 }
 
-// take returns the document with this digest once; nil if there is none.
+// take removes and returns the plan with this digest, or nil.
 func (p *plans) take(sum [sha256.Size]byte) (of *plan) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -318,15 +314,15 @@ func (p *plans) take(sum [sha256.Size]byte) (of *plan) {
 	return of
 }
 
-// plan keeps the document of a dry run.
+// plan caches the spec if this request is a dry run.
 func (im *importing) plan(sum [sha256.Size]byte, raw []byte, doc *catalog.Document) {
 	if im.r.query.is("dryRun") {
 		im.s.plans.put(&plan{sum: sum, size: len(raw), doc: doc, bound: im.bound, serial: im.entry.Draft.Serial})
 	}
 }
 
-// planned is the document of the dry run before this import; nil if there was none, or if the
-// draft has changed whose secrets it has.
+// planned returns the spec cached by a preceding dry run. It returns nil if there is no such spec, or if the
+// draft that supplied its secrets has changed.
 func (im *importing) planned(sum [sha256.Size]byte) *catalog.Document {
 	of := im.s.plans.take(sum)
 	if of == nil {

@@ -12,14 +12,13 @@ import (
 	"github.com/tollgate/tollgate/store/usage"
 )
 
-// maxNamed bounds how many endpoints or quotas a warning names.
+// maxNamed is the maximum number of endpoints or quotas that warnings list by name.
 const maxNamed = 10
 
-// removedPlugins warns of the plugins that the next document lacks and a revision before it
-// has: a document that was generated anew has none, and would open the API. Plugins with
-// quotas are for removedQuotas.
+// removedPlugins warns about plugins that an earlier revision has and the next spec lacks. A regenerated spec
+// has no plugins, so deploying it would leave the API unprotected. Quota plugins are covered by removedQuotas.
 func removedPlugins(next []byte, before ...catalog.Revision) (warnings []catalog.Problem) {
-	var kept map[catalog.PluginUse]bool // also those that were told
+	var kept map[catalog.PluginUse]bool // kept or already reported
 	for _, rev := range before {
 		stored, err := rev.JSON()
 		if err != nil || rev.Number == 0 || bytes.Equal(stored, next) {
@@ -56,7 +55,7 @@ func removedPlugins(next []byte, before ...catalog.Revision) (warnings []catalog
 	return warnings
 }
 
-// some names the first of a list, and how many more there are.
+// some formats the first items of a list, followed by a count of the rest.
 func some(list []string) string {
 	for i, name := range list[:min(len(list), maxNamed)] {
 		list[i] = printable(name)
@@ -67,10 +66,10 @@ func some(list []string) string {
 	return strings.Join(list, ", ")
 }
 
-// removedQuotas warns of the conditions that a revision before has and the next document
-// lacks. counted says what a live condition has counted, empty for nothing; nil: nobody asks.
+// removedQuotas warns about limits that an earlier revision has and the next spec lacks. counted is optional.
+// It describes a deployed limit's current usage, or returns "" if it is unused.
 func removedQuotas(next []quota.Limit, counted func(quota.LimitName) string, before ...catalog.Revision) (warnings []catalog.Problem) {
-	kept := map[quota.LimitName]bool{} // also those that were told
+	kept := map[quota.LimitName]bool{} // kept or already reported
 	for _, c := range next {
 		kept[c.Name()] = true
 	}
@@ -87,7 +86,7 @@ func removedQuotas(next []quota.Limit, counted func(quota.LimitName) string, bef
 			}
 			switch {
 			case message != "":
-			case c.Fixed: // a limit of the rate limit service, which apply shows among the changes
+			case c.Fixed: // a rate limit service limit, which apply already shows as a change
 				continue
 			case len(warnings) >= maxNamed:
 				more++
@@ -104,8 +103,8 @@ func removedQuotas(next []quota.Limit, counted func(quota.LimitName) string, bef
 	return warnings
 }
 
-// countedQuotas tells what the live conditions of a domain have counted in their windows, as
-// far as that is known: what fails here is no failure of a deploy.
+// countedQuotas returns a function that describes the current usage of an API's deployed limits. Errors are
+// ignored so that they don't block a deploy.
 func (s *server) countedQuotas(r *request, key string) func(quota.LimitName) string {
 	var texts map[quota.LimitName]string
 	return func(name quota.LimitName) string {
@@ -127,7 +126,7 @@ func callsText(n uint64) string {
 	return fmt.Sprintf("%d calls", n)
 }
 
-// limitText names a condition for people.
+// limitText describes a limit for a message.
 func limitText(c *quota.Limit) string {
 	text := fmt.Sprintf("quota of %s in %d seconds", callsText(c.Max), c.ResetSeconds)
 	switch {
@@ -148,7 +147,7 @@ func limitText(c *quota.Limit) string {
 	return text
 }
 
-// countedText says what a condition that goes has counted, empty if that is nothing.
+// countedText describes the usage that is lost by removing a limit, or returns "" if it is unused.
 func countedText(c *quota.Reading) string {
 	switch {
 	case c.By != quota.ByAll && c.Callers > 0:
@@ -164,7 +163,7 @@ func countedText(c *quota.Reading) string {
 		c.ResetSeconds, callsText(c.Used), c.Max)
 }
 
-// quotaPath is where the document of an API or a product has a condition.
+// quotaPath returns a limit's JSON path in an API spec or a product.
 func quotaPath(c *quota.Limit, ofProduct bool) string {
 	switch {
 	case ofProduct && c.InFlight:
@@ -204,8 +203,8 @@ func (s *server) usageWarnings(r *request, ask *usageQuery, sums *usage.Sums) (l
 	return list
 }
 
-// misaligned returns a condition whose windows do not line up with the query, or nil. If nothing was summed, it
-// looks at the live conditions, because misalignment may be why the query has missed their records.
+// misaligned returns a limit whose windows do not line up with the query, or nil. If nothing was summed, it
+// checks the deployed limits, because misalignment may be why the query missed their records.
 func (s *server) misaligned(r *request, ask *usageQuery, sums *usage.Sums) *quota.LimitName {
 	if sums.Misaligned != nil {
 		return sums.Misaligned
@@ -242,9 +241,8 @@ func misalignedMessage(name quota.LimitName, ask *usageQuery) string {
 
 var publicURLsPath = "$" + step(catalog.Extension) + ".publicUrls"
 
-// takenURLs warns of public URLs that other live domains have: a deploy of the document
-// would be refused. It is told as far as it can be: what fails here is no failure of the
-// import.
+// takenURLs warns about public URLs that another deployed API already uses, which would make a deploy fail.
+// Errors are ignored so that they don't block the import.
 func (s *server) takenURLs(r *request, doc *catalog.Document) (warnings []catalog.Problem) {
 	if len(doc.Domain.PublicURLs) == 0 {
 		return nil
@@ -271,7 +269,7 @@ func (s *server) takenURLs(r *request, doc *catalog.Document) (warnings []catalo
 	return warnings
 }
 
-// lostURLs warns of live public URLs that the next revision to be live does not have.
+// lostURLs warns about deployed public URLs that the next revision drops.
 func lostURLs(live, next []string) (warnings []catalog.Problem) {
 	for _, u := range live {
 		if !slices.ContainsFunc(next, func(v string) bool { return catalog.LocationOf(u) == catalog.LocationOf(v) }) {
@@ -282,8 +280,8 @@ func lostURLs(live, next []string) (warnings []catalog.Problem) {
 	return warnings
 }
 
-// movedPaths warns where a public URL, or its end, changes the path that the backend gets for
-// clients that use the key of the domain: with a public URL, it is that of the document.
+// movedPaths warns if adding or removing public URLs changes the backend path for clients that address the API
+// by name. An API with a public URL uses the base path from its spec.
 func (s *server) movedPaths(live catalog.Revision, next *catalog.Domain) []catalog.Problem {
 	if live.Number == 0 || next.Limits != nil || (live.PublicURLs == nil) == (next.PublicURLs == nil) || len(next.Endpoints) == 0 {
 		return nil
@@ -303,7 +301,7 @@ func (s *server) movedPaths(live catalog.Revision, next *catalog.Domain) []catal
 		next.Key, pattern, is+isPath, pattern, was+wasPath, pattern, is+wasPath)}}
 }
 
-// splitURL cuts a URL in front of its path, which has no slash at its end.
+// splitURL splits a URL into its origin and its path, without a trailing slash.
 func splitURL(url string) (server, path string) {
 	scheme, rest, _ := strings.Cut(url, "://")
 	if i := strings.IndexByte(rest, '/'); i >= 0 {

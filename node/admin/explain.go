@@ -14,13 +14,12 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// maxExplainBytes caps the body of an explain: more header than a gateway
-// takes as it comes, and what JSON adds to it.
+// maxExplainBytes caps an explain request's body. It exceeds the gateway's default header limit, with room for
+// JSON overhead.
 const maxExplainBytes = 128 << 10
 
-// explain answers what this node would do with a request that nobody sends.
-// A request that a client could send but the gateway refuses is no problem of
-// the body: the refusal is the explanation.
+// explain describes how this node would handle a hypothetical request. If the gateway would reject that
+// request, explain still succeeds and describes the rejection.
 func (s *server) explain(r *request) (any, error) {
 	var method, target, clientIP *string
 	var fields json.RawMessage
@@ -63,15 +62,14 @@ func valueOf(s *string) string {
 	return *s
 }
 
-// headers reads the header fields of an explain, raw being an object, null or
-// nothing.
+// headers parses an explain request's headers. raw is an object, null or empty.
 func headers(raw json.RawMessage) (map[string]string, []catalog.Problem) {
 	fields := map[string]string{}
 	if len(raw) == 0 || kindOf(raw) != "an object" {
 		return fields, nil
 	}
 	var problems []catalog.Problem
-	seen := map[string]string{} // names in lower case to the first spelling
+	seen := map[string]string{} // lowercase name to first spelling
 	dec := json.NewDecoder(bytes.NewReader(raw))
 	_, _ = dec.Token() // the {
 	for dec.More() {
@@ -97,15 +95,15 @@ func headers(raw json.RawMessage) (map[string]string, []catalog.Problem) {
 	return fields, problems
 }
 
-// texts reads a string, or a list of one or more of them.
+// texts parses a string or a non-empty list of strings.
 func texts(raw json.RawMessage) (list []string, ok bool) {
 	switch kindOf(raw) {
 	case "a string":
 		var text string
-		_ = json.Unmarshal(raw, &text) // of the right kind: cannot fail
+		_ = json.Unmarshal(raw, &text) // cannot fail: the type was checked
 		return []string{text}, true
 	case "an array":
-		var items []*string // a pointer tells null from ""
+		var items []*string // pointers distinguish null from ""
 		if json.Unmarshal(raw, &items) != nil || len(items) == 0 {
 			return nil, false
 		}
@@ -120,10 +118,9 @@ func texts(raw json.RawMessage) (list []string, ok bool) {
 	return nil, false
 }
 
-// addField adds a field with all its values. Lines of one name mean the same
-// as one line with commas (RFC 9110 5.3), of Cookie with semicolons (RFC 9113
-// 8.2.3). A field that must come once stays more than one line, by the case of
-// its name, so that the gateway refuses it as it would.
+// addField adds a header, joining multiple values with commas (RFC 9110 5.3), or with semicolons for Cookie
+// (RFC 9113 8.2.3). A header that must not repeat is stored twice, in lowercase and uppercase, so that the
+// gateway rejects it as it would a real request.
 func addField(fields map[string]string, name string, values []string) {
 	switch lower, upper := strings.ToLower(name), strings.ToUpper(name); {
 	case len(values) == 1:
@@ -137,5 +134,5 @@ func addField(fields map[string]string, name string, values []string) {
 	}
 }
 
-// reads tells whether a call changes nothing, whatever its method.
+// reads reports whether a request is read-only, whatever its method.
 func reads(r *http.Request) bool { return safe(r.Method) || r.URL.Path == api.ExplainPath }

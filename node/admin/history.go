@@ -18,9 +18,9 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// Audit is what the admin API needs of its node to tell who did what.
+// Audit is the part of Control that reads the audit log.
 type Audit interface {
-	// Audit lists up to n of the newest changes, the newest first.
+	// Audit returns up to n entries, latest first.
 	Audit(ctx context.Context, n int) ([]store.Audit, error)
 }
 
@@ -43,7 +43,7 @@ func (s *server) getAudit(r *request) (any, error) {
 	return out, nil
 }
 
-// timeOf is a cluster time, in ms, for people; empty where there is none.
+// timeOf formats a cluster time in milliseconds, or returns "" for zero.
 func timeOf(at int64) string {
 	if at == 0 {
 		return ""
@@ -63,7 +63,7 @@ func (s *server) listRevisions(r *request) (any, error) {
 	return out, nil
 }
 
-// getRevision answers with the document of a revision.
+// getRevision responds with a revision's spec.
 func (s *server) getRevision(r *request) (any, error) {
 	entry, err := s.entry(r)
 	if err != nil {
@@ -76,7 +76,7 @@ func (s *server) getRevision(r *request) (any, error) {
 	return s.export(r, entry.Key, past.Revision)
 }
 
-// kept is the revision of a domain that a number, as it was given, names.
+// kept parses a revision number and looks it up in the API's history.
 func kept(e *catalog.Entry, number string) (catalog.Past, error) {
 	n, err := strconv.ParseUint(number, 10, 64)
 	if err != nil || n == 0 {
@@ -94,8 +94,7 @@ func noRevision(e *catalog.Entry, n uint64) error {
 	return notFound("the domain %q has no revision %d; those that are kept are %d to %d", e.Key, n, numbers[0].Number, numbers[len(numbers)-1].Number)
 }
 
-// diffRevisions compares two revisions: from, or else what is live, with to, or
-// else the draft.
+// diffRevisions compares two revisions. from defaults to the deployed revision, and to defaults to the draft.
 func diffRevisions(r *request, e *catalog.Entry) (any, error) {
 	from, to := catalog.Past{Revision: e.Deployed}, catalog.Past{Revision: e.Draft}
 	for name, rev := range map[string]*catalog.Past{"from": &from, "to": &to} {
@@ -127,7 +126,7 @@ func diffRevisions(r *request, e *catalog.Entry) (any, error) {
 	return out, nil
 }
 
-// note is what the query says of a change.
+// note validates and returns the note parameter.
 func (q query) note() (string, error) {
 	note := q["note"]
 	if !utf8.ValidString(note) || utf8.RuneCountInString(note) > catalog.MaxNoteRunes {
@@ -137,14 +136,14 @@ func (q query) note() (string, error) {
 }
 
 const (
-	// maxChanges bounds how many changes of a diff are listed.
+	// maxChanges is the maximum number of changes in a diff.
 	maxChanges = 1000
-	// maxPathKey bounds, in bytes, how much of a name stands in a path: each
-	// change repeats the names above it.
+	// maxPathKey caps the bytes per field name in a path, because each change repeats the names of its
+	// ancestors.
 	maxPathKey = 200
 )
 
-// diffDomain compares the draft with what is live, or two revisions.
+// diffDomain compares the draft with the deployed revision, or any two revisions.
 func (s *server) diffDomain(r *request) (any, error) {
 	entry, err := s.entry(r)
 	if err != nil {
@@ -156,7 +155,7 @@ func (s *server) diffDomain(r *request) (any, error) {
 	return difference(entry)
 }
 
-// difference compares an entry's draft with what is live of it.
+// difference compares an API's draft with its deployed revision.
 func difference(entry catalog.Entry) (api.Diff, error) {
 	out := api.Diff{Key: entry.Key, DraftRevision: entry.Draft.Number, Changes: []api.Change{}}
 	if entry.Deployed.Number == 0 {
@@ -171,7 +170,6 @@ func difference(entry catalog.Entry) (api.Diff, error) {
 	return out, nil
 }
 
-// compareRevisions compares two revisions of a domain.
 func compareRevisions(key string, draft, deployed catalog.Revision) (comparison, error) {
 	c := comparison{changes: []api.Change{}}
 	if bytes.Equal(draft.Document, deployed.Document) && draft.Size == deployed.Size {
@@ -194,15 +192,15 @@ func compareRevisions(key string, draft, deployed catalog.Revision) (comparison,
 	return c, nil
 }
 
-// comparison gathers changes up to maxChanges.
+// comparison collects up to maxChanges changes.
 type comparison struct {
 	changes   []api.Change
 	truncated bool
 }
 
-// compare goes through two documents side by side. A value is nil where only the other
-// document has one. Parts that are the same text are not read: a document can be large. secret
-// tells that what stands at path, in the field owner, must not be shown.
+// compare walks two specs in parallel. A value is nil if only the other spec has it. Specs can be large, so
+// byte-identical subtrees are skipped without decoding. owner is the name of the field at path, and secret is
+// set if its value must be masked.
 func (c *comparison) compare(path string, secret bool, owner string, draft, deployed json.RawMessage) {
 	if c.truncated || draft != nil && bytes.Equal(draft, deployed) {
 		return
@@ -247,7 +245,7 @@ func item(list []json.RawMessage, i int) json.RawMessage {
 	return nil
 }
 
-// membersOf and itemsOf take apart what is valid JSON, so that they cannot fail.
+// membersOf and itemsOf split JSON that is known to be valid, so they cannot fail.
 func membersOf(object json.RawMessage) (members map[string]json.RawMessage) {
 	_ = json.Unmarshal(object, &members)
 	return members
@@ -258,7 +256,7 @@ func itemsOf(array json.RawMessage) (items []json.RawMessage) {
 	return items
 }
 
-// goValue is JSON as a Go value, its numbers as they are written.
+// goValue decodes JSON, preserving how numbers are written.
 func goValue(raw json.RawMessage) (v any) {
 	dec := json.NewDecoder(bytes.NewReader(raw))
 	dec.UseNumber()
@@ -266,8 +264,7 @@ func goValue(raw json.RawMessage) (v any) {
 	return v
 }
 
-// same compares what is not a pair of objects or of arrays, unless it is a
-// secret of a form that no stored document has.
+// same reports whether two values are equal. It normally only sees values that compare could not descend into.
 func same(a, b json.RawMessage) bool {
 	if a == nil || b == nil {
 		return false
@@ -277,7 +274,7 @@ func same(a, b json.RawMessage) bool {
 	return errX == nil && errY == nil && bytes.Equal(x, y)
 }
 
-// shown is a value as it may be shown, nil for none.
+// shown returns a value with its secrets masked, or nil if raw is nil.
 func shown(secret bool, owner string, raw json.RawMessage) json.RawMessage {
 	if raw == nil {
 		return nil
@@ -288,15 +285,14 @@ func shown(secret bool, owner string, raw json.RawMessage) json.RawMessage {
 	}
 	var buf bytes.Buffer
 	enc := json.NewEncoder(&buf)
-	enc.SetEscapeHTML(false)                 // as the answer around it
-	if enc.Encode(masked(owner, v)) != nil { // what JSON was read from it can be written to
+	enc.SetEscapeHTML(false)                 // match the enclosing response
+	if enc.Encode(masked(owner, v)) != nil { // cannot fail: v was decoded from JSON
 		return nil
 	}
 	return bytes.TrimSuffix(buf.Bytes(), []byte("\n"))
 }
 
-// masked is the value of a field without the secrets in it, wherever they are. It
-// changes v.
+// masked replaces the secrets in v at any depth, modifying it in place.
 func masked(owner string, v any) any {
 	switch v := v.(type) {
 	case map[string]any:
@@ -317,7 +313,7 @@ func masked(owner string, v any) any {
 
 var pathQuoter = strings.NewReplacer(`\`, `\\`, `'`, `\'`)
 
-// step is a member's part of a path.
+// step returns the JSON path segment for a field name.
 func step(name string) string {
 	if plainName.MatchString(name) && len(name) <= maxPathKey {
 		return "." + name

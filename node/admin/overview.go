@@ -13,52 +13,52 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// Overviews is what the admin API needs of its node to tell how all domains do.
+// Overviews is the part of Control that summarizes the health of all APIs.
 type Overviews interface {
-	// Overview asks all members. It needs no quorum.
+	// Overview queries every member. It needs no quorum.
 	Overview(ctx context.Context) (Overview, error)
 }
 
-// Overview is what a node knows of all domains.
+// Overview is the raw data for the overview page.
 type Overview struct {
 	Domains []catalog.Summary
-	// Hours are the requests of the last hour, in order of the domains.
+	// Hours contains the last hour's request counts, sorted by API.
 	Hours []stats.Hour
-	// Down are the backends that do not answer a member.
+	// Down lists the backends that a member cannot reach.
 	Down []DownTarget
-	// Quotas are, by domain, the quotas that a client could exhaust, with running windows.
-	// One with By has the caller with the smallest part left.
+	// Quotas maps each API to the current windows of its enforced quotas. A per-caller quota is represented by
+	// the caller with the smallest fraction left.
 	Quotas map[string][]quota.Reading
-	// Certificates are those that members show to others.
+	// Certificates lists the certificates that members present.
 	Certificates []NodeCertificate
-	// Orders are those of hosts whose newest order has failed, or that have no certificate yet.
+	// Orders lists the hosts whose latest order failed or that have no certificate yet.
 	Orders []CertificateOrder
-	// Missing are the IDs of members that have not answered.
+	// Missing lists the IDs of members that did not respond.
 	Missing []string
 }
 
-// DownTarget is a backend that does not answer the member Node.
+// DownTarget is a backend that Node cannot reach.
 type DownTarget struct {
 	Domain, Target, Node string
 	Since                time.Time
 }
 
-// NodeCertificate is a certificate of the member Node.
+// NodeCertificate is a certificate that Node presents.
 type NodeCertificate struct {
 	Node string
 	cluster.Certificate
 }
 
-// CertificateOrder is the order of a certificate that the cluster does not have yet.
+// CertificateOrder is a pending ACME order.
 type CertificateOrder struct {
 	Host string
-	// Failures counts those since the last success. Without any, the rest is empty.
+	// Failures counts the failures since the last success. If it is zero, so are the fields below.
 	Failures     int
 	Failed, Next time.Time
 	Error        string
 }
 
-// From which share on something is a problem.
+// The error rates and quota usage at which the overview reports a problem.
 const (
 	badServerErrors = 0.01
 	badClientErrors = 0.2
@@ -83,7 +83,7 @@ func (s *server) getOverview(r *request) (any, error) {
 	}
 	recent := float64(now - to + 60*stats.RecentMinutes + 1)
 	for _, d := range known.Domains {
-		if catalog.IsLimitsKey(d.Key) { // gets no requests
+		if catalog.IsLimitsKey(d.Key) { // serves no requests
 			continue
 		}
 		one := api.DomainOverview{
@@ -109,7 +109,7 @@ func (s *server) getOverview(r *request) (any, error) {
 	return out, nil
 }
 
-// addDown adds what a member says of a backend to what others say of the same.
+// addDown merges one member's report of a down backend with the other members' reports.
 func addDown(list []api.DownBackend, t DownTarget) []api.DownBackend {
 	i := slices.IndexFunc(list, func(b api.DownBackend) bool { return b.Target == t.Target })
 	if i < 0 {
@@ -120,11 +120,11 @@ func addDown(list []api.DownBackend, t DownTarget) []api.DownBackend {
 	return list
 }
 
-// addHour adds the requests of a domain. seconds is how long Recent has lasted.
+// addHour adds an API's request statistics. seconds is the time span that h.Recent covers.
 func addHour(to *api.DomainOverview, h *stats.Hour, from int64, seconds float64) {
 	for _, m := range h.Minutes {
 		i := (m.At - from) / 60
-		if i < 0 || i >= stats.HourMinutes { // by the clock of another member
+		if i < 0 || i >= stats.HourMinutes { // another member's clock is skewed
 			continue
 		}
 		put(&to.Requests, i, m.Requests)
@@ -142,7 +142,7 @@ func addHour(to *api.DomainOverview, h *stats.Hour, from int64, seconds float64)
 	to.P99Millis = &p99
 }
 
-// put sets the number of a minute in a list that is empty while all its numbers are 0.
+// put sets one minute's count. The list stays empty until it has a non-zero count.
 func put(list *[]uint64, i int64, n uint64) {
 	if n == 0 {
 		return
@@ -153,7 +153,7 @@ func put(list *[]uint64, i int64, n uint64) {
 	(*list)[i] = n
 }
 
-// nearest is the quota with the smallest part left.
+// nearest returns the quota with the smallest fraction left.
 func nearest(list []quota.Reading) (found *api.NearestQuota) {
 	for _, q := range list {
 		if q.Here > 0 { // the rest belongs to other regions
@@ -175,7 +175,7 @@ func nearest(list []quota.Reading) (found *api.NearestQuota) {
 
 func share(part, whole uint64) float64 { return float64(part) / float64(whole) }
 
-// problemsOfDomain lists the problems of a domain, the worst first.
+// problemsOfDomain lists an API's problems, worst first.
 func problemsOfDomain(d *api.DomainOverview, minutes []stats.Minute) []api.DomainProblem {
 	list := []api.DomainProblem{}
 	add := func(kind string, since *int64) { list = append(list, api.DomainProblem{Kind: kind, Since: since}) }
@@ -198,8 +198,9 @@ func problemsOfDomain(d *api.DomainOverview, minutes []stats.Minute) []api.Domai
 	return list
 }
 
-// begin is when the last run of minutes began that have at least a share of errors. Minutes
-// without requests do not end a run; the newest minutes may be too short for an error.
+// begin returns the start of the latest run of minutes whose error rate reaches least. Minutes without requests
+// don't end a run. Trailing minutes below the rate are skipped, because the latest may be too short to contain
+// an error.
 func begin(minutes []stats.Minute, least float64, errors func(stats.Minute) uint64) (since *int64) {
 	for i, m := range slices.Backward(minutes) {
 		if share(errors(m), m.Requests) >= least {
@@ -211,8 +212,8 @@ func begin(minutes []stats.Minute, least float64, errors func(stats.Minute) uint
 	return since
 }
 
-// byTrouble orders domains by their worst problem, then by how many requests fail. A backend
-// that is down is as bad as the requests that fail: nobody may call it.
+// byTrouble orders APIs by their worst problem, then by their rate of failed requests. A down backend ranks the
+// same as server errors, because it may not be getting any traffic.
 func byTrouble(a, b api.DomainOverview) int {
 	rank := func(d api.DomainOverview) int {
 		if len(d.Problems) > 0 {
@@ -231,8 +232,8 @@ func byTrouble(a, b api.DomainOverview) int {
 	)
 }
 
-// certificateSoon is how long before its end a certificate stands in the overview. Let's
-// Encrypt and others renew theirs earlier.
+// certificateSoon is how long before expiry a certificate appears in the overview. Certificates from Let's
+// Encrypt and similar CAs are renewed earlier than this.
 const certificateSoon = 14 * 24 * time.Hour
 
 func (s *server) getCertificates(r *request) (any, error) {
@@ -255,8 +256,7 @@ func newOrders(known []CertificateOrder) []api.CertificateOrder {
 	return list
 }
 
-// newCertificates lists certificates, the one that ends first at the head. One that several
-// members show is listed once.
+// newCertificates lists certificates by expiry, earliest first, merging those that several members present.
 func newCertificates(known []NodeCertificate) []api.Certificate {
 	list := []api.Certificate{}
 	for _, c := range known {

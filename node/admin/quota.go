@@ -20,7 +20,7 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// timeForm is RFC 3339 with milliseconds, always as many digits.
+// timeForm is RFC 3339 with exactly three fractional digits.
 const timeForm = "2006-01-02T15:04:05.000Z07:00"
 
 func (s *server) getQuota(r *request) (any, error) {
@@ -50,7 +50,7 @@ func (s *server) getQuota(r *request) (any, error) {
 	if asked {
 		consumer, err := s.Control.Consumer(r.Context(), key, caller)
 		if err != nil {
-			consumer = nil // caller is something else
+			consumer = nil // caller is not a consumer ID
 		}
 		only = func(by quota.By) string { return labelled(by, caller, consumer) }
 		own, err := s.Control.Callers(r.Context(), key, func(by quota.By) []byte {
@@ -84,11 +84,11 @@ func (s *server) getQuota(r *request) (any, error) {
 	return out, nil
 }
 
-// maxTop bounds how many callers of a condition are listed.
+// maxTop is the maximum number of callers listed per limit.
 const maxTop = 1000
 
-// labelled is a caller as conditions by it know him: for those by a label, a consumer is the value of
-// his label.
+// labelled returns the value that a limit keyed by by uses for a caller. For a limit keyed by label, that is
+// the consumer's label value.
 func labelled(by quota.By, caller string, consumer *catalog.Consumer) string {
 	if name, ok := by.Label(); ok && consumer != nil {
 		return consumer.Label(name)
@@ -96,8 +96,7 @@ func labelled(by quota.By, caller string, consumer *catalog.Consumer) string {
 	return caller
 }
 
-// shownCaller is a caller as it may be shown: the value of a header may let somebody in
-// somewhere.
+// shownCaller masks a caller that is a header value, because it may be a credential.
 func shownCaller(by quota.By, caller string) string {
 	if _, header := by.Header(); header {
 		return catalog.SecretPlaceholder
@@ -122,8 +121,8 @@ func newCaller(c quota.CallerReading) api.Caller {
 	return out
 }
 
-// holdersOf is how many units each node holds. A node that was started again may hold
-// some of both its lives.
+// holdersOf returns the leased units per node. A restarted node may have leases from both before and after the
+// restart.
 func holdersOf(q quota.Reading) map[string]uint64 {
 	held := map[string]uint64{}
 	for _, h := range q.Holders {
@@ -160,28 +159,27 @@ func newLimit(q quota.Reading) api.Condition {
 	return out
 }
 
-// Quotas is what the admin API needs of its node to change running windows. A change
-// returns once all members that answer have applied it.
+// Quotas is the part of Control that inspects and changes quota windows. A change returns once all reachable
+// members have applied it.
 type Quotas interface {
-	// Callers reads the conditions of a domain out for one caller each, by what each
-	// tells callers apart by: value says what the caller is to it, nothing where it is
-	// none. Conditions without By are not among them.
+	// Callers returns one caller's counter for each of an API's per-caller limits. value returns the caller's
+	// value for a given kind of key, or nil if it has none.
 	Callers(ctx context.Context, key string, value func(quota.By) []byte) ([]quota.Reading, error)
-	// Top reads out up to n callers of each condition with By, who have used most or, with
-	// nearest, who have the smallest part of their maximum left.
+	// Top returns up to n callers for each per-caller limit: those that have used the most or, if nearest is
+	// set, those with the smallest fraction left.
 	Top(ctx context.Context, key string, n int, nearest bool) ([]quota.CallerReading, error)
-	// InFlight lists the limits of running calls that are live, and how all members use them. missing are
-	// the members that have not answered.
+	// InFlight returns the deployed concurrency limits and their usage across all members. missing lists the
+	// members that did not respond.
 	InFlight(ctx context.Context, key string) (limits []quota.Limit, uses []slots.Use, missing []string)
-	// ResetQuota ends a running window; AdjustQuota adds to its maximum. value is the
-	// caller's, nil for a condition without By. Errors are quota.ErrNoLimit,
-	// quota.ErrWindow and those of other changes.
+	// ResetQuota ends the current window, and AdjustQuota adds to its limit. value identifies the caller, and
+	// is nil unless the limit is per caller. Both can return quota.ErrNoLimit, quota.ErrWindow and the usual
+	// write errors.
 	ResetQuota(ctx context.Context, t quota.Target, value []byte) error
 	AdjustQuota(ctx context.Context, t quota.Target, value []byte, add int64) error
 }
 
-// callerValue is a caller's value as conditions by it count it; ok is false where it can be
-// none.
+// callerValue converts a caller to the form in which limits count it. ok is false if the caller is invalid for
+// by.
 func callerValue(by quota.By, caller string) (value []byte, ok bool) {
 	if by != quota.ByIP {
 		return []byte(caller), true
@@ -193,7 +191,7 @@ func callerValue(by quota.By, caller string) (value []byte, ok bool) {
 	return quota.AddressValue(addr), true
 }
 
-// target reads the body of a reset or an adjustment.
+// target parses the body of a reset or an adjustment.
 func (r *request) target(more ...field) (t quota.Target, value []byte, problems []catalog.Problem, err error) {
 	if t.Domain, err = r.domainKey(); err != nil {
 		return t, nil, nil, err
@@ -237,7 +235,7 @@ func (r *request) target(more ...field) (t quota.Target, value []byte, problems 
 	return t, value, problems, nil
 }
 
-// readWindow reads a window: resetTimeSeconds, or a period's unit.
+// readWindow parses a window, given as either resetTimeSeconds or a period unit.
 func readWindow(raw json.RawMessage, name *quota.LimitName) (fault string) {
 	const want = "must be a condition's resetTimeSeconds, or its period's unit"
 	if len(raw) == 0 || string(raw) == "null" {
@@ -316,7 +314,7 @@ func (s *server) windowError(r *request, t quota.Target, caller []byte, err erro
 		subject = fmt.Sprintf("the consumer %q", printable(string(caller)))
 	case isLabel:
 		subject = fmt.Sprintf("the value %q of %s", printable(string(caller)), t.Name.By)
-	case t.Name.By != quota.ByAll: // the value of a header may be a credential
+	case t.Name.By != quota.ByAll: // a header value may be a credential
 		subject = "this caller"
 	}
 	if t.Window != 0 {
@@ -353,8 +351,8 @@ func (s *server) unknownConsumer(r *request, key, name string) error {
 	return notFound("%q has no consumer %q: %s", printable(owner), printable(id), hint)
 }
 
-// inFlight makes the read-out of limits from what all nodes have told. With only, it has the caller whom
-// limits know by this name.
+// inFlight summarizes concurrency limits from all nodes' reports. If only is set, per-caller limits show just
+// the caller that it returns.
 func inFlight(limits []quota.Limit, uses []slots.Use, only func(quota.By) string) []api.InFlight {
 	list := make([]api.InFlight, len(limits))
 	for i, c := range limits {

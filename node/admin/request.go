@@ -21,19 +21,19 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// maxCommandBytes caps the bodies that are no documents.
+// maxCommandBytes caps the body of a simple command.
 const maxCommandBytes = 4 << 10
 
-// read is the request's body, of at most limit bytes.
+// read returns the request body, which may be at most limit bytes.
 func (r *request) read(limit int64) ([]byte, error) {
 	if err := checkContentType(r.Header); err != nil {
 		return nil, err
 	}
-	// Not every ResponseWriter can; the server's own timeouts hold then.
+	// If the ResponseWriter does not support deadlines, the server's own timeouts apply.
 	control := http.NewResponseController(r.w)
 	if control.SetReadDeadline(r.deadline) == nil {
-		// The deadline is the body's alone: one that passed while the call
-		// is still at work would count as the client's going away.
+		// Clear the deadline afterwards. If it expired while the handler was still running, the server would
+		// treat that as a client disconnect.
 		defer func() { _ = control.SetReadDeadline(time.Time{}) }()
 	}
 	raw, err := io.ReadAll(http.MaxBytesReader(r.w, r.Body, limit))
@@ -49,8 +49,8 @@ func (r *request) read(limit int64) ([]byte, error) {
 	return raw, nil
 }
 
-// checkContentType refuses what an HTML form can send, since a form on any
-// web page can send it here, and what is neither JSON nor YAML anyway.
+// checkContentType accepts only JSON and YAML. In particular it rejects the types that an HTML form can send,
+// since any web page could submit such a form here.
 func checkContentType(h http.Header) error {
 	if enc := h.Get("Content-Encoding"); enc != "" && !strings.EqualFold(enc, "identity") {
 		return rejection(http.StatusUnsupportedMediaType, "Content-Encoding %s is not understood: send the body as it is", printable(enc))
@@ -83,22 +83,20 @@ func checkJSON(raw []byte) error {
 	return rejection(http.StatusBadRequest, "the body is not JSON: %v", err)
 }
 
-// field is one member of a command's body: a name, and where its value goes,
-// a *string, **string, **bool, for an object *json.RawMessage, or for any value *anything. null is as
-// good as absent.
+// field describes one field of a request body. into is a *string, **string or **bool, a *json.RawMessage for an
+// object, or an *anything for any value. A null value is treated as absent.
 type field struct {
 	name string
 	into any
 }
 
-// command reads the small object that a command is.
+// command parses a small JSON object from the request body.
 func (r *request) command(fields ...field) (problems []catalog.Problem, err error) {
 	return r.object(maxCommandBytes, fields...)
 }
 
-// object reads a body of at most limit bytes. An empty body is an empty object.
-// What is wrong in it comes as problems; err is for what could not be read at
-// all.
+// object parses a JSON object of at most limit bytes, treating an empty body as an empty object. It returns
+// problems for invalid fields, and an error if the body cannot be read at all.
 func (r *request) object(limit int64, fields ...field) (problems []catalog.Problem, err error) {
 	raw, err := r.read(limit)
 	if err != nil || len(bytes.TrimSpace(raw)) == 0 {
@@ -110,8 +108,8 @@ func (r *request) object(limit int64, fields ...field) (problems []catalog.Probl
 	return decode(raw, fields), nil
 }
 
-// decode is stricter than encoding/json: it knows no unknown, repeated or
-// case-folded names. raw is valid JSON.
+// decode is stricter than encoding/json: it rejects unknown, repeated and wrongly capitalized names. raw must
+// be valid JSON.
 func decode(raw []byte, fields []field) []catalog.Problem {
 	if got := kindOf(raw); got != "an object" {
 		return []catalog.Problem{{Path: "$", Message: "must be an object, is " + got}}
@@ -143,12 +141,12 @@ func decode(raw []byte, fields []field) []catalog.Problem {
 			bad(name, "must be %s, is %s", want, got)
 			continue
 		}
-		_ = json.Unmarshal(value, f.into) // of the right kind: cannot fail
+		_ = json.Unmarshal(value, f.into) // cannot fail: the type was checked
 	}
 	return problems
 }
 
-// anything takes a value of whatever kind, as it stands there.
+// anything captures a raw JSON value of any type.
 type anything json.RawMessage
 
 // UnmarshalJSON implements json.Unmarshaler.
@@ -189,7 +187,7 @@ func names(fields []field) string {
 	return strings.Join(list, ", ")
 }
 
-// kindOf names what a JSON value is, by its first byte.
+// kindOf names a JSON value's type, based on its first byte.
 func kindOf(raw []byte) string {
 	switch bytes.TrimLeft(raw, " \t\r\n")[0] {
 	case '{':
@@ -208,7 +206,7 @@ func kindOf(raw []byte) string {
 
 var plainName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 
-// pathOf is the JSON path of a member of the body.
+// pathOf returns the JSON path of a top-level field.
 func pathOf(name string) string {
 	if plainName.MatchString(name) {
 		return "$." + printable(name)
@@ -216,28 +214,28 @@ func pathOf(name string) string {
 	return "$['" + printable(name) + "']"
 }
 
-// kind is what a query parameter holds.
+// kind is a query parameter's type.
 type kind int
 
 const (
 	boolean kind = iota // "true" or "false"
 	text
-	severalTexts // may be given several times
+	severalTexts // may be repeated
 )
 
-// params are the query parameters that a call knows.
+// params declares the query parameters that a route accepts.
 type params map[string]kind
 
-// query is what a request gave for them.
+// query contains a request's validated query parameters.
 type query map[string]string
 
-// is tells whether a boolean parameter was given as true.
+// is reports whether a boolean parameter is true.
 func (q query) is(name string) bool { return q[name] == "true" }
 
-// between stands between the values of one parameter in a query. No value has it.
+// between separates the values of a repeated parameter. Values may not contain it.
 const between = "\n"
 
-// all lists the values of a parameter that may be given several times.
+// all returns the values of a repeated parameter.
 func (q query) all(name string) []string {
 	if q[name] == "" {
 		return nil
@@ -245,8 +243,8 @@ func (q query) all(name string) []string {
 	return strings.Split(q[name], between)
 }
 
-// read checks a raw query. A parameter that a call does not know is refused:
-// a misspelt dryRun must not become a change.
+// read validates a raw query. It rejects unknown parameters, so that a misspelled dryRun cannot turn into a
+// real change.
 func (p params) read(raw string) (query, error) {
 	values, err := url.ParseQuery(raw)
 	if err != nil {
@@ -288,8 +286,7 @@ func (p params) names() string {
 	return "this call takes " + strings.Join(slices.Sorted(maps.Keys(p)), ", ")
 }
 
-// problemsOf lists everything that is wrong with a member as such, before the
-// cluster is asked: its name, and addresses that nobody could connect to.
+// problemsOf validates a member's ID and addresses without consulting the cluster.
 func problemsOf(m store.Member) []catalog.Problem {
 	var problems []catalog.Problem
 	bad := func(path, message string) {
@@ -316,7 +313,7 @@ func problemsOf(m store.Member) []catalog.Problem {
 	return problems
 }
 
-// checkID says what is wrong with a member's name, "" if nothing is.
+// checkID returns the reason a member ID is invalid, or "".
 func checkID(id string) string {
 	if err := cluster.CheckID(id); err != nil {
 		return given(id, ", ", err)
@@ -324,7 +321,7 @@ func checkID(id string) string {
 	return ""
 }
 
-// given is what a value must be, and what it is.
+// given formats a validation error together with the offending value.
 func given(value, separator string, must error) string {
 	if value == "" {
 		return "is missing: " + must.Error()
@@ -332,20 +329,20 @@ func given(value, separator string, must error) string {
 	return must.Error() + separator + "is " + strconv.Quote(printable(value))
 }
 
-// The fields of a conditional request (RFC 9110, 13.1).
+// Conditional request headers (RFC 9110, 13.1).
 const (
 	ifMatch     = "If-Match"
 	ifNoneMatch = "If-None-Match"
 )
 
-// etag is the entity tag of a draft: its serial. It never comes again, not
-// after the domain is deleted either, and is the same with and without secrets.
+// etag returns a draft's entity tag, which is its serial. A tag is never reused, even after the API is deleted,
+// and is the same with or without secrets.
 func etag(serial uint64) string { return `"` + strconv.FormatUint(serial, 10) + `"` }
 
-// setETag puts a draft's tag on an answer, the field spelled as its RFC does.
+// setETag sets the ETag header, bypassing canonicalization to keep the RFC's spelling.
 func setETag(w http.ResponseWriter, serial uint64) { w.Header()["ETag"] = []string{etag(serial)} }
 
-// precondition is what a request asks of the draft that it would change.
+// precondition parses a request's If-Match and If-None-Match headers.
 func precondition(h http.Header) (catalog.Precondition, error) {
 	match, none := strings.Join(h.Values(ifMatch), ","), strings.Join(h.Values(ifNoneMatch), ",")
 	_, hasMatch := h[ifMatch]
@@ -366,14 +363,13 @@ func precondition(h http.Header) (catalog.Precondition, error) {
 	if err != nil {
 		return catalog.Precondition{}, err
 	}
-	if len(serials) == 0 { // tags, but none that a draft could ever have
+	if len(serials) == 0 { // none of the tags could match a draft
 		return catalog.Precondition{}, ErrPrecondition
 	}
 	return catalog.Precondition{Serials: serials}, nil
 }
 
-// serialsOf reads a list of entity tags. Weak ones and those of others are
-// read and match nothing.
+// serialsOf parses a list of entity tags. Weak and foreign tags are accepted but never match.
 func serialsOf(list string) ([]uint64, error) {
 	var serials []uint64
 	tags := 0
@@ -395,8 +391,7 @@ func serialsOf(list string) ([]uint64, error) {
 	return slices.Compact(serials), nil
 }
 
-// cutTag takes the first tag off a list: what stands between its quotes, or
-// the whole where it is weak.
+// cutTag removes the first tag from a list and returns it unquoted. A weak tag keeps its W/ prefix.
 func cutTag(list string) (tag, after string, ok bool) {
 	strong, weak := strings.CutPrefix(list, "W/")
 	if !strings.HasPrefix(strong, `"`) {
@@ -416,7 +411,7 @@ func cutTag(list string) (tag, after string, ok bool) {
 	return tag, after, true
 }
 
-// preconditionText says what a 412 is about.
+// preconditionText returns the message for an HTTP 412 response.
 func preconditionText(r *http.Request) string {
 	if value := strings.Join(r.Header.Values(ifMatch), ","); value != "" {
 		return fmt.Sprintf("the draft is not the one that %s names, %s: it was changed or deleted since; get it again, and repeat the change on it", ifMatch, printable(value))
@@ -424,7 +419,7 @@ func preconditionText(r *http.Request) string {
 	return fmt.Sprintf("there is such a domain already, and %s: * asks that there is none", ifNoneMatch)
 }
 
-// rejectPrecondition refuses a condition at a call that would ignore it.
+// rejectPrecondition rejects conditional headers on a route that would ignore them.
 func rejectPrecondition(h http.Header) error {
 	for _, name := range []string{ifMatch, ifNoneMatch} {
 		if _, ok := h[name]; ok {

@@ -17,14 +17,14 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// Keys of log attributes.
+// Log attribute keys.
 const (
 	keyMethod = "method"
 	keyPath   = "path"
 	keyRemote = "remote"
 	keyStatus = "status"
 	keyError  = "error"
-	keyName   = "name" // of the caller
+	keyName   = "name" // the caller's name
 	keyRole   = "role"
 
 	keyDomain   = "domain"
@@ -32,13 +32,13 @@ const (
 	keyDeployed = "deployed"
 )
 
-// document is an answer that is JSON, or YAML, already and goes out as it is.
+// document is a response body that is already encoded as JSON or YAML.
 type document struct {
 	body []byte
 	yaml bool
 }
 
-// respond writes a resource.
+// respond writes a successful response.
 func (s *server) respond(w http.ResponseWriter, r *http.Request, resource any) {
 	doc, ok := resource.(document)
 	body := doc.body
@@ -59,7 +59,7 @@ func (s *server) respond(w http.ResponseWriter, r *http.Request, resource any) {
 	write(w, http.StatusOK, body)
 }
 
-// reject writes an error as its envelope.
+// reject writes an error response.
 func (s *server) reject(w http.ResponseWriter, r *http.Request, err error) {
 	e := rejectionOf(r, err)
 	if e.Status == http.StatusInternalServerError {
@@ -75,9 +75,8 @@ func (s *server) reject(w http.ResponseWriter, r *http.Request, err error) {
 	write(w, e.Status, e.JSON())
 }
 
-// audit logs every call that could change something, and every caller that
-// was not allowed to. Those whose token was refused have lines of their own
-// (refusals).
+// audit logs every write request and every forbidden request. Authentication failures are logged separately, by
+// rejections.
 func (s *server) audit(r *http.Request, status int, err error, resource any) {
 	if status == http.StatusUnauthorized || reads(r) && status != http.StatusForbidden {
 		return
@@ -103,13 +102,13 @@ func write(w http.ResponseWriter, status int, body []byte) {
 	}
 	h.Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(status)
-	_, _ = w.Write(body) // a client that has gone is nobody's error
+	_, _ = w.Write(body) // fails only if the client has disconnected
 }
 
-// safe tells whether a method only reads.
+// safe reports whether a method is read-only.
 func safe(method string) bool { return method == http.MethodGet || method == http.MethodHead }
 
-// rejectionOf is the one table from what went wrong to what the client is told.
+// rejectionOf maps an error to the response that the client sees.
 func rejectionOf(r *http.Request, err error) *apierror.Error {
 	var e *apierror.Error
 	var rejected *Rejection
@@ -147,12 +146,12 @@ func unknownOutcome(why string) *apierror.Error {
 	return rejection(http.StatusServiceUnavailable, "the outcome is unknown: %s; look, then repeat it if it is missing", why)
 }
 
-// rejection is an envelope whose code is the status and 00.
+// rejection returns an error response whose code is the HTTP status times 100.
 func rejection(status int, format string, args ...any) *apierror.Error {
 	return apierror.New(status, status*100, fmt.Sprintf(format, args...))
 }
 
-// unauthorized refuses a caller who is unknown (40100): another token would do.
+// unauthorized returns HTTP 401 (error 40100) for a caller that needs a valid token.
 func unauthorized(message string) *apierror.Error {
 	return apierror.New(http.StatusUnauthorized, 40100, message)
 }
@@ -161,7 +160,7 @@ func notFound(format string, args ...any) *apierror.Error {
 	return rejection(http.StatusNotFound, format, args...)
 }
 
-// wrong is the refusal of what was readable, with each of its problems.
+// wrong returns an HTTP 422 error that lists validation problems.
 func wrong(what string, problems []catalog.Problem) *apierror.Error {
 	count := fmt.Sprintf("%d problems", len(problems))
 	if len(problems) == 1 {
@@ -172,8 +171,7 @@ func wrong(what string, problems []catalog.Problem) *apierror.Error {
 	return e
 }
 
-// printable is what a caller sent, fit for a line of text: short, and without
-// what moves a terminal's cursor.
+// printable makes caller input safe to include in a message by truncating it and escaping control characters.
 func printable(s string) string {
 	const most = 100
 	if len(s) > most {

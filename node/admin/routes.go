@@ -17,37 +17,36 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// route is one call of the API.
+// route is one admin API endpoint.
 type route struct {
 	method, path string
-	// role is the least that a caller needs; raise, if there is one, says what
-	// more the query asks for. nodes lets a node's certificate do too.
+	// role is the minimum role. raise, if set, returns the role that a particular query requires. nodes also
+	// admits callers with a node certificate.
 	role  Role
 	raise func(query) Role
 	nodes bool
-	// conditional: If-Match and If-None-Match are honoured.
+	// conditional enables If-Match and If-None-Match.
 	conditional bool
 	params      params
 	timeout     time.Duration
 	// help is a sentence for docs/api.md.
 	help string
-	// do answers the call: the resource, or why not.
+	// do handles the request and returns the response body.
 	do func(*request) (any, error)
 }
 
-// request is one call on its way through a route.
+// request is an HTTP request with its parsed query and precondition.
 type request struct {
 	*http.Request
 	query query
-	limit catalog.Precondition // of a conditional call
+	limit catalog.Precondition // only for conditional routes
 	w     http.ResponseWriter
-	// deadline is when the route's timeout ends; it bounds the reading of
-	// the body too, which no context reaches.
+	// deadline is when the route times out. It is also applied to reading the body, which a context cannot
+	// interrupt.
 	deadline time.Time
 }
 
-// routes lists the calls. GET serves HEAD as well. A timeout of 0 is
-// Config.Timeout.
+// routes returns the routing table. GET routes also serve HEAD, and a zero timeout means Config.Timeout.
 func (s *server) routes() []route {
 	put := params{"deploy": boolean, "dryRun": boolean, "name": text, "scheme": text, "endpointServer": severalTexts, "note": text, "diff": boolean, "publicUrl": severalTexts}
 	save := params{"key": text, "replace": boolean}
@@ -134,7 +133,7 @@ func (s *server) routes() []route {
 	}
 }
 
-// saving is the role that an import needs: a dry run only reads.
+// saving returns the role that an import requires. A dry run only needs read access.
 func saving(q query) Role {
 	if q.is("dryRun") {
 		return RoleRead
@@ -142,7 +141,7 @@ func saving(q query) Role {
 	return RoleDeploy
 }
 
-// showing is the role that an export needs.
+// showing returns the role that an export requires.
 func showing(q query) Role {
 	if q.is("secrets") {
 		return RoleAdmin
@@ -150,8 +149,8 @@ func showing(q query) Role {
 	return RoleRead
 }
 
-// mount puts the calls and the probes on the mux. Patterns name no method:
-// the mux's own 405 and 404 are not envelopes.
+// mount registers all routes. The patterns omit the method, because the mux's own 404 and 405 responses don't
+// use our error format.
 func (s *server) mount() {
 	byPath := map[string]map[string]route{}
 	for _, rt := range s.routes() {
@@ -170,7 +169,7 @@ func (s *server) mount() {
 	s.mux.HandleFunc("/", s.noSuchCall)
 }
 
-// dispatch serves one path: by its method, as far as there is a route.
+// dispatch returns a handler that selects one path's route by method.
 func (s *server) dispatch(methods map[string]route) http.Handler {
 	allowed := slices.Collect(maps.Keys(methods))
 	if _, ok := methods[http.MethodGet]; ok {
@@ -191,13 +190,13 @@ func (s *server) dispatch(methods map[string]route) http.Handler {
 	})
 }
 
-// serve runs one call under its deadline and writes what comes of it.
+// serve runs a route with its timeout and writes the response.
 func (s *server) serve(w http.ResponseWriter, r *http.Request, rt route) {
 	timeout := rt.timeout
 	if timeout == 0 {
 		timeout = s.Timeout
 	}
-	if r.ContentLength > 0 { // a large document has more to go through the log
+	if r.ContentLength > 0 { // a large body takes longer to replicate
 		timeout += time.Duration(r.ContentLength/bytesASecond) * time.Second
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), timeout)
@@ -213,7 +212,7 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request, rt route) {
 	s.respond(w, r, response)
 }
 
-// do answers a call of a caller who may make it.
+// do authorizes a request, parses its query and preconditions, and calls the handler.
 func (s *server) do(r *request, rt route) (_ any, err error) {
 	if err := s.permit(r.Request, rt.role, rt.nodes); err != nil {
 		return nil, err
@@ -239,12 +238,12 @@ func (s *server) do(r *request, rt route) (_ any, err error) {
 	return rt.do(r)
 }
 
-// getOnly serves a path outside /v1 that is only read.
+// getOnly restricts a handler to GET and HEAD.
 func (s *server) getOnly(h http.HandlerFunc) http.Handler {
 	return s.only(h, http.MethodGet, http.MethodHead)
 }
 
-// only serves a path by some methods.
+// only restricts a handler to the given methods.
 func (s *server) only(h http.HandlerFunc, methods ...string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !slices.Contains(methods, r.Method) {
@@ -265,20 +264,20 @@ func methodNotAllowed(w http.ResponseWriter, r *http.Request, allowed []string) 
 	return rejection(http.StatusMethodNotAllowed, "%s is not a method of %s; allowed: %s", printable(r.Method), printable(r.URL.Path), list)
 }
 
-// Call is one call of the API, for docs/api.md.
+// Call describes an admin API endpoint for docs/api.md.
 type Call struct {
 	Method, Path string
-	// Role is what a token needs; empty: the call needs no token.
+	// Role is the required role, or empty if no token is needed.
 	Role Role
-	// With is the role for a request with a parameter that is true, where that is another one.
+	// With maps a boolean parameter to the role required when it is true, if that differs from Role.
 	With map[string]Role
-	// Params are the names of the query parameters.
+	// Params lists the query parameter names.
 	Params []string
-	// Help is a sentence in Markdown, whose links begin in docs.
+	// Help is a Markdown sentence, with links relative to the docs directory.
 	Help string
 }
 
-// Calls lists all calls: those of routes, then those that are no requests for a resource.
+// Calls lists every endpoint: the routing table, followed by streams, probes and the console.
 func Calls() []Call {
 	var all []Call
 	for _, rt := range (&server{}).routes() {
@@ -303,7 +302,7 @@ func Calls() []Call {
 	)
 }
 
-// ParamHelp explains the query parameters of all calls.
+// ParamHelp documents each query parameter.
 var ParamHelp = map[string]string{
 	"after":          "ID of the last consumer of the previous page",
 	"by":             "adds usage up by `consumer`, `endpoint`, `plan`, `day`, `month` or `label:NAME`",
@@ -341,8 +340,8 @@ var ParamHelp = map[string]string{
 	"window":         "adds up only conditions with this window: the unit of their period, or their `resetTimeSeconds`",
 }
 
-// mountProbes adds what machines ask again and again. They take any query, as
-// probes are fond of adding one.
+// mountProbes registers the health, readiness and metrics endpoints. They ignore the query string, since probes
+// often add one.
 func (s *server) mountProbes() {
 	s.mux.Handle(api.HealthPath, s.probe(func(w http.ResponseWriter, _ *http.Request) {
 		plain(w, http.StatusOK, "ok\n")
@@ -360,20 +359,19 @@ func (s *server) mountProbes() {
 	}
 }
 
-// probe serves a path that balancers ask. HAProxy asks by OPTIONS unless it is told
-// otherwise, and judges the status.
+// probe wraps a health check handler. It also allows OPTIONS, which HAProxy's checks use by default.
 func (s *server) probe(h http.HandlerFunc) http.Handler {
 	return s.only(h, http.MethodGet, http.MethodHead, http.MethodOptions)
 }
 
-// ready writes a line a check: its name, and "ok" or what is the matter.
+// ready writes one line per check, with its name and either "ok" or the problem.
 func (s *server) ready(w http.ResponseWriter, _ *http.Request) {
 	checks, ready := s.Control.Ready()
 	var lines strings.Builder
 	for _, c := range checks {
 		state := "ok"
 		if said := cmp.Or(c.Problem, c.Note); said != "" {
-			state = strings.Join(strings.Fields(said), " ") // a line a check
+			state = strings.Join(strings.Fields(said), " ") // keep each check on one line
 		}
 		lines.WriteString(c.Name + ": " + state + "\n")
 	}
@@ -391,18 +389,18 @@ func plain(w http.ResponseWriter, status int, text string) {
 	_, _ = io.WriteString(w, text)
 }
 
-// isConsole tells the paths of the console, whose files everybody may have: they know
-// nothing, and a browser has no token to ask for them with.
+// isConsole reports whether path belongs to the console. Its static files are public, because they contain no
+// data and a browser has no token when it loads them.
 func isConsole(path string) bool { return strings.HasPrefix(path+"/", console.Path) }
 
-// mountConsole serves the console.
+// mountConsole registers the web console.
 func (s *server) mountConsole() {
 	serve := s.getOnly(console.Handler(s.noSuchCall))
 	s.mux.Handle(console.Path, serve)
 	s.mux.Handle(strings.TrimSuffix(console.Path, "/"), serve)
 }
 
-// whoami answers whose token it is that a call came with.
+// whoami returns the name and role of the request's token.
 func (s *server) whoami(r *request) (any, error) {
 	caller := callerOf(r.Request)
 	return api.Whoami{Name: caller.Name, Role: string(caller.Role)}, nil

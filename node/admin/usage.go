@@ -22,9 +22,9 @@ import (
 	"github.com/tollgate/tollgate/store/usage"
 )
 
-// Usage is what the admin API needs of its node to add up usage.
+// Usage is the part of Control that sums usage records.
 type Usage interface {
-	// Usage adds up the records of this node. complete is false while the node copies records from others.
+	// Usage sums this node's records. complete is false while the node is still copying records from others.
 	Usage(ctx context.Context, q usage.Query, by usage.Group, zone *time.Location) (sums usage.Sums, complete bool, err error)
 }
 
@@ -60,7 +60,7 @@ func (s *server) getUsage(r *request) (any, error) {
 	return out, nil
 }
 
-// areLive reports whether the live document of a domain or product has all these conditions.
+// areLive reports whether all these limits are currently deployed in an API or product.
 func (s *server) areLive(r *request, key string, list []quota.LimitName) bool {
 	e, err := s.Control.Domain(r.Context(), key)
 	return err == nil && !slices.ContainsFunc(list, func(name quota.LimitName) bool {
@@ -68,8 +68,8 @@ func (s *server) areLive(r *request, key string, list []quota.LimitName) bool {
 	})
 }
 
-// zoneOfQuotas returns the time zone of the calendar periods that a domain or product records. It is UTC if there is
-// none, or more than one.
+// zoneOfQuotas returns the time zone of the calendar periods that an API or product records. It returns UTC
+// unless there is exactly one.
 func (s *server) zoneOfQuotas(r *request, key string) *time.Location {
 	var recorded []quota.LimitName
 	if e, err := s.Control.Domain(r.Context(), key); err == nil {
@@ -79,7 +79,7 @@ func (s *server) zoneOfQuotas(r *request, key string) *time.Location {
 			}
 		}
 	} else if sums, _, err := s.Control.Usage(r.Context(), usage.Query{Domain: key}, usage.GroupNone, time.UTC); err == nil {
-		recorded = sums.Limits // a deleted domain has records, too
+		recorded = sums.Limits // a deleted API may still have records
 	}
 	name := ""
 	for _, c := range recorded {
@@ -92,13 +92,13 @@ func (s *server) zoneOfQuotas(r *request, key string) *time.Location {
 		}
 	}
 	zone, err := calendar.Load(cmp.Or(name, "UTC"))
-	if err != nil { // the conditions could not have been deployed
+	if err != nil { // cannot happen: zones are validated before a deploy
 		return time.UTC
 	}
 	return zone
 }
 
-// NewUsageLimit returns the name of a condition in the form of the API.
+// NewUsageLimit converts a limit's name to its wire format.
 func NewUsageLimit(c quota.LimitName) api.UsageCondition {
 	out := api.UsageCondition{Endpoint: c.Endpoint, ResetTimeSeconds: c.ResetSeconds, By: string(c.By), Shadow: c.Shadow}
 	if c.Period.Unit != quota.NoUnit {
@@ -107,15 +107,15 @@ func NewUsageLimit(c quota.LimitName) api.UsageCondition {
 	return out
 }
 
-// usageQuery is a question about usage.
+// usageQuery is a parsed usage query.
 type usageQuery struct {
 	usage.Query
 	by   usage.Group
 	zone *time.Location
 }
 
-// usage is the question that a query asks. Without a time, it is about this month. zone returns the time zone for a
-// query without one: a month in another zone than the quotas' would have the windows of the month after.
+// usage parses a usage query, which defaults to the current month. zone supplies the default time zone. It
+// should be the quotas' zone, or a month could pick up windows that belong to the next one.
 func (q query) usage(now time.Time, zone func() *time.Location) (ask usageQuery, err error) {
 	var problems []catalog.Problem
 	bad := func(name, format string, args ...any) {
@@ -178,7 +178,7 @@ func (q query) usage(now time.Time, zone func() *time.Location) (ask usageQuery,
 
 const monthForm = "2006-01"
 
-// day reads a day, which begins at midnight, or a time.
+// day parses either a date, meaning midnight in zone, or an RFC 3339 time.
 func day(text string, zone *time.Location) (time.Time, error) {
 	if at, err := time.ParseInLocation(time.DateOnly, text, zone); err == nil {
 		return at, nil
@@ -186,11 +186,10 @@ func day(text string, zone *time.Location) (time.Time, error) {
 	return time.Parse(time.RFC3339, text)
 }
 
-// Stats is what the admin API needs of its node to tell what happened to calls.
+// Stats is the part of Control that reads request statistics.
 type Stats interface {
-	// Stats asks all members for points of a domain and adds them up. Missing are the IDs
-	// of those that have not answered. q is complete. The error may be ErrNotFound, or a
-	// Refusal where there are too many points.
+	// Stats sums an API's statistics across all members. missing lists the members that did not respond. q must
+	// have its defaults filled in. It may return ErrNotFound, or a Rejection if there are too many points.
 	Stats(ctx context.Context, q stats.Query) (points []stats.Point, missing []string, err error)
 }
 
@@ -220,8 +219,8 @@ func (s *server) getStats(r *request) (any, error) {
 	return out, nil
 }
 
-// stats is the question that a query asks, complete but for the domain. What is empty is
-// not given.
+// stats parses a statistics query and fills in everything but the API name. Empty parameters get their
+// defaults.
 func (q query) stats(now time.Time) (stats.Query, error) {
 	ask := stats.Query{Endpoint: q["endpoint"], From: stats.Unset, To: stats.Unset}
 	var problems []catalog.Problem
@@ -267,27 +266,25 @@ func newCallStats(c *reqstats.Counts) api.CallStats {
 	return out
 }
 
-// millis is a time in ms with three decimals.
+// millis converts d to milliseconds, rounded to three decimals.
 func millis(d time.Duration) float64 { return math.Round(float64(d)/1e3) / 1e3 }
 
-// Events is what the admin API needs of its node to tell what happens.
+// Events is the part of Control that reports quota events.
 type Events interface {
-	// Listen gives the events from now on; those that a slow listener does not take are
-	// dropped. stop ends it.
+	// Listen subscribes to new events until stop is called. Events are dropped if the subscriber falls behind.
 	Listen() (events <-chan api.Event, stop func())
-	// RecentEvents are the last events since the node started, the newest first.
+	// RecentEvents returns the latest events since the node started, latest first.
 	RecentEvents() []api.RecentEvent
 }
 
 const (
-	// eventPing is how often a stream without events says that it is alive.
+	// eventPing is the interval between keep-alive comments on an event stream.
 	eventPing = 15 * time.Second
-	// eventWrite bounds one write to a listener.
+	// eventWrite is the timeout for each write to an event stream.
 	eventWrite = 10 * time.Second
 )
 
-// mountEvents serves events as they come, as server-sent events (WHATWG HTML, 9.2). It
-// has no deadline, unlike the other calls.
+// mountEvents registers the server-sent events stream (WHATWG HTML, 9.2), which has no overall deadline.
 func (s *server) mountEvents() {
 	s.mux.Handle(api.EventsPath, s.getOnly(func(w http.ResponseWriter, r *http.Request) {
 		if err := s.permit(r, RoleRead, false); err != nil {
@@ -298,12 +295,12 @@ func (s *server) mountEvents() {
 	}))
 }
 
-// recentEvents answers a client that has just come.
+// recentEvents lets a new client catch up on past events.
 func (s *server) recentEvents(*request) (any, error) { return s.Control.RecentEvents(), nil }
 
 func (s *server) stream(w http.ResponseWriter, r *http.Request) {
 	control := http.NewResponseController(w)
-	_ = control.SetReadDeadline(time.Time{}) // the server's is for requests
+	_ = control.SetReadDeadline(time.Time{}) // the server's read timeout would end the stream
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.WriteHeader(http.StatusOK)
 	if r.Method == http.MethodHead {
@@ -328,7 +325,7 @@ func (s *server) stream(w http.ResponseWriter, r *http.Request) {
 			text = ": \n\n"
 		case e := <-events:
 			body, err := json.Marshal(e)
-			if err != nil { // never: it is plain
+			if err != nil { // cannot happen for these field types
 				return
 			}
 			text = fmt.Sprintf("event: %s\ndata: %s\n\n", e.Type, body)
