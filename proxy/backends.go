@@ -44,14 +44,14 @@ func newBackends(p *Proxy, key string) *backends {
 // servers is what tells the targets of two HTTP_PROXY apart. Plugins that differ in anything
 // else, such as a time limit, share connections and health.
 type servers struct {
-	manner
+	connectOptions
 	targets, balance string
 	check            catalog.HealthCheck // the zero value for none
 }
 
-// manner is how servers are called. In another manner, a server of the same URL may answer
+// connectOptions is how servers are called. In another manner, a server of the same URL may answer
 // otherwise.
-type manner struct {
+type connectOptions struct {
 	certificates
 	hostHeader, protocol string
 }
@@ -62,7 +62,7 @@ type certificates struct {
 }
 
 func serversOf(from *catalog.HTTPProxy) servers {
-	s := servers{manner: manner{certificates{roots: from.CACertificate}, from.HostHeader, from.Protocol}, balance: from.Balance}
+	s := servers{connectOptions: connectOptions{certificates{roots: from.CACertificate}, from.HostHeader, from.Protocol}, balance: from.Balance}
 	if from.ClientCertificate != nil {
 		s.own = *from.ClientCertificate
 	}
@@ -109,7 +109,7 @@ func (b *backends) former(of servers) (list []*upstream.Group) {
 		list = append(list, g)
 	}
 	for had, g := range b.groups {
-		if had.manner == of.manner && had != of {
+		if had.connectOptions == of.connectOptions && had != of {
 			list = append(list, g)
 		}
 	}
@@ -322,7 +322,7 @@ type targetObserver struct {
 	failures            failureLog
 	requests, ejections prometheus.Counter
 	byReason            [upstream.Reasons]prometheus.Counter
-	lines               [upstream.Events]sparse
+	lines               [upstream.Events]logThrottle
 }
 
 // Called implements upstream.TargetObserver.

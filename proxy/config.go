@@ -240,16 +240,16 @@ func (c *Config) OutOfBounds() []*OutOfBounds {
 	return all
 }
 
-// settled is a setting with its default put in.
-type settled struct {
+// resolvedLimit is a setting with its default put in.
+type resolvedLimit struct {
 	Limit
 	value any
 	out   bool // of bounds
 }
 
-func (c *Config) settleLimits() []settled {
+func (c *Config) settleLimits() []resolvedLimit {
 	const kib, mib = 1 << 10, 1 << 20
-	return []settled{
+	return []resolvedLimit{
 		settle("MetricsEndpoints", &c.MetricsEndpoints, 10_000, 1, 1_000_000),
 		settle("MaxConns", &c.MaxConns, 10_000, 1, 1_000_000),
 		settle("MaxConnsPerClient", &c.MaxConnsPerClient, max(1, c.MaxConns/2), 1, 1_000_000),
@@ -282,9 +282,9 @@ func (c *Config) maxBody() int64 {
 }
 
 // settle gives one setting its default and tells whether it is out of bounds.
-func settle[T int | int64 | time.Duration](name string, v *T, preset, low, high T) settled {
+func settle[T int | int64 | time.Duration](name string, v *T, preset, low, high T) resolvedLimit {
 	if *v == 0 {
 		*v = preset
 	}
-	return settled{Limit{name, preset, low, high}, *v, *v < low || *v > high}
+	return resolvedLimit{Limit{name, preset, low, high}, *v, *v < low || *v > high}
 }

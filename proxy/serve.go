@@ -196,18 +196,18 @@ type failureLog struct {
 	log         *slog.Logger
 	msg, domain string
 
-	by [upstream.Reasons]sparse
+	by [upstream.Reasons]logThrottle
 }
 
-// sparse lets one line of a kind through each failureInterval, and counts the others.
-type sparse struct {
+// logThrottle lets one line of a kind through each failureInterval, and counts the others.
+type logThrottle struct {
 	mu      sync.Mutex
 	last    time.Time
 	omitted int
 }
 
 // line reports whether a line is due, and how many were omitted since the last one.
-func (s *sparse) line(now time.Time) (omitted int, due bool) {
+func (s *logThrottle) line(now time.Time) (omitted int, due bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.last.IsZero() && now.Sub(s.last) < failureInterval {
@@ -232,7 +232,7 @@ type invalidRequests struct {
 	total  prometheus.Counter
 	log    *slog.Logger
 	domain string
-	lines  sparse
+	lines  logThrottle
 }
 
 // Rejected implements plugin.InvalidRequests.

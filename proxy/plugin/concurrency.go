@@ -69,17 +69,17 @@ func buildConcurrency(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, e
 	return p, nil
 }
 
-// placed is a call that holds places, or waits for them.
-type placed struct {
+// slotHolder is a call that holds places, or waits for them.
+type slotHolder struct {
 	upstream.BackendSession
 	request  slots.Request
-	client   leaving
+	client   disconnectWatcher
 	pass     slots.Pass
 	observer SlotObserver
 }
 
 // ended frees the places: no backend works for the call any more.
-func (p *placed) ended() {
+func (p *slotHolder) ended() {
 	if p.pass != nil {
 		p.pass.Leave()
 		p.observer.Ended()
@@ -92,7 +92,7 @@ func (p *concurrency) Serve(c *Exchange) (responded bool, err error) {
 	if len(p.limits) == 0 && !byProduct {
 		return false, nil
 	}
-	mine := &placed{observer: p.observer}
+	mine := &slotHolder{observer: p.observer}
 	mine.request = slots.Request{Domain: p.domain, Endpoint: p.endpoint, Caller: c, End: mine.Cut}
 	if byProduct {
 		mine.request.Product, mine.request.ProductCaller = c.product.Key, (*productCaller)(c)
@@ -142,8 +142,8 @@ var tooMany = [...]*apierror.Sealed{
 	quota.OfDomain: apierror.TooManyOfDomain, quota.OfEndpoint: apierror.TooManyOfEndpoint,
 }
 
-// leaving finds out whether a client leaves while its call waits for a place.
-type leaving struct {
+// disconnectWatcher finds out whether a client leaves while its call waits for a place.
+type disconnectWatcher struct {
 	of upstream.Client
 
 	mu      sync.Mutex
@@ -157,7 +157,7 @@ type leaving struct {
 const lookEvery = 500 * time.Millisecond
 
 // watch returns a channel that is closed when the client has left.
-func (l *leaving) watch() <-chan struct{} {
+func (l *disconnectWatcher) watch() <-chan struct{} {
 	l.gone = make(chan struct{})
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -166,7 +166,7 @@ func (l *leaving) watch() <-chan struct{} {
 }
 
 // look calls Client.Look in place of the goroutine of the call, which waits.
-func (l *leaving) look() {
+func (l *disconnectWatcher) look() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.stopped {
@@ -186,7 +186,7 @@ func (l *leaving) look() {
 
 // stop ends watch, and reports whether the client has left. With again, stop looks once more: the
 // client of a call that has waited may have left since the last look.
-func (l *leaving) stop(again bool) (left bool) {
+func (l *disconnectWatcher) stop(again bool) (left bool) {
 	if l.timer == nil {
 		return false
 	}

@@ -118,7 +118,7 @@ func NewGroup(cfg GroupConfig) (*Group, error) {
 		}
 		t := &target{server: s, url: s.URL(nil, nil), index: i, weight: int64(tc.Weight), health: &health{}}
 		t.seed = HashOf([]byte(t.url))
-		t.label = net.JoinHostPort(s.names.host, strconv.Itoa(s.port))
+		t.label = net.JoinHostPort(s.resolver.host, strconv.Itoa(s.port))
 		ports[t.label]++
 		g.targets = append(g.targets, t)
 	}
@@ -129,7 +129,7 @@ func NewGroup(cfg GroupConfig) (*Group, error) {
 		if cfg.Observer != nil {
 			t.observer = cfg.Observer(t.label)
 		} else {
-			t.observer = nobody{}
+			t.observer = noObserver{}
 		}
 		g.inherit(t, cfg.Former)
 	}
@@ -153,10 +153,10 @@ func (g *Group) inherit(t *target, former []*Group) {
 	}
 }
 
-type nobody struct{}
+type noObserver struct{}
 
-func (nobody) Called(error, bool) {}
-func (nobody) Changed(Change)     {}
+func (noObserver) Called(error, bool) {}
+func (noObserver) Changed(Change)     {}
 
 var errNoTarget = errors.New("no target was tried: each fails its health check, or has just refused a connection of an earlier call")
 
@@ -295,7 +295,7 @@ const (
 // choose returns the target for a call, or nil if no target may be tried. tried has a bit for each
 // target that this call could not connect to. avoid has a bit for each target that is called only
 // if no other target can be called.
-func (g *Group) choose(key, tried, avoid uint64, now moment) *target {
+func (g *Group) choose(key, tried, avoid uint64, now monoTime) *target {
 	if avoid &^= tried; avoid != 0 {
 		if t := g.oneOf(key, tried|avoid, tried != 0, now); t != nil {
 			return t
@@ -306,7 +306,7 @@ func (g *Group) choose(key, tried, avoid uint64, now moment) *target {
 
 // oneOf chooses among the targets without a bit in skip. met is true if this call has met a refused
 // connection. Then oneOf also tries targets that refused the connections of other calls.
-func (g *Group) oneOf(key, skip uint64, met bool, now moment) *target {
+func (g *Group) oneOf(key, skip uint64, met bool, now monoTime) *target {
 	for round := 0; round <= len(g.targets); round++ {
 		var of shares
 		total := int64(0)
@@ -331,7 +331,7 @@ func (g *Group) oneOf(key, skip uint64, met bool, now moment) *target {
 }
 
 // share returns the share of a target in the next call.
-func (g *Group) share(t *target, tier tier, now moment) int64 {
+func (g *Group) share(t *target, tier tier, now monoTime) int64 {
 	if g.fails(t) {
 		return 0
 	}

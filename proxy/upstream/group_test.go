@@ -65,7 +65,7 @@ func newWorld(t testing.TB, balance Balance, check *Check, weights ...int) *worl
 // wire connects the targets of a Group to their prepared responses.
 func (w *world) wire(g *Group) {
 	for i, target := range g.targets {
-		target.server.transport.(*wire).pool.dial = func(time.Time) (*backendConn, error) {
+		target.server.transport.(*http1Transport).pool.dial = func(time.Time) (*backendConn, error) {
 			w.mu.Lock()
 			response := w.says[i]()
 			w.mu.Unlock()
@@ -75,7 +75,7 @@ func (w *world) wire(g *Group) {
 			return newConn(tape{nil, strings.NewReader(response)}, netip.Addr{}), nil
 		}
 		// Each call has its own connection.
-		target.server.transport.(*wire).pool.fits = func(*backendConn) bool { return false }
+		target.server.transport.(*http1Transport).pool.fits = func(*backendConn) bool { return false }
 	}
 }
 

@@ -37,13 +37,13 @@ const (
 	holdOff = time.Second
 )
 
-// moment is a time in nanoseconds since the process started. moment uses the monotonic clock, which
+// monoTime is a time in nanoseconds since the process started. moment uses the monotonic clock, which
 // nobody can set.
-type moment int64
+type monoTime int64
 
 var processStart = time.Now()
 
-func (g *Group) moment() moment { return moment(g.now().Sub(processStart)) }
+func (g *Group) moment() monoTime { return monoTime(g.now().Sub(processStart)) }
 
 // health is the state of a target. A Group shares this state with the Group that replaces it.
 type health struct {
@@ -139,14 +139,14 @@ func (h *health) reached() {
 	}
 }
 
-func (h *health) refuses(now moment) bool {
+func (h *health) refuses(now monoTime) bool {
 	until := h.refused.Load()
 	return until != 0 && int64(now) < until
 }
 
 // claim reports whether this call may test a target that has refused a connection. false: another
 // call is testing the target.
-func (h *health) claim(now moment) bool {
+func (h *health) claim(now monoTime) bool {
 	until := h.refused.Load()
 	return until == 0 || h.refused.CompareAndSwap(until, int64(now)+int64(holdOff))
 }
@@ -197,7 +197,7 @@ func (g *Group) eject(t *target, refused bool) (length time.Duration) {
 }
 
 // returning is the part of its full share that a target gets now, from 0 to whole.
-func (g *Group) returning(t *target, now moment) int64 {
+func (g *Group) returning(t *target, now monoTime) int64 {
 	from := t.from.Load()
 	if from == 0 {
 		return whole
@@ -257,7 +257,7 @@ func (g *Group) passes(t *target) (failed bool) {
 }
 
 // out says why a target is not tried. Empty means that the target is tried.
-func (g *Group) out(t *target, now moment) string {
+func (g *Group) out(t *target, now monoTime) string {
 	switch left := t.from.Load() - int64(now); {
 	case t.weight == 0:
 		return "has weight 0"
@@ -308,14 +308,14 @@ func (g *Group) note(t *target, status int, err error) {
 func (g *Group) Down(tell func(label string, since time.Time)) {
 	now := g.now()
 	for _, t := range g.targets {
-		since := moment(0)
+		since := monoTime(0)
 		switch {
 		case t.weight == 0:
 			continue
 		case g.fails(t):
-			since = moment(t.failsSince.Load())
+			since = monoTime(t.failsSince.Load())
 		case t.row.Load() >= rowOfFailures || int64(g.moment()) < t.from.Load():
-			since = moment(t.lost.Load())
+			since = monoTime(t.lost.Load())
 		default:
 			continue
 		}

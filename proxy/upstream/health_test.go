@@ -33,7 +33,7 @@ func TestLocalErrorsSpareTargets(t *testing.T) {
 		for _, weights := range [][]int{{1}, {1, 1}} {
 			w := newWorld(t, RoundRobin, nil, weights...)
 			for _, target := range w.targets {
-				target.server.transport.(*wire).pool.dial = func(time.Time) (*backendConn, error) { return nil, cause }
+				target.server.transport.(*http1Transport).pool.dial = func(time.Time) (*backendConn, error) { return nil, cause }
 				if failed := w.checked(target, noFiles, 0); failed != 0 {
 					t.Error("a health check without a socket counts as failed")
 				}
@@ -85,7 +85,7 @@ type refusesLate struct {
 	calls  *int
 }
 
-func (r refusesLate) do(req *Request, _ *Response, _ time.Time) (rest, fate, error) {
+func (r refusesLate) do(req *Request, _ *Response, _ time.Time) (bodyReader, delivery, error) {
 	*r.calls++
 	if req.Coming != nil {
 		req.Coming = nil
@@ -100,7 +100,7 @@ func TestConsumedBodyIsNotResent(t *testing.T) {
 	for _, target := range w.targets {
 		target.server.transport = refusesLate{server: target.server, calls: &calls}
 	}
-	if _, err := w.Do(&Request{Method: "POST", Path: slash, Coming: &sharedUpload{}, Length: -1}, &Response{}, 0); err == nil || calls != 1 {
+	if _, err := w.Do(&Request{Method: "POST", Path: slash, Coming: &http2Upload{}, Length: -1}, &Response{}, 0); err == nil || calls != 1 {
 		t.Errorf("%d attempts, %v; want one that fails", calls, err)
 	}
 }

@@ -13,30 +13,30 @@ import (
 	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
 )
 
-// wire is the transport for HTTP/1.1. Each request has a connection for itself. The connection is
+// http1Transport is the transport for HTTP/1.1. Each request has a connection for itself. The connection is
 // kept for the next request.
-type wire struct {
+type http1Transport struct {
 	server   *Server
 	pool     pool
 	readers  readers
 	switched semaphore
 }
 
-func newWire(s *Server) *wire {
-	return &wire{
+func newHTTP1Transport(s *Server) *http1Transport {
+	return &http1Transport{
 		server: s, readers: readers{size: s.cfg.MaxHeader}, switched: make(semaphore, s.cfg.MaxConns),
 		pool: pool{
-			dial: s.dial, fits: func(c *backendConn) bool { return s.names.has(c.addr) },
+			dial: s.dial, fits: func(c *backendConn) bool { return s.resolver.has(c.addr) },
 			max: s.cfg.MaxConns, wait: s.cfg.ConnWait, idleTime: s.cfg.IdleTimeout, maxTime: s.cfg.MaxConnAge,
 		},
 	}
 }
 
-func (w *wire) closeIdle() { w.pool.closeIdle() }
-func (w *wire) conns() int { return w.pool.conns() }
+func (w *http1Transport) closeIdle() { w.pool.closeIdle() }
+func (w *http1Transport) conns() int { return w.pool.conns() }
 
 // do implements transport.
-func (w *wire) do(req *Request, a *Response, by time.Time) (rest, fate, error) {
+func (w *http1Transport) do(req *Request, a *Response, by time.Time) (bodyReader, delivery, error) {
 	req.head = req.appendHead(req.head[:0], w.server.host, w.server.base)
 	for {
 		c, err := w.acquire(req, by)
@@ -50,7 +50,7 @@ func (w *wire) do(req *Request, a *Response, by time.Time) (rest, fate, error) {
 		case what == idleClosed: // the other connections were idle for at least as long
 			w.pool.closeIdle()
 		}
-		if r == nil { // a nil *wireRest in an interface is not nil
+		if r == nil { // a nil *http1Body in an interface is not nil
 			return nil, what, err
 		}
 		return r, what, err
@@ -58,7 +58,7 @@ func (w *wire) do(req *Request, a *Response, by time.Time) (rest, fate, error) {
 }
 
 // acquire returns a connection for a request.
-func (w *wire) acquire(req *Request, deadline time.Time) (*backendConn, error) {
+func (w *http1Transport) acquire(req *Request, deadline time.Time) (*backendConn, error) {
 	if len(req.Upgrade) > 0 {
 		return w.ownConn(deadline)
 	}
@@ -66,10 +66,10 @@ func (w *wire) acquire(req *Request, deadline time.Time) (*backendConn, error) {
 }
 
 // ask sends a request on a connection and reads the response head.
-func (w *wire) ask(c *backendConn, req *Request, a *Response, deadline time.Time) (_ *wireRest, what fate, err error) {
+func (w *http1Transport) ask(c *backendConn, req *Request, a *Response, deadline time.Time) (_ *http1Body, what delivery, err error) {
 	kept := c.used
-	r := wireRests.Get().(*wireRest)
-	r.wire, r.conn, r.buf = w, c, w.readers.get(c)
+	r := http1Bodies.Get().(*http1Body)
+	r.transport, r.conn, r.buf = w, c, w.readers.get(c)
 	open := true
 	defer func() { // also after a panic
 		if open {
@@ -115,7 +115,7 @@ func reasonOf(err error) Reason {
 
 // exchange writes the request and reads the response head. answered is true if the first byte of
 // the response has arrived.
-func (w *wire) exchange(r *wireRest, req *Request, a *Response, deadline time.Time) (responded bool, err error) {
+func (w *http1Transport) exchange(r *http1Body, req *Request, a *Response, deadline time.Time) (responded bool, err error) {
 	var sendErr error
 	switch whole := req.inOnePiece(); {
 	case whole != nil && r.conn.later(whole): // Peek sends the request
@@ -279,11 +279,11 @@ func (c *backendConn) look() (again time.Duration, err error) {
 	return again, nil
 }
 
-// wireRest is the part of an HTTP/1.1 response after the head.
-type wireRest struct {
-	wire *wire
-	conn *backendConn
-	buf  *bufio.Reader
+// http1Body is the part of an HTTP/1.1 response after the head.
+type http1Body struct {
+	transport *http1Transport
+	conn      *backendConn
+	buf       *bufio.Reader
 	// upload sends the request body. upload is nil if the body was complete at the start.
 	upload  *upload
 	session *BackendSession // of the call
@@ -296,10 +296,10 @@ type wireRest struct {
 	err        error
 }
 
-var wireRests = sync.Pool{New: func() any { return new(wireRest) }}
+var http1Bodies = sync.Pool{New: func() any { return new(http1Body) }}
 
 // left implements rest.
-func (r *wireRest) left() int64 {
+func (r *http1Body) left() int64 {
 	if r.untilClose || r.framing.Chunked() {
 		return -1
 	}
@@ -307,13 +307,13 @@ func (r *wireRest) left() int64 {
 }
 
 // ended implements rest.
-func (r *wireRest) ended() bool { return r.framing.Ended() && r.err == nil }
+func (r *http1Body) ended() bool { return r.framing.Ended() && r.err == nil }
 
 // buffers implements rest.
-func (r *wireRest) buffers() int { return r.buf.Size() + Piece }
+func (r *http1Body) buffers() int { return r.buf.Size() + Piece }
 
 // read implements rest.
-func (r *wireRest) read(p []byte, t *times) (n int, err error) {
+func (r *http1Body) read(p []byte, t *readLimits) (n int, err error) {
 	if r.err != nil {
 		return 0, r.err
 	}
@@ -336,7 +336,7 @@ func (r *wireRest) read(p []byte, t *times) (n int, err error) {
 }
 
 // ready reports whether the next step can run without waiting.
-func (r *wireRest) ready() bool {
+func (r *http1Body) ready() bool {
 	// Without chunks, one step has already read the buffer.
 	return r.framing.Chunked() && r.buf.Buffered() > 0
 }
@@ -344,7 +344,7 @@ func (r *wireRest) ready() bool {
 // step reads some bytes of the body, or the bytes between two chunks. io.EOF means the end of the
 // body. If the connection ends earlier, the error is a different one, unless the body lasts until
 // the end of the connection. After a timeout, step can be called again.
-func (r *wireRest) step(p []byte, t *times) (n int, err error) {
+func (r *http1Body) step(p []byte, t *readLimits) (n int, err error) {
 	if r.framing.Ended() {
 		return 0, io.EOF
 	}
@@ -366,7 +366,7 @@ func (r *wireRest) step(p []byte, t *times) (n int, err error) {
 }
 
 // between reads the bytes between two chunks, or after the last chunk.
-func (r *wireRest) between() error {
+func (r *http1Body) between() error {
 	if _, err := r.buf.Peek(1); err == io.EOF {
 		return io.ErrUnexpectedEOF
 	} else if err != nil {
@@ -385,7 +385,7 @@ func (r *wireRest) between() error {
 }
 
 // trailers implements rest.
-func (r *wireRest) trailers(to header.List) header.List {
+func (r *http1Body) trailers(to header.List) header.List {
 	for lines := r.framing.Trailers(); len(lines) > 0; {
 		line, after, err := httpsyntax.Line(lines)
 		if err != nil {
@@ -401,8 +401,8 @@ func (r *wireRest) trailers(to header.List) header.List {
 
 // close implements rest. The connection returns to the pool only if the body was read to its end
 // and the backend has sent no further bytes.
-func (r *wireRest) close() {
-	w, c, session := r.wire, r.conn, r.session
+func (r *http1Body) close() {
+	w, c, session := r.transport, r.conn, r.session
 	keep := r.keep && r.ended() && r.buf.Buffered() == 0
 	if r.upload != nil && !r.upload.finish() {
 		keep = false
@@ -413,8 +413,8 @@ func (r *wireRest) close() {
 		c.cut()
 	}
 	w.readers.put(r.buf)
-	*r = wireRest{}
-	wireRests.Put(r)
+	*r = http1Body{}
+	http1Bodies.Put(r)
 	c.client, c.upload = nil, nil
 	if session.detach() {
 		keep = false

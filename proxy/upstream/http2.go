@@ -31,9 +31,9 @@ const (
 	HTTP2
 )
 
-// shared is the transport for HTTP/2. Each connection carries many requests at a time. net/http
+// http2Transport is the transport for HTTP/2. Each connection carries many requests at a time. net/http
 // reads and writes the frames.
-type shared struct {
+type http2Transport struct {
 	server *Server
 	client *http.Transport
 	// requests has one place for each request. making has one place in total: one call makes a
@@ -41,29 +41,29 @@ type shared struct {
 	requests, making semaphore
 
 	mu   sync.Mutex
-	list []*sharedConn
+	list []*http2Conn
 }
 
-// sharedConn is one HTTP/2 connection.
-type sharedConn struct {
+// http2Conn is one HTTP/2 connection.
+type http2Conn struct {
 	*http.ClientConn
 	addr netip.Addr
 	born time.Time
 	// used is true after the first request on the connection.
 	used atomic.Bool
 	// conn is what net/http reads and writes.
-	conn *heardConn
+	conn *meteredConn
 }
 
 var errNotHTTP2 = errors.New("the server does not speak HTTP/2, which protocol in HTTP_PROXY says")
 
-func newShared(s *Server) *shared {
+func newHTTP2Transport(s *Server) *http2Transport {
 	var protocols http.Protocols
 	protocols.SetUnencryptedHTTP2(true) // net/http sees a conn, and not the TLS below
 	if s.tls != nil {
 		s.tls.NextProtos = []string{"h2"}
 	}
-	h := &shared{server: s, requests: make(semaphore, s.cfg.MaxConns), making: make(semaphore, 1)}
+	h := &http2Transport{server: s, requests: make(semaphore, s.cfg.MaxConns), making: make(semaphore, 1)}
 	h.client = &http.Transport{
 		Protocols: &protocols, DisableCompression: true,
 		DialContext:            h.dial, // with the backend's own addresses and TLS
@@ -86,9 +86,9 @@ const (
 
 type dialedKey struct{}
 
-// dial makes a connection for net/http. dial stores the address and the read time in the sharedConn
+// dial makes a connection for net/http. dial stores the address and the read time in the http2Conn
 // of open.
-func (h *shared) dial(ctx context.Context, _, _ string) (net.Conn, error) {
+func (h *http2Transport) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	c, err := h.server.dialContext(ctx)
 	if err != nil {
 		return nil, err
@@ -97,14 +97,14 @@ func (h *shared) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 		_ = c.Close()
 		return nil, errNotHTTP2
 	}
-	heard := &heardConn{Conn: c.Conn, flow: h2flow.NewClient(connWindow, spareWindow, h.server.cfg.Memory)}
-	of := ctx.Value(dialedKey{}).(*sharedConn)
+	heard := &meteredConn{Conn: c.Conn, flow: h2flow.NewClient(connWindow, spareWindow, h.server.cfg.Memory)}
+	of := ctx.Value(dialedKey{}).(*http2Conn)
 	of.addr, of.conn = c.addr, heard
 	return heard, nil
 }
 
-// heardConn is a connection that counts its unread bodies in the memory budget for responses.
-type heardConn struct {
+// meteredConn is a connection that counts its unread bodies in the memory budget for responses.
+type meteredConn struct {
 	net.Conn
 	flow *h2flow.Control
 	// last is the time at which the backend last sent any bytes, in nanoseconds of Unix time.
@@ -112,7 +112,7 @@ type heardConn struct {
 }
 
 // Read implements net.Conn.
-func (c *heardConn) Read(p []byte) (int, error) {
+func (c *meteredConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	c.last.Store(time.Now().UnixNano())
 	c.flow.Received(p[:n])
@@ -120,21 +120,21 @@ func (c *heardConn) Read(p []byte) (int, error) {
 }
 
 // Write implements net.Conn.
-func (c *heardConn) Write(p []byte) (int, error) {
+func (c *meteredConn) Write(p []byte) (int, error) {
 	n, err := c.Conn.Write(c.flow.Sent(p))
 	c.flow.Written()
 	return min(n, len(p)), err
 }
 
 // Close implements net.Conn.
-func (c *heardConn) Close() error {
+func (c *meteredConn) Close() error {
 	defer c.flow.End()
 	return c.Conn.Close()
 }
 
 // open reserves a request on a connection. open makes a new connection if all others are full, too
 // old or broken.
-func (h *shared) open(by time.Time) (*sharedConn, error) {
+func (h *http2Transport) open(by time.Time) (*http2Conn, error) {
 	// Check the memory budget first: the gateway cannot refuse the data of a stream that is already
 	// open.
 	if err := h.server.take(h2flow.FirstWindow); err != nil {
@@ -154,11 +154,11 @@ func (h *shared) open(by time.Time) (*sharedConn, error) {
 	if c := h.free(); c != nil {
 		return c, nil
 	}
-	c := &sharedConn{born: time.Now()}
+	c := &http2Conn{born: time.Now()}
 	ctx, cancel := context.WithDeadline(context.WithValue(context.Background(), dialedKey{}, c), by)
 	defer cancel()
 	var err error
-	if c.ClientConn, err = h.client.NewClientConn(ctx, "http", net.JoinHostPort(h.server.names.host, strconv.Itoa(h.server.port))); err != nil {
+	if c.ClientConn, err = h.client.NewClientConn(ctx, "http", net.JoinHostPort(h.server.resolver.host, strconv.Itoa(h.server.port))); err != nil {
 		return nil, err
 	}
 	if err := c.Reserve(); err != nil {
@@ -172,7 +172,7 @@ func (h *shared) open(by time.Time) (*sharedConn, error) {
 }
 
 // free reserves a request on an existing connection. The result is nil if no connection has room.
-func (h *shared) free() *sharedConn {
+func (h *http2Transport) free() *http2Conn {
 	h.mu.Lock()
 	all := slices.Clone(h.list)
 	h.mu.Unlock()
@@ -180,7 +180,7 @@ func (h *shared) free() *sharedConn {
 	for _, c := range all {
 		switch {
 		// names.has may wait for a look-up.
-		case c.Err() != nil || now.Sub(c.born) > h.server.cfg.MaxConnAge || !h.server.names.has(c.addr):
+		case c.Err() != nil || now.Sub(c.born) > h.server.cfg.MaxConnAge || !h.server.resolver.has(c.addr):
 			h.forget(c)
 		case c.InFlight() < (connWindow-spareWindow)/h2flow.FirstWindow && c.Available() > 0 && c.Reserve() == nil:
 			return c
@@ -191,7 +191,7 @@ func (h *shared) free() *sharedConn {
 
 // forget stops new requests on a connection. Running requests continue. The connection closes after
 // Config.IdleTimeout without requests.
-func (h *shared) forget(c *sharedConn) {
+func (h *http2Transport) forget(c *http2Conn) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if i := slices.Index(h.list, c); i >= 0 {
@@ -200,10 +200,10 @@ func (h *shared) forget(c *sharedConn) {
 }
 
 // closeIdle implements transport.
-func (h *shared) closeIdle() {
+func (h *http2Transport) closeIdle() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.list = slices.DeleteFunc(h.list, func(c *sharedConn) bool {
+	h.list = slices.DeleteFunc(h.list, func(c *http2Conn) bool {
 		idle := c.InFlight() == 0
 		if idle {
 			_ = c.Close()
@@ -213,19 +213,19 @@ func (h *shared) closeIdle() {
 }
 
 // conns implements transport.
-func (h *shared) conns() int {
+func (h *http2Transport) conns() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return len(h.list)
 }
 
 // do implements transport.
-func (h *shared) do(req *Request, a *Response, by time.Time) (rest, fate, error) {
+func (h *http2Transport) do(req *Request, a *Response, by time.Time) (bodyReader, delivery, error) {
 	s := h.server
 	if h.requests.enter(time.Now().Add(s.cfg.ConnWait)) != nil {
 		return nil, uncertain, s.unsent(errBusy, Busy)
 	}
-	r := &sharedRest{of: h}
+	r := &http2Body{of: h}
 	open := true
 	defer func() { // also after a panic
 		if open {
@@ -238,7 +238,7 @@ func (h *shared) do(req *Request, a *Response, by time.Time) (rest, fate, error)
 	}
 	began := time.Now()
 	ctx, cancel := context.WithCancel(context.Background())
-	r.watch = watch{client: req.Client, cancel: cancel, timeout: req.timeout(&s.cfg)}
+	r.watch = watchdog{client: req.Client, cancel: cancel, timeout: req.timeout(&s.cfg)}
 	if req.Timeout > 0 {
 		r.watch.end = by
 	}
@@ -248,7 +248,7 @@ func (h *shared) do(req *Request, a *Response, by time.Time) (rest, fate, error)
 			c.Release()
 			return nil, uncertain, ErrCut
 		}
-		r.session = &sharedSession{of: req.BackendSession, conn: c.conn}
+		r.session = &http2Session{of: req.BackendSession, conn: c.conn}
 		r.session.watch(&trace)
 	}
 	if req.Interim != nil {
@@ -305,7 +305,7 @@ func (h *shared) do(req *Request, a *Response, by time.Time) (rest, fate, error)
 
 // interim passes interim responses on. net/http calls the hook in the goroutine that reads the
 // connection. This goroutine must not wait for a client.
-func (w *watch) interim(req *Request) func(int, textproto.MIMEHeader) error {
+func (w *watchdog) interim(req *Request) func(int, textproto.MIMEHeader) error {
 	told := 0
 	return func(code int, from textproto.MIMEHeader) error {
 		if told++; told > maxInterim {
@@ -361,7 +361,7 @@ func hasPrefix(err error, prefixes []string) bool {
 
 // afterFailure says whether a request without a response may be sent again. used is true if the
 // connection had carried other requests before.
-func afterFailure(err error, used bool) fate {
+func afterFailure(err error, used bool) delivery {
 	var failed streamError
 	if errors.As(err, &failed) {
 		if failed.Code == refusedStream {
@@ -378,11 +378,11 @@ func afterFailure(err error, used bool) fate {
 	return uncertain
 }
 
-// sharedSession keeps the place of an HTTP/2 exchange in the Stay of its call until the stream has
+// http2Session keeps the place of an HTTP/2 exchange in the Stay of its call until the stream has
 // ended. net/http resets a stream in the background, after the exchange has closed.
-type sharedSession struct {
+type http2Session struct {
 	of   *BackendSession
-	conn *heardConn
+	conn *meteredConn
 
 	mu sync.Mutex
 	// begun is true after the request header was sent. ended is true after the end of the stream,
@@ -395,7 +395,7 @@ type sharedSession struct {
 const lateHeader = time.Second
 
 // watch adds a hook that learns which stream belongs to the request.
-func (s *sharedSession) watch(trace *httptrace.ClientTrace) {
+func (s *http2Session) watch(trace *httptrace.ClientTrace) {
 	// net/http calls the hook while it still locks the connection for writes, so that the newest
 	// stream is that of this request.
 	trace.WroteHeaders = func() {
@@ -405,7 +405,7 @@ func (s *sharedSession) watch(trace *httptrace.ClientTrace) {
 }
 
 // close ends the exchange. s may be nil.
-func (s *sharedSession) close() {
+func (s *http2Session) close() {
 	if s == nil {
 		return
 	}
@@ -426,7 +426,7 @@ func (s *sharedSession) close() {
 }
 
 // note sets a flag, and leaves when both the stream and the exchange have ended.
-func (s *sharedSession) note(flag *bool) {
+func (s *http2Session) note(flag *bool) {
 	s.mu.Lock()
 	*flag = true
 	leaves := s.ended && s.closed && !s.left

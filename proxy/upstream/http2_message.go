@@ -17,7 +17,7 @@ import (
 
 // message converts the request for net/http. message stores the request body in r, because the body
 // must end together with the response.
-func (h *shared) message(req *Request, r *sharedRest) *http.Request {
+func (h *http2Transport) message(req *Request, r *http2Body) *http.Request {
 	s := h.server
 	host, path := s.host, s.base+string(req.Path)
 	if len(req.HostHeader) > 0 {
@@ -56,13 +56,13 @@ func (h *shared) message(req *Request, r *sharedRest) *http.Request {
 	}
 	switch {
 	case req.Coming != nil:
-		up, again := req.Coming.(*sharedUpload)
+		up, again := req.Coming.(*http2Upload)
 		if !again {
-			up = newSharedUpload(req.Coming)
+			up = newHTTP2Upload(req.Coming)
 		}
 		up.server = s
 		r.upload, req.Coming = up, nil
-		m.Body, m.ContentLength = &sending{upload: up, watch: &r.watch, trailers: m.Trailer}, req.Length
+		m.Body, m.ContentLength = &uploadReader{upload: up, watch: &r.watch, trailers: m.Trailer}, req.Length
 	case len(req.Body) > 0 || m.Trailer != nil:
 		setTrailers(m.Trailer, req.Trailers)
 		r.held = &heldBody{pieces: slices.Clone(req.Body)}
@@ -111,7 +111,7 @@ func hasKey(h http.Header, name string) bool {
 }
 
 // take copies the head of a response into a.
-func (h *shared) take(a *Response, from *http.Response) error {
+func (h *http2Transport) take(a *Response, from *http.Response) error {
 	if from.StatusCode > 599 {
 		return fmt.Errorf("the answer's status is %d: it must be 100 to 599", from.StatusCode)
 	}
@@ -140,15 +140,15 @@ func (a *Response) appendFields(list header.List, from http.Header) header.List 
 	return list
 }
 
-// sharedRest is the part of an HTTP/2 response after the head.
-type sharedRest struct {
-	of       *shared
-	watch    watch
-	session  *sharedSession // nil if the call has no Stay
+// http2Body is the part of an HTTP/2 response after the head.
+type http2Body struct {
+	of       *http2Transport
+	watch    watchdog
+	session  *http2Session // nil if the call has no Stay
 	response *http.Response
 	// upload is the request body if that body is still arriving. held is the request body if that
 	// body is complete. Either may be nil.
-	upload *sharedUpload
+	upload *http2Upload
 	held   *heldBody
 	// length is the number of body bytes that are still to be read, or negative if the length is
 	// unknown.
@@ -158,28 +158,28 @@ type sharedRest struct {
 
 	// ahead delivers the result of a read that took longer than its caller could wait. got is the
 	// result that has arrived.
-	ahead chan got
-	got   got
+	ahead chan readResult
+	got   readResult
 }
 
-// got is the result of a read, with its buffer.
-type got struct {
+// readResult is the result of a read, with its buffer.
+type readResult struct {
 	buf  *[Piece]byte
 	left []byte
 	err  error
 }
 
 // left implements rest.
-func (r *sharedRest) left() int64 { return r.length }
+func (r *http2Body) left() int64 { return r.length }
 
 // ended implements rest.
-func (r *sharedRest) ended() bool { return r.done }
+func (r *http2Body) ended() bool { return r.done }
 
 // buffers implements rest.
-func (r *sharedRest) buffers() int { return 2 * Piece }
+func (r *http2Body) buffers() int { return 2 * Piece }
 
 // read implements rest.
-func (r *sharedRest) read(p []byte, t *times) (n int, err error) {
+func (r *http2Body) read(p []byte, t *readLimits) (n int, err error) {
 	if r.done || r.err != nil {
 		return 0, r.status()
 	}
@@ -214,7 +214,7 @@ func (r *sharedRest) read(p []byte, t *times) (n int, err error) {
 	return n, err
 }
 
-func (r *sharedRest) status() error {
+func (r *http2Body) status() error {
 	if r.done {
 		return io.EOF
 	}
@@ -225,14 +225,14 @@ var aheads = sync.Pool{New: func() any { return new([Piece]byte) }}
 
 // readAhead is read in a separate goroutine, which may run longer than the call of readAhead. An
 // interrupted read of net/http would end the whole request.
-func (r *sharedRest) readAhead(p []byte, t *times, now time.Time) (n int, err error) {
+func (r *http2Body) readAhead(p []byte, t *readLimits, now time.Time) (n int, err error) {
 	if r.got.buf == nil {
 		if r.ahead == nil {
-			r.ahead = make(chan got, 1)
-			go func(from io.Reader, to chan<- got) {
+			r.ahead = make(chan readResult, 1)
+			go func(from io.Reader, to chan<- readResult) {
 				buf := aheads.Get().(*[Piece]byte)
 				n, err := from.Read(buf[:])
-				to <- got{buf, buf[:n], err}
+				to <- readResult{buf, buf[:n], err}
 			}(r.response.Body, r.ahead)
 		}
 		if err := r.awaitAhead(t, now); err != nil {
@@ -245,12 +245,12 @@ func (r *sharedRest) readAhead(p []byte, t *times, now time.Time) (n int, err er
 	}
 	err = r.got.err
 	aheads.Put(r.got.buf)
-	r.got = got{}
+	r.got = readResult{}
 	return n, err
 }
 
 // awaitAhead waits for the running read.
-func (r *sharedRest) awaitAhead(t *times, now time.Time) error {
+func (r *http2Body) awaitAhead(t *readLimits, now time.Time) error {
 	if t.hold.IsZero() {
 		r.watch.begin(now, t.until(now))
 		r.got = <-r.ahead
@@ -272,7 +272,7 @@ func (r *sharedRest) awaitAhead(t *times, now time.Time) error {
 }
 
 // trailers implements rest.
-func (r *sharedRest) trailers(to header.List) header.List {
+func (r *http2Body) trailers(to header.List) header.List {
 	for name, values := range r.response.Trailer {
 		if rules := header.Lookup([]byte(name)); rules&notTrailers == 0 {
 			for _, value := range values {
@@ -284,7 +284,7 @@ func (r *sharedRest) trailers(to header.List) header.List {
 }
 
 // close implements rest.
-func (r *sharedRest) close() {
+func (r *http2Body) close() {
 	if !r.done && r.watch.cancel != nil {
 		r.watch.cancel() // otherwise Close waits for the backend
 	}

@@ -7,10 +7,10 @@ import (
 	"sync"
 )
 
-// sharedUpload is a request body that is still arriving, for an HTTP/2 backend. A sharedUpload
+// http2Upload is a request body that is still arriving, for an HTTP/2 backend. A http2Upload
 // keeps the first bytes of the body, so that the request can be sent again if the backend refuses
 // the request.
-type sharedUpload struct {
+type http2Upload struct {
 	source Source
 	server *Server
 
@@ -29,14 +29,14 @@ type sharedUpload struct {
 // maxKept is the maximum length of kept, in bytes. body.Overhead includes these bytes.
 const maxKept = 8 << 10
 
-func newSharedUpload(from Source) *sharedUpload {
-	u := &sharedUpload{source: from}
+func newHTTP2Upload(from Source) *http2Upload {
+	u := &http2Upload{source: from}
 	u.changed.L = &u.mu
 	return u
 }
 
 // ask gets the next bytes from the source.
-func (u *sharedUpload) ask() {
+func (u *http2Upload) ask() {
 	next, err := u.source.Next()
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -51,14 +51,14 @@ func (u *sharedUpload) ask() {
 }
 
 // repeatable reports whether the request can be sent again.
-func (u *sharedUpload) repeatable() bool {
+func (u *http2Upload) repeatable() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return !u.lost && u.err == nil
 }
 
 // failed returns the error of the source, or nil if there is no error. u may be nil.
-func (u *sharedUpload) failed() error {
+func (u *http2Upload) failed() error {
 	if u == nil {
 		return nil
 	}
@@ -68,7 +68,7 @@ func (u *sharedUpload) failed() error {
 }
 
 // finish ends the body and frees the place of the upload. u may be nil.
-func (u *sharedUpload) finish() {
+func (u *http2Upload) finish() {
 	if u != nil {
 		u.Close()
 		u.server.uploads.leave()
@@ -76,7 +76,7 @@ func (u *sharedUpload) finish() {
 }
 
 // Close implements Source.
-func (u *sharedUpload) Close() {
+func (u *http2Upload) Close() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.over = true
@@ -90,21 +90,21 @@ func (u *sharedUpload) Close() {
 	u.source.Close()
 }
 
-// Next implements Source, but always fails. A sharedUpload is a Source only so that Request.Coming
+// Next implements Source, but always fails. A http2Upload is a Source only so that Request.Coming
 // can hold the body until the next attempt. The next attempt reads the body through sending.
-func (*sharedUpload) Next() ([]byte, error) { return nil, errClosedBody }
+func (*http2Upload) Next() ([]byte, error) { return nil, errClosedBody }
 
 // Trailers implements Source.
-func (u *sharedUpload) Trailers() []byte { return u.source.Trailers() }
+func (u *http2Upload) Trailers() []byte { return u.source.Trailers() }
 
 // Stop implements Source.
-func (u *sharedUpload) Stop() { u.source.Stop() }
+func (u *http2Upload) Stop() { u.source.Stop() }
 
-// sending is the io.ReadCloser through which net/http reads a sharedUpload. Each attempt to send
+// uploadReader is the io.ReadCloser through which net/http reads a http2Upload. Each attempt to send
 // the request has its own sending.
-type sending struct {
-	upload   *sharedUpload
-	watch    *watch
+type uploadReader struct {
+	upload   *http2Upload
+	watch    *watchdog
 	trailers http.Header
 	at       int // position in upload.kept
 	closed   bool
@@ -113,7 +113,7 @@ type sending struct {
 var errClosedBody = errors.New("nobody sends the body any more")
 
 // Read implements io.Reader.
-func (s *sending) Read(p []byte) (n int, err error) {
+func (s *uploadReader) Read(p []byte) (n int, err error) {
 	u := s.upload
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -149,13 +149,13 @@ func (s *sending) Read(p []byte) (n int, err error) {
 }
 
 // isEmpty reports whether Read needs more bytes from the source.
-func (s *sending) isEmpty() bool {
+func (s *uploadReader) isEmpty() bool {
 	u := s.upload
 	return s.at == len(u.kept) && len(u.next) == 0 && !u.end && u.err == nil
 }
 
 // Close implements io.Closer. Close also ends a running Read.
-func (s *sending) Close() error {
+func (s *uploadReader) Close() error {
 	s.upload.mu.Lock()
 	defer s.upload.mu.Unlock()
 	s.closed = true

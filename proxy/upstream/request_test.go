@@ -35,7 +35,7 @@ func TestURL(t *testing.T) {
 			t.Errorf("%s: %v", tc.url, err)
 			continue
 		}
-		addr := net.JoinHostPort(s.names.host, strconv.Itoa(s.port))
+		addr := net.JoinHostPort(s.resolver.host, strconv.Itoa(s.port))
 		if s.host != tc.host || addr != tc.addr || s.base != tc.base || (s.tls != nil) != strings.HasPrefix(strings.ToLower(tc.url), "https") {
 			t.Errorf("%s: host %q addr %q base %q", tc.url, s.host, addr, s.base)
 		}

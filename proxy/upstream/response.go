@@ -50,7 +50,7 @@ type Response struct {
 	text, small []byte
 	// times bounds the waits for the body. The field is here because a separate value would cost an
 	// allocation.
-	times times
+	times readLimits
 }
 
 // Reset removes everything that refers to a request.

@@ -40,8 +40,8 @@ func play(t testing.TB, method string, pieces io.Reader, whole bool) (a *Respons
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.transport.(*wire).pool.dial = func(time.Time) (*backendConn, error) { return newConn(tape{nil, pieces}, netip.Addr{}), nil }
-	s.transport.(*wire).pool.fits = func(*backendConn) bool { return true }
+	s.transport.(*http1Transport).pool.dial = func(time.Time) (*backendConn, error) { return newConn(tape{nil, pieces}, netip.Addr{}), nil }
+	s.transport.(*http1Transport).pool.fits = func(*backendConn) bool { return true }
 	a = &Response{}
 	defer s.CloseIdle()
 	if _, err = s.Do(&Request{Method: method, Path: []byte("/"), Whole: whole, Once: true}, a); err != nil {
@@ -201,10 +201,10 @@ func TestRefusedMemoryIsNotShared(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.CloseIdle()
-	s.transport.(*wire).pool.fits = func(*backendConn) bool { return true }
+	s.transport.(*http1Transport).pool.fits = func(*backendConn) bool { return true }
 	get := func(a *Response, body string) error {
 		say := fmt.Sprintf("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
-		s.transport.(*wire).pool.dial = func(time.Time) (*backendConn, error) {
+		s.transport.(*http1Transport).pool.dial = func(time.Time) (*backendConn, error) {
 			return newConn(tape{nil, strings.NewReader(say)}, netip.Addr{}), nil
 		}
 		_, err := s.Do(&Request{Method: "GET", Path: []byte("/"), Once: true}, a)

@@ -71,7 +71,7 @@ func (s *Server) do(req *Request, a *Response, deadline time.Time, again bool) (
 }
 
 // attempt sends req once.
-func (s *Server) attempt(req *Request, a *Response, deadline time.Time) (what fate, err error) {
+func (s *Server) attempt(req *Request, a *Response, deadline time.Time) (what delivery, err error) {
 	r, what, err := s.transport.do(req, a, deadline)
 	if err != nil || r == nil {
 		return what, err
@@ -85,7 +85,7 @@ func (s *Server) attempt(req *Request, a *Response, deadline time.Time) (what fa
 	if a.Bodiless {
 		return uncertain, nil
 	}
-	a.times = times{pause: req.timeout(&s.cfg)}
+	a.times = readLimits{pause: req.timeout(&s.cfg)}
 	if req.Timeout > 0 {
 		a.times.by = deadline
 	}
@@ -98,7 +98,7 @@ func (s *Server) attempt(req *Request, a *Response, deadline time.Time) (what fa
 }
 
 // receiveBody holds the body, or leaves the body in a.Coming.
-func (s *Server) receiveBody(r rest, t *times, req *Request, a *Response) error {
+func (s *Server) receiveBody(r bodyReader, t *readLimits, req *Request, a *Response) error {
 	limit := s.cfg.BodyBuffer
 	if req.Whole {
 		limit = s.cfg.MaxBody
@@ -134,7 +134,7 @@ func (s *Server) receiveBody(r rest, t *times, req *Request, a *Response) error 
 
 // collect reads the body. The error is io.EOF at the end of the body, and nil if the body has more
 // than limit bytes. The bytes are in a.Body or, if a.Body is too small, in h.
-func (s *Server) collect(r rest, t *times, a *Response, limit int) (h *Held, err error) {
+func (s *Server) collect(r bodyReader, t *readLimits, a *Response, limit int) (h *Held, err error) {
 	if a.small == nil {
 		a.small = make([]byte, 0, freeBytes+1) // the extra byte shows whether the body ends here
 	}
@@ -183,7 +183,7 @@ func (s *Server) collect(r rest, t *times, a *Response, limit int) (h *Held, err
 
 // stream leaves the rest of the body to the reader of a.Coming. The reader first gets the bytes
 // that are already collected.
-func (s *Server) stream(r rest, t *times, a *Response, h *Held) error {
+func (s *Server) stream(r bodyReader, t *readLimits, a *Response, h *Held) error {
 	share := r.buffers()
 	if err := s.take(share); err != nil {
 		if h != nil {
@@ -217,9 +217,9 @@ func (s *Server) broken(err error) error {
 	return s.fail(err, Broken)
 }
 
-// watch ends a request on a shared connection if a wait for the backend takes too long, or if the
+// watchdog ends a request on a shared connection if a wait for the backend takes too long, or if the
 // client has disconnected. Only one goroutine begins and ends the waits.
-type watch struct {
+type watchdog struct {
 	client Client
 	cancel context.CancelFunc // ends the request
 	// timeout is how long the backend may be silent, or may accept no bytes of an upload.
@@ -244,7 +244,7 @@ type watch struct {
 }
 
 // begin begins a wait. by is the end of the wait.
-func (w *watch) begin(now, by time.Time) {
+func (w *watchdog) begin(now, by time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.waiting, w.by = true, by
@@ -254,7 +254,7 @@ func (w *watch) begin(now, by time.Time) {
 
 // beginUpload begins the wait for the response to a request whose body is still arriving. The end
 // of this wait depends on the side that the gateway waits for, see sending.
-func (w *watch) beginUpload() {
+func (w *watchdog) beginUpload() {
 	w.mu.Lock()
 	w.upload = true
 	w.mu.Unlock()
@@ -262,7 +262,7 @@ func (w *watch) beginUpload() {
 }
 
 // sending says which side the upload waits for: the backend if server is true, else the client.
-func (w *watch) sending(server bool) {
+func (w *watchdog) sending(server bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.upload {
@@ -281,7 +281,7 @@ func (w *watch) sending(server bool) {
 // the error from the backend is the real reason. pause also returns errTimeout if the deadline of
 // the call has passed: a backend with the same time limit may end the request a moment before the
 // timer fires.
-func (w *watch) pause() error {
+func (w *watchdog) pause() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.passHints()
@@ -294,7 +294,7 @@ func (w *watch) pause() error {
 
 // arm makes sure that the timer fires in time. The timer may fire too early, and check then sets
 // the timer again. This saves work: a request has many waits, and most waits are short.
-func (w *watch) arm(now time.Time) {
+func (w *watchdog) arm(now time.Time) {
 	next := w.by
 	if w.client != nil && (next.IsZero() || w.look.Before(next)) {
 		next = w.look
@@ -312,7 +312,7 @@ func (w *watch) arm(now time.Time) {
 
 // check runs when the timer fires. check calls Client.Look under the lock. For the client, this is
 // the same as a call from the waiting goroutine.
-func (w *watch) check() {
+func (w *watchdog) check() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.due = time.Time{}
@@ -339,17 +339,17 @@ func (w *watch) check() {
 	w.arm(now)
 }
 
-func (w *watch) fail(err error) {
+func (w *watchdog) fail(err error) {
 	w.ended = err
 	w.cancel()
 }
 
 // cut implements exchange.
-func (w *watch) cut() { w.cancel() }
+func (w *watchdog) cut() { w.cancel() }
 
 // tell runs f during the wait, to pass something to the client. tell itself does not wait for the
 // client.
-func (w *watch) tell(f func()) {
+func (w *watchdog) tell(f func()) {
 	w.hintsMu.Lock()
 	w.hints = append(w.hints, f)
 	w.hintsMu.Unlock()
@@ -362,7 +362,7 @@ func (w *watch) tell(f func()) {
 	}()
 }
 
-func (w *watch) passHints() {
+func (w *watchdog) passHints() {
 	w.hintsMu.Lock()
 	hints := w.hints
 	w.hints = nil
@@ -373,7 +373,7 @@ func (w *watch) passHints() {
 }
 
 // stop ends the watch and cancels the request.
-func (w *watch) stop() {
+func (w *watchdog) stop() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.waiting, w.client = false, nil

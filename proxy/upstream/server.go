@@ -71,7 +71,7 @@ type Server struct {
 	host, base string
 	port       int
 	tls        *tls.Config // nil for http
-	names      *names
+	resolver   *resolver
 	transport  transport
 	uploads    semaphore
 }
@@ -109,20 +109,20 @@ func New(rawURL string, cfg Config) (*Server, error) {
 		return nil, fmt.Errorf("server %q: the port must be 1 to 65535", rawURL)
 	}
 	if s.cfg.Network == nil {
-		s.cfg.Network = &system{}
+		s.cfg.Network = &systemNetwork{}
 	}
 	if s.cfg.Memory == nil {
-		s.cfg.Memory = endless{}
+		s.cfg.Memory = unlimitedMemory{}
 	}
 	if s.cfg.Clock == nil {
 		s.cfg.Clock = time.Now
 	}
-	s.names = newNames(&s.cfg, u.Hostname())
+	s.resolver = newResolver(&s.cfg, u.Hostname())
 	if cfg.Protocol == HTTP2 {
-		s.transport = newShared(s)
+		s.transport = newHTTP2Transport(s)
 		s.uploads = make(semaphore, cfg.MaxConns) // every gRPC call has a body that is still arriving
 	} else {
-		s.transport = newWire(s)
+		s.transport = newHTTP1Transport(s)
 		s.uploads = make(semaphore, max(1, cfg.MaxConns/uploadShare))
 	}
 	return s, nil
@@ -156,19 +156,19 @@ type transport interface {
 	// do sends a request and reads the response head into a. by is the deadline. The caller must
 	// close r. r is nil after an error, and if a.Switched holds the connection. After an error,
 	// what says what the backend has done with the request.
-	do(req *Request, a *Response, by time.Time) (r rest, what fate, err error)
+	do(req *Request, a *Response, by time.Time) (r bodyReader, what delivery, err error)
 	// closeIdle closes the connections without requests.
 	closeIdle()
 	// conns returns the number of open connections.
 	conns() int
 }
 
-// fate says what a backend has done with a request that got no response.
-type fate uint8
+// delivery says what a backend has done with a request that got no response.
+type delivery uint8
 
 const (
 	// uncertain: the backend may have processed the request.
-	uncertain fate = iota
+	uncertain delivery = iota
 	// idleClosed: a kept connection was closed before the first byte of a response. Most likely,
 	// the backend closed the connection while it was idle.
 	idleClosed
@@ -176,11 +176,11 @@ const (
 	unprocessed
 )
 
-// rest is the part of a response after the head. Only one goroutine uses a rest.
-type rest interface {
+// bodyReader is the part of a response after the head. Only one goroutine uses a rest.
+type bodyReader interface {
 	// read reads at least one byte of the body, and waits as long as t allows. After a timeout that
 	// t.hold caused, read may be called again. io.EOF means that the body is complete.
-	read(p []byte, t *times) (n int, err error)
+	read(p []byte, t *readLimits) (n int, err error)
 	// left returns the number of body bytes that are still to be read, or -1 if the length is
 	// unknown until the end.
 	left() int64
@@ -195,8 +195,8 @@ type rest interface {
 	close()
 }
 
-// times bounds the waits for a response body.
-type times struct {
+// readLimits bounds the waits for a response body.
+type readLimits struct {
 	// pause bounds the wait for the next byte. by is the deadline for the whole body. hold is the
 	// time until which the body is held. by and hold may be zero: there is no such limit.
 	pause    time.Duration
@@ -204,7 +204,7 @@ type times struct {
 }
 
 // until returns the end of a wait that begins now.
-func (t *times) until(now time.Time) time.Time {
+func (t *readLimits) until(now time.Time) time.Time {
 	next := now.Add(t.pause)
 	for _, other := range [...]time.Time{t.by, t.hold} {
 		if !other.IsZero() && other.Before(next) {

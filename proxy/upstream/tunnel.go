@@ -16,8 +16,8 @@ import (
 // Tunnel is a connection to a backend that has switched from HTTP to another protocol. One
 // goroutine may read while another goroutine writes.
 type Tunnel struct {
-	wire *wire
-	conn *backendConn
+	transport *http1Transport
+	conn      *backendConn
 	// rest holds the bytes that the backend sent directly after the response head.
 	rest   []byte
 	closed sync.Once
@@ -30,7 +30,7 @@ type Tunnel struct {
 
 // ownConn makes a connection for a request that may switch to another protocol. These connections
 // do not count in the pool. Their number has the same limit as the pool.
-func (w *wire) ownConn(by time.Time) (*backendConn, error) {
+func (w *http1Transport) ownConn(by time.Time) (*backendConn, error) {
 	if w.switched.enter(time.Now().Add(w.server.cfg.ConnWait)) != nil {
 		return nil, errBusy
 	}
@@ -43,14 +43,14 @@ func (w *wire) ownConn(by time.Time) (*backendConn, error) {
 	return c, nil
 }
 
-func (w *wire) closeOwn(c *backendConn) {
+func (w *http1Transport) closeOwn(c *backendConn) {
 	_ = c.Close()
 	w.switched.leave()
 }
 
 // switchOver hands the connection to the Answer. The backend must have chosen one of the protocols
 // that the request offered.
-func (w *wire) switchOver(r *wireRest, req *Request, a *Response) error {
+func (w *http1Transport) switchOver(r *http1Body, req *Request, a *Response) error {
 	chosen, ok := a.head.fields.First(header.Upgrade)
 	if !ok || !a.head.listed || !offers(req.Upgrade, chosen) {
 		return fmt.Errorf("the answer switches to %q, which nobody asked for", chosen)
@@ -61,14 +61,14 @@ func (w *wire) switchOver(r *wireRest, req *Request, a *Response) error {
 	a.pass(req, Version11)
 	a.Add(connectionName, upgradeName)
 	a.Add(upgradeName, chosen)
-	t := &Tunnel{wire: w, conn: r.conn, session: r.session}
+	t := &Tunnel{transport: w, conn: r.conn, session: r.session}
 	if n := r.buf.Buffered(); n > 0 {
 		rest, _ := r.buf.Peek(n)
 		t.rest = bytes.Clone(rest)
 	}
 	w.readers.put(r.buf)
-	*r = wireRest{}
-	wireRests.Put(r)
+	*r = http1Body{}
+	http1Bodies.Put(r)
 	a.Switched = t
 	return nil
 }
@@ -120,10 +120,10 @@ func (t *Tunnel) CloseWrite() error {
 func (t *Tunnel) Close() error {
 	t.closed.Do(func() {
 		t.session.detach()
-		if t.session != nil && !(t.clientEnded.Load() && t.backendEnded.Load()) { // see wireRest.close
+		if t.session != nil && !(t.clientEnded.Load() && t.backendEnded.Load()) { // see http1Body.close
 			t.conn.cut()
 		}
-		t.wire.closeOwn(t.conn)
+		t.transport.closeOwn(t.conn)
 		defer t.session.leave()
 		if t.load != nil {
 			t.load.Add(-1)

@@ -45,8 +45,8 @@ type clientConn struct {
 	// expected. secure does the TLS handshake; nil without TLS. With TLS, Conn is secure, and paced
 	// lies below secure.
 	entering bool
-	proxied  *proxied
-	paced    *paced
+	proxied  *proxyProtocolConn
+	paced    *pacedConn
 	secure   *tls.Conn
 
 	// buf holds bytes from the client. The head of the current request comes first and ends at

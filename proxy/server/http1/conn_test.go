@@ -43,7 +43,7 @@ func (r remoteConn) String() string       { return r.addr }
 func TestPaced(t *testing.T) {
 	c := &clientConn{readPace: body.Pace{Timeout: time.Second}}
 	sock := &stutterConn{take: []int{3, 4, 5}}
-	p := &paced{Conn: sock, client: c}
+	p := &pacedConn{Conn: sock, client: c}
 	if n, err := p.Write([]byte("0123456789ab")); n != 12 || err != nil || string(sock.written) != "0123456789ab" {
 		t.Errorf("wrote %d, %v: %q", n, err, sock.written)
 	}

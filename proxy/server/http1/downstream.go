@@ -49,7 +49,7 @@ func (c *clientConn) Old() bool { return !c.ctx.Request.Header.IsHTTP11() }
 // ReadHead implements server.Front.
 func (c *clientConn) ReadHead(h *httpreq.Head) error {
 	most := c.listener.server.cfg.MaxHeaderFields
-	var m manner
+	var m connOptions
 	var err error
 	if c.rejection != nil {
 		err = c.rejection

@@ -35,11 +35,11 @@ func (c *clientConn) prepare() {
 		c.sock, _ = c.Conn.(*socket.Conn)
 	}
 	if p.cfg.ProxyProtocol && c.peer.Trusted {
-		c.proxied = &proxied{Conn: c.Conn}
+		c.proxied = &proxyProtocolConn{Conn: c.Conn}
 		c.Conn, c.entering = c.proxied, true
 	}
 	if p.cfg.ClientTLS != nil {
-		c.paced = &paced{Conn: c.Conn, client: c}
+		c.paced = &pacedConn{Conn: c.Conn, client: c}
 		c.paced.handshaking.Store(true)
 		c.secure = tls.Server(c.paced, p.cfg.ClientTLS())
 		c.Conn, c.peer.Scheme, c.entering = c.secure, "https", true
@@ -104,10 +104,10 @@ func beginsRequest(b []byte) bool {
 	return true
 }
 
-// paced is the connection below TLS. If a deadline cuts off a write, the TLS connection cannot
+// pacedConn is the connection below TLS. If a deadline cuts off a write, the TLS connection cannot
 // continue. So paced waits for slow clients below TLS: there, progress is visible even in the
 // middle of a TLS record.
-type paced struct {
+type pacedConn struct {
 	net.Conn
 	client *clientConn
 	// bounded is true while a caller has set a write deadline. Write then obeys this deadline.
@@ -123,16 +123,16 @@ type paced struct {
 // work takes a place in Server.handshakes, or gives the place back. A handshake holds a place only
 // while it computes, not while it waits for the client. So only a few handshakes use the CPU at the
 // same time, however many clients connect. Requests get the rest of the processors.
-func (p *paced) work(on bool) {
+func (p *pacedConn) work(on bool) {
 	if p.handshaking.Load() {
 		p.change(on, true)
 	}
 }
 
 // endHandshake must be called after the handshake, even if the handshake has failed.
-func (p *paced) endHandshake() { p.change(false, false) }
+func (p *pacedConn) endHandshake() { p.change(false, false) }
 
-func (p *paced) change(working, handshaking bool) {
+func (p *pacedConn) change(working, handshaking bool) {
 	p.mu.Lock()
 	changed := p.handshaking.Load() && p.working != working
 	if p.handshaking.Load() { // a handshake that has ended does not begin again
@@ -151,7 +151,7 @@ func (p *paced) change(working, handshaking bool) {
 }
 
 // Read implements net.Conn.
-func (p *paced) Read(b []byte) (int, error) {
+func (p *pacedConn) Read(b []byte) (int, error) {
 	p.work(false)
 	n, err := p.Conn.Read(b)
 	p.work(true)
@@ -159,7 +159,7 @@ func (p *paced) Read(b []byte) (int, error) {
 }
 
 // Write implements net.Conn.
-func (p *paced) Write(b []byte) (int, error) {
+func (p *pacedConn) Write(b []byte) (int, error) {
 	if p.handshaking.Load() {
 		p.work(false)
 		defer p.work(true)
@@ -171,28 +171,28 @@ func (p *paced) Write(b []byte) (int, error) {
 }
 
 // SetWriteDeadline implements net.Conn.
-func (p *paced) SetWriteDeadline(t time.Time) error {
+func (p *pacedConn) SetWriteDeadline(t time.Time) error {
 	p.bounded.Store(!t.IsZero())
 	return p.Conn.SetWriteDeadline(t)
 }
 
 // SetDeadline implements net.Conn.
-func (p *paced) SetDeadline(t time.Time) error {
+func (p *pacedConn) SetDeadline(t time.Time) error {
 	p.bounded.Store(!t.IsZero())
 	return p.Conn.SetDeadline(t)
 }
 
 // Close implements net.Conn.
-func (p *paced) Close() error {
+func (p *pacedConn) Close() error {
 	defer p.client.over()
 	return p.Conn.Close()
 }
 
 // NetConn returns the connection below.
-func (p *paced) NetConn() net.Conn { return p.Conn }
+func (p *pacedConn) NetConn() net.Conn { return p.Conn }
 
 // CloseWrite closes the sending side.
-func (p *paced) CloseWrite() error { return closeWrite(p.Conn) }
+func (p *pacedConn) CloseWrite() error { return closeWrite(p.Conn) }
 
 func closeWrite(c net.Conn) error {
 	half, ok := c.(interface{ CloseWrite() error })
@@ -268,16 +268,16 @@ func (c *clientConn) over() {
 	}
 }
 
-// resumed is a connection without TLS whose first bytes were already read. Read returns these bytes
+// replayConn is a connection without TLS whose first bytes were already read. Read returns these bytes
 // first.
-type resumed struct {
+type replayConn struct {
 	net.Conn
 	client *clientConn
 	first  []byte
 }
 
 // Read implements net.Conn.
-func (b *resumed) Read(p []byte) (int, error) {
+func (b *replayConn) Read(p []byte) (int, error) {
 	if len(b.first) > 0 {
 		n := copy(p, b.first)
 		b.first = b.first[n:]
@@ -287,10 +287,10 @@ func (b *resumed) Read(p []byte) (int, error) {
 }
 
 // Write implements net.Conn.
-func (b *resumed) Write(p []byte) (int, error) { return b.client.writePaced(b.Conn, p) }
+func (b *replayConn) Write(p []byte) (int, error) { return b.client.writePaced(b.Conn, p) }
 
 // Close implements net.Conn.
-func (b *resumed) Close() error {
+func (b *replayConn) Close() error {
 	defer b.client.over()
 	return b.Conn.Close()
 }

@@ -127,7 +127,7 @@ func (c *clientConn) next() bool {
 				if first || !c.beginsHTTP2() {
 					return true
 				}
-				c.handOver(&resumed{c.Conn, c, bytes.Clone(c.buf.b[c.scan.start:c.w])})
+				c.handOver(&replayConn{c.Conn, c, bytes.Clone(c.buf.b[c.scan.start:c.w])})
 				return false
 			}
 			wait = cfg.HeaderTimeout
@@ -251,20 +251,20 @@ func (c *clientConn) await() (int, error) {
 		return c.Conn.Read(c.buf.b)
 	}
 	c.dropBuffer()
-	return c.sock.ReadLate((*idle)(c))
+	return c.sock.ReadLate((*idleConn)(c))
 }
 
-// idle is a conn that waits for its next request head.
-type idle clientConn
+// idleConn is a conn that waits for its next request head.
+type idleConn clientConn
 
 // Take implements socket.Buffer.
-func (i *idle) Take() []byte {
+func (i *idleConn) Take() []byte {
 	i.buf = i.listener.server.buffers.small.Get().(*buffer)
 	return i.buf.b
 }
 
 // Drop implements socket.Buffer.
-func (i *idle) Drop() { (*clientConn)(i).dropBuffer() }
+func (i *idleConn) Drop() { (*clientConn)(i).dropBuffer() }
 
 // dropBuffer returns the buffer to the pool. dropBuffer is called when the connection waits or
 // ends.

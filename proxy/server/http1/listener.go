@@ -338,10 +338,10 @@ func (l *listener) closeConns() {
 	}
 }
 
-// proxied is a connection that begins with a PROXY header, version 1 or 2
+// proxyProtocolConn is a connection that begins with a PROXY header, version 1 or 2
 // (https://www.haproxy.org/download/3.4/doc/proxy-protocol.txt). The library limits the length of
 // the header: 107 bytes in version 1, and 16 bytes plus 4 KiB in version 2.
-type proxied struct {
+type proxyProtocolConn struct {
 	net.Conn
 	// r contains the bytes that arrived together with the header. r is nil before readHeader, and
 	// again after these bytes were read.
@@ -360,7 +360,7 @@ var errNoHeader = errors.New("the connection does not begin with a PROXY header,
 // readHeader reads the PROXY header and returns the address of the client. readHeader returns the
 // zero Addr if the header names no client: the proxy connected for its own purposes (LOCAL), the
 // proxy does not know the client (UNKNOWN, UNSPEC), or the client does not use TCP.
-func (p *proxied) readHeader() (netip.Addr, error) {
+func (p *proxyProtocolConn) readHeader() (netip.Addr, error) {
 	p.r = bufio.NewReaderSize(p.Conn, proxyBuffer)
 	if err := p.awaitLine(); err != nil {
 		return netip.Addr{}, err
@@ -385,7 +385,7 @@ func (p *proxied) readHeader() (netip.Addr, error) {
 
 // awaitLine waits for the whole line of a version 1 header. The library needs the line in one
 // piece, but the protocol does not guarantee one piece.
-func (p *proxied) awaitLine() error {
+func (p *proxyProtocolConn) awaitLine() error {
 	for n := 1; n <= longestLine; n++ {
 		if _, err := p.r.Peek(n); err != nil {
 			return unlessEOF(err)
@@ -402,7 +402,7 @@ func (p *proxied) awaitLine() error {
 
 // skipUnspecified skips a version 2 header with the command PROXY and the family UNSPEC. This
 // header is valid and means the same as UNKNOWN in version 1. The library would return an error.
-func (p *proxied) skipUnspecified() (done bool, err error) {
+func (p *proxyProtocolConn) skipUnspecified() (done bool, err error) {
 	first, err := p.r.Peek(1)
 	if err != nil || first[0] != proxyproto.SIGV2[0] {
 		return false, unlessEOF(err)
@@ -432,7 +432,7 @@ func unlessEOF(err error) error {
 }
 
 // Read implements net.Conn.
-func (p *proxied) Read(b []byte) (int, error) {
+func (p *proxyProtocolConn) Read(b []byte) (int, error) {
 	if p.r != nil {
 		if p.r.Buffered() > 0 {
 			return p.r.Read(b)
@@ -443,7 +443,7 @@ func (p *proxied) Read(b []byte) (int, error) {
 }
 
 // NetConn returns the connection below.
-func (p *proxied) NetConn() net.Conn { return p.Conn }
+func (p *proxyProtocolConn) NetConn() net.Conn { return p.Conn }
 
 // CloseWrite closes the sending side.
-func (p *proxied) CloseWrite() error { return closeWrite(p.Conn) }
+func (p *proxyProtocolConn) CloseWrite() error { return closeWrite(p.Conn) }

@@ -61,7 +61,7 @@ func FuzzProxyHeader(f *testing.F) {
 			return
 		}
 		sock := &pieceConn{data: data, piece: piece}
-		p := &proxied{Conn: sock}
+		p := &proxyProtocolConn{Conn: sock}
 		addr, err := p.readHeader()
 		if err != nil {
 			if addr.IsValid() {

@@ -19,8 +19,8 @@ var (
 	badConnection  = apierror.Malformed("Connection names a header that must reach the endpoint server")
 )
 
-// manner is what a request says about its connection.
-type manner struct {
+// connOptions is what a request says about its connection.
+type connOptions struct {
 	// closes is true when the client wants the connection to be closed.
 	closes bool
 	// expectant is true when the client waits for "100 Continue" before it sends the body.
@@ -43,7 +43,7 @@ func ReadHead(text []byte, h *httpreq.Head, maxFields int) error {
 // the original bytes, because fasthttp joins folded lines, accepts a bare LF as the end of a line,
 // and allows spaces in names. The backend could then read the same bytes as another field, or as
 // another request.
-func readHead(text []byte, h *httpreq.Head, maxFields int) (m manner, err error) {
+func readHead(text []byte, h *httpreq.Head, maxFields int) (m connOptions, err error) {
 	line, block, _ := bytes.Cut(text, crlf)
 	var version []byte
 	var ok bool
@@ -95,7 +95,7 @@ func rejection(err error) error {
 
 // readConnection marks the fields that Connection lists as hop-by-hop. readConnection also collects
 // the protocols to which the client wants to switch (RFC 9110 7.8).
-func (m *manner) readConnection(h *httpreq.Head, seen header.Traits) error {
+func (m *connOptions) readConnection(h *httpreq.Head, seen header.Traits) error {
 	upgrades := false
 	for i := range h.Fields {
 		if h.Fields[i].Traits&header.Connection == 0 {

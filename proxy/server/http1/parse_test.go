@@ -18,7 +18,7 @@ import (
 type reader struct {
 	head    httpreq.Head
 	request httpreq.Request
-	manner  manner
+	manner  connOptions
 }
 
 func (r *reader) read(text string, maxFields int) (err error) {
@@ -56,14 +56,14 @@ func TestReadHead(t *testing.T) {
 		t.Errorf("one field too many: %v", err)
 	}
 	for text, want := range map[string]struct {
-		manner
+		connOptions
 		upgrade, announced string
 	}{
 		"GET /k HTTP/1.1\r\nHost: h\r\n\r\n":                                                        {},
-		"GET /k HTTP/1.0\r\n\r\n":                                                                   {manner: manner{closes: true}},
+		"GET /k HTTP/1.0\r\n\r\n":                                                                   {connOptions: connOptions{closes: true}},
 		"GET /k HTTP/1.0\r\nConnection: keep-alive\r\n\r\n":                                         {},
-		"POST /k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\nExpect: 100-continue\r\n\r\n":          {manner: manner{expectant: true}},
-		"GET /k HTTP/1.1\r\nHost: h\r\nTE: gzip, trailers\r\nTrailer: X-A\r\n\r\n":                  {manner: manner{trailers: true}},
+		"POST /k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\nExpect: 100-continue\r\n\r\n":          {connOptions: connOptions{expectant: true}},
+		"GET /k HTTP/1.1\r\nHost: h\r\nTE: gzip, trailers\r\nTrailer: X-A\r\n\r\n":                  {connOptions: connOptions{trailers: true}},
 		"GET /k HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: h2c, websocket\r\n\r\n":      {upgrade: "websocket"},
 		"GET /k HTTP/1.1\r\nHost: h\r\nUpgrade: websocket\r\n\r\n":                                  {},
 		"POST /k HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\nTrailer: X-A, X_B, y\r\n\r\n": {announced: "X-A y "},
@@ -75,7 +75,7 @@ func TestReadHead(t *testing.T) {
 		for _, f := range r.request.Announced {
 			announced += string(f.Name) + " "
 		}
-		if r.manner != want.manner || string(r.request.Upgrade) != want.upgrade || announced != want.announced {
+		if r.manner != want.connOptions || string(r.request.Upgrade) != want.upgrade || announced != want.announced {
 			t.Errorf("%q: %+v, upgrade %q, announced %q", text, r.manner, r.request.Upgrade, announced)
 		}
 	}

@@ -50,7 +50,7 @@ type Server struct {
 	cfg Config
 	// trusted serves the connections of trusted proxies, and others serves all other connections.
 	// The two have different idle timeouts.
-	others, trusted *idling
+	others, trusted *serverInstance
 	// window is the flow control window of a connection, in bytes. window is also the most memory
 	// that one client may use. The first windows of all streams fit into window. So a body that
 	// nobody reads does not block the other streams. spare is the part of window that remains for
@@ -61,10 +61,10 @@ type Server struct {
 	peers map[net.Conn]*server.Peer // of connections that net/http has not accepted yet
 }
 
-// idling is a server of net/http for connections with the same idle timeout.
-type idling struct {
+// serverInstance is a server of net/http for connections with the same idle timeout.
+type serverInstance struct {
 	server *http.Server
-	conns  handed
+	conns  handoffListener
 	served chan struct{} // closed when Serve of server has returned
 }
 
@@ -83,8 +83,8 @@ func New(cfg Config) *Server {
 // connection.
 const headerRoom = 8
 
-func (s *Server) serveIdling(streams int, idle time.Duration) *idling {
-	i := &idling{conns: handed{conns: make(chan net.Conn), done: make(chan struct{})}, served: make(chan struct{})}
+func (s *Server) serveIdling(streams int, idle time.Duration) *serverInstance {
+	i := &serverInstance{conns: handoffListener{conns: make(chan net.Conn), done: make(chan struct{})}, served: make(chan struct{})}
 	var protocols http.Protocols
 	protocols.SetUnencryptedHTTP2(true) // net/http sees a conn, not the TLS connection below
 	i.server = &http.Server{
@@ -147,7 +147,7 @@ func (s *Server) recognize(ctx context.Context, c net.Conn) context.Context {
 func (s *Server) Shutdown(ctx context.Context) error {
 	var both sync.WaitGroup
 	var errs [2]error
-	for i, served := range [...]*idling{s.others, s.trusted} {
+	for i, served := range [...]*serverInstance{s.others, s.trusted} {
 		both.Go(func() {
 			if errs[i] = served.server.Shutdown(ctx); errs[i] == nil {
 				<-served.served
@@ -158,15 +158,15 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return errors.Join(errs[:]...)
 }
 
-// handed is a listener for connections that package http1 has accepted.
-type handed struct {
+// handoffListener is a listener for connections that package http1 has accepted.
+type handoffListener struct {
 	conns chan net.Conn
 	done  chan struct{}
 	once  sync.Once
 }
 
 // Accept implements net.Listener.
-func (h *handed) Accept() (net.Conn, error) {
+func (h *handoffListener) Accept() (net.Conn, error) {
 	select {
 	case c := <-h.conns:
 		return c, nil
@@ -176,13 +176,13 @@ func (h *handed) Accept() (net.Conn, error) {
 }
 
 // Close implements net.Listener.
-func (h *handed) Close() error {
+func (h *handoffListener) Close() error {
 	h.once.Do(func() { close(h.done) })
 	return nil
 }
 
 // Addr implements net.Listener.
-func (h *handed) Addr() net.Addr { return &net.TCPAddr{} }
+func (h *handoffListener) Addr() net.Addr { return &net.TCPAddr{} }
 
 // deepen grows the stack of the goroutine to the size that a request needs. net/http starts a new
 // goroutine for each stream, with a stack of 2 KiB. Without deepen, the stack would grow in several
