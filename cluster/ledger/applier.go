@@ -14,16 +14,16 @@ var (
 	errMisfit = errors.New("the leader's answer does not fit the frame")
 )
 
-// applier applies the results of frames to the pending state, and answers the calls.
+// applier applies a batch's result to the pending state and delivers the verdicts.
 type applier struct {
 	*pending
 	ledger  *Ledger // for reservations
-	stripes int     // of a lease
+	stripes int     // per lease
 	cluster *clusterClock
 	metrics *metrics
 }
 
-// apply applies the result of the frame in flight.
+// apply processes the result of the batch in flight.
 func (a *applier) apply(fl *inFlight, res quota.Result, err error) {
 	a.metrics.batches.Inc()
 	a.mu.Lock()
@@ -84,18 +84,17 @@ func (a *applier) apply(fl *inFlight, res quota.Result, err error) {
 	}
 }
 
-// granted applies one grant.
+// granted processes one grant.
 func (a *applier) granted(lc *localCounter, g quota.Grant, now int64, sent instant) {
 	lc.learn(g.Phase, span{g.Window, now + g.EndsIn, g.Max})
 	current := lc.lease.Load()                           // nil if the report returned the lease
-	if g.Units > 0 && a.recalled.has(lc.id, sent.mono) { // the recall came while the frame was in flight
+	if g.Units > 0 && a.recalled.has(lc.id, sent.mono) { // the recall arrived while the batch was in flight
 		a.markLocked(lc, 0)
 	}
 	switch {
-	case lc.next != nil && lc.next.window == g.Window: // the window has turned while the report was under way
+	case lc.next != nil && lc.next.window == g.Window: // the window changed while the report was in flight
 	case g.Units == 0:
-		// The node may spend nothing more, so it returns the rest. If the window has ended,
-		// the log ignores what returns.
+		// Nothing more may be spent, so return the rest. The log ignores it if the window has ended.
 		if current != nil && (g.Window != current.window || g.Phase != quota.Leasing) {
 			lc.returnLease = true
 			a.markLocked(lc, 0)
@@ -114,16 +113,16 @@ func (a *applier) granted(lc *localCounter, g quota.Grant, now int64, sent insta
 		a.leased.add(lc, fresh.remains(2))
 		a.metrics.leased.Add(float64(g.Units))
 		if a.closing || lc.phase != quota.Leasing && lc.phaseWindow.window == g.Window {
-			// The lease was called back while the answer was under way.
+			// The lease was recalled while the result was in flight.
 			lc.returnLease = true
 			a.markLocked(lc, 0)
 		}
 	}
 }
 
-// respond answers the calls of one Take. It skips callers that have given up. Of the others,
-// the first d.Admitted are admitted, and the next ones are refused until d.Decided are
-// answered. The rest must ask again. Units for which no caller was left are returned.
+// respond delivers the verdicts for one Take, skipping requests that have timed out. Of the others, the first
+// d.Admitted are admitted, the next ones up to d.Decided are rejected, and the rest are returned for a retry.
+// Units that no request is left to use go back to the log.
 func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*request) {
 	t, group := &fl.batch.Takes[i], fl.groups[i]
 	if d.Superseded {
@@ -166,9 +165,8 @@ func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*reque
 	return again
 }
 
-// rejectedBy returns the widest level with a counter that had too few units. It looks only at
-// the counters that the log was asked for. If all had enough, one of them is exhausted, and any
-// may be.
+// rejectedBy returns the widest level at which a counter had too few units, considering only the counters that
+// were sent to the log. If all had enough, then one of them is exhausted, and it could be any.
 func (c *request) rejectedBy(d quota.Decision) quota.Level {
 	by, asked, t := quota.NoLevel, quota.NoLevel, 0
 	for i, r := range c.class.rules {
@@ -184,9 +182,9 @@ func (c *request) rejectedBy(d quota.Decision) quota.Level {
 	return cmp.Or(by, asked)
 }
 
-// reject handles the units that a refused call has paid from leases. If a caller's counter
-// has refused the call, all of them go back, because the call counts nowhere else. Else,
-// only units of callers' counters go back. The other units stay spent: refused calls count.
+// reject disposes of the units that a rejected request has paid from leases. If a per-caller limit rejected it,
+// the request counts nowhere else and they all go back. Otherwise only the per-caller units go back, because
+// rejected requests still count against limit-wide counters.
 func (a *applier) reject(c *request, byCaller bool) {
 	paid := 0
 	for i, one := range c.targets {
@@ -213,7 +211,7 @@ func (a *applier) reject(c *request, byCaller bool) {
 	}
 }
 
-// giveUp returns units that the log has taken for callers that have given up.
+// giveUp returns units that the log granted to requests that have since timed out.
 func (a *applier) giveUp(t *quota.Take, d quota.Decision, units uint64) {
 	for i, item := range t.Items {
 		window := d.Taken[i].Window
@@ -225,10 +223,9 @@ func (a *applier) giveUp(t *quota.Take, d quota.Decision, units uint64) {
 	}
 }
 
-// learnRejectedCost remembers that a counter has refused calls of this cost for good. Only
-// calls that asked for a single counter tell which counter has refused. Counters of callers
-// are left out: the refusal may come from the shared counter beyond MaxCallers, which nodes
-// do not know.
+// learnRejectedCost caches a counter's permanent rejection of this cost. It needs a Take with a single counter,
+// since only then is it clear which counter rejected. Per-caller counters are skipped, because their rejection
+// may come from the overflow counter, which nodes do not track.
 func (a *applier) learnRejectedCost(t *quota.Take, group []*request, d quota.Decision, now int64) {
 	if t.Units < 2 || d.Superseded || d.Decided == d.Admitted || d.RetryAfter <= rejectedForNowMillis || len(d.Taken) != 1 || d.Taken[0].Window == 0 {
 		return
@@ -238,7 +235,7 @@ func (a *applier) learnRejectedCost(t *quota.Take, group []*request, d quota.Dec
 		return
 	}
 	taken, lc := d.Taken[0], targets[0].localCounter
-	if taken.Window < lc.phaseWindow.window { // the window was reset meanwhile
+	if taken.Window < lc.phaseWindow.window { // the window has been reset since
 		return
 	}
 	if known := lc.rejectedCost.Load(); known == nil || known.window != taken.Window || t.Units < known.units {
@@ -246,12 +243,10 @@ func (a *applier) learnRejectedCost(t *quota.Take, group []*request, d quota.Dec
 	}
 }
 
-// rejectedForNowMillis is the longest RetryAfter of calls that were refused only for now, in
-// ms. A longer one means that the calls were refused for good.
+// rejectedForNowMillis is the longest RetryAfter of a temporary rejection. Anything longer is permanent.
 const rejectedForNowMillis = int64(time.Second / time.Millisecond)
 
-// learnDecision remembers how the decided counters of a call stood when the log or the leader
-// decided the call.
+// learnDecision caches the state of a request's counters as of the log's or the leader's decision.
 func learnDecision(c *request, counters uint64, d quota.Decision, sent instant) {
 	if d.Taken == nil {
 		return
@@ -262,7 +257,7 @@ func learnDecision(c *request, counters uint64, d quota.Decision, sent instant) 
 			continue
 		}
 		if taken := d.Taken[t]; taken.Max > 0 {
-			// A call that was refused only for now may succeed in a second.
+			// After a temporary rejection, units may be back within a second.
 			out := d.Decided > d.Admitted && taken.Left == 0 && d.RetryAfter > rejectedForNowMillis
 			one.lastDecision.Store(&decision{sent.mono + taken.EndsIn*int64(time.Millisecond), taken.Max, taken.Left, out})
 		}
@@ -270,7 +265,7 @@ func learnDecision(c *request, counters uint64, d quota.Decision, sent instant) 
 	}
 }
 
-// fits reports whether the result has an entry for everything that the frame asks.
+// fits reports whether the result has an entry for every item in the batch.
 func fits(f *quota.Batch, res *quota.Result) bool {
 	for i, d := range res.Decisions {
 		if i < len(f.Takes) && !d.Superseded && len(d.Taken) != len(f.Takes[i].Items) {

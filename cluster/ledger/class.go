@@ -11,47 +11,47 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// class is the rules that apply to one kind of calls at one stage.
+// class is the set of rules that apply to one kind of request at one stage.
 type class struct {
-	// rules decide the calls. shadows only count them. Both are sorted by ID.
+	// rules can reject a request, while shadows only count it. Both are sorted by ID.
 	rules, shadows []*rule
-	// fixed has the counters of the calls if all calls of the class use the same ones. It
-	// is nil if one of the rules has By.
+	// fixed lists the counters if every request in the class uses the same ones. It is nil if any rule is per
+	// caller.
 	fixed []target
-	// joined has the classes of the calls by consumers of products, by product: see with.
+	// joined caches, by product, the classes that combine this one with a product's limits.
 	joined atomic.Pointer[map[string]joint]
-	// common has a bit for each of rules of which only the leader leases units.
+	// common has bit i set if rules[i] uses a common lease.
 	common uint64
-	// recorded has a bit for each of rules whose windows are recorded.
+	// recorded has bit i set if rules[i] produces usage records.
 	recorded uint64
-	// askAgain marks a class with undecided calls while putBehind sorts the waiting calls.
-	// It is protected by the ledger's lock.
+	// askAgain marks a class that has undecided requests while putBehind reorders the queue. It is protected by
+	// the ledger's lock.
 	askAgain bool
 }
 
-// classes has the classes of an endpoint, by stage.
+// classes holds an endpoint's classes, indexed by stage.
 type classes [quota.AfterAuth + 1]class
 
-// rule is a deployed condition.
+// rule is a deployed limit.
 type rule struct {
 	quota.Rule
-	total *localCounter // nil if the rule has By
+	total *localCounter // nil for a per-caller limit
 	level quota.Level
-	// isCommon: only the leader leases units.
+	// isCommon is set if only the leader leases the rule's units.
 	isCommon bool
 }
 
-// target is a counter that a call takes units from.
+// target is a counter that a request takes units from.
 type target struct {
 	*localCounter
-	// limitValue is the deployed maximum of a caller, by the caller's plan if there are plans. If it
-	// is above the maximum of the window, the log must decide, which then raises the window. It
-	// is 0 for a meter, and for a counter of all calls: each deployment updates those windows.
+	// limitValue is the caller's deployed limit, taking its plan into account. If it exceeds the window's
+	// limit, the request goes to the log, which raises the window. It is 0 for meters and limit-wide counters,
+	// whose windows every deploy updates.
 	limitValue uint64
 }
 
-// targets returns the counters that a call uses by these rules. If fixed is set, it is the
-// result. Else the counters are appended to few.
+// targets returns the counters that a request uses under these rules. It returns fixed if that is set, and
+// otherwise appends to few.
 func (l *Ledger) targets(rules []*rule, fixed []target, c *quota.Request, few []target) []target {
 	if fixed != nil {
 		return fixed
@@ -76,12 +76,12 @@ func (l *Ledger) targets(rules []*rule, fixed []target, c *quota.Request, few []
 	return few
 }
 
-// classify returns the classes by endpoint. The domain's rules apply to every endpoint.
-// classify removes the local counters that stay in use from gone.
+// classify groups an API's rules into classes by endpoint. API-wide rules apply to every endpoint. Local
+// counters that remain in use are removed from gone.
 func (l *Ledger) classify(rules []quota.Rule, gone map[*localCounter]bool) map[string]*classes {
 	own := &classes{}
 	all := map[string]*classes{"": own}
-	for _, one := range rules { // the domain's own rules come first
+	for _, one := range rules { // API-wide rules come first
 		cls := all[one.Endpoint]
 		if cls == nil {
 			cls = &classes{}
@@ -130,8 +130,7 @@ func (cl *class) finish() {
 	}
 }
 
-// rule returns the rule with its local counter, which keeps its state if it exists. The
-// caller holds the ledger's lock.
+// rule builds a rule, reusing its local counter if there is one. The caller holds the ledger's lock.
 func (l *Ledger) rule(one quota.Rule, gone map[*localCounter]bool) *rule {
 	r := &rule{Rule: one, level: quota.OfDomain, isCommon: !one.Shadow && one.IsCommon(l.collector.leases)}
 	if one.Endpoint != "" {
@@ -156,17 +155,17 @@ func (l *Ledger) rule(one quota.Rule, gone map[*localCounter]bool) *rule {
 	return r
 }
 
-// joint is the class of calls that count on the conditions of a domain and of a product.
+// joint is the class for requests that count against both an API's and a product's limits.
 type joint struct {
-	// product is the class of the product from which both was made.
+	// product is the product's class that both was built from.
 	product *class
-	// both is nil if more conditions apply than one call can have.
+	// both is nil if the combination has more limits than one request may have.
 	both *class
 }
 
-// class returns the class of a call. An endpoint without conditions of its own has the
-// class of the domain. The result is nil if this node's replica knows no conditions for the
-// domain: the domain may be deleted or not replicated yet, so the call cannot be decided.
+// class returns a request's class, falling back to the API's if the endpoint has no limits. It returns nil if
+// this node's replica has no limits for the API, which may have been deleted or not replicated yet, so the
+// request cannot be decided.
 func (l *Ledger) class(c *quota.Request) *class {
 	all := *l.classes.Load()
 	own := &l.noRules
@@ -185,15 +184,15 @@ func (l *Ledger) class(c *quota.Request) *class {
 		return own
 	}
 	product := all[c.Product][""]
-	if product == nil { // it has no conditions: the store tells these before it shows the keys
+	if product == nil { // it has no limits, since the store announces those before the product's keys
 		return own
 	}
 	return own.with(c.Product, &product[c.Stage])
 }
 
-// with returns the class of the calls that also count on the conditions of a product. The class
-// is made by the first such call, and again when the product has new conditions. If two calls
-// make it at the same time, each uses its own, which does no harm: both have the same counters.
+// with returns the class that combines cl with a product's limits. It is built on first use and rebuilt when
+// the product's limits change. Concurrent requests may each build one, which is harmless because the counters
+// are the same.
 func (cl *class) with(product string, of *class) *class {
 	known := cl.joined.Load()
 	if known != nil {
@@ -211,8 +210,8 @@ func (cl *class) with(product string, of *class) *class {
 	return both
 }
 
-// join returns a class with the rules of both; nil if these are too many for one call. Nobody
-// can publish so many.
+// join returns a class with the rules of both, or nil if that is too many for one request. Validation prevents
+// that from being deployed.
 func (cl *class) join(product *class) *class {
 	if len(cl.rules)+len(product.rules) > quota.MaxCounters {
 		return nil
@@ -228,37 +227,35 @@ func (cl *class) join(product *class) *class {
 	return both
 }
 
-// ofProduct returns a copy of the rule that counts consumers of the product.
+// ofProduct returns a copy of the rule that identifies callers as the product's consumers.
 func (r *rule) ofProduct() *rule {
 	own := *r
 	own.level = quota.OfProduct
 	return &own
 }
 
-// maxCallers is the largest number of callers that a node remembers. Calls of other callers
-// are decided in the log, one by one.
+// maxCallers is the maximum number of callers that a node tracks. Requests from any others are decided
+// individually in the log.
 const maxCallers = 1 << 18
 
-// callerShards is the number of shards. Each tick checks one of them for idle callers.
+// Each tick sweeps one of the callerShards shards for idle callers.
 const callerShards = 64
 
-// callerIdleTicks is how long a caller is remembered after its last call, in ticks.
+// callerIdleTicks is how many ticks a caller is tracked after its last request.
 const callerIdleTicks = 4 * callerShards
 
-// callers has the local counters of callers that have called lately.
+// callers holds the local counters of recently active callers.
 type callers struct {
 	shards [callerShards]callerShard
-	// shardLimit is the largest number of callers in a shard. maxIdleTicks is how long a
-	// caller is remembered after its last call, in ticks.
+	// shardLimit is the maximum number of callers per shard, and maxIdleTicks is how long an idle one is kept.
 	shardLimit   int
 	maxIdleTicks int64
 	tick         atomic.Int64
-	// cache has some of the counters in the shards, each in the slot of its digest.
-	// Frequent callers are found here, without the lock of a shard.
+	// cache is a direct-mapped cache in front of the shards, which lets frequent callers avoid a shard's lock.
 	cache [cachedCallers]atomic.Pointer[localCounter]
 }
 
-// cachedCallers is the number of slots in the cache. Together they take 64 KiB.
+// cachedCallers is the cache's size in entries, which comes to 64 KiB.
 const cachedCallers = 1 << 13
 
 type callerShard struct {
@@ -282,7 +279,7 @@ func (cs *callers) slot(id quota.ID) *atomic.Pointer[localCounter] {
 	return &cs.cache[binary.LittleEndian.Uint64(id.Caller[8:])%cachedCallers]
 }
 
-// find returns a caller's local counter; nil if the node does not remember the caller.
+// find returns a caller's local counter, or nil if the caller is not tracked.
 func (cs *callers) find(id quota.ID) *localCounter {
 	near := cs.slot(id)
 	if lc := near.Load(); lc != nil && lc.id == id {
@@ -293,13 +290,13 @@ func (cs *callers) find(id quota.ID) *localCounter {
 	defer s.mu.RUnlock()
 	lc := s.counters[id]
 	if lc != nil {
-		near.Store(lc) // under the lock, so that forget cannot run in between
+		near.Store(lc) // under the lock, so that forget cannot intervene
 	}
 	return lc
 }
 
-// get returns a caller's local counter. If the shard is full, the counter is new and serves
-// only this call.
+// get returns a caller's local counter, creating it if necessary. If the shard is full, the counter is used for
+// this request only.
 func (cs *callers) get(id quota.ID) *localCounter {
 	lc := cs.find(id)
 	if lc == nil {
@@ -325,8 +322,8 @@ func (cs *callers) make(id quota.ID) *localCounter {
 	return lc
 }
 
-// forget removes callers from one shard if they have been idle for a while and the node
-// holds nothing of them. The ledger calls forget at each tick, under its lock.
+// forget removes one shard's idle callers, provided that the node has nothing outstanding for them. The ledger
+// calls it on every tick, under its lock.
 func (cs *callers) forget() {
 	tick := cs.tick.Add(1)
 	s := &cs.shards[tick%callerShards]
@@ -340,7 +337,7 @@ func (cs *callers) forget() {
 	}
 }
 
-// each visits all local counters of callers.
+// each visits every caller's local counter.
 func (cs *callers) each(visit func(*localCounter)) {
 	for i := range cs.shards {
 		s := &cs.shards[i]

@@ -8,7 +8,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// collector makes frames of the pending state.
+// collector builds batches from the pending state.
 type collector struct {
 	*pending
 	leases  quota.Params // Config.Leases
@@ -16,23 +16,21 @@ type collector struct {
 	cluster *clusterClock
 	metrics *metrics
 
-	// The fields below are protected by pending.mu. incarnation and seq number the frames.
+	// The remaining fields are protected by pending.mu. incarnation and seq number the batches.
 	incarnation, seq uint64
-	// lastFlush is when charges last got a frame of their own, in mono ns. 0 sends them at
-	// once.
+	// lastFlush is when a batch was last sent just for charges, in monotonic ns. Zero lets the next one go
+	// immediately.
 	lastFlush int64
-	// lastRenewalTick is the number of the renewal tick at which a frame was last sent for
-	// deferred reports alone.
+	// lastRenewalTick is the last renewal tick at which a batch was sent just for deferred reports.
 	lastRenewalTick int64
 }
 
-// collect makes a frame of what waits, as much as fits. It returns false if there is
-// nothing to send.
+// collect fills a batch with as much pending work as fits. It returns false if there is nothing to send.
 func (c *collector) collect(fl *inFlight) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	fl.reset()
-	fl.sent = c.clock.steady() // before the reported units are counted, and before the frame is sent
+	fl.sent = c.clock.steady() // must precede both counting the reported units and sending
 	size := c.collectRequests(fl)
 	size = c.collectSignatures(fl, size)
 	size = c.collectReports(fl, size)
@@ -50,7 +48,7 @@ func (c *collector) collect(fl *inFlight) bool {
 	return true
 }
 
-// collectRequests moves waiting calls into Takes. Calls that want the same share a Take.
+// collectRequests moves waiting requests into Takes. Identical requests share a Take.
 func (c *collector) collectRequests(fl *inFlight) (size int) {
 	if len(c.parked.requests) > 0 && fl.sent.mono >= c.parked.until {
 		c.unpark()
@@ -94,8 +92,8 @@ func (c *collector) collectRequests(fl *inFlight) (size int) {
 	return size
 }
 
-// askFor asks for leases of the counters that calls need from the log, so that the next
-// calls find a lease.
+// askFor requests leases on the counters that requests had to fetch from the log, so that later ones can be
+// decided locally.
 func (c *collector) askFor(fl *inFlight) {
 	if c.closing {
 		return
@@ -116,8 +114,8 @@ func (c *collector) askFor(fl *inFlight) {
 			a.asked = fl.sent.mono
 			if a.id.Caller != (quota.Digest{}) {
 				seldom := t.N == 1 && since >= c.callerPause(&first.class.rules[n].Limit, a.localCounter, fl.sent)
-				// A forgotten counter gets no lease. Its caller may already have a new
-				// local counter, and both would spend the same units.
+				// An untracked counter gets no lease, because the caller may already have a new local counter
+				// and both would spend the same units.
 				if seldom || c.callers.find(a.id) != a.localCounter {
 					continue
 				}
@@ -127,9 +125,8 @@ func (c *collector) askFor(fl *inFlight) {
 	}
 }
 
-// callerPause returns the longest pause between two calls for which a caller gets a lease,
-// in ns. It is the time that the lease would last. Each call of a less frequent caller
-// costs an item of a log entry.
+// callerPause returns the longest gap between two requests, in ns, at which a caller still gets a lease. It
+// equals the expected lease duration. Less frequent callers cost one item in a log entry per request.
 func (c *collector) callerPause(limit *quota.Limit, lc *localCounter, at instant) int64 {
 	ms := int64(c.leases.LongLeaseMillis)
 	if m := lc.lastDecision.Load(); m != nil && at.mono < m.ends {
@@ -139,7 +136,7 @@ func (c *collector) callerPause(limit *quota.Limit, lc *localCounter, at instant
 	return ms * int64(time.Millisecond)
 }
 
-// collectSignatures adds the uses of signatures.
+// collectSignatures adds pending signature checks to the batch.
 func (c *collector) collectSignatures(fl *inFlight, size int) int {
 	n := min(len(c.signatures), quota.MaxBatchItems, max(batchBudget*3/4-size, 0)/signatureBytes)
 	for _, one := range c.signatures[:n] {
@@ -153,24 +150,24 @@ func (c *collector) collectSignatures(fl *inFlight, size int) int {
 	return size
 }
 
-// renewalTick is the interval of frames that carry only deferred reports, in ns. A frame
-// costs the cluster a write to all disks; one more report in it costs next to nothing. If
-// each of thousands of leases were renewed at its own time, every node would send all the
-// time. Longer leases wait for every second, fourth or eighth renewal tick.
+// renewalTick is the interval between batches that carry only deferred reports, in ns. A batch costs a disk
+// write on every node, while an extra report in it is nearly free, and renewing thousands of leases
+// individually would keep every node sending constantly. Longer leases wait for every second, fourth or eighth
+// tick.
 const (
 	renewalTick     = int64(10 * tick)
 	longRenewalTick = 8 * renewalTick
 )
 
-// usualRoundTrip is the time within which most frames are answered, in ns.
+// usualRoundTrip is the time within which most batches complete, in ns.
 const usualRoundTrip = int64(5 * tick)
 
 // canWait reports whether the lease is long enough to wait for a renewal tick.
 func (l *lease) canWait() bool { return l.length >= 4*renewalTick }
 
-// renewalInterval returns the interval of the renewal ticks for which the lease waits, in
-// ns. It is at most a fifth of the lease, or renewalTick. So a lease with half of its time
-// left still has a quarter at the next of these ticks.
+// renewalInterval returns the interval between the renewal ticks that the lease uses, in ns. It is renewalTick
+// or a multiple of up to a fifth of the lease, so a half-expired lease still has a quarter of its time left at
+// the next tick.
 func (l *lease) renewalInterval() int64 {
 	every := renewalTick
 	for every < longRenewalTick && 2*every <= l.length/5 {
@@ -179,8 +176,8 @@ func (l *lease) renewalInterval() int64 {
 	return every
 }
 
-// reportLater adds a report on the counter to the next frame that is sent for another
-// reason. If there is none, a frame is sent after wait ns. The caller holds the lock.
+// reportLater adds a report on the counter to the next batch, and forces a batch after wait ns if none is sent
+// anyway. The caller holds the lock.
 func (p *pending) reportLater(lc *localCounter, at instant, wait int64) {
 	if lc.marked {
 		return
@@ -194,8 +191,8 @@ func (p *pending) reportLater(lc *localCounter, at instant, wait int64) {
 	}
 }
 
-// renewalTime returns the time whose multiples are the renewal ticks, in ns. It is cluster
-// time if that is known, so that the frames of all nodes reach the leader together.
+// renewalTime returns the time to which renewal ticks are aligned, in ns. It uses cluster time when possible,
+// so that all nodes' batches reach the leader together.
 func (c *collector) renewalTime(at instant) int64 {
 	if now, known := c.cluster.atMost(at); known {
 		return now * int64(time.Millisecond)
@@ -207,14 +204,13 @@ func (c *collector) renewalTime(at instant) int64 {
 func (c *collector) untilRenewalTick(at instant, every int64) int64 {
 	now := c.renewalTime(at)
 	next := (now/every + 1) * every
-	if next/renewalTick == c.lastRenewalTick { // this tick has been used, and a new stamp has moved the time back
+	if next/renewalTick == c.lastRenewalTick { // this tick is used up, but a new timestamp moved the time back
 		next += every
 	}
 	return next - now
 }
 
-// untilDue returns the time until parked calls or deferred reports are due; an hour if
-// there are none.
+// untilDue returns the time until parked requests or deferred reports are due, or an hour if there are none.
 func (c *collector) untilDue(at instant) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -228,8 +224,8 @@ func (c *collector) untilDue(at instant) time.Duration {
 	return time.Duration(max(due, 0))
 }
 
-// markDeferred marks the deferred counters if a frame is sent anyway, or if their renewal
-// tick has come.
+// markDeferred adds the deferred counters to the batch if one is being sent anyway or their renewal tick has
+// come.
 func (c *collector) markDeferred(fl *inFlight) {
 	if len(c.deferred) == 0 {
 		return
@@ -250,8 +246,7 @@ func (c *collector) markDeferred(fl *inFlight) {
 	c.deferred = c.deferred[:0]
 }
 
-// collectReports reports on the marked counters: what was spent, what is returned, and what
-// is wanted.
+// collectReports adds a report for each marked counter.
 func (c *collector) collectReports(fl *inFlight, size int) int {
 	c.markDeferred(fl)
 	done := 0
@@ -278,7 +273,7 @@ func (c *collector) collectReports(fl *inFlight, size int) int {
 	return size
 }
 
-// report returns the report on one counter. ok is false if there is nothing to report.
+// report builds a counter's report. It returns false if there is nothing to report.
 func (c *collector) report(lc *localCounter, at instant) (rep quota.Report, ok bool) {
 	le := lc.lease.Load()
 	rep.Counter = lc.id
@@ -305,8 +300,8 @@ func (c *collector) report(lc *localCounter, at instant) (rep quota.Report, ok b
 			}
 		}
 	case lc.returnLease || lc.phase != quota.Leasing && lc.phaseWindow.window == le.window:
-		// Close the lease first and report afterwards, so that no returned unit can be
-		// spent. The promised units stay leased.
+		// Close the lease before reporting, so that a returned unit cannot also be spent. Promised units stay
+		// leased.
 		if le.closed = le.promised > 0 && at.mono < le.windowEnds.Load(); !le.closed {
 			lc.lease.Store(nil)
 		}
@@ -314,7 +309,7 @@ func (c *collector) report(lc *localCounter, at instant) (rep quota.Report, ok b
 		rep.Window, rep.Back, rep.Spent = le.window, left, le.out-left-le.promised
 		rep.Reserved, le.reserved = le.reserved, 0
 		c.metrics.givenBack.Add(float64(rep.Back))
-		if at.mono >= le.windowEnds.Load() && c.mayLease(lc, at) && !c.closing { // units of the next window
+		if at.mono >= le.windowEnds.Load() && c.mayLease(lc, at) && !c.closing { // ask for units from the next window
 			rep.Want = lc.want
 		}
 	default:
@@ -327,25 +322,24 @@ func (c *collector) report(lc *localCounter, at instant) (rep quota.Report, ok b
 	le.out -= rep.Spent + rep.Back
 	le.reported = at.mono
 	rep.Next = lc.wantNext && rep.Renew && lc.next == nil
-	if rep.Next || lc.next != nil { // the log would take the units of the next window for forgotten
+	if rep.Next || lc.next != nil { // otherwise the log would write off the next window's lease as forgotten
 		rep.Want = 0
 	}
 	rep.Common, lc.wantNext = lc.common && rep.Want > 0, false
 	return rep, true
 }
 
-// mayLease reports whether the counter may be leasing. It returns false while a window
-// certainly runs that is known to be past leasing.
+// mayLease reports whether the counter could be in the leasing phase. It is false only if a window is certainly
+// still open and is known to be past that phase.
 func (c *collector) mayLease(lc *localCounter, at instant) bool {
 	now, known := c.cluster.atMost(at)
 	return lc.phase == quota.Leasing || !known || now >= lc.phaseWindow.ends
 }
 
-// collectReturns adds the units that are returned for callers that gave up, and the settled
-// units.
+// collectReturns adds settlements and returned units to the batch.
 func (c *collector) collectReturns(fl *inFlight, size int) int {
 	n := min(len(c.settles), maxOthers, max(batchBudget-size, 0)/itemBytes)
-	if c.version < quota.Third { // First has no Settles: unused units are returned, and the others stay used
+	if c.version < quota.Third { // First has no Settles, so return the unused units instead
 		for _, s := range c.settles[:n] {
 			if s.Back > 0 {
 				c.returns = append(c.returns, quota.Return{Counter: s.Counter, Window: s.Window, N: s.Back})
@@ -358,7 +352,7 @@ func (c *collector) collectReturns(fl *inFlight, size int) int {
 	c.settles = append(c.settles[:0], c.settles[n:]...)
 	n = min(len(c.returns), maxOthers, max(batchBudget-size, 0)/itemBytes)
 	fl.batch.Returns = append(fl.batch.Returns, c.returns[:n]...)
-	if c.version < quota.Third { // First allows fewer units in a Return; the rest stays used
+	if c.version < quota.Third { // First caps a Return lower, and the excess stays used
 		for i := range fl.batch.Returns {
 			fl.batch.Returns[i].N = min(fl.batch.Returns[i].N, quota.MaxRequests)
 		}
@@ -368,7 +362,7 @@ func (c *collector) collectReturns(fl *inFlight, size int) int {
 	return size + n*itemBytes
 }
 
-// collectCharges adds the charges of calls that are already decided.
+// collectCharges adds the charges for requests that are already decided.
 func (c *collector) collectCharges(fl *inFlight, size int) int {
 	done := 0
 	for _, lc := range c.owing {
@@ -399,11 +393,10 @@ func (c *collector) collectCharges(fl *inFlight, size int) int {
 	return size
 }
 
-// flushNow sends the charges with the next frame, or in a frame of their own, without
-// waiting for a tick.
+// flushNow lets charges be sent without waiting for a tick.
 func (c *collector) flushNow() { c.lastFlush = 0 }
 
-// flush reports whether charges may have a frame of their own now.
+// flush reports whether a batch may be sent now just for charges.
 func (c *collector) flush() bool {
 	now := c.clock().mono
 	if c.lastFlush > 0 && now-c.lastFlush < int64(tick) {
@@ -413,16 +406,15 @@ func (c *collector) flush() bool {
 	return true
 }
 
-// inFlight is the frame in flight, with the calls and counters that wait for its result.
-// The next frame reuses it.
+// inFlight is the batch in flight, along with the requests and counters that await its result. It is reused for
+// the next batch.
 type inFlight struct {
 	batch quota.Batch
 	buf   []byte
-	// sent is the reading of the clocks from before the frame was first sent. Granted
-	// leases start at this time.
+	// sent is read just before the batch is first sent. Granted leases start at this time.
 	sent instant
-	// groups has the calls of each of frame.Takes. reported has the counter of each of
-	// frame.Reports.
+	// groups holds the requests behind each of batch.Takes, and reported holds the counter behind each of
+	// batch.Reports.
 	groups     [][]*request
 	index      map[groupKey]int
 	reported   []*localCounter
@@ -430,18 +422,17 @@ type inFlight struct {
 	scratch    []byte
 }
 
-// groupKey is what the calls of one Take have in common.
+// groupKey is what the requests in one Take have in common.
 type groupKey struct {
 	class   *class
 	missing uint64
 	units   uint32
 	reserve bool
-	// callers has the callers' digests and the maxima that their plans give. It is empty if
-	// all calls of the class use the same counters.
+	// callers encodes the callers' digests and plan limits. It is empty if the class has no per-caller rules.
 	callers string
 }
 
-// key returns the key of the Take to which a call belongs.
+// key returns the key of the Take that a request belongs in.
 func (fl *inFlight) key(c *request) groupKey {
 	key := groupKey{class: c.class, missing: c.missing, units: c.units, reserve: c.reserve}
 	if c.class.fixed == nil {
@@ -454,14 +445,14 @@ func (fl *inFlight) key(c *request) groupKey {
 	return key
 }
 
-// Bounds of the lists of one frame. They keep every frame below quota.MaxBatchBytes.
+// These limits keep every batch below quota.MaxBatchBytes.
 const (
 	maxTakes   = 1024
 	maxReports = 512
 	maxOthers  = 512
-	// The sizes below are upper bounds of the encodings, in bytes.
+	// The remaining constants are upper bounds on encoded sizes, in bytes.
 	takeBytes      = 16
-	targetBytes    = 10 // a counter of all calls
+	targetBytes    = 10 // a limit-wide counter
 	callerBytes    = targetBytes + 16 + 6
 	itemBytes      = 64
 	signatureBytes = 96
@@ -486,7 +477,7 @@ func (fl *inFlight) reset() {
 	fl.reported = fl.reported[:0]
 }
 
-// addTake adds a Take for calls like c and returns its index.
+// addTake adds a Take for requests like c and returns its index.
 func (fl *inFlight) addTake(key groupKey, c *request) int {
 	i := len(fl.batch.Takes)
 	fl.index[key] = i

@@ -7,33 +7,33 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// The log takes reported units as served. But refused calls use up units, too, and some calls have paid
-// from a lease and still wait for the decision of another counter. The node corrects this. Only counters
-// whose windows are recorded need it.
+// The log treats reported units as served. However, rejected requests consume units too, and a request may have
+// paid from one lease while it still waits for another counter. For limits that produce usage records, the node
+// sends corrections for both.
 
-// correctionInterval is how long corrections wait for a frame that is sent for another reason, in ns.
+// correctionInterval is how long corrections wait to ride along with another batch, in ns.
 const correctionInterval = int64(time.Second)
 
-// corrections has what the next frame corrects. It is protected by pending.mu.
+// corrections holds the corrections for the next batch. It is protected by pending.mu.
 type corrections struct {
 	list []quota.Correction
-	at   map[counterWindowID]int // index in list
-	// due is when a frame is sent for them alone, in mono ns; 0 if that is not planned yet.
+	at   map[counterWindowID]int // index into list
+	// due is when to send a batch just for them, in monotonic ns, or 0 if that is not scheduled.
 	due int64
-	// voided has the leased counters of the requests that Void has corrected.
+	// voided lists the leased counters of the requests that Void has corrected.
 	voided []*localCounter
 }
 
-// counterWindowID names a window of a counter. Serial 0 is the running window.
+// counterWindowID identifies one window of a counter. ID 0 means the current window.
 type counterWindowID struct {
 	id       quota.ID
 	windowID int64
 }
 
-// mostCorrected bounds the units of one correction, so that the encoding can hold them.
+// mostCorrected is the largest correction that the encoding can safely hold.
 const mostCorrected = quota.MaxRequests * quota.MaxUnits / 4
 
-// add corrects the tally of a window.
+// add queues a correction to a window's tally.
 func (cs *corrections) add(id quota.ID, window, served, waits int64) {
 	key := counterWindowID{id, window}
 	if i, ok := cs.at[key]; ok {
@@ -48,30 +48,30 @@ func (cs *corrections) add(id quota.ID, window, served, waits int64) {
 	cs.list = append(cs.list, quota.Correction{Counter: id, Window: window, Served: served, Waits: waits})
 }
 
-// sendBy makes sure that the corrections are sent at that time at the latest, in mono ns.
+// sendBy ensures that the corrections are sent no later than at, in monotonic ns.
 func (cs *corrections) sendBy(at int64) {
 	if cs.due == 0 || at < cs.due {
 		cs.due = at
 	}
 }
 
-// unserve notes that a refused call has used units of a lease. The caller holds the lock.
+// unserve records that a rejected request has consumed units from a lease. The caller holds the lock.
 func (p *pending) unserve(le *lease, units uint64) {
 	if le.recorded && units > 0 {
 		p.corrected.add(le.counter, le.window, -int64(units), 0)
 	}
 }
 
-// waits notes that a call has paid from leases and waits for its decision. The caller holds the lock.
+// waits records that a request has paid from leases but is still undecided. The caller holds the lock.
 func (p *pending) waits(c *request) {
 	for _, le := range c.paid {
-		if le.recorded && !c.reserve { // reserved units are settled anyway
+		if le.recorded && !c.reserve { // reserved units are settled later anyway
 			le.waits += int64(c.units)
 		}
 	}
 }
 
-// decides notes that a call waits no more. The caller holds the lock.
+// decides undoes waits once the request is decided. The caller holds the lock.
 func (p *pending) decides(c *request) {
 	for _, le := range c.paid {
 		if le.recorded && !c.reserve {
@@ -82,8 +82,7 @@ func (p *pending) decides(c *request) {
 	}
 }
 
-// tellWaits tells the log how many units of a lease belong to calls that wait. The caller holds the
-// lock.
+// tellWaits tells the log how many of a lease's units belong to undecided requests. The caller holds the lock.
 func (p *pending) tellWaits(le *lease) {
 	if le == nil || le.waits == le.toldWaits {
 		return
@@ -93,8 +92,8 @@ func (p *pending) tellWaits(le *lease) {
 	le.toldWaits = le.waits
 }
 
-// payOwed pays what refused calls owe from the lease of a recorded counter, if it has enough units. The
-// caller holds the lock, so that no report has these units without their correction.
+// payOwed pays what rejected requests owe from a recorded counter's lease, if it has enough units. The caller
+// holds the lock, so that the units cannot be reported without their correction.
 func (c *collector) payOwed(lc *localCounter, at instant) bool {
 	le := lc.lease.Load()
 	if le == nil || !le.recorded || at.mono >= le.windowEnds.Load() {
@@ -109,8 +108,8 @@ func (c *collector) payOwed(lc *localCounter, at instant) bool {
 	return true
 }
 
-// collectCorrections adds corrections to a frame with other content. After a pause, they get a frame of
-// their own.
+// collectCorrections adds corrections to a batch that is being sent anyway, or to an empty one once they are
+// due.
 func (c *collector) collectCorrections(fl *inFlight, size int, others bool) {
 	cs := &c.corrected
 	if len(cs.list) == 0 {
@@ -145,12 +144,12 @@ func (c *collector) collectCorrections(fl *inFlight, size int, others bool) {
 	clear(cs.at)
 }
 
-// voidDelay is how long the correction for a rejected request waits for a frame that is sent for another
-// reason, in ns. A longer delay would save log entries, but a crash loses the corrections that still wait.
+// voidDelay is how long a rejected request's correction waits to ride along with another batch, in ns. A longer
+// delay would save log entries, but a crash loses whatever is still waiting.
 const voidDelay = int64(200 * time.Millisecond)
 
-// fillReceipt adds the recorded windows that counted an admitted request to its receipt, which may be nil.
-// paid has the leases that paid, and taken is what the log took from the counters in missing.
+// fillReceipt adds the recorded windows that counted an admitted request to its receipt, which may be nil. paid
+// lists the leases that paid, and taken is what the log took from the counters in missing.
 func (l *Ledger) fillReceipt(r *quota.Receipt, cl *class, targets []target, paid []*lease, missing uint64, taken []quota.Taken) {
 	if r == nil || cl.recorded == 0 {
 		return
@@ -202,7 +201,7 @@ func (l *Ledger) Void(items []quota.ReceiptItem, units uint64) {
 		case item.Window == 0 && lc != nil && lc.owed.Load() > 0: // the charge that opens the window must come first
 			lc.owedUnserved.Add(int64(units))
 			continue
-		case item.Window == 0: // it applies to the running window, so it should not wait longer than a charge
+		case item.Window == 0: // it applies to the current window, so it must not lag behind a charge
 			delay = int64(tick)
 		}
 		l.corrected.add(item.Counter, item.Window, -int64(units), 0)
@@ -214,7 +213,7 @@ func (l *Ledger) Void(items []quota.ReceiptItem, units uint64) {
 	}
 }
 
-// reportVoided adds a report for each lease that may have paid for a rejected request and is not in the frame
+// reportVoided adds a report for each lease that may have paid for a rejected request and is not in the batch
 // yet. Otherwise the log could subtract units that it never added, and a crash of this node would leave the
 // record too low, or even negative. The caller holds the lock.
 func (c *collector) reportVoided(fl *inFlight, size int) int {

@@ -8,8 +8,8 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// cores gives a goroutine a number that other running goroutines are unlikely to have.
-// sync.Pool keeps a value for the core on which it was put back.
+// cores hands out numbers that concurrently running goroutines are unlikely to share, because sync.Pool caches
+// values per CPU core.
 var (
 	coreNumbers atomic.Int64
 	cores       = sync.Pool{New: func() any {
@@ -18,15 +18,15 @@ var (
 	}}
 )
 
-// begin decides a call from what the node has. If the node cannot decide the call, begin
-// returns it, ready for the log. core chooses the stripe of the leases.
+// begin tries to decide a request locally. If it cannot, it returns a request that is ready for the log. core
+// selects the lease stripe.
 func (l *Ledger) begin(cl *class, c *quota.Request, core int) (quota.Verdict, *request) {
 	if len(cl.rules) == 0 {
 		return quota.Verdict{Admitted: true}, nil
 	}
 	targets, units := cl.fixed, c.Cost()
 	if targets == nil {
-		var few [8]target // declared here, so that only these calls pay for zeroing it
+		var few [8]target // declared here so that other requests do not pay to zero it
 		targets = l.targets(cl.rules, nil, c, few[:0])
 	}
 	if v, ok := l.reject(cl.rules, targets, units, core); ok {
@@ -55,10 +55,10 @@ func (l *Ledger) begin(cl *class, c *quota.Request, core int) (quota.Verdict, *r
 	return quota.Verdict{}, w
 }
 
-// spend takes units of every counter that the node has leased. It returns the leases that
-// have paid, and a bit for every counter without enough units.
+// spend takes units from every counter that the node has leased. It returns the leases that paid, and a bit for
+// each counter that could not.
 func (l *Ledger) spend(targets []target, units uint32, reserve bool, core int, paid []*lease) ([]*lease, uint64) {
-	if reserve { // a report must contain reserved units together with spent ones
+	if reserve { // a report must see spent and reserved units change together
 		l.mu.Lock()
 		defer l.mu.Unlock()
 	}
@@ -86,11 +86,11 @@ func (l *Ledger) spend(targets []target, units uint32, reserve bool, core int, p
 	if len(paid) == 0 {
 		return paid, missing
 	}
-	if allAlive(paid, l.clock()) { // after the units were taken, never before
+	if allAlive(paid, l.clock()) { // the clock must be read after taking the units
 		return paid, missing
 	}
-	// An interruption between the readings of the two clocks looks like a drift. A second
-	// reading shows whether the machine was really suspended.
+	// Being preempted between the two clock readings looks like drift, so read them again to see whether the
+	// machine was really suspended.
 	at := l.clock()
 	alive, n := paid[:0], 0
 	for i := range targets {
@@ -123,10 +123,9 @@ func allAlive(paid []*lease, at instant) bool {
 	return true
 }
 
-// runsLow asks for more units when few are left in a lease. The caller holds the ledger's
-// lock.
+// runsLow asks for more units for a lease that is nearly empty. The caller holds the ledger's lock.
 func (l *Ledger) runsLow(lc *localCounter, le *lease) {
-	if lc.asking { // a report is in flight; if its grant is too small, a later call asks again
+	if lc.asking { // a report is in flight, and a later request asks again if its grant is too small
 		return
 	}
 	if le.canWait() {
@@ -142,9 +141,9 @@ func (l *Ledger) runsLow(lc *localCounter, le *lease) {
 	l.due()
 }
 
-// reject refuses a call by this node's replica alone, if a counter is used up and its
-// window certainly still runs. If no caller's counter refuses the call, the other counters
-// of all calls are charged without waiting.
+// reject rejects a request without the log if the replica shows that a counter is exhausted and its window is
+// certainly still open. Unless a per-caller counter rejects it, the other limit-wide counters are charged
+// asynchronously.
 func (l *Ledger) reject(rules []*rule, targets []target, units uint32, core int) (quota.Verdict, bool) {
 	retry, byCaller, level := int64(0), false, quota.NoLevel
 	at := instant{}
@@ -168,13 +167,13 @@ func (l *Ledger) reject(rules []*rule, targets []target, units uint32, core int)
 			continue
 		}
 		if le := a.lease.Load(); le == nil || le.recorded || !le.take(core, int64(units)) {
-			l.owe(a, uint64(units)) // a recorded lease pays later, under the lock: see payOwed
+			l.owe(a, uint64(units)) // a recorded lease pays later, under the lock; see payOwed
 		}
 	}
 	return quota.Verdict{RetryAfter: time.Duration(retry) * time.Millisecond, ByCaller: byCaller, Level: level}, true
 }
 
-// mayReject reports whether the counter may be known to refuse calls of this cost.
+// mayReject is a quick check of whether a rejection of this cost is cached.
 func (lc *localCounter) mayReject(units uint32) bool {
 	if lc.exhausted.Load() != nil {
 		return true
@@ -187,8 +186,8 @@ func (lc *localCounter) rejectsCost(units uint32) bool {
 	return d != nil && units >= d.units
 }
 
-// rejectedFor returns how long the counter certainly refuses a call of this cost, in ms; 0
-// if it may admit the call. limit is the maximum that the caller's plan gives.
+// rejectedFor returns how long the counter is certain to reject this cost, in ms, or 0 if it might admit it.
+// limitValue is the limit under the caller's plan.
 func (lc *localCounter) rejectedFor(l *Ledger, at instant, limitValue uint64, units uint32) int64 {
 	if left := lc.usedUpFor(l, at, limitValue); left > 0 {
 		return left
@@ -204,8 +203,8 @@ func (lc *localCounter) rejectedFor(l *Ledger, at instant, limitValue uint64, un
 	return left
 }
 
-// leftOf returns how long a window certainly still runs, in ms, and whether it may be over.
-// ends is the cluster time of its end. Without a recent stamp, leftOf returns 0 and false.
+// leftOf returns how long a window that ends at cluster time ends is certain to stay open, in ms, and whether
+// it may be over. Without a recent timestamp, it returns 0 and false.
 func (l *Ledger) leftOf(at instant, ends int64) (left int64, over bool) {
 	now, known := l.cluster.atMost(at)
 	if !known {
@@ -214,8 +213,8 @@ func (l *Ledger) leftOf(at instant, ends int64) (left int64, over bool) {
 	return max(ends-now, 0), now >= ends
 }
 
-// usedUpFor returns how long the counter is certainly used up, in ms; 0 if it may not be.
-// limit is the maximum that the caller's plan gives.
+// usedUpFor returns how long the counter is certain to stay exhausted, in ms, or 0. limitValue is the limit
+// under the caller's plan.
 func (lc *localCounter) usedUpFor(l *Ledger, at instant, limitValue uint64) int64 {
 	ex := lc.exhausted.Load()
 	if ex == nil || limitValue > ex.max {
@@ -228,7 +227,7 @@ func (lc *localCounter) usedUpFor(l *Ledger, at instant, limitValue uint64) int6
 	return left
 }
 
-// Standings appends how a call stands with each condition of its stage. It does not wait.
+// Standings appends the caller's remaining quota under each limit of the request's stage. It does not block.
 func (l *Ledger) Standings(c *quota.Request, into []quota.Standing) []quota.Standing {
 	cl := l.class(c)
 	if cl == nil {
@@ -237,16 +236,16 @@ func (l *Ledger) Standings(c *quota.Request, into []quota.Standing) []quota.Stan
 	var few [8]target
 	at := l.clock()
 	for i, a := range l.targets(cl.rules, cl.fixed, c, few[:0]) {
-		if !cl.rules[i].Meter { // it has no maximum to tell
+		if !cl.rules[i].Meter { // a meter has no limit to report
 			into = append(into, l.standing(cl.rules[i], a, at))
 		}
 	}
 	return into
 }
 
-// renewalMillis is the time in which a lease that runs low gets more units. Standings names
-// at most this time until more units may be left. Otherwise, a client would stretch the few
-// units of a lease over the rest of the window, although the quota has more.
+// renewalMillis is the time within which a low lease is refilled. Standings reports at most this reset time for
+// a lease, because a client would otherwise spread the lease's few units over the rest of the window even
+// though the quota has more.
 const renewalMillis = 1000
 
 func (l *Ledger) standing(r *rule, a target, at instant) quota.Standing {
@@ -269,10 +268,10 @@ func (l *Ledger) standing(r *rule, a target, at instant) quota.Standing {
 	return s
 }
 
-// decision is how a counter stood at the newest decision of the log.
+// decision is a counter's state as of the log's latest decision.
 type decision struct {
-	ends      int64 // mono, ns
+	ends      int64 // monotonic ns
 	max, left uint64
-	// usedUp: a call was refused for good, and no unit is left.
+	// usedUp is set if a request was rejected permanently and no units are left.
 	usedUp bool
 }

@@ -7,10 +7,10 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// GiveBack returns units that calls like c have used in the window with that serial. The log
-// takes back at most what it knows as used, and nothing if the window is exhausted. So
-// GiveBack first reports what this node has spent; other nodes may still have units to report.
-// It returns when the log has applied the return, or fails with ErrUndecided when ctx ends.
+// GiveBack returns units that requests like c have used in the given window. The log takes back no more than it
+// knows to be used, and nothing from an exhausted window, so GiveBack first reports what this node has spent.
+// Other nodes may still have unreported units. It returns once the log has applied the change, or fails with
+// ErrUndecided when ctx ends.
 func (l *Ledger) GiveBack(ctx context.Context, c *quota.Request, window int64, units uint64) error {
 	cl := l.class(c)
 	if cl == nil {
@@ -27,14 +27,14 @@ func (l *Ledger) GiveBack(ctx context.Context, c *quota.Request, window int64, u
 			return ErrUndecided
 		}
 	}
-	if !l.await(ctx, l.collector.seq) { // the frame with the last of them
+	if !l.await(ctx, l.collector.seq) { // the batch that carries the last of them
 		return ErrUndecided
 	}
 	return nil
 }
 
-// reportLocked reports in the next frame what was spent from the leases of some counters. It
-// returns false if nothing was. The caller holds the lock.
+// reportLocked schedules reports for the counters whose leases have unreported spending, and reports whether
+// there were any. The caller holds the lock.
 func (l *Ledger) reportLocked(targets []target) (spent bool) {
 	for _, a := range targets {
 		if le := a.lease.Load(); le != nil && le.left() != le.out {
@@ -48,8 +48,8 @@ func (l *Ledger) reportLocked(targets []target) (spent bool) {
 	return spent
 }
 
-// returnLocked returns units of some counters in one of the next frames. They are sent when
-// returned has reached last. The caller holds the lock.
+// returnLocked queues units for return. They have been sent once l.returned reaches last. The caller holds the
+// lock.
 func (l *Ledger) returnLocked(targets []target, window int64, units uint64) (last uint64) {
 	for _, a := range targets {
 		l.returns = append(l.returns, quota.Return{Counter: a.id, Window: window, N: min(units, quota.MaxUnits*quota.MaxRequests)})
@@ -58,8 +58,8 @@ func (l *Ledger) returnLocked(targets []target, window int64, units uint64) (las
 	return l.returned + uint64(len(l.returns))
 }
 
-// await waits until the frame with that number is answered. It returns false if ctx ends
-// before. The caller holds the lock, which await releases while it waits.
+// await waits for the result of batch seq, and returns false if ctx ends first. The caller holds the lock,
+// which await releases while it waits.
 func (l *Ledger) await(ctx context.Context, seq uint64) bool {
 	for l.responded < seq {
 		if ctx.Err() != nil {
@@ -116,8 +116,8 @@ func (l *Ledger) recallLocked(keys []string) {
 	l.due()
 }
 
-// returnsLeases reports whether the log may still count recalled units as leased to this node, and a frame
-// that changes this is in flight or due. The caller holds the lock.
+// returnsLeases reports whether the log may still count recalled units as leased to this node, and a batch that
+// changes this is in flight or due. The caller holds the lock.
 func (l *Ledger) returnsLeases() bool {
 	now := l.clock().mono
 	for _, lc := range l.marked {
@@ -131,12 +131,12 @@ func (l *Ledger) returnsLeases() bool {
 // recall is the state of the latest Recall. It is protected by pending.mu.
 type recall struct {
 	rules map[uint64]bool
-	// until is the end of the pause, in mono ns.
+	// until is the end of the pause, in monotonic ns.
 	until int64
-	// batch is the latest frame that returns recalled leases, or that was built before the recall and may
+	// batch is the latest batch that returns recalled leases, or that was built before the recall and may
 	// therefore still be granted some.
 	batch uint64
 }
 
-// has reports whether the node must not hold a lease for the counter at that time, in mono ns.
+// has reports whether the counter must not be leased at time now, in monotonic ns.
 func (r *recall) has(id quota.ID, now int64) bool { return now < r.until && r.rules[id.Rule] }

@@ -10,72 +10,67 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// localCounter is what this node holds and knows of one counter. Calls use the first fields
-// without a lock. The fields from phase on are protected by the ledger's lock.
+// localCounter is this node's view of one counter. Requests use the atomic fields without locking, and the
+// fields from phase on are protected by the ledger's lock.
 type localCounter struct {
 	id quota.ID
-	// lease has the units that the node may spend; nil if there is none.
+	// lease holds the units that the node may spend, if any.
 	lease atomic.Pointer[lease]
-	// exhausted is the window that is used up, as this node's replica knows; nil if there
-	// is none.
+	// exhausted is the window that this node's replica knows to be exhausted, if any.
 	exhausted atomic.Pointer[span]
-	// rejectedCost is the smallest cost that the log has refused for good, for calls that
-	// needed only this counter. The node refuses calls of at least this cost without
-	// asking. For a cost of 1, exhausted does the same.
+	// rejectedCost is the lowest cost that the log has rejected permanently for requests that needed only this
+	// counter. The node rejects that cost and higher ones locally. A cost of 1 is covered by exhausted.
 	rejectedCost atomic.Pointer[costRejection]
-	// seen is the tick of the caller's last call. The fields above are read by every call.
+	// seen is the tick of the caller's last request. The fields up to here are read by every request.
 	seen atomic.Int64
-	// owed is the number of units for which the counter is still to be charged. The calls
-	// were refused by other counters, or this is a shadow condition. owedLimit is the
-	// highest maximum that the callers' plans gave.
+	// owed counts the units that still have to be charged, either for requests that other counters rejected or
+	// for a shadow limit. owedLimit is the highest plan limit among those requests.
 	owed      atomic.Int64
 	owedLimit atomic.Uint64
-	// owedUnserved is the part of owed of a shadow condition whose calls were refused.
+	// owedUnserved is the part of a shadow limit's owed units that belongs to rejected requests.
 	owedUnserved atomic.Int64
-	// lastDecision is how the counter stood at the newest decision of the log.
 	lastDecision atomic.Pointer[decision]
 	// regionWait is set once requests have waited for other regions.
 	regionWait atomic.Pointer[regionWait]
 
-	// phase is the newest known phase. phaseWindow is the window of that phase.
+	// phase is the latest known phase, and phaseWindow is the window that it belongs to.
 	phase       quota.Phase
 	phaseWindow span
-	// visit is the time of the next check, in mono ns; 0 if none is planned.
+	// visit is the time of the next check in monotonic ns, or 0 if none is scheduled.
 	visit int64
-	// marked: the next frame reports on the counter. deferred: a report can wait for a
-	// renewal tick. asking: the frame in flight has a report.
+	// marked is set if the next batch reports on the counter, deferred if a report is waiting for a renewal
+	// tick, and asking if one is in flight.
 	marked, deferred, asking bool
 	// voided is set while the counter is in corrections.voided.
 	voided bool
-	// asked is when a frame last asked the log to decide calls of this counter, in mono ns.
+	// asked is when this counter's requests were last sent to the log, in monotonic ns.
 	asked int64
-	// want is the least number of units that the next report asks for.
+	// want is the minimum number of units that the next report asks for.
 	want uint32
-	// returnLease: the next report returns the lease.
+	// returnLease makes the next report return the lease.
 	returnLease bool
-	// common: this node leases the counter for all nodes. inLogUntil is until when the log decides
-	// its calls, in mono ns.
+	// common is set if this node leases the counter on behalf of all nodes. Until inLogUntil, in monotonic ns,
+	// the log decides its requests instead.
 	common     bool
 	inLogUntil int64
-	// next is the lease of the window after the running one; nil if there is none. wantNext: the next
-	// report asks for it.
+	// next is the lease on the following window, if any. wantNext makes the next report ask for it.
 	next     *lease
 	wantNext bool
 }
 
-// span is a window, its end in cluster time, ms, and its maximum.
+// span is a window's ID, its end in cluster time and its limit.
 type span struct {
 	window, ends int64
 	max          uint64
 }
 
-// costRejection is a window and the smallest cost that it refuses until its end.
+// costRejection is a window and the lowest cost that it rejects until it ends.
 type costRejection struct {
 	span
 	units uint32
 }
 
-// learn updates what is known of the counter's phase.
+// learn updates the counter's known phase.
 func (lc *localCounter) learn(p quota.Phase, of span) {
 	if of.window > lc.phaseWindow.window || of.window == lc.phaseWindow.window && p > lc.phase {
 		lc.phase, lc.phaseWindow = p, of
@@ -83,7 +78,7 @@ func (lc *localCounter) learn(p quota.Phase, of span) {
 	switch ex := lc.exhausted.Load(); {
 	case p == quota.Exhausted && (ex == nil || of.window >= ex.window):
 		lc.exhausted.Store(&of)
-	case ex != nil && of.window > ex.window: // another window runs
+	case ex != nil && of.window > ex.window: // a new window has opened
 		lc.exhausted.Store(nil)
 	}
 	if d := lc.rejectedCost.Load(); d != nil && of.window > d.window {
@@ -91,79 +86,72 @@ func (lc *localCounter) learn(p quota.Phase, of span) {
 	}
 }
 
-// lease is a block of units that this node may spend.
-//
-// The first fields are those that every call reads. They share a cache line.
+// lease is a block of units that this node may spend. The fields that every request reads come first, so that
+// they share a cache line.
 type lease struct {
-	// units is the number of units left outside the stripes. After close, units and all
-	// stripes are far below zero.
+	// units counts the unspent units outside the stripes. After close, it and all stripes are far below zero.
 	units atomic.Int64
-	// deadline is when spending must end, in mono ns. drift is the drift of the clocks when
-	// the deadline was set.
+	// deadline is when spending must stop, in monotonic ns. drift is the clocks' drift at the time that the
+	// deadline was set.
 	deadline, drift atomic.Int64
-	// When units falls to low, the node asks for more. asked is then set, so that the node
-	// asks only once.
+	// When units falls to low, the node asks for more and sets asked, so that it asks only once.
 	low   atomic.Int64
 	asked atomic.Bool
-	// striped is set when a stripe gets units for the first time.
+	// striped is set once any stripe has received units.
 	striped atomic.Bool
-	// max is the maximum of the window.
+	// max is the window's limit.
 	max atomic.Uint64
-	// Each core has a stripe with a few units, so that the cores do not compete for one
-	// number. moving is held while units move into or out of a stripe.
+	// Each core has a stripe with a few units, which avoids contention on a single counter. moving is held
+	// while units move into or out of a stripe.
 	stripes []stripe
 	moving  sync.Mutex
 	counter quota.ID
 	window  int64
 
-	// The fields below are protected by the ledger's lock. out is the number of units that
-	// the cluster counts as leased to this node. last is the number of units that the
-	// newest grant with new units has added.
+	// The remaining fields are protected by the ledger's lock. out is the lease's size according to the log,
+	// and last is the size of the latest top-up.
 	out, last uint64
-	// reserved is the number of units that calls have reserved and not settled, without
-	// those that were already reported as spent.
+	// reserved counts the units that are reserved but neither settled nor reported.
 	reserved uint64
-	// promised is the number of units that other nodes may have used for their calls. They stay
-	// leased until those nodes say so. returned is the number of them that were not used, and came
-	// back after the lease was closed.
+	// promised counts the units given to other nodes' requests, which stay leased until those nodes confirm
+	// them. returned counts those that came back unused after the lease was closed.
 	promised, returned uint64
-	// common: the units are for the calls of all nodes.
+	// common is set if the lease serves requests from all nodes.
 	common bool
-	// recorded: the log records what was served in the window, so the node accounts for each unit. It
-	// never changes, and is also read without the lock.
+	// recorded is set if the window produces a usage record, so the node must account for every unit. It never
+	// changes, so it can be read without the lock.
 	recorded bool
-	// waits is the number of units of calls that wait for the decision of other counters, and toldWaits is
-	// what the log knows of them. Only recorded leases have them.
+	// waits counts the units paid by requests that are waiting for other counters, and toldWaits is the value
+	// that the log has. They are kept only for recorded leases.
 	waits, toldWaits int64
-	// closed: the lease was returned, except for the promised units. short: it has too few units for
-	// a call that now waits for the log.
+	// closed is set once the lease has been returned, apart from its promised units. short is set if it had too
+	// few units for a request that is now waiting for the log.
 	closed, short bool
-	// starts is the start of the window, in mono ns. It is set only for localCounter.next.
+	// starts is the window's start in monotonic ns. It is set only for localCounter.next.
 	starts int64
-	// theirs: the leader has paid the units of one call from its lease. Nothing else is set then but
-	// counter and window.
+	// theirs marks a placeholder for units that the leader paid from its lease. Only counter and window are
+	// set.
 	theirs bool
-	// windowEnds is the end of the window, in mono ns; it is also read without the lock.
-	// reported is the time of the last report, in mono ns. length is the duration of the
-	// lease, in ns.
+	// windowEnds is the window's end, which can be read without the lock, and reported is the time of the last
+	// report. Both are in monotonic ns. length is the lease's duration in ns.
 	windowEnds       atomic.Int64
 	length, reported int64
-	// idle: no unit was spent before the newest report, which only renewed the lease.
+	// idle is set if the latest report renewed the lease without anything having been spent.
 	idle bool
-	// rate is the recent spending at the newest report, in units per ns. granted is the
-	// number of units that were left after the newest grant.
+	// rate is the recent spending rate as of the latest report, in units per ns. granted is the number of units
+	// left after the latest grant.
 	rate    float64
 	granted int64
 }
 
-// renewsIdle reports whether to renew a lease that nobody has used. A caller's lease is
-// renewed once. Callers call at random, and many of them seldom. Returning the lease would
-// cost their next calls, and the cluster, more than a report.
+// renewsIdle reports whether to renew an unused lease. A caller's lease is renewed once, because requests
+// arrive at random, and returning the lease would cost both the caller's next requests and the cluster more
+// than one report does.
 func (lc *localCounter) renewsIdle(l *lease) bool {
 	return lc.id.Caller != (quota.Digest{}) && l.canWait() && !l.idle
 }
 
-// stripe is a number of units in a cache line of its own.
+// stripe is a counter that fills a whole cache line.
 type stripe struct {
 	units atomic.Int64
 	_     [56]byte
@@ -171,11 +159,11 @@ type stripe struct {
 
 const (
 	closedUnits = math.MinInt64 / 2
-	// stripeUnits is the largest number of units that fill moves to a stripe.
+	// stripeUnits is the most that fill moves to a stripe.
 	stripeUnits = 64
-	// leastSupply is the shortest time for which a lease should have units, in ns. A long
-	// lease should have units for a quarter of its time. With fewer, the node would often
-	// wait for a round trip. With more, more units would be lost with the node.
+	// leastSupply is the minimum time that a lease's units should last, in ns. For a long lease, the target is
+	// a quarter of its duration. Less would often stall requests for a round trip, and more would increase the
+	// loss if the node dies.
 	leastSupply = int64(quota.DefaultLeaseMillis * time.Millisecond)
 )
 
@@ -183,8 +171,8 @@ func newLease(counter quota.ID, window int64, stripes int) *lease {
 	return &lease{counter: counter, window: window, stripes: make([]stripe, stripes)}
 }
 
-// takeFrom takes n units, or none if there are fewer. The number never falls below zero,
-// not even for a moment: a close in that moment would count too few units.
+// takeFrom takes n units, or none if there are too few. The count never dips below zero, even briefly, because
+// a concurrent close would then see too few units.
 func takeFrom(units *atomic.Int64, n int64) bool {
 	for {
 		have := units.Load()
@@ -197,9 +185,9 @@ func takeFrom(units *atomic.Int64, n int64) bool {
 	}
 }
 
-// take spends n units if the lease has them, if possible from the core's stripe. After
-// take, the caller reads the clocks and asks alive. In this order, a pause between the two
-// steps cannot admit a call late.
+// take spends n units if the lease has them, preferring the core's own stripe. The caller must read the clocks
+// and check alive afterwards. In that order, a pause between the two steps cannot admit a request after the
+// deadline.
 func (l *lease) take(core int, n int64) bool {
 	own := &l.stripes[core%len(l.stripes)].units
 	if l.striped.Load() && takeFrom(own, n) || n == 1 && l.share() >= 2 && l.fill(own) || takeFrom(&l.units, n) {
@@ -216,7 +204,7 @@ func (l *lease) take(core int, n int64) bool {
 	return n > 1 && l.gather(n)
 }
 
-// gather collects the units of all stripes and takes n of them.
+// gather pulls the units out of all stripes and then takes n.
 func (l *lease) gather(n int64) bool {
 	l.moving.Lock()
 	defer l.moving.Unlock()
@@ -229,16 +217,15 @@ func (l *lease) gather(n int64) bool {
 	return takeFrom(&l.units, n)
 }
 
-// share is the number of units that fill moves to a stripe. Fewer than 2 are not worth it.
+// share returns how many units fill would move. Fewer than 2 are not worth moving.
 func (l *lease) share() int64 { return min(l.units.Load()/int64(4*len(l.stripes)), stripeUnits) }
 
-// fill moves a share of the units to a stripe and takes one of them. fill and close exclude
-// each other. Otherwise, units on their way to the stripe would be lost when the lease is
-// closed.
+// fill moves a share of the units to a stripe and takes one of them. It excludes close, which would otherwise
+// miss the units in transit.
 func (l *lease) fill(stripe *atomic.Int64) bool {
 	l.moving.Lock()
 	defer l.moving.Unlock()
-	l.striped.Store(true) // set before the move: a call that finds no units must search the stripes
+	l.striped.Store(true) // set first, so that a request that finds no units searches the stripes
 	n := l.share()
 	if n < 2 || !takeFrom(&l.units, n) {
 		return false
@@ -247,15 +234,15 @@ func (l *lease) fill(stripe *atomic.Int64) bool {
 	return true
 }
 
-// alive reports whether the lease still ran at that reading. The caller must take its units
-// before it reads the clocks.
+// alive reports whether the lease was still valid at that reading. The caller must take its units before
+// reading the clocks.
 func (l *lease) alive(at instant) bool {
 	drift := at.drift - l.drift.Load()
 	return at.mono < l.deadline.Load() && drift < maxDrift && drift > -maxDrift
 }
 
-// putBack puts back units that were taken, not used and not reported. It returns false if the
-// lease was closed meanwhile: the units were then reported as spent.
+// putBack returns units that were taken but neither used nor reported. It returns false if the lease has been
+// closed, in which case they were reported as spent.
 func (l *lease) putBack(n int64) bool { return l.units.Add(n) > 0 }
 
 // left returns the number of unspent units.
@@ -269,7 +256,7 @@ func (l *lease) left() uint64 {
 	return uint64(n)
 }
 
-// close ends spending and returns the number of unspent units.
+// close stops all spending and returns the number of unspent units.
 func (l *lease) close() uint64 {
 	l.moving.Lock()
 	defer l.moving.Unlock()
@@ -280,14 +267,13 @@ func (l *lease) close() uint64 {
 	return uint64(n)
 }
 
-// extend applies a grant to the lease. sent is the reading of the clocks from before the
-// frame was first sent.
+// extend applies a grant to the lease. sent is the clock reading from just before the batch was first sent.
 func (l *lease) extend(g quota.Grant, sent instant) {
 	windowEnds := sent.mono + g.EndsIn*int64(time.Millisecond)
 	l.windowEnds.Store(windowEnds)
 	l.max.Store(g.Max)
 	l.length = g.LeaseMillis * int64(time.Millisecond)
-	// The rates of two clocks may differ by 1 %.
+	// Allow for clock rates that differ by 1%.
 	l.deadline.Store(min(sent.mono+l.length-l.length/100, windowEnds))
 	l.drift.Store(sent.drift)
 	if g.Units > l.out {
@@ -301,54 +287,51 @@ func (l *lease) extend(g quota.Grant, sent instant) {
 	if l.canWait() {
 		low = max(low, min(int64(math.Ceil(enough(l.rate*float64(l.renewalInterval()+usualRoundTrip)))), l.granted/2))
 	}
-	if l.isWhole() { // there is no more to get
+	if l.isWhole() { // there are no more units to ask for
 		low = -1
 	}
 	l.low.Store(low)
 	l.asked.Store(false)
 }
 
-// isWhole reports whether the lease has all units of its window until the window ends.
+// isWhole reports whether the lease covers the entire window, in both units and time.
 func (l *lease) isWhole() bool { return l.common && l.deadline.Load() == l.windowEnds.Load() }
 
-// remains returns when an nth of the lease's time is left, in mono ns, or the end of the
-// window if that is earlier.
+// remains returns the time at which 1/n of the lease's duration is left, in monotonic ns, or the window's end
+// if that is earlier.
 func (l *lease) remains(n int64) int64 { return min(l.deadline.Load()-l.length/n, l.windowEnds.Load()) }
 
-// lasts reports whether low units will last for wait ns. Calls come at random, so the
-// estimate joins the spending since the newest report with the spending before it. Each
-// counts by its length of time.
+// lasts reports whether low units will last for wait ns. To smooth out random arrivals, it takes a
+// time-weighted average of the spending rates before and after the latest report.
 func (l *lease) lasts(wait, now int64) bool {
 	low, before := l.low.Load(), float64(l.supply())
 	spent := l.rate*before + float64(l.granted-low)
 	return float64(low)*(before+float64(now-l.reported)) >= spent*float64(wait)
 }
 
-// supply returns the time for which the lease should have units, in ns.
+// supply returns how long the lease's units should last, in ns.
 func (l *lease) supply() int64 { return min(l.length, max(leastSupply, l.length/4)) }
 
-// demand returns how many units more the lease should have, so that it lasts at the recent
-// rate. spent is the number of units spent since the last report.
+// demand returns how many more units the lease needs at the recent rate, given that spent units were used since
+// the last report.
 func (l *lease) demand(spent uint64, now int64) uint32 {
 	rate := float64(spent) / float64(max(now-l.reported, int64(time.Millisecond)))
 	l.rate = max(rate, (l.rate+rate)/2)
 	target := enough(2 * l.rate * float64(l.supply()))
-	// Growing at most fourfold finds the right size in a few round trips. A single burst
-	// does not take the units that other nodes need.
+	// Growing at most fourfold finds the right size in a few round trips, without letting one burst take units
+	// that other nodes need.
 	target = min(target, 4*float64(max(l.last, l.out)))
 	return uint32(min(max(target-float64(l.left()), 0), math.MaxUint32/2))
 }
 
-// enough returns how many units are enough when that many are expected to be spent. Calls
-// come at random, so it adds three standard deviations.
+// enough adds three standard deviations to an expected number of units, because requests arrive at random.
 func enough(expected float64) float64 { return expected + 3*math.Sqrt(expected) }
 
-// leaseQueue is a heap of local counters with a lease, sorted by the time of their next check.
-// If a check became due earlier than planned, the heap has two visits of the counter. The
-// later visit is void.
+// leaseQueue is a heap of leased counters, ordered by the time of their next check. Rescheduling a check
+// earlier leaves a stale entry behind, which next skips.
 type leaseQueue []visit
 
-// visit is a local counter and the time at which to check it, in mono ns.
+// visit schedules a check of a counter, in monotonic ns.
 type visit struct {
 	at int64
 	*localCounter
@@ -367,7 +350,7 @@ func (a *leaseQueue) Pop() any {
 	return v
 }
 
-// add plans a check at a time, in mono ns, unless an earlier one is already planned.
+// add schedules a check at time at, unless an earlier one is already scheduled.
 func (a *leaseQueue) add(lc *localCounter, at int64) {
 	if lc.visit == 0 || at < lc.visit {
 		lc.visit = at
@@ -375,8 +358,7 @@ func (a *leaseQueue) add(lc *localCounter, at int64) {
 	}
 }
 
-// next removes and returns a local counter whose check is due at now, in mono ns; nil if
-// there is none.
+// next removes and returns a counter whose check is due, or nil if there is none.
 func (a *leaseQueue) next(now int64) *localCounter {
 	for len(*a) > 0 && (*a)[0].at <= now {
 		if v := heap.Pop(a).(visit); v.at == v.localCounter.visit {

@@ -1,5 +1,5 @@
-// Package ledger decides the calls of one node. A decision comes from leased units, from
-// the node's replica, or from a frame that the leader puts into the log.
+// Package ledger is a node's side of quota enforcement. It decides each request from leased units or from the
+// local replica if it can, and otherwise batches it for the leader to decide in the Raft log.
 //
 // See DESIGN.md.
 package ledger
@@ -21,47 +21,43 @@ import (
 )
 
 const (
-	// tick is the interval at which the ledger checks its leases and sends the charges of
-	// refused calls.
+	// tick is how often the ledger checks its leases and sends the charges for rejected requests.
 	tick = 10 * time.Millisecond
-	// giveBackWait is how long a closing ledger tries to return its units. Without a
-	// leader, the leases expire instead.
+	// giveBackWait is how long Close tries to return the leased units. Without a leader, the leases simply
+	// expire.
 	giveBackWait = 500 * time.Millisecond
 )
 
-// ErrUndecided means that a call was not decided within its wait budget. The call may or
-// may not have been counted.
+// ErrUndecided means that a request timed out waiting for a decision. It may or may not have been counted.
 var ErrUndecided = errors.New("the quota could not be decided in time")
 
-// BatchSender lets the leader decide frames.
+// BatchSender delivers batches to the leader.
 type BatchSender interface {
-	// Send gives a frame to the leader and returns the result, however many attempts that
-	// takes. It fails only if ctx ends or the node is not a member. The ledger sends one
-	// frame at a time, without holding its lock. After Send has returned, the ledger reuses
-	// the bytes for the next frame.
+	// Send delivers a batch and returns its result, retrying as often as necessary. It fails only if ctx ends
+	// or the node is not a member. The ledger sends one batch at a time, without holding its lock, and reuses
+	// the bytes once Send returns.
 	Send(ctx context.Context, batch []byte) (quota.Result, error)
 }
 
-// Config is what Open needs. All fields are required.
+// Config configures a Ledger. All fields are required.
 type Config struct {
-	// Node is the ID of this node. Incarnation is the number of its newest start. Once the
-	// log has a frame of this incarnation, it refuses frames of earlier ones.
+	// Node is this node's ID, and Incarnation counts its starts. Once the log has a batch from this
+	// incarnation, it rejects those from earlier ones.
 	Node        string
 	Incarnation uint64
-	// Wait is the wait budget: how long a call waits for its decision.
+	// Wait is how long a request waits for its decision.
 	Wait time.Duration
-	// Leases are the bounds that this node proposes for leases. The node asks for at least
-	// MinLease units. It uses the other fields to estimate how long a lease will last.
-	Leases quota.Params
-	Sender BatchSender
-	Relay  Relay
-	// Registerer receives the ledger's metrics.
+	// Leases are this node's lease settings. It asks for at least MinLease units, and uses the other fields to
+	// estimate how long a lease will last.
+	Leases     quota.Params
+	Sender     BatchSender
+	Relay      Relay
 	Registerer prometheus.Registerer
 }
 
-// Ledger decides the calls of one node: from leased units if possible, else in the node's
-// next frame. A node has one frame in flight. Everything that arrives meanwhile goes into
-// the next frame, so many calls share the cost of one round trip.
+// Ledger decides one node's requests, from leased units if possible and otherwise through the log. Only one
+// batch is in flight at a time. Everything that arrives in the meantime goes into the next one, so many
+// requests share the cost of a round trip.
 type Ledger struct {
 	budget  time.Duration
 	sender  BatchSender
@@ -69,34 +65,31 @@ type Ledger struct {
 	metrics *metrics
 	clock   clock
 
-	// classes has the classes by domain and endpoint. Every call reads it without a lock.
+	// classes maps API and endpoint to their classes. Requests read it without locking.
 	classes atomic.Pointer[map[string]map[string]*classes]
-	// noRules is the class of a domain without conditions. Calls by consumers of products need
-	// it.
+	// noRules stands in for an API without limits when only a product's limits apply.
 	noRules class
 	cluster clusterClock
-	// rulesChanged is closed and replaced whenever rules change.
+	// rulesChanged is closed and replaced whenever the rules change.
 	rulesChanged atomic.Pointer[chan struct{}]
 
 	stop context.CancelFunc
 	wg   sync.WaitGroup
 
-	// The fields under the lock come last. So a call that needs no lock does not share a
-	// cache line with them.
+	// The locked fields come last, so that they do not share a cache line with those on the lock-free path.
 	pending
 	collector collector
 	applier   applier
 }
 
-// Open returns a ledger without counters and starts sending frames. The ledger learns of
-// counters as a store.QuotaObserver.
+// Open starts a ledger with no counters. It learns about them by acting as a store.QuotaObserver.
 func Open(cfg Config) *Ledger {
 	l := newLedger(cfg, newMetrics(cfg.Registerer), systemClock())
 	l.start()
 	return l
 }
 
-// newLedger returns a ledger that sends no frames before start.
+// newLedger returns a ledger that does nothing until start is called.
 func newLedger(cfg Config, m *metrics, c clock) *Ledger {
 	l := &Ledger{
 		budget: cfg.Wait, sender: cfg.Sender, by: cfg.Relay, metrics: m, clock: c,
@@ -115,7 +108,7 @@ func newLedger(cfg Config, m *metrics, c clock) *Ledger {
 	return l
 }
 
-// start starts sending frames and requests.
+// start launches the batch and relay loops.
 func (l *Ledger) start() {
 	ctx, stop := context.WithCancel(context.Background())
 	l.stop = stop
@@ -123,16 +116,15 @@ func (l *Ledger) start() {
 	l.wg.Go(func() { l.runRelay(ctx) })
 }
 
-// Resume sends further frames under that incarnation. The node must not have leased any
-// units yet.
+// Resume switches to a new incarnation. The node must not have leased any units yet.
 func (l *Ledger) Resume(incarnation uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.collector.incarnation = incarnation
 }
 
-// ReportSpent reports to the log what the node has spent of the leases of a domain or product,
-// and what the node owes. It returns when the log has applied the report, or when ctx ends.
+// ReportSpent reports what the node has spent from an API's or product's leases, along with any pending
+// charges. It returns once the log has applied the report, or when ctx ends.
 func (l *Ledger) ReportSpent(ctx context.Context, domain string) {
 	l.mu.Lock()
 	owing := len(l.owing) > 0
@@ -154,7 +146,7 @@ func (l *Ledger) ReportSpent(ctx context.Context, domain string) {
 		return
 	}
 	l.collector.flushNow()
-	next := l.collector.seq + 1 // the frame in flight may be older than these reports
+	next := l.collector.seq + 1 // the batch in flight may predate these reports
 	if len(l.marked) == 0 && !owing {
 		next = l.collector.seq
 	}
@@ -163,8 +155,7 @@ func (l *Ledger) ReportSpent(ctx context.Context, domain string) {
 	l.mu.Unlock()
 }
 
-// Close leaves waiting calls undecided and returns the leased units, unless ctx ends
-// before. It may be called twice.
+// Close fails the waiting requests and returns the leased units, unless ctx ends first. It is idempotent.
 func (l *Ledger) Close(ctx context.Context) {
 	l.mu.Lock()
 	l.closing = true
@@ -185,7 +176,7 @@ func (l *Ledger) Close(ctx context.Context) {
 	l.wg.Wait()
 }
 
-// run sends one frame after the other.
+// run sends batches, one at a time.
 func (l *Ledger) run(ctx context.Context) {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
@@ -205,7 +196,7 @@ func (l *Ledger) run(ctx context.Context) {
 		for l.collector.collect(&fl) {
 			res, err := l.sender.Send(ctx, fl.buf)
 			l.applier.apply(&fl, res, err)
-			Gather() // lets the callers that were just answered call again
+			Gather() // let the clients that just got a verdict send their next request
 		}
 		retry.Reset(l.collector.untilDue(l.clock()))
 	}
@@ -220,7 +211,7 @@ func sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// abandon answers all waiting calls with ErrUndecided when the ledger closes.
+// abandon fails all waiting requests with ErrUndecided.
 func (l *Ledger) abandon() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -234,9 +225,8 @@ func (l *Ledger) abandon() {
 	l.waiting, l.signatures = nil, nil
 }
 
-// checkLeases checks the leases that are due. Used leases are renewed when half of their
-// time is over. Unused leases are returned before they end. Leases of ended windows are
-// dropped.
+// checkLeases checks the leases that are due. It renews used leases halfway through, returns unused ones before
+// they expire, and drops those whose window has ended.
 func (l *Ledger) checkLeases() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -250,8 +240,8 @@ func (l *Ledger) checkLeases() {
 	}
 }
 
-// checkLease checks the lease of one counter. It returns the time of the next check, in
-// mono ns; 0 for never.
+// checkLease checks one counter's lease. It returns the time of the next check in monotonic ns, or 0 if none is
+// needed.
 func (l *Ledger) checkLease(lc *localCounter, at instant) (next int64) {
 	le, turned := lc.lease.Load(), l.turn(lc, at)
 	switch {
@@ -266,13 +256,12 @@ func (l *Ledger) checkLease(lc *localCounter, at instant) (next int64) {
 	}
 	switch left := le.deadline.Load() - at.mono; {
 	case lc.asking:
-		// A report on the lease is in flight. Its grant will include the units that the
-		// lease had when the frame was made. Only the lease knows what was spent since
-		// then, so keep it.
+		// A report is in flight, and its grant will include the units that the lease had when it was sent. Keep
+		// the lease, because nothing else knows what has been spent since.
 	case at.mono >= le.windowEnds.Load() && (le.left() < le.out || le.recorded && le.out > 0):
-		// The window has ended by this node's clock. But if the clock of a new leader is
-		// behind, cluster time stands still and the window still runs. So report the spent
-		// units before asking for more. The log waits for this report to record the window.
+		// The window has ended by this node's clock, but it may still be open if a new leader's clock is
+		// behind. Report the spent units before asking for more. The log also needs this report to record the
+		// window.
 		lc.returnLease = true
 		l.reportLater(lc, at, l.collector.untilRenewalTick(at, renewalTick))
 	case at.mono >= le.windowEnds.Load(), left <= 0 && le.out == 0:
@@ -288,7 +277,7 @@ func (l *Ledger) checkLease(lc *localCounter, at instant) (next int64) {
 	case left > le.length/2:
 		return le.remains(2)
 	case lc.marked:
-	case le.left() == le.out && !lc.renewsIdle(le): // unused, but calls may use it until shortly before it ends
+	case le.left() == le.out && !lc.renewsIdle(le): // unused, but keep it available until shortly before it expires
 		if left < le.length/8 {
 			lc.returnLease = true
 			l.markLocked(lc, 0)
@@ -302,14 +291,14 @@ func (l *Ledger) checkLease(lc *localCounter, at instant) (next int64) {
 	return at.mono // check again at the next tick
 }
 
-// RulesChanged implements store.QuotaObserver. changed has the new rules of some domains; a
-// removed domain has none. Calls read the map without a lock, so RulesChanged replaces the
-// map by a changed copy, one for all domains.
+// RulesChanged implements store.QuotaObserver. changed maps each affected API to its new rules, which are empty
+// if it was removed. Requests read the classes without locking, so they are copied on write, once for all the
+// APIs.
 func (l *Ledger) RulesChanged(changed map[string][]quota.Rule, v quota.Version) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.version = max(l.version, v)
-	l.unpark() // ask again by the new rules
+	l.unpark() // retry under the new rules
 	all := maps.Clone(*l.classes.Load())
 	gone := map[*localCounter]bool{}
 	for domain, rules := range changed {
@@ -331,7 +320,7 @@ func (l *Ledger) RulesChanged(changed map[string][]quota.Rule, v quota.Version) 
 	}
 	for _, lc := range slices.SortedFunc(maps.Keys(gone), func(a, b *localCounter) int { return cmp.Compare(a.id.Rule, b.id.Rule) }) {
 		delete(l.counters, lc.id)
-		if le := lc.lease.Load(); le != nil && le.recorded { // nothing else returns it now
+		if le := lc.lease.Load(); le != nil && le.recorded { // nothing else would return it
 			lc.returnLease = true
 			l.markLocked(lc, 0)
 		}
@@ -341,8 +330,7 @@ func (l *Ledger) RulesChanged(changed map[string][]quota.Rule, v quota.Version) 
 	close(*l.rulesChanged.Swap(&moved))
 }
 
-// Restored implements store.QuotaObserver. After a restore, earlier refusals mean nothing,
-// so the ledger forgets them.
+// Restored implements store.QuotaObserver. It forgets cached rejections, which a restore invalidates.
 func (l *Ledger) Restored() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -356,9 +344,8 @@ func (l *Ledger) Restored() {
 	l.callers.each(forget)
 }
 
-// PhasesChanged implements store.QuotaObserver. If a counter drains, or its window was
-// ended, the next frame returns the node's units. Callers that this node does not remember
-// are skipped.
+// PhasesChanged implements store.QuotaObserver. If a counter is draining or its window was ended, the next
+// batch returns this node's lease. Callers that the node does not track are skipped.
 func (l *Ledger) PhasesChanged(changed []quota.Info) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -367,11 +354,11 @@ func (l *Ledger) PhasesChanged(changed []quota.Info) {
 		if lc == nil {
 			continue
 		}
-		l.unpark() // parked calls may have waited for this change
+		l.unpark() // parked requests may have been waiting for this
 		l.parked.backoff = 0
 		lc.askLogAgain()
 		lc.learn(info.Phase, span{info.Window, info.Ends, info.Max})
-		if lc.next != nil && lc.next.window < info.Window { // the log has forgotten it
+		if lc.next != nil && lc.next.window < info.Window { // the log has discarded it
 			lc.next = nil
 		}
 		le := lc.lease.Load()
@@ -383,7 +370,7 @@ func (l *Ledger) PhasesChanged(changed []quota.Info) {
 				lc.inLogUntil = l.clock().mono + calledBackInterval
 			}
 			l.markLocked(lc, 0)
-		case le.window == info.Window: // the cluster has stopped waiting for this lease
+		case le.window == info.Window: // the cluster has written this lease off
 			l.metrics.lost.Add(float64(le.out))
 			l.markLocked(lc, 0)
 		case le.window < info.Window: // the window was reset or raised
@@ -394,8 +381,7 @@ func (l *Ledger) PhasesChanged(changed []quota.Info) {
 	l.due()
 }
 
-// counter returns the local counter with that ID; nil if the node has none. The caller
-// holds the lock.
+// counter returns the local counter for id, or nil. The caller holds the lock.
 func (p *pending) counter(id quota.ID) *localCounter {
 	if id.Caller != (quota.Digest{}) {
 		return p.callers.find(id)
@@ -403,22 +389,20 @@ func (p *pending) counter(id quota.ID) *localCounter {
 	return p.counters[id]
 }
 
-// instant is one reading of the node's two clocks.
+// instant is a reading of the node's monotonic and wall clocks.
 type instant struct {
-	// mono is the monotonic clock, in ns since the node started.
+	// mono is the monotonic time since the node started, in ns.
 	mono int64
-	// drift is how far the wall clock has moved away from the monotonic clock since then,
-	// in ns. While a machine is suspended, the monotonic clock stands still and the wall
-	// clock does not.
+	// drift is how far the wall clock has diverged from the monotonic clock since then, in ns. It grows while
+	// the machine is suspended, because only the wall clock keeps running.
 	drift int64
 }
 
-// clock reads the node's clocks. Simulations have their own clocks.
+// clock reads the node's clocks. Simulations supply their own.
 type clock func() instant
 
-// maxDrift is how far the two clocks may move apart while the node may spend a lease. A
-// shorter suspension of the machine goes unnoticed. So the cluster waits for a lost lease
-// by more than maxDrift (quota.WaitMillis).
+// maxDrift is the most that the clocks may diverge before a lease becomes invalid. Shorter suspensions go
+// unnoticed, so the cluster waits longer than this for a lost lease (see quota.WaitMillis).
 const maxDrift = (quota.WaitMillis - 10) * int64(time.Millisecond)
 
 func systemClock() clock {
@@ -431,17 +415,17 @@ func systemClock() clock {
 	}
 }
 
-// clusterClock gives an upper bound of cluster time: the stamp of the newest frame, plus
-// the time since before that frame was sent.
+// clusterClock provides an upper bound on cluster time: the latest batch's timestamp, plus the time since just
+// before that batch was sent.
 type clusterClock struct{ sample atomic.Pointer[stamp] }
 
 type stamp struct {
 	now  int64 // cluster time, ms
-	sent int64 // mono, ns, read before the frame was sent
+	sent int64 // monotonic ns, read before the batch was sent
 }
 
-// steady reads the clocks again until no interruption has separated the readings of the
-// two. After eight more attempts it gives up. Granted leases start at this reading.
+// steady rereads the clocks until it gets a reading that was not interrupted between the two, giving up after
+// eight retries. Leases start at this reading.
 func (c clock) steady() instant {
 	at := c()
 	for range 8 {
@@ -454,13 +438,13 @@ func (c clock) steady() instant {
 	return at
 }
 
-// maxStampAge is how long a stamp is useful, in ns.
+// maxStampAge is how long a timestamp stays usable, in ns.
 const maxStampAge = int64(10 * time.Second)
 
 func (c *clusterClock) set(now int64, sent instant) { c.sample.Store(&stamp{now, sent.mono}) }
 
-// atMost returns a cluster time, in ms, that has certainly not been passed. It returns
-// false if there is no recent stamp. The rates of two clocks may differ by up to 1 %.
+// atMost returns an upper bound on the current cluster time in ms, allowing for clock rates that differ by 1%.
+// It returns false if there is no recent timestamp.
 func (c *clusterClock) atMost(at instant) (int64, bool) {
 	s := c.sample.Load()
 	if s == nil {
@@ -470,16 +454,14 @@ func (c *clusterClock) atMost(at instant) (int64, bool) {
 	return s.now + (age+age/100)/int64(time.Millisecond) + 1, age < maxStampAge
 }
 
-// Gather lets other goroutines run, so that they can add to the next batch before it is
-// made. Without Gather, the first caller that was just answered gets a batch of its own,
-// and the others wait for two round trips instead of one.
+// Gather yields to other goroutines so that they can join the next batch. Without it, the first client to get a
+// verdict would get a batch to itself, and the others would wait two round trips instead of one.
 func Gather() {
 	for range 16 {
 		runtime.Gosched()
 	}
 }
 
-// metrics has the metrics of a ledger. Their names begin with tollgate_quota_.
 type metrics struct {
 	local, replica                  *tally
 	strict, relayed, unavailable    prometheus.Counter
@@ -527,7 +509,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	return m
 }
 
-// tally is a counter that many cores can increase without competing for one number.
+// tally is a counter that is striped across cores to avoid contention.
 type tally struct{ stripes []stripe }
 
 func newTally() *tally { return &tally{make([]stripe, runtime.GOMAXPROCS(0))} }
@@ -542,7 +524,7 @@ func (t *tally) sum() float64 {
 	return float64(n)
 }
 
-// waited counts a call that waited for the log, decided or not.
+// waited counts a request that waited for the log, whatever the outcome.
 func (m *metrics) waited(a response, d time.Duration) {
 	m.waiting.Observe(d.Seconds())
 	switch {

@@ -7,58 +7,56 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// maxWaiting is the largest number of calls that wait for a decision at one node. Further
-// calls are undecided at once.
+// maxWaiting is the maximum number of requests that can wait for a decision on one node. Any more fail
+// immediately.
 const maxWaiting = 1 << 16
 
-// pending is the state that the parts of a ledger share: what the node holds, and what
-// waits for the next frame.
+// pending is the state that the ledger's parts share: what the node holds, and what is waiting for the next
+// batch.
 type pending struct {
-	// The store calls the ledger under its own lock, so that lock comes before mu. Under
-	// mu, never call anything that may take the lock of the store.
+	// The store calls the ledger while holding its own lock, so that lock comes before mu. Never call anything
+	// that might take the store's lock while holding mu.
 	mu sync.Mutex
 
-	// node is the ID of this node.
 	node string
-	// version is the newest version in which frames may be encoded.
+	// version is the latest batch encoding that the cluster accepts.
 	version  quota.Version
-	counters map[quota.ID]*localCounter // the counters of all calls; callers has the others
+	counters map[quota.ID]*localCounter // limit-wide counters; the others are in callers
 	callers  *callers
 	leased   leaseQueue
 
 	waiting    []*request
 	parked     parked
-	marked     []*localCounter // to report in the next frame
-	deferred   []*localCounter // to report with another frame, or at deferredUntil
+	marked     []*localCounter // to report in the next batch
+	deferred   []*localCounter // to report with another batch, or at deferredUntil
 	owing      []*localCounter // to charge
 	returns    []quota.Return
-	returned   uint64 // how many of them were put into frames
+	returned   uint64 // the number of returns sent so far
 	settles    []quota.Settle
 	signatures []*signatureUse
 	corrected  corrections
 	recalled   recall
 
-	// relay asks the leader's ledger. served is what this node has decided for others while it
-	// leads.
+	// relay holds the requests for the leader's ledger. served tracks what this node has decided for others as
+	// leader.
 	relay  relay
 	served map[string]*served
-	// commonRules has the rules of which only the leader leases units. leastCommon is the least
-	// number of units for which it asks.
+	// commonRules holds the rules that use common leases, and leastCommon is the smallest such lease to ask
+	// for.
 	commonRules map[uint64]*rule
 	leastCommon uint32
-	// recorded has the rules whose windows are recorded.
+	// recorded is the set of rules that produce usage records.
 	recorded map[uint64]bool
 
-	sending bool // a frame is in flight
+	sending bool // a batch is in flight
 	closing bool
-	// deferredUntil is the earliest renewal tick for which one of deferred waits, in mono
-	// ns.
+	// deferredUntil is when the earliest deferred report is due, in monotonic ns.
 	deferredUntil int64
-	// responded is the Seq of the newest answered frame. batchResponded is closed and
-	// replaced with each answer.
+	// responded is the Seq of the latest completed batch. batchResponded is closed and replaced whenever it
+	// changes.
 	responded      uint64
 	batchResponded chan struct{}
-	// wake holds a value when a frame may be due.
+	// wake signals that a batch may be due.
 	wake chan struct{}
 }
 
@@ -69,8 +67,8 @@ func newPending() pending {
 	}
 }
 
-// enqueue makes a call wait for the leader or for the next frame. It fails if the call cannot wait, or
-// if it depends on an unreachable region.
+// enqueue queues a request for the leader or for the next batch. It fails if the request cannot wait, or
+// depends on an unreachable region.
 func (l *Ledger) enqueue(c *request) error {
 	awaits, unreachable := l.awaitsRegions(c, 0)
 	l.mu.Lock()
@@ -83,7 +81,7 @@ func (l *Ledger) enqueue(c *request) error {
 	return nil
 }
 
-// due wakes the loop, because a frame may be due.
+// due wakes the batch loop.
 func (p *pending) due() {
 	select {
 	case p.wake <- struct{}{}:
@@ -91,8 +89,7 @@ func (p *pending) due() {
 	}
 }
 
-// markLocked puts a report on the counter into the next frame. The report asks for at least
-// want units. The caller holds the lock.
+// markLocked schedules a report on the counter that asks for at least want units. The caller holds the lock.
 func (p *pending) markLocked(lc *localCounter, want uint32) {
 	lc.want = max(lc.want, want)
 	if !lc.marked {
@@ -101,8 +98,7 @@ func (p *pending) markLocked(lc *localCounter, want uint32) {
 	}
 }
 
-// refund puts back the units that a call has paid without being admitted. The caller holds
-// the lock.
+// refund returns the units that a request has paid without being admitted. The caller holds the lock.
 func (p *pending) refund(c *request) {
 	p.decides(c)
 	for _, le := range c.paid {
@@ -115,10 +111,10 @@ func (p *pending) refund(c *request) {
 	c.paid = c.paid[:0]
 }
 
-// unspend returns units that a call took from a lease and did not use. Units that no report
-// contains yet go back into the lease. All others go back through the log: there, they count
-// as used, so the log may have refused a call since. In the lease, they would admit a later
-// call. Only the numbers matter, not which call took which units. The caller holds the lock.
+// unspend returns units that a request took from a lease but did not use. Unreported units go back into the
+// lease. Reported ones must go through the log, which counts them as used and may have rejected a request
+// since, so spending them again could admit a later one. Units are interchangeable, so it does not matter which
+// request took which. The caller holds the lock.
 func (p *pending) unspend(le *lease, n uint64) {
 	switch {
 	case le.theirs:
@@ -129,14 +125,14 @@ func (p *pending) unspend(le *lease, n uint64) {
 	}
 }
 
-// giveBack returns units in the next frame that were reported as spent, but were not. The
-// log ignores them if the window has refused a call. The caller holds the lock.
+// giveBack queues a return of units that were reported as spent but never used. The log ignores it if the
+// window is exhausted. The caller holds the lock.
 func (p *pending) giveBack(le *lease, n uint64) {
 	p.returns = append(p.returns, quota.Return{Counter: le.counter, Window: le.window, N: n})
 	p.due()
 }
 
-// done notes that the frame in flight was answered. The caller holds the lock.
+// done marks the batch in flight as complete. The caller holds the lock.
 func (p *pending) done(seq uint64) {
 	p.sending = false
 	p.responded = seq
@@ -144,8 +140,7 @@ func (p *pending) done(seq uint64) {
 	p.batchResponded = make(chan struct{})
 }
 
-// fail answers calls with an error and puts back the units that they have paid. The
-// caller holds the lock.
+// fail fails a group of requests and refunds what they have paid. The caller holds the lock.
 func (p *pending) fail(group []*request, err error) {
 	for _, c := range group {
 		p.refund(c)
@@ -155,8 +150,8 @@ func (p *pending) fail(group []*request, err error) {
 	}
 }
 
-// busy reports whether anything is left to send or to be answered, or whether another node has still
-// to tell which units it has used.
+// busy reports whether anything is still queued or in flight, or another node has yet to confirm promised
+// units.
 func (p *pending) busy() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -169,25 +164,22 @@ func (p *pending) busy() bool {
 		len(p.waiting)+len(p.parked.requests)+len(p.relay.requests)+len(p.marked)+len(p.returns)+len(p.settles)+len(p.signatures)+len(p.owing)+len(p.corrected.list) > 0
 }
 
-// Bounds of the pause before undecided calls ask again. The pause doubles from minBackoff
-// to maxBackoff.
+// The backoff before undecided requests are retried doubles from minBackoff to maxBackoff.
 const (
 	minBackoff = int64(2 * time.Millisecond)
 	maxBackoff = int64(50 * time.Millisecond)
 )
 
-// parked has the calls that are undecided, because other nodes may still return units. They
-// ask again when a phase has changed, or after a pause, and then queue behind other calls.
-// New calls of the same kinds are parked, too.
+// parked holds requests that are undecided because other nodes may still return units. They are retried after a
+// phase change or a backoff, behind other requests. New requests of the same kind are parked too.
 type parked struct {
 	requests []*request
 	kinds    map[groupKey]bool
-	// until is when the calls ask again, in mono ns. pause is the length of the newest
-	// pause, in ns.
+	// until is the time of the next retry in monotonic ns, and backoff is the latest delay.
 	until, backoff int64
 }
 
-// park parks undecided calls of one kind. The caller holds the lock.
+// park parks a group of undecided requests. The caller holds the lock.
 func (p *pending) park(kind groupKey, undecided []*request, now int64) {
 	parked := &p.parked
 	if len(parked.requests) == 0 {
@@ -199,11 +191,10 @@ func (p *pending) park(kind groupKey, undecided []*request, now int64) {
 	parked.requests = append(parked.requests, undecided...)
 }
 
-// has reports whether calls of a kind are parked.
+// has reports whether requests of this kind are parked.
 func (p *parked) has(kind groupKey) bool { return len(p.requests) > 0 && p.kinds[kind] }
 
-// unpark moves the parked calls to the calls that wait for the next frame. The caller holds
-// the lock.
+// unpark requeues the parked requests for the next batch. The caller holds the lock.
 func (p *pending) unpark() {
 	parked := &p.parked
 	p.putBehind(parked.requests)
@@ -211,10 +202,8 @@ func (p *pending) unpark() {
 	parked.requests = parked.requests[:0]
 }
 
-// putBehind queues undecided calls again, behind waiting calls of other kinds. Otherwise,
-// calls that wait for the units of a lost node could keep the calls of other domains from
-// being sent. Later calls of the same kinds stay behind the undecided ones. The caller
-// holds the lock.
+// putBehind requeues undecided requests behind those of other classes, so that requests waiting for a lost
+// node's units cannot starve other APIs. Within a class, the order is preserved. The caller holds the lock.
 func (p *pending) putBehind(again []*request) {
 	if len(again) == 0 {
 		return
@@ -242,7 +231,7 @@ const regionWaitLasts = int64(time.Second)
 
 // regionWait records that the log left requests undecided on a counter because of other regions.
 type regionWait struct {
-	until int64 // mono, ns
+	until int64 // monotonic ns
 	// The wait applies to requests that cost more than left, unless their plan allows more than max.
 	left, max uint64
 	// unreachable is set if such requests can fail without asking the log. It applies until rules is closed,
@@ -260,7 +249,7 @@ func noteRegionWait(c *request, d quota.Decision, sent instant) {
 		}
 		if t := taken[0]; t.EndsIn > 0 {
 			until := sent.mono + min(regionWaitLasts, t.EndsIn*int64(time.Millisecond))
-			// An adjustment can lower the window's maximum below the plan that the log has just seen.
+			// An adjustment can lower the window's limit below the plan that the log has just seen.
 			one.regionWait.Store(&regionWait{until, t.Left, max(t.Max, one.limitValue), d.Unreachable, c.rules})
 		}
 		taken = taken[1:]

@@ -7,62 +7,61 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// Relay brings calls to the ledger of the leader.
+// Relay forwards requests to the leader's ledger.
 type Relay interface {
-	// Relay lets the node to decide calls from its common leases (Ledger.Serve). It sends the
-	// request once. After an error, the node may or may not have decided the calls. The ledger
-	// calls Relay from one goroutine, without holding its lock.
+	// Relay asks the given node to decide requests from its common leases (see Ledger.Serve). It sends the
+	// message only once, so after an error the requests may or may not have been decided. The ledger calls it
+	// from one goroutine, without holding its lock.
 	Relay(ctx context.Context, to string, relayRequest []byte, responded uint64) (quota.Result, error)
 }
 
-// relayWait is how long a node waits for the answer to a request, in ns. After that, the log
-// decides the calls.
+// relayWait is the timeout for a relay message, after which its requests go to the log.
 const relayWait = 100 * time.Millisecond
 
-// A request with fewer than relayRequests calls delays the next one until relayInterval after its start.
-// Otherwise, each request would carry one call, and cost more CPU time than the call.
+// After a message with fewer than relayRequests requests, the next one waits until relayInterval has passed.
+// Otherwise each message would carry a single request, and cost more CPU than the request itself.
 const (
 	relayInterval = 3 * time.Millisecond
 	relayRequests = 4
 )
 
-// mostRelays is how often a call may find that the leader holds the units without being able to
-// spend them. After that, the log calls the units back.
+// mostRelays is how many times a request may find that the leader holds the units but cannot spend them. After
+// that, the log recalls the lease.
 const mostRelays = 5
 
-// relay has what waits for the next request to the leader. It is protected by pending.mu.
+// relay holds what is waiting for the next message to the leader. It is protected by pending.mu.
 type relay struct {
-	// leader is the node that leads; empty if this node knows none.
+	// leader is the current leader's ID, if known.
 	leader   string
 	requests []*request
-	// returns has units that the leader has spent for calls of this node that did not use them.
+	// returns holds units that the leader spent on this node's requests but that went unused.
 	returns []quota.Return
-	// seq numbers the requests. running: a request is on its way.
+	// seq numbers the messages, and running is set while one is in flight.
 	seq     uint64
 	running bool
 	asked   map[string]*asked
-	// wake holds a value when a request may be due.
+	// wake signals that a message may be due.
 	wake chan struct{}
 }
 
-// asked is what this node knows of a node that it has asked.
+// asked is the state of the exchange with one current or former leader.
 type asked struct {
-	// responded is the number of the newest answered request.
+	// responded is the number of the latest message that got a response.
 	responded uint64
-	// open is set while the node may keep units for this node, because it does not know whether
-	// its newest answer has arrived. tries is the number of requests that were sent only to tell.
+	// open is set while that node may be holding units because its latest response is unacknowledged. tries
+	// counts the messages sent only to acknowledge it.
 	open  bool
 	tries int
-	// due is when to tell, if no call comes before, in mono ns.
+	// due is when to send an acknowledgment if no request comes first, in monotonic ns.
 	due int64
 }
 
-// mostTells is how often a node tells a former leader which answers have arrived.
+// mostTells is how many times a node tries to send an acknowledgment to a former leader.
 const mostTells = 3
 
 func newRelay() relay { return relay{asked: map[string]*asked{}, wake: make(chan struct{}, 1)} }
 
-// due wakes the loop, because a request may be due.
+// due wakes the relay loop.
 func (r *relay) due() {
 	select {
 	case r.wake <- struct{}{}:
@@ -70,8 +69,8 @@ func (r *relay) due() {
 	}
 }
 
-// Follow tells the ledger which node leads; empty if none is known. A node that no longer leads
-// returns its common leases.
+// Follow sets the current leader, or "" if none is known. A node that has lost leadership returns its common
+// leases.
 func (l *Ledger) Follow(leader string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -80,7 +79,7 @@ func (l *Ledger) Follow(leader string) {
 	if former == leader {
 		return
 	}
-	l.waiting = append(l.waiting, l.relay.requests...) // the log finds out who leads
+	l.waiting = append(l.waiting, l.relay.requests...) // batches find the new leader by themselves
 	clear(l.relay.requests)
 	l.relay.requests = l.relay.requests[:0]
 	for _, v := range l.leased {
@@ -93,11 +92,11 @@ func (l *Ledger) Follow(leader string) {
 	l.relay.due()
 }
 
-// leads reports whether this node leads. The caller holds the lock.
+// leads reports whether this node is the leader. The caller holds the lock.
 func (l *Ledger) leads() bool { return l.relay.leader == l.node }
 
-// relayed returns the counters of a call that the leader may have leased for all nodes, as bits of
-// call.missing. It returns 0 if the log should decide the call. The caller holds the lock.
+// relayed returns the bits of c.missing for the counters on which the leader may hold a common lease, or 0 if
+// the log should decide the request. The caller holds the lock.
 func (l *Ledger) relayed(c *request) (counters uint64) {
 	if c.reserve || c.missing&c.class.common == 0 || l.version < quota.Fourth || l.relay.leader == "" || l.leads() || c.relays >= mostRelays {
 		return 0
@@ -111,9 +110,9 @@ func (l *Ledger) relayed(c *request) (counters uint64) {
 	return counters
 }
 
-// route makes a call wait for the leader's ledger or for the log. The caller holds the lock.
+// route queues a request for either the leader's ledger or the log. The caller holds the lock.
 func (l *Ledger) route(c *request) {
-	if l.leads() && c.missing&c.class.common != 0 && !c.reserve && l.payCommon(c) { // the next window has begun
+	if l.leads() && c.missing&c.class.common != 0 && !c.reserve && l.payCommon(c) { // the next window has started
 		l.decided(c)
 		return
 	}
@@ -126,8 +125,8 @@ func (l *Ledger) route(c *request) {
 	l.relay.due()
 }
 
-// askHolder has undecided calls of one kind decided by the ledger that holds the units. The caller
-// holds the lock.
+// askHolder sends a group of undecided requests to the ledger that holds their units. The caller holds the
+// lock.
 func (l *Ledger) askHolder(kind groupKey, undecided []*request) {
 	var again []*request
 	for _, c := range undecided {
@@ -137,7 +136,7 @@ func (l *Ledger) askHolder(kind groupKey, undecided []*request) {
 			l.route(c)
 		case l.payCommon(c):
 			l.decided(c)
-		default: // other nodes have not told yet what they have used, or the next window has not begun
+		default: // other nodes have unconfirmed units, or the next window has not started
 			again = append(again, c)
 		}
 	}
@@ -146,8 +145,8 @@ func (l *Ledger) askHolder(kind groupKey, undecided []*request) {
 	}
 }
 
-// payCommon pays the common counters of a call from the leases of this node. It returns false if the
-// leases have too few units. The caller holds the lock.
+// payCommon pays a request's common counters from this node's leases. It returns false if they have too few
+// units. The caller holds the lock.
 func (l *Ledger) payCommon(c *request) bool {
 	var few [8]promise
 	parts, common := few[:0], c.missing&c.class.common
@@ -170,7 +169,7 @@ func (l *Ledger) payCommon(c *request) bool {
 	return true
 }
 
-// decided admits a call if all its counters are paid. Else the log decides the others. The caller
+// decided admits a request if all its counters are paid, and otherwise sends the rest to the log. The caller
 // holds the lock.
 func (l *Ledger) decided(c *request) {
 	if c.missing != 0 {
@@ -187,7 +186,7 @@ func (l *Ledger) decided(c *request) {
 	}
 }
 
-// runRelay sends one request after the other.
+// runRelay sends relay messages, one at a time.
 func (l *Ledger) runRelay(ctx context.Context) {
 	var fl inFlight
 	var last time.Time
@@ -215,8 +214,8 @@ func (l *Ledger) runRelay(ctx context.Context) {
 	}
 }
 
-// collectRelay makes the next request. It returns the node to ask, and the newest request that the
-// node has answered. ok is false if there is nothing to send.
+// collectRelay builds the next relay message. It returns the destination and the latest message that this
+// destination has responded to, or false if there is nothing to send.
 func (l *Ledger) collectRelay(fl *inFlight) (to string, responded uint64, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -237,7 +236,7 @@ func (l *Ledger) collectRelay(fl *inFlight) (to string, responded uint64, ok boo
 		if to = r.untold(fl.sent.mono); to == "" {
 			return "", 0, false
 		}
-	} else if to == "" || l.leads() { // the units were leased by a node that no longer leads
+	} else if to == "" || l.leads() { // the units came from a former leader's lease
 		l.returns = append(l.returns, r.returns...)
 		r.returns = r.returns[:0]
 		l.due()
@@ -257,7 +256,7 @@ func (l *Ledger) collectRelay(fl *inFlight) (to string, responded uint64, ok boo
 	return to, r.asked[to].responded, true
 }
 
-// tell wakes the loop if a node waits to hear which answers have arrived.
+// tell wakes the relay loop if an acknowledgment is due.
 func (r *relay) tell(now int64) {
 	for _, a := range r.asked {
 		if a.open && now >= a.due {
@@ -266,7 +265,7 @@ func (r *relay) tell(now int64) {
 	}
 }
 
-// untold returns a node that should hear which answers have arrived; empty if there is none.
+// untold returns a node that is owed an acknowledgment, or "".
 func (r *relay) untold(now int64) (node string) {
 	for id, a := range r.asked {
 		if a.open && now >= a.due && (node == "" || id < node) {
@@ -275,14 +274,14 @@ func (r *relay) untold(now int64) (node string) {
 	}
 	if node != "" {
 		a := r.asked[node]
-		if a.tries++; a.tries >= mostTells { // its leases end without being told
+		if a.tries++; a.tries >= mostTells { // give up and let its leases expire
 			a.open = false
 		}
 	}
 	return node
 }
 
-// collectRelayed moves waiting calls into the request. Calls that want the same share a Take.
+// collectRelayed moves waiting requests into the message. Identical requests share a Take.
 func (l *Ledger) collectRelayed(fl *inFlight) {
 	size, taken := 0, 0
 	requests := l.relay.requests
@@ -311,13 +310,12 @@ func (l *Ledger) collectRelayed(fl *inFlight) {
 	l.relay.requests = requests[:rest]
 }
 
-// applyRelay applies the answer to a request. Calls that the leader has not admitted go into the
-// log.
+// applyRelay processes the leader's response. Requests that it did not admit go to the log.
 func (l *Ledger) applyRelay(fl *inFlight, to string, res quota.Result, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.relay.running = false
-	if err == nil && (res.Stale || !responds(&fl.batch, &res)) {
+	if err == nil && (res.Stale || !consistent(&fl.batch, &res)) {
 		err = errMisfit
 	}
 	at := l.relay.asked[to]
@@ -341,7 +339,7 @@ func (l *Ledger) applyRelay(fl *inFlight, to string, res quota.Result, err error
 	}
 }
 
-// requests returns the number of calls in the frame.
+// requests returns the number of requests in the batch.
 func (fl *inFlight) requests() (n int) {
 	for i := range fl.batch.Takes {
 		n += int(fl.batch.Takes[i].N)
@@ -349,8 +347,8 @@ func (fl *inFlight) requests() (n int) {
 	return n
 }
 
-// responds reports whether the leader's answer has an entry for everything that it admits.
-func responds(f *quota.Batch, res *quota.Result) bool {
+// consistent reports whether the leader's response is consistent with the message.
+func consistent(f *quota.Batch, res *quota.Result) bool {
 	if len(res.Decisions) != len(f.Takes) {
 		return false
 	}
@@ -362,7 +360,7 @@ func responds(f *quota.Batch, res *quota.Result) bool {
 	return true
 }
 
-// applyRelayed applies the decision on one Take. The first calls are admitted.
+// applyRelayed processes the decision on one Take, admitting requests from the front of the group.
 func (l *Ledger) applyRelayed(group []*request, t *quota.Take, d quota.Decision, sent instant) {
 	if d.Admitted > 0 {
 		learnDecision(group[0], group[0].relayed, d, sent)
@@ -377,8 +375,8 @@ func (l *Ledger) applyRelayed(group []*request, t *quota.Take, d quota.Decision,
 	}
 }
 
-// pay notes that common leases have paid the counters in relayed. by returns the lease for the nth of
-// them.
+// pay records that common leases have paid the counters in c.relayed. by returns the lease for the nth of
+// those.
 func (c *request) pay(by func(n int) *lease) {
 	paid := make([]*lease, 0, len(c.targets))
 	own, common := 0, 0

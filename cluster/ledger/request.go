@@ -10,28 +10,27 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// request is one call that waits to be decided.
+// request is a client request that is waiting for its decision.
 type request struct {
 	class   *class
-	targets []target // not shared with other calls
-	// missing has a bit for each of targets for which the call has no units yet.
+	targets []target // not shared with other requests
+	// missing has bit i set if the request has no units from targets[i] yet.
 	missing uint64
-	// paid lists the leases from which the call has taken units.
+	// paid lists the leases that the request has taken units from.
 	paid    []*lease
 	units   uint32
 	reserve bool
 	// receipt belongs to the caller, so the ledger may fill it only after it has set requestDecided.
 	receipt *quota.Receipt
-	// relayed has a bit for each of missing that the leader is asked for. relays is how often the log
-	// has sent the call back to the leader.
+	// relayed is the subset of missing that the leader is asked for. relays counts how often the log has sent
+	// the request back to the leader.
 	relayed uint64
 	relays  int
-	// state changes once: the ledger sets requestDecided, or the caller sets requestGone.
+	// state changes exactly once: either the ledger sets requestDecided, or the caller sets requestGone.
 	state    atomic.Int32
-	response chan response // has room for one answer
+	response chan response // buffered for one response
 	budget   *time.Timer
-	// begun is when the call was sent to the log. rules is closed when the rules of that time
-	// change.
+	// begun is when the request was queued. rules is closed when the rules that it started with change.
 	begun time.Time
 	rules <-chan struct{}
 }
@@ -39,7 +38,7 @@ type request struct {
 type response struct {
 	verdict quota.Verdict
 	err     error
-	relayed bool // the leader has decided the call from its leases
+	relayed bool // decided by the leader from its leases
 }
 
 const (
@@ -48,7 +47,7 @@ const (
 	requestGone
 )
 
-// errSuperseded means that a rule of the call no longer exists.
+// errSuperseded means that one of the request's rules no longer exists.
 var errSuperseded = errors.New("the conditions have changed")
 
 var requests = sync.Pool{New: func() any {
@@ -57,13 +56,12 @@ var requests = sync.Pool{New: func() any {
 	return c
 }}
 
-// Take decides a call at its stage. The call counts on the conditions of the domain and, if
-// Endpoint is set, on those of the endpoint. Take returns within the wait budget. After
-// ErrUndecided, the call may or may not have been counted; units that were taken for the
-// call go back.
+// Take decides a request against the limits of its stage, including the endpoint's if Endpoint is set. It
+// returns within Config.Wait. After ErrUndecided the request may or may not have been counted, although any
+// units granted to it are returned.
 func (l *Ledger) Take(c *quota.Request) (quota.Verdict, error) {
-	// This is ask, written out: most calls end here, and the additional results of ask would cost
-	// them an eighth more time.
+	// This is ask, inlined by hand. Most requests end here, and ask's extra results would make them about 12%
+	// slower.
 	rules := l.rulesChanged.Load()
 	cl := l.class(c)
 	if cl == nil {
@@ -82,9 +80,8 @@ func (l *Ledger) Take(c *quota.Request) (quota.Verdict, error) {
 	return l.finish(c, w)
 }
 
-// TakeEach decides several calls of one client at the same time, as Take does, and calls decided
-// with the result of each. Each call counts by itself: a refused call neither refuses, skips nor
-// refunds another one.
+// TakeEach decides several requests concurrently, as Take does, and calls decided with each result. They count
+// independently, so rejecting one neither rejects, skips nor refunds another.
 func (l *Ledger) TakeEach(all []*quota.Request, decided func(i int, v quota.Verdict, err error)) {
 	core := cores.Get().(*int)
 	sent := l.askEach(all, *core, decided)
@@ -97,8 +94,7 @@ func (l *Ledger) TakeEach(all []*quota.Request, decided func(i int, v quota.Verd
 	}
 }
 
-// askEach asks for several calls. The result has the calls that wait for the log, each in the
-// place of its call.
+// askEach calls ask for each request. In the result, element i is non-nil if request i is waiting for the log.
 func (l *Ledger) askEach(all []*quota.Request, core int, decided func(i int, v quota.Verdict, err error)) []*request {
 	sent := make([]*request, len(all))
 	for i, c := range all {
@@ -110,8 +106,8 @@ func (l *Ledger) askEach(all []*quota.Request, core int, decided func(i int, v q
 	return sent
 }
 
-// ask decides a call from what the node has. If the node cannot decide the call, ask sends
-// it to the log and returns it, for finish. core chooses the stripe of the leases.
+// ask tries to decide a request locally. If it cannot, it queues the request for the log and returns it for
+// finish. core selects the lease stripe.
 func (l *Ledger) ask(c *quota.Request, core int) (quota.Verdict, *request, error) {
 	rules := l.rulesChanged.Load()
 	cl := l.class(c)
@@ -130,8 +126,8 @@ func (l *Ledger) ask(c *quota.Request, core int) (quota.Verdict, *request, error
 	return v, w, nil
 }
 
-// file sends a call to the log. It fails if the log cannot decide the call now; what the call has
-// taken then goes back. rules is closed when the rules change that the call was begun with.
+// file queues a request for the log. If that fails, it refunds what the request has paid. rules is closed when
+// the rules that the request started with change.
 func (l *Ledger) file(w *request, rules <-chan struct{}) error {
 	w.begun, w.rules = time.Now(), rules
 	err := l.enqueue(w)
@@ -146,7 +142,7 @@ func (l *Ledger) file(w *request, rules <-chan struct{}) error {
 	return err
 }
 
-// finish waits for the decision of a call that ask has sent to the log.
+// finish waits for the decision on a request that ask has queued, and retries it if its rules were superseded.
 func (l *Ledger) finish(c *quota.Request, w *request) (quota.Verdict, error) {
 	begin := w.begun
 	for {
@@ -174,7 +170,7 @@ func (l *Ledger) undecided() (quota.Verdict, error) {
 	return quota.Verdict{}, ErrUndecided
 }
 
-// wait waits for the decision of a call in the log. The wait budget starts at begin.
+// wait blocks until the request is decided or Config.Wait has passed since begin.
 func (l *Ledger) wait(c *request, begin time.Time) (a response) {
 	c.budget.Reset(l.budget - time.Since(begin))
 	select {
@@ -184,7 +180,7 @@ func (l *Ledger) wait(c *request, begin time.Time) (a response) {
 			l.metrics.unavailable.Inc()
 			awaits, _ := l.awaitsRegions(c, time.Since(begin))
 			a.err = undecidedError(awaits)
-			return a // the ledger still uses c, so c does not go back to the pool
+			return a // the ledger still references c, so it cannot return to the pool
 		}
 		a = <-c.response
 	}
@@ -196,12 +192,11 @@ func (l *Ledger) wait(c *request, begin time.Time) (a response) {
 	return a
 }
 
-// rulesInterval is the longest time that a call waits for new rules after its old ones were
-// superseded.
+// rulesInterval is the longest that a superseded request waits for new rules before it retries.
 const rulesInterval = 50 * time.Millisecond
 
-// waitForRules waits until this node's replica has new rules, or for rulesInterval. It returns
-// false if the wait budget is over.
+// waitForRules waits until this node's replica has new rules, or for rulesInterval. It returns false if the
+// request has already timed out.
 func (l *Ledger) waitForRules(moved <-chan struct{}, begin time.Time) bool {
 	left := l.budget - time.Since(begin)
 	if left <= 0 {
@@ -216,8 +211,7 @@ func (l *Ledger) waitForRules(moved <-chan struct{}, begin time.Time) bool {
 	return true
 }
 
-// shadow counts a call on the shadow conditions, unless a caller's condition has refused
-// the call.
+// shadow counts a request against its shadow limits, unless a per-caller limit rejected it.
 func (l *Ledger) shadow(cl *class, c *quota.Request, v *quota.Verdict) {
 	if len(cl.shadows) == 0 || v.ByCaller {
 		return
@@ -242,26 +236,25 @@ func (l *Ledger) shadow(cl *class, c *quota.Request, v *quota.Verdict) {
 	}
 }
 
-// oweShadow charges a shadow condition, and tells whether the call was served.
+// oweShadow charges a shadow limit and records whether the request was served.
 func (l *Ledger) oweShadow(a target, units uint64, served bool) {
 	if !served {
-		a.owedUnserved.Add(int64(units)) // before owe, so that a frame has both
+		a.owedUnserved.Add(int64(units)) // before owe, so that one batch has both
 	}
 	l.owe(a, units)
 }
 
-// shadowLater has the shadow conditions count an admitted call when its final number of units
-// is known.
+// shadowLater defers an admitted request's shadow charges until its final cost is known.
 func (l *Ledger) shadowLater(targets []target, c *quota.Request, v *quota.Verdict) {
 	r, ok := v.Reservation.(*reservation)
-	if !ok { // no other condition applies
+	if !ok { // only shadow limits apply
 		r = &reservation{l: l, units: uint64(c.Cost())}
 		v.Reservation = r
 	}
 	r.shadows = slices.Clone(targets)
 }
 
-// owe charges a counter in one of the next frames, for a call that is already decided.
+// owe queues a charge for a request that is already decided.
 func (l *Ledger) owe(a target, units uint64) {
 	if a.limitValue > a.owedLimit.Load() {
 		a.owedLimit.Store(a.limitValue)
@@ -273,25 +266,25 @@ func (l *Ledger) owe(a target, units uint64) {
 	}
 }
 
-// reservation is the units that an admitted call has reserved.
+// reservation implements quota.Reservation.
 type reservation struct {
 	l     *Ledger
 	units uint64
 	parts []reservedPart
-	// shadows count the call once its final number of units is known.
+	// shadows are charged once the final cost is known.
 	shadows []target
 }
 
-// reservedPart is the reserved units of one counter.
+// reservedPart is a reservation on one counter.
 type reservedPart struct {
 	id     quota.ID
 	window int64
-	// lease is the lease that has paid the units; nil if they were taken in the log.
+	// lease paid the units. It is nil if the log granted them.
 	lease *lease
 }
 
-// reserved returns the reservation of an admitted call. paid are the leases that have paid.
-// taken is what the log has taken from the counters in missing.
+// reserved builds an admitted request's reservation. paid lists the leases that paid, and taken is what the log
+// took from the counters in missing.
 func (l *Ledger) reserved(targets []target, paid []*lease, missing uint64, units uint32, taken []quota.Taken) *reservation {
 	r := &reservation{l: l, units: uint64(units), parts: make([]reservedPart, 0, len(targets))}
 	p, t := 0, 0
@@ -324,8 +317,8 @@ func (r *reservation) Refund(byCaller bool) {
 	})
 }
 
-// each settles the units of each counter. worth returns the final number of units. They are those of a
-// served call, or were charged to a refused one.
+// each settles every counter at the cost that worth returns. served is false if those units are charged for a
+// rejected request.
 func (r *reservation) each(served bool, worth func(quota.ID) uint64) {
 	l := r.l
 	for _, a := range r.shadows {
@@ -351,9 +344,9 @@ func (r *reservation) each(served bool, worth func(quota.ID) uint64) {
 	r.parts, r.shadows = nil, nil
 }
 
-// settleLocked settles reserved units. Units that were not yet reported as spent are
-// settled in the lease, all others in the log. Only the numbers matter, not which call has
-// reserved which units. The caller holds the lock.
+// settleLocked settles reserved units, within the lease if they have not been reported yet and through the log
+// otherwise. Units are interchangeable, so it does not matter which request reserved which. The caller holds
+// the lock.
 func (p *pending) settleLocked(le *lease, s quota.Settle) {
 	if le != nil && le.reserved >= s.Reserved {
 		le.reserved -= s.Reserved
@@ -376,10 +369,10 @@ func (p *pending) unreserve(le *lease, units uint32) {
 	p.settleLocked(le, quota.Settle{Counter: le.counter, Window: le.window, Reserved: n, Back: n})
 }
 
-// signatureUse is the use of a signature that waits for the log.
+// signatureUse is a signature check that is waiting for the log.
 type signatureUse struct {
 	quota.SignatureUse
-	response chan signatureResponse // has room for one answer
+	response chan signatureResponse // buffered for one response
 }
 
 type signatureResponse struct {
@@ -387,9 +380,8 @@ type signatureResponse struct {
 	err    error
 }
 
-// UseSignature reports whether this is the first use of a signature in the domain. at is
-// the timestamp of the signature. UseSignature returns within the wait budget. After
-// ErrUndecided, the signature may or may not count as used.
+// UseSignature reports whether this is the first use of a signature with timestamp at on that API. It returns
+// within Config.Wait. After ErrUndecided, the signature may or may not count as used.
 func (l *Ledger) UseSignature(domain string, signature []byte, at time.Time) (bool, error) {
 	begin := time.Now()
 	one := quota.SignatureUse{Domain: domain, Digest: quota.DigestOf(quota.Seed{}, signature), At: max(at.UnixMilli(), 0)}
@@ -426,8 +418,7 @@ func (l *Ledger) UseSignature(domain string, signature []byte, at time.Time) (bo
 	}
 }
 
-// enqueueSignature makes the use of a signature wait for the next frame. It returns false
-// if no more can wait.
+// enqueueSignature queues a signature check for the next batch, and returns false if it cannot.
 func (p *pending) enqueueSignature(c *signatureUse) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

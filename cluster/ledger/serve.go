@@ -6,30 +6,30 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// served is what the leader has decided for another node.
+// served is the leader's state for one node that relays requests to it.
 type served struct {
 	incarnation, seq uint64
-	// promised has the units of the newest answer. They stay leased until the node tells whether the
-	// answer has arrived.
+	// promised holds the units in the latest response, which stay leased until the node says whether the
+	// response arrived.
 	promised []promise
 }
 
-// promise is units of a lease for a call of another node.
+// promise is a number of leased units given to another node's requests.
 type promise struct {
 	lease *lease
 	lc    *localCounter
 	units uint64
 }
 
-// Serve decides calls of another node from the common leases of this node. It admits calls and never
-// refuses one. answered is the newest request whose answer the node has got. Units of later requests
-// return to their leases.
+// Serve decides another node's requests from this node's common leases. It can admit requests but never rejects
+// one. responded is the latest message whose response the node has received, so units promised for any later
+// one go back into their leases.
 func (l *Ledger) Serve(f *quota.Batch, responded uint64) quota.Result {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	to := l.served[f.Node]
 	if to == nil || f.Incarnation > to.incarnation {
-		if to != nil { // nobody can tell; the clients of that process got an answer or none
+		if to != nil { // the old process cannot confirm, so assume that its clients were served
 			l.keepPromises(to, true)
 		}
 		to = &served{incarnation: f.Incarnation}
@@ -50,7 +50,7 @@ func (l *Ledger) Serve(f *quota.Batch, responded uint64) quota.Result {
 	return res
 }
 
-// keepPromises settles the units of the newest answer to a node. The caller holds the lock.
+// keepPromises settles the units in the latest response to a node. The caller holds the lock.
 func (l *Ledger) keepPromises(to *served, arrived bool) {
 	for _, p := range to.promised {
 		le := p.lease
@@ -58,7 +58,7 @@ func (l *Ledger) keepPromises(to *served, arrived bool) {
 		if !arrived && !le.putBack(int64(p.units)) {
 			le.returned += p.units
 		}
-		if (le.closed || le.short) && p.lc.lease.Load() == le { // the log waits for this report
+		if (le.closed || le.short) && p.lc.lease.Load() == le { // the log is waiting for this report
 			l.markLocked(p.lc, 0)
 			l.due()
 		}
@@ -67,7 +67,7 @@ func (l *Ledger) keepPromises(to *served, arrived bool) {
 	to.promised = to.promised[:0]
 }
 
-// takeBack returns units that another node has not used. The caller holds the lock.
+// takeBack accepts units that another node did not use. The caller holds the lock.
 func (l *Ledger) takeBack(r quota.Return) {
 	if lc := l.counter(r.Counter); lc != nil {
 		if le := lc.lease.Load(); le != nil && le.window == r.Window {
@@ -79,7 +79,7 @@ func (l *Ledger) takeBack(r quota.Return) {
 	l.due()
 }
 
-// serveTake admits as many calls as the leases have units for. The caller holds the lock.
+// serveTake admits as many requests as the leases allow. The caller holds the lock.
 func (l *Ledger) serveTake(t *quota.Take, to *served) (d quota.Decision) {
 	var few [8]promise
 	parts, at := few[:0], l.clock()
@@ -122,14 +122,14 @@ func (l *Ledger) serveTake(t *quota.Take, to *served) (d quota.Decision) {
 	return d
 }
 
-// spendAll takes the units of one call from every lease, or from none. The caller holds the lock.
+// spendAll takes one request's units from every lease, or from none. The caller holds the lock.
 func (l *Ledger) spendAll(parts []promise) bool {
 	n := 0
 	for n < len(parts) && parts[n].lease.take(0, int64(parts[n].units)) {
 		n++
 	}
 	all := n == len(parts)
-	if at := l.clock(); all { // after the units were taken, never before
+	if at := l.clock(); all { // the clock must be read after taking the units
 		for i := range parts {
 			all = all && parts[i].lease.alive(at)
 		}
@@ -142,8 +142,8 @@ func (l *Ledger) spendAll(parts []promise) bool {
 	return all
 }
 
-// runsShort reports what was spent of a common lease that has too few units for a call, so that the
-// log can decide the call. The caller holds the lock.
+// runsShort reports on a common lease that cannot cover a request, so that the log can decide it. The caller
+// holds the lock.
 func (l *Ledger) runsShort(lc *localCounter, le *lease, units uint32) {
 	if le.left() >= uint64(units) || le.short {
 		return
@@ -153,8 +153,8 @@ func (l *Ledger) runsShort(lc *localCounter, le *lease, units uint32) {
 	l.due()
 }
 
-// Notice learns from a frame of another node which small counters are used, and leases them. The
-// frame must be on its way into the log before, because only a call opens a window.
+// Notice inspects another node's batch for common counters that are in use, and leases them. The batch must
+// already be on its way to the log, because only a request can open a window.
 func (l *Ledger) Notice(f *quota.Batch) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -185,16 +185,16 @@ func (l *Ledger) Notice(f *quota.Batch) {
 }
 
 const (
-	// commonInterval is the longest pause between two calls in the log after which the leader leases a
-	// counter, in ns. The leader does not lease counters of rarer calls.
+	// commonInterval is the longest gap between two requests in the log, in ns, at which the leader still
+	// leases a counter.
 	commonInterval = int64(2 * time.Second)
-	// calledBackInterval is how long the log decides the calls of a counter after it has called back a
-	// common lease, in ns. Some of its calls need the log, and would call back the next lease, too.
+	// calledBackInterval is how long the log decides a counter's requests after recalling its common lease, in
+	// ns. Some of those requests need the log, and would just recall the next lease too.
 	calledBackInterval = int64(10 * time.Second)
 )
 
-// wantCommon asks for a common lease of a counter, unless its calls are rare. n is the number of calls
-// that are in the log. The caller holds the lock.
+// wantCommon asks for a common lease on a counter unless it is rarely used. n is the number of its requests in
+// the log. The caller holds the lock.
 func (p *pending) wantCommon(lc *localCounter, n uint32, at instant) {
 	since := at.mono - lc.asked
 	lc.asked = at.mono
@@ -211,20 +211,19 @@ func (p *pending) wantCommon(lc *localCounter, n uint32, at instant) {
 	p.markLocked(lc, p.leastCommon)
 }
 
-// Each window of a small limit would need an entry of the log to open. So the leader asks for the next
-// windows of busy callers before they begin, for many callers together. Such a window begins when the
-// one before it ends, and not with its first call.
+// Opening each window of a small limit would take a log entry. The leader therefore opens the next windows of
+// busy callers in advance, many at a time. Such a window starts when the previous one ends, rather than with
+// its first request.
 
 const (
-	// nextAhead is how long before the end of a window the leader asks for the next one, in ns: at one
-	// of two renewal ticks, and early enough for the answer.
+	// nextAhead is how long before a window's end the leader asks for the next one, in ns. It allows for two
+	// renewal ticks and a round trip.
 	nextAhead = 2*renewalTick + usualRoundTrip
-	// busyUnits is how many units of a window must be spent by then.
+	// busyUnits is how many of the current window's units must have been spent by then.
 	busyUnits = 1
 )
 
-// wantNext asks for the next window of a counter, if enough units of the running one are spent. The
-// caller holds the lock.
+// wantNext asks for a counter's next window if the current one is busy enough. The caller holds the lock.
 func (l *Ledger) wantNext(lc *localCounter, le *lease, at instant) {
 	if lc.next != nil || !l.leads() || l.closing || uint64(le.granted) < le.left()+busyUnits {
 		return
@@ -236,7 +235,7 @@ func (l *Ledger) wantNext(lc *localCounter, le *lease, at instant) {
 	l.reportLater(lc, at, l.collector.untilRenewalTick(at, renewalTick))
 }
 
-// grantedNext applies the grant of the next window.
+// grantedNext processes the grant for the next window.
 func (a *applier) grantedNext(lc *localCounter, g quota.Grant, sent instant) {
 	if g.Units == 0 {
 		return
@@ -244,7 +243,7 @@ func (a *applier) grantedNext(lc *localCounter, g quota.Grant, sent instant) {
 	next := newLease(lc.id, g.Window, a.stripes)
 	next.reported, next.common = sent.mono, true
 	next.extend(g, sent)
-	next.starts = a.ledger.clock().mono + g.EndsIn*int64(time.Millisecond) // not from sent: never too early
+	next.starts = a.ledger.clock().mono + g.EndsIn*int64(time.Millisecond) // measured from now rather than sent, so it is never early
 	if r := a.commonRules[lc.id.Rule]; r != nil {
 		next.starts -= r.Seconds() * int64(time.Second)
 	}
@@ -253,7 +252,7 @@ func (a *applier) grantedNext(lc *localCounter, g quota.Grant, sent instant) {
 	a.metrics.leased.Add(float64(g.Units))
 }
 
-// turn begins the next window of a counter if the running one has ended. The caller holds the lock.
+// turn switches to a counter's next window once that has started. The caller holds the lock.
 func (p *pending) turn(lc *localCounter, at instant) bool {
 	next := lc.next
 	if next == nil || at.mono < next.starts {
@@ -272,7 +271,8 @@ func (p *pending) turn(lc *localCounter, at instant) bool {
 	return true
 }
 
-// returnNext returns the lease of a window that has not begun, if this node returns its leases.
+// returnNext returns the lease on a window that has not started, if this node is closing or no longer the
+// leader.
 func (c *collector) returnNext(lc *localCounter) (rep quota.Report, ok bool) {
 	next := lc.next
 	if next == nil || !c.closing && c.relay.leader == c.node {

@@ -8,36 +8,35 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Stamp is the time of the group, as the leader of Term counts it.
+// Stamp is the cluster time according to the leader of Term.
 type Stamp struct {
 	Time int64 // ms since the Unix epoch
 	Term uint64
 }
 
-// stamps makes the stamps of this node. In a term, they follow the monotonic clock. If somebody
-// sets the wall clock, this has an effect only from the next term on. Otherwise, windows and leases
-// could end early.
+// stamps generates this node's timestamps. Within a term they follow the monotonic clock, so setting the wall
+// clock has no effect until the next term. Otherwise it could end windows and leases early.
 type stamps struct {
 	clock func() time.Time
-	// offset returns what to add to the clock. stamps calls it once a term, without a lock.
+	// offset returns the correction for the local clock. It is called once per term, without the lock.
 	offset func() (time.Duration, bool)
 
 	mu   sync.Mutex
 	term stampTerm
-	// query is the running call of offset; nil without one.
+	// query is the call to offset that is in progress, if any.
 	query  *offsetQuery
 	closed bool
-	wg     sync.WaitGroup // for the goroutine of query
+	wg     sync.WaitGroup // tracks query's goroutine
 }
 
-// stampTerm is the beginning of a term, from which its stamps count.
+// stampTerm is the reference point for one term's timestamps.
 type stampTerm struct {
 	term   uint64
-	base   time.Time // clock at the first stamp
+	base   time.Time // the clock at the first timestamp
 	offset time.Duration
 }
 
-// offsetQuery is a call of offset in a term. known is set before done is closed.
+// offsetQuery is one call to offset. known is set before done is closed.
 type offsetQuery struct {
 	term  uint64
 	known bool
@@ -48,8 +47,8 @@ func newStamps(clock func() time.Time, offset func() (time.Duration, bool)) *sta
 	return &stamps{clock: clock, offset: offset}
 }
 
-// Stamp returns the time of the group. It fails with ErrNotLeader on a follower, and on a leader
-// that does not know the clocks of the others yet.
+// Stamp returns the cluster time. It fails with ErrNotLeader on a follower, and on a leader that has not yet
+// compared its clock with the other members'.
 func (l *Log) Stamp() (Stamp, error) {
 	for {
 		switch l.raft.State() {
@@ -73,13 +72,13 @@ func (l *Log) Stamp() (Stamp, error) {
 			return Stamp{}, ErrClosed
 		}
 		if q.term == term && !q.known {
-			return Stamp{}, ErrNotLeader // this node must not lead yet
+			return Stamp{}, ErrNotLeader // this node must not act as leader yet
 		}
 	}
 }
 
-// stampIn returns a stamp of term if ok. Otherwise, the caller waits for the returned query and
-// tries again. The query is nil if stamps is closed.
+// stampIn returns a timestamp for the term if it can. Otherwise the caller should wait for the returned query
+// and retry. The query is nil after close.
 func (s *stamps) stampIn(term uint64) (stamp Stamp, q *offsetQuery, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -95,7 +94,7 @@ func (s *stamps) stampIn(term uint64) (stamp Stamp, q *offsetQuery, ok bool) {
 	return Stamp{}, s.query, false
 }
 
-// run calls offset and keeps the result.
+// run calls offset and stores the result.
 func (s *stamps) run(q *offsetQuery) {
 	add, known := s.offset()
 	s.mu.Lock()
@@ -107,7 +106,7 @@ func (s *stamps) run(q *offsetQuery) {
 	close(q.done)
 }
 
-// close waits for the running query and prevents further ones.
+// close waits for the query in progress and prevents new ones.
 func (s *stamps) close() {
 	s.mu.Lock()
 	s.closed = true
@@ -115,20 +114,20 @@ func (s *stamps) close() {
 	s.wg.Wait()
 }
 
-// Others asks other members of the group. The log calls its methods from its own goroutines until
-// Close returns, and holds no lock meanwhile.
+// Others queries the other members. The log calls it from its own goroutines, without holding a lock, until
+// Close returns.
 type Others interface {
-	// ClockOffset returns what a new leader must add to its clock. Until known is true, the leader
-	// makes no stamps and proposes nothing: with a clock that is a year ahead, one stamp would end
-	// every window, and the time of the group would then stand still for a year. The log asks once
-	// a term, and again while known is false. The answer may take some time.
+	// ClockOffset returns the correction that a new leader must add to its clock. It may block for a while. The
+	// log calls it once per term and retries until known is true, proposing nothing in the meantime: a single
+	// timestamp from a clock that is a year ahead would end every window and then freeze cluster time for a
+	// year.
 	ClockOffset(members []Server) (ahead time.Duration, known bool)
-	// End returns where the log of a member ends. The log asks when the leader seems to be gone.
-	// End may take until ctx ends; ok is false without an answer.
+	// End returns the end of a member's log, or false if the member does not respond before ctx ends. The log
+	// calls it when the leader seems to have failed.
 	End(ctx context.Context, id, addr string) (end End, ok bool)
 }
 
-// clockOffset asks cfg.Others. Without Others, the offset is 0.
+// clockOffset queries Config.Others. Without it, the offset is 0.
 func (l *Log) clockOffset() (ahead time.Duration, known bool) {
 	if l.cfg.Others == nil {
 		return 0, true

@@ -11,20 +11,18 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// diskPoll is the time between two checks of the disk.
+// diskPoll is the interval between disk checks.
 const diskPoll = 100 * time.Millisecond
 
-// ErrDiskHung means that a write took longer than Config.DiskTimeout while this node led. Without
-// the disk, the leader decides nothing, but raft does not step down (hashicorp/raft#503, #666). So
-// the process must end.
+// ErrDiskHung means that a write on the leader took longer than Config.DiskTimeout. A leader cannot commit
+// without its disk, yet raft does not step down (hashicorp/raft#503, #666), so the process must exit.
 var ErrDiskHung = errors.New("the disk does not answer")
 
-// Failed receives an error when this node cannot continue: ErrDiskHung, a failed write, or the
-// error given to Fail. Close closes the channel.
+// Failed delivers an error when this node cannot continue: ErrDiskHung, a write error, or the error passed to
+// Fail. Close closes the channel.
 func (l *Log) Failed() <-chan error { return l.failed }
 
-// Fail reports that this node cannot continue. The state machine calls it. Only the first error
-// counts.
+// Fail lets the state machine report that this node cannot continue. Only the first error is kept.
 func (l *Log) Fail(err error) {
 	select {
 	case <-l.closed:
@@ -37,29 +35,28 @@ func (l *Log) Fail(err error) {
 	}
 }
 
-// disk measures how long the log and the stable store take. Raft writes from one goroutine at a
-// time.
+// disk times the writes to the log and stable stores. Raft writes from one goroutine at a time.
 type disk struct {
 	raft.LogStore
 	stable raft.StableStore
-	// busySince is when the running write began, in ns since begin; 0 without one.
+	// busySince is when the current write started, in ns since begin, or 0 if there is none.
 	busySince    atomic.Int64
 	begin        time.Time
-	writeSeconds prometheus.Observer // of log entries
+	writeSeconds prometheus.Observer // observes log writes only
 }
 
 func newDisk(log raft.LogStore, stable raft.StableStore, writeSeconds prometheus.Observer) *disk {
 	return &disk{LogStore: log, stable: stable, begin: time.Now(), writeSeconds: writeSeconds}
 }
 
-// timed runs a write and notes when it began.
+// timed performs a write while recording when it started.
 func (d *disk) timed(op func() error) error {
 	d.busySince.Store(int64(time.Since(d.begin)) + 1)
 	defer d.busySince.Store(0)
 	return op()
 }
 
-// busy returns how long the running write has taken; 0 without one.
+// busy returns how long the current write has taken, or 0 if there is none.
 func (d *disk) busy() time.Duration {
 	since := d.busySince.Load()
 	if since == 0 {
@@ -98,13 +95,12 @@ func (d *disk) Get(key []byte) ([]byte, error) { return d.stable.Get(key) }
 // GetUint64 implements raft.StableStore.
 func (d *disk) GetUint64(key []byte) (uint64, error) { return d.stable.GetUint64(key) }
 
-// otherVoters reports whether the group has another voter.
+// otherVoters reports whether the cluster has any other voter.
 func (l *Log) otherVoters() bool {
 	return slices.ContainsFunc(l.others(), func(m raft.Server) bool { return m.Suffrage == raft.Voter })
 }
 
-// DiskSlow returns a message if the running write has taken longer than Config.DiskTimeout. The
-// message is empty while the disk answers.
+// DiskSlow describes the current write if it has exceeded Config.DiskTimeout, and returns "" otherwise.
 func (l *Log) DiskSlow() string {
 	if busy := l.disk.busy(); l.cfg.DiskTimeout > 0 && busy > l.cfg.DiskTimeout {
 		return fmt.Sprintf("a write to %s has taken %.1f s, more than the --disk-timeout of %v", l.cfg.Dir, busy.Seconds(), l.cfg.DiskTimeout)
@@ -112,8 +108,8 @@ func (l *Log) DiskSlow() string {
 	return ""
 }
 
-// watchDisk logs when the disk hangs. If this node leads and another voter could lead, watchDisk
-// also ends the node. A follower just waits, because nobody waits for it.
+// watchDisk logs when the disk hangs. If this node is the leader and another voter could take over, it also
+// fails the node. A follower just waits, because it is not holding anything up.
 func (l *Log) watchDisk() {
 	tick := time.NewTicker(diskPoll)
 	defer tick.Stop()

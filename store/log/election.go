@@ -13,20 +13,18 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// enqueueTimeout limits the time until raft accepts a proposal. A leader whose disk hangs accepts
-// none.
+// enqueueTimeout is how long a proposal waits for raft to accept it. A leader with a hung disk accepts none.
 const enqueueTimeout = time.Second
 
-// Leader returns the ID and the cluster address of the leader. Both are empty if this node knows
-// none.
+// Leader returns the leader's ID and cluster address, or empty strings if it is unknown.
 func (l *Log) Leader() (id, addr string) {
 	a, i := l.raft.LeaderWithID()
-	_, addr = splitID(string(a)) // followers get the form of withID
+	_, addr = splitID(string(a)) // followers see the address in the form that withID returns
 	return string(i), addr
 }
 
-// IsLeader reports whether this node leads, as far as it knows. Another node may already lead in a
-// later term.
+// IsLeader reports whether this node believes that it is the leader. Another node may already have been elected
+// in a later term.
 func (l *Log) IsLeader() bool { return l.raft.State() == raft.Leader }
 
 // Role returns "leader", "follower", "candidate" or "nonvoter".
@@ -46,32 +44,31 @@ func (l *Log) Role() string {
 	}
 }
 
-// Term returns the current term of Raft.
+// Term returns the current Raft term.
 func (l *Log) Term() uint64 { return l.raft.CurrentTerm() }
 
-// Last returns the index and the term of the newest entry in the log or in the newest snapshot.
+// Last returns the index and term of the latest entry in the log or the latest snapshot.
 func (l *Log) Last() (index, term uint64) {
 	stats := l.raft.Stats()
 	for _, of := range []string{"last_snapshot_", "last_log_"} {
-		i, _ := strconv.ParseUint(stats[of+"index"], 10, 64) // raft's values are always numbers
+		i, _ := strconv.ParseUint(stats[of+"index"], 10, 64) // these stats are always numeric
 		t, _ := strconv.ParseUint(stats[of+"term"], 10, 64)
 		index, term = max(index, i), max(term, t)
 	}
 	return index, term
 }
 
-// LeaderMoved receives a value after the leader may have changed. Only one goroutine may receive
-// from it.
+// LeaderMoved signals that the leader may have changed. Only one goroutine may receive from it.
 func (l *Log) LeaderMoved() <-chan struct{} { return l.leaderMoved }
 
-// watchLeader passes raft's observations on to LeaderMoved.
+// watchLeader forwards raft's observations to LeaderMoved.
 func (l *Log) watchLeader() {
 	for {
 		select {
 		case <-l.observed:
 			select {
 			case l.leaderMoved <- struct{}{}:
-			default: // the receiver has not taken the last value yet
+			default: // a signal is already pending
 			}
 		case <-l.closed:
 			return
@@ -79,10 +76,10 @@ func (l *Log) watchLeader() {
 	}
 }
 
-// Proposal is an entry that was handed to the log.
+// Proposal is an entry that has been submitted to the log.
 type Proposal struct {
 	future        raft.ApplyFuture
-	err           error // why the entry was not handed over
+	err           error // set if it could not be submitted
 	begin         time.Time
 	commitSeconds prometheus.Observer
 }
@@ -90,22 +87,22 @@ type Proposal struct {
 // Rejected returns a proposal that fails with err.
 func Rejected(err error) *Proposal { return &Proposal{err: err} }
 
-// Propose hands a payload to the log and returns at once. The caller must not change the payload
-// afterwards. The proposals of one leader are applied in the order of the calls.
+// Propose submits a payload without waiting for it to commit. The caller must not modify the payload
+// afterwards. A leader applies its proposals in the order in which they were submitted.
 func (l *Log) Propose(payload []byte) *Proposal {
 	begin := time.Now()
 	return &Proposal{future: l.raft.Apply(payload, enqueueTimeout), begin: begin, commitSeconds: l.timings.commit}
 }
 
-// Wait returns the result of Machine.Apply when the entry is committed and applied. After
-// ErrNotLeader, nothing was proposed. After ErrUnknownOutcome, which is also the error when ctx
-// ends, the entry may still be applied.
+// Wait returns the result of Machine.Apply once the entry is committed and applied. ErrNotLeader means that
+// nothing was proposed. ErrUnknownOutcome, which is also returned when ctx ends, means that the entry may still
+// be applied.
 func (p *Proposal) Wait(ctx context.Context) (any, error) {
 	if p.err != nil {
 		return nil, p.err
 	}
 	done := make(chan error, 1)
-	go func() { done <- p.future.Error() }() // ends with raft's answer, at Shutdown at the latest
+	go func() { done <- p.future.Error() }() // ends when raft responds, or at shutdown
 	select {
 	case err := <-done:
 		if err != nil {
@@ -118,9 +115,9 @@ func (p *Proposal) Wait(ctx context.Context) (any, error) {
 	}
 }
 
-// ReadIndex returns the index that a replica must have applied to show everything that was answered
-// before the call, and the time of the group. It works on the leader only. It writes an entry to
-// the log, which proves that this node leads and has applied the entries of earlier leaders.
+// ReadIndex returns the cluster time, and the index that a replica must reach to reflect every write that
+// completed before the call. It works only on the leader. It commits a barrier, which proves that this node is
+// still the leader and has applied all earlier leaders' entries.
 func (l *Log) ReadIndex(ctx context.Context) (index uint64, now int64, err error) {
 	done := make(chan error, 1)
 	barrier := l.raft.Barrier(enqueueTimeout)
@@ -129,7 +126,7 @@ func (l *Log) ReadIndex(ctx context.Context) (index uint64, now int64, err error
 	case err := <-done:
 		if err != nil {
 			if err = translate(err); err == ErrUnknownOutcome {
-				err = ErrNotLeader // a read changes nothing
+				err = ErrNotLeader // a read has no outcome to be unsure about
 			}
 			return 0, 0, err
 		}
@@ -140,7 +137,7 @@ func (l *Log) ReadIndex(ctx context.Context) (index uint64, now int64, err error
 	}
 }
 
-// Applied returns the index of the newest entry that the state machine has applied.
+// Applied returns the index of the latest entry that the state machine has applied.
 func (l *Log) Applied() uint64 { return l.fsm.applied.Index() }
 
 // WaitApplied waits until this node has applied the entry at index.
@@ -157,35 +154,33 @@ func (l *Log) WaitApplied(ctx context.Context, index uint64) error {
 	}
 }
 
-// electionStagger is the time between the early elections of two members. A member votes for
-// another one only after it has given up the leader itself. If two members gave up the leader at
-// the same moment, each would vote for itself. So the last member in the order wins. The member
-// with the longest log comes last: the others would refuse a candidate with a shorter log, and then
-// wait for their timeouts.
+// electionStagger separates the members' early elections. A member grants its vote only after it has timed out
+// on the leader itself, and two that timed out simultaneously would each vote for themselves, so with
+// staggering the last one wins. The member with the longest log goes last, because the others would reject a
+// shorter log and then wait out their full timeouts.
 const electionStagger = 25 * time.Millisecond
 
-// End is the term and the index of the last entry in a member's log.
+// End is the term and index of the last entry in a member's log.
 type End struct{ Term, Index uint64 }
 
 func (e End) compare(o End) int {
 	return cmp.Or(cmp.Compare(e.Term, o.Term), cmp.Compare(e.Index, o.Index))
 }
 
-// Peer is a connection that knows the ID of the node at the other end. Network.Accept may return
-// one.
+// Peer is a connection that knows the remote node's ID. Network.Accept may return one.
 type Peer interface {
 	net.Conn
 	Peer() string
 }
 
-// endedConn is a connection from another node that has ended.
+// endedConn records that a connection from another node has closed.
 type endedConn struct {
 	from string
 	at   time.Time
 }
 
-// acceptedConn reports when the connection ends. The end is an earlier sign than a timeout: the
-// other process is gone, or was cut off.
+// acceptedConn reports when it is closed. That reveals a crashed or partitioned peer sooner than a timeout
+// would.
 type acceptedConn struct {
 	Peer
 	ended chan<- endedConn
@@ -197,7 +192,7 @@ func (a acceptedConn) Read(b []byte) (int, error) {
 	if err != nil {
 		select {
 		case a.ended <- endedConn{a.Peer.Peer(), time.Now()}:
-		default: // the queue is full: raft's own timeouts remain
+		default: // the queue is full, so rely on raft's own timeouts
 		}
 	}
 	return n, err
@@ -212,8 +207,7 @@ func (n *raftNetwork) Accept() (net.Conn, error) {
 	return c, err
 }
 
-// watchConnections starts an early election if the leader's connection has ended and the leader
-// stays silent.
+// watchConnections starts an early election if the leader's connection closes and the leader then stays silent.
 func (l *Log) watchConnections() {
 	for {
 		select {
@@ -225,12 +219,12 @@ func (l *Log) watchConnections() {
 	}
 }
 
-// electEarly starts an election after half an election timeout without a message from the leader.
-// Raft allows no earlier one. Without electEarly, the election would start after one to two
-// timeouts. A wrong guess does no harm: members that still hear the leader grant no pre-vote.
+// electEarly starts an election after half an election timeout without contact, which is the earliest that raft
+// allows, instead of the usual one to two timeouts. A false alarm is harmless, because members that still hear
+// from the leader deny the pre-vote.
 func (l *Log) electEarly(b endedConn) {
 	usual := l.raft.ReloadableConfig().HeartbeatTimeout
-	if !l.follows(b.from) || !l.sleep(time.Until(b.at.Add(usual/4))) { // messages that are still under way arrive
+	if !l.follows(b.from) || !l.sleep(time.Until(b.at.Add(usual/4))) { // let messages in flight arrive
 		return
 	}
 	turn := l.electionTurn(b.from, usual/4)
@@ -243,11 +237,12 @@ func (l *Log) electEarly(b endedConn) {
 	l.cfg.Logger.Info("the leader's connection has ended and nothing comes of it: an election begins", "leader", b.from)
 	l.earlyElections.Inc()
 	l.setElectionTimeout(usual / 2)
-	l.sleep(2 * usual) // long enough to find a leader
+	l.sleep(2 * usual) // long enough to elect a leader
 	l.setElectionTimeout(usual)
 }
 
-// electAlone starts an election at once if this node is the only member: it has no leader to wait for.
+// electAlone starts an election immediately if this node is the only member, since there is no leader to wait
+// for.
 func (l *Log) electAlone() {
 	if members := l.configured(); len(members) != 1 || string(members[0].ID) != l.cfg.ID {
 		return
@@ -257,19 +252,19 @@ func (l *Log) electAlone() {
 	l.setElectionTimeout(usual)
 }
 
-// setElectionTimeout changes the election timeout. If it becomes shorter, a follower that has not heard its leader
-// for so long starts an election at once.
+// setElectionTimeout changes the election timeout. If it gets shorter, a follower that has already been out of
+// contact for that long starts an election immediately.
 func (l *Log) setElectionTimeout(d time.Duration) {
 	l.reload(l.raft, func(conf *raft.ReloadableConfig) { conf.HeartbeatTimeout, conf.ElectionTimeout = d, d })
 }
 
-// reload changes the configuration of raft while it runs.
+// reload changes raft's configuration at run time.
 func (l *Log) reload(r *raft.Raft, change func(*raft.ReloadableConfig)) {
 	l.reloading.Lock()
 	defer l.reloading.Unlock()
 	conf := r.ReloadableConfig()
 	change(&conf)
-	if err := r.ReloadConfig(conf); err != nil { // cannot happen: all values are within raft's limits
+	if err := r.ReloadConfig(conf); err != nil { // unreachable, since all values are within raft's limits
 		l.cfg.Logger.Error("could not change how raft runs", "error", err)
 	}
 }
@@ -280,8 +275,8 @@ func (l *Log) follows(leader string) bool {
 	return known == leader && leader != l.cfg.ID
 }
 
-// electionTurn returns the place of this node in the order of early elections, from 0; -1 if this
-// node has no vote. It asks the other voters where their logs end.
+// electionTurn returns this node's position in the order of early elections, starting at 0, or -1 if it is not
+// a voter. It asks the other voters where their logs end.
 func (l *Log) electionTurn(leader string, wait time.Duration) int {
 	var voters []raft.Server
 	for _, m := range l.configured() {
@@ -318,7 +313,7 @@ func turnAmong(voters []raft.Server, ends []End, self string) int {
 	return turn
 }
 
-// sleep returns false if the log is closed meanwhile.
+// sleep returns false if the log is closed before d has passed.
 func (l *Log) sleep(d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -331,29 +326,27 @@ func (l *Log) sleep(d time.Duration) bool {
 }
 
 const (
-	// stallTime is how long a member may answer without storing entries before it counts as
-	// stalled.
+	// stallTime is how long a member can respond without storing entries before it counts as stalled.
 	stallTime = 3 * time.Second
-	// stallPoll is the time between two checks of the members.
+	// stallPoll is the interval between checks for stalled members.
 	stallPoll = 500 * time.Millisecond
 )
 
-// stalls finds members that answer, but store no entries while the log grows.
+// stalls detects members that respond but store no entries while the log grows.
 type stalls struct {
 	term uint64
 	seen map[raft.ServerID]*stall
 }
 
-// stall is what update remembers of a member. matched has not changed since that time, when the log
-// ended at last.
+// stall tracks one member, whose matched index has not changed since the log ended at last.
 type stall struct {
 	matched, last uint64
 	since         time.Time
 	reported      bool
 }
 
-// update compares the progress of the members with the last call. It returns the members that have
-// stalled since then, and the number of all stalled members.
+// update compares the members' progress with the previous call. It returns those that have newly stalled, and
+// the total number that are stalled.
 func (s *stalls) update(now time.Time, term, last uint64, members []raft.Server, progress func(raft.ServerID, uint64) peerProgress) (newlyStalled []raft.ServerID, stalled int) {
 	if s.term != term || s.seen == nil {
 		s.term, s.seen = term, map[raft.ServerID]*stall{}
@@ -377,7 +370,7 @@ func (s *stalls) update(now time.Time, term, last uint64, members []raft.Server,
 	return newlyStalled, stalled
 }
 
-// watchFollowers closes the connection to a stalled member, so that raft opens a new one.
+// watchFollowers closes the connection to a stalled member, which makes raft open a new one.
 func (l *Log) watchFollowers() {
 	tick := time.NewTicker(stallPoll)
 	defer tick.Stop()
@@ -413,6 +406,6 @@ func (l *Log) others() (list []raft.Server) {
 	return list
 }
 
-// Stalled returns the number of members that answer this leader but store no entries; 0 on a
+// Stalled returns the number of members that respond to this leader but store no entries. It is 0 on a
 // follower.
 func (l *Log) Stalled() int { return int(l.stalled.Load()) }

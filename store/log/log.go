@@ -1,7 +1,7 @@
-// Package log replicates a log in a group of nodes. It contains Raft, the log files, snapshots and
-// the membership. Committed entries go to a Machine, about which the package knows nothing else.
+// Package log implements a replicated log on top of hashicorp/raft, including storage, snapshots and
+// membership. It passes committed entries to a Machine and knows nothing about their contents.
 //
-// Types and errors of the raft package stay inside.
+// None of raft's types or errors are exposed.
 package log
 
 import (
@@ -23,21 +23,20 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// DefaultElectionTimeout is the default of Config.ElectionTimeout. A follower starts an election
-// after one to two timeouts without the leader, and a pre-vote may take a third of one. So a new
-// leader exists within 0.9 s at worst. A busy node with two cores pauses for less than this
-// timeout.
+// DefaultElectionTimeout is the default for Config.ElectionTimeout. A follower starts an election after one to
+// two timeouts and a pre-vote can take a third, so failover takes at most 0.9 s. Scheduling pauses on a busy
+// two-core node are shorter than this timeout.
 const DefaultElectionTimeout = 300 * time.Millisecond
 
 const (
-	// commitTimeout is the time until an idle leader tells followers what is committed. A deploy
-	// through a follower waits for it.
+	// commitTimeout is how long an idle leader waits before it sends the commit index to followers. It delays a
+	// deploy made through a follower.
 	commitTimeout = 20 * time.Millisecond
-	// transportTimeout limits a request to a member. After a partition, recovery can take as much
-	// longer.
+	// transportTimeout is the timeout for an RPC to a member. It can add that much to the recovery from a
+	// partition.
 	transportTimeout = time.Second
 
-	// These limits count entries. Those in snapshots.go count bytes.
+	// These limits count entries, while those in snapshots.go count bytes.
 	snapshotInterval  = 30 * time.Second
 	snapshotThreshold = 16384
 	trailingLogs      = 16384
@@ -47,46 +46,44 @@ const (
 // Config configures a Log. All fields except Engine, Keys, Others, the timeouts and Registerer are
 // required.
 type Config struct {
-	// ID is the name of this node in the group.
+	// ID is this node's name in the cluster.
 	ID string
-	// Dir is the directory for the log and the snapshots.
+	// Dir is the directory for the log and snapshots.
 	Dir string
-	// Engine stores the log on the disk. Empty is the engine that has the log now, or BoltDB for a
-	// new log.
+	// Engine selects the storage engine. If it is empty, an existing log keeps its engine and a new one uses
+	// BoltDB.
 	Engine Engine
-	// Keys are all keys that the caller uses with SetStable. Their values move with the log to
-	// another engine.
-	Keys [][]byte
-	// Network connects the members.
+	// Keys lists every key that the caller passes to SetStable, so that their values can migrate to another
+	// engine.
+	Keys    [][]byte
 	Network Network
-	// Address is where other members reach Network.
+	// Address is where other members can reach Network.
 	Address string
-	// Others asks other members; nil asks nobody.
+	// Others, if set, is used to query the other members.
 	Others Others
-	// Logger also receives the messages of Raft.
+	// Logger also receives raft's messages.
 	Logger *slog.Logger
-	// Clock returns the time for the stamps of this node while it leads. The log reads the wall
-	// clock once a term and then counts by the monotonic clock, because leases end by these stamps.
+	// Clock supplies the timestamps while this node is the leader. The wall clock is read once per term and
+	// then advanced monotonically, because leases expire by these timestamps.
 	Clock func() time.Time
-	// DiskTimeout limits a write while this node leads; then Failed receives ErrDiskHung. 0 is no
-	// limit.
+	// DiskTimeout is how long a write may take on the leader before Failed delivers ErrDiskHung. Zero disables
+	// the check.
 	DiskTimeout time.Duration
-	// ElectionTimeout is how long a follower waits for a message of the leader before it starts an
-	// election; 0 is DefaultElectionTimeout. A leader steps down after half of this time without a
-	// majority.
+	// ElectionTimeout is how long a follower waits to hear from the leader before it starts an election. Zero
+	// means DefaultElectionTimeout. A leader steps down after half that time without a quorum.
 	ElectionTimeout time.Duration
-	// Registerer receives the metrics; nil: there are none. Two logs in one process need different
-	// labels (prometheus.WrapRegistererWith).
+	// Registerer, if set, receives the metrics. Two logs in one process need different labels (see
+	// prometheus.WrapRegistererWith).
 	Registerer prometheus.Registerer
 
-	// wrapLog lets tests change the log that raft sees.
+	// wrapLog lets tests wrap the log store that raft sees.
 	wrapLog func(raft.LogStore) raft.LogStore
-	// bounds replace defaultBounds in tests.
+	// bounds overrides defaultBounds in tests.
 	bounds bounds
 }
 
-// Log is the replica of one node. Methods may be called at the same time. Those that concern the
-// group may be called only after Start.
+// Log is one node's replica of the log. It is safe for concurrent use, but methods that involve the cluster may
+// be called only after Start.
 type Log struct {
 	cfg         Config
 	incarnation atomic.Uint64
@@ -99,19 +96,19 @@ type Log struct {
 	disk        *disk
 	network     *raftNetwork
 	replication *replication
-	// raft is set by Start. running is the same for goroutines that may run earlier: the transport
-	// asks for the members before NewRaft returns.
+	// raft is set by Start. running holds the same value for goroutines that can run earlier, since the
+	// transport asks for the members before NewRaft returns.
 	raft    *raft.Raft
 	running atomic.Pointer[raft.Raft]
 	fsm     fsm
 	stamps  *stamps
 	timings timings
 
-	reloading sync.Mutex // held while the configuration of raft changes
+	reloading sync.Mutex // held while raft's configuration is changed
 
 	stalled        atomic.Int64
-	earlyElections prometheus.Counter // elections before the timeout
-	failed         chan error         // has room for one error
+	earlyElections prometheus.Counter // counts elections started before the timeout
+	failed         chan error         // buffered for one error
 
 	observer    *raft.Observer
 	observed    chan raft.Observation
@@ -122,8 +119,7 @@ type Log struct {
 	closeErr    error
 }
 
-// Open opens the files in cfg.Dir, and creates them if they are missing. The node joins the group
-// with Start.
+// Open opens the files in cfg.Dir, creating them if necessary. Call Start to take part in the cluster.
 func Open(cfg Config) (*Log, error) {
 	if cfg.bounds == (bounds{}) {
 		cfg.bounds = defaultBounds
@@ -148,10 +144,10 @@ func Open(cfg Config) (*Log, error) {
 	return l, nil
 }
 
-// readDir reads the snapshots and the stable store.
+// readDir loads the snapshots and the stable store.
 func (l *Log) readDir() error {
 	files, err := raft.NewFileSnapshotStoreWithLogger(l.cfg.Dir, retainedSnapshots, raftLogger(l.cfg.Logger))
-	if err == nil { // raft makes it readable for everybody
+	if err == nil { // raft creates it world-readable
 		err = os.Chmod(filepath.Join(l.cfg.Dir, snapshotDir), 0o700)
 	}
 	if err == nil {
@@ -171,8 +167,7 @@ func (l *Log) readDir() error {
 	return nil
 }
 
-// Start restores m from the newest snapshot and connects to the other members, if the log names
-// some. Call it once.
+// Start restores m from the latest snapshot and connects to any other members. It must be called only once.
 func (l *Log) Start(m Machine) error {
 	l.fsm.machine = m
 	var entries raft.LogStore = l.db
@@ -221,7 +216,7 @@ func (l *Log) Start(m Machine) error {
 	return nil
 }
 
-// Close stops Raft and closes the files. It may be called twice.
+// Close stops raft and closes the files. It is idempotent.
 func (l *Log) Close() error {
 	l.closeOnce.Do(func() {
 		close(l.closed)
@@ -238,7 +233,7 @@ func (l *Log) Close() error {
 	return l.closeErr
 }
 
-// Bootstrap creates a group that consists of this node. It fails if the node already has state.
+// Bootstrap creates a cluster with this node as its only member. It fails if the node already has state.
 func (l *Log) Bootstrap() error {
 	err := l.raft.BootstrapCluster(raft.Configuration{Servers: []raft.Server{{
 		ID: raft.ServerID(l.cfg.ID), Address: raft.ServerAddress(l.cfg.Address),
@@ -252,7 +247,7 @@ func (l *Log) Bootstrap() error {
 	return nil
 }
 
-// Snapshot writes a snapshot and deletes the entries before it, except the newest ones.
+// Snapshot takes a snapshot and truncates the log, keeping only the most recent entries.
 func (l *Log) Snapshot() error {
 	if err := l.raft.Snapshot().Error(); err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) {
 		return fmt.Errorf("snapshot: %w", err)
@@ -263,7 +258,6 @@ func (l *Log) Snapshot() error {
 // Fresh reports whether this node has no state.
 func (l *Log) Fresh() bool { return l.fresh && l.raft.LastIndex() == 0 }
 
-// raftConfig returns the configuration of raft.
 func (l *Log) raftConfig(logger hclog.Logger) *raft.Config {
 	conf := raft.DefaultConfig()
 	conf.LocalID = raft.ServerID(l.cfg.ID)
@@ -272,25 +266,25 @@ func (l *Log) raftConfig(logger hclog.Logger) *raft.Config {
 	conf.LeaderLeaseTimeout, conf.CommitTimeout = election/2, commitTimeout
 	conf.SnapshotInterval, conf.SnapshotThreshold = snapshotInterval, snapshotThreshold
 	conf.TrailingLogs = trailingLogs
-	conf.ShutdownOnRemove = false // the admin port of a removed node still answers
+	conf.ShutdownOnRemove = false // a removed node keeps serving its admin API
 	conf.Logger = logger
 	return conf
 }
 
-// configured returns the members of the newest configuration; none before raft runs.
+// configured returns the members in the latest configuration, or nil before raft has started.
 func (l *Log) configured() []raft.Server {
 	r := l.running.Load()
 	if r == nil {
 		return nil
 	}
 	f := r.GetConfiguration()
-	if f.Error() != nil { // cannot happen: raft reads its memory
+	if f.Error() != nil { // unreachable, since raft reads this from memory
 		return nil
 	}
 	return f.Configuration().Servers
 }
 
-// leads reports whether this node leads in that term and the ID belongs to a member.
+// leads reports whether this node is the leader in that term and id is still a member.
 func (l *Log) leads(term uint64, id raft.ServerID) bool {
 	r := l.running.Load()
 	return r != nil && r.State() == raft.Leader && r.CurrentTerm() == term &&
@@ -305,31 +299,30 @@ func (l *Log) isFollowerIn(term uint64) bool {
 
 var _ io.Closer = (*Log)(nil)
 
-// Machine is the replicated state. Each member has one. All members apply the same entries in the
-// same order, so all machines have the same state.
+// Machine is the replicated state machine. Every member applies the same entries in the same order, so all of
+// them reach the same state.
 //
-// The log calls Apply, Snapshot and Restore one at a time, from its own goroutines. The first call
-// may come before Start returns. Other readers of the machine need a lock.
+// The log calls its methods one at a time from its own goroutines, possibly before Start returns. Any other
+// readers need a lock.
 type Machine interface {
-	// Apply applies a committed entry. term is the term in which a leader wrote the entry. The
-	// effect must depend only on the state and these arguments. Proposal.Wait returns the result on
-	// the node that proposed the entry. Apply must not keep payload. If Apply cannot read payload,
-	// it must panic: otherwise this replica would differ from the others for ever.
+	// Apply applies a committed entry that was written in the given term. Its effect must depend only on the
+	// state and the arguments, and it must not retain payload. On the proposing node, Proposal.Wait returns its
+	// result. If it cannot decode payload it must panic, or this replica would silently diverge.
 	Apply(index, term uint64, payload []byte) any
-	// Snapshot returns the current state. Apply waits for Snapshot, so Snapshot must be fast, also
-	// for a large state. The log calls WriteTo once, at any later time, at the same time as Apply.
+	// Snapshot captures the current state. It blocks Apply, so it must be fast even for a large state. The log
+	// calls WriteTo once, at some later time, concurrently with Apply.
 	Snapshot() io.WriterTo
-	// Restore replaces the state by that of a snapshot. It returns the index of the newest entry in
-	// the snapshot. If it fails, it must not change the state.
+	// Restore replaces the state with a snapshot and returns the snapshot's last index. If it fails, it must
+	// leave the state unchanged.
 	Restore(r io.Reader) (applied uint64, err error)
 }
 
-// fsm connects a Machine with raft.
+// fsm adapts a Machine to raft.
 type fsm struct {
 	machine Machine
-	// applied is the index of the newest entry that machine has applied.
+	// applied is the index of the latest applied entry.
 	applied Progress
-	// configured is the index of the newest committed membership; 0 if unknown.
+	// configured is the index of the latest committed membership, or 0 if that is unknown.
 	configured atomic.Uint64
 }
 
@@ -340,8 +333,8 @@ func (f *fsm) Apply(entry *raft.Log) any {
 	return res
 }
 
-// StoreConfiguration implements raft.ConfigurationStore. Raft gives the index of a configuration
-// only here: GetConfiguration returns 0.
+// StoreConfiguration implements raft.ConfigurationStore. It is the only way to learn a configuration's index,
+// because GetConfiguration returns 0.
 func (f *fsm) StoreConfiguration(index uint64, _ raft.Configuration) { f.configured.Store(index) }
 
 // Snapshot implements raft.FSM.
@@ -354,12 +347,12 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	if err != nil {
 		return fmt.Errorf("snapshot: %w", err)
 	}
-	f.configured.Store(0) // unknown: a snapshot does not contain it
+	f.configured.Store(0) // snapshots do not contain it
 	f.applied.Reach(index)
 	return nil
 }
 
-// snapshot is a state that is about to be written.
+// snapshot is a captured state that has yet to be written.
 type snapshot struct{ state io.WriterTo }
 
 // Persist implements raft.FSMSnapshot.
@@ -374,15 +367,14 @@ func (s snapshot) Persist(sink raft.SnapshotSink) error {
 // Release implements raft.FSMSnapshot.
 func (snapshot) Release() {}
 
-// Progress is an index that only grows. Goroutines can wait for a value. The zero value has index
-// 0.
+// Progress is a monotonically increasing index that goroutines can wait on. Its zero value is ready to use.
 type Progress struct {
 	mu    sync.Mutex
 	index uint64
-	waits map[chan struct{}]uint64 // each with its index
+	waits map[chan struct{}]uint64 // maps each waiter to its target index
 }
 
-// Reach raises the index to i. A lower i has no effect.
+// Reach advances the index to i. A lower i has no effect.
 func (p *Progress) Reach(i uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -402,7 +394,7 @@ func (p *Progress) Index() uint64 {
 	return p.index
 }
 
-// Wait returns when the index has reached i, or with the error of ctx.
+// Wait blocks until the index reaches i or ctx ends.
 func (p *Progress) Wait(ctx context.Context, i uint64) error {
 	reached, stop := p.wait(i)
 	defer stop()
@@ -414,8 +406,8 @@ func (p *Progress) Wait(ctx context.Context, i uint64) error {
 	}
 }
 
-// wait returns a channel that is closed when the index has reached i. The caller calls stop when it
-// no longer waits.
+// wait returns a channel that is closed when the index reaches i. The caller must call stop when it is done
+// waiting.
 func (p *Progress) wait(i uint64) (reached <-chan struct{}, stop func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -435,22 +427,21 @@ func (p *Progress) wait(i uint64) (reached <-chan struct{}, stop func()) {
 	}
 }
 
-// Errors of this package. Callers never see an error of the raft package.
+// These errors replace raft's, which callers never see.
 var (
-	// ErrNotLeader means that this node does not lead. Nothing was proposed.
+	// ErrNotLeader means that this node is not the leader, so nothing was proposed.
 	ErrNotLeader = errors.New("this node is not the leader")
-	// ErrNoLeader means that this node knows no leader. Nothing was proposed.
+	// ErrNoLeader means that no leader is known, so nothing was proposed.
 	ErrNoLeader = errors.New("the cluster has no leader now")
-	// ErrUnknownOutcome means that a command may still be applied, or never. This node lost
-	// leadership, or time ran out.
+	// ErrUnknownOutcome means that a command may or may not be applied, because this node lost leadership or
+	// timed out.
 	ErrUnknownOutcome = errors.New("the outcome is unknown: leadership was lost or time ran out with the command under way")
-	// ErrClosed means that the log is closed. A command that was under way has an unknown outcome.
+	// ErrClosed means that the log is closed. Any command in flight has an unknown outcome.
 	ErrClosed = errors.New("the store is closed")
 )
 
-// translate returns the error of this package for an error of raft. After ErrEnqueueTimeout,
-// nothing was proposed, because we do not set BatchApplyCh. After ErrLeadershipLost, the entry may
-// still be committed.
+// translate maps a raft error to one of ours. ErrEnqueueTimeout guarantees that nothing was proposed, because
+// BatchApplyCh is not set. After ErrLeadershipLost, the entry may still commit.
 func translate(err error) error {
 	switch {
 	case err == nil:
@@ -462,8 +453,8 @@ func translate(err error) error {
 	case errors.Is(err, raft.ErrRaftShutdown):
 		return ErrClosed
 	default:
-		// For example, the disk refuses the log. Raft then steps down, and the entry may have
-		// reached other members.
+		// If a disk write fails, for example, raft steps down, but the entry may already have reached other
+		// members.
 		return fmt.Errorf("%w (%v)", ErrUnknownOutcome, err)
 	}
 }

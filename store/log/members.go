@@ -11,28 +11,28 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// respondedWithin is how recently a member must have answered to become the leader. Members that are
-// up answer several times in this time.
+// respondedWithin is how recently a member must have responded to be handed leadership. A healthy member
+// responds several times in that period.
 const respondedWithin = time.Second
 
-// changeTimeout limits the time until raft accepts a change of the membership.
+// changeTimeout is how long a membership change waits for raft to accept it.
 const changeTimeout = 2 * time.Second
 
-// Server is a member of the group.
+// Server is a member of the cluster.
 type Server struct {
 	ID, Address string
 	Voter       bool
 }
 
-// Servers are the members in the newest configuration of this node's log.
+// Servers is the latest membership in this node's log.
 type Servers struct {
 	List []Server
-	// Index is the index of the newest committed configuration, for the argument prev of Add and
-	// Remove; 0 if unknown. With 0, Add and Remove do not check it.
+	// Index is the index of the latest committed membership, to be passed as prev to Add and Remove. It is 0 if
+	// unknown, which skips their check.
 	Index uint64
 }
 
-// Find returns the member with that ID; nil without one.
+// Find returns the member with that ID, or nil.
 func (s Servers) Find(id string) *Server {
 	for i := range s.List {
 		if s.List[i].ID == id {
@@ -42,9 +42,9 @@ func (s Servers) Find(id string) *Server {
 	return nil
 }
 
-// Servers returns the members of the group.
+// Servers returns the cluster's members.
 func (l *Log) Servers() Servers {
-	index := l.fsm.configured.Load() // read first, so that Add and Remove notice a change in between
+	index := l.fsm.configured.Load() // read first, so that Add and Remove detect a concurrent change
 	list := Servers{Index: index}
 	for _, srv := range l.configured() {
 		list.List = append(list.List, Server{
@@ -54,9 +54,8 @@ func (l *Log) Servers() Servers {
 	return list
 }
 
-// Add adds a member, or changes its address or vote. It fails if the configuration has changed
-// since prev. Raft counts a voter at once, so first reach the member and let it catch up as a
-// non-voter.
+// Add adds a member or changes its address or voting status. It fails if the membership has changed since prev.
+// A new voter counts toward the quorum immediately, so add it as a non-voter first and let it catch up.
 func (l *Log) Add(srv Server, prev uint64) error {
 	add := l.raft.AddNonvoter
 	if srv.Voter {
@@ -68,14 +67,14 @@ func (l *Log) Add(srv Server, prev uint64) error {
 		return membershipError(add(id, addr, prev, changeTimeout))
 	}
 	release := l.replication.pauseSender(id)
-	f := add(id, addr, prev, changeTimeout) // raft's main loop has accepted the change
-	_ = l.raft.VerifyLeader().Error()       // and has made it, whatever VerifyLeader returns
+	f := add(id, addr, prev, changeTimeout) // raft's main loop has now received the change
+	_ = l.raft.VerifyLeader().Error()       // and has now processed it, whatever the result
 	release()
 	return membershipError(f)
 }
 
-// Remove removes a member. It fails if the configuration has changed since prev. Before callers
-// remove the leader, they transfer its leadership.
+// Remove removes a member. It fails if the membership has changed since prev. To remove the leader, transfer
+// leadership first.
 func (l *Log) Remove(id string, prev uint64) error {
 	return membershipError(l.raft.RemoveServer(raft.ServerID(id), prev, changeTimeout))
 }
@@ -91,19 +90,18 @@ func membershipError(f raft.IndexFuture) error {
 	return nil
 }
 
-// Transfer hands leadership to that member; nil is the voter with the longest log. It returns when
-// this node no longer leads.
+// Transfer hands leadership to the given member or, if that is nil, to the voter with the longest log. It
+// returns once this node is no longer the leader.
 //
-// Transfer only tries members that have answered recently, and after their last failed transfer.
-// During a transfer, raft accepts no entries. If the member does not answer, a second transfer
-// would never end.
+// It considers only members that have responded recently and since their last failed transfer. Raft accepts no
+// entries during a transfer, and a second transfer to an unresponsive member would never finish.
 func (l *Log) Transfer(to *Server) error {
 	if !l.IsLeader() {
 		return ErrNotLeader
 	}
 	next := l.successor(to)
 	for end := time.Now().Add(respondedWithin); next == nil && time.Now().Before(end); next = l.successor(to) {
-		time.Sleep(commitTimeout) // a new leader has not heard from the others yet
+		time.Sleep(commitTimeout) // a new leader may not have heard from anyone yet
 	}
 	if next == nil {
 		return errors.New("leadership transfer: no such voter has answered lately")
@@ -120,8 +118,7 @@ func (l *Log) Transfer(to *Server) error {
 	}
 }
 
-// successor returns the voter for a transfer: the given one, or the one with the longest log. The
-// result is nil if no such voter has answered recently.
+// successor picks the voter for a transfer, or returns nil if no suitable one has responded recently.
 func (l *Log) successor(to *Server) (next *raft.Server) {
 	term, best := l.Term(), uint64(0)
 	for _, m := range l.others() {
@@ -135,23 +132,22 @@ func (l *Log) successor(to *Server) (next *raft.Server) {
 	return next
 }
 
-// Recovered describes the group before a recovery.
+// Recovered describes the cluster as it was before a recovery.
 type Recovered struct {
-	// ID is the ID of the node, and Address is where other members reached it.
+	// ID and Address identify this node.
 	ID, Address string
-	// Before are the members so far.
+	// Before lists the previous members.
 	Before []Server
-	// Index and Term belong to the newest entry. The recovery keeps it, even if it was never
-	// committed.
+	// Index and Term identify the latest entry, which the recovery keeps even if it was never committed.
 	Index, Term uint64
 
 	stable raft.StableStore
 }
 
-// Stable returns a value that the node stored with SetStable; nil without one.
+// Stable returns a value that the node stored with SetStable, or nil.
 func (r *Recovered) Stable(key []byte) ([]byte, error) { return get(r.stable, key) }
 
-// recovering calls finish before the only snapshot of a recovery.
+// recovering calls finish just before the recovery's only snapshot is taken.
 type recovering struct {
 	Machine
 	finish func()
@@ -163,15 +159,14 @@ func (r recovering) Snapshot() io.WriterTo {
 	return r.Machine.Snapshot()
 }
 
-// Recover makes this node the only voter of its group. The node must not run. All entries in its
-// log count from now on, also those that were never committed.
+// Recover makes a stopped node the only voter in its cluster. Every entry in its log takes effect, including
+// those that were never committed.
 //
-// Recover calls prepare before it changes anything. prepare returns the members that remain without
-// a vote, or an error that stops the recovery. When the machine has applied all entries, Recover
-// calls finish, writes the state of the machine into a snapshot, and deletes the log.
+// Before changing anything, Recover calls prepare, which returns the members to keep as non-voters, or an error
+// to abort. Once the machine has applied all entries, Recover calls finish, snapshots the machine and deletes
+// the log.
 //
-// id is the ID of the node. It may be empty, except for data of release 2b1396f, which does not
-// contain the ID.
+// The node's id may be empty, except for data from release 2b1396f, which does not store it.
 func Recover(dir, id string, m Machine, logger *slog.Logger, prepare func(Recovered) ([]Server, error), finish func()) (found Recovered, err error) {
 	if bolt, walled := enginesIn(dir); !bolt && !walled {
 		return found, fmt.Errorf("there is no node's data in %s", dir)
@@ -218,11 +213,11 @@ func Recover(dir, id string, m Machine, logger *slog.Logger, prepare func(Recove
 	if err := raft.RecoverCluster(conf, machine, db, db, snaps, transport, members); err != nil {
 		return found, fmt.Errorf("recovering: %w", err)
 	}
-	// The node no longer asks the other members, but it has had some.
+	// The node is now alone, but must remember that it once had peers.
 	return found, db.Set(keyHadOthers, []byte{1})
 }
 
-// read finds the members and the newest entry.
+// read loads the membership and the latest entry.
 func (r *Recovered) read(db engine, snaps raft.SnapshotStore) error {
 	var members raft.Configuration
 	list, err := snaps.List()

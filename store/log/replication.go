@@ -10,32 +10,30 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Network connects the nodes of a cluster. The other end of each connection is a member of the same
-// cluster. Accept may return a Peer.
+// Network connects the nodes. It guarantees that the other end of every connection belongs to the same cluster.
+// Accept may return a Peer.
 type Network interface {
 	net.Listener
-	// Dial connects to the node id at addr, and fails if another node answers there.
+	// Dial connects to node id at addr, and fails if a different node is listening there.
 	Dial(id, addr string, timeout time.Duration) (net.Conn, error)
 }
 
-// raftNetwork is Network as raft sees it. Raft dials addresses, but Network also needs the ID. So
-// ServerAddr returns "ID@ADDRESS", which Dial splits again. raftNetwork remembers the connections
-// to each node, so that reset can close them.
+// raftNetwork adapts Network to raft. Raft dials addresses while Network also needs an ID, so ServerAddr
+// returns "ID@ADDRESS" and Dial splits it. raftNetwork also tracks each node's connections for reset.
 type raftNetwork struct {
 	Network
 	self, address string
-	// servers returns the members.
+	// servers returns the current members.
 	servers func() []raft.Server
-	// ended receives connections from other nodes when they end.
+	// ended reports incoming connections when they close.
 	ended chan endedConn
 
 	mu    sync.Mutex
 	conns map[string]map[*dialled]struct{}
 }
 
-// dialled is a connection to another node with deadlines that depend on the size of a request. Raft
-// gives all requests except snapshots the same deadline. On a slow line, raft would send a large
-// entry again and again for ever. Here, a request gets another transportTimeout for each 256 KiB.
+// dialled is an outgoing connection whose deadline grows by one transportTimeout per 256 KiB sent. Raft uses a
+// fixed deadline for everything but snapshots, so on a slow link it would resend a large entry forever.
 type dialled struct {
 	net.Conn
 	id string
@@ -45,7 +43,7 @@ type dialled struct {
 	sent            int // bytes since began
 }
 
-// SetDeadline implements net.Conn. Raft calls it before each request.
+// SetDeadline implements net.Conn. Raft calls it before each RPC.
 func (d *dialled) SetDeadline(t time.Time) error {
 	d.deadline, d.began, d.sent = t, time.Now(), 0
 	return d.Conn.SetDeadline(t)
@@ -84,10 +82,10 @@ func (n *raftNetwork) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	return "", errNoServer
 }
 
-// withID returns an address with the ID of its node. IDs contain no @.
+// withID prefixes an address with its node's ID, which cannot contain "@".
 func withID(id, addr string) string { return id + "@" + addr }
 
-// splitID is the inverse of withID. The ID is empty if s has none.
+// splitID is the inverse of withID. It returns an empty ID if s has none.
 func splitID(s string) (id, addr string) {
 	if id, addr, ok := strings.Cut(s, "@"); ok {
 		return id, addr
@@ -123,17 +121,17 @@ func (d *dialled) Close() error {
 	return d.Conn.Close()
 }
 
-// reset closes the connections to a node. The next request opens a new one.
+// reset closes all connections to a node, so that the next RPC opens a new one.
 func (n *raftNetwork) reset(id string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for d := range n.conns[id] {
-		_ = d.Conn.Close() // raft notices the error and closes it, too
+		_ = d.Conn.Close() // raft sees the error and closes it again
 	}
 	delete(n.conns, id)
 }
 
-// Addr implements raft.StreamLayer. It returns the address for other members.
+// Addr implements raft.StreamLayer. It returns the advertised address.
 func (n *raftNetwork) Addr() net.Addr { return advertised(n.address) }
 
 type advertised string
@@ -141,23 +139,21 @@ type advertised string
 func (advertised) Network() string  { return "tcp" }
 func (a advertised) String() string { return string(a) }
 
-// replication is the transport of raft, without four faults.
+// replication wraps raft's transport to work around four problems.
 //
-// It does not pipeline. After a pipelined AppendEntries without success, the sender in raft may
-// wait for a decoder that has ended. The follower then gets heartbeats but no entries until the
-// leader changes (hashicorp/raft#612). The leader has only one entry with quota frames under way,
-// so a pipeline would gain nothing.
+// It disables pipelining. After a failed pipelined AppendEntries, raft's sender can block on a decoder that has
+// exited, and the follower then gets heartbeats but no entries until the leader changes (hashicorp/raft#612).
+// Only one entry with quota batches is in flight at a time, so pipelining would gain nothing anyway.
 //
-// It sends at most maxRequestBytes at a time. Raft only limits the number of entries, and
-// heartbeats wait behind a large request.
+// It limits each RPC to maxRequestBytes, because raft limits only the number of entries, and heartbeats queue
+// behind a large RPC.
 //
-// It tries to reach a member every retryInterval. Raft itself would pause for up to 10 s after the
-// member is back.
+// It retries an unreachable member every retryInterval, whereas raft would back off for up to 10 s.
 //
-// It keeps heartbeats from changing the term of a leader: see SetHeartbeatHandler.
+// It prevents heartbeats from changing a leader's term (see SetHeartbeatHandler).
 type replication struct {
 	*raft.NetworkTransport
-	// leads reports whether this node leads in that term and the ID belongs to a member.
+	// leads reports whether this node is the leader in that term and id is still a member.
 	leads func(term uint64, id raft.ServerID) bool
 	// follows reports whether this node is a follower in that term.
 	follows func(term uint64) bool
@@ -165,37 +161,38 @@ type replication struct {
 
 	mu    sync.Mutex
 	peers map[raft.ServerID]*peerProgress
-	// gates stop the senders of members whose address changes.
+	// gates pause the senders for members whose address is changing.
 	gates map[raft.ServerID]*gate
 }
 
-// gate stops the goroutine that sends the log to a member. The goroutine closes arrived. The one
-// that changes the address closes open.
+// gate pauses the goroutine that replicates to a member. That goroutine closes arrived, and the one changing
+// the address closes open.
 type gate struct {
 	arrived, open chan struct{}
 	once          sync.Once
 }
 
-// peerProgress is what the answers of a member tell.
+// peerProgress is what a member's responses have revealed.
 type peerProgress struct {
-	// matched is the newest index that the member has confirmed in term. answered is the time of
-	// its last answer.
+	// matched is the latest index that the member has acknowledged in term, and responded is the time of its
+	// last response.
 	matched   uint64
 	term      uint64
 	responded time.Time
-	// failed is the time of the last failed transfer of leadership to the member.
+	// failed is when a leadership transfer to the member last failed.
 	failed time.Time
 }
 
-// retryInterval is the time between two attempts to reach a member.
+// retryInterval is the delay between attempts to reach a member.
 const retryInterval = 50 * time.Millisecond
 
 var errOtherTerm = errors.New("a heartbeat does not begin a term: an entry must come first")
 
-// SetHeartbeatHandler implements raft.Transport. Raft handles heartbeats beside its main goroutine. If a leader was suspended and
-// another one was elected, a heartbeat could change the term while the former leader writes an entry. Its entry would get the new
-// term, pass for the first entry of the new leader, and be applied on this node alone. So only heartbeats that change neither term
-// nor role are handled there. The next request with a place in the log, which the main goroutine handles, brings the new term.
+// SetHeartbeatHandler implements raft.Transport. Raft handles heartbeats outside its main goroutine, so when a
+// suspended leader resumes, a heartbeat from its successor can change the term while it is writing an entry.
+// That entry would get the new term, pass for the new leader's first entry, and be applied on this node only.
+// To prevent that, only heartbeats that change neither term nor role are accepted. The new term arrives with
+// the next regular AppendEntries, which the main goroutine handles.
 func (r *replication) SetHeartbeatHandler(handle func(raft.RPC)) {
 	r.NetworkTransport.SetHeartbeatHandler(r.guarded(handle))
 }
@@ -235,13 +232,13 @@ func (r *replication) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 	}
 }
 
-// gateWait limits the wait for the sender of a member. The sender comes to its gate at least every
-// two commit timeouts, unless it sends a snapshot.
+// gateWait is how long to wait for a member's sender to pause. It reaches its gate at least every two commit
+// timeouts, unless it is sending a snapshot.
 const gateWait = 500 * time.Millisecond
 
-// pauseSender stops the goroutine that sends the log to a member, until the caller calls release.
-// Without the pause, there would be a data race: the goroutine reads the ID of the member without a
-// lock while raft writes the address (raft.updateLastAppended, startStopReplication).
+// pauseSender pauses the goroutine that replicates to a member until release is called. This avoids a data race
+// in raft, where that goroutine reads the member's ID without a lock while the address is being written
+// (raft.updateLastAppended, startStopReplication).
 func (r *replication) pauseSender(id raft.ServerID) (release func()) {
 	g := &gate{arrived: make(chan struct{}), open: make(chan struct{})}
 	r.mu.Lock()
@@ -262,7 +259,7 @@ func (r *replication) pauseSender(id raft.ServerID) (release func()) {
 	}
 }
 
-// waitAtGate waits while the sender of the member is paused.
+// waitAtGate blocks while the member's sender is paused.
 func (r *replication) waitAtGate(id raft.ServerID) {
 	r.mu.Lock()
 	g := r.gates[id]
@@ -277,7 +274,7 @@ func (r *replication) waitAtGate(id raft.ServerID) {
 	}
 }
 
-// entriesPerRequest returns how many of the entries fit into one request. It is at least one.
+// entriesPerRequest returns how many of the entries fit in one RPC, which is always at least one.
 func entriesPerRequest(entries []*raft.Log) int {
 	size := 0
 	for i, e := range entries {
@@ -288,8 +285,7 @@ func entriesPerRequest(entries []*raft.Log) int {
 	return len(entries)
 }
 
-// isHeartbeat reports whether a request is a heartbeat. Unlike requests with entries, heartbeats do
-// not refer to the log.
+// isHeartbeat reports whether an RPC is a heartbeat, meaning that it does not refer to the log.
 func isHeartbeat(args *raft.AppendEntriesRequest) bool {
 	return len(args.Entries) == 0 && args.PrevLogEntry == 0 && args.LeaderCommitIndex == 0
 }
@@ -313,7 +309,7 @@ func (r *replication) responded(id raft.ServerID, args *raft.AppendEntriesReques
 	}
 }
 
-// transferFailed notes a failed transfer of leadership to a member.
+// transferFailed records a failed leadership transfer to a member.
 func (r *replication) transferFailed(id raft.ServerID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -322,7 +318,7 @@ func (r *replication) transferFailed(id raft.ServerID) {
 	}
 }
 
-// progress returns what is known of a member in that term.
+// progress returns a member's progress in that term.
 func (r *replication) progress(id raft.ServerID, term uint64) peerProgress {
 	r.mu.Lock()
 	defer r.mu.Unlock()

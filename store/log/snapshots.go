@@ -9,56 +9,53 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// bounds limit the log in bytes. A limit in entries is not enough: an entry has between some dozen
-// bytes and more than 100,000.
+// bounds limits the log's size in bytes. Counting entries is not enough, because they range from a few dozen
+// bytes to over 100,000.
 type bounds struct {
-	// snapshot is how much the log may grow before the next snapshot. If the newest snapshot is
-	// larger, its size counts instead. Otherwise, snapshots would cause more writes than the log.
+	// snapshot is how much the log may grow between snapshots. The latest snapshot's size applies instead if it
+	// is larger, so that snapshots never cause more writes than the log itself.
 	snapshot int
-	// trailing is the size of the log that stays before a snapshot, for followers that are a little
-	// behind.
+	// trailing is how much of the log is kept after a snapshot, for followers that are slightly behind.
 	trailing int
-	// memory is the size of the newest entries that stay in memory. They are about to be sent and
-	// applied.
+	// memory is how much of the log's tail is cached, since those entries are about to be sent and applied.
 	memory int
 }
 
 var defaultBounds = bounds{snapshot: 8 << 20, trailing: 4 << 20, memory: 2 << 20}
 
 const (
-	// maxRequestBytes limits a request to a follower, unless a single entry is larger. The next
-	// heartbeat waits behind the request: 52 ms at 20 Mbit/s.
+	// maxRequestBytes limits an RPC to a follower, unless a single entry is larger. At 20 Mbit/s, it delays the
+	// next heartbeat by 52 ms.
 	maxRequestBytes = 128 << 10
 
-	// boundsPoll is the time between two checks of the size of the log.
+	// boundsPoll is the interval between checks of the log's size.
 	boundsPoll = time.Second
 )
 
-// entryBytes is about what an entry takes in addition to its payload.
+// entryBytes is an entry's approximate overhead.
 const entryBytes = 64
 
-// entrySize returns the size of an entry in bytes.
+// entrySize returns an entry's size in bytes.
 func entrySize(e *raft.Log) int { return entryBytes + len(e.Data) + len(e.Extensions) }
 
-// recent is a log that keeps its newest entries also in memory, and that knows the sizes of the
-// last trailingLogs entries. All entries are on the disk before they are in memory.
+// recent is a write-through cache for the log's tail. It also tracks the sizes of the last trailingLogs
+// entries.
 type recent struct {
 	raft.LogStore
 	limit int
 
 	mu sync.Mutex
-	// entries are the newest ones, without a gap. bytes is their size.
+	// entries is the contiguous tail of the log, and bytes is its size.
 	entries []*raft.Log
 	bytes   int
-	// sizes has the size of the entry with that index, at index modulo trailingLogs.
+	// sizes is a ring buffer of entry sizes, indexed by log index modulo trailingLogs.
 	sizes [trailingLogs]struct {
 		index uint64
 		bytes int
 	}
-	last uint64 // newest index
+	last uint64 // the latest index
 
-	// snapshot returns the index and the term of the last entry in the newest snapshot; nil in
-	// tests.
+	// snapshot returns the latest snapshot's last index and term. It is nil in tests.
 	snapshot func() (index, term uint64)
 }
 
@@ -70,20 +67,19 @@ func newRecent(store raft.LogStore, limit int) (*recent, error) {
 // IsMonotonic implements raft.MonotonicLogStore.
 func (r *recent) IsMonotonic() bool { return isMonotonic(r.LogStore) }
 
-// isMonotonic reports whether a log refuses gaps, as WAL does.
+// isMonotonic reports whether a log store rejects gaps, as the WAL does.
 func isMonotonic(store raft.LogStore) bool {
 	m, ok := store.(raft.MonotonicLogStore)
 	return ok && m.IsMonotonic()
 }
 
-// GetLog implements raft.LogStore. If the log begins right after the newest snapshot, GetLog also
-// knows index and term of the last entry in the snapshot.
+// GetLog implements raft.LogStore. If the log starts right after the latest snapshot, it also returns the index
+// and term of the snapshot's last entry.
 //
-// Raft needs them when it sends the first entry after the snapshot, because a follower compares
-// them with its own log. Raft itself remembers them only until the follower has an entry after the
-// snapshot. If the answer to that first entry is lost, the follower would reject all further
-// entries, and get the snapshot again. The payload is missing, but no leader sends this entry: for
-// that, the leader would need the entry before.
+// Raft needs those to send the first entry after a snapshot, but remembers them only until the follower has
+// stored such an entry. If the response is then lost, the follower would reject all further entries and be sent
+// the snapshot again. The synthesized entry has no payload, but a leader can never send it, because that would
+// require the entry before it.
 func (r *recent) GetLog(index uint64, entry *raft.Log) error {
 	r.mu.Lock()
 	if n := len(r.entries); n > 0 && index >= r.entries[0].Index && index <= r.entries[n-1].Index {
@@ -129,7 +125,7 @@ func (r *recent) StoreLogs(entries []*raft.Log) error {
 		r.bytes -= entrySize(r.entries[drop])
 		r.entries[drop] = nil
 	}
-	r.entries = r.entries[drop:] // append sometimes moves the rest to a new array, which frees the others
+	r.entries = r.entries[drop:] // the dropped slots are freed when append reallocates
 	return nil
 }
 
@@ -157,7 +153,7 @@ func (r *recent) recordSize(e *raft.Log) {
 	s.index, s.bytes = e.Index, entrySize(e)
 }
 
-// bytesSince returns the size of the entries after an index, as far as their sizes are known.
+// bytesSince returns the total size of the entries after index, as far as their sizes are known.
 func (r *recent) bytesSince(index uint64) (bytes int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -171,7 +167,7 @@ func (r *recent) bytesSince(index uint64) (bytes int) {
 	return bytes
 }
 
-// entriesWithin returns how many of the newest entries fit into so many bytes.
+// entriesWithin returns how many of the latest entries fit in that many bytes.
 func (r *recent) entriesWithin(bytes int) (entries uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -184,7 +180,7 @@ func (r *recent) entriesWithin(bytes int) (entries uint64) {
 	return entries
 }
 
-// watchBounds makes a snapshot when the log has grown by its limit.
+// watchBounds takes a snapshot whenever the log has grown past its bound.
 func (l *Log) watchBounds() {
 	tick := time.NewTicker(boundsPoll)
 	defer tick.Stop()
@@ -204,13 +200,13 @@ func (l *Log) watchBounds() {
 			}
 			continue
 		}
-		// The entries are garbage now. An idle process would keep the memory for minutes.
+		// Release the truncated entries now, since an idle process would hold the memory for minutes.
 		debug.FreeOSMemory()
 	}
 }
 
-// limitTrailingLogs tells raft how many entries to keep before a snapshot. It runs when a snapshot
-// is complete, before raft deletes older entries.
+// limitTrailingLogs tells raft how many entries to keep. It runs after a snapshot is written and before raft
+// truncates the log.
 func (l *Log) limitTrailingLogs() {
 	r := l.running.Load()
 	if r == nil {
@@ -221,10 +217,10 @@ func (l *Log) limitTrailingLogs() {
 	})
 }
 
-// snapshots is a snapshot store that remembers the newest snapshot.
+// snapshots is a snapshot store that tracks the latest snapshot.
 type snapshots struct {
 	raft.SnapshotStore
-	// onWritten is called when a snapshot is complete, before raft deletes older entries.
+	// onWritten is called after a snapshot is written and before raft truncates the log.
 	onWritten func()
 
 	mu    sync.Mutex
@@ -243,22 +239,21 @@ func newSnapshots(store raft.SnapshotStore, onWritten func()) (*snapshots, error
 	return s, err
 }
 
-// latest returns the index and the size of the newest snapshot; 0 without one.
+// latest returns the latest snapshot's index and size, or zeros.
 func (s *snapshots) latest() (index uint64, size int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.index, s.size
 }
 
-// end returns the index and the term of the last entry in the newest snapshot.
+// end returns the latest snapshot's last index and term.
 func (s *snapshots) end() (index, term uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.index, s.term
 }
 
-// duration returns how long it took to write the newest snapshot; 0 if this process has written
-// none.
+// duration returns how long the latest snapshot took to write, or 0 if this process has not written one.
 func (s *snapshots) duration() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -277,12 +272,11 @@ func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, con
 // snapshotWriter is a snapshot that raft is writing.
 type snapshotWriter struct {
 	raft.SnapshotSink
-	store *snapshots
-	index uint64
-	term  uint64
-	size  int64
-	begin time.Time
-	// closed is true when the snapshot is complete.
+	store  *snapshots
+	index  uint64
+	term   uint64
+	size   int64
+	begin  time.Time
 	closed bool
 }
 
@@ -293,7 +287,7 @@ func (m *snapshotWriter) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Close implements io.Closer. The snapshot is then complete. Raft closes some snapshots twice.
+// Close completes the snapshot. Raft sometimes calls it twice.
 func (m *snapshotWriter) Close() error {
 	err := m.SnapshotSink.Close()
 	if err != nil || m.closed {

@@ -21,31 +21,31 @@ import (
 	bbolterrors "go.etcd.io/bbolt/errors"
 )
 
-// Engine is the storage of the log on the disk.
+// Engine is an on-disk storage engine for the log.
 type Engine string
 
-// The engines. If another engine is configured, the log moves when the node starts.
+// If the configured engine changes, the log is migrated at startup.
 const (
-	// BoltDB is a B-tree in one file (hashicorp/raft-boltdb).
+	// BoltDB is a B-tree in a single file (hashicorp/raft-boltdb).
 	BoltDB Engine = "boltdb"
-	// WAL is a directory of files that only grow (hashicorp/raft-wal). A write costs one fsync.
+	// WAL is a directory of append-only files (hashicorp/raft-wal). Each write costs one fsync.
 	WAL Engine = "wal"
 )
 
 const (
-	// boltFile contains the log and the stable store of BoltDB.
+	// boltFile holds BoltDB's log and stable store.
 	boltFile = "raft.db"
-	// walDir contains the log and the stable store of WAL. The file walMeta in it is a bbolt
-	// database, which locks the directory.
+	// walDir holds the WAL's log and stable store. walMeta is a bbolt database inside it, which also locks the
+	// directory.
 	walDir, walMeta = "wal", "wal-meta.db"
-	// walSegment is the initial size of a file in walDir.
+	// walSegment is the initial size of a WAL segment.
 	walSegment = 8 << 20
-	// migrateBatch is the number of bytes that are copied at once.
+	// migrateBatch is how many bytes a migration copies at a time.
 	migrateBatch = 1 << 20
 )
 
-// movedNote is the content of boltFile while the log is in walDir. Release 2b1396f knows only
-// boltFile. It refuses this file, instead of starting with an empty log.
+// movedNote is written to boltFile while the log is in walDir. Release 2b1396f knows only boltFile, and this
+// makes it fail instead of starting with an empty log.
 const movedNote = "The log of this node is in the directory wal beside this file: start it with --log-store wal.\n"
 
 // engine is an open log with its stable store.
@@ -55,14 +55,13 @@ type engine interface {
 	io.Closer
 }
 
-// openEngine opens the log in dir. An empty want is the engine that has the log now. If another
-// engine has the log, openEngine first moves it, together with the values of keys in the stable
-// store.
+// openEngine opens the log in dir with the wanted engine, or with its current one if want is empty. If the
+// engine differs, it first migrates the log and the given stable store keys.
 func openEngine(dir string, want Engine, keys [][]byte, logger *slog.Logger) (engine, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)
 	}
-	for _, leftover := range []string{boltFile + ".new", walDir + ".new", walDir + ".old"} { // from an interrupted move
+	for _, leftover := range []string{boltFile + ".new", walDir + ".new", walDir + ".old"} { // left by an interrupted migration
 		if err := os.RemoveAll(filepath.Join(dir, leftover)); err != nil {
 			return nil, fmt.Errorf("data directory: %w", err)
 		}
@@ -87,8 +86,8 @@ func openEngine(dir string, want Engine, keys [][]byte, logger *slog.Logger) (en
 	return openBolt(filepath.Join(dir, boltFile))
 }
 
-// enginesIn returns which engines have a log in dir. If both have one, a move was interrupted
-// before its last step, and both logs are equal.
+// enginesIn reports which engines have a log in dir. If both do, a migration was interrupted before its last
+// step, and the two logs are identical.
 func enginesIn(dir string) (hasBolt, hasWAL bool) {
 	info, err := os.Stat(filepath.Join(dir, walDir))
 	hasWAL = err == nil && info.IsDir()
@@ -107,7 +106,7 @@ func engineInUse(hasBolt, hasWAL bool) Engine {
 	return BoltDB
 }
 
-// writeMovedNote replaces boltFile by movedNote.
+// writeMovedNote replaces boltFile with movedNote.
 func writeMovedNote(dir string) error {
 	file := filepath.Join(dir, boltFile)
 	if err := os.WriteFile(file+".new", []byte(movedNote), 0o600); err != nil {
@@ -153,13 +152,13 @@ func moveToBolt(dir string, hasBolt bool, keys [][]byte, logger *slog.Logger) er
 			return err
 		}
 	}
-	if err := renameDurably(from, from+".old"); err != nil { // in one step: an interrupted removal must not leave half a log
+	if err := renameDurably(from, from+".old"); err != nil { // rename first, so that an interrupted removal cannot leave half a log
 		return err
 	}
 	return os.RemoveAll(from + ".old")
 }
 
-// copyLog copies all entries, and the values of raft's own keys, of ours, and of the given keys.
+// copyLog copies all entries, along with the stable store values for raft's keys, our own and the given ones.
 func copyLog(dst, src engine, keys [][]byte, to Engine, logger *slog.Logger) error {
 	first, err := src.FirstIndex()
 	if err != nil {
@@ -194,7 +193,7 @@ func copyLog(dst, src engine, keys [][]byte, to Engine, logger *slog.Logger) err
 	return nil
 }
 
-// renameDurably renames a file or directory. The new name is on the disk when it returns.
+// renameDurably renames a file or directory and syncs the change to disk.
 func renameDurably(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
@@ -206,7 +205,7 @@ func renameDurably(from, to string) error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// get reads a value of a stable store. The result is nil without one.
+// get reads a value from a stable store, returning nil if it is missing.
 func get(s raft.StableStore, key []byte) ([]byte, error) {
 	v, err := s.Get(key)
 	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
@@ -215,7 +214,7 @@ func get(s raft.StableStore, key []byte) ([]byte, error) {
 	return v, err
 }
 
-// getUint64 reads a number of a stable store. The result is 0 without one.
+// getUint64 reads a number from a stable store, returning 0 if it is missing.
 func getUint64(s raft.StableStore, key []byte) (uint64, error) {
 	n, err := s.GetUint64(key)
 	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
@@ -224,15 +223,14 @@ func getUint64(s raft.StableStore, key []byte) (uint64, error) {
 	return n, err
 }
 
-// openBolt opens a log of BoltDB, and creates it if it is missing.
+// openBolt opens a BoltDB log, creating it if necessary.
 func openBolt(path string) (engine, error) {
 	if err := checkNotTruncated(path); err != nil {
 		return nil, openError(path, err)
 	}
 	db, err := raftboltdb.New(raftboltdb.Options{
 		Path: path,
-		// bbolt would write its list of free pages with every commit. The list is cheap to rebuild
-		// at a start.
+		// By default bbolt writes its free list on every commit, but the list is cheap to rebuild at startup.
 		BoltOptions: &bbolt.Options{Timeout: time.Second, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType},
 	})
 	if err != nil {
@@ -241,12 +239,12 @@ func openBolt(path string) (engine, error) {
 	return db, nil
 }
 
-// openWAL opens a log of WAL, and creates it if it is missing.
+// openWAL opens a WAL, creating it if necessary.
 func openWAL(dir string, logger *slog.Logger) (engine, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
-	if err := checkNotTruncated(filepath.Join(dir, walMeta)); err != nil { // without this check, WAL waits for ever if another process has the file
+	if err := checkNotTruncated(filepath.Join(dir, walMeta)); err != nil { // this also keeps the WAL from blocking forever if another process has the file
 		return nil, openError(dir, err)
 	}
 	w, err := wal.Open(dir, wal.WithSegmentSize(walSegment), wal.WithLogger(raftLogger(logger)))
@@ -263,11 +261,11 @@ func openError(path string, err error) error {
 	return fmt.Errorf("opening %s: %w", path, err)
 }
 
-// checkNotTruncated fails if a database is shorter than its header says, for example because the
-// disk was full when somebody copied it. bbolt would panic in another goroutine.
+// checkNotTruncated fails if a database is shorter than its header claims, for example because it was copied to
+// a full disk. bbolt would otherwise panic in another goroutine.
 func checkNotTruncated(path string) error {
 	if info, err := os.Stat(path); err != nil || info.Size() == 0 {
-		return nil // the file is new, or opening it returns the error
+		return nil // the file is new, or opening it will report the error
 	}
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second, ReadOnly: true})
 	if err != nil {
@@ -283,7 +281,7 @@ func checkNotTruncated(path string) error {
 	})
 }
 
-// logBytes returns the size of all files with the log in dir.
+// logBytes returns the total size of the log's files in dir.
 func logBytes(dir string) (bytes int64) {
 	for _, pattern := range []string{boltFile, filepath.Join(walDir, "*")} {
 		files, _ := filepath.Glob(filepath.Join(dir, pattern)) // the patterns are valid
@@ -296,19 +294,18 @@ func logBytes(dir string) (bytes int64) {
 	return bytes
 }
 
-// keyTerm is raft's own key for the current term.
+// keyTerm is raft's key for the current term.
 const keyTerm = "CurrentTerm"
 
-// guarded is an engine that refuses all writes after a failed one, because nobody knows what the
-// failed write left on the disk.
+// guarded is an engine that rejects all writes after one has failed, because the state on disk is then unknown.
 type guarded struct {
 	engine
 	dir    string
-	fail   func(error) // gets the first error
+	fail   func(error) // receives the first error
 	failed atomic.Pointer[error]
 }
 
-// write runs a write, unless an earlier one has failed.
+// write performs a write unless an earlier one has failed.
 func (g *guarded) write(op func() error) error {
 	if err := g.failed.Load(); err != nil {
 		return *err
@@ -347,9 +344,9 @@ func (g *guarded) Set(key, value []byte) error {
 	return g.write(func() error { return g.engine.Set(key, value) })
 }
 
-// SetUint64 implements raft.StableStore. If raft cannot store its term, it panics. So SetUint64
-// hides this error, and the node stops in its usual order. Meanwhile the node stores no entry and
-// no vote, so no other node relies on the lost term.
+// SetUint64 implements raft.StableStore. Raft panics if it cannot store its term, so that error is hidden to
+// let the node shut down cleanly. This is safe because the node stores no further entries or votes, so no other
+// node can come to rely on the lost term.
 func (g *guarded) SetUint64(key []byte, value uint64) error {
 	err := g.write(func() error { return g.engine.SetUint64(key, value) })
 	if string(key) == keyTerm {
@@ -358,17 +355,17 @@ func (g *guarded) SetUint64(key []byte, value uint64) error {
 	return err
 }
 
-// snapshotDir is the name that raft gives to the directory with the snapshots.
+// snapshotDir is raft's name for the snapshot directory.
 const snapshotDir = "snapshots"
 
-// Our keys in the stable store. Data directories of all releases contain these names.
+// These stable store keys appear in the data directories of every release.
 var (
 	keyIncarnation = []byte("TollgateIncarnation")
 	keyNodeID      = []byte("TollgateNodeID")
 	keyHadOthers   = []byte("TollgateHadOthers")
 )
 
-// readStable checks whose data this is, and counts this start.
+// readStable verifies that the data belongs to this node, and increments the incarnation.
 func (l *Log) readStable() error {
 	if err := l.readOwner(); err != nil {
 		return err
@@ -378,16 +375,15 @@ func (l *Log) readStable() error {
 		return err
 	}
 	if n == 0 && !l.fresh {
-		// The log is missing, but not the snapshots. This node has forgotten its vote. It would
-		// also count its starts from 1 again, and the group would take its new quota frames for old
-		// ones.
+		// The log is missing but the snapshots are not, so this node has forgotten its vote. Its incarnation
+		// would also restart at 1, and the cluster would discard its quota batches as stale.
 		return fmt.Errorf("%s is lost, but there are snapshots beside it: put it back, or let this node leave and start from an empty directory", filepath.Join(l.cfg.Dir, boltFile))
 	}
 	return l.setIncarnation(n + 1)
 }
 
-// readOwner fails if the directory belongs to another node. With another ID, the group would count
-// this node twice.
+// readOwner fails if the directory belongs to a different node ID, because the cluster would then count one
+// node twice.
 func (l *Log) readOwner() error {
 	owner, err := l.Stable(keyNodeID)
 	if err != nil {
@@ -399,18 +395,17 @@ func (l *Log) readOwner() error {
 	return l.db.Set(keyNodeID, []byte(l.cfg.ID))
 }
 
-// Stable returns a value that SetStable has stored on this node; nil without one.
+// Stable returns a value stored with SetStable, or nil.
 func (l *Log) Stable(key []byte) ([]byte, error) { return get(l.db, key) }
 
-// SetStable stores a value on this node only. The value is on the disk when SetStable returns.
-// Config.Keys must contain the key.
+// SetStable durably stores a value on this node only. The key must be listed in Config.Keys.
 func (l *Log) SetStable(key, value []byte) error { return l.db.Set(key, value) }
 
-// Incarnation returns how often this replica was opened, including this time.
+// Incarnation returns how many times this replica has been opened, including now.
 func (l *Log) Incarnation() uint64 { return l.incarnation.Load() }
 
-// RaiseIncarnation makes the incarnation greater than seen, which another member remembers. This is
-// necessary after somebody has restored an older copy of the directory.
+// RaiseIncarnation raises the incarnation above seen, a value that the cluster remembers. This is necessary
+// after the directory was restored from an older copy.
 func (l *Log) RaiseIncarnation(seen uint64) error {
 	if seen < l.Incarnation() {
 		return nil
@@ -426,7 +421,7 @@ func (l *Log) setIncarnation(n uint64) error {
 	return nil
 }
 
-// HadOthers reports whether the group of this node has ever had another member.
+// HadOthers reports whether this node's cluster has ever had another member.
 func (l *Log) HadOthers() bool {
 	if l.hadOthers.Load() {
 		return true

@@ -17,7 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// gauges are read when somebody collects the metrics.
+// gauges are evaluated on each scrape.
 var gauges = []struct {
 	name, help string
 	read       func(*Log) float64
@@ -52,11 +52,10 @@ var gauges = []struct {
 		func(l *Log) float64 { return l.snapshots.duration().Seconds() }},
 }
 
-// followerLag exists on the leader, once for each other member.
+// followerLag is exported by the leader for each other member.
 var followerLag = prometheus.NewDesc("tollgate_raft_follower_lag_entries",
 	"On the leader: log entries that a member has not confirmed.", []string{"member"}, nil)
 
-// timings are the histograms.
 type timings struct{ commit, fsync prometheus.Histogram }
 
 func newTimings() timings {
@@ -69,7 +68,7 @@ func newTimings() timings {
 	}
 }
 
-// register registers all metrics, if Config has a Registerer.
+// register registers all metrics with Config.Registerer, if there is one.
 func (l *Log) register() error {
 	if l.cfg.Registerer == nil {
 		return nil
@@ -106,7 +105,7 @@ func (l *Log) lastContact() float64 {
 	return time.Since(last).Seconds()
 }
 
-// followers collects the metrics of the other members.
+// followers collects per-member metrics.
 type followers struct{ l *Log }
 
 // Describe implements prometheus.Collector.
@@ -124,28 +123,27 @@ func (f followers) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// raftLogger returns a logger for raft, which uses hclog, that writes to a slog logger.
+// raftLogger adapts a slog.Logger to the hclog interface that raft uses.
 func raftLogger(l *slog.Logger) hclog.Logger {
 	il := hclog.NewInterceptLogger(&hclog.LoggerOptions{Output: io.Discard, Level: hclog.Off})
 	il.RegisterSink(&sink{l: l, lastWarned: map[string]time.Time{}})
 	return il
 }
 
-// sink passes messages of hclog on to slog.
+// sink forwards hclog messages to slog.
 type sink struct {
 	l *slog.Logger
 
 	mu sync.Mutex
-	// lastWarned is the time of the last warning with that text.
+	// lastWarned is when each message was last logged as a warning.
 	lastWarned map[string]time.Time
 }
 
-// warnEvery is the time between two equal warnings. Raft reports an unreachable member several
-// times a second.
+// warnEvery rate-limits identical warnings, since raft reports an unreachable member several times per second.
 const warnEvery = 10 * time.Second
 
-// Accept implements hclog.SinkAdapter. Most errors of raft are unreachable members, so they become
-// warnings.
+// Accept implements hclog.SinkAdapter. Most of raft's errors are about unreachable members, so they are logged
+// as warnings.
 func (s *sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	to := slog.LevelDebug
 	if level >= hclog.Warn && s.due(msg) {
@@ -154,8 +152,8 @@ func (s *sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	s.l.Log(context.Background(), to, "raft: "+msg, plainArgs(args)...)
 }
 
-// plainArgs gives the attributes of raft the form of our own: keys without dashes and spaces,
-// durations in seconds with the unit in the key, and readable servers.
+// plainArgs converts raft's attributes to our conventions: camel-case keys, durations in seconds with the unit
+// in the key, and readable server lists.
 func plainArgs(args []any) []any {
 	out := slices.Clone(args)
 	for i := 1; i < len(out); i += 2 {
@@ -174,7 +172,7 @@ func plainArgs(args []any) []any {
 	return out
 }
 
-// plainFormat formats a value that raft left to hclog.
+// plainFormat evaluates a value that raft left for hclog to format.
 func plainFormat(f hclog.Format) string {
 	if len(f) < 2 {
 		return fmt.Sprint(f...)
@@ -190,8 +188,8 @@ func plainFormat(f hclog.Format) string {
 	return fmt.Sprintf(format, f[1:]...)
 }
 
-// isDue reports whether the last equal warning is older than warnEvery. The map stays small,
-// because raft has few texts.
+// due reports whether msg was last logged as a warning more than warnEvery ago. Raft has few distinct messages,
+// so the map stays small.
 func (s *sink) due(msg string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -207,7 +205,7 @@ func plainServer(s raft.Server) string {
 	return fmt.Sprintf("%s at %s (%s)", s.ID, s.Address, strings.ToLower(s.Suffrage.String()))
 }
 
-// plainKey turns a key such as "last-leader-id" into lastLeaderId.
+// plainKey converts a key such as "last-leader-id" to "lastLeaderId".
 func plainKey(key string) string {
 	words := strings.FieldsFunc(key, func(c rune) bool { return c == '-' || c == ' ' })
 	for i := 1; i < len(words); i++ {

@@ -188,7 +188,7 @@ func (s *State) give(to string, want *Want) (units uint64) {
 	}
 	w := &c.window
 	// Two regions that are both short would pass the remaining units back and forth, and neither would ever
-	// be empty. So the one whose name sorts first keeps what it has until its requests are decided, and the
+	// be empty. Instead, the one whose name sorts first keeps what it has until its requests are decided, and the
 	// other gives everything.
 	switch short := s.version >= Fifth && w.last && s.now < w.asked+askWithin; {
 	case short && s.regions.self < to && (w.open || w.rejectedCost == 0):
