@@ -1,5 +1,5 @@
-// Package acme orders certificates for the hosts of the live public URLs, keeps them in the
-// replicated log, and has every node show them.
+// Package acme obtains certificates for the hosts of deployed public URLs and stores them in the replicated
+// log, so that every node can serve them.
 //
 // See DESIGN.md.
 package acme
@@ -24,37 +24,37 @@ import (
 	"github.com/tollgate/tollgate/store"
 )
 
-// LetsEncrypt is the directory of the CA that most people want.
+// LetsEncrypt is the Let's Encrypt production directory.
 const LetsEncrypt = "https://acme-v02.api.letsencrypt.org/directory"
 
-// Config is what Certificates are opened with. Optional fields say so.
+// Config configures Open. Fields are required unless noted.
 type Config struct {
 	Store *store.Store
-	// Keys encrypt what is stored.
+	// Keys encrypts the stored values.
 	Keys *pki.Authority
-	// Await returns once the members that answer have applied the log up to an index.
+	// Await waits until all reachable members have applied the log up to index.
 	Await func(ctx context.Context, index uint64)
-	// Email is that of the account, CA the URL of the CA's directory.
+	// Email is the account's contact address, and CA is the ACME directory URL.
 	Email, CA string
-	// External is the account that the CA's customer has; the zero value: the CA needs none.
+	// External is the optional external account binding.
 	External ExternalAccount
-	// Roots are trusted at the CA's URL; nil is those of the system.
+	// Roots verifies the CA's server. If it is nil, the system roots are used.
 	Roots *x509.CertPool
-	// Covered reports whether the node has another certificate for a host, which is then
-	// not ordered.
+	// Covered reports whether the node already has a certificate for host from another source, so that none
+	// needs ordering.
 	Covered func(host string) bool
-	// HTTP reports whether the nodes answer challenges without TLS, too.
+	// HTTP enables HTTP-01 challenges in addition to TLS-ALPN-01.
 	HTTP bool
-	// Pause is between a first failure and the next attempt; 0 is a minute.
+	// Pause is the backoff after the first failure. It defaults to one minute.
 	Pause time.Duration
-	// MetricsHosts bounds the hosts with metrics of their own.
+	// MetricsHosts is the maximum number of hosts to export metrics for.
 	MetricsHosts int
 	Registerer   prometheus.Registerer
 	Clock        func() time.Time
 	Logger       *slog.Logger
 }
 
-// Certificates are those that the cluster has ordered. All methods may be called at any time.
+// Certificates manages the cluster's ACME certificates. It is safe for concurrent use.
 type Certificates struct {
 	cfg Config
 	ca  authority
@@ -63,20 +63,20 @@ type Certificates struct {
 	failures     memory[failure]
 	warned       memory[struct{}]
 	orders       *prometheus.CounterVec
-	// presented has the places of the challenges that this node has under way.
+	// presented contains the storage keys of this node's pending challenges.
 	presented sync.Map
 
-	// life ends when the node stops.
+	// life is canceled by Close.
 	life      context.Context
 	stop      context.CancelFunc
 	wg        sync.WaitGroup
 	closeOnce sync.Once
 }
 
-// Open starts to order, while this node leads, and to answer challenges.
+// Open starts responding to challenges, and ordering certificates whenever this node is the leader.
 func Open(cfg Config) *Certificates { return openWith(cfg, nil) }
 
-// openWith is Open; tests bring a CA.
+// openWith is like Open, but lets tests supply a CA.
 func openWith(cfg Config, from authority) *Certificates {
 	if cfg.Pause == 0 {
 		cfg.Pause = firstInterval
@@ -91,8 +91,7 @@ func openWith(cfg Config, from authority) *Certificates {
 	return c
 }
 
-// Close ends the orders that are under way; the next leader begins them again. It is
-// idempotent.
+// Close cancels pending orders, which the next leader will restart. It is idempotent.
 func (c *Certificates) Close() {
 	c.closeOnce.Do(func() {
 		c.stop()
@@ -100,8 +99,8 @@ func (c *Certificates) Close() {
 	})
 }
 
-// GetCertificate is for tls.Config: it answers challenges, and gives the certificate of a
-// host. It is nil, without an error, if there is none.
+// GetCertificate implements tls.Config.GetCertificate, including TLS-ALPN-01 challenges. It returns nil, nil if
+// the host has no certificate.
 func (c *Certificates) GetCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	host := normal(hello.ServerName)
 	if IsChallenge(hello) {
@@ -116,12 +115,12 @@ func (c *Certificates) GetCertificate(hello *tls.ClientHelloInfo) (*tls.Certific
 	return nil, nil
 }
 
-// applyTimeout bounds a change of the log: without a majority, it would wait for one.
+// applyTimeout keeps a write from waiting indefinitely for a quorum.
 const applyTimeout = 10 * time.Second
 
 var errNoLeader = errors.New("this node does not lead")
 
-// apply changes values in one entry of the log. Only the leader can.
+// apply writes values in a single log entry. It fails unless this node is the leader.
 func (c *Certificates) apply(ctx context.Context, list ...store.Sealed) (index uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
 	defer cancel()
@@ -136,7 +135,7 @@ func (c *Certificates) apply(ctx context.Context, list ...store.Sealed) (index u
 	return done.Index, err
 }
 
-// change changes any number of values.
+// change writes any number of values, using as many entries as needed.
 func (c *Certificates) change(ctx context.Context, list []store.Sealed) error {
 	for some := range slices.Chunk(list, store.MaxSealedAtOnce) {
 		if _, err := c.apply(ctx, some...); err != nil {
@@ -146,7 +145,7 @@ func (c *Certificates) change(ctx context.Context, list []store.Sealed) error {
 	return nil
 }
 
-// open decrypts a value. One that the present cluster key cannot decrypt is as good as none.
+// open decrypts a stored value. A value that the current cluster key cannot decrypt is treated as missing.
 func (c *Certificates) open(key string) ([]byte, error) {
 	raw := c.cfg.Store.Sealed(key)
 	if raw == nil {
@@ -195,7 +194,7 @@ func (c *Certificates) register() {
 	c.cfg.Registerer.MustRegister(c.orders, collector{c})
 }
 
-// collector tells how it stands with each host. It implements prometheus.Collector.
+// collector exports each host's certificate status.
 type collector struct{ c *Certificates }
 
 // Describe implements prometheus.Collector.
@@ -204,8 +203,8 @@ func (collector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- failuresDesc
 }
 
-// Collect implements prometheus.Collector. Hosts in trouble come first, in case there are
-// more than may have metrics.
+// Collect implements prometheus.Collector. Failing hosts come first, so that they survive the MetricsHosts
+// cutoff.
 func (m collector) Collect(ch chan<- prometheus.Metric) {
 	list := m.c.Standings()
 	for _, s := range list[:min(len(list), m.c.cfg.MetricsHosts)] {
@@ -218,7 +217,7 @@ func (m collector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// IssuerOf names who has signed a certificate.
+// IssuerOf returns a readable name for a certificate's issuer.
 func IssuerOf(cert *x509.Certificate) string {
 	name := cert.Issuer.CommonName
 	if len(cert.Issuer.Organization) > 0 && !strings.Contains(name, cert.Issuer.Organization[0]) {

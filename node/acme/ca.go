@@ -27,26 +27,26 @@ import (
 )
 
 const (
-	// orderTimeout bounds one order; the CA may take its time.
+	// orderTimeout is the timeout for a whole order. CAs can be slow.
 	orderTimeout = 10 * time.Minute
-	// callTimeout bounds each request to the CA, and the question when to renew a certificate.
+	// callTimeout is the timeout for one request to the CA, and for a renewal information query.
 	callTimeout = 30 * time.Second
 )
 
-// authority is a CA. The leader calls it, for several hosts at the same time.
+// authority is a CA. The leader calls it concurrently for different hosts.
 type authority interface {
-	// order has a certificate signed for a new key. before is the one that it replaces; nil:
-	// there is none. If the CA names the time for another attempt, the error is a *laterError.
+	// order obtains a certificate for a new key. before is the certificate being replaced, if any. If the CA
+	// says when to retry, the error is a *laterError.
 	order(ctx context.Context, host string, before *x509.Certificate) (record, error)
-	// renewal tells when the CA wants a certificate to be replaced, as of now.
+	// renewal returns the CA's current suggestion for when to renew a certificate.
 	renewal(ctx context.Context, leaf *x509.Certificate) (acmeca.RenewalInfo, error)
 }
 
-// ca is a CA that speaks ACME. It implements authority.
+// ca implements authority using ACME.
 type ca struct {
 	c    *Certificates
 	http *http.Client
-	// account is held while there may be no account yet, so that only one is made.
+	// account prevents concurrent orders from creating several accounts.
 	account sync.Mutex
 }
 
@@ -56,7 +56,7 @@ func newCA(c *Certificates) *ca {
 	return &ca{c: c, http: &http.Client{Timeout: callTimeout, Transport: patient{transport, c.cfg.Clock}}}
 }
 
-// client is for one order: it remembers what the CA's directory says.
+// client returns a client for one order. It caches the CA's directory.
 func (a *ca) client() *acmez.Client {
 	solvers := map[string]acmez.Solver{acmeca.ChallengeTypeTLSALPN01: challenges{a.c}}
 	if a.c.cfg.HTTP {
@@ -101,8 +101,8 @@ func (a *ca) order(ctx context.Context, host string, before *x509.Certificate) (
 	return r, nil
 }
 
-// obtain orders a certificate. If the CA has forgotten the account, obtain makes another one. If it
-// rejects an order that names the certificate to be replaced, obtain orders again without naming it.
+// obtain orders a certificate, creating a new account if the CA no longer knows the stored one. If the CA
+// rejects an order that names the certificate being replaced, obtain retries without naming it.
 func (a *ca) obtain(ctx context.Context, request *x509.CertificateRequest, before *x509.Certificate) ([]acmeca.Certificate, error) {
 	client := a.client()
 	for forgotten := false; ; forgotten = true {
@@ -146,11 +146,11 @@ func (a *ca) renewal(ctx context.Context, leaf *x509.Certificate) (acmeca.Renewa
 	return a.client().GetRenewalInfo(ctx, leaf)
 }
 
-// ExternalAccount is an account that a customer has at a CA (RFC 8555 7.3.4). The zero value is none.
+// ExternalAccount is an external account binding (RFC 8555 7.3.4). The zero value disables it.
 type ExternalAccount struct{ eab acmeca.EAB }
 
-// NewExternalAccount returns the account with an ID and a key in base64. CAs show the key in any
-// kind of base64.
+// NewExternalAccount returns a binding for a key ID and a key. It accepts any base64 variant, because CAs
+// differ.
 func NewExternalAccount(id, key string) (ExternalAccount, error) {
 	key = strings.TrimRight(strings.NewReplacer("+", "-", "/", "_").Replace(strings.TrimSpace(key)), "=")
 	if raw, err := base64.RawURLEncoding.DecodeString(key); err != nil || len(raw) == 0 {
@@ -159,8 +159,7 @@ func NewExternalAccount(id, key string) (ExternalAccount, error) {
 	return ExternalAccount{acmeca.EAB{KeyID: id, MACKey: key}}, nil
 }
 
-// accountOf returns the account at the CA, and makes it if there is none, or if the CA has
-// forgotten the stored one.
+// accountOf returns the ACME account. It creates one if none is stored or if forgotten is set.
 func (a *ca) accountOf(ctx context.Context, client *acmeca.Client, forgotten bool) (account acmeca.Account, err error) {
 	a.account.Lock()
 	defer a.account.Unlock()
@@ -217,7 +216,7 @@ func (a *ca) stored(location string) (account acmeca.Account, err error) {
 	return account, err
 }
 
-// readKey reads the key of an account.
+// readKey parses an account's private key.
 func readKey(text []byte) (crypto.Signer, error) {
 	block, _ := pem.Decode(text)
 	if block == nil {
@@ -226,8 +225,8 @@ func readKey(text []byte) (crypto.Signer, error) {
 	return x509.ParseECPrivateKey(block.Bytes)
 }
 
-// accountLocation is where the account is in the log. Release dde1f2a finds it there, too. Another
-// external account has another place.
+// accountLocation returns the account's storage key, which depends on the external account. It follows
+// certmagic's layout for compatibility with older releases.
 func (a *ca) accountLocation() string {
 	email := strings.ToLower(a.c.cfg.Email)
 	user, _, _ := strings.Cut(email, "@")
@@ -237,7 +236,7 @@ func (a *ca) accountLocation() string {
 	return locationOf(a.c.cfg.CA) + "/users/" + safe(email) + "/" + safe(user)
 }
 
-// locationOf is where values are that belong to a CA.
+// locationOf returns the storage key prefix for a CA.
 func locationOf(directory string) string {
 	name := directory
 	if u, err := url.Parse(directory); err == nil {
@@ -251,38 +250,37 @@ func locationOf(directory string) string {
 
 var unsafeInLocations = regexp.MustCompile(`[^\w@.-]`)
 
-// safe is a name as certmagic writes it into places, with which release dde1f2a orders.
+// safe escapes a name for use in a storage key, the same way as certmagic.
 func safe(name string) string {
 	name = strings.NewReplacer(" ", "_", "+", "_plus_", "*", "wildcard_", ":", "-", "..", "").Replace(strings.ToLower(name))
 	return unsafeInLocations.ReplaceAllLiteralString(name, "")
 }
 
-// maxLater is the latest time for another attempt that a CA is believed. Let's Encrypt has limits
-// by the week.
+// maxLater caps a CA's Retry-After. Let's Encrypt has weekly rate limits.
 const maxLater = 7 * 24 * time.Hour
 
-// laterError is an error of a CA that does not want to be asked again before a time.
+// laterError is an error from a CA that asked us not to retry before a given time.
 type laterError struct {
 	error
 	at time.Time
 }
 
-// Unwrap is for errors.As.
+// Unwrap returns the underlying error.
 func (e *laterError) Unwrap() error { return e.error }
 
-// heard is the Retry-After of the last response of an order, in Unix milliseconds; 0: the response
-// was no error, or had none. acmez does not tell.
+// heard captures the Retry-After of an order's latest response, which acmez does not expose. It is in Unix
+// milliseconds, or 0 unless that response was an error with the header.
 type heard struct{ at atomic.Int64 }
 
 type heardKey struct{}
 
-// listen returns a context for requests whose Retry-After is heard.
+// listen returns a context that captures Retry-After for requests made with it.
 func listen(ctx context.Context) (context.Context, *heard) {
 	h := &heard{}
 	return context.WithValue(ctx, heardKey{}, h), h
 }
 
-// add adds the time to the error of an order.
+// add wraps err in a laterError if a Retry-After was captured.
 func (h *heard) add(err error) error {
 	if at := h.at.Load(); at > 0 {
 		return &laterError{err, time.UnixMilli(at)}
@@ -290,7 +288,7 @@ func (h *heard) add(err error) error {
 	return err
 }
 
-// patient sends requests to a CA and hears until when the CA wants no others.
+// patient is a transport that records Retry-After in the request's context.
 type patient struct {
 	http.RoundTripper
 	clock func() time.Time
@@ -310,7 +308,8 @@ func (p patient) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
-// retryAfter reads the header: seconds, or a date. It returns the zero time for anything else.
+// retryAfter parses a Retry-After value in seconds or as a date. It returns the zero time if the value is
+// invalid or in the past.
 func retryAfter(text string, now time.Time) time.Time {
 	at, err := http.ParseTime(text)
 	if seconds, notNumber := strconv.ParseUint(text, 10, 31); notNumber == nil {

@@ -19,41 +19,39 @@ import (
 )
 
 const (
-	// lookInterval is how often a node looks whether it leads, or the live domains have changed.
+	// lookInterval is how often a node checks for changes in leadership or deployed APIs.
 	lookInterval = 200 * time.Millisecond
-	// tidyInterval is the most between two looks at everything that is stored.
+	// tidyInterval is the longest interval between scans of all stored values.
 	tidyInterval = time.Minute
-	// atOnce bounds the orders at a time: a host that the CA cannot reach holds one up.
+	// atOnce is the maximum number of concurrent orders. A host that the CA cannot reach ties one up.
 	atOnce = 4
-	// firstInterval and lastInterval are those after failures: who has repaired something waits for
-	// an hour at most. Let's Encrypt allows five failures of a host, and another one every 12
-	// minutes.
+	// firstInterval and lastInterval bound the backoff after a failure, so that a fix takes effect within an
+	// hour. Let's Encrypt allows five failures per host, plus one more every 12 minutes.
 	firstInterval, lastInterval = time.Minute, time.Hour
 	maxErrorBytes               = 1 << 10
 )
 
-// shift is what a node does while it leads.
+// shift is the state for one term as leader.
 type shift struct {
 	ctx context.Context
-	// running are the hosts that the CA is being asked for; over has each that is no more.
+	// running contains the hosts with a CA request in progress. Each is sent on over when it finishes.
 	running map[string]bool
 	over    chan finished
-	// due is when there is next something to do, seen the index of the domains that were
-	// looked at, tidied when all that is stored was last looked at.
+	// due is when the next work is scheduled, tidied is the time of the last full scan, and seen is the last
+	// deploy index examined.
 	due, tidied time.Time
 	seen        uint64
-	// asks is when the CA is next asked about the renewal of a host.
+	// asks is the time of each host's next renewal information query.
 	asks map[string]time.Time
 }
 
-// finished is a host that the CA is not being asked for any more. asks is the time of the next
-// question about its renewal.
+// finished reports that a host's CA request is done. asks is the time of its next renewal information query.
 type finished struct {
 	host string
 	asks time.Time
 }
 
-// run orders what is due while this node leads.
+// run orders certificates whenever this node is the leader.
 func (c *Certificates) run(ctx context.Context) {
 	tick := time.NewTicker(lookInterval)
 	defer tick.Stop()
@@ -68,13 +66,13 @@ func (c *Certificates) run(ctx context.Context) {
 	}
 }
 
-// leads tells whether this node is the one that orders. Older members cannot take a
-// certificate in.
+// leads reports whether this node should order certificates. Below feature level 5, some members cannot store
+// them.
 func (c *Certificates) leads() bool {
 	return c.cfg.Store.IsLeader() && c.cfg.Store.Level() >= store.Level5
 }
 
-// lead orders until this node leads no more, and waits for the orders to end.
+// lead runs orders until this node loses leadership, then waits for them to stop.
 func (c *Certificates) lead(ctx context.Context, tick <-chan time.Time) {
 	ctx, cancel := context.WithCancel(ctx)
 	s := &shift{ctx: ctx, running: map[string]bool{}, over: make(chan finished), asks: map[string]time.Time{}}
@@ -84,7 +82,7 @@ func (c *Certificates) lead(ctx context.Context, tick <-chan time.Time) {
 			<-s.over
 		}
 	}()
-	// What earlier leaders have stored must show.
+	// Make sure that writes by earlier leaders are visible.
 	if _, _, err := c.cfg.Store.ReadIndex(ctx); err != nil {
 		return
 	}
@@ -111,7 +109,7 @@ func (c *Certificates) lead(ctx context.Context, tick <-chan time.Time) {
 	}
 }
 
-// order begins the orders that are due, as many as may run at a time.
+// order starts the orders that are due, up to the concurrency limit.
 func (c *Certificates) order(s *shift, now time.Time) {
 	s.due = now.Add(tidyInterval)
 	for _, host := range c.hosts() {
@@ -122,17 +120,17 @@ func (c *Certificates) order(s *shift, now time.Time) {
 			if due.Before(s.due) {
 				s.due = due
 			}
-		case len(s.running) < atOnce: // the end of another one leads here again
+		case len(s.running) < atOnce: // otherwise retried when another host finishes
 			s.running[host] = true
 			c.wg.Go(func() {
 				c.renew(s.ctx, host)
-				s.over <- finished{host, now.Add(askInterval)} // the CA has just said
+				s.over <- finished{host, now.Add(askInterval)} // the order included renewal information
 			})
 		}
 	}
 }
 
-// askAll asks the CA about the renewal of each host that is due for that.
+// askAll starts the renewal information queries that are due.
 func (c *Certificates) askAll(s *shift, now time.Time) {
 	for _, host := range c.hosts() {
 		had := c.certificate(host)
@@ -144,7 +142,7 @@ func (c *Certificates) askAll(s *shift, now time.Time) {
 			if next.Before(s.due) {
 				s.due = next
 			}
-		case len(s.running) < atOnce: // the end of another one leads here again
+		case len(s.running) < atOnce: // otherwise retried when another host finishes
 			s.running[host] = true
 			c.wg.Go(func() {
 				next := c.ask(s.ctx, host)
@@ -154,7 +152,7 @@ func (c *Certificates) askAll(s *shift, now time.Time) {
 	}
 }
 
-// due is when the next order of a host is.
+// due returns the time of a host's next order.
 func (c *Certificates) due(host string) time.Time {
 	var due time.Time
 	if had := c.certificate(host); had != nil && had.CA == c.cfg.CA {
@@ -168,7 +166,7 @@ func (c *Certificates) due(host string) time.Time {
 	return due
 }
 
-// renew orders a certificate and stores it, or why there is none.
+// renew orders a certificate and stores either the result or the failure.
 func (c *Certificates) renew(ctx context.Context, host string) {
 	before := c.failure(host)
 	if before.CA != c.cfg.CA {
@@ -184,7 +182,7 @@ func (c *Certificates) renew(ctx context.Context, host string) {
 		err = c.keep(ctx, host, got)
 	}
 	if ctx.Err() != nil {
-		return // the next leader orders it
+		return // the next leader will retry
 	}
 	if err == nil {
 		c.orders.WithLabelValues("ok").Inc()
@@ -206,7 +204,7 @@ func (c *Certificates) renew(ctx context.Context, host string) {
 	}
 	if err != nil && ctx.Err() == nil {
 		c.cfg.Logger.Warn("a failed order could not be recorded", "host", host, "error", err)
-		wait := time.NewTimer(c.pause(before.Count)) // or it would be tried again at once
+		wait := time.NewTimer(c.pause(before.Count)) // back off here, since the log has no record of the failure
 		defer wait.Stop()
 		select {
 		case <-wait.C:
@@ -215,7 +213,7 @@ func (c *Certificates) renew(ctx context.Context, host string) {
 	}
 }
 
-// pause is how long to wait after a failure that had so many before it.
+// pause returns the backoff after a failure, given the number of earlier ones.
 func (c *Certificates) pause(before int) time.Duration {
 	pause := c.cfg.Pause
 	for range before {
@@ -234,8 +232,8 @@ func shorten(text string) string {
 	return strings.ToValidUTF8(text[:maxErrorBytes], "") + "…"
 }
 
-// keep stores a certificate, and forgets the failures before it. It returns once the members
-// that answer show the certificate.
+// keep stores a certificate and clears the host's failures. It returns once all reachable members serve the
+// certificate.
 func (c *Certificates) keep(ctx context.Context, host string, r record) error {
 	sealed, err := c.seal(keyCertificates+host, r)
 	if err != nil {
@@ -248,20 +246,19 @@ func (c *Certificates) keep(ctx context.Context, host string, r record) error {
 	return err
 }
 
-// Protocol is what a CA offers in a TLS handshake that is a challenge (RFC 8737).
+// Protocol is the ALPN protocol that identifies a TLS-ALPN-01 challenge (RFC 8737).
 const Protocol = acmez.ACMETLS1Protocol
 
-// challenges puts the challenges of orders into the log, from which every node answers them. It
-// implements acmez.Solver.
+// challenges is an acmez.Solver that stores challenges in the log, so that any node can respond to them.
 type challenges struct{ c *Certificates }
 
-// challengeLocation is where the challenge of a host is in the log, also for release dde1f2a.
+// challengeLocation returns the storage key for a host's challenge. Older releases use the same key.
 func (c *Certificates) challengeLocation(host string) string {
 	return locationOf(c.cfg.CA) + keyChallenges + safe(host) + ".json"
 }
 
-// Present implements acmez.Solver. All members that answer know the challenge when it returns: the
-// CA may ask any of them.
+// Present implements acmez.Solver. It waits until all reachable members have the challenge, because the CA may
+// contact any of them.
 func (s challenges) Present(ctx context.Context, challenge acmeca.Challenge) error {
 	location := s.c.challengeLocation(challenge.Identifier.Value)
 	value, err := json.Marshal(challenge)
@@ -280,7 +277,7 @@ func (s challenges) Present(ctx context.Context, challenge acmeca.Challenge) err
 	return err
 }
 
-// CleanUp implements acmez.Solver. What cannot be removed now is tidied up later.
+// CleanUp implements acmez.Solver. If it fails, tidy removes the challenge later.
 func (s challenges) CleanUp(ctx context.Context, challenge acmeca.Challenge) error {
 	location := s.c.challengeLocation(challenge.Identifier.Value)
 	s.c.presented.Delete(location)
@@ -288,7 +285,7 @@ func (s challenges) CleanUp(ctx context.Context, challenge acmeca.Challenge) err
 	return err
 }
 
-// challenge is the one that an order of a host has under way; nil: none.
+// challenge returns a host's pending challenge, or nil.
 func (c *Certificates) challenge(host string) *acmeca.Challenge {
 	value, err := c.open(c.challengeLocation(host))
 	if err != nil {
@@ -301,12 +298,12 @@ func (c *Certificates) challenge(host string) *acmeca.Challenge {
 	return &found
 }
 
-// IsChallenge reports whether a handshake is a challenge of a CA.
+// IsChallenge reports whether a handshake is a TLS-ALPN-01 challenge.
 func IsChallenge(hello *tls.ClientHelloInfo) bool {
 	return hello.ServerName != "" && len(hello.SupportedProtos) == 1 && hello.SupportedProtos[0] == Protocol
 }
 
-// Challenges answers the challenges of a CA over HTTP, and leaves other requests to next.
+// Challenges returns a handler that serves HTTP-01 challenges and passes other requests to next.
 func (c *Certificates) Challenges(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.Path, "/.well-known/acme-challenge/") {
@@ -316,7 +313,7 @@ func (c *Certificates) Challenges(next http.Handler) http.Handler {
 			}
 			if found := c.challenge(normal(host)); found != nil && r.URL.Path == found.HTTP01ResourcePath() {
 				w.Header().Set("Content-Type", "text/plain")
-				_, _ = io.WriteString(w, found.KeyAuthorization) // the CA asks again
+				_, _ = io.WriteString(w, found.KeyAuthorization) // on failure, the CA retries
 				return
 			}
 		}
@@ -325,16 +322,16 @@ func (c *Certificates) Challenges(next http.Handler) http.Handler {
 }
 
 const (
-	// askInterval is between two questions when a certificate is to be renewed. The CA can name a
-	// longer pause, up to maxAskInterval (RFC 9773 4.3.2).
+	// askInterval is the interval between renewal information queries. The CA can extend it, up to
+	// maxAskInterval (RFC 9773 4.3.2).
 	askInterval, maxAskInterval = 12 * time.Hour, 24 * time.Hour
-	// askAgain is the pause after a question without an answer.
+	// askAgain is the retry delay after a failed query.
 	askAgain = time.Hour
 )
 
-// firstRenewal is when a new certificate is to be replaced: when the CA says, or else when two
-// thirds of its time have passed. A CA that says something far from that is not believed: it could
-// have the cluster order without end, or too late.
+// firstRenewal returns when to renew a new certificate: at the CA's suggested time, or else two thirds of the
+// way through its lifetime. An extreme suggestion is ignored, because it could cause endless reordering or a
+// late renewal.
 func firstRenewal(leaf *x509.Certificate, said *acmeca.RenewalInfo) time.Time {
 	life := leaf.NotAfter.Sub(leaf.NotBefore)
 	if said != nil && said.HasWindow() {
@@ -345,14 +342,13 @@ func firstRenewal(leaf *x509.Certificate, said *acmeca.RenewalInfo) time.Time {
 	return leaf.NotBefore.Add(life * 2 / 3)
 }
 
-// lastRenewal is the latest time for a renewal that a CA is believed.
+// lastRenewal returns the latest renewal time that we accept from a CA.
 func lastRenewal(leaf *x509.Certificate) time.Time {
 	return leaf.NotAfter.Add(-leaf.NotAfter.Sub(leaf.NotBefore) / 10)
 }
 
-// newRenewal is when a certificate is to be replaced that was planned for another time. The plan
-// stays if it is in the window that the CA names now. A CA that is about to revoke certificates names
-// a window that is over.
+// newRenewal updates a planned renewal time from the CA's latest suggestion, keeping the plan if it falls
+// within the suggested window. A CA that is about to revoke a certificate suggests a window in the past.
 func newRenewal(leaf *x509.Certificate, planned time.Time, said *acmeca.RenewalInfo) time.Time {
 	if !planned.Before(said.SuggestedWindow.Start) && !planned.After(said.SuggestedWindow.End) {
 		return planned
@@ -363,8 +359,8 @@ func newRenewal(leaf *x509.Certificate, planned time.Time, said *acmeca.RenewalI
 	return said.SelectedTime
 }
 
-// ask asks the CA when the certificate of a host is to be renewed, and plans that. It returns the
-// time of the next question.
+// ask fetches a host's renewal information and reschedules the renewal if necessary. It returns the time of the
+// next query.
 func (c *Certificates) ask(ctx context.Context, host string) (next time.Time) {
 	now := c.cfg.Clock()
 	had := c.certificate(host)

@@ -17,24 +17,24 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// Where values are in the log. Accounts and challenges are below "acme/".
+// Storage keys. Accounts and challenges are under "acme/".
 const (
 	keyCertificates = "certificates/"
 	keyFailures     = "failures/"
 	keyChallenges   = "/challenge_tokens/"
 )
 
-// record is a certificate as the log has it.
+// record is a certificate as stored in the log.
 type record struct {
-	// Chain and Key are PEM texts, CA is the directory that it was ordered at.
+	// Chain and Key are PEM-encoded. CA is the directory URL that issued the certificate.
 	Chain string `json:"chain"`
 	Key   string `json:"key"`
 	CA    string `json:"ca"`
-	// Renew is when the next one is due, in Unix seconds.
+	// Renew is the renewal time in Unix seconds.
 	Renew int64 `json:"renew"`
 }
 
-// leaf is the certificate of the host.
+// leaf parses the first certificate in the chain.
 func (r *record) leaf() (*x509.Certificate, error) {
 	block, _ := pem.Decode([]byte(r.Chain))
 	if block == nil {
@@ -43,25 +43,25 @@ func (r *record) leaf() (*x509.Certificate, error) {
 	return x509.ParseCertificate(block.Bytes)
 }
 
-// certificate is a record that was read.
+// certificate is a parsed record.
 type certificate struct {
 	record
 	shown tls.Certificate
 }
 
-// failure is how the orders of a host have failed since the last success.
+// failure records a host's failed orders since its last success.
 type failure struct {
-	// Count is how many, At the time of the newest, and Next that of the next attempt, in
+	// Count is the number of failures. At and Next are the times of the latest failure and the next attempt, in
 	// Unix milliseconds.
 	Count int `json:"count"`
-	// CA is the directory of the CA: another one is asked at once.
+	// CA is the directory URL. Switching to a different CA resets the backoff.
 	CA    string `json:"ca"`
 	At    int64  `json:"at"`
 	Next  int64  `json:"next"`
 	Error string `json:"error"`
 }
 
-// memory has what sealed values say, until they change. The zero value is empty.
+// memory caches decoded values until their ciphertext changes. The zero value is ready to use.
 type memory[T any] struct {
 	mu sync.Mutex
 	of map[string]remembered[T]
@@ -72,7 +72,7 @@ type remembered[T any] struct {
 	value T
 }
 
-// get reads a value once. If that fails, the value before it stays.
+// get returns the cached value, calling read if raw has changed. If read fails, the previous value is kept.
 func (m *memory[T]) get(key string, raw []byte, read func() (T, error)) (value T) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -81,7 +81,7 @@ func (m *memory[T]) get(key string, raw []byte, read func() (T, error)) (value T
 	case raw == nil:
 		delete(m.of, key)
 		return value
-	case ok && &had.raw[0] == &raw[0]: // the store keeps it where it is
+	case ok && &had.raw[0] == &raw[0]: // the store returns the same slice until the value changes
 		return had.value
 	}
 	if value, err := read(); err == nil {
@@ -94,7 +94,7 @@ func (m *memory[T]) get(key string, raw []byte, read func() (T, error)) (value T
 	return had.value
 }
 
-// read decrypts a value and reads its JSON. That it cannot be decrypted is logged once.
+// read decrypts and decodes a JSON value. Callers cache the result, so a failure is logged only once.
 func (c *Certificates) read(key string, raw []byte, into any) error {
 	value, _, err := c.cfg.Keys.Open(key, raw)
 	if err == nil {
@@ -106,7 +106,7 @@ func (c *Certificates) read(key string, raw []byte, into any) error {
 	return err
 }
 
-// certificate is that of a host, nil if there is none that this node can read.
+// certificate returns a host's certificate, or nil if this node cannot read one.
 func (c *Certificates) certificate(host string) *certificate {
 	key := keyCertificates + host
 	raw := c.cfg.Store.Sealed(key)
@@ -121,14 +121,14 @@ func (c *Certificates) certificate(host string) *certificate {
 	})
 }
 
-// failure is how the newest orders of a host have failed; zero if they have not.
+// failure returns a host's failure record, or the zero value.
 func (c *Certificates) failure(host string) failure {
 	key := keyFailures + host
 	raw := c.cfg.Store.Sealed(key)
 	return c.failures.get(key, raw, func() (f failure, err error) { return f, c.read(key, raw, &f) })
 }
 
-// seal encrypts a value for the log; nil removes the key.
+// seal encrypts a value for the log. A nil value deletes the key.
 func (c *Certificates) seal(key string, value any) (store.Sealed, error) {
 	if value == nil {
 		return store.Sealed{Key: key}, nil
@@ -144,8 +144,8 @@ func (c *Certificates) seal(key string, value any) (store.Sealed, error) {
 	return sealed[0], nil
 }
 
-// hosts are those of the live public URLs that can have a certificate, in order: wildcards
-// would need challenges by DNS.
+// hosts returns the sorted hosts of deployed public URLs that need a certificate. It skips wildcards, which
+// would require DNS challenges.
 func (c *Certificates) hosts() (hosts []string) {
 	for _, e := range c.cfg.Store.Deployed() {
 		for _, u := range e.Deployed.PublicURLs {
@@ -159,25 +159,25 @@ func (c *Certificates) hosts() (hosts []string) {
 	return slices.Compact(hosts)
 }
 
-// normal is a host as the log has it.
+// normal normalizes a host name for lookup.
 func normal(name string) string { return strings.ToLower(strings.TrimSuffix(name, ".")) }
 
-// Standing is how it stands with the certificate of a host.
+// Standing is the status of a host's certificate.
 type Standing struct {
 	Host string
-	// Issuer is who signed the certificate, Ends when it ends, and Renews when the next one
-	// is due; all are empty if there is none yet.
+	// Issuer, Ends and Renews are the certificate's issuer, expiry and renewal time. They are zero until there
+	// is a certificate.
 	Issuer       string
 	Ends, Renews time.Time
-	// Failures counts those since the last success; without any, the rest is empty. Failed is
-	// the time of the newest, Error its reason, and Next the time of the next attempt.
+	// Failures counts the failures since the last success. If there are any, Failed and Error describe the
+	// latest, and Next is the time of the next attempt.
 	Failures     int
 	Failed, Next time.Time
 	Error        string
 }
 
-// Standings lists the hosts of the live public URLs that have certificates of the cluster, or
-// should have. Those in trouble come first, then those that end first.
+// Standings returns the status of every host that has or needs an ACME certificate. Failing hosts come first,
+// followed by the earliest to expire.
 func (c *Certificates) Standings() []Standing {
 	hosts := c.hosts()
 	list := make([]Standing, 0, len(hosts))
@@ -198,8 +198,8 @@ func (c *Certificates) Standings() []Standing {
 	return list
 }
 
-// tidy removes what nobody needs any more, and encrypts anew what not all of the present
-// cluster keys can read, or others can, too. It is for the leader.
+// tidy deletes stale values, and re-encrypts any that are not sealed for exactly the current set of cluster
+// keys. Only the leader calls it.
 func (c *Certificates) tidy(ctx context.Context) {
 	hosts := c.hosts()
 	var changed []store.Sealed
@@ -224,9 +224,9 @@ func (c *Certificates) tidy(ctx context.Context) {
 	}
 }
 
-// stale tells whether a value can go: the challenge of an order that has ended with its
-// leader, or what belongs to a host that is live no more. Its certificate stays until it
-// ends: the host may come back.
+// stale reports whether a value can be deleted: a challenge left behind by an earlier leader, or data for a
+// host that is no longer deployed. Such a host's certificate is kept until it expires, in case the host
+// returns.
 func (c *Certificates) stale(key string, hosts []string) bool {
 	live := func(host string) bool {
 		_, found := slices.BinarySearch(hosts, host)

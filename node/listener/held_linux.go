@@ -9,11 +9,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxBacklog is more than any system allows, which then takes its own bound.
+// maxBacklog is deliberately too large, so that the kernel applies its own limit.
 const maxBacklog = 1<<16 - 1
 
-// suspend has a listener refuse connections, and ends its Accept. Linux keeps its address: HAProxy pauses its
-// listeners in the same way. Other listeners than those of TCP are closed, and nil is returned.
+// suspend makes a listener refuse connections and interrupts Accept. On Linux the socket stays bound, which is
+// also how HAProxy pauses its listeners. A non-TCP listener is closed instead, and suspend returns nil.
 func suspend(ln net.Listener) (net.Listener, error) {
 	tcp, ok := ln.(*net.TCPListener)
 	if !ok {
@@ -23,7 +23,7 @@ func suspend(ln net.Listener) (net.Listener, error) {
 		if err := unix.Shutdown(fd, unix.SHUT_RD); err != nil {
 			return fmt.Errorf("cannot close the port: %w", err)
 		}
-		// With this option, another process could take an address at which nobody listens.
+		// With SO_REUSEADDR set, another process could bind the address while we aren't listening.
 		return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 0)
 	})
 	return ln, errors.Join(err, tcp.SetDeadline(time.Unix(1, 0)))
@@ -31,13 +31,13 @@ func suspend(ln net.Listener) (net.Listener, error) {
 
 // resume undoes suspend and deafen.
 func resume(ln net.Listener) error {
-	tcp := ln.(*net.TCPListener) // else suspend has closed it
+	tcp := ln.(*net.TCPListener) // suspend closes any other type
 	if err := tcp.SetDeadline(time.Time{}); err != nil {
 		return err
 	}
 	return control(tcp, func(fd int) error {
-		_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DETACH_FILTER, 0) // there may be none
-		// Connections from before may still use the address.
+		_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DETACH_FILTER, 0) // fails harmlessly if there is no filter
+		// Earlier connections may still be using the address.
 		if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1); err != nil {
 			return err
 		}
@@ -45,28 +45,28 @@ func resume(ln net.Listener) error {
 	})
 }
 
-// deafen has the system drop the first packet of new connections. Their clients send it again
-// after a second, and are then refused. Handshakes that have begun go on. Without deafen, a
-// client whose handshake ends just now would lose the request that it has sent already.
+// deafen makes the kernel drop SYN packets while handshakes in progress complete. The affected clients
+// retransmit after a second and are then refused. Without this, a client that completed its handshake just
+// before the port closed would lose a request that it had already sent.
 func deafen(ln net.Listener) {
 	tcp, ok := ln.(*net.TCPListener)
 	if !ok {
 		return
 	}
-	const flags, syn = 13, 0x02 // of the TCP header
+	const flags, syn = 13, 0x02 // offset and bit in the TCP header
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_B | unix.BPF_ABS, K: flags},
 		{Code: unix.BPF_JMP | unix.BPF_JSET | unix.BPF_K, K: syn, Jf: 1},
 		{Code: unix.BPF_RET | unix.BPF_K, K: 0},
 		{Code: unix.BPF_RET | unix.BPF_K, K: 1<<32 - 1},
 	}
-	// A system that has no filters loses such a request now and then.
+	// Best effort: without socket filters, such a request is occasionally lost.
 	_ = control(tcp, func(fd int) error {
 		return unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]})
 	})
 }
 
-// anyWaiting reports whether a connection waits to be accepted.
+// anyWaiting reports whether the accept queue is non-empty.
 func anyWaiting(ln net.Listener) bool {
 	tcp, ok := ln.(*net.TCPListener)
 	if !ok {

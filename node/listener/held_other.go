@@ -4,7 +4,7 @@ package listener
 
 import "net"
 
-// suspend closes the listener: these systems refuse connections in no other way.
+// suspend closes the listener, which is the only way to refuse connections on these systems.
 func suspend(ln net.Listener) (net.Listener, error) { return nil, ln.Close() }
 
 // resume has nothing to undo.
@@ -13,5 +13,5 @@ func resume(net.Listener) error { return nil }
 // deafen does nothing here.
 func deafen(net.Listener) {}
 
-// anyWaiting reports false: these systems do not tell.
+// anyWaiting always returns false, because these systems don't expose the accept queue.
 func anyWaiting(net.Listener) bool { return false }

@@ -1,5 +1,5 @@
-// Package listener has a TCP listener that can refuse connections and keep its address.
-// A load balancer that is refused a connection turns to another node at once.
+// Package listener implements a TCP listener that can refuse connections without giving up its address. A
+// refused connection makes a load balancer try another node immediately.
 package listener
 
 import (
@@ -11,38 +11,36 @@ import (
 	"time"
 )
 
-// handshakes is the time that connections have to finish their handshake before Shut closes
-// the port. Connections that begin meanwhile are delayed by a second, so it is short.
+// handshakes is how long Shut lets TCP handshakes complete before it closes the port. It is short because
+// connections that start during this time are delayed by a second.
 const handshakes = 3 * time.Millisecond
 
 // lastAccept bounds how long Shut waits for the caller of Accept.
 const lastAccept = 2 * time.Second
 
-// Listen makes an ordinary listener.
+// Listen creates an ordinary listener.
 type Listen func(addr string) (net.Listener, error)
 
-// Listener is a net.Listener that begins shut. One goroutine may call Accept; the other methods
-// may be called at any time.
+// Listener is a net.Listener that can be opened and shut repeatedly. It starts out shut. Only one goroutine may
+// call Accept, but the other methods are safe for concurrent use.
 type Listener struct {
 	listen Listen
 	addr   net.Addr
 
-	// moving is held while the port opens or shuts.
+	// moving serializes Open and Shut.
 	moving sync.Mutex
 
 	mu      sync.Mutex
-	changed sync.Cond    // broadcasts changes of the fields below
-	ln      net.Listener // nil while shut, where the system cannot keep an address without listening
+	changed sync.Cond    // signals changes to the fields below
+	ln      net.Listener // nil while shut, on systems that cannot stay bound without listening
 	open    bool
 	closed  bool
-	// busy is true while Accept waits for a connection, and until the caller has come back for
-	// the next one.
+	// busy is true from when Accept starts waiting for a connection until its caller returns for the next one.
 	busy bool
 }
 
-// Hold takes an address with listen. It fails if somebody else has the address. Connections are
-// refused until Open. Where the system cannot keep an address without listening, Open calls
-// listen again.
+// Hold binds addr, or fails if it is in use. Connections are refused until Open is called. On systems that
+// cannot stay bound without listening, Open calls listen again.
 func Hold(listen Listen, addr string) (*Listener, error) {
 	ln, err := listen(addr)
 	if err == nil {
@@ -59,8 +57,8 @@ func Hold(listen Listen, addr string) (*Listener, error) {
 	return l, nil
 }
 
-// named replaces a listener at port 0 by one that has asked for its port by number: the system
-// takes other ports away when they stop listening.
+// named rebinds a listener on port 0 to its explicit port number, because the kernel releases an ephemeral port
+// when the socket stops listening.
 func named(listen Listen, ln net.Listener, addr string) (net.Listener, error) {
 	for {
 		if _, port, err := net.SplitHostPort(addr); err != nil || port != "0" {
@@ -73,13 +71,13 @@ func named(listen Listen, ln net.Listener, addr string) (net.Listener, error) {
 		if err == nil || !errors.Is(err, syscall.EADDRINUSE) {
 			return again, err
 		}
-		if ln, err = listen(addr); err != nil { // somebody was quicker
+		if ln, err = listen(addr); err != nil { // another process took the port
 			return nil, err
 		}
 	}
 }
 
-// Open accepts connections from now on. Opening an open port does nothing.
+// Open starts accepting connections. It is idempotent.
 func (l *Listener) Open() error {
 	l.moving.Lock()
 	defer l.moving.Unlock()
@@ -102,9 +100,9 @@ func (l *Listener) Open() error {
 	return nil
 }
 
-// Shut refuses connections from now on. Connections that have arrived are still accepted: when
-// Shut returns, the caller of Accept has come back from the last one. If that takes seconds, or
-// if ctx ends, the connections that still wait are lost. Shutting a shut port does nothing.
+// Shut starts refusing connections. It first lets Accept drain the queue, and returns once Accept's caller has
+// come back from the last connection. If that takes longer than lastAccept or ctx is canceled, queued
+// connections are lost. It is idempotent.
 func (l *Listener) Shut(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, lastAccept)
 	defer cancel()
@@ -129,7 +127,7 @@ func (l *Listener) Shut(ctx context.Context) error {
 	var err error
 	l.ln, err = suspend(ln)
 	defer context.AfterFunc(ctx, func() {
-		l.mu.Lock() // else the wait below could just begin
+		l.mu.Lock() // prevents a missed wakeup in the loop below
 		defer l.mu.Unlock()
 		l.changed.Broadcast()
 	})()
@@ -167,8 +165,8 @@ func (l *Listener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close implements net.Listener. It gives the address up. Connections that wait are lost; Shut
-// has them accepted first.
+// Close implements net.Listener. It releases the address and drops queued connections, so call Shut first to
+// drain them.
 func (l *Listener) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

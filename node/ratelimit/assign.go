@@ -19,46 +19,45 @@ import (
 )
 
 const (
-	// maxBuckets bounds the buckets of a stream.
+	// maxBuckets is the maximum number of buckets per stream.
 	maxBuckets = 10_000
-	// idleReports is how many reports of no request make the service forget a bucket.
+	// idleReports is the number of consecutive empty reports after which a bucket is abandoned.
 	idleReports = 60
-	// openAssignment is how long a client may let everything pass that has no limit.
+	// openAssignment is the TTL of an allow-all assignment for a bucket with no limit.
 	openAssignment = time.Hour
-	// grantReports is for how many reports a grant should last. A new grant comes when less than
-	// one report's is left, which is lost. No grant has more than one part in grantShare of
-	// what the window has left: other clients want some, too.
+	// A grant is sized to last grantReports reports. It is replaced when less than one report's worth remains,
+	// and that remainder is lost. A grant never exceeds 1/grantShare of the window's remaining units, which
+	// leaves some for other clients.
 	grantReports, grantShare = 8, 4
-	// marginMillis is the end of a window in which clients may not use their units any more. An
-	// assignment may reach them this late.
+	// marginMillis is how long before the window ends a grant expires, to allow for delivery delay.
 	marginMillis = 1000
 )
 
-// quotaService implements RateLimitQuotaService: clients get units of a limit in advance.
+// quotaService implements Envoy's RateLimitQuotaService, which grants units to clients in advance.
 type quotaService struct {
 	pb.UnimplementedRateLimitQuotaServiceServer
 	s *Service
 }
 
-// bucket is what a client counts by itself, and what it may still use.
+// bucket tracks one of a client's local counters and its current grant.
 type bucket struct {
 	id      *pb.BucketId
 	entries [][2]string // sorted
-	// left is what the client has certainly left of its last grant, of a window that ends at
-	// ends, in cluster time.
+	// left is a lower bound on the unused part of the last grant. ends is when its window ends, in cluster
+	// time.
 	left uint64
 	ends int64
-	// wants is how many requests the last report had, allowed and denied ones.
+	// wants is the number of requests in the last report, whether allowed or denied.
 	wants uint64
 	idle  int
-	// open: the client may let everything pass until then.
+	// open is when the bucket's allow-all assignment expires.
 	open time.Time
 }
 
 // StreamRateLimitQuotas implements RateLimitQuotaService.
 func (q *quotaService) StreamRateLimitQuotas(stream pb.RateLimitQuotaService_StreamRateLimitQuotasServer) error {
 	reports, failed := make(chan *pb.RateLimitQuotaUsageReports), make(chan error, 1)
-	go func() { // ends with the stream
+	go func() { // exits when the stream ends
 		for {
 			r, err := stream.Recv()
 			if err != nil {
@@ -103,17 +102,17 @@ func (q *quotaService) StreamRateLimitQuotas(stream pb.RateLimitQuotaService_Str
 	}
 }
 
-// assigning is one stream.
+// assigning is the state of one stream.
 type assigning struct {
 	s       *Service
 	ctx     context.Context
 	domain  string
 	buckets map[string]*bucket
-	// now is the time of the cluster when the report came, in ms; 0: it has not been asked for.
+	// now is the cluster time for the current report in milliseconds, or 0 if it has not been fetched.
 	now int64
 }
 
-// report counts what a client says, and assigns what its buckets need.
+// report processes a usage report and returns any new assignments.
 func (a *assigning) report(r *pb.RateLimitQuotaUsageReports) (actions []*pb.RateLimitQuotaResponse_BucketAction, err error) {
 	if a.domain == "" {
 		a.domain = r.GetDomain()
@@ -160,7 +159,7 @@ func (a *assigning) report(r *pb.RateLimitQuotaUsageReports) (actions []*pb.Rate
 	return actions, nil
 }
 
-// renew assigns units of windows that have begun since the last report.
+// renew makes assignments for buckets whose window has rolled over since the last report.
 func (a *assigning) renew() (actions []*pb.RateLimitQuotaResponse_BucketAction) {
 	a.now = 0
 	now := a.s.Clock().UnixMilli()
@@ -172,7 +171,7 @@ func (a *assigning) renew() (actions []*pb.RateLimitQuotaResponse_BucketAction) 
 	return actions
 }
 
-// assign gives a bucket what it may use next; nothing if it has enough.
+// assign returns a bucket's next assignment, or nil if its current one is sufficient.
 func (a *assigning) assign(b *bucket) []*pb.RateLimitQuotaResponse_BucketAction {
 	domain := (*a.s.domains.Load())[a.domain]
 	var found *catalog.Descriptor
@@ -191,11 +190,11 @@ func (a *assigning) assign(b *bucket) []*pb.RateLimitQuotaResponse_BucketAction 
 		return []*pb.RateLimitQuotaResponse_BucketAction{blanket(b.id, typev3.RateLimitStrategy_ALLOW_ALL, openAssignment)}
 	}
 	length := int64(catalog.LimitSeconds[found.Limit.Unit]) * 1000
-	if a.now == 0 { // once for all buckets: it asks the leader
+	if a.now == 0 { // fetch once for all buckets, since it contacts the leader
 		var err error
 		if a.now, err = a.s.Now(a.ctx); err != nil {
 			a.now = 0
-			return nil // the next report asks again; until then, the client has what it has
+			return nil // keep the current assignment and retry on the next report
 		}
 	}
 	now := a.now
@@ -206,14 +205,14 @@ func (a *assigning) assign(b *bucket) []*pb.RateLimitQuotaResponse_BucketAction 
 		units = min(b.wants*grantReports, max(left(a.s.Reading(&h.call, a.now))/grantShare, 1), uint64(found.Limit.Max), quota.MaxUnits)
 	}
 	if ends == b.ends && b.left > 0 && units < b.left*grantReports {
-		return nil // a new grant would cost the client too much of what it has
+		return nil // a new grant would waste too much of the current one
 	}
 	wasOpen := !b.open.IsZero()
 	b.open = time.Time{}
 	granted, after := a.take(&h.call, units), now
 	if granted > 0 {
 		var err error
-		if after, err = a.s.Now(a.ctx); err != nil || after >= ends { // nobody knows of which window the units are
+		if after, err = a.s.Now(a.ctx); err != nil || after >= ends { // the units may belong to either window
 			granted, after = 0, now
 		}
 	}
@@ -225,14 +224,14 @@ func (a *assigning) assign(b *bucket) []*pb.RateLimitQuotaResponse_BucketAction 
 		return grant(b.id, granted, time.Duration(left)*time.Second, time.Duration(2*length)*time.Millisecond)
 	}
 	if b.ends == ends && !wasOpen {
-		return nil // the client has the rest of its units, or knows that there are none
+		return nil // the client has the remaining units, or already knows that there are none
 	}
 	b.left, b.ends = 0, ends
 	return []*pb.RateLimitQuotaResponse_BucketAction{blanket(b.id, typev3.RateLimitStrategy_DENY_ALL, time.Duration(max(left, 0)+2)*time.Second)}
 }
 
-// take takes up to so many units, and returns how many it got. It asks for less until the rest
-// of the window has enough.
+// take reserves up to the given number of units and returns how many it got. It halves the request until it
+// fits in the window.
 func (a *assigning) take(c *quota.Request, units uint64) uint64 {
 	for ; units > 0; units /= 2 {
 		c.Units = uint32(units)
@@ -242,7 +241,7 @@ func (a *assigning) take(c *quota.Request, units uint64) uint64 {
 		}
 		if v.Admitted {
 			if v.Reservation != nil {
-				v.Reservation.Settle(units) // the client may use all of them
+				v.Reservation.Settle(units) // the client may use them all
 			}
 			return units
 		}
@@ -250,9 +249,9 @@ func (a *assigning) take(c *quota.Request, units uint64) uint64 {
 	return 0
 }
 
-// grant lets a client use so many units. Its bucket must begin full: without the first action, the
-// new bucket would begin with the part that the old one has left, or go on if it is equal. The
-// bucket gets no tokens while it holds.
+// grant assigns a token bucket with the given units, which is not refilled during its TTL. The deny-all action
+// comes first so that the bucket starts full. Otherwise the client would carry over the old bucket's fill
+// ratio, or keep the old bucket if the two were identical.
 func grant(id *pb.BucketId, units uint64, ttl, refill time.Duration) []*pb.RateLimitQuotaResponse_BucketAction {
 	return []*pb.RateLimitQuotaResponse_BucketAction{
 		blanket(id, typev3.RateLimitStrategy_DENY_ALL, ttl),

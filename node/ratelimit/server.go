@@ -25,10 +25,10 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// maxCallBytes bounds a call: a full one has less than this.
+// maxCallBytes is the maximum request size, which exceeds any valid request.
 const maxCallBytes = 8 << 20
 
-// GRPC returns a server of the service and its health. Without TLS, it is plain.
+// GRPC returns a gRPC server for the rate limit and health services. It uses plaintext if tlsConfig is nil.
 func (s *Service) GRPC(tlsConfig *tls.Config) *grpc.Server {
 	options := []grpc.ServerOption{grpc.MaxRecvMsgSize(maxCallBytes)}
 	if tlsConfig != nil {
@@ -41,13 +41,13 @@ func (s *Service) GRPC(tlsConfig *tls.Config) *grpc.Server {
 	return server
 }
 
-// health is the standard health service: of the whole server, and of "ratelimit".
+// health implements the standard gRPC health service, for the whole server and for "ratelimit".
 type health struct {
 	grpc_health_v1.UnimplementedHealthServer
 	s *Service
 }
 
-// watchInterval is how often watchers are told of changes.
+// watchInterval is how often Watch checks for a change in health.
 const watchInterval = time.Second
 
 func (h *health) Check(_ context.Context, r *grpc_health_v1.HealthCheckRequest) (*grpc_health_v1.HealthCheckResponse, error) {
@@ -67,7 +67,7 @@ func (h *health) Watch(r *grpc_health_v1.HealthCheckRequest, to grpc_health_v1.H
 	defer tick.Stop()
 	for {
 		now, err := h.Check(to.Context(), r)
-		if err != nil { // the service may come later, says the protocol
+		if err != nil { // the protocol keeps the stream open in case the service appears
 			now = &grpc_health_v1.HealthCheckResponse{Status: grpc_health_v1.HealthCheckResponse_SERVICE_UNKNOWN}
 		}
 		if now.GetStatus() != told {
@@ -77,7 +77,7 @@ func (h *health) Watch(r *grpc_health_v1.HealthCheckRequest, to grpc_health_v1.H
 			}
 		}
 		select {
-		case <-h.s.left: // or the stop would wait for the watchers
+		case <-h.s.left: // end the stream, or it would block shutdown
 			if told != grpc_health_v1.HealthCheckResponse_NOT_SERVING {
 				continue
 			}
@@ -89,8 +89,8 @@ func (h *health) Watch(r *grpc_health_v1.HealthCheckRequest, to grpc_health_v1.H
 	}
 }
 
-// HTTP answers the same calls as JSON: POST /json has the status 429 if the call is over its
-// limit. GET /healthcheck is for probes.
+// HTTP returns a server for the JSON API. POST /json responds with HTTP 429 if the request is over its limit,
+// and GET /healthcheck is for probes.
 func (s *Service) HTTP(logger *slog.Logger, tlsConfig *tls.Config) *http.Server {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /json", s.serveJSON)
@@ -143,22 +143,22 @@ func (s *Service) serveJSON(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(text)
 }
 
-// metrics count calls by their answers, and hits by limit.
+// metrics counts requests by result and hits by limit.
 type metrics struct {
 	ok, over, failed prometheus.Counter
 	hits             *prometheus.CounterVec
 	named            *names
 }
 
-// names are the limits that have metrics of their own.
+// names tracks which limits have their own metric labels.
 type names struct {
 	most int
 	mu   sync.RWMutex
-	// seen has a descriptor for each domain and name.
+	// seen maps each domain and limit name to a sample descriptor.
 	seen map[[2]string][][2]string
 }
 
-// otherLimits counts the hits on all further limits.
+// otherLimits is the label for limits beyond the cap.
 const otherLimits = "other"
 
 func newMetrics(r prometheus.Registerer, most int) metrics {
@@ -202,14 +202,14 @@ func (m *metrics) counted(domain *catalog.Domain, h *hit) {
 	m.hits.WithLabelValues(of, limit, verdict).Add(float64(h.hits))
 }
 
-// keep forgets the limits that are gone, so that others can have metrics of their own. domains are
-// those that hold, by name.
+// keep drops the metrics of limits that no longer exist, which makes room for others. domains maps names to the
+// deployed domains.
 func (m *metrics) keep(domains map[string]*catalog.Domain) {
 	m.named.mu.Lock()
 	defer m.named.mu.Unlock()
 	for key, entries := range m.named.seen {
 		if domain := domains[key[0]]; domain != nil {
-			if strings.HasPrefix(key[1], ".") { // that of descriptors that bring their own
+			if strings.HasPrefix(key[1], ".") { // used for descriptors that override the limit
 				continue
 			}
 			if found, _ := domain.Limits.Find(entries, nil); found != nil && domain.Limits.MetricName(entries) == key[1] {
@@ -221,8 +221,7 @@ func (m *metrics) keep(domains map[string]*catalog.Domain) {
 	}
 }
 
-// label returns the labels of the limit for a descriptor, which are those of all others once there
-// are too many.
+// label returns a limit's metric labels, or otherLimits once the cap is reached.
 func (n *names) label(domain, limit string, entries [][2]string) (ofDomain, name string) {
 	key := [2]string{domain, limit}
 	n.mu.RLock()

@@ -1,4 +1,4 @@
-// Package ratelimit answers the rate limit service of Envoy from the quotas of the cluster.
+// Package ratelimit implements Envoy's rate limit service on top of the cluster's quotas.
 package ratelimit
 
 import (
@@ -21,42 +21,39 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// Bounds of a call.
+// Limits on the size of a request.
 const (
 	maxDescriptors = 64
 	maxEntries     = 32
 	maxEntryBytes  = 4096
 )
 
-// Quota decides hits.
+// Quota makes quota decisions. It is called concurrently.
 type Quota interface {
-	// Take counts a call, and blocks until it is decided or the wait budget is over.
+	// Take counts a request, blocking until it is decided or the wait times out.
 	Take(*quota.Request) (quota.Verdict, error)
-	// TakeEach counts several calls, each by itself, and calls decided with the result of each.
-	// It blocks as Take does.
+	// TakeEach counts several requests independently, and calls decided with each result. It blocks like Take.
 	TakeEach(calls []*quota.Request, decided func(i int, v quota.Verdict, err error))
-	// GiveBack returns units that calls have used in the window with that serial.
+	// GiveBack refunds units to the window with the given ID.
 	GiveBack(ctx context.Context, c *quota.Request, window int64, units uint64) error
-	// Standings appends where a call stands. It does not block.
+	// Standings appends the status of a request's limits without blocking.
 	Standings(*quota.Request, []quota.Standing) []quota.Standing
 }
 
-// Config is what New needs.
+// Config configures a Service.
 type Config struct {
 	Quota Quota
-	// Now returns the time of the cluster in ms, once this node's replica has all that was
-	// decided before the call.
+	// Now returns the cluster time in milliseconds, once the local replica includes all earlier decisions.
 	Now func(context.Context) (int64, error)
-	// Reading reads from the replica, as of a time of the cluster in ms, how the caller of a
-	// call stands.
+	// Reading returns the caller's counter from the local replica, as of a cluster time in milliseconds.
 	Reading func(c *quota.Request, now int64) quota.Reading
-	// Wait is how long a call waits for its decision.
+	// Wait is how long a request waits for a decision.
 	Wait time.Duration
-	// Headers adds the RateLimit headers to answers.
+	// Headers adds the RateLimit headers to responses.
 	Headers    bool
 	Clock      func() time.Time
 	Registerer prometheus.Registerer
-	// MetricsLimits bounds the limits that have metrics of their own.
+	// MetricsLimits is the maximum number of limits with their own metric labels.
 	MetricsLimits int
 }
 
@@ -66,20 +63,20 @@ type Service struct {
 	Config
 	domains atomic.Pointer[map[string]*catalog.Domain]
 	metrics metrics
-	// open: the node knows the limits and can decide. leaving: it stops soon.
+	// open is set while the node can make decisions, and leaving once it starts to shut down.
 	open, leaving atomic.Bool
 	// left is closed when leaving becomes true.
 	left chan struct{}
 }
 
-// New returns a service without limits.
+// New returns a service with no limits.
 func New(cfg Config) *Service {
 	s := &Service{Config: cfg, metrics: newMetrics(cfg.Registerer, cfg.MetricsLimits), left: make(chan struct{})}
 	s.Publish(nil)
 	return s
 }
 
-// Publish replaces the limits by those of these domains.
+// Publish replaces the deployed domains and their limits.
 func (s *Service) Publish(domains []*catalog.Domain) {
 	byName := make(map[string]*catalog.Domain, len(domains))
 	for _, d := range domains {
@@ -89,30 +86,30 @@ func (s *Service) Publish(domains []*catalog.Domain) {
 	s.metrics.keep(byName)
 }
 
-// SetOpen says whether calls are decided.
+// SetOpen enables or disables request handling.
 func (s *Service) SetOpen(open bool) { s.open.Store(open) }
 
-// Leave has health checks fail from now on, and ends streams. Calls are decided as before.
+// Leave fails health checks and ends streams. Individual requests are still served.
 func (s *Service) Leave() {
 	if s.leaving.CompareAndSwap(false, true) {
 		close(s.left)
 	}
 }
 
-// Ready reports whether clients should send calls here.
+// Ready reports whether clients should send requests to this node.
 func (s *Service) Ready() bool { return s.open.Load() && !s.leaving.Load() }
 
-// hit is one descriptor of a call, and what becomes of it. It is the caller of its quota.Call.
+// hit is one descriptor in a request, together with its result. It also serves as the caller in its
+// quota.Request.
 type hit struct {
 	entries [][2]string
-	// found is the limit of the configuration; nil if there is none, or the descriptor brings
-	// its own.
+	// found is the configured limit, or nil if none matches or the descriptor overrides it.
 	found *catalog.Descriptor
-	// limit is what holds; nil if nothing does.
+	// limit is the effective limit, if any.
 	limit   *pb.RateLimitResponse_RateLimit
 	seconds int64
 	hits    uint64
-	// returns is true for hits that are given back.
+	// returns is true for negative hits, which are refunded.
 	returns bool
 	call    quota.Request
 	caller  []byte
@@ -162,7 +159,7 @@ func (s *Service) decide(ctx context.Context, r *pb.RateLimitRequest) (*pb.RateL
 	return s.respond(hits), nil
 }
 
-// check refuses calls that the service cannot answer, whatever the limits are.
+// check validates a request independently of the configured limits.
 func check(r *pb.RateLimitRequest) error {
 	reject := func(format string, args ...any) error { return status.Errorf(codes.InvalidArgument, format, args...) }
 	switch n := len(r.GetDescriptors()); {
@@ -186,7 +183,7 @@ func check(r *pb.RateLimitRequest) error {
 	return nil
 }
 
-// read finds the limit of a descriptor. addend is what the whole call counts.
+// read looks up a descriptor's limit. addend is the request's default hit count.
 func (h *hit) read(domain *catalog.Domain, d *common.RateLimitDescriptor, addend uint32) error {
 	h.hits = uint64(max(addend, 1))
 	if own := d.GetHitsAddend(); own != nil {
@@ -207,7 +204,7 @@ func (h *hit) read(domain *catalog.Domain, d *common.RateLimitDescriptor, addend
 	return h.take(h.found.Limit.Rule, h.found.Limit.Unit, h.found.Limit.Max)
 }
 
-// bring has the limit of the descriptor itself hold.
+// bring applies a descriptor's limit override.
 func (h *hit) bring(own *common.RateLimitDescriptor_RateLimitOverride) error {
 	unit := own.GetUnit().String()
 	unit, known := unitNames[unit]
@@ -222,7 +219,7 @@ func (h *hit) bring(own *common.RateLimitDescriptor_RateLimitOverride) error {
 	return h.take(catalog.OwnLimit(unit), unit, own.GetRequestsPerUnit())
 }
 
-// take prepares the call that counts the hits.
+// take prepares the quota request that counts the hits.
 func (h *hit) take(rule, unit string, limit uint32) error {
 	h.limit = &pb.RateLimitResponse_RateLimit{RequestsPerUnit: limit, Unit: units[unit]}
 	if h.found != nil {
@@ -234,7 +231,7 @@ func (h *hit) take(rule, unit string, limit uint32) error {
 	if h.returns {
 		return nil
 	}
-	if cost > uint64(limit) { // refused in any case; a limit of 0 is counted as 1
+	if cost > uint64(limit) { // will be rejected anyway; a limit of 0 is stored as 1
 		cost = max(uint64(limit), 1) + 1
 	}
 	if cost > quota.MaxUnits {
@@ -244,7 +241,7 @@ func (h *hit) take(rule, unit string, limit uint32) error {
 	return nil
 }
 
-// replace leaves out the limits that others of the call replace.
+// replace drops limits that another limit in the request replaces.
 func replace(hits []hit) {
 	for i := range hits {
 		if hits[i].found == nil {
@@ -260,7 +257,7 @@ func replace(hits []hit) {
 	}
 }
 
-// count decides all hits of a call at the same time.
+// count decides all hits in a request concurrently.
 func (s *Service) count(ctx context.Context, hits []hit) {
 	var wg sync.WaitGroup
 	calls, of := make([]*quota.Request, 0, len(hits)), make([]*hit, 0, len(hits))
@@ -277,7 +274,7 @@ func (s *Service) count(ctx context.Context, hits []hit) {
 	wg.Wait()
 }
 
-// decided notes the verdict of a descriptor.
+// decided records a descriptor's verdict.
 func (s *Service) decided(h *hit, v quota.Verdict, err error) {
 	if h.over, h.err = !v.Admitted, err; h.over || h.err != nil {
 		return
@@ -292,8 +289,8 @@ func (s *Service) decided(h *hit, v quota.Verdict, err error) {
 	h.left = left(s.Reading(&h.call, s.Clock().UnixMilli()))
 }
 
-// look reads how a limit stands, after it has given hits back if the call says so. A window is
-// over if a call was refused in it.
+// look reads a limit's status, after refunding any negative hits. The limit counts as exceeded if the current
+// window has rejected a request.
 func (s *Service) look(ctx context.Context, h *hit) error {
 	ctx, cancel := context.WithTimeout(ctx, s.Wait)
 	defer cancel()
@@ -315,12 +312,12 @@ func (s *Service) look(ctx context.Context, h *hit) error {
 	return nil
 }
 
-// left is how many units are certainly left. Units that nodes have leased may be spent, so they
-// do not count.
+// left returns a lower bound on the remaining units. Leased units are excluded because they may already be
+// spent.
 func left(r quota.Reading) uint64 { return r.WindowMax - min(r.WindowMax, r.Used+r.Leased) }
 
-// respond puts the verdicts together. The call is over its limit if a descriptor is, or if all
-// those in quota mode are.
+// respond combines the verdicts. The request is over its limit if any ordinary descriptor is, or if all the
+// descriptors in quota mode are.
 func (s *Service) respond(hits []hit) *pb.RateLimitResponse {
 	response := &pb.RateLimitResponse{OverallCode: pb.RateLimitResponse_OK, Statuses: make([]*pb.RateLimitResponse_DescriptorStatus, len(hits))}
 	now := s.Clock().Unix()
@@ -366,7 +363,7 @@ func (s *Service) respond(hits []hit) *pb.RateLimitResponse {
 	return response
 }
 
-// headers tells clients of the limit that they are nearest to.
+// headers returns the RateLimit headers for the limit that is closest to exhaustion.
 func headers(of *pb.RateLimitResponse_DescriptorStatus) []*core.HeaderValue {
 	return []*core.HeaderValue{
 		{Key: "RateLimit-Limit", Value: strconv.FormatUint(uint64(of.GetCurrentLimit().GetRequestsPerUnit()), 10)},
@@ -375,8 +372,8 @@ func headers(of *pb.RateLimitResponse_DescriptorStatus) []*core.HeaderValue {
 	}
 }
 
-// units are those of answers by their names in configurations. unitNames has the names by those
-// of the units that descriptors bring.
+// units maps configured unit names to their response values. unitNames maps an override's unit to the
+// configured name.
 var (
 	units = map[string]pb.RateLimitResponse_RateLimit_Unit{
 		"second": pb.RateLimitResponse_RateLimit_SECOND, "minute": pb.RateLimitResponse_RateLimit_MINUTE,

@@ -1,9 +1,9 @@
-// Package reference makes the tables of docs/ from the declarations in the code. A page
-// has a place for each table:
+// Package reference generates the tables in docs/ from declarations in the code. Each table is marked like
+// this:
 //
 //	<!-- generated: settings id data-dir -->
 //	…
 //	<!-- end -->
 //
-// Its test fails when a table is old; make docs writes all tables.
+// Its tests fail when a table is out of date. Run make docs to regenerate them.
 package reference

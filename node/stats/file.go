@@ -22,60 +22,55 @@ import (
 )
 
 const (
-	// damagedSuffix is put behind the name of a file that is set aside.
+	// damagedSuffix is appended to the name of a corrupt file.
 	damagedSuffix = ".damaged"
-	// newSuffix is put behind that of one that is to take its place.
+	// newSuffix marks the temporary file used for compaction.
 	newSuffix = ".new"
-	// lockTimeout is how long a file that another process holds is waited for.
+	// lockTimeout is how long to wait for a file that another process has locked.
 	lockTimeout = time.Second
-	// minFile is the size of the smallest database: its two meta pages.
+	// minFile is the size of the smallest valid database, which is two meta pages.
 	minFile = 8 << 10
-	// reserve is which part of the bound is kept free: what a write needs anew before
-	// it gives free what it replaces.
+	// reserve keeps 1/reserve of the size limit free, because a transaction allocates new pages before it frees
+	// the old ones.
 	reserve = 8
-	// maxDrop bounds the points that one write drops, so that it stays short.
+	// maxDrop caps the points deleted per write, to keep transactions short.
 	maxDrop = 50_000
-	// leastSteps is how many steps before the last one are kept for as long as possible.
+	// leastSteps is the number of recent steps that are evicted only as a last resort.
 	leastSteps = 60
-	// pointOverhead is what the file needs for a point beside its key and its value, in
-	// bytes: a leaf's element.
+	// pointOverhead is the size in bytes of a point's bbolt leaf element, excluding its key and value.
 	pointOverhead = 16
 )
 
-// errDamaged: the file is not what was written.
+// errDamaged means that the file is corrupt.
 var errDamaged = errors.New("the file is damaged")
 
 var (
 	metaBucket = []byte("meta")
-	formatKey  = []byte("format") // a byte
-	lastKey    = []byte("last")   // the number of the last batch, 8 bytes
-	openKey    = []byte("open")   // until when there is all, 8 bytes, while a node writes
+	formatKey  = []byte("format") // one byte
+	lastKey    = []byte("last")   // the last batch number, 8 bytes
+	openKey    = []byte("open")   // the time up to which data is complete, 8 bytes; removed on a clean close
 )
 
-// bucketName is the bucket of a step's points: their keys are the minute of their time
-// (4 bytes, big-endian), the domain, a zero byte and the endpoint, so that the oldest
-// come first and those of a domain stand together.
+// bucketName returns the bucket for a step's points. Each key is the minute (4 bytes, big-endian), the API
+// name, a zero byte and the endpoint, so points sort by time and then by API.
 func bucketName(step int64) []byte { return strconv.AppendInt(nil, step, 10) }
 
-// openName is the bucket of points of a step that is longer than a minute, while more
-// comes to them. They grow with each minute: among the others they would leave the pages
-// that they have grown out of half empty for good.
+// openName returns the bucket for a longer step's unfinished points. They grow every minute, so keeping them
+// with the finished points would split pages and leave them permanently half empty.
 func openName(step int64) []byte { return append([]byte("open-"), bucketName(step)...) }
 
-// file is statistics on the disk. One goroutine may write while others read.
+// file is the on-disk statistics store. It supports one writer and concurrent readers.
 type file struct {
 	db       *bbolt.DB
 	path     string
 	maxBytes int64
-	// opened is the number of the last batch that it had when it was opened.
+	// opened is the last batch number at the time the file was opened.
 	opened uint64
-	// left is until when it has all, in Unix seconds, if whoever wrote it last did not
-	// close it; else 0.
+	// left is the Unix time up to which the data is complete, or 0 if the file was closed cleanly.
 	left int64
 }
 
-// openFile opens the file at path, or makes it. An error is errDamaged where the file
-// itself is the reason.
+// openFile opens or creates the file at path. It returns errDamaged if the file is corrupt.
 func openFile(path string, maxBytes int64) (f *file, err error) {
 	err = guarded(func() error {
 		f = &file{path: path, maxBytes: maxBytes}
@@ -88,12 +83,11 @@ func openFile(path string, maxBytes int64) (f *file, err error) {
 			err = f.shrink()
 		}
 		if err != nil {
-			_ = f.db.Close() // the first error tells more
+			_ = f.db.Close() // the first error is more useful
 		}
 		return err
 	})
-	// Anything else, such as a full disk or a file that another process holds, says
-	// nothing against the file.
+	// Other errors, such as a full disk or a locked file, don't indicate corruption.
 	for _, bad := range []error{bbolterrors.ErrInvalid, bbolterrors.ErrVersionMismatch, bbolterrors.ErrChecksum} {
 		if errors.Is(err, bad) {
 			return nil, fmt.Errorf("%w: %w", errDamaged, err)
@@ -105,13 +99,13 @@ func openFile(path string, maxBytes int64) (f *file, err error) {
 	return f, nil
 }
 
-// openDB opens a database that grows up to maxBytes, or not if it is larger already.
+// openDB opens a database with a size limit of maxBytes, or with no limit if it is already larger.
 func openDB(path string, maxBytes int64) (*bbolt.DB, error) {
 	if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {
 		if size := info.Size(); 0 < size && size < minFile {
 			return nil, fmt.Errorf("%w: it has %d bytes, and at least %d from its first moment", errDamaged, size, minFile)
 		} else if size > maxBytes {
-			maxBytes = 0 // there is no bound until it has shrunk
+			maxBytes = 0 // unlimited until it has been shrunk
 		}
 	}
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockTimeout, FreelistType: bbolt.FreelistMapType, MaxSize: int(maxBytes)})
@@ -121,7 +115,7 @@ func openDB(path string, maxBytes int64) (*bbolt.DB, error) {
 	return db, err
 }
 
-// size is the file's size in bytes; 0 if it cannot be told.
+// size returns the file's size in bytes, or 0 on error.
 func (f *file) size() int64 {
 	info, err := os.Stat(f.path)
 	if err != nil {
@@ -130,8 +124,8 @@ func (f *file) size() int64 {
 	return info.Size()
 }
 
-// shrink makes the file smaller, whose bound was larger before: a database gives no
-// space back by itself.
+// shrink evicts points and compacts the file after the size limit is lowered, because bbolt never releases
+// space by itself.
 func (f *file) shrink() error {
 	for over := int64(1); over > 0; {
 		err := f.db.Update(func(tx *bbolt.Tx) (err error) {
@@ -139,14 +133,14 @@ func (f *file) shrink() error {
 			if k, _ := tx.Bucket(bucketName(minute)).Cursor().Last(); k != nil {
 				at = timeOf(k)
 			}
-			over, err = f.drop(tx, at, time.Unix(0, 0), f.maxBytes/reserve) // nothing is too old for now
+			over, err = f.drop(tx, at, time.Unix(0, 0), f.maxBytes/reserve) // evict by size only, not by age
 			return err
 		})
 		if err != nil {
 			return err
 		}
 	}
-	if err := os.Remove(f.path + newSuffix); err != nil && !errors.Is(err, fs.ErrNotExist) { // of a start that was cut off
+	if err := os.Remove(f.path + newSuffix); err != nil && !errors.Is(err, fs.ErrNotExist) { // left over from an interrupted start
 		return err
 	}
 	small, err := bbolt.Open(f.path+newSuffix, 0o600, nil)
@@ -166,8 +160,8 @@ func (f *file) shrink() error {
 	return err
 }
 
-// settle looks whether the file is whole, as far as that is quickly seen, and makes the
-// buckets of a new one. One that has them is not written to: the disk may be full.
+// settle runs a quick integrity check and creates the buckets in a new file. It does not write to an existing
+// file, because the disk may be full.
 func (f *file) settle() error {
 	made := false
 	err := f.db.View(func(tx *bbolt.Tx) error {
@@ -179,7 +173,7 @@ func (f *file) settle() error {
 			return nil
 		}
 		if v := meta.Get(formatKey); !bytes.Equal(v, []byte{format}) {
-			// Set aside as well: another release may take it up again.
+			// Set it aside like a corrupt file. Another release may still be able to read it.
 			return fmt.Errorf("%w: it is of format %x, and this version reads %d", errDamaged, v, format)
 		}
 		if v := meta.Get(lastKey); len(v) == 8 {
@@ -219,9 +213,9 @@ func (f *file) settle() error {
 	})
 }
 
-// guarded runs what reads or writes a file. bbolt panics where a file is not what it
-// should be, and its memory map faults where a file has become shorter. After that the
-// file must not be used, not even closed: its locks may be held for ever.
+// guarded runs a file operation and turns a panic into errDamaged. bbolt panics on corrupt files, and its
+// memory map faults if the file is truncated. After that the database must not be used or even closed, because
+// its locks may never be released.
 func guarded(do func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -232,7 +226,7 @@ func guarded(do func() error) (err error) {
 	return do()
 }
 
-// last is the number of the last batch that a view has; 0: none was written.
+// last returns the last batch number visible in tx, or 0.
 func last(tx *bbolt.Tx) (n uint64, err error) {
 	err = guarded(func() error {
 		if v := tx.Bucket(metaBucket).Get(lastKey); len(v) == 8 {
@@ -243,8 +237,8 @@ func last(tx *bbolt.Tx) (n uint64, err error) {
 	return n, err
 }
 
-// write adds a batch to the points of every step, in one transaction, and drops what is
-// too old, or too much. A batch that does not fit in what is free has more dropped first.
+// write adds a batch to every step in one transaction, and evicts expired and excess points. If the batch does
+// not fit, it evicts more and retries.
 func (f *file) write(b *batch, now time.Time) error {
 	err := f.add(b, now)
 	for free := f.maxBytes / reserve * 2; errors.Is(err, bbolterrors.ErrMaxSizeReached) && free <= f.maxBytes; free *= 2 {
@@ -255,7 +249,7 @@ func (f *file) write(b *batch, now time.Time) error {
 	return err
 }
 
-// makeRoom drops points until so many bytes are free.
+// makeRoom evicts points until free bytes are available.
 func (f *file) makeRoom(at int64, now time.Time, free int64) error {
 	return guarded(func() error {
 		return f.db.Update(func(tx *bbolt.Tx) error {
@@ -285,31 +279,31 @@ func (f *file) add(b *batch, now time.Time) error {
 	})
 }
 
-// mark says from when on this node writes.
+// mark records that the file is in use as of now.
 func (f *file) mark(now time.Time) error {
 	return guarded(func() error {
 		return f.db.Update(func(tx *bbolt.Tx) error { return tx.Bucket(metaBucket).Put(openKey, timeValue(now.Unix())) })
 	})
 }
 
-// close says that there is all, and closes the file.
+// close records a clean shutdown and closes the file.
 func (f *file) close() error {
 	err := guarded(func() error {
 		return f.db.Update(func(tx *bbolt.Tx) error { return tx.Bucket(metaBucket).Delete(openKey) })
 	})
 	if errors.Is(err, errDamaged) {
-		return err // not closed: see guarded
+		return err // must not be closed; see guarded
 	}
 	return errors.Join(err, f.db.Close())
 }
 
-// timeValue is a time in Unix seconds as a value.
+// timeValue encodes a time in Unix seconds.
 func timeValue(at int64) []byte { return binary.BigEndian.AppendUint64(nil, uint64(at)) }
 
 // add adds a batch to the points of one step.
 func add(tx *bbolt.Tx, step int64, b *batch) error {
 	at, to := floor(b.at, step), tx.Bucket(bucketName(step))
-	to.FillPercent = 0.95 // what is written is behind all others
+	to.FillPercent = 0.95 // writes are append-only
 	if step != minute {
 		open := tx.Bucket(openName(step))
 		if err := shut(open, to, at); err != nil {
@@ -325,9 +319,9 @@ func add(tx *bbolt.Tx, step int64, b *batch) error {
 	return nil
 }
 
-// shut moves the points that begin before at to the others of their step.
+// shut moves the points that start before at from the open bucket to the finished one.
 func shut(open, to *bbolt.Bucket, at int64) error {
-	var keys [][]byte // deleting under a cursor would have it skip some
+	var keys [][]byte // deleting while iterating would skip keys
 	c := open.Cursor()
 	for k, v := c.First(); k != nil && timeOf(k) < at; k, v = c.Next() {
 		counts, err := decodeCounts(v)
@@ -348,7 +342,7 @@ func shut(open, to *bbolt.Bucket, at int64) error {
 	return nil
 }
 
-// put adds counts to those of a key, where it has any.
+// put adds counts to a point, creating it if necessary.
 func put(to *bbolt.Bucket, key []byte, sum reqstats.Counts) error {
 	if had := to.Get(key); had != nil {
 		c, err := decodeCounts(had)
@@ -360,11 +354,9 @@ func put(to *bbolt.Bucket, key []byte, sum reqstats.Counts) error {
 	return to.Put(key, appendCounts(nil, &sum))
 }
 
-// drop deletes points whose time is over, and, where less than free bytes of the bound
-// are, the oldest ones of the finest step that has some older than at; but the last hour
-// of minutes, the last ten hours of ten minutes and the last 60 days stay as long as
-// there is anything else. It tells by how many bytes the file is still over what it
-// should have, as far as it could drop anything.
+// drop deletes expired points. If fewer than free bytes remain under the size limit, it also evicts the oldest
+// points before at, finest step first. The last 60 points of each step are evicted only when nothing else is
+// left. It returns the number of bytes that still need freeing, or 0 if it could not evict anything.
 func (f *file) drop(tx *bbolt.Tx, at int64, now time.Time, free int64) (over int64, err error) {
 	room, dropped := maxDrop, int64(0)
 	for _, s := range Steps {
@@ -394,12 +386,12 @@ func (f *file) drop(tx *bbolt.Tx, at int64, now time.Time, free int64) (over int
 	return over, nil
 }
 
-// dropOldest deletes points of a step that begin at or before last, the oldest first:
-// all of them, or whole times until they have freed enough bytes. It takes what it
-// deletes off room, and stops when that is used up.
+// dropOldest deletes a step's points that start at or before last, oldest first. If enough is set, it stops at
+// the first time boundary after freeing that many bytes. Each deletion decrements room, and it also stops when
+// room reaches zero.
 func dropOldest(tx *bbolt.Tx, step, last int64, enough *int64, room *int) (freed int64, err error) {
 	b := tx.Bucket(bucketName(step))
-	var keys [][]byte // deleting under a cursor would have it skip some
+	var keys [][]byte // deleting while iterating would skip keys
 	var before int64 = -1
 	c := b.Cursor()
 	for k, v := c.First(); k != nil && *room > 0; k, v = c.Next() {
@@ -420,7 +412,7 @@ func dropOldest(tx *bbolt.Tx, step, last int64, enough *int64, room *int) (freed
 	return freed, nil
 }
 
-// timeOf is the time in a key, in Unix seconds.
+// timeOf returns a key's time in Unix seconds.
 func timeOf(key []byte) int64 {
 	if len(key) < 4 {
 		return 0
@@ -428,7 +420,7 @@ func timeOf(key []byte) int64 {
 	return int64(binary.BigEndian.Uint32(key)) * minute
 }
 
-// begin is a view of the file as it is now. It is to be closed.
+// begin starts a read transaction, which the caller must roll back.
 func (f *file) begin() (tx *bbolt.Tx, err error) {
 	err = guarded(func() error {
 		tx, err = f.db.Begin(false)
@@ -437,7 +429,7 @@ func (f *file) begin() (tx *bbolt.Tx, err error) {
 	return tx, err
 }
 
-// read gathers what a view has for a question.
+// read collects the points in tx that match a query.
 func read(tx *bbolt.Tx, g *gathered) error {
 	return guarded(func() error {
 		err := scan(tx.Bucket(bucketName(g.query.Step)).Cursor(), g)
@@ -469,12 +461,12 @@ func scan(c *bbolt.Cursor, g *gathered) error {
 		if k == nil {
 			return nil
 		}
-		at = max(at+q.Step, timeOf(k)) // in between there is nothing of anybody
+		at = max(at+q.Step, timeOf(k)) // skip over times that have no points
 	}
 	return nil
 }
 
-// keyOf is the key of a series in a batch, split takes it apart.
+// keyOf builds a series key, and split takes it apart.
 func keyOf(domain, endpoint string) string { return domain + "\x00" + endpoint }
 
 func split(key string) (domain, endpoint string) {
@@ -482,7 +474,7 @@ func split(key string) (domain, endpoint string) {
 	return domain, endpoint
 }
 
-// batch is what was counted in one minute, under the rest of the keys that it gets.
+// batch contains one minute's counts, by series key.
 type batch struct {
 	number uint64
 	at     int64

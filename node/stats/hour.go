@@ -16,32 +16,32 @@ import (
 )
 
 const (
-	// HourMinutes is how many minutes an Hour has, the running one included.
+	// HourMinutes is the number of minutes in an Hour, including the current one.
 	HourMinutes = 60
-	// RecentMinutes is how many of them Hour.Recent adds up.
+	// RecentMinutes is the number of minutes that Hour.Recent covers.
 	RecentMinutes = 5
 )
 
-// Hour is what happened to the requests of a domain in the last hour.
+// Hour summarizes an API's requests over the last hour.
 type Hour struct {
 	Domain string
-	// Minutes are in order of time. Minutes without requests are left out.
+	// Minutes is in chronological order and omits minutes with no requests.
 	Minutes []Minute
 	// Recent is the sum of the last RecentMinutes.
 	Recent reqstats.Counts
 }
 
-// Minute is a minute that begins At, in Unix seconds.
+// Minute contains the counts for the minute that starts at At, in Unix seconds.
 type Minute struct {
 	At                                   int64
 	Requests, ClientErrors, ServerErrors uint64
 }
 
-// hours has the last hour of all domains in memory, so that a look at all of them reads no
-// file. Stats.mu protects it.
+// hours keeps the last hour of every API in memory, so that an overview needs no disk access. It is guarded by
+// Stats.mu.
 type hours map[string]*hourOf
 
-// hourOf has a place for each minute of the hour; a place of an earlier minute is free.
+// hourOf is a ring buffer with one entry per minute. Outdated entries are overwritten.
 type hourOf struct {
 	minutes [HourMinutes]Minute
 	recent  [RecentMinutes]struct {
@@ -50,7 +50,7 @@ type hourOf struct {
 	}
 }
 
-// add counts in what happened in a minute.
+// add adds counts to a minute.
 func (h hours) add(at int64, domain string, c *reqstats.Counts) {
 	of := h[domain]
 	if of == nil {
@@ -76,24 +76,24 @@ func (h hours) add(at int64, domain string, c *reqstats.Counts) {
 	}
 }
 
-// forget lets go of domains without a request in the hour that ends with the minute now.
+// forget drops APIs that had no requests in the hour ending with the minute now.
 func (h hours) forget(now int64) {
 	maps.DeleteFunc(h, func(_ string, of *hourOf) bool {
 		return !slices.ContainsFunc(of.minutes[:], func(m Minute) bool { return m.inHour(now) })
 	})
 }
 
-// inHour tells whether a minute belongs to the hour that ends with the minute now.
+// inHour reports whether m has requests and falls in the hour ending with the minute now.
 func (m Minute) inHour(now int64) bool {
 	return m.Requests > 0 && m.At <= now && m.At > now-HourMinutes*minute
 }
 
-// list copies what belongs to the hour that ends with the minute now.
+// list returns a copy of the hour ending with the minute now.
 func (h hours) list(now int64) []Hour {
 	list := make([]Hour, 0, len(h))
 	for domain, of := range h {
 		one := Hour{Domain: domain}
-		for i := range int64(HourMinutes) { // from the place behind that of now, the oldest
+		for i := range int64(HourMinutes) { // oldest first
 			if m := of.minutes[(now/minute+1+i)%HourMinutes]; m.inHour(now) {
 				one.Minutes = append(one.Minutes, m)
 			}
@@ -111,8 +111,8 @@ func (h hours) list(now int64) []Hour {
 	return list
 }
 
-// Hour tells what happened to the requests of all domains in the last hour, up to this
-// moment. It reads no file, and so works while the disk fails.
+// Hour returns the last hour for every API, including the current minute. It does not read the file, so it
+// works even if the disk fails.
 func (s *Stats) Hour() []Hour {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -121,7 +121,7 @@ func (s *Stats) Hour() []Hour {
 	return MergeHours([][]Hour{s.hours.list(s.minute), running.list(s.minute)})
 }
 
-// recall adds the last hour of a file to hours. Nothing of this process is in the file yet.
+// recall loads the last hour from a file that this process has not yet written to.
 func (s *Stats) recall(f *file) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -148,8 +148,7 @@ func (s *Stats) recall(f *file) error {
 	})
 }
 
-// MergeHours adds up what the members of a cluster say of the same hour. The result is in
-// the order of the domains.
+// MergeHours sums the members' reports for the same hour, sorted by API.
 func MergeHours(responses [][]Hour) []Hour {
 	all := map[string]*Hour{}
 	for _, response := range responses {
@@ -170,7 +169,7 @@ func MergeHours(responses [][]Hour) []Hour {
 	return list
 }
 
-// mergeMinutes adds up two lists in order of time.
+// mergeMinutes sums two lists, in chronological order.
 func mergeMinutes(a, b []Minute) (sum []Minute) {
 	all := slices.Concat(a, b)
 	slices.SortFunc(all, func(a, b Minute) int { return cmp.Compare(a.At, b.At) })
@@ -186,9 +185,8 @@ func mergeMinutes(a, b []Minute) (sum []Minute) {
 	return sum
 }
 
-// EncodeHours puts hours into a message between nodes: the format, and of each hour the
-// length of its domain, the domain, the number of its minutes, of each minute its distance
-// from the one before and its counts, and then Recent.
+// EncodeHours encodes hours for another node. After the format byte, each hour consists of its length-prefixed
+// API name, the number of minutes, each minute's time delta and counts, and finally Recent.
 func EncodeHours(list []Hour) []byte {
 	b := []byte{format}
 	for i := range list {
@@ -208,7 +206,7 @@ func EncodeHours(list []Hour) []byte {
 	return b
 }
 
-// DecodeHours reads what EncodeHours has written.
+// DecodeHours decodes the output of EncodeHours.
 func DecodeHours(b []byte) ([]Hour, error) {
 	if len(b) == 0 || b[0] != format {
 		return nil, fmt.Errorf("%w: it is not of format %d", errEncoding, format)
@@ -229,18 +227,18 @@ func DecodeHours(b []byte) ([]Hour, error) {
 	return list, nil
 }
 
-// Counts are kept, and sent between nodes, as uvarints:
+// Counts are encoded as uvarints, both on disk and between nodes:
 //
 //	successes, failures, byGateway, micros, bytesOut
-//	number of result codes, then of each: its distance from the one before, count
-//	  (serverErrors is the first of them, under the code 5)
-//	number of buckets, then of each: its distance from the one before, count
+//	number of result codes, then for each: delta from the previous code, count
+//	  (serverErrors comes first, as code 5)
+//	number of buckets, then for each: delta from the previous bucket, count
 
-// format is the version of this encoding and of the file's layout.
+// format is the version of this encoding and of the file layout.
 const format = 1
 
-// serverErrors is a result code that no refusal has. Under it, Counts.ServerErrors is among
-// the refusals, so that releases without that field read the same format.
+// serverErrors is an otherwise unused result code. Counts.ServerErrors is stored under it among the rejections,
+// so that releases without that field can read the same format.
 const serverErrors = 5
 
 var errEncoding = errors.New("the encoding of statistics is broken")
@@ -267,7 +265,7 @@ func appendList(b []byte, list []reqstats.Count) []byte {
 	return b
 }
 
-// reader takes values off the front of b; after an error it gives zeros.
+// reader consumes values from b. After an error it returns zeros.
 type reader struct {
 	b   []byte
 	err error
@@ -308,8 +306,8 @@ func (r *reader) counts() (c reqstats.Counts) {
 	return c
 }
 
-// list reads a list in ascending order. Each of its entries takes two bytes or more,
-// which bounds what a broken length can ask for.
+// list reads a list in ascending order. Each entry takes at least two bytes, which bounds the allocation that a
+// corrupt length can cause.
 func (r *reader) list() []reqstats.Count {
 	n := r.uvarint()
 	if n == 0 || n > uint64(len(r.b)/2) {
@@ -332,8 +330,7 @@ func (r *reader) list() []reqstats.Count {
 	return list
 }
 
-// decodeTotals reads only the numbers in front of the lists, and ServerErrors. It allocates
-// nothing.
+// decodeTotals decodes only the totals and ServerErrors, without allocating.
 func decodeTotals(b []byte) (reqstats.Counts, error) {
 	r := reader{b: b}
 	c := reqstats.Counts{Successes: r.uvarint(), Failures: r.uvarint(), ByGateway: r.uvarint(), Micros: r.uvarint(), BytesOut: r.uvarint()}
@@ -343,7 +340,7 @@ func decodeTotals(b []byte) (reqstats.Counts, error) {
 	return c, r.err
 }
 
-// decodeCounts reads what appendCounts has written, and nothing behind it.
+// decodeCounts decodes the output of appendCounts and rejects trailing bytes.
 func decodeCounts(b []byte) (reqstats.Counts, error) {
 	r := reader{b: b}
 	c := r.counts()
@@ -353,8 +350,8 @@ func decodeCounts(b []byte) (reqstats.Counts, error) {
 	return c, r.err
 }
 
-// EncodePoints puts points into a message between nodes: the format, and of each point
-// its time as a uvarint, the length of its endpoint, the endpoint, and its counts.
+// EncodePoints encodes points for another node. After the format byte, each point consists of its time as a
+// uvarint, its length-prefixed endpoint and its counts.
 func EncodePoints(points []Point) []byte {
 	b := []byte{format}
 	for i := range points {
@@ -367,7 +364,7 @@ func EncodePoints(points []Point) []byte {
 	return b
 }
 
-// DecodePoints reads what EncodePoints has written.
+// DecodePoints decodes the output of EncodePoints.
 func DecodePoints(b []byte) ([]Point, error) {
 	if len(b) == 0 || b[0] != format {
 		return nil, fmt.Errorf("%w: it is not of format %d", errEncoding, format)

@@ -10,7 +10,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 )
 
-// Step is the length of a point in time, in seconds, and how long its points are kept.
+// Step is a resolution in seconds, with its retention period.
 type Step struct {
 	Seconds int64
 	Keep    time.Duration
@@ -18,43 +18,41 @@ type Step struct {
 
 const day = 24 * time.Hour
 
-// Steps are all steps, the finest first, each with the time for which it is kept.
+// Steps lists the stored resolutions, finest first.
 var Steps = [...]Step{{60, day}, {600, 90 * day}, {86400, 2 * 365 * day}}
 
-// minute is the finest step, in seconds: what is flushed at once.
+// minute is the finest step in seconds, and the flush interval.
 const minute = 60
 
-// MaxPoints bounds the points of an answer: in JSON they take about 20 MB.
+// MaxPoints is the maximum number of points in a result, about 20 MB as JSON.
 const MaxPoints = 100_000
 
-// ErrTooMany: an answer would have more than MaxPoints points.
+// ErrTooMany means that a result would exceed MaxPoints.
 var ErrTooMany = errors.New("that is more than 100000 points: ask for one endpoint, a longer step or a shorter time")
 
-// Query is a question for points of a domain. Times are Unix seconds.
+// Query selects points for an API. Times are in Unix seconds.
 type Query struct {
 	Domain string
-	// Endpoint is METHOD /pattern; empty: all.
+	// Endpoint is "METHOD /pattern", or empty for all endpoints.
 	Endpoint string
-	// From is the beginning of the first point, To the end of the last. Both are whole
-	// steps.
+	// From is the start of the first point and To is the end of the last. Both are multiples of Step.
 	From, To int64
 	// Step is one of Steps, in seconds.
 	Step int64
 }
 
-// Unset is a From or To that nobody has given.
+// Unset marks a From or To that was not specified.
 const Unset = -1
 
-// defaultSpan is what is told of where nobody says from when, in seconds.
+// defaultSpan is the length of the default time range, in seconds.
 const defaultSpan = 3600
 
-// Complete puts in what is not given: the last hour, and the finest step that is kept
-// since From. It widens the time to whole steps. From is at or behind To if the question
-// is for no time at all.
+// Complete fills in the defaults, which are the last hour and the finest step still retained at From. It then
+// widens the range to whole steps. An empty range is left with From >= To.
 func (q *Query) Complete(now time.Time) {
 	to, from := q.To, q.From
 	if to == Unset {
-		to = now.Unix() + 1 // the running step is told
+		to = now.Unix() + 1 // include the current step
 	}
 	if from == Unset {
 		from = max(0, to-defaultSpan)
@@ -72,32 +70,32 @@ func (q *Query) Complete(now time.Time) {
 		return
 	}
 	q.To = floor(to+q.Step-1, q.Step)
-	if q.From == Unset { // whole steps of what is asked for, not one more
+	if q.From == Unset { // keep the default span from gaining an extra step
 		from = max(0, q.To-defaultSpan)
 	}
 	q.From = floor(from, q.Step)
 }
 
-// MaxTime is the last time that can be asked for: the end of the year 9999.
+// MaxTime is the latest time that can be queried, the end of the year 9999.
 const MaxTime = 253_402_300_799
 
-// whole tells whether the question can be answered as it is.
+// whole reports whether the query is valid and aligned to its step.
 func (q *Query) whole() bool {
 	return slices.ContainsFunc(Steps[:], func(s Step) bool { return s.Seconds == q.Step }) &&
 		q.From >= 0 && q.From%q.Step == 0 && q.To%q.Step == 0 && q.To <= MaxTime+q.Step
 }
 
-// floor is the beginning of the step that a time lies in.
+// floor rounds a time down to the start of its step.
 func floor(at, step int64) int64 { return at - at%step }
 
-// Point is what happened to the calls of an endpoint in a step that begins At.
+// Point summarizes an endpoint's requests during the step that starts at At.
 type Point struct {
 	At       int64
 	Endpoint string
 	reqstats.Counts
 }
 
-// gathered are points under way to an answer, of which none is there twice.
+// gathered accumulates a query's result, with one entry per time and endpoint.
 type gathered struct {
 	query Query
 	at    map[position]*reqstats.Counts
@@ -110,7 +108,7 @@ type position struct {
 
 func gather(q Query) *gathered { return &gathered{q, map[position]*reqstats.Counts{}} }
 
-// add counts in what is asked for; ErrTooMany if there is no place for it.
+// add adds counts that match the query. It returns ErrTooMany if the result is full.
 func (g *gathered) add(at int64, endpoint string, c *reqstats.Counts) error {
 	at = floor(at, g.query.Step)
 	if at < g.query.From || at >= g.query.To || g.query.Endpoint != "" && g.query.Endpoint != endpoint {
@@ -128,7 +126,7 @@ func (g *gathered) add(at int64, endpoint string, c *reqstats.Counts) error {
 	return nil
 }
 
-// points lists what has been gathered by time, and then by endpoint.
+// points returns the result, sorted by time and then by endpoint.
 func (g *gathered) points() []Point {
 	list := make([]Point, 0, len(g.at))
 	for p, c := range g.at {
@@ -142,7 +140,7 @@ func (g *gathered) points() []Point {
 	return list
 }
 
-// Merge adds up what the members of a cluster have answered to one question.
+// Merge sums the members' results for one query.
 func Merge(q Query, responses [][]Point) ([]Point, error) {
 	g := gather(q)
 	for _, points := range responses {
@@ -155,7 +153,7 @@ func Merge(q Query, responses [][]Point) ([]Point, error) {
 	return g.points(), nil
 }
 
-// Sum adds up points.
+// Sum returns the total over all points.
 func Sum(points []Point) (sum reqstats.Counts) {
 	for i := range points {
 		sum.Add(&points[i].Counts)

@@ -1,6 +1,5 @@
-// Package stats keeps what happened to a node's calls in time: of each endpoint by
-// minute, ten minutes and day, on the node's disk. It answers for this node alone;
-// Merge adds the answers of several nodes up.
+// Package stats stores a node's per-endpoint request statistics on disk, at resolutions of one minute, ten
+// minutes and one day. Queries cover only the local node, and Merge combines the results from several.
 //
 // See DESIGN.md.
 package stats
@@ -24,48 +23,47 @@ import (
 )
 
 const (
-	// fileName is the file in the data directory.
+	// fileName is the database's name in the data directory.
 	fileName = "stats.db"
-	// look is how often the clock is looked at, besides when a minute should end: it may
-	// be set.
+	// look is how often the clock is polled, in case it jumps.
 	look = time.Second
-	// maxPending bounds the minutes that wait for a disk that fails.
+	// maxPending is the number of minutes buffered in memory while the disk is failing.
 	maxPending = 10
 )
 
-// Config is what a Stats is opened with; all fields are required.
+// Config configures Open. All fields are required.
 type Config struct {
 	// Dir is the node's data directory.
 	Dir string
-	// MaxBytes bounds the file in it.
+	// MaxBytes is the file's size limit.
 	MaxBytes int64
-	// Recorder is where calls are counted; nobody else takes from it.
+	// Recorder counts the requests. Nothing else may call its Take method.
 	Recorder *reqstats.Recorder
-	// Clock is the node's.
+	// Clock returns the node's time.
 	Clock      func() time.Time
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
 }
 
-// Stats is the statistics of one node. All methods may be called at any time from any
-// goroutine. A disk that fails costs statistics, and nothing else.
+// Stats stores one node's statistics. It is safe for concurrent use. A disk failure loses statistics but
+// affects nothing else.
 type Stats struct {
 	cfg     Config
 	metrics metrics
 
-	// writing is held by whoever writes; it is taken before mu.
+	// writing serializes writers. It must be acquired before mu.
 	writing sync.Mutex
 
-	// mu keeps together what is counted, pending and in the file: each call is in
-	// exactly one of the three for who holds it.
+	// mu guarantees that its holder sees each request exactly once: in the recorder, in a pending batch or in
+	// the file.
 	mu      sync.Mutex
-	minute  int64 // that is running, in Unix seconds
+	minute  int64 // the current minute, in Unix seconds
 	number  uint64
-	pending []*batch // that the file does not have, or has only just got, the oldest first
-	hours   hours    // what was taken, and what the file had at the start
-	file    *file    // nil: it cannot be opened; changed with writing held, too
-	failing bool     // the last write was no success
-	damage  error    // for which the file is to be set aside
+	pending []*batch // unwritten or just-written batches, oldest first
+	hours   hours    // includes what the file contained at startup
+	file    *file    // nil if it cannot be opened; changing it also requires writing
+	failing bool     // whether the last write failed
+	damage  error    // set if the file must be set aside
 
 	stop      context.CancelFunc
 	wg        sync.WaitGroup
@@ -73,9 +71,8 @@ type Stats struct {
 	closeErr  error
 }
 
-// Open begins to keep statistics. Its only error is that metrics are there already: a
-// file that is damaged is set aside, and one that cannot be opened is tried again with
-// each minute.
+// Open starts recording statistics. It only fails if the metrics are already registered. A corrupt file is set
+// aside, and a file that cannot be opened is retried every minute.
 func Open(cfg Config) (*Stats, error) {
 	ctx, stop := context.WithCancel(context.Background())
 	s := &Stats{cfg: cfg, stop: stop, minute: floor(cfg.Clock().Unix(), minute), hours: hours{}}
@@ -96,7 +93,7 @@ func Open(cfg Config) (*Stats, error) {
 
 func (s *Stats) path() string { return filepath.Join(s.cfg.Dir, fileName) }
 
-// open opens the file, and a new one where it is damaged. writing is held.
+// open opens the file, replacing it if it is corrupt. The caller must hold s.writing.
 func (s *Stats) open() error {
 	f, err := s.openRecalled()
 	if errors.Is(err, errDamaged) {
@@ -107,11 +104,11 @@ func (s *Stats) open() error {
 	if err != nil {
 		return err
 	}
-	_ = f.mark(s.cfg.Clock()) // a disk that fails is told of with the first write
+	_ = f.mark(s.cfg.Clock()) // the first write will report a failing disk
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.file, s.damage = f, nil
-	if s.number < f.opened { // what waited for it while nobody could read must be newer
+	if s.number < f.opened { // renumber pending batches so that they follow the file's
 		s.number = f.opened
 		for _, b := range s.pending {
 			s.number++
@@ -121,26 +118,26 @@ func (s *Stats) open() error {
 	return nil
 }
 
-// openRecalled opens the file and reads its last hour. writing is held.
+// openRecalled opens the file and loads its last hour. The caller must hold s.writing.
 func (s *Stats) openRecalled() (*file, error) {
 	f, err := openFile(s.path(), s.cfg.MaxBytes)
 	if err == nil {
-		err = s.recall(f) // if the file is damaged, it is not closed: see guarded
+		err = s.recall(f) // a corrupt file must not be closed; see guarded
 	}
 	return f, err
 }
 
-// setAside gives a damaged file another name, over one that was set aside before.
+// setAside renames a corrupt file, overwriting any earlier one.
 func (s *Stats) setAside(damage error) error {
 	to := s.path() + damagedSuffix
 	s.cfg.Logger.Error("the statistics of this node are damaged: their file is set aside, and a new one begun", "file", s.path(), "setAside", to, "error", damage)
 	if err := os.Rename(s.path(), to); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return nil // somebody has taken it away
+	return nil // the file is already gone
 }
 
-// run ends minutes as their time comes.
+// run flushes at the end of each minute.
 func (s *Stats) run(ctx context.Context) {
 	for {
 		now := s.cfg.Clock()
@@ -156,7 +153,7 @@ func (s *Stats) run(ctx context.Context) {
 	}
 }
 
-// Flush writes the minutes that have ended, and the running one too if all is true.
+// Flush writes the finished minutes, and also the current one if all is set.
 func (s *Stats) Flush(all bool) {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -169,7 +166,7 @@ func (s *Stats) Flush(all bool) {
 	todo, healthy := slices.Clone(s.pending), s.file != nil && s.damage == nil
 	s.mu.Unlock()
 	if !ended || len(todo) == 0 && healthy {
-		return // what waits for the disk is tried with each minute
+		return // failed writes are only retried once per minute
 	}
 	if err := s.write(todo, now); err != nil {
 		s.metrics.failures.Inc()
@@ -180,8 +177,7 @@ func (s *Stats) Flush(all bool) {
 	}
 }
 
-// take makes a batch of what has been counted, for the minute that ends; the next one
-// begins. mu is held.
+// take turns the current minute's counts into a batch and starts the next minute. The caller must hold s.mu.
 func (s *Stats) take(next int64) {
 	counts := map[string]*reqstats.Counts{}
 	s.cfg.Recorder.Take(func(domain, endpoint string, c *reqstats.Counts) {
@@ -205,7 +201,7 @@ func (s *Stats) take(next int64) {
 	}
 }
 
-// write writes batches until one fails. writing is held.
+// write writes batches until one fails. The caller must hold s.writing.
 func (s *Stats) write(todo []*batch, now time.Time) error {
 	s.mu.Lock()
 	damage := s.damage
@@ -215,7 +211,7 @@ func (s *Stats) write(todo []*batch, now time.Time) error {
 			return err
 		}
 		s.mu.Lock()
-		s.file, s.damage = nil, nil // not closed: see guarded
+		s.file, s.damage = nil, nil // must not be closed; see guarded
 		s.mu.Unlock()
 	}
 	if s.file == nil {
@@ -228,7 +224,7 @@ func (s *Stats) write(todo []*batch, now time.Time) error {
 			s.note(err)
 			return err
 		}
-		// From its commit to here, who reads finds its number in the file.
+		// Until the batch is removed here, readers skip it because the file has its number.
 		s.mu.Lock()
 		s.pending = slices.DeleteFunc(s.pending, func(p *batch) bool { return p == b })
 		s.mu.Unlock()
@@ -236,7 +232,7 @@ func (s *Stats) write(todo []*batch, now time.Time) error {
 	return nil
 }
 
-// note has a damaged file set aside with the next write.
+// note schedules a corrupt file to be set aside at the next write.
 func (s *Stats) note(err error) {
 	if errors.Is(err, errDamaged) {
 		s.mu.Lock()
@@ -245,7 +241,7 @@ func (s *Stats) note(err error) {
 	}
 }
 
-// fails tells once that statistics cannot be written. writing is held.
+// fails logs the start of a write outage. The caller must hold s.writing.
 func (s *Stats) fails(err error) {
 	if !s.failing {
 		s.failing = true
@@ -253,8 +249,7 @@ func (s *Stats) fails(err error) {
 	}
 }
 
-// Query answers for this node: from the file, and with what it does not have yet, up to
-// this moment. The error may be ErrTooMany.
+// Query returns this node's points, including counts that have not been written yet. It may return ErrTooMany.
 func (s *Stats) Query(q Query) ([]Point, error) {
 	if !q.whole() {
 		return nil, fmt.Errorf("no question for statistics: %+v", q)
@@ -282,7 +277,7 @@ func (s *Stats) Query(q Query) ([]Point, error) {
 		err = collect(tx, g, pending)
 	}
 	if errors.Is(err, errDamaged) {
-		s.note(err) // and the view is left as it is: see guarded
+		s.note(err) // the transaction must not be rolled back; see guarded
 		return nil, err
 	}
 	if err := errors.Join(err, tx.Rollback()); err != nil {
@@ -291,7 +286,7 @@ func (s *Stats) Query(q Query) ([]Point, error) {
 	return g.points(), nil
 }
 
-// collect gathers what a view of the file has, and those of the batches that it has not.
+// collect reads points from tx and from the pending batches that tx does not include.
 func collect(tx *bbolt.Tx, g *gathered, pending []*batch) error {
 	written, err := last(tx)
 	if err != nil {
@@ -312,8 +307,8 @@ func collect(tx *bbolt.Tx, g *gathered, pending []*batch) error {
 	return read(tx, g)
 }
 
-// Close writes what has been counted, however long the disk takes. It is idempotent.
-// What is counted later is lost.
+// Close flushes the remaining counts, however long the disk takes. Requests counted afterwards are lost. It is
+// idempotent.
 func (s *Stats) Close() error {
 	s.closeOnce.Do(func() {
 		s.stop()
@@ -336,7 +331,7 @@ func (s *Stats) close() error {
 	return f.close()
 }
 
-// size is that of the file in bytes.
+// size returns the file's size in bytes.
 func (s *Stats) size() float64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -346,7 +341,6 @@ func (s *Stats) size() float64 {
 	return float64(s.file.size())
 }
 
-// metrics is what operators are told.
 type metrics struct{ failures, lost prometheus.Counter }
 
 func (m *metrics) register(reg prometheus.Registerer, size func() float64) error {

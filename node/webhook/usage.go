@@ -16,27 +16,27 @@ import (
 )
 
 const (
-	// usageBatch is the largest number of records in a request, which is Lago's limit. usageAhead is the
-	// largest number in memory.
+	// usageBatch is the maximum number of records per request, which is Lago's limit. usageAhead is the maximum
+	// number in memory.
 	usageBatch = 100
 	usageAhead = 100 * usageBatch
-	// usagePollInterval is the time between two looks for new records. After a failure, the pause doubles up to
-	// usageMaxBackoff.
+	// usagePollInterval is how often the sender checks for new records. After a failure, it backs off
+	// exponentially up to usageMaxBackoff.
 	usagePollInterval = time.Second
 	usageMaxBackoff   = time.Minute
 	// usageRetryAfter is the longest Retry-After that the node honors, so that a wrong value cannot stop billing.
 	usageRetryAfter = time.Hour
-	// usageTimeout limits an attempt.
+	// usageTimeout is the timeout for one attempt.
 	usageTimeout = 30 * time.Second
 )
 
-// UsageLog is what the webhook for usage needs of the store; see store.Store.
+// UsageLog is the source of usage records, implemented by store.Store. Only the goroutine in Run calls it.
 type UsageLog interface {
 	UnsentUsage(n int) ([]usage.Record, error)
 	ConfirmUsage(ctx context.Context, last *usage.Record) error
 }
 
-// UsageSender brings usage records to a URL, at least once each, in the order of the log.
+// UsageSender delivers usage records to a URL at least once, in log order.
 type UsageSender struct {
 	receiver
 	log          UsageLog
@@ -45,7 +45,7 @@ type UsageSender struct {
 	pollInterval time.Duration
 	failures     prometheus.Counter
 	failingSince prometheus.Gauge
-	fails        bool // since the newest attempt
+	fails        bool // whether the latest attempt failed
 }
 
 // UsageConfig configures a UsageSender.
@@ -78,7 +78,7 @@ func NewUsageSender(cfg UsageConfig) *UsageSender {
 	return h
 }
 
-// Run sends records until ctx ends.
+// Run sends records until ctx is canceled.
 func (h *UsageSender) Run(ctx context.Context) {
 	pause, requested := h.pollInterval, time.Duration(0)
 	for {
@@ -105,7 +105,7 @@ func (h *UsageSender) Run(ctx context.Context) {
 	}
 }
 
-// note counts the result of an attempt.
+// note updates the metrics after an attempt.
 func (h *UsageSender) note(err error) {
 	switch {
 	case err == nil:
@@ -118,7 +118,7 @@ func (h *UsageSender) note(err error) {
 	}
 }
 
-// sendAll sends the next records in batches, and returns their number.
+// sendAll sends the next records in batches and returns how many it sent.
 func (h *UsageSender) sendAll(ctx context.Context) (int, error) {
 	list, err := h.log.UnsentUsage(usageAhead)
 	if err != nil {
@@ -133,7 +133,7 @@ func (h *UsageSender) sendAll(ctx context.Context) (int, error) {
 	return len(list), nil
 }
 
-// send sends one batch.
+// send posts one batch and marks it as delivered.
 func (h *UsageSender) send(ctx context.Context, list []usage.Record) error {
 	events := make([]api.UsageEvent, len(list))
 	for i := range list {
@@ -152,7 +152,7 @@ func (h *UsageSender) send(ctx context.Context, list []usage.Record) error {
 	return nil
 }
 
-// newUsageEvent returns a record as a CloudEvent. Its ID is the same at each attempt and from each node.
+// newUsageEvent converts a record to a CloudEvent whose ID is stable across retries and nodes.
 func newUsageEvent(r *usage.Record, cluster string) api.UsageEvent {
 	e := api.UsageEvent{
 		SpecVersion: "1.0", ID: r.EventID(cluster), Source: "tollgate/" + cluster, Type: "tollgate.usage",

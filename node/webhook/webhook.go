@@ -21,29 +21,29 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 )
 
-// drainTimeout limits the time for the body of a response.
+// drainTimeout is the timeout for reading a response body.
 const drainTimeout = time.Second
 
-// receiver is a server of the user that gets events.
+// receiver is a webhook endpoint.
 type receiver struct {
 	url string
-	// key signs what is sent; empty: nothing is signed.
+	// key, if set, signs each request.
 	key []byte
 	// token is sent as a bearer token unless it is empty.
 	token  string
 	client *http.Client
 }
 
-// statusError is a response that does not confirm a request.
+// statusError is an unsuccessful response.
 type statusError struct {
 	status int
-	// retryAfter is the delay that the response asks for; 0 if it asks for none.
+	// retryAfter is the Retry-After delay, or 0.
 	retryAfter time.Duration
 }
 
 func (e *statusError) Error() string { return fmt.Sprintf("it answers %d", e.status) }
 
-// retryAfter returns the delay that the response behind an error asks for, up to limit.
+// retryAfter returns the Retry-After delay in err, capped at limit.
 func retryAfter(err error, limit time.Duration) time.Duration {
 	if failed := (*statusError)(nil); errors.As(err, &failed) {
 		return min(failed.retryAfter, limit)
@@ -51,7 +51,7 @@ func retryAfter(err error, limit time.Duration) time.Duration {
 	return 0
 }
 
-// parseRetryAfter reads a Retry-After header, which has seconds or a date. It returns 0 for anything else.
+// parseRetryAfter parses a Retry-After value in seconds or as a date. It returns 0 if the value is invalid.
 func parseRetryAfter(value string) time.Duration {
 	if seconds, err := strconv.ParseUint(value, 10, 32); err == nil || errors.Is(err, strconv.ErrRange) {
 		return time.Duration(seconds) * time.Second
@@ -66,8 +66,8 @@ func newReceiver(url string, key []byte, timeout time.Duration) receiver {
 	return receiver{url: url, key: key, client: &http.Client{Timeout: timeout, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}}
 }
 
-// post makes one attempt. The signature covers the time and the body, so that nobody can send an
-// old event as a new one.
+// post makes one delivery attempt. The signature covers the timestamp as well as the body, which lets receivers
+// detect replays.
 func (r receiver) post(ctx context.Context, contentType string, body []byte) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -89,13 +89,13 @@ func (r receiver) post(ctx context.Context, contentType string, body []byte) err
 	}
 	resp, err := r.client.Do(req)
 	if failed := (*url.Error)(nil); errors.As(err, &failed) {
-		return failed.Err // without the URL, which may contain a secret
+		return failed.Err // omit the URL, which may contain a secret
 	}
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
-	// Only a connection whose response was read serves the next request. The status counts, whatever follows.
+	// Drain the body so that the connection can be reused. Only the status decides the outcome.
 	defer time.AfterFunc(drainTimeout, cancel).Stop()
 	_, _ = io.Copy(io.Discard, io.LimitReader(resp.Body, 64<<10))
 	switch resp.StatusCode / 100 {
@@ -110,8 +110,8 @@ func (r receiver) post(ctx context.Context, contentType string, body []byte) err
 const (
 	// eventQueue is the number of events that can wait for delivery.
 	eventQueue = 1024
-	// eventTimeout limits an attempt to deliver an event, and eventAttempts the number of attempts.
-	// The first pause between them is eventBackoff, and each further one is twice as long.
+	// Each event gets up to eventAttempts attempts of eventTimeout each. The delay between them starts at
+	// eventBackoff and doubles.
 	eventTimeout  = 5 * time.Second
 	eventAttempts = 5
 	eventBackoff  = 500 * time.Millisecond
@@ -134,7 +134,7 @@ func NewEventSender(url string, key []byte, logger *slog.Logger) *EventSender {
 	}
 }
 
-// Enqueue accepts an event for delivery. It returns false if too many events wait.
+// Enqueue queues an event for delivery. It returns false if the queue is full.
 func (h *EventSender) Enqueue(e api.Event) bool {
 	select {
 	case h.queue <- e:
@@ -144,7 +144,7 @@ func (h *EventSender) Enqueue(e api.Event) bool {
 	}
 }
 
-// Run delivers events until ctx ends.
+// Run delivers events until ctx is canceled.
 func (h *EventSender) Run(ctx context.Context) {
 	for {
 		select {

@@ -16,49 +16,46 @@ import (
 	"github.com/tollgate/tollgate/store"
 )
 
-// maxResponseBytes bounds what is read of an answer: no document is near it.
+// maxResponseBytes is the default response size limit, far above the largest spec.
 const maxResponseBytes = 64 << 20
 
-// Client calls the admin API of one node.
+// Client is a client for one node's admin API.
 type Client struct {
 	// URL is the node's admin URL.
 	URL string
-	// Token is sent with each call, unless it is empty.
+	// Token, if set, is sent as a bearer token with each request.
 	Token string
-	// HTTP makes the calls. It knows whom to trust and how long to wait, and it
-	// must not follow redirects (NoRedirect): the token is for the node alone.
+	// HTTP supplies the TLS configuration and timeout. It must not follow redirects (see NoRedirect), which
+	// could leak the token.
 	HTTP *http.Client
-	// MaxAnswer bounds, in bytes, what is read of an answer; 0 is 64 MiB.
+	// MaxAnswer is the maximum response size in bytes. It defaults to 64 MiB.
 	MaxAnswer int64
 }
 
-// NoRedirect keeps an http.Client from following redirects (CheckRedirect). The
-// admin API makes none.
+// NoRedirect is a CheckRedirect function that disables redirects. The admin API never sends any.
 func NoRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 
-// Request is one call.
+// Request is an admin API request.
 type Request struct {
 	Method, Path string
 	Query        url.Values
-	// Body is JSON, YAML where it begins with anything but {, or nil; or of Type, if
-	// that is set.
+	// Body is optional. Unless Type is set, it is sent as JSON if it starts with {, and as YAML otherwise.
 	Body []byte
 	Type string
-	// Files are the names of the files that a document comes from.
+	// Files lists the spec's source files.
 	Files []string
-	// IfMatch is the ETag that the draft must have, "" for any.
+	// IfMatch, if set, is the ETag that the draft must have.
 	IfMatch string
-	// Accept is the Accept field, "" for none: JSON comes then.
+	// Accept is the Accept header. The response is JSON by default.
 	Accept string
 }
 
-// TypeYAML is the media type of a document in YAML (RFC 9512).
+// TypeYAML is the YAML media type (RFC 9512).
 const TypeYAML = "application/yaml"
 
-// AcceptAsItCame leaves the format of a document to its author.
+// AcceptAsItCame requests a spec in the format in which it was imported.
 const AcceptAsItCame = "application/json, " + TypeYAML
 
-// contentType is what the body is.
 func (rq Request) contentType() string {
 	if rq.Type != "" {
 		return rq.Type
@@ -69,18 +66,17 @@ func (rq Request) contentType() string {
 	return "application/json"
 }
 
-// Reads tells whether a call changes nothing, whatever its method.
+// Reads reports whether the request is read-only, whatever its method.
 func (rq Request) Reads() bool { return rq.Method == http.MethodGet || rq.Path == ExplainPath }
 
-// Answer is what a node answered with 200.
+// Answer is a successful response.
 type Answer struct {
 	Body []byte
 	ETag string
 }
 
-// Do makes a call and returns its answer, which is JSON or, where Accept allows it,
-// YAML. Its error is an *Error
-// where the node answered anything else, and a *LostError where no answer came.
+// Do sends a request and returns the response, which is JSON or, if Accept allows it, YAML. It returns an
+// *Error for any other response, and a *LostError if no response arrived.
 func (c *Client) Do(ctx context.Context, rq Request) (*Answer, error) {
 	resp, err := c.roundTrip(ctx, rq)
 	if err != nil {
@@ -92,8 +88,7 @@ func (c *Client) Do(ctx context.Context, rq Request) (*Answer, error) {
 	return &Answer{resp.Body, resp.header.Get("ETag")}, nil
 }
 
-// Call makes a call with body as JSON, unless it is nil, and decodes the answer
-// into answer, unless that is nil.
+// Call sends body as JSON and decodes the result into response. Either may be nil.
 func (c *Client) Call(ctx context.Context, method, path string, body, response any) error {
 	rq := Request{Method: method, Path: path}
 	if body != nil {
@@ -113,7 +108,7 @@ func (c *Client) Call(ctx context.Context, method, path string, body, response a
 	return nil
 }
 
-// response is whatever a node answered.
+// response is a raw response with any status.
 type response struct {
 	Status int
 	Body   []byte
@@ -125,7 +120,7 @@ func (c *Client) roundTrip(ctx context.Context, rq Request) (*response, error) {
 	if len(rq.Query) > 0 {
 		target += "?" + rq.Query.Encode()
 	}
-	var sent atomic.Bool // from the moment there is a connection to send on
+	var sent atomic.Bool // set once a connection is available
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { sent.Store(true) }})
 	req, err := http.NewRequestWithContext(ctx, rq.Method, target, bytes.NewReader(rq.Body))
 	if err != nil {
@@ -162,19 +157,19 @@ func (c *Client) roundTrip(ctx context.Context, rq Request) (*response, error) {
 	return &response{resp.StatusCode, body, resp.Header}, nil
 }
 
-// Cluster asks for the members and the leader.
+// Cluster returns the members and the leader.
 func (c *Client) Cluster(ctx context.Context) (status ClusterStatus, err error) {
 	err = c.Call(ctx, http.MethodGet, ClusterPath, nil, &status)
 	return status, err
 }
 
-// Self asks what the node is.
+// Self returns the node's description of itself.
 func (c *Client) Self(ctx context.Context) (self Self, err error) {
 	err = c.Call(ctx, http.MethodGet, SelfPath, nil, &self)
 	return self, err
 }
 
-// Join takes a node into the cluster.
+// Join adds a node to the cluster.
 func (c *Client) Join(ctx context.Context, m store.Member) error {
 	return c.Call(ctx, http.MethodPost, JoinPath, m, nil)
 }
@@ -184,12 +179,12 @@ func (c *Client) Leave(ctx context.Context, id string) error {
 	return c.Call(ctx, http.MethodPost, LeavePath, MemberID{id}, nil)
 }
 
-// Transfer hands leadership to a member, or to any voter where id is empty.
+// Transfer transfers leadership to a member, or to any voter if id is empty.
 func (c *Client) Transfer(ctx context.Context, id string) error {
 	return c.Call(ctx, http.MethodPost, TransferPath, MemberID{id}, nil)
 }
 
-// Deploy saves a document and makes it live.
+// Deploy saves and deploys a spec.
 func (c *Client) Deploy(ctx context.Context, document []byte) (saved Saved, err error) {
 	response, err := c.Do(ctx, Request{Method: http.MethodPost, Path: DomainsPath, Query: url.Values{"deploy": {"true"}}, Body: document})
 	if err != nil {
@@ -199,14 +194,14 @@ func (c *Client) Deploy(ctx context.Context, document []byte) (saved Saved, err 
 	return saved, err
 }
 
-// Quota reads a domain's quotas.
+// Quota returns an API's quotas.
 func (c *Client) Quota(ctx context.Context, key string) ([]Condition, error) {
 	var q Quota
 	err := c.Call(ctx, http.MethodGet, QuotaPath(key), nil, &q)
 	return q.Conditions, err
 }
 
-// Ready asks whether the node is ready, and why not. checks is a line a check.
+// Ready reports whether the node is ready. checks has one line per readiness check.
 func (c *Client) Ready(ctx context.Context) (checks string, ready bool, err error) {
 	r, err := c.roundTrip(ctx, Request{Method: http.MethodGet, Path: ReadyPath})
 	if err != nil {
@@ -218,7 +213,7 @@ func (c *Client) Ready(ctx context.Context) (checks string, ready bool, err erro
 	return string(r.Body), r.Status == http.StatusOK, nil
 }
 
-// CheckReady is nil when the node is ready, else an error that says why not.
+// CheckReady returns an error that explains why the node is not ready, or nil if it is.
 func (c *Client) CheckReady(ctx context.Context) error {
 	checks, ready, err := c.Ready(ctx)
 	if err == nil && !ready {
@@ -227,8 +222,7 @@ func (c *Client) CheckReady(ctx context.Context) error {
 	return err
 }
 
-// Metrics reads the metrics of the given names, or all, in Prometheus' text
-// form.
+// Metrics returns the named metrics, or all of them, in the Prometheus text format.
 func (c *Client) Metrics(ctx context.Context, names ...string) ([]byte, error) {
 	query := url.Values{}
 	if len(names) > 0 {
@@ -244,7 +238,7 @@ func (c *Client) Metrics(ctx context.Context, names ...string) ([]byte, error) {
 	return r.Body, nil
 }
 
-// Backup writes a backup to w and returns its size in bytes. Its errors are as of Do.
+// Backup writes a backup to w and returns its size in bytes. It returns the same errors as Do.
 func (c *Client) Backup(ctx context.Context, w io.Writer) (int64, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimRight(c.URL, "/")+BackupPath, nil)
 	if err != nil {
@@ -271,11 +265,11 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) (int64, error) {
 	return size, nil
 }
 
-// maxEventBytes bounds a line of the stream of events.
+// maxEventBytes is the maximum line length in an event stream.
 const maxEventBytes = 1 << 20
 
-// Events gives the events as they come to tell, until tell fails, the stream breaks off,
-// or ctx ends, which alone is no failure. Its errors are as of Do.
+// Events calls tell for each event until tell fails, the stream is interrupted or ctx is canceled. It returns
+// nil on cancellation, and otherwise tell's error or the same errors as Do.
 func (c *Client) Events(ctx context.Context, tell func(Event) error) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimRight(c.URL, "/")+EventsPath, nil)
 	if err != nil {

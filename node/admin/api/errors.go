@@ -11,21 +11,20 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// Error is an answer other than the success of a call.
+// Error is an unsuccessful response.
 type Error struct {
 	Status int
-	// Code and Message are the envelope's, Problems its list of
-	// errors. Code is 0 where the answer is none of the admin API's, Message then
-	// what it says.
+	// Code, Message and Problems come from the error body. If the response is not in the admin API's error
+	// format, Code is 0 and Message is the whole body.
 	Code     int
 	Message  string
 	Problems []catalog.Problem
-	// ContentType and Body are the answer as it came.
+	// ContentType and Body are the raw response.
 	ContentType string
 	Body        []byte
 }
 
-// Error is the status and what was said.
+// Error returns the status, the message and any problems.
 func (e *Error) Error() string {
 	text := fmt.Sprintf("%d %s: %s", e.Status, http.StatusText(e.Status), e.Message)
 	for _, p := range e.Problems {
@@ -34,7 +33,7 @@ func (e *Error) Error() string {
 	return text
 }
 
-// newError reads an answer that is no success.
+// newError parses an unsuccessful response.
 func newError(r *response) *Error {
 	e := &Error{Status: r.Status, ContentType: r.header.Get("Content-Type"), Body: r.Body}
 	envelope, ok := readEnvelope(r.Body)
@@ -46,7 +45,7 @@ func newError(r *response) *Error {
 	return e
 }
 
-// envelope is the body of a refusal: docs/errors.md.
+// envelope is the error body described in docs/errors.md.
 type envelope struct {
 	Header *struct {
 		ResultCode    int    `json:"resultCode"`
@@ -60,8 +59,7 @@ func readEnvelope(body []byte) (e envelope, ok bool) {
 	return e, err == nil && e.Header != nil
 }
 
-// ResultCode is the code in an envelope, of the client port's too; 0 where the
-// body is none.
+// ResultCode returns the code in an error body from the admin or client port, or 0 if body has another format.
 func ResultCode(body []byte) int {
 	e, ok := readEnvelope(body)
 	if !ok {
@@ -70,21 +68,20 @@ func ResultCode(body []byte) int {
 	return e.Header.ResultCode
 }
 
-// LostError is a call without an answer.
+// LostError means that a request got no response.
 type LostError struct {
-	// Sent tells whether the call may have arrived, at least partly.
+	// Sent is true if the node may have received all or part of the request.
 	Sent bool
 	Err  error
 }
 
-// Error is what went wrong.
+// Error returns the underlying error's message.
 func (e *LostError) Error() string { return e.Err.Error() }
 
-// Unwrap is what went wrong.
+// Unwrap returns the underlying error.
 func (e *LostError) Unwrap() error { return e.Err }
 
-// withoutURL is an error of http.Client without method and URL, which the
-// caller knows.
+// withoutURL strips the method and URL from an http.Client error, since the caller knows them.
 func withoutURL(err error) error {
 	var outer *url.Error
 	if errors.As(err, &outer) {
@@ -93,7 +90,7 @@ func withoutURL(err error) error {
 	return err
 }
 
-// StatusOf is the status that an error of a call has, 0 where no answer came.
+// StatusOf returns the HTTP status in err, or 0 if there was no response.
 func StatusOf(err error) int {
 	var e *Error
 	if errors.As(err, &e) {

@@ -5,88 +5,85 @@ import (
 	"time"
 )
 
-// OverviewPath is how all domains do.
+// OverviewPath returns a health summary of all APIs.
 const OverviewPath = "/v1/overview"
 
-// Overview is the answer of GET /v1/overview. It needs no quorum: the domains and quotas are
-// those that the answering node knows. Times are Unix seconds.
+// Overview is the response to GET /v1/overview. It needs no quorum, because APIs and quotas come from the
+// responding node's replica. Times are in Unix seconds.
 type Overview struct {
-	// From begins the first of the 60 minutes, To ends the last, which is running.
+	// From and To span 60 minutes, the last of which is the current one.
 	From int64 `json:"from"`
 	To   int64 `json:"to"`
-	// Now is the time of the answer.
+	// Now is the time of the response.
 	Now int64 `json:"now"`
-	// Cluster is the answer of GET /v1/cluster.
+	// Cluster is the same as the response to GET /v1/cluster.
 	Cluster ClusterStatus `json:"cluster"`
-	// Missing are the IDs of the members that have not answered: the figures are without them.
+	// Missing lists the members that did not respond and are therefore not counted.
 	Missing []string `json:"missing"`
-	// Domains are in order of their problems, those without any behind the others.
+	// Domains is sorted by severity, with healthy APIs last.
 	Domains []DomainOverview `json:"domains"`
-	// Certificates are those that end within 14 days, or have ended, without those that the
-	// cluster renews later.
+	// Certificates lists those that have expired or will within 14 days, except for those with an automatic
+	// renewal still to come.
 	Certificates []Certificate `json:"certificates"`
-	// CertificateOrders are as in Certificates.Orders.
+	// CertificateOrders is the same as Certificates.Orders.
 	CertificateOrders []CertificateOrder `json:"certificateOrders"`
 }
 
-// DomainOverview is how a domain does.
+// DomainOverview summarizes an API's health.
 type DomainOverview struct {
 	Key        string   `json:"key"`
 	Name       string   `json:"name"`
 	PublicURLs []string `json:"publicUrls,omitempty"`
-	// Product is true for a product. Its requests are those of its consumers, which also count
-	// for their domains.
+	// Product is true for a product. Its requests come from its consumers, and are also counted under their
+	// APIs.
 	Product bool `json:"product,omitempty"`
-	// Live tells whether a revision is live.
+	// Live is true if a revision is deployed.
 	Live bool `json:"live"`
-	// Problems are what people should look at, the worst first.
+	// Problems lists what needs attention, worst first.
 	Problems []DomainProblem `json:"problems"`
-	// The figures are those of the last five minutes, the running one included. The shares
-	// are from 0 to 1, and the time is null without requests.
+	// These figures cover the last five minutes, including the current one. Shares range from 0 to 1, and
+	// P99Millis is null if there were no requests.
 	RequestsPerSecond float64  `json:"requestsPerSecond"`
 	ClientErrorShare  float64  `json:"clientErrorShare"`
 	ServerErrorShare  float64  `json:"serverErrorShare"`
 	P99Millis         *float64 `json:"p99Millis"`
-	// Requests, and the part of them that failed, are by minute from Overview.From on. A list
-	// is empty if all its numbers are 0.
+	// These are per-minute counts, starting at Overview.From. A list is empty if all its counts are 0.
 	Requests     []uint64 `json:"requests"`
 	ClientErrors []uint64 `json:"clientErrors"`
 	ServerErrors []uint64 `json:"serverErrors"`
-	// Quota is the quota with the smallest part left; null without any that a client could
-	// exhaust.
+	// Quota is the quota with the smallest fraction left, or null if none is being enforced.
 	Quota *NearestQuota `json:"quota"`
-	// Down are the backends that do not answer.
+	// Down lists the unreachable backends.
 	Down []DownBackend `json:"down"`
 }
 
-// DomainProblem is a problem of a domain. Its Kind is one of ProblemKinds.
+// DomainProblem is a problem with an API. Kind is one of ProblemKinds.
 type DomainProblem struct {
 	Kind string `json:"kind"`
-	// Since is when it began, as far as that is known. A time at or before From means an hour
-	// or more.
+	// Since is when the problem began, if known. A time at or before From means at least an hour ago.
 	Since *int64 `json:"since"`
 }
 
-// Kinds of problems, the worst first.
+// Problem kinds, worst first.
 const (
-	// ProblemBackendDown: a backend does not answer.
+	// ProblemBackendDown means that a backend is unreachable.
 	ProblemBackendDown = "backendDown"
-	// ProblemServerErrors: 1 % of the responses or more have a status from 500 on.
+	// ProblemServerErrors means that at least 1% of responses are 5xx.
 	ProblemServerErrors = "serverErrors"
-	// ProblemQuotaExhausted: a quota refuses requests.
+	// ProblemQuotaExhausted means that a quota is rejecting requests.
 	ProblemQuotaExhausted = "quotaExhausted"
-	// ProblemClientErrors: 20 % of the responses or more have a status from 400 to 499.
+	// ProblemClientErrors means that at least 20% of responses are 4xx.
 	ProblemClientErrors = "clientErrors"
-	// ProblemQuotaNearEnd: 80 % of a quota or more are used.
+	// ProblemQuotaNearEnd means that at least 80% of a quota is used.
 	ProblemQuotaNearEnd = "quotaNearEnd"
 )
 
-// ProblemKinds are all kinds, the worst first.
+// ProblemKinds lists all kinds, worst first.
 var ProblemKinds = []string{ProblemBackendDown, ProblemServerErrors, ProblemQuotaExhausted, ProblemClientErrors, ProblemQuotaNearEnd}
 
-// NearestQuota is a quota, or the counter of the caller with the smallest part left.
+// NearestQuota is the quota, or per-caller counter, with the smallest fraction left.
 type NearestQuota struct {
-	// Endpoint is empty for a quota of the whole domain, By for one of all callers together.
+	// Endpoint is empty for an API-level quota, and By is empty unless the quota is per caller.
 	Endpoint string `json:"endpoint,omitempty"`
 	By       string `json:"by,omitempty"`
 	// Window is resetTimeSeconds, or the period's unit.
@@ -96,164 +93,161 @@ type NearestQuota struct {
 	WindowEndsAt string `json:"windowEndsAt"`
 }
 
-// DownBackend is a backend that does not answer some members.
+// DownBackend is a backend that some members cannot reach.
 type DownBackend struct {
 	// Target is the host and port, as in metrics.
 	Target string `json:"target"`
 	Since  int64  `json:"since"`
-	// Nodes are the IDs of these members.
+	// Nodes lists those members' IDs.
 	Nodes []string `json:"nodes"`
 }
 
-// CertificatesPath is which certificates the members show.
+// CertificatesPath lists the certificates that members present.
 const CertificatesPath = "/v1/certificates"
 
-// Certificates is the answer of GET /v1/certificates.
+// Certificates is the response to GET /v1/certificates.
 type Certificates struct {
-	// Missing are the IDs of the members that have not answered.
+	// Missing lists the members that did not respond.
 	Missing []string `json:"missing"`
-	// Certificates are in order of their ends.
+	// Certificates is sorted by expiry.
 	Certificates []Certificate `json:"certificates"`
-	// Orders are those of hosts whose newest order has failed, or that have no certificate yet.
-	// They are those that the answering node knows.
+	// Orders lists the hosts whose latest order failed or that have no certificate yet, according to the
+	// responding node.
 	Orders []CertificateOrder `json:"orders"`
 }
 
-// CertificateOrder is the order of a certificate that the cluster does not have yet, or not
-// anew. Times are Unix seconds.
+// CertificateOrder is a pending order for a new or renewed certificate. Times are in Unix seconds.
 type CertificateOrder struct {
 	Host string `json:"host"`
-	// Failures counts those since the last success. Without any, the rest is missing: the
-	// order is under way.
+	// Failures counts the failures since the last success. If it is 0, the order is in progress and the fields
+	// below are omitted.
 	Failures int `json:"failures"`
-	// Error is why the newest has failed, at FailedAt; the next attempt is at NextAt.
+	// Error and FailedAt describe the latest failure, and NextAt is the time of the next attempt.
 	Error    string `json:"error,omitempty"`
 	FailedAt int64  `json:"failedAt,omitempty"`
 	NextAt   int64  `json:"nextAt,omitempty"`
 }
 
-// Certificate is a certificate that members show to others.
+// Certificate is a certificate that members present.
 type Certificate struct {
-	// Use is "clients" for the client port, "admin" for the admin port, and "backend" for
-	// backends of Domain that ask for a certificate.
+	// Use is "clients" for the client port, "admin" for the admin port, or "backend" for a client certificate
+	// presented to Domain's backends.
 	Use    string `json:"use"`
 	Domain string `json:"domain,omitempty"`
-	// Names are the host names and addresses, or the subject without any.
+	// Names lists the host names and IP addresses, or the subject if there are none.
 	Names []string `json:"names"`
-	// File is the file that it comes from; empty if it comes from a document, was made from
-	// the cluster key, or was ordered by the cluster.
+	// File is the source file. It is empty for a certificate that comes from a spec, the cluster key or ACME.
 	File string `json:"file,omitempty"`
-	// EndsAt is in Unix seconds.
+	// EndsAt is the expiry time in Unix seconds.
 	EndsAt int64 `json:"endsAt"`
-	// Issuer is who has signed it.
+	// Issuer names the signing CA.
 	Issuer string `json:"issuer"`
-	// RenewsAt is when the cluster orders the next one, in Unix seconds; missing if it does not.
+	// RenewsAt is the time of the automatic renewal, if any, in Unix seconds.
 	RenewsAt int64 `json:"renewsAt,omitempty"`
-	// Nodes are the IDs of the members that show it.
+	// Nodes lists the members that present it.
 	Nodes []string `json:"nodes"`
 }
 
-// Stats is the answer of GET …/stats. Times are Unix seconds.
+// Stats is the response to GET …/stats. Times are in Unix seconds.
 type Stats struct {
 	Domain string `json:"domain"`
-	// From and To are whole steps of Step seconds; To is not told of.
+	// From and To are multiples of Step seconds. To is exclusive.
 	From int64 `json:"from"`
 	To   int64 `json:"to"`
 	Step int64 `json:"step"`
-	// Missing are the IDs of the members that have not answered: their calls are not in
-	// the figures.
+	// Missing lists the members that did not respond and are therefore not counted.
 	Missing []string `json:"missing"`
-	// Sum is of all points together.
+	// Sum is the total over all points.
 	Sum CallStats `json:"sum"`
-	// Points are in order of time, and then of endpoint; none is without a call.
+	// Points is sorted by time and then by endpoint, and omits points with no requests.
 	Points []StatsPoint `json:"points"`
 }
 
-// StatsPoint is what happened to the calls of an endpoint in the step that begins At.
+// StatsPoint summarizes an endpoint's requests during the step that starts at At.
 type StatsPoint struct {
 	At int64 `json:"at"`
-	// Endpoint is METHOD /pattern; empty for the calls of the domain without one, "other"
-	// for those beyond --metrics-endpoints.
+	// Endpoint is "METHOD /pattern", empty for requests that matched no endpoint, or "other" for endpoints
+	// beyond --metrics-endpoints.
 	Endpoint string `json:"endpoint"`
 	CallStats
 }
 
-// CallStats is what happened to calls.
+// CallStats summarizes a set of requests.
 type CallStats struct {
-	// Successes are answers with a status below 400, Failures the others; ByGateway are
-	// those of both that no backend has given.
+	// Successes counts responses with a status below 400, and Failures the rest. ByGateway counts responses of
+	// either kind that the gateway generated itself.
 	Successes uint64 `json:"successes"`
 	Failures  uint64 `json:"failures"`
-	// ServerErrors are the Failures with a status from 500 on.
+	// ServerErrors counts the 5xx responses among Failures.
 	ServerErrors uint64 `json:"serverErrors"`
 	ByGateway    uint64 `json:"byGateway"`
 	Total        uint64 `json:"total"`
-	// The times are those of whole calls, in ms with three decimals. Half of the calls
-	// took P50Millis at most, 99 % of them P99Millis, give or take a 32nd.
+	// Latencies cover the whole request and are in milliseconds, with three decimals. The percentiles are
+	// accurate to 1/32.
 	MeanMillis float64 `json:"meanMillis"`
 	P50Millis  float64 `json:"p50Millis"`
 	P99Millis  float64 `json:"p99Millis"`
-	// BytesOut is bytes of the bodies of answers.
+	// BytesOut is the total size of the response bodies.
 	BytesOut uint64 `json:"bytesOut"`
-	// Refusals are how many calls the gateway refused, by result code.
+	// Refusals counts the requests that the gateway rejected, by result code.
 	Refusals map[string]uint64 `json:"refusals"`
 }
 
-// UsagePath is where usage records are added up.
+// UsagePath returns sums of usage records.
 const UsagePath = "/v1/usage"
 
-// Usage is the answer of GET /v1/usage.
+// Usage is the response to GET /v1/usage.
 type Usage struct {
-	// Domain is the key of the domain or product. From and To choose the windows that begin in between.
+	// Domain names the API or product. A window is included if it starts between From and To.
 	Domain string    `json:"domain"`
 	From   time.Time `json:"from"`
 	To     time.Time `json:"to"`
-	// By is what the groups are, such as "consumer".
+	// By is the grouping, such as "consumer".
 	By string `json:"by"`
-	// Units and Lost are the sums of all groups.
+	// Units and Lost are totals over all groups.
 	Units int64 `json:"units"`
 	Lost  int64 `json:"lost"`
-	// Groups are sorted by key.
+	// Groups is sorted by key.
 	Groups []UsageGroup `json:"groups"`
-	// Conditions are those that were added up. Together they count each call once.
+	// Conditions lists the limits that were summed. Together they count each request once.
 	Conditions []UsageCondition `json:"conditions"`
-	// Others are conditions of the same callers that were not added up, if the document has changed since one of all
-	// these was live: each may have counted calls that the others have not.
+	// Others lists limits on the same callers that were not summed. It is only set if the deployed limits have
+	// changed, in which case each may have counted requests that the others missed.
 	Others []UsageCondition `json:"others,omitempty"`
-	// Incomplete is true while the node still copies records from other nodes.
+	// Incomplete is true while the node is still copying records from other nodes.
 	Incomplete bool `json:"incomplete,omitempty"`
 	// Warnings say why the numbers may be misleading.
 	Warnings []UsageWarning `json:"warnings,omitempty"`
 }
 
-// UsageWarning is a reason not to bill from a Usage as it is.
+// UsageWarning is a reason to check a Usage before billing from it.
 type UsageWarning struct {
 	// Code is one of the constants below, for programs. Message is human-readable.
 	Code    string `json:"code"`
 	Message string `json:"message"`
 }
 
-// The codes of a UsageWarning.
+// UsageWarning codes.
 const (
-	// UsageMisaligned: windows cross the boundaries of the days, months or time range of the query.
+	// UsageMisaligned means that windows cross the query's day, month or range boundaries.
 	UsageMisaligned = "misaligned"
-	// UsageConsumerChanged: the plan or label that the query groups by changed within a window.
+	// UsageConsumerChanged means that the plan or label used for grouping changed within a window.
 	UsageConsumerChanged = "consumerChanged"
-	// UsagePending: windows have ended but are not recorded yet.
+	// UsagePending means that some windows have ended but are not recorded yet.
 	UsagePending = "pending"
 )
 
-// UsageGroup is what one consumer, endpoint, plan, day, month or value of a label has used.
+// UsageGroup is the usage for one consumer, endpoint, plan, day, month or label value.
 type UsageGroup struct {
 	Key string `json:"key"`
-	// Name is the name of the consumer.
+	// Name is the consumer's name.
 	Name string `json:"name,omitempty"`
-	// Units were served. Lost is how many more a lost node may have served.
+	// Units is the number of units served. Lost is how many more a failed node may have served.
 	Units int64 `json:"units"`
 	Lost  int64 `json:"lost"`
 }
 
-// UsageCondition names a condition of a quota, or a meter.
+// UsageCondition identifies a quota limit or a meter.
 type UsageCondition struct {
 	Endpoint         string  `json:"endpoint,omitempty"`
 	ResetTimeSeconds uint32  `json:"resetTimeSeconds,omitempty"`
@@ -262,10 +256,10 @@ type UsageCondition struct {
 	Shadow           bool    `json:"shadow,omitempty"`
 }
 
-// UsageEvent is a usage record as a CloudEvent (cloudevents.io, version 1.0), as --usage-webhook gets them.
+// UsageEvent is a usage record in CloudEvents 1.0 format, as sent to --usage-webhook.
 type UsageEvent struct {
 	SpecVersion string `json:"specversion"`
-	// ID is the same at each attempt. Source names the cluster. Time is the window's last second.
+	// ID is stable across retries. Source identifies the cluster, and Time is the window's last second.
 	ID          string      `json:"id"`
 	Source      string      `json:"source"`
 	Type        string      `json:"type"`
@@ -275,25 +269,25 @@ type UsageEvent struct {
 	Data        UsageRecord `json:"data"`
 }
 
-// UsageRecord is what one caller has used in one window.
+// UsageRecord is one caller's usage in one window.
 type UsageRecord struct {
 	Domain string `json:"domain"`
 	// Series names Domain and Condition in one string. Sum one series only, because several can count the same requests.
 	Series    string         `json:"series"`
 	Condition UsageCondition `json:"condition"`
-	// Meter: the condition never refuses a call.
+	// Meter is true if the limit only counts and never rejects.
 	Meter bool `json:"meter,omitempty"`
-	// Caller is the ID of the consumer or the value of the label, else a digest. It is "all" for all calls
-	// together, and "others" for callers beyond maxCallers.
+	// Caller is the consumer ID or label value, or else a digest. It is "all" if the limit is not per caller,
+	// and "others" for callers beyond maxCallers.
 	Caller string `json:"caller"`
 	// Consumer is the consumer as it was when the window ended.
 	Consumer *UsageConsumer `json:"consumer,omitempty"`
 	Begin    time.Time      `json:"begin"`
 	End      time.Time      `json:"end"`
-	// Units were served. Lost is how many more a lost node may have served.
+	// Units is the number of units served. Lost is how many more a failed node may have served.
 	Units int64 `json:"units"`
 	Lost  int64 `json:"lost"`
-	// Late: the record corrects an earlier one of the same window.
+	// Late is true if this record corrects an earlier one for the same window.
 	Late bool `json:"late,omitempty"`
 }
 
@@ -304,96 +298,95 @@ type UsageConsumer struct {
 	Labels map[string]string `json:"labels,omitempty"`
 }
 
-// InFlight is a limit of CONCURRENCY, with the calls that run at all nodes.
+// InFlight is a concurrency limit and its usage across the cluster.
 type InFlight struct {
 	Endpoint *string `json:"endpoint"`
-	// By is empty if the limit counts all calls together.
+	// By is empty unless the limit is per caller.
 	By     string `json:"by,omitempty"`
 	Shadow bool   `json:"shadow,omitempty"`
 	Max    uint64 `json:"max"`
-	// WaitMillis is how long a call may wait for a place.
+	// WaitMillis is how long a request may wait for a slot.
 	WaitMillis uint32 `json:"waitMillis"`
 	InUse
-	// Callers are those with running or waiting calls, the busiest first, up to 1,000. They are missing
-	// without By.
+	// Callers lists up to 1,000 callers with running or waiting requests, busiest first. It is omitted if By is
+	// empty.
 	Callers []PlaceCaller `json:"callers,omitempty"`
 }
 
-// InUse is what the places of a limit, or of one caller, are used for.
+// InUse counts the requests that occupy or are waiting for slots.
 type InUse struct {
 	Running int `json:"running"`
 	Waiting int `json:"waiting"`
-	// WaitedSeconds is how long the first of the waiting calls has waited.
+	// WaitedSeconds is the age of the oldest waiting request.
 	WaitedSeconds float64 `json:"waitedSeconds"`
 }
 
-// PlaceCaller is one caller of a limit.
+// PlaceCaller is one caller's usage of a concurrency limit.
 type PlaceCaller struct {
-	// Caller is the name of the consumer or label, else a digest.
+	// Caller is the consumer or label value, or else a digest.
 	Caller string `json:"caller"`
 	Max    uint64 `json:"max"`
 	InUse
 }
 
-// RegionsPath is what a region knows of the others.
+// RegionsPath returns this region's view of the others.
 const RegionsPath = "/v1/regions"
 
-// RegionPath is one other region.
+// RegionPath returns the path of another region.
 func RegionPath(name string) string { return RegionsPath + "/" + url.PathEscape(name) }
 
-// Regions is the answer of GET /v1/regions.
+// Regions is the response to GET /v1/regions.
 type Regions struct {
-	// Region is the name of the region that answers; empty if the cluster shares no quotas.
+	// Region is the responding region's name, or empty if the cluster shares no quotas.
 	Region string `json:"region"`
-	// Others are sorted by name, Conditions by domain.
+	// Others is sorted by name, and Conditions by API.
 	Others     []Region          `json:"others"`
 	Conditions []SharedCondition `json:"conditions"`
 }
 
-// Region is another region. Contacts are those of the node that answers.
+// Region describes another region, as seen from the responding node.
 type Region struct {
 	Name string `json:"name"`
-	// Removed: the others go on without this region until it comes back.
+	// Removed is true if the other regions carry on without this one until it returns.
 	Removed bool `json:"removed,omitempty"`
-	// OnTheWay is the number of units that this region has given, and the other has not confirmed.
+	// OnTheWay is the number of units transferred to this region that it has not acknowledged.
 	OnTheWay uint64 `json:"onTheWay,omitempty"`
-	// Addresses are those of --link; null if no --link names the region.
+	// Addresses lists the region's --link URLs, or is null if it has none.
 	Addresses []string `json:"addresses"`
-	// LastContactAt is null if there was none.
+	// LastContactAt is null if there has been no contact.
 	LastContactAt *string `json:"lastContactAt"`
-	// RoundTripMillis is 0 if it is unknown.
+	// RoundTripMillis is 0 if unknown.
 	RoundTripMillis float64 `json:"roundTripMillis,omitempty"`
-	// Error is why the region gives no answers now.
+	// Error explains why the region is currently unreachable.
 	Error string `json:"error,omitempty"`
 }
 
-// SharedCondition is a quota whose units belong to several regions.
+// SharedCondition is a quota that is split between regions.
 type SharedCondition struct {
 	Domain string `json:"domain"`
-	// Share is what this region has of MaxUsageQuota at the beginning of the running window, NextShare the same of
-	// the next window.
+	// Share and NextShare are this region's part of MaxUsageQuota at the start of the current and next windows.
 	Share     uint64 `json:"share"`
 	NextShare uint64 `json:"nextShare"`
-	// WaitsFor are the regions that have not confirmed MaxUsageQuota and Regions.
+	// WaitsFor lists the regions that have not confirmed MaxUsageQuota and Regions.
 	WaitsFor []string `json:"waitsFor"`
-	// Hint says why the shares are not as deployed, and what helps; empty if they are.
+	// Hint, if set, explains why the shares differ from the deployed ones and how to fix that.
 	Hint string `json:"hint,omitempty"`
 	Condition
 }
 
-// SharedUnits is what regions have of a quota that they share.
+// SharedUnits describes how a quota is split between regions.
 type SharedUnits struct {
-	// Regions are the weights, by region. AtEnd is "refuse" or empty.
+	// Regions maps each region to its weight. AtEnd is "refuse" or empty.
 	Regions map[string]uint32 `json:"regions,omitempty"`
 	AtEnd   string            `json:"atEnd,omitempty"`
-	// RegionMax is the part of the maximum that belongs to this region now; null while no window runs. CameFrom
-	// and WentTo are the units that others have given and got since the window began, less those that came back.
+	// RegionMax is this region's current part of the limit, or null if no window is open. CameFrom and WentTo
+	// are the net transfers from and to other regions during the window.
 	RegionMax *uint64           `json:"regionMax,omitempty"`
 	CameFrom  map[string]uint64 `json:"cameFrom,omitempty"`
 	WentTo    map[string]uint64 `json:"wentTo,omitempty"`
 }
 
-// RemovedRegion is the answer to the removal of a region.
+// RemovedRegion is the response to removing a region.
 type RemovedRegion struct {
 	Name    string `json:"name"`
 	Removed bool   `json:"removed"`

@@ -1,5 +1,4 @@
-// Package api is the admin API as both of its ends know it:
-// paths, bodies and answers, and the client.
+// Package api defines the admin API's paths and wire types, and provides a Go client.
 package api
 
 import (
@@ -13,11 +12,10 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// Paths of the calls.
+// Admin API paths.
 const (
 	ClusterPath = "/v1/cluster"
-	// SelfPath is where a node says what it is, to nodes that know only its admin
-	// URL.
+	// SelfPath lets a node identify another by its admin URL alone.
 	SelfPath     = "/v1/cluster/self"
 	JoinPath     = "/v1/cluster/join"
 	LeavePath    = "/v1/cluster/leave"
@@ -30,110 +28,106 @@ const (
 	MetricsPath  = "/metrics"
 )
 
-// DomainPath is the path of one domain.
+// DomainPath returns the path of an API.
 func DomainPath(key string) string { return DomainsPath + "/" + url.PathEscape(key) }
 
-// DeployPath is where a domain's draft is made live.
+// DeployPath returns the path for deploying an API.
 func DeployPath(key string) string { return DomainPath(key) + "/deploy" }
 
-// ClonePath is where a domain is copied.
+// ClonePath returns the path for cloning an API.
 func ClonePath(key string) string { return DomainPath(key) + "/clone" }
 
-// DiffPath is where draft and live document of a domain are compared.
+// DiffPath returns the path for comparing an API's revisions.
 func DiffPath(key string) string { return DomainPath(key) + "/diff" }
 
-// RevisionsPath is where a domain's revisions are.
+// RevisionsPath returns the path of an API's revisions.
 func RevisionsPath(key string) string { return DomainPath(key) + "/revisions" }
 
-// MoveConsumersPath moves a domain's consumers to a product.
+// MoveConsumersPath returns the path for moving an API's consumers to a product.
 func MoveConsumersPath(key string) string { return DomainPath(key) + "/move" }
 
-// ConsumersPath is where a domain's consumers are.
+// ConsumersPath returns the path of an API's consumers.
 func ConsumersPath(key string) string { return DomainPath(key) + "/consumers" }
 
-// ConsumerPath is one consumer.
+// ConsumerPath returns the path of one consumer.
 func ConsumerPath(key, id string) string { return ConsumersPath(key) + "/" + url.PathEscape(id) }
 
-// KeysPath is where a consumer's keys are made.
+// KeysPath returns the path of a consumer's API keys.
 func KeysPath(key, id string) string { return ConsumerPath(key, id) + "/keys" }
 
-// QuotaPath is where a domain's quotas are read.
+// QuotaPath returns the path of an API's quotas.
 func QuotaPath(key string) string { return DomainPath(key) + "/quota" }
 
-// StatsPath is where a domain's statistics are.
+// StatsPath returns the path of an API's statistics.
 func StatsPath(key string) string { return DomainPath(key) + "/stats" }
 
-// MemberID is the body of a leave and of a transfer, where it may be empty.
+// MemberID is the body of a leave or transfer request. The ID is optional for a transfer.
 type MemberID struct {
 	ID string `json:"id,omitempty"`
 }
 
-// ClusterStatus is the answer of GET /v1/cluster, and of a join, leave and
-// transfer.
+// ClusterStatus is the response to GET /v1/cluster and to join, leave and transfer requests.
 type ClusterStatus = cluster.Status
 
-// MemberStatus is one member as seen from the answering node. Its clock is told where
-// clocks=true asks for it.
+// MemberStatus describes a member as seen from the responding node. It includes the clock offset only with
+// clocks=true.
 type MemberStatus = cluster.MemberStatus
 
-// Self is what a node is to others, whether it belongs to a cluster or not.
+// Self describes a node, whether or not it belongs to a cluster.
 type Self struct {
 	store.Member
-	// ClusterID is empty for a node of no cluster.
+	// ClusterID is empty if the node has no cluster.
 	ClusterID string `json:"clusterId"`
 	// Fresh is true for a node without any state.
 	Fresh bool `json:"fresh"`
-	// Region is the name of the cluster among those that share quotas; empty if it has none.
+	// Region is the cluster's region name, if it has one.
 	Region string `json:"region,omitempty"`
 }
 
-// Whoami is who the token of a call belongs to. Name is empty where no tokens are asked for.
+// Whoami identifies a token's owner. Name is empty if the admin API is unauthenticated.
 type Whoami struct {
 	Name string `json:"name"`
 	Role string `json:"role"`
 }
 
-// Saved is the answer to what changed a domain.
+// Saved is the response to changing an API.
 type Saved struct {
 	Key string `json:"key"`
-	// Revision is 0 after a dry run: nothing was saved.
+	// Revision is 0 after a dry run.
 	Revision uint64 `json:"revision"`
-	// Deployed tells whether this revision is live now.
+	// Deployed is true if this revision is now deployed.
 	Deployed bool              `json:"deployed"`
 	Warnings []catalog.Problem `json:"warnings"`
-	// Pending are the members that did not serve it yet, though they can be
-	// reached; empty where nothing was deployed.
+	// Pending lists the reachable members that were not yet serving the deploy.
 	Pending []string `json:"pending"`
-	// Unchanged tells, where a dry run is asked for the difference, that draft
-	// and live document are this one already; Diff is then what a deploy of it
-	// would change.
+	// Unchanged and Diff are set for a dry run with diff=true. Unchanged is true if the draft and the deployed
+	// revision already match this spec, and Diff shows what deploying it would change.
 	Unchanged *bool `json:"unchanged,omitempty"`
 	Diff      *Diff `json:"diff,omitempty"`
-	// Example is, after an import, one call with where it goes.
+	// Example shows a sample request and where it is routed. It is set after an import.
 	Example string `json:"example,omitempty"`
-	// PublicURLs are, after an import, those of the document.
+	// PublicURLs lists the imported spec's public URLs.
 	PublicURLs []string `json:"publicUrls,omitempty"`
-	// Product tells, after an import, that the document is of a product.
+	// Product is true if the import was a product.
 	Product bool `json:"product,omitempty"`
-	// Notes are told when a domain is new. They are no warnings.
+	// Notes are informational remarks about a new API.
 	Notes []catalog.Problem `json:"notes,omitempty"`
 }
 
-// Revision is one saved draft of a domain.
+// Revision is a saved version of an API.
 type Revision struct {
 	Revision uint64 `json:"revision"`
-	// At is when it was saved, Name who did, Note what was said of it; empty where
-	// that was not written down.
+	// At, Name and Note are the time, author and comment. Each is empty if it was not recorded.
 	At   string `json:"at"`
 	Name string `json:"name"`
 	Note string `json:"note"`
-	// Files are those that the document comes from, as far as that is known.
+	// Files lists the spec's source files, if known.
 	Files []string `json:"files,omitempty"`
-	// Deployed tells whether it is live.
+	// Deployed is true for the deployed revision.
 	Deployed bool `json:"deployed"`
 }
 
-// RevisionDiff is the answer of GET …/diff?from=&to=, as Diff.
+// RevisionDiff is the response to GET …/diff?from=&to=. See Diff for the common fields.
 type RevisionDiff struct {
 	Key       string           `json:"key"`
 	From      uint64           `json:"from"`
@@ -145,135 +139,131 @@ type RevisionDiff struct {
 	Warnings []catalog.Problem `json:"warnings,omitempty"`
 }
 
-// RevisionChange is a place where two revisions differ, as Change.
+// RevisionChange is like Change, for any two revisions.
 type RevisionChange struct {
 	Path string          `json:"path"`
 	From json.RawMessage `json:"from,omitempty"`
 	To   json.RawMessage `json:"to,omitempty"`
 }
 
-// Audit is one change that somebody made.
+// Audit is an audit log entry.
 type Audit struct {
 	At      string `json:"at"`
 	Name    string `json:"name"`
 	Role    string `json:"role"`
 	Address string `json:"address"`
 	Action  string `json:"action"`
-	// Domain is the domain's key, or the member's ID, or empty. Revision is 0 where
-	// the change was of none.
+	// Domain is the API name or member ID, if any. Revision is 0 unless the change involved one.
 	Domain   string `json:"domain"`
 	Revision uint64 `json:"revision"`
-	// Consumer and Key are the consumer that was changed and the beginning of its API key, if
-	// the change was of one.
+	// Consumer and Key are the affected consumer and API key prefix, if any.
 	Consumer string `json:"consumer,omitempty"`
 	Key      string `json:"key,omitempty"`
-	// Label is NAME=VALUE if the window of a quota by label was changed.
+	// Label is NAME=VALUE if the change affected the window of a per-label quota.
 	Label string `json:"label,omitempty"`
 	// Amount is what quota.adjust added to the limit; it is negative if the limit was lowered.
 	Amount int64 `json:"amount,omitempty"`
 }
 
-// RollBack is the body of a deploy; 0 is the draft.
+// RollBack is the body of a deploy request. Revision 0 means the draft.
 type RollBack struct {
 	Revision uint64 `json:"revision,omitempty"`
 }
 
-// Deleted is the answer to a deletion.
+// Deleted is the response to deleting an API.
 type Deleted struct {
 	Key     string `json:"key"`
 	Deleted bool   `json:"deleted"`
-	// Products are the live products that still name the API.
+	// Products lists the deployed products that still include the API.
 	Products []string `json:"products,omitempty"`
 }
 
-// NewDomain is the body of a clone. A Name of nil is that of the original.
+// NewDomain is the body of a clone request. If Name is nil, it is copied from the source.
 type NewDomain struct {
 	Key  string  `json:"key"`
 	Name *string `json:"name,omitempty"`
 }
 
-// Quota is the answer of GET …/quota.
+// Quota is the response to GET …/quota.
 type Quota struct {
 	// Region names the region whose usage is shown. It is empty if the cluster has no --region.
 	Region     string      `json:"region,omitempty"`
 	Conditions []Condition `json:"conditions"`
-	// Top are the callers who have used most of each condition with by, where they were
-	// asked for.
+	// Top lists the heaviest callers of each per-caller limit, if requested.
 	Top []Caller `json:"top,omitempty"`
-	// InFlight are the limits of running calls. Missing are the members that have not told theirs.
+	// InFlight lists the concurrency limits. Missing lists the members that did not report their usage.
 	InFlight []InFlight `json:"inFlight,omitempty"`
 	Missing  []string   `json:"missing,omitempty"`
 }
 
-// Caller is one caller of a condition.
+// Caller is one caller's usage of a limit.
 type Caller struct {
 	Endpoint *string `json:"endpoint"`
 	By       string  `json:"by"`
 	// Window is resetTimeSeconds, or the period's unit.
 	Window any `json:"window"`
-	// Caller is whose it is, where that is known: the log has digests alone.
+	// Caller is the caller's name, if known. The log only stores digests.
 	Caller string `json:"caller,omitempty"`
 	Digest string `json:"digest"`
 	Used   uint64 `json:"used"`
-	// WindowMax is the maximum of the caller's window, or 0 for a Meter, which has none. WindowID names the window.
+	// WindowMax is the limit for the caller's window, or 0 for a meter. WindowID identifies the window.
 	Meter        bool   `json:"meter,omitempty"`
 	WindowMax    uint64 `json:"windowMax"`
 	WindowID     int64  `json:"windowId"`
 	WindowEndsAt string `json:"windowEndsAt"`
 }
 
-// BackupPath is a backup of the cluster, RestorePath takes one.
+// Paths for backing up and restoring the cluster.
 const (
 	BackupPath  = "/v1/backup"
 	RestorePath = "/v1/restore"
 )
 
-// Restored is the answer to a restore.
+// Restored is the response to a restore.
 type Restored struct {
-	// Index is the entry of the log that put the backup in.
+	// Index is the log index of the restore.
 	Index   uint64 `json:"index"`
 	Domains int    `json:"domains"`
-	// Pending are the members that do not serve it yet, though they can be reached.
+	// Pending lists the reachable members that are not yet serving the restored state.
 	Pending []string `json:"pending"`
-	// CreatedAt, ClusterID, BackupIndex and Digest say what the backup is of.
+	// CreatedAt, ClusterID, BackupIndex and Digest identify the backup.
 	CreatedAt   string `json:"createdAt"`
 	ClusterID   string `json:"clusterId"`
 	BackupIndex uint64 `json:"backupIndex"`
 	Digest      string `json:"digest"`
-	// KeysRestored and KeysEnded are how many API keys are valid again or not valid any more.
-	// Keys lists up to 1,000 of each. Without domains before, all are 0 and empty.
+	// KeysRestored and KeysEnded count the API keys that were reinstated and revoked, and Keys lists up to
+	// 1,000 of each. All three are empty if the cluster had no APIs.
 	KeysRestored int           `json:"keysRestored"`
 	KeysEnded    int           `json:"keysEnded"`
 	Keys         []RestoredKey `json:"keys"`
 }
 
-// RestoredKey is an API key that a restore has changed.
+// RestoredKey is an API key that a restore reinstated or revoked.
 type RestoredKey struct {
 	Domain   string `json:"domain"`
 	Consumer string `json:"consumer"`
-	// Prefix is how the key begins.
+	// Prefix is the start of the key.
 	Prefix string `json:"prefix"`
 	Valid  bool   `json:"valid"`
 }
 
-// AuditPath is who did what.
+// AuditPath returns the audit log.
 const AuditPath = "/v1/audit"
 
 // EventsPath streams events.
 const EventsPath = "/v1/events"
 
-// RecentEventsPath lists the last events.
+// RecentEventsPath lists the latest events.
 const RecentEventsPath = "/v1/events/recent"
 
-// RecentEvent is an Event that happened At, in Unix seconds.
+// RecentEvent is an Event with its time in Unix seconds.
 type RecentEvent struct {
 	At int64 `json:"at"`
 	Event
 }
 
-// Event is what has happened to a quota. Its Type is quotaAlert: a window has come to a
-// part of its maximum; or quotaCallers: there are more callers than maxCallers, and new
-// ones share a counter.
+// Event is a quota event. Type is quotaAlert when a window reaches an alert percentage, or quotaCallers when a
+// limit exceeds maxCallers and new callers start sharing a counter.
 type Event struct {
 	Type     string  `json:"type"`
 	Domain   string  `json:"domain"`
@@ -282,13 +272,13 @@ type Event struct {
 	Window any    `json:"window"`
 	By     string `json:"by,omitempty"`
 	Shadow bool   `json:"shadow,omitempty"`
-	// Consumer is the consumer's ID, for a quota by consumer. Product is set if an API's quota counts a consumer
-	// of a product.
+	// Consumer is the consumer's ID, for a per-consumer quota. Product is set if an API's quota is counting a
+	// product's consumer.
 	Consumer string `json:"consumer,omitempty"`
 	Product  string `json:"product,omitempty"`
-	// Caller is the value for tollgate quota --caller, for a quota by consumer or by label.
+	// Caller is the value to pass to tollgate quota --caller, for a per-consumer or per-label quota.
 	Caller string `json:"caller,omitempty"`
-	// CallerDigest stands for the caller: the log knows no more of one.
+	// CallerDigest identifies the caller as the log stores it.
 	CallerDigest  string `json:"callerDigest,omitempty"`
 	Percent       int    `json:"percent"`
 	Used          uint64 `json:"used"`
@@ -297,45 +287,45 @@ type Event struct {
 	WindowEndsAt  string `json:"windowEndsAt"`
 }
 
-// QuotaChanged is the answer to a reset or an adjustment.
+// QuotaChanged is the response to a reset or an adjustment.
 type QuotaChanged struct {
 	Key   string `json:"key"`
 	Reset bool   `json:"reset,omitempty"`
 	Added int64  `json:"added,omitempty"`
 }
 
-// ProductsPath is the list of products. All else of a product is below DomainPath.
+// ProductsPath lists products. All other product operations use DomainPath.
 const ProductsPath = "/v1/products"
 
-// Product is one line of the list of products.
+// Product is an entry in the product list.
 type Product struct {
 	Key  string `json:"key"`
 	Name string `json:"name"`
 	// The revisions are as in catalog.Summary.
 	DraftRevision    uint64  `json:"draftRevision"`
 	DeployedRevision *uint64 `json:"deployedRevision"`
-	// APIs are as in the live document, or in the draft if nothing is live.
+	// APIs comes from the deployed revision, or from the draft if there is no deployed one.
 	APIs []string `json:"apis"`
-	// Domains are the keys of the domains that these mean now.
+	// Domains lists the APIs that those names and patterns currently match.
 	Domains []string `json:"domains"`
 }
 
 // MissingAPI is the warning for a product that names an API which does not exist.
 func MissingAPI(key string) string { return fmt.Sprintf("there is no API %q yet", key) }
 
-// Consumer is who calls a domain, or the domains of a product, with an API key.
+// Consumer is a client of an API or product, identified by its API keys.
 type Consumer struct {
 	ID   string `json:"id"`
 	Name string `json:"name"`
 	Plan string `json:"plan"`
 	Keys []Key  `json:"keys"`
-	// Labels are values by name, such as "organisation": "acme-inc".
+	// Labels are arbitrary name-value pairs, such as "organisation": "acme-inc".
 	Labels map[string]string `json:"labels,omitempty"`
-	// ClaimValue is what the consumerClaim of the product has in the consumer's tokens.
+	// ClaimValue is the value of the product's consumerClaim in this consumer's tokens.
 	ClaimValue string `json:"claimValue,omitempty"`
-	// Suspended refuses the consumer's calls.
+	// Suspended is true if the consumer's requests are rejected.
 	Suspended bool `json:"suspended,omitempty"`
-	// Warnings are those of a change.
+	// Warnings is set in the response to a change.
 	Warnings []catalog.Problem `json:"warnings,omitempty"`
 }
 
@@ -345,73 +335,73 @@ type Key struct {
 	CreatedAt string `json:"createdAt"`
 }
 
-// NewKey is the answer to the making of a key: it is shown this once. Key is missing if the client
-// had the key already.
+// NewKey is the response to creating an API key, and the only time that the key is shown. Key is omitted if the
+// client supplied its own.
 type NewKey struct {
 	Key       string `json:"key,omitempty"`
 	Prefix    string `json:"prefix"`
 	CreatedAt string `json:"createdAt"`
 }
 
-// ConsumerRow is a consumer in a call that changes many. Fields that are nil stay as they are.
+// ConsumerRow is one consumer in a bulk import. Nil fields are left unchanged.
 type ConsumerRow struct {
 	ID   string  `json:"id"`
 	Name *string `json:"name,omitempty"`
 	Plan *string `json:"plan,omitempty"`
-	// Labels are as in Consumer; an empty value takes a label away.
+	// Labels is as in Consumer, except that an empty value removes the label.
 	Labels map[string]string `json:"labels,omitempty"`
 	// Suspended suspends the consumer or lifts a suspension. If it is nil, the consumer stays as it is.
 	Suspended *bool `json:"suspended,omitempty"`
-	// SHA256 are the digests of keys that the consumer has already, in hexadecimal digits.
+	// SHA256 lists the hex-encoded digests of the consumer's existing API keys.
 	SHA256 []string `json:"sha256,omitempty"`
 }
 
-// ConsumerRows is the body of that call.
+// ConsumerRows is the body of a bulk import.
 type ConsumerRows struct {
 	Consumers []ConsumerRow `json:"consumers"`
 	// ClearLabels names labels that are removed from every listed consumer whose row does not set them.
 	ClearLabels []string `json:"clearLabels,omitempty"`
 }
 
-// Limits of one import of consumers.
+// Limits for one bulk import.
 const (
 	MaxImportConsumers = 1_000_000
-	// MaxImportBytes bounds the body: 100,000 consumers take about 25 MB.
+	// MaxImportBytes is the maximum body size. 100,000 consumers take about 25 MB.
 	MaxImportBytes = 96 << 20
 	// MaxImportLabels bounds ConsumerRows.ClearLabels, and the label columns of a CSV file.
 	MaxImportLabels = 1000
 )
 
-// TakenIn is the answer to it.
+// TakenIn is the response to a bulk import.
 type TakenIn struct {
 	Created   int `json:"created"`
 	Changed   int `json:"changed"`
 	Unchanged int `json:"unchanged"`
 	// Keys counts the new keys.
 	Keys int `json:"keys"`
-	// Changes are the first 1,000 consumers that change.
+	// Changes lists the first 1,000 consumers that changed.
 	Changes  []ConsumerChange  `json:"changes"`
 	Warnings []catalog.Problem `json:"warnings"`
 }
 
-// ConsumerChange is what changes of a consumer.
+// ConsumerChange describes how an import changes one consumer.
 type ConsumerChange struct {
 	ID      string `json:"id"`
 	Created bool   `json:"created"`
-	// Fields are name, plan and label:NAME, Keys counts the new keys.
+	// Fields lists the changed fields, such as name, plan or label:NAME. Keys counts the new keys.
 	Fields []string `json:"fields"`
 	Keys   int      `json:"keys"`
 }
 
-// MovedConsumers is the answer to a move of consumers to a product.
+// MovedConsumers is the response to moving consumers to a product.
 type MovedConsumers struct {
 	Moved int `json:"moved"`
-	// Pending are the members that do not know of it yet. If there are any, what the consumers have used
-	// does not count on the quotas of the product: repeat the call.
+	// Pending lists the members that have not applied the move. If there are any, the consumers' existing usage
+	// does not yet count toward the product's quotas, and the request should be retried.
 	Pending []string `json:"pending"`
 }
 
-// DeletedConsumer and DeletedKey are the answers to deletions.
+// DeletedConsumer and DeletedKey are the responses to deletions.
 type (
 	DeletedConsumer struct {
 		ID      string `json:"id"`
@@ -423,72 +413,67 @@ type (
 	}
 )
 
-// Condition is one quota of a domain.
+// Condition is one of an API's quota limits.
 type Condition struct {
-	// Endpoint is the method and the pattern, such as "GET /items/{id}"; null for
-	// a condition of the whole domain.
+	// Endpoint is the method and pattern, such as "GET /items/{id}", or null for an API-level limit.
 	Endpoint         *string `json:"endpoint"`
 	MaxUsageQuota    uint64  `json:"maxUsageQuota"`
 	ResetTimeSeconds uint32  `json:"resetTimeSeconds"`
-	// Used is the calls that the running window counts, at most MaxUsageQuota; 0
-	// while no window runs.
+	// Used is the count in the current window, at most MaxUsageQuota. It is 0 if no window is open.
 	Used uint64 `json:"used"`
-	// WindowEndsAt and Phase are null when no window runs.
+	// WindowEndsAt and Phase are null if no window is open.
 	WindowEndsAt *string `json:"windowEndsAt"`
-	// Leased is what nodes hold and may spend, Pool what nobody has, Lost the
-	// part of Used that lost nodes held.
+	// Leased is the number of units leased to nodes, and Pool the number still unallocated. Lost is the part of
+	// Used that was leased to failed nodes.
 	Leased uint64  `json:"leased"`
 	Pool   uint64  `json:"pool"`
 	Phase  *string `json:"phase"`
 	Lost   uint64  `json:"lost"`
-	// Holders is how Leased is spread, by node, where holders=true asks for it.
+	// Holders breaks Leased down by node. It is only set with holders=true.
 	Holders map[string]uint64 `json:"holders,omitempty"`
-	// Period is in place of ResetTimeSeconds, By what callers are told apart by, Caller
-	// whose window it is, where one was asked for; Shadow: the condition only counts.
+	// Period replaces ResetTimeSeconds for a calendar window. By is what the limit is keyed by, and Caller is
+	// set if one caller's window was requested. A Shadow limit counts but never rejects.
 	Period *Period `json:"period,omitempty"`
 	By     string  `json:"by,omitempty"`
 	Caller string  `json:"caller,omitempty"`
 	Shadow bool    `json:"shadow,omitempty"`
-	// Meter: the condition counts without a maximum; MaxUsageQuota is 0 then.
+	// Meter is true if there is no limit value, in which case MaxUsageQuota is 0.
 	Meter bool `json:"meter,omitempty"`
-	// WindowID names the running window, and is null when none runs; WindowMax is its
-	// maximum where that is not MaxUsageQuota.
+	// WindowID identifies the current window, or is null if no window is open. WindowMax is the window's limit
+	// if that differs from MaxUsageQuota.
 	WindowID  *int64  `json:"windowId"`
 	WindowMax *uint64 `json:"windowMax,omitempty"`
-	// Reserved is the part of Used that calls have reserved and not settled.
+	// Reserved is the part of Used that consists of unsettled reservations.
 	Reserved uint64 `json:"reserved,omitempty"`
-	// Callers is how many callers are counted by themselves, Shared whether others
-	// share a counter.
+	// Callers is the number of callers with individual counters. Shared is true if additional callers share
+	// one.
 	Callers *int `json:"callers,omitempty"`
 	Shared  bool `json:"shared,omitempty"`
 	SharedUnits
 }
 
-// Period is a window of the calendar.
+// Period is a calendar window.
 type Period struct {
 	Unit     string `json:"unit"`
 	TimeZone string `json:"timeZone"`
 }
 
-// Diff is the answer of GET …/diff.
+// Diff is the response to GET …/diff.
 type Diff struct {
 	Key           string `json:"key"`
 	DraftRevision uint64 `json:"draftRevision"`
-	// DeployedRevision is null when nothing is live. Then there is nothing to
-	// compare with: Equal is false and Changes empty.
+	// DeployedRevision is null if nothing is deployed, in which case Equal is false and Changes is empty.
 	DeployedRevision *uint64 `json:"deployedRevision"`
-	// Equal tells whether both are the same JSON; the order of an object's
-	// members does not matter.
+	// Equal is true if both are the same JSON, ignoring field order.
 	Equal bool `json:"equal"`
-	// Changes are sorted: members by name, items by their place.
+	// Changes is sorted by field name and array index.
 	Changes []Change `json:"changes"`
-	// Truncated tells that there are more changes than are listed.
+	// Truncated is true if there are more changes than listed.
 	Truncated bool `json:"truncated"`
 }
 
-// Change is a place where draft and deployed document differ. The one in
-// which the place does not exist is left out. Secrets are masked: a secret
-// that changed shows the same mask twice.
+// Change is one difference between the draft and the deployed spec. The side that lacks the path is omitted.
+// Secrets are masked, so a changed secret shows the same mask on both sides.
 type Change struct {
 	Path     string          `json:"path"`
 	Draft    json.RawMessage `json:"draft,omitempty"`
@@ -503,9 +488,9 @@ type ExplainRequest struct {
 	ClientIP string              `json:"clientIp,omitempty"`
 }
 
-// FilesHeader names the files that a document comes from, the document first, then those that stand
-// beside it (`--with`). The names are percent-encoded, with commas between them. It is a header because
-// older releases refuse a query that they do not know.
+// FilesHeader lists a spec's source files: the spec itself, followed by any `--with` files. The names are
+// percent-encoded and separated by commas. It is a header because older releases reject unknown query
+// parameters.
 const FilesHeader = "Tollgate-Files"
 
 func joinFiles(names []string) string {
@@ -516,7 +501,7 @@ func joinFiles(names []string) string {
 	return strings.Join(encoded, ",")
 }
 
-// SplitFiles gives the names of a FilesHeader, without those that cannot be read.
+// SplitFiles parses a FilesHeader value, skipping malformed names.
 func SplitFiles(header string) (names []string) {
 	for encoded := range strings.SplitSeq(header, ",") {
 		if name, err := url.QueryUnescape(strings.TrimSpace(encoded)); err == nil && name != "" {
@@ -526,15 +511,15 @@ func SplitFiles(header string) (names []string) {
 	return names
 }
 
-// A key that a node creates is CreatedKeyStart and CreatedKeyDigits letters and digits.
+// A generated API key is CreatedKeyStart followed by CreatedKeyDigits letters and digits.
 const (
 	CreatedKeyStart  = "tg_"
 	CreatedKeyDigits = 43
-	// shownDigits are those that name the key.
+	// shownDigits is how many of those appear in the key's prefix.
 	shownDigits = 8
 )
 
-// CreatedKeyPrefix returns the part of a key that names it; empty if no node has created the key.
+// CreatedKeyPrefix returns the prefix that identifies a generated key, or "" if key has another format.
 func CreatedKeyPrefix(key string) string {
 	if len(key) != len(CreatedKeyStart)+CreatedKeyDigits {
 		return ""
@@ -545,7 +530,7 @@ func CreatedKeyPrefix(key string) string {
 	return ""
 }
 
-// IsCreatedKeyPrefix reports whether a text is the prefix of a key that a node can have created.
+// IsCreatedKeyPrefix reports whether text has the format of a generated key's prefix.
 func IsCreatedKeyPrefix(text string) bool {
 	digits, ok := strings.CutPrefix(text, CreatedKeyStart)
 	return ok && len(digits) == shownDigits && !strings.ContainsFunc(digits, func(r rune) bool {

@@ -1,6 +1,5 @@
-// Package console is the web page of a node: static files, which know nothing and may do
-// nothing by themselves. Everything that they show is the answer to a call of the public
-// admin API, with the token of who looks.
+// Package console serves the web console. It consists of static files with no data or privileges: everything it
+// shows comes from the public admin API, using the viewer's token.
 package console
 
 import (
@@ -16,25 +15,24 @@ import (
 	"time"
 )
 
-// Path is where the console is.
+// Path is the console's URL path.
 const Path = "/console/"
 
 //go:embed static
 var static embed.FS
 
-// policy lets the page have its own files and call its own node, and nothing else (W3C
-// Content Security Policy Level 3).
+// policy is a Content Security Policy that only lets the page load its own files and call its own node.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 
-// file is one of the files, as it is served.
+// file is an embedded file, ready to serve.
 type file struct {
 	body      []byte
 	mediaType string
 	tag       string
 }
 
-// files are all of them, by path below Path.
+// files maps paths below Path to their content.
 var files = func() map[string]file {
 	all := map[string]file{}
 	err := fs.WalkDir(static, "static", func(name string, entry fs.DirEntry, err error) error {
@@ -46,17 +44,17 @@ var files = func() map[string]file {
 		all[strings.TrimPrefix(name, "static/")] = file{body, mime.TypeByExtension(path.Ext(name)), `"` + hex.EncodeToString(sum[:8]) + `"`}
 		return err
 	})
-	if err != nil { // never: they are in the binary
+	if err != nil { // cannot happen: the files are embedded
 		panic(err)
 	}
 	return all
 }()
 
-// Handler serves the console below Path. A path that it does not have is for missing.
+// Handler serves the console under Path, and passes unknown paths to missing.
 func Handler(missing http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		name, below := strings.CutPrefix(r.URL.Path, Path)
-		if !below { // Path without its last slash
+		if !below { // Path without its trailing slash
 			http.Redirect(w, r, Path, http.StatusPermanentRedirect)
 			return
 		}
@@ -72,7 +70,7 @@ func Handler(missing http.HandlerFunc) http.HandlerFunc {
 		h.Set("Content-Type", f.mediaType)
 		h.Set("Content-Security-Policy", policy)
 		h.Set("Referrer-Policy", "no-referrer")
-		h.Set("Cache-Control", "no-cache") // asked for each time, and sent once
+		h.Set("Cache-Control", "no-cache") // revalidate with the ETag on each load
 		h.Set("ETag", f.tag)
 		http.ServeContent(w, r, name, time.Time{}, bytes.NewReader(f.body))
 	}
