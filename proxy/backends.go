@@ -20,17 +20,17 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// backends are the servers that the steps of a domain call: what must be started and
-// stopped with it. Nothing is connected before it is used.
+// backends holds the servers that an API's plugins call. They start and stop with the API, and connections are
+// opened on first use.
 type backends struct {
 	proxy *Proxy
-	key   string // the domain's
-	// groups are the targets of each HTTP_PROXY, preAPIs the servers of PRE_API by origin.
+	key   string // API name
+	// groups holds the targets of each HTTP_PROXY plugin, and preAPIs holds the PRE_API servers by origin.
 	groups  map[servers]*upstream.Group
 	preAPIs map[string]*upstream.Server
-	// keys are those of identity providers.
+	// keys holds the key sets of the API's identity providers.
 	keys []*keysets.Set
-	// secured is how https servers are called, by certificates.
+	// secured caches the TLS configuration for each combination of certificates.
 	secured map[certificates]*tls.Config
 }
 
@@ -41,16 +41,16 @@ func newBackends(p *Proxy, key string) *backends {
 	}
 }
 
-// servers is what tells the targets of two HTTP_PROXY apart. Plugins that differ in anything
-// else, such as a time limit, share connections and health.
+// servers identifies the target group of an HTTP_PROXY plugin. Plugins that differ only in other settings, such
+// as timeouts, share connections and health state.
 type servers struct {
 	connectOptions
 	targets, balance string
-	check            catalog.HealthCheck // the zero value for none
+	check            catalog.HealthCheck // zero if there is no health check
 }
 
-// connectOptions is how servers are called. In another manner, a server of the same URL may answer
-// otherwise.
+// connectOptions describes how to connect to a backend. The same URL may behave differently with different
+// options.
 type connectOptions struct {
 	certificates
 	hostHeader, protocol string
@@ -77,8 +77,8 @@ func serversOf(from *catalog.HTTPProxy) servers {
 	return s
 }
 
-// group gives the targets of an HTTP_PROXY, the same for the same. had is what the domain
-// has called so far, nil for nothing: targets that both have keep their health.
+// group returns the target group for an HTTP_PROXY plugin, reusing an existing group with the same settings.
+// had belongs to the previous deployment, if any, whose targets pass on their health state.
 func (b *backends) group(from *catalog.HTTPProxy, had *backends) (*upstream.Group, error) {
 	of := serversOf(from)
 	if g := b.groups[of]; g != nil {
@@ -99,8 +99,8 @@ func (b *backends) group(from *catalog.HTTPProxy, had *backends) (*upstream.Grou
 	return g, err
 }
 
-// former are the groups whose health goes on in a new one: that of the same targets first,
-// then those that call them in the same manner.
+// former returns the groups that a new group inherits health state from: first the one with identical settings,
+// then any with the same connection options.
 func (b *backends) former(of servers) (list []*upstream.Group) {
 	if b == nil {
 		return nil
@@ -116,7 +116,7 @@ func (b *backends) former(of servers) (list []*upstream.Group) {
 	return list
 }
 
-// preAPI gives the server of an "http://host:port", the same for the same.
+// preAPI returns the server for an origin ("http://host:port"), creating it on first use.
 func (b *backends) preAPI(origin string) (s *upstream.Server, err error) {
 	if s = b.preAPIs[origin]; s == nil {
 		if s, err = upstream.New(origin, b.proxy.upstreamConfig()); err == nil {
@@ -126,14 +126,14 @@ func (b *backends) preAPI(origin string) (s *upstream.Server, err error) {
 	return s, err
 }
 
-// start begins to check the targets.
+// start starts the health checks.
 func (b *backends) start() {
 	for _, g := range b.groups {
 		g.Start()
 	}
 }
 
-// stop ends the checks. What is called still can be.
+// stop stops the health checks and releases the key sets. The backends remain usable.
 func (b *backends) stop() {
 	for _, g := range b.groups {
 		g.Stop()
@@ -150,8 +150,8 @@ func (b *backends) closeIdle() {
 	}
 }
 
-// healthy tells by label which targets get requests. One that several groups have must get
-// those of each.
+// healthy reports, by label, whether each target is healthy. A target in several groups must be healthy in all
+// of them.
 func (b *backends) healthy() map[string]bool {
 	all := map[string]bool{}
 	for _, g := range b.groups {
@@ -163,8 +163,7 @@ func (b *backends) healthy() map[string]bool {
 	return all
 }
 
-// down tells by label which targets do not answer, and since when. One that several groups
-// have must answer each.
+// down returns, by label, the time since which each unresponsive target has been down in any of its groups.
 func (b *backends) down() map[string]time.Time {
 	all := map[string]time.Time{}
 	for _, g := range b.groups {
@@ -177,7 +176,7 @@ func (b *backends) down() map[string]time.Time {
 	return all
 }
 
-// labels are those of the targets in metrics.
+// labels returns the targets' metric labels.
 func (b *backends) labels() (all []string) {
 	if b != nil {
 		for _, g := range b.groups {
@@ -187,21 +186,20 @@ func (b *backends) labels() (all []string) {
 	return all
 }
 
-// newKeySets makes the key sets of identity providers, which all domains share.
+// newKeySets creates the cache of identity provider keys that all APIs share.
 func newKeySets(cfg *Config) *keysets.Sets {
 	dialer := &net.Dialer{Timeout: cfg.UpstreamConnectTimeout}
 	return keysets.New(keysets.Config{
 		Transport: &http.Transport{
 			Proxy: http.ProxyFromEnvironment, DialContext: dialer.DialContext, TLSClientConfig: cfg.TLS.Clone(), ForceAttemptHTTP2: true,
 			TLSHandshakeTimeout: cfg.UpstreamConnectTimeout, MaxResponseHeaderBytes: 64 << 10,
-			DisableKeepAlives: true, // the next request is minutes away
+			DisableKeepAlives: true, // fetches are minutes apart
 		},
 		Allowed: cfg.KeysAllowed, Dir: cfg.KeysDir, Logger: cfg.Logger,
 	})
 }
 
-// providerKeys are the keys of an identity provider. Those that must be fetched are in use until
-// releaseKeys.
+// providerKeys returns an identity provider's keys. A remote key set stays in use until releaseKeys is called.
 func (b *backends) providerKeys(from *catalog.Provider) (jwtauth.Keys, error) {
 	if set, err := from.KeySet(); set != nil || err != nil {
 		return jwtauth.Fixed{Set: set}, err
@@ -222,8 +220,8 @@ func (b *backends) releaseKeys() {
 	b.keys = nil
 }
 
-// connectTargets makes the group of an HTTP_PROXY's targets. Targets that one of former has
-// keep their health. secured is how https servers are called.
+// connectTargets creates the target group for an HTTP_PROXY plugin, using secured for HTTPS. Targets that also
+// appear in former keep their health state.
 func (p *Proxy) connectTargets(from *catalog.HTTPProxy, secured *tls.Config, key string, former []*upstream.Group) (*upstream.Group, error) {
 	server := p.upstreamConfig()
 	server.TLS = secured
@@ -247,8 +245,7 @@ func (p *Proxy) connectTargets(from *catalog.HTTPProxy, secured *tls.Config, key
 	return upstream.NewGroup(cfg)
 }
 
-// tlsOf is how a domain calls https servers; base is how the others do, nil for
-// the system's roots.
+// tlsOf returns base with the plugin's CA and client certificates applied. A nil base uses the system roots.
 func tlsOf(base *tls.Config, from *catalog.HTTPProxy) (*tls.Config, error) {
 	if from.CACertificate == "" && from.ClientCertificate == nil {
 		return base, nil
@@ -272,7 +269,7 @@ func tlsOf(base *tls.Config, from *catalog.HTTPProxy) (*tls.Config, error) {
 	return own, nil
 }
 
-// targetMetrics are the metrics by target, for all domains.
+// targetMetrics holds the per-target metrics of all APIs.
 type targetMetrics struct {
 	requests, failures, ejections *prometheus.CounterVec
 }
@@ -289,7 +286,7 @@ func (m *targetMetrics) collectors() []prometheus.Collector {
 	return []prometheus.Collector{m.requests, m.failures, m.ejections}
 }
 
-// forget drops the series of a domain's targets but for those that are kept.
+// forget deletes the series of the targets that are in had but not in kept.
 func (m *targetMetrics) forget(domain string, had, kept []string) {
 	for _, target := range had {
 		if !slices.Contains(kept, target) {
@@ -315,7 +312,7 @@ func (m *targetMetrics) observer(domain, target string, log *slog.Logger) *targe
 	return o
 }
 
-// targetObserver is the upstream.TargetObserver of one target.
+// targetObserver implements upstream.TargetObserver for one target.
 type targetObserver struct {
 	domain, target      string
 	log                 *slog.Logger
@@ -333,12 +330,12 @@ func (o *targetObserver) Called(err error, goesOn bool) {
 		return
 	}
 	o.byReason[failed.Reason].Inc()
-	if goesOn { // what does not is logged as the call's own failure
+	if goesOn { // the final failure is logged with the request
 		o.failures.add(o.target, failed, time.Now())
 	}
 }
 
-// What the log says of an event.
+// eventLines holds the log message for each health event.
 var eventLines = [upstream.Events]string{
 	upstream.Ejected:  "a target is ejected after failures in a row",
 	upstream.Returned: "a target is back after its ejection",
@@ -369,8 +366,8 @@ func (o *targetObserver) Changed(c upstream.Change) {
 	o.log.Log(context.Background(), level, eventLines[c.Event], append(args, keyOmitted, omitted)...)
 }
 
-// healthyTargets is a gauge that is read when it is asked for: an ejection ends
-// without anybody doing anything.
+// healthyTargets is a gauge that is computed at scrape time, because an ejection expires without triggering an
+// event.
 type healthyTargets struct{ proxy *Proxy }
 
 var healthyDesc = prometheus.NewDesc("tollgate_proxy_target_healthy",
@@ -392,16 +389,16 @@ func (h healthyTargets) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// DownTarget is a backend that does not answer this node.
+// DownTarget is a backend that is not responding to this node.
 type DownTarget struct {
-	// Domain is the key, Target the host and port, as in metrics.
+	// Domain is the API name, and Target is the host and port as they appear in metrics.
 	Domain, Target string
-	// Since is when the first of the calls or checks failed that have all failed since.
+	// Since is when the current run of failed requests or health checks began.
 	Since time.Time
 }
 
-// Down lists the backends that fail their health check, and those whose last calls have all
-// failed, in order of the domains and targets.
+// Down returns the backends that are failing their health check or whose recent requests have all failed,
+// sorted by API and target.
 func (p *Proxy) Down() (list []DownTarget) {
 	for key, d := range p.table.Load().domains {
 		for target, since := range d.backends.down() {
@@ -414,7 +411,7 @@ func (p *Proxy) Down() (list []DownTarget) {
 	return list
 }
 
-// ClientCertificates are, by domain, the certificates that backends get.
+// ClientCertificates returns the certificates that each API presents to its backends.
 func (p *Proxy) ClientCertificates() map[string][]tls.Certificate {
 	all := map[string][]tls.Certificate{}
 	for key, d := range p.table.Load().domains {

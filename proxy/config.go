@@ -21,144 +21,133 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// Quota decides calls; see plugin.Quota for the contract.
+// Quota decides whether requests are within their quotas. See plugin.Quota for the contract.
 type Quota = plugin.Quota
 
-// Config is what a Proxy needs. Quota is required; of the rest, zero means the
-// default, and New refuses what is out of bounds.
+// Config configures a Proxy. Only Quota is required. Zero values select the defaults, and New rejects values
+// that are out of range.
 type Config struct {
-	// Quota decides calls.
+	// Quota decides whether requests are within their quotas.
 	Quota Quota
-	// Places decides which calls may run at the same time. nil: domains with such limits are not served.
+	// Places allocates concurrency slots. If nil, APIs with concurrency limits are not served.
 	Places plugin.Slots
-	// Keys knows the API keys of consumers; nil knows none.
+	// Keys looks up consumers by API key. If nil, every key is unknown.
 	Keys plugin.Keys
-	// Logger gets debug lines per request and lines above debug for what an
-	// operator must know. nil: slog.Default().
+	// Logger receives per-request messages at debug level and operational messages at higher levels. The
+	// default is slog.Default().
 	Logger *slog.Logger
-	// Registerer gets the metrics. nil: a private registry.
+	// Registerer registers the metrics. The default is a private registry.
 	Registerer prometheus.Registerer
-	// MetricsEndpoints is how many endpoints have metrics of their own, 1 to
-	// 1,000,000; 10,000. The others of a domain are counted as one.
+	// MetricsEndpoints limits how many endpoints get separate metrics (1 to 1,000,000, default 10,000). An
+	// API's remaining endpoints share one series.
 	MetricsEndpoints int
-	// Stats counts the calls of domains for statistics, by the endpoints that have
-	// metrics of their own. nil: nobody does.
+	// Stats, if set, records request statistics for the endpoints that have separate metrics.
 	Stats *reqstats.Recorder
-	// AccessLog gets a line for each call. nil: there is none.
+	// AccessLog, if set, receives one line per request.
 	AccessLog *accesslog.Log
-	// Tracer records calls as spans of traces. nil: they are not recorded, and
-	// traceparent is passed on as it came.
+	// Tracer, if set, records requests as trace spans. Otherwise traceparent is forwarded unchanged.
 	Tracer telemetry.Tracer
-	// LogQueries writes the queries of targets into the access log, too.
+	// LogQueries includes query strings in the access log.
 	LogQueries bool
-	// TLS is for https backends. nil: the system's roots, TLS 1.2 up.
+	// TLS configures connections to HTTPS backends. The default is the system roots and TLS 1.2 or later.
 	TLS *tls.Config
 
-	// KeysDir is the folder that keeps the last good keys of identity providers. Empty: they
-	// are only in memory.
+	// KeysDir is the directory that stores each identity provider's last valid keys. If empty, they are kept
+	// only in memory.
 	KeysDir string
-	// KeysAllowed says why keys may not be fetched from a URL. nil allows all.
+	// KeysAllowed returns an error if keys must not be fetched from a URL. If nil, every URL is allowed.
 	KeysAllowed func(*url.URL) error
 
-	// ClientTLS gives what the next connection of a client is served with. nil:
-	// clients are served without TLS.
+	// ClientTLS returns the TLS configuration for the next client connection. If nil, clients are served
+	// without TLS.
 	ClientTLS func() *tls.Config
-	// TrustedProxies are the subnets, as subnet.Parse gives them, of the proxies
-	// that are believed who the client is. Their connections have no limit each.
+	// TrustedProxies lists the subnets, as returned by subnet.Parse, of the proxies that are trusted to report
+	// the client's address. They are exempt from MaxConnsPerClient.
 	TrustedProxies []netip.Prefix
-	// ProxyProtocol wants a PROXY header before anything else from those, and
-	// reads it from nobody else.
+	// ProxyProtocol requires trusted proxies to begin each connection with a PROXY header. The header is never
+	// read from other peers.
 	ProxyProtocol bool
-	// H2C accepts HTTP/2 without TLS from clients that begin with it. With TLS, the protocols
-	// in ClientTLS decide.
+	// H2C accepts cleartext HTTP/2 with prior knowledge. Over TLS, the protocols in ClientTLS apply instead.
 	H2C bool
-	// RequireHTTPS refuses calls that did not come by https, of domains that
-	// have no other scheme, with 40301.
+	// RequireHTTPS rejects plain HTTP requests to HTTPS-only APIs with error 40301.
 	RequireHTTPS bool
 
-	// MaxConns is client connections, 1 to 1,000,000; 10,000. One too many is
-	// answered 50301 and closed. Keep it below the limit of open files.
+	// MaxConns limits client connections (1 to 1,000,000, default 10,000). Excess connections receive error
+	// 50301 and are closed. Keep it below the open file limit.
 	MaxConns int
-	// MaxConnsPerClient is connections from one address, or from one /64 of
-	// IPv6, 1 to 1,000,000; half of MaxConns. One too many is answered 42900
-	// and closed.
+	// MaxConnsPerClient limits connections per IPv4 address or IPv6 /64 (1 to 1,000,000, default half of
+	// MaxConns). Excess connections receive error 42900 and are closed.
 	MaxConnsPerClient int
-	// MaxCallsPerClient is calls in flight from one of those, 1 to 1,000,000;
-	// 1,000. One too many is answered 42900.
+	// MaxCallsPerClient limits in-flight requests per client (1 to 1,000,000, default 1,000). Excess requests
+	// fail with error 42900.
 	MaxCallsPerClient int
-	// MaxHeader is bytes of request line and header, and of a backend's,
-	// 4 KiB to 1 MiB; 16 KiB. Each connection needs it once. Larger
-	// requests are answered 43100, larger answers 50200.
+	// MaxHeader limits the size in bytes of a request or response head (4 KiB to 1 MiB, default 16 KiB). Each
+	// connection may need a buffer of this size. Larger requests fail with error 43100, and larger responses
+	// with error 50200.
 	MaxHeader int
-	// MaxHeaderFields is header fields of a request, 10 to 10,000; 200. More
-	// are answered 43100.
+	// MaxHeaderFields limits the number of request header fields (10 to 10,000, default 200). Requests with
+	// more fail with error 43100.
 	MaxHeaderFields int
-	// MaxRequestBody is bytes, up to 1 TiB; 0: there is no limit. Larger requests
-	// are answered 41300.
+	// MaxRequestBody limits the request body size in bytes (up to 1 TiB, default unlimited). Larger requests
+	// fail with error 41300.
 	MaxRequestBody int64
-	// BodyMemory is bytes of memory that the bodies of all requests may hold, 1
-	// MiB to 1 TiB; 256 MiB. Those of one client may hold an eighth of it. Each
-	// that is waited for counts body.Overhead besides what is held of it; one
-	// that fits into its connection's buffer, a few KiB, does not count. A call
-	// whose body needs more is answered 50301.
+	// BodyMemory limits the total bytes buffered for request bodies (1 MiB to 1 TiB, default 256 MiB), of which
+	// one client may use an eighth. Each body still being received is charged body.Overhead on top of its
+	// buffered bytes, unless it fits in the connection's buffer of a few KiB. A request that would exceed the
+	// limit fails with error 50301.
 	BodyMemory int64
-	// BodyBuffer is bytes of a body that are held, a request's or an answer's,
-	// 4 KiB to 1 MiB; 64 KiB. A larger body streams.
+	// BodyBuffer is the number of bytes buffered per request or response body (4 KiB to 1 MiB, default 64 KiB).
+	// Larger bodies are streamed.
 	BodyBuffer int
-	// AnswerMemory is asked for the memory of answers. nil: a budget of a quarter
-	// of BodyMemory.
+	// AnswerMemory is the memory budget for responses. The default is a separate budget a quarter the size of
+	// BodyMemory.
 	AnswerMemory upstream.Memory
 
-	// HeaderTimeout is how long a request's header may take, 10 ms to 10 min;
-	// 10 s.
+	// HeaderTimeout limits the time to receive a request header (10 ms to 10 min, default 10 s).
 	HeaderTimeout time.Duration
-	// BodyTimeout is how long a client may pause in a request's body, 10 ms to
-	// 1 h; 30 s. A slow body that gets on has all the time that it needs, if it
-	// brings 240 bytes a second after 10 s. Past either the answer is 40800.
+	// BodyTimeout limits how long a client may stall while sending a request body (10 ms to 1 h, default 30 s).
+	// There is no overall timeout, but after 10 s the client must average 240 bytes per second. Breaking either
+	// rule fails the request with error 40800.
 	BodyTimeout time.Duration
-	// WriteTimeout is how long a client may pause in reading its answer, 10 ms
-	// to 1 h; 30 s. The same speed is asked of it.
+	// WriteTimeout limits how long a client may stall while reading a response (10 ms to 1 h, default 30 s).
+	// The same minimum rate applies as for BodyTimeout.
 	WriteTimeout time.Duration
-	// IdleTimeout is how long a client's connection may wait for its next
-	// request, 10 ms to 1 h; 60 s.
+	// IdleTimeout limits how long a client connection may be idle between requests (10 ms to 1 h, default 60
+	// s).
 	IdleTimeout time.Duration
-	// TrustedIdleTimeout is the same for connections of TrustedProxies, also before
-	// the first request, 10 ms to 1 h; 650 s, or IdleTimeout if that is longer. A
-	// proxy that keeps its connections for longer sends requests into closed ones.
+	// TrustedIdleTimeout replaces IdleTimeout for TrustedProxies, and also applies before their first request
+	// (10 ms to 1 h, default the larger of 650 s and IdleTimeout). A proxy with a longer idle timeout risks
+	// sending requests on closed connections.
 	TrustedIdleTimeout time.Duration
 
-	// UpstreamMaxConns is connections to each backend of one domain, and
-	// as many to each server of its Pre APIs, 1 to 100,000; 1,000.
+	// UpstreamMaxConns limits an API's connections to each backend and each Pre API server (1 to 100,000,
+	// default 1,000).
 	UpstreamMaxConns int
-	// UpstreamConnWait is how long a call waits for one of them, 1 ms to 10 s;
-	// 50 ms. Past it the answer is 50200, of a Pre API 20008.
+	// UpstreamConnWait limits how long a request waits for a free connection (1 ms to 10 s, default 50 ms). It
+	// then fails with error 50200, or 20008 for a Pre API.
 	UpstreamConnWait time.Duration
-	// UpstreamConnectTimeout bounds name look-up, connect and TLS handshake,
-	// 1 ms to 1 min; 5 s.
+	// UpstreamConnectTimeout limits the DNS lookup, connect and TLS handshake (1 ms to 1 min, default 5 s).
 	UpstreamConnectTimeout time.Duration
-	// UpstreamTimeout bounds the time to the head of a backend's
-	// answer, 10 ms to 1 h; 30 s. Past it the answer is 50400. It also bounds
-	// each pause in the body, never the whole. Pre APIs have their own.
+	// UpstreamTimeout limits the wait for a backend's response head (10 ms to 1 h, default 30 s), after which
+	// the request fails with error 50400. It also limits each stall in the body, but not the total transfer
+	// time. Pre APIs have a separate timeout.
 	UpstreamTimeout time.Duration
-	// UpstreamIdleTimeout is how long an unused connection to a backend
-	// is kept, 10 ms to 10 min; 4 s, because 5 s is the shortest that
-	// common servers keep theirs.
+	// UpstreamIdleTimeout is how long an idle backend connection stays open (10 ms to 10 min). The default is 4
+	// s because common servers close theirs after as little as 5 s.
 	UpstreamIdleTimeout time.Duration
-	// UpstreamMaxConnAge is how long a connection to a backend or a Pre
-	// API may be used again, 1 s to 24 h; 5 min.
+	// UpstreamMaxConnAge limits how long a backend or Pre API connection is reused (1 s to 24 h, default 5
+	// min).
 	UpstreamMaxConnAge time.Duration
-	// UpstreamNetwork is how backends and Pre APIs are reached. nil: the
-	// system's network.
+	// UpstreamNetwork resolves and dials backends and Pre APIs. The default is the system's network.
 	UpstreamNetwork upstream.Network
-	// UpstreamHold is how long the end of an answer of unknown length is waited
-	// for, before what has come of it goes on; 2 ms.
+	// UpstreamHold is how long to wait for a response of unknown length to complete before streaming it
+	// (default 2 ms).
 	UpstreamHold time.Duration
-	// UpstreamClock says how old the addresses of names are, and how long a
-	// target is ejected. nil: time.Now.
+	// UpstreamClock is the clock for DNS cache expiry and target ejection. The default is time.Now.
 	UpstreamClock func() time.Time
 }
 
-// noKeys knows no consumer.
+// noKeys is a plugin.Keys without any consumers.
 type noKeys struct{}
 
 // Caller implements plugin.Keys.
@@ -171,7 +160,7 @@ func (noKeys) CallerByClaim(_, _, _, _ string) (*catalog.Consumer, catalog.KeyAc
 	return nil, catalog.KeyUnknown
 }
 
-// settle puts in the defaults and lists what is out of bounds.
+// settle applies the defaults and validates the configuration.
 func (c *Config) settle() error {
 	var errs []error
 	if c.Quota == nil {
@@ -198,11 +187,11 @@ func (c *Config) settle() error {
 	return errors.Join(errs...)
 }
 
-// OutOfBounds is a setting that no Proxy can have.
+// OutOfBounds is the error for a setting that is outside its allowed range.
 type OutOfBounds struct {
-	// Setting is its name in Config.
+	// Setting is the name of the Config field.
 	Setting string
-	// Value is what it is, Low and High are its bounds.
+	// Value is the invalid value, and Low and High are the allowed range.
 	Value, Low, High any
 }
 
@@ -210,17 +199,16 @@ func (p *OutOfBounds) Error() string {
 	return fmt.Sprintf("%s is %v: it must be between %v and %v", p.Setting, p.Value, p.Low, p.High)
 }
 
-// Limit is the bounds of one setting.
+// Limit describes the default and allowed range of one setting.
 type Limit struct {
-	// Setting is its name in Config.
+	// Setting is the name of the Config field.
 	Setting string
-	// Default is what zero means, Low and High are the bounds, all of the
-	// field's type.
+	// Default, Low and High have the same type as the field.
 	Default, Low, High any
 }
 
-// Limits lists the bounds of a Config. What zero means for MaxConnsPerClient
-// follows MaxConns, and for TrustedIdleTimeout IdleTimeout.
+// Limits returns the default and range of each numeric setting. The defaults of MaxConnsPerClient and
+// TrustedIdleTimeout depend on MaxConns and IdleTimeout, respectively.
 func Limits() []Limit {
 	var all []Limit
 	for _, l := range new(Config).settleLimits() {
@@ -229,7 +217,7 @@ func Limits() []Limit {
 	return all
 }
 
-// OutOfBounds puts in the defaults and lists what is out of bounds.
+// OutOfBounds applies the defaults and returns the settings that are out of range.
 func (c *Config) OutOfBounds() []*OutOfBounds {
 	var all []*OutOfBounds
 	for _, l := range c.settleLimits() {
@@ -240,11 +228,11 @@ func (c *Config) OutOfBounds() []*OutOfBounds {
 	return all
 }
 
-// resolvedLimit is a setting with its default put in.
+// resolvedLimit is a setting after its default has been applied.
 type resolvedLimit struct {
 	Limit
 	value any
-	out   bool // of bounds
+	out   bool // value is out of range
 }
 
 func (c *Config) settleLimits() []resolvedLimit {
@@ -273,7 +261,7 @@ func (c *Config) settleLimits() []resolvedLimit {
 	}
 }
 
-// maxBody is MaxRequestBody, the largest number for no limit.
+// maxBody returns MaxRequestBody, or math.MaxInt64 if it is unlimited.
 func (c *Config) maxBody() int64 {
 	if c.MaxRequestBody == 0 {
 		return math.MaxInt64
@@ -281,7 +269,7 @@ func (c *Config) maxBody() int64 {
 	return c.MaxRequestBody
 }
 
-// settle gives one setting its default and tells whether it is out of bounds.
+// settle applies one setting's default and checks its range.
 func settle[T int | int64 | time.Duration](name string, v *T, preset, low, high T) resolvedLimit {
 	if *v == 0 {
 		*v = preset

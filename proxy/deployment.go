@@ -20,27 +20,25 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// Deployment is one deployed domain, or a deployed product. A product gets no requests; its consumers
-// call the domains that it includes.
+// Deployment is a deployed API or product. A product receives no requests itself; its consumers call the APIs
+// that it includes.
 type Deployment struct {
-	// Domain is read-only from here on.
+	// Domain must not be modified once it has been published.
 	Domain *catalog.Domain
-	// Serial tells two deployments of one key apart: where it is the same, so
-	// is the domain.
+	// Serial identifies the deployment. Two deployments with the same name and serial have the same content.
 	Serial uint64
 }
 
-// table is everything that is deployed. It is never changed, only replaced.
+// table is an immutable snapshot of the deployed APIs.
 type table struct {
-	domains map[string]*domain // by key
+	domains map[string]*domain // by API name
 	mounts  vhost.Table[*domain]
 }
 
-// Publish makes the given domains the ones that are served, all at once; what
-// is not among them is served no more. A request is served by one deployment
-// from its beginning to its end. A domain with the serial it had before, and the same
-// products, keeps its compiled form and its connections. One that cannot be compiled is in the
-// error, and what was served under its key, if anything, goes on.
+// Publish atomically replaces the set of APIs being served. In-flight requests finish on the deployment that
+// they started with. An API whose serial and products are unchanged keeps its compiled form and its
+// connections. If an API fails to compile, the returned error says so and its previous deployment, if any,
+// keeps serving.
 func (p *Proxy) Publish(all []Deployment) error {
 	p.publishing.Lock()
 	defer p.publishing.Unlock()
@@ -107,8 +105,8 @@ func (p *Proxy) Publish(all []Deployment) error {
 	return errors.Join(errs...)
 }
 
-// compile builds everything that the requests of a domain need. products include the domain. had is
-// what is served so far, nil for nothing.
+// compile builds an API's routes, plugins and backends. products lists the products that include the API, and
+// had is its previous deployment, if any.
 func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) (d *domain, err error) {
 	from := dep.Domain
 	if from.Plugins.HTTPProxy == nil {
@@ -129,7 +127,7 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 		if err != nil {
 			called.releaseKeys()
 		}
-		if err != nil && had != nil { // what is served goes on, without these
+		if err != nil && had != nil { // the old deployment keeps serving, so drop the new targets
 			p.metrics.targets.forget(from.Key, called.labels(), before.labels())
 		}
 	}()
@@ -169,7 +167,7 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 	return d, err
 }
 
-// maxBody bounds the bodies of the requests to these servers.
+// maxBody returns the request body limit for an HTTP_PROXY plugin.
 func (p *Proxy) maxBody(to *catalog.HTTPProxy) int64 {
 	if to.MaxRequestBody > 0 {
 		return min(p.cfg.maxBody(), to.MaxRequestBody)
@@ -196,8 +194,8 @@ func (p *Proxy) upstreamConfig() upstream.Config {
 	}
 }
 
-// decoded spells a pattern as gate.Request.Route spells paths. What would then
-// mean something to a pattern stays encoded, as do regular expressions.
+// decoded percent-decodes a pattern so that it matches httpreq.Request.Route. Regular expressions, and
+// characters that are special in a pattern, stay encoded.
 func decoded(pattern string) string {
 	var b strings.Builder
 	braces := 0
@@ -223,45 +221,44 @@ func decoded(pattern string) string {
 	return b.String()
 }
 
-// domain is a deployment in the form that serves.
+// domain is a compiled API, ready to serve requests.
 type domain struct {
 	proxy  *Proxy
 	key    string
 	serial uint64
-	// products are those that include the domain.
+	// products lists the products that include this API.
 	products []plugin.Product
-	// sold counts the calls of their consumers, by the same.
+	// sold counts requests per product, in the same order as products.
 	sold    []salesSeries
 	routes  *route.Table
 	plugins *plugin.Domain
-	chains  []*plugin.Chain     // by route.Route.Index
-	ids     []string            // of the endpoints, by the same
-	series  []*telemetry.Series // by the same
-	maxBody []int64             // of requests, in bytes, by the same
-	bases   [][]byte            // those of baseOf, by the same; nil without public URLs
-	// unrouted counts the calls that no endpoint matches.
+	chains  []*plugin.Chain // indexed by route.Route.Index, like the next four fields
+	ids     []string        // endpoint IDs
+	series  []*telemetry.Series
+	maxBody []int64  // request body limits in bytes
+	bases   [][]byte // results of baseOf; nil if the API has no public URLs
+	// unrouted counts the requests that match no endpoint.
 	unrouted *telemetry.Series
 	backends *backends
 	metrics  *domainMetrics
-	// secure is true where a call must have come by https.
+	// secure is true if the API requires HTTPS.
 	secure bool
-	// errors is how clients get the errors of the gateway.
+	// errors formats the gateway's error responses.
 	errors *apierror.Form
-	// from is what Explain reads; no request does.
+	// from is the source document. Explain reads it, but the request path does not.
 	from *catalog.Domain
 
-	// inFlight counts the requests that hold the domain; retired is set when no
-	// new ones will.
+	// inFlight counts references to the API, and retired is set once it has been replaced or removed.
 	inFlight atomic.Int64
 	retired  atomic.Bool
-	// tunnels counts the connections that hold the domain and are no requests any more.
+	// tunnels counts the references that belong to upgraded connections rather than requests.
 	tunnels atomic.Int64
 }
 
-// hold keeps the domain's connections open until release.
+// hold keeps the API's backend connections open until release is called.
 func (d *domain) hold() { d.inFlight.Add(1) }
 
-// requests counts those in flight.
+// requests returns the number of in-flight requests.
 func (d *domain) requests() int64 { return d.inFlight.Load() - d.tunnels.Load() }
 
 func (d *domain) release() {
@@ -270,9 +267,9 @@ func (d *domain) release() {
 	}
 }
 
-// retire ends the checks of the targets, and lets the connections go when the last request
-// is done. A request that looked the domain up just before may still hold it afterwards:
-// whoever brings the count to zero closes, however often that happens.
+// retire stops the health checks and arranges for the backend connections to close after the last request. A
+// request that has just looked up the API may still take a reference afterwards, so idle connections are closed
+// every time the count drops to zero.
 func (d *domain) retire() {
 	d.retired.Store(true)
 	d.backends.stop()
@@ -282,8 +279,8 @@ func (d *domain) retire() {
 	}
 }
 
-// serves is plugin.Env.Serves. An OPTIONS endpoint is there for browsers that ask
-// before they call, often for every path.
+// serves implements plugin.Env.Serves. It ignores OPTIONS endpoints, which exist for CORS preflights and often
+// match every path.
 func (d *domain) serves(target []byte) bool {
 	if end := bytes.IndexAny(target, "?#"); end >= 0 {
 		target = target[:end]
@@ -303,29 +300,26 @@ func (d *domain) serves(target []byte) bool {
 	return false
 }
 
-// A call that goes on with another protocol belongs to its domain (exchange.Owner).
-
-// Name implements exchange.Owner.
+// Name implements server.Owner.
 func (d *domain) Name() string { return d.key }
 
-// Hold implements exchange.Owner.
+// Hold implements server.Owner.
 func (d *domain) Hold() { d.hold() }
 
-// Release implements exchange.Owner.
+// Release implements server.Owner.
 func (d *domain) Release() { d.release() }
 
-// Opened implements exchange.Owner.
+// Opened implements server.Owner.
 func (d *domain) Opened(change float64) {
 	d.metrics.tunnels.Add(change)
 	d.tunnels.Add(int64(change))
 }
 
-// Deployed implements exchange.Owner.
+// Deployed implements server.Owner.
 func (d *domain) Deployed() bool { return d.proxy.table.Load().domains[d.key] != nil }
 
-// mounted gives the domains that are served their URLs. Two live documents never have the
-// same public URL, but a domain whose new document cannot be served goes on with an older
-// one: its URLs come last.
+// mounted builds the table that maps URLs to APIs. Live documents never share a public URL, but an API that
+// failed to compile is still serving an older document, so its URLs are added last and lose any conflict.
 func mounted(deployed []Deployment, served map[string]*domain) (t vhost.Table[*domain], err error) {
 	var errs []error
 	for _, older := range []bool{false, true} {
@@ -348,11 +342,11 @@ func mounted(deployed []Deployment, served map[string]*domain) (t vhost.Table[*d
 	return t, errors.Join(errs...)
 }
 
-// mount finds the domain that the URL is for, nil if there is none, and leaves the path
-// behind what names the domain.
+// mount returns the API for the request's URL, or nil if there is none, and strips the API's prefix from the
+// path.
 func (c *exchange) mount() (*domain, error) {
 	r := &c.Request
-	if len(r.Path) == 0 { // of a head that cannot be read
+	if len(r.Path) == 0 { // the head was unreadable
 		return nil, nil
 	}
 	found, ok, err := c.proxy.table.Load().mounts.Find(r.Host, r.Path, r.Route)
@@ -364,16 +358,15 @@ func (c *exchange) mount() (*domain, error) {
 	return found.API, nil
 }
 
-// keepBase corrects what the backend of endpoint i is told: nothing was cut off the path
-// where the path of a public URL is also that of the backend.
+// keepBase corrects the forwarded prefix for endpoint i. If the public URL ends with the backend's base path,
+// that part was not really stripped.
 func (c *exchange) keepBase(i int) {
 	if c.publicURL != "" {
 		c.Upstream.Forwarded.Mounted = bytes.TrimSuffix(c.Request.Mounted, c.domain.bases[i])
 	}
 }
 
-// baseOf is the path that the URLs of all these backends have, without a slash at its end;
-// nil if they have different ones.
+// baseOf returns the path that all target URLs share, without a trailing slash, or nil if their paths differ.
 func baseOf(from *catalog.HTTPProxy) []byte {
 	base := ""
 	for i, target := range from.Servers() {
@@ -386,16 +379,16 @@ func baseOf(from *catalog.HTTPProxy) []byte {
 	return []byte(base)
 }
 
-// products are the deployed products, sorted by key.
+// products lists the deployed products, sorted by name.
 type products []offer
 
-// offer is a product with the domains that it includes.
+// offer pairs a product's definition with the form that plugins use.
 type offer struct {
 	from *catalog.Product
 	own  plugin.Product
 }
 
-// split tells domains and products apart.
+// split separates APIs from products.
 func split(all []Deployment) (domains []Deployment, offers products) {
 	for _, dep := range all {
 		if dep.Domain != nil && dep.Domain.Product != nil {
@@ -408,7 +401,7 @@ func split(all []Deployment) (domains []Deployment, offers products) {
 	return domains, offers
 }
 
-// of lists the products that include a domain.
+// of returns the products that include an API.
 func (p products) of(domain string) (list []plugin.Product) {
 	for i := range p {
 		if p[i].from.Takes(domain) {
@@ -418,14 +411,14 @@ func (p products) of(domain string) (list []plugin.Product) {
 	return list
 }
 
-// salesSeries counts the calls that the consumers of one product send to a domain. In the statistics,
-// the product has the place of a domain, and the domain that of an endpoint. The first call makes the
-// series, because a product may include many domains that its consumers do not call.
+// salesSeries counts the requests that one product's consumers send to an API. The statistics treat the product
+// as an API, and the API as one of its endpoints. The series is created on first use, because a product may
+// include many APIs that are never called.
 type salesSeries struct {
 	atomic.Pointer[reqstats.Series]
 }
 
-// soldBy returns the series of a product's calls. It is nil without a product.
+// soldBy returns the series for a product's requests, or nil if the product does not include this API.
 func (d *domain) soldBy(product string) *reqstats.Series {
 	i, ok := slices.BinarySearchFunc(d.products, product, func(p plugin.Product, key string) int { return strings.Compare(p.Key, key) })
 	if !ok {
@@ -437,7 +430,7 @@ func (d *domain) soldBy(product string) *reqstats.Series {
 	stats := d.proxy.cfg.Stats
 	s := stats.Series(product, d.key)
 	if !d.sold[i].CompareAndSwap(nil, s) {
-		stats.Retire(s) // another call was faster
+		stats.Retire(s) // another request won the race
 		return d.sold[i].Load()
 	}
 	if d.retired.Load() { // retireSold may have missed the series
@@ -446,7 +439,7 @@ func (d *domain) soldBy(product string) *reqstats.Series {
 	return s
 }
 
-// retireSold ends the series that soldBy has made. The domain must have retired.
+// retireSold retires the series that soldBy created. The API must already be retired.
 func (d *domain) retireSold() {
 	for i := range d.sold {
 		d.proxy.cfg.Stats.Retire(d.sold[i].Load())

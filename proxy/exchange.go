@@ -21,48 +21,47 @@ import (
 	"github.com/tollgate/tollgate/proxy/upstream"
 )
 
-// exchange is one request with the deployment that serves it. Calls are reused.
+// exchange is the state of one request and its response. Exchanges are pooled.
 type exchange struct {
 	plugin.Exchange
 	progress
 }
 
-// progress is what a call has besides what its steps see.
+// progress is the part of an exchange that plugins cannot see.
 type progress struct {
 	proxy      *Proxy
 	downstream server.Downstream
 	head       httpreq.Head
-	// counted is the call as one of its client, none until that is known. address is
-	// the text of its address and prefix that of what has been cut off the path, where
-	// a trusted proxy says them.
+	// counted tracks the request against its client's limit once the client is known. address and prefix back
+	// the client address and path prefix reported by a trusted proxy.
 	counted         clientlimit.Request
 	address, prefix []byte
-	// domain is nil until it is known, and held from then on. chain is that of
-	// the endpoint, nil until that is known.
+	// domain and chain are nil until the API and the endpoint have been found. The exchange holds a reference
+	// to domain.
 	domain *domain
 	chain  *plugin.Chain
-	// endpoint is the ID for logs, empty until it is known.
+	// endpoint is the endpoint ID for logs, or empty before routing.
 	endpoint string
-	// maxBody bounds the request's body, in bytes.
+	// maxBody is the request body limit in bytes.
 	maxBody int64
-	// publicURL is the one that the client has used; empty: it has used the key.
+	// publicURL is the public URL that the client used, or empty if it used the API name.
 	publicURL string
-	// series counts the calls of the endpoint, or those without one.
+	// series is the metric series that counts this request.
 	series    *telemetry.Series
 	responded bool
-	// retryAfter backs the value of Retry-After, freshID an ID made here.
+	// retryAfter and freshID back the Retry-After value and a generated request ID.
 	retryAfter [20]byte
 	freshID    [2 * 16]byte
-	// rejection holds the body of an error that is the domain's own.
+	// rejection backs an error body in the API's custom format.
 	rejection []byte
-	// trace is the call's record; nil: it is not traced.
+	// trace is nil if the request is not traced.
 	trace telemetry.Trace
-	// outcome is what the access log, metrics and statistics get of the request.
+	// outcome is reported to the access log, metrics and statistics.
 	outcome telemetry.Outcome
-	// sending says how the answer goes out, room holds the request's body.
+	// sending holds the options for sending the response.
 	sending    server.Sending
 	bodyBuffer server.BodyBuffer
-	// read is true when the body has been read, or is coming.
+	// read is true once reading of the body has started.
 	read bool
 }
 
@@ -79,7 +78,7 @@ func (p *Proxy) release(c *exchange) {
 		c.domain.release()
 	}
 	c.bodyBuffer.Held.Release()
-	if u := c.Upstream.Coming; u != nil { // nobody has begun to send it
+	if u := c.Upstream.Coming; u != nil { // the upload was never started
 		u.Close()
 	}
 	c.counted.End()
@@ -89,8 +88,7 @@ func (p *Proxy) release(c *exchange) {
 	p.requests.Put(c)
 }
 
-// whole is the way of a call: everything that can be is decided before a byte
-// of the body is read.
+// whole runs the request pipeline. Every check that doesn't need the body runs before the body is read.
 func (c *exchange) whole() error {
 	if err := c.admit(); err != nil || c.responded {
 		return err
@@ -102,16 +100,15 @@ func (c *exchange) whole() error {
 	if err != nil {
 		var cut *upstream.SourceError
 		if errors.As(err, &cut) {
-			c.By = "" // the client
+			c.By = "" // the client is at fault, not a plugin
 			return body.Rejection(cut.Err)
 		}
 	}
 	return err
 }
 
-// locate checks the request's head and finds the domain that it is for. Where
-// the head is refused it is looked for all the same: if it has CORS, a script
-// can only read an answer that says so.
+// locate validates the request head and finds its API. It looks for the API even if the head is invalid,
+// because a browser script can only read the error if it carries the API's CORS headers.
 func (c *exchange) locate() error {
 	err := c.check(c.downstream.ReadHead(&c.head))
 	c.identify(err == nil)
@@ -133,7 +130,7 @@ func (c *exchange) locate() error {
 	return err
 }
 
-// check has the gate check the head, unless err says that there is none.
+// check validates the head, unless err shows that it could not be read.
 func (c *exchange) check(err error) error {
 	if err == nil {
 		err = c.Request.Check(&c.head, c.proxy.cfg.MaxHeaderFields)
@@ -144,7 +141,7 @@ func (c *exchange) check(err error) error {
 	return err
 }
 
-// version is the version that the request came with.
+// version returns the client's HTTP version.
 func (c *exchange) version() upstream.Version {
 	switch {
 	case c.downstream.Peer().HTTP2:
@@ -155,7 +152,7 @@ func (c *exchange) version() upstream.Version {
 	return upstream.Version11
 }
 
-// admit decides a call as far as that is possible without its body.
+// admit runs every check that doesn't need the request body.
 func (c *exchange) admit() error {
 	err := c.locate()
 	switch {
@@ -194,7 +191,7 @@ func (c *exchange) admit() error {
 
 // route finds the endpoint.
 func (c *exchange) route() error {
-	// The table keeps nothing of the path, so it may look like a string.
+	// The table does not retain the path, so this conversion is safe.
 	path := unsafe.String(unsafe.SliceData(c.Request.Route), len(c.Request.Route))
 	i, ok := c.domain.routes.Find(c.Request.Method, path)
 	if !ok {
@@ -206,7 +203,7 @@ func (c *exchange) route() error {
 	return nil
 }
 
-// leave is the last that happens to an answer, whoever has made it.
+// leave runs the API-level response plugins, which see every response, including errors.
 func (c *exchange) leave() error {
 	if c.domain != nil {
 		c.domain.plugins.Return(&c.Exchange)
@@ -214,7 +211,7 @@ func (c *exchange) leave() error {
 	return nil
 }
 
-// sender is the consumer who sent the call, and the consumer's product if it has one, for logs.
+// sender returns the request's consumer and that consumer's product, if any, for logging.
 func (c *exchange) sender() (consumer, product string) {
 	if c.domain == nil {
 		return "", ""
@@ -229,7 +226,7 @@ func (c *exchange) sender() (consumer, product string) {
 	return who.ID, product
 }
 
-// key is the domain's for logs, empty until it is known.
+// key returns the API name for logging, or "" if it is not known yet.
 func (c *exchange) key() string {
 	if c.domain == nil {
 		return ""
@@ -237,7 +234,7 @@ func (c *exchange) key() string {
 	return c.domain.key
 }
 
-// Names and values of fields of the gateway's own answers.
+// Header names and values for responses that the gateway generates.
 var (
 	contentType = []byte("Content-Type")
 	dateName    = []byte("Date")
@@ -245,7 +242,7 @@ var (
 	allMethods  = []byte("GET, POST, PUT, DELETE, HEAD, PATCH, OPTIONS")
 )
 
-// readBody reads the body, or begins to.
+// readBody buffers the request body or starts streaming it.
 func (c *exchange) readBody() error {
 	if c.read {
 		return nil
@@ -268,7 +265,7 @@ func (c *exchange) HoldBody() (pieces [][]byte, whole bool, err error) {
 	switch {
 	case c.Upstream.Coming != nil:
 		return c.bodyBuffer.Begun, false, nil
-	case len(c.bodyBuffer.Held.Pieces) > 0: // a step may have changed what the backend gets
+	case len(c.bodyBuffer.Held.Pieces) > 0: // a plugin may have changed Upstream.Body
 		return c.bodyBuffer.Held.Pieces, true, nil
 	case len(c.bodyBuffer.Window[0]) > 0:
 		return c.bodyBuffer.Window[:], true, nil
@@ -278,16 +275,15 @@ func (c *exchange) HoldBody() (pieces [][]byte, whole bool, err error) {
 
 var maxForwards = []byte("Max-Forwards")
 
-// countForward counts Max-Forwards down, which says of an OPTIONS how many
-// gateways may still pass it on (RFC 9110 7.6.2). After the last one, the call is
-// answered here, with the methods of the endpoints that its path has.
+// countForward decrements the Max-Forwards header of an OPTIONS request (RFC 9110 7.6.2). If it is already
+// zero, the gateway responds itself with the methods that the path allows.
 func (c *exchange) countForward() {
 	for i := range c.Upstream.Fields {
 		f := &c.Upstream.Fields[i]
 		if !bytes.EqualFold(f.Name, maxForwards) {
 			continue
 		}
-		left, err := strconv.ParseUint(string(f.Value), 10, 32) // a larger number becomes the largest
+		left, err := strconv.ParseUint(string(f.Value), 10, 32) // saturates on overflow
 		if errors.Is(err, strconv.ErrSyntax) {
 			continue
 		}
@@ -302,9 +298,9 @@ func (c *exchange) countForward() {
 	}
 }
 
-// methods lists those of the endpoints that match the call's path.
+// methods lists the methods of the endpoints that match the request path.
 func (c *exchange) methods() (list []byte) {
-	path := unsafe.String(unsafe.SliceData(c.Request.Route), len(c.Request.Route)) // as in route
+	path := unsafe.String(unsafe.SliceData(c.Request.Route), len(c.Request.Route)) // see route
 	for _, method := range bytes.Split(allMethods, []byte(", ")) {
 		if _, ok := c.domain.routes.Find(string(method), path); ok {
 			list = append(append(list, ", "...), method...)
@@ -313,35 +309,34 @@ func (c *exchange) methods() (list []byte) {
 	return bytes.TrimPrefix(list, []byte(", "))
 }
 
-// options answers OPTIONS *, which asks about the gateway as such.
+// options responds to OPTIONS *, which asks about the gateway as a whole.
 func (c *exchange) options() {
 	c.Response.Make(fasthttp.StatusOK, nil)
 	c.Response.Add(allow, allMethods)
 	c.responded = true
 }
 
-// maxPasses is how often a call may have come through this cluster before. A
-// domain whose backend is the gateway itself would go on until every
-// connection is in use.
+// maxPasses limits how often a request may pass through this cluster. Without it, an API whose backend is the
+// gateway itself would loop until it ran out of connections.
 const maxPasses = 10
 
-// viaOf is a cluster's entry in Via (RFC 9110 7.6.3).
+// viaOf returns a cluster's entry for the Via header (RFC 9110 7.6.3).
 func viaOf(cluster string) []byte {
 	sum := sha256.Sum256([]byte(cluster))
 	return []byte("1.1 tollgate-" + hex.EncodeToString(sum[:4]))
 }
 
-// name tells the call what this gateway calls itself.
+// name sets the exchange's Via entry.
 func (c *exchange) name() {
 	if via := c.proxy.via.Load(); via != nil {
 		c.Via = *via
 	}
 }
 
-// circles reports whether the call has come through this cluster too often.
+// circles reports whether the request is in a forwarding loop.
 func (c *exchange) circles() bool {
 	passes := 0
-	name := c.Via[min(len("1.1"), len(c.Via)):] // whatever version a call came with
+	name := c.Via[min(len("1.1"), len(c.Via)):] // ignore the HTTP version
 	for i := range c.Request.Fields {
 		f := &c.Request.Fields[i]
 		if f.Traits&header.Via == 0 || len(c.Via) == 0 {

@@ -19,76 +19,72 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// ExplainRequest is a request that nobody sends.
+// ExplainRequest describes a hypothetical request.
 type ExplainRequest struct {
 	// Method is the HTTP method.
 	Method string `json:"method"`
-	// URL is path and query as on the request line, or a whole URL, which also says Host
-	// unless Headers do. By Host, they belong to a public URL; else they begin with
-	// /{domainKey}.
+	// URL is either a path and query, or an absolute URL that also supplies Host unless Headers does. The path
+	// must begin with /{domainKey} unless the host matches a public URL.
 	URL string `json:"url"`
-	// Headers are the header fields by name, in any case.
+	// Headers holds the header fields. Names are case-insensitive.
 	Headers map[string]string `json:"headers"`
-	// ClientIP is the address that the connection would come from; where it is
-	// missing, IPACL is not decided. Behind that of a trusted proxy,
-	// X-Forwarded-* are believed.
+	// ClientIP is the address of the connection's peer. Without it, IPACL is left undecided. If it is a trusted
+	// proxy, the X-Forwarded-* headers are honored.
 	ClientIP netip.Addr `json:"clientIp"`
-	// Counters reads where quotas stand. nil: what they would decide is unknown.
+	// Counters reads quota usage. If nil, quota decisions are reported as unknown.
 	Counters plugin.Counters `json:"-"`
-	// InFlight reads which calls run at all nodes. nil: this is unknown.
+	// InFlight reads cluster-wide slot usage. If nil, it is reported as unknown.
 	InFlight func(key string) []slots.Use `json:"-"`
 }
 
-// Explanation is what would become of a request, by what is deployed here now.
-// No secret of the configuration is in it.
+// Explanation describes how the current deployment would handle a request. It never contains secrets from the
+// configuration.
 type Explanation struct {
-	// Domain is the one that the URL names, null when there is none.
+	// Domain is the API that the URL matches, or nil.
 	Domain *ExplainedDomain `json:"domain"`
-	// Endpoint is the one that matches best, null when none does or none was
-	// looked for.
+	// Endpoint is the best match, or nil if there is none or routing was not reached.
 	Endpoint *ExplainedEndpoint `json:"endpoint"`
-	// Plugins are those that are configured, in the order in which they act.
+	// Plugins lists the configured plugins in execution order.
 	Plugins []plugin.Finding `json:"plugins"`
-	// Request is the request to the backend, null when it is not called.
+	// Request is the backend request, or nil if the backend would not be called.
 	Request *ExplainedRequest `json:"call"`
-	// Response is what the gateway itself would answer, null when the backend
-	// does, or when only a real call shows who does.
+	// Response is the response that the gateway would generate. It is nil if the backend would respond, or if
+	// only a real request could tell.
 	Response *plugin.Response `json:"answer"`
 }
 
-// ExplainedDomain is the domain of a request.
+// ExplainedDomain is the API that a request matches.
 type ExplainedDomain struct {
 	Key  string `json:"key"`
 	Name string `json:"name"`
-	// PublicURL is the public URL that the request has used. It is missing if the request
-	// has used the key.
+	// PublicURL is the public URL that matched, or empty if the request used the API name.
 	PublicURL string `json:"publicUrl,omitempty"`
 }
 
-// ExplainedEndpoint is the endpoint of a request.
+// ExplainedEndpoint is the endpoint that a request matches.
 type ExplainedEndpoint struct {
 	Method  string `json:"method"`
 	Pattern string `json:"pattern"`
-	// Variables are what the pattern's {name} stand for, decoded.
+	// Variables holds the decoded values of the pattern's {name} variables.
 	Variables map[string]string `json:"variables"`
 }
 
-// ExplainedRequest is a request to a backend. Fields that it does not
-// name go on as the client has sent them.
+// ExplainedRequest is the request that a backend would receive. Headers not listed here are forwarded
+// unchanged.
 type ExplainedRequest struct {
 	Method string `json:"method"`
 	URL    string `json:"url"`
-	// Targets are the URLs of which one is called, where there are several; URL
-	// is the first of them, which a hash decides on.
+	// Targets lists the candidate URLs if there are several. URL is the first, which with hash balancing is the
+	// one selected.
 	Targets []string `json:"targets,omitempty"`
-	// SetHeaders are added or replaced by the gateway and by HEADER.
+	// SetHeaders holds the headers that the gateway and the HEADER plugin add or replace.
 	SetHeaders map[string]string `json:"setHeaders"`
-	// DroppedHeaders are names of the client's fields that do not go on.
+	// DroppedHeaders lists the client's headers that are not forwarded.
 	DroppedHeaders []string `json:"droppedHeaders"`
 }
 
-// Explain says what would become of a request if this node let it in. It calls
-// nobody but r.Counters, counts nothing and changes nothing.
+// Explain describes how this node would handle a request, assuming that it is accepting requests. It reads
+// r.Counters, but contacts no backend and has no side effects.
 func (p *Proxy) Explain(r ExplainRequest) Explanation {
 	c := &exchange{progress: progress{proxy: p}}
 	c.name()
@@ -134,21 +130,22 @@ func (p *Proxy) explain(c *exchange, r ExplainRequest) Explanation {
 	return e
 }
 
-// pretend makes a call of what nobody has sent, by way of the gate.
+// pretend fills in the exchange from a hypothetical request, using the same parser and validation as for a real
+// one.
 func (c *exchange) pretend(r ExplainRequest) error {
 	var block []byte
-	protocol := "HTTP/1.0" // which needs no Host
+	protocol := "HTTP/1.0" // does not require Host
 	host := wholeURL.FindStringSubmatch(r.URL)
 	for name, value := range r.Headers {
 		if strings.EqualFold(name, "Host") {
 			protocol, host = "HTTP/1.1", nil
 		}
-		if strings.ContainsAny(name+value, "\r\n") { // more than one line
+		if strings.ContainsAny(name+value, "\r\n") { // would inject another line
 			return malformedField
 		}
 		block = header.AppendLine(block, []byte(name), []byte(value))
 	}
-	if host != nil { // clients send the host of a URL so
+	if host != nil { // clients send the URL's host in the Host header
 		protocol, block = "HTTP/1.1", header.AppendLine(block, []byte("Host"), []byte(host[1]))
 	}
 	const line = len(" HTTP/1.1\r\n")
@@ -166,11 +163,11 @@ func (c *exchange) pretend(r ExplainRequest) error {
 	return nil
 }
 
-// wholeURL finds the host of a URL that is more than path and query.
+// wholeURL extracts the host from an absolute URL.
 var wholeURL = regexp.MustCompile(`^(?i:https?)://([^/?#@\s]+)`)
 
-// pretendFrom is identify for a call that nobody has made. The scheme is that
-// of the port, unknown where a trusted proxy might have said another.
+// pretendFrom is the equivalent of identify for a hypothetical request. The scheme is the listener's, or
+// unknown if a trusted proxy might have overridden it.
 func (c *exchange) pretendFrom(peer netip.Addr) {
 	f := &c.Upstream.Forwarded
 	f.Scheme, f.Host = "http", c.Request.Host
@@ -189,12 +186,12 @@ func (c *exchange) pretendFrom(peer netip.Addr) {
 	}
 }
 
-// anyID stands for the ID that a real call would be given.
+// anyID is a placeholder for the ID that a real request would be given.
 var anyID = []byte("(made anew for each call)")
 
 var malformedField = apierror.Malformed("line end in a header field")
 
-// add takes the findings of some plugins in.
+// add appends plugin findings, and adopts the response of any that ends the request.
 func (e *Explanation) add(findings []plugin.Finding) {
 	e.Plugins = append(e.Plugins, findings...)
 	for i := range findings {
@@ -204,7 +201,7 @@ func (e *Explanation) add(findings []plugin.Finding) {
 	}
 }
 
-// rejectedWith ends an explanation before a plugin does.
+// rejectedWith completes an explanation with an error that no plugin caused.
 func (e Explanation) rejectedWith(err error) Explanation {
 	rejection, ok := err.(*apierror.Sealed)
 	if !ok {
@@ -225,7 +222,7 @@ func (c *exchange) explainEndpoint() *ExplainedEndpoint {
 	return e
 }
 
-// explainUpstream reads what the plugins have made of the request.
+// explainUpstream describes the request as the plugins have left it.
 func (c *exchange) explainUpstream() *ExplainedRequest {
 	u := &c.Upstream
 	request := &ExplainedRequest{
@@ -254,9 +251,9 @@ func (c *exchange) explainUpstream() *ExplainedRequest {
 	}
 	for _, f := range u.Fields {
 		if u.Forwarded.Chain && f.Traits&header.Provenance&^header.Forwarded != 0 {
-			continue // it is believed
+			continue // forwarded, because the peer is trusted
 		}
-		// The length is that of the body, whoever says it.
+		// Headers that the gateway rewrites, such as Content-Length, don't count as dropped.
 		if f.Traits&header.Withheld != 0 && f.Traits&(header.ContentLength|header.Host|header.Replaced) == 0 {
 			request.DroppedHeaders = append(request.DroppedHeaders, string(f.Name))
 		}
@@ -269,9 +266,8 @@ func (c *exchange) explainUpstream() *ExplainedRequest {
 	return request
 }
 
-// Reach says of each endpoint why no call reaches it, or why calls reach it
-// otherwise than whoever wrote its path has meant, and what to do; "" where
-// nothing is to be said.
+// Reach returns a hint for each endpoint that is unreachable or whose pattern probably doesn't match what its
+// author intended. The hint is empty for all other endpoints.
 func Reach(endpoints []catalog.Endpoint) []string {
 	hints := make([]string, len(endpoints))
 	routes := make([]route.Route, len(endpoints))
@@ -287,19 +283,18 @@ func Reach(endpoints []catalog.Endpoint) []string {
 }
 
 var (
-	// encodedWild are the characters that stay encoded in a pattern, for they
-	// would mean something there; a request's path has them decoded.
+	// encodedWild matches escapes that stay encoded in a pattern because the character is special there.
+	// Request paths are matched with them decoded.
 	encodedWild = regexp.MustCompile(`%(2[aA]|3[fF]|7[bB]|7[dD]|25)`)
 	colonName   = regexp.MustCompile(`/:([A-Za-z_][A-Za-z0-9_]*)`)
 	plainName   = regexp.MustCompile(`^[\p{L}\p{N}_.$-]+$`)
-	// typed is a variable with the name of a type, as Flask, ASP.NET and others have it.
+	// typed matches a typed variable in the style of Flask or ASP.NET.
 	typed = regexp.MustCompile(`\{([^{}:]+):(int|integer|long|number|float|double|decimal|bool|boolean|str|string|alpha|alnum|slug|uuid|guid|date|datetime|path|any)(\([^{}]*\))?\}`)
 	query = regexp.MustCompile(`\?[^/?{}*]+=`)
 )
 
-// pathHint looks at one path by itself. Variables do not count where a path is
-// judged as the gate judges one: what stands between braces never goes over the
-// wire.
+// pathHint checks a single pattern. Variables are ignored when it is validated as a request path, because the
+// text between braces is never sent.
 func pathHint(pattern string) string {
 	plain, names := withoutVariables(pattern)
 	switch {
@@ -340,8 +335,8 @@ func pathHint(pattern string) string {
 	return ""
 }
 
-// withoutVariables puts an x in the place of each variable, and lists the names
-// of those without a regular expression.
+// withoutVariables replaces each variable with an x, and returns the names of the variables that have no
+// regular expression.
 func withoutVariables(pattern string) (plain string, names []string) {
 	var b strings.Builder
 	for i := 0; i < len(pattern); i++ {
@@ -371,14 +366,15 @@ func withoutVariables(pattern string) (plain string, names []string) {
 	return b.String(), names
 }
 
-// gateFault is what the gate says of a path that has no wildcards to it.
+// gateFault returns the reason why request validation would reject the path, if any, after replacing its
+// wildcards.
 func gateFault(plain string) string {
 	var target []byte
 	for _, c := range []byte(plain) {
 		switch {
 		case c == '*' || c == '?' || c == '{' || c == '}':
 			c = 'x'
-		case c <= ' ' || c >= 0x7f: // clients encode them
+		case c <= ' ' || c >= 0x7f: // clients percent-encode these
 			target = fmt.Appendf(target, "%%%02X", c)
 			continue
 		}

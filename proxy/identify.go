@@ -13,8 +13,8 @@ import (
 	"github.com/tollgate/tollgate/proxy/upstream"
 )
 
-// identify finds out whose call it is, and counts it among that client's: that
-// of the connection, unless a trusted proxy holds its other end and says more.
+// identify determines the client and counts the request against its limit. The client is the connection's peer,
+// unless that is a trusted proxy that reports another address.
 func (c *exchange) identify(readable bool) {
 	peer, f := c.downstream.Peer(), &c.Upstream.Forwarded
 	c.Client = peer.Address
@@ -28,7 +28,7 @@ func (c *exchange) identify(readable bool) {
 	}
 }
 
-// believe takes from the header what a trusted proxy says in it.
+// believe applies the X-Forwarded-* headers from a trusted proxy.
 func (c *exchange) believe(f *upstream.Forwarded) {
 	fields := c.Request.Fields
 	f.Chain = true
@@ -47,9 +47,8 @@ func (c *exchange) believe(f *upstream.Forwarded) {
 	f.Prefix = c.prefix
 }
 
-// clientOf walks X-Forwarded-For from its end, from peer on, for as long as who
-// has written an entry is trusted. An entry that is no address ends the walk,
-// an empty one too: whoever has written it does not know who called.
+// clientOf walks X-Forwarded-For backwards from peer and returns the first untrusted address. An empty or
+// invalid entry stops the walk, because the proxy that wrote it did not know its client.
 func clientOf(fields header.List, peer netip.Addr, trusted subnet.List) netip.Addr {
 	for i := len(fields) - 1; i >= 0; i-- {
 		f := &fields[i]
@@ -72,8 +71,7 @@ func clientOf(fields header.List, peer netip.Addr, trusted subnet.List) netip.Ad
 	return peer
 }
 
-// cutLast cuts the last element off a comma-separated value; more is true when
-// rest is one or several others.
+// cutLast splits the last element off a comma-separated value. more reports whether any elements remain.
 func cutLast(value []byte) (rest, element []byte, more bool) {
 	i := bytes.LastIndexByte(value, ',')
 	if i < 0 {
@@ -82,8 +80,7 @@ func cutLast(value []byte) (rest, element []byte, more bool) {
 	return value[:i], header.Trim(value[i+1:]), true
 }
 
-// parseEntry reads an address of X-Forwarded-For as it is spelled by some proxy
-// or other: bare, in brackets, with a port, with a zone.
+// parseEntry parses an X-Forwarded-For address, which may have brackets, a port or a zone.
 func parseEntry(entry []byte) (netip.Addr, bool) {
 	host, ok := entry, true
 	switch first, colon := bytes.IndexByte(entry, ':'), bytes.LastIndexByte(entry, ':'); {
@@ -100,7 +97,7 @@ func parseEntry(entry []byte) (netip.Addr, bool) {
 		ok = ok && zone+1 < len(host) && bytes.IndexByte(host[:zone], ':') >= 0
 		host = host[:zone]
 	}
-	// Without a zone nothing of the text outlives the call.
+	// Without a zone, the parsed address does not retain the string.
 	addr, err := netip.ParseAddr(unsafe.String(unsafe.SliceData(host), len(host)))
 	if !ok || err != nil {
 		return netip.Addr{}, false
@@ -108,7 +105,7 @@ func parseEntry(entry []byte) (netip.Addr, bool) {
 	return subnet.Plain(addr), true
 }
 
-// isPort accepts nothing, or a colon and a port.
+// isPort reports whether b is empty or a colon followed by a port.
 func isPort(b []byte) bool {
 	if len(b) == 0 {
 		return true
@@ -125,8 +122,8 @@ func isPort(b []byte) bool {
 	return b[0] == ':' && len(b) > 1
 }
 
-// lastElement is the last one of a field that lists several: what the proxy
-// that is connected has added, or all that it lets through.
+// lastElement returns the last element of a list header, which is the one that the nearest proxy added or
+// passed through.
 func lastElement(fields header.List, rule header.Traits) []byte {
 	for i := len(fields) - 1; i >= 0; i-- {
 		if fields[i].Traits&rule != 0 {
@@ -137,8 +134,8 @@ func lastElement(fields header.List, rule header.Traits) []byte {
 	return nil
 }
 
-// schemeOf is "http" or "https" as X-Forwarded-Proto has it, else "". Some
-// proxies call those of a WebSocket ws and wss.
+// schemeOf returns "http" or "https" according to X-Forwarded-Proto, or "" for anything else. Some proxies send
+// ws or wss for WebSockets.
 func schemeOf(fields header.List) string {
 	scheme := lastElement(fields, header.ForwardedProto)
 	for _, known := range [...]struct{ name, scheme string }{{"https", "https"}, {"http", "http"}, {"wss", "https"}, {"ws", "http"}} {
@@ -149,9 +146,8 @@ func schemeOf(fields header.List) string {
 	return ""
 }
 
-// appendPrefix appends what X-Forwarded-Prefix says, as one path without a
-// slash at its end: each proxy adds an element for what it has cut off. It
-// appends nothing if one of them is no path.
+// appendPrefix joins the elements of X-Forwarded-Prefix, one per proxy, into a path without a trailing slash.
+// It appends nothing if any element is not a valid path.
 func appendPrefix(dst []byte, fields header.List) []byte {
 	start := len(dst)
 	for i := range fields {
@@ -170,21 +166,19 @@ func appendPrefix(dst []byte, fields header.List) []byte {
 	return dst
 }
 
-// maxRequestID is how many bytes of a client's X-Request-Id are passed on.
+// maxRequestID is the length of the longest X-Request-Id accepted from a client.
 const maxRequestID = 128
 
 var requestIDName = []byte("X-Request-Id")
 
-// settleID settles the ID of the call: the client's, if it sent exactly one that
-// can be passed on, or else a new one.
+// settleID uses the client's request ID if it sent exactly one valid ID, and generates one otherwise.
 func (c *exchange) settleID() {
 	if c.ID = givenID(c.Request.Fields); c.ID == nil {
 		c.ID = newID(&c.freshID)
 	}
 }
 
-// givenID is the ID that a client gave its call; nil: none, or none that is
-// passed on.
+// givenID returns the client's request ID, or nil if it is missing or unusable.
 func givenID(fields header.List) (id []byte) {
 	for i := range fields {
 		f := &fields[i]
@@ -199,7 +193,7 @@ func givenID(fields header.List) (id []byte) {
 	return id
 }
 
-// isRequestID tells whether b is 1 to 128 visible characters of ASCII.
+// isRequestID reports whether b consists of 1 to 128 visible ASCII characters.
 func isRequestID(b []byte) bool {
 	for _, c := range b {
 		if c <= ' ' || c >= 0x7f {
@@ -209,8 +203,8 @@ func isRequestID(b []byte) bool {
 	return len(b) > 0 && len(b) <= maxRequestID
 }
 
-// newID writes 128 random bits into room, in hexadecimal. They come from the
-// runtime's generator, which asks the system only when the process begins.
+// newID writes 128 random bits to buf in hexadecimal. It uses the runtime's generator, which needs no system
+// calls after startup.
 func newID(bodyBuffer *[2 * 16]byte) []byte {
 	var b [16]byte
 	for i := range 2 {
@@ -222,15 +216,14 @@ func newID(bodyBuffer *[2 * 16]byte) []byte {
 	return bodyBuffer[:]
 }
 
-// tellID puts the ID on the answer, unless a plugin's configuration has one
-// there.
+// tellID adds the request ID to the response, unless a plugin has already set one.
 func (c *exchange) tellID() {
 	if _, ok := c.Response.Fields.First(header.RequestID); !ok {
 		c.Response.Fields = append(c.Response.Fields, header.Field{Name: requestIDName, Value: c.ID, Traits: header.RequestID})
 	}
 }
 
-// beginTrace begins the record of the call, where calls are recorded.
+// beginTrace starts the request's span if tracing is enabled.
 func (c *exchange) beginTrace() {
 	tracer := c.proxy.cfg.Tracer
 	if tracer == nil {
@@ -246,7 +239,7 @@ func (c *exchange) beginTrace() {
 				parent = f.Value
 			case state == nil:
 				state = f.Value
-			default: // W3C Trace Context 3.3: several are one list
+			default: // W3C Trace Context 3.3: repeated headers form one list
 				state = append(append(state[:len(state):len(state)], ','), f.Value...)
 			}
 		}
@@ -255,16 +248,16 @@ func (c *exchange) beginTrace() {
 	c.Trace = c.trace
 }
 
-// isEndToEnd tells whether a field belongs to a trace and goes through gateways.
+// isEndToEnd reports whether f is a trace header that is not hop-by-hop.
 func isEndToEnd(f *header.Field) bool {
 	return f.Traits&header.Trace != 0 && f.Traits&header.Hop == 0
 }
 
-// isParent tells traceparent from tracestate.
+// isParent distinguishes traceparent from tracestate.
 func isParent(f *header.Field) bool { return len(f.Name) == len("traceparent") }
 
-// traceID is that of the trace which a request belongs to, by its traceparent
-// (W3C Trace Context 3.2); nil where there is none, or none that is valid.
+// traceID returns the trace ID from traceparent (W3C Trace Context 3.2), or nil if the header is missing or
+// invalid.
 func traceID(fields header.List) []byte {
 	var parent []byte
 	for i := range fields {
@@ -303,7 +296,7 @@ func isHex(b []byte) bool {
 	return true
 }
 
-// withoutQuery cuts the query off a target.
+// withoutQuery strips the query from a request target.
 func withoutQuery(target []byte) []byte {
 	path, _, _ := bytes.Cut(target, []byte{'?'})
 	return path

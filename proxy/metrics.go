@@ -16,16 +16,16 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// Labels have bounded values: keys of deployed domains, classes, codes, reasons.
+// Metric labels. Each has a bounded set of values.
 const (
-	labelDomain = "domain" // empty while no domain is known
-	labelTarget = "target" // host and port of a backend of a deployed domain
-	labelReason = "reason" // of upstream.Reason, or for which a connection was refused
-	// labelLevel is the level of a quota. labelProduct is the caller's product, empty if it has none.
+	labelDomain = "domain" // empty if the request matched no API
+	labelTarget = "target" // a backend's host and port
+	labelReason = "reason" // an upstream.Reason, or why a connection was rejected
+	// labelLevel is a quota's level, and labelProduct is the caller's product, if any.
 	labelLevel, labelProduct = "level", "product"
 )
 
-// metrics is every metric of the data plane.
+// metrics holds the data plane's metrics.
 type metrics struct {
 	requests      *telemetry.Metrics
 	seconds       *prometheus.HistogramVec
@@ -61,9 +61,8 @@ func histogram(name, help string, labels ...string) *prometheus.HistogramVec {
 	return prometheus.NewHistogramVec(prometheus.HistogramOpts{Namespace: "tollgate", Subsystem: "proxy", Name: name, Help: help, Buckets: telemetry.Buckets}, labels)
 }
 
-// newMetrics registers the metrics; bodies and answers tell how much memory those
-// hold, and endpoints is how many have labels of their own. stats counts the same calls, unless
-// it is nil.
+// newMetrics creates and registers the metrics. endpoints limits how many endpoints get separate labels, and
+// bodies and responses report memory use. If stats is not nil, it records the same requests.
 func newMetrics(reg prometheus.Registerer, endpoints int, stats *reqstats.Recorder, bodies, responses func() int64) (*metrics, error) {
 	m := &metrics{
 		requests:    telemetry.NewMetrics(endpoints, stats),
@@ -97,10 +96,10 @@ func newMetrics(reg prometheus.Registerer, endpoints int, stats *reqstats.Record
 			Help: "Open client connections that use another protocol now, such as WebSocket."}, []string{labelDomain}),
 	}
 	for _, step := range []string{http1.FailedTLS, http1.FailedProxy} {
-		m.unbegun.WithLabelValues(step) // there from the beginning
+		m.unbegun.WithLabelValues(step) // export the series from the start
 	}
 	for _, reason := range []string{clientlimit.Full, clientlimit.TooMany, clientlimit.Stopping} {
-		m.turnedAway.WithLabelValues(reason) // the first one shows as a rise, too
+		m.turnedAway.WithLabelValues(reason) // so that the first rejection shows as an increase
 	}
 	m.targets = newTargetMetrics()
 	var errs []error
@@ -111,20 +110,19 @@ func newMetrics(reg prometheus.Registerer, endpoints int, stats *reqstats.Record
 	return m, errors.Join(errs...)
 }
 
-// domainMetrics holds the handles of one domain, looked up once, not once a
-// request.
+// domainMetrics caches one API's series to avoid a label lookup per request.
 type domainMetrics struct {
 	upstream serverMetrics
 	preAPI   serverMetrics
 	preEnded prometheus.Counter
 	admitted prometheus.Counter
-	// shadowed, unsettled and overReserve are as in plugin.Env.
+	// See plugin.Env for these counters.
 	shadowed, unsettled, overReserve prometheus.Counter
 	notRetried                       prometheus.Counter
 	invalid                          invalidRequests
 	running                          runningRequests
 	tunnels                          prometheus.Gauge
-	// overQuota is plugin.Env.OverQuota.
+	// overQuota implements plugin.Env.OverQuota.
 	overQuota func(product string, level quota.Level)
 }
 
@@ -154,7 +152,7 @@ func (m *metrics) domain(key string, log *slog.Logger) *domainMetrics {
 	return d
 }
 
-// forget drops the series of a domain that is no longer deployed.
+// forget deletes the series of an API that is no longer deployed.
 func (m *metrics) forget(key string) {
 	of := prometheus.Labels{labelDomain: key}
 	m.seconds.DeletePartialMatch(of)
@@ -177,11 +175,11 @@ func (m *metrics) forget(key string) {
 	}
 }
 
-// serverMetrics is the plugin.Observer of the calls to a server.
+// serverMetrics implements plugin.Observer for an API's backends or Pre APIs.
 type serverMetrics struct {
 	seconds  prometheus.Observer
 	failures [upstream.Reasons]prometheus.Counter
-	retries  prometheus.Counter // nil for Pre APIs, which are never asked twice
+	retries  prometheus.Counter // nil for Pre APIs, which are never retried
 	log      failureLog
 }
 
@@ -197,7 +195,7 @@ func (s *serverMetrics) Failed(server string, e *upstream.Error) {
 // Retried implements plugin.Observer.
 func (s *serverMetrics) Retried() { s.retries.Inc() }
 
-// runningMetrics are the metrics of CONCURRENCY.
+// runningMetrics holds the CONCURRENCY plugin's metrics.
 type runningMetrics struct {
 	running, waiting *prometheus.GaugeVec
 	waited           *prometheus.HistogramVec
@@ -227,7 +225,7 @@ func (m *runningMetrics) forget(domain prometheus.Labels) {
 	m.rejected.DeletePartialMatch(domain)
 }
 
-// runningRequests implements plugin.SlotObserver for a domain.
+// runningRequests implements plugin.SlotObserver for one API.
 type runningRequests struct {
 	running, waiting prometheus.Gauge
 	waited           prometheus.Observer

@@ -14,8 +14,8 @@ import (
 	"github.com/tollgate/tollgate/proxy/upstream"
 )
 
-// reject writes an error over whatever the answer has been so far: a failed
-// exchange leaves pieces of the backend's answer, even its status 200.
+// reject replaces the response with an error. A failed request may have left part of the backend's response
+// behind, including a 200 status.
 func (c *exchange) reject(e *apierror.Sealed) {
 	if c.isGRPC() {
 		c.rejectGRPC(e)
@@ -33,7 +33,7 @@ func (c *exchange) reject(e *apierror.Sealed) {
 	a.Make(status, body)
 	a.Lasting = lasts
 	a.Add(contentType, form.ContentType())
-	if status == fasthttp.StatusUnauthorized || e == apierror.ScopeMissing { // which says what a better token needs
+	if status == fasthttp.StatusUnauthorized || e == apierror.ScopeMissing { // the challenge names the required scopes
 		c.challenge(e)
 	}
 	if c.RetryAfter > 0 {
@@ -45,8 +45,8 @@ func (c *exchange) reject(e *apierror.Sealed) {
 	c.Rejected = true
 }
 
-// challenge says how the client can authenticate. An error that has become a 401 only
-// for this domain is of no plugin that could say so: all of them do.
+// challenge adds WWW-Authenticate. If the API's error settings turned some other error into a 401, no plugin
+// supplied a challenge, so it lists every plugin's.
 func (c *exchange) challenge(e *apierror.Sealed) {
 	if e.Status == fasthttp.StatusUnauthorized || e == apierror.ScopeMissing {
 		c.Response.Add(wwwAuthenticate, c.Challenge)
@@ -57,7 +57,7 @@ func (c *exchange) challenge(e *apierror.Sealed) {
 	}
 }
 
-// explained is the status that clients of the domain get, in place of the usual one.
+// explained applies the API's status overrides to an explanation.
 func (c *exchange) explained(e Explanation) Explanation {
 	if a := e.Response; c.domain != nil && a != nil && a.ResultCode != 0 {
 		a.Status = c.domain.errors.Status(a.ResultCode, a.Status)
@@ -70,11 +70,11 @@ var (
 	wwwAuthenticate = []byte("WWW-Authenticate")
 )
 
-// statusLeft is what logs and metrics say of a call whose client has left before
-// there was an answer. Nobody gets it.
+// statusLeft is recorded in logs and metrics when the client disconnects before the response. No client
+// receives it.
 const statusLeft = 499
 
-// unlessLeft ends a call whose client has left, which is no refusal.
+// unlessLeft turns a client disconnect into statusLeft, so that it doesn't count as a rejection.
 func (c *exchange) unlessLeft(err error) error {
 	if err != upstream.ErrLeft {
 		return err
@@ -85,8 +85,8 @@ func (c *exchange) unlessLeft(err error) error {
 	return nil
 }
 
-// gRPC over HTTP/2, as github.com/grpc/grpc describes the protocol: each call is a POST whose
-// result stands in the trailers.
+// Headers of gRPC over HTTP/2 (see github.com/grpc/grpc), in which each call is a POST that returns its status
+// in trailers.
 
 var (
 	grpcType    = []byte("application/grpc")
@@ -95,8 +95,8 @@ var (
 	grpcMessage = []byte("Grpc-Message")
 )
 
-// isGRPC tells a call of gRPC by its content type, which may name a codec or be that of gRPC-Web.
-// The latter is ordinary HTTP.
+// isGRPC reports whether the request is a gRPC call, judging by its content type, which may name a codec.
+// gRPC-Web is treated as ordinary HTTP.
 func (c *exchange) isGRPC() bool {
 	if !c.downstream.Peer().HTTP2 {
 		return false
@@ -109,7 +109,7 @@ func (c *exchange) isGRPC() bool {
 	return len(rest) == 0 || rest[0] == '+' || rest[0] == ';' || rest[0] == ' '
 }
 
-// prepareGRPC takes the time limit of a call from the call itself.
+// prepareGRPC takes a gRPC call's timeout from its grpc-timeout header.
 func (c *exchange) prepareGRPC() {
 	if !c.isGRPC() {
 		return
@@ -120,7 +120,7 @@ func (c *exchange) prepareGRPC() {
 	}
 }
 
-// readGRPCTimeout reads up to eight digits and a unit; 0 for anything else.
+// readGRPCTimeout parses up to eight digits and a unit. It returns 0 for invalid input.
 func readGRPCTimeout(value []byte) time.Duration {
 	if len(value) < 2 || len(value) > 9 {
 		return 0
@@ -133,7 +133,7 @@ func readGRPCTimeout(value []byte) time.Duration {
 	return min(time.Duration(n), upstream.Forever/max(unit, 1)) * unit
 }
 
-// rejectGRPC tells an error in the way of gRPC, whose clients do not read bodies.
+// rejectGRPC reports an error as a gRPC status, because gRPC clients ignore error bodies.
 func (c *exchange) rejectGRPC(e *apierror.Sealed) {
 	a := &c.Response
 	a.Make(http.StatusOK, nil)
@@ -146,8 +146,8 @@ func (c *exchange) rejectGRPC(e *apierror.Sealed) {
 	c.Rejected = true
 }
 
-// endGRPC tells in the trailers that the backend has failed in the middle of its answer: clients repeat
-// calls that end with 14 (UNAVAILABLE).
+// endGRPC returns the trailers for a backend failure in mid-response. Clients retry calls that end with status
+// 14 (UNAVAILABLE).
 func endGRPC(failed *upstream.Error) header.List {
 	e := apierror.Unreachable
 	if failed.Reason == upstream.Timeout {
@@ -159,7 +159,7 @@ func endGRPC(failed *upstream.Error) header.List {
 	}
 }
 
-// grpcCode is the status of gRPC for an error of the gateway.
+// grpcCode maps a gateway error to a gRPC status code.
 func grpcCode(e *apierror.Sealed) int {
 	const invalidArgument, deadlineExceeded, permissionDenied, resourceExhausted, unimplemented, internal, unavailable, unauthenticated = 3, 4, 7, 8, 12, 13, 14, 16
 	if e.Code == apierror.QuotaExceeded.Code {
@@ -185,7 +185,7 @@ func grpcCode(e *apierror.Sealed) int {
 	return internal
 }
 
-// escapeGRPC percent-encodes a message as its header has it.
+// escapeGRPC percent-encodes a message for the grpc-message header.
 func escapeGRPC(message string) (escaped []byte) {
 	for _, b := range []byte(message) {
 		if b < ' ' || b >= 0x7f || b == '%' {

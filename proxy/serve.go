@@ -23,16 +23,14 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// serve is the outermost wrapper: whatever happens to a call becomes status, body, log
-// line and metric here.
+// serve is the outermost request handler. It turns every outcome into a status, body, log line and metric.
 func (p *Proxy) serve(downstream server.Downstream) {
 	c := p.begin(downstream)
 	defer p.release(c)
 	p.respond(c, p.guard(c, (*exchange).whole))
 }
 
-// respond sends what has become of a call. Without an error the answer is
-// already there.
+// respond sends and records the response. If err is nil, the response has already been filled in.
 func (p *Proxy) respond(c *exchange, err error) {
 	code := 0
 	c.Conclude()
@@ -58,7 +56,7 @@ func (p *Proxy) respond(c *exchange, err error) {
 		c.sending.Owner = c.domain
 	}
 	length := c.downstream.Send(&c.Response, &c.sending)
-	_ = p.guard(c, func(c *exchange) error { // the answer stands without its record
+	_ = p.guard(c, func(c *exchange) error { // a panic here must not affect the response
 		c.record(code, length)
 		return nil
 	})
@@ -67,7 +65,7 @@ func (p *Proxy) respond(c *exchange, err error) {
 	}
 }
 
-// complete adds the fields that each answer has.
+// complete adds the headers that every response carries.
 func (c *exchange) complete() {
 	c.tellID()
 	if _, ok := c.Response.Fields.First(header.Date); !ok {
@@ -86,7 +84,7 @@ func (p *Proxy) panicked(v any, where ...any) {
 	p.log.Error("a request panicked", append(where, slog.String(keyPanic, fmt.Sprint(v)), slog.String(keyStack, string(debug.Stack())))...)
 }
 
-// guard runs one stretch of a call's way and turns a panic into an error.
+// guard runs one stage of the pipeline and converts a panic into an error.
 func (p *Proxy) guard(c *exchange, stretch func(*exchange) error) (err error) {
 	defer func() {
 		if v := recover(); v != nil {
@@ -97,7 +95,7 @@ func (p *Proxy) guard(c *exchange, stretch func(*exchange) error) (err error) {
 	return stretch(c)
 }
 
-// clock tells the time as Date has it, made once a second.
+// clock caches the value of the Date header for one second.
 type clock struct{ now atomic.Pointer[tick] }
 
 type tick struct {
@@ -105,7 +103,7 @@ type tick struct {
 	date   []byte
 }
 
-// date must not be changed.
+// date returns the Date value for now. The caller must not modify it.
 func (c *clock) date(now time.Time) []byte {
 	t := c.now.Load()
 	if t == nil || t.second != now.Unix() {
@@ -115,10 +113,10 @@ func (c *clock) date(now time.Time) []byte {
 	return t.date
 }
 
-// levels are the levels of quotas in logs and metrics.
+// levels holds the names of the quota levels for logs and metrics.
 var levels = [...]string{quota.NoLevel: "", quota.OfProduct: "product", quota.OfDomain: "domain", quota.OfEndpoint: "endpoint"}
 
-// record records the outcome of the request. The rest is recorded when the response has ended.
+// record records the request's outcome. Durations and final byte counts are added when the response completes.
 func (c *exchange) record(code int, length int64) {
 	t := &c.outcome
 	reserved, charged := c.Reserved()
@@ -150,7 +148,7 @@ func (c *exchange) record(code int, length int64) {
 	c.downstream.Record(t)
 }
 
-// respondUnread sends an error to a client whose request is not read, and logs the error.
+// respondUnread sends and logs an error response without reading the client's request.
 func (p *Proxy) respondUnread(to io.Writer, address []byte, say *apierror.Sealed) error {
 	var bodyBuffer [2 * 16]byte
 	id, begun := newID(&bodyBuffer), time.Now()
@@ -168,7 +166,7 @@ func (p *Proxy) respondUnread(to io.Writer, address []byte, say *apierror.Sealed
 	return err
 }
 
-// Keys of log lines.
+// Log attribute keys.
 const (
 	keyCause       = "cause"
 	keyCode        = "code"
@@ -187,11 +185,11 @@ const (
 	keyTookSeconds = "tookSeconds"
 )
 
-// failureInterval is how long a failure of the same domain and reason is only
-// counted after one was logged: servers fail at the rate of requests.
+// failureInterval is the minimum time between log lines for the same API and failure reason. Otherwise a
+// failing backend would produce one line per request.
 const failureInterval = 10 * time.Second
 
-// failureLog logs the failures of the servers of one domain.
+// failureLog logs one API's backend failures.
 type failureLog struct {
 	log         *slog.Logger
 	msg, domain string
@@ -199,14 +197,14 @@ type failureLog struct {
 	by [upstream.Reasons]logThrottle
 }
 
-// logThrottle lets one line of a kind through each failureInterval, and counts the others.
+// logThrottle allows one log line per failureInterval and counts the suppressed ones.
 type logThrottle struct {
 	mu      sync.Mutex
 	last    time.Time
 	omitted int
 }
 
-// line reports whether a line is due, and how many were omitted since the last one.
+// line reports whether a line may be logged now, and how many were suppressed since the last one.
 func (s *logThrottle) line(now time.Time) (omitted int, due bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -218,7 +216,7 @@ func (s *logThrottle) line(now time.Time) (omitted int, due bool) {
 	return omitted, true
 }
 
-// add logs a failure with its reason, or counts it for the next line.
+// add logs a failure, subject to throttling.
 func (l *failureLog) add(server string, e *upstream.Error, now time.Time) {
 	omitted, due := l.by[e.Reason].line(now)
 	if !due {
@@ -227,7 +225,7 @@ func (l *failureLog) add(server string, e *upstream.Error, now time.Time) {
 	l.log.Warn(l.msg, keyDomain, l.domain, keyServer, server, keyReason, e.Reason.String(), keyError, e.Err, keyOmitted, omitted)
 }
 
-// invalidRequests is the plugin.InvalidRequests of a domain.
+// invalidRequests implements plugin.InvalidRequests for one API.
 type invalidRequests struct {
 	total  prometheus.Counter
 	log    *slog.Logger
@@ -238,8 +236,8 @@ type invalidRequests struct {
 // Rejected implements plugin.InvalidRequests.
 func (i *invalidRequests) Rejected() { i.total.Inc() }
 
-// Reported implements plugin.InvalidRequests. Clients repeat their mistakes at the rate of
-// requests: the log has one line in a while, the access log has all.
+// Reported implements plugin.InvalidRequests. The warning is throttled because clients repeat their errors on
+// every request, but the access log records them all.
 func (i *invalidRequests) Reported(endpoint, clientError string) {
 	i.total.Inc()
 	if omitted, due := i.lines.line(time.Now()); due {

@@ -1,6 +1,6 @@
-// Package server defines what the fronts and the request path agree on. A front serves clients of
-// one protocol, and knows nothing about domains. The request path handles the requests of all
-// fronts, and knows nothing about connections.
+// Package server defines the interface between the protocol servers and the request pipeline. A protocol server
+// (http1 or http2) handles client connections and is unaware of APIs, while the pipeline handles requests and
+// never sees a connection.
 package server
 
 import (
@@ -18,85 +18,76 @@ import (
 
 // Peer describes the other end of a client connection.
 type Peer struct {
-	// Address is the IP address of the peer; the zero Addr if the address is unknown. An IPv4
-	// address always has the IPv4 form. Text is the address as text.
+	// Address is the peer's IP address, or the zero Addr if it is unknown. IPv4 addresses are always unmapped.
+	// Text is the formatted address.
 	Address netip.Addr
 	Text    []byte
 	// Scheme is "http" or "https".
 	Scheme string
-	// Trusted is true for a trusted proxy. A trusted proxy may state the address of the client.
+	// Trusted is true if the peer is a proxy that is trusted to report the client's address.
 	Trusted bool
-	// HTTP2 is true for a peer that speaks HTTP/2.
+	// HTTP2 is true if the peer speaks HTTP/2.
 	HTTP2 bool
-	// Client counts what the peer uses of the node: connections and requests.
+	// Client counts the peer's connections and requests.
 	Client *clientlimit.Use
 }
 
-// Downstream is one request of a client, and sends the response to the client. The request path calls
-// the methods from one goroutine, in this order: ReadHead, ReadBody if the body is needed, Send,
-// Record.
+// Downstream is the client side of one request. The pipeline calls its methods from a single goroutine, in this
+// order: ReadHead, ReadBody (if the body is needed), Send, Record.
 type Downstream interface {
 	Peer() *Peer
-	// Began returns the time at which the request head was complete.
+	// Began returns the time at which the request head was fully received.
 	Began() time.Time
-	// ReadHead fills h, which must be empty. If the head cannot be read, the error is the error
-	// response, and h contains the parts that can be read.
+	// ReadHead fills in h, which must be empty. If the head is malformed, it returns the error response to send
+	// and leaves the readable parts in h.
 	ReadHead(h *httpreq.Head) error
-	// Old reports whether the client speaks HTTP/1.0. Such a client knows neither chunks nor 1xx
+	// Old reports whether the client speaks HTTP/1.0, which supports neither chunked encoding nor 1xx
 	// responses.
 	Old() bool
 	// LimitBody sets the maximum length of the request body, in bytes.
 	LimitBody(most int64)
-	// ReadBody reads the request body for r. A short body is read completely. A longer body
-	// streams: r.Coming returns the bytes while they arrive. account pays for the memory that room
-	// holds.
+	// ReadBody reads the request body into r. A short body is buffered, and a longer one streams through
+	// r.Coming. Memory held by bodyBuffer is charged to account.
 	ReadBody(r *upstream.Request, account body.Account, bodyBuffer *BodyBuffer) error
-	// Look reports whether the client has left. EarlyHints passes a 103 response to the client.
+	// Look reports whether the client has disconnected, and EarlyHints forwards a 103 response.
 	upstream.Client
 	upstream.Interim
-	// Send takes over the response and everything that a refers to. Send returns the length of the
-	// response body in bytes, or 0 if the bytes are counted while they are sent. The response may
-	// end after Send has returned.
+	// Send takes ownership of the response and everything it refers to, and may return before the response is
+	// complete. It returns the body length in bytes, or 0 if the body is counted as it is sent.
 	Send(a *upstream.Response, how *Sending) (length int64)
-	// Record records the response, now and again when the response has ended.
+	// Record records the outcome, and completes the record when the response ends.
 	Record(a *telemetry.Outcome)
 }
 
-// BodyBuffer holds the request body, or the part that is in memory. A Room is reused.
+// BodyBuffer holds the part of a request body that is in memory. It is reused across requests.
 type BodyBuffer struct {
 	Held   body.Held
-	Window [1][]byte // a body that lies in the buffer of the connection
-	// With Wait, ReadBody reads as much as may be held in memory, even if the client pauses. If the
-	// body then still continues, Begun is the part in memory. Begun is valid until this part is
-	// sent.
+	Window [1][]byte // a body that fits in the connection's buffer
+	// Wait makes ReadBody fill the buffer even if the client pauses. If the body doesn't fit, Begun is the
+	// buffered part, which stays valid until it has been sent.
 	Wait  bool
 	Begun [][]byte
 }
 
-// Sending says how a response is sent.
+// Sending holds the options for sending a response.
 type Sending struct {
-	// Close closes the connection after the response. With Linger, the gateway reads for a moment
-	// before it closes the connection. Otherwise, a client that is still sending could lose the
-	// response.
+	// Close closes the connection after the response. Linger drains it briefly first, so that a client that is
+	// still sending doesn't lose the response to a TCP reset.
 	Close, Linger bool
-	// Leaving tells the client to send its next request elsewhere, because the node stops.
+	// Leaving tells the client to send its next request elsewhere, because the node is shutting down.
 	Leaving bool
-	// Request counts the request until the response has ended. If the response ends after Send, Send
-	// takes over Call.
+	// Request counts the request as in flight. Send takes ownership of it if the response outlives the call.
 	Request *clientlimit.Request
-	// Broken is called if a response breaks off while it arrives from the backend. The request path
-	// may have finished by then.
+	// Broken is called if the backend fails in mid-response, possibly after the pipeline has returned.
 	Broken func(*upstream.Error)
-	// Ending returns the trailers for a response that breaks off. Some protocols, such as gRPC,
-	// report a failure in trailers. If Ending is nil, the response is cut off. The request path may
-	// have finished when Ending is called.
+	// Ending returns the trailers that report a mid-response failure, for protocols such as gRPC. If it is nil,
+	// the response is aborted instead. It may be called after the pipeline has returned.
 	Ending func(*upstream.Error) header.List
-	// Owner is the owner of a connection that switches to another protocol.
+	// Owner owns the connection if it is upgraded to another protocol.
 	Owner Owner
 }
 
-// IsEndless reports whether a response continues until the client or the backend leaves. The
-// Content-Type decides.
+// IsEndless reports whether the Content-Type indicates a stream that lasts until either side disconnects.
 func IsEndless(fields header.List) bool {
 	kind := fields.MediaType()
 	return bytes.EqualFold(kind, eventStream) || bytes.EqualFold(kind, replacingParts)
@@ -107,16 +98,14 @@ var (
 	replacingParts = []byte("multipart/x-mixed-replace")
 )
 
-// Owner is the domain that owns a connection after the connection has switched to another protocol.
+// Owner is the API that an upgraded connection belongs to.
 type Owner interface {
-	// Name returns the key of the domain. When the domain is removed, the tunnels with this name
-	// are closed.
+	// Name returns the API name, which identifies the tunnels to close when the API is removed.
 	Name() string
-	// Hold keeps the domain's connections open until Release.
+	// Hold keeps the API's backend connections open until Release is called.
 	Hold()
 	Release()
-	// Deployed reports whether the domain still exists. Opened adds change to the number of open
-	// connections.
+	// Deployed reports whether the API still exists. Opened adds change to its count of open tunnels.
 	Deployed() bool
 	Opened(change float64)
 }

@@ -1,4 +1,4 @@
-// Package clientlimit counts what each client takes of a node, so that none takes everything.
+// Package clientlimit counts connections and requests per client, so that no single client can exhaust a node.
 package clientlimit
 
 import (
@@ -7,38 +7,36 @@ import (
 	"sync/atomic"
 )
 
-// Clients counts what clients take. Its methods may be called at the same time.
+// Clients tracks the usage of all clients. It is safe for concurrent use.
 type Clients struct {
 	maxConns, maxConnsEach int
 
 	mu    sync.Mutex
 	conns int
 	by    map[netip.Addr]*Use
-	free  []*Use // to be used again, maxFree at most
+	free  []*Use // free list of at most maxFree entries
 }
 
-// maxFree is how many Uses are kept: behind a trusted proxy each call may
-// want another.
+// maxFree limits the free list. It exists because behind a trusted proxy, every request may need a new Use.
 const maxFree = 1000
 
-// Use is what one client takes: that of one address, or one /64 of IPv6, for as long as it has
-// connections, or calls on those of trusted proxies.
+// Use is the usage of one client, meaning an IPv4 address or IPv6 /64. It exists while the client has
+// connections, or requests through a trusted proxy.
 type Use struct {
 	key netip.Addr
-	// conns are its connections, refs those and its calls through trusted
-	// proxies. Both are guarded by clients.mu.
+	// conns counts connections, and refs counts those plus requests through trusted proxies. Both are guarded
+	// by Clients.mu.
 	conns, refs int
-	// requests are those in flight.
+	// requests counts in-flight requests.
 	requests atomic.Int64
 }
 
-// New bounds the connections of all clients together, and of each.
+// New returns a Clients with a total and a per-client connection limit.
 func New(maxConns, maxConnsEach int) *Clients {
 	return &Clients{maxConns: maxConns, maxConnsEach: maxConnsEach, by: make(map[netip.Addr]*Use)}
 }
 
-// clientKey is what counts as one client: whoever has one address of IPv6 has
-// the /64 around it.
+// clientKey groups IPv6 addresses by /64, because a host usually controls the whole prefix.
 func clientKey(ip netip.Addr) netip.Addr {
 	if !ip.Is6() {
 		return ip
@@ -50,15 +48,15 @@ func clientKey(ip netip.Addr) netip.Addr {
 	return p.Addr()
 }
 
-// Reasons for which a connection is turned away.
+// Reasons for rejecting a connection.
 const (
-	Full     = "full"     // as many as all clients may have are open
-	TooMany  = "client"   // as many as its client may have are
-	Stopping = "stopping" // the node finishes its last requests
+	Full     = "full"     // the total connection limit is reached
+	TooMany  = "client"   // the per-client connection limit is reached
+	Stopping = "stopping" // the node is shutting down
 )
 
-// Enter counts a connection in, or says why it may not. A client whose address
-// is not known has no limit of its own, nor has one that is exempt.
+// Enter counts a new connection, or returns the reason for rejecting it. The per-client limit doesn't apply to
+// exempt clients or unknown addresses.
 func (s *Clients) Enter(ip netip.Addr, exempt bool) (who *Use, rejected string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -72,7 +70,7 @@ func (s *Clients) Enter(ip netip.Addr, exempt bool) (who *Use, rejected string) 
 	return who, ""
 }
 
-// add counts a connection for a client, or returns nil.
+// add counts a connection for a client. It returns nil if the client is at its limit.
 func (s *Clients) add(ip netip.Addr, exempt bool) *Use {
 	who := s.hold(ip)
 	if who.key.IsValid() && who.conns >= s.maxConnsEach && !exempt {
@@ -83,8 +81,8 @@ func (s *Clients) add(ip netip.Addr, exempt bool) *Use {
 	return who
 }
 
-// Move counts a connection over to another client. It stays where it is, and ok
-// is false, when that one has as many as it may have.
+// Move transfers a connection to another client. If that client is at its limit, nothing changes and ok is
+// false.
 func (s *Clients) Move(from *Use, to netip.Addr, exempt bool) (who *Use, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -96,7 +94,7 @@ func (s *Clients) Move(from *Use, to netip.Addr, exempt bool) (who *Use, ok bool
 	return who, true
 }
 
-// Leave counts a connection out.
+// Leave stops counting a connection.
 func (s *Clients) Leave(who *Use) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -105,13 +103,13 @@ func (s *Clients) Leave(who *Use) {
 	s.drop(who)
 }
 
-// Request is a request that counts for a client until End. The zero value is none.
+// Request counts against its client until End is called. The zero value counts nothing.
 type Request struct {
 	use *Use
-	of  *Clients // not nil: the client is held for this request only
+	of  *Clients // set if the request holds a reference to use
 }
 
-// Begin counts a request of a client that has a connection.
+// Begin counts a request from a directly connected client.
 func (u *Use) Begin() Request {
 	u.requests.Add(1)
 	return Request{use: u}
@@ -126,16 +124,16 @@ func (s *Clients) Begin(ip netip.Addr) Request {
 	return Request{use, s}
 }
 
-// InFlight is how many requests of the client are.
+// InFlight returns the client's number of in-flight requests.
 func (c Request) InFlight() int64 { return c.use.requests.Load() }
 
-// Key is what stands for the client.
+// Key returns the address that identifies the client.
 func (u *Use) Key() netip.Addr { return u.key }
 
-// Key is what stands for the client.
+// Key returns the address that identifies the client.
 func (c Request) Key() netip.Addr { return c.use.key }
 
-// End counts the request out. c is none then.
+// End stops counting the request and resets c to the zero value.
 func (c *Request) End() {
 	use, of := c.use, c.of
 	if *c = (Request{}); use == nil {
@@ -149,14 +147,14 @@ func (c *Request) End() {
 	}
 }
 
-// Known is how many clients are counted now, and how many connections all of them have.
+// Known returns the number of tracked clients and their total connections.
 func (s *Clients) Known() (clients, conns int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.by), s.conns
 }
 
-// Connections is how many of them a client has.
+// Connections returns a client's number of connections.
 func (s *Clients) Connections(ip netip.Addr) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -166,7 +164,7 @@ func (s *Clients) Connections(ip netip.Addr) int {
 	return 0
 }
 
-// hold finds a client and keeps it until drop.
+// hold finds or creates a client's entry and takes a reference, which drop releases.
 func (s *Clients) hold(ip netip.Addr) *Use {
 	key := clientKey(ip)
 	who := s.by[key]

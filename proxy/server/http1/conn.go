@@ -22,74 +22,66 @@ import (
 	"github.com/tollgate/tollgate/proxy/telemetry"
 )
 
-// clientConn is the connection of one client. Facts about the client are computed once for each
-// connection, not for each request.
+// clientConn is one client connection. It caches facts about the peer so that they aren't computed per request.
 //
-// conn also finds the requests in the bytes of the client. fasthttp never sees these bytes, for
-// three reasons: fasthttp joins folded lines, accepts a bare LF as the end of a line, and reads a
-// body before the gateway has decided about the request. Read waits for the next request head
-// (request line and header fields) and keeps the head. Read then gives fasthttp a short stand-in: a
-// request without a body that leads to the same kind of response. The handler reads the real body
-// from conn.
+// It also parses the requests, because fasthttp joins folded lines, accepts a bare LF as a line ending, and
+// reads the body before the gateway has admitted the request. Read waits for the next request head (the request
+// line and headers) and keeps it. fasthttp only receives a stand-in, which is a minimal request that produces
+// the same kind of response. The handler reads the real body from the clientConn.
 type clientConn struct {
 	net.Conn
-	// sock is Conn if no layer (PROXY header, TLS) lies between conn and the socket, else nil.
+	// sock is the raw socket, or nil if it is wrapped for the PROXY protocol or TLS.
 	sock     *socket.Conn
 	listener *listener
 	peer     server.Peer
-	// ctx is the context of fasthttp for the current request. ctx contains only the stand-in, no
-	// data of the client's request.
+	// ctx is fasthttp's context for the current request. It contains only the stand-in.
 	ctx *fasthttp.RequestCtx
-	// entering is true until the connection starts to read what precedes the first request: the
-	// PROXY header and the TLS handshake. proxied reads the PROXY header; nil if no header is
-	// expected. secure does the TLS handshake; nil without TLS. With TLS, Conn is secure, and paced
-	// lies below secure.
+	// entering is true until the PROXY header or TLS handshake starts being read. proxied is nil unless a PROXY
+	// header is expected, and secure is nil without TLS. With TLS, Conn is secure, which wraps paced.
 	entering bool
 	proxied  *proxyProtocolConn
 	paced    *pacedConn
 	secure   *tls.Conn
 
-	// buf holds bytes from the client. The head of the current request comes first and ends at
-	// offset head. The bytes from r to w are not read yet. Only the goroutine that serves the
-	// connection uses the fields of this group. One exception: while upload reads the body, the
-	// goroutine that sends the body to the backend uses them.
+	// buf holds the bytes received from the client. The current request head comes first and ends at offset
+	// head, and buf[r:w] is unread. This group of fields belongs to the connection's goroutine, except during
+	// an upload, when it belongs to the goroutine that forwards the body.
 	buf       *buffer
 	scan      scanner
 	head      int
 	r, w      int
 	begun     bool // the wait for the first request has begun
 	rejection *apierror.Sealed
-	stand     []byte // the part of the stand-in that fasthttp has not read yet
+	stand     []byte // the unread part of the stand-in
 	unserved  bool   // the handler has not seen the current request yet
 	body      body.Reader
 	bodyPace  body.Pace
-	readPace  body.Pace // how fast the client reads the response
-	closes    bool      // the client wants the connection to be closed
+	readPace  body.Pace // tracks how fast the client reads the response
+	closes    bool      // the client asked to close the connection
 	trailers  bool      // the client accepts trailers
-	expectant bool      // the client waits for "100 Continue"
-	hold      time.Time // from this time on, a pause in the body ends a read with ErrPause; zero: never
-	// upload reads a body that streams; nil if the body does not stream. The upload runs while the
-	// request is handled, and may continue after the response.
+	expectant bool      // the client is waiting for "100 Continue"
+	hold      time.Time // if set, a read that is still blocked at this time returns ErrPause
+	// upload is set if the request body is streamed. It runs concurrently with the handler and may outlast the
+	// response.
 	upload *body.Upload
 
-	// record is the log record of the current response. streams is true if a part of the request
-	// body may still arrive after the response is recorded. chunked is true if the response body is
-	// sent in chunks while the body arrives from the backend.
+	// record tracks the current response for the access log. streams is true if more of the request body may
+	// arrive after the response is recorded, and chunked is true if the response is streamed with chunked
+	// encoding.
 	record           telemetry.Request
 	streams, chunked bool
 	whole            wholeBody
-	// early is a byte of the response that Look has sent in advance; 0: none.
+	// early is the response byte that Look sent ahead, or 0.
 	early byte
 
 	// doing is busy, resting, waking or woken.
 	doing atomic.Uint32
-	// since is when the connection last began to rest, in Unix nanoseconds.
+	// since is when the connection last became idle, in Unix nanoseconds.
 	since  atomic.Int64
 	linger atomic.Bool
 	// handed is true after the HTTP/2 server has taken over the connection.
 	handed atomic.Bool
-	// outlived is true if the upload may continue after the last request of the connection was
-	// handled.
+	// outlived is true if an upload may still be running after the connection's last request.
 	outlived atomic.Bool
 	once     sync.Once
 	err      error
@@ -110,7 +102,7 @@ func (c *clientConn) setAddress(ip netip.Addr) {
 	c.peer.Address, c.peer.Text = ip, ip.AppendTo(nil)
 }
 
-// Write writes p and waits for the client as long as the client keeps reading.
+// Write writes p, blocking for as long as the client keeps making progress.
 func (c *clientConn) Write(p []byte) (written int, err error) {
 	defer c.contain(&err, nil)
 	if c.early != 0 {
@@ -121,12 +113,12 @@ func (c *clientConn) Write(p []byte) (written int, err error) {
 
 func (c *clientConn) send(p []byte) (written int, err error) {
 	if c.secure != nil {
-		return c.secure.Write(p) // secure writes to paced, and paced waits for the client
+		return c.secure.Write(p) // pacedConn applies the timeouts below TLS
 	}
 	return c.writePaced(c.Conn, p)
 }
 
-// writePaced writes p to a socket and waits for the client as long as the client keeps reading.
+// writePaced writes p to a socket, extending the deadline for as long as the client keeps reading.
 func (c *clientConn) writePaced(to net.Conn, p []byte) (written int, err error) {
 	for {
 		start := time.Now()
@@ -143,9 +135,8 @@ func (c *clientConn) writePaced(to net.Conn, p []byte) (written int, err error) 
 	}
 }
 
-// SetDeadline never returns an error, even if the connection is closed. fasthttp calls SetDeadline
-// before the handler of a hijacked connection. After an error, fasthttp would never call this
-// handler.
+// SetDeadline never fails, even on a closed connection, because an error would stop fasthttp from calling the
+// hijack handler.
 func (c *clientConn) SetDeadline(t time.Time) error {
 	if c.handed.Load() {
 		return nil
@@ -154,16 +145,15 @@ func (c *clientConn) SetDeadline(t time.Time) error {
 	return nil
 }
 
-// Limits for reading data that nobody needs: the rest of an unwanted body, and what a client still
-// sends before the gateway closes the connection.
+// Limits on discarding data, such as an unwanted body or whatever a client sends while its connection is
+// closing.
 const (
 	lingerTime  = 500 * time.Millisecond
 	lingerBytes = 256 << 10
 )
 
-// lingerOnClose makes Close read for a moment before Close closes the socket. If a socket is closed
-// while it contains unread data, the system sends a reset. A client that is still sending would
-// then lose the response.
+// lingerOnClose makes Close drain the connection briefly. Closing a socket with unread data triggers a TCP
+// reset, which could make a client that is still sending lose the response.
 func (c *clientConn) lingerOnClose() { c.linger.Store(true) }
 
 // Close closes the connection. Only the first call has an effect.
@@ -193,8 +183,7 @@ func (c *clientConn) Close() error {
 	return c.err
 }
 
-// drain closes the sending side of c. drain then reads and drops what the client still sends, for
-// at most the given time and lingerBytes.
+// drain half-closes c, then discards up to lingerBytes of input for at most the given time.
 func drain(c net.Conn, within time.Duration) {
 	if closeWrite(c) != nil {
 		return
@@ -210,25 +199,22 @@ func drain(c net.Conn, within time.Duration) {
 	}
 }
 
-// RawResponse returns an error response as the bytes of HTTP/1.1. RawResponse is for clients whose
-// request was not read.
+// RawResponse serializes an error as an HTTP/1.1 response, for clients whose request was never read.
 func RawResponse(e *apierror.Sealed, id, date []byte) []byte {
 	return fmt.Appendf(nil, "HTTP/1.1 %d %s\r\nContent-Length: %d\r\nContent-Type: %s\r\nX-Request-Id: %s\r\nDate: %s\r\nConnection: close\r\n\r\n%s",
 		e.Status, http.StatusText(e.Status), len(e.Body), apierror.ContentType, id, date, e.Body)
 }
 
-// resetAfter is how long the reset from a client that has left may take to arrive.
+// resetAfter is how long to allow for a TCP reset from a disconnected client to arrive.
 const resetAfter = 100 * time.Millisecond
 
 // Look implements upstream.Client.
 //
-// A client that has left and a client that has only closed its sending side look the same: both
-// have sent a FIN. They differ when the gateway sends them a byte: if the client has left, its
-// system answers with a reset. So Look sends the next byte of the response in advance. Before the
-// response, this byte is the H of HTTP/1.1. Between two chunks, this byte is a zero, because the
-// size of any chunk may begin with a zero (RFC 9112 7.1). In a body without chunks, the next byte
-// is not known in advance. There, the gateway notices that the client has left when it sends the
-// next piece.
+// A client that has disconnected looks the same as one that has only half-closed, because both send a FIN. The
+// difference shows when we send a byte, which a closed socket answers with a reset. Look therefore sends the
+// next byte of the response early. Before the response, that is the H of "HTTP/1.1". Between chunks it is a
+// zero, since a chunk size may have leading zeros (RFC 9112 7.1). In an unchunked body the next byte is
+// unknown, so the disconnect is only noticed on the next write.
 func (c *clientConn) Look() (left bool, again time.Duration) {
 	ended, gone, err := peerState(c.Conn)
 	switch r := &c.record; {
@@ -247,15 +233,15 @@ func (c *clientConn) Look() (left bool, again time.Duration) {
 	default:
 		return false, 0
 	}
-	c.lingerOnClose() // the closing alert of TLS is not read yet
+	c.lingerOnClose() // the TLS close_notify alert is still unread
 	if _, err := c.send([]byte{c.early}); err != nil {
 		return true, 0
 	}
 	return false, resetAfter
 }
 
-// sendRest is Write after Look has sent the early byte. An early H is the first byte of p, so
-// sendRest skips this byte. An early zero is not a part of p.
+// sendRest performs the first write after Look has sent a byte early. It skips the first byte of p if that was
+// the H, whereas an early zero is extra.
 func (c *clientConn) sendRest(p []byte) (int, error) {
 	early := c.early
 	c.early = 0

@@ -16,7 +16,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/upstream"
 )
 
-// begin prepares the connection for a request that fasthttp passes to the handler.
+// begin resets the per-request state before the handler runs.
 func (c *clientConn) begin(ctx *fasthttp.RequestCtx) {
 	c.ctx = ctx
 	c.unserved = false
@@ -25,7 +25,7 @@ func (c *clientConn) begin(ctx *fasthttp.RequestCtx) {
 	c.chunked, c.closes = false, false
 }
 
-// done is called after the request was handled. fasthttp writes the response next.
+// done runs after the handler and before fasthttp writes the response.
 func (c *clientConn) done() {
 	if c.ctx.Response.ConnectionClose() {
 		if c.upload != nil { // Close waits for the upload
@@ -37,16 +37,16 @@ func (c *clientConn) done() {
 	c.ctx = nil
 }
 
-// Peer implements server.Front.
+// Peer implements server.Downstream.
 func (c *clientConn) Peer() *server.Peer { return &c.peer }
 
-// Began implements server.Front.
+// Began implements server.Downstream.
 func (c *clientConn) Began() time.Time { return c.ctx.Time() }
 
-// Old implements server.Front.
+// Old implements server.Downstream.
 func (c *clientConn) Old() bool { return !c.ctx.Request.Header.IsHTTP11() }
 
-// ReadHead implements server.Front.
+// ReadHead implements server.Downstream.
 func (c *clientConn) ReadHead(h *httpreq.Head) error {
 	most := c.listener.server.cfg.MaxHeaderFields
 	var m connOptions
@@ -65,12 +65,12 @@ func (c *clientConn) ReadHead(h *httpreq.Head) error {
 	return nil
 }
 
-// LimitBody implements server.Front.
+// LimitBody implements server.Downstream.
 func (c *clientConn) LimitBody(most int64) { c.body.Limit(most) }
 
-// ReadBody implements server.Front. A short body stays in the buffer of the connection. A longer
-// body is held in memory, up to a limit. A body above this limit streams. A body of unknown length
-// also streams as soon as the client pauses. With room.Wait, a pause changes nothing.
+// ReadBody implements server.Downstream. A short body stays in the connection's buffer, a longer one is
+// buffered up to a limit, and anything larger is streamed. A body of unknown length also starts streaming as
+// soon as the client pauses, unless room.Wait is set.
 func (c *clientConn) ReadBody(into *upstream.Request, account body.Account, room *server.BodyBuffer) error {
 	r := &c.body
 	for n := r.Rest(); n >= 0 && n <= c.bodyRoom(); {
@@ -104,8 +104,8 @@ func (c *clientConn) ReadBody(into *upstream.Request, account body.Account, room
 	return nil
 }
 
-// EarlyHints implements upstream.Interim. EarlyHints passes a 103 response to the client (RFC
-// 8297). Clients of HTTP/1.0 get no 103, because HTTP/1.0 allows only one response to a request.
+// EarlyHints implements upstream.Interim by forwarding a 103 response (RFC 8297). It skips HTTP/1.0 clients,
+// which expect only one response per request.
 func (c *clientConn) EarlyHints(fields header.List) {
 	if c.Old() {
 		return
@@ -117,7 +117,7 @@ func (c *clientConn) EarlyHints(fields header.List) {
 	_, _ = c.Write(append(lines, "\r\n"...)) // if this fails, the response fails, too
 }
 
-// Record implements server.Front.
+// Record implements server.Downstream.
 func (c *clientConn) Record(a *telemetry.Outcome) {
 	if c.streams = c.upload != nil; !c.streams {
 		a.BytesIn = c.body.Received()
@@ -125,16 +125,15 @@ func (c *clientConn) Record(a *telemetry.Outcome) {
 	c.record.Respond(a)
 }
 
-// settle decides what happens to the connection if nobody has read the whole request body. If the
-// body is short, the gateway reads the rest later, before the next request. The connection is
-// closed after the response if the client waits for "100 Continue" or has much left to send, and
-// also if the body streamed or had an error.
+// settle handles a request body that was not fully read. A short remainder is discarded before the next
+// request. The connection is closed instead if the client is waiting for "100 Continue", has a lot left to
+// send, or if the body was streamed or failed.
 func (c *clientConn) settle() {
 	b := &c.body
 	if !c.underWay() && b.Skip() {
 		return
 	}
-	// The upstream answered without reading the whole body.
+	// The response came before the whole body was read.
 	if c.upload != nil || b.Err() != nil || c.expectant || b.Rest() > lingerBytes {
 		c.ctx.Response.SetConnectionClose()
 	}
@@ -146,13 +145,13 @@ func (c *clientConn) settle() {
 // bodySource reads the body of the current request from its connection.
 type bodySource clientConn
 
-// directRead is the size in bytes from which a read bypasses the buffer.
+// directRead is the smallest read, in bytes, that bypasses the buffer.
 const directRead = 2 << 10
 
 // beginBody prepares the body of the current request for reading.
 func (c *clientConn) beginBody(length int64, expectant, trailers bool) {
 	cfg := &c.listener.server.cfg
-	// A client that has already sent a part of the body does not wait for "100 Continue".
+	// A client that has started sending the body is not waiting for "100 Continue".
 	c.expectant = expectant && c.r == c.w
 	c.bodyPace = body.Pace{Timeout: cfg.BodyTimeout}
 	c.body.Start((*bodySource)(c), length, body.Limits{Body: cfg.MaxBody, Trailers: cfg.MaxHeader, Keep: trailers})
@@ -196,7 +195,7 @@ func (s *bodySource) Read(p []byte) (int, error) {
 
 var continueResponse = []byte("HTTP/1.1 100 Continue\r\n\r\n")
 
-// receive waits for bytes of the body. receive returns at least one byte or an error.
+// receive blocks until it can return at least one byte of the body or an error.
 func (s *bodySource) receive(p []byte) (int, error) {
 	if s.expectant {
 		s.expectant = false
@@ -215,11 +214,11 @@ func (s *bodySource) receive(p []byte) (int, error) {
 	if err := s.Conn.SetReadDeadline(start.Add(timeout)); err != nil {
 		return 0, err
 	}
-	if s.upload != nil && s.upload.Stopped() { // the deadline above may have replaced that of Halt
+	if s.upload != nil && s.upload.Stopped() { // we may have just overwritten Halt's deadline
 		return 0, body.ErrStopped
 	}
 	n, err := s.Conn.Read(p)
-	for brief && n == 0 && isLate(err) && hasInput(s.Conn) { // the gateway has paused, not the client
+	for brief && n == 0 && isLate(err) && hasInput(s.Conn) { // the delay was ours, not the client's
 		if err := s.Conn.SetReadDeadline(time.Now().Add(holdTime)); err != nil {
 			return 0, err
 		}
@@ -238,11 +237,11 @@ func (s *bodySource) receive(p []byte) (int, error) {
 	return 0, err
 }
 
-// holdTime is how long ReadBody waits for the end of a body that may stream. After that, the
-// gateway sends the bytes that have arrived, because the backend may be waiting for them.
+// holdTime is how long ReadBody waits for a streamable body to complete. It then forwards what has arrived,
+// because the backend may be waiting for it.
 const holdTime = 100 * time.Millisecond
 
-// bodyRoom is the length of the longest body that fits into the buffer, in bytes.
+// bodyRoom returns the size of the largest body that fits in the buffer.
 func (c *clientConn) bodyRoom() int64 {
 	if c.r == c.w {
 		return int64(len(c.buf.b) - c.head)
@@ -250,10 +249,8 @@ func (c *clientConn) bodyRoom() int64 {
 	return int64(len(c.buf.b) - c.r)
 }
 
-// isLate reports whether err means that a deadline has passed.
+// isLate reports whether err is an expired deadline.
 func isLate(err error) bool { return errors.Is(err, os.ErrDeadlineExceeded) }
-
-// A connection implements body.Owner for the upload that reads a body from the connection.
 
 // Contain implements body.Owner.
 func (c *clientConn) Contain(err *error) { c.contained(recover(), err, nil) }
@@ -266,7 +263,7 @@ func (c *clientConn) Halt() {
 // Trailers implements body.Owner.
 func (c *clientConn) Trailers() []byte { return c.body.Trailers() }
 
-// underWay reports whether the upload is still reading the body.
+// underWay reports whether an upload is still reading the body.
 func (c *clientConn) underWay() bool { return c.upload.UnderWay() }
 
 // endUpload waits until the upload has stopped reading the body.

@@ -16,18 +16,18 @@ import (
 	"github.com/tollgate/tollgate/proxy/server"
 )
 
-// Steps that can fail before the first request of a connection.
+// The stages at which a connection can fail before its first request.
 const (
 	FailedTLS   = "tls"
 	FailedProxy = "proxyProtocol"
 )
 
-// challengeProtocol is the TLS protocol name (ALPN) with which a CA checks who controls a host name
-// (RFC 8737). The server accepts this protocol only if ClientTLS offers it.
+// challengeProtocol is the ALPN name of the ACME TLS challenge (RFC 8737). It is accepted only if ClientTLS
+// offers it.
 const challengeProtocol = "acme-tls/1"
 
-// prepare finds out whether the connection comes from a trusted proxy. prepare also wraps Conn in
-// the layers for the PROXY header and for TLS. prepare does not read or write yet.
+// prepare checks whether the peer is a trusted proxy, and wraps Conn for the PROXY protocol and TLS. It
+// performs no I/O.
 func (c *clientConn) prepare() {
 	p := c.listener.server
 	c.peer.Trusted = p.cfg.Trusted.Contains(c.peer.Address)
@@ -46,10 +46,9 @@ func (c *clientConn) prepare() {
 	}
 }
 
-// enter reads what precedes the first request: the PROXY header of a trusted proxy, then the TLS
-// handshake. Both together may take HeaderTimeout. The goroutine that serves the connection calls
-// enter, so a slow client delays no other client. If enter returns false, the caller must close the
-// connection without a response.
+// enter reads the PROXY header and completes the TLS handshake, both within a single HeaderTimeout. It runs on
+// the connection's goroutine, so a slow client doesn't delay others. If it returns false, the caller must close
+// the connection without responding.
 func (c *clientConn) enter() bool {
 	if c.Conn.SetDeadline(time.Now().Add(c.listener.server.cfg.HeaderTimeout)) != nil {
 		return false
@@ -79,7 +78,7 @@ func (c *clientConn) enter() bool {
 	return c.Conn.SetDeadline(time.Time{}) == nil
 }
 
-// respondPlain sends an error response to a client that speaks HTTP without TLS: HTTPS is required.
+// respondPlain tells a client that sent plain HTTP to a TLS port that HTTPS is required.
 func (c *clientConn) respondPlain(err error) {
 	var plain tls.RecordHeaderError
 	if !errors.As(err, &plain) || plain.Conn == nil || !beginsRequest(plain.RecordHeader[:]) {
@@ -90,8 +89,7 @@ func (c *clientConn) respondPlain(err error) {
 	}
 }
 
-// beginsRequest reports whether b looks like the beginning of a request line. Other bytes that are
-// not TLS get no response.
+// beginsRequest reports whether b looks like the start of an HTTP request line.
 func beginsRequest(b []byte) bool {
 	for _, c := range b {
 		if c == ' ' {
@@ -104,38 +102,36 @@ func beginsRequest(b []byte) bool {
 	return true
 }
 
-// pacedConn is the connection below TLS. If a deadline cuts off a write, the TLS connection cannot
-// continue. So paced waits for slow clients below TLS: there, progress is visible even in the
-// middle of a TLS record.
+// pacedConn sits below TLS and applies the write timeouts. A TLS connection is unusable after a write times
+// out, so waiting for a slow client has to happen at this layer, where progress within a record is visible.
 type pacedConn struct {
 	net.Conn
 	client *clientConn
-	// bounded is true while a caller has set a write deadline. Write then obeys this deadline.
+	// bounded is true while the caller has set an explicit write deadline, which Write then honors.
 	bounded atomic.Bool
-	// handshaking is true until endHandshake. working is true while the connection holds a place in
-	// Server.handshakes. mu guards both, because Close may write the closing alert of TLS at any
-	// time.
+	// handshaking is true until endHandshake, and working is true while the connection holds a slot in
+	// Server.handshakes. mu guards both, because Close may write a TLS alert at any time.
 	handshaking atomic.Bool
 	mu          sync.Mutex
 	working     bool
 }
 
-// work takes a place in Server.handshakes, or gives the place back. A handshake holds a place only
-// while it computes, not while it waits for the client. So only a few handshakes use the CPU at the
-// same time, however many clients connect. Requests get the rest of the processors.
+// work acquires or releases a slot in Server.handshakes. A handshake holds its slot only while computing, not
+// while waiting for the client. This limits the CPU that handshakes can take from requests, however many
+// clients connect.
 func (p *pacedConn) work(on bool) {
 	if p.handshaking.Load() {
 		p.change(on, true)
 	}
 }
 
-// endHandshake must be called after the handshake, even if the handshake has failed.
+// endHandshake must be called after the handshake, even if it failed.
 func (p *pacedConn) endHandshake() { p.change(false, false) }
 
 func (p *pacedConn) change(working, handshaking bool) {
 	p.mu.Lock()
 	changed := p.handshaking.Load() && p.working != working
-	if p.handshaking.Load() { // a handshake that has ended does not begin again
+	if p.handshaking.Load() { // a finished handshake never resumes
 		p.working = working
 		p.handshaking.Store(handshaking)
 	}
@@ -188,10 +184,10 @@ func (p *pacedConn) Close() error {
 	return p.Conn.Close()
 }
 
-// NetConn returns the connection below.
+// NetConn returns the underlying connection.
 func (p *pacedConn) NetConn() net.Conn { return p.Conn }
 
-// CloseWrite closes the sending side.
+// CloseWrite half-closes the connection.
 func (p *pacedConn) CloseWrite() error { return closeWrite(p.Conn) }
 
 func closeWrite(c net.Conn) error {
@@ -202,7 +198,7 @@ func closeWrite(c net.Conn) error {
 	return half.CloseWrite()
 }
 
-// bottom returns the lowest connection below c: the socket.
+// bottom unwraps c down to the socket.
 func bottom(c net.Conn) net.Conn {
 	for {
 		above, ok := c.(interface{ NetConn() net.Conn })
@@ -213,33 +209,30 @@ func bottom(c net.Conn) net.Conn {
 	}
 }
 
-// hasInput reports whether bytes from the client wait in the socket below c. On a busy node, a
-// deadline can pass before Read looks for such bytes. Read then fails, although the client was in
-// time.
+// hasInput reports whether c's socket has unread data. On a busy node, a deadline can expire before Read gets
+// to run, even though the client sent in time.
 func hasInput(c net.Conn) bool {
 	sock, ok := bottom(c).(*socket.Conn)
 	return ok && !sock.Silent()
 }
 
-// HTTP2 serves the connections of clients that speak HTTP/2. Its methods may be called
-// concurrently.
+// HTTP2 serves the connections that negotiate HTTP/2. It must be safe for concurrent use.
 type HTTP2 interface {
-	// Take serves c and closes c at the end. c is a *tls.Conn after its handshake, or a connection
-	// without TLS. After Shutdown, Take returns false, and the caller must close c.
+	// Take takes ownership of c, which is either a plain connection or a *tls.Conn that has completed its
+	// handshake. After Shutdown it returns false, and the caller must close c.
 	Take(c net.Conn, peer *server.Peer) bool
-	// Shutdown closes each connection when its requests have ended. Shutdown returns early if ctx
-	// ends.
+	// Shutdown closes each connection once its requests have finished, and returns early if ctx expires.
 	Shutdown(ctx context.Context) error
 }
 
-// http2Name is the name of HTTP/2 in a TLS handshake. preface is the beginning of an HTTP/2
-// connection without TLS, up to the end of the part that looks like a request head (RFC 9113 3.4).
+// http2Name is the ALPN name of HTTP/2. preface is the part of the HTTP/2 connection preface that looks like a
+// request head (RFC 9113 3.4).
 const http2Name = "h2"
 
 var preface = []byte("PRI * HTTP/2.0\r\n\r\n")
 
-// handOver passes the connection to the HTTP/2 server. fasthttp is still waiting for a request:
-// after handOver, Read must tell fasthttp that the connection has ended.
+// handOver passes the connection to the HTTP/2 server. fasthttp is still waiting for a request, so Read must
+// then return EOF.
 func (c *clientConn) handOver(to net.Conn) {
 	c.readPace = body.Pace{Timeout: c.listener.server.cfg.WriteTimeout}
 	c.peer.HTTP2 = true
@@ -249,27 +242,25 @@ func (c *clientConn) handOver(to net.Conn) {
 	}
 }
 
-// speaksHTTP2 reports whether the client and the node agreed on HTTP/2 in the TLS handshake.
+// speaksHTTP2 reports whether the TLS handshake negotiated HTTP/2.
 func (c *clientConn) speaksHTTP2() bool {
 	return c.listener.server.cfg.HTTP2 != nil && c.secure != nil && c.secure.ConnectionState().NegotiatedProtocol == http2Name
 }
 
-// beginsHTTP2 reports whether the first request head is the beginning of HTTP/2 without TLS.
+// beginsHTTP2 reports whether the first request head is a cleartext HTTP/2 preface.
 func (c *clientConn) beginsHTTP2() bool {
 	cfg := &c.listener.server.cfg
 	return cfg.H2C && cfg.HTTP2 != nil && c.secure == nil && bytes.Equal(c.present(), preface)
 }
 
-// over is called when a connection is closed. over removes a connection of the HTTP/2 server from
-// the listener.
+// over removes a closed HTTP/2 connection from the listener.
 func (c *clientConn) over() {
 	if c.handed.Load() {
 		c.listener.forget(c)
 	}
 }
 
-// replayConn is a connection without TLS whose first bytes were already read. Read returns these bytes
-// first.
+// replayConn is a plain connection that replays the bytes already read from it.
 type replayConn struct {
 	net.Conn
 	client *clientConn

@@ -14,16 +14,15 @@ import (
 // buffer holds the bytes that a connection has received.
 type buffer struct{ b []byte }
 
-// smallBuffer is large enough for nearly every request head. room is the minimum space for a body
-// after the head. Both are in bytes.
+// smallBuffer fits nearly every request head, and room is the minimum space left for a body after it. Both are
+// in bytes.
 const (
 	smallBuffer = 4 << 10
 	room        = 512
 )
 
-// buffers holds the buffers that no connection uses. A connection normally has a small buffer, and
-// a large buffer only while a request head needs the space. A large buffer fits the longest allowed
-// head.
+// buffers pools the connection buffers. A connection normally uses a small one, and switches to a large one,
+// which fits the longest allowed head, only when it has to.
 type buffers struct{ small, large sync.Pool }
 
 func newBuffers(maxHeader int) *buffers {
@@ -46,16 +45,15 @@ var (
 	cutHead  = apierror.Malformed("the connection ended in the header")
 )
 
-// standIns are the requests that fasthttp reads instead of the real request heads. The first index
-// is 1 for HTTP/1.0: the version decides about the Connection field of the response. The second
-// index is 1 for HEAD: the response then has no body.
+// standIns holds the requests that fasthttp reads instead of the real ones. The first index is 1 for HTTP/1.0,
+// which affects the response's Connection header. The second is 1 for HEAD, whose response has no body.
 var standIns = [2][2][]byte{
 	{[]byte("GET / HTTP/1.1\r\nHost: h\r\n\r\n"), []byte("HEAD / HTTP/1.1\r\nHost: h\r\n\r\n")},
 	{[]byte("GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n"), []byte("HEAD / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n")},
 }
 
-// Read waits for the next request and gives fasthttp the stand-in for the request head. io.EOF ends
-// the connection; fasthttp then writes no response.
+// Read waits for the next request and returns its stand-in to fasthttp. Returning io.EOF makes fasthttp close
+// the connection without a response.
 func (c *clientConn) Read(p []byte) (n int, err error) {
 	defer c.contain(&err, nil)
 	if len(c.stand) == 0 {
@@ -81,19 +79,18 @@ func (c *clientConn) Read(p []byte) (n int, err error) {
 	return n, nil
 }
 
-// present returns the head of the current request. If the request is refused, the head may be
-// incomplete.
+// present returns the current request head, which may be incomplete if the request was rejected.
 func (c *clientConn) present() []byte { return c.buf.b[c.scan.start:c.head] }
 
-// next waits for the next request head. next returns false if no head comes. If a head cannot be
-// read, next returns true, and refusal is the error response.
+// next waits for the next request head, and returns false if none arrives. For a malformed head, it sets
+// c.rejection and returns true.
 func (c *clientConn) next() bool {
 	c.endUpload()
 	if !c.leaveBody() {
 		return false
 	}
 	c.scan, c.rejection = scanner{}, nil
-	c.body.Start(nil, 0, body.Limits{}) // a request with a refused head has no body
+	c.body.Start(nil, 0, body.Limits{}) // a rejected head has no body
 	c.arrange()
 	if c.entering {
 		if c.entering = false; !c.enter() {
@@ -120,7 +117,7 @@ func (c *clientConn) next() bool {
 	case !first:
 		wait = cfg.HeaderTimeout
 	}
-	armed := false // true after the deadline for the rest of a head was set
+	armed := false // whether the header deadline has been set
 	for {
 		if c.w > 0 {
 			if done := c.look(cfg.MaxHeader); done {
@@ -152,8 +149,8 @@ func (c *clientConn) next() bool {
 	}
 }
 
-// arrange moves the unread bytes to the beginning of the buffer. arrange replaces a large buffer
-// with a small one if the unread bytes take less than half of the small one.
+// arrange moves the unread bytes to the start of the buffer. It switches back to a small buffer if they would
+// fill less than half of it.
 func (c *clientConn) arrange() {
 	pool := c.listener.server.buffers
 	left := c.w - c.r
@@ -171,8 +168,7 @@ func (c *clientConn) arrange() {
 	c.r, c.w = 0, left
 }
 
-// grow replaces the small buffer with a large one. grow returns false if the buffer is already
-// large.
+// grow switches to a large buffer. It returns false if the buffer is already large.
 func (c *clientConn) grow() bool {
 	if len(c.buf.b) > smallBuffer {
 		return false
@@ -185,7 +181,7 @@ func (c *clientConn) grow() bool {
 	return true
 }
 
-// look reports whether the buffer contains a complete head, or bytes that can only be refused.
+// look reports whether the buffer holds a complete head, or enough to reject the request.
 func (c *clientConn) look(maxHeader int) bool {
 	end, err := c.scan.scan(c.buf.b[:c.w])
 	switch {
@@ -208,8 +204,8 @@ func (c *clientConn) look(maxHeader int) bool {
 	return true
 }
 
-// broken handles a read error before the end of a head. broken returns true if the client gets an
-// error response: the client has sent a part of the head, and then was too slow or stopped sending.
+// broken handles a read error before the end of a head. It reports whether to send an error response, which it
+// does if the client sent part of the head and then timed out or half-closed.
 func (c *clientConn) broken(err error) bool {
 	switch {
 	case c.w == c.scan.start:
@@ -225,8 +221,8 @@ func (c *clientConn) broken(err error) bool {
 	return true
 }
 
-// leaveBody reads the rest of a body that nobody wanted. leaveBody returns false if the rest is too
-// long or cannot be read.
+// leaveBody discards the rest of the previous request's body. It returns false if that is too long or
+// unreadable.
 func (c *clientConn) leaveBody() bool {
 	if c.body.Done() {
 		return true
@@ -244,8 +240,8 @@ func (c *clientConn) leaveBody() bool {
 	return true
 }
 
-// await waits for the first bytes of a head. Most connections spend nearly all of their time here.
-// So a waiting connection holds no buffer, unless it uses TLS or began with a PROXY header.
+// await waits for the first bytes of a request. Most connections spend nearly all their time here, so they
+// release their buffer while waiting, unless they use TLS or the PROXY protocol.
 func (c *clientConn) await() (int, error) {
 	if c.sock == nil {
 		return c.Conn.Read(c.buf.b)
@@ -254,7 +250,7 @@ func (c *clientConn) await() (int, error) {
 	return c.sock.ReadLate((*idleConn)(c))
 }
 
-// idleConn is a conn that waits for its next request head.
+// idleConn lends a buffer to a waiting clientConn once data arrives.
 type idleConn clientConn
 
 // Take implements socket.Buffer.
@@ -266,8 +262,7 @@ func (i *idleConn) Take() []byte {
 // Drop implements socket.Buffer.
 func (i *idleConn) Drop() { (*clientConn)(i).dropBuffer() }
 
-// dropBuffer returns the buffer to the pool. dropBuffer is called when the connection waits or
-// ends.
+// dropBuffer returns the buffer to the pool when the connection goes idle or closes.
 func (c *clientConn) dropBuffer() {
 	if c.buf != nil {
 		c.listener.server.buffers.put(c.buf)
@@ -276,21 +271,18 @@ func (c *clientConn) dropBuffer() {
 	}
 }
 
-// scanner finds the end of a request head while the bytes arrive. The zero value is ready for a new
-// head.
+// scanner incrementally finds the end of a request head. The zero value is ready to use.
 type scanner struct {
-	// start is the offset of the head. Empty lines may come before the head (RFC 9112 2.2).
-	// firstLine is the offset after the first line of the head; 0 until this line is complete.
+	// start is the offset of the head, after any leading empty lines (RFC 9112 2.2). firstLine is the offset
+	// after the request line, or 0 until that line is complete.
 	start, firstLine int
 
 	line, seen int
 }
 
-// scan looks for the end of the head in data. data holds all bytes so far and begins with the same
-// byte in every call. scan returns the offset after the head, or 0 if the head is incomplete. A
-// line feed without a carriage return before it is an error. A first byte that cannot begin a
-// method is also an error. scan reports these errors immediately, and does not wait for the rest of
-// the head.
+// scan returns the offset after the head, or 0 if the head is incomplete. data must hold everything received so
+// far, starting from the same byte on every call. A bare LF, or a first byte that cannot start a method, is
+// reported as an error immediately.
 func (h *scanner) scan(data []byte) (end int, err error) {
 	for {
 		i := bytes.IndexByte(data[h.seen:], '\n')

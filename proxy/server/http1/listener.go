@@ -22,9 +22,9 @@ import (
 	"github.com/tollgate/tollgate/proxy/server/subnet"
 )
 
-// listener accepts connections and gives fasthttp only as many as fasthttp can serve. Without
-// listener, fasthttp would stop serving for good when no file descriptors are left. fasthttp would
-// also refuse connections with a response in plain text.
+// listener accepts connections and enforces the connection limits before fasthttp sees them. On its own,
+// fasthttp would stop serving permanently when file descriptors run out, and would reject excess connections
+// with a plain-text response.
 type listener struct {
 	net.Listener
 	server      *Server
@@ -34,17 +34,15 @@ type listener struct {
 
 	// admitted passes the accepted connections to fasthttp.
 	admitted chan *clientConn
-	// Close closes done. end closes ending. run closes ended when it accepts no more connections;
-	// err is the reason.
+	// done is closed by Close, and ending by end. ended is closed when run returns, with the reason in err.
 	done, ending, ended chan struct{}
 	endOnce             sync.Once
 	err                 error
-	// away waits for the connections that are being refused. leaving has one place for each of them
-	// and so bounds their number.
+	// away tracks the connections that are being rejected, and the leaving semaphore limits their number.
 	away    sync.WaitGroup
 	leaving chan struct{}
 
-	// left is closed when the listener is closed and all its connections have ended.
+	// left is closed once the listener and all its connections are closed.
 	left chan struct{}
 
 	mu     sync.Mutex
@@ -62,15 +60,13 @@ func newListener(ln net.Listener, s *Server) *listener {
 	}
 }
 
-// After an error, accepting is tried again after a pause. The pause doubles from firstInterval to
-// lastInterval.
+// After an accept error, the backoff doubles from firstInterval to lastInterval.
 const (
 	firstInterval = 5 * time.Millisecond
 	lastInterval  = time.Second
 )
 
-// Accept waits for a connection. Accept returns an error only if the listener is closed or has
-// failed for good.
+// Accept waits for a connection. It fails only if the listener is closed or has failed permanently.
 func (l *listener) Accept() (net.Conn, error) {
 	select {
 	case c := <-l.admitted:
@@ -82,8 +78,8 @@ func (l *listener) Accept() (net.Conn, error) {
 	}
 }
 
-// run accepts connections until end closes the port. Close comes earlier than end: while the last
-// requests finish, new connections get a response (50301).
+// run accepts connections until end closes the socket. Between Close and end, while the last requests finish,
+// new connections receive error 50301.
 func (l *listener) run() {
 	defer close(l.ended)
 	pause := firstInterval
@@ -93,7 +89,7 @@ func (l *listener) run() {
 		case err == nil:
 			l.take(c)
 			continue
-		case errors.Is(err, syscall.ECONNABORTED): // the client has already left
+		case errors.Is(err, syscall.ECONNABORTED): // the client has already disconnected
 			continue
 		case !isExhaustion(err):
 			l.err = err
@@ -124,8 +120,7 @@ func (l *listener) take(c net.Conn) {
 	}
 }
 
-// pass gives fasthttp a connection. After Close, fasthttp takes no more connections, so pass
-// refuses the connection.
+// pass hands a connection to fasthttp, or rejects it if the listener has been closed.
 func (l *listener) pass(c *clientConn) {
 	select {
 	case l.admitted <- c:
@@ -135,8 +130,7 @@ func (l *listener) pass(c *clientConn) {
 	}
 }
 
-// isExhaustion reports whether err is a lack of files or memory. Such an error passes when the
-// process or the system releases some.
+// isExhaustion reports whether err is a temporary shortage of file descriptors or memory.
 func isExhaustion(err error) bool {
 	for _, e := range [...]error{syscall.EMFILE, syscall.ENFILE, syscall.ENOBUFS, syscall.ENOMEM} {
 		if errors.Is(err, e) {
@@ -146,7 +140,7 @@ func isExhaustion(err error) bool {
 	return false
 }
 
-// admit counts a connection. If the connection is not allowed, admit refuses it and returns nil.
+// admit counts a connection against the limits. If it exceeds them, admit rejects it and returns nil.
 func (l *listener) admit(c net.Conn) *clientConn {
 	cc := newConn(c, l)
 	cc.prepare()
@@ -176,17 +170,16 @@ func (l *listener) admit(c net.Conn) *clientConn {
 	return cc
 }
 
-// maxLeaving is how many refused connections can get an error response at the same time. Further
-// connections are closed without a response.
+// maxLeaving limits how many rejected connections are sent an error response at once. The rest are simply
+// closed.
 const maxLeaving = 64
 
-// stoppingLinger replaces lingerTime for connections that arrive while the node stops.
+// stoppingLinger replaces lingerTime during shutdown.
 const stoppingLinger = 100 * time.Millisecond
 
-// turnAway refuses a connection with an error response and does not wait for a request. A goroutine
-// sends the response, so other connections are not delayed. The goroutine first reads the PROXY
-// header and does the TLS handshake, if the connection has them. After the response, the goroutine
-// reads for a moment. Otherwise the client could lose the response.
+// turnAway sends an error response without waiting for a request. It works in a separate goroutine, which first
+// reads the PROXY header and completes the TLS handshake if necessary. Afterwards it drains the connection
+// briefly so that the client doesn't lose the response.
 func (l *listener) turnAway(c *clientConn, reason string) {
 	l.server.cfg.Metrics.TurnedAway.WithLabelValues(reason).Inc()
 	say, linger := apierror.Full, lingerTime
@@ -205,7 +198,7 @@ func (l *listener) turnAway(c *clientConn, reason string) {
 		_ = c.Conn.Close()
 		return
 	}
-	if c.secure != nil && l.server.cfg.HTTP2 != nil { // so that the handshake chooses HTTP/1.1
+	if c.secure != nil && l.server.cfg.HTTP2 != nil { // force HTTP/1.1
 		cfg := l.server.cfg.ClientTLS().Clone()
 		cfg.NextProtos = []string{"http/1.1"}
 		c.secure = tls.Server(c.paced, cfg)
@@ -230,8 +223,8 @@ func (l *listener) turnAway(c *clientConn, reason string) {
 	})
 }
 
-// rename counts a connection for the client that the PROXY header names, and not for the proxy.
-// rename returns false if this client already has as many connections as allowed.
+// rename moves a connection from the proxy's count to the client named in the PROXY header. It returns false if
+// that client is at its connection limit.
 func (l *listener) rename(c *clientConn, ip netip.Addr) bool {
 	trusted := l.server.cfg.Trusted.Contains(ip)
 	l.mu.Lock()
@@ -254,9 +247,8 @@ func (l *listener) warnOfClient(c *clientConn) {
 	l.warn("turning a client away: it has as many connections as --max-conns-per-client allows", keyAddress, string(c.peer.Text), keyMaxEach, l.server.cfg.MaxConnsPerClient)
 }
 
-// failed counts and logs a connection that failed before its first request. If a trusted proxy
-// sends no PROXY header, the settings of the proxy or of the gateway are wrong. So failed logs a
-// warning.
+// failed counts and logs a connection that failed before its first request. A missing PROXY header is logged as
+// a warning, because it means that the proxy or the gateway is misconfigured.
 func (l *listener) failed(c *clientConn, step string, err error) {
 	l.server.cfg.Metrics.Unbegun.WithLabelValues(step).Inc()
 	if errors.Is(err, errNoHeader) {
@@ -266,7 +258,7 @@ func (l *listener) failed(c *clientConn, step string, err error) {
 	l.log.Debug("a connection failed before its first request", keyAddress, string(c.peer.Text), keyReason, step, keyError, err)
 }
 
-// warn logs at most one warning a minute, because the events come in large numbers.
+// warn logs at most one warning per minute, because these events come in bursts.
 func (l *listener) warn(msg string, args ...any) {
 	l.mu.Lock()
 	quiet := time.Since(l.warned) < time.Minute
@@ -279,8 +271,8 @@ func (l *listener) warn(msg string, args ...any) {
 	}
 }
 
-// forget stops counting a connection. forget must be done with the metric and with the client before
-// it closes left: after Shutdown, no connection is counted.
+// forget stops counting a connection. It updates the metric and the client's count before closing left, so that
+// both are zero when Shutdown returns.
 func (l *listener) forget(c *clientConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -295,7 +287,7 @@ func (l *listener) forget(c *clientConn) {
 	}
 }
 
-// Close stops passing connections to fasthttp. From now on, new connections get 50301.
+// Close stops passing connections to fasthttp. New connections then receive error 50301.
 func (l *listener) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -309,7 +301,7 @@ func (l *listener) Close() error {
 	return nil
 }
 
-// end closes the port. end may be called more than once.
+// end closes the listening socket. It is idempotent.
 func (l *listener) end() error {
 	_ = l.Close() // never fails
 	l.endOnce.Do(func() { close(l.ending) })
@@ -343,13 +335,13 @@ func (l *listener) closeConns() {
 // the header: 107 bytes in version 1, and 16 bytes plus 4 KiB in version 2.
 type proxyProtocolConn struct {
 	net.Conn
-	// r contains the bytes that arrived together with the header. r is nil before readHeader, and
-	// again after these bytes were read.
+	// r holds the bytes that arrived along with the header. It is nil before readHeader and after those bytes
+	// are consumed.
 	r *bufio.Reader
 }
 
 const (
-	// proxyBuffer is large enough for a header without extensions, in bytes.
+	// proxyBuffer is the buffer size in bytes, which fits a header without extensions.
 	proxyBuffer = 256
 	// longestLine is the maximum length of a version 1 header, in bytes.
 	longestLine = 107
@@ -357,9 +349,8 @@ const (
 
 var errNoHeader = errors.New("the connection does not begin with a PROXY header, which --proxy-protocol requires of trusted proxies")
 
-// readHeader reads the PROXY header and returns the address of the client. readHeader returns the
-// zero Addr if the header names no client: the proxy connected for its own purposes (LOCAL), the
-// proxy does not know the client (UNKNOWN, UNSPEC), or the client does not use TCP.
+// readHeader reads the PROXY header and returns the client's address. It returns the zero Addr if the header
+// names no TCP client, as with LOCAL, UNKNOWN and UNSPEC.
 func (p *proxyProtocolConn) readHeader() (netip.Addr, error) {
 	p.r = bufio.NewReaderSize(p.Conn, proxyBuffer)
 	if err := p.awaitLine(); err != nil {
@@ -383,8 +374,8 @@ func (p *proxyProtocolConn) readHeader() (netip.Addr, error) {
 	return subnet.Plain(addr), nil
 }
 
-// awaitLine waits for the whole line of a version 1 header. The library needs the line in one
-// piece, but the protocol does not guarantee one piece.
+// awaitLine buffers the whole line of a version 1 header. The library expects it in one read, which the
+// protocol does not guarantee.
 func (p *proxyProtocolConn) awaitLine() error {
 	for n := 1; n <= longestLine; n++ {
 		if _, err := p.r.Peek(n); err != nil {
@@ -400,8 +391,8 @@ func (p *proxyProtocolConn) awaitLine() error {
 	return nil
 }
 
-// skipUnspecified skips a version 2 header with the command PROXY and the family UNSPEC. This
-// header is valid and means the same as UNKNOWN in version 1. The library would return an error.
+// skipUnspecified skips a version 2 header with command PROXY and family UNSPEC. The library rejects it,
+// although it is valid and equivalent to UNKNOWN in version 1.
 func (p *proxyProtocolConn) skipUnspecified() (done bool, err error) {
 	first, err := p.r.Peek(1)
 	if err != nil || first[0] != proxyproto.SIGV2[0] {
@@ -442,8 +433,8 @@ func (p *proxyProtocolConn) Read(b []byte) (int, error) {
 	return p.Conn.Read(b)
 }
 
-// NetConn returns the connection below.
+// NetConn returns the underlying connection.
 func (p *proxyProtocolConn) NetConn() net.Conn { return p.Conn }
 
-// CloseWrite closes the sending side.
+// CloseWrite half-closes the connection.
 func (p *proxyProtocolConn) CloseWrite() error { return closeWrite(p.Conn) }

@@ -19,18 +19,18 @@ var (
 	badConnection  = apierror.Malformed("Connection names a header that must reach the endpoint server")
 )
 
-// connOptions is what a request says about its connection.
+// connOptions holds a request's connection-level options.
 type connOptions struct {
-	// closes is true when the client wants the connection to be closed.
+	// closes is true if the client asked to close the connection.
 	closes bool
-	// expectant is true when the client waits for "100 Continue" before it sends the body.
+	// expectant is true if the client waits for "100 Continue" before sending the body.
 	expectant bool
-	// trailers is true when the client accepts trailers.
+	// trailers is true if the client accepts trailers.
 	trailers bool
 }
 
-// ReadHead parses the head of a request, from the request line to the empty line. ReadHead reads at
-// most maxFields+1 fields. After an error, h contains the parts that can be read.
+// ReadHead parses a request head, reading at most maxFields+1 header fields. On error, h contains the parts
+// that were readable.
 func ReadHead(text []byte, h *httpreq.Head, maxFields int) error {
 	_, err := readHead(text, h, maxFields)
 	if err != nil {
@@ -39,10 +39,8 @@ func ReadHead(text []byte, h *httpreq.Head, maxFields int) error {
 	return err
 }
 
-// readHead parses the head of a request, from the request line to the empty line. readHead parses
-// the original bytes, because fasthttp joins folded lines, accepts a bare LF as the end of a line,
-// and allows spaces in names. The backend could then read the same bytes as another field, or as
-// another request.
+// readHead parses a request head strictly. fasthttp's parser joins folded lines, accepts a bare LF and allows
+// spaces in names, so a backend might interpret the same bytes as a different header or request.
 func readHead(text []byte, h *httpreq.Head, maxFields int) (m connOptions, err error) {
 	line, block, _ := bytes.Cut(text, crlf)
 	var version []byte
@@ -82,7 +80,7 @@ func readHead(text []byte, h *httpreq.Head, maxFields int) (m connOptions, err e
 
 var crlf, space = []byte("\r\n"), []byte(" ")
 
-// rejection returns the error response for a header that package syntax cannot read.
+// rejection maps an httpsyntax error to an error response.
 func rejection(err error) error {
 	switch err {
 	case httpsyntax.BareLF:
@@ -93,8 +91,8 @@ func rejection(err error) error {
 	return badName
 }
 
-// readConnection marks the fields that Connection lists as hop-by-hop. readConnection also collects
-// the protocols to which the client wants to switch (RFC 9110 7.8).
+// readConnection marks the headers listed in Connection as hop-by-hop, and collects the protocols that the
+// client wants to upgrade to (RFC 9110 7.8).
 func (m *connOptions) readConnection(h *httpreq.Head, seen header.Traits) error {
 	upgrades := false
 	for i := range h.Fields {
@@ -122,8 +120,8 @@ func (m *connOptions) readConnection(h *httpreq.Head, seen header.Traits) error 
 	return nil
 }
 
-// appendProtocols appends the protocols to which the connection may switch. h2c and TLS are not
-// allowed: they could carry requests that the gateway does not check.
+// appendProtocols appends the acceptable protocols from the Upgrade header. It excludes h2c, TLS and the like,
+// which could carry requests past the gateway's checks.
 func appendProtocols(list []byte, fields header.List) []byte {
 	for i := range fields {
 		if fields[i].Traits&header.Upgrade == 0 {
@@ -154,7 +152,7 @@ func isHTTP(name []byte) bool {
 	return false
 }
 
-// appendTokens appends the field names that are listed in the fields with the given rule.
+// appendTokens appends the header names listed in the fields that have the given traits.
 func appendTokens(names, fields header.List, rule header.Traits) header.List {
 	for i := range fields {
 		if fields[i].Traits&rule == 0 {
@@ -168,7 +166,7 @@ func appendTokens(names, fields header.List, rule header.Traits) header.List {
 	return names
 }
 
-// lists reports whether a field with the given rule contains the token what.
+// lists reports whether any field with the given traits contains a token.
 func lists(fields header.List, rule header.Traits, what string) bool {
 	for i := range fields {
 		if fields[i].Traits&rule == 0 {
@@ -188,7 +186,7 @@ func is(value []byte, what string) bool {
 	return len(value) == len(what) && bytes.EqualFold(value, []byte(what))
 }
 
-// salvage reads the usable parts of a head that is incomplete or malformed.
+// salvage extracts the usable parts of an incomplete or malformed head.
 func salvage(text []byte, h *httpreq.Head, maxFields int) {
 	h.Reset()
 	line, rest, _ := bytes.Cut(text, crlf)

@@ -21,11 +21,11 @@ var (
 	dateName = []byte("Date") // for checkFields
 )
 
-// scratch holds the buffers in which the header fields of responses are assembled.
+// scratch pools the buffers for assembling response headers.
 var scratch = sync.Pool{New: func() any { return new([]byte) }}
 
-// Send implements server.Front. Send passes the response to fasthttp. fasthttp writes the
-// response after the handler has returned.
+// Send implements server.Downstream. It hands the response to fasthttp, which writes it after the handler
+// returns.
 func (c *clientConn) Send(a *upstream.Response, how *server.Sending) (length int64) {
 	resp := &c.ctx.Response
 	if how.Close || how.Leaving || c.closes {
@@ -56,7 +56,7 @@ func (c *clientConn) Send(a *upstream.Response, how *server.Sending) (length int
 		}
 		c.whole = wholeBody{a.Held, c}
 		size := a.Held.Len()
-		if len(a.Trailers) > 0 && c.announce(a) { // only a body in chunks can have trailers
+		if len(a.Trailers) > 0 && c.announce(a) { // trailers require chunked encoding
 			setTrailers(&resp.Header, a.Trailers)
 			size = -1
 		}
@@ -84,10 +84,9 @@ func (c *clientConn) Send(a *upstream.Response, how *server.Sending) (length int
 	return length
 }
 
-// setFields adds fields to h and keeps the spelling of their names. The setters of fasthttp are not
-// enough: they change the spelling of some names and drop Date. So setFields adds one field that is
-// as long as all fields together, and then writes the lines of all fields over this field. The
-// lines are assembled in the buffer lines, and setFields returns this buffer.
+// setFields adds fields to h verbatim. fasthttp's setters would change the case of some names and drop Date, so
+// it adds one placeholder field of the right total length and overwrites it with the serialized lines. It
+// assembles them in lines and returns that buffer.
 func setFields(h *fasthttp.ResponseHeader, fields header.List, lines []byte) []byte {
 	if len(fields) == 0 {
 		return lines
@@ -111,13 +110,12 @@ func setFields(h *fasthttp.ResponseHeader, fields header.List, lines []byte) []b
 			return all[:len(lines)]
 		}
 	}
-	panic(errFields) // h has the line feeds of room, which would end the header too early
+	panic(errFields) // the placeholder's line feeds would end the header early
 }
 
 var errFields = errors.New("this version of fasthttp does not keep header fields as it is given them: answers would lose theirs")
 
-// checkFields checks that set works with the fasthttp version of this program. set is setFields,
-// except in tests.
+// checkFields verifies that set works with the linked version of fasthttp. Outside tests, set is setFields.
 func checkFields(set func(*fasthttp.ResponseHeader, header.List, []byte) []byte) (err error) {
 	defer func() {
 		if recover() != nil {
@@ -138,7 +136,7 @@ func (c *clientConn) stream(a *upstream.Response, lines []byte, how *server.Send
 	resp := &c.ctx.Response
 	s := streams.Get().(*stream)
 	s.body, s.client, s.broken = a.Coming, c, how.Broken
-	// The request counts as in flight until its response has ended.
+	// The request stays in flight until its response completes.
 	s.request, *how.Request = *how.Request, clientlimit.Request{}
 	boundUnsent(c.Conn)
 	n := a.Coming.Length()
@@ -153,8 +151,8 @@ func (c *clientConn) stream(a *upstream.Response, lines []byte, how *server.Send
 	resp.SetBodyStream(s, int(n))
 }
 
-// announce adds the names of the trailers to the response header. announce returns false if the
-// client does not accept trailers or the backend has not announced any.
+// announce adds the Trailer header. It returns false if the client doesn't accept trailers or the backend
+// announced none.
 func (c *clientConn) announce(a *upstream.Response) bool {
 	return c.trailers && len(a.Announced) > 0 && !c.Old() && c.ctx.Response.Header.SetTrailerBytes(a.Announced) == nil
 }
@@ -177,8 +175,8 @@ func isAnnounced(h *fasthttp.ResponseHeader, name []byte) bool {
 	return false
 }
 
-// streamUntilClose sends a body of unknown length to a client of HTTP/1.0. HTTP/1.0 has no chunks:
-// the end of the connection is the end of the body. fasthttp cannot write such responses.
+// streamUntilClose sends a body of unknown length to an HTTP/1.0 client, marking its end by closing the
+// connection. fasthttp cannot write such responses.
 func (c *clientConn) streamUntilClose(s *stream, head []byte) {
 	head = append(head[:len(head)-len("\r\n")], "Connection: close\r\n\r\n"...)
 	c.ctx.HijackSetNoResponse(true)
@@ -194,8 +192,7 @@ func (c *clientConn) streamUntilClose(s *stream, head []byte) {
 	})
 }
 
-// ownHead returns the head of a response that fasthttp does not write: status line and header
-// fields.
+// ownHead serializes the head of a response that bypasses fasthttp.
 func ownHead(a *upstream.Response, lines []byte) []byte {
 	head := make([]byte, 0, len(lines)+64)
 	head = append(head, "HTTP/1.1 "...)
@@ -224,23 +221,22 @@ func (b *wholeBody) Close() (err error) {
 	return held.Close()
 }
 
-// onlyWriter hides all methods of a connection except Write from io.Copy.
+// onlyWriter hides every method except Write from io.Copy.
 type onlyWriter struct{ io.Writer }
 
-// stream is a response body that goes to the client while it arrives from the backend.
+// stream relays a response body from the backend to the client.
 type stream struct {
 	body    *upstream.Body
 	client  *clientConn
 	broken  func(*upstream.Error)
 	request clientlimit.Request
-	// header receives the trailers; nil: no trailers are sent.
+	// header receives the trailers, or is nil if none are sent.
 	header *fasthttp.ResponseHeader
 }
 
 var streams = sync.Pool{New: func() any { return new(stream) }}
 
-// Read implements io.Reader for fasthttp. After an error, fasthttp closes the connection of the
-// client in the middle of the body.
+// Read implements io.Reader. An error makes fasthttp close the client connection in mid-body.
 func (s *stream) Read(p []byte) (n int, err error) {
 	defer s.client.contain(&err, nil)
 	n, err = s.body.Read(p)
@@ -257,7 +253,7 @@ func (s *stream) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
-// Close releases the connection to the backend. Close must be called exactly once.
+// Close releases the backend connection. It must be called exactly once.
 func (s *stream) Close() (err error) {
 	defer s.client.contain(&err, nil)
 	request := s.request
@@ -268,11 +264,11 @@ func (s *stream) Close() (err error) {
 	return err
 }
 
-// pieces holds the buffers through which streams are copied.
+// pieces pools the buffers for copying streams.
 var pieces = sync.Pool{New: func() any { return new([upstream.Piece]byte) }}
 
-// ReadFrom writes each piece of r as soon as the piece arrives. fasthttp would collect the pieces
-// of a body of known length until its own buffer is full.
+// ReadFrom writes data from r as soon as it arrives. Otherwise fasthttp would hold back a body of known length
+// until its buffer was full.
 func (c *clientConn) ReadFrom(r io.Reader) (sent int64, err error) {
 	defer c.contain(&err, nil)
 	buf := pieces.Get().(*[upstream.Piece]byte)

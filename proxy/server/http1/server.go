@@ -1,5 +1,5 @@
-// Package http1 serves clients that speak HTTP/1.1 and HTTP/1.0. The package runs the server of
-// fasthttp, and handles everything that happens on a connection before a request.
+// Package http1 serves HTTP/1.1 and HTTP/1.0 clients using fasthttp. It also accepts all client connections,
+// handles the PROXY protocol and TLS, and hands HTTP/2 connections to package http2.
 package http1
 
 import (
@@ -26,12 +26,11 @@ import (
 	"github.com/tollgate/tollgate/proxy/telemetry"
 )
 
-// Config is what a Server needs. The limits are those of proxy.Config.
+// Config configures a Server. See proxy.Config for the limits.
 type Config struct {
-	// Handle serves one request. Handle may be called concurrently.
+	// Handle serves one request. It is called concurrently.
 	Handle func(server.Downstream)
-	// Rejected writes the error response say to a client whose request is not read, and records the
-	// refusal.
+	// Rejected sends and records an error response for a client whose request was not read.
 	Rejected func(to io.Writer, address []byte, say *apierror.Sealed) error
 	// Panicked counts and logs a panic.
 	Panicked func(v any, where ...any)
@@ -44,16 +43,15 @@ type Config struct {
 
 	MaxConns, MaxConnsPerClient int
 	MaxHeader, MaxHeaderFields  int
-	MaxBody                     int64 // of a request, in bytes
-	BodyBuffer                  int   // how much of a body is held in memory, in bytes
+	MaxBody                     int64 // request body limit in bytes
+	BodyBuffer                  int   // bytes buffered per body
 	HeaderTimeout, IdleTimeout  time.Duration
 	TrustedIdleTimeout          time.Duration
 	BodyTimeout, WriteTimeout   time.Duration
 	ProxyProtocol               bool
-	// ClientTLS returns the TLS settings for the next connection; nil: connections do not use TLS.
+	// ClientTLS returns the TLS configuration for the next connection. If nil, TLS is disabled.
 	ClientTLS func() *tls.Config
-	// HTTP2 serves clients that speak HTTP/2; nil: HTTP/2 is off. With H2C, clients may use HTTP/2
-	// without TLS.
+	// HTTP2 serves HTTP/2 clients. If nil, HTTP/2 is disabled. H2C allows it without TLS.
 	HTTP2 HTTP2
 	H2C   bool
 }
@@ -62,20 +60,20 @@ type Config struct {
 type Metrics struct {
 	Connections prometheus.Gauge
 	Pauses      prometheus.Counter
-	TurnedAway  *prometheus.CounterVec // label: a reason of package clients
+	TurnedAway  *prometheus.CounterVec // label: a clientlimit reason
 	Unbegun     *prometheus.CounterVec // label: FailedTLS or FailedProxy
 }
 
-// Server serves connections. Its methods may be called concurrently.
+// Server serves client connections. It is safe for concurrent use.
 type Server struct {
 	cfg     Config
 	log     *slog.Logger
 	server  *fasthttp.Server
 	buffers *buffers
 	tunnels tunnels
-	// handshakes has one place for each TLS handshake that may use the CPU at the same time.
+	// handshakes is a semaphore that limits how many TLS handshakes use the CPU at once.
 	handshakes chan struct{}
-	// draining is true while the node stops: each connection ends as soon as it has no request.
+	// draining is set during shutdown, when connections close as soon as they are idle.
 	draining atomic.Bool
 
 	mu        sync.Mutex
@@ -83,8 +81,7 @@ type Server struct {
 	closed    bool
 }
 
-// New returns a Server. New fails if this version of fasthttp would lose header fields of
-// responses.
+// New returns a Server. It fails if the linked version of fasthttp would lose response headers.
 func New(cfg Config) (*Server, error) {
 	if err := checkFields(setFields); err != nil {
 		return nil, err
@@ -97,18 +94,15 @@ func New(cfg Config) (*Server, error) {
 		Handler: s.handle,
 		Logger:  debugLogger{cfg.Logger},
 
-		// conn sets all deadlines and reads the requests. fasthttp reads only the stand-ins, and
-		// they are short.
+		// clientConn reads the requests and sets all deadlines. fasthttp only reads the short stand-ins.
 		ReadBufferSize: 128,
-		// With this option, a connection that waits for its next request holds no buffers. The
-		// option costs one byte for each request: fasthttp allocates the memory for the first byte.
+		// Idle connections hold no buffers with this option, at the cost of a one-byte allocation per request.
 		ReduceMemoryUsage: true,
-		// The listener limits the number of connections. The limit of fasthttp must never be
-		// reached first, because fasthttp refuses connections in plain text.
+		// The listener enforces the connection limit. It must trigger before fasthttp's, which responds in
+		// plain text.
 		Concurrency: 2*cfg.MaxConns + 1024,
 
-		// fasthttp must not change responses: it would add Content-Type, and replace Server and
-		// Date.
+		// Stop fasthttp from adding Content-Type and replacing Server and Date.
 		NoDefaultServerHeader: true,
 		NoDefaultContentType:  true,
 		NoDefaultDate:         true,
@@ -118,8 +112,8 @@ func New(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// Serve serves the connections of ln until Shutdown. The connections must be plain TCP. Shutdown
-// closes ln, and Serve then returns nil. Serve may be called for several listeners.
+// Serve accepts plain TCP connections from ln until Shutdown closes it, and then returns nil. It may be called
+// for several listeners.
 func (s *Server) Serve(ln net.Listener) error {
 	l := newListener(ln, s)
 	s.mu.Lock()
@@ -129,7 +123,7 @@ func (s *Server) Serve(ln net.Listener) error {
 	}
 	s.listeners = append(s.listeners, l)
 	s.mu.Unlock()
-	go l.run() // until end
+	go l.run() // stopped by l.end
 	defer l.away.Wait()
 	if err := s.server.Serve(l); err != nil {
 		_ = l.end() // the listener has already failed
@@ -139,7 +133,7 @@ func (s *Server) Serve(ln net.Listener) error {
 	return nil
 }
 
-// handle is the request handler for fasthttp.
+// handle is the fasthttp request handler.
 func (s *Server) handle(ctx *fasthttp.RequestCtx) {
 	c := ctx.Conn().(*clientConn)
 	defer c.rescue(ctx)
@@ -148,11 +142,10 @@ func (s *Server) handle(ctx *fasthttp.RequestCtx) {
 	s.cfg.Handle(c)
 }
 
-// Shutdown finishes the current requests, and closes all connections and the listeners. serving
-// means that the node still accepts requests. Clients that use their connections then have up to a
-// second to send their next request. After that, new connections get 50301. If ctx ends first,
-// Shutdown closes the connections in the middle of their requests and returns the error of ctx.
-// Shutdown may be called more than once.
+// Shutdown waits for in-flight requests, then closes all connections and listeners. If serving is true, the
+// node is still accepting requests, and active clients get up to a second to send another. After that, new
+// connections receive error 50301. If ctx expires first, Shutdown closes the remaining connections and returns
+// the context's error. It may be called more than once.
 func (s *Server) Shutdown(ctx context.Context, serving bool) error {
 	s.mu.Lock()
 	s.closed = true
@@ -187,32 +180,30 @@ func (s *Server) Shutdown(ctx context.Context, serving bool) error {
 	return err
 }
 
-// Cut closes the connections of a domain that have switched to another protocol.
+// Cut closes an API's upgraded connections.
 func (s *Server) Cut(domain string) { s.tunnels.cut(domain, false) }
 
-// States of a client connection. A node that stops may close resting connections, and no others.
+// The states of a client connection. Shutdown may only close resting (idle) connections.
 const (
 	busy    uint32 = iota
-	resting        // the connection waits for the first byte of a request
-	waking         // Shutdown is about to end this wait
-	woken          // Shutdown has ended this wait
+	resting        // waiting for the first byte of a request
+	waking         // Shutdown is about to interrupt the wait
+	woken          // Shutdown has interrupted the wait
 )
 
 const (
-	// farewell is how long Shutdown continues to serve connections that are in use. A connection is
-	// in use if its last rest began less than farewell ago. Such a connection will probably get
-	// another request, and the response to this request closes the connection.
+	// farewell is how long Shutdown keeps serving active connections, meaning those that became idle less than
+	// this long ago. They will probably carry another request, whose response then closes them cleanly.
 	farewell = time.Second
-	// lastLook is how long a resting connection is read once more before Shutdown closes it. A
-	// request may have arrived already.
+	// lastLook is the timeout for one final read before Shutdown closes an idle connection, in case a request
+	// has just arrived.
 	lastLook = 5 * time.Millisecond
-	// firstLook replaces lastLook for a connection that had no request yet. A client that has just
-	// connected is about to send a request.
+	// firstLook replaces lastLook for a new connection, whose client is about to send its first request.
 	firstLook = time.Second
 )
 
-// rest waits for the first bytes of a request. The wait ends early when the node stops. A request
-// that has arrived by then is still read and served.
+// rest waits for the first bytes of a request. Shutdown interrupts the wait, but a request that has already
+// arrived is still served.
 func (c *clientConn) rest(wait time.Duration, first bool) (n int, err error) {
 	p := c.listener.server
 	now := time.Now()
@@ -221,7 +212,7 @@ func (c *clientConn) rest(wait time.Duration, first bool) (n int, err error) {
 	}
 	c.since.Store(now.UnixNano())
 	c.doing.Store(resting)
-	if !p.draining.Load() { // else drain may have missed this connection
+	if !p.draining.Load() { // otherwise drain may have missed this connection
 		n, err = c.await()
 	}
 	if !c.doing.CompareAndSwap(resting, busy) {
@@ -246,8 +237,8 @@ func (c *clientConn) rest(wait time.Duration, first bool) (n int, err error) {
 	}
 }
 
-// bidFarewell continues to serve while any resting connection is in use, for one second at most. If
-// Proxy.Leave was called long enough before, no connection is in use any more.
+// bidFarewell keeps serving for up to a second while any connection is active. It returns at once if
+// Proxy.Leave was called early enough.
 func (s *Server) bidFarewell(ctx context.Context, listeners []*listener) {
 	end := time.NewTimer(farewell)
 	defer end.Stop()
@@ -264,7 +255,7 @@ func (s *Server) bidFarewell(ctx context.Context, listeners []*listener) {
 	}
 }
 
-// anyInUse reports whether any connection began to rest within the last second and still rests.
+// anyInUse reports whether any idle connection became idle within the last second.
 func anyInUse(listeners []*listener) bool {
 	recent := time.Now().Add(-farewell).UnixNano()
 	for _, l := range listeners {
@@ -277,9 +268,8 @@ func anyInUse(listeners []*listener) bool {
 	return false
 }
 
-// drain ends the resting connections. drain then waits until all other connections have ended, or
-// until ctx ends. The shutdown of fasthttp cannot do this: fasthttp considers a connection idle
-// while a request head is arriving, and would drop this request.
+// drain closes the idle connections, then waits for the others to finish or ctx to expire. fasthttp's own
+// shutdown would drop a request whose head is still arriving, because it considers that connection idle.
 func (p *Server) drain(ctx context.Context, listeners []*listener) {
 	p.draining.Store(true)
 	for _, l := range listeners {
@@ -299,16 +289,15 @@ func (p *Server) drain(ctx context.Context, listeners []*listener) {
 	}
 }
 
-// fasthttp does not recover panics, neither in a handler nor in the methods of a connection. Each
-// such panic would end the process. So all functions of this package that fasthttp or a goroutine
-// calls recover their panics with the functions below.
+// fasthttp does not recover from panics in handlers or connection methods, so one would crash the process.
+// Every entry point from fasthttp, and every goroutine in this package, therefore defers one of the functions
+// below.
 
-// errPanicked is the error that fasthttp gets when a method of the connection has panicked.
+// errPanicked is returned to fasthttp when a connection method panics.
 var errPanicked = errors.New("the connection panicked")
 
-// rescue is deferred around the handling of a whole request. Proxy.guard recovers most panics.
-// After any other panic, the response may be incomplete, so rescue replaces the response with
-// 50000.
+// rescue recovers from the handler panics that Proxy.guard misses. The response may be half built, so it is
+// replaced with error 50000.
 func (c *clientConn) rescue(ctx *fasthttp.RequestCtx) {
 	v := recover()
 	if v == nil {
@@ -328,11 +317,11 @@ func (c *clientConn) rescue(ctx *fasthttp.RequestCtx) {
 	c.lingerOnClose()
 }
 
-// contain is deferred in functions that fasthttp calls, and in goroutines that work for the
-// connection. After a panic, contain sets *err and calls after. Both err and after may be nil.
+// contain recovers from a panic, then sets *err and calls after. Either may be nil. It must be deferred
+// directly.
 func (c *clientConn) contain(err *error, after func()) { c.contained(recover(), err, after) }
 
-// contained does the work of contain. v is the result of recover.
+// contained implements contain, given the result of recover.
 func (c *clientConn) contained(v any, err *error, after func()) {
 	if v == nil {
 		return
@@ -347,8 +336,8 @@ func (c *clientConn) contained(v any, err *error, after func()) {
 	}
 }
 
-// finish records the end of the last response. This response was sent or never will be. After a
-// panic in finish, the record is lost, but no request fails.
+// finish completes the record of the previous response, whether or not it was sent. A panic here loses the
+// record but doesn't fail a request.
 func (c *clientConn) finish() {
 	defer c.contain(nil, nil)
 	if c.streams {
@@ -358,7 +347,7 @@ func (c *clientConn) finish() {
 	}
 }
 
-// Keys of log lines.
+// Log attribute keys.
 const (
 	keyAddress  = "address"
 	keyError    = "error"
@@ -367,8 +356,7 @@ const (
 	keyReason   = "reason"
 )
 
-// debugLogger is the logger for fasthttp. Its level is debug, because each message concerns only
-// one client.
+// debugLogger logs fasthttp's messages at debug level, because each concerns only one client.
 type debugLogger struct{ log *slog.Logger }
 
 // Printf implements fasthttp.Logger.

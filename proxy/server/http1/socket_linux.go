@@ -8,13 +8,12 @@ import (
 	"github.com/tollgate/tollgate/proxy/internal/socket"
 )
 
-// maxUnsent is how many bytes of a streaming response may wait in the send buffer of the system.
-// Bytes that are already on their way to the client do not count.
+// maxUnsent limits the bytes of a streamed response that may wait in the kernel's send buffer, excluding those
+// already in transit.
 const maxUnsent = 128 << 10
 
-// boundUnsent limits how much of a response the system buffers for a client that does not read.
-// Without this limit, the system buffers megabytes, and the gateway does not count this memory.
-// Also, a slow reader would look like a stalled one.
+// boundUnsent applies maxUnsent to c. Otherwise the kernel would buffer megabytes outside the gateway's memory
+// budget, and a slow reader would look like a stalled one.
 func boundUnsent(c net.Conn) {
 	sock, ok := bottom(c).(*socket.Conn)
 	if !ok {
@@ -26,9 +25,8 @@ func boundUnsent(c net.Conn) {
 	})
 }
 
-// peerState reports the state of the peer. ended: the peer has sent its last byte; earlier bytes
-// may still be unread. gone: the peer has reset the connection. An error means that the gateway has
-// closed the connection.
+// peerState reports whether the peer has half-closed the connection (ended), possibly leaving unread data, or
+// reset it (gone). An error means that the gateway has closed it.
 func peerState(c net.Conn) (ended, gone bool, err error) {
 	sock, ok := bottom(c).(*socket.Conn)
 	if !ok {

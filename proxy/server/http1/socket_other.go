@@ -4,10 +4,8 @@ package http1
 
 import "net"
 
-// boundUnsent does nothing here. On Linux, it limits how much of a streaming response the system
-// buffers.
+// boundUnsent is a no-op. On Linux, it limits how much of a streamed response the kernel buffers.
 func boundUnsent(net.Conn) {}
 
-// peerState knows nothing here: the gateway notices that a client has left when a write to the
-// client fails.
+// peerState is a stub. On these systems, a disconnect is only noticed when a write fails.
 func peerState(net.Conn) (ended, gone bool, err error) { return false, false, nil }

@@ -12,20 +12,20 @@ import (
 	"github.com/tollgate/tollgate/proxy/upstream"
 )
 
-// tunnel is a client connection that has switched to another protocol, such as WebSocket. The
-// gateway passes the bytes in both directions and does not check them.
+// tunnel is a client connection that has been upgraded to another protocol, such as WebSocket. The gateway
+// relays bytes in both directions without inspecting them.
 type tunnel struct {
 	client *clientConn
 	server *upstream.Tunnel
 	owner  server.Owner
-	head   []byte // of the response
+	head   []byte // the response head
 	early  []byte // bytes that the client sent after its request
 	idle   time.Duration
-	// active is when the last byte passed, in Unix nanoseconds.
+	// active is the time of the last activity, in Unix nanoseconds.
 	active atomic.Int64
 }
 
-// tunnels holds the open tunnels. Its methods may be called concurrently.
+// tunnels tracks the open tunnels. It is safe for concurrent use.
 type tunnels struct {
 	mu     sync.Mutex
 	open   map[*tunnel]struct{}
@@ -33,7 +33,7 @@ type tunnels struct {
 	wg     sync.WaitGroup
 }
 
-// add registers a tunnel. add returns false if wait has already closed all tunnels.
+// add registers a tunnel. It returns false if wait has already closed all tunnels.
 func (s *tunnels) add(t *tunnel) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -55,7 +55,7 @@ func (s *tunnels) remove(t *tunnel) {
 	s.wg.Done()
 }
 
-// cut closes the tunnels of the domain key, or all tunnels.
+// cut closes the tunnels of the named API, or every tunnel if all is set.
 func (s *tunnels) cut(key string, all bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -66,7 +66,7 @@ func (s *tunnels) cut(key string, all bool) {
 	}
 }
 
-// wait waits until all tunnels have ended. When ctx ends, wait closes the remaining tunnels.
+// wait waits for all tunnels to finish, and closes the remaining ones when ctx expires.
 func (s *tunnels) wait(ctx context.Context) error {
 	ended := make(chan struct{})
 	go func() {
@@ -86,17 +86,15 @@ func (s *tunnels) wait(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// tunnel switches the connection to the protocol that the client and the backend have agreed on.
-// The switch happens after the handler has returned. head is the head of the response.
+// tunnel arranges for the connection to send head and switch protocols once the handler returns.
 func (c *clientConn) tunnel(server *upstream.Tunnel, head []byte, owner server.Owner) {
 	t := &tunnel{client: c, server: server, owner: owner, head: head, idle: c.listener.server.cfg.IdleTimeout}
 	t.early = append(t.early, (*bodySource)(c).Buffered()...)
 	owner.Hold()
 	c.ctx.HijackSetNoResponse(true)
 	tunnels := &c.listener.server.tunnels
-	// The tunnel must be registered before the handler returns. Shutdown first waits for the
-	// handlers and then for the tunnels, so Shutdown finds this tunnel. If the domain is removed
-	// from now on, Cut finds this tunnel, too.
+	// Register the tunnel before the handler returns, so that neither Shutdown, which waits for handlers and
+	// then for tunnels, nor Cut can miss it.
 	added := tunnels.add(t)
 	c.ctx.Hijack(func(net.Conn) {
 		defer t.client.contain(nil, nil)
@@ -115,8 +113,7 @@ func (c *clientConn) tunnel(server *upstream.Tunnel, head []byte, owner server.O
 	})
 }
 
-// run passes bytes until both sides have ended, one side has failed, or no byte has passed for the
-// idle time.
+// run relays data until both sides finish, either side fails, or the idle timeout expires.
 func (t *tunnel) run() {
 	t.active.Store(time.Now().UnixNano())
 	if _, err := t.client.Write(t.head); err != nil {
@@ -143,13 +140,11 @@ type side interface {
 	SetWriteDeadline(time.Time) error
 }
 
-// tunnelPiece is the size of the first buffer of each direction, in bytes. The buffer is small
-// because most tunnels are silent most of the time. While the pieces are large, passLarge uses a
-// larger buffer.
+// tunnelPiece is the size in bytes of each direction's default buffer. It is small because most tunnels are
+// usually idle, and passLarge takes over during bulk transfers.
 const tunnelPiece = 2 << 10
 
-// pass copies the bytes of one direction until the sender ends. pass then closes the sending side
-// of to, so that the receiver sees the end, too.
+// pass copies one direction until EOF, then half-closes the destination to propagate it.
 func (t *tunnel) pass(to, from side) {
 	small := make([]byte, tunnelPiece)
 	for {
@@ -172,7 +167,7 @@ func (t *tunnel) pass(to, from side) {
 	}
 }
 
-// passLarge copies with a large buffer, as long as each piece has at least tunnelPiece bytes.
+// passLarge copies with a large buffer for as long as each read returns at least tunnelPiece bytes.
 func (t *tunnel) passLarge(to, from side) error {
 	buf := pieces.Get().(*[upstream.Piece]byte)
 	defer pieces.Put(buf)
@@ -200,7 +195,7 @@ func (t *tunnel) read(from side, p []byte) (int, error) {
 			t.active.Store(time.Now().UnixNano())
 			return n, nil
 		}
-		// Bytes in the other direction also restart the idle time.
+		// Traffic in the other direction also resets the idle timeout.
 		if isLate(err) && t.active.Load() > last.UnixNano() {
 			continue
 		}

@@ -15,10 +15,10 @@ import (
 	"github.com/tollgate/tollgate/proxy/upstream"
 )
 
-// Send implements server.Front. Send stores the response, and write sends the stored response.
+// Send implements server.Downstream. It stores the response for write to send.
 func (s *stream) Send(a *upstream.Response, how *server.Sending) (length int64) {
 	h := s.w.Header()
-	clear(h) // a panic may have left fields of an earlier response
+	clear(h) // a panic may have left headers from an earlier response
 	s.setFields(h, a.Fields)
 	if how.Leaving {
 		h.Set("Connection", "close") // net/http turns this field into GOAWAY
@@ -43,7 +43,7 @@ func (s *stream) Send(a *upstream.Response, how *server.Sending) (length int64) 
 		}
 		t.coming, a.Coming = a.Coming, nil
 		t.broken, t.ending = how.Broken, how.Ending
-		// The request counts as in flight until its response has ended.
+		// The request stays in flight until its response completes.
 		t.request, *how.Request = *how.Request, clientlimit.Request{}
 		if n := t.coming.Length(); n >= 0 {
 			h.Set("Content-Length", strconv.FormatInt(n, 10))
@@ -62,8 +62,8 @@ func (s *stream) Send(a *upstream.Response, how *server.Sending) (length int64) 
 	return length
 }
 
-// setFields copies fields to h. All values share one string, and all lists share one array.
-// Otherwise, each value and each list would be allocated.
+// setFields copies fields to h. To save allocations, all values share one string and all slices share one
+// array.
 func (s *stream) setFields(h http.Header, fields header.List) {
 	begin := len(s.text) // after the request head, which the log needs
 	for i := range fields {
@@ -89,8 +89,7 @@ func (s *stream) setFields(h http.Header, fields header.List) {
 	}
 }
 
-// canonical does the same as http.CanonicalHeaderKey, but allocates nothing for the names that most
-// responses have.
+// canonical is like http.CanonicalHeaderKey, but doesn't allocate for common response headers.
 func canonical(name []byte) string {
 	if known, ok := usualNames[string(name)]; ok {
 		return known
@@ -109,7 +108,7 @@ var usualNames = func() map[string]string {
 	return names
 }()
 
-// write sends the response after the request was handled.
+// write sends the response once the pipeline has returned.
 func (s *stream) write() {
 	t := &s.response
 	s.w.WriteHeader(t.status)
@@ -131,8 +130,8 @@ func (s *stream) write() {
 	}
 }
 
-// finish writes a complete body. net/http sends the end of a short body only after the handler has
-// returned. So a deadline of net/http limits the time for a short body.
+// finish writes a buffered body. net/http only flushes a short body after the handler returns, so that case
+// uses a net/http deadline instead of s.writing.
 func (s *stream) finish(p []byte) {
 	if len(p) > 0 && len(p) <= shortBody {
 		_ = http.NewResponseController(s.w).SetWriteDeadline(time.Now().Add(timeout * s.server.cfg.WriteTimeout)) // after an error, Write fails
@@ -146,12 +145,11 @@ func (s *stream) finish(p []byte) {
 // shortBody is how many bytes net/http may hold back until the handler returns.
 const shortBody = 4 << 10
 
-// timeout is how long a client may take for a piece of the response, as a multiple of the write
+// timeoutFactor is how long a client may take to read one piece of the response, as a multiple of the write
 // timeout.
 const timeout = 3
 
-// send writes a piece and waits until net/http has written the piece to the connection. send
-// returns false after an error.
+// send writes and flushes p, and reports whether it succeeded.
 func (s *stream) send(p []byte) bool {
 	if len(p) == 0 {
 		return true
@@ -173,9 +171,8 @@ func (s *stream) addTrailers(fields header.List) {
 
 var pieces = sync.Pool{New: func() any { return new([upstream.Piece]byte) }}
 
-// pass sends a body while the body arrives from the backend. If the body breaks off, the response
-// must not look complete. So pass sends the trailers of answer.ending, or resets the stream if
-// ending is nil.
+// pass relays a body from the backend. A truncated response must not look complete, so on failure it sends the
+// trailers from response.ending, or resets the stream if that is nil.
 func (s *stream) pass(b *upstream.Body) {
 	buf := pieces.Get().(*[upstream.Piece]byte)
 	defer pieces.Put(buf)

@@ -1,5 +1,5 @@
-// Package http2 serves clients that speak HTTP/2. net/http reads and writes the frames. Each stream
-// becomes a request, and is handled like a request of HTTP/1.1.
+// Package http2 serves HTTP/2 clients. It relies on net/http for framing, and passes each stream to the same
+// pipeline as an HTTP/1.1 request.
 package http2
 
 import (
@@ -17,9 +17,9 @@ import (
 	"github.com/tollgate/tollgate/proxy/server"
 )
 
-// Config is what a Server needs. The limits are those of proxy.Config.
+// Config configures a Server. See proxy.Config for the limits.
 type Config struct {
-	// Handle serves one request. Handle may be called concurrently.
+	// Handle serves one request. It is called concurrently.
 	Handle func(server.Downstream)
 	// Panicked counts and logs a panic.
 	Panicked func(v any, where ...any)
@@ -29,46 +29,43 @@ type Config struct {
 	Logger *slog.Logger
 
 	MaxHeader, MaxHeaderFields int
-	MaxBody                    int64 // of a request, in bytes
-	BodyBuffer                 int   // how much of a body is held in memory, in bytes
+	MaxBody                    int64 // request body limit in bytes
+	BodyBuffer                 int   // bytes buffered per body
 	IdleTimeout                time.Duration
 	TrustedIdleTimeout         time.Duration // for trusted proxies
 	BodyTimeout, WriteTimeout  time.Duration
 }
 
 const (
-	// maxStreams is how many requests a client may have on one connection at the same time.
+	// maxStreams limits concurrent requests per connection.
 	maxStreams = 250
-	// quietPing is how long a connection may be silent before the server sends a ping. pingTimeout
-	// is how long the client may take to answer the ping.
+	// The server pings a connection that has been silent for quietPing, and the client must reply within
+	// pingTimeout.
 	quietPing, pingTimeout = time.Minute, 15 * time.Second
 )
 
-// Server serves connections that package http1 has accepted. Its methods may be called
-// concurrently.
+// Server serves connections that package http1 has accepted. It is safe for concurrent use.
 type Server struct {
 	cfg Config
-	// trusted serves the connections of trusted proxies, and others serves all other connections.
-	// The two have different idle timeouts.
+	// Trusted proxies get a separate server because they have a different idle timeout.
 	others, trusted *serverInstance
-	// window is the flow control window of a connection, in bytes. window is also the most memory
-	// that one client may use. The first windows of all streams fit into window. So a body that
-	// nobody reads does not block the other streams. spare is the part of window that remains for
-	// streams whose bodies are read quickly.
+	// window is the connection's flow control window in bytes, which equals one client's memory limit. The
+	// initial windows of all streams fit inside it, so an unread body cannot block other streams. spare is the
+	// remainder, which goes to streams that are read quickly.
 	window, spare int
 
 	mu    sync.Mutex
-	peers map[net.Conn]*server.Peer // of connections that net/http has not accepted yet
+	peers map[net.Conn]*server.Peer // for connections that net/http has not accepted yet
 }
 
-// serverInstance is a server of net/http for connections with the same idle timeout.
+// serverInstance is a net/http server for connections with the same idle timeout.
 type serverInstance struct {
 	server *http.Server
 	conns  handoffListener
-	served chan struct{} // closed when Serve of server has returned
+	served chan struct{} // closed when server.Serve returns
 }
 
-// New returns a Server. The Server serves until Shutdown.
+// New returns a Server that runs until Shutdown is called.
 func New(cfg Config) *Server {
 	s := &Server{cfg: cfg, peers: map[net.Conn]*server.Peer{}}
 	s.window = int(min(cfg.Budget.Share(), 1<<30))
@@ -78,15 +75,14 @@ func New(cfg Config) *Server {
 	return s
 }
 
-// headerRoom is a multiple of Config.MaxHeader. net/http reads a request header up to this size, so
-// that the gateway can refuse only this request. If a header is longer, net/http closes the whole
-// connection.
+// headerRoom is net/http's header limit as a multiple of Config.MaxHeader. The slack lets the gateway reject
+// just the oversized request, whereas net/http would close the whole connection.
 const headerRoom = 8
 
 func (s *Server) serveIdling(streams int, idle time.Duration) *serverInstance {
 	i := &serverInstance{conns: handoffListener{conns: make(chan net.Conn), done: make(chan struct{})}, served: make(chan struct{})}
 	var protocols http.Protocols
-	protocols.SetUnencryptedHTTP2(true) // net/http sees a conn, not the TLS connection below
+	protocols.SetUnencryptedHTTP2(true) // net/http sees a clientConn, not the TLS connection below it
 	i.server = &http.Server{
 		Handler: http.HandlerFunc(s.serve), Protocols: &protocols,
 		ConnContext:    s.recognize,
@@ -105,9 +101,8 @@ func (s *Server) serveIdling(streams int, idle time.Duration) *serverInstance {
 	return i
 }
 
-// Take serves a connection and closes the connection at the end. from is a *tls.Conn after its
-// handshake, or a connection without TLS. After Shutdown, Take returns false, and the caller must
-// close from.
+// Take takes ownership of from, which is either a plain connection or a *tls.Conn that has completed its
+// handshake. After Shutdown it returns false, and the caller must close the connection.
 func (s *Server) Take(from net.Conn, peer *server.Peer) bool {
 	c := newConn(from, h2flow.NewServer(s.window, s.spare, s.cfg.Budget.Of(peer.Client.Key())))
 	s.mu.Lock()
@@ -141,9 +136,8 @@ func (s *Server) recognize(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, peerKey{}, s.peer(c))
 }
 
-// Shutdown tells all clients to send new requests on other connections. Shutdown then waits until
-// the current requests have ended, or until ctx ends. If ctx ends first, the caller must close the
-// remaining connections. Shutdown may be called more than once.
+// Shutdown sends GOAWAY to all clients and waits for in-flight requests. If ctx expires first, the caller must
+// close the remaining connections. It may be called more than once.
 func (s *Server) Shutdown(ctx context.Context) error {
 	var both sync.WaitGroup
 	var errs [2]error
@@ -184,10 +178,8 @@ func (h *handoffListener) Close() error {
 // Addr implements net.Listener.
 func (h *handoffListener) Addr() net.Addr { return &net.TCPAddr{} }
 
-// deepen grows the stack of the goroutine to the size that a request needs. net/http starts a new
-// goroutine for each stream, with a stack of 2 KiB. Without deepen, the stack would grow in several
-// steps, and each step would copy the stack. These copies would take a seventh of the CPU time of a
-// request.
+// deepen grows the goroutine's stack in one step to the size that a request needs. net/http starts each stream
+// with a 2 KiB stack, and growing it gradually would cost a seventh of a request's CPU time in copying.
 //
 //go:noinline
 func deepen(i int) byte {
@@ -216,33 +208,31 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 var errAborted = errors.New("the answer was cut off")
 
 const (
-	// readAhead is how many bytes are read from a client at once while it sends short frames.
+	// readAhead is the read buffer size in bytes, which batches short frames.
 	readAhead = 2 << 10
-	// maxWaiting is how many bytes wait for the client before writers wait, too. The bytes that
-	// are being sent come on top.
+	// maxWaiting is how many bytes may be queued before Write blocks, excluding the write in progress.
 	maxWaiting = 16 << 10
-	// closeTimeout is how long a closed connection may take to send the bytes that wait.
+	// closeTimeout limits how long Close waits for queued bytes to be sent.
 	closeTimeout = time.Second
 )
 
-// clientConn is the connection that net/http serves. net/http reads each frame in two steps, and writes
-// the head and the body of a response one after the other. Each step would be a system call and,
-// over TLS, a record. So conn reads ahead, and a goroutine sends the written bytes. On a busy node,
-// this goroutine runs after the goroutines that are ready, and so sends several frames at once. On
-// an idle node, this goroutine runs immediately.
+// clientConn buffers the connection that net/http serves. net/http reads each frame in two steps and writes a
+// response's head and body separately, each of which would cost a system call and a TLS record. clientConn
+// therefore reads ahead and writes from a background goroutine. That goroutine yields first, so it batches
+// frames on a busy node without adding latency on an idle one.
 type clientConn struct {
 	net.Conn
 	close func() error // closes Conn, once
-	// flow sees all frames.
+	// flow observes every frame.
 	flow *h2flow.Control
 
-	// The bytes of in from r to w were read from the client. net/http has not read them yet.
+	// in[r:w] has been read from the client but not yet by net/http.
 	in   [readAhead]byte
 	r, w int
 
 	mu      sync.Mutex
-	changed sync.Cond // signals that waiting was taken, or that sending has ended
-	waiting *[]byte   // nil if nothing waits
+	changed sync.Cond // signaled when waiting is taken or sending stops
+	waiting *[]byte   // queued bytes, or nil
 	sending bool
 	err     error
 }
@@ -256,7 +246,7 @@ func newConn(c net.Conn, control *h2flow.Control) *clientConn {
 	return cc
 }
 
-// Read implements net.Conn. Only one goroutine may call it at a time.
+// Read implements net.Conn. It must not be called concurrently.
 func (c *clientConn) Read(p []byte) (n int, err error) {
 	if c.r == c.w {
 		if len(p) >= len(c.in) {
@@ -277,8 +267,7 @@ func (c *clientConn) Read(p []byte) (n int, err error) {
 
 var buffers = sync.Pool{New: func() any { return new([]byte) }}
 
-// Write implements net.Conn. Write returns before p is sent. If sending fails, the connection is
-// closed.
+// Write implements net.Conn. It queues p, and the connection is closed if sending it later fails.
 func (c *clientConn) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -299,9 +288,9 @@ func (c *clientConn) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// send sends the waiting bytes until no bytes are left.
+// send writes until the queue is empty.
 func (c *clientConn) send() {
-	runtime.Gosched() // goroutines that are ready may have more to write
+	runtime.Gosched() // let runnable goroutines queue more
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for c.waiting != nil {
@@ -313,7 +302,7 @@ func (c *clientConn) send() {
 		*b = (*b)[:0]
 		buffers.Put(b)
 		if err != nil {
-			_ = c.close() // net/http may have nothing more to write, but always reads
+			_ = c.close() // net/http may never write again, but it is always reading
 		}
 		c.mu.Lock()
 		if err != nil {
@@ -325,7 +314,7 @@ func (c *clientConn) send() {
 	c.changed.Broadcast()
 }
 
-// Close implements net.Conn. Close first sends the waiting bytes.
+// Close implements net.Conn. It flushes the queue first.
 func (c *clientConn) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -15,15 +15,14 @@ import (
 	"github.com/tollgate/tollgate/proxy/upstream"
 )
 
-// stream is one request with its response. stream implements server.Front. Streams are reused.
+// stream implements server.Downstream for one HTTP/2 request. Streams are pooled.
 type stream struct {
 	server *Server
 	w      http.ResponseWriter
 	r      *http.Request
 	peer   *server.Peer
 	began  time.Time
-	// text holds the bytes of the request head. After them, text holds the field values of the
-	// response.
+	// text backs the request head, followed by the response's header values.
 	text []byte
 
 	source source
@@ -33,8 +32,8 @@ type stream struct {
 	record   telemetry.Request
 	response response
 
-	// reading and writing limit the waits for the client. There are two, because the body may be
-	// read while the response is written.
+	// reading and writing are separate timeouts, because the body may be read while the response is being
+	// written.
 	reading, writing *wait
 }
 
@@ -44,7 +43,7 @@ var streams = sync.Pool{New: func() any {
 	return s
 }}
 
-// past is a deadline that ends a wait immediately.
+// past is a deadline that has already expired.
 var past = time.Unix(1, 0)
 
 func (s *stream) begin(srv *Server, w http.ResponseWriter, r *http.Request) {
@@ -54,7 +53,7 @@ func (s *stream) begin(srv *Server, w http.ResponseWriter, r *http.Request) {
 	s.record.Begin()
 }
 
-// end records the end of the response. This response was sent or never will be.
+// end completes the record of the response, whether or not it was sent, and recycles the stream.
 func (s *stream) end() {
 	s.response.drop()
 	streaming := s.upload != nil
@@ -68,16 +67,16 @@ func (s *stream) end() {
 	streams.Put(s)
 }
 
-// Peer implements server.Front.
+// Peer implements server.Downstream.
 func (s *stream) Peer() *server.Peer { return s.peer }
 
-// Began implements server.Front.
+// Began implements server.Downstream.
 func (s *stream) Began() time.Time { return s.began }
 
-// Old implements server.Front.
+// Old implements server.Downstream.
 func (s *stream) Old() bool { return false }
 
-// ReadHead implements server.Front.
+// ReadHead implements server.Downstream.
 func (s *stream) ReadHead(h *httpreq.Head) error {
 	r := s.r
 	h.Method, h.Target, h.Authority = s.copied(r.Method), s.copied(r.RequestURI), s.copied(r.Host)
@@ -88,7 +87,7 @@ func (s *stream) ReadHead(h *httpreq.Head) error {
 			h.Fields = append(h.Fields, s.field(name, value))
 		}
 		if len(h.Fields) > cfg.MaxHeaderFields {
-			break // the gate refuses so many fields
+			break // validation will reject the request
 		}
 	}
 	if len(s.text)+len(h.Fields)*len(": \r\n") > cfg.MaxHeader {
@@ -111,18 +110,18 @@ func (s *stream) field(name, value string) header.Field {
 	return f
 }
 
-// copied returns the bytes of text. The bytes are valid until the end of the request.
+// copied returns a copy of text that is valid until the request ends.
 func (s *stream) copied(text string) []byte {
 	begin := len(s.text)
 	s.text = append(s.text, text...)
 	return s.text[begin:len(s.text):len(s.text)]
 }
 
-// LimitBody implements server.Front.
+// LimitBody implements server.Downstream.
 func (s *stream) LimitBody(most int64) { s.body.Limit(most) }
 
-// ReadBody implements server.Front. A body of known length is held in memory if the body is short
-// enough. Any other body streams from its first byte, unless room.Wait is set.
+// ReadBody implements server.Downstream. A short body of known length is buffered. Any other body streams from
+// its first byte, unless room.Wait is set.
 func (s *stream) ReadBody(into *upstream.Request, account body.Account, room *server.BodyBuffer) error {
 	cfg, length := &s.server.cfg, s.body.Rest()
 	if length == 0 {
@@ -182,7 +181,7 @@ func (s *stream) EarlyHints(fields header.List) {
 	clear(h)
 }
 
-// Record implements server.Front.
+// Record implements server.Downstream.
 func (s *stream) Record(a *telemetry.Outcome) {
 	if s.upload == nil {
 		a.BytesIn = s.body.Received()
@@ -190,7 +189,7 @@ func (s *stream) Record(a *telemetry.Outcome) {
 	s.record.Respond(a)
 }
 
-// response is the response that write sends after the request was handled.
+// response holds the response between Send and write.
 type response struct {
 	status int
 	// The body is in one of these fields: small, lasting, held or coming.
@@ -206,7 +205,7 @@ type response struct {
 	ending  func(*upstream.Error) header.List
 }
 
-// drop releases the body, whether the body was sent or not.
+// drop releases the body, whether or not it was sent.
 func (a *response) drop() {
 	if a.held != nil {
 		_ = a.held.Close()
@@ -218,18 +217,16 @@ func (a *response) drop() {
 	a.held, a.coming = nil, nil
 }
 
-// window is how many bytes of a body are read ahead. Reading ahead shows whether the body has
-// ended.
+// window is how many bytes of a body are read ahead in order to detect its end.
 const window = 1 << 10
 
-// source is the body of a stream, without frames, as net/http returns it. source implements
-// body.Source.
+// source implements body.Source on top of net/http's request body.
 type source struct {
 	stream *stream
 	buf    []byte
 	r, w   int
 	pace   body.Pace
-	// patient is true for a body that may pause without a time limit.
+	// patient disables the body timeout.
 	patient bool
 }
 
@@ -254,7 +251,7 @@ func (s *source) Fill() error {
 	n, err := s.receive(s.buf[s.w:])
 	s.w += n
 	if n > 0 {
-		return nil // the next call brings the error again
+		return nil // the next call returns the error again
 	}
 	return err
 }
@@ -278,7 +275,7 @@ func (s *source) receive(p []byte) (int, error) {
 		return 0, body.ErrStopped
 	}
 	start := time.Now()
-	if !s.patient { // a patient body needs no limit: pings detect a dead connection
+	if !s.patient { // otherwise, pings detect a dead connection
 		s.stream.reading.start(s.pace.NextTimeout())
 		defer s.stream.reading.stop()
 	}
@@ -287,17 +284,16 @@ func (s *source) receive(p []byte) (int, error) {
 	return n, err
 }
 
-// wait limits how long a stream waits for its client. The deadlines of net/http are not enough, for
-// two reasons. First, a deadline that has passed cannot be moved, so the deadline would also end a
-// stream that waits for the backend. Second, each change of a deadline is a message to the
-// goroutine that serves the connection.
+// wait is a timeout for a stream that is blocked on its client. net/http's deadlines don't work for this,
+// because an expired deadline cannot be extended and would also abort a stream that is waiting for the backend.
+// Changing one also costs a message to the connection's goroutine.
 type wait struct {
-	// end ends the wait. end is called while the stream waits.
+	// end interrupts the blocked operation.
 	end   func()
 	timer *time.Timer
 
 	mu sync.Mutex
-	by time.Time // zero if the stream does not wait
+	by time.Time // zero unless the stream is waiting
 }
 
 func newWait(end func()) *wait {
@@ -307,7 +303,7 @@ func newWait(end func()) *wait {
 	return w
 }
 
-// start begins a wait that may last for d. stop ends it.
+// start arms the timeout, and stop disarms it.
 func (w *wait) start(d time.Duration) {
 	w.mu.Lock()
 	w.by = time.Now().Add(d)
@@ -322,7 +318,7 @@ func (w *wait) stop() {
 	w.mu.Unlock()
 }
 
-// check runs when the timer expires. The wait may have ended before.
+// check runs when the timer fires, which may be after the wait has ended.
 func (w *wait) check() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -1,4 +1,4 @@
-// Package subnet finds out whether an address is in one of many subnets.
+// Package subnet matches IP addresses against lists of subnets.
 package subnet
 
 import (
@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-// Parse reads an address or a subnet (CIDR), IPv4 always as IPv4.
+// Parse parses an address or a CIDR subnet. IPv4-mapped addresses are converted to IPv4.
 func Parse(s string) (netip.Prefix, error) {
 	p, err := netip.ParsePrefix(s)
 	if err != nil {
@@ -27,17 +27,16 @@ func Parse(s string) (netip.Prefix, error) {
 	return p.Masked(), nil
 }
 
-// Plain is an address as subnets have it: IPv4 as IPv4, and without a zone.
+// Plain normalizes an address for matching by unmapping IPv4 and removing the zone.
 func Plain(addr netip.Addr) netip.Addr { return addr.Unmap().WithZone("") }
 
-// List is subnets in order, none of them within another, so that only the last
-// one that does not begin behind an address can contain it.
+// List is a sorted list of non-overlapping subnets, which allows binary search.
 type List []netip.Prefix
 
-// NewList makes a List of subnets that Parse gave.
+// NewList builds a List from subnets returned by Parse.
 func NewList(subnets []netip.Prefix) List {
 	all := slices.Clone(subnets)
-	// A subnet comes right before everything that is within it.
+	// Sort each subnet directly before the subnets that it contains.
 	slices.SortFunc(all, func(a, b netip.Prefix) int {
 		return cmp.Or(a.Addr().Compare(b.Addr()), cmp.Compare(a.Bits(), b.Bits()))
 	})
@@ -50,7 +49,7 @@ func NewList(subnets []netip.Prefix) List {
 	return list
 }
 
-// Find returns the subnet that a plain address is in.
+// Find returns the subnet that contains addr, which must be normalized with Plain.
 func (l List) Find(addr netip.Addr) (subnet netip.Prefix, ok bool) {
 	i, exact := slices.BinarySearchFunc(l, addr, func(p netip.Prefix, addr netip.Addr) int {
 		return p.Addr().Compare(addr)
@@ -64,7 +63,7 @@ func (l List) Find(addr netip.Addr) (subnet netip.Prefix, ok bool) {
 	return l[i], true
 }
 
-// Contains reports whether a plain address is in one of the subnets.
+// Contains reports whether any subnet contains addr, which must be normalized with Plain.
 func (l List) Contains(addr netip.Addr) bool {
 	_, ok := l.Find(addr)
 	return ok
