@@ -205,15 +205,15 @@ func isRequestID(b []byte) bool {
 
 // newID writes 128 random bits to buf in hexadecimal. It uses the runtime's generator, which needs no system
 // calls after startup.
-func newID(bodyBuffer *[2 * 16]byte) []byte {
+func newID(buf *[2 * 16]byte) []byte {
 	var b [16]byte
 	for i := range 2 {
 		for n, j := rand.Uint64(), 8*i; j < 8*i+8; n, j = n>>8, j+1 {
 			b[j] = byte(n)
 		}
 	}
-	hex.Encode(bodyBuffer[:], b[:])
-	return bodyBuffer[:]
+	hex.Encode(buf[:], b[:])
+	return buf[:]
 }
 
 // tellID adds the request ID to the response, unless a plugin has already set one.

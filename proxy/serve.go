@@ -150,8 +150,8 @@ func (c *exchange) record(code int, length int64) {
 
 // respondUnread sends and logs an error response without reading the client's request.
 func (p *Proxy) respondUnread(to io.Writer, address []byte, say *apierror.Sealed) error {
-	var bodyBuffer [2 * 16]byte
-	id, begun := newID(&bodyBuffer), time.Now()
+	var buf [2 * 16]byte
+	id, begun := newID(&buf), time.Now()
 	_, err := to.Write(http1.RawResponse(say, id, p.clock.date(begun)))
 	if log := p.cfg.AccessLog; log != nil {
 		e := accesslog.Entry{

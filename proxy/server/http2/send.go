@@ -134,7 +134,7 @@ func (s *stream) write() {
 // uses a net/http deadline instead of s.writing.
 func (s *stream) finish(p []byte) {
 	if len(p) > 0 && len(p) <= shortBody {
-		_ = http.NewResponseController(s.w).SetWriteDeadline(time.Now().Add(timeout * s.server.cfg.WriteTimeout)) // after an error, Write fails
+		_ = http.NewResponseController(s.w).SetWriteDeadline(time.Now().Add(timeoutFactor * s.server.cfg.WriteTimeout)) // after an error, Write fails
 		n, err := s.w.Write(p)
 		_ = s.record.Unsent(len(p)-n, err)
 		return
@@ -147,14 +147,14 @@ const shortBody = 4 << 10
 
 // timeoutFactor is how long a client may take to read one piece of the response, as a multiple of the write
 // timeout.
-const timeout = 3
+const timeoutFactor = 3
 
 // send writes and flushes p, and reports whether it succeeded.
 func (s *stream) send(p []byte) bool {
 	if len(p) == 0 {
 		return true
 	}
-	s.writing.start(timeout * s.server.cfg.WriteTimeout)
+	s.writing.start(timeoutFactor * s.server.cfg.WriteTimeout)
 	defer s.writing.stop()
 	n, err := s.w.Write(p)
 	if err == nil {
