@@ -2,8 +2,11 @@ package catalog
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"math"
+	"slices"
+	"unicode/utf8"
 
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/wire"
@@ -243,4 +246,194 @@ func DecodeCommand(b []byte) (Command, error) {
 		return Command{}, fmt.Errorf("catalog command: %w", err)
 	}
 	return c, nil
+}
+
+// MaxPreconditionSerials bounds the serials of one Precondition.
+const MaxPreconditionSerials = 64
+
+// ErrPrecondition is the answer to a command whose Precondition does not hold.
+var ErrPrecondition = errors.New("the domain is not as the precondition says")
+
+// Precondition is what must be true of a domain's draft when a command is
+// applied, so that of two administrators who read the same draft only one can
+// change it (RFC 9110, 13.1). The zero value asks for nothing; of the fields
+// at most one is set.
+type Precondition struct {
+	// Absent asks that there is no domain of that key.
+	Absent bool
+	// Present asks that there is one.
+	Present bool
+	// Serials asks that the draft has one of these, which rise.
+	Serials []uint64
+}
+
+// IsZero tells whether p asks for nothing.
+func (p *Precondition) IsZero() bool { return !p.Absent && !p.Present && len(p.Serials) == 0 }
+
+// Holds tells whether p is true of a domain whose draft has that serial, 0
+// being the serial of a domain that does not exist.
+func (p *Precondition) Holds(serial uint64) bool {
+	switch {
+	case p.Absent:
+		return serial == 0
+	case p.Present:
+		return serial != 0
+	case len(p.Serials) > 0:
+		return slices.Contains(p.Serials, serial)
+	}
+	return true
+}
+
+// What a Precondition asks for, in its encoding.
+const (
+	askAbsent  = 0
+	askPresent = 1
+	askSerials = 2
+)
+
+// append appends the encoding of a precondition that is not zero.
+//
+//	precondition  00 (absent) | 01 (present) | 02 n uint | n × serial uint
+func (p *Precondition) append(b []byte) []byte {
+	switch {
+	case p.Absent:
+		return append(b, askAbsent)
+	case p.Present:
+		return append(b, askPresent)
+	}
+	b = wire.AppendUints(append(b, askSerials), uint64(len(p.Serials)))
+	for _, serial := range p.Serials {
+		b = wire.AppendUints(b, serial)
+	}
+	return b
+}
+
+// precondition reads what append wrote.
+func (d *decoder) precondition() Precondition {
+	switch ask := d.Byte(); ask {
+	case askAbsent:
+		return Precondition{Absent: true}
+	case askPresent:
+		return Precondition{Present: true}
+	case askSerials:
+		var p Precondition
+		least := uint64(1)
+		for range d.Uint("number of serials", 1, MaxPreconditionSerials) {
+			serial := d.Uint("serial", least, math.MaxUint64-1)
+			p.Serials = append(p.Serials, serial)
+			least = serial + 1
+		}
+		return p
+	default:
+		d.Fail("the precondition is of kind %d, must be 0 to 2", ask)
+	}
+	return Precondition{}
+}
+
+// check tells whether the precondition is within the bounds of its encoding.
+func (p *Precondition) check() error {
+	kinds := 0
+	for _, set := range []bool{p.Absent, p.Present, len(p.Serials) > 0} {
+		if set {
+			kinds++
+		}
+	}
+	switch {
+	case kinds > 1:
+		return errors.New("the precondition asks for more than one thing")
+	case len(p.Serials) > MaxPreconditionSerials:
+		return fmt.Errorf("%d serials, at most %d are allowed", len(p.Serials), MaxPreconditionSerials)
+	}
+	least := uint64(1)
+	for _, serial := range p.Serials {
+		if serial < least || serial == math.MaxUint64 {
+			return errors.New("the serials of the precondition must rise from 1")
+		}
+		least = serial + 1
+	}
+	return nil
+}
+
+// MaxNoteRunes bounds the note of a change, in characters.
+const MaxNoteRunes = 1000
+
+// Origin is who asked for a change, and why.
+type Origin struct {
+	// Name and Role are those of the token; empty where there are none. Address is
+	// where the request came from.
+	Name, Role, Address string
+	// Note is what the administrator says of the change; up to MaxNoteRunes.
+	Note string
+}
+
+// IsZero reports whether nobody is known to have asked.
+func (o *Origin) IsZero() bool { return *o == Origin{} }
+
+const (
+	maxOriginBytes = 128
+	maxNoteBytes   = 4 * MaxNoteRunes
+)
+
+// Check tells whether the origin is within its bounds.
+func (o *Origin) Check() error {
+	note := error(nil)
+	if !utf8.ValidString(o.Note) {
+		note = errors.New("the note is not UTF-8")
+	}
+	return cmp.Or(note,
+		config.CheckLength("name", len(o.Name), 0, maxOriginBytes),
+		config.CheckLength("role", len(o.Role), 0, maxOriginBytes),
+		config.CheckLength("address", len(o.Address), 0, maxOriginBytes),
+		config.CheckLength("note", len(o.Note), 0, maxNoteBytes))
+}
+
+// Append appends the origin's encoding:
+//
+//	name string | role string | address string | note string
+func (o *Origin) Append(b []byte) []byte {
+	b = wire.AppendString(wire.AppendString(b, o.Name), o.Role)
+	return wire.AppendString(wire.AppendString(b, o.Address), o.Note)
+}
+
+// ReadOrigin reads what Origin.Append wrote.
+func ReadOrigin(r *wire.Reader) Origin {
+	return Origin{
+		Name: r.String("name", 0, maxOriginBytes), Role: r.String("role", 0, maxOriginBytes),
+		Address: r.String("address", 0, maxOriginBytes), Note: r.String("note", 0, maxNoteBytes),
+	}
+}
+
+// Bounds of the names of the files that a document comes from.
+const (
+	MaxFiles     = 16
+	MaxFileBytes = 256
+)
+
+func checkFiles(files []string) error {
+	if len(files) > MaxFiles {
+		return fmt.Errorf("%d files, must be at most %d", len(files), MaxFiles)
+	}
+	for _, name := range files {
+		if !utf8.ValidString(name) {
+			return errors.New("the name of a file is not UTF-8")
+		}
+		if err := config.CheckLength("name of a file", len(name), 1, MaxFileBytes); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// appendFiles appends n uint | n × name string.
+func appendFiles(b []byte, files []string) []byte {
+	b = wire.AppendUints(b, uint64(len(files)))
+	for _, name := range files {
+		b = wire.AppendString(b, name)
+	}
+	return b
+}
+
+// files reads what appendFiles wrote; nil for none.
+func (d *decoder) files() []string {
+	return wire.List(d.Reader, "files", MaxFiles, func() string { return d.String("name of a file", 1, MaxFileBytes) })
 }

@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/tidwall/btree"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/wire"
 )
 
 // Bounds of consumers.
@@ -221,3 +224,229 @@ func (s *State) KeysMissingIn(other *State, visit func(*Consumer, Key)) {
 
 // EachConsumerOf visits the consumers of a domain, sorted by ID, until visit returns false.
 func (s *State) EachConsumerOf(domain string, visit func(*Consumer) bool) { s.scan(domain, "", visit) }
+
+// Label says something about a consumer, such as organisation=acme-inc.
+type Label struct{ Name, Value string }
+
+// Label is the value of a label; empty if the consumer does not have it.
+func (c *Consumer) Label(name string) string {
+	for i := range c.Labels {
+		if c.Labels[i].Name == name {
+			return c.Labels[i].Value
+		}
+	}
+	return ""
+}
+
+// checkLabels checks labels that rise. removes: one without a value takes a label away.
+func checkLabels(list []Label, removes bool) error {
+	if len(list) > config.MaxLabels {
+		return fmt.Errorf("%d labels, at most %d are allowed", len(list), config.MaxLabels)
+	}
+	for i, l := range list {
+		fault := config.LabelFault(l.Name)
+		if fault == "" && !(removes && l.Value == "") {
+			fault = config.LabelValueFault(l.Value)
+		}
+		if fault != "" {
+			return errors.New(fault)
+		}
+		if i > 0 && l.Name <= list[i-1].Name {
+			return errors.New("labels are not in the order of their names")
+		}
+	}
+	return nil
+}
+
+// SortLabels brings labels into the order that a ConsumerCommand needs.
+func SortLabels(list []Label) {
+	slices.SortFunc(list, func(a, b Label) int { return strings.Compare(a.Name, b.Name) })
+}
+
+// changedLabels are labels with others added. One without a value takes a label away.
+func changedLabels(old, changes []Label) (list []Label) {
+	if len(changes) == 0 {
+		return old
+	}
+	list = slices.Clone(old)
+	for _, l := range changes {
+		i, has := slices.BinarySearchFunc(list, l.Name, func(l Label, name string) int { return strings.Compare(l.Name, name) })
+		switch {
+		case has && l.Value == "":
+			list = slices.Delete(list, i, i+1)
+		case has:
+			list[i] = l
+		case l.Value != "":
+			list = slices.Insert(list, i, l)
+		}
+	}
+	return list
+}
+
+func appendLabels(b []byte, list []Label) []byte {
+	b = wire.AppendUints(b, uint64(len(list)))
+	for _, l := range list {
+		b = wire.AppendString(wire.AppendString(b, l.Name), l.Value)
+	}
+	return b
+}
+
+func (d *decoder) labels() []Label {
+	return wire.List(d.Reader, "labels", config.MaxLabels, func() Label {
+		return Label{d.common("label", 1, config.MaxLabelNameBytes), d.String("label's value", 0, config.MaxLabelValueBytes)}
+	})
+}
+
+// ConsumerSearch selects consumers of a domain. The zero value selects all.
+type ConsumerSearch struct {
+	// After leaves out the consumers up to this ID.
+	After string
+	// Text is a part of the ID, of the name, of the value of a label, or of the prefix of a key. Upper and lower
+	// case are equal.
+	Text string
+	// Plan is the whole plan.
+	Plan string
+	// Label is a label of the consumer. An empty value stands for all values.
+	Label Label
+	// Suspended selects those that are suspended.
+	Suspended bool
+}
+
+// FindConsumers lists up to n selected consumers of a domain, sorted by ID. If there are fewer than n, it reads all
+// consumers of the domain.
+func (s *State) FindConsumers(domain string, by ConsumerSearch, n int) (list []*Consumer) {
+	text := strings.ToLower(by.Text)
+	s.scan(domain, by.After, func(c *Consumer) bool {
+		if by.selects(c, text) {
+			list = append(list, c)
+		}
+		return len(list) < n
+	})
+	return list
+}
+
+func (by *ConsumerSearch) selects(c *Consumer, text string) bool {
+	if by.Plan != "" && c.Plan != by.Plan || by.Suspended && !c.Suspended {
+		return false
+	}
+	if by.Label.Name != "" {
+		if value := c.Label(by.Label.Name); value == "" || by.Label.Value != "" && value != by.Label.Value {
+			return false
+		}
+	}
+	if text == "" || contains(c.ID, text) || contains(c.Name, text) {
+		return true
+	}
+	for _, l := range c.Labels {
+		if contains(l.Value, text) {
+			return true
+		}
+	}
+	for i := range c.Keys {
+		if contains(c.Keys[i].Prefix, text) {
+			return true
+		}
+	}
+	return false
+}
+
+// contains reports whether s contains text in any letter case. text must be in lower case.
+func contains(s, text string) bool {
+	return len(s) > 0 && strings.Contains(strings.ToLower(s), text)
+}
+
+// ErrNotOffered means that consumers cannot move to a product: the domain is none, or the live product
+// does not include it.
+var ErrNotOffered = errors.New("consumers can only move from an API to a live product that includes the API")
+
+// MovedError refuses a move because the product has a consumer of the same ID, or of the same claim.
+type MovedError struct{ ID string }
+
+// Error implements error.
+func (e *MovedError) Error() string {
+	return fmt.Sprintf("the product has a consumer %q already, or one with the same claimValue: rename or delete one of them", e.ID)
+}
+
+// Move is the command that makes the consumers of a domain those of a product. Their keys work all the
+// time. Carry must follow when all nodes know that.
+func Move(domain, product string) Command { return Command{Op: OpMove, Key: domain, To: product} }
+
+// Carry is the command that has what moved consumers have used of the quotas of a domain count on those
+// of the product.
+func Carry(domain, product string) Command { return Command{Op: OpCarry, Key: domain, To: product} }
+
+// move makes the consumers of a domain those of a product, all or none.
+func (s *State) move(domain *Entry, to string) error {
+	product, ok := s.Entry(to)
+	if !ok {
+		return ErrNotFound
+	}
+	if domain.Draft.Offer != nil || product.Deployed.Offer == nil || !product.Deployed.Offer.Takes(domain.Key) {
+		return ErrNotOffered
+	}
+	var all []*Consumer
+	var err error
+	s.scan(domain.Key, "", func(c *Consumer) bool {
+		made := *c
+		made.Domain, made.Former, made.Moving = product.Key, domain.Key, true
+		if s.Consumer(product.Key, c.ID) != nil || s.callers.claimOwner(&made) != nil {
+			err = &MovedError{c.ID}
+		}
+		all = append(all, &made)
+		return err == nil
+	})
+	if err != nil {
+		return err
+	}
+	for _, made := range all {
+		old := s.Consumer(domain.Key, made.ID)
+		s.byID.Delete(old)
+		s.byID.Set(made)
+		s.callers.replace(old, made) // in one step, so that the key never is unknown
+	}
+	return nil
+}
+
+// carry ends the move of consumers, and returns them for quota.State.Carry.
+func (s *State) carry(domain, product string) (list []quota.Carried) {
+	var all []*Consumer
+	s.scan(product, "", func(c *Consumer) bool {
+		if c.Moving && c.Former == domain {
+			all = append(all, c)
+		}
+		return true
+	})
+	for _, old := range all {
+		made := *old
+		made.Moving = false
+		s.replace(old, &made)
+		list = append(list, quota.Carried{From: old.ID, To: old.ID, Plan: old.Plan})
+	}
+	return list
+}
+
+// Moving reports whether Carry is still to come for consumers of a product.
+func (s *State) Moving(domain, product string) (found bool) {
+	s.scan(product, "", func(c *Consumer) bool {
+		found = c.Moving && c.Former == domain
+		return !found
+	})
+	return found
+}
+
+// appendFormer appends where a consumer comes from: former string, and, unless it is empty, moving byte.
+func appendFormer(b []byte, c *Consumer) []byte {
+	if b = wire.AppendString(b, c.Former); c.Former == "" {
+		return b
+	}
+	if c.Moving {
+		return append(b, 1)
+	}
+	return append(b, 0)
+}
+
+func (d *decoder) former(c *Consumer) {
+	if c.Former = d.common("former domain", 0, config.MaxKeyBytes); c.Former != "" {
+		c.Moving = d.Uint("moving", 0, 1) == 1
+	}
+}

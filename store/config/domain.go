@@ -2,6 +2,8 @@ package config
 
 import (
 	"encoding/json"
+	"net/url"
+	"strings"
 	"time"
 )
 
@@ -193,3 +195,75 @@ const (
 
 // ErrorValues are the names that Errors.Body can have in braces.
 var ErrorValues = []string{"code", "status", "message", "requestId", "retryAfter"}
+
+// Example is one call with where it goes, such as
+// "GET /shop/items → http://10.0.0.5:8080/v1/items": whoever imports a document sees
+// whether the path at the backend is the right one. It is empty where no call
+// goes there.
+func (d *Domain) Example() string {
+	var found *Endpoint
+	for i := range d.Endpoints {
+		e := &d.Endpoints[i]
+		if e.Plugins.Mock == nil && (found == nil || d.rank(e) < d.rank(found)) {
+			found = e
+		}
+	}
+	if found == nil {
+		return ""
+	}
+	here := "/" + d.Key
+	if d.PublicURLs != nil {
+		here = d.PublicURLs[0].String()
+	}
+	example := found.Method + " " + here + found.Pattern + " → " + strings.TrimRight(d.Proxy(found).Servers()[0].URL, "/") + found.Pattern
+	if d.rewrites(found) {
+		example += ", unless " + PluginURIRewrite + " changes the path"
+	}
+	return example
+}
+
+// rank is lower for an endpoint that makes a better example.
+func (d *Domain) rank(e *Endpoint) (rank int) {
+	for i, worse := range []bool{e.Method != "GET", strings.ContainsAny(e.Pattern, "{*?"), d.rewrites(e)} {
+		if worse {
+			rank |= 1 << i
+		}
+	}
+	return rank
+}
+
+func (d *Domain) rewrites(e *Endpoint) bool {
+	return d.Plugins.URIRewrite != nil || e.Plugins.URIRewrite != nil
+}
+
+const (
+	// MaxPublicURLs bounds the public URLs of one domain.
+	MaxPublicURLs = 32
+	// MaxPublicURLBytes bounds each of them as it is stored.
+	MaxPublicURLBytes = 1024
+)
+
+// PublicURL is where clients find an API: requests to every URL that begins with it go to
+// the domain.
+type PublicURL struct {
+	// Scheme is http or https. It is for people: it decides nothing.
+	Scheme string
+	// Host is a name in ASCII and lower case, without a port. Its first label may be *,
+	// which stands for any one label.
+	Host string
+	// Path is decoded, with a slash in front of each segment; "" for the whole host.
+	Path string
+}
+
+// String is the URL as it is stored.
+func (u PublicURL) String() string { return u.Scheme + "://" + u.Location() }
+
+// Location is the URL without its scheme.
+func (u PublicURL) Location() string { return u.Host + (&url.URL{Path: u.Path}).EscapedPath() }
+
+// LocationOf is what two domains cannot both have: a public URL, as it is stored, without its
+// scheme.
+func LocationOf(stored string) string {
+	_, location, _ := strings.Cut(stored, "://")
+	return location
+}

@@ -1,6 +1,11 @@
 package config
 
-import "testing"
+import (
+	"reflect"
+	"testing"
+
+	"github.com/tollgate/tollgate/store/quota"
+)
 
 func TestAdmitsUndecided(t *testing.T) {
 	quota := func(on string) *UsageQuota { return &UsageQuota{OnUnavailable: on} }
@@ -17,5 +22,32 @@ func TestAdmitsUndecided(t *testing.T) {
 		if got := d.AdmitsUndecided(e); got != c.want {
 			t.Errorf("domain %+v, endpoint %+v: %t", c.domain, c.endpoint, got)
 		}
+	}
+}
+
+// TestConcurrencyLimits: limits become conditions for calls in flight. An endpoint that does not
+// say what happens without a decision follows its domain.
+func TestConcurrencyLimits(t *testing.T) {
+	d := Domain{
+		Plugins: DomainPlugins{
+			UsageQuota:  &UsageQuota{Beans: []UsageQuotaBean{{MaxUsageQuota: 9, ResetTimeSeconds: 60}}},
+			Concurrency: &Concurrency{RateLimitConfig: []ConcurrencyLimit{{Max: 8, WaitMillis: 2000, By: "consumer", Plans: map[string]uint64{"team": 32}}}, OnUnavailable: "admit"},
+		},
+		Endpoints: []Endpoint{
+			{Method: "GET", Pattern: "/a", Plugins: EndpointPlugins{Concurrency: &Concurrency{RateLimitConfig: []ConcurrencyLimit{{Max: 1}}}}},
+			{Method: "GET", Pattern: "/b", Plugins: EndpointPlugins{Concurrency: &Concurrency{RateLimitConfig: []ConcurrencyLimit{{Max: 2, Shadow: true}}, OnUnavailable: "reject"}}},
+		},
+	}
+	want := []quota.Limit{
+		{Max: 9, ResetSeconds: 60},
+		{Max: 8, By: quota.ByConsumer, Plans: []quota.Plan{{Name: "team", Max: 32}}, MaxCallers: quota.DefaultMaxCallers, AfterAuth: true, InFlight: true, Wait: 2000, Uncounted: true},
+		{Endpoint: "GET /a", Max: 1, AfterAuth: true, InFlight: true, Uncounted: true},
+		{Endpoint: "GET /b", Max: 2, Shadow: true, AfterAuth: true, InFlight: true},
+	}
+	if got := d.AllLimits(); !reflect.DeepEqual(got, want) {
+		t.Errorf("%+v\nwant %+v", got, want)
+	}
+	if err := CheckLimits(want); err != nil {
+		t.Error(err)
 	}
 }

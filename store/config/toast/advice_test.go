@@ -1,6 +1,7 @@
 package toast
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -24,6 +25,36 @@ func TestSecurityWarningNamesCause(t *testing.T) {
 		}
 		if got := config.Problems(doc.Warnings).Error(); !strings.Contains(got, c.want) || strings.Contains(got, "API_KEY, JWT or HMAC") {
 			t.Errorf("%s with %s: got %q, want %q", c.scheme, c.plugins, got, c.want)
+		}
+	}
+}
+
+// TestSecurityAdvice: an import warns of security that nobody checks, and of endpoints that are not public.
+func TestSecurityAdvice(t *testing.T) {
+	t.Parallel()
+	const jwt = `,"JWT":{"secretKey":"s"}`
+	for _, tc := range []struct{ extension, plugins, security, want string }{
+		{"", "", `[{"token":[]}]`, "checks nothing of it"},
+		{"", "", `[]`, ""},
+		{"", "", `[{},{"token":[]}]`, ""},
+		{"", jwt, `[{"token":[]}]`, ""},
+		{"", jwt, `[{"token":["read"]}]`, `write "security":"document"`},
+		{"", jwt, `[{"key":[]}]`, "checks nothing of it"},
+		{"", jwt, `[]`, "demand credentials all the same"},
+		{"", jwt, `[{},{"token":[]}]`, "demand credentials all the same"},
+		{`"security":"document",`, jwt, `[]`, ""},
+		{"", `,"HMAC":{"secretKey":"s","clockSkew":1}`, `[{"key":[]}]`, ""}, // documents have no type for it
+		{`"security":"document",`, jwt, `[{"token":["read"]}]`, ""},
+	} {
+		doc, err := Parse(fmt.Appendf(nil, `{"openapi":"3.1.0","info":{"title":"t"},"servers":[{"url":"/k"}],"paths":{"/a":{"get":{"security":%s}}},
+			"components":{"securitySchemes":{"token":{"type":"http","scheme":"bearer"},"key":{"type":"apiKey","in":"header","name":"X-Key"}}},
+			"x-toastcloud-apigw":{%s"plugins":{"HTTP_PROXY":{"url":"http://a"}%s}}}`, tc.security, tc.extension, tc.plugins), ParseOptions{Advise: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := config.Problems(doc.Warnings).Error()
+		if (got == "") != (tc.want == "") || !strings.Contains(got, tc.want) {
+			t.Errorf("%s with %q: warned %q, want %q", tc.security, tc.plugins, got, tc.want)
 		}
 	}
 }

@@ -1,12 +1,17 @@
 package toast
 
 import (
+	"encoding/json"
 	"fmt"
+	"net/netip"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/source"
+	"github.com/tollgate/tollgate/store/quota"
 )
 
 // plugin says where a plugin may stand and how its object is read there; a
@@ -218,3 +223,313 @@ func (p *parser) domainPlugins(root, ext *object, d *config.DomainPlugins, b bas
 }
 
 var httpProxyPath = extensionPath.Field("plugins").Field(config.PluginHTTPProxy)
+
+func readIPACL(o *object) *config.IPACL {
+	const want = `a list of at least one {"ip":"192.0.2.0/24"}`
+	acl := &config.IPACL{IsPermit: o.boolean("isPermit", true, "true (only the listed addresses may call) or false (all but them)")}
+	items := o.array("ipList", true, want)
+	if len(items) > config.MaxIPs {
+		o.p.fail(items[config.MaxIPs], "there are %d entries, at most %d are allowed", len(items), config.MaxIPs)
+		return acl
+	}
+	for _, item := range items {
+		entry, ok := o.p.object(item, `an object such as {"ip":"192.0.2.0/24"}`)
+		if !ok {
+			continue
+		}
+		acl.IPList = append(acl.IPList, config.IPIn{IP: entry.ip("ip")})
+		entry.done("an entry of ipList")
+	}
+	return acl
+}
+
+// ip reads an address or a subnet. IPv4 inside IPv6 has two spellings, of
+// which one would slip through a list of the other: it is refused.
+func (o *object) ip(name string) string {
+	const want = `an IPv4 or IPv6 address or subnet, such as "192.0.2.1" or "2001:db8::/32"`
+	v, ok := o.need(name, want)
+	if !ok {
+		return ""
+	}
+	s, ok := o.p.text(v, want)
+	if !ok {
+		return ""
+	}
+	addr, err := netip.ParseAddr(s)
+	var subnet netip.Prefix
+	if err != nil {
+		subnet, err = netip.ParsePrefix(s)
+		addr = subnet.Addr()
+	}
+	switch {
+	case err != nil || addr.Zone() != "":
+		o.p.wrong(v, want)
+	case addr.Is4In6() && subnet.Bits() >= 96:
+		o.p.fail(v, "%s is IPv4 written as IPv6: write %s/%d", show(v), addr.Unmap(), subnet.Bits()-96)
+	case addr.Is4In6():
+		o.p.fail(v, "%s is IPv4 written as IPv6: write %s", show(v), addr.Unmap())
+	}
+	return s
+}
+
+func readMaintenance(o *object) *config.Maintenance {
+	return &config.Maintenance{
+		IsUse:    o.boolean("isUse", true, "true (answer every call so) or false (keep the setting without acting on it)"),
+		Response: readResponse(o),
+	}
+}
+
+func readHMAC(o *object) *config.HMAC {
+	// No default: 0 switches the time check off, which nobody should get by
+	// forgetting a field.
+	h := &config.HMAC{
+		SecretKey: o.secret("secretKey"), ClockSkew: o.integer("clockSkew", 0, config.MaxClockSkew),
+		SingleUse: o.boolean("singleUse", false, "true (a signature is good once) or false"),
+	}
+	if v, _ := o.take("singleUse"); h.SingleUse && h.ClockSkew == 0 {
+		o.p.fail(v, "needs a clockSkew of at least 1: signatures that never grow old would have to be remembered for ever")
+	} else if h.SingleUse {
+		rate := quota.MaxSignatures / (2*h.ClockSkew + 10)
+		o.p.warn(v, "two requests for the same method and target have the same signature if their timestamps are the same, and the second is refused: clients must send a timestamp with a fraction that does not repeat, such as 2016-07-23T12:20:02.123456789Z. The cluster remembers %d used signatures, and so takes up to %d calls/s with a clockSkew of %d s; a smaller one takes more", quota.MaxSignatures, rate, h.ClockSkew)
+	}
+	return h
+}
+
+func readCORS(o *object) *config.CORS {
+	c := &config.CORS{
+		AllowedOrigins:    o.strings("allowedOrigins", true, `a list of at least one origin, such as "https://example.com", or "*"`, originFault),
+		AllowedMethods:    o.strings("allowedMethods", false, `a list of methods, such as "GET", or "*"`, methodFault),
+		AllowedHeaders:    o.strings("allowedHeaders", false, `a list of header names, or "*"`, tokenFault),
+		ExposedHeaders:    o.strings("exposedHeaders", false, `a list of header names, or "*"`, tokenFault),
+		MaxCredentialsAge: o.integerOrZero("maxCredentialsAge", config.MaxCORSAge),
+		AllowCredentials:  o.boolean("allowCredentials", false, "true or false"),
+	}
+	if !c.AllowCredentials {
+		return c
+	}
+	// With credentials browsers take "*" for a name like any other, so that
+	// it allows nothing in the other lists either (Fetch standard, 3.3.3).
+	for _, name := range []string{"allowedOrigins", "allowedMethods", "allowedHeaders", "exposedHeaders"} {
+		for _, list := range source.Find([]source.Value{o.in}, []string{name}) {
+			if list.Kind() != source.KindArray && list.Kind() != source.KindString {
+				continue
+			}
+			for _, item := range o.listed(name, false, "") {
+				if item.Kind() == source.KindString && item.Text() == "*" {
+					o.p.fail(item, `"*" does not go with allowCredentials true: list what is allowed, or set allowCredentials to false`)
+				}
+			}
+		}
+	}
+	return c
+}
+
+func methodFault(s string) string {
+	if upper := strings.ToUpper(s); s != upper && isMethod(upper) {
+		return "is not " + source.Quote(upper) + ": methods are in upper case"
+	}
+	return tokenFault(s)
+}
+
+func tokenFault(s string) string {
+	if !isToken(s) {
+		return "must be letters, digits and !#$%&'*+-.^_`|~ only"
+	}
+	return ""
+}
+
+const (
+	maxPreAPIMillis = 60_000
+	maxRewriteBytes = 4096
+)
+
+func readPreAPI(o *object) *config.PreAPI {
+	const want = "one of " + methodNames
+	p := &config.PreAPI{}
+	if v, ok := o.need("method", want); ok {
+		if p.Method, ok = o.p.text(v, want); ok && !isMethod(p.Method) {
+			o.p.wrong(v, want)
+		}
+	}
+	p.URL = o.url("url", true)
+	p.TimeoutMillis = o.integerOrZero("timeoutMillis", maxPreAPIMillis)
+	return p
+}
+
+// readURIRewrite leaves the syntax alone: the seed promises that a wrong one
+// can be deployed and answers 20005 or 20006.
+func readURIRewrite(o *object) *config.URIRewrite {
+	r := &config.URIRewrite{
+		URIPattern: o.text("uriPattern", true, "a path pattern, such as /{version}/{path}"),
+		RewriteURI: o.text("rewriteUri", true, "a rewrite form, such as /{path}/{version}"),
+	}
+	for _, s := range []string{r.URIPattern, r.RewriteURI} {
+		if len(s) > maxRewriteBytes {
+			o.p.fail(o.in, "has a pattern of %d bytes, at most %d are allowed", len(s), maxRewriteBytes)
+			return r
+		}
+	}
+	if check := o.p.opts.Rewrite; check != nil {
+		if err := check(r.URIPattern, r.RewriteURI); err != nil {
+			o.p.warnings.Add(o.in.At, o.in.Path, "is accepted, but calls will be answered by an error: "+err.Error())
+		}
+	}
+	if hint := o.p.opts.RewriteHint; hint != nil {
+		wide := o.p.endpoint == "" || strings.ContainsAny(o.p.endpoint, "*?{")
+		if text := hint(r.URIPattern, r.RewriteURI, wide); text != "" {
+			o.p.warn(o.in, "%s", text)
+		}
+	}
+	return r
+}
+
+func readHeader(o *object) *config.Header {
+	return &config.Header{
+		RequestHeaders:  o.headers("requestHeaders", true),
+		ResponseHeaders: o.headers("responseHeaders", false),
+	}
+}
+
+func readMock(o *object) *config.Mock { return &config.Mock{Response: readResponse(o)} }
+
+// readResponse reads the fields that MAINTENANCE and MOCK share.
+func readResponse(o *object) config.Response {
+	const want = "a string (JSON goes in as text)"
+	r := config.Response{
+		StatusCode: int(o.integer("statusCode", 200, 599)),
+		Headers:    o.headers("headers", false),
+		Body:       o.text("body", false, want),
+	}
+	switch r.StatusCode {
+	case 204, 205, 304: // RFC 9110 15.3.5, 15.3.6, 15.4.5
+		if r.Body != "" {
+			v, _ := o.take("body")
+			o.p.fail(v, "an answer with status %d has no body: leave it out, or use another statusCode", r.StatusCode)
+		}
+	}
+	return r
+}
+
+const (
+	minErrorStatus, maxErrorStatus = 400, 599
+	maxErrorBody                   = 16 << 10 // bytes
+)
+
+func readErrors(o *object) *config.Errors {
+	o.p.needs = max(o.p.needs, 4) // members before do not know the plugin
+	return &config.Errors{
+		Statuses: o.errorStatuses("statuses"),
+		Format:   o.oneOf("format", config.ErrorsToast, config.ErrorsProblem),
+		Body:     o.errorBody("body"),
+	}
+}
+
+// errorStatuses reads an object of statuses by error code.
+func (o *object) errorStatuses(name string) map[int]int {
+	v, ok := o.take(name)
+	if !ok {
+		return nil
+	}
+	list, ok := o.p.object(v, `an object of HTTP statuses by error code, such as {"20004":429}`)
+	if !ok {
+		return nil
+	}
+	statuses := map[int]int{}
+	for _, m := range list.list {
+		code, err := strconv.Atoi(m.Key)
+		if err != nil || len(m.Key) != len("20004") || code < 10_000 {
+			o.p.fail(m.Value, "belongs to %s, which is no error code: codes have five digits, such as 20004", source.Shorten(source.Quote(m.Key), source.MaxShown))
+			continue
+		}
+		if check := o.p.opts.ErrorCode; check != nil {
+			if err := check(code); err != nil {
+				o.p.fail(m.Value, "%s", err)
+			}
+		}
+		status, ok := wholeNumber(m.Value, minErrorStatus, maxErrorStatus)
+		if !ok {
+			o.p.wrong(m.Value, fmt.Sprintf("a whole number from %d to %d", minErrorStatus, maxErrorStatus))
+		}
+		statuses[code] = int(status)
+	}
+	return statuses
+}
+
+// errorBody reads a JSON value of the author's own.
+func (o *object) errorBody(name string) json.RawMessage {
+	v, ok := o.take(name)
+	if !ok {
+		return nil
+	}
+	if _, both := o.take("format"); both {
+		o.p.fail(v, "stands beside format, which it replaces: keep one of the two")
+	}
+	if v.Kind() == source.KindNull {
+		o.p.wrong(v, `a JSON value, such as {"error":"{message}"}`)
+	}
+	if len(v.Raw) > maxErrorBody {
+		o.p.fail(v, "has %d bytes, at most %d are allowed", len(v.Raw), maxErrorBody)
+		return nil
+	}
+	o.p.warnOfErrorValues(v)
+	return json.RawMessage(v.Raw)
+}
+
+// inBraces is what looks like the name of a value.
+var inBraces = regexp.MustCompile(`\{([A-Za-z_]+)\}`)
+
+// warnOfErrorValues warns of names in braces that stand for nothing.
+func (p *parser) warnOfErrorValues(v source.Value) {
+	switch v.Kind() {
+	case source.KindObject:
+		for _, m := range v.Fields() {
+			p.warnOfErrorValues(m.Value)
+		}
+	case source.KindArray:
+		for _, item := range v.Items() {
+			p.warnOfErrorValues(item)
+		}
+	case source.KindString:
+		for _, m := range inBraces.FindAllStringSubmatch(v.Text(), -1) {
+			if !slices.Contains(config.ErrorValues, m[1]) {
+				p.warn(v, "%s stays as it is: only {%s} are replaced", m[0], strings.Join(config.ErrorValues, "}, {"))
+			}
+		}
+	}
+}
+
+// checkErrors refuses a 401 that could not say how to authenticate (RFC 9110, 15.5.2).
+func (p *parser) checkErrors(errors source.Value, d *config.DomainPlugins) {
+	if d.Errors == nil || d.APIKey != nil || d.HMAC != nil || d.JWT != nil {
+		return
+	}
+	for _, v := range source.Find([]source.Value{errors}, []string{"statuses"}, nil) {
+		if v.Raw == "401" {
+			p.fail(v, "401 asks the client for credentials, but the domain has none of %s, %s and %s: use another status", config.PluginAPIKey, config.PluginHMAC, config.PluginJWT)
+		}
+	}
+}
+
+var validateFields = []Field{
+	{Name: "body", Kind: Boolean, Default: "true", Help: "whether bodies are checked"},
+	{Name: "parameters", Kind: Boolean, Default: "true", Help: "whether parameters in path, query, headers and cookies are checked"},
+	{Name: "mode", Kind: Word, Words: []string{config.ValidateRefuse, config.ValidateReport}, Default: config.ValidateRefuse, Help: "`report`: requests with a mistake pass; [a metric and the access log](validate.md#an-api-that-has-clients-already) tell of them"},
+	{Name: "largeBodies", Kind: Word, Words: []string{config.LargeRefuse, config.LargePass}, Default: config.LargeRefuse, Help: "what happens to JSON and forms that are longer than `--body-buffer`, or compressed other than with gzip: nothing can check them"},
+}
+
+func readValidate(o *object) *config.Validate {
+	o.p.needs = max(o.p.needs, 4) // members before do not know the plugin
+	v := &config.Validate{
+		Mode:        o.oneOf("mode", config.ValidateRefuse, config.ValidateReport),
+		LargeBodies: o.oneOf("largeBodies", config.LargeRefuse, config.LargePass),
+	}
+	if o.has("body") {
+		on := o.boolean("body", false, "true (bodies are checked) or false")
+		v.Body = &on
+	}
+	if o.has("parameters") {
+		on := o.boolean("parameters", false, "true (parameters are checked) or false")
+		v.Parameters = &on
+	}
+	return v
+}

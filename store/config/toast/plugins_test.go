@@ -10,6 +10,74 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 )
 
+// TestNeeds: a value that older members refuse needs the rules that it came with,
+// and the others need none.
+func TestNeeds(t *testing.T) {
+	for plugins, want := range map[string]uint32{
+		`"HTTP_PROXY":{"targets":[{"url":"http://a","weight":0},{"url":"http://b"}]}`:                                                                         4,
+		`"HTTP_PROXY":{"targets":[{"url":"http://a","weight":1},{"url":"http://b"}]}`:                                                                         0,
+		`"HTTP_PROXY":{"url":"http://a"},"FORWARD_AUTH":{"isUse":false}`:                                                                                      4,
+		`"HTTP_PROXY":{"url":"http://a"},"ERRORS":{}`:                                                                                                         4,
+		`"HTTP_PROXY":{"url":"http://a"},"VALIDATE":{}`:                                                                                                       4,
+		`"HTTP_PROXY":{"url":"http://a"},"CONCURRENCY":{"limits":[{"max":1}]}`:                                                                                6,
+		`"HTTP_PROXY":{"url":"http://a"},"USAGE_QUOTA":{"usageQuotaBeans":[{"meter":true,"resetTimeSeconds":3600}]}`:                                          6,
+		`"HTTP_PROXY":{"url":"http://a"},"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":1,"period":{"unit":"day","timeZone":"UTC"},"regions":{"eu":1}}]}`: 6,
+	} {
+		doc, err := Parse([]byte(`{"swagger":"2.0","info":{"title":"T"},"basePath":"/k","paths":{"/a":{"get":{}}},
+			"x-toastcloud-apigw":{"plugins":{`+plugins+`}}}`), ParseOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if doc.Needs != want {
+			t.Errorf("%s needs rules %d, want %d", plugins, doc.Needs, want)
+		}
+	}
+	doc, err := Parse([]byte(`{"swagger":"2.0","info":{"title":"T"},"basePath":"/k","paths":{"/a":{"get":{"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{}}}}}},
+		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"}}}}`), ParseOptions{})
+	if err != nil || doc.Needs != 4 {
+		t.Errorf("an endpoint with HTTP_PROXY needs rules %d, want 4; %v", doc.Needs, err)
+	}
+}
+
+// TestNeedsOfCost: members of an older release could not read the new fields.
+func TestNeedsOfCost(t *testing.T) {
+	t.Parallel()
+	for cost, want := range map[string]uint32{
+		`"units":1`: 0, `"units":1,"settleHeader":"X-Units"`: 0, `"units":1,"maxUnits":2`: 4,
+		`"units":1,"settleFrom":[{"at":["/a"]}]`: 4, `"units":1,"maxUnits":2,"unitsPerByte":1`: 4,
+	} {
+		doc, err := Parse([]byte(`{"swagger":"2.0","info":{"title":"T"},"basePath":"/k","paths":{"/a":{"get":{"x-toastcloud-apigw":{"plugins":
+			{"USAGE_COST":{`+cost+`}}}}}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"}}}}`), ParseOptions{})
+		if err != nil || doc.Needs != want {
+			t.Errorf("%s: %v; want the rules %d", cost, err, want)
+		}
+	}
+}
+
+// TestListSumNeedsLevel7: an older node would find nothing at a pointer with a star, and charge too little.
+func TestListSumNeedsLevel7(t *testing.T) {
+	for at, want := range map[string]uint32{"/usage/iterations/*/n": 7, "/usage/a*": 4} {
+		doc, err := Parse([]byte(`{"swagger":"2.0","info":{"title":"T"},"basePath":"/k",
+			"paths":{"/a":{"get":{"x-toastcloud-apigw":{"plugins":{"USAGE_COST":{"units":1,"settleFrom":[{"at":["`+at+`"]}]}}}}}},
+			"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"},"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":9,"resetTimeSeconds":60}]}}}}`), ParseOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := doc.Draft().Needs; got != want {
+			t.Errorf("%s needs level %d, want %d", at, got, want)
+		}
+	}
+}
+
+// TestSingleUseWarns: an import says what clients must do so that two requests in one
+// second are two.
+func TestSingleUseWarns(t *testing.T) {
+	doc := mustParse(t, strings.Replace(minimal(""), `"plugins":{`, `"plugins":{"HMAC":{"secretKey":"k","clockSkew":60,"singleUse":true},`, 1), ParseOptions{})
+	if len(doc.Warnings) != 1 || !strings.Contains(doc.Warnings[0].Message, "a fraction that does not repeat") {
+		t.Errorf("%v", doc.Warnings)
+	}
+}
+
 // a public key of nobody: the example of RFC 8037 A.2.
 const (
 	jwk    = `{"kty":"OKP","crv":"Ed25519","kid":"1","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}`

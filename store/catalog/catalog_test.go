@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"reflect"
 	"slices"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/toast"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -406,4 +408,61 @@ func TestPublicURLsAreTaken(t *testing.T) {
 	restored.Replace(s)
 	s = restored
 	apply(put("c", u), "b")
+}
+
+func TestPutThatMustBeNew(t *testing.T) {
+	s := NewState()
+	put := func(key string) error {
+		c := Put(config.Draft{Key: key, Name: key, Document: []byte("{}")}, false)
+		c.MustBeNew = true
+		decoded, err := DecodeCommand(c.Append(nil))
+		if err != nil || !decoded.MustBeNew {
+			t.Fatalf("%+v became %+v, %v", c, decoded, err)
+		}
+		_, err = s.Apply(decoded, 0)
+		return err
+	}
+	if err := put("a"); err != nil {
+		t.Fatalf("a new domain: %v", err)
+	}
+	before := s.Append(nil)
+	if err := put("a"); !errors.Is(err, ErrExists) {
+		t.Errorf("a domain of a key that is taken: %v, want ErrExists", err)
+	}
+	if !bytes.Equal(before, s.Append(nil)) {
+		t.Error("a refused command changed the state")
+	}
+}
+
+// TestDraftOfDocument follows a document into the catalogue and out again.
+func TestDraftOfDocument(t *testing.T) {
+	golden, err := os.ReadFile("../config/toast/testdata/everything.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	input, _, _ := bytes.Cut(golden[bytes.Index(golden, []byte("\n{")):], []byte("\n-- "))
+	doc, err := toast.Parse(input, toast.ParseOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := NewState()
+	r, err := s.Apply(Put(doc.Draft(), true), 0)
+	if err != nil || r.Key != "Key.~-_1" || len(r.Limits) != 3 || r.Limits[2].Endpoint != "PUT /b/{id}" {
+		t.Fatalf("%+v, %v", r, err)
+	}
+	e, _ := s.Entry("Key.~-_1")
+	if e.Name != "모든 것" || e.Endpoints != 8 {
+		t.Errorf("%+v", e)
+	}
+	stored, err := e.Deployed.JSON()
+	if err != nil {
+		t.Fatal(err)
+	}
+	again, err := toast.Parse(stored, toast.ParseOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !reflect.DeepEqual(again.Domain, doc.Domain) {
+		t.Error("the deployed document is another domain")
+	}
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/big"
+	"regexp"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -261,4 +263,199 @@ func yamlKey(n *yaml.Node) (string, error) {
 		return "", RootProblem("not YAML that JSON can hold: line %d: a key must be a text, not a list or a mapping", n.Line)
 	}
 	return n.Value, nil
+}
+
+// OpenAPI recommends YAML 1.2 with the scalars that JSON has (its "core schema"). The
+// library resolves scalars as YAML 1.1 does, where 0100 is 64, so plain ones are
+// resolved here.
+
+var (
+	// jsonNumber is RFC 8259's number.
+	jsonNumber = regexp.MustCompile(`^-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?$`)
+	// yamlNumber and yamlBased are the numbers of the core schema.
+	yamlNumber = regexp.MustCompile(`^([-+]?)(\.[0-9]+|[0-9]+(?:\.[0-9]*)?)([eE][-+]?[0-9]+)?$`)
+	yamlBased  = regexp.MustCompile(`^0(o[0-7]+|x[0-9a-fA-F]+)$`)
+	// yamlCode is a postcode, a phone number or an account more often than a number:
+	// without its zeros or its plus it is another one.
+	yamlCode = regexp.MustCompile(`^(\+[0-9]+|[-+]?0[0-9].*)$`)
+)
+
+// maxBased bounds the digits of a hexadecimal or octal number: longer ones are texts.
+const maxBased = 64
+
+// scalarJSON is a scalar as JSON has it. own tells that it stands in the gateway's own
+// extension, whose fields know of numbers alone. Elsewhere the document is its author's:
+// a date is a text, and so is a number that would lose digits in JSON.
+func scalarJSON(n *yaml.Node, own bool) string {
+	const quoted = yaml.DoubleQuotedStyle | yaml.SingleQuotedStyle | yaml.LiteralStyle | yaml.FoldedStyle
+	tag := ""
+	if n.Style&yaml.TaggedStyle != 0 {
+		tag = n.ShortTag()
+	} else if n.Style&quoted != 0 {
+		tag = "!!str"
+	}
+	switch tag {
+	case "", "!!null", "!!bool", "!!int", "!!float":
+	default:
+		return Quote(n.Value)
+	}
+	switch n.Value {
+	case "", "~", "null", "Null", "NULL":
+		return "null"
+	case "true", "True", "TRUE":
+		return "true"
+	case "false", "False", "FALSE":
+		return "false"
+	}
+	if jsonNumber.MatchString(n.Value) {
+		return n.Value
+	}
+	if own || tag != "" || !yamlCode.MatchString(n.Value) {
+		if number, ok := plainNumber(n.Value); ok {
+			return number
+		}
+	}
+	// Digits with underscores are a text in YAML 1.2. The fields of plugins take them
+	// for numbers all the same.
+	if own && strings.Contains(n.Value, "_") && (n.ShortTag() == "!!int" || n.ShortTag() == "!!float") {
+		if number, ok := plainNumber(strings.ReplaceAll(n.Value, "_", "")); ok {
+			return number
+		}
+	}
+	return Quote(n.Value)
+}
+
+// plainNumber is a number of the core schema as JSON spells it.
+func plainNumber(text string) (json string, ok bool) {
+	if yamlBased.MatchString(text) && len(text) <= maxBased {
+		n, ok := new(big.Int).SetString(text, 0)
+		return fmt.Sprint(n), ok
+	}
+	parts := yamlNumber.FindStringSubmatch(text)
+	if parts == nil {
+		return "", false
+	}
+	whole, fraction, _ := strings.Cut(parts[2], ".")
+	if whole = strings.TrimLeft(whole, "0"); whole == "" {
+		whole = "0"
+	}
+	if fraction != "" {
+		fraction = "." + fraction
+	}
+	return strings.TrimPrefix(parts[1], "+") + whole + fraction + parts[3], true
+}
+
+// In YAML 1.2, "\/" is a slash, as in JSON, from which converters copy it. The library does not
+// know this escape. Only the library knows which texts have escapes at all: in others, \/ is two
+// characters. So each \/ becomes another escape first, and gets its meaning afterwards.
+
+var slashes = regexp.MustCompile(`\\+/`)
+
+// markSlashes replaces each \/ by the escape of a character that the text does not have. mark is 0 if
+// there is no such character.
+func markSlashes(raw []byte) (marked []byte, mark rune) {
+	const first, last = 0xe000, 0xf8ff // for private use
+	for mark = first; bytes.ContainsRune(raw, mark) || bytes.Contains(bytes.ToLower(raw), []byte(escapeOf(mark))); mark++ {
+		if mark == last {
+			return nil, 0
+		}
+	}
+	return slashes.ReplaceAllFunc(raw, func(found []byte) []byte {
+		if len(found)%2 == 1 { // the backslashes escape each other
+			return found
+		}
+		return append(bytes.Clone(found[:len(found)-2]), escapeOf(mark)...)
+	}), mark
+}
+
+func escapeOf(mark rune) string { return fmt.Sprintf(`\u%04x`, mark) }
+
+// unmarkSlashes undoes markSlashes in a node and those in it.
+func unmarkSlashes(n *yaml.Node, mark rune) {
+	n.Value = strings.ReplaceAll(strings.ReplaceAll(n.Value, string(mark), "/"), escapeOf(mark), `\/`)
+	for _, in := range n.Content {
+		unmarkSlashes(in, mark)
+	}
+}
+
+// ToYAML converts compact JSON.
+func ToYAML(text string) []byte {
+	text = respell(text)
+	var b bytes.Buffer
+	encoder := yaml.NewEncoder(&b)
+	encoder.SetIndent(2)
+	err := encoder.Encode(yamlNode(Value{Raw: text}))
+	if err == nil {
+		err = encoder.Close()
+	}
+	if err == nil && b.Len() <= config.MaxDocumentBytes {
+		if again, err := YAMLToJSON(b.Bytes()); err == nil && again == text {
+			return b.Bytes()
+		}
+	}
+	return Indent(text)
+}
+
+// respell gives every string of a JSON text the spelling that quote gives it.
+func respell(text string) string {
+	if !strings.Contains(text, `\`) {
+		return text
+	}
+	var b strings.Builder
+	for pos := 0; pos < len(text); {
+		if text[pos] != '"' {
+			b.WriteByte(text[pos])
+			pos++
+			continue
+		}
+		end := skipString(text, pos)
+		b.WriteString(Quote(DecodeString(text[pos:end])))
+		pos = end
+	}
+	return b.String()
+}
+
+func yamlNode(v Value) *yaml.Node {
+	switch v.Kind() {
+	case KindObject:
+		n := &yaml.Node{Kind: yaml.MappingNode}
+		for _, m := range v.Fields() {
+			n.Content = append(n.Content, yamlText(m.Key), yamlNode(m.Value))
+		}
+		if n.Content == nil {
+			n.Style = yaml.FlowStyle
+		}
+		return n
+	case KindArray:
+		n := &yaml.Node{Kind: yaml.SequenceNode}
+		for _, item := range v.Items() {
+			n.Content = append(n.Content, yamlNode(item))
+		}
+		if n.Content == nil {
+			n.Style = yaml.FlowStyle
+		}
+		return n
+	case KindString:
+		return yamlText(v.Text())
+	}
+	return &yaml.Node{Kind: yaml.ScalarNode, Value: v.Raw}
+}
+
+// elsewhere are texts that readers of YAML 1.1 take for something else.
+var elsewhere = regexp.MustCompile(`^(?i:y|yes|n|no|on|off)$|^[-+]?[0-9][0-9_]*(:[0-5]?[0-9])+`)
+
+// yamlText is a text, in quotes where it could be taken for something else.
+func yamlText(s string) *yaml.Node {
+	n := &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: s}
+	switch {
+	case elsewhere.MatchString(s):
+		n.Style = yaml.SingleQuotedStyle
+	case !strings.Contains(s, "\n"):
+	case strings.ContainsAny(s, "\r\t\u0085\u2028\u2029\ufeff") || strings.HasPrefix(s, " ") || strings.HasPrefix(s, "\n") ||
+		strings.Contains(s, " \n") || strings.TrimSpace(s) == "":
+		n.Style = yaml.DoubleQuotedStyle
+	default:
+		n.Style = yaml.LiteralStyle
+	}
+	return n
 }
