@@ -27,18 +27,18 @@ type Callers struct {
 	mu     sync.RWMutex
 	keys   owners[[sha256.Size]byte]
 	claims owners[string]
-	offers map[string]*offered // of all products, by their keys
+	offers map[string]*indexedOffer // of all products, by their keys
 }
 
 // offered is an Offer with an index of its APIs.
-type offered struct {
+type indexedOffer struct {
 	*config.Offer
 	names    map[string]struct{}
 	patterns []string
 }
 
 func newCallers() *Callers {
-	return &Callers{keys: newOwners[[sha256.Size]byte](), claims: newOwners[string](), offers: map[string]*offered{}}
+	return &Callers{keys: newOwners[[sha256.Size]byte](), claims: newOwners[string](), offers: map[string]*indexedOffer{}}
 }
 
 // owners finds consumers by a key or a claim, which usually belongs to one consumer.
@@ -116,7 +116,7 @@ func (s *Callers) replace(old, made *Consumer) {
 
 // offer sets the APIs of a product.
 func (s *Callers) offer(product string, f *config.Offer) {
-	o := &offered{Offer: f, names: map[string]struct{}{}}
+	o := &indexedOffer{Offer: f, names: map[string]struct{}{}}
 	for _, api := range f.APIs {
 		if strings.Contains(api, "*") {
 			o.patterns = append(o.patterns, api)
@@ -136,7 +136,7 @@ func (s *Callers) withdraw(product string) {
 	delete(s.offers, product)
 }
 
-func (o *offered) takes(domain string) bool {
+func (o *indexedOffer) takes(domain string) bool {
 	if _, ok := o.names[domain]; ok {
 		return true
 	}

@@ -179,7 +179,7 @@ func (s *State) Apply(c Command, now int64) (Result, error) {
 	case OpCarry:
 		return Result{Key: c.Key, Carried: s.carry(e.Key, c.To), To: c.To}, nil
 	case OpConsumers:
-		return Result{Key: c.Key}, s.takeIn(e.Key, c.Consumers, now)
+		return Result{Key: c.Key}, s.importConsumers(e.Key, c.Consumers, now)
 	}
 	// DecodeCommand lets no other through: a node that went on would differ
 	// from one that knows the operation.
@@ -203,7 +203,7 @@ func (s *State) put(c *Command, now int64) Result {
 		Offer:      d.Offer,
 	}
 	if now > 0 {
-		e.remember(c, now, before)
+		e.addToHistory(c, now, before)
 	}
 	s.domains.Set(d.Key, &e)
 	s.offer(&e)

@@ -105,7 +105,7 @@ func (s *State) taken(old *Consumer, domain string, in *ConsumerImport, now int6
 }
 
 // takeIn changes many consumers of a domain, all or none. The errors are those of taken.
-func (s *State) takeIn(domain string, list []ConsumerImport, now int64) error {
+func (s *State) importConsumers(domain string, list []ConsumerImport, now int64) error {
 	made := make([]*Consumer, len(list))
 	keys := make(map[[sha256.Size]byte]struct{}, len(list))
 	var err error

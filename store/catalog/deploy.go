@@ -45,7 +45,7 @@ func (s *State) Deployable(d *config.Draft) error {
 // deployable returns an error if a revision cannot go live beside the others. It accepts all revisions that were
 // saved before rules 4.
 func (s *State) deployable(key string, urls []string, limits []quota.Limit, offer *config.Offer) error {
-	if err := s.free(key, urls); err != nil {
+	if err := s.checkURLsFree(key, urls); err != nil {
 		return err
 	}
 	own := perRequest(limits)
@@ -100,7 +100,7 @@ func (e *URLTakenError) Error() string {
 
 // free tells whether a domain can have these public URLs live. Only revisions of rules 4
 // have any, so that nothing of older logs is refused.
-func (s *State) free(key string, urls []string) error {
+func (s *State) checkURLsFree(key string, urls []string) error {
 	for _, u := range urls {
 		if other, taken := s.public.Get(config.LocationOf(u)); taken && other != key {
 			return &URLTakenError{u, other}

@@ -408,7 +408,7 @@ func DecodeState(b []byte) (*State, error) {
 		if e.Deployed.Serial != 0 {
 			serials[e.Deployed.Serial] = true
 		}
-		if err := s.free(e.Key, e.Deployed.PublicURLs); err != nil {
+		if err := s.checkURLsFree(e.Key, e.Deployed.PublicURLs); err != nil {
 			d.Fail("%v", err)
 		}
 		s.domains.Set(e.Key, &e)

@@ -32,7 +32,7 @@ type Past struct {
 }
 
 // remember adds a draft to the history. What e has may be shared, and stays as it is.
-func (e *Entry) remember(c *Command, now int64, before Revision) {
+func (e *Entry) addToHistory(c *Command, now int64, before Revision) {
 	past := slices.Clone(e.History)
 	if len(past) == 0 && before.Number != 0 { // it was saved before there was a history
 		past = append(past, Past{Revision: before})

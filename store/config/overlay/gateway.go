@@ -24,7 +24,7 @@ var (
 )
 
 // adding is the work of adding one file to a document.
-type adding struct {
+type merger struct {
 	to       *node  // the document
 	document string // its name
 	from     *sourceFile
@@ -55,7 +55,7 @@ const (
 )
 
 // clone copies a value that is about to be added to the document. It returns nil if that would be too many values.
-func (a *adding) clone(n *node) *node {
+func (a *merger) clone(n *node) *node {
 	if a.added += n.copyCost(); a.exceeded() {
 		return nil
 	}
@@ -63,7 +63,7 @@ func (a *adding) clone(n *node) *node {
 }
 
 // insert puts a copy of a member into an object of the document.
-func (a *adding) insert(into, m *node) {
+func (a *merger) insert(into, m *node) {
 	if m = a.clone(m); m != nil {
 		into.put(m)
 	}
@@ -71,13 +71,13 @@ func (a *adding) insert(into, m *node) {
 
 // exceeded reports whether the document has outgrown its limits. One entry of a file can apply to every endpoint, and
 // an overlay can double the document with each action, so this is checked as the document grows.
-func (a *adding) exceeded() bool {
+func (a *merger) exceeded() bool {
 	a.tooLarge = a.tooLarge || a.to.size() > config.MaxDocumentBytes || a.added > maxAdded
 	return a.tooLarge
 }
 
 // failTooLarge replaces all problems by the one that has stopped the work.
-func (a *adding) failTooLarge(at *node, path string) {
+func (a *merger) failTooLarge(at *node, path string) {
 	message := fmt.Sprintf("makes %s too large: a document can have at most %d MiB, and one file can add at most %d values to it", a.document, config.MaxDocumentBytes>>20, maxAdded)
 	a.problems = Problems{{File: a.from.name, Line: a.from.Line(at.at), Problem: config.Problem{Path: path, Message: message}}}
 }
@@ -89,11 +89,11 @@ type removal struct {
 }
 
 // fail reports a problem of a value once, however many endpoints the value is for.
-func (a *adding) fail(at *node, path []string, format string, args ...any) {
+func (a *merger) fail(at *node, path []string, format string, args ...any) {
 	a.failAt(at, source.PathOf(path...), fmt.Sprintf(format, args...))
 }
 
-func (a *adding) failAt(at *node, path, message string) {
+func (a *merger) failAt(at *node, path, message string) {
 	if !a.failed[at] && !a.tooLarge && len(a.problems) < maxProblems {
 		a.failed[at] = true
 		a.problems = append(a.problems, Problem{File: a.from.name, Line: a.from.Line(at.at), Problem: config.Problem{Path: path, Message: message}})
@@ -102,7 +102,7 @@ func (a *adding) failAt(at *node, path, message string) {
 
 // add adds a file of either form to a document.
 func add(to *node, document string, from *sourceFile) Problems {
-	a := &adding{to: to, document: cmp.Or(document, "the document"), from: from, failed: map[*node]bool{}, named: map[*node]bool{}, removalOf: map[*node]*removal{}}
+	a := &merger{to: to, document: cmp.Or(document, "the document"), from: from, failed: map[*node]bool{}, named: map[*node]bool{}, removalOf: map[*node]*removal{}}
 	a.file(root(from))
 	for _, report := range a.absent {
 		report()
@@ -124,7 +124,7 @@ func publicHint(key string) string {
 	return ""
 }
 
-func (a *adding) file(f *node) {
+func (a *merger) file(f *node) {
 	switch {
 	case !f.isObject():
 		a.fail(f, nil, "must be an object with %s", list(topFields))
@@ -138,7 +138,7 @@ func (a *adding) file(f *node) {
 }
 
 // gateway adds a file that has the form of the document.
-func (a *adding) gateway(f *node) {
+func (a *merger) gateway(f *node) {
 	var paths, added *node
 	for _, m := range f.parts() {
 		at := []string{m.key}
@@ -165,7 +165,7 @@ func (a *adding) gateway(f *node) {
 }
 
 // components takes the definitions that security refers to.
-func (a *adding) components(m *node) {
+func (a *merger) components(m *node) {
 	if !a.object(m, []string{m.key}) {
 		return
 	}
@@ -178,7 +178,7 @@ func (a *adding) components(m *node) {
 	a.merge(a.to, m, []string{m.key})
 }
 
-func (a *adding) unknown(m *node, path []string, owner string, known []string) {
+func (a *merger) unknown(m *node, path []string, owner string, known []string) {
 	hint := ""
 	if near := spelling.Nearest(m.key, known); near != "" {
 		hint = fmt.Sprintf("; did you mean %s?", near)
@@ -193,7 +193,7 @@ func isPlugin(name string) bool {
 }
 
 // object reports anything but an object.
-func (a *adding) object(m *node, path []string) bool {
+func (a *merger) object(m *node, path []string) bool {
 	if !m.isObject() {
 		a.fail(m, path, "must be an object")
 	}
@@ -202,11 +202,11 @@ func (a *adding) object(m *node, path []string) bool {
 
 // isEmpty tells that nothing stands behind a key of YAML. It is null as well, but its author rather
 // thinks of a comment than of removing something.
-func (a *adding) isEmpty(m *node) bool { return m.isNull() && a.from.Empty(m.valueAt) }
+func (a *merger) isEmpty(m *node) bool { return m.isNull() && a.from.Empty(m.valueAt) }
 
 // merge adds a member of the file to an object of the document: objects merge, everything else
 // replaces, null removes.
-func (a *adding) merge(into, m *node, path []string) {
+func (a *merger) merge(into, m *node, path []string) {
 	old := into.field(m.key)
 	switch {
 	case a.exceeded():
@@ -229,7 +229,7 @@ func (a *adding) merge(into, m *node, path []string) {
 	}
 }
 
-func (a *adding) removes(of *node, path []string, done bool) {
+func (a *merger) removes(of *node, path []string, done bool) {
 	r := a.removalOf[of]
 	if r == nil {
 		r = &removal{of: of, path: path}
@@ -243,7 +243,7 @@ func list(names []string) string { return strings.Join(names, ", ") }
 
 // paths adds what the file says of endpoints. Entries for one path go before those for all paths,
 // and entries for one operation before those for all, whatever their order in the file.
-func (a *adding) paths(paths, added *node) {
+func (a *merger) paths(paths, added *node) {
 	again := func() {}
 	if added != nil && a.object(added, []string{"add"}) {
 		again = a.endpoints(added)
@@ -264,7 +264,7 @@ func (a *adding) paths(paths, added *node) {
 
 // endpoints adds endpoints that the document leaves out. Entries for all paths hold for them as well,
 // and what stands here goes before: again merges it once more.
-func (a *adding) endpoints(added *node) (again func()) {
+func (a *merger) endpoints(added *node) (again func()) {
 	type merged struct {
 		into, from *node
 		path       []string
@@ -312,7 +312,7 @@ func (a *adding) endpoints(added *node) (again func()) {
 }
 
 // item merges the operations of a path, either the entry for all operations or the others.
-func (a *adding) item(item *node, everything bool) {
+func (a *merger) item(item *node, everything bool) {
 	path := []string{"paths", item.key}
 	found := a.items(item.key)
 	switch {
@@ -362,7 +362,7 @@ func (a *adding) item(item *node, everything bool) {
 }
 
 // items are the path items of the document that a key means.
-func (a *adding) items(key string) []*node {
+func (a *merger) items(key string) []*node {
 	paths := a.to.field("paths")
 	if paths == nil || !paths.isObject() {
 		return nil
@@ -383,7 +383,7 @@ func (a *adding) items(key string) []*node {
 
 // operations are those of a path item. Those of another item that it refers to become its own: the
 // import has them there as well.
-func (a *adding) operations(item *node) []*node {
+func (a *merger) operations(item *node) []*node {
 	next := item
 	for range 20 { // references that follow one another
 		ref := next.field("$ref")
@@ -409,7 +409,7 @@ func (a *adding) operations(item *node) []*node {
 }
 
 // operation merges what the file says of an operation.
-func (a *adding) operation(item, into, from *node, path []string) {
+func (a *merger) operation(item, into, from *node, path []string) {
 	switch {
 	case from.isNull() && !a.isEmpty(from):
 		item.remove(into)
@@ -433,11 +433,11 @@ func (a *adding) operation(item, into, from *node, path []string) {
 
 // missing reports an entry for an endpoint that the document does not have. The program has probably
 // renamed the endpoint, so the message names the nearest one. method is empty for a whole path.
-func (a *adding) missing(entry *node, at []string, method, path string) {
+func (a *merger) missing(entry *node, at []string, method, path string) {
 	a.absent = append(a.absent, func() { a.fail(entry, at, "%s", a.missingText(entry, method, path)) })
 }
 
-func (a *adding) missingText(entry *node, method, path string) string {
+func (a *merger) missingText(entry *node, method, path string) string {
 	message := "is not in " + a.document
 	if path == all || method == all {
 		message = "matches no endpoint of " + a.document
@@ -474,7 +474,7 @@ const maxCompared = 50
 
 // nearest is the endpoint of the document that is most like another one. Endpoints that the file has an
 // entry for, or that another file has added, are less likely.
-func (a *adding) nearest(method, path string) (name string) {
+func (a *merger) nearest(method, path string) (name string) {
 	if a.compared++; a.compared > maxCompared {
 		return ""
 	}

@@ -25,8 +25,8 @@ var actionFields = []string{"target", "description", "update", "copy", "remove",
 var hyphened = regexp.MustCompile(`\.[\pL_][\pL\pN_]*-[\pL\pN_-]+`)
 
 // overlaying is the work of applying one overlay.
-type overlaying struct {
-	*adding
+type overlayMerger struct {
+	*merger
 	// shared are the actions that others refer to; nil if there are none.
 	shared *node
 	index  int // of the action
@@ -35,7 +35,7 @@ type overlaying struct {
 }
 
 // wrong reports a problem of a field of the action; name is empty for the action itself.
-func (o *overlaying) wrong(at *node, name, format string, args ...any) {
+func (o *overlayMerger) wrong(at *node, name, format string, args ...any) {
 	path := fmt.Sprintf("$.actions[%d]", o.index)
 	if name != "" {
 		path += strings.TrimPrefix(source.PathOf(name), "$")
@@ -43,7 +43,7 @@ func (o *overlaying) wrong(at *node, name, format string, args ...any) {
 	o.failAt(at, path, fmt.Sprintf(format, args...))
 }
 
-func (a *adding) overlay(f *node) {
+func (a *merger) overlay(f *node) {
 	if version := f.field("overlay"); !strings.HasPrefix(version.text()+".", "1.") {
 		a.fail(version, []string{"overlay"}, "must be 1.0, 1.1 or 1.2, not %s", version.json)
 		return
@@ -59,7 +59,7 @@ func (a *adding) overlay(f *node) {
 		a.fail(f, []string{"actions"}, "must be a list of actions")
 		return
 	}
-	o := &overlaying{adding: a, shared: f.pointer("#/components/actions")}
+	o := &overlayMerger{merger: a, shared: f.pointer("#/components/actions")}
 	for i, action := range actions.parts() {
 		o.index = i
 		if o.action(action); o.exceeded() {
@@ -72,7 +72,7 @@ func (a *adding) overlay(f *node) {
 }
 
 // action applies one action.
-func (o *overlaying) action(action *node) {
+func (o *overlayMerger) action(action *node) {
 	if !action.isObject() {
 		o.wrong(action, "", "must be an object with target")
 		return
@@ -131,7 +131,7 @@ func (o *overlaying) action(action *node) {
 }
 
 // fields are those of an action, with those of the shared action that it refers to.
-func (o *overlaying) fields(action *node) (map[string]*node, bool) {
+func (o *overlayMerger) fields(action *node) (map[string]*node, bool) {
 	fields := map[string]*node{}
 	if ref := action.field("$ref"); ref != nil {
 		name, ok := strings.CutPrefix(ref.text(), "#/components/actions/")
@@ -160,7 +160,7 @@ func (o *overlaying) fields(action *node) (map[string]*node, bool) {
 }
 
 // find returns the values that a JSONPath selects, each one once. If it has reported a problem, the query is nil.
-func (o *overlaying) find(target *node) (*spec.PathQuery, []*node) {
+func (o *overlayMerger) find(target *node) (*spec.PathQuery, []*node) {
 	q, err := parseQuery(target.text())
 	var found []*node
 	if err == nil {
@@ -183,7 +183,7 @@ func (o *overlaying) find(target *node) (*spec.PathQuery, []*node) {
 }
 
 // source is the one value that copy selects.
-func (o *overlaying) source(path *node) *node {
+func (o *overlayMerger) source(path *node) *node {
 	query, found := o.find(path)
 	if query == nil {
 		return nil
@@ -196,7 +196,7 @@ func (o *overlaying) source(path *node) *node {
 }
 
 // appendItem appends a copy of a value to a list of the document.
-func (o *overlaying) appendItem(into, item *node) {
+func (o *overlayMerger) appendItem(into, item *node) {
 	if item = o.clone(item); item != nil {
 		into.add(item)
 	}
@@ -204,7 +204,7 @@ func (o *overlaying) appendItem(into, item *node) {
 
 // update merges a value into one of the document: objects merge, lists grow, other values replace.
 // isTarget: the target of an action takes single items, too.
-func (o *overlaying) update(into, from *node, isTarget bool) {
+func (o *overlayMerger) update(into, from *node, isTarget bool) {
 	switch {
 	case o.exceeded() || o.stopped:
 	case !into.opened && (into.isObject() || into.isArray()) && o.to.from.opened+countParts(into.json) > maxOpened:
@@ -258,7 +258,7 @@ func addsToGateway(update *node) bool {
 
 // unmatched reports a target that selects nothing, which is right for a filter or a wildcard: it may be
 // for other documents, too. For one place, or if plugins would be missing, it is a mistake.
-func (o *overlaying) unmatched(target *node, query *spec.PathQuery, isNeeded bool) {
+func (o *overlayMerger) unmatched(target *node, query *spec.PathQuery, isNeeded bool) {
 	if query.Singular() == nil && !isNeeded {
 		return
 	}

@@ -13,16 +13,16 @@ import (
 // ownServer reads the backend that the document itself says, in Extension or in
 // its HTTP_PROXY, of which the first goes before. b is the document's own path, which goes
 // before a request's where it is not the domain's key. into is where a plugin is missed.
-func (p *parser) ownServer(into source.Value, ext *object, b base, isProxy bool, d *config.DomainPlugins) {
+func (p *parser) documentBackend(into source.Value, ext *object, b base, isProxy bool, d *config.DomainPlugins) {
 	prefix := b.path
 	if isProxy || prefix == "/"+p.domain {
 		prefix = "" // a document with an HTTP_PROXY says the whole way itself
 	}
-	v, said := source.Value{}, false
+	v, present := source.Value{}, false
 	if ext != nil {
-		v, said = ext.take(fieldEndpointServer)
+		v, present = ext.take(fieldEndpointServer)
 	}
-	if !said {
+	if !present {
 		if !isProxy {
 			p.problems.Add(into.At, httpProxyPath, `is missing: every domain needs a backend, such as {"url":"http://10.0.0.5:8080"}; or send its URL with the document (?endpointServer=, --endpoint-server)`)
 		}
@@ -69,23 +69,23 @@ func (p *parser) checkGiven(o *object, given, prefix string, b base) {
 // with the document's own path behind it. The whole URL is written as endpointServer
 // and as HTTP_PROXY.url, so that all releases read the same. proxy is the document's
 // HTTP_PROXY, the zero value where it has none.
-func (p *parser) giveServer(o, ext *object, b base, proxy source.Value, d *config.DomainPlugins) {
-	said := ""
+func (p *parser) overrideBackend(o, ext *object, b base, proxy source.Value, d *config.DomainPlugins) {
+	declared := ""
 	if ext != nil {
 		if v, ok := ext.take(fieldEndpointServer); ok {
-			said, _ = p.text(v, wantServer)
+			declared, _ = p.text(v, wantServer)
 		}
 	}
 	isProxy := proxy.Raw != ""
 	url := p.opts.Backend
 	prefix := ""
-	if b.path != "" && p.addsPath(url, said, b, isProxy, ext == nil || p.opts.Beside, d.HTTPProxy) {
+	if b.path != "" && p.addsPath(url, declared, b, isProxy, ext == nil || p.opts.Beside, d.HTTPProxy) {
 		prefix = b.path
 	}
 	p.prefix = prefix
 	p.checkGiven(o, url, prefix, b)
 	url = joinURL(url, prefix)
-	if said != "" || d.HTTPProxy == nil || d.HTTPProxy.URL != url {
+	if declared != "" || d.HTTPProxy == nil || d.HTTPProxy.URL != url {
 		p.set(fieldEndpointServer, source.Quote(url))
 	}
 	if !isProxy {
@@ -106,14 +106,14 @@ func (p *parser) giveServer(o, ext *object, b base, proxy source.Value, d *confi
 // addsPath tells whether the document's own path goes behind the backend that
 // was given. It does for an ordinary document, whose calls go to that path everywhere
 // else, and for one that an earlier import has given a server with it.
-func (p *parser) addsPath(given, said string, b base, isProxy, ordinary bool, own *config.HTTPProxy) bool {
+func (p *parser) addsPath(given, declared string, b base, isProxy, ordinary bool, own *config.HTTPProxy) bool {
 	switch {
 	case p.public != nil:
 		return !hasPath(given)
 	case endsInPath(given, b.path): // it is there
 		return false
 	case isProxy:
-		return own != nil && own.URL == said && endsInPath(said, b.path)
+		return own != nil && own.URL == declared && endsInPath(declared, b.path)
 	case b.path != "/"+p.domain:
 		return true
 	case !ordinary:
@@ -234,7 +234,7 @@ func cutServer(s string) (pattern, url string, ok bool) {
 }
 
 // readOwnProxy reads HTTP_PROXY in an operation.
-func readOwnProxy(o *object) *config.HTTPProxy {
+func readEndpointProxy(o *object) *config.HTTPProxy {
 	p := o.p
 	p.needs = max(p.needs, 4)
 	base := p.proxy
@@ -242,7 +242,7 @@ func readOwnProxy(o *object) *config.HTTPProxy {
 		base = &config.HTTPProxy{}
 	}
 	own := readHTTPProxy(o, base)
-	url, named := p.ownServerOf(p.method)
+	url, named := p.endpointBackend(p.method)
 	switch {
 	case named:
 		p.replaceServers(o, url)
@@ -255,7 +255,7 @@ func readOwnProxy(o *object) *config.HTTPProxy {
 
 // ownServerOf is the server that was given for an endpoint, with the document's path behind
 // it where the domain's server has that. Each is given out once.
-func (p *parser) ownServerOf(endpoint string) (url string, ok bool) {
+func (p *parser) endpointBackend(endpoint string) (url string, ok bool) {
 	if url, ok = p.opts.OwnServers[endpoint]; !ok {
 		return "", false
 	}
@@ -274,14 +274,14 @@ func (p *parser) ownServerOf(endpoint string) (url string, ok bool) {
 
 // replaceServers writes a URL into an HTTP_PROXY, in place of its url or targets.
 func (p *parser) replaceServers(proxy *object, url string) {
-	said := source.Quote("url") + ":" + source.Quote(url)
+	field := source.Quote("url") + ":" + source.Quote(url)
 	for _, m := range proxy.list {
 		if m.Key == "url" || m.Key == "targets" {
-			p.edits = append(p.edits, source.Edit{From: m.KeyAt, To: m.At + len(m.Raw), With: said})
+			p.edits = append(p.edits, source.Edit{From: m.KeyAt, To: m.At + len(m.Raw), With: field})
 			return
 		}
 	}
-	p.addField(proxy.in, said)
+	p.addField(proxy.in, field)
 }
 
 // addField writes a member at the beginning of an object.
@@ -294,8 +294,8 @@ func (p *parser) addField(in source.Value, field string) {
 
 // giveOwnServer gives an endpoint without HTTP_PROXY the server that is named for it. ext and
 // plugins are the objects of the operation that exist.
-func (p *parser) giveOwnServer(operation source.Value, ext *object, plugins source.Value, e *config.EndpointPlugins) {
-	url, named := p.ownServerOf(p.method)
+func (p *parser) overrideEndpointBackend(operation source.Value, ext *object, plugins source.Value, e *config.EndpointPlugins) {
+	url, named := p.endpointBackend(p.method)
 	if !named {
 		return
 	}
@@ -306,14 +306,14 @@ func (p *parser) giveOwnServer(operation source.Value, ext *object, plugins sour
 	}
 	own.URL, own.Targets = url, nil
 	e.HTTPProxy = &own
-	said := source.Quote(config.PluginHTTPProxy) + `:{"url":` + source.Quote(url) + `}`
+	field := source.Quote(config.PluginHTTPProxy) + `:{"url":` + source.Quote(url) + `}`
 	switch {
 	case plugins.Raw != "" && plugins.Kind() == source.KindObject:
-		p.addField(plugins, said)
+		p.addField(plugins, field)
 	case ext != nil:
-		p.addField(ext.in, `"plugins":{`+said+`}`)
+		p.addField(ext.in, `"plugins":{`+field+`}`)
 	default:
-		p.addField(operation, source.Quote(source.Extension)+`:{"plugins":{`+said+`}}`)
+		p.addField(operation, source.Quote(source.Extension)+`:{"plugins":{`+field+`}}`)
 	}
 }
 

@@ -48,16 +48,16 @@ func (c *contractReader) contract(item, operation source.Value, v *config.Valida
 	result := &config.Contract{}
 	var form []source.Field // fields of a form of Swagger 2.0
 	for _, p := range c.parameters(operation, item) {
-		said := fieldsOf(p)
-		location := textOf(said["in"])
+		attrs := fieldsOf(p)
+		location := textOf(attrs["in"])
 		switch inBody := !c.openapi && (location == "body" || location == "formData"); {
 		case !inBody && v.ChecksParameters():
-			c.parameter(result, p, said, location)
+			c.parameter(result, p, attrs, location)
 		case !inBody || !v.ChecksBody():
 		case location == "formData":
-			form = append(form, source.Field{Key: textOf(said["name"]), Value: p})
+			form = append(form, source.Field{Key: textOf(attrs["name"]), Value: p})
 		case result.Body == nil:
-			result.Body = c.swaggerBody(operation, said)
+			result.Body = c.swaggerBody(operation, attrs)
 		}
 	}
 	if form != nil {
@@ -96,11 +96,11 @@ func (c *contractReader) parameters(operation, item source.Value) (all []source.
 
 // fieldsOf are the members of an object by name.
 func fieldsOf(v source.Value) map[string]source.Value {
-	said := map[string]source.Value{}
+	attrs := map[string]source.Value{}
 	for _, m := range v.Fields() {
-		said[m.Key] = m.Value
+		attrs[m.Key] = m.Value
 	}
-	return said
+	return attrs
 }
 
 // textOf is a text, empty if v is none.
@@ -117,11 +117,11 @@ func isTrue(v source.Value) bool { return v.Raw == "true" }
 var ignoredHeaders = []string{"accept", "content-type", "authorization"}
 
 // parameter adds a parameter, unless the operation itself has described it before.
-func (c *contractReader) parameter(to *config.Contract, in source.Value, said map[string]source.Value, location string) {
-	p := config.Parameter{Name: textOf(said["name"]), In: location, Required: isTrue(said["required"]), Empty: isTrue(said["allowEmptyValue"]), Schema: config.NoSchema}
+func (c *contractReader) parameter(to *config.Contract, in source.Value, attrs map[string]source.Value, location string) {
+	p := config.Parameter{Name: textOf(attrs["name"]), In: location, Required: isTrue(attrs["required"]), Empty: isTrue(attrs["allowEmptyValue"]), Schema: config.NoSchema}
 	switch {
 	case c.openapi && location == config.InQuerystring:
-		c.needs = max(c.needs, laxSince)
+		c.needs = max(c.needs, partialSchemasSince)
 		if to.Query == nil {
 			to.Query = c.body(in)
 		}
@@ -142,27 +142,27 @@ func (c *contractReader) parameter(to *config.Contract, in source.Value, said ma
 		p.Form = config.Form{Style: config.StyleForm, Explode: true}
 	}
 	if !c.openapi {
-		p.Form = collectionForm(textOf(said["collectionFormat"]))
+		p.Form = collectionForm(textOf(attrs["collectionFormat"]))
 		p.Schema = c.useInline(in)
 		to.Parameters = append(to.Parameters, p)
 		return
 	}
-	if style, ok := said["style"]; ok {
+	if style, ok := attrs["style"]; ok {
 		p.Style = textOf(style)
 		if !slices.Contains(stylesOf[location], p.Style) {
 			c.wrong(style, `"`+strings.Join(stylesOf[location], `" or "`)+`" for a parameter in `+location)
 		}
 		if p.Explode = p.Style == config.StyleForm || p.Style == config.StyleCookie; p.Style == config.StyleCookie {
-			c.needs = max(c.needs, laxSince)
+			c.needs = max(c.needs, partialSchemasSince)
 		}
 	}
-	if explode, ok := said["explode"]; ok {
+	if explode, ok := attrs["explode"]; ok {
 		p.Explode = isTrue(explode)
 	}
-	if schema, ok := said["schema"]; ok {
+	if schema, ok := attrs["schema"]; ok {
 		p.Schema = c.use(schema)
 	}
-	if content, ok := said["content"]; ok && content.Kind() == source.KindObject {
+	if content, ok := attrs["content"]; ok && content.Kind() == source.KindObject {
 		for _, m := range content.Fields() {
 			if !config.IsJSON(mediaType(m.Key)) || m.Kind() != source.KindObject {
 				continue
@@ -185,9 +185,9 @@ var stylesOf = map[string][]string{
 
 // body reads a requestBody, or a parameter that is the whole query.
 func (c *contractReader) body(in source.Value) *config.BodyContract {
-	said := fieldsOf(in)
-	body := &config.BodyContract{Required: isTrue(said["required"])}
-	content, ok := said["content"]
+	attrs := fieldsOf(in)
+	body := &config.BodyContract{Required: isTrue(attrs["required"])}
+	content, ok := attrs["content"]
 	if !ok || content.Kind() != source.KindObject {
 		return body
 	}
@@ -218,12 +218,12 @@ func formsOf(encoding source.Value) map[string]config.Form {
 		if m.Kind() != source.KindObject {
 			continue
 		}
-		said := fieldsOf(m.Value)
+		attrs := fieldsOf(m.Value)
 		f := config.Form{Style: config.StyleForm, Explode: true}
-		if style := textOf(said["style"]); slices.Contains(stylesOf[config.InQuery], style) {
+		if style := textOf(attrs["style"]); slices.Contains(stylesOf[config.InQuery], style) {
 			f = config.Form{Style: style, Explode: style == config.StyleForm}
 		}
-		if explode, ok := said["explode"]; ok {
+		if explode, ok := attrs["explode"]; ok {
 			f.Explode = isTrue(explode)
 		}
 		if f != (config.Form{Style: config.StyleForm, Explode: true}) && f.Style != config.StyleDeep {
@@ -278,10 +278,10 @@ func (c *contractReader) swaggerTypes(operation source.Value) []string {
 }
 
 // swaggerBody reads a parameter that is the body.
-func (c *contractReader) swaggerBody(operation source.Value, said map[string]source.Value) *config.BodyContract {
-	body := &config.BodyContract{Required: isTrue(said["required"])}
+func (c *contractReader) swaggerBody(operation source.Value, attrs map[string]source.Value) *config.BodyContract {
+	body := &config.BodyContract{Required: isTrue(attrs["required"])}
 	schema := config.NoSchema
-	if v, ok := said["schema"]; ok {
+	if v, ok := attrs["schema"]; ok {
 		schema = c.use(v)
 	}
 	types := c.swaggerTypes(operation)
@@ -305,13 +305,13 @@ func (c *contractReader) swaggerForm(operation source.Value, fields []source.Fie
 			continue
 		}
 		seen[m.Key] = true
-		said := fieldsOf(m.Value)
+		attrs := fieldsOf(m.Value)
 		properties = append(properties, source.Quote(m.Key)+`:{"$ref":`+refTo(c.useInline(m.Value))+"}")
-		if isTrue(said["required"]) {
+		if isTrue(attrs["required"]) {
 			body.Required = true
 			required = append(required, source.Quote(m.Key))
 		}
-		if f := collectionForm(textOf(said["collectionFormat"])); textOf(said["type"]) == "array" && !f.Explode {
+		if f := collectionForm(textOf(attrs["collectionFormat"])); textOf(attrs["type"]) == "array" && !f.Explode {
 			if forms == nil {
 				forms = map[string]config.Form{}
 			}

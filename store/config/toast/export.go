@@ -27,7 +27,7 @@ func exported(stored []byte, secrets bool) (text string, ok bool) {
 	if err != nil || isYAML || !source.CheckStructure(text, &source.Report{}) {
 		return "", false
 	}
-	if edits := append(withoutFormat(source.Value{Raw: text}), asItCame(source.Value{Raw: text})...); edits != nil {
+	if edits := append(withoutFormat(source.Value{Raw: text}), denormalize(source.Value{Raw: text})...); edits != nil {
 		text = string(source.Apply(text, edits))
 	}
 	if !secrets {
@@ -121,7 +121,7 @@ func Rename(stored []byte, key, name string) ([]byte, error) {
 	if !isExt {
 		ext = nil
 	}
-	said := func(name string) bool {
+	present := func(name string) bool {
 		if ext == nil {
 			return false
 		}
@@ -133,18 +133,18 @@ func Rename(stored []byte, key, name string) ([]byte, error) {
 	switch old := p.key(o, ext, b); {
 	case b.path == "/"+key && old != key:
 		return nil, config.Problems{{Path: "$.key", Message: fmt.Sprintf("is the path of the document itself, %s, which goes before the path at the backend and would not with this key: choose another", b.path)}}
-	case b.path == "/"+old && b.said:
+	case b.path == "/"+old && b.present:
 		// The path that names the domain goes on doing so: another one would
 		// go before the path at the backend.
 		p.edits = append(p.edits, source.Edit{From: b.At, To: b.At + len(b.Raw), With: source.Quote(withKey(b.Text(), old, key))})
-		if said(fieldKey) {
+		if present(fieldKey) {
 			p.set(fieldKey, source.Quote(key))
 		}
 	default:
 		p.set(fieldKey, source.Quote(key))
 	}
 	titles := source.Find([]source.Value{o.in}, []string{"info"}, []string{"title"})
-	if said(fieldName) || len(titles) == 0 {
+	if present(fieldName) || len(titles) == 0 {
 		p.set(fieldName, source.Quote(name))
 	} else {
 		for _, v := range titles {
@@ -288,25 +288,25 @@ func redactions(root source.Value) []source.Edit {
 func secretsOf(root source.Value) (list []source.Value) {
 	roots := append(source.Find([]source.Value{root}, []string{"paths"}, nil, nil), root)
 	for _, plugins := range source.Find(roots, []string{source.Extension, source.ExtensionAlias}, []string{"plugins"}) {
-		list = append(list, hidden(plugins)...)
+		list = append(list, secretsIn(plugins)...)
 	}
 	return list
 }
 
 // hidden lists the secrets in a value, however deep.
-func hidden(v source.Value) (list []source.Value) {
+func secretsIn(v source.Value) (list []source.Value) {
 	switch v.Kind() {
 	case source.KindObject:
 		for _, m := range v.Fields() {
 			if IsSecret(ownerOf(v.Path), m.Key) {
 				list = append(list, m.Value)
 			} else {
-				list = append(list, hidden(m.Value)...)
+				list = append(list, secretsIn(m.Value)...)
 			}
 		}
 	case source.KindArray:
 		for _, item := range v.Items() {
-			list = append(list, hidden(item)...)
+			list = append(list, secretsIn(item)...)
 		}
 	}
 	return list

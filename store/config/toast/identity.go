@@ -104,14 +104,14 @@ func (p *parser) nameByKey(o *object, key string) {
 // names reads the domain's name, and the title that a replacement must have.
 func (p *parser) names(o, ext *object) (name, title string) {
 	var own source.Value
-	said := false
+	present := false
 	if ext != nil {
-		own, said = ext.take(fieldName)
+		own, present = ext.take(fieldName)
 	}
-	if name = p.title(o, !said && p.opts.Name == ""); name != "" {
+	if name = p.title(o, !present && p.opts.Name == ""); name != "" {
 		title = name
 	}
-	if said {
+	if present {
 		if s, ok := p.text(own, wantName); ok {
 			if fault := nameFault(s); fault != "" {
 				p.fail(own, "%s: must be %s", fault, wantName)
@@ -136,9 +136,9 @@ func (p *parser) names(o, ext *object) (name, title string) {
 func (p *parser) key(o, ext *object, b base) string {
 	key := strings.TrimPrefix(b.path, "/")
 	var own source.Value
-	said := false
+	present := false
 	if ext != nil {
-		if own, said = ext.take(fieldKey); said {
+		if own, present = ext.take(fieldKey); present {
 			s, ok := p.text(own, wantKey)
 			if fault := keyFault(s); ok && fault != "" {
 				p.fail(own, "%s: must be %s", fault, wantKey)
@@ -156,13 +156,13 @@ func (p *parser) key(o, ext *object, b base) string {
 			p.set(fieldKey, source.Quote(given))
 		}
 		return given
-	case said:
+	case present:
 		return key
-	case p.public != nil && (p.opts.PublicURLs != nil || !b.said || keyFault(key) != ""):
+	case p.public != nil && (p.opts.PublicURLs != nil || !b.present || keyFault(key) != ""):
 		key = keyOf(p.public[0])
 		p.set(fieldKey, source.Quote(key))
 		return key
-	case !b.said:
+	case !b.present:
 		p.problems.Add(o.in.At, o.in.Path.Field(b.owner), fmt.Sprintf(`is missing: must name the domain's key, such as "/my-api"; %s (?key=, --key)`, beside))
 		return ""
 	case b.Kind() != source.KindString || b.path == "" && !p.openapi && strings.Trim(b.Text(), "/") != "":
@@ -178,16 +178,16 @@ func (p *parser) key(o, ext *object, b base) string {
 // where none is. servers sets none: it says where the backend is.
 func (p *parser) schemes(o, ext *object) []string {
 	list := []string{"http", "https"}
-	v, said := source.Value{}, false
+	v, present := source.Value{}, false
 	if !p.openapi {
-		v, said = o.take("schemes")
+		v, present = o.take("schemes")
 	}
 	if ext != nil {
 		if own, ok := ext.take(fieldSchemes); ok {
-			v, said = own, true
+			v, present = own, true
 		}
 	}
-	if said {
+	if present {
 		list = p.schemeList(v)
 	}
 	if p.opts.Scheme == "" {
@@ -246,7 +246,7 @@ func schemeOf(s string) string {
 // of the first of servers.
 type base struct {
 	source.Value        // where it stands, if it does
-	said         bool   // it stands there
+	present      bool   // it stands there
 	path         string // without a slash at the end; "" for none
 	owner        string // the member's name
 }
@@ -257,7 +257,7 @@ func (p *parser) basePath(o *object) base {
 	}
 	const want = `"/" and the domain's key, such as "/my-api"`
 	b := base{owner: "basePath"}
-	if b.Value, b.said = o.take("basePath"); !b.said {
+	if b.Value, b.present = o.take("basePath"); !b.present {
 		return b
 	}
 	s, ok := p.text(b.Value, want)
@@ -290,7 +290,7 @@ func (p *parser) serverPath(o *object) base {
 	if !ok {
 		return b
 	}
-	if b.Value, b.said = server.take("url"); !b.said {
+	if b.Value, b.present = server.take("url"); !b.present {
 		return b
 	}
 	s, ok := p.text(b.Value, "a URL")

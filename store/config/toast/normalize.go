@@ -22,8 +22,8 @@ const kept = source.Extension + "-"
 
 const (
 	// keptVersion is the author's openapi; the document says adoptedVersion.
-	keptVersion    = kept + "openapi"
-	adoptedVersion = `"3.1.2"`
+	keptVersion   = kept + "openapi"
+	storedVersion = `"3.1.2"`
 	// keptItem is a path item as it came; its $ref is written out beside it.
 	keptItem = kept + "pathItem"
 	// keptQuery and keptMethods are what OpenAPI 3.2 has for other methods.
@@ -34,7 +34,7 @@ const (
 )
 
 // adopter rewrites one document.
-type adopter struct {
+type normalizer struct {
 	p     *parser
 	refs  references
 	edits []source.Edit
@@ -43,12 +43,12 @@ type adopter struct {
 }
 
 // adopt is a new document as it is stored.
-func (p *parser) adopt(text string) string {
+func (p *parser) normalize(text string) string {
 	root := source.Value{Raw: text}
 	if root.Kind() != source.KindObject {
 		return text
 	}
-	a := adopter{p: p, refs: references{root: root}}
+	a := normalizer{p: p, refs: references{root: root}}
 	fields := root.Fields()
 	for _, m := range fields {
 		switch m.Key {
@@ -76,15 +76,15 @@ func (p *parser) adopt(text string) string {
 	return string(source.Apply(text, a.edits))
 }
 
-func (a *adopter) version(m source.Field) {
+func (a *normalizer) version(m source.Field) {
 	version := strings.Trim(m.Raw, `"`)
 	if a.newer = strings.HasPrefix(version+".", "3.2."); a.newer {
-		a.edits = append(a.edits, source.Edit{From: m.At, To: m.At + len(m.Raw), With: adoptedVersion + "," + source.Quote(keptVersion) + ":" + m.Raw})
+		a.edits = append(a.edits, source.Edit{From: m.At, To: m.At + len(m.Raw), With: storedVersion + "," + source.Quote(keptVersion) + ":" + m.Raw})
 	}
 }
 
 // title makes a text of a title that YAML took for something else, such as a year.
-func (a *adopter) title(info source.Value) {
+func (a *normalizer) title(info source.Value) {
 	for _, v := range source.Find([]source.Value{info}, []string{"title"}) {
 		switch v.Kind() {
 		case source.KindNumber, source.KindBoolean:
@@ -103,7 +103,7 @@ func (a *adopter) title(info source.Value) {
 var placeholder = regexp.MustCompile(`^\{\{[^{}]*\}\}(/.*)?$`)
 
 // server leaves a placeholder out of the URL of the first server, whose path counts.
-func (a *adopter) server(servers source.Value) {
+func (a *normalizer) server(servers source.Value) {
 	if servers.Kind() != source.KindArray || len(servers.Items()) == 0 {
 		return
 	}
@@ -117,7 +117,7 @@ func (a *adopter) server(servers source.Value) {
 	}
 }
 
-func (a *adopter) pathItem(item source.Value) {
+func (a *normalizer) pathItem(item source.Value) {
 	fields := item.Fields()
 	for i, m := range fields {
 		switch {
@@ -138,7 +138,7 @@ const maxReferences = 20
 
 // reference writes out a path item that stands elsewhere in the document. What stands in
 // the item itself goes before. One that leads to another file, or nowhere, stays.
-func (a *adopter) reference(item source.Value, fields []source.Field) {
+func (a *normalizer) reference(item source.Value, fields []source.Field) {
 	if a.added > config.MaxDocumentBytes {
 		return
 	}
@@ -228,7 +228,7 @@ func (r *references) at(pointer string) (source.Value, bool) {
 }
 
 // asItCame undoes adopt in an export.
-func asItCame(root source.Value) (edits []source.Edit) {
+func denormalize(root source.Value) (edits []source.Edit) {
 	if !strings.Contains(root.Raw, `"`+kept) {
 		return nil
 	}

@@ -113,14 +113,14 @@ func (o *object) has(name string) bool {
 }
 
 // stands tells whether there is a member of that name, for who does not know yet what the object is.
-func (o *object) stands(name string) bool {
+func (o *object) contains(name string) bool {
 	return slices.ContainsFunc(o.list, func(m source.Field) bool { return m.Key == name })
 }
 
 // since says from which number of the log's rules on there is a member of that name.
 // Whoever adds a field or a plugin to documents calls it: members of an older release
 // could not read the document, and would not serve its domain.
-func (o *object) since(rules uint32, name string) {
+func (o *object) requireLevel(rules uint32, name string) {
 	if _, ok := o.take(name); ok {
 		o.p.needs = max(o.p.needs, rules)
 	}

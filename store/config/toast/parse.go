@@ -125,8 +125,8 @@ func Parse(raw []byte, opts ParseOptions) (*Document, error) {
 	title := ""
 	ok := source.CheckStructure(text, &p.problems)
 	if ok && opts.New && p.problems.Empty() {
-		if adopted := p.withBase(p.adopt(text)); adopted != text {
-			text = adopted
+		if normalized := p.withBase(p.normalize(text)); normalized != text {
+			text = normalized
 			ok = source.CheckStructure(text, &p.problems)
 		}
 	}
@@ -190,7 +190,7 @@ func (p *parser) document(root source.Value, d *config.Domain) (title string) {
 	p.paths(o, d)
 	p.schemas(d)
 	p.unusedServers(o)
-	p.warnOfPlain(d, proxy)
+	p.warnUnusedTLS(d, proxy)
 	p.checkQuotas(d)
 	if n := len(d.AllLimits()); n > config.MaxLimits {
 		p.fail(root, "has %d quota conditions, at most %d are allowed", n, config.MaxLimits)
@@ -443,13 +443,13 @@ func (p *parser) misplaced(v source.Value) {
 }
 
 // documentField is a member that only documents have at their top, for a text that cannot be read.
-var documentField = regexp.MustCompile(`(?m)^(openapi|swagger|descriptors|product)\s*:|^\s*\{?\s*["'](openapi|swagger|descriptors|product)["']\s*:`)
+var documentMarker = regexp.MustCompile(`(?m)^(openapi|swagger|descriptors|product)\s*:|^\s*\{?\s*["'](openapi|swagger|descriptors|product)["']\s*:`)
 
 // IsDocument tells whether a text is meant as a document, with or without mistakes.
 func IsDocument(raw []byte) bool {
 	text, _, err := source.ReadText(raw)
 	if err != nil {
-		return documentField.Match(raw)
+		return documentMarker.Match(raw)
 	}
 	return len(source.Find([]source.Value{{Raw: text}}, []string{"openapi", "swagger", "descriptors", fieldProduct})) > 0
 }

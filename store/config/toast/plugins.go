@@ -26,7 +26,7 @@ type plugin struct {
 var plugins = []plugin{
 	{config.PluginHTTPProxy,
 		func(o *object, d *config.DomainPlugins) { d.HTTPProxy = readHTTPProxy(o, nil) },
-		func(o *object, e *config.EndpointPlugins) { e.HTTPProxy = readOwnProxy(o) }},
+		func(o *object, e *config.EndpointPlugins) { e.HTTPProxy = readEndpointProxy(o) }},
 	{config.PluginIPACL, func(o *object, d *config.DomainPlugins) { d.IPACL = readIPACL(o) }, nil},
 	{config.PluginMaintenance, func(o *object, d *config.DomainPlugins) { d.Maintenance = readMaintenance(o) }, nil},
 	{config.PluginHMAC, func(o *object, d *config.DomainPlugins) { d.HMAC = readHMAC(o) }, nil},
@@ -167,7 +167,7 @@ func wrongLevel(pl plugin) string {
 func (p *parser) endpointPlugins(operation *object, e *config.EndpointPlugins) {
 	ext, ok := p.extension(operation)
 	if !ok {
-		p.giveOwnServer(operation.in, nil, source.Value{}, e)
+		p.overrideEndpointBackend(operation.in, nil, source.Value{}, e)
 		return
 	}
 	v, list, _ := p.pluginFields(ext)
@@ -175,10 +175,10 @@ func (p *parser) endpointPlugins(operation *object, e *config.EndpointPlugins) {
 		p.plugin(m, nil, e)
 	}
 	if i := slices.IndexFunc(list, func(m source.Field) bool { return m.Key == config.PluginConcurrency }); i >= 0 && e.UsageQuota != nil {
-		p.checkTogether(list[i].Value, len(e.UsageQuota.Beans), e.Concurrency)
+		p.checkLimitCount(list[i].Value, len(e.UsageQuota.Beans), e.Concurrency)
 	}
 	if e.HTTPProxy == nil {
-		p.giveOwnServer(operation.in, ext, v, e)
+		p.overrideEndpointBackend(operation.in, ext, v, e)
 	}
 }
 
@@ -199,7 +199,7 @@ func (p *parser) domainPlugins(root, ext *object, d *config.DomainPlugins, b bas
 		}
 	}
 	if q := d.UsageQuota; q != nil {
-		p.checkTogether(seen[config.PluginConcurrency], len(q.Beans), d.Concurrency)
+		p.checkLimitCount(seen[config.PluginConcurrency], len(q.Beans), d.Concurrency)
 	}
 	hmac, isHMAC := seen[config.PluginHMAC]
 	jwt, isJWT := seen[config.PluginJWT]
@@ -214,9 +214,9 @@ func (p *parser) domainPlugins(root, ext *object, d *config.DomainPlugins, b bas
 	p.checkPassHeaders(seen[config.PluginForwardAuth], d.ForwardAuth)
 	proxy, isProxy := seen[config.PluginHTTPProxy]
 	if p.opts.Backend != "" {
-		p.giveServer(root, ext, b, proxy, d)
+		p.overrideBackend(root, ext, b, proxy, d)
 	} else {
-		p.ownServer(into, ext, b, isProxy, d)
+		p.documentBackend(into, ext, b, isProxy, d)
 	}
 	p.proxy = d.HTTPProxy
 	return proxy

@@ -31,9 +31,9 @@ func readJWT(o *object) *config.JWT {
 		ClockSkew: skew, Provider: readProvider(o), Providers: readProviders(o),
 		From: readTokenLocation(o), ClaimHeaders: readClaimHeaders(o), ScopeClaims: readScopeClaims(o),
 	}
-	o.since(6, "scopeClaims")
+	o.requireLevel(6, "scopeClaims")
 	for _, name := range []string{"providers", "from", "claimHeaders"} {
-		o.since(4, name)
+		o.requireLevel(4, name)
 	}
 	own := []string{"issuer", "audience", "jwksUrl", "keys"}
 	if isSecret {
@@ -95,7 +95,7 @@ func readProviders(o *object) (list []config.Provider) {
 func readProvider(o *object) config.Provider {
 	t := config.Provider{Issuer: o.text("issuer", false, "a string")}
 	for _, name := range []string{"audience", "jwksUrl", "keys"} {
-		o.since(4, name)
+		o.requireLevel(4, name)
 	}
 	t.Audience = o.audience("audience")
 	if _, ok := o.take("jwksUrl"); ok {
@@ -361,7 +361,7 @@ func (p *parser) readSecurity(root, ext *object, plugins *config.DomainPlugins) 
 	if ext == nil {
 		return
 	}
-	ext.since(4, fieldSecurity)
+	ext.requireLevel(4, fieldSecurity)
 	if v, ok := ext.take(fieldSecurity); !ok {
 		if plugins.JWT != nil && plugins.JWT.ScopeClaims != nil {
 			p.warn(ext.in, "has scopeClaims in %s, which have no effect without \"security\":\"document\"", config.PluginJWT)
@@ -483,25 +483,25 @@ func (a *accessReader) scheme(name string) (isKey bool, fault string) {
 			}
 		}
 	}
-	said := map[string]string{}
+	attrs := map[string]string{}
 	if v.Kind() == source.KindObject {
 		for _, m := range v.Fields() {
 			if m.Kind() == source.KindString {
-				said[m.Key] = m.Text()
+				attrs[m.Key] = m.Text()
 			}
 		}
 	}
 	needs := config.PluginJWT
 	switch {
-	case said["type"] == "oauth2" || said["type"] == "openIdConnect" || said["type"] == "http" && strings.EqualFold(said["scheme"], "bearer"):
-	case said["type"] != "apiKey":
+	case attrs["type"] == "oauth2" || attrs["type"] == "openIdConnect" || attrs["type"] == "http" && strings.EqualFold(attrs["scheme"], "bearer"):
+	case attrs["type"] != "apiKey":
 		return false, fmt.Sprintf("is of the type %s, which no plugin checks: use bearer, oauth2, openIdConnect or apiKey, or remove \"security\" from %s",
-			source.Shorten(source.Quote(strings.TrimSpace(said["type"]+" "+said["scheme"])), source.MaxShown), source.Extension)
-	case a.plugins.JWT != nil && a.plugins.JWT.ReadsTokenFrom(said["in"], said["name"]): // Swagger 2.0 has no other way to say bearer
+			source.Shorten(source.Quote(strings.TrimSpace(attrs["type"]+" "+attrs["scheme"])), source.MaxShown), source.Extension)
+	case a.plugins.JWT != nil && a.plugins.JWT.ReadsTokenFrom(attrs["in"], attrs["name"]): // Swagger 2.0 has no other way to say bearer
 	default:
 		isKey, needs = true, config.PluginAPIKey
-		if key := a.plugins.APIKey; key != nil && (said["in"] != "header" || !strings.EqualFold(said["name"], key.HeaderName())) {
-			return true, fmt.Sprintf("is a key in the %s %s, and %s reads the header %s: write the same in both", said["in"], source.Shorten(source.Quote(said["name"]), source.MaxShown), config.PluginAPIKey, key.HeaderName())
+		if key := a.plugins.APIKey; key != nil && (attrs["in"] != "header" || !strings.EqualFold(attrs["name"], key.HeaderName())) {
+			return true, fmt.Sprintf("is a key in the %s %s, and %s reads the header %s: write the same in both", attrs["in"], source.Shorten(source.Quote(attrs["name"]), source.MaxShown), config.PluginAPIKey, key.HeaderName())
 		}
 	}
 	if needs == config.PluginJWT && a.plugins.JWT == nil || isKey && a.plugins.APIKey == nil {

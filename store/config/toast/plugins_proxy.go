@@ -59,7 +59,7 @@ func readHTTPProxy(o *object, base *config.HTTPProxy) *config.HTTPProxy {
 		p.MaxRequestBody = o.integer("maxRequestBody", 1, maxRequestBody)
 	}
 	if o.has("timeoutMillis") {
-		o.since(4, "timeoutMillis")
+		o.requireLevel(4, "timeoutMillis")
 		p.TimeoutMillis = o.integer("timeoutMillis", minTimeoutMillis, maxTimeoutMillis)
 	}
 	readRetries(o, p)
@@ -68,7 +68,7 @@ func readHTTPProxy(o *object, base *config.HTTPProxy) *config.HTTPProxy {
 }
 
 func readProtocol(o *object, p *config.HTTPProxy) {
-	o.since(4, "protocol")
+	o.requireLevel(4, "protocol")
 	if o.has("protocol") {
 		p.Protocol = o.oneOf("protocol", config.HTTP1, config.H2, config.H2C)
 	}
@@ -98,11 +98,11 @@ func isHTTPS(url string) bool {
 const maxRetries = 5
 
 func readRetries(o *object, p *config.HTTPProxy) {
-	o.since(4, "retries")
+	o.requireLevel(4, "retries")
 	if o.has("retries") {
 		p.Retries = o.integer("retries", 0, maxRetries)
 	}
-	o.since(4, "retryOn")
+	o.requireLevel(4, "retryOn")
 	if !o.has("retryOn") {
 		return
 	}
@@ -122,7 +122,7 @@ func readRetries(o *object, p *config.HTTPProxy) {
 
 // warnOfPlain warns of what acts on https servers only where there are none. in is the
 // domain's HTTP_PROXY, the zero value where there is none.
-func (p *parser) warnOfPlain(d *config.Domain, in source.Value) {
+func (p *parser) warnUnusedTLS(d *config.Domain, in source.Value) {
 	if in.Raw == "" || in.Kind() != source.KindObject || d.Plugins.HTTPProxy == nil || usesTLS(d.Plugins.HTTPProxy) {
 		return
 	}
@@ -171,10 +171,10 @@ func readTargets(o *object) (targets []config.Target) {
 			continue
 		}
 		t := config.Target{URL: entry.url("url", false)}
-		if v, said := entry.take("weight"); said {
+		if v, present := entry.take("weight"); present {
 			weight := entry.integer("weight", 0, maxWeight)
 			if _, valid := wholeNumber(v, 0, 0); valid {
-				entry.since(4, "weight") // those before refuse 0
+				entry.requireLevel(4, "weight") // those before refuse 0
 			} else if weight == 0 {
 				weight = 1 // it is a problem already
 			}
@@ -241,7 +241,7 @@ func readHealthCheck(o *object) *config.HealthCheck {
 	h := &config.HealthCheck{}
 	const wantPath = `a path, such as "/healthz"; it stands for itself, without the path of the target's URL before it`
 	path, hasPath := in.take("path")
-	in.since(6, "grpc")
+	in.requireLevel(6, "grpc")
 	if in.has("grpc") {
 		h.GRPC = in.boolean("grpc", false, "true (the health service of gRPC is asked) or false (a path is)")
 	}

@@ -341,7 +341,7 @@ const wantLimits = `a list of at least one {"max":8,"by":"consumer"}`
 func readConcurrency(o *object) *config.Concurrency {
 	o.p.needs = max(o.p.needs, slotsSince) // members before do not know the plugin
 	return &config.Concurrency{
-		RateLimitConfig: o.p.limitsInFlight(o.array("limits", true, wantLimits)),
+		RateLimitConfig: o.p.concurrencyLimits(o.array("limits", true, wantLimits)),
 		OnUnavailable:   o.oneOf("onUnavailable", "reject", "admit"),
 	}
 }
@@ -358,12 +358,12 @@ func readProductConcurrency(o *object, f *config.Product) {
 		f.Concurrency = readConcurrency(in)
 		in.done(name)
 	default:
-		f.Concurrency = &config.Concurrency{RateLimitConfig: o.p.limitsInFlight(o.array(name, true, wantLimits))}
+		f.Concurrency = &config.Concurrency{RateLimitConfig: o.p.concurrencyLimits(o.array(name, true, wantLimits))}
 	}
-	o.p.checkTogether(v, len(f.Quotas), f.Concurrency)
+	o.p.checkLimitCount(v, len(f.Quotas), f.Concurrency)
 }
 
-func (p *parser) limitsInFlight(items []source.Value) (list []config.ConcurrencyLimit) {
+func (p *parser) concurrencyLimits(items []source.Value) (list []config.ConcurrencyLimit) {
 	seen := map[quota.LimitName]bool{}
 	for _, item := range items {
 		o, ok := p.object(item, `an object such as {"max":8,"by":"consumer"}`)
@@ -389,7 +389,7 @@ func (p *parser) limitsInFlight(items []source.Value) (list []config.Concurrency
 
 // checkTogether checks how many conditions stand at one place, so that no call counts on more than
 // MaxRequestLimits. v is the place of the limits.
-func (p *parser) checkTogether(v source.Value, quotas int, c *config.Concurrency) {
+func (p *parser) checkLimitCount(v source.Value, quotas int, c *config.Concurrency) {
 	if c != nil && quotas+len(c.RateLimitConfig) > config.MaxQuotaLimits {
 		p.fail(v, "makes %d conditions together with the quota beside it: at most %d are allowed", quotas+len(c.RateLimitConfig), config.MaxQuotaLimits)
 	}
@@ -433,7 +433,7 @@ func readUsageCost(o *object) *config.UsageCost {
 		o.p.costs = append(o.p.costs, costAt{v, o.p.method, uint64(c.Units), false})
 	}
 	for _, name := range []string{"settleFrom", "includeUsage", "unitsFrom", "unitsWeight", "unitsPerByte", "maxUnits", "modelFrom", "modelWeights"} {
-		o.since(4, name)
+		o.requireLevel(4, name)
 	}
 	c.SettleFrom = o.settlements("settleFrom")
 	if v, ok := o.take("settleFrom"); ok && o.has("settleHeader") {

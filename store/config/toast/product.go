@@ -15,7 +15,7 @@ const fieldProduct = "product"
 
 // isProduct reports whether a document is that of a product, and not of an API.
 func isProduct(o *object) bool {
-	return !o.stands("swagger") && !o.stands("openapi") && o.stands(fieldProduct)
+	return !o.contains("swagger") && !o.contains("openapi") && o.contains(fieldProduct)
 }
 
 // product reads the document of a product.
@@ -36,7 +36,7 @@ func (p *parser) product(o, ext *object, d *config.Domain) {
 	if p.opts.Backend != "" || p.opts.Scheme != "" || p.opts.PublicURLs != nil || len(p.opts.OwnServers) > 0 {
 		p.fail(o.in, "is a product, which gets no requests: leave out backends, schemes and public URLs")
 	}
-	f.APIs = p.offered(o)
+	f.APIs = p.productAPIs(o)
 	readProductQuotas(o, f)
 	readProductConcurrency(o, f)
 	readProductClaim(o, f)
@@ -79,7 +79,7 @@ func (p *parser) renamed(v source.Value, given, want string) string {
 }
 
 // offered reads apis: the APIs of the product.
-func (p *parser) offered(o *object) (list []string) {
+func (p *parser) productAPIs(o *object) (list []string) {
 	const want, wantAPI = `a list of the keys of APIs, such as ["shop","orders-*"]`, "the key of an API, or a pattern such as orders-*"
 	v, ok := o.need("apis", want)
 	if !ok {

@@ -30,14 +30,14 @@ const publicSince = 4
 // publicURLs reads where clients find the domain.
 func (p *parser) publicURLs(o, ext *object) []config.PublicURL {
 	var list []config.PublicURL
-	own, said := source.Value{}, false
+	own, present := source.Value{}, false
 	if ext != nil {
-		own, said = ext.take(fieldPublicURLs)
+		own, present = ext.take(fieldPublicURLs)
 	}
 	switch {
 	case p.opts.PublicURLs != nil:
 		list = p.givenURLs(o)
-	case said:
+	case present:
 		list = p.publicList(own)
 	default:
 		return nil

@@ -19,7 +19,7 @@ const (
 
 // isLimits tells such a configuration from an API.
 func isLimits(o *object) bool {
-	return !o.stands("swagger") && !o.stands("openapi") && (o.stands("descriptors") || o.stands("domain"))
+	return !o.contains("swagger") && !o.contains("openapi") && (o.contains("descriptors") || o.contains("domain"))
 }
 
 // rateLimitConfig reads the document as a configuration of the rate limit service.

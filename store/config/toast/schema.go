@@ -45,7 +45,7 @@ type schemaSource struct {
 
 // laxSince are the rules (Draft.Needs) of members that skip what they cannot check. Those before
 // do not serve the domain.
-const laxSince = 6
+const partialSchemasSince = 6
 
 // Bounds of the schemas of one domain.
 const (
@@ -127,7 +127,7 @@ func (s *schemaReader) report(faults []config.SchemaFault) {
 		}
 		if f.Skipped {
 			s.warn(v, "%s", f.Message)
-			s.needs = max(s.needs, laxSince)
+			s.needs = max(s.needs, partialSchemasSince)
 			continue
 		}
 		s.fail(v, "%s (%s checks requests by this schema)", f.Message, config.PluginValidate)
@@ -320,7 +320,7 @@ func (c *conversion) types() {
 	v, ok := c.fields["type"]
 	if ok && v.Raw == `""` { // of Azure API Management
 		c.warn(v, "is empty, so the value can have any type")
-		c.needs, ok = max(c.needs, laxSince), false
+		c.needs, ok = max(c.needs, partialSchemasSince), false
 	}
 	if ok && v.Raw != `"file"` {
 		if c.nulled = v.Kind() == source.KindString && c.isNullable() && !c.hasAny("enum", "const", "allOf", "anyOf", "oneOf", "not"); c.nulled {
@@ -413,8 +413,8 @@ func (c *conversion) discriminated(list source.Value) string {
 	if !c.openapi || d.Raw == "" || d.Kind() != source.KindObject || list.Kind() != source.KindArray {
 		return ""
 	}
-	said := fieldsOf(d)
-	property := textOf(said["propertyName"])
+	attrs := fieldsOf(d)
+	property := textOf(attrs["propertyName"])
 	if property == "" {
 		return ""
 	}
@@ -433,7 +433,7 @@ func (c *conversion) discriminated(list source.Value) string {
 			}
 		}
 	}
-	if mapping := said["mapping"]; mapping.Raw != "" && mapping.Kind() == source.KindObject {
+	if mapping := attrs["mapping"]; mapping.Raw != "" && mapping.Kind() == source.KindObject {
 		for _, m := range mapping.Fields() {
 			to := textOf(m.Value)
 			target, ok := c.refs.find(to)
@@ -467,8 +467,8 @@ func (s *schemaReader) readOnly(v source.Value, set map[string]bool) map[string]
 		return nil
 	}
 	found := maps.Clone(set)
-	s.everySchema(v, func(said map[string]source.Value) {
-		properties, ok := said["properties"]
+	s.everySchema(v, func(attrs map[string]source.Value) {
+		properties, ok := attrs["properties"]
 		if !ok || properties.Kind() != source.KindObject {
 			return
 		}
@@ -494,7 +494,7 @@ func (s *schemaReader) hasReadOnly() bool {
 }
 
 // everySchema calls each with the members of a schema and of those in its allOf.
-func (s *schemaReader) everySchema(v source.Value, each func(said map[string]source.Value)) {
+func (s *schemaReader) everySchema(v source.Value, each func(attrs map[string]source.Value)) {
 	next := []source.Value{v}
 	seen := map[int]bool{}
 	for len(next) > 0 && len(seen) < maxTogether {
@@ -503,8 +503,8 @@ func (s *schemaReader) everySchema(v source.Value, each func(said map[string]sou
 			continue
 		}
 		seen[v.At] = true
-		said := fieldsOf(v)
-		if ref, ok := said["$ref"]; ok && ref.Kind() == source.KindString {
+		attrs := fieldsOf(v)
+		if ref, ok := attrs["$ref"]; ok && ref.Kind() == source.KindString {
 			if target, ok := s.refs.find(ref.Text()); ok {
 				next = append(next, target)
 			}
@@ -512,8 +512,8 @@ func (s *schemaReader) everySchema(v source.Value, each func(said map[string]sou
 				continue // what stands beside $ref has no effect
 			}
 		}
-		each(said)
-		if all, ok := said["allOf"]; ok && all.Kind() == source.KindArray {
+		each(attrs)
+		if all, ok := attrs["allOf"]; ok && all.Kind() == source.KindArray {
 			next = append(next, all.Items()...)
 		}
 	}
@@ -550,8 +550,8 @@ func (c *conversion) requiresSet(v source.Value) (found bool) {
 		return false
 	}
 	own := c.readOnly(v, nil)
-	c.everySchema(v, func(said map[string]source.Value) {
-		if required, ok := said["required"]; ok && required.Kind() == source.KindArray {
+	c.everySchema(v, func(attrs map[string]source.Value) {
+		if required, ok := attrs["required"]; ok && required.Kind() == source.KindArray {
 			for _, item := range required.Items() {
 				found = found || item.Kind() == source.KindString && c.set[item.Text()] && !own[item.Text()]
 			}
@@ -565,11 +565,11 @@ func (s *schemaReader) isReadOnly(v source.Value) bool {
 		if v.Kind() != source.KindObject {
 			return false
 		}
-		said := fieldsOf(v)
-		if isTrue(said["readOnly"]) {
+		attrs := fieldsOf(v)
+		if isTrue(attrs["readOnly"]) {
 			return true
 		}
-		ref, ok := said["$ref"]
+		ref, ok := attrs["$ref"]
 		if !ok || ref.Kind() != source.KindString {
 			return false
 		}
