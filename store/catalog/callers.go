@@ -9,28 +9,29 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 )
 
-// KeyAccess is what the key of a consumer, or a token in its place, may do at an API.
+// KeyAccess describes whether a consumer's API key or token grants access to an API.
 type KeyAccess uint8
 
 const (
-	// KeyUnknown: neither the API nor a product has the key.
+	// KeyUnknown means that the key belongs neither to the API nor to a product.
 	KeyUnknown KeyAccess = iota
-	// KeyAllowed: the API has the key, or a live product that includes the API.
+	// KeyAllowed means that the key belongs to the API, or to a live product that includes it.
 	KeyAllowed
-	// KeyElsewhere: a product has the key, but does not include the API, or is not live.
+	// KeyElsewhere means that the key belongs to a product that is not live or does not include the API.
 	KeyElsewhere
 )
 
-// Callers finds consumers by their keys and claims. The data plane asks for each call, at any time. The State that
-// owns a Callers updates it with each change, one consumer at a time, so that calls never wait long.
+// Callers indexes consumers by API key and token claim. It is safe for concurrent use, because the data plane
+// queries it on every request. The owning State updates it one consumer at a time, so that requests never wait
+// long for the lock.
 type Callers struct {
 	mu     sync.RWMutex
 	keys   owners[[sha256.Size]byte]
 	claims owners[string]
-	offers map[string]*indexedOffer // of all products, by their keys
+	offers map[string]*indexedOffer // by product key
 }
 
-// offered is an Offer with an index of its APIs.
+// indexedOffer is an Offer with its APIs indexed for fast lookup.
 type indexedOffer struct {
 	*config.Offer
 	names    map[string]struct{}
@@ -41,11 +42,11 @@ func newCallers() *Callers {
 	return &Callers{keys: newOwners[[sha256.Size]byte](), claims: newOwners[string](), offers: map[string]*indexedOffer{}}
 }
 
-// owners finds consumers by a key or a claim, which usually belongs to one consumer.
+// owners maps a key or claim to its consumers. It is optimized for the usual case of a single owner.
 type owners[K comparable] struct {
 	first map[K]*Consumer
-	// more has further owners. Before rules 6, several domains could have the same key. Consumers of several
-	// products can have the same claim.
+	// more holds any additional owners. Consumers of different products may share a claim, and below feature
+	// level 6 different APIs could share a key.
 	more map[K][]*Consumer
 }
 
@@ -78,7 +79,7 @@ func (o *owners[K]) remove(k K, c *Consumer) {
 	}
 }
 
-// find returns the owner in a domain. If the domain has none, it returns an owner in another domain, or nil.
+// find returns the owner in the given API if there is one, or else any other owner, or nil.
 func (o *owners[K]) find(k K, domain string) *Consumer {
 	first := o.first[k]
 	if first == nil || first.Domain == domain || len(o.more) == 0 {
@@ -92,7 +93,7 @@ func (o *owners[K]) find(k K, domain string) *Consumer {
 	return first
 }
 
-// replace removes the consumer old and adds the consumer made. Either may be nil.
+// replace atomically removes old and adds made. Either may be nil.
 func (s *Callers) replace(old, made *Consumer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -114,7 +115,7 @@ func (s *Callers) replace(old, made *Consumer) {
 	}
 }
 
-// offer sets the APIs of a product.
+// offer sets a product's APIs.
 func (s *Callers) offer(product string, f *config.Offer) {
 	o := &indexedOffer{Offer: f, names: map[string]struct{}{}}
 	for _, api := range f.APIs {
@@ -129,7 +130,7 @@ func (s *Callers) offer(product string, f *config.Offer) {
 	s.offers[product] = o
 }
 
-// withdraw forgets a product.
+// withdraw removes a product.
 func (s *Callers) withdraw(product string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -143,7 +144,7 @@ func (o *indexedOffer) takes(domain string) bool {
 	return slices.ContainsFunc(o.patterns, func(p string) bool { return config.MatchesAPI(p, domain) })
 }
 
-// hasKey reports whether a consumer of a domain has a key. An empty domain stands for all domains.
+// hasKey reports whether a consumer of the API owns the key. If domain is empty, it searches all APIs.
 func (s *Callers) hasKey(domain string, key [sha256.Size]byte) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -151,7 +152,7 @@ func (s *Callers) hasKey(domain string, key [sha256.Size]byte) bool {
 	return c != nil && (domain == "" || c.Domain == domain)
 }
 
-// claimOwner returns another consumer of the same product with the claim of c; nil if there is none.
+// claimOwner returns another consumer of the same product that has c's claim, or nil.
 func (s *Callers) claimOwner(c *Consumer) *Consumer {
 	if c.Claim == "" {
 		return nil
@@ -165,9 +166,9 @@ func (s *Callers) claimOwner(c *Consumer) *Consumer {
 	return other
 }
 
-// ByKey returns the consumer who has the key with this digest, and what the key may do at an API. The consumer is
-// nil if the key is unknown. A key from before feature level 6 can have several owners, in which case the one that
-// keyRank prefers counts, so that all nodes agree.
+// ByKey returns the consumer that owns the key with this digest, or nil, and the key's access to the API. A key
+// created below feature level 6 may have several owners, in which case keyRank picks one so that all nodes
+// agree.
 func (s *Callers) ByKey(domain string, key [sha256.Size]byte) (*Consumer, KeyAccess) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -197,9 +198,9 @@ type keyRank uint8
 
 const (
 	ownerOfAPI          keyRank = iota
-	ownerMovedFromAPI           // to a product that includes the API
-	ownerInProduct              // that includes the API
-	ownerInOtherProduct         // or in one that is not live
+	ownerMovedFromAPI           // moved to a product that includes the API
+	ownerInProduct              // the product includes the API
+	ownerInOtherProduct         // the product excludes the API or is not live
 	ownerOfOtherAPI
 )
 
@@ -218,13 +219,14 @@ func (s *Callers) rank(c *Consumer, domain string) keyRank {
 	return ownerInProduct
 }
 
-// ownsKey reports whether a consumer, which may be nil, has the key with this digest.
+// ownsKey reports whether c, which may be nil, owns the key with this digest.
 func (c *Consumer) ownsKey(digest [sha256.Size]byte) bool {
 	return c != nil && slices.ContainsFunc(c.Keys, func(k Key) bool { return k.Digest == digest })
 }
 
-// ByClaim returns the consumer to whom a verified token belongs, and what the token may do at an API. value is that
-// of the claim in the token. If several products with the API know the client, the first product by key counts.
+// ByClaim returns the consumer identified by a verified token in which claim has the given value, and the
+// token's access to the API. If several products that include the API match, the one whose key sorts first
+// wins.
 func (s *Callers) ByClaim(domain, issuer, claim, value string) (found *Consumer, access KeyAccess) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

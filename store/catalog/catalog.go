@@ -1,10 +1,10 @@
-// Package catalog is what a cluster knows of its domains: it turns Swagger 2.0
-// documents into checked domains and back (Parse, Export), and it is the
-// replicated state that keeps every domain's draft and deployed revision
-// (State, Command).
+// Package catalog implements the replicated state machine that stores APIs, products, consumers and API keys.
+// For each API, a [State] holds the draft, the deployed revision and a bounded history, and a [Command] changes
+// it. Documents are opaque here: whatever the state machine needs to know about one arrives in a
+// [config.Draft].
 //
-// The package is pure. It reads no clock, does no I/O and depends on no map
-// order, so that every node comes to the same bytes.
+// The package is deterministic. It reads no clock, does no I/O and never depends on map order, so replicas that
+// apply the same commands end up with the same bytes.
 package catalog
 
 import (
@@ -20,114 +20,111 @@ import (
 // Problem is an alias of config.Problem, which the admin client exposes under this name.
 type Problem = config.Problem
 
-// Revision is one saved state of a domain. Its slices are read-only.
+// Revision is one saved version of an API. Its slices are read-only.
 type Revision struct {
-	// Number counts the saved drafts of a domain from 1. A domain that was
-	// deleted and made anew counts from 1 again.
+	// Number counts the API's saved drafts, starting at 1. It restarts if the API is deleted and recreated.
 	Number uint64
-	// Serial counts the saved drafts of the whole catalogue from 1 and is
-	// never used twice: what is cached per revision is cached under it.
+	// Serial counts saved drafts across the whole catalog, starting at 1. It is never reused, which makes it a
+	// safe cache key.
 	Serial uint64
-	// Document is the document as it is kept; Revision.JSON is what was saved.
+	// Document may be compressed. Use Revision.JSON to read it.
 	Document []byte
-	// Size is 0, or the bytes of the document if Document is compressed.
+	// Size is the uncompressed size in bytes if Document is compressed, and 0 otherwise.
 	Size int
-	// Limits are the quota conditions the document configures, SingleUse, PublicURLs and
-	// Offer are as in a Draft.
+	// The remaining fields are copied from the config.Draft.
 	Limits     []quota.Limit
 	SingleUse  uint32
 	PublicURLs []string
 	Offer      *config.Offer
 }
 
-// Entry is one domain of the catalogue.
+// Entry is the catalog's record of one API, product or rate limit configuration.
 type Entry struct {
 	Key  string
-	Name string // of the draft
-	// Draft is the newest saved revision.
+	Name string // taken from the draft
+	// Draft is the latest saved revision.
 	Draft Revision
-	// Deployed is what is live; Number is 0 when nothing is.
+	// Deployed is the live revision. Its Number is 0 if nothing is deployed.
 	Deployed Revision
-	// Endpoints is the number of the draft's endpoints.
+	// Endpoints is the number of endpoints in the draft.
 	Endpoints int
-	// History is the saved drafts, the newest, which is Draft, last. It is empty where
-	// nothing was saved since there are histories.
+	// History lists the retained revisions from oldest to latest, ending with Draft. It is empty if the API was
+	// last saved below feature level 3.
 	History []Past
 }
 
-// Summary is one line of the list of domains.
+// Summary describes one API in a listing.
 type Summary struct {
 	Key  string `json:"key"`
 	Name string `json:"name"`
-	// DraftRevision counts from 1; DeployedRevision is null when nothing is
-	// deployed.
+	// DraftRevision starts at 1. DeployedRevision is nil if nothing is deployed.
 	DraftRevision    uint64  `json:"draftRevision"`
 	DeployedRevision *uint64 `json:"deployedRevision"`
 	Endpoints        int     `json:"endpoints"`
-	// PublicURLs are those that are live, or those of the draft if nothing is.
+	// PublicURLs, Offer and Files describe the live revision, or the draft if nothing is deployed.
 	PublicURLs []string `json:"publicUrls,omitempty"`
-	// Offer is set for a product: what is live, or that of the draft if nothing is.
+	// Offer is set only for products.
 	Offer *config.Offer `json:"-"`
-	// Files are those that the live document comes from, or the draft if nothing is live.
+	// Files names the files that the document was built from.
 	Files []string `json:"files,omitempty"`
 }
 
 var (
-	// ErrNotFound is the answer to a command on a domain that does not exist.
+	// ErrNotFound is returned for a command on an API that does not exist.
 	ErrNotFound = errors.New("no such domain")
-	// ErrExists is the answer to a Put of a domain that must be new and is not.
+	// ErrExists is returned for a Put with MustBeNew if the API already exists.
 	ErrExists = errors.New("there is a domain of that key already")
-	// ErrOtherKind is the answer to a Put of a product in the place of an API, or the other way
-	// round: its consumers would be others.
+	// ErrOtherKind is returned for a Put that would replace an API with a product or vice versa, which would
+	// change the meaning of its consumers.
 	ErrOtherKind = errors.New("an API has this key, or a product: the two cannot replace each other; choose another key, or delete what has it")
 )
 
-// State is the catalogue: every domain with its draft and what is deployed of
-// it. The same commands in the same order make equal states anywhere.
+// State holds every API with its draft, deployed revision and consumers. Applying the same commands in the same
+// order always produces the same state.
 //
-// A State is not safe for use by several goroutines at once. What it hands
-// out may be kept and shared: entries are replaced, never changed.
+// A State is not safe for concurrent use. The values it returns may be retained and shared, because entries are
+// replaced rather than modified.
 type State struct {
-	serial  uint64                    // of the newest revision
-	domains btree.Map[string, *Entry] // what they point at is never changed
-	// public has the keys of the live domains by their public URLs, without the scheme.
+	serial  uint64                    // serial of the latest revision
+	domains btree.Map[string, *Entry] // entries are immutable
+	// public maps each live public URL, without its scheme, to the key of its API.
 	public btree.Map[string, string]
 	consumers
 }
 
-// NewState is an empty catalogue.
+// NewState returns an empty catalog.
 func NewState() *State { return &State{consumers: newConsumers()} }
 
-// Clone is a copy for reading that later commands to s do not change; it may be read while
-// they are applied. It shares what does not change of it, and costs nothing. Its Callers
-// are those of s.
+// Clone returns a cheap copy-on-write snapshot, which may be read while further commands are applied to s. The
+// clone shares its Callers with s, so that index keeps changing.
 func (s *State) Clone() *State {
 	return &State{s.serial, *s.domains.Copy(), *s.public.Copy(), consumers{s.byID.Copy(), s.callers}}
 }
 
-// Result is what a command did.
+// Result describes the effect of a command.
 type Result struct {
 	Key string
-	// Revision is the number, and Serial the serial, of the revision that
-	// was saved or deployed; both are 0 after a delete.
+	// Revision and Serial identify the revision that was saved or deployed. Both are 0 after a delete.
 	Revision, Serial uint64
-	// Deployed is true when the command made a revision live. Conditions are
-	// then the quota conditions now in force, replacing all the domain had.
+	// Deployed reports whether the command made a revision live. If so, Limits replaces all of the API's
+	// previous limits.
 	Deployed  bool
 	Limits    []quota.Limit
-	SingleUse uint32 // as in Draft
-	// Carried are the consumers whose use of quotas is to count on those of the product To.
+	SingleUse uint32 // see config.Draft
+	// Carried lists the consumers whose quota usage must be transferred to the product To.
 	Carried []quota.Carried
 	To      string
-	// Deleted is true when the domain is gone, and with it its conditions.
+	// Deleted reports whether the API was removed, along with its limits.
 	Deleted bool
 }
 
-// Apply makes one change. It takes over c.Draft, which is read-only from then
-// on. ErrNotFound, ErrPrecondition, ErrExists, ErrOtherKind, ErrNoRevision, URLTakenError and
-// LimitsError, in this order, and for OpConsumers the errors of commands on consumers are its only
-// errors; the state is then as it was. What is saved is remembered as of
-// cluster time now, in ms; 0: not at all, as by rules 1 and 2.
+// Apply executes a command. It takes ownership of c.Draft, which must not be modified afterwards. A saved
+// revision is added to the history with the cluster time now, in milliseconds. If now is 0, as at feature
+// levels 1 and 2, no history is recorded.
+//
+// If Apply fails, the state is unchanged. It checks for ErrNotFound, ErrPrecondition, ErrExists, ErrOtherKind,
+// ErrNoRevision, URLTakenError and LimitsError, in that order. OpConsumers can also fail with the consumer
+// errors, and OpMove with ErrNotOffered or MovedError.
 func (s *State) Apply(c Command, now int64) (Result, error) {
 	if c.Op == OpPut {
 		old, taken := s.Entry(c.Draft.Key)
@@ -181,8 +178,8 @@ func (s *State) Apply(c Command, now int64) (Result, error) {
 	case OpConsumers:
 		return Result{Key: c.Key}, s.importConsumers(e.Key, c.Consumers, now)
 	}
-	// DecodeCommand lets no other through: a node that went on would differ
-	// from one that knows the operation.
+	// DecodeCommand rejects unknown operations. Ignoring one here would make this node diverge from nodes that
+	// know it.
 	panic(fmt.Sprintf("catalog: unknown operation %d", c.Op))
 }
 
@@ -213,7 +210,7 @@ func (s *State) put(c *Command, now int64) Result {
 	return Result{Key: e.Key, Revision: e.Draft.Number, Serial: e.Draft.Serial}
 }
 
-// deploy makes a revision live; again, if it is already.
+// deploy makes a revision live, even if it is live already.
 func (s *State) deploy(e Entry, rev Revision) Result {
 	s.release(&e)
 	e.Deployed = rev
@@ -229,7 +226,7 @@ func (s *State) deploy(e Entry, rev Revision) Result {
 	}
 }
 
-// Entry is one domain.
+// Entry looks up an API by key.
 func (s *State) Entry(key string) (Entry, bool) {
 	if e, ok := s.domains.Get(key); ok {
 		return *e, true
@@ -237,7 +234,7 @@ func (s *State) Entry(key string) (Entry, bool) {
 	return Entry{}, false
 }
 
-// Summaries lists all domains, sorted by key.
+// Summaries lists all APIs, sorted by key.
 func (s *State) Summaries() []Summary {
 	list := make([]Summary, 0, s.domains.Len())
 	s.domains.Scan(func(_ string, e *Entry) bool {
@@ -246,7 +243,7 @@ func (s *State) Summaries() []Summary {
 		if e.Deployed.Number != 0 {
 			live, _ := e.Past(e.Deployed.Number)
 			sum.PublicURLs, sum.Offer, sum.Files = e.Deployed.PublicURLs, e.Deployed.Offer, live.Files
-			number := e.Deployed.Number // a pointer into e would keep its documents
+			number := e.Deployed.Number // a pointer into e would keep its documents in memory
 			sum.DeployedRevision = &number
 		}
 		list = append(list, sum)
@@ -255,7 +252,7 @@ func (s *State) Summaries() []Summary {
 	return list
 }
 
-// Deployed lists the domains of which something is live, sorted by key.
+// Deployed lists the APIs that have a live revision, sorted by key.
 func (s *State) Deployed() []Entry {
 	var list []Entry
 	s.domains.Scan(func(_ string, e *Entry) bool {
@@ -267,9 +264,8 @@ func (s *State) Deployed() []Entry {
 	return list
 }
 
-// Replace puts the domains and consumers of another state, a backup's, in the place of
-// this one's. Their revisions get serials that none of this state's ever had. It takes
-// from over.
+// Replace restores a backup by replacing all APIs and consumers with those in from, of which it takes
+// ownership. The restored revisions get serials that s has never used.
 func (s *State) Replace(from *State) {
 	offset := s.serial
 	s.serial += from.serial

@@ -12,95 +12,90 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// Op is what a Command does.
+// Op identifies the operation of a Command.
 type Op byte
 
-// The commands. Their numbers are in the Raft log: they are never reused.
+// Operations. Their values are stored in the Raft log and must never be reused. The unexported ones appear only
+// in the encoding.
 const (
-	// OpPut saves a draft, and deploys it if Deploy is set.
+	// OpPut saves a draft, and also deploys it if Deploy is set.
 	OpPut Op = 1
-	// OpDeploy makes the draft of a domain live.
+	// OpDeploy makes an API's draft live.
 	OpDeploy Op = 2
-	// OpDelete removes a domain.
+	// OpDelete removes an API.
 	OpDelete Op = 3
-	// opIf stands, in the encoding alone, before a command that has a
-	// Precondition.
+	// opIf prefixes a command that has a Precondition.
 	opIf Op = 4
-	// opBy stands, in the encoding alone, before a command that has an Origin.
+	// opBy prefixes a command that has an Origin.
 	opBy Op = 5
-	// opRollBack stands, in the encoding alone, for an OpDeploy that has a
-	// Revision.
+	// opRollBack encodes an OpDeploy that names a Revision.
 	opRollBack Op = 6
-	// opFrom stands, in the encoding alone, before an OpPut that has Files.
+	// opFrom prefixes an OpPut that has Files.
 	opFrom Op = 7
-	// OpConsumers changes many consumers of a domain, all or none. Level6.
+	// OpConsumers atomically imports many consumers. It requires feature level 6.
 	OpConsumers Op = 8
-	// OpMove and OpCarry move the consumers of a domain to a product. Level6.
+	// OpMove and OpCarry move an API's consumers to a product. They require feature level 6.
 	OpMove  Op = 9
 	OpCarry Op = 10
 )
 
-// The flags of OpPut.
+// Flags of OpPut.
 const (
 	flagDeploy    = 1 << 0
 	flagMustBeNew = 1 << 1
 )
 
-// Command is one change of the catalogue.
+// Command is one change to the catalog. Fields that the operation does not use must be zero.
 type Command struct {
 	Op Op
-	// Draft is what OpPut saves; unused otherwise.
+	// Draft is the draft that OpPut saves.
 	Draft config.Draft
-	// Deploy makes OpPut deploy what it saves; unused otherwise.
+	// Deploy makes OpPut deploy the draft as well.
 	Deploy bool
-	// MustBeNew has OpPut fail with ErrExists if there is a domain of that
-	// key; unused otherwise.
+	// MustBeNew makes OpPut fail with ErrExists if the key is already in use.
 	MustBeNew bool
-	// Key is the domain of OpDeploy, OpDelete and OpConsumers; unused otherwise.
+	// Key names the API for every operation except OpPut.
 	Key string
-	// To is the product of OpMove and OpCarry; unused otherwise.
+	// To names the target product of OpMove and OpCarry.
 	To string
-	// Consumers are what OpConsumers changes, rising by ID; unused otherwise.
+	// Consumers lists the changes of OpConsumers, sorted by ID.
 	Consumers []ConsumerImport
-	// Revision has OpDeploy make a former revision live instead of the draft; 0:
-	// the draft. Unused otherwise.
+	// Revision, if not 0, makes OpDeploy deploy that revision instead of the draft.
 	Revision uint64
-	// If must hold of the domain, or the command fails with ErrPrecondition.
+	// If makes the command fail with ErrPrecondition unless the API satisfies it.
 	If Precondition
-	// By is who asked for it. It came with rules 3.
+	// By records who requested the change. It requires feature level 3.
 	By Origin
-	// Files are the names of the files that the document of OpPut comes from, up to MaxFiles. They
-	// came with rules 6.
+	// Files names up to MaxFiles files that OpPut's document was built from. It requires feature level 6.
 	Files []string
 }
 
-// IsPlain reports whether the command needs no rules beyond the second, but for its
-// origin, which it can do without.
+// IsPlain reports whether feature level 2 can represent the command. It ignores the origin, which can be
+// dropped.
 func (c *Command) IsPlain() bool { return c.Draft.IsPlain() && c.Revision == 0 }
 
-// Put is the command that saves d and, with deploy, makes it live.
+// Put returns a command that saves d and optionally deploys it.
 func Put(d config.Draft, deploy bool) Command { return Command{Op: OpPut, Draft: d, Deploy: deploy} }
 
-// Deploy is the command that makes the draft of key live.
+// Deploy returns a command that makes an API's draft live.
 func Deploy(key string) Command { return Command{Op: OpDeploy, Key: key} }
 
-// RollBack is the command that makes a former revision of key live.
+// RollBack returns a command that makes an earlier revision live.
 func RollBack(key string, revision uint64) Command {
 	return Command{Op: OpDeploy, Key: key, Revision: revision}
 }
 
-// Delete is the command that removes the domain key.
+// Delete returns a command that removes an API.
 func Delete(key string) Command { return Command{Op: OpDelete, Key: key} }
 
-// TakeIn is the command that changes many consumers of the domain key.
+// TakeIn returns a command that imports consumers into an API or product.
 func TakeIn(key string, list []ConsumerImport) Command {
 	return Command{Op: OpConsumers, Key: key, Consumers: list}
 }
 
-// Check tells whether the command is within the bounds of its encoding. What
-// Append makes of a command that passed is decoded to the same command; of one
-// that did not pass it may be undecodable. Whoever proposes a command calls it
-// first; a Draft of a Document always passes.
+// Check returns an error if the command cannot be encoded. Call it before proposing a command, because an
+// invalid one may be impossible to decode. A command that passes decodes to the same value, and the draft of a
+// parsed document always passes.
 func (c *Command) Check() error {
 	unused := func() error {
 		d := &c.Draft
@@ -137,26 +132,23 @@ func (c *Command) Check() error {
 	return fmt.Errorf("unknown operation %d", c.Op)
 }
 
-// Append appends the command's encoding to b. Its version is the caller's
-// business, who puts it in front.
+// Append appends the command's encoding to b. The caller is responsible for prefixing a version.
 //
-//	put     01 | flags byte (1: deploy, 2: must be new) | draft
-//	deploy  02 | key string
-//	delete  03 | key string
-//	if      04 | precondition | from, put, deploy, delete or roll back
-//	by      05 | origin | if, from, put, deploy, delete or roll back
-//	back    06 | key string | revision uint
-//	from    07 | n uint | n × name string | put
-//	move    09 | key string | product string
-//	carry   0a | key string | product string
-//	take in 08 | key string | what appendConsumerImports describes
+//	put       01 | flags byte (1: deploy, 2: must be new) | draft
+//	deploy    02 | key string
+//	delete    03 | key string
+//	if        04 | precondition | from, put, deploy, delete or rollback
+//	by        05 | origin | if, from, put, deploy, delete or rollback
+//	rollback  06 | key string | revision uint
+//	from      07 | n uint | n × name string | put
+//	import    08 | key string | see appendConsumerImports
+//	move      09 | key string | product string
+//	carry     0a | key string | product string
 //
-//	draft   key string | name string | endpoints uint | document | conditions
+//	draft     key string | name string | endpoints uint | document | limits
 //
-// A command without a Precondition is encoded as before there were any: it
-// stands so in older logs; and so does a document that is not compressed.
-// precondition is described in precondition.go, uint, string, document and
-// conditions in wire.go.
+// The prefixes and document compression are optional, so commands in older logs remain valid. See
+// Precondition.append for precondition, and encoding.go for uint, string, document and limits.
 func (c *Command) Append(b []byte) []byte {
 	if !c.By.IsZero() {
 		b = c.By.Append(append(b, byte(opBy)))
@@ -194,8 +186,7 @@ func (c *Command) Append(b []byte) []byte {
 	return appendLimits(b, c.Draft.Limits, c.Draft.SingleUse, c.Draft.PublicURLs, c.Draft.Offer)
 }
 
-// DecodeCommand reads what Append wrote, and nothing else. It keeps no part
-// of b.
+// DecodeCommand decodes the output of Append and rejects any other input. It does not retain b.
 func DecodeCommand(b []byte) (Command, error) {
 	d := decoder{wire.NewReader(b)}
 	c := Command{Op: Op(d.Byte())}
@@ -248,30 +239,28 @@ func DecodeCommand(b []byte) (Command, error) {
 	return c, nil
 }
 
-// MaxPreconditionSerials bounds the serials of one Precondition.
+// MaxPreconditionSerials is the maximum number of serials in a Precondition.
 const MaxPreconditionSerials = 64
 
-// ErrPrecondition is the answer to a command whose Precondition does not hold.
+// ErrPrecondition is returned for a command whose Precondition fails.
 var ErrPrecondition = errors.New("the domain is not as the precondition says")
 
-// Precondition is what must be true of a domain's draft when a command is
-// applied, so that of two administrators who read the same draft only one can
-// change it (RFC 9110, 13.1). The zero value asks for nothing; of the fields
-// at most one is set.
+// Precondition makes a command conditional on the state of the API's draft, like If-Match in HTTP (RFC 9110,
+// 13.1). If two administrators edit the same draft, only one of them succeeds. At most one field may be set,
+// and the zero value always passes.
 type Precondition struct {
-	// Absent asks that there is no domain of that key.
+	// Absent requires that the API does not exist.
 	Absent bool
-	// Present asks that there is one.
+	// Present requires that the API exists.
 	Present bool
-	// Serials asks that the draft has one of these, which rise.
+	// Serials requires the draft to have one of these serials, which must be in ascending order.
 	Serials []uint64
 }
 
-// IsZero tells whether p asks for nothing.
+// IsZero reports whether p requires nothing.
 func (p *Precondition) IsZero() bool { return !p.Absent && !p.Present && len(p.Serials) == 0 }
 
-// Holds tells whether p is true of a domain whose draft has that serial, 0
-// being the serial of a domain that does not exist.
+// Holds reports whether a draft with the given serial satisfies p. Serial 0 means that the API does not exist.
 func (p *Precondition) Holds(serial uint64) bool {
 	switch {
 	case p.Absent:
@@ -284,14 +273,14 @@ func (p *Precondition) Holds(serial uint64) bool {
 	return true
 }
 
-// What a Precondition asks for, in its encoding.
+// Encoded kinds of Precondition.
 const (
 	askAbsent  = 0
 	askPresent = 1
 	askSerials = 2
 )
 
-// append appends the encoding of a precondition that is not zero.
+// append appends the encoding of a non-zero precondition.
 //
 //	precondition  00 (absent) | 01 (present) | 02 n uint | n × serial uint
 func (p *Precondition) append(b []byte) []byte {
@@ -308,7 +297,6 @@ func (p *Precondition) append(b []byte) []byte {
 	return b
 }
 
-// precondition reads what append wrote.
 func (d *decoder) precondition() Precondition {
 	switch ask := d.Byte(); ask {
 	case askAbsent:
@@ -330,7 +318,7 @@ func (d *decoder) precondition() Precondition {
 	return Precondition{}
 }
 
-// check tells whether the precondition is within the bounds of its encoding.
+// check returns an error if the precondition cannot be encoded.
 func (p *Precondition) check() error {
 	kinds := 0
 	for _, set := range []bool{p.Absent, p.Present, len(p.Serials) > 0} {
@@ -354,19 +342,18 @@ func (p *Precondition) check() error {
 	return nil
 }
 
-// MaxNoteRunes bounds the note of a change, in characters.
+// MaxNoteRunes limits the length of a change note, in characters.
 const MaxNoteRunes = 1000
 
-// Origin is who asked for a change, and why.
+// Origin records who requested a change, and why.
 type Origin struct {
-	// Name and Role are those of the token; empty where there are none. Address is
-	// where the request came from.
+	// Name and Role come from the admin token, and are empty without one. Address is the client's address.
 	Name, Role, Address string
-	// Note is what the administrator says of the change; up to MaxNoteRunes.
+	// Note is the administrator's description of the change, up to MaxNoteRunes long.
 	Note string
 }
 
-// IsZero reports whether nobody is known to have asked.
+// IsZero reports whether the origin is unknown.
 func (o *Origin) IsZero() bool { return *o == Origin{} }
 
 const (
@@ -374,7 +361,7 @@ const (
 	maxNoteBytes   = 4 * MaxNoteRunes
 )
 
-// Check tells whether the origin is within its bounds.
+// Check returns an error if the origin cannot be encoded.
 func (o *Origin) Check() error {
 	note := error(nil)
 	if !utf8.ValidString(o.Note) {
@@ -395,7 +382,7 @@ func (o *Origin) Append(b []byte) []byte {
 	return wire.AppendString(wire.AppendString(b, o.Address), o.Note)
 }
 
-// ReadOrigin reads what Origin.Append wrote.
+// ReadOrigin decodes the output of Origin.Append.
 func ReadOrigin(r *wire.Reader) Origin {
 	return Origin{
 		Name: r.String("name", 0, maxOriginBytes), Role: r.String("role", 0, maxOriginBytes),
@@ -403,7 +390,7 @@ func ReadOrigin(r *wire.Reader) Origin {
 	}
 }
 
-// Bounds of the names of the files that a document comes from.
+// Limits on Command.Files.
 const (
 	MaxFiles     = 16
 	MaxFileBytes = 256
@@ -433,7 +420,7 @@ func appendFiles(b []byte, files []string) []byte {
 	return b
 }
 
-// files reads what appendFiles wrote; nil for none.
+// files decodes the output of appendFiles. It returns nil for an empty list.
 func (d *decoder) files() []string {
 	return wire.List(d.Reader, "files", MaxFiles, func() string { return d.String("name of a file", 1, MaxFileBytes) })
 }

@@ -15,28 +15,27 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// ConsumerOp is what a ConsumerCommand does.
+// ConsumerOp identifies the operation of a ConsumerCommand.
 type ConsumerOp byte
 
-// The commands on consumers. Their numbers are in the Raft log: they are never reused.
+// Consumer operations. Their values are stored in the Raft log and must never be reused.
 const (
-	// PutConsumer makes a consumer, or changes its name and plan.
+	// PutConsumer creates or updates a consumer.
 	PutConsumer ConsumerOp = 1
-	// DeleteConsumer removes a consumer with its keys.
+	// DeleteConsumer removes a consumer and its keys.
 	DeleteConsumer ConsumerOp = 2
-	// AddKey gives a consumer a key.
+	// AddKey adds an API key to a consumer.
 	AddKey ConsumerOp = 3
-	// DeleteKey takes a key away.
+	// DeleteKey revokes an API key.
 	DeleteKey ConsumerOp = 4
-	// putMore stands, in the encoding alone, for a PutConsumer that has more than a name and a
-	// plan.
+	// putMore encodes a PutConsumer that sets more than a name and a plan.
 	putMore ConsumerOp = 5
 )
 
-// ConsumerFields are some fields of a consumer.
+// ConsumerFields is a bit set of consumer fields.
 type ConsumerFields uint8
 
-// The fields, each with a bit of its own. The numbers are in the Raft log.
+// Bits of ConsumerFields. Their values are stored in the Raft log.
 const (
 	KeepName ConsumerFields = 1 << iota
 	KeepPlan
@@ -47,25 +46,25 @@ const (
 	keepAll = 1<<iota - 1
 )
 
-// ConsumerCommand is one change of the consumers of a domain.
+// ConsumerCommand is a change to one consumer.
 type ConsumerCommand struct {
 	Op         ConsumerOp
 	Domain, ID string
-	// Name to Suspended are of PutConsumer, and as in Consumer.
+	// PutConsumer sets the following fields, which are described at Consumer.
 	Name, Plan string
 	Labels     []Label
 	Claim      string
 	Suspended  bool
-	// Keep are the fields in which an old consumer stays as it is. With KeepLabels, Labels are
-	// added to those of the consumer, and one without a value is taken away.
+	// Keep lists the fields that an existing consumer retains. With KeepLabels, Labels is merged into the
+	// existing labels, and an empty value deletes a label.
 	Keep ConsumerFields
-	// Prefix is of AddKey and DeleteKey, Digest of AddKey.
+	// Prefix is used by AddKey and DeleteKey, and Digest only by AddKey.
 	Prefix string
 	Digest [sha256.Size]byte
 }
 
-// ConsumerFault says what is wrong with an ID; empty: nothing. E-mail addresses are right, but for
-// characters that URLs would have to escape.
+// ConsumerFault explains why a consumer ID is invalid, or returns "" if it is valid. Email addresses are valid
+// unless they contain characters that must be escaped in a URL.
 func ConsumerFault(id string) string {
 	if len(id) < 1 || len(id) > MaxConsumerBytes || strings.ContainsFunc(id, func(r rune) bool { return !isKeyRune(r) && !strings.ContainsRune("@+!$&'*=", r) }) || id == "." || id == ".." {
 		return fmt.Sprintf("must be 1 to %d of A-Z a-z 0-9 . _ ~ - @ + ! $ & ' * =", MaxConsumerBytes)
@@ -73,10 +72,10 @@ func ConsumerFault(id string) string {
 	return ""
 }
 
-// What IDs were before rules 6.
+// maxPlainConsumerBytes is the maximum ID length below feature level 6.
 const maxPlainConsumerBytes = 64
 
-// IsPlain reports whether the command needs no rules beyond the third.
+// IsPlain reports whether feature level 3 can represent the command.
 func (c *ConsumerCommand) IsPlain() bool {
 	return !c.hasMore() && len(c.ID) <= maxPlainConsumerBytes && !strings.ContainsFunc(c.ID, func(r rune) bool { return !isKeyRune(r) })
 }
@@ -85,8 +84,8 @@ func (c *ConsumerCommand) hasMore() bool {
 	return len(c.Labels) > 0 || c.Claim != "" || c.Suspended || c.Keep != 0
 }
 
-// Whole is a PutConsumer that keeps nothing and does the same to a consumer; nil if there is none
-// yet.
+// Whole returns an equivalent PutConsumer without Keep, by copying the kept fields from old. For a new
+// consumer, old is nil.
 func (c ConsumerCommand) Whole(old *Consumer) ConsumerCommand {
 	if old == nil {
 		old = &Consumer{}
@@ -114,7 +113,7 @@ func isKeyRune(r rune) bool {
 	return r < utf8.RuneSelf && (r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("._~-", r))
 }
 
-// Check tells whether the command is within its bounds.
+// Check returns an error if the command is invalid.
 func (c *ConsumerCommand) Check() error {
 	id := error(nil)
 	if fault := ConsumerFault(c.ID); fault != "" {
@@ -163,7 +162,7 @@ func (c *ConsumerCommand) Append(b []byte) []byte {
 	return b
 }
 
-// ReadConsumerCommand reads what ConsumerCommand.Append wrote.
+// ReadConsumerCommand decodes the output of ConsumerCommand.Append.
 func ReadConsumerCommand(of *wire.Reader) ConsumerCommand {
 	r := decoder{of}
 	c := ConsumerCommand{Op: ConsumerOp(r.Byte()), Domain: r.String("domain", 1, config.MaxKeyBytes), ID: r.String("consumer", 1, MaxConsumerBytes)}
@@ -189,16 +188,16 @@ func ReadConsumerCommand(of *wire.Reader) ConsumerCommand {
 	return c
 }
 
-// What a consumer may have, in the encoding. Each has a bit, and those that there are follow in the
-// order of the bits, so that others can be added.
+// Bits for a consumer's optional fields. The fields that are present follow in bit order, which leaves room to
+// add more.
 const (
 	moreSuspended = 1 << 0 // nothing follows
 	moreClaim     = 1 << 1 // claim string
-	moreLabels    = 1 << 2 // n uint | n × ( name string | value string ), their names rising
-	moreKeeps     = 1 << 3 // Keep uint, of commands alone
+	moreLabels    = 1 << 2 // n uint | n × ( name string | value string ), sorted by name
+	moreKeeps     = 1 << 3 // Keep uint, only in commands
 )
 
-// appendMore appends bits uint, and what they say.
+// appendMore appends the bits as a uint, followed by the fields that are present.
 func appendMore(b []byte, labels []Label, claim string, suspended bool, keep ConsumerFields) []byte {
 	bits := uint64(0)
 	if suspended {
@@ -242,7 +241,7 @@ func (d *decoder) more() (labels []Label, claim string, suspended bool, keep Con
 	return labels, claim, bits&moreSuspended != 0, keep
 }
 
-// common reads a string that many consumers have. They share its bytes.
+// common reads a string that many consumers are likely to share, and interns it.
 func (d *decoder) common(what string, least, most int) string {
 	return unique.Make(d.String(what, least, most)).Value()
 }
@@ -254,21 +253,21 @@ func (d *decoder) digest() (sum [sha256.Size]byte) {
 	return sum
 }
 
-// Consumers is the part of a State that writes its consumers.
+// Consumers writes the consumer section of a snapshot.
 type Consumers struct {
 	of   *consumers
 	more bool
 }
 
-// ConsumersPart is what writes the consumers of a state. It is good as long as the state
-// is not changed. more writes what came with rules 6.
+// ConsumersPart returns a writer for the state's consumers, which is valid until the state changes. If more is
+// set, it includes the fields added in feature level 6.
 func (s *State) ConsumersPart(more bool) Consumers { return Consumers{&s.consumers, more} }
 
-// WriteTo writes the consumers of all domains, by domain and ID:
+// WriteTo writes all consumers, sorted by API and ID:
 //
 //	n uint | n × ( domain string | id string | name string | plan string |
 //	               k uint | k × ( prefix string | 32 bytes | created uint ) |
-//	               more | former, since rules 6 )
+//	               more | former, both as of feature level 6 )
 func (cs Consumers) WriteTo(w io.Writer) (written int64, err error) {
 	b := wire.AppendUints(nil, uint64(cs.of.byID.Len()))
 	flush := func(least int) bool {
@@ -296,7 +295,8 @@ func (cs Consumers) WriteTo(w io.Writer) (written int64, err error) {
 	return written, err
 }
 
-// DecodeConsumers reads what Consumers.WriteTo wrote, with more or without it, into the state.
+// DecodeConsumers decodes the output of Consumers.WriteTo into the state. The value of more must match the one
+// used for writing.
 func (s *State) DecodeConsumers(b []byte, more bool) error {
 	d := decoder{wire.NewReader(b)}
 	last := &Consumer{}
@@ -319,7 +319,7 @@ func (s *State) DecodeConsumers(b []byte, more bool) error {
 			break
 		}
 		if c.Domain == last.Domain {
-			c.Domain = last.Domain // one text for all
+			c.Domain = last.Domain // share one string
 		}
 		if !beforeConsumer(last, c) {
 			d.Fail("the consumer %q of %q does not come after the one before", c.ID, c.Domain)

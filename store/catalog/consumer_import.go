@@ -10,27 +10,26 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// ConsumerImport is what a change of many consumers does to one of them: it creates or changes the
-// consumer, and adds keys.
+// ConsumerImport is one entry of a bulk import. It creates or updates a consumer and adds keys to it.
 type ConsumerImport struct {
-	// ID, Name, Plan, Labels and Keep are as in a ConsumerCommand.
+	// ID, Name, Plan, Labels and Keep have the same meaning as in ConsumerCommand.
 	ID         string
 	Name, Plan string
 	Labels     []Label
 	Keep       ConsumerFields
-	// Suspension needs feature level 7, unless it is SuspensionKept.
+	// Suspension requires feature level 7 unless it is SuspensionKept.
 	Suspension Suspension
-	// ClearLabels are labels that the consumer loses unless Labels has them. It is not encoded: PlanConsumerImport turns
-	// it into Labels.
+	// ClearLabels names labels to delete unless Labels sets them. It is not encoded, because PlanConsumerImport
+	// folds it into Labels.
 	ClearLabels map[string]bool
-	// Keys are the digests of keys that the consumer gets, and has not.
+	// Keys holds the digests of the keys to add. The consumer must not have them already.
 	Keys [][sha256.Size]byte
 }
 
-// Suspension is what an import does to a consumer's suspension. The numbers are in the Raft log.
+// Suspension describes how an import changes a consumer's suspension. Its values are stored in the Raft log.
 type Suspension uint8
 
-// The values of Suspension.
+// Values of Suspension.
 const (
 	SuspensionKept Suspension = iota
 	SuspensionSet
@@ -42,9 +41,9 @@ func (c *Command) ChangesSuspension() bool {
 	return slices.ContainsFunc(c.Consumers, func(in ConsumerImport) bool { return in.Suspension != SuspensionKept })
 }
 
-// KeyOwnerError refuses a key that a consumer has already.
+// KeyOwnerError rejects a key that already belongs to a consumer.
 type KeyOwnerError struct {
-	// Domain and ID are of the consumer that has the key.
+	// Domain and ID identify the key's owner.
 	Domain, ID string
 }
 
@@ -53,15 +52,14 @@ func (e *KeyOwnerError) Error() string {
 	return fmt.Sprintf("the consumer %q of %q has this key", e.ID, e.Domain)
 }
 
-// Is has the error be an ErrKeyTaken, too.
+// Is makes the error match ErrKeyTaken.
 func (e *KeyOwnerError) Is(err error) bool { return err == ErrKeyTaken }
 
-// putOf is the ConsumerCommand for the fields.
+// putOf returns the PutConsumer command that sets the imported fields.
 func (in *ConsumerImport) putOf(domain string) ConsumerCommand {
 	return ConsumerCommand{Op: PutConsumer, Domain: domain, ID: in.ID, Name: in.Name, Plan: in.Plan, Labels: in.Labels, Keep: in.Keep | KeepClaim | KeepSuspended}
 }
 
-// check tells whether an intake is within its bounds.
 func (in *ConsumerImport) check() error {
 	put := in.putOf("a")
 	if err := put.Check(); err != nil {
@@ -73,8 +71,8 @@ func (in *ConsumerImport) check() error {
 	return nil
 }
 
-// taken is the consumer after an intake, at cluster time now. The consumer of before is nil if there
-// is none.
+// taken returns the consumer that results from applying an import entry to old, which may be nil, at cluster
+// time now.
 func (s *State) taken(old *Consumer, domain string, in *ConsumerImport, now int64) (*Consumer, error) {
 	put := in.putOf(domain)
 	put = put.Whole(old)
@@ -104,7 +102,7 @@ func (s *State) taken(old *Consumer, domain string, in *ConsumerImport, now int6
 	return made, nil
 }
 
-// takeIn changes many consumers of a domain, all or none. The errors are those of taken.
+// importConsumers applies either all entries or none of them.
 func (s *State) importConsumers(domain string, list []ConsumerImport, now int64) error {
 	made := make([]*Consumer, len(list))
 	keys := make(map[[sha256.Size]byte]struct{}, len(list))
@@ -126,31 +124,33 @@ func (s *State) importConsumers(domain string, list []ConsumerImport, now int64)
 	return nil
 }
 
-// ConsumerImportChange is what an intake changes.
+// ConsumerImportChange summarizes how an import changes one consumer.
 type ConsumerImportChange struct {
 	ID string
-	// Created is true if there was no such consumer.
+	// Created reports whether the consumer is new.
 	Created bool
-	// Fields are name, plan, suspended, unsuspended and label:NAME, as far as they change. Keys is the number of new keys.
+	// Fields lists what changes, out of name, plan, suspended, unsuspended and label:NAME. Keys is the number
+	// of new keys.
 	Fields []string
 	Keys   int
 }
 
-// ConsumerImportFault is why an intake is refused. Key is the index of its key that is to blame, or -1.
+// ConsumerImportFault explains why the import entry at Index is rejected. Key is the index of the offending
+// key, or -1.
 type ConsumerImportFault struct {
 	Index, Key int
 	Err        error
 }
 
-// PlanConsumerImport leaves out of a list what the domain has already, and tells what the rest changes.
-// Nothing remains if everything is there. The list rises by ID.
+// PlanConsumerImport drops the parts of an import that are already in effect, and describes the remaining
+// changes. The list must be sorted by ID.
 func (s *State) PlanConsumerImport(domain string, list []ConsumerImport) (rest []ConsumerImport, changes []ConsumerImportChange, faults []ConsumerImportFault) {
 	given := map[[sha256.Size]byte]int32{} // indexes into list
 	for i, in := range list {
 		old := s.Consumer(domain, in.ID)
 		var missing [][sha256.Size]byte
 		for at, k := range in.Keys {
-			if old.ownsKey(k) { // an old key can have other owners as well
+			if old.ownsKey(k) { // an existing key may have other owners too
 				continue
 			}
 			owner := s.callers.owner(k)
@@ -174,7 +174,7 @@ func (s *State) PlanConsumerImport(domain string, list []ConsumerImport) (rest [
 		}
 		change := ConsumerImportChange{ID: in.ID, Created: old == nil, Fields: changedFields(old, made), Keys: len(missing)}
 		if change.Created || len(change.Fields) > 0 || change.Keys > 0 {
-			if rest == nil { // growing step by step would allocate five times as much
+			if rest == nil { // growing by append would allocate five times as much
 				rest, changes = make([]ConsumerImport, 0, len(list)-i), make([]ConsumerImportChange, 0, len(list)-i)
 			}
 			rest, changes = append(rest, in), append(changes, change)
@@ -183,8 +183,8 @@ func (s *State) PlanConsumerImport(domain string, list []ConsumerImport) (rest [
 	return rest, changes, faults
 }
 
-// resolve adapts an intake to the consumer as it is now, which may be nil. It drops a Suspension that changes
-// nothing, so that such an import also works below feature level 7, and it replaces ClearLabels by removals.
+// resolve adapts the entry to the current consumer, which may be nil. It turns ClearLabels into deletions, and
+// drops a Suspension that changes nothing so that the import also works below feature level 7.
 func (in *ConsumerImport) resolve(old *Consumer) {
 	if suspended := old != nil && old.Suspended; suspended == (in.Suspension == SuspensionSet) {
 		in.Suspension = SuspensionKept
@@ -200,7 +200,7 @@ func (in *ConsumerImport) resolve(old *Consumer) {
 		}
 	}
 	SortLabels(in.Labels)
-	if len(in.Labels) > config.MaxLabels { // more changes than a command can hold, so it gets the result instead
+	if len(in.Labels) > config.MaxLabels { // too many changes for one command, so send the result instead
 		in.Labels, in.Keep = changedLabels(old.Labels, in.Labels), in.Keep&^KeepLabels
 	}
 }
@@ -233,14 +233,13 @@ func changedFields(old, made *Consumer) (fields []string) {
 	return fields
 }
 
-// owner is a consumer that has a key, of whatever domain; nil if nobody has it.
+// owner returns a consumer of any API that owns the key, or nil.
 func (s *Callers) owner(key [sha256.Size]byte) *Consumer {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.keys.first[key]
 }
 
-// checkConsumerImports checks what an OpConsumers has.
 func checkConsumerImports(list []ConsumerImport) error {
 	if len(list) == 0 {
 		return errors.New("a change of no consumer")
@@ -256,11 +255,11 @@ func checkConsumerImports(list []ConsumerImport) error {
 	return nil
 }
 
-// appendConsumerImports appends what an OpConsumers has:
+// appendConsumerImports appends the payload of OpConsumers:
 //
 //	n uint | n × ( id string | name string | plan string | more | [ suspension uint ] | k uint | k × 32 bytes )
 //
-// more is described at appendMore. Here, its bit moreSuspended means that suspension follows.
+// See appendMore for more. Here, the moreSuspended bit means that suspension is present.
 func appendConsumerImports(b []byte, list []ConsumerImport) []byte {
 	b = wire.AppendUints(b, uint64(len(list)))
 	for i := range list {
@@ -278,7 +277,7 @@ func appendConsumerImports(b []byte, list []ConsumerImport) []byte {
 	return b
 }
 
-// maxConsumerImports bounds the consumers of a change: each has more than 4 bytes.
+// maxConsumerImports limits the entries per command, each of which takes more than 4 bytes.
 const maxConsumerImports = 6 << 20
 
 func (d *decoder) consumerImports() []ConsumerImport {

@@ -15,67 +15,67 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// Bounds of consumers.
+// Size limits for consumers.
 const (
-	// MaxConsumerBytes bounds a consumer's ID: e-mail addresses are no longer.
+	// MaxConsumerBytes limits a consumer ID. It is large enough for any email address.
 	MaxConsumerBytes = 254
-	// MaxConsumerKeys bounds the keys of a consumer.
-	MaxConsumerKeys = 100
-	// maxKeyPrefixBytes bounds the part of a key that names it.
+	// MaxConsumerKeys is the maximum number of API keys per consumer.
+	MaxConsumerKeys   = 100
 	maxKeyPrefixBytes = 32
-	// MaxClaimValueBytes bounds Consumer.Claim.
+	// MaxClaimValueBytes limits the length of Consumer.Claim.
 	MaxClaimValueBytes = 256
 )
 
-// The errors of commands on consumers.
+// Errors returned by consumer commands.
 var (
-	// ErrNoConsumer: the domain has no consumer of that ID.
+	// ErrNoConsumer means that the API has no consumer with that ID.
 	ErrNoConsumer = errors.New("no such consumer")
-	// ErrNoKey: the consumer has no key of that prefix.
+	// ErrNoKey means that the consumer has no key with that prefix.
 	ErrNoKey = errors.New("no such key")
-	// ErrKeyTaken: a consumer has this key, of any domain since rules 6, or the consumer has
-	// one of that prefix.
+	// ErrKeyTaken means that the key already has an owner (in any API, as of feature level 6), or that the
+	// consumer already has a key with the same prefix.
 	ErrKeyTaken = errors.New("the key is taken")
-	// ErrManyKeys: the consumer has as many keys as it may.
+	// ErrManyKeys means that the consumer would exceed MaxConsumerKeys.
 	ErrManyKeys = errors.New("a consumer has at most 100 keys")
-	// ErrClaimTaken: another consumer of the product has this Consumer.Claim.
+	// ErrClaimTaken means that another consumer of the product has the same Consumer.Claim.
 	ErrClaimTaken = errors.New("another consumer of the product has this value of the claim")
-	// ErrManyLabels: the consumer would have more labels than it may.
+	// ErrManyLabels means that the consumer would exceed config.MaxLabels.
 	ErrManyLabels = errors.New("a consumer has at most 16 labels")
 )
 
-// Consumer is who calls a domain, or the domains of a product, with an API key. It is read-only.
+// Consumer is a client that uses API keys to access an API or a product. It is read-only.
 type Consumer struct {
-	// Domain is the key of the domain or of the product. ID is as ConsumerFault wants it.
+	// Domain is the key of the API or product. ID must pass ConsumerFault.
 	Domain, ID string
-	// Name is for people, up to MaxNameRunes. Plan chooses the maxima of conditions that
-	// have plans, up to 64 bytes; empty: none.
+	// Name is a display name of up to config.MaxNameRunes. Plan, which is optional and up to 64 bytes long,
+	// selects the value of limits that vary by plan.
 	Name, Plan string
-	// Keys are in the order in which they were made.
+	// Keys are in creation order.
 	Keys []Key
-	// Labels are sorted by name. Two have different names.
+	// Labels are sorted by name, and names are unique.
 	Labels []Label
-	// Claim is the value that Offer.Claim has in the consumer's tokens; empty: it has none.
+	// Claim, if set, is the value of Offer.Claim in the consumer's tokens.
 	Claim string
-	// Suspended refuses the consumer's calls.
+	// Suspended causes the consumer's requests to be rejected.
 	Suspended bool
-	// Former is the domain from which the consumer has moved to a product; it may be empty. The quotas
-	// of that domain continue to know the consumer by the ID alone, and its plan. Moving is true until
-	// what the consumer has used of them counts on the product (Carry).
+	// Former is the API that the consumer was moved from, if any. That API's quotas still identify the consumer
+	// by ID alone, and apply its plan. Moving stays true until Carry has transferred the consumer's usage to
+	// the product.
 	Former string
 	Moving bool
 }
 
-// Key is an API key. The key itself is known to its consumer alone.
+// Key describes an API key. Only the consumer knows the key itself.
 type Key struct {
-	// Prefix is how it begins, or its DigestPrefix, and names it among the consumer's.
+	// Prefix identifies the key among the consumer's keys. It is either the start of the key or its
+	// DigestPrefix.
 	Prefix string
 	Digest [sha256.Size]byte
-	// Created is the cluster time at which it was made, in ms.
+	// Created is the cluster time of creation, in milliseconds.
 	Created int64
 }
 
-// NameOfConsumerFault says what is wrong with a consumer's name; empty: nothing.
+// NameOfConsumerFault explains why a consumer name is invalid, or returns "" if it is valid.
 func NameOfConsumerFault(name string) string {
 	if utf8.RuneCountInString(name) > config.MaxNameRunes || !utf8.ValidString(name) {
 		return fmt.Sprintf("must be up to %d characters", config.MaxNameRunes)
@@ -83,7 +83,7 @@ func NameOfConsumerFault(name string) string {
 	return ""
 }
 
-// PlanFault says what is wrong with a consumer's plan; empty: nothing.
+// PlanFault explains why a plan name is invalid, or returns "" if it is valid.
 func PlanFault(plan string) string {
 	if len(plan) > config.MaxPlanBytes || !utf8.ValidString(plan) {
 		return fmt.Sprintf("must be up to %d bytes", config.MaxPlanBytes)
@@ -91,12 +91,12 @@ func PlanFault(plan string) string {
 	return ""
 }
 
-// DigestPrefix names a key that clients had before the cluster knew it. The cluster never sees such
-// a key, and keys of other makers often begin alike.
+// DigestPrefix returns the prefix for an imported key. It is derived from the digest because the cluster never
+// sees such a key, and because keys issued by other systems often start with the same characters.
 func DigestPrefix(digest [sha256.Size]byte) string { return fmt.Sprintf("sha256-%x", digest[:4]) }
 
-// consumers are those of all domains, by domain and ID. callers follows from them and from the live
-// products; copies of a state share it.
+// consumers holds all consumers, sorted by API and ID. The callers index is derived from them and from the live
+// products, and is shared between clones of a State.
 type consumers struct {
 	byID    *btree.BTreeG[*Consumer]
 	callers *Callers
@@ -113,15 +113,15 @@ func beforeConsumer(a, b *Consumer) bool {
 	return a.ID < b.ID
 }
 
-// ApplyConsumer makes one change of a domain's consumers at a cluster time, in ms. unique has the
-// whole cluster know a key only once. ErrNotFound and the errors of commands on consumers are its
-// errors; the state is then as it was.
+// ApplyConsumer executes a consumer command at cluster time now, in milliseconds. If unique is set, a key must
+// be unique across all APIs. It fails with ErrNotFound or one of the consumer errors, in which case the state
+// is unchanged.
 func (s *State) ApplyConsumer(c ConsumerCommand, now int64, unique bool) error {
 	of, ok := s.domains.Get(c.Domain)
 	if !ok {
 		return ErrNotFound
 	}
-	c.Domain = of.Key // one text for all its consumers
+	c.Domain = of.Key // share one string among all its consumers
 	old := s.Consumer(c.Domain, c.ID)
 	if c.Op == PutConsumer {
 		c = c.Whole(old)
@@ -169,7 +169,7 @@ func (s *State) ApplyConsumer(c ConsumerCommand, now int64, unique bool) error {
 	return nil
 }
 
-// replace puts a consumer in the place of another of the same domain and ID; either may be nil.
+// replace swaps a consumer for another with the same API and ID. Either may be nil.
 func (cs *consumers) replace(old, made *Consumer) {
 	if made != nil {
 		cs.byID.Set(made)
@@ -179,7 +179,7 @@ func (cs *consumers) replace(old, made *Consumer) {
 	cs.callers.replace(old, made)
 }
 
-// removeAll removes the consumers of a domain.
+// removeAll removes all consumers of an API.
 func (cs *consumers) removeAll(domain string) {
 	var all []*Consumer
 	cs.scan(domain, "", func(c *Consumer) bool {
@@ -191,7 +191,7 @@ func (cs *consumers) removeAll(domain string) {
 	}
 }
 
-// scan visits the consumers of a domain behind an ID, sorted by ID.
+// scan visits an API's consumers in ID order, starting after the given ID.
 func (cs *consumers) scan(domain, after string, visit func(*Consumer) bool) {
 	cs.byID.Ascend(&Consumer{Domain: domain, ID: after}, func(c *Consumer) bool {
 		if c.Domain != domain {
@@ -201,16 +201,16 @@ func (cs *consumers) scan(domain, after string, visit func(*Consumer) bool) {
 	})
 }
 
-// Callers finds consumers by their keys. It goes on to follow the state.
+// Callers returns the consumer index, which keeps reflecting later changes to the state.
 func (s *State) Callers() *Callers { return s.callers }
 
-// Consumer is a domain's consumer of an ID; nil if there is none.
+// Consumer returns the API's consumer with the given ID, or nil.
 func (s *State) Consumer(domain, id string) *Consumer {
 	c, _ := s.byID.Get(&Consumer{Domain: domain, ID: id})
 	return c
 }
 
-// KeysMissingIn visits the keys that another state does not have for the same domain.
+// KeysMissingIn visits each key in s that other does not have for the same API.
 func (s *State) KeysMissingIn(other *State, visit func(*Consumer, Key)) {
 	s.byID.Scan(func(c *Consumer) bool {
 		for _, k := range c.Keys {
@@ -222,13 +222,13 @@ func (s *State) KeysMissingIn(other *State, visit func(*Consumer, Key)) {
 	})
 }
 
-// EachConsumerOf visits the consumers of a domain, sorted by ID, until visit returns false.
+// EachConsumerOf visits an API's consumers in ID order until visit returns false.
 func (s *State) EachConsumerOf(domain string, visit func(*Consumer) bool) { s.scan(domain, "", visit) }
 
-// Label says something about a consumer, such as organisation=acme-inc.
+// Label is a name-value pair attached to a consumer, such as organisation=acme-inc.
 type Label struct{ Name, Value string }
 
-// Label is the value of a label; empty if the consumer does not have it.
+// Label returns the value of the named label, or "" if the consumer does not have it.
 func (c *Consumer) Label(name string) string {
 	for i := range c.Labels {
 		if c.Labels[i].Name == name {
@@ -238,7 +238,8 @@ func (c *Consumer) Label(name string) string {
 	return ""
 }
 
-// checkLabels checks labels that rise. removes: one without a value takes a label away.
+// checkLabels checks that the labels are valid and sorted. If removes is set, it allows empty values, which
+// delete a label.
 func checkLabels(list []Label, removes bool) error {
 	if len(list) > config.MaxLabels {
 		return fmt.Errorf("%d labels, at most %d are allowed", len(list), config.MaxLabels)
@@ -258,12 +259,12 @@ func checkLabels(list []Label, removes bool) error {
 	return nil
 }
 
-// SortLabels brings labels into the order that a ConsumerCommand needs.
+// SortLabels sorts labels by name, as ConsumerCommand requires.
 func SortLabels(list []Label) {
 	slices.SortFunc(list, func(a, b Label) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// changedLabels are labels with others added. One without a value takes a label away.
+// changedLabels returns old with the changes applied. A change with an empty value deletes the label.
 func changedLabels(old, changes []Label) (list []Label) {
 	if len(changes) == 0 {
 		return old
@@ -297,23 +298,22 @@ func (d *decoder) labels() []Label {
 	})
 }
 
-// ConsumerSearch selects consumers of a domain. The zero value selects all.
+// ConsumerSearch filters an API's consumers. The zero value matches all of them.
 type ConsumerSearch struct {
-	// After leaves out the consumers up to this ID.
+	// After skips consumers up to and including this ID.
 	After string
-	// Text is a part of the ID, of the name, of the value of a label, or of the prefix of a key. Upper and lower
-	// case are equal.
+	// Text is a case-insensitive substring of the ID, the name, a label value or a key prefix.
 	Text string
-	// Plan is the whole plan.
+	// Plan must match exactly.
 	Plan string
-	// Label is a label of the consumer. An empty value stands for all values.
+	// Label is a label that the consumer must have. An empty value matches any value.
 	Label Label
-	// Suspended selects those that are suspended.
+	// Suspended restricts the search to suspended consumers.
 	Suspended bool
 }
 
-// FindConsumers lists up to n selected consumers of a domain, sorted by ID. If there are fewer than n, it reads all
-// consumers of the domain.
+// FindConsumers returns up to n matching consumers, sorted by ID. If fewer than n match, it scans all of the
+// API's consumers.
 func (s *State) FindConsumers(domain string, by ConsumerSearch, n int) (list []*Consumer) {
 	text := strings.ToLower(by.Text)
 	s.scan(domain, by.After, func(c *Consumer) bool {
@@ -350,16 +350,16 @@ func (by *ConsumerSearch) selects(c *Consumer, text string) bool {
 	return false
 }
 
-// contains reports whether s contains text in any letter case. text must be in lower case.
+// contains reports whether s contains text, ignoring case. The text must be lowercase.
 func contains(s, text string) bool {
 	return len(s) > 0 && strings.Contains(strings.ToLower(s), text)
 }
 
-// ErrNotOffered means that consumers cannot move to a product: the domain is none, or the live product
-// does not include it.
+// ErrNotOffered means that consumers cannot be moved, because the source is not an API or the target is not a
+// live product that includes it.
 var ErrNotOffered = errors.New("consumers can only move from an API to a live product that includes the API")
 
-// MovedError refuses a move because the product has a consumer of the same ID, or of the same claim.
+// MovedError rejects a move because the product already has a consumer with the same ID or claim.
 type MovedError struct{ ID string }
 
 // Error implements error.
@@ -367,15 +367,14 @@ func (e *MovedError) Error() string {
 	return fmt.Sprintf("the product has a consumer %q already, or one with the same claimValue: rename or delete one of them", e.ID)
 }
 
-// Move is the command that makes the consumers of a domain those of a product. Their keys work all the
-// time. Carry must follow when all nodes know that.
+// Move returns a command that moves an API's consumers to a product without interrupting their keys. It must be
+// followed by Carry once all nodes have applied it.
 func Move(domain, product string) Command { return Command{Op: OpMove, Key: domain, To: product} }
 
-// Carry is the command that has what moved consumers have used of the quotas of a domain count on those
-// of the product.
+// Carry returns a command that transfers the moved consumers' quota usage from the API to the product.
 func Carry(domain, product string) Command { return Command{Op: OpCarry, Key: domain, To: product} }
 
-// move makes the consumers of a domain those of a product, all or none.
+// move atomically moves all of an API's consumers to a product.
 func (s *State) move(domain *Entry, to string) error {
 	product, ok := s.Entry(to)
 	if !ok {
@@ -402,12 +401,12 @@ func (s *State) move(domain *Entry, to string) error {
 		old := s.Consumer(domain.Key, made.ID)
 		s.byID.Delete(old)
 		s.byID.Set(made)
-		s.callers.replace(old, made) // in one step, so that the key never is unknown
+		s.callers.replace(old, made) // in one step, so that the key stays valid throughout
 	}
 	return nil
 }
 
-// carry ends the move of consumers, and returns them for quota.State.Carry.
+// carry completes a move and returns the moved consumers for quota.State.Carry.
 func (s *State) carry(domain, product string) (list []quota.Carried) {
 	var all []*Consumer
 	s.scan(product, "", func(c *Consumer) bool {
@@ -425,7 +424,7 @@ func (s *State) carry(domain, product string) (list []quota.Carried) {
 	return list
 }
 
-// Moving reports whether Carry is still to come for consumers of a product.
+// Moving reports whether consumers that moved from the API to the product are still waiting for Carry.
 func (s *State) Moving(domain, product string) (found bool) {
 	s.scan(product, "", func(c *Consumer) bool {
 		found = c.Moving && c.Former == domain
@@ -434,7 +433,7 @@ func (s *State) Moving(domain, product string) (found bool) {
 	return found
 }
 
-// appendFormer appends where a consumer comes from: former string, and, unless it is empty, moving byte.
+// appendFormer appends former string and, unless that is empty, moving byte.
 func appendFormer(b []byte, c *Consumer) []byte {
 	if b = wire.AppendString(b, c.Former); c.Former == "" {
 		return b

@@ -9,13 +9,13 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// MaxRequestLimits is the largest number of conditions that count one call: those of the domain, of the
-// endpoint, and of the caller's product.
+// MaxRequestLimits is the maximum number of limits that may apply to one request, counting those of the API,
+// the endpoint and the caller's product.
 const MaxRequestLimits = 64
 
-// LimitsError says why a revision cannot go live: too many conditions would count the calls of an API.
+// LimitsError rejects a deploy because more than MaxRequestLimits limits would apply to a request.
 type LimitsError struct {
-	// API and Product are keys.
+	// API and Product are the keys of the conflicting entries.
 	API, Product string
 	// APILimits is the number of the API's conditions that count a call of the endpoint with the most.
 	// ProductLimits is the number of the product's conditions.
@@ -27,7 +27,7 @@ func (e *LimitsError) Error() string {
 		e.API, e.Product, e.APILimits+e.ProductLimits, e.APILimits, e.ProductLimits, MaxRequestLimits)
 }
 
-// offer tells Callers which APIs a product has. Keys of a product that is not live open no API.
+// offer records a product's APIs in Callers. Until a product is deployed, its keys grant access to no API.
 func (s *State) offer(e *Entry) {
 	switch {
 	case e.Deployed.Offer != nil:
@@ -37,19 +37,19 @@ func (s *State) offer(e *Entry) {
 	}
 }
 
-// Deployable returns an error if a draft cannot go live now.
+// Deployable returns an error if the draft cannot be deployed in the current state.
 func (s *State) Deployable(d *config.Draft) error {
 	return s.deployable(d.Key, d.PublicURLs, d.Limits, d.Offer)
 }
 
-// deployable returns an error if a revision cannot go live beside the others. It accepts all revisions that were
-// saved before rules 4.
+// deployable returns an error if a revision conflicts with the other live revisions. Revisions saved below
+// feature level 4 always pass.
 func (s *State) deployable(key string, urls []string, limits []quota.Limit, offer *config.Offer) error {
 	if err := s.checkURLsFree(key, urls); err != nil {
 		return err
 	}
 	own := perRequest(limits)
-	if own <= MaxRequestLimits-config.MaxQuotaLimits && offer == nil { // no product has more than the rest
+	if own <= MaxRequestLimits-config.MaxQuotaLimits && offer == nil { // even the largest product fits
 		return nil
 	}
 	err := error(nil)
@@ -75,7 +75,7 @@ func (s *State) deployable(key string, urls []string, limits []quota.Limit, offe
 	return err
 }
 
-// perRequest returns the number of conditions that count a call of the endpoint with the most.
+// perRequest returns the largest number of limits that apply to any one endpoint.
 func perRequest(limits []quota.Limit) int {
 	common, own, most := 0, map[string]int{}, 0
 	for i := range limits {
@@ -88,9 +88,9 @@ func perRequest(limits []quota.Limit) int {
 	return common + most
 }
 
-// URLTakenError refuses to make a revision live: another live domain has its public URL.
+// URLTakenError rejects a deploy because another live API already uses one of its public URLs.
 type URLTakenError struct {
-	// URL is the public URL, Key the domain that has it.
+	// URL is the public URL, and Key is the API that uses it.
 	URL, Key string
 }
 
@@ -98,8 +98,8 @@ func (e *URLTakenError) Error() string {
 	return fmt.Sprintf("%s is the public URL of the domain %q: deploy that domain without it, or delete the domain, before another one takes it", e.URL, e.Key)
 }
 
-// free tells whether a domain can have these public URLs live. Only revisions of rules 4
-// have any, so that nothing of older logs is refused.
+// checkURLsFree returns an error if another live API uses one of the URLs. Public URLs require feature level 4,
+// so this never rejects a command from an older log.
 func (s *State) checkURLsFree(key string, urls []string) error {
 	for _, u := range urls {
 		if other, taken := s.public.Get(config.LocationOf(u)); taken && other != key {
@@ -109,7 +109,7 @@ func (s *State) checkURLsFree(key string, urls []string) error {
 	return nil
 }
 
-// release frees the public URLs that a domain has live, claim takes them.
+// release frees the public URLs of an API's live revision. It is the inverse of claim.
 func (s *State) release(e *Entry) {
 	for _, u := range e.Deployed.PublicURLs {
 		s.public.Delete(config.LocationOf(u))
@@ -123,7 +123,7 @@ func (s *State) claim(e *Entry) {
 	s.offer(e)
 }
 
-// appendPublicURLs appends nothing if there is no URL.
+// appendPublicURLs appends nothing for an empty list.
 func appendPublicURLs(b []byte, list []string) []byte {
 	if len(list) == 0 {
 		return b

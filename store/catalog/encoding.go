@@ -14,34 +14,34 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// The encodings of this package are made of:
+// Commands and snapshots are built from these elements:
 //
-//	uint        uvarint, in as few bytes as it takes
-//	string      length uint | bytes
-//	document    string, not empty | 00 size uint packed string: of size bytes
-//	            once it is decompressed (zstd)
-//	conditions  n uint | n × condition
-//	            n + 2^20 uint | singleUse uint | n × condition, where it is not 0
-//	            n + 2^21 (or + 2^20) uint | singleUse uint if it is not 0 | k uint |
-//	            k × ( public URL string ) | n × condition, where there are any
-//	            n + 2^22 (and the others) uint | what the others say | offer | n × condition,
-//	            of a product
-//	offer       k uint | k × ( API string ) | issuer string | claim string
-//	condition   endpoint string | max uint | resetSeconds uint
-//	            endpoint string | 00 (no max is) | max uint | resetSeconds uint | unit uint |
-//	            zone string | by string | flags uint (1 shadow, 2 afterAuth, 4 fixed) |
-//	            n uint | n × ( plan string | max uint ), their names rising |
-//	            planClaim string | maxCallers uint | alerts string, a byte each, rising |
-//	            waitMillis uint | uncounted uint (0 or 1), both with the flag 8 (inFlight) |
-//	            k uint | k × ( region string | weight uint ), their names rising | refuseAtEnd uint (0
-//	            or 1), all with the flag 32 (regions)
+//	uint      minimal-length uvarint
+//	string    length uint | bytes
+//	document  non-empty string, or
+//	          00 | uncompressed size uint | zstd string
+//	limits    n + flags uint |
+//	          singleUse uint, with flag 2^20 |
+//	          k uint | k × ( public URL string ), with flag 2^21 |
+//	          offer, with flag 2^22 |
+//	          n × limit
+//	offer     k uint | k × ( API string ) | issuer string | claim string
+//	limit     endpoint string | max uint | resetSeconds uint, or
+//	          endpoint string | 00 (never a valid max) | max uint | resetSeconds uint |
+//	          unit uint | zone string | by string |
+//	          flags uint (1 shadow, 2 afterAuth, 4 fixed, 8 inFlight, 16 meter, 32 regions) |
+//	          n uint | n × ( plan string | max uint ), sorted by name |
+//	          planClaim string | maxCallers uint | alerts string (one byte each, ascending) |
+//	          with flag 8: waitMillis uint | uncounted uint (0 or 1) |
+//	          with flag 32: k uint | k × ( region string | weight uint ), sorted by name |
+//	                        rejectAtEnd uint (0 or 1)
 //
-// The second form of a condition is of those that the first cannot tell, and came with
-// rules 3. A field that comes later gets a bit of the flags, and stands behind the alerts where
-// the bit is set, so that all other conditions keep their bytes. Public URLs came with rules 4,
-// products, inFlight and regions with rules 6.
+// The long form of a limit requires feature level 3 and is used only if the short form cannot represent the
+// limit. To add a field, assign it a flag and append it when the flag is set, so that the encoding of other
+// limits stays the same. Public URLs require feature level 4, and products, inFlight and regions require level
+// 6.
 //
-// Every value has one encoding, so that equal states have equal bytes.
+// Every value has exactly one encoding, so equal states have equal bytes.
 
 const maxByBytes = 128
 
@@ -67,7 +67,7 @@ func appendLimits(b []byte, list []quota.Limit, singleUse uint32, public []strin
 			continue
 		}
 		most := c.Max
-		if c.Meter { // flagMeter says the rest
+		if c.Meter { // flagMeter implies the real value
 			most = 1
 		}
 		b = wire.AppendUints(b, 0, most, uint64(c.ResetSeconds), uint64(c.Period.Unit))
@@ -90,7 +90,7 @@ func appendLimits(b []byte, list []quota.Limit, singleUse uint32, public []strin
 	return b
 }
 
-// These flags are beyond MaxLimits.
+// These flags share a uint with the number of limits, so they must exceed config.MaxLimits.
 const (
 	flagSingleUse  = 1 << 20
 	flagPublicURLs = 1 << 21
@@ -128,10 +128,10 @@ func flagsOf(c *quota.Limit) (flags uint64) {
 	return flags
 }
 
-// decoder reads what this package encodes.
+// decoder reads this package's encodings.
 type decoder struct{ *wire.Reader }
 
-// document copies: what was decoded must not pin, or change with, the buffer.
+// document returns a copy, so that the result neither pins nor aliases the input buffer.
 func (d *decoder) document() (doc []byte, size int) {
 	if d.Next(0) {
 		size = int(d.Uint("document size", 1, config.MaxDocumentBytes))
@@ -213,7 +213,7 @@ func (d *decoder) limit() quota.Limit {
 
 var errUnused = errors.New("a field is set that this command does not have")
 
-// appendRegions appends what flagRegions announces, if anything.
+// appendRegions appends the fields that flagRegions indicates, if any.
 func appendRegions(b []byte, c *quota.Limit) []byte {
 	if len(c.Regions) == 0 {
 		return b
@@ -239,7 +239,7 @@ func (d *decoder) regions(c *quota.Limit) {
 	c.RejectAtEnd = d.Uint("refuse at the end", 0, 1) == 1
 }
 
-// appendOffer appends the encoding of f. For an API, f is nil, and nothing is appended.
+// appendOffer appends the encoding of f, or nothing if f is nil.
 func appendOffer(b []byte, f *config.Offer) []byte {
 	if f == nil {
 		return b
@@ -260,27 +260,26 @@ func (d *decoder) offer() *config.Offer {
 	return f
 }
 
-// A document is compressed once, by the leader, on its way into the log. From
-// there on it stays as it is: in the log, in the state, in snapshots. Applying a
-// command neither compresses nor decompresses anything, so replicas agree on the
-// bytes whatever version of the codec they have.
+// The leader compresses a document once, before it enters the log, and the same bytes are then used in the log,
+// the state and snapshots. Applying a command never compresses or decompresses, so replicas agree even if their
+// zstd versions differ.
 
-// minPacked is the size of a document, in bytes, from which on it is compressed.
+// minPacked is the smallest document size, in bytes, that is worth compressing.
 const minPacked = 1024
 
-// packWindow bounds what the codec looks back, and so its memory on both sides.
+// packWindow is the zstd window size, which bounds the memory of both encoder and decoder.
 const packWindow = 1 << 20
 
-// Pack compresses the draft of OpPut, where that makes it smaller.
+// Pack compresses the document of an OpPut if that makes it smaller.
 func (c *Command) Pack() {
 	d := &c.Draft
 	if d.Size != 0 || len(d.Document) < minPacked || len(d.Document) > config.MaxDocumentBytes {
 		return
 	}
-	// An encoder of its own: they are large, and documents are rare.
+	// Encoders are large and deploys are rare, so we don't keep one around.
 	enc, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(packWindow), zstd.WithLowerEncoderMem(true))
 	if err != nil {
-		return // never: the options are constant
+		return // cannot happen with constant options
 	}
 	defer enc.Close()
 	if packed := enc.EncodeAll(d.Document, nil); len(packed) < len(d.Document) {
@@ -288,11 +287,11 @@ func (c *Command) Pack() {
 	}
 }
 
-// JSON is the document as it was saved. It fails only where what is stored was
-// damaged, or packed by somebody else.
+// JSON returns the uncompressed document. It fails only if the stored bytes are corrupt or were not produced by
+// Pack.
 func (r *Revision) JSON() ([]byte, error) { return unpack(r.Document, r.Size) }
 
-// unpack is a document that is kept as b: of size bytes, or as it is if size is 0.
+// unpack decompresses b to size bytes. If size is 0, b is not compressed.
 func unpack(b []byte, size int) ([]byte, error) {
 	if size == 0 {
 		return b, nil
@@ -313,7 +312,6 @@ func unpack(b []byte, size int) ([]byte, error) {
 	return doc, nil
 }
 
-// appendDocument appends a document, kept as doc, to b.
 func appendDocument(b, doc []byte, size int) []byte {
 	if size != 0 {
 		b = wire.AppendUints(append(b, 0), uint64(size))
@@ -321,30 +319,29 @@ func appendDocument(b, doc []byte, size int) []byte {
 	return wire.AppendString(b, doc)
 }
 
-// What is deployed of a domain, in the encoding of a state.
+// Tags for the encoding of an API's deployed revision.
 const (
 	deployedNothing = 0
 	deployedDraft   = 1
 	deployedOlder   = 2
 )
 
-// Append appends the state's encoding to b; equal states have equal ones. Its
-// version is the caller's business, who puts it in front.
+// Append appends the state's encoding to b. Equal states have equal encodings. The caller is responsible for
+// prefixing a version.
 //
-//	state     serial uint | n uint | n × domain, their keys rising
-//	domain    key string | name string | endpoints uint | draft revision |
-//	          deployed
+//	state     serial uint | n uint | n × domain, sorted by key
+//	domain    key string | name string | endpoints uint | draft revision | deployed
 //	deployed  00 (nothing) | 01 (the draft) | 02 revision (an older one)
-//	revision  number uint | serial uint | document | conditions
+//	revision  number uint | serial uint | document | limits
 //
-// uint, string, document and conditions are described in wire.go.
+// See the top of this file for uint, string, document and limits.
 func (s *State) Append(b []byte) []byte {
 	buf := bytes.NewBuffer(b)
-	_, _ = s.WriteTo(buf) // a buffer refuses nothing
+	_, _ = s.WriteTo(buf) // writing to a buffer cannot fail
 	return buf.Bytes()
 }
 
-// WriteTo writes the state's encoding to w, a domain at a time.
+// WriteTo writes the state's encoding to w, one API at a time.
 func (s *State) WriteTo(w io.Writer) (written int64, err error) {
 	b := wire.AppendUints(nil, s.serial)
 	b = wire.AppendUints(b, uint64(s.domains.Len()))
@@ -385,8 +382,7 @@ func appendRevision(b []byte, r Revision) []byte {
 	return appendLimits(b, r.Limits, r.SingleUse, r.PublicURLs, r.Offer)
 }
 
-// DecodeState reads what State.Append wrote, and nothing else. It keeps no
-// part of b.
+// DecodeState decodes the output of State.Append and rejects any other input. It does not retain b.
 func DecodeState(b []byte) (*State, error) {
 	d := decoder{wire.NewReader(b)}
 	s := NewState()
@@ -421,7 +417,7 @@ func DecodeState(b []byte) (*State, error) {
 	return s, nil
 }
 
-// entry reads a domain of a state that has used the serials up to serial.
+// entry decodes an Entry whose serials must not exceed serial.
 func (d *decoder) entry(serial uint64) Entry {
 	e := Entry{
 		Key:       d.String("key", 1, config.MaxKeyBytes),
@@ -441,8 +437,8 @@ func (d *decoder) entry(serial uint64) Entry {
 	return e
 }
 
-// revision reads a revision with at most that serial and number. Its serial is
-// no less than its number: no domain has had more revisions than the catalogue.
+// revision decodes a Revision with at most the given serial and number. Its serial cannot be less than its
+// number, because serials count the revisions of all APIs.
 func (d *decoder) revision(serial, number uint64) Revision {
 	r := Revision{Number: d.Uint("revision number", 1, number)}
 	r.Serial = d.Uint("revision serial", r.Number, serial)

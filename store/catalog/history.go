@@ -11,30 +11,29 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// Bounds of what is kept of a domain's revisions. The newest is always kept.
+// Limits on an API's history. The latest revision is always retained.
 const (
 	MaxHistory      = 50
-	MaxHistoryBytes = 16 << 20 // of documents, as they are kept
+	MaxHistoryBytes = 16 << 20 // total size of the documents as stored
 )
 
-// ErrNoRevision: the domain has no revision of that number, or has it no more.
+// ErrNoRevision means that the revision never existed or is no longer retained.
 var ErrNoRevision = errors.New("no such revision")
 
-// Past is one saved draft of a domain: what was saved, when and by whom.
+// Past is a revision in an API's history, with a record of who saved it and when.
 type Past struct {
 	Revision
-	// At is the cluster time, in ms, at which it was saved; 0 where nobody wrote it
-	// down. Name and Note are the Origin's.
+	// At is the cluster time of the save in milliseconds, or 0 if unknown. Name and Note come from the Origin.
 	At         int64
 	Name, Note string
-	// Files are the Command's.
+	// Files is copied from Command.Files.
 	Files []string
 }
 
-// remember adds a draft to the history. What e has may be shared, and stays as it is.
+// addToHistory appends the draft to the history. It copies the slice, which may be shared.
 func (e *Entry) addToHistory(c *Command, now int64, before Revision) {
 	past := slices.Clone(e.History)
-	if len(past) == 0 && before.Number != 0 { // it was saved before there was a history
+	if len(past) == 0 && before.Number != 0 { // saved before histories were recorded
 		past = append(past, Past{Revision: before})
 	}
 	past = append(past, Past{e.Draft, now, c.By.Name, c.By.Note, c.Files})
@@ -42,14 +41,14 @@ func (e *Entry) addToHistory(c *Command, now int64, before Revision) {
 	for i := len(past) - 1; i >= 0; i-- {
 		size += len(past[i].Document)
 		if i < len(past)-1 && (len(past)-i > MaxHistory || size > MaxHistoryBytes) {
-			past = slices.Clone(past[i+1:]) // what is dropped must not be held
+			past = slices.Clone(past[i+1:]) // let the dropped revisions be collected
 			break
 		}
 	}
 	e.History = past
 }
 
-// Past is the kept revision of a number.
+// Past looks up a retained revision by number.
 func (e *Entry) Past(number uint64) (Past, bool) {
 	for _, p := range e.Revisions() {
 		if p.Number == number {
@@ -59,7 +58,7 @@ func (e *Entry) Past(number uint64) (Past, bool) {
 	return Past{}, false
 }
 
-// Revisions are the revisions that are kept, the newest last. The draft is always one.
+// Revisions returns the retained revisions from oldest to latest. It always includes the draft.
 func (e *Entry) Revisions() []Past {
 	if len(e.History) == 0 {
 		return []Past{{Revision: e.Draft}}
@@ -67,30 +66,30 @@ func (e *Entry) Revisions() []Past {
 	return e.History
 }
 
-// Histories is the part of a State that writes its domains' histories.
+// Histories writes the history section of a snapshot.
 type Histories struct {
 	of    *State
 	files bool
 }
 
-// HistoriesPart is what writes the histories of a state, with their files since rules 6. It is good as
-// long as the state is not changed.
+// HistoriesPart returns a writer for the state's histories, which is valid until the state changes. If files is
+// set, it includes the file names added in feature level 6.
 func (s *State) HistoriesPart(files bool) Histories { return Histories{s, files} }
 
-// How a history has a revision, in its encoding.
+// Tags for the encoding of a revision in a history.
 const (
 	pastOwn   = 0
 	pastDraft = 1
 	pastLive  = 2
 )
 
-// WriteTo writes the histories of the domains that have one:
+// WriteTo writes every non-empty history:
 //
 //	n uint | n × ( key string | k uint | k × past )
-//	past  00 revision | 01 (the draft) | 02 (what is deployed)
-//	      then at uint | name string | note string [ | files, as in a command, since rules 6 ]
+//	past  00 revision | 01 (the draft) | 02 (the deployed revision)
+//	      then at uint | name string | note string [ | files, as of feature level 6 ]
 //
-// Revisions stand as in State.WriteTo; those of a history rise.
+// Revisions are in ascending order and are encoded as in State.Append.
 func (h Histories) WriteTo(w io.Writer) (written int64, err error) {
 	n := uint64(0)
 	h.of.domains.Scan(func(_ string, e *Entry) bool {
@@ -135,7 +134,7 @@ func (h Histories) WriteTo(w io.Writer) (written int64, err error) {
 	return written, err
 }
 
-// DecodeHistories reads what Histories.WriteTo wrote into the state.
+// DecodeHistories decodes the output of Histories.WriteTo into the state.
 func (s *State) DecodeHistories(b []byte, files bool) error {
 	d := decoder{wire.NewReader(b)}
 	previous := ""
@@ -162,7 +161,7 @@ func (s *State) DecodeHistories(b []byte, files bool) error {
 	return nil
 }
 
-// cmpSerial has equal serials in no order.
+// cmpSerial treats equal serials as out of order, so that duplicates fail the sort check.
 func cmpSerial(a, b Past) int {
 	if a.Serial < b.Serial {
 		return -1

@@ -8,23 +8,24 @@ import (
 	"github.com/tollgate/tollgate/store/config/jwks"
 )
 
-// Access is what a request to an endpoint must bring, as the document's own security says.
+// Access describes the credentials that an endpoint requires, according to the document's security
+// requirements.
 type Access struct {
-	// Ways are the alternatives: each is enough by itself. None: nothing is needed.
+	// Ways lists alternatives, any one of which is sufficient. If it is empty, no credentials are required.
 	Ways []Way
-	// Optional lets in who sends no credentials at all. Credentials that are sent must be good.
+	// Optional admits requests without credentials. Credentials that are sent must still be valid.
 	Optional bool
 }
 
-// Way is credentials that are needed together.
+// Way is a set of credentials that must be presented together.
 type Way struct {
-	// Key is the key of a consumer (API_KEY), Token a token (JWT).
+	// Key requires an API key (API_KEY), and Token requires a JWT.
 	Key, Token bool
-	// Scopes are those that the token must have.
+	// Scopes lists the scopes that the token must have.
 	Scopes []string
 }
 
-// ReadsTokenFrom tells whether tokens stand in this place of a request.
+// ReadsTokenFrom reports whether tokens are read from the given header or cookie.
 func (j *JWT) ReadsTokenFrom(in, name string) bool {
 	if j.From == "" {
 		return in == "header" && strings.EqualFold(name, "Authorization")
@@ -40,76 +41,73 @@ func (k *APIKey) HeaderName() string {
 	return k.Header
 }
 
-// HMAC checks signed requests (plugin HMAC).
+// HMAC configures the HMAC plugin, which verifies request signatures.
 type HMAC struct {
 	SecretKey string `json:"secretKey"`
-	// ClockSkew in seconds, 0 to 86400; 0 switches the time check off.
+	// ClockSkew is the allowed clock skew in seconds, up to 86400. Zero disables the timestamp check.
 	ClockSkew int64 `json:"clockSkew"`
-	// SingleUse has each signature be good once in the cluster; ClockSkew is not 0
-	// then. Ours.
+	// SingleUse accepts each signature only once across the cluster. It requires a non-zero ClockSkew.
 	SingleUse bool `json:"singleUse,omitempty"`
 }
 
-// APIKey lets in who sends the key of a consumer (plugin API_KEY). Ours.
+// APIKey configures the API_KEY plugin, which authenticates consumers by API key.
 type APIKey struct {
-	// Header holds the key; empty means DefaultAPIKeyHeader.
+	// Header names the header that carries the key, and defaults to DefaultAPIKeyHeader.
 	Header string `json:"header,omitempty"`
 }
 
-// DefaultAPIKeyHeader is the header of an APIKey that names none.
+// DefaultAPIKeyHeader is the default for APIKey.Header.
 const DefaultAPIKeyHeader = "X-Api-Key"
 
-// DefaultTokenSkew is the ClockSkew for tokens of identity providers: their clocks are often ahead.
+// DefaultTokenSkew is the default ClockSkew for tokens from identity providers, whose clocks are often ahead.
 const DefaultTokenSkew = 60
 
-// JWT checks tokens (plugin JWT).
+// JWT configures the JWT plugin, which verifies tokens.
 type JWT struct {
-	// SecretKey checks HS256 tokens; empty: Trusted has the keys.
+	// SecretKey verifies HS256 tokens. If it is empty, the providers' public keys are used.
 	SecretKey string `json:"secretKey"`
-	// ClockSkew in seconds, 0 to 86400: leeway for exp and nbf. A document that names none has
-	// DefaultTokenSkew, or 0 if it has a SecretKey.
+	// ClockSkew is the leeway for exp and nbf in seconds, up to 86400. If a document omits it, it is
+	// DefaultTokenSkew, or 0 with a SecretKey.
 	ClockSkew int64 `json:"clockSkew"`
 	Provider
-	// Providers are several, in place of the one above; each has an issuer of its own.
+	// Providers replaces the embedded Provider with several, each with a different issuer.
 	Providers []Provider `json:"providers,omitempty"`
-	// From is where the token stands: header:NAME or cookie:NAME; empty is Authorization.
+	// From is the token's location, either header:NAME or cookie:NAME. The default is the Authorization header.
 	From string `json:"from,omitempty"`
-	// ClaimHeaders are headers for the backend, by name, and the claims that they tell. A
-	// claim that begins with a slash is a JSON Pointer.
+	// ClaimHeaders maps backend request headers to the claims that they carry. A claim that starts with a slash
+	// is a JSON Pointer.
 	ClaimHeaders map[string]string `json:"claimHeaders,omitempty"`
-	// ScopeClaims are the claims that have the scopes of a token, also as JSON Pointers; nil
-	// means scope and scp.
+	// ScopeClaims names the claims, or JSON Pointers, that hold a token's scopes. It defaults to scope and scp.
 	ScopeClaims []string `json:"scopeClaims,omitempty"`
 }
 
-// Provider is who issues tokens.
+// Provider is an identity provider that issues tokens.
 type Provider struct {
-	// Issuer that the iss claim must equal; empty accepts any. Without JWKSURL and Keys, it is
-	// the URL whose discovery document names the keys.
+	// Issuer, if set, must equal the iss claim. Without JWKSURL or Keys, it is also the URL used to discover
+	// the keys.
 	Issuer string `json:"issuer"`
-	// Audience has the values of which the token needs one; empty accepts any.
+	// Audience, if set, lists the accepted audiences. A token must have at least one.
 	Audience []string `json:"audience,omitempty"`
-	// JWKSURL is where the keys are; empty: Keys or Issuer say.
+	// JWKSURL is the optional URL of the provider's JWK set.
 	JWKSURL string `json:"jwksUrl,omitempty"`
-	// Keys are an object, a JWK set, or a string with PEM.
+	// Keys holds inline keys, as either a JWK set or a PEM string.
 	Keys json.RawMessage `json:"keys,omitempty"`
 }
 
-// ForwardAuth asks a service whether a call may go on (plugin FORWARD_AUTH). Ours.
+// ForwardAuth configures the FORWARD_AUTH plugin, which asks an external service to authorize each request.
 type ForwardAuth struct {
-	// IsUse false asks nobody; nil means true.
+	// IsUse enables the plugin, and defaults to true.
 	IsUse *bool `json:"isUse,omitempty"`
-	// URL is that of the service, perhaps with a query. It may be empty where nobody is
-	// asked.
+	// URL is the service's URL, with an optional query. It may be empty if the plugin is disabled.
 	URL string `json:"url,omitempty"`
-	// PassHeaders are headers of the service's answer that the backend gets.
+	// PassHeaders lists the headers to copy from the service's response to the backend request.
 	PassHeaders []string `json:"passHeaders,omitempty"`
 }
 
-// Asks tells whether the service is asked.
+// Asks reports whether the plugin is enabled.
 func (f *ForwardAuth) Asks() bool { return f.IsUse == nil || *f.IsUse }
 
-// Issuers are the providers whose tokens are accepted; none where SecretKey checks them.
+// Issuers returns the providers whose tokens are accepted, or nil if SecretKey is set.
 func (j *JWT) Issuers() []Provider {
 	switch {
 	case j.SecretKey != "":
@@ -120,7 +118,7 @@ func (j *JWT) Issuers() []Provider {
 	return []Provider{j.Provider}
 }
 
-// KeySet reads Keys; nil where there are none.
+// KeySet parses Keys. It returns nil if there are no inline keys.
 func (t *Provider) KeySet() (*jwks.Set, error) {
 	if len(t.Keys) == 0 {
 		return nil, nil
@@ -135,7 +133,7 @@ func (t *Provider) KeySet() (*jwks.Set, error) {
 	return jwks.ParsePEM([]byte(text))
 }
 
-// The places of a token, as From has them before the name.
+// Prefixes of JWT.From.
 const (
 	TokenInHeader = "header:"
 	TokenInCookie = "cookie:"

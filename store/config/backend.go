@@ -7,79 +7,74 @@ import (
 	"time"
 )
 
-// HTTPProxy says where requests go (plugin HTTP_PROXY, required at the domain).
+// HTTPProxy configures the HTTP_PROXY plugin, which forwards requests to the backend. Every API has one.
 type HTTPProxy struct {
-	// URL is the backend: http or https, host, optional port and
-	// path. The path is put before the request's. It is empty where there are
-	// Targets.
+	// URL is the backend's http or https URL. Its path, if any, is prepended to the request path. It is empty
+	// if Targets is set.
 	URL string `json:"url,omitempty"`
-	// Targets are the backends where there are several, up to
-	// MaxTargets. All that follows is ours, not the original's.
+	// Targets lists up to MaxTargets backends. This field and the following ones are Tollgate extensions to the
+	// TOAST format.
 	Targets []Target `json:"targets,omitempty"`
-	// Balance is LeastRequests, RoundRobin or Hash; empty means the first.
+	// Balance is LeastRequests (the default), RoundRobin or Hash.
 	Balance string `json:"balance,omitempty"`
-	// HashHeader is the header that Hash goes by; empty means the client's
-	// address.
+	// HashHeader names the header that Hash uses. The default is to hash the client address.
 	HashHeader string `json:"hashHeader,omitempty"`
-	// HealthCheck asks each target again and again; nil: nobody does.
+	// HealthCheck, if set, enables active health checks.
 	HealthCheck *HealthCheck `json:"healthCheck,omitempty"`
-	// CACertificate is the certificates, in PEM, that alone are trusted at https
-	// servers; empty means those that the node trusts.
+	// CACertificate holds PEM certificates that replace the node's trusted roots for https backends.
 	CACertificate string `json:"caCertificate,omitempty"`
-	// ClientCertificate is shown to https servers; nil: none is.
+	// ClientCertificate, if set, is presented to https backends.
 	ClientCertificate *ClientCertificate `json:"clientCertificate,omitempty"`
-	// HostHeader is HostOfTarget or HostOfClient; empty means the first.
+	// HostHeader is HostOfTarget (the default) or HostOfClient.
 	HostHeader string `json:"hostHeader,omitempty"`
-	// RewriteRedirects makes a Location under the backend's address one
-	// of the gateway's; nil means true.
+	// RewriteRedirects rewrites Location headers that point at the backend to point at the gateway. It defaults
+	// to true.
 	RewriteRedirects *bool `json:"rewriteRedirects,omitempty"`
-	// MaxRequestBody is bytes of a request's body, up to 1 TiB; 0: what the node
-	// allows, which more never is.
+	// MaxRequestBody limits the request body in bytes, up to 1 TiB. The node's limit always applies as well,
+	// and is the only one if this is 0.
 	MaxRequestBody int64 `json:"maxRequestBody,omitempty"`
-	// TimeoutMillis takes the place of the node's --upstream-timeout; 0: that one
-	// holds.
+	// TimeoutMillis, if not 0, overrides the node's --upstream-timeout.
 	TimeoutMillis int64 `json:"timeoutMillis,omitempty"`
-	// Protocol is HTTP1, H2 or H2C; empty means the first.
+	// Protocol is HTTP1 (the default), H2 or H2C.
 	Protocol string `json:"protocol,omitempty"`
-	// Retries is how often a request is sent again that brought no usable answer, 0 to 5.
-	// RetryOn are the statuses that are not usable; nil means DefaultRetryOn.
+	// Retries is how many times, from 0 to 5, a request is retried if it gets no usable response. RetryOn lists
+	// the statuses that trigger a retry, and defaults to DefaultRetryOn.
 	Retries int64 `json:"retries,omitempty"`
 	RetryOn []int `json:"retryOn,omitempty"`
 }
 
 // Target is one of several backends.
 type Target struct {
-	// URL is as HTTPProxy.URL.
+	// URL has the same form as HTTPProxy.URL.
 	URL string `json:"url"`
-	// Weight is its share of the calls, beside the other targets', 0 to 1,000; nil
-	// means 1. With 0 it gets no new calls.
+	// Weight is the target's relative share of requests, from 0 to 1,000, and defaults to 1. A target with
+	// weight 0 gets no new requests.
 	Weight *int64 `json:"weight,omitempty"`
 }
 
-// HealthCheck is a GET that a healthy target answers with 200 to 399, or a call of the health service
-// of gRPC.
+// HealthCheck configures an active health check: either a GET that must return a status from 200 to 399, or a
+// call to the gRPC health service.
 type HealthCheck struct {
-	// Path is the whole path, perhaps with a query; empty with GRPC.
+	// Path is the full path, with an optional query. It is empty if GRPC is set.
 	Path string `json:"path,omitempty"`
-	// GRPC asks the health service (grpc.health.v1.Health) for Service; empty: the whole server.
+	// GRPC queries grpc.health.v1.Health for Service, or for the whole server if Service is empty.
 	GRPC    bool   `json:"grpc,omitempty"`
 	Service string `json:"service,omitempty"`
-	// IntervalSeconds is the pause between two checks of a target, 1 to 3,600; 0
-	// means DefaultCheckInterval.
+	// IntervalSeconds is the time between checks of a target, from 1 to 3,600. Zero means DefaultCheckInterval.
 	IntervalSeconds int64 `json:"intervalSeconds,omitempty"`
-	// TimeoutMillis bounds one check, 10 to 60,000; 0 means DefaultCheckTimeout.
+	// TimeoutMillis is the timeout per check, from 10 to 60,000. Zero means DefaultCheckTimeout.
 	TimeoutMillis int64 `json:"timeoutMillis,omitempty"`
 }
 
-// ClientCertificate is a certificate with its private key, both in PEM.
+// ClientCertificate is a certificate and its private key, both in PEM.
 type ClientCertificate struct {
-	// Certificate is the certificate, then those between it and its CA.
+	// Certificate is the leaf certificate, followed by any intermediates.
 	Certificate string `json:"certificate"`
-	// Key is the certificate's, without a passphrase.
+	// Key is the unencrypted private key.
 	Key string `json:"key"`
 }
 
-// Proxy says where the requests of an endpoint go.
+// Proxy returns the backend configuration that applies to an endpoint.
 func (d *Domain) Proxy(e *Endpoint) *HTTPProxy {
 	if e.Plugins.HTTPProxy != nil {
 		return e.Plugins.HTTPProxy
@@ -87,40 +82,39 @@ func (d *Domain) Proxy(e *Endpoint) *HTTPProxy {
 	return d.Plugins.HTTPProxy
 }
 
-// MaxTargets bounds the targets of one HTTP_PROXY.
+// MaxTargets is the maximum number of targets per HTTP_PROXY.
 const MaxTargets = 64
 
-// What a field of HTTP_PROXY means that is left out.
+// Health check defaults.
 const (
 	DefaultCheckInterval = 10 * time.Second
 	DefaultCheckTimeout  = 2 * time.Second
 )
 
-// The words of Balance, the first is meant where it is empty.
+// Values of HTTPProxy.Balance.
 const (
 	LeastRequests = "leastRequests"
 	RoundRobin    = "roundRobin"
 	Hash          = "hash"
 )
 
-// The words of Protocol, the first is meant where it is empty.
+// Values of HTTPProxy.Protocol.
 const (
 	HTTP1 = "http1"
 	H2    = "h2"
 	H2C   = "h2c"
 )
 
-// The words of HostHeader, the first is meant where it is empty.
+// Values of HTTPProxy.HostHeader.
 const (
 	HostOfTarget = "target"
 	HostOfClient = "client"
 )
 
-// DefaultRetryOn are the statuses after which a request is sent again, if retries allow it.
+// DefaultRetryOn lists the statuses that trigger a retry by default.
 var DefaultRetryOn = []int{502, 503, 504}
 
-// Pair is the certificate as crypto/tls takes it. Its error repeats nothing of
-// the key.
+// Pair returns the certificate for use with crypto/tls. Its error reveals nothing about the key.
 func (c *ClientCertificate) Pair() (tls.Certificate, error) {
 	pair, err := tls.X509KeyPair([]byte(c.Certificate), []byte(c.Key))
 	if err != nil {
@@ -129,8 +123,7 @@ func (c *ClientCertificate) Pair() (tls.Certificate, error) {
 	return pair, nil
 }
 
-// Roots are the certificates that are trusted at the domain's backends,
-// nil where the domain says nothing.
+// Roots returns the CA certificates to trust for backends, or nil if none are configured.
 func (p *HTTPProxy) Roots() (*x509.CertPool, error) {
 	if p.CACertificate == "" {
 		return nil, nil
@@ -142,7 +135,7 @@ func (p *HTTPProxy) Roots() (*x509.CertPool, error) {
 	return pool, nil
 }
 
-// Servers lists the domain's backends.
+// Servers returns the backends, whether they are given as URL or as Targets.
 func (p *HTTPProxy) Servers() []Target {
 	if len(p.Targets) == 0 {
 		return []Target{{URL: p.URL}}
@@ -150,7 +143,7 @@ func (p *HTTPProxy) Servers() []Target {
 	return p.Targets
 }
 
-// Share is Weight with its default.
+// Share returns Weight or its default.
 func (t *Target) Share() int64 {
 	if t.Weight == nil {
 		return 1
@@ -158,12 +151,12 @@ func (t *Target) Share() int64 {
 	return *t.Weight
 }
 
-// RewritesRedirects is RewriteRedirects with its default.
+// RewritesRedirects returns RewriteRedirects or its default.
 func (p *HTTPProxy) RewritesRedirects() bool {
 	return p.RewriteRedirects == nil || *p.RewriteRedirects
 }
 
-// Interval is IntervalSeconds with its default.
+// Interval returns the check interval or its default.
 func (h *HealthCheck) Interval() time.Duration {
 	if h.IntervalSeconds == 0 {
 		return DefaultCheckInterval
@@ -171,7 +164,7 @@ func (h *HealthCheck) Interval() time.Duration {
 	return time.Duration(h.IntervalSeconds) * time.Second
 }
 
-// Timeout is TimeoutMillis with its default.
+// Timeout returns the check timeout or its default.
 func (h *HealthCheck) Timeout() time.Duration {
 	if h.TimeoutMillis == 0 {
 		return DefaultCheckTimeout

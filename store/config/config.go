@@ -7,44 +7,43 @@ import (
 	"unicode/utf8"
 )
 
-// Bounds of a domain. Documents beyond them are refused by Parse, commands
-// beyond them by Command.Check. They may be raised later, never lowered: the
-// Raft log holds commands that were checked against the old ones.
+// Size limits of an API. Readers reject documents that exceed them, and the catalog rejects such commands. The
+// limits may be raised but never lowered, because the Raft log holds commands that were checked against the old
+// values.
 const (
-	// MaxDocumentBytes bounds a document as it is sent and as it is stored. A command
-	// with one that does not compress must fit into store.MaxCommandBytes.
+	// MaxDocumentBytes limits a document, both as uploaded and as stored. A command with an incompressible
+	// document must still fit in store.MaxCommandBytes.
 	MaxDocumentBytes = 20 << 20
-	// MaxDepth bounds how deep objects and arrays of a document may nest.
+	// MaxDepth limits the nesting of objects and arrays in a document.
 	MaxDepth = 100
-	// MaxKeyBytes bounds a domain's key.
+	// MaxKeyBytes limits the length of Domain.Key.
 	MaxKeyBytes = 64
-	// MaxNameRunes bounds a domain's name, in characters.
+	// MaxNameRunes limits the length of Domain.Name, in characters.
 	MaxNameRunes = 256
-	// MaxPatternBytes bounds an endpoint's path pattern.
+	// MaxPatternBytes limits the length of an endpoint's path pattern.
 	MaxPatternBytes = 1024
-	// MaxEndpoints bounds the endpoints of one domain.
+	// MaxEndpoints is the maximum number of endpoints per API.
 	MaxEndpoints = 50_000
-	// MaxLimits bounds the quota conditions of one domain with its
-	// endpoints.
+	// MaxLimits is the maximum number of limits per API, including those on its endpoints.
 	MaxLimits = 40_000
-	// MaxQuotaLimits bounds the conditions of a single quota.
+	// MaxQuotaLimits is the maximum number of limits per quota.
 	MaxQuotaLimits = 32
-	// MaxQuota is the largest maxUsageQuota, in calls.
+	// MaxQuota is the largest allowed maxUsageQuota.
 	MaxQuota = 1_000_000_000_000
-	// MaxResetSeconds is the largest resetTimeSeconds: 365 days.
+	// MaxResetSeconds is the largest allowed resetTimeSeconds (365 days).
 	MaxResetSeconds = 31_536_000
 )
 
-// Bounds of labels.
+// Size limits for consumer labels.
 const (
-	// MaxLabels bounds the labels of a consumer.
+	// MaxLabels is the maximum number of labels per consumer.
 	MaxLabels          = 16
 	MaxLabelNameBytes  = 64
 	MaxLabelValueBytes = 256
 )
 
-// LabelFault says what is wrong with the name of a label; empty: nothing. Names are parts of
-// headers, which know no upper case.
+// LabelFault explains why a label name is invalid, or returns "" if it is valid. Names must be lowercase
+// because they become part of case-insensitive header names.
 func LabelFault(name string) string {
 	if len(name) < 1 || len(name) > MaxLabelNameBytes || strings.ContainsFunc(name, func(r rune) bool { return r != '-' && (r < '0' || r > '9') && (r < 'a' || r > 'z') }) {
 		return fmt.Sprintf("a label has a name of 1 to %d of a-z 0-9 -", MaxLabelNameBytes)
@@ -52,8 +51,8 @@ func LabelFault(name string) string {
 	return ""
 }
 
-// LabelValueFault says what is wrong with the value of a label; empty: nothing. Headers contain
-// it.
+// LabelValueFault explains why a label value is invalid, or returns "" if it is valid. Values must be safe to
+// send in a header.
 func LabelValueFault(value string) string {
 	if len(value) < 1 || len(value) > MaxLabelValueBytes || !utf8.ValidString(value) || strings.TrimSpace(value) != value || strings.ContainsFunc(value, unicode.IsControl) {
 		return fmt.Sprintf("the value of a label is a text of 1 to %d bytes, without spaces around it and control characters", MaxLabelValueBytes)
@@ -67,26 +66,25 @@ const (
 	MaxIPs       = 10_000
 )
 
-// Bounds of the fields of conditions.
+// Maximum lengths of plan names, claim names and time zone names.
 const (
 	MaxPlanBytes  = 64
 	MaxClaimBytes = 100
 	MaxZoneBytes  = 64
 )
 
-// Problem is one thing wrong at one place of a document.
+// Problem is an error or warning at one location in a document.
 type Problem struct {
 	// Path is a JSON path such as "$.paths['/x'].get".
 	Path string `json:"path"`
-	// Message says what is wrong and what would be right.
+	// Message explains what is wrong and how to fix it.
 	Message string `json:"message"`
 }
 
-// Problems is everything wrong with a document, in document order. It is the
-// type of every error that Parse and Rename return.
+// Problems lists all problems of a document, in document order. Readers return their errors as this type.
 type Problems []Problem
 
-// Error lists the problems, one a line.
+// Error returns the problems, one per line.
 func (ps Problems) Error() string {
 	lines := make([]string, len(ps))
 	for i, p := range ps {

@@ -2,47 +2,47 @@ package config
 
 import "strings"
 
-// Contract says which requests an endpoint takes, as the document describes them. Only endpoints
-// that VALIDATE acts on have one. Schemas are numbers of Domain.Schemas.
+// Contract describes the valid requests for an endpoint. Only endpoints that VALIDATE applies to have one.
+// Schemas are given as indexes into Domain.Schemas.
 type Contract struct {
 	Parameters []Parameter `json:",omitempty"`
-	// Query is what the whole query must be, which is one value then; nil: it is not described so.
+	// Query, if not nil, describes the entire query string as a single value.
 	Query *BodyContract `json:",omitempty"`
-	// Body is nil if the document says nothing about a body.
+	// Body is nil if the document does not describe a request body.
 	Body *BodyContract `json:",omitempty"`
 }
 
-// Parameter is a value that stands outside the body.
+// Parameter describes a request value outside the body.
 type Parameter struct {
 	Name string
 	// In is InPath, InQuery, InHeader or InCookie.
 	In       string
 	Required bool
 	Form
-	// Empty lets a parameter of the query stand without a value.
+	// Empty allows a query parameter without a value.
 	Empty bool
-	// Schema is what the value must be.
+	// Schema is the schema that the value must match.
 	Schema int
 }
 
-// Form says how a text spells a list or an object.
+// Form describes how a list or object is serialized as a string.
 type Form struct {
-	// Style is one of the styles below; Explode is as in OpenAPI.
+	// Style is one of the Style constants. Explode has its OpenAPI meaning.
 	Style   string
 	Explode bool
 }
 
-// Places of parameters.
+// Parameter locations.
 const (
 	InPath   = "path"
 	InQuery  = "query"
 	InHeader = "header"
 	InCookie = "cookie"
-	// InQuerystring is the whole query (OpenAPI 3.2), which becomes Contract.Query.
+	// InQuerystring is the entire query string (OpenAPI 3.2), which becomes Contract.Query.
 	InQuerystring = "querystring"
 )
 
-// Styles of parameters: those of OpenAPI 3, what Swagger 2.0 calls tsv, and JSON texts.
+// Parameter styles: the OpenAPI 3 styles, plus Swagger 2.0's tsv and JSON-encoded values.
 const (
 	StyleSimple = "simple"
 	StyleLabel  = "label"
@@ -53,52 +53,52 @@ const (
 	StyleDeep   = "deepObject"
 	StyleTabs   = "tabs"
 	StyleJSON   = "json"
-	StyleCookie = "cookie" // as form, for cookies
+	StyleCookie = "cookie" // like form, but for cookies
 )
 
-// BodyContract is what the body of a request must be.
+// BodyContract describes a valid request body.
 type BodyContract struct {
 	Required bool
-	// Content has the media types that the endpoint takes; empty: any.
+	// Content lists the accepted media types. If it is empty, any type is accepted.
 	Content []Content
 }
 
-// Content is a media type of a body.
+// Content describes a body of one media type.
 type Content struct {
-	// Type is in lower case and without parameters, and may be a range such as "text/*".
+	// Type is lowercase, has no parameters, and may be a range such as "text/*".
 	Type string
-	// Schema is what the body must be; NoSchema: anything.
+	// Schema is the schema that the body must match, or NoSchema.
 	Schema int
-	// Forms say how the fields of a form spell lists, if not by repeating the name.
+	// Forms describes the form fields that encode lists other than by repeating the name.
 	Forms map[string]Form `json:",omitempty"`
 }
 
-// NoSchema stands for a schema that everything matches.
+// NoSchema is the schema index that matches any value.
 const NoSchema = -1
 
-// IsJSON tells whether a body of a media type is one JSON text.
+// IsJSON reports whether a media type denotes a single JSON value.
 func IsJSON(mediaType string) bool {
 	return mediaType == "application/json" || mediaType == "text/json" || strings.HasSuffix(mediaType, "+json")
 }
 
-// FormType is the media type of forms that have no files.
+// FormType is the media type of URL-encoded forms.
 const FormType = "application/x-www-form-urlencoded"
 
-// Validate has requests checked against the document (plugin VALIDATE). Ours.
+// Validate configures the VALIDATE plugin, which checks requests against the OpenAPI document.
 type Validate struct {
-	// Body and Parameters say what is checked; nil means true.
+	// Body and Parameters select what to validate. Both default to true.
 	Body       *bool `json:"body,omitempty"`
 	Parameters *bool `json:"parameters,omitempty"`
-	// Mode is ValidateRefuse or ValidateReport; empty means the first.
+	// Mode is ValidateRefuse (the default) or ValidateReport.
 	Mode string `json:"mode,omitempty"`
-	// LargeBodies is LargeRefuse or LargePass; empty means the first.
+	// LargeBodies is LargeRefuse (the default) or LargePass.
 	LargeBodies string `json:"largeBodies,omitempty"`
 }
 
 // Values of Validate.Mode.
 const (
 	ValidateRefuse = "refuse"
-	ValidateReport = "report" // counts and logs mistakes
+	ValidateReport = "report" // only count and log validation errors
 )
 
 // Values of Validate.LargeBodies.
@@ -107,12 +107,12 @@ const (
 	LargePass   = "pass"
 )
 
-// ChecksBody and ChecksParameters say what is checked.
+// ChecksBody and ChecksParameters report which parts of a request are validated.
 func (v *Validate) ChecksBody() bool { return v.Body == nil || *v.Body }
 
 func (v *Validate) ChecksParameters() bool { return v.Parameters == nil || *v.Parameters }
 
-// Validate is the plugin that acts on the requests of an endpoint; nil: none does.
+// Validate returns the VALIDATE configuration for an endpoint, or nil if nothing is validated.
 func (d *Domain) Validate(e *Endpoint) *Validate {
 	v := e.Plugins.Validate
 	if v == nil {
@@ -124,12 +124,12 @@ func (d *Domain) Validate(e *Endpoint) *Validate {
 	return v
 }
 
-// SchemaFault is why a schema cannot be used, or not as a whole.
+// SchemaFault explains why a schema, or part of one, cannot be used.
 type SchemaFault struct {
-	// Schema is the number of the schema, and Pointer leads to the place in it.
+	// Schema is an index into Domain.Schemas, and Pointer is the location within that schema.
 	Schema  int
 	Pointer []string
 	Message string
-	// Skipped: the schema is used without this part.
+	// Skipped means that the schema is still used, without this part.
 	Skipped bool
 }

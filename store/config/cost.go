@@ -6,53 +6,51 @@ import (
 	"strings"
 )
 
-// UsageCost is what a call of the endpoint takes of every condition (plugin USAGE_COST).
-// Ours.
+// UsageCost configures the USAGE_COST plugin, which sets how many units a request consumes from each limit.
 type UsageCost struct {
-	// Units is 1 to 10^9.
+	// Units ranges from 1 to 10^9.
 	Units int64 `json:"units"`
-	// SettleHeader, unless it is empty, is the header of the backend's answer
-	// that says how many units it was; Units are reserved until then.
+	// SettleHeader, if set, names the response header in which the backend reports the actual cost. Units are
+	// reserved until it arrives.
 	SettleHeader string `json:"settleHeader,omitempty"`
 
-	// UnitsFrom are JSON Pointers into the body of the request. The first one that leads to a
-	// whole number says how much is reserved: that number times UnitsWeight, in place of Units.
-	// A nil UnitsWeight is 1.
+	// UnitsFrom lists JSON Pointers into the request body. If they lead to an integer, that number times
+	// UnitsWeight (default 1) is reserved instead of Units.
 	UnitsFrom   []string `json:"unitsFrom,omitempty"`
 	UnitsWeight *Decimal `json:"unitsWeight,omitempty"`
-	// UnitsPerByte adds to that for each byte of the request's body; nil: nothing does.
+	// UnitsPerByte, if set, adds to the reservation for each byte of the request body.
 	UnitsPerByte *Decimal `json:"unitsPerByte,omitempty"`
-	// MaxUnits is the most that is reserved, and what is reserved if the body is too long to be
-	// held. It is there if the body is needed: see ReadsBody.
+	// MaxUnits caps the reservation, and is reserved in full if the body is too long to buffer. It is required
+	// if ReadsBody is true.
 	MaxUnits int64 `json:"maxUnits,omitempty"`
-	// ModelFrom is a JSON Pointer to a text in the request; empty: there is none. ModelWeights
-	// are the factors for texts, by patterns in which a star stands for any text.
+	// ModelFrom is an optional JSON Pointer to the model name in the request body. ModelWeights maps model
+	// names, which may contain * wildcards, to cost factors.
 	ModelFrom    string             `json:"modelFrom,omitempty"`
 	ModelWeights map[string]Decimal `json:"modelWeights,omitempty"`
 
-	// SettleFrom are the numbers of the answer that say how many units it was, together; nil:
-	// SettleHeader or Units say it.
+	// SettleFrom lists the numbers in the response body that add up to the actual cost. If it is nil,
+	// SettleHeader or Units determines the cost.
 	SettleFrom []Settlement `json:"settleFrom,omitempty"`
-	// IncludeUsage has requests in OpenAI's format ask for the usage of their streams, and keeps
-	// the event with it from clients that did not ask.
+	// IncludeUsage makes OpenAI-style streaming requests ask for usage, and hides the resulting event from
+	// clients that did not ask for it.
 	IncludeUsage bool `json:"includeUsage,omitempty"`
 }
 
-// Settlement is a number in the body of an answer.
+// Settlement locates a number in the response body.
 type Settlement struct {
-	// At are JSON Pointers. The last number that is found at any of them counts.
+	// At lists JSON Pointers. The last number found at any of them is used.
 	At []string `json:"at"`
-	// Weight is the units for each; nil means 1.
+	// Weight multiplies the number, and defaults to 1.
 	Weight *Decimal `json:"weight,omitempty"`
 }
 
-// ReadsBody tells whether the cost depends on the body of the request.
+// ReadsBody reports whether the cost depends on the request body.
 func (c *UsageCost) ReadsBody() bool {
 	return len(c.UnitsFrom) > 0 || c.UnitsPerByte != nil || c.ModelFrom != ""
 }
 
-// ModelWeight is the factor of a model: that of its name if there is one, or else that of the
-// longest pattern that matches. Without any, it is One.
+// ModelWeight returns a model's cost factor. An exact name wins, followed by the longest matching pattern. The
+// default is One.
 func (c *UsageCost) ModelWeight(model string) Decimal {
 	weight, length := One, -1
 	for pattern, w := range c.ModelWeights {
@@ -63,14 +61,14 @@ func (c *UsageCost) ModelWeight(model string) Decimal {
 		if n < length || !matches(pattern, model) {
 			continue
 		}
-		if n > length || w > weight { // of two that fit alike, the same one each time
+		if n > length || w > weight { // break ties deterministically
 			weight, length = w, n
 		}
 	}
 	return weight
 }
 
-// TopWeight is the largest factor of a model.
+// TopWeight returns the largest factor that any model can have.
 func (c *UsageCost) TopWeight() Decimal {
 	top := One
 	if _, ok := c.ModelWeights["*"]; ok {
@@ -82,7 +80,7 @@ func (c *UsageCost) TopWeight() Decimal {
 	return top
 }
 
-// matches tells whether a pattern with stars fits the whole text.
+// matches reports whether a pattern with * wildcards matches all of text.
 func matches(pattern, text string) bool {
 	parts := strings.Split(pattern, "*")
 	first, last := parts[0], parts[len(parts)-1]
@@ -103,7 +101,7 @@ func matches(pattern, text string) bool {
 	return true
 }
 
-// Decimal is a number with up to six digits behind the point, in millionths.
+// Decimal is a fixed-point number with six decimal places, stored in millionths.
 type Decimal int64
 
 // One is the Decimal 1.
@@ -111,7 +109,7 @@ const One Decimal = 1_000_000
 
 const DecimalDigits = 6
 
-// ParseDecimal reads digits with or without a point. It knows no exponents.
+// ParseDecimal parses a number with an optional decimal point. Exponents are not supported.
 func ParseDecimal(text string) (d Decimal, ok bool) {
 	whole, fraction, _ := strings.Cut(text, ".")
 	if len(fraction) > DecimalDigits {

@@ -7,52 +7,48 @@ import (
 	"time"
 )
 
-// Domain is one published API as a Swagger document configures it, checked
-// and typed. It is read-only once Parse has returned it.
+// Domain is the validated configuration of one API. It is read-only once a reader has returned it.
 type Domain struct {
-	// Key is the first path segment of the domain's URL on every node.
+	// Key identifies the API, and is the first path segment of its URL on every node.
 	Key string
-	// Name is for people; it decides nothing.
+	// Name is used only for display.
 	Name string
-	// Schemes are "http", "https" or both, in this order: what clients use to
-	// reach the domain.
+	// Schemes lists the schemes that clients may use: "http", "https" or both, in that order.
 	Schemes []string
-	// PublicURLs are where clients find the domain beside /{key}. No two have the same host
-	// and path.
+	// PublicURLs lists where the API is served in addition to /{key}. No two share both host and path.
 	PublicURLs []PublicURL
-	// Plugins act on every endpoint of the domain.
+	// Plugins apply to every endpoint.
 	Plugins DomainPlugins
 	// Endpoints is sorted by pattern, then method.
 	Endpoints []Endpoint
-	// Limits is set for a domain of the rate limit service, which is no API and has nothing
-	// of the above but Key and Name.
+	// Limits is set if this is a rate limit service configuration rather than an API. Of the fields above, only
+	// Key and Name are then set.
 	Limits *RateLimitConfig `json:",omitempty"`
-	// Product is set for a product, which is no API either.
+	// Product is set if this is a product rather than an API.
 	Product *Product `json:",omitempty"`
-	// Schemas are those of the Contracts, as JSON Schemas of draft 2020-12. They refer to each
-	// other as "#/$defs/3".
+	// Schemas holds the JSON Schemas (draft 2020-12) that the Contracts use. They refer to each other by index,
+	// as in "#/$defs/3".
 	Schemas []string `json:",omitempty"`
 }
 
-// Endpoint is one HTTP method of one path pattern of a domain.
+// Endpoint is one HTTP method on one path pattern.
 type Endpoint struct {
 	// Method is one of GET POST PUT DELETE HEAD PATCH OPTIONS.
 	Method string
-	// Pattern is the AntPattern the path after /{domainKey} is matched against.
+	// Pattern is the Ant-style pattern that the path after /{key} must match.
 	Pattern string
-	// Plugins act on this endpoint alone.
+	// Plugins apply only to this endpoint.
 	Plugins EndpointPlugins
-	// Access says which credentials are needed; nil: those of the domain's plugins.
+	// Access lists the required credentials. If it is nil, the API's plugins decide.
 	Access *Access `json:",omitempty"`
-	// Contract says which requests are right; nil: VALIDATE does not act here.
+	// Contract describes valid requests. It is nil unless VALIDATE applies to the endpoint.
 	Contract *Contract `json:",omitempty"`
 }
 
-// ID is the endpoint's name in quota conditions, read-outs and metrics,
-// such as "GET /x/**".
+// ID returns the name that identifies the endpoint in limits, reports and metrics, such as "GET /x/**".
 func (e *Endpoint) ID() string { return e.Method + " " + e.Pattern }
 
-// DomainPlugins holds a domain's plugins; a nil one is not configured.
+// DomainPlugins holds the API-level plugins. A nil plugin is not configured.
 type DomainPlugins struct {
 	HTTPProxy   *HTTPProxy
 	IPACL       *IPACL
@@ -69,9 +65,9 @@ type DomainPlugins struct {
 	Concurrency *Concurrency
 }
 
-// EndpointPlugins holds an endpoint's plugins; a nil one is not configured.
+// EndpointPlugins holds an endpoint's plugins. A nil plugin is not configured.
 type EndpointPlugins struct {
-	// HTTPProxy is the domain's with what the endpoint says otherwise.
+	// HTTPProxy is the API-level configuration with the endpoint's overrides applied.
 	HTTPProxy   *HTTPProxy
 	UsageQuota  *UsageQuota // ENDPOINT_USAGE_QUOTA
 	UsageCost   *UsageCost
@@ -84,9 +80,9 @@ type EndpointPlugins struct {
 	Concurrency *Concurrency
 }
 
-// IPACL admits or refuses clients by address (plugin IPACL).
+// IPACL configures the IPACL plugin, which filters clients by IP address.
 type IPACL struct {
-	// IsPermit true admits only the listed addresses, false all but them.
+	// IsPermit makes IPList an allowlist. Otherwise it is a denylist.
 	IsPermit bool   `json:"isPermit"`
 	IPList   []IPIn `json:"ipList"`
 }
@@ -96,60 +92,59 @@ type IPIn struct {
 	IP string `json:"ip"`
 }
 
-// Maintenance answers every call of the domain by itself (plugin MAINTENANCE).
+// Maintenance configures the MAINTENANCE plugin, which returns a fixed response to every request.
 type Maintenance struct {
-	// IsUse false keeps the setting without acting on it.
+	// IsUse enables the plugin.
 	IsUse bool `json:"isUse"`
 	Response
 }
 
-// Response is an answer the gateway gives by itself.
+// Response is a fixed response that the gateway returns without contacting a backend.
 type Response struct {
-	// StatusCode is 200 to 599.
+	// StatusCode ranges from 200 to 599.
 	StatusCode int               `json:"statusCode"`
 	Headers    map[string]string `json:"headers"`
 	Body       string            `json:"body"`
 }
 
-// CORS answers preflights and marks responses (plugin CORS).
+// CORS configures the CORS plugin, which handles preflight requests and adds CORS response headers.
 type CORS struct {
 	AllowedOrigins []string `json:"allowedOrigins"`
 	AllowedMethods []string `json:"allowedMethods"`
 	AllowedHeaders []string `json:"allowedHeaders"`
 	ExposedHeaders []string `json:"exposedHeaders"`
-	// MaxCredentialsAge in seconds, 0 to 86400: Access-Control-Max-Age.
+	// MaxCredentialsAge sets Access-Control-Max-Age in seconds, up to 86400.
 	MaxCredentialsAge int64 `json:"maxCredentialsAge"`
 	AllowCredentials  bool  `json:"allowCredentials"`
 }
 
-// PreAPI is asked before the backend (plugin PRE_API).
+// PreAPI configures the PRE_API plugin, which consults another server before forwarding a request.
 type PreAPI struct {
 	Method string `json:"method"`
 	URL    string `json:"url"`
-	// TimeoutMillis bounds the call; 0 means DefaultPreAPITimeout. Ours.
+	// TimeoutMillis defaults to DefaultPreAPITimeout.
 	TimeoutMillis int64 `json:"timeoutMillis,omitempty"`
 }
 
-// URIRewrite changes the path sent to the backend (plugin
-// URI_REWRITE). Its syntax is checked when called: the TOAST gateway answers
-// 20005 and 20006 from a deployed domain.
+// URIRewrite configures the URI_REWRITE plugin, which changes the path sent to the backend. As in the TOAST
+// gateway, invalid syntax can be deployed, and makes requests fail with error 20005 or 20006.
 type URIRewrite struct {
 	URIPattern string `json:"uriPattern"`
 	RewriteURI string `json:"rewriteUri"`
 }
 
-// Header sets headers, overwriting what is there (plugin HEADER).
+// Header configures the HEADER plugin, which sets headers and overwrites existing values.
 type Header struct {
 	RequestHeaders  map[string]string `json:"requestHeaders"`
 	ResponseHeaders map[string]string `json:"responseHeaders"`
 }
 
-// Mock answers an endpoint's calls by itself (plugin MOCK).
+// Mock configures the MOCK plugin, which returns a fixed response for an endpoint.
 type Mock struct {
 	Response
 }
 
-// The plugins, by the names that documents give them.
+// Plugin names, as they appear in documents.
 const (
 	PluginHTTPProxy          = "HTTP_PROXY"
 	PluginIPACL              = "IPACL"
@@ -171,19 +166,17 @@ const (
 	PluginConcurrency        = "CONCURRENCY"
 )
 
-// DefaultPreAPITimeout bounds a PRE_API call that sets no timeoutMillis.
+// DefaultPreAPITimeout is the timeout of a PRE_API request without timeoutMillis.
 const DefaultPreAPITimeout = 5 * time.Second
 
-// Errors says how clients get the errors that the gateway makes for a domain (plugin
-// ERRORS). Ours.
+// Errors configures the ERRORS plugin, which customizes the gateway's error responses for an API.
 type Errors struct {
-	// Statuses are HTTP statuses by error code, 400 to 599. A code without one has its
-	// usual status.
+	// Statuses overrides the HTTP status (400 to 599) of individual error codes.
 	Statuses map[int]int `json:"statuses,omitempty"`
-	// Format is ErrorsToast or ErrorsProblem; empty means the first.
+	// Format is ErrorsToast (the default) or ErrorsProblem.
 	Format string `json:"format,omitempty"`
-	// Body is a JSON value in place of the body of Format; nil: there is none. In its
-	// texts, the names of ErrorValues in braces stand for values of the error.
+	// Body, if set, is a JSON template that replaces Format. Its strings may contain the names in ErrorValues
+	// as {placeholders}.
 	Body json.RawMessage `json:"body,omitempty"`
 }
 
@@ -193,13 +186,12 @@ const (
 	ErrorsProblem = "problem" // RFC 9457
 )
 
-// ErrorValues are the names that Errors.Body can have in braces.
+// ErrorValues lists the placeholders that Errors.Body may use.
 var ErrorValues = []string{"code", "status", "message", "requestId", "retryAfter"}
 
-// Example is one call with where it goes, such as
-// "GET /shop/items → http://10.0.0.5:8080/v1/items": whoever imports a document sees
-// whether the path at the backend is the right one. It is empty where no call
-// goes there.
+// Example returns a sample request and its destination, such as "GET /shop/items →
+// http://10.0.0.5:8080/v1/items", so that users can check the backend path after an import. It returns "" if no
+// endpoint uses a backend.
 func (d *Domain) Example() string {
 	var found *Endpoint
 	for i := range d.Endpoints {
@@ -222,7 +214,7 @@ func (d *Domain) Example() string {
 	return example
 }
 
-// rank is lower for an endpoint that makes a better example.
+// rank scores an endpoint as an example. Lower is better.
 func (d *Domain) rank(e *Endpoint) (rank int) {
 	for i, worse := range []bool{e.Method != "GET", strings.ContainsAny(e.Pattern, "{*?"), d.rewrites(e)} {
 		if worse {
@@ -237,32 +229,30 @@ func (d *Domain) rewrites(e *Endpoint) bool {
 }
 
 const (
-	// MaxPublicURLs bounds the public URLs of one domain.
+	// MaxPublicURLs is the maximum number of public URLs per API.
 	MaxPublicURLs = 32
-	// MaxPublicURLBytes bounds each of them as it is stored.
+	// MaxPublicURLBytes limits the stored length of each one.
 	MaxPublicURLBytes = 1024
 )
 
-// PublicURL is where clients find an API: requests to every URL that begins with it go to
-// the domain.
+// PublicURL is a URL prefix under which clients reach an API.
 type PublicURL struct {
-	// Scheme is http or https. It is for people: it decides nothing.
+	// Scheme is http or https. It is used only for display.
 	Scheme string
-	// Host is a name in ASCII and lower case, without a port. Its first label may be *,
-	// which stands for any one label.
+	// Host is a lowercase ASCII host name without a port. Its first label may be *, which matches any single
+	// label.
 	Host string
-	// Path is decoded, with a slash in front of each segment; "" for the whole host.
+	// Path is decoded, and has a slash before each segment. It is empty if the API occupies the entire host.
 	Path string
 }
 
-// String is the URL as it is stored.
+// String returns the URL in its stored form.
 func (u PublicURL) String() string { return u.Scheme + "://" + u.Location() }
 
-// Location is the URL without its scheme.
+// Location returns the URL without its scheme.
 func (u PublicURL) Location() string { return u.Host + (&url.URL{Path: u.Path}).EscapedPath() }
 
-// LocationOf is what two domains cannot both have: a public URL, as it is stored, without its
-// scheme.
+// LocationOf strips the scheme from a stored public URL. No two live APIs may share the result.
 func LocationOf(stored string) string {
 	_, location, _ := strings.Cut(stored, "://")
 	return location

@@ -9,34 +9,33 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// Draft is a checked document on its way into the catalogue.
+// Draft is a validated document, together with the facts that the catalog needs in order to store and deploy it
+// without parsing it.
 type Draft struct {
 	Key  string
 	Name string
-	// Endpoints is their number, for lists.
+	// Endpoints is the number of endpoints, which is shown in listings.
 	Endpoints int
-	// Document is Document.JSON. The catalogue keeps it: it is read-only.
+	// Document is the JSON to store. The catalog retains the slice, so it must not be modified.
 	Document []byte
-	// Size is 0, or the bytes of the document if Document is compressed
-	// (Command.Pack).
+	// Size is the uncompressed size in bytes if Document is compressed, and 0 otherwise.
 	Size int
-	// Limits are Domain.Conditions, in force once the draft is deployed.
+	// Limits is the result of Domain.AllLimits. The limits take effect when the draft is deployed.
 	Limits []quota.Limit
-	// SingleUse is the clockSkew, in seconds, of signatures that are good once; 0: they
-	// are not.
+	// SingleUse is the allowed clock skew in seconds if HMAC signatures are single-use, and 0 otherwise.
 	SingleUse uint32
-	// PublicURLs are Domain.PublicURLs as they are spelled in the document. No other live
-	// domain may have one of them when the draft is deployed.
+	// PublicURLs holds Domain.PublicURLs in their stored form. The draft cannot be deployed while another live
+	// API uses one of them.
 	PublicURLs []string
-	// Offer is set for a product.
+	// Offer is set only for products.
 	Offer *Offer
-	// Needs is the number of the log's rules that every member must know before the
-	// draft is saved: a member that does not know a field could not read the document.
-	// 0: every release reads it. It is not part of a command's encoding.
+	// Needs is the feature level that every cluster member must support before the draft is saved, because
+	// older members could not parse the document. It is 0 if every release can. Commands do not encode this
+	// field.
 	Needs uint32
 }
 
-// IsPlain reports whether the draft needs no rules beyond the second.
+// IsPlain reports whether feature level 2 can represent the draft.
 func (d *Draft) IsPlain() bool { return isPlain(d.Limits) && d.SingleUse == 0 }
 
 // SingleUseSeconds is Draft.SingleUse.
@@ -47,7 +46,6 @@ func (d *Domain) SingleUseSeconds() uint32 {
 	return 0
 }
 
-// checkRegions checks the regions of a condition.
 func checkRegions(c *quota.Limit) error {
 	switch {
 	case len(c.Regions) == 0 && c.RejectAtEnd:
@@ -73,7 +71,7 @@ func checkRegions(c *quota.Limit) error {
 	return nil
 }
 
-// Offer returns the part of a product that drafts contain. It is nil for an API.
+// Offer returns the value for Draft.Offer, which is nil unless d is a product.
 func (d *Domain) Offer() *Offer {
 	if d.Product == nil {
 		return nil
@@ -81,7 +79,7 @@ func (d *Domain) Offer() *Offer {
 	return &d.Product.Offer
 }
 
-// Check returns an error if the offer exceeds the bounds of its encoding.
+// Check returns an error if the catalog could not encode the offer. A nil offer is valid.
 func (f *Offer) Check() error {
 	switch {
 	case f == nil:
@@ -102,7 +100,7 @@ func (f *Offer) Check() error {
 	return CheckLength("claim", len(f.Claim), 0, MaxClaimBytes)
 }
 
-// CheckPublicURLs checks bounds, and that no URL stands there twice.
+// CheckPublicURLs returns an error if the list exceeds its size limits or contains a duplicate.
 func CheckPublicURLs(list []string) error {
 	if len(list) > MaxPublicURLs {
 		return fmt.Errorf("%d public URLs, at most %d are allowed", len(list), MaxPublicURLs)
@@ -121,7 +119,7 @@ func CheckPublicURLs(list []string) error {
 	return nil
 }
 
-// PublicURLStrings are the domain's as the catalogue keeps them.
+// PublicURLStrings returns the value for Draft.PublicURLs.
 func (d *Domain) PublicURLStrings() (list []string) {
 	for _, u := range d.PublicURLs {
 		list = append(list, u.String())
@@ -129,8 +127,7 @@ func (d *Domain) PublicURLStrings() (list []string) {
 	return list
 }
 
-// CheckLimits checks bounds, and that no two conditions would share a
-// counter.
+// CheckLimits returns an error if a limit is out of range, or if two limits would share a counter.
 func CheckLimits(list []quota.Limit) error {
 	if len(list) > MaxLimits {
 		return fmt.Errorf("%d conditions, at most %d are allowed", len(list), MaxLimits)
@@ -187,7 +184,7 @@ func checkLimit(c *quota.Limit) error {
 	return checkRegions(c)
 }
 
-// isPlain reports whether conditions are such as there were by rules 1 and 2.
+// isPlain reports whether feature levels 1 and 2 can represent all of the limits.
 func isPlain(list []quota.Limit) bool {
 	return !slices.ContainsFunc(list, func(c quota.Limit) bool { return !c.IsPlain() })
 }
@@ -199,7 +196,7 @@ func CheckLength(what string, n, least, most int) error {
 	return nil
 }
 
-// Check tells whether the draft is within the bounds of its encoding.
+// Check returns an error if the catalog could not encode the draft.
 func (d *Draft) Check() error {
 	endpoints := error(nil)
 	if d.Endpoints < 0 || d.Endpoints > MaxEndpoints {

@@ -10,31 +10,30 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// UsageQuota limits calls (plugins USAGE_QUOTA and ENDPOINT_USAGE_QUOTA).
+// UsageQuota configures the USAGE_QUOTA and ENDPOINT_USAGE_QUOTA plugins.
 type UsageQuota struct {
 	Beans []UsageQuotaBean `json:"usageQuotaBeans"`
-	// OnUnavailable is what happens to a call that cannot be decided in
-	// time: "reject" or "admit". Empty means reject; at an endpoint it means
-	// what the domain says. Ours, not the original's.
+	// OnUnavailable is "reject" or "admit", and applies to requests that cannot be decided in time. An API
+	// defaults to "reject", and an endpoint inherits the API's setting.
 	OnUnavailable string `json:"onUnavailable,omitempty"`
-	// Order is OrderAfterAuthentication, or empty: conditions by consumer or claim
-	// are decided behind authentication, the others before. Ours.
+	// Order is OrderAfterAuthentication or empty. By default, limits keyed by consumer, label or claim are
+	// checked after authentication, and all others before it.
 	Order string `json:"order,omitempty"`
-	// Headers has every answer tell where the call stands. Ours.
+	// Headers adds the remaining quota to every response.
 	Headers bool `json:"headers,omitempty"`
 }
 
-// OrderAfterAuthentication has all conditions of a quota decided behind authentication.
+// OrderAfterAuthentication checks all of a quota's limits after authentication.
 const OrderAfterAuthentication = "afterAuthentication"
 
-// UsageQuotaBean is one condition of a quota.
+// UsageQuotaBean is one limit of a quota.
 type UsageQuotaBean struct {
-	// MaxUsageQuota is calls per window, 1 to 10^12; 0 of a Meter.
+	// MaxUsageQuota is the number of requests per window, from 1 to 10^12. It is 0 for a meter.
 	MaxUsageQuota uint64 `json:"maxUsageQuota,omitempty"`
-	// ResetTimeSeconds is the window's length, 1 to 31,536,000 s; 0 where there is
-	// a Period. Conditions of one quota differ in window, By or Shadow.
+	// ResetTimeSeconds is the window length, from 1 to 31,536,000, or 0 if Period is set. The limits of a quota
+	// must differ in window, By or Shadow.
 	ResetTimeSeconds uint32 `json:"resetTimeSeconds,omitempty"`
-	// The rest is ours, and as in quota.Condition.
+	// The remaining fields extend the TOAST format. See quota.Limit.
 	Period       *Period           `json:"period,omitempty"`
 	By           string            `json:"by,omitempty"`
 	Plans        map[string]uint64 `json:"plans,omitempty"`
@@ -43,23 +42,23 @@ type UsageQuotaBean struct {
 	Shadow       bool              `json:"shadow,omitempty"`
 	Meter        bool              `json:"meter,omitempty"`
 	AlertPercent []uint8           `json:"alertPercent,omitempty"`
-	// Regions are the weights of the regions that share the units, by name.
+	// Regions maps the regions that share this limit to their weights.
 	Regions map[string]uint32 `json:"regions,omitempty"`
-	// AtEnd is AtEndAsk or AtEndRefuse: what happens to a call when its region has no units left. Empty
-	// means the first.
+	// AtEnd is AtEndAsk (the default) or AtEndRefuse. It decides what happens to a request when its region runs
+	// out of units.
 	AtEnd string `json:"atEnd,omitempty"`
 }
 
-// Period is a window of the calendar.
+// Period is a calendar window.
 type Period struct {
 	// Unit is "minute", "hour", "day", "week" or "month".
 	Unit string `json:"unit"`
-	// TimeZone is a name of the IANA database, such as "Asia/Seoul".
+	// TimeZone is an IANA time zone name, such as "Asia/Seoul".
 	TimeZone string `json:"timeZone"`
 }
 
-// AllLimits lists the domain's quota conditions, its own first, then its
-// endpoints' in order: what a deploy hands to the quota state machine.
+// AllLimits returns the limits that a deploy passes to the quota state machine: first the API-level ones, then
+// each endpoint's in order.
 func (d *Domain) AllLimits() []quota.Limit {
 	if d.Limits != nil {
 		return d.Limits.Limits()
@@ -90,7 +89,7 @@ func (d *Domain) AllLimits() []quota.Limit {
 	return list
 }
 
-// Limit is the bean as the quota state machine takes it.
+// Limit converts b to the form that the quota state machine uses.
 func (b *UsageQuotaBean) Limit(endpoint, order string) quota.Limit {
 	c := quota.Limit{
 		Endpoint: endpoint, Max: b.MaxUsageQuota, ResetSeconds: b.ResetTimeSeconds,
@@ -116,9 +115,8 @@ func (b *UsageQuotaBean) Limit(endpoint, order string) quota.Limit {
 	return c
 }
 
-// AdmitsUndecided tells whether a call of the endpoint passes when its quotas
-// cannot be decided in time: when each quota it counts on says so. One of an
-// endpoint that says nothing does as the domain's.
+// AdmitsUndecided reports whether a request to the endpoint is admitted when its quotas cannot be decided in
+// time. Every quota that applies must allow this, and an endpoint quota without a setting inherits the API's.
 func (d *Domain) AdmitsUndecided(e *Endpoint) bool {
 	domain, endpoint := d.Plugins.UsageQuota, e.Plugins.UsageQuota
 	switch {
@@ -130,30 +128,30 @@ func (d *Domain) AdmitsUndecided(e *Endpoint) bool {
 	return domain != nil
 }
 
-// Bounds of the limits of CONCURRENCY.
+// Bounds for the CONCURRENCY plugin.
 const (
-	// MaxInFlight is the largest number of calls that a limit lets run at the same time.
+	// MaxInFlight is the largest allowed concurrency limit.
 	MaxInFlight = 1_000_000
-	// MaxWaitMillis is the longest time that a call waits for a place.
+	// MaxWaitMillis is the longest that a request may wait for a slot.
 	MaxWaitMillis = 60_000
 )
 
-// Concurrency limits the calls that run at the same time (plugin CONCURRENCY, and products). Ours.
+// Concurrency limits in-flight requests, for the CONCURRENCY plugin or a product.
 type Concurrency struct {
-	// RateLimitConfig and the conditions of the quota at the same place are MaxQuotaLimits at most.
+	// These limits and the quota limits at the same level may total at most MaxQuotaLimits.
 	RateLimitConfig []ConcurrencyLimit `json:"limits"`
-	// OnUnavailable is "reject" or "admit": what happens to a call while the cluster cannot decide.
-	// Empty means refuse, or what the domain says if this is an endpoint.
+	// OnUnavailable is "reject" or "admit", and applies while the cluster cannot decide. An API defaults to
+	// "reject", and an endpoint inherits the API's setting.
 	OnUnavailable string `json:"onUnavailable,omitempty"`
 }
 
-// ConcurrencyLimit is one condition of a Concurrency.
+// ConcurrencyLimit is one limit on in-flight requests.
 type ConcurrencyLimit struct {
-	// Max is 1 to MaxInFlight calls.
+	// Max ranges from 1 to MaxInFlight.
 	Max uint64 `json:"max"`
-	// WaitMillis is how long a call waits for a place, up to MaxWaitMillis; 0: it does not.
+	// WaitMillis is how long a request may wait for a slot, from 0 to MaxWaitMillis.
 	WaitMillis uint32 `json:"waitMillis,omitempty"`
-	// The rest is as in UsageQuotaBean.
+	// The remaining fields have the same meaning as in UsageQuotaBean.
 	By         string            `json:"by,omitempty"`
 	Plans      map[string]uint64 `json:"plans,omitempty"`
 	PlanClaim  string            `json:"planClaim,omitempty"`
@@ -161,7 +159,7 @@ type ConcurrencyLimit struct {
 	Shadow     bool              `json:"shadow,omitempty"`
 }
 
-// limits lists the limits for the state. onUnavailable holds if c does not say anything itself.
+// limits converts c to quota limits, using onUnavailable as the default.
 func (c *Concurrency) limits(endpoint, onUnavailable string) (list []quota.Limit) {
 	if c == nil {
 		return nil
@@ -190,7 +188,7 @@ const (
 
 const MaxRegionBytes = 64
 
-// RegionFault says what is wrong with the name of a region; empty: nothing.
+// RegionFault explains why a region name is invalid, or returns "" if it is valid.
 func RegionFault(name string) string {
 	isOther := func(r rune) bool {
 		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && r != '-' && r != '_' && r != '.'
@@ -201,7 +199,7 @@ func RegionFault(name string) string {
 	return ""
 }
 
-// shares is the list for the state, sorted by name.
+// shares returns the regions sorted by name.
 func (b *UsageQuotaBean) shares() (list []quota.RegionShare) {
 	for _, name := range slices.Sorted(maps.Keys(b.Regions)) {
 		list = append(list, quota.RegionShare{Name: name, Weight: b.Regions[name]})
@@ -209,52 +207,52 @@ func (b *UsageQuotaBean) shares() (list []quota.RegionShare) {
 	return list
 }
 
-// Product is what customers subscribe to: some APIs, with consumers, keys and quotas of its own.
+// Product is a bundle of APIs that customers subscribe to. It has its own consumers, keys and quotas.
 type Product struct {
 	Offer
-	// Quotas count the calls that the consumers of the product send to all its APIs.
+	// Quotas count the consumers' requests across all of the product's APIs.
 	Quotas []UsageQuotaBean
-	// Concurrency limits the calls to all its APIs that run at the same time.
+	// Concurrency limits in-flight requests across all of the product's APIs.
 	Concurrency *Concurrency `json:",omitempty"`
-	// PassLabels are the labels of consumers that backends get, in lower case.
+	// PassLabels names the consumer labels that are forwarded to backends, in lowercase.
 	PassLabels []string `json:",omitempty"`
 }
 
-// Offer is the part of a product that the state knows without reading the document.
+// Offer is the part of a product that the catalog needs to know without parsing the document.
 type Offer struct {
-	// APIs are the keys of domains. In some of them, * stands for any text, also for none.
+	// APIs lists API keys (Domain.Key), in which * matches zero or more characters.
 	APIs []string
-	// Issuer and Claim let a verified token replace the key of a consumer. The iss of the token must be
-	// Issuer, and the value of Claim must be Consumer.Claim. Both are empty if the product has only keys.
+	// Issuer and Claim let a verified token replace a consumer's API key. The token's iss must equal Issuer,
+	// and the value of Claim identifies the consumer. Both are empty if the product accepts only keys.
 	Issuer, Claim string `json:",omitempty"`
 }
 
-// Bounds of products.
+// Size limits for products.
 const (
-	// MaxProductAPIs bounds Offer.APIs.
+	// MaxProductAPIs limits the length of Offer.APIs.
 	MaxProductAPIs = 1000
-	// MaxProductPatterns bounds those with *, since each call may be compared with all of them.
+	// MaxProductPatterns limits the wildcard entries, since each request may be compared with all of them.
 	MaxProductPatterns = 32
 	MaxIssuerBytes     = 1024
 )
 
-// Takes reports whether an API belongs to the product.
+// Takes reports whether the product includes an API.
 func (f *Offer) Takes(domain string) bool {
 	return slices.ContainsFunc(f.APIs, func(api string) bool { return MatchesAPI(api, domain) })
 }
 
-// TakesLater reports whether an API belongs to the product only because of a pattern.
+// TakesLater reports whether the product includes an API only through a wildcard.
 func (f *Offer) TakesLater(domain string) bool {
 	return !slices.Contains(f.APIs, domain) && f.Takes(domain)
 }
 
-// MatchesAPI reports whether an entry of Offer.APIs matches a domain. Patterns do not match the limits of other gateways,
-// which are no APIs.
+// MatchesAPI reports whether an entry of Offer.APIs matches an API. Wildcards never match rate limit
+// configurations.
 func MatchesAPI(api, domain string) bool {
 	return api == domain || strings.Contains(api, "*") && !IsLimitsKey(domain) && hasPattern(api, domain)
 }
 
-// limits lists the quota conditions of the product.
+// limits returns the product's quota and concurrency limits.
 func (f *Product) limits() (all []quota.Limit) {
 	for i := range f.Quotas {
 		all = append(all, f.Quotas[i].Limit("", OrderAfterAuthentication))
@@ -262,7 +260,7 @@ func (f *Product) limits() (all []quota.Limit) {
 	return append(all, f.Concurrency.limits("", "")...)
 }
 
-// Equal reports whether two offers are equal. An offer of nil equals only nil.
+// Equal reports whether two offers are equal. Either may be nil.
 func (f *Offer) Equal(o *Offer) bool {
 	if f == nil || o == nil {
 		return f == o

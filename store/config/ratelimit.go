@@ -11,64 +11,63 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// RateLimitConfig is a configuration of Envoy's rate limit service, in the format of the reference
-// (github.com/envoyproxy/ratelimit): limits for descriptors, which are lists of keys and values.
+// RateLimitConfig configures Envoy's rate limit service, following the reference implementation
+// (github.com/envoyproxy/ratelimit). It sets limits on descriptors, which are lists of key-value entries.
 type RateLimitConfig struct {
-	// Domain is the name that clients of the service send.
+	// Domain is the rate limit domain that clients send.
 	Domain string
-	// Descriptors are the first entries of descriptors.
+	// Descriptors match the first entry of a descriptor.
 	Descriptors []Descriptor
 }
 
-// Descriptor is one entry of a descriptor.
+// Descriptor matches one entry of a descriptor.
 type Descriptor struct {
 	Key string
-	// Value is that of the entry, where * stands for any text; empty: any value.
+	// Value may contain * wildcards. If it is empty, any value matches.
 	Value string
-	// Limit holds for descriptors that end with this entry; nil: none does.
+	// Limit, if set, applies to descriptors that end with this entry.
 	Limit *Limit
-	// Descriptors are the entries that may follow.
+	// Descriptors match the next entry.
 	Descriptors []Descriptor
-	// QuotaMode reports a refusal without refusing.
+	// QuotaMode reports that the limit is exceeded without rejecting the request.
 	QuotaMode bool
-	// ShareThreshold gives all values that match a Value with * one counter.
+	// ShareThreshold makes all values that match a wildcard share one counter.
 	ShareThreshold bool
-	// DetailedMetric and ValueToMetric have metrics name the values of entries.
+	// DetailedMetric and ValueToMetric include entry values in metric names.
 	DetailedMetric, ValueToMetric bool
 }
 
-// Limit is how many hits a window admits.
+// Limit is the number of hits allowed per window.
 type Limit struct {
-	// Rule is the endpoint of the quota condition that counts the hits; empty if the limit is
-	// Unlimited.
+	// Rule is the Endpoint of the quota.Limit that counts the hits. It is empty if Unlimited is set.
 	Rule string
-	// Max is hits for each Unit: second, minute, hour, day, week, month or year.
+	// Max is the number of hits per Unit, which is second, minute, hour, day, week, month or year.
 	Max  uint32
 	Unit string
 	// Unlimited admits all hits.
 	Unlimited bool
-	// Shadow counts and refuses nobody.
+	// Shadow counts hits but never rejects them.
 	Shadow bool
-	// Name is one that Replaces of others can name: those limits then do not hold.
+	// Name lets other limits list this one in Replaces, which disables it when they apply.
 	Name     string
 	Replaces []string
 }
 
-// LimitSeconds are the lengths of windows, which begin at their multiples since 1970. A month has
-// 30 days and a year 365, as in the reference.
+// LimitSeconds maps each unit to its window length. Windows are aligned to the Unix epoch. As in the reference
+// implementation, a month has 30 days and a year has 365.
 var LimitSeconds = map[string]uint32{
 	"second": 1, "minute": 60, "hour": 3600, "day": 86_400, "week": 7 * 86_400, "month": 30 * 86_400, "year": 365 * 86_400,
 }
 
-// ByDescriptor tells the callers of a limit apart: by the values of the descriptor.
+// ByDescriptor keys a limit by the descriptor's values.
 const ByDescriptor = quota.By("claim:descriptor")
 
-// OwnLimit is the endpoint of the condition for descriptors that bring a limit of their own
-// for each unit. No limit of a document has a name that begins with a dot.
+// OwnLimit returns the Endpoint of the quota.Limit that counts descriptors with a limit override in the given
+// unit. It starts with a dot, so that it differs from the names of configured limits.
 func OwnLimit(unit string) string { return "." + unit }
 
-// LimitsKey is the key under which the limits of a domain of the rate limit service are kept. No
-// API can have it: their keys have no ~ behind this beginning.
+// LimitsKey returns the catalog key for a rate limit domain. Its prefix is reserved, so it cannot collide with
+// an API's key.
 func LimitsKey(domain string) string {
 	var b strings.Builder
 	b.WriteString(LimitsPrefix)
@@ -84,11 +83,11 @@ func LimitsKey(domain string) string {
 
 const LimitsPrefix = "ratelimit~"
 
-// IsLimitsKey tells whether a domain of the catalogue has limits of the rate limit service.
+// IsLimitsKey reports whether a catalog key belongs to a rate limit configuration.
 func IsLimitsKey(key string) bool { return strings.HasPrefix(key, LimitsPrefix) }
 
-// Limits lists the quota conditions of the limits. A condition admits one hit at least: hits
-// on a limit of 0 cost two.
+// Limits returns the quota limits that implement the configuration. A quota limit must allow at least one hit,
+// so a limit of 0 is stored as 1 and its hits cost two units.
 func (l *RateLimitConfig) Limits() (all []quota.Limit) {
 	for _, unit := range slices.Sorted(maps.Keys(LimitSeconds)) {
 		all = append(all, quota.Limit{
@@ -112,9 +111,9 @@ func (l *RateLimitConfig) Limits() (all []quota.Limit) {
 	return all
 }
 
-// Find returns what limits a descriptor, nil if nothing does, and appends the values that have a
-// counter of their own to caller. The reference's rules hold: at each entry, key and value are
-// looked for first, then values with *, then the key alone.
+// Find returns the Descriptor whose limit applies to the entries, or nil, and appends the counter key to
+// caller. As in the reference implementation, each entry prefers an exact value, then a wildcard value, then
+// the key alone.
 func (l *RateLimitConfig) Find(entries [][2]string, caller []byte) (found *Descriptor, _ []byte) {
 	l.walk(entries, func(d *Descriptor, key, value string) {
 		if d.ShareThreshold {
@@ -129,13 +128,13 @@ func (l *RateLimitConfig) Find(entries [][2]string, caller []byte) (found *Descr
 	return found, caller
 }
 
-// appendEntry appends an entry so that no other entries have the same text.
+// appendEntry appends an entry to a counter key, prefixing the value with its length.
 func appendEntry(b []byte, key, value string) []byte {
 	b = append(strconv.AppendInt(append(b, key...), int64(len(value)), 10), ':')
 	return append(b, value...)
 }
 
-// AppendEntries appends all entries of a descriptor that brings its own limit.
+// AppendEntries appends the counter key for a descriptor with a limit override.
 func AppendEntries(b []byte, entries [][2]string) []byte {
 	for _, e := range entries {
 		b = appendEntry(b, e[0], e[1])
@@ -143,8 +142,8 @@ func AppendEntries(b []byte, entries [][2]string) []byte {
 	return b
 }
 
-// FindBucket returns what limits a bucket, whose entries have no order, and the entries in the
-// order of the limit; nil if nothing does.
+// FindBucket is like Find for a bucket, whose entries are unordered. It also returns the entries in the order
+// that the limit expects.
 func (l *RateLimitConfig) FindBucket(entries [][2]string) (found *Descriptor, ordered [][2]string) {
 	return findBucket(l.Descriptors, entries, nil)
 }
@@ -167,8 +166,8 @@ func findBucket(list []Descriptor, rest, before [][2]string) (found *Descriptor,
 	return nil, nil
 }
 
-// MetricName names the limit of a descriptor in metrics, as the reference does: without values
-// that the configuration leaves open, unless it asks for them.
+// MetricName returns the name of a descriptor's limit in metrics. As in the reference implementation, it omits
+// values that the configuration leaves open, unless the configuration asks for them.
 func (l *RateLimitConfig) MetricName(entries [][2]string) string {
 	var plain, detailed []byte
 	isDetailed := false
@@ -197,7 +196,7 @@ func (l *RateLimitConfig) MetricName(entries [][2]string) string {
 	return string(plain)
 }
 
-// walk visits what matches each entry, if there is something for all of them.
+// walk visits the Descriptor that matches each entry, but only if all entries match.
 func (l *RateLimitConfig) walk(entries [][2]string, visit func(d *Descriptor, key, value string)) {
 	list := l.Descriptors
 	for _, e := range entries {
@@ -215,7 +214,7 @@ func (l *RateLimitConfig) walk(entries [][2]string, visit func(d *Descriptor, ke
 	}
 }
 
-// match finds an entry among those of a level.
+// match returns the best match for an entry within one level, or nil.
 func match(list []Descriptor, key, value string) *Descriptor {
 	var pattern, whole *Descriptor
 	for i := range list {
@@ -236,7 +235,7 @@ func match(list []Descriptor, key, value string) *Descriptor {
 	return whole
 }
 
-// hasPattern tells whether * in a pattern can stand for something that makes it the value.
+// hasPattern reports whether value matches a pattern that contains at least one * wildcard.
 func hasPattern(pattern, value string) bool {
 	first, rest, _ := strings.Cut(pattern, "*")
 	value, ok := strings.CutPrefix(value, first)

@@ -1,13 +1,13 @@
-// Package jsonpointer reads JSON Pointers (RFC 6901).
+// Package jsonpointer parses JSON Pointers (RFC 6901).
 package jsonpointer
 
 import "strings"
 
-// unescape undoes the escapes. It reads from left to right, so that ~01 is ~1.
+// unescape works from left to right, so that ~01 becomes ~1.
 var unescape = strings.NewReplacer("~1", "/", "~0", "~")
 
-// Steps are the names and indexes that a valid pointer leads through. The pointer to the
-// whole value, an empty text, has none.
+// Steps splits a valid pointer into unescaped names and indexes. The empty pointer, which refers to the whole
+// value, has no steps.
 func Steps(pointer string) []string {
 	if pointer == "" {
 		return nil
@@ -19,7 +19,7 @@ func Steps(pointer string) []string {
 	return steps
 }
 
-// Valid reports whether a text is a pointer.
+// Valid reports whether pointer is a valid JSON Pointer.
 func Valid(pointer string) bool {
 	if pointer != "" && pointer[0] != '/' {
 		return false

@@ -1,5 +1,5 @@
-// Package jwks reads the public keys of identity providers, from JWK sets (RFC 7517) and
-// from PEM, and finds the key that a token needs.
+// Package jwks parses identity providers' public keys from JWK sets (RFC 7517) or PEM, and selects the keys for
+// verifying a token.
 package jwks
 
 import (
@@ -20,40 +20,41 @@ import (
 	"github.com/go-jose/go-jose/v4"
 )
 
-// MaxKeys is how many keys a set may have, also keys that are of no use here.
+// MaxKeys is the maximum number of keys in a set, including unusable ones.
 const MaxKeys = 100
 
-// The sizes of RSA keys in bits. RFC 7518 3.3 asks for the least; checking a signature of a
-// larger key would take too long.
+// Allowed RSA key sizes, in bits. RFC 7518, 3.3 requires the minimum, and larger keys would make verification
+// too slow.
 const (
 	minRSABits = 2048
 	maxRSABits = 16384
 )
 
-// MaxTried is how many keys may fit a token that names none: each costs the check of a signature.
+// MaxTried is the maximum number of keys tried for a token without a key ID, since each costs a signature
+// check.
 const MaxTried = 16
 
-// Algorithms are all that a key of a set can have signed with. Ed25519 and EdDSA are two names
-// of one algorithm (RFC 9864).
+// Algorithms lists the supported signature algorithms. Ed25519 and EdDSA are two names for the same one (RFC
+// 9864).
 var Algorithms = []string{"RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA", "Ed25519"}
 
-// Set is the keys of one provider that can check signatures. It is read-only.
+// Set holds one provider's signature verification keys. It is read-only.
 type Set struct {
 	keys []key
-	// Odd is true if release dde1f2a leaves out some of the keys.
+	// Odd reports whether the set contains keys that releases below feature level 6 would skip.
 	Odd bool
 }
 
 type key struct {
-	id         string // empty: it has none
+	id         string // may be empty
 	public     crypto.PublicKey
 	algorithms []string
-	// digest is the same for the same key, ID and algorithms.
+	// digest identifies the combination of key, ID and algorithms.
 	digest [sha256.Size]byte
 }
 
-// Parse reads a JWK set. It leaves out symmetric keys, keys for encryption and keys of
-// unknown types. A set without any other key is an error, and so is a private key.
+// Parse parses a JWK set, skipping symmetric keys, encryption keys and keys of unknown types. It returns an
+// error if no key remains or if the set contains a private key.
 func Parse(text []byte) (*Set, error) {
 	var in struct {
 		Keys []json.RawMessage `json:"keys"`
@@ -93,12 +94,11 @@ func Parse(text []byte) (*Set, error) {
 	return set, err
 }
 
-// keyFields are the members of a JWK that say what the key is.
+// keyFields lists the JWK fields that define the key itself.
 var keyFields = []string{"kty", "use", "alg", "kid", "crv", "n", "e", "x", "y", "k", "d", "p", "q", "dp", "dq", "qi"}
 
-// readKey reads one key of a set. It leaves out the members about certificates, such as x5c and
-// x5t: nobody needs them here, several providers write them in other forms than RFC 7517 says,
-// and go-jose would refuse the key.
+// readKey parses one key of a set. It drops certificate fields such as x5c and x5t, which we don't need,
+// because several providers write them in nonstandard forms that go-jose rejects.
 func readKey(raw json.RawMessage) (k jose.JSONWebKey, err error) {
 	var all map[string]json.RawMessage
 	if err := json.Unmarshal(raw, &all); err != nil {
@@ -112,8 +112,8 @@ func readKey(raw json.RawMessage) (k jose.JSONWebKey, err error) {
 	return k, json.Unmarshal(text, &k)
 }
 
-// ParsePEM reads public keys and certificates. Such keys have no ID, so at most one of them
-// may fit each algorithm.
+// ParsePEM parses public keys and certificates. These keys have no ID, so only one key per algorithm is
+// allowed.
 func ParsePEM(text []byte) (*Set, error) {
 	var keys []key
 	for n := 1; ; n++ {
@@ -158,8 +158,8 @@ func readBlock(block *pem.Block) (public any, err error) {
 	return public, nil
 }
 
-// certified returns the public key of a certificate. It reads nothing else: x509 refuses whole
-// certificates for a serial number below zero, which some providers have.
+// certified extracts the public key from a certificate and ignores the rest. Package x509 would reject the
+// negative serial numbers that some providers use.
 func certified(der []byte) (any, error) {
 	var certificate struct {
 		Signed struct {
@@ -216,7 +216,7 @@ func newKey(k *jose.JSONWebKey) (own key, err error) {
 	return own, nil
 }
 
-// newSet makes a set; why is what was wrong with a key that was left out.
+// newSet builds a set. If there are no keys, the error includes why, the reason that one was skipped.
 func newSet(keys []key, why error) (*Set, error) {
 	slices.SortFunc(keys, func(a, b key) int { return slices.Compare(a.digest[:], b.digest[:]) })
 	keys = slices.CompactFunc(keys, func(a, b key) bool { return a.digest == b.digest })
@@ -229,7 +229,7 @@ func newSet(keys []key, why error) (*Set, error) {
 	return nil, errors.New("has no key that checks signatures")
 }
 
-// Len is the number of keys.
+// Len returns the number of keys.
 func (s *Set) Len() int { return len(s.keys) }
 
 // Equal reports whether two sets have the same keys, in any order.
@@ -237,19 +237,19 @@ func (s *Set) Equal(other *Set) bool {
 	return slices.EqualFunc(s.keys, other.keys, func(a, b key) bool { return a.digest == b.digest })
 }
 
-// Why Find finds no key.
+// Errors returned by Find.
 var (
-	// ErrUnknown: the set does not have the key; a newer one may.
+	// ErrUnknown means that the key is not in the set, although a newer set may have it.
 	ErrUnknown = errors.New("no key of the issuer fits")
-	// ErrAlgorithm: the key of this ID is for other algorithms.
+	// ErrAlgorithm means that the key with this ID does not support the algorithm.
 	ErrAlgorithm = errors.New("the key is for another algorithm")
-	// ErrSeveral: more than MaxTried keys fit.
+	// ErrSeveral means that more than MaxTried keys match.
 	ErrSeveral = errors.New("too many keys of the issuer fit, and the token does not name one")
 )
 
-// Find returns the keys for a token with this key ID, which may be empty, and this algorithm. A key
-// without an ID fits any ID that no other key has. One of the keys must have signed the token. sure
-// is false if the ID did not choose the keys: then a newer set may have the right one.
+// Find returns the candidate keys for a token with the given algorithm and key ID, which may be empty. A key
+// without an ID matches any ID that no other key has. If sure is false, the keys were not selected by ID, so a
+// newer set may contain the right one.
 func (s *Set) Find(id, algorithm string) (fitting []crypto.PublicKey, sure bool, err error) {
 	named := id != "" && slices.ContainsFunc(s.keys, func(k key) bool { return k.id == id })
 	for i := range s.keys {

@@ -12,34 +12,35 @@ import (
 	"github.com/tollgate/tollgate/store/config/toast"
 )
 
-// all stands for all paths, or for all operations of a path.
+// all is the wildcard for every path, or for every operation of a path.
 const all = "*"
 
-// What a file beside the document may have: at the top and in an operation. Security needs the
-// definitions of its schemes. Swagger 2.0 has host, basePath and schemes in place of servers.
+// Fields that a gateway file may set at the top level and in an operation. They include the scheme definitions
+// that security refers to, and the Swagger 2.0 equivalents of servers (host, basePath and schemes).
 var (
 	topFields       = []string{source.Extension, "servers", "security", "paths", "add", "components", "securityDefinitions", "host", "basePath", "schemes"}
 	operationFields = []string{source.Extension, "servers", "security"}
 	methods         = []string{"get", "post", "put", "delete", "head", "patch", "options"}
 )
 
-// adding is the work of adding one file to a document.
+// merger holds the state for merging one file into a document.
 type merger struct {
 	to       *node  // the document
-	document string // its name
+	document string // the document's file name
 	from     *sourceFile
 	problems Problems
-	failed   map[*node]bool // the values of the file that problems are about
-	// removals are the nulls of the file. One may stand for many endpoints, and must remove
-	// something at one of them.
+	failed   map[*node]bool // values in the file that already have a problem
+	// removals tracks the file's null values. A null may apply to many endpoints, and must remove something
+	// from at least one.
 	removals  []*removal
 	removalOf map[*node]*removal
-	// absent reports the entries that match nothing, once it is known which endpoints the others match.
+	// absent reports entries that match nothing. It is deferred until we know which endpoints the other entries
+	// match.
 	absent   []func()
-	compared int // how many entries nearest has compared
-	// spellings has the paths of the document by their loosePath, once an entry has matched nothing.
+	compared int // number of calls to nearest
+	// spellings indexes the document's paths by loosePath. It is built when the first entry fails to match.
 	spellings map[string]string
-	// named are the operations of the document that the file has entries for.
+	// named marks the operations that the file has an entry for.
 	named map[*node]bool
 	// added counts the nodes that the file has added. tooLarge stops all further work.
 	added    int
@@ -47,14 +48,14 @@ type merger struct {
 }
 
 const (
-	// maxAdded bounds the values that one file adds, because tiny values take far more memory than their JSON. An
-	// object or list that is added as a whole counts as one.
+	// maxAdded limits the values that one file may add, because tiny values take far more memory than their
+	// JSON. An object or list that is added whole counts as one value.
 	maxAdded = 1_000_000
-	// maxProblems bounds the problems that are reported for one file.
+	// maxProblems limits the problems reported per file.
 	maxProblems = 1000
 )
 
-// clone copies a value that is about to be added to the document. It returns nil if that would be too many values.
+// clone copies a value that is about to be added to the document. It returns nil if a size limit is exceeded.
 func (a *merger) clone(n *node) *node {
 	if a.added += n.copyCost(); a.exceeded() {
 		return nil
@@ -62,21 +63,21 @@ func (a *merger) clone(n *node) *node {
 	return n.copy()
 }
 
-// insert puts a copy of a member into an object of the document.
+// insert adds a copy of a field to an object in the document.
 func (a *merger) insert(into, m *node) {
 	if m = a.clone(m); m != nil {
 		into.put(m)
 	}
 }
 
-// exceeded reports whether the document has outgrown its limits. One entry of a file can apply to every endpoint, and
-// an overlay can double the document with each action, so this is checked as the document grows.
+// exceeded reports whether the document has outgrown its limits. It is checked as the document grows, because
+// one entry can apply to every endpoint and an overlay can double the document with each action.
 func (a *merger) exceeded() bool {
 	a.tooLarge = a.tooLarge || a.to.size() > config.MaxDocumentBytes || a.added > maxAdded
 	return a.tooLarge
 }
 
-// failTooLarge replaces all problems by the one that has stopped the work.
+// failTooLarge replaces all problems with the size error that stopped the merge.
 func (a *merger) failTooLarge(at *node, path string) {
 	message := fmt.Sprintf("makes %s too large: a document can have at most %d MiB, and one file can add at most %d values to it", a.document, config.MaxDocumentBytes>>20, maxAdded)
 	a.problems = Problems{{File: a.from.name, Line: a.from.Line(at.at), Problem: config.Problem{Path: path, Message: message}}}
@@ -88,7 +89,7 @@ type removal struct {
 	done bool
 }
 
-// fail reports a problem of a value once, however many endpoints the value is for.
+// fail reports a problem once per value, even if the value applies to many endpoints.
 func (a *merger) fail(at *node, path []string, format string, args ...any) {
 	a.failAt(at, source.PathOf(path...), fmt.Sprintf(format, args...))
 }
@@ -100,7 +101,7 @@ func (a *merger) failAt(at *node, path, message string) {
 	}
 }
 
-// add adds a file of either form to a document.
+// add merges a gateway file or an overlay into a document.
 func add(to *node, document string, from *sourceFile) Problems {
 	a := &merger{to: to, document: cmp.Or(document, "the document"), from: from, failed: map[*node]bool{}, named: map[*node]bool{}, removalOf: map[*node]*removal{}}
 	a.file(root(from))
@@ -116,7 +117,7 @@ func add(to *node, document string, from *sourceFile) Problems {
 	return a.problems
 }
 
-// publicHint is for people who want an endpoint to need no credentials.
+// publicHint suggests how to make an endpoint public when the user tried to remove its security.
 func publicHint(key string) string {
 	if key == "security" {
 		return "; [] makes the endpoint public"
@@ -137,7 +138,7 @@ func (a *merger) file(f *node) {
 	}
 }
 
-// gateway adds a file that has the form of the document.
+// gateway merges a gateway file.
 func (a *merger) gateway(f *node) {
 	var paths, added *node
 	for _, m := range f.parts() {
@@ -151,7 +152,7 @@ func (a *merger) gateway(f *node) {
 			a.components(m)
 		case slices.Contains(topFields, canonical(m.key)):
 			a.merge(a.to, m, at)
-		case strings.HasPrefix(m.key, "x-") && spelling.Distance(m.key, source.Extension) > 3: // a place for anchors of YAML
+		case strings.HasPrefix(m.key, "x-") && spelling.Distance(m.key, source.Extension) > 3: // other extensions can hold YAML anchors
 		default:
 			a.unknown(m, at, "the file", topFields)
 		}
@@ -164,7 +165,7 @@ func (a *merger) gateway(f *node) {
 	}
 }
 
-// components takes the definitions that security refers to.
+// components merges the security scheme definitions.
 func (a *merger) components(m *node) {
 	if !a.object(m, []string{m.key}) {
 		return
@@ -192,7 +193,7 @@ func isPlugin(name string) bool {
 	return slices.ContainsFunc(toast.Descriptions(), func(d toast.Description) bool { return d.Name == name })
 }
 
-// object reports anything but an object.
+// object reports whether m is an object, and records a problem if it is not.
 func (a *merger) object(m *node, path []string) bool {
 	if !m.isObject() {
 		a.fail(m, path, "must be an object")
@@ -200,12 +201,12 @@ func (a *merger) object(m *node, path []string) bool {
 	return m.isObject()
 }
 
-// isEmpty tells that nothing stands behind a key of YAML. It is null as well, but its author rather
-// thinks of a comment than of removing something.
+// isEmpty reports whether a YAML key has no value. That parses as null, but the author more likely commented
+// out a block than meant to remove something.
 func (a *merger) isEmpty(m *node) bool { return m.isNull() && a.from.Empty(m.valueAt) }
 
-// merge adds a member of the file to an object of the document: objects merge, everything else
-// replaces, null removes.
+// merge applies a field of the file to an object in the document. Objects are merged recursively, null removes
+// the field, and any other value replaces it.
 func (a *merger) merge(into, m *node, path []string) {
 	old := into.field(m.key)
 	switch {
@@ -238,11 +239,10 @@ func (a *merger) removes(of *node, path []string, done bool) {
 	r.done = r.done || done
 }
 
-// list names fields for people.
 func list(names []string) string { return strings.Join(names, ", ") }
 
-// paths adds what the file says of endpoints. Entries for one path go before those for all paths,
-// and entries for one operation before those for all, whatever their order in the file.
+// paths merges the file's endpoint entries. Regardless of their order in the file, a specific path overrides
+// the path wildcard, and a specific operation overrides the operation wildcard.
 func (a *merger) paths(paths, added *node) {
 	again := func() {}
 	if added != nil && a.object(added, []string{"add"}) {
@@ -262,8 +262,8 @@ func (a *merger) paths(paths, added *node) {
 	}
 }
 
-// endpoints adds endpoints that the document leaves out. Entries for all paths hold for them as well,
-// and what stands here goes before: again merges it once more.
+// endpoints adds endpoints that the document omits. Wildcard entries apply to them too, so the caller must run
+// again afterwards to give the added endpoints' own settings precedence.
 func (a *merger) endpoints(added *node) (again func()) {
 	type merged struct {
 		into, from *node
@@ -311,7 +311,8 @@ func (a *merger) endpoints(added *node) (again func()) {
 	}
 }
 
-// item merges the operations of a path, either the entry for all operations or the others.
+// item merges one path entry. If everything is set, it merges only the wildcard operation, and otherwise only
+// the named ones.
 func (a *merger) item(item *node, everything bool) {
 	path := []string{"paths", item.key}
 	found := a.items(item.key)
@@ -361,7 +362,7 @@ func (a *merger) item(item *node, everything bool) {
 	}
 }
 
-// items are the path items of the document that a key means.
+// items returns the document's path items that match a key.
 func (a *merger) items(key string) []*node {
 	paths := a.to.field("paths")
 	if paths == nil || !paths.isObject() {
@@ -381,11 +382,11 @@ func (a *merger) items(key string) []*node {
 	return found
 }
 
-// operations are those of a path item. Those of another item that it refers to become its own: the
-// import has them there as well.
+// operations returns a path item's operations. It first inlines any that the item includes through $ref, as the
+// import would.
 func (a *merger) operations(item *node) []*node {
 	next := item
-	for range 20 { // references that follow one another
+	for range 20 { // bounds the chain of references
 		ref := next.field("$ref")
 		if ref == nil {
 			break
@@ -408,7 +409,7 @@ func (a *merger) operations(item *node) []*node {
 	return found
 }
 
-// operation merges what the file says of an operation.
+// operation merges the file's entry for one operation.
 func (a *merger) operation(item, into, from *node, path []string) {
 	switch {
 	case from.isNull() && !a.isEmpty(from):
@@ -431,8 +432,8 @@ func (a *merger) operation(item, into, from *node, path []string) {
 	}
 }
 
-// missing reports an entry for an endpoint that the document does not have. The program has probably
-// renamed the endpoint, so the message names the nearest one. method is empty for a whole path.
+// missing reports an entry for an endpoint that is not in the document. The endpoint was probably renamed, so
+// the message suggests the nearest one. For a whole path, method is empty.
 func (a *merger) missing(entry *node, at []string, method, path string) {
 	a.absent = append(a.absent, func() { a.fail(entry, at, "%s", a.missingText(entry, method, path)) })
 }
@@ -454,7 +455,7 @@ func (a *merger) missingText(entry *node, method, path string) string {
 	if other, ok := a.spellings[loosePath(path)]; ok && method == "" && other != path {
 		return message + ", which has " + other + ": letter case and a slash at the end count"
 	}
-	if method == "" && entry.isObject() && len(entry.parts()) > 0 { // the first operation tells paths apart
+	if method == "" && entry.isObject() && len(entry.parts()) > 0 { // use the first operation to choose between similar paths
 		method = strings.ToLower(entry.parts()[0].key)
 	}
 	if near := a.nearest(method, path); near != "" {
@@ -468,12 +469,12 @@ func (a *merger) missingText(entry *node, method, path string) string {
 
 func loosePath(path string) string { return strings.ToLower(strings.TrimRight(path, "/")) }
 
-// maxCompared bounds how many entries are compared with all endpoints. Beyond it, the file probably
-// belongs to another document.
+// maxCompared limits how many unmatched entries get a suggestion, since each is compared with every endpoint.
+// With more than that, the file probably belongs to another document.
 const maxCompared = 50
 
-// nearest is the endpoint of the document that is most like another one. Endpoints that the file has an
-// entry for, or that another file has added, are less likely.
+// nearest returns the document's endpoint that is most similar to the given one. It penalizes endpoints that
+// the file already has an entry for, or that another file added.
 func (a *merger) nearest(method, path string) (name string) {
 	if a.compared++; a.compared > maxCompared {
 		return ""
@@ -497,8 +498,8 @@ func (a *merger) nearest(method, path string) (name string) {
 	return name
 }
 
-// difference is how many segments must be added, removed or changed to make one path of another. A
-// segment that is changed a little counts less.
+// difference returns the edit distance between two paths, in segments. A small change to a segment costs less
+// than 1.
 func difference(a, b string) float64 {
 	from, to := strings.Split(a, "/"), strings.Split(b, "/")
 	last := make([]float64, len(to)+1)
@@ -516,18 +517,18 @@ func difference(a, b string) float64 {
 	return last[len(to)]
 }
 
-// change is how much two segments differ, from 0 to 1.
+// change returns how much two segments differ, from 0 to 1.
 func change(a, b string) float64 {
 	switch {
 	case a == b:
 		return 0
 	case strings.HasPrefix(a, "{") != strings.HasPrefix(b, "{"):
 		return 1
-	case strings.HasPrefix(a, "{"): // the name of a parameter says less
+	case strings.HasPrefix(a, "{"): // parameter names matter less
 		return 0.3
 	}
 	share := float64(spelling.Distance(strings.ToLower(a), strings.ToLower(b))) / float64(max(len(a), len(b)))
-	if share > 0.5 { // other words, whatever letters they share
+	if share > 0.5 { // different words, even if they share letters
 		return 0.8
 	}
 	return share

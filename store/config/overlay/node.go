@@ -9,36 +9,36 @@ import (
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
-// node is a value of a document, with the place that it came from. What nobody has looked into stays
-// text: a large document costs little more than its bytes.
+// node is a value in the document, along with its source location. Values stay unparsed until they are opened,
+// so a large document costs little more than its bytes.
 type node struct {
-	key  string // of a member; empty for an item and for the root
-	name string // the key as it is spelled, with quotes
+	key  string // empty for array items and the root
+	name string // the key as written, with quotes
 	from *sourceFile
-	at   int // where the key, or the item, begins in the JSON of from
+	at   int // offset of the key or item in from.JSON
 
-	json    string // of the value as it was read; its first byte tells the kind
+	json    string // the value as read; the first byte gives its kind
 	valueAt int
 
 	parent *node
-	list   []*node        // members or items, once opened; removed ones stay until parts is called
+	list   []*node        // children, once opened; removed ones stay until parts is called
 	index  map[string]int // positions in list by canonical key; only for large objects
 	// decoded caches the result of value.
 	decoded any
-	grown   int   // bytes by which the value is now longer than json
+	grown   int   // how many bytes longer than json the value now is
 	dead    int32 // removed nodes in list
 	opened  bool
 	changed bool // json is out of date
 }
 
-// root is the value that a whole file is.
+// root returns the node for a whole file.
 func root(from *sourceFile) *node { return &node{from: from, json: from.JSON} }
 
 func (n *node) isObject() bool { return n.json[0] == '{' }
 func (n *node) isArray() bool  { return n.json[0] == '[' }
 func (n *node) isNull() bool   { return n.json == "null" }
 
-// text is the value of a string, or else the value as JSON.
+// text returns the decoded value of a string, or the JSON of any other value.
 func (n *node) text() string {
 	if n.json[0] != '"' {
 		return n.json
@@ -47,14 +47,14 @@ func (n *node) text() string {
 		return n.json[1 : len(n.json)-1]
 	}
 	var s string
-	_ = json.Unmarshal([]byte(n.json), &s) // it was checked when the file was read
+	_ = json.Unmarshal([]byte(n.json), &s) // validated when the file was read
 	return s
 }
 
-// size is the length of the value as JSON.
+// size returns the length of the value as JSON.
 func (n *node) size() int { return len(n.json) + n.grown }
 
-// depth is the number of objects and arrays around the value.
+// depth returns the number of objects and arrays that enclose the value.
 func (n *node) depth() (levels int) {
 	for ; n.parent != nil; n = n.parent {
 		levels++
@@ -62,7 +62,7 @@ func (n *node) depth() (levels int) {
 	return levels
 }
 
-// height is the number of levels of objects and arrays in the value.
+// height returns the number of nesting levels inside the value.
 func (n *node) height() (levels int) {
 	var b strings.Builder
 	n.write(&b)
@@ -89,7 +89,7 @@ func (n *node) open() {
 	n.from.opened += len(n.list)
 }
 
-// parts are the members of an object, or the items of an array.
+// parts returns an object's fields or an array's items.
 func (n *node) parts() []*node {
 	n.open()
 	if n.dead > 0 {
@@ -107,10 +107,11 @@ func (n *node) items() []*node {
 	return n.parts()
 }
 
-// minIndexed is the number of members at or above which an object gets an index.
+// minIndexed is the number of fields at which an object gets an index.
 const minIndexed = 16
 
-// position returns the index in list of the member with a key, or -1. The extension of the gateway has two names.
+// position returns the index in list of the field with the given key, or -1. It treats both spellings of the
+// gateway extension as equal.
 func (n *node) position(key string) int {
 	if !n.isObject() {
 		return -1
@@ -133,7 +134,7 @@ func (n *node) position(key string) int {
 	return -1
 }
 
-// field is the one with a key; nil if there is none.
+// field returns the field with the given key, or nil.
 func (n *node) field(key string) *node {
 	if i := n.position(key); i >= 0 {
 		return n.list[i]
@@ -141,7 +142,7 @@ func (n *node) field(key string) *node {
 	return nil
 }
 
-// exactField is like member, but treats the two names of the extension as different keys.
+// exactField is like field, but distinguishes the two spellings of the gateway extension.
 func (n *node) exactField(key string) *node {
 	m := n.field(key)
 	if m == nil || m.key == key {
@@ -167,7 +168,7 @@ func (n *node) resize(bytes int) {
 	}
 }
 
-// footprint is what a part adds to the size of n, which must not count it among its parts at the moment.
+// footprint returns the number of bytes that part adds to n. The part must not currently be a child of n.
 func (n *node) footprint(part *node) int {
 	bytes := part.size()
 	if n.isObject() {
@@ -179,7 +180,7 @@ func (n *node) footprint(part *node) int {
 	return bytes
 }
 
-// add appends an item, or a member with a new key.
+// add appends an item, or a field with a new key.
 func (n *node) add(part *node) {
 	n.open()
 	n.resize(n.footprint(part))
@@ -189,7 +190,7 @@ func (n *node) add(part *node) {
 	part.parent, n.list = n, append(n.list, part)
 }
 
-// put adds a member to an object, or puts it in the place of the one with its key.
+// put adds a field to an object, replacing any field with the same key.
 func (n *node) put(m *node) {
 	if i := n.position(m.key); i >= 0 {
 		old := n.list[i]
@@ -201,7 +202,7 @@ func (n *node) put(m *node) {
 	}
 }
 
-// remove takes a member or an item out; it may be nil.
+// remove deletes a field or item. It does nothing if m is nil.
 func (n *node) remove(m *node) {
 	if m != nil && m.parent == n {
 		m.parent = nil
@@ -210,7 +211,7 @@ func (n *node) remove(m *node) {
 	}
 }
 
-// assign replaces a value that is neither an object nor an array by another one.
+// assign replaces one scalar with another.
 func (n *node) assign(scalar *node) {
 	n.parent.resize(scalar.size() - n.size())
 	n.from, n.at, n.json, n.valueAt, n.decoded = scalar.from, scalar.at, scalar.json, scalar.valueAt, nil
@@ -229,7 +230,7 @@ func (n *node) copy() *node {
 	return c
 }
 
-// copyCost is the number of nodes that copy creates.
+// copyCost returns the number of nodes that copy would create.
 func (n *node) copyCost() int {
 	count := 1
 	if n.changed {
@@ -260,7 +261,7 @@ func (n *node) write(b *strings.Builder) {
 	b.WriteByte(n.json[len(n.json)-1])
 }
 
-// value is what encoding/json makes of a value, for the JSONPath library. The result is read-only.
+// value returns the value as encoding/json would decode it, for the JSONPath library. The result is read-only.
 func (n *node) value() any {
 	switch {
 	case n.decoded != nil || n.isNull():
@@ -286,7 +287,7 @@ func (n *node) value() any {
 	return n.decoded
 }
 
-// pointer is what a reference such as "#/components/pathItems/a" leads to; nil if it is not there.
+// pointer resolves a reference such as "#/components/pathItems/a". It returns nil if the target does not exist.
 func (n *node) pointer(ref string) *node {
 	pointer, ok := strings.CutPrefix(ref, "#/")
 	if !ok || strings.Count(pointer, "/") > config.MaxDepth {

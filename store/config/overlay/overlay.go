@@ -14,27 +14,26 @@ import (
 	"github.com/tollgate/tollgate/store/config/spelling"
 )
 
-// This file applies an OpenAPI Overlay 1.0 to 1.2 (https://spec.openapis.org/overlay/latest.html). The
-// targets are found in query.go; the changes are made here, so that each value keeps its place. An overlay
-// may say more than a gateway file. What it adds for the gateway must match something all the same.
+// This file applies OpenAPI Overlays, versions 1.0 to 1.2 (https://spec.openapis.org/overlay/latest.html). We
+// apply the actions ourselves so that every value keeps its source location. An overlay can change more than a
+// gateway file can, but an action that adds gateway settings must still match something.
 
-// actionFields are those of an action.
 var actionFields = []string{"target", "description", "update", "copy", "remove", "$ref"}
 
-// hyphened is a name that needs quotes in a JSONPath, such as an extension.
+// hyphened matches a name that must be quoted in a JSONPath, such as an extension.
 var hyphened = regexp.MustCompile(`\.[\pL_][\pL\pN_]*-[\pL\pN_-]+`)
 
-// overlaying is the work of applying one overlay.
+// overlayMerger holds the state for applying one overlay.
 type overlayMerger struct {
 	*merger
-	// shared are the actions that others refer to; nil if there are none.
+	// shared holds the reusable actions under components, if any.
 	shared *node
-	index  int // of the action
-	// stopped is set when an action has exceeded a limit, so that a file cannot use up the limit again and again.
+	index  int // index of the current action
+	// stopped is set once an action exceeds a limit, so that a file cannot exhaust the limit repeatedly.
 	stopped bool
 }
 
-// wrong reports a problem of a field of the action; name is empty for the action itself.
+// wrong reports a problem with a field of the current action, or with the action itself if name is empty.
 func (o *overlayMerger) wrong(at *node, name, format string, args ...any) {
 	path := fmt.Sprintf("$.actions[%d]", o.index)
 	if name != "" {
@@ -71,7 +70,6 @@ func (a *merger) overlay(f *node) {
 	}
 }
 
-// action applies one action.
 func (o *overlayMerger) action(action *node) {
 	if !action.isObject() {
 		o.wrong(action, "", "must be an object with target")
@@ -113,7 +111,7 @@ func (o *overlayMerger) action(action *node) {
 	if !remove {
 		height = update.height()
 	}
-	for _, into := range slices.Backward(found) { // inner values before those around them
+	for _, into := range slices.Backward(found) { // inner values before their parents
 		switch {
 		case into.depth()+height > config.MaxDepth+1: // the import checks the exact limit
 			o.wrong(target, "target", "would nest %s too deeply: a document can have at most %d levels", o.document, config.MaxDepth)
@@ -130,7 +128,7 @@ func (o *overlayMerger) action(action *node) {
 	}
 }
 
-// fields are those of an action, with those of the shared action that it refers to.
+// fields returns an action's fields, including those of the shared action that it refers to.
 func (o *overlayMerger) fields(action *node) (map[string]*node, bool) {
 	fields := map[string]*node{}
 	if ref := action.field("$ref"); ref != nil {
@@ -159,7 +157,7 @@ func (o *overlayMerger) fields(action *node) (map[string]*node, bool) {
 	return fields, true
 }
 
-// find returns the values that a JSONPath selects, each one once. If it has reported a problem, the query is nil.
+// find returns the distinct values that a JSONPath selects. The query is nil if find reported a problem.
 func (o *overlayMerger) find(target *node) (*spec.PathQuery, []*node) {
 	q, err := parseQuery(target.text())
 	var found []*node
@@ -182,7 +180,7 @@ func (o *overlayMerger) find(target *node) (*spec.PathQuery, []*node) {
 	return q.PathQuery, found
 }
 
-// source is the one value that copy selects.
+// source returns a copy of the single value that an action's copy field selects.
 func (o *overlayMerger) source(path *node) *node {
 	query, found := o.find(path)
 	if query == nil {
@@ -195,15 +193,15 @@ func (o *overlayMerger) source(path *node) *node {
 	return o.clone(found[0])
 }
 
-// appendItem appends a copy of a value to a list of the document.
+// appendItem appends a copy of item to a list in the document.
 func (o *overlayMerger) appendItem(into, item *node) {
 	if item = o.clone(item); item != nil {
 		into.add(item)
 	}
 }
 
-// update merges a value into one of the document: objects merge, lists grow, other values replace.
-// isTarget: the target of an action takes single items, too.
+// update merges a value into the document. Objects are merged, lists are concatenated and scalars are replaced.
+// If into is the action's target and a list, a single item may also be appended to it.
 func (o *overlayMerger) update(into, from *node, isTarget bool) {
 	switch {
 	case o.exceeded() || o.stopped:
@@ -244,7 +242,7 @@ func kind(n *node) string {
 	return "a single value"
 }
 
-// addsToGateway tells whether an update has plugins, security or servers.
+// addsToGateway reports whether an update contains plugins, security or servers.
 func addsToGateway(update *node) bool {
 	if update.isObject() || update.isArray() {
 		for _, part := range update.parts() {
@@ -256,8 +254,9 @@ func addsToGateway(update *node) bool {
 	return false
 }
 
-// unmatched reports a target that selects nothing, which is right for a filter or a wildcard: it may be
-// for other documents, too. For one place, or if plugins would be missing, it is a mistake.
+// unmatched handles a target that selects nothing. That is fine for a filter or wildcard, since the overlay may
+// be shared between documents. It is an error if the target names a single location, or if gateway settings
+// would be lost.
 func (o *overlayMerger) unmatched(target *node, query *spec.PathQuery, isNeeded bool) {
 	if query.Singular() == nil && !isNeeded {
 		return
@@ -281,7 +280,7 @@ func (o *overlayMerger) unmatched(target *node, query *spec.PathQuery, isNeeded 
 	o.wrong(target, "target", "%s selects nothing in %s%s", shorten(target.text()), o.document, hint)
 }
 
-// shorten cuts a JSONPath for a message.
+// shorten truncates a JSONPath for use in a message.
 func shorten(text string) string {
 	const most = 200
 	if len(text) <= most {

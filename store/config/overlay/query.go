@@ -11,27 +11,29 @@ import (
 	"github.com/theory/jsonpath/spec"
 )
 
-// This file evaluates a JSONPath within limits. The library parses queries and tests filter conditions, but it cannot
-// be interrupted, and a short query such as $..*..*..* can select billions of values. So we walk the document
-// ourselves, and run the queries inside a filter once with a budget before the library gets to run them.
+// This file evaluates JSONPath queries within resource limits. The library parses queries and tests filter
+// conditions, but it cannot be interrupted, and a short query such as $..*..*..* can select billions of values.
+// We therefore walk the document ourselves, and run the queries inside a filter against a budget before letting
+// the library run them.
 
-// Limits of one JSONPath.
+// Limits per JSONPath query.
 const (
 	maxQueryBytes   = 1 << 20
 	maxQueryNesting = 32
 	// maxSelected bounds the values that a segment selects, counting duplicates.
 	maxSelected = 2_000_000
-	// maxOpened bounds the values that become nodes, and with them the memory. It applies to all actions together.
+	// maxOpened limits memory by bounding the values that are expanded into nodes, across all actions.
 	maxOpened = 2_000_000
-	// maxSteps bounds the work. A step is about as much as visiting one value.
+	// maxSteps limits CPU time. One step costs about as much as visiting one value.
 	maxSteps = 30_000_000
-	// regexpSteps is the cost of calling match or search. The matcher adds what depends on the arguments.
+	// regexpSteps is the fixed cost of calling match or search. The matcher adds a cost that depends on the
+	// arguments.
 	regexpSteps = 10
 	// decodedObjectValues is the memory of a small Go map, expressed in opened values.
 	decodedObjectValues = 2
 )
 
-// limitError means that a JSONPath is valid, or may be, but exceeds a limit.
+// limitError means that a JSONPath exceeds a resource limit, even though it may be valid.
 type limitError string
 
 func (e limitError) Error() string { return string(e) }
@@ -39,20 +41,21 @@ func (e limitError) Error() string { return string(e) }
 // query is a parsed JSONPath.
 type query struct {
 	*spec.PathQuery
-	// relative is true for a query in a filter that starts with @, and compared if it follows a comparison operator.
+	// relative is set for a filter query that starts with @. compared is set if the query follows a comparison
+	// operator.
 	relative, compared bool
 	filters            map[*spec.FilterSelector]*filter
 	// matcher is only set in the outermost query.
 	matcher *matcher
 }
 
-// filter describes what one test of a filter selector costs.
+// filter describes the cost of testing one value against a filter selector.
 type filter struct {
 	queries []*query
-	steps   int // apart from the queries
+	steps   int // excluding the queries
 	// usesRoot is true if the filter, or one inside it, has a query that starts with $.
 	usesRoot bool
-	// usesAll is false if the filter only looks at the fields of a value that names lists, as most filters do.
+	// usesAll is false if the filter reads only the fields listed in names, as most filters do.
 	usesAll bool
 	names   []string
 }
@@ -184,13 +187,13 @@ func queryEnd(text string, i int) int {
 // evaluation is one run of a JSONPath over a document.
 type evaluation struct {
 	root *node
-	// steps is the work that we did ourselves, and repeated is the part of it that the library did again.
+	// steps counts our own work, and repeated counts the part of it that the library does again.
 	steps, repeated int
 	opened          int
 	err             error
 }
 
-// selectFrom returns the values that the query selects in a document, each one once.
+// selectFrom returns the distinct values that the query selects in a document.
 func (q *query) selectFrom(root *node) ([]*node, error) {
 	e := evaluation{root: root, opened: root.from.opened} // the nodes of earlier actions are still in memory
 	found := e.run(q, root)
@@ -215,7 +218,7 @@ func (e *evaluation) spend(steps int) bool {
 	return e.err == nil
 }
 
-// open opens a value, and reports whether it has parts and the evaluation may continue.
+// open expands a value, and reports whether it is an object or list and the evaluation may continue.
 func (e *evaluation) open(n *node) bool {
 	if !n.opened && (n.isObject() || n.isArray()) && e.err == nil && e.hold(countParts(n.json)) {
 		n.open()
@@ -231,7 +234,7 @@ func (e *evaluation) hold(values int) bool {
 	return e.err == nil
 }
 
-// countParts returns the number of members or items in the JSON of an object or a list. An empty one counts as 1.
+// countParts returns the number of fields or items in a JSON object or list. An empty one counts as 1.
 func countParts(json string) int {
 	count := 1
 	for i, depth := 0, 0; i < len(json); i = nextToken(json, i) {
@@ -249,7 +252,7 @@ func countParts(json string) int {
 	return count
 }
 
-// value is n.value within the limit of opened values. Beyond it, the result is nil.
+// value returns n.value, or nil if decoding it would exceed maxOpened.
 func (e *evaluation) value(n *node) any {
 	if n.decoded == nil && e.open(n) && (!n.isObject() || e.hold(decodedObjectValues)) {
 		for _, part := range n.parts() {
@@ -286,7 +289,7 @@ func (e *evaluation) run(q *query, start *node) []*node {
 	return found
 }
 
-// segment appends what a segment selects in a value.
+// segment appends the values that a segment selects in n.
 func (e *evaluation) segment(found []*node, q *query, segment *spec.Segment, n *node) []*node {
 	if !e.spend(1) || !e.open(n) {
 		return found
@@ -308,7 +311,7 @@ func (e *evaluation) segment(found []*node, q *query, segment *spec.Segment, n *
 	return found
 }
 
-// selector appends what a selector selects in an object or a list.
+// selector appends the values that a selector selects in an object or list.
 func (e *evaluation) selector(found []*node, q *query, selector spec.Selector, n *node) []*node {
 	switch s := selector.(type) {
 	case spec.Name:
@@ -385,8 +388,8 @@ func (e *evaluation) fields(n *node, names []string) (fields map[string]any) {
 	return fields
 }
 
-// This file replaces the library's match and search functions, which compile their pattern again for every value
-// and cannot be charged for their work.
+// The rest of this file replaces the library's match and search functions, which recompile their pattern for
+// every value and cannot be charged for their work.
 
 const (
 	maxPatternBytes = 16 << 10

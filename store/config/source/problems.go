@@ -12,23 +12,21 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 )
 
-// MaxProblems bounds how many problems of one document are listed; a last one
-// tells how many more there are.
+// MaxProblems limits the problems listed per document. A final entry gives the number omitted.
 const MaxProblems = 1000
 
-// Path is a place in a document, from the place up to the root; nil is the
-// root itself.
+// Path is a location in a document, stored as a linked list that leads up to the root. The root itself is nil.
 type Path struct {
 	Parent *Path
 	Key    string
-	Index  int // of an array; -1 where key counts
+	Index  int // array index, or -1 for an object field
 }
 
 func (p *Path) Field(key string) *Path { return &Path{Parent: p, Key: key, Index: -1} }
 
 func (p *Path) item(i int) *Path { return &Path{Parent: p, Index: i} }
 
-// String spells the path as in "$.paths['/x'].get['x-a'].list[0]".
+// String formats the path as in "$.paths['/x'].get['x-a'].list[0]".
 func (p *Path) String() string {
 	var steps []*Path
 	for ; p != nil; p = p.Parent {
@@ -49,7 +47,7 @@ func (p *Path) String() string {
 	return b.String()
 }
 
-// PathOf spells the place of a member, by the keys from the root on, as problems do.
+// PathOf formats the JSON path that consists of the given keys, starting at the root.
 func PathOf(keys ...string) string {
 	var p *Path
 	for _, key := range keys {
@@ -58,7 +56,8 @@ func PathOf(keys ...string) string {
 	return p.String()
 }
 
-// Exact tells two places apart, whatever their names; our extension has one name.
+// Exact returns a string that identifies the path unambiguously. It treats both spellings of the gateway
+// extension as equal.
 func (p *Path) Exact() string {
 	var b strings.Builder
 	for ; p != nil; p = p.Parent {
@@ -74,8 +73,8 @@ func (p *Path) Exact() string {
 	return b.String()
 }
 
-// MaxPathKey and maxShown bound, in bytes, what a problem repeats of a
-// document, so that a hostile document cannot make a huge list.
+// MaxPathKey and MaxShown limit how many bytes of a document a problem quotes, so that a hostile document
+// cannot produce a huge error.
 const (
 	MaxPathKey = 200
 	MaxShown   = 80
@@ -117,10 +116,10 @@ func quotePathKey(s string) string {
 	return b.String()
 }
 
-// Report collects problems, or warnings, and brings them into document order.
+// Report collects problems or warnings. The zero value is ready to use.
 type Report struct {
 	list []placed
-	more int // beyond MaxProblems
+	more int // problems beyond MaxProblems
 }
 
 type placed struct {

@@ -9,28 +9,28 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 )
 
-// File is a document, JSON or YAML, as JSON without white space. It knows the lines that its values
-// came from.
+// File is a JSON or YAML document converted to compact JSON. It can map offsets in that JSON back to source
+// lines.
 type File struct {
 	JSON string
-	YAML bool // it came so
+	YAML bool // the input was YAML
 
 	raw   []byte
-	lines []lineMark // of YAML; nil until they are asked for
+	lines []lineMark // YAML only; built lazily
 }
 
-// WantDocument is what messages ask for where a text is neither JSON nor YAML.
+// WantDocument describes the expected input in syntax error messages.
 const WantDocument = "a Swagger 2.0 or OpenAPI 3 document in JSON or YAML"
 
-// lineMark says that the line of a document begins at an offset of its JSON. empty: the value is
-// an empty one of YAML.
+// lineMark maps a JSON offset to a source line. If empty is set, the YAML value was left blank.
 type lineMark struct {
 	at, line int
 	empty    bool
 }
 
-// Read reads a document. Its error is of type Problems. A document that can be read, but has a
-// key twice or is nested too deep, is returned beside the error, so that the lines can be told.
+// Read parses a JSON or YAML document. Its error is of type config.Problems. If the document has duplicate keys
+// or is nested too deeply, Read returns the File as well as the error, so that callers can look up line
+// numbers.
 func Read(raw []byte) (*File, error) {
 	text, isYAML, err := ReadText(raw)
 	if err != nil {
@@ -45,7 +45,7 @@ func Read(raw []byte) (*File, error) {
 	return s, nil
 }
 
-// Line is the line, from 1, of what begins at an offset of the JSON.
+// Line returns the 1-based source line for an offset in the JSON.
 func (s *File) Line(at int) int {
 	if s.YAML {
 		return s.mark(at).line
@@ -63,7 +63,7 @@ func (s *File) Line(at int) int {
 			return line
 		case c == '"':
 			inString = !inString
-		case c == '\\': // what follows is no end of the string
+		case c == '\\': // an escaped character cannot end the string
 			i++
 			at--
 		}
@@ -72,14 +72,14 @@ func (s *File) Line(at int) int {
 	return line
 }
 
-// Empty reports whether the value at an offset is null because nothing stands there, as in "get:".
+// Empty reports whether the value at an offset is null because it was left blank, as in "get:".
 func (s *File) Empty(at int) bool { return s.YAML && s.mark(at).empty }
 
-// mark is the last one up to an offset.
+// mark returns the last mark at or before an offset.
 func (s *File) mark(at int) (last lineMark) {
 	if s.lines == nil {
 		s.lines = []lineMark{}
-		_, _ = (&yamlReader{lines: &s.lines}).read(s.raw) // it was read before
+		_, _ = (&yamlReader{lines: &s.lines}).read(s.raw) // it has been parsed successfully before
 	}
 	i, _ := slices.BinarySearchFunc(s.lines, at+1, func(m lineMark, at int) int { return m.at - at })
 	if i > 0 {
@@ -88,18 +88,18 @@ func (s *File) mark(at int) (last lineMark) {
 	return last
 }
 
-// Part is a member of an object, or an item of an array, in the JSON of a Source.
+// Part is an object field or array item in a File's JSON.
 type Part struct {
-	// Key is empty for an item. Name is the key as it is spelled, with quotes.
+	// Key is empty for an item. Name is the key as written, with quotes.
 	Key, Name string
 	// JSON is the value.
 	JSON string
-	// At and ValueAt are the offsets of the key, or of the item, and of the value.
+	// At is the offset of the key or item, and ValueAt is the offset of the value.
 	At, ValueAt int
 }
 
-// Parts lists what an object or an array has, in document order. at is the offset of the value. It is
-// nil for other values.
+// Parts iterates over the children of the object or array at offset at, in document order. It yields nothing
+// for other values.
 func Parts(json string, at int) iter.Seq[Part] {
 	return func(yield func(Part) bool) {
 		switch v := (Value{Raw: json, At: at}); v.Kind() {
@@ -109,7 +109,7 @@ func Parts(json string, at int) iter.Seq[Part] {
 					return
 				}
 			}
-		case KindArray: // not v.items, which would allocate a path for each of millions of items
+		case KindArray: // v.Items would allocate a path for each of possibly millions of items
 			for pos := 1; json[pos] != ']'; {
 				if json[pos] == ',' {
 					pos++
@@ -124,21 +124,18 @@ func Parts(json string, at int) iter.Seq[Part] {
 	}
 }
 
-// Extension is the member that holds the plugins, at the top of a document
-// and in each operation. extensionAlias is another spelling of it in use; it
-// is stored as Extension.
+// Extension is the OpenAPI extension that holds the plugins, at the top level of a document and in each
+// operation. ExtensionAlias is an alternative spelling, which is stored as Extension.
 const (
 	Extension      = "x-toastcloud-apigw"
 	ExtensionAlias = "x-cloudtoast-apigw"
 )
 
-// IsExtension tells whether a member of a document has the name of Extension, or its other spelling.
+// IsExtension reports whether a field name is Extension or ExtensionAlias.
 func IsExtension(field string) bool { return field == Extension || field == ExtensionAlias }
 
-// CheckStructure reports what is wrong with the JSON itself, wherever it stands:
-// keys that appear twice in one object, of which readers would pick different
-// ones, and nesting beyond MaxDepth. ok is false when it nests too deep to be
-// read on.
+// CheckStructure reports duplicate keys, which different parsers would resolve differently, and nesting beyond
+// config.MaxDepth. It returns false if the text is nested too deeply to read further.
 func CheckStructure(text string, r *Report) (ok bool) {
 	s := structureWalk{text: text, report: r}
 	s.walk(0, 1, nil)
@@ -186,7 +183,7 @@ func (s *structureWalk) walkArray(pos, depth int, p *Path) int {
 }
 
 func (s *structureWalk) walkObject(pos, depth int, p *Path) int {
-	var seen map[string]int // how often
+	var seen map[string]int // occurrences per key
 	first := ""
 	pos++
 	for n := 0; s.text[pos] != '}'; n++ {

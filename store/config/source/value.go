@@ -13,13 +13,11 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 )
 
-// This file reads a JSON text where it stands: documents are stored as their
-// author wrote them, key order and number spellings included, which a trip
-// through Go values would lose. encoding/json judges and compacts the text
-// first (yaml_read.go makes JSON of YAML); what follows relies on that, and walks text without white space.
+// This file navigates JSON text in place. Documents are stored with their author's key order and number
+// formatting, which decoding into Go values would lose. Everything after ReadText assumes valid JSON without
+// whitespace.
 
-// ReadText checks that raw is JSON or YAML in UTF-8 and returns it as JSON
-// without white space.
+// ReadText validates a JSON or YAML document and returns it as compact JSON.
 func ReadText(raw []byte) (text string, isYAML bool, err error) {
 	if len(raw) > config.MaxDocumentBytes {
 		return "", false, RootProblem("the document has %d bytes, at most %d (%d MiB) are allowed", len(raw), config.MaxDocumentBytes, config.MaxDocumentBytes>>20)
@@ -43,8 +41,8 @@ func ReadText(raw []byte) (text string, isYAML bool, err error) {
 	return text, isYAML, err
 }
 
-// fromUTF16 is a text in UTF-8 that came in UTF-16 and says so, as Windows writes the
-// output of a command into a file; any other is returned as it is.
+// fromUTF16 converts text with a UTF-16 byte order mark to UTF-8, and returns other input unchanged. Windows
+// produces such files when redirecting command output.
 func fromUTF16(raw []byte) []byte {
 	var order binary.ByteOrder
 	switch {
@@ -62,15 +60,15 @@ func fromUTF16(raw []byte) []byte {
 	return []byte(string(utf16.Decode(units)))
 }
 
-// Readable tells whether a text is JSON or YAML at all.
+// Readable reports whether raw is valid JSON or YAML.
 func Readable(raw []byte) bool {
 	_, _, err := ReadText(raw)
 	return err == nil
 }
 
-// LooksLikeJSON tells which of the two the author meant, so that a slip in it
-// is explained in its terms: nearly all JSON with a slip in it would be no YAML
-// either, and some would be other YAML.
+// LooksLikeJSON guesses whether the author meant JSON or YAML, so that a syntax error is explained in the right
+// terms. Falling back to YAML would not help: broken JSON is usually invalid YAML too, and sometimes means
+// something else.
 func LooksLikeJSON(raw []byte) bool {
 	raw = bytes.TrimLeft(raw, " \t\r\n")
 	if raw[0] == '[' || json.Valid(raw) {
@@ -83,7 +81,7 @@ func LooksLikeJSON(raw []byte) bool {
 	return len(raw) == 0 || raw[0] == '"' || raw[0] == '}'
 }
 
-// Compact checks that raw is JSON and returns it without white space.
+// compact validates JSON and removes its whitespace.
 func Compact(raw []byte) (string, error) {
 	var whole json.RawMessage
 	if err := json.Unmarshal(raw, &whole); err != nil {
@@ -103,13 +101,13 @@ func Compact(raw []byte) (string, error) {
 	}
 	var b bytes.Buffer
 	b.Grow(len(raw))
-	if err := json.Compact(&b, raw); err != nil { // it was valid a line ago
+	if err := json.Compact(&b, raw); err != nil { // unreachable, since it was just validated
 		return "", RootProblem("not JSON: %v", err)
 	}
 	return b.String(), nil
 }
 
-// isComment tells whether a comment of JavaScript begins at an offset.
+// isComment reports whether a JavaScript comment starts at an offset.
 func isComment(raw []byte, at int) bool {
 	return bytes.HasPrefix(raw[min(at, len(raw)):], []byte("//")) || bytes.HasPrefix(raw[min(at, len(raw)):], []byte("/*"))
 }
@@ -119,7 +117,7 @@ func commentProblem(raw []byte, at int) error {
 	return RootProblem("a comment begins at line %d, column %d, and JSON has no comments: remove it, or write the document in YAML, whose comments begin with #", line, column)
 }
 
-// firstInvalid is the offset of the first byte that is not UTF-8, or -1.
+// firstInvalid returns the offset of the first invalid UTF-8 byte, or -1.
 func firstInvalid(b []byte) int {
 	for at := 0; at < len(b); {
 		r, size := utf8.DecodeRune(b[at:])
@@ -135,7 +133,7 @@ func RootProblem(format string, args ...any) error {
 	return config.Problems{{Path: "$", Message: fmt.Sprintf(format, args...)}}
 }
 
-// kind is the type of a JSON value, as people call it.
+// Kind is the type of a JSON value, worded for use in messages.
 type kind string
 
 const (
@@ -147,14 +145,14 @@ const (
 	KindNull    kind = "null"
 )
 
-// Value is one value of a compact JSON text.
+// Value is a value within a compact JSON text.
 type Value struct {
-	Raw  string // its JSON text
-	At   int    // offset of raw in the whole text
+	Raw  string // the value's JSON
+	At   int    // offset of Raw in the whole text
 	Path *Path
 }
 
-// Field is one member of an object, at its value.
+// Field is an object's key together with its value.
 type Field struct {
 	Key    string // decoded
 	KeyAt  int    // offset of the key's opening quote in the whole text
@@ -181,7 +179,7 @@ func (v Value) Kind() kind {
 // Text decodes a string value.
 func (v Value) Text() string { return DecodeString(v.Raw) }
 
-// Fields lists an object's members in document order.
+// Fields returns an object's fields in document order.
 func (v Value) Fields() []Field {
 	var list []Field
 	for pos := 1; v.Raw[pos] != '}'; {
@@ -198,7 +196,7 @@ func (v Value) Fields() []Field {
 	return list
 }
 
-// Items lists an array's items.
+// Items returns an array's items.
 func (v Value) Items() []Value {
 	var list []Value
 	for pos := 1; v.Raw[pos] != ']'; {
@@ -258,7 +256,7 @@ func DecodeString(raw string) string {
 	return s
 }
 
-// Quote spells s as a JSON string, without the escapes that only HTML needs.
+// Quote returns s as a JSON string, without HTML escaping.
 func Quote(s string) string {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
@@ -269,13 +267,13 @@ func Quote(s string) string {
 	return strings.TrimSuffix(b.String(), "\n")
 }
 
-// Edit replaces text[from:to].
+// Edit replaces text[From:To] with With.
 type Edit struct {
 	From, To int
 	With     string
 }
 
-// Apply makes the edits, which do not overlap.
+// Apply returns text with the edits applied. They must not overlap.
 func Apply(text string, edits []Edit) []byte {
 	slices.SortStableFunc(edits, func(a, b Edit) int { return a.From - b.From })
 	b := make([]byte, 0, len(text)+64)
@@ -287,27 +285,26 @@ func Apply(text string, edits []Edit) []byte {
 	return append(b, text[pos:]...)
 }
 
-// position is the line and column of a byte, counted from 1, columns in
-// characters.
+// position returns the 1-based line and column of an offset. Columns count characters.
 func position(raw []byte, at int) (line, column int) {
 	before := raw[:max(0, min(at, len(raw)))]
 	start := bytes.LastIndexByte(before, '\n') + 1
 	return bytes.Count(before, []byte("\n")) + 1, utf8.RuneCount(before[start:]) + 1
 }
 
-// Cut takes a member out of an object, with a comma.
+// Cut returns an edit that removes list[i] from its object, along with a comma.
 func Cut(list []Field, i int) Edit {
 	m := list[i]
 	switch {
-	case i+1 < len(list): // the comma behind it
+	case i+1 < len(list): // the following comma
 		return Edit{m.KeyAt, list[i+1].KeyAt, ""}
-	case i > 0: // the comma before it
+	case i > 0: // the preceding comma
 		return Edit{list[i-1].At + len(list[i-1].Raw), m.At + len(m.Raw), ""}
 	}
 	return Edit{m.KeyAt, m.At + len(m.Raw), ""}
 }
 
-// Indent is a compact text as people read it.
+// Indent formats compact JSON for reading, unless the result would exceed config.MaxDocumentBytes.
 func Indent(text string) []byte {
 	if indentedSize(text) > config.MaxDocumentBytes {
 		return []byte(text)
@@ -320,8 +317,8 @@ func Indent(text string) []byte {
 	return b.Bytes()
 }
 
-// Find goes from values to members of any of the names, or to all, where there are
-// none, step by step.
+// Find descends from the given values by one level per step. Each step selects the fields with any of the
+// listed names, or all fields if it is empty.
 func Find(from []Value, steps ...[]string) []Value {
 	for _, names := range steps {
 		var next []Value
@@ -340,8 +337,8 @@ func Find(from []Value, steps ...[]string) []Value {
 	return from
 }
 
-// indentedSize is what json.Indent would need, which nesting can make a
-// hundred times what it is given.
+// indentedSize predicts the output size of json.Indent, which deep nesting can make a hundred times larger than
+// the input.
 func indentedSize(text string) int {
 	size, depth := len(text)+1, 0
 	line := func() { size += 1 + 2*depth }

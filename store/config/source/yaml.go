@@ -14,11 +14,10 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 )
 
-// This file turns YAML into the JSON text that the rest of the package reads:
-// keys in the author's order, numbers as they are spelled, anchors and merge
-// keys written out. Comments are lost.
+// This file converts between YAML and JSON. Reading preserves key order and number formatting, expands anchors
+// and merge keys, and drops comments.
 
-// YAMLToJSON is the one document of a YAML text as compact JSON.
+// YAMLToJSON converts a single YAML document to compact JSON.
 func YAMLToJSON(raw []byte) (string, error) { return (&yamlReader{}).read(raw) }
 
 func (y *yamlReader) read(raw []byte) (string, error) {
@@ -31,7 +30,7 @@ func (y *yamlReader) read(raw []byte) (string, error) {
 	return text, err
 }
 
-// text is read for a text without \/. slash stands for the slashes that had a backslash.
+// text converts YAML that contains no \/ escapes. If markSlashes replaced any, slash is its marker.
 func (y *yamlReader) text(raw []byte, slash ...rune) (string, error) {
 	decoder := yaml.NewDecoder(bytes.NewReader(raw))
 	var document, more yaml.Node
@@ -59,8 +58,7 @@ func notYAML(raw []byte, err error) error {
 	return RootProblem("not YAML: %s%s; must be %s", strings.TrimPrefix(err.Error(), "yaml: "), invisible(raw, err), WantDocument)
 }
 
-// invisible names what an editor does not show and YAML does not take, where it stands
-// near the line that an error names.
+// invisible returns a hint about easily overlooked characters, such as tabs, near the line of a YAML error.
 func invisible(raw []byte, err error) string {
 	if bytes.HasPrefix(bytes.TrimSpace(raw), []byte("```")) {
 		return " (leave out the lines with ```)"
@@ -88,27 +86,26 @@ func invisible(raw []byte, err error) string {
 	return ""
 }
 
-// yamlReader writes nodes as JSON.
+// yamlReader converts YAML nodes to JSON.
 type yamlReader struct {
 	out strings.Builder
-	// steps counts visited nodes and merged members: anchors can make a small
-	// text a large tree, and much work of one that comes to nothing.
+	// steps counts visited nodes and merged fields. Anchors can expand a small input into a huge tree, or cause
+	// a lot of work without producing any output.
 	steps int
-	// own counts the extensions of the gateway that the reader is in.
+	// own is the number of gateway extensions that enclose the current node.
 	own int
-	// lines, if not nil, gets the line of each key and each value.
+	// lines, if not nil, collects the line of each key and value.
 	lines *[]lineMark
 }
 
-// mark notes where a key or a value begins.
+// mark records the source line of a key or value.
 func (y *yamlReader) mark(n *yaml.Node) {
 	if y.lines != nil {
 		*y.lines = append(*y.lines, lineMark{at: y.out.Len(), line: n.Line, empty: n.Kind == yaml.ScalarNode && n.Value == "" && n.Style == 0})
 	}
 }
 
-// check bounds what anchors come to: a document is at most as large with them
-// written out as without.
+// check enforces the size and depth limits while anchors are being expanded.
 func (y *yamlReader) check(n *yaml.Node, depth int) error {
 	y.steps++
 	switch {
@@ -129,7 +126,7 @@ func (y *yamlReader) value(n *yaml.Node, depth int) error {
 	case yaml.DocumentNode:
 		return y.value(n.Content[0], depth)
 	case yaml.AliasNode:
-		return y.value(n.Alias, depth+1) // an alias may lead to itself
+		return y.value(n.Alias, depth+1) // an alias may refer to itself
 	case yaml.MappingNode:
 		return y.mapping(n, depth)
 	case yaml.SequenceNode:
@@ -182,8 +179,7 @@ type yamlPair struct {
 	name, value *yaml.Node
 }
 
-// pairs lists the members of a mapping, those that its merge keys bring in
-// among them. What stands in the mapping itself goes before what is merged.
+// pairs returns a mapping's fields with merge keys expanded. The mapping's own fields take precedence.
 func (y *yamlReader) pairs(n *yaml.Node, depth int) ([]yamlPair, error) {
 	if err := y.check(n, depth); err != nil {
 		return nil, err
@@ -224,8 +220,8 @@ func (y *yamlReader) pairs(n *yaml.Node, depth int) ([]yamlPair, error) {
 	return list, nil
 }
 
-// merged lists what the value of a merge key brings in: a mapping, or several
-// of which the first goes before.
+// merged returns the fields that a merge key contributes. Its value is a mapping, or a list of mappings in
+// order of precedence.
 func (y *yamlReader) merged(n *yaml.Node, depth int) ([]yamlPair, error) {
 	if err := y.check(n, depth); err != nil {
 		return nil, err
@@ -251,7 +247,7 @@ func (y *yamlReader) merged(n *yaml.Node, depth int) ([]yamlPair, error) {
 
 func isMerge(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag() == "!!merge" }
 
-// yamlKey is a key as JSON has it: the text as it is spelled, 200 as "200".
+// yamlKey returns a key as written, so that 200 becomes "200".
 func yamlKey(n *yaml.Node) (string, error) {
 	for range config.MaxDepth {
 		if n.Kind != yaml.AliasNode {
@@ -265,27 +261,25 @@ func yamlKey(n *yaml.Node) (string, error) {
 	return n.Value, nil
 }
 
-// OpenAPI recommends YAML 1.2 with the scalars that JSON has (its "core schema"). The
-// library resolves scalars as YAML 1.1 does, where 0100 is 64, so plain ones are
-// resolved here.
+// OpenAPI recommends the YAML 1.2 core schema. The library follows YAML 1.1, in which 0100 is 64, so we resolve
+// plain scalars ourselves.
 
 var (
-	// jsonNumber is RFC 8259's number.
+	// jsonNumber matches a number as defined by RFC 8259.
 	jsonNumber = regexp.MustCompile(`^-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?$`)
-	// yamlNumber and yamlBased are the numbers of the core schema.
+	// yamlNumber and yamlBased match the numbers of the core schema.
 	yamlNumber = regexp.MustCompile(`^([-+]?)(\.[0-9]+|[0-9]+(?:\.[0-9]*)?)([eE][-+]?[0-9]+)?$`)
 	yamlBased  = regexp.MustCompile(`^0(o[0-7]+|x[0-9a-fA-F]+)$`)
-	// yamlCode is a postcode, a phone number or an account more often than a number:
-	// without its zeros or its plus it is another one.
+	// yamlCode matches numbers with a leading zero or plus sign. These are usually postcodes, phone numbers or
+	// account numbers, which conversion would corrupt.
 	yamlCode = regexp.MustCompile(`^(\+[0-9]+|[-+]?0[0-9].*)$`)
 )
 
-// maxBased bounds the digits of a hexadecimal or octal number: longer ones are texts.
+// maxBased limits the length of a hexadecimal or octal number. Longer ones are treated as strings.
 const maxBased = 64
 
-// scalarJSON is a scalar as JSON has it. own tells that it stands in the gateway's own
-// extension, whose fields know of numbers alone. Elsewhere the document is its author's:
-// a date is a text, and so is a number that would lose digits in JSON.
+// scalarJSON converts a scalar to JSON. Dates become strings, and so do numbers that match yamlCode. The
+// exception is the gateway extension (own is set), whose fields expect real numbers.
 func scalarJSON(n *yaml.Node, own bool) string {
 	const quoted = yaml.DoubleQuotedStyle | yaml.SingleQuotedStyle | yaml.LiteralStyle | yaml.FoldedStyle
 	tag := ""
@@ -315,8 +309,7 @@ func scalarJSON(n *yaml.Node, own bool) string {
 			return number
 		}
 	}
-	// Digits with underscores are a text in YAML 1.2. The fields of plugins take them
-	// for numbers all the same.
+	// YAML 1.2 treats digits with underscores as a string, but plugin fields accept them as numbers.
 	if own && strings.Contains(n.Value, "_") && (n.ShortTag() == "!!int" || n.ShortTag() == "!!float") {
 		if number, ok := plainNumber(strings.ReplaceAll(n.Value, "_", "")); ok {
 			return number
@@ -325,7 +318,7 @@ func scalarJSON(n *yaml.Node, own bool) string {
 	return Quote(n.Value)
 }
 
-// plainNumber is a number of the core schema as JSON spells it.
+// plainNumber converts a core schema number to JSON.
 func plainNumber(text string) (json string, ok bool) {
 	if yamlBased.MatchString(text) && len(text) <= maxBased {
 		n, ok := new(big.Int).SetString(text, 0)
@@ -345,16 +338,16 @@ func plainNumber(text string) (json string, ok bool) {
 	return strings.TrimPrefix(parts[1], "+") + whole + fraction + parts[3], true
 }
 
-// In YAML 1.2, "\/" is a slash, as in JSON, from which converters copy it. The library does not
-// know this escape. Only the library knows which texts have escapes at all: in others, \/ is two
-// characters. So each \/ becomes another escape first, and gets its meaning afterwards.
+// YAML 1.2 allows JSON's "\/" escape, and converters emit it, but the library does not support it. We cannot
+// simply replace it, because outside double quotes it is two literal characters. So we substitute another
+// escape before parsing, and restore the right meaning afterwards.
 
 var slashes = regexp.MustCompile(`\\+/`)
 
-// markSlashes replaces each \/ by the escape of a character that the text does not have. mark is 0 if
+// markSlashes replaces each \/ with the escape for a character that does not occur in raw. It returns mark 0 if
 // there is no such character.
 func markSlashes(raw []byte) (marked []byte, mark rune) {
-	const first, last = 0xe000, 0xf8ff // for private use
+	const first, last = 0xe000, 0xf8ff // Unicode private use area
 	for mark = first; bytes.ContainsRune(raw, mark) || bytes.Contains(bytes.ToLower(raw), []byte(escapeOf(mark))); mark++ {
 		if mark == last {
 			return nil, 0
@@ -370,7 +363,7 @@ func markSlashes(raw []byte) (marked []byte, mark rune) {
 
 func escapeOf(mark rune) string { return fmt.Sprintf(`\u%04x`, mark) }
 
-// unmarkSlashes undoes markSlashes in a node and those in it.
+// unmarkSlashes undoes markSlashes in a node and its descendants.
 func unmarkSlashes(n *yaml.Node, mark rune) {
 	n.Value = strings.ReplaceAll(strings.ReplaceAll(n.Value, string(mark), "/"), escapeOf(mark), `\/`)
 	for _, in := range n.Content {
@@ -396,7 +389,7 @@ func ToYAML(text string) []byte {
 	return Indent(text)
 }
 
-// respell gives every string of a JSON text the spelling that quote gives it.
+// respell normalizes the escapes in every string of a JSON text to match Quote.
 func respell(text string) string {
 	if !strings.Contains(text, `\`) {
 		return text
@@ -441,10 +434,10 @@ func yamlNode(v Value) *yaml.Node {
 	return &yaml.Node{Kind: yaml.ScalarNode, Value: v.Raw}
 }
 
-// elsewhere are texts that readers of YAML 1.1 take for something else.
+// elsewhere matches strings that YAML 1.1 parsers would read as another type.
 var elsewhere = regexp.MustCompile(`^(?i:y|yes|n|no|on|off)$|^[-+]?[0-9][0-9_]*(:[0-5]?[0-9])+`)
 
-// yamlText is a text, in quotes where it could be taken for something else.
+// yamlText returns a string node, quoted if it could be mistaken for another type.
 func yamlText(s string) *yaml.Node {
 	n := &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: s}
 	switch {

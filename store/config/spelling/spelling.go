@@ -1,11 +1,10 @@
-// Package spelling finds the name that somebody may have meant.
+// Package spelling suggests corrections for misspelled names.
 package spelling
 
 import "strings"
 
-// Nearest is the name that one was probably meant to be, "" where none is near:
-// at most a third of its letters differ, or two. How words are joined does not
-// count.
+// Nearest returns the candidate that name most likely misspells, or "" if none is close. A candidate is close
+// if at most two letters or a third of them differ, ignoring case and word separators.
 func Nearest(name string, names []string) string {
 	plain := func(s string) string {
 		return strings.ToLower(strings.NewReplacer("-", "", "_", "", ".", "").Replace(s))
@@ -20,8 +19,7 @@ func Nearest(name string, names []string) string {
 	return best
 }
 
-// Distance is how many bytes must be added, removed or changed to make b of a. Two that
-// have changed places count as one.
+// Distance returns the edit distance between a and b in bytes. Swapping two adjacent bytes counts as one edit.
 func Distance(a, b string) int {
 	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
 	for j := range row {

@@ -12,34 +12,33 @@ import (
 	"github.com/tollgate/tollgate/store/config/spelling"
 )
 
-// This file warns of what a document says and the gateway does not do (Advise).
+// This file warns about parts of a document that the gateway does not honor (see ParseOptions.Advise).
 
-// swaggerFields and openapiFields are the members that the specifications have at the
-// top of a document, those of OpenAPI 3.2 included.
+// swaggerFields and openapiFields list the top-level fields of each specification, up to OpenAPI 3.2.
 var (
 	swaggerFields = []string{"swagger", "info", "host", "basePath", "schemes", "consumes", "produces", "paths", "definitions", "parameters", "responses", "securityDefinitions", "security", "tags", "externalDocs"}
 	openapiFields = []string{"openapi", "info", "jsonSchemaDialect", "servers", "paths", "webhooks", "components", "security", "tags", "externalDocs", "$self"}
 )
 
-// successors are the fields of one version that the other has under another name.
+// successors maps fields of one version to their equivalents in the other.
 var successors = map[string]string{
 	"host": "servers", "basePath": "servers", "schemes": "servers", "definitions": "components.schemas",
 	"parameters": "components.parameters", "responses": "components.responses", "securityDefinitions": "components.securitySchemes",
 	"servers": "host and basePath", "components": "definitions, parameters and responses",
 }
 
-// adviser looks through one document.
+// adviser collects the warnings for one document.
 type adviser struct {
 	*parser
 	refs    references
 	domain  *config.Domain
-	servers string // the document's own, as JSON
-	secured bool   // it was told what security is not checked
-	open    bool   // it was told what is not public
+	servers string // top-level servers, as JSON
+	secured bool   // already warned about unenforced security
+	open    bool   // already warned about a public endpoint
 	schemes *accessReader
 }
 
-// advise warns of what will not work as the document says.
+// advise warns about anything that will not work as the document describes.
 func (p *parser) advise(root source.Value, d *config.Domain) {
 	a := &adviser{parser: p, refs: references{root: root}, domain: d}
 	var paths source.Value
@@ -66,8 +65,8 @@ func (p *parser) advise(root source.Value, d *config.Domain) {
 	}
 }
 
-// topLevel names the nearest field for one that the specification does not have: a slip
-// in paths leaves an API without endpoints.
+// topLevel warns about an unknown top-level field and suggests the nearest one. A typo in "paths", for example,
+// would leave the API without endpoints.
 func (a *adviser) topLevel(m source.Field) {
 	version, fields := "Swagger 2.0", swaggerFields
 	if a.openapi {
@@ -87,8 +86,8 @@ func (a *adviser) topLevel(m source.Field) {
 	a.warn(m.Value, "is not a field of %s and has no effect: %s", version, hint)
 }
 
-// extensionSlip looks at extensions, which may have any name: plugins under a name like
-// that of the gateway's own are not read. ok tells that m is an extension.
+// extensionSlip reports whether m is an extension. It warns if the name looks like a misspelling of the gateway
+// extension, because plugins under it would be ignored.
 func (a *adviser) extensionSlip(m source.Field) (ok bool) {
 	if len(m.Key) < 2 || !strings.EqualFold(m.Key[:2], "x-") {
 		return false
@@ -102,8 +101,8 @@ func (a *adviser) extensionSlip(m source.Field) (ok bool) {
 	return true
 }
 
-// relative warns of a server without a scheme or a slash in front: it is relative to
-// where the document was found, or a host that is taken for a path.
+// relative warns about a server URL without a scheme or leading slash. Such a URL is either relative to the
+// document's location or a host name that will be mistaken for a path.
 func (a *adviser) relative(servers source.Value) {
 	if servers.Kind() != source.KindArray {
 		return
@@ -111,7 +110,7 @@ func (a *adviser) relative(servers source.Value) {
 	for _, server := range servers.Items()[:min(1, len(servers.Items()))] {
 		for _, v := range source.Find([]source.Value{server}, []string{"url"}) {
 			if v.Kind() != source.KindString {
-				continue // of Swagger 2.0, which has no servers
+				continue // possible in Swagger 2.0, which does not define servers
 			}
 			if s := v.Text(); s != "" && s[0] != '/' && s[0] != '{' && !strings.Contains(s, "://") {
 				a.warn(v, "is relative to the address of the document, which an import does not know: it is read as the path /%s; write / in front of a path, and https:// in front of a host", strings.TrimLeft(s, "./"))
@@ -120,7 +119,7 @@ func (a *adviser) relative(servers source.Value) {
 	}
 }
 
-// security warns, once, of security that is demanded and that the gateway does not check.
+// security warns once about security requirements that the gateway does not enforce.
 func (a *adviser) security(v source.Value) {
 	d := &a.domain.Plugins
 	if a.secured || a.access != nil || d.HMAC != nil || v.Kind() != source.KindArray || len(v.Items()) == 0 {
@@ -129,7 +128,7 @@ func (a *adviser) security(v source.Value) {
 	scoped := false
 	for _, item := range v.Items() {
 		if item.Kind() != source.KindObject || item.Raw == "{}" {
-			return // it goes without, too
+			return // credentials are optional
 		}
 		checked, scopes := a.checks(item)
 		if checked && !scopes {
@@ -156,8 +155,7 @@ func (a *adviser) security(v source.Value) {
 		source.Shorten(v.Items()[0].Fields()[0].Key, source.MaxShown), config.PluginAPIKey, config.PluginJWT, config.PluginHMAC)
 }
 
-// public warns, once, of an endpoint that the document says is public, and that the plugins of the
-// domain protect all the same.
+// public warns once about an endpoint that the document declares public but the API's plugins still protect.
 func (a *adviser) public(v source.Value) {
 	d := &a.domain.Plugins
 	if a.open || a.access != nil || d.JWT == nil && d.APIKey == nil || v.Kind() != source.KindArray {
@@ -169,8 +167,8 @@ func (a *adviser) public(v source.Value) {
 	}
 }
 
-// checks tells whether plugins of the domain check all schemes of a requirement, and whether
-// scopes are demanded as well.
+// checks reports whether the API's plugins enforce every scheme in a requirement, and whether it also demands
+// scopes.
 func (a *adviser) checks(requirement source.Value) (checked, scopes bool) {
 	if a.schemes == nil {
 		a.schemes = a.newAccessReader(a.refs.root, &a.domain.Plugins)
@@ -184,8 +182,8 @@ func (a *adviser) checks(requirement source.Value) (checked, scopes bool) {
 	return true, scopes
 }
 
-// balance warns of a hash that has one name to choose from: it chooses a target, not one
-// of the addresses that a name has.
+// balance warns about hash balancing over a single host name. The hash selects a target, not one of the
+// addresses that a name resolves to.
 func (a *adviser) balance(root source.Value) {
 	proxy := a.domain.Plugins.HTTPProxy
 	if proxy == nil || proxy.Balance != config.Hash || len(proxy.Servers()) > 1 {
@@ -204,7 +202,7 @@ func (a *adviser) balance(root source.Value) {
 	}
 }
 
-// anyMethod is what AWS API Gateway exports for all methods at once.
+// anyMethod is the catch-all method in AWS API Gateway exports.
 const anyMethod = "x-amazon-apigateway-any-method"
 
 func (a *adviser) pathItem(item source.Field) {
@@ -254,13 +252,13 @@ func (a *adviser) operation(pattern, method string, shared, operation source.Val
 	}
 }
 
-// otherServers warns of servers of a path or of an operation. Only HTTP_PROXY says where the
-// requests of an endpoint go. method is empty for a path.
+// otherServers warns about servers on a path or operation, since only HTTP_PROXY can change an endpoint's
+// backend. For a path, method is empty.
 func (a *adviser) otherServers(v source.Value, pattern, method string) {
 	if v.Raw == a.servers || v.Raw == "[]" {
 		return
 	}
-	all := a.domain.Endpoints // by pattern, then method
+	all := a.domain.Endpoints // sorted by pattern, then method
 	i, _ := slices.BinarySearchFunc(all, pattern, func(e config.Endpoint, p string) int { return strings.Compare(e.Pattern, p) })
 	for ; i < len(all) && all[i].Pattern == pattern; i++ {
 		if e := &all[i]; (method == "" || e.Method == method) && e.Plugins.HTTPProxy == nil {
@@ -271,11 +269,11 @@ func (a *adviser) otherServers(v source.Value, pattern, method string) {
 	}
 }
 
-// negated are character classes that name what does not match.
+// negated matches negated character classes.
 var negated = regexp.MustCompile(`\[\^[^\]]*\]`)
 
-// slashes warns of a path parameter whose values have slashes, as grpc-gateway writes
-// them: a variable of a path is a part of one segment.
+// slashes warns about a path parameter whose values contain slashes, as grpc-gateway generates them. A path
+// variable matches only within one segment.
 func (a *adviser) slashes(pattern string, v source.Value) {
 	v = a.follow(v)
 	var name, in, expression string
@@ -303,13 +301,12 @@ func (a *adviser) slashes(pattern string, v source.Value) {
 		source.Shorten(strings.Replace(pattern, "{"+name+"}", strings.ReplaceAll(segments, `\/`, "/"), 1), source.MaxPathKey))
 }
 
-// follow is what a value with a $ref leads to, or the value; an empty object where it is
-// none.
+// follow resolves v's $ref, if it has one. It returns an empty object if the result is not an object.
 func (a *adviser) follow(v source.Value) source.Value {
 	for _, ref := range source.Find([]source.Value{v}, []string{"$ref"}) {
 		if ref.Kind() == source.KindString {
 			if found, ok := a.refs.find(ref.Text()); ok {
-				found.At, found.Path = v.At, v.Path // where it is used
+				found.At, found.Path = v.At, v.Path // report problems at the point of use
 				v = found
 			}
 		}
@@ -320,8 +317,8 @@ func (a *adviser) follow(v source.Value) source.Value {
 	return v
 }
 
-// PublicNotes say which public URLs take a whole host, where the keys of domains do not
-// count.
+// PublicNotes returns a note for each public URL that occupies an entire host, on which other APIs are then
+// unreachable by key.
 func PublicNotes(d *config.Domain) (notes []config.Problem) {
 	for _, u := range d.PublicURLs {
 		if u.Path == "" {
@@ -332,8 +329,8 @@ func PublicNotes(d *config.Domain) (notes []config.Problem) {
 	return notes
 }
 
-// Notes are what whoever publishes an API for the first time may want to know. Unlike a
-// warning, none says that something is wrong.
+// Notes returns hints for someone who publishes an API for the first time. Unlike warnings, they do not
+// indicate that anything is wrong.
 func Notes(d *config.Domain) []config.Problem {
 	options := slices.ContainsFunc(d.Endpoints, func(e config.Endpoint) bool { return e.Method == "OPTIONS" })
 	if d.Plugins.CORS != nil || options || len(d.Endpoints) == 0 {

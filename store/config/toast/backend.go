@@ -10,13 +10,13 @@ import (
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
-// ownServer reads the backend that the document itself says, in Extension or in
-// its HTTP_PROXY, of which the first goes before. b is the document's own path, which goes
-// before a request's where it is not the domain's key. into is where a plugin is missed.
+// documentBackend reads the backend from the document, where endpointServer takes precedence over HTTP_PROXY.
+// The base path b is appended to endpointServer unless it is the API's key. A missing backend is reported at
+// into.
 func (p *parser) documentBackend(into source.Value, ext *object, b base, isProxy bool, d *config.DomainPlugins) {
 	prefix := b.path
 	if isProxy || prefix == "/"+p.domain {
-		prefix = "" // a document with an HTTP_PROXY says the whole way itself
+		prefix = "" // with HTTP_PROXY, the URL is already complete
 	}
 	v, present := source.Value{}, false
 	if ext != nil {
@@ -47,8 +47,7 @@ func (p *parser) documentBackend(into source.Value, ext *object, b base, isProxy
 
 const wantServer = `an http or https URL, such as "http://10.0.0.5:8080"`
 
-// checkGiven reports what is wrong with the backend that was given beside the
-// document, or with the document's path behind it.
+// checkGiven validates the backend that the import supplied, both alone and with the base path appended.
 func (p *parser) checkGiven(o *object, given, prefix string, b base) {
 	whose := "sent with the document"
 	fault := p.targetFault(given, false)
@@ -65,10 +64,9 @@ func (p *parser) checkGiven(o *object, given, prefix string, b base) {
 	}
 }
 
-// giveServer puts the backend that was given beside a new document into it,
-// with the document's own path behind it. The whole URL is written as endpointServer
-// and as HTTP_PROXY.url, so that all releases read the same. proxy is the document's
-// HTTP_PROXY, the zero value where it has none.
+// overrideBackend writes ParseOptions.Backend into the document, appending the base path if needed. The full
+// URL is stored as both endpointServer and HTTP_PROXY.url, so that all releases agree on it. The proxy argument
+// is the document's HTTP_PROXY, or the zero value.
 func (p *parser) overrideBackend(o, ext *object, b base, proxy source.Value, d *config.DomainPlugins) {
 	declared := ""
 	if ext != nil {
@@ -93,7 +91,7 @@ func (p *parser) overrideBackend(o, ext *object, b base, proxy source.Value, d *
 		d.HTTPProxy = &config.HTTPProxy{}
 	}
 	if d.HTTPProxy == nil {
-		return // reported already
+		return // already reported
 	}
 	if isProxy {
 		for _, v := range source.Find([]source.Value{proxy}, []string{"url"}) {
@@ -103,21 +101,20 @@ func (p *parser) overrideBackend(o, ext *object, b base, proxy source.Value, d *
 	d.HTTPProxy.URL, d.HTTPProxy.Targets = url, nil
 }
 
-// addsPath tells whether the document's own path goes behind the backend that
-// was given. It does for an ordinary document, whose calls go to that path everywhere
-// else, and for one that an earlier import has given a server with it.
+// addsPath reports whether to append the base path to the supplied backend. We do so for a plain OpenAPI
+// document, whose server expects that path, and for a document whose previous import appended it.
 func (p *parser) addsPath(given, declared string, b base, isProxy, ordinary bool, own *config.HTTPProxy) bool {
 	switch {
 	case p.public != nil:
 		return !hasPath(given)
-	case endsInPath(given, b.path): // it is there
+	case endsInPath(given, b.path): // already there
 		return false
 	case isProxy:
 		return own != nil && own.URL == declared && endsInPath(declared, b.path)
 	case b.path != "/"+p.domain:
 		return true
 	case !ordinary:
-		return false // such a document is made for the gateway: the path is the key
+		return false // in a document written for the gateway, the path is just the key
 	}
 	if !p.isServedWithout(b.path) {
 		return true
@@ -126,9 +123,8 @@ func (p *parser) addsPath(given, declared string, b base, isProxy, ordinary bool
 	return false
 }
 
-// isServedWithout tells whether the domain is stored already, with the same path, and
-// a backend that gets calls without it: earlier releases imported ordinary
-// documents so, and a new import must not send calls elsewhere.
+// isServedWithout reports whether the stored API has the same base path but does not send it to the backend.
+// Earlier releases imported plain documents that way, and a reimport must not change where requests go.
 func (p *parser) isServedWithout(path string) bool {
 	text := p.stored()
 	if text == "" {
@@ -143,7 +139,7 @@ func (p *parser) isServedWithout(path string) bool {
 	return ok && q.version(o) && q.basePath(o).path == path && !endsInPath(had.Domain.Plugins.HTTPProxy.URL, path)
 }
 
-// addProxy writes an HTTP_PROXY into a document without one.
+// addProxy adds an HTTP_PROXY to a document that lacks one.
 func (p *parser) addProxy(ext *object, url string) {
 	added := source.Quote(config.PluginHTTPProxy) + `:{"url":` + source.Quote(url) + `}`
 	if ext != nil {
@@ -158,7 +154,7 @@ func (p *parser) addProxy(ext *object, url string) {
 	p.set("plugins", "{"+added+"}")
 }
 
-// joinURL puts a document's own path behind the URL of the backend.
+// joinURL appends a base path to a backend URL.
 func joinURL(server, prefix string) string {
 	if prefix == "" {
 		return server
@@ -166,18 +162,18 @@ func joinURL(server, prefix string) string {
 	return strings.TrimRight(server, "/") + prefix
 }
 
-// endsInPath tells whether the path of a URL ends in another one.
+// endsInPath reports whether a URL's path ends with the given path.
 func endsInPath(url, path string) bool {
 	_, rest, _ := strings.Cut(url, "://")
 	slash := strings.IndexByte(rest, '/')
 	return path != "" && slash >= 0 && strings.HasSuffix(strings.TrimRight(rest[slash:], "/"), path)
 }
 
-// An endpoint can have a server of its own, in an HTTP_PROXY in its operation. An import can
-// give servers beside the document: one for the domain, and one for each such endpoint.
+// An endpoint can override the backend with an HTTP_PROXY in its operation. An import can supply backends too:
+// one for the API, and one per endpoint.
 
-// GiveServers takes the values of --endpoint-server: "URL" for the domain, "GET /x=URL" for one
-// endpoint. Its error is of type Problems.
+// GiveServers sets Backend and OwnServers from --endpoint-server values, which are "URL" for the API or "GET
+// /x=URL" for one endpoint. Its error is of type config.Problems.
 func (o *ParseOptions) GiveServers(given []string) error {
 	o.Backend, o.OwnServers = "", nil
 	for _, s := range given {
@@ -201,7 +197,7 @@ func (o *ParseOptions) GiveServers(given []string) error {
 	return nil
 }
 
-// GivenServers is what GiveServers has taken.
+// GivenServers is the inverse of GiveServers.
 func (o *ParseOptions) GivenServers() (list []string) {
 	if o.Backend != "" {
 		list = append(list, o.Backend)
@@ -212,7 +208,7 @@ func (o *ParseOptions) GivenServers() (list []string) {
 	return list
 }
 
-// CheckServers says what is wrong with the URLs of GivenServers, by themselves.
+// CheckServers checks the syntax of the backend URLs, independently of any document.
 func (o *ParseOptions) CheckServers() error {
 	for _, url := range append(slices.Collect(maps.Values(o.OwnServers)), o.Backend) {
 		if fault := urlFault(url, false); url != "" && fault != "" {
@@ -222,7 +218,7 @@ func (o *ParseOptions) CheckServers() error {
 	return nil
 }
 
-// cutServer cuts "/x=URL". A pattern may have a = of its own.
+// cutServer splits "/x=URL". The pattern may itself contain an equals sign.
 func cutServer(s string) (pattern, url string, ok bool) {
 	lower := strings.ToLower(s)
 	for _, scheme := range []string{"=http://", "=https://"} {
@@ -233,12 +229,12 @@ func cutServer(s string) (pattern, url string, ok bool) {
 	return strings.Cut(s, "=")
 }
 
-// readOwnProxy reads HTTP_PROXY in an operation.
+// readEndpointProxy reads an operation's HTTP_PROXY.
 func readEndpointProxy(o *object) *config.HTTPProxy {
 	p := o.p
 	p.needs = max(p.needs, 4)
 	base := p.proxy
-	if base == nil { // which is a problem already
+	if base == nil { // already reported
 		base = &config.HTTPProxy{}
 	}
 	own := readHTTPProxy(o, base)
@@ -253,8 +249,8 @@ func readEndpointProxy(o *object) *config.HTTPProxy {
 	return own
 }
 
-// ownServerOf is the server that was given for an endpoint, with the document's path behind
-// it where the domain's server has that. Each is given out once.
+// endpointBackend returns the backend that the import supplied for an endpoint, and marks it as used. The base
+// path is appended if it is also appended to the API's backend.
 func (p *parser) endpointBackend(endpoint string) (url string, ok bool) {
 	if url, ok = p.opts.OwnServers[endpoint]; !ok {
 		return "", false
@@ -272,7 +268,7 @@ func (p *parser) endpointBackend(endpoint string) (url string, ok bool) {
 	return url, true
 }
 
-// replaceServers writes a URL into an HTTP_PROXY, in place of its url or targets.
+// replaceServers replaces the url or targets of an HTTP_PROXY with a single URL.
 func (p *parser) replaceServers(proxy *object, url string) {
 	field := source.Quote("url") + ":" + source.Quote(url)
 	for _, m := range proxy.list {
@@ -284,7 +280,7 @@ func (p *parser) replaceServers(proxy *object, url string) {
 	p.addField(proxy.in, field)
 }
 
-// addField writes a member at the beginning of an object.
+// addField inserts a field at the start of an object.
 func (p *parser) addField(in source.Value, field string) {
 	if in.Raw != "{}" {
 		field += ","
@@ -292,8 +288,8 @@ func (p *parser) addField(in source.Value, field string) {
 	p.edits = append(p.edits, source.Edit{From: in.At + 1, To: in.At + 1, With: field})
 }
 
-// giveOwnServer gives an endpoint without HTTP_PROXY the server that is named for it. ext and
-// plugins are the objects of the operation that exist.
+// overrideEndpointBackend adds an HTTP_PROXY to an endpoint that lacks one, if the import supplied a backend
+// for it. The ext and plugins arguments are zero if the operation lacks those objects.
 func (p *parser) overrideEndpointBackend(operation source.Value, ext *object, plugins source.Value, e *config.EndpointPlugins) {
 	url, named := p.endpointBackend(p.method)
 	if !named {
@@ -317,7 +313,7 @@ func (p *parser) overrideEndpointBackend(operation source.Value, ext *object, pl
 	}
 }
 
-// unusedServers reports the endpoints for which a server was given and that do not exist.
+// unusedServers reports backends that were supplied for nonexistent endpoints.
 func (p *parser) unusedServers(root *object) {
 	for _, endpoint := range slices.Sorted(maps.Keys(p.opts.OwnServers)) {
 		if !p.named[endpoint] {
@@ -326,16 +322,15 @@ func (p *parser) unusedServers(root *object) {
 	}
 }
 
-// withBase writes out where the requests of a new document with public URLs go. Behind a
-// public URL, a backend gets the document's own path and the rest, unless its URL has a path
-// of its own, which may be "/". The stored document has the whole URLs, so that every
-// release, and a copy without public URLs, sends requests to the same place.
+// withBase appends the base path to the backend URLs of an imported document that has public URLs. It skips
+// URLs that already have a path, even just "/". Storing the full URLs ensures that every release, and any clone
+// without public URLs, forwards requests to the same place.
 func (p *parser) withBase(text string) string {
 	root := source.Value{Raw: text}
 	if root.Kind() != source.KindObject || !p.isPublic(root) {
 		return text
 	}
-	q := &parser{} // what is wrong is reported when the document is read
+	q := &parser{} // discard problems, which the main pass reports
 	o, ok := q.object(root, source.WantDocument)
 	if !ok || !q.version(o) {
 		return text
@@ -349,7 +344,7 @@ func (p *parser) withBase(text string) string {
 	if proxies := source.Find(own, []string{"plugins"}, []string{config.PluginHTTPProxy}); len(proxies) == 0 && p.opts.Backend == "" {
 		for _, v := range servers {
 			if v.Kind() == source.KindString {
-				p.opts.Backend = v.Text() // giveServer writes the plugin, too
+				p.opts.Backend = v.Text() // overrideBackend also adds the plugin
 			}
 		}
 		servers = nil
@@ -375,13 +370,13 @@ func (p *parser) withBase(text string) string {
 	return string(source.Apply(text, edits))
 }
 
-// hasPath tells whether a URL has a path.
+// hasPath reports whether a URL has a path.
 func hasPath(url string) bool {
 	_, rest, _ := strings.Cut(url, "://")
 	return strings.Contains(rest, "/")
 }
 
-// withoutPublicURLs is a stored document without its public URLs.
+// withoutPublicURLs removes the public URLs from a stored document.
 func withoutPublicURLs(text string) string {
 	for _, ext := range source.Find([]source.Value{{Raw: text}}, []string{source.Extension}) {
 		if ext.Kind() != source.KindObject {

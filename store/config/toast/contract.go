@@ -8,13 +8,13 @@ import (
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
-// maxParameters bounds the parameters of an endpoint.
+// maxParameters is the maximum number of parameters per endpoint.
 const maxParameters = 1000
 
-// contractReader reads the contracts of a document.
+// contractReader builds the contracts for a document's endpoints.
 type contractReader struct {
 	*schemaReader
-	// consumes are the media types of Swagger 2.0 for operations that name none.
+	// consumes lists the default request media types of a Swagger 2.0 document.
 	consumes []string
 }
 
@@ -26,7 +26,7 @@ func (p *parser) newContractReader(root source.Value) *contractReader {
 	return c
 }
 
-// schemas gives the domain the schemas of its contracts.
+// schemas stores the schemas that the contracts use in d, and checks them.
 func (p *parser) schemas(d *config.Domain) {
 	if p.contracts == nil {
 		return
@@ -37,16 +37,16 @@ func (p *parser) schemas(d *config.Domain) {
 	}
 }
 
-// mediaType is the name of a media type without its parameters.
+// mediaType returns a media type in lowercase, without its parameters.
 func mediaType(s string) string {
 	s, _, _ = strings.Cut(s, ";")
 	return strings.ToLower(strings.TrimSpace(s))
 }
 
-// contract reads what an operation takes, as far as that is checked.
+// contract reads the parts of an operation that v validates.
 func (c *contractReader) contract(item, operation source.Value, v *config.Validate) *config.Contract {
 	result := &config.Contract{}
-	var form []source.Field // fields of a form of Swagger 2.0
+	var form []source.Field // Swagger 2.0 form fields
 	for _, p := range c.parameters(operation, item) {
 		attrs := fieldsOf(p)
 		location := textOf(attrs["in"])
@@ -76,7 +76,7 @@ func (c *contractReader) contract(item, operation source.Value, v *config.Valida
 	return result
 }
 
-// parameters lists those of an operation, then those of its path.
+// parameters returns an operation's parameters, followed by those of its path item.
 func (c *contractReader) parameters(operation, item source.Value) (all []source.Value) {
 	for _, of := range []source.Value{operation, item} {
 		for _, list := range source.Find([]source.Value{of}, []string{"parameters"}) {
@@ -94,7 +94,7 @@ func (c *contractReader) parameters(operation, item source.Value) (all []source.
 	return all
 }
 
-// fieldsOf are the members of an object by name.
+// fieldsOf returns an object's fields by name.
 func fieldsOf(v source.Value) map[string]source.Value {
 	attrs := map[string]source.Value{}
 	for _, m := range v.Fields() {
@@ -103,7 +103,7 @@ func fieldsOf(v source.Value) map[string]source.Value {
 	return attrs
 }
 
-// textOf is a text, empty if v is none.
+// textOf returns v's value if it is a string, and "" otherwise.
 func textOf(v source.Value) string {
 	if v.Raw == "" || v.Kind() != source.KindString {
 		return ""
@@ -113,10 +113,10 @@ func textOf(v source.Value) string {
 
 func isTrue(v source.Value) bool { return v.Raw == "true" }
 
-// ignoredHeaders are described elsewhere in a document of OpenAPI, not by parameters.
+// ignoredHeaders lists the headers that OpenAPI does not describe with parameters.
 var ignoredHeaders = []string{"accept", "content-type", "authorization"}
 
-// parameter adds a parameter, unless the operation itself has described it before.
+// parameter adds a parameter unless the operation has already defined it.
 func (c *contractReader) parameter(to *config.Contract, in source.Value, attrs map[string]source.Value, location string) {
 	p := config.Parameter{Name: textOf(attrs["name"]), In: location, Required: isTrue(attrs["required"]), Empty: isTrue(attrs["allowEmptyValue"]), Schema: config.NoSchema}
 	switch {
@@ -167,7 +167,7 @@ func (c *contractReader) parameter(to *config.Contract, in source.Value, attrs m
 			if !config.IsJSON(mediaType(m.Key)) || m.Kind() != source.KindObject {
 				continue
 			}
-			of, _ := c.followed(m.Value) // components/mediaTypes
+			of, _ := c.followed(m.Value) // may refer to components/mediaTypes
 			if schema := source.Find([]source.Value{of}, []string{"schema"}); len(schema) > 0 {
 				p.Style, p.Schema = config.StyleJSON, c.use(schema[0])
 			}
@@ -183,7 +183,7 @@ var stylesOf = map[string][]string{
 	config.InCookie: {config.StyleForm, config.StyleCookie},
 }
 
-// body reads a requestBody, or a parameter that is the whole query.
+// body reads a requestBody, or a parameter that describes the entire query string.
 func (c *contractReader) body(in source.Value) *config.BodyContract {
 	attrs := fieldsOf(in)
 	body := &config.BodyContract{Required: isTrue(attrs["required"])}
@@ -194,7 +194,7 @@ func (c *contractReader) body(in source.Value) *config.BodyContract {
 	for _, m := range content.Fields() {
 		one := config.Content{Type: mediaType(m.Key), Schema: config.NoSchema}
 		if m.Kind() == source.KindObject && (config.IsJSON(one.Type) || one.Type == config.FormType || strings.HasSuffix(one.Type, "*")) {
-			described, _ := c.followed(m.Value) // components/mediaTypes
+			described, _ := c.followed(m.Value) // may refer to components/mediaTypes
 			of := fieldsOf(described)
 			if schema, ok := of["schema"]; ok {
 				one.Schema = c.use(schema)
@@ -208,7 +208,7 @@ func (c *contractReader) body(in source.Value) *config.BodyContract {
 	return body
 }
 
-// formsOf reads how the fields of a form spell lists.
+// formsOf reads how a form's fields encode lists.
 func formsOf(encoding source.Value) map[string]config.Form {
 	if encoding.Kind() != source.KindObject {
 		return nil
@@ -236,9 +236,9 @@ func formsOf(encoding source.Value) map[string]config.Form {
 	return forms
 }
 
-// This file reads what Swagger 2.0 says otherwise than OpenAPI 3.
+// The rest of this file handles the differences between Swagger 2.0 and OpenAPI 3.
 
-// mediaTypes reads consumes of Swagger 2.0.
+// mediaTypes reads a consumes field.
 func (c *contractReader) mediaTypes(in source.Value) (types []string) {
 	for _, list := range source.Find([]source.Value{in}, []string{"consumes"}) {
 		if list.Kind() != source.KindArray {
@@ -254,7 +254,7 @@ func (c *contractReader) mediaTypes(in source.Value) (types []string) {
 	return types
 }
 
-// collectionForm is a collectionFormat of Swagger 2.0.
+// collectionForm converts a collectionFormat to a Form.
 func collectionForm(format string) config.Form {
 	switch format {
 	case "ssv":
@@ -269,7 +269,7 @@ func collectionForm(format string) config.Form {
 	return config.Form{Style: config.StyleSimple}
 }
 
-// swaggerTypes are the media types that an operation of Swagger 2.0 takes.
+// swaggerTypes returns the media types that an operation accepts.
 func (c *contractReader) swaggerTypes(operation source.Value) []string {
 	if types := c.mediaTypes(operation); types != nil {
 		return types
@@ -277,7 +277,7 @@ func (c *contractReader) swaggerTypes(operation source.Value) []string {
 	return c.consumes
 }
 
-// swaggerBody reads a parameter that is the body.
+// swaggerBody reads a body parameter.
 func (c *contractReader) swaggerBody(operation source.Value, attrs map[string]source.Value) *config.BodyContract {
 	body := &config.BodyContract{Required: isTrue(attrs["required"])}
 	schema := config.NoSchema
@@ -286,7 +286,7 @@ func (c *contractReader) swaggerBody(operation source.Value, attrs map[string]so
 	}
 	types := c.swaggerTypes(operation)
 	if types == nil {
-		types = []string{"application/json"} // as the tools of Swagger take it
+		types = []string{"application/json"} // the default in Swagger's tools
 	}
 	for _, name := range types {
 		body.Content = append(body.Content, config.Content{Type: name, Schema: schema})
@@ -294,14 +294,14 @@ func (c *contractReader) swaggerBody(operation source.Value, attrs map[string]so
 	return body
 }
 
-// swaggerForm makes one schema of the fields of a form.
+// swaggerForm combines a form's fields into one schema.
 func (c *contractReader) swaggerForm(operation source.Value, fields []source.Field) *config.BodyContract {
 	body := &config.BodyContract{}
 	var properties, required []string
 	var forms map[string]config.Form
 	seen := map[string]bool{}
 	for _, m := range fields {
-		if seen[m.Key] { // the operation says something else than its path
+		if seen[m.Key] { // the operation overrides its path item
 			continue
 		}
 		seen[m.Key] = true

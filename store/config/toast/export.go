@@ -9,10 +9,9 @@ import (
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
-// Export is a stored document as people read and keep it, in JSON: indented by
-// two spaces, unless that made it larger than MaxDocumentBytes. Without secrets
-// every secret of a plugin is replaced by SecretPlaceholder. What was not a stored
-// document gives nil.
+// Export returns a stored document as JSON, indented by two spaces unless that would exceed
+// config.MaxDocumentBytes. If secrets is false, plugin secrets are replaced with SecretPlaceholder. It returns
+// nil if the input is not a stored document.
 func Export(stored []byte, secrets bool) []byte {
 	text, ok := exported(stored, secrets)
 	if !ok {
@@ -21,7 +20,7 @@ func Export(stored []byte, secrets bool) []byte {
 	return source.Indent(text)
 }
 
-// exported is what both formats of an export have in common.
+// exported prepares a stored document for export in either format.
 func exported(stored []byte, secrets bool) (text string, ok bool) {
 	text, isYAML, err := source.ReadText(stored)
 	if err != nil || isYAML || !source.CheckStructure(text, &source.Report{}) {
@@ -36,8 +35,8 @@ func exported(stored []byte, secrets bool) (text string, ok bool) {
 	return text, true
 }
 
-// withoutFormat cuts the member that says how the document came and, of a product, the extension
-// that was made only for it.
+// withoutFormat removes the format field. For a product, it removes the whole extension if that exists only to
+// hold the field.
 func withoutFormat(root source.Value) (edits []source.Edit) {
 	for _, ext := range source.Find([]source.Value{root}, []string{source.Extension}) {
 		if ext.Kind() != source.KindObject {
@@ -57,7 +56,7 @@ func withoutFormat(root source.Value) (edits []source.Edit) {
 	return edits
 }
 
-// CameAsYAML tells whether a stored document was imported as YAML.
+// CameAsYAML reports whether a stored document was imported as YAML.
 func CameAsYAML(stored []byte) bool {
 	text, _, err := source.ReadText(stored)
 	if err != nil {
@@ -69,7 +68,7 @@ func CameAsYAML(stored []byte) bool {
 	return false
 }
 
-// TitleOf is the Title of a stored document.
+// TitleOf returns the Document.Title of a stored document.
 func TitleOf(stored []byte) string {
 	text, _, err := source.ReadText(stored)
 	if err != nil {
@@ -79,7 +78,7 @@ func TitleOf(stored []byte) string {
 	titles := append(source.Find(root, []string{"info"}, []string{"title"}), source.Find(root, []string{source.Extension}, []string{fieldName})...)
 	if o, ok := (&parser{}).object(root[0], ""); ok && isProduct(o) {
 		titles = source.Find(root, []string{"title", fieldProduct})
-		slices.SortFunc(titles, func(a, b source.Value) int { return strings.Compare(b.Path.Key, a.Path.Key) }) // the title first
+		slices.SortFunc(titles, func(a, b source.Value) int { return strings.Compare(b.Path.Key, a.Path.Key) }) // prefer the title
 	}
 	for _, v := range titles {
 		if v.Kind() == source.KindString && strings.TrimSpace(v.Text()) != "" {
@@ -89,9 +88,8 @@ func TitleOf(stored []byte) string {
 	return ""
 }
 
-// Rename is a stored document under another key and name, for a clone. Its
-// error is of type Problems, with the paths of a request to clone: "$.key" and
-// "$.name".
+// Rename returns a copy of a stored document with a new key and name, for cloning an API. Its error is of type
+// config.Problems, with the paths "$.key" and "$.name" of the clone request.
 func Rename(stored []byte, key, name string) ([]byte, error) {
 	var problems config.Problems
 	if fault := keyFault(key); fault != "" {
@@ -107,7 +105,7 @@ func Rename(stored []byte, key, name string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	text = withoutPublicURLs(text) // no two domains have the same
+	text = withoutPublicURLs(text) // public URLs must be unique
 	p := &parser{}
 	o, ok := p.object(source.Value{Raw: text}, source.WantDocument)
 	if !ok {
@@ -134,8 +132,8 @@ func Rename(stored []byte, key, name string) ([]byte, error) {
 	case b.path == "/"+key && old != key:
 		return nil, config.Problems{{Path: "$.key", Message: fmt.Sprintf("is the path of the document itself, %s, which goes before the path at the backend and would not with this key: choose another", b.path)}}
 	case b.path == "/"+old && b.present:
-		// The path that names the domain goes on doing so: another one would
-		// go before the path at the backend.
+		// The base path is the API's key, so it must change too. Otherwise it would be prepended to the backend
+		// path.
 		p.edits = append(p.edits, source.Edit{From: b.At, To: b.At + len(b.Raw), With: source.Quote(withKey(b.Text(), old, key))})
 		if present(fieldKey) {
 			p.set(fieldKey, source.Quote(key))
@@ -155,8 +153,8 @@ func Rename(stored []byte, key, name string) ([]byte, error) {
 	return source.Apply(text, p.edits), nil
 }
 
-// withKey is a basePath or a server's URL with another key at the end of its
-// path; a URL that does not spell it out becomes the path alone.
+// withKey replaces the key at the end of a basePath or server URL. If the URL does not literally end in the old
+// key, the result is just the new path.
 func withKey(url, old, key string) string {
 	if rest, ok := strings.CutSuffix(strings.TrimRight(url, "/"), "/"+old); ok {
 		return rest + "/" + key
@@ -164,9 +162,7 @@ func withKey(url, old, key string) string {
 	return "/" + key
 }
 
-// ExportYAML is Export in YAML. Where YAML would be larger than
-// MaxDocumentBytes, or would not be read back as the same document, it is the
-// JSON that Export gives, which is YAML as well.
+// ExportYAML is like Export, but returns YAML. It falls back to JSON as described at source.ToYAML.
 func ExportYAML(stored []byte, secrets bool) []byte {
 	text, ok := exported(stored, secrets)
 	if !ok {
@@ -175,18 +171,16 @@ func ExportYAML(stored []byte, secrets bool) []byte {
 	return source.ToYAML(text)
 }
 
-// SecretPlaceholder stands for every secret in an export without secrets. Parse
-// takes it for the secret that is stored in its place, and refuses it where there
-// is none, so that no domain ends up with a secret that is public.
+// SecretPlaceholder replaces secrets in a redacted export. Parse substitutes the secret stored at the same
+// location, and rejects the placeholder if there is none, so that it never becomes an API's actual secret.
 const SecretPlaceholder = "********"
 
-// secretFields are the fields of plugins that hold secrets: by their name alone, or by
-// that of the field that they are in, a dot and their own. What hides secrets, an export
-// or a diff, goes by this list, and only what is in it can be read as a secret.
+// secretFields lists the plugin fields that hold secrets, as "name" or "parent.name". Exports and diffs redact
+// these fields, and the parser panics if it reads any other field as a secret.
 var secretFields = []string{"secretKey", "clientCertificate.key"}
 
-// IsSecret reports whether a plugin's field of this name, in a field named owner, holds
-// a secret, however their letters are spelled.
+// IsSecret reports whether a plugin field holds a secret, given its name and its parent's name. It ignores
+// case.
 func IsSecret(owner, field string) bool {
 	return slices.ContainsFunc(secretFields, func(f string) bool {
 		in, name, isIn := strings.Cut(f, ".")
@@ -197,13 +191,12 @@ func IsSecret(owner, field string) bool {
 	})
 }
 
-// maxSecretBytes bounds a secret key.
 const maxSecretBytes = 4096
 
-// secret reads a secret, one of secretFields, which no message ever repeats.
+// secret reads one of the secretFields. Error messages never include its value.
 func (o *object) secret(name string) string { return o.secretUpTo(name, maxSecretBytes) }
 
-// secretUpTo is secret for one of at most so many bytes.
+// secretUpTo is like secret, with a custom size limit in bytes.
 func (o *object) secretUpTo(name string, most int) string {
 	if !IsSecret(ownerOf(o.in.Path), name) {
 		panic(fmt.Sprintf("catalog: the field %s is read as a secret and is none of secretFields: an export would show it", name))
@@ -235,8 +228,7 @@ func (o *object) secretUpTo(name string, most int) string {
 	return s
 }
 
-// ownerOf is the field that the members at a path are in; items of a list have none of
-// their own.
+// ownerOf returns the last field name in a path, skipping array indexes.
 func ownerOf(at *source.Path) string {
 	for ; at != nil; at = at.Parent {
 		if at.Index < 0 {
@@ -246,7 +238,7 @@ func ownerOf(at *source.Path) string {
 	return ""
 }
 
-// stored is the stored document of the domain, "" where there is none.
+// stored returns the API's stored document, or "" if there is none.
 func (p *parser) stored() string {
 	if p.before == nil {
 		text := ""
@@ -258,7 +250,7 @@ func (p *parser) stored() string {
 	return *p.before
 }
 
-// keptSecret is the JSON of the secret that the stored document has at a place.
+// keptSecret returns the JSON of the secret at the given path in the stored document.
 func (p *parser) keptSecret(at *source.Path) (raw string, ok bool) {
 	if p.kept == nil {
 		p.kept = map[string]string{}
@@ -274,8 +266,7 @@ func (p *parser) keptSecret(at *source.Path) (raw string, ok bool) {
 	return raw, ok
 }
 
-// redactions replaces the secrets of a document's plugins, those of its operations
-// included.
+// redactions returns the edits that hide all plugin secrets, including those in operations.
 func redactions(root source.Value) []source.Edit {
 	var edits []source.Edit
 	for _, v := range secretsOf(root) {
@@ -284,7 +275,7 @@ func redactions(root source.Value) []source.Edit {
 	return edits
 }
 
-// secretsOf lists the secrets of a document's plugins.
+// secretsOf returns the secrets in a document's plugins.
 func secretsOf(root source.Value) (list []source.Value) {
 	roots := append(source.Find([]source.Value{root}, []string{"paths"}, nil, nil), root)
 	for _, plugins := range source.Find(roots, []string{source.Extension, source.ExtensionAlias}, []string{"plugins"}) {
@@ -293,7 +284,7 @@ func secretsOf(root source.Value) (list []source.Value) {
 	return list
 }
 
-// hidden lists the secrets in a value, however deep.
+// secretsIn returns the secrets in v, at any depth.
 func secretsIn(v source.Value) (list []source.Value) {
 	switch v.Kind() {
 	case source.KindObject:
@@ -312,17 +303,17 @@ func secretsIn(v source.Value) (list []source.Value) {
 	return list
 }
 
-// PluginUse is a plugin at the place where a document has it.
+// PluginUse is one occurrence of a plugin in a document.
 type PluginUse struct {
-	// Plugin is the name of the plugin. The domain always has HTTP_PROXY, so its optional
-	// fields stand here in its place, such as "HTTP_PROXY.timeoutMillis".
+	// Plugin is the plugin's name. Every API has HTTP_PROXY, so its optional fields are listed instead, as in
+	// "HTTP_PROXY.timeoutMillis".
 	Plugin string
-	// Endpoint is the ID of the endpoint, empty for the domain.
+	// Endpoint is the endpoint ID, or "" for an API-level plugin.
 	Endpoint string
 }
 
-// PluginsOf lists the plugins of a stored document, in document order. An unreadable document
-// has none.
+// PluginsOf lists the plugins of a stored document, in document order. It returns nil if the document is
+// unreadable.
 func PluginsOf(stored []byte) (list []PluginUse) {
 	text, _, err := source.ReadText(stored)
 	if err != nil {

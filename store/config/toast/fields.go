@@ -7,55 +7,55 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// Description is what people have to know of a plugin to write it into a document.
-// docs/plugins.md is made from it, and a test compares it with the parser.
+// Description documents a plugin's fields. docs/plugins.md is generated from it, and a test checks it against
+// the parser.
 type Description struct {
-	// Name is the plugin's; Domain and Endpoint say where it may stand.
+	// Name is the plugin's name. Domain and Endpoint report the levels at which it can be set.
 	Name             string
 	Domain, Endpoint bool
-	// Help is a sentence on what the plugin does.
+	// Help describes what the plugin does.
 	Help string
-	// As names the plugin whose fields these are, where two share them.
+	// As names another plugin whose fields this one shares.
 	As     string
 	Fields []Field
 }
 
-// Field is a member of a plugin's object, or of an object inside it.
+// Field documents a field of a plugin or of a nested object.
 type Field struct {
 	Name     string
 	Kind     FieldKind
 	Required bool
-	// Default is what holds without the field, in JSON or in words. Of a required field, it
-	// is the field that may stand in its place.
+	// Default is the default value, as JSON or in words. For a required field, it names the field that can be
+	// set instead.
 	Default string
-	// Low and High bound a Number, and the length of a List; High 0 is no bound.
+	// Low and High bound a Number or the length of a List. A High of 0 means unbounded.
 	Low, High int64
-	// Words are the values of a Word.
+	// Words lists the allowed values of a Word.
 	Words []string
-	// Help is a sentence in Markdown, whose links begin in docs.
+	// Help is a Markdown sentence, with links relative to the docs directory.
 	Help string
-	// Fields are those of an Object, or of each object in a List.
+	// Fields describes the fields of an Object, or of each object in a List.
 	Fields []Field
 }
 
-// FieldKind is what a field holds.
+// FieldKind is the type of a field.
 type FieldKind string
 
-// The kinds.
+// Field types.
 const (
 	Text   FieldKind = "text"
 	Number FieldKind = "number"
-	// Fraction is a number with up to six digits behind the point.
+	// Fraction is a number with up to six decimal places.
 	Fraction FieldKind = "decimal number"
 	Boolean  FieldKind = "true or false"
 	Word     FieldKind = "word"
 	List     FieldKind = "list"
 	Object   FieldKind = "object"
-	// Map is an object whose members have names of the author's choice.
+	// Map is an object with arbitrary keys.
 	Map FieldKind = "map"
 	// JSON is any value.
 	JSON FieldKind = "JSON"
-	// KeySet is an object with public keys, or a text.
+	// KeySet is a JWK set or a PEM string.
 	KeySet FieldKind = "object or text"
 )
 
@@ -73,7 +73,6 @@ func Descriptions() []Description {
 	return all
 }
 
-// pemHelp begins the help of fields with certificates.
 const pemHelp = "PEM text with "
 
 var descriptions = map[string]Description{
@@ -173,7 +172,7 @@ var descriptions = map[string]Description{
 	config.PluginMock: {Help: "Answers the requests of an endpoint in place of the backend. Quotas and authentication apply.", Fields: responseFields},
 }
 
-// providerFields are those of JWT that its providers have, too.
+// providerFields can be set on JWT itself or on each of its providers.
 var providerFields = []Field{
 	{Name: "issuer", Kind: Text, Default: "any", Help: "required value of the claim `iss`. Without `secretKey`, `jwksUrl` and `keys`, it is also the URL whose `/.well-known/openid-configuration` names the keys"},
 	{Name: "audience", Kind: List, Low: 1, High: maxAudiences, Default: "any", Help: "values of `aud` that are for this API; a token needs one of them. If a token has no `aud`, its `client_id` counts"},
@@ -181,21 +180,21 @@ var providerFields = []Field{
 	{Name: "keys", Kind: KeySet, Help: "the provider's public keys: a JWK set, or a text in PEM"},
 }
 
-// requireFirst is the list with the first field required.
+// requireFirst returns a copy of fields in which the first is required.
 func requireFirst(fields []Field) []Field {
 	first := fields[0]
 	first.Required, first.Default = true, ""
 	return append([]Field{first}, fields[1:]...)
 }
 
-// responseFields are those of MAINTENANCE and MOCK.
+// responseFields are shared by MAINTENANCE and MOCK.
 var responseFields = []Field{
 	{Name: "statusCode", Kind: Number, Required: true, Low: 200, High: 599, Help: "HTTP status of the response"},
 	{Name: "headers", Kind: Map, Help: "headers of the response"},
 	{Name: "body", Kind: Text, Help: "body of the response"},
 }
 
-// Fields of the conditions of quotas and of the limits of CONCURRENCY.
+// Fields shared by quota limits and concurrency limits.
 var (
 	byField         = Field{Name: "by", Kind: Text, Default: "all together", Help: "gives [each caller](quotas.md#a-quota-for-each-caller) a counter: `ip`, `consumer`, `label:NAME`, `header:NAME` or `claim:NAME`"}
 	planClaimField  = Field{Name: "planClaim", Kind: Text, Default: "plan of the consumer", Help: "claim of the JWT with the name of the plan"}
@@ -232,7 +231,7 @@ var quotaFields = []Field{
 	{Name: "headers", Kind: Boolean, Default: "false", Help: "`true`: responses have the headers [`RateLimit-Policy` and `RateLimit`](quotas.md#tell-clients-and-yourself)"},
 }
 
-// ProductFields are the members of a product's document. docs/products.md has them.
+// ProductFields documents the fields of a product file, for docs/products.md.
 var ProductFields = []Field{
 	{Name: fieldProduct, Kind: Text, Required: true, Help: "key of the product, which no domain has"},
 	{Name: "title", Kind: Text, Default: "the key", Help: "name for people"},

@@ -8,30 +8,28 @@ import (
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
-// The members of Extension beside the plugins. They say what the rest of the
-// document leaves open or says otherwise, and are read first.
+// Extension fields other than plugins. They supplement or override the rest of the document, and are read
+// first.
 const (
 	fieldKey            = "key"
 	fieldName           = "name"
 	fieldSchemes        = "schemes"
 	fieldEndpointServer = "endpointServer"
-	// fieldFormat is the format in which the document came; an export has
-	// none, since it is in that format.
+	// fieldFormat records the format that the document was imported in. Exports omit it.
 	fieldFormat = "format"
 )
 
 const formatYAML = "yaml"
 
-// beside is where a message says that a value could come from.
+// beside is the part of an error message that suggests passing the value with the import.
 const beside = "or send it with the document"
 
 var extensionPath = (*source.Path)(nil).Field(source.Extension)
 
-// set has the stored document say raw under a member of Extension.
+// set schedules an extension field to be stored with the JSON value raw.
 func (p *parser) set(name, raw string) { p.sets = append(p.sets, [2]string{name, raw}) }
 
-// store makes the edits that sets asks for. ext is nil where the document has
-// no Extension.
+// store turns the scheduled extension fields into edits. If the document has no extension, ext is nil.
 func (p *parser) store(root, ext *object) {
 	added := ""
 	for _, s := range p.sets {
@@ -59,12 +57,12 @@ func (p *parser) store(root, ext *object) {
 	p.edits = append(p.edits, source.Edit{From: end, To: end, With: "," + source.Quote(source.Extension) + ":{" + strings.TrimSuffix(added, ",") + "}"})
 }
 
-// given reports what is wrong with a value that was given beside the document.
+// given reports a problem with a value from ParseOptions.
 func (p *parser) given(o *object, field, what, fault string) {
 	p.problems.Add(o.in.At, extensionPath.Field(field), what+" sent with the document "+fault)
 }
 
-// title is info.title, "" where there is none and none is needed.
+// title returns info.title, or "" if it is missing.
 func (p *parser) title(o *object, needed bool) (title string) {
 	const want = "an object with the domain's name as its title"
 	v, ok := o.take("info")
@@ -87,7 +85,7 @@ func (p *parser) title(o *object, needed bool) (title string) {
 	}
 	title, ok = p.text(v, wantName)
 	if p.opts.New && strings.TrimSpace(title) == "" {
-		return "" // nameByKey
+		return "" // nameByKey supplies a name
 	}
 	if fault := nameFault(title); ok && fault != "" && needed {
 		p.fail(v, "%s: must be %s; %s (?name=, --name)", fault, wantName, beside)
@@ -95,13 +93,13 @@ func (p *parser) title(o *object, needed bool) (title string) {
 	return title
 }
 
-// nameByKey names the domain of a document without a title by its key.
+// nameByKey names an untitled API after its key.
 func (p *parser) nameByKey(o *object, key string) {
 	p.set(fieldName, source.Quote(key))
 	p.warnings.Add(o.in.At, o.in.Path.Field("info").Field("title"), fmt.Sprintf("is empty: the domain takes its key, %s, for its name; --name (?name=) gives it another", key))
 }
 
-// names reads the domain's name, and the title that a replacement must have.
+// names returns the API's name, and the title that a replacement document must have.
 func (p *parser) names(o, ext *object) (name, title string) {
 	var own source.Value
 	present := false
@@ -132,7 +130,7 @@ func (p *parser) names(o, ext *object) (name, title string) {
 	return name, title
 }
 
-// key reads the domain's key.
+// key determines the API's key.
 func (p *parser) key(o, ext *object, b base) string {
 	key := strings.TrimPrefix(b.path, "/")
 	var own source.Value
@@ -174,8 +172,8 @@ func (p *parser) key(o, ext *object, b base) string {
 	return key
 }
 
-// schemes reads by what clients reach the domain: all of those named, both
-// where none is. servers sets none: it says where the backend is.
+// schemes returns the schemes that clients may use, which default to both http and https. It ignores servers,
+// which describes the backend.
 func (p *parser) schemes(o, ext *object) []string {
 	list := []string{"http", "https"}
 	v, present := source.Value{}, false
@@ -231,7 +229,7 @@ func (p *parser) schemeList(v source.Value) []string {
 	return slices.Compact(list)
 }
 
-// schemeOf is http or https; a WebSocket begins as a call by one of them.
+// schemeOf maps a scheme to http or https, or to "" if it is unknown. A WebSocket starts as an HTTP request.
 func schemeOf(s string) string {
 	switch s {
 	case "http", "ws":
@@ -242,13 +240,12 @@ func schemeOf(s string) string {
 	return ""
 }
 
-// base is the path that the document's own URLs begin with: basePath, or that
-// of the first of servers.
+// base is the document's base path, taken from basePath or from the first entry of servers.
 type base struct {
-	source.Value        // where it stands, if it does
-	present      bool   // it stands there
-	path         string // without a slash at the end; "" for none
-	owner        string // the member's name
+	source.Value        // valid only if present is set
+	present      bool   // the document specifies it
+	path         string // no trailing slash; may be empty
+	owner        string // name of the field it comes from
 }
 
 func (p *parser) basePath(o *object) base {
@@ -271,7 +268,7 @@ func (p *parser) basePath(o *object) base {
 	return b
 }
 
-// serverPath reads the path of servers[0]. Its variables have their defaults.
+// serverPath reads the path of servers[0], using the default values of its variables.
 func (p *parser) serverPath(o *object) base {
 	b := base{owner: "servers"}
 	v, ok := o.take("servers")
@@ -314,8 +311,8 @@ func (p *parser) serverPath(o *object) base {
 	return b
 }
 
-// withDefaults is the URL of a server with the defaults of its variables. Stored documents
-// are read without those that are numbers.
+// withDefaults substitutes default values for the variables in a server URL. Numeric defaults are used only if
+// numbers is set, because stored documents are read without them.
 func withDefaults(server source.Value, url string, numbers bool) string {
 	for _, variable := range source.Find([]source.Value{server}, []string{"variables"}, nil) {
 		for _, d := range source.Find([]source.Value{variable}, []string{"default"}) {
@@ -331,8 +328,8 @@ func withDefaults(server source.Value, url string, numbers bool) string {
 	return url
 }
 
-// missingDefault reports a variable in the path of the first server that has no default, which
-// nobody can fill in. ok is false if there is none.
+// missingDefault records a problem if the base path contains a variable without a default, and reports whether
+// it does.
 func (p *parser) missingDefault(b base) (ok bool) {
 	_, rest, ok := strings.Cut(b.path, "{")
 	name, _, closed := strings.Cut(rest, "}")

@@ -12,37 +12,36 @@ import (
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
-// This file rewrites what new documents have and stored ones cannot: every release
-// reads the stored documents again at each start, and serves no domain whose document it
-// does not understand. What was rewritten is kept beside it under a name that all
-// releases pass over, so that an export has the document as it came (asItCame).
+// This file rewrites constructs that are accepted on import but cannot be stored. Every release parses the
+// stored documents at startup, and does not serve an API whose document it cannot understand. The replaced
+// values are kept under names that all releases ignore, so that an export can restore them (see denormalize).
 
-// kept is in front of the names of what was rewritten.
+// kept is the prefix of the fields that hold replaced values.
 const kept = source.Extension + "-"
 
 const (
-	// keptVersion is the author's openapi; the document says adoptedVersion.
+	// keptVersion holds the author's openapi version, which storedVersion replaces.
 	keptVersion   = kept + "openapi"
 	storedVersion = `"3.1.2"`
-	// keptItem is a path item as it came; its $ref is written out beside it.
+	// keptItem holds a path item as it was before its $ref was inlined.
 	keptItem = kept + "pathItem"
-	// keptQuery and keptMethods are what OpenAPI 3.2 has for other methods.
+	// keptQuery and keptMethods hold the additional methods of OpenAPI 3.2.
 	keptQuery   = kept + "query"
 	keptMethods = kept + "additionalOperations"
-	// keptURL is the URL of a server that begins with a placeholder; url has its path.
+	// keptURL holds a server URL that starts with a placeholder. Only its path remains in url.
 	keptURL = kept + "url"
 )
 
-// adopter rewrites one document.
+// normalizer rewrites one document.
 type normalizer struct {
 	p     *parser
 	refs  references
 	edits []source.Edit
-	added int // bytes that references brought in
+	added int // bytes added by inlining references
 	newer bool
 }
 
-// adopt is a new document as it is stored.
+// normalize converts an imported document to its stored form.
 func (p *parser) normalize(text string) string {
 	root := source.Value{Raw: text}
 	if root.Kind() != source.KindObject {
@@ -83,7 +82,7 @@ func (a *normalizer) version(m source.Field) {
 	}
 }
 
-// title makes a text of a title that YAML took for something else, such as a year.
+// title converts the title to a string if YAML parsed it as another type, as happens with a year.
 func (a *normalizer) title(info source.Value) {
 	for _, v := range source.Find([]source.Value{info}, []string{"title"}) {
 		switch v.Kind() {
@@ -91,7 +90,7 @@ func (a *normalizer) title(info source.Value) {
 			a.edits = append(a.edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(v.Raw)})
 		case source.KindNull:
 			a.edits = append(a.edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: `""`})
-		case source.KindString: // a block of YAML ends with a line end
+		case source.KindString: // YAML block scalars end with a newline
 			if s := v.Text(); strings.TrimSpace(s) != "" && s != strings.TrimRight(s, "\r\n") {
 				a.edits = append(a.edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(strings.TrimRight(s, "\r\n"))})
 			}
@@ -99,10 +98,10 @@ func (a *normalizer) title(info source.Value) {
 	}
 }
 
-// placeholder is a variable of Postman at the beginning of a URL. It stands for the backend.
+// placeholder matches a URL that starts with a Postman variable, which represents the backend.
 var placeholder = regexp.MustCompile(`^\{\{[^{}]*\}\}(/.*)?$`)
 
-// server leaves a placeholder out of the URL of the first server, whose path counts.
+// server strips a placeholder from the first server's URL, which determines the base path.
 func (a *normalizer) server(servers source.Value) {
 	if servers.Kind() != source.KindArray || len(servers.Items()) == 0 {
 		return
@@ -121,7 +120,7 @@ func (a *normalizer) pathItem(item source.Value) {
 	fields := item.Fields()
 	for i, m := range fields {
 		switch {
-		case m.Key == keptItem: // of a document that an older release exported
+		case m.Key == keptItem: // left over from an export by an older release
 			a.edits = append(a.edits, source.Cut(fields, i))
 			return
 		case m.Key == "$ref":
@@ -133,18 +132,18 @@ func (a *normalizer) pathItem(item source.Value) {
 	}
 }
 
-// maxReferences bounds how many references follow one another.
+// maxReferences limits the length of a chain of references.
 const maxReferences = 20
 
-// reference writes out a path item that stands elsewhere in the document. What stands in
-// the item itself goes before. One that leads to another file, or nowhere, stays.
+// reference inlines a path item's $ref. The item's own fields take precedence. External and dangling references
+// are left alone.
 func (a *normalizer) reference(item source.Value, fields []source.Field) {
 	if a.added > config.MaxDocumentBytes {
 		return
 	}
 	list := []string{source.Quote(keptItem) + ":" + item.Raw}
 	seen := map[string]bool{}
-	own := 0 // members that stand in the item itself
+	own := 0 // number of fields in the item itself
 	for hop := range maxReferences {
 		next := source.Value{}
 		for _, m := range fields {
@@ -177,14 +176,14 @@ func (a *normalizer) reference(item source.Value, fields []source.Field) {
 	}
 }
 
-// references finds what stands elsewhere in a document.
+// references resolves $ref values within a document.
 type references struct {
 	root source.Value
-	// objects are the members of those that were looked into, by their pointer.
+	// objects caches the fields of visited values by JSON Pointer.
 	objects map[string]map[string]source.Value
 }
 
-// find is the value that a reference such as "#/components/pathItems/a" leads to.
+// find resolves a reference such as "#/components/pathItems/a".
 func (r *references) find(reference string) (source.Value, bool) {
 	pointer, local := strings.CutPrefix(reference, "#")
 	if plain, err := url.PathUnescape(pointer); err == nil {
@@ -227,7 +226,7 @@ func (r *references) at(pointer string) (source.Value, bool) {
 	return v, ok
 }
 
-// asItCame undoes adopt in an export.
+// denormalize returns the edits that undo normalize for an export.
 func denormalize(root source.Value) (edits []source.Edit) {
 	if !strings.Contains(root.Raw, `"`+kept) {
 		return nil
@@ -273,8 +272,8 @@ func denormalize(root source.Value) (edits []source.Edit) {
 	return edits
 }
 
-// notServed warns of a member of a path item that was rewritten, at the place where its
-// author has it. ok is false for any other member.
+// notServed reports whether a path item field was created by normalize. For unsupported methods, it adds a
+// warning under the field's original name.
 func (p *parser) notServed(m source.Field) (ok bool) {
 	message := ""
 	switch m.Key {

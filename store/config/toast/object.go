@@ -14,42 +14,41 @@ import (
 	"github.com/tollgate/tollgate/store/config/spelling"
 )
 
-// parser reads one document and collects what is wrong with it. Its readers
-// return zero values where they report a problem: nothing of a document with
-// problems is used.
+// parser reads one document and collects its problems. After reporting a problem, its methods return zero
+// values, which is safe because an invalid document is never used.
 type parser struct {
 	opts    ParseOptions
-	yaml    bool // the document came so
-	openapi bool // it is OpenAPI 3
+	yaml    bool // the input was YAML
+	openapi bool // OpenAPI 3 rather than Swagger 2.0
 	domain  string
-	proxy   *config.HTTPProxy // the domain's; nil until it is known
-	// prefix is the document's path where the domain's server has it behind its URL. named
-	// are the endpoints that have got their server of ParseOptions.OwnServers.
+	proxy   *config.HTTPProxy // API-level HTTP_PROXY; nil until it has been read
+	// prefix is the document's base path if it is appended to the backend URL. named marks the entries of
+	// ParseOptions.OwnServers that have been used.
 	prefix string
 	named  map[string]bool
-	// isMissing: missingDefault has reported a variable.
+	// isMissing is set once missingDefault has reported a variable.
 	isMissing bool
-	// access reads the document's security; nil: that does not count.
+	// access is nil unless the gateway enforces the document's security requirements.
 	access   *accessReader
-	endpoint string // the pattern whose plugins are read; "" for the domain's
+	endpoint string // path pattern being read; "" at the API level
 	problems source.Report
 	warnings source.Report
-	edits    []source.Edit // what the stored document spells otherwise
-	sets     [][2]string   // members of Extension, and the JSON they get
-	// kept are the stored secrets by their place, read when one is asked for.
+	edits    []source.Edit // changes to make in the stored document
+	sets     [][2]string   // extension fields to store, as name and JSON
+	// kept holds the stored document's secrets by path. It is loaded lazily.
 	kept map[string]string
-	// before is the stored document of the domain, nil until it is asked for.
+	// before is the API's stored document. It is loaded lazily.
 	before *string
-	// method is the ID of the endpoint whose plugins are read; required and costs are
-	// checked when all plugins have been.
+	// method is the ID of the endpoint being read. required and costs are checked after all plugins have been
+	// read.
 	method   string
 	required []requirement
 	costs    []costAt
-	needs    uint32 // Draft.Needs
-	// claimHeaders are the names that JWT writes claims into, in lower case.
+	needs    uint32 // required feature level
+	// claimHeaders lists the headers that JWT sets from claims, in lowercase.
 	claimHeaders []string
 	public       []config.PublicURL
-	contracts    *contractReader // nil until VALIDATE acts on an endpoint
+	contracts    *contractReader // nil until VALIDATE applies to an endpoint
 }
 
 func (p *parser) warn(v source.Value, format string, args ...any) {
@@ -60,12 +59,12 @@ func (p *parser) fail(v source.Value, format string, args ...any) {
 	p.problems.Add(v.At, v.Path, fmt.Sprintf(format, args...))
 }
 
-// wrong reports a value that is not what it must be.
+// wrong reports that v must be want instead.
 func (p *parser) wrong(v source.Value, want string) {
 	p.fail(v, "must be %s, not %s", want, show(v))
 }
 
-// show is a value as a message repeats it.
+// show formats a value for an error message.
 func show(v source.Value) string {
 	switch k := v.Kind(); k {
 	case source.KindObject, source.KindArray:
@@ -74,8 +73,8 @@ func show(v source.Value) string {
 	return source.Shorten(v.Raw, source.MaxShown)
 }
 
-// object reads the members of one JSON object by name. It remembers which
-// names were asked for, so that done can report the others.
+// object reads the fields of a JSON object by name. It tracks which names were requested, so that done can
+// report unknown fields.
 type object struct {
 	p     *parser
 	in    source.Value
@@ -83,8 +82,7 @@ type object struct {
 	names []string
 }
 
-// object opens v; of anything but an object it reports that it must be want,
-// and opens nothing.
+// object opens v for reading. If v is not an object, it reports that v must be want.
 func (p *parser) object(v source.Value, want string) (*object, bool) {
 	if v.Kind() != source.KindObject {
 		p.wrong(v, want)
@@ -93,7 +91,7 @@ func (p *parser) object(v source.Value, want string) (*object, bool) {
 	return &object{p: p, in: v, list: v.Fields()}, true
 }
 
-// take is the member of that name, if there is one.
+// take looks up a field and marks its name as known.
 func (o *object) take(name string) (source.Value, bool) {
 	if !slices.Contains(o.names, name) {
 		o.names = append(o.names, name)
@@ -106,27 +104,26 @@ func (o *object) take(name string) (source.Value, bool) {
 	return source.Value{}, false
 }
 
-// has tells whether there is a member of that name.
+// has reports whether a field is present, and marks its name as known.
 func (o *object) has(name string) bool {
 	_, ok := o.take(name)
 	return ok
 }
 
-// stands tells whether there is a member of that name, for who does not know yet what the object is.
+// contains is like has, but does not mark the name as known.
 func (o *object) contains(name string) bool {
 	return slices.ContainsFunc(o.list, func(m source.Field) bool { return m.Key == name })
 }
 
-// since says from which number of the log's rules on there is a member of that name.
-// Whoever adds a field or a plugin to documents calls it: members of an older release
-// could not read the document, and would not serve its domain.
+// requireLevel raises the document's required feature level if the field is present. Call it for every new
+// field or plugin, because older releases could not parse the document and would stop serving the API.
 func (o *object) requireLevel(rules uint32, name string) {
 	if _, ok := o.take(name); ok {
 		o.p.needs = max(o.p.needs, rules)
 	}
 }
 
-// need is take for a member that must be there.
+// need is like take, but reports a missing field.
 func (o *object) need(name, want string) (source.Value, bool) {
 	v, ok := o.take(name)
 	if !ok {
@@ -144,7 +141,7 @@ func (o *object) missing(name, want string) {
 	o.p.problems.Add(o.in.At, o.in.Path.Field(name), "is missing: must be "+want)
 }
 
-// done reports every member that nobody asked for.
+// done reports every field whose name was never requested.
 func (o *object) done(owner string) {
 	for _, m := range o.list {
 		if !slices.Contains(o.names, m.Key) {
@@ -153,7 +150,7 @@ func (o *object) done(owner string) {
 	}
 }
 
-// text decodes a string that the gateway acts on.
+// text decodes and validates a string.
 func (p *parser) text(v source.Value, want string) (string, bool) {
 	if v.Kind() != source.KindString {
 		p.wrong(v, want)
@@ -164,10 +161,10 @@ func (p *parser) text(v source.Value, want string) (string, bool) {
 		p.fail(v, "contains U+FFFD, which broken text turns into: must be %s", want)
 		return "", false
 	}
-	return strings.Clone(s), true // the text itself need not stay in memory
+	return strings.Clone(s), true // don't pin the whole document in memory
 }
 
-// integer reads a whole number of least to most that must be there.
+// integer reads a required integer between least and most.
 func (o *object) integer(name string, least, most int64) int64 {
 	want := fmt.Sprintf("a whole number from %d to %d", least, most)
 	v, ok := o.need(name, want)
@@ -181,7 +178,7 @@ func (o *object) integer(name string, least, most int64) int64 {
 	return n
 }
 
-// wholeNumber is a number of least to most; 0 if v is none.
+// wholeNumber parses an integer between least and most. It returns 0 and false for any other value.
 func wholeNumber(v source.Value, least, most int64) (n int64, ok bool) {
 	n, err := strconv.ParseInt(v.Raw, 10, 64)
 	if v.Kind() != source.KindNumber || err != nil || n < least || n > most {
@@ -190,7 +187,7 @@ func wholeNumber(v source.Value, least, most int64) (n int64, ok bool) {
 	return n, true
 }
 
-// integerOrZero is integer for a number that may be missing, which is zero.
+// integerOrZero reads an optional integer between 0 and most, which defaults to 0.
 func (o *object) integerOrZero(name string, most int64) int64 {
 	if _, ok := o.take(name); !ok {
 		return 0
@@ -198,8 +195,7 @@ func (o *object) integerOrZero(name string, most int64) int64 {
 	return o.integer(name, 0, most)
 }
 
-// boolean reads true or false; a missing one is false, or a problem if it is
-// needed.
+// boolean reads a boolean. A missing field is false, and is a problem if needed is set.
 func (o *object) boolean(name string, needed bool, want string) bool {
 	v, ok := o.take(name)
 	switch {
@@ -213,7 +209,7 @@ func (o *object) boolean(name string, needed bool, want string) bool {
 	return false
 }
 
-// array reads an array; needed asks for one item at least.
+// array reads an array. If needed is set, it must have at least one item.
 func (o *object) array(name string, needed bool, want string) []source.Value {
 	v, ok := o.take(name)
 	switch {
@@ -231,7 +227,7 @@ func (o *object) array(name string, needed bool, want string) []source.Value {
 	return nil
 }
 
-// decimal reads a number of least to most; nil if it is missing.
+// decimal reads a number between least and most. It returns nil if the field is missing.
 func (o *object) decimal(name string, least, most int64) *config.Decimal {
 	v, ok := o.take(name)
 	if !ok {
@@ -249,7 +245,7 @@ func (p *parser) decimal(v source.Value, least, most int64) *config.Decimal {
 	return &d
 }
 
-// Bounds of single fields.
+// Size limits for individual fields.
 const (
 	maxURLBytes         = 2048
 	maxHeaders          = 100
@@ -257,7 +253,7 @@ const (
 	maxHeaderValueBytes = 8192
 )
 
-// text reads a string; one that is missing and not needed is empty.
+// text reads a string. A missing optional field yields "".
 func (o *object) text(name string, needed bool, want string) string {
 	v, ok := o.take(name)
 	if !ok {
@@ -270,7 +266,7 @@ func (o *object) text(name string, needed bool, want string) string {
 	return s
 }
 
-// oneOf reads one of the words; a missing one is empty.
+// oneOf reads a string that must be one of words. A missing field yields "".
 func (o *object) oneOf(name string, words ...string) string {
 	v, ok := o.take(name)
 	if !ok {
@@ -285,7 +281,7 @@ func (o *object) oneOf(name string, words ...string) string {
 	return ""
 }
 
-// strings reads a list of strings; fault says what is wrong with one.
+// strings reads a list of strings and validates each one with fault.
 func (o *object) strings(name string, needed bool, want string, fault func(string) string) []string {
 	var list []string
 	for _, item := range o.listed(name, needed, want) {
@@ -301,7 +297,7 @@ func (o *object) strings(name string, needed bool, want string, fault func(strin
 	return list
 }
 
-// listed is array for a list that the original also takes as one text with commas.
+// listed is like array, but also accepts a comma-separated string, as the TOAST gateway does.
 func (o *object) listed(name string, needed bool, want string) []source.Value {
 	v, ok := o.take(name)
 	if !ok || v.Kind() != source.KindString || strings.Trim(v.Text(), ", ") == "" {
@@ -316,8 +312,8 @@ func (o *object) listed(name string, needed bool, want string) []source.Value {
 	return items
 }
 
-// headers reads an object of header values. Two spellings of one name would
-// be set in no certain order, and are refused.
+// headers reads a map of header values. It rejects names that differ only in case, because the order of setting
+// them would be undefined.
 func (o *object) headers(name string, request bool) map[string]string {
 	const want = `an object of header values, such as {"x-a":"1"}`
 	v, ok := o.take(name)
@@ -360,8 +356,8 @@ func (o *object) headers(name string, request bool) map[string]string {
 	return headers
 }
 
-// headerFault says what is wrong with a name, given in lower case. What frames
-// a message or belongs to one connection is the gateway's own (RFC 9110 7.6.1).
+// headerFault explains why a lowercase header name cannot be set, or returns "". Framing and hop-by-hop headers
+// are reserved for the gateway (RFC 9110, 7.6.1).
 func headerFault(lower string, request bool) string {
 	switch {
 	case !isToken(lower):
@@ -382,7 +378,7 @@ func headerFault(lower string, request bool) string {
 	return ""
 }
 
-// isToken is RFC 9110's token.
+// isToken reports whether s is a token as defined by RFC 9110.
 func isToken(s string) bool {
 	for _, c := range []byte(s) {
 		if !isAlnum(c) && strings.IndexByte("!#$%&'*+-.^_`|~", c) < 0 {
@@ -412,7 +408,7 @@ func (o *object) url(name string, query bool) string {
 	return s
 }
 
-// targetFault says what is wrong with a URL that calls go to.
+// targetFault explains why the gateway cannot send requests to a URL, or returns "".
 func (p *parser) targetFault(s string, query bool) string {
 	fault := urlFault(s, query)
 	if fault != "" || p.opts.Target == nil {
@@ -428,7 +424,7 @@ func (p *parser) targetFault(s string, query bool) string {
 	return ""
 }
 
-// showURL is a URL as a message repeats it, without what may be a password.
+// showURL formats a URL for an error message, hiding it if it may contain a password.
 func showURL(s string) string {
 	if strings.Contains(s, "@") {
 		return "the URL"
@@ -436,8 +432,7 @@ func showURL(s string) string {
 	return source.Shorten(source.Quote(s), source.MaxShown)
 }
 
-// urlFault says what is wrong with the URL of a backend, or of a Pre
-// API, which may have a query.
+// urlFault explains why a URL is invalid, or returns "". A query string is allowed only if query is set.
 func urlFault(s string, query bool) string {
 	scheme, rest, ok := strings.Cut(s, "://")
 	if !ok || !strings.EqualFold(scheme, "http") && !strings.EqualFold(scheme, "https") {
@@ -477,7 +472,7 @@ func urlFault(s string, query bool) string {
 	return ""
 }
 
-// authorityFault says what is wrong with host[:port].
+// authorityFault explains why host[:port] is invalid, or returns "".
 func authorityFault(authority string) string {
 	host, port := authority, "80"
 	if i := strings.LastIndexByte(authority, ':'); i > strings.LastIndexByte(authority, ']') {
@@ -516,7 +511,7 @@ func hostFault(host string) string {
 		}
 		last = label
 	}
-	// A name that ends in a number is taken for IPv4 (RFC 3986 3.2.2).
+	// A name that ends in a number is treated as an IPv4 address (RFC 3986, 3.2.2).
 	if _, err := strconv.ParseUint(last, 0, 64); err == nil {
 		if _, err := netip.ParseAddr(host); err != nil {
 			return fault
@@ -525,8 +520,8 @@ func hostFault(host string) string {
 	return ""
 }
 
-// originFault says what is wrong with an origin: browsers send scheme, host
-// and, unless it is the scheme's own, port, all in lower case.
+// originFault explains why an origin is invalid, or returns "". Browsers send the scheme, the host and any
+// non-default port, all in lowercase.
 func originFault(s string) string {
 	if s == "*" {
 		return ""
@@ -546,7 +541,7 @@ func originFault(s string) string {
 	return authorityFault(authority)
 }
 
-// isScheme is RFC 3986's scheme: apps in browsers have their own.
+// isScheme reports whether s is a scheme as defined by RFC 3986. Browser apps can use custom schemes.
 func isScheme(s string) bool {
 	for i, c := range []byte(s) {
 		letter := isAlnum(c) && (c < '0' || c > '9')

@@ -14,23 +14,22 @@ import (
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
-// Document is a document that passed Parse: the bytes to store and what they
-// mean.
+// Document is the result of Parse: the bytes to store and the configuration they describe.
 type Document struct {
-	// JSON is the document as it is stored: compact, in the author's key
-	// order, our extension under its canonical spelling. YAML is stored so too.
+	// JSON is the stored form of the document, even if it was written in YAML. It is compact, keeps the
+	// author's key order and uses the canonical spelling of the gateway extension.
 	JSON []byte
-	// Title is info.title, or the name where there is none.
+	// Title is info.title, or the API's name if there is no title.
 	Title string
-	// Domain is what it configures.
+	// Domain is the parsed configuration.
 	Domain *config.Domain
-	// Needs is Draft.Needs.
+	// Needs is the feature level that the document requires. See config.Draft.
 	Needs uint32
-	// Warnings name what is accepted but does not do what it seems to.
+	// Warnings lists settings that are accepted but probably don't do what the author intended.
 	Warnings []config.Problem
 }
 
-// Draft is the document as the catalogue takes it.
+// Draft returns the document in the form that the catalog stores.
 func (d *Document) Draft() config.Draft {
 	return config.Draft{
 		Key:        d.Domain.Key,
@@ -45,76 +44,65 @@ func (d *Document) Draft() config.Draft {
 	}
 }
 
-// ParseOptions are the parts of Parse that its caller decides. The zero value
-// reads a document by itself, as a stored one is read.
+// ParseOptions configures Parse. Use the zero value to read a stored document. All of the function fields are
+// optional.
 type ParseOptions struct {
-	// New says that the document is no stored one: rules that are younger than the first
-	// releases hold for it, and what they come to is written into it, so that every
-	// release reads the stored document alike. What they refuse stays readable where it
-	// is stored.
+	// New marks a document that is being imported. Parse then applies rules that the first releases lacked, and
+	// writes their outcome into the document so that every release reads it the same way. Stored documents are
+	// exempt, which keeps them readable.
 	New bool
-	// Advise has Parse warn of what will not work as the document says.
+	// Advise enables warnings about parts of the document that the gateway does not honor.
 	Advise bool
-	// Key, Name, Scheme ("http", "https" or "http,https") and Backend,
-	// a URL, decide what the document leaves open or says otherwise. They are
-	// kept in it, beside the plugins.
+	// Key, Name, Scheme ("http", "https" or "http,https") and Backend (a URL) override the document's values.
+	// They are stored in its gateway extension.
 	Key, Name, Scheme, Backend string
-	// Beside says that plugins stood in files beside the document (store/config/overlay). Then the document is
-	// an ordinary one, whose path goes behind Backend.
+	// Beside indicates that package overlay merged the plugins in from separate files. The document is then
+	// treated as plain OpenAPI, so its base path is appended to Backend.
 	Beside bool
-	// OwnServers are URLs by endpoint, such as "GET /x", in place of Backend.
+	// OwnServers overrides Backend for individual endpoints. It maps an endpoint ID such as "GET /x" to a URL.
 	OwnServers map[string]string
-	// PublicURLs, if there are any, take the place of those in the document, and are kept
-	// in it. OwnPublicURLs stands for the URLs of the document itself.
+	// PublicURLs, if set, replaces the document's public URLs and is stored in it. The entry OwnPublicURLs
+	// expands to the document's server URLs.
 	PublicURLs []string
-	// Stored, if not nil, is the stored document of a domain, nil if there is
-	// none: SecretPlaceholder keeps the secret that stands in its place there.
-	// It is called at most once.
+	// Stored returns the stored document for an API, or nil. Parse calls it at most once, for example to
+	// replace SecretPlaceholder with the stored secret.
 	Stored func(key string) []byte
-	// Pattern, if not nil, judges an endpoint's path pattern beyond what
-	// Parse checks by itself; its error becomes a problem.
+	// Pattern performs additional validation of an endpoint's path pattern. An error becomes a problem.
 	Pattern func(pattern string) error
-	// Endpoints, if not nil, says for each endpoint why no call reaches it as
-	// it was meant, "" where calls do; it becomes a warning.
+	// Endpoints returns a warning for each endpoint that requests would not reach as intended, and "" for the
+	// others.
 	Endpoints func([]config.Endpoint) []string
-	// Rewrite, if not nil, judges the syntax of a URI_REWRITE; its error
-	// becomes a warning.
+	// Rewrite checks the syntax of a URI_REWRITE. An error becomes a warning.
 	Rewrite func(uriPattern, rewriteURI string) error
-	// RewriteHint, if not nil, says what a URI_REWRITE does otherwise than
-	// people expect and what to do, "" for nothing; wide tells that paths of
-	// more than one form come to it.
+	// RewriteHint returns advice if a URI_REWRITE behaves surprisingly, or "". The wide argument is true if the
+	// rewrite receives paths of more than one form.
 	RewriteHint func(uriPattern, rewriteURI string, wide bool) string
-	// Target, if not nil, says why no call may go to a URL of a backend
-	// or Pre API; its error becomes a problem.
-	Target func(*url.URL) error
-	// PublicHost, if not nil, says what will be missing for the host of a public URL; its
-	// error becomes a warning.
-	PublicHost func(host string) error
-	// ErrorCode, if not nil, says why no status can be set for an error code; its error
+	// Target checks whether the gateway may send requests to a URL, such as a backend or Pre API. An error
 	// becomes a problem.
+	Target func(*url.URL) error
+	// PublicHost checks whether the gateway is set up to serve a public URL's host. An error becomes a warning.
+	PublicHost func(host string) error
+	// ErrorCode checks whether an error code's HTTP status may be overridden. An error becomes a problem.
 	ErrorCode func(code int) error
-	// Schemas, if not nil, says why Domain.Schemas cannot be used; each fault becomes a
-	// problem.
+	// Schemas checks that Domain.Schemas can be used. Each fault becomes a problem, or a warning if it is
+	// marked Skipped.
 	Schemas func([]string) []config.SchemaFault
-	// Built, if not nil, tells which plugins this version of the data plane
-	// has; a document with another one is refused.
+	// Built reports whether the data plane implements a plugin. Documents that use any other plugin are
+	// rejected.
 	Built func(plugin string) bool
 }
 
-// What release 90e5765 can read at most: larger documents wait until every member knows
-// the rules largerSince.
+// Size limits of older releases. A larger document requires feature level largerSince.
 const (
 	oldDocumentBytes = 8 << 20
 	oldEndpoints     = 20_000
 	largerSince      = 4
 )
 
-// Parse reads a document, JSON or YAML, Swagger 2.0 or OpenAPI 3, as the
-// configuration of a domain. Its error is of type Problems and lists everything that is
-// wrong, each with its JSON path, in document order.
+// Parse reads a Swagger 2.0 or OpenAPI 3 document, a product or a rate limit configuration, in JSON or YAML.
+// Its error is of type config.Problems and lists every problem with its JSON path, in document order.
 //
-// Parse of a Document's JSON, or of its Export with secrets, gives an equal
-// Document.
+// Parsing a Document's JSON, or its Export with secrets, yields an equal Document.
 func Parse(raw []byte, opts ParseOptions) (*Document, error) {
 	text, isYAML, err := source.ReadText(raw)
 	if err != nil {
@@ -198,9 +186,8 @@ func (p *parser) document(root source.Value, d *config.Domain) (title string) {
 	return title
 }
 
-// version tells whether it makes sense to read on: a document of another
-// format would be wrong all over. YAML that leaves the quotes out makes a
-// number of a version.
+// version checks the OpenAPI version and reports whether parsing should continue, since a document in another
+// format would only produce noise. It accepts numbers, because YAML parses an unquoted version as one.
 func (p *parser) version(o *object) bool {
 	const want, want3 = `"2.0"`, `"3.0.x", "3.1.x" or "3.2.x"`
 	spelled := func(v source.Value) string {
@@ -233,14 +220,14 @@ func (p *parser) version(o *object) bool {
 	return true
 }
 
-// format checks and keeps in what format the document came.
+// format validates the format field and records whether the document was written in YAML.
 func (p *parser) format(ext *object) {
 	if ext != nil {
 		if v, ok := ext.take(fieldFormat); ok && v.Raw != source.Quote(formatYAML) {
 			p.wrong(v, source.Quote(formatYAML))
 		}
 	}
-	if p.yaml { // in front, where an export's import puts it too
+	if p.yaml { // put it first, as reimporting an export would
 		p.sets = append([][2]string{{fieldFormat, source.Quote(formatYAML)}}, p.sets...)
 	}
 }
@@ -282,8 +269,8 @@ func keyFault(key string) string {
 	return ""
 }
 
-// isUnreserved tells the characters of a key: RFC 3986's unreserved ones,
-// which have one spelling only in a URL.
+// isUnreserved reports whether r is allowed in an API's key. Keys use RFC 3986's unreserved characters, which
+// have only one spelling in a URL.
 func isUnreserved(r rune) bool {
 	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("._~-", r)
 }
@@ -293,7 +280,7 @@ const (
 	methodNames  = "GET, POST, PUT, DELETE, HEAD, PATCH, OPTIONS"
 )
 
-// isMethod tells the seven methods an endpoint can have.
+// isMethod reports whether an endpoint can have the given method.
 func isMethod(method string) bool {
 	switch method {
 	case "GET", "POST", "PUT", "DELETE", "HEAD", "PATCH", "OPTIONS":
@@ -302,7 +289,7 @@ func isMethod(method string) bool {
 	return false
 }
 
-// paths reads the endpoints.
+// paths reads the API's endpoints.
 func (p *parser) paths(o *object, d *config.Domain) {
 	const want = "an object of paths"
 	v, ok := o.take("paths")
@@ -338,7 +325,7 @@ func (p *parser) paths(o *object, d *config.Domain) {
 	})
 }
 
-// warnEndpoints tells of the endpoints that are not reached as they were meant.
+// warnEndpoints warns about endpoints that requests would not reach as intended.
 func (p *parser) warnEndpoints(paths source.Value, d *config.Domain) {
 	if p.opts.Endpoints == nil || !p.problems.Empty() {
 		return
@@ -367,7 +354,7 @@ func (p *parser) warnEndpoints(paths source.Value, d *config.Domain) {
 	}
 }
 
-// pattern checks what any path pattern must be.
+// pattern validates a path pattern.
 func (p *parser) pattern(m source.Field) {
 	switch {
 	case m.Key == "$ref":
@@ -416,8 +403,7 @@ func (p *parser) pathItem(root source.Value, path source.Field, d *config.Domain
 	}
 }
 
-// notEndpoint reports members of a path item that look like endpoints and
-// would silently be none.
+// notEndpoint reports path item fields that look like endpoints but would otherwise be silently ignored.
 func (p *parser) notEndpoint(m source.Field, method string) {
 	switch {
 	case p.notServed(m):
@@ -437,15 +423,15 @@ func (p *parser) notEndpoint(m source.Field, method string) {
 	}
 }
 
-// misplaced reports plugins at a place where nothing would read them.
+// misplaced reports plugins in a location where they would have no effect.
 func (p *parser) misplaced(v source.Value) {
 	p.fail(v, "does nothing here: put an endpoint's plugins into its operation (get, post, …), the domain's at the top of the document")
 }
 
-// documentField is a member that only documents have at their top, for a text that cannot be read.
+// documentMarker recognizes a document by its top-level fields when the text cannot be parsed.
 var documentMarker = regexp.MustCompile(`(?m)^(openapi|swagger|descriptors|product)\s*:|^\s*\{?\s*["'](openapi|swagger|descriptors|product)["']\s*:`)
 
-// IsDocument tells whether a text is meant as a document, with or without mistakes.
+// IsDocument reports whether raw is meant to be a document, even an invalid one.
 func IsDocument(raw []byte) bool {
 	text, _, err := source.ReadText(raw)
 	if err != nil {
@@ -454,7 +440,7 @@ func IsDocument(raw []byte) bool {
 	return len(source.Find([]source.Value{{Raw: text}}, []string{"openapi", "swagger", "descriptors", fieldProduct})) > 0
 }
 
-// IsProduct tells whether a text is meant as a product, with or without mistakes.
+// IsProduct reports whether raw is meant to be a product, even an invalid one.
 func IsProduct(raw []byte) bool {
 	text, _, err := source.ReadText(raw)
 	if err != nil {
@@ -464,13 +450,13 @@ func IsProduct(raw []byte) bool {
 	return ok && isProduct(o)
 }
 
-// ConfigMapFile is an entry in the data of a ConfigMap of Kubernetes.
+// ConfigMapFile is one data entry of a Kubernetes ConfigMap.
 type ConfigMapFile struct {
 	Name string
 	Text []byte
 }
 
-// ConfigMapFiles lists the files in a ConfigMap, in their order. ok is false if the text is none.
+// ConfigMapFiles returns the files in a ConfigMap, in order. If raw is not a ConfigMap, ok is false.
 func ConfigMapFiles(raw []byte) (files []ConfigMapFile, ok bool) {
 	text, _, err := source.ReadText(raw)
 	if err != nil {

@@ -14,15 +14,14 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// plugin says where a plugin may stand and how its object is read there; a
-// nil reader means not there.
+// plugin holds a plugin's readers for the API and endpoint levels. A nil reader means that the plugin is not
+// allowed at that level.
 type plugin struct {
 	name     string
 	domain   func(*object, *config.DomainPlugins)
 	endpoint func(*object, *config.EndpointPlugins)
 }
 
-// plugins are all there are.
 var plugins = []plugin{
 	{config.PluginHTTPProxy,
 		func(o *object, d *config.DomainPlugins) { d.HTTPProxy = readHTTPProxy(o, nil) },
@@ -54,11 +53,11 @@ var plugins = []plugin{
 	{config.PluginErrors, func(o *object, d *config.DomainPlugins) { d.Errors = readErrors(o) }, nil},
 }
 
-// formerPlugins are those of the older original that the original itself has
-// dropped: documents that it exported have them.
+// formerPlugins were dropped from the TOAST gateway, but still appear in documents that its older versions
+// exported.
 var formerPlugins = []string{"CACHE", "MONITOR"}
 
-// pluginNames lists the plugins that keep says yes to.
+// pluginNames lists the plugins for which keep returns true.
 func pluginNames(keep func(plugin) bool) string {
 	var names []string
 	for _, pl := range plugins {
@@ -69,8 +68,7 @@ func pluginNames(keep func(plugin) bool) string {
 	return strings.Join(names, ", ")
 }
 
-// extension finds the object that holds the plugins of o and opens it. Where
-// its key is not spelled the canonical way, the stored document will.
+// extension opens the gateway extension of o, and schedules an edit to store it under its canonical name.
 func (p *parser) extension(o *object) (ext *object, ok bool) {
 	var found *source.Field
 	for i, m := range o.list {
@@ -91,10 +89,10 @@ func (p *parser) extension(o *object) (ext *object, ok bool) {
 	return p.object(found.Value, `an object such as {"plugins":{}}`)
 }
 
-// pluginFields lists the plugins in an extension.
+// pluginFields returns the plugins in an extension.
 func (p *parser) pluginFields(ext *object) (v source.Value, list []source.Field, ok bool) {
 	v, ok = ext.take("plugins")
-	if ext.in.Path.Parent == nil { // the domain's
+	if ext.in.Path.Parent == nil { // top level
 		for _, name := range []string{fieldKey, fieldName, fieldSchemes, fieldEndpointServer, fieldFormat, fieldSecurity, fieldPublicURLs} {
 			ext.take(name)
 		}
@@ -110,9 +108,8 @@ func (p *parser) pluginFields(ext *object) (v source.Value, list []source.Field,
 	return v, list, ok
 }
 
-// plugin reads one plugin at a domain (e is nil) or at an endpoint (d is
-// nil). What cannot stay where it is is read all the same, to say at once
-// what else is wrong with it.
+// plugin reads one plugin of an API (e is nil) or an endpoint (d is nil). A plugin at the wrong level is still
+// read, so that all of its problems are reported at once.
 func (p *parser) plugin(m source.Field, d *config.DomainPlugins, e *config.EndpointPlugins) {
 	here := func(pl plugin) bool {
 		return d != nil && pl.domain != nil || e != nil && pl.endpoint != nil
@@ -163,7 +160,7 @@ func wrongLevel(pl plugin) string {
 	return fmt.Sprintf("acts on one endpoint: move it into an operation's %s", source.Extension)
 }
 
-// endpointPlugins reads the plugins of an operation.
+// endpointPlugins reads an operation's plugins.
 func (p *parser) endpointPlugins(operation *object, e *config.EndpointPlugins) {
 	ext, ok := p.extension(operation)
 	if !ok {
@@ -182,9 +179,8 @@ func (p *parser) endpointPlugins(operation *object, e *config.EndpointPlugins) {
 	}
 }
 
-// domainPlugins reads the plugins at the top of a document. b is the document's own
-// path, which goes before a request's where it is not the domain's key. proxy is HTTP_PROXY,
-// the zero value where there is none.
+// domainPlugins reads the API-level plugins and determines the backend, given the base path b. It returns the
+// HTTP_PROXY value, which is zero if the document has none.
 func (p *parser) domainPlugins(root, ext *object, d *config.DomainPlugins, b base) (proxy source.Value) {
 	into := root.in
 	seen := map[string]source.Value{}
@@ -243,8 +239,8 @@ func readIPACL(o *object) *config.IPACL {
 	return acl
 }
 
-// ip reads an address or a subnet. IPv4 inside IPv6 has two spellings, of
-// which one would slip through a list of the other: it is refused.
+// ip reads an address or subnet. It rejects IPv4-mapped IPv6 addresses, because a client could otherwise slip
+// past the list in the other notation.
 func (o *object) ip(name string) string {
 	const want = `an IPv4 or IPv6 address or subnet, such as "192.0.2.1" or "2001:db8::/32"`
 	v, ok := o.need(name, want)
@@ -280,8 +276,7 @@ func readMaintenance(o *object) *config.Maintenance {
 }
 
 func readHMAC(o *object) *config.HMAC {
-	// No default: 0 switches the time check off, which nobody should get by
-	// forgetting a field.
+	// clockSkew has no default, so that omitting it cannot disable the timestamp check by accident.
 	h := &config.HMAC{
 		SecretKey: o.secret("secretKey"), ClockSkew: o.integer("clockSkew", 0, config.MaxClockSkew),
 		SingleUse: o.boolean("singleUse", false, "true (a signature is good once) or false"),
@@ -307,8 +302,8 @@ func readCORS(o *object) *config.CORS {
 	if !c.AllowCredentials {
 		return c
 	}
-	// With credentials browsers take "*" for a name like any other, so that
-	// it allows nothing in the other lists either (Fetch standard, 3.3.3).
+	// With credentials, browsers treat "*" as a literal name, so it would allow nothing in any of these lists
+	// (Fetch standard, 3.3.3).
 	for _, name := range []string{"allowedOrigins", "allowedMethods", "allowedHeaders", "exposedHeaders"} {
 		for _, list := range source.Find([]source.Value{o.in}, []string{name}) {
 			if list.Kind() != source.KindArray && list.Kind() != source.KindString {
@@ -356,8 +351,8 @@ func readPreAPI(o *object) *config.PreAPI {
 	return p
 }
 
-// readURIRewrite leaves the syntax alone: the seed promises that a wrong one
-// can be deployed and answers 20005 or 20006.
+// readURIRewrite only warns about invalid syntax. For compatibility with the TOAST gateway, such a rewrite can
+// be deployed, and makes requests fail with error 20005 or 20006.
 func readURIRewrite(o *object) *config.URIRewrite {
 	r := &config.URIRewrite{
 		URIPattern: o.text("uriPattern", true, "a path pattern, such as /{version}/{path}"),
@@ -416,7 +411,7 @@ const (
 )
 
 func readErrors(o *object) *config.Errors {
-	o.p.needs = max(o.p.needs, 4) // members before do not know the plugin
+	o.p.needs = max(o.p.needs, 4)
 	return &config.Errors{
 		Statuses: o.errorStatuses("statuses"),
 		Format:   o.oneOf("format", config.ErrorsToast, config.ErrorsProblem),
@@ -424,7 +419,7 @@ func readErrors(o *object) *config.Errors {
 	}
 }
 
-// errorStatuses reads an object of statuses by error code.
+// errorStatuses reads a map from error codes to HTTP statuses.
 func (o *object) errorStatuses(name string) map[int]int {
 	v, ok := o.take(name)
 	if !ok {
@@ -455,7 +450,7 @@ func (o *object) errorStatuses(name string) map[int]int {
 	return statuses
 }
 
-// errorBody reads a JSON value of the author's own.
+// errorBody reads a custom error body.
 func (o *object) errorBody(name string) json.RawMessage {
 	v, ok := o.take(name)
 	if !ok {
@@ -475,10 +470,10 @@ func (o *object) errorBody(name string) json.RawMessage {
 	return json.RawMessage(v.Raw)
 }
 
-// inBraces is what looks like the name of a value.
+// inBraces matches anything that looks like a placeholder.
 var inBraces = regexp.MustCompile(`\{([A-Za-z_]+)\}`)
 
-// warnOfErrorValues warns of names in braces that stand for nothing.
+// warnOfErrorValues warns about unknown placeholders.
 func (p *parser) warnOfErrorValues(v source.Value) {
 	switch v.Kind() {
 	case source.KindObject:
@@ -498,7 +493,8 @@ func (p *parser) warnOfErrorValues(v source.Value) {
 	}
 }
 
-// checkErrors refuses a 401 that could not say how to authenticate (RFC 9110, 15.5.2).
+// checkErrors rejects status 401 on an API without authentication, because the response could not include a
+// challenge (RFC 9110, 15.5.2).
 func (p *parser) checkErrors(errors source.Value, d *config.DomainPlugins) {
 	if d.Errors == nil || d.APIKey != nil || d.HMAC != nil || d.JWT != nil {
 		return
@@ -518,7 +514,7 @@ var validateFields = []Field{
 }
 
 func readValidate(o *object) *config.Validate {
-	o.p.needs = max(o.p.needs, 4) // members before do not know the plugin
+	o.p.needs = max(o.p.needs, 4)
 	v := &config.Validate{
 		Mode:        o.oneOf("mode", config.ValidateRefuse, config.ValidateReport),
 		LargeBodies: o.oneOf("largeBodies", config.LargeRefuse, config.LargePass),

@@ -54,7 +54,7 @@ func readJWT(o *object) *config.JWT {
 	return j
 }
 
-// exclude reports each field that does not go with the one named.
+// exclude reports each of the other fields as conflicting with the named one.
 func (o *object) exclude(name, why string, others ...string) {
 	for _, other := range others {
 		if v, ok := o.take(other); ok {
@@ -91,7 +91,7 @@ func readProviders(o *object) (list []config.Provider) {
 	return list
 }
 
-// readProvider reads the fields that say whose tokens are accepted.
+// readProvider reads the fields that describe an identity provider.
 func readProvider(o *object) config.Provider {
 	t := config.Provider{Issuer: o.text("issuer", false, "a string")}
 	for _, name := range []string{"audience", "jwksUrl", "keys"} {
@@ -145,7 +145,7 @@ func (o *object) keys(v source.Value) json.RawMessage {
 	return raw
 }
 
-// checkKeys checks where the keys of a provider are.
+// checkKeys checks the source of a provider's keys.
 func (o *object) checkKeys(t *config.Provider) {
 	at := o.in
 	if v, ok := o.take("issuer"); ok {
@@ -155,7 +155,7 @@ func (o *object) checkKeys(t *config.Provider) {
 	if from == "" && t.Keys == nil {
 		from = t.Issuer
 		if _, tried := o.take("keys"); tried {
-			return // told already
+			return // already reported
 		}
 		if fault := o.p.targetFault(from, false); fault != "" {
 			o.p.fail(at, "%s %s: the keys are looked for at this URL; for other issuers, write secretKey, jwksUrl or keys as well", showURL(from), fault)
@@ -232,7 +232,7 @@ func readClaimHeaders(o *object) map[string]string {
 	return headers
 }
 
-// claim reads the name of a claim, or a JSON Pointer to one.
+// claim reads a claim name or a JSON Pointer to a claim.
 func (p *parser) claim(v source.Value) (name string, ok bool) {
 	name, ok = p.text(v, "the name of a claim")
 	if !ok {
@@ -260,7 +260,7 @@ func readScopeClaims(o *object) (names []string) {
 	return names
 }
 
-// claimHeaderFault says why no claim can be told in a header, given in lower case.
+// claimHeaderFault explains why a lowercase header name cannot carry a claim, or returns "".
 func claimHeaderFault(lower string) string {
 	if fault := headerFault(lower, true); fault != "" {
 		return fault
@@ -276,12 +276,12 @@ func claimHeaderFault(lower string) string {
 	return ""
 }
 
-// pointer checks the name of a claim that begins with a slash: a JSON Pointer (RFC 6901).
+// pointer validates a claim name as a JSON Pointer (RFC 6901) if it starts with a slash.
 func (p *parser) pointer(v source.Value, name string) {
 	if !strings.HasPrefix(name, "/") {
 		return
 	}
-	p.needs = max(p.needs, 4) // those before look for a claim of that very name
+	p.needs = max(p.needs, 4) // older releases would treat it as a literal name
 	if !jsonpointer.Valid(name) {
 		p.fail(v, notPointer)
 	}
@@ -292,7 +292,7 @@ const notPointer = "is no JSON Pointer: ~ is written ~0, and a slash in a name ~
 const maxPassHeaders = 32
 
 func readForwardAuth(o *object) *config.ForwardAuth {
-	o.p.needs = max(o.p.needs, 4) // members before do not know the plugin
+	o.p.needs = max(o.p.needs, 4)
 	f := &config.ForwardAuth{}
 	if o.has("isUse") {
 		on := o.boolean("isUse", false, "true (the service is asked) or false (nobody is asked)")
@@ -305,13 +305,13 @@ func readForwardAuth(o *object) *config.ForwardAuth {
 	if v, _ := o.take("passHeaders"); len(f.PassHeaders) > maxPassHeaders {
 		o.p.fail(v, "has %d headers, at most %d are allowed", len(f.PassHeaders), maxPassHeaders)
 	}
-	if o.p.endpoint != "" { // else JWT may not have been read
+	if o.p.endpoint != "" { // at the API level, JWT may not have been read yet
 		o.p.checkPassHeaders(o.in, f)
 	}
 	return f
 }
 
-// passHeaderFault says why a service cannot tell backends a header.
+// passHeaderFault explains why a header cannot be passed to the backend, or returns "".
 func passHeaderFault(name string) string {
 	lower := strings.ToLower(name)
 	if lower == "authorization" {
@@ -320,7 +320,7 @@ func passHeaderFault(name string) string {
 	return claimHeaderFault(lower)
 }
 
-// checkPassHeaders refuses headers that JWT writes as well.
+// checkPassHeaders rejects headers that JWT also sets.
 func (p *parser) checkPassHeaders(plugin source.Value, f *config.ForwardAuth) {
 	if f == nil {
 		return
@@ -332,31 +332,31 @@ func (p *parser) checkPassHeaders(plugin source.Value, f *config.ForwardAuth) {
 	}
 }
 
-// fieldSecurity is the member of Extension that has the document's security count.
+// fieldSecurity is the extension field that makes the gateway enforce the document's security requirements.
 const fieldSecurity = "security"
 
 const securityOfDocument = "document"
 
-// MaxWays bounds the alternatives of one security, and maxScopes the scopes of each.
+// MaxWays limits the alternatives in a security list, and maxScopes limits the scopes in each.
 const (
 	MaxWays   = 32
 	maxScopes = 64
 )
 
-// accessReader reads the security of a document.
+// accessReader reads a document's security requirements.
 type accessReader struct {
 	*parser
 	refs    references
 	plugins *config.DomainPlugins
-	// schemes are the definitions by name.
+	// schemes holds the security scheme definitions by name.
 	schemes map[string]source.Value
-	// where is the place of the definitions, for people.
+	// where is the location of the definitions, for error messages.
 	where string
-	// common is what holds for operations that say nothing; nil: the domain's plugins do.
+	// common applies to operations without a security field. If it is nil, the API's plugins decide.
 	common *config.Access
 }
 
-// readSecurity begins to read the document's security, if Extension says that it counts.
+// readSecurity reads the top-level security requirements if the extension enables them.
 func (p *parser) readSecurity(root, ext *object, plugins *config.DomainPlugins) {
 	if ext == nil {
 		return
@@ -395,7 +395,7 @@ func (p *parser) newAccessReader(root source.Value, plugins *config.DomainPlugin
 	return a
 }
 
-// of reads the security of the document or of an operation; nil: it says nothing.
+// of reads the security field of the document or an operation. It returns nil if there is none.
 func (a *accessReader) of(o *object) *config.Access {
 	const want = `a list of objects, such as [{"oauth":["read"]}]`
 	v, ok := o.take("security")
@@ -421,7 +421,7 @@ func (a *accessReader) of(o *object) *config.Access {
 	if len(access.Ways) > MaxWays {
 		a.fail(v, "has %d alternatives, at most %d are allowed", len(access.Ways), MaxWays)
 	}
-	if access.Optional && len(access.Ways) == 0 { // then whatever the domain knows may be sent
+	if access.Optional && len(access.Ways) == 0 { // accept any credential that the API supports
 		if a.plugins.APIKey != nil {
 			access.Ways = append(access.Ways, config.Way{Key: true})
 		}
@@ -465,12 +465,13 @@ func (a *accessReader) way(schemes []source.Field) (way config.Way, ok bool) {
 	return way, ok
 }
 
-// scopeFault tells whether a scope has a character that none can have (RFC 6749 3.3).
+// scopeFault reports whether a scope is invalid according to RFC 6749, 3.3.
 func scopeFault(scope string) bool {
 	return scope == "" || strings.ContainsFunc(scope, func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '"' || r == '\\' })
 }
 
-// scheme tells which plugin a security scheme means, API_KEY or JWT, or what is wrong with it.
+// scheme reports whether a security scheme maps to API_KEY rather than JWT, or explains why it cannot be
+// enforced.
 func (a *accessReader) scheme(name string) (isKey bool, fault string) {
 	v, ok := a.schemes[name]
 	if !ok {
@@ -497,7 +498,7 @@ func (a *accessReader) scheme(name string) (isKey bool, fault string) {
 	case attrs["type"] != "apiKey":
 		return false, fmt.Sprintf("is of the type %s, which no plugin checks: use bearer, oauth2, openIdConnect or apiKey, or remove \"security\" from %s",
 			source.Shorten(source.Quote(strings.TrimSpace(attrs["type"]+" "+attrs["scheme"])), source.MaxShown), source.Extension)
-	case a.plugins.JWT != nil && a.plugins.JWT.ReadsTokenFrom(attrs["in"], attrs["name"]): // Swagger 2.0 has no other way to say bearer
+	case a.plugins.JWT != nil && a.plugins.JWT.ReadsTokenFrom(attrs["in"], attrs["name"]): // Swagger 2.0 has no other way to describe a bearer token
 	default:
 		isKey, needs = true, config.PluginAPIKey
 		if key := a.plugins.APIKey; key != nil && (attrs["in"] != "header" || !strings.EqualFold(attrs["name"], key.HeaderName())) {

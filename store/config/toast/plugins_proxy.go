@@ -23,8 +23,8 @@ const (
 	maxTimeoutMillis = 3_600_000
 )
 
-// readHTTPProxy reads HTTP_PROXY. base is the domain's for an endpoint, which the endpoint's
-// fields replace; nil for that of the domain itself.
+// readHTTPProxy reads HTTP_PROXY. For an endpoint, base is the API-level configuration that its fields
+// override. At the API level, base is nil.
 func readHTTPProxy(o *object, base *config.HTTPProxy) *config.HTTPProxy {
 	p := &config.HTTPProxy{}
 	if base != nil {
@@ -120,8 +120,8 @@ func readRetries(o *object, p *config.HTTPProxy) {
 	}
 }
 
-// warnOfPlain warns of what acts on https servers only where there are none. in is the
-// domain's HTTP_PROXY, the zero value where there is none.
+// warnUnusedTLS warns about TLS settings if no backend uses https. The in argument is the API-level HTTP_PROXY,
+// or the zero value.
 func (p *parser) warnUnusedTLS(d *config.Domain, in source.Value) {
 	if in.Raw == "" || in.Kind() != source.KindObject || d.Plugins.HTTPProxy == nil || usesTLS(d.Plugins.HTTPProxy) {
 		return
@@ -136,7 +136,7 @@ func (p *parser) warnUnusedTLS(d *config.Domain, in source.Value) {
 	}
 }
 
-// readServers reads url or targets; there must be one of the two.
+// readServers reads url or targets, exactly one of which must be present.
 func readServers(o *object) (url string, targets []config.Target) {
 	single, isURL := o.take("url")
 	list, isList := o.take("targets")
@@ -174,9 +174,9 @@ func readTargets(o *object) (targets []config.Target) {
 		if v, present := entry.take("weight"); present {
 			weight := entry.integer("weight", 0, maxWeight)
 			if _, valid := wholeNumber(v, 0, 0); valid {
-				entry.requireLevel(4, "weight") // those before refuse 0
+				entry.requireLevel(4, "weight") // older releases reject weight 0
 			} else if weight == 0 {
-				weight = 1 // it is a problem already
+				weight = 1 // invalid, and already reported
 			}
 			t.Weight = &weight
 		}
@@ -196,7 +196,7 @@ func readTargets(o *object) (targets []config.Target) {
 	return targets
 }
 
-// sameServer is one spelling of the URL of a backend.
+// sameServer normalizes a backend URL for comparison.
 func sameServer(url string) string {
 	scheme, rest, _ := strings.Cut(url, "://")
 	authority, path, _ := strings.Cut(rest, "/")
@@ -256,7 +256,7 @@ func readHealthCheck(o *object) *config.HealthCheck {
 		o.p.fail(service, `goes with "grpc":true only`)
 	}
 	if h.GRPC {
-		// The health service has a path of its own.
+		// The gRPC health service has a fixed path.
 	} else if v, ok := in.need("path", wantPath); ok {
 		if h.Path, ok = o.p.text(v, wantPath); ok {
 			if !strings.HasPrefix(h.Path, "/") {
@@ -272,7 +272,7 @@ func readHealthCheck(o *object) *config.HealthCheck {
 	return h
 }
 
-// optional is integer for a number that may be missing, which is zero.
+// integerOrZero reads an optional integer between 0 and most, which defaults to 0.
 func (o *object) optional(name string, least, most int64) int64 {
 	if _, ok := o.take(name); !ok {
 		return 0
@@ -280,7 +280,7 @@ func (o *object) optional(name string, least, most int64) int64 {
 	return o.integer(name, least, most)
 }
 
-// certificates reads PEM with certificates and nothing else.
+// certificates reads PEM that may contain only certificates.
 func (o *object) certificates(name string, needed bool) string {
 	const want = "certificates in PEM, each from -----BEGIN CERTIFICATE----- to -----END CERTIFICATE-----"
 	text := o.text(name, needed, want)
@@ -330,16 +330,16 @@ func readClientCertificate(o *object) *config.ClientCertificate {
 	c := &config.ClientCertificate{Certificate: in.certificates("certificate", true), Key: in.secretUpTo("key", maxPrivateKeyPEM)}
 	in.done("clientCertificate")
 	if c.Certificate == "" || c.Key == "" {
-		return c // told already
+		return c // already reported
 	}
 	if _, err := c.Pair(); err != nil {
 		at, _ := in.take("key")
-		o.p.fail(at, "%v", err) // which repeats nothing of it
+		o.p.fail(at, "%v", err) // the error does not reveal the key
 	}
 	return c
 }
 
-// secure tells whether a server is called by https.
+// usesTLS reports whether any backend uses https.
 func usesTLS(p *config.HTTPProxy) bool {
 	for _, t := range p.Servers() {
 		if isHTTPS(t.URL) {

@@ -20,7 +20,7 @@ func readUsageQuota(o *object) *config.UsageQuota {
 	return q
 }
 
-// beans reads the conditions of a quota; needed asks for one at least.
+// beans reads a quota's limits. If needed is set, there must be at least one.
 func (o *object) beans(name string, needed bool, want string) (list []config.UsageQuotaBean) {
 	items := o.array(name, needed, want)
 	if len(items) > config.MaxQuotaLimits {
@@ -44,7 +44,7 @@ func (o *object) beans(name string, needed bool, want string) (list []config.Usa
 	return list
 }
 
-// windowOf is the member of a condition that says its window.
+// windowOf returns the field that defines a limit's window.
 func windowOf(bean *object) source.Value {
 	if v, ok := bean.take("resetTimeSeconds"); ok {
 		return v
@@ -79,7 +79,7 @@ func readBean(o *object) config.UsageQuotaBean {
 	return b
 }
 
-// meter checks a condition without a maximum.
+// meter rejects settings that make no sense for a meter, which only counts usage.
 func (o *object) meter(b *config.UsageQuotaBean) {
 	o.p.needs = max(o.p.needs, productSince)
 	for _, name := range []string{"maxUsageQuota", "plans", "shadow", "alertPercent", "regions", "atEnd"} {
@@ -94,7 +94,7 @@ func (o *object) meter(b *config.UsageQuotaBean) {
 
 const wantShadow = "true (count, and never refuse) or false"
 
-// maxCallers reads how many callers have a counter of their own; 0 where nothing is said.
+// maxCallers reads how many callers get a separate counter. It returns 0 if the field is missing.
 func (o *object) maxCallers(by string) uint32 {
 	n := uint32(o.optional("maxCallers", 1, quota.MaxMaxCallers))
 	if v, ok := o.take("maxCallers"); ok && by == "" {
@@ -103,7 +103,7 @@ func (o *object) maxCallers(by string) uint32 {
 	return n
 }
 
-// period reads a window of the calendar; nil where there is none.
+// period reads a calendar window. It returns nil if the field is missing.
 func (o *object) period(name string) *config.Period {
 	const want = `an object such as {"unit":"month","timeZone":"Asia/Seoul"}`
 	v, ok := o.take(name)
@@ -128,7 +128,7 @@ func (o *object) period(name string) *config.Period {
 	return p
 }
 
-// by reads what callers are told apart by.
+// by reads what a limit is keyed by.
 func (o *object) by(name string) string {
 	const want = `"ip", "consumer", "label:NAME", "header:NAME" or "claim:NAME"`
 	v, ok := o.take(name)
@@ -170,7 +170,7 @@ func (o *object) by(name string) string {
 	return s
 }
 
-// plans reads the maxima of plans, 1 to most.
+// plans reads the per-plan limit values, each between 1 and most.
 func (o *object) plans(by string, most int64) (plans map[string]uint64, claim string) {
 	claim = o.text("planClaim", false, "the name of a claim")
 	at, hasClaim := o.take("planClaim")
@@ -211,7 +211,7 @@ func (o *object) plans(by string, most int64) (plans map[string]uint64, claim st
 	return plans, claim
 }
 
-// percents reads thresholds.
+// percents reads alert thresholds.
 func (o *object) percents(name string) (list []uint8) {
 	items := o.array(name, false, "a list of percentages, such as [80, 100]")
 	if len(items) > quota.MaxAlerts {
@@ -242,7 +242,7 @@ func readAPIKey(o *object) *config.APIKey {
 	return k
 }
 
-// requirement is a plugin that a value of the document needs.
+// requirement records that a value in the document depends on a plugin.
 type requirement struct {
 	at          source.Value
 	plugin, why string
@@ -252,8 +252,8 @@ func (p *parser) require(at source.Value, plugin, why string) {
 	p.required = append(p.required, requirement{at, plugin, why})
 }
 
-// costAt is a USAGE_COST of an endpoint: what each call takes, or, if most is true, what a call
-// takes at most.
+// costAt records an endpoint's USAGE_COST. The units are the fixed cost per request, or the maximum cost if
+// most is set.
 type costAt struct {
 	at       source.Value
 	endpoint string
@@ -261,7 +261,7 @@ type costAt struct {
 	most     bool
 }
 
-// checkQuotas checks what depends on more than one plugin.
+// checkQuotas runs the checks that involve more than one plugin.
 func (p *parser) checkQuotas(d *config.Domain) {
 	for _, r := range p.required {
 		if has := r.plugin == config.PluginJWT && d.Plugins.JWT != nil || r.plugin == config.PluginAPIKey && d.Plugins.APIKey != nil; !has {
@@ -287,11 +287,10 @@ func (p *parser) checkQuotas(d *config.Domain) {
 	}
 }
 
-// regionsSince are the rules of the log by which members know conditions of several regions.
+// regionsSince is the feature level that multi-region limits require.
 const regionsSince = 6
 
-// regions reads which regions share the units of a condition, and what happens to a call when its region
-// has none left.
+// regions reads which regions share a limit, and what happens when a region runs out of units.
 func (o *object) regions(b *config.UsageQuotaBean) {
 	const want = `an object of regions and their weights, such as {"eu":2,"us":1}`
 	b.AtEnd = o.oneOf("atEnd", config.AtEndAsk, config.AtEndRefuse)
@@ -322,7 +321,7 @@ func (o *object) regions(b *config.UsageQuotaBean) {
 	}
 }
 
-// rejectRegions reports regions at a limit of calls in flight.
+// rejectRegions reports region settings on a concurrency limit, which does not support them.
 func (o *object) rejectRegions() {
 	o.list = slices.DeleteFunc(slices.Clone(o.list), func(m source.Field) bool {
 		if m.Key != "regions" && m.Key != "atEnd" {
@@ -333,20 +332,20 @@ func (o *object) rejectRegions() {
 	})
 }
 
-// slotsSince are the rules of the log by which members know CONCURRENCY.
+// slotsSince is the feature level that CONCURRENCY requires.
 const slotsSince = 6
 
 const wantLimits = `a list of at least one {"max":8,"by":"consumer"}`
 
 func readConcurrency(o *object) *config.Concurrency {
-	o.p.needs = max(o.p.needs, slotsSince) // members before do not know the plugin
+	o.p.needs = max(o.p.needs, slotsSince)
 	return &config.Concurrency{
 		RateLimitConfig: o.p.concurrencyLimits(o.array("limits", true, wantLimits)),
 		OnUnavailable:   o.oneOf("onUnavailable", "reject", "admit"),
 	}
 }
 
-// concurrency reads what a product has: a list of limits, or an object as that of the plugin.
+// readProductConcurrency accepts either a list of limits or an object in the plugin's format.
 func readProductConcurrency(o *object, f *config.Product) {
 	const name = "concurrency"
 	v, ok := o.take(name)
@@ -387,15 +386,15 @@ func (p *parser) concurrencyLimits(items []source.Value) (list []config.Concurre
 	return list
 }
 
-// checkTogether checks how many conditions stand at one place, so that no call counts on more than
-// MaxRequestLimits. v is the place of the limits.
+// checkLimitCount caps the combined quota and concurrency limits at one level, so that no request exceeds
+// catalog.MaxRequestLimits. It reports the problem at v.
 func (p *parser) checkLimitCount(v source.Value, quotas int, c *config.Concurrency) {
 	if c != nil && quotas+len(c.RateLimitConfig) > config.MaxQuotaLimits {
 		p.fail(v, "makes %d conditions together with the quota beside it: at most %d are allowed", quotas+len(c.RateLimitConfig), config.MaxQuotaLimits)
 	}
 }
 
-// Bounds of the fields of USAGE_COST.
+// Bounds for the USAGE_COST plugin.
 const (
 	maxUnitsFrom    = 8
 	maxSettlements  = 8
@@ -447,7 +446,7 @@ func readUsageCost(o *object) *config.UsageCost {
 	return c
 }
 
-// readReserve reads what says how much is reserved.
+// readReservation reads the fields that determine how many units are reserved.
 func readReservation(o *object, c *config.UsageCost) {
 	c.UnitsFrom = o.pointers("unitsFrom", false, maxUnitsFrom, map[string]bool{})
 	c.UnitsWeight = o.decimal("unitsWeight", 0, maxCostWeight)
@@ -468,7 +467,7 @@ func readReservation(o *object, c *config.UsageCost) {
 	}
 }
 
-// models reads where the name of a model stands, and the factors of models.
+// models reads modelFrom and modelWeights.
 func (o *object) models() (from string, weights map[string]config.Decimal) {
 	at, hasFrom := o.take("modelFrom")
 	if hasFrom {
@@ -523,7 +522,7 @@ func (o *object) settlements(name string) (list []config.Settlement) {
 	return list
 }
 
-// pointers reads a list of JSON Pointers, none of which is among those seen.
+// pointers reads a list of JSON Pointers, rejecting any that are already in seen.
 func (o *object) pointers(name string, needed bool, most int, seen map[string]bool) (list []string) {
 	items := o.array(name, needed, `a list of JSON Pointers, such as ["/usage/total_tokens"]`)
 	if v, ok := o.take(name); ok && v.Kind() == source.KindArray && (len(items) == 0 && !needed || len(items) > most) {
@@ -543,7 +542,7 @@ func (o *object) pointers(name string, needed bool, most int, seen map[string]bo
 	return list
 }
 
-// pointerInto reads a JSON Pointer into a body.
+// pointerInto reads a JSON Pointer into a request or response body.
 func (p *parser) pointerInto(v source.Value) string {
 	const want = `a JSON Pointer such as "/usage/total_tokens"`
 	s, ok := p.text(v, want)

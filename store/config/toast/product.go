@@ -8,17 +8,17 @@ import (
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
-// productSince is the first version of the rules with products.
+// productSince is the feature level that products require.
 const productSince = 6
 
 const fieldProduct = "product"
 
-// isProduct reports whether a document is that of a product, and not of an API.
+// isProduct reports whether a document describes a product.
 func isProduct(o *object) bool {
 	return !o.contains("swagger") && !o.contains("openapi") && o.contains(fieldProduct)
 }
 
-// product reads the document of a product.
+// product reads a product file.
 func (p *parser) product(o, ext *object, d *config.Domain) {
 	p.needs = max(p.needs, productSince)
 	f := &config.Product{}
@@ -53,7 +53,7 @@ func (p *parser) product(o, ext *object, d *config.Domain) {
 
 const wantProductName = "the name of the product, 1 to 256 characters"
 
-// nameProduct returns the key and the name of a product. A given key or name replaces that of the document.
+// nameProduct returns a product's key and name. A non-empty givenKey or givenName overrides the document.
 func (p *parser) nameProduct(o *object, givenKey, givenName string) (key, name string) {
 	v, _ := o.take(fieldProduct)
 	key = p.renamed(v, givenKey, "the key of the product, "+wantKey)
@@ -68,7 +68,7 @@ func (p *parser) nameProduct(o *object, givenKey, givenName string) (key, name s
 	return key, givenName
 }
 
-// renamed returns the given text, which also replaces v in the document. Without a given text, it returns v.
+// renamed returns given and stores it in place of v. If given is empty, it returns v's value.
 func (p *parser) renamed(v source.Value, given, want string) string {
 	s := p.plain(v, want)
 	if given == "" || given == s {
@@ -78,7 +78,7 @@ func (p *parser) renamed(v source.Value, given, want string) string {
 	return given
 }
 
-// offered reads apis: the APIs of the product.
+// productAPIs reads the apis field.
 func (p *parser) productAPIs(o *object) (list []string) {
 	const want, wantAPI = `a list of the keys of APIs, such as ["shop","orders-*"]`, "the key of an API, or a pattern such as orders-*"
 	v, ok := o.need("apis", want)
@@ -146,7 +146,7 @@ func readProductClaim(o *object, f *config.Product) {
 	in.done("consumerClaim")
 }
 
-// passLabels reads the names of the labels that backends get.
+// passLabels reads the names of the labels to forward to backends.
 func (p *parser) passLabels(o *object) (names []string) {
 	const want = `a list of the names of labels, such as ["organisation"]`
 	items := o.array("passLabels", false, want)

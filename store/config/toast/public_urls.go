@@ -17,17 +17,17 @@ import (
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
-// fieldPublicURLs is the member of Extension with the public URLs.
+// fieldPublicURLs is the extension field that lists the public URLs.
 const fieldPublicURLs = "publicUrls"
 
-// OwnPublicURLs, in ParseOptions.PublicURLs, stands for those that the document says
-// itself: servers, or schemes, host and basePath.
+// OwnPublicURLs is a special entry in ParseOptions.PublicURLs. It expands to the URLs in the document's
+// servers, or in its schemes, host and basePath.
 const OwnPublicURLs = "document"
 
-// publicSince are the rules of the log by which members know public URLs.
+// publicSince is the feature level that public URLs require.
 const publicSince = 4
 
-// publicURLs reads where clients find the domain.
+// publicURLs determines the API's public URLs from the options or the extension.
 func (p *parser) publicURLs(o, ext *object) []config.PublicURL {
 	var list []config.PublicURL
 	own, present := source.Value{}, false
@@ -46,7 +46,7 @@ func (p *parser) publicURLs(o, ext *object) []config.PublicURL {
 		p.problems.Add(o.in.At, extensionPath.Field(fieldPublicURLs), fmt.Sprintf("has %d URLs, at most %d are allowed", len(list), config.MaxPublicURLs))
 	}
 	if len(list) == 0 {
-		return nil // reported
+		return nil // already reported
 	}
 	p.needs = max(p.needs, publicSince)
 	for _, u := range list {
@@ -65,7 +65,7 @@ func (p *parser) publicURLs(o, ext *object) []config.PublicURL {
 	return list
 }
 
-// publicList reads the member of Extension.
+// publicList reads the publicUrls field.
 func (p *parser) publicList(v source.Value) (list []config.PublicURL) {
 	const want = `a list of 1 to 32 URLs, such as ["https://api.shop.example/v1"]`
 	if v.Kind() != source.KindArray || len(v.Items()) == 0 {
@@ -87,7 +87,7 @@ func (p *parser) publicList(v source.Value) (list []config.PublicURL) {
 	return list
 }
 
-// givenURLs reads the public URLs that came with the document.
+// givenURLs parses ParseOptions.PublicURLs.
 func (p *parser) givenURLs(o *object) (list []config.PublicURL) {
 	for _, s := range p.opts.PublicURLs {
 		if s == OwnPublicURLs {
@@ -104,8 +104,8 @@ func (p *parser) givenURLs(o *object) (list []config.PublicURL) {
 	return list
 }
 
-// ownURLs are the URLs that the document says itself. Those that no client elsewhere can
-// use are left out, and named in a warning.
+// ownURLs converts the document's server URLs to public URLs. It skips invalid ones with a warning, and uses
+// localhost URLs only if there are no others.
 func (p *parser) ownURLs(o *object) (list []config.PublicURL) {
 	var local []config.PublicURL
 	for _, v := range p.documentURLs(o) {
@@ -132,13 +132,13 @@ func (p *parser) ownURLs(o *object) (list []config.PublicURL) {
 	return list
 }
 
-// spelledURL is a URL of a document, and where it stands.
+// spelledURL is a URL and its location in the document.
 type spelledURL struct {
 	source.Value
 	text string
 }
 
-// documentURLs lists the URLs of servers, or of schemes, host and basePath.
+// documentURLs returns the URLs in servers, or the one formed by schemes, host and basePath.
 func (p *parser) documentURLs(o *object) (list []spelledURL) {
 	if p.openapi {
 		for _, server := range source.Find([]source.Value{o.in}, []string{"servers"}) {
@@ -174,7 +174,7 @@ func (p *parser) documentURLs(o *object) (list []spelledURL) {
 	return []spelledURL{{host, scheme + "://" + host.Text() + path}}
 }
 
-// plainURL leaves out of a URL of a document what a public URL does not have.
+// plainURL strips the port, query and fragment from a server URL.
 func plainURL(s string) string {
 	s, _, _ = strings.Cut(s, "#")
 	s, _, _ = strings.Cut(s, "?")
@@ -183,7 +183,7 @@ func plainURL(s string) string {
 		return s
 	}
 	if scheme = schemeOf(strings.ToLower(strings.TrimSuffix(scheme, ":"))); scheme == "" {
-		scheme = "https" // it is that of the page that shows the document
+		scheme = "https" // the scheme is relative to the page that hosts the document
 	}
 	host, path, _ := strings.Cut(rest, "/")
 	if i := strings.LastIndexByte(host, ':'); i > strings.LastIndexByte(host, ']') {
@@ -192,7 +192,7 @@ func plainURL(s string) string {
 	return scheme + "://" + host + "/" + path
 }
 
-// isPublic tells whether a document has public URLs, or is given some.
+// isPublic reports whether the document or the options specify public URLs.
 func (p *parser) isPublic(root source.Value) bool {
 	return p.opts.PublicURLs != nil || len(source.Find([]source.Value{root}, []string{source.Extension, source.ExtensionAlias}, []string{fieldPublicURLs})) > 0
 }
@@ -202,11 +202,9 @@ const (
 	maxLabelBytes = 63
 )
 
-// wantPublicURL is what messages say of a public URL.
 const wantPublicURL = `a URL such as "https://api.shop.example/v1"`
 
-// parsePublicURL reads a public URL as people write it. The error says what is wrong and
-// what would be right.
+// parsePublicURL parses and normalizes a user-supplied public URL.
 func parsePublicURL(s string) (config.PublicURL, error) {
 	u, err := url.Parse(strings.TrimSpace(s))
 	switch {
@@ -234,10 +232,10 @@ func parsePublicURL(s string) (config.PublicURL, error) {
 	return p, nil
 }
 
-// names turns names with other letters into ASCII, as browsers do.
+// names converts internationalized host names to ASCII, as browsers do.
 var names = idna.New(idna.MapForLookup(), idna.BidiRule(), idna.Transitional(false), idna.StrictDomainName(false), idna.CheckHyphens(false))
 
-// publicHost is the name of a public URL as it is stored.
+// publicHost validates and normalizes a public URL's host.
 func publicHost(host string) (string, error) {
 	name, any := strings.CutPrefix(host, "*.")
 	wrong := fmt.Errorf("has the host %s, which is no name of a host", source.Shorten(source.Quote(host), source.MaxShown))
@@ -270,8 +268,8 @@ func publicHost(host string) (string, error) {
 	return name, nil
 }
 
-// publicPath is the path of a public URL, decoded. Requests are refused, or understood in
-// two ways, if their path has what it refuses.
+// publicPath returns a public URL's decoded path. It rejects paths that would be invalid or ambiguous in a
+// request.
 func publicPath(u *url.URL) (string, error) {
 	path := strings.TrimRight(u.Path, "/")
 	if path == "" {
@@ -291,7 +289,7 @@ func publicPath(u *url.URL) (string, error) {
 	return path, nil
 }
 
-// keyOf is the key of a domain that has no other: host and path of its first public URL.
+// keyOf derives a default key for an API from the host and path of a public URL.
 func keyOf(u config.PublicURL) string {
 	key := strings.Map(func(r rune) rune {
 		switch {
@@ -309,7 +307,7 @@ func keyOf(u config.PublicURL) string {
 	return key
 }
 
-// distinct leaves of URLs to one place the first; it has https if one of them has.
+// distinct keeps the first URL for each location, upgrading it to https if a duplicate uses https.
 func distinct(list []config.PublicURL) (out []config.PublicURL) {
 	at := map[string]int{}
 	for _, u := range list {

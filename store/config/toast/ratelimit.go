@@ -9,7 +9,7 @@ import (
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
-// limitUnits are the names of units, for people.
+// limitUnits lists the units for error messages.
 const limitUnits = "second, minute, hour, day, week, month or year"
 
 const (
@@ -17,12 +17,12 @@ const (
 	maxDescriptorBytes = 256
 )
 
-// isLimits tells such a configuration from an API.
+// isLimits reports whether a document is a rate limit configuration.
 func isLimits(o *object) bool {
 	return !o.contains("swagger") && !o.contains("openapi") && (o.contains("descriptors") || o.contains("domain"))
 }
 
-// rateLimitConfig reads the document as a configuration of the rate limit service.
+// rateLimitConfig reads a rate limit configuration.
 func (p *parser) rateLimitConfig(o, ext *object, d *config.Domain) {
 	p.needs = max(p.needs, 4)
 	const want = "the name of the domain that clients of the rate limit service send"
@@ -54,7 +54,7 @@ func (p *parser) rateLimitConfig(o, ext *object, d *config.Domain) {
 	o.done("a configuration of the rate limit service")
 }
 
-// plain is a text, which YAML may take for a number or a truth value.
+// plain reads a string that YAML may have parsed as a number or boolean.
 func (p *parser) plain(v source.Value, want string) string {
 	if k := v.Kind(); k == source.KindNumber || k == source.KindBoolean {
 		return strings.Clone(v.Raw)
@@ -63,7 +63,7 @@ func (p *parser) plain(v source.Value, want string) string {
 	return s
 }
 
-// descriptors reads a list of entries; above are those before them.
+// descriptors reads one level of descriptors, whose ancestors are named in above.
 func (p *parser) descriptors(o *object, above []string) (list []config.Descriptor) {
 	v, ok := o.take("descriptors")
 	if !ok || v.Raw == "null" {
@@ -118,7 +118,7 @@ func (p *parser) descriptor(o *object, above []string) (d config.Descriptor, nam
 		v, _ := o.take("share_threshold")
 		p.fail(v, "goes only with a value that has a *")
 	}
-	o.take("metadata") // for people
+	o.take("metadata") // informational only
 	if v, ok := o.take("rate_limit"); ok && v.Raw != "null" {
 		d.Limit = p.limit(v, shadow)
 		if l := d.Limit; l != nil && !l.Unlimited {

@@ -12,42 +12,42 @@ import (
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
-// schemaReader collects the schemas that contracts need, each once, and those that they refer to.
+// schemaReader collects and deduplicates the schemas that contracts use, including those they refer to.
 type schemaReader struct {
 	*parser
 	refs references
-	// locations has the number of each schema.
+	// locations maps each schema to its index in list.
 	locations map[schemaLocation]int
 	list      []schemaSource
 	texts     []string
 	bytes     int
-	// modern is true if schemas are those of JSON Schema, as from OpenAPI 3.1 on.
+	// modern is set for OpenAPI 3.1 and later, which use standard JSON Schema.
 	modern bool
-	// readOnlyKnown is whether a property of the document is readOnly, nil until somebody asks.
+	// readOnlyKnown caches the result of hasReadOnly.
 	readOnlyKnown *bool
 }
 
-// schemaLocation names a schema by its offset in the document and by schemaSource.set, whose names
-// stand in it in JSON.
+// schemaLocation identifies a schema by its offset in the document and by the JSON-encoded names in
+// schemaSource.set.
 type schemaLocation struct {
 	at  int
 	set string
 }
 
-// schemaSource is a schema as it stands in the document.
+// schemaSource is a schema as it appears in the document.
 type schemaSource struct {
 	source.Value
-	// set are properties that other schemas for the same value leave to the server.
+	// set holds the properties that other schemas for the same value mark as readOnly.
 	set    map[string]bool
-	inline bool   // it is a parameter of Swagger 2.0 that is also its schema
-	text   string // the finished schema, if it is made of several places
+	inline bool   // a Swagger 2.0 parameter that is also its own schema
+	text   string // the converted schema, if it was assembled from several parts
 }
 
-// laxSince are the rules (Draft.Needs) of members that skip what they cannot check. Those before
-// do not serve the domain.
+// partialSchemasSince is the feature level at which nodes skip the parts of a schema that they cannot check.
+// Older nodes would not serve the API at all.
 const partialSchemasSince = 6
 
-// Bounds of the schemas of one domain.
+// Limits on the schemas of one API.
 const (
 	maxSchemas     = 100_000
 	maxSchemaBytes = config.MaxDocumentBytes
@@ -61,10 +61,10 @@ func newSchemaReader(p *parser, root source.Value) *schemaReader {
 	return s
 }
 
-// use returns the number of a schema.
+// use registers a schema and returns its index.
 func (s *schemaReader) use(v source.Value) int { return s.enter(schemaSource{Value: v}) }
 
-// useInline is use for a parameter that is its own schema.
+// useInline is like use, for a parameter that is its own schema.
 func (s *schemaReader) useInline(v source.Value) int {
 	return s.enter(schemaSource{Value: v, inline: true})
 }
@@ -72,7 +72,7 @@ func (s *schemaReader) useInline(v source.Value) int {
 func (s *schemaReader) enter(from schemaSource) int {
 	location := schemaLocation{at: from.At}
 	if from.set != nil {
-		names, _ := json.Marshal(slices.Sorted(maps.Keys(from.set))) // texts always encode
+		names, _ := json.Marshal(slices.Sorted(maps.Keys(from.set))) // strings always encode
 		location.set = string(names)
 	}
 	if i, ok := s.locations[location]; ok {
@@ -83,16 +83,16 @@ func (s *schemaReader) enter(from schemaSource) int {
 	return len(s.list) - 1
 }
 
-// add takes a schema that does not stand in the document; v is the place to report.
+// add registers a synthesized schema, whose problems are reported at v.
 func (s *schemaReader) add(v source.Value, text string) int {
 	s.list = append(s.list, schemaSource{Value: v, text: text})
 	return len(s.list) - 1
 }
 
-// refTo is a $ref to a schema, as JSON.
+// refTo returns the JSON value of a $ref to a schema.
 func refTo(schema int) string { return `"#/$defs/` + strconv.Itoa(schema) + `"` }
 
-// schemas converts all schemas. Those that they refer to are found on the way.
+// schemas converts all registered schemas, discovering referenced ones along the way.
 func (s *schemaReader) schemas() []string {
 	for i := 0; i < len(s.list); i++ {
 		from := s.list[i]
@@ -109,11 +109,11 @@ func (s *schemaReader) schemas() []string {
 	return s.texts
 }
 
-// report reports faults where the schemas stand in the document.
+// report maps schema faults back to their locations in the document.
 func (s *schemaReader) report(faults []config.SchemaFault) {
 	for _, f := range faults {
 		v := s.list[f.Schema].Value
-		for _, step := range f.Pointer { // the conversion has added some
+		for _, step := range f.Pointer { // skip steps that the conversion added
 			switch {
 			case v.Kind() == source.KindObject:
 				if next := source.Find([]source.Value{v}, []string{step}); len(next) > 0 {
@@ -134,7 +134,7 @@ func (s *schemaReader) report(faults []config.SchemaFault) {
 	}
 }
 
-// followed is what an object with a $ref leads to, or the object.
+// followed follows a chain of $ref fields and returns the final object.
 func (s *schemaReader) followed(v source.Value) (source.Value, bool) {
 	for range maxReferences {
 		if v.Kind() != source.KindObject {
@@ -155,7 +155,7 @@ func (s *schemaReader) followed(v source.Value) (source.Value, bool) {
 	return v, false
 }
 
-// target is what a $ref leads to. One that leads out of the document is a problem.
+// target resolves a $ref. External and dangling references are reported as problems.
 func (s *schemaReader) target(ref source.Value) (source.Value, bool) {
 	if ref.Kind() != source.KindString {
 		s.wrong(ref, `a reference, such as "#/components/schemas/Pet"`)
@@ -174,20 +174,18 @@ func (s *schemaReader) target(ref source.Value) (source.Value, bool) {
 	return ref, false
 }
 
-// conversion makes a JSON Schema (draft 2020-12) of a schema of the document. Swagger 2.0 and
-// OpenAPI 3.0 have a dialect of their own.
+// conversion translates one schema from the Swagger 2.0 or OpenAPI dialect to JSON Schema draft 2020-12.
 type conversion struct {
 	*schemaReader
 	fields map[string]source.Value
-	out    []string // finished members
-	all    []string // schemas that must match, too
-	nulled bool     // the type has null
-	// set are the properties that the server sets (readOnly), also those of other schemas for the
-	// same value.
+	out    []string // converted keywords
+	all    []string // additional schemas for allOf
+	nulled bool     // the type already includes null
+	// set holds the readOnly properties, including those from other schemas for the same value.
 	set map[string]bool
 }
 
-// Members of a schema by what stands in them.
+// Schema keywords, grouped by the type of their value.
 var (
 	plainKeywords = []string{"enum", "const", "multipleOf", "maximum", "minimum", "maxLength", "minLength", "pattern", "maxItems", "minItems", "uniqueItems",
 		"maxProperties", "minProperties", "minContains", "maxContains", "dependentRequired"}
@@ -195,16 +193,16 @@ var (
 	listKeywords   = []string{"allOf", "prefixItems"}
 	mapKeywords    = []string{"properties", "patternProperties", "dependentSchemas"}
 	otherKeywords  = []string{"$dynamicRef", "$recursiveRef"}
-	// checkedFormats are those that say what a value is. Others are notes.
+	// checkedFormats lists the formats that are validated. Others are treated as annotations.
 	checkedFormats = []string{"date", "date-time"}
 )
 
-// convert returns the JSON Schema for one of the document.
+// convert translates a schema to JSON Schema.
 func (s *schemaReader) convert(v source.Value, inline bool) string {
 	return s.convertIn(v, inline, nil)
 }
 
-// convertIn is convert for a schema that stands in allOf.
+// convertIn is like convert, for a schema that inherits readOnly properties through allOf.
 func (s *schemaReader) convertIn(v source.Value, inline bool, set map[string]bool) string {
 	if v.Kind() == source.KindBoolean {
 		return v.Raw
@@ -225,7 +223,7 @@ func (s *schemaReader) convertIn(v source.Value, inline bool, set map[string]boo
 		}
 		c.put("$ref", refTo(c.useTogether(target)))
 	}
-	if !isRef || s.modern { // else what stands beside $ref has no effect
+	if !isRef || s.modern { // before OpenAPI 3.1, siblings of $ref are ignored
 		c.keywords(v, inline)
 	}
 	if c.all != nil {
@@ -240,7 +238,7 @@ func (s *schemaReader) convertIn(v source.Value, inline bool, set map[string]boo
 
 func (c *conversion) put(name, json string) { c.out = append(c.out, source.Quote(name)+":"+json) }
 
-// isNullable reads what versions before 3.1 have in place of the type null.
+// isNullable reports whether the schema allows null in the syntax used before OpenAPI 3.1.
 func (c *conversion) isNullable() bool {
 	return isTrue(c.fields["nullable"]) || isTrue(c.fields["x-nullable"])
 }
@@ -278,7 +276,7 @@ func (c *conversion) keywords(v source.Value, inline bool) {
 		}
 	}
 	if items, ok := c.fields["items"]; ok {
-		if items.Kind() == source.KindArray { // of drafts before 2020-12
+		if items.Kind() == source.KindArray { // tuple syntax from before draft 2020-12
 			c.put("prefixItems", "["+strings.Join(c.listed(items), ",")+"]")
 		} else {
 			c.put("items", c.convert(items, false))
@@ -315,10 +313,10 @@ func (c *conversion) mapped(v source.Value) string {
 	return "{" + strings.Join(list, ",") + "}"
 }
 
-// types reads type and format.
+// types converts type and format.
 func (c *conversion) types() {
 	v, ok := c.fields["type"]
-	if ok && v.Raw == `""` { // of Azure API Management
+	if ok && v.Raw == `""` { // Azure API Management exports this
 		c.warn(v, "is empty, so the value can have any type")
 		c.needs, ok = max(c.needs, partialSchemasSince), false
 	}
@@ -339,7 +337,7 @@ func (c *conversion) types() {
 	}
 }
 
-// typeText is a type as JSON. YAML makes a value of the type null.
+// typeText returns a type as JSON, restoring the quotes around "null" that YAML lets authors omit.
 func typeText(v source.Value) string {
 	switch v.Kind() {
 	case source.KindNull:
@@ -358,7 +356,7 @@ func (c *conversion) hasAny(names ...string) bool {
 	return slices.ContainsFunc(names, func(name string) bool { _, ok := c.fields[name]; return ok })
 }
 
-// bounds reads exclusive bounds, which are true or false before OpenAPI 3.1.
+// bounds converts exclusive bounds, which are booleans before OpenAPI 3.1.
 func (c *conversion) bounds() {
 	for _, side := range [...][2]string{{"minimum", "exclusiveMinimum"}, {"maximum", "exclusiveMaximum"}} {
 		exclusive, ok := c.fields[side[1]]
@@ -375,8 +373,7 @@ func (c *conversion) bounds() {
 	}
 }
 
-// required lists the properties that a request must have: the server sets those that are
-// readOnly.
+// required converts the required keyword, omitting readOnly properties because clients don't send them.
 func (c *conversion) required(v source.Value) string {
 	if v.Kind() != source.KindArray || len(c.set) == 0 {
 		return v.Raw
@@ -390,7 +387,7 @@ func (c *conversion) required(v source.Value) string {
 	return "[" + strings.Join(list, ",") + "]"
 }
 
-// alternatives reads oneOf and anyOf. A discriminator chooses one of them.
+// alternatives converts oneOf and anyOf, using the discriminator if there is one.
 func (c *conversion) alternatives() {
 	for _, name := range [...]string{"oneOf", "anyOf"} {
 		m, ok := c.fields[name]
@@ -406,8 +403,8 @@ func (c *conversion) alternatives() {
 	}
 }
 
-// discriminated is the beginning of a schema whose if matches values that name their
-// alternative, and whose then is that alternative; empty if there is no discriminator.
+// discriminated returns the if and then keywords that validate a value against the alternative that its
+// discriminator names. It returns "" if there is no discriminator.
 func (c *conversion) discriminated(list source.Value) string {
 	d := c.fields["discriminator"]
 	if !c.openapi || d.Raw == "" || d.Kind() != source.KindObject || list.Kind() != source.KindArray {
@@ -418,7 +415,7 @@ func (c *conversion) discriminated(list source.Value) string {
 	if property == "" {
 		return ""
 	}
-	byName := map[string]int{} // schemas
+	byName := map[string]int{} // schema indexes
 	var names []string
 	choose := func(name string, schema int) {
 		if _, ok := byName[name]; !ok {
@@ -457,11 +454,10 @@ func (c *conversion) discriminated(list source.Value) string {
 		source.Quote(property), source.Quote(property), strings.Join(quoted, ","), strings.Join(cases, ","))
 }
 
-// maxTogether bounds how many schemas of allOf are looked through for one value.
+// maxTogether limits how many allOf schemas are searched for one value.
 const maxTogether = 200
 
-// readOnly adds the readOnly properties of a schema, and of those that hold for the same value, to
-// a set.
+// readOnly returns set plus the readOnly properties of v and of the schemas that v includes.
 func (s *schemaReader) readOnly(v source.Value, set map[string]bool) map[string]bool {
 	if !s.hasReadOnly() {
 		return nil
@@ -484,7 +480,7 @@ func (s *schemaReader) readOnly(v source.Value, set map[string]bool) map[string]
 	return found
 }
 
-// hasReadOnly tells whether the document has such a property at all: most have none.
+// hasReadOnly reports whether the document has any readOnly property. Most have none.
 func (s *schemaReader) hasReadOnly() bool {
 	if s.readOnlyKnown == nil {
 		found := strings.Contains(s.refs.root.Raw, `"readOnly":true`)
@@ -493,7 +489,7 @@ func (s *schemaReader) hasReadOnly() bool {
 	return *s.readOnlyKnown
 }
 
-// everySchema calls each with the members of a schema and of those in its allOf.
+// everySchema calls each for a schema and for every schema that it includes through $ref or allOf.
 func (s *schemaReader) everySchema(v source.Value, each func(attrs map[string]source.Value)) {
 	next := []source.Value{v}
 	seen := map[int]bool{}
@@ -509,7 +505,7 @@ func (s *schemaReader) everySchema(v source.Value, each func(attrs map[string]so
 				next = append(next, target)
 			}
 			if !s.modern {
-				continue // what stands beside $ref has no effect
+				continue // siblings of $ref are ignored
 			}
 		}
 		each(attrs)
@@ -519,7 +515,7 @@ func (s *schemaReader) everySchema(v source.Value, each func(attrs map[string]so
 	}
 }
 
-// together converts the schemas of allOf.
+// together converts the schemas in allOf.
 func (c *conversion) together(v source.Value) (list []string) {
 	if v.Kind() != source.KindArray || len(c.set) == 0 {
 		return c.listed(v)
@@ -534,8 +530,8 @@ func (c *conversion) together(v source.Value) (list []string) {
 	return list
 }
 
-// useTogether returns the number of a schema that holds for the same value as this one. It can
-// require a property that is readOnly here: it then holds without that property.
+// useTogether is like use, for a schema that applies to the same value as c. If that schema requires a property
+// that is readOnly in c, it registers a variant without the requirement.
 func (c *conversion) useTogether(v source.Value) int {
 	if c.requiresSet(v) {
 		return c.enter(schemaSource{Value: v, set: c.set})
@@ -543,8 +539,7 @@ func (c *conversion) useTogether(v source.Value) int {
 	return c.use(v)
 }
 
-// requiresSet tells whether a schema requires a property that only other schemas leave to the
-// server.
+// requiresSet reports whether v requires a property that only other schemas mark as readOnly.
 func (c *conversion) requiresSet(v source.Value) (found bool) {
 	if len(c.set) == 0 {
 		return false
