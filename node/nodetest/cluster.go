@@ -1,6 +1,5 @@
-// Package nodetest runs whole clusters inside a test process: the nodes of the
-// binary, wired as the binary wires them, on loopback, with a network that
-// tests can cut.
+// Package nodetest runs real clusters inside a test process. The nodes are wired exactly as in the binary, and
+// talk over a loopback network that tests can partition.
 package nodetest
 
 import (
@@ -20,18 +19,18 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// Timeout is how long a test waits for a state before it fails. It is no
-// bound that anything is held to.
+// Timeout is how long a test waits for a state before it fails. It only guards against hangs and is not a
+// performance target.
 const Timeout = 3 * time.Minute
 
-// Cluster is some nodes of one cluster.
+// Cluster is a test cluster.
 type Cluster struct {
 	t     testing.TB
 	net   *network
 	Nodes []*Node
 }
 
-// Node is one node of a test cluster. Node.Node is nil while it is down.
+// Node is a node in a test cluster. Node.Node is nil while it is down.
 type Node struct {
 	*node.Node
 	ID string
@@ -40,14 +39,14 @@ type Node struct {
 	cfg Config
 }
 
-// Config is what a node is started with.
+// Config is a node's configuration.
 type Config = node.Config
 
-// Option changes the configuration of every node.
+// Option modifies a node's configuration.
 type Option func(*Config)
 
-// Start runs a cluster of n nodes, all ready. It is stopped when the test
-// ends, and then every node must have shut down without an error.
+// Start starts a cluster of n nodes and waits until they are ready. When the test ends, it stops them and fails
+// the test on any shutdown error.
 func Start(t testing.TB, n int, opts ...Option) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t, net: newNetwork()}
@@ -60,7 +59,7 @@ func Start(t testing.TB, n int, opts ...Option) *Cluster {
 		}
 		nd.Start()
 		nd.WaitReady()
-		// A node is ready before all that its joining writes is written.
+		// A node becomes ready before all its join entries are committed.
 		Eventually(t, nd.ID+" has settled in", func() bool {
 			known := c.Nodes[0].Store()
 			s := known.Servers().Find(nd.cfg.ID)
@@ -71,7 +70,7 @@ func Start(t testing.TB, n int, opts ...Option) *Cluster {
 	return c
 }
 
-// Add puts one more node beside the others, fresh and not started.
+// Add creates a new node without starting it.
 func (c *Cluster) Add(opts ...Option) *Node {
 	id := fmt.Sprintf("n%d", len(c.Nodes)+1)
 	logger := slog.New(slog.DiscardHandler)
@@ -80,10 +79,10 @@ func (c *Cluster) Add(opts ...Option) *Node {
 	}
 	nd := &Node{ID: id, c: c, cfg: Config{
 		FoundingWait: time.Millisecond,
-		// Replicas change no more by themselves once they have settled.
+		// Keep checkpoints from changing an idle replica.
 		CheckpointEvery: time.Hour,
-		DiskTimeout:     node.MaxDiskTimeout, // all have one disk, and it is busy
-		ElectionTimeout: 4 * time.Second,     // all have one process, and its threads are busy
+		DiskTimeout:     node.MaxDiskTimeout, // the nodes share one busy disk
+		ElectionTimeout: 4 * time.Second,     // the nodes share one busy process
 		QuotaWait:       20 * time.Second,
 		ID:              id, DataDir: filepath.Join(c.t.TempDir(), id),
 		Listen: FreeAddr(c.t), Admin: FreeAddr(c.t), Cluster: FreeAddr(c.t),
@@ -120,7 +119,7 @@ func (n *Node) Start() {
 	}
 }
 
-// Stop stops a node as SIGTERM does.
+// Stop stops a node gracefully, like SIGTERM.
 func (n *Node) Stop() {
 	n.c.t.Helper()
 	if err := n.Close(context.Background()); err != nil {
@@ -129,18 +128,17 @@ func (n *Node) Stop() {
 	n.Node = nil
 }
 
-// Kill stops a node as kill -9 does, for the others and for its disk: it is
-// cut off first, so that nothing it does while it closes reaches anybody.
+// Kill simulates kill -9. It partitions the node first, so that no other node sees its shutdown.
 func (n *Node) Kill() {
 	n.Isolate()
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	_ = n.Close(ctx) // it cannot hand over what it holds
+	_ = n.Close(ctx) // it cannot return its leases
 	n.Node = nil
 	n.Rejoin()
 }
 
-// Isolate cuts the node off from all others.
+// Isolate partitions the node from all others.
 func (n *Node) Isolate() {
 	for _, other := range n.c.Nodes {
 		if other != n {
@@ -149,15 +147,14 @@ func (n *Node) Isolate() {
 	}
 }
 
-// Misdirect has the cluster address of one node lead to another.
+// Misdirect routes connections for one node's cluster address to another node.
 func (c *Cluster) Misdirect(from, to *Node) {
 	c.net.mu.Lock()
 	defer c.net.mu.Unlock()
 	c.net.leads[from.ClusterAddr()] = to.ClusterAddr()
 }
 
-// Throttle has the link between any two nodes carry so many bytes a second in
-// each direction; 0 is no bound.
+// Throttle limits each link to rate bytes per second in each direction. Zero removes the limit.
 func (c *Cluster) Throttle(rate int) {
 	c.net.mu.Lock()
 	defer c.net.mu.Unlock()
@@ -171,21 +168,21 @@ func (n *Node) Rejoin() {
 	}
 }
 
-// Move gives a node that is down other addresses.
+// Move assigns new addresses to a node that is down.
 func (n *Node) Move() {
 	n.cfg.Listen, n.cfg.Admin, n.cfg.Cluster = FreeAddr(n.c.t), FreeAddr(n.c.t), FreeAddr(n.c.t)
 }
 
-// Config is what the node is started with the next time.
+// Config returns the configuration for the node's next start.
 func (n *Node) Config() *Config { return &n.cfg }
 
-// WaitReady waits until the node's /readyz would say 200.
+// WaitReady waits until the node is ready.
 func (n *Node) WaitReady() {
 	n.c.t.Helper()
 	Eventually(n.c.t, n.ID+" is ready", n.Ready)
 }
 
-// StartAll starts all nodes, which are down, and waits until they are ready.
+// StartAll starts a stopped cluster and waits until every node is ready.
 func (c *Cluster) StartAll() {
 	c.t.Helper()
 	for _, n := range c.Nodes {
@@ -196,23 +193,23 @@ func (c *Cluster) StartAll() {
 	}
 }
 
-// Eventually waits until ok holds.
+// Eventually polls until ok returns true, and fails the test after Timeout.
 func Eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(Timeout); !ok(); {
 		if time.Now().After(deadline) {
 			t.Fatalf("waited %v, and still not: %s", Timeout, what)
 		}
-		time.Sleep(2 * time.Millisecond) // between two looks, not for a state
+		time.Sleep(2 * time.Millisecond) // polling interval
 	}
 }
 
-// Up lists the nodes that run.
+// Up returns the running nodes.
 func (c *Cluster) Up() []*Node {
 	return slices.DeleteFunc(slices.Clone(c.Nodes), func(n *Node) bool { return n.Node == nil })
 }
 
-// Leader waits until all running nodes know the same running leader.
+// Leader waits until all running nodes agree on a running leader, and returns it.
 func (c *Cluster) Leader() *Node {
 	c.t.Helper()
 	var leader *Node
@@ -231,8 +228,7 @@ func (c *Cluster) Leader() *Node {
 	return leader
 }
 
-// Deploy imports a Swagger document and deploys it, at the first running node;
-// it returns once all running nodes serve it.
+// Deploy imports and deploys a spec through the first running node, and waits until all running nodes serve it.
 func (c *Cluster) Deploy(document string) {
 	c.t.Helper()
 	doc, err := catalog.Parse([]byte(document), node.ParseOptions())
@@ -245,7 +241,7 @@ func (c *Cluster) Deploy(document string) {
 	var done cluster.Applied
 	Eventually(c.t, "the domain is deployed", func() bool {
 		done, err = c.Up()[0].Cluster().Apply(ctx, store.Command{Kind: store.KindCatalog, Catalog: &cmd})
-		// Saying it again does no harm: a leader may move on a busy machine.
+		// Leadership can move on a busy machine, and retrying is harmless.
 		if err != nil && !errors.Is(err, store.ErrUnknownOutcome) && !errors.Is(err, store.ErrNoLeader) {
 			c.t.Fatalf("deploying: %v", err)
 		}
@@ -258,7 +254,7 @@ func (c *Cluster) Deploy(document string) {
 	}
 }
 
-// Spread waits until all members that run serve what this node has applied.
+// Spread waits until all running members serve what this node has applied.
 func (n *Node) Spread() {
 	n.c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
@@ -274,8 +270,8 @@ func (n *Node) Spread() {
 	}
 }
 
-// Settled waits until no node holds units of the domain: without calls, replicas
-// then change no more by themselves.
+// Settled waits until all leases for an API are returned. After that, replicas only change if there are
+// requests.
 func (c *Cluster) Settled(domain string) {
 	c.t.Helper()
 	Eventually(c.t, "all leases are given back", func() bool {
@@ -290,21 +286,21 @@ func (c *Cluster) Settled(domain string) {
 	})
 }
 
-// Raised waits until all nodes have come to the newest rules.
+// Raised waits until all nodes reach the latest feature level.
 func (c *Cluster) Raised() {
 	c.t.Helper()
 	Eventually(c.t, "all have come to the newest rules", func() bool {
 		return !slices.ContainsFunc(c.Up(), func(n *Node) bool { return n.Store().Level() < store.KnownLevels().Latest })
 	})
-	// The entry that raises them may be behind another one, which has done so already.
+	// A duplicate entry that raises the level may still be pending.
 	Eventually(c.t, "it is applied", func() bool {
 		_, err := c.Leader().Cluster().Refresh(c.t.Context())
 		return err == nil
 	})
 }
 
-// Digest waits until all running nodes have applied the same, and returns the
-// digest of it; the digests must be equal.
+// Digest waits until all running nodes reach the same index and returns their state digest. It fails the test
+// if the digests differ.
 func (c *Cluster) Digest() [32]byte {
 	c.t.Helper()
 	var sum [32]byte

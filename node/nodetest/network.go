@@ -13,16 +13,16 @@ import (
 	"github.com/tollgate/tollgate/cluster"
 )
 
-// network is TCP between the nodes of a test cluster, with cables to cut.
-// Everything passes the end that dialled, so that is where it is cut.
+// network is a TCP network with fault injection. Faults are applied at the dialing end, which sees the traffic
+// in both directions.
 type network struct {
 	mu    sync.Mutex
 	owner map[string]string // node by address
-	leads map[string]string // where an address leads to, if elsewhere
+	leads map[string]string // misdirected addresses
 	cut   map[[2]string]bool
 	conns map[*faultyConn]struct{}
-	// rate is what a link carries in each direction, in bytes a second; 0 is no
-	// bound. busy is until when a link has something to carry already.
+	// rate is each link's bandwidth per direction in bytes per second, or 0 for no limit. busy is when each
+	// link finishes sending its backlog.
 	rate int
 	busy map[[2]string]time.Time
 }
@@ -31,7 +31,7 @@ func newNetwork() *network {
 	return &network{owner: map[string]string{}, leads: map[string]string{}, cut: map[[2]string]bool{}, conns: map[*faultyConn]struct{}{}, busy: map[[2]string]time.Time{}}
 }
 
-// port is the network as one node sees it; it implements cluster.Network.
+// port is one node's view of the network. It implements cluster.Network.
 type port struct {
 	*network
 	node string
@@ -57,7 +57,7 @@ func (p port) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	to := p.owner[addr]
 	severed := p.cut[[2]string{p.node, to}]
 	p.mu.Unlock()
-	if severed { // as where packets are dropped: silence until the deadline
+	if severed { // simulate dropped packets by hanging until the deadline
 		<-ctx.Done()
 		return nil, fmt.Errorf("dial %s: %w", addr, ctx.Err())
 	}
@@ -73,15 +73,14 @@ func (p port) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return wrapped, nil
 }
 
-// sever cuts all traffic between two nodes: what is sent is lost in silence.
+// sever silently drops all traffic between two nodes.
 func (n *network) sever(a, b string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.cut[[2]string{a, b}], n.cut[[2]string{b, a}] = true, true
 }
 
-// mend joins what was severed. Connections that have lost something do not
-// come back.
+// mend undoes sever. It closes the existing connections, which may have lost data.
 func (n *network) mend(a, b string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -100,22 +99,20 @@ func (n *network) isCut(from, to string) bool {
 	return n.cut[[2]string{from, to}]
 }
 
-// faultyConn is one connection, seen from the end that dialled.
+// faultyConn is the dialing end of a connection.
 type faultyConn struct {
 	net.Conn
 	net      *network
 	from, to string
 }
 
-// packet is how much of one connection a slow link carries before it turns to
-// another.
+// packet is how many bytes a throttled link sends for one connection before it switches to another.
 const packet = 4 << 10
 
-// burst is how long a slow link that was idle carries without a pause: as long as
-// a busy machine may oversleep.
+// burst is the credit that an idle link accumulates, which compensates for oversleeping on a busy machine.
 const burst = 10 * time.Millisecond
 
-// Write drops what a cut cable would, and takes the time of a slow one.
+// Write drops data during a partition, and delays it on a throttled link.
 func (c *faultyConn) Write(b []byte) (sent int, err error) {
 	for first := true; first || sent < len(b); first = false {
 		if c.net.isCut(c.from, c.to) {
@@ -124,7 +121,7 @@ func (c *faultyConn) Write(b []byte) (sent int, err error) {
 		part := b[sent:]
 		if wait, slow := c.net.carry(c.from, c.to, min(len(part), packet)); slow {
 			part = part[:min(len(part), packet)]
-			time.Sleep(wait) // what the cable takes, not for a state
+			time.Sleep(wait) // simulated transmission time
 		}
 		n, err := c.Conn.Write(part)
 		if sent += n; err != nil {
@@ -134,8 +131,7 @@ func (c *faultyConn) Write(b []byte) (sent int, err error) {
 	return sent, nil
 }
 
-// carry puts bytes on a link. It returns when they have arrived, from now, and
-// whether the link is slow.
+// carry queues bytes on a link. It returns the delay until they arrive, and whether the link is throttled.
 func (n *network) carry(from, to string, bytes int) (time.Duration, bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -150,7 +146,7 @@ func (n *network) carry(from, to string, bytes int) (time.Duration, bool) {
 	return n.busy[link].Sub(now), true
 }
 
-// Read drops what a cut cable would, until the deadline or Close.
+// Read discards data during a partition, until the deadline or Close.
 func (c *faultyConn) Read(b []byte) (int, error) {
 	for {
 		n, err := c.Conn.Read(b)
@@ -160,7 +156,7 @@ func (c *faultyConn) Read(b []byte) (int, error) {
 	}
 }
 
-// Close forgets the connection.
+// Close closes and unregisters the connection.
 func (c *faultyConn) Close() error {
 	c.net.mu.Lock()
 	delete(c.net.conns, c)
@@ -168,16 +164,15 @@ func (c *faultyConn) Close() error {
 	return c.Conn.Close()
 }
 
-// taken are the ports that FreeAddr has given away.
+// taken records the ports that FreeAddr has returned.
 var taken struct {
 	mu    sync.Mutex
 	ports map[int]bool
 }
 
-// FreeAddr is a loopback address that stays free while a node restarts, for a
-// test that cannot do with port 0. It is given once. Tests run beside each other
-// in processes of their own: where the system has more loopback addresses than
-// one, each process has its own, so that none can take another's port.
+// FreeAddr returns a unique loopback address that stays free while a node restarts, for tests that cannot use
+// port 0. Where the system supports it, each process uses a different loopback IP, so that concurrent test
+// processes cannot take each other's ports.
 func FreeAddr(t testing.TB) string {
 	t.Helper()
 	taken.mu.Lock()
@@ -188,7 +183,7 @@ func FreeAddr(t testing.TB) string {
 	pid := os.Getpid()
 	own := fmt.Sprintf("127.%d.%d.%d", 1+pid>>16&0x7f, pid>>8&0xff, pid&0xff)
 	for range 1000 {
-		// Below the range from which the kernel takes ports for outgoing connections.
+		// Stay below the kernel's ephemeral port range.
 		port := 10_000 + rand.IntN(20_000)
 		if taken.ports[port] {
 			continue

@@ -7,9 +7,8 @@ import (
 	"syscall"
 )
 
-// attributes puts a child into a process group of its own. Nothing here ends
-// it should we die.
+// attributes puts a child in a new process group. These systems cannot signal it when the parent dies.
 func attributes(syscall.Signal) *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 
-// awaitEnd waits for the process as a whole; what it left behind is on its own.
+// awaitEnd waits for and reaps the process. Any children it leaves keep running.
 func awaitEnd(cmd *exec.Cmd) { _ = cmd.Wait() }

@@ -8,17 +8,17 @@ import (
 	"syscall"
 )
 
-// attributes has nothing to ask for: there are no process groups here.
+// attributes returns the defaults, because these systems have no process groups.
 func attributes(syscall.Signal) *syscall.SysProcAttr { return &syscall.SysProcAttr{} }
 
-// awaitEnd waits for the process as a whole; what it left behind is on its own.
+// awaitEnd waits for and reaps the process. Any children it leaves keep running.
 func awaitEnd(cmd *exec.Cmd) { _ = cmd.Wait() }
 
-// signalGroup ends the process, which is all that a signal can do here.
+// signalGroup kills the process, the only signal that these systems support.
 func signalGroup(p *os.Process, _ syscall.Signal) { _ = p.Kill() }
 
-// terminate ends the process: there is no way to ask it.
+// terminate kills the process, because there is no graceful alternative.
 func terminate(p *os.Process) { _ = p.Kill() }
 
-// inGoodOrder takes the end that terminate gives for good.
+// inGoodOrder accepts any exit, since terminate always kills.
 func inGoodOrder(*os.ProcessState) bool { return true }

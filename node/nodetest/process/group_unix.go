@@ -7,17 +7,16 @@ import (
 	"syscall"
 )
 
-// signalGroup sends to the process and to what it started. An error says that
-// they have ended already.
+// signalGroup signals the process group. It ignores errors, which mean that the group has already exited.
 func signalGroup(p *os.Process, s syscall.Signal) { _ = syscall.Kill(-p.Pid, s) }
 
-// terminate tells the process to stop; what it started is its own affair.
+// terminate sends SIGTERM to the process only, leaving it to stop its own children.
 func terminate(p *os.Process) { _ = p.Signal(syscall.SIGTERM) }
 
-// inGoodOrder tells whether a process that got a SIGTERM ended as it should.
-// One that had not come so far as to handle it dies of it.
+// inGoodOrder reports whether a process exited cleanly after SIGTERM. Dying of the signal counts, because the
+// process may not have installed its handler yet.
 func inGoodOrder(state *os.ProcessState) bool {
 	status, ok := state.Sys().(syscall.WaitStatus)
 	return state.Success() || ok && (status.Signaled() && status.Signal() == syscall.SIGTERM ||
-		status.Exited() && status.ExitStatus() == 128+int(syscall.SIGTERM)) // as a shell says it, and HAProxy
+		status.Exited() && status.ExitStatus() == 128+int(syscall.SIGTERM)) // the convention of shells and HAProxy
 }

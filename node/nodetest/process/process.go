@@ -1,6 +1,5 @@
-// Package process runs nodes and other programs as child processes, for the
-// benchmark, the demo and the tests: it starts and ends them, tells how they
-// ended, and what they use of the machine.
+// Package process runs nodes and other programs as child processes for the benchmark, the demo and tests. It
+// starts and stops them, and reports their exit status and resource usage.
 package process
 
 import (
@@ -19,55 +18,49 @@ import (
 	"time"
 )
 
-// Command is what to run.
+// Command describes a program to run.
 type Command struct {
-	// Name stands for the process in errors, such as "n1" or "nginx".
+	// Name identifies the process in errors, such as "n1" or "nginx".
 	Name string
-	// Path is the program's file, and Args what follows it.
+	// Path is the executable, and Args its arguments.
 	Path string
 	Args []string
-	// Env, each NAME=VALUE, is added to the environment, which is this
-	// process's without what would set up a Tollgate node (TOLLGATE_…).
+	// Env lists extra NAME=VALUE variables. The child also inherits this process's environment, except for
+	// TOLLGATE_ variables.
 	Env []string
-	// Dir is the working directory; empty means this process's.
+	// Dir is the working directory. It defaults to the current one.
 	Dir string
-	// Log is the file that the output goes to, behind what is in it already.
+	// Log is the file that output is appended to.
 	Log string
-	// Orphaned is the signal that the kernel sends should this process die
-	// without having ended the child; 0 means SIGKILL. A program whose own
-	// children outlive it when it is killed needs another. Linux only.
+	// Orphaned is the signal that the child gets if this process dies first (Linux only). It defaults to
+	// SIGKILL, so set it for a program that must stop its own children.
 	Orphaned syscall.Signal
-	// Died, unless it is nil, is called once, from a goroutine of its own, if the
-	// process ends without Stop, Kill or MayEnd.
+	// Died, if set, is called once on a separate goroutine if the process exits without a call to Stop, Kill or
+	// MayEnd.
 	Died func(*Process)
 }
 
-// Process is one life of a child process, with the processes that it started
-// itself as far as they stay in its process group. Its methods may be called
-// from several goroutines.
+// Process is a child process together with its process group. It is safe for concurrent use.
 type Process struct {
 	name string
 	log  string
 	cmd  *exec.Cmd
-	done chan struct{} // closed once it has ended
+	done chan struct{} // closed on exit
 	died func(*Process)
-	// signals excludes that the process is signalled while it is being given
-	// up to the system, which may then give its number to another.
+	// signals prevents signaling the process while it is being reaped, after which its PID could be reused.
 	signals sync.Mutex
-	ended   bool // no signal may be sent any more
-	wanted  bool // it was told to end, or may
+	ended   bool // reaped, so it must not be signaled
+	wanted  bool // the exit is expected
 }
 
-// Start runs a command in a process group of its own, since a Ctrl-C goes to
-// the whole group of the terminal, and it is for the benchmark to end its
-// children. Should the benchmark be killed, the kernel ends the child (on
-// Linux). Whoever starts a process calls Stop or Kill.
+// Start runs a command in a new process group, so that Ctrl-C reaches only the parent, which then stops its
+// children. On Linux, the kernel stops the child if the parent is killed. The caller must call Stop or Kill.
 func Start(c Command) (*Process, error) {
 	out, err := os.OpenFile(c.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return nil, fmt.Errorf("%s: its log: %w", c.Name, err)
 	}
-	defer out.Close() // the child has a descriptor of its own
+	defer out.Close() // the child has its own descriptor
 	cmd := exec.Command(c.Path, c.Args...)
 	c.prepare(cmd)
 	cmd.Stdout, cmd.Stderr = out, out
@@ -79,15 +72,15 @@ func Start(c Command) (*Process, error) {
 	return p, nil
 }
 
-// Output runs a command to its end, or until ctx ends, and returns what it
-// printed. Its Log and Died have no meaning here.
+// Output runs a command until it exits or ctx is canceled, and returns its combined output. Log and Died are
+// ignored.
 func Output(ctx context.Context, c Command) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, c.Path, c.Args...)
 	c.prepare(cmd)
 	return cmd.CombinedOutput()
 }
 
-// prepare gives a command its surroundings.
+// prepare sets the directory, environment and process attributes.
 func (c *Command) prepare(cmd *exec.Cmd) {
 	orphaned := c.Orphaned
 	if orphaned == 0 {
@@ -98,13 +91,13 @@ func (c *Command) prepare(cmd *exec.Cmd) {
 	cmd.SysProcAttr = attributes(orphaned)
 }
 
-// wait takes the end of the process in.
+// wait reaps the process and reports its exit.
 func (p *Process) wait() {
 	awaitEnd(p.cmd)
 	p.signals.Lock()
-	if p.cmd.ProcessState == nil { // its number is still its own
-		signalGroup(p.cmd.Process, syscall.SIGKILL) // what it has left behind
-		_ = p.cmd.Wait()                            // ProcessState tells
+	if p.cmd.ProcessState == nil { // not reaped yet, so the PID is still valid
+		signalGroup(p.cmd.Process, syscall.SIGKILL) // kill any remaining children
+		_ = p.cmd.Wait()                            // the result is in ProcessState
 	}
 	p.ended = true
 	wanted := p.wanted
@@ -115,7 +108,7 @@ func (p *Process) wait() {
 	}
 }
 
-// withoutSettings drops what would change a node behind the benchmark's back.
+// withoutSettings removes TOLLGATE_ variables, which would silently reconfigure a node.
 func withoutSettings(env []string) []string {
 	var kept []string
 	for _, line := range env {
@@ -126,14 +119,13 @@ func withoutSettings(env []string) []string {
 	return kept
 }
 
-// PID is the number of the process, which is its process group's too.
+// PID returns the process ID, which is also the process group ID.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
-// Done is closed once the process has ended.
+// Done returns a channel that is closed when the process exits.
 func (p *Process) Done() <-chan struct{} { return p.done }
 
-// Err is nil while the process runs, then how it ended, with the last of its
-// output.
+// Err returns nil while the process is running, and afterwards its exit status and last output.
 func (p *Process) Err() error {
 	select {
 	case <-p.done:
@@ -143,7 +135,7 @@ func (p *Process) Err() error {
 	}
 }
 
-// State is how the process ended, nil while it runs.
+// State returns the exit state, or nil while the process is running.
 func (p *Process) State() *os.ProcessState {
 	select {
 	case <-p.done:
@@ -153,8 +145,7 @@ func (p *Process) State() *os.ProcessState {
 	}
 }
 
-// Signal sends a signal to the process and its group, such as SIGSTOP. One that
-// has ended gets none.
+// Signal sends a signal such as SIGSTOP to the process group, unless the process has exited.
 func (p *Process) Signal(s syscall.Signal) {
 	p.signals.Lock()
 	defer p.signals.Unlock()
@@ -163,15 +154,14 @@ func (p *Process) Signal(s syscall.Signal) {
 	}
 }
 
-// MayEnd says that the process may end by itself: Died is not called.
+// MayEnd marks an exit as expected, so that Died is not called.
 func (p *Process) MayEnd() {
 	p.signals.Lock()
 	defer p.signals.Unlock()
 	p.wanted = true
 }
 
-// Kill ends the process and its group at once, kill -9, and waits for it. It
-// may be called again.
+// Kill sends SIGKILL to the process group and waits for the process to exit. It is idempotent.
 func (p *Process) Kill() {
 	p.signals.Lock()
 	p.wanted = true
@@ -182,10 +172,8 @@ func (p *Process) Kill() {
 	<-p.done
 }
 
-// Stop has the process stop in good order, by SIGTERM, and kills it if it has
-// not when ctx ends. The process has ended when Stop returns. An error tells,
-// with the last of its output, that it had to be killed or did not end in good
-// order, which a process that had ended before did not either.
+// Stop sends SIGTERM and waits for the process to exit, killing it if ctx is canceled first. It returns an
+// error with the last output if the process had to be killed, exited uncleanly or had already exited.
 func (p *Process) Stop(ctx context.Context) error {
 	if err := p.Err(); err != nil {
 		return err
@@ -208,15 +196,14 @@ func (p *Process) Stop(ctx context.Context) error {
 	return fmt.Errorf("%s did not stop in good order: %w", p.name, p.Err())
 }
 
-// pollInterval lies between two looks at a state, tryTimeout bounds one look.
+// pollInterval is the delay between Await's attempts, and tryTimeout is the timeout for each.
 const (
 	pollInterval = 20 * time.Millisecond
 	tryTimeout   = 2 * time.Second
 )
 
-// Await tries until it succeeds, up to a patience. It gives up when ctx ends,
-// and when the process does, whose end is the error then. The context that try
-// gets bounds one attempt. what completes "waited 10s until …".
+// Await calls try until it succeeds. It fails if timeout expires, ctx is canceled or the process exits. try's
+// context covers one attempt, and what completes the error message "waited 10s until …".
 func (p *Process) Await(ctx context.Context, timeout time.Duration, what string, try func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -227,7 +214,7 @@ func (p *Process) Await(ctx context.Context, timeout time.Duration, what string,
 		attempt, done := context.WithTimeout(ctx, tryTimeout)
 		err := try(attempt)
 		done()
-		if died := p.Err(); died != nil { // what answers is another's, or was its last word
+		if died := p.Err(); died != nil { // even a success doesn't count, since another process may have responded
 			return died
 		}
 		if err == nil {
@@ -243,8 +230,7 @@ func (p *Process) Await(ctx context.Context, timeout time.Duration, what string,
 	}
 }
 
-// AwaitListening waits until the process takes connections at a host:port. See
-// Await.
+// AwaitListening waits until the process accepts connections on address. See Await.
 func (p *Process) AwaitListening(ctx context.Context, timeout time.Duration, address string) error {
 	return p.Await(ctx, timeout, p.name+" listens on "+address, func(ctx context.Context) error {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
@@ -255,7 +241,7 @@ func (p *Process) AwaitListening(ctx context.Context, timeout time.Duration, add
 	})
 }
 
-// AwaitOK waits until a GET of the URL is answered by 200. See Await.
+// AwaitOK waits until a GET of url returns HTTP 200. See Await.
 func (p *Process) AwaitOK(ctx context.Context, timeout time.Duration, url string) error {
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	return p.Await(ctx, timeout, p.name+" answers "+url, func(ctx context.Context) error {
@@ -275,13 +261,13 @@ func (p *Process) AwaitOK(ctx context.Context, timeout time.Duration, url string
 	})
 }
 
-// lastLines and lastBytes bound what is shown of a log.
+// lastLines and lastBytes limit Tail's output.
 const (
 	lastLines = 15
 	lastBytes = 8 << 10
 )
 
-// Tail is the last lines of a log, set in.
+// Tail returns the last lines of a log, indented.
 func Tail(path string) string {
 	text, err := readLast(path, lastBytes)
 	if err != nil {
@@ -309,23 +295,22 @@ func readLast(path string, most int64) (string, error) {
 	return string(raw), err
 }
 
-// Free ports are looked for below those that systems hand out to outgoing
-// connections: such a one could be gone when the child wants it.
+// Free ports are chosen below the ephemeral range, where an outgoing connection could take one before the child
+// binds it.
 const (
 	lowestPort, highestPort = 10_000, 30_000
 	portAttempts            = 500
 )
 
-// handedOut has the ports that FreePort has given away: the child that it was
-// for may not listen on it yet, or not at this moment.
+// handedOut records the ports that FreePort has returned, because their children may not be listening at the
+// moment.
 var handedOut = struct {
 	sync.Mutex
 	ports map[int]bool
 }{ports: map[int]bool{}}
 
-// FreePort is a TCP port of 10000 to 29999 that nothing listens on at
-// 127.0.0.1. It gives no port twice. Another process may take the port before
-// the child for which it is does; the child then says so.
+// FreePort returns a TCP port from 10000 to 29999 that is free on 127.0.0.1, and never the same one twice.
+// Another process can still take the port first, in which case the child reports the error.
 func FreePort() (int, error) {
 	handedOut.Lock()
 	defer handedOut.Unlock()
@@ -348,7 +333,7 @@ func FreePort() (int, error) {
 		lowestPort, highestPort-1, portAttempts, len(handedOut.ports), last)
 }
 
-// FreeAddress is FreePort's as a host:port of loopback.
+// FreeAddress returns a loopback host:port using FreePort.
 func FreeAddress() (string, error) {
 	port, err := FreePort()
 	if err != nil {

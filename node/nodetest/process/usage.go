@@ -5,15 +5,12 @@ import (
 	"fmt"
 )
 
-// ErrNoProc says that the system does not tell what a process uses.
+// ErrNoProc means that this system does not report resource usage.
 var ErrNoProc = errors.New("what a process uses is read from /proc, which is Linux's: there is none here")
 
-// CPU is the CPU time, in seconds, that processes have used since they were
-// started: in user and in kernel mode, of all their threads, of what they
-// started as far as it stays in their process group, and of children that they
-// waited for. It counts in steps of 10 ms a process. Of a process that has
-// ended it is what it used in all; of its children then only those that it had
-// waited for. It does not fall unless a process leaves children behind.
+// CPU returns the processes' total user and system CPU time in seconds, with a resolution of 10 ms per process.
+// It includes their process groups and the children they have reaped. For a process that has exited, it only
+// includes reaped children, so the total can decrease if a process leaves children behind.
 func CPU(processes ...*Process) (float64, error) {
 	total, running := 0.0, map[int]*Process{}
 	for _, p := range processes {
@@ -36,24 +33,23 @@ func CPU(processes ...*Process) (float64, error) {
 			total += seconds
 			continue
 		}
-		<-p.done // it has gone meanwhile
+		<-p.done // it exited in the meantime
 		total += p.endedCPU()
 	}
 	return total, nil
 }
 
-// CPU is what the process has used, in seconds. See the function CPU.
+// CPU returns the process's CPU time in seconds. See the CPU function.
 func (p *Process) CPU() (float64, error) { return CPU(p) }
 
-// endedCPU is that of a process that has ended.
+// endedCPU returns the CPU time of a process that has exited.
 func (p *Process) endedCPU() float64 {
 	state := p.cmd.ProcessState
 	return (state.UserTime() + state.SystemTime()).Seconds()
 }
 
-// PeakMemory is the most memory that the process itself has had resident, in
-// bytes; what it started is not in it. Of a process that has ended nothing is
-// known any more, which is an error.
+// PeakMemory returns the process's peak resident memory in bytes, excluding its children. It fails once the
+// process has exited.
 func (p *Process) PeakMemory() (uint64, error) {
 	n, err := peakMemory(p.PID())
 	if err == nil && p.Err() == nil {
@@ -62,10 +58,9 @@ func (p *Process) PeakMemory() (uint64, error) {
 	return 0, p.untold("peak memory", err)
 }
 
-// DiskWritten is the bytes that the process itself has had written to storage:
-// pages that it made dirty, whether they are on the disk yet or not. What it
-// started is not in it, nor what goes to a file system in memory. Of a process
-// that has ended it is what it wrote in all.
+// DiskWritten returns the bytes that the process has written to storage, including dirty pages that are not
+// flushed yet. It excludes child processes and in-memory file systems. After the process exits, it returns the
+// final total.
 func (p *Process) DiskWritten() (uint64, error) {
 	n, err := diskWritten(p.PID())
 	select {
@@ -83,7 +78,7 @@ func (p *Process) DiskWritten() (uint64, error) {
 	return 0, p.untold("bytes written", err)
 }
 
-// untold is the error of a figure that cannot be had.
+// untold returns the error for a measurement that is unavailable.
 func (p *Process) untold(what string, err error) error {
 	if ended := p.Err(); ended != nil {
 		err = ended

@@ -10,9 +10,8 @@ import (
 	"github.com/prometheus/procfs"
 )
 
-// userHZ is the clock ticks a second that the kernel tells CPU time in. It is
-// 100 for every program on every architecture that Go runs on, whatever the
-// kernel's own.
+// userHZ is the number of ticks per second in /proc CPU times. It is 100 on every architecture that Go
+// supports, regardless of the kernel's own tick rate.
 const userHZ = 100
 
 // proc opens /proc, wherever it is mounted.
@@ -24,8 +23,8 @@ func proc(mount string) (procfs.FS, error) {
 	return fs, nil
 }
 
-// groupCPU is the CPU seconds of the process groups of processes that run, by
-// their number. Those that are over are not in it.
+// groupCPU returns the CPU seconds of each running process's group, by PID. It omits processes that have
+// exited.
 func groupCPU(running map[int]*Process) (map[int]float64, error) {
 	fs, err := proc(procfs.DefaultMountPoint)
 	if err != nil {
@@ -45,13 +44,13 @@ func groupCPU(running map[int]*Process) (map[int]float64, error) {
 		case err != nil && gone(err):
 			continue
 		case err != nil && running[candidate.PID] == nil:
-			continue // another's, which may be hidden from us
+			continue // not ours, and possibly hidden from us
 		case err != nil:
 			return nil, fmt.Errorf("the CPU time of process %d: %w", candidate.PID, err)
 		case running[stat.PGRP] == nil:
 			continue
 		}
-		// What children used moves into CUTime when they are waited for.
+		// A child's time moves into CUTime when it is reaped.
 		ticks[stat.PGRP] += uint64(stat.UTime) + uint64(stat.STime) + uint64(max(stat.CUTime, 0)) + uint64(max(stat.CSTime, 0))
 		if candidate.PID == stat.PGRP {
 			leader[stat.PGRP] = true
@@ -64,12 +63,12 @@ func groupCPU(running map[int]*Process) (map[int]float64, error) {
 	return used, nil
 }
 
-// gone tells whether a process was over before it could be read.
+// gone reports whether err means that the process no longer exists.
 func gone(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ESRCH)
 }
 
-// over tells whether a process has ended, waited for or not.
+// over reports whether a process has exited, even if it has not been reaped.
 func over(pid int) bool {
 	running, err := openProcess(pid)
 	if err != nil {
@@ -87,8 +86,7 @@ func openProcess(pid int) (procfs.Proc, error) {
 	return fs.Proc(pid)
 }
 
-// peakMemory is VmHWM. What wait4(2) tells of a process's memory once it is
-// over is no such figure: it starts from its parent's.
+// peakMemory returns VmHWM. The figure from wait4(2) is no substitute, because it starts at the parent's value.
 func peakMemory(pid int) (uint64, error) {
 	running, err := openProcess(pid)
 	if err != nil {
@@ -113,7 +111,7 @@ func diskWritten(pid int) (uint64, error) {
 	return io.WriteBytes, err
 }
 
-// endedDiskWritten is write_bytes too, in the blocks that getrusage(2) tells.
+// endedDiskWritten returns the equivalent of write_bytes from getrusage(2), which counts in blocks.
 func endedDiskWritten(state *os.ProcessState) (uint64, error) {
 	usage, ok := state.SysUsage().(*syscall.Rusage)
 	if !ok {
