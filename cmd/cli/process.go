@@ -1,5 +1,5 @@
-// Package cli is what Tollgate's programs share on the command line: how they
-// take arguments, complain, print, and end.
+// Package cli implements the command-line conventions that Tollgate's programs share: argument checking, error
+// reporting, output formatting and exit statuses.
 package cli
 
 import (
@@ -21,23 +21,23 @@ import (
 	"github.com/tollgate/tollgate/proxy/httpreq"
 )
 
-// Exit statuses of a program.
+// Exit statuses.
 const (
 	Done   = 0
-	Failed = 1 // refused or failed
-	Usage  = 2 // wrong usage
+	Failed = 1 // the operation failed or was rejected
+	Usage  = 2 // invalid arguments or configuration
 )
 
-// Process is everything a command touches outside itself.
+// Process contains a command's streams and environment, so that tests can replace them.
 type Process struct {
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
 	Env            map[string]string
-	// Terminal tells whether a person sits at Stdin and reads Stderr.
+	// Terminal is true if both Stdin and Stderr are terminals.
 	Terminal bool
 }
 
-// Confirm asks a person before something that cannot be undone. A script is not asked.
+// Confirm prompts before an irreversible action. It skips the prompt if the session is not interactive.
 func (p *Process) Confirm(question string) error {
 	if !p.Terminal {
 		return nil
@@ -53,13 +53,13 @@ func (p *Process) Confirm(question string) error {
 	return nil
 }
 
-// IsTerminal tells whether a stream of the process is a terminal.
+// IsTerminal reports whether stream is a terminal.
 func IsTerminal(stream any) bool {
 	f, ok := stream.(*os.File)
 	return ok && isatty.IsTerminal(f.Fd())
 }
 
-// Environment turns NAME=value lines into a map.
+// Environment converts NAME=value entries to a map.
 func Environment(lines []string) map[string]string {
 	env := make(map[string]string, len(lines))
 	for _, Line := range lines {
@@ -70,13 +70,13 @@ func Environment(lines []string) map[string]string {
 	return env
 }
 
-// Root makes the command that all others of a program stand below.
+// Root returns a program's root command.
 func (p *Process) Root(name, short string, v Version) *cobra.Command {
 	root := &cobra.Command{
 		Use:           name,
 		Short:         short,
 		Version:       v.String(),
-		SilenceErrors: true, // Complain writes them
+		SilenceErrors: true, // Complain prints them
 		SilenceUsage:  true,
 		Args:          cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -88,10 +88,10 @@ func (p *Process) Root(name, short string, v Version) *cobra.Command {
 		SuggestionsMinimumDistance: 2,
 		CompletionOptions:          cobra.CompletionOptions{HiddenDefaultCmd: true},
 	}
-	// So that the word after it is seen to be the command. It is the command
-	// that has the flag, or refuses it.
+	// Declare --json as a boolean here, so that cobra treats the next word as the subcommand. The subcommand
+	// then accepts or rejects the flag.
 	root.Flags().Bool(FlagJSON, false, "")
-	_ = root.Flags().MarkHidden(FlagJSON) // it is there
+	_ = root.Flags().MarkHidden(FlagJSON) // cannot fail: the flag exists
 	root.SetHelpCommand(helpCommand(root))
 	root.SetVersionTemplate("{{.Version}}\n")
 	root.SetIn(p.Stdin)
@@ -101,10 +101,10 @@ func (p *Process) Root(name, short string, v Version) *cobra.Command {
 	return root
 }
 
-// Execute runs the command that args name and returns the exit status.
+// Execute runs the command selected by args and returns the exit status.
 func (p *Process) Execute(ctx context.Context, root *cobra.Command, args []string) int {
 	if args == nil {
-		args = []string{} // cobra would take the process's own
+		args = []string{} // with nil, cobra would use os.Args
 	}
 	root.SetArgs(args)
 	command, err := root.ExecuteContextC(ctx)
@@ -123,8 +123,7 @@ func (p *Process) Execute(ctx context.Context, root *cobra.Command, args []strin
 	return Failed
 }
 
-// Complain tells a person what failed: the command and the first line of the
-// error, then its other lines, one a problem.
+// Complain prints an error, with the command's name on the first line and any further lines indented.
 func (p *Process) Complain(command *cobra.Command, err error) {
 	lines := strings.Split(strings.TrimRight(err.Error(), "\n"), "\n")
 	fmt.Fprintf(p.Stderr, "%s: %s\n", command.CommandPath(), lines[0])
@@ -137,7 +136,7 @@ func (p *Process) Complain(command *cobra.Command, err error) {
 	}
 }
 
-// Print writes to stdout, where a full disk is a failure like any other.
+// Print writes to standard output and reports failures such as a full disk.
 func (p *Process) Print(b []byte) error {
 	if _, err := p.Stdout.Write(b); err != nil {
 		return fmt.Errorf("write the answer: %w", err)
@@ -154,9 +153,8 @@ func (p *Process) PrintJSON(v any) error {
 	return p.Print(Line(b))
 }
 
-// SplitAddress finds the request target in a URL: what follows the host, as it
-// stands. A URL library would spell it in its own way. host is false where the
-// address is only a target.
+// SplitAddress returns the request target in a URL verbatim, because net/url would re-encode it. host is false
+// if address is just a target.
 func SplitAddress(address string) (target string, host bool, err error) {
 	if strings.HasPrefix(address, "/") {
 		return address, false, nil
@@ -179,7 +177,7 @@ func SplitAddress(address string) (target string, host bool, err error) {
 	return "/" + rest[at:], true, nil
 }
 
-// CheckCall refuses what a gateway refuses before it looks at a signature.
+// CheckCall rejects a request that the gateway would reject before checking its signature.
 func CheckCall(method, target string) error {
 	var r httpreq.Request
 	err := r.Check(&httpreq.Head{Method: []byte(method), Target: []byte(target), Old: true}, 0)
@@ -189,30 +187,29 @@ func CheckCall(method, target string) error {
 	return nil
 }
 
-// Environment variables of the commands that sign for a client.
+// Environment variables for the signing commands.
 const (
 	EnvSecretKey     = "TOLLGATE_SECRET_KEY"
 	EnvSecretKeyFile = "TOLLGATE_SECRET_KEY_FILE"
 )
 
-// maxSecretKeyBytes is the longest secretKey that a domain can have.
+// maxSecretKeyBytes is the maximum length of an API's secretKey.
 const maxSecretKeyBytes = 4096
 
-// maxLineEnds are the bytes behind the key that a secret key file may have.
+// maxLineEnds allows for trailing newlines in a secret key file.
 const maxLineEnds = 16
 
-// SecretKeyFlags say where a command finds the secretKey of a domain's HMAC or JWT
-// plugin.
+// SecretKeyFlags supply the secretKey of an API's HMAC or JWT plugin.
 type SecretKeyFlags struct{ Key, File string }
 
-// Add adds them to a command.
+// Add registers the flags with cmd.
 func (f *SecretKeyFlags) Add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.Key, "secret-key", "", "secret `KEY` of the domain; other users and the history of the shell can see it, so prefer --secret-key-file (env "+EnvSecretKey+")")
 	flags.StringVar(&f.File, "secret-key-file", "", "`FILE` with the secret key of the domain; a line end after the key is ignored (env "+EnvSecretKeyFile+")")
 }
 
-// SecretKey takes the secret key from the flags or else the environment.
+// SecretKey returns the secret key from the flags, or else from the environment.
 func (p *Process) SecretKey(f *SecretKeyFlags) (string, error) {
 	switch {
 	case f.Key != "" && f.File != "":
@@ -231,9 +228,8 @@ func (p *Process) SecretKey(f *SecretKeyFlags) (string, error) {
 	return "", Usagef("the domain's secret key is missing: --secret-key-file or %s gives it", EnvSecretKey)
 }
 
-// readSecretKey reads a secret key file; setting is what named it. A key may
-// have spaces at its ends; line ends behind it are not of it. A second line is
-// refused: with it, every signature would be wrong.
+// readSecretKey reads a secret key file. It strips trailing newlines but keeps spaces, which can be part of the
+// key. It rejects a second line, which would make every signature wrong. setting is used in errors.
 func readSecretKey(setting, file string) (string, error) {
 	raw, err := node.ReadSecretFile(file, 2*maxSecretKeyBytes+maxLineEnds)
 	if err != nil {
@@ -249,7 +245,7 @@ func readSecretKey(setting, file string) (string, error) {
 	return checkSecretKey(setting+" "+file, key)
 }
 
-// checkSecretKey refuses what no domain can have.
+// checkSecretKey rejects a key that is empty or too long.
 func checkSecretKey(setting, key string) (string, error) {
 	var problem string
 	switch {

@@ -16,28 +16,27 @@ import (
 	"github.com/tollgate/tollgate/store/config/spelling"
 )
 
-// FlagJSON asks for JSON, at every command that has an answer.
+// FlagJSON is the flag that selects JSON output.
 const FlagJSON = "json"
 
-// UsageError is an error of the command line or the configuration: nothing
-// was tried. The exit status is Usage.
+// UsageError is an invalid command line or configuration, detected before anything was attempted. It exits with
+// status Usage.
 type UsageError struct{ Err error }
 
 func (e *UsageError) Error() string { return e.Err.Error() }
 func (e *UsageError) Unwrap() error { return e.Err }
 
-// StatusError ends the process with a status. Whoever returns it has said why.
+// StatusError exits with the given status and prints nothing, because the error has already been reported.
 type StatusError struct{ Status int }
 
 func (e *StatusError) Error() string { return fmt.Sprintf("exit status %d", e.Status) }
 
-// Usagef makes a UsageError.
+// Usagef returns a formatted UsageError.
 func Usagef(format string, args ...any) error {
 	return &UsageError{fmt.Errorf(format, args...)}
 }
 
-// Takes checks that a command got the arguments it names, none of them empty.
-// A name in brackets may be left out.
+// Takes requires the named positional arguments to be present and non-empty. A name in brackets is optional.
 func Takes(names ...string) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error {
 		if len(args) > len(names) {
@@ -70,8 +69,7 @@ func noCommand(root *cobra.Command, name string) error {
 	return Usagef("%s", message)
 }
 
-// helpCommand is cobra's, but for that a command that does not exist is wrong
-// usage.
+// helpCommand is like cobra's, except that an unknown command is a usage error.
 func helpCommand(root *cobra.Command) *cobra.Command {
 	return &cobra.Command{
 		Use:   "help [COMMAND]",
@@ -87,7 +85,7 @@ func helpCommand(root *cobra.Command) *cobra.Command {
 	}
 }
 
-// flagError is what is wrong with a flag, with the one that was probably meant.
+// flagError converts a flag parsing error to a UsageError, and suggests a correction for an unknown flag.
 func flagError(cmd *cobra.Command, err error) error {
 	var invalid *pflag.InvalidValueError
 	var number *strconv.NumError
@@ -114,7 +112,7 @@ func flagError(cmd *cobra.Command, err error) error {
 	return &UsageError{err}
 }
 
-// Closest is the name that takes the fewest changes of a letter to become.
+// Closest returns the entry in names with the smallest edit distance to name.
 func Closest(name string, names []string) string {
 	best, least := "", len(name)+1
 	for _, candidate := range names {
@@ -125,11 +123,11 @@ func Closest(name string, names []string) string {
 	return best
 }
 
-// Line ends b with exactly one newline.
+// Line returns b with exactly one trailing newline.
 func Line(b []byte) []byte { return append(bytes.TrimRight(b, "\n"), '\n') }
 
-// Table writes rows under a header, in columns as wide as a terminal shows
-// them: a Hangul syllable or a Chinese character takes two places.
+// Table writes rows under a header. Columns are aligned by display width, so a Hangul or Chinese character
+// counts as two.
 func Table(out io.Writer, header string, rows [][]string) error {
 	lines := [][]string{strings.Split(header, "|")}
 	for _, row := range rows {
@@ -159,12 +157,11 @@ func Table(out io.Writer, header string, rows [][]string) error {
 	return err
 }
 
-// displayed tells how wide text is. It does not look at the locale, so that a
-// table is the same everywhere.
+// displayed measures display width. It ignores the locale, so that tables look the same everywhere.
 var displayed = &runewidth.Condition{StrictEmojiNeutral: true}
 
-// Cell is text from elsewhere, fit for a line of a terminal: what is not
-// printable, such as a tab or an escape sequence, is spelled out.
+// Cell makes untrusted text safe for a terminal by escaping tabs, control sequences and other unprintable
+// characters. An empty string becomes "-".
 func Cell(s string) string {
 	if s == "" {
 		return "-"
@@ -181,7 +178,7 @@ func Cell(s string) string {
 	return b.String()
 }
 
-// YesNo is how tables say it.
+// YesNo formats a boolean for a table.
 func YesNo(b bool) string {
 	if b {
 		return "yes"
@@ -189,7 +186,7 @@ func YesNo(b bool) string {
 	return "no"
 }
 
-// Plural counts things.
+// Plural formats a count with its noun, such as "2 keys".
 func Plural(n int, thing string) string {
 	if n == 1 {
 		return "1 " + thing
@@ -197,5 +194,5 @@ func Plural(n int, thing string) string {
 	return strconv.Itoa(n) + " " + thing + "s"
 }
 
-// ShellQuote makes one word of s for a POSIX shell.
+// ShellQuote quotes s as a single word for a POSIX shell.
 func ShellQuote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }

@@ -12,18 +12,17 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// Version is the answer of `tollgate version --json`.
+// Version is the output of `tollgate version --json`.
 type Version struct {
 	program string
 	Version string `json:"version"`
-	// Commit is empty where the build did not know it, and ends in "+dirty"
-	// where the checkout had changes.
+	// Commit is empty if unknown, and ends in "+dirty" if the checkout had uncommitted changes.
 	Commit   string `json:"commit"`
 	Go       string `json:"go"`
 	Platform string `json:"platform"`
 }
 
-// String is the version for people.
+// String returns a human-readable version line.
 func (v Version) String() string {
 	commit := ""
 	if v.Commit != "" {
@@ -32,14 +31,14 @@ func (v Version) String() string {
 	return fmt.Sprintf("%s %s (%s%s, %s)", v.program, v.Version, commit, v.Go, v.Platform)
 }
 
-// number is the number of this release. Between two releases, it is the next number and "-dev".
+// number is the release number. Between releases, it is the next number followed by "-dev".
 //
 //go:embed VERSION
 var number string
 
-// ReadVersion returns the version of this program. version and commit are what the build has set;
-// if they are empty, the build information tells. A build between two releases has the number of
-// the next one, the time of its commit, and the commit: 1.0.0-dev.20261222143700+02924e3.
+// ReadVersion returns the program's version. If version or commit is empty, it comes from Go's build
+// information. A development build combines the next release number with the commit's time and hash, as in
+// 1.0.0-dev.20261222143700+02924e3.
 func ReadVersion(program, version, commit string) Version {
 	v := Version{program: program, Version: version, Commit: commit, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
 	info, ok := debug.ReadBuildInfo()
@@ -56,7 +55,7 @@ func ReadVersion(program, version, commit string) Version {
 	return v
 }
 
-// versionOf adds time and name of the commit to a number between two releases.
+// versionOf appends the commit's time and hash to a development version.
 func versionOf(number string, at time.Time, commit string) string {
 	if !strings.HasSuffix(number, "-dev") || at.IsZero() || commit == "" {
 		return number
@@ -69,9 +68,8 @@ func versionOf(number string, at time.Time, commit string) string {
 	return number
 }
 
-// commitOf returns the commit of a build and its time; "" if the build information lacks them.
-// After go install, only the version of the module names them, such as
-// v0.0.0-20261222143700-02924e3a1b2c.
+// commitOf returns a build's commit and its time, or zero values if they are unknown. After go install, they
+// are only available from the module's pseudo-version, such as v0.0.0-20261222143700-02924e3a1b2c.
 func commitOf(info *debug.BuildInfo) (at time.Time, commit string) {
 	settings := map[string]string{}
 	for _, s := range info.Settings {
@@ -91,7 +89,7 @@ func commitOf(info *debug.BuildInfo) (at time.Time, commit string) {
 	return at, commit
 }
 
-// VersionCommand prints it.
+// VersionCommand returns the version subcommand.
 func (p *Process) VersionCommand(v Version) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{

@@ -20,25 +20,25 @@ import (
 	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
-// planned is what is to be done about one domain.
+// planned is the planned change to one API.
 type planned struct {
-	File     string            `json:"file,omitempty"` // empty for one that is to be deleted
-	With     []string          `json:"with,omitempty"` // the files beside it
+	File     string            `json:"file,omitempty"` // empty for a deletion
+	With     []string          `json:"with,omitempty"` // overlay files
 	Key      string            `json:"key"`
 	Action   string            `json:"action"`
-	Revision uint64            `json:"revision,omitempty"` // that is live after it
+	Revision uint64            `json:"revision,omitempty"` // the revision deployed as a result
 	Warnings []catalog.Problem `json:"warnings"`
 	Diff     *api.Diff         `json:"diff,omitempty"`
-	Example  string            `json:"example,omitempty"` // of a new domain, as in api.Saved
+	Example  string            `json:"example,omitempty"` // for a new API, as in api.Saved
 
-	publicURLs []string // of the document
-	product    bool     // the document is of a product
+	publicURLs []string // from the spec
+	product    bool     // the file defines a product
 	document   *overlay.Document
-	etag       string // of the draft that was looked at, "" where there is none
+	etag       string // the draft's ETag at planning time, or "" for a new API
 	pending    []string
 }
 
-// What is done about a domain.
+// Planned actions.
 const (
 	actionCreate = "create"
 	actionUpdate = "update"
@@ -99,9 +99,9 @@ func (a *app) applyCommand() *cobra.Command {
 	return cmd
 }
 
-// finish does what is planned, or shows it.
+// finish executes the plan, or only prints it for a dry run.
 func (ap *applying) finish(dryRun bool) (err error) {
-	if !ap.quiet && (ap.stop == nil || !(runs{ap}).isUpToDate()) { // before the warnings
+	if !ap.quiet && (ap.stop == nil || !(runs{ap}).isUpToDate()) { // print the title before any warnings
 		if err := ap.Print([]byte(ap.region.title())); err != nil {
 			return err
 		}
@@ -118,23 +118,22 @@ func (ap *applying) finish(dryRun bool) (err error) {
 	return errors.Join(err, ap.Print(ap.out.Bytes()))
 }
 
-// applying is one run of apply.
+// applying is the state of one apply run in one region.
 type applying struct {
 	*app
 	client *client
 	region region
 	ctx    context.Context
-	quiet  bool // the answer is JSON
-	// stop ends a run between two domains, nil for never.
+	quiet  bool // the output is JSON
+	// stop, if set, cancels the run between two APIs.
 	stop context.Context
-	// limits: the documents are those of the rate limit service. merge puts those of the same
-	// domain together.
+	// limits is set when applying rate limit service files. merge combines those that share a domain.
 	limits, merge bool
 	plans         []*planned
 	out           bytes.Buffer
 }
 
-// plan looks at every document and says what is to be done. It changes nothing.
+// plan reads the specs and works out the changes without making them.
 func (ap *applying) plan(from string, recursive, prune bool) (runs, error) {
 	documents, err := ap.read(from, recursive, prune)
 	if err != nil {
@@ -143,13 +142,13 @@ func (ap *applying) plan(from string, recursive, prune bool) (runs, error) {
 	return ap.planAll(documents, prune)
 }
 
-// directory is what the documents of a folder say.
+// directory contains a directory's specs and the errors from reading them.
 type directory struct {
 	documents []*planned
 	wrong     []error
 }
 
-// read reads the documents of a folder.
+// read reads the specs in a directory.
 func (ap *applying) read(from string, recursive, prune bool) (f directory, err error) {
 	files, below, err := documentFiles(from, recursive)
 	if err != nil {
@@ -165,7 +164,7 @@ func (ap *applying) read(from string, recursive, prune bool) (f directory, err e
 	return f, nil
 }
 
-// compare plans what the documents change.
+// compare plans the changes by comparing the specs with the cluster.
 func (ap *applying) compare(f directory, prune bool) error {
 	byKey := map[string]string{}
 	wrong := f.wrong
@@ -188,9 +187,9 @@ func (ap *applying) compare(f directory, prune bool) error {
 	if wrong != nil {
 		return fmt.Errorf("nothing was changed\n%w", errors.Join(wrong...))
 	}
-	// A product warns of APIs that are missing: those of the folder come first.
+	// Apply APIs before products, which warn about missing APIs.
 	slices.SortStableFunc(ap.plans, func(a, b *planned) int { return cmp.Compare(order(a.product), order(b.product)) })
-	for _, p := range ap.plans { // which looked at the cluster without the folder
+	for _, p := range ap.plans { // the dry runs didn't know about the other files
 		p.Warnings = slices.DeleteFunc(p.Warnings, func(w catalog.Problem) bool {
 			return p.product && slices.ContainsFunc(ap.plans, func(other *planned) bool { return w.Message == api.MissingAPI(other.Key) })
 		})
@@ -241,7 +240,7 @@ func (c *client) products(ctx context.Context) (list []api.Product, err error) {
 	response, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: api.ProductsPath})
 	var rejected *rejectedError
 	if errors.As(err, &rejected) && rejected.response.Status == http.StatusNotFound {
-		return nil, nil // release dde1f2a has none
+		return nil, nil // older releases have no products
 	}
 	if err != nil {
 		return nil, err
@@ -249,7 +248,7 @@ func (c *client) products(ctx context.Context) (list []api.Product, err error) {
 	return list, read(response.Body, &list)
 }
 
-// look asks what a document would change.
+// look plans one spec's change with a dry run.
 func (ap *applying) look(p *planned) (*planned, error) {
 	query := url.Values{"dryRun": {"true"}, "deploy": {"true"}, "replace": {"true"}, "diff": {"true"}}
 	response, err := ap.client.do(ap.ctx, api.Request{Method: http.MethodPost, Path: api.DomainsPath, Query: query, Body: p.document.Text, Files: fileNames(p.File, p.With)})
@@ -273,7 +272,7 @@ func (ap *applying) look(p *planned) (*planned, error) {
 	return p, nil
 }
 
-// carryOut does what is planned, and stops at the first failure.
+// carryOut executes the plan and stops at the first failure.
 func (ap *applying) carryOut() error {
 	for _, p := range ap.plans {
 		if ap.stop != nil && ap.stop.Err() != nil {
@@ -295,8 +294,7 @@ func (ap *applying) do(p *planned) error {
 		_, err := ap.client.do(ap.ctx, api.Request{Method: http.MethodDelete, Path: api.DomainPath(p.Key), Query: url.Values{"confirm": {p.Key}}})
 		return err
 	}
-	// If somebody has changed the draft since it was looked at, what was shown
-	// is no longer what would be done.
+	// If-Match makes this fail if the draft has changed since the plan was made.
 	query := url.Values{"deploy": {"true"}, "replace": {"true"}}
 	response, err := ap.client.do(ap.ctx, api.Request{Method: http.MethodPost, Path: api.DomainsPath, Query: query, Body: p.document.Text, Files: fileNames(p.File, p.With), IfMatch: p.etag})
 	if err != nil {
@@ -310,14 +308,14 @@ func (ap *applying) do(p *planned) error {
 	return nil
 }
 
-// show tells of everything that is planned.
+// show prints the whole plan.
 func (ap *applying) show(dryRun bool) {
 	for _, p := range ap.plans {
 		ap.describe(p, dryRun)
 	}
 }
 
-// describe tells people of one domain.
+// describe prints the change to one API.
 func (ap *applying) describe(p *planned, dryRun bool) {
 	if ap.quiet {
 		return
@@ -329,7 +327,7 @@ func (ap *applying) describe(p *planned, dryRun bool) {
 	}
 	switch {
 	case p.Action == actionNone && ap.stop != nil:
-		return // the last run has told it
+		return // reported by an earlier --watch run
 	case p.Action == actionNone:
 		fmt.Fprintf(out, "%s: unchanged\n", key)
 		return
@@ -352,10 +350,10 @@ func (ap *applying) describe(p *planned, dryRun bool) {
 	}
 }
 
-// runs are what apply does in each region that --admin-url names.
+// runs contains one apply run for each region in --admin-url.
 type runs []*applying
 
-// planAll plans what a folder changes in each region. It changes nothing.
+// planAll plans the changes for every region without making them.
 func (ap *applying) planAll(f directory, prune bool) (all runs, err error) {
 	regions, err := ap.regions(ap.ctx, ap.client)
 	if err != nil {
@@ -375,7 +373,7 @@ func (ap *applying) planAll(f directory, prune bool) (all runs, err error) {
 	return all, nil
 }
 
-// confirmDeletes names the domains that are to be deleted, and asks.
+// confirmDeletes lists the APIs to be deleted and asks for confirmation.
 func (all runs) confirmDeletes() error {
 	var keys []string
 	for _, ap := range all {
@@ -391,7 +389,7 @@ func (all runs) confirmDeletes() error {
 	return all[0].Confirm(fmt.Sprintf("Delete %s, with their quotas: %s?", cli.Plural(len(keys), "domain"), strings.Join(keys, ", ")))
 }
 
-// finish does what is planned in one region after the other, or shows it.
+// finish executes or prints each region's plan in order.
 func (all runs) finish(dryRun bool) error {
 	regions := make([]region, len(all))
 	for i, ap := range all {
@@ -404,14 +402,14 @@ func (all runs) finish(dryRun bool) error {
 	})
 }
 
-// isUpToDate reports whether nothing is to be done.
+// isUpToDate reports whether the plan has no changes.
 func (all runs) isUpToDate() bool {
 	return !slices.ContainsFunc(all, func(ap *applying) bool {
 		return slices.ContainsFunc(ap.plans, func(p *planned) bool { return p.Action != actionNone })
 	})
 }
 
-// sharedURLs reports documents that have the same public URL: only one of them could be live.
+// sharedURLs returns an error for each spec that duplicates another's public URL.
 func sharedURLs(plans []*planned) (wrong []error) {
 	files := map[string]string{}
 	for _, p := range plans {
@@ -426,10 +424,10 @@ func sharedURLs(plans []*planned) (wrong []error) {
 	return wrong
 }
 
-// inOrder puts a domain that gives up a public URL before the one that takes it: a deploy of
-// the second would be refused until then. The others stay in their order.
+// inOrder moves an API that releases a public URL ahead of the one that takes it over, whose deploy would
+// otherwise be rejected. The order is otherwise preserved.
 func inOrder(plans []*planned, live []catalog.Summary) (order []*planned) {
-	owner := map[string]string{} // the live domains by their public URLs
+	owner := map[string]string{} // public URL to deployed API
 	for _, d := range live {
 		if d.DeployedRevision != nil {
 			for _, u := range d.PublicURLs {

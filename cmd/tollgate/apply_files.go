@@ -20,21 +20,21 @@ import (
 	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
-// documentFiles lists the documents of a folder by name, and those of its subfolders
-// unless they are read as well. A folder without a document is refused: it is more likely
-// the wrong one than meant to empty a cluster.
+// documentFiles lists a directory's specs in name order. Unless recursive is set, specs in subdirectories are
+// returned separately in below. A directory with no specs is an error, because it is more likely a wrong path
+// than a request to empty the cluster.
 func documentFiles(from string, recursive bool) (files, below []string, err error) {
 	info, err := os.Stat(from)
 	if err != nil || !info.IsDir() {
 		return []string{from}, nil, err
 	}
-	root := from + string(filepath.Separator) + "." // also where from is a link, as of git-sync
+	root := from + string(filepath.Separator) + "." // follows from if it is a symlink, as with git-sync
 	err = filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
 		case e.IsDir() && path != root && strings.HasPrefix(e.Name(), "."):
-			return filepath.SkipDir // of tools, such as .git
+			return filepath.SkipDir // such as .git
 		case e.IsDir() || !isDocumentName(e.Name()) || strings.HasPrefix(e.Name(), ".") && !isDocument(path):
 		case recursive || filepath.Dir(path) == filepath.Clean(from):
 			files = append(files, path)
@@ -58,14 +58,14 @@ func isDocumentName(name string) bool {
 	return slices.Contains([]string{".json", ".yaml", ".yml"}, strings.ToLower(filepath.Ext(name)))
 }
 
-// isDocument tells whether a hidden file has a document. Most are of tools: locks of editors, such as
-// .#shop.yaml, which lead nowhere, what macOS keeps beside a file, and settings.
+// isDocument reports whether a hidden file contains a spec. Most don't: they are editor locks such as
+// .#shop.yaml, macOS metadata or tool settings.
 func isDocument(path string) bool {
 	raw, err := readDocument(path, nil)
 	return err == nil && catalog.IsDocument(raw)
 }
 
-// readDocuments reads the files. Limits of the same domain become one document with --merge.
+// readDocuments reads the files. With --merge, it combines rate limit files that share a domain.
 func (ap *applying) readDocuments(files []string) (list []*planned, wrong []error) {
 	for _, file := range files {
 		document, err := ap.readDocument(file)
@@ -104,7 +104,7 @@ func plan(file string, text []byte) *planned {
 	return &planned{File: file, document: overlay.Plain(overlay.File{Name: file, Text: text})}
 }
 
-// filesOf are the documents in the data of a ConfigMap, beside which other entries may stand.
+// filesOf returns the specs in a ConfigMap, ignoring its other entries.
 func filesOf(configMap string, files []catalog.ConfigMapFile) (list []*planned) {
 	for _, f := range files {
 		if isDocumentName(f.Name) || catalog.IsDocument(f.Text) {
@@ -114,12 +114,11 @@ func filesOf(configMap string, files []catalog.ConfigMapFile) (list []*planned) 
 	return list
 }
 
-// gatewayEnd is how the name of a file ends, before .yaml or .json, that adds plugins to the document
-// with the same beginning.
+// gatewayEnd marks an overlay file: shop.gateway.yaml adds plugins to shop.yaml or shop.json.
 const gatewayEnd = ".gateway"
 
-// gatewayOf is the name, without its end, of the document that a file belongs to. ok is false for a
-// document.
+// gatewayOf returns the name, without extension, of the spec that an overlay file belongs to. ok is false if p
+// is not an overlay.
 func gatewayOf(p *planned) (document string, ok bool) {
 	stem := strings.TrimSuffix(p.File, filepath.Ext(p.File))
 	if begin := len(stem) - len(gatewayEnd); begin > 0 && strings.EqualFold(stem[begin:], gatewayEnd) && !catalog.IsDocument(p.document.Text) {
@@ -128,7 +127,7 @@ func gatewayOf(p *planned) (document string, ok bool) {
 	return "", false
 }
 
-// withGateways puts each file such as shop.gateway.yaml into shop.json or shop.yaml.
+// withGateways merges each overlay file into its spec.
 func withGateways(files []*planned) (documents []*planned, wrong []error) {
 	beside := map[*planned][]overlay.File{}
 	var gateways []*planned
@@ -168,8 +167,8 @@ func withGateways(files []*planned) (documents []*planned, wrong []error) {
 	return documents, wrong
 }
 
-// gatewayFiles are the files that add plugins to a document which is applied alone: without them, the
-// API would lose its plugins.
+// gatewayFiles finds the overlay files next to a spec. Applying the spec without them would remove the API's
+// plugins.
 func gatewayFiles(document string) (files []string) {
 	entries, _ := os.ReadDir(filepath.Dir(document))
 	stem := strings.TrimSuffix(filepath.Base(document), filepath.Ext(document))
@@ -182,46 +181,45 @@ func gatewayFiles(document string) (files []string) {
 }
 
 const (
-	// watchInterval is between two looks at a folder. Documents that two looks find equal are
-	// whole: nobody writes them any more.
+	// watchInterval is the polling interval. Files are considered fully written once two consecutive polls
+	// agree.
 	watchInterval = 2 * time.Second
-	// watchShare bounds the work of looking: a look that took a second is followed by a pause
-	// of so many.
+	// watchShare limits the cost of polling: the watcher sleeps at least this many times as long as a poll
+	// took.
 	watchShare = 20
-	// Pauses after a failure, which double from the first to the last.
+	// The backoff after a failure doubles from firstRetry to lastRetry.
 	firstRetry = watchInterval
 	lastRetry  = time.Minute
-	// longWait is after how long a person hears that a change is not applied yet.
+	// longWait is how long files can keep changing before the user is warned.
 	longWait = time.Minute
-	// stopGrace is how long a call that is under way may take after SIGTERM.
+	// stopGrace is how long an in-flight request may continue after SIGTERM.
 	stopGrace = 10 * time.Second
 )
 
 var (
-	// errStopped ends a run between two domains.
+	// errStopped means that a run was canceled between two APIs.
 	errStopped = errors.New("stopped")
 	errUnquiet = errors.New("the documents have been changing for a minute, or git has left its index.lock behind: they wait until that ends")
 )
 
-// watcher applies a folder again whenever its documents change. It polls and compares the
-// content: notifications of the system do not work on network file systems, and miss that a
-// link above the documents is swapped, as Kubernetes and git-sync do it.
+// watcher reapplies a directory whenever its specs change. It polls the contents because file notifications
+// don't work on network file systems, and miss the symlink swaps that Kubernetes and git-sync use.
 type watcher struct {
-	// look reads the folder and gives a digest of what it says.
+	// look reads the directory and returns a digest of its contents.
 	look func() [sha256.Size]byte
-	// busy tells that a program is about to change more documents.
+	// busy reports whether another program is still updating the files.
 	busy func() bool
-	// apply has the cluster serve what look has read last.
+	// apply deploys the files that look last read.
 	apply func(context.Context) error
-	// report tells of a failure that is new.
+	// report reports a failure. Repeats of the same error are suppressed.
 	report func(error)
 }
 
-// run returns when ctx ends. Only one change is under way at a time.
+// run applies changes one at a time until ctx is canceled.
 func (w *watcher) run(ctx context.Context) {
-	var seen, applied [sha256.Size]byte // the zero digest is of no folder
-	var retry time.Duration             // after the last failure, 0 if there was none
-	var next, waits time.Time           // waits: since when a change is not whole
+	var seen, applied [sha256.Size]byte // the zero digest never matches a directory
+	var retry time.Duration             // the current backoff, or 0
+	var next, waits time.Time           // waits is when the files started changing
 	reported := ""
 	tell := func(err error) {
 		if err.Error() != reported {
@@ -235,7 +233,7 @@ func (w *watcher) run(ctx context.Context) {
 		took := time.Since(began)
 		quiet := sum == seen && !w.busy()
 		if seen != sum {
-			seen, retry, next = sum, 0, time.Time{} // another try for other documents
+			seen, retry, next = sum, 0, time.Time{} // new contents reset the backoff
 		}
 		if quiet && sum != applied && !time.Now().Before(next) {
 			err := w.apply(ctx)
@@ -266,7 +264,7 @@ func (w *watcher) run(ctx context.Context) {
 	}
 }
 
-// watchDirectory is apply --watch.
+// watchDirectory implements apply --watch.
 func (a *app) watchDirectory(cmd *cobra.Command, f *clientFlags, from string, recursive, prune, dryRun bool) error {
 	var read directory
 	var readErr error
@@ -282,7 +280,7 @@ func (a *app) watchDirectory(cmd *cobra.Command, f *clientFlags, from string, re
 		if readErr != nil {
 			return readErr
 		}
-		c, err := a.client(f) // anew: tokens and certificates may have changed
+		c, err := a.client(f) // create a new client, since tokens and certificates may have changed
 		if err != nil {
 			return err
 		}
@@ -302,7 +300,7 @@ func (a *app) watchDirectory(cmd *cobra.Command, f *clientFlags, from string, re
 	return nil
 }
 
-// outlive gives a context that ends a while after its parent.
+// outlive returns a context that is canceled grace after its parent.
 func outlive(parent context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(parent))
 	stop := context.AfterFunc(parent, func() {
@@ -315,7 +313,7 @@ func outlive(parent context.Context, grace time.Duration) (context.Context, cont
 	return ctx, func() { stop(); cancel() }
 }
 
-// digest is of everything that a folder says, or of why it could not be read.
+// digest hashes the directory's contents and any read errors.
 func (f directory) digest(err error) (sum [sha256.Size]byte) {
 	h := sha256.New()
 	part := func(text []byte) { fmt.Fprintf(h, "%d\n%s", len(text), text) }
@@ -332,7 +330,7 @@ func (f directory) digest(err error) (sum [sha256.Size]byte) {
 	return [sha256.Size]byte(h.Sum(nil))
 }
 
-// copied is the folder for one run, which notes in each document what became of it.
+// copied returns a fresh copy for one run, which records its results in each entry.
 func (f directory) copied() directory {
 	documents := make([]*planned, len(f.documents))
 	for i, d := range f.documents {
@@ -341,8 +339,8 @@ func (f directory) copied() directory {
 	return directory{documents, f.wrong}
 }
 
-// gitWrites tells whether git changes the files of a checkout: it has its lock meanwhile.
-// Between two files of a large checkout, documents may stay equal for a while.
+// gitWrites reports whether git is updating the checkout, by looking for index.lock. During a large checkout,
+// the specs can appear stable for a while.
 func gitWrites(from string) bool {
 	at, err := filepath.EvalSymlinks(from)
 	if err != nil {
@@ -354,7 +352,7 @@ func gitWrites(from string) bool {
 	for ; ; at = filepath.Dir(at) {
 		git := filepath.Join(at, ".git")
 		if info, err := os.Stat(git); err == nil {
-			if !info.IsDir() { // of a worktree: a file that names the folder
+			if !info.IsDir() { // in a worktree, .git is a file that points to the directory
 				git = worktree(git)
 			}
 			_, err := os.Stat(filepath.Join(git, "index.lock"))
@@ -366,7 +364,7 @@ func gitWrites(from string) bool {
 	}
 }
 
-// worktree is the folder that the file .git of a worktree names.
+// worktree returns the directory that a worktree's .git file points to.
 func worktree(file string) string {
 	f, err := os.Open(file)
 	if err != nil {

@@ -55,8 +55,8 @@ func (a *app) backupCommand() *cobra.Command {
 	return cmd
 }
 
-// backup writes a backup to a file of mode 0600, which takes the place of an older one
-// once it is whole and on the disk. Where a link leads to the file, the link stays.
+// backup writes a backup to a file with mode 0600. It replaces an existing file only once the backup is
+// complete and synced, and preserves symlinks.
 func (c *client) backup(ctx context.Context, name string) (size int64, err error) {
 	if target, err := filepath.EvalSymlinks(name); err == nil {
 		name = target
@@ -71,7 +71,7 @@ func (c *client) backup(ctx context.Context, name string) (size int64, err error
 	if err != nil {
 		return 0, err
 	}
-	defer os.Remove(file.Name()) // what is not renamed
+	defer os.Remove(file.Name()) // in case it is not renamed
 	err = c.each(ctx, c.inOrder(ctx), true, func(node *api.Client) error {
 		if _, err := file.Seek(0, io.SeekStart); err != nil {
 			return err
@@ -99,7 +99,7 @@ func (c *client) backup(ctx context.Context, name string) (size int64, err error
 	return size, syncDir(filepath.Dir(name))
 }
 
-// copyTo writes a whole file to something that is no file.
+// copyTo copies a file to a pipe or device.
 func copyTo(name string, file *os.File) error {
 	to, err := os.OpenFile(name, os.O_WRONLY, 0)
 	if err != nil {
@@ -112,7 +112,7 @@ func copyTo(name string, file *os.File) error {
 	return errors.Join(err, to.Close())
 }
 
-// syncDir brings the names in a directory to the disk.
+// syncDir flushes a directory's entries to disk.
 func syncDir(path string) error {
 	dir, err := os.Open(path)
 	if err != nil {
@@ -142,7 +142,7 @@ func (a *app) restoreCommand() *cobra.Command {
 			if confirm {
 				query.Set("confirm", "true")
 			}
-			if !cmd.Flags().Changed("timeout") { // as long as a slow link takes
+			if !cmd.Flags().Changed("timeout") { // allow for a slow upload
 				f.timeout = time.Hour
 			}
 			return a.call(cmd, &f, api.Request{Method: http.MethodPost, Path: api.RestorePath, Query: query, Body: raw, Type: "application/octet-stream"}, func(response []byte, out *bytes.Buffer) error {
@@ -205,14 +205,14 @@ func (a *app) recoverCommand() *cobra.Command {
 	return cmd
 }
 
-// recovery is what recover is told.
+// recovery contains the options for recover.
 type recovery struct {
 	dataDir, id, keyFile string
 	survivors            []store.Server
 	yes                  bool
 }
 
-// parseMembers reads --members.
+// parseMembers parses --members.
 func parseMembers(list []string) (members []store.Server, err error) {
 	for _, item := range list {
 		id, addr, ok := strings.Cut(item, "=")
@@ -275,8 +275,8 @@ func (a *app) recover(ctx context.Context, r *recovery) error {
 		cli.Cell(done.ClusterID), who, done.Generation, cli.Plural(done.Domains, "domain")))
 }
 
-// others are the members but this one, where --members or the membership has them. It
-// takes this one out of --members.
+// others returns the other members, preferring the addresses in --members. It also removes this node from
+// r.survivors.
 func (r *recovery) others(found store.Recoverable) (others []store.Server, err error) {
 	r.survivors = slices.DeleteFunc(r.survivors, func(m store.Server) bool { return m.ID == found.ID })
 	for _, m := range found.Before {
@@ -306,7 +306,7 @@ func ids(members []store.Server) string {
 	return strings.Join(list, ", ")
 }
 
-// tell says what there is, and what may be lost.
+// tell prints each node's log position and warns about possible data loss.
 func (a *app) tell(found store.Recoverable, asked []cluster.Survivor) {
 	fmt.Fprintf(a.Stderr, "Node %s has the log up to entry %d of term %d. Its cluster has had %s.\n",
 		cli.Cell(found.ID), found.Index, found.Term, cli.Plural(len(found.Before), "member"))
@@ -324,8 +324,8 @@ func (a *app) tell(found store.Recoverable, asked []cluster.Survivor) {
 	}
 }
 
-// reject says why this node must not recover: a majority is there, or another of the
-// survivors has more.
+// reject returns an error if this node must not recover, because a quorum is still reachable or another
+// survivor has a more recent log.
 func (r *recovery) reject(found store.Recoverable, asked []cluster.Survivor) error {
 	voters, response := 0, []store.Server{}
 	for _, m := range found.Before {

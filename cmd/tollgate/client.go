@@ -25,16 +25,15 @@ import (
 	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
-// client calls the admin API of a cluster through any of its nodes.
+// client calls a cluster's admin API through any of its nodes.
 type client struct {
-	urls  []string // without a slash at the end; never empty
+	urls  []string // never empty, and without trailing slashes
 	token string
 	http  *http.Client
 }
 
-// do sends a call to the first node that can be reached and returns what it
-// answers. A refusal is an *api.Error. A call that may have arrived is not sent
-// to another node unless it only reads.
+// do sends a request to the first reachable node. It returns a *rejectedError if the node rejects it. A write
+// that may have arrived is never retried on another node.
 func (c *client) do(ctx context.Context, rq api.Request) (response *api.Answer, err error) {
 	err = c.each(ctx, c.inOrder(ctx), rq.Reads(), func(node *api.Client) error {
 		response, err = node.Do(ctx, rq)
@@ -43,7 +42,7 @@ func (c *client) do(ctx context.Context, rq api.Request) (response *api.Answer, 
 	return response, err
 }
 
-// each makes a call of the nodes at urls in turn until one has answered.
+// each tries call on each URL until a node responds.
 func (c *client) each(ctx context.Context, urls []string, reads bool, call func(*api.Client) error) error {
 	var unreachable []string
 	for _, base := range urls {
@@ -65,7 +64,7 @@ func (c *client) each(ctx context.Context, urls []string, reads bool, call func(
 		envAdminURL, strings.Join(unreachable, "\n"))
 }
 
-// plainError is why a call got no answer, with what to do where that is known.
+// plainError adds advice to common connection errors.
 func plainError(err error) error {
 	var unknown x509.UnknownAuthorityError
 	var name x509.HostnameError
@@ -80,8 +79,7 @@ func plainError(err error) error {
 	return err
 }
 
-// explained is an error of a call that was answered, in the words of the
-// commands.
+// explained converts an error response into a message for the user.
 func explained(base string, err error) error {
 	var e *api.Error
 	switch {
@@ -96,20 +94,20 @@ func explained(base string, err error) error {
 		base, e.Status, http.StatusText(e.Status), cli.Cell(e.ContentType))
 }
 
-// speaksTLS tells from the error of a call over plain HTTP that TLS was wanted.
+// speaksTLS reports whether err comes from sending plain HTTP to a TLS port.
 func speaksTLS(err error) bool {
 	var e *api.Error
 	return errors.As(err, &e) && e.Code == 0 && strings.Contains(string(e.Body), "HTTP request to an HTTPS server")
 }
 
-// rejectedError is an answer of the admin API that refuses.
+// rejectedError is an error response from the admin API.
 type rejectedError struct {
 	response *api.Error
-	// document is what the node refused; nil if it is not known.
+	// document is the rejected spec, if known.
 	document *overlay.Document
 }
 
-// Error is the message, its code behind it, and a line a problem.
+// Error returns the message and code, followed by one line per problem.
 func (e *rejectedError) Error() string {
 	message := strings.TrimPrefix(e.response.Message, fmt.Sprintf("%d ", e.response.Code))
 	text := fmt.Sprintf("%s (%d)", cli.Cell(message), e.response.Code)
@@ -119,7 +117,7 @@ func (e *rejectedError) Error() string {
 	return text + placedLines(placed(e.response.Problems, e.document))
 }
 
-// Environment variables of the commands that talk to a node.
+// Environment variables for commands that connect to a node.
 const (
 	envAdminURL       = "TOLLGATE_ADMIN_URL"
 	envAdminCA        = "TOLLGATE_ADMIN_CA"
@@ -132,11 +130,11 @@ const (
 const (
 	defaultAdminURL = "127.0.0.1:9001"
 	exampleAdminURL = "https://127.0.0.1:9001"
-	// defaultCallTimeout leaves a join, which may take 30 s, its time.
+	// defaultCallTimeout allows for a join, which can take 30 seconds.
 	defaultCallTimeout = 40 * time.Second
 )
 
-// nodeFlags are the flags of every command that connects to a node.
+// nodeFlags are common to all commands that connect to a node.
 type nodeFlags struct {
 	adminURL, adminCA, keyFile string
 	timeout                    time.Duration
@@ -154,7 +152,7 @@ func addKeyFile(cmd *cobra.Command, into *string) {
 	cmd.Flags().StringVar(into, node.ClusterKeyFile, "", "`FILE` with the key of the cluster, in place of --admin-ca (env "+envClusterKeyFile+" or "+envClusterKey+")")
 }
 
-// clientFlags are the flags of every command that calls a node's admin API.
+// clientFlags are common to all commands that make authenticated admin requests.
 type clientFlags struct {
 	nodeFlags
 	token, tokenFile string
@@ -169,7 +167,7 @@ func (f *clientFlags) add(cmd *cobra.Command) {
 	flags.BoolVar(&f.json, cli.FlagJSON, false, "print the JSON response of the node, for scripts")
 }
 
-// client makes the client that flags and environment ask for.
+// client builds a client from the flags and environment.
 func (a *app) client(f *clientFlags) (*client, error) {
 	c, err := a.connection(&f.nodeFlags, false)
 	if err != nil {
@@ -186,9 +184,8 @@ func (a *app) client(f *clientFlags) (*client, error) {
 	return c, nil
 }
 
-// connection makes a client without a token. With lax, a node on this machine
-// is not asked to prove who it is: to derive the cluster's certificate for each
-// health check would cost more than the node takes.
+// connection builds a client without a token. If lax is set, it skips certificate verification for loopback
+// nodes, because deriving the cluster's CA for every health check would cost more than the node itself uses.
 func (a *app) connection(f *nodeFlags, lax bool) (*client, error) {
 	key, err := a.clusterKeyOf(f.keyFile)
 	if err != nil {
@@ -216,8 +213,8 @@ func (a *app) connection(f *nodeFlags, lax bool) (*client, error) {
 	}}, nil
 }
 
-// adminURLs reads the list of admin URLs. One without a scheme is https where
-// there is something to know the node by, or where it is on another machine.
+// adminURLs parses the list of admin URLs. An address without a scheme defaults to HTTPS if it is remote, or if
+// a CA or cluster key is configured.
 func (a *app) adminURLs(f *nodeFlags, trusts bool) ([]string, error) {
 	name, value := "--admin-url", f.adminURL
 	if value == "" {
@@ -245,7 +242,7 @@ func (a *app) adminURLs(f *nodeFlags, trusts bool) ([]string, error) {
 	return urls, nil
 }
 
-// loopbackURL tells whether a URL leads to this machine for sure.
+// loopbackURL reports whether a URL's host is a loopback address or localhost.
 func loopbackURL(address string) bool {
 	u, err := url.Parse(address)
 	if err != nil {
@@ -256,16 +253,14 @@ func loopbackURL(address string) bool {
 }
 
 const (
-	// headStart is how long a node may take to say that it is ready before the next one
-	// is asked, too.
+	// headStart is how long to wait for one node's readiness before also probing the next.
 	headStart = 200 * time.Millisecond
-	// askTimeout bounds that question.
+	// askTimeout is the overall timeout for those probes.
 	askTimeout = time.Second
 )
 
-// inOrder are the URLs with a ready node first. A node that hangs, or that has left its
-// cluster, answers calls late or knows no leader, while the others serve. If no node is
-// ready, those that answer at all come first.
+// inOrder returns the URLs with a ready node first, to avoid one that has hung or left the cluster. If no node
+// is ready, it prefers one that responds.
 func (c *client) inOrder(ctx context.Context) []string {
 	if len(c.urls) == 1 {
 		return c.urls
@@ -289,7 +284,7 @@ func (c *client) inOrder(ctx context.Context) []string {
 			url := waiting[0]
 			waiting = waiting[1:]
 			open++
-			go func() { // ends with ctx at the latest
+			go func() { // bounded by ctx
 				node := &api.Client{URL: url, HTTP: c.http}
 				_, ready, err := node.Ready(ctx)
 				responses <- response{url, ready, err == nil}
@@ -311,13 +306,12 @@ func (c *client) inOrder(ctx context.Context) []string {
 	return best
 }
 
-// call sends one request and prints the answer: its JSON as it came, or what
-// show makes of it for people.
+// call sends one request and prints the response, either as raw JSON or formatted by show.
 func (a *app) call(cmd *cobra.Command, f *clientFlags, rq api.Request, show func(response []byte, out *bytes.Buffer) error) error {
 	return a.callForTag(cmd, f, rq, func(response *api.Answer, out *bytes.Buffer) error { return show(response.Body, out) })
 }
 
-// callForTag is call where the answer's ETag is shown too.
+// callForTag is like call, but also gives show the response's ETag.
 func (a *app) callForTag(cmd *cobra.Command, f *clientFlags, rq api.Request, show func(response *api.Answer, out *bytes.Buffer) error) error {
 	c, err := a.client(f)
 	if err != nil {
@@ -335,7 +329,7 @@ func (a *app) callForTag(cmd *cobra.Command, f *clientFlags, rq api.Request, sho
 	return a.ask(cmd.Context(), region{client: c}, f, rq, show)
 }
 
-// ask sends one request to a region and prints the answer.
+// ask sends one request to a region and prints the response.
 func (a *app) ask(ctx context.Context, r region, f *clientFlags, rq api.Request, show func(response *api.Answer, out *bytes.Buffer) error) error {
 	response, err := r.do(ctx, rq)
 	var rejected *rejectedError
@@ -348,7 +342,7 @@ func (a *app) ask(ctx context.Context, r region, f *clientFlags, rq api.Request,
 	if f.json {
 		return a.printJSON(r, response.Body)
 	}
-	if err := a.Print([]byte(r.title())); err != nil { // before the warnings
+	if err := a.Print([]byte(r.title())); err != nil { // before any warnings
 		return err
 	}
 	var out bytes.Buffer
@@ -358,7 +352,7 @@ func (a *app) ask(ctx context.Context, r region, f *clientFlags, rq api.Request,
 	return a.Print(out.Bytes())
 }
 
-// read decodes an answer of a node.
+// read decodes a JSON response.
 func read(response []byte, into any) error {
 	if err := json.Unmarshal(response, into); err != nil {
 		return fmt.Errorf("the node's answer is not what this version of tollgate expects: %w", err)
@@ -366,8 +360,8 @@ func read(response []byte, into any) error {
 	return nil
 }
 
-// warn lists warnings on stderr: stdout is for what was asked. document is what they are about; nil if
-// it is not known.
+// warn prints warnings to stderr, keeping stdout for results. document is the spec that they refer to, if
+// known.
 func (a *app) warn(warnings []catalog.Problem, document *overlay.Document) {
 	for _, p := range placed(warnings, document) {
 		fmt.Fprintf(a.Stderr, "warning: %s\n", cli.Cell(p.String()))

@@ -25,19 +25,20 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// whoTimeout is how long a node may take to say which cluster it belongs to.
+// whoTimeout is the timeout for asking a node which cluster it belongs to.
 const whoTimeout = 5 * time.Second
 
-// region is one of the clusters that --admin-url names. Its client knows the URLs of this cluster alone.
+// region is one of the clusters in --admin-url, with a client for just that cluster's URLs.
 type region struct {
 	*client
-	// name is for people; id is that of the cluster. Both are empty if there is only one region.
+	// name is the display name, and id is the cluster ID. Both are empty if there is only one region.
 	name, id string
-	// missed is set if this is the only region that responds, and silent addresses may belong to others.
+	// missed is set if this is the only region that responds, and the unresponsive addresses may belong to
+	// others.
 	missed *missedError
 }
 
-// regionsOf returns the regions that flags and environment name.
+// regionsOf returns the regions selected by the flags and environment.
 func (a *app) regionsOf(ctx context.Context, f *clientFlags) ([]region, error) {
 	c, err := a.client(f)
 	if err != nil {
@@ -46,14 +47,14 @@ func (a *app) regionsOf(ctx context.Context, f *clientFlags) ([]region, error) {
 	return a.regions(ctx, c)
 }
 
-// regions groups the URLs by cluster, in the order in which they are given. A change goes to each region.
+// regions groups the URLs by cluster, preserving their order, so that a change can be sent to each region.
 func (a *app) regions(ctx context.Context, c *client) ([]region, error) {
 	one := []region{{client: c}}
 	if len(c.urls) == 1 {
 		return one, nil
 	}
 	var list []region
-	var silent, silentURLs []string // addresses without a cluster, with and without the reason
+	var silent, silentURLs []string // addresses whose cluster is unknown, with and without the reason
 	named, strange := false, false
 	for i, who := range c.who(ctx) {
 		var rejected *rejectedError
@@ -113,7 +114,8 @@ func (e *missedError) Error() string {
 		e.reached, strings.Join(e.silent, "\n"), e.cure)
 }
 
-// belonging is what a node says of itself. err is its refusal, and lost is why no answer came.
+// belonging is a node's description of itself. err is set if the node rejected the request, and lost if it did
+// not respond.
 type belonging struct {
 	api.Self
 	err, lost error
@@ -121,21 +123,21 @@ type belonging struct {
 
 var errNoCluster = errors.New("belongs to no cluster")
 
-// isUntrusted reports whether a connection failed because of the certificate at the other end.
+// isUntrusted reports whether a connection failed certificate verification.
 func isUntrusted(err error) bool {
 	var network *net.OpError
 	var lost *api.LostError
 	return errors.As(err, &lost) && !lost.Sent && !errors.As(err, &network) && !errors.Is(err, context.DeadlineExceeded)
 }
 
-// who asks all nodes at the same time which cluster they belong to.
+// who concurrently asks every node which cluster it belongs to.
 func (c *client) who(ctx context.Context) []belonging {
 	ctx, cancel := context.WithTimeout(ctx, whoTimeout)
 	defer cancel()
 	list := make([]belonging, len(c.urls))
 	done := make(chan struct{})
 	for i, url := range c.urls {
-		go func() { // ends with ctx at the latest
+		go func() { // bounded by ctx
 			defer func() { done <- struct{}{} }()
 			self, err := (&api.Client{URL: url, Token: c.token, HTTP: c.http}).Self(ctx)
 			if status := api.StatusOf(err); status == http.StatusUnauthorized || status == http.StatusForbidden {
@@ -151,7 +153,7 @@ func (c *client) who(ctx context.Context) []belonging {
 	return list
 }
 
-// everywhere sends a request that changes something to each region of --admin-url, one after the other, and shows the answers.
+// everywhere sends a write to each region in order and prints the responses.
 func (a *app) everywhere(cmd *cobra.Command, f *clientFlags, rq api.Request, show func(response []byte, out *bytes.Buffer) error) error {
 	regions, err := a.regionsOf(cmd.Context(), f)
 	if err != nil {
@@ -181,7 +183,7 @@ func (a *app) everywhere(cmd *cobra.Command, f *clientFlags, rq api.Request, sho
 	return err
 }
 
-// checkIfMatch refuses an ETag for several regions, because each region has its own.
+// checkIfMatch rejects an ETag when there are several regions, because ETags are per region.
 func checkIfMatch(regions []region, etag string) error {
 	if len(regions) > 1 && etag != "" && etag != "*" {
 		return cli.Usagef("--if-match: the ETag is that of one region, and --admin-url names %d: change one after the other", len(regions))
@@ -189,7 +191,7 @@ func checkIfMatch(regions []region, etag string) error {
 	return nil
 }
 
-// inTurn changes one region after the other, and stops at the first that refuses. It also fails if a region may
+// inTurn applies a change to each region in order, stopping at the first failure. It also fails if a region may
 // have been missed.
 func inTurn(regions []region, do func(region) error) error {
 	for i, r := range regions {
@@ -205,17 +207,17 @@ func inTurn(regions []region, do func(region) error) error {
 	return nil
 }
 
-// partlyError is a change that not all regions have.
+// partlyError reports a change that did not reach every region.
 type partlyError struct {
 	err     error
 	regions []region
-	at      int // the region that has refused
+	at      int // index of the region that failed
 	cure    string
 }
 
 func (e *partlyError) Unwrap() error { return e.err }
 
-// Error says where the change is. Each further line is one fact.
+// Error lists which regions were changed and which were not tried.
 func (e *partlyError) Error() string {
 	text := fmt.Sprintf("region %s: %s", e.regions[e.at].name, e.err)
 	if e.at > 0 {
@@ -235,8 +237,8 @@ func regionNames(list []region) string {
 	return strings.Join(names, ", ")
 }
 
-// printJSON prints what a region has answered, on a line of its own. If there are several regions, the line
-// says which one it is.
+// printJSON prints a response as one line of JSON. If there are several regions, it wraps the response with the
+// region's name.
 func (a *app) printJSON(r region, response []byte) error {
 	if r.name == "" {
 		return a.Print(cli.Line(response))
@@ -248,7 +250,7 @@ func (a *app) printJSON(r region, response []byte) error {
 	}{r.name, r.id, response})
 }
 
-// title is the line above what people read of a region; empty if there is only one.
+// title returns the heading for a region's output, or "" if there is only one region.
 func (r region) title() string {
 	if r.name == "" {
 		return ""
@@ -256,14 +258,14 @@ func (r region) title() string {
 	return "Region " + r.name + ":\n"
 }
 
-// givenKey is a key that a region gets, as the admin API takes it. The zero givenKey has the region create one.
+// givenKey is the request body for adding an API key. The zero value asks the region to generate one.
 type givenKey struct {
 	SHA256 string `json:"sha256,omitempty"`
-	// Prefix is empty if no region has created the key.
+	// Prefix is only set for a key that a region generated.
 	Prefix string `json:"prefix,omitempty"`
 }
 
-// name is how the regions call the key.
+// name returns the prefix under which regions list the key.
 func (k givenKey) name() string {
 	digest, err := hex.DecodeString(k.SHA256)
 	if k.Prefix != "" || err != nil || len(digest) != sha256.Size {
@@ -272,10 +274,10 @@ func (k givenKey) name() string {
 	return catalog.DigestPrefix([sha256.Size]byte(digest))
 }
 
-// addKeyEverywhere gives a consumer the same key in several regions. If there is none yet, the first region
-// creates it.
+// addKeyEverywhere gives a consumer the same API key in several regions. If key is zero, the first region
+// generates it.
 func (a *app) addKeyEverywhere(ctx context.Context, f *clientFlags, regions []region, domain, consumer string, key givenKey) error {
-	has := map[string]bool{} // regions that have the key, by ID
+	has := map[string]bool{} // regions that already have the key, by cluster ID
 	for _, r := range regions {
 		var c api.Consumer
 		response, err := r.do(ctx, api.Request{Method: http.MethodGet, Path: api.ConsumerPath(domain, consumer)})
@@ -329,8 +331,8 @@ func (a *app) addKeyEverywhere(ctx context.Context, f *clientFlags, regions []re
 
 const keyFileCure = "Write the key to a file and repeat the command with --key-file FILE, so that all regions have the same key."
 
-// rollBack makes a revision live again in each region that --admin-url names. Regions number their revisions
-// themselves, so the document of the first region decides.
+// rollBack redeploys a revision in every region. Revision numbers are per region, so it looks up the spec in
+// the first region and finds the matching revision in the others.
 func (a *app) rollBack(cmd *cobra.Command, f *clientFlags, key string, revision uint64, ifMatch string) error {
 	regions, err := a.regionsOf(cmd.Context(), f)
 	if err != nil {
@@ -362,7 +364,7 @@ func (a *app) rollBack(cmd *cobra.Command, f *clientFlags, key string, revision 
 	})
 }
 
-// document returns the document of a revision as JSON, without its secrets.
+// document returns a revision's spec as JSON, with secrets masked.
 func (c *client) document(ctx context.Context, key string, revision uint64) ([]byte, error) {
 	response, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: api.RevisionsPath(key) + "/" + strconv.FormatUint(revision, 10)})
 	if err != nil {
@@ -371,8 +373,8 @@ func (c *client) document(ctx context.Context, key string, revision uint64) ([]b
 	return response.Body, nil
 }
 
-// revisionOf returns the number of the revision with a document: the given number if it fits, or else the newest
-// that does.
+// revisionOf finds the revision that matches a spec. It prefers the given number, and otherwise returns the
+// latest match.
 func (c *client) revisionOf(ctx context.Context, key string, document []byte, number uint64) (uint64, error) {
 	response, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: api.RevisionsPath(key)})
 	if err != nil {

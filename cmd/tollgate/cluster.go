@@ -54,7 +54,7 @@ func showMembers(status api.ClusterStatus, out *bytes.Buffer) error {
 		rows[i] = []string{m.ID, m.Role, cli.YesNo(m.Voter), cli.YesNo(m.Reachable), strconv.FormatUint(m.AppliedIndex, 10),
 			m.ProxyAddress, m.AdminAddress, m.ClusterAddress, m.Version, strconv.FormatUint(uint64(m.Rules), 10)}
 	}
-	// Scripts count columns: new ones stand at the end.
+	// Add new columns at the end, because scripts rely on their positions.
 	if err := cli.Table(out, "ID|ROLE|VOTER|REACHABLE|APPLIED|PROXY|ADMIN|CLUSTER|VERSION|RULES", rows); err != nil {
 		return err
 	}
@@ -62,13 +62,13 @@ func showMembers(status api.ClusterStatus, out *bytes.Buffer) error {
 	return nil
 }
 
-// upgrade says how far a rolling upgrade is; "" if all members run one version.
+// upgrade describes the progress of a rolling upgrade, or returns "" if all members run the same version.
 func upgrade(members []api.MemberStatus) string {
 	nodes := map[string][]string{} // by version
 	var versions []string
 	latest, oldest := uint64(0), uint64(math.MaxUint64)
 	for _, m := range members {
-		if m.Version == "" { // it does not answer
+		if m.Version == "" { // unreachable
 			continue
 		}
 		if nodes[m.Version] == nil {
@@ -165,7 +165,7 @@ func (a *app) transferCommand() *cobra.Command {
 	return cmd
 }
 
-// change sends a command of the cluster and says in a sentence what it did.
+// change sends a membership request and prints a one-line summary.
 func (a *app) change(cmd *cobra.Command, f *clientFlags, path string, body any, sentence func(api.ClusterStatus) string) error {
 	raw, err := json.Marshal(body)
 	if err != nil {
@@ -253,7 +253,7 @@ func showRegions(response []byte, out *bytes.Buffer) error {
 	return nil
 }
 
-// weights lists regions with their weights, such as "ap 1, eu 2".
+// weights formats regions and their weights, such as "ap 1, eu 2".
 func weights[N uint32 | uint64](of map[string]N) string {
 	var list []string
 	for _, name := range slices.Sorted(maps.Keys(of)) {
@@ -262,7 +262,7 @@ func weights[N uint32 | uint64](of map[string]N) string {
 	return strings.Join(list, ", ")
 }
 
-// showShared shows what belongs to this region of the quotas that regions share.
+// showShared prints this region's part of each shared quota.
 func showShared(q *api.Quota, out *bytes.Buffer) error {
 	var rows [][]string
 	for _, c := range q.Conditions {

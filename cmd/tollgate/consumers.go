@@ -61,8 +61,8 @@ func (a *app) consumersCommand() *cobra.Command {
 	return cmd
 }
 
-// showConsumers lists consumers. Some columns stand there only if a consumer needs them. selected:
-// there may be others.
+// showConsumers prints a table of consumers, omitting optional columns that are empty. selected means that the
+// list is filtered.
 func showConsumers(response []byte, out *bytes.Buffer, selected bool) error {
 	var list []api.Consumer
 	if err := read(response, &list); err != nil {
@@ -202,9 +202,9 @@ func (a *app) deleteConsumerCommand() *cobra.Command {
 }
 
 const (
-	// maxCustomersBytes bounds a file with customers.
+	// maxCustomersBytes is the maximum size of a consumer CSV file.
 	maxCustomersBytes = 64 << 20
-	// importTimeout is for a large file over a slow link.
+	// importTimeout allows for a large file on a slow link.
 	importTimeout = 10 * time.Minute
 )
 
@@ -287,7 +287,7 @@ func (a *app) importConsumersCommand() *cobra.Command {
 	return cmd
 }
 
-// readCustomers reads a file with customers, or standard input, as UTF-8.
+// readCustomers reads a CSV file, or standard input for "-", as UTF-8.
 func (a *app) readCustomers(name string) (string, error) {
 	if name != "-" {
 		raw, err := node.ReadTextFile(name, maxCustomersBytes)
@@ -297,7 +297,7 @@ func (a *app) readCustomers(name string) (string, error) {
 	return string(raw), err
 }
 
-// showTakenIn tells what an import has changed, or would change.
+// showTakenIn prints the result of an import or a dry run.
 func (a *app) showTakenIn(response []byte, out *bytes.Buffer, key string, dryRun bool) error {
 	var t api.TakenIn
 	if err := read(response, &t); err != nil {
@@ -336,7 +336,7 @@ func (a *app) showTakenIn(response []byte, out *bytes.Buffer, key string, dryRun
 	return nil
 }
 
-// exportPage is how many consumers one call lists.
+// exportPage is the page size for exporting consumers.
 const exportPage = 10_000
 
 func (a *app) exportConsumersCommand() *cobra.Command {

@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// maxKongBytes bounds a file of Kong.
+	// maxKongBytes is the maximum size of a Kong config file.
 	maxKongBytes = 64 << 20
-	// reportFile is the name of the report beside the documents.
+	// reportFile is the conversion report's name in the output directory.
 	reportFile = "report.txt"
 )
 
@@ -76,8 +76,8 @@ func (a *app) convertCommand() *cobra.Command {
 	return cmd
 }
 
-// writeConverted writes the files of a conversion. Without force, it replaces none. Only the owner can
-// read them: a document can have a secret.
+// writeConverted writes the converted files, overwriting existing ones only if force is set. The files are
+// private to the owner because specs can contain secrets.
 func writeConverted(directory string, result *kong.Result, force bool) error {
 	files := append(result.Files, kong.File{Name: reportFile, Text: []byte(result.Report)})
 	if !force {

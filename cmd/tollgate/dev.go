@@ -49,7 +49,7 @@ func (a *app) devCommand() *cobra.Command {
 	return cmd
 }
 
-// runDev runs until ctx ends, or the terminal is closed.
+// runDev runs dev mode until ctx is canceled or the terminal closes.
 func (a *app) runDev(ctx context.Context, cfg dev.Config) error {
 	switch {
 	case cfg.Nodes < 1 || cfg.Nodes > dev.MaxNodes:
@@ -65,12 +65,12 @@ func (a *app) runDev(ctx context.Context, cfg dev.Config) error {
 	if err := errors.Join(servers.GiveServers(cfg.Backends), servers.CheckServers()); err != nil {
 		return cli.Usagef("--endpoint-server: %v", err)
 	}
-	if !signal.Ignored(syscall.SIGHUP) { // as nohup has it
+	if !signal.Ignored(syscall.SIGHUP) { // respect nohup
 		var cancel context.CancelFunc
 		ctx, cancel = signal.NotifyContext(ctx, syscall.SIGHUP)
 		defer cancel()
 	}
-	// Where nobody reads the output any more, the write fails, and the run ends in good order.
+	// If the output pipe closes, let the write fail so that we shut down cleanly.
 	signal.Ignore(syscall.SIGPIPE)
 	a.tidies.Store(true)
 	limitMemory(slog.New(slog.DiscardHandler), memlimit.FromCgroup)

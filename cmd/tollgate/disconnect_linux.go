@@ -7,13 +7,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// disconnect closes all ports and connections of the process but for its standard
-// streams. A thread that hangs in the disk keeps a process that ends until the disk
-// comes back, and with it its ports, at which nobody answers.
+// disconnect shuts down all the process's network sockets. A thread stuck in disk I/O keeps an exiting process
+// alive until the disk recovers, and its ports would otherwise stay open without responding.
 func disconnect() {
 	open, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
-		return // there is no /proc; clients have timeouts
+		return // without /proc, rely on client timeouts
 	}
 	for _, entry := range open {
 		fd, err := strconv.Atoi(entry.Name())
@@ -22,7 +21,7 @@ func disconnect() {
 		}
 		switch domain, _ := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DOMAIN); domain {
 		case unix.AF_INET, unix.AF_INET6:
-			_ = unix.Shutdown(fd, unix.SHUT_RDWR) // one that is closed meanwhile needs none
+			_ = unix.Shutdown(fd, unix.SHUT_RDWR) // the socket may already be closed
 		}
 	}
 }

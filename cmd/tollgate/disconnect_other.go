@@ -2,5 +2,5 @@
 
 package main
 
-// disconnect is for Linux, where a thread that hangs in the disk keeps a process that ends.
+// disconnect does nothing. It is only needed on Linux, where stuck disk I/O can keep an exiting process alive.
 func disconnect() {}

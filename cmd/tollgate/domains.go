@@ -69,7 +69,7 @@ func addIfMatch(cmd *cobra.Command, into *string) {
 	cmd.Flags().StringVar(into, "if-match", "", "change the domain only if its draft still has this `ETAG` (tollgate export --etag prints it)")
 }
 
-// entityTag lets an ETag go without its quotes, which a shell would take.
+// entityTag adds the quotes around an ETag if the shell has removed them.
 func entityTag(text string) string {
 	if text == "" || text == "*" || strings.Contains(text, `"`) {
 		return text
@@ -77,7 +77,7 @@ func entityTag(text string) string {
 	return `"` + text + `"`
 }
 
-// documentFlags decide what a document leaves open or says otherwise.
+// documentFlags supplement or override the values in a spec.
 type documentFlags struct {
 	key, name, scheme string
 	backends          []string
@@ -100,7 +100,7 @@ func addServers(flags *pflag.FlagSet, into *[]string, help string) {
 	flags.StringArrayVar(into, "endpoint-server", nil, "`URL` of the backend, "+help+"; for an endpoint with a backend of its own, repeat the flag: 'GET /x=URL'")
 }
 
-// query is what an import is asked with.
+// query returns the flags as import query parameters.
 func (f *documentFlags) query() url.Values {
 	query := url.Values{}
 	for name, values := range map[string][]string{"endpointServer": f.backends, "publicUrl": f.publicURLs} {
@@ -116,7 +116,7 @@ func (f *documentFlags) query() url.Values {
 	return query
 }
 
-// showSaved says what became of a document, warnings first.
+// showSaved prints the result of an import, starting with any warnings.
 func (a *app) showSaved(response []byte, out *bytes.Buffer, dryRun bool, document *overlay.Document) error {
 	var s api.Saved
 	if err := read(response, &s); err != nil {
@@ -140,7 +140,7 @@ func (a *app) showSaved(response []byte, out *bytes.Buffer, dryRun bool, documen
 	return nil
 }
 
-// showPlanned shows what a deploy would change; nothing if nothing is live.
+// showPlanned prints what a deploy would change, if the API is already deployed.
 func showPlanned(d *api.Diff, out *bytes.Buffer) {
 	switch {
 	case d == nil || d.DeployedRevision == nil:
@@ -152,8 +152,8 @@ func showPlanned(d *api.Diff, out *bytes.Buffer) {
 	}
 }
 
-// exampleLine tells of one call where it goes, so that a path which is there twice, or
-// missing, is seen at the import.
+// exampleLine formats a sample request and its backend URL, which makes a duplicated or missing path prefix
+// obvious at import time.
 func exampleLine(example string) string {
 	if example == "" {
 		return ""
@@ -161,7 +161,7 @@ func exampleLine(example string) string {
 	return "  " + cli.Cell(example) + "\n"
 }
 
-// except names the nodes that do not serve a deployed revision yet.
+// except formats the list of nodes that don't serve a deploy yet.
 func except(pending []string) string {
 	if len(pending) == 0 {
 		return ""
@@ -198,7 +198,7 @@ func (a *app) exportCommand() *cobra.Command {
 				if etag {
 					fmt.Fprintf(a.Stderr, "ETag: %s\n", cli.Cell(response.ETag))
 				}
-				_, err := out.Write(cli.Line(response.Body)) // the node indents it
+				_, err := out.Write(cli.Line(response.Body)) // already indented by the node
 				return err
 			})
 		},
@@ -226,7 +226,7 @@ func (a *app) deployCommand() *cobra.Command {
 	return cmd
 }
 
-// deployRequest has a domain's draft go live or, with a body, what that names.
+// deployRequest builds a request to deploy the draft, or the revision named in body.
 func deployRequest(key, ifMatch string, body []byte) api.Request {
 	return api.Request{Method: http.MethodPost, Path: api.DeployPath(key), Body: body, IfMatch: entityTag(ifMatch)}
 }

@@ -59,11 +59,11 @@ func newExplainRequest(method, address string, fields []string, clientIP string)
 		return nil, err
 	}
 	rq := &api.ExplainRequest{Method: method, URL: target, Headers: map[string][]string{}, ClientIP: clientIP}
-	spelling := map[string]string{} // of the first of a name, by its lower case
+	spelling := map[string]string{} // lowercase name to first spelling
 	for _, field := range fields {
 		name, value, ok := strings.Cut(field, ":")
 		if name = strings.TrimSpace(name); !ok || name == "" {
-			// Not the field itself: what stands there may be a credential.
+			// Don't echo the header, which may contain a credential.
 			return nil, cli.Usagef("--header: must be 'NAME: VALUE', such as 'Origin: https://app.example'")
 		}
 		lower := strings.ToLower(name)
@@ -88,8 +88,7 @@ func newExplainRequest(method, address string, fields []string, clientIP string)
 	return rq, nil
 }
 
-// showExplanation tells the way of a request from the top: where it goes, what
-// each plugin does with it, and what comes of it.
+// showExplanation prints a request's route, each plugin's decision and the outcome.
 func showExplanation(rq *api.ExplainRequest, response []byte, out *bytes.Buffer) error {
 	var e proxy.Explanation
 	if err := read(response, &e); err != nil {
@@ -149,7 +148,8 @@ func showFindings(findings []plugin.Finding, out *bytes.Buffer) error {
 		return err
 	}
 	if signed != "" {
-		fmt.Fprintf(out, "\nSigned    %s\n", cli.Cell(signed)) // cell spells line ends as \n
+		fmt.Fprintf(out, "\nSigned    %s\n", cli.Cell(signed)) // Cell escapes the newlines
+
 	}
 	return nil
 }
@@ -165,7 +165,7 @@ func showCall(c *proxy.ExplainedRequest, out *bytes.Buffer) {
 func showResponse(a *plugin.Response, out *bytes.Buffer) {
 	fmt.Fprintf(out, "Answers   %d", a.Status)
 	if a.ResultMessage != "" {
-		fmt.Fprintf(out, ", %s", cli.Cell(a.ResultMessage)) // the code leads it
+		fmt.Fprintf(out, ", %s", cli.Cell(a.ResultMessage)) // the message starts with the code
 	}
 	if a.BodyBytes > 0 {
 		fmt.Fprintf(out, ", with a body of %s", cli.Plural(a.BodyBytes, "byte"))

@@ -151,7 +151,7 @@ func showAudit(response []byte, out *bytes.Buffer) error {
 	return cli.Table(out, titles, rows)
 }
 
-// showRevisionDiff shows where two revisions differ.
+// showRevisionDiff prints the differences between two revisions.
 func showRevisionDiff(key string, response []byte, out *bytes.Buffer) error {
 	var d api.RevisionDiff
 	if err := read(response, &d); err != nil {
@@ -172,7 +172,7 @@ func showRevisionDiff(key string, response []byte, out *bytes.Buffer) error {
 	return nil
 }
 
-// maxDiffValue is how many characters of a value a line of a diff shows.
+// maxDiffValue is the number of characters at which a diff truncates a value.
 const maxDiffValue = 200
 
 func (a *app) diffCommand() *cobra.Command {
@@ -229,7 +229,7 @@ func showDiff(key string, response []byte, out *bytes.Buffer) error {
 	return nil
 }
 
-// changeCount is how many changes there are.
+// changeCount formats the number of changes.
 func changeCount(n int, truncated bool) string {
 	count := cli.Plural(n, "change")
 	if truncated {
@@ -238,7 +238,7 @@ func changeCount(n int, truncated bool) string {
 	return count
 }
 
-// writeChanges writes a line a change.
+// writeChanges writes one line per change.
 func writeChanges(d *api.Diff, out *bytes.Buffer) {
 	for _, c := range d.Changes {
 		writeChange(c, out)
@@ -261,7 +261,7 @@ func writeChange(c api.Change, out *bytes.Buffer) {
 
 func isMask(value json.RawMessage) bool { return string(value) == `"`+catalog.SecretPlaceholder+`"` }
 
-// diffValue is a value on one line, as far as a line goes.
+// diffValue formats a value on one line, truncating it if necessary.
 func diffValue(value json.RawMessage) string {
 	text := []rune(string(value))
 	if len(text) <= maxDiffValue {

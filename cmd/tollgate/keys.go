@@ -70,7 +70,7 @@ func (a *app) addKeyCommand() *cobra.Command {
 			}
 			var body []byte
 			if key.SHA256 != "" {
-				if body, err = json.Marshal(givenKey{SHA256: key.SHA256}); err != nil { // older nodes know no prefix
+				if body, err = json.Marshal(givenKey{SHA256: key.SHA256}); err != nil { // omit the prefix, which older nodes reject
 					return err
 				}
 			}
@@ -103,13 +103,13 @@ func (a *app) addKeyCommand() *cobra.Command {
 	return cmd
 }
 
-// existingKey is what flags say of a key that a client has already.
+// existingKey contains the flags for adding a key that the client already has.
 type existingKey struct {
 	file, sha256 string
 	weak         bool
 }
 
-// given is the key as regions get it; zero if a node creates one.
+// given returns the key to add, or the zero value if the node should generate one.
 func (k *existingKey) given() (given givenKey, err error) {
 	switch {
 	case k.file != "" && k.sha256 != "":

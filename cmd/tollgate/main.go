@@ -1,5 +1,5 @@
-// Command tollgate is the gateway: `tollgate node` runs a node of a cluster,
-// the other commands talk to the admin API of one.
+// Command tollgate is the Tollgate API gateway. `tollgate node` runs a cluster node, and most other commands
+// are clients of a node's admin API.
 package main
 
 import (
@@ -27,8 +27,8 @@ func main() {
 	os.Exit(supervise(openNode))
 }
 
-// supervise runs the process under signals: the first SIGINT or SIGTERM ends
-// what is under way in good order, a second one ends the process, unless it tidies up.
+// supervise runs the program with signal handling. The first SIGINT or SIGTERM starts a graceful shutdown, and
+// a second one exits immediately unless a command is cleaning up.
 func supervise(open openFunc) int {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -37,7 +37,7 @@ func supervise(open openFunc) int {
 	a := &app{Process: process, open: open, exit: os.Exit}
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	go func() { // lives as long as the process
+	go func() { // runs until the process exits
 		<-signals
 		cancel()
 		for range signals {
@@ -49,18 +49,18 @@ func supervise(open openFunc) int {
 	return a.run(ctx, os.Args[1:])
 }
 
-// app is everything a command touches outside itself.
+// app contains a command's external dependencies, so that tests can replace them.
 type app struct {
 	*cli.Process
 	open openFunc
-	// exit ends the process at once.
+	// exit terminates the process immediately.
 	exit func(status int)
-	// tidies is true while a command removes what it has made, in a time that it bounds
-	// itself. Programs such as timeout send a signal twice.
+	// tidies is set by a command whose cleanup has its own timeout and must not be interrupted. Programs such
+	// as timeout(1) send their signal twice.
 	tidies atomic.Bool
 }
 
-// run is the whole program but for the process around it.
+// run runs the program with the given streams and environment, and returns its exit status.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer, env []string) int {
 	a := &app{Process: &cli.Process{Stdin: stdin, Stdout: stdout, Stderr: stderr, Env: cli.Environment(env)}, open: openNode, exit: os.Exit}
 	return a.run(ctx, args)
@@ -73,7 +73,7 @@ func (a *app) run(ctx context.Context, args []string) int {
 	return a.Execute(ctx, a.rootCommand(), args)
 }
 
-// documentation is where the pages of docs/ are.
+// documentation is the URL of the docs.
 const documentation = "https://github.com/tollgate/tollgate/tree/main/docs"
 
 func (a *app) rootCommand() *cobra.Command {
@@ -105,7 +105,7 @@ func (a *app) rootCommand() *cobra.Command {
 	return root
 }
 
-// formerBenchCommand runs the benchmark, which is a program of its own.
+// formerBenchCommand forwards `tollgate bench` to the separate benchmark program.
 func (a *app) formerBenchCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "bench", Hidden: true, DisableFlagParsing: true,
@@ -126,7 +126,7 @@ func (a *app) formerBenchCommand() *cobra.Command {
 			err = bench.Run()
 			var ended *exec.ExitError
 			if errors.As(err, &ended) {
-				return &cli.StatusError{Status: ended.ExitCode()} // it has said why
+				return &cli.StatusError{Status: ended.ExitCode()} // it has already printed the error
 			}
 			return err
 		},
@@ -135,7 +135,7 @@ func (a *app) formerBenchCommand() *cobra.Command {
 
 const benchName = "tollgate-bench"
 
-// findBench looks for the benchmark beside this program, then in PATH.
+// findBench looks for the benchmark next to this executable, and then in PATH.
 func findBench() (string, error) {
 	if self, err := os.Executable(); err == nil {
 		beside := filepath.Join(filepath.Dir(self), benchName)
@@ -150,13 +150,13 @@ func findBench() (string, error) {
 	return found, nil
 }
 
-// version and commit are set by the release build (-ldflags "-X main.version=…
-// -X main.commit=…"); otherwise the build information tells.
+// Release builds set version and commit with -ldflags "-X main.version=… -X main.commit=…". Other builds use
+// Go's build information.
 var version, commit string
 
 func readVersion() cli.Version { return cli.ReadVersion("tollgate", version, commit) }
 
-// manCommand writes the man pages, for packages.
+// manCommand generates man pages for packaging.
 func (a *app) manCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:    "man DIR",
@@ -168,7 +168,7 @@ func (a *app) manCommand() *cobra.Command {
 				return err
 			}
 			root := cmd.Root()
-			root.DisableAutoGenTag = true // equal builds have equal pages
+			root.DisableAutoGenTag = true // keeps builds reproducible
 			return doc.GenManTree(root, &doc.GenManHeader{Title: "TOLLGATE", Section: "1", Source: "Tollgate " + readVersion().Version, Manual: "Tollgate"}, args[0])
 		},
 	}

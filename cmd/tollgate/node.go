@@ -27,13 +27,11 @@ import (
 	"github.com/tollgate/tollgate/store"
 )
 
-// flagConfig names the configuration file; it is no setting of its own.
+// flagConfig names the config file. It is not itself a setting.
 const flagConfig = "config"
 
-// runningNode is what the command needs of a node. Done is closed when the
-// node has ended by itself, Err then says why; Close stops it in good order,
-// within ctx, and Stopping names the step that it is at. Reload reads
-// certificates and token files anew, and logs what fails.
+// runningNode is the part of node.Node that the node command uses. Stopping may be called concurrently with
+// Close.
 type runningNode interface {
 	ProxyAddr() string
 	AdminAddr() string
@@ -45,7 +43,7 @@ type runningNode interface {
 	Reload() error
 }
 
-// openFunc starts a node; it returns when the node listens.
+// openFunc starts a node and returns once it is listening.
 type openFunc func(ctx context.Context, cfg node.Config) (runningNode, error)
 
 func (a *app) nodeCommand() *cobra.Command {
@@ -60,11 +58,11 @@ func (a *app) nodeCommand() *cobra.Command {
 		Example: "  tollgate node --id n1 --data-dir /var/lib/tollgate --bootstrap",
 		Args:    cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			// First of all: a hang-up never ends a node.
+			// Do this first, so that SIGHUP can never kill the node.
 			hangUps := make(chan os.Signal, 1)
 			signal.Notify(hangUps, syscall.SIGHUP)
 			defer signal.Stop(hangUps)
-			// Nor does who reads its log on standard output, and leaves.
+			// Likewise, survive the reader of standard output going away.
 			signal.Ignore(syscall.SIGPIPE)
 			all, err := settingsOf(cmd.Flags(), a.Env)
 			if err != nil {
@@ -102,12 +100,12 @@ func (a *app) nodeCommand() *cobra.Command {
 	flags.BoolVar(&check, flagCheck, false, "check the settings and the files that they name, print what the node would run with, and start nothing")
 	for _, s := range node.Former {
 		flags.Var(&flagValue{Setting: s}, s.Name, s.Help)
-		_ = flags.MarkHidden(s.Name) // it is there
+		_ = flags.MarkHidden(s.Name) // cannot fail: the flag exists
 	}
 	return cmd
 }
 
-// runNode runs a node until ctx ends or the node does.
+// runNode runs a node until ctx is canceled or the node fails.
 func (a *app) runNode(ctx context.Context, cfg node.Config, hangUps <-chan os.Signal) error {
 	limitMemory(cfg.Logger, memlimit.FromCgroup)
 	watch := &watchdog{app: a, limit: cfg.LameDuck + cfg.DrainTimeout + stopTime - stopReserve}
@@ -116,7 +114,7 @@ func (a *app) runNode(ctx context.Context, cfg node.Config, hangUps <-chan os.Si
 	n, err := a.open(ctx, cfg)
 	if err != nil {
 		if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
-			return nil // told to stop before it ran
+			return nil // canceled during startup
 		}
 		return fmt.Errorf("the node does not start: %w", err)
 	}
@@ -127,7 +125,7 @@ func (a *app) runNode(ctx context.Context, cfg node.Config, hangUps <-chan os.Si
 	fatal := a.waitForEnd(ctx, cfg, n, hangUps)
 	if errors.Is(fatal, store.ErrDiskHung) {
 		disconnect()
-		return fatal // stopping in good order writes: the others wait for this one to be gone
+		return fatal // a graceful shutdown would write to the disk, and the cluster is waiting for this node to exit
 	}
 	watch.begin()
 	notify(cfg.Logger, daemon.SdNotifyStopping)
@@ -141,22 +139,21 @@ func (a *app) runNode(ctx context.Context, cfg node.Config, hangUps <-chan os.Si
 	return fatal
 }
 
-// notify tells systemd, where it has started the process, how the node stands
-// (sd_notify(3)).
+// notify reports the node's state to systemd, if systemd started it (see sd_notify(3)).
 func notify(logger *slog.Logger, state string) {
 	if _, err := daemon.SdNotify(false, state); err != nil {
 		logger.Warn("systemd could not be told how the node stands", "state", state, "error", err)
 	}
 }
 
-// waitForEnd returns when the node is to stop: nil if it was told to, else why
-// it ended. Until then it reloads at every hang-up.
+// waitForEnd reloads on each SIGHUP until the node should stop. It returns nil if the stop was requested, or
+// the node's error if it failed.
 func (a *app) waitForEnd(ctx context.Context, cfg node.Config, n runningNode, hangUps <-chan os.Signal) error {
 	for {
 		select {
 		case <-hangUps:
 			cfg.Logger.Info("reloading certificates and token files, reopening the access log", "id", cfg.ID)
-			_ = n.Reload() // it has logged what failed
+			_ = n.Reload() // Reload logs its own errors
 		case <-ctx.Done():
 			cfg.Logger.Info("node stops", "id", cfg.ID, "lameDuckSeconds", cfg.LameDuck.Seconds(), "drainTimeoutSeconds", cfg.DrainTimeout.Seconds())
 			return nil
@@ -170,7 +167,7 @@ func (a *app) waitForEnd(ctx context.Context, cfg node.Config, n runningNode, ha
 	}
 }
 
-// headline puts a line above several problems.
+// headline adds a summary line to an error that lists several problems.
 func headline(err error) error {
 	if n := strings.Count(err.Error(), "\n") + 1; n > 1 {
 		return fmt.Errorf("the node's settings have %d problems\n%w", n, err)
@@ -178,7 +175,7 @@ func headline(err error) error {
 	return err
 }
 
-// logger writes to w; level and format are among those that settings allow.
+// logger returns a logger that writes to w. level and format must already be validated.
 func logger(w io.Writer, level, format string) *slog.Logger {
 	var opts slog.HandlerOptions
 	var l slog.Level
@@ -191,7 +188,7 @@ func logger(w io.Writer, level, format string) *slog.Logger {
 	return slog.New(slog.NewJSONHandler(w, &opts))
 }
 
-// nodeHelp prints the help of `tollgate node`: an example first, then the settings in their groups.
+// nodeHelp prints the help for `tollgate node`, with an example followed by the grouped settings.
 func nodeHelp(cmd *cobra.Command, _ []string) {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Example:\n%s\n\n%s\n\nUsage:\n  %s\n\nFlags:\n", cmd.Example, cmd.Long, cmd.UseLine())
@@ -218,19 +215,19 @@ func nodeHelp(cmd *cobra.Command, _ []string) {
 func openNode(ctx context.Context, cfg node.Config) (runningNode, error) {
 	n, err := node.Open(ctx, cfg)
 	if err != nil {
-		return nil, err // not a nil *node.Node in an interface
+		return nil, err // avoid returning a typed nil
 	}
 	return n, nil
 }
 
-// flagCheck has a node's settings checked and shown instead of run.
+// flagCheck validates and prints the settings instead of starting the node.
 const flagCheck = "check"
 
-// maskedSecret stands for a secret where settings are shown.
+// maskedSecret replaces secrets in printed settings.
 const maskedSecret = "********"
 
-// checkNode looks for what would keep the node from starting, and prints what it
-// would run with: a file that --config takes, each line with where it comes from.
+// checkNode validates the settings and prints their effective values as a config file, with each value's source
+// in a comment.
 func (a *app) checkNode(all *settings, cfg node.Config) error {
 	if err := node.Check(&cfg); err != nil {
 		return &cli.UsageError{Err: headline(err)}
@@ -240,11 +237,11 @@ func (a *app) checkNode(all *settings, cfg node.Config) error {
 	for _, s := range node.Settings {
 		at, ok := all.given[s.Name]
 		switch {
-		case !ok: // the key came by another way
+		case !ok: // the key came from the environment
 			rows = append(rows, [2]string{"# the cluster's key: " + maskedSecret, envClusterKey})
 			continue
 		case s.Value(&cfg) != nil:
-			at.value = s.Value(&cfg) // with what a default follows from
+			at.value = s.Value(&cfg) // includes derived defaults
 		}
 		text, err := yamlLine(s, at.value)
 		if err != nil {
@@ -266,7 +263,7 @@ func (a *app) checkNode(all *settings, cfg node.Config) error {
 	return a.Print(out.Bytes())
 }
 
-// yamlLine is a setting as the configuration file has it, "" where it is empty.
+// yamlLine formats a setting as a config file line, or returns "" if it is empty.
 func yamlLine(s node.Setting, value any) (string, error) {
 	switch v := value.(type) {
 	case nil:
@@ -283,14 +280,14 @@ func yamlLine(s node.Setting, value any) (string, error) {
 		return s.Name + ": " + item, err
 	case bool:
 	default:
-		value = fmt.Sprint(v) // a duration or a number as people write it
+		value = fmt.Sprint(v) // such as 2s or 10MiB
 		return fmt.Sprintf("%s: %s", s.Name, value), nil
 	}
 	line, err := yaml.Marshal(map[string]any{s.Name: value})
 	return string(bytes.TrimSpace(line)), err
 }
 
-// flowList is a list in one line of YAML.
+// flowList formats a list as one line of YAML.
 func flowList(list []string) (string, error) {
 	var node yaml.Node
 	if err := node.Encode(list); err != nil {
@@ -301,14 +298,13 @@ func flowList(list []string) (string, error) {
 	return string(bytes.TrimSpace(line)), err
 }
 
-// envContainer is set in the image only.
+// envContainer is only set in the container image.
 const envContainer = node.EnvPrefix + "CONTAINER"
 
-// mounted is where a container looks for the document of an API.
+// mounted is where dev mode looks for a spec in a container.
 const mounted = "/api.yaml"
 
-// imageVariables are the environment variables of the image itself, as the Dockerfile has
-// them.
+// imageVariables must match the environment variables in the Dockerfile.
 var imageVariables = map[string]string{
 	envContainer:        "true",
 	"TOLLGATE_DATA_DIR": "/data",
@@ -317,8 +313,8 @@ var imageVariables = map[string]string{
 	"TOLLGATE_CLUSTER":  ":7001",
 }
 
-// containerCommand is what a container runs without a command: `dev`, unless anybody has
-// set a variable of Tollgate. A node that lacks a setting must complain, not show a demo.
+// containerCommand returns the image's default command: `node` if the user has set any Tollgate variable, and
+// `dev` otherwise. A misconfigured node should fail rather than start a demo.
 func containerCommand(env map[string]string) string {
 	for name, value := range env {
 		if strings.HasPrefix(name, node.EnvPrefix) && value != imageVariables[name] {
@@ -328,8 +324,8 @@ func containerCommand(env map[string]string) string {
 	return "dev"
 }
 
-// inContainer changes what `dev` does in a container: clients are outside of it, and only
-// the volume takes files.
+// inContainer adapts dev mode to a container, where clients connect from outside and only the volume is
+// writable.
 func inContainer(cfg *dev.Config) {
 	cfg.Public = true
 	cfg.Program = "docker run --rm tollgate"
@@ -341,12 +337,12 @@ func inContainer(cfg *dev.Config) {
 	}
 }
 
-// memoryShare is the part of the memory of a container that Go may use. The rest is for what Go
-// does not count, such as the program itself and buffers of the kernel.
+// memoryShare is the fraction of a container's memory that Go may use. The rest covers memory that Go doesn't
+// track, such as the executable and kernel buffers.
 const memoryShare = 0.9
 
-// limitMemory has Go collect garbage before the memory of the cgroup is full: otherwise the
-// kernel ends the node in the middle of a large deploy. GOMEMLIMIT comes first.
+// limitMemory derives Go's memory limit from the cgroup, so that a large deploy triggers garbage collection
+// instead of an OOM kill. GOMEMLIMIT takes precedence.
 func limitMemory(logger *slog.Logger, limit memlimit.Provider) {
 	_, err := memlimit.Set(memlimit.WithRatio(memoryShare), memlimit.WithProvider(limit))
 	if err != nil && !errors.Is(err, memlimit.ErrNoCgroup) && !errors.Is(err, memlimit.ErrCgroupsNotSupported) {
@@ -355,26 +351,24 @@ func limitMemory(logger *slog.Logger, limit memlimit.Provider) {
 }
 
 const (
-	// stopTime is how long a stop may take beyond --lame-duck and
-	// --drain-timeout, stopReserve how long before that a process that hangs is
-	// ended.
+	// stopTime is how long a shutdown may take beyond --lame-duck and --drain-timeout. The watchdog fires
+	// stopReserve before that deadline.
 	stopTime    = 5 * time.Second
 	stopReserve = 250 * time.Millisecond
 )
 
-// watchdog ends the process, whatever hangs, when it has taken longer to stop
-// than it may: a process that was told to stop must not stay.
+// watchdog forces the process to exit if a shutdown takes too long.
 type watchdog struct {
 	app     *app
 	limit   time.Duration
-	running atomic.Pointer[runningNode] // nil while it starts
+	running atomic.Pointer[runningNode] // nil during startup
 
 	mu    sync.Mutex
 	timer *time.Timer
 	over  bool
 }
 
-// begin starts the time that a stop may take.
+// begin starts the shutdown timer.
 func (w *watchdog) begin() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -395,12 +389,12 @@ func (w *watchdog) bite() {
 	}()
 	select {
 	case <-said:
-	case <-time.After(stopReserve / 2): // it may be the log that hangs
+	case <-time.After(stopReserve / 2): // stderr itself may be blocked
 	}
 	w.app.exit(cli.Failed)
 }
 
-// end is called when the stop is over.
+// end disarms the watchdog.
 func (w *watchdog) end() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

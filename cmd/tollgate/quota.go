@@ -61,7 +61,7 @@ func (a *app) quotaCommand() *cobra.Command {
 	return cmd
 }
 
-// again does something until it fails or ctx ends, which is no failure.
+// again calls do periodically until it fails. It returns nil when ctx is canceled.
 func again(ctx context.Context, every time.Duration, do func() error) error {
 	ticker := time.NewTicker(every)
 	defer ticker.Stop()
@@ -98,13 +98,13 @@ func showQuota(key string, response []byte, out *bytes.Buffer) (err error) {
 		}
 		return nil
 	}
-	// Most quotas have no callers: their table has a column less.
+	// Only show the BY column if a quota needs it.
 	callers := slices.ContainsFunc(quota.Conditions, func(c api.Condition) bool { return whose(&c) != "" })
 	head := "ENDPOINT|USED|LEASED|LOST|MAX|PER|PHASE|WINDOW ENDS"
 	if callers {
 		head = "ENDPOINT|BY|USED|LEASED|LOST|MAX|PER|PHASE|WINDOW ENDS"
 	}
-	hasEach := false // callers are counted one by one
+	hasEach := false // whether any limit has per-caller counters
 	rows := make([][]string, len(quota.Conditions))
 	for i, c := range quota.Conditions {
 		phase, ends := "", ""
@@ -152,7 +152,7 @@ func showQuota(key string, response []byte, out *bytes.Buffer) (err error) {
 	return cli.Table(out, "ENDPOINT|BY|WINDOW|CALLER OR DIGEST|USED|MAX|WINDOW ENDS", rows)
 }
 
-// maximum is that of a window; a meter has none.
+// maximum formats a window's limit, or "-" for a meter.
 func maximum(n uint64) string {
 	if n == 0 {
 		return "-"
@@ -167,7 +167,7 @@ func endpointOf(endpoint *string) string {
 	return *endpoint
 }
 
-// whose is by what a condition tells callers apart, and which of them it is about.
+// whose formats what a limit is keyed by, followed by the caller or the number of callers.
 func whose(c *api.Condition) string {
 	said := c.By
 	switch {
@@ -182,8 +182,8 @@ func whose(c *api.Condition) string {
 	return said
 }
 
-// windowText is the window of a caller or an event: its seconds, which JSON makes a float64, or its
-// unit.
+// windowText formats a window, which is either a period unit or a number of seconds that JSON decoded as a
+// float64.
 func windowText(window any) string {
 	if seconds, ok := window.(float64); ok {
 		return strconv.FormatFloat(seconds, 'f', -1, 64)
@@ -198,7 +198,7 @@ func per(c *api.Condition) string {
 	return fmt.Sprintf("%ds", c.ResetTimeSeconds)
 }
 
-// windowFlags name a window.
+// windowFlags select a quota window.
 type windowFlags struct {
 	endpoint, window, by, caller string
 	shadow                       bool
@@ -216,7 +216,7 @@ func (f *windowFlags) add(cmd *cobra.Command) {
 	_ = cmd.MarkFlagRequired("window")
 }
 
-// body is what the node is sent, with more.
+// body builds the request body, including the fields in more.
 func (f *windowFlags) body(more map[string]any) ([]byte, error) {
 	fields := map[string]any{"window": f.window}
 	if n, err := strconv.ParseUint(f.window, 10, 32); err == nil {
@@ -290,7 +290,7 @@ func (a *app) adjustQuotaCommand() *cobra.Command {
 	return cmd
 }
 
-// showInFlight shows the limits of running calls: a line for each limit, and for each caller who has calls.
+// showInFlight prints the concurrency limits, with one row per limit or active caller.
 func showInFlight(q *api.Quota, out *bytes.Buffer) error {
 	if len(q.Conditions) > 0 {
 		out.WriteString("\n")

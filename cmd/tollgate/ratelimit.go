@@ -17,7 +17,7 @@ import (
 	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
-// rateLimitCommand manages the limits of the rate limit service, which are kept like domains.
+// rateLimitCommand manages the rate limit service's domains, which are stored like APIs.
 func (a *app) rateLimitCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ratelimit",
@@ -138,7 +138,7 @@ func (a *app) rateLimitDeleteCommand() *cobra.Command {
 	return cmd
 }
 
-// checkLimits refuses a document that has no limits: an API does not belong here.
+// checkLimits rejects a file that is not a rate limit configuration, such as an API spec.
 func checkLimits(document []byte) error {
 	doc, err := catalog.Parse(document, catalog.ParseOptions{New: true})
 	if err == nil && doc.Domain.Limits == nil {
@@ -147,7 +147,7 @@ func checkLimits(document []byte) error {
 	return err
 }
 
-// mergeLimits puts the limits of the same domain into one document.
+// mergeLimits combines files that share a domain.
 func mergeLimits(files []*planned) (merged []*planned, wrong []error) {
 	type content struct {
 		Domain      string            `json:"domain"`

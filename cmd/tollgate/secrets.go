@@ -10,12 +10,11 @@ import (
 	"github.com/tollgate/tollgate/node"
 )
 
-// maxSecretBytes bounds a file with a token or a key: a bigger one is the wrong
-// file.
+// maxSecretBytes caps a token or key file. A larger file must be the wrong one.
 const maxSecretBytes = 4 << 10
 
-// secretOf takes a secret from a flag or the file that a flag names, or else
-// from one of the two variables. It is empty where none of them is set.
+// secretOf returns a secret from a flag, a file flag or the corresponding environment variables, in that order.
+// It returns "" if none is set.
 func (a *app) secretOf(flag, value, fileFlag, file, env, envFile string) (string, error) {
 	switch {
 	case value != "" && file != "":
@@ -34,8 +33,7 @@ func (a *app) secretOf(flag, value, fileFlag, file, env, envFile string) (string
 	return "", nil
 }
 
-// clusterKeyOf takes the key of the cluster from the file that --cluster-key-file names, or
-// else from one of the two variables. It is empty where none of them is set.
+// clusterKeyOf returns the cluster key from --cluster-key-file or the environment, or "" if neither is set.
 func (a *app) clusterKeyOf(file string) (string, error) {
 	switch env, envFile := a.Env[envClusterKey], a.Env[envClusterKeyFile]; {
 	case file != "":
@@ -50,8 +48,7 @@ func (a *app) clusterKeyOf(file string) (string, error) {
 	return "", nil
 }
 
-// readClusterKey reads a file with the key of a cluster, and perhaps the key before; setting
-// is what named it.
+// readClusterKey reads a cluster key file, which may also contain the previous key. setting is used in errors.
 func readClusterKey(setting, file string) (string, error) {
 	raw, err := node.ReadSecretFile(file, maxSecretBytes)
 	if err != nil {
@@ -64,8 +61,7 @@ func readClusterKey(setting, file string) (string, error) {
 	return checkClusterKey(where, string(raw))
 }
 
-// checkClusterKey is a key of a cluster as it is used: a line for each key, the one in use
-// first.
+// checkClusterKey validates and normalizes a cluster key to one key per line, with the active key first.
 func checkClusterKey(where, text string) (string, error) {
 	var keys []string
 	for line := range strings.Lines(strings.TrimSpace(text)) {
@@ -81,7 +77,7 @@ func checkClusterKey(where, text string) (string, error) {
 	return strings.Join(keys, "\n"), nil
 }
 
-// readSecret reads a file of one secret; setting is what named it.
+// readSecret reads a file that contains a single secret. setting is used in errors.
 func readSecret(setting, file string) (string, error) {
 	raw, err := node.ReadSecretFile(file, maxSecretBytes)
 	if err != nil {
@@ -90,8 +86,8 @@ func readSecret(setting, file string) (string, error) {
 	return oneSecret(setting+" "+file, raw)
 }
 
-// readFormerSecret reads the file of an earlier release's secret. That release did not
-// mind who else could read the file.
+// readFormerSecret reads a legacy secret file. It skips the permission check, which earlier releases did not
+// have.
 func readFormerSecret(setting, file string) (string, error) {
 	raw, err := node.ReadTextFile(file, maxSecretBytes)
 	if err != nil {
@@ -100,7 +96,7 @@ func readFormerSecret(setting, file string) (string, error) {
 	return oneSecret(setting+" "+file, raw)
 }
 
-// oneSecret is the secret of a file, without the white space around it.
+// oneSecret trims and validates a file's secret.
 func oneSecret(where string, raw []byte) (string, error) {
 	secret := strings.TrimSpace(string(raw))
 	if secret == "" {
@@ -109,7 +105,7 @@ func oneSecret(where string, raw []byte) (string, error) {
 	return checkSecret(where, secret)
 }
 
-// checkSecret refuses what no HTTP header can carry.
+// checkSecret rejects a secret that cannot be sent in an HTTP header.
 func checkSecret(setting, secret string) (string, error) {
 	for _, c := range []byte(secret) {
 		if c <= ' ' || c > '~' {

@@ -20,14 +20,13 @@ import (
 	"github.com/tollgate/tollgate/store/config/spelling"
 )
 
-// flagValue lets a flag be read by its setting (pflag.Value). value is nil
-// until the flag is given.
+// flagValue adapts a setting to pflag.Value. value is nil until the flag is set.
 type flagValue struct {
 	node.Setting
 	value any
 }
 
-// Set reads one use of the flag; a list may be given in several.
+// Set parses the flag's value. Repeating a list flag appends to it.
 func (f *flagValue) Set(text string) error {
 	v, err := f.Parse(text)
 	if err != nil {
@@ -40,7 +39,7 @@ func (f *flagValue) Set(text string) error {
 	return nil
 }
 
-// Type is the word for the value in the help.
+// Type returns the value's placeholder for the help.
 func (f *flagValue) Type() string {
 	if f.OneOf != nil {
 		return strings.Join(f.OneOf, "|")
@@ -48,7 +47,7 @@ func (f *flagValue) Type() string {
 	return string(f.Kind)
 }
 
-// String is the value, or the default as the help shows it.
+// String returns the value, or the default if the flag is not set.
 func (f *flagValue) String() string {
 	v := f.value
 	if v == nil {
@@ -60,37 +59,34 @@ func (f *flagValue) String() string {
 	return fmt.Sprint(v)
 }
 
-// given is a setting's value and where it comes from: the flag, the variable,
-// or the key of a file, as people spell it there.
+// given is a setting's value and its source: the name of the flag, variable or config file key.
 type given struct {
 	value any
 	from  string
 }
 
-// settings are the values of a node's settings by their names.
+// settings contains a node's resolved settings.
 type settings struct {
 	given map[string]given
-	// key is the cluster's, where a variable holds it.
+	// key is the cluster key, if it was given directly in the environment.
 	key string
-	// token is the secret of an earlier release's node, or the file that holds it;
-	// from is empty where there is none.
+	// token is the legacy secret or its file name. token.from is empty if neither is set.
 	token given
-	// tokenIsFile tells which of the two token is.
+	// tokenIsFile is true if token is a file name.
 	tokenIsFile bool
 }
 
-// text is the value of a setting that is a text.
+// text returns a string setting's value.
 func (s *settings) text(name string) string {
 	text, _ := s.given[name].value.(string)
 	return text
 }
 
-// byDefault is where a value comes from that nobody set.
+// byDefault is the source of a default value.
 const byDefault = "default"
 
-// settingsOf gathers the node's settings: flags before environment before
-// configuration file before defaults. Everything wrong with environment and
-// file is reported at once.
+// settingsOf resolves the node's settings. Flags override the environment, which overrides the config file,
+// which overrides the defaults. All errors in the environment and the file are reported together.
 func settingsOf(flags *pflag.FlagSet, env map[string]string) (*settings, error) {
 	file, fileErr := fromFile(configFile(flags, env))
 	environ, envErr := fromEnv(env)
@@ -98,7 +94,7 @@ func settingsOf(flags *pflag.FlagSet, env map[string]string) (*settings, error) 
 		return nil, &cli.UsageError{Err: err}
 	}
 	all := &settings{given: map[string]given{}}
-	sources := []source{file, environ, fromFlags(flags)} // the later wins
+	sources := []source{file, environ, fromFlags(flags)} // in increasing precedence
 	for _, s := range node.Settings {
 		all.given[s.Name] = given{s.Default, byDefault}
 		for _, src := range sources {
@@ -117,10 +113,10 @@ func settingsOf(flags *pflag.FlagSet, env map[string]string) (*settings, error) 
 	return all, nil
 }
 
-// envCredentials is where systemd puts the secrets of a unit (LoadCredential=).
+// envCredentials is the directory where systemd puts a unit's credentials (LoadCredential=).
 const envCredentials = "CREDENTIALS_DIRECTORY"
 
-// findCredentials takes the secrets that no setting names from the credentials of the unit.
+// findCredentials falls back to systemd credentials for secrets that are not configured.
 func (all *settings) findCredentials(env map[string]string) {
 	dir := env[envCredentials]
 	if dir == "" || all.token.from != "" {
@@ -137,9 +133,9 @@ func (all *settings) findCredentials(env map[string]string) {
 	}
 }
 
-// settleToken lets the former secret come from the strongest source that has it in
-// either form. Beside a file of tokens, the variables are for the commands that call
-// a node.
+// settleToken takes the legacy secret, as a value or a file, from the source with the highest precedence. If an
+// admin token file is configured, the environment is skipped, because those variables are then meant for client
+// commands.
 func (all *settings) settleToken(weakestFirst []source) error {
 	token, tokenFile := node.Former[0], node.Former[1]
 	for i, src := range weakestFirst {
@@ -158,7 +154,7 @@ func (all *settings) settleToken(weakestFirst []source) error {
 	return nil
 }
 
-// warnOfFormer names the successors of the former secret.
+// warnOfFormer warns that the legacy secret is deprecated, and names its replacements.
 func (all *settings) warnOfFormer(cfg node.Config) {
 	if all.token.from == "" {
 		return
@@ -167,8 +163,8 @@ func (all *settings) warnOfFormer(cfg node.Config) {
 		node.AdminTokenFile+" (lines of ROLE NAME TOKEN). Until then its value is what they lack", "setting", all.token.from)
 }
 
-// settleKey lets the cluster's key come from the strongest source that has it:
-// a flag before the variables, of which one may be set, before the file.
+// settleKey decides where the cluster key comes from. The flag overrides the environment, which overrides the
+// config file. Only one of the two environment variables may be set.
 func (all *settings) settleKey(env map[string]string, weakestFirst []source) error {
 	key := env[envClusterKey]
 	if key == "" {
@@ -187,8 +183,7 @@ func (all *settings) settleKey(env map[string]string, weakestFirst []source) err
 	return nil
 }
 
-// config turns settings into what a node is made from. It reads the file of the
-// cluster's key, so that only the key goes on.
+// config builds a node.Config, reading the cluster key from its file.
 func (all *settings) config() (node.Config, error) {
 	var cfg node.Config
 	for _, s := range node.Settings {
@@ -211,9 +206,9 @@ func (all *settings) config() (node.Config, error) {
 	return cfg, err
 }
 
-// source is one place that settings come from.
+// source is one source of settings.
 type source struct {
-	// name says how a person there spells a setting.
+	// name returns a setting's name as it is written in this source.
 	name   func(node.Setting) string
 	values map[string]any
 }
@@ -228,7 +223,7 @@ func fromFlags(flags *pflag.FlagSet) source {
 	return source{func(s node.Setting) string { return "--" + s.Name }, values}
 }
 
-// fromEnv reads the settings' variables. An empty one is as good as none.
+// fromEnv reads settings from the environment, ignoring empty variables.
 func fromEnv(env map[string]string) (source, error) {
 	values := map[string]any{}
 	var errs []error
@@ -247,7 +242,7 @@ func fromEnv(env map[string]string) (source, error) {
 	return source{node.Setting.Env, values}, errors.Join(errs...)
 }
 
-// configFile is the file to read, "" for none.
+// configFile returns the config file's path, or "".
 func configFile(flags *pflag.FlagSet, env map[string]string) string {
 	if f := flags.Lookup(flagConfig); f != nil && f.Changed {
 		return f.Value.String()
@@ -255,11 +250,11 @@ func configFile(flags *pflag.FlagSet, env map[string]string) string {
 	return strings.TrimSpace(env[node.EnvPrefix+"CONFIG"])
 }
 
-// maxConfigBytes bounds a configuration file: a bigger one is the wrong file.
+// maxConfigBytes caps the config file. A larger file must be the wrong one.
 const maxConfigBytes = 1 << 20
 
-// fromFile reads a YAML file of settings. A key that is none is refused: a
-// misspelt setting must not quietly keep its default.
+// fromFile reads a YAML config file. It rejects unknown keys, so that a misspelled setting doesn't silently
+// keep its default.
 func fromFile(path string) (source, error) {
 	src := source{func(s node.Setting) string { return s.Name + " in " + path }, map[string]any{}}
 	if path == "" {
@@ -297,7 +292,7 @@ func fromFile(path string) (source, error) {
 	return src, errors.Join(errs...)
 }
 
-// readYAML is the mapping at the root of a file, nil if the file is empty.
+// readYAML returns a file's root mapping, or nil if the file is empty.
 func readYAML(path string) (*yaml.Node, error) {
 	raw, err := node.ReadTextFile(path, maxConfigBytes)
 	if err != nil {
@@ -329,8 +324,7 @@ func readYAML(path string) (*yaml.Node, error) {
 	return root, nil
 }
 
-// fromYAML reads the setting from a node of a file. Where text is wanted a
-// number will do: it stands there as it was written.
+// fromYAML parses a setting from a YAML node. A number is accepted verbatim where a string is expected.
 func fromYAML(s node.Setting, at *yaml.Node) (any, error) {
 	if at.Kind == yaml.AliasNode {
 		at = at.Alias
@@ -367,7 +361,7 @@ func listFromYAML(at *yaml.Node) (any, error) {
 	return list, nil
 }
 
-// nounFor is what the setting wants, in words.
+// nounFor describes a setting's expected type for error messages.
 func nounFor(s node.Setting) string {
 	switch s.Kind {
 	case node.Toggle:
@@ -394,7 +388,7 @@ func nounOf(node *yaml.Node) string {
 	return "a group of settings"
 }
 
-// didYouMean names the setting that a key is nearest to, or all of them.
+// didYouMean suggests the closest setting name, or lists all of them.
 func didYouMean(key string) string {
 	if near := spelling.Nearest(key, node.SettingNames()); near != "" {
 		return fmt.Sprintf("; did you mean %q?", near)
@@ -402,15 +396,13 @@ func didYouMean(key string) string {
 	return "; known are " + strings.Join(node.SettingNames(), ", ")
 }
 
-// clientVariables are the environment variables that are none of a node's
-// settings.
+// clientVariables lists the known environment variables that are not node settings.
 var clientVariables = []string{envAdminURL, envToken, envTokenFile, cli.EnvSecretKey, cli.EnvSecretKeyFile, envContainer}
 
-// serviceVariable matches what Kubernetes tells the containers of a pod of a
-// service that is called tollgate, or tollgate- and something.
+// serviceVariable matches the variables that Kubernetes injects for a Service named tollgate or tollgate-*.
 var serviceVariable = regexp.MustCompile(`^TOLLGATE_([A-Z0-9_]+_)?(SERVICE_(HOST|PORT)(_[A-Z0-9_]+)?|PORT(_[0-9]+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?)$`)
 
-// nodeVariables are the environment variables that a node reads.
+// nodeVariables returns the environment variables that a node reads.
 func nodeVariables() []string {
 	names := []string{node.EnvPrefix + strings.ToUpper(flagConfig), envClusterKey}
 	for _, s := range node.Settings {
@@ -419,7 +411,7 @@ func nodeVariables() []string {
 	return names
 }
 
-// unknownVariables are the variables that look like settings and are none.
+// unknownVariables returns the TOLLGATE_ variables that nothing reads.
 func unknownVariables(env map[string]string) []string {
 	known := append(nodeVariables(), clientVariables...)
 	var unknown []string
@@ -432,8 +424,8 @@ func unknownVariables(env map[string]string) []string {
 	return unknown
 }
 
-// warnOfEnvironment names what stands in the environment and does nothing
-// there: a misspelt setting must not quietly keep its default.
+// warnOfEnvironment warns about unknown variables, so that a misspelled setting doesn't silently keep its
+// default.
 func (a *app) warnOfEnvironment(cfg node.Config) {
 	for _, name := range unknownVariables(a.Env) {
 		cfg.Logger.Warn("nothing reads this environment variable", "variable", name, "didYouMean", cli.Closest(name, append(nodeVariables(), clientVariables...)))

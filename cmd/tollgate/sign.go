@@ -13,16 +13,15 @@ import (
 	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 )
 
-// signedCall is the answer of `tollgate sign --json`.
+// signedCall is the output of `tollgate sign --json`.
 type signedCall struct {
 	Method string `json:"method"`
-	// Target is the request target that is signed: path and query exactly as
-	// they must be on the request line.
+	// Target is the signed path and query, exactly as they must appear on the request line.
 	Target        string `json:"target"`
 	Timestamp     string `json:"timestamp"`
 	StringToSign  string `json:"stringToSign"`
 	Authorization string `json:"authorization"`
-	// Curl is empty where the URL named no host.
+	// Curl is empty if the URL has no host.
 	Curl string `json:"curl"`
 }
 
@@ -70,7 +69,7 @@ func (a *app) signCommand() *cobra.Command {
 	return cmd
 }
 
-// sign signs a call; an empty timestamp is now.
+// sign signs a request. An empty timestamp means the current time.
 func (a *app) sign(secret *cli.SecretKeyFlags, method, address, timestamp string) (*signedCall, error) {
 	target, host, err := cli.SplitAddress(address)
 	if err != nil {
@@ -80,8 +79,7 @@ func (a *app) sign(secret *cli.SecretKeyFlags, method, address, timestamp string
 		return nil, err
 	}
 	if timestamp == "" {
-		// The fraction tells two requests of one moment apart: a domain may let each
-		// signature in once.
+		// Nanoseconds keep signatures unique, because an API may accept each one only once.
 		timestamp = time.Now().UTC().Format("2006-01-02T15:04:05.000000000Z")
 	}
 	if _, ok := hmacsign.ParseTimestamp([]byte(timestamp)); !ok {
@@ -102,13 +100,13 @@ func (a *app) sign(secret *cli.SecretKeyFlags, method, address, timestamp string
 	return call, nil
 }
 
-// curlLine is a command for a POSIX shell. curl is kept from changing what is
-// signed: it would resolve dots and take brackets for patterns.
+// curlLine returns a curl command for a POSIX shell. It disables path normalization and globbing, which would
+// alter the signed target.
 func curlLine(call *signedCall, address string) string {
 	words := []string{"curl", "--globoff", "--path-as-is"}
 	switch call.Method {
 	case "GET":
-	case "HEAD": // with --request HEAD it would wait for a body
+	case "HEAD": // with --request HEAD, curl would wait for a body
 		words = append(words, "--head")
 	default:
 		words = append(words, "--request", call.Method)
@@ -119,13 +117,13 @@ func curlLine(call *signedCall, address string) string {
 	return strings.Join(append(words, cli.ShellQuote(address)), " ")
 }
 
-// defaultTokenTTL is long enough to try something, and no longer.
+// defaultTokenTTL is short because these tokens are only for testing.
 const defaultTokenTTL = time.Hour
 
-// issuedToken is the answer of `tollgate token --json`.
+// issuedToken is the output of `tollgate token --json`.
 type issuedToken struct {
 	Token string `json:"token"`
-	// ExpiresAt is exp in RFC 3339.
+	// ExpiresAt is the exp claim in RFC 3339 format.
 	ExpiresAt string `json:"expiresAt"`
 }
 
@@ -147,7 +145,7 @@ func (a *app) tokenCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if ttl > -time.Second && ttl < time.Second { // tokens count in seconds
+			if ttl > -time.Second && ttl < time.Second { // JWT times have a resolution of one second
 				return cli.Usagef("--ttl %v: must be at least 1s, or at most -1s for a token that has expired", ttl)
 			}
 			key, err := a.SecretKey(&secret)
@@ -178,14 +176,14 @@ func (a *app) tokenCommand() *cobra.Command {
 	return cmd
 }
 
-// setByFlags says what sets the claims that --claim may not.
+// setByFlags maps each claim that --claim cannot set to the reason.
 var setByFlags = map[string]string{
 	"exp": "--ttl sets it",
 	"iat": "it is the present",
 	"iss": "--issuer sets it",
 }
 
-// readClaims reads NAME=TEXT and NAME:=JSON.
+// readClaims parses NAME=TEXT and NAME:=JSON arguments.
 func readClaims(args []string) (map[string]any, error) {
 	claims := make(map[string]any, len(args))
 	for _, arg := range args {

@@ -22,29 +22,27 @@ import (
 )
 
 const (
-	// nearEnd is the share of a quota, in percent, from which on the status shows it,
-	// and mostNear how many it shows.
+	// The status shows up to mostNear quotas that are at least nearEnd percent used.
 	nearEnd  = 80
 	mostNear = 10
-	// topCallers is how many callers of a condition are looked at.
+	// topCallers is the number of callers checked per limit.
 	topCallers = 20
-	// mostAsked bounds the domains whose quotas the status reads out.
+	// mostAsked is the maximum number of APIs whose quotas are checked.
 	mostAsked = 200
 )
 
-// overview is what `tollgate status --json` prints.
+// overview is the output of `tollgate status --json`.
 type overview struct {
 	Cluster api.ClusterStatus `json:"cluster"`
 	Domains []catalog.Summary `json:"domains"`
-	// NearEnd are the conditions of which nearEnd percent or more are used, the
-	// fullest first.
+	// NearEnd lists the limits that are at least nearEnd percent used, fullest first.
 	NearEnd []nearQuota `json:"nearEnd"`
-	// NotAsked is how many live domains were not asked for their quotas.
+	// NotAsked is the number of deployed APIs whose quotas were not checked.
 	NotAsked int `json:"notAsked"`
-	// Down are the backends that do not answer some members, by domain. It is null if the node is of
-	// release 90e5765, which does not tell.
+	// Down lists the unreachable backends by API. It is null if the node is too old to report them.
 	Down []downBackend `json:"down"`
-	// Certificates are those that have expired, or that expire within 14 days and are not about to be renewed.
+	// Certificates lists those that have expired, or that expire within 14 days and are not about to be
+	// renewed.
 	Certificates []expiringCertificate `json:"certificates"`
 }
 
@@ -94,7 +92,7 @@ func (a *app) statusCommand() *cobra.Command {
 				}
 				var out bytes.Buffer
 				if watch > 0 {
-					out.WriteString("\x1b[H\x1b[2J") // the top of an empty screen
+					out.WriteString("\x1b[H\x1b[2J") // clear the screen
 				}
 				if err := o.show(&out); err != nil {
 					return err
@@ -112,7 +110,7 @@ func (a *app) statusCommand() *cobra.Command {
 	return cmd
 }
 
-// overview asks for all that the status shows.
+// overview fetches the data for the status command.
 func (c *client) overview(ctx context.Context) (o overview, err error) {
 	o.NearEnd = []nearQuota{}
 	ask := func(path string, into any, query url.Values) error {
@@ -149,7 +147,7 @@ func (c *client) overview(ctx context.Context) (o overview, err error) {
 			continue
 		}
 		query := url.Values{"top": {strconv.Itoa(topCallers)}}
-		if len(products) > 0 { // a node of this release
+		if len(products) > 0 { // a node that has products also supports this parameter
 			query.Set("nearest", "true")
 		}
 		var q api.Quota
@@ -168,12 +166,12 @@ func (c *client) overview(ctx context.Context) (o overview, err error) {
 	return o, nil
 }
 
-// addProblems asks for the backends that do not respond and the certificates that need attention.
+// addProblems fetches the unreachable backends and the certificates that need attention.
 func (c *client) addProblems(ctx context.Context, o *overview) error {
 	response, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: api.OverviewPath})
 	var rejected *rejectedError
 	if errors.As(err, &rejected) && rejected.response.Status == http.StatusNotFound {
-		return nil // release 90e5765
+		return nil // older releases have no overview
 	}
 	if err != nil {
 		return err
@@ -216,14 +214,14 @@ func (o *overview) showCertificates(out *bytes.Buffer) error {
 	return nil
 }
 
-// addNear keeps a condition that is near its end.
+// addNear records a limit if it is nearly exhausted.
 func (o *overview) addNear(q nearQuota) {
 	if most := q.most(); most > 0 && q.Used*100 >= most*nearEnd {
 		o.NearEnd = append(o.NearEnd, q)
 	}
 }
 
-// most is the maximum of the running window.
+// most returns the current window's limit.
 func (q *nearQuota) most() uint64 {
 	if q.RegionMax != nil {
 		return *q.RegionMax
@@ -234,12 +232,12 @@ func (q *nearQuota) most() uint64 {
 	return q.MaxUsageQuota
 }
 
-// limitOf is the counter of one caller, as a condition.
+// limitOf converts a caller's counter to an api.Condition.
 func limitOf(c *api.Caller) api.Condition {
 	return api.Condition{Endpoint: c.Endpoint, By: c.By, Caller: cmp.Or(c.Caller, c.Digest), MaxUsageQuota: c.WindowMax, Used: c.Used, WindowEndsAt: &c.WindowEndsAt, WindowID: &c.WindowID}
 }
 
-// phaseText is how a quota's calls are decided, as the read-out has it.
+// phaseText returns a quota's phase, or "" if it has none.
 func phaseText(phase *string) string {
 	if phase == nil {
 		return ""
@@ -357,7 +355,7 @@ func showCertificates(all api.Certificates, out *bytes.Buffer) error {
 	}
 	for _, c := range all.Certificates {
 		problem, renews := "", c.RenewsAt
-		if c.RenewsAt != 0 && len(c.Names) > 0 { // ordered by the cluster, for one host
+		if c.RenewsAt != 0 && len(c.Names) > 0 { // an ACME certificate, which has a single host
 			o := failed[c.Names[0]]
 			problem, renews = o.Error, max(renews, o.NextAt)
 			delete(failed, c.Names[0])
@@ -373,7 +371,7 @@ func showCertificates(all api.Certificates, out *bytes.Buffer) error {
 	return cli.Table(out, "NAMES|ISSUER|ENDS|RENEWS|USE|NODES|ERROR", append(none, rows...))
 }
 
-// defaultReadyTimeout is what a health check has patience for.
+// defaultReadyTimeout is short enough for a health check.
 const defaultReadyTimeout = 3 * time.Second
 
 func (a *app) readyCommand() *cobra.Command {
@@ -407,13 +405,12 @@ func (a *app) readyCommand() *cobra.Command {
 	return cmd
 }
 
-// ready asks the first node that can be reached.
+// ready checks the readiness of the first reachable node.
 func (c *client) ready(ctx context.Context) (checks []byte, ready bool, err error) {
 	var text string
 	err = c.each(ctx, c.urls, true, func(node *api.Client) error {
 		text, ready, err = node.Ready(ctx)
-		// A node on this machine is asked without its secrets: whether it has any
-		// is not to be known beforehand.
+		// Without the node's secrets, we cannot know in advance whether a local node uses TLS.
 		if speaksTLS(err) && loopbackURL(node.URL) {
 			node.URL = "https" + strings.TrimPrefix(node.URL, "http")
 			text, ready, err = node.Ready(ctx)

@@ -125,7 +125,7 @@ func showUsage(u *api.Usage, out *bytes.Buffer) error {
 	return nil
 }
 
-// limitsText names the conditions that were added up.
+// limitsText describes a list of limits.
 func limitsText(list []api.UsageCondition) string {
 	names := make([]string, len(list))
 	for i, c := range list {
@@ -189,7 +189,7 @@ func (a *app) statsCommand() *cobra.Command {
 	return cmd
 }
 
-// unixSeconds reads a time as people write it.
+// unixSeconds parses Unix seconds or an RFC 3339 time.
 func unixSeconds(text string) (int64, error) {
 	if at, err := strconv.ParseInt(text, 10, 64); err == nil {
 		return at, nil
@@ -241,7 +241,7 @@ func statsRow(at, endpoint string, c *api.CallStats) []string {
 	return append(row, strconv.FormatUint(c.BytesOut, 10), strings.Join(rejections, ", "))
 }
 
-// utc is a time in Unix seconds for people.
+// utc formats Unix seconds as an RFC 3339 time.
 func utc(at int64) string { return time.Unix(at, 0).UTC().Format(time.RFC3339) }
 
 func (a *app) eventsCommand() *cobra.Command {
@@ -275,7 +275,7 @@ func (a *app) eventsCommand() *cobra.Command {
 	return cmd
 }
 
-// eventLine is an event for people.
+// eventLine formats an event for the terminal.
 func eventLine(e *api.Event) string {
 	of := endpointOf(e.Endpoint)
 	if e.Percent == 0 {

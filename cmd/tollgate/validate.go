@@ -18,10 +18,10 @@ import (
 	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
-// verdict is the answer of `tollgate validate --json`.
+// verdict is the output of `tollgate validate --json`.
 type verdict struct {
 	Valid bool `json:"valid"`
-	// Key and Name are empty when the document is not valid.
+	// Key and Name are empty if the spec is invalid.
 	Key      string           `json:"key"`
 	Name     string           `json:"name"`
 	Errors   overlay.Problems `json:"errors"`
@@ -56,7 +56,7 @@ func (a *app) validateCommand() *cobra.Command {
 	return cmd
 }
 
-// parse reads a document as a node would. Its error is an *invalidError if the document is wrong.
+// parse parses a spec the way a node would. It returns an *invalidError if validation fails.
 func (a *app) parse(file string, beside *documentFlags) (*overlay.Document, *catalog.Document, error) {
 	document, err := a.readWith(file, beside.with)
 	if err != nil {
@@ -92,7 +92,7 @@ func (a *app) printVerdict(document *overlay.Document, doc *catalog.Document, in
 	return a.Print(cli.Line(b))
 }
 
-// describe sums a valid document up.
+// describe summarizes a valid spec.
 func describe(file string, doc *catalog.Document) string {
 	d := doc.Domain
 	if d.Product != nil {
@@ -110,7 +110,7 @@ func documentName(file string) string {
 	return file
 }
 
-// readDocument reads a file, or stdin for "-". Of one that is too large it tells the size.
+// readDocument reads a file, or standard input for "-". If it is too large, the error gives its actual size.
 func (a *app) readDocument(file string) ([]byte, error) { return readDocument(file, a.Stdin) }
 
 func readDocument(file string, in io.Reader) ([]byte, error) {
@@ -129,7 +129,7 @@ func readDocument(file string, in io.Reader) ([]byte, error) {
 	}
 	switch {
 	case err != nil && file != "-":
-		return nil, err // names the file
+		return nil, err // already includes the file name
 	case err != nil:
 		return nil, fmt.Errorf("read the document: %w", err)
 	}
@@ -144,7 +144,7 @@ func addWith(flags *pflag.FlagSet, into *[]string) {
 	flags.StringArrayVar(into, "with", nil, "`FILE` that adds plugins to the document, or an OpenAPI Overlay; repeat the flag for more")
 }
 
-// readWith reads a document and puts into it what stands in files beside it.
+// readWith reads a spec and merges its overlay files into it.
 func (a *app) readWith(file string, with []string) (*overlay.Document, error) {
 	a.warnOfUnused(file, with)
 	var files []overlay.File
@@ -169,8 +169,8 @@ func (a *app) readWith(file string, with []string) (*overlay.Document, error) {
 	return document, err
 }
 
-// warnOfUnused tells of a file that apply would add to the document: without it, the API would lose its
-// plugins.
+// warnOfUnused warns about an overlay file that apply would use but this command was not given. Without it, the
+// API would lose its plugins.
 func (a *app) warnOfUnused(file string, with []string) {
 	if file == "" || file == "-" || with != nil {
 		return
@@ -180,8 +180,8 @@ func (a *app) warnOfUnused(file string, with []string) {
 	}
 }
 
-// fileNames are the names of a document and of the files beside it, for people who look where a domain
-// comes from. Folders that only this machine has say nothing to them.
+// fileNames returns the source file names to record with a revision. Absolute paths are reduced to their base
+// names, since local directories mean nothing to other users.
 func fileNames(file string, with []string) (names []string) {
 	for _, name := range append([]string{file}, with...) {
 		if filepath.IsAbs(name) {
@@ -195,7 +195,7 @@ func fileNames(file string, with []string) (names []string) {
 	return names
 }
 
-// invalidError is what is wrong with the files of a document.
+// invalidError lists the validation errors in a spec and its overlays.
 type invalidError struct {
 	files    string
 	problems overlay.Problems
@@ -205,7 +205,7 @@ func (e *invalidError) Error() string {
 	return fmt.Sprintf("%s is not valid: %s%s", e.files, cli.Plural(len(e.problems), "problem"), placedLines(e.problems))
 }
 
-// placedLines has a line for each problem.
+// placedLines formats one problem per line.
 func placedLines(problems overlay.Problems) string {
 	var b strings.Builder
 	for _, p := range problems {
@@ -214,7 +214,7 @@ func placedLines(problems overlay.Problems) string {
 	return b.String()
 }
 
-// located has an error of a node name the files and lines that its problems are about.
+// located attaches a spec to a node's error, so that its problems show file names and line numbers.
 func located(err error, document *overlay.Document) error {
 	var rejected *rejectedError
 	if errors.As(err, &rejected) {
@@ -223,7 +223,7 @@ func located(err error, document *overlay.Document) error {
 	return err
 }
 
-// placed are problems with their files and lines, if the document is known.
+// placed adds file names and line numbers to problems, if the spec is known.
 func placed(problems []catalog.Problem, document *overlay.Document) (list overlay.Problems) {
 	if document != nil {
 		return document.Locate(problems)
