@@ -19,11 +19,11 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// model is the catalogue as the list of everything that happened.
+// model is a naive catalog that records everything that happened.
 type model struct {
 	saved []modelRevision
-	live  map[string]int // key → index in saved of what is deployed
-	since map[string]int // key → number of saved revisions when it was deleted last
+	live  map[string]int // key → index in saved of the deployed revision
+	since map[string]int // key → number of saved revisions at its last delete
 }
 
 type modelRevision struct{ draft config.Draft }
@@ -85,10 +85,10 @@ func (m *model) apply(c Command) (Result, error) {
 	return r, nil
 }
 
-// errTaken stands for every URLTakenError.
+// errTaken represents any URLTakenError.
 var errTaken = errors.New("taken")
 
-// taken tells whether another live domain has one of the URLs.
+// taken reports whether another live API uses one of the URLs.
 func (m *model) taken(key string, urls []string) bool {
 	for other, i := range m.live {
 		for _, u := range m.saved[i].draft.PublicURLs {
@@ -152,7 +152,7 @@ func TestStateAgainstModel(t *testing.T) {
 				if !bytes.Equal(s.Append(nil), b) {
 					t.Fatal("a decoded state encodes to other bytes")
 				}
-				clear(b) // a decoded state keeps no part of the buffer
+				clear(b) // a decoded state must not retain the buffer
 			}
 			checkState(t, s, m.entries())
 		}
@@ -182,8 +182,8 @@ func checkState(t *rapid.T, s *State, want []Entry) {
 	}
 }
 
-// TestStateSameCommandsSameBytes applies the same commands to one state as
-// they are and to another as they come from the log.
+// TestStateSameCommandsSameBytes applies the same commands directly to one state, and through the log encoding
+// to another.
 func TestStateSameCommandsSameBytes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		a, b := NewState(), NewState()
@@ -220,7 +220,7 @@ func TestStateSerialIsNeverReused(t *testing.T) {
 	if _, err := s.Apply(Delete("a"), 0); !errors.Is(err, ErrNotFound) {
 		t.Error(err)
 	}
-	s, err := DecodeState(s.Append(nil)) // a snapshot without domains keeps the count
+	s, err := DecodeState(s.Append(nil)) // an empty snapshot still keeps the serial
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -230,8 +230,7 @@ func TestStateSerialIsNeverReused(t *testing.T) {
 	}
 }
 
-// TestStateBytes pins the encoding: it is in the snapshots of running
-// clusters.
+// TestStateBytes pins the encoding, which running clusters have in their snapshots.
 func TestStateBytes(t *testing.T) {
 	s := NewState()
 	for _, c := range []Command{
@@ -303,7 +302,7 @@ func TestDecodeStateRejects(t *testing.T) {
 	}
 }
 
-// FuzzDecodeState: whatever is accepted has exactly this encoding, and works.
+// FuzzDecodeState checks that accepted input re-encodes to the same bytes and yields a usable state.
 func FuzzDecodeState(f *testing.F) {
 	f.Add([]byte{0, 0})
 	b, _ := hex.DecodeString("04030161000001030179000001620000020201780002010101790001630000010401" + "7a0001")
@@ -327,7 +326,7 @@ func FuzzDecodeState(f *testing.F) {
 	})
 }
 
-// limitsOf makes n conditions of an endpoint.
+// limitsOf returns n limits for an endpoint.
 func limitsOf(endpoint string, n int) (list []quota.Limit) {
 	for i := range n {
 		list = append(list, quota.Limit{Endpoint: endpoint, Max: 1, ResetSeconds: uint32(i + 1)})
@@ -335,8 +334,8 @@ func limitsOf(endpoint string, n int) (list []quota.Limit) {
 	return list
 }
 
-// TestRequestLimits: no deploy, of a product or of an API, and no roll back makes a call count on
-// more than 64 conditions. Other endpoints and other APIs do not matter.
+// TestRequestLimits checks that no deploy or rollback, of a product or an API, subjects a request to more than
+// 64 limits. Limits on other endpoints and APIs don't count.
 func TestRequestLimits(t *testing.T) {
 	s := NewState()
 	deploy := func(c Command, want string) {
@@ -369,8 +368,7 @@ func TestRequestLimits(t *testing.T) {
 	deploy(RollBack("partners", 1), "shop 53, partners 12")
 }
 
-// TestPublicURLsAreTaken: the state decides which domain has a public URL, also when a
-// domain goes back to an older revision.
+// TestPublicURLsAreTaken checks that a public URL belongs to one live API at a time, even across rollbacks.
 func TestPublicURLsAreTaken(t *testing.T) {
 	t.Parallel()
 	s := NewState()
@@ -434,7 +432,7 @@ func TestPutThatMustBeNew(t *testing.T) {
 	}
 }
 
-// TestDraftOfDocument follows a document into the catalogue and out again.
+// TestDraftOfDocument stores a parsed document in the catalog and reads it back.
 func TestDraftOfDocument(t *testing.T) {
 	golden, err := os.ReadFile("../config/toast/testdata/everything.txt")
 	if err != nil {

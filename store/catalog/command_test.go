@@ -18,7 +18,7 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// Few keys, so that commands meet.
+// Use few keys, so that commands collide.
 var genKey = rapid.SampledFrom([]string{"a", "b", "A", "key.~-_", strings.Repeat("k", config.MaxKeyBytes)})
 
 func genDraft(t *rapid.T) config.Draft {
@@ -50,7 +50,7 @@ func genDraft(t *rapid.T) config.Draft {
 	return d
 }
 
-// genCaller makes condition i one that older rules do not know.
+// genCaller gives limit i settings that older feature levels lack.
 func genCaller(t *rapid.T, c *quota.Limit, i int) {
 	c.By = rapid.SampledFrom([]quota.By{quota.ByIP, quota.ByConsumer, quota.ByHeader("x-tenant")}).Draw(t, "by")
 	c.MaxCallers = rapid.Uint32Range(1, quota.MaxMaxCallers).Draw(t, "callers")
@@ -76,7 +76,7 @@ func genCaller(t *rapid.T, c *quota.Limit, i int) {
 	}
 }
 
-// genInFlight makes condition i one for calls that run at the same time.
+// genInFlight turns limit i into a concurrency limit.
 func genInFlight(t *rapid.T, c *quota.Limit, i int) {
 	*c = quota.Limit{
 		Endpoint: c.Endpoint + strings.Repeat("z", i), Max: rapid.Uint64Range(1, config.MaxInFlight).Draw(t, "places"),
@@ -144,14 +144,14 @@ func TestCommandRoundTrip(t *testing.T) {
 		if _, err := DecodeCommand(append(b, 0)); err == nil {
 			t.Fatal("a trailing byte was accepted")
 		}
-		clear(b) // a decoded command keeps no part of the buffer
+		clear(b) // a decoded command must not retain the buffer
 		if !reflect.DeepEqual(got, c) {
 			t.Fatal("the command changed with its buffer")
 		}
 	})
 }
 
-// TestCommandBytes pins the encoding: it is in the logs of running clusters.
+// TestCommandBytes pins the encoding, which running clusters have in their logs.
 func TestCommandBytes(t *testing.T) {
 	limits := []quota.Limit{{Max: 1, ResetSeconds: 300}, {Endpoint: "GET /", Max: 2, ResetSeconds: 3}}
 	for want, c := range map[string]Command{
@@ -232,8 +232,7 @@ func TestDecodeCommandRejects(t *testing.T) {
 	}
 }
 
-// TestCommandCaps has every bound at its largest, and one beyond: Check and
-// DecodeCommand must agree on each.
+// TestCommandCaps checks that Check and DecodeCommand agree at each size limit and just beyond it.
 func TestCommandCaps(t *testing.T) {
 	base := func() Command {
 		c := Put(config.Draft{
@@ -287,7 +286,7 @@ func TestCommandCaps(t *testing.T) {
 	}
 }
 
-// FuzzDecodeCommand: whatever is accepted has exactly this encoding.
+// FuzzDecodeCommand checks that accepted input re-encodes to the same bytes.
 func FuzzDecodeCommand(f *testing.F) {
 	for _, c := range []Command{Deploy("a"), Delete("b"), Put(config.Draft{Key: "a", Name: "n", Endpoints: 1, Document: []byte("{}"), Limits: []quota.Limit{{Endpoint: "GET /", Max: 1, ResetSeconds: 2}, {Max: 3, ResetSeconds: 9, By: "ip", MaxCallers: 7, Alerts: []uint8{1, 100}},
 		{Max: 5, Period: quota.Period{Unit: quota.Day, Zone: "UTC"}, Regions: []quota.RegionShare{{Name: "eu", Weight: 2}, {Name: "us", Weight: 1}}, RejectAtEnd: true}}}, true)} {
@@ -308,7 +307,7 @@ func FuzzDecodeCommand(f *testing.F) {
 	})
 }
 
-// noise is bytes that cannot be compressed.
+// noise returns incompressible bytes.
 func noise(n int) []byte {
 	b := make([]byte, n)
 	r := rand.NewChaCha8([32]byte{})
@@ -316,8 +315,8 @@ func noise(n int) []byte {
 	return b
 }
 
-// TestPack: a document that is compressed on its way is the same document on
-// every way out, and one that would not become smaller stays as it is.
+// TestPack checks that a compressed document reads back unchanged, and that an incompressible one is left
+// alone.
 func TestPack(t *testing.T) {
 	for name, c := range map[string]struct {
 		doc    []byte
@@ -361,8 +360,7 @@ func TestPack(t *testing.T) {
 	}
 }
 
-// TestDamagedDocument: what cannot be decompressed, or is more or less than it
-// says, is an error, and costs no memory beyond the bound.
+// TestDamagedDocument checks that corrupt data or a wrong size is an error, and that memory use stays bounded.
 func TestDamagedDocument(t *testing.T) {
 	put := Put(config.Draft{Key: "a", Document: bytes.Repeat([]byte("x"), 100_000)}, false)
 	put.Pack()

@@ -58,8 +58,8 @@ func TestSharedKeyAfterMove(t *testing.T) {
 	}
 }
 
-// TestMove: the consumers of an API become those of a product, with keys and plans. A move that cannot be
-// made changes nothing.
+// TestMove checks that consumers move to a product with their keys and plans, and that a rejected move changes
+// nothing.
 func TestMove(t *testing.T) {
 	s := NewState()
 	apply := func(c Command) (Result, error) { return s.Apply(c, 1) }
@@ -133,15 +133,15 @@ func genConsumerImports(t *rapid.T) []ConsumerImport {
 	return list
 }
 
-// consumersOf is all that a state has of consumers.
+// consumersOf returns the encoding of a state's consumers.
 func consumersOf(s *State) []byte {
 	var b bytes.Buffer
 	_, _ = s.ConsumersPart(true).WriteTo(&b)
 	return b.Bytes()
 }
 
-// TestTakeInAgainstSingleCommands: a change of many consumers comes to the same as one command after
-// the other, or changes nothing. What was planned comes to the same, too, and then nothing is left to do.
+// TestTakeInAgainstSingleCommands checks that a bulk import either equals the individual commands or changes
+// nothing. The planned import must have the same result and leave nothing to do.
 func TestTakeInAgainstSingleCommands(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		state, slow, planned := NewState(), NewState(), NewState()

@@ -17,8 +17,8 @@ const MaxRequestLimits = 64
 type LimitsError struct {
 	// API and Product are the keys of the conflicting entries.
 	API, Product string
-	// APILimits is the number of the API's conditions that count a call of the endpoint with the most.
-	// ProductLimits is the number of the product's conditions.
+	// APILimits is the number of limits on the API's most limited endpoint, including API-level ones.
+	// ProductLimits is the number of limits on the product.
 	APILimits, ProductLimits int
 }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 )
 
-// saved is a state after some drafts of one domain, by kim.
+// saved returns a state in which kim has saved n drafts of one API.
 func saved(t *testing.T, n int, document func(i int) []byte) *State {
 	t.Helper()
 	s := NewState()
@@ -33,8 +33,8 @@ func saved(t *testing.T, n int, document func(i int) []byte) *State {
 
 func small(i int) []byte { return fmt.Appendf(nil, `{"revision":%d}`, i) }
 
-// TestHistory: the newest revisions are kept, up to their number and their bytes, and
-// each can be made live again; the draft stays.
+// TestHistory checks that the latest revisions are retained within the count and size limits, and that each can
+// be redeployed without changing the draft.
 func TestHistory(t *testing.T) {
 	large := func(i int) []byte { return append(bytes.Repeat([]byte{' '}, 8<<20-20), small(i)...) }
 	for name, c := range map[string]struct {
@@ -44,7 +44,7 @@ func TestHistory(t *testing.T) {
 	}{
 		"few":   {3, small, 1},
 		"many":  {MaxHistory + 7, small, 8},
-		"large": {5, large, 4}, // two of 8 MiB less a little
+		"large": {5, large, 4}, // two documents of just under 8 MiB fit
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := saved(t, c.saved, c.document)
@@ -79,7 +79,7 @@ func histories(s *State) []byte {
 	return b.Bytes()
 }
 
-// decoded is the state as others read it.
+// decoded returns the state after a round trip through a snapshot.
 func decoded(t *testing.T, s *State) *State {
 	t.Helper()
 	again, err := DecodeState(s.Append(nil))
@@ -92,8 +92,8 @@ func decoded(t *testing.T, s *State) *State {
 	return again
 }
 
-// TestHistoryFromBefore: a draft that was saved before there were histories is the
-// first revision of one, and a domain that is deleted takes its history with it.
+// TestHistoryFromBefore checks that a draft saved before histories existed becomes the first entry, and that
+// deleting an API deletes its history.
 func TestHistoryFromBefore(t *testing.T) {
 	s := NewState()
 	for _, now := range []int64{0, 5} {

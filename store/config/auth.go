@@ -34,6 +34,7 @@ func (j *JWT) ReadsTokenFrom(in, name string) bool {
 	return location == in && (name == of || in == "header" && strings.EqualFold(name, of))
 }
 
+// HeaderName returns Header or its default.
 func (k *APIKey) HeaderName() string {
 	if k.Header == "" {
 		return DefaultAPIKeyHeader

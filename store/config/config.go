@@ -1,3 +1,9 @@
+// Package config defines the configuration model of an API: a [Domain] with its endpoints and plugin settings,
+// or else a [Product] or a [RateLimitConfig]. It also holds the size limits that readers and the replicated
+// state share.
+//
+// The model is independent of any file format and has no state. A reader such as package toast produces a
+// Domain, the proxy serves it, and package catalog stores it as a [Draft].
 package config
 
 import (
@@ -60,6 +66,7 @@ func LabelValueFault(value string) string {
 	return ""
 }
 
+// Bounds for the HMAC, JWT, CORS and IPACL plugins.
 const (
 	MaxClockSkew = 86_400 // seconds
 	MaxCORSAge   = 86_400 // seconds
@@ -93,7 +100,7 @@ func (ps Problems) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// Bounds in bytes.
+// Maximum encoded lengths of a display name and an endpoint ID.
 const (
 	MaxNameBytes     = 4 * MaxNameRunes
 	MaxEndpointBytes = len("OPTIONS ") + MaxPatternBytes

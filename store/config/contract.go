@@ -107,9 +107,10 @@ const (
 	LargePass   = "pass"
 )
 
-// ChecksBody and ChecksParameters report which parts of a request are validated.
+// ChecksBody reports whether request bodies are validated.
 func (v *Validate) ChecksBody() bool { return v.Body == nil || *v.Body }
 
+// ChecksParameters reports whether request parameters are validated.
 func (v *Validate) ChecksParameters() bool { return v.Parameters == nil || *v.Parameters }
 
 // Validate returns the VALIDATE configuration for an endpoint, or nil if nothing is validated.

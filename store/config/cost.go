@@ -14,8 +14,8 @@ type UsageCost struct {
 	// reserved until it arrives.
 	SettleHeader string `json:"settleHeader,omitempty"`
 
-	// UnitsFrom lists JSON Pointers into the request body. If they lead to an integer, that number times
-	// UnitsWeight (default 1) is reserved instead of Units.
+	// UnitsFrom lists JSON Pointers into the request body. The largest integer found, times UnitsWeight
+	// (default 1), is reserved instead of Units.
 	UnitsFrom   []string `json:"unitsFrom,omitempty"`
 	UnitsWeight *Decimal `json:"unitsWeight,omitempty"`
 	// UnitsPerByte, if set, adds to the reservation for each byte of the request body.
@@ -107,6 +107,7 @@ type Decimal int64
 // One is the Decimal 1.
 const One Decimal = 1_000_000
 
+// DecimalDigits is the number of decimal places in a Decimal.
 const DecimalDigits = 6
 
 // ParseDecimal parses a number with an optional decimal point. Exponents are not supported.

@@ -2,14 +2,14 @@ package config
 
 import "testing"
 
-// TestModelWeight: an exact name goes before patterns, and a longer pattern before a shorter one.
+// TestModelWeight checks that an exact name beats a pattern, and a longer pattern beats a shorter one.
 func TestModelWeight(t *testing.T) {
 	t.Parallel()
 	weights := map[string]Decimal{"large*": 10 * One, "large-mini": 2 * One, "*-free": 0, "a*b*c": 3 * One, "*": One / 2}
 	c := &UsageCost{ModelWeights: weights}
 	for model, want := range map[string]Decimal{
 		"large": 10 * One, "large-5": 10 * One, "large-mini": 2 * One, "x-free": 0, "abc": 3 * One, "a-b-b-c": 3 * One, "ac": One / 2, "abcd": One / 2,
-		"": One / 2, "Large": One / 2, "large-free": 10 * One, // of two patterns of one length, the larger weight
+		"": One / 2, "Large": One / 2, "large-free": 10 * One, // the larger weight breaks a tie
 	} {
 		if got := c.ModelWeight(model); got != want {
 			t.Errorf("%q: %v, want %v", model, got, want)

@@ -38,7 +38,7 @@ type Draft struct {
 // IsPlain reports whether feature level 2 can represent the draft.
 func (d *Draft) IsPlain() bool { return isPlain(d.Limits) && d.SingleUse == 0 }
 
-// SingleUseSeconds is Draft.SingleUse.
+// SingleUseSeconds returns the value for Draft.SingleUse.
 func (d *Domain) SingleUseSeconds() uint32 {
 	if h := d.Plugins.HMAC; h != nil && h.SingleUse {
 		return uint32(h.ClockSkew)
@@ -189,6 +189,7 @@ func isPlain(list []quota.Limit) bool {
 	return !slices.ContainsFunc(list, func(c quota.Limit) bool { return !c.IsPlain() })
 }
 
+// CheckLength returns an error that names what if its length n is not between least and most bytes.
 func CheckLength(what string, n, least, most int) error {
 	if n < least || n > most {
 		return fmt.Errorf("%s has %d bytes, must have %d to %d", what, n, least, most)

@@ -173,6 +173,7 @@ func (c *Concurrency) limits(endpoint, onUnavailable string) (list []quota.Limit
 	return list
 }
 
+// Limit converts l to the form that the state machine uses.
 func (l *ConcurrencyLimit) Limit(endpoint, onUnavailable string) quota.Limit {
 	b := UsageQuotaBean{MaxUsageQuota: l.Max, By: l.By, Plans: l.Plans, PlanClaim: l.PlanClaim, MaxCallers: l.MaxCallers, Shadow: l.Shadow}
 	c := b.Limit(endpoint, OrderAfterAuthentication)
@@ -186,6 +187,7 @@ const (
 	AtEndRefuse = "refuse"
 )
 
+// MaxRegionBytes limits the length of a region name.
 const MaxRegionBytes = 64
 
 // RegionFault explains why a region name is invalid, or returns "" if it is valid.
@@ -220,7 +222,7 @@ type Product struct {
 
 // Offer is the part of a product that the catalog needs to know without parsing the document.
 type Offer struct {
-	// APIs lists API keys (Domain.Key), in which * matches zero or more characters.
+	// APIs lists the included APIs by Domain.Key. A * matches zero or more characters.
 	APIs []string
 	// Issuer and Claim let a verified token replace a consumer's API key. The token's iss must equal Issuer,
 	// and the value of Claim identifies the consumer. Both are empty if the product accepts only keys.

@@ -25,8 +25,8 @@ func TestAdmitsUndecided(t *testing.T) {
 	}
 }
 
-// TestConcurrencyLimits: limits become conditions for calls in flight. An endpoint that does not
-// say what happens without a decision follows its domain.
+// TestConcurrencyLimits checks the conversion to quota limits, and that an endpoint inherits the API's
+// onUnavailable.
 func TestConcurrencyLimits(t *testing.T) {
 	d := Domain{
 		Plugins: DomainPlugins{

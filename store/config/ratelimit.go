@@ -81,6 +81,7 @@ func LimitsKey(domain string) string {
 	return b.String()
 }
 
+// LimitsPrefix starts the catalog key of every rate limit configuration.
 const LimitsPrefix = "ratelimit~"
 
 // IsLimitsKey reports whether a catalog key belongs to a rate limit configuration.

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestSteps has the examples of RFC 6901 5, and texts that are no pointers.
+// TestSteps covers the examples in RFC 6901, section 5, and some invalid pointers.
 func TestSteps(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string][]string{

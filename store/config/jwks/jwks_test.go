@@ -37,7 +37,7 @@ func jsonOf(t testing.TB, keys ...jose.JSONWebKey) string {
 	return string(text)
 }
 
-// TestParse: a set has the keys that check signatures, whatever else a provider publishes.
+// TestParse checks that a set keeps the signature keys and skips everything else.
 func TestParse(t *testing.T) {
 	big, curve, edwards := rsaKey(t, 2048), newEC(t, elliptic.P256()), newEd(t)
 	small := rsaKey(t, 1024)
@@ -77,8 +77,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// TestOddCertificates: providers write the members about certificates as they like, and their keys
-// are good all the same.
+// TestOddCertificates checks that keys are accepted despite nonstandard certificate fields.
 func TestOddCertificates(t *testing.T) {
 	key := rsaKey(t, 2048)
 	odd := negativeSerial(t, key)
@@ -96,7 +95,7 @@ func TestOddCertificates(t *testing.T) {
 	}
 }
 
-// negativeSerial makes a certificate that x509 neither makes nor reads.
+// negativeSerial builds a certificate that package x509 can neither create nor parse.
 func negativeSerial(t *testing.T, key *rsa.PrivateKey) []byte {
 	t.Helper()
 	serial := []byte{2, 4, 0x71, 0x72, 0x73, 0x74}
@@ -112,7 +111,7 @@ func negativeSerial(t *testing.T, key *rsa.PrivateKey) []byte {
 	return der
 }
 
-// TestEqual: the order of keys does not matter, and everything else does.
+// TestEqual checks that only the order of keys is ignored.
 func TestEqual(t *testing.T) {
 	a, b := jose.JSONWebKey{Key: newEd(t).Public(), KeyID: "a"}, jose.JSONWebKey{Key: newEC(t, elliptic.P384()).Public(), KeyID: "b"}
 	renamed, limited := a, jose.JSONWebKey{Key: rsaKey(t, 2048).Public(), KeyID: "r"}
@@ -193,7 +192,7 @@ func newEd(t testing.TB) ed25519.PrivateKey {
 	return key
 }
 
-// FuzzParse: whatever a provider sends, a set has keys, and each finds itself.
+// FuzzParse checks that an accepted set is not empty and that Find returns each of its keys.
 func FuzzParse(f *testing.F) {
 	f.Add(jsonOf(f, jose.JSONWebKey{Key: newEd(f).Public(), KeyID: "a"}, jose.JSONWebKey{Key: newEC(f, elliptic.P256()).Public()}))
 	f.Add(`{"keys":[{"kty":"RSA","n":"AQAB","e":"AQAB"}]}`)

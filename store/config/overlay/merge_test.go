@@ -24,7 +24,7 @@ const shop = `{
   }
 }`
 
-// merged is the outcome for people: the document without its openapi and info, or the problems.
+// merged returns the problems, or else the merged document without its openapi and info fields.
 func merged(t *testing.T, document string, beside ...string) string {
 	t.Helper()
 	var files []File
@@ -74,7 +74,7 @@ func TestGateway(t *testing.T) {
 	}
 }
 
-// TestNearerEntries: an entry for one endpoint goes before one for all, whatever their order.
+// TestNearerEntries checks that a specific entry overrides a wildcard, regardless of their order.
 func TestNearerEntries(t *testing.T) {
 	const document = `{"openapi":"3.0.3","info":{"title":"Shop"},"paths":{"/a":{"get":{},"post":{}},"/b":{"get":{},"post":{}}}}`
 	entries := []string{
@@ -92,7 +92,7 @@ func TestNearerEntries(t *testing.T) {
 			t.Errorf("order %v\n got %s\nwant %s", order, got, want)
 		}
 	}
-	// One endpoint does without what all others have.
+	// One endpoint opts out of what all the others have.
 	got := merged(t, document, `paths: {"*": {get: {x-toastcloud-apigw: {plugins: {MOCK: {}}}}}, /b: {get: {x-toastcloud-apigw: {plugins: {MOCK: null}}}}}`)
 	if want := `"paths":{"/a":{"get":{"x-toastcloud-apigw":{"plugins":{"MOCK":{}}}},"post":{}},"/b":{"get":{"x-toastcloud-apigw":{"plugins":{}}},"post":{}}}`; got != want {
 		t.Errorf("without\n got %s\nwant %s", got, want)
@@ -106,7 +106,7 @@ func TestSeveralFiles(t *testing.T) {
 	}
 }
 
-// TestMistakes: whatever would vanish in silence is refused, with its line.
+// TestMistakes checks that input that would be silently ignored is rejected with its line number.
 func TestMistakes(t *testing.T) {
 	const add = ". If the document leaves an endpoint out, write it under add"
 	for _, c := range []struct{ gateway, want string }{
@@ -149,7 +149,7 @@ func TestMistakes(t *testing.T) {
 	}
 }
 
-// TestRenamed: the endpoint that the file has no entry for is the one with the new name.
+// TestRenamed checks that the suggestion for a renamed endpoint is the one that the file has no entry for.
 func TestRenamed(t *testing.T) {
 	renamed := strings.ReplaceAll(shop, "/items", "/articles")
 	got := merged(t, renamed, "paths:\n  /items/{id}: {get: {security: []}}\n  /users/{id}: {get: {security: []}}")
@@ -158,7 +158,8 @@ func TestRenamed(t *testing.T) {
 	}
 }
 
-// TestNearestOfDocument: an endpoint of the document is nearer than one that another file has added.
+// TestNearestOfDocument checks that suggestions prefer the document's endpoints over those that another file
+// added.
 func TestNearestOfDocument(t *testing.T) {
 	got := merged(t, shop, "add: {/item: {get: {}}}", "paths: {/items: {get: {security: []}, post: {security: []}, put: {security: []}}}")
 	if !strings.Contains(got, "the nearest endpoint is GET /items.") {
@@ -166,7 +167,7 @@ func TestNearestOfDocument(t *testing.T) {
 	}
 }
 
-// TestSaved: the file is the same, however an editor saves it.
+// TestSaved checks that the result does not depend on how an editor saves the file.
 func TestSaved(t *testing.T) {
 	const gateway = "x-toastcloud-apigw:\n  plugins:\n    MOCK: {statusCode: 200, body: Grüße}\npaths:\n  /items:\n    get: {security: []}\n"
 	const asJSON = `{"x-toastcloud-apigw": {"plugins": {"MOCK": {"statusCode": 200, "body": "Gr\u00fc\u00dfe"}}},"paths":{"\/items":{"get":{"security":[]}}}}`
@@ -196,7 +197,7 @@ func utf16LE(text string) []byte {
 	return b.Bytes()
 }
 
-// TestLocate: a problem of the result names the file and the line that the value came from.
+// TestLocate checks that a problem in the merged document names the value's source file and line.
 func TestLocate(t *testing.T) {
 	gateway := "# ours\nx-toastcloud-apigw:\n  plugins:\n    JWT:\n      issuer: x\npaths:\n  '*':\n    get:\n      servers:\n        - url: /a\n"
 	d, err := Merge(File{"shop.json", []byte(shop)}, File{"gateway.yaml", []byte(gateway)})
@@ -219,7 +220,8 @@ func TestLocate(t *testing.T) {
 	}
 }
 
-// TestPlain: a document alone is imported as it is, mistakes included, and its lines are known.
+// TestPlain checks that a lone document is passed on unchanged, even if invalid, and that its problems get line
+// numbers.
 func TestPlain(t *testing.T) {
 	const text = "openapi: 3.0.3\npaths:\n  /a: {}\n  /a: {}\n"
 	d, err := Merge(File{"shop.yaml", []byte(text)})
@@ -246,7 +248,7 @@ func TestLines(t *testing.T) {
 	}
 }
 
-// TestStored: the stored document is the one that has the plugins inside.
+// TestStored checks that merging yields the same stored document as writing the plugins inline.
 func TestStored(t *testing.T) {
 	const document = "openapi: 3.0.3\ninfo: {title: Shop}\nservers: [{url: /v1}]\npaths:\n  /items: {get: {}}\n"
 	const plugins = "x-toastcloud-apigw: {key: shop, plugins: {HTTP_PROXY: {url: 'http://a'}, JWT: {issuer: 'https://b', clockSkew: 0100}}}\n"
@@ -264,7 +266,7 @@ func TestStored(t *testing.T) {
 	}
 }
 
-// TestReferredPath: an entry finds operations that the path has from elsewhere in the document.
+// TestReferredPath checks that an entry matches operations that a path includes through $ref.
 func TestReferredPath(t *testing.T) {
 	const document = `{"openapi":"3.0.3","info":{"title":"Shop"},"paths":{"/a":{"$ref":"#/components/pathItems/a~1b"}},"components":{"pathItems":{"a/b":{"get":{"summary":"x"},"put":{}}}}}`
 	got := merged(t, document, `paths: {/a: {get: {security: []}}}`)
@@ -383,7 +385,7 @@ func TestOpenedValuesAddUpAcrossActions(t *testing.T) {
 	}
 }
 
-// FuzzMerge: whatever the files hold, the result is JSON, or each problem has its place.
+// FuzzMerge checks that Merge returns either valid JSON or problems with locations.
 func FuzzMerge(f *testing.F) {
 	for _, beside := range []string{
 		"paths: {'*': {'*': {security: []}}, /items: {post: null}}\nadd: {/a: {get: {}}}",

@@ -22,6 +22,7 @@ type Path struct {
 	Index  int // array index, or -1 for an object field
 }
 
+// Field returns the path of a field of the object at p.
 func (p *Path) Field(key string) *Path { return &Path{Parent: p, Key: key, Index: -1} }
 
 func (p *Path) item(i int) *Path { return &Path{Parent: p, Index: i} }
@@ -80,6 +81,7 @@ const (
 	MaxShown   = 80
 )
 
+// Shorten truncates s to max bytes at a character boundary, and marks the cut with an ellipsis.
 func Shorten(s string, max int) string {
 	if len(s) <= max {
 		return s
@@ -127,6 +129,7 @@ type placed struct {
 	at int // offset in the document
 }
 
+// Add records a problem at path p, which starts at the given offset in the document.
 func (r *Report) Add(at int, p *Path, message string) {
 	if len(r.list) == MaxProblems {
 		r.more++
@@ -138,6 +141,7 @@ func (r *Report) Add(at int, p *Path, message string) {
 // Empty reports whether nothing has been added.
 func (r *Report) Empty() bool { return r.list == nil }
 
+// Problems returns the problems in document order, or nil if there are none.
 func (r *Report) Problems() config.Problems {
 	slices.SortStableFunc(r.list, func(a, b placed) int { return cmp.Compare(a.at, b.at) })
 	var ps config.Problems

@@ -1,3 +1,6 @@
+// Package source reads JSON and YAML for the configuration readers. It converts both to compact JSON, navigates
+// and edits that text in place so that the author's key order and number formatting survive, and collects
+// problems with their JSON paths and source lines.
 package source
 
 import (

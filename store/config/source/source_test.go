@@ -13,7 +13,7 @@ func TestIndentedSize(t *testing.T) {
 	}
 }
 
-// TestEscapedSlash: "\/" is a slash between double quotes, and two characters elsewhere.
+// TestEscapedSlash checks that "\/" is a slash inside double quotes, and two characters elsewhere.
 func TestEscapedSlash(t *testing.T) {
 	const text = `"Orders\/Returns": "a\/b\\/c\\\/d"
 plain: ^\/a\\/$

@@ -81,7 +81,7 @@ func LooksLikeJSON(raw []byte) bool {
 	return len(raw) == 0 || raw[0] == '"' || raw[0] == '}'
 }
 
-// compact validates JSON and removes its whitespace.
+// Compact validates JSON and removes its whitespace.
 func Compact(raw []byte) (string, error) {
 	var whole json.RawMessage
 	if err := json.Unmarshal(raw, &whole); err != nil {
@@ -129,20 +129,22 @@ func firstInvalid(b []byte) int {
 	return -1
 }
 
+// RootProblem returns a config.Problems with one problem that concerns the whole document.
 func RootProblem(format string, args ...any) error {
 	return config.Problems{{Path: "$", Message: fmt.Sprintf(format, args...)}}
 }
 
 // Kind is the type of a JSON value, worded for use in messages.
-type kind string
+type Kind string
 
+// The kinds of JSON values.
 const (
-	KindObject  kind = "an object"
-	KindArray   kind = "an array"
-	KindString  kind = "a string"
-	KindNumber  kind = "a number"
-	KindBoolean kind = "a boolean"
-	KindNull    kind = "null"
+	KindObject  Kind = "an object"
+	KindArray   Kind = "an array"
+	KindString  Kind = "a string"
+	KindNumber  Kind = "a number"
+	KindBoolean Kind = "a boolean"
+	KindNull    Kind = "null"
 )
 
 // Value is a value within a compact JSON text.
@@ -160,7 +162,8 @@ type Field struct {
 	Value
 }
 
-func (v Value) Kind() kind {
+// Kind returns the value's type. It panics for the zero Value.
+func (v Value) Kind() Kind {
 	switch v.Raw[0] {
 	case '{':
 		return KindObject
@@ -245,6 +248,7 @@ func skipString(s string, pos int) int {
 	return pos + 1
 }
 
+// DecodeString decodes a JSON string literal, which must be valid.
 func DecodeString(raw string) string {
 	if !strings.Contains(raw, `\`) {
 		return raw[1 : len(raw)-1]

@@ -371,7 +371,8 @@ func unmarkSlashes(n *yaml.Node, mark rune) {
 	}
 }
 
-// ToYAML converts compact JSON.
+// ToYAML converts compact JSON to YAML. If the result would exceed config.MaxDocumentBytes or would not parse
+// back to the same document, it returns indented JSON instead, which is also valid YAML.
 func ToYAML(text string) []byte {
 	text = respell(text)
 	var b bytes.Buffer

@@ -29,7 +29,8 @@ func TestSecurityWarningNamesCause(t *testing.T) {
 	}
 }
 
-// TestSecurityAdvice: an import warns of security that nobody checks, and of endpoints that are not public.
+// TestSecurityAdvice checks the warnings about unenforced security and about public endpoints that are still
+// protected.
 func TestSecurityAdvice(t *testing.T) {
 	t.Parallel()
 	const jwt = `,"JWT":{"secretKey":"s"}`
@@ -43,7 +44,7 @@ func TestSecurityAdvice(t *testing.T) {
 		{"", jwt, `[]`, "demand credentials all the same"},
 		{"", jwt, `[{},{"token":[]}]`, "demand credentials all the same"},
 		{`"security":"document",`, jwt, `[]`, ""},
-		{"", `,"HMAC":{"secretKey":"s","clockSkew":1}`, `[{"key":[]}]`, ""}, // documents have no type for it
+		{"", `,"HMAC":{"secretKey":"s","clockSkew":1}`, `[{"key":[]}]`, ""}, // OpenAPI has no security scheme type for it
 		{`"security":"document",`, jwt, `[{"token":["read"]}]`, ""},
 	} {
 		doc, err := Parse(fmt.Appendf(nil, `{"openapi":"3.1.0","info":{"title":"t"},"servers":[{"url":"/k"}],"paths":{"/a":{"get":{"security":%s}}},

@@ -76,7 +76,7 @@ func (c *contractReader) contract(item, operation source.Value, v *config.Valida
 	return result
 }
 
-// parameters returns an operation's parameters, followed by those of its path item.
+// parameters returns the operation's parameters, followed by the path item's.
 func (c *contractReader) parameters(operation, item source.Value) (all []source.Value) {
 	for _, of := range []source.Value{operation, item} {
 		for _, list := range source.Find([]source.Value{of}, []string{"parameters"}) {

@@ -56,8 +56,7 @@ func TestExport(t *testing.T) {
 	wantOne(t, problems, "$['x-toastcloud-apigw'].plugins.HMAC.secretKey", "export with secrets")
 }
 
-// TestExportHidesEverySecret goes through spellings that no stored document
-// has: what leaves without secrets must be without, whatever it was.
+// TestExportHidesEverySecret checks that redaction works even for spellings that no stored document uses.
 func TestExportHidesEverySecret(t *testing.T) {
 	for _, text := range []string{
 		`{"x-cloudtoast-apigw":{"plugins":{"JWT":{"secretKey":"hunter2"}}}}`,
@@ -106,8 +105,7 @@ func TestRename(t *testing.T) {
 	}
 }
 
-// TestRenameKeepsTheWay: a clone is called at the same path of the backend,
-// whatever names the domain.
+// TestRenameKeepsTheWay checks that a clone uses the same backend path, wherever the API's key comes from.
 func TestRenameKeepsTheWay(t *testing.T) {
 	for raw, opts := range map[string]ParseOptions{
 		"openapi: 3.0.0\ninfo: {title: t}\nservers: [{url: https://h/a/}]\npaths: {}\n":                                               {Backend: "http://up"},
@@ -134,8 +132,8 @@ func TestRenameKeepsTheWay(t *testing.T) {
 	}
 }
 
-// TestSecretFieldsAreDeclared: a plugin's field that is named like a secret is one of
-// secretFields, so that no export shows it.
+// TestSecretFieldsAreDeclared checks that every plugin field named like a secret is in secretFields, so that
+// exports hide it.
 func TestSecretFieldsAreDeclared(t *testing.T) {
 	looks := regexp.MustCompile(`(?i)secret|password|passphrase|token|credential$|private|key$`)
 	seen := map[string]bool{}
@@ -151,7 +149,7 @@ func TestSecretFieldsAreDeclared(t *testing.T) {
 					name = f.Name
 				}
 				seen[name], seen[owner+"."+name] = true, true
-				if looks.MatchString(name) && !IsSecret(owner, name) && f.Type != reflect.TypeFor[*config.APIKey]() { // the plugin, whose keys are no part of a document
+				if looks.MatchString(name) && !IsSecret(owner, name) && f.Type != reflect.TypeFor[*config.APIKey]() { // the plugin itself, whose keys don't appear in documents
 					t.Errorf("%s.%s is named like a secret: put it among secretFields", at, name)
 				}
 				walk(at+"."+name, name, f.Type)
@@ -167,7 +165,7 @@ func TestSecretFieldsAreDeclared(t *testing.T) {
 	}
 }
 
-// TestOnlyDeclaredSecretsAreRead: a plugin cannot read a secret that an export shows.
+// TestOnlyDeclaredSecretsAreRead checks that a plugin cannot read a secret that exports would reveal.
 func TestOnlyDeclaredSecretsAreRead(t *testing.T) {
 	defer func() {
 		if recover() == nil {

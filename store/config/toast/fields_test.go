@@ -13,8 +13,7 @@ import (
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
-// TestDescriptions compares the description of each plugin with the parser: names,
-// kinds, bounds, and what is required.
+// TestDescriptions checks each plugin's documented names, kinds, bounds and required fields against the parser.
 func TestDescriptions(t *testing.T) {
 	for _, d := range Descriptions() {
 		t.Run(d.Name, func(t *testing.T) {
@@ -30,13 +29,13 @@ func TestDescriptions(t *testing.T) {
 	}
 }
 
-// unknown is a member that no object has.
+// unknown is a field name that no object accepts.
 const unknown = "noSuchField"
 
-// knownNames is how the parser lists the members that an object may have.
+// knownNames matches the parser's list of allowed fields.
 var knownNames = regexp.MustCompile(`^is unknown: .* has (.*)$`)
 
-// compareNames: the parser reads exactly the described fields of each object.
+// compareNames checks that the parser reads exactly the documented fields.
 func compareNames(t *testing.T, d *Description) {
 	t.Helper()
 	said := complaints(t, d, probe(d.Fields, nil, nil, map[string]any{unknown: 1}))
@@ -68,7 +67,7 @@ func compareNames(t *testing.T, d *Description) {
 	})
 }
 
-// compareRequired: the parser misses a field if and only if it is required.
+// compareRequired checks that the parser reports a missing field if and only if it is required.
 func compareRequired(t *testing.T, d *Description, path string, f *Field) {
 	t.Helper()
 	said := complaints(t, d, probe(d.Fields, f, nil, nil))[path]
@@ -78,17 +77,17 @@ func compareRequired(t *testing.T, d *Description, path string, f *Field) {
 	}
 }
 
-// compareKind: the parser asks for the described kind and bounds.
+// compareKind checks that the parser demands the documented kind and bounds.
 func compareKind(t *testing.T, d *Description, path string, f *Field) {
 	t.Helper()
-	wrong := probe(d.Fields, f, []any{[]any{}}, nil) // neither a list of anything, nor anything else
+	wrong := probe(d.Fields, f, []any{[]any{}}, nil) // invalid for every kind
 	want := map[FieldKind]string{
 		Text: "must be ", Number: fmt.Sprintf("a whole number from %d to %d", f.Low, f.High), Boolean: "true", Word: `"` + strings.Join(f.Words, `" or "`) + `"`,
 		Fraction: fmt.Sprintf("a number from %d to %d", f.Low, f.High),
 		List:     "must be ", Object: "must be an object", Map: "must be an object",
 	}[f.Kind]
 	at := complaints(t, d, wrong)
-	if f.Kind == List { // the complaint is about its item
+	if f.Kind == List { // the problem is reported at the item
 		at[path] = append(at[path], at[path+"[]"]...)
 	}
 	if said := strings.Join(at[path], "; "); !strings.Contains(said, want) || f.Kind == Text && strings.Contains(said, "whole number") {
@@ -96,8 +95,8 @@ func compareKind(t *testing.T, d *Description, path string, f *Field) {
 	}
 }
 
-// probe makes an object with all objects and lists of objects inside it, and with value
-// for one field; nil leaves the field out. Each object has more, too.
+// probe builds an object with all of its nested objects and lists, and sets one field to value, or omits it if
+// value is nil. The fields in more are added to every object.
 func probe(fields []Field, one *Field, value any, more map[string]any) map[string]any {
 	object := map[string]any{}
 	for name, v := range more {
@@ -116,7 +115,7 @@ func probe(fields []Field, one *Field, value any, more map[string]any) map[strin
 	}
 	for i := range fields {
 		if f := &fields[i]; f == one && f.Required {
-			delete(object, f.Default) // which may stand in its place
+			delete(object, f.Default) // the field that can replace it
 		}
 	}
 	return object
@@ -133,8 +132,8 @@ func eachField(fields []Field, in string, visit func(path string, f *Field)) {
 
 var itemOfList = regexp.MustCompile(`\[\d+\]`)
 
-// complaints is what Parse says of the plugin with this object, by the path of the field.
-// A path that ends in an item of a list has [] there.
+// complaints returns the problems that Parse finds in a plugin object, by field path. A path that ends in a
+// list item ends in [].
 func complaints(t *testing.T, d *Description, object map[string]any) map[string][]string {
 	t.Helper()
 	plugins := map[string]any{"plugins": map[string]any{d.Name: object}}
@@ -171,7 +170,7 @@ func complaints(t *testing.T, d *Description, object map[string]any) map[string]
 	return said
 }
 
-// TestProductFields: the description has the members that the parser reads.
+// TestProductFields checks that ProductFields lists the fields that the parser reads.
 func TestProductFields(t *testing.T) {
 	_, err := Parse([]byte(`{"product":"p","apis":["a"],"consumerClaim":{"issuer":"i","claim":"c","x":1},"x":1}`), ParseOptions{})
 	var problems config.Problems

@@ -17,9 +17,8 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the results in testdata/*.txt")
 
-// golden is a file of testdata: options, a document, then what Parse makes of
-// it. An option is a line "# name: value" at the top; other lines with # are
-// for the reader.
+// golden is a testdata file with options, a document and the expected result of Parse. Options are leading
+// lines of the form "# name: value", and other lines that start with # are comments.
 type golden struct {
 	head  string // the lines with #
 	input string
@@ -112,8 +111,7 @@ func TestParseGolden(t *testing.T) {
 	}
 }
 
-// result spells what Parse made of a golden's input, and checks what holds of
-// every outcome.
+// result formats the outcome of parsing a golden's input, and checks its invariants.
 func result(t *testing.T, g golden) string {
 	doc, err := Parse([]byte(g.input), g.opts)
 	if err != nil {
@@ -131,7 +129,7 @@ func result(t *testing.T, g golden) string {
 	return out
 }
 
-// pretty is v as indented JSON without members that are null.
+// pretty returns v as indented JSON without null fields.
 func pretty(t *testing.T, v any) string {
 	t.Helper()
 	b, err := json.Marshal(v)

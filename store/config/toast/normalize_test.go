@@ -10,8 +10,8 @@ import (
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
-// TestStoredForAllReleases: what a new document has and the first releases refuse is
-// stored under names that they pass over, and an export has it as it came.
+// TestStoredForAllReleases checks that constructs the first releases reject are stored under names they ignore,
+// and that an export restores them.
 func TestStoredForAllReleases(t *testing.T) {
 	const document = `{"openapi":"3.2.0","info":{"title":"Pets"},"servers":[{"url":"/pets"}],"paths":{` +
 		`"/a":{"get":{},"query":{"responses":{}},"additionalOperations":{"COPY":{}}},` +
@@ -45,15 +45,14 @@ func TestStoredForAllReleases(t *testing.T) {
 	if string(again.JSON) != string(doc.JSON) {
 		t.Errorf("imported again it is\n%s\nand was\n%s", again.JSON, doc.JSON)
 	}
-	// The first releases export what is stored.
+	// The first releases export the stored form unchanged.
 	old := mustParse(t, string(doc.JSON), ParseOptions{New: true})
 	if !reflect.DeepEqual(old.Domain, doc.Domain) {
 		t.Error("the export of an older release is another domain")
 	}
 }
 
-// TestReferencesAreBounded: path items that are written out do not make a small document
-// a huge one.
+// TestReferencesAreBounded checks that inlining path items cannot blow up a small document.
 func TestReferencesAreBounded(t *testing.T) {
 	item := `{"get":{"description":"` + strings.Repeat("a", 1<<20) + `"}}`
 	var paths strings.Builder
@@ -67,7 +66,7 @@ func TestReferencesAreBounded(t *testing.T) {
 	}
 }
 
-// TestServerBeside: the path at the backend that was given beside a document.
+// TestServerBeside checks the backend path when the import supplies the backend.
 func TestServerBeside(t *testing.T) {
 	swagger := func(base, more string) string {
 		return `{"swagger":"2.0","info":{"title":"t"},"basePath":"` + base + `","paths":{"/users":{"get":{}}}` + more + `}`
@@ -75,7 +74,7 @@ func TestServerBeside(t *testing.T) {
 	const openapi = `{"openapi":"3.0.0","info":{"title":"t"},"servers":[{"url":"https://x/v1"}],"paths":{"/users":{"get":{}}}}`
 	own := `,"` + source.Extension + `":{"plugins":{"HTTP_PROXY":{"url":"http://own/base"}}}`
 	quota := `,"` + source.Extension + `":{"plugins":{"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":1,"resetTimeSeconds":1}]}}}`
-	before := `,"` + source.Extension + `":{"endpointServer":"http://backend"}` // as the release before has stored it
+	before := `,"` + source.Extension + `":{"endpointServer":"http://backend"}` // as an earlier release stored it
 	for name, c := range map[string]struct {
 		document, key, given, stored string
 		want, warned                 string
@@ -106,7 +105,7 @@ func TestServerBeside(t *testing.T) {
 		if (c.warned != "") != (len(doc.Warnings) == 1) || c.warned != "" && !strings.Contains(doc.Warnings[0].Message, c.warned) {
 			t.Errorf("%s: warned of %v", name, doc.Warnings)
 		}
-		// Both places say the whole URL, for those who read an export, and for other releases.
+		// Both fields contain the full URL, for readers of an export and for other releases.
 		url := doc.Domain.Plugins.HTTPProxy.URL
 		if !strings.Contains(string(doc.JSON), `"endpointServer":"`+url+`"`) || !strings.Contains(string(doc.JSON), `"HTTP_PROXY":{"url":"`+url+`"}`) {
 			t.Errorf("%s: stored as %s", name, doc.JSON)
@@ -115,7 +114,7 @@ func TestServerBeside(t *testing.T) {
 		if !reflect.DeepEqual(stored.Domain, doc.Domain) {
 			t.Errorf("%s: the stored document goes to %s", name, stored.Domain.Example())
 		}
-		// An export goes on to another server with the path that it had.
+		// Importing an export with another backend keeps the path.
 		moved := mustParse(t, string(Export(doc.JSON, true)), ParseOptions{New: true, Backend: "http://other"})
 		_, path, _ := strings.Cut(c.want, "http://")
 		_, path, _ = strings.Cut(path, "/")
@@ -125,8 +124,7 @@ func TestServerBeside(t *testing.T) {
 	}
 }
 
-// TestLargeDocumentsWait: a document that is larger than release 90e5765 can read waits
-// until every member has a newer one.
+// TestLargeDocumentsWait checks that a document too large for older releases requires a feature level.
 func TestLargeDocumentsWait(t *testing.T) {
 	many := func(n int) string {
 		var b strings.Builder
@@ -152,8 +150,8 @@ func TestLargeDocumentsWait(t *testing.T) {
 	}
 }
 
-// TestPlaceholders: a placeholder at the beginning of the first server stands for the backend. A
-// variable of the path that nobody can fill in is named.
+// TestPlaceholders checks that a leading placeholder in the first server represents the backend, and that a
+// path variable without a default is reported.
 func TestPlaceholders(t *testing.T) {
 	document := func(server string) string {
 		return "openapi: 3.0.3\ninfo:\n  title: |\n    Shop\n  version: '1'\nservers:\n- " + server + "\npaths:\n  /a: {get: {}}\n"

@@ -1,3 +1,11 @@
+// Package toast reads and exports configuration in the TOAST format: Swagger 2.0 and OpenAPI 3 documents with
+// plugins in the x-toastcloud-apigw extension. It also reads product files and Envoy rate limit configurations.
+//
+// [Parse] validates a document and returns both the [config.Domain] that it describes and the JSON to store.
+// Every node parses the stored JSON again, so a new field or plugin must raise [Document.Needs] to keep it away
+// from older releases. [Export] turns stored JSON back into a document for users.
+//
+// The package reads no clock and does no I/O.
 package toast
 
 import (

@@ -17,11 +17,11 @@ import (
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
-// checkRoundTrip checks what must hold of every document that Parse accepts.
+// checkRoundTrip checks the invariants of every document that Parse accepts.
 func checkRoundTrip(t testing.TB, raw []byte, opts ParseOptions, doc *Document) {
 	t.Helper()
 	changesOperations := opts.OwnServers != nil || doc.Domain.PublicURLs != nil && slices.ContainsFunc(doc.Domain.Endpoints, func(e config.Endpoint) bool { return e.Plugins.HTTPProxy != nil })
-	// They are in the document now.
+	// These options are now stored in the document.
 	opts.Key, opts.Name, opts.Scheme, opts.Backend, opts.OwnServers, opts.Stored, opts.PublicURLs = "", "", "", "", nil, nil, nil
 	export := Export(doc.JSON, true)
 	if CameAsYAML(doc.JSON) {
@@ -31,7 +31,7 @@ func checkRoundTrip(t testing.TB, raw []byte, opts ParseOptions, doc *Document) 
 	}
 	for i, form := range [][]byte{doc.JSON, export} {
 		reading := opts
-		reading.New = opts.New && i > 0 // the first is read as nodes read it
+		reading.New = opts.New && i > 0 // read the stored form as nodes do
 		again, err := Parse(form, reading)
 		if err != nil {
 			t.Fatalf("what Parse accepted is refused: %v\n%s", err, form)
@@ -39,7 +39,7 @@ func checkRoundTrip(t testing.TB, raw []byte, opts ParseOptions, doc *Document) 
 		if !bytes.Equal(again.JSON, doc.JSON) {
 			t.Fatalf("stored form changed from\n%s\nto\n%s", doc.JSON, again.JSON)
 		}
-		if opts.New { // what was told of the import is written into the document
+		if opts.New { // the import has fixed what it warned about
 			again.Warnings = doc.Warnings
 		}
 		if !reflect.DeepEqual(again, doc) {
@@ -60,8 +60,8 @@ func checkAPI(t testing.TB, raw []byte, doc *Document, changesOperations bool) {
 	got := *doc.Domain
 	got.Endpoints = slices.Clone(got.Endpoints)
 	for i := range got.Endpoints {
-		got.Endpoints[i].Access = nil   // testdata/access*.txt have it
-		got.Endpoints[i].Contract = nil // testdata/validate*.txt have it
+		got.Endpoints[i].Access = nil   // covered by testdata/access*.txt
+		got.Endpoints[i].Contract = nil // covered by testdata/validate*.txt
 	}
 	got.Schemas = nil
 	if want := obviousDomain(t, doc.JSON); !reflect.DeepEqual(emptyAsNil(got), emptyAsNil(*want)) {
@@ -76,7 +76,7 @@ func pretty2(v any) string {
 	return string(b)
 }
 
-// obviousDomain reads a stored document the short way, which checks nothing.
+// obviousDomain is a naive reference parser for stored documents. It validates nothing.
 func obviousDomain(t testing.TB, stored []byte) *config.Domain {
 	t.Helper()
 	type extension[P any] struct {
@@ -190,7 +190,7 @@ func obviousDomain(t testing.TB, stored []byte) *config.Domain {
 	return d
 }
 
-// ownProxy is an endpoint's HTTP_PROXY, which stands over the domain's.
+// ownProxy applies an endpoint's HTTP_PROXY on top of the API's.
 func ownProxy(t testing.TB, domain *config.HTTPProxy, raw json.RawMessage) *config.HTTPProxy {
 	if raw == nil {
 		return nil
@@ -209,7 +209,7 @@ func ownProxy(t testing.TB, domain *config.HTTPProxy, raw json.RawMessage) *conf
 	if said["retryOn"] != nil {
 		own.RetryOn = nil
 	}
-	own.HealthCheck, own.ClientCertificate = nil, nil // or the domain's would be written over
+	own.HealthCheck, own.ClientCertificate = nil, nil // avoid overwriting the API's values
 	if err := json.Unmarshal(raw, &own); err != nil {
 		t.Fatal(err)
 	}
@@ -217,7 +217,7 @@ func ownProxy(t testing.TB, domain *config.HTTPProxy, raw json.RawMessage) *conf
 	return &own
 }
 
-// lowerBy has header names in lower case, and thresholds in order, as Parse has them.
+// lowerBy lowercases header names and sorts thresholds, as Parse does.
 func lowerBy(q *config.UsageQuota) *config.UsageQuota {
 	if q == nil {
 		return nil
@@ -232,7 +232,7 @@ func lowerBy(q *config.UsageQuota) *config.UsageQuota {
 	return q
 }
 
-// lowerLimits is lowerBy for limits.
+// lowerLimits is like lowerBy, for concurrency limits.
 func lowerLimits(c *config.Concurrency) *config.Concurrency {
 	if c != nil {
 		for i := range c.RateLimitConfig {
@@ -244,7 +244,7 @@ func lowerLimits(c *config.Concurrency) *config.Concurrency {
 	return c
 }
 
-// commaCORS is CORS with lists that may be one text.
+// commaCORS is a CORS whose lists may be comma-separated strings.
 type commaCORS config.CORS
 
 func (c *commaCORS) UnmarshalJSON(b []byte) error {
@@ -261,8 +261,7 @@ func (c *commaCORS) UnmarshalJSON(b []byte) error {
 	return json.Unmarshal(b, (*config.CORS)(c))
 }
 
-// exactKeys drops the top-level members that encoding/json would take for
-// another because it ignores case.
+// exactKeys drops top-level fields that encoding/json would confuse with others because it ignores case.
 func exactKeys(t testing.TB, stored []byte) []byte {
 	t.Helper()
 	var all, some map[string]json.RawMessage
@@ -291,7 +290,7 @@ func exactKeys(t testing.TB, stored []byte) []byte {
 	return b
 }
 
-// emptyAsNil makes empty lists and maps nil ones: they mean the same.
+// emptyAsNil replaces empty slices and maps with nil, which is equivalent.
 func emptyAsNil[T any](v T) T {
 	nilEmpty(reflect.ValueOf(&v).Elem())
 	return v
@@ -328,13 +327,13 @@ func nilEmpty(v reflect.Value) {
 	}
 }
 
-// checkUnrelated checks that, the extension and an added backend
-// apart, the stored document has the values of the one that was sent.
+// checkUnrelated checks that the stored document equals the input, apart from the extension and any added
+// backend.
 func checkUnrelated(t testing.TB, raw []byte, doc *Document, changesOperations bool) {
 	t.Helper()
 	strip := func(b []byte) (tree map[string]any) {
 		d := json.NewDecoder(bytes.NewReader(bytes.TrimPrefix(b, []byte("\ufeff"))))
-		d.UseNumber() // spellings count
+		d.UseNumber() // number formatting must be preserved
 		if err := d.Decode(&tree); err != nil {
 			t.Fatal(err)
 		}
@@ -368,13 +367,13 @@ func checkUnrelated(t testing.TB, raw []byte, doc *Document, changesOperations b
 	}
 	if info, ok := strip([]byte(sent))["info"].(map[string]any); ok && info["title"] != nil {
 		if _, isText := info["title"].(string); !isText {
-			return // it has become one
+			return // the parser added it
 		}
 	} else if ok {
 		return
 	}
 	got, want := strip(Export(doc.JSON, true)), strip([]byte(sent))
-	if info, ok := want["info"].(map[string]any); ok && got["info"] != nil { // a block of YAML has lost its line end
+	if info, ok := want["info"].(map[string]any); ok && got["info"] != nil { // a YAML block scalar loses its final newline
 		if title, _ := info["title"].(string); strings.TrimSpace(title) != "" {
 			info["title"] = strings.TrimRight(title, "\r\n")
 		}
@@ -384,13 +383,13 @@ func checkUnrelated(t testing.TB, raw []byte, doc *Document, changesOperations b
 	}
 }
 
-// checkSecrets checks that an export without secrets has none, and is refused
-// where there were some.
+// checkSecrets checks that a redacted export contains no secrets, and that Parse rejects it if any were
+// removed.
 func checkSecrets(t testing.TB, doc *Document) {
 	t.Helper()
 	export := Export(doc.JSON, false)
 	again, err := Parse(export, ParseOptions{New: true})
-	var want []string // the ends of the paths of the secrets
+	var want []string // path suffixes of the secrets
 	plugins := doc.Domain.Plugins
 	if plugins.HMAC != nil || plugins.JWT != nil {
 		want = append(want, ".secretKey")
@@ -429,7 +428,7 @@ func checkSecrets(t testing.TB, doc *Document) {
 	}
 }
 
-// minimal is a document that Parse accepts, with more members at the top.
+// minimal returns a valid document with extra top-level fields.
 func minimal(more string) string {
 	return `{"swagger":"2.0","info":{"title":"t"},"basePath":"/k","paths":{},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://h"}}}` + more + `}`
 }
@@ -443,7 +442,7 @@ func mustParse(t testing.TB, raw string, opts ParseOptions) *Document {
 	return doc
 }
 
-// problemsOf is what Parse says of a document that it must refuse.
+// problemsOf returns the problems of a document that Parse must reject.
 func problemsOf(t testing.TB, raw string, opts ParseOptions) config.Problems {
 	t.Helper()
 	doc, err := Parse([]byte(raw), opts)
@@ -535,8 +534,8 @@ func TestParseProblemBound(t *testing.T) {
 	}
 }
 
-// TestParseIsDeterministic reads a document with many kinds of problems again
-// and again: the list must not depend on a map.
+// TestParseIsDeterministic repeatedly parses a document with many problems, to check that their order does not
+// depend on map iteration.
 func TestParseIsDeterministic(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil {
@@ -554,7 +553,7 @@ func TestParseIsDeterministic(t *testing.T) {
 	}
 }
 
-// TestParseSpellings checks bounds where a step to either side matters.
+// TestParseSpellings checks values on both sides of each boundary.
 func TestParseSpellings(t *testing.T) {
 	quota := func(max, seconds string) string {
 		return minimal("")[:len(minimal(""))-3] + `,"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":` + max + `,"resetTimeSeconds":` + seconds + `}]}}}}`
@@ -671,7 +670,7 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// TestParseFieldBounds has lists and texts at their largest, and one beyond.
+// TestParseFieldBounds checks lists and strings at their size limits and just beyond.
 func TestParseFieldBounds(t *testing.T) {
 	list := func(n int, item func(i int) string) string {
 		items := make([]string, n)
@@ -707,9 +706,8 @@ func TestParseFieldBounds(t *testing.T) {
 	}
 }
 
-// TestParseOddValues puts odd values in every place of a document that uses
-// everything: each is refused with problems, or makes a document that holds
-// what every accepted one holds.
+// TestParseOddValues substitutes odd values at every position of a document that uses every feature. Each
+// result must either be rejected or satisfy checkRoundTrip.
 func TestParseOddValues(t *testing.T) {
 	g := readGolden(t, "testdata/everything.txt")
 	text, err := source.Compact([]byte(g.input))
@@ -738,7 +736,7 @@ func TestParseOddValues(t *testing.T) {
 				for _, odd := range []string{`""`, `"x-cloudtoast-apigw"`, `"get"`, `"plugins"`, `"a'\\\n"`, `"\ud800"`} {
 					try(m.KeyAt, m.KeyAt+len(m.RawKey), odd)
 				}
-				try(m.KeyAt, m.KeyAt, m.RawKey+":0,") // twice
+				try(m.KeyAt, m.KeyAt, m.RawKey+":0,") // duplicate key
 				walk(m.Value)
 			}
 		case source.KindArray:

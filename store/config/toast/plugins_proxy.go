@@ -272,7 +272,7 @@ func readHealthCheck(o *object) *config.HealthCheck {
 	return h
 }
 
-// integerOrZero reads an optional integer between 0 and most, which defaults to 0.
+// optional is like integer, but returns 0 if the field is missing.
 func (o *object) optional(name string, least, most int64) int64 {
 	if _, ok := o.take(name); !ok {
 		return 0

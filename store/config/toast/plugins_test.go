@@ -10,8 +10,7 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 )
 
-// TestNeeds: a value that older members refuse needs the rules that it came with,
-// and the others need none.
+// TestNeeds checks that only settings unknown to older releases require a feature level.
 func TestNeeds(t *testing.T) {
 	for plugins, want := range map[string]uint32{
 		`"HTTP_PROXY":{"targets":[{"url":"http://a","weight":0},{"url":"http://b"}]}`:                                                                         4,
@@ -39,7 +38,7 @@ func TestNeeds(t *testing.T) {
 	}
 }
 
-// TestNeedsOfCost: members of an older release could not read the new fields.
+// TestNeedsOfCost checks the feature level of the newer USAGE_COST fields.
 func TestNeedsOfCost(t *testing.T) {
 	t.Parallel()
 	for cost, want := range map[string]uint32{
@@ -54,7 +53,8 @@ func TestNeedsOfCost(t *testing.T) {
 	}
 }
 
-// TestListSumNeedsLevel7: an older node would find nothing at a pointer with a star, and charge too little.
+// TestListSumNeedsLevel7 guards against undercharging, since an older node would find nothing at a wildcard
+// pointer.
 func TestListSumNeedsLevel7(t *testing.T) {
 	for at, want := range map[string]uint32{"/usage/iterations/*/n": 7, "/usage/a*": 4} {
 		doc, err := Parse([]byte(`{"swagger":"2.0","info":{"title":"T"},"basePath":"/k",
@@ -69,8 +69,8 @@ func TestListSumNeedsLevel7(t *testing.T) {
 	}
 }
 
-// TestSingleUseWarns: an import says what clients must do so that two requests in one
-// second are two.
+// TestSingleUseWarns checks that an import explains how clients can keep two requests in the same second
+// distinct.
 func TestSingleUseWarns(t *testing.T) {
 	doc := mustParse(t, strings.Replace(minimal(""), `"plugins":{`, `"plugins":{"HMAC":{"secretKey":"k","clockSkew":60,"singleUse":true},`, 1), ParseOptions{})
 	if len(doc.Warnings) != 1 || !strings.Contains(doc.Warnings[0].Message, "a fraction that does not repeat") {
@@ -78,13 +78,13 @@ func TestSingleUseWarns(t *testing.T) {
 	}
 }
 
-// a public key of nobody: the example of RFC 8037 A.2.
+// the example public key from RFC 8037, A.2
 const (
 	jwk    = `{"kty":"OKP","crv":"Ed25519","kid":"1","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}`
 	jwkPEM = `"-----BEGIN PUBLIC KEY-----\nMCowBQYDK2VwAyEA11qYAYKxCrfVS/7TyWQHOg7hcvPapiMlrwIaaPcHURo=\n-----END PUBLIC KEY-----\n"`
 )
 
-// parseJWT reads a domain with this plugin, and with more in its operation.
+// parseJWT parses an API with the given JWT settings and extra operation fields.
 func parseJWT(object, operation string) (*Document, error) {
 	return Parse(fmt.Appendf(nil, `{"swagger":"2.0","info":{"title":"x"},"basePath":"/x","paths":{"/x":{"get":{"x-toastcloud-apigw":{"plugins":{%s}}}}},
 		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://h"},"JWT":%s}}}`, operation, object), ParseOptions{Advise: true, Target: func(u *url.URL) error {
@@ -95,8 +95,8 @@ func parseJWT(object, operation string) (*Document, error) {
 	}})
 }
 
-// TestJWT: where the keys come from, and what the import says of it. An answer without a colon
-// is a warning of the plugin.
+// TestJWT checks the key sources and their messages. An expected message without a colon is a warning on the
+// plugin itself.
 func TestJWT(t *testing.T) {
 	const https, open = `"issuer":"https://idp.example"`, "has no audience"
 	for _, c := range []struct{ object, want string }{
@@ -163,8 +163,7 @@ func TestJWT(t *testing.T) {
 	}
 }
 
-// TestJWTNeeds: members of an older release get no document with the new fields, and all others
-// as before.
+// TestJWTNeeds checks that only the newer JWT fields require a feature level.
 func TestJWTNeeds(t *testing.T) {
 	quota := func(by string) string {
 		return `"ENDPOINT_USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":1,"resetTimeSeconds":1,"by":"claim:` + by + `"}]}`

@@ -68,7 +68,7 @@ func (p *parser) nameProduct(o *object, givenKey, givenName string) (key, name s
 	return key, givenName
 }
 
-// renamed returns given and stores it in place of v. If given is empty, it returns v's value.
+// renamed overwrites v with given and returns given. If given is empty, it returns v's value.
 func (p *parser) renamed(v source.Value, given, want string) string {
 	s := p.plain(v, want)
 	if given == "" || given == s {

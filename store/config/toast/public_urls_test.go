@@ -64,7 +64,7 @@ func TestParsePublicURL(t *testing.T) {
 	}
 }
 
-// FuzzParsePublicURL: what is accepted is stored in ASCII, and read again it is the same.
+// FuzzParsePublicURL checks that an accepted URL is stored as ASCII and parses back to the same value.
 func FuzzParsePublicURL(f *testing.F) {
 	for _, s := range []string{"https://*.bücher.example/a%62/é", "http://a.example./%25/", "https://a:1@b?c#d", "HTTPS://。/"} {
 		f.Add(s)
@@ -85,7 +85,7 @@ func FuzzParsePublicURL(f *testing.F) {
 	})
 }
 
-// TestPublicKey: who gives a public URL gets a key that no other team has by chance.
+// TestPublicKey checks that a key derived from a public URL is unlikely to collide with another team's.
 func TestPublicKey(t *testing.T) {
 	t.Parallel()
 	const document = `{"openapi":"3.0.3","info":{"title":"T"},"servers":[{"url":"https://{h}.shop.example:{p}/v1","variables":{"h":{"default":"api"},"p":{"default":8443}}}],"paths":{"/a":{"get":{}}}`
@@ -117,7 +117,7 @@ func TestPublicKey(t *testing.T) {
 	}
 }
 
-// TestOwnPublicURLs: the URLs that a document says itself.
+// TestOwnPublicURLs checks the public URLs derived from a document's servers.
 func TestOwnPublicURLs(t *testing.T) {
 	t.Parallel()
 	swagger := func(more string) string {
@@ -149,7 +149,7 @@ func TestOwnPublicURLs(t *testing.T) {
 	}
 }
 
-// TestPublicBackend: which path a backend gets.
+// TestPublicBackend checks which path the backend receives.
 func TestPublicBackend(t *testing.T) {
 	t.Parallel()
 	document := func(own string) string {
@@ -184,7 +184,7 @@ func TestPublicBackend(t *testing.T) {
 	}
 }
 
-// TestPublicBackendOfEndpoint: the same for the backend of an endpoint.
+// TestPublicBackendOfEndpoint does the same for an endpoint's backend.
 func TestPublicBackendOfEndpoint(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct{ own, given, want string }{

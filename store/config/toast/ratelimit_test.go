@@ -9,11 +9,11 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 )
 
-// reference has the configuration files of the reference.
+// reference is the directory with the reference implementation's configuration files.
 const reference = "../../../../shared/ratelimit"
 
-// TestReferenceLimits: what the reference reads is read, and what it refuses is refused with the
-// place.
+// TestReferenceLimits checks that we accept and reject the same files as the reference implementation, and that
+// errors have a location.
 func TestReferenceLimits(t *testing.T) {
 	files, err := filepath.Glob(filepath.Join(reference, "*", "*.yaml"))
 	if err != nil || len(files) == 0 {
@@ -58,7 +58,7 @@ func checkRoundTripOfLimits(t *testing.T, name string, doc *Document) {
 	}
 }
 
-// TestFindLimit: which limit a descriptor has, and who shares its counter.
+// TestFindLimit checks which limit a descriptor gets, and which descriptors share a counter.
 func TestFindLimit(t *testing.T) {
 	doc, err := Parse([]byte(`
 domain: shop
@@ -110,7 +110,7 @@ descriptors:
 	}
 }
 
-// TestFindBucket: the entries of a bucket have no order, and all must match.
+// TestFindBucket checks that all of a bucket's entries must match, in any order.
 func TestFindBucket(t *testing.T) {
 	doc, err := Parse([]byte(`
 domain: shop

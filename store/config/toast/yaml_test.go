@@ -10,8 +10,7 @@ import (
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
-// TestYAMLOfTexts: texts that a reader of YAML could take for something else stay
-// texts, and the export is YAML and not the JSON that it falls back to.
+// TestYAMLOfTexts checks that ambiguous strings remain strings in a YAML export, without falling back to JSON.
 func TestYAMLOfTexts(t *testing.T) {
 	texts := []string{
 		"", " ", "yes", "No", "on", "OFF", "y", "~", "null", "true", "1", "1.0", "0x1f", "0o7", "010", "1e3", ".inf", ".NaN", "12:30:45", "2019-04-01",
@@ -31,8 +30,7 @@ func TestYAMLOfTexts(t *testing.T) {
 	}
 }
 
-// TestYAMLOfAnything: whatever is in a document, its export in YAML is the same
-// document.
+// TestYAMLOfAnything checks that any document survives a round trip through YAML.
 func TestYAMLOfAnything(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		var build func(depth int) string
@@ -75,11 +73,10 @@ func TestYAMLOfAnything(t *testing.T) {
 	})
 }
 
-// TestYAMLScalars: plain scalars are those of YAML 1.2. What is a number there, and is
-// more likely a code, keeps its digits where the document is the author's own; the
-// fields of plugins take it for the number.
+// TestYAMLScalars checks that plain scalars follow YAML 1.2. Numbers that look like codes stay strings, except
+// in plugin fields.
 func TestYAMLScalars(t *testing.T) {
-	for text, want := range map[string][2]string{ // elsewhere, in a plugin where it differs
+	for text, want := range map[string][2]string{ // the result outside a plugin, and inside one if that differs
 		"0100":                           {`"0100"`, "100"},
 		"014931000129700":                {`"014931000129700"`, "14931000129700"},
 		"+491701234567":                  {`"+491701234567"`, "491701234567"},
@@ -150,7 +147,7 @@ x-toastcloud-apigw:
 	}
 }
 
-// TestYAMLThatIsNoDocument: what YAML can say and JSON cannot is refused with its line.
+// TestYAMLThatIsNoDocument checks that YAML without a JSON equivalent is rejected with its line number.
 func TestYAMLThatIsNoDocument(t *testing.T) {
 	for text, says := range map[string]string{
 		"a: b\n? [c, d]\n: e\n":         "line 2: a key must be a text",
@@ -165,13 +162,13 @@ func TestYAMLThatIsNoDocument(t *testing.T) {
 	} {
 		wantOne(t, problemsOf(t, text, ParseOptions{}), "$", says)
 	}
-	// Each of these merges nothing, and there are many of them.
+	// A huge number of merges that produce nothing.
 	empty := "x: &a {}\n"
 	for c := 'b'; c <= 'l'; c++ {
 		empty += "x" + string(c) + ": &" + string(c) + " {<<: [" + strings.Repeat("*"+string(c-1)+",", 9) + "]}\n"
 	}
 	wantOne(t, problemsOf(t, empty, ParseOptions{}), "$", "with its anchors written out")
-	// And these merge the same members over and over.
+	// The same fields, merged over and over.
 	again := "a: &a {"
 	for i := range 1000 {
 		again += "k" + strconv.Itoa(i) + ": 0, "
