@@ -1,10 +1,8 @@
-// Package chaos is a test: real nodes, as processes of the real binary, under
-// load from many clients while they are killed, paused, cut off from each other
-// and moved about, and the history of all calls checked against what Tollgate
-// promises of quotas. It looks at the cluster only from outside.
+// Package chaos is a black-box fault injection test. It runs real node processes under load while it kills,
+// pauses, partitions and moves them, and then checks the history of all requests against Tollgate's quota
+// guarantees.
 //
-// `go test ./cmd/tollgate/internal/chaos` is a short form; `make chaos` goes on for
-// minutes. Everything that is random comes from -chaos.seed, so that a seed
-// makes the same plan of faults again; when exactly they strike is up to the
-// machine.
+// `go test ./cmd/tollgate/internal/chaos` runs a short version, and `make chaos` runs for several minutes. All
+// randomness comes from -chaos.seed, so a seed reproduces the fault schedule, although the exact timing depends
+// on the machine.
 package chaos

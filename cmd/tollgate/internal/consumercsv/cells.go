@@ -1,5 +1,5 @@
-// Package consumercsv reads and writes lists of customers with the keys that they have: the tables
-// that people keep in spreadsheets.
+// Package consumercsv reads and writes CSV files of consumers and their API keys, and copes with the ways in
+// which spreadsheets alter them.
 package consumercsv
 
 import (
@@ -21,17 +21,17 @@ import (
 
 const month = `(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*`
 
-// A spreadsheet takes some text for something else: a formula, a number, a date, a truth value or an error. An
-// apostrophe in front has it stay text.
+// Spreadsheets interpret some text as a formula, number, date, boolean or error. A leading apostrophe prevents
+// that.
 var (
 	taken = regexp.MustCompile(`(?is)^([=+@\t\r-].*|[\d\s.,:/%'-]*\d[\d\s.,:/%e+'-]*|true|false|(?-i:#[A-Z/0]+[!?]?|#{3,}|Err:\d+)|` +
 		`\d+[\s./-]*` + month + `([\s./-]*\d+)*|` + month + `([\s./,-]*\d+)+)$`)
 	protected = regexp.MustCompile(`^'+`)
-	// formulaOfText is how other programs keep a spreadsheet from changing a text: ="0017".
+	// formulaOfText matches ="0017", which other programs use for the same purpose.
 	formulaOfText = regexp.MustCompile(`^="((?:[^"]|"")*)"$`)
 )
 
-// protect is text as it stands in a file for a spreadsheet; unprotect is its inverse.
+// protect escapes text so that a spreadsheet leaves it unchanged. unprotect is its inverse.
 func protect(text string) string {
 	if strings.Contains(text, "'") { // unprotect must not mistake the text's own apostrophes for escapes
 		text = embeddedEscape.ReplaceAllString(text, "$1''$2")
@@ -69,7 +69,7 @@ func isPadded(text string) bool {
 	return trim(text) != text
 }
 
-// maxShownRunes bounds the values that messages quote.
+// maxShownRunes is the length at which values in messages are truncated.
 const maxShownRunes = 60
 
 func shorten(value string) string {
@@ -85,28 +85,29 @@ func shorten(value string) string {
 // quoted formats a value for a message.
 func quoted(value string) string { return strconv.Quote(shorten(value)) }
 
-// trim removes what nobody sees around the text of a cell.
+// trim removes whitespace and invisible characters around a cell.
 func trim(cell string) string {
 	return strings.TrimFunc(cell, func(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) })
 }
 
 var (
-	// rounded is a long number that a spreadsheet has shortened, such as 1.23E+11. A hexadecimal key can
-	// look like one, but has no sign and no point: 5e83596334400305.
+	// rounded matches a long number that a spreadsheet has rounded, such as 1.23E+11. A hexadecimal key such as
+	// 5e83596334400305 looks similar, but has no sign or decimal point.
 	rounded = regexp.MustCompile(`^\d([.,]\d+)?[eE][+-]\d{1,3}$|^\d[.,]\d+[eE]\d{1,3}$`)
-	// grouped is a number of more than 12 digits with separators.
+	// grouped matches a number of more than 12 digits with thousands separators.
 	grouped = regexp.MustCompile(`^\d{1,3}([.,]\d{3}){4,}$`)
-	// failed is what a spreadsheet shows for a formula that it cannot compute, or a narrow column.
+	// failed matches what a spreadsheet shows for a formula error or a column that is too narrow.
 	failed = regexp.MustCompile(`^(#[A-Z/0]+[!?]?|#{3,}|Err:\d+)$`)
-	// decimal is a whole number that a program has turned into a fraction.
+	// decimal matches an integer that was converted to floating point.
 	decimal = regexp.MustCompile(`^\d+\.0$`)
 	masked  = regexp.MustCompile(`\*{3}|\.{3}|…|•`)
 )
 
-// hintText says how a spreadsheet keeps digits as they are.
+// hintText explains how to keep a spreadsheet from altering digits.
 const hintText = "the spreadsheet has turned it into a number. Give the column the format Text, enter the values again, and save the file"
 
-// spoiled says how a program has changed a cell that must be exact; empty: it has not.
+// spoiled describes how another program has corrupted a cell, or returns "". If exact is set, it also checks
+// for numeric conversions.
 func spoiled(cell string, exact bool) string {
 	switch {
 	case failed.MatchString(cell):
@@ -119,20 +120,20 @@ func spoiled(cell string, exact bool) string {
 	return ""
 }
 
-// spreadsheetDigits are the digits of a number that spreadsheets keep; the others become 0.
+// spreadsheetDigits is the number of significant digits that spreadsheets keep. The rest become 0.
 const spreadsheetDigits = 15
 
-// cutOff tells whether a spreadsheet may have replaced the last digits of a number by zeros.
+// cutOff reports whether a spreadsheet may have replaced a number's last digits with zeros.
 func cutOff(cell string) bool {
 	return len(cell) > spreadsheetDigits && strings.Trim(cell, "0123456789") == "" && strings.Trim(cell[spreadsheetDigits:], "0") == ""
 }
 
-// isLongNumber tells whether a cell has more digits than a spreadsheet keeps.
+// isLongNumber reports whether a cell has more digits than a spreadsheet keeps.
 func isLongNumber(cell string) bool {
 	return len(cell) > spreadsheetDigits && strings.Trim(cell, "0123456789") == ""
 }
 
-// cellName is how a spreadsheet names a cell; column counts from 0, row from 1.
+// cellName returns a cell's name in A1 notation. column starts at 0 and row at 1.
 func cellName(column, row int) string {
 	letters := ""
 	for n := column + 1; n > 0; n = (n - 1) / 26 {
@@ -146,11 +147,12 @@ var (
 	suspendedWords = []string{"suspended", "revoked", "disabled", "blocked", "banned", "locked", "inactive", "deactivated", "deleted",
 		"archived", "expired", "cancelled", "canceled", "closed", "terminated", "paused", "frozen", "rejected"}
 	activeWords = []string{"active", "activated", "enabled", "approved", "valid"}
-	// Spreadsheets save truth values in the user's language.
+	// Spreadsheets save booleans in the user's language.
 	trueWords  = []string{"true", "t", "yes", "y", "1", "x", "on", "wahr", "ja", "vrai", "oui", "verdadero"}
 	falseWords = []string{"false", "f", "no", "n", "0", "off", "falsch", "nein", "faux", "non", "falso"}
 
-	// date is what a column such as revoked_at holds for a revoked key. MySQL writes 0000-00-00 for "never".
+	// date matches a timestamp in a column such as revoked_at, except for MySQL's 0000-00-00, which means
+	// "never".
 	date = regexp.MustCompile(`^([12]\d{3}[-/.]\d\d?[-/.]\d\d?|\d\d?[-/.]\d\d?[-/.](\d\d|[12]\d{3}))\b`)
 )
 
@@ -159,8 +161,8 @@ func isNull(value string) bool {
 	return len(value) <= 4 && slices.Contains([]string{"", "null", `\n`, "none", "nil", "n/a", "-"}, strings.ToLower(value))
 }
 
-// readStatus reads a cell of a column that holdsStatus. known is false if the cell says nothing. A value that is not
-// understood is a fault, because ignoring it could admit a consumer who was locked out.
+// readStatus parses a cell in a status column. known is false if the cell is blank. An unrecognized value is an
+// error, because ignoring it could admit a consumer who was locked out.
 func readStatus(field, value string) (suspended, known bool, fault string) {
 	word := strings.ToLower(value)
 	isTrue, isFalse := slices.Contains(trueWords, word), slices.Contains(falseWords, word)
@@ -181,8 +183,8 @@ func readStatus(field, value string) (suspended, known bool, fault string) {
 	return false, false, fmt.Sprintf("is %s, which does not say whether the consumer is suspended: write true or false, or skip the column with --column ignore=NAME", quoted(value))
 }
 
-// suspension reads the status columns of a row. A consumer is suspended if any of them says so. The result is nil
-// if none says anything.
+// suspension reads a row's status columns. A consumer is suspended if any of them says so, and the result is
+// nil if all are blank.
 func (rd *reader) suspension(r row) (result *bool, ok bool) {
 	for _, i := range rd.statuses {
 		suspended, known, fault := readStatus(rd.fields[i], unprotect(r.cell(i)))
@@ -197,7 +199,7 @@ func (rd *reader) suspension(r row) (result *bool, ok bool) {
 	return result, true
 }
 
-// hasStatusWord reports whether a column holds statuses, as opposed to states such as California.
+// hasStatusWord reports whether a column contains statuses, as opposed to states such as California.
 func (rd *reader) hasStatusWord(column int) bool {
 	found := errors.New("found")
 	return found == rd.below.each(func(r row) error {
@@ -215,13 +217,13 @@ func hasExpired(value string) bool {
 }
 
 const (
-	// MinKeyChars is the length from which on nobody guesses a random key.
+	// MinKeyChars is the minimum length for a random key to be unguessable.
 	MinKeyChars = 16
-	// maxKeyChars bounds a key: it is sent in a header.
+	// maxKeyChars caps a key's length, since it must fit in a header.
 	maxKeyChars = 4096
 )
 
-// KeyFault says why clients cannot use a key; empty: they can. weak allows short ones.
+// KeyFault returns the reason an API key is unusable, or "". weak allows short keys.
 func KeyFault(key string, weak bool) string {
 	switch {
 	case key == "":
@@ -236,18 +238,19 @@ func KeyFault(key string, weak bool) string {
 	return ""
 }
 
-// SHA256 is all that a cluster knows of a key, as hexadecimal digits.
+// SHA256 returns a key's hex-encoded digest, which is all that the cluster stores.
 func SHA256(key string) string {
 	sum := sha256.Sum256([]byte(key))
 	return hex.EncodeToString(sum[:])
 }
 
 var (
-	// bracketed is a list as JSON, Python, PostgreSQL or SQL writes it.
+	// bracketed matches a list in JSON, Python, PostgreSQL or SQL syntax.
 	bracketed = regexp.MustCompile(`(?is)^(?:(?:array)?\[(.*)\]|\{(.*)\}|\((.*)\))$`)
-	// windowsGUID is a single key, although it looks like a PostgreSQL array. PostgreSQL writes UUIDs in lower case.
+	// windowsGUID matches a single key that looks like a PostgreSQL array. PostgreSQL writes UUIDs in
+	// lowercase.
 	windowsGUID = regexp.MustCompile(`^\{[0-9A-F]{8}(-[0-9A-F]{4}){3}-[0-9A-F]{12}\}$`)
-	// thousands is one number with separators, not a list of short keys.
+	// thousands matches one number with separators, which is not a list of short keys.
 	thousands = regexp.MustCompile(`^\d{1,3}(,\d{3})+$`)
 )
 
@@ -283,8 +286,8 @@ func splitKeys(value string) (keys []string, fault string) {
 	return keys, ""
 }
 
-// splitLoosely splits at white space and bars, but only if all parts look like keys. Otherwise "Bearer KEY" or a
-// token such as "17|KEY" would yield a key that anybody can guess.
+// splitLoosely splits at whitespace and vertical bars, but only if all parts look like keys. Otherwise "Bearer
+// KEY" or a token such as "17|KEY" would yield a trivially guessable key.
 func splitLoosely(value string) []string {
 	parts := strings.FieldsFunc(value, func(r rune) bool { return r == '|' || r == ' ' || r == '\t' })
 	long := !slices.ContainsFunc(parts, func(p string) bool { return len(p) < MinKeyChars })

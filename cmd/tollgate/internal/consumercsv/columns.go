@@ -13,7 +13,7 @@ import (
 	"github.com/tollgate/tollgate/store/config/spelling"
 )
 
-// The fields that a column can hold. A column such as label:region has the label region.
+// The fields that a column can map to. A column such as label:region sets the region label.
 const (
 	columnID     = "id"
 	columnTitle  = "name"
@@ -25,7 +25,7 @@ const (
 	columnSuspended = "suspended"
 	columnActive    = "active"
 	columnStatus    = "status"
-	// columnIgnore is for a column that the user wants to skip.
+	// columnIgnore marks a column that the user wants to skip.
 	columnIgnore = "ignore"
 	// columnExpiry is never imported, because keys don't expire, but it must not go unnoticed.
 	columnExpiry = "expiry"
@@ -48,7 +48,8 @@ func ParseColumn(value string) (Column, error) {
 	return c, fmt.Errorf("must be FIELD=HEADER, such as id=Email, where FIELD is %s or label:NAME", strings.Join(fields, ", "))
 }
 
-// match says how a column got its field. A stronger match overrides weaker ones for the same field.
+// match records how a column was mapped to its field. A stronger match overrides weaker ones for the same
+// field.
 type match int
 
 const (
@@ -57,7 +58,7 @@ const (
 	chosen // with --column
 )
 
-// maxHeaderBytes is the length beyond which a cell is not considered as a header.
+// maxHeaderBytes is the length beyond which a cell cannot be a header.
 const maxHeaderBytes = 1024
 
 var (
@@ -139,9 +140,9 @@ func holdsStatus(field string) bool {
 }
 
 const (
-	// maxSkippedNotes bounds the notes about columns that are not imported.
+	// maxSkippedNotes is the maximum number of notes about skipped columns.
 	maxSkippedNotes = 20
-	// maxStatusColumns bounds the columns that are read for every row, even a short one.
+	// maxStatusColumns caps the status columns, because they are read for every row, even a short one.
 	maxStatusColumns = 16
 )
 
@@ -213,7 +214,7 @@ func (rd *reader) readHeader(columns []Column) error {
 	return nil
 }
 
-// fieldGroup is the same for fields that replace each other.
+// fieldGroup returns the same name for fields that are alternatives to each other.
 func fieldGroup(field string) string {
 	if holdsKeys(field) {
 		return columnKey
@@ -254,7 +255,7 @@ func (rd *reader) note(column int, format string, args ...any) {
 	rd.list.Notes = append(rd.list.Notes, rd.headerCell(column)+": "+fmt.Sprintf(format, args...))
 }
 
-// secret is in the names of columns that probably have the keys.
+// secret matches headers of columns that probably contain API keys.
 var secret = regexp.MustCompile(`\b(key|secret|token)s?$`)
 
 // nearestField returns the field that an unknown header was probably meant to name, or "".
@@ -276,16 +277,16 @@ func labelOf(name string) string {
 	return "NAME"
 }
 
-// separators are what programs write between cells. If several fit equally well, the first one wins.
+// separators lists the supported delimiters. If several fit equally well, the first one wins.
 const separators = ",;\t|"
 
-// maxTitleRows bounds the rows above the header.
+// maxTitleRows is how many rows are searched for the header.
 const maxTitleRows = 50
 
 // ErrNoHeader means that no row at the top of a table has an ID column.
 var ErrNoHeader = errors.New("has no header with the column id, such as id,name,plan,key")
 
-// table finds the header of a text and returns it with a scanner for the rows below. Titles and notes above the
+// table finds the header row and returns it with a scanner for the rows below. Titles and notes above the
 // header are ignored.
 func table(text string, columns []Column) (header row, below scanner, err error) {
 	if !utf8.ValidString(text) {
@@ -333,7 +334,7 @@ func table(text string, columns []Column) (header row, below scanner, err error)
 	return row{}, below, fmt.Errorf("%w; %s", ErrNoHeader, seen)
 }
 
-// knownColumns counts the columns that a row names; 0 if it is not a header.
+// knownColumns counts the recognized columns in a row, or returns 0 if it is not a header.
 func knownColumns(r row, columns []Column) (n int) {
 	hasID := false
 	chosenID := slices.ContainsFunc(columns, func(c Column) bool { return c.Field == columnID })

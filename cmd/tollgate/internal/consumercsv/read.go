@@ -13,9 +13,9 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// List is what a table says of customers.
+// List is a parsed consumer table.
 type List struct {
-	// Rows are in the order of the table. A customer with several keys has one of them.
+	// Rows has one entry per consumer, in table order, even if its keys span several rows.
 	Rows []api.ConsumerRow
 	// ClearLabels is as in api.ConsumerRows. It is only used for tables with many label cells; the rows of other
 	// tables list their empty labels themselves.
@@ -26,10 +26,10 @@ type List struct {
 	Warnings []string
 
 	columns   map[string]int // by field
-	locations []location     // of Rows
+	locations []location     // parallel to Rows
 }
 
-// location is where a customer is in the table: its first row, and the cell of each key.
+// location is a consumer's first row and the cell of each of its keys.
 type location struct {
 	row  int
 	keys []position
@@ -44,13 +44,13 @@ func (p position) before(other position) bool {
 	return p.row < other.row || p.row == other.row && p.column < other.column
 }
 
-// maxFaults bounds the faults that Read tells.
+// maxFaults is the maximum number of errors that Read lists.
 const maxFaults = 20
 
-// Faults are what is wrong with a table, a line for each.
+// Faults lists the errors in a table, one per line.
 type Faults struct {
 	Lines []string
-	// More counts those that are not told.
+	// More counts the errors that were omitted.
 	More int
 }
 
@@ -71,9 +71,8 @@ func (f *Faults) add(cell, format string, args ...any) {
 	f.Lines = append(f.Lines, cell+": "+fmt.Sprintf(format, args...))
 }
 
-// Read reads a table in UTF-8, as people and spreadsheets save it. weak accepts keys that others can
-// guess, and columns override the recognition of headers. If something is not certain, Read returns *Faults
-// that name the cells.
+// Read parses a UTF-8 table. weak accepts guessable keys, and columns overrides header recognition. If any cell
+// is invalid or ambiguous, Read returns a *Faults that names it.
 func Read(text string, weak bool, columns ...Column) (*List, error) {
 	rd := reader{weak: weak, list: List{columns: map[string]int{}}, ids: map[string]int{}, keys: map[string]position{}, lengths: map[int]keysOfLength{}}
 	var err error
@@ -88,7 +87,7 @@ func Read(text string, weak bool, columns ...Column) (*List, error) {
 	}
 	if len(rd.faults.Lines) == 0 {
 		_ = rd.below.each(func(r row) error { // survey has reported any syntax error
-			if !slices.Equal(r.cells, rd.header.cells) { // several files in one have several headers
+			if !slices.Equal(r.cells, rd.header.cells) { // concatenated files repeat the header
 				rd.row(r)
 			}
 			return nil
@@ -105,7 +104,7 @@ func Read(text string, weak bool, columns ...Column) (*List, error) {
 	return &rd.list, nil
 }
 
-// reader reads a table.
+// reader is the state of one Read.
 type reader struct {
 	weak   bool
 	header row
@@ -113,9 +112,9 @@ type reader struct {
 	list   List
 	faults Faults
 
-	fields   []string // of the columns; empty for those that are not imported
+	fields   []string // per column; empty if the column is skipped
 	labels   []string // names of the label columns
-	statuses []int    // columns that say who is suspended
+	statuses []int    // status columns
 	unnamed  []int    // columns without a header
 
 	ids  map[string]int      // indexes into list.Rows
@@ -127,7 +126,7 @@ type reader struct {
 	lengths     map[int]keysOfLength
 }
 
-// survey goes through the table without keeping anything, so that an oversized or malformed one is rejected cheaply.
+// survey scans the table without keeping anything, so that an oversized or malformed one is rejected cheaply.
 func (rd *reader) survey() error {
 	rows := 0
 	keyColumn, hasKeys := rd.list.columns[columnKey]
@@ -150,9 +149,9 @@ func (rd *reader) survey() error {
 	})
 }
 
-// row reads a customer, or more keys of one.
+// row reads a new consumer, or more keys for an earlier one.
 func (rd *reader) row(r row) {
-	// Cells beyond the header come first: because of them, those before can be in the wrong column.
+	// Check for extra cells first, because they suggest that the earlier ones are in the wrong columns.
 	for i := len(rd.fields); i < len(r.cells); i++ {
 		if r.cells[i] != "" {
 			rd.faults.add(cellName(i, r.number), "is %s, beyond the last column of the header: does a cell before it have a comma, and no quotation marks?", quoted(r.cells[i]))
@@ -175,7 +174,7 @@ func (rd *reader) row(r row) {
 		rd.faults.add(cellName(rd.list.columns[columnID], r.number), "the ID is missing")
 		return
 	}
-	// A short row empties the fields that it lacks.
+	// A short row clears the fields that it lacks.
 	if _, ok := rd.list.columns[columnTitle]; ok && c.Name == nil {
 		c.Name = new(string)
 	}
@@ -185,7 +184,7 @@ func (rd *reader) row(r row) {
 	rd.add(c, at)
 }
 
-// cell reads one cell into a customer.
+// cell reads one cell into a consumer.
 func (rd *reader) cell(c *api.ConsumerRow, of *location, at position, cell string) (fault string) {
 	field := rd.fields[at.column]
 	if field == "" || holdsStatus(field) || cell == "" && field != columnID {
@@ -233,7 +232,7 @@ func (rd *reader) cell(c *api.ConsumerRow, of *location, at position, cell strin
 	return fault
 }
 
-// add adds a customer. A second row of one adds keys, and must agree on everything else.
+// add adds a consumer. A repeated ID adds keys, and must match the first row in everything else.
 func (rd *reader) add(c api.ConsumerRow, at location) {
 	i, known := rd.ids[c.ID]
 	if !known {
@@ -281,8 +280,7 @@ func (rd *reader) addEmptyLabels() {
 
 var problemPath = regexp.MustCompile(`^\$\.consumers\[(\d+)\](?:\.(\w+)(?:\[(\d+)\])?)?`)
 
-// Cell names the cell that a problem of the admin API is about, by its path; the path itself if it is
-// about no cell.
+// Cell converts the JSON path in an admin API problem to a cell name. It returns other paths unchanged.
 func (l *List) Cell(path string) string {
 	m := problemPath.FindStringSubmatch(path)
 	if m == nil {
@@ -303,7 +301,7 @@ func (l *List) Cell(path string) string {
 	return cellName(l.columns[column], at.row)
 }
 
-// maxColumns is the width of a spreadsheet.
+// maxColumns is the maximum width of a spreadsheet.
 const maxColumns = 16_384
 
 var (

@@ -12,9 +12,9 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 )
 
-// Write writes customers as a table that Read reads, and that spreadsheets show as it is: in UTF-8
-// with a mark, and with all text as text. sums adds a column with the keys. The column suspended is
-// only present if a customer is suspended.
+// Write writes consumers in a format that Read accepts and spreadsheets display unchanged: UTF-8 with a
+// byte-order mark and escaped text. sums adds a column of key digests. The suspended column is only present if
+// a consumer is suspended.
 func Write(w io.Writer, list []api.ConsumerRow, sums bool) error {
 	labels := map[string]bool{}
 	for _, c := range list {

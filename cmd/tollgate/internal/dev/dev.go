@@ -1,5 +1,5 @@
-// Package dev runs an API on this machine while its author works on it: nodes in this
-// process, the document published again whenever it is saved, and a line for each request.
+// Package dev implements `tollgate dev`, which runs an API locally during development. It starts nodes
+// in-process, redeploys the spec whenever it is saved, and prints a line for each request.
 package dev
 
 import (
@@ -19,40 +19,38 @@ import (
 	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
-// MaxNodes is the most of Config.Nodes: the ports of more would meet those of others.
+// MaxNodes is the largest Config.Nodes. With more, the ports would overlap another session's range.
 const MaxNodes = 9
 
-// Config says what Run shows.
+// Config configures Run.
 type Config struct {
-	// File is the OpenAPI or Swagger document of the API; empty: the demo API runs, with
-	// its own backend.
+	// File is the API's OpenAPI or Swagger spec. If it is empty, a demo API runs with a built-in backend.
 	File string
-	// With are the files that add plugins to the document.
+	// With lists overlay files that add plugins to the spec.
 	With []string
-	// Backends are the backends as catalog.ParseOptions.GiveServers takes them, instead
-	// of those in the document; empty: the document names them.
+	// Backends optionally overrides the spec's backends, in the format of catalog.ParseOptions.GiveServers.
 	Backends []string
-	// Nodes is how many nodes run, 1 to MaxNodes.
+	// Nodes is the number of nodes, from 1 to MaxNodes.
 	Nodes int
-	// Port is the port of the first node for clients; the next nodes have the ports behind
-	// it. 0 means 8001, or the next free one.
+	// Port is the first node's client port, and the other nodes use the following ones. If it is 0, Run uses
+	// 8001 or the next free range.
 	Port int
-	// DataDir keeps the state of the nodes. Empty: the state is deleted at the end.
+	// DataDir stores the nodes' state. If it is empty, the state is deleted on exit.
 	DataDir string
-	// Public lets other machines call the API. The admin API stays on this machine.
+	// Public exposes the API to other machines. The admin API stays on loopback.
 	Public bool
-	// Program is how the reader calls this program, such as "tollgate".
+	// Program is the command name to use in printed examples, such as "tollgate".
 	Program string
-	// Version is that of the program.
+	// Version is the program's version.
 	Version string
-	// Out takes everything that Run tells. When it fails, Run ends.
+	// Out receives all output. Run returns if a write fails.
 	Out io.Writer
 }
 
-// stopTimeout bounds the stop of all nodes together.
+// stopTimeout is the timeout for stopping all nodes.
 const stopTimeout = 5 * time.Second
 
-// session is one run.
+// session is the state of one Run.
 type session struct {
 	Config
 	out     *printer
@@ -62,7 +60,7 @@ type session struct {
 	api     *published
 }
 
-// Run serves the API until ctx ends, which is no error.
+// Run serves the API until ctx is canceled, and then returns nil.
 func Run(ctx context.Context, cfg Config) (err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -95,7 +93,7 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	return ended(ctx, s.follow(ctx, files))
 }
 
-// ended is nil where a run ended because it was told to, else why it ended.
+// ended returns the reason a run ended, or nil if it was simply canceled.
 func ended(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) {
 		return cause
@@ -106,7 +104,7 @@ func ended(ctx context.Context, err error) error {
 	return err
 }
 
-// files are those to follow: the document, then what stands beside it. There are none for the demo API.
+// files returns the spec and its overlay files, or nil for the demo API.
 func (s *session) files() (files []*watched, err error) {
 	if s.File == "" {
 		return nil, nil
@@ -128,7 +126,7 @@ func (s *session) files() (files []*watched, err error) {
 	return files, nil
 }
 
-// dataDir is where the nodes keep their state.
+// dataDir returns the directory for the nodes' state.
 func (s *session) dataDir() (dir string, temporary bool, err error) {
 	if s.DataDir == "" {
 		dir, err = os.MkdirTemp("", "tollgate-dev-")
@@ -141,8 +139,7 @@ func (s *session) dataDir() (dir string, temporary bool, err error) {
 	return s.DataDir, false, err
 }
 
-// follow publishes the API, again whenever one of its files changes, until ctx ends or a node
-// does.
+// follow deploys the API and redeploys it on every change, until ctx is canceled or a node fails.
 func (s *session) follow(ctx context.Context, files []*watched) error {
 	changes := make(chan change)
 	if files == nil {
@@ -151,7 +148,7 @@ func (s *session) follow(ctx context.Context, files []*watched) error {
 			return err
 		}
 	} else {
-		go follow(ctx, files, changes) // ends with ctx
+		go follow(ctx, files, changes) // exits when ctx is canceled
 	}
 	died := make(chan error, len(s.nodes))
 	for _, n := range s.nodes {
@@ -190,7 +187,7 @@ func (s *session) follow(ctx context.Context, files []*watched) error {
 	}
 }
 
-// stop ends everything that start began.
+// stop stops the nodes and the backend.
 func (s *session) stop() error {
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
@@ -210,7 +207,7 @@ func (s *session) stop() error {
 	}
 }
 
-// name is what people call the document.
+// name returns the spec's display name.
 func (s *session) name() string {
 	if s.File == "" {
 		return "the demo API"
@@ -218,15 +215,15 @@ func (s *session) name() string {
 	return filepath.Base(s.File)
 }
 
-// printer is the terminal, which several goroutines write to.
+// printer serializes writes to the terminal.
 type printer struct {
 	mu sync.Mutex
 	w  io.Writer
-	// failed gets the error of the first write that fails: nobody reads any more.
+	// failed cancels the run when a write fails.
 	failed context.CancelCauseFunc
 }
 
-// Write writes whole lines (io.Writer).
+// Write implements io.Writer. Callers pass whole lines.
 func (p *printer) Write(text []byte) (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -238,18 +235,18 @@ func (p *printer) Write(text []byte) (int, error) {
 }
 
 func (p *printer) printf(format string, args ...any) {
-	fmt.Fprintf(p, format, args...) // an error ends the run
+	fmt.Fprintf(p, format, args...) // Write handles errors by ending the run
 }
 
-// requests makes a line for people of each line of an access log.
+// requests converts access log entries to human-readable lines.
 type requests struct {
 	out  *printer
 	node string
-	many bool // there are several nodes
+	many bool // whether there are several nodes
 	rest []byte
 }
 
-// entry is what it needs of an access log's line.
+// entry contains the access log fields that are displayed.
 type entry struct {
 	Time       time.Time `json:"time"`
 	Method     string    `json:"method"`
@@ -262,7 +259,7 @@ type entry struct {
 	Cut        string    `json:"cut"`
 }
 
-// Write takes lines of JSON (io.Writer).
+// Write implements io.Writer for a stream of JSON lines.
 func (r *requests) Write(text []byte) (int, error) {
 	r.rest = append(r.rest, text...)
 	var lines strings.Builder
@@ -288,7 +285,7 @@ func (r *requests) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// String is the request, its status, and why the backend did not answer it.
+// String formats the request, its status and any explanation.
 func (e entry) String() string {
 	line := fmt.Sprintf("%s %-32s  %d", cmp.Or(printable(e.Method), "?"), cmp.Or(printable(e.Path), "?"), e.Status)
 	if why := e.why(); why != "" {
@@ -297,8 +294,8 @@ func (e entry) String() string {
 	return line
 }
 
-// why says who answered in place of the backend, and for what reason; empty for an answer
-// of the backend that is no error.
+// why explains where an error or a gateway-generated response came from. It returns "" for a successful backend
+// response.
 func (e entry) why() string {
 	server := cmp.Or(e.Upstream, "its address")
 	switch {
@@ -320,7 +317,7 @@ func (e entry) why() string {
 	return ""
 }
 
-// reasons are the result codes in plain words. SERVER stands for the address of the backend.
+// reasons explains each result code. SERVER is replaced with the backend's address.
 var reasons = map[int]string{
 	20001: "the HMAC signature is missing, wrong or too old",
 	20002: "the token (JWT) is missing, wrong or has expired",
@@ -355,7 +352,7 @@ var reasons = map[int]string{
 	50800: "the URL of the backend leads back to this gateway",
 }
 
-// printable is text of a client, fit for a terminal.
+// printable replaces control characters in client input.
 func printable(text string) string {
 	return strings.Map(func(c rune) rune {
 		if c < ' ' || c >= 0x7f && c < 0xa0 {

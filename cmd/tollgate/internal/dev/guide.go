@@ -14,10 +14,10 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// maxTries is how many endpoints are looked at for one that a bare request gets through to.
+// maxTries is the number of endpoints tried in search of a working example request.
 const maxTries = 50
 
-// guide says what runs, how to call it, and how to end it.
+// guide returns the startup message, which explains how to call the API and how to stop.
 func (p *published) guide(ctx context.Context, text []byte, opts catalog.ParseOptions, saved api.Saved) string {
 	var b strings.Builder
 	nodes := p.ports.nodes
@@ -58,8 +58,8 @@ func (p *published) guide(ctx context.Context, text []byte, opts catalog.ParseOp
 	return b.String()
 }
 
-// example is a request for a shell to which the gateway says yes, with URL for that of a
-// node. If there is none, why says what the request lacks.
+// example returns a shell command for a request that the gateway accepts, with URL as a placeholder for a
+// node's URL. If it finds no such request, why explains the rejection.
 func (p *published) example(ctx context.Context, text []byte, opts catalog.ParseOptions, key string) (command, why string) {
 	doc, err := catalog.Parse(text, opts)
 	if err != nil || len(doc.Domain.Endpoints) == 0 {
@@ -69,7 +69,7 @@ func (p *published) example(ctx context.Context, text []byte, opts catalog.Parse
 	slices.SortStableFunc(endpoints, func(a, b catalog.Endpoint) int { return effort(a) - effort(b) })
 	header := http.Header{}
 	curl := "curl "
-	if plugin := doc.Domain.Plugins.HMAC; plugin != nil { // each request has a signature of its own
+	if plugin := doc.Domain.Plugins.HMAC; plugin != nil { // each request needs a fresh signature
 		return p.Program + " sign --secret-key " + quoted(plugin.SecretKey) + " --curl " +
 			endpoints[0].Method + " " + quoted("URL/"+key+concrete(endpoints[0].Pattern)) + " | sh", ""
 	}
@@ -104,7 +104,7 @@ func (p *published) example(ctx context.Context, text []byte, opts catalog.Parse
 	return command, why
 }
 
-// token is the command that makes a token for an endpoint.
+// token returns the command that creates a JWT for an endpoint.
 func (p *published) token(plugin *catalog.JWT, e *catalog.Endpoint) string {
 	token := p.Program + " token --secret-key " + quoted(plugin.SecretKey)
 	if plugin.Issuer != "" {
@@ -123,7 +123,7 @@ func (p *published) token(plugin *catalog.JWT, e *catalog.Endpoint) string {
 	return token
 }
 
-// credentials are the options of curl that put a token where JWT.From has it.
+// credentials returns the curl options that send a token where JWT.From expects it.
 func credentials(from, token string) string {
 	location, name, _ := strings.Cut(cmp.Or(from, "header:Authorization"), ":")
 	if location == "cookie" {
@@ -132,10 +132,10 @@ func credentials(from, token string) string {
 	return `-H "` + name + ": Bearer " + token + `"`
 }
 
-// apiKey makes a consumer for the example, and a key of it.
+// apiKey creates an example consumer and returns its API key.
 func (p *published) apiKey(ctx context.Context, domain string) (string, error) {
 	const consumer = "example"
-	_ = p.client.Call(ctx, http.MethodDelete, api.ConsumerPath(domain, consumer), nil, nil) // of an earlier run
+	_ = p.client.Call(ctx, http.MethodDelete, api.ConsumerPath(domain, consumer), nil, nil) // may exist from an earlier run
 	if err := p.client.Call(ctx, http.MethodPut, api.ConsumerPath(domain, consumer), map[string]string{"name": "The example of tollgate dev"}, nil); err != nil {
 		return "", err
 	}
@@ -144,7 +144,7 @@ func (p *published) apiKey(ctx context.Context, domain string) (string, error) {
 	return made.Key, err
 }
 
-// effort is lower for an endpoint that is easier to call.
+// effort ranks endpoints by how hard they are to call.
 func effort(e catalog.Endpoint) (effort int) {
 	if e.Method != http.MethodGet {
 		effort += 2
@@ -160,13 +160,13 @@ var (
 	wildcard = regexp.MustCompile(`\*+|\?`)
 )
 
-// concrete is a path that a pattern matches.
+// concrete returns a sample path that matches a pattern.
 func concrete(pattern string) string {
 	return wildcard.ReplaceAllString(variable.ReplaceAllString(pattern, "1"), "1")
 }
 
-// rejection asks the node why it would refuse a request, without making it; empty if it would
-// not, or does not know.
+// rejection uses explain to find out why the node would reject a request. It returns "" if the request would
+// pass or the lookup fails.
 func (p *published) rejection(ctx context.Context, method, path string, header http.Header) string {
 	var e proxy.Explanation
 	rq := api.ExplainRequest{Method: method, URL: path, Headers: header, ClientIP: "127.0.0.1"}
@@ -181,7 +181,7 @@ func (p *published) rejection(ctx context.Context, method, path string, header h
 	return reasons[e.Response.ResultCode]
 }
 
-// quoted is a word for a shell.
+// quoted quotes a word for the shell if necessary.
 func quoted(word string) string {
 	if strings.Trim(word, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:,=@+") == "" {
 		return word

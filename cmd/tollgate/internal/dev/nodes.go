@@ -24,31 +24,30 @@ import (
 )
 
 const (
-	// startTimeout bounds the start of all nodes together.
+	// startTimeout is the timeout for starting all nodes.
 	startTimeout = 30 * time.Second
-	// readyInterval is between two looks whether a node is ready.
+	// readyInterval is the polling interval for readiness.
 	readyInterval = 10 * time.Millisecond
-	// drain is how long a stop waits for requests in flight.
+	// drain is how long shutdown waits for in-flight requests.
 	drain = time.Second
-	// callTimeout bounds a call of the admin API.
+	// callTimeout is the timeout for an admin API request.
 	callTimeout = 40 * time.Second
 )
 
-// running is one node.
+// running is a running node.
 type running struct {
 	id   string
 	at   addresses
 	node *node.Node
 }
 
-// client calls the node's admin API. Nothing of the environment counts: the node is on
-// this machine and asks for no token.
+// client returns a client for the node's admin API. It ignores the environment, since the node is local and
+// needs no token.
 func (r *running) client() *api.Client {
 	return &api.Client{URL: r.node.AdminURL(), HTTP: &http.Client{Timeout: callTimeout, Transport: &http.Transport{}, CheckRedirect: api.NoRedirect}}
 }
 
-// start runs the nodes and waits until all are ready. They find each other as nodes on
-// several machines do.
+// start starts the nodes and waits until all are ready. They form a cluster the same way as in production.
 func (s *session) start(ctx context.Context, dir string) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
@@ -83,14 +82,14 @@ func (s *session) start(ctx context.Context, dir string) error {
 	return nil
 }
 
-// settings are the defaults of `tollgate node`, but for what a single machine without
-// anything to lose wants otherwise. Environment variables do not count.
+// settings returns the defaults of `tollgate node`, adjusted for a disposable local cluster. It ignores
+// environment variables.
 func settings() (cfg node.Config) {
 	for _, s := range node.Settings {
 		s.Put(&cfg, s.Default)
 	}
-	cfg.FoundingWait = time.Millisecond   // nobody else can know these nodes
-	cfg.DiskTimeout = node.MaxDiskTimeout // all have one disk: no other could do better
+	cfg.FoundingWait = time.Millisecond   // no existing cluster can know these nodes
+	cfg.DiskTimeout = node.MaxDiskTimeout // the nodes share a disk, so a failover would not help
 	cfg.DrainTimeout = drain
 	return cfg
 }
@@ -111,7 +110,7 @@ func (r *running) awaitReady(ctx context.Context) error {
 	return nil
 }
 
-// stopNodes stops all nodes at the same time.
+// stopNodes stops all nodes concurrently.
 func stopNodes(ctx context.Context, nodes []*running) error {
 	errs := make([]error, len(nodes))
 	var wg sync.WaitGroup
@@ -126,36 +125,35 @@ func stopNodes(ctx context.Context, nodes []*running) error {
 	return errors.Join(errs...)
 }
 
-// The ports of the first node are those that `tollgate node` has by default. The others
-// lie as far from the port for clients as these do.
+// The first node uses the default ports of `tollgate node`. Other ports keep the same offsets from the client
+// port.
 const (
 	defaultPort = 8001
 	toAdmin     = 1000  // 9001
 	toCluster   = -1000 // 7001
 	toBackend   = 99    // 8100
-	// nextPorts is the step to other ports where these are taken, attempts how many steps
-	// are tried.
+	// If the ports are in use, reserve moves up by nextPorts, at most attempts times.
 	nextPorts = 10
 	attempts  = 50
 )
 
-// ports are the listeners of a run, open from the beginning: nobody else can take a port
-// between the look for a free one and its use. A node gets its own through Listen.
+// ports keeps a session's listeners open from the start, so that no other process can take a port before it is
+// used. Nodes obtain them through Listen.
 type ports struct {
 	cluster.TCP
-	first   int    // port for clients of the first node
-	moved   string // the address that was taken, where the ports are not the default ones
+	first   int    // the first node's client port
+	moved   string // the address that was in use, if the defaults were unavailable
 	nodes   []addresses
 	backend net.Listener
 
 	open map[string]net.Listener
 }
 
-// addresses are those of a node.
+// addresses are one node's listen addresses.
 type addresses struct{ listen, admin, cluster string }
 
-// reserve opens the ports of so many nodes. port is that of the first node for clients, or
-// 0 for the default or the next that is free.
+// reserve opens the ports for the given number of nodes. port is the first node's client port, or 0 to use the
+// default or the next free range.
 func reserve(port, nodes int, public, demo bool) (*ports, error) {
 	if port != 0 {
 		p := &ports{first: port}
@@ -176,15 +174,15 @@ func reserve(port, nodes int, public, demo bool) (*ports, error) {
 	return nil, fmt.Errorf("the ports from %d to %d are taken: --port names another one", defaultPort, defaultPort+attempts*nextPorts)
 }
 
-// takenError says that another program listens at an address.
+// takenError means that an address is already in use.
 type takenError struct{ address string }
 
 func (e *takenError) Error() string {
 	return e.address + " is taken by another program: --port names another port"
 }
 
-// openAll opens the ports, or none. With anyOther, only the ports for clients must be the
-// expected ones.
+// openAll opens all the ports or none of them. If anyOther is set, only the client ports must have the expected
+// numbers.
 func (p *ports) openAll(nodes int, public, demo, anyOther bool) (err error) {
 	p.open = map[string]net.Listener{}
 	defer func() {
@@ -209,7 +207,7 @@ func (p *ports) openAll(nodes int, public, demo, anyOther bool) (err error) {
 		}
 		p.nodes = append(p.nodes, a)
 	}
-	port := 0 // the backend of an API may have any
+	port := 0 // only the demo backend has a preferred port
 	if demo {
 		port = p.first + toBackend
 	}
@@ -221,8 +219,7 @@ func (p *ports) openAll(nodes int, public, demo, anyOther bool) (err error) {
 	return err
 }
 
-// listen opens a port and returns its address. With orAny, a port that cannot be had is
-// replaced by any free one.
+// listen opens a port and returns its address. If orAny is set, it falls back to any free port.
 func (p *ports) listen(host string, port int, orAny bool) (string, error) {
 	address := net.JoinHostPort(host, strconv.Itoa(port))
 	ln, err := p.TCP.Listen(address)
@@ -235,13 +232,13 @@ func (p *ports) listen(host string, port int, orAny bool) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("--port: cannot listen at %s: %w", address, err)
 	}
-	_, number, _ := net.SplitHostPort(ln.Addr().String()) // of a listener
+	_, number, _ := net.SplitHostPort(ln.Addr().String()) // a listener's address always parses
 	address = net.JoinHostPort(host, number)
 	p.open[address] = ln
 	return address, nil
 }
 
-// Listen gives a port away that is open already (cluster.Network).
+// Listen implements cluster.Network by handing over a reserved listener.
 func (p *ports) Listen(address string) (net.Listener, error) {
 	ln, ok := p.open[address]
 	if !ok {
@@ -251,7 +248,7 @@ func (p *ports) Listen(address string) (net.Listener, error) {
 	return ln, nil
 }
 
-// release closes the ports that nobody has taken.
+// release closes the listeners that were not handed over.
 func (p *ports) release() {
 	for _, ln := range p.open {
 		ln.Close()
@@ -259,56 +256,55 @@ func (p *ports) release() {
 	clear(p.open)
 }
 
-// backendURL is where the backend of the demo API is.
+// backendURL returns the built-in backend's URL.
 func (p *ports) backendURL() string { return "http://" + p.backend.Addr().String() }
 
-// url is where clients on this machine call a node.
+// url returns the node's URL for local clients.
 func (a addresses) url() string {
-	_, port, _ := net.SplitHostPort(a.listen) // it has been listened at
+	_, port, _ := net.SplitHostPort(a.listen) // already validated by listening on it
 	return "http://127.0.0.1:" + port
 }
 
-// petstore is the document of the demo API, for a backend at demoBackend.
+// petstore is the demo spec, with its backend at demoBackend.
 //
 //go:embed petstore.json
 var petstore []byte
 
 const demoBackend = "http://127.0.0.1:8100"
 
-// demoDocument is the document of the demo API, for a backend at url.
+// demoDocument returns the demo spec with its backend set to url.
 func demoDocument(url string) []byte {
 	return bytes.ReplaceAll(petstore, []byte(demoBackend), []byte(url))
 }
 
-// backend is the server behind the demo API. It tells callers which request has reached it.
+// backend is the built-in backend, which echoes each request.
 type backend struct {
 	server  *http.Server
 	wg      sync.WaitGroup
 	arrived atomic.Int64
 }
 
-// received is what the backend answers.
+// received is the backend's response body.
 type received struct {
 	// Request counts the requests that have reached the backend.
 	Request int64             `json:"request"`
 	Method  string            `json:"method"`
-	Path    string            `json:"path"` // with the query, as on the request line
+	Path    string            `json:"path"` // including the query
 	Headers map[string]string `json:"headers"`
 }
 
-// serveBackend serves until close.
+// serveBackend serves on ln until close is called.
 func serveBackend(ln net.Listener) *backend {
 	b := &backend{}
 	b.server = &http.Server{Handler: b, ReadTimeout: 10 * time.Second, WriteTimeout: 10 * time.Second, IdleTimeout: time.Minute}
-	b.wg.Go(func() { _ = b.server.Serve(ln) }) // ends with close
+	b.wg.Go(func() { _ = b.server.Serve(ln) }) // returns on close
 	return b
 }
 
-// longestDelay bounds how long a request can have the backend wait.
+// longestDelay caps the delay parameter.
 const longestDelay = 5 * time.Second
 
-// ServeHTTP answers any request with what has arrived of it. With a query such as delay=2s, it waits first, as
-// a slow backend does.
+// ServeHTTP echoes the request. A query such as delay=2s simulates a slow backend.
 func (b *backend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if delay, err := time.ParseDuration(r.URL.Query().Get("delay")); err == nil {
 		select {
@@ -322,7 +318,7 @@ func (b *backend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		headers[name] = strings.Join(values, ", ")
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(received{b.arrived.Add(1), r.Method, r.RequestURI, headers}) // the caller may have gone
+	_ = json.NewEncoder(w).Encode(received{b.arrived.Add(1), r.Method, r.RequestURI, headers}) // the client may have disconnected
 }
 
 func (b *backend) close() {

@@ -24,20 +24,20 @@ import (
 )
 
 const (
-	// publishTimeout bounds the attempts to publish while the cluster has no leader.
+	// publishTimeout is how long a deploy is retried while the cluster has no leader.
 	publishTimeout  = 15 * time.Second
 	publishInterval = 100 * time.Millisecond
 )
 
-// published is the API as clients find it.
+// published tracks the deployed API.
 type published struct {
 	*session
 	client *api.Client
-	key    string // of the domain that is live, empty while there is none
+	key    string // the deployed API's name, if any
 }
 
-// publish makes a document live. A document with mistakes changes nothing, and the mistakes
-// are shown. An error is one of the nodes.
+// publish deploys a spec. If the spec is invalid, it prints the errors and changes nothing. It only returns an
+// error if the nodes fail.
 func (p *published) publish(ctx context.Context, document *overlay.Document) error {
 	text := document.Text
 	if catalog.IsProduct(text) {
@@ -76,9 +76,9 @@ func (p *published) publish(ctx context.Context, document *overlay.Document) err
 	return nil
 }
 
-// isMoved tells whether the document only has a new key: its public URLs are then those of the API
-// under its former key, which must go first. The document has no mistakes, or it would get no
-// conflict.
+// isMoved reports whether a conflict only means that the API was renamed. Its public URLs then still belong to
+// the old name, which must be deleted first. The spec is known to be valid, or it would not have reached the
+// conflict check.
 func (p *published) isMoved(ctx context.Context, text []byte, opts catalog.ParseOptions) bool {
 	doc, err := catalog.Parse(text, opts)
 	if err != nil || p.key == "" || doc.Domain.Key == p.key {
@@ -95,7 +95,7 @@ func (p *published) isMoved(ctx context.Context, text []byte, opts catalog.Parse
 	})
 }
 
-// remove takes an API away whose key has changed.
+// remove deletes the API under its old name after a rename.
 func (p *published) remove(ctx context.Context, key string) error {
 	_, err := p.client.Do(ctx, api.Request{Method: http.MethodDelete, Path: api.DomainPath(key), Query: url.Values{"confirm": {key}}})
 	if err != nil && api.StatusOf(err) != http.StatusNotFound {
@@ -104,11 +104,11 @@ func (p *published) remove(ctx context.Context, key string) error {
 	return nil
 }
 
-// notKey is what no key of a domain has.
+// notKey matches the characters to replace when deriving an API name.
 var notKey = regexp.MustCompile(`[^a-z0-9]+`)
 
-// complete gives a document what it leaves open: the key is then the name of the file, and
-// the backend one that answers with the request that it gets.
+// complete fills in what a spec omits. The API name defaults to the file name, and the backend to the built-in
+// echo server.
 func (p *published) complete(text []byte) catalog.ParseOptions {
 	opts := node.ParseOptions()
 	opts.Beside = p.With != nil
@@ -118,7 +118,7 @@ func (p *published) complete(text []byte) catalog.ParseOptions {
 	}
 	var problems catalog.Problems
 	errors.As(err, &problems)
-	for _, problem := range problems { // they say what may be given beside the document
+	for _, problem := range problems { // the messages name the flags that would supply the missing values
 		if strings.Contains(problem.Message, "--key") {
 			name := strings.ToLower(strings.TrimSuffix(p.name(), filepath.Ext(p.name())))
 			opts.Key = cmp.Or(strings.Trim(notKey.ReplaceAllString(name, "-"), "-"), "api")
@@ -130,8 +130,8 @@ func (p *published) complete(text []byte) catalog.ParseOptions {
 	return opts
 }
 
-// save imports and deploys a document. It is repeated while the cluster has no leader:
-// publishing twice does no harm.
+// save imports and deploys a spec. It retries while the cluster has no leader, which is safe because deploying
+// is idempotent.
 func (p *published) save(ctx context.Context, text []byte, opts catalog.ParseOptions) (saved api.Saved, err error) {
 	timeout, cancel := context.WithTimeout(ctx, publishTimeout)
 	defer cancel()
@@ -155,17 +155,17 @@ func (p *published) save(ctx context.Context, text []byte, opts catalog.ParseOpt
 	}
 }
 
-// validationErrors tells what is wrong with a document, and what clients get meanwhile.
+// validationErrors formats a spec's errors, followed by what is being served in the meantime.
 func (p *published) validationErrors(document *overlay.Document, rejected *api.Error) string {
 	list := rejected.Problems
 	if len(list) == 0 {
-		_, message, _ := strings.Cut(rejected.Message, " ") // the code
+		_, message, _ := strings.Cut(rejected.Message, " ") // strip the code
 		list = []catalog.Problem{{Path: "$", Message: message}}
 	}
 	return lines("", document.Locate(list)) + p.stays() + ": correct the document and save it\n"
 }
 
-// stays says what clients get while the document is wrong.
+// stays describes what is served while the spec is invalid.
 func (p *published) stays() string {
 	if p.key == "" {
 		return "nothing is live yet"
@@ -173,7 +173,7 @@ func (p *published) stays() string {
 	return "the API stays live as it was"
 }
 
-// lines are FILE:LINE: PATH: MESSAGE, which editors and terminals make links of.
+// lines formats problems as FILE:LINE: PATH: MESSAGE, which editors and terminals turn into links.
 func lines(kind string, problems overlay.Problems) string {
 	var b strings.Builder
 	for _, problem := range problems {
@@ -190,36 +190,35 @@ func lines(kind string, problems overlay.Problems) string {
 }
 
 const (
-	// look is between two looks at the document. Notifications of the system do not come
-	// from the folders of other machines, nor from those that a container has mounted.
+	// look is the polling interval. File notifications don't work for network file systems or container mounts.
 	look = 100 * time.Millisecond
-	// still is how long a document must not change before it is read: editors write it in
-	// pieces, or empty it first.
+	// still is how long a file must be unchanged before it is read, because editors may truncate it or write it
+	// in pieces.
 	still = 250 * time.Millisecond
-	// gone is how long a document must be missing before that is told: editors move the old
-	// file away before they put the new one in its place.
+	// gone is how long a file must be missing before that is reported, because editors may move the old file
+	// away before they write the new one.
 	gone = 2 * time.Second
 )
 
-// watched is a document that changes.
+// watched is a file being polled for changes.
 type watched struct {
 	path string
 
-	info  os.FileInfo // as it was last seen, nil while it is missing
-	since time.Time   // when info changed last
-	told  bool        // this state has been read, or told of
-	text  []byte      // as it was last read
+	info  os.FileInfo // the latest stat, or nil if the file is missing
+	since time.Time   // when info last changed
+	told  bool        // whether this state has been read or reported
+	text  []byte      // the latest content
 }
 
-// change is what the files say now, or why one of them says nothing.
+// change is either the files' new contents or an error reading one of them.
 type change struct {
 	files []overlay.File
 	file  string
 	err   error
 }
 
-// follow sends what the files say, and again whenever one of them has changed, until ctx ends.
-// Programs often write several: it waits until all are still.
+// follow sends the files' contents initially and after each change, until ctx is canceled. It waits for all
+// files to settle, because programs often write several together.
 func follow(ctx context.Context, files []*watched, changes chan<- change) {
 	tick := time.NewTicker(look)
 	defer tick.Stop()
@@ -256,8 +255,8 @@ func follow(ctx context.Context, files []*watched, changes chan<- change) {
 	}
 }
 
-// look returns the text if it has changed since the last call, or why there is none. The first time
-// it does not wait until the document is still.
+// look returns the file's content if it has changed since the last call, or an error if it is unreadable. The
+// first call does not wait for the file to settle.
 func (w *watched) look(now time.Time, first bool) (changed []byte, ok bool, err error) {
 	info, err := os.Stat(w.path)
 	if err != nil {
@@ -300,7 +299,7 @@ func same(a, b os.FileInfo) bool {
 	return os.SameFile(a, b) && replaced(a) == replaced(b) && a.Size() == b.Size() && a.ModTime().Equal(b.ModTime())
 }
 
-// readDocument reads the file, unless it is larger than any document may be.
+// readDocument reads a file, up to the maximum size of a spec.
 func readDocument(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -314,7 +313,7 @@ func readDocument(path string) ([]byte, error) {
 	return text, err
 }
 
-// plainError is an error of a file without its path, which the caller names.
+// plainError returns a file error's message without the path, which the caller adds.
 func plainError(err error) string {
 	var at *os.PathError
 	if errors.As(err, &at) {

@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// replaced tells whether a file was deleted and can be read all the same, as a container
-// reads a mounted file in whose place an editor has put a new one.
+// replaced reports whether a file has been unlinked but is still readable. That happens to a bind-mounted file
+// in a container when an editor on the host replaces it.
 func replaced(info os.FileInfo) bool {
 	stat, ok := info.Sys().(*syscall.Stat_t)
 	return ok && stat.Nlink == 0

@@ -13,13 +13,14 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// consumer is a customer of Kong's file.
+// consumer is a Kong consumer.
 type consumer struct {
 	*object
 	username, customID string
-	// id is the ID here.
+	// id is the consumer's ID in Tollgate.
 	id string
-	// keys are the SHA-256 of the keys. keyed is true if there is a key at all, also an unknown one.
+	// keys lists the SHA-256 digests of the API keys. keyed is true if the consumer has any key, even one that
+	// is not in the file.
 	keys    []string
 	keyed   bool
 	acls    []string
@@ -28,29 +29,29 @@ type consumer struct {
 	plugins []*plugin
 }
 
-// is tells whether a reference means the consumer.
+// is reports whether reference names this consumer.
 func (c *consumer) is(reference string) bool {
 	return reference != "" && (reference == c.username || reference == c.customID || reference == textOf(c.members["id"]))
 }
 
-// group is a group of consumers.
+// group is a Kong consumer group.
 type group struct {
 	*object
 	name    string
 	plugins []*plugin
 }
 
-// is tells whether a reference means the group.
+// is reports whether reference names this group.
 func (g *group) is(reference string) bool {
 	return reference != "" && (reference == g.name || reference == textOf(g.members["id"]))
 }
 
-// plainID is a name with the characters of an ID.
+// plainID converts a name to the characters allowed in a consumer ID.
 func plainID(name string) string {
 	return strings.Trim(notInID.ReplaceAllString(withoutAccents(name), "-"), "-")
 }
 
-// withoutAccents makes e of é.
+// withoutAccents strips diacritics, turning é into e.
 func withoutAccents(name string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.Is(unicode.Mn, r) {
@@ -127,7 +128,7 @@ func (f *file) readConsumers() {
 	}
 }
 
-// key reads a key. Only its SHA-256 is kept.
+// key reads an API key and keeps only its SHA-256 digest.
 func (f *file) key(c *consumer, o *object) {
 	key := o.text("key")
 	c.keyed = true
@@ -151,11 +152,11 @@ func (f *file) key(c *consumer, o *object) {
 	}
 }
 
-// limit is a maximum of calls in a window.
+// limit is a maximum number of requests per window.
 type limit struct {
-	// plugin is Kong's plugin. A closer plugin of the same name replaces the limit.
+	// plugin names the Kong plugin. A more specific plugin with the same name replaces the limit.
 	plugin string
-	// unit is the calendar period; empty: seconds count.
+	// unit is the calendar period. If it is empty, seconds applies.
 	unit    string
 	seconds int64
 	by      string
@@ -166,7 +167,7 @@ func (l *limit) sameWindow(o limit) bool {
 	return l.unit == o.unit && l.seconds == o.seconds && l.by == o.by
 }
 
-// limit is the limit as quotas have it.
+// limit returns the limit in Tollgate's quota format.
 func (l *limit) limit() map[string]any {
 	c := map[string]any{"maxUsageQuota": l.max}
 	if l.unit != "" {
@@ -180,7 +181,7 @@ func (l *limit) limit() map[string]any {
 	return c
 }
 
-// tighten adds limits to a list. The smaller of two for one window counts.
+// tighten merges limits into a list, keeping the smaller one for each window.
 func tighten(list []limit, more []limit) []limit {
 	for _, l := range more {
 		if i := slices.IndexFunc(list, l.sameWindow); i < 0 {
@@ -192,8 +193,8 @@ func tighten(list []limit, more []limit) []limit {
 	return list
 }
 
-// limitsOf reads the limits of rate-limiting, and of its advanced form. keyed tells whether the
-// consumers are known.
+// limitsOf reads the limits from rate-limiting or rate-limiting-advanced. keyed is true if requests identify
+// their consumer.
 func (f *file) limitsOf(p *plugin, keyed bool) (list []limit) {
 	c := p.config
 	by := "ip"
@@ -245,8 +246,7 @@ func (f *file) limitsOf(p *plugin, keyed bool) (list []limit) {
 	return list
 }
 
-// rateLimiting converts the limits of a route. Those for all requests become quotas of the product, if
-// all routes need a key.
+// rateLimiting converts a route's limits. Global limits become product quotas if every route requires a key.
 func (f *file) rateLimiting(p *plugin, t *traits, global bool) {
 	list := f.limitsOf(p, t.keyed)
 	if len(list) == 0 {
@@ -278,23 +278,23 @@ func clampStatus(status int64) int64 {
 	return status
 }
 
-// open are plugins that refuse no consumer.
+// open lists the plugins that never deny a consumer access.
 var open = []string{"cors", "correlation-id", "request-transformer", "response-transformer", "request-transformer-advanced", "response-transformer-advanced",
 	"request-size-limiting", "proxy-cache", "proxy-cache-advanced"}
 
-// plan has the limits of a group, or of a single consumer.
+// plan contains the limits for a group or a single consumer.
 type plan struct {
 	name   string
 	limits []limit
 }
 
-// replaces tells whether the limits of the plan hold in place of l. In Kong, a plugin for a consumer replaces
-// the plugin of the same name for a route, a service or all requests.
+// replaces reports whether the plan's limits override l. In Kong, a consumer's plugin overrides a route,
+// service or global plugin with the same name.
 func (p *plan) replaces(l limit) bool {
 	return slices.ContainsFunc(p.limits, func(own limit) bool { return own.plugin == l.plugin })
 }
 
-// readPlans makes plans of the limits of consumers and groups.
+// readPlans converts consumer and group limits to plans.
 func (f *file) readPlans() {
 	f.planOf = map[*consumer]string{}
 	for _, g := range f.groups {
@@ -325,8 +325,8 @@ func (f *file) readPlans() {
 	}
 }
 
-// limitsFor reads the limits in the plugins of some consumers. If another plugin may refuse their requests,
-// they lose their keys.
+// limitsFor reads the limits from some consumers' plugins. If another of those plugins could reject their
+// requests, it fails closed by dropping their keys.
 func (f *file) limitsFor(list []*plugin, of ...*consumer) (limits []limit) {
 	for _, p := range list {
 		switch {
@@ -350,7 +350,7 @@ func (f *file) limitsFor(list []*plugin, of ...*consumer) (limits []limit) {
 	return limits
 }
 
-// quotas are those of the product: the limits for all requests, and those of the plans.
+// quotas returns the product's quotas, combining the global limits and the plans.
 func (f *file) quotas() (quotas []any) {
 	windows := slices.Clone(f.shared)
 	for _, p := range f.plans {

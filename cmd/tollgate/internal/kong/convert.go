@@ -1,5 +1,5 @@
-// Package kong converts Kong's declarative files, as decK writes them, into documents of Tollgate. It
-// keeps to what Kong documents about routes and plugins. Whatever has no equivalent is in the report.
+// Package kong converts Kong's declarative configuration, as written by decK, to Tollgate API specs. It follows
+// Kong's documented routing and plugin behavior, and lists anything without an equivalent in a report.
 package kong
 
 import (
@@ -19,39 +19,39 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// Options are what Kong's file does not say.
+// Options supplies the information that a Kong file lacks.
 type Options struct {
-	// Hosts are where clients call routes without hosts.
+	// Hosts is used for routes that don't specify any hosts.
 	Hosts []string
-	// Origins replace the origin * of cors.
+	// Origins replaces the * origin in cors plugins.
 	Origins []string
-	// Product is the key of the product with the consumers.
+	// Product names the product that receives the consumers.
 	Product string
-	// Without are plugins that are left out.
+	// Without lists plugins to skip.
 	Without []string
 }
 
-// File is a file that a conversion writes.
+// File is an output file.
 type File struct {
 	Name string
 	Text []byte
 }
 
-// CustomersFile is the name of the file with the consumers.
+// CustomersFile is the name of the consumer CSV file.
 const CustomersFile = "customers.csv"
 
-// Result is what a conversion comes to.
+// Result is the output of a conversion.
 type Result struct {
-	// Files are the documents, and CustomersFile if there are consumers.
+	// Files contains the specs, plus CustomersFile if there are consumers.
 	Files []File
-	// Documents counts the documents of APIs, and Consumers the consumers.
+	// Documents and Consumers count the converted API specs and consumers.
 	Documents, Consumers int
-	// Rejected counts the facts because of which something is not converted.
+	// Rejected is the number of report entries that blocked a conversion.
 	Rejected int
 	Report   string
 }
 
-// Convert converts a file of Kong. It reads and writes nothing else.
+// Convert converts a Kong file. It performs no I/O.
 func Convert(text []byte, opts Options) (*Result, error) {
 	rep := &report{}
 	f, err := read(text, &opts, rep)
@@ -75,14 +75,14 @@ func Convert(text []byte, opts Options) (*Result, error) {
 	return w.result, nil
 }
 
-// everyRouteKeyed tells whether all routes need an API key.
+// everyRouteKeyed reports whether every route requires an API key.
 func (f *file) everyRouteKeyed(opts *Options) bool {
 	return len(f.routes) > 0 && !slices.ContainsFunc(f.routes, func(r *route) bool {
 		return r.service == nil || slices.Contains(opts.Without, "key-auth") || !slices.ContainsFunc(f.pluginsFor(r), func(p *plugin) bool { return p.name == "key-auth" })
 	})
 }
 
-// tellRest reports what nothing has read.
+// tellRest reports the fields that the conversion never read.
 func (f *file) tellRest() {
 	tell := func(o *object) {
 		for _, name := range o.unread() {
@@ -113,23 +113,23 @@ func (f *file) tellRest() {
 	}
 }
 
-// writer writes the documents.
+// writer generates the output files.
 type writer struct {
 	*file
-	keys   map[string]bool // that are taken
+	keys   map[string]bool // API names in use
 	keyed  []string
 	result *Result
 }
 
-// apiDocument is a document with all its URLs.
+// apiDocument is a spec and the sites that it serves.
 type apiDocument struct {
 	key    string
 	sites  []*site
 	fields map[string]any
 }
 
-// apis writes a document for each service. A service whose routes differ in their plugins, or in the path
-// that the backend gets, has several. It returns the places that are live, and those without a document.
+// apis writes one spec per service, or several if the service's routes differ in their plugins or backend
+// paths. It returns the sites that were converted and the locations that failed.
 func (w *writer) apis(open []*site) (live []*site, failed []location) {
 	var list []*apiDocument
 	known := map[string]*apiDocument{}
@@ -179,7 +179,7 @@ func (w *writer) apis(open []*site) (live []*site, failed []location) {
 	return live, failed
 }
 
-// documentOf is the document of a site without its names.
+// documentOf returns a site's spec, without its name, title or public URLs.
 func documentOf(s *site) map[string]any {
 	plugins := map[string]any{catalog.PluginHTTPProxy: s.proxy}
 	for name, p := range s.domain {
@@ -196,7 +196,7 @@ func documentOf(s *site) map[string]any {
 			if len(own) > 0 {
 				operation[catalog.Extension] = map[string]any{"plugins": own}
 			}
-			if m := strings.ToLower(method); operations[m] == nil { // the first expression of Kong counts
+			if m := strings.ToLower(method); operations[m] == nil { // the first matching Kong expression wins
 				operations[m] = operation
 			}
 		}
@@ -211,7 +211,7 @@ func documentOf(s *site) map[string]any {
 
 var notInKey = regexp.MustCompile(`[^A-Za-z0-9._~-]+`)
 
-// key makes a key that no other document has.
+// key returns a unique API name.
 func (w *writer) key(name, prefix string) string {
 	key := strings.Trim(notInKey.ReplaceAllString(withoutAccents(name), "-"), "-.")
 	if key == "" {
@@ -231,7 +231,7 @@ func (w *writer) key(name, prefix string) string {
 	return made
 }
 
-// write writes a document that Tollgate accepts; a wrong one becomes a line of the report.
+// write validates a spec and adds it to the result. An invalid one is reported instead.
 func (w *writer) write(key string, fields map[string]any, subject string) bool {
 	var text bytes.Buffer
 	text.WriteString("# From Kong's file, by tollgate convert.\n")
@@ -255,7 +255,7 @@ func (w *writer) write(key string, fields map[string]any, subject string) bool {
 	return true
 }
 
-// shareOperations has equal operations of a path stand there once, with an anchor.
+// shareOperations deduplicates a path's identical operations using YAML anchors.
 func shareOperations(root *yaml.Node) {
 	paths := memberOf(root, "paths")
 	if paths == nil {
@@ -292,8 +292,8 @@ func memberOf(object *yaml.Node, name string) *yaml.Node {
 	return nil
 }
 
-// closed writes a document for the URLs of routes that are not converted. Otherwise, a route with a
-// shorter path would take their requests.
+// closed writes a spec that blocks the URLs of unconverted routes, whose requests would otherwise fall through
+// to a route with a shorter path.
 func (w *writer) closed(list []location) {
 	urls := []string{}
 	for _, c := range list {
@@ -311,7 +311,7 @@ func (w *writer) closed(list []location) {
 	w.report.add(differs, "", "%s.yaml answers 503 at the URLs of routes that are not converted, because a route with a shorter path would take the requests: %s", key, strings.Join(urls, " "))
 }
 
-// product writes the product with the quotas, and the consumers with their keys.
+// product writes the product with its quotas, and the consumer CSV file.
 func (w *writer) product(opts *Options) {
 	if len(w.consumers) == 0 {
 		return
@@ -341,16 +341,16 @@ func (w *writer) product(opts *Options) {
 		rows = append(rows, row)
 	}
 	var file bytes.Buffer
-	_ = consumercsv.Write(&file, rows, true) // a buffer refuses nothing
+	_ = consumercsv.Write(&file, rows, true) // writing to a buffer cannot fail
 	w.result.Files = append(w.result.Files, File{CustomersFile, file.Bytes()})
 	w.result.Consumers = len(rows)
 	w.report.add(same, "", "%s in %s, with the SHA-256 of their keys", cli.Plural(len(rows), "consumer"), CustomersFile)
 }
 
-// kind is a part of the report.
+// kind is a section of the report.
 type kind int
 
-// The parts of the report, in their order.
+// Report sections, in order.
 const (
 	rejected kind = iota
 	missing
@@ -368,16 +368,16 @@ var titles = [kinds]string{
 	same:     "Converted",
 }
 
-// line is a fact about some subjects.
+// line is one message and the entities that it applies to.
 type line struct {
 	text     string
 	subjects []string
 }
 
-// report collects what the conversion tells.
+// report collects the conversion's messages by section.
 type report [kinds][]line
 
-// add adds a fact about a subject; empty: about the whole file.
+// add records a message about subject, or about the whole file if subject is empty.
 func (r *report) add(k kind, subject, format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	i := slices.IndexFunc(r[k], func(l line) bool { return l.text == text })
@@ -390,10 +390,10 @@ func (r *report) add(k kind, subject, format string, args ...any) {
 	}
 }
 
-// maxSubjects bounds the subjects that a line names.
+// maxSubjects is the maximum number of entities named per line.
 const maxSubjects = 12
 
-// String is the report for people.
+// String formats the report.
 func (r *report) String() string {
 	var b strings.Builder
 	for k, lines := range r {

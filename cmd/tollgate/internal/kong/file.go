@@ -15,26 +15,27 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// service is a backend of Kong's file.
+// service is a Kong service, which corresponds to a backend.
 type service struct {
 	*object
 	name string
-	// protocol to path are of the URL; the path has no slash at the end. slash tells whether it had one.
+	// These are the parts of the service's URL. path has no trailing slash, and slash records whether it had
+	// one.
 	protocol, host, path string
 	slash                bool
 	port                 int64
 	plugins              []*plugin
-	// rejection is why no route of the service can be converted; empty: they can.
+	// rejection, if set, is why none of the service's routes can be converted.
 	rejection string
 }
 
-// route leads requests to a service.
+// route is a Kong route.
 type route struct {
 	*object
 	name    string
 	service *service
 	hosts   []string
-	// locations are the hosts at which clients find the route here.
+	// locations lists the hosts that serve the route after conversion.
 	locations     []string
 	paths         []path
 	methods       []string
@@ -44,54 +45,54 @@ type route struct {
 	regexPriority int64
 	created       int64
 	plugins       []*plugin
-	// rejection is why the route cannot be converted; empty: it can.
+	// rejection, if set, is why the route cannot be converted.
 	rejection string
-	// published tells that clients reach the route, at one of its places at least.
+	// published is true if the route is reachable at one or more of its locations.
 	published bool
 }
 
-// path is one of the paths of a route.
+// path is one of a route's paths.
 type path struct {
 	text  string
 	regex *regexp.Regexp
 }
 
-// plugin is a plugin of an entity, or of all.
+// plugin is a global plugin or one attached to an entity.
 type plugin struct {
 	*object
 	name   string
 	config *object
 }
 
-// upstream has the targets behind the host of a service.
+// upstream lists the targets behind a service's host.
 type upstream struct {
 	*object
 	name    string
 	targets []*object
 }
 
-// file is Kong's file as far as the conversion knows it.
+// file is a parsed Kong file.
 type file struct {
 	root *object
-	// old is true for formats before 3.0, which mark no regular expressions.
+	// old is true for formats before 3.0, which don't mark regular expressions with ~.
 	old       bool
 	services  []*service
 	routes    []*route
 	upstreams map[string]*upstream
-	plugins   []*plugin // for all requests
+	plugins   []*plugin // global plugins
 	consumers []*consumer
 	groups    []*group
-	configs   map[string]any // of _plugin_configs
+	configs   map[string]any // from _plugin_configs
 	report    *report
-	// allKeyed is true if all routes need an API key. Then shared has the limits for all requests.
+	// allKeyed is true if every route requires an API key, in which case shared contains the global limits.
 	allKeyed bool
 	shared   []limit
-	// plans are the limits of consumers and groups, and planOf has the plan of a consumer.
+	// plans contains the consumer and group limits, and planOf maps each consumer to its plan.
 	plans  []plan
 	planOf map[*consumer]string
 }
 
-// read reads Kong's file.
+// read parses a Kong file.
 func read(text []byte, opts *Options, rep *report) (*file, error) {
 	var root map[string]any
 	var document yaml.Node
@@ -162,7 +163,7 @@ func (f *file) serviceOf(reference string) *service {
 	return f.services[i]
 }
 
-// service reads a service. Its url stands for protocol, host, port and path.
+// service reads a service. Its url field is shorthand for protocol, host, port and path.
 func (f *file) service(o *object) *service {
 	s := &service{object: o, name: o.text("name"), protocol: "http", host: o.text("host"), path: o.text("path"), port: 80}
 	if p := o.text("protocol"); p != "" {
@@ -191,7 +192,7 @@ func (f *file) service(o *object) *service {
 	}
 	s.slash = strings.HasSuffix(s.path, "/")
 	s.path = strings.TrimRight(s.path, "/")
-	o.known("enabled", "retries", "connect_timeout", "write_timeout", "read_timeout") // tellService
+	o.known("enabled", "retries", "connect_timeout", "write_timeout", "read_timeout") // handled by tellService
 	switch {
 	case isReference(s.host) || isReference(o.text("url")):
 		s.rejection = "the address of its service is a reference to a value elsewhere: write the address into the file, or run `deck file render` with the variables"
@@ -205,13 +206,14 @@ func (f *file) service(o *object) *service {
 	return s
 }
 
-// pathChars are what a path has that is no regular expression, in formats before 3.0.
+// pathChars matches a literal path in formats before 3.0. Anything else is a regular expression.
 var pathChars = regexp.MustCompile(`^[a-zA-Z0-9.\-_~/%]*$`)
 
-// plainPath is a path that requests can have. Those with * are patterns of other gateways.
+// plainPath matches a path that can occur in a request. It excludes *, which suggests another gateway's pattern
+// syntax.
 var plainPath = regexp.MustCompile(`^([a-zA-Z0-9.\-_~/!$&'()+,;=:@]|%[0-9a-fA-F]{2})*$`)
 
-// emptyOrDots are segments that Kong refuses, too.
+// emptyOrDots matches segments that Kong also rejects.
 var emptyOrDots = regexp.MustCompile(`//|/\.\.?(/|$)`)
 
 // route reads a route.
@@ -261,7 +263,7 @@ func (f *file) route(o *object, s *service, opts *Options) {
 	}
 	for _, field := range []string{"headers", "snis", "sources", "destinations", "expression"} {
 		if o.has(field) {
-			others := "" // paths of other routes stay open
+			others := "" // other routes' paths stay open
 			if len(r.paths) == 0 {
 				others = ". Until then, other routes may take its requests"
 			}
@@ -282,7 +284,7 @@ func (f *file) route(o *object, s *service, opts *Options) {
 	f.locations(r, opts, reject)
 }
 
-// locations finds the hosts at which clients call a route.
+// locations determines the hosts that serve a route.
 func (f *file) locations(r *route, opts *Options, reject func(string, ...any)) {
 	if len(r.hosts) == 0 {
 		if r.locations = opts.Hosts; len(r.locations) == 0 {
@@ -311,7 +313,7 @@ func (f *file) locations(r *route, opts *Options, reject func(string, ...any)) {
 	}
 }
 
-// spread has routes for *.x also take the requests for those hosts below x that other routes name.
+// spread extends each wildcard route to the matching hosts that other routes name explicitly.
 func (f *file) spread() {
 	var named []string
 	for _, r := range f.routes {
@@ -329,7 +331,7 @@ func (f *file) spread() {
 	}
 }
 
-// pluginsOf reads the plugins within an entity.
+// pluginsOf reads the plugins nested in an entity.
 func (f *file) pluginsOf(o *object) (list []*plugin) {
 	for _, p := range o.objects("plugins", "plugin", nil) {
 		if made := f.plugin(p, o.subject); made != nil {
@@ -339,7 +341,7 @@ func (f *file) pluginsOf(o *object) (list []*plugin) {
 	return list
 }
 
-// plugin reads a plugin; nil if it is disabled.
+// plugin reads a plugin, or returns nil if it is disabled.
 func (f *file) plugin(o *object, owner string) *plugin {
 	p := &plugin{object: o, name: o.text("name")}
 	o.subject = strings.TrimSpace(owner + " " + p.name)
@@ -353,7 +355,7 @@ func (f *file) plugin(o *object, owner string) *plugin {
 	return p
 }
 
-// scoped gives the plugins at the top of the file to the entities that they name.
+// scoped attaches top-level plugins to the entities that they reference.
 func (f *file) scoped(list []*object) {
 	for _, o := range list {
 		routeName, serviceName, consumerName, groupName := o.reference("route"), o.reference("service"), o.reference("consumer"), o.reference("consumer_group")

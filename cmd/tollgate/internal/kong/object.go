@@ -12,27 +12,26 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// object is an object of Kong's file. It knows which members were read, so that the report can name
-// the others.
+// object is a mapping in a Kong file. It tracks which fields were read, so that the report can list the rest.
 type object struct {
 	members map[string]any
-	// defaults stand for members that are missing, as decK has it.
+	// defaults supplies missing fields, as in decK.
 	defaults map[string]any
 	read     map[string]bool
 	// subject names the object in the report.
 	subject string
-	// validationErrors are those of the whole file: values that Kong refuses, too.
+	// validationErrors is shared by the whole file, and lists values that Kong would also reject.
 	validationErrors *[]string
 }
 
-// child returns an object within o.
+// child returns a nested object.
 func (o *object) child(subject string, v any, defaults map[string]any) *object {
 	made := &object{defaults: defaults, read: map[string]bool{}, subject: subject, validationErrors: o.validationErrors}
 	switch v := v.(type) {
 	case nil:
 	case map[string]any:
 		made.members = v
-	case map[any]any: // some names are numbers
+	case map[any]any: // some keys are numbers
 		made.members = map[string]any{}
 		for name, member := range v {
 			made.members[textOf(name)] = member
@@ -43,10 +42,11 @@ func (o *object) child(subject string, v any, defaults map[string]any) *object {
 	return made
 }
 
-// maxValidationErrors bounds the mistakes that an error tells.
+// maxValidationErrors is the maximum number of errors reported.
 const maxValidationErrors = 20
 
-// validationError notes a value that Kong refuses, too. Another value in its place could open a route.
+// validationError records a value that Kong would also reject. Substituting a default could leave a route
+// unprotected.
 func (o *object) validationError(member string, v any, want string) {
 	text := strings.Join(strings.Fields(fmt.Sprintf("%s %s", o.subject, member)), " ") + fmt.Sprintf(": is %.60q, must be %s", textOf(v), want)
 	if isReference(textOf(v)) {
@@ -57,7 +57,7 @@ func (o *object) validationError(member string, v any, want string) {
 	}
 }
 
-// get returns a member; nil if there is none.
+// get returns a field or its default, or nil.
 func (o *object) get(name string) any {
 	o.read[name] = true
 	if v, ok := o.members[name]; ok && v != nil {
@@ -66,7 +66,7 @@ func (o *object) get(name string) any {
 	return o.defaults[name]
 }
 
-// has tells whether a member says something.
+// has reports whether a field is set to something other than an empty or false value.
 func (o *object) has(name string) bool { return !isEmpty(o.get(name)) }
 
 func isEmpty(v any) bool {
@@ -102,7 +102,7 @@ func textOf(v any) string {
 	return fmt.Sprint(v)
 }
 
-// number returns a whole number, or otherwise if there is none.
+// number returns an integer field, or otherwise if it is missing.
 func (o *object) number(name string, otherwise int64) int64 {
 	v := o.get(name)
 	if v == nil {
@@ -116,7 +116,7 @@ func (o *object) number(name string, otherwise int64) int64 {
 	return n
 }
 
-// numberOf reads a number, which can also be a text: variables become texts.
+// numberOf parses a number. It also accepts strings, which is what variables expand to.
 func numberOf(v any) (n int64, ok bool) {
 	switch v := v.(type) {
 	case int:
@@ -134,7 +134,7 @@ func numberOf(v any) (n int64, ok bool) {
 	return 0, false
 }
 
-// flag returns true or false, or otherwise if there is neither.
+// flag returns a boolean field, or otherwise if it is missing.
 func (o *object) flag(name string, otherwise bool) bool {
 	switch v := o.get(name); v {
 	case nil:
@@ -149,7 +149,7 @@ func (o *object) flag(name string, otherwise bool) bool {
 	}
 }
 
-// list returns a member as a list. A single value is a list of one.
+// list returns a field as a list, wrapping a single value.
 func (o *object) list(name string) []any {
 	switch v := o.get(name).(type) {
 	case nil:
@@ -168,12 +168,12 @@ func (o *object) texts(name string) (list []string) {
 	return list
 }
 
-// inner returns a member that is an object. Its members that nobody reads belong to it, not to o.
+// inner returns a nested object, which tracks its own unread fields.
 func (o *object) inner(name string) *object {
 	return o.child(o.subject+"."+name, o.get(name), nil)
 }
 
-// objects returns a member that is a list of objects.
+// objects returns a field that is a list of objects.
 func (o *object) objects(name, what string, defaults map[string]any) (list []*object) {
 	for i, v := range o.list(name) {
 		list = append(list, o.child(nameOf(what, i, v), v, defaults))
@@ -181,7 +181,7 @@ func (o *object) objects(name, what string, defaults map[string]any) (list []*ob
 	return list
 }
 
-// nameOf names an entity as its owner does.
+// nameOf returns an entity's name for the report.
 func nameOf(what string, i int, v any) string {
 	members, _ := v.(map[string]any)
 	for _, field := range []string{"name", "username", "custom_id", "id"} {
@@ -192,14 +192,14 @@ func nameOf(what string, i int, v any) string {
 	return fmt.Sprintf("%s %d", what, i+1)
 }
 
-// known marks members as read that need no line in the report.
+// known marks fields as read, which keeps them out of the report.
 func (o *object) known(names ...string) {
 	for _, name := range names {
 		o.get(name)
 	}
 }
 
-// reference is the name or the ID of another entity, as the file writes it: {name: x}, {id: x} or x.
+// reference returns the name or ID of a referenced entity, written as {name: x}, {id: x} or just x.
 func (o *object) reference(name string) string { return referenceOf(o.get(name)) }
 
 func referenceOf(v any) string {
@@ -214,10 +214,10 @@ func referenceOf(v any) string {
 	return textOf(v)
 }
 
-// bookkeeping are members without an effect on requests.
+// bookkeeping lists the fields that don't affect requests.
 var bookkeeping = []string{"id", "name", "tags", "created_at", "updated_at", "ws_id", "instance_name"}
 
-// unread lists the members that say something and that nobody has read.
+// unread returns the non-empty fields that were never read.
 func (o *object) unread() (list []string) {
 	for _, name := range slices.Sorted(maps.Keys(o.members)) {
 		if !o.read[name] && !slices.Contains(bookkeeping, name) && !strings.HasPrefix(name, "_") && !isEmpty(o.members[name]) {
@@ -229,14 +229,14 @@ func (o *object) unread() (list []string) {
 
 var references = regexp.MustCompile(`\$\{\{.*\}\}|\{vault://|^\$[A-Z_][A-Z0-9_]*$|[ /@]\$[A-Z_][A-Z0-9_]+\b|\$\{[A-Za-z_][A-Za-z0-9_]*\}`)
 
-// isReference tells whether a text stands for a value that is elsewhere, such as in a variable.
+// isReference reports whether text refers to an external value, such as a variable.
 func isReference(text string) bool { return references.MatchString(strings.TrimSpace(text)) }
 
-// credentials are fields of consumers whose text matters to the last character.
+// credentials lists the consumer fields that must be preserved exactly.
 var credentials = []string{"key", "secret", "username", "custom_id", "group"}
 
-// changedTexts lists credentials that YAML reads as a number with another text, such as 0123 or 0x1F. Other
-// programs may read another text, so the key that Kong accepts is unknown.
+// changedTexts finds credentials that YAML parses as a number with a different spelling, such as 0123 or 0x1F.
+// Parsers disagree on these, so we cannot know which key Kong accepts.
 func changedTexts(n *yaml.Node) (list []string) {
 	for i, member := range n.Content {
 		if n.Kind == yaml.MappingNode && i%2 == 1 && slices.Contains(credentials, n.Content[i-1].Value) && (member.Tag == "!!int" || member.Tag == "!!float") {

@@ -12,20 +12,19 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// traits are what the plugins of a route come to.
+// traits is the result of converting a route's plugins.
 type traits struct {
-	// domain has plugins for a whole document, endpoint those for one endpoint, and proxy fields
-	// of HTTP_PROXY.
+	// domain contains the API-level plugins, endpoint the endpoint-level ones, and proxy the HTTP_PROXY fields.
 	domain, endpoint, proxy map[string]any
 	limits                  []limit
 	// keyed is true if requests need an API key.
 	keyed bool
-	// rejection is why the route cannot be converted; empty: it can.
+	// rejection, if set, is why the route cannot be converted.
 	rejection string
 }
 
-// What Kong's plugins do that change or refuse no requests by themselves. The nodes have settings for
-// them, or nothing is like them.
+// harmless lists the Kong plugins that neither modify nor reject requests, with the Tollgate feature to use
+// instead.
 var harmless = map[string]string{
 	"prometheus":    "metrics: each node has them at /metrics of its admin port",
 	"file-log":      "access log: --access-log writes one line of JSON for each request",
@@ -42,10 +41,10 @@ var harmless = map[string]string{
 	"acme":          "certificates: --acme-email has the cluster order them",
 }
 
-// Plugins without an equivalent that let nobody in who would be refused otherwise.
+// dropped lists the plugins that have no equivalent, but can be omitted without granting access to anyone new.
 var dropped = []string{"proxy-cache", "proxy-cache-advanced", "response-ratelimiting", "grpc-web", "ai-prompt-template", "ai-prompt-decorator"}
 
-// pluginsFor are the plugins of a rule. The closest one of a name counts.
+// pluginsFor returns a route's effective plugins. For each name, the most specific one wins.
 func (f *file) pluginsFor(r *route) (list []*plugin) {
 	for _, from := range [][]*plugin{r.plugins, r.service.plugins, f.plugins} {
 		for _, p := range from {
@@ -57,7 +56,7 @@ func (f *file) pluginsFor(r *route) (list []*plugin) {
 	return list
 }
 
-// traitsOf converts the plugins of a route.
+// traitsOf converts a route's plugins.
 func (f *file) traitsOf(r *route, opts *Options) *traits {
 	t := &traits{domain: map[string]any{}, endpoint: map[string]any{}, proxy: map[string]any{}}
 	list := f.pluginsFor(r)
@@ -123,15 +122,15 @@ func or(text, otherwise string) string {
 	return text
 }
 
-// unreadConfig tells which fields of a plugin have no effect here.
+// unreadConfig reports the plugin fields that were not converted.
 func (f *file) unreadConfig(p *plugin) {
 	if list := p.config.unread(); list != nil {
 		f.report.add(missing, p.subject, "the fields %s", strings.Join(list, ", "))
 	}
 }
 
-// cors converts cors. In Kong, credentials with the origin * let every website call with the cookies
-// of its visitors.
+// cors converts the cors plugin. In Kong, credentials with the * origin let any website send requests with its
+// visitors' cookies.
 func (f *file) cors(p *plugin, t *traits, opts *Options) {
 	c := p.config
 	credentials := c.flag("credentials", false)
@@ -220,7 +219,7 @@ func (f *file) keyAuth(p *plugin, t *traits) string {
 	return ""
 }
 
-// acl converts acl only if all consumers may call: a product knows no groups.
+// acl accepts an acl plugin only if every consumer passes it, because products have no groups.
 func (f *file) acl(p *plugin, t *traits) string {
 	allow, deny := append(p.config.texts("allow"), p.config.texts("whitelist")...), append(p.config.texts("deny"), p.config.texts("blacklist")...)
 	p.config.known("hide_groups_header", "always_use_authenticated_groups")
@@ -286,8 +285,8 @@ func (f *file) termination(p *plugin, t *traits) string {
 	return ""
 }
 
-// transformer converts what sets headers. A removed header stays as an empty one, so that the backend
-// never gets the value of the client.
+// transformer converts header transformations. A removed header is set to an empty value, so that the client's
+// value never reaches the backend.
 func (f *file) transformer(p *plugin, t *traits) string {
 	if p.config.has("http_method") || p.config.inner("replace").has("uri") {
 		return p.name + " changes the path or the method that the backend gets: write a URI_REWRITE, then add --without " + p.name
@@ -334,10 +333,11 @@ func (f *file) transformer(p *plugin, t *traits) string {
 	return ""
 }
 
-// maxProviders bounds the providers of JWT.
+// maxProviders is the maximum number of JWT providers.
 const maxProviders = 8
 
-// jwt converts jwt: the public keys of consumers become providers. A single secret works, too.
+// jwt converts the jwt plugin, turning the consumers' public keys into providers. It also supports a single
+// shared secret.
 func (f *file) jwt(p *plugin, t *traits) string {
 	c := p.config
 	if c.has("anonymous") {
@@ -400,8 +400,8 @@ func (f *file) jwt(p *plugin, t *traits) string {
 	return ""
 }
 
-// baseOf is the path that the backend gets for a place with a prefix: the path of the service, and what
-// strip_path leaves of the prefix.
+// baseOf returns the backend path for a location's prefix: the service's path, followed by whatever strip_path
+// leaves of the prefix.
 func (r *routePath) baseOf(prefix string) string {
 	if r.route.strip && r.regex != nil {
 		prefix = ""
@@ -414,7 +414,7 @@ func (r *routePath) baseOf(prefix string) string {
 	return r.route.service.path + prefix
 }
 
-// proxyOf is HTTP_PROXY for a rule, with the path base in the URL.
+// proxyOf returns the HTTP_PROXY configuration for a route path, with base as the URL's path.
 func (f *file) proxyOf(r *routePath, base string, t *traits) map[string]any {
 	s := r.route.service
 	if base == "" {
@@ -455,7 +455,7 @@ func (f *file) proxyOf(r *routePath, base string, t *traits) map[string]any {
 	return p
 }
 
-// tellService reports what a service has that HTTP_PROXY does not.
+// tellService reports the service settings that HTTP_PROXY lacks.
 func (f *file) tellService(s *service, scheme string) {
 	if n := s.number("connect_timeout", 60_000); n != 60_000 {
 		f.report.add(settings, s.subject, "connect_timeout is %d ms: --upstream-connect-timeout is for all backends", n)
@@ -473,7 +473,7 @@ func (f *file) tellService(s *service, scheme string) {
 	}
 }
 
-// balance puts the targets of an upstream into HTTP_PROXY.
+// balance adds an upstream's targets to an HTTP_PROXY configuration.
 func (f *file) balance(u *upstream, p map[string]any, address func(string, int64) string) {
 	most := int64(1)
 	for _, t := range u.targets {

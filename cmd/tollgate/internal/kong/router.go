@@ -10,15 +10,15 @@ import (
 	endpoints "github.com/tollgate/tollgate/proxy/route"
 )
 
-// routePath is a route of Kong with one of its paths. Kong looks at each path alone.
+// routePath is a Kong route with one of its paths. Kong matches each path separately.
 type routePath struct {
 	route *route
-	// path is how requests begin; empty: they all match. With regex, the expression counts.
+	// path is the prefix to match, and an empty one matches everything. If regex is set, it is used instead.
 	path  string
 	regex *regexp.Regexp
 }
 
-// attribute is something of a request that a route asks for. The greater one decides first.
+// attribute is a request property that a route matches on. Larger values take precedence.
 type attribute uint
 
 const (
@@ -27,8 +27,8 @@ const (
 	byHost
 )
 
-// router selects a route as Kong does: https://developer.konghq.com/gateway/traffic-control/routing.
-// The route that asks for the most attributes comes first.
+// router reproduces Kong's route selection, in which the route that matches on the most attributes wins. See
+// https://developer.konghq.com/gateway/traffic-control/routing.
 type router []*routePath
 
 func newRouter(routes []*route) router {
@@ -60,7 +60,7 @@ func (r *routePath) asks() (a attribute) {
 	return a
 }
 
-// compareRules is negative if a comes before b.
+// compareRules returns a negative number if a takes precedence over b.
 func compareRules(a, b *routePath) int {
 	prefer := func(first, second bool) int {
 		switch {
@@ -96,8 +96,7 @@ func compareRules(a, b *routePath) int {
 	return 0
 }
 
-// find returns the rule for a request; nil if there is none. host is one of those that the conversion
-// publishes.
+// find returns the route path that matches a request, or nil. host must be one of the converted hosts.
 func (list router) find(host, path, method string) *routePath {
 	for _, r := range list {
 		if r.route.isAt(host) && r.matches(path) && r.route.takes(method) {
@@ -107,15 +106,15 @@ func (list router) find(host, path, method string) *routePath {
 	return nil
 }
 
-// preferred returns the rule that Kong prefers for the requests of an expression's endpoint.
+// preferred returns the route path that Kong would choose for requests to a regular expression's endpoint.
 func (list router) preferred(r *routePath, at location, pattern, method string) *routePath {
 	compiled, err := endpoints.Compile(pattern)
 	if err != nil {
-		return r // nobody accepts the document
+		return r // the spec will fail validation anyway
 	}
 	path := at.prefix + compiled.Sample()
 	for _, other := range list {
-		// A longer path has a place of its own.
+		// A longer path gets its own location.
 		if other.route.isAt(at.host) && other.route.takes(method) && other.matches(path) && (other.regex != nil || strings.HasPrefix(at.prefix+"/", other.path)) {
 			return other
 		}
@@ -126,7 +125,7 @@ func (list router) preferred(r *routePath, at location, pattern, method string) 
 	return r
 }
 
-// withoutExpressions returns the rules without a regular expression.
+// withoutExpressions returns the route paths that are not regular expressions.
 func (list router) withoutExpressions() router {
 	return slices.DeleteFunc(slices.Clone(list), func(r *routePath) bool { return r.regex != nil })
 }
@@ -139,47 +138,48 @@ func (r *routePath) matches(path string) bool {
 	return strings.HasPrefix(path, r.path)
 }
 
-// methods are those that a route without methods takes here.
+// methods is what a route without a method list accepts after conversion.
 var methods = []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"}
 
 func (r *route) takes(method string) bool {
 	return len(r.methods) == 0 || slices.Contains(r.methods, method)
 }
 
-// isAt tells whether clients find the route at a host.
+// isAt reports whether the route is served at host.
 func (r *route) isAt(host string) bool { return slices.Contains(r.locations, host) }
 
 func (r *route) wildcard() bool {
 	return slices.ContainsFunc(r.hosts, func(h string) bool { return strings.Contains(h, "*") })
 }
 
-// A regular expression of Kong matches the beginning of a whole path. Tollgate matches segments, so
-// that only expressions that look at one segment after the other have an equivalent.
+// Kong matches a regular expression against the start of the whole path, whereas Tollgate matches segment by
+// segment. Only expressions that can be split into segments have an equivalent.
 
-// pattern is a regular expression as an endpoint: below the literal segments in prefix, which begins
-// with a slash or is empty, the endpoint has the pattern rest. behind is the expression without prefix.
+// pattern is a regular expression converted to an endpoint. prefix contains the leading literal segments, and
+// is empty or starts with a slash. rest is the endpoint pattern below it, and behind is the expression without
+// the prefix.
 type pattern struct {
 	prefix, rest, behind string
-	// whole tells that requests for the prefix itself match, too.
+	// whole is true if the prefix itself also matches.
 	whole bool
 }
 
 var (
 	escaped = regexp.MustCompile(`\\([^a-zA-Z0-9])`)
 	classes = regexp.MustCompile(`\[(?:[^\]\\]|\\.)+\]`)
-	// crossing are parts outside of classes that can match a slash.
+	// crossing matches constructs outside character classes that can match a slash.
 	crossing = regexp.MustCompile(`\\[SWDpP]|\.|/`)
-	// anything is a last segment that takes all that follows.
+	// anything matches a final segment that accepts the rest of the path.
 	anything = regexp.MustCompile(`^\(?(\?:|\?P?<\w+>)?\.[*+]\)?$`)
 	special  = regexp.MustCompile(`[\\()\[\]{}*+?.|^$]`)
 )
 
-// patternOf converts a regular expression. ok is false if nothing is like the expression: then the
-// pattern matches more.
+// patternOf converts a regular expression. If there is no exact equivalent, it returns a broader pattern and
+// false.
 func patternOf(expression string) (p pattern, ok bool) {
 	text := strings.TrimPrefix(expression, "^")
 	text, exact := strings.CutSuffix(text, "$")
-	text = strings.NewReplacer(`\\`, `\\`, `\/`, "/").Replace(text) // a slash needs no backslash
+	text = strings.NewReplacer(`\\`, `\\`, `\/`, "/").Replace(text) // a slash needs no escaping
 	if !strings.HasPrefix(text, "/") {
 		return pattern{rest: "/**"}, false
 	}
@@ -224,8 +224,8 @@ func patternOf(expression string) (p pattern, ok bool) {
 
 var groups = regexp.MustCompile(`\([^()]*\)`)
 
-// widened returns an expression that Go knows, and that matches at least what the given one does: its
-// beginning.
+// widened truncates an unsupported expression until Go can compile it. The result matches everything that the
+// full expression does.
 func widened(expression string) (string, *regexp.Regexp) {
 	outside := expression
 	for groups.MatchString(outside) {
@@ -241,8 +241,8 @@ func widened(expression string) (string, *regexp.Regexp) {
 	return "/", regexp.MustCompile("/")
 }
 
-// below returns the part of the pattern at a place that the pattern can match, such as /orders for
-// /{p1:\w+}/admin; ok is false if it matches nothing there.
+// below returns the part of the pattern that applies under prefix. For example, /{p1:\w+}/admin also applies
+// under /orders. ok is false if it cannot match there.
 func (p pattern) below(prefix string) (part pattern, ok bool) {
 	more, ok := strings.CutPrefix(prefix+"/", p.prefix+"/")
 	if !ok {
@@ -276,8 +276,8 @@ func (p pattern) below(prefix string) (part pattern, ok bool) {
 	return part, true
 }
 
-// ending returns the pattern for requests that end where the expression does; ok is false if p is this pattern.
-// Tollgate prefers patterns with an end to patterns that end with /**. So these requests need an endpoint of their own.
+// ending returns the pattern for requests that end where the expression does, or false if p is already that
+// pattern. These requests need a separate endpoint, because Tollgate prefers a fixed ending to one with /**.
 func (p pattern) ending() (end pattern, ok bool) {
 	if rest, ok := strings.CutSuffix(p.rest, ".*}/**"); ok {
 		p.rest = rest + "}"
@@ -287,7 +287,7 @@ func (p pattern) ending() (end pattern, ok bool) {
 	return p, ok
 }
 
-// crossesSlash tells whether part of an expression can match more than one segment.
+// crossesSlash reports whether part of an expression can match across segments.
 func crossesSlash(part string) bool {
 	part = classes.ReplaceAllStringFunc(part, func(class string) string {
 		if re, err := regexp.Compile(class); err == nil && !re.MatchString("/") {
@@ -298,7 +298,7 @@ func crossesSlash(part string) bool {
 	return crossing.MatchString(strings.ReplaceAll(part, `\.`, ""))
 }
 
-// ofSegment leaves the slash out of classes such as [^/?]: a segment has none.
+// ofSegment removes the slash from classes such as [^/?], since a segment cannot contain one.
 func ofSegment(part string) string {
 	return classes.ReplaceAllStringFunc(part, func(class string) string {
 		if strings.HasPrefix(class, "[^") {
@@ -311,7 +311,7 @@ func ofSegment(part string) string {
 	})
 }
 
-// split cuts an expression at the slashes outside of groups and classes.
+// split splits an expression at slashes outside groups and classes.
 func split(text string) (list []string) {
 	depth, from := 0, 0
 	class := false
@@ -334,7 +334,7 @@ func split(text string) (list []string) {
 	return append(list, text[from:])
 }
 
-// rewrite has the backend get what follows the expression; ok is false if URI_REWRITE cannot do that.
+// rewrite returns a URI_REWRITE that strips the matched part of the path, or false if that is not possible.
 func (p *pattern) rewrite() (plugin map[string]any, ok bool) {
 	behind := strings.TrimSuffix(p.behind, "/")
 	re, err := regexp.Compile(behind)

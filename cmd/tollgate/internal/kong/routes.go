@@ -9,31 +9,30 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// location is a URL that clients call: a host and the beginning of a path, by whole segments. One
-// document serves it.
+// location is a host and a path prefix made of whole segments. Each location is served by one spec.
 type location struct{ host, prefix string }
 
-// endpoint is an endpoint of a place, with the plugins of its methods.
+// endpoint is a pattern within a location, with the plugins for each method.
 type endpoint struct {
 	pattern string
 	methods map[string]map[string]any
 }
 
-// site is what a place has.
+// site is the converted configuration for a location.
 type site struct {
 	location
 	owner     *routePath
-	domain    map[string]any // plugins of the document
-	proxy     map[string]any // its HTTP_PROXY
+	domain    map[string]any // API-level plugins
+	proxy     map[string]any // API-level HTTP_PROXY
 	endpoints []endpoint
 	https     bool
 }
 
-// unknownPath is a path below a place for which no route has a path of its own.
+// unknownPath is a path suffix that no route matches specifically.
 const unknownPath = "/\x01"
 
-// prefixOf is where a rule has its place, and its pattern if it is a regular expression. ok is false if
-// the expression has no equivalent.
+// prefixOf returns a route path's location prefix, and its pattern if it is a regular expression. ok is false
+// if the expression has no equivalent.
 func (r *routePath) prefixOf() (prefix string, p *pattern, ok bool) {
 	if r.regex == nil {
 		return strings.TrimRight(r.path, "/"), nil, true
@@ -42,7 +41,7 @@ func (r *routePath) prefixOf() (prefix string, p *pattern, ok bool) {
 	return made.prefix, &made, ok
 }
 
-// sites lists what clients can call, and closes what they could call by mistake.
+// sites returns the converted sites, and the locations that must be blocked.
 func (f *file) sites(opts *Options) (list []*site, closed []location) {
 	routes := f.enabledRoutes()
 	traits := f.traitsOfAll(routes, opts)
@@ -67,7 +66,7 @@ func (f *file) sites(opts *Options) (list []*site, closed []location) {
 	return list, closed
 }
 
-// enabledRoutes are the routes that Kong knows.
+// enabledRoutes returns the routes whose service is not disabled.
 func (f *file) enabledRoutes() (list []*route) {
 	for _, r := range f.routes {
 		if r.service != nil && !r.service.flag("enabled", true) {
@@ -79,7 +78,7 @@ func (f *file) enabledRoutes() (list []*route) {
 	return list
 }
 
-// traitsOfAll converts the plugins of the routes. A route that is refused before has no traits.
+// traitsOfAll converts the plugins of every route that has not already been rejected.
 func (f *file) traitsOfAll(routes []*route, opts *Options) map[*route]*traits {
 	all := map[*route]*traits{}
 	for _, r := range routes {
@@ -94,7 +93,7 @@ func (f *file) traitsOfAll(routes []*route, opts *Options) map[*route]*traits {
 	return all
 }
 
-// locations returns all places. It refuses the routes whose expression has no equivalent.
+// locations returns all locations, and rejects routes whose expression has no equivalent.
 func (list router) locations() map[location]bool {
 	locations := map[location]bool{}
 	for _, r := range list {
@@ -109,10 +108,10 @@ func (list router) locations() map[location]bool {
 	return locations
 }
 
-// siteAt makes the site of a place; nil if the place must stay closed.
+// siteAt builds a location's site, or returns nil if the location must be blocked.
 func (f *file) siteAt(at location, all router, traits map[*route]*traits) *site {
 	s := &site{location: at}
-	var above []*routePath // expressions of shorter places that match here, too
+	var above []*routePath // expressions from shorter prefixes that also match here
 	blocked, differ := false, false
 	for _, r := range all {
 		if r.regex == nil || !r.route.isAt(at.host) {
@@ -159,8 +158,8 @@ func (f *file) siteAt(at location, all router, traits map[*route]*traits) *site 
 	return s
 }
 
-// exactly makes the endpoint for requests of the place itself from that of an expression. Where Kong prefers
-// a path, the remainder has the endpoint.
+// exactly derives the endpoint for the location's own path from an expression's endpoint. Methods for which
+// Kong prefers a literal path are left to remainder.
 func (f *file) exactly(s *site, r *routePath, e endpoint, all router, traits map[*route]*traits) endpoint {
 	exact := endpoint{"/", map[string]map[string]any{}}
 	for m, plugins := range e.methods {
@@ -174,7 +173,8 @@ func (f *file) exactly(s *site, r *routePath, e endpoint, all router, traits map
 	return exact
 }
 
-// expressions makes the endpoints of a regular expression at a site: one, or two if others could take its requests.
+// expressions returns a regular expression's endpoint at a site, plus a second one if another expression could
+// take its requests.
 func (f *file) expressions(s *site, r *routePath, p pattern, all router, traits map[*route]*traits) []endpoint {
 	list := []endpoint{f.expression(s, r, p, all, traits)}
 	others := slices.ContainsFunc(all, func(other *routePath) bool { return other.regex != nil && other != r && other.route.isAt(s.host) })
@@ -184,9 +184,8 @@ func (f *file) expressions(s *site, r *routePath, p pattern, all router, traits 
 	return list
 }
 
-// expression makes the endpoint of a regular expression at a site. Where Kong prefers another route, the
-// endpoint leads there. If the route is refused, the endpoint refuses requests: another one would take them
-// otherwise.
+// expression builds a regular expression's endpoint at a site, following whichever route Kong prefers. If that
+// route was rejected, the endpoint blocks requests so that they cannot fall through to another.
 func (f *file) expression(s *site, r *routePath, p pattern, all router, traits map[*route]*traits) endpoint {
 	e := endpoint{or(p.rest, "/"), map[string]map[string]any{}}
 	for _, m := range methods {
@@ -213,7 +212,7 @@ func (f *file) expression(s *site, r *routePath, p pattern, all router, traits m
 	return e
 }
 
-// remainder adds the endpoint for all other requests at a place: each method goes where Kong sends it.
+// remainder adds a location's catch-all endpoint, which sends each method where Kong would.
 func (f *file) remainder(s *site, all router, traits map[*route]*traits) {
 	e, exact := endpoint{"/**", map[string]map[string]any{}}, endpoint{"/", map[string]map[string]any{}}
 	plain, differ := all.withoutExpressions(), false
@@ -237,8 +236,8 @@ func (f *file) remainder(s *site, all router, traits map[*route]*traits) {
 	}
 }
 
-// withoutSlash are the plugins for a request of the place itself. The gateway would put a slash behind
-// the path of the backend, which many backends take for another path. nil: the slash is right.
+// withoutSlash returns the plugins for the location's own path. They keep the gateway from appending a slash,
+// which many backends treat as a different path. It returns nil if the slash is correct.
 func (f *file) withoutSlash(r *routePath, prefix string, plugins map[string]any, t *traits) map[string]any {
 	base := r.baseOf(prefix)
 	at := strings.LastIndexByte(base, '/')
@@ -261,8 +260,8 @@ func (f *file) withoutSlash(r *routePath, prefix string, plugins map[string]any,
 	return made
 }
 
-// adopt returns the plugins of an endpoint that leads to a rule. The first rule of a place decides about
-// the plugins of its document; ok is false if those of another one differ.
+// adopt returns the endpoint plugins for a route path. The first route path at a location determines the
+// API-level plugins, and ok is false for a later one that needs different ones.
 func (f *file) adopt(s *site, r *routePath, t *traits, method string) (plugins map[string]any, ok bool) {
 	proxy := f.proxyOf(r, r.baseOf(s.prefix), t)
 	if s.owner == nil {
@@ -280,13 +279,13 @@ func (f *file) adopt(s *site, r *routePath, t *traits, method string) (plugins m
 	return plugins, true
 }
 
-// This file closes what a route with a shorter path would take otherwise, although Kong sends it elsewhere
-// or asks for credentials.
+// The code below blocks requests that would fall through to a route with a shorter path, even though Kong sends
+// them elsewhere or requires credentials.
 
-// beginnings closes paths that only begin like that of a route, as /admin-old does like /admin. Kong sends
-// them to this route. Here, a route with a shorter path would take them, and may let in others.
+// beginnings blocks paths that match a route's prefix in mid-segment, as /admin-old does for /admin. Kong sends
+// them to that route, but in Tollgate they would fall through to a shorter one that may be less protected.
 func (f *file) beginnings(all router, list []*site, closed []location, traits map[*route]*traits) {
-	at := map[location]*site{} // nil for the closed ones
+	at := map[location]*site{} // nil for blocked locations
 	for _, s := range list {
 		at[s.location] = s
 	}
@@ -326,23 +325,24 @@ func (f *file) beginnings(all router, list []*site, closed []location, traits ma
 	}
 }
 
-// sameEffect tells whether two rules let in the same clients, and send the same request to the same backend.
+// sameEffect reports whether two route paths admit the same clients and send the same request to the same
+// backend.
 func sameEffect(a, b *routePath, traits map[*route]*traits) bool {
 	keepsPath := func(r *routePath) bool { return !r.route.strip || strings.Trim(r.path, "/") == "" }
 	return traits[a.route] != nil && reflect.DeepEqual(traits[a.route], traits[b.route]) && a.route.service == b.route.service &&
 		a.route.preserveHost == b.route.preserveHost && keepsPath(a) && keepsPath(b)
 }
 
-// has tells whether the site has an endpoint with a pattern.
+// has reports whether the site has an endpoint with this pattern.
 func (s *site) has(pattern string) bool {
 	return slices.ContainsFunc(s.endpoints, func(e endpoint) bool { return e.pattern == pattern })
 }
 
-// guards are the plugins that decide who gets in.
+// guards lists the access control plugins.
 var guards = []string{catalog.PluginAPIKey, catalog.PluginJWT, catalog.PluginIPACL}
 
-// hide has a document refuse the paths of places below that are closed, or that let in others. With
-// public URLs, nobody finds them here. But each document also has the URL /KEY/, where they would be open.
+// hide blocks the paths of nested locations that are closed or have different access control. Public URLs never
+// route those paths to this site, but every API is also reachable at /KEY/, where they would be exposed.
 func (s *site) hide(list []*site, closed []location) {
 	below := func(p location) {
 		rest, ok := strings.CutPrefix(p.prefix, s.prefix+"/")
@@ -365,7 +365,7 @@ func (s *site) hide(list []*site, closed []location) {
 	}
 }
 
-// needed leaves out closed places at which no other one would take the requests.
+// needed drops the closed locations whose requests would not fall through to another site.
 func needed(closed []location, list []*site) []location {
 	return slices.DeleteFunc(closed, func(c location) bool {
 		return !slices.ContainsFunc(list, func(s *site) bool {
@@ -375,7 +375,7 @@ func needed(closed []location, list []*site) []location {
 	})
 }
 
-// notFound are the plugins of an endpoint that nobody finds.
+// notFound returns the plugins for an endpoint that always responds with HTTP 404.
 func notFound() map[string]any {
 	return map[string]any{catalog.PluginMock: map[string]any{"statusCode": 404, "body": ""}}
 }
