@@ -91,16 +91,16 @@ func (c control) Deployable(doc *catalog.Document) error {
 }
 
 // DeployDomain implements admin.Control.
-func (c control) DeployDomain(ctx context.Context, key string, revision uint64, limit catalog.Precondition) (admin.Saved, error) {
+func (c control) DeployDomain(ctx context.Context, key string, revision uint64, cond catalog.Precondition) (admin.Saved, error) {
 	deploy := catalog.RollBack(key, revision)
-	deploy.If = limit
+	deploy.If = cond
 	return c.change(ctx, deploy, true)
 }
 
 // DeleteDomain implements admin.Control.
-func (c control) DeleteDomain(ctx context.Context, key string, limit catalog.Precondition) error {
+func (c control) DeleteDomain(ctx context.Context, key string, cond catalog.Precondition) error {
 	remove := catalog.Delete(key)
-	remove.If = limit
+	remove.If = cond
 	_, err := c.change(ctx, remove, true)
 	return err
 }
@@ -398,9 +398,9 @@ func (c control) Ready() ([]admin.Check, bool) {
 		checks[0].Problem = "this node belongs to no cluster yet and goes on trying to join: " + why
 	} else if !member {
 		checks[0].Problem = "this node belongs to no cluster yet: join it at a member with POST /v1/cluster/join"
-	} else if refused := n.whyRefused(); refused != "" {
+	} else if refused := n.rejectionReason(); refused != "" {
 		checks[0].Problem = "the cluster does not accept this node: " + refused
-	} else if claimed := n.whyClaimed(); claimed != "" {
+	} else if claimed := n.membershipConflict(); claimed != "" {
 		checks[0].Problem = claimed
 	} else if diverged := n.cluster.Diverged(); diverged != "" {
 		checks[0].Problem = diverged

@@ -173,11 +173,11 @@ func sameAddress(a, b string) bool {
 	if errA != nil || errB != nil || portA != portB {
 		return false
 	}
-	return plainHost(hostA) == plainHost(hostB)
+	return normalizeHost(hostA) == normalizeHost(hostB)
 }
 
-// plainHost normalizes a host name or IP address.
-func plainHost(host string) string {
+// normalizeHost normalizes a host name or IP address.
+func normalizeHost(host string) string {
 	host = strings.TrimSuffix(strings.ToLower(host), ".")
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return ip.Unmap().WithZone("").String()
@@ -194,21 +194,21 @@ func listensAt(addr, target string) bool {
 	}
 	ip, err := netip.ParseAddr(host)
 	// Dialing 0.0.0.0 or [::] connects to the local machine.
-	if plainHost(host) == "localhost" || err == nil && ip.Unmap().IsUnspecified() {
+	if normalizeHost(host) == "localhost" || err == nil && ip.Unmap().IsUnspecified() {
 		return loopback(addr) || unspecified(addr)
 	}
 	if !unspecified(addr) {
 		return false
 	}
 	if err == nil {
-		return ip.Unmap().IsLoopback() || ofThisMachine(ip.Unmap())
+		return ip.Unmap().IsLoopback() || isLocalAddress(ip.Unmap())
 	}
 	name, err := os.Hostname()
 	return err == nil && strings.EqualFold(name, host)
 }
 
-// ofThisMachine reports whether ip is assigned to a local interface.
-func ofThisMachine(ip netip.Addr) bool {
+// isLocalAddress reports whether ip is assigned to a local interface.
+func isLocalAddress(ip netip.Addr) bool {
 	addrs, err := net.InterfaceAddrs()
 	if err != nil {
 		return false

@@ -22,10 +22,10 @@ import (
 // Raft log.
 const (
 	eventQueue = 1024
-	// maxRecent is the number of events kept in memory.
-	maxRecent = 1000
-	// eventLines is the maximum number of events logged per second.
-	eventLines = 10
+	// maxRecentEvents is the number of events kept in memory.
+	maxRecentEvents = 1000
+	// maxEventLogsPerSecond is the maximum number of events logged per second.
+	maxEventLogsPerSecond = 10
 )
 
 // events distributes quota events to the leader's log, a metric, admin API subscribers and the webhook.
@@ -125,8 +125,8 @@ func (e *events) publish(one quota.Event) {
 	if one.Percent == 0 {
 		e.sharedBy, e.sharedUntil = fmt.Sprintf("the domain %s has more callers by %s than maxCallers", one.Domain, one.Name.By), time.UnixMilli(one.Ends)
 	}
-	if len(e.recent) == maxRecent {
-		e.recent = append(e.recent[:0], e.recent[maxRecent/10:]...)
+	if len(e.recent) == maxRecentEvents {
+		e.recent = append(e.recent[:0], e.recent[maxRecentEvents/10:]...)
 	}
 	e.recent = append(e.recent, api.RecentEvent{At: time.Now().Unix(), Event: event})
 	for l := range e.listeners {
@@ -193,7 +193,7 @@ func (e *events) mayLog() bool {
 		e.secondBegan, e.linesInSecond = now, 0
 	}
 	e.linesInSecond++
-	return e.linesInSecond <= eventLines
+	return e.linesInSecond <= maxEventLogsPerSecond
 }
 
 // listen subscribes to new events until stop is called.

@@ -61,24 +61,24 @@ func (n *Node) caughtUp(ctx context.Context) bool {
 	return n.domains.await(ctx, n.store.DeployedIndex()) == nil
 }
 
-// whyClaimed describes a membership conflict, in which another cluster lists this node as a member. It ignores
+// membershipConflict describes a membership conflict, in which another cluster lists this node as a member. It ignores
 // the conflict if this node's own cluster has ever had other members, because the node then clearly belongs
 // there.
-func (n *Node) whyClaimed() string {
+func (n *Node) membershipConflict() string {
 	claim, standing := n.transport.Claimed()
 	if !standing || n.store.HadOthers() {
 		return ""
 	}
-	return claimMessage(n.cfg.ID, claim)
+	return conflictMessage(n.cfg.ID, claim)
 }
 
-func claimMessage(id string, c cluster.Conflict) string {
+func conflictMessage(id string, c cluster.Conflict) string {
 	return "cluster " + c.Cluster + " has " + id + " as a member: its member " + c.By + " calls this node; " +
 		"to return to it, start this node with --join and an empty data directory"
 }
 
-// whyRefused returns the reason the cluster rejects this node, or "".
-func (n *Node) whyRefused() string {
+// rejectionReason returns the reason the cluster rejects this node, or "".
+func (n *Node) rejectionReason() string {
 	if later := n.transport.Superseded(); later != "" {
 		return "the cluster was recovered without this node, and goes on as " + later + ": empty this node's data directory and start it with --join"
 	}
@@ -87,7 +87,7 @@ func (n *Node) whyRefused() string {
 	return n.refusal
 }
 
-func (n *Node) setRefusal(why string) {
+func (n *Node) setRejection(why string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.refusal = why
@@ -135,7 +135,7 @@ func (n *Node) createCluster(ctx context.Context) error {
 		return ctx.Err()
 	}
 	if claim, standing := n.transport.Claimed(); standing {
-		return errors.New("--bootstrap: no second cluster is founded: " + claimMessage(n.cfg.ID, claim))
+		return errors.New("--bootstrap: no second cluster is founded: " + conflictMessage(n.cfg.ID, claim))
 	}
 	if !n.store.Fresh() { // the node was added to a cluster while it waited
 		return nil
@@ -278,10 +278,10 @@ func (n *Node) askAll(ctx context.Context) ([]api.Self, error) {
 
 const (
 	// announceInterval is the delay between attempts to send this node's addresses to the leader, and
-	// refusedInterval is the delay after a rejection. Rejections are retried because they can be temporary, as
+	// rejectedInterval is the delay after a rejection. Rejections are retried because they can be temporary, as
 	// when a process is still listening on the old address.
 	announceInterval = 100 * time.Millisecond
-	refusedInterval  = 2 * time.Second
+	rejectedInterval = 2 * time.Second
 	// announceTimeout is the timeout for one attempt, including the wait for a leader.
 	announceTimeout = 500 * time.Millisecond
 )
@@ -301,16 +301,16 @@ func (n *Node) announce(ctx context.Context) bool {
 		var refusal *cluster.Rejection
 		switch {
 		case err == nil:
-			n.setRefusal("")
+			n.setRejection("")
 			return true
 		case errors.Is(err, cluster.ErrNotMember):
 			return false
 		case errors.As(err, &refusal):
-			if n.whyRefused() != refusal.Message {
+			if n.rejectionReason() != refusal.Message {
 				n.cfg.Logger.Error("the cluster does not accept this node", "error", err)
 			}
-			n.setRefusal(refusal.Message)
-			pause(ctx, refusedInterval)
+			n.setRejection(refusal.Message)
+			pause(ctx, rejectedInterval)
 		default:
 			pause(ctx, announceInterval)
 		}

@@ -154,13 +154,13 @@ func (n *Node) openLinks() (func(context.Context) error, error) {
 	}, nil
 }
 
-// regionLook is the interval at which compareRegion polls.
-const regionLook = time.Second
+// regionCheckInterval is the interval at which compareRegion polls.
+const regionCheckInterval = time.Second
 
 // compareRegion logs one warning if this node's region name differs from the cluster's. The leader sets the
 // name, so if a misconfigured node is elected, the region loses its shares until the current windows end.
 func (n *Node) compareRegion(ctx context.Context) {
-	tick := time.NewTicker(regionLook)
+	tick := time.NewTicker(regionCheckInterval)
 	defer tick.Stop()
 	for own := n.cfg.Links.Region; ; {
 		select {

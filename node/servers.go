@@ -132,7 +132,7 @@ func (n *Node) watchReadiness(ctx context.Context) {
 	closedSince, nextWarning := time.Now(), firstWarning
 	for {
 		member, _ := n.cluster.Membership()
-		mayServe := member && n.whyRefused() == "" && n.whyClaimed() == "" && n.cluster.Diverged() == ""
+		mayServe := member && n.rejectionReason() == "" && n.membershipConflict() == "" && n.cluster.Diverged() == ""
 		switch {
 		case !open && mayServe && n.caughtUp(ctx):
 			if err := n.openClientPort(); err != nil {

@@ -62,8 +62,8 @@ func IsTerminal(stream any) bool {
 // Environment converts NAME=value entries to a map.
 func Environment(lines []string) map[string]string {
 	env := make(map[string]string, len(lines))
-	for _, Line := range lines {
-		if name, value, ok := strings.Cut(Line, "="); ok {
+	for _, line := range lines {
+		if name, value, ok := strings.Cut(line, "="); ok {
 			env[name] = value
 		}
 	}
@@ -127,8 +127,8 @@ func (p *Process) Execute(ctx context.Context, root *cobra.Command, args []strin
 func (p *Process) Complain(command *cobra.Command, err error) {
 	lines := strings.Split(strings.TrimRight(err.Error(), "\n"), "\n")
 	fmt.Fprintf(p.Stderr, "%s: %s\n", command.CommandPath(), lines[0])
-	for _, Line := range lines[1:] {
-		fmt.Fprintf(p.Stderr, "  %s\n", Line)
+	for _, line := range lines[1:] {
+		fmt.Fprintf(p.Stderr, "  %s\n", line)
 	}
 	var usage *UsageError
 	if errors.As(err, &usage) {

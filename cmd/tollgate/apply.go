@@ -20,8 +20,8 @@ import (
 	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
-// planned is the planned change to one API.
-type planned struct {
+// plannedChange is the planned change to one API.
+type plannedChange struct {
 	File     string            `json:"file,omitempty"` // empty for a deletion
 	With     []string          `json:"with,omitempty"` // overlay files
 	Key      string            `json:"key"`
@@ -76,7 +76,7 @@ func (a *app) applyCommand() *cobra.Command {
 				}
 				return a.watchDirectory(cmd, &f, from, recursive, prune, dryRun)
 			}
-			ap := &applying{app: a, client: c, ctx: cmd.Context(), quiet: f.json}
+			ap := &applyRun{app: a, client: c, ctx: cmd.Context(), quiet: f.json}
 			all, err := ap.plan(from, recursive, prune)
 			if err != nil {
 				return err
@@ -100,14 +100,14 @@ func (a *app) applyCommand() *cobra.Command {
 }
 
 // finish executes the plan, or only prints it for a dry run.
-func (ap *applying) finish(dryRun bool) (err error) {
+func (ap *applyRun) finish(dryRun bool) (err error) {
 	if !ap.quiet && (ap.stop == nil || !(runs{ap}).isUpToDate()) { // print the title before any warnings
 		if err := ap.Print([]byte(ap.region.title())); err != nil {
 			return err
 		}
 	}
 	if !dryRun {
-		err = ap.carryOut()
+		err = ap.executePlan()
 	} else {
 		ap.show(dryRun)
 	}
@@ -118,8 +118,8 @@ func (ap *applying) finish(dryRun bool) (err error) {
 	return errors.Join(err, ap.Print(ap.out.Bytes()))
 }
 
-// applying is the state of one apply run in one region.
-type applying struct {
+// applyRun is the state of one apply run in one region.
+type applyRun struct {
 	*app
 	client *client
 	region region
@@ -129,12 +129,12 @@ type applying struct {
 	stop context.Context
 	// limits is set when applying rate limit service files. merge combines those that share a domain.
 	limits, merge bool
-	plans         []*planned
+	plans         []*plannedChange
 	out           bytes.Buffer
 }
 
 // plan reads the specs and works out the changes without making them.
-func (ap *applying) plan(from string, recursive, prune bool) (runs, error) {
+func (ap *applyRun) plan(from string, recursive, prune bool) (runs, error) {
 	documents, err := ap.read(from, recursive, prune)
 	if err != nil {
 		return nil, err
@@ -144,12 +144,12 @@ func (ap *applying) plan(from string, recursive, prune bool) (runs, error) {
 
 // directory contains a directory's specs and the errors from reading them.
 type directory struct {
-	documents []*planned
+	documents []*plannedChange
 	wrong     []error
 }
 
 // read reads the specs in a directory.
-func (ap *applying) read(from string, recursive, prune bool) (f directory, err error) {
+func (ap *applyRun) read(from string, recursive, prune bool) (f directory, err error) {
 	files, below, err := documentFiles(from, recursive)
 	if err != nil {
 		return f, err
@@ -165,7 +165,7 @@ func (ap *applying) read(from string, recursive, prune bool) (f directory, err e
 }
 
 // compare plans the changes by comparing the specs with the cluster.
-func (ap *applying) compare(f directory, prune bool) error {
+func (ap *applyRun) compare(f directory, prune bool) error {
 	byKey := map[string]string{}
 	wrong := f.wrong
 	for _, d := range f.documents {
@@ -188,13 +188,13 @@ func (ap *applying) compare(f directory, prune bool) error {
 		return fmt.Errorf("nothing was changed\n%w", errors.Join(wrong...))
 	}
 	// Apply APIs before products, which warn about missing APIs.
-	slices.SortStableFunc(ap.plans, func(a, b *planned) int { return cmp.Compare(order(a.product), order(b.product)) })
+	slices.SortStableFunc(ap.plans, func(a, b *plannedChange) int { return cmp.Compare(order(a.product), order(b.product)) })
 	for _, p := range ap.plans { // the dry runs didn't know about the other files
 		p.Warnings = slices.DeleteFunc(p.Warnings, func(w catalog.Problem) bool {
-			return p.product && slices.ContainsFunc(ap.plans, func(other *planned) bool { return w.Message == api.MissingAPI(other.Key) })
+			return p.product && slices.ContainsFunc(ap.plans, func(other *plannedChange) bool { return w.Message == api.MissingAPI(other.Key) })
 		})
 	}
-	isPublic := slices.ContainsFunc(ap.plans, func(p *planned) bool { return p.publicURLs != nil })
+	isPublic := slices.ContainsFunc(ap.plans, func(p *plannedChange) bool { return p.publicURLs != nil })
 	if !prune && !isPublic {
 		return nil
 	}
@@ -221,7 +221,7 @@ func (ap *applying) compare(f directory, prune bool) error {
 	}
 	for _, key := range keys {
 		if prune && byKey[key] == "" {
-			ap.plans = append(ap.plans, &planned{Key: key, Action: actionDelete, Warnings: []catalog.Problem{}})
+			ap.plans = append(ap.plans, &plannedChange{Key: key, Action: actionDelete, Warnings: []catalog.Problem{}})
 		}
 	}
 	ap.plans = inOrder(ap.plans, list)
@@ -249,7 +249,7 @@ func (c *client) products(ctx context.Context) (list []api.Product, err error) {
 }
 
 // look plans one spec's change with a dry run.
-func (ap *applying) look(p *planned) (*planned, error) {
+func (ap *applyRun) look(p *plannedChange) (*plannedChange, error) {
 	query := url.Values{"dryRun": {"true"}, "deploy": {"true"}, "replace": {"true"}, "diff": {"true"}}
 	response, err := ap.client.do(ap.ctx, api.Request{Method: http.MethodPost, Path: api.DomainsPath, Query: query, Body: p.document.Text, Files: fileNames(p.File, p.With)})
 	if err != nil {
@@ -272,8 +272,8 @@ func (ap *applying) look(p *planned) (*planned, error) {
 	return p, nil
 }
 
-// carryOut executes the plan and stops at the first failure.
-func (ap *applying) carryOut() error {
+// executePlan executes the plan and stops at the first failure.
+func (ap *applyRun) executePlan() error {
 	for _, p := range ap.plans {
 		if ap.stop != nil && ap.stop.Err() != nil {
 			return errStopped
@@ -286,7 +286,7 @@ func (ap *applying) carryOut() error {
 	return nil
 }
 
-func (ap *applying) do(p *planned) error {
+func (ap *applyRun) do(p *plannedChange) error {
 	switch p.Action {
 	case actionNone:
 		return nil
@@ -309,14 +309,14 @@ func (ap *applying) do(p *planned) error {
 }
 
 // show prints the whole plan.
-func (ap *applying) show(dryRun bool) {
+func (ap *applyRun) show(dryRun bool) {
 	for _, p := range ap.plans {
 		ap.describe(p, dryRun)
 	}
 }
 
 // describe prints the change to one API.
-func (ap *applying) describe(p *planned, dryRun bool) {
+func (ap *applyRun) describe(p *plannedChange, dryRun bool) {
 	if ap.quiet {
 		return
 	}
@@ -351,16 +351,16 @@ func (ap *applying) describe(p *planned, dryRun bool) {
 }
 
 // runs contains one apply run for each region in --admin-url.
-type runs []*applying
+type runs []*applyRun
 
 // planAll plans the changes for every region without making them.
-func (ap *applying) planAll(f directory, prune bool) (all runs, err error) {
+func (ap *applyRun) planAll(f directory, prune bool) (all runs, err error) {
 	regions, err := ap.regions(ap.ctx, ap.client)
 	if err != nil {
 		return nil, err
 	}
 	for _, r := range regions {
-		one := &applying{app: ap.app, client: r.client, region: r, ctx: ap.ctx, quiet: ap.quiet, stop: ap.stop, limits: ap.limits}
+		one := &applyRun{app: ap.app, client: r.client, region: r, ctx: ap.ctx, quiet: ap.quiet, stop: ap.stop, limits: ap.limits}
 		err := one.compare(f.copied(), prune)
 		if err != nil && r.name != "" {
 			err = fmt.Errorf("region %s: %w", r.name, err)
@@ -404,13 +404,13 @@ func (all runs) finish(dryRun bool) error {
 
 // isUpToDate reports whether the plan has no changes.
 func (all runs) isUpToDate() bool {
-	return !slices.ContainsFunc(all, func(ap *applying) bool {
-		return slices.ContainsFunc(ap.plans, func(p *planned) bool { return p.Action != actionNone })
+	return !slices.ContainsFunc(all, func(ap *applyRun) bool {
+		return slices.ContainsFunc(ap.plans, func(p *plannedChange) bool { return p.Action != actionNone })
 	})
 }
 
 // sharedURLs returns an error for each spec that duplicates another's public URL.
-func sharedURLs(plans []*planned) (wrong []error) {
+func sharedURLs(plans []*plannedChange) (wrong []error) {
 	files := map[string]string{}
 	for _, p := range plans {
 		for _, u := range p.publicURLs {
@@ -426,7 +426,7 @@ func sharedURLs(plans []*planned) (wrong []error) {
 
 // inOrder moves an API that releases a public URL ahead of the one that takes it over, whose deploy would
 // otherwise be rejected. The order is otherwise preserved.
-func inOrder(plans []*planned, live []catalog.Summary) (order []*planned) {
+func inOrder(plans []*plannedChange, live []catalog.Summary) (order []*plannedChange) {
 	owner := map[string]string{} // public URL to deployed API
 	for _, d := range live {
 		if d.DeployedRevision != nil {
@@ -435,14 +435,14 @@ func inOrder(plans []*planned, live []catalog.Summary) (order []*planned) {
 			}
 		}
 	}
-	waits := func(p *planned) bool {
+	waits := func(p *plannedChange) bool {
 		return slices.ContainsFunc(p.publicURLs, func(u string) bool {
 			other := owner[catalog.LocationOf(u)]
-			return other != p.Key && slices.ContainsFunc(plans, func(q *planned) bool { return q.Key == other })
+			return other != p.Key && slices.ContainsFunc(plans, func(q *plannedChange) bool { return q.Key == other })
 		})
 	}
 	for len(plans) > 0 {
-		next := max(0, slices.IndexFunc(plans, func(p *planned) bool { return !waits(p) }))
+		next := max(0, slices.IndexFunc(plans, func(p *plannedChange) bool { return !waits(p) }))
 		order = append(order, plans[next])
 		plans = slices.Concat(plans[:next], plans[next+1:])
 	}

@@ -66,14 +66,14 @@ func isDocument(path string) bool {
 }
 
 // readDocuments reads the files. With --merge, it combines rate limit files that share a domain.
-func (ap *applying) readDocuments(files []string) (list []*planned, wrong []error) {
+func (ap *applyRun) readDocuments(files []string) (list []*plannedChange, wrong []error) {
 	for _, file := range files {
 		document, err := ap.readDocument(file)
 		if err != nil {
 			wrong = append(wrong, fmt.Errorf("%s: %w", file, err))
 			continue
 		}
-		found := []*planned{plan(file, document)}
+		found := []*plannedChange{plan(file, document)}
 		if inside, ok := catalog.ConfigMapFiles(document); ok {
 			if found = filesOf(file, inside); found == nil {
 				wrong = append(wrong, fmt.Errorf("%s: is a ConfigMap without a document in its data", file))
@@ -100,12 +100,12 @@ func (ap *applying) readDocuments(files []string) (list []*planned, wrong []erro
 	return list, wrong
 }
 
-func plan(file string, text []byte) *planned {
-	return &planned{File: file, document: overlay.Plain(overlay.File{Name: file, Text: text})}
+func plan(file string, text []byte) *plannedChange {
+	return &plannedChange{File: file, document: overlay.Plain(overlay.File{Name: file, Text: text})}
 }
 
 // filesOf returns the specs in a ConfigMap, ignoring its other entries.
-func filesOf(configMap string, files []catalog.ConfigMapFile) (list []*planned) {
+func filesOf(configMap string, files []catalog.ConfigMapFile) (list []*plannedChange) {
 	for _, f := range files {
 		if isDocumentName(f.Name) || catalog.IsDocument(f.Text) {
 			list = append(list, plan(configMap+", "+f.Name, f.Text))
@@ -114,23 +114,23 @@ func filesOf(configMap string, files []catalog.ConfigMapFile) (list []*planned) 
 	return list
 }
 
-// gatewayEnd marks an overlay file: shop.gateway.yaml adds plugins to shop.yaml or shop.json.
-const gatewayEnd = ".gateway"
+// gatewaySuffix marks an overlay file: shop.gateway.yaml adds plugins to shop.yaml or shop.json.
+const gatewaySuffix = ".gateway"
 
 // gatewayOf returns the name, without extension, of the spec that an overlay file belongs to. ok is false if p
 // is not an overlay.
-func gatewayOf(p *planned) (document string, ok bool) {
+func gatewayOf(p *plannedChange) (document string, ok bool) {
 	stem := strings.TrimSuffix(p.File, filepath.Ext(p.File))
-	if begin := len(stem) - len(gatewayEnd); begin > 0 && strings.EqualFold(stem[begin:], gatewayEnd) && !catalog.IsDocument(p.document.Text) {
+	if begin := len(stem) - len(gatewaySuffix); begin > 0 && strings.EqualFold(stem[begin:], gatewaySuffix) && !catalog.IsDocument(p.document.Text) {
 		return stem[:begin], true
 	}
 	return "", false
 }
 
 // withGateways merges each overlay file into its spec.
-func withGateways(files []*planned) (documents []*planned, wrong []error) {
-	beside := map[*planned][]overlay.File{}
-	var gateways []*planned
+func withGateways(files []*plannedChange) (documents []*plannedChange, wrong []error) {
+	beside := map[*plannedChange][]overlay.File{}
+	var gateways []*plannedChange
 	for _, f := range files {
 		if _, ok := gatewayOf(f); ok {
 			gateways = append(gateways, f)
@@ -140,7 +140,7 @@ func withGateways(files []*planned) (documents []*planned, wrong []error) {
 	}
 	for _, g := range gateways {
 		name, _ := gatewayOf(g)
-		var of []*planned
+		var of []*plannedChange
 		for _, d := range documents {
 			if strings.EqualFold(strings.TrimSuffix(d.File, filepath.Ext(d.File)), name) {
 				of = append(of, d)
@@ -156,7 +156,7 @@ func withGateways(files []*planned) (documents []*planned, wrong []error) {
 			wrong = append(wrong, fmt.Errorf("%s: belongs to %s and to %s: rename one of them", g.File, of[0].File, of[1].File))
 		}
 	}
-	documents = slices.DeleteFunc(documents, func(d *planned) bool {
+	documents = slices.DeleteFunc(documents, func(d *plannedChange) bool {
 		merged, err := overlay.Merge(overlay.File{Name: d.File, Text: d.document.Text}, beside[d]...)
 		if err != nil {
 			wrong = append(wrong, err)
@@ -173,7 +173,7 @@ func gatewayFiles(document string) (files []string) {
 	entries, _ := os.ReadDir(filepath.Dir(document))
 	stem := strings.TrimSuffix(filepath.Base(document), filepath.Ext(document))
 	for _, e := range entries {
-		if name := e.Name(); isDocumentName(name) && strings.EqualFold(strings.TrimSuffix(name, filepath.Ext(name)), stem+gatewayEnd) {
+		if name := e.Name(); isDocumentName(name) && strings.EqualFold(strings.TrimSuffix(name, filepath.Ext(name)), stem+gatewaySuffix) {
 			files = append(files, filepath.Join(filepath.Dir(document), name))
 		}
 	}
@@ -198,8 +198,8 @@ const (
 
 var (
 	// errStopped means that a run was canceled between two APIs.
-	errStopped = errors.New("stopped")
-	errUnquiet = errors.New("the documents have been changing for a minute, or git has left its index.lock behind: they wait until that ends")
+	errStopped       = errors.New("stopped")
+	errStillChanging = errors.New("the documents have been changing for a minute, or git has left its index.lock behind: they wait until that ends")
 )
 
 // watcher reapplies a directory whenever its specs change. It polls the contents because file notifications
@@ -254,7 +254,7 @@ func (w *watcher) run(ctx context.Context) {
 		case waits.IsZero():
 			waits = began
 		case began.Sub(waits) > longWait:
-			tell(errUnquiet)
+			tell(errStillChanging)
 		}
 		select {
 		case <-ctx.Done():
@@ -273,7 +273,7 @@ func (a *app) watchDirectory(cmd *cobra.Command, f *clientFlags, from string, re
 		report: func(err error) { a.Complain(cmd, fmt.Errorf("%w\ntrying again until it succeeds", err)) },
 	}
 	w.look = func() [sha256.Size]byte {
-		read, readErr = (&applying{app: a}).read(from, recursive, prune)
+		read, readErr = (&applyRun{app: a}).read(from, recursive, prune)
 		return read.digest(readErr)
 	}
 	w.apply = func(ctx context.Context) error {
@@ -286,7 +286,7 @@ func (a *app) watchDirectory(cmd *cobra.Command, f *clientFlags, from string, re
 		}
 		work, done := outlive(ctx, stopGrace)
 		defer done()
-		ap := &applying{app: a, client: c, ctx: work, stop: ctx, quiet: f.json}
+		ap := &applyRun{app: a, client: c, ctx: work, stop: ctx, quiet: f.json}
 		all, err := ap.planAll(read, prune)
 		if err != nil {
 			return err
@@ -332,9 +332,9 @@ func (f directory) digest(err error) (sum [sha256.Size]byte) {
 
 // copied returns a fresh copy for one run, which records its results in each entry.
 func (f directory) copied() directory {
-	documents := make([]*planned, len(f.documents))
+	documents := make([]*plannedChange, len(f.documents))
 	for i, d := range f.documents {
-		documents[i] = &planned{File: d.File, With: d.With, document: d.document}
+		documents[i] = &plannedChange{File: d.File, With: d.With, document: d.document}
 	}
 	return directory{documents, f.wrong}
 }

@@ -272,7 +272,7 @@ func TestWatcher(t *testing.T) {
 		expect(time.Minute, "abbbbb", time.Second) // the next look
 		set(func() { says, busy = "c", true })
 		expect(3*time.Minute, "abbbbb")
-		if len(reports) != 1 || !errors.Is(reports[0], errUnquiet) {
+		if len(reports) != 1 || !errors.Is(reports[0], errStillChanging) {
 			t.Errorf("reported %v", reports)
 		}
 		set(func() { busy, fault = false, errors.New("no node answered") })

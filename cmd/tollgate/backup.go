@@ -327,7 +327,7 @@ func (a *app) tell(found store.Recoverable, asked []cluster.Survivor) {
 // reject returns an error if this node must not recover, because a quorum is still reachable or another
 // survivor has a more recent log.
 func (r *recovery) reject(found store.Recoverable, asked []cluster.Survivor) error {
-	voters, response := 0, []store.Server{}
+	voters, reachable := 0, []store.Server{}
 	for _, m := range found.Before {
 		if m.Voter {
 			voters++
@@ -335,11 +335,11 @@ func (r *recovery) reject(found store.Recoverable, asked []cluster.Survivor) err
 	}
 	for _, s := range asked {
 		if s.Err == nil && s.Voter {
-			response = append(response, s.Server)
+			reachable = append(reachable, s.Server)
 		}
 	}
-	if len(response) > voters/2 {
-		return fmt.Errorf("a majority of the cluster is there: %s answer, of %s. Start this node as before, and nothing is lost", ids(response), cli.Plural(voters, "voter"))
+	if len(reachable) > voters/2 {
+		return fmt.Errorf("a majority of the cluster is there: %s answer, of %s. Start this node as before, and nothing is lost", ids(reachable), cli.Plural(voters, "voter"))
 	}
 	for _, s := range asked {
 		if len(r.survivors) > 0 && s.Ahead(found.Index, found.Term) {

@@ -84,7 +84,7 @@ func (a *app) regions(ctx context.Context, c *client) ([]region, error) {
 	case len(list) > 1:
 		return list, nil
 	case named && silent != nil && !list[0].hasMembersAt(ctx, silentURLs):
-		one[0].missed = &missedError{list[0].name, silent, repeatCure}
+		one[0].missed = &missedError{list[0].name, silent, retryHint}
 	}
 	return one, nil
 }
@@ -100,7 +100,7 @@ func (c *client) hasMembersAt(ctx context.Context, urls []string) bool {
 	})
 }
 
-const repeatCure = "It is safe to repeat the command when the cause is gone."
+const retryHint = "It is safe to repeat the command when the cause is gone."
 
 // missedError reports a command that succeeded in one region while other addresses did not respond.
 type missedError struct {
@@ -114,9 +114,9 @@ func (e *missedError) Error() string {
 		e.reached, strings.Join(e.silent, "\n"), e.cure)
 }
 
-// belonging is a node's description of itself. err is set if the node rejected the request, and lost if it did
+// nodeIdentity is a node's description of itself. err is set if the node rejected the request, and lost if it did
 // not respond.
-type belonging struct {
+type nodeIdentity struct {
 	api.Self
 	err, lost error
 }
@@ -131,10 +131,10 @@ func isUntrusted(err error) bool {
 }
 
 // who concurrently asks every node which cluster it belongs to.
-func (c *client) who(ctx context.Context) []belonging {
+func (c *client) who(ctx context.Context) []nodeIdentity {
 	ctx, cancel := context.WithTimeout(ctx, whoTimeout)
 	defer cancel()
-	list := make([]belonging, len(c.urls))
+	list := make([]nodeIdentity, len(c.urls))
 	done := make(chan struct{})
 	for i, url := range c.urls {
 		go func() { // bounded by ctx
@@ -196,7 +196,7 @@ func checkIfMatch(regions []region, etag string) error {
 func inTurn(regions []region, do func(region) error) error {
 	for i, r := range regions {
 		if err := do(r); err != nil && len(regions) > 1 {
-			return &partlyError{err, regions, i, repeatCure}
+			return &partialError{err, regions, i, retryHint}
 		} else if err != nil {
 			return err
 		}
@@ -207,18 +207,18 @@ func inTurn(regions []region, do func(region) error) error {
 	return nil
 }
 
-// partlyError reports a change that did not reach every region.
-type partlyError struct {
+// partialError reports a change that did not reach every region.
+type partialError struct {
 	err     error
 	regions []region
 	at      int // index of the region that failed
 	cure    string
 }
 
-func (e *partlyError) Unwrap() error { return e.err }
+func (e *partialError) Unwrap() error { return e.err }
 
 // Error lists which regions were changed and which were not tried.
-func (e *partlyError) Error() string {
+func (e *partialError) Error() string {
 	text := fmt.Sprintf("region %s: %s", e.regions[e.at].name, e.err)
 	if e.at > 0 {
 		text += "\nchanged: " + regionNames(e.regions[:e.at])
@@ -322,14 +322,14 @@ func (a *app) addKeyEverywhere(ctx context.Context, f *clientFlags, regions []re
 		fmt.Fprintf(a.Stderr, "Region %s: the key is valid on all nodes; its name is %s\n", r.name, cli.Cell(k.Prefix))
 		return nil
 	})
-	var partly *partlyError
+	var partly *partialError
 	if created && errors.As(err, &partly) && partly.at > 0 {
-		partly.cure = keyFileCure
+		partly.cure = keyFileHint
 	}
 	return err
 }
 
-const keyFileCure = "Write the key to a file and repeat the command with --key-file FILE, so that all regions have the same key."
+const keyFileHint = "Write the key to a file and repeat the command with --key-file FILE, so that all regions have the same key."
 
 // rollBack redeploys a revision in every region. Revision numbers are per region, so it looks up the spec in
 // the first region and finds the matching revision in the others.

@@ -153,12 +153,12 @@ func TestSilentRegion(t *testing.T) {
 		t.Errorf("%+v, asked %v", got, *asked)
 	}
 	got = command{args: words("deploy shop --admin-url " + eu + "," + down)}.run(t.Context())
-	want = "tollgate deploy: only region eu was reached; these addresses did not respond and may belong to other regions:\n  " + rejected + "\n  " + repeatCure + "\n"
+	want = "tollgate deploy: only region eu was reached; these addresses did not respond and may belong to other regions:\n  " + rejected + "\n  " + retryHint + "\n"
 	if got != (outcome{cli.Failed, "shop: revision 4 is live\n", want}) {
 		t.Errorf("one region responds: %+v", got)
 	}
 	got = command{args: words("keys add shop kim --admin-url " + eu + "," + down)}.run(t.Context())
-	if got.status != cli.Failed || !strings.Contains(got.err, keyFileCure) {
+	if got.status != cli.Failed || !strings.Contains(got.err, keyFileHint) {
 		t.Errorf("a new key reaches one region: %+v", got)
 	}
 	got = command{args: words("deploy shop --admin-url " + eu + ",http://" + silentMember)}.run(t.Context())

@@ -265,7 +265,7 @@ func (a *app) importConsumersCommand() *cobra.Command {
 				f.timeout = importTimeout
 			}
 			err = a.everywhere(cmd, &f, api.Request{Method: http.MethodPost, Path: api.ConsumersPath(args[0]), Query: query, Body: body}, func(response []byte, out *bytes.Buffer) error {
-				return a.showTakenIn(response, out, args[0], dryRun)
+				return a.showImported(response, out, args[0], dryRun)
 			})
 			var rejected *rejectedError
 			if errors.As(err, &rejected) {
@@ -297,8 +297,8 @@ func (a *app) readCustomers(name string) (string, error) {
 	return string(raw), err
 }
 
-// showTakenIn prints the result of an import or a dry run.
-func (a *app) showTakenIn(response []byte, out *bytes.Buffer, key string, dryRun bool) error {
+// showImported prints the result of an import or a dry run.
+func (a *app) showImported(response []byte, out *bytes.Buffer, key string, dryRun bool) error {
 	var t api.TakenIn
 	if err := read(response, &t); err != nil {
 		return err

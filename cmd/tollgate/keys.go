@@ -89,7 +89,7 @@ func (a *app) addKeyCommand() *cobra.Command {
 			})
 			if missed := regions[0].missed; err == nil && missed != nil {
 				if key.SHA256 == "" {
-					missed.cure = keyFileCure
+					missed.cure = keyFileHint
 				}
 				return missed
 			}

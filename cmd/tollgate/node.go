@@ -373,11 +373,11 @@ func (w *watchdog) begin() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.timer == nil && !w.over {
-		w.timer = time.AfterFunc(w.limit, w.bite)
+		w.timer = time.AfterFunc(w.limit, w.forceExit)
 	}
 }
 
-func (w *watchdog) bite() {
+func (w *watchdog) forceExit() {
 	step := "the start"
 	if n := w.running.Load(); n != nil {
 		step = (*n).Stopping()

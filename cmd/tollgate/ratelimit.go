@@ -50,7 +50,7 @@ func (a *app) rateLimitApplyCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			ap := &applying{app: a, client: c, ctx: cmd.Context(), quiet: f.json, limits: true, merge: merge}
+			ap := &applyRun{app: a, client: c, ctx: cmd.Context(), quiet: f.json, limits: true, merge: merge}
 			all, err := ap.plan(from, recursive, false)
 			if err != nil {
 				return err
@@ -148,14 +148,14 @@ func checkLimits(document []byte) error {
 }
 
 // mergeLimits combines files that share a domain.
-func mergeLimits(files []*planned) (merged []*planned, wrong []error) {
+func mergeLimits(files []*plannedChange) (merged []*plannedChange, wrong []error) {
 	type content struct {
 		Domain      string            `json:"domain"`
 		Descriptors []json.RawMessage `json:"descriptors"`
 	}
-	byDomain := map[string][]*planned{}
+	byDomain := map[string][]*plannedChange{}
 	var names []string
-	contents := map[*planned]content{}
+	contents := map[*plannedChange]content{}
 	for _, f := range files {
 		doc, err := catalog.Parse(f.document.Text, catalog.ParseOptions{New: true})
 		var c content
@@ -178,7 +178,7 @@ func mergeLimits(files []*planned) (merged []*planned, wrong []error) {
 		of := byDomain[name]
 		if len(of) > 1 {
 			all := content{Domain: name}
-			one := &planned{}
+			one := &plannedChange{}
 			for i, f := range of {
 				all.Descriptors = append(all.Descriptors, contents[f].Descriptors...)
 				if one.File += f.File; i < len(of)-1 {
@@ -191,7 +191,7 @@ func mergeLimits(files []*planned) (merged []*planned, wrong []error) {
 				continue
 			}
 			one.document = overlay.Plain(overlay.File{Name: one.File, Text: text})
-			of = []*planned{one}
+			of = []*plannedChange{one}
 		}
 		merged = append(merged, of...)
 	}

@@ -59,9 +59,9 @@ type Certificates struct {
 	cfg Config
 	ca  authority
 
-	certificates memory[*certificate]
-	failures     memory[failure]
-	warned       memory[struct{}]
+	certificates decodeCache[*certificate]
+	failures     decodeCache[failure]
+	warned       decodeCache[struct{}]
 	orders       *prometheus.CounterVec
 	// presented contains the storage keys of this node's pending challenges.
 	presented sync.Map
@@ -79,7 +79,7 @@ func Open(cfg Config) *Certificates { return openWith(cfg, nil) }
 // openWith is like Open, but lets tests supply a CA.
 func openWith(cfg Config, from authority) *Certificates {
 	if cfg.Pause == 0 {
-		cfg.Pause = firstInterval
+		cfg.Pause = minBackoff
 	}
 	c := &Certificates{cfg: cfg, ca: from}
 	if from == nil {

@@ -304,7 +304,7 @@ func TestFailures(t *testing.T) {
 	cfg.CA = "https://127.0.0.1:9/dir"
 	c = b.open(cfg)
 	eventually(t, "another CA is asked at once", func() bool { f := c.failure("a.test"); return f.CA == cfg.CA && f.Count == 1 })
-	if got := c.pause(100); got != lastInterval {
+	if got := c.pause(100); got != maxBackoff {
 		t.Errorf("after 100 failures, the pause is %v", got)
 	}
 }

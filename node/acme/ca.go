@@ -36,7 +36,7 @@ const (
 // authority is a CA. The leader calls it concurrently for different hosts.
 type authority interface {
 	// order obtains a certificate for a new key. before is the certificate being replaced, if any. If the CA
-	// says when to retry, the error is a *laterError.
+	// says when to retry, the error is a *retryAfterError.
 	order(ctx context.Context, host string, before *x509.Certificate) (record, error)
 	// renewal returns the CA's current suggestion for when to renew a certificate.
 	renewal(ctx context.Context, leaf *x509.Certificate) (acmeca.RenewalInfo, error)
@@ -53,7 +53,7 @@ type ca struct {
 func newCA(c *Certificates) *ca {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.TLSClientConfig = &tls.Config{RootCAs: c.cfg.Roots}
-	return &ca{c: c, http: &http.Client{Timeout: callTimeout, Transport: patient{transport, c.cfg.Clock}}}
+	return &ca{c: c, http: &http.Client{Timeout: callTimeout, Transport: retryAfterTransport{transport, c.cfg.Clock}}}
 }
 
 // client returns a client for one order. It caches the CA's directory.
@@ -256,48 +256,48 @@ func safe(name string) string {
 	return unsafeInLocations.ReplaceAllLiteralString(name, "")
 }
 
-// maxLater caps a CA's Retry-After. Let's Encrypt has weekly rate limits.
-const maxLater = 7 * 24 * time.Hour
+// maxRetryAfter caps a CA's Retry-After. Let's Encrypt has weekly rate limits.
+const maxRetryAfter = 7 * 24 * time.Hour
 
-// laterError is an error from a CA that asked us not to retry before a given time.
-type laterError struct {
+// retryAfterError is an error from a CA that asked us not to retry before a given time.
+type retryAfterError struct {
 	error
 	at time.Time
 }
 
 // Unwrap returns the underlying error.
-func (e *laterError) Unwrap() error { return e.error }
+func (e *retryAfterError) Unwrap() error { return e.error }
 
-// heard captures the Retry-After of an order's latest response, which acmez does not expose. It is in Unix
+// retryAfterRecord captures the Retry-After of an order's latest response, which acmez does not expose. It is in Unix
 // milliseconds, or 0 unless that response was an error with the header.
-type heard struct{ at atomic.Int64 }
+type retryAfterRecord struct{ at atomic.Int64 }
 
-type heardKey struct{}
+type retryAfterKey struct{}
 
 // listen returns a context that captures Retry-After for requests made with it.
-func listen(ctx context.Context) (context.Context, *heard) {
-	h := &heard{}
-	return context.WithValue(ctx, heardKey{}, h), h
+func listen(ctx context.Context) (context.Context, *retryAfterRecord) {
+	h := &retryAfterRecord{}
+	return context.WithValue(ctx, retryAfterKey{}, h), h
 }
 
-// add wraps err in a laterError if a Retry-After was captured.
-func (h *heard) add(err error) error {
+// add wraps err in a retryAfterError if a Retry-After was captured.
+func (h *retryAfterRecord) add(err error) error {
 	if at := h.at.Load(); at > 0 {
-		return &laterError{err, time.UnixMilli(at)}
+		return &retryAfterError{err, time.UnixMilli(at)}
 	}
 	return err
 }
 
-// patient is a transport that records Retry-After in the request's context.
-type patient struct {
+// retryAfterTransport is a transport that records Retry-After in the request's context.
+type retryAfterTransport struct {
 	http.RoundTripper
 	clock func() time.Time
 }
 
 // RoundTrip implements http.RoundTripper.
-func (p patient) RoundTrip(r *http.Request) (*http.Response, error) {
+func (p retryAfterTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	resp, err := p.RoundTripper.RoundTrip(r)
-	if h, ok := r.Context().Value(heardKey{}).(*heard); ok && err == nil {
+	if h, ok := r.Context().Value(retryAfterKey{}).(*retryAfterRecord); ok && err == nil {
 		h.at.Store(0)
 		if resp.StatusCode >= http.StatusBadRequest {
 			if at := retryAfter(resp.Header.Get("Retry-After"), p.clock()); !at.IsZero() {
@@ -318,7 +318,7 @@ func retryAfter(text string, now time.Time) time.Time {
 	if err != nil || !at.After(now) {
 		return time.Time{}
 	}
-	if last := now.Add(maxLater); at.After(last) {
+	if last := now.Add(maxRetryAfter); at.After(last) {
 		return last
 	}
 	return at

@@ -131,7 +131,7 @@ func TestRetryAfter(t *testing.T) {
 func TestRetryAfterForms(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	for text, want := range map[string]time.Duration{
-		"1800": 30 * time.Minute, "0": 0, "": 0, "-5": 0, "soon": 0, "Fri, 02 Jan 2026 04:04:05 GMT": time.Hour, "Fri, 02 Jan 2015 04:04:05 GMT": 0, "99999999": maxLater,
+		"1800": 30 * time.Minute, "0": 0, "": 0, "-5": 0, "soon": 0, "Fri, 02 Jan 2026 04:04:05 GMT": time.Hour, "Fri, 02 Jan 2015 04:04:05 GMT": 0, "99999999": maxRetryAfter,
 	} {
 		got := retryAfter(text, now)
 		if want == 0 && !got.IsZero() || want != 0 && !got.Equal(now.Add(want)) {

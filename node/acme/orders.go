@@ -19,20 +19,20 @@ import (
 )
 
 const (
-	// lookInterval is how often a node checks for changes in leadership or deployed APIs.
-	lookInterval = 200 * time.Millisecond
+	// pollInterval is how often a node checks for changes in leadership or deployed APIs.
+	pollInterval = 200 * time.Millisecond
 	// tidyInterval is the longest interval between scans of all stored values.
 	tidyInterval = time.Minute
-	// atOnce is the maximum number of concurrent orders. A host that the CA cannot reach ties one up.
-	atOnce = 4
-	// firstInterval and lastInterval bound the backoff after a failure, so that a fix takes effect within an
+	// maxConcurrentOrders is the maximum number of concurrent orders. A host that the CA cannot reach ties one up.
+	maxConcurrentOrders = 4
+	// minBackoff and maxBackoff bound the backoff after a failure, so that a fix takes effect within an
 	// hour. Let's Encrypt allows five failures per host, plus one more every 12 minutes.
-	firstInterval, lastInterval = time.Minute, time.Hour
-	maxErrorBytes               = 1 << 10
+	minBackoff, maxBackoff = time.Minute, time.Hour
+	maxErrorBytes          = 1 << 10
 )
 
-// shift is the state for one term as leader.
-type shift struct {
+// leaderTerm is the state for one term as leader.
+type leaderTerm struct {
 	ctx context.Context
 	// running contains the hosts with a CA request in progress. Each is sent on over when it finishes.
 	running map[string]bool
@@ -53,7 +53,7 @@ type finished struct {
 
 // run orders certificates whenever this node is the leader.
 func (c *Certificates) run(ctx context.Context) {
-	tick := time.NewTicker(lookInterval)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for ctx.Err() == nil {
 		if c.leads() {
@@ -75,7 +75,7 @@ func (c *Certificates) leads() bool {
 // lead runs orders until this node loses leadership, then waits for them to stop.
 func (c *Certificates) lead(ctx context.Context, tick <-chan time.Time) {
 	ctx, cancel := context.WithCancel(ctx)
-	s := &shift{ctx: ctx, running: map[string]bool{}, over: make(chan finished), asks: map[string]time.Time{}}
+	s := &leaderTerm{ctx: ctx, running: map[string]bool{}, over: make(chan finished), asks: map[string]time.Time{}}
 	defer func() {
 		cancel()
 		for range len(s.running) {
@@ -110,7 +110,7 @@ func (c *Certificates) lead(ctx context.Context, tick <-chan time.Time) {
 }
 
 // order starts the orders that are due, up to the concurrency limit.
-func (c *Certificates) order(s *shift, now time.Time) {
+func (c *Certificates) order(s *leaderTerm, now time.Time) {
 	s.due = now.Add(tidyInterval)
 	for _, host := range c.hosts() {
 		due := c.due(host)
@@ -120,7 +120,7 @@ func (c *Certificates) order(s *shift, now time.Time) {
 			if due.Before(s.due) {
 				s.due = due
 			}
-		case len(s.running) < atOnce: // otherwise retried when another host finishes
+		case len(s.running) < maxConcurrentOrders: // otherwise retried when another host finishes
 			s.running[host] = true
 			c.wg.Go(func() {
 				c.renew(s.ctx, host)
@@ -131,7 +131,7 @@ func (c *Certificates) order(s *shift, now time.Time) {
 }
 
 // askAll starts the renewal information queries that are due.
-func (c *Certificates) askAll(s *shift, now time.Time) {
+func (c *Certificates) askAll(s *leaderTerm, now time.Time) {
 	for _, host := range c.hosts() {
 		had := c.certificate(host)
 		if had == nil || had.CA != c.cfg.CA || s.running[host] {
@@ -142,7 +142,7 @@ func (c *Certificates) askAll(s *shift, now time.Time) {
 			if next.Before(s.due) {
 				s.due = next
 			}
-		case len(s.running) < atOnce: // otherwise retried when another host finishes
+		case len(s.running) < maxConcurrentOrders: // otherwise retried when another host finishes
 			s.running[host] = true
 			c.wg.Go(func() {
 				next := c.ask(s.ctx, host)
@@ -192,7 +192,7 @@ func (c *Certificates) renew(ctx context.Context, host string) {
 	c.orders.WithLabelValues("failed").Inc()
 	now := c.cfg.Clock()
 	next := now.Add(c.pause(before.Count))
-	var later *laterError
+	var later *retryAfterError
 	if errors.As(err, &later) && later.at.After(next) {
 		next = later.at
 	}
@@ -217,8 +217,8 @@ func (c *Certificates) renew(ctx context.Context, host string) {
 func (c *Certificates) pause(before int) time.Duration {
 	pause := c.cfg.Pause
 	for range before {
-		if pause *= 2; pause >= lastInterval {
-			return lastInterval
+		if pause *= 2; pause >= maxBackoff {
+			return maxBackoff
 		}
 	}
 	return pause

@@ -61,19 +61,19 @@ type failure struct {
 	Error string `json:"error"`
 }
 
-// memory caches decoded values until their ciphertext changes. The zero value is ready to use.
-type memory[T any] struct {
+// decodeCache caches decoded values until their ciphertext changes. The zero value is ready to use.
+type decodeCache[T any] struct {
 	mu sync.Mutex
-	of map[string]remembered[T]
+	of map[string]cacheEntry[T]
 }
 
-type remembered[T any] struct {
+type cacheEntry[T any] struct {
 	raw   []byte
 	value T
 }
 
 // get returns the cached value, calling read if raw has changed. If read fails, the previous value is kept.
-func (m *memory[T]) get(key string, raw []byte, read func() (T, error)) (value T) {
+func (m *decodeCache[T]) get(key string, raw []byte, read func() (T, error)) (value T) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	had, ok := m.of[key]
@@ -88,9 +88,9 @@ func (m *memory[T]) get(key string, raw []byte, read func() (T, error)) (value T
 		had.value = value
 	}
 	if m.of == nil {
-		m.of = map[string]remembered[T]{}
+		m.of = map[string]cacheEntry[T]{}
 	}
-	m.of[key] = remembered[T]{raw, had.value}
+	m.of[key] = cacheEntry[T]{raw, had.value}
 	return had.value
 }
 

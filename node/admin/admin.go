@@ -24,9 +24,9 @@ import (
 const (
 	// DefaultTimeout is the default for Config.Timeout. Requests with large bodies get extra time.
 	DefaultTimeout = 10 * time.Second
-	// bytesASecond is the slowest upload rate that we allow for, as on a slow link or an overloaded cluster. It
+	// minBytesPerSecond is the slowest upload rate that we allow for, as on a slow link or an overloaded cluster. It
 	// gives the largest spec an extra minute.
-	bytesASecond = 128 << 10
+	minBytesPerSecond = 128 << 10
 	// DefaultJoinTimeout is longer because a join waits for the new member to catch up.
 	DefaultJoinTimeout = 30 * time.Second
 )
@@ -134,9 +134,9 @@ type Control interface {
 	Deployable(doc *catalog.Document) error
 	// DeployDomain deploys a revision, or the draft if revision is 0, and returns once this node serves it. The
 	// precondition is checked atomically with the change. It may also return catalog.ErrNoRevision.
-	DeployDomain(ctx context.Context, key string, revision uint64, limit catalog.Precondition) (Saved, error)
+	DeployDomain(ctx context.Context, key string, revision uint64, cond catalog.Precondition) (Saved, error)
 	// DeleteDomain deletes an API and its quotas. The precondition is checked atomically with the change.
-	DeleteDomain(ctx context.Context, key string, limit catalog.Precondition) error
+	DeleteDomain(ctx context.Context, key string, cond catalog.Precondition) error
 	// Quota returns the current state of a deployed API's limits.
 	Quota(ctx context.Context, key string) ([]quota.Reading, error)
 	Quotas

@@ -194,16 +194,16 @@ type Caller struct {
 }
 
 // Tokens is an immutable set of valid tokens.
-type Tokens struct{ list []tokenOf }
+type Tokens struct{ list []tokenEntry }
 
-type tokenOf struct {
+type tokenEntry struct {
 	sum    [sha256.Size]byte
 	caller Caller
 }
 
 // OneToken returns a set with a single admin token, whose owner is named "token".
 func OneToken(token string) *Tokens {
-	return &Tokens{[]tokenOf{{sha256.Sum256([]byte(token)), Caller{RoleAdmin, "token"}}}}
+	return &Tokens{[]tokenEntry{{sha256.Sum256([]byte(token)), Caller{RoleAdmin, "token"}}}}
 }
 
 // Len returns the number of tokens.
@@ -242,7 +242,7 @@ func ParseTokens(text string) (*Tokens, error) {
 func (t *Tokens) Reread(text string) (*Tokens, error) {
 	next := &Tokens{}
 	var errs []error
-	var kept []tokenOf
+	var kept []tokenEntry
 	lineOf := map[[sha256.Size]byte]int{}
 	for i, line := range strings.Split(text, "\n") {
 		words := strings.Fields(line)
@@ -278,12 +278,12 @@ func (t *Tokens) Reread(text string) (*Tokens, error) {
 }
 
 // readToken parses the fields of one line.
-func readToken(words []string) (tokenOf, error) {
+func readToken(words []string) (tokenEntry, error) {
 	if len(words) != 3 {
-		return tokenOf{}, fmt.Errorf("must be ROLE NAME TOKEN, three words, has %d", len(words))
+		return tokenEntry{}, fmt.Errorf("must be ROLE NAME TOKEN, three words, has %d", len(words))
 	}
 	role, name, token := Role(words[0]), words[1], words[2]
-	one := tokenOf{sha256.Sum256([]byte(token)), Caller{role, name}}
+	one := tokenEntry{sha256.Sum256([]byte(token)), Caller{role, name}}
 	switch {
 	case role.rank() < 0:
 		return one, fmt.Errorf("there is no role %q: must be read, deploy, admin or metrics", printable(words[0]))
@@ -298,7 +298,7 @@ func readToken(words []string) (tokenOf, error) {
 }
 
 // among returns the tokens in t that appear in words.
-func (t *Tokens) among(words []string) (list []tokenOf) {
+func (t *Tokens) among(words []string) (list []tokenEntry) {
 	for _, word := range words {
 		sum := sha256.Sum256([]byte(word))
 		for _, one := range t.list {
@@ -321,10 +321,10 @@ func printableASCII(s string) bool {
 
 // Bounds on tracking failed authentication attempts.
 const (
-	// maxSuspects is the number of addresses tracked individually. The rest share one entry.
-	maxSuspects = 1024
-	// suspicion is how long an address is tracked after its last failure.
-	suspicion = time.Minute
+	// maxFailedSources is the number of addresses tracked individually. The rest share one entry.
+	maxFailedSources = 1024
+	// failureRetention is how long an address is tracked after its last failure.
+	failureRetention = time.Minute
 	// rejectionLogInterval is the minimum interval between log lines for one address.
 	rejectionLogInterval = time.Second
 )
@@ -334,12 +334,12 @@ const (
 type rejections struct {
 	logger *slog.Logger
 
-	mu       sync.Mutex
-	suspects map[netip.Prefix]*suspect
+	mu      sync.Mutex
+	sources map[netip.Prefix]*failedSource
 }
 
-// suspect tracks the failed attempts from one address.
-type suspect struct {
+// failedSource tracks the failed attempts from one address.
+type failedSource struct {
 	last     time.Time // time of the latest failure
 	logged   time.Time // time of the latest log line
 	unlogged int       // failures since that line
@@ -347,7 +347,7 @@ type suspect struct {
 }
 
 func newRejections(logger *slog.Logger) *rejections {
-	return &rejections{logger: logger, suspects: map[netip.Prefix]*suspect{}}
+	return &rejections{logger: logger, sources: map[netip.Prefix]*failedSource{}}
 }
 
 // rejected records a failed attempt from remote. It logs the attempt immediately, or aggregates it with others
@@ -357,7 +357,7 @@ func (r *rejections) rejected(remote string, err error) {
 	defer r.mu.Unlock()
 	now := time.Now()
 	at := networkOf(remote)
-	s := r.suspects[at]
+	s := r.sources[at]
 	if s == nil {
 		s, at = r.admit(at, now)
 	}
@@ -379,7 +379,7 @@ func (r *rejections) rejected(remote string, err error) {
 }
 
 // log writes the log line. The caller must hold r.mu.
-func (r *rejections) log(s *suspect, at netip.Prefix, now time.Time, err error) {
+func (r *rejections) log(s *failedSource, at netip.Prefix, now time.Time, err error) {
 	address := at.Addr().String()
 	switch {
 	case !at.IsValid():
@@ -393,22 +393,22 @@ func (r *rejections) log(s *suspect, at netip.Prefix, now time.Time, err error) 
 
 // admit starts tracking an address, evicting idle ones if necessary. If the table is still full, it returns the
 // shared entry. The caller must hold r.mu.
-func (r *rejections) admit(at netip.Prefix, now time.Time) (*suspect, netip.Prefix) {
-	if len(r.suspects) >= maxSuspects {
-		for p, s := range r.suspects {
-			if now.Sub(s.last) > suspicion && !s.pending {
-				delete(r.suspects, p)
+func (r *rejections) admit(at netip.Prefix, now time.Time) (*failedSource, netip.Prefix) {
+	if len(r.sources) >= maxFailedSources {
+		for p, s := range r.sources {
+			if now.Sub(s.last) > failureRetention && !s.pending {
+				delete(r.sources, p)
 			}
 		}
 	}
-	if len(r.suspects) >= maxSuspects {
+	if len(r.sources) >= maxFailedSources {
 		at = netip.Prefix{}
-		if s := r.suspects[at]; s != nil {
+		if s := r.sources[at]; s != nil {
 			return s, at
 		}
 	}
-	s := &suspect{}
-	r.suspects[at] = s
+	s := &failedSource{}
+	r.sources[at] = s
 	return s, at
 }
 

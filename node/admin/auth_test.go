@@ -405,7 +405,7 @@ func TestWrongTokens(t *testing.T) {
 		ask("192.0.2.1:1", "wrong")
 		time.Sleep(2 * time.Second) // the last line falls due
 		synctest.Wait()
-		told := 0
+		logged := 0
 		var last time.Time
 		for line := range strings.Lines(log.String()) {
 			if !strings.Contains(line, "admin calls refused") {
@@ -425,10 +425,10 @@ func TestWrongTokens(t *testing.T) {
 			if at.Sub(last) < time.Second || count < 1 {
 				t.Errorf("a line after %v: %s", at.Sub(last), line)
 			}
-			last, told = at, told+count
+			last, logged = at, logged+count
 		}
-		if told != 51 {
-			t.Errorf("the log counts %d of 51 refusals:\n%s", told, log.String())
+		if logged != 51 {
+			t.Errorf("the log counts %d of 51 refusals:\n%s", logged, log.String())
 		}
 	})
 }
@@ -439,15 +439,15 @@ func TestRejectionsAreBounded(t *testing.T) {
 		var log bytes.Buffer
 		r := newRejections(slog.New(slog.NewTextHandler(&log, nil)))
 		err := errors.New("no")
-		for i := range 3 * maxSuspects {
+		for i := range 3 * maxFailedSources {
 			r.rejected(fmt.Sprintf("10.%d.%d.1:1", i>>8, i&0xff), err)
 		}
-		if len(r.suspects) > maxSuspects+1 {
-			t.Errorf("%d addresses are remembered", len(r.suspects))
+		if len(r.sources) > maxFailedSources+1 {
+			t.Errorf("%d addresses are remembered", len(r.sources))
 		}
-		time.Sleep(2 * suspicion)
+		time.Sleep(2 * failureRetention)
 		synctest.Wait()
-		if !strings.Contains(log.String(), "address=others count="+fmt.Sprint(2*maxSuspects-1)) {
+		if !strings.Contains(log.String(), "address=others count="+fmt.Sprint(2*maxFailedSources-1)) {
 			t.Error("the addresses beyond the bound have no line")
 		}
 		r.rejected("[2001:db8::1]:1", err)
@@ -458,8 +458,8 @@ func TestRejectionsAreBounded(t *testing.T) {
 		if text := log.String(); !strings.Contains(text, "address=2001:db8::/64 count=1") || !strings.Contains(text, "address=2001:db8:0:1::/64 count=1") {
 			t.Errorf("IPv6 clients are not known by their /64:\n%s", text[max(0, len(text)-1000):])
 		}
-		if len(r.suspects) > 3 {
-			t.Errorf("%d addresses are remembered when all is quiet", len(r.suspects))
+		if len(r.sources) > 3 {
+			t.Errorf("%d addresses are remembered when all is quiet", len(r.sources))
 		}
 	})
 }

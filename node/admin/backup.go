@@ -55,7 +55,7 @@ func (s *server) mountBackup() {
 			begin()
 			return
 		}
-		err := s.Control.Backup(r.Context(), &paced{w, control}, begin)
+		err := s.Control.Backup(r.Context(), &deadlineWriter{w, control}, begin)
 		switch {
 		case err != nil && !begun:
 			s.reject(w, r, err)
@@ -67,13 +67,13 @@ func (s *server) mountBackup() {
 	}))
 }
 
-// paced sets a new write deadline before each write.
-type paced struct {
+// deadlineWriter sets a new write deadline before each write.
+type deadlineWriter struct {
 	w       io.Writer
 	control *http.ResponseController
 }
 
-func (p *paced) Write(b []byte) (int, error) {
+func (p *deadlineWriter) Write(b []byte) (int, error) {
 	_ = p.control.SetWriteDeadline(time.Now().Add(backupWrite))
 	return p.w.Write(b)
 }

@@ -16,11 +16,11 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// maxTold is the maximum number of changes or problems in a response.
-const maxTold = 1000
+// maxListed is the maximum number of changes or problems in a response.
+const maxListed = 1000
 
-// takeIn handles a bulk consumer import.
-func (s *server) takeIn(r *request) (any, error) {
+// importConsumers handles a bulk consumer import.
+func (s *server) importConsumers(r *request) (any, error) {
 	key, err := r.domainKey()
 	if err != nil {
 		return nil, err
@@ -36,7 +36,7 @@ func (s *server) takeIn(r *request) (any, error) {
 	order, duplicates := sortConsumerImports(list)
 	problems = append(problems, duplicates...)
 	if problems != nil {
-		return nil, wrong("the list of consumers", told(problems))
+		return nil, wrong("the list of consumers", truncateProblems(problems))
 	}
 	changes, faults, err := s.Control.TakeIn(r.Context(), key, list, r.query.is("dryRun"))
 	if err != nil {
@@ -51,10 +51,10 @@ func (s *server) takeIn(r *request) (any, error) {
 			problems = append(problems, catalog.Problem{Path: path, Message: f.Err.Error()})
 		}
 		e := rejection(http.StatusConflict, "nothing is changed: %d consumers cannot be as they are in the list", len(faults))
-		e.Details = told(problems)
+		e.Details = truncateProblems(problems)
 		return nil, e
 	}
-	out := api.TakenIn{Unchanged: len(list) - len(changes), Changes: []api.ConsumerChange{}, Warnings: s.takeInWarnings(r, key, list)}
+	out := api.TakenIn{Unchanged: len(list) - len(changes), Changes: []api.ConsumerChange{}, Warnings: s.importWarnings(r, key, list)}
 	for _, c := range changes {
 		if c.Created {
 			out.Created++
@@ -62,15 +62,15 @@ func (s *server) takeIn(r *request) (any, error) {
 			out.Changed++
 		}
 		out.Keys += c.Keys
-		if len(out.Changes) < maxTold {
+		if len(out.Changes) < maxListed {
 			out.Changes = append(out.Changes, api.ConsumerChange{ID: c.ID, Created: c.Created, Fields: append([]string{}, c.Fields...), Keys: c.Keys})
 		}
 	}
 	return out, nil
 }
 
-func told(problems []catalog.Problem) []catalog.Problem {
-	return problems[:min(len(problems), maxTold)]
+func truncateProblems(problems []catalog.Problem) []catalog.Problem {
+	return problems[:min(len(problems), maxListed)]
 }
 
 // sortConsumerImports sorts consumers by ID and reports duplicates. order contains their original positions.
@@ -80,7 +80,7 @@ func sortConsumerImports(list []catalog.ConsumerImport) (order []int, problems [
 		order[i] = i
 	}
 	sort.Sort(consumerImportsByID{list, order})
-	for i := 1; i < len(list) && len(problems) < maxTold; i++ {
+	for i := 1; i < len(list) && len(problems) < maxListed; i++ {
 		if list[i].ID == list[i-1].ID {
 			problems = append(problems, catalog.Problem{Path: fmt.Sprintf("$.consumers[%d].id", order[i]), Message: fmt.Sprintf("$.consumers[%d] has this ID, too", order[i-1])})
 		}
@@ -167,8 +167,8 @@ func consumerImport(row *api.ConsumerRow, bad func(field, message string)) catal
 // maxPlansWarned is the maximum number of plans that a response warns about.
 const maxPlansWarned = 20
 
-// takeInWarnings returns the consumers' warnings, without duplicates.
-func (s *server) takeInWarnings(r *request, key string, list []catalog.ConsumerImport) []catalog.Problem {
+// importWarnings returns the consumers' warnings, without duplicates.
+func (s *server) importWarnings(r *request, key string, list []catalog.ConsumerImport) []catalog.Problem {
 	plans := map[string]bool{"": true}
 	for i := range list {
 		if len(plans) <= maxPlansWarned {
@@ -290,7 +290,7 @@ func (ir *importReader) consumers() error {
 			return fmt.Errorf("consumers[%d]: %s", len(ir.list), strings.TrimPrefix(err.Error(), "json: "))
 		}
 		in := catalog.ConsumerImport{ID: row.ID}
-		if len(ir.problems) < maxTold { // beyond that, the import fails and further problems are not reported
+		if len(ir.problems) < maxListed { // beyond that, the import fails and further problems are not reported
 			in = consumerImport(&row, bad)
 		}
 		ir.list = append(ir.list, in)

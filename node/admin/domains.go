@@ -107,7 +107,7 @@ func (s *server) deleteDomain(r *request) (any, error) {
 		}
 		return nil, wrong("the deletion", []catalog.Problem{{Path: "?confirm", Message: message}})
 	}
-	if err := s.Control.DeleteDomain(r.Context(), key, r.limit); err != nil {
+	if err := s.Control.DeleteDomain(r.Context(), key, r.cond); err != nil {
 		return nil, noDomain(key, err)
 	}
 	return api.Deleted{Key: key, Deleted: true, Products: s.productsWith(r, key)}, nil
@@ -119,7 +119,7 @@ func (s *server) deployDomain(r *request) (any, error) {
 		return nil, err
 	}
 	var given json.RawMessage
-	problems, err := r.command(field{"revision", (*anything)(&given)})
+	problems, err := r.command(field{"revision", (*rawValue)(&given)})
 	if err != nil {
 		return nil, err
 	}
@@ -135,7 +135,7 @@ func (s *server) deployDomain(r *request) (any, error) {
 	for range maxSaveTries {
 		response, err := s.deploy(r, key, revision)
 		// Retry if the draft changed after it was checked, unless the precondition came from the caller.
-		if !errors.Is(err, ErrPrecondition) || !r.limit.IsZero() {
+		if !errors.Is(err, ErrPrecondition) || !r.cond.IsZero() {
 			return response, err
 		}
 	}
@@ -148,17 +148,17 @@ func (s *server) deploy(r *request, key string, revision uint64) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	rev, limit := entry.Draft, r.limit
+	rev, cond := entry.Draft, r.cond
 	if revision != 0 {
 		past, ok := entry.Past(revision)
 		if !ok {
 			return nil, noRevision(&entry, revision)
 		}
 		rev = past.Revision
-	} else if limit.IsZero() {
-		limit.Serials = []uint64{rev.Serial}
+	} else if cond.IsZero() {
+		cond.Serials = []uint64{rev.Serial}
 	}
-	if !r.limit.IsZero() && !r.limit.Holds(entry.Draft.Serial) {
+	if !r.cond.IsZero() && !r.cond.Holds(entry.Draft.Serial) {
 		return nil, ErrPrecondition
 	}
 	doc := s.reread(rev)
@@ -166,7 +166,7 @@ func (s *server) deploy(r *request, key string, revision uint64) (any, error) {
 		return nil, err
 	}
 	warnings := s.deployWarnings(r, entry, rev, doc)
-	done, err := s.Control.DeployDomain(r.Context(), key, revision, limit)
+	done, err := s.Control.DeployDomain(r.Context(), key, revision, cond)
 	switch {
 	case errors.Is(err, catalog.ErrNoRevision): // concurrent saves evicted the revision
 		return nil, noRevision(&entry, revision)

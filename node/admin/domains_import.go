@@ -35,18 +35,18 @@ func (s *server) save(r *request, key string, replace bool) (any, error) {
 		return nil, err
 	}
 	for range maxSaveTries {
-		im := &importing{s: s, r: r, key: key, files: filesOf(r.Header)}
+		im := &importAttempt{s: s, r: r, key: key, files: filesOf(r.Header)}
 		response, err := im.save(raw, replace)
 		// Retry if the draft changed after it was read, unless the precondition came from the caller.
-		if !errors.Is(err, ErrPrecondition) || !r.limit.IsZero() {
+		if !errors.Is(err, ErrPrecondition) || !r.cond.IsZero() {
 			return response, err
 		}
 	}
 	return nil, rejection(http.StatusConflict, "others change this domain all the time; nothing was saved, try again")
 }
 
-// importing is the state of one import attempt.
-type importing struct {
+// importAttempt is the state of one import attempt.
+type importAttempt struct {
 	s   *server
 	r   *request
 	key string
@@ -61,7 +61,7 @@ type importing struct {
 	err    error         // the error from loading it
 }
 
-func (im *importing) save(raw []byte, replace bool) (any, error) {
+func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 	r := im.r
 	doc, err := im.parse(raw)
 	if err != nil {
@@ -74,7 +74,7 @@ func (im *importing) save(raw []byte, replace bool) (any, error) {
 		return nil, im.err
 	}
 	im.bound = im.bound || !replace
-	if !r.limit.IsZero() && (im.known || dryRun) && !r.limit.Holds(im.entry.Draft.Serial) {
+	if !r.cond.IsZero() && (im.known || dryRun) && !r.cond.Holds(im.entry.Draft.Serial) {
 		return nil, ErrPrecondition
 	}
 	if im.entry.Key != "" && !replace {
@@ -118,14 +118,14 @@ func (im *importing) save(raw []byte, replace bool) (any, error) {
 		}
 		return response, err
 	}
-	limit := r.limit
-	if limit.IsZero() && im.bound {
-		limit = catalog.Precondition{Absent: true}
+	cond := r.cond
+	if cond.IsZero() && im.bound {
+		cond = catalog.Precondition{Absent: true}
 		if im.entry.Draft.Serial != 0 {
-			limit = catalog.Precondition{Serials: []uint64{im.entry.Draft.Serial}}
+			cond = catalog.Precondition{Serials: []uint64{im.entry.Draft.Serial}}
 		}
 	}
-	done, err := im.s.Control.PutDomain(r.Context(), doc, PutOptions{Deploy: deploy, If: limit, Note: r.query["note"], Files: im.files})
+	done, err := im.s.Control.PutDomain(r.Context(), doc, PutOptions{Deploy: deploy, If: cond, Note: r.query["note"], Files: im.files})
 	if err != nil {
 		return nil, err
 	}
@@ -135,7 +135,7 @@ func (im *importing) save(raw []byte, replace bool) (any, error) {
 	return im.respond(doc, done, deploy, warnings), nil
 }
 
-func (im *importing) respond(doc *catalog.Document, done Saved, deployed bool, warnings []catalog.Problem) api.Saved {
+func (im *importAttempt) respond(doc *catalog.Document, done Saved, deployed bool, warnings []catalog.Problem) api.Saved {
 	response := im.r.newSaved(doc.Domain.Key, done, deployed, warnings)
 	response.Example, response.Product = doc.Domain.Example(), doc.Domain.Product != nil
 	response.Notes, response.PublicURLs = catalog.PublicNotes(doc.Domain), doc.Draft().PublicURLs
@@ -146,7 +146,7 @@ func (im *importing) respond(doc *catalog.Document, done Saved, deployed bool, w
 }
 
 // compare adds the import's diff to the response.
-func (im *importing) compare(doc *catalog.Document, into *api.Saved) error {
+func (im *importAttempt) compare(doc *catalog.Document, into *api.Saved) error {
 	e := im.entry
 	if e.Draft.Serial != 0 {
 		setETag(im.r.w, e.Draft.Serial)
@@ -163,7 +163,7 @@ func (im *importing) compare(doc *catalog.Document, into *api.Saved) error {
 }
 
 // parse parses and validates the spec, or reuses the result of a preceding dry run.
-func (im *importing) parse(raw []byte) (*catalog.Document, error) {
+func (im *importAttempt) parse(raw []byte) (*catalog.Document, error) {
 	sum := im.sumOf(raw)
 	if doc := im.planned(sum); doc != nil {
 		im.plan(sum, raw, doc)
@@ -200,7 +200,7 @@ func (im *importing) parse(raw []byte) (*catalog.Document, error) {
 }
 
 // read loads the existing API, at most once.
-func (im *importing) read(key string) {
+func (im *importAttempt) read(key string) {
 	if im.known {
 		return
 	}
@@ -272,7 +272,7 @@ type plan struct {
 }
 
 // sumOf returns the cache key: a digest of every input that affects parsing.
-func (im *importing) sumOf(raw []byte) (sum [sha256.Size]byte) {
+func (im *importAttempt) sumOf(raw []byte) (sum [sha256.Size]byte) {
 	h := sha256.New()
 	q := im.r.query
 	fmt.Fprintf(h, "%t %q %q %q %q %q\n", len(im.files) > 1, im.key, q["name"], q["scheme"], q.all("publicUrl"), q.all("endpointServer"))
@@ -315,7 +315,7 @@ func (p *plans) take(sum [sha256.Size]byte) (of *plan) {
 }
 
 // plan caches the spec if this request is a dry run.
-func (im *importing) plan(sum [sha256.Size]byte, raw []byte, doc *catalog.Document) {
+func (im *importAttempt) plan(sum [sha256.Size]byte, raw []byte, doc *catalog.Document) {
 	if im.r.query.is("dryRun") {
 		im.s.plans.put(&plan{sum: sum, size: len(raw), doc: doc, bound: im.bound, serial: im.entry.Draft.Serial})
 	}
@@ -323,7 +323,7 @@ func (im *importing) plan(sum [sha256.Size]byte, raw []byte, doc *catalog.Docume
 
 // planned returns the spec cached by a preceding dry run. It returns nil if there is no such spec, or if the
 // draft that supplied its secrets has changed.
-func (im *importing) planned(sum [sha256.Size]byte) *catalog.Document {
+func (im *importAttempt) planned(sum [sha256.Size]byte) *catalog.Document {
 	of := im.s.plans.take(sum)
 	if of == nil {
 		return nil

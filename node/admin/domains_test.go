@@ -301,11 +301,11 @@ func TestRegeneratedDocument(t *testing.T) {
 			if err := json.Unmarshal(w.Body.Bytes(), &saved); err != nil || w.Code != http.StatusOK {
 				t.Fatalf("%d %s", w.Code, w.Body)
 			}
-			told := func(message string) bool {
+			reported := func(message string) bool {
 				return slices.ContainsFunc(saved.Warnings, func(p catalog.Problem) bool { return p.Message == message })
 			}
 			for _, message := range want {
-				if !told(message) {
+				if !reported(message) {
 					t.Errorf("nobody says %q:\n%v", message, saved.Warnings)
 				}
 			}

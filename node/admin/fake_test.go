@@ -118,7 +118,7 @@ func (f *fakeControl) PutDomain(ctx context.Context, doc *catalog.Document, opts
 
 func (f *fakeControl) Deployable(*catalog.Document) error { return nil }
 
-func (f *fakeControl) DeployDomain(ctx context.Context, key string, revision uint64, limit catalog.Precondition) (Saved, error) {
+func (f *fakeControl) DeployDomain(ctx context.Context, key string, revision uint64, cond catalog.Precondition) (Saved, error) {
 	asked := "deploy " + key
 	if revision != 0 {
 		asked += fmt.Sprintf(", revision %d", revision)
@@ -130,7 +130,7 @@ func (f *fakeControl) DeployDomain(ctx context.Context, key string, revision uin
 	if !ok {
 		return Saved{}, ErrNotFound
 	}
-	if !limit.Holds(e.Draft.Serial) {
+	if !cond.Holds(e.Draft.Serial) {
 		return Saved{}, ErrPrecondition
 	}
 	rev := e.Draft
@@ -172,7 +172,7 @@ func (f *fakeControl) Audit(ctx context.Context, n int) ([]store.Audit, error) {
 	return list[:min(n, len(list))], f.note(ctx, "audit %d", n)
 }
 
-func (f *fakeControl) DeleteDomain(ctx context.Context, key string, limit catalog.Precondition) error {
+func (f *fakeControl) DeleteDomain(ctx context.Context, key string, cond catalog.Precondition) error {
 	if err := f.note(ctx, "delete %s", key); err != nil {
 		return err
 	}
@@ -180,7 +180,7 @@ func (f *fakeControl) DeleteDomain(ctx context.Context, key string, limit catalo
 	if !ok {
 		return fmt.Errorf("delete: %w", ErrNotFound)
 	}
-	if !limit.Holds(e.Draft.Serial) {
+	if !cond.Holds(e.Draft.Serial) {
 		return ErrPrecondition
 	}
 	return nil

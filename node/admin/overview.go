@@ -99,7 +99,7 @@ func (s *server) getOverview(r *request) (any, error) {
 		one.Problems = problemsOfDomain(&one, h.Minutes)
 		out.Domains = append(out.Domains, one)
 	}
-	slices.SortStableFunc(out.Domains, byTrouble)
+	slices.SortStableFunc(out.Domains, bySeverity)
 	for _, c := range newCertificates(known.Certificates) {
 		if c.EndsAt < now+int64(certificateSoon.Seconds()) && c.RenewsAt <= now {
 			out.Certificates = append(out.Certificates, c)
@@ -212,9 +212,9 @@ func begin(minutes []stats.Minute, least float64, errors func(stats.Minute) uint
 	return since
 }
 
-// byTrouble orders APIs by their worst problem, then by their rate of failed requests. A down backend ranks the
+// bySeverity orders APIs by their worst problem, then by their rate of failed requests. A down backend ranks the
 // same as server errors, because it may not be getting any traffic.
-func byTrouble(a, b api.DomainOverview) int {
+func bySeverity(a, b api.DomainOverview) int {
 	rank := func(d api.DomainOverview) int {
 		if len(d.Problems) > 0 {
 			return max(slices.Index(api.ProblemKinds, d.Problems[0].Kind), slices.Index(api.ProblemKinds, api.ProblemServerErrors))

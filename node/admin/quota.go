@@ -200,7 +200,7 @@ func (r *request) target(more ...field) (t quota.Target, value []byte, problems 
 	var shadow *bool
 	var window, windowID json.RawMessage
 	fields := append([]field{
-		{"endpoint", &endpoint}, {"window", (*anything)(&window)}, {"by", &by}, {"shadow", &shadow}, {"caller", &caller}, {"windowId", (*anything)(&windowID)},
+		{"endpoint", &endpoint}, {"window", (*rawValue)(&window)}, {"by", &by}, {"shadow", &shadow}, {"caller", &caller}, {"windowId", (*rawValue)(&windowID)},
 	}, more...)
 	if problems, err = r.command(fields...); err != nil {
 		return t, nil, nil, err
@@ -273,7 +273,7 @@ func (s *server) resetQuota(r *request) (any, error) {
 
 func (s *server) adjustQuota(r *request) (any, error) {
 	var add json.RawMessage
-	t, value, problems, err := r.target(field{"add", (*anything)(&add)})
+	t, value, problems, err := r.target(field{"add", (*rawValue)(&add)})
 	if err != nil {
 		return nil, err
 	}

@@ -146,11 +146,11 @@ func decode(raw []byte, fields []field) []catalog.Problem {
 	return problems
 }
 
-// anything captures a raw JSON value of any type.
-type anything json.RawMessage
+// rawValue captures a raw JSON value of any type.
+type rawValue json.RawMessage
 
 // UnmarshalJSON implements json.Unmarshaler.
-func (a *anything) UnmarshalJSON(b []byte) error {
+func (a *rawValue) UnmarshalJSON(b []byte) error {
 	*a = append((*a)[:0], b...)
 	return nil
 }
@@ -161,7 +161,7 @@ func (f field) kind() string {
 		return "true or false"
 	case *json.RawMessage:
 		return "an object"
-	case *anything:
+	case *rawValue:
 		return ""
 	}
 	return "a string"
@@ -220,7 +220,7 @@ type kind int
 const (
 	boolean kind = iota // "true" or "false"
 	text
-	severalTexts // may be repeated
+	repeatedText // may be repeated
 )
 
 // params declares the query parameters that a route accepts.
@@ -261,9 +261,9 @@ func (p params) read(raw string) (query, error) {
 		switch {
 		case !known:
 			bad(printable(name), "unknown parameter; %s", p.names())
-		case kind == severalTexts && strings.Contains(strings.Join(value, ""), between):
+		case kind == repeatedText && strings.Contains(strings.Join(value, ""), between):
 			bad(name, "has a line break")
-		case kind == severalTexts:
+		case kind == repeatedText:
 			q[name] = strings.Join(value, between)
 		case len(value) > 1:
 			bad(name, "is given %d times; give it once", len(value))

@@ -39,7 +39,7 @@ type route struct {
 type request struct {
 	*http.Request
 	query query
-	limit catalog.Precondition // only for conditional routes
+	cond  catalog.Precondition // only for conditional routes
 	w     http.ResponseWriter
 	// deadline is when the route times out. It is also applied to reading the body, which a context cannot
 	// interrupt.
@@ -48,7 +48,7 @@ type request struct {
 
 // routes returns the routing table. GET routes also serve HEAD, and a zero timeout means Config.Timeout.
 func (s *server) routes() []route {
-	put := params{"deploy": boolean, "dryRun": boolean, "name": text, "scheme": text, "endpointServer": severalTexts, "note": text, "diff": boolean, "publicUrl": severalTexts}
+	put := params{"deploy": boolean, "dryRun": boolean, "name": text, "scheme": text, "endpointServer": repeatedText, "note": text, "diff": boolean, "publicUrl": repeatedText}
 	save := params{"key": text, "replace": boolean}
 	maps.Copy(save, put)
 	show := params{"deployed": boolean, "secrets": boolean}
@@ -95,7 +95,7 @@ func (s *server) routes() []route {
 			help: "Changes the maximum of the running window: the same fields and `\"add\": 1000`."},
 		{method: http.MethodGet, path: api.DomainsPath + "/{key}/consumers", role: RoleRead, params: params{"after": text, "limit": text, "search": text, "plan": text, "label": text, "suspended": boolean}, do: s.listConsumers,
 			help: "Lists the consumers of a domain or product."},
-		{method: http.MethodPost, path: api.DomainsPath + "/{key}/consumers", role: RoleAdmin, params: params{"dryRun": boolean}, do: s.takeIn,
+		{method: http.MethodPost, path: api.DomainsPath + "/{key}/consumers", role: RoleAdmin, params: params{"dryRun": boolean}, do: s.importConsumers,
 			help: "Creates and changes many consumers, all or none: `{\"consumers\": [{\"id\": \"kim\", \"plan\": \"pro\", \"sha256\": [\"…\"]}]}`. A consumer can also have `name`, `labels` and `suspended`. `clearLabels`, beside `consumers`, lists labels to remove from those that don't set them."},
 		{method: http.MethodGet, path: api.DomainsPath + "/{key}/consumers/{id}", role: RoleRead, do: s.getConsumer,
 			help: "Shows a consumer and the prefixes of its keys."},
@@ -197,7 +197,7 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request, rt route) {
 		timeout = s.Timeout
 	}
 	if r.ContentLength > 0 { // a large body takes longer to replicate
-		timeout += time.Duration(r.ContentLength/bytesASecond) * time.Second
+		timeout += time.Duration(r.ContentLength/minBytesPerSecond) * time.Second
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), timeout)
 	defer cancel()
@@ -227,7 +227,7 @@ func (s *server) do(r *request, rt route) (_ any, err error) {
 	}
 	switch {
 	case rt.conditional:
-		if r.limit, err = precondition(r.Header); err != nil {
+		if r.cond, err = precondition(r.Header); err != nil {
 			return nil, err
 		}
 	case !reads(r.Request):

@@ -29,7 +29,7 @@ func suspend(ln net.Listener) (net.Listener, error) {
 	return ln, errors.Join(err, tcp.SetDeadline(time.Unix(1, 0)))
 }
 
-// resume undoes suspend and deafen.
+// resume undoes suspend and dropSYNs.
 func resume(ln net.Listener) error {
 	tcp := ln.(*net.TCPListener) // suspend closes any other type
 	if err := tcp.SetDeadline(time.Time{}); err != nil {
@@ -45,10 +45,10 @@ func resume(ln net.Listener) error {
 	})
 }
 
-// deafen makes the kernel drop SYN packets while handshakes in progress complete. The affected clients
+// dropSYNs makes the kernel drop SYN packets while handshakes in progress complete. The affected clients
 // retransmit after a second and are then refused. Without this, a client that completed its handshake just
 // before the port closed would lose a request that it had already sent.
-func deafen(ln net.Listener) {
+func dropSYNs(ln net.Listener) {
 	tcp, ok := ln.(*net.TCPListener)
 	if !ok {
 		return

@@ -10,8 +10,8 @@ func suspend(ln net.Listener) (net.Listener, error) { return nil, ln.Close() }
 // resume has nothing to undo.
 func resume(net.Listener) error { return nil }
 
-// deafen does nothing here.
-func deafen(net.Listener) {}
+// dropSYNs does nothing here.
+func dropSYNs(net.Listener) {}
 
 // anyWaiting always returns false, because these systems don't expose the accept queue.
 func anyWaiting(net.Listener) bool { return false }

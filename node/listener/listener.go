@@ -115,7 +115,7 @@ func (l *Listener) Shut(ctx context.Context) error {
 	}
 	ln := l.ln
 	l.mu.Unlock()
-	deafen(ln)
+	dropSYNs(ln)
 	for begin := time.Now(); ctx.Err() == nil && (time.Since(begin) < handshakes || anyWaiting(ln)); {
 		time.Sleep(time.Millisecond)
 	}

@@ -71,7 +71,7 @@ func (q *quotaService) StreamRateLimitQuotas(stream pb.RateLimitQuotaService_Str
 			}
 		}
 	}()
-	a := assigning{s: q.s, ctx: stream.Context(), buckets: map[string]*bucket{}}
+	a := quotaStream{s: q.s, ctx: stream.Context(), buckets: map[string]*bucket{}}
 	renewal := time.NewTicker(time.Second)
 	defer renewal.Stop()
 	for {
@@ -102,8 +102,8 @@ func (q *quotaService) StreamRateLimitQuotas(stream pb.RateLimitQuotaService_Str
 	}
 }
 
-// assigning is the state of one stream.
-type assigning struct {
+// quotaStream is the state of one stream.
+type quotaStream struct {
 	s       *Service
 	ctx     context.Context
 	domain  string
@@ -113,7 +113,7 @@ type assigning struct {
 }
 
 // report processes a usage report and returns any new assignments.
-func (a *assigning) report(r *pb.RateLimitQuotaUsageReports) (actions []*pb.RateLimitQuotaResponse_BucketAction, err error) {
+func (a *quotaStream) report(r *pb.RateLimitQuotaUsageReports) (actions []*pb.RateLimitQuotaResponse_BucketAction, err error) {
 	if a.domain == "" {
 		a.domain = r.GetDomain()
 	}
@@ -160,7 +160,7 @@ func (a *assigning) report(r *pb.RateLimitQuotaUsageReports) (actions []*pb.Rate
 }
 
 // renew makes assignments for buckets whose window has rolled over since the last report.
-func (a *assigning) renew() (actions []*pb.RateLimitQuotaResponse_BucketAction) {
+func (a *quotaStream) renew() (actions []*pb.RateLimitQuotaResponse_BucketAction) {
 	a.now = 0
 	now := a.s.Clock().UnixMilli()
 	for _, b := range a.buckets {
@@ -172,7 +172,7 @@ func (a *assigning) renew() (actions []*pb.RateLimitQuotaResponse_BucketAction) 
 }
 
 // assign returns a bucket's next assignment, or nil if its current one is sufficient.
-func (a *assigning) assign(b *bucket) []*pb.RateLimitQuotaResponse_BucketAction {
+func (a *quotaStream) assign(b *bucket) []*pb.RateLimitQuotaResponse_BucketAction {
 	domain := (*a.s.domains.Load())[a.domain]
 	var found *catalog.Descriptor
 	h := &hit{}
@@ -232,7 +232,7 @@ func (a *assigning) assign(b *bucket) []*pb.RateLimitQuotaResponse_BucketAction 
 
 // take reserves up to the given number of units and returns how many it got. It halves the request until it
 // fits in the window.
-func (a *assigning) take(c *quota.Request, units uint64) uint64 {
+func (a *quotaStream) take(c *quota.Request, units uint64) uint64 {
 	for ; units > 0; units /= 2 {
 		c.Units = uint32(units)
 		v, err := a.s.Quota.Take(c)

@@ -196,7 +196,7 @@ func (h *hit) read(domain *catalog.Domain, d *common.RateLimitDescriptor, addend
 	}
 	h.call = quota.Request{Domain: domain.Key, Caller: h}
 	if d.GetLimit() != nil {
-		return h.bring(d.GetLimit())
+		return h.applyOverride(d.GetLimit())
 	}
 	if h.found, h.caller = domain.Limits.Find(h.entries, nil); h.found == nil || h.found.Limit.Unlimited {
 		return nil
@@ -204,8 +204,8 @@ func (h *hit) read(domain *catalog.Domain, d *common.RateLimitDescriptor, addend
 	return h.take(h.found.Limit.Rule, h.found.Limit.Unit, h.found.Limit.Max)
 }
 
-// bring applies a descriptor's limit override.
-func (h *hit) bring(own *common.RateLimitDescriptor_RateLimitOverride) error {
+// applyOverride applies a descriptor's limit override.
+func (h *hit) applyOverride(own *common.RateLimitDescriptor_RateLimitOverride) error {
 	unit := own.GetUnit().String()
 	unit, known := unitNames[unit]
 	if !known {

@@ -430,7 +430,7 @@ func (f *file) begin() (tx *bbolt.Tx, err error) {
 }
 
 // read collects the points in tx that match a query.
-func read(tx *bbolt.Tx, g *gathered) error {
+func read(tx *bbolt.Tx, g *accumulator) error {
 	return guarded(func() error {
 		err := scan(tx.Bucket(bucketName(g.query.Step)).Cursor(), g)
 		if err == nil {
@@ -440,7 +440,7 @@ func read(tx *bbolt.Tx, g *gathered) error {
 	})
 }
 
-func scan(c *bbolt.Cursor, g *gathered) error {
+func scan(c *bbolt.Cursor, g *accumulator) error {
 	q := g.query
 	for at := q.From; at < q.To; {
 		prefix := append(binary.BigEndian.AppendUint32(nil, uint32(at/minute)), keyOf(q.Domain, "")...)

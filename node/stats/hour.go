@@ -39,10 +39,10 @@ type Minute struct {
 
 // hours keeps the last hour of every API in memory, so that an overview needs no disk access. It is guarded by
 // Stats.mu.
-type hours map[string]*hourOf
+type hours map[string]*minuteRing
 
-// hourOf is a ring buffer with one entry per minute. Outdated entries are overwritten.
-type hourOf struct {
+// minuteRing is a ring buffer with one entry per minute. Outdated entries are overwritten.
+type minuteRing struct {
 	minutes [HourMinutes]Minute
 	recent  [RecentMinutes]struct {
 		at int64
@@ -54,7 +54,7 @@ type hourOf struct {
 func (h hours) add(at int64, domain string, c *reqstats.Counts) {
 	of := h[domain]
 	if of == nil {
-		of = &hourOf{}
+		of = &minuteRing{}
 		h[domain] = of
 	}
 	m := &of.minutes[at/minute%HourMinutes]
@@ -78,7 +78,7 @@ func (h hours) add(at int64, domain string, c *reqstats.Counts) {
 
 // forget drops APIs that had no requests in the hour ending with the minute now.
 func (h hours) forget(now int64) {
-	maps.DeleteFunc(h, func(_ string, of *hourOf) bool {
+	maps.DeleteFunc(h, func(_ string, of *minuteRing) bool {
 		return !slices.ContainsFunc(of.minutes[:], func(m Minute) bool { return m.inHour(now) })
 	})
 }

@@ -95,8 +95,8 @@ type Point struct {
 	reqstats.Counts
 }
 
-// gathered accumulates a query's result, with one entry per time and endpoint.
-type gathered struct {
+// accumulator accumulates a query's result, with one entry per time and endpoint.
+type accumulator struct {
 	query Query
 	at    map[position]*reqstats.Counts
 }
@@ -106,10 +106,10 @@ type position struct {
 	endpoint string
 }
 
-func gather(q Query) *gathered { return &gathered{q, map[position]*reqstats.Counts{}} }
+func newAccumulator(q Query) *accumulator { return &accumulator{q, map[position]*reqstats.Counts{}} }
 
 // add adds counts that match the query. It returns ErrTooMany if the result is full.
-func (g *gathered) add(at int64, endpoint string, c *reqstats.Counts) error {
+func (g *accumulator) add(at int64, endpoint string, c *reqstats.Counts) error {
 	at = floor(at, g.query.Step)
 	if at < g.query.From || at >= g.query.To || g.query.Endpoint != "" && g.query.Endpoint != endpoint {
 		return nil
@@ -127,7 +127,7 @@ func (g *gathered) add(at int64, endpoint string, c *reqstats.Counts) error {
 }
 
 // points returns the result, sorted by time and then by endpoint.
-func (g *gathered) points() []Point {
+func (g *accumulator) points() []Point {
 	list := make([]Point, 0, len(g.at))
 	for p, c := range g.at {
 		if c.Total() > 0 {
@@ -142,7 +142,7 @@ func (g *gathered) points() []Point {
 
 // Merge sums the members' results for one query.
 func Merge(q Query, responses [][]Point) ([]Point, error) {
-	g := gather(q)
+	g := newAccumulator(q)
 	for _, points := range responses {
 		for i := range points {
 			if err := g.add(points[i].At, points[i].Endpoint, &points[i].Counts); err != nil {

@@ -25,8 +25,8 @@ import (
 const (
 	// fileName is the database's name in the data directory.
 	fileName = "stats.db"
-	// look is how often the clock is polled, in case it jumps.
-	look = time.Second
+	// clockPollInterval is how often the clock is polled, in case it jumps.
+	clockPollInterval = time.Second
 	// maxPending is the number of minutes buffered in memory while the disk is failing.
 	maxPending = 10
 )
@@ -142,7 +142,7 @@ func (s *Stats) run(ctx context.Context) {
 	for {
 		now := s.cfg.Clock()
 		rest := time.Unix(floor(now.Unix(), minute)+minute, 0).Sub(now)
-		timer := time.NewTimer(min(look, rest))
+		timer := time.NewTimer(min(clockPollInterval, rest))
 		select {
 		case <-ctx.Done():
 			timer.Stop()
@@ -254,7 +254,7 @@ func (s *Stats) Query(q Query) ([]Point, error) {
 	if !q.whole() {
 		return nil, fmt.Errorf("no question for statistics: %+v", q)
 	}
-	g := gather(q)
+	g := newAccumulator(q)
 	s.mu.Lock()
 	if s.file == nil || s.damage != nil {
 		s.mu.Unlock()
@@ -287,7 +287,7 @@ func (s *Stats) Query(q Query) ([]Point, error) {
 }
 
 // collect reads points from tx and from the pending batches that tx does not include.
-func collect(tx *bbolt.Tx, g *gathered, pending []*batch) error {
+func collect(tx *bbolt.Tx, g *accumulator, pending []*batch) error {
 	written, err := last(tx)
 	if err != nil {
 		return err

@@ -20,5 +20,5 @@ func signalGroup(p *os.Process, _ syscall.Signal) { _ = p.Kill() }
 // terminate kills the process, because there is no graceful alternative.
 func terminate(p *os.Process) { _ = p.Kill() }
 
-// inGoodOrder accepts any exit, since terminate always kills.
-func inGoodOrder(*os.ProcessState) bool { return true }
+// exitedCleanly accepts any exit, since terminate always kills.
+func exitedCleanly(*os.ProcessState) bool { return true }

@@ -13,9 +13,9 @@ func signalGroup(p *os.Process, s syscall.Signal) { _ = syscall.Kill(-p.Pid, s) 
 // terminate sends SIGTERM to the process only, leaving it to stop its own children.
 func terminate(p *os.Process) { _ = p.Signal(syscall.SIGTERM) }
 
-// inGoodOrder reports whether a process exited cleanly after SIGTERM. Dying of the signal counts, because the
+// exitedCleanly reports whether a process exited cleanly after SIGTERM. Dying of the signal counts, because the
 // process may not have installed its handler yet.
-func inGoodOrder(state *os.ProcessState) bool {
+func exitedCleanly(state *os.ProcessState) bool {
 	status, ok := state.Sys().(syscall.WaitStatus)
 	return state.Success() || ok && (status.Signaled() && status.Signal() == syscall.SIGTERM ||
 		status.Exited() && status.ExitStatus() == 128+int(syscall.SIGTERM)) // the convention of shells and HAProxy

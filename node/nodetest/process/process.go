@@ -190,7 +190,7 @@ func (p *Process) Stop(ctx context.Context) error {
 		p.Kill()
 		return fmt.Errorf("%s did not stop in time and was killed\n%s", p.name, Tail(p.log))
 	}
-	if inGoodOrder(p.cmd.ProcessState) {
+	if exitedCleanly(p.cmd.ProcessState) {
 		return nil
 	}
 	return fmt.Errorf("%s did not stop in good order: %w", p.name, p.Err())

@@ -55,7 +55,7 @@ func (p *Process) PeakMemory() (uint64, error) {
 	if err == nil && p.Err() == nil {
 		return n, nil
 	}
-	return 0, p.untold("peak memory", err)
+	return 0, p.unavailableError("peak memory", err)
 }
 
 // DiskWritten returns the bytes that the process has written to storage, including dirty pages that are not
@@ -75,11 +75,11 @@ func (p *Process) DiskWritten() (uint64, error) {
 		<-p.done
 		return endedDiskWritten(p.cmd.ProcessState)
 	}
-	return 0, p.untold("bytes written", err)
+	return 0, p.unavailableError("bytes written", err)
 }
 
-// untold returns the error for a measurement that is unavailable.
-func (p *Process) untold(what string, err error) error {
+// unavailableError returns the error for a measurement that is unavailable.
+func (p *Process) unavailableError(what string, err error) error {
 	if ended := p.Err(); ended != nil {
 		err = ended
 	}

@@ -106,9 +106,9 @@ var (
 // hintText explains how to keep a spreadsheet from altering digits.
 const hintText = "the spreadsheet has turned it into a number. Give the column the format Text, enter the values again, and save the file"
 
-// spoiled describes how another program has corrupted a cell, or returns "". If exact is set, it also checks
+// corruption describes how another program has corrupted a cell, or returns "". If exact is set, it also checks
 // for numeric conversions.
-func spoiled(cell string, exact bool) string {
+func corruption(cell string, exact bool) string {
 	switch {
 	case failed.MatchString(cell):
 		return "is " + quoted(cell) + ", an error of the spreadsheet: correct the cell and save the file again"

@@ -64,8 +64,8 @@ const maxHeaderBytes = 1024
 var (
 	camelCase = regexp.MustCompile(`([a-z])([A-Z])`)
 	noLabel   = regexp.MustCompile(`[^a-z0-9]+`)
-	// responseHint matches the end of headers such as "Suspended (Y/N)" and disabled_flag.
-	responseHint = regexp.MustCompile(` (y n|yn|yes no|true false|t f|0 1|1 0|flag)$`)
+	// booleanSuffix matches the end of headers such as "Suspended (Y/N)" and disabled_flag.
+	booleanSuffix = regexp.MustCompile(` (y n|yn|yes no|true false|t f|0 1|1 0|flag)$`)
 	// mayBeStatus matches the words of a header that we cannot interpret, but that may lock a customer out.
 	mayBeStatus = regexp.MustCompile(`\b(status|state|suspension|revocation|` + strings.Join(slices.Concat(suspendedWords, activeWords), "|") + `)\b`)
 
@@ -98,7 +98,7 @@ func recognize(cell string, columns []Column) (string, match) {
 	if name := columnName(cell); name == columnSuspended || slices.Contains(plainColumns, name) || strings.HasPrefix(name, columnLabel) {
 		return name, exact
 	}
-	name := responseHint.ReplaceAllString(words(cell), "")
+	name := booleanSuffix.ReplaceAllString(words(cell), "")
 	for _, i := range inferences {
 		if i.header.MatchString(name) {
 			return i.field, inferred

@@ -190,7 +190,7 @@ func (rd *reader) cell(c *api.ConsumerRow, of *location, at position, cell strin
 	if field == "" || holdsStatus(field) || cell == "" && field != columnID {
 		return ""
 	}
-	if fault := spoiled(cell, field != columnTitle); fault != "" {
+	if fault := corruption(cell, field != columnTitle); fault != "" {
 		return fault
 	}
 	switch value := unprotect(cell); field {

@@ -57,7 +57,7 @@ type session struct {
 	ports   *ports
 	nodes   []*running
 	backend *backend
-	api     *published
+	api     *publisher
 }
 
 // Run serves the API until ctx is canceled, and then returns nil.
@@ -89,7 +89,7 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	if err := s.start(ctx, dir); err != nil {
 		return ended(ctx, err)
 	}
-	s.api = &published{session: s, client: s.nodes[0].client()}
+	s.api = &publisher{session: s, client: s.nodes[0].client()}
 	return ended(ctx, s.follow(ctx, files))
 }
 
@@ -105,7 +105,7 @@ func ended(ctx context.Context, err error) error {
 }
 
 // files returns the spec and its overlay files, or nil for the demo API.
-func (s *session) files() (files []*watched, err error) {
+func (s *session) files() (files []*watchedFile, err error) {
 	if s.File == "" {
 		return nil, nil
 	}
@@ -120,7 +120,7 @@ func (s *session) files() (files []*watched, err error) {
 		case info.IsDir():
 			return nil, fmt.Errorf("%s is a folder, must be %s; of a mounted file, it means that the file is not there", path, what)
 		}
-		files = append(files, &watched{path: path})
+		files = append(files, &watchedFile{path: path})
 		what = "a file with plugins"
 	}
 	return files, nil
@@ -140,7 +140,7 @@ func (s *session) dataDir() (dir string, temporary bool, err error) {
 }
 
 // follow deploys the API and redeploys it on every change, until ctx is canceled or a node fails.
-func (s *session) follow(ctx context.Context, files []*watched) error {
+func (s *session) follow(ctx context.Context, files []*watchedFile) error {
 	changes := make(chan change)
 	if files == nil {
 		demo := overlay.Plain(overlay.File{Text: demoDocument(s.ports.backendURL())})

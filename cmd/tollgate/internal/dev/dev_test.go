@@ -355,7 +355,7 @@ func TestReasons(t *testing.T) {
 // TestMissing: a document that is away for a moment is not missed, one that stays away is.
 func TestMissing(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "a")
-	w := &watched{path: file}
+	w := &watchedFile{path: file}
 	now := time.Now()
 	if err := os.WriteFile(file, []byte("a"), 0o600); err != nil {
 		t.Fatal(err)
@@ -369,10 +369,10 @@ func TestMissing(t *testing.T) {
 	if _, ok, _ := w.look(now, false); ok {
 		t.Error("told at once")
 	}
-	if _, ok, err := w.look(now.Add(gone), false); !ok || err == nil {
+	if _, ok, err := w.look(now.Add(missingTime), false); !ok || err == nil {
 		t.Error("not told")
 	}
-	if _, ok, _ := w.look(now.Add(2*gone), false); ok {
+	if _, ok, _ := w.look(now.Add(2*missingTime), false); ok {
 		t.Error("told twice")
 	}
 }
@@ -385,7 +385,7 @@ func TestReplaced(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer file.Close()
-	w := &watched{path: fmt.Sprintf("/proc/self/fd/%d", file.Fd())}
+	w := &watchedFile{path: fmt.Sprintf("/proc/self/fd/%d", file.Fd())}
 	now := time.Now()
 	if _, ok, err := w.look(now, true); !ok {
 		t.Skip("there is no /proc on this machine")

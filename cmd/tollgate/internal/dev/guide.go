@@ -18,7 +18,7 @@ import (
 const maxTries = 50
 
 // guide returns the startup message, which explains how to call the API and how to stop.
-func (p *published) guide(ctx context.Context, text []byte, opts catalog.ParseOptions, saved api.Saved) string {
+func (p *publisher) guide(ctx context.Context, text []byte, opts catalog.ParseOptions, saved api.Saved) string {
 	var b strings.Builder
 	nodes := p.ports.nodes
 	if p.File == "" {
@@ -60,7 +60,7 @@ func (p *published) guide(ctx context.Context, text []byte, opts catalog.ParseOp
 
 // example returns a shell command for a request that the gateway accepts, with URL as a placeholder for a
 // node's URL. If it finds no such request, why explains the rejection.
-func (p *published) example(ctx context.Context, text []byte, opts catalog.ParseOptions, key string) (command, why string) {
+func (p *publisher) example(ctx context.Context, text []byte, opts catalog.ParseOptions, key string) (command, why string) {
 	doc, err := catalog.Parse(text, opts)
 	if err != nil || len(doc.Domain.Endpoints) == 0 {
 		return "curl URL/" + key, ""
@@ -105,7 +105,7 @@ func (p *published) example(ctx context.Context, text []byte, opts catalog.Parse
 }
 
 // token returns the command that creates a JWT for an endpoint.
-func (p *published) token(plugin *catalog.JWT, e *catalog.Endpoint) string {
+func (p *publisher) token(plugin *catalog.JWT, e *catalog.Endpoint) string {
 	token := p.Program + " token --secret-key " + quoted(plugin.SecretKey)
 	if plugin.Issuer != "" {
 		token += " --issuer " + quoted(plugin.Issuer)
@@ -133,7 +133,7 @@ func credentials(from, token string) string {
 }
 
 // apiKey creates an example consumer and returns its API key.
-func (p *published) apiKey(ctx context.Context, domain string) (string, error) {
+func (p *publisher) apiKey(ctx context.Context, domain string) (string, error) {
 	const consumer = "example"
 	_ = p.client.Call(ctx, http.MethodDelete, api.ConsumerPath(domain, consumer), nil, nil) // may exist from an earlier run
 	if err := p.client.Call(ctx, http.MethodPut, api.ConsumerPath(domain, consumer), map[string]string{"name": "The example of tollgate dev"}, nil); err != nil {
@@ -167,7 +167,7 @@ func concrete(pattern string) string {
 
 // rejection uses explain to find out why the node would reject a request. It returns "" if the request would
 // pass or the lookup fails.
-func (p *published) rejection(ctx context.Context, method, path string, header http.Header) string {
+func (p *publisher) rejection(ctx context.Context, method, path string, header http.Header) string {
 	var e proxy.Explanation
 	rq := api.ExplainRequest{Method: method, URL: path, Headers: header, ClientIP: "127.0.0.1"}
 	if err := p.client.Call(ctx, http.MethodPost, api.ExplainPath, rq, &e); err != nil || e.Response == nil || e.Response.Status < 400 {

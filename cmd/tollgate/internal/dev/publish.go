@@ -29,8 +29,8 @@ const (
 	publishInterval = 100 * time.Millisecond
 )
 
-// published tracks the deployed API.
-type published struct {
+// publisher tracks the deployed API.
+type publisher struct {
 	*session
 	client *api.Client
 	key    string // the deployed API's name, if any
@@ -38,7 +38,7 @@ type published struct {
 
 // publish deploys a spec. If the spec is invalid, it prints the errors and changes nothing. It only returns an
 // error if the nodes fail.
-func (p *published) publish(ctx context.Context, document *overlay.Document) error {
+func (p *publisher) publish(ctx context.Context, document *overlay.Document) error {
 	text := document.Text
 	if catalog.IsProduct(text) {
 		p.out.printf("%s is a product, which gets no requests itself: run dev with an API, and publish the product there with `tollgate import --deploy`\n", p.name())
@@ -79,7 +79,7 @@ func (p *published) publish(ctx context.Context, document *overlay.Document) err
 // isMoved reports whether a conflict only means that the API was renamed. Its public URLs then still belong to
 // the old name, which must be deleted first. The spec is known to be valid, or it would not have reached the
 // conflict check.
-func (p *published) isMoved(ctx context.Context, text []byte, opts catalog.ParseOptions) bool {
+func (p *publisher) isMoved(ctx context.Context, text []byte, opts catalog.ParseOptions) bool {
 	doc, err := catalog.Parse(text, opts)
 	if err != nil || p.key == "" || doc.Domain.Key == p.key {
 		return false
@@ -96,7 +96,7 @@ func (p *published) isMoved(ctx context.Context, text []byte, opts catalog.Parse
 }
 
 // remove deletes the API under its old name after a rename.
-func (p *published) remove(ctx context.Context, key string) error {
+func (p *publisher) remove(ctx context.Context, key string) error {
 	_, err := p.client.Do(ctx, api.Request{Method: http.MethodDelete, Path: api.DomainPath(key), Query: url.Values{"confirm": {key}}})
 	if err != nil && api.StatusOf(err) != http.StatusNotFound {
 		return fmt.Errorf("taking /%s away, which has another key now: %w", key, err)
@@ -109,7 +109,7 @@ var notKey = regexp.MustCompile(`[^a-z0-9]+`)
 
 // complete fills in what a spec omits. The API name defaults to the file name, and the backend to the built-in
 // echo server.
-func (p *published) complete(text []byte) catalog.ParseOptions {
+func (p *publisher) complete(text []byte) catalog.ParseOptions {
 	opts := node.ParseOptions()
 	opts.Beside = p.With != nil
 	err := opts.GiveServers(p.Backends)
@@ -132,7 +132,7 @@ func (p *published) complete(text []byte) catalog.ParseOptions {
 
 // save imports and deploys a spec. It retries while the cluster has no leader, which is safe because deploying
 // is idempotent.
-func (p *published) save(ctx context.Context, text []byte, opts catalog.ParseOptions) (saved api.Saved, err error) {
+func (p *publisher) save(ctx context.Context, text []byte, opts catalog.ParseOptions) (saved api.Saved, err error) {
 	timeout, cancel := context.WithTimeout(ctx, publishTimeout)
 	defer cancel()
 	query := url.Values{"deploy": {"true"}, "replace": {"true"}, "endpointServer": opts.GivenServers()}
@@ -156,7 +156,7 @@ func (p *published) save(ctx context.Context, text []byte, opts catalog.ParseOpt
 }
 
 // validationErrors formats a spec's errors, followed by what is being served in the meantime.
-func (p *published) validationErrors(document *overlay.Document, rejected *api.Error) string {
+func (p *publisher) validationErrors(document *overlay.Document, rejected *api.Error) string {
 	list := rejected.Problems
 	if len(list) == 0 {
 		_, message, _ := strings.Cut(rejected.Message, " ") // strip the code
@@ -166,7 +166,7 @@ func (p *published) validationErrors(document *overlay.Document, rejected *api.E
 }
 
 // stays describes what is served while the spec is invalid.
-func (p *published) stays() string {
+func (p *publisher) stays() string {
 	if p.key == "" {
 		return "nothing is live yet"
 	}
@@ -192,16 +192,16 @@ func lines(kind string, problems overlay.Problems) string {
 const (
 	// look is the polling interval. File notifications don't work for network file systems or container mounts.
 	look = 100 * time.Millisecond
-	// still is how long a file must be unchanged before it is read, because editors may truncate it or write it
+	// settleTime is how long a file must be unchanged before it is read, because editors may truncate it or write it
 	// in pieces.
-	still = 250 * time.Millisecond
-	// gone is how long a file must be missing before that is reported, because editors may move the old file
+	settleTime = 250 * time.Millisecond
+	// missingTime is how long a file must be missing before that is reported, because editors may move the old file
 	// away before they write the new one.
-	gone = 2 * time.Second
+	missingTime = 2 * time.Second
 )
 
-// watched is a file being polled for changes.
-type watched struct {
+// watchedFile is a file being polled for changes.
+type watchedFile struct {
 	path string
 
 	info  os.FileInfo // the latest stat, or nil if the file is missing
@@ -219,7 +219,7 @@ type change struct {
 
 // follow sends the files' contents initially and after each change, until ctx is canceled. It waits for all
 // files to settle, because programs often write several together.
-func follow(ctx context.Context, files []*watched, changes chan<- change) {
+func follow(ctx context.Context, files []*watchedFile, changes chan<- change) {
 	tick := time.NewTicker(look)
 	defer tick.Stop()
 	changed := false
@@ -232,7 +232,7 @@ func follow(ctx context.Context, files []*watched, changes chan<- change) {
 			}
 			changed = changed || ok && text != nil
 		}
-		if changed && !slices.ContainsFunc(files, func(w *watched) bool { return !w.told || w.text == nil }) {
+		if changed && !slices.ContainsFunc(files, func(w *watchedFile) bool { return !w.told || w.text == nil }) {
 			changed = false
 			all := change{}
 			for _, w := range files {
@@ -257,7 +257,7 @@ func follow(ctx context.Context, files []*watched, changes chan<- change) {
 
 // look returns the file's content if it has changed since the last call, or an error if it is unreadable. The
 // first call does not wait for the file to settle.
-func (w *watched) look(now time.Time, first bool) (changed []byte, ok bool, err error) {
+func (w *watchedFile) look(now time.Time, first bool) (changed []byte, ok bool, err error) {
 	info, err := os.Stat(w.path)
 	if err != nil {
 		info = nil
@@ -265,9 +265,9 @@ func (w *watched) look(now time.Time, first bool) (changed []byte, ok bool, err 
 	if !same(w.info, info) {
 		w.info, w.since, w.told = info, now, false
 	}
-	wait := still
+	wait := settleTime
 	if info == nil {
-		wait = gone
+		wait = missingTime
 	}
 	if w.told || !first && now.Sub(w.since) < wait {
 		return nil, false, nil

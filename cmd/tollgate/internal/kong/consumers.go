@@ -167,8 +167,8 @@ func (l *limit) sameWindow(o limit) bool {
 	return l.unit == o.unit && l.seconds == o.seconds && l.by == o.by
 }
 
-// limit returns the limit in Tollgate's quota format.
-func (l *limit) limit() map[string]any {
+// toQuota returns the limit in Tollgate's quota format.
+func (l *limit) toQuota() map[string]any {
 	c := map[string]any{"maxUsageQuota": l.max}
 	if l.unit != "" {
 		c["period"] = map[string]any{"unit": l.unit, "timeZone": "UTC"}
@@ -266,7 +266,7 @@ func (f *file) rateLimiting(p *plugin, t *traits, global bool) {
 		if i := slices.IndexFunc(f.plans, func(own plan) bool { return own.replaces(l) }); i >= 0 {
 			f.report.add(differs, p.subject, "the limit also holds for consumers with another one, as in the plan %s. Kong uses theirs in its place", f.plans[i].name)
 		}
-		limits = append(limits, l.limit())
+		limits = append(limits, l.toQuota())
 	}
 	t.domain[catalog.PluginUsageQuota] = map[string]any{"usageQuotaBeans": limits, "onUnavailable": "admit"}
 }
@@ -361,7 +361,7 @@ func (f *file) quotas() (quotas []any) {
 		}
 	}
 	for _, w := range windows {
-		limit, byPlan := w.limit(), map[string]any{}
+		quota, byPlan := w.toQuota(), map[string]any{}
 		for _, p := range f.plans {
 			most := w.max
 			if p.replaces(w) {
@@ -375,9 +375,9 @@ func (f *file) quotas() (quotas []any) {
 			}
 		}
 		if len(byPlan) > 0 {
-			limit["plans"] = byPlan
+			quota["plans"] = byPlan
 		}
-		quotas = append(quotas, limit)
+		quotas = append(quotas, quota)
 	}
 	return quotas
 }

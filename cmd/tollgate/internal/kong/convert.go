@@ -67,7 +67,7 @@ func Convert(text []byte, opts Options) (*Result, error) {
 		w.closed(closed)
 	}
 	w.product(&opts)
-	f.tellRest()
+	f.reportUnread()
 	if validationErrors := *f.root.validationErrors; len(validationErrors) > 0 {
 		return nil, fmt.Errorf("has values of a wrong kind:\n%s", strings.Join(validationErrors, "\n"))
 	}
@@ -82,8 +82,8 @@ func (f *file) everyRouteKeyed(opts *Options) bool {
 	})
 }
 
-// tellRest reports the fields that the conversion never read.
-func (f *file) tellRest() {
+// reportUnread reports the fields that the conversion never read.
+func (f *file) reportUnread() {
 	tell := func(o *object) {
 		for _, name := range o.unread() {
 			f.report.add(missing, o.subject, "%s", name)
@@ -257,7 +257,7 @@ func (w *writer) write(key string, fields map[string]any, subject string) bool {
 
 // shareOperations deduplicates a path's identical operations using YAML anchors.
 func shareOperations(root *yaml.Node) {
-	paths := memberOf(root, "paths")
+	paths := fieldOf(root, "paths")
 	if paths == nil {
 		return
 	}
@@ -283,7 +283,7 @@ func shareOperations(root *yaml.Node) {
 	}
 }
 
-func memberOf(object *yaml.Node, name string) *yaml.Node {
+func fieldOf(object *yaml.Node, name string) *yaml.Node {
 	for i := 0; i+1 < len(object.Content); i += 2 {
 		if object.Content[i].Value == name {
 			return object.Content[i+1]

@@ -192,7 +192,7 @@ func (f *file) service(o *object) *service {
 	}
 	s.slash = strings.HasSuffix(s.path, "/")
 	s.path = strings.TrimRight(s.path, "/")
-	o.known("enabled", "retries", "connect_timeout", "write_timeout", "read_timeout") // handled by tellService
+	o.known("enabled", "retries", "connect_timeout", "write_timeout", "read_timeout") // handled by reportService
 	switch {
 	case isReference(s.host) || isReference(o.text("url")):
 		s.rejection = "the address of its service is a reference to a value elsewhere: write the address into the file, or run `deck file render` with the variables"

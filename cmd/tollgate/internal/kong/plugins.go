@@ -451,12 +451,12 @@ func (f *file) proxyOf(r *routePath, base string, t *traits) map[string]any {
 	for name, value := range t.proxy {
 		p[name] = value
 	}
-	f.tellService(s, scheme)
+	f.reportService(s, scheme)
 	return p
 }
 
-// tellService reports the service settings that HTTP_PROXY lacks.
-func (f *file) tellService(s *service, scheme string) {
+// reportService reports the service settings that HTTP_PROXY lacks.
+func (f *file) reportService(s *service, scheme string) {
 	if n := s.number("connect_timeout", 60_000); n != 60_000 {
 		f.report.add(settings, s.subject, "connect_timeout is %d ms: --upstream-connect-timeout is for all backends", n)
 	}
