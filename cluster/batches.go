@@ -16,18 +16,18 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// batchAttempt bounds one attempt to have a frame decided, so that nobody waits for a
-// leader that has gone silent once another leads.
+// batchAttempt is the timeout for one attempt to submit a batch, so that a node doesn't keep waiting for a
+// silent leader after a new one has been elected.
 const batchAttempt = time.Second
 
-// batchSender brings frames to the leader.
+// batchSender submits batches to the leader.
 type batchSender struct{ c *Cluster }
 
 // Send implements ledger.BatchSender.
 func (s batchSender) Send(ctx context.Context, batch []byte) (quota.Result, error) {
 	return send(ctx, s.c,
 		func(ctx context.Context) (quota.Result, error) {
-			// The log keeps the frame; its buffer is the ledger's.
+			// Copy the batch, because the log retains it and the ledger reuses its buffer.
 			return s.c.merger.submit(ctx, append([]byte(nil), batch...))
 		},
 		func(ctx context.Context, leader clusterpb.ClusterClient) (quota.Result, error) {
@@ -39,7 +39,7 @@ func (s batchSender) Send(ctx context.Context, batch []byte) (quota.Result, erro
 		})
 }
 
-// SendSlots implements inflight.Sender.
+// SendSlots implements concurrency.Sender.
 func (s batchSender) SendSlots(ctx context.Context, f *slots.Batch) (slots.Result, error) {
 	return send(ctx, s.c,
 		func(ctx context.Context) (slots.Result, error) { return s.c.merger.submitSlots(ctx, f) },
@@ -52,8 +52,8 @@ func (s batchSender) SendSlots(ctx context.Context, f *slots.Batch) (slots.Resul
 		})
 }
 
-// send tries whoever leads until a frame is decided: here, or remotely. Sending a frame
-// again is harmless.
+// send submits a batch to the current leader, locally or over RPC, and retries until it has been applied.
+// Resending a batch is safe.
 func send[R any](ctx context.Context, c *Cluster, here func(context.Context) (R, error), remote func(context.Context, clusterpb.ClusterClient) (R, error)) (R, error) {
 	for {
 		moved := c.leaderMoved.next()
@@ -72,7 +72,7 @@ func send[R any](ctx context.Context, c *Cluster, here func(context.Context) (R,
 	}
 }
 
-// sendOnce makes one attempt, and gives it up when the leader moves.
+// sendOnce makes one attempt, and abandons it if the leader changes.
 func sendOnce[R any](ctx context.Context, c *Cluster, moved <-chan struct{}, here func(context.Context) (R, error), remote func(context.Context, clusterpb.ClusterClient) (R, error)) (none R, err error) {
 	id, addr := c.leader()
 	if id == "" {
@@ -97,8 +97,8 @@ func sendOnce[R any](ctx context.Context, c *Cluster, moved <-chan struct{}, her
 	return remote(ctx, peer)
 }
 
-// maxEntryBytes bounds the frames of one entry: a slow link carries it in a small
-// part of the time after which a follower that hears nothing stands for election.
+// maxEntryBytes limits the size of the batches in one log entry. Even a slow link can deliver an entry of this
+// size well within the election timeout.
 const maxEntryBytes = 128 << 10
 
 // proposer is the part of the store that the merger needs.
@@ -106,8 +106,8 @@ type proposer interface {
 	Propose(store.Command) *store.Proposal
 }
 
-// merger turns the frames that all nodes send to the leader into log entries.
-// It has one entry under way; the frames that arrive meanwhile go into the next.
+// merger combines the batches that all nodes submit to the leader into log entries. It proposes one entry at a
+// time, and batches that arrive in the meantime go into the next one.
 type merger struct {
 	log     proposer
 	leases  quota.Params
@@ -117,8 +117,8 @@ type merger struct {
 	waiting []*pendingBatch
 	wake    chan struct{}
 
-	// responded is when the nodes of late were answered, took how long the newest entry
-	// was under way.
+	// responded records when each recently active node last got a result. took is how long the latest entry
+	// took to apply.
 	responded map[string]time.Time
 	took      time.Duration
 
@@ -126,12 +126,12 @@ type merger struct {
 	wg   sync.WaitGroup
 }
 
-// pendingBatch is a frame on its way into the log.
+// pendingBatch is a batch that is waiting to be applied.
 type pendingBatch struct {
 	node   string
 	batch  []byte
 	result quota.Result
-	// places is the answer if the frame is about calls in flight.
+	// inFlight marks a batch of concurrency slots, whose result goes in slots.
 	inFlight bool
 	slots    slots.Result
 	err      error
@@ -145,20 +145,19 @@ func newMerger(log proposer, leases quota.Params, m *metrics) *merger {
 	return g
 }
 
-// close ends the merger once the entries under way are answered.
+// close stops the merger after completing all pending batches.
 func (g *merger) close() {
 	g.stop()
 	g.wg.Wait()
 }
 
-// submit decides a frame that quota.DecodeBatch has accepted. It fails with the
-// store's errors; after ErrUnknownOutcome or ctx's end the same frame must be
-// sent again.
+// submit applies a batch that quota.DecodeBatch has accepted, and returns the store's errors. After
+// ErrUnknownOutcome, or if ctx is canceled, the caller must resend the same batch.
 func (g *merger) submit(ctx context.Context, batch []byte) (quota.Result, error) {
 	return g.queue(batch).wait(ctx)
 }
 
-// submitSlots is submit for a frame about calls in flight.
+// submitSlots is like submit, but for concurrency slots.
 func (g *merger) submitSlots(ctx context.Context, f *slots.Batch) (slots.Result, error) {
 	p := g.add(&pendingBatch{node: f.Node + " in flight", batch: f.Append(nil), inFlight: true, done: make(chan struct{})})
 	_, err := p.wait(ctx)
@@ -168,7 +167,7 @@ func (g *merger) submitSlots(ctx context.Context, f *slots.Batch) (slots.Result,
 	return p.slots, nil
 }
 
-// queue puts a frame behind those that wait for the next entry.
+// queue adds a batch to the queue for the next entry.
 func (g *merger) queue(batch []byte) *pendingBatch {
 	return g.add(&pendingBatch{node: quota.BatchNode(batch), batch: batch, done: make(chan struct{})})
 }
@@ -184,7 +183,7 @@ func (g *merger) add(p *pendingBatch) *pendingBatch {
 	return p
 }
 
-// wait returns the result of the frame, or fails as submit does.
+// wait returns the batch's result, or the same errors as submit.
 func (p *pendingBatch) wait(ctx context.Context) (quota.Result, error) {
 	select {
 	case <-p.done:
@@ -208,10 +207,10 @@ func (g *merger) run(ctx context.Context) {
 	}
 }
 
-// next is the frames of the next entry, if any wait. The nodes that were just answered
-// are about to send more: an entry each would cost the cluster a write of all disks
-// each, and have every node wait for the entries of the others. So they are waited for,
-// for a part of what an entry takes.
+// next returns the batches for the next entry, if there are any.
+//
+// Nodes that just got a result are likely to send another batch right away. Giving each its own entry would
+// cost one disk write per node and make the nodes wait for each other, so next waits briefly for their batches.
 func (g *merger) next(ctx context.Context) []*pendingBatch {
 	ledger.Gather()
 	if missing := g.missing(); len(missing) > 0 {
@@ -226,18 +225,18 @@ func (g *merger) next(ctx context.Context) []*pendingBatch {
 				waits = false
 			}
 		}
-		for _, node := range missing { // it has nothing to say
+		for _, node := range missing { // the node has gone idle
 			delete(g.responded, node)
 		}
 	}
 	return g.take()
 }
 
-// mostGrace bounds how long an entry waits for the frames of more nodes.
+// mostGrace limits how long an entry waits for batches from other nodes.
 const mostGrace = 2 * time.Millisecond
 
-// missing are the nodes that were answered of late and whose next frames are not there
-// yet; none while no frame waits at all.
+// missing returns the recently active nodes whose next batch has not arrived yet. It returns nil if the queue
+// is empty.
 func (g *merger) missing() (nodes []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -255,7 +254,7 @@ func (g *merger) missing() (nodes []string) {
 	return nodes
 }
 
-// take takes the frames of the next entry.
+// take removes the next entry's batches from the queue.
 func (g *merger) take() []*pendingBatch {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -269,8 +268,8 @@ func (g *merger) take() []*pendingBatch {
 	return entry
 }
 
-// propose puts the frames into the log as one entry, in the order they came,
-// and answers them once it is applied.
+// propose writes the batches to the log as one entry, in arrival order, and delivers their results once the
+// entry is applied.
 func (g *merger) propose(ctx context.Context, entry []*pendingBatch) {
 	c := store.Command{Kind: store.KindBatches, Leases: g.leases}
 	for _, p := range entry {
@@ -305,13 +304,13 @@ func finish(entry []*pendingBatch, res store.Result, err error) {
 	}
 }
 
-// relay brings calls to the ledger of the leader. It keeps one stream open, because a call of its own
-// for each request would cost three times as much CPU time.
+// relay forwards quota requests to the leader's ledger. It keeps one stream open, because a separate RPC per
+// request would use three times as much CPU.
 type relay struct {
 	c      *Cluster
-	to     string // the node at the other end of stream
+	to     string // the node that stream is connected to
 	stream grpc.BidiStreamingClient[clusterpb.RelayRequest, clusterpb.RelayResponse]
-	life   context.Context // of stream
+	life   context.Context // the stream's context
 	cancel context.CancelFunc
 }
 
@@ -325,13 +324,13 @@ func (r *relay) Relay(ctx context.Context, to string, request []byte, responded 
 		life, r.cancel = context.WithCancel(context.Background())
 		r.life = life
 	}
-	stop := context.AfterFunc(ctx, r.cancel) // before open, which waits for a connection
+	stop := context.AfterFunc(ctx, r.cancel) // set before open, which blocks while connecting
 	err := r.open(life, to)
 	var res quota.Result
 	if err == nil {
 		res, err = r.exchange(&clusterpb.RelayRequest{Frame: request, Answered: responded})
 	}
-	if !stop() || err != nil { // a later answer would be taken for that to the next request
+	if !stop() || err != nil { // a late response would be mistaken for the next request's
 		r.close()
 	}
 	return res, err
@@ -348,7 +347,7 @@ func (r *relay) exchange(request *clusterpb.RelayRequest) (quota.Result, error) 
 	return quota.DecodeResult(res.GetResult())
 }
 
-// open opens a stream to a node, unless it is open. The stream ends with life.
+// open opens a stream to a node unless one is already open. Canceling life closes the stream.
 func (r *relay) open(life context.Context, to string) error {
 	if r.stream != nil {
 		return nil

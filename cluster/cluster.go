@@ -1,6 +1,5 @@
-// Package cluster is a node's side of living with the others: the port between
-// nodes, membership, and what is forwarded to the leader. Its ledger has the quota of
-// calls decided.
+// Package cluster connects a node to its peers. It provides the cluster port, manages membership, forwards
+// changes to the leader, and runs the node's quota ledger and concurrency limiter.
 //
 // See DESIGN.md.
 package cluster
@@ -29,57 +28,53 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// protocol is the version of the calls between nodes.
+// protocol is the version of the RPC protocol between nodes.
 const protocol = 1
 
-// Config is what a Cluster is opened with; all fields but Region and Links are required.
+// Config configures a Cluster. All fields except Region and Links are required.
 type Config struct {
-	// ID is this node's, Address where others reach its cluster port.
+	// ID identifies this node, and Address is its advertised cluster address.
 	ID, Address string
 	// Store is this node's replica, opened on Transport.
 	Store *store.Store
-	// Transport is the node's cluster port; the Cluster serves on it and
-	// leaves closing it to its owner.
+	// Transport is the node's cluster port. The Cluster serves RPCs on it, but the caller must close it.
 	Transport *Transport
-	// Others calls the other nodes, over Transport. Store was opened with it.
+	// Others is the RPC client that Store was opened with.
 	Others *Others
-	// Local answers the others for this node.
+	// Local handles peers' requests about this node.
 	Local Local
-	// Region is the name of this region. Links lead to the other ones. Both are empty without --region.
+	// Region is this region's name, and Links connects to the other regions. Both are empty without --region.
 	Region string
 	Links  Links
-	// Version is the program's, which members tell each other.
+	// Version is the program version that this node reports to its peers.
 	Version string
-	// CheckpointEvery is between two comparisons of all replicas, while this node
-	// leads; 0 is 30 s.
+	// CheckpointEvery is the interval at which the leader compares the replicas. Zero means 30 s.
 	CheckpointEvery time.Duration
-	// UsageDays is how many days this node keeps usage records; 0 is for ever.
+	// UsageDays is how many days this node keeps usage records. Zero means forever.
 	UsageDays int
-	// QuotaWait is how long a call waits for its quota decision.
+	// QuotaWait is how long a request waits for a quota decision.
 	QuotaWait time.Duration
-	// Leases are the bounds of leases that this node sets while it leads.
+	// Leases holds the lease parameters that this node uses while it is the leader.
 	Leases quota.Params
-	// Clock is the node's, as its Store has it.
+	// Clock is the node's clock, the same one that Store uses.
 	Clock func() time.Time
 	// Registerer receives the cluster's metrics.
 	Registerer prometheus.Registerer
 	Logger     *slog.Logger
 }
 
-// Local is the rest of the node. Calls come from any goroutine, from Open on; until the
-// node is far enough in its start, they return ErrStarting.
+// Local gives the cluster access to the rest of the node. Its methods may be called concurrently as soon as
+// Open is called, and return ErrStarting until the node is ready for them.
 type Local interface {
-	// AwaitServed returns once this node serves the domains as they are at an index of
-	// the log.
+	// AwaitServed blocks until this node serves the configuration as of the given log index.
 	AwaitServed(ctx context.Context, index uint64) error
-	// Stats is this node's part of Cluster.Stats. A *Refusal reaches the caller there.
+	// Stats returns this node's part of Cluster.Stats. A *Rejection is passed on to that method's caller.
 	Stats(ctx context.Context, q StatsQuery) ([]byte, error)
-	// Overview is this node's part of Cluster.Overview, without the ID.
+	// Overview returns this node's part of Cluster.Overview, with Node left empty.
 	Overview(ctx context.Context) (Overview, error)
 }
 
-// Cluster is this node among the others. All methods may be called at any time
-// from any goroutine.
+// Cluster represents this node's membership in the cluster. It is safe for concurrent use.
 type Cluster struct {
 	cfg     Config
 	store   *store.Store
@@ -90,18 +85,18 @@ type Cluster struct {
 	limiter *concurrency.Runner
 	metrics *metrics
 	regions *regions.Service // nil if this node shares no quotas
-	// respond answers a message of another region on the leader; nil if this node shares no quotas.
+	// respond handles a message from another region on the leader. It is nil if this node shares no quotas.
 	respond func(ctx context.Context, from string, message []byte) ([]byte, error)
 
 	leaderMoved *signal
 	hint        hint
-	astray      atomic.Bool // diverged is set
-	// changes has a value while a change of the membership is under way here.
+	astray      atomic.Bool // true once diverged is set
+	// changes is a semaphore that allows one membership change at a time.
 	changes chan struct{}
 
 	mu       sync.Mutex
 	removed  bool
-	diverged string // why this node decides nothing any more
+	diverged string // why this node has stopped deciding quotas
 
 	resumeOnce sync.Once
 	resumeErr  error
@@ -112,7 +107,7 @@ type Cluster struct {
 	closeErr  error
 }
 
-// Open starts to answer the other nodes and to decide calls.
+// Open starts serving peers and deciding quotas.
 func Open(cfg Config) *Cluster {
 	ctx, stop := context.WithCancel(context.Background())
 	m := newMetrics(cfg.Registerer)
@@ -154,8 +149,8 @@ func Open(cfg Config) *Cluster {
 	return c
 }
 
-// Close gives back what this node holds and hands leadership over, unless ctx
-// ends before, and stops answering other nodes. It is idempotent.
+// Close returns this node's leases and slots, transfers leadership and stops serving peers. If ctx is canceled,
+// it skips the remaining graceful steps. It is idempotent.
 func (c *Cluster) Close(ctx context.Context) error {
 	c.closeOnce.Do(func() {
 		if c.regions != nil {
@@ -173,7 +168,7 @@ func (c *Cluster) Close(ctx context.Context) error {
 	return c.closeErr
 }
 
-// Take decides one call; see ledger.Ledger.Take.
+// Take checks a request against its quotas; see ledger.Ledger.Take.
 func (c *Cluster) Take(call *quota.Request) (quota.Verdict, error) {
 	if c.astray.Load() {
 		return quota.Verdict{}, ledger.ErrUndecided
@@ -181,7 +176,7 @@ func (c *Cluster) Take(call *quota.Request) (quota.Verdict, error) {
 	return c.ledger.Take(call)
 }
 
-// TakeEach decides several calls, each by itself; see ledger.Ledger.TakeEach.
+// TakeEach checks several requests independently; see ledger.Ledger.TakeEach.
 func (c *Cluster) TakeEach(calls []*quota.Request, decided func(i int, v quota.Verdict, err error)) {
 	if !c.astray.Load() {
 		c.ledger.TakeEach(calls, decided)
@@ -192,7 +187,7 @@ func (c *Cluster) TakeEach(calls []*quota.Request, decided func(i int, v quota.V
 	}
 }
 
-// GiveBack returns units that calls have used; see ledger.Ledger.GiveBack.
+// GiveBack refunds units that requests have used; see ledger.Ledger.GiveBack.
 func (c *Cluster) GiveBack(ctx context.Context, call *quota.Request, window int64, units uint64) error {
 	if c.astray.Load() {
 		return ledger.ErrUndecided
@@ -200,12 +195,12 @@ func (c *Cluster) GiveBack(ctx context.Context, call *quota.Request, window int6
 	return c.ledger.GiveBack(ctx, call, window, units)
 }
 
-// Standings is where a call stands; see ledger.Ledger.Standings.
+// Standings returns the status of a request's quotas; see ledger.Ledger.Standings.
 func (c *Cluster) Standings(call *quota.Request, into []quota.Standing) []quota.Standing {
 	return c.ledger.Standings(call, into)
 }
 
-// UseSignature uses a signature that is good once; see ledger.Ledger.UseSignature.
+// UseSignature marks a single-use signature as used; see ledger.Ledger.UseSignature.
 func (c *Cluster) UseSignature(domain string, signature []byte, at time.Time) (bool, error) {
 	if c.astray.Load() {
 		return false, ledger.ErrUndecided
@@ -213,9 +208,8 @@ func (c *Cluster) UseSignature(domain string, signature []byte, at time.Time) (b
 	return c.ledger.UseSignature(domain, signature, at)
 }
 
-// Resume makes this node's frames newer than those of any former life. It is to be
-// called when the replica has caught up, before the first call is decided; later
-// calls do nothing.
+// Resume starts a new incarnation, so that this process's batches supersede those of earlier ones. Call it
+// after the replica has caught up and before serving the first request. Only the first call has any effect.
 func (c *Cluster) Resume() error {
 	c.resumeOnce.Do(func() {
 		if c.resumeErr = c.store.RaiseIncarnation(); c.resumeErr == nil {
@@ -226,8 +220,8 @@ func (c *Cluster) Resume() error {
 	return c.resumeErr
 }
 
-// watchLeader passes on that the leader moved, and does what a new leader of a
-// new cluster has to do.
+// watchLeader broadcasts leader changes, and assigns the cluster ID when this node becomes a new cluster's
+// first leader.
 func (c *Cluster) watchLeader(ctx context.Context) {
 	for {
 		select {
@@ -245,12 +239,12 @@ func (c *Cluster) watchLeader(ctx context.Context) {
 	}
 }
 
-// nameCluster writes the cluster's ID into the log, as its first command. Only
-// the founder can come to do it: nobody joins before.
+// nameCluster writes the cluster ID to the log as its first command. Only the bootstrapping node ever does
+// this, because no other node can join until it has.
 func (c *Cluster) nameCluster(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, leaderWait)
 	defer cancel()
-	// What earlier leaders did must show before it is judged.
+	// Apply the entries of earlier leaders before checking for an ID.
 	if _, _, err := c.store.ReadIndex(ctx); err != nil || c.store.ReplicatedClusterID() != "" {
 		return
 	}
@@ -258,15 +252,14 @@ func (c *Cluster) nameCluster(ctx context.Context) {
 	if id == "" {
 		id = uuid.NewString()
 	}
-	c.store.RaiseLevel(store.KnownLevels().Latest) // all members, who are this one, know them
+	c.store.RaiseLevel(store.KnownLevels().Latest) // this node is the only member
 	if _, err := c.store.Apply(ctx, store.Command{Kind: store.KindInit, ClusterID: id}); err != nil {
 		c.cfg.Logger.Warn("could not name the cluster yet", "error", err)
 	}
 }
 
-// changing begins a change of the membership on the leader; the caller calls
-// done. Only a leader that can commit may begin one, once its replica shows
-// what earlier leaders did.
+// changing starts a membership change on the leader, and the caller must call done afterward. It first confirms
+// that this leader can commit and has applied the entries of earlier leaders.
 func (c *Cluster) changing(ctx context.Context) (done func(), err error) {
 	select {
 	case c.changes <- struct{}{}:
@@ -281,24 +274,22 @@ func (c *Cluster) changing(ctx context.Context) (done func(), err error) {
 }
 
 var (
-	// ErrNotMember: the node that asks has left, or never joined, the cluster.
+	// ErrNotMember means that the calling node has left the cluster or never joined it.
 	ErrNotMember = errors.New("the node is not a member of the cluster")
-	// ErrNoMember: the member that a change is about is none of the cluster's.
+	// ErrNoMember means that a change refers to a node that is not a member.
 	ErrNoMember = errors.New("no such member")
-	// ErrStarting: the node is not far enough in its start.
+	// ErrStarting means that the node is still starting up.
 	ErrStarting = errors.New("the node is still starting")
-	// errUnreachable: the peer did not answer; what was asked of it may or
-	// may not have happened.
+	// errUnreachable means that the peer did not respond, so the operation may or may not have taken effect.
 	errUnreachable = errors.New("the node did not answer")
 )
 
-// Rejection is a change of the cluster that was understood and refused: nothing
-// was changed.
+// Rejection is the error for a change that the cluster has rejected. Nothing was modified.
 type Rejection struct {
-	// Conflict is true for what contradicts the present state of the
-	// cluster, false for what is wrong in itself.
+	// Conflict is true if the change conflicts with the cluster's current state, and false if it is invalid in
+	// any state.
 	Conflict bool
-	// Message says what is wrong and what would be right.
+	// Message explains the problem and how to fix it.
 	Message string
 }
 
@@ -312,34 +303,34 @@ func conflict(format string, args ...any) error {
 	return &Rejection{Conflict: true, Message: fmt.Sprintf(format, args...)}
 }
 
-// wireCodes is how errors cross the wire, both ways. Codes that gRPC itself
-// gives (Unavailable, DeadlineExceeded, …) are none of them.
+// wireCodes maps errors to and from gRPC status codes. It avoids the codes that gRPC generates itself, such as
+// Unavailable and DeadlineExceeded.
 var wireCodes = []struct {
 	err  error
 	code codes.Code
 }{
 	{store.ErrNotLeader, codes.FailedPrecondition},
 	{store.ErrUnknownOutcome, codes.Aborted},
-	// A peer that knows no leader does not lead. What was under way at a peer that
-	// closes may have happened. Of two errors with one code, the first comes back.
+	// A peer that knows no leader is not the leader, and an operation on a peer that is shutting down may have
+	// taken effect. When two errors share a code, the receiver sees the first.
 	{store.ErrNoLeader, codes.FailedPrecondition},
 	{store.ErrClosed, codes.Aborted},
 	{catalog.ErrNotFound, codes.NotFound},
 	{catalog.ErrPrecondition, codes.OutOfRange},
-	{catalog.ErrNoConsumer, codes.NotFound}, // told apart by their text
+	{catalog.ErrNoConsumer, codes.NotFound}, // distinguished by their messages
 	{catalog.ErrNoKey, codes.NotFound},
 	{catalog.ErrNoRevision, codes.NotFound},
 	{ErrNotMember, codes.PermissionDenied},
-	{ErrNoMember, codes.DataLoss}, // a code that nothing else uses
+	{ErrNoMember, codes.DataLoss}, // an otherwise unused code
 }
 
-// Refusals cross as these two codes, with their message.
+// A Rejection is sent as one of these codes, along with its message.
 const (
 	codeRejected = codes.InvalidArgument
 	codeConflict = codes.AlreadyExists
 )
 
-// toWire gives an error its code.
+// toWire converts an error to a gRPC status.
 func toWire(err error) error {
 	if err == nil {
 		return nil
@@ -359,8 +350,7 @@ func toWire(err error) error {
 	return status.Error(codes.Internal, err.Error())
 }
 
-// fromWire is the inverse of toWire; what never came from a peer's toWire is
-// errUnreachable.
+// fromWire is the inverse of toWire. Any status that toWire doesn't produce becomes errUnreachable.
 func fromWire(err error) error {
 	if err == nil {
 		return nil
@@ -390,8 +380,7 @@ func fromWire(err error) error {
 	return fmt.Errorf("%w: %s", errUnreachable, st.Message())
 }
 
-// metrics is what the cluster counts of the frames on their way to the log; the
-// ledger counts the rest of tollgate_quota_.
+// metrics covers the submission of batches to the log. The ledger provides the other tollgate_quota_ metrics.
 type metrics struct {
 	batchRetries, entries, slotsLost prometheus.Counter
 	entryBatches                     prometheus.Histogram
@@ -426,7 +415,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	return m
 }
 
-// registerMembership registers what is counted of the nodes themselves.
+// registerMembership registers the metrics about cluster members.
 func registerMembership(reg prometheus.Registerer, t *Transport, s *store.Store) {
 	reg.MustRegister(
 		prometheus.NewCounterFunc(prometheus.CounterOpts{

@@ -21,12 +21,11 @@ import (
 const (
 	// leaderWait is how long a change waits for a leader to be elected.
 	leaderWait = 3 * time.Second
-	// retryInterval is the pause after a failed attempt, unless the leader moves
-	// before.
+	// retryInterval is the backoff after a failed attempt. A leader change cuts it short.
 	retryInterval = 20 * time.Millisecond
 )
 
-// signal tells any number of goroutines that something happened.
+// signal broadcasts an event to any number of goroutines.
 type signal struct {
 	mu sync.Mutex
 	ch chan struct{}
@@ -34,7 +33,7 @@ type signal struct {
 
 func newSignal() *signal { return &signal{ch: make(chan struct{})} }
 
-// next is closed the next time notify is called.
+// next returns a channel that the next call to notify closes.
 func (s *signal) next() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -48,10 +47,9 @@ func (s *signal) notify() {
 	s.ch = make(chan struct{})
 }
 
-// onLeader runs a change or a read on the leader: local where this node leads,
-// else remote at the node that does. After ErrNotLeader, which says that
-// nothing was proposed, it looks for the new leader; any other outcome is
-// final, so that nothing is done twice.
+// onLeader runs an operation on the leader, by calling local if this node is the leader and remote otherwise.
+// It retries only after ErrNotLeader, which guarantees that nothing was proposed, so no operation is applied
+// twice.
 func onLeader[T any](ctx context.Context, c *Cluster, local func() (T, error), remote func(clusterpb.ClusterClient) (T, error)) (T, error) {
 	var none T
 	until := time.Now().Add(leaderWait)
@@ -64,7 +62,7 @@ func onLeader[T any](ctx context.Context, c *Cluster, local func() (T, error), r
 			if !errors.Is(err, store.ErrNotLeader) {
 				return v, err
 			}
-			until = until.Add(time.Since(begin)) // a large change may have been under way
+			until = until.Add(time.Since(begin)) // don't count the time spent sending a large change
 		}
 		pause := time.NewTimer(retryInterval)
 		select {
@@ -95,22 +93,20 @@ func attempt[T any](c *Cluster, id, addr string, local func() (T, error), remote
 	return v, err
 }
 
-// Applied is the outcome of a change of the domains.
+// Applied is the result of a configuration change.
 type Applied struct {
-	// Index is what a replica must have applied to see the change.
+	// Index is the log index that a replica must reach to see the change.
 	Index uint64
-	// Revision is the revision that was saved or deployed, Serial its serial;
-	// both are 0 after a delete.
+	// Revision and Serial identify the revision that was saved or deployed. Both are 0 after a delete.
 	Revision, Serial uint64
 }
 
-// Apply has the leader make a change and returns once this node has applied it
-// too. Errors are the store's, catalog.ErrNotFound and
-// catalog.ErrPrecondition.
+// Apply sends a change to the leader and waits until this node has applied it too. It returns the store's
+// errors, catalog.ErrNotFound or catalog.ErrPrecondition.
 func (c *Cluster) Apply(ctx context.Context, cmd store.Command) (Applied, error) {
 	cmd = cmd.Known(c.store.Level())
 	cmd.Level = cmd.LeastLevel()
-	// A leader of an older release could not say why it refuses.
+	// Check the level here, because a leader on an older release can't give a useful error.
 	if cmd.Level > c.store.Level() && commonLevel(c.identifyAll(ctx, c.store.Servers())) < cmd.Level {
 		return Applied{}, conflict("%v", store.ErrUpgrading)
 	}
@@ -138,7 +134,7 @@ func (c *Cluster) applyHere(ctx context.Context, cmd store.Command) (Applied, er
 		return Applied{}, err
 	}
 	res, err := c.store.Apply(ctx, cmd)
-	if errors.Is(err, store.ErrUpgrading) { // perhaps only for want of asking
+	if errors.Is(err, store.ErrUpgrading) { // the members may not have been polled since they were upgraded
 		c.raiseLevel(ctx)
 		res, err = c.store.Apply(ctx, cmd)
 	}
@@ -170,8 +166,8 @@ func (c *Cluster) applyHere(ctx context.Context, cmd store.Command) (Applied, er
 	return Applied{res.Index, res.Catalog.Revision, res.Catalog.Serial}, res.Err
 }
 
-// Refresh returns once this node's replica shows everything that was answered,
-// by any node, before the call; now is the leader's cluster time.
+// Refresh blocks until this node's replica reflects every change that any node acknowledged before the call. It
+// returns the leader's cluster time.
 func (c *Cluster) Refresh(ctx context.Context) (now int64, err error) {
 	type read struct {
 		index uint64
@@ -187,14 +183,15 @@ func (c *Cluster) Refresh(ctx context.Context) (now int64, err error) {
 			return read{r.GetIndex(), r.GetNow()}, err
 		})
 	if errors.Is(err, store.ErrUnknownOutcome) {
-		return 0, store.ErrNoLeader // a read has no outcome to be unknown
+		return 0, store.ErrNoLeader // a read changes nothing, so its outcome is never in doubt
 	} else if err != nil {
 		return 0, err
 	}
 	return r.now, c.store.WaitApplied(ctx, r.index)
 }
 
-// service answers other nodes. It never forwards: who asks finds the leader.
+// service implements the RPCs that peers call. It never forwards them, because finding the leader is the
+// caller's job.
 type service struct {
 	clusterpb.UnimplementedClusterServer
 	c *Cluster
@@ -202,7 +199,7 @@ type service struct {
 
 func (s *service) Identify(ctx context.Context, r *clusterpb.IdentifyRequest) (*clusterpb.IdentifyResponse, error) {
 	if addr := r.GetAskerAddress(); addr != "" {
-		// Where it fails, the asker stays where the membership has it.
+		// If this fails, the caller's address in the membership still applies.
 		_ = s.c.found(ctx, r.GetAsker(), addr)
 	}
 	who := s.c.identity(r.GetAsker())
@@ -289,7 +286,7 @@ func (s *service) Relay(stream grpc.BidiStreamingServer[clusterpb.RelayRequest, 
 	}
 }
 
-// serve answers one request of Relay.
+// serve handles one request on a Relay stream.
 func (s *service) serve(r *clusterpb.RelayRequest) (quota.Result, error) {
 	f, err := quota.DecodeBatch(r.GetFrame(), s.c.store.BatchVersion())
 	switch {
@@ -356,9 +353,9 @@ func (s *service) Transfer(_ context.Context, r *clusterpb.TransferRequest) (*cl
 	return &clusterpb.TransferResponse{}, nil
 }
 
-// Restore puts a backup in the place of the domains, quotas and consumers, and returns
-// once this node has applied it. Its pieces may be sent again while leaders move. Errors
-// are those of Apply, and store.ErrNoRestore.
+// Restore replaces the APIs, quotas and consumers with the contents of a backup, and waits until this node has
+// applied it. The backup is sent in pieces, which are resent if the leader changes. Restore returns the same
+// errors as Apply, or store.ErrNoRestore.
 func (c *Cluster) Restore(ctx context.Context, backup *store.Restorable, by catalog.Origin) (Applied, error) {
 	id := uuid.NewString()
 	err := backup.Pieces(id, func(p store.RestorePiece) error {
@@ -370,7 +367,7 @@ func (c *Cluster) Restore(ctx context.Context, backup *store.Restorable, by cata
 	return c.Apply(ctx, store.Command{Kind: store.KindRestore, Restore: store.RestorePiece{ID: id}, By: by})
 }
 
-// patiently applies a command that does no harm if it is applied twice.
+// patiently applies an idempotent command, retrying across leader changes.
 func (c *Cluster) patiently(ctx context.Context, cmd store.Command) error {
 	for {
 		_, err := c.Apply(ctx, cmd)
@@ -387,15 +384,14 @@ func (c *Cluster) patiently(ctx context.Context, cmd store.Command) error {
 }
 
 const (
-	// servedWait bounds how long a deploy waits for the members to serve it.
+	// servedWait limits how long a deploy waits for the members to serve it.
 	servedWait = 2 * time.Second
-	// silence is how long a deploy waits for a member that says nothing.
+	// silence is how long a deploy waits for an unresponsive member.
 	silence = time.Second
 )
 
-// AwaitServed returns once all members that answer serve the domains as they are
-// at an index of the log, and in any case after 2 s. Pending are the IDs of the
-// members that do not, or that did not say so; there may be none.
+// AwaitServed waits up to 2 s for all reachable members to serve the configuration as of the given log index.
+// It returns the IDs of the members that have not confirmed it.
 func (c *Cluster) AwaitServed(ctx context.Context, index uint64) (pending []string) {
 	ctx, cancel := context.WithTimeout(ctx, servedWait)
 	defer cancel()
@@ -415,7 +411,7 @@ func (c *Cluster) AwaitServed(ctx context.Context, index uint64) (pending []stri
 	return pending
 }
 
-// awaitServedBy waits for one member, for as long as it answers.
+// awaitServedBy waits for one member, and gives up early if the member is unresponsive.
 func (c *Cluster) awaitServedBy(ctx context.Context, s store.Server, index uint64) error {
 	if s.ID == c.cfg.ID {
 		return c.cfg.Local.AwaitServed(ctx, index)

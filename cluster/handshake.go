@@ -12,39 +12,36 @@ import (
 	"time"
 )
 
-// A connection between nodes begins with a greeting. The dialler says what the
-// connection is for, which node of which cluster it is, and which node it wants. The
-// other end says who it is and, in one byte, whether it accepts. s is a length in one
-// byte and as many bytes.
+// Every connection between nodes starts with a handshake. The dialer states the connection's purpose,
+// its own cluster and ID, and the ID it expects to reach. The listener responds with a verdict and its own
+// identity. Below, s is a string with a one-byte length prefix.
 //
-//	greeting  "TGT2" purpose:byte cluster:s from:s to:s
-//	answer    verdict:byte cluster:s id:s
+//	handshake  "TGT2" purpose:byte cluster:s from:s to:s
+//	response   verdict:byte cluster:s id:s
 //
-// So Raft and RPC share one port, a connection is bound to the two nodes at its
-// ends, and neither clusters nor nodes are mixed up where an address has changed
-// hands: Raft itself counts any answer at a voter's address as that voter's. Where
-// there is a cluster key, the certificates must say the same as the greeting.
+// The handshake lets Raft and RPC share one port. It also prevents mix-ups when an address is reassigned,
+// because Raft on its own treats any response from a voter's address as that voter's. With a cluster key,
+// the TLS certificates must match the handshake.
 //
-// A node that belongs to no cluster yet is welcome everywhere and welcomes
-// everybody. It takes part in Raft only once a leader that is about to make it a
-// member has invited it. So a node that has lost its state, and with it its votes,
-// does not vote again under its old name.
+// A node without a cluster can connect to any node and accepts any node, but it takes part in Raft only
+// after a leader has invited it to join. That keeps a node that has lost its state, including its votes,
+// from voting again under its old ID.
 const handshakeMagic = "TGT2"
 
-// handshake is what a connection begins with.
+// handshake is the first message on a connection.
 type handshake struct {
 	purpose byte
-	// cluster is the dialler's, empty while it belongs to none.
+	// cluster is the dialer's cluster, or empty if it has none yet.
 	cluster, from, to string
 }
 
 const (
 	forRaft byte = 'R'
 	forRPC  byte = 'G'
-	forJoin byte = 'J' // invites, and is closed
+	forJoin byte = 'J' // invites the node to join, then closes
 )
 
-// answer is what is said to a greeting.
+// handshakeResponse is the response to a handshake.
 type handshakeResponse struct {
 	verdict     byte
 	cluster, id string
@@ -58,20 +55,20 @@ const (
 )
 
 var (
-	// errForeign: the other end belongs to another cluster.
+	// errForeign means that the peer belongs to another cluster.
 	errForeign = errors.New("it belongs to another cluster")
-	// errUninvited: the other end takes no part in Raft yet.
+	// errUninvited means that the peer is not taking part in Raft yet.
 	errUninvited = errors.New("it has no state and was not asked to join")
-	// errStranger: what answers is no node, or has another cluster key.
+	// errStranger means that the peer is not a Tollgate node, or has a different cluster key.
 	errStranger = errors.New("no Tollgate node answers there, or one with another cluster key")
 )
 
-// otherError: another node answers than the one that is wanted.
+// otherError means that a different node is listening at the address.
 type otherError struct{ id string }
 
 func (e *otherError) Error() string { return "another node answers there, " + e.id }
 
-// err is why a greeting was refused, nil if it was not.
+// err returns the reason the handshake was rejected, or nil if it was accepted.
 func (a handshakeResponse) err() error {
 	switch a.verdict {
 	case responseWelcome:
@@ -86,7 +83,7 @@ func (a handshakeResponse) err() error {
 	return errStranger
 }
 
-// writeTo writes the greeting at once.
+// writeTo sends the handshake in a single write.
 func (g handshake) writeTo(c net.Conn) error {
 	b := append([]byte(handshakeMagic), g.purpose)
 	_, err := c.Write(appendStrings(b, g.cluster, g.from, g.to))
@@ -119,7 +116,7 @@ func readResponse(c net.Conn) (a handshakeResponse, err error) {
 	return a, readStrings(c, &a.cluster, &a.id)
 }
 
-// appendStrings appends strings of at most 255 bytes; IDs are shorter.
+// appendStrings appends length-prefixed strings of at most 255 bytes, which is enough for any ID.
 func appendStrings(b []byte, list ...string) []byte {
 	for _, s := range list {
 		b = append(append(b, byte(len(s))), s...)
@@ -127,8 +124,7 @@ func appendStrings(b []byte, list ...string) []byte {
 	return b
 }
 
-// readStrings takes no byte that is not the greeting's: what follows is Raft's or
-// gRPC's.
+// readStrings reads without buffering, because the bytes after the handshake belong to Raft or gRPC.
 func readStrings(r io.Reader, list ...*string) error {
 	for _, s := range list {
 		var n [1]byte
@@ -144,18 +140,17 @@ func readStrings(r io.Reader, list ...*string) error {
 	return nil
 }
 
-// The first release, 2b1396f, greets in another way, and cannot take part in a cluster
-// with later ones. This file only recognises its nodes, so that operators are told why
-// an upgrade node by node does not work.
+// The first release, 2b1396f, uses a different handshake and cannot form a cluster with later releases. The
+// code below recognizes its nodes only to tell operators why a rolling upgrade doesn't work.
 
-// errFirstRelease: a node of release 2b1396f answers.
+// errFirstRelease means that the peer runs release 2b1396f.
 var errFirstRelease = errors.New("a node of release 2b1396f answers there, which cannot run beside this release: stop all nodes, then start all with this release")
 
-// firstHandshake asks a node of release 2b1396f for a connection as a node of a cluster
-// "?" would. Such a node refuses with a byte of its own; nodes of later releases hang up.
+// firstHandshake is a handshake in the format of release 2b1396f, from a cluster named "?". A node of that
+// release rejects it with a one-byte response, while later releases just close the connection.
 const firstHandshake = "TGT1G\x01?"
 
-// isFirstRelease asks what answers at addr over plain TCP.
+// isFirstRelease probes addr over plain TCP for a node of release 2b1396f.
 func (t *Transport) isFirstRelease(ctx context.Context, addr string) bool {
 	c, err := t.network.Dial(ctx, addr)
 	if err != nil {
@@ -175,8 +170,8 @@ func (t *Transport) isFirstRelease(ctx context.Context, addr string) bool {
 	return err == nil && response[0] <= responseUninvited
 }
 
-// ofFirstRelease tells whether a certificate is one that release 2b1396f makes of its
-// secret: later ones have no Ed25519 keys.
+// ofFirstRelease reports whether a certificate comes from release 2b1396f, the only release that uses Ed25519
+// keys.
 func ofFirstRelease(chain []*x509.Certificate) bool {
 	if len(chain) == 0 || chain[0].Subject.CommonName != "tollgate" {
 		return false
@@ -185,21 +180,19 @@ func ofFirstRelease(chain []*x509.Certificate) bool {
 	return ok
 }
 
-// conflictLife is how long a claim counts after it was last made. A cluster never
-// stops dialling a member that it misses.
+// conflictLife is how long a membership conflict stays active after it was last seen. A real conflict never
+// expires, because a cluster keeps dialing a missing member.
 const conflictLife = time.Minute
 
-// Conflict says that a member of another cluster takes this node for one of its own.
-// A node makes it by dialling for Raft or RPC, with this node's ID, under the same
-// cluster key: only the node of that ID, and its data, can have been meant.
+// Conflict records that another cluster considers this node one of its members. It is detected when a node from
+// that cluster dials this node's ID for Raft or RPC with the same cluster key, which can't be a coincidence.
 type Conflict struct {
-	// Cluster is the ID of the cluster that misses this node, By the member that
-	// dialled.
+	// Cluster is the other cluster's ID, and By is the member that dialed.
 	Cluster, By string
 	at          time.Time
 }
 
-// conflicts remembers the newest claim.
+// conflicts remembers the latest membership conflict.
 type conflicts struct {
 	mu     sync.Mutex
 	latest Conflict
@@ -213,7 +206,7 @@ func (c *conflicts) add(cluster, by string) {
 	c.count++
 }
 
-// standing is the newest claim, if it still counts.
+// standing returns the latest conflict if it is still active.
 func (c *conflicts) standing() (Conflict, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -226,5 +219,5 @@ func (c *conflicts) total() float64 {
 	return float64(c.count)
 }
 
-// Claimed is the newest claim on this node, if it still counts.
+// Conflict returns the latest membership conflict if it is still active.
 func (t *Transport) Claimed() (Conflict, bool) { return t.conflicts.standing() }

@@ -18,23 +18,21 @@ import (
 )
 
 const (
-	// identifyTimeout bounds the question who answers at an address.
+	// identifyTimeout is the timeout for an Identify RPC.
 	identifyTimeout = 2 * time.Second
-	// catchUpPoll is how often a joining node is asked how far it is.
+	// catchUpPoll is how often the leader checks a joining node's progress.
 	catchUpPoll = 20 * time.Millisecond
 )
 
-// Join makes a node a member, or confirms that it is one. The leader reaches it
-// first, adds it without a vote, lets it catch up, and then gives it its vote.
-// A node that is refused leaves the cluster as it was. A member that has lost its
-// state leaves, and joins as a new node.
+// Join adds a node to the cluster, or succeeds without a change if it is already a member. The leader checks
+// that the node is reachable, adds it as a nonvoter, waits for it to catch up and then promotes it. A rejected
+// join leaves the cluster unchanged. A member that has lost its state is removed and added again as a new node.
 func (c *Cluster) Join(ctx context.Context, m store.Member) error {
 	return c.join(ctx, m, false)
 }
 
-// Announce tells the cluster where this node's listeners are, which may have
-// changed since it last ran. It fails with ErrNotMember on a node that has
-// left, and with a *Refusal if the cluster does not want it there.
+// Announce reports this node's listener addresses, which may have changed since it last ran. It returns
+// ErrNotMember if the node has left, and a *Rejection if the cluster doesn't accept the addresses.
 func (c *Cluster) Announce(ctx context.Context, self store.Member) error {
 	return c.join(ctx, self, true)
 }
@@ -56,13 +54,12 @@ func (c *Cluster) join(ctx context.Context, m store.Member, announce bool) error
 	return c.store.WaitApplied(ctx, index)
 }
 
-// joinHere is join on the leader. It returns the index at which the node is
-// known.
+// joinHere implements join on the leader. It returns the log index at which the node is a member.
 func (c *Cluster) joinHere(ctx context.Context, m store.Member, announce bool) (index uint64, err error) {
 	done, err := c.changing(ctx)
 	if err != nil {
 		if announce && ctx.Err() != nil {
-			return 0, ctx.Err() // a member that has to wait is not refused
+			return 0, ctx.Err() // a timeout is not a rejection
 		}
 		return 0, err
 	}
@@ -73,18 +70,18 @@ func (c *Cluster) joinHere(ctx context.Context, m store.Member, announce bool) (
 		if have == nil {
 			return 0, ErrNotMember
 		}
-		m.Voter = have.Voter // a restart asks for no vote and gives none up
+		m.Voter = have.Voter // a restart doesn't change the voter status
 	}
 	fresh := have == nil
-	if m.ID != c.cfg.ID || !announce { // a leader need not ask itself who it is
+	if m.ID != c.cfg.ID || !announce { // the leader doesn't need to identify itself
 		if fresh, err = c.checkJoiner(ctx, m, servers); err != nil {
 			return 0, err
 		}
 	}
 	if have != nil && have.Voter && fresh {
-		// It has forgotten its vote and what it acknowledged, so it must not count as the
-		// voter that it was. The others are a majority without it: they have just confirmed
-		// this leader.
+		// The node has forgotten its vote and the entries it acknowledged, so it must not count as the same
+		// voter. Removing it is safe, because the other voters have just confirmed this leader and therefore
+		// form a quorum.
 		c.cfg.Logger.Warn("a member has lost its state: it leaves, and joins as a new node", "id", m.ID)
 		if err := c.dismiss(ctx, m.ID, servers.Index); err != nil {
 			return 0, err
@@ -100,7 +97,7 @@ func (c *Cluster) joinHere(ctx context.Context, m store.Member, announce bool) (
 	case have.Voter && !m.Voter:
 		return 0, conflict("%s is a member with a vote: to make it one without, let it leave first", m.ID)
 	case *have != want:
-		// It moved, or gets its vote.
+		// The node has a new address or is being promoted.
 		if err := c.store.Add(want, servers.Index); err != nil {
 			return 0, err
 		}
@@ -108,7 +105,7 @@ func (c *Cluster) joinHere(ctx context.Context, m store.Member, announce bool) (
 	return c.record(ctx, m)
 }
 
-// record writes where the member's listeners are, unless it is known.
+// record stores the member's listener addresses if they have changed.
 func (c *Cluster) record(ctx context.Context, m store.Member) (index uint64, err error) {
 	have, known := c.store.Members()[m.ID]
 	if known && have.AdminAddress == m.AdminAddress && have.ProxyAddress == m.ProxyAddress {
@@ -118,10 +115,9 @@ func (c *Cluster) record(ctx context.Context, m store.Member) (index uint64, err
 	return res.Index, err
 }
 
-// checkJoiner makes sure that the address leads to the node that is named, and
-// that the node is fresh or ours. A server that is added unseen counts towards the
-// majority whether it exists or not. A node with another history never agrees with
-// the others. fresh: it has no state, and remembers no vote of the member that it may be.
+// checkJoiner verifies that the named node is listening at the address, and that it either has no state (fresh)
+// or belongs to this cluster. Both checks matter: a voter counts toward the quorum size even if it doesn't
+// exist, and a node with a different history would never converge.
 func (c *Cluster) checkJoiner(ctx context.Context, m store.Member, servers store.Servers) (fresh bool, err error) {
 	for _, s := range servers.List {
 		if s.Address == m.ClusterAddress && s.ID != m.ID {
@@ -152,14 +148,14 @@ func (c *Cluster) checkJoiner(ctx context.Context, m store.Member, servers store
 	case have != nil && have.Voter && who.GetFresh() && have.Address != m.ClusterAddress:
 		return false, conflict("%s is a member already, at %s: give the new node another ID, or let the old one leave first", m.ID, have.Address)
 	case have != nil && have.Address != m.ClusterAddress && m.ID != c.cfg.ID && c.responds(ctx, *have):
-		// Two nodes of one ID and one history: the data were copied.
+		// Two nodes have the same ID and history, so the data directory was copied.
 		return false, conflict("%s still answers at %s: stop it there before it moves to %s", m.ID, have.Address, m.ClusterAddress)
 	}
 	return who.GetFresh(), nil
 }
 
-// admit adds a node without a vote, waits until it has the log, and then gives
-// it its vote. On failure it is no member.
+// admit adds a node as a nonvoter, waits for it to catch up and then promotes it. If that fails, it removes the
+// node again.
 func (c *Cluster) admit(ctx context.Context, want store.Server, prev uint64) error {
 	observer := want
 	observer.Voter = false
@@ -179,8 +175,7 @@ func (c *Cluster) admit(ctx context.Context, want store.Server, prev uint64) err
 	return err
 }
 
-// awaitCaughtUp waits until the node has applied what this leader had when it
-// began to wait.
+// awaitCaughtUp waits until the node reaches the index that the leader had applied at the time of the call.
 func (c *Cluster) awaitCaughtUp(ctx context.Context, s store.Server) error {
 	target, applied := c.store.Applied(), uint64(0)
 	for {
@@ -198,8 +193,8 @@ func (c *Cluster) awaitCaughtUp(ctx context.Context, s store.Server) error {
 	}
 }
 
-// identify asks the node id, at a cluster address, how it is; for a join, it also
-// invites the node to take part in Raft.
+// identify requests the status of the node id at addr. With forJoin, it also invites the node to take part in
+// Raft.
 func (c *Cluster) identify(ctx context.Context, id, addr string, purpose byte) (*clusterpb.IdentifyResponse, error) {
 	return identify(ctx, c.cfg.Transport, c.peers, id, addr, purpose, &clusterpb.IdentifyRequest{Asker: c.cfg.ID})
 }
@@ -207,8 +202,8 @@ func (c *Cluster) identify(ctx context.Context, id, addr string, purpose byte) (
 func identify(ctx context.Context, t *Transport, p *peers, id, addr string, purpose byte, ask *clusterpb.IdentifyRequest) (*clusterpb.IdentifyResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
 	defer cancel()
-	// A connection of our own first: its error is plain, and tells a foreign
-	// cluster from a dead address.
+	// Dial directly first, because unlike gRPC's error, ours distinguishes a foreign cluster from a dead
+	// address.
 	conn, err := t.dial(ctx, id, addr, purpose)
 	if err != nil {
 		return nil, err
@@ -222,7 +217,7 @@ func identify(ctx context.Context, t *Transport, p *peers, id, addr string, purp
 	return who, fromWire(err)
 }
 
-// names lists the IDs of servers for a message.
+// names formats the servers' IDs for an error message.
 func names(servers store.Servers) string {
 	ids := make([]string, 0, len(servers.List))
 	for _, s := range servers.List {
@@ -231,9 +226,8 @@ func names(servers store.Servers) string {
 	return strings.Join(ids, ", ")
 }
 
-// Leave ends a membership: any member's, this node's and the leader's own
-// included. It is refused where the rest could not go on. Errors are the store's, a
-// *Refusal and ErrNoMember.
+// Leave removes a member, which may be this node or the leader. It fails if the remaining voters would have no
+// quorum. It returns the store's errors, a *Rejection or ErrNoMember.
 func (c *Cluster) Leave(ctx context.Context, id string) error {
 	_, err := onLeader(ctx, c,
 		func() (struct{}, error) { return struct{}{}, c.leaveHere(ctx, id) },
@@ -244,9 +238,9 @@ func (c *Cluster) Leave(ctx context.Context, id string) error {
 	return err
 }
 
-// leaveHere is Leave on the leader. A leader that is to leave hands over first
-// and answers ErrNotLeader, so that the caller turns to the next one. If it removed
-// itself, the calls under way would be lost with it.
+// leaveHere implements Leave on the leader. A leader never removes itself, because that would lose its
+// in-flight proposals. Instead it transfers leadership and returns ErrNotLeader, so that the caller retries on
+// the new leader.
 func (c *Cluster) leaveHere(ctx context.Context, id string) error {
 	done, err := c.changing(ctx)
 	if err != nil {
@@ -272,8 +266,7 @@ func (c *Cluster) leaveHere(ctx context.Context, id string) error {
 	return c.dismiss(ctx, id, servers.Index)
 }
 
-// dismiss removes a member from the configuration that index names, and what the log
-// remembers of it.
+// dismiss removes a member from the Raft configuration at index, and deletes its replicated state.
 func (c *Cluster) dismiss(ctx context.Context, id string, index uint64) error {
 	if err := c.store.Remove(id, index); err != nil {
 		return err
@@ -282,8 +275,7 @@ func (c *Cluster) dismiss(ctx context.Context, id string, index uint64) error {
 	return err
 }
 
-// checkQuorumWithout refuses a leave after which the voters that can be
-// reached are no majority.
+// checkQuorumWithout returns an error if the reachable voters would not form a quorum without id.
 func (c *Cluster) checkQuorumWithout(ctx context.Context, id string, servers store.Servers) error {
 	voters, alive := 0, 0
 	status := c.identifyAll(ctx, servers)
@@ -305,8 +297,8 @@ func (c *Cluster) checkQuorumWithout(ctx context.Context, id string, servers sto
 	return nil
 }
 
-// Transfer hands leadership to the voter id, or to any if id is empty. Its errors are
-// those of Leave.
+// Transfer transfers leadership to the voter id, or to any voter if id is empty. It returns the same errors as
+// Leave.
 func (c *Cluster) Transfer(ctx context.Context, id string) error {
 	_, err := onLeader(ctx, c,
 		func() (struct{}, error) { return struct{}{}, c.transferHere(id) },
@@ -340,8 +332,8 @@ func (c *Cluster) transferHere(id string) error {
 	return c.handOver(to)
 }
 
-// handOver hands leadership to the voter to, or to any if it is nil. Where that
-// fails, as with a voter that is down, this node goes on leading.
+// handOver transfers leadership to the given voter, or to any voter if to is nil. If the transfer fails, for
+// example because the voter is down, this node remains the leader.
 func (c *Cluster) handOver(to *store.Server) error {
 	err := c.store.Transfer(to)
 	if err == nil || errors.Is(err, store.ErrNotLeader) {
@@ -354,8 +346,8 @@ func (c *Cluster) handOver(to *store.Server) error {
 	return conflict("%s still leads, leadership could not be handed to %s: %v", c.cfg.ID, whom, err)
 }
 
-// stepDown hands leadership over if this node leads and another could, so that
-// its stop is not felt. It is best effort.
+// stepDown makes a best-effort attempt to transfer leadership, so that stopping this node doesn't interrupt the
+// cluster.
 func (c *Cluster) stepDown() {
 	if !c.store.IsLeader() {
 		return
@@ -374,29 +366,29 @@ func (c *Cluster) stepDown() {
 	}
 }
 
-// Survivor is a member that was asked how far its log goes.
+// Survivor describes a member's log during quorum recovery.
 type Survivor struct {
 	store.Server
-	// Index and Term are of the newest entry in its log.
+	// Index and Term identify the last entry in the member's log.
 	Index, Term uint64
-	// Err is why it has not answered; nil if it has.
+	// Err is set if the member did not respond.
 	Err error
 }
 
-// Ahead reports whether the survivor's log has more than one that ends there.
+// Ahead reports whether the survivor's log is more up to date than a log that ends at index and term.
 func (s Survivor) Ahead(index, term uint64) bool {
 	return s.Err == nil && (s.Term > term || s.Term == term && s.Index > index)
 }
 
-// Survey asks members how far their logs go, on behalf of the member self, which does not
-// run. identity is that of the cluster; authority is nil where it has no key.
+// Survey asks the members for their last log entries on behalf of the stopped member self. identity identifies
+// the cluster, and authority is nil if there is no cluster key.
 func Survey(ctx context.Context, self, identity string, authority *pki.Authority, members []store.Server) []Survivor {
 	t := &Transport{network: TCP{}, id: self, logger: slog.New(slog.DiscardHandler), handshake: map[net.Conn]struct{}{}, self: absent(identity)}
 	if authority != nil {
 		t.certificates = &certificates{authority: authority, id: self}
 	}
 	peers := newPeers(t)
-	defer func() { _ = peers.close() }() // nothing is under way
+	defer func() { _ = peers.close() }() // all RPCs have finished
 	responses := make([]Survivor, len(members))
 	var wg sync.WaitGroup
 	for i, m := range members {
@@ -417,7 +409,7 @@ func Survey(ctx context.Context, self, identity string, authority *pki.Authority
 	return responses
 }
 
-// absent is the Identity of a node that does not run.
+// absent is the Identity of a stopped node.
 type absent string
 
 func (a absent) Identity() string { return string(a) }

@@ -21,11 +21,10 @@ import (
 	"github.com/tollgate/tollgate/store"
 )
 
-// maxMessageBytes bounds a message between nodes; a domain's document is the
-// largest.
+// maxMessageBytes limits the size of an RPC message. The largest ones carry OpenAPI documents.
 const maxMessageBytes = 32 << 20
 
-// peers keeps one RPC connection to each node at each address.
+// peers caches one RPC connection per node and address.
 type peers struct {
 	transport *Transport
 
@@ -38,11 +37,10 @@ func newPeers(t *Transport) *peers {
 	return &peers{transport: t, conns: map[store.Server]*grpc.ClientConn{}}
 }
 
-// maxDialInterval is the longest pause between two attempts to connect to a node that is down:
-// a node that comes back waits for no longer than that.
+// maxDialInterval caps the reconnect backoff, and with it the time needed to notice that a node is back.
 const maxDialInterval = 100 * time.Millisecond
 
-// at is the node id, at an address.
+// at returns a client for the node id at addr.
 func (p *peers) at(id, addr string) (clusterpb.ClusterClient, error) {
 	conn, err := p.conn(id, addr)
 	if err != nil {
@@ -62,7 +60,7 @@ func (p *peers) conn(id, addr string) (*grpc.ClientConn, error) {
 	if conn == nil {
 		var err error
 		conn, err = grpc.NewClient("passthrough:///"+addr,
-			// The transport encrypts, where there is a cluster key.
+			// The transport provides TLS when there is a cluster key.
 			grpc.WithTransportCredentials(insecure.NewCredentials()),
 			grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
 				return p.transport.dial(ctx, id, addr, forRPC)
@@ -74,7 +72,7 @@ func (p *peers) conn(id, addr string) (*grpc.ClientConn, error) {
 			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 3 * time.Second}),
 			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessageBytes), grpc.MaxCallSendMsgSize(maxMessageBytes)),
 			grpc.WithDisableServiceConfig(),
-			grpc.WithDisableRetry(), // nothing that counts is sent twice behind our back
+			grpc.WithDisableRetry(), // gRPC must not silently resend operations that are counted
 		)
 		if err != nil {
 			return nil, err
@@ -96,14 +94,14 @@ func (p *peers) close() error {
 	return errors.Join(errs...)
 }
 
-// moved has the addresses of members that were met elsewhere than the membership
-// says. They are in it until the membership says so too, or nobody answers there.
+// moved tracks members that were found at a different address than the one in the Raft configuration. An entry
+// lasts until the configuration catches up or the new address stops responding.
 type moved struct {
 	mu   sync.Mutex
 	here map[string]string // address by ID
 }
 
-// at is where a member is that the membership has at addr.
+// at returns the address to dial for a member whose configured address is addr.
 func (m *moved) at(id, addr string) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -113,7 +111,7 @@ func (m *moved) at(id, addr string) string {
 	return addr
 }
 
-// set has a member dialled at addr from now on.
+// set redirects connections for a member to addr.
 func (m *moved) set(id, addr string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -129,11 +127,11 @@ func (m *moved) forget(id string) {
 	delete(m.here, id)
 }
 
-// hintLife is how long a node believes what a member said of the leader.
+// hintLife is how long a leader hint remains valid.
 const hintLife = 2 * time.Second
 
-// hint is the leader of which a member told. A node that has moved follows no leader:
-// the leader dials the old address.
+// hint is the leader according to another member. A node that has moved needs it to find the leader, because
+// the leader is still dialing the node's old address.
 type hint struct {
 	mu       sync.Mutex
 	id, addr string
@@ -155,8 +153,8 @@ func (h *hint) get() (id, addr string) {
 	return h.id, h.addr
 }
 
-// leader is the leader that this node follows, or else the one it was told of;
-// empty if it knows none.
+// leader returns the leader according to Raft, or else according to the hint. The results are empty if neither
+// knows one.
 func (c *Cluster) leader() (id, addr string) {
 	if id, addr = c.store.Leader(); id == "" {
 		id, addr = c.hint.get()
@@ -164,17 +162,15 @@ func (c *Cluster) leader() (id, addr string) {
 	return id, addr
 }
 
-// Leader is the ID of the leader that this node follows or was told of; empty if it
-// knows none.
+// Leader returns the leader's ID, or "" if this node doesn't know it.
 func (c *Cluster) Leader() string {
 	id, _ := c.leader()
 	return id
 }
 
-// Meet looks for the member id at a cluster address, and tells it where this node
-// is. Both then find each other there, although the membership may have other
-// addresses for them, and this node learns of the leader. Nothing is changed by a
-// node that is not the member it is said to be.
+// Meet contacts the member id at addr and tells it this node's address. Afterward the two can reach each other
+// even if the Raft configuration has outdated addresses, and this node knows the leader. Meet changes nothing
+// if a different node responds.
 func (c *Cluster) Meet(ctx context.Context, id, addr string) error {
 	if id == c.cfg.ID {
 		return nil
@@ -198,18 +194,17 @@ func (c *Cluster) Meet(ctx context.Context, id, addr string) error {
 	return nil
 }
 
-// MeetAll looks for all members where the membership has them.
+// MeetAll calls Meet for every member at its configured address.
 func (c *Cluster) MeetAll(ctx context.Context) {
 	var wg sync.WaitGroup
 	for _, s := range c.store.Servers().List {
-		wg.Go(func() { _ = c.Meet(ctx, s.ID, s.Address) }) // others may answer
+		wg.Go(func() { _ = c.Meet(ctx, s.ID, s.Address) }) // other members may still respond
 	}
 	wg.Wait()
 }
 
-// found has a member dialled at addr, if it is there and no longer where the
-// membership has it: a copied data directory must not draw what is meant for the
-// member.
+// found redirects a member to addr, provided that it responds there and no longer responds at its configured
+// address. The second check keeps a node with a copied data directory from taking over the member's traffic.
 func (c *Cluster) found(ctx context.Context, id, addr string) error {
 	s := c.store.Servers().Find(id)
 	if s == nil || s.Address == addr || c.cfg.Transport.moved.at(id, "") == addr {
@@ -225,14 +220,13 @@ func (c *Cluster) found(ctx context.Context, id, addr string) error {
 	}
 	c.cfg.Transport.moved.set(id, addr)
 	c.cfg.Logger.Info("a member has moved", "id", id, "from", s.Address, "to", addr)
-	c.leaderMoved.notify() // whoever waits for a leader may have found it
+	c.leaderMoved.notify() // wake callers that are waiting for a leader
 	return nil
 }
 
-// responds reports whether the member answers where the membership has it. A member that is only
-// busy must not pass for one that has moved: a copy of its data would take its place. So it gets
-// the whole time for an answer, however little the caller has, and one that accepts the
-// connection is there.
+// responds reports whether a member is still at its configured address. Mistaking a busy member for one that
+// has moved would let a copy replace it, so responds ignores the caller's deadline and counts an accepted
+// connection as a response.
 func (c *Cluster) responds(ctx context.Context, s store.Server) bool {
 	conn, err := c.cfg.Transport.dialAt(context.WithoutCancel(ctx), s.ID, s.Address, forRPC)
 	if err == nil {
@@ -241,7 +235,7 @@ func (c *Cluster) responds(ctx context.Context, s store.Server) bool {
 	return err == nil || errors.Is(err, errStranger) && errors.Is(err, os.ErrDeadlineExceeded)
 }
 
-// maxHostLength is the longest name that DNS can hold (RFC 1035).
+// maxHostLength is the maximum length of a DNS name (RFC 1035).
 const maxHostLength = 253
 
 var (
@@ -250,7 +244,7 @@ var (
 	portPattern = regexp.MustCompile(`^[0-9]{1,5}$`)
 )
 
-// CheckID says what a node's ID must be, nil if it is.
+// CheckID returns an error if id is not a valid node ID.
 func CheckID(id string) error {
 	if !idPattern.MatchString(id) {
 		return errors.New("must be 1 to 64 of A-Z a-z 0-9 . _ -")
@@ -260,8 +254,7 @@ func CheckID(id string) error {
 
 const addressForm = "must be HOST:PORT, such as 10.0.0.5:7001"
 
-// CheckAddress says what an address must be that other nodes are to connect to, nil
-// if it is.
+// CheckAddress returns an error unless addr is an address that other nodes can connect to.
 func CheckAddress(addr string) error {
 	host, err := splitAddress(addr, 1)
 	if err != nil {
@@ -272,15 +265,15 @@ func CheckAddress(addr string) error {
 	case err != nil && (len(host) > maxHostLength || !hostPattern.MatchString(host)):
 		return errors.New(addressForm + " with a host name or an IP address")
 	case err != nil:
-		return nil // a name
+		return nil // a host name
 	case ip.IsUnspecified() || ip.IsMulticast() || ip.Zone() != "":
 		return errors.New(addressForm + " with an address that other nodes can connect to")
 	}
 	return nil
 }
 
-// CheckListen says what an address must be that a node is to listen on, nil if it is:
-// it may have port 0, and need not be one that others can connect to.
+// CheckListen returns an error unless addr is a valid listen address. Unlike CheckAddress, it accepts port 0
+// and wildcard hosts.
 func CheckListen(addr string) error {
 	host, err := splitAddress(addr, 0)
 	if err != nil {
@@ -292,7 +285,7 @@ func CheckListen(addr string) error {
 	return CheckAddress(net.JoinHostPort(host, "1"))
 }
 
-// splitAddress takes the host out of HOST:PORT, with a port of leastPort or more.
+// splitAddress returns the host from HOST:PORT, and checks that the port is at least leastPort.
 func splitAddress(addr string, leastPort int) (host string, err error) {
 	if strings.Contains(addr, "://") {
 		return "", errors.New(addressForm + " (without http:// or the like)")

@@ -12,7 +12,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// regionLog is the log as package regions sees it.
+// regionLog adapts the store to regions.Log.
 type regionLog struct{ *store.Store }
 
 func (l regionLog) Say(to string) (quota.Statement, uint64, uint64) {
@@ -38,7 +38,7 @@ func (l regionLog) Apply(ctx context.Context, e quota.RegionEntry) (quota.Transf
 	return l.ApplyRegions(ctx, e)
 }
 
-// shareQuotas starts to share quotas with other regions, if this one has a name.
+// shareQuotas starts sharing quotas with other regions if this cluster has a region name.
 func (c *Cluster) shareQuotas() {
 	if c.cfg.Region == "" || c.cfg.Links == nil {
 		return
@@ -48,7 +48,7 @@ func (c *Cluster) shareQuotas() {
 	c.respond = c.regions.Respond
 }
 
-// checkRegions refuses quotas with regions in a cluster that was started without --region.
+// checkRegions rejects multi-region quotas in a cluster that was started without --region.
 func (c *Cluster) checkRegions(cmd *store.Command) error {
 	if cmd.Kind != store.KindCatalog || c.cfg.Region != "" {
 		return nil
@@ -61,23 +61,23 @@ func (c *Cluster) checkRegions(cmd *store.Command) error {
 	return nil
 }
 
-// Links lead to the other regions. The leader calls them, from any goroutine, until Close has returned.
+// Links connects to the other regions. The leader may call it concurrently until Close returns.
 type Links interface {
 	// Regions returns the names of the other regions, sorted.
 	Regions() []string
-	// Send brings a message to a region, and returns the answer. The message may arrive twice, and it may
-	// have arrived although there is an error.
+	// Send delivers a message to a region and returns the response. The message may be delivered twice, and may
+	// have been delivered even if Send returns an error.
 	Send(ctx context.Context, region string, message []byte) ([]byte, error)
 }
 
-// RespondToRegion has the leader answer a message of another region.
+// RespondToRegion passes a message from another region to the leader and returns its response.
 func (c *Cluster) RespondToRegion(ctx context.Context, from string, message []byte) ([]byte, error) {
 	return onLeader(ctx, c,
 		func() ([]byte, error) { return c.respondHere(ctx, from, message) },
 		func(p clusterpb.ClusterClient) ([]byte, error) { return respondAt(ctx, p, from, message) })
 }
 
-// respondAt has another node, which leads, answer a message.
+// respondAt forwards a region's message to a remote leader.
 func respondAt(ctx context.Context, leader clusterpb.ClusterClient, from string, message []byte) ([]byte, error) {
 	r, err := leader.AnswerRegion(ctx, &clusterpb.AnswerRegionRequest{Region: from, Message: message})
 	if status.Code(err) == codes.Unimplemented {
@@ -86,7 +86,7 @@ func respondAt(ctx context.Context, leader clusterpb.ClusterClient, from string,
 	return r.GetAnswer(), err
 }
 
-// respondHere answers a message on the leader.
+// respondHere handles a region's message on the leader.
 func (c *Cluster) respondHere(ctx context.Context, from string, message []byte) ([]byte, error) {
 	switch {
 	case !c.store.IsLeader():
@@ -97,7 +97,7 @@ func (c *Cluster) respondHere(ctx context.Context, from string, message []byte) 
 	return c.respond(ctx, from, message)
 }
 
-// AnswerRegion answers a member that has got a message of another region.
+// AnswerRegion handles a region's message that another member has forwarded.
 func (s *service) AnswerRegion(ctx context.Context, r *clusterpb.AnswerRegionRequest) (*clusterpb.AnswerRegionResponse, error) {
 	response, err := s.c.respondHere(ctx, r.GetRegion(), r.GetMessage())
 	if err != nil {

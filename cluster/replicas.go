@@ -15,17 +15,16 @@ import (
 )
 
 const (
-	// defaultCheckpointEvery is between two checkpoints of a leader.
+	// defaultCheckpointEvery is the default interval between checkpoints.
 	defaultCheckpointEvery = 30 * time.Second
-	// checkpointShare bounds what checkpoints cost: a digest is worked out for at
-	// most this part of the time.
+	// checkpointShare limits the time spent computing digests to 1/checkpointShare of the total.
 	checkpointShare = 100
-	// digestTimeout bounds the wait for a node's digest.
+	// digestTimeout is how long the leader waits for a member's digest.
 	digestTimeout = 10 * time.Second
 )
 
-// watchDigests has all replicas compare their states now and then, while this node
-// leads: two that differ would never say so by themselves.
+// watchDigests periodically compares the replicas' state while this node is the leader. Raft by itself would
+// never notice that two replicas have diverged.
 func (c *Cluster) watchDigests(ctx context.Context) {
 	every := c.cfg.CheckpointEvery
 	if every == 0 {
@@ -45,8 +44,8 @@ func (c *Cluster) watchDigests(ctx context.Context) {
 	}
 }
 
-// checkpoint compares all replicas once, also where nothing was applied since the last
-// time: a member may have come back with another state.
+// checkpoint compares all replicas once. It does so even if nothing was applied since the last checkpoint,
+// because a member may have restarted with different state.
 func (c *Cluster) checkpoint(ctx context.Context) {
 	res, err := c.store.Apply(ctx, store.Command{Kind: store.KindCheckpoint})
 	if err != nil {
@@ -59,7 +58,7 @@ func (c *Cluster) checkpoint(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, digestTimeout)
 	defer cancel()
 	servers := c.store.Servers().List
-	digests := make([][]byte, len(servers)) // nil where none is known
+	digests := make([][]byte, len(servers)) // nil for members that didn't respond
 	var wg sync.WaitGroup
 	for i, s := range servers {
 		wg.Go(func() { digests[i] = c.digestOf(ctx, s, res.Index, nil) })
@@ -74,8 +73,8 @@ func (c *Cluster) checkpoint(ctx context.Context) {
 	}
 }
 
-// rightDigest is the digest of most of the voters that have told one; if no digest
-// has a majority of them, that of self, whose answers count.
+// rightDigest returns the digest that a majority of the responding voters agree on. Without a majority it
+// returns the leader's (self), because clients have seen the leader's results.
 func rightDigest(servers []store.Server, digests [][]byte, self string) (right []byte) {
 	votes, told := map[string]int{}, 0
 	for i, s := range servers {
@@ -95,8 +94,8 @@ func rightDigest(servers []store.Server, digests [][]byte, self string) (right [
 	return right
 }
 
-// digestOf asks a member for its digest at a checkpoint; nil if it has none. If
-// right is not nil, the member is told that its own is another.
+// digestOf returns a member's digest at a checkpoint, or nil if it is unavailable. A non-nil right tells the
+// member which digest it should have.
 func (c *Cluster) digestOf(ctx context.Context, s store.Server, index uint64, right []byte) []byte {
 	if s.ID == c.cfg.ID {
 		return c.compareDigest(ctx, index, right)
@@ -112,8 +111,8 @@ func (c *Cluster) digestOf(ctx context.Context, s store.Server, index uint64, ri
 	return r.GetDigest()
 }
 
-// compareDigest is this node's digest at a checkpoint. If right is another, this
-// node's state is not what it should be.
+// compareDigest returns this node's digest at a checkpoint, and marks the node as diverged if right is set and
+// differs.
 func (c *Cluster) compareDigest(ctx context.Context, index uint64, right []byte) []byte {
 	own, err := c.store.Checkpoint(ctx, index)
 	if err != nil {
@@ -125,8 +124,7 @@ func (c *Cluster) compareDigest(ctx context.Context, index uint64, right []byte)
 	return own.Digest[:]
 }
 
-// diverge has this node decide nothing any more: what it would decide is not what
-// the others do.
+// diverge stops this node from deciding quotas, because its decisions would differ from the other replicas'.
 func (c *Cluster) diverge(index uint64) {
 	c.mu.Lock()
 	first := c.diverged == ""
@@ -143,15 +141,14 @@ func (c *Cluster) diverge(index uint64) {
 	c.stepDown()
 }
 
-// Diverged is why this node decides no quotas any more, "" if it does.
+// Diverged explains why this node has stopped deciding quotas. It returns "" for a healthy node.
 func (c *Cluster) Diverged() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.diverged
 }
 
-// levelsOf is what a node says that it can apply; one that says nothing knows the
-// first rules only.
+// levelsOf returns the feature levels that a node supports. A node that reports none supports only level 1.
 func levelsOf(who *clusterpb.IdentifyResponse) store.LevelRange {
 	if who.GetRulesNewest() == 0 {
 		return store.LevelRange{Oldest: store.Level1, Latest: store.Level1}
@@ -159,8 +156,8 @@ func levelsOf(who *clusterpb.IdentifyResponse) store.LevelRange {
 	return store.LevelRange{Oldest: store.FeatureLevel(who.GetRulesOldest()), Latest: store.FeatureLevel(who.GetRulesNewest())}
 }
 
-// watchLevel raises the rules, while this node leads, to the newest that all members
-// know. A member that does not answer has not said so.
+// watchLevel runs on the leader and raises the feature level to the highest one that all members support. It
+// waits until every member responds.
 func (c *Cluster) watchLevel(ctx context.Context) {
 	tick := time.NewTicker(membershipPoll)
 	defer tick.Stop()
@@ -176,7 +173,7 @@ func (c *Cluster) watchLevel(ctx context.Context) {
 	}
 }
 
-// commonLevel are the newest that all members know, 0 if one does not answer.
+// commonLevel returns the highest feature level that all members support, or 0 if any did not respond.
 func commonLevel(responses []*clusterpb.IdentifyResponse) store.FeatureLevel {
 	common := store.KnownLevels().Latest
 	for _, who := range responses {
@@ -192,14 +189,14 @@ func (c *Cluster) raiseLevel(ctx context.Context) {
 	common := commonLevel(c.identifyAll(ctx, c.store.Servers()))
 	if common > c.store.Level() {
 		c.store.RaiseLevel(common)
-		// The cluster has come to them with the next entry: this one.
+		// The new level takes effect with the next log entry, so write one now.
 		if _, err := c.store.Apply(ctx, store.Command{Kind: store.KindCheckpoint}); err == nil {
 			c.cfg.Logger.Info("all members know newer rules: entries are applied by them from now on", "rules", uint32(common))
 		}
 	}
 }
 
-// Others calls the other nodes. The store asks it for clocks and ends of logs; a Cluster
+// Others is the RPC client that the store uses to query other nodes' clocks and logs. Closing the Cluster
 // closes it.
 type Others struct {
 	transport *Transport
@@ -207,7 +204,7 @@ type Others struct {
 	peers     *peers
 }
 
-// NewOthers calls over a transport. clock is the node's.
+// NewOthers returns a client that uses the given transport and the node's clock.
 func NewOthers(t *Transport, clock func() time.Time) *Others {
 	return &Others{t, clock, newPeers(t)}
 }
@@ -226,18 +223,17 @@ func (o *Others) End(ctx context.Context, id, addr string) (end store.End, ok bo
 }
 
 const (
-	// clockSpread is how far the clocks of voters may be apart before a new
-	// leader takes another time than its own.
+	// clockSpread is how far a new leader's clock may differ from the other voters' before the leader corrects
+	// for it.
 	clockSpread = time.Second
-	// clockWait bounds how long a new leader asks the others what time it is;
-	// calls that need the log wait meanwhile.
+	// clockWait limits how long a new leader waits for the other voters' clocks. Requests that need the log are
+	// delayed in the meantime.
 	clockWait = 300 * time.Millisecond
 )
 
-// ClockOffset implements store.Others. It is 0, unless the leader's clock is far off those
-// of the other voters. A leader ahead of them would end windows before their time; with one
-// behind them time would stand still until its clock has caught up. The offset is known
-// once the clocks of a majority are.
+// ClockOffset implements store.Others. The offset is 0 unless the leader's clock is far from the other voters'.
+// A fast clock would end quota windows early, and a slow one would freeze cluster time until it caught up. The
+// offset is known once a majority has reported its clocks.
 func (o *Others) ClockOffset(members []store.Server) (offset time.Duration, known bool) {
 	ahead := o.askClocks(members)
 	if ahead == nil {
@@ -251,10 +247,9 @@ func (o *Others) ClockOffset(members []store.Server) (offset time.Duration, know
 	return offset, true
 }
 
-// medianOffset is how far the median of some clocks is off this node's, 0 if that is
-// within bounds. Each clock is given as how far it is ahead of this node's. An even
-// number of clocks has the lower median: slow time refuses calls for a while, time that
-// leaps admits too many.
+// medianOffset returns the median of the clocks' offsets from this node's, or 0 if it is within clockSpread.
+// For an even number of clocks it picks the lower median, because slow time only rejects requests for a while,
+// whereas a jump forward admits too many.
 func medianOffset(ahead []time.Duration) time.Duration {
 	slices.Sort(ahead)
 	if median := ahead[(len(ahead)-1)/2]; median.Abs() > clockSpread {
@@ -263,17 +258,16 @@ func medianOffset(ahead []time.Duration) time.Duration {
 	return 0
 }
 
-// askClocks asks how far the voters' clocks are ahead of this node's, which is one of
-// them. It returns nil if no majority answers in time. It returns as soon as the clocks
-// of a majority are known and agree, and so does not wait for a voter that is down,
-// such as the leader before.
+// askClocks returns the offset of each voter's clock from this node's, including its own, or nil if no majority
+// responds in time. It returns as soon as a majority agrees, so it doesn't wait for a voter that is down, such
+// as the previous leader.
 func (o *Others) askClocks(members []store.Server) []time.Duration {
 	ctx, cancel := context.WithTimeout(context.Background(), clockWait)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
 	voters := slices.DeleteFunc(members, func(s store.Server) bool { return !s.Voter })
-	responses := make(chan []time.Duration, len(voters)) // one or none
+	responses := make(chan []time.Duration, len(voters)) // each has one element, or none
 	for _, s := range voters {
 		wg.Go(func() { responses <- o.askClock(ctx, s) })
 	}
@@ -290,7 +284,7 @@ func (o *Others) askClocks(members []store.Server) []time.Duration {
 	return known
 }
 
-// askClock asks one voter; it returns nothing if there is no answer.
+// askClock returns one voter's clock offset, or nil if the voter doesn't respond.
 func (o *Others) askClock(ctx context.Context, s store.Server) []time.Duration {
 	if s.ID == o.transport.id {
 		return []time.Duration{0}

@@ -22,7 +22,7 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// Enter gives a call its places; see concurrency.Desk.Enter.
+// Enter acquires concurrency slots for a request; see concurrency.Limiter.Enter.
 func (c *Cluster) Enter(call *slots.Request) (slots.Verdict, error) {
 	if c.astray.Load() {
 		return slots.Verdict{}, concurrency.ErrUndecided
@@ -30,13 +30,13 @@ func (c *Cluster) Enter(call *slots.Request) (slots.Verdict, error) {
 	return c.limiter.Enter(call)
 }
 
-// Slots lists how this node uses the conditions of calls in flight of a domain or product.
+// Slots returns this node's usage of an API's or product's concurrency limits.
 func (c *Cluster) Slots(key string) []slots.Use { return c.limiter.Slots(key) }
 
-// holdersPoll is the time between two looks of the leader at the nodes that hold places.
+// holdersPoll is how often the leader checks on the nodes that hold slots.
 const holdersPoll = 500 * time.Millisecond
 
-// watchHolders frees the places of lost processes while this node leads.
+// watchHolders frees the slots of failed processes while this node is the leader.
 func (c *Cluster) watchHolders(ctx context.Context) {
 	tick := time.NewTicker(holdersPoll)
 	defer tick.Stop()
@@ -68,7 +68,7 @@ func (c *Cluster) watchHolders(ctx context.Context) {
 			failureDetector = nil
 			continue
 		}
-		if now := c.store.Term(); failureDetector == nil || now != term { // earlier leaders may have heard nodes lately
+		if now := c.store.Term(); failureDetector == nil || now != term { // a previous leader may have heard from the nodes recently
 			failureDetector, term = concurrency.NewFailureDetector(), now
 		}
 		reach := p.reach(ctx, holders)
@@ -81,7 +81,7 @@ func (c *Cluster) watchHolders(ctx context.Context) {
 	}
 }
 
-// prober finds out whether processes live.
+// prober checks whether other nodes' processes are alive.
 type prober struct {
 	c        *Cluster
 	exits    *exitWatcher
@@ -89,15 +89,15 @@ type prober struct {
 	standing map[string]*standing
 }
 
-// standing is a connection that a machine has accepted for a process that does not answer. While the
-// connection lives, the process does. One connection is enough: each further one would wait in a queue
-// that the machine keeps, until that is full.
+// standing is a connection that the kernel has accepted on behalf of an unresponsive process. As long as it
+// stays open, the process still exists. The prober keeps only one per node, because more would fill up the
+// accept queue.
 type standing struct {
 	conn  net.Conn
 	ended chan struct{}
 }
 
-// reach finds out whether the processes of all holders live.
+// reach probes all slot holders concurrently.
 func (p *prober) reach(ctx context.Context, holders []slots.Process) map[string]concurrency.Reach {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -106,7 +106,7 @@ func (p *prober) reach(ctx context.Context, holders []slots.Process) map[string]
 	var wg sync.WaitGroup
 	for _, h := range holders {
 		s := servers.Find(h.Node)
-		if s == nil { // it has just left
+		if s == nil { // the node has just left
 			continue
 		}
 		wg.Go(func() {
@@ -149,13 +149,13 @@ func (p *prober) probe(ctx context.Context, id, addr string) concurrency.Reach {
 	if err != nil { // even if it was refused, because a firewall can do that
 		return concurrency.Cut
 	}
-	if tcp, ok := conn.(*net.TCPConn); ok { // notices when the machine is gone
+	if tcp, ok := conn.(*net.TCPConn); ok { // keep-alive detects a machine that has disappeared
 		_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 3})
 	}
 	s := &standing{conn, make(chan struct{})}
 	go func() {
 		defer close(s.ended)
-		_, _ = conn.Read(make([]byte, 1)) // a node is silent until it is greeted
+		_, _ = conn.Read(make([]byte, 1)) // a node sends nothing before the handshake
 	}()
 	p.mu.Lock()
 	p.standing[id] = s
@@ -163,7 +163,7 @@ func (p *prober) probe(ctx context.Context, id, addr string) concurrency.Reach {
 	return concurrency.Stands
 }
 
-// forget closes the connections to processes that are no holders.
+// forget closes the connections to processes that no longer hold slots.
 func (p *prober) forget(holders []slots.Process) {
 	held := map[string]bool{}
 	for _, h := range holders {
@@ -187,8 +187,8 @@ func (p *prober) drop(id string) {
 	}
 }
 
-// SlotsInUse asks all members at once how they use the places of a domain or product. Missing are the
-// IDs, in order, of those that have not answered within 2 s. It needs no quorum.
+// SlotsInUse returns the cluster-wide usage of an API's or product's concurrency limits, along with the sorted
+// IDs of the members that did not respond within 2 s. It works without a quorum.
 func (c *Cluster) SlotsInUse(ctx context.Context, key string) (uses []slots.Use, missing []string) {
 	responses, missing := askEach(ctx, c, func(ctx context.Context, s store.Server) ([]slots.Use, error) { return c.slotsOf(ctx, s, key) })
 	for _, of := range responses {
@@ -197,7 +197,7 @@ func (c *Cluster) SlotsInUse(ctx context.Context, key string) (uses []slots.Use,
 	return uses, missing
 }
 
-// merged adds the uses of a node to those of others.
+// merged adds one node's usage to the totals.
 func merged(all, more []slots.Use) []slots.Use {
 	type counter struct {
 		quota.LimitName
@@ -220,7 +220,7 @@ func merged(all, more []slots.Use) []slots.Use {
 	return all
 }
 
-// slotsOf asks one member.
+// slotsOf returns one member's slot usage.
 func (c *Cluster) slotsOf(ctx context.Context, s store.Server, key string) (uses []slots.Use, err error) {
 	if s.ID == c.cfg.ID {
 		return c.Slots(key), nil
@@ -243,7 +243,7 @@ func (c *Cluster) slotsOf(ctx context.Context, s store.Server, key string) (uses
 	return uses, nil
 }
 
-// Places answers a member that asks for this node's part.
+// Places returns this node's slot usage to another member.
 func (s *service) Places(_ context.Context, r *clusterpb.PlacesRequest) (*clusterpb.PlacesResponse, error) {
 	response := &clusterpb.PlacesResponse{}
 	for _, u := range s.c.Slots(r.GetKey()) {
@@ -347,10 +347,10 @@ func (e *exitWatcher) watch(ctx context.Context, s store.Server, w *concurrency.
 func (e *exitWatcher) idle(ctx context.Context, conn net.Conn, node string, stillOpen func(incarnation uint64)) error {
 	defer conn.Close()
 	in := bufio.NewReader(conn)
-	batches := http2.NewFramer(conn, in)
+	framer := http2.NewFramer(conn, in)
 	_, err := io.WriteString(conn, http2.ClientPreface)
 	if err == nil {
-		err = batches.WriteSettings()
+		err = framer.WriteSettings()
 	}
 	for err == nil && ctx.Err() == nil {
 		incarnation := e.incarnation(node)
@@ -360,23 +360,23 @@ func (e *exitWatcher) idle(ctx context.Context, conn net.Conn, node string, stil
 			err = nil
 		} else if err == nil {
 			_ = conn.SetReadDeadline(time.Now().Add(handshakeTimeout))
-			err = acknowledge(batches)
+			err = acknowledge(framer)
 		}
 	}
 	return err
 }
 
 // acknowledge reads one frame and responds if HTTP/2 requires it.
-func acknowledge(batches *http2.Framer) error {
-	batch, err := batches.ReadFrame()
-	switch f := batch.(type) {
+func acknowledge(framer *http2.Framer) error {
+	frame, err := framer.ReadFrame()
+	switch f := frame.(type) {
 	case *http2.SettingsFrame:
 		if !f.IsAck() {
-			return batches.WriteSettingsAck()
+			return framer.WriteSettingsAck()
 		}
 	case *http2.PingFrame:
 		if !f.IsAck() {
-			return batches.WritePing(true, f.Data)
+			return framer.WritePing(true, f.Data)
 		}
 	}
 	return err

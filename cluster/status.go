@@ -13,39 +13,37 @@ import (
 )
 
 const (
-	// statusTimeout bounds the question how a member is.
+	// statusTimeout is the timeout for querying a member's status.
 	statusTimeout = 500 * time.Millisecond
-	// membershipPoll is how often a node that follows no leader asks whether
-	// it was removed.
+	// membershipPoll is how often a node without a leader checks whether it has been removed.
 	membershipPoll = time.Second
 )
 
-// Status is what this node knows of the cluster. It needs no quorum.
+// Status is this node's view of the cluster. It is available without a quorum.
 type Status struct {
 	ClusterID string         `json:"clusterId"`
-	Leader    string         `json:"leader"` // empty while none is known
+	Leader    string         `json:"leader"` // empty if unknown
 	Term      uint64         `json:"term"`
 	Members   []MemberStatus `json:"members"`
 }
 
-// MemberStatus is one member as this node sees it.
+// MemberStatus is this node's view of one member.
 type MemberStatus struct {
 	store.Member
-	// Role is "leader", "follower", "candidate", "nonvoter", or "unknown" of a
-	// member that cannot be reached.
+	// Role is "leader", "follower", "candidate" or "nonvoter", or "unknown" if the member is unreachable.
 	Role         string `json:"role"`
 	Reachable    bool   `json:"reachable"`
 	AppliedIndex uint64 `json:"appliedIndex"`
-	// Version is the release that it runs, Rules are the newest that it knows of the
-	// log; both are zero of a member that cannot be reached.
+	// Version is the member's release, and Rules is the highest feature level that it supports. Both are zero
+	// if the member is unreachable.
 	Version string             `json:"version"`
 	Rules   store.FeatureLevel `json:"rules"`
-	// ClockAheadSeconds is how far its clock is ahead of this node's, to some ms; nil of a
-	// member that cannot be reached.
+	// ClockAheadSeconds is how far the member's clock is ahead of this node's, accurate to a few milliseconds.
+	// It is nil if the member is unreachable.
 	ClockAheadSeconds *float64 `json:"clockAheadSeconds,omitempty"`
 }
 
-// Status asks every member how it is.
+// Status queries the status of every member.
 func (c *Cluster) Status(ctx context.Context) Status {
 	servers, known := c.store.Servers(), c.store.Members()
 	responses, ahead := make([]*clusterpb.IdentifyResponse, len(servers.List)), make([]float64, len(servers.List))
@@ -66,16 +64,16 @@ func (c *Cluster) Status(ctx context.Context) Status {
 	return st
 }
 
-// identifyAll asks all servers at once who they are. An entry is nil where
-// none of ours answers.
+// identifyAll calls Identify on all servers concurrently. The result is nil for servers that don't respond as
+// members of this cluster.
 func (c *Cluster) identifyAll(ctx context.Context, servers store.Servers) []*clusterpb.IdentifyResponse {
 	responses := make([]*clusterpb.IdentifyResponse, len(servers.List))
 	c.askAll(ctx, servers, func(i int, who *clusterpb.IdentifyResponse) { responses[i] = who })
 	return responses
 }
 
-// askAll asks all servers at once who they are, and tells each answer as it comes, by the
-// server's place, from a goroutine of its own.
+// askAll calls Identify on all servers and passes each response to heard, along with the server's index. heard
+// may be called concurrently.
 func (c *Cluster) askAll(ctx context.Context, servers store.Servers, heard func(i int, who *clusterpb.IdentifyResponse)) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
@@ -94,9 +92,8 @@ func (c *Cluster) askAll(ctx context.Context, servers store.Servers, heard func(
 	wg.Wait()
 }
 
-// Settle has every member that can be reached say in the log what it has spent
-// of a domain's leases, so that a read after it shows all calls that were
-// answered before.
+// Settle makes every reachable member report how much of an API's leases it has spent, so that a subsequent
+// read includes all completed requests.
 func (c *Cluster) Settle(ctx context.Context, domain string) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
@@ -106,7 +103,7 @@ func (c *Cluster) Settle(ctx context.Context, domain string) {
 			if s.ID == c.cfg.ID {
 				c.ledger.ReportSpent(ctx, domain)
 			} else if peer, err := c.peers.at(s.ID, s.Address); err == nil {
-				// A member that does not answer shows with what it said last.
+				// If a member doesn't respond, its previous report applies.
 				_, _ = peer.Report(ctx, &clusterpb.ReportRequest{Domain: domain})
 			}
 		})
@@ -114,7 +111,7 @@ func (c *Cluster) Settle(ctx context.Context, domain string) {
 	wg.Wait()
 }
 
-// identity answers Identify.
+// identity builds the response to Identify.
 func (c *Cluster) identity(asker string) *clusterpb.IdentifyResponse {
 	leader, leaderAddress := c.store.Leader()
 	known := store.KnownLevels()
@@ -129,22 +126,22 @@ func (c *Cluster) identity(asker string) *clusterpb.IdentifyResponse {
 	}
 }
 
-// Membership tells whether this node belongs to a cluster: member is false for
-// one that never joined, removed is true for one that has left.
+// Membership reports whether this node currently belongs to a cluster, and whether it has been removed from
+// one.
 func (c *Cluster) Membership() (member, removed bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.store.Servers().Find(c.cfg.ID) != nil && !c.removed, c.removed
 }
 
-// lacks reports whether a node is no member. A node that has joined and not yet received
-// the members knows none: then the answer is false.
+// lacks reports whether a node is known not to be a member. It returns false for an empty list, which is what a
+// node sees just after joining.
 func lacks(members store.Servers, id string) bool {
 	return len(members.List) > 0 && members.Find(id) == nil
 }
 
-// watchMembership finds out that this node was removed. Raft does not tell:
-// the others just stop talking to it.
+// watchMembership detects that this node has been removed. Raft doesn't notify a removed node; the others
+// simply stop contacting it.
 func (c *Cluster) watchMembership(ctx context.Context) {
 	tick := time.NewTicker(membershipPoll)
 	defer tick.Stop()
@@ -174,55 +171,55 @@ func (c *Cluster) setRemoved(removed bool) {
 	c.removed = removed
 }
 
-// Overview is how the domains do at one node.
+// Overview summarizes one node's traffic, backends and certificates.
 type Overview struct {
-	// Node is the ID.
+	// Node is the node's ID.
 	Node string
-	// Hours are the calls of the last hour, encoded by node/stats.
+	// Hours holds the last hour's request statistics, as encoded by node/stats.
 	Hours []byte
-	// Down are the backends that do not answer the node.
+	// Down lists the backends that the node considers down.
 	Down []DownTarget
-	// Certificates are those that the node shows to others.
+	// Certificates lists the certificates that the node presents.
 	Certificates []Certificate
 }
 
-// Certificate is a certificate that a node shows to others.
+// Certificate describes a certificate that a node presents.
 type Certificate struct {
 	// Use is CertificateClients, CertificateAdmin or CertificateBackend.
 	Use string
-	// Domain is the key of the domain whose backends see the certificate, else empty.
+	// Domain is the API name for a backend client certificate, and otherwise empty.
 	Domain string
-	// Names are the host names and addresses, or the subject without any.
+	// Names lists the host names and IP addresses, or the subject if there are none.
 	Names []string
-	// File is empty if the certificate comes from no file.
+	// File is empty unless the certificate was loaded from a file.
 	File string
 	Ends time.Time
-	// Issuer is who has signed it.
+	// Issuer names the certificate's issuer.
 	Issuer string
-	// Renews is when the cluster orders the next one; zero if it does not.
+	// Renews is when the cluster will renew the certificate, or zero if it doesn't manage it.
 	Renews time.Time
 }
 
-// Uses of certificates.
+// Values for Certificate.Use.
 const (
-	// CertificateClients: the client port shows the certificate.
+	// CertificateClients is a server certificate on the proxy port.
 	CertificateClients = "clients"
-	// CertificateAdmin: the admin port shows it.
+	// CertificateAdmin is a server certificate on the admin port.
 	CertificateAdmin = "admin"
-	// CertificateBackend: backends that ask for a certificate get it.
+	// CertificateBackend is a client certificate for backends that require one.
 	CertificateBackend = "backend"
 )
 
-// DownTarget is a backend that does not answer.
+// DownTarget is a backend that is down.
 type DownTarget struct {
-	// Domain is the key, Target the host and port.
+	// Domain is the API name, and Target is the backend's host and port.
 	Domain, Target string
-	// Since is when it stopped to answer.
+	// Since is when the backend went down.
 	Since time.Time
 }
 
-// Overview asks all members at once, and gives their answers in the order of their IDs.
-// Missing are the IDs, in order, of those that have not answered within 2 s. It needs no quorum.
+// Overview returns every member's overview, along with the IDs of the members that did not respond within 2 s.
+// Both lists are sorted by ID. It works without a quorum.
 func (c *Cluster) Overview(ctx context.Context) (responses []Overview, missing []string) {
 	responses, missing = askEach(ctx, c, func(ctx context.Context, s store.Server) (Overview, error) {
 		response, err := c.overviewOf(ctx, s)
@@ -233,7 +230,7 @@ func (c *Cluster) Overview(ctx context.Context) (responses []Overview, missing [
 	return responses, missing
 }
 
-// askEach asks all members at once. Missing are the IDs, in order, of those that have not answered within
+// askEach queries all members concurrently. It also returns the sorted IDs of those that did not respond within
 // 2 s.
 func askEach[T any](ctx context.Context, c *Cluster, ask func(context.Context, store.Server) (T, error)) (responses []T, missing []string) {
 	ctx, cancel := context.WithTimeout(ctx, statsWait)
@@ -257,7 +254,7 @@ func askEach[T any](ctx context.Context, c *Cluster, ask func(context.Context, s
 	return responses, missing
 }
 
-// overviewOf asks one member.
+// overviewOf returns one member's overview.
 func (c *Cluster) overviewOf(ctx context.Context, s store.Server) (o Overview, err error) {
 	if s.ID == c.cfg.ID {
 		return c.cfg.Local.Overview(ctx)
@@ -280,7 +277,7 @@ func (c *Cluster) overviewOf(ctx context.Context, s store.Server) (o Overview, e
 	return o, nil
 }
 
-// Overview answers a member that asks for this node's part.
+// Overview returns this node's overview to another member.
 func (s *service) Overview(ctx context.Context, _ *clusterpb.OverviewRequest) (*clusterpb.OverviewResponse, error) {
 	o, err := s.c.cfg.Local.Overview(ctx)
 	if err != nil {
@@ -296,7 +293,7 @@ func (s *service) Overview(ctx context.Context, _ *clusterpb.OverviewRequest) (*
 	return r, nil
 }
 
-// wire is the certificate as nodes send it.
+// wire converts the certificate to its RPC form.
 func (c *Certificate) wire() *clusterpb.Certificate {
 	w := &clusterpb.Certificate{Use: c.Use, Domain: c.Domain, Names: c.Names, File: c.File, Ends: c.Ends.Unix(), Issuer: c.Issuer}
 	if !c.Renews.IsZero() {
@@ -313,18 +310,18 @@ func certificateOf(w *clusterpb.Certificate) Certificate {
 	return c
 }
 
-// statsWait bounds how long statistics wait for a member.
+// statsWait is how long a statistics query waits for a member.
 const statsWait = 2 * time.Second
 
-// StatsQuery asks a member for the statistics of a domain, as node/stats does: times are
-// Unix seconds and whole steps, Step is in seconds, and no Endpoint is all of them.
+// StatsQuery selects an API's statistics; see node/stats. From and To are Unix times aligned to Step, which is
+// in seconds. An empty Endpoint selects all endpoints.
 type StatsQuery struct {
 	Domain, Endpoint string
 	From, To, Step   int64
 }
 
-// Stats asks all members at once. Missing are the IDs, in order, of those that have not
-// answered, or not within 2 s. The error is a *Refusal of one of them, and nothing else.
+// Stats queries all members concurrently, and also returns the sorted IDs of those that did not respond within
+// 2 s. The only possible error is a *Rejection from a member.
 func (c *Cluster) Stats(ctx context.Context, q StatsQuery) (responses [][]byte, missing []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, statsWait)
 	defer cancel()
@@ -335,10 +332,10 @@ func (c *Cluster) Stats(ctx context.Context, q StatsQuery) (responses [][]byte, 
 			response, failed := c.statsOf(ctx, s, q)
 			mu.Lock()
 			defer mu.Unlock()
-			var refused *Rejection
+			var rejection *Rejection
 			switch {
-			case errors.As(failed, &refused):
-				err = refused
+			case errors.As(failed, &rejection):
+				err = rejection
 			case failed != nil:
 				missing = append(missing, s.ID)
 			default:
@@ -351,7 +348,7 @@ func (c *Cluster) Stats(ctx context.Context, q StatsQuery) (responses [][]byte, 
 	return responses, missing, err
 }
 
-// statsOf asks one member.
+// statsOf returns one member's statistics.
 func (c *Cluster) statsOf(ctx context.Context, s store.Server, q StatsQuery) ([]byte, error) {
 	if s.ID == c.cfg.ID {
 		return c.cfg.Local.Stats(ctx, q)

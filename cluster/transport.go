@@ -15,20 +15,20 @@ import (
 	"github.com/tollgate/tollgate/store"
 )
 
-// handshakeTimeout bounds a greeting, TLS included.
+// handshakeTimeout is the timeout for the handshake, including TLS.
 const handshakeTimeout = 3 * time.Second
 
-// Network is how a node reaches the network; tests cut nodes off with it.
+// Network abstracts the network so that tests can partition nodes.
 type Network interface {
 	Listen(addr string) (net.Listener, error)
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// TCP is the ordinary Network.
+// TCP is the real Network.
 type TCP struct{}
 
-// Listen implements Network. Go would listen for Multipath TCP, too, but Linux cannot filter the
-// packets of such sockets. Package listener needs that.
+// Listen implements Network. It disables Multipath TCP, which Go enables by default, because package listener
+// attaches a packet filter and Linux doesn't support filters on such sockets.
 func (TCP) Listen(addr string) (net.Listener, error) {
 	var cfg net.ListenConfig
 	cfg.SetMultipathTCP(false)
@@ -41,7 +41,7 @@ func (TCP) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return d.DialContext(ctx, "tcp", addr)
 }
 
-// Transport is the node's cluster port, and the way to those of others.
+// Transport accepts connections on this node's cluster port and dials the cluster ports of other nodes.
 type Transport struct {
 	network Network
 	ln      net.Listener
@@ -51,10 +51,10 @@ type Transport struct {
 	logger       *slog.Logger
 	conflicts    conflicts
 	moved        moved
-	// later is a later generation of this node's cluster; nil if it has heard of none.
+	// later is set once this node has heard of a later generation of its cluster.
 	later atomic.Pointer[string]
-	// stranger says where a member should be and something else answers; nil once a
-	// member has answered.
+	// stranger describes an unexpected peer that was found at a member's address. It is cleared when any member
+	// responds.
 	stranger atomic.Pointer[string]
 
 	mu        sync.Mutex
@@ -67,8 +67,8 @@ type Transport struct {
 	wg        sync.WaitGroup
 }
 
-// Listen opens the cluster port of the node id. With the authority of a cluster
-// key, connections are TLS, and both ends must show a certificate of it.
+// Listen opens the cluster port for the node id. If authority is not nil, connections use mutual TLS with
+// certificates from that authority.
 func Listen(network Network, addr, id string, authority *pki.Authority, logger *slog.Logger) (*Transport, error) {
 	t := &Transport{network: network, id: id, logger: logger, handshake: map[net.Conn]struct{}{}}
 	if authority != nil {
@@ -83,28 +83,27 @@ func Listen(network Network, addr, id string, authority *pki.Authority, logger *
 	return t, nil
 }
 
-// Addr is the address the port really has.
+// Addr returns the address that the port is bound to.
 func (t *Transport) Addr() string { return t.ln.Addr().String() }
 
-// Identity is what a node is to others.
+// Identity describes this node to its peers.
 type Identity interface {
-	// Identity names the cluster the node belongs to, and its generation; empty
-	// while it does not know of any.
+	// Identity returns the node's cluster ID and generation, or "" if it has no cluster yet.
 	Identity() string
 	// Fresh reports whether the node has no state at all.
 	Fresh() bool
 }
 
-// Serve starts to accept connections.
+// Serve starts accepting connections.
 func (t *Transport) Serve(self Identity) {
 	t.self = self
 	t.wg.Go(t.accept)
 }
 
-// Raft is the part of the transport that carries Raft.
+// Raft returns the network that Raft should use.
 func (t *Transport) Raft() RaftNetwork { return RaftNetwork{t.raft, t} }
 
-// Close closes the port and all that is waiting in it.
+// Close closes the port and any connections that have not been handed over yet.
 func (t *Transport) Close() error {
 	t.mu.Lock()
 	if t.closed {
@@ -121,8 +120,8 @@ func (t *Transport) Close() error {
 	return err
 }
 
-// accept takes connections until the port closes. Running out of files is a
-// state that passes.
+// accept accepts connections until the port closes. It retries after errors, because running out of file
+// descriptors is usually temporary.
 func (t *Transport) accept() {
 	for {
 		c, err := t.ln.Accept()
@@ -145,7 +144,7 @@ func (t *Transport) accept() {
 	}
 }
 
-// welcome reads the greeting and passes the connection on.
+// welcome performs the handshake and hands the connection to Raft or the RPC server.
 func (t *Transport) welcome(c net.Conn) {
 	conn, purpose, err := t.receive(c)
 	t.mu.Lock()
@@ -166,7 +165,7 @@ func (t *Transport) welcome(c net.Conn) {
 	}
 }
 
-// receive answers a greeting. An error means that the connection is refused.
+// receive performs the server side of the handshake. It returns an error if the connection is rejected.
 func (t *Transport) receive(c net.Conn) (net.Conn, byte, error) {
 	if err := c.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		return nil, 0, err
@@ -198,7 +197,7 @@ func (t *Transport) receive(c net.Conn) (net.Conn, byte, error) {
 	return peerConn{c, g.from}, g.purpose, c.SetDeadline(time.Time{})
 }
 
-// peerConn is a connection from a node that has told its ID.
+// peerConn is a connection from an identified node.
 type peerConn struct {
 	net.Conn
 	id string
@@ -207,7 +206,7 @@ type peerConn struct {
 // Peer implements store.Peer.
 func (p peerConn) Peer() string { return p.id }
 
-// judge says what to answer to a greeting, for a node of the given cluster.
+// judge returns the verdict on a handshake, given this node's cluster.
 func (t *Transport) judge(g handshake, cluster string) byte {
 	foreign := g.cluster != "" && cluster != "" && g.cluster != cluster
 	t.hearOf(g.cluster, cluster)
@@ -221,8 +220,8 @@ func (t *Transport) judge(g handshake, cluster string) byte {
 		t.invited.Store(true)
 		return responseWelcome
 	}
-	// A dialler that neither makes this node a member nor is of the same cluster takes
-	// it for a member that it misses.
+	// If the dialer is from another cluster and is not inviting this node, it must consider this node a missing
+	// member.
 	if g.purpose != forJoin && g.cluster != "" && g.cluster != cluster && !t.invited.Load() {
 		t.conflicts.add(g.cluster, g.from)
 	}
@@ -235,15 +234,15 @@ func (t *Transport) judge(g handshake, cluster string) byte {
 	return responseWelcome
 }
 
-// hearOf notes that a later generation of this node's cluster is there.
+// hearOf records other if it is a later generation of this node's cluster.
 func (t *Transport) hearOf(other, own string) {
 	if store.Supersedes(other, own) {
 		t.later.Store(&other)
 	}
 }
 
-// Superseded is the later generation of this node's cluster that it has heard of: the
-// cluster was recovered without it. It is empty if there is none.
+// Superseded returns the identity of a later generation of this node's cluster, which means that the cluster
+// was recovered without this node. It returns "" if none has been seen.
 func (t *Transport) Superseded() string {
 	later := t.later.Load()
 	if later == nil || !store.Supersedes(*later, t.self.Identity()) {
@@ -252,15 +251,14 @@ func (t *Transport) Superseded() string {
 	return *later
 }
 
-// dial connects to the cluster port of the node id, which is at addr unless it
-// has moved.
+// dial connects to the node id, at addr unless the node is known to have moved.
 func (t *Transport) dial(ctx context.Context, id, addr string, purpose byte) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	at := t.moved.at(id, addr)
 	conn, err := t.dialAt(ctx, id, at, purpose)
 	if err != nil && at != addr {
-		t.moved.forget(id) // it may be back
+		t.moved.forget(id) // it may have moved back
 	}
 	if err == nil {
 		t.stranger.Store(nil)
@@ -276,8 +274,8 @@ func (t *Transport) dial(ctx context.Context, id, addr string, purpose byte) (ne
 	return conn, err
 }
 
-// Stranger says where this node looked for a member and something else answered, such as
-// a node with another cluster key. It is empty once a member has answered.
+// Stranger describes an unexpected peer at a member's address, such as a node with a different cluster key. It
+// returns "" once any member has responded.
 func (t *Transport) Stranger() string {
 	if why := t.stranger.Load(); why != nil {
 		return *why
@@ -285,7 +283,7 @@ func (t *Transport) Stranger() string {
 	return ""
 }
 
-// dialAt connects to the node id at addr and nowhere else.
+// dialAt connects to the node id at exactly addr.
 func (t *Transport) dialAt(ctx context.Context, id, addr string, purpose byte) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
@@ -335,7 +333,7 @@ func (t *Transport) sendHandshake(ctx context.Context, c net.Conn, id string, pu
 	if err := a.err(); err != nil {
 		return nil, err
 	}
-	if a.id != id { // it should have said so itself
+	if a.id != id { // the peer should have rejected the handshake itself
 		return nil, &otherError{a.id}
 	}
 	return c, c.SetDeadline(time.Time{})
@@ -354,7 +352,7 @@ func (n RaftNetwork) Dial(id, addr string, timeout time.Duration) (net.Conn, err
 	return n.t.dial(ctx, id, addr, forRaft)
 }
 
-// acceptQueue is a net.Listener of connections that were accepted elsewhere.
+// acceptQueue is a net.Listener that yields connections accepted by the Transport.
 type acceptQueue struct {
 	addr  net.Addr
 	conns chan net.Conn
@@ -393,19 +391,19 @@ func (q *acceptQueue) Close() error {
 // Addr implements net.Listener.
 func (q *acceptQueue) Addr() net.Addr { return q.addr }
 
-// certificates is the encryption of the cluster port: TLS 1.3, with a certificate of
-// the cluster key's authority at both ends.
+// certificates provides mutual TLS 1.3 for the cluster port, using certificates from the authority that is
+// derived from the cluster key.
 type certificates struct {
 	authority *pki.Authority
 	id        string
 
 	mu sync.Mutex
-	// cfg is for the cluster this node belonged to when it was last asked for.
+	// cfg is cached until the node's cluster changes.
 	cfg     *tls.Config
 	cluster string
 }
 
-// config is for connections of this node as a member of the given cluster.
+// config returns the TLS configuration for this node as a member of the given cluster.
 func (s *certificates) config(cluster string) (*tls.Config, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -421,8 +419,7 @@ func (s *certificates) config(cluster string) (*tls.Config, error) {
 		MinVersion:   tls.VersionTLS13,
 		Certificates: []tls.Certificate{cert},
 		ClientAuth:   tls.RequireAnyClientCert,
-		// Host names prove nothing here; the authority and the IDs do, below and
-		// in check.
+		// Peers are verified by authority and ID, below and in check, rather than by host name.
 		InsecureSkipVerify: true,
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			_, _, err := s.authority.Verify(cs.PeerCertificates)
@@ -435,7 +432,7 @@ func (s *certificates) config(cluster string) (*tls.Config, error) {
 	return s.cfg, nil
 }
 
-// check makes sure that the other end of a connection is who it says it is.
+// check verifies that the peer's certificate matches the identity in its handshake.
 func (s *certificates) check(c net.Conn, cluster, id string) error {
 	haveCluster, haveID, err := s.authority.Verify(c.(*tls.Conn).ConnectionState().PeerCertificates)
 	if err == nil && (haveCluster != cluster || haveID != id) {

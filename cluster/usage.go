@@ -18,22 +18,22 @@ import (
 )
 
 const (
-	// usageEvery is the time between two looks for usage records that other members have and this node does not.
+	// usageEvery is how often a node checks for usage records that it is missing.
 	usageEvery = time.Minute
-	// recordEvery is the time between two looks for windows that have ended and wait to be recorded. At
-	// each, the leader spends up to recordFor on them.
+	// recordEvery is how often the leader checks for ended windows that have no usage record yet. It spends up
+	// to recordFor on them each time.
 	recordEvery = time.Second
 	recordFor   = 100 * time.Millisecond
-	// usageIdle is how long a node waits for the next message with usage records, so that a paused member does
-	// not keep it from asking the others.
+	// usageIdle is the idle timeout of a usage record stream. It keeps a paused member from blocking the
+	// queries to the others.
 	usageIdle = 30 * time.Second
-	// usagePart is the size of a message with usage records, in bytes.
+	// usagePart is the size of one message in a usage record stream, in bytes.
 	usagePart = 64 << 10
 )
 
 // watchUsage copies missing usage records from the other members, and deletes old ones.
 func (c *Cluster) watchUsage(ctx context.Context) {
-	pause := time.NewTimer(time.Second) // the node has just begun to follow the cluster
+	pause := time.NewTimer(time.Second) // give a node that has just started time to catch up
 	defer pause.Stop()
 	for {
 		select {
@@ -87,7 +87,7 @@ func (c *Cluster) copyUsage(ctx context.Context) error {
 	return nil
 }
 
-// copyUsageOf copies what one member has and this node does not.
+// copyUsageOf copies missing records from one member.
 func (c *Cluster) copyUsageOf(ctx context.Context, s store.Server, gap usage.Span) error {
 	peer, err := c.peers.at(s.ID, s.Address)
 	if err != nil {
@@ -117,7 +117,7 @@ func (c *Cluster) copyUsageOf(ctx context.Context, s store.Server, gap usage.Spa
 			return err
 		}
 	}
-	if status.Code(r.err) == codes.Unimplemented { // an older release, which has no records
+	if status.Code(r.err) == codes.Unimplemented { // older releases have no usage records
 		return nil
 	}
 	if r.err != io.EOF {
@@ -126,7 +126,7 @@ func (c *Cluster) copyUsageOf(ctx context.Context, s store.Server, gap usage.Spa
 	return nil
 }
 
-// usageReader reads the records of one cluster after the other. Read returns io.EOF behind each.
+// usageReader splits a stream into the records of each cluster. Read returns io.EOF at the end of each one.
 type usageReader struct {
 	stream  grpc.ServerStreamingClient[clusterpb.UsageResponse]
 	idle    *time.Timer // cancels the stream
@@ -136,8 +136,7 @@ type usageReader struct {
 	err     error
 }
 
-// more begins with the records of the next cluster. It returns false if there are none, and err then says
-// why.
+// more advances to the next cluster's records. If there are none, it returns false and sets err.
 func (r *usageReader) more() bool {
 	for r.next == nil && r.err == nil { // the import may not have read everything
 		r.receive()
@@ -149,7 +148,7 @@ func (r *usageReader) more() bool {
 	return true
 }
 
-// receive gets the next message. It belongs to the same cluster, or becomes next.
+// receive reads the next message, and holds it in next if it starts another cluster's records.
 func (r *usageReader) receive() {
 	r.idle.Reset(usageIdle)
 	m, err := r.stream.Recv()
@@ -202,7 +201,7 @@ func (s *service) Usage(r *clusterpb.UsageRequest, stream grpc.ServerStreamingSe
 	return nil
 }
 
-// usageWriter sends the records of one cluster.
+// usageWriter streams one cluster's records.
 type usageWriter struct {
 	stream  grpc.ServerStreamingServer[clusterpb.UsageResponse]
 	cluster string
@@ -219,8 +218,8 @@ func (w *usageWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// watchRecords has ended windows recorded while this node leads. Entries with frames do this anyway, but
-// there are none while nobody calls.
+// watchRecords makes the leader write usage records for ended windows. Every batch entry does that too, but an
+// idle cluster has no batches.
 func (c *Cluster) watchRecords(ctx context.Context) {
 	tick := time.NewTicker(recordEvery)
 	defer tick.Stop()

@@ -10,22 +10,21 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// MaxAudit is how many of the newest changes are remembered.
+// MaxAudit is the number of entries that the audit log retains.
 const MaxAudit = 10_000
 
-// Audit is one change that somebody asked for, and that was made.
+// Audit is an audit log entry, which records a successful administrative change.
 type Audit struct {
 	// At is the cluster time, in ms.
 	At                  int64
 	Name, Role, Address string
 	// Action is one of the Action constants.
 	Action string
-	// Domain is the domain's key, or the member's ID; it may be empty. Revision is the
-	// revision of the domain that was saved or made live, else 0.
+	// Domain is the API name or member ID, if any. Revision is the revision that was saved or deployed, or 0.
 	Domain   string
 	Revision uint64
-	// Consumer is the ID of the consumer that was changed, Key the beginning of its API key; both
-	// may be empty. Level6.
+	// Consumer is the ID of the affected consumer, and Key is the prefix of the affected API key. Both are
+	// optional, and require Level6.
 	Consumer, Key string
 	// Label is NAME=VALUE if the window of a quota by label was changed, and Amount is what an adjustment added to
 	// the limit. For a quota by consumer, Consumer is set instead of Label. Level7.
@@ -33,7 +32,7 @@ type Audit struct {
 	Amount int64
 }
 
-// What administrators do.
+// Audit log actions.
 const (
 	ActionImport         = "import"
 	ActionDeploy         = "deploy"
@@ -57,18 +56,18 @@ const (
 
 const maxActionBytes = 32
 
-// record remembers a change that somebody has asked for.
+// record adds a change to the audit log, unless it has no origin.
 func (s *state) record(by *catalog.Origin, action, domain string, revision uint64) {
 	if by.IsZero() {
 		return
 	}
-	if len(s.audit) >= 2*MaxAudit { // copies of the state share what is behind
+	if len(s.audit) >= 2*MaxAudit { // copy, because snapshots share the old array
 		s.audit = slices.Clone(s.audit[len(s.audit)-MaxAudit+1:])
 	}
 	s.audit = append(s.audit, Audit{At: s.quota.Now(), Name: by.Name, Role: by.Role, Address: by.Address, Action: action, Domain: domain, Revision: revision})
 }
 
-// recordConsumer remembers a change of a consumer.
+// recordConsumer adds a consumer change to the audit log.
 func (s *state) recordConsumer(by *catalog.Origin, c *catalog.ConsumerCommand, level FeatureLevel) {
 	s.record(by, consumerActions[c.Op], c.Domain, 0)
 	if level >= Level6 && !by.IsZero() {
@@ -92,10 +91,10 @@ func (s *state) recordWindow(c *Command, action string) {
 	}
 }
 
-// audited is what is remembered, the newest last.
+// audited returns the retained entries, oldest first.
 func audited(list []Audit) []Audit { return list[max(0, len(list)-MaxAudit):] }
 
-// Audit lists up to n of the newest changes, the newest first.
+// Audit returns up to n audit log entries, latest first.
 func (s *Store) Audit(n int) []Audit {
 	list := read(s, func(st *state) []Audit { return audited(st.audit) })
 	list = slices.Clone(list[max(0, len(list)-n):])
@@ -108,7 +107,7 @@ var consumerActions = map[catalog.ConsumerOp]string{
 	catalog.AddKey: ActionAddKey, catalog.DeleteKey: ActionDeleteKey,
 }
 
-// recordCatalog remembers a change of the domains.
+// recordCatalog adds an API change to the audit log.
 func (s *state) recordCatalog(c *catalog.Command, res catalog.Result) {
 	switch {
 	case c.Op == catalog.OpPut:
@@ -130,7 +129,7 @@ func (s *state) recordCatalog(c *catalog.Command, res catalog.Result) {
 	}
 }
 
-// auditPart writes what is remembered, the newest last:
+// auditPart encodes the audit log in a snapshot, oldest entry first:
 //
 //	n:u { at:u name:s role:s address:s action:s domain:s revision:u }
 //	since Level6, consumer:s key:s follow each revision
@@ -183,18 +182,18 @@ func decodeAudit(b []byte, level FeatureLevel) ([]Audit, error) {
 	return list, nil
 }
 
-// KeyChange is an API key that a restore makes valid again or ends.
+// KeyChange is an API key that a restore would reinstate or revoke.
 type KeyChange struct {
 	Domain, Consumer, Prefix string
-	// Valid is true if the backup has the key and the cluster has not.
+	// Valid is true if the key is in the backup but not in the cluster.
 	Valid bool
 }
 
-// MaxKeyChanges is the largest number of keys of each kind that KeyChanges lists.
+// MaxKeyChanges limits how many reinstated keys, and how many revoked keys, KeyChanges lists.
 const MaxKeyChanges = 1000
 
-// KeyChanges returns the API keys that a restore would change. restored and ended count all of
-// them, also those beyond MaxKeyChanges.
+// KeyChanges returns the API keys that a restore would change. restored and ended are the full counts, even if
+// the list is truncated.
 func (s *Store) KeyChanges(b *Restorable) (list []KeyChange, restored, ended int, err error) {
 	now, err := s.machine.snapshot()
 	if err != nil {

@@ -22,49 +22,49 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// A backup is the replicated state in a file:
+// A backup file has this layout:
 //
 //	tollgate backup\n
 //	a line of JSON: BackupInfo
-//	the usage records, in skippable frames of zstd: see backup.go
+//	the usage records, in skippable zstd frames (see usageMagic)
 //	the state, as in a snapshot, compressed (zstd)
-//	32 bytes: SHA-256 of all that stands before
+//	32 bytes: SHA-256 of everything above
 
 const (
 	backupMagic = "tollgate backup\n"
-	// backupFormat is the version of the file.
+	// backupFormat is the version of the file format.
 	backupFormat = 1
-	// MaxBackupBytes bounds a backup, as a file and uncompressed.
+	// MaxBackupBytes limits the size of a backup, both compressed and uncompressed.
 	MaxBackupBytes = 2 << 30
-	// maxBackupInfo bounds its line of JSON.
+	// maxBackupInfo limits the size of the JSON header.
 	maxBackupInfo = 64 << 10
 )
 
-// BackupInfo says what a backup is of.
+// BackupInfo is a backup's header.
 type BackupInfo struct {
 	Format int `json:"format"`
-	// Version is the release that wrote it, Rules those of its state.
+	// Version is the release that wrote the backup, and Level is the feature level of its state.
 	Version string       `json:"version"`
 	Level   FeatureLevel `json:"rules"`
-	// ClusterID and Index say of which cluster it is, and up to which entry.
+	// ClusterID and Index identify the source cluster and the last log entry included.
 	ClusterID string    `json:"clusterId"`
 	Index     uint64    `json:"index"`
 	CreatedAt time.Time `json:"createdAt"`
-	// Digest is the SHA-256 of the state, as replicas compare it, and Size its bytes.
+	// Digest is the state's SHA-256 hash, as in a checkpoint, and Size is its length in bytes.
 	Digest string `json:"digest"`
 	Size   int64  `json:"size"`
-	// Domains is how many there are.
+	// Domains is the number of APIs.
 	Domains int `json:"domains"`
 }
 
-// Backup writes the state as it is now. It holds nobody up.
+// Backup writes a backup of the current state without blocking updates.
 func (s *Store) Backup(w io.Writer, version string, now time.Time) (BackupInfo, error) {
 	shot, err := s.machine.snapshot()
 	if err != nil {
 		return BackupInfo{}, err
 	}
 	digest := sha256.New()
-	size, _ := shot.WriteTo(digest) // a hash refuses nothing
+	size, _ := shot.WriteTo(digest) // writing to a hash never fails
 	info := BackupInfo{
 		Format: backupFormat, Version: version, Level: shot.level, ClusterID: shot.clusterID, Index: shot.applied,
 		CreatedAt: now.UTC().Truncate(time.Second), Digest: hex.EncodeToString(digest.Sum(nil)), Size: size, Domains: len(shot.catalog.Summaries()),
@@ -96,19 +96,19 @@ func (s *Store) Backup(w io.Writer, version string, now time.Time) (BackupInfo, 
 	return info, err
 }
 
-// ErrDamaged: a backup is not as it was written. None of it is used.
+// ErrDamaged means that a backup is corrupt or truncated. Nothing from it has been restored.
 var ErrDamaged = errors.New("the backup is damaged or cut off, and none of it is used")
 
-// Restorable is a backup that was read and found whole.
+// Restorable is a backup that has been read and verified.
 type Restorable struct {
 	Info BackupInfo
-	// packed is the compressed state. usage has the usage records.
+	// packed is the compressed state.
 	packed  []byte
 	usage   []clusterUsage
 	catalog *catalog.State
 }
 
-// ReadBackup checks a backup from end to end. It keeps raw.
+// ReadBackup verifies an entire backup. The result retains raw.
 func ReadBackup(raw []byte) (*Restorable, error) {
 	rest, ok := bytes.CutPrefix(raw, []byte(backupMagic))
 	if !ok {
@@ -154,7 +154,7 @@ func ReadBackup(raw []byte) (*Restorable, error) {
 	return r, nil
 }
 
-// unpackState is a state of a backup before it was compressed.
+// unpackState decompresses a backup's state.
 func unpackState(packed []byte) ([]byte, error) {
 	z, err := zstd.NewReader(bytes.NewReader(packed), zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(MaxBackupBytes))
 	if err != nil {
@@ -168,15 +168,16 @@ func unpackState(packed []byte) ([]byte, error) {
 	return state, err
 }
 
-// RestorePiece is a part of a backup's compressed state on its way into the log.
+// RestorePiece is one log entry's worth of a backup's compressed state.
 type RestorePiece struct {
-	// ID names the restore; Total is the size of the whole, Offset the place of Bytes.
+	// ID identifies the restore. Total is the size of the compressed state, and Offset is the position of Bytes
+	// in it.
 	ID            string
 	Total, Offset uint64
 	Bytes         []byte
 }
 
-// Pieces are the parts of a restore, the first first.
+// Pieces calls each for every piece of the backup, in order.
 func (r *Restorable) Pieces(id string, each func(RestorePiece) error) error {
 	for at := 0; at < len(r.packed); at += pieceBytes {
 		p := RestorePiece{ID: id, Total: uint64(len(r.packed)), Offset: uint64(at), Bytes: r.packed[at:min(at+pieceBytes, len(r.packed))]}
@@ -187,24 +188,21 @@ func (r *Restorable) Pieces(id string, each func(RestorePiece) error) error {
 	return nil
 }
 
-// ErrNoRestore: another restore began meanwhile, or this one took too long.
+// ErrNoRestore means that a restore timed out or was superseded by another one.
 var ErrNoRestore = errors.New("the restore was given up: another one has begun, or it took too long")
 
-// restoreTime is for how long, by cluster time in ms, a restore that nobody goes on with
-// is kept.
+// restoreTime is how long an abandoned restore is kept, in milliseconds of cluster time.
 const restoreTime = 10 * 60 * 1000
 
-// restoring is a backup that has come in part. Its bytes are only ever appended to, so
-// that snapshots may share them.
+// restoring is a partially received backup. Its bytes are append-only, so snapshots can share them.
 type restoring struct {
 	id    string
 	total uint64
-	at    int64 // cluster time of the newest piece, ms
+	at    int64 // cluster time of the latest piece, in ms
 	bytes []byte
 }
 
-// addRestore takes a piece in. One that has come before changes nothing, so that it may
-// be sent again.
+// addRestore appends a piece. Duplicates are ignored, so pieces can be resent safely.
 func (s *state) addRestore(p RestorePiece) error {
 	r := s.restoring
 	if p.Offset == 0 && (r == nil || r.id != p.ID) {
@@ -216,14 +214,14 @@ func (s *state) addRestore(p RestorePiece) error {
 	case p.Offset < uint64(len(r.bytes)):
 		return nil
 	}
-	// A new value: a snapshot may have the old one.
+	// Allocate a new value, because a snapshot may refer to the old one.
 	s.restoring = &restoring{r.id, r.total, s.quota.Now(), append(r.bytes, p.Bytes...)}
 	return nil
 }
 
-// restore puts what has come in the place of domains, quotas and consumers. Who is a
-// member, the cluster's ID, the rules and the audit stay, and so do sealed values, which
-// may be newer than those of the backup.
+// restore replaces the APIs, quotas and consumers with those in the received backup. It keeps the membership,
+// cluster ID, feature level and audit log. It also keeps existing sealed values, which may be newer than the
+// backup's.
 func (s *state) restore(id string) error {
 	r := s.restoring
 	if r == nil || r.id != id || uint64(len(r.bytes)) != r.total {
@@ -245,14 +243,14 @@ func (s *state) restore(id string) error {
 	return nil
 }
 
-// dropRestore drops a restore that nobody goes on with.
+// dropRestore discards an abandoned restore.
 func (s *state) dropRestore() {
 	if s.restoring != nil && s.quota.Now()-s.restoring.at > restoreTime {
 		s.restoring = nil
 	}
 }
 
-// WriteTo implements io.WriterTo; it writes nothing of nil:
+// WriteTo implements io.WriterTo. A nil receiver writes nothing.
 //
 //	id:s total:u at:u bytes:s
 func (r *restoring) WriteTo(w io.Writer) (int64, error) {
@@ -281,25 +279,24 @@ func decodeRestoring(b []byte) (*restoring, error) {
 	return got, nil
 }
 
-// The usage records of a backup stand before the state, in skippable frames of zstd:
+// A backup stores its usage records before the state, in skippable zstd frames:
 //
 //	magic:4 bytes size:4 bytes cluster:s bytes
 //
-// The bytes of one cluster, joined, are what usage.Files.Export has written. They do not go through the log
-// when the backup is restored.
-
+// Concatenating one cluster's frames yields the output of usage.Files.Export. A restore imports the records
+// directly rather than through the log.
 const (
 	usageMagic      = 0x184D2A57
 	usageFrameBytes = 1 << 20
 )
 
-// clusterUsage is the usage records of one cluster in a backup.
+// clusterUsage holds one cluster's usage records in a backup.
 type clusterUsage struct {
 	cluster string
 	parts   []io.Reader
 }
 
-// usageFrames writes what it gets in frames.
+// usageFrames is a writer that wraps its output in skippable zstd frames.
 type usageFrames struct {
 	to      io.Writer
 	cluster string
@@ -328,7 +325,8 @@ func (f *usageFrames) flush() error {
 	return nil
 }
 
-// backupUsage writes the usage records up to an entry of the log, and those of other clusters.
+// backupUsage writes this cluster's usage records up to the index applied, followed by the archived records of
+// other clusters.
 func (s *Store) backupUsage(w io.Writer, clusterID string, applied uint64) error {
 	records := s.machine.usage
 	if records == nil {
@@ -347,7 +345,7 @@ func (s *Store) backupUsage(w io.Writer, clusterID string, applied uint64) error
 	return err
 }
 
-// splitUsage returns the usage records in front of the compressed state.
+// splitUsage separates the usage records from the compressed state that follows them.
 func splitUsage(b []byte) (list []clusterUsage, state []byte, err error) {
 	for len(b) >= 8 && binary.LittleEndian.Uint32(b) == usageMagic {
 		size := uint64(binary.LittleEndian.Uint32(b[4:]))
@@ -369,8 +367,8 @@ func splitUsage(b []byte) (list []clusterUsage, state []byte, err error) {
 	return list, b, nil
 }
 
-// RestoreUsage adds the usage records of a backup to those of this node, from which the other nodes copy
-// them. Records that are here already change nothing. It may be called once.
+// RestoreUsage imports a backup's usage records into this node, and the other nodes then copy them from here.
+// Existing records are skipped. It can be called only once per Restorable.
 func (s *Store) RestoreUsage(b *Restorable) error {
 	for _, one := range b.usage {
 		all, err := io.MultiReader(one.parts...), error(nil)
@@ -386,32 +384,32 @@ func (s *Store) RestoreUsage(b *Restorable) error {
 	return nil
 }
 
-// Recovery is what Recover has found and made.
+// Recovery is the result of Recover.
 type Recovery struct {
 	log.Recovered
 	ClusterID string
-	// Generation is the one that begins, from 2.
+	// Generation is the cluster's new generation, which is at least 2.
 	Generation uint64
 	Domains    int
 }
 
-// Recoverable is what there is to be recovered.
+// Recoverable describes the data that Recover has found.
 type Recoverable struct {
 	log.Recovered
-	// Identity is the node's, to others of its cluster.
+	// Identity is the node's cluster identity; see Store.Identity.
 	Identity string
 }
 
-// Recover makes a cluster in which one node, which does not run, votes alone: for when the
-// majority is gone for good. Everything in its log counts from then on, and what only
-// others had is lost. It begins a new generation of the cluster, to which nodes of former
-// ones are foreign. confirm is called before anything is changed, and may call it off. It
-// gives the members that stay beside this node: without a vote, until they join anew. id
-// is as in log.Recover.
+// Recover makes a stopped node the only voter in its cluster, for use when the quorum is permanently lost.
+// Everything in the node's log becomes committed, and entries that only other nodes had are lost. The cluster
+// starts a new generation, which rejects nodes from earlier ones.
+//
+// confirm is called before anything is modified, and can abort the recovery by returning an error. It returns
+// the other members to keep, which are nonvoters until they rejoin. id is as in log.Recover.
 func Recover(dir, id string, logger *slog.Logger, confirm func(Recoverable) ([]Server, error)) (r Recovery, err error) {
 	var stopped error
 	stays := map[string]bool{}
-	records, err := usage.Open(filepath.Join(dir, usageDir), logger) // entries may be applied here for the first time
+	records, err := usage.Open(filepath.Join(dir, usageDir), logger) // recovery may apply entries for the first time
 	if err != nil {
 		return r, err
 	}
@@ -422,7 +420,7 @@ func Recover(dir, id string, logger *slog.Logger, confirm func(Recoverable) ([]S
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		s := &m.state
-		s.level = max(s.level, Level3) // which have generations
+		s.level = max(s.level, Level3) // generations require Level3
 		s.quota.Upgrade(s.level.quotas())
 		s.generation = max(s.generation, 1) + 1
 		for id := range s.members {

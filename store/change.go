@@ -15,13 +15,13 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// Apply proposes a command and waits for its result. A change of the domains
-// that changes nothing is no entry of the log; a large one is several.
+// Apply proposes a command and waits for its result. An API change that has no effect is not written to the
+// log, and a large one is split across several entries.
 func (s *Store) Apply(ctx context.Context, c Command) (Result, error) {
 	c = c.Known(s.proposing())
 	switch c.Kind {
 	case KindCatalog:
-	case KindPiece: // another node's: what the pieces come to was not checked
+	case KindPiece: // pieces from another node would bypass validation
 		return Result{}, errors.New("a change is cut into pieces by the leader alone")
 	default:
 		if s.proposing() < c.LeastLevel() {
@@ -46,10 +46,9 @@ func (s *Store) Apply(ctx context.Context, c Command) (Result, error) {
 	return s.Propose(Command{Kind: KindCatalog, Catalog: &change}).Wait(ctx)
 }
 
-// unchanged answers a command that saves what the draft is already, as Apply of
-// the revision that is there would have been answered: it decides before
-// anything is proposed. Where that revision is to be deployed and is not yet, a
-// small entry says so.
+// unchanged short-circuits a command that saves a draft identical to the current one, and returns the existing
+// revision. If the command also deploys and that revision is not live yet, it proposes a small deploy entry
+// instead.
 func (s *Store) unchanged(ctx context.Context, c *catalog.Command) (res Result, done bool, err error) {
 	if c.Op != catalog.OpPut || c.MustBeNew {
 		return Result{}, false, nil
@@ -63,9 +62,9 @@ func (s *Store) unchanged(ctx context.Context, c *catalog.Command) (res Result, 
 		deploy.If.Serials = []uint64{e.Draft.Serial}
 		deploy.By = c.By
 		res, err = s.Propose(Command{Kind: KindCatalog, Catalog: &deploy}).Wait(ctx)
-		return res, err == nil && res.Err == nil, err // another change came before it: as if there were none
+		return res, err == nil && res.Err == nil, err // after a concurrent change, fall back to the full command
 	}
-	// What this replica has may be old: a leader that was deposed does not know.
+	// Confirm leadership, because a deposed leader's state may be stale.
 	index, _, err := s.ReadIndex(ctx)
 	if err != nil {
 		return Result{}, false, err
@@ -80,7 +79,7 @@ func (s *Store) unchanged(ctx context.Context, c *catalog.Command) (res Result, 
 	return res, true, nil
 }
 
-// saves tells whether a draft is what the domain has.
+// saves reports whether d is identical to the API's current draft.
 func saves(e *catalog.Entry, d *catalog.Draft) bool {
 	if d.Size != 0 || e.Name != d.Name || e.Endpoints != d.Endpoints || e.Draft.SingleUse != d.SingleUse || !e.Draft.Offer.Equal(d.Offer) || !slices.Equal(e.Draft.PublicURLs, d.PublicURLs) || !slices.EqualFunc(e.Draft.Limits, d.Limits, quota.Limit.Equal) {
 		return false
@@ -92,11 +91,11 @@ func saves(e *catalog.Entry, d *catalog.Draft) bool {
 	return err == nil && bytes.Equal(doc, d.Document)
 }
 
-// inPieces proposes a change one piece after the other: what else is proposed
-// goes between them. A change whose last piece was not proposed is not made.
+// inPieces proposes a change one piece at a time, so that other proposals can be interleaved. The change takes
+// effect only with its last piece.
 func (s *Store) inPieces(ctx context.Context, pieces []Piece) (Result, error) {
 	select {
-	case s.large <- struct{}{}: // one at a time: another first piece drops what has come
+	case s.large <- struct{}{}: // one at a time, because a new first piece discards the previous change
 		defer func() { <-s.large }()
 	case <-ctx.Done():
 		return Result{}, ErrNotLeader // nothing was proposed
@@ -107,9 +106,9 @@ func (s *Store) inPieces(ctx context.Context, pieces []Piece) (Result, error) {
 		res, err := s.Propose(Command{Kind: KindPiece, Piece: p}).Wait(ctx)
 		last := i == len(pieces)-1
 		if err == nil && res.Err == errPiece || errors.Is(err, ErrUnknownOutcome) && !last {
-			err = ErrNotLeader // another leader came between: the change is not made
+			err = ErrNotLeader // the leader changed, so the change was not made
 		}
-		if ctx.Err() != nil && !last { // nobody goes on with it
+		if ctx.Err() != nil && !last { // discard the abandoned pieces
 			s.Propose(Command{Kind: KindPiece})
 		}
 		if err != nil || last {
@@ -122,33 +121,29 @@ func (s *Store) inPieces(ctx context.Context, pieces []Piece) (Result, error) {
 	panic("a change without pieces")
 }
 
-// pieceBytes is the most of a change of the catalogue that goes into one entry.
-// At 20 Mbit/s it takes 26 ms to each follower, a small part of the time after
-// which a follower that hears nothing stands for election; and what else is
-// proposed waits for no more than that.
+// pieceBytes is the most catalog data that goes into one log entry. At 20 Mbit/s, a piece takes 26 ms per
+// follower, which is well within the election timeout and limits the delay for other proposals.
 const pieceBytes = 64 << 10
 
-// Piece is a part of a change that is too large for one entry. The first one
-// begins a change, and is named by its index in the log; the last one has the
-// change made. There is one change in pieces at a time: another first piece, or
-// a new term, drops what has come of the one before.
+// Piece is part of a change that is too large for one log entry. The first piece's log index identifies the
+// change, and the last piece applies it. Only one change is assembled at a time: a new first piece or a new
+// term discards an incomplete one.
 type Piece struct {
-	// Of is the index of the first piece; 0 in that itself.
+	// Of is the log index of the first piece, or 0 in the first piece itself.
 	Of uint64
-	// Total is the size of the whole, in bytes. A first piece of nothing drops
-	// what is there.
+	// Total is the size of the whole change, in bytes. An empty first piece just discards the incomplete
+	// change.
 	Total uint64
 	Bytes []byte
 }
 
-// assembly is a change that has come in part. Its bytes are only ever appended
-// to, so that snapshots may share them.
+// assembly is a partially received change. Its bytes are append-only, so snapshots can share them.
 type assembly struct {
 	term, of, total uint64
 	bytes           []byte
 }
 
-// decodeAssembly reads the pieces of a state.
+// decodeAssembly decodes a partially received change from a snapshot.
 func decodeAssembly(r *wire.Reader) *assembly {
 	a := &assembly{term: r.Uint("term of pieces", 0, math.MaxUint64), of: r.Uint("index of pieces", 1, math.MaxUint64), total: r.Uint("size of pieces", 2, MaxCommandBytes)}
 	if r.Err() == nil {
@@ -157,10 +152,10 @@ func decodeAssembly(r *wire.Reader) *assembly {
 	return a
 }
 
-// errPiece: a piece fits nothing that has come before it.
+// errPiece means that a piece doesn't belong to the change being assembled.
 var errPiece = errors.New("a piece of a change whose beginning was dropped")
 
-// addPiece takes a piece in. It returns the whole once that is there.
+// addPiece appends a piece, and returns the whole change once it is complete.
 func (s *state) addPiece(index, term uint64, p Piece) (whole []byte, err error) {
 	if p.Of == 0 {
 		s.pieces = nil
@@ -173,7 +168,7 @@ func (s *state) addPiece(index, term uint64, p Piece) (whole []byte, err error) 
 	if a == nil || p.Of != 0 && p.Of != a.of || p.Total != a.total || uint64(len(a.bytes)+len(p.Bytes)) > a.total {
 		return nil, errPiece
 	}
-	// A new value: a snapshot may have the old one.
+	// Allocate a new value, because a snapshot may refer to the old one.
 	a = &assembly{a.term, a.of, a.total, append(a.bytes, p.Bytes...)}
 	if s.pieces = a; uint64(len(a.bytes)) < a.total {
 		return nil, nil
@@ -182,24 +177,23 @@ func (s *state) addPiece(index, term uint64, p Piece) (whole []byte, err error) 
 	return a.bytes, nil
 }
 
-// dropPieces drops what a leader of an earlier term did not bring to an end:
-// nobody does.
+// dropPieces discards an incomplete change from an earlier term, since its leader can no longer finish it.
 func (s *state) dropPieces(term uint64) {
 	if s.pieces != nil && s.pieces.term < term {
 		s.pieces = nil
 	}
 }
 
-// assembled is the change that a whole is.
+// assembled decodes a reassembled change.
 func assembled(whole []byte) catalog.Command {
 	c, err := catalog.DecodeCommand(whole)
-	if err != nil { // as with any committed bytes that cannot be decoded
+	if err != nil { // as for any committed entry that can't be decoded
 		panic(fmt.Sprintf("a change of %d bytes that came in pieces: %v", len(whole), err))
 	}
 	return c
 }
 
-// cut cuts a change into pieces.
+// cut splits a change into pieces.
 func cut(change []byte) (list []Piece) {
 	for part := range slices.Chunk(change, pieceBytes) {
 		list = append(list, Piece{Total: uint64(len(change)), Bytes: part})
@@ -207,12 +201,11 @@ func cut(change []byte) (list []Piece) {
 	return list
 }
 
-// maxEndsAnEntry bounds how many windows of the calendar one entry ends: ten thousand
-// end at midnight.
+// maxEndsAnEntry limits how many calendar windows one log entry ends, because thousands can end at midnight.
 const maxEndsAnEntry = 1000
 
-// ends are the ends of the windows of the calendar that are to be known at a cluster
-// time, in ms. The state machine knows no calendar: two machines' zone files may differ.
+// ends computes the calendar window boundaries that the state machine needs at the given cluster time, in ms.
+// The leader puts them in the log because replicas could have different time zone data.
 func (s *Store) ends(at int64) []quota.CalendarEnd {
 	type dueAt struct {
 		ends    []quota.CalendarEnd
@@ -229,9 +222,8 @@ func (s *Store) ends(at int64) []quota.CalendarEnd {
 	return due.ends
 }
 
-// end is the end of a period's window that runs at a cluster time, last that of the one
-// before. A zone that this release does not know, since a newer one deployed it, goes on
-// with windows of the nominal length.
+// end returns the end of the period's window that contains at. last is the end of the previous window. If this
+// release doesn't know the time zone, because a newer one deployed it, windows get their nominal length.
 func (s *Store) end(p quota.Period, at, last int64) int64 {
 	zone, err := calendar.Load(p.Zone)
 	if err == nil {

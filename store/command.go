@@ -12,61 +12,57 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// MaxCommandBytes bounds a command's encoding, in both directions: room for
-// the largest document and its quota conditions.
+// MaxCommandBytes limits the size of an encoded command. It leaves room for the largest OpenAPI document plus
+// its limits.
 const MaxCommandBytes = 24 << 20
 
-// The first byte of a command. Commands of Level1 are as they were before there
-// were rules.
+// The first byte of a command. Level1 commands keep the encoding that predates feature levels.
 const (
 	commandFirst = 1
 	commandLevel = 2
 )
 
-// Kind says what a command does.
+// Kind is the type of a command.
 type Kind uint8
 
-// The kinds of command. Numbers are part of the log's format.
+// The command kinds. Their numeric values are part of the log format.
 const (
-	// KindInit names a new cluster; later ones change nothing.
+	// KindInit sets a new cluster's ID. Later ones have no effect.
 	KindInit Kind = iota + 1
-	// KindCatalog changes the domains.
+	// KindCatalog changes an API or product.
 	KindCatalog
-	// KindBatches decides quota frames.
+	// KindBatches applies quota and concurrency batches.
 	KindBatches
-	// KindMember records where a member's listeners are.
+	// KindMember records a member's listener addresses.
 	KindMember
-	// KindForget drops what is remembered of a member that left.
+	// KindForget deletes the state of a member that has left.
 	KindForget
-	// KindCheckpoint has every replica work out the digest of its state at this
-	// index. It changes nothing. Level2.
+	// KindCheckpoint makes every replica compute the digest of its state at this index, without changing it.
+	// Requires Level2.
 	KindCheckpoint
-	// KindPiece brings a part of a KindCatalog command that is too large for
-	// one entry.
+	// KindPiece carries part of a KindCatalog command that is too large for one entry.
 	KindPiece
-	// KindConsumer changes the consumers of a domain. Level3.
+	// KindConsumer changes a consumer or its API keys. Requires Level3.
 	KindConsumer
-	// KindReset ends the running window of a counter, and KindAdjust adds to its
-	// maximum. Level3.
+	// KindReset ends a counter's current window, and KindAdjust adds to its limit. Both require Level3.
 	KindReset
 	KindAdjust
-	// KindAudit changes nothing but what is remembered of who did what. Level3.
+	// KindAudit only adds an entry to the audit log. Requires Level3.
 	KindAudit
-	// KindRestorePiece brings a part of a backup, and KindRestore puts it in the place of
-	// what there is. Level3.
+	// KindRestorePiece carries part of a backup, and KindRestore restores it. Both require Level3.
 	KindRestorePiece
 	KindRestore
-	// KindSealed sets values that only nodes with the cluster key can read. Level5.
+	// KindSealed stores values that are encrypted with the cluster key. Requires Level5.
 	KindSealed
-	// KindFreeSlots frees the places of a process that has ended or is cut off. Level6.
+	// KindFreeSlots frees the slots of a process that has exited or is partitioned. Requires Level6.
 	KindFreeSlots
-	// KindUsageSent says which usage records the receiver of --usage-webhook has confirmed. Level6.
+	// KindUsageSent records which usage records the usage webhook has acknowledged. Requires Level6.
 	KindUsageSent
-	// KindRegions says what other regions have said, asked and answered. Level6.
+	// KindRegions records statements, transfer requests and responses from other regions. Requires Level6.
 	KindRegions
 )
 
-// since is the first rules that have a kind.
+// since returns the feature level that introduced the kind.
 func (k Kind) since() FeatureLevel {
 	switch k {
 	case KindCheckpoint, KindPiece:
@@ -81,8 +77,8 @@ func (k Kind) since() FeatureLevel {
 	return Level1
 }
 
-// LeastLevel are the first by which the command can be applied: what it holds needs
-// them, or the node that made it has said so.
+// LeastLevel returns the lowest feature level at which the command can be applied, based on its contents and
+// its Level field.
 func (c *Command) LeastLevel() FeatureLevel {
 	least := max(c.Level, c.Kind.since())
 	if c.Kind == KindConsumer && !c.Consumer.IsPlain() {
@@ -112,8 +108,8 @@ func (c *Command) LeastLevel() FeatureLevel {
 	return max(least, FeatureLevel(c.Catalog.Draft.Needs))
 }
 
-// Known leaves out what a cluster of rules r cannot take in and can do without: who
-// asked for a change of the domains, from which files it comes, and the caller's name for the audit log.
+// Known returns a copy of the command without the optional details that feature level r doesn't support: the
+// origin and source files of an API change, and the caller's name for the audit log.
 func (c Command) Known(r FeatureLevel) Command {
 	if r < Level7 {
 		c.Caller = ""
@@ -130,16 +126,16 @@ func (c Command) Known(r FeatureLevel) Command {
 	return c
 }
 
-// Command is one entry of the log. Which fields count depends on its Kind:
+// Command is one log entry. Its Kind determines which fields are used and encoded:
 //
-//	version:byte(1) kind:byte time:u term:u payload           by Level1
-//	version:byte(2) kind:byte rules:u time:u term:u payload   by later rules
+//	version:byte(1) kind:byte time:u term:u payload           at Level1
+//	version:byte(2) kind:byte level:u time:u term:u payload   at later levels
 //	KindInit     clusterID:s
 //	KindCatalog  catalog.Command
 //	KindBatches   leaseMillis:u longLeaseMillis:u minLease:u
 //	             ends:u { rule:u end:u }                       since Level3
-//	             count:u { frame:s }                           (quota.Frame)
-//	             count:u { frame:s }                           (slots.Frame) since Level6
+//	             count:u { batch:s }                           (quota.Batch)
+//	             count:u { batch:s }                           (slots.Batch) since Level6
 //	KindMember   id:s admin:s proxy:s
 //	KindForget   id:s
 //	KindCheckpoint
@@ -157,57 +153,54 @@ func (c Command) Known(r FeatureLevel) Command {
 //	by           catalog.Origin
 //	target       domain:s endpoint:s reset:u unit:u zone:s by:s shadow:u caller:16 bytes window:u
 //
-// u is a uvarint, s a uvarint length and its bytes.
+// u is a uvarint, and s is a length-prefixed string.
 type Command struct {
 	Kind Kind
-	// Level are what it is applied by; 0 is Level1.
+	// Level is the feature level at which the command is applied. Zero means Level1.
 	Level FeatureLevel
-	// Time is the cluster time, in milliseconds, at which a leader proposed
-	// the command, and Term the Raft term it believed to lead in. A time that
-	// was not stamped in the term of its log entry moves nothing: it belongs
-	// to another leadership, whose clock may have stood anywhere.
+	// Time is the cluster time at which the leader proposed the command, in ms, and Term is that leader's Raft
+	// term. If Term differs from the log entry's, Time is ignored, because it came from another leadership's
+	// clock.
 	Time      int64
 	Term      uint64
 	ClusterID string
 	Catalog   *catalog.Command
-	// Batches are encoded quota frames; Leases bounds what they are granted. Ends are
-	// the ends of calendar windows that are to be known before. Places are encoded frames about calls in
-	// flight.
+	// Batches and Slots hold encoded quota and concurrency batches. Leases limits the leases that are granted,
+	// and Ends holds the calendar window boundaries to apply first.
 	Batches [][]byte
 	Slots   [][]byte
 	Leases  quota.Params
 	Ends    []quota.CalendarEnd
-	// Consumer is the change of a KindConsumer.
+	// Consumer is the payload of KindConsumer.
 	Consumer catalog.ConsumerCommand
-	// Target is the window of a KindReset or a KindAdjust, Add what is added.
+	// Target is the window that KindReset or KindAdjust changes, and Add is the adjustment.
 	Target quota.Target
 	Add    int64
 	// Caller is the consumer ID or label value behind Target.Caller, for the audit log. It may be empty.
 	Caller string
-	// By is who asked for a KindConsumer, a KindReset, a KindAdjust or a KindAudit; a
-	// KindCatalog has its own. Action and Of are what a KindAudit says was done, and
-	// of whom.
+	// By is the origin of KindConsumer, KindReset, KindAdjust and KindAudit. KindCatalog carries its origin in
+	// Catalog. Action and Of are KindAudit's action and its subject.
 	By         catalog.Origin
 	Action, Of string
 	Member     Member
 	Piece      Piece
-	// Restore is the piece of a KindRestorePiece; of a KindRestore only its ID counts.
+	// Restore is the payload of KindRestorePiece. KindRestore uses only its ID.
 	Restore RestorePiece
-	// Sealed are the values of a KindSealed.
+	// Sealed is the payload of KindSealed.
 	Sealed []Sealed
-	// Process is the one of a KindFreeSlots.
+	// Process is the payload of KindFreeSlots.
 	Process slots.Process
-	// UsageSent is the record of a KindUsageSent.
+	// UsageSent is the payload of KindUsageSent.
 	UsageSent UsageSent
-	// Region is the entry of a KindRegions.
+	// Region is the payload of KindRegions.
 	Region quota.RegionEntry
 }
 
 const (
 	maxAddressBytes = 255
-	// MaxCallerBytes bounds Command.Caller. It leaves room for a product's key in front of a consumer's ID.
+	// MaxCallerBytes limits Command.Caller. It leaves room for a product name before the consumer ID.
 	MaxCallerBytes = 1024
-	// maxEnds bounds Command.Ends.
+	// maxEnds limits the length of Command.Ends.
 	maxEnds = 4096
 )
 
@@ -293,7 +286,7 @@ func (c *Command) appendEnds(b []byte) []byte {
 	return b
 }
 
-// decoded is a command as it is applied: its frames are decoded too.
+// decoded is a command whose batches have been decoded too.
 type decoded struct {
 	Command
 	batches []*quota.Batch
@@ -301,8 +294,7 @@ type decoded struct {
 	r       *wire.Reader
 }
 
-// DecodeCommand is the inverse of Command.Append. It checks the whole command,
-// the frames in it included.
+// DecodeCommand is the inverse of Command.Append. It validates the whole command, including its batches.
 func DecodeCommand(b []byte) (Command, error) {
 	d, err := decode(b)
 	return d.Command, err
@@ -431,7 +423,7 @@ func (d *decoded) decodePiece() {
 	if len(part) == 0 && (d.Piece.Of != 0 || d.Piece.Total != 0) {
 		d.r.Fail("an empty piece")
 	}
-	d.Piece.Bytes = append([]byte(nil), part...) // nil for none
+	d.Piece.Bytes = append([]byte(nil), part...) // nil if empty
 }
 
 func (d *decoded) decodeEnds() {

@@ -7,38 +7,38 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// FeatureLevel names what applying a command means. What Apply does changes only with a
-// new number, and the old meaning stays in the code for as long as a log may hold
-// entries of it: replicas of two releases would differ without an error otherwise.
-// Each entry carries the number that it is to be applied by. The leader raises it
-// once every member has said that it knows the next one.
+// FeatureLevel versions the behavior of the state machine. Every log entry carries the level at which it must
+// be applied, and the leader raises the level once all members support the next one.
+//
+// Any change to how commands are applied needs a new level, and the old behavior must stay in the code for as
+// long as a log can contain entries at the old level. Otherwise, replicas on different releases would silently
+// diverge.
 type FeatureLevel uint32
 
 // Rules is the name under which the admin client's MemberStatus exposed FeatureLevel in release 1.0.
 type Rules = FeatureLevel
 
-// The rules that this release can apply. DESIGN.md says how one is retired.
+// The feature levels that this release supports. DESIGN.md explains how to retire one.
 const (
-	// Level1 are those of every entry before there were numbers.
+	// Level1 is the level of all entries written before feature levels existed.
 	Level1 FeatureLevel = 1
-	// Level2 have KindCheckpoint, KindPiece and compressed documents.
+	// Level2 adds KindCheckpoint, KindPiece and compressed documents.
 	Level2 FeatureLevel = 2
-	// Level3 have callers, calendar windows and costs (quota.Third), KindReset and
-	// KindAdjust, the history of the domains, the audit, restores, and the generations of
-	// a cluster that was recovered.
+	// Level3 adds per-caller limits, calendar windows and costs (quota.Third), KindReset and KindAdjust,
+	// revision history, the audit log, restores, and generations for recovered clusters.
 	Level3 FeatureLevel = 3
-	// Level4 have documents with fields that release 90e5765 does not know
-	// (catalog.Draft.Needs), and public URLs, which two live domains cannot share.
-	// Everything else is as before.
+	// Level4 adds document fields that release 90e5765 doesn't support (catalog.Draft.Needs), and public URLs,
+	// which must be unique among live APIs.
 	Level4 FeatureLevel = 4
-	// Level5 have KindSealed.
+	// Level5 adds KindSealed.
 	Level5 FeatureLevel = 5
-	// Level6 have documents with parts that release dde1f2a cannot read
-	// (catalog.Draft.Needs), the files that documents come from, and the consumers and keys of the
-	// audit. A deployment raises the maximum of an exhausted window (quota.Fourth). There are
-	// products, and consumers have labels, claims and longer IDs. There are conditions of calls in
-	// flight (package places). No two consumers of the cluster have the same key. One change can
-	// create many consumers (catalog.OpConsumers). Regions share quotas (KindRegions).
+	// Level6 adds:
+	//   - document fields that release dde1f2a doesn't support (catalog.Draft.Needs), and documents' source
+	//     files
+	//   - products, bulk consumer changes (catalog.OpConsumers), and consumer labels, claims and longer IDs
+	//   - API keys that are unique across the cluster, and consumers and keys in the audit log
+	//   - raising the limit of an exhausted window by deploying (quota.Fourth)
+	//   - concurrency limits (package slots) and multi-region quotas (KindRegions)
 	Level6 FeatureLevel = 6
 	// Level7 is the feature level of release 1.1.0. It records empty and unreachable regions
 	// (quota.Fifth), limits a node to one unconfirmed grant of concurrency slots, names the caller
@@ -50,7 +50,7 @@ const (
 	latestLevel = Level7
 )
 
-// quotas is the version of frames and counters that commands by r have.
+// quotas returns the version of batches and counters at this feature level.
 func (r FeatureLevel) quotas() quota.Version {
 	switch {
 	case r < Level3:
@@ -63,16 +63,16 @@ func (r FeatureLevel) quotas() quota.Version {
 	return quota.Fifth
 }
 
-// LevelRange are the rules that a node can apply, from Oldest to Newest.
+// LevelRange is the inclusive range of feature levels that a node supports.
 type LevelRange struct{ Oldest, Latest FeatureLevel }
 
-// KnownLevels are those of this release.
+// KnownLevels returns the feature levels that this release supports.
 func KnownLevels() LevelRange { return LevelRange{oldestLevel, latestLevel} }
 
-// Has reports whether a node of this range can apply entries by r.
+// Has reports whether the range includes r.
 func (k LevelRange) Has(r FeatureLevel) bool { return k.Oldest <= r && r <= k.Latest }
 
-// String is for messages.
+// String formats the range for error messages.
 func (k LevelRange) String() string {
 	if k.Oldest == k.Latest {
 		return fmt.Sprint("rules ", k.Oldest)
@@ -80,8 +80,8 @@ func (k LevelRange) String() string {
 	return fmt.Sprintf("rules %d to %d", k.Oldest, k.Latest)
 }
 
-// unknownLevel: an entry or a snapshot is to be read by rules that this release
-// does not know. Nothing of it was applied.
+// unknownLevel is the error for an entry or snapshot at a feature level that this release doesn't support. None
+// of it has been applied.
 type unknownLevel struct {
 	where string
 	level FeatureLevel
@@ -95,14 +95,13 @@ func (e *unknownLevel) Error() string {
 	return fmt.Sprintf("%s has rules %d, this release knows %v; nothing of it is applied. %s", e.where, e.level, KnownLevels(), what)
 }
 
-// Level are those that the cluster has come to.
+// Level returns the cluster's current feature level.
 func (s *Store) Level() FeatureLevel {
 	return read(s, func(st *state) FeatureLevel { return st.level })
 }
 
-// RaiseLevel has this node propose by r from now on while it leads. Every member
-// must have said that it knows them. The cluster has come to them with the next
-// entry. It never goes back.
+// RaiseLevel makes this node propose entries at level r while it is the leader. The caller must have confirmed
+// that every member supports r. The cluster reaches the level with the next entry, and can never go back.
 func (s *Store) RaiseLevel(r FeatureLevel) {
 	for {
 		have := s.raised.Load()
@@ -112,12 +111,12 @@ func (s *Store) RaiseLevel(r FeatureLevel) {
 	}
 }
 
-// ErrUpgrading: a command needs rules that not every member knows yet. Nothing was
+// ErrUpgrading means that a command needs a feature level that some member doesn't support yet. Nothing was
 // proposed.
 var ErrUpgrading = errors.New("a member runs an older release that does not know this yet, or does not answer: upgrade all nodes first")
 
-// BatchVersion is that of the newest frames that this node may propose while it leads.
+// BatchVersion returns the latest batch version that this node may propose as the leader.
 func (s *Store) BatchVersion() quota.Version { return s.proposing().quotas() }
 
-// proposing are the rules of this node's next proposal.
+// proposing returns the feature level of this node's next proposal.
 func (s *Store) proposing() FeatureLevel { return max(s.Level(), FeatureLevel(s.raised.Load())) }

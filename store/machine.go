@@ -16,60 +16,57 @@ import (
 	"github.com/tollgate/tollgate/store/usage"
 )
 
-// Result is what applying a command gave.
+// Result is the result of applying a command.
 type Result struct {
-	// Index is the command's place in the log: a reader that has waited for
-	// it (Store.WaitApplied) sees its effect.
+	// Index is the command's log index. A reader that waits for it with Store.WaitApplied sees the command's
+	// effect.
 	Index uint64
 	// Catalog is the result of a KindCatalog command.
 	Catalog catalog.Result
-	// Consumer is whether a KindConsumer command has changed something.
+	// Consumer is true if a KindConsumer command succeeded.
 	Consumer bool
-	// Restored is whether a KindRestore command has put a backup in.
+	// Restored is true if a KindRestore command succeeded.
 	Restored bool
-	// Batches has one result for each frame of a KindBatches command.
+	// Batches holds one result per quota batch in a KindBatches command.
 	Batches []quota.Result
-	// Slots is the same for the frames about calls in flight.
+	// Slots holds one result per concurrency batch.
 	Slots []slots.Result
-	// Region answers the question of a KindRegions command.
+	// Region is the response to the transfer request in a KindRegions command.
 	Region quota.TransferResponse
-	// Freed is whether a KindFreeSlots command has freed places.
+	// Freed is true if a KindFreeSlots command freed any slots.
 	Freed bool
-	// Err is why a command was refused and changed nothing, such as
-	// catalog.ErrNotFound.
+	// Err is set if the command was rejected without changing anything, for example to catalog.ErrNotFound.
 	Err error
 }
 
-// machine is the product's state in the log: a log.Machine. Readers come at any
-// time.
+// machine is Tollgate's replicated state machine, and implements log.Machine. It can be read concurrently.
 type machine struct {
-	// mu comes before the observer's lock (cluster/ledger), which is taken under it.
+	// mu must be acquired before the observer's lock (see cluster/ledger).
 	mu    sync.RWMutex
 	state state
 
-	// observer is told of the quota's changes, under mu, in their order.
+	// observer is notified of quota changes, in order and with mu held.
 	observer QuotaObserver
-	// slots is told of the changes of calls in flight, as observer is.
+	// slots is notified of concurrency slot changes in the same way.
 	slots SlotsObserver
 
-	// deployed has a value whenever the live domains may have changed;
-	// deployedAt is the index at which they last did.
+	// deployed is signaled whenever the live APIs may have changed, and deployedAt is the index of the latest
+	// such change.
 	deployed   chan struct{}
 	deployedAt atomic.Uint64
-	// initialized is called, outside the lock, when the cluster's ID, or another
-	// generation of it, becomes known.
+	// initialized is called without the lock when the cluster ID or a new generation becomes known.
 	initialized func(clusterID string, generation uint64)
-	// stopped is why nothing is applied any more, and fatal is told of it, once.
+	// stopped is set once the machine can't apply any more entries. fatal is called once with that error.
 	stopped     error
 	fatal       func(error)
 	checkpoints *checkpoints
-	// callers are those of state.catalog.
+	// callers is state.catalog's caller index, for reading without the lock.
 	callers atomic.Pointer[catalog.Callers]
-	// events is told what happens to quotas; nil: nobody is.
+	// events, if set, receives quota events.
 	events atomic.Pointer[func([]quota.Event)]
-	// wants is told of counters that need units of other regions; nil: nobody is.
+	// wants, if set, receives the counters that need units from other regions.
 	wants atomic.Pointer[func([]quota.Want)]
-	// usage keeps the records; nil: nobody does. It is set before the first entry.
+	// usage, if set, stores the usage records. It is set before the first entry is applied.
 	usage *usage.Files
 }
 
@@ -79,29 +76,29 @@ func newMachine(initialized func(string, uint64), fatal func(error)) *machine {
 	return m
 }
 
-// QuotaObserver is told what a node's ledger must know of the counters. It is
-// called as commands are applied, in their order, under the state machine's lock: it
-// must not block, and must not call the store under a lock that it takes here.
+// QuotaObserver receives the quota changes that a node's ledger needs. Its methods are called in log order with
+// the state machine's lock held, so they must not block. To avoid deadlock, the observer must never call the
+// store while holding a lock that these methods acquire.
 type QuotaObserver interface {
-	// RulesChanged: the rules of some domains, by key, are now these; none where a
-	// domain has none. What is told at once may cost as much as a single one. Frames
-	// may be of the version from now on.
+	// RulesChanged reports the new rules of some APIs, by name; an empty list means that the API has none. A
+	// call for many APIs should cost about as much as a call for one. v is the batch version to use from now
+	// on.
 	RulesChanged(changed map[string][]quota.Rule, v quota.Version)
-	// Restored: the state is another. What was known of counters may be wrong; RulesChanged
-	// follows.
+	// Restored reports that the state has been replaced, so any cached counters may be wrong. A call to
+	// RulesChanged follows.
 	Restored()
-	// PhasesChanged: these counters have entered a phase.
+	// PhasesChanged reports counters that have entered a new phase.
 	PhasesChanged(changed []quota.Info)
 }
 
-// nobody observes.
+// nobody is the no-op QuotaObserver.
 type nobody struct{}
 
 func (nobody) RulesChanged(map[string][]quota.Rule, quota.Version) {}
 func (nobody) Restored()                                           {}
 func (nobody) PhasesChanged([]quota.Info)                          {}
 
-// observe tells the observer what a command has changed, which came by rules before.
+// observe notifies the observers of a command's changes. before is the feature level before the command.
 func (m *machine) observe(res Result, before FeatureLevel) {
 	switch {
 	case res.Catalog.Deployed || res.Catalog.Deleted:
@@ -124,7 +121,7 @@ func (m *machine) observe(res Result, before FeatureLevel) {
 	}
 }
 
-// watch sets the observer, and first tells it everything.
+// watch sets the observer and sends it all current rules.
 func (m *machine) watch(o QuotaObserver) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -132,7 +129,7 @@ func (m *machine) watch(o QuotaObserver) {
 	m.tellRules(m.state.quota.Domains()...)
 }
 
-// tellRules tells the observer the rules of domains.
+// tellRules sends the rules of the given APIs to the observer.
 func (m *machine) tellRules(keys ...string) {
 	all := make(map[string][]quota.Rule, len(keys))
 	for _, key := range keys {
@@ -141,8 +138,8 @@ func (m *machine) tellRules(keys ...string) {
 	m.observer.RulesChanged(all, m.state.level.quotas())
 }
 
-// Apply implements log.Machine. Committed bytes that cannot be decoded mean a
-// damaged log or a log written by a newer version.
+// Apply implements log.Machine. It panics if a committed entry is corrupt, and stops the machine if the entry
+// comes from a newer release.
 func (m *machine) Apply(index, term uint64, payload []byte) any {
 	cmd, err := decode(payload)
 	var unknown *unknownLevel
@@ -188,8 +185,8 @@ func (m *machine) Apply(index, term uint64, payload []byte) any {
 	return res
 }
 
-// stop ends the applying: by an entry that this release must not apply, this replica
-// would come to differ from the others.
+// stop makes the machine ignore all further entries. Skipping just the unsupported entry would make this
+// replica diverge from the others.
 func (m *machine) stop(err error) {
 	m.mu.Lock()
 	first := m.stopped == nil
@@ -206,12 +203,12 @@ func (m *machine) changed(index uint64) {
 	m.deployedAt.Store(index)
 	select {
 	case m.deployed <- struct{}{}:
-	default: // one is pending already
+	default: // a signal is already pending
 	}
 }
 
-// Snapshot implements log.Machine. Before the log can forget the entries of the snapshot, their records
-// are on the disk.
+// Snapshot implements log.Machine. Writing the snapshot first syncs the usage records, because the log discards
+// the entries that produced them afterward.
 func (m *machine) Snapshot() io.WriterTo {
 	s := m.copied()
 	if whole, ok := s.(*snapshot); ok {
@@ -220,37 +217,36 @@ func (m *machine) Snapshot() io.WriterTo {
 	return s
 }
 
-// copied is the state as of now, to be written at any time.
+// copied returns a copy of the current state that can be written later.
 func (m *machine) copied() io.WriterTo {
 	s, err := m.snapshot()
-	if err != nil { // the log has gone on without it
+	if err != nil { // the log has moved past this state
 		return unwritten{err}
 	}
 	return s
 }
 
-// snapshot is the state as of now. It takes the lock, as a writer, for next to
-// nothing; what is done with it holds nobody up. The error is why the machine has
-// stopped, if it has.
+// snapshot returns a copy-on-write copy of the state. It holds the write lock only briefly, and using the copy
+// blocks nothing. The error is set if the machine has stopped.
 func (m *machine) snapshot() (*snapshot, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.state.snapshot(), m.stopped
 }
 
-// catalog is a copy of the catalogue as of now, for reading.
+// catalog returns a read-only copy of the catalog.
 func (m *machine) catalog() *catalog.State {
-	m.mu.Lock() // a copy changes what it is made of
+	m.mu.Lock() // cloning modifies the source's copy-on-write state
 	defer m.mu.Unlock()
 	return m.state.catalog.Clone()
 }
 
-// unwritten is the snapshot of a machine that has stopped.
+// unwritten is the snapshot of a stopped machine, which always fails to write.
 type unwritten struct{ err error }
 
 func (u unwritten) WriteTo(io.Writer) (int64, error) { return 0, u.err }
 
-// Restore implements log.Machine: it decodes the whole, then swaps.
+// Restore implements log.Machine. It decodes the entire snapshot before replacing the state.
 func (m *machine) Restore(r io.Reader) (applied uint64, err error) {
 	b, err := io.ReadAll(r)
 	if err != nil {
@@ -266,7 +262,7 @@ func (m *machine) Restore(r io.Reader) (applied uint64, err error) {
 	m.observer.Restored()
 	m.tellRules(append(gone, s.quota.Domains()...)...)
 	m.replaceSlots(inFlight)
-	m.callers.Store(s.catalog.Callers()) // last: a call with a new key must find the conditions of its owner
+	m.callers.Store(s.catalog.Callers()) // last, so that a request with a new key finds its consumer's limits
 	m.mu.Unlock()
 	if err := m.usage.Restored(s.applied); err != nil {
 		m.fatal(fmt.Errorf("usage records: %w", err))
@@ -278,40 +274,39 @@ func (m *machine) Restore(r io.Reader) (applied uint64, err error) {
 	return s.applied, nil
 }
 
-// digest is the index of the newest command and a hash of the whole state. It
-// holds nobody up.
+// digest returns the latest applied index and a hash of the whole state, without blocking updates.
 func (m *machine) digest() (index uint64, sum [sha256.Size]byte) {
 	s, _ := m.snapshot()
 	h := sha256.New()
-	_, _ = s.WriteTo(h) // a hash refuses nothing
+	_, _ = s.WriteTo(h) // writing to a hash never fails
 	return s.applied, [sha256.Size]byte(h.Sum(nil))
 }
 
-// Checkpoint is the digest of the state at an index of the log: replicas at equal
-// index have equal digests.
+// Checkpoint is the digest of the state at a log index. All replicas must have the same digest at the same
+// index.
 type Checkpoint struct {
 	Index  uint64
 	Digest [sha256.Size]byte
 }
 
-// keptCheckpoints is how many of the newest checkpoints a node remembers.
+// keptCheckpoints is how many recent checkpoints a node keeps.
 const keptCheckpoints = 8
 
-// checkpoints works digests out beside Apply, one at a time.
+// checkpoints computes digests in the background, one at a time.
 type checkpoints struct {
 	mu    sync.Mutex
-	known []Checkpoint // the newest last
+	known []Checkpoint // oldest first
 	busy  bool
 	// changed is closed when known changes.
 	changed chan struct{}
-	took    time.Duration // the newest
+	took    time.Duration // duration of the latest computation
 	wg      sync.WaitGroup
 }
 
 func newCheckpoints() *checkpoints { return &checkpoints{changed: make(chan struct{})} }
 
-// take works the digest of a copy of the state out. Where the one before is still
-// under way, this node has none for the index.
+// take starts computing the digest of a copy of the state. It skips this index if the previous computation is
+// still running.
 func (c *checkpoints) take(index uint64, copied func() io.WriterTo) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -327,7 +322,7 @@ func (c *checkpoints) take(index uint64, copied func() io.WriterTo) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.busy = false
-		if err != nil { // a hash takes everything; a state that has stopped gives nothing
+		if err != nil { // the machine has stopped
 			return
 		}
 		c.took = time.Since(begin)
@@ -340,7 +335,7 @@ func (c *checkpoints) take(index uint64, copied func() io.WriterTo) {
 	})
 }
 
-// at is the checkpoint at an index, once it is worked out.
+// at waits for the checkpoint at the given index.
 func (c *checkpoints) at(ctx context.Context, index uint64) (Checkpoint, error) {
 	for {
 		c.mu.Lock()
@@ -359,13 +354,13 @@ func (c *checkpoints) at(ctx context.Context, index uint64) (Checkpoint, error) 
 	}
 }
 
-// Checkpoint is this node's digest at the index of a KindCheckpoint command. It
-// waits for it until ctx ends.
+// Checkpoint returns this node's digest at the index of a KindCheckpoint command, waiting for it until ctx is
+// canceled.
 func (s *Store) Checkpoint(ctx context.Context, index uint64) (Checkpoint, error) {
 	return s.machine.checkpoints.at(ctx, index)
 }
 
-// CheckpointCost is how long the newest digest took to work out.
+// CheckpointCost returns how long the latest digest took to compute.
 func (s *Store) CheckpointCost() time.Duration {
 	s.machine.checkpoints.mu.Lock()
 	defer s.machine.checkpoints.mu.Unlock()

@@ -6,27 +6,27 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// The log of each region knows what has moved between it and the others: package quota has the rules.
+// Each region's log records its transfers to and from other regions. Package quota implements the protocol.
 
-// ApplyRegions proposes an entry about the regions, and returns the answer to the question in it.
+// ApplyRegions proposes a region entry and returns the response to its transfer request.
 func (s *Store) ApplyRegions(ctx context.Context, e quota.RegionEntry) (quota.TransferResponse, error) {
 	res, err := s.Apply(ctx, Command{Kind: KindRegions, Region: e})
 	return res.Region, err
 }
 
-// Region returns the name that the log has for this region. It is empty if the log does not know all linked
-// regions.
+// Region returns this region's name according to the log, or "" if the log doesn't list all linked regions yet.
 func (s *Store) Region(linked []string) string {
 	return read(s, func(st *state) string { return st.quota.Region(linked) })
 }
 
-// RegionSays is what this region tells another one, and the number of its next question there.
+// RegionSays is this region's statement for another region, along with the number of the next transfer request
+// to it.
 type RegionSays struct {
 	quota.Statement
 	Epoch, Number uint64
 }
 
-// SayRegion returns what this region tells another one.
+// SayRegion returns this region's statement for another region.
 func (s *Store) SayRegion(to string) RegionSays {
 	return read(s, func(st *state) RegionSays {
 		epoch, number := st.quota.NextTransferRequest(to)
@@ -34,16 +34,16 @@ func (s *Store) SayRegion(to string) RegionSays {
 	})
 }
 
-// IsRegionNews reports whether a statement says something that the log does not have.
+// IsRegionNews reports whether a statement contains anything that is not in the log yet.
 func (s *Store) IsRegionNews(st *quota.Statement) bool {
 	return read(s, func(own *state) bool { return own.quota.IsNews(st) })
 }
 
-// HeldUnits returns the counters of another region's question whose nodes must give units back before the
-// answer. coming: some do so already, or a window is about to begin.
+// HeldUnits returns the counters in a transfer request whose leases must be recalled before responding. coming
+// is true if a recall is already in progress or a window is about to begin.
 func (s *Store) HeldUnits(wants []quota.Want) (held []quota.Target, coming bool) {
 	stamp, err := s.Stamp()
-	if err != nil { // this node does not lead, and cannot answer
+	if err != nil { // only the leader can respond
 		return nil, false
 	}
 	read(s, func(st *state) (none struct{}) { held, coming = st.quota.Held(wants, stamp.Time); return })
@@ -68,11 +68,11 @@ func (s *Store) ReachableRegions() (names []string, tracked bool) {
 	return names, tracked
 }
 
-// Regions returns what this region knows of the others.
+// Regions returns this region's view of the other regions.
 func (s *Store) Regions() quota.RegionsReading {
 	return read(s, func(st *state) quota.RegionsReading { return st.quota.ReadRegions() })
 }
 
-// OnRegionWants sets who is told of counters that need units of other regions. It is called under the state
-// machine's lock, at the leader and at other nodes.
+// OnRegionWants sets the callback for counters that need units from other regions. It is called on every node,
+// with the state machine's lock held.
 func (s *Store) OnRegionWants(tell func([]quota.Want)) { s.machine.wants.Store(&tell) }

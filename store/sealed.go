@@ -11,31 +11,30 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// Bounds of sealed values.
+// Limits on sealed values.
 const (
 	maxSealedKey = 512
-	// MaxSealedBytes bounds one value.
+	// MaxSealedBytes limits the size of one value.
 	MaxSealedBytes = 64 << 10
-	// MaxSealedAtOnce bounds how many values one command sets.
+	// MaxSealedAtOnce limits the number of values in one command.
 	MaxSealedAtOnce = 16
-	// maxSealed bounds how many there are.
+	// maxSealed limits the total number of values.
 	maxSealed = 1 << 17
 )
 
-// ErrManySealed refuses another sealed value.
+// ErrManySealed means that the store has no room for another sealed value.
 var ErrManySealed = errors.New("the cluster has as many certificates as it can keep")
 
-// Sealed is a value that the nodes keep without reading it: it was encrypted before it
-// came into the log. An empty Value removes the key.
+// Sealed is an opaque value that was encrypted before it entered the log. An empty Value deletes the key.
 type Sealed struct {
 	Key   string
 	Value []byte
 }
 
-// sealed are the values by key. The zero value has none. Copies share the tree.
+// sealed maps keys to sealed values. The zero value is empty, and copying the struct shares the tree.
 type sealed struct{ tree *btree.Map[string, []byte] }
 
-// set makes all changes of a command, or none.
+// set applies all of a command's changes, or none of them.
 func (s *sealed) set(list []Sealed) error {
 	if s.tree == nil {
 		s.tree = &btree.Map[string, []byte]{}
@@ -59,11 +58,11 @@ func (s *sealed) set(list []Sealed) error {
 	return nil
 }
 
-// add takes the values of a backup that are missing here.
+// add copies the values from a backup that don't exist here.
 func (s *sealed) add(from sealed) {
 	for _, v := range from.list("") {
 		if s.get(v.Key) == nil {
-			_ = s.set([]Sealed{v}) // what has no room is ordered again
+			_ = s.set([]Sealed{v}) // a certificate that doesn't fit is ordered again
 		}
 	}
 }
@@ -76,7 +75,7 @@ func (s sealed) get(key string) []byte {
 	return value
 }
 
-// list are the values whose keys begin with prefix, in the order of the keys.
+// list returns the values whose keys start with prefix, sorted by key.
 func (s sealed) list(prefix string) (all []Sealed) {
 	if s.tree == nil {
 		return nil
@@ -91,7 +90,7 @@ func (s sealed) list(prefix string) (all []Sealed) {
 	return all
 }
 
-// copy is for a snapshot: neither sees later changes of the other.
+// copy returns an independent copy for a snapshot.
 func (s sealed) copy() sealed {
 	if s.tree == nil {
 		return s
@@ -115,7 +114,7 @@ func appendSealed(b []byte, list []Sealed) []byte {
 
 func readSealed(r *wire.Reader, most uint64) []Sealed {
 	return wire.List(r, "sealed values", most, func() Sealed {
-		return Sealed{r.String("key", 1, maxSealedKey), append([]byte(nil), r.Bytes("value", 0, MaxSealedBytes)...)} // nil for none
+		return Sealed{r.String("key", 1, maxSealedKey), append([]byte(nil), r.Bytes("value", 0, MaxSealedBytes)...)} // nil if empty
 	})
 }
 
@@ -128,13 +127,13 @@ func decodeSealed(b []byte) (s sealed, err error) {
 	return s, s.set(list)
 }
 
-// Sealed is the value of a key as it was sealed, nil if there is none. The same value
-// has the same memory, which must not be changed.
+// Sealed returns the encrypted value for a key, or nil. It returns the same slice until the value changes, and
+// the caller must not modify it.
 func (s *Store) Sealed(key string) []byte {
 	return read(s, func(st *state) []byte { return st.sealed.get(key) })
 }
 
-// SealedUnder lists the values whose keys begin with prefix, in the order of the keys.
+// SealedUnder returns the values whose keys start with prefix, sorted by key.
 func (s *Store) SealedUnder(prefix string) []Sealed {
 	return read(s, func(st *state) []Sealed { return st.sealed.list(prefix) })
 }

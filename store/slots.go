@@ -5,22 +5,24 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// SlotsObserver is told what a node must know of calls in flight. The rules of QuotaObserver apply.
+// SlotsObserver receives the changes that a node's concurrency limiter needs. It has the same locking rules as
+// QuotaObserver.
 type SlotsObserver interface {
-	// RulesChanged: the conditions of some domains, by key, are now these; none where a domain has none.
+	// RulesChanged reports the new concurrency limits of some APIs, by name. An empty list means that the API
+	// has none.
 	RulesChanged(changed map[string][]slots.Rule)
-	// SlotsChanged: these counters have changed; nil means that any may have. info tells what a node must know
-	// of one. It may be called until SlotsChanged returns.
+	// SlotsChanged reports changed counters, where nil means that any may have changed. info returns a node's
+	// view of a counter, and is valid only during the call.
 	SlotsChanged(changed []quota.ID, info func(node string, id quota.ID) slots.Info)
 }
 
-// noSlots observes nothing.
+// noSlots is the no-op SlotsObserver.
 type noSlots struct{}
 
 func (noSlots) RulesChanged(map[string][]slots.Rule)                       {}
 func (noSlots) SlotsChanged([]quota.ID, func(string, quota.ID) slots.Info) {}
 
-// ObserveSlots tells o all conditions of calls in flight, and from then on what changes.
+// ObserveSlots sends all current concurrency limits to o, and then notifies it of changes.
 func (s *Store) ObserveSlots(o SlotsObserver) {
 	m := s.machine
 	m.mu.Lock()
@@ -29,7 +31,7 @@ func (s *Store) ObserveSlots(o SlotsObserver) {
 	m.tellSlots(m.state.slots.Domains()...)
 }
 
-// tellSlots tells the observer the conditions of domains.
+// tellSlots sends the concurrency limits of the given APIs to the observer.
 func (m *machine) tellSlots(keys ...string) {
 	if len(keys) == 0 {
 		return
@@ -41,7 +43,7 @@ func (m *machine) tellSlots(keys ...string) {
 	m.slots.RulesChanged(all)
 }
 
-// observeSlots tells the observer what a command has changed.
+// observeSlots notifies the observer of a command's changes.
 func (m *machine) observeSlots(res Result) {
 	if res.Catalog.Deployed || res.Catalog.Deleted {
 		m.tellSlots(res.Catalog.Key)
@@ -51,14 +53,15 @@ func (m *machine) observeSlots(res Result) {
 	}
 }
 
-// replaceSlots tells the observer that the state is another one. gone are the domains with conditions before.
+// replaceSlots notifies the observer that the state has been replaced. gone lists the APIs that had limits
+// before.
 func (m *machine) replaceSlots(gone []string) {
 	m.tellSlots(append(gone, m.state.slots.Domains()...)...)
 	m.state.slots.TakeChanges()
 	m.slots.SlotsChanged(nil, m.state.slots.Info)
 }
 
-// SlotHolders lists the processes that hold places of calls in flight, or wait for some.
+// SlotHolders returns the processes that hold or are waiting for concurrency slots.
 func (s *Store) SlotHolders() []slots.Process {
 	return read(s, func(st *state) []slots.Process { return st.slots.Holders() })
 }

@@ -14,27 +14,26 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// state is everything that is replicated.
+// state is the complete replicated state.
 type state struct {
-	applied   uint64       // index of the newest command
-	level     FeatureLevel // the newest that an entry was applied by
+	applied   uint64       // index of the latest command
+	level     FeatureLevel // highest level of any applied entry
 	clusterID string
-	// generation counts the recoveries of the cluster, from 1; 0 is 1.
+	// generation starts at 1 and increases with each quorum recovery. Zero means 1.
 	generation uint64
 	members    map[string]Member
 	catalog    *catalog.State
 	quota      *quota.State
 	slots      *slots.State
 	usageSent  UsageSent
-	pieces     *assembly // nil while there are none
-	// audit is what was asked for, the newest last. It is only ever appended to: copies
-	// share it.
+	pieces     *assembly // nil unless a large change is being assembled
+	// audit is the audit log, oldest first. It is append-only, so snapshots can share it.
 	audit []Audit
-	// restoring is what has come of a backup; nil while there is none.
+	// restoring is nil unless a backup is being received.
 	restoring *restoring
 	sealed    sealed
-	// former has consumers as they were before the newest command has changed them. It is for usage records, and
-	// no part of the state.
+	// former holds the previous versions of the consumers that the latest command changed. It feeds the usage
+	// records and is not part of snapshots.
 	former []*catalog.Consumer
 }
 
@@ -42,7 +41,7 @@ func newState() state {
 	return state{level: Level1, members: map[string]Member{}, catalog: catalog.NewState(), quota: quota.NewState(), slots: slots.NewState()}
 }
 
-// apply is the transition. It reads nothing but its arguments.
+// apply applies one command. It is deterministic: it depends only on the state and its arguments.
 func (s *state) apply(index, term uint64, c *decoded) Result {
 	s.applied = index
 	s.level = max(s.level, c.Level)
@@ -136,7 +135,7 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 	return res
 }
 
-// change makes a change of the domains.
+// change applies a catalog command.
 func (s *state) change(c catalog.Command, res *Result) {
 	now := int64(0)
 	if s.level >= Level3 {
@@ -158,8 +157,8 @@ func (s *state) change(c catalog.Command, res *Result) {
 	}
 }
 
-// carry has what consumers have used of the quotas of a domain count on those of a product, between
-// conditions by consumer with the same name: they have equal windows.
+// carry transfers moved consumers' usage from an API's quotas to a product's. It matches per-consumer limits by
+// name, which implies that their windows are the same.
 func (s *state) carry(moved *catalog.Result) {
 	for _, from := range s.quota.Rules(moved.Key) {
 		for _, to := range s.quota.Rules(moved.To) {
@@ -170,15 +169,13 @@ func (s *state) carry(moved *catalog.Result) {
 	}
 }
 
-// The first byte of a snapshot. States of Level1 are as they were before there
-// were rules.
+// The first byte of a snapshot. Level1 snapshots keep the encoding that predates feature levels.
 const (
 	stateFirst = 1
 	stateLevel = 2
 )
 
-// snapshot is a state as it was at one moment: it may be written while the state
-// goes on to change.
+// snapshot is a point-in-time copy of the state, which can be written while the state keeps changing.
 type snapshot struct {
 	applied    uint64
 	level      FeatureLevel
@@ -195,21 +192,20 @@ type snapshot struct {
 	sealed     sealed
 }
 
-// snapshot is the state as of now. It costs a copy of the members.
+// snapshot returns a copy of the state. It is cheap, because everything but the member list is copy-on-write.
 func (s *state) snapshot() *snapshot {
 	return &snapshot{s.applied, s.level, s.clusterID, s.generation, maps.Clone(s.members), s.catalog.Clone(), s.quota.Snapshot(), s.slots.Clone(), s.usageSent, s.pieces, audited(s.audit), s.restoring, s.sealed.copy()}
 }
 
-// WriteTo implements io.WriterTo: it writes the canonical encoding of the state;
-// equal states have equal bytes. It goes through each part twice, first for its
-// length, and so needs no memory for it.
+// WriteTo implements io.WriterTo. The encoding is canonical, so equal states produce identical bytes. Each
+// part is encoded twice, first to find its length, which avoids buffering it.
 //
-//	version:byte(1) applied:u clusterID:s           by Level1
-//	version:byte(2) rules:u applied:u clusterID:s   by later rules
-//	                [ generation:u since rules 3 ]
-//	members:u { id:s admin:s proxy:s } catalog:s quota:s [ consumers:s histories:s audit:s restoring:s since rules 3 ]
-//	                [ sealed:s since rules 5 ] [ places:s usageSent:s since rules 6 ] [ pieces ]
-//	pieces: term:u of:u total:u bytes:s, where there are any
+//	version:byte(1) applied:u clusterID:s           at Level1
+//	version:byte(2) level:u applied:u clusterID:s   at later levels
+//	                [ generation:u since level 3 ]
+//	members:u { id:s admin:s proxy:s } catalog:s quota:s [ consumers:s histories:s audit:s restoring:s since level 3 ]
+//	                [ sealed:s since level 5 ] [ slots:s usageSent:s since level 6 ] [ pieces ]
+//	pieces: term:u of:u total:u bytes:s, only while a large change is being assembled
 func (s *snapshot) WriteTo(w io.Writer) (int64, error) {
 	b := []byte{stateFirst}
 	if s.level > Level1 {
@@ -264,7 +260,7 @@ func (s *snapshot) WriteTo(w io.Writer) (int64, error) {
 // append appends the canonical encoding of the state.
 func (s *state) append(b []byte) []byte {
 	buf := bytes.NewBuffer(b)
-	_, _ = s.snapshot().WriteTo(buf) // a buffer refuses nothing
+	_, _ = s.snapshot().WriteTo(buf) // writing to a buffer never fails
 	return buf.Bytes()
 }
 
@@ -281,7 +277,7 @@ func decodeState(b []byte) (state, error) {
 			return state{}, &unknownLevel{"the snapshot", s.level}
 		}
 	}
-	const most = math.MaxInt32 // stops absurd lengths, not real ones
+	const most = math.MaxInt32 // a sanity check that real lengths never reach
 	s.applied = r.Uint("applied", 0, math.MaxUint64)
 	s.clusterID = r.String("cluster ID", 0, maxAddressBytes)
 	if s.level >= Level3 {

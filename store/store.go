@@ -1,6 +1,5 @@
-// Package store is what the nodes of a cluster share: the state of the product
-// (domains, quotas, members), as it comes of the commands in a log, and reads
-// of it.
+// Package store implements the cluster's replicated state machine. It applies the commands in the Raft log to
+// the shared state (APIs, consumers, quotas and members) and serves reads from the local replica.
 //
 // See DESIGN.md.
 package store
@@ -28,10 +27,10 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// keyClusterID is where a node keeps the cluster's ID beside the log.
+// keyClusterID is the stable store key for the cluster ID.
 var keyClusterID = []byte("TollgateClusterID")
 
-// keyGeneration is where a node keeps the cluster's generation, from the second on.
+// keyGeneration is the stable store key for the cluster's generation. It is unset in the first generation.
 var keyGeneration = []byte("TollgateClusterGeneration")
 
 func readGeneration(l interface {
@@ -46,38 +45,38 @@ func readGeneration(l interface {
 	return n, r.Done()
 }
 
-// What callers of a Store see of its log.
+// Aliases for the types of package log that appear in Store's API.
 type (
-	// Config is what a Store is opened with.
+	// Config configures a Store.
 	Config = log.Config
-	// Engine keeps the log on the disk.
+	// Engine is a storage engine for the log.
 	Engine = log.Engine
-	// Network carries the log between nodes.
+	// Network carries Raft traffic between nodes.
 	Network = log.Network
-	// Peer is a connection that Network.Accept gives.
+	// Peer is a connection returned by Network.Accept.
 	Peer = log.Peer
-	// Server is one member of the cluster as the log knows it.
+	// Server is a member in the Raft configuration.
 	Server = log.Server
-	// Servers is the membership.
+	// Servers is the Raft configuration.
 	Servers = log.Servers
-	// Progress is an index that only grows, and that can be waited for.
+	// Progress is an increasing index that callers can wait on.
 	Progress = log.Progress
-	// End is where a member's log ends.
+	// End identifies the last entry in a member's log.
 	End = log.End
-	// Others asks other members for what the log must know of them.
+	// Others queries other members on behalf of the log.
 	Others = log.Others
 )
 
-// The engines.
+// The storage engines.
 const (
 	BoltDB = log.BoltDB
 	WAL    = log.WAL
 )
 
-// DefaultElectionTimeout is that of a Config that has none.
+// DefaultElectionTimeout is used if Config doesn't set an election timeout.
 const DefaultElectionTimeout = log.DefaultElectionTimeout
 
-// The log's errors.
+// Errors from package log.
 var (
 	ErrNotLeader      = log.ErrNotLeader
 	ErrNoLeader       = log.ErrNoLeader
@@ -86,28 +85,28 @@ var (
 	ErrDiskHung       = log.ErrDiskHung
 )
 
-// Store is one node's replica. All methods may be called at any time. Those of
-// the log are its own: who leads, who is a member, what has been applied.
+// Store is one node's replica of the shared state. It is safe for concurrent use. The embedded Log provides
+// leadership, membership and progress.
 type Store struct {
 	*log.Log
 
 	cfg     Config
 	machine *machine
-	// raised are the rules that this node has been told to propose by.
+	// raised is the feature level set by RaiseLevel.
 	raised atomic.Uint32
-	// large has room for the one change that is proposed in pieces.
+	// large is a semaphore that allows one multi-piece change at a time.
 	large   chan struct{}
 	names   callerNames
 	alerted callerNames // for NameAlerted
 
 	mu        sync.Mutex
 	clusterID string
-	// generation is the cluster's; 0 is 1.
+	// generation is the cluster's generation. Zero means 1.
 	generation uint64
 }
 
-// Open opens the replica in cfg.Dir, an empty one if there is none, and starts
-// to take part in the cluster that its state names, if it names one.
+// Open opens or creates the replica in cfg.Dir. If the replica already belongs to a cluster, it starts taking
+// part in Raft.
 func Open(cfg Config) (*Store, error) {
 	cfg.Keys = [][]byte{keyClusterID, keyGeneration, keyRelease}
 	l, err := log.Open(cfg)
@@ -141,15 +140,15 @@ func Open(cfg Config) (*Store, error) {
 	return s, nil
 }
 
-// Close stops taking part and closes the files. It is idempotent.
+// Close stops Raft and closes the files. It is idempotent.
 func (s *Store) Close() error {
 	err := s.Log.Close()
 	s.machine.checkpoints.wg.Wait()
 	return errors.Join(err, s.machine.usage.Close())
 }
 
-// rememberClusterID keeps the ID that the log gave this node, and the generation, so
-// that they are known before the log has been read the next time.
+// rememberClusterID saves the cluster ID and generation in the stable store, so that they are available at the
+// next start before the log is replayed.
 func (s *Store) rememberClusterID(id string, generation uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -168,15 +167,15 @@ func (s *Store) rememberClusterID(id string, generation uint64) {
 	s.clusterID = id
 }
 
-// ClusterID is the ID of the cluster this node belongs to; empty until known.
+// ClusterID returns this node's cluster ID, or "" if it is not known yet.
 func (s *Store) ClusterID() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.clusterID
 }
 
-// Identity is what nodes of other clusters, and of other generations of this one, have
-// another of: the cluster's ID, with its generation from the second on.
+// Identity returns a string that distinguishes this cluster from other clusters and from its own other
+// generations. It is the cluster ID, with a suffix after the first generation.
 func (s *Store) Identity() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -190,10 +189,10 @@ func identityOf(clusterID string, generation uint64) string {
 	return fmt.Sprintf("%s%s%d", clusterID, generationMark, generation)
 }
 
-// generationMark stands between a cluster's ID and its generation.
+// generationMark separates the cluster ID from the generation.
 const generationMark = "-g"
 
-// Supersedes reports whether an identity is that of a later generation of a cluster.
+// Supersedes reports whether later is a later generation of the cluster that identity names.
 func Supersedes(later, identity string) bool {
 	id, a := splitIdentity(later)
 	of, b := splitIdentity(identity)
@@ -209,8 +208,7 @@ func splitIdentity(identity string) (id string, generation uint64) {
 	return identity, 1
 }
 
-// Bootstrap founds a cluster of this node alone. It fails on a replica that
-// has state.
+// Bootstrap creates a single-node cluster. It fails if the replica already has state.
 func (s *Store) Bootstrap() error {
 	if s.Fresh() {
 		s.rememberClusterID(uuid.NewString(), 0)
@@ -218,18 +216,17 @@ func (s *Store) Bootstrap() error {
 	return s.Log.Bootstrap()
 }
 
-// RaiseIncarnation makes the incarnation greater than any that the replica has
-// seen frames of: a directory that was put back from a copy has forgotten those
-// since. It is for a replica that has caught up, before its first frame.
+// RaiseIncarnation raises this node's incarnation above any that appears in the replicated state. That matters
+// if the data directory was restored from a copy and has forgotten later incarnations. Call it after the
+// replica has caught up and before sending the first batch.
 func (s *Store) RaiseIncarnation() error {
 	return s.Log.RaiseIncarnation(read(s, func(st *state) uint64 {
 		return max(st.quota.Incarnation(s.cfg.ID), st.slots.Incarnation(s.cfg.ID))
 	}))
 }
 
-// TimeBehind is for how long cluster time stands still on a leader: until its clock has
-// come to where that of a leader before it was. No window and no lease ends meanwhile. It
-// is 0 on a node that does not lead.
+// TimeBehind returns how long cluster time will stay frozen because this leader's clock is behind a previous
+// leader's. No window or lease expires in the meantime. It returns 0 on a follower.
 func (s *Store) TimeBehind() time.Duration {
 	stamp, err := s.Stamp()
 	if err != nil {
@@ -239,13 +236,12 @@ func (s *Store) TimeBehind() time.Duration {
 	return max(0, time.Duration(now-stamp.Time)*time.Millisecond)
 }
 
-// Proposal is a command on its way into the log.
+// Proposal is a command that has been submitted to the log.
 type Proposal struct{ *log.Proposal }
 
-// Propose stamps the command with the cluster time and hands it to the log. It
-// returns at once with a proposal to wait for, but for the first one of a term,
-// which waits for the others' clocks; proposals of one leader are applied in the
-// order they were made in.
+// Propose stamps a command with the cluster time and submits it to the log. It doesn't block, except that the
+// first proposal in a term waits for the other members' clocks. A leader's proposals are applied in the order
+// they were made.
 func (s *Store) Propose(c Command) *Proposal {
 	stamp, err := s.Stamp()
 	if err != nil {
@@ -258,9 +254,8 @@ func (s *Store) Propose(c Command) *Proposal {
 	return &Proposal{s.Log.Propose(c.Append(nil))}
 }
 
-// Wait returns the result of a committed and applied command. ErrNotLeader
-// means that nothing was proposed; ErrUnknownOutcome, and ctx's end, that the
-// command may or may not come to be applied.
+// Wait blocks until the command has been applied, and returns its result. ErrNotLeader means that nothing was
+// proposed. After ErrUnknownOutcome or a canceled ctx, the command may still be applied.
 func (p *Proposal) Wait(ctx context.Context) (Result, error) {
 	res, err := p.Proposal.Wait(ctx)
 	if err != nil {
@@ -269,84 +264,80 @@ func (p *Proposal) Wait(ctx context.Context) (Result, error) {
 	return res.(Result), nil
 }
 
-// Digest is the index of the newest applied command and a hash of the whole
-// replicated state: replicas at equal index have equal digests.
+// Digest returns the latest applied index and a hash of the replicated state. Replicas at the same index have
+// the same hash.
 func (s *Store) Digest() (index uint64, sum [sha256.Size]byte) { return s.machine.digest() }
 
-// Applied is the index of the newest applied command.
+// Applied returns the index of the latest applied command.
 func (s *Store) Applied() uint64 {
 	s.machine.mu.RLock()
 	defer s.machine.mu.RUnlock()
 	return s.machine.state.applied
 }
 
-// ReplicatedClusterID is the cluster's ID as the log says it; empty before the
-// founder has written it.
+// ReplicatedClusterID returns the cluster ID from the log, or "" if the first leader has not written it yet.
 func (s *Store) ReplicatedClusterID() string {
 	return read(s, func(st *state) string { return st.clusterID })
 }
 
-// DeployedChanged has a value whenever the live domains may have changed since
-// the last one was received. It is for one receiver.
+// DeployedChanged returns a channel that is signaled whenever the live APIs may have changed. It supports only
+// one receiver.
 func (s *Store) DeployedChanged() <-chan struct{} { return s.machine.deployed }
 
-// DeployedIndex is the index of the log at which the live domains last changed.
+// DeployedIndex returns the log index at which the live APIs last changed.
 func (s *Store) DeployedIndex() uint64 { return s.machine.deployedAt.Load() }
 
-// Deployed lists the domains that are live, sorted by key.
+// Deployed returns the live APIs, sorted by name.
 func (s *Store) Deployed() []catalog.Entry {
 	return read(s, func(st *state) []catalog.Entry { return st.catalog.Deployed() })
 }
 
-// Domains lists all domains, sorted by key.
+// Domains returns all APIs, sorted by name.
 func (s *Store) Domains() []catalog.Summary {
 	return read(s, func(st *state) []catalog.Summary { return st.catalog.Summaries() })
 }
 
-// Domain is one domain; ok is false when there is none of that key.
+// Domain returns the API with the given name, if it exists.
 func (s *Store) Domain(key string) (e catalog.Entry, ok bool) {
 	s.machine.mu.RLock()
 	defer s.machine.mu.RUnlock()
 	return s.machine.state.catalog.Entry(key)
 }
 
-// Deployable tells whether a draft could go live now: its errors are URLTakenError and
-// LimitsError of the catalogue.
+// Deployable returns a catalog.URLTakenError or catalog.LimitsError if a draft can't be deployed now.
 func (s *Store) Deployable(d *catalog.Draft) error { return s.machine.catalog().Deployable(d) }
 
-// ObserveQuota tells o all counters, and from then on what changes of them.
+// ObserveQuota sends all current rules to o, and then notifies it of changes.
 func (s *Store) ObserveQuota(o QuotaObserver) { s.machine.watch(o) }
 
-// OnQuotaEvents has what happens to quotas told, as commands are applied: tell is called
-// under the state machine's lock, and must not block. Events of commands that are applied
-// again, as a replica catches up, are told again.
+// OnQuotaEvents sets the callback for quota events. It is called with the state machine's lock held, and must
+// not block. Events are delivered again when a replica replays the log.
 func (s *Store) OnQuotaEvents(tell func([]quota.Event)) { s.machine.events.Store(&tell) }
 
-// QuotaDomains lists the live domains that have quota conditions, sorted by key.
+// QuotaDomains returns the names of the live APIs that have quotas, sorted.
 func (s *Store) QuotaDomains() []string {
 	return read(s, func(st *state) []string { return st.quota.Domains() })
 }
 
-// Readings reads the quota conditions of a live domain out as of cluster time
-// now, in milliseconds.
+// Readings returns the status of a live API's quotas at cluster time now, in ms.
 func (s *Store) Readings(key string, now int64) []quota.Reading {
 	return read(s, func(st *state) []quota.Reading { return st.quota.Readings(key, now) })
 }
 
-// CallerReadings reads the conditions with By of a live domain out for one caller each, as
-// of cluster time now, in ms; see quota.State.Callers.
+// CallerReadings returns one caller's status in each of a live API's per-caller quotas at cluster time now, in
+// ms; see quota.State.Callers.
 func (s *Store) CallerReadings(key string, now int64, value func(quota.By) []byte) []quota.Reading {
 	return read(s, func(st *state) []quota.Reading { return st.quota.Callers(key, now, value) })
 }
 
-// TopCallers reads out who comes first by an order in a live domain's conditions with By; see
-// quota.Snapshot.Top. It goes through all callers, and holds nobody up.
+// TopCallers returns the top n callers of a live API's per-caller quotas; see quota.Snapshot.Top. It scans all
+// callers, but doesn't block updates.
 func (s *Store) TopCallers(key string, now int64, n int, order func(*quota.Reading) float64) []quota.CallerReading {
 	shot, _ := s.machine.snapshot()
 	return shot.quota.Top(key, now, n, order)
 }
 
-// FirstCallers is TopCallers for some domains and one caller of each condition, by domain.
+// FirstCallers returns the caller that is closest to each per-caller limit, for each of the given APIs.
 func (s *Store) FirstCallers(keys []string, now int64) map[string][]quota.CallerReading {
 	if len(keys) == 0 {
 		return nil
@@ -359,23 +350,21 @@ func (s *Store) FirstCallers(keys []string, now int64) map[string][]quota.Caller
 	return all
 }
 
-// QuotaRule is a condition in force, found by its name. Of a period the time zone may be
-// left out, where that leaves one.
+// QuotaRule finds a deployed quota by name. The time zone may be omitted if the name is unambiguous without it.
 func (s *Store) QuotaRule(key string, name quota.LimitName) (rule quota.Rule, ok bool) {
 	s.machine.mu.RLock()
 	defer s.machine.mu.RUnlock()
 	return s.machine.state.quota.Lookup(key, name)
 }
 
-// read runs f with the state held still.
+// read calls f with the read lock held.
 func read[T any](s *Store, f func(*state) T) T {
 	s.machine.mu.RLock()
 	defer s.machine.mu.RUnlock()
 	return f(&s.machine.state)
 }
 
-// Member is a node as the cluster knows it: its name and where others reach its cluster port,
-// admin API and clients' port.
+// Member is a node's ID and its advertised cluster, admin and proxy addresses.
 type Member struct {
 	ID             string `json:"id"`
 	ClusterAddress string `json:"clusterAddress"`
@@ -384,7 +373,7 @@ type Member struct {
 	Voter          bool   `json:"voter"`
 }
 
-// Members are the members that have told where their listeners are, by ID.
+// Members returns the members that have announced their addresses, by ID.
 func (s *Store) Members() map[string]Member {
 	servers := s.Servers().List
 	return read(s, func(st *state) map[string]Member {
@@ -402,35 +391,34 @@ func (s *Store) Members() map[string]Member {
 	})
 }
 
-// Caller finds who calls a domain with the API key of a digest: a consumer of the domain, or of a
-// product. It waits for nothing; see catalog.Callers.ByKey.
+// Caller finds the consumer of an API, or of a product that includes it, by API key digest. It takes no lock;
+// see catalog.Callers.ByKey.
 func (s *Store) Caller(domain string, key [sha256.Size]byte) (*catalog.Consumer, catalog.KeyAccess) {
 	return s.machine.callers.Load().ByKey(domain, key)
 }
 
-// CallerByClaim finds who calls a domain with a verified token of an issuer, a claim of which has
-// that value: a consumer of a product. It waits for nothing; see catalog.Callers.ByClaim.
+// CallerByClaim finds a product's consumer by a claim in a verified token. It takes no lock; see
+// catalog.Callers.ByClaim.
 func (s *Store) CallerByClaim(domain, issuer, claim, value string) (*catalog.Consumer, catalog.KeyAccess) {
 	return s.machine.callers.Load().ByClaim(domain, issuer, claim, value)
 }
 
-// ConsumerOf is a domain's consumer of an ID; nil if there is none.
+// ConsumerOf returns an API's consumer by ID, or nil.
 func (s *Store) ConsumerOf(domain, id string) *catalog.Consumer {
 	return read(s, func(st *state) *catalog.Consumer { return st.catalog.Consumer(domain, id) })
 }
 
-// FindConsumers lists up to n consumers of a domain that are selected, sorted by ID. It holds
-// nobody up.
+// FindConsumers returns up to n matching consumers of an API, sorted by ID. It doesn't block updates.
 func (s *Store) FindConsumers(domain string, by catalog.ConsumerSearch, n int) []*catalog.Consumer {
 	return s.machine.catalog().FindConsumers(domain, by, n)
 }
 
-// Moving reports whether a move of consumers from a domain to a product has begun and is not complete.
+// Moving reports whether a move of consumers from an API to a product is in progress.
 func (s *Store) Moving(domain, product string) bool {
 	return s.machine.catalog().Moving(domain, product)
 }
 
-// CountConsumers is the number of a domain's consumers.
+// CountConsumers returns the number of consumers that an API has.
 func (s *Store) CountConsumers(domain string) (n int) {
 	s.machine.catalog().EachConsumerOf(domain, func(*catalog.Consumer) bool {
 		n++
@@ -439,20 +427,19 @@ func (s *Store) CountConsumers(domain string) (n int) {
 	return n
 }
 
-// PlanConsumerImport tells what a change of many consumers would do now; see catalog.State.PlanConsumerImport. It
-// holds nobody up.
+// PlanConsumerImport previews an import without blocking updates; see catalog.State.PlanConsumerImport.
 func (s *Store) PlanConsumerImport(domain string, list []catalog.ConsumerImport) (rest []catalog.ConsumerImport, changes []catalog.ConsumerImportChange, faults []catalog.ConsumerImportFault) {
 	return s.machine.catalog().PlanConsumerImport(domain, list)
 }
 
-// keyRelease has the version that last opened the data.
+// keyRelease is the stable store key for the version that last opened the data directory.
 var keyRelease = []byte("TollgateRelease")
 
-// beforeNumbers names the releases that did not store their versions.
+// beforeNumbers describes the releases that did not record their version.
 const beforeNumbers = "dde1f2a or older"
 
-// TakeOver notes that this version uses the data from now on. It returns the version that used them
-// before; "" if the data are new or were used by the same version.
+// TakeOver records that this version now owns the data directory. It returns the previous version, or "" if the
+// directory is new or the version is unchanged.
 func (s *Store) TakeOver(version string) (former string, err error) {
 	stored, err := s.Stable(keyRelease)
 	if err != nil || string(stored) == version {

@@ -15,13 +15,14 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// usageDir has the usage records, in the directory of the log.
+// usageDir is the subdirectory of the data directory that holds usage records.
 const usageDir = "usage"
 
-// record keeps what an entry of the log has recorded, and what consumers were before it.
+// record stores the usage records that a log entry produced, along with the previous versions of any consumers
+// it changed.
 func (m *machine) record(index uint64) {
 	b := usage.Batch{Index: index, At: m.state.quota.Now(), Records: m.state.quota.TakeRecords()}
-	if m.state.level >= Level6 { // earlier rules record nothing
+	if m.state.level >= Level6 { // earlier levels have no usage records
 		b.Former = m.state.former
 	}
 	if m.state.level >= Level7 {
@@ -31,10 +32,10 @@ func (m *machine) record(index uint64) {
 	m.usage.Add(b)
 }
 
-// consumersBefore has the consumers that a command may change, as they are before it.
+// consumersBefore captures the consumers that a command might change, before it is applied.
 type consumersBefore struct {
 	some []*catalog.Consumer
-	all  *catalog.State // with the consumers of domain of, or with all if that is empty; else nil
+	all  *catalog.State // if set, compare all consumers of the API of, or of every API if of is empty
 	of   string
 }
 
@@ -52,7 +53,7 @@ func (s *state) consumersBefore(c *catalog.Command) (before consumersBefore) {
 	return before
 }
 
-// consumers returns those of a domain that exist.
+// consumers returns the API's consumers with the given IDs, skipping unknown ones.
 func (s *state) consumers(domain string, ids ...string) (list []*catalog.Consumer) {
 	for _, id := range ids {
 		if c := s.catalog.Consumer(domain, id); c != nil {
@@ -62,7 +63,8 @@ func (s *state) consumers(domain string, ids ...string) (list []*catalog.Consume
 	return list
 }
 
-// changed lists the consumers that records would show differently now.
+// changed returns the captured consumers that have since been deleted, or changed in a way that usage records
+// show.
 func (b consumersBefore) changed(now *catalog.State) (list []*catalog.Consumer) {
 	add := func(old *catalog.Consumer) bool {
 		is := now.Consumer(old.Domain, old.ID)
@@ -86,7 +88,7 @@ func (b consumersBefore) changed(now *catalog.State) (list []*catalog.Consumer) 
 	return list
 }
 
-// recorded is a snapshot that is written after its records.
+// recorded is a snapshot that syncs the usage records before it is written.
 type recorded struct {
 	*snapshot
 	records *usage.Files
@@ -100,10 +102,10 @@ func (r recorded) WriteTo(w io.Writer) (int64, error) {
 	return r.snapshot.WriteTo(w)
 }
 
-// Usage has the usage records of this node.
+// Usage returns this node's usage records.
 func (s *Store) Usage() *usage.Files { return s.machine.usage }
 
-// UsageSum adds up usage; see usage.Files.Sum.
+// UsageSum aggregates usage records; see usage.Files.Sum.
 func (s *Store) UsageSum(q usage.Query, by usage.Group, zone *time.Location) (usage.Sums, error) {
 	return s.machine.usage.Sum(q, by, zone, s.people())
 }
@@ -114,7 +116,7 @@ func (s *Store) UsagePending(q usage.Query, now int64) bool {
 	return read(s, func(st *state) bool { return st.quota.Unrecorded(q.Domain, []byte(q.Caller), now, q.Selects) })
 }
 
-// people finds the live consumers of callers. It implements usage.People.
+// people implements usage.People using the catalog.
 type people struct{ *catalog.State }
 
 func (s *Store) people() people { return people{s.machine.catalog()} }
@@ -129,8 +131,8 @@ func (p people) CallersOf(domain string, visit func(value string, c *catalog.Con
 	}
 }
 
-// HasUnrecorded reports whether windows have ended and can be recorded with the next entry of the log. It
-// is false on a node that does not lead.
+// HasUnrecorded reports whether the next log entry would produce usage records for ended windows. It returns
+// false on a follower.
 func (s *Store) HasUnrecorded() bool {
 	if !s.IsLeader() {
 		return false
@@ -139,13 +141,13 @@ func (s *Store) HasUnrecorded() bool {
 	return err == nil && read(s, func(st *state) bool { return st.quota.HasUnrecorded(stamp.Time) })
 }
 
-// UsageSent is the newest usage record that the receiver of --usage-webhook has confirmed.
+// UsageSent identifies the latest usage record that the usage webhook has acknowledged.
 type UsageSent struct {
 	Index uint64
 	Part  int
 }
 
-// after reports whether a record comes later.
+// after reports whether u comes after o.
 func (u UsageSent) after(o UsageSent) bool {
 	return cmp.Or(cmp.Compare(u.Index, o.Index), cmp.Compare(u.Part, o.Part)) > 0
 }
@@ -162,8 +164,8 @@ func (u UsageSent) WriteTo(w io.Writer) (int64, error) {
 	return int64(n), err
 }
 
-// UnsentUsage returns up to n usage records that the receiver has not confirmed, in their order. It returns none
-// on a node that does not lead, and none beyond a gap that the node has yet to copy from others.
+// UnsentUsage returns up to n unacknowledged usage records, in order. It returns nothing on a follower, and
+// stops at a gap that this node has yet to copy from the others.
 func (s *Store) UnsentUsage(n int) ([]usage.Record, error) {
 	sent := read(s, func(st *state) UsageSent { return st.usageSent })
 	if !s.IsLeader() {
@@ -172,16 +174,16 @@ func (s *Store) UnsentUsage(n int) ([]usage.Record, error) {
 	return s.Usage().Next(sent.Index, sent.Part, n, s.people())
 }
 
-// ConfirmUsage has the cluster remember that the receiver has all records up to this one.
+// ConfirmUsage records in the log that the usage webhook has received every record up to last.
 func (s *Store) ConfirmUsage(ctx context.Context, last *usage.Record) error {
 	_, err := s.Apply(ctx, Command{Kind: KindUsageSent, UsageSent: UsageSent{last.Index, last.Part}})
 	return err
 }
 
 const (
-	// maxNamed bounds the names that NameCallers remembers.
+	// maxNamed limits NameCallers' cache.
 	maxNamed = 10_000
-	// maxIndexed bounds the names that NameAlerted remembers.
+	// maxIndexed limits NameAlerted's cache.
 	maxIndexed = 2_000_000
 )
 
@@ -192,7 +194,8 @@ func HasNamedCallers(by quota.By) bool {
 	return label || by == quota.ByConsumer
 }
 
-// callerNames remembers names of callers: a digest never gets another one.
+// callerNames caches callers' names by digest. Entries never go stale, because a digest always has the same
+// name.
 type callerNames struct {
 	mu    sync.Mutex
 	known map[quota.Digest]string
@@ -213,16 +216,15 @@ func (n *callerNames) remember(d quota.Digest, name string, limit int) {
 	n.known[d] = name
 }
 
-// NameCallers sets the Value of callers of a domain's conditions by consumer and by label: the
-// counters have only digests. It computes those of all consumers that can call the domain, until
-// each caller has a name, and holds nobody up.
+// NameCallers fills in Value for the callers of an API's per-consumer and per-label quotas, whose counters
+// store only digests. It hashes the API's consumers until every caller is found, without blocking updates.
 func (s *Store) NameCallers(domain string, list []quota.CallerReading) {
 	seeds := map[quota.LimitName]quota.Seed{}
 	for _, r := range read(s, func(st *state) []quota.Rule { return st.quota.Rules(domain) }) {
 		seeds[r.Name()] = r.Seed
 	}
 	wanted := map[quota.Digest]*quota.CallerReading{}
-	by := map[quota.By][]quota.Seed{} // of the callers that have no name
+	by := map[quota.By][]quota.Seed{} // seeds of the quotas with unnamed callers
 	known := map[quota.LimitName]bool{}
 	for i := range list {
 		r := &list[i]

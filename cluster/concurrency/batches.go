@@ -10,7 +10,7 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// collect returns the next frame; nil if there is nothing to say.
+// collect returns the next batch, or nil if there is nothing to send.
 func (d *Limiter) collect() *slots.Batch {
 	now := d.cfg.Now()
 	d.check()
@@ -23,7 +23,7 @@ func (d *Limiter) collect() *slots.Batch {
 	n := min(len(d.marked), slots.MaxItems)
 	for _, c := range d.marked[:n] {
 		c.marked = false
-		if d.counters[c.id] == c { // else the condition is gone
+		if d.counters[c.id] == c { // otherwise the limit has been removed
 			f.Items = append(f.Items, d.item(c))
 		}
 	}
@@ -31,8 +31,8 @@ func (d *Limiter) collect() *slots.Batch {
 	return f
 }
 
-// isDue reports whether the node must say that it lives. A new process has none of the places of the one
-// before. A node that holds places would lose them, and its waiting calls their turn.
+// isDue reports whether the node must send a batch even though nothing has changed. A new process must release
+// its predecessor's slots, and a running one must renew its slots and its position in the queue.
 func (d *Limiter) isDue(now time.Duration) bool {
 	if d.process.Seq == 0 && len(*d.rules.Load()) > 0 {
 		return true
@@ -43,7 +43,7 @@ func (d *Limiter) isDue(now time.Duration) bool {
 	return d.until > 0 && now-d.sent >= renewal && len(d.counters) > 0
 }
 
-// item says what the node does with a counter. The node stops using the places that it does not keep.
+// item builds the batch item for a counter. The node immediately stops using the slots that the item releases.
 func (d *Limiter) item(c *localSlots) slots.Item {
 	if c.others {
 		c.held = min(c.held, c.running)
@@ -60,7 +60,7 @@ func (d *Limiter) item(c *localSlots) slots.Item {
 		i.Spare = min(c.running+i.Want, slots.MaxSlots)
 	}
 	for _, w := range slices.Backward(c.queue) {
-		if w.seq != 0 { // so have all before it
+		if w.seq != 0 { // all earlier waiters have been reported too
 			break
 		}
 		w.seq = d.process.Seq
@@ -68,10 +68,10 @@ func (d *Limiter) item(c *localSlots) slots.Item {
 	return i
 }
 
-// respond applies the answer to a frame.
+// respond applies the result of a batch.
 func (d *Limiter) respond(f *slots.Batch, res slots.Result) {
 	d.check()
-	if res.Stale { // another process has this node's name
+	if res.Stale { // another process is using this node's ID
 		d.lose()
 		return
 	}
@@ -82,8 +82,8 @@ func (d *Limiter) respond(f *slots.Batch, res slots.Result) {
 	}
 }
 
-// learn applies what the log says of a counter. It may come from the answer to a frame and from this node's
-// replica, in any order.
+// learn applies an update to a counter. Updates come from both batch results and the local replica, so they may
+// arrive out of order.
 func (d *Limiter) learn(info slots.Info) {
 	d.check()
 	c := d.counters[info.Counter]
@@ -121,7 +121,7 @@ func (d *Limiter) learn(info slots.Info) {
 	}
 }
 
-// drop removes a counter whose condition does not exist any more. Its calls go on.
+// drop removes a counter whose limit no longer exists, and lets its waiting requests through.
 func (d *Limiter) drop(c *localSlots) {
 	for _, w := range append([]*waiter(nil), c.queue...) {
 		d.unqueue(w)
@@ -130,7 +130,7 @@ func (d *Limiter) drop(c *localSlots) {
 	delete(d.counters, c.id)
 }
 
-// look is called at each tick. It returns places that no call has used lately.
+// look runs on every tick and releases slots that have been idle for a while.
 func (d *Limiter) look() {
 	d.check()
 	for c := range d.blocked {
@@ -152,14 +152,14 @@ func (d *Limiter) look() {
 	}
 }
 
-// check ends the calls when the cluster has not heard this node for too long.
+// check cancels the in-flight requests if the node's lease has expired.
 func (d *Limiter) check() {
 	if d.until > 0 && !d.isValid() {
 		d.lose()
 	}
 }
 
-// lose gives up all places, and ends the calls that need one.
+// lose gives up all slots and cancels the requests that depend on them.
 func (d *Limiter) lose() {
 	d.until = 0
 	d.life++
@@ -176,28 +176,28 @@ func (d *Limiter) lose() {
 	}
 }
 
-// Config is what a Desk is opened with; all fields are required.
+// Config configures a Limiter. All fields are required.
 type Config struct {
 	// Node is the ID of this node.
 	Node string
-	// Wait is how long a call waits for the cluster to answer.
+	// Wait is how long a request waits for the cluster to respond.
 	Wait time.Duration
-	// Now is a clock that never runs back.
+	// Now is a monotonic clock.
 	Now func() time.Duration
-	// Sender brings frames to the leader.
+	// Sender submits batches to the leader.
 	Sender Sender
-	// Ended is called for each call that has lost its place. It must not block.
+	// Ended is called for each request that is canceled because it lost its slot. It must not block.
 	Ended func()
 }
 
-// Sender brings frames to the leader.
+// Sender submits batches to the leader.
 type Sender interface {
-	// SendSlots returns when the log contains the frame, or when ctx ends. The frame may be sent several
-	// times.
+	// SendSlots blocks until the batch has been applied or ctx is canceled. It may send the batch more than
+	// once.
 	SendSlots(ctx context.Context, f *slots.Batch) (slots.Result, error)
 }
 
-// newLimiter returns a desk without goroutines.
+// newLimiter returns a Limiter without starting any goroutines.
 func newLimiter(cfg Config) *Limiter {
 	d := &Limiter{cfg: cfg, wake: make(chan struct{}, 1), inUse: make(chan struct{}), counters: map[quota.ID]*localSlots{}, blocked: map[*localSlots]struct{}{}, process: slots.Process{Node: cfg.Node}}
 	d.passes.prev, d.passes.next = &d.passes, &d.passes
@@ -205,14 +205,14 @@ func newLimiter(cfg Config) *Limiter {
 	return d
 }
 
-// Runner sends the frames of a desk.
+// Runner runs a Limiter's background goroutines.
 type Runner struct {
 	*Limiter
 	stop context.CancelFunc
 	wg   sync.WaitGroup
 }
 
-// Open starts a desk. It sends nothing before Resume.
+// Open starts a Limiter. It sends nothing until Resume is called.
 func Open(cfg Config) *Runner {
 	ctx, stop := context.WithCancel(context.Background())
 	r := &Runner{Limiter: newLimiter(cfg), stop: stop}
@@ -221,8 +221,8 @@ func Open(cfg Config) *Runner {
 	return r
 }
 
-// Resume gives the desk the incarnation of this process, which must be greater than those of all processes
-// before. It must be called before the first call.
+// Resume sets this process's incarnation, which must be greater than any earlier one. Call it before the first
+// request.
 func (d *Limiter) Resume(incarnation uint64) {
 	d.mu.Lock()
 	d.process.Incarnation = incarnation
@@ -237,7 +237,7 @@ func (d *Limiter) poke() {
 	}
 }
 
-// Close returns all places, unless ctx ends before. No call may run any more.
+// Close releases all slots, unless ctx is canceled first. No requests may be in flight.
 func (r *Runner) Close(ctx context.Context) {
 	r.stop()
 	r.wg.Wait()
@@ -249,11 +249,11 @@ func (r *Runner) Close(ctx context.Context) {
 	f := r.collect()
 	r.mu.Unlock()
 	if f != nil {
-		_, _ = r.cfg.Sender.SendSlots(ctx, f) // else the places are free when the cluster notices the end
+		_, _ = r.cfg.Sender.SendSlots(ctx, f) // on failure, the slots are freed once the cluster notices the exit
 	}
 }
 
-// send sends one frame after the other, each until it is answered.
+// send submits one batch at a time, retrying each until it succeeds.
 func (r *Runner) send(ctx context.Context) {
 	var f *slots.Batch
 	for ctx.Err() == nil {
@@ -270,7 +270,7 @@ func (r *Runner) send(ctx context.Context) {
 			continue
 		}
 		res, err := r.cfg.Sender.SendSlots(ctx, f)
-		if err != nil { // this node is no member, or ctx has ended
+		if err != nil { // this node is not a member, or ctx was canceled
 			select {
 			case <-time.After(tick):
 			case <-ctx.Done():
@@ -284,7 +284,7 @@ func (r *Runner) send(ctx context.Context) {
 	}
 }
 
-// tick looks at the leases while frames are on their way.
+// tick checks the lease periodically, even while send is blocked.
 func (r *Runner) tick(ctx context.Context) {
 	t := time.NewTicker(tick)
 	defer t.Stop()
@@ -304,7 +304,7 @@ func (r *Runner) tick(ctx context.Context) {
 	}
 }
 
-// SlotsChanged implements store.SlotsObserver: counters have changed in this node's replica.
+// SlotsChanged implements store.SlotsObserver. It is called when counters change in the local replica.
 func (d *Limiter) SlotsChanged(changed []quota.ID, info func(node string, id quota.ID) slots.Info) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -6,39 +6,40 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// Reach is what the leader knows of another node's process.
+// Reach is the result of probing another node's process.
 type Reach uint8
 
 const (
-	// Cut: nothing answers at the address of the node, or connections are refused for an unknown reason.
+	// Unreachable means that nothing responds at the node's address, or that connections are refused for an
+	// unknown reason.
 	Cut Reach = iota
-	// Ended: a Witness has seen the process end.
+	// Ended means that a Witness has seen the process exit.
 	Ended
-	// Stands: the machine accepts connections for a process that does not answer.
+	// Paused means that the kernel accepts connections but the process doesn't respond.
 	Stands
-	// Responses: the process answers.
+	// Responsive means that the process responds.
 	Responses
 )
 
-// FailureDetector finds out which processes have lost their places. Each leader has its own, from the moment at which
-// it begins to lead.
+// FailureDetector decides which processes have lost their slots. A node creates a new one each time it becomes
+// the leader.
 type FailureDetector struct {
 	heard map[string]heard
 }
 
-// heard is the newest frame of a process, and when the leader has seen it.
+// heard records a process's latest batch and when the leader first saw it.
 type heard struct {
 	process slots.Process
 	at      time.Duration
 }
 
-// NewFailureDetector returns a Keeper that has heard nobody.
+// NewFailureDetector returns a FailureDetector that has not heard from any process.
 func NewFailureDetector() *FailureDetector { return &FailureDetector{map[string]heard{}} }
 
-// Lost returns those of holders whose places are free. now is the leader's clock.
+// Lost returns the holders whose slots can be freed. now is the leader's clock.
 //
-// A process that has ended runs no calls. A process that is cut off has ended its calls after Lease. A process
-// that stands still has not, and may go on with them at any time.
+// A process that has exited has no requests, and a partitioned one cancels its requests after Lease. A paused
+// process keeps its slots, because its requests could resume at any time.
 func (k *FailureDetector) Lost(now time.Duration, holders []slots.Process, reach func(node string) Reach) (lost []slots.Process) {
 	last := k.heard
 	k.heard = make(map[string]heard, len(holders))

@@ -1,8 +1,8 @@
-// Package concurrency decides at a node which calls may run, so that all nodes together never run more than
-// the conditions of calls in flight allow.
+// Package concurrency enforces cluster-wide concurrency limits on one node.
 //
-// A node holds places (store/slots) and gives them to its calls. It asks the log for more, and returns
-// places when other nodes wait. See DESIGN.md.
+// The replicated state machine in store/slots allocates slots to nodes, and this package hands the node's slots
+// to its requests. It asks for more when requests are waiting, and releases slots when other nodes need them.
+// See DESIGN.md.
 package concurrency
 
 import (
@@ -16,25 +16,25 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// The cluster frees the places of a node that it has not heard for Silence. The node itself stops using
-// them earlier: it ends its calls when Lease is over since it sent the newest frame that was answered.
+// The cluster frees a node's slots after hearing nothing from it for Silence. The node stops using them before
+// that: it cancels its requests once Lease has passed since it sent the latest batch that was acknowledged.
 const (
 	Silence = 10 * time.Second
 	Lease   = 8 * time.Second
-	// renewal is the time between two frames of a node that holds places.
+	// renewal is the interval at which a node renews its slots.
 	renewal = Lease / 4
-	// waitingRenewal is the same for a node with waiting calls.
+	// waitingRenewal replaces renewal while the node has waiting requests.
 	waitingRenewal = time.Second
-	// tick is the time between two looks at the lease.
+	// tick is how often the lease is checked.
 	tick = 250 * time.Millisecond
-	// restTicks is how long a node keeps places that it does not use.
+	// restTicks is how many ticks a node keeps unused slots.
 	restTicks = 4
 )
 
-// maxWaiting is the largest number of calls that wait at a node.
+// maxWaiting limits the number of waiting requests per node.
 const maxWaiting = 10_000
 
-// Limiter gives places to the calls of a node. Its methods may be called at the same time.
+// Limiter hands out slots to a node's requests. It is safe for concurrent use.
 type Limiter struct {
 	cfg   Config
 	rules atomic.Pointer[map[string]*domain]
@@ -45,54 +45,55 @@ type Limiter struct {
 
 	mu       sync.Mutex
 	counters map[quota.ID]*localSlots
-	// marked lists the counters that the next frame is about.
+	// marked lists the counters to include in the next batch.
 	marked []*localSlots
 	// blocked contains the counters whose free slots are set aside for a node that may be paused. They are reported at
 	// the next tick, which lets the log pass over that node.
 	blocked map[*localSlots]struct{}
-	// process is this node's, with its newest frame. It has no incarnation until the node may send.
+	// process identifies this process and its latest batch. The incarnation is 0 until Resume.
 	process slots.Process
-	// responded is the newest frame with an answer.
+	// responded is the sequence number of the latest acknowledged batch.
 	responded uint64
-	// sent is when the newest frame was sent first. until is when the places are lost.
+	// sent is when the latest batch was first sent, and until is when the lease expires.
 	sent, until time.Duration
-	// passes is a list of the running calls.
+	// passes is the head of the list of in-flight requests.
 	passes pass
-	// life counts how often the node has lost its places.
+	// life is incremented whenever the node loses its slots.
 	life    uint32
 	waiting int
 	ticks   int
 }
 
-// localSlots is this node's part of a counter.
+// localSlots is this node's share of a counter.
 type localSlots struct {
 	id         quota.ID
 	rule       *rule
-	name       string // of the caller, for people
-	limitValue uint32 // by the caller's plan; 0 without plans
-	// held is the number of places of this node, and running the number of those that calls use. most is
-	// the greatest value of running lately.
+	name       string // the caller's display name
+	limitValue uint32 // from the caller's plan, or 0 without plans
+	// held is the number of slots allocated to this node, running is how many are in use, and most is the
+	// recent peak of running.
 	held, running, most uint32
 	queue               []*waiter
-	// seq is the newest frame about this counter, and step the newest change that the node knows. What the
-	// node learns must not be older.
+	// seq is the latest batch that included this counter, and step is the latest change that the node has seen.
+	// Older updates are ignored.
 	seq, step uint64
-	// others is true while calls wait at other nodes. othersSince is when the first of them began.
+	// others is true while requests are waiting on other nodes, and othersSince is when the oldest one started
+	// waiting.
 	others      bool
 	othersSince time.Duration
-	// asks is true if the next frame is to ask whether all places are taken.
+	// asks is true if the next batch should ask whether all slots are taken.
 	asks   bool
 	marked bool
 }
 
-// waiter is a call that waits for a place.
+// waiter is a request that is waiting for a slot.
 type waiter struct {
-	seat    // its place, as soon as it has one
+	seat    // set once the request has a slot
 	request *slots.Request
 	since   time.Duration
-	// patient is true if the call waits although all places are taken.
+	// patient is true if the request keeps waiting even when all slots are taken.
 	patient bool
-	// seq is the first frame that counts the call.
+	// seq is the first batch that reported the request.
 	seq   uint64
 	state outcome
 	ready chan struct{} // closed when state is set
@@ -104,7 +105,7 @@ const (
 	waits outcome = iota
 	seated
 	rejected
-	free // the condition does not exist any more
+	free // the limit no longer exists
 	undecided
 )
 
@@ -113,8 +114,8 @@ func (w *waiter) end(o outcome) {
 	close(w.ready)
 }
 
-// mark says that the next frame is to be about the counter. The caller holds the lock, as in all functions
-// that follow.
+// mark adds the counter to the next batch. The caller must hold d.mu, which also applies to the methods below,
+// up to leave.
 func (d *Limiter) mark(c *localSlots) {
 	if !c.marked {
 		c.marked = true
@@ -126,17 +127,17 @@ func (d *Limiter) mark(c *localSlots) {
 	}
 }
 
-// isValid reports whether the places of this node are still its own.
+// isValid reports whether the node's lease on its slots is still valid.
 func (d *Limiter) isValid() bool { return d.cfg.Now() < d.until }
 
-// othersFirst reports whether a free place belongs to another node, whose first call has waited longer than
-// since.
+// othersFirst reports whether a free slot should go to another node rather than to a local request that started
+// waiting at since.
 func (c *localSlots) othersFirst(since time.Duration) bool {
 	return c.others && c.othersSince <= since+c.slack()
 }
 
-// slack is how much longer a call of another node must have waited than a call here. If there are places
-// enough for leases, the end of a call need not reach the log.
+// slack is the head start that local requests get over those on other nodes. A node with many slots favors its
+// own requests slightly, so that it can reuse slots without writing to the log.
 func (c *localSlots) slack() time.Duration {
 	if c.held >= leasedSlots {
 		return -20 * time.Millisecond
@@ -144,10 +145,10 @@ func (c *localSlots) slack() time.Duration {
 	return 0
 }
 
-// leasedSlots is the number of places from which on a node keeps them for its own calls first.
+// leasedSlots is the allocation at which a node starts to favor its own requests.
 const leasedSlots = 32
 
-// seat gives free places to the calls that wait here.
+// seat hands free slots to waiting requests.
 func (d *Limiter) seat(c *localSlots) {
 	for len(c.queue) > 0 && c.running < c.held && d.isValid() && !c.othersFirst(c.queue[0].since) {
 		w := c.queue[0]
@@ -155,22 +156,22 @@ func (d *Limiter) seat(c *localSlots) {
 		w.seat = d.use(c)
 		w.end(seated)
 		if len(c.queue) > 0 {
-			d.mark(c) // says how long the next call has waited
+			d.mark(c) // report how long the next request has waited
 		}
 	}
 	if c.others && c.running < c.held {
-		d.mark(c) // returns the rest
+		d.mark(c) // release the remaining slots
 	}
 }
 
-// use gives a place to a call.
+// use takes a slot for a request.
 func (d *Limiter) use(c *localSlots) seat {
 	c.running++
 	c.most = max(c.most, c.running)
 	return seat{c, d.life}
 }
 
-// queue puts a new call behind those that wait.
+// queue adds a request to the end of the queue.
 func (d *Limiter) queue(c *localSlots, patient bool) *waiter {
 	w := &waiter{seat: seat{counter: c}, since: d.cfg.Now(), patient: patient, ready: make(chan struct{})}
 	c.queue = append(c.queue, w)
@@ -180,12 +181,12 @@ func (d *Limiter) queue(c *localSlots, patient bool) *waiter {
 	return w
 }
 
-// unqueue removes a call from the queue.
+// unqueue removes a request from the queue.
 func (d *Limiter) unqueue(w *waiter) {
 	c := w.counter
 	for i := range c.queue {
 		if c.queue[i] == w {
-			if i == 0 { // the usual case, which must not move a long queue
+			if i == 0 { // the common case, which must not copy a long queue
 				c.queue[0], c.queue = nil, c.queue[1:]
 			} else {
 				c.queue = slices.Delete(c.queue, i, i+1)
@@ -196,7 +197,7 @@ func (d *Limiter) unqueue(w *waiter) {
 	}
 }
 
-// stopWaiting is giveUp under the lock.
+// stopWaiting implements giveUp.
 func (d *Limiter) stopWaiting(w *waiter, final bool) {
 	if w.state != waits {
 		return
@@ -214,7 +215,7 @@ func (d *Limiter) stopWaiting(w *waiter, final bool) {
 	}
 }
 
-// leave frees a place.
+// leave frees a slot.
 func (d *Limiter) leave(c *localSlots) {
 	c.running--
 	if c.others || len(c.queue) > 0 {
@@ -222,31 +223,32 @@ func (d *Limiter) leave(c *localSlots) {
 	}
 }
 
-// ErrUndecided: the cluster has not answered in time.
+// ErrUndecided means that the cluster did not respond in time.
 var ErrUndecided = errors.New("the cluster does not answer, so nobody knows how many calls run")
 
-// retryAfter is what a refused client hears. Nobody knows when a place will be free.
+// retryAfter is the Retry-After value for rejected requests. It is fixed, because there is no way to predict
+// when a slot will be free.
 const retryAfter = time.Second
 
-// pass is the places of a running call: a part of the list Desk.passes.
+// pass holds the slots of an in-flight request. It is an element of the list Limiter.passes.
 type pass struct {
 	limiter    *Limiter
 	prev, next *pass
 	seats      []seat
-	few        [2]seat // seats, without another allocation
+	few        [2]seat // backs seats, to avoid an allocation
 	end        func()
-	// uncounted is true if the call may go on without its places.
+	// uncounted is true if the request may continue after losing its slots.
 	uncounted bool
 }
 
-// seat is a place that a call uses. It is lost when the desk begins another life.
+// seat is a slot in use. It is valid only while life matches the Limiter's.
 type seat struct {
 	counter *localSlots
 	life    uint32
 }
 
-// Enter waits until the call has a place in each condition that applies, or until one of them refuses. An
-// error says that the cluster cannot decide.
+// Enter blocks until the request has a slot in every limit that applies, or until one limit rejects it. It
+// returns an error if the cluster can't decide.
 func (d *Limiter) Enter(request *slots.Request) (slots.Verdict, error) {
 	var few [8]*rule
 	rules := d.rulesFor(request, few[:0])
@@ -260,11 +262,11 @@ func (d *Limiter) Enter(request *slots.Request) (slots.Verdict, error) {
 	return e.verdict, e.err
 }
 
-// entry is a call on its way to its places.
+// entry tracks a request while it acquires its slots.
 type entry struct {
 	request *slots.Request
 	pass    *pass
-	// rules are the conditions whose places are still missing. waiter waits for the first of them.
+	// rules lists the limits for which the request still needs a slot, and waiter is queued on the first one.
 	rules   []*rule
 	waiter  *waiter
 	verdict slots.Verdict
@@ -277,8 +279,8 @@ func (d *Limiter) entry(request *slots.Request, rules []*rule) *entry {
 	return &entry{request: request, pass: p, rules: rules}
 }
 
-// goOn takes one place after the other, until the call must wait. It returns false when the call is decided.
-// All calls take their places in the same order, so no two calls wait for each other.
+// goOn acquires slots until the request has to wait, and returns false once the request is admitted or
+// rejected. All requests acquire slots in the same order, which prevents deadlocks.
 func (e *entry) goOn() (waiting bool) {
 	d := e.pass.limiter
 	for ; len(e.rules) > 0; e.rules = e.rules[1:] {
@@ -308,7 +310,7 @@ func (e *entry) goOn() (waiting bool) {
 		}
 	}
 	if len(e.pass.seats) > 0 {
-		if !d.start(e.pass) { // a place was lost while the call waited for another one
+		if !d.start(e.pass) { // one slot was lost while waiting for another
 			e.err = ErrUndecided
 			return false
 		}
@@ -318,7 +320,7 @@ func (e *entry) goOn() (waiting bool) {
 	return false
 }
 
-// request asks for a place by one condition. If the call must wait, w is its place in the queue.
+// request tries to acquire a slot for one limit. If the request must wait, it is queued as w.
 func (d *Limiter) request(request *slots.Request, r *rule) (o outcome, s seat, w *waiter) {
 	id, limitValue, name := r.counter(request)
 	d.mu.Lock()
@@ -326,13 +328,13 @@ func (d *Limiter) request(request *slots.Request, r *rule) (o outcome, s seat, w
 	d.check()
 	c := d.counters[id]
 	if c == nil {
-		// The desk may have forgotten this counter after its newest frame about it. Older news would give the node places that it
-		// has returned.
+		// The Limiter may have dropped this counter earlier. Ignore updates from before that, or the node would
+		// regain slots that it has released.
 		c = &localSlots{id: id, name: name, seq: d.responded}
 		d.counters[id] = c
 	}
 	c.rule = r
-	if c.limitValue != limitValue { // the caller has another plan
+	if c.limitValue != limitValue { // the caller's plan has changed
 		c.limitValue = limitValue
 		d.mark(c)
 	}
@@ -347,7 +349,7 @@ func (d *Limiter) request(request *slots.Request, r *rule) (o outcome, s seat, w
 	return waits, seat{}, w
 }
 
-// wait waits until a call has a place, or until its time is over.
+// wait blocks until the request has a slot or times out.
 func (d *Limiter) wait(w *waiter, r *rule, gone <-chan struct{}) (waited time.Duration) {
 	begin := d.cfg.Now()
 	timeout := d.cfg.Wait
@@ -364,7 +366,7 @@ func (d *Limiter) wait(w *waiter, r *rule, gone <-chan struct{}) (waited time.Du
 			d.giveUp(w, true)
 			gone = nil
 		case <-timer.C:
-			// The cluster may need some more time to say that all places are taken.
+			// The cluster may need more time to confirm that all slots are taken.
 			late := d.cfg.Now()-begin >= d.cfg.Wait
 			d.giveUp(w, late)
 			timer.Reset(d.cfg.Wait)
@@ -372,15 +374,15 @@ func (d *Limiter) wait(w *waiter, r *rule, gone <-chan struct{}) (waited time.Du
 	}
 }
 
-// giveUp ends the waiting of a call whose time is over, or whose client has left. If the cluster has not
-// answered yet and may still do so, the call goes on to wait.
+// giveUp dequeues a request that has timed out or whose client has disconnected. Unless final is set, the
+// request keeps waiting if the cluster has not responded yet.
 func (d *Limiter) giveUp(w *waiter, final bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.stopWaiting(w, final)
 }
 
-// start adds a call to those that run. It returns false if the call has lost a place that it needs.
+// start registers an in-flight request. It returns false if the request has lost a slot that it needs.
 func (d *Limiter) start(p *pass) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -407,7 +409,7 @@ func (p *pass) Leave() {
 	p.limiter.vacate(p)
 }
 
-// vacate frees the places of a call.
+// vacate releases a request's slots.
 func (d *Limiter) vacate(p *pass) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

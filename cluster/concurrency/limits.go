@@ -9,14 +9,14 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// domain has the conditions of a domain or product. Those of an endpoint include the domain's.
+// domain holds the concurrency limits of an API or product. Each endpoint's list includes the API-level limits.
 type domain struct {
 	own       []*rule
-	product   []*rule // own, for the calls of a product's consumers
+	product   []*rule // the same limits as own, at the product level
 	endpoints map[string][]*rule
 }
 
-// rule is a deployed condition.
+// rule is a deployed concurrency limit.
 type rule struct {
 	slots.Rule
 	level quota.Level
@@ -48,8 +48,8 @@ func (d *Limiter) RulesChanged(changed map[string][]slots.Rule) {
 // InUse returns a channel that is closed once a concurrency limit has been deployed.
 func (d *Limiter) InUse() <-chan struct{} { return d.inUse }
 
-// adjust gives a counter the newest version of its condition. Otherwise, its waiting calls would keep the maximum
-// that their plan had before.
+// adjust updates a counter after its limit was redeployed. Otherwise, waiting requests would keep using their
+// plan's old value.
 func (d *Limiter) adjust(c *localSlots, of *domain) {
 	list := of.own
 	switch c.rule.level {
@@ -72,7 +72,7 @@ func (d *Limiter) adjust(c *localSlots, of *domain) {
 	}
 }
 
-// arrange sorts the conditions of a domain by endpoint.
+// arrange groups an API's limits by endpoint.
 func arrange(list []slots.Rule) *domain {
 	of := &domain{endpoints: map[string][]*rule{}}
 	for _, one := range list {
@@ -96,8 +96,8 @@ func arrange(list []slots.Rule) *domain {
 	return of
 }
 
-// inOrder is the order in which all calls take their places. A place of all calls comes last, so that no call
-// holds one while it waits for a place of its caller.
+// inOrder defines the order in which requests acquire slots. Shared limits come last, so that a request never
+// occupies a shared slot while it waits for a per-caller one.
 func inOrder(a, b *rule) int {
 	forAll := func(r *rule) int {
 		if r.By == quota.ByAll {
@@ -108,7 +108,7 @@ func inOrder(a, b *rule) int {
 	return cmp.Or(cmp.Compare(forAll(a), forAll(b)), cmp.Compare(a.ID, b.ID))
 }
 
-// rulesFor appends the conditions that apply to a call.
+// rulesFor appends the limits that apply to a request.
 func (d *Limiter) rulesFor(request *slots.Request, few []*rule) []*rule {
 	all := *d.rules.Load()
 	if of := all[request.Domain]; of != nil {
@@ -125,7 +125,8 @@ func (d *Limiter) rulesFor(request *slots.Request, few []*rule) []*rule {
 	return few
 }
 
-// counter returns the counter of a call, and the maximum that the caller's plan gives. name is for people.
+// counter returns the request's counter ID, the limit value from the caller's plan, and the caller's display
+// name.
 func (r *rule) counter(request *slots.Request) (id quota.ID, limitValue uint32, name string) {
 	id.Rule = r.ID
 	if r.By == quota.ByAll {
@@ -141,7 +142,7 @@ func (r *rule) counter(request *slots.Request) (id quota.ID, limitValue uint32, 
 	return id, r.limitOf(request), name
 }
 
-// callerOf returns the caller as the condition sees it.
+// callerOf returns the caller that the limit is keyed by.
 func (r *rule) callerOf(request *slots.Request) quota.Caller {
 	if r.level == quota.OfProduct {
 		return request.ProductCaller
@@ -149,7 +150,7 @@ func (r *rule) callerOf(request *slots.Request) quota.Caller {
 	return request.Caller
 }
 
-// limitOf returns the maximum that the caller's plan gives; 0 without plans.
+// limitOf returns the limit value from the caller's plan, or 0 without plans.
 func (r *rule) limitOf(request *slots.Request) uint32 {
 	if r.By == quota.ByAll || len(r.Plans) == 0 {
 		return 0
@@ -157,7 +158,7 @@ func (r *rule) limitOf(request *slots.Request) uint32 {
 	return uint32(r.PlanLimit(r.callerOf(request).CallerPlan(r.PlanClaim)))
 }
 
-// Slots lists how this node uses the conditions of a domain or product.
+// Slots returns this node's usage of an API's or product's concurrency limits.
 func (d *Limiter) Slots(key string) []slots.Use {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -180,5 +181,5 @@ func (d *Limiter) Slots(key string) []slots.Use {
 	return list
 }
 
-// maxUses is the greatest length of the list of Places.
+// maxUses limits the length of the list that Slots returns.
 const maxUses = 1000

@@ -1,13 +1,12 @@
-// Package pki makes the certificates of a cluster out of its key.
+// Package pki derives a cluster's certificates from its cluster key.
 //
-// Whoever has the cluster key has the same certification authority: it is
-// derived, so there is no CA to run and no file to hand round. A member's
-// certificate says which node of which cluster it is. It guards against
-// strangers and against misdirection, such as an address that another node has
-// now. It does not guard against a thief of the key.
+// Every holder of the key derives the same certificate authority, so there is no CA to operate and no file to
+// distribute. A member's certificate names its node and cluster. That protects against outsiders and against
+// misrouted connections, such as to an address that now belongs to another node, but not against someone who
+// has stolen the key.
 //
-// The link key, which all regions have, makes an authority of another kind. The two kinds do not
-// accept each other, even if the keys have the same text.
+// The link key, which all regions share, derives a separate authority. The two never trust each other, even if
+// the keys are identical.
 package pki
 
 import (
@@ -34,26 +33,25 @@ import (
 	"golang.org/x/crypto/argon2"
 )
 
-// MinKeyLength is the shortest cluster key, in characters. NewKey gives 43.
+// MinKeyLength is the minimum length of a cluster key, in characters. NewKey generates 43.
 const MinKeyLength = 32
 
-// NewKey is a cluster key of 256 random bits, in characters that need no quotes.
+// NewKey generates a random 256-bit cluster key that needs no shell quoting.
 func NewKey() string {
 	var b [32]byte
 	_, _ = rand.Read(b[:]) // never fails
 	return base64.RawURLEncoding.EncodeToString(b[:])
 }
 
-// MaxKeys is how many keys a cluster can have at a time: while the key changes, it has the
-// new one and the one before.
+// MaxKeys is how many keys a cluster can have at once: the new and the previous one, during a rotation.
 const MaxKeys = 2
 
-// SplitKeys are the keys of a text, each on a line: the one in use first.
+// SplitKeys splits a key file into its keys, one per line. The first is the current key.
 func SplitKeys(text string) []string {
 	return strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == '\r' })
 }
 
-// CheckKeys says what is wrong with the keys of a text.
+// CheckKeys validates the keys in a key file.
 func CheckKeys(text string) error {
 	keys := SplitKeys(text)
 	if len(keys) > MaxKeys {
@@ -70,20 +68,19 @@ func CheckKeys(text string) error {
 	return nil
 }
 
-// Authority is the certification authority of a cluster key. It is read-only. While the
-// key changes, it accepts certificates of the key before, too, and that key vouches for its
-// own.
+// Authority is the certificate authority derived from a key. It is immutable. During a rotation, it also
+// accepts the previous key's certificates, and is cross-signed by that key.
 type Authority struct {
 	kind kind
 	key  *ecdsa.PrivateKey
 	cert *x509.Certificate
-	// former is the authority of the key before, nil without one.
+	// former is the previous key's authority, or nil.
 	former *Authority
-	// voucher is the certificate of this authority, signed by former.
+	// voucher is this authority's certificate, cross-signed by former.
 	voucher []byte
 }
 
-// kind is what a key is for. The salt keeps the authorities of different kinds apart.
+// kind is the purpose of a key. Each kind has a different salt, which separates their authorities.
 type kind struct{ name, salt, subject string }
 
 var (
@@ -91,9 +88,9 @@ var (
 	linkKey    = kind{"link key", "tollgate link key v1", "Tollgate link"}
 )
 
-// The cost of deriving, by Argon2id (RFC 9106). Certificates go over the wire to
-// whoever connects, so a guess at the key can be tried offline: each costs 64 MiB
-// for a good part of a second. Changing a figure makes another authority.
+// The Argon2id parameters (RFC 9106). Anyone who connects sees a certificate and can then guess keys offline,
+// so each guess is made to cost 64 MiB and a sizable fraction of a second. Changing a parameter changes the
+// derived authority.
 const (
 	deriveTime   = 4
 	deriveKiB    = 64 << 10
@@ -101,20 +98,20 @@ const (
 	derivedBytes = 32
 )
 
-// derived keeps what was derived: a process with many nodes, such as a test, pays
-// once a key.
-var derived sync.Map // of func() (*Authority, error), by the kind and the hash of the key
+// derived caches authorities, so that a process that runs many nodes, such as a test, derives each key only
+// once.
+var derived sync.Map // derivedKey → func() (*Authority, error)
 
 type derivedKey struct {
 	kind kind
 	hash [sha256.Size]byte
 }
 
-// Derive makes the authority of a cluster key, or of two: the new one and the one before.
-// The same key gives the same one, with the same certificate.
+// Derive returns the authority for a cluster key, or for a new and a previous key on separate lines. The same
+// key always produces the same certificate.
 func Derive(text string) (*Authority, error) { return clusterKey.derive(text) }
 
-// DeriveLink makes the authority of a link key, like Derive.
+// DeriveLink is like Derive, but for a link key.
 func DeriveLink(text string) (*Authority, error) { return linkKey.derive(text) }
 
 func (k kind) derive(text string) (*Authority, error) {
@@ -136,7 +133,7 @@ func (k kind) derive(text string) (*Authority, error) {
 	return a.after(former)
 }
 
-// deriveOne makes the authority of one key.
+// deriveOne derives the authority for a single key.
 func (k kind) deriveOne(key string) (*Authority, error) {
 	once, _ := derived.LoadOrStore(derivedKey{k, sha256.Sum256([]byte(key))}, sync.OnceValues(func() (*Authority, error) {
 		return k.authority(argon2.IDKey([]byte(key), []byte(k.salt), deriveTime, deriveKiB, deriveLanes, derivedBytes))
@@ -144,10 +141,10 @@ func (k kind) deriveOne(key string) (*Authority, error) {
 	return once.(func() (*Authority, error))()
 }
 
-// authority makes the authority of a seed.
+// authority creates an authority from derived key material.
 func (k kind) authority(seed []byte) (*Authority, error) {
 	key, err := ecdsa.ParseRawPrivateKey(elliptic.P256(), seed)
-	for err != nil { // once in 2^32 keys the seed is no scalar of the curve
+	for err != nil { // one in 2^32 values is not a valid P-256 scalar
 		next := sha256.Sum256(seed)
 		seed = next[:]
 		key, err = ecdsa.ParseRawPrivateKey(elliptic.P256(), seed)
@@ -174,8 +171,8 @@ func (k kind) template() *x509.Certificate {
 	}
 }
 
-// after is the authority with the one before it. Nodes that have only the key before accept
-// its certificates by the voucher that comes with them.
+// after returns a copy of the authority that is cross-signed by its predecessor, so that nodes that have only
+// the previous key accept its certificates.
 func (a *Authority) after(former *Authority) (*Authority, error) {
 	voucher, err := x509.CreateCertificate(zeros{}, a.kind.template(), former.cert, a.key.Public(), deterministic{former.key})
 	if err != nil {
@@ -184,7 +181,7 @@ func (a *Authority) after(former *Authority) (*Authority, error) {
 	return &Authority{kind: a.kind, key: a.key, cert: a.cert, former: former, voucher: voucher}, nil
 }
 
-// all are the authorities whose certificates are accepted, the one in use first.
+// all returns the trusted authorities, starting with the current one.
 func (a *Authority) all() []*Authority {
 	if a.former == nil {
 		return []*Authority{a}
@@ -192,14 +189,14 @@ func (a *Authority) all() []*Authority {
 	return []*Authority{a, a.former}
 }
 
-// Certificates hold for ever (RFC 5280 4.1.2.5): they are made anew at every
-// start, and a node whose clock is wrong must still find its cluster.
+// Certificates never expire (RFC 5280, section 4.1.2.5). They are regenerated at every start, and a node with a
+// wrong clock must still be able to reach its cluster.
 var (
 	notBefore = time.Date(2019, 1, 1, 0, 0, 0, 0, time.UTC)
 	notAfter  = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
 )
 
-// Pool has the authority's certificate as a root, and that of the key before.
+// Pool returns a pool with the root certificates of the current and previous keys.
 func (a *Authority) Pool() *x509.CertPool {
 	pool := x509.NewCertPool()
 	for _, one := range a.all() {
@@ -208,8 +205,8 @@ func (a *Authority) Pool() *x509.CertPool {
 	return pool
 }
 
-// CertificatePEM is the authority's certificate for other programs, such as curl, and then
-// that of the key before.
+// CertificatePEM returns the root certificates of the current and previous keys, for use by other programs such
+// as curl.
 func (a *Authority) CertificatePEM() (text []byte) {
 	for _, one := range a.all() {
 		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: one.cert.Raw})...)
@@ -217,8 +214,7 @@ func (a *Authority) CertificatePEM() (text []byte) {
 	return text
 }
 
-// deterministic signs without randomness (RFC 6979), so that all nodes have the
-// same certificate of the authority.
+// deterministic signs without randomness (RFC 6979), so that every node derives an identical root certificate.
 type deterministic struct{ *ecdsa.PrivateKey }
 
 // Sign implements crypto.Signer.
@@ -226,8 +222,8 @@ func (d deterministic) Sign(_ io.Reader, digest []byte, opts crypto.SignerOpts) 
 	return d.PrivateKey.Sign(nil, digest, opts)
 }
 
-// zeros is what CreateCertificate is given for random bytes; it draws none where
-// serial number and signature are fixed.
+// zeros is the random source for CreateCertificate, which doesn't need one when the serial number and signature
+// are deterministic.
 type zeros struct{}
 
 func (zeros) Read(b []byte) (int, error) {
@@ -235,13 +231,12 @@ func (zeros) Read(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// identityScheme is the scheme of the URI that names a node in its certificate:
-// tollgate://CLUSTER/NODE, with an empty CLUSTER for a node of none.
+// identityScheme is the scheme of the URI that identifies a node in its certificate, tollgate://CLUSTER/NODE.
+// CLUSTER is empty if the node has no cluster yet.
 const identityScheme = "tollgate"
 
-// Member makes a certificate, with a key of its own, for a node: it serves both
-// ends of a connection. clusterID is empty for a node that belongs to no cluster
-// yet. names are host names and IP addresses that others reach the node by.
+// Member issues a client and server certificate for a node, with a new private key. clusterID is empty if the
+// node has no cluster yet, and names lists the node's host names and IP addresses.
 func (a *Authority) Member(clusterID, nodeID string, names ...string) (tls.Certificate, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -279,9 +274,8 @@ func (a *Authority) Member(clusterID, nodeID string, names ...string) (tls.Certi
 	return cert, err
 }
 
-// Verify checks that the first certificate is one of the authority's, or of one that it
-// vouches for, and says which node it names. It is for connections on which no name is asked
-// for: all that counts is who has the key.
+// Verify checks that a chain was issued by this authority, or by one that it has cross-signed, and returns the
+// node that it names. It doesn't check host names, because only possession of the key matters.
 func (a *Authority) Verify(chain []*x509.Certificate) (clusterID, nodeID string, err error) {
 	if len(chain) == 0 {
 		return "", "", fmt.Errorf("the other end shows no certificate")
@@ -301,8 +295,7 @@ func (a *Authority) Verify(chain []*x509.Certificate) (clusterID, nodeID string,
 	return clusterID, nodeID, nil
 }
 
-// vouchesFor tells whether a certificate is a voucher: that of another authority, signed by
-// this one.
+// vouchesFor reports whether cert is another authority's certificate, cross-signed by this one.
 func (a *Authority) vouchesFor(cert *x509.Certificate) bool {
 	for _, one := range a.all() {
 		if cert.IsCA && cert.CheckSignatureFrom(one.cert) == nil {
@@ -312,8 +305,8 @@ func (a *Authority) vouchesFor(cert *x509.Certificate) bool {
 	return false
 }
 
-// PeerOf is the node that a certificate names, whoever has signed it; ok is false
-// if it names none.
+// PeerOf returns the node that a certificate names, without verifying the certificate. ok is false if it names
+// no node.
 func PeerOf(cert *x509.Certificate) (clusterID, nodeID string, ok bool) {
 	for _, u := range cert.URIs {
 		if nodeID = strings.TrimPrefix(u.Path, "/"); u.Scheme == identityScheme && nodeID != "" {

@@ -10,23 +10,24 @@ import (
 	"fmt"
 )
 
-// A sealed value can be read by whoever has one of the cluster keys that it was sealed by.
-// It is encrypted with a key of its own, and that key with one derived from each cluster key:
+// A sealed value uses envelope encryption: it is encrypted with a random data key, which is wrapped once per
+// cluster key, so any of those cluster keys can decrypt it.
 //
 //	version:byte(1) keys:byte { key:60 bytes } value
 //
-// All parts are AES-256-GCM with a random nonce in front, bound to the value's name.
+// Each part is encrypted with AES-256-GCM, starts with a random nonce, and is bound to the value's name.
 const (
 	sealVersion = 1
 	sealInfo    = "tollgate sealed values v1"
 	sealKeySize = 32
-	sealWrapped = sealKeySize + 12 + 16 // with nonce and tag
+	sealWrapped = sealKeySize + 12 + 16 // including the nonce and tag
 )
 
-// ErrSealed: a value was sealed by another cluster key, for another name, or is damaged.
+// ErrSealed means that a value was sealed with a different cluster key or name, or is corrupt.
 var ErrSealed = errors.New("the value was encrypted with another cluster key, or is damaged")
 
-// Seal encrypts a value that is kept under name. The keys in use and before can read it.
+// Seal encrypts a value that will be stored under name, so that both the current and the previous key can
+// decrypt it.
 func (a *Authority) Seal(name string, value []byte) ([]byte, error) {
 	var key [sealKeySize]byte
 	_, _ = rand.Read(key[:]) // never fails
@@ -46,8 +47,8 @@ func (a *Authority) Seal(name string, value []byte) ([]byte, error) {
 	return aead.Seal(sealed, nil, value, []byte(name)), nil
 }
 
-// Open decrypts a value that was sealed for name. lasting tells whether exactly the present
-// keys can read it: any other value should be sealed again before a key goes.
+// Open decrypts a value that was sealed under name. lasting reports whether it was sealed with exactly the
+// current set of keys. If not, seal it again before retiring a key.
 func (a *Authority) Open(name string, sealed []byte) (value []byte, lasting bool, err error) {
 	if len(sealed) < 2 || sealed[0] != sealVersion || len(sealed) < 2+int(sealed[1])*sealWrapped {
 		return nil, false, ErrSealed
@@ -82,8 +83,8 @@ func (a *Authority) Open(name string, sealed []byte) (value []byte, lasting bool
 	return value, readers == len(authorities) && readers == n, nil
 }
 
-// sealer encrypts keys of values. Its own key comes from that of the authority, which is as
-// hard to guess as the cluster key (Derive).
+// sealer returns the cipher that wraps data keys. Its key is derived from the authority's, and so is just as
+// expensive to guess; see Derive.
 func (a *Authority) sealer() (cipher.AEAD, error) {
 	seed, err := a.key.Bytes()
 	if err != nil {

@@ -1,7 +1,7 @@
-// Package regions is what the leader of a region does for quotas that several regions share: it asks
-// other regions for units, answers their questions, and tells them which shares it knows.
+// Package regions coordinates quotas that are shared across regions. Each region's leader requests units from
+// the other regions, responds to their transfer requests, and tells them which shares it has deployed.
 //
-// See DESIGN.md. Package quota has the state machine.
+// The state machine is in package quota. See DESIGN.md.
 package regions
 
 import (
@@ -15,22 +15,25 @@ import (
 )
 
 const (
-	// settledInterval is how long a counter is not asked for again after the answers: the log does not have them yet.
+	// settledInterval is how long to hold off new transfer requests for a counter after the responses have
+	// arrived, which gives the log time to apply them.
 	settledInterval = 50 * time.Millisecond
-	// helloInterval is the time between two messages to a region if there is nothing to ask or to say.
+	// helloInterval is the interval between messages to a region when there is nothing to report.
 	helloInterval = 2 * time.Second
-	// downInterval is the same for a region that has not answered. Perhaps it has a new leader.
+	// downInterval replaces helloInterval while a region is not responding, so that its new leader is found
+	// quickly.
 	downInterval = 300 * time.Millisecond
 )
 
-// State is what the leader reads of its state machine.
+// State is the leader's read-only view of the state machine.
 type State interface {
-	// Say returns what this region tells another one, and the epoch and the number of its next question there.
+	// Say returns this region's statement for another region, and the epoch and number of the next transfer
+	// request to it.
 	Say(to string) (st quota.Statement, epoch, number uint64)
-	// IsNews reports whether a statement says something that the log does not have.
+	// IsNews reports whether a statement contains anything that is not in the log yet.
 	IsNews(*quota.Statement) bool
-	// Held returns the counters of a question whose nodes must give units back before the answer. coming: some
-	// do so already, or a window is about to begin.
+	// Held returns the counters in a transfer request whose leases must be recalled before responding. coming
+	// is true if a recall is already in progress or a window is about to begin.
 	Held([]quota.Want) (held []quota.Target, coming bool)
 	// Unsettled returns the counters of a transfer request for which this region cannot say that it has nothing left.
 	Unsettled([]quota.Want) []quota.Target
@@ -41,42 +44,43 @@ type State interface {
 	Reachable() (names []string, tracked bool)
 }
 
-// Coordinator decides what to ask which region, and what an answer changes. It does no I/O and reads no clock. Its methods may be
-// called at any time.
+// Coordinator decides which messages to send to other regions, and turns their replies into log entries. It
+// does no I/O and reads no clock, so the simulation can drive it. It is safe for concurrent use.
 type Coordinator struct {
 	self  string
 	state State
 
 	mu sync.Mutex
-	// others has the other regions by name.
+	// others holds the other regions by name.
 	others map[string]*other
-	// transferRequests are the counters that need units. settled has those that have got their answers lately.
+	// transferRequests holds the counters that need units, and settled holds those that got their responses
+	// recently.
 	transferRequests map[quota.Target]*transferRequest
 	settled          map[quota.Target]settlement
-	order            []quota.Target // of inquiries: the oldest comes first
+	order            []quota.Target // keys of transferRequests, oldest first
 }
 
-// other is another region.
+// other is the state of the link to another region.
 type other struct {
-	// busy: a question is under way.
+	// busy is true while a message is in flight.
 	busy bool
-	// down: the region has not answered the newest message.
+	// down is true if the latest message failed.
 	down bool
 	// contacted is set once a message has succeeded or failed. Until then, the log's view of the region applies.
 	contacted bool
-	// told is the newest statement that the region has, and hello the time of the newest message.
+	// told is the latest statement that the region has received, and hello is when the latest message was sent.
 	told  quota.Statement
 	hello time.Time
 }
 
-// transferRequest is a counter that needs units.
+// transferRequest tracks a counter that needs units.
 type transferRequest struct {
 	want quota.Want
-	// open are the regions that have not answered yet.
+	// open lists the regions that have not responded yet.
 	open []string
 }
 
-// settlement is the end of an inquiry. asked identifies the inquiry, as in quota.Want.
+// settlement records when a transfer request completed. asked identifies the request, as in quota.Want.
 type settlement struct {
 	at    time.Time
 	asked int64
@@ -85,15 +89,15 @@ type settlement struct {
 // Outgoing is a message to another region.
 type Outgoing struct {
 	To string
-	// Message is its encoding.
+	// Message is the encoded message.
 	Message []byte
 	said    quota.Statement
 	wants   []quota.Want
-	// sum is that of wants.
+	// sum is the checksum of wants.
 	sum uint64
 }
 
-// NewCoordinator returns the desk of a region, with the names of the others.
+// NewCoordinator returns a Coordinator for the region self.
 func NewCoordinator(self string, others []string, state State) *Coordinator {
 	d := &Coordinator{self: self, state: state, others: map[string]*other{}, transferRequests: map[quota.Target]*transferRequest{}, settled: map[quota.Target]settlement{}}
 	for _, name := range others {
@@ -102,7 +106,7 @@ func NewCoordinator(self string, others []string, state State) *Coordinator {
 	return d
 }
 
-// Want notes counters that need units.
+// Want registers counters that need units.
 func (d *Coordinator) Want(list []quota.Want, now time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -119,12 +123,12 @@ func (d *Coordinator) Want(list []quota.Want, now time.Time) {
 			d.transferRequests[w.Target] = i
 			d.order = append(d.order, w.Target)
 		}
-		// A region that has answered before may give more now: this region has nothing left.
+		// Ask every region again. Now that this region has run out, they may give more.
 		i.want, i.open = w, d.reachable()
 	}
 }
 
-// reachable returns the regions that have answered the newest message.
+// reachable returns the regions whose latest message did not fail.
 func (d *Coordinator) reachable() (names []string) {
 	for name, o := range d.others {
 		if !o.down {
@@ -135,10 +139,10 @@ func (d *Coordinator) reachable() (names []string) {
 	return names
 }
 
-// Next returns the next message to a region; nil if there is nothing to ask or to say, or if a question is under
-// way.
+// Next returns the next message for a region, or nil if there is nothing to send or a message is already in
+// flight.
 func (d *Coordinator) Next(to string, now time.Time) *Outgoing {
-	if d.isBusy(to) { // saves a look at the state
+	if d.isBusy(to) { // avoids reading the state
 		return nil
 	}
 	st, epoch, number := d.state.Say(to)
@@ -172,15 +176,16 @@ func (d *Coordinator) Next(to string, now time.Time) *Outgoing {
 	return q
 }
 
-// isBusy reports whether a question to the region is under way. Only one goroutine asks it.
+// isBusy reports whether a message to the region is in flight. The result can't go stale, because only one
+// goroutine sends to each region.
 func (d *Coordinator) isBusy(region string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.others[region].busy
 }
 
-// Responded takes the reply to a question, or the error in its place. It returns the entry that the log needs; nil if
-// it needs none.
+// Responded handles the reply to a message, or the error from sending it. It returns the entry to write to the
+// log, or nil if none is needed.
 func (d *Coordinator) Responded(q *Outgoing, reply []byte, err error, now time.Time) (*quota.RegionEntry, error) {
 	var m *quota.RegionEntry
 	if err == nil {
@@ -204,8 +209,8 @@ func (d *Coordinator) Responded(q *Outgoing, reply []byte, err error, now time.T
 	if err == nil {
 		o.told = q.said
 	}
-	// If an answer was lost, the next question has its number, and may have other wants. It gets the lost answer, and the
-	// wants are still open.
+	// After a lost response, the next request reuses its number but may list different counters. That request
+	// receives the lost response, so its own counters remain open.
 	if repeated := e.Response != nil && !e.Response.Rejected && e.Response.Sum != q.sum; !repeated {
 		for _, w := range q.wants {
 			if i := d.transferRequests[w.Target]; i != nil && i.want.Last == w.Last {
@@ -216,7 +221,7 @@ func (d *Coordinator) Responded(q *Outgoing, reply []byte, err error, now time.T
 			e.Stock = stock(q, m)
 		}
 	}
-	if err != nil { // nobody waits for a region that does not answer
+	if err != nil { // don't wait for a region that isn't responding
 		for _, i := range d.transferRequests {
 			i.close(q.To)
 		}
@@ -259,7 +264,7 @@ func (d *Coordinator) reachability(logged []string) *quota.Reachability {
 	return &quota.Reachability{Regions: names}
 }
 
-// close notes that a region has answered, or will not answer.
+// close records that a region has responded or failed.
 func (i *transferRequest) close(region string) {
 	i.open = slices.DeleteFunc(i.open, func(name string) bool { return name == region })
 }
@@ -280,7 +285,7 @@ func (d *Coordinator) Settled(now time.Time) *quota.RegionEntry {
 	return e
 }
 
-// settle ends the inquiries that all regions have answered, as many as an entry can have.
+// settle completes the transfer requests that no longer wait for any region, up to the limit for one entry.
 func (d *Coordinator) settle(now time.Time) (list []quota.Settled) {
 	d.order = slices.DeleteFunc(d.order, func(t quota.Target) bool {
 		i := d.transferRequests[t]
@@ -302,8 +307,8 @@ func (d *Coordinator) settle(now time.Time) (list []quota.Settled) {
 	return list
 }
 
-// Asked takes the message of another region. It returns the entry that the log needs before the reply; nil if it needs
-// none.
+// Asked handles a message from another region. It returns the entry to apply before replying, or nil if none is
+// needed.
 func (d *Coordinator) Asked(from string, message []byte) (*quota.RegionEntry, error) {
 	m, err := d.read(from, message)
 	if err != nil {
@@ -319,8 +324,9 @@ func (d *Coordinator) Asked(from string, message []byte) (*quota.RegionEntry, er
 	return e, nil
 }
 
-// Recall returns the entry that the log needs before that of Asked, if the other region has nothing left and
-// nodes here hold units; nil if it needs none. The answer then waits while Waits returns true.
+// Recall returns an entry that recalls leases if the other region has run out while nodes here still hold
+// units, and nil otherwise. Apply it first, and then delay the entry from Asked for as long as Waits returns
+// true.
 func (d *Coordinator) Recall(e *quota.RegionEntry) *quota.RegionEntry {
 	if e.Ask == nil {
 		return nil
@@ -331,7 +337,8 @@ func (d *Coordinator) Recall(e *quota.RegionEntry) *quota.RegionEntry {
 	return nil
 }
 
-// Waits reports whether the question in e should be answered later, because there will soon be more to give.
+// Waits reports whether the response to e's transfer request should be delayed because more units will be
+// available soon.
 func (d *Coordinator) Waits(e *quota.RegionEntry) bool {
 	if e.Ask == nil {
 		return false
@@ -353,7 +360,7 @@ func (d *Coordinator) Reply(to string, ask *quota.TransferRequest, a quota.Trans
 
 var errSender = errors.New("the message names another sender")
 
-// read decodes a message of a region, and checks that it speaks for itself alone.
+// read decodes a region's message and checks that every part of it names that region as the sender.
 func (d *Coordinator) read(from string, message []byte) (*quota.RegionEntry, error) {
 	m, err := quota.DecodeRegionEntry(message)
 	switch {

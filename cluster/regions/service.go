@@ -11,39 +11,39 @@ import (
 )
 
 const (
-	// lookInterval is the time between two looks whether there is something to say.
+	// lookInterval is how often the service checks for something to send.
 	lookInterval = 100 * time.Millisecond
-	// responseTimeout is how long another region may take to answer.
+	// responseTimeout is how long to wait for another region's response.
 	responseTimeout = 2 * time.Second
-	// recallWithin is how long an answer waits for units that nodes hold, or for the begin of a window. Nodes need some
-	// ms, unless one is lost.
+	// recallWithin limits how long a response waits for recalled leases or for a window to begin. Nodes return
+	// their leases within milliseconds unless one has failed.
 	recallWithin = 200 * time.Millisecond
 	recallLook   = 2 * time.Millisecond
 )
 
-// Log is the log of this region.
+// Log is this region's replicated log.
 type Log interface {
 	State
-	// Region returns the name that the log has for this region. It is empty if the log does not know all linked
-	// regions.
+	// Region returns this region's name according to the log, or "" if the log doesn't list all linked regions
+	// yet.
 	Region(linked []string) string
-	// Leads reports whether this node leads. Only the leader asks and answers. It is called under the lock of the
-	// state machine, too.
+	// Leads reports whether this node is the leader, which is the only node that talks to other regions. It may
+	// be called with the state machine's lock held.
 	Leads() bool
-	// Known reports whether all members know entries about regions.
+	// Known reports whether the feature level supports regions.
 	Known() bool
-	// Apply puts an entry into the log, and returns the answer to the question in it.
+	// Apply writes an entry to the log and returns the response to its transfer request.
 	Apply(context.Context, quota.RegionEntry) (quota.TransferResponse, error)
 }
 
-// Links bring messages to other regions.
+// Links delivers messages to other regions.
 type Links interface {
 	// Regions returns the names of the other regions.
 	Regions() []string
 	Send(ctx context.Context, region string, message []byte) ([]byte, error)
 }
 
-// Service runs a Desk.
+// Service runs a Coordinator against the real log, links and clock.
 type Service struct {
 	coordinator *Coordinator
 	log         Log
@@ -51,7 +51,7 @@ type Service struct {
 	self        string
 	logger      *slog.Logger
 
-	// wake has a value for each region when there is something to ask.
+	// wake signals each region's goroutine that there is something to send.
 	wake map[string]chan struct{}
 
 	ctx  context.Context
@@ -73,13 +73,14 @@ func Open(self string, log Log, links Links, logger *slog.Logger) *Service {
 	return s
 }
 
-// Close ends the service. It is idempotent.
+// Close stops the service. It is idempotent.
 func (s *Service) Close() {
 	s.stop()
 	s.wg.Wait()
 }
 
-// Want notes counters that need units. It does not block, and may be called under the lock of the state machine.
+// Want registers counters that need units. It doesn't block, and may be called with the state machine's lock
+// held.
 func (s *Service) Want(list []quota.Want) {
 	if !s.log.Leads() {
 		return
@@ -93,11 +94,11 @@ func (s *Service) Want(list []quota.Want) {
 func wakeUp(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:
-	default: // one is pending already
+	default: // a wakeup is already pending
 	}
 }
 
-// run names the region in the log, and settles what no other region can be asked for.
+// run records the region's name in the log, and settles the transfer requests that have no region left to ask.
 func (s *Service) run() {
 	tick := time.NewTicker(lookInterval)
 	defer tick.Stop()
@@ -115,10 +116,11 @@ func (s *Service) run() {
 	}
 }
 
-// isNamed reports whether the log knows this region and those around it.
+// isNamed reports whether the log has this region's name and links.
 func (s *Service) isNamed() bool { return s.log.Region(s.links.Regions()) == s.self }
 
-// apply puts an entry into the log. If that fails, the next question brings its answer again.
+// apply writes an entry to the log. A failure loses nothing, because the next transfer request gets the same
+// response again.
 func (s *Service) apply(e *quota.RegionEntry) {
 	if e == nil {
 		return
@@ -130,7 +132,7 @@ func (s *Service) apply(e *quota.RegionEntry) {
 	}
 }
 
-// talk asks and tells another region.
+// talk sends messages to one region until the service closes.
 func (s *Service) talk(to string) {
 	tick := time.NewTicker(lookInterval)
 	defer tick.Stop()
@@ -167,10 +169,10 @@ func (s *Service) ask(q *Outgoing) error {
 	return err
 }
 
-// ErrNotReady means that the region's log does not know its name yet.
+// ErrNotReady means that the region's name has not been recorded in its log yet.
 var ErrNotReady = errors.New("this region is not ready yet: try again")
 
-// Respond answers the message of another region. Only the leader can.
+// Respond handles a message from another region. It must be called on the leader.
 func (s *Service) Respond(ctx context.Context, from string, message []byte) ([]byte, error) {
 	if !s.isNamed() {
 		return nil, ErrNotReady
@@ -189,7 +191,7 @@ func (s *Service) Respond(ctx context.Context, from string, message []byte) ([]b
 	return s.coordinator.Reply(from, e.Ask, a), nil
 }
 
-// recall has nodes give back what the question in e needs, and waits until there is no more to come.
+// recall recalls the leases that e's transfer request needs, and waits for them to be returned.
 func (s *Service) recall(ctx context.Context, e *quota.RegionEntry) error {
 	if first := s.coordinator.Recall(e); first != nil {
 		if _, err := s.log.Apply(ctx, *first); err != nil {

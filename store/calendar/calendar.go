@@ -1,6 +1,5 @@
-// Package calendar says when windows of the calendar end, in time zones that are the
-// same on every machine. It is pure: it reads no clock, and no file but the one in the
-// binary.
+// Package calendar computes the boundaries of calendar windows. It uses an embedded time zone database and
+// never reads the clock, so its results are the same on every machine.
 package calendar
 
 import (
@@ -15,19 +14,17 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// zones is the IANA time zone database, which is in the public domain, as Go's
-// distribution has it (lib/time/zoneinfo.zip). The package time would rather read the
-// system's, which differs from machine to machine; time/tzdata is for where that has
-// none.
+// zones is the public-domain IANA time zone database, copied from Go's lib/time/zoneinfo.zip. Importing
+// time/tzdata would not do, because package time prefers the system's database, which varies between machines.
 //
 //go:embed zoneinfo.zip
 var zones []byte
 
-// archive is zones by name.
+// archive indexes the files in zones by name.
 var archive = sync.OnceValue(func() map[string]*zip.File {
 	r, err := zip.NewReader(bytes.NewReader(zones), int64(len(zones)))
 	if err != nil {
-		panic(fmt.Sprintf("the embedded time zones: %v", err)) // the binary is broken
+		panic(fmt.Sprintf("the embedded time zones: %v", err)) // the binary is corrupt
 	}
 	files := make(map[string]*zip.File, len(r.File))
 	for _, f := range r.File {
@@ -36,11 +33,10 @@ var archive = sync.OnceValue(func() map[string]*zip.File {
 	return files
 })
 
-// loaded has the zones that were asked for, by name.
+// loaded caches time zones by name.
 var loaded sync.Map
 
-// Load is a time zone by its name in the IANA database. Names of other kinds, "Local"
-// among them, are none.
+// Load returns the time zone with the given IANA name. Other names, such as "Local", are rejected.
 func Load(name string) (*time.Location, error) {
 	if loc, ok := loaded.Load(name); ok {
 		return loc.(*time.Location), nil
@@ -66,10 +62,11 @@ func Load(name string) (*time.Location, error) {
 	return loc, nil
 }
 
-// Next is when the window ends that runs at t: the first end of one that is later.
-// Minutes and hours run in elapsed time and are cut where the zone's offset changes.
-// Days, weeks, which begin on Monday, and months end at the first instant whose local
-// date is a later one: there may be no midnight, or two.
+// Next returns the end of the window that contains t.
+//
+// Minutes and hours are measured in elapsed time, and end early if the zone's UTC offset changes. Days, weeks
+// (starting on Monday) and months end at the first instant of the next local date, which is well defined even
+// if midnight is skipped or repeated.
 func Next(unit quota.Unit, zone *time.Location, t time.Time) time.Time {
 	t = t.In(zone)
 	switch unit {
@@ -90,8 +87,8 @@ func Next(unit quota.Unit, zone *time.Location, t time.Time) time.Time {
 	return firstOn(t, time.Date(y, m, d, 0, 0, 0, 0, time.UTC).Unix())
 }
 
-// nextElapsed is the next multiple of so many seconds of local time, or where the offset
-// changes before that.
+// nextElapsed returns the next multiple of seconds in local time, or the next change of UTC offset if that
+// comes first.
 func nextElapsed(t time.Time, seconds int64) time.Time {
 	_, offset := t.Zone()
 	local := t.Unix() + int64(offset)
@@ -106,15 +103,14 @@ func nextElapsed(t time.Time, seconds int64) time.Time {
 	return end.In(t.Location())
 }
 
-// firstOn is the first instant after t at which local clocks show a time, in seconds, or
-// a later one.
+// firstOn returns the first instant after t at which the local time, in seconds, is at least local.
 func firstOn(t time.Time, local int64) time.Time {
 	for {
 		_, offset := t.Zone()
 		at := time.Unix(local-int64(offset), 0).In(t.Location())
 		_, change := t.ZoneBounds()
 		switch {
-		case at.Before(t): // the change to this offset has skipped it
+		case at.Before(t): // an offset change skipped that time
 			return t
 		case change.IsZero() || at.Before(change):
 			return at

@@ -9,84 +9,83 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// Bounds of a frame.
+// Limits on a batch.
 const (
 	MaxBatchBytes = 64 << 10
 	MaxItems      = 1024
-	// MaxSlots is the greatest maximum of a condition.
+	// MaxSlots is the highest possible concurrency limit.
 	MaxSlots = 1_000_000
 )
 
-// Process is a node's process, and the newest frame that was applied of it.
+// Process identifies one run of a node, and its latest applied batch.
 type Process struct {
 	Node        string
 	Incarnation uint64
 	Seq         uint64
 }
 
-// Batch is what a node says. A node has one frame in flight, and repeats this frame until it has the
-// result.
+// Batch is a node's report to the state machine. A node has one batch in flight at a time, and resends it until
+// it gets the result.
 type Batch struct {
-	// Incarnation rises with every start of the node. Seq numbers the frames of an incarnation, from 1.
+	// Incarnation increases every time the node starts. Seq numbers an incarnation's batches, starting at 1.
 	Process
 	Items []Item
 }
 
-// Item is what a node does with one counter.
+// Item is a node's report on one counter.
 type Item struct {
 	Counter quota.ID
-	// LimitValue is the maximum that the caller's plan gives; 0 if the condition has no plans.
+	// LimitValue is the limit from the caller's plan, or 0 if the limit has no plans.
 	LimitValue uint32
-	// Keep is the number of places that the node keeps. It has stopped using all others.
+	// Keep is the number of slots that the node keeps. It has already stopped using the rest.
 	Keep uint32
-	// Want is the number of calls that wait for a place. The first one has waited for Waited ms, and the second
-	// one for Next ms.
+	// Want is the number of waiting requests. Waited and Next are how long the first and second have waited, in
+	// ms.
 	Want, Waited, Next uint32
-	// Spare is the number of places that the node would like to have for later calls.
+	// Spare is the number of slots that the node would like for future requests.
 	Spare uint32
-	// Ask: a call must know whether all places are taken. The other nodes then return those that no call
-	// uses, and say so.
+	// Ask is true if a request needs to know whether all slots are taken. The other nodes must then release
+	// their idle slots and report back.
 	Ask bool
-	// Step is the newest change of the counter that the node knows.
+	// Step is the latest change to the counter that the node has seen.
 	Step uint64
 }
 
-// Info is what a node must know of a counter.
+// Info is one node's view of a counter.
 type Info struct {
 	Counter quota.ID
-	// Incarnation is the process of the node that the info is about.
+	// Incarnation identifies the process that this view is for.
 	Incarnation uint64
-	// Step orders what the node learns. Seq is the newest frame of the node that the info takes into
-	// account.
+	// Step orders the updates. Seq is the node's latest batch that this update reflects.
 	Step, Seq uint64
-	// Held is the number of places that the node holds.
+	// Held is the number of slots allocated to the node.
 	Held uint32
-	// Others is for how long the first call at another node has waited, in ms; -1 if none waits. It is
-	// Over if the nodes hold more places than there are.
+	// Others is the longest time that a request has been waiting on another node, in ms, or -1 if none is
+	// waiting. It is Over if more slots are allocated than the limit allows.
 	Others int64
-	// Asked: the node must say what it keeps.
+	// Asked is true if the node must report how many slots it keeps.
 	Asked bool
-	// Full: all places are taken, and no node has one that it does not use.
+	// Full is true if every slot is allocated and in use.
 	Full bool
-	// SetAside: the node waits while free slots are set aside for a node that has not confirmed its last grant.
-	// Only a frame can end that, so the node must keep reporting.
+	// SetAside is true if the node is waiting while free slots are set aside for a node that has not confirmed
+	// its last grant. Only a new batch can end that, so the node must keep reporting.
 	SetAside bool
-	// Gone: the condition does not exist any more.
+	// Gone is true if the limit no longer exists.
 	Gone bool
 }
 
-// Over is the value of Info.Others that comes before all waiting calls.
+// Over is the value of Info.Others that takes priority over every waiting request.
 const Over = math.MaxInt64
 
-// Result answers a frame.
+// Result is the result of a batch.
 type Result struct {
-	// Stale: a newer frame of the node, or of a later process, was applied before.
+	// Stale is true if a later batch from the node, or from a later incarnation, has already been applied.
 	Stale bool
-	// Infos has one entry for each item of the frame.
+	// Infos has one entry per item in the batch.
 	Infos []Info
 }
 
-// Info returns what a node must know of a counter.
+// Info returns a node's view of a counter.
 func (s *State) Info(node string, id quota.ID) Info {
 	ses, _ := s.sessions.Get(node)
 	info := Info{Counter: id, Incarnation: ses.incarnation, Step: s.step, Seq: ses.seq, Others: -1}
@@ -123,7 +122,7 @@ func (s *State) TakeChanges() []quota.ID {
 	return list
 }
 
-// Holders lists the processes that hold places or wait for some.
+// Holders returns the processes that hold or are waiting for slots.
 func (s *State) Holders() []Process {
 	seen := map[string]bool{}
 	s.counters.Scan(func(c semaphore) bool {
@@ -142,19 +141,19 @@ func (s *State) Holders() []Process {
 	return list
 }
 
-// Incarnation returns the newest incarnation of a node whose frames were applied; 0 if there were none.
+// Incarnation returns the latest incarnation of a node that has sent a batch, or 0.
 func (s *State) Incarnation(node string) uint64 {
 	ses, _ := s.sessions.Get(node)
 	return ses.incarnation
 }
 
-// The encodings are sequences of uvarints (u), and of strings (s), each with its length before it.
+// The encodings consist of uvarints (u) and length-prefixed strings (s).
 //
-//	frame   node:s incarnation:u seq:u items:u { counter limit:u keep:u want:u waited:u next:u spare:u ask:u step:u }
+//	batch   node:s incarnation:u seq:u items:u { counter limit:u keep:u want:u waited:u next:u spare:u ask:u step:u }
 //	result  stale:u infos:u { step:u seq:u held:u others:u flags:u(1 asked, 2 full, 4 gone, 8 set aside: since level 7) }
 //	counter rule:u caller:16 bytes
 
-// Append appends the encoding of the frame.
+// Append appends the encoded batch.
 func (f *Batch) Append(b []byte) []byte {
 	b = wire.AppendUints(f.Process.Append(b), uint64(len(f.Items)))
 	for _, i := range f.Items {
@@ -163,7 +162,7 @@ func (f *Batch) Append(b []byte) []byte {
 	return b
 }
 
-// Append appends the encoding of the process.
+// Append appends the encoded process.
 func (p Process) Append(b []byte) []byte {
 	return wire.AppendUints(wire.AppendString(b, p.Node), p.Incarnation, p.Seq)
 }
@@ -173,7 +172,7 @@ func ReadProcess(r *wire.Reader) Process {
 	return Process{r.String("node", 1, 64), r.Uint("incarnation", 0, math.MaxUint64), r.Uint("seq", 1, 1<<63)}
 }
 
-// DecodeBatch is the inverse of Frame.Append.
+// DecodeBatch is the inverse of Batch.Append.
 func DecodeBatch(b []byte) (*Batch, error) {
 	r := wire.NewReader(b)
 	f := &Batch{Process: ReadProcess(r)}
@@ -188,7 +187,7 @@ func DecodeBatch(b []byte) (*Batch, error) {
 	return f, r.Done()
 }
 
-// Append appends the encoding of the result.
+// Append appends the encoded result.
 func (res Result) Append(b []byte) []byte {
 	b = wire.AppendUints(b, bit(res.Stale), uint64(len(res.Infos)))
 	for _, i := range res.Infos {
@@ -197,7 +196,7 @@ func (res Result) Append(b []byte) []byte {
 	return b
 }
 
-// DecodeResult is the inverse of Result.Append, for the frame that the result answers.
+// DecodeResult is the inverse of Result.Append. f is the batch that the result belongs to.
 func DecodeResult(b []byte, f *Batch) (Result, error) {
 	r := wire.NewReader(b)
 	res := Result{Stale: r.Uint("stale", 0, 1) == 1}
@@ -235,7 +234,7 @@ func bit(b bool) uint64 {
 	return 0
 }
 
-// The encoding of a state. Cluster time is not part of it, because the store has it.
+// The encoding of a State. It omits the cluster time, which the store provides.
 //
 //	state     step:u lastID:u sessions:u { process heard:u } domains:u { key:s rules:u rule* } counters:u { counter } grant*
 //	rule      id:u seed:16 bytes endpoint:s by:s flags:u(1 shadow, 2 uncounted, 4 afterAuth) max:u wait:u
@@ -243,7 +242,7 @@ func bit(b bool) uint64 {
 //	counter   rule:u caller:16 bytes limit:u shares:u { node:s held:u want:u since:u(zigzag) next:u(zigzag) asked:u }
 //	grant     rule:u caller:16 bytes node:s granted:u                 (unconfirmed grants; since feature level 7)
 
-// WriteTo implements io.WriterTo. Equal states have equal bytes.
+// WriteTo implements io.WriterTo. Equal states produce identical bytes.
 func (s *State) WriteTo(w io.Writer) (int64, error) {
 	b := wire.AppendUints(nil, s.step, s.lastID, uint64(s.sessions.Len()))
 	s.sessions.Scan(func(node string, ses session) bool {
@@ -285,7 +284,7 @@ func (r *Rule) append(b []byte) []byte {
 
 // Decode is the inverse of State.WriteTo.
 func Decode(b []byte) (*State, error) {
-	const most = math.MaxInt32 // stops absurd lengths
+	const most = math.MaxInt32 // a sanity check that real lengths never reach
 	r := wire.NewReader(b)
 	s := NewState()
 	s.step = r.Uint("step", 0, math.MaxUint64)

@@ -1,11 +1,12 @@
-// Package slots is the state machine that shares the places of calls in flight between the nodes.
+// Package slots implements the replicated state machine behind cluster-wide concurrency limits. It is
+// essentially a distributed counting semaphore.
 //
-// A condition has a number of places. A node holds some of them, and each call that runs at the node
-// uses one. The nodes together never hold more than the maximum, so they never run more calls. The log
-// contains what each node holds, and which nodes wait for more.
+// A limit of N provides N slots, which the state machine allocates to nodes. Every in-flight request occupies
+// one of its node's slots, and because the total allocation never exceeds N, neither does the number of
+// requests. The Raft log records each node's allocation and which nodes are waiting for more.
 //
-// As package quota, the package is pure: replicas that apply the same commands have equal states.
-// See cluster/concurrency/DESIGN.md.
+// Like package quota, this package is deterministic: replicas that apply the same commands end up in the same
+// state. See cluster/concurrency/DESIGN.md.
 package slots
 
 import (
@@ -22,11 +23,11 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// State is who holds which places. It is not safe for concurrent use. The trees contain values that never
-// change, so that Clone costs nearly nothing.
+// State records the allocation of slots to nodes. It is not safe for concurrent use. Values in its trees are
+// immutable, which makes Clone cheap.
 type State struct {
-	now      int64  // cluster time, ms
-	step     uint64 // number of changes
+	now      int64  // cluster time, in ms
+	step     uint64 // incremented by every change
 	lastID   uint64
 	rules    *btree.Map[uint64, *Rule]
 	domains  *btree.Map[string, []*Rule]
@@ -38,14 +39,14 @@ type State struct {
 	limitsGrants bool
 }
 
-// session is what the state knows of a node's process.
+// session tracks a node's current process.
 type session struct {
 	incarnation, seq uint64
-	heard            int64 // cluster time of the newest frame
+	heard            int64 // cluster time of the latest batch
 }
 
-// silent is how long a node may say nothing before its calls lose their turn, in ms. A process that stands
-// still must not get places that it cannot use.
+// silent is how long a node can go without reporting before it loses its position in the queue, in ms. This
+// keeps a paused process from being granted slots that it can't use.
 const silent = 3000
 
 // A node with an unconfirmed grant may be paused, so it gets nothing more until it reports again. A healthy node
@@ -58,24 +59,23 @@ const (
 	confirmSlack = 20
 )
 
-// semaphore is who uses the places of a condition, or of one caller.
+// semaphore tracks the slots of one limit, or of one caller within a limit.
 type semaphore struct {
 	id quota.ID
-	// limitValue is the maximum that the caller's plan gives; 0 is the maximum of the condition.
+	// limitValue is the limit from the caller's plan, or 0 to use the rule's default.
 	limitValue uint32
-	shares     []share // by node
+	shares     []share // sorted by node
 }
 
-// share is what one node holds of a counter, and what it waits for.
+// share is one node's allocation and demand for a counter.
 type share struct {
 	node string
 	held uint32
-	// want is the number of calls that wait at the node. since is the cluster time at which the first of
-	// them began to wait, and next the same for the second one.
+	// want is the number of requests waiting on the node. since and next are the cluster times at which the
+	// first and second started waiting.
 	want        uint32
 	since, next int64
-	// asked is the step at which another node has asked whether this node has places that no call uses; 0 if
-	// the node has answered.
+	// asked is the step at which this node was asked to release its idle slots, or 0 if it has responded.
 	asked uint64
 	// unconfirmed is true if the node has been granted slots since it last reported on this counter. granted is the
 	// cluster time of that grant.
@@ -95,7 +95,7 @@ func compare(a, b quota.ID) int {
 	return cmp.Or(cmp.Compare(a.Rule, b.Rule), strings.Compare(string(a.Caller[:]), string(b.Caller[:])))
 }
 
-// Clone returns a copy. Either one may change without the other.
+// Clone returns an independent copy.
 func (s *State) Clone() *State {
 	return &State{s.now, s.step, s.lastID, s.rules.Copy(), s.domains.Copy(), s.counters.Copy(), s.sessions.Copy(), nil, s.limitsGrants}
 }
@@ -104,14 +104,14 @@ func (s *State) Clone() *State {
 // Snapshots do not record it, so the store calls it before every entry of that level.
 func (s *State) LimitGrants() { s.limitsGrants = true }
 
-// Advance moves cluster time forward to t. An earlier t changes nothing.
+// Advance moves cluster time forward to t. It ignores earlier times.
 func (s *State) Advance(t int64) { s.now = max(s.now, t) }
 
-// Apply applies a frame. A frame that comes again changes nothing.
+// Apply applies a batch. Applying the same batch again has no effect.
 func (s *State) Apply(f *Batch) Result {
 	ses, _ := s.sessions.Get(f.Node)
 	switch {
-	case f.Incarnation > ses.incarnation: // the process before has ended, and its calls with it
+	case f.Incarnation > ses.incarnation: // the previous process has exited, along with its requests
 		s.free(f.Node)
 	case f.Incarnation < ses.incarnation || f.Seq < ses.seq:
 		return Result{Stale: true}
@@ -128,7 +128,7 @@ func (s *State) Apply(f *Batch) Result {
 	return s.respond(f)
 }
 
-// respond tells a node what it holds now. Since the frame, it can only have got more.
+// respond returns the node's current allocation, which can only have grown since the batch was first applied.
 func (s *State) respond(f *Batch) Result {
 	res := Result{Infos: make([]Info, len(f.Items))}
 	for i, item := range f.Items {
@@ -144,7 +144,7 @@ func (s *State) counter(id quota.ID) semaphore {
 	return semaphore{id: id}
 }
 
-// put stores a counter, unless nobody uses it.
+// put stores a counter, or deletes it if it is unused.
 func (s *State) put(c semaphore) {
 	if len(c.shares) == 0 {
 		s.counters.Delete(c)
@@ -154,7 +154,7 @@ func (s *State) put(c semaphore) {
 	s.changed = append(s.changed, c.id)
 }
 
-// eachOf visits the counters of a rule. visit may change them.
+// eachOf calls visit for each of a rule's counters. visit may modify the state.
 func (s *State) eachOf(rule uint64, visit func(semaphore)) {
 	var list []semaphore
 	s.counters.Ascend(semaphore{id: quota.ID{Rule: rule}}, func(c semaphore) bool {
@@ -168,8 +168,8 @@ func (s *State) eachOf(rule uint64, visit func(semaphore)) {
 	}
 }
 
-// Free frees the places of a process that has ended, or that has ended its calls because the cluster
-// has not heard it. It does nothing if the process has been heard since.
+// Free frees the slots of a process that has exited or whose lease has expired. It does nothing if the process
+// has sent another batch in the meantime.
 func (s *State) Free(p Process) (freed bool) {
 	if ses, _ := s.sessions.Get(p.Node); ses.incarnation != p.Incarnation || ses.seq != p.Seq {
 		return false
@@ -203,7 +203,7 @@ func (s *State) free(node string) (freed bool) {
 	return true
 }
 
-// take applies what a node says of a counter.
+// take applies a node's report on one counter.
 func (s *State) take(c semaphore, node string, item Item, r *Rule) semaphore {
 	c.limitValue = item.LimitValue
 	c.shares = slices.Clone(c.shares)
@@ -232,7 +232,7 @@ func (s *State) take(c semaphore, node string, item Item, r *Rule) semaphore {
 	return c
 }
 
-// waits reports whether a node waits for places.
+// waits reports whether a node is waiting and eligible for slots.
 func (s *State) waits(sh share) bool {
 	ses, _ := s.sessions.Get(sh.node)
 	overdue := sh.unconfirmed && s.now-sh.granted > confirmTimeout
@@ -256,7 +256,7 @@ func (c semaphore) waits(node string) bool {
 	return ok && c.shares[i].want > 0
 }
 
-// max returns the maximum of the counter.
+// max returns the counter's limit.
 func (c semaphore) max(r *Rule) uint32 {
 	if c.limitValue > 0 {
 		return c.limitValue
@@ -264,7 +264,7 @@ func (c semaphore) max(r *Rule) uint32 {
 	return uint32(min(r.Max, math.MaxUint32))
 }
 
-// free returns the number of places that no node holds.
+// free returns the number of unallocated slots.
 func (c semaphore) free(r *Rule) uint32 {
 	held := uint32(0)
 	for _, sh := range c.shares {
@@ -273,10 +273,10 @@ func (c semaphore) free(r *Rule) uint32 {
 	return c.max(r) - min(c.max(r), held)
 }
 
-// share gives the free places to the nodes whose first call has waited longest. The state knows how long the
-// first two calls of each node have waited. The others have come evenly since then, as far as it knows.
+// share allocates the free slots to the nodes whose requests have waited longest. Nodes report wait times only
+// for their first two requests, so it assumes that the rest arrived at even intervals.
 //
-// reporter is the node whose frame is being applied, if any. It is evidently running, so its grant may have any
+// reporter is the node whose batch is being applied, if any. It is evidently running, so its grant may have any
 // size, whereas other nodes get a single slot.
 func (s *State) share(c semaphore, r *Rule, reporter string) semaphore {
 	c.shares = slices.Clone(c.shares)
@@ -314,22 +314,22 @@ func (s *State) awaitConfirmation(sh *share) {
 	}
 }
 
-// tidy removes the shares of nodes that neither hold places nor wait for some.
+// tidy removes the shares of nodes that neither hold nor want slots.
 func (c semaphore) tidy() semaphore {
 	c.shares = slices.DeleteFunc(c.shares, func(sh share) bool { return sh.held == 0 && sh.want == 0 })
 	return c
 }
 
-// Rule is a deployed condition.
+// Rule is a deployed concurrency limit.
 type Rule struct {
 	ID     uint64
 	Domain string
 	quota.Limit
-	// Seed is the seed of the callers' digests.
+	// Seed salts the callers' digests.
 	Seed quota.Seed
 }
 
-// Split parts the conditions of calls in flight from those of quotas. Both keep their order.
+// Split separates concurrency limits from quotas, preserving their order.
 func Split(all []quota.Limit) (inFlight, quotas []quota.Limit) {
 	for _, c := range all {
 		if c.InFlight {
@@ -341,8 +341,8 @@ func Split(all []quota.Limit) (inFlight, quotas []quota.Limit) {
 	return inFlight, quotas
 }
 
-// SetLimits deploys the conditions of a domain. A condition that had the same name before keeps
-// its counters. New rules mix salt into their seeds.
+// SetLimits deploys an API's concurrency limits. A limit whose name is unchanged keeps its counters, and new
+// limits derive their seeds from salt.
 func (s *State) SetLimits(domain string, limits []quota.Limit, salt string) {
 	old, _ := s.domains.Delete(domain)
 	if len(old) == 0 && len(limits) == 0 {
@@ -367,7 +367,7 @@ func (s *State) SetLimits(domain string, limits []quota.Limit, salt string) {
 		}
 		list = append(list, r)
 		s.rules.Set(r.ID, r)
-		s.eachOf(r.ID, func(c semaphore) { s.put(s.share(c, r, "")) }) // the maximum may have changed
+		s.eachOf(r.ID, func(c semaphore) { s.put(s.share(c, r, "")) }) // the limit may have changed
 	}
 	for _, r := range kept {
 		s.rules.Delete(r.ID)
@@ -381,7 +381,7 @@ func (s *State) SetLimits(domain string, limits []quota.Limit, salt string) {
 	}
 }
 
-// Rules lists the conditions of a domain in the order of its document.
+// Rules returns an API's concurrency limits in document order.
 func (s *State) Rules(domain string) []Rule {
 	known, _ := s.domains.Get(domain)
 	list := make([]Rule, len(known))
@@ -391,11 +391,11 @@ func (s *State) Rules(domain string) []Rule {
 	return list
 }
 
-// Domains lists the domains with conditions, sorted.
+// Domains returns the names of the APIs with concurrency limits, sorted.
 func (s *State) Domains() []string { return s.domains.Keys() }
 
-// Replace takes over the conditions of a backup, with new IDs. Running calls do not count on them. What
-// this state knows about nodes stays.
+// Replace replaces the limits with those from a backup. They get new IDs, so requests that are already in
+// flight don't count against them. Node sessions are kept.
 func (s *State) Replace(from *State, salt string) {
 	for _, domain := range s.Domains() {
 		s.SetLimits(domain, nil, salt)
@@ -410,53 +410,52 @@ func (s *State) Replace(from *State, salt string) {
 	})
 }
 
-// Request asks for a place in each InFlight condition that applies to a call.
+// Request asks for a slot in every concurrency limit that applies to an HTTP request.
 type Request struct {
-	// Domain, Endpoint, Product, Caller and ProductCaller are as in quota.Call. The callers are only
-	// used until Enter returns.
+	// Domain, Endpoint, Product, Caller and ProductCaller are as in quota.Request. The callers are not used
+	// after Enter returns.
 	Domain, Endpoint, Product string
 	Caller, ProductCaller     quota.Caller
-	// Gone is closed when the client has left: the call then stops waiting. It may be nil.
+	// Gone, if set, is closed when the client disconnects, which stops the wait.
 	Gone <-chan struct{}
-	// End closes the connection to the backend, because the call has lost its place: the cluster no
-	// longer hears this node. End may come at any time between Enter and Leave, from another
-	// goroutine. It must not block.
+	// End closes the backend connection. It is called if the request loses its slot because this node is
+	// partitioned, from another goroutine and at any time between Enter and Leave. It must not block.
 	End func()
 }
 
-// Verdict says whether a call may run.
+// Verdict is the decision on a Request.
 type Verdict struct {
 	Admitted bool
-	// Pass is what an admitted call holds; nil if no condition applies.
+	// Pass holds an admitted request's slots. It is nil if no limit applies.
 	Pass Pass
-	// Waited is how long the call has waited for its places.
+	// Waited is how long the request waited for its slots.
 	Waited time.Duration
-	// Rejected is the condition that has refused the call, and Level what it belongs to.
+	// Rejected is the limit that rejected the request, and Level is where that limit is defined.
 	Rejected *quota.Limit
 	Level    quota.Level
-	// RetryAfter is when a refused call may try again.
+	// RetryAfter is how long a rejected client should wait before retrying.
 	RetryAfter time.Duration
-	// Shadowed is true if a shadow condition would have refused the call.
+	// Shadowed is true if a shadow limit would have rejected the request.
 	Shadowed bool
 }
 
-// Pass is the places of a running call.
+// Pass holds the slots of an in-flight request.
 type Pass interface {
-	// Leave frees the places. The call's connection to the backend must be idle or closed. Leave must
-	// be called once, and does not block.
+	// Leave releases the slots without blocking. Call it exactly once, when the request's backend connection is
+	// idle or closed.
 	Leave()
 }
 
-// Use is how a node uses one counter: the places of all calls, or of one caller.
+// Use describes a node's usage of one counter.
 type Use struct {
 	Limit quota.LimitName
-	// Caller is the caller's name, or its digest if the condition counts by something else than the
-	// consumer or a label. It is empty for a condition without By.
+	// Caller is the consumer ID or label value, or the digest for other kinds of caller. It is empty for a
+	// limit that all callers share.
 	Caller string
-	// Max is the maximum for this caller.
+	// Max is the limit for this caller.
 	Max uint64
-	// Running is the number of calls that run at this node, and Waiting the number that wait.
+	// Running and Waiting count the in-flight and waiting requests on this node.
 	Running, Waiting int
-	// Waited is how long the first waiting call has waited.
+	// Waited is how long the oldest waiting request has waited.
 	Waited time.Duration
 }

@@ -14,11 +14,10 @@ import (
 	"time"
 )
 
-// copyName is the file that is written while something is copied.
+// copyName is the temporary file that a copy is written to.
 const copyName = "copy.part"
 
-// Missing returns the first range of entries whose records are missing here. ok is false if there is
-// none.
+// Missing returns the first range of log entries whose records are missing, if any.
 func (f *Files) Missing() (span Span, ok bool) {
 	if gaps := f.Gaps(Span{0, math.MaxUint64}); len(gaps) > 0 {
 		return gaps[0], true
@@ -41,7 +40,7 @@ func (f *Files) Gaps(within Span) (gaps []Span) {
 	return gaps
 }
 
-// Export writes what this node has of a range, for Import.
+// Export writes this node's records in a range, in the format that Import reads.
 func (f *Files) Export(w io.Writer, span Span) error {
 	out := bufio.NewWriterSize(w, 1<<16)
 	if _, err := out.WriteString(magic); err != nil {
@@ -53,7 +52,7 @@ func (f *Files) Export(w io.Writer, span Span) error {
 		_, err := out.Write(buf)
 		return err
 	}, func(s Span) error {
-		enc = newEncoder() // the reader begins a new file
+		enc = newEncoder() // the importer starts a new file here
 		buf = appendCovered(buf[:0], s.From, s.To)
 		_, err := out.Write(buf)
 		return err
@@ -64,8 +63,8 @@ func (f *Files) Export(w io.Writer, span Span) error {
 	return out.Flush()
 }
 
-// Import adds what another node has exported, unless it is here already. After an error, what was whole
-// before it stays. It returns whether anything was added.
+// Import adds the exported ranges that this node is missing, and reports whether it added any. If it fails, the
+// ranges that were already complete are kept.
 func (f *Files) Import(r io.Reader) (added bool, err error) {
 	f.copying.Lock()
 	defer f.copying.Unlock()
@@ -92,8 +91,8 @@ func (f *Files) Import(r io.Reader) (added bool, err error) {
 	}
 }
 
-// importFile writes the batches up to the next covered range. newest is the cluster time of the last
-// one.
+// importFile copies batches to part until the end of the next covered range. latest is the cluster time of the
+// last batch.
 func (f *Files) importFile(d *decoder, part string) (span Span, latest int64, err error) {
 	out, err := os.Create(part)
 	if err != nil {
@@ -120,7 +119,7 @@ func (f *Files) importFile(d *decoder, part string) (span Span, latest int64, er
 	return span, latest, err
 }
 
-// adopt puts a copied file among the others if its whole range is missing.
+// adopt moves a copied file into place if its whole range is missing.
 func (f *Files) adopt(part string, span Span, latest int64) (bool, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -130,7 +129,7 @@ func (f *Files) adopt(part string, span Span, latest int64) (bool, error) {
 		}
 	}
 	one := file{Span: span}
-	if latest > 0 { // files expire by this time
+	if latest > 0 { // Expire uses the modification time
 		if err := os.Chtimes(part, time.Time{}, time.UnixMilli(latest)); err != nil {
 			return false, err
 		}
@@ -143,7 +142,7 @@ func (f *Files) adopt(part string, span Span, latest int64) (bool, error) {
 	return true, nil
 }
 
-// GiveUp says that no node has the records of a range, for example those from before an upgrade.
+// GiveUp marks a range as empty because no node has its records, for example because it predates an upgrade.
 func (f *Files) GiveUp(span Span) error {
 	f.copying.Lock()
 	defer f.copying.Unlock()
@@ -155,18 +154,18 @@ func (f *Files) GiveUp(span Span) error {
 	return err
 }
 
-// An archive has the records of another cluster, which a backup has brought. The entries of that
-// cluster's log have nothing to do with those of this one, so an archive has a file of its own:
+// An archive holds the records restored from another cluster's backup. It is a separate file, because that
+// cluster's log indexes are unrelated to ours:
 //
-//	usage/0b7f….00000000000f4240.archive     the cluster's ID, and the newest entry
+//	usage/0b7f….00000000000f4240.archive     the cluster ID and the last log index
 //
 // It changes only when a later backup of the same cluster is restored.
 
-// Archive names an archive.
+// Archive identifies an archive.
 type Archive struct {
 	// Cluster is the ID of the other cluster.
 	Cluster string
-	// To is the newest entry that is covered.
+	// To is the last log index that the archive covers.
 	To uint64
 }
 
@@ -186,12 +185,13 @@ func (f *Files) Archives() []Archive {
 	return slices.Clone(f.archives)
 }
 
-// findArchive returns the place of a cluster's archive, or where it would be. The caller holds the lock.
+// findArchive returns the index of a cluster's archive, or the index at which to insert it. The caller must
+// hold f.mu.
 func (f *Files) findArchive(cluster string) (int, bool) {
 	return slices.BinarySearchFunc(f.archives, cluster, func(a Archive, cluster string) int { return cmp.Compare(a.Cluster, cluster) })
 }
 
-// ExportArchive writes an archive, for ImportArchive.
+// ExportArchive writes an archive in the format that ImportArchive reads.
 func (f *Files) ExportArchive(w io.Writer, cluster string) error {
 	f.mu.Lock()
 	i, ok := f.findArchive(cluster)
@@ -217,8 +217,8 @@ func (f *Files) ExportArchive(w io.Writer, cluster string) error {
 	return out.Flush()
 }
 
-// ImportArchive adds what Export or ExportArchive has written in another cluster. It changes nothing if
-// the archive here covers as much.
+// ImportArchive stores another cluster's records, as written by Export or ExportArchive. It does nothing unless
+// they go further than the existing archive.
 func (f *Files) ImportArchive(cluster string, r io.Reader) error {
 	if cluster == "" || strings.ContainsAny(cluster, `./\`) {
 		return fmt.Errorf("usage records of a cluster with the ID %q", cluster)
@@ -238,7 +238,7 @@ func (f *Files) ImportArchive(cluster string, r io.Reader) error {
 	if a.To == 0 || known && f.archives[i].To >= a.To {
 		return nil
 	}
-	if latest > 0 { // archives expire by this time
+	if latest > 0 { // Expire uses the modification time
 		err = os.Chtimes(part, time.Time{}, time.UnixMilli(latest))
 	}
 	if err = errors.Join(err, os.Rename(part, filepath.Join(f.dir, a.name())), syncDir(f.dir)); err != nil {
@@ -253,7 +253,7 @@ func (f *Files) ImportArchive(cluster string, r io.Reader) error {
 	return nil
 }
 
-// copyArchive writes all batches into one file. newest is the cluster time of the last one.
+// copyArchive writes all batches to one file. latest is the cluster time of the last batch.
 func copyArchive(name string, r io.Reader, a *Archive) (latest int64, err error) {
 	d, err := newDecoder(r)
 	if err != nil {
@@ -277,7 +277,7 @@ func copyArchive(name string, r io.Reader, a *Archive) (latest int64, err error)
 		}
 		if isBatch {
 			latest, buf = b.At, enc.batch(buf, &b)
-		} else { // the next sources begin anew
+		} else { // source numbers restart with each range
 			d.sources, a.To = nil, max(a.To, to)
 		}
 	}
@@ -290,7 +290,7 @@ func copyArchive(name string, r io.Reader, a *Archive) (latest int64, err error)
 // readArchive visits the batches of an archive.
 func (f *Files) readArchive(a *Archive, since time.Time, onlyFormer bool, visit func(*Batch) error) error {
 	in, err := os.Open(filepath.Join(f.dir, a.name()))
-	if errors.Is(err, os.ErrNotExist) { // a later one has replaced it
+	if errors.Is(err, os.ErrNotExist) { // replaced by a later archive
 		return nil
 	}
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// A file is a magic text and frames. u is a uvarint, s a uvarint length and its bytes, z a uvarint in
-// zigzag.
+// A file consists of a magic string followed by frames. Below, u is a uvarint, z is a zigzag-encoded uvarint,
+// and s is a length-prefixed string.
 //
 //	frame    length:4 bytes crc:4 bytes payload          little endian, CRC-32C of the payload
 //	payload  1 index:u at:u sources:u { rule:u seed:16 bytes domain:s endpoint:s reset:u unit:u zone:s by:s flags:u(1 shadow, 2 meter) }
@@ -25,11 +25,10 @@ import (
 //	         3 index:u at:u former:u { domain:s id:s name:s plan:s labels:u { name:s value:s } }
 //	         4 index:u at:u generation:u, then sources and records as in kind 1       since feature level 7
 //
-// A frame of kind 1 or 4 ends the batch of its entry. Frames of kind 3 come before it.
+// A frame of kind 1 or 4 completes a log entry's batch, and any frames of kind 3 precede it.
 //
-// A file describes each source once. Records name them in this order, from 0. ends and window are
-// distances from those of the record before.
-
+// A file defines each source once, and records refer to sources by their zero-based order of definition. ends
+// and window are deltas from the previous record.
 const (
 	magic                 = "tollgate usage 1\n"
 	kindBatch             = 1
@@ -42,10 +41,10 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// errDamaged: a frame is not as it was written, or cut off.
+// errDamaged means that a frame is corrupt or truncated.
 var errDamaged = errors.New("damaged or cut off")
 
-// encoder makes frames. It remembers which sources the file has described.
+// encoder encodes frames, and remembers which sources the file has already defined.
 type encoder struct{ sources map[quota.Source]uint64 }
 
 func newEncoder() *encoder { return &encoder{sources: map[quota.Source]uint64{}} }
@@ -108,7 +107,7 @@ func (e *encoder) batch(b []byte, batch *Batch) []byte {
 	})
 }
 
-// newSources appends the sources that the file has not described yet.
+// newSources appends the sources that the file has not defined yet.
 func (e *encoder) newSources(b []byte, records []quota.Record) []byte {
 	var fresh []*quota.Source
 	for i := range records {
@@ -136,18 +135,18 @@ func flag(set bool, bit uint64) uint64 {
 	return 0
 }
 
-// decoder reads frames.
+// decoder decodes frames.
 type decoder struct {
 	from *bufio.Reader
 	buf  []byte
-	// onlyFormer leaves out the records.
+	// onlyFormer makes the decoder skip the records.
 	onlyFormer bool
 	sources    []quota.Source
-	// at is the number of bytes that were read as whole frames.
+	// at is the file offset after the last complete frame.
 	at int64
 }
 
-// newDecoder reads the magic text.
+// newDecoder checks the file's magic string and returns a decoder.
 func newDecoder(from io.Reader) (*decoder, error) {
 	d := &decoder{from: bufio.NewReaderSize(from, 1<<17), buf: make([]byte, len(magic))}
 	if _, err := io.ReadFull(d.from, d.buf); err != nil || string(d.buf) != magic {
@@ -157,7 +156,8 @@ func newDecoder(from io.Reader) (*decoder, error) {
 	return d, nil
 }
 
-// newDecoderAt reads on from a place; without one, from the beginning.
+// newDecoderAt returns a decoder that resumes at a location, or starts at the beginning if the location is
+// zero.
 func newDecoderAt(from io.Reader, first location) (*decoder, error) {
 	if first.index == 0 {
 		return newDecoder(from)
@@ -165,7 +165,7 @@ func newDecoderAt(from io.Reader, first location) (*decoder, error) {
 	return &decoder{from: bufio.NewReaderSize(from, 1<<17), sources: first.sources, at: first.at}, nil
 }
 
-// next reads a frame: either a batch, or a range of covered entries. It returns io.EOF after the last one.
+// next reads one frame, which is either a batch or a covered range. It returns io.EOF after the last frame.
 func (d *decoder) next(batch *Batch) (from, to uint64, isBatch bool, err error) {
 	var heading [frameHeading]byte
 	if _, err := io.ReadFull(d.from, heading[:]); err == io.EOF {

@@ -17,23 +17,22 @@ import (
 )
 
 const (
-	// A file is closed, and a new one begins, when it has mostBytes or when its records are of more than
-	// mostDays.
+	// The open file is rotated when it reaches mostBytes or its oldest record is mostDays old.
 	mostBytes = 64 << 20
 	mostDays  = 31
-	// mostPending is how many bytes wait in memory while the disk refuses them.
+	// mostPending limits how many bytes are buffered in memory while disk writes fail.
 	mostPending = 64 << 20
-	// formerPerFrame bounds the former consumers in one frame.
+	// formerPerFrame limits the number of former consumers per frame.
 	formerPerFrame = 20_000
 )
 
-// errClosed: the files were closed.
+// errClosed is returned after Close.
 var errClosed = errors.New("the usage records are closed")
 
-// Span is the entries of the log after From, up to To.
+// Span is the range of log indexes (From, To].
 type Span struct{ From, To uint64 }
 
-// file is one file. The last one is open: it grows.
+// file describes one file of records. Only the last one is open for appending.
 type file struct {
 	Span
 	open bool
@@ -46,12 +45,11 @@ func (f *file) name() string {
 	return fmt.Sprintf("%016x-%016x.usage", f.From, f.To)
 }
 
-// Files is what one node keeps. Its methods may be called at any time. A nil Files takes records and keeps
-// none.
+// Files stores one node's usage records. It is safe for concurrent use. A nil *Files discards all records.
 type Files struct {
 	dir    string
 	logger *slog.Logger
-	// copying is held while copyName is written. It comes before mu.
+	// copying guards the file copyName. It must be acquired before mu.
 	copying sync.Mutex
 
 	mu    sync.Mutex
@@ -60,20 +58,20 @@ type Files struct {
 	archives []Archive
 	out      *os.File
 	enc      *encoder
-	size     int64 // of out
-	first    int64 // cluster time of the first batch in out, ms; 0 if there is none
-	// next is the place from which Next has read last.
+	size     int64 // size of out
+	first    int64 // cluster time of the first batch in out, in ms, or 0 if it is empty
+	// next is where Next last started reading.
 	next location
-	// pending has what the disk has refused so far. lost: it was too much, so this process adds nothing
-	// more.
+	// pending buffers data that could not be written yet. lost is set if the buffer overflowed, after which
+	// this process stores no more records.
 	pending []byte
 	lost    error
-	// unwritten is the first entry whose batch is pending or was lost; 0 if there is none.
+	// unwritten is the first log index whose batch is pending or lost, or 0.
 	unwritten uint64
 }
 
-// Open opens the files in dir, and makes dir if necessary. It cuts off what a crash has left of an
-// unfinished write; the log gives those entries again.
+// Open opens the files in dir, creating it if necessary. It truncates a partial write left by a crash, because
+// replaying the log produces those records again.
 func Open(dir string, logger *slog.Logger) (*Files, error) {
 	f := &Files{dir: dir, logger: logger}
 	err := os.MkdirAll(dir, 0o700)
@@ -88,7 +86,7 @@ func Open(dir string, logger *slog.Logger) (*Files, error) {
 
 func (f *Files) path(one *file) string { return filepath.Join(f.dir, one.name()) }
 
-// list finds the files, and opens the last one for writing.
+// list scans the directory and opens the last file for writing.
 func (f *Files) list() error {
 	entries, err := os.ReadDir(f.dir)
 	if err != nil {
@@ -110,7 +108,7 @@ func (f *Files) list() error {
 			}
 			f.archives = append(f.archives, a)
 			continue
-		case "part": // a copy that was not finished
+		case "part": // an incomplete copy
 			if err := os.Remove(filepath.Join(f.dir, entry.Name())); err != nil {
 				return err
 			}
@@ -141,10 +139,10 @@ func (f *Files) sort() {
 	})
 }
 
-// latest is the open file.
+// latest returns the open file.
 func (f *Files) latest() *file { return &f.files[len(f.files)-1] }
 
-// resume continues the open file behind its last whole batch.
+// resume reopens the open file and truncates it after its last complete batch.
 func (f *Files) resume() error {
 	one := f.latest()
 	out, err := os.OpenFile(f.path(one), os.O_RDWR, 0)
@@ -173,7 +171,7 @@ func (f *Files) resume() error {
 			}
 		}
 	}
-	if f.size == 0 { // the crash came before the first frame
+	if f.size == 0 { // the crash happened before the first frame
 		_, err = out.WriteAt([]byte(magic), 0)
 		f.size = int64(len(magic))
 	}
@@ -186,7 +184,7 @@ func (f *Files) resume() error {
 	return nil
 }
 
-// begin opens a new file for the entries after from.
+// begin starts a new file for the entries after from.
 func (f *Files) begin(from uint64) error {
 	one := file{Span: Span{from, from}, open: true}
 	out, err := os.OpenFile(f.path(&one), os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
@@ -201,8 +199,8 @@ func (f *Files) begin(from uint64) error {
 	return nil
 }
 
-// Add adds what an entry of the log gave. Entries come in their order. Those that are here already
-// change nothing. Add does not wait for the disk: a power failure may lose what was added since Sync.
+// Add appends a log entry's batch. Batches must be added in log order, and replayed ones are ignored. Add
+// doesn't sync, so a power failure can lose everything since the last Sync.
 func (f *Files) Add(b Batch) {
 	if f == nil {
 		return
@@ -227,7 +225,7 @@ func (f *Files) Add(b Batch) {
 	}
 }
 
-// write writes what is pending. What the disk refuses stays pending. The caller holds the lock.
+// write writes the pending data, and keeps it if the write fails. The caller must hold f.mu.
 func (f *Files) write() error {
 	if f.lost != nil || len(f.pending) == 0 {
 		return f.lost
@@ -241,8 +239,7 @@ func (f *Files) write() error {
 	return nil
 }
 
-// Sync returns when everything up to an entry of the log is on the disk. The log may forget these
-// entries only then.
+// Sync makes all records up to a log index durable. The log must not discard those entries before it returns.
 func (f *Files) Sync(index uint64) error {
 	if f == nil {
 		return nil
@@ -251,18 +248,18 @@ func (f *Files) Sync(index uint64) error {
 	if err != nil {
 		return fmt.Errorf("usage records: %w", err)
 	}
-	if err := out.Sync(); err != nil && !errors.Is(err, os.ErrClosed) { // who closes a file, syncs it before
+	if err := out.Sync(); err != nil && !errors.Is(err, os.ErrClosed) { // files are synced before they are closed
 		return fmt.Errorf("usage records: %w", err)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if old := f.first != 0 && time.Since(time.UnixMilli(f.first)) > mostDays*24*time.Hour; f.out == out && (old || f.size >= mostBytes) {
-		return f.rotate(f.latest().To) // little is left to write
+		return f.rotate(f.latest().To) // cheap, because the file was just synced
 	}
 	return nil
 }
 
-// flush hands everything to the system, and notes that the entries up to index are covered.
+// flush writes the pending data along with a marker that the entries up to index are covered.
 func (f *Files) flush(index uint64) (*os.File, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -275,7 +272,7 @@ func (f *Files) flush(index uint64) (*os.File, error) {
 	return f.out, f.write()
 }
 
-// rotate closes the open file and begins one for the entries after from. The caller holds the lock.
+// rotate closes the open file and starts a new one for the entries after from. The caller must hold f.mu.
 func (f *Files) rotate(from uint64) error {
 	if err := f.write(); err != nil {
 		return err
@@ -287,7 +284,7 @@ func (f *Files) rotate(from uint64) error {
 	closed := file{Span: old.Span}
 	err := errors.Join(f.out.Sync(), f.out.Close())
 	f.out = nil
-	if err == nil && old.To == old.From { // it covers nothing
+	if err == nil && old.To == old.From { // the file covers no entries
 		f.files = f.files[:len(f.files)-1]
 		err = os.Remove(f.path(&old))
 	} else if err == nil {
@@ -311,8 +308,7 @@ func syncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// Restored says that the state is that of a snapshot up to an entry. If the node has not seen all entries
-// before, their records are missing.
+// Restored reports that the node has installed a snapshot at index. Any entries that it skipped become a gap.
 func (f *Files) Restored(index uint64) error {
 	if f == nil {
 		return nil
@@ -325,7 +321,7 @@ func (f *Files) Restored(index uint64) error {
 	return f.rotate(index)
 }
 
-// Expire deletes records that are all older than a time. A file stays until its newest record is.
+// Expire deletes the files whose latest record is older than before.
 func (f *Files) Expire(before time.Time) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -342,7 +338,7 @@ func (f *Files) Expire(before time.Time) error {
 		name = filepath.Join(f.dir, name)
 		info, err := os.Stat(name)
 		if err == nil && info.Size() > int64(len(magic)) && info.ModTime().Before(before) {
-			err = os.Truncate(name, int64(len(magic))) // the empty file says that nothing is missing
+			err = os.Truncate(name, int64(len(magic))) // keep an empty file, so that the range is not seen as a gap
 		}
 		if err != nil {
 			return err
@@ -351,7 +347,7 @@ func (f *Files) Expire(before time.Time) error {
 	return nil
 }
 
-// Close writes everything to the disk and closes the files. It may be called twice.
+// Close syncs and closes the files. It is idempotent.
 func (f *Files) Close() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -363,10 +359,9 @@ func (f *Files) Close() error {
 	return err
 }
 
-// batches visits the batches of the entries after span.From, up to span.To, in their order. With
-// onlyFormer, it visits former consumers alone. since leaves out
-// files without newer batches. visit must not keep the batch. covered, if it is not nil, is called after the
-// batches of each file.
+// batches calls visit for each batch in span, in order, skipping files with nothing newer than since. visit
+// must not retain the batch. With onlyFormer, only former consumers are decoded. covered, if set, is called
+// after each file.
 func (f *Files) batches(span Span, since time.Time, onlyFormer bool, visit func(*Batch) error, covered func(Span) error) error {
 	f.mu.Lock()
 	files, size, next := slices.Clone(f.files), f.size, f.next
@@ -396,10 +391,10 @@ func (f *Files) batches(span Span, since time.Time, onlyFormer bool, visit func(
 	return nil
 }
 
-// readFile visits the batches of one file that begin at a place or later. size is that of the open file.
+// readFile visits one file's batches, starting at first. size is the length of the open file.
 func (f *Files) readFile(one *file, first location, span Span, size int64, since time.Time, onlyFormer bool, visit func(*Batch) error) error {
 	in, err := os.Open(f.path(one))
-	if errors.Is(err, os.ErrNotExist) && one.open { // it was closed meanwhile
+	if errors.Is(err, os.ErrNotExist) && one.open { // rotated in the meantime
 		closed := *one
 		f.mu.Lock()
 		if i := slices.IndexFunc(f.files, func(o file) bool { return o.From == one.From }); i >= 0 {
@@ -419,13 +414,13 @@ func (f *Files) readFile(one *file, first location, span Span, size int64, since
 		return err
 	}
 	from := io.Reader(in)
-	if one.open { // more may be under way
+	if one.open { // a write may be in progress
 		from = io.LimitReader(in, size-first.at)
 	}
 	return read(from, first, span, onlyFormer, visit)
 }
 
-// read visits the batches of one file from a place on.
+// read visits the batches in from, which is positioned at first.
 func read(from io.Reader, first location, span Span, onlyFormer bool, visit func(*Batch) error) error {
 	d, err := newDecoderAt(from, first)
 	if err != nil {
@@ -451,16 +446,16 @@ func read(from io.Reader, first location, span Span, onlyFormer bool, visit func
 	}
 }
 
-// location is where a batch begins in its file. A receiver asks again and again for what follows the newest
-// record that it has. Without the place, each question would read the whole file.
+// location is the position of a batch in its file. The webhook sender repeatedly asks for the records after the
+// last one it sent, and without a saved position, each call would reread the whole file.
 type location struct {
-	index uint64 // of the batch; 0 is no place
-	at    int64  // in bytes
-	// sources are those that the file has described before.
+	index uint64 // the batch's log index, or 0 for no location
+	at    int64  // byte offset
+	// sources holds the sources that the file defined before this position.
 	sources []quota.Source
 }
 
-// isFor reports whether a file has the place, and nothing before it that span asks for.
+// isFor reports whether the location is in the given file, and no later than the start of span.
 func (p *location) isFor(one *file, span Span) bool {
 	return one.From < p.index && p.index <= one.To && p.index <= span.From+1
 }

@@ -14,33 +14,33 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// Query chooses records. The zero Query chooses all.
+// Query selects records. The zero value selects all of them.
 type Query struct {
-	// Domain is the key of a domain or product; empty for all.
+	// Domain is the name of an API or product, or empty for all.
 	Domain string
-	// From and To choose windows that begin at From or later, and before To. Zero times do not bound.
+	// From and To select the windows that begin in [From, To). A zero time leaves that side unbounded.
 	From, To time.Time
-	// Caller chooses one caller by its Record.Value; empty for all.
+	// Caller selects one caller by Record.Value, or is empty for all.
 	Caller string
-	// Window chooses the conditions that Sum chooses from; the zero Window is all.
+	// Window restricts the limits that Sum chooses from. The zero value allows all.
 	Window Window
-	// Limits chooses conditions by their names; nil for all. One call counts on several conditions, so
-	// their units must not be added up. Sum chooses by itself.
+	// Limits selects limits by name, or is nil for all. A request usually counts against several limits, so
+	// their units must not simply be added; if Limits is nil, Sum picks a suitable set.
 	Limits []quota.LimitName
 }
 
-// Window is the window of conditions: either ResetSeconds, or the unit of a period.
+// Window is a window length, given either in seconds or as a calendar unit.
 type Window struct {
 	ResetSeconds uint32
 	Unit         quota.Unit
 }
 
-// Matches reports whether a condition has this window. The zero Window matches all.
+// Matches reports whether a limit has this window. The zero Window matches any limit.
 func (w Window) Matches(name quota.LimitName) bool {
 	return w == Window{} || w == Window{name.ResetSeconds, name.Period.Unit}
 }
 
-// Group is what Sum adds up: GroupNone, one of the others, or the result of GroupLabel.
+// Group is how Sum groups records. It is one of the constants below, or a result of GroupLabel.
 type Group string
 
 const (
@@ -54,10 +54,10 @@ const (
 	groupLabel = "label:"
 )
 
-// GroupLabel adds up the consumers with the same value of a label.
+// GroupLabel groups consumers by the value of a label.
 func GroupLabel(name string) Group { return Group(groupLabel + name) }
 
-// ParseGroup reads a Group from a user.
+// ParseGroup parses a Group from user input.
 func ParseGroup(s string) (Group, error) {
 	switch g := Group(s); g {
 	case GroupNone, GroupCaller, GroupEndpoint, GroupPlan, GroupDay, GroupMonth:
@@ -69,23 +69,23 @@ func ParseGroup(s string) (Group, error) {
 	return "", fmt.Errorf("%q is no group: use consumer, endpoint, plan, day, month or label:NAME", s)
 }
 
-// byConsumer reports whether only records of consumers tell the key of a group.
+// byConsumer reports whether the grouping requires per-consumer records.
 func (g Group) byConsumer() bool {
 	return g == GroupCaller || g == GroupPlan || strings.HasPrefix(string(g), groupLabel)
 }
 
 // Sum is the usage of one group.
 type Sum struct {
-	// Key is the caller (Record.Who), the endpoint, the plan, the day ("2026-12-24"), the month ("2026-12") or
-	// the value of the label. It is empty for records without one.
+	// Key is the caller (Record.Who), endpoint, plan, day ("2026-12-24"), month ("2026-12") or label value. It
+	// is empty for records that have none.
 	Key string
-	// Name is the name of the consumer, with GroupCaller.
+	// Name is the consumer's name when grouping by GroupCaller.
 	Name string
 	// Units and Lost are as in quota.Record.
 	Units, Lost int64
 }
 
-// MaxSums is the largest number of groups that Sum returns.
+// MaxSums is the maximum number of groups that Sum returns.
 const MaxSums = 1 << 20
 
 // ErrManySums means that there are more than MaxSums groups.
@@ -95,17 +95,16 @@ var ErrManySums = errors.New("more than a million groups: choose a shorter time,
 type Sums struct {
 	// Groups are sorted by key.
 	Groups []Sum
-	// Limits are the conditions that were added up.
+	// Limits lists the limits whose records were summed.
 	Limits []quota.LimitName
-	// Others are conditions with another window that count the same callers. They were not added up: mostly, they
-	// have counted the same calls.
+	// Others lists limits that count the same callers over a different window. They were left out because they
+	// usually count the same requests.
 	Others []quota.LimitName
 	Caveats
 }
 
-// Sum adds up the units of a domain or product by group. Days and months are those of a time
-// zone in which the windows begin. Without q.Conditions, Sum uses conditions that together count each call
-// once (Choose).
+// Sum totals an API's or product's units by group. A window belongs to the day or month in which it begins, in
+// the given time zone. If q.Limits is nil, Sum uses Choose to pick limits that count each request once.
 func (f *Files) Sum(q Query, by Group, zone *time.Location, people People) (Sums, error) {
 	var others []quota.LimitName
 	if q.Limits == nil {
@@ -131,7 +130,7 @@ func (f *Files) Sum(q Query, by Group, zone *time.Location, people People) (Sums
 			one = &Sum{Key: key}
 			sums[key] = one
 		}
-		one.Name = cmp.Or(name, one.Name) // the newest
+		one.Name = cmp.Or(name, one.Name) // prefer the latest name
 		one.Units += r.Units
 		one.Lost += r.Lost
 		return nil
@@ -146,7 +145,7 @@ func (f *Files) Sum(q Query, by Group, zone *time.Location, people People) (Sums
 	return Sums{list, q.Limits, others, caveats.Caveats}, nil
 }
 
-// unchosen lists the conditions that differ from a chosen one only in the window.
+// unchosen returns the limits that differ from a chosen one only in their window.
 func unchosen(all []Limit, chosen []quota.LimitName) (others []quota.LimitName) {
 	for _, c := range all {
 		differs := func(from quota.LimitName) bool {
@@ -160,7 +159,7 @@ func unchosen(all []Limit, chosen []quota.LimitName) (others []quota.LimitName) 
 	return others
 }
 
-// key returns the key of a record's group, and the name of the consumer if that is the group.
+// key returns a record's group key, and the consumer's name when grouping by consumer.
 func (r *Record) key(by Group, zone *time.Location) (key, name string) {
 	switch by {
 	case GroupNone:
@@ -177,7 +176,7 @@ func (r *Record) key(by Group, zone *time.Location) (key, name string) {
 	case GroupMonth:
 		return r.Begin().In(zone).Format("2006-01"), ""
 	}
-	if string(by) == string(r.Name.By) { // the condition counts by the label
+	if string(by) == string(r.Name.By) { // the limit is keyed by this label
 		return r.Value, ""
 	}
 	if r.Consumer == nil {
@@ -194,15 +193,15 @@ func (g Group) of(c *catalog.Consumer) string {
 	return c.Label(strings.TrimPrefix(string(g), groupLabel))
 }
 
-// Limit is a condition that has records.
+// Limit is a quota or meter that has usage records.
 type Limit struct {
 	Name  quota.LimitName
 	Meter bool
-	// Units is how many it has recorded in windows that lie in the time of the query.
+	// Units is the total of its windows that lie entirely within the query's time range.
 	Units int64
 }
 
-// Limits lists the conditions with records of one domain or product, sorted by name.
+// Limits returns an API's or product's limits that have records, sorted by name.
 func (f *Files) Limits(q Query) ([]Limit, error) {
 	found := map[quota.LimitName]*Limit{}
 	err := f.each(q, func(b *Batch, i int) error {
@@ -213,7 +212,7 @@ func (f *Files) Limits(q Query) ([]Limit, error) {
 			found[r.Name] = one
 		}
 		one.Meter = r.Meter
-		if q.To.IsZero() || r.Ends <= q.To.UnixMilli() { // else the calls may be later
+		if q.To.IsZero() || r.Ends <= q.To.UnixMilli() { // otherwise some requests may be outside the range
 			one.Units += r.Units
 		}
 		return nil
@@ -234,10 +233,13 @@ const day = 24 * 60 * 60
 
 func (c *Limit) seconds() uint32 { return max(c.Name.ResetSeconds, c.Name.Period.Unit.Seconds()) }
 
-// Choose returns conditions that together count each call once. Several conditions of a domain count the
-// same calls. Those by consumer come first: they count no calls that authentication has refused. If days are
-// the groups, windows of a day or less are next. Then the one with the most units has the longest history.
-// Conditions of endpoints count only if the endpoints are the groups, or if the domain has no condition of its own.
+// Choose picks limits that together count each request exactly once, since several of an API's limits usually
+// count the same requests.
+//
+// It prefers per-consumer limits, which exclude requests that failed authentication. When grouping by day, it
+// next prefers windows of a day or less. After that it picks the limit with the most units, which has the
+// longest history. Endpoint limits are used only when grouping by endpoint or when the API has no API-level
+// limit.
 func Choose(list []Limit, by Group, oneCaller bool) []quota.LimitName {
 	better := func(a, b *Limit) bool {
 		return cmp.Or(
@@ -261,7 +263,7 @@ func Choose(list []Limit, by Group, oneCaller bool) []quota.LimitName {
 		return []quota.LimitName{own.Name}
 	}
 	delete(best, "")
-	names := []quota.LimitName{} // not nil: nil chooses all
+	names := []quota.LimitName{} // non-nil, because nil selects all limits
 	for _, endpoint := range slices.Sorted(maps.Keys(best)) {
 		names = append(names, best[endpoint].Name)
 	}
@@ -271,11 +273,11 @@ func Choose(list []Limit, by Group, oneCaller bool) []quota.LimitName {
 // Caveats are the reasons why Sums may be misleading. A record covers a whole window, so Sum cannot split it
 // between days, months, plans or label values.
 type Caveats struct {
-	// Misaligned is a condition with a window that spans several of the days or months that are the groups, or
-	// that extends beyond the query's end. It is nil if there is none.
+	// Misaligned names a limit whose window spans several groups when grouping by day or month, or extends past
+	// the end of the query. It is nil if there is no such limit.
 	Misaligned *quota.LimitName
-	// Changes is the number of records whose consumer changed the plan or label that is the group within the
-	// window. FirstChange describes the first of them.
+	// Changes counts the records whose consumer moved to another plan or label group during the window.
+	// FirstChange describes the first one.
 	Changes     int
 	FirstChange Change
 	// Pending is true if windows have ended but are not recorded yet. Only the replicated state knows this, so
@@ -300,7 +302,7 @@ func newCaveatFinder(q Query, by Group, zone *time.Location) *caveatFinder {
 	return &caveatFinder{to: q.To, by: by, zone: zone, perConsumer: by == GroupPlan || strings.HasPrefix(string(by), groupLabel)}
 }
 
-// add looks at a record that is summed in the group key.
+// add checks a record that is summed under key.
 func (f *caveatFinder) add(r *Record, key string) {
 	if f.Misaligned == nil && !r.Late && f.crossesBoundary(r, key) {
 		name := r.Name
@@ -325,7 +327,7 @@ func (f *caveatFinder) crossesBoundary(r *Record, key string) bool {
 		return true
 	}
 	end := r.Over()
-	if r.Name.Period.Unit != quota.NoUnit { // all windows of the condition are misaligned, even if this one ended early
+	if r.Name.Period.Unit != quota.NoUnit { // all of the limit's windows are misaligned, even if this one ended early
 		end = r.End()
 	}
 	switch last := end.Add(-time.Millisecond); f.by {
@@ -337,7 +339,7 @@ func (f *caveatFinder) crossesBoundary(r *Record, key string) bool {
 	return false
 }
 
-// SplitsWindow reports whether a time lies inside a calendar window of a condition, rather than between two.
+// SplitsWindow reports whether a time falls inside one of a limit's calendar windows rather than on a boundary.
 func SplitsWindow(name quota.LimitName, at time.Time) bool {
 	if name.Period.Unit == quota.NoUnit {
 		return false
@@ -346,8 +348,7 @@ func SplitsWindow(name quota.LimitName, at time.Time) bool {
 	return err == nil && !calendar.Next(name.Period.Unit, zone, at.Add(-time.Millisecond)).Equal(at)
 }
 
-// Selects reports whether the query's Window and time range include a condition's window that ends at that
-// cluster time, in ms.
+// Selects reports whether the query includes a limit's window that ends at the given cluster time, in ms.
 func (q Query) Selects(name quota.LimitName, ends int64) bool {
 	if !q.Window.Matches(name) {
 		return false

@@ -1,21 +1,21 @@
-// Package usage keeps what callers have used, in files of one node, and reads it.
+// Package usage stores and queries a node's usage records, which are the basis for billing.
 //
-// Applying the log gives records (quota.Record). All nodes get the same ones, each with the same entry
-// of the log. They are not part of the replicated state, so snapshots do not grow with them. Each node
-// adds them to its own files, once for each entry: after a restart, the log gives some entries again.
+// Applying a log entry can produce records (quota.Record), and every node produces the same ones at the same
+// index. They are not part of the replicated state, so snapshots don't grow with them. Instead, each node
+// appends them to local files, skipping entries that are replayed after a restart:
 //
 //	usage/0000000000000000-00000000000f4240.usage   entries 1 to 1,000,000
-//	usage/00000000000f4240.open                     the file that grows
+//	usage/00000000000f4240.open                     the file being appended to
 //
-// A file knows which entries it covers, also those without records. Where entries are missing, because
-// the node has installed a snapshot, the node copies them from others (Missing, Export, Import). A backup brings
-// the records of another cluster into an archive.
+// Each file covers a range of log entries, including those without records. A node that has installed a
+// snapshot has a gap, which it fills by copying from other nodes (Gaps, Export and Import). Records from
+// another cluster's backup go into an archive.
 //
-// The log has no names, only digests of callers. Live consumers are found in the catalogue. When a
-// consumer is changed or deleted, the files keep what it was before. So records show the name, plan and
-// labels that a consumer had when the window ended, and need no index.
+// The log identifies callers only by digest, so names are resolved against the catalog at query time. When a
+// consumer is changed or deleted, the files keep its previous version. As a result, records show the name,
+// plan and labels that the consumer had when the window ended, and no index is needed.
 //
-// A record takes some 25 bytes. A file is never held in memory.
+// A record takes about 25 bytes, and files are streamed rather than loaded into memory.
 package usage
 
 import (
@@ -30,51 +30,51 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// Batch is what one entry of the log adds.
+// Batch holds the records that one log entry produced.
 type Batch struct {
-	// Index is the index of the entry, and At its cluster time, in ms.
+	// Index is the entry's log index, and At is its cluster time, in ms.
 	Index   uint64
 	At      int64
 	Records []quota.Record
 	// Generation is the cluster's generation, from 1. It is 0 for entries before feature level 7, whose
 	// records keep the event IDs under which they may already have been sent.
 	Generation uint64
-	// Former has consumers as they were before the entry changed or deleted them.
+	// Former holds the previous versions of the consumers that the entry changed or deleted.
 	Former []*catalog.Consumer
-	// cluster is the ID of the cluster if the batch is in an archive; else empty.
+	// cluster is the source cluster's ID if the batch comes from an archive.
 	cluster string
-	// more: this is only a part with former consumers, and the rest follows.
+	// more is true for a partial batch that holds only former consumers.
 	more bool
-	// location is where the batch was read.
+	// location is the batch's position in its file.
 	location location
 }
 
-// Record is what one caller has used in one window. It never changes. What comes after the record of a
-// window has a record of its own, with Late.
+// Record is one caller's usage in one window. Records are immutable, so usage that is reported later gets a
+// separate record with Late set.
 type Record struct {
 	quota.Record
-	// Index and Part name the record: the entry of the log, and the place among its records, from 0. All nodes
-	// have the same ones.
+	// Index and Part identify the record by its log entry and its zero-based position in that entry's batch.
+	// They are the same on every node.
 	Index uint64
 	Part  int
 	// Generation is Batch.Generation.
 	Generation uint64
-	// Cluster is the ID of another cluster if a backup has brought the record; else empty.
+	// Cluster is the source cluster's ID if the record was restored from another cluster's backup.
 	Cluster string
 	// At is when the window was recorded.
 	At time.Time
-	// Value is what identifies the caller to the condition: the ID of a consumer, with the key of its
-	// product in front if it calls an API of the product ("partners/acme"), or the value of a label. It is empty
-	// for all calls together, and for callers that are no consumers, who have only a Digest.
+	// Value identifies the caller. It is a label value or a consumer ID, prefixed with the product name if the
+	// API's limit counted a product's consumer ("partners/acme"). It is empty for shared limits and for callers
+	// that are not consumers, which have only a digest.
 	Value string
-	// Consumer is the consumer as it was when the window ended. It is nil if the condition does not
-	// count by consumer, and read-only.
+	// Consumer is a read-only copy of the consumer as of the end of the window. It is nil unless the limit is
+	// keyed by consumer.
 	Consumer *catalog.Consumer
-	// earlier has the consumer's versions that were replaced while the window ran.
+	// earlier holds the versions of the consumer that were replaced during the window.
 	earlier []*catalog.Consumer
 }
 
-// newRecord returns a record of a batch without the name of its caller.
+// newRecord returns one of a batch's records, with the caller's name not yet resolved.
 func newRecord(b *Batch, part int) Record {
 	return Record{Record: b.Records[part], Index: b.Index, Part: part, Generation: b.Generation, Cluster: b.cluster, At: time.UnixMilli(b.At).UTC()}
 }
@@ -126,14 +126,15 @@ func (r *Record) Series() string {
 	return name
 }
 
-// End is the end of the window. That of a Late record is when the units were reported.
+// End returns the end of the window. For a Late record, it is when the units were reported.
 func (r *Record) End() time.Time { return time.UnixMilli(r.Ends).UTC() }
 
-// Over is when the window was over, or soon after. End is later if a reset or a deploy has ended the window early.
+// Over returns approximately when the window actually ended. That is before End if a reset or a deploy cut the
+// window short.
 func (r *Record) Over() time.Time { return time.UnixMilli(min(r.Ends, r.At.UnixMilli())).UTC() }
 
-// Begin is the beginning of the window. That of a Late record is its End, so that units which come after an
-// invoice belong to the next one.
+// Begin returns the start of the window. For a Late record it returns End, so that units reported after an
+// invoice go on the next one.
 func (r *Record) Begin() time.Time {
 	if r.Late {
 		return r.End()
@@ -147,7 +148,7 @@ func begin(name quota.LimitName, ends int64) time.Time {
 		return end.Add(-time.Duration(name.ResetSeconds) * time.Second)
 	}
 	zone, err := calendar.Load(name.Period.Zone)
-	if err != nil { // the condition could not have been deployed
+	if err != nil { // unreachable, because the limit was validated on deploy
 		zone = time.UTC
 	}
 	length := time.Duration(name.Period.Unit.Seconds()) * time.Second
@@ -161,7 +162,8 @@ func begin(name quota.LimitName, ends int64) time.Time {
 	}
 }
 
-// Who names the caller for people: its Value, else the beginning of its digest, else "all" or "others".
+// Who returns a display name for the caller: Value if it is set, and otherwise "others", "all" or a prefix of
+// the digest.
 func (r *Record) Who() string {
 	switch {
 	case r.Value != "":
@@ -174,18 +176,18 @@ func (r *Record) Who() string {
 	return hex.EncodeToString(r.Caller[:8])
 }
 
-// People knows the live consumers.
+// People looks up the current consumers.
 type People interface {
-	// CallersOf visits the consumers that can call a domain or product, until visit returns false. value is
-	// what identifies a consumer to conditions by consumer.
+	// CallersOf calls visit for each consumer with access to an API or product, until visit returns false.
+	// value is the key under which per-consumer limits count the consumer.
 	CallersOf(domain string, visit func(value string, c *catalog.Consumer) bool)
 }
 
-// atOnce is how many records wait in memory for the names of their callers.
+// atOnce is how many records are buffered while their callers' names are resolved.
 const atOnce = 1 << 16
 
-// Records visits records in the order of the log. visit must not keep them. Memory is bounded, however many
-// there are.
+// Records calls visit for each matching record, in log order and in bounded memory. visit must not retain the
+// record.
 func (f *Files) Records(q Query, people People, visit func(*Record) error) error {
 	var list []Record
 	flush := func() error {
@@ -213,14 +215,14 @@ func (f *Files) Records(q Query, people People, visit func(*Record) error) error
 	return flush()
 }
 
-// each visits the records that q chooses, without the names of callers.
+// each visits the records that match q, without resolving callers' names.
 func (f *Files) each(q Query, visit func(b *Batch, i int) error) error {
 	type window struct {
 		name quota.LimitName
 		ends int64
 	}
 	var last window
-	chosen := false // by the times of last
+	chosen := false // whether last is in the time range
 	callers := map[quota.Seed]quota.Digest{}
 	choose := func(b *Batch) error {
 		for i := range b.Records {
@@ -229,7 +231,7 @@ func (f *Files) each(q Query, visit func(b *Batch, i int) error) error {
 				continue
 			}
 			if !q.From.IsZero() || !q.To.IsZero() {
-				if now := (window{r.Name, r.Ends}); now != last || r.Late { // mostly, many records have the same window
+				if now := (window{r.Name, r.Ends}); now != last || r.Late { // consecutive records usually share a window
 					at := (&Record{Record: *r}).Begin()
 					last, chosen = now, !at.Before(q.From) && (q.To.IsZero() || at.Before(q.To))
 					if r.Late {
@@ -272,23 +274,22 @@ func (f *Files) archived(since time.Time, onlyFormer bool, visit func(*Batch) er
 	return nil
 }
 
-// lateBy is how long after the change of a consumer a call may end that began before, at most.
+// lateBy is the longest that a request is assumed to keep running after its consumer has changed.
 const lateBy = 24 * time.Hour
 
-// names finds the callers of some records.
+// names resolves the callers of a list of records.
 type names struct {
 	list []Record
-	// first and next list the records of each digest.
+	// first and next form a linked list of the records for each digest.
 	first map[quota.Digest]int32
 	next  []int32
-	// until is the end of the time for which the best known consumer of a record was as it is; 0 if none is
-	// known.
+	// until is when each record's best matching consumer version was replaced, or 0 if there is no match yet.
 	until []int64
 	// begins is the start of each record's window, in ms.
 	begins []int64
 }
 
-// name sets the Value and the Consumer of records.
+// name fills in each record's Value and Consumer.
 func (f *Files) name(list []Record, people People) error {
 	n := names{list: list, first: map[quota.Digest]int32{}, next: make([]int32, len(list)), until: make([]int64, len(list)), begins: make([]int64, len(list))}
 	sources := map[quota.Source]bool{}
@@ -319,7 +320,7 @@ func (f *Files) name(list []Record, people People) error {
 		for _, c := range b.Former {
 			for s := range sources {
 				value := c.ID
-				if c.Domain != s.Domain { // a consumer of a product
+				if c.Domain != s.Domain { // a product's consumer
 					value = c.Domain + "/" + c.ID
 				}
 				n.offer(&s, value, c, b.At)
@@ -334,7 +335,7 @@ func (f *Files) name(list []Record, people People) error {
 	return f.batches(Span{0, math.MaxUint64}, since, true, former, nil)
 }
 
-// offer names the records of a consumer that was so until that time, in ms.
+// offer matches one version of a consumer against the records. until is when that version was replaced, in ms.
 func (n *names) offer(s *quota.Source, value string, c *catalog.Consumer, until int64) {
 	label, byLabel := s.Name.By.Label()
 	if byLabel {
@@ -362,8 +363,8 @@ func (n *names) offer(s *quota.Source, value string, c *catalog.Consumer, until 
 	}
 }
 
-// closer reports whether a consumer that was so until a tells more about the time at than one until b: the
-// first change after that time counts, else the last one before.
+// closer reports whether a version that was replaced at a is a better match for the time at than one replaced
+// at b. The best match is the first one replaced after at, or failing that, the last one replaced before it.
 func closer(a, b, at int64) bool {
 	if (a >= at) != (b >= at) {
 		return a >= at

@@ -1,8 +1,8 @@
-// Package wire is how everything is encoded that the nodes store and send each
-// other: numbers as uvarints, and strings as their length and their bytes.
+// Package wire implements the binary encoding that nodes use for storage and messages. Numbers are uvarints,
+// and strings have a length prefix.
 //
-// Every value has one encoding, so that equal states have equal bytes: a number
-// that takes more bytes than it must is refused.
+// The encoding is canonical, so that equal states produce identical bytes. The reader therefore rejects a
+// number that is not in its shortest form.
 package wire
 
 import (
@@ -10,7 +10,7 @@ import (
 	"fmt"
 )
 
-// AppendUints appends numbers.
+// AppendUints appends each value as a uvarint.
 func AppendUints(b []byte, values ...uint64) []byte {
 	for _, v := range values {
 		b = binary.AppendUvarint(b, v)
@@ -18,19 +18,19 @@ func AppendUints(b []byte, values ...uint64) []byte {
 	return b
 }
 
-// Zigzag has small numbers of either sign be small ones.
+// Zigzag maps signed numbers to unsigned ones, so that small magnitudes encode compactly.
 func Zigzag(n int64) uint64 { return uint64(n<<1) ^ uint64(n>>63) }
 
 // Unzigzag is the inverse of Zigzag.
 func Unzigzag(n uint64) int64 { return int64(n>>1) ^ -int64(n&1) }
 
-// AppendString appends a string.
+// AppendString appends a length-prefixed string.
 func AppendString[T string | []byte](b []byte, s T) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-// Reader reads an encoding from the front. After the first error it reads zeros;
-// the error says where it stopped.
+// Reader decodes values from a byte slice. After the first error, which includes the byte offset, all reads
+// return zero values.
 type Reader struct {
 	b        []byte
 	at       int
@@ -38,24 +38,24 @@ type Reader struct {
 	overlong bool
 }
 
-// NewReader reads b.
+// NewReader returns a Reader for b.
 func NewReader(b []byte) *Reader { return &Reader{b: b} }
 
-// NewOldReader reads b, which may have numbers in more bytes than they must have:
-// some entries of the log were once read so, and must be for ever.
+// NewOldReader is like NewReader, but accepts overlong numbers. Level 1 log entries were decoded that way, so
+// they always must be.
 func NewOldReader(b []byte) *Reader { return &Reader{b: b, overlong: true} }
 
-// Fail ends the reading, unless it has failed already.
+// Fail records an error, unless the Reader already has one.
 func (r *Reader) Fail(format string, args ...any) {
 	if r.err == nil {
 		r.err = fmt.Errorf("byte %d: "+format, append([]any{r.at}, args...)...)
 	}
 }
 
-// Err is the first error, nil if there was none.
+// Err returns the first error, if any.
 func (r *Reader) Err() error { return r.err }
 
-// Done is the error of a reading that must have come to the end.
+// Done returns the first error, or an error if there are unread bytes.
 func (r *Reader) Done() error {
 	if r.err == nil && r.at != len(r.b) {
 		r.Fail("%d bytes too many", len(r.b)-r.at)
@@ -66,7 +66,7 @@ func (r *Reader) Done() error {
 // Left reports whether there is more to read.
 func (r *Reader) Left() bool { return r.err == nil && r.at < len(r.b) }
 
-// Rest is what is not read yet. It is not copied.
+// Rest consumes and returns the remaining bytes without copying them.
 func (r *Reader) Rest() []byte {
 	if r.err != nil {
 		return nil
@@ -76,7 +76,7 @@ func (r *Reader) Rest() []byte {
 	return rest
 }
 
-// Next reports whether the next byte is c, and if so goes past it.
+// Next consumes the next byte if it is c, and reports whether it did.
 func (r *Reader) Next(c byte) bool {
 	if !r.Left() || r.b[r.at] != c {
 		return false
@@ -97,7 +97,7 @@ func (r *Reader) Byte() byte {
 	return r.b[r.at-1]
 }
 
-// Uint reads a number of least to most.
+// Uint reads a number in the range [least, most].
 func (r *Reader) Uint(what string, least, most uint64) uint64 {
 	if r.err != nil {
 		return 0
@@ -117,13 +117,13 @@ func (r *Reader) Uint(what string, least, most uint64) uint64 {
 	return 0
 }
 
-// Bytes reads a string of least to most bytes without copying it.
+// Bytes reads a string whose length is in [least, most], without copying it.
 func (r *Reader) Bytes(what string, least, most int) []byte {
 	n := int(r.Uint(what+" length", uint64(least), uint64(most)))
 	return r.Fixed(what, n)
 }
 
-// Fixed reads n bytes without copying them; nil if there are fewer.
+// Fixed reads n bytes without copying them. It returns nil if fewer remain.
 func (r *Reader) Fixed(what string, n int) []byte {
 	if r.err == nil && n > len(r.b)-r.at {
 		r.Fail("truncated %s", what)
@@ -135,21 +135,21 @@ func (r *Reader) Fixed(what string, n int) []byte {
 	return r.b[r.at-n : r.at : r.at]
 }
 
-// String reads a string of least to most bytes.
+// String reads a string whose length is in [least, most].
 func (r *Reader) String(what string, least, most int) string {
 	return string(r.Bytes(what, least, most))
 }
 
-// roomAtOnce bounds what is allocated by the word of an encoding alone, in elements.
+// roomAtOnce limits how many elements are preallocated based on an untrusted count.
 const roomAtOnce = 1024
 
-// List reads a number of at most most, and that many elements.
+// List reads a count of up to most, followed by that many elements.
 func List[T any](r *Reader, what string, most uint64, element func() T) []T {
 	n := r.Uint("number of "+what, 0, most)
 	if n == 0 {
 		return nil
 	}
-	l := make([]T, 0, min(n, uint64(len(r.b)-r.at), roomAtOnce)) // each has a byte at least
+	l := make([]T, 0, min(n, uint64(len(r.b)-r.at), roomAtOnce)) // each element takes at least one byte
 	for range n {
 		if r.err != nil {
 			return nil

@@ -18,41 +18,41 @@ import (
 )
 
 const (
-	// heartbeatInterval is the time between two greetings on a connection.
+	// heartbeatInterval is the interval between heartbeats on a connection.
 	heartbeatInterval = time.Second
-	// silence is how long a node may send nothing, although it was greeted, before its connection ends.
-	// Within this time, TCP repeats a lost packet three times.
+	// silence is how long a peer may send nothing after a heartbeat before the connection is dropped. It allows
+	// for three TCP retransmissions.
 	silence = 3 * time.Second
 	// redialEvery is the interval between overlapping attempts to connect to a silent address.
 	redialEvery = 700 * time.Millisecond
-	// maxTextBytes limits the text of an error from the other end.
+	// maxTextBytes limits the length of a peer's error message.
 	maxTextBytes = 2 << 10
 )
 
-// regionConn is a connection to a node of another region.
+// regionConn is a connection to a node in another region.
 type regionConn struct {
 	url    string // https://HOST:PORT
 	region string
-	own    func() string // ID of this cluster
+	own    func() string // returns this cluster's ID
 	http   *http.ClientConn
-	// cluster is the ID of the cluster at the other end; empty until a greeting was answered.
+	// cluster is the peer's cluster ID, which is empty until the first heartbeat succeeds.
 	cluster atomic.Value
-	heard   *atomic.Int64 // when the node last sent something, in ns since begin
+	heard   *atomic.Int64 // when the peer last sent data, in ns since begin
 
 	once sync.Once
 	left chan struct{} // closed by leave
-	why  error         // why it was left
+	why  error         // the reason passed to leave
 }
 
-// begin is what conn.heard counts from: a clock that nobody sets.
+// begin is the monotonic reference time for regionConn.heard.
 var begin = time.Now()
 
-// rejection is an error that every node of the region would return.
+// rejection is an error that every node in the region would return.
 type rejection struct{ text string }
 
 func (r *rejection) Error() string { return r.text }
 
-// elsewhere is the error of a node that cannot answer now. Another node of the region may be able to.
+// elsewhere is an error from a node that can't respond right now, although another node in its region might.
 type elsewhere struct{ text string }
 
 func (e *elsewhere) Error() string { return e.text }
@@ -90,7 +90,7 @@ func dialRepeatedly(ctx context.Context, secure *tls.Config, address, region str
 	}
 }
 
-// dial connects to a node, and makes sure that it belongs to the region.
+// dial connects to a node and verifies that it belongs to the region.
 func dial(ctx context.Context, secure *tls.Config, address, region string, own func() string) (*regionConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, silence)
 	defer cancel()
@@ -100,7 +100,7 @@ func dial(ctx context.Context, secure *tls.Config, address, region string, own f
 	}
 	c := &regionConn{url: strings.TrimSuffix(address, "/"), region: region, own: own, heard: new(atomic.Int64), left: make(chan struct{})}
 	transport := &http.Transport{
-		TLSClientConfig: secure.Clone(), // a transport changes its configuration
+		TLSClientConfig: secure.Clone(), // a transport modifies its TLS config
 		Protocols:       new(http.Protocols),
 		DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
 			raw, err := new(net.Dialer).DialContext(ctx, network, addr)
@@ -119,7 +119,7 @@ func dial(ctx context.Context, secure *tls.Config, address, region string, own f
 		_ = c.http.Close()
 		return nil, plain(err)
 	}
-	c.http.SetStateHook(func(h *http.ClientConn) { // the other end may close the connection
+	c.http.SetStateHook(func(h *http.ClientConn) { // notice when the peer closes the connection
 		if err := h.Err(); err != nil {
 			c.leave(plain(err))
 		}
@@ -127,13 +127,14 @@ func dial(ctx context.Context, secure *tls.Config, address, region string, own f
 	return c, nil
 }
 
-// plain removes what differs between two attempts from an error, such as the local port. The log has each error once.
+// plain strips the details that vary between attempts, such as the local port, so that each error is logged
+// only once.
 func plain(err error) error {
 	var at *net.OpError
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("no answer within %v", silence)
-	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE): // which one, is chance
+	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE): // which one we get depends on timing
 		return errors.New("the other end closed the connection")
 	case errors.As(err, &at):
 		return at.Err
@@ -141,7 +142,7 @@ func plain(err error) error {
 	return err
 }
 
-// listening is a connection that notes when something arrives.
+// listening is a connection that records when it last received data.
 type listening struct {
 	net.Conn
 	heard *atomic.Int64
@@ -156,8 +157,8 @@ func (l listening) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// watch greets the node until the connection is over, and tells how long each greeting took. It closes
-// the connection. A node that is busy with a large message may answer late, but it does not fall silent.
+// watch sends heartbeats and reports their round-trip times until the connection fails, and then closes it. A
+// late heartbeat is tolerated while other data is arriving, because the peer may be busy with a large message.
 func (c *regionConn) watch(ctx context.Context, onHeartbeat func(time.Duration)) {
 	defer c.http.Close()
 	tick := time.NewTicker(heartbeatInterval)
@@ -190,7 +191,7 @@ func (c *regionConn) watch(ctx context.Context, onHeartbeat func(time.Duration))
 	}
 }
 
-// leave ends the use of the connection for new messages. Messages under way can still end.
+// leave stops using the connection for new messages. In-flight messages can still complete.
 func (c *regionConn) leave(why error) {
 	c.once.Do(func() {
 		c.why = why
@@ -207,7 +208,7 @@ func (c *regionConn) isLeft() bool {
 	}
 }
 
-// wait returns why the connection was left.
+// wait blocks until leave is called, and returns the reason.
 func (c *regionConn) wait(ctx context.Context) error {
 	select {
 	case <-c.left:
@@ -217,13 +218,13 @@ func (c *regionConn) wait(ctx context.Context) error {
 	}
 }
 
-// ask brings a message to the node.
+// ask sends a message and returns the response.
 func (c *regionConn) ask(ctx context.Context, message []byte) ([]byte, error) {
 	return c.request(ctx, http.MethodPost, message)
 }
 
-// request sends one request: a greeting with GET, a message with POST. The error is a *refusal if other nodes would
-// refuse, too, and *elsewhere if another node may answer.
+// request sends a heartbeat (GET) or a message (POST). The error is a *rejection if every node in the region
+// would reject it, and an *elsewhere if another node might succeed.
 func (c *regionConn) request(ctx context.Context, method string, message []byte) ([]byte, error) {
 	req, err := http.NewRequestWithContext(ctx, method, c.url+pathPrefix+url.PathEscape(c.region), bytes.NewReader(message))
 	if err != nil {

@@ -1,4 +1,5 @@
-// Package link carries messages between regions, over HTTPS with a key that opens nothing else.
+// Package link carries messages between regions over HTTPS. The regions authenticate each other with a link
+// key, which grants no other access.
 //
 // See DESIGN.md.
 package link
@@ -24,35 +25,36 @@ import (
 	"github.com/tollgate/tollgate/cluster/pki"
 )
 
-// MaxMessageBytes is the size of the largest message or answer.
+// MaxMessageBytes is the maximum size of a message or response.
 const MaxMessageBytes = 4 << 20
 
-// Config configures the links of a node.
+// Config configures a node's links.
 type Config struct {
-	// Region is the name of the region that the node belongs to.
+	// Region is the name of this node's region.
 	Region string
-	// Cluster returns the ID of the cluster that the region is; empty while it has none. It is called from any
-	// goroutine. Nil: the ID stays unknown.
+	// Cluster returns this region's cluster ID, or "" if it has none yet. It may be called concurrently, and
+	// may be nil.
 	Cluster func() string
-	// Key is the link key of all regions. While the key changes, it has two lines: the new key, which the
+	// Key is the link key that all regions share. During a rotation it has two lines: the new key, which the
 	// node uses, and the old key, which it still accepts.
 	Key string
-	// Listener is the port for the other regions; nil: the node does not listen. Close closes it.
+	// Listener accepts connections from other regions, and is closed by Close. If it is nil, the node doesn't
+	// listen.
 	Listener net.Listener
-	// Peers are the other regions, each with the URLs of its nodes (CheckURL).
+	// Peers maps each other region to the URLs of its nodes; see CheckURL.
 	Peers map[string][]string
-	// Respond answers a message of another region, and returns when ctx ends. It is called from any
-	// goroutine, until Close returns. A message can come twice. An error that wraps ErrAskAnother makes
-	// the other region ask another node. Every other error is final.
+	// Respond handles a message from another region, and must return when ctx is canceled. It may be called
+	// concurrently until Close returns, and may see a message twice. An error that wraps ErrAskAnother makes
+	// the sender try another node; any other error is final.
 	Respond func(ctx context.Context, from string, message []byte) ([]byte, error)
-	// Logger tells when a region is found or lost.
+	// Logger logs when a region connects or disconnects.
 	Logger *slog.Logger
 }
 
-// ErrAskAnother means that this node cannot answer now, but others of its region perhaps can.
+// ErrAskAnother means that this node can't respond right now, but another node in its region might.
 var ErrAskAnother = errors.New("another node of the region may be able to answer")
 
-// Links connect a node to the other regions. All methods may be called from any goroutine.
+// Links connects a node to the other regions. It is safe for concurrent use.
 type Links struct {
 	cfg   Config
 	peers map[string]*remoteRegion
@@ -67,17 +69,17 @@ type Links struct {
 // Contact is the state of the link to a region.
 type Contact struct {
 	Region string
-	// Addresses are the URLs of its nodes.
+	// Addresses lists the URLs of the region's nodes.
 	Addresses []string
-	// Last is the time of the newest answer or question; zero if there was none.
+	// Last is when the region last sent a request or response, or zero if it never has.
 	Last time.Time
-	// RoundTrip is the time that the newest greeting took; 0 if there was none.
+	// RoundTrip is the round-trip time of the latest heartbeat, or 0 if there has been none.
 	RoundTrip time.Duration
-	// Err is why the region gives no answers now; empty if it does.
+	// Err explains why the region is not responding, or is empty if it is.
 	Err string
 }
 
-// Open connects to the other regions, and answers them. It does not wait for them.
+// Open starts connecting to the other regions and serving their requests. It doesn't wait for the connections.
 func Open(cfg Config) (*Links, error) {
 	for region, urls := range cfg.Peers {
 		if region == cfg.Region {
@@ -96,7 +98,7 @@ func Open(cfg Config) (*Links, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The certificate names the region, and host names prove nothing here.
+	// Peers are identified by the region name in the certificate, not by host name.
 	cert, err := authority.Member("", cfg.Region)
 	if err != nil {
 		return nil, err
@@ -105,10 +107,10 @@ func Open(cfg Config) (*Links, error) {
 		MinVersion:         tls.VersionTLS13,
 		Certificates:       []tls.Certificate{cert},
 		ClientAuth:         tls.RequireAnyClientCert,
-		InsecureSkipVerify: true, // VerifyConnection checks who has the key
+		InsecureSkipVerify: true, // VerifyConnection checks the link key instead
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			_, _, err := authority.Verify(cs.PeerCertificates)
-			if errors.As(err, new(x509.UnknownAuthorityError)) { // its text is long, and does not name the cure
+			if errors.As(err, new(x509.UnknownAuthorityError)) { // the standard message doesn't say how to fix this
 				return errors.New("the other end has another link key: all regions need the same --link-key-file")
 			}
 			return err
@@ -130,7 +132,7 @@ func Open(cfg Config) (*Links, error) {
 	return l, nil
 }
 
-// CheckURL says what the URL of a node of another region must be; nil if it is.
+// CheckURL returns an error unless text is a valid URL for a node in another region.
 func CheckURL(text string) error {
 	u, err := url.Parse(text)
 	if err != nil || u.Scheme != "https" || u.Hostname() == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" || u.Path != "" && u.Path != "/" {
@@ -142,9 +144,9 @@ func CheckURL(text string) error {
 // Regions returns the names of the other regions, sorted.
 func (l *Links) Regions() []string { return slices.Sorted(maps.Keys(l.peers)) }
 
-// Send brings a message to a region, and returns the answer. If a node does not answer, Send asks
-// another. So a message can arrive twice, and it can have arrived although there is an error. While no
-// node of the region can be reached, Send fails at once.
+// Send delivers a message to a region and returns the response, trying another node if the first doesn't
+// respond. A message may therefore be delivered twice, and may have been delivered even if Send returns an
+// error. Send fails immediately while the whole region is unreachable.
 func (l *Links) Send(ctx context.Context, region string, message []byte) ([]byte, error) {
 	p := l.peers[region]
 	if p == nil {
@@ -175,42 +177,42 @@ func (l *Links) Contacts() []Contact {
 	return list
 }
 
-// Close ends all connections. Messages under way fail. It may be called twice.
+// Close closes all connections, which fails any in-flight messages. It is idempotent.
 func (l *Links) Close() {
 	l.stop()
 	if l.server != nil {
-		_ = l.server.Close() // the other ends see it
+		_ = l.server.Close() // peers notice the closed connections
 		l.responding.close()
 	}
 	l.wg.Wait()
 }
 
 const (
-	// pathPrefix is in front of the name of the region that a message is meant for.
+	// pathPrefix precedes the destination region's name in the URL.
 	pathPrefix = "/v1/"
-	// clusterHeader has the ID of the cluster that sends a request or a response.
+	// clusterHeader carries the sender's cluster ID in requests and responses.
 	clusterHeader = "Tollgate-Cluster"
-	// statusRejected is the status of an answer that other nodes of the region would give, too.
+	// statusRejected is the status of a rejection that every node in the region would return.
 	statusRejected = http.StatusUnprocessableEntity
 
-	// heartbeatTimeout limits the handshake of a new connection, and the headers of a request.
+	// heartbeatTimeout is the timeout for the TLS handshake and for reading request headers.
 	heartbeatTimeout = 5 * time.Second
-	// responseTimeout limits Config.Answer. The leader of the region may have to be elected first.
+	// responseTimeout is the timeout for Config.Respond. It leaves time for a leader election.
 	responseTimeout = 5 * time.Second
-	// idleTimeout is how long a connection stays open without greetings.
+	// idleTimeout is how long a connection stays open without heartbeats.
 	idleTimeout = 30 * time.Second
-	// maxHeaderBytes limits the headers of a request.
+	// maxHeaderBytes limits the size of request headers.
 	maxHeaderBytes = 8 << 10
-	// maxStrangers is the number of connections that may still be in their handshake. The oldest makes
-	// room for a new one, so that strangers who say nothing cannot keep the other regions out.
+	// maxStrangers limits the number of connections that have not completed the TLS handshake. A new connection
+	// evicts the oldest, so that idle unauthenticated clients can't lock out the other regions.
 	maxStrangers = 256
 )
 
-// serve begins to answer the other regions.
+// serve starts serving requests from other regions.
 func (l *Links) serve(secure *tls.Config) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+pathPrefix+"{region}", l.responding.wrap(func(w http.ResponseWriter, r *http.Request) {
-		_ = l.from(w, r) // it has written the response if the greeting is wrong
+		_ = l.from(w, r) // from writes the error response, if any
 	}))
 	mux.HandleFunc("POST "+pathPrefix+"{region}", l.responding.wrap(l.respond))
 	l.server = &http.Server{
@@ -229,10 +231,10 @@ func (l *Links) serve(secure *tls.Config) {
 	})
 }
 
-// from returns the region that sends a request. If the two ends do not fit together, it writes an error response that
-// names the setting to correct, and returns nil.
+// from returns the region that sent a request. If the two sides' configurations don't match, it returns nil
+// after writing an error that names the setting to fix.
 func (l *Links) from(w http.ResponseWriter, r *http.Request) *remoteRegion {
-	_, from, _ := pki.PeerOf(r.TLS.PeerCertificates[0]) // the handshake has checked it
+	_, from, _ := pki.PeerOf(r.TLS.PeerCertificates[0]) // verified during the TLS handshake
 	to, own := r.PathValue("region"), l.cfg.Region
 	p := l.peers[from]
 	asking, linked := r.Header.Get(clusterHeader), ""
@@ -248,7 +250,8 @@ func (l *Links) from(w http.ResponseWriter, r *http.Request) *remoteRegion {
 	case p == nil:
 		fail(w, http.StatusForbidden, "region %s does not know region %s: start its nodes with --link %s=URL", own, from, from)
 	case asking != "" && linked != "" && asking != linked:
-		// The messages of two regions with one name contradict each other: this region would take the shares of both away.
+		// Two regions with the same name would send contradictory statements, and this region would end up
+		// revoking the shares of both.
 		p.meet(asking, linked)
 		fail(w, http.StatusForbidden, "two clusters are called region %s: %s, which asks, and %s, to which region %s has a link: give each a --region of its own, or stop the one that is replaced",
 			from, asking, linked, own)
@@ -259,13 +262,13 @@ func (l *Links) from(w http.ResponseWriter, r *http.Request) *remoteRegion {
 	return nil
 }
 
-// respond answers a message.
+// respond handles a message.
 func (l *Links) respond(w http.ResponseWriter, r *http.Request) {
 	p := l.from(w, r)
 	if p == nil {
 		return
 	}
-	// Until there is room, the message waits at the other end.
+	// Apply backpressure: don't read the message until there is capacity for it.
 	select {
 	case p.responding <- struct{}{}:
 		defer func() { <-p.responding }()
@@ -292,7 +295,7 @@ func (l *Links) respond(w http.ResponseWriter, r *http.Request) {
 	case len(response) > MaxMessageBytes:
 		fail(w, statusRejected, "the answer has %d bytes, can have at most %d", len(response), MaxMessageBytes)
 	default:
-		_, _ = w.Write(response) // the other end asks again
+		_, _ = w.Write(response) // on failure, the sender retries
 	}
 }
 
@@ -300,14 +303,14 @@ func fail(w http.ResponseWriter, status int, format string, args ...any) {
 	http.Error(w, fmt.Sprintf(format, args...), status)
 }
 
-// responding counts the requests that are being answered.
+// responding tracks in-flight requests.
 type responding struct {
 	mu     sync.Mutex
 	closed bool
 	wg     sync.WaitGroup
 }
 
-// wrap counts the calls of a handler, so that close waits for them.
+// wrap tracks a handler's requests so that close can wait for them.
 func (a *responding) wrap(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		a.mu.Lock()
@@ -330,13 +333,13 @@ func (a *responding) close() {
 	a.wg.Wait()
 }
 
-// strangers are connections that have not shown their certificate yet, the oldest first.
+// strangers holds the connections that have not presented a certificate yet, oldest first.
 type strangers struct {
 	mu   sync.Mutex
 	list []net.Conn
 }
 
-// note is http.Server.ConnState.
+// note is the http.Server.ConnState hook.
 func (s *strangers) note(c net.Conn, state http.ConnState) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -13,43 +13,42 @@ import (
 )
 
 const (
-	// maxMessages is the number of messages that may be under way at a time, to each region and from each
-	// region.
+	// maxMessages limits the in-flight messages per region, in each direction.
 	maxMessages = 8
-	// sendTimeout limits a message, with all attempts.
+	// sendTimeout is the timeout for sending a message, including retries.
 	sendTimeout = 30 * time.Second
 	// retryInterval is the interval between the starts of two rounds through the addresses of an unreachable
 	// region. Requests fail until the link is back, so it is short.
 	retryInterval = 500 * time.Millisecond
-	// stable is how long a connection must have lasted for its address to be tried again in the same round.
+	// stable is how long a connection must have lasted for its address to be retried in the same round.
 	stable = time.Second
-	// late is how long a message waits at least for its answer before the next one goes to another node.
+	// late is how long a message must have waited before its timeout makes the link switch to another node.
 	late = time.Second
-	// maxReasons is how many reasons the log gets for one address that does not answer.
+	// maxReasons limits how many distinct errors are logged for one unreachable address.
 	maxReasons = 8
 )
 
-// remoteRegion is another region, with a connection to one of its nodes.
+// remoteRegion maintains a connection to one node in another region.
 type remoteRegion struct {
 	region string
 	urls   []string
 	secure *tls.Config
-	own    func() string // ID of this cluster
+	own    func() string // returns this cluster's ID
 	logger *slog.Logger
-	// sending and answering have a value for each message under way to and from the region.
+	// sending and responding are semaphores for the in-flight messages to and from the region.
 	sending, responding chan struct{}
 
 	mu   sync.Mutex
-	conn *regionConn // nil: there is none
-	// problems are why no node could be reached in the last round, in the order of urls; nil while a node
-	// can be reached, or while that is not known yet.
+	conn *regionConn // nil while disconnected
+	// problems holds each URL's error from the latest failed round. It is nil while the region is reachable,
+	// and before the first round completes.
 	problems []error
 	changed  chan struct{} // closed when conn or problems change
 
-	double         string // the newest other cluster with the name of the region
+	double         string // the latest other cluster that claimed this region's name
 	last           time.Time
 	roundTrip      time.Duration
-	rejected       error // what the region has refused last; nil after an answer
+	rejected       error // the latest send error, cleared on success
 	sent, failures uint64
 }
 
@@ -61,16 +60,15 @@ func newPeer(region string, urls []string, secure *tls.Config, cfg *Config) *rem
 	}
 }
 
-// run keeps a connection to a node of the region. It goes through the addresses in their order, and
-// begins again after the last one.
+// run keeps a connection open to the region, cycling through its addresses in order.
 func (p *remoteRegion) run(ctx context.Context) {
 	var watches sync.WaitGroup
 	defer watches.Wait()
-	problems := make([]error, len(p.urls))  // why an address failed the last time
-	logged := make([][]string, len(p.urls)) // the reasons that are in the log since the last connection
-	failed := 0                             // addresses in a row
-	// moved: the last node could not answer a message, so the next one is tried. The log does not show this change,
-	// because it can happen for each message while the region has no leader.
+	problems := make([]error, len(p.urls))  // the latest error per address
+	logged := make([][]string, len(p.urls)) // errors logged per address since it last connected
+	failed := 0                             // consecutive failed addresses
+	// moved is true if the previous node couldn't handle a message. That switch is not logged, because it can
+	// happen for every message while the region has no leader.
 	moved := false
 	round := time.Now()
 	for at := 0; ; at = (at + 1) % len(p.urls) {
@@ -87,7 +85,7 @@ func (p *remoteRegion) run(ctx context.Context) {
 			err = c.wait(ctx)
 			p.leave(c, err)
 			if time.Since(began) > stable {
-				failed = -1 // the node may be back at once, and the others, too
+				failed = -1 // retry every address, including this one, before giving up
 			}
 		}
 		if ctx.Err() != nil {
@@ -117,12 +115,12 @@ func (p *remoteRegion) use(c *regionConn) {
 	p.change(func() { p.conn, p.problems, p.rejected = c, nil, nil })
 }
 
-// lost notes that no node can be reached. New messages fail at once, until there is a connection again.
+// lost marks the region as unreachable. New messages fail immediately until it reconnects.
 func (p *remoteRegion) lost(problems []error) {
 	p.change(func() { p.problems = slices.Clone(problems) })
 }
 
-// leave sends no new messages through c.
+// leave stops using c for new messages.
 func (p *remoteRegion) leave(c *regionConn, why error) {
 	c.leave(why)
 	p.change(func() {
@@ -140,7 +138,7 @@ func (p *remoteRegion) change(do func()) {
 	p.changed = make(chan struct{})
 }
 
-// current returns the connection. It waits for one, unless no node of the region could be reached.
+// current returns the connection, waiting for one unless the region is known to be unreachable.
 func (p *remoteRegion) current(ctx context.Context) (*regionConn, error) {
 	for {
 		p.mu.Lock()
@@ -160,10 +158,10 @@ func (p *remoteRegion) current(ctx context.Context) (*regionConn, error) {
 	}
 }
 
-// all puts the problems of several addresses into one line. Addresses with the same problem stand together.
+// all combines the addresses' errors into one line, grouping addresses that have the same error.
 func all(urls []string, problems []error) error {
 	var lines []string
-	failing := map[string][]string{} // addresses by problem
+	failing := map[string][]string{} // addresses by error
 	for i, err := range problems {
 		why := err.Error()
 		if failing[why] == nil {
@@ -177,7 +175,7 @@ func all(urls []string, problems []error) error {
 	return errors.New(strings.Join(lines, "; "))
 }
 
-// send brings a message to the region.
+// send delivers a message to the region.
 func (p *remoteRegion) send(ctx context.Context, message []byte) (response []byte, err error) {
 	select {
 	case p.sending <- struct{}{}:
@@ -198,7 +196,7 @@ func (p *remoteRegion) send(ctx context.Context, message []byte) (response []byt
 		case err == nil:
 			return response, nil
 		case ctx.Err() != nil:
-			// The node greets, but perhaps it does not reach its leader.
+			// The node responds to heartbeats, but may be unable to reach its leader.
 			if time.Since(began) > late && len(p.urls) > 1 {
 				p.leave(c, &elsewhere{"no answer in time"})
 			}
@@ -207,14 +205,15 @@ func (p *remoteRegion) send(ctx context.Context, message []byte) (response []byt
 			return nil, fmt.Errorf("%s: %w", c.url, err)
 		}
 		p.leave(c, err)
-		// One attempt more than there are addresses: the connection may be older than the node at its end.
+		// Allow one more attempt than there are addresses, because the first connection may have been to a
+		// process that has since restarted.
 		if attempt > len(p.urls) {
 			return nil, fmt.Errorf("%s: %w", c.url, err)
 		}
 	}
 }
 
-// sentOne notes how a message has ended.
+// sentOne records the outcome of a message.
 func (p *remoteRegion) sentOne(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -222,20 +221,20 @@ func (p *remoteRegion) sentOne(err error) {
 	switch {
 	case err == nil:
 		p.last, p.rejected = time.Now(), nil
-	case !errors.Is(err, context.Canceled): // nobody waits for the answer any more
+	case !errors.Is(err, context.Canceled): // a canceled message is not a link failure
 		p.failures++
 		p.rejected = err
 	}
 }
 
-// onHeartbeat notes that the region has answered a greeting.
+// onHeartbeat records a successful heartbeat.
 func (p *remoteRegion) onHeartbeat(roundTrip time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.last, p.roundTrip = time.Now(), roundTrip
 }
 
-// cluster returns the ID of the cluster to which the connection leads; empty if that is not known now.
+// cluster returns the connected peer's cluster ID, or "" if it is unknown.
 func (p *remoteRegion) cluster() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -246,7 +245,7 @@ func (p *remoteRegion) cluster() string {
 	return id
 }
 
-// meet notes that another cluster than the linked one has the name of the region. The log gets it once.
+// meet logs, once per cluster, that a cluster other than the linked one is using the region's name.
 func (p *remoteRegion) meet(other, linked string) {
 	p.mu.Lock()
 	former := p.double
@@ -258,7 +257,7 @@ func (p *remoteRegion) meet(other, linked string) {
 	}
 }
 
-// asked notes that the region has asked.
+// asked records that the region sent a request.
 func (p *remoteRegion) asked() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

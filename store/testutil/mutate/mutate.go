@@ -1,5 +1,6 @@
-// Package mutate runs a test against source that lacks a rule. A state machine must have no switch that
-// breaks a promise, not even for a test. So the rule is taken out of the source by its exact text.
+// Package mutate supports mutation tests, which check that a test fails when a rule is removed from the code.
+// Production code must not have switches that disable a guarantee, so the rule is removed by editing a copy of
+// the source.
 package mutate
 
 import (
@@ -12,11 +13,11 @@ import (
 	"testing"
 )
 
-// Change replaces a text that a file has once. File is relative to the package of the test.
+// Change replaces a string that occurs exactly once in File, which is relative to the test's package.
 type Change struct{ File, Is, Becomes string }
 
-// Test builds the test run of the calling package from the changed source, runs it in a process of its own, and
-// returns its output.
+// Test applies the changes, runs the calling package's tests that match run in a subprocess, and returns the
+// output.
 func Test(t *testing.T, changes []Change, run string, args ...string) string {
 	t.Helper()
 	dir := t.TempDir()

@@ -1,6 +1,5 @@
-// Package seeded makes property tests repeatable: they begin with the same seed each time,
-// unless -rapid.seed names another one, or 0 for a new one. Test files import it for that
-// alone.
+// Package seeded makes property tests deterministic by fixing rapid's seed. Import it for its side effect. To
+// use another seed, pass -rapid.seed, where 0 picks a random one.
 package seeded
 
 import (
