@@ -219,5 +219,5 @@ func (c *conflicts) total() float64 {
 	return float64(c.count)
 }
 
-// Conflict returns the latest membership conflict if it is still active.
+// Claimed returns the latest membership conflict if it is still active.
 func (t *Transport) Claimed() (Conflict, bool) { return t.conflicts.standing() }

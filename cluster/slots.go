@@ -110,7 +110,7 @@ func (p *prober) reach(ctx context.Context, holders []slots.Process) map[string]
 			continue
 		}
 		wg.Go(func() {
-			r := concurrency.Responses
+			r := concurrency.Responsive
 			switch {
 			case s.ID == p.c.cfg.ID:
 			case p.exits.ended(h):
@@ -136,18 +136,18 @@ func (p *prober) probe(ctx context.Context, id, addr string) concurrency.Reach {
 		case <-known.ended:
 			p.drop(id)
 		default:
-			return concurrency.Stands
+			return concurrency.Paused
 		}
 	}
 	if _, err := p.c.identify(ctx, id, addr, forRPC); err == nil {
-		return concurrency.Responses
+		return concurrency.Responsive
 	}
 	t := p.c.cfg.Transport
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	conn, err := t.network.Dial(ctx, t.moved.at(id, addr))
 	if err != nil { // even if it was refused, because a firewall can do that
-		return concurrency.Cut
+		return concurrency.Unreachable
 	}
 	if tcp, ok := conn.(*net.TCPConn); ok { // keep-alive detects a machine that has disappeared
 		_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 3})
@@ -160,7 +160,7 @@ func (p *prober) probe(ctx context.Context, id, addr string) concurrency.Reach {
 	p.mu.Lock()
 	p.standing[id] = s
 	p.mu.Unlock()
-	return concurrency.Stands
+	return concurrency.Paused
 }
 
 // forget closes the connections to processes that no longer hold slots.

@@ -12,13 +12,13 @@ type Reach uint8
 const (
 	// Unreachable means that nothing responds at the node's address, or that connections are refused for an
 	// unknown reason.
-	Cut Reach = iota
+	Unreachable Reach = iota
 	// Ended means that a Witness has seen the process exit.
 	Ended
 	// Paused means that the kernel accepts connections but the process doesn't respond.
-	Stands
+	Paused
 	// Responsive means that the process responds.
-	Responses
+	Responsive
 )
 
 // FailureDetector decides which processes have lost their slots. A node creates a new one each time it becomes
@@ -50,7 +50,7 @@ func (k *FailureDetector) Lost(now time.Duration, holders []slots.Process, reach
 		}
 		k.heard[p.Node] = h
 		switch r := reach(p.Node); {
-		case r == Ended, r != Stands && now-h.at >= Silence:
+		case r == Ended, r != Paused && now-h.at >= Silence:
 			lost = append(lost, p)
 		}
 	}
@@ -76,8 +76,8 @@ func (w *Witness) Open(incarnation uint64) { w.seen, w.closed = incarnation, fal
 func (w *Witness) Closed(byPeer bool) { w.closed = byPeer }
 
 // DialFailed records a failed attempt to connect.
-func (w *Witness) DialFailed(rejected bool) {
-	if w.closed && rejected {
+func (w *Witness) DialFailed(refused bool) {
+	if w.closed && refused {
 		w.ended = w.seen
 	}
 	w.closed = false

@@ -79,8 +79,8 @@ type world struct {
 	// upgradeAt is when the cluster reaches feature level 7.
 	upgradeAt time.Duration
 	upgraded  bool
-	// rejects is true if partitions are firewalls that refuse connections, rather than dropping packets.
-	rejects bool
+	// refuses is true if partitions are firewalls that refuse connections, rather than dropping packets.
+	refuses bool
 	// bursts is true if requests arrive together at the start of each second, and finish together as well.
 	bursts bool
 	// idleSince is since when a counter has had both a free slot and a request that waits at a healthy node.
@@ -169,7 +169,7 @@ func newWorld(seed uint64) *world {
 		w.nodes = append(w.nodes, n)
 		n.start()
 	}
-	w.rejects, w.bursts = seed%3 == 0, seed%16 == 2
+	w.refuses, w.bursts = seed%3 == 0, seed%16 == 2
 	if w.bursts { // pauses are the only faults
 		w.faults, w.late, w.only, w.longest = true, false, 1, 900*ms
 	}
@@ -404,15 +404,15 @@ func (w *world) reach(id string) Reach {
 	n := w.node(id)
 	switch {
 	case n == w.leader:
-		return Responses
+		return Responsive
 	case w.leader.links[n] != nil && w.leader.links[n].Ended(w.leader.state.Incarnation(id)):
 		return Ended
 	case w.now < n.cut, w.now < n.down:
-		return Cut
+		return Unreachable
 	case w.now < n.stopped:
-		return Stands
+		return Paused
 	}
-	return Responses
+	return Responsive
 }
 
 // step is what a node does in a millisecond.
@@ -795,7 +795,7 @@ func (n *simNode) watch() {
 			l.to, l.exiting = 0, l.known
 			l.Closed(true)
 		case partitioned:
-			l.DialFailed(w.rejects)
+			l.DialFailed(w.refuses)
 		case down:
 			l.sawExit = max(l.sawExit, exiting)
 			l.DialFailed(true)
