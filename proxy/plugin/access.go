@@ -13,26 +13,27 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// access authenticates the clients of an endpoint whose document lists the needed credentials
-// (`security`). It replaces API_KEY, HMAC and JWT.
+// access authenticates requests to an endpoint that has OpenAPI security requirements. It replaces the API_KEY,
+// HMAC and JWT steps.
 type access struct {
-	keys  *apiKey  // nil where the domain has no API_KEY
-	token *jwtAuth // nil where it has no JWT
-	// asksKey is true if a way needs an API key, and asksToken if a way needs a token.
+	keys  *apiKey  // nil if the API has no API_KEY plugin
+	token *jwtAuth // nil if the API has no JWT plugin
+	// asksKey and asksToken are true if any alternative requires an API key or a token, respectively.
 	asksKey, asksToken bool
 	ways               []way
 	optional           bool
 	authenticate       []byte // WWW-Authenticate for clients without credentials
 }
 
-// way is a set of credentials. A client needs all credentials of one way.
+// way is one alternative set of credentials. A client must satisfy one alternative completely.
 type way struct {
 	catalog.Way
-	// missingScope is the challenge for a token without the scopes (RFC 6750 3.1).
+	// missingScope is the challenge for a token that lacks the required scopes (RFC 6750 3.1).
 	missingScope []byte
 }
 
-// authentication returns the domain's step at an index of order, as this endpoint needs it.
+// authentication returns the API-level step at the given index of order, adapted to the endpoint's security
+// requirements.
 func (d *Domain) authentication(slot int, e *catalog.Endpoint) Step {
 	plugins := order[slot].plugins
 	switch {
@@ -67,19 +68,19 @@ func newAccess(domain string, from *catalog.Access, keys *apiKey, token *jwtAuth
 	return a
 }
 
-// outcome is the result of checking one kind of credentials.
+// outcome is the result of checking one kind of credential.
 type outcome struct {
-	// sent is true if the client sent such credentials. refused is nil if they are valid.
+	// sent is true if the client sent the credential, and rejected is nil if it is valid.
 	sent     bool
 	rejected *apierror.Sealed
-	// plugin, cause, challenge and retryAfter describe the refusal, as in Call.
+	// These fields describe the rejection, as in Exchange.
 	plugin     string
 	cause      error
 	challenge  []byte
 	retryAfter int64
 }
 
-// takeOutcome moves the result of a plugin from the call to an outcome.
+// takeOutcome moves a plugin's result out of the exchange.
 func takeOutcome(c *Exchange, plugin string, sent bool, err error) outcome {
 	o := outcome{sent: sent, plugin: plugin, cause: c.Cause, challenge: c.Challenge, retryAfter: c.RetryAfter}
 	if err != nil {
@@ -89,8 +90,8 @@ func takeOutcome(c *Exchange, plugin string, sent bool, err error) outcome {
 	return o
 }
 
-// check checks all kinds of credentials that the ways need. A token with a consumer replaces a
-// missing key. If wait is true, check may wait for new keys of an identity provider.
+// check verifies every kind of credential that the alternatives require. A token that belongs to a consumer can
+// substitute for a missing key. If wait is true, check may block while an identity provider's keys are fetched.
 func (a *access) check(c *Exchange, wait bool) (key, token outcome) {
 	switch {
 	case a.asksKey:
@@ -117,12 +118,11 @@ func (a *access) check(c *Exchange, wait bool) (key, token outcome) {
 	return key, token
 }
 
-// forbids reports whether the credentials are valid, and their consumer may not call.
+// forbids reports whether the credential is valid but its consumer is denied access.
 func (o *outcome) forbids() bool { return o.rejected != nil && o.rejected.Status == 403 }
 
-// decide returns nil if the client may call. Otherwise it returns the refusal that helps the
-// client most: a refusal of credentials that the client sent comes before one of missing
-// credentials.
+// decide returns nil if the client is authorized. Otherwise it returns the most helpful rejection, preferring
+// an invalid credential over a missing one.
 func (a *access) decide(c *Exchange, key, token *outcome) *outcome {
 	if len(a.ways) == 0 || a.optional && !key.sent && !token.sent {
 		return nil
@@ -187,7 +187,7 @@ func (a *access) Explain(c *Exchange) Finding {
 	return reject(o.rejected, reason)
 }
 
-// scopesOf lists the scopes of all ways.
+// scopesOf describes the scopes that each alternative requires.
 func scopesOf(ways []way) string {
 	var all []string
 	for _, w := range ways {
@@ -198,24 +198,23 @@ func scopesOf(ways []way) string {
 	return strings.Join(all, ", or ")
 }
 
-// newChallenge returns a value for WWW-Authenticate (RFC 9110 11.6.1), which tells clients what
-// credentials the domain needs. more has further parameters, each after a comma. The scheme is
-// never Basic, because browsers would then show a password dialog.
+// newChallenge returns a WWW-Authenticate value (RFC 9110 11.6.1). more holds additional parameters, each
+// preceded by a comma. The scheme is never Basic, which would make browsers show a password dialog.
 //
-// The realm is the key of the domain, because domains on one host do not share credentials. A key
-// needs no escapes.
+// The realm is the API name, because APIs on the same host don't share credentials. API names never need
+// escaping.
 func newChallenge(scheme, domain, more string) []byte {
 	return []byte(scheme + ` realm="` + domain + `"` + more)
 }
 
-// challenger is a step that refuses with 401.
+// challenger is a step that can reject requests with HTTP 401.
 type challenger interface {
 	// challenge returns the WWW-Authenticate value for a client without credentials.
 	challenge() []byte
 }
 
-// Challenges lists the challenges of all authentication plugins. A 401 that comes from none of
-// these plugins needs them.
+// Challenges returns the challenges of all authentication plugins, for a 401 response that none of them
+// produced.
 func (d *Domain) Challenges() (all [][]byte) {
 	for _, s := range d.shared {
 		if c, ok := s.(challenger); ok {
@@ -231,12 +230,12 @@ func (h *hmacAuth) challenge() []byte { return h.authenticate }
 
 func (j *jwtAuth) challenge() []byte { return j.bearer.authenticate }
 
-// bearer has the challenges of JWT (RFC 6750 3).
+// bearer holds the JWT plugin's challenges (RFC 6750 3).
 type bearer struct {
-	// authenticate is for requests without a token. It names no error, because the client may not
-	// know that it needs a token. noToken is for "Bearer" without a token.
+	// authenticate is for requests without a token. It includes no error code, because the client may not know
+	// that it needs one. noToken is for a bare "Bearer".
 	authenticate, noToken []byte
-	// rejected has a challenge for each reason to refuse a token.
+	// rejected holds the challenge for each rejection reason.
 	rejected map[*jwtauth.Rejection][]byte
 }
 
@@ -254,7 +253,7 @@ func newBearer(domain string) bearer {
 	return b
 }
 
-// of returns the challenge for a refused value of Authorization.
+// of returns the challenge for a rejected Authorization value.
 func (b *bearer) of(rejection *jwtauth.Rejection, authorization []byte) []byte {
 	scheme, _, more := bytes.Cut(authorization, []byte{' '})
 	isBearer := bytes.EqualFold(scheme, []byte("Bearer"))
@@ -270,8 +269,8 @@ func (b *bearer) of(rejection *jwtauth.Rejection, authorization []byte) []byte {
 	return b.rejected[rejection]
 }
 
-// ipacl is the plugin IPACL: the address of the client decides who may call. It believes
-// X-Forwarded-For only from trusted proxies, because any client can send this header.
+// ipacl implements the IPACL plugin, which allows or denies clients by address. It honors X-Forwarded-For only
+// from trusted proxies, because any client can send that header.
 type ipacl struct {
 	permit bool
 	list   subnet.List
@@ -294,7 +293,7 @@ func buildIPACL(d *catalog.Domain) (Step, error) {
 }
 
 func (a *ipacl) Serve(c *Exchange) (responded bool, err error) {
-	// An unknown address is refused by allow lists and by deny lists.
+	// Both allow lists and deny lists reject an unknown address.
 	if _, listed := a.list.Find(c.Client); listed != a.permit || !c.Client.IsValid() {
 		return false, apierror.AddressNotAllowed
 	}

@@ -13,19 +13,19 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// Domain has the steps of one deployed domain. It does not change after NewDomain.
+// Domain holds the API-level steps of one deployed API. It is immutable.
 type Domain struct {
 	env  *Env
 	from *catalog.Domain
-	// shared has the steps of the whole domain. The index is the same as in order.
+	// shared holds the steps that all endpoints share, indexed like order.
 	shared [len(order)]Step
-	// cors is the step CORS, which runs before the endpoint is known. It may be nil.
+	// cors is the CORS step, if any, which runs before routing.
 	cors Step
-	// keys is the step API_KEY. It may be nil.
+	// keys is the API_KEY step, if any.
 	keys *apiKey
 }
 
-// NewDomain builds the steps that all endpoints of a domain share.
+// NewDomain builds the steps that an API's endpoints share.
 func NewDomain(env *Env, from *catalog.Domain) (*Domain, error) {
 	env.consumers = newConsumers(env, from)
 	d := &Domain{env: env, from: from}
@@ -46,7 +46,7 @@ func NewDomain(env *Env, from *catalog.Domain) (*Domain, error) {
 	return d, nil
 }
 
-// Admit runs CORS, the only step that needs no endpoint. CORS answers preflights.
+// Admit runs CORS, the only step that comes before routing. It responds to preflight requests.
 func (d *Domain) Admit(c *Exchange) (responded bool, err error) {
 	if d.cors == nil {
 		return false, nil
@@ -58,8 +58,7 @@ func (d *Domain) Admit(c *Exchange) (responded bool, err error) {
 	return responded, err
 }
 
-// Return adds the headers of the domain to a response or refusal. It runs last, just before the
-// client gets the response.
+// Return adds the API-level headers to a response or error, just before it is sent.
 func (d *Domain) Return(c *Exchange) {
 	c.addRateLimitHeaders()
 	c.addCookies()
@@ -68,18 +67,18 @@ func (d *Domain) Return(c *Exchange) {
 	}
 }
 
-// Chain has the steps of one endpoint in their order. HTTP_PROXY is the last step.
+// Chain holds one endpoint's steps in execution order, ending with HTTP_PROXY.
 type Chain struct {
 	steps []Step
-	// returners has an entry for each step: the step itself if it is a Returner, otherwise nil.
+	// returners[i] is steps[i] if that step is a Returner, and nil otherwise.
 	returners []Returner
-	// slots has the index in order of each step.
+	// slots[i] is the index of steps[i] in order.
 	slots []int
-	// afterAuth is the index of the first step after authentication and quotas. backend is the index
-	// of the first step that runs only if the call needs a backend.
+	// afterAuth is the index of the first step after authentication and quotas. backend is the index of the
+	// first step that only runs for requests that need a backend.
 	afterAuth, backend int
-	// cost reads the cost of a call from bodies. It is nil if the cost does not depend on a body.
-	// firstQuota is the index of the first quota step; cost.begin runs just before that step.
+	// cost is set if the request's cost depends on a body. cost.begin runs just before the first quota step,
+	// whose index is firstQuota.
 	cost       *usageCost
 	firstQuota int
 }
@@ -89,7 +88,7 @@ func (d *Domain) Chain(e *catalog.Endpoint) (*Chain, error) {
 	ch := &Chain{firstQuota: -1}
 	for i, p := range order {
 		s := d.authentication(i, e)
-		if i == 0 { // CORS belongs to the domain
+		if i == 0 { // CORS runs in Domain.Admit
 			continue
 		}
 		if p.endpoint != nil {
@@ -118,9 +117,8 @@ func (d *Domain) Chain(e *catalog.Endpoint) (*Chain, error) {
 	return ch, nil
 }
 
-// Admit runs the steps that need no backend. If the body is too large, Admit refuses the call after
-// authentication. So quotas count the call, as they count a call whose chunked body grows too
-// large, and no Pre API sees it.
+// Admit runs the steps that don't need a backend. It rejects an oversized body right after authentication, so
+// that quotas count the request, as they do when a chunked body grows too large, but no Pre API sees it.
 func (ch *Chain) Admit(c *Exchange) (responded bool, err error) {
 	for i, s := range ch.steps[:ch.backend] {
 		if i == ch.afterAuth && c.TooLarge {
@@ -132,7 +130,7 @@ func (ch *Chain) Admit(c *Exchange) (responded bool, err error) {
 			}
 		}
 		if responded, err = s.Serve(c); err != nil {
-			if c.By == "" { // a step for two plugins may have set it
+			if c.By == "" { // a step that covers two plugins sets it itself
 				c.By = ch.name(i)
 			}
 			return false, err
@@ -152,11 +150,11 @@ func (ch *Chain) Admit(c *Exchange) (responded bool, err error) {
 	return false, nil
 }
 
-// Finish runs CONCURRENCY and HTTP_PROXY for a call that Admit has let through.
+// Finish runs CONCURRENCY and HTTP_PROXY for a request that passed Admit.
 func (ch *Chain) Finish(c *Exchange) error {
 	last := len(ch.steps) - 1
 	if ch.backend < last {
-		defer func() { // also after a panic
+		defer func() { // even after a panic
 			if c.Upstream.BackendSession != nil {
 				c.Upstream.BackendSession.Done()
 			}
@@ -180,8 +178,8 @@ func (ch *Chain) Finish(c *Exchange) error {
 	return nil
 }
 
-// name returns the plugin name of step i. The quotas of domain and endpoint share one step. This
-// step has the name of the domain's quota if the domain has one.
+// name returns the plugin name of step i. API and endpoint quotas share one step, which is named after the
+// API-level plugin if that is configured.
 func (ch *Chain) name(i int) string {
 	plugins := order[ch.slots[i]].plugins
 	if q, ok := ch.steps[i].(*usageQuota); ok && !q.ofDomain {
@@ -190,7 +188,7 @@ func (ch *Chain) name(i int) string {
 	return plugins[0]
 }
 
-// runReturners passes a response of step i to all earlier Returners, the nearest first.
+// runReturners passes the response from step i back through the earlier steps, in reverse order.
 func (ch *Chain) runReturners(c *Exchange, i int) {
 	for i--; i >= 0; i-- {
 		if r := ch.returners[i]; r != nil {
@@ -199,68 +197,63 @@ func (ch *Chain) runReturners(c *Exchange, i int) {
 	}
 }
 
-// order lists the plugins in the order in which a request passes them (docs/plugins.md).
-// Responses pass the Returners in reverse order. So HEADER changes the responses of MOCK and of
-// the backend, and CORS comes last and changes all responses of the domain.
+// order lists the plugins in the order in which they see a request (see docs/plugins.md). Responses pass
+// through the Returners in reverse, so HEADER modifies mock and backend responses, and CORS modifies every
+// response last.
 var order = [...]stage{
-	// CORS runs before the endpoint is known. Browsers send preflights with OPTIONS and without
-	// credentials, and few APIs have an endpoint for OPTIONS.
+	// CORS runs before routing, because preflights use OPTIONS without credentials and few APIs have an OPTIONS
+	// endpoint.
 	{[]string{catalog.PluginCORS}, ofDomain(buildCORS), nil},
-	// IPACL is the cheapest step that refuses. A client that it refuses does not see the
-	// maintenance page, uses no quota and costs no signature check.
+	// IPACL is the cheapest check. A denied client doesn't see the maintenance page, use quota or cost a
+	// signature check.
 	{[]string{catalog.PluginIPACL}, ofDomain(buildIPACL), nil},
-	// MAINTENANCE comes after IPACL, whose refusals are permanent. It comes before the quotas: a
-	// call during maintenance costs nothing.
+	// MAINTENANCE follows IPACL, whose rejections are permanent. It precedes the quotas so that requests are
+	// free during maintenance.
 	{[]string{catalog.PluginMaintenance}, ofDomain(buildMaintenance), nil},
-	// These quotas come before authentication, as in the TOAST gateway: a client that guesses
-	// keys uses up the quota. The quotas of domain and endpoint are one step, because one
-	// decision covers both.
+	// These quotas precede authentication, as in the TOAST gateway, so guessing keys uses up quota. API and
+	// endpoint quotas form one step because they are decided together.
 	{[]string{catalog.PluginUsageQuota, catalog.PluginEndpointUsageQuota}, nil, buildUsageQuota(quota.BeforeAuth)},
-	// API_KEY comes before HMAC and JWT: an unknown key is refused without a signature check.
+	// API_KEY precedes HMAC and JWT so that an unknown key is rejected without a signature check.
 	{[]string{catalog.PluginAPIKey}, buildAPIKey, nil},
-	// A domain has HMAC or JWT, not both. They come before all steps that act in the name of the
-	// client.
+	// An API uses HMAC or JWT, never both. They precede every step that acts on the client's behalf.
 	{[]string{catalog.PluginHMAC}, buildHMAC, nil},
 	{[]string{catalog.PluginJWT}, buildJWT, nil},
-	// These quotas come after authentication. They count each authenticated client separately, or
-	// only count clients with valid credentials.
+	// These quotas follow authentication, because they count per authenticated client or only count valid
+	// requests.
 	{[]string{catalog.PluginUsageQuota, catalog.PluginEndpointUsageQuota}, nil, buildUsageQuota(quota.AfterAuth)},
-	// FORWARD_AUTH comes after all steps that refuse without a call to another server. It comes
-	// before PRE_API, whose server only sees admitted clients.
+	// FORWARD_AUTH follows the cheaper checks that need no other server. It precedes PRE_API, whose server
+	// should only see authorized clients.
 	{[]string{catalog.PluginForwardAuth}, buildForwardAuth, buildEndpointForwardAuth},
-	// PRE_API comes after authentication, because it may refuse, too. It comes before HEADER: the
-	// Pre API gets the headers of the client, and HEADER is for the backend.
+	// PRE_API follows authentication because it can also reject requests. It precedes HEADER, because the Pre
+	// API receives the client's headers and HEADER is meant for the backend.
 	{[]string{catalog.PluginPreAPI}, nil, buildPreAPI},
-	// VALIDATE comes after authentication: its errors show parts of the document, and it reads
-	// bodies. It comes before all steps that change the request, because it checks what the
-	// client sent. It comes before MOCK: a mocked endpoint refuses the same requests as the real
-	// one.
+	// VALIDATE follows authentication because it reads bodies and its errors reveal parts of the spec. It
+	// precedes any step that modifies the request, so that it checks what the client sent, and MOCK, so that a
+	// mocked endpoint rejects the same requests as the real one.
 	{[]string{catalog.PluginValidate}, nil, buildValidate},
-	// URI_REWRITE comes after all steps that may refuse a client. Refused clients must not see
-	// the error of a broken rewrite rule.
+	// URI_REWRITE follows all access checks, so that rejected clients never see the error from a broken rule.
 	{[]string{catalog.PluginURIRewrite}, buildDomainRewrite, buildEndpointRewrite},
-	// HEADER is the last step that changes the request. It comes before MOCK and HTTP_PROXY,
-	// because it also changes their responses.
+	// HEADER is the last step to modify the request. It precedes MOCK and HTTP_PROXY because it also modifies
+	// their responses.
 	{[]string{catalog.PluginHeader}, nil, buildHeader},
-	// MOCK comes after quotas and authentication: a mocked endpoint refuses the same clients as
-	// the real one.
+	// MOCK follows quotas and authentication, so that a mocked endpoint rejects the same clients as the real
+	// one.
 	{[]string{catalog.PluginMock}, nil, buildMock},
-	// CONCURRENCY comes right before the backend: only a call that needs the backend takes a place,
-	// and the call holds the place for as long as the backend works for it.
+	// CONCURRENCY comes right before the backend, so that a request only holds a slot while it is using the
+	// backend.
 	{[]string{catalog.PluginConcurrency}, nil, buildConcurrency},
-	// HTTP_PROXY comes last: it always answers. It is the only step that always needs the request
-	// body.
+	// HTTP_PROXY comes last because it always responds. It is the only step that always needs the request body.
 	{[]string{catalog.PluginHTTPProxy}, buildHTTPProxy, buildOwnProxy},
 }
 
 // firstAfterAuth is the index in order of the first step after authentication and its quotas.
 var firstAfterAuth = slices.IndexFunc(order[:], func(p stage) bool { return p.plugins[0] == catalog.PluginForwardAuth })
 
-// firstOfBackend is the index in order of the first step that runs only if the call needs a backend.
+// firstOfBackend is the index in order of the first step that only runs for requests that need a backend.
 var firstOfBackend = slices.IndexFunc(order[:], func(p stage) bool { return p.plugins[0] == catalog.PluginConcurrency })
 
-// Order lists the plugins of each step in the order in which a request passes them. The quotas
-// are listed twice: before and after authentication.
+// Order returns the plugin names of each step in execution order. Quotas appear twice, before and after
+// authentication.
 func Order() [][]string {
 	var all [][]string
 	for _, p := range order {
@@ -269,146 +262,137 @@ func Order() [][]string {
 	return all
 }
 
-// stage is one entry of order: one plugin, or two that share a step. Its functions return nil if
-// the plugin is not configured. The step of an endpoint replaces the step of the domain.
+// stage is an entry in order, for one plugin or two that share a step. Its builders return nil if the plugin is
+// not configured, and an endpoint's step overrides the API's.
 type stage struct {
 	plugins []string
-	// domain builds the step that all endpoints share. It runs once for each domain.
+	// domain builds the step that all endpoints share. It runs once per API.
 	domain func(env *Env, d *catalog.Domain) (Step, error)
 	// endpoint builds the step of one endpoint.
 	endpoint func(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, error)
 }
 
-// ofDomain adapts a function that needs only the domain.
+// ofDomain adapts a builder that doesn't need the Env.
 func ofDomain(build func(*catalog.Domain) (Step, error)) func(*Env, *catalog.Domain) (Step, error) {
 	return func(_ *Env, d *catalog.Domain) (Step, error) { return build(d) }
 }
 
-// Env has what the steps of one domain need from the gateway.
+// Env provides the gateway services that one API's steps depend on.
 type Env struct {
 	Quota Quota
-	// Admitted counts calls that onUnavailable admitted. Shadowed counts calls that a shadow
-	// condition would have refused. Unsettled counts responses that should report the cost of the
-	// call and do not.
+	// Admitted counts requests that onUnavailable let through, and Shadowed counts those that a shadow limit
+	// would have rejected. Unsettled counts responses that failed to report their cost.
 	Admitted, Shadowed, Unsettled Counter
-	// OverQuota counts a call that a quota has refused. product is the key of the caller's product,
-	// if it has one.
+	// OverQuota counts a request rejected by a quota. product is the caller's product, if any.
 	OverQuota func(product string, level quota.Level)
-	// OverReserve counts the units that calls cost beyond their reservation.
+	// OverReserve counts the units charged in excess of reservations.
 	OverReserve Counter
 
-	// Slots decides whether calls may run. nil: limits of running calls cannot be kept. Running
-	// observes the calls that they count.
+	// Slots allocates concurrency slots. If it is nil, APIs with concurrency limits fail to build. Running
+	// observes the limited requests.
 	Slots   Slots
 	Running SlotObserver
 
-	// Keys finds consumers by their credentials. Products are the products that include the domain.
+	// Keys looks up consumers, and Products lists the products that include the API.
 	Keys     Keys
 	Products []Product
 
-	// Tokens caches valid tokens of JWT.
+	// Tokens caches verified JWTs.
 	Tokens *jwtauth.Cache
 
-	// Providers returns the keys of an identity provider. It is called only while the domain is
-	// built.
+	// Providers returns an identity provider's keys. It is only called while the API is being built.
 	Providers func(*catalog.Provider) (jwtauth.Keys, error)
 
-	// Servers returns the targets of an HTTP_PROXY. Equal configurations get the same Group.
-	// Servers is called only while the domain is built. Upstream observes the calls to the
-	// targets.
+	// Servers returns the target group for an HTTP_PROXY plugin, and equal configurations share a Group. It is
+	// only called while the API is being built. Upstream observes backend requests.
 	Servers  func(*catalog.HTTPProxy) (*upstream.Group, error)
 	Upstream Observer
-	// Retries limits how many retries run at the same time.
+	// Retries limits concurrent retries.
 	Retries *Retries
 
-	// Serves reports whether the domain has an endpoint for a path, with any method except
-	// OPTIONS. The path may include a query. Mounted reports whether a path of the gateway
-	// belongs to a domain; domains that have a whole host do not count. Both may be called at the
-	// same time, after the domain has started to serve.
+	// Serves reports whether the API has a non-OPTIONS endpoint for a path, which may include a query. Mounted
+	// reports whether a gateway path belongs to any API, ignoring APIs that own a whole host. Both are called
+	// concurrently while serving.
 	Serves  func(path []byte) bool
 	Mounted func(host, path []byte) bool
 
-	// PreAPIServer returns the server for an origin such as "http://host:port". Equal origins get
-	// the same server. It is called only while the domain is built.
+	// PreAPIServer returns the shared server for an origin such as "http://host:port". It is only called while
+	// the API is being built.
 	PreAPIServer func(origin string) (*upstream.Server, error)
-	// PreAPI observes the calls to the servers of PRE_API and FORWARD_AUTH. Ended counts the
-	// calls that such a server answered in place of the backend.
+	// PreAPI observes requests to PRE_API and FORWARD_AUTH servers. Ended counts the requests whose response
+	// came from such a server instead of the backend.
 	PreAPI Observer
 	Ended  Counter
 
-	// Invalid observes the requests in which VALIDATE finds a mistake.
+	// Invalid observes the requests that fail validation.
 	Invalid InvalidRequests
-	// BodyBuffer is the largest body that the gateway holds in memory, in bytes.
+	// BodyBuffer is the size in bytes of the largest body that is buffered in memory.
 	BodyBuffer int
 	// Spelled returns a path pattern in the form that the router matches.
 	Spelled func(pattern string) string
 
-	// consumers is what API_KEY and JWT share.
+	// consumers is shared by API_KEY and JWT.
 	consumers *consumers
-	// schemas are the schemas of VALIDATE. They are nil until an endpoint needs them.
+	// schemas holds the compiled schemas for VALIDATE. It is created on first use.
 	schemas *schemacheck.Set
-	// trusted are the headers that FORWARD_AUTH passes to backends: see forwardAuth.
+	// trusted lists the headers that FORWARD_AUTH passes to backends. See forwardAuth.
 	trusted [][]byte
 }
 
-// Counter is a metric that only grows. Its methods may be called at the same time.
+// Counter is a monotonic metric. It must be safe for concurrent use.
 type Counter interface {
 	Inc()
 	Add(n float64)
 }
 
-// Decision is what a step would do with a call.
+// Decision is what a step would do with a request.
 type Decision string
 
-// The decisions.
+// The possible decisions.
 const (
-	// Passed: the call continues with the next plugin.
+	// Passed means that the request continues to the next plugin.
 	Passed Decision = "pass"
-	// Responded: the plugin answers, and the answer is not an error.
+	// Responded means that the plugin sends a response that is not an error.
 	Responded Decision = "answer"
-	// Rejected: the plugin refuses the call. Answer has the error.
+	// Rejected means that the plugin rejects the request with the error in Finding.Response.
 	Rejected Decision = "refuse"
-	// Called: the gateway calls the backend, and the client gets its response.
+	// Called means that the request is forwarded to the backend.
 	Called Decision = "call"
-	// Unknown: only a real call can show the decision. The findings of later plugins assume that
-	// the call continues.
+	// Unknown means that only a real request could tell. Later findings assume that the request continues.
 	Unknown Decision = "unknown"
-	// Unreached: an earlier plugin has ended the call.
+	// Unreached means that an earlier plugin ended the request.
 	Unreached Decision = "unreached"
 )
 
-// Finding is what one step would do with a call, and why. It never contains a secret.
+// Finding describes what one step would do with a request, and why. It never contains secrets.
 type Finding struct {
-	// Plugins has the name of the plugin. It has two names if domain and endpoint both may have a
-	// quota, because the quotas are decided together.
+	// Plugins holds the plugin's name, or two names for the step that decides API and endpoint quotas together.
 	Plugins  []string `json:"plugins"`
 	Decision Decision `json:"decision"`
-	// Reason is a text for people.
+	// Reason is a human-readable explanation.
 	Reason string `json:"reason"`
-	// StringToSign is the text that the client must sign for HMAC. Other plugins leave it empty.
-	// Its lines end with LF.
+	// StringToSign is the string that the client must sign, with LF line endings. Only HMAC sets it.
 	StringToSign string `json:"stringToSign,omitempty"`
-	// Response is the response to the client. It is nil unless Decision is Answered or Refused.
+	// Response is set if Decision is Responded or Rejected.
 	Response *Response `json:"answer,omitempty"`
 }
 
-// Ends reports whether the call ends at this step.
+// Ends reports whether the request ends at this step.
 func (f *Finding) Ends() bool { return f.Decision == Responded || f.Decision == Rejected }
 
-// Response is a response that the gateway itself would give.
+// Response describes a response that the gateway would generate.
 type Response struct {
 	Status int `json:"status"`
-	// ResultCode and ResultMessage are the fields of an error. They are 0 and empty if the
-	// response is not an error of the gateway.
+	// ResultCode and ResultMessage are only set for gateway errors.
 	ResultCode    int    `json:"resultCode,omitempty"`
 	ResultMessage string `json:"resultMessage,omitempty"`
-	// Headers are the configured headers, by name.
+	// Headers holds the configured headers.
 	Headers map[string]string `json:"headers,omitempty"`
 	// BodyBytes is the length of the configured body.
 	BodyBytes int `json:"bodyBytes,omitempty"`
 }
 
-// RejectedWith converts an error to an Answer.
+// RejectedWith converts an error to a Response.
 func RejectedWith(e *apierror.Sealed) *Response {
 	return &Response{Status: e.Status, ResultCode: e.Code, ResultMessage: e.Error()}
 }
@@ -437,8 +421,7 @@ func respond(m *mock, reason string) Finding {
 	return Finding{Decision: Responded, Reason: reason, Response: a}
 }
 
-// Shown returns the value of a configured header for display. It returns a placeholder if the
-// name suggests that the value is a credential.
+// Shown returns a configured header's value for display, masking it if the name suggests a credential.
 func Shown(name, value string) string {
 	lower := strings.ToLower(name)
 	for _, word := range [...]string{"auth", "cookie", "token", "key", "secret", "password", "credential", "signature", "session"} {
@@ -449,7 +432,7 @@ func Shown(name, value string) string {
 	return value
 }
 
-// Explain says what CORS would do with a call. The list is empty if the domain has no CORS.
+// Explain describes what CORS would do with a request. The result is empty if CORS is not configured.
 func (d *Domain) Explain(c *Exchange) (findings []Finding) {
 	if d.cors != nil {
 		findings = append(findings, explain(d.cors, 0, c))
@@ -457,7 +440,7 @@ func (d *Domain) Explain(c *Exchange) (findings []Finding) {
 	return findings
 }
 
-// Explain says what each step would do with a call, in the order of the steps.
+// Explain describes what each step would do with a request.
 func (ch *Chain) Explain(c *Exchange) (findings []Finding) {
 	over := false
 	for i, s := range ch.steps {
@@ -465,7 +448,7 @@ func (ch *Chain) Explain(c *Exchange) (findings []Finding) {
 		if !over {
 			f = explain(s, ch.slots[i], c)
 			over = f.Ends()
-		} else if _, signed := s.(*hmacAuth); signed { // people may call Explain to see stringToSign
+		} else if _, signed := s.(*hmacAuth); signed { // useful even if the step isn't reached
 			f.StringToSign = stringToSign(c)
 		}
 		findings = append(findings, f)

@@ -15,35 +15,35 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// Slots decides whether calls may run. Many calls may use it at the same time.
+// Slots allocates concurrency slots. It must be safe for concurrent use.
 type Slots interface {
-	// Enter waits until the call has a place in each condition, or one of them refuses the call. An
-	// error says that nobody can decide now. An admitted call holds its places until Pass.Leave.
+	// Enter blocks until the request has a slot in every applicable limit, or one of them rejects it. An error
+	// means that no decision is currently possible. The slots are held until Pass.Leave is called.
 	Enter(*slots.Request) (slots.Verdict, error)
 }
 
-// SlotObserver gets what happens to the calls of a domain whose number is limited. Its methods may be
-// called at the same time.
+// SlotObserver observes an API's requests that are subject to a concurrency limit. It must be safe for
+// concurrent use.
 type SlotObserver interface {
-	// Asked reports a call that asks for a place, and Decided the answer to it.
+	// Asked is called when a request asks for a slot, and Decided when the wait is over.
 	Asked()
 	Decided(waited time.Duration)
-	// Began reports a call that holds a place, and Ended its end.
+	// Began is called when a request acquires a slot, and Ended when it releases it.
 	Began()
 	Ended()
-	// Rejected reports a call without a place. product is the key of the caller's product, if it has one.
+	// Rejected is called when a request gets no slot. product is the caller's product, if any.
 	Rejected(product string, level quota.Level)
 }
 
-// concurrency is CONCURRENCY, and the same limits of products.
+// concurrency implements the CONCURRENCY plugin and the concurrency limits of products.
 type concurrency struct {
 	slots    Slots
 	observer SlotObserver
 	shadowed Counter
-	// domain is empty if no limit of the domain applies, and endpoint if the endpoint has none.
+	// domain is empty if none of the API's limits apply, and endpoint is empty if the endpoint has no limit.
 	domain, endpoint string
 	limits           []quota.Limit
-	// waits is true if a condition of the domain lets calls wait.
+	// waits is true if any of the API's limits lets requests queue.
 	waits bool
 }
 
@@ -69,7 +69,7 @@ func buildConcurrency(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, e
 	return p, nil
 }
 
-// slotHolder is a call that holds places, or waits for them.
+// slotHolder is a request that holds slots or is waiting for them.
 type slotHolder struct {
 	upstream.BackendSession
 	request  slots.Request
@@ -78,7 +78,7 @@ type slotHolder struct {
 	observer SlotObserver
 }
 
-// ended frees the places: no backend works for the call any more.
+// ended releases the slots once the request is no longer using a backend.
 func (p *slotHolder) ended() {
 	if p.pass != nil {
 		p.pass.Leave()
@@ -86,7 +86,7 @@ func (p *slotHolder) ended() {
 	}
 }
 
-// Serve implements Step. The call holds its places until c.Upstream.Stay is over.
+// Serve implements Step. The request holds its slots until its BackendSession ends.
 func (p *concurrency) Serve(c *Exchange) (responded bool, err error) {
 	byProduct := c.product != nil && c.product.LimitsRequests
 	if len(p.limits) == 0 && !byProduct {
@@ -130,19 +130,19 @@ func (p *concurrency) Serve(c *Exchange) (responded bool, err error) {
 		p.observer.Rejected(c.ProductKey(), v.Level)
 		return false, tooMany[v.Level]
 	}
-	if c.Upstream.Timeout > 0 { // the client counts from its request
+	if c.Upstream.Timeout > 0 { // the wait counts towards the client's deadline
 		c.Upstream.Timeout = max(c.Upstream.Timeout-v.Waited, time.Millisecond)
 	}
 	return false, nil
 }
 
-// tooMany are the refusals by the level of the limit.
+// tooMany holds the error for each limit level.
 var tooMany = [...]*apierror.Sealed{
 	quota.NoLevel: apierror.TooManyOfDomain, quota.OfProduct: apierror.TooManyOfProduct,
 	quota.OfDomain: apierror.TooManyOfDomain, quota.OfEndpoint: apierror.TooManyOfEndpoint,
 }
 
-// disconnectWatcher finds out whether a client leaves while its call waits for a place.
+// disconnectWatcher detects a client that disconnects while its request is waiting for a slot.
 type disconnectWatcher struct {
 	of upstream.Client
 
@@ -153,10 +153,10 @@ type disconnectWatcher struct {
 	stopped bool
 }
 
-// lookEvery is the time between two looks at a client whose call waits.
+// lookEvery is the interval between disconnect checks.
 const lookEvery = 500 * time.Millisecond
 
-// watch returns a channel that is closed when the client has left.
+// watch returns a channel that is closed when the client disconnects.
 func (l *disconnectWatcher) watch() <-chan struct{} {
 	l.gone = make(chan struct{})
 	l.mu.Lock()
@@ -165,7 +165,7 @@ func (l *disconnectWatcher) watch() <-chan struct{} {
 	return l.gone
 }
 
-// look calls Client.Look in place of the goroutine of the call, which waits.
+// look calls Client.Look on behalf of the request's goroutine, which is blocked.
 func (l *disconnectWatcher) look() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -184,8 +184,8 @@ func (l *disconnectWatcher) look() {
 	l.timer.Reset(again)
 }
 
-// stop ends watch, and reports whether the client has left. With again, stop looks once more: the
-// client of a call that has waited may have left since the last look.
+// stop stops watching and reports whether the client has disconnected. If again is true, it checks once more to
+// cover the time since the last check.
 func (l *disconnectWatcher) stop(again bool) (left bool) {
 	if l.timer == nil {
 		return false
@@ -226,8 +226,8 @@ func (p *concurrency) Explain(c *Exchange) Finding {
 	return unknown("a real call needs a place in " + strings.Join(say, ", ") + fmt.Sprintf("; without one, it gets %d", apierror.TooManyOfDomain.Code))
 }
 
-// runningOf says how many calls run and wait now. Limits by other things than consumers and labels know
-// their callers only by digests; it says nothing of those.
+// runningOf describes how many requests are running and waiting. It returns "" for limits keyed by anything but
+// a consumer or label, because those only know a digest of the caller.
 func runningOf(limit *quota.Limit, uses []slots.Use, caller string) string {
 	_, isLabel := limit.By.Label()
 	switch {
@@ -243,7 +243,7 @@ func runningOf(limit *quota.Limit, uses []slots.Use, caller string) string {
 	return fmt.Sprintf(", of which %d run and %d wait now", uses[i].Running, uses[i].Waiting)
 }
 
-// describeInFlight describes a condition for people.
+// describeInFlight returns a human-readable description of a concurrency limit.
 func describeInFlight(limit *quota.Limit, who quotaCaller) string {
 	whose := "the domain's"
 	if limit.Endpoint != "" {

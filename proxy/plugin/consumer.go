@@ -12,35 +12,34 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// Keys finds consumers by their credentials. A consumer is read-only. The methods do not block, and
-// may be called at the same time.
+// Keys looks up consumers by their credentials. Its methods must not block and are called concurrently. The
+// returned consumers are read-only.
 type Keys interface {
-	// Caller returns the consumer with the key that has this SHA-256 digest, and whether the key is
-	// good for the domain.
+	// Caller returns the consumer whose API key has this SHA-256 digest, and whether the key is valid for the
+	// API.
 	Caller(domain string, key [sha256.Size]byte) (*catalog.Consumer, catalog.KeyAccess)
-	// CallerByClaim returns the consumer to whom a verified token of an issuer belongs. value is the
-	// value of the claim.
+	// CallerByClaim returns the consumer identified by a claim's value in a verified token from issuer.
 	CallerByClaim(domain, issuer, claim, value string) (*catalog.Consumer, catalog.KeyAccess)
 }
 
-// Product is a product that includes the domain, as far as plugins must know it.
+// Product holds what plugins need to know about a product that includes the API.
 type Product struct {
 	Key string
-	// Issuer and Claim have a token stand for the key of a consumer. Both are empty if the product
-	// has only keys.
+	// Issuer and Claim let a token identify a consumer instead of an API key. Both are empty if the product
+	// only accepts keys.
 	Issuer, Claim string
-	// PassLabels are the labels of consumers that backends get.
+	// PassLabels lists the consumer labels that are forwarded to backends.
 	PassLabels []string
-	// Counts is true if the product has quotas. Refuses is true if one of them can refuse calls.
+	// Counts is true if the product has quotas, and Rejects if any of them is enforced.
 	Counts, Rejects bool
-	// LimitsRequests is true if the product limits the calls that run at the same time. RequestsWait is true
-	// if its calls may wait for a place.
+	// LimitsRequests is true if the product has concurrency limits, and RequestsWait if requests may queue for
+	// a slot.
 	LimitsRequests, RequestsWait bool
-	// QuotaClaims are the claims of tokens that the quotas use.
+	// QuotaClaims lists the token claims that the quotas use.
 	QuotaClaims []string
 }
 
-// ProductOf returns what plugins must know of a product.
+// ProductOf extracts a Product from its definition.
 func ProductOf(d *catalog.Domain) Product {
 	of := d.Product
 	limits := d.AllLimits()
@@ -62,7 +61,7 @@ func (p Product) Equal(o Product) bool {
 		slices.Equal(p.PassLabels, o.PassLabels) && slices.Equal(p.QuotaClaims, o.QuotaClaims)
 }
 
-// product is a Product with the names of the headers for its labels.
+// product adds the precomputed label header names to a Product.
 type product struct {
 	Product
 	labels []labelHeader
@@ -73,18 +72,18 @@ type labelHeader struct {
 	name  []byte
 }
 
-// consumers finds out which consumer calls the domain. API_KEY and JWT share it.
+// consumers identifies the consumer behind a request. API_KEY and JWT share it.
 type consumers struct {
 	keys     Keys
 	domain   string
 	products map[string]*product
-	// claims are the claims that can stand for a key, without duplicates.
+	// claims lists the distinct claims that can substitute for an API key.
 	claims []consumerClaim
-	// authenticate is the challenge of API_KEY. It is nil if the domain has no API_KEY.
+	// authenticate is the API_KEY challenge, or nil if that plugin is not configured.
 	authenticate []byte
 }
 
-// consumerClaim is a claim of the tokens of an issuer.
+// consumerClaim names a claim in one issuer's tokens.
 type consumerClaim struct{ issuer, name string }
 
 func newConsumers(env *Env, d *catalog.Domain) *consumers {
@@ -102,9 +101,9 @@ func newConsumers(env *Env, d *catalog.Domain) *consumers {
 	return s
 }
 
-// quotas reports whether quotas of products may count calls of the domain, and refuse them.
+// quotas reports whether product quotas can count this API's requests, and whether they can reject them.
 func (s *consumers) quotas() (counts, rejects bool) {
-	if s.authenticate == nil && len(s.claims) == 0 { // no product can be known
+	if s.authenticate == nil && len(s.claims) == 0 { // consumers cannot be identified
 		return false, false
 	}
 	for _, p := range s.products {
@@ -113,9 +112,9 @@ func (s *consumers) quotas() (counts, rejects bool) {
 	return counts, rejects
 }
 
-// limitsRequests reports whether products may limit the running calls of the domain.
+// limitsRequests reports whether product concurrency limits can apply to this API.
 func (s *consumers) limitsRequests() bool {
-	if s.authenticate == nil && len(s.claims) == 0 { // no product can be known
+	if s.authenticate == nil && len(s.claims) == 0 { // consumers cannot be identified
 		return false
 	}
 	for _, p := range s.products {
@@ -126,10 +125,10 @@ func (s *consumers) limitsRequests() bool {
 	return false
 }
 
-// issuerClaim is the claim with the issuer of a token.
+// issuerClaim is the JWT claim that names the issuer.
 const issuerClaim = "iss"
 
-// claimNames lists the claims of tokens that byToken and the quotas of products need.
+// claimNames returns the claims that byToken and the product quotas need.
 func (s *consumers) claimNames() (names []string) {
 	for _, c := range s.claims {
 		names = append(names, issuerClaim, c.name)
@@ -140,7 +139,7 @@ func (s *consumers) claimNames() (names []string) {
 	return names
 }
 
-// byKey finds the consumer with an API key.
+// byKey identifies the consumer by API key.
 func (s *consumers) byKey(c *Exchange, key []byte) error {
 	n := c.accounting()
 	n.keyDigest = sha256.Sum256(key)
@@ -174,8 +173,8 @@ func (s *consumers) byToken(c *Exchange) error {
 	return nil
 }
 
-// admit makes a consumer the caller. A product counts from the moment in which the gateway serves
-// it, because its quotas are known by then.
+// admit makes a consumer the request's caller. A product's consumers are only accepted once this node serves
+// the product, because its quotas are unknown until then.
 func (s *consumers) admit(c *Exchange, who *catalog.Consumer, access catalog.KeyAccess) error {
 	if access == catalog.KeyUnknown {
 		return apierror.KeyUnknown
@@ -196,7 +195,7 @@ func (s *consumers) admit(c *Exchange, who *catalog.Consumer, access catalog.Key
 	return nil
 }
 
-// describe names a consumer for people.
+// describe returns a human-readable name for a consumer.
 func (s *consumers) describe(who *catalog.Consumer) string {
 	if who.Domain == s.domain {
 		return "the consumer " + who.ID
@@ -209,8 +208,8 @@ var (
 	consumerProduct = []byte("X-Consumer-Product")
 )
 
-// appendConsumer appends the headers that tell the backend who calls. of is nil for a consumer of
-// the domain.
+// appendConsumer appends the headers that identify the consumer to the backend. of is nil if the consumer
+// belongs directly to the API.
 func appendConsumer(dst []byte, who *catalog.Consumer, of *product) []byte {
 	dst = header.AppendLine(dst, consumerID, []byte(who.ID))
 	if of == nil {
@@ -225,7 +224,7 @@ func appendConsumer(dst []byte, who *catalog.Consumer, of *product) []byte {
 	return dst
 }
 
-// ProductKey returns the key of the caller's product; empty if the caller has none.
+// ProductKey returns the name of the caller's product, or "" if there is none.
 func (c *Exchange) ProductKey() string {
 	if c.product == nil {
 		return ""
@@ -233,11 +232,11 @@ func (c *Exchange) ProductKey() string {
 	return c.product.Key
 }
 
-// hideConsumer removes what the client says about the consumer from requests to other servers.
+// hideConsumer strips client-supplied consumer headers from outgoing requests.
 func (c *Exchange) hideConsumer() { c.Request.HideAll(header.Consumer, header.Replaced) }
 
-// productCaller is a Call as the quotas of the product see it: there, the consumer has a plan, and
-// no prefix.
+// productCaller presents an Exchange to a product's quotas, where the consumer's plan applies and its ID has no
+// product prefix.
 type productCaller Exchange
 
 // CallerBy implements quota.Caller.
@@ -258,8 +257,8 @@ func (p *productCaller) CallerPlan(claim string) string {
 	return c.CallerPlan(claim)
 }
 
-// apiKey is the plugin API_KEY: the client must send the API key of a consumer. The consumer
-// belongs to the domain, or to a product that includes the domain.
+// apiKey implements the API_KEY plugin. It requires the key of a consumer of either the API or a product that
+// includes it.
 type apiKey struct {
 	*consumers
 	header []byte
@@ -289,7 +288,8 @@ func (k *apiKey) check(c *Exchange) error {
 	return k.byKey(c, value)
 }
 
-// Serve implements Step. If a token may replace the key, JWT decides about a call without a key.
+// Serve implements Step. If a token can substitute for the key, a request without a key is left for JWT to
+// decide.
 func (k *apiKey) Serve(c *Exchange) (responded bool, err error) {
 	err = k.check(c)
 	if len(k.claims) > 0 && !k.isSent(c) {
@@ -303,15 +303,14 @@ func (k *apiKey) isSent(c *Exchange) bool {
 	return len(value) > 0
 }
 
-// hide removes the API key, and what the client says about the consumer, from requests to other
-// servers.
+// hide strips the API key and client-supplied consumer headers from outgoing requests.
 func (k *apiKey) hide(c *Exchange) {
 	c.Request.Hide(k.header, header.Replaced)
 	c.hideConsumer()
 }
 
-// Sender returns the consumer who sent the call, for logs; nil if there is none. It also works if a
-// step before API_KEY has ended the call, or if API_KEY has refused the consumer.
+// Sender returns the request's consumer for logging, or nil. It works even if API_KEY rejected the consumer or
+// was never reached.
 func (d *Domain) Sender(c *Exchange) *catalog.Consumer {
 	if c.Consumer != nil || d.keys == nil {
 		return c.Consumer
@@ -324,7 +323,7 @@ func (d *Domain) Sender(c *Exchange) *catalog.Consumer {
 	return who
 }
 
-// rejectConsumer is the finding for a consumer that may not call.
+// rejectConsumer returns the finding for a consumer that is denied access.
 func rejectConsumer(c *Exchange, err error) Finding {
 	rejection, _ := err.(*apierror.Sealed)
 	return reject(rejection, c.Cause.Error())

@@ -15,23 +15,22 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// cors is the plugin CORS (Fetch standard, 3.3). It answers preflights, and tells browsers which
-// scripts may read the responses of the domain.
+// cors implements the CORS plugin (Fetch standard, 3.3). It responds to preflight requests and tells browsers
+// which origins may read the API's responses.
 //
-// A preflight for something that is not allowed gets 40300. All other requests are served,
-// whatever their origin: browsers also send Origin with requests to their own site. If the
-// response does not allow the origin, the browser hides the response from the script.
+// A preflight that asks for something disallowed fails with error 40300. Other requests are served regardless
+// of origin, because browsers also send Origin on same-site requests. It is the browser that hides a response
+// from a disallowed origin.
 type cors struct {
 	origins, methods, headers allowList
-	// These are values of response headers. A nil value means that the header is left out, or
-	// repeats what the preflight asks for.
+	// Response header values. If one is nil, the header is omitted or echoes the preflight.
 	allowMethods, allowHeaders, exposeHeaders, maxAge []byte
 	credentials                                       bool
-	// exposeErrors replaces exposeHeaders in errors of the gateway.
+	// exposeErrors replaces exposeHeaders in gateway errors.
 	exposeErrors []byte
 }
 
-// allowList is a list in the document. "*" allows everything.
+// allowList is a configured list of allowed values, in which "*" allows everything.
 type allowList struct {
 	any   bool
 	names map[string]struct{}
@@ -58,7 +57,7 @@ func buildCORS(d *catalog.Domain) (Step, error) {
 	}
 	methods := from.AllowedMethods
 	if len(methods) == 0 {
-		// What browsers let scripts send anyway (Fetch: CORS-safelisted methods).
+		// Default to the CORS-safelisted methods, which browsers allow anyway.
 		methods = []string{"GET", "HEAD", "POST"}
 	}
 	asIs := func(s string) string { return s }
@@ -71,11 +70,11 @@ func buildCORS(d *catalog.Domain) (Step, error) {
 		credentials:   from.AllowCredentials,
 	}
 	s.exposeErrors = s.exposeHeaders
-	if d.Plugins.Errors != nil { // clients of a domain with ERRORS use these headers
+	if d.Plugins.Errors != nil { // clients that use a custom error format rely on these headers
 		s.exposeErrors = joined(slices.Concat(from.ExposedHeaders, []string{"Retry-After", "WWW-Authenticate"}))
 	}
-	// If everything is allowed, the response repeats what the preflight asks for. "*" would not
-	// include Authorization, and older browsers do not know it.
+	// If everything is allowed, echo the preflight. A "*" would not cover Authorization, and older browsers
+	// don't support it.
 	if !s.methods.any {
 		s.allowMethods = joined(methods)
 	}
@@ -85,7 +84,7 @@ func buildCORS(d *catalog.Domain) (Step, error) {
 	return s, nil
 }
 
-// joined returns a list as one header value. An empty list gives nil.
+// joined joins a list into one header value, or returns nil if it is empty.
 func joined(names []string) []byte {
 	if len(names) == 0 {
 		return nil
@@ -93,8 +92,8 @@ func joined(names []string) []byte {
 	return []byte(strings.Join(names, ", "))
 }
 
-// preflight returns the origin and method that a preflight asks for. ok is false for other
-// requests, such as OPTIONS requests for the API itself.
+// preflight returns the origin and method that a preflight asks for. ok is false for any other request,
+// including a plain OPTIONS.
 func preflight(r *httpreq.Request) (origin, method []byte, ok bool) {
 	if r.Method != "OPTIONS" {
 		return nil, nil, false
@@ -104,7 +103,7 @@ func preflight(r *httpreq.Request) (origin, method []byte, ok bool) {
 	return origin, method, len(origin) > 0 && len(method) > 0
 }
 
-// Serve answers preflights.
+// Serve responds to preflight requests.
 func (s *cors) Serve(c *Exchange) (responded bool, err error) {
 	origin, method, ok := preflight(&c.Request)
 	if !ok {
@@ -133,8 +132,7 @@ func (s *cors) Serve(c *Exchange) (responded bool, err error) {
 	return true, nil
 }
 
-// decide returns why a preflight is refused, or nil. It stores the headers that the preflight
-// asks for in c.list.
+// decide returns the error for a disallowed preflight, or nil. It collects the requested headers in c.list.
 func (s *cors) decide(c *Exchange, origin, method []byte) *apierror.Sealed {
 	if !s.origins.has(origin) {
 		return apierror.PreflightOrigin
@@ -165,7 +163,7 @@ func (s *cors) decide(c *Exchange, origin, method []byte) *apierror.Sealed {
 	return nil
 }
 
-// maxHeaderName is the longest header name that allowedHeaders can allow.
+// maxHeaderName is the length of the longest name that allowedHeaders can match.
 const maxHeaderName = 256
 
 func (s *cors) hasHeader(name []byte) bool {
@@ -187,7 +185,7 @@ func (s *cors) hasHeader(name []byte) bool {
 
 // allow adds headers that let scripts of an allowed origin read the response.
 func (s *cors) allow(a *upstream.Response, origin []byte) {
-	if s.origins.any { // package catalog refuses "*" together with credentials
+	if s.origins.any { // the configuration cannot combine "*" with credentials
 		origin = asterisk
 	}
 	a.Add(allowOriginName, origin)
@@ -196,8 +194,8 @@ func (s *cors) allow(a *upstream.Response, origin []byte) {
 	}
 }
 
-// Return adds the CORS headers to a response. It first removes CORS headers of the backend or
-// MOCK: browsers refuse a response that names two allowed origins.
+// Return adds the CORS headers to a response. It first removes any from the backend or MOCK, because browsers
+// reject a response with two allowed origins.
 func (s *cors) Return(c *Exchange) {
 	a := &c.Response
 	marked, varies := false, false
@@ -206,8 +204,7 @@ func (s *cors) Return(c *Exchange) {
 		marked = marked || len(f.Name) > len(ownPrefix) && bytes.EqualFold(f.Name[:len(ownPrefix)], ownPrefix)
 		varies = varies || len(f.Name) == len(varyName) && bytes.EqualFold(f.Name, varyName) && variesByOrigin(f.Value)
 	}
-	// Responses without CORS headers need Vary, too. Otherwise, a cache would give them to other
-	// origins.
+	// Even responses without CORS headers need Vary, or a cache would serve them to other origins.
 	if !varies {
 		a.Add(varyName, originName)
 	}
@@ -266,7 +263,7 @@ func (s *cors) Explain(c *Exchange) Finding {
 	}
 }
 
-// Names and values of fields.
+// Header names and values.
 var (
 	allowOriginName      = []byte("Access-Control-Allow-Origin")
 	allowCredentialsName = []byte("Access-Control-Allow-Credentials")

@@ -1,5 +1,5 @@
-// Package plugin has the plugins of a domain. Each plugin is one small type, a Step. The table
-// `order` says in which order the steps see a request.
+// Package plugin implements the gateway's plugins, such as authentication, quotas and proxying. Each plugin is
+// a Step, and the order table in chain.go defines the sequence in which they run.
 package plugin
 
 import (
@@ -16,99 +16,92 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// Exchange is one client request on its way through the steps. Calls are reused: a step must not keep
-// any part of a Call after it returns.
+// Exchange carries one request and its response through the steps. Exchanges are reused, so a step must not
+// retain any part of one.
 type Exchange struct {
-	// Response is the response for the client. It is valid after a step has answered.
+	// Response is the response to the client. It is valid once a step has responded.
 	Response upstream.Response
-	// Request is the request of the client. The gate has checked it.
+	// Request is the client's validated request.
 	Request httpreq.Request
-	// Upstream is the request for the backend. Steps may change it.
+	// Upstream is the request to the backend, which steps may modify.
 	Upstream upstream.Request
-	// preAPI is the request to the server of PRE_API or FORWARD_AUTH.
+	// preAPI is the request to the PRE_API or FORWARD_AUTH server.
 	preAPI upstream.Request
 	exchangeState
 }
 
-// exchangeState is the part of a Call that Reset sets to zero. The other parts are large and keep
-// their memory.
+// exchangeState is the part of an Exchange that Reset zeroes. The other parts are large and keep their buffers.
 type exchangeState struct {
-	// Via is the entry of this gateway in the header Via. It is empty until the gateway knows its
-	// cluster.
+	// Via is the gateway's Via entry. It is empty until the cluster ID is known.
 	Via []byte
-	// ID is the X-Request-Id of the call.
+	// ID is the request's X-Request-Id.
 	ID []byte
-	// Client is the address of the client: the address of the connection, or the address that a
-	// trusted proxy reports. IPv4 addresses are not mapped to IPv6, and there is no zone. The
-	// zero Addr means unknown.
+	// Client is the address of the peer, or the one reported by a trusted proxy. It is normalized with
+	// subnet.Plain, and zero if unknown.
 	Client netip.Addr
-	// TooLarge is true if the header announces a body over the limit.
+	// TooLarge is true if Content-Length exceeds the body limit.
 	TooLarge bool
-	// RetryAfter is the value of Retry-After for a refusal, in seconds. 0 means no header.
+	// RetryAfter is a rejection's Retry-After value in seconds, or 0 to omit the header.
 	RetryAfter int64
-	// Challenge is the value of WWW-Authenticate if the current plugin refuses with 401.
+	// Challenge is the WWW-Authenticate value to send if the current plugin rejects with HTTP 401.
 	Challenge []byte
-	// Rejected is true if the response is an error of the gateway.
+	// Rejected is true if the response is a gateway error.
 	Rejected bool
-	// Cause is the reason of a refusal. Only the log shows it. It may be nil.
+	// Cause optionally explains a rejection. It only appears in the log.
 	Cause error
 
-	// By is the plugin that answered or refused. It is empty if no plugin did.
+	// By names the plugin that responded or rejected the request, if any.
 	By string
-	// Level is the widest level with a quota that refused the call.
+	// Level is the broadest level whose limit rejected the request.
 	Level quota.Level
-	// Units is the cost of the call. Each quota condition that applies to the call counts this
-	// number.
+	// Units is the request's cost, which is charged to every applicable quota.
 	Units int64
-	// Waited is how long the call has waited for a place (CONCURRENCY).
+	// Waited is how long the request waited for a concurrency slot.
 	Waited time.Duration
-	// Shadowed is true if a shadow condition would have refused the call.
+	// Shadowed is true if a shadow limit would have rejected the request.
 	Shadowed bool
-	// ClientError is the mistake that VALIDATE found in the request, or empty.
+	// ClientError is the violation that VALIDATE found, if any.
 	ClientError string
-	// Consumer is the consumer whose API key or token the client sent, or nil. It is read-only.
-	// product is its product; nil if the consumer belongs to the domain.
+	// Consumer is the read-only consumer identified by the API key or token, if any. product is nil if the
+	// consumer belongs directly to the API.
 	Consumer *catalog.Consumer
 	product  *product
-	// moved is true if the consumer belonged to the domain before the product.
+	// moved is true if the consumer was moved from this API to its product.
 	moved bool
-	// Token has the claims that JWT keeps. It is nil until JWT has accepted a token.
+	// Token holds the retained claims once JWT has accepted a token.
 	Token *jwtauth.Token
-	// Server is the host and port of the backend. It is empty until the backend was called.
-	// ServerTook is the time until the response of the backend.
+	// Server is the backend's host and port, or empty if none was called. ServerTook is its response time.
 	Server     string
 	ServerTook time.Duration
 
-	// Trace is the trace of the call. It is nil if the call is not traced.
+	// Trace is nil if the request is not traced.
 	Trace Trace
 
-	// Bodies reads the request body for steps that need the body before HTTP_PROXY.
+	// Bodies reads the request body for steps that need it before HTTP_PROXY.
 	Bodies Bodies
 
-	// Broken is called if the backend breaks off while Answer.Coming streams the body. This may
-	// happen after the end of the call.
+	// Broken is called if the backend fails while Response.Coming is streaming, which may be after the pipeline
+	// has returned.
 	Broken func(*upstream.Error)
 
-	// Plan lists the targets that HTTP_PROXY would choose from. If a hash selects the target,
-	// that target is the first. Only Explain fills Plan.
+	// Plan lists the candidate targets, starting with the hashed one if there is one. Only Explain sets it.
 	Plan []upstream.Plan
-	// Counters reads the quotas for Explain. It is nil if nobody can read them.
+	// Counters, if set, reads quota usage for Explain.
 	Counters Counters
-	// InFlight reads how the places of a domain or product are used, for Explain. It is nil if nobody can
-	// read this.
+	// InFlight, if set, reads the slot usage of an API or product for Explain.
 	InFlight func(key string) []slots.Use
 
-	// accounts has the data of quotas and credentials. It is nil until a step needs it.
+	// accounts holds quota and credential state. It is allocated on first use.
 	accounts *accounting
 	// preflight is true if the request is a CORS preflight.
 	preflight bool
-	// path, location and list are buffers: for a rewritten path, for rewritten Location and
-	// Set-Cookie headers, and for a list of header names.
+	// Scratch buffers for a rewritten path, rewritten Location and Set-Cookie values, and a list of header
+	// names.
 	path, location, list []byte
 }
 
-// Prepare copies the request of the client to Upstream. The caller has already set the fields of
-// Upstream that describe the client.
+// Prepare initializes Upstream from the client's request. The caller has already set the fields that describe
+// the client.
 func (c *Exchange) Prepare() {
 	r, u := &c.Request, &c.Upstream
 	u.Method, u.Path, u.Query = r.Method, r.Path, r.Query
@@ -116,63 +109,59 @@ func (c *Exchange) Prepare() {
 	u.Upgrade = r.Upgrade
 }
 
-// Reset prepares the Call for the next request.
+// Reset prepares the Exchange for the next request.
 func (c *Exchange) Reset() {
-	c.SettleUnits(c.Units) // no response has reported the real cost
+	c.SettleUnits(c.Units) // in case no response reported the actual cost
 	c.accounts.release()
 	c.Request.Reset()
 	c.Upstream.Reset()
 	c.preAPI.Reset()
 	c.Response.Reset()
-	// Assign only exchangeState. A whole Call would be built on the stack, and each idle connection
-	// would keep that large stack.
+	// Assigning a whole Exchange would build it on the stack, and every idle connection would keep that larger
+	// stack.
 	c.exchangeState = exchangeState{path: c.path[:0], location: c.location[:0], list: c.list[:0]}
 }
 
-// Step is one plugin of a domain or an endpoint. Many calls may use a Step at the same time.
+// Step is one plugin, configured for an API or endpoint. It must be safe for concurrent use.
 type Step interface {
-	// Serve returns true if it has written the response into c.Answer. The call ends then. An
-	// error refuses the call: the client gets an *envelope.Sealed as it is, and 500 for any other
-	// error.
+	// Serve returns true if it has written c.Response, which ends the request. An error rejects the request. An
+	// *apierror.Sealed is sent as is, and any other error becomes HTTP 500.
 	Serve(c *Exchange) (responded bool, err error)
-	// Explain says what Serve would do, and changes c.Upstream as Serve does. It calls no server,
-	// counts nothing and writes no response.
+	// Explain describes what Serve would do, and modifies c.Upstream in the same way. It must not contact a
+	// server, count anything or write a response.
 	Explain(c *Exchange) Finding
 }
 
-// Returner is a Step that also changes responses. Return sees the responses of all later steps.
+// Returner is a Step that also modifies the responses of all later steps.
 type Returner interface {
 	Return(c *Exchange)
 }
 
-// accounting has the data of quotas and credentials for one call. It is separate from Call to
-// save memory: each open connection may keep a Call.
+// accounting holds one request's quota and credential state. It is separate from Exchange to save memory,
+// because every open connection may keep an Exchange.
 type accounting struct {
 	request quota.Request
-	// reserved are the reservations of the call that are not settled. standings are the values
-	// for the RateLimit headers.
+	// reserved holds the unsettled reservations, and standings the values for the RateLimit headers.
 	reserved  []quota.Reservation
 	standings []quota.Standing
-	// receipt lists the usage records that count the call, with billed units each.
+	// receipt lists the usage records that count the request, each of which was charged billed units.
 	receipt quota.Receipt
 	billed  int64
-	// caller, consumer, policies and limits are buffers: for the value that identifies the caller
-	// to a quota, for the headers about the consumer, and for the headers RateLimit-Policy and
-	// RateLimit.
+	// Scratch buffers for the caller's quota key, the consumer headers, RateLimit-Policy and RateLimit.
 	caller, consumer, policies, limits []byte
 	// keyDigest is the SHA-256 digest of the request's API key.
 	keyDigest [sha256.Size]byte
-	// forwarded has the headers that FORWARD_AUTH adds to its request. cookies are the cookies in
-	// the response of its service. copied is the memory of values copied from this response.
+	// forwarded holds the headers that FORWARD_AUTH adds to its request. cookies holds the cookies from its
+	// response, and copied backs the values taken from that response.
 	forwarded, copied []byte
 	cookies           [][]byte
-	// bill is what the call costs if the cost depends on a body.
+	// bill tracks a cost that depends on a body.
 	bill bill
 }
 
 var accountings = sync.Pool{New: func() any { return new(accounting) }}
 
-// accounting returns the accounting of the call, and creates it if necessary.
+// accounting returns the request's accounting state, allocating it if necessary.
 func (c *Exchange) accounting() *accounting {
 	if c.accounts == nil {
 		c.accounts = accountings.Get().(*accounting)
@@ -210,7 +199,8 @@ func (c *Exchange) CallerBy(by quota.By) []byte {
 	return c.headerLines(name)
 }
 
-// CallerPlan implements quota.Caller. The plan of a consumer counts only where the consumer belongs.
+// CallerPlan implements quota.Caller. A consumer's plan only applies to the API or product that the consumer
+// belongs to.
 func (c *Exchange) CallerPlan(claim string) string {
 	switch {
 	case claim != "":
@@ -221,9 +211,9 @@ func (c *Exchange) CallerPlan(claim string) string {
 	return c.Consumer.Plan
 }
 
-// consumerName returns the name that the quotas of the domain have for the consumer: the ID, behind
-// the product if there is one. It is empty without a consumer. A consumer that has moved from the domain
-// to the product keeps the name, and so what it has used.
+// consumerName returns the consumer's key in the API's quotas, which is its ID prefixed by its product, if any.
+// A consumer that moved from the API to a product keeps its old key, and therefore its usage. The result is
+// empty if there is no consumer.
 func (c *Exchange) consumerName() []byte {
 	n := c.accounting()
 	n.caller = n.caller[:0]
@@ -236,7 +226,7 @@ func (c *Exchange) consumerName() []byte {
 	return n.caller
 }
 
-// label returns a label of the consumer, or nothing.
+// label returns the value of a consumer label, if any.
 func (c *Exchange) label(name string) []byte {
 	if c.Consumer == nil {
 		return nil
@@ -252,8 +242,7 @@ func (c *Exchange) claim(name string) []byte {
 	return c.Token.Claims[name]
 }
 
-// callerPrefix returns the addresses that count as one client: a single IPv4 address, or a /64 of
-// IPv6.
+// callerPrefix returns the range that counts as one client, which is an IPv4 address or an IPv6 /64.
 func (c *Exchange) callerPrefix() netip.Prefix {
 	bits := c.Client.BitLen()
 	if c.Client.Is6() {
@@ -263,8 +252,7 @@ func (c *Exchange) callerPrefix() netip.Prefix {
 	return p
 }
 
-// address returns the value by which quotas count the client's address. It is nil if the address
-// is unknown.
+// address returns the quota key for the client's address, or nil if it is unknown.
 func (c *Exchange) address() []byte {
 	if !c.Client.IsValid() {
 		return nil
@@ -287,8 +275,7 @@ func (c *Exchange) callerBuffer(s string) []byte {
 	return n.caller
 }
 
-// headerLines returns the value of a header. Several lines become one value, separated by commas
-// (RFC 9110 5.3).
+// headerLines returns a header's value, joining repeated lines with commas (RFC 9110 5.3).
 func (c *Exchange) headerLines(name string) []byte {
 	found, n := false, c.accounting()
 	n.caller = n.caller[:0]
@@ -319,27 +306,25 @@ func equalFold(name []byte, lower string) bool {
 	return true
 }
 
-// Trace is the trace of a call. Only the goroutine that serves the call uses it.
+// Trace is a request's trace. It is only used by the request's goroutine.
 type Trace interface {
-	// Request starts a span for a request that a plugin sends to another server. It adds the ID of
-	// the span to r.
+	// Request starts a span for a plugin's outgoing request, and adds the span ID to r.
 	Request(plugin string, r *upstream.Request) Span
 }
 
-// Span is the span of one request to another server.
+// Span is the span of one outgoing request.
 type Span interface {
-	// End ends the span. status is 0 if there is no response; err says why. resent is true if the
-	// request was sent twice. End only uses the URL of server, and keeps no part of r.
+	// End ends the span. If there was no response, status is 0 and err gives the reason. resent is true if the
+	// request was sent twice. End must not retain r.
 	End(server URLer, r *upstream.Request, status int, resent bool, err error)
 }
 
-// URLer returns the URL of a request to a server.
+// URLer builds the URL of an outgoing request.
 type URLer interface {
 	URL(path, query []byte) string
 }
 
-// beginSpan starts a span for a request that a plugin sends. It returns nil if the call is not
-// traced.
+// beginSpan starts a span for an outgoing request, or returns nil if the exchange is not traced.
 func (c *Exchange) beginSpan(plugin string, r *upstream.Request) Span {
 	if c.Trace == nil {
 		return nil
@@ -347,7 +332,7 @@ func (c *Exchange) beginSpan(plugin string, r *upstream.Request) Span {
 	return c.Trace.Request(plugin, r)
 }
 
-// endSpan ends a span of beginSpan.
+// endSpan ends a span from beginSpan, which may be nil.
 func (c *Exchange) endSpan(span Span, server URLer, r *upstream.Request, retried bool, err error) {
 	if span == nil {
 		return

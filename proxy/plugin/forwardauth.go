@@ -16,23 +16,22 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// forwardAuthTimeout limits the time that the service of FORWARD_AUTH has to respond.
+// forwardAuthTimeout limits the auth service's response time.
 const forwardAuthTimeout = 5 * time.Second
 
-// forwardAuth is the plugin FORWARD_AUTH: a service decides who may call, and tells the backend
-// who the client is. Requests and responses of the service have the format of ForwardAuth in
-// Traefik.
+// forwardAuth implements the FORWARD_AUTH plugin, which delegates authorization to an external service and
+// passes the client's identity on to the backend. It uses the same protocol as Traefik's ForwardAuth.
 type forwardAuth struct {
-	*decisionServer // nil: this endpoint asks no service
-	// pass lists the headers that go from the response of the service to the backend.
+	*decisionServer // nil if this endpoint skips the check
+	// pass lists the headers to copy from the service's response to the backend request.
 	pass [][]byte
-	// trusted lists the pass headers of all endpoints of the domain. The gateway removes these
-	// headers from client requests, because a backend could not tell who has set them.
+	// trusted is the union of pass over all the API's endpoints. These headers are stripped from client
+	// requests, because a backend could not tell who set them.
 	trusted [][]byte
 }
 
-// buildForwardAuth builds the step for endpoints without a FORWARD_AUTH of their own. If only
-// other endpoints use the plugin, this step just removes the trusted headers.
+// buildForwardAuth builds the API-level step. If only individual endpoints use the plugin, this step just
+// strips the trusted headers.
 func buildForwardAuth(env *Env, d *catalog.Domain) (Step, error) {
 	seen := map[string]bool{}
 	env.trusted = nil
@@ -92,14 +91,13 @@ func (f *forwardAuth) Serve(c *Exchange) (responded bool, err error) {
 		f.end(c)
 		return true, nil
 	}
-	f.hide(c) // only now: the service needs all headers of the client
+	f.hide(c) // not earlier, because the service receives all of the client's headers
 	f.keepHeaders(c, n)
 	c.Response.DropBody()
 	return false, nil
 }
 
-// appendOriginal appends headers with the method and URL of the client's request. FORWARD_AUTH
-// sets them itself, whatever the client sends.
+// appendOriginal appends headers with the original method and URL, overriding any that the client sent.
 func appendOriginal(dst []byte, c *Exchange) []byte {
 	dst = append(append(dst, "X-Forwarded-Method: "...), c.Request.Method...)
 	dst = append(dst, "\r\nX-Forwarded-Uri: "...)
@@ -107,15 +105,15 @@ func appendOriginal(dst []byte, c *Exchange) []byte {
 	return append(dst, "\r\n"...)
 }
 
-// hide removes the trusted headers of the client from requests to other servers.
+// hide strips client-supplied trusted headers from outgoing requests.
 func (f *forwardAuth) hide(c *Exchange) {
 	for _, name := range f.trusted {
 		c.Request.Hide(name, header.Ours)
 	}
 }
 
-// keepHeaders keeps the headers for the backend and the cookies for the client. It copies them,
-// because the next response reuses the memory of this one.
+// keepHeaders saves the headers for the backend and the cookies for the client. It copies them because the next
+// response reuses this one's memory.
 func (f *forwardAuth) keepHeaders(c *Exchange, n *accounting) {
 	for i := range c.Response.Fields {
 		field := &c.Response.Fields[i]
@@ -124,7 +122,7 @@ func (f *forwardAuth) keepHeaders(c *Exchange, n *accounting) {
 		}
 		for _, name := range f.pass {
 			if len(name) == len(field.Name) && bytes.EqualFold(name, field.Name) {
-				// It is in Fields, so that HEADER can replace it.
+				// Add it to Fields so that HEADER can override it.
 				c.Upstream.Fields = append(c.Upstream.Fields, header.Field{Name: name, Value: n.copyValue(field.Value), Traits: header.Lookup(name)})
 				break
 			}
@@ -132,15 +130,15 @@ func (f *forwardAuth) keepHeaders(c *Exchange, n *accounting) {
 	}
 }
 
-// copyValue copies a value. The copy is valid until the call ends.
+// copyValue returns a copy that is valid until the request ends.
 func (n *accounting) copyValue(value []byte) []byte {
 	begin := len(n.copied)
 	n.copied = append(n.copied, value...)
 	return n.copied[begin:len(n.copied):len(n.copied)]
 }
 
-// addCookies adds the cookies of the service to the response for the client, whoever made that
-// response. The service may have renewed a session.
+// addCookies adds the auth service's cookies to the final response, whatever its source, because the service
+// may have renewed a session.
 func (c *Exchange) addCookies() {
 	if c.accounts == nil {
 		return
@@ -161,7 +159,7 @@ func (f *forwardAuth) Explain(c *Exchange) Finding {
 	return f.explain("any 2xx")
 }
 
-// preAPI is the plugin PRE_API: another server decides whether the backend gets the request.
+// preAPI implements the PRE_API plugin, which asks another server whether to forward the request.
 type preAPI struct{ *decisionServer }
 
 func buildPreAPI(env *Env, _ *catalog.Domain, e *catalog.Endpoint) (Step, error) {
@@ -186,7 +184,7 @@ func (p preAPI) Serve(c *Exchange) (responded bool, err error) {
 		return false, err
 	}
 	if c.Response.Status == fasthttp.StatusOK {
-		c.Response.DropBody() // the response of the backend needs the memory
+		c.Response.DropBody() // free the memory for the backend's response
 		return false, nil
 	}
 	p.end(c)
@@ -195,11 +193,11 @@ func (p preAPI) Serve(c *Exchange) (responded bool, err error) {
 
 func (p preAPI) Explain(*Exchange) Finding { return p.explain("200") }
 
-// MaxPreAPIBody is the largest response of PRE_API or FORWARD_AUTH, in bytes. The client gets
-// 20008 if the response is larger.
+// MaxPreAPIBody limits a PRE_API or FORWARD_AUTH response body, in bytes. A larger one fails the request with
+// error 20008.
 const MaxPreAPIBody = 1 << 20
 
-// decisionServer is the server of PRE_API or FORWARD_AUTH. It decides whether a call continues.
+// decisionServer is a PRE_API or FORWARD_AUTH server, which decides whether a request may continue.
 type decisionServer struct {
 	plugin      string
 	server      *upstream.Server
@@ -225,7 +223,7 @@ func newDecisionServer(env *Env, plugin, method, rawURL string, timeout time.Dur
 // splitURL splits a URL into origin, path and query, without decoding them. The query keeps its
 // question mark.
 func splitURL(s string) (origin, path, query string, err error) {
-	if _, err := url.Parse(s); err != nil { // its error repeats the URL, which may hold a key
+	if _, err := url.Parse(s); err != nil { // the error would include the URL, which may contain a key
 		return "", "", "", errors.New("the url cannot be read")
 	}
 	scheme, rest, ok := strings.Cut(s, "://")
@@ -243,21 +241,20 @@ func splitURL(s string) (origin, path, query string, err error) {
 	return scheme + "://" + rest, path, query, nil
 }
 
-// prepare builds the request to the server. The request has the headers of the client, but not
-// its body or URL, nor headers that describe these. The request is never sent twice: the server
-// may count requests or log a user in.
+// prepare builds the request to the server. It carries the client's headers, except those that describe the
+// original body or URL. It is never retried, because the server may count requests or log a user in.
 func (s *decisionServer) prepare(c *Exchange) *upstream.Request {
 	r := &c.preAPI
 	r.Method, r.Path, r.Query = s.method, s.path, s.query
 	r.Fields, r.Without, r.Set = c.Request.Fields, header.Subject, nil
 	r.Forwarded = c.Upstream.Forwarded
-	r.Forwarded.Prefix, r.Forwarded.Mounted = nil, nil // they describe a URL that the server does not get
+	r.Forwarded.Prefix, r.Forwarded.Mounted = nil, nil // they describe a URL that the server doesn't see
 	r.Once, r.Whole, r.Timeout, r.Via = true, true, s.timeout, c.Via
 	r.ID, r.Client, r.Version = c.ID, c.Upstream.Client, c.Upstream.Version
 	return r
 }
 
-// ask sends the request of prepare and stores the response in c.Answer. Its error is for the
+// ask sends the prepared request and stores the response in c.Response. It returns the error to send to the
 // client.
 func (s *decisionServer) ask(c *Exchange) error {
 	start := time.Now()
@@ -281,7 +278,7 @@ func (s *decisionServer) ask(c *Exchange) error {
 	return apierror.PreAPIFailed
 }
 
-// end makes the response of the server the response to the client.
+// end turns the server's response into the client's response.
 func (s *decisionServer) end(c *Exchange) {
 	s.ended.Inc()
 	if s.method == "HEAD" && c.Request.Method != "HEAD" {
@@ -289,11 +286,11 @@ func (s *decisionServer) end(c *Exchange) {
 	}
 }
 
-// explain describes the request to the server. passes names the status that lets a call continue.
+// explain describes the request to the server. passes names the statuses that allow the request.
 func (s *decisionServer) explain(passes string) Finding {
 	where := s.server.URL(s.path, nil)
 	if len(s.query) > 0 {
-		where += "?…" // it may hold a key
+		where += "?…" // the query may contain a key
 	}
 	return unknown(fmt.Sprintf("%s %s is asked, with the client's header: %s lets the call go on, any other status is the answer, none within %v is 20008",
 		s.method, where, passes, s.timeout))

@@ -11,18 +11,18 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// hmacAuth is the plugin HMAC: the client must sign the request line and a timestamp. The
-// signature covers the URL that the client sent, because clients do not know rewrite rules.
+// hmacAuth implements the HMAC plugin, which requires a signature over the request line and a timestamp. The
+// signature covers the original URL, because clients don't know about rewrite rules.
 type hmacAuth struct {
 	verifier *hmacsign.Verifier
 	skew     time.Duration
-	// singleUse remembers used signatures. It is nil if a signature may be used again.
+	// singleUse records used signatures. It is nil if replays are allowed.
 	singleUse    Quota
 	domain       string
 	authenticate []byte // value of WWW-Authenticate
 }
 
-// hmacRejections has the error for each result of hmacsign.
+// hmacRejections maps each hmacsign result to an error.
 var hmacRejections = [...]*apierror.Sealed{
 	hmacsign.TimestampEmpty:     apierror.HMACTimestampEmpty,
 	hmacsign.TimestampFormat:    apierror.HMACTimestampFormat,
@@ -59,8 +59,7 @@ func (h *hmacAuth) Serve(c *Exchange) (responded bool, err error) {
 	if h.singleUse == nil {
 		return false, nil
 	}
-	// Claim the signature only after it is verified. Otherwise, strangers could use up signatures
-	// of real clients.
+	// Only mark a signature as used after verifying it, or an attacker could use up other clients' signatures.
 	at, _ := hmacsign.ParseTimestamp(timestamp)
 	signature, _ := c.Request.Fields.First(header.Authorization)
 	first, err := h.singleUse.UseSignature(h.domain, signature, at)
@@ -99,13 +98,13 @@ func (h *hmacAuth) Explain(c *Exchange) (f Finding) {
 	return f
 }
 
-// stringToSign returns the text that the client must sign.
+// stringToSign returns the string that the client must sign.
 func stringToSign(c *Exchange) string {
 	timestamp, _ := c.Request.Fields.First(header.Timestamp)
 	return hmacsign.StringToSign(c.Request.Method, string(c.Request.Target), string(timestamp))
 }
 
-// clientError guesses which wrong text the client signed.
+// clientError tries to work out which incorrect string the client signed.
 func (h *hmacAuth) clientError(c *Exchange, timestamp []byte) string {
 	r := &c.Request
 	authorization, _ := r.Fields.First(header.Authorization)

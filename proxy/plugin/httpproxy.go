@@ -14,46 +14,43 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// Observer gets the results of calls to backends, Pre APIs and services of FORWARD_AUTH. Its
-// methods may be called at the same time.
+// Observer receives the results of requests to backends, Pre APIs and auth services. It must be safe for
+// concurrent use.
 type Observer interface {
-	// Responded reports a response, and the time until its header and the held part of its body
-	// had arrived.
+	// Responded reports the time taken to receive a response's head and the buffered part of its body.
 	Responded(time.Duration)
-	// Failed reports a call without a usable response, or a response that broke off. server is
-	// the host of the server.
+	// Failed reports a request that got no usable response, or a truncated one. server is the server's host.
 	Failed(server string, e *upstream.Error)
-	// Retried reports that a request was sent again.
+	// Retried reports a retry.
 	Retried()
 }
 
-// httpProxy is the plugin HTTP_PROXY: it sends requests to the backends.
+// httpProxy implements the HTTP_PROXY plugin, which forwards requests to the backends.
 type httpProxy struct {
 	servers  *upstream.Group
 	observer Observer
 	// redirects is nil if paths in responses are not rewritten.
 	redirects *redirects
-	// hash is true if a hash selects the target: of the header, or of the client's address if
-	// header is nil.
+	// hash enables hash balancing, keyed by header or, if that is nil, by the client's address.
 	hash   bool
 	header []byte
-	// clientHost is true if the backend gets the Host of the client.
+	// clientHost forwards the client's Host header.
 	clientHost bool
-	// timeout replaces the timeout of the node. 0 means the timeout of the node.
+	// timeout, if nonzero, overrides the node's upstream timeout.
 	timeout time.Duration
 	retry   retry
-	// rule describes for people how the target is selected.
+	// rule is a human-readable description of the balancing method.
 	rule string
-	// settle is the response header with the real cost of the call. It is nil if there is no such
-	// header. reserve is the number of units that each call reserves. unsettled counts responses
-	// without a valid cost, and overReserve counts units beyond the reservation.
+	// settle names the response header that reports the actual cost, if any. reserve is the number of units
+	// reserved per request. unsettled counts responses without a valid cost, and overReserve counts units
+	// charged beyond the reservation.
 	settle                 []byte
 	reserve                uint64
 	unsettled, overReserve Counter
 }
 
-// buildOwnProxy builds the step for an endpoint with its own HTTP_PROXY, or with a response
-// header that reports the cost.
+// buildOwnProxy builds a separate step for an endpoint that overrides HTTP_PROXY or reads its cost from a
+// response header.
 func buildOwnProxy(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, error) {
 	cost := e.Plugins.UsageCost
 	settles := cost != nil && cost.SettleHeader != ""
@@ -68,8 +65,8 @@ func buildOwnProxy(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, erro
 	return p, err
 }
 
-// settleRequest charges the cost that the response reports. Without a valid cost, the call costs
-// what it reserved.
+// settleRequest charges the cost that the response reports. If that is missing or invalid, the reserved amount
+// is charged.
 func (p *httpProxy) settleRequest(c *Exchange) {
 	if p.settle == nil {
 		return
@@ -119,7 +116,7 @@ func newHTTPProxy(env *Env, from *catalog.HTTPProxy) (*httpProxy, error) {
 	return p, nil
 }
 
-// key returns the hash that selects the target, or 0 if no hash does.
+// key returns the request's balancing hash, or 0 if hash balancing is off.
 func (p *httpProxy) key(c *Exchange) uint64 {
 	if !p.hash {
 		return 0
@@ -165,7 +162,7 @@ func (p *httpProxy) Serve(c *Exchange) (responded bool, err error) {
 		return true, nil
 	}
 	c.Cause = err
-	if err == upstream.ErrCut { // the cluster cannot count the call any more
+	if err == upstream.ErrCut { // the cluster can no longer account for the request
 		return false, apierror.QuotaUndecided
 	}
 	var failed *upstream.Error
@@ -184,8 +181,7 @@ func (p *httpProxy) Serve(c *Exchange) (responded bool, err error) {
 	return false, apierror.Unreachable
 }
 
-// send sends the request. It sends the request a second time only if the backend had closed a
-// kept connection.
+// send forwards the request. It only resends it if the backend had closed an idle connection.
 func (p *httpProxy) send(c *Exchange) error {
 	span := c.beginSpan(catalog.PluginHTTPProxy, &c.Upstream)
 	again, err := p.servers.Do(&c.Upstream, &c.Response, p.key(c))
@@ -199,7 +195,7 @@ func (p *httpProxy) send(c *Exchange) error {
 	return err
 }
 
-// repeat sends the request again while the result asks for a retry and the limits allow one.
+// repeat retries the request for as long as the result calls for it and the retry limits allow.
 func (p *httpProxy) repeat(c *Exchange, err error) error {
 	for n := p.retry.times; n > 0 && p.retry.wants(&c.Response, err) && p.retry.bound.enter(); n-- {
 		if failed, ok := err.(*upstream.Error); ok {
@@ -212,7 +208,7 @@ func (p *httpProxy) repeat(c *Exchange, err error) error {
 }
 
 func (p *httpProxy) resend(c *Exchange) error {
-	defer p.retry.bound.leave() // also when something panics
+	defer p.retry.bound.leave() // even after a panic
 	return p.send(c)
 }
 
@@ -259,23 +255,23 @@ func (p *httpProxy) Explain(c *Exchange) Finding {
 }
 
 const (
-	// At most one in retryShare requests in flight may be a retry, but freeRetries are always
-	// allowed. So retries cannot overload a backend that fails under load.
+	// At most 1/retryShare of in-flight requests may be retries, although freeRetries are always allowed. This
+	// stops retries from overwhelming a backend that is failing under load.
 	retryShare  = 5
 	freeRetries = 3
 )
 
-// Retries limits the retries of a domain. Its methods may be called at the same time.
+// Retries is an API's retry budget. It is safe for concurrent use.
 type Retries struct {
-	// InFlight returns the number of requests of the domain in flight, including retries.
+	// InFlight returns the API's number of in-flight requests, including retries.
 	InFlight func() int64
-	// Rejected counts the retries that the limit prevented.
+	// Rejected counts the retries that the budget prevented.
 	Rejected Counter
 
 	running atomic.Int64
 }
 
-// enter reports whether a retry may start. Each successful enter needs a leave.
+// enter reports whether a retry may start. If so, the caller must call leave afterwards.
 func (r *Retries) enter() bool {
 	if n := r.running.Add(1); n > freeRetries && n*retryShare > r.InFlight() {
 		r.running.Add(-1)
@@ -287,7 +283,7 @@ func (r *Retries) enter() bool {
 
 func (r *Retries) leave() { r.running.Add(-1) }
 
-// retry says when the requests of an endpoint are sent again.
+// retry is an endpoint's retry policy.
 type retry struct {
 	times int64
 	on    []int
@@ -302,13 +298,13 @@ func newRetry(env *Env, from *catalog.HTTPProxy) retry {
 	return r
 }
 
-// allows reports whether a request may be sent again. Its method must be idempotent (RFC 9110
-// 9.2.2), and its whole body must be held in memory.
+// allows reports whether a request can be retried, which requires an idempotent method (RFC 9110 9.2.2) and a
+// fully buffered body.
 func (r *retry) allows(u *upstream.Request) bool {
 	return r.times > 0 && u.Coming == nil && u.Method != "POST" && u.Method != "PATCH"
 }
 
-// wants reports whether the result of an attempt asks for a retry.
+// wants reports whether the result of an attempt warrants a retry.
 func (r *retry) wants(a *upstream.Response, err error) bool {
 	if err == nil {
 		return slices.Contains(r.on, a.Status)

@@ -13,26 +13,26 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// jwtAuth is the plugin JWT: the client must send a token. The token must be signed with the
-// secret of the domain or with a key of an identity provider.
+// jwtAuth implements the JWT plugin, which requires a token signed with the API's secret or an identity
+// provider's key.
 type jwtAuth struct {
 	verifier *jwtauth.Verifier
 	skew     time.Duration
 	from     tokenLocation
-	// headers are the names of the headers that pass claims to the backend.
+	// headers names the headers that forward claims to the backend.
 	headers [][]byte
 	bearer  bearer
-	// keys are the keys of the identity providers.
+	// keys holds each identity provider's keys.
 	keys []jwtauth.Keys
-	// consumers finds the consumer to whom a token belongs.
+	// consumers maps tokens to consumers.
 	consumers *consumers
 }
 
-// keysRetryAfter is the Retry-After of a node without keys, in seconds. By then, the node has
-// tried again to load them.
+// keysRetryAfter is the Retry-After value, in seconds, while signing keys are unavailable. By then the node
+// will have tried to fetch them again.
 const keysRetryAfter = 10
 
-// jwtRejections has the error for each reason of jwtauth.
+// jwtRejections maps each jwtauth reason to an error.
 var jwtRejections = [...]*apierror.Sealed{
 	jwtauth.AuthorizationEmpty: apierror.JWTAuthorizationEmpty,
 	jwtauth.Expired:            apierror.JWTExpired,
@@ -67,7 +67,7 @@ func buildJWT(env *Env, d *catalog.Domain) (Step, error) {
 	return j, nil
 }
 
-// verify checks the token of a call. If wait is true, it may wait for new keys.
+// verify checks the request's token. If wait is true, it may block while keys are fetched.
 func (j *jwtAuth) verify(c *Exchange, now time.Time, wait bool) *jwtauth.Rejection {
 	j.hide(c)
 	sent, one := j.from.token(c.Request.Fields)
@@ -81,8 +81,7 @@ func (j *jwtAuth) verify(c *Exchange, now time.Time, wait bool) *jwtauth.Rejecti
 	return rejection
 }
 
-// hide removes claim headers of the client, and what the client says about the consumer, from
-// requests to other servers.
+// hide strips client-supplied claim and consumer headers from outgoing requests.
 func (j *jwtAuth) hide(c *Exchange) {
 	for _, name := range j.headers {
 		c.Request.Hide(name, header.Replaced)
@@ -90,7 +89,8 @@ func (j *jwtAuth) hide(c *Exchange) {
 	c.hideConsumer()
 }
 
-// Serve implements Step. API_KEY lets a call without a key pass if the token may replace the key.
+// Serve implements Step. It also rejects requests that API_KEY let through without a key, unless their token
+// identifies a consumer.
 func (j *jwtAuth) Serve(c *Exchange) (responded bool, err error) {
 	err = j.admit(c, true)
 	if j.lacksKey(c, err) {
@@ -100,14 +100,14 @@ func (j *jwtAuth) Serve(c *Exchange) (responded bool, err error) {
 	return false, err
 }
 
-// lacksKey reports whether the domain wants an API key, and the client has sent neither a key nor
-// the token of a consumer. err is the result of admit.
+// lacksKey reports whether the API requires an API key and the client sent neither a key nor a consumer's
+// token. err is the result of admit.
 func (j *jwtAuth) lacksKey(c *Exchange, err error) bool {
 	return j.consumers.authenticate != nil && c.Consumer == nil && (err == nil || err == apierror.JWTAuthorizationEmpty)
 }
 
-// admit returns the error for a call without a valid token, or for a token whose consumer may not
-// call. If wait is true, it may wait for new keys.
+// admit returns an error if the token is invalid or its consumer is denied access. If wait is true, it may
+// block while keys are fetched.
 func (j *jwtAuth) admit(c *Exchange, wait bool) error {
 	rejection := j.verify(c, time.Now(), wait)
 	switch {
@@ -147,7 +147,7 @@ func (j *jwtAuth) Explain(c *Exchange) Finding {
 	return reject(jwtRejections[rejection.Reason], why)
 }
 
-// explainConsumer says to whom a valid token belongs.
+// explainConsumer describes which consumer a valid token belongs to.
 func (j *jwtAuth) explainConsumer(c *Exchange) Finding {
 	good := j.from.String() + " holds a token that is good now"
 	if c.Consumer != nil { // API_KEY has found the consumer
@@ -164,7 +164,7 @@ func (j *jwtAuth) explainConsumer(c *Exchange) Finding {
 	return pass(good)
 }
 
-// problems says why keys are missing.
+// problems describes why signing keys are unavailable.
 func (j *jwtAuth) problems() (said string) {
 	for _, keys := range j.keys {
 		if k, ok := keys.(interface{ Problem() error }); ok && keys.Current() == nil {
@@ -176,14 +176,13 @@ func (j *jwtAuth) problems() (said string) {
 	return said
 }
 
-// tokenLocation is where clients send their tokens: in a cookie if isCookie is true, otherwise in a
-// header. An empty name means the header Authorization.
+// tokenLocation is the header or cookie that carries the token. An empty name means the Authorization header.
 type tokenLocation struct {
 	name     []byte
 	isCookie bool
 }
 
-// placeOf reads the field `from` of the plugin JWT.
+// placeOf parses the JWT plugin's "from" field.
 func placeOf(from string) tokenLocation {
 	if name, ok := strings.CutPrefix(from, catalog.TokenInCookie); ok {
 		return tokenLocation{[]byte(name), true}
@@ -195,7 +194,7 @@ func placeOf(from string) tokenLocation {
 	return tokenLocation{[]byte(name), false}
 }
 
-// String describes the place for people.
+// String returns a human-readable description.
 func (p tokenLocation) String() string {
 	switch {
 	case p.isCookie:
@@ -206,9 +205,9 @@ func (p tokenLocation) String() string {
 	return string(p.name)
 }
 
-// token returns the token at the place, or nil. one is false if there are several tokens, because
-// the backend might read a token that the gateway has not checked. The gate already refuses
-// several Authorization headers.
+// token returns the token, or nil if there is none. one is false if there are several, because the backend
+// might read one that the gateway didn't verify. Request validation has already rejected duplicate
+// Authorization headers.
 func (p tokenLocation) token(fields header.List) (token []byte, one bool) {
 	switch {
 	case p.isCookie:

@@ -8,7 +8,7 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// mock is the plugin MOCK: the gateway answers in place of the backend.
+// mock implements the MOCK plugin, which returns a fixed response instead of calling the backend.
 type mock struct {
 	status  int
 	headers [][2][]byte
@@ -26,12 +26,12 @@ func buildMock(_ *Env, _ *catalog.Domain, e *catalog.Endpoint) (Step, error) {
 func newMock(r *catalog.Response) *mock {
 	m := &mock{status: r.StatusCode, body: []byte(r.Body)}
 	for name, value := range r.Headers {
-		// Content-Length and the headers of the connection follow from the response.
+		// The gateway sets Content-Length and the hop-by-hop headers itself.
 		if header.IsToken([]byte(name)) && header.Lookup([]byte(name))&(header.Hop|header.ContentLength|header.Via) == 0 {
 			m.headers = append(m.headers, [2][]byte{[]byte(name), header.Line(value)})
 		}
 	}
-	slices.SortFunc(m.headers, func(a, b [2][]byte) int { // the order of a map is random
+	slices.SortFunc(m.headers, func(a, b [2][]byte) int { // map order is random
 		return bytes.Compare(a[0], b[0])
 	})
 	return m
@@ -52,7 +52,7 @@ func (m *mock) Explain(*Exchange) Finding {
 	return respond(m, "the gateway answers in place of the backend")
 }
 
-// maintenance is the plugin MAINTENANCE: all calls of the domain get the same response.
+// maintenance implements the MAINTENANCE plugin, which returns the same response to all of an API's requests.
 type maintenance struct{ *mock }
 
 func buildMaintenance(d *catalog.Domain) (Step, error) {

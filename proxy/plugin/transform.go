@@ -14,16 +14,14 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// headers is the plugin HEADER. It sets headers in the request to the backend, and in the
-// responses of the backend and MOCK. It does not change errors of the gateway, which
-// docs/errors.md describes.
+// headers implements the HEADER plugin, which sets headers on backend requests and on backend and mock
+// responses. It leaves gateway errors alone, because docs/errors.md specifies them.
 type headers struct {
-	// names are the headers to set in the request. lines has these headers with their values, in
-	// the format of HTTP/1.1.
+	// names lists the request headers to set, and lines holds them in HTTP/1.1 wire format.
 	names [][]byte
 	lines []byte
-	// own has the rules of the headers in names that the gateway would set itself: X-Forwarded-*,
-	// Forwarded and X-Request-Id. The configured values replace those of the gateway.
+	// own marks the configured headers that override ones the gateway would generate: X-Forwarded-*, Forwarded
+	// and X-Request-Id.
 	own header.Traits
 	// traced is true if names includes traceparent or tracestate.
 	traced bool
@@ -56,9 +54,8 @@ func buildHeader(_ *Env, _ *catalog.Domain, e *catalog.Endpoint) (Step, error) {
 	return h, nil
 }
 
-// sortedNames returns the headers that the configuration may set, sorted because the order of a
-// map is random. It leaves out headers that frame the message or belong to the connection,
-// because the gateway computes them. It also leaves out Via, which detects loops.
+// sortedNames returns the configured header names in a stable order. It omits framing and hop-by-hop headers,
+// which the gateway computes, and Via, which is needed for loop detection.
 func sortedNames(fields map[string]string) (names []string) {
 	for name := range fields {
 		if header.Lookup([]byte(name))&(header.Hop|header.ContentLength|header.Host|header.Via) == 0 {
@@ -106,7 +103,7 @@ func (h *headers) Explain(c *Exchange) Finding {
 	return pass(strings.Join(say, "; "))
 }
 
-// uriRewrite is the plugin URI_REWRITE: it changes the path for the backend.
+// uriRewrite implements the URI_REWRITE plugin, which rewrites the path sent to the backend.
 type uriRewrite struct {
 	rule *rewrite.Rewrite
 	from *catalog.URIRewrite
@@ -120,8 +117,8 @@ func buildEndpointRewrite(_ *Env, _ *catalog.Domain, e *catalog.Endpoint) (Step,
 	return newURIRewrite(e.Plugins.URIRewrite)
 }
 
-// newURIRewrite never fails. The gateway deploys documents with an invalid rule, and refuses the
-// calls that use the rule. The error codes of the TOAST gateway require this.
+// newURIRewrite never fails. For compatibility with the TOAST gateway's error codes, an invalid rule is
+// deployed anyway and rejects the requests that use it.
 func newURIRewrite(from *catalog.URIRewrite) (Step, error) {
 	if from == nil {
 		return nil, nil
@@ -137,7 +134,7 @@ func newURIRewrite(from *catalog.URIRewrite) (Step, error) {
 	}
 }
 
-// malformedResult is the error for a rewritten path that the gate would refuse in a request.
+// malformedResult is the error for a rewritten path that would fail request validation.
 var malformedResult = apierror.Malformed("URI_REWRITE makes a path of it that may not be sent on")
 
 func (u *uriRewrite) apply(c *Exchange) (matched bool, err error) {
@@ -145,7 +142,7 @@ func (u *uriRewrite) apply(c *Exchange) (matched bool, err error) {
 	if err != nil || !matched {
 		return matched, err
 	}
-	if at := bytes.IndexByte(path, '?'); at >= 0 { // the query of the client follows the query of the rule
+	if at := bytes.IndexByte(path, '?'); at >= 0 { // append the client's query to the rule's
 		if client := c.Upstream.Query; len(client) > 1 {
 			if len(path) > at+1 {
 				path = append(path, '&')
@@ -160,7 +157,7 @@ func (u *uriRewrite) apply(c *Exchange) (matched bool, err error) {
 	return matched, nil
 }
 
-// rejection returns the error for the client if apply fails.
+// rejection maps an error from apply to an error response.
 func (u *uriRewrite) rejection(err error) *apierror.Sealed {
 	if errors.Is(err, rewrite.ErrForm) {
 		return apierror.RewriteForm
@@ -207,19 +204,18 @@ func (b *brokenRewrite) Explain(*Exchange) Finding {
 	return reject(b.rejection, b.fault.Error())
 }
 
-// redirects rewrites paths in responses of backends that do not know the path of the domain: the
-// URL in Location, and the path in Set-Cookie. A rewritten Location is a path without a host, so
-// that it works for each address that a client may use.
+// redirects rewrites Location headers and cookie paths for backends that don't know the API's public path. A
+// rewritten Location has no host, so it works with whichever address the client used.
 //
-// A backend that reads X-Forwarded-Prefix knows the path of the domain. The paths in its
-// responses begin with that prefix, and do not change.
+// A backend that honors X-Forwarded-Prefix already includes the prefix in its paths, and those are left
+// unchanged.
 type redirects struct {
 	// serves and mounted are Env.Serves and Env.Mounted.
 	serves  func(path []byte) bool
 	mounted func(host, path []byte) bool
 }
 
-// rewrite rewrites the headers of a response from one of the servers.
+// rewrite rewrites the headers of a backend response.
 func (r *redirects) rewrite(c *Exchange, servers *upstream.Group) {
 	for i := range c.Response.Fields {
 		f := &c.Response.Fields[i]
@@ -238,12 +234,12 @@ func (r *redirects) rewrite(c *Exchange, servers *upstream.Group) {
 	}
 }
 
-// appendLocation appends the new value of a Location to c.location. It appends nothing if the
-// Location does not change, for example because it leads to another site.
+// appendLocation appends the rewritten Location to c.location. It appends nothing if no change is needed, such
+// as for a redirect to another site.
 func (r *redirects) appendLocation(c *Exchange, servers *upstream.Group, value []byte) {
 	rest, ok := servers.Below(&c.Response, value, c.Upstream.HostHeader)
 	if !ok {
-		// The path of the backend itself may follow the prefix.
+		// The backend's base path may follow the prefix.
 		if behind, prefixed := r.cutForwardedPrefix(c, value); prefixed {
 			if rest, ok = servers.Below(&c.Response, behind, nil); ok && r.serves(rest) {
 				c.location = append(r.appendForwardedPrefix(c), rest...)
@@ -251,8 +247,8 @@ func (r *redirects) appendLocation(c *Exchange, servers *upstream.Group, value [
 		}
 		return
 	}
-	// With the key "orders", the path /orders/17 has two meanings: the endpoint /orders/17, or
-	// the endpoint /17 with the prefix. If both endpoints exist, it means /orders/17.
+	// For an API named "orders", /orders/17 could be the endpoint /orders/17, or the prefix followed by the
+	// endpoint /17. If both exist, the first wins.
 	if behind, prefixed := r.cutForwardedPrefix(c, rest); prefixed && r.serves(behind) && !r.serves(rest) {
 		c.location = append(c.location, rest...)
 		return
@@ -263,16 +259,15 @@ func (r *redirects) appendLocation(c *Exchange, servers *upstream.Group, value [
 	appendMounted(c, rest)
 }
 
-// appendMounted appends a path of the API to c.location, with the path of the domain before it.
+// appendMounted appends the API's public prefix and then path to c.location.
 func appendMounted(c *Exchange, path []byte) {
 	if c.location = append(c.location, c.Request.Mounted...); len(c.Request.Mounted) == 0 && (len(path) == 0 || path[0] != '/') {
-		c.location = append(c.location, '/') // the API has the whole host
+		c.location = append(c.location, '/') // the API owns the whole host
 	}
 	c.location = append(c.location, path...)
 }
 
-// appendCookie appends the new value of a Set-Cookie to c.location. It appends nothing if the
-// cookie does not change.
+// appendCookie appends the rewritten Set-Cookie value to c.location, or nothing if no change is needed.
 func (r *redirects) appendCookie(c *Exchange, servers *upstream.Group, value []byte) {
 	kept := 0 // value[:kept] is already copied or replaced
 	for at := 0; at < len(value); at++ {
@@ -284,7 +279,7 @@ func (r *redirects) appendCookie(c *Exchange, servers *upstream.Group, value []b
 		}
 		name, path, ok := bytes.Cut(value[begin:at], []byte("="))
 		if begin == 0 || !ok || !bytes.EqualFold(header.Trim(name), pathAttribute) {
-			continue // the first part is name and value of the cookie
+			continue // the first part is the cookie's name and value
 		}
 		begin = at - len(bytes.TrimLeft(path, " \t"))
 		path = header.Trim(path)
@@ -303,11 +298,10 @@ func (r *redirects) appendCookie(c *Exchange, servers *upstream.Group, value []b
 
 var pathAttribute = []byte("path")
 
-// appendCookiePath appends the new path of a cookie. It returns false if the path does not
-// change.
+// appendCookiePath appends a cookie's rewritten path. It returns false if no change is needed.
 func (r *redirects) appendCookiePath(c *Exchange, servers *upstream.Group, path []byte) bool {
 	if len(path) < 2 || path[0] != '/' || path[1] == '/' {
-		return false // "/" is the whole host, and browsers ignore other values
+		return false // "/" covers the whole host, and browsers ignore invalid paths
 	}
 	if behind, prefixed := r.cutForwardedPrefix(c, path); prefixed {
 		rest, ok := servers.Within(&c.Response, behind)
@@ -327,8 +321,7 @@ func (r *redirects) appendCookiePath(c *Exchange, servers *upstream.Group, path 
 	return true
 }
 
-// cutForwardedPrefix removes the prefix that the backend got in X-Forwarded-Prefix. ok is false
-// if the path does not begin with the prefix.
+// cutForwardedPrefix strips the prefix that was sent in X-Forwarded-Prefix, and reports whether path had it.
 func (r *redirects) cutForwardedPrefix(c *Exchange, path []byte) (behind []byte, ok bool) {
 	f := &c.Upstream.Forwarded
 	if len(f.Prefix)+len(f.Mounted) == 0 {
@@ -340,8 +333,7 @@ func (r *redirects) cutForwardedPrefix(c *Exchange, path []byte) (behind []byte,
 	return behind, ok
 }
 
-// appendForwardedPrefix appends the prefix that proxies and the gateway have removed from the
-// path to c.location.
+// appendForwardedPrefix appends the X-Forwarded-Prefix value to c.location.
 func (r *redirects) appendForwardedPrefix(c *Exchange) []byte {
 	return append(append(c.location, c.Upstream.Forwarded.Prefix...), c.Request.Mounted...)
 }

@@ -15,22 +15,21 @@ import (
 
 // Bodies reads the request body for steps that run before HTTP_PROXY.
 type Bodies interface {
-	// HoldBody reads the body into Call.Upstream. pieces are the part that is held in memory, and
-	// stay valid until the request is sent. whole is true if pieces are the whole body.
+	// HoldBody reads the body into Exchange.Upstream. It returns the buffered pieces, which stay valid until
+	// the request is sent, and whether they are the whole body.
 	HoldBody() (pieces [][]byte, whole bool, err error)
 }
 
-// usageCost is the plugin USAGE_COST for costs that depend on the body of the request or
-// response.
+// usageCost implements the USAGE_COST plugin for costs that depend on the request or response body.
 type usageCost struct {
 	from *catalog.UsageCost
-	// request and answer say which values to read from the bodies. nil means that the body is not
+	// request and response specify the values to extract from each body. A nil spec means that the body is not
 	// read.
 	request, response *jsonscan.Spec
-	// weights are the weights of the numbers in the response.
+	// weights holds the weight of each number extracted from the response.
 	weights                []jsonscan.Weight
 	unsettled, overReserve Counter
-	room                   int // for decoded bodies, in bytes
+	room                   int // limit on decompressed bodies, in bytes
 }
 
 // newUsageCost returns nil if the cost does not depend on a body.
@@ -64,23 +63,22 @@ func weightOf(d *catalog.Decimal, otherwise catalog.Decimal) jsonscan.Weight {
 	return jsonscan.Weight(*d)
 }
 
-// bill is what a call with a usageCost costs.
+// bill tracks the cost of a request under usageCost.
 type bill struct {
-	// units is the number of units to reserve. 0 means the number in the document. model is the
-	// weight of the requested model; 0 means that no weight applies.
+	// units is the amount to reserve, or 0 for the configured default. model is the requested model's weight,
+	// or 0 if none applies.
 	units int64
 	model jsonscan.Weight
-	// scan finds the model in a body that is too long to be held. It is nil for other bodies.
+	// scan looks for the model in a body that is too large to buffer. It is nil otherwise.
 	scan *modelScan
-	// metered is true if the response reports the cost. reached is true if the call was served: a backend
-	// may have started to work on it, or a mock answered it.
+	// metered is true if the response reports the cost. reached is true if the request was served, meaning that
+	// a backend may have started work on it or a mock responded.
 	metered, reached bool
-	// reserved is the number of units that the call has reserved.
+	// reserved is the number of units reserved.
 	reserved int64
 	// addedUsage is true if the gateway, not the client, asked the backend for the token usage.
 	addedUsage bool
-	// charged has the final cost when the response has ended. It is nil if the cost is already
-	// final.
+	// charged receives the final cost when the response ends. It is nil if the cost is already final.
 	charged *atomic.Int64
 }
 
@@ -93,15 +91,15 @@ func factorOf(model jsonscan.Weight) jsonscan.Weight {
 
 var readers = sync.Pool{New: func() any { return new(jsonscan.Reader) }}
 
-// begin computes how many units the call reserves. Its errors come from reading the body.
+// begin computes the request's reservation. It only fails if the body cannot be read.
 func (u *usageCost) begin(c *Exchange) error {
 	b := &c.accounting().bill
 	b.metered = u.response != nil
 	if u.request == nil && !u.from.IncludeUsage || c.TooLarge {
 		return nil
 	}
-	// Do not read the body of a gRPC call: the client may wait for a response before it sends
-	// more. Any client can claim that content type, so it must not lower the price.
+	// Don't read a gRPC body, because the client may wait for a response before sending more. Any client can
+	// claim that content type, so it must not lower the price.
 	if c.Upstream.ResponseTimeout == upstream.Forever {
 		if u.request != nil {
 			u.assumeMost(b)
@@ -121,7 +119,7 @@ func (u *usageCost) begin(c *Exchange) error {
 	return nil
 }
 
-// assumeMost prices a request whose body cannot be read.
+// assumeMost reserves the maximum for a request whose body cannot be inspected.
 func (u *usageCost) assumeMost(b *bill) {
 	b.units = max(u.from.MaxUnits, 1)
 	if u.from.ModelFrom != "" {
@@ -129,8 +127,8 @@ func (u *usageCost) assumeMost(b *bill) {
 	}
 }
 
-// askForUsage changes a streaming request so that the backend reports the token usage. It returns
-// false if the client already asks for the usage, or does not want a stream.
+// askForUsage modifies a streaming request so that the backend reports token usage. It returns false if the
+// request is not streaming or already asks for usage.
 func askForUsage(r *upstream.Request) bool {
 	if len(r.Body) == 0 {
 		return false
@@ -147,11 +145,11 @@ func askForUsage(r *upstream.Request) bool {
 	return true
 }
 
-// maxExpansion is how far a compressed body is scanned for its model, in multiples of the body buffer.
+// maxExpansion limits how much of a compressed body is scanned for its model, as a multiple of the body buffer.
 const maxExpansion = 32
 
-// measure computes how many units a request with this body reserves, and the weight of its model.
-// held is true if pieces are the whole body. fits is true if the decoded body fits in the buffer too.
+// measure computes the reservation and model weight from the request body. held is true if pieces is the whole
+// body. It reports whether the decompressed body also fits in the buffer.
 func (u *usageCost) measure(c *Exchange, b *bill, pieces [][]byte, held bool) (fits bool) {
 	hasModel, encoded := u.from.ModelFrom != "", isEncoded(c.Request.Fields)
 	needsJSON := hasModel || len(u.from.UnitsFrom) > 0
@@ -224,16 +222,15 @@ func (u *usageCost) reserve(r *jsonscan.Reader, length int, model jsonscan.Weigh
 
 var acceptEncoding = []byte("Accept-Encoding")
 
-// disableCompression makes the backend respond without compression, so that the meter can read
-// the response.
+// disableCompression asks the backend for an uncompressed response, so that the meter can read it.
 func (u *usageCost) disableCompression(c *Exchange) {
 	if u.response != nil {
 		c.Upstream.Hide(acceptEncoding, header.Replaced)
 	}
 }
 
-// settle charges the cost that the response reports. If the response is a stream, it charges the
-// cost at the end of the stream.
+// settle charges the cost that the response reports. For a streamed response, the charge is made when the
+// stream ends.
 func (u *usageCost) settle(c *Exchange) {
 	a, b := &c.Response, &c.accounting().bill
 	b.reached = true
@@ -267,9 +264,9 @@ func (u *usageCost) settle(c *Exchange) {
 	c.SettleUnits(c.Units)
 }
 
-// Conclude settles a call that no response has settled, and removes a call that was not served from
-// the usage records. Such a call still counts against the limits, unless its response was to report
-// the cost. Conclude must run before the call is logged.
+// Conclude settles any remaining reservations and removes an unserved request from the usage records. Such a
+// request still counts against the limits, unless its cost was to come from the response. Conclude must run
+// before the request is logged.
 func (c *Exchange) Conclude() {
 	n := c.accounts
 	if n == nil {
@@ -284,8 +281,8 @@ func (c *Exchange) Conclude() {
 	}
 }
 
-// Reserved returns how many units a call has reserved if its response reports the cost, otherwise
-// 0. charged has the final cost when the response has ended; if it is nil, Units is final.
+// Reserved returns the units reserved for a request whose response reports its cost, and 0 for any other
+// request. charged receives the final cost when the response ends, or is nil if Units is already final.
 func (c *Exchange) Reserved() (units int64, charged *atomic.Int64) {
 	if c.accounts == nil || !c.accounts.bill.metered {
 		return 0, nil
@@ -293,7 +290,7 @@ func (c *Exchange) Reserved() (units int64, charged *atomic.Int64) {
 	return c.accounts.bill.reserved, c.accounts.bill.charged
 }
 
-// withoutUsage removes the event with the token usage from a streamed response.
+// withoutUsage removes the token usage event from a streamed response.
 func withoutUsage(a *upstream.Response) {
 	x := new(jsonscan.Extra)
 	switch {
@@ -306,7 +303,7 @@ func withoutUsage(a *upstream.Response) {
 	}
 }
 
-// meter reads the cost of a call from its response. It may exist longer than the call.
+// meter reads a request's cost from its response. It may outlive the Exchange.
 type meter struct {
 	cost       *usageCost
 	reader     *jsonscan.Reader
@@ -314,7 +311,7 @@ type meter struct {
 	scan       *modelScan // may replace model
 	reserve    int64
 	status     int
-	compressed bool // the meter cannot read the body
+	compressed bool // the body cannot be scanned
 	reserved   []quota.Reservation
 	charged    atomic.Int64
 }
@@ -335,9 +332,9 @@ func (m *meter) End(whole bool) {
 	}
 }
 
-// charge returns the cost of the call, in units. If the response reports a cost but is
-// incomplete, the call costs at least what it reserved. An error response without a cost is free.
-// Any other response without a cost costs what the call reserved.
+// charge returns the request's cost in units. A truncated response costs at least the reservation, even if it
+// reported less. Without a reported cost, an error response is free and any other response costs the
+// reservation.
 func (m *meter) charge(whole bool) (units int64) {
 	var sum jsonscan.Sum
 	found := false
@@ -371,8 +368,9 @@ var (
 
 func isEvents(fields header.List) bool { return bytes.EqualFold(fields.MediaType(), eventStream) }
 
-// modelWeight returns the weight of the model in a request body that r has read to the end. It is the highest weight
-// if the backend might see a different model from r. A long body must name its model, whereas a short one may omit it.
+// modelWeight returns the weight of the model named in a fully scanned request body. If the backend might see a
+// different model than r did, it returns the highest weight. A long body must name its model, whereas a short
+// one may omit it.
 func (u *usageCost) modelWeight(r *jsonscan.Reader, long bool) jsonscan.Weight {
 	name := r.Text()
 	if r.Ambiguous() || r.Foreign() || long && len(name) == 0 {
@@ -402,7 +400,7 @@ func declaresOtherFormat(fields header.List) bool {
 
 var contentTypeName = []byte("Content-Type")
 
-// readsLikeUTF8 reports whether a JSON text has the same structure and ASCII strings in a charset as in UTF-8.
+// readsLikeUTF8 reports whether JSON in this charset has the same structure and ASCII strings as in UTF-8.
 func readsLikeUTF8(charset []byte) bool {
 	for _, known := range [...]string{"utf-8", "utf8", "us-ascii", "iso-8859-1"} {
 		if bytes.EqualFold(charset, []byte(known)) {
@@ -412,14 +410,16 @@ func readsLikeUTF8(charset []byte) bool {
 	return false
 }
 
-// modelScan looks for the model in a request body that is too long to be held, while the body is forwarded.
+// modelScan looks for the model in a request body that is too large to buffer, while the body is being
+// forwarded.
 type modelScan struct {
 	upstream.Source
 	cost   *usageCost
 	reader jsonscan.Reader
-	// left is the number of bytes still to come, and negative if the length is unknown.
+	// left is the number of bytes remaining, or negative if the length is unknown.
 	left int64
-	// weight is 0 until the whole body has been scanned. The response may be read at the same time.
+	// weight is 0 until the whole body has been scanned. It is atomic because the response may be read
+	// concurrently.
 	weight atomic.Int64
 }
 
@@ -443,7 +443,7 @@ func (s *modelScan) Next() ([]byte, error) {
 	return p, err
 }
 
-// weightOr returns the weight of the model, or otherwise if s is nil or has not seen the whole body.
+// weightOr returns the model's weight, or the fallback if s is nil or has not seen the whole body.
 func (s *modelScan) weightOr(otherwise jsonscan.Weight) jsonscan.Weight {
 	if s == nil || s.weight.Load() == 0 {
 		return otherwise

@@ -13,48 +13,47 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// Quota decides whether calls are within their quotas. Its methods may be called at the same
-// time.
+// Quota decides whether requests are within their quotas. It must be safe for concurrent use.
 type Quota interface {
-	// Take counts a call on the conditions of its domain and endpoint at its stage, and decides
-	// whether they admit the call. It blocks until there is a decision, or until the configured
-	// wait is over. After an error, it is unknown whether the call was counted.
+	// Take counts a request against the limits that apply at its stage, and decides whether to admit it. It
+	// blocks until there is a decision or the configured timeout expires. After an error, the request may or
+	// may not have been counted.
 	Take(*quota.Request) (quota.Verdict, error)
-	// Standings appends the state of these conditions for the caller. It does not block.
+	// Standings appends the caller's current state in those limits. It does not block.
 	Standings(*quota.Request, []quota.Standing) []quota.Standing
-	// UseSignature marks a signature with this timestamp as used. It returns false if the signature was
-	// already used or is not acceptable. It blocks like Take.
+	// UseSignature marks a signature as used. It returns false if the signature was already used or is
+	// unacceptable, and blocks like Take.
 	UseSignature(domain string, signature []byte, at time.Time) (bool, error)
 }
 
-// usageQuota is USAGE_QUOTA and ENDPOINT_USAGE_QUOTA at one stage: before or after
-// authentication. After authentication, it is also the quotas of products: one decision covers all.
+// usageQuota implements USAGE_QUOTA and ENDPOINT_USAGE_QUOTA for one stage, either before or after
+// authentication. The later stage also covers product quotas in the same decision.
 type usageQuota struct {
 	quota Quota
-	// request is the template for the calls to quota; the caller and the product are missing. Its
-	// domain is empty if no quota of the domain applies. Its endpoint is empty if the endpoint has no
-	// quota of its own, so that the calls of such endpoints are counted together.
+	// request is a template without the caller and product. Its Domain is empty if none of the API's quotas
+	// apply. Its Endpoint is empty if the endpoint has no quota, so that all such endpoints are counted
+	// together.
 	request quota.Request
-	// settles is true if the response reports the cost of a call. The response then settles all
-	// reservations of the call.
+	// settles is true if the response reports the cost, in which case it settles all the request's
+	// reservations.
 	settles bool
-	// byBody is true if the request body decides how many units the call reserves.
+	// byBody is true if the reservation depends on the request body.
 	byBody bool
-	// admit is true if calls pass when Quota returns an error.
+	// admit is true if requests fail open when Quota returns an error.
 	admit              bool
 	admitted, shadowed Counter
 	rejected           func(product string, level quota.Level)
-	// headers is true if responses have RateLimit headers.
+	// headers enables the RateLimit response headers.
 	headers bool
-	// ofDomain is true if the domain has a quota, or if only products have one.
+	// ofDomain is true if the API has a quota, or if only products do.
 	ofDomain bool
-	// limits are the conditions of this stage. Only Explain uses them.
+	// limits lists this stage's limits.
 	limits []quota.Limit
 	// consumers is set after authentication if a product with quotas includes the API.
 	consumers *consumers
 }
 
-// buildUsageQuota builds the step of one stage. There is no step if no conditions can apply there.
+// buildUsageQuota returns the builder for one stage. It builds no step if no limit can apply at that stage.
 func buildUsageQuota(stage quota.Stage) func(*Env, *catalog.Domain, *catalog.Endpoint) (Step, error) {
 	return func(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, error) {
 		mine := catalog.Domain{Plugins: d.Plugins, Endpoints: []catalog.Endpoint{*e}}
@@ -66,9 +65,9 @@ func buildUsageQuota(stage quota.Stage) func(*Env, *catalog.Domain, *catalog.End
 		if counts && stage == quota.AfterAuth {
 			q.consumers = env.consumers
 		}
-		later := rejects && stage == quota.BeforeAuth // a later stage may refuse a call that this stage has counted
+		later := rejects && stage == quota.BeforeAuth // a later stage may reject a request that this one has counted
 		for _, c := range mine.AllLimits() {
-			if c.InFlight { // for CONCURRENCY
+			if c.InFlight { // handled by CONCURRENCY
 				continue
 			}
 			q.request.Domain = d.Key
@@ -101,14 +100,14 @@ func buildUsageQuota(stage quota.Stage) func(*Env, *catalog.Domain, *catalog.End
 	}
 }
 
-// countsProduct reports whether the quotas of a product count the call at this stage.
+// countsProduct reports whether product quotas apply to the request at this stage.
 func (q *usageQuota) countsProduct(c *Exchange) bool {
 	return q.request.Stage == quota.AfterAuth && c.product != nil && c.product.Counts
 }
 
 func (q *usageQuota) Serve(c *Exchange) (responded bool, err error) {
 	admitted := true
-	if len(q.limits) > 0 || q.countsProduct(c) { // otherwise, this stage counts only the consumers of products
+	if len(q.limits) > 0 || q.countsProduct(c) { // otherwise only product quotas exist here, and none applies
 		admitted, err = q.take(c, true)
 	}
 	// If the consumer moved to a product while the request was being decided, the count may have been carried over
@@ -149,7 +148,7 @@ func (q *usageQuota) take(c *Exchange, withAPI bool) (admitted bool, err error) 
 	case errors.Is(err, quota.ErrAwaitsRegions): // onUnavailable applies only to the local cluster
 		c.Cause, c.RetryAfter = err, 1
 		return false, apierror.QuotaUndecided
-	case err != nil && q.admit && !(byProduct && c.product.Rejects): // onUnavailable speaks for the domain only
+	case err != nil && q.admit && !(byProduct && c.product.Rejects): // onUnavailable doesn't cover product quotas
 		q.admitted.Inc()
 		return false, nil
 	case err != nil:
@@ -176,16 +175,16 @@ func (q *usageQuota) take(c *Exchange, withAPI bool) (admitted bool, err error) 
 	return true, nil
 }
 
-// settle charges what the earlier stage has reserved, unless the response will report the cost: no
-// later quota can refuse the call.
+// settle charges the earlier stage's reservations now that no quota can reject the request, unless the response
+// will report the cost.
 func (q *usageQuota) settle(c *Exchange) {
 	if q.request.Stage == quota.AfterAuth && !q.settles {
 		c.SettleUnits(c.Units)
 	}
 }
 
-// refund gives back the units of earlier conditions after a later condition has refused the call.
-// If a response was to report the cost, the call costs nothing.
+// refund returns the units taken by earlier limits after a later one has rejected the request. If the response
+// was to report the cost, the request is free.
 func (c *Exchange) refund(byCaller bool) {
 	n := c.accounting()
 	if n.bill.metered {
@@ -199,10 +198,10 @@ func (c *Exchange) refund(byCaller bool) {
 	n.reserved = n.reserved[:0]
 }
 
-// hasReserved reports whether the call has reservations that are not settled.
+// hasReserved reports whether the request has unsettled reservations.
 func (c *Exchange) hasReserved() bool { return c.accounts != nil && len(c.accounts.reserved) > 0 }
 
-// SettleUnits charges the real cost of the call. It does nothing if the call is already settled.
+// SettleUnits charges the request's actual cost. It does nothing if the request is already settled.
 func (c *Exchange) SettleUnits(units int64) {
 	if !c.hasReserved() {
 		return
@@ -213,20 +212,19 @@ func (c *Exchange) SettleUnits(units int64) {
 	c.accounts.reserved, c.accounts.billed = c.accounts.reserved[:0], units
 }
 
-// wholeSeconds rounds up, so that a client that waits this long finds a new window.
+// wholeSeconds rounds up, so that a client that waits this long reaches the next window.
 func wholeSeconds(d time.Duration) int64 {
 	return max(1, int64((d+time.Second-1)/time.Second))
 }
 
-// claimNames lists the claims that decide about calls: those of the quotas, and those that name a
-// consumer.
+// claimNames returns the claims needed for quotas and for identifying consumers.
 func claimNames(d *catalog.Domain, s *consumers) []string {
 	names := append(s.claimNames(), quotaClaims(d.AllLimits())...)
 	slices.Sort(names)
 	return slices.Compact(names)
 }
 
-// quotaClaims lists the claims that identify callers to conditions, or name their plans.
+// quotaClaims returns the claims that limits use to identify callers or their plans.
 func quotaClaims(limits []quota.Limit) (names []string) {
 	for _, c := range limits {
 		if claim, ok := c.By.Claim(); ok {
@@ -244,9 +242,9 @@ var (
 	rateLimit       = []byte("RateLimit")
 )
 
-// addRateLimitHeaders adds the headers of draft-ietf-httpapi-ratelimit-headers-11.
-// RateLimit-Policy lists the conditions. RateLimit says how many units remain at least; it leaves
-// out conditions that this node does not know enough about.
+// addRateLimitHeaders adds the headers from draft-ietf-httpapi-ratelimit-headers-11. RateLimit-Policy lists the
+// limits. RateLimit gives a lower bound on the remaining units, and omits limits whose state this node doesn't
+// know.
 func (c *Exchange) addRateLimitHeaders() {
 	n := c.accounts
 	if n == nil || len(n.standings) == 0 {
@@ -271,9 +269,8 @@ func (c *Exchange) addRateLimitHeaders() {
 	}
 }
 
-// appendItem appends the name of a condition as an item of a structured list. The name says
-// whether the condition belongs to the product, the domain or the endpoint, its window, and how it
-// tells callers apart.
+// appendItem appends a limit's name as a structured list item. The name encodes the limit's level, its window
+// and what it is keyed by.
 func appendItem(b []byte, s *quota.Standing) []byte {
 	if len(b) > 0 {
 		b = append(b, ", "...)
@@ -309,12 +306,11 @@ func windowSeconds(n *quota.LimitName) int64 {
 	return int64(max(n.ResetSeconds, n.Period.Unit.Seconds()))
 }
 
-// Counters reads the quota counters of a domain. If a condition counts callers separately,
-// Counters reads the counter of one caller, whose value the function caller returns. now is the
-// cluster time in milliseconds.
+// Counters reads an API's quota counters. For a per-caller limit, it reads the counter of the caller that the
+// callback identifies. now is the cluster time in milliseconds.
 type Counters func(domain string, caller func(quota.By) []byte) (now int64, readings []quota.Reading, err error)
 
-// Explain implements Step. It reads the counters and changes none.
+// Explain implements Step. It reads the counters without changing them.
 func (q *usageQuota) Explain(c *Exchange) Finding {
 	units := ""
 	if n := q.request.Cost(); n > 1 {
@@ -349,21 +345,21 @@ func (q *usageQuota) Explain(c *Exchange) Finding {
 		return found
 	case len(f.open) > 0:
 		return unknown("only a real call shows whether it is admitted" + units + " by " + strings.Join(f.open, ", "))
-	case len(f.said) == 0: // the product has lost its quotas meanwhile
+	case len(f.said) == 0: // the product's quotas were just removed
 		return pass("no quota counts this caller")
 	}
 	return pass("a real call counts" + units + " on " + strings.Join(f.said, "; "))
 }
 
-// quotaCaller is a caller as the quotas of the domain or of a product see it.
+// quotaCaller is a caller as seen by the quotas of the API or of a product.
 type quotaCaller struct {
 	quota.Caller
 	request *Exchange
-	// product is the key of the product; empty for the domain.
+	// product is the product's name, or empty for the API's quotas.
 	product string
 }
 
-// limit returns the maximum of a condition for the plan of this caller.
+// limit returns the limit value for the caller's plan.
 func (w quotaCaller) limit(limit *quota.Limit) uint64 {
 	if len(limit.Plans) == 0 {
 		return limit.Max
@@ -371,17 +367,16 @@ func (w quotaCaller) limit(limit *quota.Limit) uint64 {
 	return limit.PlanLimit(w.CallerPlan(limit.PlanClaim))
 }
 
-// forecast says what the quotas will decide about a call.
+// forecast predicts the quota decision for a request.
 type forecast struct {
-	units uint64 // that the call costs
-	// rejected, open and said describe the conditions that refuse, that may refuse, and all whose
-	// counters are known.
+	units uint64 // the request's cost
+	// Descriptions of the limits that would reject the request, those that might, and all those with known
+	// counters.
 	rejected, open, said []string
 	retry                time.Duration
 }
 
-// read adds the conditions of a domain or product: those in only, or all that have counters if only
-// is nil.
+// read adds the given limits of an API or product. If only is nil, it adds every limit that has a counter.
 func (f *forecast) read(c *Exchange, key string, who quotaCaller, only []quota.Limit) error {
 	now, readings, err := c.Counters(key, who.CallerBy)
 	if err != nil {
@@ -403,7 +398,7 @@ func (f *forecast) read(c *Exchange, key string, who quotaCaller, only []quota.L
 	return nil
 }
 
-// add adds one condition. r is nil if its counter cannot be read.
+// add adds one limit. r is nil if its counter is unavailable.
 func (f *forecast) add(now int64, cond *quota.Limit, r *quota.Reading, who quotaCaller) {
 	limit := who.limit(cond)
 	text := describe(cond, who, limit)
@@ -412,7 +407,7 @@ func (f *forecast) add(now int64, cond *quota.Limit, r *quota.Reading, who quota
 		return
 	}
 	prediction := predict(r, limit, f.units)
-	if r.Window != 0 && (len(r.Plans) == 0 || r.WindowMax > limit) { // an adjusted maximum holds until the window ends
+	if r.Window != 0 && (len(r.Plans) == 0 || r.WindowMax > limit) { // an adjusted limit applies until the window ends
 		text = describe(cond, who, r.WindowMax)
 	}
 	f.said = append(f.said, text+", "+strconv.FormatUint(r.Used, 10)+" used")
@@ -438,28 +433,27 @@ func (f *forecast) add(now int64, cond *quota.Limit, r *quota.Reading, who quota
 	}
 }
 
-// These are the results of predict.
+// The results of predict.
 const (
 	admits = iota
 	undecided
-	rejectsNow // running calls may give back a part of their reservation
+	rejectsNow // in-flight requests may return part of their reservations
 	rejects
-	rejectsAlways // the call costs more than the maximum
+	rejectsAlways // the request costs more than the whole limit
 )
 
-// predict says what a counter would do with a call that costs `units`. limit is the maximum for
-// this caller.
+// predict returns what a counter would do with a request of the given cost. limit is this caller's limit value.
 func predict(r *quota.Reading, limit, units uint64) int {
-	if r.Window == 0 { // the call opens a new window
+	if r.Window == 0 { // the request would open a new window
 		switch {
-		case r.Shared: // the call may use the counter that several callers share
+		case r.Shared: // the request may fall into the counter that several callers share
 			return undecided
 		case units > limit:
 			return rejectsAlways
 		}
 		return admits
 	}
-	more := uint64(0) // a higher plan raises the maximum of the window
+	more := uint64(0) // a plan upgrade raises the current window's limit
 	if len(r.Plans) > 0 && limit > r.WindowMax {
 		more = limit - r.WindowMax
 	}
@@ -472,13 +466,13 @@ func predict(r *quota.Reading, limit, units uint64) int {
 		return undecided
 	case r.Pool+more+r.Leased+r.Reserved >= units:
 		return rejectsNow
-	case len(r.Regions) > 0 && !r.RejectAtEnd: // other regions may give units
+	case len(r.Regions) > 0 && !r.RejectAtEnd: // other regions may transfer units
 		return undecided
 	}
 	return rejects
 }
 
-// describe describes all conditions for people.
+// describe returns a human-readable description of all applicable limits.
 func (q *usageQuota) describe(c *Exchange) string {
 	var say []string
 	who := quotaCaller{Caller: c, request: c}
@@ -491,7 +485,7 @@ func (q *usageQuota) describe(c *Exchange) string {
 	return strings.Join(say, ", ")
 }
 
-// describe describes one condition for people, with its maximum and the caller.
+// describe returns a human-readable description of one limit, including its value and the caller.
 func describe(cond *quota.Limit, who quotaCaller, limit uint64) string {
 	whose := "the domain's"
 	switch {

@@ -14,20 +14,19 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// InvalidRequests gets the requests that do not match the document. Its methods may be called at
-// the same time.
+// InvalidRequests observes requests that don't match the OpenAPI document. It must be safe for concurrent use.
 type InvalidRequests interface {
-	// Rejected counts a request that the gateway refused.
+	// Rejected counts a rejected request.
 	Rejected()
-	// Reported counts a request that the gateway let pass, and logs the mistake.
+	// Reported counts a request that was let through, and logs its violation.
 	Reported(endpoint, clientError string)
 }
 
-// validate is the plugin VALIDATE: requests must match the document.
+// validate implements the VALIDATE plugin, which checks requests against the OpenAPI document.
 type validate struct {
 	*schemacheck.Endpoint
-	// body and parameters say what is checked. If report is true, invalid requests pass and are
-	// only reported. If passLarge is true, bodies that cannot be checked pass.
+	// body and parameters select what to check. report lets invalid requests through after reporting them, and
+	// passLarge lets through bodies that cannot be checked.
 	body, parameters, report, passLarge bool
 	room                                int // the largest body that is checked, in bytes
 	endpoint                            string
@@ -100,7 +99,7 @@ func (v *validate) Explain(c *Exchange) Finding {
 
 const tooLarge = "the body is longer than --body-buffer, or compressed other than with gzip, so that nothing can check it"
 
-// uncheckable returns the mistake for a body that cannot be checked, or "" if such bodies pass.
+// uncheckable returns the violation for a body that cannot be checked, or "" if such bodies are allowed.
 func (v *validate) uncheckable() string {
 	if v.passLarge {
 		return ""
@@ -108,14 +107,13 @@ func (v *validate) uncheckable() string {
 	return tooLarge
 }
 
-// checkBody checks the body of the client. Its errors come from reading the body.
+// checkBody validates the request body. err is only set if the body cannot be read.
 func (v *validate) checkBody(c *Exchange) (clientError string, err error) {
 	if c.Request.Length == 0 {
 		return v.NoBody(), nil
 	}
 	how, clientError := v.Of(c.Request.Fields.MediaType())
-	// Do not read the body of a gRPC call: it is not JSON, and the client may wait for a response
-	// before it sends more.
+	// Don't read a gRPC body. It is not JSON, and the client may wait for a response before sending more.
 	if how == nil || c.Upstream.ResponseTimeout == upstream.Forever {
 		return clientError, nil
 	}
@@ -172,10 +170,10 @@ func isEncoded(fields header.List) bool {
 	return !once || len(coding) > 0 && !bytes.EqualFold(coding, identity)
 }
 
-// buffers are for decoded bodies, and for joining bodies that are held in several pieces.
+// buffers pools the buffers for decompressing and joining bodies.
 var buffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
-// putBuffer puts a buffer back into the pool. It drops large buffers.
+// putBuffer returns a buffer to the pool, unless it has grown large.
 func putBuffer(b *bytes.Buffer) {
 	if b.Cap() <= 128<<10 {
 		b.Reset()
@@ -183,8 +181,8 @@ func putBuffer(b *bytes.Buffer) {
 	}
 }
 
-// decode decompresses a body of at most `most` bytes. ok is false if the decompressed body is
-// larger, if the body is damaged, or if its coding is not gzip.
+// decode decompresses a gzip body. It returns false if the result exceeds the size limit, the data is corrupt,
+// or the encoding is not gzip.
 func decode(fields header.List, into io.Writer, pieces [][]byte, most int) (ok bool) {
 	coding, once := fields.Only(contentEncoding)
 	if !once || !bytes.EqualFold(coding, gzipCodings[0]) && !bytes.EqualFold(coding, gzipCodings[1]) {

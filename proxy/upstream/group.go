@@ -14,56 +14,51 @@ import (
 	"time"
 )
 
-// MaxTargets bounds the targets of a Group.
+// MaxTargets limits the number of targets in a Group.
 const MaxTargets = 64
 
 // TargetConfig configures one backend of a Group.
 type TargetConfig struct {
-	// URL is the URL of the backend, as New takes it.
+	// URL is the backend's URL, in the form that New accepts.
 	URL string
-	// Weight is the share of the calls, relative to the weights of the other targets, from 0 to
-	// 1,000. A target with weight 0 gets no calls, but its health is still checked. At least one
-	// target must have a weight above 0.
+	// Weight is the target's relative share of requests, from 0 to 1,000. A target with weight 0 receives no
+	// requests but is still health checked. At least one target must have a positive weight.
 	Weight int
 }
 
 // GroupConfig configures a Group. Server and Targets are required.
 type GroupConfig struct {
-	// Server is the Config of each target.
+	// Server applies to every target.
 	Server Config
 	// Targets has 1 to MaxTargets entries.
 	Targets []TargetConfig
-	// Balance is the method that chooses a target.
+	// Balance is the load balancing method.
 	Balance Balance
-	// Check is the periodic health check. nil: there are no checks.
+	// Check, if set, enables active health checks.
 	Check *Check
-	// Former are the Groups that the new Group replaces. A target keeps its health: the new Group
-	// takes the health from the first former Group that has a target with the same URL.
+	// Former lists the Groups that this one replaces. Each target inherits its health state from the first of
+	// them that has the same URL.
 	Former []*Group
-	// Observer returns the observer of a target. The argument is the name that Answer.Target has
-	// for the target. nil: no target is observed.
+	// Observer, if set, returns the observer for a target, given its label in Response.Target.
 	Observer func(target string) TargetObserver
 
 	// Random replaces rand.Uint64N in tests.
 	Random func(n uint64) uint64
 }
 
-// TargetObserver receives the events of one target. Its methods may be called at the same time, and
-// must not block.
+// TargetObserver receives one target's events. Its methods must not block and are called concurrently.
 type TargetObserver interface {
-	// Called reports a call to the target. err is nil if the target has responded. goesOn is true
-	// if the call now goes to another target.
+	// Called reports a request to the target. err is nil if it responded, and goesOn is true if the request
+	// fails over to another target.
 	Called(err error, goesOn bool)
-	// Changed reports that the target has left the balance, or has returned.
+	// Changed reports that the target has left or rejoined the rotation.
 	Changed(Change)
 }
 
-// Group is the set of backends of one domain. Each call goes to one of them. The methods of a Group
-// may be called at the same time.
+// Group balances requests across a set of backends. It is safe for concurrent use.
 type Group struct {
 	targets []*target
-	// single is true if the Group has one target and no health check. There is then no choice to
-	// make.
+	// single is true if there is one target and no health check, so that balancing can be skipped.
 	single  bool
 	balance Balance
 	check   *Check
@@ -71,10 +66,10 @@ type Group struct {
 	now     func() time.Time
 	random  func(n uint64) uint64
 
-	// mu is held while a target is ejected, and while RoundRobin chooses a target.
+	// mu serializes ejections and RoundRobin choices.
 	mu sync.Mutex
 
-	// stop cancels the checks. running waits for their end.
+	// stop cancels the health checks, and running waits for them.
 	stop    context.CancelFunc
 	running sync.WaitGroup
 }
@@ -82,7 +77,7 @@ type Group struct {
 // target is one backend of a Group.
 type target struct {
 	server *Server
-	// url identifies the target. label is the name for people.
+	// url identifies the target, and label is its display name.
 	url, label string
 	index      int
 	weight     int64
@@ -90,11 +85,11 @@ type target struct {
 	seed uint64
 	*health
 	observer TargetObserver
-	// current is the state of RoundRobin. Group.mu protects current.
+	// current is the RoundRobin state, guarded by Group.mu.
 	current int64
 }
 
-// NewGroup makes a Group. The Group makes no connection before the first call or Start.
+// NewGroup returns a Group. It opens no connections until the first request or Start.
 func NewGroup(cfg GroupConfig) (*Group, error) {
 	if n := len(cfg.Targets); n == 0 || n > MaxTargets {
 		return nil, fmt.Errorf("%d targets: there must be 1 to %d", n, MaxTargets)
@@ -123,7 +118,7 @@ func NewGroup(cfg GroupConfig) (*Group, error) {
 		g.targets = append(g.targets, t)
 	}
 	for _, t := range g.targets {
-		if ports[t.label] > 1 { // targets with the same host and port differ in their paths
+		if ports[t.label] > 1 { // they differ only in their paths
 			t.label = t.url
 		}
 		if cfg.Observer != nil {
@@ -136,8 +131,8 @@ func NewGroup(cfg GroupConfig) (*Group, error) {
 	return g, nil
 }
 
-// inherit takes the health of a target from the first former Group that has the same target. Calls
-// that are still in flight in the former Group count for both Groups.
+// inherit adopts the health state from the first former Group with the same target. Requests still in flight on
+// that Group count towards both.
 func (g *Group) inherit(t *target, former []*Group) {
 	for _, group := range former {
 		for _, had := range group.targets {
@@ -146,7 +141,7 @@ func (g *Group) inherit(t *target, former []*Group) {
 			}
 			t.health = had.health
 			if group.check == nil {
-				t.failing.Store(false) // the result of an old check
+				t.failing.Store(false) // discard a stale check result
 			}
 			return
 		}
@@ -160,12 +155,11 @@ func (noObserver) Changed(Change)     {}
 
 var errNoTarget = errors.New("no target was tried: each fails its health check, or has just refused a connection of an earlier call")
 
-// Do calls Server.Do on one of the targets. key is the key for HashBy.
+// Do calls Server.Do on one of the targets. key is the hash for HashBy.
 //
-// If Do cannot get a connection to a target, the request goes to the next target at once. Do skips
-// targets that fail their health check, and targets that have just refused a connection. Do still
-// tries a target that has refused a connection in two cases: this call itself has met a refused
-// connection, or the Group has no other target. If Do tries no target, the Reason of the error is
+// If it cannot connect to a target, it immediately fails over to the next. It skips targets that are failing
+// their health check. It also skips targets that recently refused a connection, unless this request has already
+// had a connection refused or there is no other target. If every target is skipped, the error's Reason is
 // NoTarget.
 func (g *Group) Do(req *Request, a *Response, key uint64) (retried bool, err error) {
 	if g.single {
@@ -205,10 +199,10 @@ func (g *Group) Do(req *Request, a *Response, key uint64) (retried bool, err err
 	}
 }
 
-// do is Server.do. The call counts as in flight until its response has ended.
+// do wraps Server.do, counting the request as in flight until its response ends.
 func (t *target) do(req *Request, a *Response, deadline time.Time, again bool) (retried bool, err error) {
 	t.inFlight.Add(1)
-	defer func() { // also after a panic
+	defer func() { // even after a panic
 		switch {
 		case a.Coming != nil:
 			a.Coming.load = &t.inFlight
@@ -221,8 +215,8 @@ func (t *target) do(req *Request, a *Response, deadline time.Time, again bool) (
 	return t.server.do(req, a, deadline, again)
 }
 
-// Below is Server.Below for a response of the Group. A location with a host may belong to any
-// target. A location that is only a path belongs to the target that has responded.
+// Below is Server.Below for a Group. An absolute location may refer to any target, whereas a bare path refers
+// to the one that responded.
 func (g *Group) Below(a *Response, location, asHost []byte) (rest []byte, ok bool) {
 	if rest, ok = a.from.Below(location, asHost); ok || bytes.HasPrefix(location, slash) && !bytes.HasPrefix(location, doubleSlash) {
 		return rest, ok
@@ -235,14 +229,14 @@ func (g *Group) Below(a *Response, location, asHost []byte) (rest []byte, ok boo
 	return nil, false
 }
 
-// CloseIdle closes the connections that no call is using. The Group stays usable.
+// CloseIdle closes idle connections. The Group remains usable.
 func (g *Group) CloseIdle() {
 	for _, t := range g.targets {
 		t.server.CloseIdle()
 	}
 }
 
-// Conns returns the number of open connections for calls, including idle connections.
+// Conns returns the number of open connections, including idle ones but not health checks.
 func (g *Group) Conns() (n int) {
 	for _, t := range g.targets {
 		n += t.server.Conns()
@@ -250,7 +244,7 @@ func (g *Group) Conns() (n int) {
 	return n
 }
 
-// Labels returns all possible values of Answer.Target.
+// Labels returns all possible values of Response.Target.
 func (g *Group) Labels() (labels []string) {
 	for _, t := range g.targets {
 		labels = append(labels, t.label)
@@ -258,43 +252,41 @@ func (g *Group) Labels() (labels []string) {
 	return labels
 }
 
-// Balance is the method by which a Group chooses a target.
+// Balance is a load balancing method.
 type Balance uint8
 
 const (
-	// LeastRequests draws two random targets, by their weights. The call goes to the target with
-	// fewer calls in flight in proportion to its weight.
+	// LeastRequests picks two targets at random by weight, and uses the one with fewer in-flight requests
+	// relative to its weight.
 	LeastRequests Balance = iota
-	// RoundRobin calls the targets in turn. A target with more weight is called more often, but
-	// never twice in a row if other targets are due (nginx's smooth weighted round-robin).
+	// RoundRobin uses nginx's smooth weighted round-robin, which interleaves the targets in proportion to their
+	// weights.
 	RoundRobin
-	// HashBy chooses the target by the key of the call, with weighted rendezvous hashing. When a
-	// target leaves or joins, only the calls of this target move. All nodes choose the same target.
+	// HashBy uses weighted rendezvous hashing on the request's key. All nodes choose the same target, and
+	// adding or removing a target only moves that target's requests.
 	HashBy
 )
 
-// whole is the full share of a target with weight 1. After an ejection, the share is smaller for
-// the time slowReturn.
+// whole is the full share of a target with weight 1. After an ejection, the share ramps up over slowReturn.
 const whole = 100
 
-// shares are the shares of the targets in the next call. 0 means that the target is not tried.
+// shares holds each target's effective weight for one request. Targets with 0 are skipped.
 type shares [MaxTargets]int64
 
-// tier says which problems of a target are ignored in the choice.
+// tier says how unhealthy a target may be and still be chosen.
 type tier uint8
 
 const (
-	// settled: only targets without a known problem.
+	// settled allows only healthy targets.
 	settled tier = iota
-	// ejected: also targets that are ejected, for example after responses with 502, 503 or 504.
+	// ejected also allows ejected targets.
 	ejected
-	// refusing: also targets that have just refused a connection.
+	// refusing also allows targets that recently refused a connection.
 	refusing
 )
 
-// choose returns the target for a call, or nil if no target may be tried. tried has a bit for each
-// target that this call could not connect to. avoid has a bit for each target that is called only
-// if no other target can be called.
+// choose returns the target for a request, or nil if none is eligible. tried is a bitmask of the targets that
+// this request failed to connect to, and avoid of those to use only as a last resort.
 func (g *Group) choose(key, tried, avoid uint64, now monoTime) *target {
 	if avoid &^= tried; avoid != 0 {
 		if t := g.oneOf(key, tried|avoid, tried != 0, now); t != nil {
@@ -304,8 +296,8 @@ func (g *Group) choose(key, tried, avoid uint64, now monoTime) *target {
 	return g.oneOf(key, tried, tried != 0, now)
 }
 
-// oneOf chooses among the targets without a bit in skip. met is true if this call has met a refused
-// connection. Then oneOf also tries targets that refused the connections of other calls.
+// oneOf chooses among the targets that are not in the skip mask. met is true if this request has already had a
+// connection refused, which makes targets that refused other requests eligible.
 func (g *Group) oneOf(key, skip uint64, met bool, now monoTime) *target {
 	for round := 0; round <= len(g.targets); round++ {
 		var of shares
@@ -325,12 +317,12 @@ func (g *Group) oneOf(key, skip uint64, met bool, now monoTime) *target {
 		if met || len(g.targets) == 1 || t.claim(now) {
 			return t
 		}
-		skip |= 1 << t.index // another call is testing this target
+		skip |= 1 << t.index // another request is probing this target
 	}
 	return nil
 }
 
-// share returns the share of a target in the next call.
+// share returns a target's effective weight.
 func (g *Group) share(t *target, tier tier, now monoTime) int64 {
 	if g.fails(t) {
 		return 0
@@ -356,8 +348,8 @@ func (g *Group) one(of *shares, total int64, key uint64) *target {
 		return first
 	}
 	second := g.drawn(of, total-of[first.index], first.index)
-	// Half a call is added to the load of the second target. If both loads are equal for their
-	// weights, the first target wins, and the weights alone decide.
+	// Add half a request to the second target's load. Ties then go to the first, so that the weights alone
+	// decide.
 	a, b := first.inFlight.Load(), second.inFlight.Load()
 	if 2*a*of[second.index] > (2*b+1)*of[first.index] {
 		return second
@@ -365,8 +357,8 @@ func (g *Group) one(of *shares, total int64, key uint64) *target {
 	return first
 }
 
-// drawn returns a random target, by the shares. drawn never returns the target with the index
-// without; -1 excludes no target.
+// drawn picks a random target in proportion to the shares. It excludes the target at index without, unless that
+// is -1.
 func (g *Group) drawn(of *shares, total int64, without int) (last *target) {
 	n := int64(g.random(uint64(total)))
 	for i, t := range g.targets {
@@ -398,9 +390,8 @@ func (g *Group) next(of *shares, total int64) (best *target) {
 	return best
 }
 
-// hashed chooses the target for HashBy: the target with the highest score. The score is the weight
-// divided by a pseudorandom number with an exponential distribution. Key and target determine this
-// number.
+// hashed returns the target with the highest score, which is its share divided by an exponentially distributed
+// hash of the key and the target.
 func (g *Group) hashed(of *shares, key uint64) (best *target) {
 	highest := 0.0
 	for i, t := range g.targets {
@@ -415,8 +406,7 @@ func (g *Group) hashed(of *shares, key uint64) (best *target) {
 	return best
 }
 
-// HashOf returns the key for HashBy from the bytes that related calls have in common. The key is
-// the same on all nodes (FNV-1a).
+// HashOf returns the HashBy key for b. It is based on FNV-1a and is the same on all nodes.
 func HashOf(b []byte) uint64 {
 	h := uint64(14695981039346656037)
 	for _, c := range b {
@@ -436,17 +426,17 @@ func mix(h uint64) uint64 {
 
 // Plan describes a target for Explain.
 type Plan struct {
-	// URL is the URL of the request at this target. Host is the Host header that the target gets.
+	// URL and Host are the request URL and Host header for this target.
 	URL, Host string
-	// Weight is the configured weight, relative to the weights of the other targets.
+	// Weight is the configured weight.
 	Weight int
-	// Out says why the target is not tried. Empty means that the target is tried.
+	// Out explains why the target would be skipped, or is empty if it is eligible.
 	Out string
-	// Due is true if a call with this key goes to this target. Only HashBy sets Due.
+	// Due is true for the target that HashBy selects for this key.
 	Due bool
 }
 
-// Plan returns all targets, and says which of them a call could go to. Plan changes nothing.
+// Plan describes every target and whether a request could be sent to it, without changing any state.
 func (g *Group) Plan(path, query []byte, key uint64) []Plan {
 	now := g.moment()
 	list := make([]Plan, len(g.targets))

@@ -18,54 +18,48 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// These constants control how a Group ejects targets and takes them back.
+// Passive health checking parameters.
 const (
-	// rowOfFailures is the number of failures in a row that eject a target. Failures are: failed
-	// connections; responses with 502, 503 or 504; and calls for which the gateway itself responds
-	// with such a status, because the target sent no response or an invalid response. A 500 is no
-	// failure: a 500 says something about the call, not about the backend.
+	// rowOfFailures is the number of consecutive failures that eject a target. A failure is a connection error,
+	// a missing or invalid response, or status 502, 503 or 504. Status 500 doesn't count, because it usually
+	// reflects the request rather than the backend.
 	rowOfFailures = 5
-	// firstEjection is the duration of the first ejection. Each further ejection lasts twice as
-	// long, up to longestEjection. The duration starts again at firstEjection if the last ejection
-	// ended more than forgetAfter ago.
+	// The ejection time starts at firstEjection and doubles up to longestEjection. It resets once the last
+	// ejection ended more than forgetAfter ago.
 	firstEjection, longestEjection, forgetAfter = 10 * time.Second, 5 * time.Minute, 5 * time.Minute
-	// slowReturn is how long a target gets less than its full share of the calls after its return.
-	// The share grows from a tenth to the full share.
+	// slowReturn is the slow start period, during which a returning target ramps up from a tenth of its share.
 	slowReturn = 10 * time.Second
-	// holdOff is how long a target gets no calls after a refused connection. After this time, one
-	// call tests the target.
+	// holdOff is how long a target is skipped after refusing a connection. One request then probes it.
 	holdOff = time.Second
 )
 
-// monoTime is a time in nanoseconds since the process started. moment uses the monotonic clock, which
-// nobody can set.
+// monoTime is the time since the process started, in nanoseconds on the monotonic clock.
 type monoTime int64
 
 var processStart = time.Now()
 
 func (g *Group) moment() monoTime { return monoTime(g.now().Sub(processStart)) }
 
-// health is the state of a target. A Group shares this state with the Group that replaces it.
+// health is a target's health state, which a Group shares with its replacement.
 type health struct {
 	inFlight atomic.Int64
-	// row is the number of calls that have failed in a row.
+	// row counts consecutive failed requests.
 	row atomic.Int32
-	// lost is the moment at which the first call of the row failed. failsSince is the moment at
-	// which the first check of the present row of failed checks failed.
+	// lost and failsSince are the monoTimes at which the current runs of failed requests and failed checks
+	// began.
 	lost, failsSince atomic.Int64
-	// refused is the moment until which the target gets no calls after a refused connection. 0:
-	// there was no refused connection.
+	// refused is the monoTime until which the target is skipped after refusing a connection, or 0.
 	refused atomic.Int64
-	// from is the moment at which the target returned to the balance, or will return. 0: the target
-	// was never out.
+	// from is the monoTime at which the target returned, or will return, to the rotation. It is 0 if the target
+	// never left.
 	from atomic.Int64
-	// away is true until a call has noticed the end of an ejection.
+	// away stays true until a request notices that the ejection has expired.
 	away atomic.Bool
-	// failing is true if the target fails its health check.
+	// failing is true while the target is failing its health check.
 	failing atomic.Bool
 
 	mu sync.Mutex
-	// ejections is the number of ejections that followed each other within forgetAfter.
+	// ejections counts successive ejections that were less than forgetAfter apart.
 	ejections int
 	// refusals is true if refused connections caused the last ejection.
 	refusals bool
@@ -75,13 +69,13 @@ type health struct {
 type Event uint8
 
 const (
-	// Ejected: too many calls in a row have failed.
+	// Ejected means that too many consecutive requests failed.
 	Ejected Event = iota
-	// Returned: an ejection is over.
+	// Returned means that an ejection has expired.
 	Returned
-	// Failing: the target fails its health check.
+	// Failing means that the target started failing its health check.
 	Failing
-	// Passing: the target passes its health check again.
+	// Passing means that the target passes its health check again.
 	Passing
 	// Events is the number of events.
 	Events
@@ -96,12 +90,12 @@ type Change struct {
 	Event Event
 	// For is the duration of an ejection.
 	For time.Duration
-	// Cause is the last failure. Cause is nil for Returned and Passing.
+	// Cause is the last failure, or nil for Returned and Passing.
 	Cause error
 }
 
-// judge updates the health of a target after a call. hasTime is false if the call had too little
-// time left for a connection. The target is then not blamed for a timeout.
+// judge updates a target's health after a request. hasTime is false if the request had too little time left to
+// connect, in which case a timeout is not the target's fault.
 func (g *Group) judge(t *target, status int, err error, hasTime bool) {
 	failed, isOurs := err.(*Error) // errors.As would allocate
 	switch {
@@ -128,11 +122,10 @@ func (g *Group) judge(t *target, status int, err error, hasTime bool) {
 	}
 }
 
-// fails reports whether a target fails its health check. Without a check in the Group, the result
-// is false.
+// fails reports whether a target is failing its health check, if the Group has one.
 func (g *Group) fails(t *target) bool { return g.check != nil && t.failing.Load() }
 
-// reached records that the gateway had a connection to the target.
+// reached records a successful connection to the target.
 func (h *health) reached() {
 	if h.refused.Load() != 0 {
 		h.refused.Store(0)
@@ -144,8 +137,8 @@ func (h *health) refuses(now monoTime) bool {
 	return until != 0 && int64(now) < until
 }
 
-// claim reports whether this call may test a target that has refused a connection. false: another
-// call is testing the target.
+// claim reports whether this request may probe a target that refused a connection. It returns false if another
+// request is already doing so.
 func (h *health) claim(now monoTime) bool {
 	until := h.refused.Load()
 	return until == 0 || h.refused.CompareAndSwap(until, int64(now)+int64(holdOff))
@@ -160,9 +153,9 @@ func (g *Group) failed(t *target, cause error, refused bool) {
 	}
 }
 
-// eject takes a target out of the balance and returns the duration. 0 means no ejection: the target
-// was out already, or more than half of the targets would be out. This limit is a protection: a
-// client could otherwise switch off a domain by calling a URL that always returns 503.
+// eject removes a target from the rotation and returns for how long. It returns 0 if the target is already out,
+// or if more than half the targets would be. Without that cap, a client could take down an API by requesting a
+// URL that always returns 503.
 func (g *Group) eject(t *target, refused bool) (length time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -196,7 +189,7 @@ func (g *Group) eject(t *target, refused bool) (length time.Duration) {
 	return length
 }
 
-// returning is the part of its full share that a target gets now, from 0 to whole.
+// returning returns how much of its share a target currently gets, from 0 to whole.
 func (g *Group) returning(t *target, now monoTime) int64 {
 	from := t.from.Load()
 	if from == 0 {
@@ -215,9 +208,8 @@ func (g *Group) returning(t *target, now monoTime) int64 {
 	return max(whole/10, whole*since/int64(slowReturn))
 }
 
-// checked updates the health of a target after a health check. The checks of one target call
-// checked one after the other. failed is the number of checks in a row that failed before this
-// check. The result is the new number.
+// checked updates a target's health after a check. It takes and returns the number of consecutive failed
+// checks, and must not be called concurrently for the same target.
 func (g *Group) checked(t *target, err error, failed int) int {
 	if outOfResources(err) {
 		return failed
@@ -238,8 +230,7 @@ func (g *Group) checked(t *target, err error, failed int) int {
 	return 0
 }
 
-// passes takes a target back after a passed check. The result is true if the target was failing its
-// health check before.
+// passes restores a target after a successful check, and reports whether it had been failing.
 func (g *Group) passes(t *target) (failed bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -256,7 +247,7 @@ func (g *Group) passes(t *target) (failed bool) {
 	return failed
 }
 
-// out says why a target is not tried. Empty means that the target is tried.
+// out explains why a target is skipped, or returns "" if it is eligible.
 func (g *Group) out(t *target, now monoTime) string {
 	switch left := t.from.Load() - int64(now); {
 	case t.weight == 0:
@@ -271,7 +262,7 @@ func (g *Group) out(t *target, now monoTime) string {
 	return ""
 }
 
-// Healthy calls tell for each target. healthy is true if the target is in the balance.
+// Healthy calls tell for each target, reporting whether it is in the rotation.
 func (g *Group) Healthy(tell func(label string, healthy bool)) {
 	now := int64(g.moment())
 	for _, t := range g.targets {
@@ -279,7 +270,7 @@ func (g *Group) Healthy(tell func(label string, healthy bool)) {
 	}
 }
 
-// lose counts a failure of a target. The result is the number of failures in a row.
+// lose counts a failure and returns the number of consecutive failures.
 func (g *Group) lose(t *target) int32 {
 	row := t.row.Add(1)
 	if row == 1 {
@@ -288,8 +279,8 @@ func (g *Group) lose(t *target) int32 {
 	return row
 }
 
-// note records the result of a call to the only target. There is no other target to call, so the
-// result changes only what Down reports.
+// note records the result of a request to a Group's only target. With no alternative to fail over to, this only
+// affects Down.
 func (g *Group) note(t *target, status int, err error) {
 	failed, isOurs := err.(*Error) // errors.As would allocate
 	switch {
@@ -302,9 +293,9 @@ func (g *Group) note(t *target, status int, err error) {
 	}
 }
 
-// Down calls tell for each target that is down, with the time since when. A target is down if its
-// health check fails, or if all its last calls failed, at least rowOfFailures of them. Without new
-// calls and checks, a target stays down. Down skips targets with weight 0.
+// Down calls tell for each target that is down, with the time it went down. A target is down if it is failing
+// its health check or at least its last rowOfFailures requests failed, and it stays down until a request or
+// check shows otherwise. Targets with weight 0 are ignored.
 func (g *Group) Down(tell func(label string, since time.Time)) {
 	now := g.now()
 	for _, t := range g.targets {
@@ -323,33 +314,30 @@ func (g *Group) Down(tell func(label string, since time.Time)) {
 	}
 }
 
-// Check is a health check. The check is either a GET, which passes with a status of 200 to 399, or
-// a call of the gRPC health service, which passes with SERVING.
+// Check is an active health check. It is either a GET that must return a status from 200 to 399, or a gRPC
+// health call that must return SERVING.
 type Check struct {
-	// Path is the whole path, optionally with a query. The path of the target's URL is not put
-	// before Path.
+	// Path is an absolute path with an optional query. The target's base path is not prepended.
 	Path string
-	// GRPC selects the gRPC health service. Service is the service to ask about; empty means the
-	// whole server.
+	// GRPC selects the gRPC health protocol. Service is the service to check, or empty for the whole server.
 	GRPC    bool
 	Service string
-	// Interval is the pause between two checks of a target, plus or minus 10 %. Timeout bounds one
-	// check: the connection and the response head.
+	// Interval is the time between a target's checks, with 10% jitter. Timeout limits the time to connect and
+	// receive the response head.
 	Interval, Timeout time.Duration
 }
 
 const (
-	// checksToFail is the number of checks in a row that must fail before the target counts as
-	// failing. One check may be lost. One passed check is enough to return.
+	// checksToFail is the number of consecutive failed checks that mark a target as failing, which tolerates
+	// one lost check. A single success restores it.
 	checksToFail = 2
-	// recheckAfter is the longest pause after a first failed check. The next check then decides.
+	// recheckAfter caps the interval after a first failed check.
 	recheckAfter = time.Second
-	// checksAtOnce bounds the checks of a Group that run at the same time.
+	// checksAtOnce limits a Group's concurrent checks.
 	checksAtOnce = 8
 )
 
-// Start begins the checks, if the Group has any. Start must be called at most once, and Stop must
-// follow.
+// Start starts the health checks, if any. It may be called at most once, and must be followed by Stop.
 func (g *Group) Start() {
 	if g.check == nil {
 		return
@@ -362,8 +350,7 @@ func (g *Group) Start() {
 	}
 }
 
-// Stop cancels the running checks and waits for their end. Stop may be called without Start, and
-// more than once.
+// Stop cancels the health checks and waits for them. It is safe to call repeatedly or without Start.
 func (g *Group) Stop() {
 	if g.stop != nil {
 		g.stop()
@@ -374,7 +361,7 @@ func (g *Group) Stop() {
 func (g *Group) watch(ctx context.Context, t *target, slots chan struct{}) {
 	ask := t.server.checker()
 	failed := 0
-	// The random start spreads the checks of all domains over time.
+	// A random initial delay spreads out the checks of different APIs.
 	timer := time.NewTimer(rand.N(min(g.check.Interval, recheckAfter)))
 	defer timer.Stop()
 	for {
@@ -402,8 +389,8 @@ func (g *Group) watch(ctx context.Context, t *target, slots chan struct{}) {
 	}
 }
 
-// checker returns a function that checks the backend once. Each check makes a new connection: a
-// kept connection would not show that the backend accepts no new connections.
+// checker returns a function that checks the backend once. Each check opens a new connection, because a reused
+// one would hide a backend that has stopped accepting connections.
 func (s *Server) checker() func(context.Context, *Check) error {
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		c, err := s.dialContext(ctx)
@@ -413,7 +400,7 @@ func (s *Server) checker() func(context.Context, *Check) error {
 		return c.Conn, nil
 	}
 	transport := &http.Transport{
-		DialContext: dial, DialTLSContext: dial, // the same addresses and TLS as for calls
+		DialContext: dial, DialTLSContext: dial, // same addresses and TLS settings as requests
 		DisableKeepAlives: true, DisableCompression: true,
 		MaxResponseHeaderBytes: int64(s.cfg.MaxHeader),
 	}
@@ -456,14 +443,13 @@ func (c *Check) request(ctx context.Context, origin string) (*http.Request, erro
 	return http.NewRequestWithContext(ctx, http.MethodGet, origin+c.Path, nil)
 }
 
-// messageHead is the size of the prefix of each gRPC message: one byte that says whether the
-// message is compressed, and four bytes for its length.
+// messageHead is the size of a gRPC message prefix, which is a compression flag and a four-byte length.
 const messageHead = 5
 
-// maxHealth bounds the response of a health service, in bytes.
+// maxHealth limits the size of a gRPC health response, in bytes.
 const maxHealth = 1 << 10
 
-// askHealth makes a request that calls grpc.health.v1.Health/Check.
+// askHealth builds a request for grpc.health.v1.Health/Check.
 func askHealth(ctx context.Context, origin, service string) (*http.Request, error) {
 	message, err := proto.Marshal(&grpc_health_v1.HealthCheckRequest{Service: service})
 	if err != nil {

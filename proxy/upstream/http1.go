@@ -13,8 +13,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
 )
 
-// http1Transport is the transport for HTTP/1.1. Each request has a connection for itself. The connection is
-// kept for the next request.
+// http1Transport is the HTTP/1.1 transport. Each request has exclusive use of a pooled connection.
 type http1Transport struct {
 	server   *Server
 	pool     pool
@@ -47,7 +46,7 @@ func (w *http1Transport) do(req *Request, a *Response, by time.Time) (bodyReader
 		switch {
 		case err == errSpoiled: // try another connection
 			continue
-		case what == idleClosed: // the other connections were idle for at least as long
+		case what == idleClosed: // the other connections have been idle even longer
 			w.pool.closeIdle()
 		}
 		if r == nil { // a nil *http1Body in an interface is not nil
@@ -71,7 +70,7 @@ func (w *http1Transport) ask(c *backendConn, req *Request, a *Response, deadline
 	r := http1Bodies.Get().(*http1Body)
 	r.transport, r.conn, r.buf = w, c, w.readers.get(c)
 	open := true
-	defer func() { // also after a panic
+	defer func() { // even after a panic
 		if open {
 			r.close()
 		}
@@ -113,8 +112,7 @@ func reasonOf(err error) Reason {
 	return Reasons
 }
 
-// exchange writes the request and reads the response head. answered is true if the first byte of
-// the response has arrived.
+// exchange writes the request and reads the response head. responded is true if any part of a response arrived.
 func (w *http1Transport) exchange(r *http1Body, req *Request, a *Response, deadline time.Time) (responded bool, err error) {
 	var sendErr error
 	switch whole := req.inOnePiece(); {
@@ -132,14 +130,14 @@ func (w *http1Transport) exchange(r *http1Body, req *Request, a *Response, deadl
 		r.upload = w.server.begin(r.conn, req, deadline)
 		r.conn.upload = r.upload
 	default:
-		// start has set only the time of the first call of Client.Look.
+		// start only set a deadline for the first disconnect check.
 		if err := r.conn.SetWriteDeadline(r.conn.by); err != nil {
 			return false, err
 		}
 		sendErr = req.writeTo(r.conn)
 	}
-	// A backend may reject a large body in the middle and close the connection. The response can
-	// then be available although the request was not sent completely.
+	// A backend may reject a large body partway through and close the connection, so there can be a response
+	// even if sending failed.
 	if _, err := r.buf.Peek(1); err != nil {
 		if r.upload != nil {
 			r.upload.stop()
@@ -171,8 +169,8 @@ func (w *http1Transport) exchange(r *http1Body, req *Request, a *Response, deadl
 	length := h.length
 	switch {
 	case a.Bodiless:
-		// The backend may still send a body, against the rules. This body would become the response
-		// for the next client, so the connection is not reused.
+		// A misbehaving backend may send a body anyway, which the next client would receive as its response.
+		// Don't reuse the connection.
 		length, r.keep = 0, false
 	case h.chunked:
 		length = httpsyntax.Chunked
@@ -183,11 +181,10 @@ func (w *http1Transport) exchange(r *http1Body, req *Request, a *Response, deadl
 	return true, nil
 }
 
-// maxInterim bounds the number of 1xx responses before the final response.
+// maxInterim limits the number of 1xx responses per request.
 const maxInterim = 10
 
-// receiveHead reads the head of the final response, and skips the interim responses. If req.Interim
-// is set, it receives each 103.
+// receiveHead reads the final response head. It skips interim responses, passing any 103 to req.Interim.
 func receiveHead(r *bufio.Reader, req *Request, a *Response) error {
 	for range maxInterim + 1 {
 		text, err := readHead(r)
@@ -213,7 +210,7 @@ func receiveHead(r *bufio.Reader, req *Request, a *Response) error {
 	return fmt.Errorf("more than %d interim answers", maxInterim)
 }
 
-// start sets the deadline for reads and writes. The connection is new, or has just left the pool.
+// start sets the initial deadline on a connection that was just acquired.
 func (c *backendConn) start(client Client, by time.Time) error {
 	c.client, c.by, c.pause = client, by, firstLook
 	return c.SetDeadline(c.wake(c.lastUse, by, firstLook))
@@ -225,8 +222,7 @@ func (c *backendConn) await(now, by time.Time) error {
 	return c.SetReadDeadline(c.wake(now, by, firstLook))
 }
 
-// wake returns the time at which a waiting Read must stop: at by, or earlier for a call of
-// Client.Look.
+// wake returns when a blocked Read should wake up, which is at by or earlier for a disconnect check.
 func (c *backendConn) wake(now, by time.Time, after time.Duration) time.Time {
 	if c.client == nil {
 		return by
@@ -237,7 +233,7 @@ func (c *backendConn) wake(now, by time.Time, after time.Duration) time.Time {
 	return by
 }
 
-// Read implements net.Conn. Read fails with ErrLeft if the client has disconnected.
+// Read implements net.Conn. It returns ErrLeft if the client disconnects.
 func (c *backendConn) Read(p []byte) (int, error) {
 	for {
 		n, err := c.receive(p)
@@ -250,8 +246,8 @@ func (c *backendConn) Read(p []byte) (int, error) {
 	}
 }
 
-// goOn decides whether a Read continues after its deadline. If the final deadline has passed, goOn
-// returns late.
+// goOn handles a read timeout. It returns late if the real deadline has passed, and otherwise checks on the
+// client and extends the deadline.
 func (c *backendConn) goOn(late error) error {
 	if c.upload != nil {
 		return c.upload.goOn(late)
@@ -266,7 +262,7 @@ func (c *backendConn) goOn(late error) error {
 	return c.SetReadDeadline(c.wake(time.Now(), c.by, again))
 }
 
-// look calls Client.Look, and returns the pause until the next call.
+// look checks for a client disconnect and returns the interval until the next check.
 func (c *backendConn) look() (again time.Duration, err error) {
 	left, again := c.client.Look()
 	if left {
@@ -279,26 +275,25 @@ func (c *backendConn) look() (again time.Duration, err error) {
 	return again, nil
 }
 
-// http1Body is the part of an HTTP/1.1 response after the head.
+// http1Body implements bodyReader for HTTP/1.1.
 type http1Body struct {
 	transport *http1Transport
 	conn      *backendConn
 	buf       *bufio.Reader
-	// upload sends the request body. upload is nil if the body was complete at the start.
+	// upload sends a streaming request body. It is nil if the body was buffered.
 	upload  *upload
-	session *BackendSession // of the call
-	// hasBody is true if the request has a body.
+	session *BackendSession
 	hasBody bool
 
 	framing    httpsyntax.Framing
-	untilClose bool // the body ends when the connection ends
-	keep       bool // the connection can carry another request
+	untilClose bool // the body is delimited by closing the connection
+	keep       bool // the connection can be reused
 	err        error
 }
 
 var http1Bodies = sync.Pool{New: func() any { return new(http1Body) }}
 
-// left implements rest.
+// left implements bodyReader.
 func (r *http1Body) left() int64 {
 	if r.untilClose || r.framing.Chunked() {
 		return -1
@@ -306,13 +301,13 @@ func (r *http1Body) left() int64 {
 	return r.framing.Left()
 }
 
-// ended implements rest.
+// ended implements bodyReader.
 func (r *http1Body) ended() bool { return r.framing.Ended() && r.err == nil }
 
-// buffers implements rest.
+// buffers implements bodyReader.
 func (r *http1Body) buffers() int { return r.buf.Size() + Piece }
 
-// read implements rest.
+// read implements bodyReader.
 func (r *http1Body) read(p []byte, t *readLimits) (n int, err error) {
 	if r.err != nil {
 		return 0, r.err
@@ -335,15 +330,14 @@ func (r *http1Body) read(p []byte, t *readLimits) (n int, err error) {
 	return n, err
 }
 
-// ready reports whether the next step can run without waiting.
+// ready reports whether the next step can run without blocking.
 func (r *http1Body) ready() bool {
-	// Without chunks, one step has already read the buffer.
+	// For an unchunked body, one step drains the buffer.
 	return r.framing.Chunked() && r.buf.Buffered() > 0
 }
 
-// step reads some bytes of the body, or the bytes between two chunks. io.EOF means the end of the
-// body. If the connection ends earlier, the error is a different one, unless the body lasts until
-// the end of the connection. After a timeout, step can be called again.
+// step reads some body data or chunk framing, and may be called again after a timeout. It returns io.EOF only
+// at the real end of the body, not if the connection closes prematurely.
 func (r *http1Body) step(p []byte, t *readLimits) (n int, err error) {
 	if r.framing.Ended() {
 		return 0, io.EOF
@@ -365,7 +359,7 @@ func (r *http1Body) step(p []byte, t *readLimits) (n int, err error) {
 	return n, err
 }
 
-// between reads the bytes between two chunks, or after the last chunk.
+// between reads the framing between chunks or after the last one.
 func (r *http1Body) between() error {
 	if _, err := r.buf.Peek(1); err == io.EOF {
 		return io.ErrUnexpectedEOF
@@ -384,7 +378,7 @@ func (r *http1Body) between() error {
 	return nil
 }
 
-// trailers implements rest.
+// trailers implements bodyReader.
 func (r *http1Body) trailers(to header.List) header.List {
 	for lines := r.framing.Trailers(); len(lines) > 0; {
 		line, after, err := httpsyntax.Line(lines)
@@ -399,16 +393,15 @@ func (r *http1Body) trailers(to header.List) header.List {
 	return to
 }
 
-// close implements rest. The connection returns to the pool only if the body was read to its end
-// and the backend has sent no further bytes.
+// close implements bodyReader. The connection is only reused if the body was fully read and nothing follows it.
 func (r *http1Body) close() {
 	w, c, session := r.transport, r.conn, r.session
 	keep := r.keep && r.ended() && r.buf.Buffered() == 0
 	if r.upload != nil && !r.upload.finish() {
 		keep = false
 	}
-	// A slot is about to be released, so the backend must not keep receiving the request. Without a
-	// slot, a complete request is still delivered after its client has left.
+	// A slot is about to be released, so the backend must not keep receiving the request. Without a slot, a
+	// complete request is still delivered even if its client has disconnected.
 	if session != nil && r.hasBody && !r.ended() {
 		c.cut()
 	}

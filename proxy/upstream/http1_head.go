@@ -11,20 +11,18 @@ import (
 	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
 )
 
-// head is the status line and the header fields of a response. The checks are stricter than those
-// of fasthttp: a response that two readers could understand differently is rejected (RFC 9112
-// sections 5 and 6).
+// head is a response's status line and headers. Parsing is stricter than fasthttp's, and rejects anything that
+// two parsers could interpret differently (RFC 9112 sections 5 and 6).
 type head struct {
 	status int
 	phrase []byte
 	fields header.List
 	old    bool // HTTP/1.0
-	// length is the value of Content-Length, or -1 without this field. chunked is true if
-	// Transfer-Encoding is chunked.
+	// length is the Content-Length, or -1 if it is absent. chunked is true for chunked transfer encoding.
 	length  int64
 	chunked bool
-	// closes is true if Connection contains close. listed is true if Connection contains other
-	// names than close and keep-alive.
+	// closes is true if Connection contains "close", and listed if it contains anything other than "close" and
+	// "keep-alive".
 	closes, listed bool
 }
 
@@ -37,12 +35,11 @@ var (
 	errOldChunks = errors.New("the answer is HTTP/1.0 and has Transfer-Encoding")
 )
 
-// malformed turns an error of package syntax into an error about the response.
+// malformed wraps an httpsyntax error.
 func malformed(err error) error { return fmt.Errorf("the answer is malformed: %w", err) }
 
-// readHead waits for the head of a response and returns its bytes, including the empty line. The
-// bytes stay in the buffer of r. A line that does not end with CR LF fails as soon as the line
-// arrives: readHead does not wait for the rest of the head.
+// readHead waits for a response head and returns it, including the final empty line, without consuming it from
+// r. It fails as soon as it sees a line that doesn't end in CRLF.
 func readHead(r *bufio.Reader) ([]byte, error) {
 	for seen, line := 0, 0; ; {
 		b, err := r.Peek(max(r.Buffered(), seen+1))
@@ -77,8 +74,7 @@ func headError(r *bufio.Reader, err error) error {
 	return err
 }
 
-// read parses a head that readHead has returned. read reuses the array of h.fields. All results
-// refer to the bytes of text.
+// read parses a head from readHead, reusing the array of h.fields. The results point into text.
 func (h *head) read(text []byte) error {
 	*h = head{fields: h.fields[:0], length: -1}
 	line, rest := cut(text)
@@ -107,7 +103,7 @@ func (h *head) read(text []byte) error {
 	return nil
 }
 
-// cut returns the first line and the rest. readHead has checked that the line ends with CR LF.
+// cut splits off the first line, whose CRLF readHead has already verified.
 func cut(b []byte) (line, rest []byte) {
 	i := bytes.IndexByte(b, '\n')
 	return b[:i-1], b[i+1:]
@@ -140,7 +136,7 @@ func (h *head) readStatus(line []byte) error {
 	return nil
 }
 
-// note evaluates the fields that describe the framing and the connection.
+// note interprets the framing and connection headers.
 func (h *head) note(f header.Field) error {
 	switch {
 	case f.Traits&header.ContentLength != 0:
@@ -171,9 +167,8 @@ func (h *head) noteConnection(value []byte) {
 	}
 }
 
-// endToEnd returns the fields without those that concern only the connection to the backend.
-// endToEnd removes Content-Length unless withLength is true. endToEnd removes X-Request-Id if
-// identified is true: the gateway then sends its own ID.
+// endToEnd returns the headers without the hop-by-hop ones. It also drops Content-Length unless withLength is
+// set, and X-Request-Id if identified is set, because the gateway then sends its own.
 func (h *head) endToEnd(withLength, identified bool) header.List {
 	if h.listed {
 		h.markListed()
@@ -193,8 +188,7 @@ func (h *head) endToEnd(withLength, identified bool) header.List {
 
 const statusUpgradeRequired = 426
 
-// keepUpgrade keeps the Upgrade field. A 426 response must tell the client which protocol to use
-// (RFC 9110 15.5.22).
+// keepUpgrade preserves the Upgrade header, which a 426 response must include (RFC 9110 15.5.22).
 func (h *head) keepUpgrade() {
 	for i := range h.fields {
 		if f := &h.fields[i]; f.Traits&header.Upgrade != 0 {

@@ -11,60 +11,58 @@ import (
 	"github.com/tollgate/tollgate/proxy/header"
 )
 
-// Source is a request body that is still arriving. One goroutine calls Next and Close. Stop may be
-// called at the same time.
+// Source is a streaming request body. A single goroutine calls Next and Close, but Stop may be called
+// concurrently.
 type Source interface {
-	// Next waits for more bytes of the body. The bytes are valid until the next call. io.EOF comes
-	// with the last bytes, or alone after them.
+	// Next waits for more of the body. The bytes are valid until the next call. io.EOF may accompany or follow
+	// the last bytes.
 	Next() ([]byte, error)
-	// Trailers returns the trailers as HTTP/1.1 lines. Trailers may be called after io.EOF.
+	// Trailers returns the trailers as HTTP/1.1 lines. It is valid after io.EOF.
 	Trailers() []byte
-	// Stop makes the running Next and all later calls of Next fail at once.
+	// Stop makes the current and all future calls to Next fail immediately.
 	Stop()
 	// Close is called once, after the last call of Next.
 	Close()
 }
 
-// SourceError is the error of a call whose request could not be sent because its Source failed. The
-// backend has received an incomplete request.
+// SourceError reports that a request's Source failed, so the backend received an incomplete request.
 type SourceError struct{ Err error }
 
 func (e *SourceError) Error() string { return "reading the request's body: " + e.Err.Error() }
 func (e *SourceError) Unwrap() error { return e.Err }
 
-// upload sends a request whose body is still arriving. upload has its own goroutine, because the
-// backend may respond before the whole body has arrived.
+// upload sends a request with a streaming body. It runs in a separate goroutine, because the backend may
+// respond before the body is complete.
 type upload struct {
 	server  *Server
 	conn    *backendConn
 	src     Source
 	head    []byte // nil after the head was sent
 	chunked bool
-	// announced are the trailers that may follow the last chunk.
+	// announced lists the trailers that may follow the last chunk.
 	announced header.List
 	pieces    net.Buffers
-	pause     time.Duration // how long the backend may accept no bytes
+	pause     time.Duration // how long the backend may stall
 
-	// last is true when src has returned the whole body. The bytes that are not sent yet are then
-	// in memory.
+	// last is true once src has returned the whole body, so that any unsent bytes are in memory.
 	last atomic.Bool
 	done chan struct{}
 
 	mu sync.Mutex
-	// responded is true after the first byte of the response has arrived. stopped is true when the
-	// rest of the body is no longer needed.
+	// responded is true once the response has started, and stopped once the rest of the body is no longer
+	// needed.
 	responded, stopped bool
 	srcErr, sendErr    error
-	// by is the end of the wait for the response. The zero Time: the wait has no end before the
-	// request is sent. end is the deadline of the whole call. The zero Time: there is no deadline.
+	// by is the deadline for the response, which is zero until the request has been sent. end is the overall
+	// deadline, or zero if there is none.
 	by, end time.Time
 }
 
-// lastWait bounds the time for sending the last bytes of a body after the response has already
-// ended. After lastWait, the connection is closed.
+// lastWait limits how long to keep sending the end of a body after the response has finished. The connection is
+// then closed.
 const lastWait = time.Second
 
-// begin takes over the request body and starts to send the request.
+// begin takes ownership of the request body and starts sending the request.
 func (s *Server) begin(c *backendConn, req *Request, deadline time.Time) *upload {
 	u := &upload{
 		server: s, conn: c, src: req.Coming, head: append([]byte(nil), req.head...),
@@ -119,8 +117,7 @@ func (u *upload) send(data []byte, last bool) error {
 			return err
 		}
 		n, err := p.WriteTo(u.conn.Conn)
-		// After a deadline has interrupted a TLS write, the connection cannot be used for more
-		// writes.
+		// A TLS connection is unusable after a write times out.
 		if err != nil && !(isTimeout(err) && n > 0 && u.server.tls == nil) {
 			return err
 		}
@@ -130,8 +127,8 @@ func (u *upload) send(data []byte, last bool) error {
 
 var crlf = []byte("\r\n")
 
-// broken resets the connection of a request whose body failed. Otherwise the backend could take the
-// incomplete body for the whole body.
+// broken resets the connection after the body has failed, so that the backend cannot mistake it for a complete
+// one.
 func (u *upload) broken(err error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -141,8 +138,7 @@ func (u *upload) broken(err error) {
 	u.conn.cut()
 }
 
-// sent sets the limit for the wait for the response. From now on, the gateway waits only for the
-// work of the backend.
+// sent starts the response timeout, because from now on only the backend is being waited for.
 func (u *upload) sent(err error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -152,14 +148,14 @@ func (u *upload) sent(err error) {
 	}
 	now := time.Now()
 	u.by = now
-	if !isTimeout(err) { // after a timeout, this wait is already over
+	if !isTimeout(err) { // after a write timeout, the backend has used up its time
 		u.by = now.Add(u.pause)
 	}
 	// On a closed connection, Read fails anyway.
 	_ = u.conn.SetReadDeadline(u.conn.wake(now, u.until(), firstLook))
 }
 
-// goOn is conn.goOn for a Read that waits for the response while an upload is running.
+// goOn replaces backendConn.goOn while an upload is running.
 func (u *upload) goOn(late error) error {
 	again, err := u.conn.look()
 	if err != nil {
@@ -175,8 +171,7 @@ func (u *upload) goOn(late error) error {
 	return u.conn.SetReadDeadline(u.conn.wake(now, by, again))
 }
 
-// until returns the present end of the wait for the response. The zero Time: the end is still
-// unknown.
+// until returns the current deadline for the response, or zero if there is none yet.
 func (u *upload) until() time.Time {
 	if u.by.IsZero() || !u.end.IsZero() && u.end.Before(u.by) {
 		return u.end
@@ -184,7 +179,7 @@ func (u *upload) until() time.Time {
 	return u.by
 }
 
-// responseBegun sets the limit for the rest of the response head.
+// responseBegun sets the deadline for the rest of the response head.
 func (u *upload) responseBegun() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -194,8 +189,8 @@ func (u *upload) responseBegun() error {
 	return u.conn.await(now, now.Add(u.pause))
 }
 
-// finish waits for the end of the upload. If the source has not returned the whole body yet, finish
-// stops the upload. The result is true if the whole request was sent.
+// finish waits for the upload, or aborts it if the source hasn't returned the whole body. It reports whether
+// the whole request was sent.
 func (u *upload) finish() bool {
 	select {
 	case <-u.done:
@@ -228,7 +223,7 @@ func (u *upload) stop() {
 	<-u.done
 }
 
-// cut returns a *SourceError if the Source has failed, else nil. u may be nil.
+// cut returns a *SourceError if the Source failed. u may be nil.
 func (u *upload) cut() error {
 	if u == nil {
 		return nil
@@ -241,10 +236,10 @@ func (u *upload) cut() error {
 	return &SourceError{u.srcErr}
 }
 
-// semaphore is a semaphore, for example for the uploads to a backend.
+// semaphore limits concurrency to the channel's capacity.
 type semaphore chan struct{}
 
-// enter waits for a free place. by is the deadline.
+// enter acquires a slot, waiting until the deadline if necessary.
 func (p semaphore) enter(by time.Time) error {
 	select {
 	case p <- struct{}{}:

@@ -26,18 +26,17 @@ type Protocol uint8
 const (
 	// HTTP1 is HTTP/1.1.
 	HTTP1 Protocol = iota
-	// HTTP2 is HTTP/2. https backends use HTTP/2 over TLS. http backends use HTTP/2 from the first
-	// byte on, without an upgrade from HTTP/1.1.
+	// HTTP2 is HTTP/2, over TLS for https backends and with prior knowledge for http backends.
 	HTTP2
 )
 
-// http2Transport is the transport for HTTP/2. Each connection carries many requests at a time. net/http
-// reads and writes the frames.
+// http2Transport is the HTTP/2 transport. It multiplexes requests on shared connections, and relies on net/http
+// for framing.
 type http2Transport struct {
 	server *Server
 	client *http.Transport
-	// requests has one place for each request. making has one place in total: one call makes a
-	// connection, and the other calls wait and then share this connection.
+	// requests limits in-flight requests. making lets only one request dial at a time, so that the others can
+	// share its connection.
 	requests, making semaphore
 
 	mu   sync.Mutex
@@ -51,7 +50,7 @@ type http2Conn struct {
 	born time.Time
 	// used is true after the first request on the connection.
 	used atomic.Bool
-	// conn is what net/http reads and writes.
+	// conn is the connection underneath net/http.
 	conn *meteredConn
 }
 
@@ -59,26 +58,25 @@ var errNotHTTP2 = errors.New("the server does not speak HTTP/2, which protocol i
 
 func newHTTP2Transport(s *Server) *http2Transport {
 	var protocols http.Protocols
-	protocols.SetUnencryptedHTTP2(true) // net/http sees a conn, and not the TLS below
+	protocols.SetUnencryptedHTTP2(true) // net/http sees a meteredConn, not the TLS connection below it
 	if s.tls != nil {
 		s.tls.NextProtos = []string{"h2"}
 	}
 	h := &http2Transport{server: s, requests: make(semaphore, s.cfg.MaxConns), making: make(semaphore, 1)}
 	h.client = &http.Transport{
 		Protocols: &protocols, DisableCompression: true,
-		DialContext:            h.dial, // with the backend's own addresses and TLS
+		DialContext:            h.dial, // uses the backend's addresses and TLS settings
 		MaxResponseHeaderBytes: int64(s.cfg.MaxHeader), IdleConnTimeout: s.cfg.IdleTimeout,
-		// The gateway sends no pings: gRPC servers close a connection with more than one ping in 5
-		// minutes. A dead connection is found in two other ways: by TCP, and by a request that gets
-		// no response.
+		// Pings are disabled because gRPC servers close connections that ping more than once in 5 minutes. A
+		// dead connection is detected by TCP, or by a request timing out.
 		HTTP2: &http.HTTP2Config{MaxReceiveBufferPerConnection: connWindow, MaxReceiveBufferPerStream: h2flow.MostWindow},
 	}
 	return h
 }
 
 const (
-	// connWindow bounds the unread body bytes that one connection holds. Streams that fit into
-	// connWindow never wait for each other.
+	// connWindow is the connection's flow control window. Streams whose windows fit inside it never block each
+	// other.
 	connWindow = 1 << 30
 	// spareWindow is the part of connWindow that is available to streams with a fast reader.
 	spareWindow = 64 << 20
@@ -86,8 +84,7 @@ const (
 
 type dialedKey struct{}
 
-// dial makes a connection for net/http. dial stores the address and the read time in the http2Conn
-// of open.
+// dial opens a connection for net/http, and records it in the http2Conn that open put in the context.
 func (h *http2Transport) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	c, err := h.server.dialContext(ctx)
 	if err != nil {
@@ -103,11 +100,11 @@ func (h *http2Transport) dial(ctx context.Context, _, _ string) (net.Conn, error
 	return heard, nil
 }
 
-// meteredConn is a connection that counts its unread bodies in the memory budget for responses.
+// meteredConn charges a connection's unread response data to the memory budget.
 type meteredConn struct {
 	net.Conn
 	flow *h2flow.Control
-	// last is the time at which the backend last sent any bytes, in nanoseconds of Unix time.
+	// last is when data last arrived from the backend, in Unix nanoseconds.
 	last atomic.Int64
 }
 
@@ -132,11 +129,9 @@ func (c *meteredConn) Close() error {
 	return c.Conn.Close()
 }
 
-// open reserves a request on a connection. open makes a new connection if all others are full, too
-// old or broken.
+// open reserves a stream on a connection, dialing a new one if the others are all full, too old or broken.
 func (h *http2Transport) open(by time.Time) (*http2Conn, error) {
-	// Check the memory budget first: the gateway cannot refuse the data of a stream that is already
-	// open.
+	// Check the memory budget first, because an open stream's data cannot be rejected.
 	if err := h.server.take(h2flow.FirstWindow); err != nil {
 		return nil, err
 	}
@@ -171,7 +166,7 @@ func (h *http2Transport) open(by time.Time) (*http2Conn, error) {
 	return c, nil
 }
 
-// free reserves a request on an existing connection. The result is nil if no connection has room.
+// free reserves a stream on an existing connection, or returns nil if none has capacity.
 func (h *http2Transport) free() *http2Conn {
 	h.mu.Lock()
 	all := slices.Clone(h.list)
@@ -179,7 +174,7 @@ func (h *http2Transport) free() *http2Conn {
 	now := time.Now()
 	for _, c := range all {
 		switch {
-		// names.has may wait for a look-up.
+		// resolver.has may wait for a lookup.
 		case c.Err() != nil || now.Sub(c.born) > h.server.cfg.MaxConnAge || !h.server.resolver.has(c.addr):
 			h.forget(c)
 		case c.InFlight() < (connWindow-spareWindow)/h2flow.FirstWindow && c.Available() > 0 && c.Reserve() == nil:
@@ -189,8 +184,7 @@ func (h *http2Transport) free() *http2Conn {
 	return nil
 }
 
-// forget stops new requests on a connection. Running requests continue. The connection closes after
-// Config.IdleTimeout without requests.
+// forget stops using a connection for new requests. It closes once it has been idle for Config.IdleTimeout.
 func (h *http2Transport) forget(c *http2Conn) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -227,7 +221,7 @@ func (h *http2Transport) do(req *Request, a *Response, by time.Time) (bodyReader
 	}
 	r := &http2Body{of: h}
 	open := true
-	defer func() { // also after a panic
+	defer func() { // even after a panic
 		if open {
 			r.close()
 		}
@@ -267,7 +261,7 @@ func (h *http2Transport) do(req *Request, a *Response, by time.Time) (bodyReader
 	r.response, err = c.RoundTrip(message.WithContext(ctx))
 	ended := r.watch.pause()
 	r.held.keep()
-	if err != nil && r.session != nil && !errors.Is(err, context.Canceled) { // net/http has waited for the end
+	if err != nil && r.session != nil && !errors.Is(err, context.Canceled) { // net/http has already waited for the stream to end
 		r.session.note(&r.session.ended)
 	}
 	if err == nil {
@@ -303,8 +297,8 @@ func (h *http2Transport) do(req *Request, a *Response, by time.Time) (bodyReader
 	return nil, what, failed
 }
 
-// interim passes interim responses on. net/http calls the hook in the goroutine that reads the
-// connection. This goroutine must not wait for a client.
+// interim returns a hook that forwards interim responses. net/http calls it from the connection's read loop, so
+// it must not block on a client.
 func (w *watchdog) interim(req *Request) func(int, textproto.MIMEHeader) error {
 	told := 0
 	return func(code int, from textproto.MIMEHeader) error {
@@ -320,8 +314,7 @@ func (w *watchdog) interim(req *Request) func(int, textproto.MIMEHeader) error {
 	}
 }
 
-// streamError has the fields of the error with which net/http reports that one stream has failed.
-// errors.As can fill a streamError from this error.
+// streamError mirrors net/http's unexported stream error, which errors.As can convert to it.
 type streamError struct {
 	StreamID, Code uint32
 	Cause          error
@@ -333,8 +326,8 @@ func (e streamError) Error() string { return fmt.Sprintf("stream error %d", e.Co
 // 8.7).
 const refusedStream = 7
 
-// refusals are the errors of net/http for requests that the backend has certainly not processed
-// (RFC 9113 6.8). net/http exports no names for these errors, so the code compares their text.
+// refusals lists net/http's errors for requests that the backend certainly didn't process (RFC 9113 6.8). They
+// are unexported, so we have to match their text.
 var refusals = []string{
 	"http2: Transport received Server's graceful shutdown GOAWAY",
 	"http2: Transport received GOAWAY from server",
@@ -342,8 +335,8 @@ var refusals = []string{
 	"http2: client conn could not be established",
 }
 
-// unsendable are the errors of net/http for requests that it will not send, such as one with a larger
-// header than the backend has announced that it accepts.
+// unsendable lists net/http's errors for requests that it won't send, such as one that exceeds the backend's
+// advertised header limit.
 var unsendable = []string{
 	"http: invalid ",
 	"http2: invalid request ",
@@ -359,8 +352,8 @@ func hasPrefix(err error, prefixes []string) bool {
 	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(text, prefix) })
 }
 
-// afterFailure says whether a request without a response may be sent again. used is true if the
-// connection had carried other requests before.
+// afterFailure classifies a request that got no response. used is true if the connection had carried earlier
+// requests.
 func afterFailure(err error, used bool) delivery {
 	var failed streamError
 	if errors.As(err, &failed) {
@@ -378,26 +371,25 @@ func afterFailure(err error, used bool) delivery {
 	return uncertain
 }
 
-// http2Session keeps the place of an HTTP/2 exchange in the Stay of its call until the stream has
-// ended. net/http resets a stream in the background, after the exchange has closed.
+// http2Session keeps a BackendSession open until the HTTP/2 stream has really ended. This is needed because
+// net/http resets streams in the background, after the body is closed.
 type http2Session struct {
 	of   *BackendSession
 	conn *meteredConn
 
 	mu sync.Mutex
-	// begun is true after the request header was sent. ended is true after the end of the stream,
-	// and closed after the end of the exchange.
+	// begun is set when the request header has been sent, ended when the stream ends, and closed when the
+	// exchange is closed.
 	begun, ended, closed, left bool
 }
 
-// lateHeader is how long a request header can still follow after the request was cancelled, if
-// other requests were blocking the connection.
+// lateHeader is how long after cancellation a request header may still be sent, if other requests were blocking
+// the connection.
 const lateHeader = time.Second
 
-// watch adds a hook that learns which stream belongs to the request.
+// watch installs a hook that identifies the request's stream.
 func (s *http2Session) watch(trace *httptrace.ClientTrace) {
-	// net/http calls the hook while it still locks the connection for writes, so that the newest
-	// stream is that of this request.
+	// net/http still holds the connection's write lock when it calls the hook, so the latest stream is ours.
 	trace.WroteHeaders = func() {
 		s.note(&s.begun)
 		s.conn.flow.Watch(func() { s.note(&s.ended) })
@@ -425,7 +417,7 @@ func (s *http2Session) close() {
 	s.note(&s.closed)
 }
 
-// note sets a flag, and leaves when both the stream and the exchange have ended.
+// note sets a flag, and leaves the session once both the stream and the exchange have ended.
 func (s *http2Session) note(flag *bool) {
 	s.mu.Lock()
 	*flag = true

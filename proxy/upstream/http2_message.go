@@ -15,8 +15,8 @@ import (
 	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
 )
 
-// message converts the request for net/http. message stores the request body in r, because the body
-// must end together with the response.
+// message converts req to an http.Request. It stores the request body in r, so that it is closed along with the
+// response.
 func (h *http2Transport) message(req *Request, r *http2Body) *http.Request {
 	s := h.server
 	host, path := s.host, s.base+string(req.Path)
@@ -73,11 +73,11 @@ func (h *http2Transport) message(req *Request, r *http2Body) *http.Request {
 
 var (
 	trailersToken = []string{"trailers"}
-	none          = []string{""} // prevents the default User-Agent of net/http
+	none          = []string{""} // suppresses net/http's default User-Agent
 	userAgent     = []byte("User-Agent")
 )
 
-// addLines adds fields that are written as HTTP/1.1 lines.
+// addLines parses HTTP/1.1 header lines into to.
 func addLines(to http.Header, lines []byte) {
 	for len(lines) > 0 {
 		line, after, err := httpsyntax.Line(lines)
@@ -125,7 +125,7 @@ func (h *http2Transport) take(a *Response, from *http.Response) error {
 	return nil
 }
 
-// appendFields converts fields of net/http. The text is stored in a.text.
+// appendFields converts an http.Header to fields backed by a.text.
 func (a *Response) appendFields(list header.List, from http.Header) header.List {
 	for name, values := range from {
 		for _, value := range values {
@@ -140,24 +140,21 @@ func (a *Response) appendFields(list header.List, from http.Header) header.List 
 	return list
 }
 
-// http2Body is the part of an HTTP/2 response after the head.
+// http2Body implements bodyReader for HTTP/2.
 type http2Body struct {
 	of       *http2Transport
 	watch    watchdog
-	session  *http2Session // nil if the call has no Stay
+	session  *http2Session // nil if the request has no BackendSession
 	response *http.Response
-	// upload is the request body if that body is still arriving. held is the request body if that
-	// body is complete. Either may be nil.
+	// upload is set for a streaming request body, and held for a buffered one.
 	upload *http2Upload
 	held   *heldBody
-	// length is the number of body bytes that are still to be read, or negative if the length is
-	// unknown.
+	// length is the number of bytes remaining, or negative if it is unknown.
 	length int64
 	done   bool
 	err    error
 
-	// ahead delivers the result of a read that took longer than its caller could wait. got is the
-	// result that has arrived.
+	// ahead delivers the result of a background read, and got holds it until it is consumed.
 	ahead chan readResult
 	got   readResult
 }
@@ -169,16 +166,16 @@ type readResult struct {
 	err  error
 }
 
-// left implements rest.
+// left implements bodyReader.
 func (r *http2Body) left() int64 { return r.length }
 
-// ended implements rest.
+// ended implements bodyReader.
 func (r *http2Body) ended() bool { return r.done }
 
-// buffers implements rest.
+// buffers implements bodyReader.
 func (r *http2Body) buffers() int { return 2 * Piece }
 
-// read implements rest.
+// read implements bodyReader.
 func (r *http2Body) read(p []byte, t *readLimits) (n int, err error) {
 	if r.done || r.err != nil {
 		return 0, r.status()
@@ -223,8 +220,8 @@ func (r *http2Body) status() error {
 
 var aheads = sync.Pool{New: func() any { return new([Piece]byte) }}
 
-// readAhead is read in a separate goroutine, which may run longer than the call of readAhead. An
-// interrupted read of net/http would end the whole request.
+// readAhead reads in a background goroutine that may outlive the call, because interrupting a net/http read
+// would abort the whole request.
 func (r *http2Body) readAhead(p []byte, t *readLimits, now time.Time) (n int, err error) {
 	if r.got.buf == nil {
 		if r.ahead == nil {
@@ -249,7 +246,7 @@ func (r *http2Body) readAhead(p []byte, t *readLimits, now time.Time) (n int, er
 	return n, err
 }
 
-// awaitAhead waits for the running read.
+// awaitAhead waits for the background read.
 func (r *http2Body) awaitAhead(t *readLimits, now time.Time) error {
 	if t.hold.IsZero() {
 		r.watch.begin(now, t.until(now))
@@ -271,7 +268,7 @@ func (r *http2Body) awaitAhead(t *readLimits, now time.Time) error {
 	}
 }
 
-// trailers implements rest.
+// trailers implements bodyReader.
 func (r *http2Body) trailers(to header.List) header.List {
 	for name, values := range r.response.Trailer {
 		if rules := header.Lookup([]byte(name)); rules&notTrailers == 0 {
@@ -283,7 +280,7 @@ func (r *http2Body) trailers(to header.List) header.List {
 	return to
 }
 
-// close implements rest.
+// close implements bodyReader.
 func (r *http2Body) close() {
 	if !r.done && r.watch.cancel != nil {
 		r.watch.cancel() // otherwise Close waits for the backend

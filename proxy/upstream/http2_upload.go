@@ -7,9 +7,8 @@ import (
 	"sync"
 )
 
-// http2Upload is a request body that is still arriving, for an HTTP/2 backend. A http2Upload
-// keeps the first bytes of the body, so that the request can be sent again if the backend refuses
-// the request.
+// http2Upload is a streaming request body for an HTTP/2 backend. It keeps the start of the body, so that the
+// request can be retried if the backend refuses the stream.
 type http2Upload struct {
 	source Source
 	server *Server
@@ -20,7 +19,7 @@ type http2Upload struct {
 	next    []byte // bytes from the source that are neither kept nor sent
 	end     bool   // the body ends after next
 	err     error
-	// kept is the beginning of the body. lost is true after bytes were sent that are not in kept.
+	// kept is the start of the body. lost is set once bytes beyond it have been sent.
 	kept []byte
 	lost bool
 	over bool
@@ -50,14 +49,14 @@ func (u *http2Upload) ask() {
 	}
 }
 
-// repeatable reports whether the request can be sent again.
+// repeatable reports whether the body can be replayed.
 func (u *http2Upload) repeatable() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return !u.lost && u.err == nil
 }
 
-// failed returns the error of the source, or nil if there is no error. u may be nil.
+// failed returns the source's error, if any. u may be nil.
 func (u *http2Upload) failed() error {
 	if u == nil {
 		return nil
@@ -67,7 +66,7 @@ func (u *http2Upload) failed() error {
 	return u.err
 }
 
-// finish ends the body and frees the place of the upload. u may be nil.
+// finish closes the body and releases its upload slot. u may be nil.
 func (u *http2Upload) finish() {
 	if u != nil {
 		u.Close()
@@ -90,8 +89,8 @@ func (u *http2Upload) Close() {
 	u.source.Close()
 }
 
-// Next implements Source, but always fails. A http2Upload is a Source only so that Request.Coming
-// can hold the body until the next attempt. The next attempt reads the body through sending.
+// Next always fails. http2Upload implements Source only so that Request.Coming can carry it to the next
+// attempt, which reads it through an uploadReader.
 func (*http2Upload) Next() ([]byte, error) { return nil, errClosedBody }
 
 // Trailers implements Source.
@@ -100,8 +99,7 @@ func (u *http2Upload) Trailers() []byte { return u.source.Trailers() }
 // Stop implements Source.
 func (u *http2Upload) Stop() { u.source.Stop() }
 
-// uploadReader is the io.ReadCloser through which net/http reads a http2Upload. Each attempt to send
-// the request has its own sending.
+// uploadReader presents an http2Upload to net/http. Each attempt gets a new one.
 type uploadReader struct {
 	upload   *http2Upload
 	watch    *watchdog
@@ -154,7 +152,7 @@ func (s *uploadReader) isEmpty() bool {
 	return s.at == len(u.kept) && len(u.next) == 0 && !u.end && u.err == nil
 }
 
-// Close implements io.Closer. Close also ends a running Read.
+// Close implements io.Closer. It also interrupts a blocked Read.
 func (s *uploadReader) Close() error {
 	s.upload.mu.Lock()
 	defer s.upload.mu.Unlock()
@@ -163,9 +161,8 @@ func (s *uploadReader) Close() error {
 	return nil
 }
 
-// heldBody is the io.ReadCloser through which net/http reads a complete request body. net/http may
-// continue to read after the response has arrived. At that time, the memory of the body may already
-// belong to another request.
+// heldBody presents a buffered request body to net/http, which may keep reading after the response has arrived.
+// By then, the body's memory may belong to another request.
 type heldBody struct {
 	mu     sync.Mutex
 	pieces [][]byte
@@ -200,7 +197,7 @@ func (h *heldBody) Close() error {
 	return nil
 }
 
-// keep copies the unsent bytes, so that the original memory can be reused. h may be nil.
+// keep copies the unsent bytes so that their buffers can be reused. h may be nil.
 func (h *heldBody) keep() {
 	if h == nil {
 		return

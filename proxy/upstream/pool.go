@@ -12,33 +12,32 @@ import (
 	"github.com/tollgate/tollgate/proxy/internal/socket"
 )
 
-// pool keeps the connections to a backend. The pool uses the most recently used connection first:
-// if this connection is stale, all others are stale too. The pool has no goroutine and needs no
-// Close. A timer runs while connections are idle.
+// pool holds the connections to one backend. It reuses the most recently used one first, so if that is stale,
+// all the others are too. Idle connections are expired by a timer, which means that the pool needs no goroutine
+// or Close.
 type pool struct {
-	// dial makes a connection. by is the deadline.
+	// dial opens a connection before the given deadline.
 	dial func(by time.Time) (*backendConn, error)
-	// fits reports whether the address of a connection still allows its reuse.
+	// fits reports whether a connection's address is still valid for the backend.
 	fits func(*backendConn) bool
 
 	max                     int
 	wait, idleTime, maxTime time.Duration
 
 	mu   sync.Mutex
-	idle []*backendConn // the least recently used connection first
-	// open counts all connections: idle, in use, and being made.
+	idle []*backendConn // least recently used first
+	// open counts the connections that are idle, in use or being dialed.
 	open     int
-	waiting  []*waiter // the longest waiting call first
+	waiting  []*waiter // oldest first
 	sweeping bool
 }
 
-// waiter is a call that waits for a connection. The call receives a connection, or nil: the call
-// may then make a connection.
+// waiter is a request waiting for a connection. Receiving nil gives it permission to dial.
 type waiter struct{ given chan *backendConn }
 
 var errBusy = errors.New("all connections are in use")
 
-// acquire returns a connection. The connection belongs to the caller until release or discard.
+// acquire returns a connection, which the caller must release or discard.
 func (p *pool) acquire(by time.Time) (*backendConn, error) {
 	now := time.Now()
 	if !now.Before(by) {
@@ -60,9 +59,8 @@ func (p *pool) acquire(by time.Time) (*backendConn, error) {
 	}
 }
 
-// take returns an idle connection or a place in the queue. If both are nil, the caller may make a
-// connection. take checks for a free connection and joins the queue under the same lock. Otherwise
-// a connection that is released between the two steps would miss the waiter.
+// take returns an idle connection or a queued waiter. If both are nil, the caller may dial. It checks and
+// enqueues under one lock, so that a connection released in between cannot be missed.
 func (p *pool) take() (*backendConn, *waiter) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -83,7 +81,7 @@ func (p *pool) take() (*backendConn, *waiter) {
 
 func (p *pool) make(by time.Time) (*backendConn, error) {
 	ok := false
-	defer func() { // also after a panic
+	defer func() { // even after a panic
 		if !ok {
 			p.leave()
 		}
@@ -93,7 +91,7 @@ func (p *pool) make(by time.Time) (*backendConn, error) {
 	return c, err
 }
 
-// await waits until another call releases a connection or a place.
+// await waits for another request to release or discard a connection.
 func (p *pool) await(w *waiter, by, now time.Time) (*backendConn, error) {
 	timer := time.NewTimer(min(p.wait, by.Sub(now)))
 	defer timer.Stop()
@@ -112,7 +110,7 @@ func (p *pool) await(w *waiter, by, now time.Time) (*backendConn, error) {
 	return c, nil
 }
 
-// withdraw removes a waiter from the queue. false: the waiter has already been served.
+// withdraw removes a waiter from the queue. It returns false if the waiter has already been served.
 func (p *pool) withdraw(w *waiter) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -125,8 +123,7 @@ func (p *pool) withdraw(w *waiter) bool {
 	return false
 }
 
-// next removes the first waiter from the queue. The result is nil if the queue is empty. The caller
-// holds mu.
+// next dequeues the first waiter, or returns nil. The caller must hold mu.
 func (p *pool) next() *waiter {
 	if len(p.waiting) == 0 {
 		return nil
@@ -136,7 +133,7 @@ func (p *pool) next() *waiter {
 	return w
 }
 
-// usable reports whether an idle connection may carry another request.
+// usable reports whether an idle connection can be reused.
 func (p *pool) usable(c *backendConn, now time.Time) bool {
 	return now.Sub(c.lastUse) <= p.idleTime && now.Sub(c.born) <= p.maxTime && p.fits(c)
 }
@@ -161,13 +158,13 @@ func (p *pool) release(c *backendConn) {
 	}
 }
 
-// discard closes a connection and frees its place.
+// discard closes a connection and frees its slot.
 func (p *pool) discard(c *backendConn) {
 	_ = c.Close()
 	p.leave()
 }
 
-// leave gives the place of a connection to the next waiter, or frees the place.
+// leave passes a connection's slot to the next waiter, or frees it.
 func (p *pool) leave() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -198,7 +195,7 @@ func (p *pool) sweep() {
 	}
 }
 
-// closeIdle closes the connections that no call is using.
+// closeIdle closes all idle connections.
 func (p *pool) closeIdle() {
 	p.mu.Lock()
 	old := p.idle
@@ -218,29 +215,26 @@ func (p *pool) conns() int {
 // backendConn is one connection to the backend.
 type backendConn struct {
 	net.Conn
-	// addr is the remote address. The zero Addr: the address is unknown.
+	// addr is the remote address, or zero if it is unknown.
 	addr netip.Addr
-	// born is the time at which the connection was made. lastUse is the time at which the
-	// connection last entered or left the pool.
+	// born is when the connection was opened, and lastUse when it last entered or left the pool.
 	born, lastUse time.Time
 	used          bool
 	// own is true if the connection does not belong to the pool.
 	own bool
-	// sock is the socket. sock is nil in tests without a socket.
+	// sock is the raw socket. It may be nil in tests.
 	sock *socket.Conn
 	// secure is true if the connection uses TLS.
 	secure bool
-	// request is the request that the next receive sends. nil: receive only reads.
+	// request, if set, is sent by the next call to receive.
 	request []byte
 
-	// client is the client that waits for the response. nil: nobody checks whether a client has
-	// disconnected.
+	// client, if set, is checked for a disconnect while waiting for the response.
 	client Client
-	// by is the deadline of a waiting Read. The zero Time: there is no deadline. While upload is
-	// not nil, the upload determines the deadline instead.
+	// by is the read deadline, or zero for none. While upload is set, it determines the deadline instead.
 	by     time.Time
 	upload *upload
-	// pause is the present pause between two calls of Client.Look.
+	// pause is the current interval between disconnect checks.
 	pause time.Duration
 }
 
@@ -251,20 +245,18 @@ func newConn(plain net.Conn, addr netip.Addr) *backendConn {
 	return c
 }
 
-// errSpoiled means that a kept connection was closed, or holds unexpected bytes. Nothing was sent
-// on the connection.
+// errSpoiled means that an idle connection was closed or had unexpected data, and nothing was sent on it.
 var errSpoiled = errors.New("the server has closed the connection, or sent what nobody asked for, before the request")
 
-// silent reports whether a kept connection can carry a request.
+// silent reports whether an idle connection is still open and has no pending data.
 //
-// If the backend has closed the connection, even a POST can still use a new connection, because
-// nothing was sent. If the connection holds bytes, no request has asked for them, and they would
-// become the response to this request. With TLS, readable bytes are nearly always the backend's
-// close message. If they are something else, the only cost is a new handshake.
+// If the backend has closed it, even a POST can move to a new connection, because nothing was sent. Pending
+// data is unsolicited and would be mistaken for this request's response. With TLS it is nearly always a close
+// alert, and a false positive only costs a handshake.
 func (c *backendConn) silent() bool { return c.sock == nil || c.sock.Silent() }
 
-// later leaves the sending of a request to the next receive: sending and reading together need
-// fewer system calls. The result is false if the connection does not support this.
+// later defers sending a request to the next receive, which saves system calls. It returns false if the
+// connection doesn't support this.
 func (c *backendConn) later(request []byte) bool {
 	if c.sock == nil || c.secure {
 		return false
@@ -273,13 +265,13 @@ func (c *backendConn) later(request []byte) bool {
 	return true
 }
 
-// receive sends the request that later has stored, if any, and reads once.
+// receive sends the deferred request, if any, and then reads once.
 func (c *backendConn) receive(p []byte) (int, error) {
 	if c.request == nil {
 		return c.Conn.Read(p)
 	}
 	n, unsent, err := c.sock.Ask(c.request, p)
-	// Not for ETIMEDOUT, which means a broken connection.
+	// This excludes ETIMEDOUT, which means that the connection is broken.
 	if len(unsent) > 0 && errors.Is(err, errTimeout) {
 		c.request = unsent
 		return 0, err // the deadline had already passed: the next receive sends the rest
@@ -291,7 +283,7 @@ func (c *backendConn) receive(p []byte) (int, error) {
 	if err != nil || len(unsent) == 0 {
 		return n, err
 	}
-	// The operating system did not accept the whole request at once.
+	// The kernel accepted only part of the request.
 	if err := c.SetWriteDeadline(c.by); err != nil {
 		return 0, err
 	}
@@ -301,10 +293,9 @@ func (c *backendConn) receive(p []byte) (int, error) {
 	return c.Conn.Read(p)
 }
 
-// cut implements exchange by resetting the connection. After an orderly close, the kernel would keep
-// delivering buffered data, and a slow backend would keep working on a request that the gateway
-// considers finished. cut closes the socket below TLS, because TLS would wait until its closing
-// message is sent.
+// cut implements exchange by resetting the connection. After an orderly close, the kernel would keep delivering
+// buffered data, and a slow backend would keep working on a request that the gateway considers finished. It
+// bypasses TLS, which would block while sending its close alert.
 func (c *backendConn) cut() {
 	plain := c.Conn
 	if secure, ok := plain.(*tls.Conn); ok {
@@ -316,7 +307,7 @@ func (c *backendConn) cut() {
 	_ = plain.Close()
 }
 
-// readers is a pool of the buffers through which responses are read.
+// readers pools the buffered readers for responses.
 type readers struct {
 	size int
 	pool sync.Pool

@@ -9,35 +9,31 @@ import (
 	"time"
 )
 
-// Do sends req and reads the response into a, without hop-by-hop headers and trailers. When Do
-// returns, a body of up to Config.BodyBuffer bytes is complete. A longer body is in a.Coming, and
-// so is a body that pauses before its length is known. If req.Whole is set, the body is always
-// complete.
+// Do sends req and reads the response into a, dropping hop-by-hop fields. It buffers a body of up to
+// Config.BodyBuffer bytes. A longer body, or one of unknown length that stalls, is left streaming in a.Coming,
+// unless req.Whole is set.
 //
-// The error is an *Error, or a *SourceError if the request's own body failed, or ErrLeft, or ErrCut.
-// After an error, a contains no valid response.
+// The error is an *Error, ErrLeft, ErrCut, or a *SourceError if the request body failed. After an error, a is
+// not a valid response.
 //
-// Do sends a request body while the body is still arriving. The backend may respond before the end
-// of the request body. Do passes this response on. When the response has ended, the request has
-// ended too.
+// The backend may respond before a streaming request body is complete. Do returns that response, and the upload
+// ends when the response does.
 //
-// Do sends a request again if the backend has certainly not processed the request and the whole
-// body is still available. Do also repeats a GET or HEAD once if a kept connection closes before
-// the first byte of the response: most likely, the backend closed the connection while it was idle.
-// Request.Once prevents this second case.
+// Do retries a request that the backend certainly didn't process, provided that the whole body is still
+// available. Unless Request.Once is set, it also retries a GET or HEAD once if a reused connection closes
+// before the response starts, which usually means that the backend closed it while it was idle.
 func (s *Server) Do(req *Request, a *Response) (retried bool, err error) {
 	return s.do(req, a, req.deadline(&s.cfg), true)
 }
 
-// maxRefusals is how often Do sends a request that the backend refuses to process.
+// maxRefusals limits the attempts for a request that the backend declines to process.
 const maxRefusals = 5
 
 // shortDeadline is the least Request.Timeout whose expiry counts against a target. The client chooses
 // that timeout, and could otherwise eject any target by allowing it a microsecond.
 const shortDeadline = time.Second
 
-// do is Do with a deadline. If again is false, do never repeats a request that the backend may have
-// processed.
+// do is Do with a deadline. If again is false, it never retries a request that the backend may have processed.
 func (s *Server) do(req *Request, a *Response, deadline time.Time, again bool) (retried bool, err error) {
 	a.Make(0, nil)
 	streams := req.Coming != nil
@@ -45,7 +41,7 @@ func (s *Server) do(req *Request, a *Response, deadline time.Time, again bool) (
 		if err := s.uploads.enter(deadline); err != nil {
 			return false, s.unsent(err, Busy)
 		}
-		defer func() { // after Coming is taken, the sender of the body releases the place
+		defer func() { // if Coming was taken, its sender releases the slot
 			if req.Coming != nil {
 				s.uploads.leave()
 			}
@@ -77,7 +73,7 @@ func (s *Server) attempt(req *Request, a *Response, deadline time.Time) (what de
 		return what, err
 	}
 	open := true
-	defer func() { // also after a panic
+	defer func() { // even after a panic
 		if open {
 			r.close()
 		}
@@ -97,7 +93,7 @@ func (s *Server) attempt(req *Request, a *Response, deadline time.Time) (what de
 	return uncertain, nil
 }
 
-// receiveBody holds the body, or leaves the body in a.Coming.
+// receiveBody buffers the body or leaves it streaming in a.Coming.
 func (s *Server) receiveBody(r bodyReader, t *readLimits, req *Request, a *Response) error {
 	limit := s.cfg.BodyBuffer
 	if req.Whole {
@@ -132,8 +128,8 @@ func (s *Server) receiveBody(r bodyReader, t *readLimits, req *Request, a *Respo
 	return err
 }
 
-// collect reads the body. The error is io.EOF at the end of the body, and nil if the body has more
-// than limit bytes. The bytes are in a.Body or, if a.Body is too small, in h.
+// collect buffers the body in a.Body, or in h if it outgrows that. It returns io.EOF if the body is complete,
+// and nil if it exceeds limit.
 func (s *Server) collect(r bodyReader, t *readLimits, a *Response, limit int) (h *Held, err error) {
 	if a.small == nil {
 		a.small = make([]byte, 0, freeBytes+1) // the extra byte shows whether the body ends here
@@ -146,8 +142,7 @@ func (s *Server) collect(r bodyReader, t *readLimits, a *Response, limit int) (h
 			if len(into) > limit {
 				break
 			}
-			// The buffer may grow to limit + 1 bytes. The extra byte shows that the body is too
-			// long.
+			// Allow one extra byte to detect a body that is too long.
 			room := limit + 1
 			if left := r.left(); left >= 0 {
 				room = len(into) + int(left)
@@ -181,8 +176,7 @@ func (s *Server) collect(r bodyReader, t *readLimits, a *Response, limit int) (h
 	return h, err
 }
 
-// stream leaves the rest of the body to the reader of a.Coming. The reader first gets the bytes
-// that are already collected.
+// stream sets up a.Coming to return the bytes buffered so far, followed by the rest of the body.
 func (s *Server) stream(r bodyReader, t *readLimits, a *Response, h *Held) error {
 	share := r.buffers()
 	if err := s.take(share); err != nil {
@@ -204,8 +198,7 @@ func (s *Server) tooLarge() error {
 	return &Error{Reason: TooLarge, Err: fmt.Errorf("the answer's body is larger than %d bytes", s.cfg.MaxBody)}
 }
 
-// broken turns the error that ended a response into an *Error. Errors of the request's own body and
-// of the client stay as they are.
+// broken wraps a response failure in an *Error, unless the client or the request body caused it.
 func (s *Server) broken(err error) error {
 	if err == ErrLeft {
 		return err
@@ -217,33 +210,32 @@ func (s *Server) broken(err error) error {
 	return s.fail(err, Broken)
 }
 
-// watchdog ends a request on a shared connection if a wait for the backend takes too long, or if the
-// client has disconnected. Only one goroutine begins and ends the waits.
+// watchdog cancels an HTTP/2 request if the backend takes too long or the client disconnects. Waits must be
+// started and ended by a single goroutine.
 type watchdog struct {
 	client Client
-	cancel context.CancelFunc // ends the request
-	// timeout is how long the backend may be silent, or may accept no bytes of an upload.
+	cancel context.CancelFunc // cancels the request
+	// timeout is how long the backend may stall, either in responding or in reading an upload.
 	timeout time.Duration
-	// end is the deadline of the whole call. The zero Time: there is no deadline.
+	// end is the overall deadline, or zero if there is none.
 	end time.Time
 
-	// hints are the interim responses that still have to be passed on. hintsMu is only held for a
-	// moment, and never while a client is called.
+	// hints queues the interim responses to forward. hintsMu is never held while calling a client.
 	hintsMu sync.Mutex
 	hints   []func()
 
 	mu      sync.Mutex
 	waiting bool
 	upload  bool      // the request body is still being sent
-	by      time.Time // the end of the wait; the zero Time: no end
-	look    time.Time // the time of the next Client.Look
+	by      time.Time // deadline of the current wait, or zero
+	look    time.Time // time of the next disconnect check
 	gap     time.Duration
 	timer   *time.Timer
-	due     time.Time // when the timer fires; the zero Time: the timer is stopped
+	due     time.Time // when the timer fires, or zero if it is stopped
 	ended   error
 }
 
-// begin begins a wait. by is the end of the wait.
+// begin starts a wait with the given deadline.
 func (w *watchdog) begin(now, by time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -252,8 +244,8 @@ func (w *watchdog) begin(now, by time.Time) {
 	w.arm(now)
 }
 
-// beginUpload begins the wait for the response to a request whose body is still arriving. The end
-// of this wait depends on the side that the gateway waits for, see sending.
+// beginUpload starts waiting for the response to a streaming request. The deadline depends on which side is
+// blocking the upload; see sending.
 func (w *watchdog) beginUpload() {
 	w.mu.Lock()
 	w.upload = true
@@ -261,7 +253,7 @@ func (w *watchdog) beginUpload() {
 	w.begin(time.Now(), w.end)
 }
 
-// sending says which side the upload waits for: the backend if server is true, else the client.
+// sending records whether the upload is waiting for the backend (true) or the client (false).
 func (w *watchdog) sending(server bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -277,10 +269,9 @@ func (w *watchdog) sending(server bool) {
 	}
 }
 
-// pause ends a wait. If the watch has ended the request, pause returns the reason. nil means that
-// the error from the backend is the real reason. pause also returns errTimeout if the deadline of
-// the call has passed: a backend with the same time limit may end the request a moment before the
-// timer fires.
+// pause ends a wait, and returns the reason if the watchdog canceled the request. It also returns errTimeout if
+// the overall deadline has passed, because a backend with the same timeout may abort the request just before
+// our timer fires.
 func (w *watchdog) pause() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -292,8 +283,8 @@ func (w *watchdog) pause() error {
 	return w.ended
 }
 
-// arm makes sure that the timer fires in time. The timer may fire too early, and check then sets
-// the timer again. This saves work: a request has many waits, and most waits are short.
+// arm ensures that the timer fires no later than needed. If it fires early, check rearms it, which is cheaper
+// than resetting it for each of a request's many short waits.
 func (w *watchdog) arm(now time.Time) {
 	next := w.by
 	if w.client != nil && (next.IsZero() || w.look.Before(next)) {
@@ -310,8 +301,8 @@ func (w *watchdog) arm(now time.Time) {
 	}
 }
 
-// check runs when the timer fires. check calls Client.Look under the lock. For the client, this is
-// the same as a call from the waiting goroutine.
+// check runs when the timer fires. It calls Client.Look under the lock, so to the client this is equivalent to
+// a call from the waiting goroutine.
 func (w *watchdog) check() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -347,8 +338,7 @@ func (w *watchdog) fail(err error) {
 // cut implements exchange.
 func (w *watchdog) cut() { w.cancel() }
 
-// tell runs f during the wait, to pass something to the client. tell itself does not wait for the
-// client.
+// tell queues f, which writes to the client, to run during the current wait. It does not block.
 func (w *watchdog) tell(f func()) {
 	w.hintsMu.Lock()
 	w.hints = append(w.hints, f)
@@ -372,7 +362,7 @@ func (w *watchdog) passHints() {
 	}
 }
 
-// stop ends the watch and cancels the request.
+// stop stops the watchdog and cancels the request.
 func (w *watchdog) stop() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -385,38 +375,36 @@ func (w *watchdog) stop() {
 	}
 }
 
-// BackendSession is the time that a call spends with its backends: from before the first byte until the last
-// connection of the call is idle or closed. Retries belong to the same Stay, and so do streams and
-// tunnels that go on after Do. A nil Stay watches nothing. The methods may be called at the same
-// time.
+// BackendSession tracks how long a request occupies its backends, from before the first byte is sent until its
+// last connection is idle or closed. This includes retries, and streams and tunnels that outlive Do. It is safe
+// for concurrent use, and a nil session tracks nothing.
 type BackendSession struct {
 	ended func()
 
 	mu sync.Mutex
-	// uses counts the exchanges whose connection is neither idle nor closed, and one more until Done.
+	// uses counts the exchanges with an active connection, plus one until Done is called.
 	uses int
-	// cut is true after Cut. running is the exchange that Cut must end; nil: there is none.
+	// cut is set by Cut, and running is the exchange that it must abort, if any.
 	cut     bool
 	running exchange
 }
 
-// exchange is a request with its response on one connection.
+// exchange is one request and response on one connection.
 type exchange interface {
-	// cut makes the exchange fail at once. cut must not block.
+	// cut aborts the exchange without blocking.
 	cut()
 }
 
-// ErrCut is the error of a call that Stay.Cut has ended. The backend is not at fault.
+// ErrCut is returned for a request that BackendSession.Cut aborted. The backend is not at fault.
 var ErrCut = errors.New("the gateway has ended the call")
 
-// Begin begins the stay of a call. ended is called once, when the stay is over.
+// Begin starts the session. ended is called once, when it is over.
 func (s *BackendSession) Begin(ended func()) { s.ended, s.uses = ended, 1 }
 
-// Done says that Do will not be called again. The stay lasts until the last response has ended.
+// Done signals that Do will not be called again. The session lasts until the last response has ended.
 func (s *BackendSession) Done() { s.leave() }
 
-// Cut ends the call: the running request or response fails, and no other request begins. Cut may be
-// called after the end of the stay.
+// Cut aborts the current exchange and prevents new ones. It is safe to call after the session has ended.
 func (s *BackendSession) Cut() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -426,7 +414,7 @@ func (s *BackendSession) Cut() {
 	}
 }
 
-// wasCut reports whether the call must end.
+// wasCut reports whether Cut has been called.
 func (s *BackendSession) wasCut() bool {
 	if s == nil {
 		return false
@@ -436,8 +424,8 @@ func (s *BackendSession) wasCut() bool {
 	return s.cut
 }
 
-// enter notes that e is about to send its first byte. The result is false if the call must end: e
-// must not send anything.
+// enter registers e before it sends its first byte. If it returns false, the session was cut and e must not
+// send anything.
 func (s *BackendSession) enter(e exchange) bool {
 	if s == nil {
 		return true
@@ -452,8 +440,8 @@ func (s *BackendSession) enter(e exchange) bool {
 	return true
 }
 
-// detach protects the connection of the running exchange from Cut, before other calls get it. The
-// result is true if Cut has already closed the connection.
+// detach shields the current connection from Cut before it is reused by another request. It reports whether Cut
+// has already been called.
 func (s *BackendSession) detach() (cut bool) {
 	if s == nil {
 		return false
@@ -464,7 +452,7 @@ func (s *BackendSession) detach() (cut bool) {
 	return s.cut
 }
 
-// leave notes that the connection of an exchange is idle or closed.
+// leave records that an exchange's connection is idle or closed.
 func (s *BackendSession) leave() {
 	if s == nil {
 		return
@@ -478,7 +466,7 @@ func (s *BackendSession) leave() {
 	}
 }
 
-// explain returns ErrCut in place of the error that Cut has caused.
+// explain replaces an error caused by Cut with ErrCut.
 func (s *BackendSession) explain(err error) error {
 	if err != nil && s.wasCut() {
 		return ErrCut

@@ -1,10 +1,9 @@
-// Package upstream sends requests to backends, over kept connections. A backend belongs to a domain
-// or to a Pre API.
+// Package upstream is the backend side of the gateway. It provides connection pooling, load balancing, health
+// checks and retries for backends and Pre APIs.
 //
-// The connection pool and the HTTP/1.1 exchange are our own code, for these reasons: Request
-// targets and field names keep their spelling. Retries are visible. Responses are parsed strictly,
-// and with constant memory. Names are looked up again. A connection that holds unexpected bytes is
-// never used for the next client.
+// We implement the pool and the HTTP/1.1 client ourselves so that request targets and header names are
+// forwarded verbatim, retries are visible, responses are parsed strictly in constant memory, and DNS names are
+// re-resolved. It also guarantees that a connection with unexpected data is never reused for another client.
 package upstream
 
 import (
@@ -20,54 +19,49 @@ import (
 	"github.com/tollgate/tollgate/proxy/header"
 )
 
-// Config bounds the resources that a backend may use. All fields except TLS, Memory, Network and
-// Clock are required.
+// Config configures a Server. All fields except TLS, Memory, Network and Clock are required.
 type Config struct {
-	// TLS is the configuration for https backends. nil: the root certificates of the system.
+	// TLS configures connections to HTTPS backends. The default uses the system roots.
 	TLS *tls.Config
-	// Protocol is the protocol of the backend.
+	// Protocol selects HTTP/1.1 or HTTP/2.
 	Protocol Protocol
-	// MaxConns bounds the connections to the backend. If several requests share a connection,
-	// MaxConns bounds the requests instead. ConnWait bounds the wait for a free connection or
-	// request.
+	// MaxConns limits connections to the backend, or in-flight requests for HTTP/2. ConnWait limits how long a
+	// request waits at that limit.
 	MaxConns int
 	ConnWait time.Duration
-	// ConnectTimeout bounds name look-up, connect and TLS handshake together.
+	// ConnectTimeout limits the DNS lookup, connect and TLS handshake combined.
 	ConnectTimeout time.Duration
-	// Timeout bounds the time until the response head arrives. This time includes waiting,
-	// connecting, sending and retries. Timeout also bounds each pause in the response body, but
-	// never the whole body. Request.Timeout replaces the limit for the head, and also bounds the
-	// whole call.
+	// Timeout limits the time until the response head arrives, including queueing, connecting, sending and
+	// retries. It also limits each stall in the response body, but not the total transfer time. Request.Timeout
+	// overrides it for the head and also limits the whole request.
 	Timeout time.Duration
-	// IdleTimeout is how long an unused connection is kept. MaxConnAge is the age up to which a
-	// connection may be reused.
+	// IdleTimeout is how long an idle connection stays open, and MaxConnAge limits how long a connection is
+	// reused.
 	IdleTimeout, MaxConnAge time.Duration
-	// Hold is how long the gateway waits for the end of a response of unknown length, after the
-	// response head. Then the gateway sends the received bytes to the client, because the response
-	// may be a stream of events.
+	// Hold is how long after the head to wait for a response of unknown length to complete. After that it is
+	// streamed, since it may be an event stream.
 	Hold time.Duration
-	// MaxHeader bounds the head of a response, in bytes.
+	// MaxHeader limits the size of a response head, in bytes.
 	MaxHeader int
-	// BodyBuffer is the size in bytes up to which a response body is held. A longer body is
-	// streamed. MaxBody bounds the response bodies of requests with Whole.
+	// BodyBuffer is the size in bytes above which a response body is streamed. MaxBody limits the response body
+	// if Request.Whole is set.
 	BodyBuffer, MaxBody int
-	// Memory is the memory budget for responses. nil: there is no limit.
+	// Memory is the memory budget for responses. The default is unlimited.
 	Memory Memory
-	// Network connects to the backend. nil: the network of the operating system.
+	// Network resolves and dials the backend. The default is the system's network.
 	Network Network
-	// Clock measures the age of addresses and the duration of ejections. nil: time.Now.
+	// Clock is used for DNS cache expiry and ejections. The default is time.Now.
 	Clock func() time.Time
 }
 
-// uploadShare limits requests whose bodies are still arriving to one half (1/uploadShare) of the
-// connections. Clients that send slowly thus leave connections for others.
+// Streaming uploads may use at most 1/uploadShare of the connections, so that slow clients cannot take them
+// all.
 const uploadShare = 2
 
-// Server is one backend. Its methods may be called at the same time.
+// Server is a client for one backend. It is safe for concurrent use.
 type Server struct {
 	cfg Config
-	// host is the default Host header. base is put before the path of each request: "" or
-	// "/some/path", without a slash at the end.
+	// host is the default Host header. base is the path prefix for all requests, without a trailing slash.
 	host, base string
 	port       int
 	tls        *tls.Config // nil for http
@@ -76,14 +70,13 @@ type Server struct {
 	uploads    semaphore
 }
 
-// New makes a Server from an http or https URL. The URL has a host, and optionally a port and a
-// path. The Server connects at the first call.
+// New returns a Server for an http or https URL with an optional port and base path. It connects on first use.
 func New(rawURL string, cfg Config) (*Server, error) {
 	u, err := url.Parse(rawURL)
 	if err != nil {
 		return nil, errors.New("the server's URL cannot be read")
 	}
-	if u.User != nil { // the error does not repeat the URL, which may contain a password
+	if u.User != nil { // omit the URL, which may contain a password
 		return nil, errors.New("the server's URL has a user, which is not allowed")
 	}
 	if u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" {
@@ -120,7 +113,7 @@ func New(rawURL string, cfg Config) (*Server, error) {
 	s.resolver = newResolver(&s.cfg, u.Hostname())
 	if cfg.Protocol == HTTP2 {
 		s.transport = newHTTP2Transport(s)
-		s.uploads = make(semaphore, cfg.MaxConns) // every gRPC call has a body that is still arriving
+		s.uploads = make(semaphore, cfg.MaxConns) // every gRPC call streams its body
 	} else {
 		s.transport = newHTTP1Transport(s)
 		s.uploads = make(semaphore, max(1, cfg.MaxConns/uploadShare))
@@ -128,7 +121,7 @@ func New(rawURL string, cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// CloseIdle closes the connections that no call is using. The Server stays usable.
+// CloseIdle closes idle connections. The Server remains usable.
 func (s *Server) CloseIdle() { s.transport.closeIdle() }
 
 // URL returns the full URL of a request on the backend.
@@ -149,61 +142,58 @@ func or(s, otherwise string) string {
 	return s
 }
 
-// transport sends requests to a backend and reads the responses, in one protocol. A transport
-// manages connections. Its callers manage retries, health, memory, and the held part of a body. The
-// methods may be called at the same time.
+// transport implements one protocol and manages its connections, while its callers handle retries, health,
+// memory and buffering. It must be safe for concurrent use.
 type transport interface {
-	// do sends a request and reads the response head into a. by is the deadline. The caller must
-	// close r. r is nil after an error, and if a.Switched holds the connection. After an error,
-	// what says what the backend has done with the request.
+	// do sends a request and reads the response head into a before the deadline. The caller must close r, which
+	// is nil after an error or an upgrade. On error, what says whether the backend may have processed the
+	// request.
 	do(req *Request, a *Response, by time.Time) (r bodyReader, what delivery, err error)
-	// closeIdle closes the connections without requests.
+	// closeIdle closes idle connections.
 	closeIdle()
 	// conns returns the number of open connections.
 	conns() int
 }
 
-// delivery says what a backend has done with a request that got no response.
+// delivery says whether the backend may have processed a request that got no response.
 type delivery uint8
 
 const (
-	// uncertain: the backend may have processed the request.
+	// uncertain means that the backend may have processed the request.
 	uncertain delivery = iota
-	// idleClosed: a kept connection was closed before the first byte of a response. Most likely,
-	// the backend closed the connection while it was idle.
+	// idleClosed means that a reused connection closed before the response started, most likely while it was
+	// idle.
 	idleClosed
-	// unprocessed: the backend has certainly not processed the request.
+	// unprocessed means that the backend certainly didn't process the request.
 	unprocessed
 )
 
-// bodyReader is the part of a response after the head. Only one goroutine uses a rest.
+// bodyReader reads a response body from a transport. It is not safe for concurrent use.
 type bodyReader interface {
-	// read reads at least one byte of the body, and waits as long as t allows. After a timeout that
-	// t.hold caused, read may be called again. io.EOF means that the body is complete.
+	// read reads at least one byte, waiting as long as t allows, and returns io.EOF at the end of the body. It
+	// may be called again after a timeout caused by t.hold.
 	read(p []byte, t *readLimits) (n int, err error)
-	// left returns the number of body bytes that are still to be read, or -1 if the length is
-	// unknown until the end.
+	// left returns the number of bytes remaining, or -1 if it is unknown.
 	left() int64
-	// ended reports whether the whole body has been read. ended does not wait, and may therefore
-	// miss an end that has not been read yet.
+	// ended reports whether the end of the body has been read. It never blocks.
 	ended() bool
 	// trailers appends the trailers. The body must have ended.
 	trailers(to header.List) header.List
-	// buffers returns the number of bytes of memory that are needed to pass the body on.
+	// buffers returns the memory needed to stream the body, in bytes.
 	buffers() int
-	// close releases the connection. close aborts a request or response that has not ended.
+	// close releases the connection, aborting any unfinished request or response.
 	close()
 }
 
-// readLimits bounds the waits for a response body.
+// readLimits holds the timeouts for reading a response body.
 type readLimits struct {
-	// pause bounds the wait for the next byte. by is the deadline for the whole body. hold is the
-	// time until which the body is held. by and hold may be zero: there is no such limit.
+	// pause limits the wait for the next byte. by is the deadline for the whole body, and hold the deadline for
+	// buffering it. Both are optional.
 	pause    time.Duration
 	by, hold time.Time
 }
 
-// until returns the end of a wait that begins now.
+// until returns the deadline for a read that starts now.
 func (t *readLimits) until(now time.Time) time.Time {
 	next := now.Add(t.pause)
 	for _, other := range [...]time.Time{t.by, t.hold} {
@@ -214,24 +204,23 @@ func (t *readLimits) until(now time.Time) time.Time {
 	return next
 }
 
-// Reason says why a call failed.
+// Reason classifies a failed request.
 type Reason uint8
 
 const (
-	// Timeout: the response head did not arrive within the call's Timeout, the body paused for too
-	// long, or there was no connection within ConnectTimeout.
+	// Timeout means that connecting, the response head or the body timed out.
 	Timeout Reason = iota
-	// Connect: the name look-up, the connection or the TLS handshake failed.
+	// Connect means that the DNS lookup, connection or TLS handshake failed.
 	Connect
-	// Busy: all Config.MaxConns connections were in use for Config.ConnWait.
+	// Busy means that no connection became free within Config.ConnWait.
 	Busy
-	// Broken: the connection broke, or the backend sent no valid response.
+	// Broken means that the connection failed or the response was invalid.
 	Broken
-	// TooLarge: the response body has more than Config.MaxBody bytes.
+	// TooLarge means that the response body exceeded Config.MaxBody.
 	TooLarge
-	// Full: Config.Memory had too little memory left for the response.
+	// Full means that the memory budget for responses was exhausted.
 	Full
-	// NoTarget: no target of a Group was tried, see Group.Do.
+	// NoTarget means that a Group had no eligible target. See Group.Do.
 	NoTarget
 	// Reasons is the number of reasons.
 	Reasons
@@ -241,12 +230,11 @@ func (r Reason) String() string {
 	return [Reasons]string{"timeout", "connect", "busy", "broken", "too_large", "full", "no_target"}[r]
 }
 
-// Error is the error of a call without a response that can be passed on.
+// Error reports that a request got no usable response.
 type Error struct {
 	Reason Reason
 	Err    error
-	// Unsent is true if no byte of the request was sent, or if the backend has certainly not
-	// processed the request.
+	// Unsent is true if nothing was sent, or if the backend certainly didn't process the request.
 	Unsent bool
 	// local is true if the cause lies with the gateway or the client, so that the error must not count
 	// against the target.
@@ -260,20 +248,20 @@ var errManyUploads = errors.New("too many bodies are still coming")
 
 var errFull = errors.New("the memory for answers is used up (a quarter of --body-memory)")
 
-// unsent is fail for a request of which no byte was sent.
+// unsent is like fail, for a request that was never sent.
 func (s *Server) unsent(err error, otherwise Reason) *Error {
 	e := s.fail(err, otherwise)
 	e.Unsent, e.local = true, outOfResources(err)
 	return e
 }
 
-// outOfResources reports whether this machine had no file descriptor or memory left for a connection.
+// outOfResources reports whether err means that this machine ran out of file descriptors or memory.
 func outOfResources(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOBUFS) || errors.Is(err, syscall.ENOMEM)
 }
 
-// fail turns any error into an *Error. otherwise is the Reason for errors that are not an *Error
-// already, and neither a timeout nor a lack of free connections or uploads.
+// fail converts err to an *Error. It recognizes timeouts and exhausted connection or upload limits, and uses
+// the given Reason for anything else.
 func (s *Server) fail(err error, otherwise Reason) *Error {
 	var own *Error
 	switch {
@@ -289,21 +277,21 @@ func (s *Server) fail(err error, otherwise Reason) *Error {
 	return &Error{Reason: otherwise, Err: err}
 }
 
-// Client is the client that waits for the response to a Request. A backend may be silent for a long
-// time. If the client has disconnected, the work of the backend is useless.
+// Client is the client waiting for a response. It lets a slow backend request be canceled when the client
+// disconnects.
 type Client interface {
-	// Look reports whether the client has disconnected. again is the time after which Look can say
-	// more; 0 means that no check is in progress. The goroutine that calls Do or reads the Body
-	// calls Look when the backend has been silent for a while.
+	// Look reports whether the client has disconnected. If again is nonzero, a probe is in progress and Look
+	// should be called again after that long. It is called on behalf of the goroutine in Do or Body.Read once
+	// the backend has been silent for a while.
 	Look() (left bool, again time.Duration)
 }
 
-// ErrLeft is the error of a call whose client has disconnected. The backend is not at fault.
+// ErrLeft is returned when the client has disconnected. The backend is not at fault.
 var ErrLeft = errors.New("the client has left")
 
-// firstLook is how long a backend is silent before the first call of Client.Look. Most responses
-// arrive earlier and cost no such call. The pauses between the calls double up to longestInterval,
-// because thousands of streams may be silent most of the time.
+// firstLook is how long a backend must be silent before the first disconnect check, so that most requests never
+// need one. The interval then doubles up to longestInterval, because there may be thousands of mostly idle
+// streams.
 const (
 	firstLook       = 500 * time.Millisecond
 	longestInterval = 5 * time.Second

@@ -13,23 +13,23 @@ import (
 	"github.com/tollgate/tollgate/proxy/header"
 )
 
-// Tunnel is a connection to a backend that has switched from HTTP to another protocol. One
-// goroutine may read while another goroutine writes.
+// Tunnel is a backend connection that has been upgraded to another protocol. One goroutine may read while
+// another writes.
 type Tunnel struct {
 	transport *http1Transport
 	conn      *backendConn
 	// rest holds the bytes that the backend sent directly after the response head.
 	rest   []byte
 	closed sync.Once
-	// load is the number of calls in flight. Close decrements load. nil: nobody counts.
+	// load, if set, is the target's in-flight count, which Close decrements.
 	load    *atomic.Int64
-	session *BackendSession // of the call
-	// clientEnded and backendEnded are true once that side has closed its direction in order.
+	session *BackendSession
+	// clientEnded and backendEnded are set when that side half-closes cleanly.
 	clientEnded, backendEnded atomic.Bool
 }
 
-// ownConn makes a connection for a request that may switch to another protocol. These connections
-// do not count in the pool. Their number has the same limit as the pool.
+// ownConn dials a dedicated connection for an upgrade request. Such connections are counted separately from the
+// pool, with a limit of the same size.
 func (w *http1Transport) ownConn(by time.Time) (*backendConn, error) {
 	if w.switched.enter(time.Now().Add(w.server.cfg.ConnWait)) != nil {
 		return nil, errBusy
@@ -48,8 +48,8 @@ func (w *http1Transport) closeOwn(c *backendConn) {
 	w.switched.leave()
 }
 
-// switchOver hands the connection to the Answer. The backend must have chosen one of the protocols
-// that the request offered.
+// switchOver turns the connection into a Tunnel, provided that the backend chose a protocol that the request
+// offered.
 func (w *http1Transport) switchOver(r *http1Body, req *Request, a *Response) error {
 	chosen, ok := a.head.fields.First(header.Upgrade)
 	if !ok || !a.head.listed || !offers(req.Upgrade, chosen) {
@@ -86,15 +86,14 @@ func offers(list, protocol []byte) bool {
 	return false
 }
 
-// Read reads the bytes from the backend. The first bytes may have arrived together with the
-// response head.
+// Read reads from the backend, starting with any bytes that arrived with the response head.
 func (t *Tunnel) Read(p []byte) (int, error) {
 	if len(t.rest) > 0 {
 		n := copy(p, t.rest)
 		t.rest = t.rest[n:]
 		return n, nil
 	}
-	n, err := t.conn.Conn.Read(p) // no Client.Look needed: the client's side is read too
+	n, err := t.conn.Conn.Read(p) // no disconnect check needed, since the client is being read too
 	if err == io.EOF {
 		t.backendEnded.Store(true)
 	}
@@ -104,10 +103,10 @@ func (t *Tunnel) Read(p []byte) (int, error) {
 // Write sends p to the backend.
 func (t *Tunnel) Write(p []byte) (int, error) { return t.conn.Write(p) }
 
-// SetReadDeadline sets the deadline of the running Read and of later Reads.
+// SetReadDeadline sets the deadline for current and future reads.
 func (t *Tunnel) SetReadDeadline(by time.Time) error { return t.conn.SetReadDeadline(by) }
 
-// SetWriteDeadline sets the deadline of the running Write and of later Writes.
+// SetWriteDeadline sets the deadline for current and future writes.
 func (t *Tunnel) SetWriteDeadline(by time.Time) error { return t.conn.SetWriteDeadline(by) }
 
 // CloseWrite tells the backend that no more bytes will follow.
@@ -116,7 +115,7 @@ func (t *Tunnel) CloseWrite() error {
 	return closeWrite(t.conn.Conn)
 }
 
-// Close closes the connection. Close may be called more than once, and during a Read.
+// Close closes the connection. It is idempotent and may be called during a Read.
 func (t *Tunnel) Close() error {
 	t.closed.Do(func() {
 		t.session.detach()
