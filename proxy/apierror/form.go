@@ -11,20 +11,20 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// Form is how clients of a domain get its errors (plugin ERRORS). A nil Form leaves each
-// error as it is. It is read-only and safe for concurrent use.
+// Form is an API's error format, as configured by the ERRORS plugin. A nil Form leaves errors unchanged. It is
+// immutable.
 type Form struct {
 	statuses    map[int]int
 	contentType []byte
-	// pieces make the body; nil: the body is that of the error.
+	// pieces is the body template, or nil for the default body.
 	pieces []piece
 }
 
-// Occasion is what the errors of different requests differ in.
+// Occasion holds the per-request values for an error template.
 type Occasion struct {
 	// RequestID is visible ASCII.
 	RequestID []byte
-	// RetryAfter is in seconds; 0: the client is not told when to come again.
+	// RetryAfter is in seconds, or 0 if there is none.
 	RetryAfter int64
 }
 
@@ -34,11 +34,11 @@ var (
 	ownType     = []byte("application/json")
 )
 
-// problem is the body of ErrorsProblem. The usual phrase of the status is the title where
-// the type is about:blank (RFC 9457, 4.2.1).
+// problem is the template for ErrorsProblem. With type about:blank, the title is the standard status phrase
+// (RFC 9457, 4.2.1).
 const problem = `{"type":"about:blank","title":"{title}","status":"{status}","detail":"{message}","code":"{code}","requestId":"{requestId}"}`
 
-// NewForm makes the Form of a domain; from may be nil.
+// NewForm compiles an API's error format. from may be nil.
 func NewForm(from *catalog.Errors) (f *Form, err error) {
 	if from == nil {
 		return nil, nil
@@ -55,7 +55,7 @@ func NewForm(from *catalog.Errors) (f *Form, err error) {
 	return f, err
 }
 
-// Status is the status that clients get for an error code whose usual one is given.
+// Status returns the overridden status for an error code, or usual if there is no override.
 func (f *Form) Status(code, usual int) int {
 	if f != nil {
 		if status, ok := f.statuses[code]; ok {
@@ -65,7 +65,7 @@ func (f *Form) Status(code, usual int) int {
 	return usual
 }
 
-// ContentType is the type of the bodies.
+// ContentType returns the content type of error bodies.
 func (f *Form) ContentType() []byte {
 	if f == nil {
 		return toastType
@@ -73,8 +73,8 @@ func (f *Form) ContentType() []byte {
 	return f.contentType
 }
 
-// Body is the body of an error. It may be that of e, which lasts and must not be changed,
-// or is appended to room.
+// Body renders an error. If lasts is true, the result is e's shared body and must not be modified. Otherwise it
+// is appended to room.
 func (f *Form) Body(room []byte, e *Sealed, about Occasion) (body []byte, lasts bool) {
 	if f == nil || f.pieces == nil {
 		return e.Body, true
@@ -100,7 +100,7 @@ func (f *Form) Body(room []byte, e *Sealed, about Occasion) (body []byte, lasts 
 			}
 		case title:
 			if phrase := http.StatusText(status); phrase != "" {
-				room = append(room, phrase...) // none has a quotation mark
+				room = append(room, phrase...) // phrases never need escaping
 			} else {
 				room = append(room, e.message...)
 			}
@@ -109,7 +109,7 @@ func (f *Form) Body(room []byte, e *Sealed, about Occasion) (body []byte, lasts 
 	return room, false
 }
 
-// appendVisible appends visible ASCII as it stands in a JSON text.
+// appendVisible appends visible ASCII, escaped for a JSON string.
 func appendVisible(dst, text []byte) []byte {
 	for _, c := range text {
 		if c == '"' || c == '\\' {
@@ -120,7 +120,7 @@ func appendVisible(dst, text []byte) []byte {
 	return dst
 }
 
-// inText is s as it stands in a JSON text.
+// inText escapes s for a JSON string.
 func inText(s string) []byte {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
@@ -131,18 +131,18 @@ func inText(s string) []byte {
 	return b.Bytes()[1 : b.Len()-len("\"\n")]
 }
 
-// title is a value that only problem has.
+// title is a placeholder that only the problem template may use.
 const title = "title"
 
-// piece is JSON, and the name of the value behind it; the last piece has none.
+// piece is literal JSON followed by a placeholder. The last piece has no placeholder.
 type piece struct {
 	before []byte
 	name   string
-	// alone is true where the value is no part of a text.
+	// alone is true if the placeholder is a JSON number rather than part of a string.
 	alone bool
 }
 
-// cut finds the names in braces in the texts of a JSON value. Keys of objects are no texts.
+// cut splits a JSON template at the {name} placeholders in its string values. Object keys are left alone.
 func cut(value []byte, names []string) (pieces []piece, err error) {
 	var compact bytes.Buffer
 	if err := json.Compact(&compact, value); err != nil {
@@ -165,7 +165,7 @@ func cut(value []byte, names []string) (pieces []piece, err error) {
 	return append(c.pieces, piece{before: c.before}), nil
 }
 
-// textEnd is where the JSON text ends that b begins with.
+// textEnd returns the length of the JSON string at the start of b.
 func textEnd(b []byte) int {
 	for i := 1; ; i++ {
 		switch b[i] {
@@ -177,7 +177,7 @@ func textEnd(b []byte) int {
 	}
 }
 
-// cutter gathers pieces; before is what comes before the next name.
+// cutter collects pieces. before is the literal JSON since the last placeholder.
 type cutter struct {
 	names  []string
 	pieces []piece
@@ -189,11 +189,11 @@ func (c *cutter) end(name string, alone bool) {
 	c.before = nil
 }
 
-// text takes a text with its quotation marks.
+// text processes one quoted string.
 func (c *cutter) text(quoted []byte) {
 	var s string
 	if err := json.Unmarshal(quoted, &s); err != nil {
-		panic(err) // json.Compact has read it
+		panic(err) // json.Compact has validated it
 	}
 	if name, ok := c.alone(s); ok {
 		c.end(name, true)
@@ -212,7 +212,7 @@ func (c *cutter) text(quoted []byte) {
 	c.before = append(c.before, '"')
 }
 
-// alone tells whether a text is one value that is a number.
+// alone reports whether s consists of a single numeric placeholder.
 func (c *cutter) alone(s string) (name string, ok bool) {
 	at, name := c.next(s)
 	switch name {
@@ -222,7 +222,7 @@ func (c *cutter) alone(s string) (name string, ok bool) {
 	return "", false
 }
 
-// next finds the first name in braces; without one, at is the end.
+// next finds the first placeholder in s. If there is none, at is len(s).
 func (c *cutter) next(s string) (at int, name string) {
 	at = len(s)
 	for _, n := range c.names {

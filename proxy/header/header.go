@@ -1,25 +1,24 @@
-// Package header holds header fields with their original spelling, and knows which fields end at a
-// gateway.
+// Package header represents HTTP headers with their original order and spelling, and classifies those that a
+// gateway must treat specially.
 //
-// The header types of fasthttp are not suitable: they merge trailers into the header, keep only the
-// last of two Content-Type fields, and rewrite cookies.
+// fasthttp's header types are unsuitable because they merge trailers into the header, keep only the last of two
+// Content-Type fields, and rewrite cookies.
 package header
 
 import "bytes"
 
-// Field is one header field. The slices belong to the code that has filled the list.
+// Field is one header field. Its slices are owned by the code that built the list.
 type Field struct {
 	Name, Value []byte
-	// Traits contains the rules that Lookup returns for Name. Other rules may be added later, such
-	// as Hop for a name that Connection lists.
+	// Traits starts as the result of Lookup(Name). More may be added later, such as Hop for a name that
+	// Connection lists.
 	Traits Traits
 }
 
-// List contains header fields in the order in which they are sent.
+// List holds header fields in wire order.
 type List []Field
 
-// First returns the value of the first field that has one of the rules. ok is false if there is no
-// such field.
+// First returns the value of the first field that has any of the given traits.
 func (l List) First(traits Traits) (value []byte, ok bool) {
 	for i := range l {
 		if l[i].Traits&traits != 0 {
@@ -29,8 +28,7 @@ func (l List) First(traits Traits) (value []byte, ok bool) {
 	return nil, false
 }
 
-// Value returns the value of the first field with the given name. The case of the name does not
-// matter.
+// Value returns the value of the first field with the given name, ignoring case.
 func (l List) Value(name []byte) (value []byte, ok bool) {
 	if i := l.index(name); i >= 0 {
 		return l[i].Value, true
@@ -38,7 +36,7 @@ func (l List) Value(name []byte) (value []byte, ok bool) {
 	return nil, false
 }
 
-// Only returns the value of a field that occurs exactly once. The case of the name does not matter.
+// Only returns the value of the named field if it occurs exactly once, ignoring case.
 func (l List) Only(name []byte) (value []byte, ok bool) {
 	if i := l.index(name); i >= 0 && l[i+1:].index(name) < 0 {
 		return l[i].Value, true
@@ -55,8 +53,7 @@ func (l List) index(name []byte) int {
 	return -1
 }
 
-// Without returns the list without the fields that have one of the rules. The result overwrites the
-// array of l.
+// Without removes the fields that have any of the given traits. It reuses l's array.
 func (l List) Without(traits Traits) List {
 	kept := l[:0]
 	for _, f := range l {
@@ -67,7 +64,7 @@ func (l List) Without(traits Traits) List {
 	return kept
 }
 
-// Mark adds rules to all fields with the given name. The case of the name does not matter.
+// Mark adds traits to all fields with the given name, ignoring case.
 func (l List) Mark(name []byte, traits Traits) {
 	for i := range l {
 		if len(l[i].Name) == len(name) && bytes.EqualFold(l[i].Name, name) {
@@ -76,7 +73,7 @@ func (l List) Mark(name []byte, traits Traits) {
 	}
 }
 
-// MarkAll adds rules to all fields that have one of the rules in of.
+// MarkAll adds traits to all fields that have any of the traits in of.
 func (l List) MarkAll(of, traits Traits) {
 	for i := range l {
 		if l[i].Traits&of != 0 {
@@ -85,8 +82,8 @@ func (l List) MarkAll(of, traits Traits) {
 	}
 }
 
-// AppendEndToEnd appends the fields that a gateway passes on to dst, each as a line of HTTP/1.1.
-// Fields that have one of the rules in without are left out.
+// AppendEndToEnd appends the forwardable fields as HTTP/1.1 lines, omitting those with any of the traits in
+// without.
 func (l List) AppendEndToEnd(dst []byte, without Traits) []byte {
 	without |= Withheld
 	for i := range l {
@@ -98,7 +95,7 @@ func (l List) AppendEndToEnd(dst []byte, without Traits) []byte {
 	return dst
 }
 
-// AppendLine appends one field as a line of HTTP/1.1.
+// AppendLine appends one field as an HTTP/1.1 line.
 func AppendLine(dst, name, value []byte) []byte {
 	dst = append(dst, name...)
 	dst = append(dst, ": "...)
@@ -106,7 +103,7 @@ func AppendLine(dst, name, value []byte) []byte {
 	return append(dst, "\r\n"...)
 }
 
-// Line makes a configured value safe for a header field: line breaks and zero bytes become spaces.
+// Line sanitizes a configured header value by replacing CR, LF and NUL with spaces.
 func Line(value string) []byte {
 	line := []byte(value)
 	for i, c := range line {
@@ -117,8 +114,8 @@ func Line(value string) []byte {
 	return line
 }
 
-// NextToken cuts the first element off a comma-separated value, such as the value of Connection.
-// done is true if value was empty. Elements may be empty.
+// NextToken splits the first element, which may be empty, off a comma-separated value. done is true if value
+// was empty.
 func NextToken(value []byte) (token, rest []byte, done bool) {
 	if len(value) == 0 {
 		return nil, nil, true
@@ -161,26 +158,24 @@ var tokenChars = func() (t [256]bool) {
 	return t
 }()
 
-// Traits is what a gateway must know about a header field. Most rules follow from the name of the
-// field.
+// Traits is a set of flags that classify a header field. Most are determined by its name.
 type Traits uint32
 
-// The first rules say how the gateway treats a field. The other rules say which field it is.
+// The first five traits say how the gateway treats a field, and the rest identify specific fields.
 const (
-	// Hop fields concern one connection. The gateway never passes these fields on (RFC 9110 7.6.1).
+	// Hop marks hop-by-hop fields, which are never forwarded (RFC 9110 7.6.1).
 	Hop Traits = 1 << iota
-	// Ours fields are written or withheld by the gateway. The backend believes that their values
-	// come from the gateway, so the values of a client must not reach the backend.
+	// Ours marks fields that only the gateway may set. Backends trust them, so a client's values must not be
+	// forwarded.
 	Ours
-	// Protected fields influence a decision. Connection may not name these fields: otherwise, they
-	// would be removed after the gateway has checked them.
+	// Protected marks fields that affect a decision. Connection may not list them, or they would be removed
+	// after the gateway had checked them.
 	Protected
-	// Subject fields describe the body, or select a part or a version of what the URL names. A Pre
-	// API gets neither the body nor the URL, so a Pre API gets none of these fields. Otherwise, a
-	// Pre API could answer a Range with 206 or an If-None-Match with 304, and such a response would
-	// end the request.
+	// Subject marks fields that describe the body or select a range or version of the resource. A Pre API
+	// receives neither the body nor the URL, so it doesn't get these fields. Otherwise it might respond with
+	// 206 or 304, which would end the request.
 	Subject
-	// Replaced is set on a field that a plugin, such as HEADER, writes or removes.
+	// Replaced marks a field that a plugin has overridden or removed.
 	Replaced
 
 	Connection
@@ -192,45 +187,39 @@ const (
 	ContentType
 	Expect
 	Origin
-	// RequestMethod and RequestHeaders are the method and the headers that a CORS preflight asks
-	// for.
+	// RequestMethod and RequestHeaders are the Access-Control-Request-* fields of a CORS preflight.
 	RequestMethod
 	RequestHeaders
-	// Via names the gateways that a message has passed through.
 	Via
-	// Date is when a response was made.
 	Date
-	// Upgrade lists the protocols to which the connection could switch.
 	Upgrade
-	// Location is the URL to which a response sends the client.
 	Location
-	// SetCookie gives the client a cookie. The cookie may be valid for some paths only.
 	SetCookie
-	// These fields say where a request comes from.
+	// The X-Forwarded-* fields and Forwarded.
 	ForwardedFor
 	ForwardedProto
 	ForwardedHost
 	ForwardedPrefix
 	Forwarded
-	// RequestID identifies a request in logs.
+	// RequestID is X-Request-Id.
 	RequestID
-	// Trace fields say which trace a request belongs to (W3C Trace Context).
+	// Trace marks traceparent and tracestate (W3C Trace Context).
 	Trace
-	// Trailer names the fields that follow a body. TE says whether a client accepts such fields.
+	// Trailer announces trailers, and TE says whether the client accepts them.
 	Trailer
 	TE
-	// Consumer fields say which consumer sends a request. API_KEY and JWT write them.
+	// Consumer marks the X-Consumer-* fields, which API_KEY and JWT set.
 	Consumer
 )
 
-// Provenance contains the fields in which a gateway says where a request comes from.
+// Provenance covers the fields that describe where a request came from.
 const Provenance = ForwardedFor | ForwardedProto | ForwardedHost | ForwardedPrefix | Forwarded
 
-// Withheld fields never go from a client to a backend.
+// Withheld covers the client's fields that are never forwarded.
 const Withheld = Hop | Ours | Replaced
 
-// Single fields influence a decision of the gateway or of the backend. Two fields with the same
-// name would be ambiguous: some programs read the first, and some the last.
+// Single covers the fields that may appear only once. Duplicates would be ambiguous, because some programs read
+// the first and others the last.
 const Single = Authorization | Timestamp | Host | ContentLength | TransferEncoding | ContentType | Expect | Origin | RequestMethod
 
 var traits = map[string]Traits{
@@ -243,7 +232,7 @@ var traits = map[string]Traits{
 	"expect":            Expect | Hop,
 	"origin":            Origin | Protected,
 	"cookie":            Protected,
-	// Via stops requests that go in circles. If Via is removed, such a request never ends.
+	// Removing Via would defeat loop detection.
 	"via":      Via | Protected,
 	"date":     Date,
 	"location": Location,
@@ -295,8 +284,8 @@ var traits = map[string]Traits{
 	"proxy":              Ours, // a CGI program would read this field as HTTP_PROXY (httpoxy)
 }
 
-// table holds the rules at the hash of each name. If this place is taken, the rules are in the next
-// free place. A map would take four times as long, and each request has a dozen fields.
+// table is a hash table with linear probing. A map would be four times slower, and every request has a dozen
+// fields to look up.
 var table = func() (t [256]entry) {
 	for name, r := range traits {
 		i := hash([]byte(name))
@@ -318,7 +307,7 @@ func hash(name []byte) uint8 {
 	return uint8(n) + 31*(name[0]|0x20) + 7*(name[n/2]|0x20) + 3*(name[n-1]|0x20)
 }
 
-// Lookup returns the rules for a name. The case of the name does not matter.
+// Lookup returns the traits for a field name, ignoring case.
 func Lookup(name []byte) Traits {
 	if len(name) == 0 {
 		return 0
@@ -356,7 +345,7 @@ func hasPrefix(name []byte, prefix string) bool {
 	return true
 }
 
-// families are groups of names with the same prefix. Each prefix must begin with x.
+// families assigns traits by name prefix. Every prefix must start with x.
 var families = [...]struct {
 	prefix string
 	traits Traits
@@ -366,8 +355,7 @@ var families = [...]struct {
 	{"x-consumer-label-", Consumer},
 }
 
-// MediaType returns the value of the first Content-Type without its parameters; empty without a
-// Content-Type.
+// MediaType returns the first Content-Type without its parameters, or nothing if there is none.
 func (l List) MediaType() []byte {
 	value, _ := l.First(ContentType)
 	kind, _, _ := bytes.Cut(value, []byte{';'})

@@ -1,6 +1,5 @@
-// Package httpreq checks what a client sent before anything is decided with it: what comes from
-// outside is checked once, at the door. What passes has one meaning, the same for the route, the
-// signature and the backend.
+// Package httpreq validates request heads before anything acts on them. A request that passes is unambiguous,
+// so the router, signature checks and backend all interpret it the same way.
 package httpreq
 
 import (
@@ -12,51 +11,49 @@ import (
 	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
 )
 
-// Request is a request's head that passed. Its slices are those of the Head or
-// belong to the Request; they are good until the next Check.
+// Request is a validated request head. Its slices point into the Head or its own buffers, and are valid until
+// the next Check.
 type Request struct {
 	// Method is one of GET POST PUT DELETE HEAD PATCH OPTIONS.
 	Method string
-	// Target is path and query exactly as the client spelled them: what is signed.
+	// Target is the path and query exactly as sent. Signatures cover this form.
 	Target []byte
-	// Path is the path as spelled. Mount leaves of it what the backend gets.
+	// Path is the path as sent. After Mount, it is the part that the backend receives.
 	Path []byte
-	// Route is Path with its percent-encoding decoded once: what patterns are
-	// matched against, so that no spelling of a path slips past its pattern.
+	// Route is Path, percent-decoded once. Patterns match this form so that they cannot be bypassed with a
+	// different encoding.
 	Route []byte
-	// Mounted is what Mount has cut off Path.
+	// Mounted is the prefix that Mount stripped from Path.
 	Mounted []byte
 	// Query is the query with its question mark, or empty.
 	Query []byte
-	// Fields are the header fields, trailers not among them.
+	// Fields holds the headers, without trailers.
 	Fields header.List
-	// Host is the host that the client calls, empty where an HTTP/1.0 client named none.
+	// Host is the requested host. It may be empty for HTTP/1.0.
 	Host []byte
-	// Framed is true when the client declared a body, even an empty one.
+	// Framed is true if the client declared a body, even an empty one.
 	Framed bool
-	// Length is the body's length in bytes, Chunked where only its end will
-	// tell.
+	// Length is the body length in bytes, or Chunked if it is unknown.
 	Length int64
-	// Announced are the fields that the client says follow the body, without values.
+	// Announced holds the names of the announced trailers.
 	Announced header.List
-	// Upgrade is what the client would go on with on this connection, such as
-	// "websocket"; empty for nearly all requests.
+	// Upgrade lists the protocols that the client wants to switch to, such as "websocket".
 	Upgrade []byte
 	// Asterisk is true for OPTIONS *, which asks about the gateway itself.
 	Asterisk bool
 
-	// authority is that of a target in absolute form, port the default one of its
-	// scheme, and absolute the rest of it where its path is empty.
+	// For an absolute-form target, authority is its host and port, and port is its scheme's default. absolute
+	// backs the target if it has an empty path.
 	authority, absolute []byte
 	port                string
 	decoded             []byte
 }
 
-// Chunked is the Length of a body whose length nobody knows before its end.
+// Chunked is the Length of a body whose size is not known in advance.
 const Chunked = httpsyntax.Chunked
 
-// Check checks a request's head and fills r with it. Its error is the answer to
-// the client, always an *apierror.Sealed. maxFields bounds the header fields.
+// Check validates a request head and fills in r. The error is always an *apierror.Sealed for the client.
+// maxFields limits the number of headers.
 func (r *Request) Check(h *Head, maxFields int) error {
 	r.Announced = r.Announced[:0]
 	switch r.Method = method(h.Method); {
@@ -75,7 +72,7 @@ func (r *Request) Check(h *Head, maxFields int) error {
 	if err != nil {
 		return err
 	}
-	if len(h.Authority) > 0 { // of HTTP/2 (RFC 9113 8.3.1)
+	if len(h.Authority) > 0 { // HTTP/2's :authority (RFC 9113 8.3.1)
 		if !IsHost(h.Authority) {
 			return badHost
 		}
@@ -94,25 +91,25 @@ func (r *Request) Check(h *Head, maxFields int) error {
 	return nil
 }
 
-// Reset drops everything that refers to a request.
+// Reset clears the request but keeps its buffers.
 func (r *Request) Reset() {
 	*r = Request{Announced: r.Announced[:0], absolute: r.absolute[:0], decoded: r.decoded[:0]}
 }
 
-// Hide keeps a field from everybody behind the gateway, wherever the client sends it.
+// Hide stops a field from being forwarded, as either a header or a trailer.
 func (r *Request) Hide(name []byte, why header.Traits) {
 	r.Fields.Mark(name, why)
 	r.Announced.Mark(name, why)
 }
 
-// HideAll is Hide for the fields that have one of the rules in of.
+// HideAll hides every field that has any of the traits in of.
 func (r *Request) HideAll(of, why header.Traits) {
 	r.Fields.MarkAll(of, why)
 	r.Announced.MarkAll(of, why)
 }
 
-// method returns the constant for an allowed method, so that it can outlive
-// the request, or "". Methods are case-sensitive.
+// method returns a supported method as a constant string, which can outlive the request, or "". Methods are
+// case-sensitive.
 func method(b []byte) string {
 	for _, m := range [...]string{"GET", "POST", "PUT", "DELETE", "HEAD", "PATCH", "OPTIONS"} {
 		if string(b) == m {
@@ -126,8 +123,8 @@ func malformed(what string) *apierror.Sealed { return apierror.Malformed(what) }
 
 var badMethod = malformed("the method is not a token")
 
-// Mount cuts off the beginning of the path that says what API is meant: path bytes of Path,
-// which are route bytes of Route. Where nothing is left, the path is "/".
+// Mount strips the prefix that identifies the API, given its length in Path and in Route. If nothing remains,
+// the path becomes "/".
 func (r *Request) Mount(path, route int) {
 	r.Mounted, r.Path, r.Route = r.Path[:path], r.Path[path:], r.Route[route:]
 	if len(r.Path) == 0 {
@@ -135,36 +132,34 @@ func (r *Request) Mount(path, route int) {
 	}
 }
 
-// Head is what a client says before the body of its request, whatever protocol it speaks. The front
-// of that protocol fills it, and knows by it where the body ends. Nothing else in it has been checked.
+// Head is a request head in protocol-independent form. The protocol server fills it in and has only checked
+// what it needs to find the end of the body.
 type Head struct {
-	// Method and Target are as the client spells them.
+	// Method and Target are exactly as sent.
 	Method, Target []byte
-	// Authority is the host that the client names beside Host, as HTTP/2 has it; nil: it names none.
+	// Authority is HTTP/2's :authority, if any.
 	Authority []byte
-	// Fields are the header fields, without trailers. Their Rules are those of header.Lookup, and
-	// Hop for fields that concern the connection only.
+	// Fields holds the headers. Their Traits come from header.Lookup, plus Hop for those that Connection lists.
 	Fields header.List
-	// Length is that of the body in bytes, Chunked where only its end will tell.
+	// Length is the body length in bytes, or Chunked if it is unknown.
 	Length int64
-	// Announced are the names of the fields that the client says follow the body.
+	// Announced holds the names of the announced trailers.
 	Announced header.List
-	// Upgrade is what the client would go on with on its connection, such as "websocket".
+	// Upgrade lists the protocols that the client wants to switch to, such as "websocket".
 	Upgrade []byte
-	// Old is true for HTTP/1.0, which needs no Host.
+	// Old is true for HTTP/1.0, which doesn't require Host.
 	Old bool
 }
 
-// Reset makes a Head ready for the next request. Its lists keep their arrays.
+// Reset clears the head but keeps its buffers.
 func (h *Head) Reset() {
 	clear(h.Fields)
 	clear(h.Announced)
 	*h = Head{Fields: h.Fields[:0], Announced: h.Announced[:0], Upgrade: h.Upgrade[:0]}
 }
 
-// Salvage reads from the head of a request that is refused what the answer's header fields depend
-// on: the path, Host, Origin and X-Request-Id; and for the log the method, the target behind its
-// authority, and the trace. The head may be incomplete, and is believed in nothing else.
+// Salvage extracts just enough from a rejected, possibly incomplete head to build the error response (path,
+// Host, Origin and X-Request-Id) and to log it (method, target and trace).
 func (r *Request) Salvage(h *Head) {
 	r.Reset()
 	r.Method = method(h.Method)
@@ -196,7 +191,7 @@ func (r *Request) Salvage(h *Head) {
 	r.Fields = kept
 }
 
-// maxSalvaged bounds the fields that Salvage keeps.
+// maxSalvaged limits the number of fields that Salvage keeps.
 const maxSalvaged = 8
 
 var (
@@ -208,7 +203,7 @@ var (
 	tooManyField = apierror.HeaderTooLarge
 )
 
-// readFields checks the header fields. seen is the rules of all of them together.
+// readFields validates the headers and returns the union of their traits.
 func (r *Request) readFields(h *Head) (seen header.Traits, err error) {
 	r.Fields, r.Length = h.Fields, h.Length
 	for i := range r.Fields {
@@ -246,8 +241,8 @@ func checkField(f *header.Field) error {
 	return nil
 }
 
-// isName accepts tokens without underscores: programs behind CGI and WSGI read X_User as X-User, so
-// one could be sent past a check of the other.
+// isName reports whether name is a token without underscores. CGI and WSGI treat X_User as X-User, so an
+// underscore could smuggle a header past a check.
 func isName(name []byte) bool {
 	for _, c := range name {
 		if !nameChars[c] {
@@ -292,8 +287,8 @@ func is(value []byte, what string) bool {
 	return len(value) == len(what) && bytes.EqualFold(value, []byte(what))
 }
 
-// IsHost accepts a name or address with a port or without, as Host has it. Userinfo would turn
-// into an Authorization header when fasthttp sends it on.
+// IsHost reports whether b is a valid Host value, meaning a name or address with an optional port. It rejects
+// userinfo, which could be turned into an Authorization header.
 func IsHost(b []byte) bool {
 	if len(b) > 0 && b[0] == '[' {
 		address, rest, ok := bytes.Cut(b[1:], []byte{']'})
@@ -308,7 +303,7 @@ func IsHost(b []byte) bool {
 
 const hostChars = "abcdefghijklmnopqrstuvwxyz0123456789.-ABCDEFGHIJKLMNOPQRSTUVWXYZ_~"
 
-// isPort accepts a colon and a number, or a colon, or nothing (RFC 3986 3.2.3).
+// isPort reports whether b is empty or a colon with an optional port number (RFC 3986 3.2.3).
 func isPort(b []byte) bool {
 	if len(b) == 0 {
 		return true

@@ -21,9 +21,8 @@ var (
 	asterisk     = []byte("*")
 )
 
-// readTarget takes the target apart. The query goes through byte for byte,
-// whatever encoding is in it; the path decides what endpoint is meant, and is
-// refused where two programs could read it differently.
+// readTarget parses the request target. The query is passed through untouched. The path selects the endpoint,
+// so it is rejected if two programs could interpret it differently.
 func (r *Request) readTarget(target []byte) error {
 	r.authority, r.port = nil, ""
 	if len(target) == 0 {
@@ -59,9 +58,8 @@ func (r *Request) readTarget(target []byte) error {
 	return checkDecoded(r.decoded)
 }
 
-// cutAuthority returns what of a target in absolute form is path and query, nil
-// when it has no such form. The authority is a second Host, which
-// replaces the first for some servers: Read compares the two. Without a path, OPTIONS asks for "*".
+// cutAuthority returns the path and query of an absolute-form target, or nil for any other form. Some servers
+// prefer the authority over Host, so Check requires the two to match. OPTIONS without a path means "*".
 func (r *Request) cutAuthority(target []byte) []byte {
 	scheme, rest, ok := bytes.Cut(target, []byte("://"))
 	if !ok || len(rest) == 0 {
@@ -94,16 +92,15 @@ func (r *Request) cutAuthority(target []byte) []byte {
 	return r.absolute
 }
 
-// isAuthority reports whether the authority of the target is host: in another case, with
-// the port that the target's scheme has by default, or with a dot at the end of the name,
-// it is the same (RFC 3986 6.2.3).
+// isAuthority reports whether the target's authority matches host, ignoring case, a default port and a trailing
+// dot (RFC 3986 6.2.3).
 func (r *Request) isAuthority(host []byte) bool {
 	name, port := cutPort(r.authority, r.port)
 	other, otherPort := cutPort(host, r.port)
 	return bytes.EqualFold(withoutDot(name), withoutDot(other)) && bytes.Equal(port, otherPort)
 }
 
-// cutPort takes an authority apart. port is empty if it is the usual one.
+// cutPort splits an authority. port is empty if it is the default.
 func cutPort(authority []byte, usual string) (name, port []byte) {
 	i := bytes.LastIndexByte(authority, ':')
 	if i < 0 || bytes.IndexByte(authority[i:], ']') >= 0 {
@@ -115,8 +112,8 @@ func cutPort(authority []byte, usual string) (name, port []byte) {
 	return name, port
 }
 
-// IsPath accepts an absolute path that has one meaning, whoever reads it: no
-// query, and no two slashes that could be read as the beginning of a host.
+// IsPath reports whether b is an unambiguous absolute path. It must have no query, and no double slash that
+// could be read as the start of a host.
 func IsPath(b []byte) bool {
 	if len(b) == 0 || b[0] != '/' || bytes.IndexByte(b, '?') >= 0 || bytes.Contains(b, twoSlashes) || checkBytes(b) != nil {
 		return false
@@ -127,7 +124,7 @@ func IsPath(b []byte) bool {
 
 var twoSlashes = []byte("//")
 
-// checkBytes lets only visible ASCII through; "#" would be cut off by some.
+// checkBytes allows only visible ASCII except "#", which some servers treat as the start of a fragment.
 func checkBytes(target []byte) error {
 	for _, c := range target {
 		switch {
@@ -140,9 +137,8 @@ func checkBytes(target []byte) error {
 	return nil
 }
 
-// checkPath looks at every byte of the path as it is after decoding once, and
-// tells whether anything was encoded. It never decodes twice: %252f is the
-// text %2f, which stays as it is spelled.
+// checkPath validates the decoded path and reports whether it contained any escapes. It decodes only once, so
+// %252f is the literal text %2f.
 func checkPath(path []byte) (encoded bool, err error) {
 	var s httpsyntax.Segment
 	for i := 0; i < len(path); i++ {
@@ -176,8 +172,8 @@ func checkPath(path []byte) (encoded bool, err error) {
 	return encoded, nil
 }
 
-// checkDecoded refuses overlong and other broken UTF-8 (%c0%ae is a dot to a
-// careless decoder) and the control characters beyond ASCII.
+// checkDecoded rejects non-ASCII control characters and invalid UTF-8, including overlong forms such as %c0%ae,
+// which a lax decoder reads as a dot.
 func checkDecoded(path []byte) error {
 	for i := 0; i < len(path); {
 		r, n := utf8.DecodeRune(path[i:])
@@ -205,12 +201,11 @@ func appendDecoded(dst, path []byte) []byte {
 	return dst
 }
 
-// MaxHostName is the length of the longest name that a host can have, in bytes.
+// MaxHostName is the maximum length of a host name, in bytes.
 const MaxHostName = 253
 
-// AppendHostName appends the name in a value of Host as names are compared: in lower case,
-// without the port and without a dot at its end. It appends nothing for an IPv6 address
-// and for what is too long for a name.
+// AppendHostName appends the normalized name from a Host value, in lower case and without a port or trailing
+// dot. It appends nothing for an IPv6 address or an overlong name.
 func AppendHostName(dst, host []byte) []byte {
 	if i := bytes.IndexByte(host, ':'); i >= 0 {
 		host = host[:i]
@@ -228,7 +223,7 @@ func AppendHostName(dst, host []byte) []byte {
 	return dst
 }
 
-// withoutDot cuts off the dot that may stand at the end of a full name.
+// withoutDot strips the trailing dot from a fully qualified name.
 func withoutDot(name []byte) []byte {
 	if n := len(name); n > 1 && name[n-1] == '.' {
 		return name[:n-1]

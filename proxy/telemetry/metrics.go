@@ -12,22 +12,21 @@ import (
 	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 )
 
-// otherEndpoints is the label of a domain's endpoints beyond MetricsEndpoints.
+// otherEndpoints is the label for endpoints beyond the MetricsEndpoints limit.
 const otherEndpoints = reqstats.Other
 
-// Metrics is what is counted by domain and endpoint. It implements
-// prometheus.Collector. A series is looked up at deploy, not with every call.
+// Metrics is a prometheus.Collector for per-API and per-endpoint metrics. Series are looked up at deploy time,
+// not per request.
 type Metrics struct {
-	// Unknown is for the requests without a domain.
+	// Unknown counts the requests that match no API.
 	Unknown *Series
-	// limit is how many endpoints have series of their own.
+	// limit caps the number of endpoints with separate series.
 	limit int
-	// stats begins the series of statistics that go with these; nil: none do.
+	// stats, if set, creates a statistics series for each metric series.
 	stats *reqstats.Recorder
 
 	mu sync.Mutex
-	// by has the series by domain and endpoint; own is how many of them count
-	// against limit.
+	// by holds the series by API and endpoint, and own counts those that are subject to limit.
 	by  map[string]map[string]*Series
 	own int
 }
@@ -36,8 +35,7 @@ func NewMetrics(limit int, stats *reqstats.Recorder) *Metrics {
 	return &Metrics{Unknown: &Series{}, limit: limit, stats: stats, by: map[string]map[string]*Series{}}
 }
 
-// Of returns the series for a domain's calls without an endpoint, and for those
-// of its endpoints: the ones that there are already, or new ones.
+// Of returns the series for an API's unrouted requests and for each endpoint, creating them if necessary.
 func (m *Metrics) Of(domain string, endpoints []string) (unrouted *Series, routed []*Series) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -48,7 +46,7 @@ func (m *Metrics) Of(domain string, endpoints []string) (unrouted *Series, route
 	return m.find(domain, ""), routed
 }
 
-// find returns one series. mu is held.
+// find returns or creates one series. The caller must hold mu.
 func (m *Metrics) find(domain, endpoint string) *Series {
 	of := m.by[domain]
 	if of == nil {
@@ -68,12 +66,11 @@ func (m *Metrics) find(domain, endpoint string) *Series {
 	return of[endpoint]
 }
 
-// isOwn tells whether a series counts against the limit.
+// isOwn reports whether a series counts against the limit.
 func isOwn(endpoint string) bool { return endpoint != "" && endpoint != otherEndpoints }
 
-// KeepOnly drops the series of domains and endpoints that are gone. live is asked for each
-// domain that has series: whether it is deployed, and the IDs of its endpoints if they may
-// have changed.
+// KeepOnly deletes the series of removed APIs and endpoints. For each API, live reports whether it is still
+// deployed and, if they may have changed, its endpoint IDs.
 func (m *Metrics) KeepOnly(live func(domain string) (endpoints []string, deployed, changed bool)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -104,16 +101,16 @@ func (m *Metrics) KeepOnly(live func(domain string) (endpoints []string, deploye
 	}
 }
 
-// Labels have bounded values: keys of deployed domains, classes, codes.
+// Metric labels. Each has a bounded set of values.
 const (
-	labelDomain   = "domain"   // empty while no domain is known
-	labelEndpoint = "endpoint" // "METHOD /pattern", empty where none was found, or otherEndpoints
-	labelClass    = "class"    // 1xx to 5xx; 1xx is a 101, after which another protocol begins
-	labelCode     = "code"     // an HTTP status, or a result code of five digits
-	labelTarget   = "target"   // host and port of a backend of a deployed domain
+	labelDomain   = "domain"   // empty if the request matched no API
+	labelEndpoint = "endpoint" // "METHOD /pattern", otherEndpoints, or empty without a match
+	labelClass    = "class"    // 1xx to 5xx, where 1xx means an upgrade
+	labelCode     = "code"     // an HTTP status or a five-digit result code
+	labelTarget   = "target"   // a backend's host and port
 )
 
-// Buckets are those of the histograms of times, in seconds.
+// Buckets holds the latency histogram bounds, in seconds.
 var Buckets = []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30}
 
 func requestDesc(name, help string, labels ...string) *prometheus.Desc {
@@ -180,7 +177,7 @@ func (s *Series) collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// eachStatus tells the statuses that have occurred.
+// eachStatus calls tell for each status that has occurred.
 func eachStatus(statuses *[6]atomic.Pointer[[100]atomic.Uint64], tell func(status int, n uint64)) {
 	for class := range statuses {
 		counts := statuses[class].Load()
@@ -195,25 +192,23 @@ func eachStatus(statuses *[6]atomic.Pointer[[100]atomic.Uint64], tell func(statu
 	}
 }
 
-// Series is what is counted of the requests of one endpoint. Its numbers are plain
-// atomics, which Prometheus reads when it asks: every call changes several.
+// Series holds one endpoint's metrics. Every request updates several of them, so they are plain atomics that
+// are only converted at scrape time.
 type Series struct {
 	domain, endpoint string
-	// stats counts them for statistics; nil: nobody keeps any.
+	// stats is the matching statistics series, if any.
 	stats *reqstats.Series
 
-	// statuses counts answers, by class and then by the rest of the status. A
-	// class is nil before it has occurred.
+	// statuses counts responses, indexed by status/100 and status%100. Each class is allocated on first use.
 	statuses [6]atomic.Pointer[[100]atomic.Uint64]
-	// rejections is by apierror.Place.
+	// rejections is indexed by apierror.Position.
 	rejections [apierror.MaxCodes]atomic.Uint64
 	seconds    timing
-	// in and out are bytes of bodies.
+	// in and out count body bytes.
 	in, out atomic.Uint64
 	targets atomic.Pointer[[]*target]
 }
 
-// responded counts an answer.
 func (s *Series) responded(status int) { countStatus(&s.statuses, status) }
 
 func countStatus(statuses *[6]atomic.Pointer[[100]atomic.Uint64], status int) {
@@ -229,14 +224,13 @@ func countStatus(statuses *[6]atomic.Pointer[[100]atomic.Uint64], status int) {
 	counts[status%100].Add(1)
 }
 
-// rejected counts a refusal by the gateway.
 func (s *Series) rejected(code int) {
 	if i, ok := apierror.Position(code); ok {
 		s.rejections[i].Add(1)
 	}
 }
 
-// ended counts what is known at the end of an answer.
+// ended records the latency and sizes of a completed response.
 func (s *Series) ended(took time.Duration, in, out int64) {
 	s.seconds.observe(took)
 	if in > 0 {
@@ -247,19 +241,19 @@ func (s *Series) ended(took time.Duration, in, out int64) {
 	}
 }
 
-// target is a backend as the calls of one endpoint have seen it.
+// target counts one endpoint's requests to one backend.
 type target struct {
 	name     string
 	statuses [6]atomic.Pointer[[100]atomic.Uint64]
-	// failed is by the place of the code that was answered instead.
+	// failed counts gateway errors, indexed by apierror.Position.
 	failed [apierror.MaxCodes]atomic.Uint64
 }
 
-// maxTargets bounds the targets of one endpoint that are told apart.
+// maxTargets limits the number of targets tracked per endpoint.
 const maxTargets = 256
 
-// called counts a call of a backend; code is that of the refusal where
-// no answer came that could be passed on, or 0.
+// called counts a backend request. code is the gateway's error code if there was no usable response, and 0
+// otherwise.
 func (s *Series) called(name string, status, code int) {
 	t := s.target(name)
 	if t == nil {
@@ -272,7 +266,7 @@ func (s *Series) called(name string, status, code int) {
 	countStatus(&t.statuses, status)
 }
 
-// target finds one by its name, or makes it; nil: there are too many.
+// target finds or creates a target. It returns nil if there are too many.
 func (s *Series) target(name string) *target {
 	for {
 		had := s.targets.Load()
@@ -296,17 +290,17 @@ func (s *Series) target(name string) *target {
 	}
 }
 
-// timing is a histogram of times.
+// timing is a latency histogram.
 type timing struct {
-	// buckets are by the places of Buckets, the last is beyond those.
+	// buckets is indexed like Buckets, followed by an overflow bucket.
 	buckets [maxBuckets]atomic.Uint64
 	nanos   atomic.Int64
 }
 
-// maxBuckets is at least one more than there are bounds.
+// maxBuckets must be greater than len(Buckets).
 const maxBuckets = 16
 
-// bounds are Buckets as times.
+// bounds is Buckets as durations.
 var bounds = func() (b []time.Duration) {
 	for _, seconds := range Buckets {
 		b = append(b, time.Duration(seconds*float64(time.Second)))
@@ -323,7 +317,7 @@ func (t *timing) observe(took time.Duration) {
 	t.nanos.Add(int64(took))
 }
 
-// read returns what a Prometheus histogram consists of.
+// read returns the values for a Prometheus histogram.
 func (t *timing) read() (count uint64, sum float64, cumulative map[float64]uint64) {
 	cumulative = make(map[float64]uint64, len(Buckets))
 	for i := range len(Buckets) + 1 {

@@ -1,5 +1,5 @@
-// Package telemetry writes what became of each request: into metrics, statistics, the access
-// log and traces. One value tells all of them, so that they never differ.
+// Package telemetry records each request's outcome in the metrics, statistics, access log and traces. All four
+// are fed from the same value, so they always agree.
 package telemetry
 
 import (
@@ -13,57 +13,54 @@ import (
 	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 )
 
-// Outcome is what is known of a request when its answer has been made.
+// Outcome is what is known about a request when its response is ready to send.
 type Outcome struct {
-	// Entry is what the access log tells, but for what only the end of the answer
-	// brings: bytes, the whole time, and who has cut the answer off. Nothing of its
-	// slices is kept.
+	// Entry is the access log entry, except for the byte counts, total time and Cut, which are filled in at the
+	// end. Its slices are not retained.
 	accesslog.Entry
-	// Series are the numbers of its endpoint. Trace is its trace; nil: it has none.
+	// Series holds the endpoint's metrics. Trace is nil if the request is not traced.
 	Series *Series
 	Trace  Trace
-	// Sold counts the calls of the consumer's product; nil: the consumer has none.
+	// Sold is the series for the consumer's product, if any.
 	Sold *reqstats.Series
-	// Host and Scheme are those that the client, or a trusted proxy, says.
+	// Host and Scheme are as reported by the client or a trusted proxy.
 	Host   []byte
 	Scheme string
-	// Sent is how many bytes the body of the answer has, as far as that is known.
+	// Sent is the size of the response body in bytes, if it is already known.
 	Sent int64
-	// Charged has Entry.QuotaUnits when the answer has ended; nil: they are final.
+	// Charged, if set, holds the final Entry.QuotaUnits once the response has ended.
 	Charged *atomic.Int64
-	// Log gets a line; nil: there is no log.
+	// Log is the access log, if any.
 	Log *accesslog.Log
 }
 
-// Request is the record of one request, from its answer to the end of that answer, which
-// is later: the answer has to be sent. It belongs to the connection, or stream, that the
-// request came by, and is used again for the next one.
+// Request tracks a request from the time its response is ready until it has been sent. It belongs to the
+// connection or stream, and is reused for the next request.
 type Request struct {
-	// pending is true from Answer until End.
+	// pending is true between Respond and End.
 	pending atomic.Bool
 	begin   time.Time
 	series  *Series
-	sold    *reqstats.Series  // as in Answered
-	outcome reqstats.Outcome  // but for what is known at the end
-	trace   Trace             // nil: it is not traced
-	line    *accesslog.Record // nil: there is no log
+	sold    *reqstats.Series  // see Outcome
+	outcome reqstats.Outcome  // completed by End
+	trace   Trace             // nil if the request is not traced
+	line    *accesslog.Record // nil without an access log
 	log     *accesslog.Log
-	charged *atomic.Int64 // as in Answered
-	// In and Out are bytes of the bodies; who moves them counts them here. In is set
-	// by End where the body of the request has been read on since.
+	charged *atomic.Int64 // see Outcome
+	// In and Out count body bytes, and are updated by the code that transfers them. End refreshes In if the
+	// request body was still being read.
 	In, Out int64
-	// begun is the time to the answer's beginning where that is what counts as its
-	// latency, since it ends when somebody has had enough; 0: the whole time counts.
+	// begun, if nonzero, is the time to the start of an open-ended response, and is reported as its latency.
 	begun time.Duration
-	// cut is who has cut the answer off, missing what was not sent of a write.
+	// cut records who aborted the response, and missing counts the bytes that could not be written.
 	cut     atomic.Uint32
 	missing atomic.Int64
 }
 
-// Cut is who has cut an answer off.
+// Cut identifies who aborted a response.
 type Cut uint32
 
-// The values of Cut; the zero value is nobody.
+// The values of Cut. Zero means that the response was not aborted.
 const (
 	ByClient Cut = 1 + iota
 	ByServer
@@ -72,18 +69,17 @@ const (
 
 var cutNames = [...]string{"", accesslog.Client, accesslog.Backend, accesslog.Gateway}
 
-// Begin is for a request that begins.
+// Begin resets the record for a new request.
 func (r *Request) Begin() {
 	r.cut.Store(0)
 	r.missing.Store(0)
 	r.begun = 0
 }
 
-// CutBy notes who has cut the answer off, if it is the first.
+// CutBy records who aborted the response. Only the first call counts.
 func (r *Request) CutBy(who Cut) { r.cut.CompareAndSwap(0, uint32(who)) }
 
-// Unsent notes that n bytes could not be written to the client, if err says so,
-// and returns err.
+// Unsent records that n bytes could not be written to the client if err is not nil. It returns err.
 func (r *Request) Unsent(n int, err error) error {
 	if err == nil {
 		return nil
@@ -97,14 +93,13 @@ func (r *Request) Unsent(n int, err error) error {
 	return err
 }
 
-// Lasts notes that the answer goes on for as long as somebody wants it: its latency is
-// the time to its beginning.
+// Lasts marks the response as open-ended, so that its latency is the time until it started.
 func (r *Request) Lasts(begun time.Duration) { r.begun = begun }
 
-// Pending tells whether an answer has been made whose end is not told yet.
+// Pending reports whether Respond has been called but End has not.
 func (r *Request) Pending() bool { return r.pending.Load() }
 
-// Respond tells of an answer that has been made, and keeps what End needs.
+// Respond records a response and saves the values that End needs.
 func (r *Request) Respond(a *Outcome) {
 	a.Series.responded(a.Status)
 	if a.ResultCode != 0 {
@@ -124,9 +119,8 @@ func (r *Request) Respond(a *Outcome) {
 	r.pending.Store(true)
 }
 
-// End tells of the end of the answer: it has been sent, or never will be. It may be called
-// again, and does nothing then. received, unless it is nil, is asked for the bytes of the
-// request's body.
+// End completes the record, whether or not the response was sent. Further calls do nothing. If received is not
+// nil, it supplies the request body's size.
 func (r *Request) End(received func() int64) {
 	if !r.pending.Load() || !r.pending.CompareAndSwap(true, false) {
 		return
@@ -160,23 +154,21 @@ func (r *Request) End(received func() int64) {
 	}
 }
 
-// Tracer records requests in traces. Begin may be called at the same time.
+// Tracer traces requests. It must be safe for concurrent use.
 type Tracer interface {
-	// Begin begins the record of a request whose head came at a time, in the trace
-	// that its traceparent and tracestate say, empty where it has none. Nothing
-	// of the two is kept.
+	// Begin starts the span for a request that arrived at the given time. parent and state are its traceparent
+	// and tracestate, which may be empty and are not retained.
 	Begin(at time.Time, parent, state []byte) Trace
 }
 
-// Trace is the record of one request in a trace.
+// Trace is one request's server span.
 type Trace interface {
 	plugin.Trace
-	// ID is that of the trace, 32 hexadecimal digits.
+	// ID returns the trace ID as 32 hexadecimal digits.
 	ID() string
-	// Responded is told what is known when the answer has been made. Nothing of
-	// the request's texts is kept.
+	// Responded is called when the response is ready. It must not retain a's slices.
 	Responded(a *Outcome)
-	// Ended is told when the answer has been sent, or who has cut it off; see
-	// accesslog.Entry. It is the last, and perhaps another goroutine's.
+	// Ended is called last, possibly from another goroutine, when the response has been sent or aborted. See
+	// accesslog.Entry for cut.
 	Ended(bytesIn, bytesOut int64, cut string)
 }

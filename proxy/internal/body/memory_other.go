@@ -2,8 +2,7 @@
 
 package body
 
-// moreMemory appends a piece of fresh memory: the garbage collector's, because
-// what madvise does differs among the other systems.
+// moreMemory appends a piece from the heap, because madvise behaves differently across other systems.
 func moreMemory(pieces [][]byte, size int) [][]byte { return append(pieces, make([]byte, size)) }
 
 // cool leaves a free piece to the garbage collector.

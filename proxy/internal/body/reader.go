@@ -1,5 +1,4 @@
-// Package body reads the bodies of requests off a connection, strictly, and
-// holds them in memory that is bounded for all clients together and for each.
+// Package body reads request bodies strictly, and buffers them within a total and a per-client memory budget.
 package body
 
 import (
@@ -13,45 +12,43 @@ import (
 	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
 )
 
-// maxWaste bounds what a client may send around its data.
+// maxWaste limits the chunk framing overhead that a client may send.
 const maxWaste = 16 << 10
 
-// The lengths of bodies whose end is not known at their beginning: chunks say it, or io.EOF.
+// Special lengths for bodies that end with a last chunk or with io.EOF.
 const (
 	Chunked = httpsyntax.Chunked
 	Open    = httpsyntax.Open
 )
 
-// Limits are those of one body. Start sets Waste.
+// Limits holds the limits for one body. Start sets Waste.
 type Limits = httpsyntax.Limits
 
-// ErrPause: nothing has come for a moment. Reading may go on.
+// ErrPause means that the client has paused briefly. Reading can continue.
 var ErrPause = errors.New("a pause in the body")
 
-// Source is the connection that a body comes from, behind its head.
+// Source is the connection that a body is read from.
 type Source interface {
-	// Buffered returns bytes that are already here, without taking them. It
-	// waits for nothing; what it returns is good until the next call.
+	// Buffered returns the available bytes without blocking or consuming them. They are valid until the next
+	// call.
 	Buffered() []byte
-	// Discard takes the first n of them.
+	// Discard consumes n buffered bytes.
 	Discard(n int)
-	// Fill waits for bytes and adds them to those that are buffered, for which
-	// there must be room. io.EOF means that the client sends no more; after
-	// ErrPause it can be called again.
+	// Fill waits for more bytes and adds them to the buffer, which must have room. It returns io.EOF once the
+	// client has stopped sending, and may be called again after ErrPause.
 	Fill() error
-	// Read takes bytes, buffered ones first, and else waits for some.
+	// Read consumes buffered bytes, or waits for more if there are none.
 	Read(p []byte) (int, error)
 }
 
-// Reader reads one body. What it returns is data only: chunk lines are checked
-// and dropped, and so are trailers unless Limits.Keep is true.
+// Reader reads one body. It validates and strips chunk framing, and drops trailers unless Limits.Keep is set.
 type Reader struct {
 	src     Source
 	framing httpsyntax.Framing
 	err     error
 }
 
-// Start begins the body of a given length, Chunked or Open.
+// Start begins a body of the given length, which may be Chunked or Open.
 func (r *Reader) Start(src Source, length int64, limits Limits) {
 	r.src, r.err = src, nil
 	limits.Waste = maxWaste
@@ -61,24 +58,23 @@ func (r *Reader) Start(src Source, length int64, limits Limits) {
 // Done reports whether the body was read to its end.
 func (r *Reader) Done() bool { return r.framing.Ended() }
 
-// Limit lowers how long the body may become. It is to be called before the
-// first Read.
+// Limit lowers the size limit. It must be called before the first Read.
 func (r *Reader) Limit(bytes int64) {
 	r.framing.Limit(bytes)
 }
 
-// Err is why the body cannot be read on, nil as long as it can.
+// Err returns the permanent read error, if any.
 func (r *Reader) Err() error { return r.err }
 
-// Received is how many bytes of the body have been taken.
+// Received returns the number of body bytes consumed.
 func (r *Reader) Received() int64 {
 	return r.framing.Taken()
 }
 
-// Trailers are the lines behind the last chunk, if Limits.Keep is true.
+// Trailers returns the trailer lines if Limits.Keep is set.
 func (r *Reader) Trailers() []byte { return r.framing.Trailers() }
 
-// Rest is what is left of a body whose length is known, else Chunked.
+// Rest returns the number of bytes remaining, or Chunked if it is unknown.
 func (r *Reader) Rest() int64 {
 	if !r.framing.Sized() && !r.Done() {
 		return Chunked
@@ -86,9 +82,8 @@ func (r *Reader) Rest() int64 {
 	return r.framing.Left()
 }
 
-// Read reads some of the body. io.EOF means that this was the whole of it;
-// where the connection ended before, the error is io.ErrUnexpectedEOF, never
-// io.EOF. After ErrPause it can be called again.
+// Read implements io.Reader. It returns io.EOF only for a complete body, and io.ErrUnexpectedEOF if the
+// connection ends early. It may be called again after ErrPause.
 func (r *Reader) Read(p []byte) (n int, err error) {
 	for err == nil && r.err == nil {
 		switch {
@@ -113,7 +108,7 @@ func (r *Reader) Read(p []byte) (n int, err error) {
 	return 0, r.status(err)
 }
 
-// status is why reading has stopped: for good, or by err for now.
+// status returns the permanent error if there is one, and err otherwise.
 func (r *Reader) status(err error) error {
 	if r.err != nil {
 		return r.err
@@ -121,16 +116,15 @@ func (r *Reader) status(err error) error {
 	return err
 }
 
-// Ended reports whether the whole body has been read, as far as what is
-// buffered shows. It waits for nothing.
+// Ended reports whether the buffered bytes show that the body is complete. It never blocks.
 func (r *Reader) Ended() bool {
 	for r.err == nil && !r.Done() && !r.framing.Data() && len(r.src.Buffered()) > 0 {
-		_ = r.between() // it is in r.err
+		_ = r.between() // stored in r.err
 	}
 	return r.Done()
 }
 
-// await waits for data without taking any. io.EOF means that none is to come.
+// await waits for data without consuming it. It returns io.EOF at the end of the body.
 func (r *Reader) await() (err error) {
 	for err == nil && r.err == nil {
 		switch {
@@ -147,7 +141,7 @@ func (r *Reader) await() (err error) {
 	return r.status(err)
 }
 
-// between reads what stands between data.
+// between reads chunk framing.
 func (r *Reader) between() error {
 	b := r.src.Buffered()
 	if len(b) == 0 {
@@ -161,7 +155,7 @@ func (r *Reader) between() error {
 	return err
 }
 
-// fail remembers why the body cannot be read on, unless it can.
+// fail records err if it is permanent.
 func (r *Reader) fail(err error) error {
 	if err == io.EOF {
 		if r.framing.End() {
@@ -175,8 +169,7 @@ func (r *Reader) fail(err error) error {
 	return err
 }
 
-// Skip drops what is buffered of the body and reports whether that was the
-// rest of it. It waits for nothing.
+// Skip discards the buffered part of the body without blocking, and reports whether that completed it.
 func (r *Reader) Skip() bool {
 	for r.err == nil && !r.Done() {
 		b := r.src.Buffered()
@@ -189,13 +182,13 @@ func (r *Reader) Skip() bool {
 			r.framing.Take(n)
 			continue
 		}
-		_ = r.between() // it is in r.err
+		_ = r.between() // stored in r.err
 	}
 	return r.Done()
 }
 
-// Window returns the whole body where it stands in the source's buffer, and
-// takes it, when its length is known and all of it is there.
+// Window consumes and returns the body without copying, if its length is known and it is entirely in the
+// source's buffer.
 func (r *Reader) Window() (body []byte, ok bool) {
 	b := r.src.Buffered()
 	if r.err != nil || !r.framing.Sized() || int64(len(b)) < r.framing.Left() {
@@ -209,31 +202,30 @@ func (r *Reader) Window() (body []byte, ok bool) {
 	return b, true
 }
 
-// A client that sends or reads slowly is waited for as long as it gets on: a
-// pause may last for the timeout, and when it has been waited for longer than
-// slowStart, slowRate bytes must have moved for each second of that.
+// A slow client is tolerated as long as it makes progress. Each stall may last up to the timeout, and once the
+// total wait exceeds slowStart, the client must have averaged slowRate.
 const (
 	slowStart = 10 * time.Second
-	slowRate  = 240 // bytes a second
+	slowRate  = 240 // bytes per second
 )
 
-// Pace is what one client did while it was waited for.
+// Pace tracks a client's transfer rate while we wait for it.
 type Pace struct {
-	// Timeout is how long a pause may last.
+	// Timeout limits each stall.
 	Timeout time.Duration
 
 	moved  int64
 	waited time.Duration
-	// paused is the wait since the last byte.
+	// paused is the time since the last byte.
 	paused time.Duration
 }
 
-// NextTimeout is how long to wait for the next byte.
+// NextTimeout returns how long to wait for the next byte.
 func (p *Pace) NextTimeout() time.Duration {
 	return min(p.Timeout-p.paused, max(slowStart, time.Duration(p.moved)*(time.Second/slowRate))-p.waited)
 }
 
-// Note adds one wait and what it brought.
+// Note records a wait that transferred n bytes.
 func (p *Pace) Note(n int, waited time.Duration) {
 	p.moved += int64(n)
 	p.waited += waited
@@ -242,17 +234,16 @@ func (p *Pace) Note(n int, waited time.Duration) {
 	}
 }
 
-// ErrStopped: nobody wants the rest of the body.
+// ErrStopped means that the rest of the body is no longer needed.
 var ErrStopped = errors.New("nobody wants the rest of the body")
 
-// Upload is a body that goes to the backend while it comes. It belongs to the connection or
-// stream of the client: the request may be answered before the body has ended. It implements
-// upstream.Source.
+// Upload implements upstream.Source for a body that streams to the backend. It belongs to the client's
+// connection or stream, because the response may be sent before the body ends.
 type Upload struct {
 	owner  Owner
 	reader *Reader
-	// held is what has come of the body, sent are how many of its pieces are; then buf, one
-	// of them, is what the rest goes through.
+	// held is the buffered start of the body, and sent counts its pieces that have been returned. One of them
+	// is then reused as buf for the rest.
 	held Held
 	sent int
 	buf  []byte
@@ -264,18 +255,18 @@ type Upload struct {
 
 // Owner is the connection or stream that an Upload reads from.
 type Owner interface {
-	// Contain is deferred around each read, and makes a panic an error.
+	// Contain is deferred around each read, and converts a panic into an error.
 	Contain(*error)
-	// Halt makes reads fail without waiting, now and from then on.
+	// Halt makes the current and all future reads fail immediately.
 	Halt()
-	// Trailers are the lines behind a body that has ended.
+	// Trailers returns the trailer lines once the body has ended.
 	Trailers() []byte
 }
 
-// NewUpload makes an Upload of what is held of a body, which it takes over, and the rest.
+// NewUpload returns an Upload that sends held and then the rest of the body. It takes ownership of held.
 func NewUpload(owner Owner, reader *Reader, held Held) *Upload {
 	u := &Upload{owner: owner, reader: reader, held: held, done: make(chan struct{})}
-	if len(held.Pieces) == 1 && len(held.Pieces[0]) == 0 { // of Prepare
+	if len(held.Pieces) == 1 && len(held.Pieces[0]) == 0 { // the empty piece from Prepare
 		u.sent = 1
 	}
 	return u
@@ -319,7 +310,7 @@ func (u *Upload) Stop() {
 	u.owner.Halt()
 }
 
-// Stopped tells whether Stop was called. u may be nil.
+// Stopped reports whether Stop was called. u may be nil.
 func (u *Upload) Stopped() bool { return u != nil && u.stopped.Load() }
 
 // Close implements upstream.Source.
@@ -328,8 +319,8 @@ func (u *Upload) Close() {
 	close(u.done)
 }
 
-// UnderWay reports whether the client still has to send a part of the body, and somebody reads it.
-// A backend may have answered the last piece before Close is called. u may be nil.
+// UnderWay reports whether the body is still being read from the client. It turns false after the last byte,
+// because a backend may respond before Close is called. u may be nil.
 func (u *Upload) UnderWay() bool { return !u.closed() && !u.whole.Load() }
 
 // closed reports whether Close was called.
@@ -345,7 +336,7 @@ func (u *Upload) closed() bool {
 	}
 }
 
-// End waits until nobody reads the body any more. u may be nil.
+// End stops the upload and waits for its reader to finish. u may be nil.
 func (u *Upload) End() {
 	if !u.closed() {
 		u.Stop()
@@ -355,7 +346,7 @@ func (u *Upload) End() {
 
 var cutBody = apierror.Malformed("the connection ended in the body")
 
-// Rejection is the answer to a request whose body could not be read.
+// Rejection returns the error response for a body that could not be read.
 func Rejection(err error) *apierror.Sealed {
 	switch {
 	case errors.Is(err, httpsyntax.ErrTooLarge):
@@ -373,10 +364,10 @@ func Rejection(err error) *apierror.Sealed {
 	if errors.As(err, &m) {
 		return malformedBodies[m]
 	}
-	return cutBody // reset: nobody reads it
+	return cutBody // the connection was reset, so the response will not be read
 }
 
-// malformedBodies are the answers to httpsyntax.MalformedBodies.
+// malformedBodies holds the response for each of httpsyntax.MalformedBodies.
 var malformedBodies = func() map[httpsyntax.Malformed]*apierror.Sealed {
 	m := make(map[httpsyntax.Malformed]*apierror.Sealed)
 	for _, what := range httpsyntax.MalformedBodies {

@@ -6,54 +6,51 @@ import (
 	"sync"
 )
 
-// ErrNoMemory: the budget has no more for this body.
+// ErrNoMemory means that the memory budget is exhausted.
 var ErrNoMemory = errors.New("the budget for bodies is used up")
 
-// A body begins with small pieces, so that one of which little comes holds
-// little, and goes on with large ones, so that a long one is read with few
-// calls.
+// A body starts with small pieces, so that a stalled one uses little memory, and continues with large ones, so
+// that a long one needs few system calls.
 const (
 	SmallPiece = 16 << 10
 	LargePiece = 64 << 10
-	// smallPieces is how many small ones come first.
+	// smallPieces is the number of small pieces per body.
 	smallPieces = 2
 )
 
-// Overhead is what a body that is waited for counts besides its pieces: about
-// what its connection and call need, so that they have their bound too.
+// Overhead is charged for each body in addition to its pieces. It approximates the memory of the connection and
+// request, so that the budget limits those too.
 const Overhead = 16 << 10
 
-// Store holds the bodies of a process.
+// Store allocates the memory for all request bodies.
 type Store struct {
 	budget       *Budget
 	small, large Memory
 }
 
-// NewStore makes a Store that holds what a Budget allows.
+// NewStore returns a Store that is limited by b.
 func NewStore(b *Budget) *Store {
 	return &Store{budget: b, small: Memory{size: SmallPiece, warmest: 2 << 20}, large: Memory{size: LargePiece, warmest: 14 << 20}}
 }
 
-// Held is a body in memory. The zero value is none; it can be used again after
-// Release.
+// Held is a buffered body. The zero value is empty, and it can be reused after Release.
 type Held struct {
-	// Pieces are the body's bytes, in order.
+	// Pieces holds the body's bytes in order.
 	Pieces [][]byte
 
 	store   *Store
 	account Account
 }
 
-// Collect reads a body until its end, io.EOF; until more than most bytes of it
-// are there, nil; or until a pause behind the first ones, ErrPause. A piece is
-// taken when there is data for it, never before. Whatever the error, Release
-// gives the pieces back.
+// Collect buffers a body. It returns io.EOF at the end, nil once it holds more than most bytes, or ErrPause if
+// the client pauses after the first bytes. Pieces are only allocated when there is data for them. The caller
+// must call Release regardless of the result.
 func (h *Held) Collect(s *Store, a Account, r *Reader, most int) error {
 	if !a.Take(Overhead) {
 		return ErrNoMemory
 	}
 	h.store, h.account = s, a
-	var piece []byte // of the last one, what is free
+	var piece []byte // the free part of the last piece
 	for have := 0; have <= most; {
 		if len(piece) == 0 {
 			err := r.await()
@@ -79,7 +76,7 @@ func (h *Held) Collect(s *Store, a Account, r *Reader, most int) error {
 	return nil
 }
 
-// Prepare takes the memory for a body that streams from its first byte on.
+// Prepare allocates the buffer for a body that streams from its first byte.
 func (h *Held) Prepare(s *Store, a Account) error {
 	if !a.Take(Overhead) {
 		return ErrNoMemory
@@ -89,7 +86,7 @@ func (h *Held) Prepare(s *Store, a Account) error {
 	return err
 }
 
-// grow takes one more piece.
+// grow allocates another piece.
 func (h *Held) grow() ([]byte, error) {
 	m := h.store.memory(len(h.Pieces))
 	if !h.account.Take(m.size) {
@@ -100,7 +97,7 @@ func (h *Held) grow() ([]byte, error) {
 	return p, nil
 }
 
-// memory is where the i-th piece of a body comes from.
+// memory returns the allocator for a body's i-th piece.
 func (s *Store) memory(i int) *Memory {
 	if i < smallPieces {
 		return &s.small
@@ -108,8 +105,7 @@ func (s *Store) memory(i int) *Memory {
 	return &s.large
 }
 
-// Keep gives back all pieces but one, and returns that one's memory to be used
-// for what is still to come. Nobody may use the others any more.
+// Keep frees all pieces but the last, which it returns as a buffer for the rest of the body.
 func (h *Held) Keep() []byte {
 	last := len(h.Pieces) - 1
 	for i := range h.Pieces[:last] {
@@ -119,7 +115,7 @@ func (h *Held) Keep() []byte {
 	return kept[:cap(kept)]
 }
 
-// Release gives the pieces back. Nobody may use them any more.
+// Release frees the pieces, which must not be used afterwards.
 func (h *Held) Release() {
 	if h.store == nil {
 		return
@@ -131,7 +127,7 @@ func (h *Held) Release() {
 	*h = Held{Pieces: h.Pieces[:0]}
 }
 
-// giveBack gives the i-th piece back, unless that has happened.
+// giveBack frees the i-th piece if it is still held.
 func (h *Held) giveBack(i int) {
 	if p := h.Pieces[i]; p != nil {
 		m := h.store.memory(i)
@@ -141,8 +137,7 @@ func (h *Held) giveBack(i int) {
 	}
 }
 
-// Budget is how many bytes of memory bodies may hold, together and for each
-// client. Its methods may be called at the same time.
+// Budget limits the memory for bodies, in total and per client. It is safe for concurrent use.
 type Budget struct {
 	total, each int64
 
@@ -151,12 +146,12 @@ type Budget struct {
 	clients map[netip.Addr]int64
 }
 
-// NewBudget makes a Budget of so many bytes in all, and for one client.
+// NewBudget returns a Budget with the given total and per-client limits in bytes.
 func NewBudget(total, each int64) *Budget {
 	return &Budget{total: total, each: each, clients: make(map[netip.Addr]int64)}
 }
 
-// Take takes n bytes for a client, or reports that it may not have them.
+// Take reserves n bytes for a client, and reports whether they were available.
 func (b *Budget) Take(client netip.Addr, n int) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -169,7 +164,7 @@ func (b *Budget) Take(client netip.Addr, n int) bool {
 	return true
 }
 
-// Hold takes n bytes for a client that it uses already, whatever is left.
+// Hold charges a client for n bytes that are already in use, even if that exceeds the limits.
 func (b *Budget) Hold(client netip.Addr, n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -177,10 +172,10 @@ func (b *Budget) Hold(client netip.Addr, n int) {
 	b.clients[client] += int64(n)
 }
 
-// Share is how many bytes one client may have.
+// Share returns the per-client limit.
 func (b *Budget) Share() int64 { return b.each }
 
-// Give gives back what a client has taken.
+// Give releases n of a client's bytes.
 func (b *Budget) Give(client netip.Addr, n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -192,42 +187,40 @@ func (b *Budget) Give(client netip.Addr, n int) {
 	}
 }
 
-// Held is how many bytes are taken.
+// Held returns the number of bytes in use.
 func (b *Budget) Held() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.held
 }
 
-// Of is the account of one client; the zero Addr is one like any other.
+// Of returns a client's account. The zero Addr is treated like any other client.
 func (b *Budget) Of(client netip.Addr) Account { return Account{b, client} }
 
-// Account is one client's side of a Budget.
+// Account is one client's view of a Budget.
 type Account struct {
 	budget *Budget
 	client netip.Addr
 }
 
-// Take takes n bytes, or reports that it may not have them.
+// Take reserves n bytes, and reports whether they were available.
 func (a Account) Take(n int) bool { return a.budget.Take(a.client, n) }
 
-// Hold takes n bytes that are in use already, whatever is left.
+// Hold charges n bytes that are already in use, even if that exceeds the limits.
 func (a Account) Hold(n int) { a.budget.Hold(a.client, n) }
 
-// Give gives n bytes back.
+// Give releases n bytes.
 func (a Account) Give(n int) { a.budget.Give(a.client, n) }
 
-// Memory gives out pieces of memory of one size. They are not the garbage
-// collector's where the system has another way: its heap may grow to twice of
-// what is held, and shrinks late. Its methods may be called at the same time.
+// Memory allocates fixed-size pieces. Where possible it bypasses the Go heap, which can grow to twice the live
+// data and is slow to shrink. It is safe for concurrent use.
 type Memory struct {
 	size int
-	// warmest bounds the memory of free pieces that is kept for the next body.
+	// warmest limits the bytes of free pieces that stay resident.
 	warmest int
 
 	mu sync.Mutex
-	// warm are free pieces as they were given back, cold those whose memory
-	// the system has again.
+	// warm holds free pieces that are resident, and cold those whose memory was returned to the system.
 	warm, cold [][]byte
 }
 
@@ -256,7 +249,7 @@ func (m *Memory) give(p []byte) {
 	}
 }
 
-// move takes the last of from to the end of to.
+// move moves the last element of from to the end of to.
 func move(to, from [][]byte) (_, _ [][]byte) {
 	last := len(from) - 1
 	to = append(to, from[last])

@@ -1,7 +1,9 @@
-// Package h2flow looks after the flow control of HTTP/2 connections (RFC 9113 6.9), whose frames net/http
-// reads and writes. It counts what a node holds of bodies that nobody has read: only the frames tell how
-// much that is. And it gives large windows to the streams whose bodies are read quickly: a window bounds
-// how much can be sent in one round trip, but all windows together must fit into the memory for bodies.
+// Package h2flow adds memory accounting and adaptive windows to net/http's HTTP/2 flow control (RFC 9113 6.9),
+// by inspecting the frames on a connection.
+//
+// Only the frames reveal how much unread body data a node is holding, which this package charges to a memory
+// budget. It also grows the windows of streams that are read quickly. A window limits throughput per round
+// trip, but all windows together must fit in the budget, so they cannot all be large.
 package h2flow
 
 import (
@@ -9,28 +11,28 @@ import (
 	"sync"
 )
 
-// Memory is a budget that the bytes count in. Its methods may be called at the same time.
+// Memory is a memory budget. It must be safe for concurrent use.
 type Memory interface {
-	// Take asks for n bytes, or reports that there are not so many left.
+	// Take reserves n bytes, and reports whether they were available.
 	Take(n int) bool
-	// Hold takes n bytes that are in use already, even if the budget is used up.
+	// Hold charges n bytes that are already in use, even if the budget is exhausted.
 	Hold(n int)
-	// Give returns n bytes.
+	// Give releases n bytes.
 	Give(n int)
 }
 
 const (
-	// FirstWindow is the window of a stream at its beginning. A client may send 65,535 bytes before it
-	// knows our windows (RFC 9113 6.9.2).
+	// FirstWindow is a stream's initial window. A client may send 65,535 bytes before it learns our settings
+	// (RFC 9113 6.9.2).
 	FirstWindow = 64 << 10
-	// MostWindow is the window that a stream can get. net/http must be told that each has it.
+	// MostWindow is the largest stream window. net/http must be configured as if every stream had it.
 	MostWindow = 1 << 20
-	// Step is how many unread bytes are counted together. Fewer are not counted.
+	// Step is the granularity at which unread bytes are charged, rounding down.
 	Step = 16 << 10
 )
 
-// Control sees the frames of one connection. Its methods may be called at the same time, but only one
-// goroutine calls Received, and one calls Sent.
+// Control observes one connection's frames. It is safe for concurrent use, except that Received and Sent must
+// each be called from a single goroutine.
 type Control struct {
 	memory            Memory
 	received, written frames
@@ -38,44 +40,43 @@ type Control struct {
 	client bool
 
 	mu sync.Mutex
-	// opening is how much the first WINDOW_UPDATE frames add to the window of the connection.
-	// They give nothing back.
+	// opening is the amount by which the first WINDOW_UPDATE frames enlarge the connection's window, as opposed
+	// to acknowledging data.
 	opening int
-	// unread are the DATA frames that came, without what WINDOW_UPDATE frames have given back; held is
-	// how much of that counts in memory.
+	// unread is the DATA received but not yet acknowledged by WINDOW_UPDATE, and held is the part charged to
+	// memory.
 	unread, held int
-	// spare is what of the connection's window no stream has, and extra what streams have of it beside
-	// their first window. It has the streams on which a body may come. newest is the last that began.
+	// spare is the unassigned part of the connection's window. extra maps each stream that can receive data to
+	// its window beyond FirstWindow. latest is the most recent stream ID.
 	spare  int
 	extra  map[uint32]int
 	latest uint32
 	told   bool // the first SETTINGS were sent
 	ended  bool
-	// watched has the functions of Watch by stream. finished are those whose stream ends with the
-	// bytes that are being written; only the goroutine of Sent uses them.
+	// watched holds the Watch callbacks by stream. finished holds those to call once the current write
+	// completes, and belongs to the goroutine that calls Sent.
 	watched  map[uint32]func()
 	finished []func()
 }
 
-// NewServer makes a Control for the connection of a client. All bodies together have a window of so many
-// bytes, of which streams that are read quickly can get spare bytes.
+// NewServer returns a Control for a client's connection with the given total window, of which spare bytes are
+// available to fast streams.
 func NewServer(window, spare int, m Memory) *Control {
 	return &Control{memory: m, opening: window - initialWindow, spare: spare, extra: map[uint32]int{}, received: frames{skip: len(preface)}}
 }
 
-// NewClient makes a Control for the connection to a backend; net/http adds window bytes to the
-// initial window.
+// NewClient returns a Control for a backend connection. net/http adds window bytes to its initial window.
 func NewClient(window, spare int, m Memory) *Control {
 	return &Control{memory: m, opening: window, spare: spare, extra: map[uint32]int{}, client: true, written: frames{skip: len(preface)}}
 }
 
 const (
 	preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-	// initialWindow is the window of each connection at its beginning.
+	// initialWindow is the protocol's initial connection window.
 	initialWindow = 65535
 )
 
-// Received sees the bytes that were read from the connection.
+// Received inspects bytes read from the connection.
 func (c *Control) Received(p []byte) {
 	for {
 		f := c.received.next(&p)
@@ -100,11 +101,11 @@ func (c *Control) Received(p []byte) {
 	}
 }
 
-// Sent sees the bytes that are about to be written to the connection, and returns what to write in their
-// place. That is good until the next call.
+// Sent inspects bytes that are about to be written and returns the bytes to write instead, which are valid
+// until the next call.
 func (c *Control) Sent(p []byte) []byte {
 	rest, copied := p, false
-	own := func() { // the bytes belong to whoever writes them
+	own := func() { // p belongs to the caller, so copy it before modifying it
 		if !copied {
 			p, copied = append([]byte(nil), p...), true
 		}
@@ -114,7 +115,7 @@ func (c *Control) Sent(p []byte) []byte {
 		if f == nil {
 			return p
 		}
-		at := len(p) - len(rest) // behind what f has
+		at := len(p) - len(rest) // the offset just after f
 		switch f.kind() {
 		case settings:
 			if !c.told && at+f.length() <= len(p) {
@@ -142,7 +143,7 @@ func (c *Control) Sent(p []byte) []byte {
 	}
 }
 
-// Written follows Sent when the bytes are written.
+// Written must be called once the bytes from Sent have been written.
 func (c *Control) Written() {
 	for _, ended := range c.finished {
 		ended()
@@ -150,8 +151,8 @@ func (c *Control) Written() {
 	c.finished = c.finished[:0]
 }
 
-// Watch calls ended once when the newest stream of a client has ended: by the last byte from the
-// server, by a reset, or with the connection.
+// Watch calls ended once the most recently opened stream ends, whether it completes, is reset or loses its
+// connection.
 func (c *Control) Watch(ended func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -171,8 +172,8 @@ func tell(ended func()) {
 	}
 }
 
-// update notes a WINDOW_UPDATE. It returns by how much the frame can be larger, if all of its increment
-// is in the at bytes that are being written.
+// update records a WINDOW_UPDATE and returns how much to add to its increment. That is only possible if the
+// whole increment is within the first at bytes of this write.
 func (c *Control) update(f *head, at int) (more int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -181,18 +182,18 @@ func (c *Control) update(f *head, at int) (more int) {
 		return 0
 	}
 	extra, known := c.extra[f.stream()]
-	// A stream that is read as quickly as it comes gets twice the window in each round trip.
+	// A stream that is read as fast as it arrives doubles its window every round trip.
 	more = min(f.increment(), MostWindow-FirstWindow-extra, c.spare)
 	if !known || more <= 0 || at < 4 || !c.memory.Take(more) {
 		return 0
 	}
-	c.memory.Give(more) // the bytes count when they come
+	c.memory.Give(more) // the bytes are charged when they arrive
 	c.extra[f.stream()] = extra + more
 	c.spare -= more
 	return more
 }
 
-// begin notes a stream with its first HEADERS; others may follow after its end.
+// begin registers a stream on its first HEADERS frame, and ignores any later ones.
 func (c *Control) begin(stream uint32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -201,8 +202,7 @@ func (c *Control) begin(stream uint32) {
 	}
 }
 
-// end takes back what a stream has got. It returns the function that waits for the end of the stream, or
-// nil.
+// end reclaims a stream's extra window and returns its Watch callback, if any.
 func (c *Control) end(stream uint32) (ended func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -236,7 +236,7 @@ func (c *Control) settle(held int) {
 	c.held = held
 }
 
-// End gives everything back, after the connection was closed. It may be called again.
+// End releases all memory after the connection has closed. It is idempotent.
 func (c *Control) End() {
 	c.mu.Lock()
 	c.settle(0)
@@ -249,7 +249,7 @@ func (c *Control) End() {
 	}
 }
 
-// The types of frames that say something of windows or of the end of streams (RFC 9113 6).
+// The frame types that affect windows or end streams (RFC 9113 6).
 const (
 	data         = 0
 	headers      = 1
@@ -258,14 +258,14 @@ const (
 	windowUpdate = 8
 )
 
-// frames finds the frames in one direction of a connection.
+// frames finds the frame boundaries in one direction of a connection.
 type frames struct {
 	skip int // bytes before the next frame
 	head head
 	have int // bytes of head
 }
 
-// head is the header of a frame, and the increment of a WINDOW_UPDATE.
+// head is a frame header, followed by the increment for a WINDOW_UPDATE.
 type head [headLen + 4]byte
 
 const headLen = 9
@@ -275,11 +275,10 @@ func (h *head) kind() byte     { return h[3] }
 func (h *head) stream() uint32 { return binary.BigEndian.Uint32(h[5:]) &^ (1 << 31) }
 func (h *head) increment() int { return int(binary.BigEndian.Uint32(h[headLen:]) &^ (1 << 31)) }
 
-// ends reports whether the sender says nothing more on the stream.
+// ends reports whether the frame has END_STREAM set.
 func (h *head) ends() bool { return h.kind() <= headers && h[4]&1 != 0 }
 
-// next takes bytes off p up to the next frame that begins there, and returns its head; nil: there
-// is none.
+// next consumes p through the next frame header and returns it, or nil if p runs out first.
 func (f *frames) next(p *[]byte) *head {
 	for len(*p) > 0 {
 		if f.skip > 0 {
@@ -308,7 +307,7 @@ func (f *frames) next(p *[]byte) *head {
 // putIncrement writes the increment of a WINDOW_UPDATE.
 func putIncrement(p []byte, n int) { binary.BigEndian.PutUint32(p, uint32(n)) }
 
-// setWindow makes FirstWindow the initial window in the payload of SETTINGS.
+// setWindow sets the initial window in a SETTINGS payload to FirstWindow.
 func setWindow(payload []byte) {
 	const entry, initialWindowSize = 6, 4
 	for ; len(payload) >= entry; payload = payload[entry:] {

@@ -1,6 +1,6 @@
-// Package httpsyntax reads what requests and responses of HTTP/1 have in common: header lines,
-// lengths and chunks (RFC 9112). It is stricter than fasthttp: bytes that two programs could
-// read in two ways are an error. It also has what the packages that read paths share.
+// Package httpsyntax parses the HTTP/1 syntax that requests and responses share: header lines, lengths and
+// chunks (RFC 9112). It is stricter than fasthttp and rejects anything that two programs could interpret
+// differently. It also provides helpers for parsing paths.
 package httpsyntax
 
 import (
@@ -10,7 +10,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/header"
 )
 
-// Malformed says what is wrong with bytes that can be read in two ways, or in none.
+// Malformed is the error for invalid or ambiguous syntax.
 type Malformed string
 
 func (m Malformed) Error() string { return string(m) }
@@ -23,7 +23,7 @@ const (
 	BadValue = Malformed("control character in a header value")
 )
 
-// Line cuts the first line off a header block, without its CR LF.
+// Line splits the first line off a header block and removes its CRLF.
 func Line(block []byte) (line, rest []byte, err error) {
 	i := bytes.IndexByte(block, '\n')
 	if i < 1 || block[i-1] != '\r' {
@@ -32,7 +32,7 @@ func Line(block []byte) (line, rest []byte, err error) {
 	return block[:i-1], block[i+1:], nil
 }
 
-// Field reads a header line, which is not empty. The field refers to its bytes.
+// Field parses and validates a non-empty header line. The result points into line.
 func Field(line []byte) (header.Field, error) {
 	f, err := Split(line)
 	switch {
@@ -46,7 +46,7 @@ func Field(line []byte) (header.Field, error) {
 	return f, nil
 }
 
-// Split is Field without a look at the characters of name and value.
+// Split is like Field, but doesn't validate the characters in the name and value.
 func Split(line []byte) (header.Field, error) {
 	if line[0] == ' ' || line[0] == '\t' {
 		return header.Field{}, Folded
@@ -59,8 +59,8 @@ func Split(line []byte) (header.Field, error) {
 	return header.Field{Name: name, Value: header.Trim(line[colon+1:]), Traits: header.Lookup(name)}, nil
 }
 
-// Fields appends the fields of a header block to a list, as Split reads them, up to the empty line
-// at the end of the block or until the list has more than most. seen is the rules of all of them.
+// Fields appends a header block's fields to list, using Split. It stops at the empty line or once the list has
+// more than most fields. seen is the union of their traits.
 func Fields(list header.List, block []byte, most int) (all header.List, seen header.Traits, err error) {
 	for len(block) > 0 && len(list) <= most {
 		line, rest, err := Line(block)
@@ -80,11 +80,11 @@ func Fields(list header.List, block []byte, most int) (all header.List, seen hea
 	return list, seen, nil
 }
 
-// BadFraming: nobody can say where the body of a message ends.
+// BadFraming means that the end of the body cannot be determined.
 const BadFraming = Malformed("Content-Length and Transfer-Encoding contradict each other or are not understood")
 
-// BodyLength is the length of a request's body by its fields: 0 without a body, Chunked where only
-// the chunks tell (RFC 9112 6.3).
+// BodyLength returns a request's body length according to its headers, which is 0 if it has none, or Chunked
+// (RFC 9112 6.3).
 func BodyLength(fields header.List) (length int64, err error) {
 	size, sized := fields.First(header.ContentLength)
 	coding, coded := fields.First(header.TransferEncoding)
@@ -103,7 +103,7 @@ func BodyLength(fields header.List) (length int64, err error) {
 	return length, nil
 }
 
-// IsText reports whether b has no control characters but tabs.
+// IsText reports whether b has no control characters other than tabs.
 func IsText(b []byte) bool {
 	for _, c := range b {
 		if c < ' ' && c != '\t' || c == 0x7f {
@@ -113,7 +113,7 @@ func IsText(b []byte) bool {
 	return true
 }
 
-// Length reads the value of Content-Length; -1: it is no length.
+// Length parses a Content-Length value, and returns -1 if it is invalid.
 func Length(value []byte) int64 {
 	n := int64(0)
 	for _, c := range value {
@@ -128,14 +128,14 @@ func Length(value []byte) int64 {
 	return n
 }
 
-// Segment recognises "." and "..", also with ;parameters behind them, which
-// Java servers cut off before they resolve the dots.
+// Segment recognizes the path segments "." and "..". It ignores trailing ;parameters, which Java servers strip
+// before resolving dots.
 type Segment struct {
 	dots          int
 	other, params bool
 }
 
-// Add takes the next byte of the segment, decoded.
+// Add adds the segment's next decoded byte.
 func (s *Segment) Add(c byte) {
 	switch {
 	case s.params:
@@ -151,7 +151,7 @@ func (s *Segment) Add(c byte) {
 // IsDots reports whether the segment is "." or "..".
 func (s *Segment) IsDots() bool { return !s.other && (s.dots == 1 || s.dots == 2) }
 
-// Unhex reads the %XX at the start of b.
+// Unhex decodes the %XX at the start of b.
 func Unhex[T []byte | string](b T) (c byte, ok bool) {
 	if len(b) < 3 || b[0] != '%' {
 		return 0, false
@@ -163,7 +163,7 @@ func Unhex[T []byte | string](b T) (c byte, ok bool) {
 	return byte(hi)<<4 | byte(lo), true
 }
 
-// hexValue is the value of a hexadecimal digit; -1: it is none.
+// hexValue maps hexadecimal digits to their values, and other bytes to -1.
 var hexValue = func() (t [256]int8) {
 	for i := range t {
 		t[i] = -1

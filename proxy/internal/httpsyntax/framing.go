@@ -7,19 +7,19 @@ import (
 	"github.com/tollgate/tollgate/proxy/header"
 )
 
-// The lengths of bodies whose end is not known at their beginning.
+// Special lengths for bodies whose size is not known in advance.
 const (
-	// Chunked: the body comes in chunks.
+	// Chunked means that the body uses chunked encoding.
 	Chunked = -1
-	// Open: somebody else says where the body ends, and calls End.
+	// Open means that the caller detects the end of the body and calls End.
 	Open = -2
 )
 
-// The bounds of Limits.
+// Errors for exceeding Limits.
 var (
-	// ErrTooLarge: the body is longer than Limits.Body.
+	// ErrTooLarge means that the body exceeds Limits.Body.
 	ErrTooLarge = errors.New("the body is too large")
-	// ErrTrailers: the trailers are longer than Limits.Trailers.
+	// ErrTrailers means that the trailers exceed Limits.Trailers.
 	ErrTrailers = errors.New("the trailers are too large")
 )
 
@@ -35,35 +35,35 @@ const (
 	wasteful     = Malformed("the chunks are mostly lines and hardly data")
 )
 
-// MalformedBodies lists the errors of Framing.Parse that are Malformed.
+// MalformedBodies lists the Malformed errors that Framing.Parse can return.
 var MalformedBodies = []Malformed{badSize, hugeSize, badLineEnd, badExtension, longExt, badChunkEnd, badTrailer, badValue, wasteful}
 
-// Limits bound one body, in bytes.
+// Limits holds the limits for one body, in bytes.
 type Limits struct {
-	// Body bounds the data of all chunks together.
+	// Body limits the total data.
 	Body int64
-	// Trailers bounds the trailer section.
+	// Trailers limits the trailer section.
 	Trailers int
-	// Waste bounds what the lines of small chunks add to the data; 0: no bound.
+	// Waste, if nonzero, limits the framing overhead of small chunks.
 	Waste int64
-	// Keep has Framing.Trailers return the trailers.
+	// Keep retains the trailers for Framing.Trailers.
 	Keep bool
 }
 
 const (
 	maxExtension = 256
 	maxDigits    = 16
-	// usualLine bytes around a chunk are no waste.
+	// usualLine is the framing per chunk that doesn't count as waste.
 	usualLine = 16
 )
 
-// state is what the next byte of a framing is.
+// state is the parser's position in the framing.
 type state uint8
 
 const (
 	inSize state = iota
 	inExtension
-	sizeLF // the line feed of a chunk's line is due
+	sizeLF // expecting the LF that ends the size line
 	inData
 	dataCR
 	dataLF
@@ -75,15 +75,14 @@ const (
 	ended
 )
 
-// Framing knows where the data of a body are and where the body ends. It reads byte by
-// byte, so a line may come in any number of pieces. Start must be called first.
+// Framing tracks a body's chunk boundaries and its end. It parses one byte at a time, so input may be split
+// anywhere. Start must be called first.
 type Framing struct {
 	limits Limits
 	state  state
-	// left is the data to come, of the body or of the chunk.
+	// left is the data remaining in the body or the current chunk.
 	left int64
-	// total is the data of all chunks so far, the present one included, or the
-	// length of the body.
+	// total is the body's length, or the sum of the chunk sizes so far.
 	total int64
 
 	chunked, open  bool
@@ -93,7 +92,7 @@ type Framing struct {
 	kept           []byte
 }
 
-// Start begins a body of a length in bytes, Chunked or Open.
+// Start begins a body of the given length, which may be Chunked or Open.
 func (f *Framing) Start(length int64, limits Limits) {
 	*f = Framing{limits: limits}
 	switch {
@@ -108,19 +107,19 @@ func (f *Framing) Start(length int64, limits Limits) {
 	}
 }
 
-// Data reports whether data comes next, Left bytes of it. Else Parse reads on.
+// Data reports whether the next Left bytes are data. Otherwise the caller should call Parse.
 func (f *Framing) Data() bool { return f.state == inData }
 
 // Ended reports whether the whole body has been read.
 func (f *Framing) Ended() bool { return f.state == ended }
 
-// Chunked reports whether the body comes in chunks.
+// Chunked reports whether the body uses chunked encoding.
 func (f *Framing) Chunked() bool { return f.chunked }
 
 // Sized reports whether the length of the body was known from the start.
 func (f *Framing) Sized() bool { return !f.chunked && !f.open }
 
-// End ends a body that is Open. It reports whether the body is one.
+// End ends an Open body. It returns false for any other kind.
 func (f *Framing) End() bool {
 	if f.open && f.state == inData {
 		f.state, f.total, f.left = ended, f.Taken(), 0
@@ -128,27 +127,27 @@ func (f *Framing) End() bool {
 	return f.open
 }
 
-// TooLarge reports whether a body that is Open has become longer than Limits.Body.
+// TooLarge reports whether an Open body has exceeded Limits.Body.
 func (f *Framing) TooLarge() bool { return f.open && f.Taken() > f.limits.Body }
 
-// Left is the data to come before the next line or the end.
+// Left returns the number of data bytes before the next framing or the end.
 func (f *Framing) Left() int64 {
-	if f.state != inData { // left may be a size that is being read
+	if f.state != inData { // left may hold a partly parsed size
 		return 0
 	}
 	return f.left
 }
 
-// Taken is the data that Take was told of.
+// Taken returns the number of data bytes consumed.
 func (f *Framing) Taken() int64 { return f.total - f.Left() }
 
-// Trailers are the lines of the trailers so far, if Limits.Keep is true.
+// Trailers returns the trailer lines read so far, if Limits.Keep is set.
 func (f *Framing) Trailers() []byte { return f.kept }
 
 // Limit lowers Limits.Body.
 func (f *Framing) Limit(bytes int64) { f.limits.Body = min(f.limits.Body, bytes) }
 
-// Take notes that n bytes of data were taken, at most Left.
+// Take consumes n data bytes. n must not exceed Left.
 func (f *Framing) Take(n int) {
 	if f.left -= int64(n); f.left == 0 {
 		f.state = ended
@@ -158,8 +157,7 @@ func (f *Framing) Take(n int) {
 	}
 }
 
-// Parse reads what stands between data, up to the next data or the end, and
-// returns how many of b's bytes that was.
+// Parse consumes framing up to the next data or the end of the body, and returns the number of bytes used.
 func (f *Framing) Parse(b []byte) (n int, err error) {
 	for n < len(b) && f.state != inData && f.state != ended {
 		if err := f.step(b[n]); err != nil {
@@ -193,7 +191,7 @@ func (f *Framing) step(c byte) error {
 	return nil
 }
 
-// stepSize reads a chunk's line: size, perhaps extensions, CR LF.
+// stepSize parses a chunk's size line, including any extensions.
 func (f *Framing) stepSize(c byte) error {
 	switch f.state {
 	case inSize:
@@ -234,7 +232,7 @@ func (f *Framing) stepSize(c byte) error {
 	return nil
 }
 
-// beginChunk is at the end of a chunk's line; left is its size.
+// beginChunk runs at the end of a size line, with the size in left.
 func (f *Framing) beginChunk() error {
 	if f.left == 0 {
 		f.state = trailerStart

@@ -9,7 +9,7 @@ import (
 
 const supported = true
 
-// receive reads once. With peek, what is read can be read again.
+// receive reads once. With peek, the data is not consumed.
 func receive(fd uintptr, p []byte, peek bool) (int, syscall.Errno) {
 	flags := 0
 	if peek {
@@ -27,10 +27,10 @@ func send(fd uintptr, p []byte) (int, syscall.Errno) {
 	return call(syscall.SYS_SENDTO, fd, p, syscall.MSG_NOSIGNAL)
 }
 
-// mostBytes is what one call copies: the garbage collector may be waiting for its end.
+// mostBytes limits each system call, because the garbage collector may be waiting for it to return.
 const mostBytes = 64 << 10
 
-// call makes a system call that never blocks, without a word to the scheduler.
+// call makes a non-blocking system call without notifying the scheduler.
 func call(trap, fd uintptr, p []byte, flags int) (int, syscall.Errno) {
 	p = p[:min(len(p), mostBytes)]
 	for {

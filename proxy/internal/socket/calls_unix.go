@@ -6,7 +6,7 @@ import "syscall"
 
 const supported = true
 
-// The calls of package syscall tell the scheduler.
+// On these systems we use package syscall, which does notify the scheduler.
 
 func receive(fd uintptr, p []byte, peek bool) (int, syscall.Errno) {
 	return retried(func() (int, error) {
@@ -28,7 +28,7 @@ func retried(call func() (int, error)) (int, syscall.Errno) {
 		if err == nil {
 			return n, 0
 		}
-		if errno, _ := err.(syscall.Errno); errno != syscall.EINTR { // it always is one
+		if errno, _ := err.(syscall.Errno); errno != syscall.EINTR { // err is always an Errno
 			return 0, errno
 		}
 	}

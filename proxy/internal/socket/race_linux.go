@@ -8,8 +8,8 @@ import (
 	"unsafe"
 )
 
-// The race detector takes what one connection has sent for what happened before another one receives it.
-// It hears of that only from package syscall, so each call gets one beside it that moves no bytes.
+// The race detector treats a send as happening before the matching receive, but only sees I/O that goes through
+// package syscall. Each raw call is therefore paired with a zero-length ordinary one.
 
 func raceReceived(fd uintptr, p []byte) {
 	if len(p) > 0 {

@@ -1,9 +1,8 @@
-// Package socket reads and writes TCP connections at less cost than package net.
+// Package socket reads and writes TCP connections more cheaply than package net.
 //
-// Sockets in Go never block: a goroutine waits in the runtime, between two system calls.
-// Package net still announces each system call to the scheduler as one that may block, and the
-// scheduler then checks every 20 µs whether the call holds up other goroutines. This package
-// announces nothing. That saves an eighth of the CPU of a proxied request (BenchmarkHTTP1 in
+// Go's sockets are non-blocking, and goroutines wait in the runtime's poller. Even so, package net tells the
+// scheduler that each system call may block, and the scheduler then checks on it every 20 µs. This package
+// makes raw system calls instead, which saves an eighth of a proxied request's CPU time (see BenchmarkHTTP1 in
 // bench/peers).
 package socket
 
@@ -18,23 +17,23 @@ import (
 	"time"
 )
 
-// Conn is a TCP connection. One Read and one Write can go on at a time; others wait for them.
+// Conn is a TCP connection. One Read and one Write can run at a time, and further calls wait their turn.
 type Conn struct {
 	tcp *net.TCPConn
 	raw syscall.RawConn
-	// When Read and Write fail.
+	// The read and write deadlines.
 	readBy, writeBy deadline
 
 	in struct {
 		sync.Mutex
 		p        []byte
-		late     Buffer // where p comes from; nil: p is there
-		request  []byte // what is sent before anything is read
+		late     Buffer // if set, supplies p on demand
+		request  []byte // sent before reading
 		n        int
 		err      error
 		step     func(fd uintptr) bool
 		look     func(fd uintptr)
-		hasInput bool // what look has found
+		hasInput bool // the result of look
 	}
 	out struct {
 		sync.Mutex
@@ -44,8 +43,7 @@ type Conn struct {
 	}
 }
 
-// New makes a Conn of a TCP connection. It returns any other connection unchanged, and on systems
-// that are not Unix every connection.
+// New wraps a TCP connection. It returns c unchanged if it is not TCP or the system is not Unix.
 func New(c net.Conn) net.Conn {
 	tcp, ok := c.(*net.TCPConn)
 	if !ok || !supported {
@@ -57,7 +55,7 @@ func New(c net.Conn) net.Conn {
 	}
 	s := &Conn{tcp: tcp, raw: raw}
 	s.readBy.set, s.writeBy.set = tcp.SetReadDeadline, tcp.SetWriteDeadline
-	s.in.step, s.in.look, s.out.step = s.receive, s.peek, s.send // once: each would be allocated
+	s.in.step, s.in.look, s.out.step = s.receive, s.peek, s.send // method values allocate, so create them once
 	return s
 }
 
@@ -72,15 +70,14 @@ func (c *Conn) Read(p []byte) (int, error) {
 	return c.read()
 }
 
-// Buffer is memory for what is read. The connection takes it only when there may be something
-// to read.
+// Buffer supplies a read buffer on demand, only while there may be data to read.
 type Buffer interface {
 	Take() []byte
 	Drop()
 }
 
-// ReadLate is Read into a Buffer, so that a waiting connection holds no memory. When ReadLate
-// has read something, the caller drops the Buffer.
+// ReadLate reads into a Buffer, so that a waiting connection holds no memory. After a successful read, the
+// caller must drop the Buffer.
 func (c *Conn) ReadLate(b Buffer) (int, error) {
 	c.in.Lock()
 	defer c.in.Unlock()
@@ -89,15 +86,15 @@ func (c *Conn) ReadLate(b Buffer) (int, error) {
 	return c.read()
 }
 
-// ErrSpoken is the error of Ask when the other end has sent something, or has closed the
-// connection, before the request. Ask has then sent nothing.
+// ErrSpoken is returned by Ask if the peer had already sent data or closed the connection. In that case,
+// nothing was sent.
 var ErrSpoken = errors.New("the other end has spoken or left before it was asked")
 
-// Ask sends a request and reads the beginning of the answer into p. It saves a system call: its
-// first read shows that the other end has not spoken yet, and prepares the wait for the answer.
+// Ask sends a request and reads the start of the response into p. It saves a system call, because its first
+// read both verifies that the peer is silent and prepares the wait for the response.
 //
-// unsent is the rest of a request that was not sent completely; Ask then has not waited for an
-// answer. Either err says why, or the system took no more bytes for the moment.
+// If the request was not sent completely, Ask returns the remainder in unsent without waiting for a response. A
+// nil error then means that the send buffer was full.
 func (c *Conn) Ask(request, p []byte) (n int, unsent []byte, err error) {
 	c.in.Lock()
 	defer c.in.Unlock()
@@ -122,8 +119,7 @@ func (c *Conn) read() (int, error) {
 	return t.n, c.failed("read", err)
 }
 
-// receive makes one attempt to read. It returns false to be called again when there may be
-// something to read.
+// receive makes one read attempt. It returns false to be called again when the socket is readable.
 func (c *Conn) receive(fd uintptr) bool {
 	t := &c.in
 	if t.late != nil {
@@ -138,7 +134,7 @@ func (c *Conn) receive(fd uintptr) bool {
 		if t.request, err = sendAll(fd, t.request); err != 0 {
 			t.err = c.failed("write", err)
 		}
-		return len(t.request) > 0 // else the answer is waited for
+		return len(t.request) > 0 // otherwise wait for the response
 	}
 	if err == syscall.EAGAIN {
 		if t.late != nil {
@@ -187,8 +183,7 @@ func (c *Conn) Write(p []byte) (int, error) {
 	return n, c.failed("write", err)
 }
 
-// send makes one attempt to write. It returns false to be called again when the system may take
-// more.
+// send makes one write attempt. It returns false to be called again when the socket is writable.
 func (c *Conn) send(fd uintptr) bool {
 	t := &c.out
 	rest, err := sendAll(fd, t.p)
@@ -198,7 +193,7 @@ func (c *Conn) send(fd uintptr) bool {
 	return len(rest) == 0 || err != 0
 }
 
-// sendAll writes what the system takes of p, and returns the rest.
+// sendAll writes as much of p as the kernel accepts, and returns the rest.
 func sendAll(fd uintptr, p []byte) ([]byte, syscall.Errno) {
 	for len(p) > 0 {
 		n, err := send(fd, p)
@@ -213,7 +208,7 @@ func sendAll(fd uintptr, p []byte) ([]byte, syscall.Errno) {
 	return p, 0
 }
 
-// failed gives an error the form that package net gives it.
+// failed wraps an error in the same way as package net.
 func (c *Conn) failed(op string, err error) error {
 	switch err := err.(type) {
 	case nil:
@@ -229,10 +224,10 @@ func (c *Conn) failed(op string, err error) error {
 // Close implements net.Conn.
 func (c *Conn) Close() error { return c.tcp.Close() }
 
-// CloseWrite tells the other end that nothing more will come.
+// CloseWrite half-closes the connection.
 func (c *Conn) CloseWrite() error { return c.tcp.CloseWrite() }
 
-// SetLinger is that of a net.TCPConn.
+// SetLinger calls net.TCPConn.SetLinger.
 func (c *Conn) SetLinger(seconds int) error { return c.tcp.SetLinger(seconds) }
 
 // LocalAddr implements net.Conn.
@@ -258,15 +253,14 @@ func (c *Conn) SetReadDeadline(t time.Time) error { return c.readBy.change(t) }
 // SetWriteDeadline implements net.Conn.
 func (c *Conn) SetWriteDeadline(t time.Time) error { return c.writeBy.change(t) }
 
-// deadline is the time when a Read or Write fails. Most deadlines are later than the one before,
-// and never come. The timer of the runtime then stays as it is, because setting it costs four
-// times as much. If the timer expires before the deadline, it is set again.
+// deadline is a lazily updated I/O deadline. Most deadlines only move later and never expire, so it leaves the
+// runtime's timer alone, because setting that costs four times as much. If the timer fires early, it is set
+// again.
 type deadline struct {
 	set func(time.Time) error
 
 	mu sync.Mutex
-	// by is the deadline, and timer the time that the runtime has, which is never later. The
-	// zero Time means never.
+	// by is the real deadline, and timer is the runtime's, which is never later. Zero means no deadline.
 	by, timer time.Time
 }
 
@@ -281,8 +275,8 @@ func (d *deadline) change(t time.Time) error {
 	return d.set(t)
 }
 
-// early reports whether a Read or Write has failed because the timer expired before the
-// deadline. The caller then tries again.
+// early reports whether err came from the timer firing before the real deadline, in which case the caller
+// should retry.
 func (d *deadline) early(err error) bool {
 	if !errors.Is(err, os.ErrDeadlineExceeded) {
 		return false

@@ -1,5 +1,5 @@
-// Package accesslog writes one line of JSON for each call. Calls do not wait for the disk: if the
-// disk is too slow, the log drops lines and counts them.
+// Package accesslog writes one JSON line per request. Requests never wait for the disk: if it is too slow,
+// lines are dropped and counted.
 package accesslog
 
 import (
@@ -8,51 +8,47 @@ import (
 	"unicode/utf8"
 )
 
-// Entry is the line of one call. Each line has the same keys, except those that are marked
-// optional. An unknown value is null.
+// Entry is one log line. Every line has the same keys, except for those marked optional, and unknown values are
+// null.
 type Entry struct {
-	// Time is when the headers of the request were complete.
+	// Time is when the request head was fully received.
 	Time time.Time
 	// RequestID is the value of X-Request-Id.
 	RequestID []byte
-	// ClientAddress is the IP address of the client.
+	// ClientAddress is the client's IP address.
 	ClientAddress []byte
 	// Method and Path are empty if the request line was unreadable. Path is exactly what the client
 	// sent.
 	Method string
 	Path   []byte
-	// Domain is the key of the domain, and Endpoint has the form "METHOD /pattern". Each is empty
-	// if the request matches none.
+	// Domain is the API name, and Endpoint has the form "METHOD /pattern". Each is empty if nothing matched.
 	Domain, Endpoint string
 	// PublicURL is the public URL that the client used. Optional.
 	PublicURL string
-	// Status is the HTTP status. ResultCode is the error code of the gateway, or 0.
+	// Status is the HTTP status, and ResultCode is the gateway's error code or 0.
 	Status, ResultCode int
-	// Plugin made the response or refused the call. Empty: no plugin did.
+	// Plugin names the plugin that responded or rejected the request, if any.
 	Plugin string
-	// Consumer is the ID of the consumer to whom the API key or the token belongs.
+	// Consumer is the ID of the consumer identified by the API key or token.
 	Consumer string
-	// Product is the key of the consumer's product. Optional.
+	// Product is the consumer's product. Optional.
 	Product string
-	// QuotaUnits is the number of units that the call used of each quota.
+	// QuotaUnits is the number of units charged to each quota.
 	QuotaUnits int64
-	// QuotaReserved is the number of units that the call had reserved until the response told its
-	// cost. Optional.
+	// QuotaReserved is the number of units reserved before the response reported its cost. Optional.
 	QuotaReserved int64
-	// QuotaLevel is the level whose quota or limit refused the call: "product", "domain" or "endpoint".
-	// Optional.
+	// QuotaLevel is the level whose limit rejected the request: "product", "domain" or "endpoint". Optional.
 	QuotaLevel string
-	// Waited is how long the call has waited for a place (CONCURRENCY). Optional.
+	// Waited is how long the request waited for a concurrency slot. Optional.
 	Waited time.Duration
-	// Shadowed is true if a shadow condition would have refused the call. Optional.
+	// Shadowed is true if a shadow limit would have rejected the request. Optional.
 	Shadowed bool
-	// ClientError is what VALIDATE has found wrong with the request. Optional.
+	// ClientError is the violation that VALIDATE found. Optional.
 	ClientError string
-	// BytesIn and BytesOut are the sizes of the bodies, without chunk sizes or frames.
+	// BytesIn and BytesOut are the body sizes, excluding framing.
 	BytesIn, BytesOut int64
-	// Upstream is the host and port of the backend; empty if the call did not reach one.
-	// UpstreamTime is the time until the response of the backend had arrived. Of a long body, only
-	// the beginning counts.
+	// Upstream is the backend's host and port, or empty if none was called. UpstreamTime is its response time,
+	// excluding any streamed part of the body.
 	Upstream     string
 	UpstreamTime time.Duration
 	// Total is the time until the response was sent completely, or was aborted.
@@ -67,7 +63,7 @@ type Entry struct {
 const (
 	Client  = "client"         // disconnected, or read too slowly
 	Backend = "endpointServer" // aborted its response
-	Gateway = "gateway"        // closed the connection, for example at the end of a stop
+	Gateway = "gateway"        // closed the connection, for example during shutdown
 )
 
 // Append appends the entry as a line to dst.
@@ -195,16 +191,16 @@ func appendText[T string | []byte](dst []byte, key string, s T) []byte {
 	return append(dst, '"')
 }
 
-// plainPrefix returns a length at which s needs no escapes. It reads eight bytes at once, so the
-// real length may be greater by up to seven.
+// plainPrefix returns the length of a prefix of s that needs no escaping. It checks eight bytes at a time, so
+// it may stop up to seven bytes short.
 func plainPrefix[T string | []byte](s T) (n int) {
 	const ones = 0x0101010101010101
 	for ; n+8 <= len(s); n += 8 {
 		b := s[n : n+8]
 		w := uint64(b[0]) | uint64(b[1])<<8 | uint64(b[2])<<16 | uint64(b[3])<<24 |
 			uint64(b[4])<<32 | uint64(b[5])<<40 | uint64(b[6])<<48 | uint64(b[7])<<56
-		// The top bit of each byte in odd is set if the byte needs a closer look: it is no ASCII, a
-		// control character, a quotation mark, a backslash or DEL.
+		// The top bit of a byte in odd is set if that byte may be non-ASCII, a control character, a quote, a
+		// backslash or DEL.
 		quote, slash := w^('"'*ones), w^('\\'*ones)
 		odd := w | (w - ' '*ones) | (quote - ones) | (slash - ones) | (w + ones)
 		if odd&(0x80*ones) != 0 {
@@ -214,7 +210,7 @@ func plainPrefix[T string | []byte](s T) (n int) {
 	return n
 }
 
-// plain has the ASCII characters that need no escape in a JSON string.
+// plain marks the ASCII characters that need no escaping in a JSON string.
 var plain = func() (t [utf8.RuneSelf]bool) {
 	for c := range t {
 		t[c] = c >= ' ' && c != '"' && c != '\\' && c != 0x7f

@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	// maxQueue limits the lines that wait for the disk, in bytes.
+	// maxQueue limits the queued lines, in bytes.
 	maxQueue = 4 << 20
-	// batchInterval is how long the writer waits after the first line, to write several lines at once.
+	// batchInterval is how long the writer waits for more lines before writing a batch.
 	batchInterval = 20 * time.Millisecond
 	// fileMode is the mode of a new log file.
 	fileMode = 0o640
@@ -28,7 +28,7 @@ const (
 // Stdout is the path for standard output.
 const Stdout = "-"
 
-// Log is an access log. Its methods may be called at the same time.
+// Log is an access log. It is safe for concurrent use.
 type Log struct {
 	path   string
 	slog   *slog.Logger
@@ -39,7 +39,7 @@ type Log struct {
 	queued int
 	closed bool
 
-	wake     chan struct{} // has a value when the writer has something to do
+	wake     chan struct{} // signals the writer
 	reopened atomic.Pointer[output]
 	done     chan struct{} // closed when the writer has ended
 	stop     chan struct{} // closed by Close
@@ -86,7 +86,7 @@ func open(path string) (*output, error) {
 	if path == Stdout {
 		return &output{Writer: os.Stdout, close: func() error { return nil }}, nil
 	}
-	// O_NONBLOCK: if nobody reads a pipe, this fails, instead of blocking the start of the node.
+	// With O_NONBLOCK, opening a pipe without a reader fails instead of blocking startup.
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE|syscall.O_NONBLOCK, fileMode)
 	if err != nil {
 		return nil, err
@@ -94,7 +94,7 @@ func open(path string) (*output, error) {
 	return &output{Writer: f, close: f.Close}, nil
 }
 
-// Register registers the metrics of the log.
+// Register registers the log's metrics.
 func (l *Log) Register(reg prometheus.Registerer) error {
 	counter := func(name, help string, labels prometheus.Labels, n *atomic.Uint64) error {
 		return reg.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help, ConstLabels: labels},
@@ -107,7 +107,7 @@ func (l *Log) Register(reg prometheus.Registerer) error {
 		counter("tollgate_access_log_dropped_total", dropped, prometheus.Labels{"reason": "failed"}, &l.failed))
 }
 
-// Record is an entry with its own copy of all texts. It can outlive its call.
+// Record is a deep copy of an Entry, which can outlive its request.
 type Record struct {
 	Entry
 	text, line []byte
@@ -160,8 +160,8 @@ func (l *Log) add(line []byte) {
 	}
 }
 
-// Reopen opens the path again, after somebody has renamed the file. Lines from before may go to the
-// old file. No line is lost. If Reopen fails, the log continues with the old file.
+// Reopen reopens the file after log rotation. Queued lines may go to either file, but none are lost. On
+// failure, logging continues to the old file.
 func (l *Log) Reopen() error {
 	if l.path == Stdout {
 		return nil
@@ -180,8 +180,7 @@ func (l *Log) Reopen() error {
 	return nil
 }
 
-// Close writes the queued lines and closes the log. If ctx ends first, the remaining lines are
-// lost, and Close returns an error.
+// Close flushes and closes the log. If ctx expires first, the remaining lines are lost and it returns an error.
 func (l *Log) Close(ctx context.Context) error {
 	l.once.Do(func() {
 		l.mu.Lock()
@@ -237,11 +236,10 @@ func (l *Log) run(out *output) {
 	}
 }
 
-// flush writes n lines. If a write fails, flush drops the lines: calls must not wait for a full
-// disk.
+// flush writes n lines. It drops them if the write fails, because requests must not wait for a full disk.
 func (l *Log) flush(out *output, lines []byte, n int) {
 	if out.partial {
-		// End the incomplete line, so that the next line stands alone.
+		// Terminate the incomplete line so that it doesn't corrupt the next one.
 		if _, err := out.Write([]byte{'\n'}); err != nil {
 			l.countLost(n, err)
 			return
@@ -259,7 +257,7 @@ func (l *Log) flush(out *output, lines []byte, n int) {
 	l.countLost(n-whole, err)
 }
 
-// countLost counts lost lines, and logs a warning at most once a minute.
+// countLost counts lost lines, and logs an error at most once per minute.
 func (l *Log) countLost(n int, err error) {
 	l.failed.Add(uint64(n))
 	if time.Since(l.warned) < time.Minute {

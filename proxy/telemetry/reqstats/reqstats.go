@@ -1,5 +1,5 @@
-// Package reqstats counts calls for statistics: what happened to them, how long they
-// took and what they carried, by domain and endpoint, until somebody takes it.
+// Package reqstats accumulates request counts, latencies and sizes per API and endpoint until they are
+// collected.
 package reqstats
 
 import (
@@ -13,38 +13,35 @@ import (
 	"github.com/tollgate/tollgate/proxy/apierror"
 )
 
-// Other is the endpoint of what is not told apart by endpoint.
+// Other is the endpoint name for requests that are not tracked per endpoint.
 const Other = "other"
 
-// maxEndpoint bounds an endpoint's name in bytes. Calls of one that is longer count as
-// Other: names are kept with each minute.
+// maxEndpoint limits an endpoint name's length in bytes, because names are stored with every minute of
+// statistics. Longer ones count as Other.
 const maxEndpoint = 8 << 10
 
-// Recorder has the series that are counted now. All methods may be called at any time
-// from any goroutine, and those of a nil one do nothing.
+// Recorder holds the active series. It is safe for concurrent use, and a nil Recorder creates no series.
 type Recorder struct {
 	mu sync.Mutex
-	// live has the series that may have calls; the value tells whether the series
-	// is retired.
+	// live maps each series that may have counts to whether it is retired.
 	live map[*Series]bool
 }
 
-// New is a Recorder without series.
+// New returns an empty Recorder.
 func New() *Recorder { return &Recorder{live: map[*Series]bool{}} }
 
-// Outcome is what is counted of one call.
+// Outcome describes one completed request.
 type Outcome struct {
-	// Status is that of the answer, Code the result code of a refusal or 0.
+	// Status is the HTTP status, and Code is the gateway's error code or 0.
 	Status, Code int
-	// ByGateway: no backend has given the answer.
+	// ByGateway is true if the response did not come from a backend.
 	ByGateway bool
-	// Took is the time of the whole call, BytesOut is bytes of its answer's body.
+	// Took is the total duration, and BytesOut is the size of the response body.
 	Took     time.Duration
 	BytesOut int64
 }
 
-// Series counts the calls of one endpoint since they were last taken. A nil one counts
-// nothing.
+// Series counts one endpoint's requests since the last Take. A nil Series counts nothing.
 type Series struct {
 	recorder         *Recorder
 	domain, endpoint string
@@ -52,16 +49,15 @@ type Series struct {
 	successes, failures, byGateway atomic.Uint64
 	serverErrors                   atomic.Uint64
 	micros, bytesOut               atomic.Uint64
-	// rejections is by apierror.Place.
+	// rejections is indexed by apierror.Position.
 	rejections [apierror.MaxCodes]atomic.Uint32
-	// times has the buckets by octave; one is nil before it has a time.
+	// times holds the histogram buckets by octave. Each octave is allocated on first use.
 	times [octaves]atomic.Pointer[[perOctave]atomic.Uint32]
-	// dropped: the recorder does not look here any more.
+	// dropped is true once the recorder has stopped tracking the series.
 	dropped atomic.Bool
 }
 
-// Series begins a series. An endpoint is METHOD /pattern, or empty for the calls of a
-// domain without one.
+// Series creates a series. endpoint is "METHOD /pattern", or empty for unrouted requests.
 func (r *Recorder) Series(domain, endpoint string) *Series {
 	if r == nil {
 		return nil
@@ -76,8 +72,8 @@ func (r *Recorder) Series(domain, endpoint string) *Series {
 	return s
 }
 
-// Retire says that a series gets no new calls. Those under way still count, however
-// long they take; the recorder lets go of the series when it is quiet.
+// Retire marks a series as receiving no new requests. In-flight requests still count, however long they take,
+// and the recorder drops the series once it is idle.
 func (r *Recorder) Retire(s *Series) {
 	if r == nil || s == nil {
 		return
@@ -87,8 +83,7 @@ func (r *Recorder) Retire(s *Series) {
 	r.live[s] = true
 }
 
-// Record counts a call that has ended. It allocates nothing, but for the first time in
-// an octave.
+// Record counts a completed request. It only allocates on the first use of an octave.
 func (s *Series) Record(o Outcome) {
 	if s == nil {
 		return
@@ -110,14 +105,13 @@ func (s *Series) Record(o Outcome) {
 	if o.Status >= 500 {
 		s.serverErrors.Add(1)
 	}
-	// These come last: a series whose calls are seen has the rest of them, too.
+	// Update these last, so that a reader that sees the request also sees its other values.
 	if o.Status < 400 {
 		s.successes.Add(1)
 	} else {
 		s.failures.Add(1)
 	}
-	// The recorder sets this before it looks for the last time, so that either it has
-	// seen the call or the call sees this.
+	// The recorder sets dropped before its final read, so either it sees this request or we see the flag.
 	if s.dropped.Load() {
 		s.recorder.adopt(s)
 	}
@@ -133,7 +127,7 @@ func (s *Series) count(bucket int) {
 	counts[bucket%perOctave].Add(1)
 }
 
-// adopt takes a series back that a call has outlived.
+// adopt resumes tracking a dropped series after a late request.
 func (r *Recorder) adopt(s *Series) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -141,9 +135,8 @@ func (r *Recorder) adopt(s *Series) {
 	r.live[s] = true
 }
 
-// Take hands out what was counted since the last time, and counts anew. A call that
-// ends meanwhile is in one of the two, though its time and its bytes may be in the
-// other. A domain and an endpoint may come more than once.
+// Take reports and resets all counts. A concurrent request is counted in either this call or the next, although
+// its latency and bytes may fall into the other one. The same endpoint may be reported more than once.
 func (r *Recorder) Take(each func(domain, endpoint string, c *Counts)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -161,13 +154,13 @@ func (r *Recorder) Take(each func(domain, endpoint string, c *Counts)) {
 	}
 }
 
-// Read hands out what was counted of a domain since it was last taken, and leaves it
-// there. An endpoint may come more than once.
+// Read reports an API's counts since the last Take without resetting them. The same endpoint may be reported
+// more than once.
 func (r *Recorder) Read(domain string, each func(endpoint string, c *Counts)) {
 	r.read(func(s *Series) bool { return s.domain == domain }, func(_, endpoint string, c *Counts) { each(endpoint, c) })
 }
 
-// ReadAll is Read for all domains.
+// ReadAll is like Read, for all APIs.
 func (r *Recorder) ReadAll(each func(domain, endpoint string, c *Counts)) {
 	r.read(func(*Series) bool { return true }, each)
 }
@@ -187,7 +180,7 @@ func (s *Series) quiet() bool { return s.successes.Load()|s.failures.Load() == 0
 
 func swap64(a *atomic.Uint64) uint64 { return a.Swap(0) }
 
-// swap32 leaves a line of the cache alone where there is nothing to take.
+// swap32 avoids dirtying the cache line if the value is zero.
 func swap32(a *atomic.Uint32) uint32 {
 	if a.Load() == 0 {
 		return 0
@@ -195,7 +188,7 @@ func swap32(a *atomic.Uint32) uint32 {
 	return a.Swap(0)
 }
 
-// counts is what has been counted, got as the two functions get it.
+// counts reads the series using the given load or swap functions.
 func (s *Series) counts(get64 func(*atomic.Uint64) uint64, get32 func(*atomic.Uint32) uint32) Counts {
 	c := Counts{Successes: get64(&s.successes), Failures: get64(&s.failures), ByGateway: get64(&s.byGateway), ServerErrors: get64(&s.serverErrors), Micros: get64(&s.micros), BytesOut: get64(&s.bytesOut)}
 	for i, code := range apierror.Codes { // in ascending order
@@ -217,36 +210,34 @@ func (s *Series) counts(get64 func(*atomic.Uint64) uint64, get32 func(*atomic.Ui
 	return c
 }
 
-// Counts is what is kept of the calls of one series in some time. Two of them add up.
+// Counts holds a series' statistics for some period. Counts can be added together.
 type Counts struct {
-	// Successes are answers with a status below 400, Failures the others.
-	// ByGateway are those of both that no backend has given.
+	// Successes counts responses with a status below 400, and Failures the rest. ByGateway counts those of
+	// either kind that didn't come from a backend.
 	Successes, Failures, ByGateway uint64
-	// ServerErrors are the Failures with a status from 500 on.
+	// ServerErrors counts the failures with a status of 500 or above.
 	ServerErrors uint64
-	// Micros is the time of all calls together, in µs; BytesOut is bytes of the
-	// bodies of their answers.
+	// Micros is the total latency in microseconds, and BytesOut the total size of response bodies.
 	Micros, BytesOut uint64
-	// Rejections is by result code, Times by bucket: in ascending order, and none of
-	// them is 0.
+	// Rejections is keyed by result code and Times by bucket. Both are sorted and omit zero counts.
 	Rejections, Times []Count
 }
 
-// Count is how many there are of a result code or of a bucket.
+// Count is the count for one result code or bucket.
 type Count struct {
 	Of uint32
 	N  uint64
 }
 
-// Total is how many calls there were.
+// Total returns the number of requests.
 func (c *Counts) Total() uint64 { return c.Successes + c.Failures }
 
-// Empty tells whether there is nothing to be kept.
+// Empty reports whether nothing was counted.
 func (c *Counts) Empty() bool {
 	return c.Successes|c.Failures|c.ByGateway|c.Micros|c.BytesOut == 0 && len(c.Rejections)+len(c.Times) == 0
 }
 
-// Add adds the other's calls. The lists of the other stay its own.
+// Add adds other to c without retaining its slices.
 func (c *Counts) Add(other *Counts) {
 	c.Successes += other.Successes
 	c.Failures += other.Failures
@@ -258,7 +249,7 @@ func (c *Counts) Add(other *Counts) {
 	c.Times = merge(c.Times, other.Times)
 }
 
-// merge is the sum of two lists in ascending order, in a list of its own.
+// merge sums two sorted lists. The result never shares memory with b.
 func merge(a, b []Count) []Count {
 	if len(b) == 0 {
 		return a
@@ -278,7 +269,7 @@ func merge(a, b []Count) []Count {
 	return append(append(sum, a...), b...)
 }
 
-// Mean is how long a call took on average; 0 without calls.
+// Mean returns the average latency, or 0 if there were no requests.
 func (c *Counts) Mean() time.Duration {
 	if c.Total() == 0 {
 		return 0
@@ -286,8 +277,8 @@ func (c *Counts) Mean() time.Duration {
 	return time.Duration(float64(c.Micros) / float64(c.Total()) * float64(time.Microsecond))
 }
 
-// Quantile is the time that the part q of the calls, 0 to 1, took at most: the middle
-// of the bucket of that call, at most 1/32 off. It is 0 without calls.
+// Quantile returns the q-quantile of the latency, for q from 0 to 1, or 0 if there were no requests. The result
+// is a bucket's midpoint, which is accurate to within 1/32.
 func (c *Counts) Quantile(q float64) time.Duration {
 	var n uint64
 	for _, b := range c.Times {
@@ -303,32 +294,31 @@ func (c *Counts) Quantile(q float64) time.Duration {
 	return 0
 }
 
-// A time in µs has its bucket by its five leading bits: buckets of octave 0 are 1 µs
-// wide, those of each further octave twice as wide as those of the one before. So a
-// bucket is at most 1/16 of its times wide. Histograms with the same buckets add up.
+// The histogram is log-linear, with a latency in microseconds bucketed by its five leading bits. The first
+// buckets are 1 µs wide and the width doubles with each later octave, so a bucket spans at most 1/16 of its
+// value. All histograms use the same buckets and can be added.
 const (
-	// octaves end at 2^36 µs, 19 hours; what takes longer counts as that.
+	// octaves covers up to 2^36 µs, or 19 hours. Longer latencies are clamped.
 	octaves = 33
-	// perOctave is how many buckets an octave has: as 32-bit counters, a line of a
-	// CPU's cache.
+	// perOctave is the number of buckets per octave, whose 32-bit counters fill one cache line.
 	perOctave = 16
 	maxMicros = 1<<36 - 1
 
-	// Buckets is how many buckets there are.
+	// Buckets is the total number of buckets.
 	Buckets = octaves * perOctave
 )
 
-// bucketOf is the bucket of a time in µs.
+// bucketOf returns the bucket for a latency in microseconds.
 func bucketOf(micros uint64) int {
 	micros = min(micros, maxMicros)
-	octave := max(0, bits.Len64(micros)-4) // of the five bits, the first is always set from octave 1 on
+	octave := max(0, bits.Len64(micros)-4) // from octave 1 on, the leading bit is always set
 	if octave == 0 {
 		return int(micros)
 	}
 	return octave*perOctave + int(micros>>(octave-1)) - perOctave
 }
 
-// middle is the time in the middle of a bucket.
+// middle returns a bucket's midpoint.
 func middle(bucket int) time.Duration {
 	octave, rest := bucket/perOctave, bucket%perOctave
 	if octave == 0 {

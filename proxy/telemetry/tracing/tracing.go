@@ -1,5 +1,4 @@
-// Package tracing records the calls of the data plane as OpenTelemetry spans and
-// sends them to a collector by OTLP over HTTP.
+// Package tracing records requests as OpenTelemetry spans and exports them using OTLP over HTTP.
 package tracing
 
 import (
@@ -31,40 +30,38 @@ import (
 )
 
 const (
-	// maxQueue is how many ended spans wait at most to be sent; more are lost.
+	// maxQueue limits the spans waiting for export. Further spans are dropped.
 	maxQueue = 8192
-	// batchSpans is how many are sent at once at most, batchTime how long the
-	// first of them waits.
+	// A batch is exported once it has batchSpans spans or has waited for batchTime.
 	batchSpans = 512
 	batchTime  = time.Second
-	// exportTime bounds sending them, tries after failures included.
+	// exportTime limits an export, including retries.
 	exportTime = 10 * time.Second
-	// tracesPath is where a collector takes traces, below its base URL (OTLP).
+	// tracesPath is the OTLP traces path, relative to the collector's URL.
 	tracesPath = "/v1/traces"
 )
 
-// Config is what a Tracer needs.
+// Config configures a Tracer.
 type Config struct {
-	// Endpoint is the collector's URL, http or https; CheckEndpoint says what it
-	// may be.
+	// Endpoint is the collector's URL, which must pass CheckEndpoint.
 	Endpoint string
-	// Ratio is the part of the traces begun here that is recorded, 0 to 1. A
-	// call that belongs to a trace already is recorded if that is.
+	// Ratio is the sampling rate for new traces, from 0 to 1. Requests that already belong to a trace follow
+	// its sampling decision.
 	Ratio float64
-	// NodeID and Version are told with all spans.
+	// NodeID and Version are attached to every span.
 	NodeID, Version string
-	// Logger is told, at most once a minute, that spans cannot be sent.
+	// Logger receives export failures, at most once per minute.
 	Logger *slog.Logger
 }
 
-// Tracer records calls. It implements telemetry.Tracer.
+// Tracer implements telemetry.Tracer.
 type Tracer struct {
 	provider *sdktrace.TracerProvider
 	tracer   trace.Tracer
 	counts   *counts
 }
 
-// CheckEndpoint says what is wrong with a collector's URL; nil: nothing is.
+// CheckEndpoint validates a collector's URL.
 func CheckEndpoint(endpoint string) error {
 	u, err := url.Parse(endpoint)
 	switch {
@@ -76,8 +73,7 @@ func CheckEndpoint(endpoint string) error {
 	return nil
 }
 
-// tracesURL is where spans are sent: /v1/traces is put behind the collector's
-// URL, unless it stands there.
+// tracesURL appends tracesPath to the collector's URL unless it is already there.
 func tracesURL(endpoint string) string {
 	base := strings.TrimRight(endpoint, "/")
 	if strings.HasSuffix(base, tracesPath) {
@@ -86,8 +82,8 @@ func tracesURL(endpoint string) string {
 	return base + tracesPath
 }
 
-// Open makes a Tracer. The collector need not be there: what cannot be sent is
-// lost, and no call waits for it.
+// Open returns a Tracer. The collector doesn't have to be reachable, because spans that cannot be sent are
+// dropped without delaying requests.
 func Open(ctx context.Context, cfg Config) (*Tracer, error) {
 	if err := CheckEndpoint(cfg.Endpoint); err != nil {
 		return nil, err
@@ -101,7 +97,7 @@ func Open(ctx context.Context, cfg Config) (*Tracer, error) {
 		return nil, err
 	}
 	own := resource.NewSchemaless(semconv.ServiceName("tollgate"), semconv.ServiceVersion(cfg.Version), semconv.ServiceInstanceID(cfg.NodeID))
-	// OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES overrule it.
+	// OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES take precedence.
 	self, err := resource.Merge(own, resource.Environment())
 	if err != nil {
 		return nil, fmt.Errorf("OTEL_RESOURCE_ATTRIBUTES: %w", err)
@@ -119,7 +115,7 @@ func Open(ctx context.Context, cfg Config) (*Tracer, error) {
 	return t, nil
 }
 
-// Close sends the spans that wait, within ctx, and ends the Tracer.
+// Close flushes the queued spans until ctx expires, and stops the Tracer.
 func (t *Tracer) Close(ctx context.Context) error {
 	if err := t.provider.Shutdown(ctx); err != nil {
 		return fmt.Errorf("traces: spans were not sent: %w", err)
@@ -127,10 +123,10 @@ func (t *Tracer) Close(ctx context.Context) error {
 	return nil
 }
 
-// parentage reads traceparent and tracestate.
+// parentage propagates traceparent and tracestate.
 var parentage propagation.TraceContext
 
-// carrier is the two fields, as read or as to be sent.
+// carrier holds the traceparent and tracestate values.
 type carrier struct{ parent, state string }
 
 func (c *carrier) Get(key string) string {
@@ -160,12 +156,12 @@ func (t *Tracer) Begin(at time.Time, parent, state []byte) telemetry.Trace {
 	if len(parent) > 0 {
 		ctx = parentage.Extract(ctx, &carrier{string(parent), string(state)})
 	}
-	// The name is settled when the endpoint is known.
+	// The span is renamed once the endpoint is known.
 	ctx, span := t.tracer.Start(ctx, "HTTP", trace.WithTimestamp(at), trace.WithSpanKind(trace.SpanKindServer))
 	return &requestSpan{tracer: t.tracer, ctx: ctx, span: span}
 }
 
-// Keys of attributes that no convention has.
+// Attributes that the semantic conventions don't cover.
 const (
 	keyDomain     = attribute.Key("tollgate.domain")
 	keyPlugin     = attribute.Key("tollgate.plugin")
@@ -174,10 +170,10 @@ const (
 	keyCut        = attribute.Key("tollgate.cut")
 )
 
-// requestSpan is the record of a call: a server span. It implements telemetry.Trace.
+// requestSpan implements telemetry.Trace with a server span.
 type requestSpan struct {
 	tracer trace.Tracer
-	ctx    context.Context // of the span
+	ctx    context.Context // contains span
 	span   trace.Span
 }
 
@@ -191,9 +187,9 @@ func (c *requestSpan) Responded(t *telemetry.Outcome) {
 	}
 	method := t.Method
 	if method == "" {
-		method = "_OTHER" // what the convention calls those that are not known
+		method = "_OTHER" // the conventional value for unknown methods
 	}
-	path, _, _ := bytes.Cut(t.Path, []byte{'?'}) // queries are in no span
+	path, _, _ := bytes.Cut(t.Path, []byte{'?'}) // spans never include the query
 	_, pattern, _ := strings.Cut(t.Endpoint, " ")
 	attributes := []attribute.KeyValue{
 		semconv.HTTPRequestMethodKey.String(method),
@@ -220,7 +216,7 @@ func (c *requestSpan) Responded(t *telemetry.Outcome) {
 	if t.ResultCode != 0 {
 		attributes = append(attributes, keyResultCode.Int(t.ResultCode))
 	}
-	if t.Status >= 500 { // what a client has done wrong is no error of a server span
+	if t.Status >= 500 { // client errors are not errors of a server span
 		attributes = append(attributes, semconv.ErrorTypeKey.String(strconv.Itoa(t.Status)))
 		c.span.SetStatus(codes.Error, "")
 	}
@@ -252,8 +248,7 @@ func (c *requestSpan) Request(name string, r *upstream.Request) plugin.Span {
 	return request{span, name}
 }
 
-// request is the record of a request to another server: a client span. It
-// implements plugin.Span.
+// request implements plugin.Span with a client span.
 type request struct {
 	span   trace.Span
 	plugin string
@@ -266,7 +261,7 @@ func (q request) End(server plugin.URLer, r *upstream.Request, status int, resen
 		return
 	}
 	attributes := []attribute.KeyValue{semconv.HTTPRequestMethodKey.String(r.Method), keyPlugin.String(q.plugin)}
-	full := server.URL(r.Path, nil) // a query may hold keys
+	full := server.URL(r.Path, nil) // the query may contain keys
 	if u, err := url.Parse(full); err == nil && full != "" {
 		attributes = append(attributes, semconv.URLFull(full))
 		host := u.Host
@@ -292,7 +287,7 @@ func (q request) End(server plugin.URLer, r *upstream.Request, status int, resen
 	q.span.SetAttributes(attributes...)
 }
 
-// reasonOf is one of few words for why there is no answer.
+// reasonOf returns a low-cardinality name for an error.
 func reasonOf(err error) string {
 	var failed *upstream.Error
 	var cut *upstream.SourceError
@@ -305,7 +300,7 @@ func reasonOf(err error) string {
 	return "_OTHER"
 }
 
-// serverOf are the attributes of a host and port.
+// serverOf returns the attributes for a host and port.
 func serverOf(host string) []attribute.KeyValue {
 	name, port, err := net.SplitHostPort(host)
 	if err != nil {
@@ -321,10 +316,10 @@ func serverOf(host string) []attribute.KeyValue {
 	return attributes
 }
 
-// counts is how many spans there were. It is a span processor that only counts.
+// counts is a span processor that only counts spans.
 type counts struct{ ended, sent, failed atomic.Uint64 }
 
-// Register tells reg about the numbers of spans.
+// Register registers the span counters.
 func (t *Tracer) Register(reg prometheus.Registerer) error {
 	counter := func(state string, n *atomic.Uint64) error {
 		return reg.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{
@@ -352,13 +347,12 @@ func (*counts) Shutdown(context.Context) error { return nil }
 // ForceFlush implements sdktrace.SpanProcessor.
 func (*counts) ForceFlush(context.Context) error { return nil }
 
-// exporter counts what is sent, and keeps errors from the SDK, which would write
-// each to standard error.
+// exporter counts exported spans. It hides errors from the SDK, which would print each one to standard error.
 type exporter struct {
 	sdktrace.SpanExporter
 	counts *counts
 	log    *slog.Logger
-	warned time.Time // one call of ExportSpans is made at a time
+	warned time.Time // ExportSpans is never called concurrently
 }
 
 // ExportSpans implements sdktrace.SpanExporter.

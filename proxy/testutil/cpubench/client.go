@@ -1,8 +1,7 @@
-// Package cpubench compares what kinds of requests cost in CPU time. The kinds take
-// turns in one process, so that what else the machine does hits all of them.
+// Package cpubench compares the CPU cost of different kinds of requests. The kinds alternate within one
+// process, so that background load affects them equally.
 //
-// Its client and its backend allocate nothing, and know only as much of
-// HTTP as that takes.
+// Its client and backend implement just enough HTTP to run without allocating.
 package cpubench
 
 import (
@@ -12,7 +11,7 @@ import (
 	"testing"
 )
 
-// Client is a connection that requests are sent on, one after the other.
+// Client sends requests sequentially on one connection.
 type Client struct {
 	net.Conn
 	buf []byte
@@ -28,8 +27,7 @@ func Dial(t testing.TB, addr string) *Client {
 	return &Client{c, make([]byte, 16<<10)}
 }
 
-// Ask sends a request and reads an answer that ends with the given bytes. It is
-// of at most 16 KiB.
+// Ask sends a request and reads a response of at most 16 KiB that ends with end.
 func (c *Client) Ask(t testing.TB, request, end []byte) {
 	if _, err := c.Write(request); err != nil {
 		t.Fatal(err)
@@ -45,8 +43,8 @@ func (c *Client) Ask(t testing.TB, request, end []byte) {
 	}
 }
 
-// Serve answers 200 with the body to whatever it reads, which must come in one
-// piece. It returns its address.
+// Serve starts a backend that returns status 200 and body for every request, and returns its address. Each
+// request must arrive in a single read.
 func Serve(t testing.TB, body string) string {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")

@@ -10,18 +10,17 @@ import (
 	"time"
 )
 
-// clients send a kind's requests at once, each of them so many in a round.
+// In each round, this many concurrent clients each send this many requests.
 const clients, each = 8, 500
 
-// Load is some clients that send one request over and over.
+// Load is a set of clients that repeatedly send the same request.
 type Load struct {
-	// Clients may be given other connections before the first round.
+	// Clients' connections may be replaced before the first round.
 	Clients      []*Client
 	request, end []byte
 }
 
-// NewLoad connects clients to an address. Their request is answered with
-// something that ends as end does.
+// NewLoad connects clients to addr. Each response must end with end.
 func NewLoad(b *testing.B, addr, request, end string) *Load {
 	l := &Load{request: []byte(request), end: []byte(end)}
 	for range clients {
@@ -32,8 +31,7 @@ func NewLoad(b *testing.B, addr, request, end string) *Load {
 	return l
 }
 
-// round sends some thousand requests and returns the process's CPU time for
-// one of them, in µs.
+// round runs one round and returns the process's CPU time per request, in microseconds.
 func (l *Load) round(b *testing.B) float64 {
 	before := CPUTime(b)
 	var wg sync.WaitGroup
@@ -48,12 +46,12 @@ func (l *Load) round(b *testing.B) float64 {
 	return float64((CPUTime(b) - before).Microseconds()) / float64(each*len(l.Clients))
 }
 
-// Take has the kinds take turns for as long as b wants, and gives one round of
-// all, in µs a request, to each. Give a benchmark -benchtime 50x or more.
+// Take alternates between the loads until the benchmark ends, and passes each round's microseconds per request
+// to round. Use -benchtime 50x or more.
 func Take(b *testing.B, kinds []*Load, round func(us []float64)) {
 	us := make([]float64, len(kinds))
 	for _, l := range kinds {
-		l.round(b) // buffers find their size
+		l.round(b) // warm up the buffers
 	}
 	for b.Loop() {
 		for i, l := range kinds {
@@ -64,9 +62,8 @@ func Take(b *testing.B, kinds []*Load, round func(us []float64)) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// Compare reports the medians of what a request costs without and with
-// something, and of the second in percent of the first. What the client and the
-// backend take alone, direct, is not the gateway's, and is taken off.
+// Compare reports the median cost of a request without and with a feature, and their ratio. It subtracts
+// direct, which is the cost of the client and backend alone.
 func Compare(b *testing.B, direct, without, with *Load, nameWithout, nameWith string) {
 	var off, on, ratio []float64
 	Take(b, []*Load{direct, without, with}, func(us []float64) {
@@ -78,13 +75,13 @@ func Compare(b *testing.B, direct, without, with *Load, nameWithout, nameWith st
 	b.ReportMetric(Median(ratio), nameWith+"-%-of-"+nameWithout)
 }
 
-// Median sorts the list.
+// Median returns the median of list, which it sorts in place.
 func Median(list []float64) float64 {
 	slices.Sort(list)
 	return list[len(list)/2]
 }
 
-// CPUTime is what the process has taken so far.
+// CPUTime returns the CPU time that the process has used so far.
 func CPUTime(b *testing.B) time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
