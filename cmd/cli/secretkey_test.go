@@ -13,7 +13,7 @@ func TestSecretKeyFiles(t *testing.T) {
 		"k": "k", "k\n": "k", "k\r\n": "k", " k \n": " k ", "k\n\n": "k", "k\r": "k",
 		longest + "\r\n": longest,
 		"\ufeffk\n":      "k", "\xff\xfek\x00\r\x00\n\x00": "k", "\xfe\xff\x00k\x00\n": "k", // as Windows saves it
-		"a\nb": "", "k\n# of the shop\n": "", "k\x00\n\x00": "", "k\xfc": "", // refused
+		"a\nb": "", "k\n# of the shop\n": "", "k\x00\n\x00": "", "k\xfc": "", // rejected
 	} {
 		file := filepath.Join(t.TempDir(), "key")
 		if err := os.WriteFile(file, []byte(content), 0o600); err != nil {

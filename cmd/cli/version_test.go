@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestVersionOfBuild: each build names its release. Between two releases, it also names the commit,
-// however the program was built.
+// TestVersionOfBuild checks that every build reports its release, and that a development build also reports its
+// commit, however it was built.
 func TestVersionOfBuild(t *testing.T) {
 	t.Parallel()
 	git := []debug.BuildSetting{{Key: "vcs.revision", Value: "02924e3a1b2c4d5e"}, {Key: "vcs.time", Value: "2026-12-22T15:37:00+01:00"}}
@@ -33,7 +33,7 @@ func TestVersionOfBuild(t *testing.T) {
 	}
 }
 
-// TestVersionOfCheckout: make names a build as the program does.
+// TestVersionOfCheckout checks that make and the program derive the same version.
 func TestVersionOfCheckout(t *testing.T) {
 	t.Parallel()
 	out, err := exec.CommandContext(t.Context(), "../../scripts/version").Output()

@@ -20,8 +20,8 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
-// TestApply: a folder is imported and deployed, its second run does nothing, a
-// change is shown, and what no document is about goes only with --prune.
+// TestApply checks that apply deploys a directory, is idempotent, shows changes, and only deletes APIs with
+// --prune.
 func TestApply(t *testing.T) {
 	t.Parallel()
 	n := nodetest.Start(t, 1).Nodes[0]
@@ -59,7 +59,7 @@ func TestApply(t *testing.T) {
 	expect("apply -f "+dir, cli.Done, "pets: revision 1 is live, from pets.yaml\n"+toPets+"shop: revision 1 is live, from shop.json\n"+toShop)
 	expect("apply -f "+dir, cli.Done, "pets: unchanged\nshop: unchanged\n")
 
-	// What was exported without secrets is applied without losing them.
+	// Applying an export with masked secrets keeps the stored ones.
 	write("pets.yaml", strings.Replace(strings.Replace(pets, "hunter2", "'********'", 1), "clockSkew: 60", "clockSkew: 90", 1))
 	expect("apply -f "+dir+" --dry-run", cli.Done, "pets: would be live as pets.yaml says\n~ $['x-toastcloud-apigw'].plugins.HMAC.clockSkew: 60 -> 90\nshop: unchanged\n")
 	expect("apply -f "+dir, cli.Done, "pets: revision 2 is live, from pets.yaml\n~ $['x-toastcloud-apigw'].plugins.HMAC.clockSkew: 60 -> 90\nshop: unchanged\n")
@@ -67,7 +67,7 @@ func TestApply(t *testing.T) {
 		t.Errorf("exported\n%s", export)
 	}
 
-	// One that is wrong keeps all from being changed; of another title needs no leave.
+	// One invalid spec blocks all changes, but a changed title needs no --replace.
 	write("shop.json", strings.Replace(document, `"Shop"`, `"Store"`, 1))
 	write("bad.yml", "swagger: [")
 	if got := run("apply -f "+dir+" --prune", cli.Failed); !strings.HasPrefix(got, "tollgate apply: nothing was changed\n  bad.yml: not YAML") {
@@ -89,8 +89,8 @@ func TestApply(t *testing.T) {
 	expect("apply -f "+dir+" --prune", cli.Done, "shop: unchanged\n")
 }
 
-// TestApplyDirectories: --prune never deletes a domain whose document stands in a subfolder,
-// and asks a person before it deletes any.
+// TestApplyDirectories checks that --prune never deletes an API whose spec is in a subdirectory, and asks for
+// confirmation before it deletes any.
 func TestApplyDirectories(t *testing.T) {
 	t.Parallel()
 	n := nodetest.Start(t, 1).Nodes[0]
@@ -133,9 +133,8 @@ func TestApplyDirectories(t *testing.T) {
 	}
 }
 
-// TestApplySkipsHiddenFiles: what editors, macOS and other tools put beside documents stops neither
-// kind of apply. A hidden document counts, also one with a slip, so that --prune does not delete its
-// domain.
+// TestApplySkipsHiddenFiles checks that files left by editors and other tools don't break either apply command.
+// A hidden spec still counts, even if it is invalid, so that --prune doesn't delete its API.
 func TestApplySkipsHiddenFiles(t *testing.T) {
 	t.Parallel()
 	n := nodetest.Start(t, 1).Nodes[0]
@@ -146,7 +145,7 @@ func TestApplySkipsHiddenFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := os.Symlink("kim@laptop.4711:1700000000", filepath.Join(dir, ".#shop.json")); err != nil { // of Emacs
+	if err := os.Symlink("kim@laptop.4711:1700000000", filepath.Join(dir, ".#shop.json")); err != nil { // an Emacs lock
 		t.Fatal(err)
 	}
 	write("._shop.json", "\x00\x05\x16\x07\x00\x02\x00\x00Mac OS X        \x00\x02")
@@ -177,8 +176,8 @@ func TestApplySkipsHiddenFiles(t *testing.T) {
 	}
 }
 
-// TestApplyMovesURLs: one run gives a public URL from a domain to another, whatever their
-// names are, and from a domain that goes to a new one.
+// TestApplyMovesURLs checks that one run can move a public URL between APIs in either name order, and from a
+// deleted API to a new one.
 func TestApplyMovesURLs(t *testing.T) {
 	t.Parallel()
 	n := nodetest.Start(t, 1).Nodes[0]
@@ -208,7 +207,7 @@ func TestApplyMovesURLs(t *testing.T) {
 	write("a", "http://x.example/3")
 	apply(cli.Failed, "c.yaml: has the public URL https://x.example/3, as "+dir+"/a.yaml has")
 	write("b", "https://x.example/1, https://x.example/3")
-	write("c", "https://x.example/2") // each wants what the other has
+	write("c", "https://x.example/2") // the two swap URLs
 	if err := os.Remove(filepath.Join(dir, "a.yaml")); err != nil {
 		t.Fatal(err)
 	}
@@ -222,8 +221,8 @@ func TestApplyMovesURLs(t *testing.T) {
 	apply(cli.Done, "b: unchanged", "c: deleted", "a: revision 1 is live")
 }
 
-// TestWatcher: what a folder says is applied once it is quiet, again after each change, and
-// after a failure with longer and longer pauses.
+// TestWatcher checks that a directory is applied once it settles, reapplied after each change, and retried with
+// backoff after a failure.
 func TestWatcher(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -232,7 +231,7 @@ func TestWatcher(t *testing.T) {
 		var reports []error
 		var busy bool
 		var fault error
-		var mu sync.Mutex // of all of them
+		var mu sync.Mutex // guards all the variables here
 		set := func(change func()) { mu.Lock(); defer mu.Unlock(); change() }
 		began := time.Now()
 		w := watcher{
@@ -265,11 +264,11 @@ func TestWatcher(t *testing.T) {
 			began, at = time.Now(), nil
 		}
 		expect(time.Hour+time.Second, "a", watchInterval)
-		for range 5 { // half written, for a while
+		for range 5 { // the files keep changing for a while
 			set(func() { says += "b" })
 			expect(watchInterval, "a")
 		}
-		expect(time.Minute, "abbbbb", time.Second) // the next look
+		expect(time.Minute, "abbbbb", time.Second) // the next poll
 		set(func() { says, busy = "c", true })
 		expect(3*time.Minute, "abbbbb")
 		if len(reports) != 1 || !errors.Is(reports[0], errStillChanging) {
@@ -280,7 +279,7 @@ func TestWatcher(t *testing.T) {
 		if len(reports) != 2 || reports[1] != fault {
 			t.Errorf("reported %v, want the fault once", reports)
 		}
-		set(func() { says = "d" }) // is tried at once
+		set(func() { says = "d" }) // tried immediately
 		expect(4*time.Second, "abbbbb", 3*time.Second)
 		set(func() { fault = nil })
 		expect(time.Hour, "d", time.Second)
@@ -289,8 +288,7 @@ func TestWatcher(t *testing.T) {
 	})
 }
 
-// TestWatcherAfterLongAttempt: a change that is saved while a slow cluster applies the last one is
-// applied right behind it.
+// TestWatcherAfterLongAttempt checks that a change saved during a slow apply is applied immediately afterwards.
 func TestWatcherAfterLongAttempt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -316,8 +314,8 @@ func TestWatcherAfterLongAttempt(t *testing.T) {
 	})
 }
 
-// TestApplyWatch: a folder that is mounted as Kubernetes mounts a ConfigMap. A change arrives, a
-// wrong document and a cluster that is away change nothing, and the end is in good order.
+// TestApplyWatch watches a directory that is mounted like a Kubernetes ConfigMap. Changes are deployed, an
+// invalid spec or an unreachable cluster changes nothing, and shutdown is clean.
 func TestApplyWatch(t *testing.T) {
 	t.Parallel()
 	n := nodetest.Start(t, 1).Nodes[0]
@@ -333,7 +331,7 @@ func TestApplyWatch(t *testing.T) {
 	if err := os.Symlink("..data/shop.json", filepath.Join(mount, "shop.json")); err != nil {
 		t.Fatal(err)
 	}
-	// The folder is found through a link, as that of git-sync.
+	// Reach the directory through a symlink, as with git-sync.
 	link := filepath.Join(t.TempDir(), "current")
 	if err := os.Symlink(mount, link); err != nil {
 		t.Fatal(err)
@@ -356,7 +354,7 @@ func TestApplyWatch(t *testing.T) {
 	said(&errs, "no node answered")
 	n.Start()
 	said(&out, "shop: revision 2 is live")
-	// Plugins beside a document belong to it.
+	// Overlay files are watched too.
 	if err := os.WriteFile(filepath.Join(mount, "shop.gateway.yaml"), []byte("x-toastcloud-apigw: {plugins: {MAINTENANCE: {isUse: true, statusCode: 503}}}"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -370,7 +368,7 @@ func TestApplyWatch(t *testing.T) {
 	}
 }
 
-// TestGitWrites: while git has its lock, the documents of a checkout and of a worktree wait.
+// TestGitWrites checks that git's lock is detected in both a checkout and a worktree.
 func TestGitWrites(t *testing.T) {
 	t.Parallel()
 	root := t.TempDir()
@@ -398,7 +396,7 @@ func TestGitWrites(t *testing.T) {
 	}
 }
 
-// lockedBuffer may be read while a command writes to it.
+// lockedBuffer is a buffer that is safe for concurrent use.
 type lockedBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer

@@ -8,9 +8,8 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
-// TestRecoverAmongSurvivors: of five nodes three are gone for good. Nothing is recovered
-// while a majority answers, nor by the survivor that has less. The other one goes on, with
-// the first as a member that votes once it has joined anew.
+// TestRecoverAmongSurvivors loses three of five nodes. Recovery is rejected while a majority responds, and on
+// the survivor with the older log. The other survivor recovers, and the first regains its vote by rejoining.
 func TestRecoverAmongSurvivors(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 5)
@@ -20,7 +19,7 @@ func TestRecoverAmongSurvivors(t *testing.T) {
 	c.Deploy(document)
 	behind, ahead := c.Nodes[3], c.Nodes[4]
 	behind.Stop()
-	c.Deploy(strings.Replace(document, "/x", "/y", 1)) // which it does not have
+	c.Deploy(strings.Replace(document, "/x", "/y", 1)) // the stopped node misses this
 	address := func(n *nodetest.Node) string { return n.ID + "=" + n.Self().ClusterAddress }
 	at := address(ahead)
 	recover := func(n *nodetest.Node, args ...string) outcome {
@@ -73,7 +72,7 @@ func TestRecoverAmongSurvivors(t *testing.T) {
 	c.Digest()
 }
 
-// TestRecoverFirstRelease: data that only release 2b1396f has written is recovered, too.
+// TestRecoverFirstRelease checks that data written only by the first release can be recovered.
 func TestRecoverFirstRelease(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

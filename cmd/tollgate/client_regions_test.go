@@ -17,8 +17,8 @@ import (
 const keyedAPI = `{"swagger":"2.0","info":{"title":"Shop"},"basePath":"/shop","paths":{"/x":{"get":{}}},
 	"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:8080"},"API_KEY":{}}}}`
 
-// TestSeveralRegions: a command with nodes of two clusters changes both, so that callers find the same APIs
-// and keys.
+// TestSeveralRegions checks that a command given nodes from two clusters changes both, so that they have the
+// same APIs and keys.
 func TestSeveralRegions(t *testing.T) {
 	t.Parallel()
 	var urls, names []string
@@ -47,14 +47,14 @@ func TestSeveralRegions(t *testing.T) {
 		}
 	}
 	file := writeFile(t, "shop.json", keyedAPI)
-	run(urls[1], "import "+file, cli.Done) // revision 1 of the second region alone
+	run(urls[1], "import "+file, cli.Done) // revision 1, only in the second region
 	changed := writeFile(t, "shop.json", strings.Replace(keyedAPI, `"Shop"`, `"Store"`, 1))
 
 	const example = "  GET /shop/x → http://127.0.0.1:8080/x\n"
 	expect("apply --dry-run -f "+changed, "Region ONE:\nshop: would be new, from "+changed+"\n"+example+"Region TWO:\nshop: would be live as "+changed+" says\n")
 	expect("apply -f "+changed, "Region ONE:\nshop: revision 1 is live, from "+changed+"\n"+example+"Region TWO:\nshop: revision 2 is live, from "+changed+"\n")
 	expect("import "+file+" --deploy --replace", "Region ONE:\nshop: revision 2 is live\n"+example+"Region TWO:\nshop: revision 3 is live\n"+example)
-	// Revision 1 of the first region is revision 2 of the second.
+	// Revision 1 in the first region is revision 2 in the second.
 	expect("rollback shop 1", "Region ONE:\nshop: revision 1 is live\nRegion TWO:\nshop: revision 2 is live\n")
 	expect("deploy shop", "Region ONE:\nshop: revision 2 is live\nRegion TWO:\nshop: revision 3 is live\n")
 	expect("consumers put shop kim --plan pro", "Region ONE:\nkim: saved, with 0 keys\nRegion TWO:\nkim: saved, with 0 keys\n")
@@ -76,7 +76,7 @@ func TestSeveralRegions(t *testing.T) {
 	}
 	expect("keys delete shop kim "+prefix, "Region ONE:\n"+prefix+"…: deleted\nRegion TWO:\n"+prefix+"…: deleted\n")
 
-	// What the first region no longer has is deleted in the second.
+	// The delete reaches the second region even if the first has nothing to delete.
 	run(urls[0], "delete shop --confirm shop", cli.Done)
 	expect("delete shop --confirm shop", "Region TWO:\nshop: deleted\n")
 	if got := run(both, "delete shop --confirm shop", cli.Failed); !strings.Contains(got.err, "tollgate delete: ") || !strings.Contains(got.err, "(40400)") {
@@ -87,7 +87,7 @@ func TestSeveralRegions(t *testing.T) {
 	}
 }
 
-// regionNode is a node of a region that gives one answer to all changes.
+// regionNode starts a fake node that gives the same response to every change.
 func regionNode(t *testing.T, name string, status int, response string) (url string, asked *[]string) {
 	t.Helper()
 	asked = new([]string)
@@ -111,7 +111,7 @@ func regionNode(t *testing.T, name string, status int, response string) (url str
 	return server.URL, asked
 }
 
-// silentMember is the admin address of a member of every regionNode's cluster. Nothing can listen on port 0.
+// silentMember is an unreachable member of every regionNode's cluster. Nothing can listen on port 0.
 const silentMember = "127.0.0.1:0"
 
 const (
@@ -119,7 +119,8 @@ const (
 	rejectedResponse = `{"header":{"resultCode":50300,"resultMessage":"50300 the cluster has no leader now","isSuccessful":false}}`
 )
 
-// TestRegionRejects: the command stops at the first region that refuses, and says where the change is.
+// TestRegionRejects checks that a command stops at the first region that rejects it, and reports which regions
+// were changed.
 func TestRegionRejects(t *testing.T) {
 	t.Parallel()
 	eu, _ := regionNode(t, "eu", 200, liveResponse)
@@ -140,7 +141,7 @@ func TestRegionRejects(t *testing.T) {
 	}
 }
 
-// TestSilentRegion: an address that does not answer may belong to any region.
+// TestSilentRegion checks that an unresponsive address is treated as a possible extra region.
 func TestSilentRegion(t *testing.T) {
 	t.Parallel()
 	eu, asked := regionNode(t, "eu", 200, liveResponse)
@@ -165,7 +166,7 @@ func TestSilentRegion(t *testing.T) {
 	if got != (outcome{cli.Done, "shop: revision 4 is live\n", ""}) {
 		t.Errorf("a member of the same region is down: %+v", got)
 	}
-	strange := httptest.NewUnstartedServer(http.NotFoundHandler()) // as a cluster with another key
+	strange := httptest.NewUnstartedServer(http.NotFoundHandler()) // like a cluster with a different key
 	strange.Config.ErrorLog = log.New(io.Discard, "", 0)
 	strange.StartTLS()
 	defer strange.Close()
@@ -176,7 +177,7 @@ func TestSilentRegion(t *testing.T) {
 	}
 }
 
-// TestKeyOfPartOfTheRegions: a key that only some regions have can still become the key of all.
+// TestKeyOfPartOfTheRegions checks that a key that only reached some regions can still be added to the rest.
 func TestKeyOfPartOfTheRegions(t *testing.T) {
 	t.Parallel()
 	key := api.CreatedKeyStart + strings.Repeat("a", api.CreatedKeyDigits)
@@ -186,7 +187,7 @@ func TestKeyOfPartOfTheRegions(t *testing.T) {
 	if got.status != cli.Done || got.out != key+"\n" || len(*asked) != 2 || !strings.Contains((*asked)[1], `"prefix":"tg_aaaaaaaa"`) || strings.Contains((*asked)[1], key) {
 		t.Errorf("%+v; the second region was asked %v", got, *asked)
 	}
-	// The second region has the consumer, but refuses the key.
+	// The second region has the consumer but rejects the key.
 	rejects := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		switch {

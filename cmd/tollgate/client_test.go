@@ -21,7 +21,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
-// listenSomewhere takes a port until the test ends.
+// listenSomewhere occupies a port until the test ends.
 func listenSomewhere(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -32,7 +32,7 @@ func listenSomewhere(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// hangUp is a node that says that it is ready, takes a request and closes the connection.
+// hangUp reports that it is ready, then reads each request and closes the connection.
 func hangUp(asked *atomic.Int32) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == api.ReadyPath {
@@ -48,8 +48,7 @@ func hangUp(asked *atomic.Int32) http.Handler {
 	})
 }
 
-// unready is a node that never says whether it is ready. The commands then ask the others first, however busy the
-// machine is.
+// unready never responds to readiness checks, so commands try other nodes first, however busy the machine is.
 func unready(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == api.ReadyPath {
@@ -79,7 +78,7 @@ func TestSeveralNodes(t *testing.T) {
 	}
 }
 
-// TestLostResponse: a change that may have arrived is not sent again, a read is.
+// TestLostResponse checks that a read is retried after a lost response, but a write is not.
 func TestLostResponse(t *testing.T) {
 	t.Parallel()
 	var asked atomic.Int32
@@ -101,8 +100,7 @@ func TestLostResponse(t *testing.T) {
 	}
 }
 
-// TestSickNodes: a node that hangs, or that has left its cluster, does not keep the
-// commands from those that serve.
+// TestSickNodes checks that commands skip a node that has hung or left its cluster.
 func TestSickNodes(t *testing.T) {
 	t.Parallel()
 	var kept atomic.Bool
@@ -124,7 +122,7 @@ func TestSickNodes(t *testing.T) {
 	up := httptest.NewServer(&recorder{status: 200, response: clusterResponse})
 	defer up.Close()
 	for _, first := range []string{hangs.URL, left.URL, hangs.URL + "," + left.URL} {
-		nodetest.Eventually(t, "the node that serves is asked, not "+first, func() bool { // a busy machine may say too late that it serves
+		nodetest.Eventually(t, "the node that serves is asked, not "+first, func() bool { // on a busy machine, the readiness check may time out
 			kept.Store(false)
 			got := command{args: words("members --timeout 5s --admin-url " + first + "," + up.URL)}.run(t.Context())
 			ok := !kept.Load() && got.status == cli.Done && strings.HasPrefix(got.out, "Cluster c-1, leader n1, term 7\n")
@@ -172,8 +170,7 @@ func TestInterrupted(t *testing.T) {
 	}
 }
 
-// secureNode answers as a node does whose certificate comes from key, under no
-// name.
+// secureNode starts a fake node whose certificate is derived from key and has no host names.
 func secureNode(t *testing.T, key string, h http.Handler) *httptest.Server {
 	t.Helper()
 	authority, err := pki.Derive(key)
@@ -192,9 +189,8 @@ func secureNode(t *testing.T, key string, h http.Handler) *httptest.Server {
 	return server
 }
 
-// TestTrust: a node is known by the cluster's key, whatever its name, or by the
-// certificate that `tollgate ca` prints, with its name; and no token goes to one
-// that is not.
+// TestTrust checks that a node can be verified by the cluster key under any name, or by the `tollgate ca`
+// certificate under its own name. An unverified node never receives the token.
 func TestTrust(t *testing.T) {
 	t.Parallel()
 	rec := &recorder{status: 200, response: `[]`}
@@ -211,7 +207,7 @@ func TestTrust(t *testing.T) {
 	for name, c := range map[string]struct {
 		args string
 		env  []string
-		says string // of the failure
+		says string // the expected error
 	}{
 		"key, no scheme":       {"--cluster-key-file " + keyFile + " --admin-url " + address, nil, ""},
 		"key by variable":      {"--admin-url " + server.URL, []string{"TOLLGATE_CLUSTER_KEY=" + secret32}, ""},
@@ -239,7 +235,7 @@ func TestTrust(t *testing.T) {
 	}
 }
 
-// TestReady: exit status and text are the node's, and no token is sent.
+// TestReady checks that the exit status and output reflect the node's response, and that no token is sent.
 func TestReady(t *testing.T) {
 	t.Parallel()
 	status, text := 200, "member: ok\nleader: ok\n"
@@ -255,7 +251,7 @@ func TestReady(t *testing.T) {
 	if got := ready.run(t.Context()); got != (outcome{cli.Done, text, ""}) || asked != "/readyz" {
 		t.Errorf("ready: %+v, asked %s", got, asked)
 	}
-	// A health check need not know whether the node has secrets.
+	// A health check doesn't need to know whether the node uses TLS.
 	bare := command{args: words("ready --admin-url " + strings.TrimPrefix(server.URL, "https://"))}
 	if got := bare.run(t.Context()); got != (outcome{cli.Done, text, ""}) {
 		t.Errorf("without a key: %+v", got)
@@ -274,8 +270,8 @@ func TestReady(t *testing.T) {
 	}
 }
 
-// TestTokenInClear: a node that an earlier release has set up answers over plain HTTP.
-// The commands call it, and say what that means.
+// TestTokenInClear checks that commands can call a legacy node over plain HTTP, and warn about exposing the
+// token.
 func TestTokenInClear(t *testing.T) {
 	t.Parallel()
 	for address, warns := range map[string]bool{"http://192.0.2.1:9001": true, "https://192.0.2.1:9001": false, "http://127.0.0.1:9001": false} {
@@ -288,7 +284,7 @@ func TestTokenInClear(t *testing.T) {
 	}
 }
 
-// TestKeygen: each key is another, good for a node as it is printed.
+// TestKeygen checks that each key is unique and usable as printed.
 func TestKeygen(t *testing.T) {
 	t.Parallel()
 	first, second := command{args: words("keygen")}.run(t.Context()), command{args: words("keygen")}.run(t.Context())
@@ -301,8 +297,7 @@ func TestKeygen(t *testing.T) {
 	}
 }
 
-// TestOpenSecretFiles: whatever file holds a secret, everybody must not be able
-// to read it.
+// TestOpenSecretFiles checks that every kind of secret file is rejected if it is world-readable.
 func TestOpenSecretFiles(t *testing.T) {
 	t.Parallel()
 	open := writeFile(t, "open", secret32)

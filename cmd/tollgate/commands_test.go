@@ -12,12 +12,12 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 )
 
-// clusterResponse is what a node answers to GET /v1/cluster.
+// clusterResponse is a response to GET /v1/cluster.
 const clusterResponse = `{"clusterId":"c-1","leader":"n1","term":7,"members":[` +
 	`{"id":"n1","clusterAddress":"10.0.0.1:7001","adminAddress":"10.0.0.1:9001","proxyAddress":"10.0.0.1:8001","voter":true,"role":"leader","reachable":true,"appliedIndex":1042,"version":"1.2","rules":3},` +
 	`{"id":"node-two","clusterAddress":"10.0.0.2:7001","adminAddress":"10.0.0.2:9001","proxyAddress":"10.0.0.2:8001","voter":false,"role":"nonvoter","reachable":false,"appliedIndex":9,"version":"","rules":0}]}`
 
-// recorder is a node that notes what it is asked and gives one answer.
+// recorder is a fake node that records requests and sends a fixed response.
 type recorder struct {
 	status   int
 	response string
@@ -27,9 +27,9 @@ type recorder struct {
 func (rec *recorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == api.ReadyPath {
 		w.Header().Set("Content-Type", "text/plain")
-		return // it is
+		return // ready
 	}
-	if r.URL.Path == api.SelfPath { // asked if there are several URLs
+	if r.URL.Path == api.SelfPath { // requested if there are several URLs
 		w.WriteHeader(http.StatusNotFound)
 		return
 	}
@@ -61,7 +61,7 @@ func TestCommands(t *testing.T) {
 		args     string
 		env      string
 		stdin    string
-		status   int // of the node's answer; 0 is 200
+		status   int // the node's response status; 0 means 200
 		response string
 
 		asked string
@@ -102,7 +102,7 @@ func TestCommands(t *testing.T) {
 			want: outcome{1, `{"header":{"resultCode":50300,"resultMessage":"50300 the cluster has no leader now","isSuccessful":false}}` + "\n", "tollgate deploy: the cluster has no leader now (50300)\n"}},
 		{args: "domains", response: `[{"key":"a","name":"한글\tX","draftRevision":12,"deployedRevision":null,"endpoints":0},{"key":"shop","name":"Shop","draftRevision":3,"deployedRevision":2,"endpoints":140}]`, asked: "GET /v1/domains",
 			want: outcome{0, "" +
-				"KEY   NAME     DRAFT  DEPLOYED  ENDPOINTS\n" + // 한글 takes four places
+				"KEY   NAME     DRAFT  DEPLOYED  ENDPOINTS\n" + // 한글 is four columns wide
 				"a     한글\\tX  12     -         0\n" +
 				"shop  Shop     3      2         140\n", ""}},
 		{args: "domains", response: `[]`, asked: "GET /v1/domains",

@@ -17,17 +17,16 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 )
 
-// devChild is `tollgate dev` in a terminal.
+// devChild is a `tollgate dev` process.
 type devChild struct {
 	cmd  *exec.Cmd
-	pipe io.Closer // of out
+	pipe io.Closer // closes out
 	out  *bufio.Reader
-	text string // of out, up to the guide's end
-	tmp  string // its folder for temporary files
+	text string // the output up to the end of the guide
+	tmp  string // its temporary directory
 }
 
-// startDev starts it, among variables that other programs have set, and waits until the API
-// is live.
+// startDev starts the process with unrelated variables set, and waits until the API is deployed.
 func startDev(t *testing.T, args ...string) *devChild {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
@@ -55,7 +54,7 @@ func startDev(t *testing.T, args ...string) *devChild {
 	return c
 }
 
-// gone waits for the end, and fails unless it was in good order and left nothing.
+// gone waits for the process to exit cleanly and checks that it left nothing behind.
 func (c *devChild) gone(t *testing.T) {
 	t.Helper()
 	rest, _ := c.out.ReadString(0)
@@ -67,15 +66,15 @@ func (c *devChild) gone(t *testing.T) {
 	}
 }
 
-// TestDevEnds: however it is ended, nothing is left.
+// TestDevEnds checks that dev mode cleans up however it is stopped.
 func TestDevEnds(t *testing.T) {
-	// Under nohup, the tests ignore SIGHUP, and their children would, too.
+	// Under nohup, the tests ignore SIGHUP, and their children would inherit that.
 	hangUps := make(chan os.Signal, 1)
 	signal.Notify(hangUps, syscall.SIGHUP)
 	t.Cleanup(func() { signal.Stop(hangUps) })
 	for name, signals := range map[string][]syscall.Signal{
 		"Ctrl-C":          {syscall.SIGINT},
-		"told twice":      {syscall.SIGINT, syscall.SIGTERM}, // two of one kind could become one
+		"told twice":      {syscall.SIGINT, syscall.SIGTERM}, // two identical signals could be coalesced
 		"closed terminal": {syscall.SIGHUP},
 		"killed":          {syscall.SIGTERM},
 	} {
@@ -92,14 +91,14 @@ func TestDevEnds(t *testing.T) {
 	}
 }
 
-// TestDevUnread: it ends when nobody reads its output any more.
+// TestDevUnread checks that dev mode exits when its output is closed.
 func TestDevUnread(t *testing.T) {
 	t.Parallel()
 	c := startDev(t)
 	_, url, _ := strings.Cut(c.text, "curl ")
 	url, _, _ = strings.Cut(url, "\n")
 	c.pipe.Close()
-	if resp, err := patient.Get(url); err == nil { // its line has no reader
+	if resp, err := patient.Get(url); err == nil { // triggers a write to the closed pipe
 		resp.Body.Close()
 	}
 	if err := c.cmd.Wait(); c.cmd.ProcessState.ExitCode() != cli.Failed {
@@ -110,8 +109,7 @@ func TestDevUnread(t *testing.T) {
 	}
 }
 
-// TestDevExample: the request that it names works as it stands, whatever the API wants of
-// its clients.
+// TestDevExample checks that the printed example request works with each kind of authentication.
 func TestDevExample(t *testing.T) {
 	t.Parallel()
 	for _, tool := range []string{"sh", "curl"} {
@@ -150,7 +148,7 @@ func TestDevExample(t *testing.T) {
 	}
 }
 
-// TestDevUsage: wrong usage is told before anything runs.
+// TestDevUsage checks that usage errors are reported before anything starts.
 func TestDevUsage(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{

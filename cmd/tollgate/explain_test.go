@@ -26,7 +26,7 @@ func TestExplain(t *testing.T) {
 	for _, c := range []struct {
 		args            []string
 		response, asked string
-		status          int // of the node's answer
+		status          int // the node's response status
 		want            outcome
 	}{
 		{words("explain GET /shop/v1/a -H X-A:1 --header x-a:2 -H X-B: --client-ip ::1"), explainedCall,
@@ -100,8 +100,7 @@ func TestExplainRejects(t *testing.T) {
 	}
 }
 
-// TestExplainElsewhere: an explain only reads, so it is asked again where the
-// first answer was lost.
+// TestExplainElsewhere checks that explain, being read-only, is retried on another node after a lost response.
 func TestExplainElsewhere(t *testing.T) {
 	t.Parallel()
 	var asked atomic.Int32

@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// keptFiles are what a cluster of a release gets. Together they have data of every kind. Only conditions with windows of a
-// year count calls: what others have used changes with time.
+// keptFiles is the input for a release's cluster, covering every kind of data. Only year-long windows count
+// requests, because shorter ones would change over time.
 var keptFiles = map[string]string{
 	"shop.yaml": `
 swagger: "2.0"
@@ -68,7 +68,7 @@ descriptors:
 	"customers.csv": "id,name,plan,key,label:organisation\nacme,Acme Inc.,team,4f1c0e5d2b7a4c03,acme-inc\nkim,Kim,,77a1d0c2b94e4f6e,\n",
 }
 
-// keepData runs three nodes of a release, and keeps their data and what they tell of them.
+// keepData runs three nodes of a release, and saves their data and admin API responses.
 func keepData(t *testing.T) {
 	dir, files := t.TempDir(), t.TempDir()
 	for name, text := range keptFiles {
@@ -112,7 +112,7 @@ func keepData(t *testing.T) {
 			return resp.StatusCode == http.StatusOK
 		})
 	}
-	for _, caller := range []string{"acme", "kim"} { // which gives usage records
+	for _, caller := range []string{"acme", "kim"} { // produces usage records
 		run("quota", "reset", "partners", "--window", "day", "--by", "consumer", "--caller", caller)
 	}
 	eventually(t, "the use is recorded", func() bool {

@@ -12,13 +12,13 @@ import (
 	"github.com/tollgate/tollgate/node"
 )
 
-// outcome is what a run leaves behind.
+// outcome is a command's exit status and output.
 type outcome struct {
 	status   int
 	out, err string
 }
 
-// command is one run of the program without a real node.
+// command is one invocation of the program without a real node.
 type command struct {
 	args  []string
 	stdin string
@@ -38,10 +38,9 @@ func (c command) run(ctx context.Context) outcome {
 	return outcome{status, out.String(), errs.String()}
 }
 
-// words makes arguments of a line.
 func words(line string) []string { return strings.Fields(line) }
 
-// writeFile makes a file for a test and returns its path.
+// writeFile creates a temporary file and returns its path.
 func writeFile(t *testing.T, name, content string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), name)
@@ -57,7 +56,7 @@ func TestWrongUsage(t *testing.T) {
 	spaced := writeFile(t, "spaced", "a b\n")
 	for _, c := range []struct {
 		args string
-		want string // of stderr
+		want string // in stderr
 		env  []string
 	}{
 		{"", "tollgate: a command is missing; `tollgate help` lists them\nSee: tollgate --help\n", nil},
@@ -97,8 +96,7 @@ func TestWrongUsage(t *testing.T) {
 	}
 }
 
-// TestFormerBench: command lines of the benchmark as it was a part of this program run it
-// still.
+// TestFormerBench checks that old `tollgate bench` command lines still work.
 func TestFormerBench(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("PATH", dir+":/usr/bin:/bin")
@@ -223,7 +221,7 @@ func TestValidate(t *testing.T) {
 	}
 }
 
-// brokenWriter is a full disk.
+// brokenWriter simulates a full disk.
 type brokenWriter struct{}
 
 func (brokenWriter) Write([]byte) (int, error) { return 0, os.ErrInvalid }

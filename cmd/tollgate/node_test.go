@@ -34,9 +34,9 @@ type fakeNode struct {
 	done     chan struct{}
 	err      error
 	closed   int
-	deadline time.Time // of Close
+	deadline time.Time // passed to Close
 	closeErr error
-	hang     bool // in Close, for ever
+	hang     bool // makes Close block forever
 	reloaded func()
 }
 
@@ -106,7 +106,7 @@ func TestNodeEndsByItself(t *testing.T) {
 	}
 }
 
-// TestNodeStoppedWhileStarting: being told to stop is no failure.
+// TestNodeStoppedWhileStarting checks that a stop during startup is not a failure.
 func TestNodeStoppedWhileStarting(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -117,7 +117,7 @@ func TestNodeStoppedWhileStarting(t *testing.T) {
 	}
 }
 
-// TestPortTaken runs a real node where it cannot listen.
+// TestPortTaken runs a real node on a port that is in use.
 func TestPortTaken(t *testing.T) {
 	t.Parallel()
 	taken := listenSomewhere(t)
@@ -129,8 +129,7 @@ func TestPortTaken(t *testing.T) {
 	}
 }
 
-// envChild makes the test binary be the program, with a fake node of the kind
-// it names.
+// envChild makes the test binary act as the program, with the named kind of fake node.
 const envChild = "TOLLGATE_TEST_CHILD"
 
 func TestMain(m *testing.M) {
@@ -154,7 +153,7 @@ func TestMain(m *testing.M) {
 	os.Exit(99)
 }
 
-// child is the program as a process of its own.
+// child is the program running in a separate process.
 type child struct {
 	cmd   *exec.Cmd
 	lines *bufio.Reader
@@ -172,7 +171,7 @@ func startChildTo(t *testing.T, stdout *os.File, kind string, args ...string) *c
 	t.Cleanup(cancel)
 	cmd := exec.CommandContext(ctx, os.Args[0], append(words("node --id n1 --data-dir /d"), args...)...)
 	cmd.Env = append(os.Environ(), envChild+"="+kind)
-	if stdout != nil { // no nil *os.File in an interface
+	if stdout != nil { // avoid a typed nil
 		cmd.Stdout = stdout
 	}
 	stderr, err := cmd.StderrPipe()
@@ -226,8 +225,8 @@ func TestSignals(t *testing.T) {
 	}
 }
 
-// TestHangUps: SIGHUP ends nothing and reloads, before, while and after the node
-// runs, as often as it comes.
+// TestHangUps checks that SIGHUP triggers a reload and never kills the process, however often and whenever it
+// arrives.
 func TestHangUps(t *testing.T) {
 	t.Parallel()
 	c := startChild(t, "reloads")
@@ -249,8 +248,7 @@ func TestHangUps(t *testing.T) {
 	}
 }
 
-// TestHangingStop: a process whose stop hangs ends all the same, says where it
-// hung, and its status is a failure.
+// TestHangingStop checks that a hung shutdown still exits, names the step and returns a failure status.
 func TestHangingStop(t *testing.T) {
 	t.Parallel()
 	began := time.Now()
@@ -265,9 +263,8 @@ func TestHangingStop(t *testing.T) {
 	}
 }
 
-// TestSecretsOfAProcess runs a node as an operator does who has made both
-// secrets: keys and tokens come from the commands and files, SIGHUP brings new
-// tokens, and the node stops in good order.
+// TestSecretsOfAProcess runs a node with a generated cluster key and a token file. SIGHUP must reload the
+// tokens, and the node must stop cleanly.
 func TestSecretsOfAProcess(t *testing.T) {
 	t.Parallel()
 	key := writeFile(t, "cluster.key", command{args: words("keygen")}.run(t.Context()).out)
@@ -303,8 +300,8 @@ func TestSecretsOfAProcess(t *testing.T) {
 	}
 }
 
-// TestNodeCheck: --check prints what the node would run with and where it comes
-// from, as a file that means the same, and starts and writes nothing.
+// TestNodeCheck checks that --check prints an equivalent config file with each value's source, without starting
+// or writing anything.
 func TestNodeCheck(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
@@ -336,7 +333,7 @@ func TestNodeCheck(t *testing.T) {
 	if _, err := os.Stat(dir); !os.IsNotExist(err) {
 		t.Errorf("the data directory: %v", err)
 	}
-	// What it prints, given back, means the same.
+	// The output round-trips as a config file.
 	printed := writeFile(t, "printed.yaml", got.out)
 	want, _ := configOf(t, env, args...)
 	again, o := configOf(t, env[1:], "--config", printed)
@@ -347,7 +344,7 @@ func TestNodeCheck(t *testing.T) {
 	check(t, again, *want)
 }
 
-// TestNodeCheckFindsFiles: what a node would fail at is found without one.
+// TestNodeCheckFindsFiles checks that --check detects unusable files.
 func TestNodeCheckFindsFiles(t *testing.T) {
 	t.Parallel()
 	empty := writeFile(t, "empty", "")
@@ -370,8 +367,8 @@ func TestNodeCheckFindsFiles(t *testing.T) {
 	}
 }
 
-// TestContainer: a container without settings shows an API. With any setting, also a wrong
-// one, the container is a node, as in every release.
+// TestContainer checks that the image runs the demo without settings, and a node with any setting, even an
+// invalid one.
 func TestContainer(t *testing.T) {
 	t.Parallel()
 	dockerfile, err := os.ReadFile("../../Dockerfile")
@@ -402,7 +399,7 @@ func TestContainer(t *testing.T) {
 	}
 }
 
-// TestLimitMemory: Go stays below the memory of the container, unless GOMEMLIMIT says otherwise.
+// TestLimitMemory checks that Go's memory limit follows the container's, unless GOMEMLIMIT is set.
 func TestLimitMemory(t *testing.T) {
 	before := debug.SetMemoryLimit(-1)
 	defer debug.SetMemoryLimit(before)
@@ -418,7 +415,7 @@ func TestLimitMemory(t *testing.T) {
 	}
 }
 
-// TestNotify: systemd hears when a node listens, and when it stops.
+// TestNotify checks that systemd is notified when a node starts listening and when it stops.
 func TestNotify(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "notify")
 	socket, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: name, Net: "unixgram"})
@@ -447,8 +444,7 @@ func TestNotify(t *testing.T) {
 	}
 }
 
-// realNode are the flags of a node that founds a cluster of its own, and its
-// addresses for clients and for the admin API.
+// realNode returns the flags for a single-node cluster, and its client and admin addresses.
 func realNode(t *testing.T) (flags []string, listen, admin string) {
 	listen, admin = nodetest.FreeAddr(t), nodetest.FreeAddr(t)
 	return []string{"--data-dir", t.TempDir(), "--bootstrap", "--founding-wait", "1ms",
@@ -462,7 +458,7 @@ func waitReady(t *testing.T, admin string) {
 	})
 }
 
-// ask calls a domain that there is not, and returns the call's ID.
+// ask requests a nonexistent API and returns the request ID.
 func ask(t *testing.T, listen, id string) string {
 	req, err := http.NewRequestWithContext(t.Context(), "GET", "http://"+listen+"/nope/"+id, nil)
 	if err != nil {
@@ -479,8 +475,7 @@ func ask(t *testing.T, listen, id string) string {
 	return resp.Header.Get("X-Request-Id")
 }
 
-// TestAccessLogRotates: whoever renames the access log and sends SIGHUP, as
-// logrotate does, finds a line for every call, under load and behind a stop.
+// TestAccessLogRotates checks that logrotate-style rotation loses no lines, under load or at shutdown.
 func TestAccessLogRotates(t *testing.T) {
 	t.Parallel()
 	flags, listen, admin := realNode(t)
@@ -543,8 +538,7 @@ func TestAccessLogRotates(t *testing.T) {
 	}
 }
 
-// TestAccessLogReaderLeaves: a node whose standard output nobody reads any more
-// goes on, and counts.
+// TestAccessLogReaderLeaves checks that a node keeps serving and counting when its standard output is closed.
 func TestAccessLogReaderLeaves(t *testing.T) {
 	t.Parallel()
 	r, w, err := os.Pipe()

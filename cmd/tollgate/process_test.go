@@ -22,19 +22,17 @@ import (
 // timeout is how long a test waits for a state before it fails.
 const timeout = 3 * time.Minute
 
-// process is one node as an operator runs it: a command line, which is the same
-// for every start, and a directory.
+// process is a real node with a fixed command line and data directory.
 type process struct {
 	t                        *testing.T
 	id, listen, admin, peers string
 	args, env                []string
 	binary                   string
-	log                      string // file
+	log                      string // the log file's path
 
-	run *runner.Process // the newest
+	run *runner.Process // the latest run
 }
 
-// start runs the process.
 func (p *process) start() {
 	p.t.Helper()
 	var err error
@@ -43,10 +41,9 @@ func (p *process) start() {
 	}
 }
 
-// signal sends a signal to the process.
 func (p *process) signal(sig syscall.Signal) { p.run.Signal(sig) }
 
-// wait waits for the end of the process, and returns its exit status.
+// wait waits for the process to exit and returns its status.
 func (p *process) wait() int {
 	p.t.Helper()
 	select {
@@ -57,30 +54,30 @@ func (p *process) wait() int {
 	return p.run.State().ExitCode()
 }
 
-// api calls its admin API.
+// api returns a client for its admin API.
 func (p *process) api(client *http.Client) *api.Client {
 	return &api.Client{URL: "http://" + p.admin, HTTP: client}
 }
 
-// kill ends the process as kill -9 does.
+// kill sends SIGKILL.
 func (p *process) kill() {
 	p.t.Helper()
 	p.run.Kill()
 }
 
-// ready reports whether /readyz says so.
+// ready reports whether /readyz succeeds.
 func (p *process) ready() bool {
 	return p.api(patient).CheckReady(p.t.Context()) == nil
 }
 
-// fetched is an answer.
+// fetched is a response.
 type fetched struct {
 	status int
 	header http.Header
 	body   string
 }
 
-// patient is for calls that a node answers in its own time.
+// patient is a client with a long timeout.
 var patient = &http.Client{Timeout: timeout, Transport: &http.Transport{DisableKeepAlives: true}}
 
 func fetch(client *http.Client, method, addr, path, body string) (fetched, error) {
@@ -106,17 +103,17 @@ func eventually(t *testing.T, what string, ok func() bool) {
 		if time.Now().After(deadline) {
 			t.Fatalf("waited %v, and still not: %s", timeout, what)
 		}
-		time.Sleep(5 * time.Millisecond) // between two looks, not for a state
+		time.Sleep(5 * time.Millisecond) // polling interval
 	}
 }
 
-// processes are the three nodes of a cluster.
+// processes is a three-node cluster.
 type processes struct {
 	t   *testing.T
 	all []*process
 }
 
-// run3 builds the binary and runs three nodes of it.
+// run3 builds the binary and starts three nodes.
 func run3(t *testing.T) *processes {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), "tollgate")
@@ -126,7 +123,7 @@ func run3(t *testing.T) *processes {
 	return runIn(t, t.TempDir(), binary)
 }
 
-// runIn runs three nodes. Their data are in the folder.
+// runIn starts three nodes with their data in dir.
 func runIn(t *testing.T, dir, binary string) *processes {
 	t.Helper()
 	c := &processes{t: t}
@@ -134,7 +131,7 @@ func runIn(t *testing.T, dir, binary string) *processes {
 		p := &process{t: t, id: fmt.Sprintf("n%d", i+1), listen: nodetest.FreeAddr(t), admin: nodetest.FreeAddr(t), peers: nodetest.FreeAddr(t), binary: binary}
 		p.log = filepath.Join(dir, p.id+".log")
 		p.args = []string{"node", "--id", p.id, "--data-dir", filepath.Join(dir, p.id),
-			"--listen", p.listen, "--admin", p.admin, "--cluster", p.peers, "--disk-timeout", "1m", "--quota-wait", "20s"} // all have one machine, and it is busy
+			"--listen", p.listen, "--admin", p.admin, "--cluster", p.peers, "--disk-timeout", "1m", "--quota-wait", "20s"} // they share one busy machine
 		if i == 0 {
 			p.args = append(p.args, "--bootstrap", "--founding-wait", "10ms")
 		} else {
@@ -145,7 +142,7 @@ func runIn(t *testing.T, dir, binary string) *processes {
 	}
 	t.Cleanup(func() {
 		for _, p := range c.all {
-			p.run.Kill() // one that is paused, too
+			p.run.Kill() // also works on a paused process
 			if log, err := os.ReadFile(p.log); t.Failed() && err == nil {
 				t.Logf("the end of the log of %s:\n%s", p.id, log[max(0, len(log)-4000):])
 			}
@@ -172,13 +169,13 @@ func (c *processes) settle(nodes ...*process) {
 	}
 }
 
-// status is what a node knows of the cluster, nothing where it does not answer.
+// status returns a node's view of the cluster, or the zero value if it doesn't respond.
 func (c *processes) status(p *process) api.ClusterStatus {
 	st, _ := p.api(patient).Cluster(c.t.Context())
 	return st
 }
 
-// leader is the node that leads, as all running nodes see it.
+// leader returns the leader that all running nodes agree on.
 func (c *processes) leader(running ...*process) (leader *process, others []*process) {
 	c.t.Helper()
 	eventually(c.t, "one leader that all know", func() bool {
@@ -199,7 +196,7 @@ func (c *processes) leader(running ...*process) (leader *process, others []*proc
 	return leader, others
 }
 
-// deploy makes a domain of one mocked endpoint live, everywhere.
+// deploy deploys an API with one mock endpoint and waits until all nodes serve it.
 func (c *processes) deploy(key string, limit int) {
 	c.t.Helper()
 	doc := fmt.Sprintf(`{"swagger":"2.0","info":{"title":%q,"version":"1"},"basePath":"/%s","schemes":["http"],
@@ -209,13 +206,13 @@ func (c *processes) deploy(key string, limit int) {
 	c.publish(doc)
 	for _, p := range c.all {
 		eventually(c.t, p.id+" serves "+key, func() bool {
-			r, err := fetch(patient, "GET", p.listen, "/"+key+"/none", "") // counts on nothing
+			r, err := fetch(patient, "GET", p.listen, "/"+key+"/none", "") // uses no quota
 			return err == nil && strings.Contains(r.body, "40401")
 		})
 	}
 }
 
-// publish makes a document live. Saying it again does no harm: a leader may move on a busy machine.
+// publish deploys a spec, retrying in case leadership moves on a busy machine.
 func (c *processes) publish(document string) {
 	c.t.Helper()
 	eventually(c.t, "a document is live", func() bool {
@@ -227,7 +224,7 @@ func (c *processes) publish(document string) {
 	})
 }
 
-// domains is the list of domains, as p tells it.
+// domains returns p's list of APIs.
 func (c *processes) domains(p *process) (list string) {
 	c.t.Helper()
 	eventually(c.t, p.id+" lists the domains", func() bool {
@@ -238,7 +235,7 @@ func (c *processes) domains(p *process) (list string) {
 	return list
 }
 
-// used is the read-out of a domain's only condition, at p.
+// used returns the usage of an API's only limit, according to p.
 func (c *processes) used(p *process, key string) int {
 	c.t.Helper()
 	var limits []api.Condition
@@ -250,17 +247,17 @@ func (c *processes) used(p *process, key string) int {
 	return int(limits[0].Used)
 }
 
-// ruling is what became of a call.
+// ruling is a request's outcome.
 type ruling int
 
 const (
 	admitted ruling = iota
 	rejected
 	undecided // 50300 or 50301
-	lost      // no answer: nothing is known of it
+	lost      // no response
 )
 
-// take makes one call.
+// take sends one request.
 func (p *process) take(client *http.Client, key string) ruling {
 	r, err := fetch(client, "GET", p.listen, "/"+key+"/x", "")
 	switch {
@@ -277,8 +274,7 @@ func (p *process) take(client *http.Client, key string) ruling {
 	return lost
 }
 
-// spend makes n calls, one after the other and over all nodes, all of which
-// must be admitted.
+// spend sends n sequential requests across all nodes, all of which must be admitted.
 func (c *processes) spend(key string, n int) {
 	c.t.Helper()
 	for i := range n {
@@ -288,8 +284,8 @@ func (c *processes) spend(key string, n int) {
 	}
 }
 
-// drain makes calls over all nodes until each has answered 20004, and returns
-// how many were admitted. After the first 20004, none may be.
+// drain sends requests until every node returns 20004, and returns the number admitted. None may be admitted
+// after the first 20004.
 func (c *processes) drain(key string) int {
 	c.t.Helper()
 	n, over := 0, false
@@ -315,14 +311,14 @@ func (c *processes) drain(key string) int {
 	}
 }
 
-// tally is what a load saw.
+// tally counts a load's outcomes.
 type tally struct {
 	admitted, rejected, undecided, lost, late atomic.Int64
 	exhausted                                 atomic.Bool
 }
 
-// load has clients call, each at its node, until they are told 20004 or quit
-// is closed; a client whose node does not answer calls no more.
+// load runs clients against each node until they get 20004 or quit is closed. A client stops if its node
+// doesn't respond.
 func (c *processes) load(key string, perNode int, nodes []*process, quit <-chan struct{}) (*tally, *sync.WaitGroup) {
 	got, wg := &tally{}, &sync.WaitGroup{}
 	for _, p := range nodes {

@@ -14,8 +14,8 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 )
 
-// TestProcesses runs three nodes of the real binary and does to them what
-// operators and power cuts do. The parts follow one another on one cluster.
+// TestProcesses subjects three real nodes to restarts, kills and pauses. The subtests run in order on one
+// cluster.
 func TestProcesses(t *testing.T) {
 	t.Parallel()
 	c := run3(t)
@@ -29,7 +29,7 @@ func TestProcesses(t *testing.T) {
 		})
 		c.t = t
 		if !ok {
-			t.FailNow() // what follows would say nothing
+			t.FailNow() // later subtests depend on this one
 		}
 	}
 	part("data directory in use", func(t *testing.T) { testDirectoryInUse(t, c) })
@@ -40,8 +40,8 @@ func TestProcesses(t *testing.T) {
 	part("follower suspended", func(t *testing.T) { testFollowerSuspended(t, c) })
 }
 
-// testDirectoryInUse: a second process on the directory of one that runs ends
-// with 1 and says why; the first goes on.
+// testDirectoryInUse checks that a second process on the same data directory exits with status 1 and an
+// explanation, without disturbing the first.
 func testDirectoryInUse(t *testing.T, c *processes) {
 	p := c.all[1]
 	args := append([]string{}, p.args...)
@@ -59,11 +59,10 @@ func testDirectoryInUse(t *testing.T, c *processes) {
 	if !errors.As(err, &exit) || exit.ExitCode() != cli.Failed || !strings.Contains(stderr.String(), "--data-dir "+dir+": ") || !strings.Contains(stderr.String(), "is in use by another process") {
 		t.Errorf("the second process: %v\n%s", err, stderr.String())
 	}
-	eventually(t, "the first is still ready", p.ready) // it may miss the leader for a moment
+	eventually(t, "the first is still ready", p.ready) // it may briefly lose the leader
 }
 
-// testAllKilled: kill -9 of all nodes at once, and the same command lines
-// again: the same cluster, the same domains, and counts that go on exactly.
+// testAllKilled checks that the cluster, its APIs and its exact counts survive kill -9 of all nodes.
 func testAllKilled(t *testing.T, c *processes) {
 	const limit, before = 60, 25
 	c.deploy("killed", limit)
@@ -99,7 +98,7 @@ func testAllKilled(t *testing.T, c *processes) {
 	}
 }
 
-// testAllStopped: SIGTERM ends every node with 0, and counts go on exactly.
+// testAllStopped checks that SIGTERM exits every node with status 0 and preserves exact counts.
 func testAllStopped(t *testing.T, c *processes) {
 	const limit, before = 60, 31
 	c.deploy("stopped", limit)
@@ -121,9 +120,8 @@ func testAllStopped(t *testing.T, c *processes) {
 	}
 }
 
-// testLeaderKilled: kill -9 of the leader in the middle of a load: never more
-// than the quota, nothing after a 20004, and of the quota no more lost than the
-// dead node may have held.
+// testLeaderKilled kills the leader under load. The quota must never be exceeded, nothing may be admitted after
+// a 20004, and only the dead node's units may be lost.
 func testLeaderKilled(t *testing.T, c *processes) {
 	const limit, perNode = 3000, 8
 	c.deploy("leader", limit)
@@ -143,8 +141,8 @@ func testLeaderKilled(t *testing.T, c *processes) {
 	if n > limit || got.late.Load() > 0 {
 		t.Errorf("%d of %d admitted, %d of them begun after a 20004", n, limit, got.late.Load())
 	}
-	// What the dead node had in flight and on lease counts as used. A sixth of
-	// the pool is leased to one of three at a time.
+	// The dead node's in-flight and leased units count as used. Each of three nodes leases at most a sixth of
+	// the pool at a time.
 	if n < limit*2/3 {
 		t.Errorf("%d of %d admitted: more is lost than one node of three can hold", n, limit)
 	}
@@ -154,7 +152,7 @@ func testLeaderKilled(t *testing.T, c *processes) {
 	leader.start()
 	c.settle(c.all...)
 	for _, p := range c.all {
-		eventually(t, "back to three, "+p.id+" answers 20004", func() bool { // leadership may move once more
+		eventually(t, "back to three, "+p.id+" answers 20004", func() bool { // leadership may move again
 			v := p.take(patient, "leader")
 			if v == admitted {
 				t.Errorf("back to three, %s admits a call", p.id)
@@ -167,8 +165,8 @@ func testLeaderKilled(t *testing.T, c *processes) {
 	}
 }
 
-// testLeaderStopped: SIGTERM of the leader is not felt at the other nodes, and
-// it ends with 0.
+// testLeaderStopped checks that SIGTERM to the leader exits with status 0 and doesn't affect requests at other
+// nodes.
 func testLeaderStopped(t *testing.T, c *processes) {
 	c.deploy("rolling", 1_000_000)
 	leader, others := c.leader(c.all...)
@@ -192,9 +190,9 @@ func testLeaderStopped(t *testing.T, c *processes) {
 	}
 }
 
-// testFollowerSuspended: a follower that is suspended for longer than an
-// election does not disturb the others, and when it goes on it admits nothing
-// that they have used up. A busy machine may make the others elect, too, but not each time.
+// testFollowerSuspended pauses a follower for longer than an election timeout. The others must not be
+// disturbed, and the follower must not admit from an exhausted quota when it resumes. A busy machine can also
+// cause an election, but not every time.
 func testFollowerSuspended(t *testing.T, c *processes) {
 	for i := range 5 {
 		if before, after := suspendFollower(t, c, fmt.Sprint("suspended", i)); before == after {
@@ -206,13 +204,13 @@ func testFollowerSuspended(t *testing.T, c *processes) {
 	t.Error("each time, there was an election")
 }
 
-// suspendFollower tells who led before and after.
+// suspendFollower returns the leader before and after the pause.
 func suspendFollower(t *testing.T, c *processes, key string) (before, after string) {
 	const limit = 60
 	c.deploy(key, limit)
 	leader, others := c.leader(c.all...)
 	suspended, awake := others[0], []*process{leader, others[1]}
-	c.spend(key, 9) // it has had its share
+	c.spend(key, 9) // it has served some requests
 	leads := func() string {
 		now := c.status(leader)
 		return fmt.Sprintf("%s leads in term %d", now.Leader, now.Term)
@@ -253,7 +251,7 @@ func suspendFollower(t *testing.T, c *processes, key string) (before, after stri
 		return time.Since(begin) > 1500*time.Millisecond
 	})
 	suspended.signal(syscall.SIGCONT)
-	// From its first answer on.
+	// It must reject from its very first response.
 	for range 50 {
 		if v := suspended.take(patient, key); v == admitted {
 			t.Fatal("awake again, it admits a call of a window that is used up")

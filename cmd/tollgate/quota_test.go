@@ -16,12 +16,12 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 )
 
-// judge is a backend that counts the event streams that it has open.
+// judge is a backend that counts its open event streams.
 type judge struct {
 	*httptest.Server
 	mu         sync.Mutex
 	open, most int
-	finish     chan struct{} // closed: long streams end
+	finish     chan struct{} // closed to end the long streams
 }
 
 func newJudge(t *testing.T) *judge {
@@ -38,15 +38,15 @@ func (j *judge) count(change int) {
 	j.most = max(j.most, j.open)
 }
 
-// counted returns the open streams, and the most that were ever open.
+// counted returns the current and peak number of open streams.
 func (j *judge) counted() (open, most int) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.open, j.most
 }
 
-// ServeHTTP streams an event, and another one at the end. A stream of /short lasts 20 ms, one of /long until
-// finish.
+// ServeHTTP sends one event at the start and one at the end. /short lasts 20 ms, and /long lasts until finish
+// is closed.
 func (j *judge) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	j.count(1)
 	w.Header().Set("Content-Type", "text/event-stream")
@@ -65,8 +65,8 @@ func (j *judge) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.WriteString(w, "data: end\n\n")
 }
 
-// TestCallsInFlight: three nodes never have more streams open than a limit allows, and use all places. The
-// places of a killed node go to others.
+// TestCallsInFlight checks that three nodes use all of a concurrency limit's slots but never more, and that a
+// killed node's slots are reassigned.
 func TestCallsInFlight(t *testing.T) {
 	const most = 8
 	c, backend := run3(t), newJudge(t)
@@ -102,7 +102,7 @@ func TestCallsInFlight(t *testing.T) {
 				t.Error(err)
 				return
 			}
-			if a, err := patient.Do(r); err == nil { // a killed node sends no end
+			if a, err := patient.Do(r); err == nil { // a killed node never ends the stream
 				begun[p].Add(1)
 				_, _ = io.Copy(io.Discard, a.Body)
 				_ = a.Body.Close()
@@ -134,8 +134,8 @@ func TestCallsInFlight(t *testing.T) {
 	}
 }
 
-// TestPausedNodeLeavesSlots: a paused follower with waiting requests gets at most one of the slots that are freed,
-// and the other nodes serve with the rest.
+// TestPausedNodeLeavesSlots checks that a paused follower with waiting requests gets at most one freed slot,
+// leaving the rest to the other nodes.
 func TestPausedNodeLeavesSlots(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")

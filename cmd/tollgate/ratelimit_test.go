@@ -10,8 +10,8 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
-// TestApplyLimits: files of one domain are merged if that is asked for, an API is no file of
-// limits, and apply --prune leaves limits alone.
+// TestApplyLimits checks that --merge combines files for one domain, that an API spec is rejected, and that
+// apply --prune leaves limits alone.
 func TestApplyLimits(t *testing.T) {
 	t.Parallel()
 	n := nodetest.Start(t, 1).Nodes[0]
@@ -66,8 +66,7 @@ func TestApplyLimits(t *testing.T) {
 	expect("ratelimit list", cli.Done, "There are no limits yet; `tollgate ratelimit apply -f DIR` makes some.\n")
 }
 
-// TestApplyConfigMap: limits are read from the ConfigMap in which people keep them, and from several
-// files in it.
+// TestApplyConfigMap checks that limits can be read from a ConfigMap with one or more files.
 func TestApplyConfigMap(t *testing.T) {
 	t.Parallel()
 	n := nodetest.Start(t, 1).Nodes[0]

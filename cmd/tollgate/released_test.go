@@ -21,14 +21,12 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
-// releasedToken is the TOLLGATE_TOKEN of the nodes of 2b1396f-token.
+// releasedToken is the TOLLGATE_TOKEN for the 2b1396f-token archive.
 const releasedToken = "56a5bdcb131e5150fdfe4a3ae4b8a826cbb2dfa819539bfb40f1e76a83f57a20"
 
-// TestReleasedData starts nodes on data directories that released versions have
-// written, and compares what the nodes hold with what the release itself told. The
-// files of testdata/released are never written anew: NAME.json is what the admin API
-// of the release named answered, NAME.tgz its nodes' directories. keepData writes those
-// of a new release.
+// TestReleasedData starts nodes on data written by earlier releases, and compares their state with what that
+// release reported. In testdata/released, NAME.tgz contains the data directories and NAME.json the admin API
+// responses. These files are never regenerated, but keepData adds them for a new release.
 func TestReleasedData(t *testing.T) {
 	t.Parallel()
 	if *releasedBinary != "" {
@@ -84,7 +82,8 @@ func TestReleasedData(t *testing.T) {
 	}
 }
 
-// releaseOf is what a node says of the release that wrote an archive. The first releases did not store their names.
+// releaseOf returns the release name that a node reports for an archive. The first releases did not store their
+// names.
 func releaseOf(archive string) string {
 	if release, _, _ := strings.Cut(archive, "-"); strings.Contains(release, ".") {
 		return release
@@ -92,7 +91,7 @@ func releaseOf(archive string) string {
 	return `"dde1f2a or older"`
 }
 
-// unpack writes the directories of an archive.
+// unpack extracts an archive.
 func unpack(t *testing.T, archive, dir string) {
 	t.Helper()
 	f, err := os.Open(archive)
@@ -132,15 +131,15 @@ func unpack(t *testing.T, archive, dir string) {
 	}
 }
 
-// released are nodes on the data of a release.
+// released is a cluster running on an earlier release's data.
 type released struct {
 	t     *testing.T
 	token string
 	nodes []*process
-	moved map[string]string // the release's address of each new one
+	moved map[string]string // new address to old address
 }
 
-// startAll starts the nodes, all at new addresses, and waits until they are ready.
+// startAll starts the nodes on new addresses and waits until they are ready.
 func (r *released) startAll(binary, dir string, members []any) {
 	r.t.Helper()
 	r.moved = map[string]string{}
@@ -191,11 +190,11 @@ func (r *released) startAll(binary, dir string, members []any) {
 	}
 }
 
-// read decodes an answer of the admin API; a refusal is {"status": …}.
+// read decodes an admin API response. An error becomes {"status": …}.
 func (r *released) read(p *process, path string, into any) {
 	r.t.Helper()
 	var body []byte
-	eventually(r.t, p.id+" answers GET "+path, func() bool { // a busy machine may cost the cluster its leader
+	eventually(r.t, p.id+" answers GET "+path, func() bool { // a busy machine may lose the leader
 		req, err := http.NewRequestWithContext(r.t.Context(), http.MethodGet, "http://"+p.admin+path, nil)
 		if err != nil {
 			r.t.Fatal(err)
@@ -221,7 +220,7 @@ func (r *released) read(p *process, path string, into any) {
 	}
 }
 
-// state is what the cluster holds, in the form of testdata/released/*.json.
+// state returns the cluster's state in the format of testdata/released/*.json.
 func (r *released) state() map[string]any {
 	p := r.nodes[len(r.nodes)-1]
 	var cluster struct {
@@ -240,7 +239,7 @@ func (r *released) state() map[string]any {
 	state := map[string]any{"clusterId": cluster.ClusterID, "members": members}
 	var domains, limits, products []struct{ Key string }
 	r.read(p, "/v1/domains", &domains)
-	r.read(p, "/v1/domains?ratelimit=true", &limits) // those of other gateways
+	r.read(p, "/v1/domains?ratelimit=true", &limits) // rate limit service domains
 	r.read(p, "/v1/products", &products)
 	domains = append(append(domains, limits...), products...)
 	for _, d := range domains {
@@ -269,8 +268,8 @@ func (r *released) state() map[string]any {
 	return state
 }
 
-// conditions are those of a read-out. Windows of up to 40 days may have ended since, so
-// what they used is not compared.
+// conditions normalizes a quota response. It ignores usage for windows of up to 40 days, which may have ended
+// since.
 func conditions(list []map[string]any) any {
 	kept := []any{}
 	for _, c := range list {
@@ -288,7 +287,7 @@ func conditions(list []map[string]any) any {
 	return kept
 }
 
-// callers are the busiest callers of a read-out, sorted.
+// callers returns the top callers, sorted.
 func callers(top []map[string]any) any {
 	var rows []any
 	for _, c := range top {

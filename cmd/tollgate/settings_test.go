@@ -23,8 +23,7 @@ import (
 
 var errNotOpened = errors.New("not opened here")
 
-// configOf is the configuration that a command line makes, and what the
-// command says if it makes none.
+// configOf returns the configuration that a command line produces, and the command's outcome.
 func configOf(t *testing.T, env []string, args ...string) (*node.Config, outcome) {
 	t.Helper()
 	var got *node.Config
@@ -56,7 +55,7 @@ func TestDefaults(t *testing.T) {
 	check(t, got, want)
 }
 
-// check compares what settings can set.
+// check compares the fields that settings control.
 func check(t *testing.T, got *node.Config, want node.Config) {
 	t.Helper()
 	if err := want.Validate(); err != nil {
@@ -65,14 +64,14 @@ func check(t *testing.T, got *node.Config, want node.Config) {
 	if len(got.Join) == 0 {
 		got.Join = want.Join // nil or empty
 	}
-	got.Clock, want.Clock = nil, nil // functions do not compare
-	want.Version = got.Version       // no setting
+	got.Clock, want.Clock = nil, nil // functions are not comparable
+	want.Version = got.Version       // not a setting
 	if !reflect.DeepEqual(*got, want) {
 		t.Errorf("\n got %+v\nwant %+v", *got, want)
 	}
 }
 
-// everything is each setting with a value that is no default.
+// everything gives each setting a non-default value.
 var everything = map[string]string{
 	"id": "n1", "data-dir": "/d", "listen": "127.0.0.1:1", "admin": "127.0.0.1:2", "cluster": "127.0.0.1:3",
 	"advertise-listen": "h:1", "advertise-admin": "h:2", "advertise-cluster": "h:3",
@@ -90,8 +89,7 @@ var everything = map[string]string{
 	"access-log": "/l", "access-log-query": "true", "otlp-endpoint": "http://o:4318", "event-webhook": "http://h/e", "event-webhook-key-file": "/k", "usage-webhook": "http://h/u", "usage-webhook-key-file": "/uk", "usage-webhook-token-file": "/ut", "trace-ratio": "0.5", "metrics-endpoints": "99", "stats-max-bytes": "3MiB", "usage-days": "31",
 }
 
-// TestEverySource: each setting can come from flags, from the environment and
-// from the file, and means the same.
+// TestEverySource checks that flags, the environment and the config file are equivalent for every setting.
 func TestEverySource(t *testing.T) {
 	t.Parallel()
 	everything := maps.Clone(everything)
@@ -164,7 +162,7 @@ func TestPrecedence(t *testing.T) {
 	check(t, got, want)
 }
 
-// TestCredentials: a node takes the secrets that no setting names from the credentials of its unit.
+// TestCredentials checks that unconfigured secrets come from systemd credentials.
 func TestCredentials(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -194,8 +192,7 @@ func TestCredentials(t *testing.T) {
 	}
 }
 
-// TestKeySources: the strongest source decides, in whichever form it has the
-// key, and what everybody can read is no secret.
+// TestKeySources checks the precedence of cluster key sources, and that a world-readable key file is rejected.
 func TestKeySources(t *testing.T) {
 	t.Parallel()
 	keyFile := func(name string) string { return writeFile(t, name, name+"-"+secret32+"\n") }
@@ -229,13 +226,12 @@ func TestKeySources(t *testing.T) {
 	}
 }
 
-// TestUnknownVariables: what looks like a setting and is none is named with the
-// nearest that is one, and nothing else is.
+// TestUnknownVariables checks that only unknown variables produce a warning, with a suggestion.
 func TestUnknownVariables(t *testing.T) {
 	t.Parallel()
 	o := command{args: words("node --id n1 --data-dir /d --log-format json"), env: []string{
 		"TOLLGATE_DRAIN_TIMEUOT=1s", "TOLLGATE_LISTENS=x", "TOLLGATE_TOKENS=x",
-		// What else stands there rightly.
+		// These are legitimate.
 		"TOLLGATE_ADMIN_URL=https://a", "TOLLGATE_TOKEN_FILE=", "TOLLGATE_SECRET_KEY=x", "TOLLGATE_CONFIG=", "TOLLGATE_ADMIN_CA=", "TOLLGATE=x",
 		"TOLLGATE_SERVICE_HOST=10.0.0.1", "TOLLGATE_SERVICE_PORT=8001", "TOLLGATE_SERVICE_PORT_HTTP=8001", "TOLLGATE_PORT=tcp://10.0.0.1:8001",
 		"TOLLGATE_PORT_8001_TCP=tcp://10.0.0.1:8001", "TOLLGATE_PORT_8001_TCP_PROTO=tcp", "TOLLGATE_PORT_8001_TCP_PORT=8001", "TOLLGATE_PORT_8001_TCP_ADDR=10.0.0.1",
@@ -254,13 +250,12 @@ func TestUnknownVariables(t *testing.T) {
 	}
 }
 
-// TestFormerSecret: a node takes the one secret of an earlier release wherever it
-// was given, and says what to give instead. Beside a file of tokens, the variables
-// are for the commands that call a node.
+// TestFormerSecret checks that the legacy secret works from every source and produces a deprecation warning.
+// With an admin token file, the environment variables are left to client commands.
 func TestFormerSecret(t *testing.T) {
 	t.Parallel()
 	file := writeFile(t, "token", "\ufeff"+secret32+"\r\n")
-	if err := os.Chmod(file, 0o644); err != nil { // as the release allowed
+	if err := os.Chmod(file, 0o644); err != nil { // earlier releases allowed this
 		t.Fatal(err)
 	}
 	config := writeFile(t, "node.yaml", "id: n1\ndata-dir: /d\ntoken-file: "+file+"\n")
@@ -302,7 +297,7 @@ func TestWrongSettings(t *testing.T) {
 	for _, c := range []struct {
 		env  []string
 		args []string
-		want []string // lines of stderr
+		want []string // lines in stderr
 	}{
 		{args: []string{"--config", wrong}, want: []string{
 			"tollgate node: " + wrong + ":1: id must be a text, is a list",

@@ -12,7 +12,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 )
 
-// publishedCall is the vector that the original's documentation publishes.
+// publishedCall is the test vector from the TOAST API Gateway documentation.
 const (
 	publishedCall    = "sign --timestamp 2016-07-23T12:20:02+09:00 GET "
 	publishedTarget  = "/test/1?query1=1&query2=2"
@@ -45,7 +45,7 @@ func TestSign(t *testing.T) {
 	}
 }
 
-// What is signed is what follows the host, as it stands.
+// Everything after the host is signed verbatim.
 func TestSignedTarget(t *testing.T) {
 	t.Parallel()
 	for address, want := range map[string]string{
@@ -109,7 +109,7 @@ func TestSignRejects(t *testing.T) {
 	for _, c := range []struct {
 		args []string
 		env  string
-		want string // of the first line of stderr
+		want string // in the first line of stderr
 	}{
 		{words("sign GET /a"), "", "the domain's secret key is missing: --secret-key-file or TOLLGATE_SECRET_KEY gives it"},
 		{words("sign GET"), "", "URL|TARGET is missing"},
@@ -139,8 +139,8 @@ func TestSignRejects(t *testing.T) {
 	}
 }
 
-// TestSignaturesDiffer: two requests of one moment are not the same to a domain that lets
-// each signature in once.
+// TestSignaturesDiffer checks that simultaneous requests get different signatures, since an API may accept each
+// only once.
 func TestSignaturesDiffer(t *testing.T) {
 	t.Parallel()
 	seen := map[string]bool{}
@@ -158,7 +158,7 @@ func TestToken(t *testing.T) {
 	now := time.Now()
 	for _, c := range []struct {
 		args   string
-		claims string // but for exp and iat
+		claims string // except exp and iat
 		late   time.Duration
 		want   jwtauth.Reason
 	}{
@@ -167,7 +167,7 @@ func TestToken(t *testing.T) {
 		{"token --issuer me", `{"iss":"me"}`, time.Hour + time.Minute, jwtauth.Expired},
 		{"token --issuer me --ttl 10m", `{"iss":"me"}`, 11 * time.Minute, jwtauth.Expired},
 		{"token --issuer me --ttl -1s", `{"iss":"me"}`, 0, jwtauth.Expired},
-		{"token", `{}`, 0, jwtauth.Invalid}, // me is wanted
+		{"token", `{}`, 0, jwtauth.Invalid}, // the issuer must be "me"
 		{"token --issuer me --claim sub=7 --claim a=b=c,d --claim empty= --claim n:=12345678901234567890 --claim roles:=[\"x\",{}] --claim t:=true",
 			`{"iss":"me","sub":"7","a":"b=c,d","empty":"","n":12345678901234567890,"roles":["x",{}],"t":true}`, 0, jwtauth.OK},
 		{"token --issuer me --claim nbf:=9e9", `{"iss":"me","nbf":9e9}`, 0, jwtauth.Invalid},
@@ -183,7 +183,7 @@ func TestToken(t *testing.T) {
 	}
 }
 
-// claimsOf is a token's payload without exp and iat.
+// claimsOf returns a token's payload without exp and iat.
 func claimsOf(t *testing.T, token string) string {
 	t.Helper()
 	parts := strings.Split(token, ".")
@@ -203,7 +203,7 @@ func claimsOf(t *testing.T, token string) string {
 	return canonical(t, claims)
 }
 
-// canonical is JSON with the members of objects in order.
+// canonical returns JSON with sorted fields.
 func canonical(t *testing.T, v any) string {
 	t.Helper()
 	if text, ok := v.(string); ok {
@@ -242,7 +242,7 @@ func TestTokenRejects(t *testing.T) {
 	for _, c := range []struct {
 		args   string
 		status int
-		want   string // of the first line of stderr
+		want   string // in the first line of stderr
 	}{
 		{"token x --secret-key k", cli.Usage, `unexpected argument "x"; it takes no arguments`},
 		{"token", cli.Usage, "the domain's secret key is missing: --secret-key-file or TOLLGATE_SECRET_KEY gives it"},

@@ -11,8 +11,7 @@ import (
 	"testing"
 )
 
-// TestStatus: one screen says who leads, who lags, which backends are down, and which quotas are near
-// their end.
+// TestStatus checks that status shows the leader, lagging nodes, down backends and nearly exhausted quotas.
 func TestStatus(t *testing.T) {
 	t.Parallel()
 	responses := map[string]string{
@@ -55,15 +54,15 @@ func TestStatus(t *testing.T) {
 	if got != want {
 		t.Errorf("got %+v\nwant %+v", got, want)
 	}
-	old = true // 90e5765 does not know which backends are down, and has no products
+	old = true // an old release reports neither down backends nor products
 	want.out = strings.Replace(strings.Replace(want.out, down, "", 1), product, "", 1)
 	if got := (command{args: []string{"status", "--admin-url", s.URL}}).run(t.Context()); got != want {
 		t.Errorf("of an old node: got %+v\nwant %+v", got, want)
 	}
 }
 
-// TestBackupFile: a backup is a file that its owner alone can read, and one that breaks
-// off leaves the file before it as it was.
+// TestBackupFile checks that a backup is private to its owner, and that an interrupted one leaves the previous
+// file intact.
 func TestBackupFile(t *testing.T) {
 	t.Parallel()
 	whole := true

@@ -26,11 +26,9 @@ var (
 	releasedName   = flag.String("released.name", "", "the release's name")
 )
 
-// TestNothingGoes: what people have written against a release finds everything that it
-// had: commands and their flags, environment variables, calls of the admin API, their
-// fields and refusals, error codes of the client port, metrics with their labels. The
-// lists testdata/released/*.txt were made from the releases' own binaries ("make release"), but
-// for the codes, which are in their sources.
+// TestNothingGoes checks backward compatibility: every released command, flag, environment variable, admin
+// route, field, error code, metric and label must still exist. "make release" generates testdata/released/*.txt
+// from each release's binary, except for the error codes, which come from its source.
 func TestNothingGoes(t *testing.T) {
 	if *releasedBinary != "" {
 		text := strings.Join(surfaceOf(t, *releasedBinary), "\n") + "\n"
@@ -64,7 +62,7 @@ func TestNothingGoes(t *testing.T) {
 	}
 }
 
-// hidden tells whether a command or a flag is taken, though no help names it.
+// hidden reports whether a command or flag is accepted even though the help omits it.
 func hidden(line string) bool {
 	words := strings.Fields(line)
 	switch words[0] {
@@ -84,13 +82,13 @@ func hidden(line string) bool {
 	return cmd.DisableFlagParsing || len(rest) == 0 && (!strings.HasPrefix(last, "--") || cmd.Flags().Lookup(last[2:]) != nil)
 }
 
-// surfaceOf lists what a binary has, a line each.
+// surfaceOf lists a binary's public surface, one item per line.
 func surfaceOf(t *testing.T, binary string) []string {
 	t.Helper()
 	lines := map[string]bool{}
 	add := func(format string, args ...any) { lines[fmt.Sprintf(format, args...)] = true }
 	commandsOf(t, binary, nil, add)
-	for line := range maps.Clone(lines) { // each setting of a node has its variable
+	for line := range maps.Clone(lines) { // every node setting has a variable
 		if name, ok := strings.CutPrefix(line, "command node --"); ok && name != "help" && name != flagCheck {
 			add("variable %s%s", node.EnvPrefix, strings.ToUpper(strings.ReplaceAll(name, "-", "_")))
 		}
@@ -115,13 +113,13 @@ func surfaceOf(t *testing.T, binary string) []string {
 				return true
 			}
 			if ok = !strings.Contains(path, "holders=true") || strings.Contains(response.body, `"holders":{"`); !ok {
-				_, _ = fetch(patient, "GET", p.listen, "/shop/down", "") // which has the node hold units
+				_, _ = fetch(patient, "GET", p.listen, "/shop/down", "") // makes the node hold a lease
 			}
-			counted := !strings.HasSuffix(path, "/stats") || strings.Contains(response.body, `"40000":`) // the last call is, a moment after its response
+			counted := !strings.HasSuffix(path, "/stats") || strings.Contains(response.body, `"40000":`) // the last request is counted just after its response
 			return ok && counted && response.status != http.StatusServiceUnavailable
 		})
 		if strings.Contains(response.body, "no such call") || strings.Contains(response.body, `"path":"?`) {
-			continue // of a later release
+			continue // added in a later release
 		}
 		var body any
 		if json.Unmarshal([]byte(response.body), &body) != nil {
@@ -171,7 +169,7 @@ const surfaceDocument = `{"swagger":"2.0","info":{"title":"Shop","version":"1"},
 
 const surfaceProduct = `{"product":"partners","title":"Partners","apis":["shop"],"quotas":[{"maxUsageQuota":5,"period":{"unit":"day","timeZone":"UTC"},"by":"consumer","plans":{"team":50}}]}`
 
-// adminCalls are calls of the admin API, in order, with their bodies.
+// adminCalls lists admin requests and their bodies, in order.
 var adminCalls = [][2]string{
 	{"GET /healthz"},
 	{"GET /readyz"},
@@ -202,7 +200,7 @@ var adminCalls = [][2]string{
 	{"GET /v1/domains/shop/consumers"},
 	{"GET /v1/domains/shop/consumers/kim"},
 	{"DELETE /v1/domains/shop/consumers/kim"},
-	{"POST /v1/domains/shop/quota/reset", `{"endpoint":"GET /mock","window":3600}`}, // or the explanation ends there
+	{"POST /v1/domains/shop/quota/reset", `{"endpoint":"GET /mock","window":3600}`}, // otherwise the explanation stops at the quota
 	{"POST /v1/explain", `{"method":"GET","url":"/shop/mock"}`},
 	{"POST /v1/domains", surfaceProduct},
 	{"POST /v1/domains/partners/deploy"},
@@ -247,14 +245,13 @@ func fieldsOf(at string, value any) (list []string) {
 	default:
 		list = []string{fmt.Sprintf("%s %T", at, v)}
 	}
-	if at == ".header" { // a refusal: its code is part of it
+	if at == ".header" { // an error's code is part of the surface
 		list = append(list, fmt.Sprint("resultCode ", value.(map[string]any)["resultCode"]))
 	}
 	return list
 }
 
-// callClients makes calls of several ends at the client port, so that they are in the
-// metrics.
+// callClients sends client requests with various outcomes, so that their metrics appear.
 func callClients(t *testing.T, p *process, add func(string, ...any)) {
 	t.Helper()
 	for _, path := range []string{"/shop/mock", "/shop/mock", "/shop/none", "/none", "/shop/down", "/shop/../x"} {
@@ -263,7 +260,7 @@ func callClients(t *testing.T, p *process, add func(string, ...any)) {
 			t.Fatal(err)
 		}
 		var rejection struct{ Header struct{ ResultCode int } }
-		_ = json.Unmarshal([]byte(response.body), &rejection) // a 200 has none
+		_ = json.Unmarshal([]byte(response.body), &rejection) // a 200 has no error body
 		add("call GET %s %d %d", path, response.status, rejection.Header.ResultCode)
 	}
 	if p.binary != *releasedBinary {

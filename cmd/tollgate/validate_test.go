@@ -11,8 +11,8 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
-// generated are documents in the form of common generators, each with a gateway file in
-// testdata/generated. The next build renames an endpoint that has a quota.
+// generated lists specs in the style of common generators, each with an overlay in testdata/generated. The next
+// build renames an endpoint that has a quota.
 var generated = []struct{ generator, endpoint, renamed, hint string }{
 	{"fastapi", "/items/{item_id}", "/articles/{item_id}", "; the nearest endpoint is GET /articles/{item_id}"},
 	{"springdoc", "/items/{id}", "/products/{id}", "; the nearest endpoint is GET /products/{id}"},
@@ -20,8 +20,8 @@ var generated = []struct{ generator, endpoint, renamed, hint string }{
 	{"nestjs", "/api/items/{id}", "/api/v2/items/{id}", "; the nearest endpoint is GET /api/v2/items/{id}"},
 }
 
-// TestRenamedEndpoint: a build that renames an endpoint changes nothing until the gateway file is
-// corrected. Authentication, quota and CORS hold all the time.
+// TestRenamedEndpoint checks that a spec with a renamed endpoint is not deployed until its overlay is fixed, so
+// that authentication, quota and CORS always apply.
 func TestRenamedEndpoint(t *testing.T) {
 	t.Parallel()
 	n := nodetest.Start(t, 1).Nodes[0]
@@ -66,7 +66,7 @@ func TestRenamedEndpoint(t *testing.T) {
 	}
 }
 
-// protected checks that an endpoint has its quota, and its domain JWT and CORS.
+// protected checks that an endpoint has its quota and that its API has JWT and CORS.
 func protected(t *testing.T, n *nodetest.Node, key, endpoint string) {
 	t.Helper()
 	url := "http://" + n.ProxyAddr() + "/" + key + strings.NewReplacer("{id}", "7", "{item_id}", "7").Replace(endpoint)
@@ -99,7 +99,7 @@ func protected(t *testing.T, n *nodetest.Node, key, endpoint string) {
 	}
 }
 
-// TestApplyGateways: shop.gateway.yaml belongs to shop.json, also if that is applied alone.
+// TestApplyGateways checks that shop.gateway.yaml is merged into shop.json, even if only shop.json is applied.
 func TestApplyGateways(t *testing.T) {
 	t.Parallel()
 	n := nodetest.Start(t, 1).Nodes[0]

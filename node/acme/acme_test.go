@@ -45,22 +45,22 @@ func eventually(t *testing.T, what string, ok func() bool) {
 		if time.Now().After(deadline) {
 			t.Fatalf("waited %v, and still not: %s", timeout, what)
 		}
-		time.Sleep(2 * time.Millisecond) // between two looks, not for a state
+		time.Sleep(2 * time.Millisecond) // polling interval
 	}
 }
 
-// tcp is a store.Network of one port.
+// tcp is a store.Network with a single listener.
 type tcp struct{ net.Listener }
 
 func (tcp) Dial(_, addr string, timeout time.Duration) (net.Conn, error) {
 	return net.DialTimeout("tcp", addr, timeout)
 }
 
-// bench is a cluster of one store, and a CA that signs what it is asked for.
+// bench is a single-store cluster with a fake CA that signs any request.
 type bench struct {
 	t     *testing.T
 	store *store.Store
-	// ahead is how far the clock is ahead.
+	// ahead is the clock offset.
 	ahead atomic.Int64
 	log   strings.Builder
 	logMu sync.Mutex
@@ -68,7 +68,7 @@ type bench struct {
 	mu    sync.Mutex
 	asked []string
 	fails error
-	// wants is when the CA wants certificates to be renewed; questions counts who has asked.
+	// wants is the CA's renewal suggestion, and questions counts the queries for it.
 	wants     acmeca.RenewalInfo
 	questions int
 }
@@ -106,7 +106,7 @@ func newBench(t *testing.T) *bench {
 
 func (b *bench) now() time.Time { return time.Now().Add(time.Duration(b.ahead.Load())) }
 
-// Write takes the log.
+// Write captures the log.
 func (b *bench) Write(p []byte) (int, error) {
 	b.logMu.Lock()
 	defer b.logMu.Unlock()
@@ -119,7 +119,7 @@ func (b *bench) logged() string {
 	return b.log.String()
 }
 
-// live has a domain with these public URLs.
+// live deploys an API with these public URLs.
 func (b *bench) live(key string, urls ...string) {
 	b.t.Helper()
 	put := catalog.Put(catalog.Draft{Key: key, Document: []byte("{}"), PublicURLs: urls}, true)
@@ -140,7 +140,7 @@ func (b *bench) config(key string) Config {
 	}
 }
 
-// open starts Certificates that end with the test.
+// open starts a Certificates that is closed when the test ends.
 func (b *bench) open(cfg Config) *Certificates {
 	b.t.Helper()
 	c := openWith(cfg, b)
@@ -148,7 +148,7 @@ func (b *bench) open(cfg Config) *Certificates {
 	return c
 }
 
-// fail has the CA refuse, or no more.
+// fail makes the CA return err, or succeed again if err is nil.
 func (b *bench) fail(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -172,7 +172,7 @@ func (b *bench) renewal(context.Context, *x509.Certificate) (acmeca.RenewalInfo,
 	return b.wants, nil
 }
 
-// order implements authority. The certificates are good for 90 days.
+// order implements authority. Its certificates are valid for 90 days.
 func (b *bench) order(_ context.Context, host string, before *x509.Certificate) (r record, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -216,7 +216,7 @@ func signed(t *testing.T, host string, now time.Time) record {
 	}
 }
 
-// serial is that of the certificate that is shown for a host; nil if there is none.
+// serial returns the serial number of a host's certificate, or nil.
 func serial(t *testing.T, c *Certificates, host string) *big.Int {
 	t.Helper()
 	found, err := c.GetCertificate(&tls.ClientHelloInfo{ServerName: host, SupportedProtos: []string{"h2"}})
@@ -229,8 +229,8 @@ func serial(t *testing.T, c *Certificates, host string) *big.Int {
 	return found.Leaf.SerialNumber
 }
 
-// TestHosts: each host of the live public URLs is ordered once, but no wildcard and none that
-// a file is for. Later lives find everything in the log and order nothing.
+// TestHosts checks that each deployed host is ordered once, except for wildcards and hosts covered by a file.
+// After a restart, nothing is reordered.
 func TestHosts(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
@@ -251,7 +251,7 @@ func TestHosts(t *testing.T) {
 			t.Fatalf("life %d shows %v, want %v", i, got, first)
 		}
 	}
-	b.live("c", "https://c.test") // whoever orders this has looked at the others
+	b.live("c", "https://c.test") // ordering this one implies that the others were checked
 	eventually(t, "the next host has a certificate", func() bool { return serial(t, c, "c.test") != nil })
 	got := b.orders()
 	slices.Sort(got)
@@ -263,8 +263,8 @@ func TestHosts(t *testing.T) {
 	}
 }
 
-// TestFailures: a CA that refuses is asked again after pauses that double, whoever leads. The
-// certificate before stays, and people can read why there is no other.
+// TestFailures checks that failed orders back off exponentially across leader changes, that the previous
+// certificate stays in use, and that the error is reported.
 func TestFailures(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
@@ -273,7 +273,7 @@ func TestFailures(t *testing.T) {
 	eventually(t, "there is a certificate", func() bool { return serial(t, c, "a.test") != nil })
 	first := serial(t, c, "a.test")
 	b.fail(errors.New("busy"))
-	b.ahead.Store(int64(61 * 24 * time.Hour)) // two thirds of its time have passed
+	b.ahead.Store(int64(61 * 24 * time.Hour)) // two thirds of its lifetime
 	for n, pause := range []time.Duration{time.Minute, 2 * time.Minute, 4 * time.Minute} {
 		eventually(t, fmt.Sprint(n+1, " failures"), func() bool { return c.failure("a.test").Count == n+1 })
 		f := c.failure("a.test")
@@ -309,8 +309,8 @@ func TestFailures(t *testing.T) {
 	}
 }
 
-// TestOtherKey: what another cluster key has encrypted is ordered anew, with a warning. While
-// the key changes, it is encrypted for both, and then for the new one.
+// TestOtherKey checks that a certificate encrypted with an unknown cluster key is reordered with a warning.
+// During a key rotation it is encrypted for both keys, and afterwards only for the new one.
 func TestOtherKey(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
@@ -331,15 +331,14 @@ func TestOtherKey(t *testing.T) {
 		})
 	}
 	c.Close()
-	c = b.open(b.config(keyOne)) // the other one can read nothing of it now
+	c = b.open(b.config(keyOne)) // the old key can no longer read it
 	eventually(t, "there is another certificate", func() bool { got := serial(t, c, "a.test"); return got != nil && got.Cmp(first) != 0 })
 	if log := b.logged(); !strings.Contains(log, "level=WARN") || !strings.Contains(log, "another cluster key") {
 		t.Errorf("the log says\n%s", log)
 	}
 }
 
-// TestTidy: the certificate of a host that is no longer live stays until it ends; what belongs
-// to its orders goes.
+// TestTidy checks that a removed host's certificate is kept until it expires, while its order state is deleted.
 func TestTidy(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
@@ -370,8 +369,7 @@ func TestTidy(t *testing.T) {
 	eventually(t, "the old certificate goes", func() bool { return keys() == "acme/ca/users/ops/ops.key certificates/b.test " })
 }
 
-// TestChallengeOfAnother: every node answers the challenges of the leader, in a TLS handshake and
-// over HTTP.
+// TestChallengeOfAnother checks that any node responds to the leader's challenges, over TLS and HTTP.
 func TestChallengeOfAnother(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
@@ -409,22 +407,22 @@ func TestChallengeOfAnother(t *testing.T) {
 	}
 }
 
-// window is what a CA says that wants certificates to be renewed in a time.
+// window returns renewal information with the given suggested window.
 func window(start, end time.Time) (said acmeca.RenewalInfo) {
 	said.SuggestedWindow.Start, said.SuggestedWindow.End, said.SelectedTime = start, end, start
 	said.ExplanationURL = "https://ca.test/incident"
 	return said
 }
 
-// TestRevocation: a CA that is about to revoke certificates names another time. The cluster asks
-// twice a day, renews at once, and says which certificate the new one replaces.
+// TestRevocation checks that the cluster polls renewal information twice a day, renews immediately when the CA
+// asks, and names the certificate being replaced.
 func TestRevocation(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	begin := b.now()
 	b.wants = window(begin.Add(55*24*time.Hour), begin.Add(65*24*time.Hour))
 	cfg := b.config(keyOne)
-	// The order ends after the clock has moved on, as on a slow machine.
+	// The order finishes after the clock has advanced, as on a slow machine.
 	later := make(chan struct{})
 	cfg.Await = func(ctx context.Context, _ uint64) {
 		select {
@@ -465,7 +463,7 @@ func TestRevocation(t *testing.T) {
 	}
 }
 
-// TestNewRenewal: a plan stays while it is in the window of the CA.
+// TestNewRenewal checks that a planned renewal is kept while it is within the CA's window.
 func TestNewRenewal(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	r := signed(t, "a.test", now)

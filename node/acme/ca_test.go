@@ -22,11 +22,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// rejecting is a CA that makes accounts and refuses all orders, for 30 minutes each.
+// rejecting is a CA that creates accounts but rejects every order with a 30-minute Retry-After.
 type rejecting struct {
 	*httptest.Server
 	mu sync.Mutex
-	// accounts are the requests for new accounts, orders the accounts that have ordered.
+	// accounts records the account requests, and orders the account behind each order.
 	accounts []newAccount
 	orders   []string
 	// replaces records whether each order had that field. With rejectsReplaces, such orders get 403, as they do from
@@ -88,7 +88,7 @@ func (ca *rejecting) serve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// at is a configuration that orders from the CA.
+// at returns a configuration that uses this CA.
 func (ca *rejecting) at(b *bench) Config {
 	cfg := b.config(keyOne)
 	cfg.CA = ca.URL + "/dir"
@@ -96,7 +96,7 @@ func (ca *rejecting) at(b *bench) Config {
 	return cfg
 }
 
-// run orders with cfg until the certificate of the host has failed so often.
+// run orders with cfg until the host has failed the given number of times.
 func (b *bench) run(cfg Config, host string, failures int) failure {
 	b.t.Helper()
 	cfg.Registerer = prometheus.NewRegistry()
@@ -109,7 +109,7 @@ func (b *bench) run(cfg Config, host string, failures int) failure {
 	return c.failure(host)
 }
 
-// TestRetryAfter: a CA that names a time is not asked again before it.
+// TestRetryAfter checks that the CA is not contacted before its Retry-After time.
 func TestRetryAfter(t *testing.T) {
 	t.Parallel()
 	b, ca := newBench(t), startRejecting(t)
@@ -127,7 +127,7 @@ func TestRetryAfter(t *testing.T) {
 	}
 }
 
-// TestRetryAfterForms: seconds and dates are read, and no CA holds the cluster up for ever.
+// TestRetryAfterForms checks that both seconds and dates are parsed, and that the delay is capped.
 func TestRetryAfterForms(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	for text, want := range map[string]time.Duration{
@@ -140,8 +140,8 @@ func TestRetryAfterForms(t *testing.T) {
 	}
 }
 
-// TestAccounts: an account that release dde1f2a has stored is used. A CA that needs an external
-// account gets it, and another external account has an account of its own.
+// TestAccounts checks that an account stored by an older release is reused, that external account binding is
+// sent, and that each binding gets a separate account.
 func TestAccounts(t *testing.T) {
 	t.Parallel()
 	b, ca := newBench(t), startRejecting(t)
@@ -196,8 +196,9 @@ func TestAccounts(t *testing.T) {
 	}
 }
 
-// TestRenewalByAnotherAccount: after a change of --acme-email, the CA rejects an order that claims to replace the old
-// account's certificate, so the order is repeated without that claim. Other failures are not repeated.
+// TestRenewalByAnotherAccount changes --acme-email, so that the CA rejects an order that replaces the old
+// account's certificate. That order must be retried without the replaces field, while other failures are not
+// retried.
 func TestRenewalByAnotherAccount(t *testing.T) {
 	t.Parallel()
 	for _, foreign := range []bool{true, false} {

@@ -22,15 +22,15 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// shop is the smallest document of a domain; shopWith changes its basePath.
+// shop is a minimal spec. shopWith changes its basePath.
 const shop = `{"swagger":"2.0","info":{"title":"Shop"},"basePath":"/shop","schemes":["http"],"paths":{"/x":{"get":{}}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:8080"}}}}`
 
-// toShop is what an import of shop says beside its warnings.
+// toShop is the end of the response to importing shop.
 const toShop = `,"example":"GET /shop/x → http://127.0.0.1:8080/x"}`
 
 const secretShop = `{"swagger":"2.0","info":{"title":"Shop"},"basePath":"/shop","paths":{"/y":{"get":{}}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:8080"},"HMAC":{"secretKey":"s3cret","clockSkew":0}}}}`
 
-// noHMAC is the warning that an import of shop gets, because the draft is secretShop.
+// noHMAC is the warning for importing shop over the secretShop draft.
 const noHMAC = `[{"path":"$['x-toastcloud-apigw'].plugins.HMAC","message":"revision 3 has HMAC, and this document does not"}]`
 
 func newFake() *fakeControl {
@@ -59,23 +59,23 @@ func newFake() *fakeControl {
 	}
 }
 
-// statusJSON is what newFake's status reads as.
+// statusJSON is newFake's status as JSON.
 const statusJSON = `{"clusterId":"c1","leader":"n1","term":7,"members":[{"id":"n1","clusterAddress":"10.0.0.1:7001","adminAddress":"10.0.0.1:9001","proxyAddress":"10.0.0.1:8001","voter":true,"role":"leader","reachable":true,"appliedIndex":42,"version":"1.2.3","rules":3}]}`
 
 const joinBody = `{"id":"n4","clusterAddress":"10.0.0.4:7001","adminAddress":"10.0.0.4:9001","proxyAddress":"node-4.example:8001"}`
 
-// call is one request and the answer it must get, to the byte.
+// call is a request and its exact expected response.
 type call struct {
 	name   string
 	do     string // METHOD target
 	header http.Header
 	body   string
-	fail   error // of the control
+	fail   error // returned by the Control
 
 	status int
 	want   string
-	heads  map[string]string // wanted response headers
-	asked  string            // wanted calls of the control, joined by "; "
+	heads  map[string]string // expected response headers
+	asked  string            // expected Control calls, joined by "; "
 }
 
 func failed(code int, message string, details ...string) string {
@@ -228,7 +228,7 @@ func TestQuota(t *testing.T) {
 	}
 }
 
-// get asks h for a path as a local client would.
+// get requests a path from h as a local client.
 func get(h http.Handler, target string) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(http.MethodGet, target, nil)
 	r.Host = "localhost"
@@ -266,7 +266,7 @@ func TestProbes(t *testing.T) {
 	if w.Code != 405 || w.Header().Get("Allow") != "GET, HEAD, OPTIONS" {
 		t.Errorf("POST /healthz: %d, Allow %q", w.Code, w.Header().Get("Allow"))
 	}
-	for _, path := range []string{"/healthz", "/readyz"} { // as HAProxy asks
+	for _, path := range []string{"/healthz", "/readyz"} { // HAProxy's default check
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, httptest.NewRequest(http.MethodOptions, path, nil))
 		if want := get(h, path); w.Code != want.Code || w.Body.String() != want.Body.String() {
@@ -275,7 +275,7 @@ func TestProbes(t *testing.T) {
 	}
 }
 
-// TestDeadline runs the default deadlines in virtual time.
+// TestDeadline tests the default timeouts in virtual time.
 func TestDeadline(t *testing.T) {
 	const unknown = "the outcome is unknown: the cluster did not answer in time; look, then repeat it if it is missing"
 	for _, c := range []struct {
@@ -306,7 +306,7 @@ func TestDeadline(t *testing.T) {
 	}
 }
 
-// TestControlErrors pins the one table from errors to answers.
+// TestControlErrors pins the mapping from errors to responses.
 func TestControlErrors(t *testing.T) {
 	for _, c := range []struct {
 		err  error
@@ -327,7 +327,7 @@ func TestControlErrors(t *testing.T) {
 	}
 }
 
-// TestEvents: the stream is one of server-sent events.
+// TestEvents checks the server-sent events stream.
 func TestEvents(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -349,8 +349,7 @@ func TestEvents(t *testing.T) {
 	}
 }
 
-// TestCalls: each call and each parameter has a help, and the roles are those that
-// TestRoles finds.
+// TestCalls checks that every route and parameter is documented, with the roles that TestRoles verifies.
 func TestCalls(t *testing.T) {
 	unused := map[string]bool{}
 	for name := range ParamHelp {
@@ -395,8 +394,7 @@ func TestCalls(t *testing.T) {
 	}
 }
 
-// TestETags: the draft's serial stands on every answer that has to do with the
-// draft.
+// TestETags checks that every response about a draft includes its ETag.
 func TestETags(t *testing.T) {
 	field := "ETag" // as it is spelled on the wire
 	for do, want := range map[string]string{
@@ -430,9 +428,8 @@ func TestETags(t *testing.T) {
 	}
 }
 
-// TestLimits: If-Match and If-None-Match are honoured wherever a draft is
-// changed or deployed, 412 comes before 409, and a call that cannot honour
-// them refuses them.
+// TestLimits checks that If-Match and If-None-Match apply to every change and deploy, that 412 takes precedence
+// over 409, and that other routes reject those headers.
 func TestLimits(t *testing.T) {
 	gone := func(tags string) string {
 		return failed(41200, "the draft is not the one that If-Match names, "+tags+": it was changed or deleted since; get it again, and repeat the change on it")
@@ -441,7 +438,7 @@ func TestLimits(t *testing.T) {
 	for _, c := range []struct {
 		do, body, field, value string
 		status                 int
-		want                   string // "" is not compared
+		want                   string // not checked if empty
 	}{
 		{"PUT /v1/domains/shop", shop, "If-Match", `"17"`, 200, ""},
 		{"PUT /v1/domains/shop", shop, "If-Match", `"16"`, 412, gone(`"16"`)},
@@ -485,13 +482,13 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// TestReadPrecondition pins how the fields are read.
+// TestReadPrecondition pins how conditional headers are parsed.
 func TestReadPrecondition(t *testing.T) {
 	long := strings.TrimSuffix(strings.Repeat(`"1",`, 65), ",")
 	for _, c := range []struct {
 		match, none []string
 		want        catalog.Precondition
-		status      int // of the refusal
+		status      int // the error status
 	}{
 		{nil, nil, catalog.Precondition{}, 0},
 		{[]string{`"3"`, `"1","3"`}, nil, catalog.Precondition{Serials: []uint64{1, 3}}, 0},
@@ -526,7 +523,7 @@ func TestReadPrecondition(t *testing.T) {
 	}
 }
 
-// FuzzPrecondition: whatever is read is a precondition that the log can hold.
+// FuzzPrecondition checks that every parsed precondition can be stored in the log.
 func FuzzPrecondition(f *testing.F) {
 	for _, seed := range []string{`"1"`, `*`, `W/"2", "3"`, `"a"`, `"`, ``} {
 		f.Add(seed)

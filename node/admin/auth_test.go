@@ -23,11 +23,10 @@ import (
 
 const token = "0123456789abcdef0123456789abcdef"
 
-// tokenFor is a token of each role.
+// tokenFor returns a role's token.
 func tokenFor(role Role) string { return string(role) + "-" + token }
 
-// withTokens configures an API with a token for each role, its name the
-// role's in capitals.
+// withTokens configures one token per role, named after the role in uppercase.
 func withTokens(cfg *Config) {
 	var file strings.Builder
 	for _, role := range roles {
@@ -84,7 +83,7 @@ func TestBrowsers(t *testing.T) {
 	}, nil)
 }
 
-// panicking is a Control that fails in the way nobody foresaw.
+// panicking is a Control that panics.
 type panicking struct{ *fakeControl }
 
 func (panicking) Cluster(context.Context) api.ClusterStatus { panic("boom") }
@@ -123,14 +122,13 @@ func TestAudit(t *testing.T) {
 	}
 	log.Reset()
 	r = httptest.NewRequest(http.MethodGet, "/v1/cluster", nil)
-	h.ServeHTTP(httptest.NewRecorder(), r) // of example.com
+	h.ServeHTTP(httptest.NewRecorder(), r) // with Host example.com
 	if got := log.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "method=GET path=/v1/cluster remote=192.0.2.1:1234 status=403 error=") {
 		t.Errorf("log: %s", got)
 	}
 }
 
-// TestSlowBody: a body that does not come ends with the call's deadline, over
-// a real connection, and a call after it works.
+// TestSlowBody checks over a real connection that a stalled body times out, and that the next request works.
 func TestSlowBody(t *testing.T) {
 	server := httptest.NewServer(New(Config{Control: newFake(), Timeout: 50 * time.Millisecond}))
 	defer server.Close()
@@ -155,8 +153,8 @@ func TestSlowBody(t *testing.T) {
 	}
 }
 
-// FuzzDecode: whatever valid JSON comes, decode ends, and takes a member over
-// only from where encoding/json finds it too.
+// FuzzDecode checks that decode terminates on any valid JSON and only reads fields that encoding/json also
+// finds.
 func FuzzDecode(f *testing.F) {
 	for _, seed := range []string{joinBody, `{}`, `[]`, `{"id":null,"id":"x"}`, `{"ID":"x","voter":true}`, ` {"a b":{"id":"x"}}`, `"\ud800"`} {
 		f.Add([]byte(seed))
@@ -184,8 +182,7 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// rights is what each role may do: a line a call, with the least role that may
-// make it.
+// rights lists each request with the minimum role that it requires.
 var rights = []struct {
 	do, body string
 	least    Role
@@ -245,8 +242,8 @@ var rights = []struct {
 	{"GET /metrics", "", RoleMetrics},
 }
 
-// TestRoles makes every call with a token of every role: who may is answered
-// 200, who may not 403 with what is missing, and nothing was done.
+// TestRoles sends every request with every role. It must either succeed, or have no effect and get a 403 that
+// names the required role.
 func TestRoles(t *testing.T) {
 	seen := map[string]bool{}
 	for _, right := range rights {
@@ -269,8 +266,7 @@ func TestRoles(t *testing.T) {
 			}
 			want := failed(40300, fmt.Sprintf("this needs the role %s; the token of %s has the role %s", right.least, strings.ToUpper(string(role)), role))
 			got := w.Body.String()
-			// A reader's dry run is a read, and its import is not: the role that
-			// is asked for first may be the lesser one.
+			// An import is first checked against the dry run's role, so the error may name the lesser one.
 			lesser := failed(40300, fmt.Sprintf("this needs the role %s; the token of %s has the role %s", RoleRead, strings.ToUpper(string(role)), role))
 			if w.Code != http.StatusForbidden || got != want && (role.allows(RoleRead) || got != lesser) || len(fake.calls) > 0 {
 				t.Errorf("%s by %s: %d %s, asked %v", right.do, role, w.Code, got, fake.calls)
@@ -298,8 +294,8 @@ func TestOrderOfRoles(t *testing.T) {
 	}
 }
 
-// TestNodeCertificate: a node's certificate lets that node join and ask who a
-// node is, and nothing else.
+// TestNodeCertificate checks that a node certificate only permits joining as that node and reading a node's
+// identity.
 func TestNodeCertificate(t *testing.T) {
 	shows := func(id string, err error) func(*Config) {
 		return func(cfg *Config) {
@@ -375,8 +371,7 @@ line 9: must be ROLE NAME TOKEN, three words, has 4`
 	}
 }
 
-// TestWrongTokens: of an address with wrong tokens, the log has a line a second, with the
-// count.
+// TestWrongTokens checks that failed attempts are logged at most once per second per address, with a count.
 func TestWrongTokens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
@@ -403,7 +398,7 @@ func TestWrongTokens(t *testing.T) {
 		ask("192.0.2.2:1", "wrong")
 		time.Sleep(2 * time.Minute)
 		ask("192.0.2.1:1", "wrong")
-		time.Sleep(2 * time.Second) // the last line falls due
+		time.Sleep(2 * time.Second) // lets the last line be written
 		synctest.Wait()
 		logged := 0
 		var last time.Time
@@ -433,7 +428,7 @@ func TestWrongTokens(t *testing.T) {
 	})
 }
 
-// TestRejectionsAreBounded: addresses without end take no memory without end.
+// TestRejectionsAreBounded checks that memory stays bounded however many addresses fail.
 func TestRejectionsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer

@@ -8,7 +8,7 @@ import (
 	"github.com/tollgate/tollgate/store"
 )
 
-// backupFile is a backup of a cluster with one domain.
+// backupFile is a backup of a cluster with one API.
 var backupFile = func() string {
 	raw, err := os.ReadFile("../../store/testdata/backup1")
 	if err != nil {
@@ -17,8 +17,8 @@ var backupFile = func() string {
 	return string(raw)
 }()
 
-// TestRestore: what is no backup, or is not whole, changes nothing, and over domains a
-// restore must be confirmed.
+// TestRestore checks that an invalid or truncated backup changes nothing, and that overwriting APIs requires
+// confirmation.
 func TestRestore(t *testing.T) {
 	whole, err := store.ReadBackup([]byte(backupFile))
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// shared is a quota of three regions whose window runs.
+// shared returns a three-region quota with an open window.
 func shared() quota.Reading {
 	return quota.Reading{
 		Limit: quota.Limit{Max: 1000, Period: quota.Period{Unit: quota.Day, Zone: "UTC"}, RejectAtEnd: true, Regions: []quota.RegionShare{{Name: "ap", Weight: 1}, {Name: "eu", Weight: 2}, {Name: "us", Weight: 2}}},
@@ -61,8 +61,8 @@ func TestRegions(t *testing.T) {
 	}
 }
 
-// TestShareHint: a region that gives no answer is named, and not those that wait for it, too. A region without units
-// learns when it gets some.
+// TestShareHint checks that the hint blames the unreachable region rather than those waiting for it, and tells
+// a region without units when it will get some.
 func TestShareHint(t *testing.T) {
 	others := []api.Region{{Name: "ap", Error: "connection refused"}, {Name: "sa"}, {Name: "us", Addresses: []string{"https://us:1"}}}
 	for _, c := range []struct {
@@ -86,7 +86,8 @@ func TestShareHint(t *testing.T) {
 	}
 }
 
-// TestNamesOfRegions: a quota that names an unknown region would refuse all calls, so it is not deployed.
+// TestNamesOfRegions checks that a quota naming an unknown region is not deployed, since it would fail every
+// request.
 func TestNamesOfRegions(t *testing.T) {
 	for regions, want := range map[string]string{
 		`{"eu":1,"us":1}`:  `"warnings":[]`,

@@ -14,7 +14,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// TestMistypedPlan: a plan that no quota knows is saved with a warning that names the plans.
+// TestMistypedPlan checks that an unknown plan is saved with a warning that lists the known ones.
 func TestMistypedPlan(t *testing.T) {
 	quotas := []quota.Limit{{Max: 9, ResetSeconds: 60, By: quota.ByConsumer, Plans: []quota.Plan{{Name: "free", Max: 1}, {Name: "pro", Max: 99}}},
 		{Max: 9, ResetSeconds: 60, By: quota.ByClaim("sub"), PlanClaim: "tier", Plans: []quota.Plan{{Name: "gold", Max: 99}}}}
@@ -66,7 +66,7 @@ func TestImportLimits(t *testing.T) {
 	}
 }
 
-// clearLabels can replace all 16 labels of a consumer by 16 others, and leaves labels alone that it does not name.
+// clearLabels can replace all 16 of a consumer's labels with 16 others, and leaves unnamed labels alone.
 func TestImportClearsLabels(t *testing.T) {
 	t.Parallel()
 	s := catalog.NewState()
@@ -106,7 +106,7 @@ func TestImportClearsLabels(t *testing.T) {
 	}
 }
 
-// ask makes a call of an admin API without tokens.
+// ask sends a request to an unauthenticated admin API.
 func ask(t *testing.T, fake *fakeControl, do, body string, into any) int {
 	t.Helper()
 	method, target, _ := strings.Cut(do, " ")
@@ -120,13 +120,13 @@ func ask(t *testing.T, fake *fakeControl, do, body string, into any) int {
 	return w.Code
 }
 
-// withProduct adds a live product to the domains.
+// withProduct adds a deployed product.
 func withProduct(fake *fakeControl, apis ...string) {
 	rev := catalog.Revision{Number: 1, Serial: 50, Document: []byte(`{"product":"partners","apis":["x"]}`), Offer: &catalog.Offer{APIs: apis}}
 	fake.domains["partners"] = catalog.Entry{Key: "partners", Name: "Partners", Draft: rev, Deployed: rev}
 }
 
-// TestProductsAreNoAPIs: products have a list of their own.
+// TestProductsAreNoAPIs checks that products are listed separately from APIs.
 func TestProductsAreNoAPIs(t *testing.T) {
 	fake := newFake()
 	withProduct(fake, "sh*", "later")
@@ -144,8 +144,8 @@ func TestProductsAreNoAPIs(t *testing.T) {
 	}
 }
 
-// TestProductWarnings: a product names the APIs that let nobody in for it, and an API the product
-// that takes it by a pattern, as long as the API is not live.
+// TestProductWarnings checks that a product warns about APIs that won't admit its consumers, and that an
+// undeployed API warns about products whose patterns match it.
 func TestProductWarnings(t *testing.T) {
 	warned := func(fake *fakeControl, document string) string {
 		var saved api.Saved
@@ -177,7 +177,7 @@ func TestProductWarnings(t *testing.T) {
 	}
 }
 
-// TestProductMistakes: the answers name the products, keys and fields that a mistake is about.
+// TestProductMistakes checks that errors name the affected products, keys and fields.
 func TestProductMistakes(t *testing.T) {
 	const api, product = `{"swagger":"2.0","info":{"title":"Partners","version":"1"},"basePath":"/partners","paths":{"/x":{"get":{}}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:9"}}}}`, `{"product":"%s","apis":["x"]}`
 	for do, c := range map[string]struct{ body, want string }{
@@ -203,7 +203,7 @@ func TestProductMistakes(t *testing.T) {
 	}
 }
 
-// TestConsumerFields: what the body leaves out stays; what is wrong in it is named.
+// TestConsumerFields checks that omitted fields are kept and invalid ones are named.
 func TestConsumerFields(t *testing.T) {
 	for body, want := range map[string]string{
 		`{"labels":{"Organisation":"Acme","old":null},"suspended":true}`: "",

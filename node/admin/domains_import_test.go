@@ -14,7 +14,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// TestImportOptions: what stands beside the document decides, and is kept in it.
+// TestImportOptions checks that query parameters override the spec and are stored in it.
 func TestImportOptions(t *testing.T) {
 	const query = "key=other&name=Other&scheme=https&endpointServer=http://10.0.0.9"
 	opts := catalog.ParseOptions{Key: "other", Name: "Other", Scheme: "https", Backend: "http://10.0.0.9"}
@@ -35,8 +35,8 @@ func TestImportOptions(t *testing.T) {
 	}
 }
 
-// TestImportOfFiles: the names of the files are kept. Plugins that stood beside the document do not
-// change the path that the backend gets.
+// TestImportOfFiles checks that source file names are stored, and that overlay plugins don't change the backend
+// path.
 func TestImportOfFiles(t *testing.T) {
 	const document = `{"openapi":"3.1.0","info":{"title":"Orders"},"servers":[{"url":"http://localhost:8080/orders"}],"paths":{"/x":{"get":{}}},"x-toastcloud-apigw":{"plugins":{"CORS":{"allowedOrigins":["*"]}}}}`
 	for _, c := range []struct{ files, from, backend string }{
@@ -51,8 +51,7 @@ func TestImportOfFiles(t *testing.T) {
 	}
 }
 
-// TestImportOfAnotherTitle: two documents that call themselves /shop do not
-// overwrite each other.
+// TestImportOfAnotherTitle checks that two different specs named /shop don't overwrite each other.
 func TestImportOfAnotherTitle(t *testing.T) {
 	other := strings.Replace(shop, `"Shop"`, `"Shoes"`, 1)
 	stored := mustParse(t, other, catalog.ParseOptions{}).JSON
@@ -73,7 +72,7 @@ func TestImportOfAnotherTitle(t *testing.T) {
 	}, nil)
 }
 
-// TestImportKeepsSecrets: an export without secrets can be changed and imported.
+// TestImportKeepsSecrets checks that an export with masked secrets can be edited and reimported.
 func TestImportKeepsSecrets(t *testing.T) {
 	masked := string(catalog.Export([]byte(secretShop), false))
 	stored := mustParse(t, secretShop, catalog.ParseOptions{}).JSON
@@ -92,8 +91,8 @@ func TestImportKeepsSecrets(t *testing.T) {
 	run(t, []call{{name: "none is there", do: "POST /v1/domains?key=new", body: masked, status: 422, asked: "domain new", want: rejectedDocument(err)}}, secrets)
 }
 
-// TestSlipTakesNoAPIDown: a document without endpoints is saved and not made live, and the
-// refusal names the slip that it has. Where nothing is served, nothing is taken down.
+// TestSlipTakesNoAPIDown checks that a spec without endpoints is saved but not deployed, with an error that
+// points to the typo. It is allowed if nothing is being served anyway.
 func TestSlipTakesNoAPIDown(t *testing.T) {
 	slip := strings.Replace(strings.Replace(shop, `"swagger":"2.0"`, `"openapi":"3.0.0","servers":[{"url":"/shop"}]`, 1), `"paths"`, `"pahts"`, 1)
 	slip = strings.Replace(slip, `"basePath":"/shop","schemes":["http"],`, "", 1)
@@ -122,8 +121,8 @@ func TestSlipTakesNoAPIDown(t *testing.T) {
 	}, asReleased(empty))
 }
 
-// TestExportAsYAML: JSON unless YAML is asked for by name, and what came in
-// where both are.
+// TestExportAsYAML checks content negotiation: JSON by default, YAML on request, and the imported format if
+// both are accepted.
 func TestExportAsYAML(t *testing.T) {
 	const text = "swagger: 2.0\ninfo:\n  title: Shop # the shop\nbasePath: /shop\npaths: {}\nx-toastcloud-apigw:\n  plugins:\n    HTTP_PROXY:\n      url: http://h\n"
 	doc := mustParse(t, text, catalog.ParseOptions{})
@@ -150,7 +149,7 @@ func TestExportAsYAML(t *testing.T) {
 	}
 }
 
-// TestDeployDropsCounters: a deploy says which running counters it ends.
+// TestDeployDropsCounters checks that a deploy warns about the active counters that it discards.
 func TestDeployDropsCounters(t *testing.T) {
 	byIP, monthly := quota.Limit{Max: 9, ResetSeconds: 60, By: quota.ByIP}, quota.Limit{Max: 9, Period: quota.Period{Unit: quota.Month, Zone: "UTC"}}
 	slower := strings.Replace(shop, `"HTTP_PROXY"`, `"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":5,"resetTimeSeconds":3600}]},"HTTP_PROXY"`, 1)
@@ -182,8 +181,7 @@ func TestDeployDropsCounters(t *testing.T) {
 	}, live)
 }
 
-// TestDryRunWithDiff: a dry run tells what a deploy of the document would change,
-// as apply shows it.
+// TestDryRunWithDiff checks that a dry run returns the diff that apply shows.
 func TestDryRunWithDiff(t *testing.T) {
 	other := strings.Replace(shop, `"Shop"`, `"Shoes"`, 1)
 	live := func(cfg *Config) {
@@ -202,8 +200,8 @@ func TestDryRunWithDiff(t *testing.T) {
 	}, live)
 }
 
-// TestApplyReadsOnce: an import takes the document of the dry run before it, unless one of them
-// is another or the draft whose secrets it has.
+// TestApplyReadsOnce checks that an import reuses the preceding dry run's result, unless the spec or the draft
+// that supplied its secrets has changed.
 func TestApplyReadsOnce(t *testing.T) {
 	masked := string(catalog.Export([]byte(secretShop), false))
 	synctest.Test(t, func(t *testing.T) {
@@ -224,7 +222,7 @@ func TestApplyReadsOnce(t *testing.T) {
 			call("&dryRun=true", body, 1)
 			call("&dryRun=true", body, 0)
 			call("", body, 0)
-			call("", body, 1) // nothing stays behind
+			call("", body, 1) // the cache entry was consumed
 			call("&dryRun=true", body, 1)
 			call("&name=Other", body, 1)
 			call("", strings.Replace(body, "127.0.0.1", "127.0.0.2", 1), 1)
@@ -232,9 +230,9 @@ func TestApplyReadsOnce(t *testing.T) {
 		entry := fake.domains["shop"]
 		entry.Draft.Serial++
 		fake.domains["shop"] = entry
-		call("", masked, 1) // the secrets may be others
+		call("", masked, 1) // the secrets may have changed
 		time.Sleep(planTime)
 		synctest.Wait()
-		call("", shop, 1) // the dry run was long ago
+		call("", shop, 1) // the cache entry has expired
 	})
 }

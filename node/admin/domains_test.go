@@ -13,7 +13,7 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// plainSwagger is a document of somebody who never heard of plugins.
+// plainSwagger is a spec with no Tollgate extensions.
 const plainSwagger = `{"swagger":"2.0","info":{"title":"Shop"},"basePath":"/shop","schemes":["http"],"paths":{"/x":{"get":{}}}}`
 
 func TestReadDomains(t *testing.T) {
@@ -109,8 +109,7 @@ func TestSaveDomain(t *testing.T) {
 	}
 }
 
-// TestWarnings: what is accepted all the same is told when it is saved, and
-// again when it goes live.
+// TestWarnings checks that warnings are reported on save and again on deploy.
 func TestWarnings(t *testing.T) {
 	rewriting := strings.Replace(shop, `"HTTP_PROXY"`, `"URI_REWRITE":{"uriPattern":"/(","rewriteUri":"/x"},"HTTP_PROXY"`, 1)
 	options := catalog.ParseOptions{Rewrite: func(pattern, _ string) error { return fmt.Errorf("%s has an open group", pattern) }}
@@ -182,7 +181,7 @@ func mustParse(t *testing.T, raw string, opts catalog.ParseOptions) *catalog.Doc
 	return doc
 }
 
-// flat lists problems the way failed takes them.
+// flat converts problems to the format that failed takes.
 func flat(err error) []string {
 	var list []string
 	for _, p := range err.(catalog.Problems) {
@@ -208,8 +207,8 @@ func problemsJSON(problems []catalog.Problem) string {
 	return "[" + strings.Join(list, ",") + "]"
 }
 
-// TestPublicURLMovesPath: whoever gives a live domain a public URL hears that its backend gets
-// another path from then on, and which URL keeps the path. With that URL, nothing is said.
+// TestPublicURLMovesPath checks the warning when adding a public URL changes the backend path, and that the
+// suggested URL silences it.
 func TestPublicURLMovesPath(t *testing.T) {
 	parse := catalog.ParseOptions{New: true}
 	live := mustParse(t, shop, parse)
@@ -247,8 +246,8 @@ func TestPublicURLMovesPath(t *testing.T) {
 	}
 }
 
-// TestRegeneratedDocument: whoever puts a document without plugins in the place of one that
-// protects the API hears of each plugin and each quota that goes, before and after it is live.
+// TestRegeneratedDocument checks that replacing a spec with one that has no plugins warns about each lost
+// plugin and quota, on both save and deploy.
 func TestRegeneratedDocument(t *testing.T) {
 	var paths []string
 	for i := range 12 {
@@ -316,7 +315,7 @@ func TestRegeneratedDocument(t *testing.T) {
 	}
 }
 
-// TestSameDocumentRemovesNothing: a document that still has its plugins gets no warnings.
+// TestSameDocumentRemovesNothing checks that a spec that keeps its plugins gets no warnings.
 func TestSameDocumentRemovesNothing(t *testing.T) {
 	doc := mustParse(t, secretShop, catalog.ParseOptions{})
 	rev := catalog.Revision{Number: 1, Document: doc.JSON}

@@ -49,8 +49,7 @@ func TestExplain(t *testing.T) {
 	}, nil)
 }
 
-// TestExplanation: the Explanation goes out as it is, and is no change to be
-// logged.
+// TestExplanation checks that the Explanation is returned unchanged and is not logged as a write.
 func TestExplanation(t *testing.T) {
 	fake := newFake()
 	fake.explanation = proxy.Explanation{

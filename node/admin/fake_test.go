@@ -20,8 +20,8 @@ import (
 	"github.com/tollgate/tollgate/store/usage"
 )
 
-// fakeControl is a Control over a map. err, if set, is what everything that
-// can fail fails with; calls notes what was asked of it.
+// fakeControl is an in-memory Control. If err is set, every fallible method returns it. calls records the
+// method calls.
 type fakeControl struct {
 	mu       sync.Mutex
 	err      error
@@ -29,7 +29,7 @@ type fakeControl struct {
 	domains  map[string]catalog.Entry
 	readings []quota.Reading
 	limits   []quota.Limit
-	// usageZone is the time zone of the conditions with usage records; UTC if empty.
+	// usageZone is the time zone of the limits with usage records. It defaults to UTC.
 	usageZone   string
 	usageOthers []quota.LimitName
 	uses        []slots.Use
@@ -41,7 +41,7 @@ type fakeControl struct {
 
 	pending []string
 	checks  []Check
-	block   bool // wait for the end of ctx, then fail with its error
+	block   bool // block until ctx is done, then return its error
 }
 
 func (f *fakeControl) note(ctx context.Context, format string, args ...any) error {
@@ -247,7 +247,7 @@ func (f *fakeControl) Consumer(ctx context.Context, domain, id string) (*catalog
 }
 
 func (f *fakeControl) ChangeConsumer(ctx context.Context, c catalog.ConsumerCommand) error {
-	if c.Op == catalog.AddKey && f.err == nil { // the key that the answer is to have
+	if c.Op == catalog.AddKey && f.err == nil { // store the key for the response
 		own := *kim
 		own.Keys = append(own.Keys[:1:1], catalog.Key{Prefix: c.Prefix, Digest: c.Digest, Created: 1_600_000_000_000})
 		kim = &own

@@ -12,8 +12,7 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// TestRevisions: what is kept of a domain can be listed, read, compared and made live
-// again, and no secret is shown.
+// TestRevisions checks that revisions can be listed, read, compared and redeployed without revealing secrets.
 func TestRevisions(t *testing.T) {
 	run(t, []call{
 		{name: "list", do: "GET /v1/domains/shop/revisions", status: 200, asked: "domain shop",
@@ -50,8 +49,8 @@ func TestRevisions(t *testing.T) {
 	}, nil)
 }
 
-// TestAuditTrail: the audit is an array, the newest first; a request's token and address
-// are what its change is remembered by.
+// TestAuditTrail checks that the audit log is an array, latest first, and records each caller's identity and
+// address.
 func TestAuditTrail(t *testing.T) {
 	fake := newFake()
 	cfg := Config{Control: fake, Gatherer: prometheus.NewRegistry()}
@@ -93,7 +92,7 @@ func TestDiff(t *testing.T) {
 	}, nil)
 }
 
-// TestDiffOf: what counts as a change, and that no secret is shown.
+// TestDiffOf checks what counts as a change, and that secrets are masked.
 func TestDiffOf(t *testing.T) {
 	for name, c := range map[string]struct{ draft, deployed, want string }{
 		"same":         {`{"a":1}`, `{"a":1}`, ``},
@@ -125,7 +124,7 @@ func TestDiffOf(t *testing.T) {
 	}
 }
 
-// TestDiffBounds: so many changes, and no longer paths, than can be sent.
+// TestDiffBounds checks the limits on the number of changes and on path length.
 func TestDiffBounds(t *testing.T) {
 	list := func(n int, value string) string {
 		return `{"` + strings.Repeat("ä", 300) + `":[` + strings.Repeat(value+",", n) + `0]}`

@@ -16,7 +16,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// overviewOf asks an API for its overview.
+// overviewOf fetches the overview.
 func overviewOf(t testing.TB, fake *fakeControl, now int64) (o api.Overview) {
 	t.Helper()
 	w := httptest.NewRecorder()
@@ -28,7 +28,7 @@ func overviewOf(t testing.TB, fake *fakeControl, now int64) (o api.Overview) {
 	return o
 }
 
-// TestOverview: domains are in order of their problems, each with since when it has it.
+// TestOverview checks that APIs are sorted by severity and that each problem has a start time.
 func TestOverview(t *testing.T) {
 	const noon = 1_700_049_600
 	live := uint64(1)
@@ -60,7 +60,7 @@ func TestOverview(t *testing.T) {
 		return NodeCertificate{node, cluster.Certificate{Use: cluster.CertificateClients, Names: []string{"a.example"}, File: "a.pem", Ends: time.Unix(noon+days*86400, 0)}}
 	}
 	fake.overview.Certificates = []NodeCertificate{ends("n1", 30), ends("n2", 13), ends("n1", -1), ends("n3", 13)}
-	renewed := ends("n1", 2) // by the cluster, tomorrow
+	renewed := ends("n1", 2) // renews automatically tomorrow
 	renewed.File, renewed.Renews = "", time.Unix(noon+86400, 0)
 	fake.overview.Certificates = append(fake.overview.Certificates, renewed)
 	fake.overview.Orders = []CertificateOrder{{Host: "b.example", Failures: 2, Failed: time.Unix(noon, 0), Next: time.Unix(noon+60, 0), Error: "no"}, {Host: "c.example"}}
@@ -105,7 +105,7 @@ func TestOverview(t *testing.T) {
 	}
 }
 
-// BenchmarkOverview is an answer with 1,000 domains that are called in each minute.
+// BenchmarkOverview measures an overview of 1,000 APIs with traffic in every minute.
 func BenchmarkOverview(b *testing.B) {
 	const noon = 1_700_049_600
 	fake := newFake()

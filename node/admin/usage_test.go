@@ -12,13 +12,13 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// TestUsageQuery: people name months and days, and get the windows that begin in them.
+// TestUsageQuery checks that months and days select the windows that start within them.
 func TestUsageQuery(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 12, 22, 20, 0, 0, 0, time.UTC)
 	for name, c := range map[string]struct {
 		query    query
-		from, to string // or the path of the problem, if to is empty
+		from, to string // if to is empty, from is the expected problem's path
 	}{
 		"this month":       {query{"domain": "a"}, "2026-12-01T00:00:00Z", "2027-01-01T00:00:00Z"},
 		"in Seoul":         {query{"domain": "a", "month": "2026-11", "timeZone": "Asia/Seoul"}, "2026-11-01T00:00:00+09:00", "2026-12-01T00:00:00+09:00"},
@@ -48,7 +48,7 @@ func TestUsageQuery(t *testing.T) {
 	}
 }
 
-// TestUsageOthers: after a change of the quotas, each may have counted calls that the others have not.
+// TestUsageOthers checks that replaced limits are listed, since they may have counted other requests.
 func TestUsageOthers(t *testing.T) {
 	day, month := quota.Period{Unit: quota.Day, Zone: "UTC"}, quota.Period{Unit: quota.Month, Zone: "UTC"}
 	for _, live := range [][]quota.Period{{day, month}, {month}, {day}} {
@@ -67,14 +67,14 @@ func TestUsageOthers(t *testing.T) {
 	}
 }
 
-// TestUsageZone: without a time zone, months begin as in the quotas, whose windows they add up.
+// TestUsageZone checks that the time zone defaults to the quotas' zone.
 func TestUsageZone(t *testing.T) {
 	in := func(unit quota.Unit, zone string) quota.Limit {
 		return quota.Limit{Max: 1, Period: quota.Period{Unit: unit, Zone: zone}}
 	}
 	for want, c := range map[string]struct {
 		query string
-		live  []quota.Limit // nil: the domain is deleted, and its records have periods of New York
+		live  []quota.Limit // nil means a deleted API whose records use New York time
 	}{
 		"2026-12-01T00:00:00+09:00": {"", []quota.Limit{{Max: 1, ResetSeconds: 60}, in(quota.Month, "Asia/Seoul"), in(quota.Day, "Asia/Seoul")}},
 		"2026-12-01T00:00:00Z":      {"", []quota.Limit{in(quota.Month, "Asia/Seoul"), in(quota.Day, "Europe/Berlin")}},
@@ -96,7 +96,7 @@ func TestUsageZone(t *testing.T) {
 	}
 }
 
-// TestStats: what is asked of the node, and the answer to the byte.
+// TestStats checks the query passed to the node and the exact response.
 func TestStats(t *testing.T) {
 	const noon = 1_700_049_600
 	const zero = `{"successes":0,"failures":0,"serverErrors":0,"byGateway":0,"total":0,"meanMillis":0,"p50Millis":0,"p99Millis":0,"bytesOut":0,"refusals":{}}`

@@ -15,7 +15,7 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// node answers every call with the same, and keeps the last one.
+// node sends a fixed response and records the last request.
 type node struct {
 	status      int
 	contentType string
@@ -39,7 +39,7 @@ func serve(t *testing.T, h http.Handler) *api.Client {
 	return &api.Client{URL: server.URL + "/", Token: "s", HTTP: &http.Client{CheckRedirect: api.NoRedirect}}
 }
 
-// TestCalls: what each call asks, and that its answer comes back as a value.
+// TestCalls checks each method's request and decoded response.
 func TestCalls(t *testing.T) {
 	n := &node{status: 200, contentType: "application/json"}
 	c := serve(t, n)
@@ -77,8 +77,7 @@ func TestCalls(t *testing.T) {
 	}
 }
 
-// TestErrors: a refusal keeps everything that it said; what is no admin API's
-// answer has no code.
+// TestErrors checks that an Error keeps the response's details, and has no code for a foreign response.
 func TestErrors(t *testing.T) {
 	const envelope = `{"header":{"resultCode":42200,"resultMessage":"42200 Refused","isSuccessful":false},"errors":[{"path":"$.id","message":"is missing"}]}`
 	for name, c := range map[string]struct {
@@ -103,7 +102,7 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// TestLost: whether a call may have arrived is told.
+// TestLost checks that a LostError reports whether the request may have arrived.
 func TestLost(t *testing.T) {
 	hangUp := serve(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -121,7 +120,7 @@ func TestLost(t *testing.T) {
 	}
 }
 
-// TestReady: not to be ready is an answer, with what is the matter.
+// TestReady checks that an unready node yields its failing checks instead of an error.
 func TestReady(t *testing.T) {
 	n := &node{status: 503, contentType: "text/plain; charset=utf-8", response: "member: ok\nleader: none\n"}
 	c := serve(t, n)

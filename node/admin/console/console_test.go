@@ -12,11 +12,11 @@ import (
 	"github.com/tollgate/tollgate/proxy/apierror"
 )
 
-// examples are URLs that only stand in fields as examples (RFC 2606).
+// examples matches the placeholder URLs in form fields (RFC 2606).
 var examples = regexp.MustCompile(`https?://[a-z.]+\.example`)
 
-// TestFiles: each file has its type, its tag and the policy, which lets nothing inline run,
-// and names nothing elsewhere. What is not there is somebody else's to answer.
+// TestFiles checks that each file has a content type, an ETag and a policy that forbids inline code, and
+// references no external URLs. Unknown paths go to the fallback handler.
 func TestFiles(t *testing.T) {
 	h := Handler(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNotFound) })
 	ask := func(path, tag string) *http.Response {
@@ -56,7 +56,7 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-// TestMeanings: the console knows what each result code of the gateway means.
+// TestMeanings checks that the console explains every result code.
 func TestMeanings(t *testing.T) {
 	for _, code := range apierror.Codes {
 		if !strings.Contains(string(files["text.js"].body), fmt.Sprintf("%d: \"", code)) {

@@ -12,17 +12,16 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 )
 
-// adminClient calls the admin API, a connection a call: each finds the node as
-// it is.
+// adminClient uses a new connection for each request, so that it always sees the node's current state.
 type adminClient struct {
 	http  *http.Client
 	token string
 }
 
-// leaderTimeout bounds asking a node who leads: it asks the others, too.
+// leaderTimeout is the timeout for a status request, in which the node also queries the others.
 const leaderTimeout = 2500 * time.Millisecond
 
-// adminTimeout is above what the nodes themselves bound.
+// adminTimeout exceeds the nodes' own timeouts.
 const adminTimeout = 45 * time.Second
 
 func newAdminClient(secret string) (adminClient, error) {
@@ -33,7 +32,6 @@ func newAdminClient(secret string) (adminClient, error) {
 	return adminClient{&http.Client{Timeout: adminTimeout, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: trust}, CheckRedirect: api.NoRedirect}, secret}, nil
 }
 
-// url is the admin URL at an address.
 func (c adminClient) url(addr string) string {
 	if c.token != "" {
 		return "https://" + addr
@@ -41,16 +39,15 @@ func (c adminClient) url(addr string) string {
 	return "http://" + addr
 }
 
-// of is the client of a node's admin API.
+// of returns a client for a node's admin API.
 func (c adminClient) of(n *node) *api.Client {
 	return &api.Client{URL: c.url(n.at.admin), Token: c.token, HTTP: c.http}
 }
 
-// ready is nil if the node's /readyz says so.
+// ready returns nil if the node's /readyz succeeds.
 func (n *node) ready() error { return n.c.admin.of(n).CheckReady(context.Background()) }
 
-// healed waits until every node is ready, and sees all as voters and one and
-// the same as leader.
+// healed waits until every node is ready, sees all nodes as voters and agrees on the leader.
 func (c *cluster) healed(timeout time.Duration) error {
 	for _, n := range c.nodes {
 		if err := c.await(n.id+" is ready", timeout, n.ready); err != nil {
@@ -79,8 +76,7 @@ func (c *cluster) healed(timeout time.Duration) error {
 	})
 }
 
-// leader is the node that most lately was elected, as the nodes know it that
-// answer soon; nil if none knows one.
+// leader returns the most recently elected leader according to the responsive nodes, or nil.
 func (c *cluster) leader() *node {
 	type seen struct {
 		id   string
@@ -109,31 +105,31 @@ func (c *cluster) leader() *node {
 	return nil
 }
 
-// put makes a new document live. On a machine that is too busy leadership may
-// move without any fault, and leave it open whether that was done.
+// put deploys a new spec. On an overloaded machine, leadership can move without a fault and leave the outcome
+// unknown.
 func (c *cluster) put(via *node, document []byte) error {
 	asked := false
 	return c.await("a document is imported through "+via.id, healTimeout, func() error {
 		_, err := c.admin.of(via).Deploy(context.Background(), document)
 		if asked && api.StatusOf(err) == http.StatusConflict {
-			return nil // an attempt before this one did it
+			return nil // an earlier attempt succeeded
 		}
 		asked = true
 		return err
 	})
 }
 
-// readings reads a domain's conditions out of a node.
+// readings returns an API's limits from one node.
 func (c *cluster) readings(via *node, domain string) ([]api.Condition, error) {
 	return c.admin.of(via).Quota(context.Background(), domain)
 }
 
-// leave has a member leave, until it has.
+// leave removes a member, retrying until it succeeds.
 func (c *cluster) leave(via func() *node, id string, timeout time.Duration) error {
 	return c.await(id+" leaves the cluster", timeout, func() error {
 		err := c.admin.of(via()).Leave(context.Background(), id)
 		if api.StatusOf(err) == http.StatusNotFound {
-			return nil // an attempt before this one did it, and was not answered
+			return nil // an earlier attempt succeeded, but its response was lost
 		}
 		return err
 	})

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// client makes calls one after the other and keeps their history.
+// client sends requests sequentially and records their history.
 type client struct {
 	number  int
 	timeout time.Duration
@@ -22,10 +22,10 @@ type client struct {
 	history history
 }
 
-// Patience of clients. A patient one waits for longer than any answer may take,
-// so that a hang shows; an impatient one goes away while the node still works.
+// Client timeouts. A patient client outwaits any valid response, which exposes hangs. An impatient one
+// disconnects while the node is still working.
 const (
-	margin            = 2 * time.Second // past --quota-wait, for a machine that is busy
+	margin            = 2 * time.Second // added to --quota-wait, for a busy machine
 	patient           = time.Minute
 	impatient         = 250 * time.Millisecond
 	mostResponseBytes = 1 << 16
@@ -41,8 +41,7 @@ func newClient(number int, timeout time.Duration) *client {
 
 func (c *client) close() { c.http.CloseIdleConnections() }
 
-// call makes one call and enters it. It is a POST: net/http repeats a GET whose
-// connection broke.
+// call sends and records one request. It uses POST because net/http retries a GET on a broken connection.
 func (c *client) call(n *node, t *target) verdict {
 	t.asked.Add(1)
 	o := op{target: t, node: n.i, client: c.number, timeout: c.timeout, call: clock()}
@@ -60,7 +59,7 @@ func (c *client) call(n *node, t *target) verdict {
 		o.ret, o.verdict, o.detail = clock(), unknown, reason(err)
 		var at *net.OpError
 		if errors.As(err, &at) && at.Op == "dial" {
-			o.verdict = notReady // it never got there
+			o.verdict = notReady // it never reached the node
 		}
 	}
 	if o.verdict == refused {
@@ -70,7 +69,7 @@ func (c *client) call(n *node, t *target) verdict {
 	return o.verdict
 }
 
-// callerField is the header field that tells callers apart.
+// callerField is the header that identifies a caller.
 const callerField = "X-Caller"
 
 func (c *client) post(url, caller string) (*http.Response, error) {
@@ -84,7 +83,7 @@ func (c *client) post(url, caller string) (*http.Response, error) {
 	return c.http.Do(req)
 }
 
-// reason is what is worth keeping of a transport error.
+// reason extracts the useful part of a transport error.
 func reason(err error) string {
 	var outer *url.Error
 	if errors.As(err, &outer) {
@@ -93,7 +92,7 @@ func reason(err error) string {
 	return err.Error()
 }
 
-// judge reads an answer.
+// judge classifies a response.
 func (o *op) judge(resp *http.Response, body []byte) {
 	seconds, err := strconv.Atoi(resp.Header.Get("Retry-After"))
 	switch code := resultCode(body); {
@@ -111,7 +110,7 @@ func (o *op) judge(resp *http.Response, body []byte) {
 	}
 }
 
-// resultCode is the code in an error envelope, 0 where there is none.
+// resultCode returns the code in an error body, or 0.
 func resultCode(body []byte) int {
 	var envelope struct{ Header struct{ ResultCode int } }
 	if json.Unmarshal(body, &envelope) != nil {
@@ -120,8 +119,8 @@ func resultCode(body []byte) int {
 	return envelope.Header.ResultCode
 }
 
-// serves is nil once a node serves a domain. It asks for an endpoint that there
-// is not, which counts on no quota, and which only who knows the domain can tell.
+// serves returns nil once a node serves an API. It requests a missing endpoint, which uses no quota and gets a
+// different error if the API is unknown.
 func serves(n *node, domain string) error {
 	resp, err := http.Post("http://"+n.at.listen+"/"+domain+"/no/such/endpoint", "", nil)
 	if err != nil {

@@ -18,30 +18,29 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
-// Bounds of waiting for a state; nothing is held to them but that it comes.
+// Timeouts for reaching a state. They only guard against hangs.
 const (
 	healTimeout = 3 * time.Minute
 	stopTimeout = healTimeout
 	pollPause   = 20 * time.Millisecond
 )
 
-// quotaWait is the usual --quota-wait of the nodes: how long a call waits for a decision.
+// quotaWait is the nodes' default --quota-wait.
 const quotaWait = time.Second
 
-// cluster is some nodes as processes.
+// cluster is a set of node processes.
 type cluster struct {
-	t      testing.TB
-	net    network
-	binary string
-	dir    string // of data and logs; kept if the test fails
-	secret string // cluster key and admin token; empty where the network is loopback
-	admin  adminClient
-	nodes  []*node
-	// quotaWait is the --quota-wait of the nodes.
+	t         testing.TB
+	net       network
+	binary    string
+	dir       string // data and logs, kept if the test fails
+	secret    string // the cluster key and admin token, or empty on loopback
+	admin     adminClient
+	nodes     []*node
 	quotaWait time.Duration
 
 	mu     sync.Mutex
-	deaths []string // of processes that ended by themselves
+	deaths []string // unexpected exits
 }
 
 // node is one node, up or down.
@@ -54,19 +53,18 @@ type node struct {
 	args   []string
 	data   string
 	log    string
-	fault  sync.Mutex // held while a fault has the node
+	fault  sync.Mutex // held while a fault affects the node
 
 	mu     sync.Mutex
 	proc   *process.Process
 	frozen []span // when it was paused
-	ends   bool   // it is to end by itself
+	ends   bool   // it is expected to exit
 }
 
-// span is a time from begin to end; end is 0 while it goes on.
+// span is a time range. end is 0 while it is still open.
 type span struct{ begin, end time.Duration }
 
-// startCluster brings n nodes up on a network and waits until all are voters
-// and ready. The cluster ends with the test.
+// startCluster starts n nodes and waits until all are ready voters. The cluster stops when the test ends.
 func startCluster(t testing.TB, binary string, net network, n int) *cluster {
 	t.Helper()
 	c := layOutCluster(t, binary, net, n)
@@ -74,7 +72,7 @@ func startCluster(t testing.TB, binary string, net network, n int) *cluster {
 	return c
 }
 
-// layOutCluster makes a cluster of n nodes, none of them started.
+// layOutCluster creates a cluster of n nodes without starting them.
 func layOutCluster(t testing.TB, binary string, net network, n int) *cluster {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "tollgate-chaos-")
@@ -84,7 +82,7 @@ func layOutCluster(t testing.TB, binary string, net network, n int) *cluster {
 	c := &cluster{t: t, net: net, binary: binary, dir: dir, quotaWait: quotaWait}
 	t.Cleanup(c.close)
 	if net.secured() {
-		c.secret = strings.Repeat("chaos", 8) // no secret: it is the network that keeps others out
+		c.secret = strings.Repeat("chaos", 8) // not really secret, since the network is isolated
 	}
 	if c.admin, err = newAdminClient(c.secret); err != nil {
 		t.Fatal(err)
@@ -96,8 +94,8 @@ func layOutCluster(t testing.TB, binary string, net network, n int) *cluster {
 	return c
 }
 
-// waitLonger changes the --quota-wait of nodes that have not started. It is for clusters whose calls must not
-// fail: on a busy machine, the election of a leader can take longer than the usual wait.
+// waitLonger raises --quota-wait before the nodes start. Use it when requests must not fail, because an
+// election on a busy machine can outlast the default.
 func (c *cluster) waitLonger(wait time.Duration) {
 	c.quotaWait = wait
 	for _, n := range c.nodes {
@@ -123,8 +121,7 @@ func (c *cluster) startAll() {
 	}
 }
 
-// layOut makes node i of n, not started. Its command line is the same for
-// every start.
+// layOut creates node i of n without starting it. Its command line is the same for every start.
 func (c *cluster) layOut(i, n int) *node {
 	nd := &node{c: c, i: i, binary: c.binary, id: fmt.Sprintf("n%d", i+1), at: c.net.place(i)}
 	nd.data, nd.log = filepath.Join(c.dir, nd.id), filepath.Join(c.dir, nd.id+".log")
@@ -146,7 +143,7 @@ func (c *cluster) layOut(i, n int) *node {
 	return nd
 }
 
-// secretFile writes a file that only its owner reads.
+// secretFile writes a file that only its owner can read.
 func (c *cluster) secretFile(name, content string) string {
 	file := filepath.Join(c.dir, name)
 	if err := os.WriteFile(file, []byte(content+"\n"), 0o600); err != nil {
@@ -158,7 +155,7 @@ func (c *cluster) secretFile(name, content string) string {
 // start runs the node's command line.
 func (n *node) start() error {
 	args := n.args
-	if n.i%2 == 1 && n.binary == built.path { // every other node that knows of it, so that updated ones move theirs
+	if n.i%2 == 1 && n.binary == built.path { // alternate nodes that support the flag, so that upgraded ones convert their log
 		args = append(slices.Clip(args), "--log-store", "wal")
 	}
 	name, args := n.c.net.command(n.i, n.binary, args)
@@ -186,7 +183,7 @@ func (n *node) died(p *process.Process) {
 	n.c.deaths = append(n.c.deaths, fmt.Sprintf("%s ended by itself at %.3f s with %v; its log is %s", n.id, clock().Seconds(), p.State(), n.log))
 }
 
-// process is the node's newest, nil before its first start.
+// process returns the node's latest process, or nil before its first start.
 func (n *node) process() *process.Process {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -200,14 +197,14 @@ func (n *node) pid() int {
 	return 0
 }
 
-// terminate has a process stop in good order, or kills it.
+// terminate stops a process gracefully, or kills it.
 func terminate(p *process.Process) error {
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
 	return p.Stop(ctx)
 }
 
-// freeze pauses the node, thaw has it go on.
+// freeze pauses the node, and thaw resumes it.
 func (n *node) freeze() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -222,7 +219,7 @@ func (n *node) thaw() {
 	n.frozen[len(n.frozen)-1].end = clock()
 }
 
-// paused reports whether a call was under way while its node was paused.
+// paused reports whether a request was in flight while its node was paused.
 func (c *cluster) paused(o op) bool {
 	n := c.nodes[o.node]
 	n.mu.Lock()
@@ -235,8 +232,7 @@ func (c *cluster) paused(o op) bool {
 	return false
 }
 
-// await tries until it succeeds, up to a patience. A node that has ended by
-// itself is a failure.
+// await retries until try succeeds or timeout expires. It fails if a node exits unexpectedly.
 func (c *cluster) await(what string, timeout time.Duration, try func() error) error {
 	deadline := time.Now().Add(timeout)
 	for {
@@ -250,11 +246,11 @@ func (c *cluster) await(what string, timeout time.Duration, try func() error) er
 		if time.Now().After(deadline) {
 			return fmt.Errorf("waited %v until %s: %w", timeout, what, err)
 		}
-		time.Sleep(pollPause) // between two looks
+		time.Sleep(pollPause) // polling interval
 	}
 }
 
-// died is what processes ended by themselves.
+// died returns an error for each unexpected exit.
 func (c *cluster) died() (errs []error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -264,7 +260,7 @@ func (c *cluster) died() (errs []error) {
 	return errs
 }
 
-// close stops every node; one that does not stop in good order is an error.
+// close stops every node and reports unclean shutdowns.
 func (c *cluster) close() {
 	var wg sync.WaitGroup
 	for _, n := range c.nodes {
@@ -295,7 +291,7 @@ func (c *cluster) close() {
 	}
 }
 
-// searchLog looks for what a process says that has gone wrong inside.
+// searchLog checks a node's log for internal errors.
 func (c *cluster) searchLog(n *node) {
 	text, err := os.ReadFile(n.log)
 	if err != nil {

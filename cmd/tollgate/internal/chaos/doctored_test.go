@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// sound is a history that keeps every promise: limit admissions at three nodes,
-// each overlapping the next, then as many refusals.
+// sound returns a valid history: limit overlapping admissions across three nodes, followed by as many
+// rejections.
 func sound(t *target) history {
 	var h history
 	for i := range 2 * t.limit {
@@ -22,8 +22,7 @@ func sound(t *target) history {
 	return h
 }
 
-// TestCheckersFindDoctoredHistories: each check passes a sound history, and
-// fails it once it is doctored.
+// TestCheckersFindDoctoredHistories checks that each checker passes a valid history and fails a doctored one.
 func TestCheckersFindDoctoredHistories(t *testing.T) {
 	w := &target{domain: "d", path: "/x", limit: 40, window: time.Hour, class: small}
 	draw := filepath.Join(t.TempDir(), "history.html")
@@ -36,7 +35,7 @@ func TestCheckersFindDoctoredHistories(t *testing.T) {
 		return checkBounded(time.Second, h, func(o op) bool { return o.node == 2 })
 	}
 	tooMany := func(h history) history { h[w.limit].verdict = admitted; return h }
-	late := func(h history) history { // one fewer in all, so that only its place is wrong
+	late := func(h history) history { // keeps the total within the limit, so that only the order is wrong
 		h[0].verdict = undecided
 		h[len(h)-1].verdict = admitted
 		return h
@@ -70,12 +69,11 @@ func TestCheckersFindDoctoredHistories(t *testing.T) {
 	}
 }
 
-// TestUnknownCalls: what is not known of a call is held neither against the
-// cluster nor for it.
+// TestUnknownCalls checks that a request with an unknown outcome counts neither for nor against the cluster.
 func TestUnknownCalls(t *testing.T) {
 	w := &target{domain: "d", path: "/x", limit: 40, window: time.Hour, class: small}
 	h := sound(w)
-	h[3].verdict, h[7].verdict = unknown, undecided // their units explain the refusals
+	h[3].verdict, h[7].verdict = unknown, undecided // their units explain the rejections
 	if got := checkLinearizable(w, h, true, ""); got != nil {
 		t.Errorf("one unknown and one undecided among the admitted: %v", got)
 	}
@@ -88,8 +86,7 @@ func TestUnknownCalls(t *testing.T) {
 	}
 }
 
-// steady is a history of a short window: limit admissions at the beginning of
-// each of some windows that follow one another, then refusals to its end.
+// steady returns a history of consecutive short windows, each with limit admissions followed by rejections.
 func steady(t *target, windows int) history {
 	var h history
 	step := t.window / time.Duration(2*t.limit)
@@ -108,7 +105,7 @@ func steady(t *target, windows int) history {
 	return h
 }
 
-// TestShortWindowsDoctored: the checks of windows that follow one another.
+// TestShortWindowsDoctored tests the checkers for consecutive windows.
 func TestShortWindowsDoctored(t *testing.T) {
 	w := &target{domain: "d", path: "/x", limit: 30, window: 3 * time.Second, class: short}
 	spans := func(h history) []violation { return checkSpans(w, h) }

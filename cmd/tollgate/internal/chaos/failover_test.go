@@ -10,12 +10,12 @@ import (
 	"time"
 )
 
-// Two strict clients and a leased one call each node.
+// Each node gets two strict clients and one leased client.
 const strictClients = 2
 
-// BenchmarkFailover kills the leader of three nodes under load, again and again
-// (-benchtime 50x). It reports the longest that a call at the other nodes waited after a
-// kill: one that needs the log (strict), and one that has units left on its node (leased).
+// BenchmarkFailover repeatedly kills the leader of three nodes under load (-benchtime 50x). It reports the
+// longest wait at the other nodes, both for requests that need the log (strict) and for those covered by a
+// lease (leased).
 func BenchmarkFailover(b *testing.B) {
 	net, err := newWires(3)
 	if err != nil {
@@ -35,7 +35,7 @@ func BenchmarkFailover(b *testing.B) {
 			}
 		}
 	}
-	var waits [2][]float64 // ms, of strict and leased calls
+	var waits [2][]float64 // in ms, for strict and leased requests
 	undecided := 0
 	for i := range b.N {
 		history, at, dead := c.failover(b, i, strict, leased)
@@ -56,7 +56,7 @@ func BenchmarkFailover(b *testing.B) {
 		for kind, d := range longest {
 			waits[kind] = append(waits[kind], float64(d.Microseconds())/1000)
 		}
-		if max(longest[0], longest[1]) > 400*time.Millisecond { // worth looking at in the nodes' logs
+		if max(longest[0], longest[1]) > 400*time.Millisecond { // worth investigating in the nodes' logs
 			b.Logf("kill %d, of %s at %v: strict %v, leased %v", i+1, c.nodes[dead].id, at, longest[0], longest[1])
 		}
 	}
@@ -68,7 +68,7 @@ func BenchmarkFailover(b *testing.B) {
 	b.ReportMetric(float64(undecided), "undecided")
 }
 
-// failover has calls made, kills the leader after a second, and brings it back.
+// failover generates load, kills the leader after a second and restarts it.
 func (c *cluster) failover(b *testing.B, round int, strict, leased *target) (all history, at time.Duration, dead int) {
 	stop := make(chan struct{})
 	var clients []*client
@@ -83,10 +83,10 @@ func (c *cluster) failover(b *testing.B, round int, strict, leased *target) (all
 					select {
 					case <-stop:
 						return
-					case <-time.After(2 * time.Millisecond): // the pace of a client
+					case <-time.After(2 * time.Millisecond): // paces the client
 					}
 					t := leased
-					if k < strictClients { // somebody new each time, for whom nothing is leased
+					if k < strictClients { // a new caller each time, so there is no lease
 						t = &target{domain: strict.domain, path: strict.path, caller: fmt.Sprint(round, " ", cl.number, " ", calls)}
 					}
 					cl.call(n, t)
@@ -94,7 +94,7 @@ func (c *cluster) failover(b *testing.B, round int, strict, leased *target) (all
 			})
 		}
 	}
-	time.Sleep(time.Second) // of load before, not for a state
+	time.Sleep(time.Second) // warm-up load
 	leader := c.leader()
 	at = clock()
 	leader.process().Kill()

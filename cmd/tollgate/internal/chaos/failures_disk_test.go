@@ -20,16 +20,16 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 )
 
-// diskBytes is the size of a node's own disk.
+// diskBytes is the size of a node's private disk.
 const diskBytes = 96 << 20
 
-// loopDisk is a file system of a node's own, in a file.
+// loopDisk is a node's private file system, backed by a file.
 type loopDisk struct {
 	t   *testing.T
-	dir string // where it is mounted
+	dir string // the mount point
 }
 
-// newDisks makes so many file systems, or says why there can be none here.
+// newDisks creates count file systems, or explains why that is not possible here.
 func newDisks(t *testing.T, count int) (disks []*loopDisk, why string) {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -70,11 +70,11 @@ func newDisks(t *testing.T, count int) (disks []*loopDisk, why string) {
 	return disks, ""
 }
 
-// unmountOrphan has a mounted file system unmounted if this process ends before done is
-// called: by Ctrl-C or by a kill, which no cleanup survives.
+// unmountOrphan unmounts a file system if this process dies before done is called. Test cleanups don't run
+// after Ctrl-C or a kill.
 func unmountOrphan(dir string) (done func(), err error) {
-	// The shell reads until this process has closed the pipe, in whatever way it ends. It is
-	// in a session of its own, which a Ctrl-C does not reach.
+	// The shell blocks until this process closes the pipe, however it exits. It runs in a separate session, so
+	// Ctrl-C doesn't reach it.
 	guard := exec.Command("sh", "-c", `cat >/dev/null; mountpoint -q "$0" && fsfreeze -u "$0"; umount -l "$0"`, dir)
 	guard.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	pipe, err := guard.StdinPipe()
@@ -86,7 +86,7 @@ func unmountOrphan(dir string) (done func(), err error) {
 	}
 	return func() {
 		pipe.Close()
-		_ = guard.Wait() // nothing is mounted there any more
+		_ = guard.Wait() // already unmounted
 	}, nil
 }
 
@@ -94,11 +94,11 @@ func (d *loopDisk) set(how string) ([]byte, error) {
 	return exec.Command("fsfreeze", how, d.dir).CombinedOutput()
 }
 
-// thaw has the file system go on. One that does already is left alone.
+// thaw unfreezes the file system if it is frozen.
 func (d *loopDisk) thaw() { _, _ = d.set("-u") }
 
-// fill takes all room that is left on the file system, and returns what frees it. It may
-// be called again: a node frees room when it drops an old snapshot.
+// fill uses up the free space and returns a function that releases it. It can be called again, since a node
+// frees space when it drops an old snapshot.
 func (d *loopDisk) fill() (free func()) {
 	d.t.Helper()
 	name := filepath.Join(d.dir, "fill")
@@ -113,19 +113,18 @@ func (d *loopDisk) fill() (free func()) {
 	return func() { _ = os.Remove(name) }
 }
 
-// zeros has no end.
+// zeros is an endless reader.
 type zeros struct{}
 
 func (zeros) Read(b []byte) (int, error) { return len(b), nil }
 
-// moveTo gives a node that has not run another data directory.
+// moveTo changes a node's data directory before its first start.
 func (n *node) moveTo(data string) {
 	n.args[slices.Index(n.args, "--data-dir")+1] = data
 	n.data = data
 }
 
-// mayEnd says whether it is none of the test's failures if the node ends by itself: as it
-// runs now, or as it is started from now on.
+// mayEnd sets whether the node may exit without failing the test, both now and after restarts.
 func (n *node) mayEnd(may bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -134,7 +133,7 @@ func (n *node) mayEnd(may bool) {
 	}
 }
 
-// disk is a node's own; the row is skipped where there is none.
+// disk returns a node's private disk, or skips the test if it has none.
 func (f *failures) disk(n *node) *loopDisk {
 	f.Helper()
 	if len(f.disks) == 0 {
@@ -143,7 +142,7 @@ func (f *failures) disk(n *node) *loopDisk {
 	return f.disks[n.i]
 }
 
-// ended waits for the end of a node by itself, and takes its exit status.
+// ended waits for a node to exit on its own and checks its exit status.
 func (f *failures) ended(n *node) {
 	f.Helper()
 	select {
@@ -156,7 +155,7 @@ func (f *failures) ended(n *node) {
 	}
 }
 
-// full fills a node's disk while the others write, until it ends; the others serve.
+// full fills a node's disk during writes until the node exits. The others keep serving.
 func (f *failures) full(n *node) {
 	disk, others, from := f.disk(n), f.others(n), f.logEnd(n)
 	n.mayEnd(true)
@@ -168,11 +167,11 @@ func (f *failures) full(n *node) {
 		text := make([]byte, 200<<10)
 		_, _ = noise.Read(text)
 		_, _ = f.c.admin.of(others[0]).Deploy(f.Context(), fmt.Appendf(nil, `{"swagger":"2.0","info":{"title":"bulk","description":"%s"},"basePath":"/bulk","schemes":["http"],
-			"paths":{"/x":{"get":{}}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:1"}}}}`, hex.EncodeToString(text))) // the end of the node may fail it
+			"paths":{"/x":{"get":{}}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:1"}}}}`, hex.EncodeToString(text))) // may fail when the node exits
 	}
 	f.ended(n)
 	f.logged(n, from, `the node ended by itself: a write to .* has failed`)
-	f.logged(n, from, `no space left on device`) // with wal a line before: a file was full, and no next one could be made
+	f.logged(n, from, `no space left on device`) // with wal, an earlier line reports that a new segment could not be created
 	f.serving(others...)
 	f.anotherLeads(n)
 	f.member(others[0], n.id, "unreachable", unreachable)
@@ -212,8 +211,8 @@ func (f *failures) leaderFull() {
 	f.full(n)
 }
 
-// hasty restarts a node with a --disk-timeout that a test can wait for, and returns the arguments that it had. The node
-// must get them back: the disk of a busy machine can take as long.
+// hasty restarts a node with a short --disk-timeout and returns its previous arguments. Restore them
+// afterwards, because a busy machine's disk can be that slow.
 func (f *failures) hasty(n *node) (was []string) {
 	f.Helper()
 	was = n.args
@@ -221,7 +220,7 @@ func (f *failures) hasty(n *node) (was []string) {
 	return was
 }
 
-// restart has a node run with other arguments.
+// restart restarts a node with different arguments.
 func (f *failures) restart(n *node, args []string) {
 	f.Helper()
 	if err := terminate(n.process()); err != nil {
@@ -232,7 +231,7 @@ func (f *failures) restart(n *node, args []string) {
 	f.healed()
 }
 
-// freeze has a node's disk answer nothing.
+// freeze blocks all I/O on a node's disk.
 func (f *failures) freeze(d *loopDisk) {
 	f.Helper()
 	f.Cleanup(d.thaw)

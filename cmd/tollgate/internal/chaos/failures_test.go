@@ -16,13 +16,13 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 )
 
-// root is the module's directory, seen from here.
+// root is the relative path to the module root.
 const root = "../../../.."
 
-// operating is the page whose table of failures TestFailures holds to its word.
+// operating is the page whose failure table TestFailures verifies.
 const operating = root + "/docs/operate.md"
 
-// rows are the tests of the rows of that table, by what the first cell says.
+// rows maps each table row's first cell to its test.
 var rows = map[string]func(*failures){
 	"a node dies or is cut off":                  (*failures).nodeLost,
 	"the leader dies":                            (*failures).leaderDies,
@@ -41,9 +41,8 @@ var rows = map[string]func(*failures){
 	"replicas differ":                            elsewhere("node/diverged_test.go", "TestDiverged"),
 }
 
-// TestFailures makes each failure of the table happen to three nodes under calls, and
-// asserts what the row says: what clients see, what the operator sees, and that what it
-// says to do mends it.
+// TestFailures injects each failure in the table into a three-node cluster under load. It checks what clients
+// and operators see, and that the documented remedy works.
 func TestFailures(t *testing.T) {
 	text, err := os.ReadFile(operating)
 	if err != nil {
@@ -60,7 +59,7 @@ func TestFailures(t *testing.T) {
 			continue
 		}
 		if found++; found > len(rows)/4 && testing.Short() {
-			continue // make check runs all
+			continue // make check runs them all
 		}
 		test := rows[name]
 		if test == nil {
@@ -71,7 +70,7 @@ func TestFailures(t *testing.T) {
 			f.T = t
 			test(f)
 		}) {
-			t.FailNow() // what follows would say nothing
+			t.FailNow() // later rows depend on this one
 		}
 	}
 	if found != len(rows) {
@@ -79,8 +78,8 @@ func TestFailures(t *testing.T) {
 	}
 }
 
-// elsewhere is of a row that a real process cannot be brought to: the machine has one
-// clock. Tests of other packages have nodes of their own for it.
+// elsewhere delegates a row to tests in another package, for failures that real processes cannot reproduce. For
+// example, they all share one clock.
 func elsewhere(file string, tests ...string) func(*failures) {
 	return func(f *failures) {
 		text, err := os.ReadFile(filepath.Join(root, file))
@@ -95,21 +94,19 @@ func elsewhere(file string, tests ...string) func(*failures) {
 	}
 }
 
-// failures is a cluster of three that fails in many ways, and a row's test.
+// failures is the three-node cluster and the current row's test.
 type failures struct {
 	*testing.T
 	c *cluster
-	// disks are those that n1 and n2 have to themselves; nil where why says that there
-	// can be none.
+	// disks are the private disks of n1 and n2. If they are unavailable, why gives the reason.
 	disks []*loopDisk
 	why   string
 
 	free, leased *target
-	callers      int // that have called, for whom nothing is leased
+	callers      int // the number of fresh callers used so far
 }
 
-// strict is the domain in which everybody has a counter, so that each call of somebody
-// new is decided by the log.
+// strict is an API with per-caller counters, so each new caller's request is decided through the log.
 const strict = "strict"
 
 func newFailures(t *testing.T) *failures {
@@ -146,7 +143,7 @@ func (f *failures) deploy(document string) {
 	}
 }
 
-// somebody is a call of a caller who has not called before.
+// somebody returns a target for a new caller.
 func (f *failures) somebody() *target {
 	f.callers++
 	return &target{domain: strict, path: "/x", caller: strconv.Itoa(f.callers), limit: 10, window: longWindow}
@@ -160,7 +157,7 @@ func (f *failures) await(what string, try func() error) {
 	}
 }
 
-// healed waits until all nodes are ready members again, and decide calls.
+// healed waits until all nodes are ready members and can decide requests.
 func (f *failures) healed() {
 	f.Helper()
 	if err := f.c.healed(healTimeout); err != nil {
@@ -169,7 +166,7 @@ func (f *failures) healed() {
 	f.serving(f.c.nodes...)
 }
 
-// call makes one call at a node.
+// call sends one request to a node.
 func (f *failures) call(n *node, t *target) verdict {
 	cl := newClient(0, patient)
 	defer cl.close()
@@ -180,8 +177,7 @@ func (f *failures) call(n *node, t *target) verdict {
 	return v
 }
 
-// serving asserts that nodes serve calls with and without quotas, as soon as somebody
-// leads.
+// serving checks that nodes serve requests with and without quotas once there is a leader.
 func (f *failures) serving(nodes ...*node) {
 	f.Helper()
 	for _, n := range nodes {
@@ -196,13 +192,13 @@ func (f *failures) serving(nodes ...*node) {
 	}
 }
 
-// undecided asserts that a node serves calls without a quota and decides no others.
+// undecided checks that a node only serves requests that need no quota.
 func (f *failures) undecided(n *node) {
 	f.Helper()
 	if v := f.call(n, f.free); v != admitted {
 		f.Errorf("%s: a call without a quota is %v", n.id, v)
 	}
-	for _, t := range []*target{f.somebody(), f.leased} { // what it has on lease comes to an end
+	for _, t := range []*target{f.somebody(), f.leased} { // its lease eventually runs out
 		f.await(n.id+" decides no call of "+t.domain, func() error {
 			if v := f.call(n, t); v != undecided {
 				return fmt.Errorf("a call is %v", v)
@@ -212,7 +208,7 @@ func (f *failures) undecided(n *node) {
 	}
 }
 
-// notReady waits until /readyz of a node says 503, and why.
+// notReady waits until a node's /readyz fails with the given reason.
 func (f *failures) notReady(n *node, why string) {
 	f.Helper()
 	f.notReadyBy(n.c.admin, n, why)
@@ -229,7 +225,7 @@ func (f *failures) notReadyBy(admin adminClient, n *node, why string) {
 	})
 }
 
-// metric waits until one of the nodes' samples of a metric is as it should be.
+// metric waits until a metric satisfies is on one of the nodes.
 func (f *failures) metric(nodes []*node, name string, is func(float64) bool) {
 	f.Helper()
 	f.await("a node shows "+name, func() error {
@@ -257,7 +253,7 @@ func (f *failures) metric(nodes []*node, name string, is func(float64) bool) {
 func above(least float64) func(float64) bool { return func(v float64) bool { return v > least } }
 func equals(v float64) func(float64) bool    { return func(is float64) bool { return is == v } }
 
-// member waits until a node sees another as members shows it.
+// member waits until one node's view of another satisfies is.
 func (f *failures) member(by *node, id, what string, is func(api.MemberStatus) bool) {
 	f.Helper()
 	f.await(by.id+" shows "+id+" as "+what, func() error {
@@ -275,7 +271,7 @@ func (f *failures) member(by *node, id, what string, is func(api.MemberStatus) b
 
 func unreachable(m api.MemberStatus) bool { return !m.Reachable }
 
-// logged waits for a line of a node's log behind an offset.
+// logged waits for a matching log line after an offset.
 func (f *failures) logged(n *node, from int64, pattern string) {
 	f.Helper()
 	line := regexp.MustCompile(pattern)
@@ -288,7 +284,7 @@ func (f *failures) logged(n *node, from int64, pattern string) {
 	})
 }
 
-// logEnd is where a node's log ends.
+// logEnd returns the size of a node's log.
 func (f *failures) logEnd(n *node) int64 {
 	info, err := os.Stat(n.log)
 	if err != nil {
@@ -297,7 +293,7 @@ func (f *failures) logEnd(n *node) int64 {
 	return info.Size()
 }
 
-// lead has a node lead.
+// lead makes n the leader.
 func (f *failures) lead(n *node) {
 	f.Helper()
 	f.await(n.id+" leads", func() error {
@@ -312,7 +308,7 @@ func (f *failures) lead(n *node) {
 	})
 }
 
-// follow has another than a node lead.
+// follow makes a node other than n the leader.
 func (f *failures) follow(n *node) (leader *node) {
 	f.Helper()
 	leader = f.others(n)[0]
@@ -320,12 +316,12 @@ func (f *failures) follow(n *node) (leader *node) {
 	return leader
 }
 
-// others are all nodes but those.
+// others returns all nodes except the given ones.
 func (f *failures) others(those ...*node) []*node {
 	return slices.DeleteFunc(slices.Clone(f.c.nodes), func(n *node) bool { return slices.Contains(those, n) })
 }
 
-// anotherLeads waits until a node leads that is not that one.
+// anotherLeads waits until a different node is the leader.
 func (f *failures) anotherLeads(than *node) {
 	f.Helper()
 	f.await("another than "+than.id+" leads", func() error {

@@ -22,13 +22,13 @@ import (
 	"time"
 )
 
-// certificate is one of a client port, in files.
+// certificate is a client port certificate on disk.
 type certificate struct {
 	file, keyFile string
 	key           *ecdsa.PrivateKey
 }
 
-// renew writes a certificate that ends at a time, and vouches for itself.
+// renew writes a self-signed certificate that expires at end.
 func (c *certificate) renew(end time.Time) (*x509.CertPool, error) {
 	template := &x509.Certificate{
 		SerialNumber: number.NewInt(end.UnixNano()), NotBefore: end.Add(-48 * time.Hour), NotAfter: end,
@@ -94,14 +94,14 @@ func (f *failures) certificateEnded() {
 	n.process().Signal(syscall.SIGHUP)
 	of.await("clients are served", func() error {
 		status, err := get(trust)
-		if err == nil && status != http.StatusNotFound { // of a domain that there is not
+		if err == nil && status != http.StatusNotFound { // the API doesn't exist
 			err = fmt.Errorf("status %d", status)
 		}
 		return err
 	})
 }
 
-// secured are wires that nodes have secrets on.
+// secured is a wires network whose nodes use secrets.
 type secured struct{ *wires }
 
 func (secured) secured() bool { return true }

@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-// strikes carries the faults of a round out and notes when.
+// strikes injects a round's faults and records their timing.
 type strikes struct {
 	c *cluster
-	// membership is held for writing by faults that must be alone.
+	// membership is write-locked by faults that must run alone.
 	membership sync.RWMutex
 
 	mu   sync.Mutex
@@ -22,16 +22,15 @@ type strikes struct {
 	errs []error
 }
 
-// strike is a fault that was carried out.
+// strike is an injected fault.
 type strike struct {
 	fault
 	begin, end time.Duration
-	node       *node // nil where it is all of them
+	node       *node // nil if it affects all nodes
 	wasLeader  bool
 }
 
-// run carries out a plan and returns when all faults are over. The pauses
-// between them are part of the plan.
+// run executes a plan, including its pauses, and returns when all faults have ended.
 func (s *strikes) run(ctx context.Context, faults []fault) error {
 	begin := clock()
 	var wg sync.WaitGroup
@@ -55,7 +54,7 @@ func (s *strikes) run(ctx context.Context, faults []fault) error {
 	return errors.Join(s.errs...)
 }
 
-// strike carries out one fault, from its beginning to its end.
+// strike injects one fault and waits for it to end.
 func (s *strikes) strike(f fault) error {
 	if f.kind.alone() {
 		s.membership.Lock()
@@ -76,10 +75,10 @@ func (s *strikes) strike(f fault) error {
 	return err
 }
 
-// aim finds whom a fault strikes, and takes that node for it.
+// aim selects and locks a fault's victim.
 func (s *strikes) aim(f fault) strike {
 	st := strike{fault: f, node: s.c.nodes[f.victim]}
-	for range 5 { // while it waits for a node, another may come to lead
+	for range 5 { // leadership may move while waiting for the lock
 		if leader := s.c.leader(); f.leader && leader != nil {
 			st.node = leader
 		}
@@ -130,7 +129,7 @@ func (s *strikes) carryOut(st strike) error {
 	return nil
 }
 
-// killAll ends every process before it starts the first again.
+// killAll kills every process before restarting any.
 func (s *strikes) killAll(lasts time.Duration) error {
 	for _, n := range s.c.nodes {
 		n.process().Kill()
@@ -143,7 +142,7 @@ func (s *strikes) killAll(lasts time.Duration) error {
 	return errors.Join(errs...)
 }
 
-// cut changes the weather between the node and all others, for a time.
+// cut temporarily degrades the links between the node and all others.
 func (s *strikes) cut(st strike) {
 	others := func(do func(o int)) {
 		for o := range s.c.nodes {
@@ -170,15 +169,14 @@ func (s *strikes) cut(st strike) {
 	time.Sleep(st.lasts)
 	others(func(o int) {
 		if st.sever && !st.how.refused {
-			sever(o) // before what was lost can arrive
+			sever(o) // before the delayed data can arrive
 		}
 		s.c.net.set(o, st.node.i, weather{})
 		s.c.net.set(st.node.i, o, weather{})
 	})
 }
 
-// transfer hands leadership to the node, or from it where it leads. With other
-// faults about it may be refused.
+// transfer moves leadership to the node, or away if it is the leader. Concurrent faults can make this fail.
 func (s *strikes) transfer(n *node, lasts time.Duration) error {
 	to := n.id
 	if n == s.c.leader() {
@@ -192,8 +190,8 @@ func (s *strikes) transfer(n *node, lasts time.Duration) error {
 	return nil
 }
 
-// leaveAndReturn has a node leave the cluster and join it again. One that is
-// replaced dies before it leaves, and returns as a fresh node of its name.
+// leaveAndReturn removes a node and rejoins it. A replaced node is killed first, and returns under the same
+// name with no data.
 func (s *strikes) leaveAndReturn(st strike) error {
 	n := st.node
 	if err := s.c.healed(healTimeout); err != nil {

@@ -11,35 +11,34 @@ import (
 	"time"
 )
 
-// figures is what a round measured.
+// figures contains a round's measurements.
 type figures struct {
 	calls    int
 	verdicts [wrong + 1]int
-	// limit and admitted are summed over the targets that were used up, by
-	// class; perhaps is calls that may have used a unit, lost what the cluster
-	// knows to be lost with nodes.
+	// limit and admitted are totals per class over the exhausted targets. perhaps counts requests that may have
+	// used a unit, and lost counts units that the cluster reports as lost.
 	limit, admitted, perhaps, lost [classes]int
-	// worst is the target of the big ones that lost most of its limit.
+	// worst is the largest fraction of its limit that a big target lost.
 	worst   float64
 	heal    time.Duration
 	stalled time.Duration
-	longest time.Duration // of the calls at nodes that ran
-	// leaderless is what was felt of each loss of a leader.
+	longest time.Duration // the slowest request at a running node
+	// leaderless records the impact of each leader failure.
 	leaderless []loss
 }
 
-// loss is one loss of a leader, as felt at the other nodes.
+// loss is a leader failure as seen from the other nodes.
 type loss struct {
 	what string
 	// first is the time to the first admission that needed the log.
 	first time.Duration
-	// wait is the longest that a call waited, from the loss on.
+	// wait is the longest request latency after the failure.
 	wait time.Duration
-	// undecided is how many calls were answered 50300.
+	// undecided counts the requests that failed with error 50300.
 	undecided int
 }
 
-// felt is how long after a loss calls are looked at.
+// felt is how long requests are observed after a leader failure.
 const felt = 4 * time.Second
 
 func (r *round) figures() figures {
@@ -71,7 +70,7 @@ func (r *round) figures() figures {
 	return f
 }
 
-// loss looks at the calls at the other nodes after the leader was lost.
+// loss measures the requests at the other nodes after a leader failure.
 func (r *round) loss(st strike) loss {
 	l := loss{what: st.kind.String(), first: -1}
 	for _, o := range r.all {
@@ -117,8 +116,7 @@ func (f figures) String() string {
 	return b.String()
 }
 
-// stalls measures how long this process was kept from running: that much, calls
-// may seem longer than they were.
+// stalls measures how long this process was descheduled, which can inflate request latencies.
 type stalls struct{ longest time.Duration }
 
 const stallTick = 10 * time.Millisecond

@@ -9,42 +9,39 @@ import (
 	"time"
 )
 
-// target is something that calls are counted for: an endpoint, and with it the
-// narrowest condition that applies to it.
+// target is an endpoint together with the narrowest limit that applies to it.
 type target struct {
 	domain, path string
-	// caller is who calls, by a header field, where a domain has a counter for each
-	// caller; else empty.
+	// caller is the caller header's value if the API has per-caller counters.
 	caller string
-	// limit is how many calls a window of length window admits.
+	// limit is the number of requests admitted per window.
 	limit  int
 	window time.Duration
 	class  class
-	// group is a condition of the domain that the calls of several targets
-	// count on, nil where there is none.
+	// group is an optional API-level limit that several targets share.
 	group *group
 
-	// asked and refused are the calls begun, and those answered 20004.
+	// asked counts the requests sent, and refused those rejected with error 20004.
 	asked, refused atomic.Int64
 }
 
-// group is the condition that targets share.
+// group is a limit shared by several targets.
 type group struct {
 	name  string
 	limit int
 }
 
-// class says what a target is there for.
+// class is a target's purpose.
 type class int
 
 const (
-	// big: more than fits into porcupine; leased out, then drained.
+	// big targets are too large for porcupine. They are leased and then drained.
 	big class = iota
-	// small: few enough calls for porcupine to check.
+	// small targets have few enough requests for porcupine to check.
 	small
-	// short: windows of seconds, many of them.
+	// short targets have many windows of a few seconds each.
 	short
-	// pair: two endpoints with a quota each, and one of the domain above both.
+	// pair targets are two endpoints with separate quotas under one API-level quota.
 	pair
 	classes
 )
@@ -58,40 +55,39 @@ func (t *target) String() string {
 	return t.uri()
 }
 
-// uri is what is called.
 func (t *target) uri() string { return "/" + t.domain + t.path }
 
 // oneWindow reports whether the target's window outlasts every run.
 func (t *target) oneWindow() bool { return t.class != short }
 
-// verdict is what a call came to, as its client saw it.
+// verdict is a request's outcome as seen by its client.
 type verdict int
 
 const (
 	admitted  verdict = iota
 	refused           // 20004
-	undecided         // 50300: not admitted, whatever became of its unit
-	notReady          // 50301, or nobody listened: the node did not take the call
-	unknown           // no answer, or not in time: admitted or not
-	wrong             // an answer that no call should get
+	undecided         // 50300: not admitted, but it may have used a unit
+	notReady          // 50301 or connection refused: the node did not accept the request
+	unknown           // no response in time, so it may have been admitted
+	wrong             // a response that should never occur
 )
 
 func (v verdict) String() string {
 	return [...]string{"200", "20004", "50300", "50301", "unknown", "wrong"}[v]
 }
 
-// op is one call. Times are of the one clock of this process.
+// op is one request. All times come from this process's clock.
 type op struct {
 	target    *target
 	node      int // index
 	client    int
 	call, ret time.Duration
 	verdict   verdict
-	// retryAfter is what a 20004 says.
+	// retryAfter is the Retry-After of a 20004.
 	retryAfter time.Duration
-	// timeout is how long the client would have waited.
+	// timeout is the client's timeout.
 	timeout time.Duration
-	// detail is the answer or error behind wrong and unknown.
+	// detail is the response or error for a wrong or unknown verdict.
 	detail string
 }
 
@@ -106,15 +102,15 @@ func (o op) String() string {
 	return s
 }
 
-// began is the zero of all times.
+// began is the origin for all times.
 var began = time.Now()
 
 func clock() time.Duration { return time.Since(began) }
 
-// history is the calls of one target or many.
+// history is a list of requests.
 type history []op
 
-// byTarget sorts a history apart; each part is in the order of its calls.
+// byTarget splits a history by target, with each part sorted by start time.
 func (h history) byTarget() map[*target]history {
 	parts := map[*target]history{}
 	for _, o := range h {
@@ -126,7 +122,7 @@ func (h history) byTarget() map[*target]history {
 	return parts
 }
 
-// count is how many calls came to the verdict.
+// count returns the number of requests with a verdict.
 func (h history) count(v verdict) (n int) {
 	for _, o := range h {
 		if o.verdict == v {
@@ -136,11 +132,10 @@ func (h history) count(v verdict) (n int) {
 	return n
 }
 
-// perhaps is the number of calls that may have used a unit: without an answer, or
-// not decided in time.
+// perhaps counts the requests that may have used a unit, because they were undecided or got no response.
 func (h history) perhaps() int { return h.count(unknown) + h.count(undecided) }
 
-// only is the calls that came to the verdict.
+// only returns the requests with a verdict.
 func (h history) only(v verdict) history {
 	var some history
 	for _, o := range h {
@@ -151,13 +146,13 @@ func (h history) only(v verdict) history {
 	return some
 }
 
-// violation is a promise that was not kept, with the calls that show it.
+// violation is a broken guarantee and the requests that demonstrate it.
 type violation struct {
 	what string
 	ops  history
 }
 
-// mostShown bounds the calls that are printed of one violation.
+// mostShown is the maximum number of requests printed per violation.
 const mostShown = 20
 
 func (v violation) String() string {

@@ -7,9 +7,8 @@ import (
 	"time"
 )
 
-// The two checks of one window, exact and linear in the number of calls: P1, never more
-// are admitted than the limit, and P2, once a node has said "exhausted" no later call is
-// admitted anywhere.
+// Two exact, linear-time checks apply to a single window. P1: admissions never exceed the limit. P2: once any
+// node reports exhaustion, no later request is admitted anywhere.
 
 // checkNeverOver finds more admissions than limit.
 func checkNeverOver(name string, limit int, h history) []violation {
@@ -21,7 +20,7 @@ func checkNeverOver(name string, limit int, h history) []violation {
 	return []violation{{fmt.Sprintf("never over: %s admitted %d calls in a window of %d; these are past it:", name, len(in), limit), in[limit:]}}
 }
 
-// checkConsistent finds admissions begun after a 20004 had been returned.
+// checkConsistent finds admitted requests that started after a 20004 was returned.
 func checkConsistent(name string, h history) []violation {
 	no := h.only(refused)
 	if len(no) == 0 {
@@ -40,14 +39,13 @@ func checkConsistent(name string, h history) []violation {
 	return []violation{{fmt.Sprintf("consistent: %s admitted %d calls begun after a 20004; it comes first:", name, len(late)-1), late}}
 }
 
-// clockSlack is how far windows may seem short from outside: their starts are
-// whole milliseconds, and processes read the wall clock, this one the monotonic.
+// clockSlack is how much shorter a window may appear from outside. Windows start on whole milliseconds, and the
+// nodes use the wall clock while this process uses the monotonic one.
 const clockSlack = 10 * time.Millisecond
 
-// checkSpans bounds the admissions of short windows in spans of real time. The
-// windows follow one another, so n·limit+1 admissions touch n+1 windows at
-// least, and n-1 whole ones lie between the first and the last; counted from
-// the very first call, which opened the first window, n do.
+// checkSpans bounds short windows' admissions in real time. Windows are consecutive, so n·limit+1 admissions
+// touch at least n+1 windows, with n-1 whole windows between the first and the last. Counting from the very
+// first request, which opened the first window, there are n.
 func checkSpans(t *target, h history) []violation {
 	in := h.only(admitted)
 	if len(in) == 0 {
@@ -65,15 +63,15 @@ func checkSpans(t *target, h history) []violation {
 	return checkSlidingSpans(t, in)
 }
 
-// checkSlidingSpans is checkSpans from any admission on: 2·limit+1 of them,
-// and 3·limit+1, however they lie to the windows.
+// checkSlidingSpans is like checkSpans but starts from every admission, checking runs of 2·limit+1 and
+// 3·limit+1 at any alignment.
 func checkSlidingSpans(t *target, in history) []violation {
 	slices.SortFunc(in, func(a, b op) int { return cmp.Compare(a.call, b.call) })
 	for _, whole := range []int{1, 2} {
 		n := (whole + 1) * t.limit // n+1 admissions have whole windows between them
 		span := time.Duration(whole)*t.window - clockSlack
 		for i := range in {
-			// The admissions that lie wholly between in[i].call and span later.
+			// Collect the admissions that lie entirely within span of in[i].call.
 			var inside history
 			for _, o := range in[i:] {
 				if o.call > in[i].call+span {
@@ -92,10 +90,9 @@ func checkSlidingSpans(t *target, in history) []violation {
 	return nil
 }
 
-// checkRetryAfter is checkConsistent for short windows: a 20004 names whole
-// seconds, rounded up, to the window's end, so the window lasts for more than
-// one less from the call on; what begins after the answer and ends before that
-// is of the same window.
+// checkRetryAfter is checkConsistent for short windows. Retry-After is rounded up to whole seconds, so the
+// window lasts more than Retry-After minus one second from the request's start. Any request that starts after
+// the response and ends before then is in the same window.
 func checkRetryAfter(t *target, h history) []violation {
 	var no history
 	for _, o := range h.only(refused) {
@@ -114,8 +111,7 @@ func checkRetryAfter(t *target, h history) []violation {
 	return nil
 }
 
-// checkBounded finds calls that hung: no answer within what a call may wait for
-// its decision, at a node that ran all the time.
+// checkBounded finds requests that exceeded the decision timeout at a node that was running throughout.
 func checkBounded(most time.Duration, h history, paused func(op) bool) []violation {
 	var hung history
 	for _, o := range h {
@@ -129,7 +125,7 @@ func checkBounded(most time.Duration, h history, paused func(op) bool) []violati
 	return []violation{{fmt.Sprintf("bounded: %d calls took more than %v at a node that ran:", len(hung), most), hung}}
 }
 
-// checkResponses finds answers that no call should get.
+// checkResponses finds responses that should never occur.
 func checkResponses(h history) []violation {
 	if bad := h.only(wrong); bad != nil {
 		return []violation{{fmt.Sprintf("%d calls got an answer that no call of the load should get:", len(bad)), bad}}
@@ -137,9 +133,8 @@ func checkResponses(h history) []violation {
 	return nil
 }
 
-// checkNeverEarly finds units that are nowhere: a call was refused, and even
-// with those that the cluster tells are lost not all of the limit can have been
-// used.
+// checkNeverEarly finds unaccounted units: a request was rejected although the limit cannot have been reached,
+// even counting the units reported as lost.
 func checkNeverEarly(t *target, h history, lost int) []violation {
 	no := h.only(refused)
 	if no == nil {

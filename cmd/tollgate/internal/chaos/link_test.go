@@ -10,8 +10,7 @@ import (
 	"time"
 )
 
-// link is one direction between two nodes: what is in it goes on when its
-// weather allows.
+// link is one direction between two nodes. It delivers data when its weather allows.
 type link struct {
 	mu      sync.Mutex
 	now     weather
@@ -34,9 +33,8 @@ func (l *link) weather() (weather, <-chan struct{}) {
 	return l.now, l.changed
 }
 
-// pass waits until something sent at a time may arrive; it reports false if
-// stop is closed before. What is lost arrives when the link is mended, as the
-// sender's TCP would have it.
+// pass waits until data sent at a given time may arrive, and returns false if stop is closed first. Lost data
+// arrives once the link heals, as with TCP retransmission.
 func (l *link) pass(sent time.Time, stop <-chan struct{}) bool {
 	for {
 		w, changed := l.weather()
@@ -59,22 +57,20 @@ func (l *link) pass(sent time.Time, stop <-chan struct{}) bool {
 	}
 }
 
-// parcel is what was read at once, or the end of the stream.
+// parcel is the result of one read, or the end of the stream.
 type parcel struct {
 	data []byte
 	at   time.Time
 	end  error
 }
 
-// Bounds of what is under way in one direction of a connection: past it the
-// sender's writes block, as they would with a peer that acknowledges nothing.
+// Limits on in-flight data per direction. Beyond them, writes block as if the peer had stopped acknowledging.
 const (
 	parcelBytes = 32 << 10
 	mostParcels = 256
 )
 
-// carry moves what comes from src to dst, over the link, until either ends or
-// stop is closed.
+// carry copies src to dst over the link until either ends or stop is closed.
 func (l *link) carry(dst, src net.Conn, stop <-chan struct{}) {
 	under := make(chan parcel, mostParcels)
 	var reader sync.WaitGroup
@@ -98,7 +94,7 @@ func (l *link) carry(dst, src net.Conn, stop <-chan struct{}) {
 			break
 		}
 		if p.end != nil {
-			hangUp(dst, p.end) // src may go on to be written to
+			hangUp(dst, p.end) // src may still be written to
 			return
 		}
 		if _, err := dst.Write(p.data); err != nil {
@@ -117,7 +113,7 @@ func send(under chan<- parcel, p parcel, stop <-chan struct{}) bool {
 	}
 }
 
-// hangUp passes the end of a stream on as what it was: a FIN or a reset.
+// hangUp forwards the end of a stream as either a FIN or a reset.
 func hangUp(dst net.Conn, end error) {
 	if !errors.Is(end, io.EOF) {
 		reset(dst)

@@ -9,23 +9,22 @@ import (
 	"time"
 )
 
-// Who loads the cluster: clients that stay with one node, as behind a load
-// balancer, and clients that go about and do not wait for long.
+// The load comes from clients that stick to one node, as behind a load balancer, and from impatient clients
+// that roam.
 const (
 	clientsPerNode = 5
 	roamers        = 4
 	meanThink      = 5 * time.Millisecond
-	burst          = 40 // calls without a pause
+	burst          = 40 // requests between pauses
 	idlePause      = 10 * time.Millisecond
 )
 
-// crowd is the clients of one round.
+// crowd is the set of clients in one round.
 type crowd struct {
 	c       *cluster
 	clients []*client
 }
 
-// newCrowd makes the clients of a cluster.
 func newCrowd(c *cluster) *crowd {
 	w := &crowd{c: c}
 	for range clientsPerNode * len(c.nodes) {
@@ -37,7 +36,7 @@ func newCrowd(c *cluster) *crowd {
 	return w
 }
 
-// node is where a client makes its next call.
+// node picks the node for a client's next request.
 func (w *crowd) node(cl *client, rng *rand.Rand) *node {
 	if cl.number < clientsPerNode*len(w.c.nodes) {
 		return w.c.nodes[cl.number%len(w.c.nodes)]
@@ -45,7 +44,7 @@ func (w *crowd) node(cl *client, rng *rand.Rand) *node {
 	return w.c.nodes[rng.IntN(len(w.c.nodes))]
 }
 
-// load calls what the menu has until ctx ends.
+// load sends requests from the menu until ctx is canceled.
 func (w *crowd) load(ctx context.Context, m *menu, seed uint64) {
 	var wg sync.WaitGroup
 	for _, cl := range w.clients {
@@ -76,7 +75,7 @@ func (w *crowd) load(ctx context.Context, m *menu, seed uint64) {
 	wg.Wait()
 }
 
-// pause is the time a client takes before its next call.
+// pause sleeps between a client's requests.
 func pause(ctx context.Context, d time.Duration) {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -86,8 +85,8 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// finish calls every target of one window that was called at all, until each
-// node has answered 20004. It returns those it could not bring that far.
+// finish exhausts every single-window target that was used, until each node returns 20004. It returns the
+// targets for which that failed.
 func (w *crowd) finish(m *menu, timeout time.Duration) (open []*target) {
 	deadline := time.Now().Add(timeout)
 	work := make(chan *target)
@@ -96,7 +95,7 @@ func (w *crowd) finish(m *menu, timeout time.Duration) (open []*target) {
 	for _, cl := range w.clients[:clientsPerNode*len(w.c.nodes)] {
 		wg.Go(func() {
 			for t := range work {
-				for i := range w.c.nodes { // each client begins elsewhere
+				for i := range w.c.nodes { // each client starts at a different node
 					if n := w.c.nodes[(cl.number+i)%len(w.c.nodes)]; !exhaust(cl, n, t, deadline) {
 						mu.Lock()
 						open = append(open, t)
@@ -123,7 +122,7 @@ func (w *crowd) finish(m *menu, timeout time.Duration) (open []*target) {
 	return open
 }
 
-// exhaust calls a target at a node until it is refused.
+// exhaust sends requests to a node until one is rejected.
 func exhaust(cl *client, n *node, t *target, deadline time.Time) bool {
 	for time.Now().Before(deadline) {
 		if cl.call(n, t) == refused {
@@ -133,7 +132,7 @@ func exhaust(cl *client, n *node, t *target, deadline time.Time) bool {
 	return false
 }
 
-// histories is what all clients have seen. They must be idle.
+// histories combines all clients' histories. The clients must be idle.
 func (w *crowd) histories() history {
 	var all history
 	for _, cl := range w.clients {

@@ -9,34 +9,33 @@ import (
 	"time"
 )
 
-// Numbers of targets in one round, and how many small ones are called at a time.
+// The number of targets per round, and how many small ones are active at once.
 const (
 	bigTargets    = 10
 	smallTargets  = 72
-	ownDomains    = 12 // of the small targets; the others are endpoints of one domain
+	ownDomains    = 12 // small targets with their own API; the rest are endpoints of one API
 	shortTargets  = 4
-	smallCallers  = 24 // of another domain, each with a counter of its own
+	smallCallers  = 24 // per-caller counters in another API
 	smallAtOnce   = 4
 	longWindow    = time.Hour
-	endOfWindow   = 150 // 20004s of a big target after which the next is called
-	strictLimit   = 60  // up to it, units are never leased (see strict)
+	endOfWindow   = 150 // rejections after which clients move to the next big target
+	strictLimit   = 60  // limits up to this are never leased (see strict)
 	mostOfSmall   = 200
 	leastOfBig    = 2_000
 	mostOfBig     = 20_000
 	callsPastFull = 20
 )
 
-// menu is what the clients of one round call: fresh domains, so that the round
-// sees each of its windows from the first call.
+// menu is a round's set of targets. Its APIs are new, so the round sees every window from its first request.
 type menu struct {
 	targets [classes][]*target
-	// front is the first target of a class that is still called.
+	// front is the first active target in each class.
 	front [classes]atomic.Int64
-	// documents are the domains, by key.
+	// documents maps API names to specs.
 	documents map[string][]byte
 }
 
-// newMenu draws up the targets of a round.
+// newMenu generates a round's targets.
 func newMenu(rng *rand.Rand, round int) *menu {
 	m := &menu{documents: map[string][]byte{}}
 	between := func(a, b int) int { return a + rng.IntN(b-a+1) }
@@ -77,16 +76,14 @@ func newMenu(rng *rand.Rand, round int) *menu {
 	return m
 }
 
-// all is every target.
 func (m *menu) all() []*target { return slices.Concat(m.targets[:]...) }
 
-// strict reports whether the target's window is too small for units to be
-// leased, with any number of members that the test has: each call takes its
-// unit in the log, and only calls in flight can lose one.
+// strict reports whether the target's limit is too small for leases at any cluster size that the test uses.
+// Each request then takes its unit through the log, so only in-flight requests can lose one.
 func (t *target) strict() bool { return t.oneWindow() && t.limit <= strictLimit && t.class == small }
 
-// write makes the documents. A target alone in its domain has its quota there, and
-// callers have theirs; others have one of their own as endpoints.
+// write generates the specs. A lone target or a per-caller one gets an API-level quota, and the others get
+// endpoint quotas.
 func (m *menu) write() {
 	byDomain := map[string][]*target{}
 	for _, t := range m.all() {
@@ -97,7 +94,7 @@ func (m *menu) write() {
 	}
 }
 
-// document is a domain of targets that the gateway answers itself.
+// document returns a spec with a mock endpoint for each target.
 func document(key string, targets []*target) []byte {
 	type object = map[string]any
 	beans := func(limit int, window time.Duration) object {
@@ -127,12 +124,12 @@ func document(key string, targets []*target) []byte {
 		"x-toastcloud-apigw": plugins(domain), "paths": paths,
 	})
 	if err != nil {
-		panic(err) // texts and numbers
+		panic(err) // cannot happen for these types
 	}
 	return raw
 }
 
-// pick chooses what to call next; nil when all there is to call was called.
+// pick chooses the next target, or returns nil if all are done.
 func (m *menu) pick(rng *rand.Rand) *target {
 	switch r := rng.IntN(100); {
 	case r < 40:
@@ -148,7 +145,7 @@ func (m *menu) pick(rng *rand.Rand) *target {
 	}
 }
 
-// next chooses among the first few targets of a class that are not done with.
+// next chooses among the first few unfinished targets in a class.
 func (m *menu) next(c class, few int, rng *rand.Rand, done func(*target) bool) *target {
 	list := m.targets[c]
 	for {

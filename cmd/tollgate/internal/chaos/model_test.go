@@ -7,29 +7,26 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// The second opinion: porcupine, with one window as an object that calls are
-// operations of.
+// As an independent check, porcupine verifies that each window is linearizable.
 
 const (
-	// mostChecked bounds the calls of one window that porcupine is given: what
-	// it does is exponential at worst.
+	// mostChecked caps the requests per window given to porcupine, whose worst case is exponential.
 	mostChecked = 500
-	// checkTimeout is how long it may take. Not to know is a failure.
+	// checkTimeout is porcupine's timeout. An inconclusive result is a failure.
 	checkTimeout = 3 * time.Minute
-	// mostPerhaps bounds the calls that may have used a unit in a history that
-	// is held to the exact model: each multiplies what there is to look at.
+	// mostPerhaps caps the requests with unknown outcomes under the exact model, because each one multiplies
+	// the search space.
 	mostPerhaps = 6
 )
 
-// window is the state of the specification.
+// window is the model's state.
 type window struct {
 	admitted int
 	closed   bool
 }
 
-// windowModel is one window of limit calls, one call after the other. exact
-// lets a call be refused only when limit have been admitted; without it,
-// refusals may be early, as when a node was lost with units in its hands.
+// windowModel is the sequential model of one window. If exact is set, a request can only be rejected after
+// limit admissions. Otherwise early rejections are allowed, as when a node fails while holding leases.
 func windowModel(limit int, exact bool) porcupine.Model {
 	model := porcupine.NondeterministicModel{
 		Init: func() []any { return []any{window{}} },
@@ -43,7 +40,7 @@ func windowModel(limit int, exact bool) porcupine.Model {
 			if (v == refused || v == unknown) && (!exact || w.closed || w.admitted == limit) {
 				next = append(next, window{w.admitted, true})
 			}
-			if v == unknown { // it never came to be decided
+			if v == unknown { // it was never decided
 				next = append(next, w)
 			}
 			return next
@@ -54,12 +51,9 @@ func windowModel(limit int, exact bool) porcupine.Model {
 	return model.ToModel()
 }
 
-// operations is what of a history the model is asked about. A call of which
-// nothing is known, or that could not be decided in time, may have used a unit or
-// done nothing, which hinders no other: with a model that allows early refusals, a
-// history is possible with it exactly if it is without, so only exact ones need
-// it, where its unit explains a refusal. It may take effect at any time after its
-// call.
+// operations converts a history for the model. An unknown or undecided request may have used a unit at any time
+// after it started, or had no effect. Such requests cannot change the result under a model that allows early
+// rejections, so only the exact model includes them.
 func operations(h history, exact bool) []porcupine.Operation {
 	var list []porcupine.Operation
 	last := time.Duration(0)
@@ -80,9 +74,8 @@ func operations(h history, exact bool) []porcupine.Operation {
 	return list
 }
 
-// checkLinearizable asks porcupine whether the calls of one window, on all
-// nodes, can have been made one after the other on one counter. draw, if it is
-// not empty, is where to put a drawing of a history that cannot.
+// checkLinearizable checks that one window's requests across all nodes are equivalent to sequential operations
+// on one counter. If draw is set, a failing history is visualized there.
 func checkLinearizable(t *target, h history, exact bool, draw string) []violation {
 	ops := operations(h, exact)
 	if len(ops) > mostChecked {

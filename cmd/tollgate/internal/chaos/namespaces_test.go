@@ -14,9 +14,8 @@ import (
 
 var insideFlag = flag.Bool("chaos.inside", false, "for the test itself: this process is in namespaces of its own")
 
-// TestNamespaces: the promises hold where what is lost is packets. Each node
-// is in a network namespace of its own, and whom a fault cuts off the router
-// between them drops the packets of. Needs root.
+// TestNamespaces checks the guarantees under real packet loss. Each node runs in a separate network namespace,
+// and a router between them drops the packets of partitioned nodes. It requires root.
 func TestNamespaces(t *testing.T) {
 	if *insideFlag {
 		r := newRun("TestNamespaces", *seedFlag)
@@ -42,8 +41,7 @@ func TestNamespaces(t *testing.T) {
 	})
 }
 
-// inNamespaces has a command run in a network namespace and a mount namespace
-// of its own: whatever it sets up there ends with it.
+// inNamespaces runs a command in new network and mount namespaces, which disappear when it exits.
 func inNamespaces(cmd *exec.Cmd) *exec.Cmd {
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Unshareflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS,
@@ -52,7 +50,7 @@ func inNamespaces(cmd *exec.Cmd) *exec.Cmd {
 	return cmd
 }
 
-// noNamespaces says why there are none; empty if there are.
+// noNamespaces returns the reason namespaces are unavailable, or "".
 func noNamespaces() string {
 	if os.Geteuid() != 0 {
 		return "not root"
@@ -69,8 +67,7 @@ func noNamespaces() string {
 	return ""
 }
 
-// runInside runs this test binary in namespaces of its own, and passes on what
-// it says as it says it.
+// runInside reruns this test binary in new namespaces and streams its output.
 func runInside(t *testing.T, flags []string) error {
 	self, err := os.Executable()
 	if err != nil {

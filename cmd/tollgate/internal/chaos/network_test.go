@@ -9,39 +9,35 @@ import (
 	"time"
 )
 
-// network is what the nodes of a cluster talk through, and what the test can do
-// to it. Nodes are numbered from 0.
+// network connects a cluster's nodes and injects faults. Nodes are numbered from 0.
 type network interface {
-	// place is where node i has its listeners.
+	// place returns node i's listen addresses.
 	place(i int) place
-	// command is how to run a command line on node i's machine.
+	// command wraps a command line to run on node i's machine.
 	command(i int, name string, args []string) (string, []string)
-	// set changes how what from sends reaches to, until it is set again.
+	// set changes the state of the link in one direction.
 	set(from, to int, w weather)
-	// sever breaks what connections there are between a and b; it reports
-	// false where the network cannot.
+	// sever resets the connections between a and b, or returns false if that is unsupported.
 	sever(a, b int) bool
-	// slows reports whether weather.delay is of use.
+	// slows reports whether weather.delay is supported.
 	slows() bool
-	// secured reports whether others could reach the ports, so that nodes need
-	// a token.
+	// secured reports whether the ports are exposed, so that nodes need a token.
 	secured() bool
-	// origin tells the network what process a node is.
+	// origin tells the network how to find a node's process.
 	origin(pid func(i int) int)
 	close()
 }
 
-// place is a node's addresses. Other nodes use advertise for cluster.
+// place contains a node's addresses. Other nodes reach its cluster port at advertise.
 type place struct{ listen, admin, cluster, advertise string }
 
-// weather is the state of one direction between two nodes. The zero value is
-// fair.
+// weather is the state of one direction between two nodes. The zero value is healthy.
 type weather struct {
-	// lost: nothing arrives, and nobody is told.
+	// lost silently drops all data.
 	lost bool
-	// refused: attempts fail at once.
+	// refused makes connection attempts fail immediately.
 	refused bool
-	// delay is added to all that arrives.
+	// delay is added to all data.
 	delay time.Duration
 }
 
@@ -57,11 +53,10 @@ func (w weather) String() string {
 	return "fair"
 }
 
-// freeAddresses is loopback addresses that stay free while a node restarts:
-// below the range from which the kernel takes ports for outgoing connections,
-// and above those that other tests take.
+// freeAddresses returns loopback addresses that stay free while a node restarts. The ports are below the
+// ephemeral range and above those that other tests use.
 func freeAddresses(count int) ([]string, error) {
-	var held []net.Listener // until all are found, so that no two are the same
+	var held []net.Listener // held until all are found, to avoid duplicates
 	defer func() {
 		for _, ln := range held {
 			ln.Close()

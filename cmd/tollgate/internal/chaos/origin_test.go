@@ -11,8 +11,7 @@ import (
 	"strings"
 )
 
-// socketInode finds the loopback socket that is connected from one port to
-// another, by the number the kernel has for it.
+// socketInode returns the inode of the loopback socket that connects two ports.
 func socketInode(from, to int) (string, bool) {
 	f, err := os.Open("/proc/net/tcp")
 	if err != nil {
@@ -23,7 +22,7 @@ func socketInode(from, to int) (string, bool) {
 	// sl local_address rem_address st queues timer retransmits uid timeout inode
 	pair := fmt.Appendf(nil, " %s:%04X %s:%04X ", loopback, from, loopback, to)
 	for lines := bufio.NewScanner(f); lines.Scan(); {
-		if !bytes.Contains(lines.Bytes(), pair) { // quick: there can be thousands of closed connections
+		if !bytes.Contains(lines.Bytes(), pair) { // fast path, since there can be thousands of closed connections
 			continue
 		}
 		if fields := strings.Fields(lines.Text()); len(fields) > 9 && fields[9] != "0" {

@@ -14,15 +14,15 @@ import (
 type kind int
 
 const (
-	killed    kind = iota // kill -9, later the same command line
+	killed    kind = iota // kill -9, then restart
 	allKilled             // every node, at once
 	frozen                // SIGSTOP, for longer than a lease and an election
-	cutOff                // from all others
-	slowed                // what it sends and gets takes long
+	cutOff                // partitioned from all others
+	slowed                // high latency in both directions
 	severed               // every connection between nodes is reset
-	transfer              // leadership is handed over
-	restarted             // SIGTERM, then the same command line
-	left                  // leaves, and returns
+	transfer              // leadership is transferred
+	restarted             // SIGTERM, then restart
+	left                  // leaves and rejoins
 	replaced              // dies, is removed, and returns without its data
 	kinds
 )
@@ -31,7 +31,7 @@ var kindNames = []string{"kill", "kill-all", "stop", "cut-off", "slow", "reset",
 
 func (k kind) String() string { return kindNames[k] }
 
-// kindsNamed reads a list of names; an empty one is no list.
+// kindsNamed parses a list of fault names.
 func kindsNamed(list string) (named []kind, err error) {
 	if list == "" {
 		return nil, nil
@@ -46,33 +46,29 @@ func kindsNamed(list string) (named []kind, err error) {
 	return named, nil
 }
 
-// loses reports whether units may be lost by it: those that a node held which
-// died or could not be reached.
+// loses reports whether the fault can lose units that were leased to a dead or unreachable node.
 func (k kind) loses() bool {
 	return k != slowed && k != severed && k != transfer && k != restarted
 }
 
-// alone reports whether no other fault may go on beside it: changes of the
-// membership need the others up.
+// alone reports whether the fault must not overlap others. Membership changes need the other nodes to be up.
 func (k kind) alone() bool { return k == allKilled || k == left || k == replaced }
 
-// fault is one fault of a plan.
+// fault is one entry in a plan.
 type fault struct {
 	kind kind
-	// at is when it begins, from the beginning of the round, lasts how long it
-	// goes on.
+	// at is the offset from the start of the round, and lasts is the duration.
 	at, lasts time.Duration
-	// leader: it strikes whoever leads then; else victim does.
+	// leader targets the current leader instead of victim.
 	leader bool
 	victim int
-	// in and out say which directions a victim is cut off in, how what sent
-	// there meets with.
+	// in and out select the affected directions, and how is the kind of failure.
 	in, out bool
 	how     weather
-	// sever has the connections broken as well: when it begins where they are
-	// refused, else when it ends.
+	// sever also resets existing connections: at the start if connections are refused, and otherwise at the
+	// end.
 	sever bool
-	// gently has a node that leaves do so while it is well.
+	// gently makes a node leave while it is healthy.
 	gently bool
 }
 
@@ -94,23 +90,22 @@ func (f fault) String() string {
 	return fmt.Sprintf("%s for %v", s, f.lasts.Round(time.Millisecond))
 }
 
-// Between the faults of a round, and around them.
+// Delays between and around a round's faults.
 const (
 	calmBefore = 500 * time.Millisecond
 	calmAfter  = 500 * time.Millisecond
 	least      = 200 * time.Millisecond
 )
 
-// deck has every kind of fault, those the more often that find the more.
+// deck contains every kind of fault, weighted toward those that find more bugs.
 var deck = []kind{
 	killed, killed, killed, frozen, frozen, cutOff, cutOff, cutOff, allKilled, slowed, severed, transfer, restarted, left, replaced,
 }
 
-// gentleDeck has those that must not cost a unit.
+// gentleDeck contains the faults that must not lose any units.
 var gentleDeck = []kind{transfer, restarted, severed, slowed, transfer, restarted}
 
-// cards is what the faults of a round are drawn from: what the network can do
-// of only, or where that is empty of the deck.
+// cards returns the faults to draw from: those in only, or else in the deck, that the network supports.
 func cards(gentle bool, only []kind, net network) []kind {
 	from := deck
 	switch {
@@ -122,8 +117,7 @@ func cards(gentle bool, only []kind, net network) []kind {
 	return slices.DeleteFunc(slices.Clone(from), func(k kind) bool { return (k == slowed || k == severed) && !net.slows() })
 }
 
-// plan draws up count faults for a round, off shuffled cards, so that what comes
-// is mixed. It depends on nothing but its arguments.
+// plan draws count faults from the shuffled cards. It is deterministic given its arguments.
 func plan(rng *rand.Rand, nodes, count int, cards []kind) []fault {
 	var faults []fault
 	at := calmBefore
@@ -138,19 +132,19 @@ func plan(rng *rand.Rand, nodes, count int, cards []kind) []fault {
 		faults = append(faults, f)
 		next := f.lasts + between(rng, least, 3*least)
 		if !f.kind.alone() && rng.IntN(3) == 0 {
-			next = between(rng, least, f.lasts) // the next one begins before it ends
+			next = between(rng, least, f.lasts) // overlap the next fault with this one
 		}
 		at += next
 	}
 	return faults
 }
 
-// between is a time from a to b.
+// between returns a random duration from a to b.
 func between(rng *rand.Rand, a, b time.Duration) time.Duration {
 	return a + time.Duration(rng.Int64N(int64(max(b-a, 1))))
 }
 
-// draw makes one fault of a kind.
+// draw generates one fault of a given kind.
 func draw(rng *rand.Rand, k kind, nodes int) fault {
 	const second = time.Second
 	f := fault{kind: k, leader: rng.IntN(2) == 0, victim: rng.IntN(nodes)}

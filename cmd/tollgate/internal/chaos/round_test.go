@@ -21,19 +21,17 @@ import (
 const (
 	deployAtOnce  = 4
 	finishTimeout = 5 * time.Minute
-	// calmLoad is how long a round without faults is under load before it is
-	// brought to its end.
+	// calmLoad is the duration of the load in a round without faults.
 	calmLoad = 2 * time.Second
 )
 
-// round is a set of fresh domains, load on them, faults meanwhile, and then the
-// checks.
+// round deploys fresh APIs, runs load and faults against them, and then checks the history.
 type round struct {
 	c      *cluster
-	seed   uint64 // of the load
+	seed   uint64 // seeds the load
 	gentle bool
 	faults []fault
-	// meanwhile is done under load in place of faults, where there are none.
+	// meanwhile runs under load in a round without faults.
 	meanwhile func(context.Context) error
 
 	menu    *menu
@@ -42,16 +40,15 @@ type round struct {
 	slow    stalls
 	all     history
 	parts   map[*target]history
-	// lost is the units of a window that the cluster has given up for lost with
-	// their holders.
+	// lost is the number of units per target that the cluster wrote off with failed nodes.
 	lost map[*target]int
 }
 
-// newRound draws up round number of a run. Without faults it is calm, and held
-// to be exact; with none that could cost a unit it is gentle.
+// newRound plans a round. A calm round has no faults and must be exact, and a gentle one has only faults that
+// lose no units.
 func newRound(c *cluster, r run, number int, only []kind) *round {
 	name := fnv.New64a()
-	fmt.Fprintf(name, "%s, round %d", r.test, number) // each test has plans of its own
+	fmt.Fprintf(name, "%s, round %d", r.test, number) // gives each test different plans
 	rng := rand.New(rand.NewPCG(r.seed, name.Sum64()))
 	rd := &round{c: c, seed: rng.Uint64(), strikes: &strikes{c: c}, menu: newMenu(rng, number)}
 	rd.faults = plan(rng, len(c.nodes), r.faults, cards(number%4 == 3, only, c.net))
@@ -59,7 +56,7 @@ func newRound(c *cluster, r run, number int, only []kind) *round {
 	return rd
 }
 
-// run carries the round out and returns what it found.
+// run executes the round and returns its findings.
 func (r *round) run() (figures, []violation, error) {
 	if err := r.deploy(); err != nil {
 		return figures{}, nil, err
@@ -102,7 +99,7 @@ func (r *round) run() (figures, []violation, error) {
 	return f, found, errors.Join(append(r.c.died(), err)...)
 }
 
-// deploy makes the domains live and waits until every node serves them.
+// deploy deploys the APIs and waits until every node serves them.
 func (r *round) deploy() error {
 	keys := make(chan string, len(r.menu.documents))
 	for key := range r.menu.documents {
@@ -140,7 +137,7 @@ func (r *round) deployOne(via *node, key string) error {
 	return nil
 }
 
-// check holds the history against every promise.
+// check verifies every guarantee against the history.
 func (r *round) check(open []*target) (found []violation) {
 	add := func(v []violation) { found = append(found, v...) }
 	groups := map[*group]history{}
@@ -159,7 +156,7 @@ func (r *round) check(open []*target) (found []violation) {
 		case t.class == pair:
 			groups[t.group] = append(groups[t.group], h...)
 		}
-		if h.count(refused) == 0 || t.class == pair { // of a pair, the group may have refused
+		if h.count(refused) == 0 || t.class == pair { // for a pair, the shared limit may have rejected it
 			continue
 		}
 		add(checkNeverEarly(t, h, r.lost[t]))
@@ -180,12 +177,11 @@ func (r *round) check(open []*target) (found []violation) {
 	return found
 }
 
-// starved is the share of all units that a round may lose in which nobody died or
-// was cut off: on a machine that is too busy, a node may stand still for longer
-// than a lease.
+// starved is the fraction of units that a round may lose without a crash or partition, because an overloaded
+// machine can stall a node for longer than a lease.
 const starved = 0.05
 
-// checkLost holds a round without a fault that loses units to that.
+// checkLost enforces starved for a round with no lossy faults.
 func (r *round) checkLost() []violation {
 	lost, units := 0, 0
 	for t := range r.parts {
@@ -199,8 +195,8 @@ func (r *round) checkLost() []violation {
 	return []violation{{fmt.Sprintf("never early: %d of %d units are lost with their holders, though no node died or was cut off", lost, units), nil}}
 }
 
-// readOut: once everything is used up, every node reads the same quota out. It
-// keeps what is lost of each target.
+// readOut checks that all nodes report the same quotas once they are exhausted, and records each target's lost
+// units.
 func (r *round) readOut() (found []violation) {
 	r.lost = map[*target]int{}
 	for key := range r.menu.documents {
@@ -209,7 +205,7 @@ func (r *round) readOut() (found []violation) {
 			used = used && (t.domain != key || t.oneWindow())
 		}
 		if !used {
-			continue // windows that come and go
+			continue // short windows keep rolling over
 		}
 		err := r.c.await("all nodes read the same quota of "+key+" out", healTimeout, func() error { return r.sameReadings(key) })
 		if err != nil {
@@ -220,7 +216,7 @@ func (r *round) readOut() (found []violation) {
 	return found
 }
 
-// keepLost notes what is lost of the targets of a domain.
+// keepLost records the lost units for an API's targets.
 func (r *round) keepLost(key string) {
 	for t := range r.parts {
 		if t.domain != key || t.caller == "" {
@@ -234,7 +230,7 @@ func (r *round) keepLost(key string) {
 	}
 	limits, err := r.c.readings(r.c.nodes[0], key)
 	if err != nil {
-		return // sameReadings has told
+		return // sameReadings has reported the error
 	}
 	for _, q := range limits {
 		for t := range r.parts {

@@ -12,29 +12,27 @@ import (
 	"syscall"
 )
 
-// subnet is a network of network namespaces, one a node, each on a wire to a
-// router: the namespace this process is in, which must be one of its own. Cut
-// off is who the router drops the packets of, by a routing rule, which needs no
-// packet filter. Everything in it ends with the last process in it.
+// subnet gives each node a network namespace and connects them through a router, which is this process's own
+// private namespace. Partitions are routing rules, so no packet filter is needed. Everything disappears when
+// the last process exits.
 type subnet struct {
 	n  int
 	mu sync.Mutex
-	// faults has the rules that are set, by pair.
+	// faults contains the active rules, by node pair.
 	faults map[[2]int]bool
 }
 
-// Ports are alike everywhere: every node has an address of its own.
+// All nodes use the same ports, since they have different addresses.
 const (
 	subnetListen  = 8001
 	subnetAdmin   = 9001
 	subnetCluster = 7001
 )
 
-// newSubnet makes the namespaces of n nodes. The caller must be in a mount
-// namespace and a network namespace of its own.
+// newSubnet creates the namespaces for n nodes. The caller must be in private mount and network namespaces.
 func newSubnet(n int) (*subnet, error) {
 	s := &subnet{n: n, faults: map[[2]int]bool{}}
-	// ip keeps the names of namespaces below /run: not in everybody's.
+	// ip stores namespace names under /run, so mount a private one.
 	if err := syscall.Mount("none", "/run", "tmpfs", 0, ""); err != nil {
 		return nil, fmt.Errorf("mount on /run: %w", err)
 	}
@@ -83,13 +81,13 @@ func (s *subnet) place(i int) place {
 }
 
 func (s *subnet) command(i int, name string, args []string) (string, []string) {
-	// ip becomes the command: its process ID is the node's.
+	// ip execs the command, so its PID is the node's.
 	return "ip", append([]string{"netns", "exec", s.name(i), name}, args...)
 }
 
-// set has the router drop, or turn away, what from sends to to.
+// set makes the router drop or reject packets in one direction.
 func (s *subnet) set(from, to int, w weather) {
-	s.mu.Lock() // faults of two nodes may be of one pair
+	s.mu.Lock() // faults on two nodes can affect the same pair
 	defer s.mu.Unlock()
 	pair := [2]int{from, to}
 	rule := fmt.Sprintf("pref %d from %s to %s", 1000+from*s.n+to, s.host(from), s.host(to))
@@ -105,7 +103,7 @@ func (s *subnet) set(from, to int, w weather) {
 	}
 }
 
-// must is for what worked before.
+// must runs an ip command that is not expected to fail.
 func (s *subnet) must(line string) {
 	if err := ip(line); err != nil {
 		panic(err)

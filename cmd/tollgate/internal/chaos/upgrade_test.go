@@ -15,17 +15,17 @@ import (
 	"github.com/tollgate/tollgate/store"
 )
 
-// lastRelease is the newest released commit.
+// lastRelease is the latest released commit.
 const lastRelease = "dde1f2ae26a70f870c2e258f7cfc6f57a2a42a73"
 
-// upgradable has the releases whose nodes can be replaced one by one, with a field of documents that
-// each does not know: it would not serve the domain.
+// upgradable maps each release that supports a rolling upgrade to a spec field that it doesn't understand, and
+// so could not serve.
 var upgradable = map[string]string{
 	"90e576555617894cd668e1ab1713c34c24e65a3d": `"HTTP_PROXY":{"url":"http://127.0.0.1:1","timeoutMillis":500}`,
 	lastRelease: `"HTTP_PROXY":{"url":"http://127.0.0.1:1","protocol":"h2c","healthCheck":{"grpc":true}}`,
 }
 
-// released builds the binary of a release, out of the repository's history.
+// released builds a release's binary from the git history.
 func released(t *testing.T, release string) string {
 	t.Helper()
 	if err := exec.Command("git", "cat-file", "-e", release+"^{commit}").Run(); err != nil {
@@ -43,15 +43,15 @@ func released(t *testing.T, release string) string {
 	return binary
 }
 
-// newField is a document with these plugins.
+// newField returns a spec with the given plugins.
 func newField(plugins string) []byte {
 	return []byte(`{"swagger":"2.0","info":{"title":"New","version":"1"},"basePath":"/new","schemes":["http"],
 	"paths":{"/x":{"post":{"x-toastcloud-apigw":{"plugins":{"MOCK":{"statusCode":200,"headers":{},"body":"ok"}}}}}},
 	"x-toastcloud-apigw":{"plugins":{` + plugins + `}}}`)
 }
 
-// refusesNewField waits until a node refuses a document because of nodes that do not know a field. On a busy machine,
-// leadership may move, and then the node gives another answer at first.
+// refusesNewField waits until a node rejects a spec because some members don't support one of its fields. It
+// retries because leadership can move on a busy machine.
 func (c *cluster) refusesNewField(n *node, document []byte) error {
 	taken := false
 	err := c.await(n.id+" refuses a document with a new field", healTimeout, func() error {
@@ -67,9 +67,8 @@ func (c *cluster) refusesNewField(n *node, document []byte) error {
 	return err
 }
 
-// TestRollingUpgrade: nodes of a former release are replaced by this one, one after the
-// other, under load. Every promise holds meanwhile, and no call is lost but at the node
-// that restarts. Documents with new fields are refused until all nodes know them.
+// TestRollingUpgrade upgrades nodes one at a time under load. All guarantees must hold, and only the restarting
+// node may drop requests. Specs with new fields are rejected until all nodes support them.
 func TestRollingUpgrade(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")

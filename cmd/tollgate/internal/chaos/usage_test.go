@@ -20,7 +20,7 @@ import (
 // bill counts the units that the backend has served to each consumer.
 type bill struct {
 	mu sync.Mutex
-	// served has the units of each consumer. unanswered is the part whose client got no answer.
+	// served counts units per consumer. unacknowledged is the part for which the client got no response.
 	served, unacknowledged map[string]int64
 }
 
@@ -30,9 +30,9 @@ func (b *bill) add(to map[string]int64, who string, units int64) {
 	to[who] += units
 }
 
-// TestInvoices: customers call three nodes, the backend says what each call costs, another quota refuses calls, and
-// the leader is killed twice. Then no customer pays for a call that was not served, and each served call is on the
-// invoice or among the units that a lost node may have served.
+// TestInvoices sends requests whose cost the backend sets to three nodes, while another quota rejects some and
+// the leader is killed twice. No consumer may be billed for an unserved request, and every served request must
+// be billed or reported as possibly lost.
 func TestInvoices(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")
@@ -76,7 +76,8 @@ func TestInvoices(t *testing.T) {
 	refused := 0
 	for client := range 9 {
 		wg.Go(func() {
-			// It keeps its connections: the proxies between the nodes look through all that the machine has, or has had for a minute.
+			// Reuse connections, because the proxies scan the machine's whole socket table, including recently
+			// closed sockets.
 			call := &http.Client{Timeout: patient, Transport: &http.Transport{}}
 			defer call.CloseIdleConnections()
 			for i := client; ctx.Err() == nil; i++ {
@@ -85,7 +86,7 @@ func TestInvoices(t *testing.T) {
 				rq, _ := http.NewRequest(http.MethodPost, fmt.Sprintf("http://%s/sold/x?units=%d", c.nodes[i%3].at.listen, units), nil)
 				rq.Header.Set("X-Api-Key", keys[id])
 				resp, err := call.Do(rq)
-				if err != nil { // perhaps the backend has served it
+				if err != nil { // the backend may have served it
 					b.add(b.unacknowledged, id, units)
 					time.Sleep(10 * time.Millisecond)
 					continue
@@ -127,7 +128,7 @@ func TestInvoices(t *testing.T) {
 	}
 	stop()
 	wg.Wait()
-	if err := c.put(c.nodes[1], document("")); err != nil { // the windows end with their conditions
+	if err := c.put(c.nodes[1], document("")); err != nil { // removing the limits ends their windows
 		t.Fatal(err)
 	}
 	var last string
@@ -146,7 +147,7 @@ func TestInvoices(t *testing.T) {
 	}
 }
 
-// differs says how the records differ from what the backend has served; empty if they agree.
+// differs describes how the records differ from what the backend served, or returns "".
 func (b *bill) differs(u *api.Usage) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()

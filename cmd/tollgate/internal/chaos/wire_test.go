@@ -7,17 +7,17 @@ import (
 	"sync"
 )
 
-// wire is one connection between two nodes, as a proxy has it: in two parts.
+// wire is a proxied connection between two nodes.
 type wire struct {
 	dialler, to int
-	stop        chan struct{} // closed when the wire is to end
+	stop        chan struct{} // closed to end the wire
 
 	mu        sync.Mutex
 	cutOff    bool
-	near, far net.Conn // far is nil until it is made
+	near, far net.Conn // far is nil until it is connected
 }
 
-// join gives the wire its far part, unless it was cut meanwhile.
+// join attaches the far connection, unless the wire has been cut.
 func (c *wire) join(far net.Conn) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -29,7 +29,7 @@ func (c *wire) join(far net.Conn) bool {
 	return true
 }
 
-// cut ends a wire: what blocks in its reads and writes returns.
+// cut closes a wire and unblocks its reads and writes.
 func (c *wire) cut() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -12,12 +12,11 @@ import (
 	"time"
 )
 
-// soon is long enough for what is to arrive on loopback, and short enough to
-// wait for what is not.
+// soon is long enough for loopback delivery, and short enough to wait for data that never arrives.
 const soon = 100 * time.Millisecond
 
-// twoNodes lays wires between this process, as the node 0, and an echo, as the
-// node 1, and returns a connection from the one to the other.
+// twoNodes connects this process, as node 0, to an echo server, as node 1. It returns the network and a dial
+// function.
 func twoNodes(t *testing.T) (*wires, func() net.Conn) {
 	w, err := newWires(2)
 	if err != nil {
@@ -49,7 +48,7 @@ func twoNodes(t *testing.T) (*wires, func() net.Conn) {
 	}
 }
 
-// say sends a letter and returns what comes back within a time.
+// say sends a byte and waits for the echo.
 func say(t *testing.T, c net.Conn, within time.Duration) (byte, error) {
 	t.Helper()
 	if _, err := c.Write([]byte{'a'}); err != nil {
@@ -65,7 +64,7 @@ func hear(c net.Conn, within time.Duration) (byte, error) {
 	return b[0], err
 }
 
-// TestWires: each fault of the network is what it says.
+// TestWires checks that each network fault behaves as described.
 func TestWires(t *testing.T) {
 	w, dial := twoNodes(t)
 	c := dial()
@@ -94,7 +93,7 @@ func TestWires(t *testing.T) {
 		t.Errorf("delayed by %v: after %v, %v", soon, time.Since(begin), err)
 	}
 	w.set(0, 1, weather{refused: true})
-	// The refusal may come before the connection is there, or behind that.
+	// The refusal can arrive before or after the connection is established.
 	refused, err := net.Dial("tcp", w.place(1).advertise)
 	if err == nil {
 		_, err = hear(refused, patient)

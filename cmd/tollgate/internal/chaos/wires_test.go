@@ -8,9 +8,8 @@ import (
 	"time"
 )
 
-// wires is a network on loopback: in front of each node's cluster port stands
-// a proxy whose address the node advertises, and all that nodes tell each other
-// goes through it, each direction of each pair over a link of its own.
+// wires is a loopback network with a proxy in front of each node's cluster port. Nodes advertise the proxy's
+// address, so all their traffic passes through a separate link for each pair and direction.
 type wires struct {
 	places []place
 	fronts []net.Listener
@@ -23,10 +22,10 @@ type wires struct {
 	conns map[*wire]struct{}
 }
 
-// dialTimeout is how long a proxy tries to reach its node.
+// dialTimeout is a proxy's timeout for reaching its node.
 const dialTimeout = 2 * time.Second
 
-// newWires lays wires for n nodes.
+// newWires creates the network for n nodes.
 func newWires(n int) (*wires, error) {
 	w := &wires{stop: make(chan struct{}), conns: map[*wire]struct{}{}, pid: func(int) int { return 0 }}
 	free, err := freeAddresses(4 * n)
@@ -82,7 +81,7 @@ func (w *wires) sever(a, b int) bool {
 	return true
 }
 
-// accept takes the connections to node to.
+// accept accepts connections for node to.
 func (w *wires) accept(to int, front net.Listener) {
 	for {
 		near, err := front.Accept()
@@ -93,11 +92,11 @@ func (w *wires) accept(to int, front net.Listener) {
 	}
 }
 
-// serve joins one connection through to node to.
+// serve proxies one connection to node to.
 func (w *wires) serve(to int, near net.Conn) {
 	from, ok := w.dialler(near)
 	if !ok {
-		reset(near) // of a process that has just died, or a stranger
+		reset(near) // from a dead or unknown process
 		return
 	}
 	c := &wire{dialler: from, to: to, near: near, stop: make(chan struct{})}
@@ -120,7 +119,7 @@ func (w *wires) serve(to int, near net.Conn) {
 	flows.Wait()
 }
 
-// dialler is the node that made a connection.
+// dialler identifies the node that opened a connection.
 func (w *wires) dialler(near net.Conn) (int, bool) {
 	w.mu.Lock()
 	pid := w.pid
@@ -151,7 +150,7 @@ func (w *wires) add(c *wire) bool {
 	}
 }
 
-// drop ends a wire and forgets it.
+// drop closes and unregisters a wire.
 func (w *wires) drop(c *wire) {
 	c.cut()
 	w.mu.Lock()

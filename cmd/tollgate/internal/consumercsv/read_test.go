@@ -31,8 +31,8 @@ func shown(t *testing.T, l *List) string {
 
 const header = "id,name,plan,key,label:region\n"
 
-// TestAsSpreadsheetsSave: LibreOffice has saved one table in three ways: with semicolons, in UTF-16
-// with tabs, and with quotation marks. A title stands above the header, and an empty row in between.
+// TestAsSpreadsheetsSave reads one table that LibreOffice saved in three ways: with semicolons, as UTF-16 with
+// tabs, and with quotes. The table has a title and an empty row above its header.
 func TestAsSpreadsheetsSave(t *testing.T) {
 	want, err := Read(header+"acme-web,\"Acme, web shop\",team,kept-key-of-acme-web,eu\nkim@globex.example,Kim Müller,,1234567890123456789,us\n007,\"He said \"\"no\"\"; twice\",team,0123456789abcdef0123,\n", false)
 	if err != nil {
@@ -60,7 +60,7 @@ func TestAsSpreadsheetsSave(t *testing.T) {
 	}
 }
 
-// TestSpreadsheetItself: whoever takes the spreadsheet for the CSV file learns what to do.
+// TestSpreadsheetItself checks the advice given for a spreadsheet file instead of CSV.
 func TestSpreadsheetItself(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "customers.xlsx")
 	if err := os.WriteFile(file, []byte("PK\x03\x04\x14\x00\x06"), 0o600); err != nil {
@@ -71,7 +71,7 @@ func TestSpreadsheetItself(t *testing.T) {
 	}
 }
 
-// TestReadNamesCells: what is not certain is refused, with the cell as a spreadsheet names it.
+// TestReadNamesCells checks that ambiguous input is rejected with the cell's A1 name.
 func TestReadNamesCells(t *testing.T) {
 	const key = "an-invented-key-17"
 	for text, want := range map[string]string{
@@ -118,9 +118,9 @@ func TestReadNamesCells(t *testing.T) {
 	}
 }
 
-// TestReadAsMeant: files that look odd, and what they mean.
+// TestReadAsMeant checks how unusual files are interpreted.
 func TestReadAsMeant(t *testing.T) {
-	const key = "5e83596334400305" // no number, although spreadsheets write 5E+18
+	const key = "5e83596334400305" // not a number, despite resembling 5E+18
 	want, err := Read("id,key\nkim,"+key+"\nlee,", false)
 	if err != nil {
 		t.Fatal(err)
@@ -139,7 +139,7 @@ func TestReadAsMeant(t *testing.T) {
 	}
 }
 
-// FuzzRead: no file ends the program, and each customer has an ID that the nodes accept.
+// FuzzRead checks that Read never panics and only returns valid consumer IDs.
 func FuzzRead(f *testing.F) {
 	f.Add("Customers;;\n\nID;API Key;Label: region\nkim;5e83596334400305;eu\n")
 	f.Add("id,sha256\r'007,\"=\"\"x\"\"\"")
@@ -156,8 +156,8 @@ func FuzzRead(f *testing.F) {
 	})
 }
 
-// TestWriteIsRead: what is written is read as the same customers, and every cell that a spreadsheet
-// would take for a formula, a number or a date has an apostrophe in front.
+// TestWriteIsRead checks that consumers round-trip, and that cells resembling formulas, numbers or dates are
+// escaped.
 func TestWriteIsRead(t *testing.T) {
 	value := rapid.OneOf(rapid.StringMatching(`[-=+@'0-9./e ,;"a-cäß#N\t\n]{0,6}`),
 		rapid.SampledFrom([]string{"=SUM(A1)", "'=x", "''", "'tis", "1E5", "2024-01-31", "1/2", "mar1", "TRUE", "12 May 2024", "+49 171", "=a\nb", "#N/A", "#REF!", "Err:502", "a;=1+1;", "a;'=1", "a\r\nb", "' a'", "Mayer", "7 up"}))

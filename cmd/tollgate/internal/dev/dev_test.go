@@ -18,12 +18,12 @@ import (
 	"github.com/tollgate/tollgate/proxy/apierror"
 )
 
-// screen is what a user sees.
+// screen captures the output.
 type screen struct {
 	t    *testing.T
 	mu   sync.Mutex
 	text strings.Builder
-	seen int // how much of text await has passed
+	seen int // how much of text await has consumed
 	stop func() error
 }
 
@@ -33,7 +33,7 @@ func (s *screen) Write(text []byte) (int, error) {
 	return s.text.Write(text)
 }
 
-// await waits for a text behind the one that was waited for last.
+// await waits for text to appear after the previous match.
 func (s *screen) await(text string) {
 	s.t.Helper()
 	nodetest.Eventually(s.t, "it prints "+text, func() bool {
@@ -47,7 +47,7 @@ func (s *screen) await(text string) {
 	})
 }
 
-// urls are those to call that it has printed, one for each node.
+// urls returns the printed example URLs, one per node.
 func (s *screen) urls() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -58,8 +58,7 @@ func (s *screen) urls() []string {
 	return urls
 }
 
-// start runs it as a user does, until stop or the end of the test. The folder for
-// temporary files must be empty then.
+// start runs dev mode until stop is called or the test ends, and then checks that no temporary files remain.
 func start(t *testing.T, cfg Config) *screen {
 	t.Helper()
 	temporary := t.TempDir()
@@ -102,8 +101,7 @@ func get(t *testing.T, url string) (status int, body string) {
 	return resp.StatusCode, string(raw)
 }
 
-// TestDemo: without a document there is an API to call at once, whose quota three nodes
-// share to the request.
+// TestDemo checks that the demo API works immediately, and that three nodes share its quota exactly.
 func TestDemo(t *testing.T) {
 	s := start(t, Config{Nodes: 3})
 	s.await("Ctrl-C stops")
@@ -132,7 +130,7 @@ func TestDemo(t *testing.T) {
 	}
 }
 
-// shop is a document whose only endpoint answers with a text.
+// shop returns a spec whose only endpoint responds with text.
 func shop(key, text string) string {
 	return fmt.Sprintf(`openapi: 3.0.3
 info: {title: Shop, version: "1"}
@@ -144,7 +142,7 @@ paths:
 `, key, text)
 }
 
-// TestSaved: however an editor saves the document, the API is soon as it says.
+// TestSaved checks that the API is updated however an editor saves the spec.
 func TestSaved(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "shop.yaml")
@@ -221,7 +219,7 @@ func TestSaved(t *testing.T) {
 	responses("moved with its URL")
 }
 
-// TestBeginsWrong: a document that is wrong at first goes live when it is right.
+// TestBeginsWrong checks that an initially invalid spec is deployed once it is fixed.
 func TestBeginsWrong(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "shop.json")
 	if err := os.WriteFile(file, []byte("{\n  \"openapi\": \"3.0.3\",\n  \"paths\": 5\n}"), 0o600); err != nil {
@@ -239,8 +237,8 @@ func TestBeginsWrong(t *testing.T) {
 	}
 }
 
-// TestBackend: a document that names neither its path nor a backend works all the same; with
-// a backend, the reader is told whether it runs.
+// TestBackend checks that a spec works without a base path or backend, and that an unreachable backend is
+// reported.
 func TestBackend(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "My Shop.yaml")
 	if err := os.WriteFile(file, []byte("openapi: 3.0.3\ninfo: {title: Shop}\npaths: {'/items/{id}': {get: {}}}\n"), 0o600); err != nil {
@@ -276,7 +274,7 @@ func TestBackend(t *testing.T) {
 	s.await("the answer of the backend at " + down)
 }
 
-// TestDataDir: APIs and quotas stay, also where the nodes get other ports.
+// TestDataDir checks that APIs and quotas persist, even if the ports change.
 func TestDataDir(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "shop.yaml")
 	document := shop("shop", "ok") + "x-toastcloud-apigw: {plugins: {USAGE_QUOTA: {usageQuotaBeans: [{maxUsageQuota: 1, resetTimeSeconds: 86400}]}}}\n"
@@ -293,7 +291,7 @@ func TestDataDir(t *testing.T) {
 	if err := s.stop(); err != nil {
 		t.Fatal(err)
 	}
-	var there []net.Listener // in the way of the same ports
+	var there []net.Listener // occupy the previous ports
 	for _, url := range first {
 		nodetest.Eventually(t, "the port is not that of another test", func() bool {
 			ln, err := net.Listen("tcp", strings.TrimPrefix(strings.TrimSuffix(url, "/shop/items"), "http://"))
@@ -304,7 +302,7 @@ func TestDataDir(t *testing.T) {
 		})
 	}
 	s = start(t, Config{File: file, DataDir: data, Nodes: 2})
-	s.await(" is taken: the API is at port ") // or the default port, where others may listen
+	s.await(" is taken: the API is at port ") // or the default port, which another process may be using
 	s.await("Ctrl-C stops")
 	for _, url := range s.urls() {
 		if status, body := get(t, url); status != http.StatusForbidden {
@@ -323,7 +321,7 @@ func TestDataDir(t *testing.T) {
 	}
 }
 
-// TestRejected: what cannot run says what would be right, before anything runs.
+// TestRejected checks that invalid configurations fail early with a helpful error.
 func TestRejected(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -343,7 +341,7 @@ func TestRejected(t *testing.T) {
 	}
 }
 
-// TestReasons: every refusal of the gateway has its plain words.
+// TestReasons checks that every result code has an explanation.
 func TestReasons(t *testing.T) {
 	for _, code := range apierror.Codes {
 		if reasons[code] == "" {
@@ -352,7 +350,7 @@ func TestReasons(t *testing.T) {
 	}
 }
 
-// TestMissing: a document that is away for a moment is not missed, one that stays away is.
+// TestMissing checks that a missing spec is only reported if it stays missing.
 func TestMissing(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "a")
 	w := &watchedFile{path: file}
@@ -377,8 +375,7 @@ func TestMissing(t *testing.T) {
 	}
 }
 
-// TestReplaced: a container that has a single file mounted does not see the new file that an
-// editor puts in its place, and says so.
+// TestReplaced checks the error when an editor replaces a file that is bind-mounted into a container.
 func TestReplaced(t *testing.T) {
 	file, err := os.Create(filepath.Join(t.TempDir(), "shop.yaml"))
 	if err != nil {
@@ -401,8 +398,8 @@ func TestReplaced(t *testing.T) {
 	}
 }
 
-// TestWith: plugins beside the document stay when the document is generated anew, and no endpoint
-// loses them in silence. Saving either file publishes again.
+// TestWith checks that overlay plugins survive a regenerated spec, that no endpoint loses them silently, and
+// that saving either file redeploys.
 func TestWith(t *testing.T) {
 	dir := t.TempDir()
 	document, gateway := filepath.Join(dir, "openapi.json"), filepath.Join(dir, "gateway.yaml")

@@ -7,7 +7,7 @@ import (
 
 const open3 = "_format_version: '3.0'\nservices:\n- {name: s, url: 'http://10.0.0.5', routes: [{name: r, paths: [/s]}]}\n"
 
-// flat is a file with all entities at the top, as `kong config db_export` writes it.
+// flat is a file with all entities at the top level, as `kong config db_export` writes it.
 const flat = `_format_version: "3.0"
 services:
 - {id: 5e1a7c1e, name: shop, host: shop-up, path: /base}
@@ -38,8 +38,7 @@ keyauth_credentials:
 - {consumer: nobody, key: an-invented-key-20}
 `
 
-// TestConversion: each entry has parts of what a file becomes, or, after an exclamation mark, parts
-// that must not be there.
+// TestConversion checks the output for expected substrings. One that starts with ! must be absent.
 func TestConversion(t *testing.T) {
 	for _, c := range []struct {
 		text string
@@ -133,7 +132,7 @@ func TestConversion(t *testing.T) {
 	}
 }
 
-// FuzzConvert: no file ends the program, and nothing but documents that Tollgate accepts is written.
+// FuzzConvert checks that Convert never panics and only writes valid specs.
 func FuzzConvert(f *testing.F) {
 	f.Add(open3 + "plugins: [{name: key-auth}, {name: cors}]\nconsumers: [{username: kim, keyauth_credentials: [{key: k}]}]")
 	f.Add("_format_version: '2.1'\nservices: [{url: x, routes: [{paths: ['~/a/(b|c)$', '/d+']}]}]\nupstreams: [{name: x, targets: [{target: '1'}]}]")

@@ -17,10 +17,10 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
-// routed are requests by the rules that Kong documents: to which backend they go, with which path and
-// host, or with which status they are refused. An answer of the backend is its path and the host.
+// routed maps requests to the outcome that Kong documents: either the path and host that the backend receives,
+// or a rejection status.
 var routed = map[string]map[string]string{
-	"paths": { // The longest path decides, and is removed unless strip_path is false.
+	"paths": { // The longest path wins, and is stripped unless strip_path is false.
 		"GET api.shop.example/orders/7?x=1":   "/orders-v2/7?x=1",
 		"GET api.shop.example/orders":         "/orders-v2",
 		"DELETE api.shop.example/o/7":         "/orders-v2/7",
@@ -29,18 +29,18 @@ var routed = map[string]map[string]string{
 		"GET api.shop.example/auth/verify":    "/verify",
 		"GET api.shop.example/":               "/web/",
 	},
-	"hosts": { // A route with a host comes before one without, whatever the length of the paths.
+	"hosts": { // A route with a host beats one without, regardless of path length.
 		"GET api.shop.example/a/long/path/x": "/partner/long/path/x",
 		"GET api.shop.example/b":             "404",
 		"GET kim.tenants.example/x":          "/tenant/x kim.tenants.example",
 	},
-	"methods": { // A method that a route does not take goes to the next one.
+	"methods": { // A method that a route doesn't accept falls through to the next route.
 		"POST api.shop.example/items/7":   "/writer/7",
 		"GET api.shop.example/items/7":    "/reader/7",
 		"DELETE api.shop.example/items/7": "/rest/items/7",
 		"GET api.shop.example/x":          "/rest/x",
 	},
-	"expressions": { // Regular expressions come before paths, and match the beginning.
+	"expressions": { // Regular expressions beat literal paths, and match a prefix.
 		"GET api.shop.example/users/17/invoices":   "/invoices/users/17/invoices",
 		"GET api.shop.example/users/17/invoices/1": "/users/17/invoices/1",
 		"GET api.shop.example/users/kim/export/a":  "/exports/a",
@@ -54,7 +54,7 @@ var routed = map[string]map[string]string{
 		"GET api.shop.example/v1/orders/7/files/a":    "404",
 		"GET api.shop.example/v1/orders/7/files/a.b/": "404",
 	},
-	"beginnings": { // Kong sends paths that begin like that of a route there, too. Nobody else may get them.
+	"beginnings": { // Kong also matches a prefix in mid-segment. Those requests must not reach another route.
 		"GET api.shop.example/admin/x":         "401",
 		"GET api.shop.example/admin-old/x":     "404",
 		"GET api.shop.example/administer":      "404",
@@ -64,7 +64,7 @@ var routed = map[string]map[string]string{
 		"GET api.shop.example/files/reports2":  "404",
 		"POST api.shop.example/files/reports2": "/site/files/reports2",
 	},
-	"old-format": { // Before 3.0, a path with other characters is a regular expression.
+	"old-format": { // Before 3.0, a path with special characters is a regular expression.
 		"GET api.shop.example/reports/17/pdf": "/reports/reports/17/pdf",
 		"GET api.shop.example/reports/all/x":  "/reports/reports/all/x",
 		"GET api.shop.example/reports/17":     "404",
@@ -76,23 +76,23 @@ var routed = map[string]map[string]string{
 		"GET api.shop.example/shop/1 invented-key-of-kim1":        "/shop/1",
 		"GET api.shop.example/shop/status/x invented-key-of-kim2": "/shop/x",
 	},
-	"guarded": { // What is not converted is closed, although a route with a shorter path is open.
+	"guarded": { // Unconverted routes are blocked, even if a route with a shorter path is open.
 		"GET api.shop.example/x":           "/site/x",
 		"GET api.shop.example/admin/x":     "503",
 		"GET api.shop.example/accounts/17": "503",
 		"GET api.shop.example/accounts/me": "/site/accounts/me",
-		"GET api.shop.example/inner/x":     "503", // Go does not know the expression
+		"GET api.shop.example/inner/x":     "503", // Go cannot compile the expression
 		"GET api.shop.example/inner/help":  "503",
-		"GET 10.0.0.1/site/x":              "/site/x", // by the key of the document
+		"GET 10.0.0.1/site/x":              "/site/x", // addressed by API name
 		"GET 10.0.0.1/site/admin/x":        "404",
 	},
-	"overlaps": { // The route that asks for the most attributes decides, whatever has an expression.
+	"overlaps": { // The route that matches on the most attributes wins, with or without an expression.
 		"GET api.shop.example/items/7":           "/reader/7",
 		"PUT api.shop.example/items/7":           "/reader/",
 		"GET api.shop.example/items":             "/reader",
 		"POST api.shop.example/items":            "/",
 		"POST api.shop.example/items/7":          "/7",
-		"GET api.shop.example/items/special/7":   "/tenants/7", // a host with * comes before none
+		"GET api.shop.example/items/special/7":   "/tenants/7", // a wildcard host beats no host
 		"GET api.shop.example/@me":               "/tenants",
 		"GET api.shop.example/users:batch/7":     "/tenants/7",
 		"GET api.shop.example/v2/orders/7":       "/versions/v2/orders/7",
@@ -118,7 +118,7 @@ var routed = map[string]map[string]string{
 	},
 }
 
-// TestRoutes publishes converted files, and sends the requests of routed.
+// TestRoutes deploys converted files and sends the requests in routed.
 func TestRoutes(t *testing.T) {
 	t.Parallel()
 	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -166,7 +166,7 @@ func TestRoutes(t *testing.T) {
 	}
 }
 
-// converted converts a file of testdata for a backend.
+// converted converts a testdata file, pointing it at backend.
 func converted(t *testing.T, name, backend string) *kong.Result {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("testdata", name+".yaml"))
@@ -182,7 +182,7 @@ func converted(t *testing.T, name, backend string) *kong.Result {
 	return result
 }
 
-// publish makes the documents live, and imports the consumers.
+// publish deploys the specs and imports the consumers.
 func publish(t *testing.T, c *nodetest.Cluster, result *kong.Result) {
 	t.Helper()
 	for _, f := range result.Files {
