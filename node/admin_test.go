@@ -13,8 +13,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
-// swagger returns a domain with one mocked endpoint, whose response is body. plugins are further
-// plugins of the domain.
+// swagger returns a spec with one mock endpoint that responds with body, plus the given API-level plugins.
 func swagger(key, title, body, plugins string) string {
 	if plugins != "" {
 		plugins = "," + plugins
@@ -24,7 +23,7 @@ func swagger(key, title, body, plugins string) string {
 		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:1"}%s}}}`, title, key, body, plugins)
 }
 
-// large returns such a domain with many more endpoints.
+// large is like swagger, with many more endpoints.
 func large(key, title, body string) string {
 	var more strings.Builder
 	for i := range 600 {
@@ -37,7 +36,7 @@ func quotaPlugin(limit, seconds string) string {
 	return fmt.Sprintf(`"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":%s,"resetTimeSeconds":%s}]}`, limit, seconds)
 }
 
-// picture returns what any node shows of the cluster. Refused calls must not change it.
+// picture returns a node's view of the cluster. Rejected requests must not change it.
 func picture(t *testing.T, n *nodetest.Node) string {
 	t.Helper()
 	var out strings.Builder
@@ -65,11 +64,11 @@ func picture(t *testing.T, n *nodetest.Node) string {
 	return out.String()
 }
 
-// TestBadInput: each mistake gets the status and the code in the reference, at every node. The
-// response names the mistake, and nothing changes.
+// TestBadInput checks that each invalid request gets the documented status, code and message at every node, and
+// changes nothing.
 func TestBadInput(t *testing.T) {
 	t.Parallel()
-	// A new leader would change the state, too, so no busy machine may cause an election.
+	// An election would also change the state, so prevent one on a busy machine.
 	c := nodetest.Start(t, 3, func(cfg *nodetest.Config) { cfg.ElectionTimeout = 10 * time.Second })
 	leader := c.Leader()
 	var followers []*nodetest.Node
@@ -130,7 +129,7 @@ func TestBadInput(t *testing.T) {
 		{"another title", "POST", "/v1/domains", swagger("live", "Other", "changed", ""), 409, "Other"},
 		{"unknown parameter", "POST", "/v1/domains?dryrun=true", swagger("live", "changed", "", ""), 422, "?dryrun: "},
 		{"deploy of neither", "POST", "/v1/domains?deploy=yes", swagger("live", "changed", "", ""), 422, "?deploy: "},
-		// Domains.
+		// APIs.
 		{"read what is not there", "GET", "/v1/domains/none", "", 404, "none"},
 		{"read what is not deployed", "GET", "/v1/domains/draft?deployed=true", "", 404, "draft"},
 		{"quota of what is not there", "GET", "/v1/domains/none/quota", "", 404, "none"},
@@ -179,8 +178,8 @@ func TestBadInput(t *testing.T) {
 				t.Errorf("%s: Content-Type %s", b.name, got)
 			}
 		}
-		// Only the state can refuse some changes. They write a log entry, whose index is part of
-		// the digest. All others must not write one.
+		// Some changes can only be rejected by the state machine. They append a log entry, which changes the
+		// digest. No others may.
 		now := c.Digest()
 		logged := b.status == 404 && (b.method == "DELETE" || strings.HasSuffix(b.path, "/deploy")) ||
 			b.status == 409 && strings.HasSuffix(b.path, "/clone")
@@ -200,15 +199,15 @@ func TestBadInput(t *testing.T) {
 	if c.Leader() != leader {
 		t.Error("the leader changed")
 	}
-	// A node whose description was refused can still join under its own name.
+	// A node whose join was rejected can still join under its own name.
 	if r := api(t, followers[1], "POST", "/v1/cluster/join", join(fresh, "n9", fresh.ClusterAddr())); r.status != 200 {
 		t.Errorf("join: %v", r)
 	}
 	fresh.WaitReady()
 }
 
-// TestAnyNode: after a change through any node, reads through all others show the change, and the
-// node that answered serves it.
+// TestAnyNode checks that a change through any node is visible at all others, and is already served by the node
+// that responded.
 func TestAnyNode(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -234,7 +233,7 @@ func TestAnyNode(t *testing.T) {
 			}
 		}
 	}
-	// Also a domain that takes long to replicate and to build.
+	// The same holds with an API that is slow to replicate and build.
 	for i := 12; i < 15; i++ {
 		n, body := c.Nodes[i%3], strconv.Itoa(i)
 		if r := api(t, n, "PUT", "/v1/domains/d?deploy=true", large("d", "title "+body, body)); r.status != 200 {
@@ -317,8 +316,8 @@ func readOut(t *testing.T, n *nodetest.Node, key string) []limit {
 	return out.Conditions
 }
 
-// TestQuotaExceeded: after the quota, every node answers 20004, to the byte, with the time to wait.
-// All nodes show the same use. A new deploy does not change it.
+// TestQuotaExceeded checks that every node returns the exact 20004 response with Retry-After once a quota is
+// exhausted. All nodes report the same usage, and a redeploy doesn't reset it.
 func TestQuotaExceeded(t *testing.T) {
 	t.Parallel()
 	const limit, seconds = 10, 3600
@@ -342,7 +341,7 @@ func TestQuotaExceeded(t *testing.T) {
 		}
 	}
 	begin := time.Now()
-	rest := func() int { return seconds - 1 - int(time.Since(begin).Seconds()) } // at least, of a window that has begun since
+	rest := func() int { return seconds - 1 - int(time.Since(begin).Seconds()) } // a lower bound, since the window started after begin
 	refused := func(n *nodetest.Node, path string) {
 		t.Helper()
 		r := call(t, web, "GET", n.ProxyAddr(), path, "")
@@ -362,14 +361,14 @@ func TestQuotaExceeded(t *testing.T) {
 			t.Errorf("%s answers %s with %v, want 200", n.ID, path, r)
 		}
 	}
-	// Each call counts on both conditions.
+	// Each request counts against both limits.
 	for i := range 3 {
 		admitted(c.Nodes[i], "/d/b/"+strconv.Itoa(i))
 	}
 	for _, n := range c.Nodes {
 		refused(n, "/d/b/c/d")
 	}
-	// Refused calls also count on the domain, which has used 6 of 10.
+	// Rejected requests also count against the API's limit, which is now at 6 of 10.
 	for i := range limit - 6 {
 		admitted(c.Nodes[i%3], "/d/a")
 	}
@@ -393,7 +392,7 @@ func TestQuotaExceeded(t *testing.T) {
 			t.Errorf("%s reads %+v, %s %+v", n.ID, got, c.Nodes[0].ID, first)
 		}
 	}
-	// A quota stays exhausted after a new deploy, also with another maximum.
+	// A quota stays exhausted after a redeploy, even with a different limit.
 	c.Raised()
 	api(t, c.Nodes[2], "PUT", "/v1/domains/d?deploy=true", doc).is(t, 200)
 	for _, n := range c.Nodes {

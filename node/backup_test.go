@@ -18,7 +18,7 @@ import (
 	"github.com/tollgate/tollgate/store"
 )
 
-// limited returns a domain with a quota that this test does not exhaust by itself.
+// limited returns a spec with a quota.
 func limited(body string, limit int) string {
 	return fmt.Sprintf(`{"swagger":"2.0","info":{"title":"d","version":"1"},"basePath":"/d","schemes":["http"],
 		"paths":{"/x":{"get":{"x-toastcloud-apigw":{"plugins":{"MOCK":{"statusCode":200,"headers":{},"body":%q}}}}}},
@@ -37,7 +37,7 @@ func decodeInto[T any](t *testing.T, r reply) (v T) {
 	return v
 }
 
-// get sends a request to the domain through a node.
+// get sends a request to the API through a node.
 func get(t *testing.T, n *nodetest.Node) (status int, body string) {
 	t.Helper()
 	resp, err := http.Get("http://" + n.ProxyAddr() + "/d/x")
@@ -52,8 +52,8 @@ func get(t *testing.T, n *nodetest.Node) (status int, body string) {
 	return resp.StatusCode, string(raw)
 }
 
-// TestRollBack: when a roll back has answered, every node serves the old revision, except those
-// that the response names. The audit log says who did it.
+// TestRollBack checks that after a rollback, every node not listed as pending serves the old revision, and that
+// the audit log records the caller.
 func TestRollBack(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -96,7 +96,7 @@ func TestRollBack(t *testing.T) {
 	}
 }
 
-// backup returns a backup of the cluster, made by one of its nodes.
+// backup takes a backup through a node.
 func backup(t *testing.T, n *nodetest.Node) []byte {
 	t.Helper()
 	r := api(t, n, "GET", "/v1/backup", "")
@@ -125,9 +125,8 @@ func restore(t *testing.T, n *nodetest.Node, file []byte, query string) reply {
 	return r
 }
 
-// TestBackupAndRestore: a new cluster gets the domains and the used quotas of the old one, and all
-// its nodes serve them. If the cluster has domains, a restore needs a confirmation. No call is
-// admitted beyond the rest of the quota.
+// TestBackupAndRestore checks that a new cluster serves the old one's APIs and admits only the remaining quota.
+// Restoring over existing APIs requires confirmation.
 func TestBackupAndRestore(t *testing.T) {
 	t.Parallel()
 	from, to := nodetest.Start(t, 3), nodetest.Start(t, 3)
@@ -181,8 +180,8 @@ func TestBackupAndRestore(t *testing.T) {
 	to.Digest()
 }
 
-// TestRestoreNamesKeys: a backup makes deleted API keys valid again, and ends newer ones. Before
-// anything changes, the response lists both.
+// TestRestoreNamesKeys checks that the API keys that a restore would reinstate or revoke are listed before
+// anything changes.
 func TestRestoreNamesKeys(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 1)
@@ -217,9 +216,8 @@ func TestRestoreNamesKeys(t *testing.T) {
 	}
 }
 
-// TestRecover: two of three nodes are gone for good. The third continues alone, as the second
-// generation of the same cluster, with its domains and the use of its quotas. A former member that
-// returns with its data gets an error that tells to empty it, and can then join.
+// TestRecover loses two of three nodes. The third continues as the cluster's second generation, keeping its
+// APIs and quota usage. A former member that returns with old data is told to wipe it, and can then join.
 func TestRecover(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)

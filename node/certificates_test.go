@@ -31,7 +31,7 @@ import (
 	"github.com/tollgate/tollgate/store"
 )
 
-// ordering configures nodes to order certificates from a CA that does not exist.
+// ordering configures ACME with a CA that does not exist.
 func ordering(cfg *nodetest.Config) {
 	cfg.ClusterKey, cfg.ACME.Email, cfg.ACME.CA = secret, "ops@shop.test", "https://127.0.0.1:1/dir"
 	cfg.ACME.Pause = time.Hour
@@ -60,9 +60,8 @@ func order(t *testing.T, n *nodetest.Node, cert, key, host string) {
 	}
 }
 
-// TestWhichCertificate: for its names, the file of --tls-cert comes first, then the certificates of
-// the cluster. A client without a name, or with an unknown one, gets the first file. Without files,
-// it gets an alert.
+// TestWhichCertificate checks that --tls-cert files take precedence over ACME certificates. A client with no
+// server name or an unknown one gets the first file, or an alert if there are no files.
 func TestWhichCertificate(t *testing.T) {
 	t.Parallel()
 	ca := newTestCA(t)
@@ -99,8 +98,8 @@ func TestWhichCertificate(t *testing.T) {
 	}
 }
 
-// TestOrderedCertificates: an import names the hosts that cannot get a certificate. The admin API
-// lists the certificates and the failed orders.
+// TestOrderedCertificates checks that an import names hosts that cannot get a certificate, and that the admin
+// API lists certificates and failed orders.
 func TestOrderedCertificates(t *testing.T) {
 	t.Parallel()
 	ca := newTestCA(t)
@@ -117,7 +116,7 @@ func TestOrderedCertificates(t *testing.T) {
 	}
 	nodetest.Eventually(t, "a failed order is listed", func() bool {
 		r = securely(t, client, n, "", "GET", "/v1/certificates", "")
-		return strings.Contains(r.body, `"failures":1`) && strings.Contains(r.body, `"missing":[]`) // a busy node may not answer in time
+		return strings.Contains(r.body, `"failures":1`) && strings.Contains(r.body, `"missing":[]`) // a busy node may not respond in time
 	})
 	for _, want := range []string{`"host":"b.test"`, "connection refused", `"names":["a.test"]`, `"issuer":"test CA"`, `"renewsAt":`, `"nodes":["n1","n2"]`} {
 		if !strings.Contains(r.body, want) {
@@ -126,7 +125,7 @@ func TestOrderedCertificates(t *testing.T) {
 	}
 }
 
-// TestRedirects: the port for HTTP sends clients to the same URL with https.
+// TestRedirects checks that the plain HTTP port redirects to the same URL over HTTPS.
 func TestRedirects(t *testing.T) {
 	t.Parallel()
 	ca := newTestCA(t)
@@ -142,7 +141,7 @@ func TestRedirects(t *testing.T) {
 		"POST /x HTTP/1.1\r\nHost: a.test\r\nContent-Length: 0\r\n\r\n":                "308 https://a.test/x",
 		"GET /.well-known/acme-challenge/token HTTP/1.1\r\nHost: a.test\r\n\r\n":       "301 https://a.test/.well-known/acme-challenge/token",
 		"GET / HTTP/1.0\r\n\r\n":                                                       "400 ",
-		"PROXY TCP4 192.0.2.1 192.0.2.2 1 2\r\nGET / HTTP/1.1\r\nHost: a.test\r\n\r\n": "400 ", // from an address that is no trusted proxy
+		"PROXY TCP4 192.0.2.1 192.0.2.2 1 2\r\nGET / HTTP/1.1\r\nHost: a.test\r\n\r\n": "400 ", // not from a trusted proxy
 	} {
 		if got := rawCall(t, c.Nodes[0].HTTPAddr(), "127.0.0.1", request); got != want {
 			t.Errorf("%q: %s, want %s", request, got, want)
@@ -153,7 +152,7 @@ func TestRedirects(t *testing.T) {
 	}
 }
 
-// rawCall sends the bytes of a request from an address, and returns status and Location.
+// rawCall sends a raw request from an address, and returns the status and Location.
 func rawCall(t *testing.T, addr, from, request string) string {
 	t.Helper()
 	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}}
@@ -243,8 +242,8 @@ func (ca *testCA) write(name, kind string, der []byte) string {
 	return path
 }
 
-// TestClientTLSReload: the client port uses new certificates and a new client CA when the files
-// change. No call under load fails. Broken files change nothing, and the log names them.
+// TestClientTLSReload checks that the client port reloads its certificates and client CA under load without
+// failing a request. Invalid files are logged and ignored.
 func TestClientTLSReload(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok") }))
@@ -327,7 +326,7 @@ func TestClientTLSReload(t *testing.T) {
 	close(stop)
 	wg.Wait()
 
-	// A client certificate is valid as long as its CA.
+	// A client certificate is only accepted while its CA is trusted.
 	mine, mineKey := clients.pair("me", "me")
 	pair, err := tls.LoadX509KeyPair(mine, mineKey)
 	if err != nil {
@@ -369,7 +368,7 @@ func mustRead(t *testing.T, path string) []byte {
 	return raw
 }
 
-// TestClientTLSFiles: a node does not start with wrong files, and the error names the flag.
+// TestClientTLSFiles checks that invalid files prevent startup with an error that names the flag.
 func TestClientTLSFiles(t *testing.T) {
 	t.Parallel()
 	ca := newTestCA(t)
@@ -405,8 +404,8 @@ func TestClientTLSFiles(t *testing.T) {
 	}
 }
 
-// TestClientTLSVersions: the port accepts TLS 1.2 and 1.3, but not 1.1. It prefers HTTP/2, and
-// refuses clients that offer only unknown protocols.
+// TestClientTLSVersions checks that the port accepts TLS 1.2 and 1.3 but not 1.1, prefers HTTP/2, and rejects
+// clients that offer only unknown protocols.
 func TestClientTLSVersions(t *testing.T) {
 	t.Parallel()
 	ca := newTestCA(t)
@@ -434,8 +433,8 @@ func TestClientTLSVersions(t *testing.T) {
 	}
 }
 
-// TestRealClients: curl, Python and Node work over TLS: with a host name, a client certificate, a
-// large body, and several requests on a connection.
+// TestRealClients checks that curl, Python and Node work over TLS with a host name, a client certificate, a
+// large body and connection reuse.
 func TestRealClients(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -512,8 +511,7 @@ call("POST", fs.readFileSync(body), () => call("GET", undefined, () => process.e
 	}
 }
 
-// TestTrustedProxiesOfNode: the settings take effect: the address of the client, the PROXY header,
-// and https where it is required.
+// TestTrustedProxiesOfNode checks the settings for the client's address, the PROXY header and requiring HTTPS.
 func TestTrustedProxiesOfNode(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.Header.Get("Forwarded")) }))
@@ -543,8 +541,7 @@ func TestTrustedProxiesOfNode(t *testing.T) {
 	}
 }
 
-// TestUpstreamCA: a backend whose certificate only --upstream-ca makes valid gets calls with this
-// setting, and none without it.
+// TestUpstreamCA checks that a backend with a private CA is reachable only with --upstream-ca.
 func TestUpstreamCA(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -11,7 +11,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// wrongClock sets the clock of the third node forward by ahead.
+// wrongClock sets the third node's clock forward by ahead.
 func wrongClock(ahead time.Duration) nodetest.Option {
 	return func(cfg *nodetest.Config) {
 		if cfg.ID == "n3" {
@@ -20,8 +20,7 @@ func wrongClock(ahead time.Duration) nodetest.Option {
 	}
 }
 
-// TestLeaderAhead: a leader whose clock is two hours ahead ends no window early, and warns of its
-// clock.
+// TestLeaderAhead checks that a leader whose clock is two hours fast ends no window early and logs a warning.
 func TestLeaderAhead(t *testing.T) {
 	t.Parallel()
 	var log lockedBuffer
@@ -54,7 +53,7 @@ func TestLeaderAhead(t *testing.T) {
 	c.Digest()
 }
 
-// TestLeaderBehind: with a leader whose clock is two hours behind, windows of a second still end.
+// TestLeaderBehind checks that one-second windows still end when the leader's clock is two hours slow.
 func TestLeaderBehind(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3, wrongClock(-2*time.Hour))
@@ -85,8 +84,8 @@ func lead(t *testing.T, c *nodetest.Cluster, n *nodetest.Node) {
 	})
 }
 
-// TestTimeStandsStill: the only clock of a cluster was a year ahead. When it is right again, the
-// time of the cluster stands still. The leader says for how long.
+// TestTimeStandsStill corrects a single node's clock that was a year fast. Cluster time then freezes, and the
+// leader reports for how long.
 func TestTimeStandsStill(t *testing.T) {
 	t.Parallel()
 	const year = 365 * 24 * time.Hour

@@ -19,13 +19,13 @@ func valid() node.Config {
 
 var secret = strings.Repeat("s", pki.MinKeyLength)
 
-// TestConfigProblems: each error names the flag, the value and what would be right. An address that
-// others can reach needs the secrets.
+// TestConfigProblems checks that each error names the flag, the value and the fix, and that exposed ports
+// require secrets.
 func TestConfigProblems(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		change func(*node.Config)
-		want   string // empty: the configuration is valid
+		want   string // empty if the configuration is valid
 	}{
 		"as it is": {func(*node.Config) {}, ""},
 		"everything": {func(c *node.Config) {
@@ -121,7 +121,7 @@ func TestConfigProblems(t *testing.T) {
 		"zone, not advertised": {func(c *node.Config) { c.Listen = "[fe80::1%eth0]:80" }, `--listen [fe80::1%eth0]:80 names no address that others could reach: give --advertise-listen HOST:PORT too`},
 		"advertise, group":     {func(c *node.Config) { c.AdvertiseCluster = "224.0.0.1:7001" }, `--advertise-cluster "224.0.0.1:7001": must be HOST:PORT, such as 10.0.0.5:7001 with an address that other nodes can connect to`},
 
-		// Without the secrets, the admin port and the cluster port stay on loopback.
+		// Without secrets, the admin and cluster ports must stay on loopback.
 		"open admin":       {func(c *node.Config) { c.Admin = "10.0.0.1:9001" }, `--admin 10.0.0.1:9001 can be reached by others: give --cluster-key-file and --admin-token-file, or listen on 127.0.0.1`},
 		"open cluster":     {func(c *node.Config) { c.Cluster = "[fd00::1]:7001" }, `--cluster [fd00::1]:7001 can be reached by others: give --cluster-key-file, or listen on 127.0.0.1`},
 		"admin by name":    {func(c *node.Config) { c.Admin = "gw.example:9001" }, `--admin gw.example:9001 can be reached by others: give --cluster-key-file and --admin-token-file, or listen on 127.0.0.1`},
@@ -139,7 +139,7 @@ func TestConfigProblems(t *testing.T) {
 		"open with secrets": {func(c *node.Config) {
 			c.Admin, c.Cluster, c.ClusterKey, c.AdminTokenFile = "10.0.0.1:9001", "10.0.0.1:7001", secret, "t"
 		}, ""},
-		// The single secret of earlier releases is still enough.
+		// The legacy secret is still sufficient.
 		"former secret":       {func(c *node.Config) { c.Admin, c.Cluster, c.Token = "10.0.0.1:9001", "10.0.0.1:7001", secret }, ""},
 		"former secret short": {func(c *node.Config) { c.Token = secret[1:] }, "--token-file: the token has 31 characters, must have at least 32; `openssl rand -hex 32` makes one"},
 
@@ -161,7 +161,7 @@ func TestConfigProblems(t *testing.T) {
 		if got != c.want {
 			t.Errorf("%s:\n got %s\nwant %s", name, got, c.want)
 		}
-		// A node with a mistake does not start, and leaves nothing behind.
+		// An invalid configuration prevents startup and leaves nothing behind.
 		if c.want != "" {
 			if n, err := node.Open(t.Context(), cfg); err == nil || err.Error() != c.want {
 				t.Errorf("%s: opened %v, %v", name, n, err)
@@ -170,7 +170,7 @@ func TestConfigProblems(t *testing.T) {
 	}
 }
 
-// TestConfigDefaults: each missing value gets its default.
+// TestConfigDefaults checks that each missing value gets its default.
 func TestConfigDefaults(t *testing.T) {
 	t.Parallel()
 	cfg := valid()
@@ -184,7 +184,7 @@ func TestConfigDefaults(t *testing.T) {
 
 var update = flag.Bool("update", false, "rewrite the results in testdata/corpus")
 
-// TestEveryLimitIsASetting: each limit of the data plane has exactly one setting.
+// TestEveryLimitIsASetting checks that each data plane limit has exactly one setting.
 func TestEveryLimitIsASetting(t *testing.T) {
 	t.Parallel()
 	of := map[string]int{}
@@ -198,7 +198,7 @@ func TestEveryLimitIsASetting(t *testing.T) {
 	}
 }
 
-// TestSettingsKeepValues: each setting has its own field in Config.
+// TestSettingsKeepValues checks that each setting has a distinct field in Config.
 func TestSettingsKeepValues(t *testing.T) {
 	t.Parallel()
 	texts := map[node.Kind]string{node.Text: "t", node.Address: "h:1", node.File: "/f", node.List: "a,b", node.Files: "/a,/b", node.Subnets: "::1,10.0.0.0/8", node.Regions: "a=https://b", node.Toggle: "true", node.Duration: "17s", node.Number: "17", node.Bytes: "17KiB", node.Ratio: "0.17"}

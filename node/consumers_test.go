@@ -19,7 +19,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/hmacsign"
 )
 
-// callersDomain returns a domain with API keys and a quota for each consumer.
+// callersDomain returns a spec with API keys and a per-consumer quota.
 func callersDomain(plugins string) string {
 	return `{"swagger":"2.0","info":{"title":"Callers","version":"1"},"basePath":"/c","schemes":["http"],
 		"paths":{"/x":{"get":{}},"/mock":{"get":{"x-toastcloud-apigw":{"plugins":{"MOCK":{"statusCode":200,"body":"ok"}}}}}},
@@ -55,8 +55,8 @@ func (r reply) is(t *testing.T, status int) {
 	}
 }
 
-// TestConsumers: every node accepts a new key at once, and counts it for its consumer. After its
-// deletion, no node accepts the key.
+// TestConsumers checks that every node immediately accepts a new key and counts it for its consumer, and
+// rejects it after deletion.
 func TestConsumers(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -135,8 +135,7 @@ func TestConsumers(t *testing.T) {
 	c.Digest()
 }
 
-// TestCallersExact: many callers use all nodes at once. Each caller gets exactly its maximum,
-// however often it calls.
+// TestCallersExact checks that many concurrent callers across all nodes each get exactly their limit.
 func TestCallersExact(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -168,8 +167,8 @@ func TestCallersExact(t *testing.T) {
 	c.Digest()
 }
 
-// TestCalendarCostAndSingleUse: a quota for a month counts the cost of calls. A signature is valid
-// once, whichever node gets it.
+// TestCalendarCostAndSingleUse checks that a monthly quota counts request costs, and that a signature is
+// accepted only once across all nodes.
 func TestCalendarCostAndSingleUse(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -202,8 +201,8 @@ func TestCalendarCostAndSingleUse(t *testing.T) {
 	c.Digest()
 }
 
-// TestOddCallers: similar or long values are different callers. A consumer that was deleted and
-// created again keeps its use.
+// TestOddCallers checks that similar or long values are distinct callers, and that a recreated consumer keeps
+// its usage.
 func TestOddCallers(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 1)
@@ -259,9 +258,8 @@ func TestOddCallers(t *testing.T) {
 	}
 }
 
-// TestReplays: no node accepts a used signature again. This holds for the newest valid timestamp,
-// also after a restart of all nodes, and for the oldest one, while the cluster forgets the
-// signature.
+// TestReplays checks that no node accepts a used signature again. It covers the latest valid timestamp across a
+// full restart, and the oldest one while the cluster expires the signature.
 func TestReplays(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -271,7 +269,7 @@ func TestReplays(t *testing.T) {
 	calls := 0
 	use := func(n *nodetest.Node, ahead time.Duration) (path string, headers []string, forgotten time.Time) {
 		t.Helper()
-		for begin := time.Now(); time.Since(begin) < nodetest.Timeout; { // so close to the limit, a signature may expire on its way
+		for begin := time.Now(); time.Since(begin) < nodetest.Timeout; { // this close to the limit, a signature may expire in transit
 			calls++
 			at := time.Now().Add(ahead)
 			stamp := at.UTC().Format("2006-01-02T15:04:05.000Z")
@@ -309,8 +307,7 @@ func TestReplays(t *testing.T) {
 	use(c.Nodes[2], skew-time.Second) // an unused signature is valid
 }
 
-// TestPoliteClient: a client that follows the RateLimit headers does not have to wait while the
-// quota is nearly unused.
+// TestPoliteClient checks that the RateLimit headers don't slow a client down while the quota is nearly unused.
 func TestPoliteClient(t *testing.T) {
 	t.Parallel()
 	const most, window = 10_000, 3600
@@ -333,17 +330,17 @@ func TestPoliteClient(t *testing.T) {
 	}
 }
 
-// keyed is an API that asks for keys and answers itself.
+// keyed returns a spec that requires API keys and has a mock endpoint.
 func keyed(key string) string {
 	return fmt.Sprintf(`{"swagger":"2.0","info":{"title":%[1]q,"version":"1"},"basePath":"/%[1]s",
 		"paths":{"/x":{"get":{"x-toastcloud-apigw":{"plugins":{"MOCK":{"statusCode":200,"body":"ok"}}}}}},
 		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:9"},"API_KEY":{}}}}`, key)
 }
 
-// digest is how a test writes the SHA-256 of a key.
+// digest returns a key's hex-encoded SHA-256.
 func digest(key string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(key))) }
 
-// keyStatus calls an API at a node with a key.
+// keyStatus sends a request with an API key and returns the status.
 func keyStatus(t *testing.T, n *nodetest.Node, domain, key string) int {
 	t.Helper()
 	req, err := http.NewRequest("GET", "http://"+n.ProxyAddr()+"/"+domain+"/x", nil)
@@ -358,7 +355,7 @@ func keyStatus(t *testing.T, n *nodetest.Node, domain, key string) int {
 	return r.status
 }
 
-// TestExistingKey: a client that moves in calls all nodes with the key that it has already.
+// TestExistingKey checks that a migrated client's existing key works at all nodes.
 func TestExistingKey(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 2)
@@ -383,7 +380,7 @@ func TestExistingKey(t *testing.T) {
 	if got := keyStatus(t, c.Nodes[0], "shop", key); got != 401 {
 		t.Errorf("the deleted key gets %d", got)
 	}
-	// A key that another region has created keeps its name.
+	// A key generated by another region keeps its prefix.
 	named := decodeInto[map[string]string](t, api(t, c.Nodes[0], "POST", path+"/keys", `{"sha256":"`+digest(key)+`","prefix":"tg_0aZ9bY8x"}`))
 	if named["prefix"] != "tg_0aZ9bY8x" {
 		t.Errorf("the answer is %v", named)
@@ -393,7 +390,7 @@ func TestExistingKey(t *testing.T) {
 	}
 }
 
-// takenIn is what a test reads of the answer to a change of many consumers.
+// takenIn is the response to a bulk import.
 type takenIn struct {
 	Created, Changed, Unchanged, Keys int
 	Changes                           []struct {
@@ -402,14 +399,14 @@ type takenIn struct {
 	}
 }
 
-// TestTakeInConsumers: a change of many consumers is made as a whole or not at all, a second one changes
-// nothing, and all keys work at all nodes when the answer comes.
+// TestTakeInConsumers checks that a bulk import is atomic and idempotent, and that all keys work at all nodes
+// once it returns.
 func TestTakeInConsumers(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
 	c.Raised()
 	c.Deploy(keyed("shop"))
-	const path, many = "/v1/domains/shop/consumers", 5000 // more than one entry of the log holds
+	const path, many = "/v1/domains/shop/consumers", 5000 // too many for one log entry
 	rows := make([]string, many)
 	key := func(i int) string { return fmt.Sprintf("kept-key-of-customer-%d", i) }
 	for i := range rows {
@@ -456,7 +453,7 @@ func TestTakeInConsumers(t *testing.T) {
 	if got := decodeInto[takenIn](t, api(t, c.Leader(), "POST", path, body(rows...))); got.Unchanged != many || got.Created+got.Changed+got.Keys != 0 {
 		t.Errorf("a second time, the answer is %+v", got)
 	}
-	if now := c.Leader().Store().Applied(); now > index+2 { // others are of the cluster itself
+	if now := c.Leader().Store().Applied(); now > index+2 { // allow for the cluster's own entries
 		t.Errorf("a change that changes nothing took %d entries of the log", now-index)
 	}
 	got := decodeInto[takenIn](t, api(t, c.Nodes[2], "POST", path, body(`{"id":"c7","labels":{"region":"","tier":"gold"}}`, `{"id":"c8","plan":"pro"}`)))
@@ -468,13 +465,11 @@ func TestTakeInConsumers(t *testing.T) {
 	}
 }
 
-// inService has the nodes that a load balancer would use. A node that is out of service is locked
-// for writing.
+// inService simulates a load balancer. A node is write-locked while it is out of service.
 type inService map[string]*sync.RWMutex
 
-// TestKeyChange: the cluster key changes node by node: first to the new key with the old one, then
-// to the new one alone. Clients notice nothing. Quotas, which need the other nodes, still work, and
-// so does the ordered certificate, which is encrypted.
+// TestKeyChange rotates the cluster key node by node, first to both keys and then to the new one alone. Clients
+// must not notice, and both quotas and the encrypted ACME certificate must keep working.
 func TestKeyChange(t *testing.T) {
 	t.Parallel()
 	ca := newTestCA(t)
@@ -540,9 +535,8 @@ func TestKeyChange(t *testing.T) {
 	c.Digest()
 }
 
-// TestMoveConsumersUnderLoad: 1,000 consumers move from a domain to a product while they call three
-// nodes. No call gets 401 or 403 for its key, and nobody is admitted more calls than the quota, although
-// the domain loses its own quota after the move.
+// TestMoveConsumersUnderLoad moves 1,000 consumers from an API to a product under load on three nodes. No key
+// may be rejected and no consumer may exceed its quota, even though the API's own quota is then removed.
 func TestMoveConsumersUnderLoad(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -581,7 +575,7 @@ func TestMoveConsumersUnderLoad(t *testing.T) {
 			t.Errorf("c%d at node %d gets %v", i, node, r)
 		}
 	}
-	// load makes n calls. Most are of the busy consumers, who use up their quota in the end.
+	// load sends n requests, mostly from busy consumers that eventually exhaust their quota.
 	load := func(n int, then func()) {
 		var callers sync.WaitGroup
 		var begun atomic.Int64
@@ -603,7 +597,7 @@ func TestMoveConsumersUnderLoad(t *testing.T) {
 	}
 	first := ""
 	load(2000, func() {
-		nodetest.Eventually(t, "no node is pending", func() bool { // a busy one may be: the administrator then repeats the command
+		nodetest.Eventually(t, "no node is pending", func() bool { // a busy node may be pending, in which case an operator would retry
 			r := api(t, c.Nodes[1], "POST", "/v1/domains/shop/move", `{"to":"partners"}`)
 			if r.is(t, 200); first == "" {
 				first = r.body
@@ -614,7 +608,7 @@ func TestMoveConsumersUnderLoad(t *testing.T) {
 			t.Errorf("the answer is %s", first)
 		}
 	})
-	c.Deploy(domain("")) // from now on, the quota of the product decides alone
+	c.Deploy(domain("")) // only the product's quota applies from here on
 	load(2400, func() {})
 	least := int64(most)
 	for i := range busy {

@@ -22,13 +22,12 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// specimen is a file in testdata/corpus. It has lines "name: value", a document of a kind that
-// people have, and the expected result.
+// specimen is a file in testdata/corpus, with "name: value" lines, a realistic spec and the expected result.
 type specimen struct {
 	file  string
 	head  map[string]string
-	text  string // the document in the file
-	input []byte // the imported document
+	text  string // the spec as stored in the file
+	input []byte // the spec as imported
 	want  string
 }
 
@@ -58,7 +57,7 @@ func readCorpus(t *testing.T) []specimen {
 	return corpus
 }
 
-// transform adds what a text file should not contain.
+// transform adds content that cannot be stored in a text file.
 func (s *specimen) transform() string {
 	text := s.text
 	if size, err := strconv.Atoi(s.head["size"]); err == nil {
@@ -123,7 +122,7 @@ func result(doc *catalog.Document, err error) string {
 	return b.String()
 }
 
-// TestCorpus imports every document of the corpus.
+// TestCorpus imports every spec in the corpus.
 func TestCorpus(t *testing.T) {
 	if raced {
 		t.Skip("one goroutine reads documents for minutes; make test does it")
@@ -135,7 +134,7 @@ func TestCorpus(t *testing.T) {
 	for _, s := range corpus {
 		doc, err := catalog.Parse(s.input, s.options())
 		got := result(doc, err)
-		if err == nil { // nodes parse the stored document again at each start
+		if err == nil { // nodes reparse the stored spec at each start
 			if stored, err := catalog.Parse(doc.JSON, catalog.ParseOptions{}); err != nil || !reflect.DeepEqual(stored.Domain, doc.Domain) {
 				t.Errorf("%s: the stored document is another domain: %v\n%s", s.file, err, doc.JSON)
 			}
@@ -205,8 +204,8 @@ func checkTable(t *testing.T, corpus []specimen) {
 	}
 }
 
-// TestCorpusRoundTrip imports, deploys, calls and exports each valid document of the corpus, then
-// imports the export. In both formats, the export is the same domain, and a second export is equal.
+// TestCorpusRoundTrip imports, deploys, calls, exports and reimports each valid spec. In both formats, the
+// export must describe the same API and be stable.
 func TestCorpusRoundTrip(t *testing.T) {
 	t.Parallel()
 	if raced {
@@ -229,12 +228,12 @@ func TestCorpusRoundTrip(t *testing.T) {
 		}
 		trips++
 		own := doc.Domain.Plugins.HTTPProxy.URL
-		base := "" // the document's own path, or that of its own HTTP_PROXY
+		base := "" // the base path from the spec or its HTTP_PROXY
 		if s.head["backend"] != "" {
 			_, base, _ = strings.Cut(strings.TrimPrefix(own, "http://"), "/")
 			base = strings.TrimSuffix("/"+base, "/")
 		}
-		deploy := strconv.FormatBool(len(doc.Domain.Endpoints) > 0) // a document without endpoints cannot be deployed
+		deploy := strconv.FormatBool(len(doc.Domain.Endpoints) > 0) // a spec without endpoints cannot be deployed
 		query := url.Values{"deploy": {deploy}, "replace": {"true"}, "endpointServer": {origin.URL}}
 		for _, name := range []string{"key", "name", "scheme"} {
 			if s.head[name] != "" {
@@ -277,7 +276,7 @@ func TestCorpusRoundTrip(t *testing.T) {
 	}
 }
 
-// put imports a document. It tries again if a busy machine was too slow.
+// put imports a spec, retrying if a busy machine times out.
 func put(t *testing.T, n *nodetest.Node, what, path, document string) {
 	t.Helper()
 	nodetest.Eventually(t, what+" is imported", func() bool {
@@ -289,7 +288,7 @@ func put(t *testing.T, n *nodetest.Node, what, path, document string) {
 	})
 }
 
-// callable returns an endpoint without access control; nil if there is none.
+// callable returns an endpoint without access control, or nil.
 func callable(doc *catalog.Document) *catalog.Endpoint {
 	d := doc.Domain
 	if d.Plugins.HMAC != nil || d.Plugins.JWT != nil || len(doc.Warnings) > 0 {
@@ -322,7 +321,7 @@ func samplePath(pattern string) string {
 	return u.EscapedPath()
 }
 
-// exported returns the document of a domain with its secrets.
+// exported returns an API's spec with its secrets.
 func exported(t *testing.T, n *nodetest.Node, key, accept string) string {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+n.AdminAddr()+"/v1/domains/"+key+"?secrets=true", nil)

@@ -15,8 +15,8 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// TestDiverged: somebody has changed the log of one node on its disk. The other nodes notice that
-// its state differs. The node decides no more calls and says why. The others continue.
+// TestDiverged tampers with one node's log on disk. The others must detect the divergence and carry on, while
+// that node stops deciding requests and reports why.
 func TestDiverged(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3, func(cfg *nodetest.Config) { cfg.CheckpointEvery = 100 * time.Millisecond })
@@ -45,7 +45,7 @@ func TestDiverged(t *testing.T) {
 	}
 }
 
-// falsify changes entries in a closed log: a member gets another address.
+// falsify edits a closed log to change a member's address.
 func falsify(t *testing.T, path, member string) {
 	t.Helper()
 	db, err := raftboltdb.NewBoltStore(path)

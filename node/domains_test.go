@@ -46,8 +46,7 @@ func conditionally(t *testing.T, n *nodetest.Node, method, path, body, limit str
 	return r
 }
 
-// TestETag: the ETag of a draft changes with each new draft, is the same at all nodes, and never
-// returns.
+// TestETag checks that a draft's ETag changes with each save, is the same at all nodes and is never reused.
 func TestETag(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -104,8 +103,8 @@ func TestETag(t *testing.T) {
 	}
 }
 
-// TestRacingAdministrators: several administrators read the same draft and change it at the same
-// time, through different nodes. Exactly one succeeds.
+// TestRacingAdministrators checks that exactly one of several concurrent conditional writes through different
+// nodes succeeds.
 func TestRacingAdministrators(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -143,8 +142,8 @@ func TestRacingAdministrators(t *testing.T) {
 	c.Digest()
 }
 
-// documented has documents of different forms. Each has the URLs that its readers would call, and
-// the path that the backend gets for them.
+// documented lists specs of various forms, with the URLs that they document and the path that the backend
+// should get.
 var documented = []struct{ query, document, urls, path string }{
 	{"", `{"openapi":"3.0.3","info":{"title":"absolute"},"servers":[{"url":"https://api.shop.example/v1"}],PATHS}`,
 		"https://api.shop.example/v1/items/7", "/v1/items/7"},
@@ -188,8 +187,7 @@ var documented = []struct{ query, document, urls, path string }{
 		"https://own.example/x/items/7 http://own.example/y/items/7", "/own/items/7"},
 }
 
-// TestDocumentedURLs: clients can call each API at exactly the URL in its document, with and
-// without TLS.
+// TestDocumentedURLs checks that each API is served at exactly its documented URL, with and without TLS.
 func TestDocumentedURLs(t *testing.T) {
 	t.Parallel()
 	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.RequestURI) }))
@@ -232,7 +230,7 @@ func TestDocumentedURLs(t *testing.T) {
 			_, rest, _ := strings.Cut(address, "://")
 			for i, scheme := range []string{"http", "https"} {
 				curl := exec.Command("curl", "-sS", "--max-time", "60", "--noproxy", "*", "--cacert", ca.file, "--connect-to", "::"+c.Nodes[i].ProxyAddr(), scheme+"://"+rest+"?a=b")
-				curl.Env = append(curl.Environ(), "LC_ALL=C.UTF-8") // so that curl accepts names with other letters
+				curl.Env = append(curl.Environ(), "LC_ALL=C.UTF-8") // so that curl accepts non-ASCII names
 				if out, err := curl.CombinedOutput(); err != nil || string(out) != d.path+"?a=b" {
 					t.Errorf("%v: %v, %s; want %s", curl.Args[len(curl.Args)-1], err, out, d.path)
 				}
@@ -241,8 +239,8 @@ func TestDocumentedURLs(t *testing.T) {
 	}
 }
 
-// TestPublicURLIsRefused: two live domains cannot have the same public URL, through any node, and
-// whether the URL comes with a document, a deploy or a roll back.
+// TestPublicURLIsRefused checks that two deployed APIs cannot share a public URL, whether through an import, a
+// deploy or a rollback at any node.
 func TestPublicURLIsRefused(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 2)
@@ -273,9 +271,8 @@ func TestPublicURLIsRefused(t *testing.T) {
 	}
 }
 
-// TestOwnAddressAsTarget: no document can send calls to the admin port or the cluster port of a
-// member, whether by the URL of a backend, by that of a Pre API, or by the one given beside the
-// document.
+// TestOwnAddressAsTarget checks that no backend, Pre API or backend override can point to a member's admin or
+// cluster port.
 func TestOwnAddressAsTarget(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 2, func(cfg *nodetest.Config) {
@@ -320,7 +317,7 @@ func TestOwnAddressAsTarget(t *testing.T) {
 			t.Errorf("%s beside a document: %v", name, r)
 		}
 	}
-	// Other ports of the same host and client ports are allowed.
+	// Client ports and other ports on the same host are allowed.
 	for _, good := range []string{"http://" + first.ProxyAddr(), "http://" + strings.Split(first.AdminAddr(), ":")[0] + ":1", "http://localhost:1"} {
 		if r := api(t, first, "POST", "/v1/domains?dryRun=true", proxy(good)); r.status != 200 {
 			t.Errorf("%s: %v", good, r)
@@ -328,8 +325,7 @@ func TestOwnAddressAsTarget(t *testing.T) {
 	}
 }
 
-// TestTargetOnAllAddresses: a port that listens on all addresses is recognized under every name of
-// the machine.
+// TestTargetOnAllAddresses checks that a wildcard listener is recognized under all of the machine's names.
 func TestTargetOnAllAddresses(t *testing.T) {
 	t.Parallel()
 	cfg := alone(t)
@@ -355,8 +351,8 @@ func TestTargetOnAllAddresses(t *testing.T) {
 	}
 }
 
-// TestWhatHasNoEffect: a response says if a part of the request has no effect: a note without a
-// revision, or keys for a domain that needs none.
+// TestWhatHasNoEffect checks the warnings for a note without a new revision, and for keys on an API that needs
+// none.
 func TestWhatHasNoEffect(t *testing.T) {
 	t.Parallel()
 	n := nodetest.Start(t, 1).Nodes[0]
@@ -378,12 +374,11 @@ func TestWhatHasNoEffect(t *testing.T) {
 	}
 }
 
-// TestServedByAll: when a deploy has answered, every node serves it, except those in the response.
+// TestServedByAll checks that after a deploy, every node not listed as pending serves it.
 func TestServedByAll(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
-	// deploy deploys a domain that answers with body. A busy machine may change the leader
-	// meanwhile.
+	// deploy deploys an API that responds with body. Leadership may move on a busy machine.
 	deploy := func(through func() *nodetest.Node, body string) (pending []string) {
 		t.Helper()
 		nodetest.Eventually(t, "a deploy", func() bool {
@@ -417,9 +412,8 @@ func TestServedByAll(t *testing.T) {
 	}
 }
 
-// TestUnreadDocument: a newer release has saved a live document that this release cannot read. A
-// node that already serves the API continues with the document before. A node that has never served
-// it is not ready.
+// TestUnreadDocument deploys a spec that this release cannot parse. A node that was serving the API keeps the
+// previous revision, and a node that never served it is not ready.
 func TestUnreadDocument(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 1)
@@ -443,7 +437,7 @@ func TestUnreadDocument(t *testing.T) {
 	})
 }
 
-// largeDocument returns a document of that size that compresses badly.
+// largeDocument returns a spec of the given size that compresses poorly.
 func largeDocument(size int) string {
 	r := rand.NewChaCha8([32]byte{1})
 	raw := make([]byte, 900)
@@ -456,8 +450,8 @@ func largeDocument(size int) string {
 		`},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:9"}}}}`
 }
 
-// TestLargeImportOverASlowLink: the nodes have connections of 20 Mbit/s. A follower and the leader
-// import and deploy a large document, while the log still decides calls.
+// TestLargeImportOverASlowLink deploys a large spec through a follower and the leader over 20 Mbit/s links,
+// while the log keeps deciding requests.
 func TestLargeImportOverASlowLink(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -465,7 +459,7 @@ func TestLargeImportOverASlowLink(t *testing.T) {
 	}
 	c := nodetest.Start(t, 3, func(cfg *nodetest.Config) { cfg.MinLease, cfg.ElectionTimeout = 1_000_000, 10*time.Second })
 	c.Deploy(document([][2]int{{1_000_000, 3600}}, nil))
-	c.Raised() // with older rules, the document would be a single entry
+	c.Raised() // at an older feature level, the spec would be a single entry
 	leader := c.Leader()
 	term := leader.Store().Term()
 	c.Throttle(20_000_000 / 8)
@@ -494,8 +488,7 @@ func TestLargeImportOverASlowLink(t *testing.T) {
 	for i, n := range c.Nodes {
 		before := decided.Load()
 		body := strings.Replace(large, `"Large"`, fmt.Sprintf(`"Large %d"`, i), 1)
-		// A busy machine may cost the cluster its leader. The test then tries again, as the
-		// response says.
+		// Retry, as the response advises, if a busy machine loses the leader.
 		nodetest.Eventually(t, fmt.Sprintf("%d bytes are imported at %s", len(body), n.ID), func() bool {
 			r := api(t, n, "POST", "/v1/domains?deploy=true&replace=true", body)
 			if r.status != 200 {

@@ -10,8 +10,8 @@ import (
 	"github.com/tollgate/tollgate/proxy/plugin"
 )
 
-// TestExplainAndDiff: explain uses what the node serves, and no units. diff shows what a deploy
-// would change. Neither shows a secret.
+// TestExplainAndDiff checks that explain uses the deployed state without consuming quota, that diff shows
+// pending changes, and that neither reveals a secret.
 func TestExplainAndDiff(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 1)
@@ -65,7 +65,7 @@ func TestExplainAndDiff(t *testing.T) {
 		`{"path":"$.info.title","draft":"Store","deployed":"Shop"},` +
 		`{"path":"$['x-toastcloud-apigw'].plugins.HMAC.secretKey","draft":"********","deployed":"********"}],"truncated":false}`)
 	e := explain(signed)
-	if e.Response == nil || e.Response.ResultCode != 20004 || e.Domain.Name != "Shop" { // the quota refuses first
+	if e.Response == nil || e.Response.ResultCode != 20004 || e.Domain.Name != "Shop" { // the quota rejects it first
 		t.Errorf("explained as %+v", e)
 	}
 	found := ""
@@ -81,8 +81,8 @@ func TestExplainAndDiff(t *testing.T) {
 	}
 }
 
-// TestExplainQuota: explain names the condition that refuses a call, its caller and the end of the
-// window, exactly like the call itself. It uses no units.
+// TestExplainQuota checks that explain names the same limit, caller and window end as the real rejection,
+// without consuming quota.
 func TestExplainQuota(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -104,7 +104,7 @@ func TestExplainQuota(t *testing.T) {
 		t.Helper()
 		var e proxy.Explanation
 		why, decisions := "", ""
-		for range 2 { // the second call meets the counter of the first
+		for range 2 { // the second request sees the first one's counter
 			nodetest.Eventually(t, "the leader tells the counters within 2 s", func() bool {
 				e, why, decisions = proxy.Explanation{}, "", ""
 				api(t, c.Nodes[node], "POST", "/v1/explain", fmt.Sprintf(`{"method":"GET","url":"/q%s","headers":{"X-Api-Key":%q}}`, path, keys[who])).into(t, &e)
@@ -133,7 +133,7 @@ func TestExplainQuota(t *testing.T) {
 	agree(2, "kim", "/few", 20004, "the endpoint's quota of 2 per 3600 s is used up until 20")
 	agree(0, "lee", "/few", 20004, "the endpoint's quota of 2 per 3600 s is used up until 20")
 	api(t, c.Nodes[0], "POST", "/v1/domains/q/quota/adjust", `{"endpoint":"GET /few","window":3600,"add":-1}`).is(t, 200)
-	agree(0, "lee", "/few", 20004, "the endpoint's quota of 1 per 3600 s is used up until 20") // an adjusted maximum, not that of the document
+	agree(0, "lee", "/few", 20004, "the endpoint's quota of 1 per 3600 s is used up until 20") // the adjusted limit, not the spec's
 	agree(1, "kim", "/x", 0, "")
 	agree(2, "kim", "/x", 20004, "the domain's quota of 3 per 3600 s by consumer (kim) is used up until 20")
 	agree(0, "lee", "/x", 0, "")

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// HangIn makes a part of the node hang when it stops, as a disk can do. release returns when the part has stopped:
-// until then, it may write files.
+// HangIn makes a component hang on shutdown, as a stuck disk would. release unblocks it and waits, since it may
+// still write files.
 func (n *Node) HangIn(name string) (release func()) {
 	hang, stopped := make(chan struct{}), make(chan struct{})
 	for i, s := range n.started {
@@ -32,7 +32,7 @@ func ComplainAfter(d time.Duration) (restore func()) {
 	return func() { firstWarning = before }
 }
 
-// StopSteps returns the names of the parts in the order in which they stop.
+// StopSteps returns the component names in shutdown order.
 func (n *Node) StopSteps() []string {
 	var names []string
 	for i := len(n.started) - 1; i >= 0; i-- {
@@ -52,5 +52,5 @@ func StopStepTimes() (sum time.Duration) {
 // LimitOf returns the name of the setting in proxy.Config.
 func LimitOf(s Setting) string { return s.limit }
 
-// FlushStats writes the minutes that have ended by the clock of the node.
+// FlushStats writes the minutes that have ended on the node's clock.
 func (n *Node) FlushStats() { n.stats.Flush(false) }

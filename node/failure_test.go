@@ -13,9 +13,9 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// TestLeaderKilled: the leader dies under load. The cluster never admits more than the limit, and
-// nothing after a 20004. It loses only what the dead node held (promise 2 of docs/quotas.md): its
-// running calls and its leases, which are at most half of its share in a round.
+// TestLeaderKilled kills the leader under load. The cluster must never exceed the limit or admit after a 20004.
+// It may only lose the dead node's in-flight requests and leases (guarantee 2 in docs/quotas.md), which are at
+// most half of its share in a round.
 func TestLeaderKilled(t *testing.T) {
 	t.Parallel()
 	const limit, clients = 3000, 48
@@ -32,8 +32,7 @@ func TestLeaderKilled(t *testing.T) {
 	}
 }
 
-// killLeader kills the leader after half of the limit. The others use the rest, and the node
-// returns.
+// killLeader kills the leader halfway through the limit, lets the others use the rest, and restarts it.
 func killLeader(c *nodetest.Cluster, clients, limit int) *tally {
 	leader := c.Leader()
 	var got tally
@@ -41,7 +40,7 @@ func killLeader(c *nodetest.Cluster, clients, limit int) *tally {
 	half, once := make(chan struct{}), sync.Once{}
 	for i := range clients {
 		nd := c.Nodes[i%3]
-		cl := nd.Cluster() // after the death of the node, nd has no cluster
+		cl := nd.Cluster() // nd has no cluster once it is killed
 		wg.Go(func() {
 			for !got.exhausted.Load() {
 				before := got.undecided.Load()
@@ -65,8 +64,7 @@ func killLeader(c *nodetest.Cluster, clients, limit int) *tally {
 	return &got
 }
 
-// TestLeaderKilledStrictly: if each unit needs the log, the cluster loses at most the running calls
-// of the dead leader.
+// TestLeaderKilledStrictly checks that without leases, only the dead leader's in-flight requests can be lost.
 func TestLeaderKilledStrictly(t *testing.T) {
 	t.Parallel()
 	const limit, clients = 3000, 48
@@ -82,11 +80,11 @@ func TestLeaderKilledStrictly(t *testing.T) {
 	}
 }
 
-// TestMinorityDecidesNothing: a node without the others answers neither 200 nor 20004. When it is
-// back, it works as before.
+// TestMinorityDecidesNothing checks that a partitioned node returns neither 200 nor 20004, and recovers when it
+// rejoins.
 func TestMinorityDecidesNothing(t *testing.T) {
 	t.Parallel()
-	// No call of the others may give up: it would hold a unit until it is taken back.
+	// Requests at the other nodes must not time out, or they would hold a unit until it is refunded.
 	c := nodetest.Start(t, 3, wait(5*time.Second))
 	c.Deploy(document([][2]int{{5, 3600}}, nil))
 	cut := c.Leader()
@@ -118,15 +116,15 @@ func TestMinorityDecidesNothing(t *testing.T) {
 		got.call(cut.Cluster().Take, endpoint)
 		return got.exhausted.Load()
 	})
-	// Two calls of the others and three of this node. The calls that gave up were taken back.
+	// The others admitted two requests and this node three. Those that timed out were refunded.
 	if n := got.admitted.Load(); n != 3 {
 		t.Errorf("admitted %d, want the 3 that were left of 5", n)
 	}
 	c.Digest()
 }
 
-// TestServesWithoutLeader: a node without a leader still accepts clients, and serves domains
-// without quotas.
+// TestServesWithoutLeader checks that a leaderless node still accepts connections and serves APIs without
+// quotas.
 func TestServesWithoutLeader(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 2)
@@ -144,8 +142,7 @@ func TestServesWithoutLeader(t *testing.T) {
 	}
 }
 
-// TestWholeClusterRestarts: after a restart of all nodes, counters, drafts and live domains are as
-// before.
+// TestWholeClusterRestarts checks that counters, drafts and deploys survive a restart of all nodes.
 func TestWholeClusterRestarts(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -173,8 +170,7 @@ func TestWholeClusterRestarts(t *testing.T) {
 	}
 }
 
-// TestSnapshotRestore: a node that was down for too long gets a snapshot, and then has the same
-// state as the others.
+// TestSnapshotRestore checks that a node that fell too far behind catches up from a snapshot.
 func TestSnapshotRestore(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -198,12 +194,12 @@ func TestSnapshotRestore(t *testing.T) {
 	}
 }
 
-// wait sets how long calls wait for a decision.
+// wait sets QuotaWait.
 func wait(d time.Duration) nodetest.Option {
 	return func(cfg *nodetest.Config) { cfg.QuotaWait = d }
 }
 
-// TestMembership: each node, also the leader, can leave and return.
+// TestMembership checks that every node, including the leader, can leave and rejoin.
 func TestMembership(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -217,8 +213,7 @@ func TestMembership(t *testing.T) {
 			via = n
 		}
 	}
-	// If the third node is too busy to answer, the cluster refuses the leave. The test then tries
-	// again.
+	// The leave is rejected if the third node is too busy to respond, so retry.
 	nodetest.Eventually(t, "the leader leaves", func() bool {
 		err := via.Cluster().Leave(ctx, leaver.ID)
 		if err != nil && !strings.Contains(err.Error(), "bring the others back first") {
@@ -237,7 +232,7 @@ func TestMembership(t *testing.T) {
 	leaver.Stop()
 	leaver.Start()
 	if leaver == c.Nodes[0] { // the first node was started with --bootstrap, not with --join
-		nodetest.Eventually(t, "it returns", func() bool { // a busy node may not say in time who it is
+		nodetest.Eventually(t, "it returns", func() bool { // a busy node may not identify itself in time
 			err := via.Cluster().Join(ctx, leaver.Self())
 			if err != nil {
 				t.Log(err)

@@ -14,19 +14,19 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
-// web is a client without kept connections, so each call needs a new one.
+// web is a client with keep-alives disabled.
 var web = &http.Client{
 	Transport:     &http.Transport{DisableKeepAlives: true},
 	Timeout:       nodetest.Timeout,
 	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 }
 
-// reply is the response of a node, at its admin port or client port.
+// reply is a response from a node's admin or client port.
 type reply struct {
 	status int
 	header http.Header
 	body   string
-	// code and message are those of an error of the gateway.
+	// code and message are set for a gateway error.
 	code    int
 	message string
 	errors  []struct{ Path, Message string }
@@ -55,7 +55,7 @@ func (r reply) into(t *testing.T, v any) {
 	}
 }
 
-// call sends a request. A body is JSON.
+// call sends a request with an optional JSON body.
 func call(t *testing.T, client *http.Client, method, addr, path, body string) reply {
 	t.Helper()
 	r, err := tryCall(client, method, addr, path, body)
@@ -101,7 +101,7 @@ func send(client *http.Client, req *http.Request) (reply, error) {
 	return r, nil
 }
 
-// api calls the admin API of a node. After a change, all members serve it.
+// api calls a node's admin API. After a change, it waits until all members serve it.
 func api(t *testing.T, n *nodetest.Node, method, path, body string) reply {
 	t.Helper()
 	begin := time.Now()
@@ -112,15 +112,15 @@ func api(t *testing.T, n *nodetest.Node, method, path, body string) reply {
 	return r
 }
 
-// spread waits for the members that a busy machine has kept silent. The response to a change names most of
-// them as pending, and waits a second for each.
+// spread waits for members that were too busy to confirm a change. The response lists most of them as pending,
+// after waiting a second for each.
 func spread(n *nodetest.Node, r reply, begin time.Time) {
 	if r.status == http.StatusOK && (strings.Contains(r.body, `"pending":["`) || time.Since(begin) >= time.Second) {
 		n.Spread()
 	}
 }
 
-// apiAtOnce returns when the node has answered.
+// apiAtOnce is like api, but returns as soon as the node responds.
 func apiAtOnce(t *testing.T, n *nodetest.Node, method, path, body string) reply {
 	t.Helper()
 	r, err := withLeader(func() (reply, error) { return tryCall(web, method, n.AdminAddr(), path, body) })
@@ -130,18 +130,18 @@ func apiAtOnce(t *testing.T, n *nodetest.Node, method, path, body string) reply 
 	return r
 }
 
-// withLeader sends a request again if a busy machine has cost the cluster its leader: then, nothing was changed.
+// withLeader retries a request that failed for lack of a leader, which means that nothing was changed.
 func withLeader(send func() (reply, error)) (r reply, err error) {
 	for deadline := time.Now().Add(nodetest.Timeout); ; {
 		r, err = send()
 		if err != nil || !r.says("the cluster has no leader now") || time.Now().After(deadline) {
 			return r, err
 		}
-		time.Sleep(2 * time.Millisecond) // between two attempts, not for a state
+		time.Sleep(2 * time.Millisecond) // retry interval
 	}
 }
 
-// lockedBuffer is a log that a test reads while a node writes it.
+// lockedBuffer is a buffer that is safe for concurrent use.
 type lockedBuffer struct {
 	mu   sync.Mutex
 	text strings.Builder

@@ -17,7 +17,7 @@ import (
 	"github.com/tollgate/tollgate/store"
 )
 
-// wipe empties the data directory of a stopped node.
+// wipe empties a stopped node's data directory.
 func wipe(t *testing.T, n *nodetest.Node) {
 	t.Helper()
 	if err := os.RemoveAll(n.Config().DataDir); err != nil {
@@ -25,14 +25,13 @@ func wipe(t *testing.T, n *nodetest.Node) {
 	}
 }
 
-// readyz returns the response of /readyz.
 func readyz(t *testing.T, n *nodetest.Node) reply {
 	t.Helper()
 	return api(t, n, "GET", "/readyz", "")
 }
 
-// TestWipedFounder: the first node has lost its disk and starts with its old command line. It
-// creates no second cluster, because the others still dial it. It names their cluster.
+// TestWipedFounder restarts the first node with an empty disk and its old command line. Because the others
+// still dial it, it must report their cluster instead of creating a second one.
 func TestWipedFounder(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -40,7 +39,7 @@ func TestWipedFounder(t *testing.T) {
 	id := founder.Store().ClusterID()
 	founder.Stop()
 	wipe(t, founder)
-	founder.Config().FoundingWait = 10 * time.Second // the others are as busy as this machine
+	founder.Config().FoundingWait = 10 * time.Second // the others may be slow to dial on a busy machine
 	founder.Start()
 	select {
 	case <-founder.Done():
@@ -55,8 +54,8 @@ func TestWipedFounder(t *testing.T) {
 	}
 }
 
-// TestFounderIsClaimed: a node has created a cluster before it could hear the others. When it hears
-// them, it serves no clients.
+// TestFounderIsClaimed checks that a node that bootstrapped before hearing from its old cluster stops serving
+// once it does.
 func TestFounderIsClaimed(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -66,14 +65,14 @@ func TestFounderIsClaimed(t *testing.T) {
 	wipe(t, founder)
 	founder.Isolate()
 	founder.Start()
-	founder.WaitReady() // nobody has claimed it yet
+	founder.WaitReady() // no conflict yet
 	founder.Rejoin()
 	nodetest.Eventually(t, "it is not ready, and says why", func() bool {
 		r := readyz(t, founder)
 		return r.status == 503 && strings.Contains(r.body, "cluster "+id)
 	})
 	nodetest.Eventually(t, "it refuses clients", func() bool { return refusesClients(founder.ProxyAddr()) })
-	// Claims have no effect on a cluster with several members, even while its leader changes.
+	// A conflict has no effect on a cluster with several members, even during a leader change.
 	nodetest.Eventually(t, "a member of the cluster is ready", func() bool {
 		r := readyz(t, c.Nodes[1])
 		if r.status != 200 && !strings.Contains(r.body, "member: ok") {
@@ -83,8 +82,8 @@ func TestFounderIsClaimed(t *testing.T) {
 	})
 }
 
-// TestFoundTogether: nodes with the same command line, which names all of them, create one cluster,
-// whatever their order. Until the last one is there, nobody creates it.
+// TestFoundTogether checks that nodes with identical command lines form one cluster in any start order, and
+// only once all are up.
 func TestFoundTogether(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 0)
@@ -99,7 +98,7 @@ func TestFoundTogether(t *testing.T) {
 	c.Nodes[2].Start()
 	c.Nodes[0].Start()
 	for range 20 {
-		time.Sleep(20 * time.Millisecond) // some time for what must not happen
+		time.Sleep(20 * time.Millisecond) // time for a premature bootstrap to show
 		if c.Nodes[0].Store().ClusterID() != "" || c.Nodes[2].Store().ClusterID() != "" {
 			t.Fatal("a cluster was founded while a node was missing")
 		}
@@ -115,7 +114,7 @@ func TestFoundTogether(t *testing.T) {
 		}
 		nodetest.Eventually(t, n.ID+" knows three members", func() bool { return len(n.Store().Servers().List) == 3 })
 	}
-	// An empty node with the same command line returns to its cluster.
+	// A wiped node with the same command line rejoins its cluster.
 	last := c.Nodes[0]
 	last.Stop()
 	wipe(t, last)
@@ -126,7 +125,7 @@ func TestFoundTogether(t *testing.T) {
 	}
 }
 
-// TestMoved: the cluster finds a follower that returns with new addresses.
+// TestMoved checks that a follower can return with new addresses.
 func TestMoved(t *testing.T) {
 	t.Parallel()
 	for name, option := range map[string]nodetest.Option{"plain": func(*nodetest.Config) {}, "secured": secured(t)} {
@@ -159,7 +158,7 @@ func TestMoved(t *testing.T) {
 	}
 }
 
-// TestAllMoved: if all nodes return with new addresses, they find each other through --join.
+// TestAllMoved checks that nodes find each other through --join after all addresses change.
 func TestAllMoved(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -197,7 +196,7 @@ func TestAllMoved(t *testing.T) {
 	}
 }
 
-// TestCopiedDirectory: the cluster refuses a copy of a member that runs beside it. The copy says
+// TestCopiedDirectory checks that the cluster rejects a copy of a running member, and that the copy reports
 // why.
 func TestCopiedDirectory(t *testing.T) {
 	t.Parallel()
@@ -226,7 +225,7 @@ func TestCopiedDirectory(t *testing.T) {
 	if s := c.Nodes[0].Store().Servers().Find(original.ID); s.Address != original.ClusterAddr() {
 		t.Errorf("the membership has %s at %s", original.ID, s.Address)
 	}
-	// With another ID, the node refuses the directory.
+	// With a different ID, the node rejects the directory.
 	cfg := *twin.Config()
 	twin.Stop()
 	cfg.ID = "n9"
@@ -238,9 +237,8 @@ func TestCopiedDirectory(t *testing.T) {
 	}
 }
 
-// TestNoQuorum: without a majority, calls that need a common decision soon get 503 with
-// Retry-After. A node still answers what it knows. When the majority is back, everything is as
-// before.
+// TestNoQuorum checks that without a quorum, requests that need consensus fail quickly with 503 and
+// Retry-After, while local reads still work. Everything recovers when the quorum returns.
 func TestNoQuorum(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3, wait(300*time.Millisecond))
@@ -258,7 +256,7 @@ func TestNoQuorum(t *testing.T) {
 		})
 	}
 	left := c.Nodes[0]
-	// An undecided call may be counted and taken back. This opens a window without any use.
+	// An undecided request may be counted and then refunded, which opens an empty window.
 	window, before := regexp.MustCompile(`"windowEndsAt":[^}]*`), ""
 	nodetest.Eventually(t, "only the admitted calls count", func() bool {
 		before = window.ReplaceAllString(picture(t, left), "")
@@ -360,7 +358,7 @@ func TestNoQuorum(t *testing.T) {
 	c.Digest()
 }
 
-// TestMembersByHTTP: nodes join, lead and leave through the admin API.
+// TestMembersByHTTP tests join, transfer and leave through the admin API.
 func TestMembersByHTTP(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -372,13 +370,13 @@ func TestMembersByHTTP(t *testing.T) {
 		}
 	}
 	nd := c.Add()
-	nd.Start() // waits until somebody adds it
+	nd.Start() // waits to be added
 	self := nd.Self()
 	join, err := json.Marshal(map[string]any{"id": self.ID, "clusterAddress": self.ClusterAddress, "adminAddress": self.AdminAddress, "proxyAddress": self.ProxyAddress, "voter": true})
 	if err != nil {
 		t.Fatal(err)
 	}
-	// check compares what all members show.
+	// check verifies every member's view.
 	check := func(voters ...string) {
 		t.Helper()
 		for _, n := range c.Up() {
@@ -409,7 +407,7 @@ func TestMembersByHTTP(t *testing.T) {
 	}
 	nd.WaitReady()
 	check("n1", "n2", "n3", "n4")
-	// willing repeats a change that the cluster refuses because a member is too busy to answer.
+	// willing retries a change that is rejected because a member is too busy to respond.
 	willing := func(path, body string) {
 		t.Helper()
 		nodetest.Eventually(t, path+" "+body, func() bool {

@@ -18,7 +18,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
-// alone returns the configuration of a single node, with ports that stay free.
+// alone returns a single-node configuration with ports that stay free.
 func alone(t *testing.T) node.Config {
 	return node.Config{
 		ID: "n1", DataDir: filepath.Join(t.TempDir(), "n1"), Bootstrap: true,
@@ -37,7 +37,7 @@ func listening(t *testing.T) net.Listener {
 	return ln
 }
 
-// nothingLeft checks that a node that is not running holds no port.
+// nothingLeft checks that a stopped node holds no ports.
 func nothingLeft(t *testing.T, cfg node.Config) {
 	t.Helper()
 	for _, addr := range []string{cfg.Listen, cfg.Admin, cfg.Cluster} {
@@ -59,8 +59,8 @@ func refusesClients(addr string) bool {
 	return errors.Is(err, syscall.ECONNREFUSED)
 }
 
-// TestPortTaken: if a port is in use, the error names the flag and the address, and nothing is left
-// behind. When the port is free, the node starts.
+// TestPortTaken checks that a port conflict names the flag and address and leaves nothing behind, and that the
+// node starts once the port is free.
 func TestPortTaken(t *testing.T) {
 	for _, flag := range []string{"listen", "admin", "cluster"} {
 		t.Run(flag, func(t *testing.T) {
@@ -95,8 +95,8 @@ func TestPortTaken(t *testing.T) {
 	}
 }
 
-// TestDataDirectory: if a node cannot use its directory, the error names the directory and the
-// reason, and nothing is left behind. A node that already runs there is not disturbed.
+// TestDataDirectory checks that an unusable data directory gives a clear error, leaves nothing behind and
+// doesn't disturb a node that is already using it.
 func TestDataDirectory(t *testing.T) {
 	t.Parallel()
 	var used *nodetest.Config
@@ -136,8 +136,7 @@ func TestDataDirectory(t *testing.T) {
 	}
 }
 
-// TestBootstrapAgain: the command line that created a cluster also starts the node again, without a
-// new cluster.
+// TestBootstrapAgain checks that restarting with --bootstrap doesn't create a new cluster.
 func TestBootstrapAgain(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 1)
@@ -165,8 +164,7 @@ func TestBootstrapAgain(t *testing.T) {
 	}
 }
 
-// TestMemberWithBootstrap: --bootstrap has no effect on a node with state, whoever created the
-// cluster.
+// TestMemberWithBootstrap checks that --bootstrap has no effect on any node with state.
 func TestMemberWithBootstrap(t *testing.T) {
 	t.Parallel()
 	var cfg *nodetest.Config
@@ -183,7 +181,7 @@ func TestMemberWithBootstrap(t *testing.T) {
 	c.Digest()
 }
 
-// slowDomain returns a domain "slow" whose backend waits for the test before it answers.
+// slowDomain returns an API named "slow" whose backend blocks until the test releases it.
 func slowDomain(t *testing.T) (document string, arrived <-chan struct{}, response chan<- struct{}) {
 	t.Helper()
 	came, do := make(chan struct{}, 16), make(chan struct{})
@@ -201,7 +199,7 @@ func slowDomain(t *testing.T) (document string, arrived <-chan struct{}, respons
 			"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":1000,"resetTimeSeconds":3600}]}}}}`, came, do
 }
 
-// TestGracefulStop: a leader that stops finishes its calls, refuses new connections, and hands over
+// TestGracefulStop checks that a stopping leader drains its requests, refuses new connections and transfers
 // leadership.
 func TestGracefulStop(t *testing.T) {
 	t.Parallel()
@@ -235,9 +233,9 @@ func TestGracefulStop(t *testing.T) {
 	}
 
 	stopped := make(chan error, 1)
-	stopping := leader.Node // after the stop, leader has no node
+	stopping := leader.Node // leader.Node is nil after the stop
 	go func() { stopped <- stopping.Close(context.Background()) }()
-	// While the node stops, it says so.
+	// The node reports that it is stopping.
 	nodetest.Eventually(t, "the node is not ready", func() bool { return !stopping.Ready() })
 	if r := call(t, web, "GET", admin, "/readyz", ""); r.status != 503 || !strings.Contains(r.body, "serving: stopping\n") || r.header.Get("Retry-After") == "" {
 		t.Errorf("/readyz: %v", r)
@@ -282,7 +280,7 @@ func TestGracefulStop(t *testing.T) {
 	c.Digest()
 }
 
-// TestDrainTimeout: a node stops although calls do not end.
+// TestDrainTimeout checks that a node stops even if requests never finish.
 func TestDrainTimeout(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 1, func(cfg *nodetest.Config) { cfg.DrainTimeout = 200 * time.Millisecond })
@@ -305,7 +303,7 @@ func TestDrainTimeout(t *testing.T) {
 	<-ended
 }
 
-// TestNotReady: a node without a cluster refuses clients, says why it is not ready, and is alive.
+// TestNotReady checks that a node without a cluster is live, refuses clients and reports why it is not ready.
 func TestNotReady(t *testing.T) {
 	defer node.ComplainAfter(time.Millisecond)()
 	var log lockedBuffer
@@ -334,7 +332,7 @@ func TestNotReady(t *testing.T) {
 	}
 }
 
-// TestOpenGivesUp: if the start takes too long, nothing is left behind.
+// TestOpenGivesUp checks that a startup timeout leaves nothing behind.
 func TestOpenGivesUp(t *testing.T) {
 	cfg := alone(t)
 	before := runtime.NumGoroutine()
@@ -348,8 +346,8 @@ func TestOpenGivesUp(t *testing.T) {
 	nothingLeft(t, cfg)
 }
 
-// TestLameDuck: a node that was told to stop reports this at once, serves for the time of
-// --lame-duck, and then refuses connections.
+// TestLameDuck checks that a stopping node fails readiness immediately, serves for --lame-duck and then refuses
+// connections.
 func TestLameDuck(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 1, func(cfg *nodetest.Config) { cfg.LameDuck = node.MaxLameDuck })
@@ -396,7 +394,7 @@ func TestLameDuck(t *testing.T) {
 	n.Node = nil
 }
 
-// TestNoLameDuckWithoutClients: a node that never served clients does not wait for them.
+// TestNoLameDuckWithoutClients checks that a node that never served skips the lame-duck period.
 func TestNoLameDuckWithoutClients(t *testing.T) {
 	t.Parallel()
 	n := nodetest.Start(t, 0).Add(func(cfg *nodetest.Config) { cfg.LameDuck = node.MaxLameDuck })
@@ -404,8 +402,8 @@ func TestNoLameDuckWithoutClients(t *testing.T) {
 	n.Stop() // otherwise, the test never ends
 }
 
-// TestHangingStep: whichever part hangs, all others stop, the error names the part, and the node
-// stops in time.
+// TestHangingStep checks that whichever component hangs, the others stop, the error names it and Close returns
+// in time.
 func TestHangingStep(t *testing.T) {
 	t.Parallel()
 	probe := nodetest.Start(t, 1)
@@ -431,7 +429,7 @@ func TestHangingStep(t *testing.T) {
 			if want := name + ": hangs; it was left behind"; err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("the error is %v, want %q", err, want)
 			}
-			// StopGrace limits the timers. A busy machine needs longer.
+			// StopGrace bounds the timers, but a busy machine can take longer.
 			if took > nodetest.Timeout {
 				t.Errorf("the stop took %v", took)
 			}
@@ -442,7 +440,7 @@ func TestHangingStep(t *testing.T) {
 	}
 }
 
-// TestStopTimesFit: the sum of all stopWithin is less than StopGrace.
+// TestStopTimesFit checks that the sum of all stopWithin is less than StopGrace.
 func TestStopTimesFit(t *testing.T) {
 	t.Parallel()
 	if sum := node.StopStepTimes(); sum > node.StopGrace {
@@ -450,8 +448,7 @@ func TestStopTimesFit(t *testing.T) {
 	}
 }
 
-// TestStopDuringAdminCall: a node stops although an admin call does not end, such as one whose body
-// never arrives.
+// TestStopDuringAdminCall checks that a node stops despite an admin request whose body never arrives.
 func TestStopDuringAdminCall(t *testing.T) {
 	t.Parallel()
 	cfg := alone(t)

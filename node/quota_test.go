@@ -16,8 +16,8 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// document returns a domain "d" with quotas for the domain and for GET /x/**. Each condition is a
-// maximum and a number of seconds.
+// document returns an API named "d" with API-level quotas and quotas for GET /x/**. Each is a limit and a
+// window in seconds.
 func document(domain, endpoint [][2]int) string {
 	beans := func(list [][2]int) string {
 		s := ""
@@ -49,13 +49,13 @@ type takeFunc = func(*quota.Request) (quota.Verdict, error)
 // tally is the result of a load.
 type tally struct {
 	admitted, refused, undecided atomic.Int64
-	// late counts admitted calls that began after a 20004.
+	// late counts admitted requests that started after a 20004.
 	late atomic.Int64
 	// exhausted is true after the first 20004.
 	exhausted atomic.Bool
 }
 
-// load makes calls from several clients through all nodes, one call at a time for each client.
+// load runs several sequential clients across all nodes.
 func load(c *nodetest.Cluster, clients, calls int, endpoint string, t *tally) {
 	var wg sync.WaitGroup
 	nodes := c.Up()
@@ -87,8 +87,8 @@ func (t *tally) call(take takeFunc, endpoint string) {
 	}
 }
 
-// TestExactlyTheLimit: 64 clients on three nodes get exactly the limit, whichever condition is the
-// smallest, and nothing after a refusal.
+// TestExactlyTheLimit checks that 64 clients on three nodes get exactly the smallest limit, and nothing after a
+// rejection.
 func TestExactlyTheLimit(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -116,14 +116,14 @@ func TestExactlyTheLimit(t *testing.T) {
 	c.Digest()
 }
 
-// TestEveryWindowIsExact: under load, each window of a second admits exactly its maximum. A window
-// begins with the first call after the one before. So the first call after n full windows comes at
-// least n seconds after the very first.
+// TestEveryWindowIsExact checks that each one-second window admits exactly its limit under load. A window opens
+// with the first request after the previous one ends, so the first request after n full windows comes at least
+// n seconds after the very first.
 func TestEveryWindowIsExact(t *testing.T) {
 	t.Parallel()
 	const limit, windows = 200, 5
-	// The time of the cluster is in ms. A stamp is up to 2 ms late: one at the beginning of the
-	// term, one since then.
+	// Cluster time is in milliseconds, and a timestamp can be up to 2 ms late: one from the start of the term
+	// and one since.
 	const resolution = 2 * time.Millisecond
 	c := nodetest.Start(t, 3)
 	c.Deploy(document([][2]int{{limit, 1}}, nil))
@@ -158,8 +158,8 @@ func TestEveryWindowIsExact(t *testing.T) {
 	c.Digest()
 }
 
-// TestReadOutShowsEveryRespondedCall: every node shows all calls that were answered before the
-// question, whether they used leases or the log.
+// TestReadOutShowsEveryRespondedCall checks that every node reports all completed requests, whether they used
+// leases or the log.
 func TestReadOutShowsEveryRespondedCall(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -173,7 +173,7 @@ func TestReadOutShowsEveryRespondedCall(t *testing.T) {
 			calls++
 		}
 		for _, n := range c.Nodes {
-			// If a member is busy for a second, its last report counts.
+			// If a member is busy for a second, its last report is used.
 			nodetest.Eventually(t, fmt.Sprintf("%s reads %d calls", n.ID, calls), func() bool {
 				n.Cluster().Settle(t.Context(), "d")
 				now, err := n.Cluster().Refresh(t.Context())
@@ -184,8 +184,8 @@ func TestReadOutShowsEveryRespondedCall(t *testing.T) {
 	c.Digest()
 }
 
-// startMeteredProduct starts a cluster in which kim, a consumer of the API c, and acme, a consumer of a product, have
-// each sent one request. lee has sent none.
+// startMeteredProduct starts a cluster in which kim, a consumer of API c, and acme, a consumer of a product,
+// have each sent one request. lee has sent none.
 func startMeteredProduct(t *testing.T, nodes int) *nodetest.Node {
 	c := nodetest.Start(t, nodes)
 	c.Raised()
@@ -268,10 +268,10 @@ func TestImportSuspends(t *testing.T) {
 	}
 }
 
-// smallLimit admits some calls a second, so the leader leases it for all nodes.
+// smallLimit admits a few requests per second, so the leader holds the lease for all nodes.
 var smallLimit = [][2]int{{300, 60}}
 
-// TestSmallLimit: 64 clients on three nodes get exactly a limit that the leader leases for all.
+// TestSmallLimit checks that 64 clients on three nodes get exactly a limit that the leader leases for all.
 func TestSmallLimit(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -284,8 +284,8 @@ func TestSmallLimit(t *testing.T) {
 	c.Digest()
 }
 
-// TestSmallLimitWithoutLeader: if the leader is killed, the units that it had leased count as used, and
-// are shown as lost. All others are admitted.
+// TestSmallLimitWithoutLeader checks that a killed leader's leased units are reported as lost, and that all
+// other units are admitted.
 func TestSmallLimitWithoutLeader(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -304,8 +304,8 @@ func TestSmallLimitWithoutLeader(t *testing.T) {
 	}
 }
 
-// TestBudgets: the cost in a response counts on the quotas of domain and endpoint, by claim with a
-// plan and a calendar month, by header, and in shadow.
+// TestBudgets checks that a response's cost counts against API and endpoint quotas: by claim with a plan and a
+// calendar month, by header, and in shadow mode.
 func TestBudgets(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -321,7 +321,7 @@ func TestBudgets(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Each call reserves 300 units until its response arrives, so the last two cannot start.
+	// Each request reserves 300 units until its response arrives, so the last two cannot start.
 	admitted := 0
 	for i := range 10 {
 		if r := with(t, c.Nodes[i%3], "/c/mock", "Authorization", "Bearer "+token, "X-Team", "acme"); r.status == http.StatusOK {

@@ -15,13 +15,12 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
-// quotaFilter counts like the rate_limit_quota filter of Envoy (global_client_impl.cc). Without an
-// assignment, it refuses. A changed token bucket starts with the same fraction as the old one had
-// left, and an equal one continues.
+// quotaFilter mimics Envoy's rate_limit_quota filter (global_client_impl.cc). It rejects requests without an
+// assignment. A changed token bucket inherits the old one's fill ratio, and an identical one is left as it is.
 type quotaFilter struct {
 	mu              sync.Mutex
 	allowed, denied uint64
-	strategy        *typev3.RateLimitStrategy // nil: none
+	strategy        *typev3.RateLimitStrategy // nil without an assignment
 	tokens, most    float64
 	expires         time.Time
 }
@@ -65,11 +64,11 @@ func (f *quotaFilter) assign(a *pb.RateLimitQuotaResponse_BucketAction_QuotaAssi
 	f.strategy, f.expires = next, time.Now().Add(time.Duration(a.GetAssignmentTimeToLive().GetSeconds())*time.Second)
 }
 
-// reportPause is longer than a busy node needs for a report. If a node learned too late what a
-// client has used, it would replace units that the client still has, and these would be lost.
+// reportPause is longer than a busy node takes to handle a report. With stale reports, a node would replace
+// grants that still have units, and those would be lost.
 const reportPause = 500 * time.Millisecond
 
-// run sends reports to a node until ctx ends.
+// run sends reports to a node until ctx is canceled.
 func (f *quotaFilter) run(ctx context.Context, t *testing.T, addr string) {
 	stream, err := pb.NewRateLimitQuotaServiceClient(rateLimitConn(t, addr)).StreamRateLimitQuotas(ctx)
 	if err != nil {
@@ -102,8 +101,8 @@ func (f *quotaFilter) run(ctx context.Context, t *testing.T, addr string) {
 	}
 }
 
-// TestRateLimitQuotas: three clients that count by themselves never admit more than the limit, and
-// little less, although one of them is killed with unused units.
+// TestRateLimitQuotas checks that three locally counting clients never exceed the limit and come close to it,
+// even though one is killed with unused units.
 func TestRateLimitQuotas(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3, withRateLimits)

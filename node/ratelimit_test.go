@@ -41,7 +41,7 @@ descriptors:
 - {key: load, rate_limit: {unit: year, requests_per_unit: 10000}}
 `
 
-// withRateLimits opens the ports of the rate limit service.
+// withRateLimits enables the rate limit service.
 func withRateLimits(c *nodetest.Config) {
 	c.RateLimit.Listen, c.RateLimit.HTTP, c.RateLimit.Headers = "127.0.0.1:0", "127.0.0.1:0", true
 }
@@ -91,8 +91,8 @@ func bringing(limit uint32, unit typev3.RateLimitUnit, d *common.RateLimitDescri
 	return d
 }
 
-// TestRateLimitMeaning: the responses of the service follow its reference. The calls use all nodes
-// in turn.
+// TestRateLimitMeaning checks that the service's responses match the reference implementation, rotating through
+// all nodes.
 func TestRateLimitMeaning(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3, withRateLimits)
@@ -104,8 +104,7 @@ func TestRateLimitMeaning(t *testing.T) {
 	const year = typev3.RateLimitUnit_YEAR
 	for i, tc := range []struct {
 		call *pb.RateLimitRequest
-		// want has a word for each descriptor: ok or over, and what remains. The first word belongs
-		// to the whole call.
+		// want starts with the overall result, followed by each descriptor's result and remaining count.
 		want string
 	}{
 		{&pb.RateLimitRequest{Domain: "other", Descriptors: []*common.RateLimitDescriptor{descriptor("three=a")}}, "ok ok:0"},
@@ -116,13 +115,13 @@ func TestRateLimitMeaning(t *testing.T) {
 		{rateLimitCall(hitting(0, descriptor("three=a"))), "ok ok:0"},
 		{rateLimitCall(descriptor("three=a")), "over over:0"},
 		{rateLimitCall(hitting(3, descriptor("three=b"))), "over over:0"},
-		{rateLimitCall(descriptor("three=b")), "over over:0"}, // the refused call has exhausted the window
+		{rateLimitCall(descriptor("three=b")), "over over:0"}, // the rejected request exhausted the window
 		{rateLimitCall(hitting(0, descriptor("three=b"))), "over over:0"},
 		{rateLimitCall(returning(2, descriptor("three=b"))), "over over:0"},
 		{rateLimitCall(hitting(3, descriptor("three=f"))), "ok ok:0"},
 		{rateLimitCall(returning(2, descriptor("three=f"))), "ok ok:2"},
 		{rateLimitCall(hitting(1, descriptor("three=f"))), "ok ok:1"},
-		{rateLimitCall(returning(100, descriptor("three=f"))), "ok ok:3"}, // a client can return at most what is used
+		{rateLimitCall(returning(100, descriptor("three=f"))), "ok ok:3"}, // a refund cannot exceed the usage
 		{rateLimitCall(returning(1, descriptor("three=g"))), "ok ok:3"},
 		{rateLimitCall(hitting(0, descriptor("none=a"))), "ok ok:0"},
 		{rateLimitCall(descriptor("none=a")), "over over:0"},
@@ -175,7 +174,7 @@ func verdicts(response *pb.RateLimitResponse) string {
 	return text
 }
 
-// TestRateLimitResponse: the whole response to a call, at both ports.
+// TestRateLimitResponse checks the full response over both gRPC and JSON.
 func TestRateLimitResponse(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 1, withRateLimits)
@@ -216,8 +215,8 @@ func TestRateLimitResponse(t *testing.T) {
 	}
 }
 
-// TestRateLimitIsExact: 200 callers at three nodes get exactly 10,000 hits, and none after a
-// refusal. If the leader is killed, only the units that it held may be lost.
+// TestRateLimitIsExact checks that 200 callers on three nodes get exactly 10,000 hits, and none after a
+// rejection. If the leader is killed, only its units may be lost.
 func TestRateLimitIsExact(t *testing.T) {
 	t.Parallel()
 	for _, kill := range []bool{false, true} {

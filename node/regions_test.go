@@ -15,7 +15,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
-// startRegions starts a cluster for each region, with so many nodes, and links between all of them.
+// startRegions starts a cluster of the given size for each region, and links them all.
 func startRegions(t *testing.T, sizes map[string]int, opts ...nodetest.Option) map[string]*nodetest.Cluster {
 	t.Helper()
 	key, ports, urls := keyFile(t, linkKey), map[string][]string{}, map[string]string{}
@@ -58,8 +58,8 @@ func decided(t *testing.T, rq *http.Request) int {
 	}
 }
 
-// TestSharedCallers: a caller is the same one in all regions, also while the link key changes, and can use in one region what
-// belongs to another. Such a quota cannot be reset, because the other region would keep what it has.
+// TestSharedCallers checks that a caller is the same in all regions, even during a link key rotation, and can
+// use another region's units. Such a quota cannot be reset, because the other region would keep its share.
 func TestSharedCallers(t *testing.T) {
 	t.Parallel()
 	both := keyFile(t, "new-"+linkKey+"\n"+linkKey)
@@ -82,7 +82,7 @@ func TestSharedCallers(t *testing.T) {
 		rq.Header.Set("X-Tenant", tenant)
 		return decided(t, rq)
 	}
-	for i := range 12 { // the share of eu is 5
+	for i := range 12 { // eu's share is 5
 		want := http.StatusOK
 		if i >= 10 {
 			want = http.StatusForbidden
@@ -102,8 +102,8 @@ func TestSharedCallers(t *testing.T) {
 	}
 }
 
-// TestSharedQuota: a region refuses only when the other one has nothing left, although the nodes there have just held units.
-// Together, the regions admit the maximum.
+// TestSharedQuota checks that a region only rejects once the other has nothing left, even if the other's nodes
+// recently held leases. Together they admit the full limit.
 func TestSharedQuota(t *testing.T) {
 	t.Parallel()
 	const most = 900
@@ -151,7 +151,7 @@ func TestSharedQuota(t *testing.T) {
 
 const linkKey = "link-56789abcdef0123456789abcdef0"
 
-// keyFile returns a file with a text that only its owner can read.
+// keyFile writes text to a file that only its owner can read.
 func keyFile(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "link.key")
@@ -161,7 +161,7 @@ func keyFile(t *testing.T, text string) string {
 	return path
 }
 
-// TestLinkSettings: a mistake in the settings for other regions has a message with its cure.
+// TestLinkSettings checks that each invalid region setting gets an actionable error.
 func TestLinkSettings(t *testing.T) {
 	t.Parallel()
 	good := keyFile(t, linkKey+"\r\n")
@@ -172,7 +172,7 @@ func TestLinkSettings(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		links node.LinkConfig
-		want  string // empty: it is right
+		want  string // empty if valid
 	}{
 		"right":                  {node.LinkConfig{Region: "eu", KeyFile: good, Others: us}, ""},
 		"a list in a file":       {node.LinkConfig{Region: "eu", KeyFile: good, Others: []string{"us=https://us1:9443,https://us2:9443", "ap=https://ap"}}, ""},
@@ -201,7 +201,7 @@ func TestLinkSettings(t *testing.T) {
 	}
 }
 
-// TestLinks: the nodes of two regions are in contact, and a follower answers as well as a leader.
+// TestLinks checks that two regions connect, and that followers respond as well as leaders.
 func TestLinks(t *testing.T) {
 	t.Parallel()
 	key := keyFile(t, linkKey)
@@ -225,7 +225,7 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// TestTwoNamesOfOneRegion: a node whose --region is not that of its cluster warns.
+// TestTwoNamesOfOneRegion checks that a node warns if its --region differs from its cluster's.
 func TestTwoNamesOfOneRegion(t *testing.T) {
 	t.Parallel()
 	key, names := keyFile(t, linkKey), []string{"eu", "us"}
@@ -241,14 +241,14 @@ func TestTwoNamesOfOneRegion(t *testing.T) {
 	})
 }
 
-// sharedAPI is an API with a quota of two regions.
+// sharedAPI returns a spec with a quota shared by two regions.
 func sharedAPI(most int) string {
 	return fmt.Sprintf(`{"openapi":"3.0.0","info":{"title":"s","version":"1"},"paths":{"/x":{"get":{"x-toastcloud-apigw":{"plugins":{"MOCK":{"statusCode":200,"body":"ok"}}}}}},
 		"x-toastcloud-apigw":{"key":"s","plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:9"},
 		"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":%d,"period":{"unit":"month","timeZone":"UTC"},"regions":{"eu":1,"us":1}}]}}}}`, most)
 }
 
-// regionsRead is what the test reads of GET /v1/regions.
+// regionsRead is the response to GET /v1/regions.
 type regionsRead struct {
 	Region string
 	Others []struct {
@@ -261,8 +261,8 @@ type regionsRead struct {
 	}
 }
 
-// TestLostRegion: a change of a quota waits for a lost region until somebody removes it. A region that answers
-// cannot be removed.
+// TestLostRegion checks that a quota change waits for a lost region until it is removed, and that a reachable
+// region cannot be removed.
 func TestLostRegion(t *testing.T) {
 	t.Parallel()
 	regions := startRegions(t, map[string]int{"eu": 1, "us": 1})
@@ -350,8 +350,8 @@ func TestRegionOutage(t *testing.T) {
 	}
 }
 
-// TestAdjustedCallerWaitsForRegion: lowering a caller's limit does not let its requests fail open while they wait for
-// another region.
+// TestAdjustedCallerWaitsForRegion checks that lowering a caller's limit does not let its requests fail open
+// while they wait for another region.
 func TestAdjustedCallerWaitsForRegion(t *testing.T) {
 	t.Parallel()
 	regions := startRegions(t, map[string]int{"eu": 1, "us": 1}, func(cfg *nodetest.Config) { cfg.QuotaWait = 3 * time.Second })

@@ -46,7 +46,7 @@ func writeTokens(t *testing.T, path string, roles ...string) {
 	replaceFile(t, path, text.String())
 }
 
-// replaceFile replaces a file in one step, like editors and Kubernetes.
+// replaceFile replaces a file atomically, as editors and Kubernetes do.
 func replaceFile(t *testing.T, path, content string) {
 	t.Helper()
 	if err := os.WriteFile(path+".new", []byte(content), 0o600); err != nil {
@@ -57,14 +57,13 @@ func replaceFile(t *testing.T, path, content string) {
 	}
 }
 
-// secured configures nodes with both secrets.
+// secured configures a cluster key and admin tokens.
 func secured(t *testing.T) nodetest.Option {
 	tokens := tokenFile(t, "read", "deploy", "admin", "metrics")
 	return func(cfg *nodetest.Config) { cfg.ClusterKey, cfg.AdminTokenFile = secret, tokens }
 }
 
-// secure returns a client for nodes with secrets. It shows certs if the server asks for a
-// certificate.
+// secure returns a client for secured nodes. It presents certs if the server asks for a certificate.
 func secure(t *testing.T, key string, certs ...tls.Certificate) *http.Client {
 	t.Helper()
 	trust, err := node.AdminTrust("", key)
@@ -98,14 +97,14 @@ func securely(t *testing.T, client *http.Client, n *nodetest.Node, token, method
 	return r
 }
 
-// TestSecrets: nodes with both secrets join with their certificates over TLS, without a token. All
-// other callers need a token with the right role.
+// TestSecrets checks that nodes join over TLS using only their certificates, while all other callers need a
+// token with the right role.
 func TestSecrets(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3, secured(t))
 	client := secure(t, secret)
 	for _, n := range c.Nodes {
-		nodetest.Eventually(t, n.ID+" reaches all members", func() bool { // each member has a second to answer
+		nodetest.Eventually(t, n.ID+" reaches all members", func() bool { // each member has one second to respond
 			r := securely(t, client, n, tokenOf("read"), "GET", "/v1/cluster", "")
 			return r.status == 200 && strings.Count(r.body, `"reachable":true`) == 3
 		})
@@ -128,14 +127,14 @@ func TestSecrets(t *testing.T) {
 	if r := call(t, web, "GET", c.Nodes[0].ProxyAddr(), "/live/x", ""); r.status != 200 {
 		t.Error(r)
 	}
-	// The error of a client also says if its cluster key is another one.
+	// A client with the wrong cluster key gets an error that says so.
 	if _, err := secure(t, secret+"x").Get(c.Nodes[0].AdminURL() + "/readyz"); err == nil || !strings.Contains(err.Error(), "another cluster key") {
 		t.Errorf("a client with another key: %v", err)
 	}
 }
 
-// TestJoinByCertificate: with a certificate of the cluster key, only the node in the certificate
-// can join. Certificates of other keys are refused, and the certificate allows nothing else.
+// TestJoinByCertificate checks that a node certificate only lets the node that it names join, and that
+// certificates from other keys are rejected.
 func TestJoinByCertificate(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 1, secured(t))
@@ -158,7 +157,7 @@ func TestJoinByCertificate(t *testing.T) {
 		status       int
 		says         string
 	}{
-		// The certificate is accepted, but the cluster does not reach the node.
+		// The certificate is accepted, but the cluster cannot reach the node.
 		"its own":      {member(secret, "n7"), "POST", "/v1/cluster/join", 422, "n7"},
 		"another's":    {member(secret, "n8"), "POST", "/v1/cluster/join", 403, "the certificate is that of node n8: it cannot join n7"},
 		"foreign key":  {member(secret+"x", "n7"), "POST", "/v1/cluster/join", 401, "the other end has another cluster key"},
@@ -172,15 +171,14 @@ func TestJoinByCertificate(t *testing.T) {
 	}
 }
 
-// showing returns a client that always shows a certificate, also if the server asks for another
-// kind.
+// showing returns a client that always presents cert, even if the server asks for a different CA.
 func showing(t *testing.T, cert tls.Certificate) *http.Client {
 	client := secure(t, secret)
 	client.Transport.(*http.Transport).TLSClientConfig.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &cert, nil }
 	return client
 }
 
-// selfSigned returns a certificate for 127.0.0.1 that signs itself.
+// selfSigned returns a self-signed certificate for 127.0.0.1.
 func selfSigned(t *testing.T, name string) tls.Certificate {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -214,9 +212,8 @@ func writePair(t *testing.T, cert tls.Certificate, certFile, keyFile string) {
 	replaceFile(t, certFile, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Certificate[0]})))
 }
 
-// TestTokenFileChanges: a node reads the token file again when it changes. If the new file has a
-// mistake, the tokens in it stay valid, and all others end. The log, /readyz and a metric say what
-// is wrong since when.
+// TestTokenFileChanges checks that the token file is reloaded. If the new file has an error, the tokens in it
+// stay valid and all others are revoked. The log, /readyz and a metric report the error and its start time.
 func TestTokenFileChanges(t *testing.T) {
 	t.Parallel()
 	tokens := tokenFile(t, "read")
@@ -250,7 +247,7 @@ func TestTokenFileChanges(t *testing.T) {
 	nodetest.Eventually(t, "all is well", func() bool {
 		return status("deploy") == 200 && !strings.Contains(securely(t, web, n, "", "GET", "/readyz", "").body, "files:")
 	})
-	open := tokenFile(t, "read") // the node may look at any time, so the file comes with its mode
+	open := tokenFile(t, "read") // the node may poll at any time, so set the mode before replacing the file
 	if err := errors.Join(os.Chmod(open, 0o644), os.Rename(open, tokens)); err != nil {
 		t.Fatal(err)
 	}
@@ -265,8 +262,8 @@ func TestTokenFileChanges(t *testing.T) {
 	}
 }
 
-// TestOwnCertificate: a node can have its own certificate for the admin port, and reads it again
-// when its files change. Others join through this port with --admin-ca.
+// TestOwnCertificate checks that a custom admin certificate is used and reloaded, and that others can join
+// through it with --admin-ca.
 func TestOwnCertificate(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -296,7 +293,7 @@ func TestOwnCertificate(t *testing.T) {
 	}
 }
 
-// TestPlainToTLS: a client without TLS gets an error that says so.
+// TestPlainToTLS checks that a plain HTTP client is told to use TLS.
 func TestPlainToTLS(t *testing.T) {
 	t.Parallel()
 	cfg := alone(t)
@@ -323,8 +320,8 @@ func TestPlainToTLS(t *testing.T) {
 	}
 }
 
-// TestSecretsThatAreNone: a node does not start if everybody can read its secret, or if it cannot
-// read the secret itself. The error names the file, and nothing is left behind.
+// TestSecretsThatAreNone checks that a world-readable or unreadable secret prevents startup, names the file and
+// leaves nothing behind.
 func TestSecretsThatAreNone(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -21,15 +21,15 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
-// TestQuotaMetrics: every node reports the use of the quotas without asking others, for a limited
-// number of conditions. It also reports its version.
+// TestQuotaMetrics checks that every node exports quota usage locally for a capped number of limits, along with
+// its version.
 func TestQuotaMetrics(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 2, func(cfg *nodetest.Config) { cfg.Version, cfg.DataPlane.MetricsEndpoints = "v1.2.3", 3 })
 	c.Deploy(document([][2]int{{3, 3600}, {70, 7200}}, [][2]int{{50, 3600}}))
 	more := strings.Replace(document([][2]int{{9, 60}}, nil), `"basePath":"/d"`, `"basePath":"/e"`, 1)
 	c.Deploy(more)
-	for range 4 { // one call is refused, but counts on the other conditions
+	for range 4 { // one request is rejected but still counts against the other limits
 		call(t, web, "GET", c.Nodes[0].ProxyAddr(), "/d/x/1", "")
 	}
 	nodetest.Eventually(t, "both know what is used", func() bool {
@@ -56,8 +56,8 @@ func TestQuotaMetrics(t *testing.T) {
 	})
 }
 
-// TestRefusalInAccessLog: if a quota refuses a call, the line names the plugin of the quota, and
-// the consumer of the key, although no plugin has checked the key yet.
+// TestRefusalInAccessLog checks that a quota rejection logs the plugin and the key's consumer, even though no
+// plugin has checked the key yet.
 func TestRefusalInAccessLog(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "access.log")
@@ -73,8 +73,8 @@ func TestRefusalInAccessLog(t *testing.T) {
 	for i, c := range []struct{ path, key, line string }{
 		{"/l/few", made.Key, "200 MOCK kim"},
 		{"/l/few", made.Key, "200 MOCK kim"},
-		{"/l/few", made.Key, "403 ENDPOINT_USAGE_QUOTA kim"}, // by the log
-		{"/l/few", made.Key, "403 ENDPOINT_USAGE_QUOTA kim"}, // by the node
+		{"/l/few", made.Key, "403 ENDPOINT_USAGE_QUOTA kim"}, // decided through the log
+		{"/l/few", made.Key, "403 ENDPOINT_USAGE_QUOTA kim"}, // decided locally
 		{"/l/few", "tg_guessed", "403 ENDPOINT_USAGE_QUOTA <nil>"},
 		{"/l/many", made.Key, "200 MOCK kim"},
 		{"/l/many", "", "401 API_KEY <nil>"},
@@ -105,8 +105,7 @@ func TestRefusalInAccessLog(t *testing.T) {
 	}
 }
 
-// TestTracesFlushed: when a node has stopped, the collector has all its spans. The metrics count
-// them.
+// TestTracesFlushed checks that a stopping node flushes all its spans and counts them in the metrics.
 func TestTracesFlushed(t *testing.T) {
 	t.Parallel()
 	var got atomic.Int64
@@ -127,8 +126,8 @@ func TestTracesFlushed(t *testing.T) {
 	}
 }
 
-// TestOTLPEndpoint: an impossible URL is refused. The error does not repeat the URL, which may
-// contain a password.
+// TestOTLPEndpoint checks that an invalid URL is rejected without being echoed, since it may contain a
+// password.
 func TestOTLPEndpoint(t *testing.T) {
 	t.Parallel()
 	cfg := node.Config{ID: "n1", DataDir: "/d", Listen: "127.0.0.1:0", Admin: "127.0.0.1:0", Cluster: "127.0.0.1:0", OTLPEndpoint: "http://u:secret@h"}
@@ -137,7 +136,7 @@ func TestOTLPEndpoint(t *testing.T) {
 	}
 }
 
-// sent counts the responses of clients, for a comparison with the statistics.
+// sent counts the responses that clients received, for comparison with the statistics.
 type sent struct {
 	successes, failures, byGateway, bytes uint64
 	refusals                              map[string]uint64
@@ -161,7 +160,6 @@ func (s *sent) call(t *testing.T, n *nodetest.Node, path string) {
 	s.bytes += uint64(len(r.body))
 }
 
-// total returns the number of calls.
 func (s *sent) total() uint64 { return s.successes + s.failures }
 
 func statsOf(t *testing.T, n *nodetest.Node, query string) (s adminapi.Stats) {
@@ -170,8 +168,8 @@ func statsOf(t *testing.T, n *nodetest.Node, query string) (s adminapi.Stats) {
 	return s
 }
 
-// has waits until a node reports exactly the calls that were sent. A call counts when its response
-// has ended, which may be a moment after the client has it.
+// has waits until a node reports exactly the requests that were sent. A request may be counted just after the
+// client receives the response.
 func (s *sent) has(t *testing.T, n *nodetest.Node, query string) adminapi.Stats {
 	t.Helper()
 	var got adminapi.Stats
@@ -186,9 +184,9 @@ func (s *sent) has(t *testing.T, n *nodetest.Node, query string) adminapi.Stats 
 	return got
 }
 
-// TestStatsAreExact: each of three nodes reports all calls exactly: while they run, after their
-// minute, and after restarts. The response names members that are down. A killed node loses at most
-// its current minute.
+// TestStatsAreExact checks that three nodes report every request exactly, during its minute, afterwards and
+// across restarts. The response names members that are down, and a killed node loses at most its current
+// minute.
 func TestStatsAreExact(t *testing.T) {
 	t.Parallel()
 	up := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -201,7 +199,7 @@ func TestStatsAreExact(t *testing.T) {
 		_, _ = w.Write([]byte(r.URL.Path))
 	}))
 	t.Cleanup(up.Close)
-	var ahead atomic.Int64 // added to the clocks of all nodes
+	var ahead atomic.Int64 // added to all nodes' clocks
 	c := nodetest.Start(t, 3, func(cfg *nodetest.Config) {
 		cfg.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	})
@@ -219,7 +217,7 @@ func TestStatsAreExact(t *testing.T) {
 					all.call(t, n, path)
 				}
 			}
-			call(t, web, "GET", n.ProxyAddr(), "/other/ok", "") // a domain that does not exist
+			call(t, web, "GET", n.ProxyAddr(), "/other/ok", "") // an API that does not exist
 		}
 	}
 	round()
@@ -253,7 +251,7 @@ func TestStatsAreExact(t *testing.T) {
 		t.Errorf("%+v", limited)
 	}
 
-	for _, n := range c.Nodes { // in the same minute as its calls
+	for _, n := range c.Nodes { // in the same minute as its requests
 		n.Stop()
 		n.Start()
 		n.WaitReady()
@@ -293,8 +291,8 @@ func TestStatsAreExact(t *testing.T) {
 	}
 }
 
-// TestOverviewOfCluster: each node shows what all nodes have seen: backends that are down, callers
-// that have used most of a quota, and the number of requests.
+// TestOverviewOfCluster checks that each node's overview includes all nodes' down backends, top callers and
+// request counts.
 func TestOverviewOfCluster(t *testing.T) {
 	t.Parallel()
 	up := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
@@ -317,7 +315,7 @@ func TestOverviewOfCluster(t *testing.T) {
 		nodetest.Eventually(t, n.ID+" knows all", func() bool {
 			api(t, n, "GET", "/v1/overview", "").into(t, &o)
 			return len(o.Domains) == 2 && sum(o.Domains[0].ServerErrors) == 9 && sum(o.Domains[1].Requests) == 9 && o.Domains[1].Quota != nil &&
-				len(o.Missing) == 0 && o.Cluster.Leader != "" // a busy node may not answer in time
+				len(o.Missing) == 0 && o.Cluster.Leader != "" // a busy node may not respond in time
 		})
 		lost, fine := o.Domains[0], o.Domains[1]
 		if lost.Key != "lost" || len(lost.Down) != 1 || fmt.Sprint(lost.Down[0].Nodes) != "[n2]" || "http://"+lost.Down[0].Target != gone.URL ||
@@ -331,7 +329,7 @@ func TestOverviewOfCluster(t *testing.T) {
 			t.Errorf("%+v", o)
 		}
 	}
-	c.Nodes[1].Kill() // the cluster then has no majority
+	c.Nodes[1].Kill() // the cluster loses its quorum
 	var o adminapi.Overview
 	api(t, c.Nodes[0], "GET", "/v1/overview", "").into(t, &o)
 	if len(o.Domains) != 2 || fmt.Sprint(o.Missing) != "[n2]" {
@@ -346,8 +344,7 @@ func sum(list []uint64) (all uint64) {
 	return all
 }
 
-// TestCertificates: the overview lists the certificates for clients, for the admin API and for
-// backends.
+// TestCertificates checks that the overview lists client, admin and backend certificates.
 func TestCertificates(t *testing.T) {
 	t.Parallel()
 	ca := newTestCA(t)
@@ -382,7 +379,7 @@ func TestCertificates(t *testing.T) {
 	}
 	var o adminapi.Overview
 	api(t, c.Nodes[0], "GET", adminapi.OverviewPath, "").into(t, &o)
-	if len(o.Certificates) != 2 { // both end tomorrow
+	if len(o.Certificates) != 2 { // both expire tomorrow
 		t.Errorf("%+v", o.Certificates)
 	}
 }

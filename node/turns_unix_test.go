@@ -10,15 +10,14 @@ import (
 	"github.com/tollgate/tollgate/proxy/testutil/cpubench"
 )
 
-// BenchmarkQuotaAgainstBare compares the CPU time of a call that counts on two quotas with that of
-// a call without quotas. It includes all work of three nodes, also that of the log.
+// BenchmarkQuotaAgainstBare compares the CPU time per request with two quotas and with none. It includes all
+// work on three nodes, including the log.
 func BenchmarkQuotaAgainstBare(b *testing.B) {
 	const quota = `USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":1000000000,"resetTimeSeconds":3600}]}`
 	compare(b, [2]kind{{"bare", "", ""}, {"quota", `"ENDPOINT_` + quota, `"` + quota}})
 }
 
-// BenchmarkConcurrencyAgainstQuota compares the CPU time of a call that needs a place with that of a
-// call that counts on a quota, in the same way.
+// BenchmarkConcurrencyAgainstQuota similarly compares a concurrency limit with a quota.
 func BenchmarkConcurrencyAgainstQuota(b *testing.B) {
 	compare(b, [2]kind{
 		{"quota", "", `"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":1000000000,"resetTimeSeconds":3600}]}`},
@@ -26,10 +25,10 @@ func BenchmarkConcurrencyAgainstQuota(b *testing.B) {
 	})
 }
 
-// kind is a kind of calls: a domain with plugins at the endpoint and at the domain.
+// kind is an API with endpoint-level and API-level plugins.
 type kind struct{ name, endpoint, domain string }
 
-// compare compares the CPU time of two kinds of calls.
+// compare compares the CPU time of two kinds of requests.
 func compare(b *testing.B, kinds [2]kind) {
 	cl := nodetest.Start(b, 3)
 	server := cpubench.Serve(b, "ok")

@@ -19,20 +19,20 @@ import (
 	"github.com/tollgate/tollgate/store/usage"
 )
 
-// aConsumer calls with a key.
+// aConsumer is a caller with an API key.
 type aConsumer string
 
 func (c aConsumer) CallerBy(quota.By) []byte { return []byte(c) }
 func (aConsumer) CallerPlan(string) string   { return "" }
 
-// metered is a domain with a meter by consumer, and a quota of all that refuses some calls.
+// metered returns a spec with a per-consumer meter and an overall quota that rejects some requests.
 func metered(plugins string) string {
 	return `{"swagger":"2.0","info":{"title":"d","version":"1"},"basePath":"/d","schemes":["http"],
 		"paths":{"/x":{"get":{"x-toastcloud-apigw":{"plugins":{"MOCK":{"statusCode":200,"headers":{},"body":"ok"}}}}}},
 		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:1"},"API_KEY":{}` + plugins + `}}}`
 }
 
-// usageOf returns the usage of each consumer, as a node knows it.
+// usageOf returns each consumer's usage according to a node.
 func usageOf(t *testing.T, n *nodetest.Node, by usage.Group) (list []string) {
 	t.Helper()
 	sums, err := n.Store().UsageSum(usage.Query{Domain: "d"}, by, time.UTC)
@@ -45,9 +45,8 @@ func usageOf(t *testing.T, n *nodetest.Node, by usage.Group) (list []string) {
 	return list
 }
 
-// TestUsageRecords: consumers call through all nodes, and another quota refuses some calls. The records
-// have exactly the calls that were served, on each node: also on one that has lost its disk, and in a new
-// cluster that gets a backup. A consumer that was deleted keeps the name.
+// TestUsageRecords checks that usage records contain exactly the served requests on every node, including one
+// that lost its disk and a cluster restored from a backup. A deleted consumer keeps its name.
 func TestUsageRecords(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -90,7 +89,7 @@ func TestUsageRecords(t *testing.T) {
 	if all != 2000 {
 		t.Errorf("%d calls were served, want 2000", all)
 	}
-	c.Deploy(metered("")) // the windows end with their conditions
+	c.Deploy(metered("")) // removing the limits ends their windows
 	if r := api(t, c.Nodes[1], "DELETE", "/v1/domains/d/consumers/c3", ""); r.status >= 300 {
 		t.Fatal(r)
 	}
@@ -263,8 +262,8 @@ func TestMoveWithSilentNode(t *testing.T) {
 	})
 }
 
-// TestUsageWebhook: the receiver refuses a third of the requests, and the leader stops. Each record comes at least
-// once, always with the same ID, and the admin API shows the same sums.
+// TestUsageWebhook fails a third of the deliveries and stops the leader. Each record must arrive at least once
+// with a stable ID, and match the admin API's sums.
 func TestUsageWebhook(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
@@ -307,7 +306,7 @@ func TestUsageWebhook(t *testing.T) {
 				want[who]++
 			}
 		}
-		c.Deploy(metered("")) // the windows end with their condition
+		c.Deploy(metered("")) // removing the limit ends its windows
 	}
 	arrived := func() bool {
 		mu.Lock()

@@ -16,7 +16,7 @@ import (
 
 var listenTCP = cluster.TCP{}.Listen
 
-// plain is a listener that the system cannot suspend.
+// plain is a listener that cannot be suspended.
 type plain struct{ net.Listener }
 
 func listenPlain(addr string) (net.Listener, error) {
@@ -47,7 +47,7 @@ func refused(t *testing.T, l *Listener) {
 	}
 }
 
-// TestOpenShut: a port refuses connections until it opens and after it shuts, again and again.
+// TestOpenShut checks that a port only accepts connections while it is open, over several cycles.
 func TestOpenShut(t *testing.T) {
 	for name, listen := range map[string]Listen{"kept": listenTCP, "closed": listenPlain} {
 		t.Run(name, func(t *testing.T) {
@@ -96,7 +96,7 @@ func TestOpenShut(t *testing.T) {
 	}
 }
 
-// TestHeldAddress: nobody else can take the address of a port that is shut.
+// TestHeldAddress checks that a shut port's address cannot be bound again.
 func TestHeldAddress(t *testing.T) {
 	l := hold(t, listenTCP)
 	if l.ln == nil {
@@ -124,7 +124,7 @@ func TestHeldAddress(t *testing.T) {
 	}
 }
 
-// TestShutLosesNobody: whoever is connected when the port shuts is accepted before Shut returns.
+// TestShutLosesNobody checks that every established connection is accepted before Shut returns.
 func TestShutLosesNobody(t *testing.T) {
 	l := hold(t, listenTCP)
 	if l.ln == nil {
@@ -180,7 +180,7 @@ func TestShutLosesNobody(t *testing.T) {
 			t.Fatal(err)
 		}
 		there := accepted.Load()
-		cancel() // of connections that the port does not hear
+		cancel() // abort dials whose SYN was dropped
 		clients.Wait()
 		if late := accepted.Load() - there; late != 0 {
 			t.Errorf("%d connections were accepted after the port had shut", late)
@@ -188,7 +188,7 @@ func TestShutLosesNobody(t *testing.T) {
 	}
 }
 
-// TestShutGivesUp: a caller of Accept that never comes back holds up Shut no longer than ctx.
+// TestShutGivesUp checks that Shut honors ctx even if Accept is never called again.
 func TestShutGivesUp(t *testing.T) {
 	l := hold(t, listenTCP)
 	if err := l.Open(); err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// TestDeletedLimitsFreeTheirNames: limits that are deleted, with their domain or alone, leave the
-// metrics, so that later ones have names of their own.
+// TestDeletedLimitsFreeTheirNames checks that deleting a limit or its domain drops its metrics, which makes
+// room for new limits.
 func TestDeletedLimitsFreeTheirNames(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	s := New(Config{Registerer: registry, MetricsLimits: 2})

@@ -11,8 +11,7 @@ import (
 	"github.com/tollgate/tollgate/node/admin"
 )
 
-// calls is the table of the calls of the admin API. The argument domain selects those of
-// domains, other the rest.
+// calls generates the admin API table. The argument "domain" selects the per-API routes, and "other" the rest.
 func calls(t *testing.T, args []string) string {
 	ofDomains := slices.Equal(args, []string{"domains"})
 	if !ofDomains && !slices.Equal(args, []string{"others"}) {
@@ -36,7 +35,7 @@ func calls(t *testing.T, args []string) string {
 	return table([]string{"call", "role", "effect", "parameters"}, rows)
 }
 
-// callParams is the table of all query parameters.
+// callParams generates the query parameter table.
 func callParams(*testing.T, []string) string {
 	var rows [][]string
 	for _, name := range slices.Sorted(maps.Keys(admin.ParamHelp)) {

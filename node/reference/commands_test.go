@@ -7,11 +7,10 @@ import (
 	"testing"
 )
 
-// commandOrGroup is a line of `tollgate --help`: the title of a group, or a command with
-// its help.
+// commandOrGroup matches a group title or a command in `tollgate --help`.
 var commandOrGroup = regexp.MustCompile(`^(?:(\w.*):|  ([a-z]+) {2,}(.*))$`)
 
-// commands is the table of the commands, as the program lists them.
+// commands generates the command table from the program's help.
 func commands(t *testing.T, _ []string) string {
 	help := helpOf(t)
 	var rows [][]string

@@ -18,10 +18,10 @@ import (
 
 const metricPrefix = "tollgate_"
 
-// metric is what a node declares of a metric.
+// metric is a metric's declaration.
 type metric struct{ labels, help string }
 
-// described is how a prometheus.Desc prints itself; it has no other way to read it.
+// described parses a prometheus.Desc's string form, which is the only way to read it.
 var described = regexp.MustCompile(`fqName: "(\w+)", help: "(.*?)", .*constLabels: \{([^}]*)\}, variableLabels: \{([^}]*)\}`)
 
 var constLabel = regexp.MustCompile(`(\w+)="[^"]*"`)
@@ -31,8 +31,8 @@ var (
 	declared     map[string]metric
 )
 
-// metricsOf are the metrics that a node can have, by name, without those of Go and the
-// process. The node has all files and addresses that metrics depend on.
+// metricsOf returns every metric by name, except for Go and process metrics. It starts a node with all the
+// features that metrics depend on.
 func metricsOf(t *testing.T) map[string]metric {
 	t.Helper()
 	declaredOnce.Do(func() {
@@ -78,7 +78,7 @@ func metricsOf(t *testing.T) map[string]metric {
 	return declared
 }
 
-// metrics is the table of the metrics whose names begin with one of the prefixes.
+// metrics generates the table of metrics with the given prefixes.
 func metrics(t *testing.T, prefixes []string) string {
 	all := metricsOf(t)
 	var rows [][]string
@@ -92,7 +92,7 @@ func metrics(t *testing.T, prefixes []string) string {
 	return table([]string{"metric", "labels", "meaning"}, rows)
 }
 
-// TestMetrics: docs/monitor.md has each metric once.
+// TestMetrics checks that docs/monitor.md lists each metric once.
 func TestMetrics(t *testing.T) {
 	page, err := os.ReadFile("../../docs/monitor.md")
 	if err != nil {
@@ -119,7 +119,7 @@ func TestMetrics(t *testing.T) {
 
 var metricName = regexp.MustCompile(`\b` + metricPrefix + `[a-z_]+\b`)
 
-// TestNamedMetrics: a node has each metric that a page names.
+// TestNamedMetrics checks that every metric mentioned in the docs exists.
 func TestNamedMetrics(t *testing.T) {
 	pages, err := filepath.Glob("../../docs/*.md")
 	if err != nil {

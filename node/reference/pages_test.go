@@ -13,15 +13,15 @@ import (
 
 var update = flag.Bool("update", false, "write the tables into the pages of docs")
 
-// place is where a page has a table: its name with arguments, and the old text.
+// place matches a generated table, capturing its name and arguments.
 var place = regexp.MustCompile(`(?s)<!-- generated: (\S+)([^\n]*) -->\n.*?<!-- end -->`)
 
-// tables make the text of a place. args are what stands behind the name of the table.
+// tables maps each table name to its generator.
 var tables = map[string]func(t *testing.T, args []string) string{
 	"settings": settings, "plugins": pluginOrder, "plugin": pluginFields, "product": productFields, "calls": calls, "commands": commands, "parameters": callParams, "metrics": metrics,
 }
 
-// TestPages: the tables of all pages say what the declarations do.
+// TestPages checks that all generated tables are up to date.
 func TestPages(t *testing.T) {
 	pages, err := filepath.Glob("../../docs/*.md")
 	if err != nil || len(pages) == 0 {
@@ -63,7 +63,7 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// table is a table in Markdown. Columns that are empty in all rows are left out.
+// table formats a Markdown table, omitting empty columns.
 func table(head []string, rows [][]string) string {
 	var b strings.Builder
 	used := func(column int) bool {
@@ -88,7 +88,7 @@ func table(head []string, rows [][]string) string {
 	return b.String()
 }
 
-// sentence begins with a capital letter and ends with a full stop.
+// sentence capitalizes s and adds a period.
 func sentence(s string) string {
 	return strings.ToUpper(s[:1]) + strings.TrimSuffix(s[1:], ".") + "."
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// describe finds a plugin.
+// describe looks up a plugin's description.
 func describe(name string) (catalog.Description, bool) {
 	all := catalog.Descriptions()
 	i := slices.IndexFunc(all, func(d catalog.Description) bool { return d.Name == name })
@@ -25,7 +25,7 @@ func describe(name string) (catalog.Description, bool) {
 	return all[i], true
 }
 
-// pluginOrder is the table of the steps that a request passes.
+// pluginOrder generates the table of pipeline steps.
 func pluginOrder(t *testing.T, _ []string) string {
 	var rows [][]string
 	seen := map[string]bool{}
@@ -51,7 +51,7 @@ func pluginOrder(t *testing.T, _ []string) string {
 		rows = append(rows, []string{strconv.Itoa(i + 1), step, strings.Join(places, ", ")})
 	}
 	for _, d := range catalog.Descriptions() {
-		// A cost is part of the quotas' step, and ERRORS acts on the errors of all steps.
+		// Cost is part of the quota step, and ERRORS applies to all steps.
 		if !seen[d.Name] && d.Name != catalog.PluginUsageCost && d.Name != catalog.PluginErrors {
 			t.Errorf("%s is no step", d.Name)
 		}
@@ -59,7 +59,7 @@ func pluginOrder(t *testing.T, _ []string) string {
 	return table([]string{"step", "plugin", "place"}, rows)
 }
 
-// pluginFields is what a plugin does, and the table of its fields.
+// pluginFields generates a plugin's summary and field table.
 func pluginFields(t *testing.T, names []string) string {
 	d, ok := describe(strings.Join(names, " "))
 	if !ok {
@@ -78,17 +78,17 @@ func pluginFields(t *testing.T, names []string) string {
 	return text
 }
 
-// productFields is the table of the members of a product's document.
+// productFields generates the table of product fields.
 func productFields(*testing.T, []string) string { return fieldTable(catalog.ProductFields) }
 
-// isLong tells whether the objects of a list have a table of their own.
+// isLong reports whether a list's objects get a separate table.
 func isLong(f catalog.Field) bool { return f.Kind == catalog.List && len(f.Fields) > 3 }
 
 func fieldTable(fields []catalog.Field) string {
 	return table([]string{"field", "value", "default", "meaning"}, fieldRows(fields, ""))
 }
 
-// fieldRows has a row for each field, and for those of the objects in it.
+// fieldRows returns a row for each field, including nested ones.
 func fieldRows(fields []catalog.Field, in string) [][]string {
 	var rows [][]string
 	for _, f := range fields {
@@ -113,7 +113,7 @@ func fieldRows(fields []catalog.Field, in string) [][]string {
 	return rows
 }
 
-// valueOf says what a field may hold.
+// valueOf describes a field's allowed values.
 func valueOf(f catalog.Field) string {
 	bounds := thousands(fmt.Sprintf("%d to %d", f.Low, f.High))
 	switch {
@@ -133,7 +133,7 @@ func valueOf(f catalog.Field) string {
 
 var longNumber = regexp.MustCompile(`\d{4,}`)
 
-// thousands puts commas into long numbers.
+// thousands adds thousands separators.
 func thousands(s string) string {
 	return longNumber.ReplaceAllStringFunc(s, func(digits string) string {
 		for i := len(digits) - 3; i > 0; i -= 3 {
@@ -145,8 +145,8 @@ func thousands(s string) string {
 
 var jsonBlock = regexp.MustCompile("(?s)```json\n(.*?)```")
 
-// TestExamples: docs/plugins.md has each plugin with an example, and the examples of all
-// pages import without a warning.
+// TestExamples checks that docs/plugins.md has an example of each plugin, and that all examples in the docs
+// import without warnings.
 func TestExamples(t *testing.T) {
 	pages, err := filepath.Glob("../../docs/*.md")
 	if err != nil {
@@ -170,7 +170,7 @@ func TestExamples(t *testing.T) {
 			for name, object := range example {
 				d, ok := describe(name)
 				if !ok {
-					continue // of something else
+					continue // not a plugin example
 				}
 				document := documentWith(t, d, object)
 				if doc, err := catalog.Parse(document, catalog.ParseOptions{New: true, Advise: true}); err != nil || len(doc.Warnings) > 0 {
@@ -187,7 +187,7 @@ func TestExamples(t *testing.T) {
 	}
 }
 
-// documentWith is a document with the plugin at its place, and with what it needs.
+// documentWith returns a spec that contains the plugin and its prerequisites.
 func documentWith(t *testing.T, d catalog.Description, object json.RawMessage) []byte {
 	t.Helper()
 	domain, endpoint := map[string]any{catalog.PluginHTTPProxy: json.RawMessage(`{"url":"http://10.0.0.5"}`)}, map[string]any{}

@@ -12,13 +12,13 @@ import (
 	"github.com/tollgate/tollgate/node"
 )
 
-// flagName is a setting in a help text.
+// flagName matches a flag in help text.
 var flagName = regexp.MustCompile(`--[a-z][a-z-]*[a-z]`)
 
-// shortened writes durations and bounds as people do.
+// shortened abbreviates durations and bounds.
 var shortened = strings.NewReplacer("h0m0s", "h", "m0s", "m", "more than 0 and at most", "up to")
 
-// settings is the table of the named settings.
+// settings generates the table for the named settings.
 func settings(t *testing.T, names []string) string {
 	var rows [][]string
 	for _, name := range names {
@@ -28,7 +28,7 @@ func settings(t *testing.T, names []string) string {
 			continue
 		}
 		flag := "--" + s.Name
-		if kind := string(s.Kind); kind == strings.ToUpper(kind) { // the others show in the columns behind
+		if kind := string(s.Kind); kind == strings.ToUpper(kind) { // other kinds are evident from the later columns
 			flag += " " + kind
 		}
 		byDefault := ""
@@ -44,7 +44,7 @@ func settings(t *testing.T, names []string) string {
 	return table([]string{"setting", "default", "allowed", "meaning"}, rows)
 }
 
-// TestSettingGroups: the help of a node has the groups of docs/settings.md.
+// TestSettingGroups checks that the help and docs/settings.md use the same groups.
 func TestSettingGroups(t *testing.T) {
 	page, err := os.ReadFile("../../docs/settings.md")
 	if err != nil {
@@ -62,7 +62,7 @@ func TestSettingGroups(t *testing.T) {
 	}
 }
 
-// TestSettings: docs/settings.md has each setting once.
+// TestSettings checks that docs/settings.md lists each setting once.
 func TestSettings(t *testing.T) {
 	page, err := os.ReadFile("../../docs/settings.md")
 	if err != nil {

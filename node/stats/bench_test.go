@@ -12,16 +12,14 @@ import (
 	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 )
 
-// BenchmarkDay writes a day of minutes, in which 1,000 domains are called each minute,
-// and reports the bytes of the file, and of its points by step.
+// BenchmarkDay writes a day of traffic for 1,000 APIs, and reports the file size and the bytes per step.
 func BenchmarkDay(b *testing.B) {
 	for b.Loop() {
 		writeMinutes(b, 1440, 1000, 1)
 	}
 }
 
-// BenchmarkMinute writes some minutes with 10,000 endpoints in use, and reports the time
-// of one.
+// BenchmarkMinute measures writing one minute with 10,000 active endpoints.
 func BenchmarkMinute(b *testing.B) {
 	for b.Loop() {
 		writeMinutes(b, 20, 1000, 10)
@@ -38,9 +36,9 @@ func writeMinutes(b *testing.B, minutes, domains, endpoints int) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	s.stop() // nobody else looks at the clock
+	s.stop() // stop the background flusher
 	s.wg.Wait()
-	s.file.db.NoSync = true // it is bytes that are measured
+	s.file.db.NoSync = true // only sizes are being measured
 	var series []*reqstats.Series
 	for d := range domains {
 		for e := range endpoints {

@@ -10,8 +10,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 )
 
-// TestHour compares the last hour with what Query tells of it, over minutes that are running,
-// written, too old, and of a process before.
+// TestHour compares Hour with Query for minutes that are current, written, expired or from a previous run.
 func TestHour(t *testing.T) {
 	b := newBench(t)
 	random := rand.New(rand.NewPCG(1, 2))
@@ -62,7 +61,7 @@ var someHours = []Hour{
 	{Domain: "shop", Minutes: []Minute{{noon, 1 << 40, 0, 0}}, Recent: reqstats.Counts{Successes: 1 << 40}},
 }
 
-// TestMergeHours: hours of members add up.
+// TestMergeHours checks that members' hours are summed.
 func TestMergeHours(t *testing.T) {
 	got := MergeHours([][]Hour{someHours, nil, {{Domain: "pets", Minutes: []Minute{{noon, 2, 1, 1}}, Recent: reqstats.Counts{Failures: 2, ServerErrors: 1}}, {Domain: "a"}}})
 	if len(got) != 3 || !reflect.DeepEqual(got[1].Minutes, []Minute{{noon - 60, 7, 2, 1}, {noon, 3, 1, 2}}) || got[1].Recent.Total() != 10 || !reflect.DeepEqual(got[2], someHours[1]) {
@@ -70,8 +69,7 @@ func TestMergeHours(t *testing.T) {
 	}
 }
 
-// FuzzDecodeHours: whatever another node sends is refused, or is hours that encode to
-// something that decodes to the same.
+// FuzzDecodeHours checks that any input is either rejected or round-trips.
 func FuzzDecodeHours(f *testing.F) {
 	f.Add(EncodeHours(someHours))
 	f.Add([]byte{format, 0, 0xff, 0xff, 0xff, 0xff, 0x0f})
@@ -88,7 +86,7 @@ func FuzzDecodeHours(f *testing.F) {
 	})
 }
 
-// BenchmarkHour is 1,000 domains that are called in each minute.
+// BenchmarkHour measures 1,000 APIs with traffic in every minute.
 func BenchmarkHour(b *testing.B) {
 	h := hours{}
 	c := reqstats.Counts{Successes: 9, Times: []reqstats.Count{{Of: 5, N: 9}}}
@@ -112,7 +110,7 @@ var somePoints = []Point{
 	}},
 }
 
-// TestCodec: what is encoded comes back, and what is cut off is refused.
+// TestCodec checks that points round-trip and that truncated input is rejected.
 func TestCodec(t *testing.T) {
 	raw := EncodePoints(somePoints)
 	got, err := DecodePoints(raw)
@@ -137,8 +135,7 @@ func TestCodec(t *testing.T) {
 	}
 }
 
-// FuzzDecodePoints: whatever another node sends is refused, or is points that encode to
-// something that decodes to the same.
+// FuzzDecodePoints checks that any input is either rejected or round-trips.
 func FuzzDecodePoints(f *testing.F) {
 	f.Add(EncodePoints(somePoints))
 	f.Add([]byte{format, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff, 0x0f})

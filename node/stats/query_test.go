@@ -10,7 +10,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 )
 
-// TestComplete: what is left out of a question, and that times are whole steps.
+// TestComplete checks query defaults and alignment to whole steps.
 func TestComplete(t *testing.T) {
 	const now = noon + 30
 	for _, c := range []struct{ from, to, step, wantFrom, wantTo, wantStep int64 }{
@@ -37,7 +37,7 @@ func TestComplete(t *testing.T) {
 	}
 }
 
-// TestMergeOfMembers: points of members add up, in order, and there is a bound of them.
+// TestMergeOfMembers checks that members' points are summed, sorted and capped.
 func TestMergeOfMembers(t *testing.T) {
 	point := func(at int64, endpoint string, n uint64) Point {
 		return Point{at, endpoint, reqstats.Counts{Successes: n, Micros: 1}}
@@ -62,7 +62,7 @@ func TestMergeOfMembers(t *testing.T) {
 	}
 }
 
-// TestTooMany: a node does not gather more points than an answer may have.
+// TestTooMany checks that a query stops at MaxPoints.
 func TestTooMany(t *testing.T) {
 	b := newBench(t)
 	for i := range 2 {
@@ -81,7 +81,7 @@ func TestTooMany(t *testing.T) {
 	}
 }
 
-// TestNoQuestion: what only a broken member would ask is refused, and does no harm.
+// TestNoQuestion checks that a malformed query from another member is rejected safely.
 func TestNoQuestion(t *testing.T) {
 	b := newBench(t)
 	for _, q := range []Query{{}, {Step: 60, From: -60}, {Step: 61}, {Step: 60, From: 1, To: 60}, {Step: 60, To: 61}, {Step: 60, To: 1 << 62}, {Step: -60, To: 60}} {

@@ -20,11 +20,10 @@ import (
 	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 )
 
-// noon is a time at which a minute, ten minutes and an hour begin, but no day.
+// noon is aligned to a minute, ten minutes and an hour, but not to a day.
 const noon = 1_700_049_600 // 2023-11-15T12:00:00Z
 
-// bench is statistics whose clock the test sets. Its run looks at the clock, too: that
-// does no harm.
+// bench is a Stats with a fake clock. Its background flusher also reads that clock, which is harmless.
 type bench struct {
 	*Stats
 	t        *testing.T
@@ -36,7 +35,7 @@ type bench struct {
 	recorder *reqstats.Recorder
 }
 
-// Write is for the log.
+// Write captures the log.
 func (b *bench) Write(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -57,7 +56,7 @@ func newBench(t *testing.T) *bench {
 	return b
 }
 
-// start opens the statistics in the directory, as a node's start does.
+// start opens the statistics, as at node startup.
 func (b *bench) start() {
 	b.t.Helper()
 	b.recorder = reqstats.New()
@@ -79,7 +78,7 @@ func (b *bench) stop() {
 	}
 }
 
-// kill ends the statistics as kill -9 does, for their file.
+// kill leaves the file as kill -9 would.
 func (b *bench) kill() {
 	b.Stats.stop()
 	b.wg.Wait()
@@ -89,7 +88,7 @@ func (b *bench) kill() {
 	b.file = nil
 }
 
-// calls records n calls of 5 ms each, of which a part fails as it is said.
+// calls records n requests of 5 ms each, including the given number of failures.
 func (b *bench) calls(domain, endpoint string, n, failed int) {
 	s := b.recorder.Series(domain, endpoint)
 	for i := range n {
@@ -102,13 +101,13 @@ func (b *bench) calls(domain, endpoint string, n, failed int) {
 	b.recorder.Retire(s)
 }
 
-// at sets the clock and has what ends until then written.
+// at sets the clock and flushes the finished minutes.
 func (b *bench) at(now int64) {
 	b.now.Store(now)
 	b.Flush(false)
 }
 
-// ask asks for the shop from noon on, for a day.
+// ask queries one day of the shop API, starting at noon.
 func (b *bench) ask(step int64, endpoint string) []Point {
 	b.t.Helper()
 	q := Query{Domain: "shop", Endpoint: endpoint, From: noon, To: noon + 86400, Step: step}
@@ -120,7 +119,7 @@ func (b *bench) ask(step int64, endpoint string) []Point {
 	return points
 }
 
-// check compares points as "minutes behind noon, endpoint: total/failures".
+// check compares points in the form "minutes after noon, endpoint: total/failures".
 func (b *bench) check(step int64, endpoint string, want ...string) {
 	b.t.Helper()
 	var got []string
@@ -132,8 +131,8 @@ func (b *bench) check(step int64, endpoint string, want ...string) {
 	}
 }
 
-// TestSteps: calls are told at once, and in all steps, through minutes, ten minutes,
-// restarts in good order, and kills, which lose the running minute alone.
+// TestSteps checks that requests appear immediately at every resolution and survive clean restarts, while a
+// kill loses only the current minute.
 func TestSteps(t *testing.T) {
 	b := newBench(t)
 	b.calls("shop", "GET /b", 3, 1)
@@ -172,14 +171,13 @@ func TestSteps(t *testing.T) {
 	if !reflect.DeepEqual(got.Counts, want) || got.Mean() != 5*time.Millisecond || (got.Quantile(0.99)-5*time.Millisecond).Abs() > 5*time.Millisecond/32 {
 		t.Errorf("%+v", got)
 	}
-	b.at(noon - 600) // a clock that is set back
+	b.at(noon - 600) // the clock jumps back
 	b.calls("shop", "GET /b", 1, 0)
 	b.at(noon)
 	b.check(86400, "GET /b", "-720 GET /b: 4/1", "720 GET /b: 7/0")
 }
 
-// TestGap: after a kill the log says since when there are no statistics, and after a stop
-// in good order it says nothing.
+// TestGap checks that the log reports the gap after a kill, but not after a clean stop.
 func TestGap(t *testing.T) {
 	b := newBench(t)
 	b.calls("shop", "GET /a", 3, 0)
@@ -199,7 +197,7 @@ func TestGap(t *testing.T) {
 	}
 }
 
-// TestFrom: from is told, to is not.
+// TestFrom checks that From is inclusive and To is exclusive.
 func TestFrom(t *testing.T) {
 	b := newBench(t)
 	for i := range 5 {
@@ -212,7 +210,7 @@ func TestFrom(t *testing.T) {
 	}
 }
 
-// TestRetention: what is too old goes, by step, and days stay for two years.
+// TestRetention checks that each step expires separately, and that days are kept for two years.
 func TestRetention(t *testing.T) {
 	b := newBench(t)
 	b.calls("shop", "GET /a", 1, 0)
@@ -246,8 +244,8 @@ func TestRetention(t *testing.T) {
 	}
 }
 
-// TestBytes: the file keeps to its bound, the oldest of the finest step goes first, and
-// a bound that has become smaller holds from the next start on.
+// TestBytes checks that the file respects its size limit, evicts the oldest points of the finest step first,
+// and shrinks at the next start if the limit is lowered.
 func TestBytes(t *testing.T) {
 	b := newBench(t)
 	b.stop()
@@ -287,8 +285,7 @@ func TestBytes(t *testing.T) {
 	}
 }
 
-// TestBytesOfManySteps: where much is kept of the longer steps, the last hour of minutes
-// stays.
+// TestBytesOfManySteps checks that the last hour of minutes survives when longer steps fill the file.
 func TestBytesOfManySteps(t *testing.T) {
 	b := newBench(t)
 	b.stop()
@@ -320,8 +317,8 @@ func TestBytesOfManySteps(t *testing.T) {
 	}
 }
 
-// TestDamagedFile: a file that is none, cut off, or scribbled over keeps nobody from
-// starting: it is set aside, which the log tells.
+// TestDamagedFile checks that an invalid, truncated or overwritten file is logged and set aside without
+// preventing startup.
 func TestDamagedFile(t *testing.T) {
 	for name, damage := range map[string]func(path string, size int64) error{
 		"garbage": func(path string, size int64) error {
@@ -365,8 +362,8 @@ func TestDamagedFile(t *testing.T) {
 	}
 }
 
-// TestDamagedWhileOpen: a file that turns out to be damaged later is set aside too, and
-// until then the node does not answer with a part of the truth.
+// TestDamagedWhileOpen checks that a file found to be corrupt later is also set aside, and that queries fail
+// rather than return partial results.
 func TestDamagedWhileOpen(t *testing.T) {
 	b := newBench(t)
 	for i := range 500 {
@@ -384,8 +381,8 @@ func TestDamagedWhileOpen(t *testing.T) {
 	b.check(60, "", "1 GET /a: 3/0")
 }
 
-// TestFailingDisk: what cannot be written waits, within bounds, is told as far as the
-// file can be read, is written once the disk works, and the log says each once.
+// TestFailingDisk checks that unwritten minutes are buffered within bounds, stay queryable while the file is
+// readable, and are written when the disk recovers. The failure and the recovery are each logged once.
 func TestFailingDisk(t *testing.T) {
 	b := newBench(t)
 	b.calls("shop", "GET /a", 1, 0)
@@ -412,8 +409,8 @@ func TestFailingDisk(t *testing.T) {
 	}
 }
 
-// TestNoFile: a file that cannot be opened is tried again with each minute, and what has
-// waited for it is added to what it has.
+// TestNoFile checks that a file that cannot be opened is retried every minute, and that buffered minutes are
+// then added to it.
 func TestNoFile(t *testing.T) {
 	b := newBench(t)
 	for i := range int64(5) {
@@ -443,14 +440,14 @@ func TestNoFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // before it is written, and behind
-		b.check(600, "", "0 GET /a: 5/0") // one of them is from before
+	for range 2 { // before and after it is written
+		b.check(600, "", "0 GET /a: 5/0") // one of them predates the failure
 		b.Flush(false)
 	}
 }
 
-// TestWhileWriting: with calls, minutes that end and questions at once, each answer has
-// at least what was recorded before it and never more than was recorded at all.
+// TestWhileWriting runs requests, flushes and queries concurrently. Each result must include everything
+// recorded before it, and never more than the total.
 func TestWhileWriting(t *testing.T) {
 	b := newBench(t)
 	s := b.recorder.Series("shop", "GET /a")

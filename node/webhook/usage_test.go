@@ -25,7 +25,7 @@ import (
 	"github.com/tollgate/tollgate/store/usage"
 )
 
-// usageList is a UsageLog with some records in memory.
+// usageList is an in-memory UsageLog.
 type usageList struct {
 	records []usage.Record
 	sent    int
@@ -57,7 +57,7 @@ func senderFor(log UsageLog, url string, timeout time.Duration) *UsageSender {
 	return h
 }
 
-// pipes is a network in memory for one server. In synctest, time passes only while both ends wait.
+// pipes is an in-memory listener, which lets synctest advance time when both ends are blocked.
 type pipes chan net.Conn
 
 func (p pipes) dial(context.Context, string, string) (net.Conn, error) {
@@ -83,8 +83,8 @@ func (p pipes) Close() error {
 // Addr implements net.Listener.
 func (pipes) Addr() net.Addr { return &net.TCPAddr{} }
 
-// TestBadUsageReceiver: the receiver is busy, broken or silent, leads elsewhere, or breaks off in the middle of
-// an answer. It gets all records in order, with the same IDs each time, and never two requests at a time.
+// TestBadUsageReceiver uses a receiver that is busy, failing, silent, redirecting or disconnects mid-response.
+// It must get all records in order with stable IDs, one request at a time.
 func TestBadUsageReceiver(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, testBadUsageReceiver)
@@ -125,9 +125,9 @@ func testBadUsageReceiver(t *testing.T) {
 		}},
 	}
 	var running atomic.Int32
-	var mu sync.Mutex // of asked and next: a handler still runs when the node has given up its request
+	var mu sync.Mutex // guards asked and next, since a handler can outlive an abandoned request
 	asked, next := 0, 0
-	// take checks a request, and returns its answer; nil is a plain 200.
+	// take checks a request and returns its handler, or nil for a plain 200.
 	take := func(r *http.Request) func(http.ResponseWriter, *http.Request) {
 		if running.Add(1) > 1 || r.URL.Path != "/" {
 			t.Errorf("a request for %s beside %d others", r.URL.Path, running.Load()-1)
@@ -187,8 +187,8 @@ type roundTrip func(*http.Request) (*http.Response, error)
 
 func (f roundTrip) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// TestUsagePauses: when a receiver fails in the middle of many records, the node waits between the attempts, each
-// time longer, and at most a minute. The metrics say since when.
+// TestUsagePauses checks that retries back off up to one minute when the receiver fails mid-stream, and that
+// the metrics report when the failure began.
 func TestUsagePauses(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -228,7 +228,7 @@ func TestUsagePauses(t *testing.T) {
 	})
 }
 
-// TestUsageRedirect: the log says what to do about a receiver that has moved.
+// TestUsageRedirect checks that the error for a redirect explains the fix.
 func TestUsageRedirect(t *testing.T) {
 	t.Parallel()
 	hook := httptest.NewServer(http.RedirectHandler("/new", http.StatusMovedPermanently))
@@ -239,8 +239,8 @@ func TestUsageRedirect(t *testing.T) {
 	}
 }
 
-// TestUsageEventTime: an event's time lies inside its window, so that December is billed in December. It is never in the
-// future, which some billing systems reject, even if a reset has ended the window early.
+// TestUsageEventTime checks that an event's time is inside its window, so that December is billed in December.
+// It must never be in the future, which some billing systems reject, even if a reset ended the window early.
 func TestUsageEventTime(t *testing.T) {
 	t.Parallel()
 	end := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)

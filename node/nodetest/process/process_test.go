@@ -74,7 +74,7 @@ func TestEndedByItself(t *testing.T) {
 			}
 		}
 	}
-	p.Kill() // is too late, and does nothing
+	p.Kill() // no effect after exit
 }
 
 func TestKillWholeGroup(t *testing.T) {
@@ -106,8 +106,8 @@ func TestStartFails(t *testing.T) {
 	}
 }
 
-// TestEnvironment: what sets up a node does not reach a child, what it is given
-// does; its output is behind what the log had.
+// TestEnvironment checks that a child gets Env but no inherited TOLLGATE_ variables, and that its output is
+// appended to the log.
 func TestEnvironment(t *testing.T) {
 	t.Setenv("TOLLGATE_LISTEN", "elsewhere")
 	t.Setenv("OTHER_SETTING", "kept")
@@ -170,7 +170,7 @@ func TestAwait(t *testing.T) {
 	}
 }
 
-// TestAwaitNotices: nobody waits for what has died.
+// TestAwaitNotices checks that Await fails as soon as the process exits.
 func TestAwaitNotices(t *testing.T) {
 	p := child(t, "fails", false)
 	err := p.AwaitListening(t.Context(), time.Hour, freeAddress(t))
@@ -220,7 +220,7 @@ func TestFreePort(t *testing.T) {
 	}
 }
 
-// TestDied: an end that nobody asked for is told of, once, and no other is.
+// TestDied checks that Died is called once for an unexpected exit, and never for an expected one.
 func TestDied(t *testing.T) {
 	for role, end := range map[string]func(*Process){
 		"fails":  func(p *Process) { <-p.Done() },
@@ -236,7 +236,7 @@ func TestDied(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if role != "fails" && p.State() != nil { // that one may have ended already
+		if role != "fails" && p.State() != nil { // that role may have exited already
 			t.Errorf("%s: a state before the end", role)
 		}
 		end(p)
@@ -259,8 +259,7 @@ func TestDied(t *testing.T) {
 	}
 }
 
-// TestOutput: a command runs to its end, and is killed when it is not waited
-// for any more.
+// TestOutput checks that a command runs to completion, or is killed on cancellation.
 func TestOutput(t *testing.T) {
 	out, err := Output(t.Context(), Command{Path: os.Args[0], Env: []string{roleVariable + "=fails", quickExit}})
 	if err == nil || string(out) != "the disk is full\n" {
@@ -268,36 +267,34 @@ func TestOutput(t *testing.T) {
 	}
 }
 
-// roleVariable says what the test binary is when it is run as a child.
+// roleVariable selects the test binary's behavior when it runs as a child.
 const roleVariable = "PROCESS_TEST_ROLE"
 
-// quickExit has a child not wait for a second as it ends, as programs do that
-// are built with the race detector.
+// quickExit disables the race detector's one-second delay at exit.
 const quickExit = "GORACE=atexit_sleep_ms=0"
 
-// timeout bounds the wait for a state.
+// timeout is how long a test waits for a state.
 const timeout = 3 * time.Minute
 
-// roles are what children do, with the arguments they were given. A child that
-// says "ready" has come so far that it can be tested.
+// roles defines the child behaviors. A child prints "ready" once it can be tested.
 var roles = map[string]func(args []string){
 	"busy":  func([]string) { burn() },
 	"sleep": func([]string) { say("ready"); select {} },
-	// polite stops on SIGTERM, stubborn does not, untidy does it wrongly.
+	// On SIGTERM, polite exits cleanly, stubborn keeps running and untidy fails.
 	"polite":   func([]string) { onTerm(func() { say("bye"); os.Exit(0) }) },
 	"stubborn": func([]string) { onTerm(func() { say("no") }) },
 	"untidy":   func([]string) { onTerm(func() { say("lost my files"); os.Exit(3) }) },
-	// fails ends by itself.
+	// fails exits with an error.
 	"fails": func([]string) { say("the disk is full"); os.Exit(1) },
-	// serves answers HTTP at an address: 503, then 200.
+	// serves responds to HTTP with 503 and then 200.
 	"serves": func(args []string) { serve(args[0]) },
-	// parent has a child of its own, in its process group, in another role.
+	// parent starts a child with another role in its process group.
 	"parent": func(args []string) { say("ready"); _ = grandchild(args).Wait() },
-	// leaver ends once its child serves, and leaves it behind.
+	// leaver exits once its child is serving, leaving it behind.
 	"leaver": func(args []string) { grandchild(args); awaitServing(args[1]); os.Exit(1) },
 	// starter starts a child as the benchmark does.
 	"starter": func(args []string) { start(args) },
-	// hungry has memory, and writes to a file.
+	// hungry allocates memory and writes a file.
 	"hungry": func(args []string) { devour(args[0]) },
 	"environment": func([]string) {
 		say(strings.Join(os.Environ(), "\n"))
@@ -308,7 +305,7 @@ var roles = map[string]func(args []string){
 
 func TestMain(m *testing.M) {
 	if role, ok := roles[os.Getenv(roleVariable)]; ok {
-		go func() { // should a test leave it behind
+		go func() { // in case a test leaks it
 			time.Sleep(2 * timeout)
 			os.Exit(9)
 		}()
@@ -352,7 +349,7 @@ func serve(address string) {
 	}))
 }
 
-// grandchild starts the test binary in the role that is args' first.
+// grandchild starts the test binary in the role args[0].
 func grandchild(args []string) *exec.Cmd {
 	cmd := exec.Command(os.Args[0], args[1:]...)
 	cmd.Env = append(os.Environ(), roleVariable+"="+args[0])
@@ -385,11 +382,10 @@ func start(args []string) {
 	select {}
 }
 
-// devour takes 64 MiB of memory and has 1 MiB written, then says how much the
-// system takes it to have written.
+// devour allocates 64 MiB, writes 1 MiB and prints the write count that the system reports.
 func devour(file string) {
 	memory := make([]byte, 64<<20)
-	for i := 0; i < len(memory); i += 4 << 10 { // a byte of every page
+	for i := 0; i < len(memory); i += 4 << 10 { // touch every page
 		memory[i] = 1
 	}
 	err := os.WriteFile(file, memory[:1<<20], 0o600)
@@ -403,8 +399,8 @@ func devour(file string) {
 	runtime.KeepAlive(memory)
 }
 
-// child starts the test binary in a role and waits until it is ready, if it is
-// to be. It ends with the test.
+// child starts the test binary in a role, optionally waiting until it is ready. It is stopped when the test
+// ends.
 func child(t *testing.T, role string, ready bool, args ...string) *Process {
 	t.Helper()
 	p, err := Start(Command{
@@ -429,7 +425,7 @@ func child(t *testing.T, role string, ready bool, args ...string) *Process {
 	return p
 }
 
-// output is all that the child has printed.
+// output returns everything that the child has printed.
 func output(t *testing.T, p *Process) string {
 	t.Helper()
 	text, err := os.ReadFile(p.log)
@@ -439,7 +435,7 @@ func output(t *testing.T, p *Process) string {
 	return string(text)
 }
 
-// await polls a state.
+// await polls until state returns true.
 func await(t *testing.T, what string, state func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(timeout); !state(); time.Sleep(pollInterval) {
@@ -449,7 +445,7 @@ func await(t *testing.T, what string, state func() bool) {
 	}
 }
 
-// refused tells whether nothing listens at an address any more.
+// refused returns a function that reports whether address refuses connections.
 func refused(address string) func() bool {
 	return func() bool {
 		conn, err := net.Dial("tcp", address)

@@ -11,14 +11,14 @@ import (
 	"testing"
 )
 
-// TestOrphaned: the kernel ends the children of a benchmark that is killed.
+// TestOrphaned checks that the kernel kills the children of a killed parent.
 func TestOrphaned(t *testing.T) {
 	address := freeAddress(t)
 	p := child(t, "starter", true, "serves", address)
 	if err := p.AwaitListening(t.Context(), timeout, address); err != nil {
 		t.Fatal(err)
 	}
-	// Only it: its child has a process group of its own.
+	// This kills only the parent, since its child is in a separate process group.
 	if err := syscall.Kill(p.PID(), syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +34,7 @@ func TestCPU(t *testing.T) {
 		t.Errorf("a busy child and an idle one have used %v s, the busy one alone %v s", both, last)
 	}
 	busy.Kill()
-	if ended := cpu(t, busy); ended < last-0.01 { // in steps of 10 ms before
+	if ended := cpu(t, busy); ended < last-0.01 { // earlier readings have a resolution of 10 ms
 		t.Errorf("a child had used %v s, and once it has ended %v s", last, ended)
 	}
 	if ended := cpu(t, busy, idle); ended < last-0.01 {
@@ -42,7 +42,7 @@ func TestCPU(t *testing.T) {
 	}
 }
 
-// TestCPUOfGroup: what works may be a child's child, as nginx's workers are.
+// TestCPUOfGroup checks that CPU includes grandchildren, such as nginx workers.
 func TestCPUOfGroup(t *testing.T) {
 	p := child(t, "parent", true, "busy")
 	before := cpu(t, p)
@@ -63,7 +63,7 @@ func TestFigures(t *testing.T) {
 	if err != nil {
 		t.Fatalf("the child said %q: %v", said, err)
 	}
-	// What it has said since is written too.
+	// Its later output also counts as written.
 	got, err := p.DiskWritten()
 	if err != nil || got < want || got > want+1<<20 {
 		t.Errorf("a child that wrote %d bytes is said to have written %d: %v", want, got, err)
@@ -95,7 +95,7 @@ func cpu(t *testing.T, processes ...*Process) float64 {
 	return seconds
 }
 
-// TestSignal: a process that is paused makes no progress until it may go on.
+// TestSignal checks that a paused process makes no progress until it is resumed.
 func TestSignal(t *testing.T) {
 	p := child(t, "busy", true)
 	p.Signal(syscall.SIGSTOP)
@@ -103,10 +103,10 @@ func TestSignal(t *testing.T) {
 	p.Signal(syscall.SIGCONT)
 	await(t, "the child goes on", func() bool { return state(t, p) != "T" })
 	p.Kill()
-	p.Signal(syscall.SIGCONT) // is too late, and does nothing
+	p.Signal(syscall.SIGCONT) // no effect after exit
 }
 
-// state is the letter that /proc has for a process.
+// state returns a process's state letter from /proc.
 func state(t *testing.T, p *Process) string {
 	t.Helper()
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.PID()))
