@@ -1,0 +1,204 @@
+package quota
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/cockroachdb/datadriven"
+)
+
+// TestScenarios runs the protocol walkthroughs in testdata/scenarios. Each directive is one log entry, and the
+// lines after "----" are its expected result. To update them, pass -rewrite.
+//
+//	deploy limit=N members=N [regions]   start over with a quota of N per hour, optionally shared by eu and us
+//	take NODE n=N                        decide N requests through the log
+//	report NODE [spent=N] [back=N] [want=N]
+//	resend NODE                          apply the node's previous batch again
+//	wait ms=N entries=N                  let time pass while the log applies empty entries
+//	status [REGION]
+//	request FROM TO                      deliver a transfer request, and hold the response in transit
+//	deliver FROM TO                      deliver the response to FROM's latest request
+//
+// With regions, each has a single node of the same name.
+func TestScenarios(t *testing.T) {
+	datadriven.Walk(t, "testdata/scenarios", func(t *testing.T, path string) {
+		var s scenario
+		datadriven.RunTest(t, path, s.run)
+	})
+}
+
+// scenario holds the state machines that a scenario file drives.
+type scenario struct {
+	// states has one entry per region, or one under "" for a single cluster.
+	states map[string]*State
+	// batches holds each node's latest batch, and windows the window that it last heard of.
+	batches map[string]*Batch
+	windows map[string]int64
+	// wants holds each region's latest demand, and inTransit the response to it.
+	wants     map[string]Want
+	inTransit map[string]TransferResponse
+}
+
+var scenarioLeases = Params{LeaseMillis: 200, LongLeaseMillis: 200, MinLease: 16}
+
+func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
+	number := func(key string) (n uint64) {
+		if d.HasArg(key) {
+			d.ScanArgs(t, key, &n)
+		}
+		return n
+	}
+	name := func(i int) string {
+		if i >= len(d.CmdArgs) {
+			return ""
+		}
+		return d.CmdArgs[i].Key
+	}
+	switch d.Cmd {
+	case "deploy":
+		return s.deploy(number("limit"), int(number("members")), d.HasArg("regions"))
+	case "take":
+		return s.send(name(0), Batch{Takes: []Take{{Items: []Item{{ID: s.counter(name(0))}}, N: uint32(number("n")), Units: 1}}})
+	case "report":
+		return s.send(name(0), Batch{Reports: []Report{{
+			Counter: s.counter(name(0)), Window: s.windows[name(0)],
+			Spent: number("spent"), Back: number("back"), Want: uint32(number("want")),
+		}}})
+	case "resend":
+		return s.apply(s.batches[name(0)])
+	case "wait":
+		for _, state := range s.states {
+			state.Advance(state.Now() + int64(number("ms")))
+			for range number("entries") {
+				state.BeginBatches(scenarioLeases)
+			}
+		}
+		return "ok"
+	case "status":
+		return s.status(name(0))
+	case "request":
+		return s.request(name(0), name(1))
+	case "deliver":
+		return s.deliver(name(0), name(1))
+	}
+	d.Fatalf(t, "unknown directive %q", d.Cmd)
+	return ""
+}
+
+func (s *scenario) deploy(units uint64, members int, shared bool) string {
+	*s = scenario{map[string]*State{}, map[string]*Batch{}, map[string]int64{}, map[string]Want{}, map[string]TransferResponse{}}
+	limit, peers := Limit{Max: units, Period: Period{Hour, "UTC"}}, map[string]string{"": ""}
+	if shared {
+		limit.Regions, peers = []RegionShare{{"eu", 1}, {"us", 1}}, map[string]string{"eu": "us", "us": "eu"}
+	}
+	for name, peer := range peers {
+		state := NewState()
+		state.Upgrade(Fifth)
+		state.SetMembers(members)
+		state.Advance(100 * 3_600_000)
+		if shared {
+			state.ApplyRegions(&RegionEntry{Self: name, Linked: []string{peer}})
+			state.ApplyRegions(&RegionEntry{Reachable: &Reachability{[]string{peer}}})
+		}
+		state.SetLimits("api", []Limit{limit}, "")
+		s.states[name] = state
+	}
+	for range 6 { // enough rounds for the regions to agree on their shares
+		for name, peer := range peers {
+			for _, end := range ends(s.states[name]) {
+				s.states[name].SetEnd(end)
+			}
+			if shared {
+				s.tell(name, peer)
+			}
+		}
+	}
+	return "ok"
+}
+
+// stateOf returns the state machine of a node's cluster.
+func (s *scenario) stateOf(node string) *State {
+	if state := s.states[node]; state != nil {
+		return state
+	}
+	return s.states[""]
+}
+
+func (s *scenario) counter(node string) ID { return ID{Rule: s.stateOf(node).Rules("api")[0].ID} }
+
+// send applies a node's next batch.
+func (s *scenario) send(node string, b Batch) string {
+	b.Node, b.Incarnation, b.Seq, b.Version = node, 1, 1, Fifth
+	if previous := s.batches[node]; previous != nil {
+		b.Seq = previous.Seq + 1
+	}
+	s.batches[node] = &b
+	return s.apply(&b)
+}
+
+func (s *scenario) apply(b *Batch) string {
+	state := s.stateOf(b.Node)
+	state.BeginBatches(scenarioLeases)
+	res := state.Apply(b)
+	for _, w := range state.TakeWants() {
+		s.wants[b.Node] = w
+	}
+	if len(res.Grants) > 0 {
+		g := res.Grants[0]
+		s.windows[b.Node] = g.Window
+		return fmt.Sprintf("lease=%d phase=%v", g.Units, g.Phase)
+	}
+	d := res.Decisions[0]
+	out := fmt.Sprintf("admitted=%d rejected=%d undecided=%d", d.Admitted, d.Decided-d.Admitted, b.Takes[0].N-d.Decided)
+	if d.AwaitsRegions {
+		out += " (waiting for other regions)"
+	}
+	return out
+}
+
+func (s *scenario) status(region string) string {
+	state := s.states[region]
+	r := state.Readings("api", state.Now())[0]
+	if region != "" {
+		return fmt.Sprintf("share=%d used=%d in-transit=%d", r.Here, r.Used, state.ReadRegions().Others[0].OnTheWay)
+	}
+	var out strings.Builder
+	fmt.Fprintf(&out, "phase=%v used=%d lost=%d pool=%d", r.Phase, r.Used, r.Lost, r.Pool)
+	for _, h := range r.Holders {
+		fmt.Fprintf(&out, " %s=%d", h.Node, h.Units)
+	}
+	return out.String()
+}
+
+// tell delivers one region's statement to the other.
+func (s *scenario) tell(from, to string) Statement {
+	st := s.states[from].Say(to)
+	s.states[to].ApplyRegions(&RegionEntry{Heard: &st})
+	return st
+}
+
+func (s *scenario) request(from, to string) string {
+	s.tell(from, to)
+	epoch, number := s.states[from].NextTransferRequest(to)
+	response := s.states[to].ApplyRegions(&RegionEntry{Ask: &TransferRequest{From: from, Epoch: epoch, Number: number, Wants: []Want{s.wants[from]}}})
+	s.inTransit[from] = response
+	units := uint64(0)
+	for _, g := range response.Given {
+		units += g.Units
+	}
+	return fmt.Sprintf("request %d: %s gives %d", number, to, units)
+}
+
+// deliver writes the entry that cluster/regions would build from the reply.
+func (s *scenario) deliver(from, to string) string {
+	response, want := s.inTransit[from], s.wants[from]
+	stock := Stock{From: to, Taken: s.tell(to, from).Taken, Unsettled: s.states[to].Unsettled([]Want{want})}
+	out := "ok"
+	if want.Last && len(response.Given) == 0 && len(stock.Unsettled) == 0 {
+		stock.Empty, out = []Target{want.Target}, to+" is empty"
+	}
+	s.states[from].ApplyRegions(&RegionEntry{Response: &response, Stock: &stock, Settled: []Settled{{want.Target, want.Asked}}})
+	s.tell(from, to)
+	return out
+}
