@@ -21,8 +21,8 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// BenchmarkRaftCommit commits one entry after the other on three nodes. No decision in the log can
-// be faster.
+// BenchmarkRaftCommit commits entries sequentially on three nodes, which is a lower bound for any decision made
+// through the log.
 func BenchmarkRaftCommit(b *testing.B) {
 	c := nodetest.Start(b, 3)
 	leader := c.Leader().Store()
@@ -38,8 +38,8 @@ func BenchmarkRaftCommit(b *testing.B) {
 	reportPercentiles(b, took)
 }
 
-// BenchmarkStrict decides calls on three nodes without HTTP. Each unit needs the log. It varies the
-// number of callers.
+// BenchmarkStrict decides requests through the log on three nodes, without HTTP, for various numbers of
+// callers.
 func BenchmarkStrict(b *testing.B) { benchmarkStrict(b, store.BoltDB) }
 
 // BenchmarkStrictWAL does the same with the other --log-store.
@@ -80,15 +80,14 @@ func benchmarkStrict(b *testing.B, engine store.Engine) {
 	}
 }
 
-// BenchmarkLogEntries counts log entries while three nodes get calls at a given rate, in the middle
-// of a window of an hour. The entries per second must not depend on the rate: they depend on the
-// number of leases.
+// BenchmarkLogEntries counts log entries at various request rates, in the middle of a one-hour window. The
+// entry rate should depend on the number of leases, not on the request rate.
 func BenchmarkLogEntries(b *testing.B) {
-	for _, rate := range []int{1000, 10_000, 100_000} { // calls/s
+	for _, rate := range []int{1000, 10_000, 100_000} { // requests per second
 		b.Run(fmt.Sprintf("rate=%d", rate), func(b *testing.B) {
 			c := nodetest.Start(b, 3)
 			c.Deploy(document([][2]int{{1_000_000_000, 3600}}, [][2]int{{1_000_000_000, 3600}}))
-			offer(b, c, rate, rate) // a second, until the leases have their size
+			offer(b, c, rate, rate) // one second of warm-up, until leases reach full size
 			before := c.Nodes[0].Store().Applied()
 			b.ResetTimer()
 			offer(b, c, rate, b.N)
@@ -98,7 +97,7 @@ func BenchmarkLogEntries(b *testing.B) {
 	}
 }
 
-// offer makes n calls at a rate per second, through all nodes. A late caller catches up.
+// offer sends n requests at the given rate per second across all nodes. A caller that falls behind catches up.
 func offer(b *testing.B, c *nodetest.Cluster, rate, n int) {
 	var wg sync.WaitGroup
 	begin := time.Now()
@@ -129,9 +128,9 @@ func percentile(took []time.Duration, p float64) float64 {
 	return took[int(p*float64(len(took)-1))].Seconds() * 1000
 }
 
-// BenchmarkHTTP calls a backend through three nodes over 32 connections: without a quota, with a
-// quota of a million an hour on domain and endpoint, and with a quota of 10,000 a second that is
-// always exhausted. Load, nodes and backend share the cores of this machine.
+// BenchmarkHTTP proxies to a backend through three nodes over 32 connections. It runs with no quota, with API
+// and endpoint quotas of a million per hour, and with an always-exhausted quota of 10,000 per second. The load
+// generator, nodes and backend share this machine's cores.
 func BenchmarkHTTP(b *testing.B) {
 	server := jsonBackend(b)
 	for _, c := range []struct {
@@ -160,7 +159,7 @@ func BenchmarkHTTP(b *testing.B) {
 	}
 }
 
-// jsonBackend starts a backend that answers with some JSON.
+// jsonBackend starts a backend that responds with JSON.
 func jsonBackend(b *testing.B) string {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -172,7 +171,7 @@ func jsonBackend(b *testing.B) string {
 	return fmt.Sprintf("http://%s", ln.Addr())
 }
 
-// hammer makes b.N calls over 32 connections, through all nodes.
+// hammer sends b.N requests over 32 connections across all nodes.
 func hammer(b *testing.B, c *nodetest.Cluster) (took []time.Duration, refused int) {
 	const connections = 32
 	each := make([][]time.Duration, connections)
@@ -216,16 +215,15 @@ const (
 	manyCallers = 1_000_000
 )
 
-// numbered is a caller with a number.
+// numbered is a caller identified by a number.
 type numbered [8]byte
 
 func (n *numbered) CallerBy(quota.By) []byte  { return n[:] }
 func (*numbered) CallerPlan(string) string    { return "" }
 func callerNumber(i uint64) (caller numbered) { binary.BigEndian.PutUint64(caller[:], i); return }
 
-// BenchmarkBackup makes a backup of three nodes with 3,000 domains and a million callers, while
-// they decide calls as fast as possible. Then it restores the backup into a new cluster. p99
-// belongs to these calls, before and during the backup.
+// BenchmarkBackup backs up three nodes with 3,000 APIs and a million callers under full load, and restores the
+// result into a new cluster. It reports the p99 decision latency before and during the backup.
 func BenchmarkBackup(b *testing.B) {
 	c := nodetest.Start(b, 3)
 	c.Raised()
@@ -254,7 +252,7 @@ func BenchmarkBackup(b *testing.B) {
 	var file bytes.Buffer
 	for range b.N {
 		file.Reset()
-		before := underLoad(b, c, func() { time.Sleep(3 * time.Second) }) // this is the load, not a wait for a state
+		before := underLoad(b, c, func() { time.Sleep(3 * time.Second) }) // the duration of the baseline load
 		b.ReportMetric(before, "p99-before-ms")
 		begin := time.Now()
 		during := underLoad(b, c, func() {
@@ -281,7 +279,7 @@ func callers(n int, do func(worker int) bool) {
 	wg.Wait()
 }
 
-// underLoad makes calls of known callers while do runs. It returns their p99 in ms.
+// underLoad sends requests from existing callers while do runs, and returns their p99 in ms.
 func underLoad(b *testing.B, c *nodetest.Cluster, do func()) float64 {
 	var over atomic.Bool
 	const workers = 16

@@ -19,8 +19,8 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
-// TestAlerts: each threshold of a window causes one event for listeners at any node, and one signed
-// request to the webhook, which is repeated after a failure.
+// TestAlerts checks that each threshold produces one event for subscribers at any node, and one signed webhook
+// request that is retried on failure.
 func TestAlerts(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
@@ -60,7 +60,7 @@ func TestAlerts(t *testing.T) {
 			err := client.Events(ctx, func(e adminapi.Event) error {
 				select {
 				case heard <- e:
-				case <-ctx.Done(): // the test has heard enough
+				case <-ctx.Done(): // the test is done
 				}
 				return nil
 			})
@@ -80,7 +80,7 @@ func TestAlerts(t *testing.T) {
 			with(t, c.Nodes[i%3], "/c/mock", "X-Tenant", fmt.Sprint(tenant))
 		}
 	}
-	all := func() (complete bool) { // the events of the last tenant
+	all := func() (complete bool) { // the last tenant's events
 		for a, n := range listened {
 			if n > 3 {
 				t.Errorf("%+v was heard %d times at 3 nodes", a, n)
@@ -92,7 +92,7 @@ func TestAlerts(t *testing.T) {
 	}
 	tenants := 0
 	nodetest.Eventually(t, "all thresholds of a caller are heard at every node, and brought", func() bool {
-		if tenants++; tenants%20 == 1 { // some events may be older than the listener
+		if tenants++; tenants%20 == 1 { // some events may predate the subscription
 			uses(tenants)
 		}
 		for more := true; more; {
@@ -115,7 +115,7 @@ func TestAlerts(t *testing.T) {
 		}
 		return all()
 	})
-	for _, n := range c.Nodes { // also for clients that were not connected
+	for _, n := range c.Nodes { // even for clients that were not connected
 		var past []adminapi.RecentEvent
 		api(t, n, "GET", adminapi.RecentEventsPath, "").into(t, &past)
 		if len(past) < 2 || past[0].At < past[len(past)-1].At || past[0].Domain != "c" {
@@ -124,7 +124,6 @@ func TestAlerts(t *testing.T) {
 	}
 }
 
-// deployAt deploys a document.
 func deployAt(t *testing.T, c *nodetest.Cluster, document string) {
 	t.Helper()
 	api(t, c.Nodes[0], "POST", "/v1/domains?deploy=true", document).is(t, 200)

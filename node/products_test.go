@@ -14,16 +14,17 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// level is a counter that calls use, and what its clients know about it.
+// level is a quota counter and its clients' view of it.
 type level struct {
 	domain, name string
 	by           quota.By
 	max          int64
-	// admitted calls got a response. unclear calls were sent and got none, so they may be counted.
+	// admitted counts successful requests. unclear counts those without a response, which may have been
+	// counted.
 	admitted, unclear atomic.Int64
 }
 
-// note notes the outcome of a call.
+// note records a request's outcome.
 func (l *level) note(r reply, err error) {
 	var dial *net.OpError
 	switch {
@@ -35,7 +36,7 @@ func (l *level) note(r reply, err error) {
 	}
 }
 
-// reading is how the counter stands in the log.
+// reading returns the counter's replicated state.
 func (l *level) reading(t *testing.T, c *nodetest.Cluster) quota.Reading {
 	t.Helper()
 	n, now := c.Up()[0], int64(0)
@@ -56,9 +57,9 @@ func (l *level) reading(t *testing.T, c *nodetest.Cluster) quota.Reading {
 	return quota.Reading{}
 }
 
-// TestOneBudgetOverSeveralAPIs: 200 keys of 20 consumers in two organisations call three APIs at three
-// nodes, and the leader is killed twice under load. No consumer, organisation or API is admitted more
-// calls than its maximum, and less only by the calls that the quota shows as lost.
+// TestOneBudgetOverSeveralAPIs runs 200 keys, 20 consumers and two organizations against three APIs on three
+// nodes, and kills the leader twice. No consumer, organization or API may exceed its limit, or fall short by
+// more than the units reported as lost.
 func TestOneBudgetOverSeveralAPIs(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -79,7 +80,7 @@ func TestOneBudgetOverSeveralAPIs(t *testing.T) {
 		{"maxUsageQuota":%d,"resetTimeSeconds":3600,"by":"consumer"},
 		{"maxUsageQuota":%d,"resetTimeSeconds":3600,"by":"label:organisation"}]}`, perConsumer, perOrganisation))
 	who, keys := make([]*level, consumers), make([][]string, consumers)
-	organisation := func(i int) *level { // a quarter of the consumers belongs to globex. They cannot use up its maximum, even if each lost leader held a sixth of it
+	organisation := func(i int) *level { // a quarter of the consumers belong to globex, too few to exhaust it even if each killed leader held a sixth
 		if i%4 == 0 {
 			return organisations[1]
 		}
@@ -99,7 +100,7 @@ func TestOneBudgetOverSeveralAPIs(t *testing.T) {
 	for i, n := range c.Nodes {
 		addrs[i] = n.ProxyAddr()
 	}
-	// load has each consumer make n calls, and runs then while they are under way.
+	// load sends n requests per consumer, and calls then while they are in flight.
 	load := func(n int, then func()) {
 		var calls atomic.Int64
 		var callers sync.WaitGroup
@@ -144,13 +145,13 @@ func TestOneBudgetOverSeveralAPIs(t *testing.T) {
 			t.Errorf("%s %s: %d calls are missing, of which %d may be lost", l.domain, l.name, short, may)
 		}
 	}
-	if want := 2 + consumers/4; exhausted < want { // shop, acme, and the consumers of globex
+	if want := 2 + consumers/4; exhausted < want { // shop, acme and the globex consumers
 		t.Errorf("%d quotas are used up, want at least %d", exhausted, want)
 	}
 }
 
-// TestProducts: a product is published, changed, listed and deleted at any node, with consumers
-// of its own. An API and a product do not take each other's place.
+// TestProducts checks that a product and its consumers can be created, changed, listed and deleted at any node,
+// and that an API and a product cannot overwrite each other.
 func TestProducts(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -223,7 +224,7 @@ func TestProducts(t *testing.T) {
 	api(t, c.Nodes[0], "GET", "/v1/domains/partners/consumers", "").is(t, 404)
 }
 
-// TestRestoredProducts: after a restore, every node knows the consumers of a product again.
+// TestRestoredProducts checks that every node knows a product's consumers after a restore.
 func TestRestoredProducts(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)

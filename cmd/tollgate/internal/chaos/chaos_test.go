@@ -30,7 +30,7 @@ var (
 func TestMain(m *testing.M) {
 	status := m.Run()
 	if built.dir != "" {
-		_ = os.RemoveAll(built.dir) // nothing to tell
+		_ = os.RemoveAll(built.dir) // best effort
 	}
 	os.Exit(status)
 }
@@ -43,7 +43,7 @@ var built struct {
 	err  error
 }
 
-// tollgate is the path of the binary under test, built once.
+// tollgate builds the binary once and returns its path.
 func tollgate(t testing.TB) string {
 	t.Helper()
 	built.once.Do(func() {
@@ -70,14 +70,14 @@ func tollgate(t testing.TB) string {
 	return built.path
 }
 
-// run is one cluster's life: everything that a seed determines.
+// run is one cluster's lifetime, fully determined by a seed.
 type run struct {
 	test                  string
 	seed                  uint64
 	nodes, rounds, faults int
 }
 
-// newRun is the run of a seed, as the flags say.
+// newRun configures a run from a seed and the flags.
 func newRun(test string, seed uint64) run {
 	r := run{test, seed, 3, 1, 4}
 	if *durationFlag > 0 {
@@ -94,7 +94,7 @@ func newRun(test string, seed uint64) run {
 	return r
 }
 
-// flags are those that make the run again.
+// flags returns the flags that reproduce the run.
 func (r run) flags() []string {
 	list := []string{
 		"-test.run=^" + r.test + "$", "-test.count=1", "-test.v",
@@ -110,13 +110,13 @@ func (r run) flags() []string {
 	return list
 }
 
-// replay is the command that makes the run again.
+// replay returns the command that reproduces the run.
 func (r run) replay() string {
 	words := strings.ReplaceAll(strings.Join(r.flags(), " "), "-test.", "-")
 	return "go test ./cmd/tollgate/internal/chaos " + strings.Replace(words, "-run=^"+r.test+"$", "-run='^"+r.test+"$'", 1)
 }
 
-// do makes the run on a network.
+// do executes the run on a network.
 func (r run) do(t *testing.T, net network, binary string) {
 	t.Logf("to make this run again: %s", r.replay())
 	only, err := kindsNamed(*kindsFlag)
@@ -142,7 +142,7 @@ func (r run) do(t *testing.T, net network, binary string) {
 	}
 }
 
-// eachRun calls do for one run, or for run after run until their time is over.
+// eachRun calls do once, or repeatedly until duration has passed.
 func eachRun(test string, duration time.Duration, do func(run)) {
 	begin := time.Now()
 	for seed := *seedFlag; ; seed++ {
@@ -153,7 +153,7 @@ func eachRun(test string, duration time.Duration, do func(run)) {
 	}
 }
 
-// TestHealthy: without faults, exactly the limits are admitted.
+// TestHealthy checks that without faults, the cluster admits exactly each limit.
 func TestHealthy(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")
@@ -167,8 +167,8 @@ func TestHealthy(t *testing.T) {
 	r.do(t, net, tollgate(t))
 }
 
-// TestChaos: the promises hold under every kind of fault. The nodes are on
-// loopback, with proxies between them.
+// TestChaos checks the guarantees under every kind of fault. The nodes run on loopback, with proxies between
+// them.
 func TestChaos(t *testing.T) {
 	binary := tollgate(t)
 	eachRun("TestChaos", *durationFlag*2/3, func(r run) {

@@ -25,7 +25,7 @@ func (f *failures) nodeLost() {
 	for _, n := range f.c.nodes {
 		f.await(n.id+" serves "+small.domain, func() error { return serves(n, small.domain) })
 	}
-	count, perhaps := 0, 0 // calls that have used a unit, and those that may have
+	count, perhaps := 0, 0 // requests that used a unit, and those that may have
 	call := func(n *node) verdict {
 		v := f.call(n, small)
 		switch v {
@@ -36,7 +36,7 @@ func (f *failures) nodeLost() {
 		}
 		return v
 	}
-	// The node dies under calls. Without calls, it soon gives back the units that it has on lease.
+	// Kill the node under load, because an idle node soon returns its leases.
 	underCalls, ended := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -45,7 +45,7 @@ func (f *failures) nodeLost() {
 				close(underCalls)
 			}
 			call(lost)
-			time.Sleep(5 * time.Millisecond) // the pause of a client
+			time.Sleep(5 * time.Millisecond) // paces the client
 		}
 	}()
 	<-underCalls
@@ -87,7 +87,7 @@ func (f *failures) nodeLost() {
 	}
 	f.healed()
 
-	// For good.
+	// The node never comes back.
 	lost.process().Kill()
 	if err := f.c.leave(func() *node { return others[0] }, lost.id, healTimeout); err != nil {
 		f.Fatal(err)
@@ -140,7 +140,7 @@ func (f *failures) majorityGone() {
 	f.notReady(left, "leader: no leader is known now")
 	f.metric([]*node{left}, "tollgate_raft_leader_known ", equals(0))
 	f.undecided(left)
-	for range 6 { // more than the quota has
+	for range 6 { // more than the quota allows
 		if v := f.call(left, &target{domain: "lenient", path: "/x"}); v != admitted {
 			f.Errorf("with onUnavailable admit, a call is %v", v)
 		}
@@ -152,7 +152,7 @@ func (f *failures) majorityGone() {
 	f.await(left.id+" is ready", left.ready)
 	f.serving(left, gone[0])
 
-	// For good: docs/operate.md, "When the majority is gone for good".
+	// Permanent loss of the majority, as described in docs/operate.md.
 	gone[0].process().Kill()
 	if err := terminate(left.process()); err != nil {
 		f.Fatal(err)
@@ -196,7 +196,7 @@ func (f *failures) linkSlow() {
 	}
 	ctx, stop := context.WithCancel(f.Context())
 	done := make(chan struct{})
-	go func() { // the log grows, so that somebody is behind
+	go func() { // grow the log so that one node falls behind
 		defer close(done)
 		cl := newClient(1, patient)
 		defer cl.close()
@@ -222,7 +222,7 @@ func (f *failures) olderNode() {
 		f.Fatal(err)
 	}
 	c := layOutCluster(f.T, tollgate(f), net, 3)
-	old, newer := c.nodes[0], c.nodes[1] // the first one founds the cluster
+	old, newer := c.nodes[0], c.nodes[1] // the first one bootstraps the cluster
 	old.binary = binary
 	c.startAll()
 	of := &failures{T: f.T, c: c}

@@ -1,4 +1,4 @@
-// Calls of the admin API, with the token of this tab.
+// Admin API client, using this tab's token.
 
 const kept = "tollgate-token";
 let token = sessionStorage.getItem(kept) ?? "";
@@ -9,7 +9,7 @@ export function setToken(text) {
   else sessionStorage.removeItem(kept);
 }
 
-// Refused is an answer that is no success.
+// Refused is an unsuccessful response.
 export class Refused extends Error {
   constructor(status, message, problems) {
     super(message);
@@ -18,7 +18,7 @@ export class Refused extends Error {
   }
 }
 
-let ahead = 0; // how many ms the clock of the node is ahead of this one
+let ahead = 0; // how far the node's clock is ahead of the browser's, in ms
 
 // now is the node's time in Unix seconds.
 export const now = () => Math.floor((Date.now() + ahead) / 1000);
@@ -35,12 +35,12 @@ async function send(method, path, { body, type, file, signal } = {}) {
     if (error.name === "AbortError") throw error;
     throw new Refused(0, "The node does not answer.");
   }
-  const told = Date.parse(answer.headers.get("Date")) + 500; // it has whole seconds
+  const told = Date.parse(answer.headers.get("Date")) + 500; // Date has a resolution of one second
   if (Math.abs(told - Date.now() - ahead) > 1500) ahead = told - Date.now();
   return answer;
 }
 
-// call gives the answer as an object, and throws a Refused.
+// call returns the parsed response, or throws a Refused.
 export async function call(method, path, options) {
   const answer = await send(method, path, options);
   const text = await answer.text();
@@ -60,7 +60,7 @@ export const post = (path, value, options) => call("POST", path, { body: JSON.st
 
 export const domain = (key) => "/v1/domains/" + encodeURIComponent(key);
 
-// listen reads server-sent events until signal ends it. EventSource can send no token.
+// listen reads server-sent events until signal aborts. It uses fetch because EventSource cannot send a token.
 export async function listen(heard, signal) {
   while (!signal.aborted) {
     try {

@@ -1,4 +1,4 @@
-// Signs in, and shows the page that the address names.
+// Handles sign-in and routes the URL to a page.
 
 import { call, get, listen, Refused, setToken } from "./api.js";
 import { ask, el, field, hush, say } from "./dom.js";
@@ -26,10 +26,10 @@ const nav = document.getElementById("nav");
 const who = document.getElementById("who");
 
 let caller = null;
-let shown = null; // ends what the page before left running
+let shown = null; // cancels the previous page's background work
 let events = null;
 
-// may tells whether the caller's role allows what another needs.
+// may reports whether the user's role includes the given one.
 const may = (role) => ranks.indexOf(caller?.role) >= ranks.indexOf(role);
 
 async function signIn(message) {
@@ -74,21 +74,21 @@ async function enter() {
   show();
 }
 
-// attend listens for events while somebody sees the page. A browser has six connections to a
-// node for all tabs together, and this call keeps one.
+// attend subscribes to events only while the page is visible, because the stream occupies one of the six
+// connections per node that all tabs share.
 function attend() {
   events?.abort();
   events = new AbortController();
   if (!document.hidden && may("read")) listen(heard, events.signal);
 }
 
-// heard tells of an event of the cluster.
+// heard announces a cluster event.
 function heard(event) {
   say([el("a", { href: link(event.domain, "quotas") }, event.domain), `: ${told(event)}.`], "warn");
   window.dispatchEvent(new CustomEvent("tollgate", { detail: event }));
 }
 
-// trouble is the view of what could not be shown, under a heading of that level.
+// trouble renders a load error under a heading of the given level.
 function trouble(error, heading = "h1") {
   const titles = { 0: "The node does not answer", 403: "Your role does not allow this", 404: "Not found", 503: "The cluster cannot answer now" };
   return el("div", { class: "card trouble", role: "alert" },
@@ -97,7 +97,7 @@ function trouble(error, heading = "h1") {
     el("button", { onclick: show }, "Try again"));
 }
 
-// failed shows what went wrong with an action, or has the caller sign in.
+// failed shows an action's error, or asks the user to sign in.
 function failed(error) {
   if (error.name === "AbortError") return;
   if (error instanceof Refused && error.status === 401) {
@@ -115,7 +115,7 @@ async function show() {
   const signal = (shown = new AbortController()).signal;
   const [path, search] = location.hash.replace(/^#\//, "").split("?");
   const [at, ...rest] = path.split("/").map(decodeURIComponent);
-  if (at === "quotas" || at === "statistics") { // the addresses of earlier releases
+  if (at === "quotas" || at === "statistics") { // URLs from earlier releases
     location.replace(rest[0] ? link(rest[0], at === "quotas" ? "quotas" : "") : "#/overview");
     return;
   }
@@ -125,7 +125,7 @@ async function show() {
   document.title = `${rest[0] ? rest[0] + " – " : ""}${page.title} – Tollgate`;
   const context = {
     signal, may, failed, ask, call,
-    // part is a part of a page, or what went wrong with it: the rest of the page is still of use.
+    // part renders one section or its error, so that the rest of the page stays usable.
     async part(view) {
       try {
         return await view;
@@ -135,15 +135,14 @@ async function show() {
       }
     },
     query: new URLSearchParams(search),
-    // address has the address of the page say what is shown, for a colleague. An empty value
-    // leaves the address.
+    // address stores the view's state in the URL so that it can be shared. An empty value removes the parameter.
     address(more) {
       if (signal.aborted) return;
       const query = new URLSearchParams(location.hash.split("?")[1]);
       for (const [name, value] of Object.entries(more)) value ? query.set(name, value) : query.delete(name);
       window.history.replaceState(null, "", `#/${path}${query.size > 0 ? "?" + query : ""}`);
     },
-    // every runs something now and then while the page is shown and seen.
+    // every runs a function periodically while the page is visible.
     every(seconds, run) {
       const timer = setInterval(() => document.hidden || run().catch(failed), seconds * 1000);
       signal.addEventListener("abort", () => clearInterval(timer));
@@ -166,7 +165,7 @@ async function show() {
   }
 }
 
-// searched has the address keep what is looked for in the list of a page.
+// searched stores a list's search text in the URL.
 function searched({ query, address }) {
   const search = main.querySelector("input[type=search]:not([aria-live=off] *)");
   if (!search) return;
@@ -179,7 +178,7 @@ function searched({ query, address }) {
 
 document.addEventListener("visibilitychange", () => {
   attend();
-  if (!document.hidden) window.dispatchEvent(new CustomEvent("tollgate")); // there may have been some
+  if (!document.hidden) window.dispatchEvent(new CustomEvent("tollgate")); // events may have been missed
 });
 window.addEventListener("pagehide", () => events?.abort());
 window.addEventListener("pageshow", (event) => event.persisted && attend());

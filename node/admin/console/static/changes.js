@@ -1,7 +1,7 @@
 import { el } from "./dom.js";
 import { find, readable } from "./excerpt.js";
 
-// changes shows where two documents differ, the one before at the left.
+// changes shows a diff, with the old value on the left.
 export function changes(list, was, is, truncated) {
   if (list.length === 0) return el("p", {}, "There is no difference.");
   const text = (value) => (value === undefined ? "(not there)" : typeof value === "string" ? value : JSON.stringify(value, null, 2));
@@ -11,10 +11,10 @@ export function changes(list, was, is, truncated) {
     truncated && el("p", { class: "warn" }, "There are more differences than are shown."));
 }
 
-// waiting names the nodes that do not serve yet what was deployed.
+// waiting lists the nodes that don't serve a deploy yet.
 export const waiting = (saved) => (saved.pending?.length ? ` ${saved.pending.join(", ")} did not confirm yet that ${saved.pending.length === 1 ? "it serves" : "they serve"} it.` : "");
 
-// told are warnings or errors, each with the lines of the document that it is about.
+// told renders warnings or errors, each with an excerpt from the spec.
 export function told(list, document) {
   const lines = readable(document);
   return el("ul", { class: "told" }, list.map((p) => {

@@ -1,13 +1,13 @@
-// A chart of lines over time, in SVG, with a table behind it for people who cannot see it.
+// An SVG time-series chart, with an equivalent table for screen readers.
 
 import { el, svg, table } from "./dom.js";
 import { rate } from "./text.js";
 
 const height = 230, left = 62, right = 12, top = 16, bottom = 26;
 
-// chart draws series of {name, kind, values} at times, Unix seconds; null is no value. kind is
-// the class of the colour. marks are {at, text}, such as deploys. choose, if there is one, gets
-// the two ends of a range that is dragged.
+// chart draws series of {name, kind, values} at the given Unix times. A null value is a gap, and kind is the
+// color's CSS class. marks are {at, text} annotations such as deploys. choose, if set, receives the two ends of a
+// dragged range.
 export function chart({ title, unit, times, series, marks = [], choose, shown = rate }) {
   const width = Math.min(1150, Math.max(280, document.getElementById("main").clientWidth - 76));
   const most = nice(Math.max(1e-3, ...series.flatMap((s) => s.values.filter((v) => v !== null))));
@@ -71,8 +71,7 @@ export function chart({ title, unit, times, series, marks = [], choose, shown = 
     ], rows.slice(-500))));
 }
 
-// follow tells which point the pointer or the arrow keys are at, and has a range chosen by
-// dragging.
+// follow tracks the point under the pointer or keyboard cursor, and handles drag selection.
 function follow(picture, { width, times, first, last, x, chosen, choose }, at) {
   let point = null, from = null;
   const timeAt = (event) => {
@@ -82,7 +81,7 @@ function follow(picture, { width, times, first, last, x, chosen, choose }, at) {
   };
   const go = (i) => at((point = i));
   picture.addEventListener("pointerdown", (event) => {
-    if (!choose || event.pointerType === "touch" || event.button !== 0) return; // a touch scrolls
+    if (!choose || event.pointerType === "touch" || event.button !== 0) return; // touch gestures scroll
     event.preventDefault();
     picture.setPointerCapture(event.pointerId);
     from = timeAt(event);
@@ -111,7 +110,7 @@ function follow(picture, { width, times, first, last, x, chosen, choose }, at) {
   });
 }
 
-// nice is the next round number.
+// nice rounds up to a round number.
 function nice(n) {
   const power = 10 ** Math.floor(Math.log10(n));
   return [1, 2, 2.5, 4, 5, 8, 10].map((f) => f * power).find((f) => f >= n * 0.9999);

@@ -1,4 +1,4 @@
-// Reads a curl command, as people copy it from a browser, a log or a colleague.
+// Parses a pasted curl command.
 
 // words splits a command as a shell does: quotes, backslashes, and $'…' with its escapes.
 function words(text) {
@@ -32,7 +32,7 @@ function words(text) {
   return all;
 }
 
-// Options that have a value, by what it is for; the value of others is not looked at.
+// Options that take a value, by purpose. The values of other options are ignored.
 const valued = {
   "-X": "method", "--request": "method", "-H": "header", "--header": "header", "--url": "url", "-A": "User-Agent", "--user-agent": "User-Agent",
   "-e": "Referer", "--referer": "Referer", "-b": "Cookie", "--cookie": "Cookie", "-u": "user", "--user": "user", "--oauth2-bearer": "bearer", "--json": "json",
@@ -40,8 +40,8 @@ const valued = {
 };
 for (const name of ["-o", "--output", "-m", "--max-time", "--connect-timeout", "--cacert", "--cert", "-E", "--key", "--resolve", "--connect-to", "-w", "--write-out", "-x", "--proxy", "--retry", "-c", "--cookie-jar", "-D", "--dump-header", "--limit-rate", "--interface", "-K", "--config"]) valued[name] = "";
 
-// curl gives {method, url, headers}, headers being a list of [name, value]. It throws an Error
-// that says what is wrong.
+// curl returns {method, url, headers}, where headers is a list of [name, value]. It throws an Error for invalid
+// input.
 export function curl(command) {
   const args = words(command.trim().replace(/^\$\s+/, ""));
   if (!/(^|\/)curl(\.exe)?$/.test(args.shift() ?? "")) throw new Error("The command does not begin with curl.");

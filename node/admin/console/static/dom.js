@@ -1,5 +1,4 @@
-// Builds the page of elements. Text becomes text: nothing that a server says is ever
-// read as HTML.
+// DOM helpers. Strings always become text nodes, so server data is never parsed as HTML.
 
 const given = (c) => c !== null && c !== undefined && c !== false;
 
@@ -31,8 +30,8 @@ export function field(text, control, hint) {
 }
 let fields = 0;
 
-// table makes a table of columns {title, number, cell(row)}. On a phone each row is a card. The
-// roles are there because a table that is laid out otherwise is none for a screen reader.
+// table builds a table from columns of {title, number, cell(row)}. On a phone each row becomes a card, so explicit
+// ARIA roles are needed to keep it a table for screen readers.
 export function table(caption, columns, rows) {
   const head = columns.map((c) => el("th", { scope: "col", role: "columnheader", class: c.number && "number" }, c.title));
   const body = rows.map((row) => el("tr", { role: "row" }, columns.map((c) => {
@@ -43,8 +42,7 @@ export function table(caption, columns, rows) {
     el("table", { role: "table" }, el("caption", {}, caption), el("thead", { role: "rowgroup" }, el("tr", { role: "row" }, head)), el("tbody", { role: "rowgroup" }, body)));
 }
 
-// put has a view show these, and nothing else. What had the focus has it again, if it is still
-// there under its name.
+// put replaces a view's children, and restores the focus to the element with the same name.
 export function put(view, ...children) {
   const had = view.contains(document.activeElement) && document.activeElement;
   const name = had && (had.getAttribute("aria-label") ? "aria-label" : had.getAttribute("href") ? "href" : "");
@@ -53,7 +51,7 @@ export function put(view, ...children) {
   if (name) view.querySelector(`[${name}="${CSS.escape(value)}"]`)?.focus({ preventScroll: true });
 }
 
-// say tells of an outcome, for screen readers too.
+// say announces an outcome, including to screen readers.
 export function say(text, kind = "good") {
   said = performance.now();
   document.getElementById("status").replaceChildren(el("div", { class: "notice " + kind }, el("span", {}, text),
@@ -62,14 +60,14 @@ export function say(text, kind = "good") {
 
 let said = -Infinity;
 
-// hush takes back what was said, unless it was said on the way to this page.
+// hush clears the announcement, unless it was made while navigating to this page.
 export function hush() {
   if (performance.now() - said > 500) document.getElementById("status").replaceChildren();
 }
 
-// ask has a question answered in a dialog, which may show an element more. It gives true, or
-// what was typed, and null for no. input is the label of what is typed, value its default. Who
-// leaves the page has said no: what a dialog shows may be secret.
+// ask shows a dialog, optionally with an extra element. It returns true or the typed text, or null if canceled.
+// input is the text field's label, and value is its default. Leaving the page cancels the dialog, since it may
+// show a secret.
 export function ask(title, text, act, { danger = false, input, type = "text", value = "", more, cancel = "Cancel" } = {}) {
   return new Promise((done) => {
     const typed = input && el("input", { type, value, autocomplete: "off", required: type === "number" });
@@ -93,10 +91,10 @@ export function ask(title, text, act, { danger = false, input, type = "text", va
   });
 }
 
-const few = 10; // rows that nobody needs to search
+const few = 10; // shorter lists need no search box
 
-// paged shows many rows, 100 at a time, filtered by a text. Its update shows other rows, and
-// leaves what was typed.
+// paged shows a searchable list, 100 rows at a time. Its update method replaces the rows and keeps the search
+// text.
 export function paged(what, rows, text, show) {
   const most = 100;
   const filter = el("input", { type: "search" });

@@ -1,17 +1,16 @@
-// Finds the lines of a document that a warning is about, by their indentation: those of YAML,
-// and of JSON that people can read.
+// Uses indentation to find the lines of a YAML or pretty-printed JSON spec that a warning refers to.
 
 const indent = (line) => line.length - line.trimStart().length;
 const empty = (line) => /^\s*(#.*)?$/.test(line) || /^\s*[[{\]}],?\s*$/.test(line);
 
 const dashed = (line, at) => /^-(\s|$)/.test(line.slice(at));
 
-// parts takes a JSON path apart: $.paths['/x'].get[0] is ["paths", "/x", "get", 0].
+// parts splits a JSON path: $.paths['/x'].get[0] becomes ["paths", "/x", "get", 0].
 const parts = (path) => [...path.matchAll(/\.([^.[\]]+)|\['((?:[^'\\]|\\.)*)'\]|\[(\d+)\]/g)].map(([, plain, quoted, index]) => (index !== undefined ? Number(index) : plain ?? quoted.replace(/\\(.)/g, "$1")));
 
 const named = (line, key) => [key, `"${key}"`, `'${key}'`, JSON.stringify(key)].some((name) => line.startsWith(name) && /^\s*:/.test(line.slice(name.length)));
 
-// find gives the line of the deepest part of a path that is there, or -1.
+// find returns the line of the deepest existing part of a path, or -1.
 export function find(lines, path) {
   let from = 0, to = lines.length, found = -1;
   lines = [...lines];
@@ -43,7 +42,7 @@ export function find(lines, path) {
   return found;
 }
 
-// readable is a document in lines: JSON on one line gets some.
+// readable returns a spec's lines, pretty-printing single-line JSON.
 export function readable(text) {
   if (text.trim().includes("\n")) return text.split(/\r?\n/);
   try {

@@ -1,14 +1,14 @@
-// What the pages of quotas and of consumers share: a quota's use, and how it is changed.
+// Quota display and actions, shared by the quota and consumer pages.
 
 import { domain as at, post } from "./api.js";
 import { el, say, svg } from "./dom.js";
 import { badge, number, span, windowOf } from "./text.js";
 
-// meter shows the used and the held units of the maximum.
+// meter shows the used and leased units as part of the limit.
 export function meter(c) {
-  if (c.meter) return number(c.used); // there is no maximum
+  if (c.meter) return number(c.used); // a meter has no limit
   const whole = c.windowMax ?? c.maxUsageQuota;
-  const max = c.regionMax ?? whole; // of this region
+  const max = c.regionMax ?? whole; // this region's part
   const part = (n) => (max > 0 ? Math.min(100, (100 * n) / max) : 100);
   const used = part(c.used);
   const held = Math.min(100 - used, part(c.leased ?? 0));
@@ -26,10 +26,10 @@ export const perRegion = (regions) => Object.entries(regions ?? {}).sort().map((
 export const lasts = (c) => (c.period ? `1 ${c.period.unit}, ${c.period.timeZone}` : c.window !== undefined ? windowOf(c.window) : span(c.resetTimeSeconds));
 export const state = (c) => (c.phase === "exhausted" ? badge("bad", "exhausted") : c.windowEndsAt ? badge("good", "open") : badge("soft", "unused"));
 
-// named is a quota in the words of a button.
+// named describes a quota for a button label.
 const named = (c) => `${c.caller ? c.caller + ", " : ""}${c.endpoint ?? "all requests"}, ${lasts(c)}`;
 
-// actions are the buttons that change the running window of a quota. done draws it anew.
+// actions returns the buttons that change a quota's current window. done redraws it.
 export function actions(key, c, { ask, failed }, done) {
   const body = { window: c.window ?? c.period?.unit ?? c.resetTimeSeconds };
   if (c.endpoint) body.endpoint = c.endpoint;
@@ -45,5 +45,5 @@ export function actions(key, c, { ask, failed }, done) {
   };
   return el("div", { class: "row" },
     el("button", { onclick: raise, "aria-label": `Raise ${named(c)}` }, "Raise…"),
-    !c.regions && el("button", { onclick: reset, "aria-label": `Reset ${named(c)}` }, "Reset…")); // regions keep what they have
+    !c.regions && el("button", { onclick: reset, "aria-label": `Reset ${named(c)}` }, "Reset…")); // shared quotas cannot be reset
 }

@@ -1,15 +1,15 @@
-// A small chart of the last hour: a bar for each minute, errors at its foot.
+// A sparkline of the last hour, with one bar per minute and errors at the bottom.
 
 import { svg } from "./dom.js";
 import { rate } from "./text.js";
 
 const height = 28;
 
-// spark draws what the overview says of a domain. now is the time of the answer.
+// spark draws an API's overview data. now is the time of the response.
 export function spark(d, { to, now }) {
   const count = d.requests.length;
   if (count === 0) return "no requests";
-  // The running minute counts as if it went on like this to its end.
+  // Extrapolate the current minute to its full length.
   const scale = (list, i) => (list[i] ?? 0) * (i === count - 1 ? 60 / Math.max(10, now - (to - 60) + 1) : 1);
   const most = Math.max(...d.requests.map((_, i) => scale(d.requests, i)));
   const paths = { ok: "", client: "", server: "" };

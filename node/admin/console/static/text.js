@@ -1,10 +1,10 @@
-// Numbers, times and codes in the words of people.
+// Human-readable formatting of numbers, times and codes.
 
 import { el } from "./dom.js";
 
 export const number = (n) => (n ?? 0).toLocaleString("en");
 
-// when is a time to the second; it has the year only if that is another one.
+// when formats a time to the second, omitting the current year.
 export function when(text) {
   if (!text) return "–";
   const date = new Date(text);
@@ -13,26 +13,26 @@ export function when(text) {
 
 const spans = [["year", 31536000], ["week", 604800], ["day", 86400], ["hour", 3600], ["minute", 60], ["second", 1]];
 
-// span is a length of time: 3600 is "1 hour", 5400 is "90 minutes".
+// span formats a duration exactly: 3600 is "1 hour", and 5400 is "90 minutes".
 export function span(seconds) {
   const [name, size] = spans.find(([, size]) => seconds >= size && seconds % size === 0) ?? spans.at(-1);
   const n = Math.round(seconds / size);
   return `${number(n)} ${name}${n === 1 ? "" : "s"}`;
 }
 
-// about is a length of time in its largest unit: 5430 is "1 hour".
+// about formats a duration in its largest unit: 5430 is "1 hour".
 export function about(seconds) {
   const [, size] = spans.find(([, size]) => seconds >= size) ?? spans.at(-1);
   return span(Math.max(1, Math.floor(seconds / size)) * size);
 }
 
-// window is the window of a quota, as its read-out or a request names it.
+// window formats a quota's window from a response or a request.
 export const windowOf = (window) => (typeof window === "number" ? span(window) : `1 ${window}`);
 
-// callerOf is one of those whom a quota counts by themselves.
+// callerOf formats a per-caller counter's caller.
 export const callerOf = (by) => ({ consumer: "a consumer", ip: "an IP address" }[by] ?? `a caller (${by})`);
 
-// since tells when something began, Unix seconds, and how long ago that is.
+// since formats a start time in Unix seconds, and how long ago it was.
 export function since(at, now) {
   const date = new Date(at * 1000);
   const today = now - at < 12 * 3600;
@@ -56,7 +56,7 @@ export function bytes(n) {
   }
 }
 
-// meanings are what the gateway's result codes say, in short. docs/errors.md has the remedies.
+// meanings summarizes the result codes. See docs/errors.md for remedies.
 const meanings = {
   20001: "HMAC signature missing or wrong", 20002: "JWT missing, expired or wrong", 20004: "quota exhausted",
   20005: "wrong uriPattern of URI_REWRITE", 20006: "wrong rewriteUri of URI_REWRITE", 20008: "no answer from PRE_API or FORWARD_AUTH",
@@ -70,20 +70,20 @@ const meanings = {
 };
 export const meaning = (code) => meanings[code] ?? "unknown to this console";
 
-// sentence is a message of the gateway as one.
+// sentence formats a gateway message as a sentence.
 export const sentence = (text) => text && `${text[0].toUpperCase()}${text.slice(1).replace(/\.$/, "")}.`;
 
-// broken is a path or URL that may be broken into lines behind slashes and before dots.
+// broken lets a path or URL wrap after slashes and before dots.
 export const broken = (path) => path.split(/(?<=[^/]\/)(?=[^/])|(?=\.)/).flatMap((part, i) => (i === 0 ? [part] : [el("wbr"), part]));
 
-// named is the name of a domain, if it says more than the key.
+// named returns an API's title, if it adds anything to its name.
 export const named = (d) => (d.name.toLowerCase() === d.key ? "" : d.name);
 
-// urls are the public URLs of a domain, as links.
+// urls renders an API's public URLs as links.
 export const urls = (d) => (d.publicUrls ?? []).map((url) => el("div", {}, /^https?:/.test(url) ? el("a", { href: url, target: "_blank", rel: "noreferrer" }, broken(url)) : broken(url)));
 
-// link is the address of a domain's page.
+// link returns the URL of an API's page.
 export const link = (key, tab = "", query) => `#/domains/${encodeURIComponent(key)}${tab ? "/" + tab : ""}${query ? "?" + new URLSearchParams(query) : ""}`;
 
-// badge is a short word in a colour.
+// badge renders a short colored label.
 export const badge = (kind, ...text) => el("span", { class: "tag " + kind }, ...text);

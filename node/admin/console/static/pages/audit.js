@@ -2,7 +2,7 @@ import { get } from "../api.js";
 import { el, paged, table } from "../dom.js";
 import { link, number, when } from "../text.js";
 
-// words are the actions as people say them.
+// words maps actions to readable labels.
 const words = {
   import: "saved a draft", deploy: "made the draft live", rollback: "rolled back", delete: "deleted the domain",
   "consumer.put": "saved a consumer", "consumer.delete": "removed a consumer", "consumer.import": "imported consumers", "consumer.move": "moved the consumers to a product", "key.create": "created an API key", "key.delete": "deleted an API key",

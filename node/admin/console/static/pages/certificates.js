@@ -4,14 +4,14 @@ import { about, badge, broken, link, when } from "../text.js";
 
 const uses = { clients: "clients, at the client port", admin: "the admin API and this console", backend: "backends" };
 
-// ends tells when a certificate ends, and whether somebody should look after it.
+// ends shows a certificate's expiry and whether it needs attention.
 export function ends(c) {
   const left = c.endsAt - now();
   if (left <= 0) return badge("bad", `ended ${about(-left + 1)} ago`);
   return badge(left < 14 * 86400 ? "warn" : "good", `ends in ${about(left)}`);
 }
 
-// certificates lists what the nodes show to others.
+// certificates lists the certificates that nodes present.
 export async function certificates() {
   const { certificates: list, missing, orders } = await get("/v1/certificates");
   return el("div", {}, el("h1", {}, "Certificates"),

@@ -3,7 +3,7 @@ import { el, paged, put, say, table } from "../dom.js";
 import { badge, number } from "../text.js";
 import { regions } from "./regions.js";
 
-// cluster shows the nodes, and what the node that answers says of itself.
+// cluster shows the members and the responding node's own status.
 export async function cluster({ every, may, failed, ask }) {
   const view = el("div", {});
   const act = (done, run) => async () => {
@@ -24,7 +24,7 @@ export async function cluster({ every, may, failed, ask }) {
   async function draw() {
     const [status, ready, others] = await Promise.all([get("/v1/cluster?clocks=true"), readiness(), regions()]);
     const members = status.members ?? [];
-    members.sort((a, b) => a.reachable - b.reachable); // those that do not answer first
+    members.sort((a, b) => a.reachable - b.reachable); // unreachable members first
     const newest = Math.max(0, ...members.map((m) => m.appliedIndex));
     const gone = members.filter((m) => !m.reachable);
     const voters = members.filter((m) => m.voter);
@@ -48,7 +48,7 @@ export async function cluster({ every, may, failed, ask }) {
     const show = (rows) => table("Nodes", columns, rows);
     const problems = ready.filter((line) => line && !line.endsWith(": ok"));
     const old = view.querySelector("input[type=search]");
-    if (old?.value || (old && old === document.activeElement)) return; // a search stays as it is
+    if (old?.value || (old && old === document.activeElement)) return; // don't disturb a search
     put(view,
       el("h1", {}, "Cluster"),
       !status.leader && el("p", { class: "card bad", role: "alert" }, `No leader is known: ${elects ? "the nodes are electing one. Until then," : "without a majority of the voters,"} quotas cannot be decided and nothing can be changed.`),
@@ -67,7 +67,7 @@ export async function cluster({ every, may, failed, ask }) {
   return view;
 }
 
-// clock is how far a member's clock is ahead of the answering node's.
+// clock shows a member's clock offset from the responding node.
 function clock(m) {
   if (m.clockAheadSeconds === undefined || !m.reachable) return "–";
   const ahead = m.clockAheadSeconds;
@@ -75,7 +75,7 @@ function clock(m) {
   return el("span", { class: "bad" }, `${Math.abs(ahead).toFixed(1)} s ${ahead > 0 ? "fast" : "slow"}`);
 }
 
-// readiness is the lines of /readyz, which is no JSON.
+// readiness fetches /readyz, which is plain text.
 async function readiness() {
   const answer = await fetch("/readyz", { cache: "no-store" });
   return (await answer.text()).trim().split("\n");

@@ -6,11 +6,10 @@ import { usage as recorded } from "./usage.js";
 
 export const pathOf = (key, id) => `${at(key)}/consumers/${encodeURIComponent(id)}`;
 
-// warned are the warnings of an answer, behind what is said of it.
+// warned appends a response's warnings to a message.
 export const warned = (saved) => (saved.warnings ?? []).map((w) => ` ${sentence(w.message)}`).join("");
 
-// readTerms reads what the live document offers to consumers: the plans that its quotas know, and
-// the claim that replaces a key.
+// readTerms reads the deployed spec's plans, and the claim that can replace an API key.
 export async function readTerms(d) {
   const document = await call("GET", at(d.key) + (d.deployedRevision ? "?deployed=true" : ""));
   const plans = new Set();
@@ -26,8 +25,7 @@ export const planField = ({ plans, what }, value = "") => {
   return [field("Plan", input, plans.length ? `known to the quotas: ${plans.join(", ")}` : `no quota of this ${what} has plans`), el("datalist", { id: "plans" }, plans.map((p) => el("option", { value: p }))), input];
 };
 
-// written are labels as a person writes them, and changed is what makes the old ones these: one that
-// is gone has no value.
+// written formats labels for editing, and changed computes the update, with an empty value for each removed label.
 const written = (labels) => Object.entries(labels ?? {}).sort().map(([name, value]) => `${name}=${value}`).join("\n");
 function changed(old, text) {
   const labels = Object.fromEntries(Object.keys(old ?? {}).map((name) => [name, ""]));
@@ -38,7 +36,7 @@ function changed(old, text) {
   return labels;
 }
 
-// consumer shows one of them, with its keys and how far it has used its quotas.
+// consumer shows one consumer with its keys and quota usage.
 export async function consumer(d, context, id) {
   const { may, failed, ask, every } = context;
   const admin = may("admin");
@@ -112,13 +110,13 @@ export async function consumer(d, context, id) {
   return el("div", {}, view, await recorded(d.key, id));
 }
 
-// reveal shows a new key. No other answer has it.
+// reveal shows a new key, which cannot be retrieved again.
 async function reveal(key, ask) {
   const shown = el("textarea", { readonly: true, class: "key", rows: 1, onfocus: (event) => event.target.select() }, key);
   const copied = el("span", { role: "status" });
   const copy = async () => {
     shown.select();
-    // Without https, a browser offers the older way only.
+    // Without HTTPS, only the legacy clipboard API is available.
     const done = await (navigator.clipboard?.writeText(key) ?? Promise.reject()).then(() => true, () => document.execCommand("copy"));
     copied.textContent = done ? "Copied." : "Press Ctrl+C to copy it.";
   };

@@ -3,14 +3,14 @@ import { el, field, put, say, table } from "../dom.js";
 import { badge, link, number } from "../text.js";
 import { consumer, pathOf, planField, readTerms, warned } from "./consumer.js";
 
-const most = 100; // consumers of an answer
-const few = 10; // that nobody needs to search
+const most = 100; // page size
+const few = 10; // shorter lists need no search box
 
-// labels are those of a consumer, as a person writes them.
+// labels formats a consumer's labels.
 const labels = (c) => Object.entries(c.labels ?? {}).sort().map(([name, value]) => el("div", {}, `${name}=${value}`));
 
-// consumers lists who calls an API, or the APIs of a product, with a key, or shows one of them. The
-// node searches: a product can have a million.
+// consumers lists the consumers of an API or product, or shows one. Searches run on the node, since a product can
+// have a million.
 export async function consumers(d, context, id) {
   if (id) return consumer(d, context, id);
   const { may, failed, query, address } = context;
@@ -43,7 +43,7 @@ export async function consumers(d, context, id) {
   let asked = 0;
   const again = async () => {
     const turn = ++asked;
-    await new Promise((done) => setTimeout(done, 200)); // somebody types
+    await new Promise((done) => setTimeout(done, 200)); // debounce typing
     if (turn !== asked) return;
     address({ search: "", plan: "", label: "", ...wanted() });
     try {

@@ -8,7 +8,7 @@ import { product, products } from "./products.js";
 import { quotas } from "./quotas.js";
 import { statistics } from "./statistics.js";
 
-// domains lists them, and takes documents.
+// domains lists the APIs and offers an import form.
 export async function domains(context) {
   const [list, sold] = await Promise.all([get("/v1/domains"), get("/v1/products")]);
   return el("div", {},
@@ -38,7 +38,7 @@ const tabs = [
   ["changes", "Draft and live", difference], ["history", "History", history], ["import", "Import", (d, context) => taking(d.key, context)],
 ];
 
-// domain shows one of them, or a product, with a part of it. rest is the address behind the part.
+// domain shows one tab of an API or product. rest is the remainder of the URL.
 export async function domain(context, key, part = "", ...rest) {
   const { may, failed, ask, part: partly } = context;
   const has = (one) => one.key === key;

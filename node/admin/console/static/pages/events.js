@@ -3,17 +3,17 @@ import { el, paged, put, table } from "../dom.js";
 import { callerOf, link, number, when, windowOf } from "../text.js";
 import { nearest } from "./overview.js";
 
-// told is an event in words.
+// told describes an event.
 export function told(e) {
   if (e.type !== "quotaAlert") return `A quota by ${e.by} has more callers than maxCallers: new ones share a counter`;
   const whose = e.consumer ? `the consumer ${e.caller}` : e.caller ? `${e.caller} (${e.by})` : e.by ? callerOf(e.by) : "all callers";
   return e.percent >= 100 ? `The quota of ${whose} is exhausted` : `${e.percent} % of the quota of ${whose} are used`;
 }
 
-// full lists the domains with a quota that is near its end now: its alert may be older than the node.
+// full lists the APIs with a nearly exhausted quota, whose alert may predate the node's start.
 const full = ({ domains }) => domains.filter((d) => d.problems.some((p) => ["quotaExhausted", "quotaNearEnd"].includes(p.kind)));
 
-// events lists what happened to quotas, and what happens now.
+// events lists recent and live quota events.
 export async function events({ signal }) {
   const view = el("section", { class: "card" }), now = el("div");
   let list;

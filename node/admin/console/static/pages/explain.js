@@ -3,8 +3,8 @@ import { curl } from "../curl.js";
 import { el, field, put } from "../dom.js";
 import { badge, link, meaning } from "../text.js";
 
-// explain asks what a node would do with a request, without making it. The address has the
-// method and the URL, but no headers: they may be secret.
+// explain shows how a node would handle a request. The page's URL stores the method and target, but not the
+// headers, which may be secret.
 export async function explain({ failed, query, address }) {
   const pasted = el("textarea", { spellcheck: "false", placeholder: "curl -H 'X-Api-Key: …' 'http://gateway.example/shop/orders/7'", class: "short" });
   const method = el("select", {}, ["GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS"].map((m) => el("option", {}, m)));

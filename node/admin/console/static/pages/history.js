@@ -11,7 +11,7 @@ export async function difference(d) {
     changes(diff.changes, "deployed", "draft", diff.truncated));
 }
 
-// publish shows the difference to what is live, asks, and makes a revision live.
+// publish shows the diff, asks for confirmation and deploys a revision.
 export async function publish(d, revision, { ask, failed, reload }) {
   try {
     let more = el("p", {}, "Nothing is live under this key yet.");
@@ -29,7 +29,7 @@ export async function publish(d, revision, { ask, failed, reload }) {
   }
 }
 
-// history lists the revisions, to compare them and to go back.
+// history lists the revisions for comparison and rollback.
 export async function history(d, context) {
   const { may, failed } = context;
   const list = await get(at(d.key) + "/revisions");

@@ -3,8 +3,8 @@ import { changes, told, waiting } from "../changes.js";
 import { el, field, put, say } from "../dom.js";
 import { link } from "../text.js";
 
-// taking is where a document is dropped or chosen: of the domain key, or of any. It has the
-// fields of tollgate import. Nothing is saved before somebody has seen what it changes.
+// taking is the import form for the given API, or for any. It has the same options as tollgate import, and saves
+// nothing until the user has reviewed the changes.
 export function taking(key, { failed, ask, reload }) {
   const input = (more) => el("input", { type: "text", spellcheck: "false", ...more });
   const file = el("input", { type: "file", accept: ".json,.yaml,.yml,application/json,application/yaml" });
@@ -55,9 +55,8 @@ export function taking(key, { failed, ask, reload }) {
     drop, outcome);
 }
 
-// save imports a document. It asks before the document takes the place of another API, and
-// before it goes live, and shows the warnings and the difference to what is live. It gives
-// null if the answer is no.
+// save imports a spec. Before replacing another API or deploying, it shows the warnings and the diff and asks for
+// confirmation. It returns null if the user declines.
 async function save(key, query, body, file, ask) {
   const type = /\.ya?ml$/i.test(file) ? "application/yaml" : "application/json";
   const send = (more) => {
@@ -87,5 +86,5 @@ async function save(key, query, body, file, ask) {
     if (!await ask(title, other, act, { danger: other !== "", more })) return null;
   }
   const saved = await send(replace);
-  return { ...saved, warnings: warned ? [] : saved.warnings }; // they have been read
+  return { ...saved, warnings: warned ? [] : saved.warnings }; // already shown
 }

@@ -4,12 +4,12 @@ import { spark } from "../spark.js";
 import { ends } from "./certificates.js";
 import { badge, callerOf, link, millis, named, number, percent, rate, since, urls, windowOf } from "../text.js";
 
-// overview answers which domain is in trouble, since when, and how many requests are affected.
+// overview shows which APIs have problems, since when, and how many requests are affected.
 export async function overview({ every, signal }) {
   const head = el("div", {});
   const body = el("section", { class: "card" });
   let list = null;
-  let order = new Map(); // of the rows as they are shown
+  let order = new Map(); // the displayed row order
   async function draw() {
     const seen = await get("/v1/overview", { signal });
     put(head, ...health(seen));
@@ -18,7 +18,7 @@ export async function overview({ every, signal }) {
       put(body, el("p", {}, "There is no domain yet. ", el("a", { href: "#/domains" }, "Import an API"), "."));
       return;
     }
-    // A row does not jump away from the pointer or the focus.
+    // Don't reorder rows under the pointer or the focus.
     if (body.matches(":hover") || body.contains(document.activeElement)) {
       const place = (d) => order.get(d.key) ?? order.size;
       seen.domains.sort((a, b) => place(a) - place(b));
@@ -44,7 +44,7 @@ export async function overview({ every, signal }) {
   return el("div", {}, el("h1", {}, "Overview"), head, body);
 }
 
-// health is the cluster in a line, and the domains in another.
+// health summarizes the cluster and the APIs in one line each.
 function health({ cluster, missing, domains, certificates, certificateOrders }) {
   const failed = certificateOrders.filter((o) => o.failures > 0);
   const gone = (cluster.members ?? []).filter((m) => !m.reachable).map((m) => m.id);
@@ -67,7 +67,7 @@ function health({ cluster, missing, domains, certificates, certificateOrders }) 
 
 const errors = (d, share, bad, kind) => (d.requestsPerSecond === 0 ? "–" : el("span", { class: share >= bad ? kind : "" }, percent(share)));
 
-// state says in words what is wrong with a domain.
+// state describes an API's problems.
 function state(d, seen) {
   if (!d.live) return badge("soft", "not live");
   if (d.problems.length === 0) return badge("good", "healthy");
@@ -92,7 +92,7 @@ function say(p, d, { from, now, cluster }) {
 
 const clock = (text) => new Date(text).toLocaleString("en", { month: "short", day: "numeric", hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
 
-// nearest is the fullest quota of a domain.
+// nearest shows an API's fullest quota.
 export function nearest(d) {
   if (!d.quota) return "–";
   const { used, windowMax, window, endpoint, by } = d.quota;

@@ -3,7 +3,7 @@ import { link, named, number } from "../text.js";
 import { consumers } from "./consumers.js";
 import { quotas } from "./quotas.js";
 
-// products lists them, if there are any. live shows which revision is live.
+// products lists the products, if any. live renders the deployed revision.
 export const products = (list, live) => list.length > 0 && el("section", { class: "card" },
   paged("a product", list, (p) => [p.key, p.name, ...p.apis].join(" "), (rows) => table(`${number(list.length)} ${list.length === 1 ? "product" : "products"}, with consumers and quotas for several APIs`, [
     { title: "Key", cell: (p) => el("a", { href: link(p.key) }, p.key) },
@@ -13,9 +13,9 @@ export const products = (list, live) => list.length > 0 && el("section", { class
     { title: "Live", number: true, cell: live },
   ], rows)));
 
-const some = 20; // APIs that are shown at once
+const some = 20; // the number of APIs shown at once
 
-// product shows its APIs, how far its quotas are used and who is near the end, and its consumers.
+// product shows a product's APIs, quota usage, callers near their limits, and consumers.
 export async function product(p, context) {
   const apis = p.domains.map((key) => el("a", { href: link(key) }, key)).flatMap((a, i) => (i === 0 ? [a] : [", ", a]));
   const missing = p.apis.filter((key) => !key.includes("*") && !p.domains.includes(key));

@@ -4,20 +4,20 @@ import { actions, counts, lasts, meter, state } from "../quota.js";
 import { link, number, when } from "../text.js";
 import { usage } from "./usage.js";
 
-// who is a caller of a quota of the domain key, as a link to the consumer if it is one. Those of a
-// product have its name in front.
+// who renders a quota's caller, linking to the consumer if there is one. A product's consumers are prefixed with
+// its name.
 function who(key, c) {
   if (c.by !== "consumer" || !c.caller) return el("code", {}, c.caller || c.digest);
   const [id, product] = c.caller.split("/").reverse();
   return el("a", { href: link(product ?? key, "consumers/" + encodeURIComponent(id)) }, c.caller);
 }
 
-// quotas shows how far the quotas of a domain or product are used, as they are used; and who has used
-// most or, with nearest, who is near the end.
+// quotas shows live quota usage for an API or product, with the top callers or, with nearest, those closest to
+// their limits.
 export async function quotas({ key, deployedRevision }, context, nearest = false) {
   const { every, may } = context;
   const view = el("div", {});
-  const seen = new Map(); // used before, by condition, for the projected end
+  const seen = new Map(); // earlier usage per limit, for projecting exhaustion
   const change = may("admin") ? [{ title: "Change", cell: (c) => (c.callers === undefined && (!c.by || c.caller) ? actions(key, c, context, draw) : "–") }] : [];
   async function draw() {
     const { conditions, top, inFlight = [], missing } = await get(at(key) + `/quota?top=20&holders=true${nearest ? "&nearest=true" : ""}`);
@@ -48,7 +48,7 @@ export async function quotas({ key, deployedRevision }, context, nearest = false
   return nearest ? view : el("div", {}, view, await usage(key));
 }
 
-// running shows the limits of running calls, with a line for each caller who has some.
+// running shows the concurrency limits, with a row for each active caller.
 function running(key, limits, missing) {
   const rows = limits.flatMap((l) => (l.callers?.length ? l.callers.map((c) => ({ ...l, ...c })) : [l]));
   return [table("Requests that run now (CONCURRENCY)", [
@@ -59,7 +59,7 @@ function running(key, limits, missing) {
   ], rows), missing?.length ? el("p", { class: "warn" }, `Without the requests of ${missing.join(", ")}, which did not answer.`) : ""];
 }
 
-// projected tells when the quota will be exhausted at the rate of the last half minute, if it will.
+// projected estimates when the quota will be exhausted, based on the last 30 seconds.
 function projected(seen, c) {
   const name = JSON.stringify([c.endpoint, c.by, lasts(c), c.shadow]);
   const past = (seen.get(name) ?? []).filter((p) => p.window === c.windowId && Date.now() - p.at < 30000);

@@ -3,8 +3,7 @@ import { el, table } from "../dom.js";
 import { counts, lasts, perRegion } from "../quota.js";
 import { badge, link, number, when } from "../text.js";
 
-// regions shows the clusters of other regions and what belongs to each of the common quotas; nothing if
-// the cluster shares none.
+// regions shows the other regions and their shares of each quota, if any quotas are shared.
 export async function regions() {
   const all = await get("/v1/regions");
   if (!all.region) return null;

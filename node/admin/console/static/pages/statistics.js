@@ -4,10 +4,9 @@ import { el, field, paged, put, table } from "../dom.js";
 import { bytes, meaning, millis, number, percent, rate, span as length } from "../text.js";
 
 const spans = [[900, "Last 15 minutes"], [3600, "Last hour"], [6 * 3600, "Last 6 hours"], [86400, "Last day"], [7 * 86400, "Last week"], [90 * 86400, "Last 90 days"], [730 * 86400, "Last 2 years"]];
-const steps = [[60, 6 * 3600, 86400], [600, 14 * 86400, 90 * 86400], [86400, Infinity, Infinity]]; // length, longest range, how long it is kept
+const steps = [[60, 6 * 3600, 86400], [600, 14 * 86400, 90 * 86400], [86400, Infinity, Infinity]]; // step, longest range, retention
 
-// statistics shows what became of the requests of a domain. The address has the range and the
-// endpoint.
+// statistics shows an API's request statistics. The range and endpoint are stored in the URL.
 export async function statistics(d, { every, failed, signal, query, address, may }) {
   const key = d.key;
   const what = d.apis ? "API" : "endpoint"; // a product counts by API
@@ -51,7 +50,7 @@ export async function statistics(d, { every, failed, signal, query, address, may
   });
   endpoint.addEventListener("change", () => change({ endpoint: endpoint.value.trim() }));
   await draw();
-  let resized; // a chart has the width of the page
+  let resized; // charts span the page's width
   window.addEventListener("resize", () => {
     clearTimeout(resized);
     resized = setTimeout(() => draw().catch(failed), 200);
@@ -62,7 +61,7 @@ export async function statistics(d, { every, failed, signal, query, address, may
   return el("div", {}, el("div", { class: "row" }, field("Time", span), field(what[0].toUpperCase() + what.slice(1), endpoint), known), range, shown);
 }
 
-// load asks for the finest steps that are kept and that an answer has room for.
+// load requests the finest step that is still retained and fits in a response.
 async function load(key, begin, end, endpoint, signal) {
   let refused;
   for (const [step, longest, kept] of steps) {
@@ -72,7 +71,7 @@ async function load(key, begin, end, endpoint, signal) {
     try {
       return await get(`${at(key)}/stats?${query}`, { signal });
     } catch (error) {
-      if (error.status !== 422) throw error; // as of a domain with 10,000 endpoints, by minute
+      if (error.status !== 422) throw error; // too many points, as with 10,000 endpoints by minute
       refused = error;
     }
   }
@@ -95,7 +94,7 @@ function view(stats, { deploys, choose, pick, endpoint, what, live }) {
   }
   const times = [];
   for (let t = stats.from; t < stats.to; t += stats.step) times.push(t);
-  // The running step has lasted for less than the others.
+  // The current step is shorter than the others.
   const lasted = (t) => Math.min(stats.step, now() - t);
   const line = (name, kind, of, none = 0) => ({ name, kind, values: times.map((t) => (lasted(t) < 5 ? null : byTime.has(t) ? of(byTime.get(t), lasted(t)) : none)) });
   const marks = deploys.map((a) => ({ at: Date.parse(a.at) / 1000, text: `Revision ${a.revision} went live${a.name ? ", by " + a.name : ""}` })).filter((m) => m.at >= stats.from && m.at < stats.to);
@@ -124,7 +123,7 @@ function view(stats, { deploys, choose, pick, endpoint, what, live }) {
   ];
 }
 
-// add adds a point up. Percentiles do not add up: the slowest endpoint's are shown.
+// add sums points. Percentiles cannot be summed, so it keeps the slowest endpoint's.
 function add(sums, key, p) {
   const s = sums.get(key) ?? { successes: 0, failures: 0, serverErrors: 0, total: 0, millis: 0, bytesOut: 0, p50: 0, p99: 0 };
   for (const name of ["successes", "failures", "serverErrors", "total", "bytesOut"]) s[name] += p[name];

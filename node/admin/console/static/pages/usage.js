@@ -2,7 +2,7 @@ import { get } from "../api.js";
 import { el, table } from "../dom.js";
 import { number } from "../text.js";
 
-// usage shows what was recorded for invoices: of a domain or product by month, or of one of its consumers by day.
+// usage shows recorded usage: monthly for an API or product, or daily for one consumer.
 export async function usage(key, caller) {
   const from = new Date();
   from.setUTCDate(1);
@@ -10,7 +10,7 @@ export async function usage(key, caller) {
   const query = new URLSearchParams({ domain: key, by: caller ? "day" : "month", from: from.toISOString().slice(0, 10), ...(caller ? { caller } : {}) });
   const { groups, warnings = [], incomplete } = await get("/v1/usage?" + query).catch((error) => {
     if (error.status !== 404) throw error;
-    return { groups: [] }; // an older node answers
+    return { groups: [] }; // an older node has no usage route
   });
   const messages = warnings.map((w) => w.message);
   if (incomplete) messages.push("this node is still copying usage records from other nodes, so some usage may be missing");
