@@ -183,7 +183,7 @@ func (n *Node) openStats() (func(context.Context) error, error) {
 	if err != nil {
 		return nil, err
 	}
-	return func(context.Context) error { return n.stats.Close() }, nil // needs no ctx, because Close does not wait for a hung disk
+	return func(context.Context) error { return n.stats.Close() }, nil // ignores ctx; Node.Close abandons it if the disk hangs
 }
 
 // Stats implements cluster.Local.

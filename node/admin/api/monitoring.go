@@ -349,7 +349,7 @@ type Region struct {
 	Name string `json:"name"`
 	// Removed is true if the other regions carry on without this one until it returns.
 	Removed bool `json:"removed,omitempty"`
-	// OnTheWay is the number of units transferred to this region that it has not acknowledged.
+	// OnTheWay is the number of units sent to the other region that it has not yet acknowledged.
 	OnTheWay uint64 `json:"onTheWay,omitempty"`
 	// Addresses lists the region's --link URLs, or is null if it has none.
 	Addresses []string `json:"addresses"`
