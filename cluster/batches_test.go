@@ -15,6 +15,7 @@ import (
 
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -61,7 +62,7 @@ func testStore(t *testing.T, founded bool) (*store.Store, *Transport) {
 // deploy puts a quota for domain d in force, the first one of s.
 func deploy(t *testing.T, s *store.Store, limit uint64) {
 	t.Helper()
-	put := catalog.Put(catalog.Draft{Key: "d", Document: []byte("{}"), Limits: []quota.Limit{{Max: limit, ResetSeconds: 3600}}}, true)
+	put := catalog.Put(config.Draft{Key: "d", Document: []byte("{}"), Limits: []quota.Limit{{Max: limit, ResetSeconds: 3600}}}, true)
 	if _, err := s.Apply(t.Context(), store.Command{Kind: store.KindCatalog, Catalog: &put}); err != nil {
 		t.Fatal(err)
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/tollgate/tollgate/cluster/clusterpb"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -192,7 +193,7 @@ func TestJoinThatFails(t *testing.T) {
 func TestApplyOversized(t *testing.T) {
 	t.Parallel()
 	c := testCluster(t)
-	d := catalog.Draft{Key: "d", Document: []byte("{}")}
+	d := config.Draft{Key: "d", Document: []byte("{}")}
 	for i := range 26_000 {
 		d.Limits = append(d.Limits, quota.Limit{Endpoint: fmt.Sprintf("%01000d", i), Max: 1, ResetSeconds: 1})
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -231,7 +232,7 @@ func BenchmarkBackup(b *testing.B) {
 	c.Deploy(document)
 	for i := range manyDomains - 1 {
 		key := fmt.Sprintf("other-%d", i)
-		put := catalog.Put(catalog.Draft{Key: key, Document: []byte(strings.Replace(document, `"/d"`, `"/`+key+`"`, 1)),
+		put := catalog.Put(config.Draft{Key: key, Document: []byte(strings.Replace(document, `"/d"`, `"/`+key+`"`, 1)),
 			Limits: []quota.Limit{{Max: 1_000_000, ResetSeconds: 3600}}}, true)
 		if _, err := c.Leader().Cluster().Apply(b.Context(), store.Command{Kind: store.KindCatalog, Catalog: &put}); err != nil {
 			b.Fatal(err)

@@ -19,7 +19,8 @@ import (
 
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/nodetest"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/toast"
 )
 
 // specimen is a file in testdata/corpus, with "name: value" lines, a realistic spec and the expected result.
@@ -86,15 +87,15 @@ func (s *specimen) transform() string {
 	return text
 }
 
-func (s *specimen) options() catalog.ParseOptions {
+func (s *specimen) options() toast.ParseOptions {
 	opts := node.ParseOptions()
 	opts.Key, opts.Name, opts.Scheme, opts.Backend = s.head["key"], s.head["name"], s.head["scheme"], s.head["backend"]
 	return opts
 }
 
 // result describes the result of an import.
-func result(doc *catalog.Document, err error) string {
-	var problems catalog.Problems
+func result(doc *toast.Document, err error) string {
+	var problems config.Problems
 	var b strings.Builder
 	if errors.As(err, &problems) {
 		b.WriteString("refused\n")
@@ -109,7 +110,7 @@ func result(doc *catalog.Document, err error) string {
 		servers = append(servers, s.URL)
 	}
 	fmt.Fprintf(&b, "imported %s (%s), %s, to %s", d.Key, d.Name, strings.Join(d.Schemes, " and "), strings.Join(servers, " and "))
-	if catalog.CameAsYAML(doc.JSON) {
+	if toast.CameAsYAML(doc.JSON) {
 		b.WriteString(", as YAML")
 	}
 	b.WriteString("\n")
@@ -132,10 +133,10 @@ func TestCorpus(t *testing.T) {
 		t.Errorf("the corpus has %d documents, 60 at least are promised", len(corpus))
 	}
 	for _, s := range corpus {
-		doc, err := catalog.Parse(s.input, s.options())
+		doc, err := toast.Parse(s.input, s.options())
 		got := result(doc, err)
 		if err == nil { // nodes reparse the stored spec at each start
-			if stored, err := catalog.Parse(doc.JSON, catalog.ParseOptions{}); err != nil || !reflect.DeepEqual(stored.Domain, doc.Domain) {
+			if stored, err := toast.Parse(doc.JSON, toast.ParseOptions{}); err != nil || !reflect.DeepEqual(stored.Domain, doc.Domain) {
 				t.Errorf("%s: the stored document is another domain: %v\n%s", s.file, err, doc.JSON)
 			}
 		}
@@ -174,7 +175,7 @@ func checkTable(t *testing.T, corpus []specimen) {
 		}
 		r := rows[kind]
 		r.documents++
-		doc, err := catalog.Parse(s.input, s.options())
+		doc, err := toast.Parse(s.input, s.options())
 		if err == nil {
 			r.imported++
 			if len(doc.Warnings) > 0 {
@@ -182,7 +183,7 @@ func checkTable(t *testing.T, corpus []specimen) {
 			}
 			continue
 		}
-		var problems catalog.Problems
+		var problems config.Problems
 		errors.As(err, &problems)
 		r.texts = append(r.texts, "refused: "+problems[0].Path+" "+problems[0].Message)
 	}
@@ -222,7 +223,7 @@ func TestCorpusRoundTrip(t *testing.T) {
 	defer origin.Close()
 	trips := 0
 	for _, s := range readCorpus(t) {
-		doc, err := catalog.Parse(s.input, s.options())
+		doc, err := toast.Parse(s.input, s.options())
 		if err != nil {
 			continue
 		}
@@ -254,10 +255,10 @@ func TestCorpusRoundTrip(t *testing.T) {
 		}
 		asJSON, asYAML := exported(t, n, key, "application/json"), exported(t, n, key, "application/yaml")
 		came := exported(t, n, key, "application/json, application/yaml")
-		if want := map[bool]string{true: asYAML, false: asJSON}[catalog.CameAsYAML(doc.JSON)]; came != want {
+		if want := map[bool]string{true: asYAML, false: asJSON}[toast.CameAsYAML(doc.JSON)]; came != want {
 			t.Errorf("%s: the export is not in the format that came", s.file)
 		}
-		stored, _ := catalog.Parse([]byte(asJSON), catalog.ParseOptions{New: true})
+		stored, _ := toast.Parse([]byte(asJSON), toast.ParseOptions{New: true})
 		for _, export := range []string{asYAML, asJSON} {
 			put(t, n, s.file+", exported", "/v1/domains?deploy="+deploy, export)
 			if again := exported(t, n, key, "application/json"); again != asJSON {
@@ -289,7 +290,7 @@ func put(t *testing.T, n *nodetest.Node, what, path, document string) {
 }
 
 // callable returns an endpoint without access control, or nil.
-func callable(doc *catalog.Document) *catalog.Endpoint {
+func callable(doc *toast.Document) *config.Endpoint {
 	d := doc.Domain
 	if d.Plugins.HMAC != nil || d.Plugins.JWT != nil || len(doc.Warnings) > 0 {
 		return nil

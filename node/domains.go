@@ -16,6 +16,8 @@ import (
 	"github.com/tollgate/tollgate/proxy"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/toast"
 )
 
 // domains publishes the deployed APIs to the proxy and the rate limit service.
@@ -66,7 +68,7 @@ func (d *domains) publish() {
 	live := d.store.Deployed()
 	served := make(map[string]proxy.Deployment, len(live))
 	set := make([]proxy.Deployment, 0, len(live))
-	var limits []*catalog.Domain
+	var limits []*config.Domain
 	var unreadable []string
 	for _, e := range live {
 		dep, had := d.served[e.Key]
@@ -110,12 +112,12 @@ func (d *domains) problem() string {
 }
 
 // parseStored parses a stored revision's spec.
-func parseStored(r *catalog.Revision) (*catalog.Document, error) {
+func parseStored(r *catalog.Revision) (*toast.Document, error) {
 	stored, err := r.JSON()
 	if err != nil {
 		return nil, err
 	}
-	return catalog.Parse(stored, catalog.ParseOptions{})
+	return toast.Parse(stored, toast.ParseOptions{})
 }
 
 // await waits until the proxy serves every deploy up to index.
@@ -129,7 +131,7 @@ func (d *domains) await(ctx context.Context, index uint64) error {
 
 // importOptions extends ParseOptions with two checks: a backend must not be one of this cluster's admin or
 // cluster ports, and each public host must be able to get a certificate.
-func (n *Node) importOptions() catalog.ParseOptions {
+func (n *Node) importOptions() toast.ParseOptions {
 	opts := ParseOptions()
 	opts.Target, opts.PublicHost = n.checkTarget, n.checkPublicHost
 	return opts

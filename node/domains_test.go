@@ -22,6 +22,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -419,7 +420,7 @@ func TestUnreadDocument(t *testing.T) {
 	c := nodetest.Start(t, 1)
 	n := c.Nodes[0]
 	c.Deploy(swagger("d", "D", "first", ""))
-	newer := catalog.Put(catalog.Draft{Key: "d", Name: "D", Endpoints: 1, Document: []byte(strings.Replace(swagger("d", "D", "second", ""), `"MOCK"`, `"OF_A_LATER_RELEASE":{},"MOCK"`, 1))}, true)
+	newer := catalog.Put(config.Draft{Key: "d", Name: "D", Endpoints: 1, Document: []byte(strings.Replace(swagger("d", "D", "second", ""), `"MOCK"`, `"OF_A_LATER_RELEASE":{},"MOCK"`, 1))}, true)
 	if _, err := n.Store().Apply(t.Context(), store.Command{Kind: store.KindCatalog, Catalog: &newer}); err != nil {
 		t.Fatal(err)
 	}

@@ -23,7 +23,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/tollgate/tollgate/node/nodetest"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -261,8 +261,8 @@ func TestRateLimitIsExact(t *testing.T) {
 				return err == nil
 			})
 			var lost uint64
-			caller := catalog.AppendEntries(nil, [][2]string{{"load", "a"}})
-			for _, r := range up.Store().CallerReadings(catalog.LimitsKey("shop"), now, func(quota.By) []byte { return caller }) {
+			caller := config.AppendEntries(nil, [][2]string{{"load", "a"}})
+			for _, r := range up.Store().CallerReadings(config.LimitsKey("shop"), now, func(quota.By) []byte { return caller }) {
 				lost += r.Lost
 			}
 			t.Logf("%d ok, %d over the limit, %d failed, %d units lost", ok.Load(), over.Load(), failed.Load(), lost)

@@ -14,7 +14,7 @@ import (
 	"github.com/tollgate/tollgate/cluster/regions/link"
 	"github.com/tollgate/tollgate/node/admin"
 	"github.com/tollgate/tollgate/store"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -58,7 +58,7 @@ func (c *LinkConfig) peers() (map[string][]string, error) {
 		case peers[name] != nil:
 			return nil, fmt.Errorf("region %s is there twice: give all its URLs in one --%s %s=URL,URL", name, flagLink, name)
 		}
-		if fault := catalog.RegionFault(name); fault != "" {
+		if fault := config.RegionFault(name); fault != "" {
 			return nil, fmt.Errorf("%q: %s", item, fault)
 		}
 		if err := link.CheckURL(url); err != nil {
@@ -76,7 +76,7 @@ func (c *LinkConfig) problems() (errs []error) {
 	if err != nil {
 		bad("--%s: %w", flagLink, err)
 	}
-	fault := catalog.RegionFault(c.Region)
+	fault := config.RegionFault(c.Region)
 	switch {
 	case c.Region != "" && fault != "":
 		bad("--%s %q: %s", flagRegion, c.Region, fault)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -34,7 +35,7 @@ func TestAudit(t *testing.T) {
 		return Command{Kind: KindCatalog, Catalog: &c}
 	}
 	limits := []quota.Limit{{Max: 10, ResetSeconds: 60}}
-	draft := catalog.Draft{Key: "a", Document: []byte("{}"), Limits: limits}
+	draft := config.Draft{Key: "a", Document: []byte("{}"), Limits: limits}
 	s := kimDoes(t,
 		by(catalog.Put(draft, true)),
 		by(catalog.Put(draft, false)),
@@ -96,7 +97,7 @@ func TestAuditOfKeys(t *testing.T) {
 	for _, level := range []FeatureLevel{Level5, Level6} {
 		s := newState()
 		for i, c := range []Command{
-			{Kind: KindCatalog, Catalog: &catalog.Command{Op: catalog.OpPut, Draft: catalog.Draft{Key: "a", Document: []byte("{}")}}},
+			{Kind: KindCatalog, Catalog: &catalog.Command{Op: catalog.OpPut, Draft: config.Draft{Key: "a", Document: []byte("{}")}}},
 			{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Domain: "a", ID: "app"}, By: kim},
 			{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.AddKey, Domain: "a", ID: "app", Prefix: "tg_12345678", Digest: [32]byte{1}}, By: kim},
 			{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.DeleteKey, Domain: "a", ID: "app", Prefix: "tg_12345678"}, By: kim},

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -67,7 +68,7 @@ var backedUp = []quota.Limit{
 
 func (r *replicas) deploy(key string, document string) {
 	r.t.Helper()
-	put := catalog.Put(catalog.Draft{Key: key, Document: []byte(document), Limits: backedUp}, true)
+	put := catalog.Put(config.Draft{Key: key, Document: []byte(document), Limits: backedUp}, true)
 	put.By = catalog.Origin{Name: "kim"}
 	r.must(Command{Kind: KindCatalog, Catalog: &put})
 }
@@ -225,7 +226,7 @@ func TestBackupByOlderLevel(t *testing.T) {
 	from, to := newReplicas(t), newReplicas(t)
 	from.level = Level2
 	from.must(Command{Kind: KindInit, ClusterID: "c1"})
-	put := catalog.Put(catalog.Draft{Key: "shop", Document: []byte(`{"v":1}`), Limits: backedUp[:1]}, true)
+	put := catalog.Put(config.Draft{Key: "shop", Document: []byte(`{"v":1}`), Limits: backedUp[:1]}, true)
 	from.must(Command{Kind: KindCatalog, Catalog: &put})
 	rule := from.a.state.quota.Rules("shop")[0].ID
 	f := quota.Batch{Node: "n1", Incarnation: 1, Seq: 1, Takes: []quota.Take{take(3, rule)}, Reports: []quota.Report{{Counter: of(rule), Want: 20}}}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tollgate/tollgate/store/calendar"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/wire"
 )
@@ -80,7 +81,7 @@ func (s *Store) unchanged(ctx context.Context, c *catalog.Command) (res Result, 
 }
 
 // saves reports whether d is identical to the API's current draft.
-func saves(e *catalog.Entry, d *catalog.Draft) bool {
+func saves(e *catalog.Entry, d *config.Draft) bool {
 	if d.Size != 0 || e.Name != d.Name || e.Endpoints != d.Endpoints || e.Draft.SingleUse != d.SingleUse || !e.Draft.Offer.Equal(d.Offer) || !slices.Equal(e.Draft.PublicURLs, d.PublicURLs) || !slices.EqualFunc(e.Draft.Limits, d.Limits, quota.Limit.Equal) {
 		return false
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -21,7 +22,7 @@ func noise(n int, seed byte) []byte {
 }
 
 func putOf(key string, document []byte, deploy bool) Command {
-	c := catalog.Put(catalog.Draft{Key: key, Document: document, Limits: []quota.Limit{{Max: 5, ResetSeconds: 60}}}, deploy)
+	c := catalog.Put(config.Draft{Key: key, Document: document, Limits: []quota.Limit{{Max: 5, ResetSeconds: 60}}}, deploy)
 	return Command{Kind: KindCatalog, Catalog: &c}
 }
 

@@ -16,15 +16,16 @@ import (
 	_ "github.com/tollgate/tollgate/store/testutil/seeded"
 
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
 )
 
 // Few names, so that commands meet.
 var (
-	genKey      = rapid.SampledFrom([]string{"a", "b", "key.~-_", strings.Repeat("k", catalog.MaxKeyBytes)})
+	genKey      = rapid.SampledFrom([]string{"a", "b", "key.~-_", strings.Repeat("k", config.MaxKeyBytes)})
 	genNode     = rapid.SampledFrom([]string{"n1", "n2", strings.Repeat("n", 64)})
-	genEndpoint = rapid.SampledFrom([]string{"", "GET /x/**", "PUT /" + strings.Repeat("p", catalog.MaxPatternBytes-1)})
+	genEndpoint = rapid.SampledFrom([]string{"", "GET /x/**", "PUT /" + strings.Repeat("p", config.MaxPatternBytes-1)})
 	genCounter  = rapid.OneOf(rapid.Uint64Range(1, 6), rapid.Just(uint64(1<<61)))
 	genWindow   = rapid.OneOf(rapid.Just(int64(1_000_000)), rapid.Int64Range(0, 1_010_000))
 	genTerm     = rapid.SampledFrom([]uint64{3, 3, 3, 4, math.MaxUint64})
@@ -34,17 +35,17 @@ var (
 // leasing has windows shared out in blocks, down to small ones.
 var leasing = quota.Params{LeaseMillis: 100, MinLease: 1}
 
-func genDraft(t *rapid.T) catalog.Draft {
-	d := catalog.Draft{
+func genDraft(t *rapid.T) config.Draft {
+	d := config.Draft{
 		Key:       genKey.Draw(t, "key"),
 		Name:      rapid.StringN(0, 20, -1).Draw(t, "name"),
-		Endpoints: rapid.IntRange(0, catalog.MaxEndpoints).Draw(t, "endpoints"),
+		Endpoints: rapid.IntRange(0, config.MaxEndpoints).Draw(t, "endpoints"),
 		Document:  rapid.SliceOfN(rapid.Byte(), 1, 20).Draw(t, "document"),
 	}
 	for i := range rapid.IntRange(0, 3).Draw(t, "conditions") {
 		d.Limits = append(d.Limits, quota.Limit{
 			Endpoint:     genEndpoint.Draw(t, "endpoint"),
-			Max:          rapid.SampledFrom([]uint64{1, 5, 50, 500, catalog.MaxQuota}).Draw(t, "max"),
+			Max:          rapid.SampledFrom([]uint64{1, 5, 50, 500, config.MaxQuota}).Draw(t, "max"),
 			ResetSeconds: uint32(i + 1), // no two conditions may share a counter
 		})
 	}
@@ -149,7 +150,7 @@ func genConsumer(t *rapid.T) catalog.ConsumerCommand {
 
 // genPiece draws a piece of a put, or one of nothing.
 func genPiece(t *rapid.T) Piece {
-	whole := catalog.Put(catalog.Draft{Key: "p", Document: []byte("{}")}, true)
+	whole := catalog.Put(config.Draft{Key: "p", Document: []byte("{}")}, true)
 	b := whole.Append(nil)
 	half := len(b) / 2
 	return rapid.SampledFrom([]Piece{
@@ -413,7 +414,7 @@ func TestCommandAtTheCap(t *testing.T) {
 // FuzzDecodeCommand: what is accepted means the same once more when it is
 // encoded, and applying it leaves a state that a restart can read.
 func FuzzDecodeCommand(f *testing.F) {
-	put := catalog.Put(catalog.Draft{Key: "a", Name: "n", Endpoints: 1, Document: []byte("{}"), Limits: []quota.Limit{{Endpoint: "GET /", Max: 100, ResetSeconds: 2}}}, true)
+	put := catalog.Put(config.Draft{Key: "a", Name: "n", Endpoints: 1, Document: []byte("{}"), Limits: []quota.Limit{{Endpoint: "GET /", Max: 100, ResetSeconds: 2}}}, true)
 	batch := (&quota.Batch{Node: "n1", Incarnation: 1, Seq: 1, Reports: []quota.Report{{Counter: of(1), Want: 5, Renew: true}}, Takes: []quota.Take{take(3, 1)}, Charges: []quota.Charge{{Counter: of(1), N: 1}}}).Append(nil)
 	for _, c := range []Command{
 		{Kind: KindInit, Time: 1, ClusterID: "c"},

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // TestKeys: the keys of consumers are found as they are made and taken away, and anew
@@ -41,7 +42,7 @@ func TestKeys(t *testing.T) {
 		return catalog.ConsumerCommand{Op: catalog.AddKey, ID: id, Prefix: key, Digest: sha256.Sum256([]byte(key))}
 	}
 	do(catalog.ConsumerCommand{Op: catalog.PutConsumer, ID: "kim"}, catalog.ErrNotFound)
-	put := catalog.Put(catalog.Draft{Key: "d", Document: []byte("{}")}, true)
+	put := catalog.Put(config.Draft{Key: "d", Document: []byte("{}")}, true)
 	if err := apply(Command{Kind: KindCatalog, Catalog: &put}); err != nil {
 		t.Fatal(err)
 	}
@@ -84,7 +85,7 @@ func BenchmarkConsumer(b *testing.B) {
 	m := newMachine(func(string, uint64) {}, nil)
 	s := &Store{machine: m}
 	texts := make([][]byte, consumers)
-	put := catalog.Put(catalog.Draft{Key: "d", Document: []byte("{}")}, true)
+	put := catalog.Put(config.Draft{Key: "d", Document: []byte("{}")}, true)
 	if _, err := m.state.catalog.Apply(put, 1); err != nil {
 		b.Fatal(err)
 	}

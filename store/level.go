@@ -27,13 +27,13 @@ const (
 	// Level3 adds per-caller limits, calendar windows and costs (quota.Third), KindReset and KindAdjust,
 	// revision history, the audit log, restores, and generations for recovered clusters.
 	Level3 FeatureLevel = 3
-	// Level4 adds document fields that release 90e5765 doesn't support (catalog.Draft.Needs), and public URLs,
+	// Level4 adds document fields that release 90e5765 doesn't support (config.Draft.Needs), and public URLs,
 	// which must be unique among live APIs.
 	Level4 FeatureLevel = 4
 	// Level5 adds KindSealed.
 	Level5 FeatureLevel = 5
 	// Level6 adds:
-	//   - document fields that release dde1f2a doesn't support (catalog.Draft.Needs), and documents' source
+	//   - document fields that release dde1f2a doesn't support (config.Draft.Needs), and documents' source
 	//     files
 	//   - products, bulk consumer changes (catalog.OpConsumers), and consumer labels, claims and longer IDs
 	//   - API keys that are unique across the cluster, and consumers and keys in the audit log

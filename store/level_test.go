@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/toast"
 )
 
 // TestUnknownLevel: an entry by rules that this release does not know ends the
@@ -106,8 +108,8 @@ func TestCheckpoint(t *testing.T) {
 // once the cluster has come to the rules that have the field.
 func TestNewFields(t *testing.T) {
 	t.Parallel()
-	doc, err := catalog.Parse([]byte(`{"swagger":"2.0","info":{"title":"D","version":"1"},"basePath":"/d","schemes":["http"],"paths":{},
-		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:9","timeoutMillis":50}}}}`), catalog.ParseOptions{})
+	doc, err := toast.Parse([]byte(`{"swagger":"2.0","info":{"title":"D","version":"1"},"basePath":"/d","schemes":["http"],"paths":{},
+		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:9","timeoutMillis":50}}}}`), toast.ParseOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -146,7 +148,7 @@ func TestFilesHaveLevel(t *testing.T) {
 	lead(t, s)
 	for i, level := range []FeatureLevel{Level1, Level5, Level6} {
 		s.RaiseLevel(level)
-		put := catalog.Put(catalog.Draft{Key: "k", Document: fmt.Appendf(nil, `{"a":%d}`, i)}, true)
+		put := catalog.Put(config.Draft{Key: "k", Document: fmt.Appendf(nil, `{"a":%d}`, i)}, true)
 		put.Files = []string{"openapi.json", "gateway.yaml"}
 		if _, err := s.Apply(t.Context(), Command{Kind: KindCatalog, Catalog: &put}); err != nil {
 			t.Fatal(err)
@@ -160,7 +162,7 @@ func TestFilesHaveLevel(t *testing.T) {
 // TestPublicURLsHaveLevel: members of older rules would not refuse a URL that is taken.
 func TestPublicURLsHaveLevel(t *testing.T) {
 	t.Parallel()
-	put := catalog.Put(catalog.Draft{Key: "k", Document: []byte("{}"), PublicURLs: []string{"https://a.example"}}, true)
+	put := catalog.Put(config.Draft{Key: "k", Document: []byte("{}"), PublicURLs: []string{"https://a.example"}}, true)
 	c := Command{Kind: KindCatalog, Catalog: &put}
 	if got := c.LeastLevel(); got != Level4 {
 		t.Errorf("public URLs need rules %d", got)

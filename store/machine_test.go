@@ -14,6 +14,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -152,7 +153,7 @@ func TestObserver(t *testing.T) {
 		applied(t, f, index, c)
 	}
 	put := func(key string, limits ...quota.Limit) {
-		c := catalog.Put(catalog.Draft{Key: key, Document: []byte("{}"), Limits: limits}, true)
+		c := catalog.Put(config.Draft{Key: key, Document: []byte("{}"), Limits: limits}, true)
 		do(Command{Kind: KindCatalog, Time: 1000, Catalog: &c})
 	}
 	seq := uint64(0)
@@ -189,9 +190,9 @@ func TestObserver(t *testing.T) {
 	put("n", quota.Limit{Max: 1, ResetSeconds: 1})
 	put("free")
 	o.says(t, "two deploys", "n has 5:leasing@0", "free has")
-	draft := catalog.Put(catalog.Draft{Key: "d", Document: []byte("{}")}, false)
+	draft := catalog.Put(config.Draft{Key: "d", Document: []byte("{}")}, false)
 	do(Command{Kind: KindCatalog, Time: 3000, Catalog: &draft})
-	again := catalog.Put(catalog.Draft{Key: "d", Document: []byte("{}")}, true)
+	again := catalog.Put(config.Draft{Key: "d", Document: []byte("{}")}, true)
 	again.MustBeNew = true
 	do(Command{Kind: KindCatalog, Time: 3000, Catalog: &again})
 	do(Command{Kind: KindMember, Time: 3000, Member: Member{ID: "n1"}})

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // BenchmarkMillionConsumers measures a product with a million consumers, each with a plan, a label
@@ -29,7 +30,7 @@ func BenchmarkMillionConsumers(b *testing.B) {
 				b.Fatal(res.Err)
 			}
 		}
-		put := catalog.Put(catalog.Draft{Key: "partners", Document: []byte("{}"), Offer: &catalog.Offer{APIs: []string{"shop", "chat", "orders-*"}}}, true)
+		put := catalog.Put(config.Draft{Key: "partners", Document: []byte("{}"), Offer: &config.Offer{APIs: []string{"shop", "chat", "orders-*"}}}, true)
 		apply(Command{Kind: KindCatalog, Catalog: &put})
 		key := func(i int) [sha256.Size]byte { return sha256.Sum256(fmt.Appendf(nil, "tg_%043d", i)) }
 		took := elapsed(func() {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // script has commands applied to a machine, one after the other.
@@ -25,9 +26,9 @@ func (a *script) do(c Command) error {
 	return a.m.Apply(a.index, 1, c.Append(nil)).(Result).Err
 }
 
-func (a *script) put(key string, offer *catalog.Offer) {
+func (a *script) put(key string, offer *config.Offer) {
 	a.Helper()
-	put := catalog.Put(catalog.Draft{Key: key, Document: []byte("{}"), Offer: offer}, true)
+	put := catalog.Put(config.Draft{Key: key, Document: []byte("{}"), Offer: offer}, true)
 	if err := a.do(Command{Kind: KindCatalog, Catalog: &put}); err != nil {
 		a.Fatal(err)
 	}
@@ -54,8 +55,8 @@ func TestCaller(t *testing.T) {
 	s := &Store{machine: m}
 	a.put("shop", nil)
 	a.put("chat", nil)
-	a.put("partners", &catalog.Offer{APIs: []string{"shop", "orders-*"}, Issuer: "https://login.example", Claim: "client_id"})
-	a.put("staff", &catalog.Offer{APIs: []string{"*"}, Issuer: "https://login.example", Claim: "client_id"})
+	a.put("partners", &config.Offer{APIs: []string{"shop", "orders-*"}, Issuer: "https://login.example", Claim: "client_id"})
+	a.put("staff", &config.Offer{APIs: []string{"*"}, Issuer: "https://login.example", Claim: "client_id"})
 	labels := []catalog.Label{{Name: "organisation", Value: "Acme Inc."}}
 	for _, c := range []struct {
 		catalog.ConsumerCommand
@@ -136,9 +137,9 @@ func TestProductKeys(t *testing.T) {
 	t.Parallel()
 	a := &script{T: t, m: newMachine(func(string, uint64) {}, nil)}
 	a.put("shop", nil)
-	a.put("partners", &catalog.Offer{APIs: []string{"shop"}})
-	for key, offer := range map[string]*catalog.Offer{"shop": {APIs: []string{"shop"}}, "partners": nil} {
-		put := catalog.Put(catalog.Draft{Key: key, Document: []byte("{}"), Offer: offer}, true)
+	a.put("partners", &config.Offer{APIs: []string{"shop"}})
+	for key, offer := range map[string]*config.Offer{"shop": {APIs: []string{"shop"}}, "partners": nil} {
+		put := catalog.Put(config.Draft{Key: key, Document: []byte("{}"), Offer: offer}, true)
 		if err := a.do(Command{Kind: KindCatalog, Catalog: &put}); !errors.Is(err, catalog.ErrOtherKind) {
 			t.Errorf("%s: %v", key, err)
 		}
@@ -148,7 +149,7 @@ func TestProductKeys(t *testing.T) {
 // TestProductsHaveLevel: an older member reads neither products nor what consumers have since.
 func TestProductsHaveLevel(t *testing.T) {
 	t.Parallel()
-	put := catalog.Put(catalog.Draft{Key: "k", Document: []byte("{}"), Offer: &catalog.Offer{APIs: []string{"a"}}}, true)
+	put := catalog.Put(config.Draft{Key: "k", Document: []byte("{}"), Offer: &config.Offer{APIs: []string{"a"}}}, true)
 	for _, c := range []Command{
 		{Kind: KindCatalog, Catalog: &put},
 		{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Domain: "k", ID: "c", Suspended: true}},
@@ -176,7 +177,7 @@ func TestOldSharedKeys(t *testing.T) {
 		return m.Apply(m.state.applied+1, 1, c.Append(nil)).(Result).Err
 	}
 	for _, domain := range []string{"a", "b", "c"} {
-		put, level := catalog.Put(catalog.Draft{Key: domain, Document: []byte("{}")}, true), Level5
+		put, level := catalog.Put(config.Draft{Key: domain, Document: []byte("{}")}, true), Level5
 		if domain == "c" {
 			level = Level6
 		}

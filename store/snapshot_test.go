@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -77,7 +78,7 @@ func crowd(t testing.TB, domains, counters, document int) *machine {
 	}
 	body := bytes.Repeat([]byte("{}"), document/2)
 	for i := range domains {
-		put := catalog.Put(catalog.Draft{Key: fmt.Sprintf("d%d", i), Document: body, Limits: limits}, true)
+		put := catalog.Put(config.Draft{Key: fmt.Sprintf("d%d", i), Document: body, Limits: limits}, true)
 		do(Command{Kind: KindCatalog, Catalog: &put})
 		for part := range slices.Chunk(limits, 500) {
 			seq++

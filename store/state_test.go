@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -77,7 +78,7 @@ func TestApply(t *testing.T) {
 	}
 
 	limits := []quota.Limit{{Max: 2, ResetSeconds: 60}}
-	put := catalog.Put(catalog.Draft{Key: "d", Document: []byte("{}"), Limits: limits}, false)
+	put := catalog.Put(config.Draft{Key: "d", Document: []byte("{}"), Limits: limits}, false)
 	apply(Command{Kind: KindCatalog, Time: 1000, Catalog: &put})
 	if got := s.quota.Readings("d", 1000); got != nil {
 		t.Errorf("a draft puts quotas in force: %+v", got)
@@ -148,7 +149,7 @@ func TestApplyLeases(t *testing.T) {
 		c.Term = term
 		return s.apply(index, term, mustDecode(t, c.Append(nil)))
 	}
-	put := catalog.Put(catalog.Draft{Key: "d", Document: []byte("{}"), Limits: []quota.Limit{{Max: 1000, ResetSeconds: 60}}}, true)
+	put := catalog.Put(config.Draft{Key: "d", Document: []byte("{}"), Limits: []quota.Limit{{Max: 1000, ResetSeconds: 60}}}, true)
 	apply(Command{Kind: KindCatalog, Time: 1000, Catalog: &put})
 	ask := func(at int64, p quota.Params, r quota.Report) quota.Grant {
 		seq++
@@ -227,10 +228,10 @@ func TestDecodeStateRejects(t *testing.T) {
 // busyState has something of everything.
 func busyState(t interface{ Fatalf(string, ...any) }) *state {
 	s := newState()
-	put := catalog.Put(catalog.Draft{Key: "d", Name: "name", Endpoints: 2, Document: []byte(`{"x":1}`), Limits: []quota.Limit{
+	put := catalog.Put(config.Draft{Key: "d", Name: "name", Endpoints: 2, Document: []byte(`{"x":1}`), Limits: []quota.Limit{
 		{Max: 3, ResetSeconds: 60}, {Endpoint: "GET /x", Max: 200, ResetSeconds: 60}, {Endpoint: "GET /x", Max: 90, ResetSeconds: 3600},
 	}}, true)
-	draft := catalog.Put(catalog.Draft{Key: "d", Document: []byte(`{"y":2}`)}, false)
+	draft := catalog.Put(config.Draft{Key: "d", Document: []byte(`{"y":2}`)}, false)
 	// The first counter is used up, the others are leased in part.
 	batch := quota.Batch{
 		Node: "n1", Incarnation: 2, Seq: 7,
@@ -262,7 +263,7 @@ func FuzzDecodeStoreState(f *testing.F) {
 	inPieces := busyState(f)
 	inPieces.pieces = &assembly{term: 3, of: 5, total: 9, bytes: []byte("abc")}
 	f.Add(inPieces.append(nil))
-	large := catalog.Put(catalog.Draft{Key: "l", Document: bytes.Repeat([]byte("x"), 5000)}, true)
+	large := catalog.Put(config.Draft{Key: "l", Document: bytes.Repeat([]byte("x"), 5000)}, true)
 	large.Pack()
 	compressed := newState()
 	compressed.apply(1, 3, &decoded{Command: Command{Kind: KindCatalog, Catalog: &large}})
@@ -282,7 +283,7 @@ func FuzzDecodeStoreState(f *testing.F) {
 			t.Fatalf("%x is encoded as %x", kept, again.append(nil))
 		}
 		// It must take commands without a panic.
-		put := catalog.Put(catalog.Draft{Key: "d", Document: []byte("{}"), Limits: []quota.Limit{{Endpoint: "GET /x", Max: 1, ResetSeconds: 60}}}, true)
+		put := catalog.Put(config.Draft{Key: "d", Document: []byte("{}"), Limits: []quota.Limit{{Endpoint: "GET /x", Max: 1, ResetSeconds: 60}}}, true)
 		batch := quota.Batch{
 			Node: "n1", Incarnation: 2, Seq: 8,
 			Returns: []quota.Return{{Counter: of(1), Window: 4000, N: 3}, {Counter: of(2), Window: 4000, N: 1}},

@@ -21,6 +21,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/log"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/usage"
@@ -305,7 +306,7 @@ func (s *Store) Domain(key string) (e catalog.Entry, ok bool) {
 }
 
 // Deployable returns a catalog.URLTakenError or catalog.LimitsError if a draft can't be deployed now.
-func (s *Store) Deployable(d *catalog.Draft) error { return s.machine.catalog().Deployable(d) }
+func (s *Store) Deployable(d *config.Draft) error { return s.machine.catalog().Deployable(d) }
 
 // ObserveQuota sends all current rules to o, and then notifies it of changes.
 func (s *Store) ObserveQuota(o QuotaObserver) { s.machine.watch(o) }

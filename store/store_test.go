@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -99,7 +100,7 @@ func mustApply(t *testing.T, s *Store, c Command) Result {
 // fill puts something of everything into the store.
 func fill(t *testing.T, s *Store) {
 	t.Helper()
-	put := catalog.Put(catalog.Draft{Key: "d", Name: "name", Document: []byte("{}"), Limits: []quota.Limit{{Max: 5, ResetSeconds: 3600}}}, true)
+	put := catalog.Put(config.Draft{Key: "d", Name: "name", Document: []byte("{}"), Limits: []quota.Limit{{Max: 5, ResetSeconds: 3600}}}, true)
 	batch := quota.Batch{Node: "n1", Incarnation: 1, Seq: 1, Takes: []quota.Take{take(3, 1)}}
 	mustApply(t, s, Command{Kind: KindInit, ClusterID: s.ClusterID()})
 	mustApply(t, s, Command{Kind: KindCatalog, Catalog: &put})

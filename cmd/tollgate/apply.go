@@ -17,19 +17,20 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
 // plannedChange is the planned change to one API.
 type plannedChange struct {
-	File     string            `json:"file,omitempty"` // empty for a deletion
-	With     []string          `json:"with,omitempty"` // overlay files
-	Key      string            `json:"key"`
-	Action   string            `json:"action"`
-	Revision uint64            `json:"revision,omitempty"` // the revision deployed as a result
-	Warnings []catalog.Problem `json:"warnings"`
-	Diff     *api.Diff         `json:"diff,omitempty"`
-	Example  string            `json:"example,omitempty"` // for a new API, as in api.Saved
+	File     string           `json:"file,omitempty"` // empty for a deletion
+	With     []string         `json:"with,omitempty"` // overlay files
+	Key      string           `json:"key"`
+	Action   string           `json:"action"`
+	Revision uint64           `json:"revision,omitempty"` // the revision deployed as a result
+	Warnings []config.Problem `json:"warnings"`
+	Diff     *api.Diff        `json:"diff,omitempty"`
+	Example  string           `json:"example,omitempty"` // for a new API, as in api.Saved
 
 	publicURLs []string // from the spec
 	product    bool     // the file defines a product
@@ -190,7 +191,7 @@ func (ap *applyRun) compare(f directory, prune bool) error {
 	// Apply APIs before products, which warn about missing APIs.
 	slices.SortStableFunc(ap.plans, func(a, b *plannedChange) int { return cmp.Compare(order(a.product), order(b.product)) })
 	for _, p := range ap.plans { // the dry runs didn't know about the other files
-		p.Warnings = slices.DeleteFunc(p.Warnings, func(w catalog.Problem) bool {
+		p.Warnings = slices.DeleteFunc(p.Warnings, func(w config.Problem) bool {
 			return p.product && slices.ContainsFunc(ap.plans, func(other *plannedChange) bool { return w.Message == api.MissingAPI(other.Key) })
 		})
 	}
@@ -221,7 +222,7 @@ func (ap *applyRun) compare(f directory, prune bool) error {
 	}
 	for _, key := range keys {
 		if prune && byKey[key] == "" {
-			ap.plans = append(ap.plans, &plannedChange{Key: key, Action: actionDelete, Warnings: []catalog.Problem{}})
+			ap.plans = append(ap.plans, &plannedChange{Key: key, Action: actionDelete, Warnings: []config.Problem{}})
 		}
 	}
 	ap.plans = inOrder(ap.plans, list)
@@ -414,7 +415,7 @@ func sharedURLs(plans []*plannedChange) (wrong []error) {
 	files := map[string]string{}
 	for _, p := range plans {
 		for _, u := range p.publicURLs {
-			location := catalog.LocationOf(u)
+			location := config.LocationOf(u)
 			if other := files[location]; other != "" {
 				wrong = append(wrong, fmt.Errorf("%s: has the public URL %s, as %s has: keep one", p.File, cli.Cell(u), other))
 			}
@@ -431,13 +432,13 @@ func inOrder(plans []*plannedChange, live []catalog.Summary) (order []*plannedCh
 	for _, d := range live {
 		if d.DeployedRevision != nil {
 			for _, u := range d.PublicURLs {
-				owner[catalog.LocationOf(u)] = d.Key
+				owner[config.LocationOf(u)] = d.Key
 			}
 		}
 	}
 	waits := func(p *plannedChange) bool {
 		return slices.ContainsFunc(p.publicURLs, func(u string) bool {
-			other := owner[catalog.LocationOf(u)]
+			other := owner[config.LocationOf(u)]
 			return other != p.Key && slices.ContainsFunc(plans, func(q *plannedChange) bool { return q.Key == other })
 		})
 	}

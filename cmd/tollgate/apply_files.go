@@ -16,8 +16,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
-	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config/overlay"
+	"github.com/tollgate/tollgate/store/config/toast"
 )
 
 // documentFiles lists a directory's specs in name order. Unless recursive is set, specs in subdirectories are
@@ -62,7 +62,7 @@ func isDocumentName(name string) bool {
 // .#shop.yaml, macOS metadata or tool settings.
 func isDocument(path string) bool {
 	raw, err := readDocument(path, nil)
-	return err == nil && catalog.IsDocument(raw)
+	return err == nil && toast.IsDocument(raw)
 }
 
 // readDocuments reads the files. With --merge, it combines rate limit files that share a domain.
@@ -74,7 +74,7 @@ func (ap *applyRun) readDocuments(files []string) (list []*plannedChange, wrong 
 			continue
 		}
 		found := []*plannedChange{plan(file, document)}
-		if inside, ok := catalog.ConfigMapFiles(document); ok {
+		if inside, ok := toast.ConfigMapFiles(document); ok {
 			if found = filesOf(file, inside); found == nil {
 				wrong = append(wrong, fmt.Errorf("%s: is a ConfigMap without a document in its data", file))
 			}
@@ -105,9 +105,9 @@ func plan(file string, text []byte) *plannedChange {
 }
 
 // filesOf returns the specs in a ConfigMap, ignoring its other entries.
-func filesOf(configMap string, files []catalog.ConfigMapFile) (list []*plannedChange) {
+func filesOf(configMap string, files []toast.ConfigMapFile) (list []*plannedChange) {
 	for _, f := range files {
-		if isDocumentName(f.Name) || catalog.IsDocument(f.Text) {
+		if isDocumentName(f.Name) || toast.IsDocument(f.Text) {
 			list = append(list, plan(configMap+", "+f.Name, f.Text))
 		}
 	}
@@ -121,7 +121,7 @@ const gatewaySuffix = ".gateway"
 // is not an overlay.
 func gatewayOf(p *plannedChange) (document string, ok bool) {
 	stem := strings.TrimSuffix(p.File, filepath.Ext(p.File))
-	if begin := len(stem) - len(gatewaySuffix); begin > 0 && strings.EqualFold(stem[begin:], gatewaySuffix) && !catalog.IsDocument(p.document.Text) {
+	if begin := len(stem) - len(gatewaySuffix); begin > 0 && strings.EqualFold(stem[begin:], gatewaySuffix) && !toast.IsDocument(p.document.Text) {
 		return stem[:begin], true
 	}
 	return "", false

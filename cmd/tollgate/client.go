@@ -21,7 +21,7 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/admin/api"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
@@ -362,7 +362,7 @@ func read(response []byte, into any) error {
 
 // warn prints warnings to stderr, keeping stdout for results. document is the spec that they refer to, if
 // known.
-func (a *app) warn(warnings []catalog.Problem, document *overlay.Document) {
+func (a *app) warn(warnings []config.Problem, document *overlay.Document) {
 	for _, p := range placed(warnings, document) {
 		fmt.Fprintf(a.Stderr, "warning: %s\n", cli.Cell(p.String()))
 	}

@@ -14,7 +14,9 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/overlay"
+	"github.com/tollgate/tollgate/store/config/toast"
 )
 
 // rateLimitCommand manages the rate limit service's domains, which are stored like APIs.
@@ -109,7 +111,7 @@ func (a *app) rateLimitShowCommand() *cobra.Command {
 			if f.json {
 				accept = ""
 			}
-			request := api.Request{Method: http.MethodGet, Path: api.DomainPath(catalog.LimitsKey(args[0])), Query: url.Values{"deployed": {"true"}}, Accept: accept}
+			request := api.Request{Method: http.MethodGet, Path: api.DomainPath(config.LimitsKey(args[0])), Query: url.Values{"deployed": {"true"}}, Accept: accept}
 			return a.call(cmd, &f, request, func(response []byte, out *bytes.Buffer) error {
 				_, err := out.Write(cli.Line(response))
 				return err
@@ -127,7 +129,7 @@ func (a *app) rateLimitDeleteCommand() *cobra.Command {
 		Short: "Delete the limits of a domain, with what they have counted",
 		Args:  cli.Takes("DOMAIN"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			key := catalog.LimitsKey(args[0])
+			key := config.LimitsKey(args[0])
 			return a.everywhere(cmd, &f, api.Request{Method: http.MethodDelete, Path: api.DomainPath(key), Query: url.Values{"confirm": {key}}}, func(_ []byte, out *bytes.Buffer) error {
 				fmt.Fprintf(out, "%s: deleted\n", cli.Cell(args[0]))
 				return nil
@@ -140,7 +142,7 @@ func (a *app) rateLimitDeleteCommand() *cobra.Command {
 
 // checkLimits rejects a file that is not a rate limit configuration, such as an API spec.
 func checkLimits(document []byte) error {
-	doc, err := catalog.Parse(document, catalog.ParseOptions{New: true})
+	doc, err := toast.Parse(document, toast.ParseOptions{New: true})
 	if err == nil && doc.Domain.Limits == nil {
 		return errors.New("has no limits of the rate limit service, but an API: `tollgate apply` publishes it")
 	}
@@ -157,7 +159,7 @@ func mergeLimits(files []*plannedChange) (merged []*plannedChange, wrong []error
 	var names []string
 	contents := map[*plannedChange]content{}
 	for _, f := range files {
-		doc, err := catalog.Parse(f.document.Text, catalog.ParseOptions{New: true})
+		doc, err := toast.Parse(f.document.Text, toast.ParseOptions{New: true})
 		var c content
 		if err == nil {
 			err = json.Unmarshal(doc.JSON, &struct {

@@ -14,8 +14,9 @@ import (
 
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/overlay"
+	"github.com/tollgate/tollgate/store/config/toast"
 )
 
 // verdict is the output of `tollgate validate --json`.
@@ -57,7 +58,7 @@ func (a *app) validateCommand() *cobra.Command {
 }
 
 // parse parses a spec the way a node would. It returns an *invalidError if validation fails.
-func (a *app) parse(file string, beside *documentFlags) (*overlay.Document, *catalog.Document, error) {
+func (a *app) parse(file string, beside *documentFlags) (*overlay.Document, *toast.Document, error) {
 	document, err := a.readWith(file, beside.with)
 	if err != nil {
 		return nil, nil, err
@@ -65,18 +66,18 @@ func (a *app) parse(file string, beside *documentFlags) (*overlay.Document, *cat
 	opts := node.ParseOptions()
 	opts.Key, opts.Name, opts.Scheme = beside.key, beside.name, beside.scheme
 	opts.PublicURLs, opts.Beside = beside.publicURLs, beside.with != nil
-	var doc *catalog.Document
+	var doc *toast.Document
 	if err = opts.GiveServers(beside.backends); err == nil {
-		doc, err = catalog.Parse(document.Text, opts)
+		doc, err = toast.Parse(document.Text, opts)
 	}
-	var problems catalog.Problems
+	var problems config.Problems
 	if errors.As(err, &problems) {
 		err = &invalidError{documentName(file), document.Locate(problems)}
 	}
 	return document, doc, err
 }
 
-func (a *app) printVerdict(document *overlay.Document, doc *catalog.Document, invalid *invalidError) error {
+func (a *app) printVerdict(document *overlay.Document, doc *toast.Document, invalid *invalidError) error {
 	v := verdict{Valid: doc != nil, Errors: overlay.Problems{}, Warnings: overlay.Problems{}}
 	if invalid != nil {
 		v.Errors = invalid.problems
@@ -93,7 +94,7 @@ func (a *app) printVerdict(document *overlay.Document, doc *catalog.Document, in
 }
 
 // describe summarizes a valid spec.
-func describe(file string, doc *catalog.Document) string {
+func describe(file string, doc *toast.Document) string {
 	d := doc.Domain
 	if d.Product != nil {
 		return fmt.Sprintf("%s is valid: product %s (%s) with %s and %s\n", documentName(file), cli.Cell(d.Key), cli.Cell(d.Name),
@@ -122,9 +123,9 @@ func readDocument(file string, in io.Reader) ([]byte, error) {
 		defer f.Close()
 		in = f
 	}
-	raw, err := io.ReadAll(io.LimitReader(in, catalog.MaxDocumentBytes+1))
+	raw, err := io.ReadAll(io.LimitReader(in, config.MaxDocumentBytes+1))
 	more := int64(0)
-	if err == nil && len(raw) > catalog.MaxDocumentBytes {
+	if err == nil && len(raw) > config.MaxDocumentBytes {
 		more, err = io.Copy(io.Discard, in)
 	}
 	switch {
@@ -133,8 +134,8 @@ func readDocument(file string, in io.Reader) ([]byte, error) {
 	case err != nil:
 		return nil, fmt.Errorf("read the document: %w", err)
 	}
-	if size := int64(len(raw)) + more; size > catalog.MaxDocumentBytes {
-		return nil, fmt.Errorf("%s has %d bytes, at most %d (%d MiB) are allowed", documentName(file), size, catalog.MaxDocumentBytes, catalog.MaxDocumentBytes>>20)
+	if size := int64(len(raw)) + more; size > config.MaxDocumentBytes {
+		return nil, fmt.Errorf("%s has %d bytes, at most %d (%d MiB) are allowed", documentName(file), size, config.MaxDocumentBytes, config.MaxDocumentBytes>>20)
 	}
 	return raw, nil
 }
@@ -224,7 +225,7 @@ func located(err error, document *overlay.Document) error {
 }
 
 // placed adds file names and line numbers to problems, if the spec is known.
-func placed(problems []catalog.Problem, document *overlay.Document) (list overlay.Problems) {
+func placed(problems []config.Problem, document *overlay.Document) (list overlay.Problems) {
 	if document != nil {
 		return document.Locate(problems)
 	}

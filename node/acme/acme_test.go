@@ -29,6 +29,7 @@ import (
 	"github.com/tollgate/tollgate/cluster/pki"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // timeout is how long a test waits for a state before it fails.
@@ -122,7 +123,7 @@ func (b *bench) logged() string {
 // live deploys an API with these public URLs.
 func (b *bench) live(key string, urls ...string) {
 	b.t.Helper()
-	put := catalog.Put(catalog.Draft{Key: key, Document: []byte("{}"), PublicURLs: urls}, true)
+	put := catalog.Put(config.Draft{Key: key, Document: []byte("{}"), PublicURLs: urls}, true)
 	if res, err := b.store.Apply(b.t.Context(), store.Command{Kind: store.KindCatalog, Catalog: &put}); err != nil || res.Err != nil {
 		b.t.Fatal(err, res.Err)
 	}

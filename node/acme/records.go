@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/store"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // Storage keys. Accounts and challenges are under "acme/".
@@ -149,7 +149,7 @@ func (c *Certificates) seal(key string, value any) (store.Sealed, error) {
 func (c *Certificates) hosts() (hosts []string) {
 	for _, e := range c.cfg.Store.Deployed() {
 		for _, u := range e.Deployed.PublicURLs {
-			host, _, _ := strings.Cut(catalog.LocationOf(u), "/")
+			host, _, _ := strings.Cut(config.LocationOf(u), "/")
 			if !strings.HasPrefix(host, "*") && !c.cfg.Covered(host) {
 				hosts = append(hosts, host)
 			}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // Backups is the part of Control that backs up and restores the cluster.
@@ -151,7 +151,7 @@ func unconfirmed(domains int, keys []store.KeyChange, restored, ended int) error
 		if k.Valid {
 			effect = "becomes valid again"
 		}
-		e.Details = append(e.Details, catalog.Problem{Path: k.Domain + "/" + k.Consumer, Message: fmt.Sprintf("the key %s… %s", k.Prefix, effect)})
+		e.Details = append(e.Details, config.Problem{Path: k.Domain + "/" + k.Consumer, Message: fmt.Sprintf("the key %s… %s", k.Prefix, effect)})
 	}
 	return e
 }

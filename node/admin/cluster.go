@@ -13,7 +13,7 @@ import (
 	"github.com/tollgate/tollgate/cluster/regions/link"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -96,7 +96,7 @@ func memberID(r *request, what string, required bool) (string, error) {
 	}
 	if given || required {
 		if message := checkID(*id); message != "" {
-			problems = merge(problems, []catalog.Problem{{Path: "$.id", Message: message}})
+			problems = merge(problems, []config.Problem{{Path: "$.id", Message: message}})
 		}
 	}
 	if problems != nil {
@@ -114,10 +114,10 @@ func noMember(id string, err error) error {
 
 // merge appends the problems in later whose paths are not yet in first, so that a field with the wrong type is
 // not also reported as missing.
-func merge(first, later []catalog.Problem) []catalog.Problem {
+func merge(first, later []config.Problem) []config.Problem {
 	all := slices.Clip(first)
 	for _, p := range later {
-		if !slices.ContainsFunc(first, func(q catalog.Problem) bool { return q.Path == p.Path }) {
+		if !slices.ContainsFunc(first, func(q config.Problem) bool { return q.Path == p.Path }) {
 			all = append(all, p)
 		}
 	}
@@ -219,7 +219,7 @@ func (s *server) removeRegion(r *request) (any, error) {
 }
 
 // unknownRegions finds quotas that name a region with no link, which they would wait for forever.
-func (s *server) unknownRegions(d *catalog.Domain) (problems []catalog.Problem) {
+func (s *server) unknownRegions(d *config.Domain) (problems []config.Problem) {
 	reading := sync.OnceValue(s.Control.Regions)
 	eachShared(d, func(c *quota.Limit, path string) {
 		here := reading()
@@ -228,7 +228,7 @@ func (s *server) unknownRegions(d *catalog.Domain) (problems []catalog.Problem) 
 				slices.ContainsFunc(here.Others, func(o quota.RegionReading) bool { return o.Name == r.Name }) ||
 				slices.ContainsFunc(here.Contacts, func(o link.Contact) bool { return o.Region == r.Name })
 			if !known {
-				problems = append(problems, catalog.Problem{Path: path + step(r.Name), Message: "is a region to which no --link leads: the quota would wait for it and fail every request. Correct the name, or connect the region first"})
+				problems = append(problems, config.Problem{Path: path + step(r.Name), Message: "is a region to which no --link leads: the quota would wait for it and fail every request. Correct the name, or connect the region first"})
 			}
 		}
 	})
@@ -236,12 +236,12 @@ func (s *server) unknownRegions(d *catalog.Domain) (problems []catalog.Problem) 
 }
 
 // regionWarnings warns about quotas that give this region no share, or that depend on an unreachable region.
-func (s *server) regionWarnings(d *catalog.Domain) (warnings []catalog.Problem) {
+func (s *server) regionWarnings(d *config.Domain) (warnings []config.Problem) {
 	reading := sync.OnceValue(s.Control.Regions)
 	eachShared(d, func(c *quota.Limit, path string) {
 		self := reading().Self
 		if self != "" && !slices.ContainsFunc(c.Regions, func(r quota.RegionShare) bool { return r.Name == self }) {
-			warnings = append(warnings, catalog.Problem{Path: path, Message: fmt.Sprintf("gives no share to this region, %s: its calls wait until other regions give units", self)})
+			warnings = append(warnings, config.Problem{Path: path, Message: fmt.Sprintf("gives no share to this region, %s: its calls wait until other regions give units", self)})
 		}
 		here := reading()
 		agreed := slices.ContainsFunc(here.Limits, func(live quota.SharedReading) bool {
@@ -254,7 +254,7 @@ func (s *server) regionWarnings(d *catalog.Domain) (warnings []catalog.Problem) 
 			} else if agreed {
 				effect = "once this region has used its share, requests fail with HTTP 503 (error 50300) until it responds"
 			}
-			warnings = append(warnings, catalog.Problem{Path: path, Message: fmt.Sprintf("region %s is unreachable: %s; see `tollgate regions`", name, effect)})
+			warnings = append(warnings, config.Problem{Path: path, Message: fmt.Sprintf("region %s is unreachable: %s; see `tollgate regions`", name, effect)})
 		}
 	})
 	return warnings
@@ -273,7 +273,7 @@ func (r *RegionsReading) unreachable() (names []string) {
 
 // eachShared calls visit for each limit that is shared between regions. path is the JSON path of its regions
 // field.
-func eachShared(d *catalog.Domain, visit func(c *quota.Limit, path string)) {
+func eachShared(d *config.Domain, visit func(c *quota.Limit, path string)) {
 	at := map[string]int{} // limits seen so far, by endpoint
 	for _, c := range d.AllLimits() {
 		i := at[c.Endpoint]
@@ -298,7 +298,7 @@ func sharedUnits(q *quota.Reading) (out api.SharedUnits) {
 		out.Regions[r.Name] = r.Weight
 	}
 	if q.RejectAtEnd {
-		out.AtEnd = catalog.AtEndRefuse
+		out.AtEnd = config.AtEndRefuse
 	}
 	if q.WindowEnds == 0 {
 		return out

@@ -19,6 +19,8 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/toast"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -54,7 +56,7 @@ func (s *server) listConsumers(r *request) (any, error) {
 	n := defaultConsumers
 	if limit := r.query["limit"]; limit != "" {
 		if n, err = strconv.Atoi(limit); err != nil || n < 1 || n > maxConsumers {
-			return nil, wrong("the query", []catalog.Problem{{Path: "?limit", Message: "must be a whole number from 1 to 10000"}})
+			return nil, wrong("the query", []config.Problem{{Path: "?limit", Message: "must be a whole number from 1 to 10000"}})
 		}
 	}
 	by := catalog.ConsumerSearch{After: r.query["after"], Text: r.query["search"], Plan: r.query["plan"], Suspended: r.query.is("suspended")}
@@ -149,16 +151,16 @@ func (s *server) postKey(r *request) (any, error) {
 		made = newKey()
 		add.Prefix, add.Digest = api.CreatedKeyPrefix(made), sha256.Sum256([]byte(made))
 	} else if digest, fault := readDigest(*given); fault != "" {
-		problems = append(problems, catalog.Problem{Path: "$.sha256", Message: fault})
+		problems = append(problems, config.Problem{Path: "$.sha256", Message: fault})
 	} else {
 		add.Prefix, add.Digest = catalog.DigestPrefix(digest), digest
 	}
 	switch {
 	case prefix == nil:
 	case given == nil:
-		problems = append(problems, catalog.Problem{Path: "$.prefix", Message: "belongs to sha256: a new key gets its own"})
+		problems = append(problems, config.Problem{Path: "$.prefix", Message: "belongs to sha256: a new key gets its own"})
 	case !api.IsCreatedKeyPrefix(*prefix):
-		problems = append(problems, catalog.Problem{Path: "$.prefix", Message: "must be the prefix of a key that another region has created, such as tg_4fGh81Kz"})
+		problems = append(problems, config.Problem{Path: "$.prefix", Message: "must be the prefix of a key that another region has created, such as tg_4fGh81Kz"})
 	default:
 		add.Prefix = *prefix
 	}
@@ -248,7 +250,7 @@ func (s *server) putConsumer(r *request) (any, error) {
 }
 
 // consumerChange parses putConsumer's request body.
-func (r *request) consumerChange(key, id string) (put catalog.ConsumerCommand, problems []catalog.Problem, err error) {
+func (r *request) consumerChange(key, id string) (put catalog.ConsumerCommand, problems []config.Problem, err error) {
 	var name, plan, given, claim *string
 	var suspended *bool
 	var labels json.RawMessage
@@ -258,7 +260,7 @@ func (r *request) consumerChange(key, id string) (put catalog.ConsumerCommand, p
 	if err != nil {
 		return put, nil, err
 	}
-	bad := func(path, message string) { problems = append(problems, catalog.Problem{Path: path, Message: message}) }
+	bad := func(path, message string) { problems = append(problems, config.Problem{Path: path, Message: message}) }
 	if given != nil && *given != id {
 		bad("$.id", "must be the ID of the path, or be left out")
 	}
@@ -290,27 +292,27 @@ func (r *request) consumerChange(key, id string) (put catalog.ConsumerCommand, p
 }
 
 // readLabels parses a consumer's labels. A null or empty value removes the label.
-func readLabels(raw json.RawMessage, problems []catalog.Problem) (list []catalog.Label, _ []catalog.Problem) {
+func readLabels(raw json.RawMessage, problems []config.Problem) (list []catalog.Label, _ []config.Problem) {
 	if len(raw) == 0 || bytes.Equal(raw, []byte("null")) {
 		return nil, problems
 	}
 	members := membersOf(raw)
 	for _, name := range slices.Sorted(maps.Keys(members)) {
 		l := catalog.Label{Name: strings.ToLower(name)}
-		fault := catalog.LabelFault(l.Name)
+		fault := config.LabelFault(l.Name)
 		if err := json.Unmarshal(members[name], &l.Value); fault == "" && (err != nil || l.Value != "") {
-			fault = catalog.LabelValueFault(l.Value)
+			fault = config.LabelValueFault(l.Value)
 		}
 		if fault == "" && slices.ContainsFunc(list, func(other catalog.Label) bool { return other.Name == l.Name }) {
 			fault = "stands there twice, in another letter case"
 		}
 		if fault != "" {
-			problems = append(problems, catalog.Problem{Path: "$.labels" + step(printable(name)), Message: fault})
+			problems = append(problems, config.Problem{Path: "$.labels" + step(printable(name)), Message: fault})
 		}
 		list = append(list, l)
 	}
-	if len(list) > catalog.MaxLabels {
-		problems = append(problems, catalog.Problem{Path: "$.labels", Message: fmt.Sprintf("has %d labels, a consumer has at most %d", len(list), catalog.MaxLabels)})
+	if len(list) > config.MaxLabels {
+		problems = append(problems, config.Problem{Path: "$.labels", Message: fmt.Sprintf("has %d labels, a consumer has at most %d", len(list), config.MaxLabels)})
 	}
 	catalog.SortLabels(list)
 	return list, problems
@@ -318,13 +320,13 @@ func readLabels(raw json.RawMessage, problems []catalog.Problem) (list []catalog
 
 // consumerWarnings warns about consumer settings that have no effect: keys for an API that requires none, a
 // plan that no quota defines, or a claim value that is never checked.
-func (s *server) consumerWarnings(r *request, c *catalog.Consumer, put *catalog.ConsumerCommand) (warnings []catalog.Problem) {
+func (s *server) consumerWarnings(r *request, c *catalog.Consumer, put *catalog.ConsumerCommand) (warnings []config.Problem) {
 	e, err := s.Control.Domain(r.Context(), c.Domain)
 	if err != nil {
 		return nil // the change has already succeeded
 	}
 	warn := func(path, format string, args ...any) {
-		warnings = append(warnings, catalog.Problem{Path: path, Message: fmt.Sprintf(format, args...)})
+		warnings = append(warnings, config.Problem{Path: path, Message: fmt.Sprintf(format, args...)})
 	}
 	what := "domain"
 	if e.Draft.Offer != nil {
@@ -347,9 +349,9 @@ func (s *server) consumerWarnings(r *request, c *catalog.Consumer, put *catalog.
 	if err != nil {
 		return warnings
 	}
-	doc, err := catalog.Parse(stored, catalog.ParseOptions{})
+	doc, err := toast.Parse(stored, toast.ParseOptions{})
 	if err == nil && doc.Domain.Plugins.APIKey == nil {
-		warn("$.keys", "keys have no effect: the domain's document has no plugin %s", catalog.PluginAPIKey)
+		warn("$.keys", "keys have no effect: the domain's document has no plugin %s", config.PluginAPIKey)
 	}
 	return warnings
 }
@@ -369,7 +371,7 @@ func plansOf(lists ...[]quota.Limit) (names []string) {
 }
 
 // isAPI reports whether a catalog entry serves requests, unlike a product or a rate limit service domain.
-func isAPI(d *catalog.Summary) bool { return d.Offer == nil && !catalog.IsLimitsKey(d.Key) }
+func isAPI(d *catalog.Summary) bool { return d.Offer == nil && !config.IsLimitsKey(d.Key) }
 
 func (s *server) listProducts(r *request) (any, error) {
 	all, err := s.Control.Domains(r.Context())
@@ -409,7 +411,7 @@ const maxAPIsRead = 100
 // productWarnings returns product-related warnings for a deploy. For a product, it lists the APIs that won't
 // accept its consumers. For a new API, it lists the products whose patterns match it. Errors are ignored so
 // that they don't block the change.
-func (s *server) productWarnings(r *request, doc *catalog.Document, live catalog.Revision) []catalog.Problem {
+func (s *server) productWarnings(r *request, doc *toast.Document, live catalog.Revision) []config.Problem {
 	if doc.Domain.Limits != nil || doc.Domain.Product == nil && (live.Number != 0 || doc.Domain.Plugins.APIKey == nil) {
 		return nil
 	}
@@ -420,17 +422,17 @@ func (s *server) productWarnings(r *request, doc *catalog.Document, live catalog
 	if doc.Domain.Product != nil {
 		return s.closedAPIs(r, doc.Domain.Product, all)
 	}
-	var warnings []catalog.Problem
+	var warnings []config.Problem
 	for _, d := range all {
 		if d.Offer != nil && d.DeployedRevision != nil && d.Offer.TakesLater(doc.Domain.Key) {
-			warnings = append(warnings, catalog.Problem{Path: "$", Message: fmt.Sprintf("the product %q has this API by a pattern: once the API is live, the consumers of the product can call it", d.Key)})
+			warnings = append(warnings, config.Problem{Path: "$", Message: fmt.Sprintf("the product %q has this API by a pattern: once the API is live, the consumers of the product can call it", d.Key)})
 		}
 	}
 	return warnings
 }
 
 // closedAPIs warns about a product's APIs that don't accept its consumers.
-func (s *server) closedAPIs(r *request, p *catalog.Product, all []catalog.Summary) (warnings []catalog.Problem) {
+func (s *server) closedAPIs(r *request, p *config.Product, all []catalog.Summary) (warnings []config.Problem) {
 	read := 0
 	for i, key := range p.APIs {
 		if strings.Contains(key, "*") || read == maxAPIsRead {
@@ -448,14 +450,14 @@ func (s *server) closedAPIs(r *request, p *catalog.Product, all []catalog.Summar
 			message = s.closed(r, p, key)
 		}
 		if message != "" {
-			warnings = append(warnings, catalog.Problem{Path: fmt.Sprintf("$.apis[%d]", i), Message: message})
+			warnings = append(warnings, config.Problem{Path: fmt.Sprintf("$.apis[%d]", i), Message: message})
 		}
 	}
 	return warnings
 }
 
 // closed explains why an API doesn't accept a product's consumers, or returns "" if it does.
-func (s *server) closed(r *request, p *catalog.Product, key string) string {
+func (s *server) closed(r *request, p *config.Product, key string) string {
 	e, err := s.Control.Domain(r.Context(), key)
 	if err != nil {
 		return ""
@@ -469,13 +471,13 @@ func (s *server) closed(r *request, p *catalog.Product, key string) string {
 		return ""
 	}
 	has := func(plugin string) bool {
-		return slices.Contains(catalog.PluginsOf(stored), catalog.PluginUse{Plugin: plugin})
+		return slices.Contains(toast.PluginsOf(stored), toast.PluginUse{Plugin: plugin})
 	}
-	if !has(catalog.PluginAPIKey) {
-		return fmt.Sprintf("the API %q has no plugin %s: it asks nobody for a key, and counts no calls on the product", key, catalog.PluginAPIKey)
+	if !has(config.PluginAPIKey) {
+		return fmt.Sprintf("the API %q has no plugin %s: it asks nobody for a key, and counts no calls on the product", key, config.PluginAPIKey)
 	}
-	if p.Claim != "" && !has(catalog.PluginJWT) {
-		return fmt.Sprintf("the API %q has no plugin %s: there, only keys count, and no tokens", key, catalog.PluginJWT)
+	if p.Claim != "" && !has(config.PluginJWT) {
+		return fmt.Sprintf("the API %q has no plugin %s: there, only keys count, and no tokens", key, config.PluginJWT)
 	}
 	return ""
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // maxListed is the maximum number of changes or problems in a response.
@@ -48,7 +49,7 @@ func (s *server) importConsumers(r *request) (any, error) {
 			if f.Key >= 0 {
 				path += fmt.Sprintf(".sha256[%d]", f.Key)
 			}
-			problems = append(problems, catalog.Problem{Path: path, Message: f.Err.Error()})
+			problems = append(problems, config.Problem{Path: path, Message: f.Err.Error()})
 		}
 		e := rejection(http.StatusConflict, "nothing is changed: %d consumers cannot be as they are in the list", len(faults))
 		e.Details = truncateProblems(problems)
@@ -69,12 +70,12 @@ func (s *server) importConsumers(r *request) (any, error) {
 	return out, nil
 }
 
-func truncateProblems(problems []catalog.Problem) []catalog.Problem {
+func truncateProblems(problems []config.Problem) []config.Problem {
 	return problems[:min(len(problems), maxListed)]
 }
 
 // sortConsumerImports sorts consumers by ID and reports duplicates. order contains their original positions.
-func sortConsumerImports(list []catalog.ConsumerImport) (order []int, problems []catalog.Problem) {
+func sortConsumerImports(list []catalog.ConsumerImport) (order []int, problems []config.Problem) {
 	order = make([]int, len(list))
 	for i := range order {
 		order[i] = i
@@ -82,7 +83,7 @@ func sortConsumerImports(list []catalog.ConsumerImport) (order []int, problems [
 	sort.Sort(consumerImportsByID{list, order})
 	for i := 1; i < len(list) && len(problems) < maxListed; i++ {
 		if list[i].ID == list[i-1].ID {
-			problems = append(problems, catalog.Problem{Path: fmt.Sprintf("$.consumers[%d].id", order[i]), Message: fmt.Sprintf("$.consumers[%d] has this ID, too", order[i-1])})
+			problems = append(problems, config.Problem{Path: fmt.Sprintf("$.consumers[%d].id", order[i]), Message: fmt.Sprintf("$.consumers[%d] has this ID, too", order[i-1])})
 		}
 	}
 	return order, problems
@@ -128,15 +129,15 @@ func consumerImport(row *api.ConsumerRow, bad func(field, message string)) catal
 		}
 	}
 	in.Keep |= catalog.KeepLabels
-	if len(row.Labels) > catalog.MaxLabels {
+	if len(row.Labels) > config.MaxLabels {
 		bad("labels", catalog.ErrManyLabels.Error())
 		return in
 	}
 	for _, name := range slices.Sorted(maps.Keys(row.Labels)) {
 		l := catalog.Label{Name: strings.ToLower(name), Value: row.Labels[name]}
-		fault := catalog.LabelFault(l.Name)
+		fault := config.LabelFault(l.Name)
 		if fault == "" && l.Value != "" {
-			fault = catalog.LabelValueFault(l.Value)
+			fault = config.LabelValueFault(l.Value)
 		}
 		if fault == "" && slices.ContainsFunc(in.Labels, func(other catalog.Label) bool { return other.Name == l.Name }) {
 			fault = "stands there twice, in another letter case"
@@ -168,14 +169,14 @@ func consumerImport(row *api.ConsumerRow, bad func(field, message string)) catal
 const maxPlansWarned = 20
 
 // importWarnings returns the consumers' warnings, without duplicates.
-func (s *server) importWarnings(r *request, key string, list []catalog.ConsumerImport) []catalog.Problem {
+func (s *server) importWarnings(r *request, key string, list []catalog.ConsumerImport) []config.Problem {
 	plans := map[string]bool{"": true}
 	for i := range list {
 		if len(plans) <= maxPlansWarned {
 			plans[list[i].Plan] = true
 		}
 	}
-	warnings := []catalog.Problem{}
+	warnings := []config.Problem{}
 	for _, plan := range slices.Sorted(maps.Keys(plans)) {
 		for _, w := range s.consumerWarnings(r, &catalog.Consumer{Domain: key}, &catalog.ConsumerCommand{Plan: plan}) {
 			w.Path = "$.consumers"
@@ -196,7 +197,7 @@ type importReader struct {
 	dec      *json.Decoder
 	source   *io.LimitedReader
 	list     []catalog.ConsumerImport
-	problems []catalog.Problem
+	problems []config.Problem
 	cleared  map[string]bool
 }
 
@@ -227,7 +228,7 @@ func longestList(raw []byte) (longest int) {
 
 // readImport reads the body of an import. It returns problems with individual consumers, or an error if the body as
 // a whole is unusable.
-func readImport(raw []byte) ([]catalog.ConsumerImport, []catalog.Problem, error) {
+func readImport(raw []byte) ([]catalog.ConsumerImport, []config.Problem, error) {
 	longest := longestList(raw)
 	if longest > api.MaxImportConsumers {
 		return nil, nil, rejection(http.StatusRequestEntityTooLarge, "an import can have at most %d consumers: split the list", api.MaxImportConsumers)
@@ -242,9 +243,9 @@ func readImport(raw []byte) ([]catalog.ConsumerImport, []catalog.Problem, error)
 		if err := checkJSON(raw); err != nil {
 			return nil, nil, err
 		}
-		return nil, nil, wrong("the list of consumers", []catalog.Problem{{Path: "$", Message: strings.TrimPrefix(err.Error(), "json: ")}})
+		return nil, nil, wrong("the list of consumers", []config.Problem{{Path: "$", Message: strings.TrimPrefix(err.Error(), "json: ")}})
 	case len(ir.list) == 0:
-		return nil, []catalog.Problem{{Path: "$.consumers", Message: "must be a list of at least one consumer"}}, nil
+		return nil, []config.Problem{{Path: "$.consumers", Message: "must be a list of at least one consumer"}}, nil
 	}
 	for i := range ir.list {
 		ir.list[i].ClearLabels = ir.cleared
@@ -281,7 +282,7 @@ func (ir *importReader) consumers() error {
 	}
 	ir.list, ir.problems = ir.list[:0], nil // if the field is repeated, the last one wins
 	bad := func(field, message string) {
-		ir.problems = append(ir.problems, catalog.Problem{Path: fmt.Sprintf("$.consumers[%d].%s", len(ir.list), field), Message: message})
+		ir.problems = append(ir.problems, config.Problem{Path: fmt.Sprintf("$.consumers[%d].%s", len(ir.list), field), Message: message})
 	}
 	var row api.ConsumerRow
 	for ir.dec.More() {
@@ -311,7 +312,7 @@ func (ir *importReader) clearLabels() error {
 	ir.cleared = make(map[string]bool, len(names))
 	for _, name := range names {
 		name = strings.ToLower(name)
-		if fault := catalog.LabelFault(name); fault != "" {
+		if fault := config.LabelFault(name); fault != "" {
 			return errors.New("clearLabels: " + fault)
 		}
 		ir.cleared[name] = true
@@ -331,7 +332,7 @@ func (s *server) moveConsumers(r *request) (any, error) {
 		return nil, err
 	}
 	if problems == nil && (to == nil || *to == "") {
-		problems = []catalog.Problem{{Path: "$.to", Message: "is missing: must be the key of a product"}}
+		problems = []config.Problem{{Path: "$.to", Message: "is missing: must be the key of a product"}}
 	}
 	if problems != nil {
 		return nil, wrong("the move", problems)

@@ -11,6 +11,7 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -70,12 +71,12 @@ func TestImportLimits(t *testing.T) {
 func TestImportClearsLabels(t *testing.T) {
 	t.Parallel()
 	s := catalog.NewState()
-	if _, err := s.Apply(catalog.Put(catalog.Draft{Key: "a", Document: []byte("{}")}, true), 1); err != nil {
+	if _, err := s.Apply(catalog.Put(config.Draft{Key: "a", Document: []byte("{}")}, true), 1); err != nil {
 		t.Fatal(err)
 	}
 	names := func(prefix, suffix string) string {
 		var list []string
-		for i := range catalog.MaxLabels {
+		for i := range config.MaxLabels {
 			list = append(list, fmt.Sprintf(`"%s%x"%s`, prefix, i, suffix))
 		}
 		return strings.Join(list, ",")
@@ -122,7 +123,7 @@ func ask(t *testing.T, fake *fakeControl, do, body string, into any) int {
 
 // withProduct adds a deployed product.
 func withProduct(fake *fakeControl, apis ...string) {
-	rev := catalog.Revision{Number: 1, Serial: 50, Document: []byte(`{"product":"partners","apis":["x"]}`), Offer: &catalog.Offer{APIs: apis}}
+	rev := catalog.Revision{Number: 1, Serial: 50, Document: []byte(`{"product":"partners","apis":["x"]}`), Offer: &config.Offer{APIs: apis}}
 	fake.domains["partners"] = catalog.Entry{Key: "partners", Name: "Partners", Draft: rev, Deployed: rev}
 }
 
@@ -215,7 +216,7 @@ func TestConsumerFields(t *testing.T) {
 		`{"suspended":"yes"}`:                               "$.suspended",
 		`{"claimValue":"` + strings.Repeat("x", 257) + `"}`: "$.claimValue",
 	} {
-		var response struct{ Errors []catalog.Problem }
+		var response struct{ Errors []config.Problem }
 		code := ask(t, newFake(), "PUT /v1/domains/shop/consumers/kim", body, &response)
 		if want == "" && code != 200 || want != "" && (code != 422 || response.Errors[0].Path != want) {
 			t.Errorf("%s: %d %+v, want %q", body, code, response, want)

@@ -10,15 +10,17 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/toast"
 )
 
 // newSaved builds the response to a change and sets the draft's ETag. done is zero for a dry run.
-func (r *request) newSaved(key string, done Saved, deployed bool, warnings []catalog.Problem) api.Saved {
+func (r *request) newSaved(key string, done Saved, deployed bool, warnings []config.Problem) api.Saved {
 	if done.Serial != 0 {
 		setETag(r.w, done.Serial)
 	}
 	if warnings == nil {
-		warnings = []catalog.Problem{}
+		warnings = []config.Problem{}
 	}
 	if done.Pending == nil {
 		done.Pending = []string{}
@@ -30,7 +32,7 @@ func (s *server) listDomains(r *request) (any, error) {
 	all, err := s.Control.Domains(r.Context())
 	list := make([]catalog.Summary, 0, len(all))
 	for _, d := range all {
-		if d.Offer == nil && catalog.IsLimitsKey(d.Key) == r.query.is("ratelimit") {
+		if d.Offer == nil && config.IsLimitsKey(d.Key) == r.query.is("ratelimit") {
 			list = append(list, d)
 		}
 	}
@@ -73,9 +75,9 @@ func (s *server) export(r *request, key string, rev catalog.Revision) (any, erro
 	if err != nil {
 		return nil, err
 	}
-	export, asYAML := catalog.Export, wantsYAML(r.Header, stored)
+	export, asYAML := toast.Export, wantsYAML(r.Header, stored)
 	if asYAML {
-		export = catalog.ExportYAML
+		export = toast.ExportYAML
 	}
 	r.w.Header().Set("Vary", "Accept")
 	out := export(stored, r.query.is("secrets"))
@@ -105,7 +107,7 @@ func (s *server) deleteDomain(r *request) (any, error) {
 		if got != "" {
 			message += ", is " + strconv.Quote(printable(got))
 		}
-		return nil, wrong("the deletion", []catalog.Problem{{Path: "?confirm", Message: message}})
+		return nil, wrong("the deletion", []config.Problem{{Path: "?confirm", Message: message}})
 	}
 	if err := s.Control.DeleteDomain(r.Context(), key, r.cond); err != nil {
 		return nil, noDomain(key, err)
@@ -126,7 +128,7 @@ func (s *server) deployDomain(r *request) (any, error) {
 	revision := uint64(0)
 	if given != nil && string(given) != "null" {
 		if revision, err = strconv.ParseUint(string(given), 10, 64); err != nil || revision == 0 {
-			problems = append(problems, catalog.Problem{Path: "$.revision", Message: "must be the number of a revision, 1 or more"})
+			problems = append(problems, config.Problem{Path: "$.revision", Message: "must be the number of a revision, 1 or more"})
 		}
 	}
 	if problems != nil {
@@ -178,7 +180,7 @@ func (s *server) deploy(r *request, key string, revision uint64) (any, error) {
 
 // deployWarnings returns the warnings for a deploy: those from saving the revision, anything the deploy
 // removes, and whether the draft differs. Errors are ignored so that they don't block the deploy.
-func (s *server) deployWarnings(r *request, entry catalog.Entry, rev catalog.Revision, doc *catalog.Document) (warnings []catalog.Problem) {
+func (s *server) deployWarnings(r *request, entry catalog.Entry, rev catalog.Revision, doc *toast.Document) (warnings []config.Problem) {
 	if doc == nil {
 		return nil
 	}
@@ -190,7 +192,7 @@ func (s *server) deployWarnings(r *request, entry catalog.Entry, rev catalog.Rev
 	warnings = append(warnings, s.productWarnings(r, doc, entry.Deployed)...)
 	if rev.Number != entry.Draft.Number {
 		if d, err := compareRevisions(entry.Key, entry.Draft, rev); err == nil && len(d.changes) > 0 {
-			warnings = append(warnings, catalog.Problem{Path: "$", Message: fmt.Sprintf(
+			warnings = append(warnings, config.Problem{Path: "$", Message: fmt.Sprintf(
 				"the draft is still revision %d, which differs from the live revision %d; a deploy without a revision makes the draft live", entry.Draft.Number, rev.Number)})
 		}
 	}
@@ -198,14 +200,14 @@ func (s *server) deployWarnings(r *request, entry catalog.Entry, rev catalog.Rev
 }
 
 // reread parses a stored revision to recover its warnings. It returns nil if that fails.
-func (s *server) reread(rev catalog.Revision) *catalog.Document {
+func (s *server) reread(rev catalog.Revision) *toast.Document {
 	stored, err := rev.JSON()
 	if err != nil {
 		return nil
 	}
 	opts := s.Parse
 	opts.New, opts.Target = false, nil // these checks only apply on import
-	doc, err := catalog.Parse(stored, opts)
+	doc, err := toast.Parse(stored, opts)
 	if err != nil {
 		return nil
 	}
@@ -214,7 +216,7 @@ func (s *server) reread(rev catalog.Revision) *catalog.Document {
 
 // checkDeploy rejects a spec with no endpoints, because a typo in its paths would take the API down. That is
 // allowed if the deployed spec has no endpoints either. It also rejects quotas that name unknown regions.
-func (s *server) checkDeploy(doc *catalog.Document, live catalog.Revision) error {
+func (s *server) checkDeploy(doc *toast.Document, live catalog.Revision) error {
 	if doc != nil {
 		if problems := s.unknownRegions(doc.Domain); problems != nil {
 			return wrong("the deploy", problems)
@@ -228,7 +230,7 @@ func (s *server) checkDeploy(doc *catalog.Document, live catalog.Revision) error
 			return nil
 		}
 	}
-	problems := []catalog.Problem{{Path: "$.paths", Message: "has no endpoints, so the document is not deployed: every request would get 40401; to close an API, deploy it with the plugin " + catalog.PluginMaintenance + ", or delete it"}}
+	problems := []config.Problem{{Path: "$.paths", Message: "has no endpoints, so the document is not deployed: every request would get 40401; to close an API, deploy it with the plugin " + config.PluginMaintenance + ", or delete it"}}
 	return wrong("the deploy", merge(problems, doc.Warnings))
 }
 
@@ -248,19 +250,19 @@ func (s *server) cloneDomain(r *request) (any, error) {
 	}
 	if key == nil {
 		key = new(string)
-		problems = merge(problems, []catalog.Problem{{Path: "$.key", Message: "is missing: must be the new domain's key, " + keyForm}})
+		problems = merge(problems, []config.Problem{{Path: "$.key", Message: "is missing: must be the new domain's key, " + keyForm}})
 	}
 	if name == nil {
 		name = &entry.Name
 	}
-	if catalog.IsLimitsKey(entry.Key) {
+	if config.IsLimitsKey(entry.Key) {
 		return nil, rejection(http.StatusUnprocessableEntity, "the limits of the rate limit service are not cloned: their document names the domain; change the name in it, and import it")
 	}
 	stored, err := storedDocument(entry.Key, entry.Draft)
 	if err != nil {
 		return nil, err
 	}
-	renamed, err := catalog.Rename(stored, *key, *name)
+	renamed, err := toast.Rename(stored, *key, *name)
 	problems, err = addProblems(problems, err)
 	if err != nil {
 		return nil, err
@@ -270,7 +272,7 @@ func (s *server) cloneDomain(r *request) (any, error) {
 	}
 	opts := s.Parse
 	opts.New = false
-	doc, err := catalog.Parse(renamed, opts)
+	doc, err := toast.Parse(renamed, opts)
 	if problems, err = addProblems(nil, err); err != nil {
 		return nil, err
 	}
@@ -284,9 +286,9 @@ func (s *server) cloneDomain(r *request) (any, error) {
 	return r.newSaved(*key, done, false, doc.Warnings), nil
 }
 
-// addProblems merges err into problems if it is a catalog.Problems, and returns any other error unchanged.
-func addProblems(problems []catalog.Problem, err error) ([]catalog.Problem, error) {
-	var more catalog.Problems
+// addProblems merges err into problems if it is a config.Problems, and returns any other error unchanged.
+func addProblems(problems []config.Problem, err error) ([]config.Problem, error) {
+	var more config.Problems
 	if errors.As(err, &more) {
 		return merge(problems, more), nil
 	}

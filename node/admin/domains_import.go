@@ -15,6 +15,9 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/source"
+	"github.com/tollgate/tollgate/store/config/toast"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -25,12 +28,12 @@ const maxSaveTries = 20
 // replace is set, it won't overwrite a draft that has a different title.
 func (s *server) save(r *request, key string, replace bool) (any, error) {
 	if r.query.is("diff") && !r.query.is("dryRun") {
-		return nil, wrong("the query", []catalog.Problem{{Path: "?diff", Message: "goes with dryRun=true: an import that saves has GET …/diff behind it"}})
+		return nil, wrong("the query", []config.Problem{{Path: "?diff", Message: "goes with dryRun=true: an import that saves has GET …/diff behind it"}})
 	}
 	if _, err := r.query.note(); err != nil {
 		return nil, err
 	}
-	raw, err := r.read(catalog.MaxDocumentBytes)
+	raw, err := r.read(config.MaxDocumentBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -78,7 +81,7 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 		return nil, ErrPrecondition
 	}
 	if im.entry.Key != "" && !replace {
-		if had := catalog.TitleOf(im.stored); had != doc.Title {
+		if had := toast.TitleOf(im.stored); had != doc.Title {
 			return nil, rejection(http.StatusConflict, "the domain %q has the title %q, but the document has the title %q; to replace the domain, use tollgate import --replace, ?replace=true or PUT /v1/domains/%s; to create another domain, use another key (--key, ?key=)", key, printable(had), printable(doc.Title), key)
 		}
 	}
@@ -104,7 +107,7 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 		warnings = append(warnings, im.s.takenURLs(r, doc)...)
 		var full *catalog.LimitsError
 		if err := im.s.Control.Deployable(doc); errors.As(err, &full) {
-			warnings = append(warnings, catalog.Problem{Path: "$", Message: full.Error() + "; while that is so, this document cannot be deployed"})
+			warnings = append(warnings, config.Problem{Path: "$", Message: full.Error() + "; while that is so, this document cannot be deployed"})
 		}
 	}
 	warnings = append(warnings, lostURLs(im.entry.Deployed.PublicURLs, doc.Draft().PublicURLs)...)
@@ -130,23 +133,23 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 		return nil, err
 	}
 	if r.query["note"] != "" && im.entry.Draft.Serial == done.Serial && im.entry.Deployed.Serial == done.Serial {
-		warnings = append(warnings, catalog.Problem{Path: "?note", Message: "is not kept: the document is as it was, so there is no new revision that the note could belong to"})
+		warnings = append(warnings, config.Problem{Path: "?note", Message: "is not kept: the document is as it was, so there is no new revision that the note could belong to"})
 	}
 	return im.respond(doc, done, deploy, warnings), nil
 }
 
-func (im *importAttempt) respond(doc *catalog.Document, done Saved, deployed bool, warnings []catalog.Problem) api.Saved {
+func (im *importAttempt) respond(doc *toast.Document, done Saved, deployed bool, warnings []config.Problem) api.Saved {
 	response := im.r.newSaved(doc.Domain.Key, done, deployed, warnings)
 	response.Example, response.Product = doc.Domain.Example(), doc.Domain.Product != nil
-	response.Notes, response.PublicURLs = catalog.PublicNotes(doc.Domain), doc.Draft().PublicURLs
+	response.Notes, response.PublicURLs = toast.PublicNotes(doc.Domain), doc.Draft().PublicURLs
 	if im.known && im.entry.Key == "" {
-		response.Notes = append(response.Notes, catalog.Notes(doc.Domain)...)
+		response.Notes = append(response.Notes, toast.Notes(doc.Domain)...)
 	}
 	return response
 }
 
 // compare adds the import's diff to the response.
-func (im *importAttempt) compare(doc *catalog.Document, into *api.Saved) error {
+func (im *importAttempt) compare(doc *toast.Document, into *api.Saved) error {
 	e := im.entry
 	if e.Draft.Serial != 0 {
 		setETag(im.r.w, e.Draft.Serial)
@@ -163,7 +166,7 @@ func (im *importAttempt) compare(doc *catalog.Document, into *api.Saved) error {
 }
 
 // parse parses and validates the spec, or reuses the result of a preceding dry run.
-func (im *importAttempt) parse(raw []byte) (*catalog.Document, error) {
+func (im *importAttempt) parse(raw []byte) (*toast.Document, error) {
 	sum := im.sumOf(raw)
 	if doc := im.planned(sum); doc != nil {
 		im.plan(sum, raw, doc)
@@ -179,9 +182,9 @@ func (im *importAttempt) parse(raw []byte) (*catalog.Document, error) {
 		return im.stored
 	}
 	err := opts.GiveServers(q.all("endpointServer"))
-	var doc *catalog.Document
+	var doc *toast.Document
 	if err == nil {
-		doc, err = catalog.Parse(raw, opts)
+		doc, err = toast.Parse(raw, opts)
 	}
 	problems, err := addProblems(nil, err)
 	switch {
@@ -193,7 +196,7 @@ func (im *importAttempt) parse(raw []byte) (*catalog.Document, error) {
 		doc.Warnings = slices.Clip(doc.Warnings) // each request appends to the cached slice
 		im.plan(sum, raw, doc)
 		return doc, nil
-	case !catalog.Readable(raw):
+	case !source.Readable(raw):
 		return nil, rejection(http.StatusBadRequest, "%s", problems[0].Message)
 	}
 	return nil, wrong("the document", problems)
@@ -247,7 +250,7 @@ func wantsYAML(h http.Header, stored []byte) bool {
 		json = json || mediaType == typeJSON
 		yaml = yaml || isYAML(mediaType)
 	}
-	return yaml && (!json || catalog.CameAsYAML(stored))
+	return yaml && (!json || toast.CameAsYAML(stored))
 }
 
 // planTime is how long a dry run's result stays cached.
@@ -265,7 +268,7 @@ type plans struct {
 type plan struct {
 	sum  [sha256.Size]byte
 	size int
-	doc  *catalog.Document
+	doc  *toast.Document
 	// bound is set if doc includes secrets from the draft with this serial.
 	bound  bool
 	serial uint64
@@ -287,7 +290,7 @@ func (p *plans) put(of *plan) {
 	p.list = append(p.list, of)
 	size := 0
 	for i, kept := range slices.Backward(p.list) {
-		if size += kept.size; size > catalog.MaxDocumentBytes {
+		if size += kept.size; size > config.MaxDocumentBytes {
 			p.list = slices.Delete(p.list, 0, i+1)
 			break
 		}
@@ -315,7 +318,7 @@ func (p *plans) take(sum [sha256.Size]byte) (of *plan) {
 }
 
 // plan caches the spec if this request is a dry run.
-func (im *importAttempt) plan(sum [sha256.Size]byte, raw []byte, doc *catalog.Document) {
+func (im *importAttempt) plan(sum [sha256.Size]byte, raw []byte, doc *toast.Document) {
 	if im.r.query.is("dryRun") {
 		im.s.plans.put(&plan{sum: sum, size: len(raw), doc: doc, bound: im.bound, serial: im.entry.Draft.Serial})
 	}
@@ -323,7 +326,7 @@ func (im *importAttempt) plan(sum [sha256.Size]byte, raw []byte, doc *catalog.Do
 
 // planned returns the spec cached by a preceding dry run. It returns nil if there is no such spec, or if the
 // draft that supplied its secrets has changed.
-func (im *importAttempt) planned(sum [sha256.Size]byte) *catalog.Document {
+func (im *importAttempt) planned(sum [sha256.Size]byte) *toast.Document {
 	of := im.s.plans.take(sum)
 	if of == nil {
 		return nil

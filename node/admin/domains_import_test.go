@@ -11,17 +11,19 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/toast"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
 // TestImportOptions checks that query parameters override the spec and are stored in it.
 func TestImportOptions(t *testing.T) {
 	const query = "key=other&name=Other&scheme=https&endpointServer=http://10.0.0.9"
-	opts := catalog.ParseOptions{Key: "other", Name: "Other", Scheme: "https", Backend: "http://10.0.0.9"}
+	opts := toast.ParseOptions{Key: "other", Name: "Other", Scheme: "https", Backend: "http://10.0.0.9"}
 	want := mustParse(t, shop, opts)
 	run(t, []call{
 		{name: "all", do: "POST /v1/domains?" + query, body: shop, status: 200,
-			want:  `{"key":"other","revision":1,"deployed":false,"warnings":[],"pending":[],"example":"GET /other/x → http://10.0.0.9/x","notes":` + problemsJSON(catalog.Notes(want.Domain)) + `}`,
+			want:  `{"key":"other","revision":1,"deployed":false,"warnings":[],"pending":[],"example":"GET /other/x → http://10.0.0.9/x","notes":` + problemsJSON(toast.Notes(want.Domain)) + `}`,
 			asked: fmt.Sprintf("domain other; put other {Deploy:false MustBeNew:false} %s", want.JSON)},
 		{name: "bad ones", do: "POST /v1/domains?key=a/b&scheme=ftp", body: shop, status: 422,
 			want: failed(42200, "the document is refused: 2 problems",
@@ -44,7 +46,7 @@ func TestImportOfFiles(t *testing.T) {
 		{"openapi.json", ` from ["openapi.json"]`, "http://10.0.0.9"},
 		{"openapi.json, my%20gateway.yaml, %zz", ` from ["openapi.json" "my gateway.yaml"]`, "http://10.0.0.9/orders"},
 	} {
-		want := mustParse(t, document, catalog.ParseOptions{New: true, Backend: "http://10.0.0.9", Beside: c.backend != "http://10.0.0.9"})
+		want := mustParse(t, document, toast.ParseOptions{New: true, Backend: "http://10.0.0.9", Beside: c.backend != "http://10.0.0.9"})
 		run(t, []call{{name: c.files, do: "POST /v1/domains?endpointServer=http://10.0.0.9", header: http.Header{api.FilesHeader: {c.files}}, body: document, status: 200,
 			want:  `{"key":"orders","revision":1,"deployed":false,"warnings":[],"pending":[],"example":"GET /orders/x → ` + c.backend + `/x"}`,
 			asked: fmt.Sprintf("domain orders; put orders {Deploy:false MustBeNew:false}%s %s", c.from, want.JSON)}}, nil)
@@ -54,7 +56,7 @@ func TestImportOfFiles(t *testing.T) {
 // TestImportOfAnotherTitle checks that two different specs named /shop don't overwrite each other.
 func TestImportOfAnotherTitle(t *testing.T) {
 	other := strings.Replace(shop, `"Shop"`, `"Shoes"`, 1)
-	stored := mustParse(t, other, catalog.ParseOptions{}).JSON
+	stored := mustParse(t, other, toast.ParseOptions{}).JSON
 	rejection := func() string {
 		return failed(40900, `the domain "shop" has the title "Shop", but the document has the title "Shoes"; to replace the domain, use tollgate import --replace, ?replace=true or PUT /v1/domains/shop; to create another domain, use another key (--key, ?key=)`)
 	}
@@ -74,8 +76,8 @@ func TestImportOfAnotherTitle(t *testing.T) {
 
 // TestImportKeepsSecrets checks that an export with masked secrets can be edited and reimported.
 func TestImportKeepsSecrets(t *testing.T) {
-	masked := string(catalog.Export([]byte(secretShop), false))
-	stored := mustParse(t, secretShop, catalog.ParseOptions{}).JSON
+	masked := string(toast.Export([]byte(secretShop), false))
+	stored := mustParse(t, secretShop, toast.ParseOptions{}).JSON
 	secrets := func(cfg *Config) {
 		cfg.Control.(*fakeControl).domains["shop"] = catalog.Entry{Key: "shop", Name: "Shop", Draft: catalog.Revision{Number: 3, Serial: 17, Document: stored}}
 	}
@@ -87,7 +89,7 @@ func TestImportKeepsSecrets(t *testing.T) {
 			want:  `{"key":"shop","revision":4,"deployed":false,"warnings":[],"pending":[],"example":"GET /shop/y → http://127.0.0.1:8080/y"}`,
 			asked: fmt.Sprintf("domain shop; put shop {Deploy:false MustBeNew:false} %s", stored)},
 	}, secrets)
-	_, err := catalog.Parse([]byte(masked), catalog.ParseOptions{Key: "new"})
+	_, err := toast.Parse([]byte(masked), toast.ParseOptions{Key: "new"})
 	run(t, []call{{name: "none is there", do: "POST /v1/domains?key=new", body: masked, status: 422, asked: "domain new", want: rejectedDocument(err)}}, secrets)
 }
 
@@ -96,11 +98,11 @@ func TestImportKeepsSecrets(t *testing.T) {
 func TestSlipTakesNoAPIDown(t *testing.T) {
 	slip := strings.Replace(strings.Replace(shop, `"swagger":"2.0"`, `"openapi":"3.0.0","servers":[{"url":"/shop"}]`, 1), `"paths"`, `"pahts"`, 1)
 	slip = strings.Replace(slip, `"basePath":"/shop","schemes":["http"],`, "", 1)
-	empty := catalog.Revision{Number: 3, Serial: 17, Document: mustParse(t, slip, catalog.ParseOptions{New: true}).JSON}
+	empty := catalog.Revision{Number: 3, Serial: 17, Document: mustParse(t, slip, toast.ParseOptions{New: true}).JSON}
 	served := catalog.Revision{Number: 2, Serial: 12, Document: []byte(shop)}
 	asReleased := func(live catalog.Revision) func(*Config) {
 		return func(cfg *Config) {
-			cfg.Parse = catalog.ParseOptions{New: true, Advise: true}
+			cfg.Parse = toast.ParseOptions{New: true, Advise: true}
 			cfg.Control.(*fakeControl).domains["shop"] = catalog.Entry{Key: "shop", Name: "Shop", Draft: empty, Deployed: live}
 		}
 	}
@@ -117,7 +119,7 @@ func TestSlipTakesNoAPIDown(t *testing.T) {
 	}, asReleased(catalog.Revision{}))
 	run(t, []call{
 		{name: "live without endpoints", do: "POST /v1/domains/shop/deploy", status: 200, asked: "domain shop; deploy shop",
-			want: `{"key":"shop","revision":3,"deployed":true,"warnings":` + problemsJSON(mustParse(t, slip, catalog.ParseOptions{Advise: true}).Warnings) + `,"pending":[]}`},
+			want: `{"key":"shop","revision":3,"deployed":true,"warnings":` + problemsJSON(mustParse(t, slip, toast.ParseOptions{Advise: true}).Warnings) + `,"pending":[]}`},
 	}, asReleased(empty))
 }
 
@@ -125,9 +127,9 @@ func TestSlipTakesNoAPIDown(t *testing.T) {
 // both are accepted.
 func TestExportAsYAML(t *testing.T) {
 	const text = "swagger: 2.0\ninfo:\n  title: Shop # the shop\nbasePath: /shop\npaths: {}\nx-toastcloud-apigw:\n  plugins:\n    HTTP_PROXY:\n      url: http://h\n"
-	doc := mustParse(t, text, catalog.ParseOptions{})
-	asYAML := string(catalog.ExportYAML(doc.JSON, false))
-	asJSON := string(catalog.Export(doc.JSON, false))
+	doc := mustParse(t, text, toast.ParseOptions{})
+	asYAML := string(toast.ExportYAML(doc.JSON, false))
+	asJSON := string(toast.Export(doc.JSON, false))
 	if asYAML != strings.Replace(text, " # the shop", "", 1) {
 		t.Errorf("exported\n%s", asYAML)
 	}
@@ -153,9 +155,9 @@ func TestExportAsYAML(t *testing.T) {
 func TestDeployDropsCounters(t *testing.T) {
 	byIP, monthly := quota.Limit{Max: 9, ResetSeconds: 60, By: quota.ByIP}, quota.Limit{Max: 9, Period: quota.Period{Unit: quota.Month, Zone: "UTC"}}
 	slower := strings.Replace(shop, `"HTTP_PROXY"`, `"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":5,"resetTimeSeconds":3600}]},"HTTP_PROXY"`, 1)
-	doc := mustParse(t, slower, catalog.ParseOptions{})
+	doc := mustParse(t, slower, toast.ParseOptions{})
 	const unused = "$.paths['/x'].get['x-toastcloud-apigw'].plugins.ENDPOINT_USAGE_QUOTA"
-	dropped := []catalog.Problem{{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "the condition of 60 seconds that is live has counted 3 calls of at most 9 in its window: this deploy drops its counter; one with the same resetTimeSeconds at the same endpoint goes on counting"},
+	dropped := []config.Problem{{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "the condition of 60 seconds that is live has counted 3 calls of at most 9 in its window: this deploy drops its counter; one with the same resetTimeSeconds at the same endpoint goes on counting"},
 		{Path: unused, Message: "revision 3 has a quota of 9 calls in 60 seconds, and this document does not"},
 		{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "the condition by ip that is live has counters of callers (7), which this deploy drops; one with the same window, by and shadow at the same endpoint goes on counting"},
 		{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "the condition by the month that is live has counted 2 calls of at most 9 in its window: this deploy drops its counter; one with the same period at the same endpoint goes on counting"}}
@@ -173,7 +175,7 @@ func TestDeployDropsCounters(t *testing.T) {
 		{name: "deploy", do: "POST /v1/domains/shop/deploy", status: 200, asked: "domain shop; quota shop; deploy shop",
 			want: `{"key":"shop","revision":4,"deployed":true,"warnings":` + problemsJSON(dropped) + `,"pending":[]}`},
 		{name: "import alone", do: "POST /v1/domains?dryRun=true", body: slower, status: 200, asked: "domain shop",
-			want: `{"key":"shop","revision":0,"deployed":false,"warnings":` + problemsJSON([]catalog.Problem{
+			want: `{"key":"shop","revision":0,"deployed":false,"warnings":` + problemsJSON([]config.Problem{
 				{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "revision 3 has a quota of 9 calls in 60 seconds, and this document does not"},
 				{Path: unused, Message: "revision 3 has a quota of 9 calls in 60 seconds, and this document does not"},
 				{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "revision 3 has a quota of 9 calls in 60 seconds by ip, and this document does not"},
@@ -185,7 +187,7 @@ func TestDeployDropsCounters(t *testing.T) {
 func TestDryRunWithDiff(t *testing.T) {
 	other := strings.Replace(shop, `"Shop"`, `"Shoes"`, 1)
 	live := func(cfg *Config) {
-		stored := mustParse(t, shop, catalog.ParseOptions{}).JSON
+		stored := mustParse(t, shop, toast.ParseOptions{}).JSON
 		rev := catalog.Revision{Number: 3, Serial: 17, Document: stored}
 		cfg.Control.(*fakeControl).domains["shop"] = catalog.Entry{Key: "shop", Name: "Shop", Draft: rev, Deployed: rev}
 	}
@@ -203,11 +205,11 @@ func TestDryRunWithDiff(t *testing.T) {
 // TestApplyReadsOnce checks that an import reuses the preceding dry run's result, unless the spec or the draft
 // that supplied its secrets has changed.
 func TestApplyReadsOnce(t *testing.T) {
-	masked := string(catalog.Export([]byte(secretShop), false))
+	masked := string(toast.Export([]byte(secretShop), false))
 	synctest.Test(t, func(t *testing.T) {
 		read := 0
 		fake := newFake()
-		handler := New(Config{Control: fake, Parse: catalog.ParseOptions{Pattern: func(string) error { read++; return nil }}})
+		handler := New(Config{Control: fake, Parse: toast.ParseOptions{Pattern: func(string) error { read++; return nil }}})
 		call := func(query, body string, want int) {
 			t.Helper()
 			read = 0

@@ -11,6 +11,8 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/toast"
 )
 
 // plainSwagger is a spec with no Tollgate extensions.
@@ -21,11 +23,11 @@ func TestReadDomains(t *testing.T) {
 		{name: "list", do: "GET /v1/domains", status: 200, asked: "domains",
 			want: `[{"key":"new","name":"New","draftRevision":1,"deployedRevision":null,"endpoints":0},{"key":"shop","name":"Shop","draftRevision":3,"deployedRevision":2,"endpoints":1}]`},
 		{name: "draft without secrets", do: "GET /v1/domains/shop", status: 200, asked: "domain shop",
-			want: string(catalog.Export([]byte(secretShop), false))},
+			want: string(toast.Export([]byte(secretShop), false))},
 		{name: "draft with secrets", do: "GET /v1/domains/shop?secrets=true", status: 200, asked: "domain shop",
-			want: string(catalog.Export([]byte(secretShop), true)), heads: map[string]string{"Cache-Control": "no-store"}},
+			want: string(toast.Export([]byte(secretShop), true)), heads: map[string]string{"Cache-Control": "no-store"}},
 		{name: "what is live", do: "GET /v1/domains/shop?deployed=true", status: 200, asked: "domain shop",
-			want: string(catalog.Export([]byte(shop), false))},
+			want: string(toast.Export([]byte(shop), false))},
 		{name: "nothing is live", do: "GET /v1/domains/new?deployed=true", status: 404, asked: "domain new",
 			want: failed(40400, `the domain "new" is not deployed`)},
 		{name: "unknown", do: "GET /v1/domains/nope", status: 404, asked: "domain nope",
@@ -61,10 +63,10 @@ func TestReadDomains(t *testing.T) {
 
 func TestSaveDomain(t *testing.T) {
 	json := http.Header{"Content-Type": {"application/json; charset=utf-8"}}
-	stored := mustParse(t, shop, catalog.ParseOptions{}).JSON
+	stored := mustParse(t, shop, toast.ParseOptions{}).JSON
 	plain := strings.Replace(plainSwagger, "/shop", "/plain", 1)
-	proxied := mustParse(t, plain, catalog.ParseOptions{Backend: "http://10.0.0.9:80"})
-	_, noProxy := catalog.Parse([]byte(plainSwagger), catalog.ParseOptions{})
+	proxied := mustParse(t, plain, toast.ParseOptions{Backend: "http://10.0.0.9:80"})
+	_, noProxy := toast.Parse([]byte(plainSwagger), toast.ParseOptions{})
 	run(t, []call{
 		{name: "draft", do: "POST /v1/domains", header: json, body: shop, status: 200,
 			want:  `{"key":"shop","revision":4,"deployed":false,"warnings":` + noHMAC + `,"pending":[]` + toShop,
@@ -77,14 +79,14 @@ func TestSaveDomain(t *testing.T) {
 		{name: "dry run of nothing good", do: "POST /v1/domains?dryRun=true", body: plainSwagger, status: 422,
 			want: rejectedDocument(noProxy)},
 		{name: "without plugins", do: "POST /v1/domains?endpointServer=http://10.0.0.9:80", body: plain, status: 200,
-			want:  `{"key":"plain","revision":1,"deployed":false,"warnings":[],"pending":[],"example":"GET /plain/x → http://10.0.0.9:80/plain/x","notes":` + problemsJSON(catalog.Notes(proxied.Domain)) + `}`,
+			want:  `{"key":"plain","revision":1,"deployed":false,"warnings":[],"pending":[],"example":"GET /plain/x → http://10.0.0.9:80/plain/x","notes":` + problemsJSON(toast.Notes(proxied.Domain)) + `}`,
 			asked: fmt.Sprintf("domain plain; put plain {Deploy:false MustBeNew:false} %s", proxied.JSON)},
 		{name: "replace", do: "PUT /v1/domains/shop?deploy=false", header: json, body: shop, status: 200,
 			want:  `{"key":"shop","revision":4,"deployed":false,"warnings":` + noHMAC + `,"pending":[]` + toShop,
 			asked: fmt.Sprintf("domain shop; put shop {Deploy:false MustBeNew:false} %s", stored)},
 		{name: "replace another", do: "PUT /v1/domains/store", header: json, body: shop, status: 200,
-			want:  `{"key":"store","revision":1,"deployed":false,"warnings":[],"pending":[],"example":"GET /store/x → http://127.0.0.1:8080/x","notes":` + problemsJSON(catalog.Notes(mustParse(t, shop, catalog.ParseOptions{}).Domain)) + `}`,
-			asked: fmt.Sprintf("domain store; put store {Deploy:false MustBeNew:false} %s", mustParse(t, shop, catalog.ParseOptions{Key: "store"}).JSON)},
+			want:  `{"key":"store","revision":1,"deployed":false,"warnings":[],"pending":[],"example":"GET /store/x → http://127.0.0.1:8080/x","notes":` + problemsJSON(toast.Notes(mustParse(t, shop, toast.ParseOptions{}).Domain)) + `}`,
+			asked: fmt.Sprintf("domain store; put store {Deploy:false MustBeNew:false} %s", mustParse(t, shop, toast.ParseOptions{Key: "store"}).JSON)},
 		{name: "replace what cannot be", do: "PUT /v1/domains/a%20b", header: json, body: shop, status: 422,
 			want: failed(42200, `no domain can have the key "a b": a key is 1 to 64 of A-Z a-z 0-9 . _ ~ -`)},
 		{name: "misspelt dry run", do: "POST /v1/domains?dryrun=true", body: shop, status: 422,
@@ -97,22 +99,22 @@ func TestSaveDomain(t *testing.T) {
 			want: failed(41500, "charset euc-kr is not understood: send UTF-8")},
 		{name: "compressed", do: "POST /v1/domains", header: http.Header{"Content-Encoding": {"gzip"}}, body: shop, status: 415,
 			want: failed(41500, "Content-Encoding gzip is not understood: send the body as it is")},
-		{name: "too large", do: "POST /v1/domains", body: strings.Repeat(" ", catalog.MaxDocumentBytes+1), status: 413,
+		{name: "too large", do: "POST /v1/domains", body: strings.Repeat(" ", config.MaxDocumentBytes+1), status: 413,
 			want: failed(41300, "the body has 20971521 bytes, and this call takes at most 20971520")},
 		{name: "no leader", do: "POST /v1/domains", body: shop, fail: ErrNoLeader, status: 503, heads: map[string]string{"Retry-After": "1"},
 			want: failed(50300, "the cluster has no leader now"), asked: "domain shop"},
 	}, nil)
 	for name, body := range map[string]string{"yaml": "swagger: \"2.0\n", "empty": "", "cut": shop[:40]} {
-		_, err := catalog.Parse([]byte(body), catalog.ParseOptions{})
+		_, err := toast.Parse([]byte(body), toast.ParseOptions{})
 		run(t, []call{{name: name, do: "POST /v1/domains", body: body, status: 400,
-			want: failed(40000, err.(catalog.Problems)[0].Message)}}, nil)
+			want: failed(40000, err.(config.Problems)[0].Message)}}, nil)
 	}
 }
 
 // TestWarnings checks that warnings are reported on save and again on deploy.
 func TestWarnings(t *testing.T) {
 	rewriting := strings.Replace(shop, `"HTTP_PROXY"`, `"URI_REWRITE":{"uriPattern":"/(","rewriteUri":"/x"},"HTTP_PROXY"`, 1)
-	options := catalog.ParseOptions{Rewrite: func(pattern, _ string) error { return fmt.Errorf("%s has an open group", pattern) }}
+	options := toast.ParseOptions{Rewrite: func(pattern, _ string) error { return fmt.Errorf("%s has an open group", pattern) }}
 	doc := mustParse(t, rewriting, options)
 	if len(doc.Warnings) == 0 {
 		t.Fatal("no warnings to test with")
@@ -134,13 +136,13 @@ func TestWarnings(t *testing.T) {
 
 func TestChangeDomain(t *testing.T) {
 	clone := func(key, name string) string {
-		renamed, err := catalog.Rename([]byte(secretShop), key, name)
+		renamed, err := toast.Rename([]byte(secretShop), key, name)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return fmt.Sprintf("domain shop; put %s {Deploy:false MustBeNew:true} %s", key, renamed)
 	}
-	_, badName := catalog.Rename([]byte(shop), "b b", "")
+	_, badName := toast.Rename([]byte(shop), "b b", "")
 	run(t, []call{
 		{name: "deploy", do: "POST /v1/domains/shop/deploy", body: "{}", status: 200, asked: "domain shop; deploy shop",
 			want: `{"key":"shop","revision":3,"deployed":true,"warnings":[],"pending":[]}`},
@@ -172,9 +174,9 @@ func TestChangeDomain(t *testing.T) {
 	}, nil)
 }
 
-func mustParse(t *testing.T, raw string, opts catalog.ParseOptions) *catalog.Document {
+func mustParse(t *testing.T, raw string, opts toast.ParseOptions) *toast.Document {
 	t.Helper()
-	doc, err := catalog.Parse([]byte(raw), opts)
+	doc, err := toast.Parse([]byte(raw), opts)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -184,7 +186,7 @@ func mustParse(t *testing.T, raw string, opts catalog.ParseOptions) *catalog.Doc
 // flat converts problems to the format that failed takes.
 func flat(err error) []string {
 	var list []string
-	for _, p := range err.(catalog.Problems) {
+	for _, p := range err.(config.Problems) {
 		list = append(list, p.Path, p.Message)
 	}
 	return list
@@ -199,7 +201,7 @@ func rejectedDocument(err error) string {
 	return failed(42200, "the document is refused: "+count, details...)
 }
 
-func problemsJSON(problems []catalog.Problem) string {
+func problemsJSON(problems []config.Problem) string {
 	var list []string
 	for _, p := range problems {
 		list = append(list, fmt.Sprintf(`{"path":%q,"message":%q}`, p.Path, p.Message))
@@ -210,7 +212,7 @@ func problemsJSON(problems []catalog.Problem) string {
 // TestPublicURLMovesPath checks the warning when adding a public URL changes the backend path, and that the
 // suggested URL silences it.
 func TestPublicURLMovesPath(t *testing.T) {
-	parse := catalog.ParseOptions{New: true}
+	parse := toast.ParseOptions{New: true}
 	live := mustParse(t, shop, parse)
 	public := strings.Replace(shop, `"x-toastcloud-apigw":{`, `"x-toastcloud-apigw":{"publicUrls":["https://api.shop.example/v1"],`, 1)
 	const want = "for clients of /shop/x, the backend gets http://127.0.0.1:8080/shop/x; it was http://127.0.0.1:8080/x; the url http://127.0.0.1:8080/ keeps that path (--endpoint-server, ?endpointServer=)"
@@ -226,7 +228,7 @@ func TestPublicURLMovesPath(t *testing.T) {
 		if err := json.Unmarshal(w.Body.Bytes(), &saved); err != nil || w.Code != 200 {
 			t.Fatalf("%s: %d %s", target, w.Code, w.Body)
 		}
-		return catalog.Problems(saved.Warnings).Error()
+		return config.Problems(saved.Warnings).Error()
 	}
 	for target, moves := range map[string]bool{
 		"/v1/domains?key=shop&publicUrl=https://api.shop.example/v1":                                       true,
@@ -257,8 +259,8 @@ func TestRegeneratedDocument(t *testing.T) {
 	protected = strings.Replace(protected, `"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:8080"}}`, `"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:8080","timeoutMillis":500},`+
 		`"JWT":{"secretKey":"s3cret","clockSkew":0},"CORS":{"allowedOrigins":["*"]},`+
 		`"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":9,"period":{"unit":"month","timeZone":"UTC"}},{"maxUsageQuota":5,"resetTimeSeconds":60,"by":"ip","shadow":true}]}}`, 1)
-	before, after := mustParse(t, protected, catalog.ParseOptions{}), mustParse(t, shop, catalog.ParseOptions{})
-	revision := func(number uint64, doc *catalog.Document) catalog.Revision {
+	before, after := mustParse(t, protected, toast.ParseOptions{}), mustParse(t, shop, toast.ParseOptions{})
+	revision := func(number uint64, doc *toast.Document) catalog.Revision {
 		return catalog.Revision{Number: number, Serial: number, Document: doc.JSON, Limits: doc.Domain.AllLimits()}
 	}
 	mock := `revision 1 has MOCK at GET /x0, GET /x1, GET /x2, GET /x3, GET /x4, GET /x5, GET /x6, GET /x7, GET /x8, GET /x9 and 2 more, and this document does not`
@@ -270,7 +272,7 @@ func TestRegeneratedDocument(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name, do, body string
-		live, draft    *catalog.Document
+		live, draft    *toast.Document
 	}{
 		{"import", "POST /v1/domains", shop, before, before},
 		{"import and deploy", "POST /v1/domains?deploy=true", shop, before, before},
@@ -301,7 +303,7 @@ func TestRegeneratedDocument(t *testing.T) {
 				t.Fatalf("%d %s", w.Code, w.Body)
 			}
 			reported := func(message string) bool {
-				return slices.ContainsFunc(saved.Warnings, func(p catalog.Problem) bool { return p.Message == message })
+				return slices.ContainsFunc(saved.Warnings, func(p config.Problem) bool { return p.Message == message })
 			}
 			for _, message := range want {
 				if !reported(message) {
@@ -317,7 +319,7 @@ func TestRegeneratedDocument(t *testing.T) {
 
 // TestSameDocumentRemovesNothing checks that a spec that keeps its plugins gets no warnings.
 func TestSameDocumentRemovesNothing(t *testing.T) {
-	doc := mustParse(t, secretShop, catalog.ParseOptions{})
+	doc := mustParse(t, secretShop, toast.ParseOptions{})
 	rev := catalog.Revision{Number: 1, Document: doc.JSON}
 	other := strings.Replace(string(doc.JSON), "s3cret", "another", 1)
 	if warnings := removedPlugins([]byte(other), rev); warnings != nil {

@@ -8,6 +8,9 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/source"
+	"github.com/tollgate/tollgate/store/config/toast"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/usage"
 )
@@ -17,28 +20,28 @@ const maxNamed = 10
 
 // removedPlugins warns about plugins that an earlier revision has and the next spec lacks. A regenerated spec
 // has no plugins, so deploying it would leave the API unprotected. Quota plugins are covered by removedQuotas.
-func removedPlugins(next []byte, before ...catalog.Revision) (warnings []catalog.Problem) {
-	var kept map[catalog.PluginUse]bool // kept or already reported
+func removedPlugins(next []byte, before ...catalog.Revision) (warnings []config.Problem) {
+	var kept map[toast.PluginUse]bool // kept or already reported
 	for _, rev := range before {
 		stored, err := rev.JSON()
 		if err != nil || rev.Number == 0 || bytes.Equal(stored, next) {
 			continue
 		}
 		if kept == nil {
-			kept = map[catalog.PluginUse]bool{}
-			for _, use := range catalog.PluginsOf(next) {
+			kept = map[toast.PluginUse]bool{}
+			for _, use := range toast.PluginsOf(next) {
 				kept[use] = true
 			}
 		}
 		endpoints := map[string][]string{} // by plugin
 		var names []string
-		for _, use := range catalog.PluginsOf(stored) {
-			if kept[use] || use.Plugin == catalog.PluginUsageQuota || use.Plugin == catalog.PluginEndpointUsageQuota || use.Plugin == catalog.PluginConcurrency {
+		for _, use := range toast.PluginsOf(stored) {
+			if kept[use] || use.Plugin == config.PluginUsageQuota || use.Plugin == config.PluginEndpointUsageQuota || use.Plugin == config.PluginConcurrency {
 				continue
 			}
 			kept[use] = true
 			if use.Endpoint == "" {
-				warnings = append(warnings, catalog.Problem{Path: "$" + step(catalog.Extension) + ".plugins." + use.Plugin,
+				warnings = append(warnings, config.Problem{Path: "$" + step(source.Extension) + ".plugins." + use.Plugin,
 					Message: fmt.Sprintf("revision %d has %s, and this document does not", rev.Number, use.Plugin)})
 				continue
 			}
@@ -48,7 +51,7 @@ func removedPlugins(next []byte, before ...catalog.Revision) (warnings []catalog
 			endpoints[use.Plugin] = append(endpoints[use.Plugin], use.Endpoint)
 		}
 		for _, name := range names {
-			warnings = append(warnings, catalog.Problem{Path: "$.paths",
+			warnings = append(warnings, config.Problem{Path: "$.paths",
 				Message: fmt.Sprintf("revision %d has %s at %s, and this document does not", rev.Number, name, some(endpoints[name]))})
 		}
 	}
@@ -68,7 +71,7 @@ func some(list []string) string {
 
 // removedQuotas warns about limits that an earlier revision has and the next spec lacks. counted is optional.
 // It describes a deployed limit's current usage, or returns "" if it is unused.
-func removedQuotas(next []quota.Limit, counted func(quota.LimitName) string, before ...catalog.Revision) (warnings []catalog.Problem) {
+func removedQuotas(next []quota.Limit, counted func(quota.LimitName) string, before ...catalog.Revision) (warnings []config.Problem) {
 	kept := map[quota.LimitName]bool{} // kept or already reported
 	for _, c := range next {
 		kept[c.Name()] = true
@@ -94,10 +97,10 @@ func removedQuotas(next []quota.Limit, counted func(quota.LimitName) string, bef
 			default:
 				message = fmt.Sprintf("revision %d has a %s, and this document does not", rev.Number, limitText(&c))
 			}
-			warnings = append(warnings, catalog.Problem{Path: quotaPath(&c, rev.Offer != nil), Message: message})
+			warnings = append(warnings, config.Problem{Path: quotaPath(&c, rev.Offer != nil), Message: message})
 		}
 		if more > 0 {
-			warnings = append(warnings, catalog.Problem{Path: "$", Message: fmt.Sprintf("revision %d has %d more quotas that this document does not have", rev.Number, more)})
+			warnings = append(warnings, config.Problem{Path: "$", Message: fmt.Sprintf("revision %d has %d more quotas that this document does not have", rev.Number, more)})
 		}
 	}
 	return warnings
@@ -172,14 +175,14 @@ func quotaPath(c *quota.Limit, ofProduct bool) string {
 		return "$.quotas"
 	}
 	method, pattern, ofEndpoint := strings.Cut(c.Endpoint, " ")
-	in, plugin := "$", catalog.PluginUsageQuota
+	in, plugin := "$", config.PluginUsageQuota
 	if ofEndpoint {
-		in, plugin = "$.paths"+step(pattern)+step(strings.ToLower(method)), catalog.PluginEndpointUsageQuota
+		in, plugin = "$.paths"+step(pattern)+step(strings.ToLower(method)), config.PluginEndpointUsageQuota
 	}
 	if c.InFlight {
-		plugin = catalog.PluginConcurrency
+		plugin = config.PluginConcurrency
 	}
-	return in + step(catalog.Extension) + ".plugins." + plugin
+	return in + step(source.Extension) + ".plugins." + plugin
 }
 
 // usageWarnings explains why the sums for a query may be misleading.
@@ -239,11 +242,11 @@ func misalignedMessage(name quota.LimitName, ask *usageQuery) string {
 		windows, ask.zone, remedy)
 }
 
-var publicURLsPath = "$" + step(catalog.Extension) + ".publicUrls"
+var publicURLsPath = "$" + step(source.Extension) + ".publicUrls"
 
 // takenURLs warns about public URLs that another deployed API already uses, which would make a deploy fail.
 // Errors are ignored so that they don't block the import.
-func (s *server) takenURLs(r *request, doc *catalog.Document) (warnings []catalog.Problem) {
+func (s *server) takenURLs(r *request, doc *toast.Document) (warnings []config.Problem) {
 	if len(doc.Domain.PublicURLs) == 0 {
 		return nil
 	}
@@ -257,12 +260,12 @@ func (s *server) takenURLs(r *request, doc *catalog.Document) (warnings []catalo
 			continue
 		}
 		for _, u := range d.PublicURLs {
-			owner[catalog.LocationOf(u)] = d.Key
+			owner[config.LocationOf(u)] = d.Key
 		}
 	}
 	for _, u := range doc.Domain.PublicURLs {
-		if key := owner[catalog.LocationOf(u.String())]; key != "" {
-			warnings = append(warnings, catalog.Problem{Path: publicURLsPath,
+		if key := owner[config.LocationOf(u.String())]; key != "" {
+			warnings = append(warnings, config.Problem{Path: publicURLsPath,
 				Message: fmt.Sprintf("%s is the public URL of the domain %q: while that is so, this document cannot be deployed", u, key)})
 		}
 	}
@@ -270,10 +273,10 @@ func (s *server) takenURLs(r *request, doc *catalog.Document) (warnings []catalo
 }
 
 // lostURLs warns about deployed public URLs that the next revision drops.
-func lostURLs(live, next []string) (warnings []catalog.Problem) {
+func lostURLs(live, next []string) (warnings []config.Problem) {
 	for _, u := range live {
-		if !slices.ContainsFunc(next, func(v string) bool { return catalog.LocationOf(u) == catalog.LocationOf(v) }) {
-			warnings = append(warnings, catalog.Problem{Path: publicURLsPath,
+		if !slices.ContainsFunc(next, func(v string) bool { return config.LocationOf(u) == config.LocationOf(v) }) {
+			warnings = append(warnings, config.Problem{Path: publicURLsPath,
 				Message: fmt.Sprintf("does not have %s, which is a public URL of the live domain: its clients get no answer any more once this is live; --public-url (?publicUrl=) keeps it", u)})
 		}
 	}
@@ -282,7 +285,7 @@ func lostURLs(live, next []string) (warnings []catalog.Problem) {
 
 // movedPaths warns if adding or removing public URLs changes the backend path for clients that address the API
 // by name. An API with a public URL uses the base path from its spec.
-func (s *server) movedPaths(live catalog.Revision, next *catalog.Domain) []catalog.Problem {
+func (s *server) movedPaths(live catalog.Revision, next *config.Domain) []config.Problem {
 	if live.Number == 0 || next.Limits != nil || (live.PublicURLs == nil) == (next.PublicURLs == nil) || len(next.Endpoints) == 0 {
 		return nil
 	}
@@ -296,7 +299,7 @@ func (s *server) movedPaths(live catalog.Revision, next *catalog.Domain) []catal
 		return nil
 	}
 	pattern := next.Endpoints[0].Pattern
-	return []catalog.Problem{{Path: "$" + step(catalog.Extension) + ".plugins." + catalog.PluginHTTPProxy, Message: fmt.Sprintf(
+	return []config.Problem{{Path: "$" + step(source.Extension) + ".plugins." + config.PluginHTTPProxy, Message: fmt.Sprintf(
 		"for clients of /%s%s, the backend gets %s%s; it was %s%s; the url %s/ keeps that path (--endpoint-server, ?endpointServer=)",
 		next.Key, pattern, is+isPath, pattern, was+wasPath, pattern, is+wasPath)}}
 }

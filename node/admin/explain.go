@@ -11,7 +11,7 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/proxy"
 	"github.com/tollgate/tollgate/proxy/header"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // maxExplainBytes caps an explain request's body. It exceeds the gateway's default header limit, with room for
@@ -34,7 +34,7 @@ func (s *server) explain(r *request) (any, error) {
 	}
 	var asked proxy.ExplainRequest
 	bad := func(path, message string) {
-		problems = merge(problems, []catalog.Problem{{Path: path, Message: message}})
+		problems = merge(problems, []config.Problem{{Path: path, Message: message}})
 	}
 	if asked.Method = valueOf(method); asked.Method == "" {
 		bad("$.method", "is missing: must be the method of the request, such as GET")
@@ -47,7 +47,7 @@ func (s *server) explain(r *request) (any, error) {
 			bad("$.clientIp", fmt.Sprintf("must be an IP address, such as 203.0.113.7, is %q", printable(text)))
 		}
 	}
-	var more []catalog.Problem
+	var more []config.Problem
 	asked.Headers, more = headers(fields)
 	if problems = merge(problems, more); problems != nil {
 		return nil, wrong("the explain", problems)
@@ -63,12 +63,12 @@ func valueOf(s *string) string {
 }
 
 // headers parses an explain request's headers. raw is an object, null or empty.
-func headers(raw json.RawMessage) (map[string]string, []catalog.Problem) {
+func headers(raw json.RawMessage) (map[string]string, []config.Problem) {
 	fields := map[string]string{}
 	if len(raw) == 0 || kindOf(raw) != "an object" {
 		return fields, nil
 	}
-	var problems []catalog.Problem
+	var problems []config.Problem
 	seen := map[string]string{} // lowercase name to first spelling
 	dec := json.NewDecoder(bytes.NewReader(raw))
 	_, _ = dec.Token() // the {
@@ -78,7 +78,7 @@ func headers(raw json.RawMessage) (map[string]string, []catalog.Problem) {
 		var value json.RawMessage
 		_ = dec.Decode(&value)
 		bad := func(message string) {
-			problems = append(problems, catalog.Problem{Path: "$.headers" + pathOf(name)[len("$"):], Message: message})
+			problems = append(problems, config.Problem{Path: "$.headers" + pathOf(name)[len("$"):], Message: message})
 		}
 		if first, twice := seen[strings.ToLower(name)]; twice {
 			bad("is given before, as " + printable(first) + "; give all its values in one list")

@@ -16,6 +16,8 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/toast"
 )
 
 // Audit is the part of Control that reads the audit log.
@@ -29,7 +31,7 @@ func (s *server) getAudit(r *request) (any, error) {
 	if limit := r.query["limit"]; limit != "" {
 		var err error
 		if n, err = strconv.Atoi(limit); err != nil || n < 1 || n > store.MaxAudit {
-			return nil, wrong("the query", []catalog.Problem{{Path: "?limit", Message: fmt.Sprintf("must be a whole number from 1 to %d", store.MaxAudit)}})
+			return nil, wrong("the query", []config.Problem{{Path: "?limit", Message: fmt.Sprintf("must be a whole number from 1 to %d", store.MaxAudit)}})
 		}
 	}
 	list, err := s.Control.Audit(r.Context(), n)
@@ -130,7 +132,7 @@ func diffRevisions(r *request, e *catalog.Entry) (any, error) {
 func (q query) note() (string, error) {
 	note := q["note"]
 	if !utf8.ValidString(note) || utf8.RuneCountInString(note) > catalog.MaxNoteRunes {
-		return "", wrong("the query", []catalog.Problem{{Path: "?note", Message: fmt.Sprintf("must be up to %d characters of UTF-8", catalog.MaxNoteRunes)}})
+		return "", wrong("the query", []config.Problem{{Path: "?note", Message: fmt.Sprintf("must be up to %d characters of UTF-8", catalog.MaxNoteRunes)}})
 	}
 	return note, nil
 }
@@ -228,7 +230,7 @@ func (c *comparison) objects(path, owner string, draft, deployed map[string]json
 	names := slices.AppendSeq(slices.Collect(maps.Keys(draft)), maps.Keys(deployed))
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		c.compare(path+step(name), catalog.IsSecret(owner, name), name, draft[name], deployed[name])
+		c.compare(path+step(name), toast.IsSecret(owner, name), name, draft[name], deployed[name])
 	}
 }
 
@@ -281,7 +283,7 @@ func shown(secret bool, owner string, raw json.RawMessage) json.RawMessage {
 	}
 	v := goValue(raw)
 	if secret {
-		v = catalog.SecretPlaceholder
+		v = toast.SecretPlaceholder
 	}
 	var buf bytes.Buffer
 	enc := json.NewEncoder(&buf)
@@ -297,8 +299,8 @@ func masked(owner string, v any) any {
 	switch v := v.(type) {
 	case map[string]any:
 		for name, value := range v {
-			if catalog.IsSecret(owner, name) {
-				v[name] = catalog.SecretPlaceholder
+			if toast.IsSecret(owner, name) {
+				v[name] = toast.SecretPlaceholder
 			} else {
 				v[name] = masked(name, value)
 			}

@@ -10,6 +10,7 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/stats"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -83,7 +84,7 @@ func (s *server) getOverview(r *request) (any, error) {
 	}
 	recent := float64(now - to + 60*stats.RecentMinutes + 1)
 	for _, d := range known.Domains {
-		if catalog.IsLimitsKey(d.Key) { // serves no requests
+		if config.IsLimitsKey(d.Key) { // serves no requests
 			continue
 		}
 		one := api.DomainOverview{

@@ -16,6 +16,8 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/toast"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
 )
@@ -71,7 +73,7 @@ func (s *server) getQuota(r *request) (any, error) {
 	if text, asked := r.query["top"]; asked {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 1 || n > maxTop {
-			return nil, wrong("the query", []catalog.Problem{{Path: "?top", Message: "must be a whole number from 1 to 1000"}})
+			return nil, wrong("the query", []config.Problem{{Path: "?top", Message: "must be a whole number from 1 to 1000"}})
 		}
 		top, err := s.Control.Top(r.Context(), key, n, r.query.is("nearest"))
 		if err != nil {
@@ -99,7 +101,7 @@ func labelled(by quota.By, caller string, consumer *catalog.Consumer) string {
 // shownCaller masks a caller that is a header value, because it may be a credential.
 func shownCaller(by quota.By, caller string) string {
 	if _, header := by.Header(); header {
-		return catalog.SecretPlaceholder
+		return toast.SecretPlaceholder
 	}
 	return caller
 }
@@ -192,7 +194,7 @@ func callerValue(by quota.By, caller string) (value []byte, ok bool) {
 }
 
 // target parses the body of a reset or an adjustment.
-func (r *request) target(more ...field) (t quota.Target, value []byte, problems []catalog.Problem, err error) {
+func (r *request) target(more ...field) (t quota.Target, value []byte, problems []config.Problem, err error) {
 	if t.Domain, err = r.domainKey(); err != nil {
 		return t, nil, nil, err
 	}
@@ -205,7 +207,7 @@ func (r *request) target(more ...field) (t quota.Target, value []byte, problems 
 	if problems, err = r.command(fields...); err != nil {
 		return t, nil, nil, err
 	}
-	bad := func(path, message string) { problems = append(problems, catalog.Problem{Path: path, Message: message}) }
+	bad := func(path, message string) { problems = append(problems, config.Problem{Path: path, Message: message}) }
 	if endpoint != nil {
 		t.Name.Endpoint = *endpoint
 	}
@@ -278,8 +280,8 @@ func (s *server) adjustQuota(r *request) (any, error) {
 		return nil, err
 	}
 	n, err := strconv.ParseInt(string(add), 10, 64)
-	if err != nil || n == 0 || n > catalog.MaxQuota || n < -catalog.MaxQuota {
-		problems = append(problems, catalog.Problem{Path: "$.add", Message: "must be a whole number from -1000000000000 to 1000000000000 other than 0: what is added to the maximum"})
+	if err != nil || n == 0 || n > config.MaxQuota || n < -config.MaxQuota {
+		problems = append(problems, config.Problem{Path: "$.add", Message: "must be a whole number from -1000000000000 to 1000000000000 other than 0: what is added to the maximum"})
 	}
 	if problems != nil {
 		return nil, wrong("the adjustment", problems)

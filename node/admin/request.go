@@ -19,6 +19,7 @@ import (
 	"github.com/tollgate/tollgate/cluster"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // maxCommandBytes caps the body of a simple command.
@@ -91,13 +92,13 @@ type field struct {
 }
 
 // command parses a small JSON object from the request body.
-func (r *request) command(fields ...field) (problems []catalog.Problem, err error) {
+func (r *request) command(fields ...field) (problems []config.Problem, err error) {
 	return r.object(maxCommandBytes, fields...)
 }
 
 // object parses a JSON object of at most limit bytes, treating an empty body as an empty object. It returns
 // problems for invalid fields, and an error if the body cannot be read at all.
-func (r *request) object(limit int64, fields ...field) (problems []catalog.Problem, err error) {
+func (r *request) object(limit int64, fields ...field) (problems []config.Problem, err error) {
 	raw, err := r.read(limit)
 	if err != nil || len(bytes.TrimSpace(raw)) == 0 {
 		return nil, err
@@ -110,13 +111,13 @@ func (r *request) object(limit int64, fields ...field) (problems []catalog.Probl
 
 // decode is stricter than encoding/json: it rejects unknown, repeated and wrongly capitalized names. raw must
 // be valid JSON.
-func decode(raw []byte, fields []field) []catalog.Problem {
+func decode(raw []byte, fields []field) []config.Problem {
 	if got := kindOf(raw); got != "an object" {
-		return []catalog.Problem{{Path: "$", Message: "must be an object, is " + got}}
+		return []config.Problem{{Path: "$", Message: "must be an object, is " + got}}
 	}
-	var problems []catalog.Problem
+	var problems []config.Problem
 	bad := func(name, format string, args ...any) {
-		problems = append(problems, catalog.Problem{Path: pathOf(name), Message: fmt.Sprintf(format, args...)})
+		problems = append(problems, config.Problem{Path: pathOf(name), Message: fmt.Sprintf(format, args...)})
 	}
 	dec := json.NewDecoder(bytes.NewReader(raw))
 	_, _ = dec.Token() // the {
@@ -250,9 +251,9 @@ func (p params) read(raw string) (query, error) {
 	if err != nil {
 		return nil, rejection(http.StatusBadRequest, "the query is not readable: %v", err)
 	}
-	var problems []catalog.Problem
+	var problems []config.Problem
 	bad := func(name, format string, args ...any) {
-		problems = append(problems, catalog.Problem{Path: "?" + name, Message: fmt.Sprintf(format, args...)})
+		problems = append(problems, config.Problem{Path: "?" + name, Message: fmt.Sprintf(format, args...)})
 	}
 	q := query{}
 	for _, name := range slices.Sorted(maps.Keys(values)) {
@@ -287,10 +288,10 @@ func (p params) names() string {
 }
 
 // problemsOf validates a member's ID and addresses without consulting the cluster.
-func problemsOf(m store.Member) []catalog.Problem {
-	var problems []catalog.Problem
+func problemsOf(m store.Member) []config.Problem {
+	var problems []config.Problem
 	bad := func(path, message string) {
-		problems = append(problems, catalog.Problem{Path: path, Message: message})
+		problems = append(problems, config.Problem{Path: path, Message: message})
 	}
 	if message := checkID(m.ID); message != "" {
 		bad("$.id", message)

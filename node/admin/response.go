@@ -14,7 +14,7 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // Log attribute keys.
@@ -161,7 +161,7 @@ func notFound(format string, args ...any) *apierror.Error {
 }
 
 // wrong returns an HTTP 422 error that lists validation problems.
-func wrong(what string, problems []catalog.Problem) *apierror.Error {
+func wrong(what string, problems []config.Problem) *apierror.Error {
 	count := fmt.Sprintf("%d problems", len(problems))
 	if len(problems) == 1 {
 		count = "1 problem"

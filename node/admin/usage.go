@@ -17,7 +17,7 @@ import (
 	"github.com/tollgate/tollgate/node/stats"
 	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 	"github.com/tollgate/tollgate/store/calendar"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/usage"
 )
@@ -35,7 +35,7 @@ func (s *server) getUsage(r *request) (any, error) {
 	}
 	sums, complete, err := s.Control.Usage(r.Context(), ask.Query, ask.by, ask.zone)
 	if errors.Is(err, usage.ErrManySums) {
-		return nil, wrong("the query", []catalog.Problem{{Path: "?by", Message: err.Error()}})
+		return nil, wrong("the query", []config.Problem{{Path: "?by", Message: err.Error()}})
 	} else if err != nil {
 		return nil, noDomain(ask.Domain, err)
 	}
@@ -117,9 +117,9 @@ type usageQuery struct {
 // usage parses a usage query, which defaults to the current month. zone supplies the default time zone. It
 // should be the quotas' zone, or a month could pick up windows that belong to the next one.
 func (q query) usage(now time.Time, zone func() *time.Location) (ask usageQuery, err error) {
-	var problems []catalog.Problem
+	var problems []config.Problem
 	bad := func(name, format string, args ...any) {
-		problems = append(problems, catalog.Problem{Path: "?" + name, Message: fmt.Sprintf(format, args...)})
+		problems = append(problems, config.Problem{Path: "?" + name, Message: fmt.Sprintf(format, args...)})
 	}
 	if ask.Domain, ask.Caller = q["domain"], q["caller"]; ask.Domain == "" {
 		bad("domain", "is missing: name a domain or a product")
@@ -223,14 +223,14 @@ func (s *server) getStats(r *request) (any, error) {
 // defaults.
 func (q query) stats(now time.Time) (stats.Query, error) {
 	ask := stats.Query{Endpoint: q["endpoint"], From: stats.Unset, To: stats.Unset}
-	var problems []catalog.Problem
+	var problems []config.Problem
 	for name, to := range map[string]*int64{"from": &ask.From, "to": &ask.To} {
 		if q[name] == "" {
 			continue
 		}
 		at, err := strconv.ParseInt(q[name], 10, 64)
 		if err != nil || at < 0 || at > stats.MaxTime {
-			problems = append(problems, catalog.Problem{Path: "?" + name, Message: fmt.Sprintf("must be a time in Unix seconds, a whole number from 0 to %d", stats.MaxTime)})
+			problems = append(problems, config.Problem{Path: "?" + name, Message: fmt.Sprintf("must be a time in Unix seconds, a whole number from 0 to %d", stats.MaxTime)})
 			continue
 		}
 		*to = at
@@ -240,15 +240,15 @@ func (q query) stats(now time.Time) (stats.Query, error) {
 	case "60", "600", "86400":
 		ask.Step, _ = strconv.ParseInt(step, 10, 64)
 	default:
-		problems = append(problems, catalog.Problem{Path: "?step", Message: "must be 60, 600 or 86400 seconds"})
+		problems = append(problems, config.Problem{Path: "?step", Message: "must be 60, 600 or 86400 seconds"})
 	}
 	if problems == nil {
 		if ask.Complete(now); ask.From >= ask.To {
-			problems = []catalog.Problem{{Path: "?to", Message: fmt.Sprintf("must be later than from: they are %d and %d", ask.To, ask.From)}}
+			problems = []config.Problem{{Path: "?to", Message: fmt.Sprintf("must be later than from: they are %d and %d", ask.To, ask.From)}}
 		}
 	}
 	if problems != nil {
-		slices.SortFunc(problems, func(a, b catalog.Problem) int { return strings.Compare(a.Path, b.Path) })
+		slices.SortFunc(problems, func(a, b config.Problem) int { return strings.Compare(a.Path, b.Path) })
 		return ask, wrong("the query", problems)
 	}
 	return ask, nil

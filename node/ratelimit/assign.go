@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -132,7 +132,7 @@ func (a *quotaStream) report(r *pb.RateLimitQuotaUsageReports) (actions []*pb.Ra
 		for _, key := range slices.Sorted(maps.Keys(usage.GetBucketId().GetBucket())) {
 			entries = append(entries, [2]string{key, usage.GetBucketId().GetBucket()[key]})
 		}
-		name = catalog.AppendEntries(name, entries)
+		name = config.AppendEntries(name, entries)
 		if len(entries) == 0 || len(entries) > maxEntries || len(name) > maxEntryBytes {
 			return nil, status.Errorf(codes.InvalidArgument, "a bucket has %d entries, 1 to %d are allowed, with %d bytes together", len(entries), maxEntries, maxEntryBytes)
 		}
@@ -174,7 +174,7 @@ func (a *quotaStream) renew() (actions []*pb.RateLimitQuotaResponse_BucketAction
 // assign returns a bucket's next assignment, or nil if its current one is sufficient.
 func (a *quotaStream) assign(b *bucket) []*pb.RateLimitQuotaResponse_BucketAction {
 	domain := (*a.s.domains.Load())[a.domain]
-	var found *catalog.Descriptor
+	var found *config.Descriptor
 	h := &hit{}
 	if domain != nil {
 		if found, h.entries = domain.Limits.FindBucket(b.entries); found != nil {
@@ -189,7 +189,7 @@ func (a *quotaStream) assign(b *bucket) []*pb.RateLimitQuotaResponse_BucketActio
 		b.open, b.ends, b.left = now.Add(openAssignment), 0, 0
 		return []*pb.RateLimitQuotaResponse_BucketAction{blanket(b.id, typev3.RateLimitStrategy_ALLOW_ALL, openAssignment)}
 	}
-	length := int64(catalog.LimitSeconds[found.Limit.Unit]) * 1000
+	length := int64(config.LimitSeconds[found.Limit.Unit]) * 1000
 	if a.now == 0 { // fetch once for all buckets, since it contacts the leader
 		var err error
 		if a.now, err = a.s.Now(a.ctx); err != nil {

@@ -8,7 +8,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/toast"
 )
 
 // TestDeletedLimitsFreeTheirNames checks that deleting a limit or its domain drops its metrics, which makes
@@ -16,18 +17,18 @@ import (
 func TestDeletedLimitsFreeTheirNames(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	s := New(Config{Registerer: registry, MetricsLimits: 2})
-	domain := func(name string, keys ...string) *catalog.Domain {
+	domain := func(name string, keys ...string) *config.Domain {
 		text := "domain: " + name + "\ndescriptors:\n"
 		for _, key := range keys {
 			text += fmt.Sprintf("- {key: %s, rate_limit: {unit: day, requests_per_unit: 5}}\n", key)
 		}
-		doc, err := catalog.Parse([]byte(text), catalog.ParseOptions{New: true})
+		doc, err := toast.Parse([]byte(text), toast.ParseOptions{New: true})
 		if err != nil {
 			t.Fatal(err)
 		}
 		return doc.Domain
 	}
-	count := func(d *catalog.Domain, key string) {
+	count := func(d *config.Domain, key string) {
 		entries := [][2]string{{key, "kim"}}
 		found, _ := d.Limits.Find(entries, nil)
 		s.metrics.counted(d, &hit{entries: entries, found: found, hits: 1})
@@ -51,15 +52,15 @@ func TestDeletedLimitsFreeTheirNames(t *testing.T) {
 		}
 	}
 	shop, pets := domain("shop", "user", "team"), domain("pets", "user")
-	s.Publish([]*catalog.Domain{shop, pets})
+	s.Publish([]*config.Domain{shop, pets})
 	count(shop, "user")
 	count(shop, "team")
 	count(pets, "user")
 	expect("other other", "shop team", "shop user")
 	shop = domain("shop", "user")
-	s.Publish([]*catalog.Domain{shop, pets})
+	s.Publish([]*config.Domain{shop, pets})
 	count(pets, "user")
 	expect("other other", "pets user", "shop user")
-	s.Publish([]*catalog.Domain{pets})
+	s.Publish([]*config.Domain{pets})
 	expect("other other", "pets user")
 }

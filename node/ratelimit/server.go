@@ -22,7 +22,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // maxCallBytes is the maximum request size, which exceeds any valid request.
@@ -186,7 +186,7 @@ func (m *metrics) responded(response *pb.RateLimitResponse, err error) {
 	}
 }
 
-func (m *metrics) counted(domain *catalog.Domain, h *hit) {
+func (m *metrics) counted(domain *config.Domain, h *hit) {
 	verdict := "ok"
 	if h.over {
 		verdict = "over_limit"
@@ -204,7 +204,7 @@ func (m *metrics) counted(domain *catalog.Domain, h *hit) {
 
 // keep drops the metrics of limits that no longer exist, which makes room for others. domains maps names to the
 // deployed domains.
-func (m *metrics) keep(domains map[string]*catalog.Domain) {
+func (m *metrics) keep(domains map[string]*config.Domain) {
 	m.named.mu.Lock()
 	defer m.named.mu.Unlock()
 	for key, entries := range m.named.seen {

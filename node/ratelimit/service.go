@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -61,7 +61,7 @@ type Config struct {
 type Service struct {
 	pb.UnimplementedRateLimitServiceServer
 	Config
-	domains atomic.Pointer[map[string]*catalog.Domain]
+	domains atomic.Pointer[map[string]*config.Domain]
 	metrics metrics
 	// open is set while the node can make decisions, and leaving once it starts to shut down.
 	open, leaving atomic.Bool
@@ -77,8 +77,8 @@ func New(cfg Config) *Service {
 }
 
 // Publish replaces the deployed domains and their limits.
-func (s *Service) Publish(domains []*catalog.Domain) {
-	byName := make(map[string]*catalog.Domain, len(domains))
+func (s *Service) Publish(domains []*config.Domain) {
+	byName := make(map[string]*config.Domain, len(domains))
 	for _, d := range domains {
 		byName[d.Limits.Domain] = d
 	}
@@ -104,7 +104,7 @@ func (s *Service) Ready() bool { return s.open.Load() && !s.leaving.Load() }
 type hit struct {
 	entries [][2]string
 	// found is the configured limit, or nil if none matches or the descriptor overrides it.
-	found *catalog.Descriptor
+	found *config.Descriptor
 	// limit is the effective limit, if any.
 	limit   *pb.RateLimitResponse_RateLimit
 	seconds int64
@@ -184,7 +184,7 @@ func check(r *pb.RateLimitRequest) error {
 }
 
 // read looks up a descriptor's limit. addend is the request's default hit count.
-func (h *hit) read(domain *catalog.Domain, d *common.RateLimitDescriptor, addend uint32) error {
+func (h *hit) read(domain *config.Domain, d *common.RateLimitDescriptor, addend uint32) error {
 	h.hits = uint64(max(addend, 1))
 	if own := d.GetHitsAddend(); own != nil {
 		h.hits = own.GetValue()
@@ -215,8 +215,8 @@ func (h *hit) applyOverride(own *common.RateLimitDescriptor_RateLimitOverride) e
 		return status.Errorf(codes.Unimplemented, "the limit of a descriptor has the unit_multiplier %d; only 1 is supported", m.GetValue())
 	}
 	h.own = strconv.FormatUint(uint64(own.GetRequestsPerUnit()), 10)
-	h.caller = catalog.AppendEntries(append(append([]byte{}, h.own...), ' '), h.entries)
-	return h.take(catalog.OwnLimit(unit), unit, own.GetRequestsPerUnit())
+	h.caller = config.AppendEntries(append(append([]byte{}, h.own...), ' '), h.entries)
+	return h.take(config.OwnLimit(unit), unit, own.GetRequestsPerUnit())
 }
 
 // take prepares the quota request that counts the hits.
@@ -225,7 +225,7 @@ func (h *hit) take(rule, unit string, limit uint32) error {
 	if h.found != nil {
 		h.limit.Name = h.found.Limit.Name
 	}
-	h.seconds = int64(catalog.LimitSeconds[unit])
+	h.seconds = int64(config.LimitSeconds[unit])
 	h.call.Endpoint = rule
 	cost := h.hits
 	if h.returns {

@@ -12,15 +12,17 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/proxy/plugin"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/source"
+	"github.com/tollgate/tollgate/store/config/toast"
 )
 
 // describe looks up a plugin's description.
-func describe(name string) (catalog.Description, bool) {
-	all := catalog.Descriptions()
-	i := slices.IndexFunc(all, func(d catalog.Description) bool { return d.Name == name })
+func describe(name string) (toast.Description, bool) {
+	all := toast.Descriptions()
+	i := slices.IndexFunc(all, func(d toast.Description) bool { return d.Name == name })
 	if i < 0 {
-		return catalog.Description{}, false
+		return toast.Description{}, false
 	}
 	return all[i], true
 }
@@ -50,9 +52,9 @@ func pluginOrder(t *testing.T, _ []string) string {
 		}
 		rows = append(rows, []string{strconv.Itoa(i + 1), step, strings.Join(places, ", ")})
 	}
-	for _, d := range catalog.Descriptions() {
+	for _, d := range toast.Descriptions() {
 		// Cost is part of the quota step, and ERRORS applies to all steps.
-		if !seen[d.Name] && d.Name != catalog.PluginUsageCost && d.Name != catalog.PluginErrors {
+		if !seen[d.Name] && d.Name != config.PluginUsageCost && d.Name != config.PluginErrors {
 			t.Errorf("%s is no step", d.Name)
 		}
 	}
@@ -79,17 +81,17 @@ func pluginFields(t *testing.T, names []string) string {
 }
 
 // productFields generates the table of product fields.
-func productFields(*testing.T, []string) string { return fieldTable(catalog.ProductFields) }
+func productFields(*testing.T, []string) string { return fieldTable(toast.ProductFields) }
 
 // isLong reports whether a list's objects get a separate table.
-func isLong(f catalog.Field) bool { return f.Kind == catalog.List && len(f.Fields) > 3 }
+func isLong(f toast.Field) bool { return f.Kind == toast.List && len(f.Fields) > 3 }
 
-func fieldTable(fields []catalog.Field) string {
+func fieldTable(fields []toast.Field) string {
 	return table([]string{"field", "value", "default", "meaning"}, fieldRows(fields, ""))
 }
 
 // fieldRows returns a row for each field, including nested ones.
-func fieldRows(fields []catalog.Field, in string) [][]string {
+func fieldRows(fields []toast.Field, in string) [][]string {
 	var rows [][]string
 	for _, f := range fields {
 		byDefault := f.Default
@@ -98,12 +100,12 @@ func fieldRows(fields []catalog.Field, in string) [][]string {
 			byDefault = "required, or `" + f.Default + "`"
 		case f.Required:
 			byDefault = "required"
-		case f.Kind == catalog.Word && f.Default != "":
+		case f.Kind == toast.Word && f.Default != "":
 			byDefault = "`" + f.Default + "`"
 		}
 		path := in + f.Name
 		rows = append(rows, []string{"`" + path + "`", valueOf(f), thousands(byDefault), sentence(f.Help)})
-		if f.Kind == catalog.List {
+		if f.Kind == toast.List {
 			path += "[]"
 		}
 		if !isLong(f) {
@@ -114,18 +116,18 @@ func fieldRows(fields []catalog.Field, in string) [][]string {
 }
 
 // valueOf describes a field's allowed values.
-func valueOf(f catalog.Field) string {
+func valueOf(f toast.Field) string {
 	bounds := thousands(fmt.Sprintf("%d to %d", f.Low, f.High))
 	switch {
-	case f.Kind == catalog.Number:
+	case f.Kind == toast.Number:
 		return bounds
-	case f.Kind == catalog.Fraction:
+	case f.Kind == toast.Fraction:
 		return bounds + ", also decimal"
-	case f.Kind == catalog.Word:
+	case f.Kind == toast.Word:
 		return "`" + strings.Join(f.Words, "`, `") + "`"
-	case f.Kind == catalog.List && f.High > 0:
+	case f.Kind == toast.List && f.High > 0:
 		return "list of " + strings.Replace(bounds, "0 to", "up to", 1)
-	case f.Kind == catalog.Map:
+	case f.Kind == toast.Map:
 		return "object"
 	}
 	return string(f.Kind)
@@ -153,7 +155,7 @@ func TestExamples(t *testing.T) {
 		t.Fatal(err)
 	}
 	missing := map[string]bool{}
-	for _, d := range catalog.Descriptions() {
+	for _, d := range toast.Descriptions() {
 		missing[d.Name] = true
 	}
 	for _, page := range pages {
@@ -173,7 +175,7 @@ func TestExamples(t *testing.T) {
 					continue // not a plugin example
 				}
 				document := documentWith(t, d, object)
-				if doc, err := catalog.Parse(document, catalog.ParseOptions{New: true, Advise: true}); err != nil || len(doc.Warnings) > 0 {
+				if doc, err := toast.Parse(document, toast.ParseOptions{New: true, Advise: true}); err != nil || len(doc.Warnings) > 0 {
 					t.Errorf("%s: the example of %s: %v, %v\n%s", page, name, err, doc, document)
 				}
 				if filepath.Base(page) == "plugins.md" {
@@ -188,14 +190,14 @@ func TestExamples(t *testing.T) {
 }
 
 // documentWith returns a spec that contains the plugin and its prerequisites.
-func documentWith(t *testing.T, d catalog.Description, object json.RawMessage) []byte {
+func documentWith(t *testing.T, d toast.Description, object json.RawMessage) []byte {
 	t.Helper()
-	domain, endpoint := map[string]any{catalog.PluginHTTPProxy: json.RawMessage(`{"url":"http://10.0.0.5"}`)}, map[string]any{}
+	domain, endpoint := map[string]any{config.PluginHTTPProxy: json.RawMessage(`{"url":"http://10.0.0.5"}`)}, map[string]any{}
 	if strings.Contains(string(object), `"claim:`) {
-		domain[catalog.PluginJWT] = json.RawMessage(`{"secretKey":"k"}`)
+		domain[config.PluginJWT] = json.RawMessage(`{"secretKey":"k"}`)
 	}
 	if strings.Contains(string(object), `"consumer"`) {
-		domain[catalog.PluginAPIKey] = json.RawMessage(`{}`)
+		domain[config.PluginAPIKey] = json.RawMessage(`{}`)
 	}
 	if d.Domain {
 		domain[d.Name] = object
@@ -204,8 +206,8 @@ func documentWith(t *testing.T, d catalog.Description, object json.RawMessage) [
 	}
 	document, err := json.Marshal(map[string]any{
 		"swagger": "2.0", "info": map[string]any{"title": "x", "version": "1"}, "basePath": "/x",
-		"paths":           map[string]any{"/x": map[string]any{"get": map[string]any{catalog.Extension: map[string]any{"plugins": endpoint}}}},
-		catalog.Extension: map[string]any{"plugins": domain},
+		"paths":          map[string]any{"/x": map[string]any{"get": map[string]any{source.Extension: map[string]any{"plugins": endpoint}}}},
+		source.Extension: map[string]any{"plugins": domain},
 	})
 	if err != nil {
 		t.Fatal(err)

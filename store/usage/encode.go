@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/wire"
 )
@@ -224,7 +225,7 @@ const maxText = 1 << 16
 func former(r *wire.Reader) *catalog.Consumer {
 	text := func(what string) string { return r.String(what, 0, maxText) }
 	c := &catalog.Consumer{Domain: text("domain"), ID: text("consumer"), Name: text("name"), Plan: text("plan")}
-	c.Labels = wire.List(r, "labels", catalog.MaxLabels, func() catalog.Label { return catalog.Label{Name: text("label"), Value: text("value")} })
+	c.Labels = wire.List(r, "labels", config.MaxLabels, func() catalog.Label { return catalog.Label{Name: text("label"), Value: text("value")} })
 	return c
 }
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // node sends a fixed response and records the last request.
@@ -85,7 +85,7 @@ func TestErrors(t *testing.T) {
 		want api.Error
 		text string
 	}{
-		"refused":  {node{422, "application/json", envelope, ""}, api.Error{Status: 422, Code: 42200, Message: "42200 Refused", Problems: []catalog.Problem{{Path: "$.id", Message: "is missing"}}}, "422 Unprocessable Entity: 42200 Refused; $.id: is missing"},
+		"refused":  {node{422, "application/json", envelope, ""}, api.Error{Status: 422, Code: 42200, Message: "42200 Refused", Problems: []config.Problem{{Path: "$.id", Message: "is missing"}}}, "422 Unprocessable Entity: 42200 Refused; $.id: is missing"},
 		"a page":   {node{200, "text/html", "<html>", ""}, api.Error{Status: 200, Message: "<html>"}, "200 OK: <html>"},
 		"other":    {node{404, "text/plain", "no such page\n", ""}, api.Error{Status: 404, Message: "no such page"}, "404 Not Found: no such page"},
 		"redirect": {node{302, "text/plain", "away", ""}, api.Error{Status: 302, Message: "away"}, "302 Found: away"},

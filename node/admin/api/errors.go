@@ -8,7 +8,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // Error is an unsuccessful response.
@@ -18,7 +18,7 @@ type Error struct {
 	// format, Code is 0 and Message is the whole body.
 	Code     int
 	Message  string
-	Problems []catalog.Problem
+	Problems []config.Problem
 	// ContentType and Body are the raw response.
 	ContentType string
 	Body        []byte
@@ -51,7 +51,7 @@ type envelope struct {
 		ResultCode    int    `json:"resultCode"`
 		ResultMessage string `json:"resultMessage"`
 	} `json:"header"`
-	Errors []catalog.Problem `json:"errors"`
+	Errors []config.Problem `json:"errors"`
 }
 
 func readEnvelope(body []byte) (e envelope, ok bool) {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/tollgate/tollgate/cluster"
 	"github.com/tollgate/tollgate/store"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // Admin API paths.
@@ -96,8 +96,8 @@ type Saved struct {
 	// Revision is 0 after a dry run.
 	Revision uint64 `json:"revision"`
 	// Deployed is true if this revision is now deployed.
-	Deployed bool              `json:"deployed"`
-	Warnings []catalog.Problem `json:"warnings"`
+	Deployed bool             `json:"deployed"`
+	Warnings []config.Problem `json:"warnings"`
 	// Pending lists the reachable members that were not yet serving the deploy.
 	Pending []string `json:"pending"`
 	// Unchanged and Diff are set for a dry run with diff=true. Unchanged is true if the draft and the deployed
@@ -111,7 +111,7 @@ type Saved struct {
 	// Product is true if the import was a product.
 	Product bool `json:"product,omitempty"`
 	// Notes are informational remarks about a new API.
-	Notes []catalog.Problem `json:"notes,omitempty"`
+	Notes []config.Problem `json:"notes,omitempty"`
 }
 
 // Revision is a saved version of an API.
@@ -136,7 +136,7 @@ type RevisionDiff struct {
 	Changes   []RevisionChange `json:"changes"`
 	Truncated bool             `json:"truncated"`
 	// Warnings name the plugins and quotas that only From has.
-	Warnings []catalog.Problem `json:"warnings,omitempty"`
+	Warnings []config.Problem `json:"warnings,omitempty"`
 }
 
 // RevisionChange is like Change, for any two revisions.
@@ -326,7 +326,7 @@ type Consumer struct {
 	// Suspended is true if the consumer's requests are rejected.
 	Suspended bool `json:"suspended,omitempty"`
 	// Warnings is set in the response to a change.
-	Warnings []catalog.Problem `json:"warnings,omitempty"`
+	Warnings []config.Problem `json:"warnings,omitempty"`
 }
 
 // Key is an API key without its secret.
@@ -380,8 +380,8 @@ type TakenIn struct {
 	// Keys counts the new keys.
 	Keys int `json:"keys"`
 	// Changes lists the first 1,000 consumers that changed.
-	Changes  []ConsumerChange  `json:"changes"`
-	Warnings []catalog.Problem `json:"warnings"`
+	Changes  []ConsumerChange `json:"changes"`
+	Warnings []config.Problem `json:"warnings"`
 }
 
 // ConsumerChange describes how an import changes one consumer.

@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/tollgate/tollgate/node/admin/api"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/spelling"
 )
 
@@ -42,7 +42,7 @@ func ParseColumn(value string) (Column, error) {
 	field, header, _ := strings.Cut(value, "=")
 	c := Column{columnName(field), trim(header)}
 	fields := append(slices.Clone(plainColumns), columnSuspended, columnActive, columnStatus, columnIgnore)
-	if label, ok := strings.CutPrefix(c.Field, columnLabel); c.Header != "" && (ok && catalog.LabelFault(label) == "" || slices.Contains(fields, c.Field)) {
+	if label, ok := strings.CutPrefix(c.Field, columnLabel); c.Header != "" && (ok && config.LabelFault(label) == "" || slices.Contains(fields, c.Field)) {
 		return c, nil
 	}
 	return c, fmt.Errorf("must be FIELD=HEADER, such as id=Email, where FIELD is %s or label:NAME", strings.Join(fields, ", "))
@@ -170,7 +170,7 @@ func (rd *reader) readHeader(columns []Column) error {
 		strongest[group] = max(strongest[group], matches[i])
 	}
 	if len(rd.labels) > api.MaxImportLabels {
-		return fmt.Errorf("has %d label columns, but at most %d are allowed, and a consumer can have at most %d labels", len(rd.labels), api.MaxImportLabels, catalog.MaxLabels)
+		return fmt.Errorf("has %d label columns, but at most %d are allowed, and a consumer can have at most %d labels", len(rd.labels), api.MaxImportLabels, config.MaxLabels)
 	}
 	if statuses > maxStatusColumns {
 		return fmt.Errorf("has %d status columns, but at most %d are allowed", statuses, maxStatusColumns)
@@ -239,8 +239,8 @@ func (rd *reader) addColumn(i int, m match) {
 		rd.faults.add(at, "both %s and %s could be the column %s: choose one with --column %[3]s=NAME", quoted(rd.header.cells[first]), quoted(cell), field)
 	case twice && !(m == chosen && holdsKeys(field)):
 		rd.faults.add(at, "the column %s stands there twice", quoted(field))
-	case isLabel && catalog.LabelFault(label) != "":
-		rd.faults.add(at, "%s", catalog.LabelFault(label))
+	case isLabel && config.LabelFault(label) != "":
+		rd.faults.add(at, "%s", config.LabelFault(label))
 	case m == inferred:
 		rd.note(i, "the column %s is read as %s", quoted(cell), field)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // List is a parsed consumer table.
@@ -224,10 +225,10 @@ func (rd *reader) cell(c *api.ConsumerRow, of *location, at position, cell strin
 		if c.Labels == nil {
 			c.Labels = map[string]string{}
 		}
-		if c.Labels[field[len(columnLabel):]] = value; len(c.Labels) > catalog.MaxLabels {
+		if c.Labels[field[len(columnLabel):]] = value; len(c.Labels) > config.MaxLabels {
 			return catalog.ErrManyLabels.Error()
 		}
-		return catalog.LabelValueFault(value)
+		return config.LabelValueFault(value)
 	}
 	return fault
 }
@@ -261,7 +262,7 @@ const maxListedLabels = 2_000_000
 
 // addEmptyLabels makes empty cells remove their labels. It prefers the form that nodes of release 1.0.0 understand.
 func (rd *reader) addEmptyLabels() {
-	if len(rd.labels) > catalog.MaxLabels || len(rd.labels)*len(rd.list.Rows) > maxListedLabels {
+	if len(rd.labels) > config.MaxLabels || len(rd.labels)*len(rd.list.Rows) > maxListedLabels {
 		rd.list.ClearLabels = rd.labels
 		return
 	}

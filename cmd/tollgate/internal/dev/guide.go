@@ -11,14 +11,15 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/proxy"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/toast"
 )
 
 // maxTries is the number of endpoints tried in search of a working example request.
 const maxTries = 50
 
 // guide returns the startup message, which explains how to call the API and how to stop.
-func (p *publisher) guide(ctx context.Context, text []byte, opts catalog.ParseOptions, saved api.Saved) string {
+func (p *publisher) guide(ctx context.Context, text []byte, opts toast.ParseOptions, saved api.Saved) string {
 	var b strings.Builder
 	nodes := p.ports.nodes
 	if p.File == "" {
@@ -60,13 +61,13 @@ func (p *publisher) guide(ctx context.Context, text []byte, opts catalog.ParseOp
 
 // example returns a shell command for a request that the gateway accepts, with URL as a placeholder for a
 // node's URL. If it finds no such request, why explains the rejection.
-func (p *publisher) example(ctx context.Context, text []byte, opts catalog.ParseOptions, key string) (command, why string) {
-	doc, err := catalog.Parse(text, opts)
+func (p *publisher) example(ctx context.Context, text []byte, opts toast.ParseOptions, key string) (command, why string) {
+	doc, err := toast.Parse(text, opts)
 	if err != nil || len(doc.Domain.Endpoints) == 0 {
 		return "curl URL/" + key, ""
 	}
 	endpoints := doc.Domain.Endpoints
-	slices.SortStableFunc(endpoints, func(a, b catalog.Endpoint) int { return effort(a) - effort(b) })
+	slices.SortStableFunc(endpoints, func(a, b config.Endpoint) int { return effort(a) - effort(b) })
 	header := http.Header{}
 	curl := "curl "
 	if plugin := doc.Domain.Plugins.HMAC; plugin != nil { // each request needs a fresh signature
@@ -81,7 +82,7 @@ func (p *publisher) example(ctx context.Context, text []byte, opts catalog.Parse
 		return "curl " + credentials(plugin.From, token) + " " + quoted("URL/"+key+concrete(endpoints[0].Pattern)), ""
 	}
 	if plugin := doc.Domain.Plugins.APIKey; plugin != nil {
-		name := cmp.Or(plugin.Header, catalog.DefaultAPIKeyHeader)
+		name := cmp.Or(plugin.Header, config.DefaultAPIKeyHeader)
 		if secret, err := p.apiKey(ctx, key); err == nil {
 			header.Set(name, secret)
 			curl += "-H " + quoted(name+": "+secret) + " "
@@ -105,7 +106,7 @@ func (p *publisher) example(ctx context.Context, text []byte, opts catalog.Parse
 }
 
 // token returns the command that creates a JWT for an endpoint.
-func (p *publisher) token(plugin *catalog.JWT, e *catalog.Endpoint) string {
+func (p *publisher) token(plugin *config.JWT, e *config.Endpoint) string {
 	token := p.Program + " token --secret-key " + quoted(plugin.SecretKey)
 	if plugin.Issuer != "" {
 		token += " --issuer " + quoted(plugin.Issuer)
@@ -145,7 +146,7 @@ func (p *publisher) apiKey(ctx context.Context, domain string) (string, error) {
 }
 
 // effort ranks endpoints by how hard they are to call.
-func effort(e catalog.Endpoint) (effort int) {
+func effort(e config.Endpoint) (effort int) {
 	if e.Method != http.MethodGet {
 		effort += 2
 	}

@@ -20,7 +20,9 @@ import (
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/overlay"
+	"github.com/tollgate/tollgate/store/config/toast"
 )
 
 const (
@@ -40,7 +42,7 @@ type publisher struct {
 // error if the nodes fail.
 func (p *publisher) publish(ctx context.Context, document *overlay.Document) error {
 	text := document.Text
-	if catalog.IsProduct(text) {
+	if toast.IsProduct(text) {
 		p.out.printf("%s is a product, which gets no requests itself: run dev with an API, and publish the product there with `tollgate import --deploy`\n", p.name())
 		return nil
 	}
@@ -79,8 +81,8 @@ func (p *publisher) publish(ctx context.Context, document *overlay.Document) err
 // isMoved reports whether a conflict only means that the API was renamed. Its public URLs then still belong to
 // the old name, which must be deleted first. The spec is known to be valid, or it would not have reached the
 // conflict check.
-func (p *publisher) isMoved(ctx context.Context, text []byte, opts catalog.ParseOptions) bool {
-	doc, err := catalog.Parse(text, opts)
+func (p *publisher) isMoved(ctx context.Context, text []byte, opts toast.ParseOptions) bool {
+	doc, err := toast.Parse(text, opts)
 	if err != nil || p.key == "" || doc.Domain.Key == p.key {
 		return false
 	}
@@ -90,7 +92,7 @@ func (p *publisher) isMoved(ctx context.Context, text []byte, opts catalog.Parse
 	}
 	return !slices.ContainsFunc(list, func(other catalog.Summary) bool {
 		return other.Key != p.key && other.Key != doc.Domain.Key && other.DeployedRevision != nil && slices.ContainsFunc(other.PublicURLs, func(u string) bool {
-			return slices.ContainsFunc(doc.Domain.PublicURLs, func(own catalog.PublicURL) bool { return catalog.LocationOf(u) == catalog.LocationOf(own.String()) })
+			return slices.ContainsFunc(doc.Domain.PublicURLs, func(own config.PublicURL) bool { return config.LocationOf(u) == config.LocationOf(own.String()) })
 		})
 	})
 }
@@ -109,14 +111,14 @@ var notKey = regexp.MustCompile(`[^a-z0-9]+`)
 
 // complete fills in what a spec omits. The API name defaults to the file name, and the backend to the built-in
 // echo server.
-func (p *publisher) complete(text []byte) catalog.ParseOptions {
+func (p *publisher) complete(text []byte) toast.ParseOptions {
 	opts := node.ParseOptions()
 	opts.Beside = p.With != nil
 	err := opts.GiveServers(p.Backends)
 	if err == nil {
-		_, err = catalog.Parse(text, opts)
+		_, err = toast.Parse(text, opts)
 	}
-	var problems catalog.Problems
+	var problems config.Problems
 	errors.As(err, &problems)
 	for _, problem := range problems { // the messages name the flags that would supply the missing values
 		if strings.Contains(problem.Message, "--key") {
@@ -132,7 +134,7 @@ func (p *publisher) complete(text []byte) catalog.ParseOptions {
 
 // save imports and deploys a spec. It retries while the cluster has no leader, which is safe because deploying
 // is idempotent.
-func (p *publisher) save(ctx context.Context, text []byte, opts catalog.ParseOptions) (saved api.Saved, err error) {
+func (p *publisher) save(ctx context.Context, text []byte, opts toast.ParseOptions) (saved api.Saved, err error) {
 	timeout, cancel := context.WithTimeout(ctx, publishTimeout)
 	defer cancel()
 	query := url.Values{"deploy": {"true"}, "replace": {"true"}, "endpointServer": opts.GivenServers()}
@@ -160,7 +162,7 @@ func (p *publisher) validationErrors(document *overlay.Document, rejected *api.E
 	list := rejected.Problems
 	if len(list) == 0 {
 		_, message, _ := strings.Cut(rejected.Message, " ") // strip the code
-		list = []catalog.Problem{{Path: "$", Message: message}}
+		list = []config.Problem{{Path: "$", Message: message}}
 	}
 	return lines("", document.Locate(list)) + p.stays() + ": correct the document and save it\n"
 }
@@ -306,9 +308,9 @@ func readDocument(path string) ([]byte, error) {
 		return nil, errors.New("cannot be read: " + plainError(err))
 	}
 	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, catalog.MaxDocumentBytes+1))
-	if err == nil && len(text) > catalog.MaxDocumentBytes {
-		err = fmt.Errorf("is larger than %d MiB, the most that a document may have", catalog.MaxDocumentBytes>>20)
+	text, err := io.ReadAll(io.LimitReader(f, config.MaxDocumentBytes+1))
+	if err == nil && len(text) > config.MaxDocumentBytes {
+		err = fmt.Errorf("is larger than %d MiB, the most that a document may have", config.MaxDocumentBytes>>20)
 	}
 	return text, err
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tollgate/tollgate/cmd/tollgate/internal/consumercsv"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // consumer is a Kong consumer.
@@ -252,7 +253,7 @@ func (f *file) rateLimiting(p *plugin, t *traits, global bool) {
 	if len(list) == 0 {
 		return
 	}
-	t.domain[catalog.PluginErrors] = map[string]any{"statuses": map[string]any{"20004": clampStatus(p.config.number("error_code", 429))}}
+	t.domain[config.PluginErrors] = map[string]any{"statuses": map[string]any{"20004": clampStatus(p.config.number("error_code", 429))}}
 	if global && f.allKeyed && !slices.ContainsFunc(list, func(l limit) bool { return l.by != "consumer" }) {
 		f.shared = tighten(f.shared, list)
 		return
@@ -268,7 +269,7 @@ func (f *file) rateLimiting(p *plugin, t *traits, global bool) {
 		}
 		limits = append(limits, l.toQuota())
 	}
-	t.domain[catalog.PluginUsageQuota] = map[string]any{"usageQuotaBeans": limits, "onUnavailable": "admit"}
+	t.domain[config.PluginUsageQuota] = map[string]any{"usageQuotaBeans": limits, "onUnavailable": "admit"}
 }
 
 func clampStatus(status int64) int64 {
@@ -356,7 +357,7 @@ func (f *file) quotas() (quotas []any) {
 	for _, p := range f.plans {
 		for _, l := range p.limits {
 			if !slices.ContainsFunc(windows, l.sameWindow) {
-				windows = append(windows, limit{"", l.unit, l.seconds, l.by, catalog.MaxQuota})
+				windows = append(windows, limit{"", l.unit, l.seconds, l.by, config.MaxQuota})
 			}
 		}
 	}
@@ -365,7 +366,7 @@ func (f *file) quotas() (quotas []any) {
 		for _, p := range f.plans {
 			most := w.max
 			if p.replaces(w) {
-				most = catalog.MaxQuota
+				most = config.MaxQuota
 			}
 			if i := slices.IndexFunc(p.limits, w.sameWindow); i >= 0 {
 				most = min(most, p.limits[i].max)

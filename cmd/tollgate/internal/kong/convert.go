@@ -16,7 +16,9 @@ import (
 	"github.com/tollgate/tollgate/cmd/tollgate/internal/consumercsv"
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/admin/api"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/source"
+	"github.com/tollgate/tollgate/store/config/toast"
 )
 
 // Options supplies the information that a Kong file lacks.
@@ -154,10 +156,10 @@ func (w *writer) apis(open []*site) (live []*site, failed []location) {
 		for _, s := range d.sites {
 			urls = append(urls, "https://"+s.host+s.prefix)
 		}
-		extension := d.fields[catalog.Extension].(map[string]any)
+		extension := d.fields[source.Extension].(map[string]any)
 		extension["key"], extension["publicUrls"] = d.key, urls
 		d.fields["info"] = map[string]any{"title": d.key, "version": "1"}
-		if _, limited := extension["plugins"].(map[string]any)[catalog.PluginUsageQuota]; limited && documents[service] > 1 {
+		if _, limited := extension["plugins"].(map[string]any)[config.PluginUsageQuota]; limited && documents[service] > 1 {
 			w.report.add(differs, service.subject, "the service has %d documents, and the limits count for each of them alone", documents[service])
 		}
 		if d.sites[0].https {
@@ -171,7 +173,7 @@ func (w *writer) apis(open []*site) (live []*site, failed []location) {
 			live = append(live, d.sites...)
 			w.result.Documents++
 			w.report.add(same, service.subject, "%s.yaml, for %s", d.key, strings.Join(urls, " "))
-			if _, keyed := extension["plugins"].(map[string]any)[catalog.PluginAPIKey]; keyed {
+			if _, keyed := extension["plugins"].(map[string]any)[config.PluginAPIKey]; keyed {
 				w.keyed = append(w.keyed, d.key)
 			}
 		}
@@ -181,7 +183,7 @@ func (w *writer) apis(open []*site) (live []*site, failed []location) {
 
 // documentOf returns a site's spec, without its name, title or public URLs.
 func documentOf(s *site) map[string]any {
-	plugins := map[string]any{catalog.PluginHTTPProxy: s.proxy}
+	plugins := map[string]any{config.PluginHTTPProxy: s.proxy}
 	for name, p := range s.domain {
 		plugins[name] = p
 	}
@@ -194,7 +196,7 @@ func documentOf(s *site) map[string]any {
 		for method, own := range e.methods {
 			operation := map[string]any{}
 			if len(own) > 0 {
-				operation[catalog.Extension] = map[string]any{"plugins": own}
+				operation[source.Extension] = map[string]any{"plugins": own}
 			}
 			if m := strings.ToLower(method); operations[m] == nil { // the first matching Kong expression wins
 				operations[m] = operation
@@ -206,7 +208,7 @@ func documentOf(s *site) map[string]any {
 	if s.https {
 		extension["schemes"] = []string{"https"}
 	}
-	return map[string]any{"openapi": "3.0.3", "paths": paths, catalog.Extension: extension}
+	return map[string]any{"openapi": "3.0.3", "paths": paths, source.Extension: extension}
 }
 
 var notInKey = regexp.MustCompile(`[^A-Za-z0-9._~-]+`)
@@ -247,7 +249,7 @@ func (w *writer) write(key string, fields map[string]any, subject string) bool {
 		w.report.add(rejected, subject, "%v", err)
 		return false
 	}
-	if _, err := catalog.Parse(text.Bytes(), node.ParseOptions()); err != nil {
+	if _, err := toast.Parse(text.Bytes(), node.ParseOptions()); err != nil {
 		w.report.add(rejected, subject, "Tollgate does not accept the document: %s", strings.ReplaceAll(err.Error(), "\n", "; "))
 		return false
 	}
@@ -305,8 +307,8 @@ func (w *writer) closed(list []location) {
 	w.write(key, map[string]any{
 		"openapi": "3.0.3", "info": map[string]any{"title": "Routes that were not converted", "version": "1"},
 		"paths": map[string]any{"/**": map[string]any{"get": map[string]any{}}},
-		catalog.Extension: map[string]any{"key": key, "publicUrls": urls, "plugins": map[string]any{
-			catalog.PluginHTTPProxy: map[string]any{"url": "http://127.0.0.1:9"}, catalog.PluginMaintenance: response}},
+		source.Extension: map[string]any{"key": key, "publicUrls": urls, "plugins": map[string]any{
+			config.PluginHTTPProxy: map[string]any{"url": "http://127.0.0.1:9"}, config.PluginMaintenance: response}},
 	}, "routes that are not converted")
 	w.report.add(differs, "", "%s.yaml answers 503 at the URLs of routes that are not converted, because a route with a shorter path would take the requests: %s", key, strings.Join(urls, " "))
 }
@@ -332,10 +334,10 @@ func (w *writer) product(opts *Options) {
 	for _, c := range w.consumers {
 		name, plan := c.username, w.planOf[c]
 		row := api.ConsumerRow{ID: c.id, Name: &name, Plan: &plan, Labels: map[string]string{}, SHA256: c.keys}
-		if c.customID != "" && catalog.LabelValueFault(c.customID) == "" {
+		if c.customID != "" && config.LabelValueFault(c.customID) == "" {
 			row.Labels["custom-id"] = c.customID
 		}
-		if groups := strings.Join(c.acls, " "); groups != "" && catalog.LabelValueFault(groups) == "" {
+		if groups := strings.Join(c.acls, " "); groups != "" && config.LabelValueFault(groups) == "" {
 			row.Labels["groups"] = groups
 		}
 		rows = append(rows, row)

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // traits is the result of converting a route's plugins.
@@ -109,8 +109,8 @@ func (f *file) traitsOf(r *route, opts *Options) *traits {
 			f.unreadConfig(p)
 		}
 	}
-	if t.keyed && t.domain[catalog.PluginErrors] == nil && slices.ContainsFunc(f.plans, func(p plan) bool { return len(p.limits) > 0 }) {
-		t.domain[catalog.PluginErrors] = map[string]any{"statuses": map[string]any{"20004": 429}}
+	if t.keyed && t.domain[config.PluginErrors] == nil && slices.ContainsFunc(f.plans, func(p plan) bool { return len(p.limits) > 0 }) {
+		t.domain[config.PluginErrors] = map[string]any{"statuses": map[string]any{"20004": 429}}
 	}
 	return t
 }
@@ -192,7 +192,7 @@ func (f *file) cors(p *plugin, t *traits, opts *Options) {
 	if credentials {
 		made["allowCredentials"] = true
 	}
-	t.domain[catalog.PluginCORS] = made
+	t.domain[config.PluginCORS] = made
 }
 
 func (f *file) keyAuth(p *plugin, t *traits) string {
@@ -201,7 +201,7 @@ func (f *file) keyAuth(p *plugin, t *traits) string {
 	if len(names) == 0 {
 		names = []string{"apikey"}
 	}
-	t.domain[catalog.PluginAPIKey] = map[string]any{"header": names[0]}
+	t.domain[config.PluginAPIKey] = map[string]any{"header": names[0]}
 	if len(names) > 1 {
 		f.report.add(differs, p.subject, "the key is read from the header %s, not from %s", names[0], strings.Join(names[1:], ", "))
 	}
@@ -251,7 +251,7 @@ func (f *file) ipRestriction(p *plugin, t *traits) string {
 	for _, ip := range append(allow, deny...) {
 		made = append(made, map[string]any{"ip": ip})
 	}
-	t.domain[catalog.PluginIPACL] = map[string]any{"isPermit": len(allow) > 0, "ipList": made}
+	t.domain[config.PluginIPACL] = map[string]any{"isPermit": len(allow) > 0, "ipList": made}
 	return ""
 }
 
@@ -281,7 +281,7 @@ func (f *file) termination(p *plugin, t *traits) string {
 	if status < 200 {
 		return "request-termination answers with the status " + c.text("status_code")
 	}
-	t.endpoint[catalog.PluginMock] = map[string]any{"statusCode": status, "headers": map[string]any{"Content-Type": kind}, "body": body}
+	t.endpoint[config.PluginMock] = map[string]any{"statusCode": status, "headers": map[string]any{"Content-Type": kind}, "body": body}
 	return ""
 }
 
@@ -324,12 +324,12 @@ func (f *file) transformer(p *plugin, t *traits) string {
 	if len(set) == 0 {
 		return ""
 	}
-	header, _ := t.endpoint[catalog.PluginHeader].(map[string]any)
+	header, _ := t.endpoint[config.PluginHeader].(map[string]any)
 	if header == nil {
 		header = map[string]any{}
 	}
 	header[field] = set
-	t.endpoint[catalog.PluginHeader] = header
+	t.endpoint[config.PluginHeader] = header
 	return ""
 }
 
@@ -376,7 +376,7 @@ func (f *file) jwt(p *plugin, t *traits) string {
 	case len(providers) > maxProviders:
 		return "jwt has more than 8 public keys: use an identity provider for the tokens"
 	case len(secrets) == 0:
-		t.domain[catalog.PluginJWT] = map[string]any{"providers": providers}
+		t.domain[config.PluginJWT] = map[string]any{"providers": providers}
 		return ""
 	}
 	k := secrets[0]
@@ -396,7 +396,7 @@ func (f *file) jwt(p *plugin, t *traits) string {
 	case k.text("key") == "":
 		return "the secret of jwt has no key for the claim iss in the file"
 	}
-	t.domain[catalog.PluginJWT] = map[string]any{"secretKey": secret, "issuer": k.text("key"), "clockSkew": 0}
+	t.domain[config.PluginJWT] = map[string]any{"secretKey": secret, "issuer": k.text("key"), "clockSkew": 0}
 	return ""
 }
 

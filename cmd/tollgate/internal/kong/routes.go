@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // location is a host and a path prefix made of whole segments. Each location is served by one spec.
@@ -165,7 +165,7 @@ func (f *file) exactly(s *site, r *routePath, e endpoint, all router, traits map
 	for m, plugins := range e.methods {
 		if first := all.preferred(r, s.location, e.pattern, m); first.regex != nil {
 			exact.methods[m] = plugins
-			if plugins[catalog.PluginMock] == nil && !first.route.strip {
+			if plugins[config.PluginMock] == nil && !first.route.strip {
 				exact.methods[m] = f.withoutSlash(first, s.prefix, plugins, traits[first.route])
 			}
 		}
@@ -200,12 +200,12 @@ func (f *file) expression(s *site, r *routePath, p pattern, all router, traits m
 		if ok && first.regex != nil && first.route.strip {
 			_, own, _ := first.prefixOf()
 			part, _ := own.below(s.prefix)
-			if plugins[catalog.PluginURIRewrite], ok = part.rewrite(); !ok {
+			if plugins[config.PluginURIRewrite], ok = part.rewrite(); !ok {
 				first.route.rejection = "nothing can strip the path " + first.path + ": set strip_path to false, or write a URI_REWRITE"
 			}
 		}
 		if !ok {
-			plugins = map[string]any{catalog.PluginMock: closedResponse()}
+			plugins = map[string]any{config.PluginMock: closedResponse()}
 		}
 		e.methods[m] = plugins
 	}
@@ -247,7 +247,7 @@ func (f *file) withoutSlash(r *routePath, prefix string, plugins map[string]any,
 	f.report.add(differs, "", "a slash behind the whole path of a route, as in /orders/, does not reach the backend")
 	made := maps.Clone(plugins)
 	proxy, parent := f.proxyOf(r, base[:at], t), map[string]any{}
-	if _, own := plugins[catalog.PluginHTTPProxy]; own {
+	if _, own := plugins[config.PluginHTTPProxy]; own {
 		parent = proxy
 	}
 	for _, name := range []string{"url", "targets"} {
@@ -255,8 +255,8 @@ func (f *file) withoutSlash(r *routePath, prefix string, plugins map[string]any,
 			parent[name] = proxy[name]
 		}
 	}
-	made[catalog.PluginHTTPProxy] = parent
-	made[catalog.PluginURIRewrite] = map[string]any{"uriPattern": "/", "rewriteUri": strings.ReplaceAll(base[at:], "%", "%%")}
+	made[config.PluginHTTPProxy] = parent
+	made[config.PluginURIRewrite] = map[string]any{"uriPattern": "/", "rewriteUri": strings.ReplaceAll(base[at:], "%", "%%")}
 	return made
 }
 
@@ -274,7 +274,7 @@ func (f *file) adopt(s *site, r *routePath, t *traits, method string) (plugins m
 	r.route.published = true
 	plugins = maps.Clone(t.endpoint)
 	if !reflect.DeepEqual(s.proxy, proxy) {
-		plugins[catalog.PluginHTTPProxy] = proxy
+		plugins[config.PluginHTTPProxy] = proxy
 	}
 	return plugins, true
 }
@@ -339,7 +339,7 @@ func (s *site) has(pattern string) bool {
 }
 
 // guards lists the access control plugins.
-var guards = []string{catalog.PluginAPIKey, catalog.PluginJWT, catalog.PluginIPACL}
+var guards = []string{config.PluginAPIKey, config.PluginJWT, config.PluginIPACL}
 
 // hide blocks the paths of nested locations that are closed or have different access control. Public URLs never
 // route those paths to this site, but every API is also reachable at /KEY/, where they would be exposed.
@@ -377,7 +377,7 @@ func needed(closed []location, list []*site) []location {
 
 // notFound returns the plugins for an endpoint that always responds with HTTP 404.
 func notFound() map[string]any {
-	return map[string]any{catalog.PluginMock: map[string]any{"statusCode": 404, "body": ""}}
+	return map[string]any{config.PluginMock: map[string]any{"statusCode": 404, "body": ""}}
 }
 
 func closedResponse() map[string]any {
