@@ -7,10 +7,9 @@ import (
 	"strings"
 )
 
-// Mistake says what a client has signed instead of what it has sent, where its
-// signature is right for that: "" where it is right for nothing that is tried.
-// key is the domain's, host what the client sent as Host. It takes up to a
-// thousand signatures and is for explanations only.
+// Mistake diagnoses an invalid signature by trying common client errors. It describes the one that matches, or
+// returns "". key is the API name, and host is the request's Host. It computes up to a thousand signatures, so
+// it must not be used on the request path.
 func (v *Verifier) Mistake(method, target, key, host, timestamp, authorization string) string {
 	if len(target) > maxGuessed {
 		return ""
@@ -26,7 +25,7 @@ func (v *Verifier) Mistake(method, target, key, host, timestamp, authorization s
 				return listed(r.what, words[i])
 			}
 		}
-		// Two slips of different kinds are not looked for.
+		// Don't combine target errors with timestamp or method errors.
 		for _, stamp := range timestamps(timestamp) {
 			for _, m := range methods(method) {
 				if v.signed(m.text, []byte(target), []byte(stamp.text), []byte(sent)) {
@@ -38,13 +37,13 @@ func (v *Verifier) Mistake(method, target, key, host, timestamp, authorization s
 	return ""
 }
 
-// maxGuessed bounds, in bytes, the targets that are tried.
+// maxGuessed is the length of the longest target to diagnose, in bytes.
 const maxGuessed = 8 << 10
 
-// reading is a text that could have been signed, and what is wrong with it.
+// reading is a string that the client might have signed, with a description of the error.
 type reading struct{ text, what string }
 
-// listed joins what is wrong; nothing stands for what is not.
+// listed joins the non-empty descriptions.
 func listed(what ...string) string {
 	return strings.Join(slices.DeleteFunc(what, func(w string) bool { return w == "" }), ", ")
 }
@@ -53,7 +52,7 @@ func methods(method string) []reading {
 	return []reading{{method, ""}, {strings.ToLower(method), "the method in lower case"}}
 }
 
-// zeroSeconds is what Java's OffsetDateTime.toString leaves out.
+// zeroSeconds matches the seconds that Java's OffsetDateTime.toString omits.
 var zeroSeconds = regexp.MustCompile(`(T\d\d:\d\d):00(\.0+)?([+\-Z])`)
 
 func timestamps(stamp string) []reading {
@@ -73,10 +72,10 @@ func timestamps(stamp string) []reading {
 	return list
 }
 
-// readings lists the targets, the most likely first.
+// readings returns variants of the target, most likely first.
 func readings(target, key, host string) []reading {
 	list := []reading{{target, ""}}
-	// Each step takes what there is and adds what it makes of it.
+	// Each step adds a changed copy of every variant so far.
 	step := func(what string, change func(string) string) {
 		for _, r := range slices.Clone(list) {
 			text := change(r.text)
@@ -140,7 +139,7 @@ func decode(s string) string {
 	return path + "?" + query
 }
 
-// encodeAnew is what a library makes of a URL that it reads and writes again.
+// encodeAnew mimics a library that parses and re-encodes a URL.
 func encodeAnew(s string) string {
 	path, query, isQuery := strings.Cut(s, "?")
 	if p, err := url.PathUnescape(path); err == nil {
@@ -152,7 +151,7 @@ func encodeAnew(s string) string {
 	return path
 }
 
-// encodeQueryAnew also sorts the fields by name, as most libraries do.
+// encodeQueryAnew re-encodes the query and sorts it by name, as most libraries do.
 func encodeQueryAnew(s string) string {
 	path, query, isQuery := strings.Cut(s, "?")
 	if !isQuery {

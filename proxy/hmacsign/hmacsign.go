@@ -1,13 +1,8 @@
-// Package hmacsign checks requests that their client has signed with
-// HMAC-SHA1 (plugin HMAC), and signs them for tests and the
-// command line.
+// Package hmacsign signs and verifies requests for the HMAC plugin, using HMAC-SHA1.
 //
-// What is signed is the request line as it came, not what the gateway makes of
-// it: a signature is checked over the raw target, which the gate has checked to
-// have one meaning only.
-//
-// The same request is accepted again for as long as its timestamp is: the
-// original has no nonce. The body is not signed.
+// The signature covers the method, the raw request target as the client sent it, and a timestamp. It does not
+// cover the body. Like the TOAST gateway's scheme, it has no nonce, so Verify accepts a replayed request for as
+// long as its timestamp is valid.
 package hmacsign
 
 import (
@@ -19,7 +14,7 @@ import (
 	"time"
 )
 
-// The header fields that carry a signed request's timestamp and signature.
+// The headers that carry the timestamp and the signature.
 const (
 	TimestampField     = "X-TC-Timestamp"
 	AuthorizationField = "Authorization"
@@ -28,24 +23,24 @@ const (
 // Reason is the outcome of Verify.
 type Reason uint8
 
-// The outcomes in the order of the checks, which clients see in
-// the message: docs/compatibility.md.
+// The possible outcomes, in the order of the checks. Clients see them in the error message (see
+// docs/compatibility.md).
 const (
-	// OK is a request whose signature is right.
+	// OK means that the signature is valid.
 	OK Reason = iota
-	// TimestampEmpty is a request with no timestamp or an empty one.
+	// TimestampEmpty means that the timestamp is missing or empty.
 	TimestampEmpty
-	// TimestampFormat is a timestamp that ParseTimestamp does not take.
+	// TimestampFormat means that ParseTimestamp rejected the timestamp.
 	TimestampFormat
-	// Expired is a timestamp further from the node's clock than clockSkew.
+	// Expired means that the timestamp is more than clockSkew from the node's clock.
 	Expired
-	// AuthorizationEmpty is a request with no signature or an empty one.
+	// AuthorizationEmpty means that the signature is missing or empty.
 	AuthorizationEmpty
-	// Invalid is a signature that is wrong, or none in form.
+	// Invalid means that the signature is wrong or malformed.
 	Invalid
 )
 
-// String is what the error code table of the seed has in parentheses.
+// String returns the text that appears in parentheses in the error message.
 func (r Reason) String() string {
 	switch r {
 	case OK:
@@ -65,29 +60,26 @@ func (r Reason) String() string {
 // encodedLen is the length of a signature in base64.
 const encodedLen = (sha1.Size + 2) / 3 * 4
 
-// strict refuses a last character whose unused bits are set: a signature has
-// one spelling.
+// strict rejects nonzero padding bits, so that each signature has only one valid encoding.
 var strict = base64.StdEncoding.Strict()
 
-// Verifier checks the requests of one domain. It is safe for concurrent use.
+// Verifier verifies one API's requests. It is safe for concurrent use.
 type Verifier struct {
 	clockSkew time.Duration
 	keyed     bool
 	states    sync.Pool // of *state
 }
 
-// state is what one check works with. Its hash keeps what the key comes to,
-// so that a Reset costs no hashing.
+// state is the scratch space for one check. Its hash caches the keyed state, which makes Reset cheap.
 type state struct {
 	mac  hash.Hash
-	head []byte // the method and a line end
+	head []byte // the method and a newline
 	sent [encodedLen]byte
 	sum  [sha1.Size]byte
 }
 
-// New makes the Verifier of a secret key. A clockSkew of 0 switches the time
-// check off, not the format check. An empty key, which a deployed domain cannot
-// have, accepts nothing.
+// New returns a Verifier for a secret key. A clockSkew of 0 disables the expiry check, but the timestamp must
+// still be well formed. An empty key, which a deployed API cannot have, rejects everything.
 func New(secretKey string, clockSkew time.Duration) *Verifier {
 	key := []byte(secretKey)
 	v := &Verifier{clockSkew: clockSkew, keyed: len(key) > 0}
@@ -95,10 +87,9 @@ func New(secretKey string, clockSkew time.Duration) *Verifier {
 	return v
 }
 
-// Verify checks a request: its method and request target exactly as they were
-// on the request line, the values of its X-TC-Timestamp and Authorization, nil
-// where there is none, and the node's clock. A timestamp exactly clockSkew away
-// is accepted. Verify keeps none of its arguments and does not allocate.
+// Verify checks a request, given its method and target exactly as on the request line and the values of
+// X-TC-Timestamp and Authorization (nil if missing). A timestamp exactly clockSkew from now is accepted. Verify
+// doesn't allocate or retain its arguments.
 func (v *Verifier) Verify(method string, target, timestamp, authorization []byte, now time.Time) Reason {
 	if len(timestamp) == 0 {
 		return TimestampEmpty
@@ -107,7 +98,7 @@ func (v *Verifier) Verify(method string, target, timestamp, authorization []byte
 	if !ok {
 		return TimestampFormat
 	}
-	// Not by the difference of the two, which saturates for far dates.
+	// Don't subtract the times, because the result saturates for distant dates.
 	if v.clockSkew != 0 && (at.Before(now.Add(-v.clockSkew)) || at.After(now.Add(v.clockSkew))) {
 		return Expired
 	}
@@ -121,8 +112,7 @@ func (v *Verifier) Verify(method string, target, timestamp, authorization []byte
 }
 
 func (v *Verifier) signed(method string, target, timestamp, authorization []byte) bool {
-	// The length is checked first: what is longer would not fit into sent, and
-	// the decoder skips line ends wherever they are.
+	// Check the length first, because a longer value would overflow sent and the decoder ignores newlines.
 	if !v.keyed || len(authorization) != encodedLen {
 		return false
 	}
@@ -143,35 +133,32 @@ func (v *Verifier) signed(method string, target, timestamp, authorization []byte
 
 var lineEnd = []byte("\n")
 
-// StringToSign is what a signature covers. target is path and query exactly as
-// they will be on the request line, with /{domainKey}; timestamp is the text of
-// X-TC-Timestamp.
+// StringToSign returns the string that a signature covers. target is the path and query exactly as on the
+// request line, including /{domainKey}, and timestamp is the value of X-TC-Timestamp.
 func StringToSign(method, target, timestamp string) string {
 	return method + "\n" + target + "\n" + timestamp
 }
 
-// Sign is the value of Authorization for a request. It signs what it is given:
-// whether the timestamp is one that a gateway takes, ParseTimestamp tells.
+// Sign returns the Authorization value for a request. It doesn't validate the timestamp; use ParseTimestamp for
+// that.
 func Sign(secretKey, method, target, timestamp string) string {
 	mac := hmac.New(sha1.New, []byte(secretKey))
 	mac.Write([]byte(StringToSign(method, target, timestamp)))
 	return base64.StdEncoding.EncodeToString(mac.Sum(nil))
 }
 
-// maxOffset is the furthest that any place on earth is from UTC, in minutes.
+// maxOffset is the largest real UTC offset, in minutes.
 const maxOffset = 14 * 60
 
-// ParseTimestamp reads the text of an X-TC-Timestamp and reports whether it is
-// of the form
+// ParseTimestamp parses an X-TC-Timestamp value of the form
 //
 //	yyyy-MM-ddTHH:mm:ss[.fraction](Z|±hh:mm|±hhmm)
 //
-// with a fraction of 1 to 9 digits, a day that the calendar has, seconds up to
-// 59 and an offset up to 14:00. Letters are upper-case, and every number has
-// all its digits.
+// The fraction has 1 to 9 digits, the date must exist, seconds go up to 59, and the offset up to 14:00. Letters
+// must be upper case and numbers zero-padded.
 //
-// It is strict where package time is not: that takes a comma for the point,
-// hours of one digit, any offset up to 24:00, and never both +09:00 and +0900.
+// Package time is unsuitable because it accepts a decimal comma, one-digit hours and offsets up to 24:00, and
+// no single layout accepts both +09:00 and +0900.
 func ParseTimestamp(text []byte) (time.Time, bool) {
 	const form = "yyyy-MM-ddTHH:mm:ss"
 	if len(text) <= len(form) ||
@@ -196,7 +183,7 @@ func ParseTimestamp(text []byte) (time.Time, bool) {
 	return local.Add(-time.Duration(minutes) * time.Minute), true
 }
 
-// number is the value of digits, -1 if one is none.
+// number parses decimal digits, and returns -1 for any other character.
 func number(digits []byte) int {
 	n := 0
 	for _, c := range digits {
@@ -221,8 +208,7 @@ func daysIn(month, year int) int {
 	return 31
 }
 
-// fraction reads the fraction of a second, if there is one, and returns what
-// follows.
+// fraction parses optional fractional seconds and returns the remaining text.
 func fraction(text []byte) (nanos int, rest []byte, ok bool) {
 	if text[0] != '.' {
 		return 0, text, true
@@ -238,7 +224,7 @@ func fraction(text []byte) (nanos int, rest []byte, ok bool) {
 	return nanos, text[i:], i > 1
 }
 
-// offset reads a zone as minutes east of UTC.
+// offset parses a zone as minutes east of UTC.
 func offset(zone []byte) (minutes int, ok bool) {
 	if len(zone) == 1 && zone[0] == 'Z' {
 		return 0, true

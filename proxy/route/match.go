@@ -3,9 +3,8 @@ package route
 // Match reports whether the pattern matches the whole path.
 func (p *Pattern) Match(path string) bool { return p.match(path, nil) }
 
-// Variables returns the template variables of a path that matches. They come
-// as in Spring: of several ways to match, each "**" takes as little as it can
-// and each variable as much as it can, from left to right.
+// Variables returns the template variables if the path matches. As in Spring, an ambiguous match is resolved
+// from left to right, with "**" matching as little as possible and each variable as much as possible.
 func (p *Pattern) Variables(path string) (map[string]string, bool) {
 	tokens := make([]string, len(p.segments))
 	if !p.match(path, tokens) {
@@ -18,7 +17,7 @@ func (p *Pattern) Variables(path string) (map[string]string, bool) {
 	return variables, true
 }
 
-// match also notes which token each segment took, unless tokens is nil.
+// match also records the token that each segment matched, unless tokens is nil.
 func (p *Pattern) match(path string, tokens []string) bool {
 	if path == "" || path[0] != '/' {
 		return false
@@ -31,9 +30,8 @@ func (p *Pattern) match(path string, tokens []string) bool {
 		var start int
 		start, end = nextToken(path, end)
 		if start == end {
-			// Spring: a lone * at the end matches the nothing behind a
-			// trailing slash, so that /a/* matches /a/ but not /a, and
-			// /a/*/ matches /a/ as well.
+			// As in Spring, a final * matches the empty string after a trailing slash. /a/* and /a/*/ therefore
+			// match /a/ but not /a.
 			return p.lastStar && i == len(p.segments)-1 && endsWithSlash(path)
 		}
 		token := path[start:end]
@@ -50,21 +48,19 @@ func (p *Pattern) match(path string, tokens []string) bool {
 	return p.slashMatches(path)
 }
 
-// slashMatches compares the trailing slashes. Doubled slashes do not count, a
-// trailing one does, except where a "**" at the end takes it in. (Spring before
-// 5.3 never looked at it where there was a "**" anywhere.)
+// slashMatches compares trailing slashes, which are significant unless a final "**" absorbs them. (Before 5.3,
+// Spring ignored them in any pattern with a "**".)
 func (p *Pattern) slashMatches(path string) bool {
 	return p.restLast || endsWithSlash(p.text) == endsWithSlash(path)
 }
 
-// matchRest matches the segments of a pattern that has a "**".
+// matchRest matches a pattern that contains "**".
 //
-// When a segment fails, only the last "**" has to take one token more: what an
-// earlier one could take instead leads to the same place or further right. So
-// the cost is at most tokens times segments, however many "**" there are.
+// On a mismatch it only backtracks to the last "**", because extending an earlier one could not produce a new
+// match. The cost is therefore at most tokens times segments, however many "**" there are.
 func (p *Pattern) matchRest(path string, tokens []string) bool {
-	at, end := 0, 0     // the next segment; the end of the last token
-	rest, held := -1, 0 // behind the last "**"; the end of what it holds
+	at, end := 0, 0     // the next segment, and the end of the last token
+	rest, held := -1, 0 // the segment after the last "**", and the end of its match
 	last := len(p.segments) - 1
 	for start, stop := nextToken(path, end); start < stop; start, stop = nextToken(path, end) {
 		switch {
@@ -95,12 +91,12 @@ func (p *Pattern) matchRest(path string, tokens []string) bool {
 // inline is how many nodes a list holds without allocating.
 const inline = 32
 
-// list is a list of nodes. The array is in it, since a slice of a local array
-// kept in a struct would move the array to the heap.
+// list is a list of nodes. It embeds its array, because storing a slice of a local array in a struct would move
+// that array to the heap.
 type list struct {
 	n    int
 	few  [inline]int32
-	many []int32 // from the one after few on
+	many []int32 // the overflow from few
 }
 
 func (l *list) add(at int32) {
@@ -121,20 +117,17 @@ func (l *list) get(i int) int32 {
 
 func (l *list) clear() { l.n, l.many = 0, l.many[:0] }
 
-// search walks the trie along all branches at once, a token at a time, so that
-// no token is looked at twice from one node and the cost stays below tokens
-// times nodes, whatever the patterns.
+// search walks all branches of the trie in parallel, one token at a time. No node sees a token twice, so the
+// cost is at most tokens times nodes for any set of patterns.
 type search struct {
 	ix *index
-	// fronts[next] collects the nodes reached by exactly the tokens so far,
-	// the other one those of the token before. A node is in there once, since
-	// only one edge leads to it.
+	// fronts[next] collects the nodes reached after the current token, and the other list holds those reached
+	// before it. There are no duplicates, because each node has only one incoming edge.
 	fronts [2]list
 	next   int
-	// rests are the rest nodes reached. Once reached they stay.
+	// rests holds the "**" nodes reached so far, which stay active.
 	rests list
-	// seen marks rests, one bit a node, once there are too many to look
-	// through.
+	// seen is a bitmap of rests, used once there are too many for a linear search.
 	seen []uint64
 	best found
 }
@@ -142,7 +135,7 @@ type search struct {
 // find returns the best entry for a path that starts with "/", or none.
 func (ix *index) find(path string) int32 {
 	if at, ok := ix.byText[path]; ok && at != ix.catchAll {
-		// A pattern spelled like the path comes first, even one with wildcards.
+		// An exact textual match wins, even if the pattern has wildcards.
 		if p := ix.entries[at].pattern; p.literal || p.Match(path) {
 			return at
 		}
@@ -150,12 +143,11 @@ func (ix *index) find(path string) int32 {
 	tokens, plain := survey(path)
 	s := search{ix: ix, best: foundNothing}
 	s.run(path, tokens, plain)
-	// /** is not in the trie: it matches everything, and anything is better.
+	// /** is not in the trie, because it matches everything and always ranks last.
 	return min(ix.best(s.best), ix.catchAll)
 }
 
-// survey counts the tokens and looks for the characters at which Java ends a
-// line.
+// survey counts the tokens and checks that the path has no Java line terminators.
 func survey(path string) (tokens int32, plain bool) {
 	plain = true
 	before := byte('/')
@@ -182,7 +174,7 @@ func (s *search) run(path string, left int32, plain bool) {
 		front := &s.fronts[s.next]
 		s.next = 1 - s.next
 		s.fronts[s.next].clear()
-		rests := s.rests.n // without those that this token leads to
+		rests := s.rests.n // exclude those added by this token
 		for i := range front.n {
 			s.step(&s.ix.nodes[front.get(i)], token, left, plain)
 		}
@@ -203,7 +195,7 @@ func (s *search) run(path string, left int32, plain bool) {
 	}
 }
 
-// step goes from a node over a token behind which left more follow.
+// step follows a node's edges for one token, with left tokens remaining after it.
 func (s *search) step(n *node, token string, left int32, plain bool) {
 	if left < n.kidMin || left > n.kidMax {
 		return
@@ -234,14 +226,13 @@ func (s *search) enter(at, left int32) {
 		return
 	}
 	rest := &s.ix.nodes[n.rest]
-	s.best.merge(rest.accept[0]) // whatever follows
+	s.best.merge(rest.accept[0]) // matches whatever follows
 	if left > rest.kidMin && !s.reached(n.rest) {
 		s.rests.add(n.rest)
 	}
 }
 
-// reached reports whether a rest node is among rests, and expects it to be put
-// there if not.
+// reached reports whether a node is in rests. If it is not, the caller must add it.
 func (s *search) reached(at int32) bool {
 	if s.seen == nil {
 		for i := range s.rests.n {

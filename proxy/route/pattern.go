@@ -1,10 +1,8 @@
-// Package route decides which endpoint of a domain a request belongs to: Ant
-// path patterns with the meaning that Spring 5.3's AntPathMatcher gives them
-// (separator "/", case-sensitive, tokens not trimmed), and a table that finds
-// the best match without trying every pattern.
+// Package route matches request paths to an API's endpoints. It implements Ant-style patterns with the
+// semantics of Spring 5.3's AntPathMatcher (separator "/", case-sensitive, tokens not trimmed), and a table
+// that finds the best match without trying every pattern.
 //
-// A path is matched as it is spelled; nothing is decoded here. Where Spring's
-// behaviour surprises, this package keeps it and a comment says so.
+// Paths are matched as given, without decoding. Spring's quirks are preserved and noted in comments.
 package route
 
 import (
@@ -25,17 +23,16 @@ type Pattern struct {
 	text     string
 	segments []segment
 	weight   weight
-	// literal: no wildcard anywhere.
+	// literal is true if the pattern has no wildcards.
 	literal bool
-	// rest: at least one whole segment is "**"; restLast: the last one is.
+	// rest is true if any segment is "**", and restLast if the last one is.
 	rest, restLast bool
-	// lastStar: the last segment is "*" to the letter, which Spring lets stand
-	// for the nothing behind a trailing slash. A variable does not do that.
+	// lastStar is true if the last segment is exactly "*". Unlike a variable, that matches the empty string
+	// after a trailing slash.
 	lastStar bool
 }
 
-// Compile parses a pattern. Its errors say where the pattern is wrong and what
-// would be right.
+// Compile parses a pattern. Its errors give the position of the problem and suggest a fix.
 func Compile(pattern string) (*Pattern, error) {
 	if len(pattern) > MaxPatternBytes {
 		return nil, fmt.Errorf("pattern %.40q…: %d bytes long, at most %d are allowed", pattern, len(pattern), MaxPatternBytes)
@@ -93,18 +90,16 @@ func checkText(pattern string) error {
 	return nil
 }
 
-// isControl counts the Unicode line and paragraph separators too: Java ends a
-// line at them, so that they would mean something else to a wildcard than to
-// the text beside it.
+// isControl includes the Unicode line and paragraph separators, because Java treats them as line terminators,
+// which wildcards don't match.
 func isControl(r rune) bool {
 	return r < 0x20 || r >= 0x7f && r < 0xa0 || r == 0x2028 || r == 0x2029
 }
 
-// String is the pattern as it was written.
+// String returns the pattern's source text.
 func (p *Pattern) String() string { return p.text }
 
-// nextToken finds the next token of s at or behind from. Empty tokens do not
-// count, in patterns as in paths; start equals end where there is none left.
+// nextToken finds the next non-empty token of s at or after from. If there is none, start equals end.
 func nextToken(s string, from int) (start, end int) {
 	for from < len(s) && s[from] == '/' {
 		from++
@@ -120,21 +115,21 @@ func endsWithSlash(s string) bool { return s != "" && s[len(s)-1] == '/' }
 type partKind uint8
 
 const (
-	partText     partKind = iota // the text itself
+	partText     partKind = iota // literal text
 	partOne                      // ?
 	partStar                     // *
 	partVariable                 // {name}
 	partRegex                    // {name:regex}
 )
 
-// part is one piece of a segment as it was written.
+// part is one syntactic element of a segment.
 type part struct {
 	kind partKind
-	text string // the text, or the regex
-	name string // of a variable
+	text string // the literal or regex
+	name string // the variable's name
 }
 
-// parseSegment parses one token of a pattern; at is its place in the pattern.
+// parseSegment parses one token of a pattern, which starts at byte offset at.
 func parseSegment(token string, at int) (segment, error) {
 	if token == "**" {
 		return segment{kind: kindRest}, nil
@@ -146,8 +141,7 @@ func parseSegment(token string, at int) (segment, error) {
 	return newSegment(parts)
 }
 
-// splitParts takes a token apart. Anything that Spring would quietly read as
-// text although it has braces is an error here.
+// splitParts splits a token into parts. It rejects stray braces, which Spring would silently treat as literals.
 func splitParts(token string, at int) ([]part, error) {
 	var parts []part
 	var ends []int
@@ -197,15 +191,15 @@ func unclosed(rest string, at int) error {
 	return fmt.Errorf(`"{" at byte %d is not closed in its own segment: write {name} or {name:regex}; no variable reaches past a "/", so that its regex needs none, not even as [^/]`, at)
 }
 
-// parseVariable reads what stands between the braces.
+// parseVariable parses the text between a variable's braces.
 func parseVariable(body string) (part, error) {
 	name, expr, hasRegex := strings.Cut(body, ":")
 	switch {
 	case name == "":
 		return part{}, fmt.Errorf("the variable {%s} has no name: write {name} or {name:regex}", body)
 	case strings.ContainsAny(name, `*?{}\`):
-		// Spring takes any name. These are slips: {*name} is the syntax of
-		// its newer PathPattern, which would cross segments.
+		// Spring accepts any name, but these are probably typos. {*name} is syntax from its newer PathPattern,
+		// where it spans segments.
 		return part{}, fmt.Errorf(`the variable name %q has one of * ? { } \ in it: for any number of segments write "**", for a regex {name:regex}`, name)
 	case !hasRegex, expr == ".*":
 		return part{kind: partVariable, name: name}, nil
@@ -216,12 +210,10 @@ func parseVariable(body string) (part, error) {
 	return part{kind: partRegex, text: expr, name: name}, nil
 }
 
-// Spring finds a variable with a backtracking regex whose body is a series of
-// items, as few as possible: first choice a "{" with the shortest text to a
-// "}" that works out, then any character but a brace, then a backslash with a
-// brace. Whether a "}" inside a regex closes the variable depends on all that
-// follows, so the choice is computed from the right: ends[p] is the place of
-// the closing brace if the body goes on at p, or -1.
+// variableEnds reproduces how Spring finds the end of a variable. Spring uses a backtracking regex that lazily
+// matches a series of items, preferring the shortest workable "{...}", then any character but a brace, then an
+// escaped brace. Whether a "}" closes the variable depends on everything after it, so we work from the right:
+// ends[p] is the index of the closing brace if the body continues at p, or -1.
 func variableEnds(token string) []int {
 	ends := make([]int, len(token)+1)
 	ends[len(token)] = -1
@@ -235,7 +227,7 @@ func variableEnds(token string) []int {
 	return ends
 }
 
-// bodyEnd is the place of the closing brace if an item of the body starts at p.
+// bodyEnd returns the index of the closing brace if an item starts at p, or -1.
 func bodyEnd(token string, p int, ends []int) int {
 	switch {
 	case p >= len(token) || token[p] == '}':
@@ -257,16 +249,15 @@ func bodyEnd(token string, p int, ends []int) int {
 
 var errNoRepeat = errors.New(`"{" is no repetition there: write x{2}, x{2,} or x{2,3}, or \x7B for the brace itself`)
 
-// weight is what Spring counts in a pattern's text to rank it. It counts
-// blindly: braces and stars inside a regex are counted like any others, so
-// that {year:\d{4}} weighs as two variables.
+// weight holds the counts that Spring uses to rank a pattern. Like Spring, it also counts braces and stars
+// inside a regex, so {year:\d{4}} counts as two variables.
 type weight struct {
 	variables, singles, doubles int
-	// length in UTF-16 units, each variable one long.
+	// length is in UTF-16 code units, with each variable counting as one.
 	length int
-	// catchAll is the pattern /** itself.
+	// catchAll is true for the pattern /**.
 	catchAll bool
-	// prefix: the text ends in /** but is more than that.
+	// prefix is true for any other pattern that ends in /**.
 	prefix bool
 }
 
@@ -283,7 +274,7 @@ func weigh(pattern string) weight {
 				w.doubles++
 				i++
 			case i > 0 && pattern[i-1:] == ".*":
-				// A ".*" that ends the pattern costs nothing.
+				// A final ".*" is not counted.
 			default:
 				w.singles++
 			}
@@ -293,8 +284,7 @@ func weigh(pattern string) weight {
 	return w
 }
 
-// spelledLength counts a variable as one, up to its first closing brace:
-// {year:\d{4}} counts as two, since a brace stays over.
+// spelledLength counts a variable as one unit up to its first closing brace, so {year:\d{4}} has length two.
 func spelledLength(pattern string) int {
 	n := 0
 	for i := 0; i < len(pattern); i++ {
@@ -308,8 +298,7 @@ func spelledLength(pattern string) int {
 	return n
 }
 
-// unitsAt is the number of UTF-16 units of the character that starts at byte i,
-// 0 inside a character.
+// unitsAt returns the UTF-16 length of the character that starts at byte i, or 0 in the middle of a character.
 func unitsAt(s string, i int) int {
 	if s[i] < 0x80 {
 		return 1
@@ -325,7 +314,7 @@ func unitsAt(s string, i int) int {
 
 func (w weight) total() int { return w.variables + w.singles + 2*w.doubles }
 
-// rank puts false before true.
+// rank sorts false before true.
 func rank(a, b bool) int {
 	switch {
 	case a == b:
@@ -336,15 +325,13 @@ func rank(a, b bool) int {
 	return -1
 }
 
-// compareWeight is the part of Spring's AntPatternComparator that is the same for every
-// path, and transitive. Patterns which Spring holds equal are ordered by their text, so
-// that 0 means the same pattern.
+// compareWeight is the transitive, path-independent part of Spring's AntPatternComparator. It breaks ties by
+// text, so 0 means that the patterns are identical.
 //
-// Spring's whole order is not transitive. A pattern without "**" always beats one
-// that ends in "/**", of two that end so the longer wins, while a pattern with "**"
-// elsewhere is ranked against all by its weight: for /x/b/c/d, /**/{d} beats
-// /{a}/{b}/{c}/{d}, which beats /x/**, which beats /**/{d}. So the best of many is not
-// found by sorting; an index tells the three kinds apart.
+// Spring's full order is not transitive. A pattern without "**" always beats one that ends in "/**", the longer
+// of two such prefix patterns wins, and a pattern with "**" elsewhere is ranked by weight. For /x/b/c/d,
+// /**/{d} beats /{a}/{b}/{c}/{d}, which beats /x/**, which beats /**/{d}. Sorting therefore cannot find the
+// best match, and the index tracks the three kinds separately.
 func compareWeight(a, b *Pattern) int {
 	return cmp.Or(
 		rank(a.weight.catchAll, b.weight.catchAll),
@@ -356,8 +343,8 @@ func compareWeight(a, b *Pattern) int {
 	)
 }
 
-// comparePrefix ranks two patterns that end in "/**": the longer wins whatever it weighs,
-// so that /v1/{tenant}/admin/** is reached beside /v1/** (Spring since 5.2).
+// comparePrefix ranks two patterns that end in "/**". The longer one wins regardless of weight, so that
+// /v1/{tenant}/admin/** is reachable alongside /v1/** (as in Spring 5.2 and later).
 func comparePrefix(a, b *Pattern) int {
 	return cmp.Or(cmp.Compare(b.weight.length, a.weight.length), compareWeight(a, b))
 }

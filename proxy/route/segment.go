@@ -13,31 +13,29 @@ import (
 type segmentKind uint8
 
 const (
-	kindLiteral segmentKind = iota // equal to the text
+	kindLiteral segmentKind = iota // an exact match
 	kindAny                        // * or {name}: any token
 	kindGlob                       // text with * and ?
-	kindRegex                      // a variable with a regex is in it
+	kindRegex                      // contains a variable with a regex
 	kindRest                       // **: any number of tokens
 )
 
-// segment matches one token of a path, kindRest apart.
+// segment matches one token of a path, or any number for kindRest.
 type segment struct {
 	kind segmentKind
-	// text is the literal; for kindGlob the pattern with every variable turned
-	// into a "*" and neighbouring stars into one, which is unambiguous because
-	// neither "*" nor "?" can be escaped; for kindRegex the expression. Two
-	// segments with equal kind and text match the same tokens.
+	// text is the literal, the regex, or the glob with variables replaced by "*" and adjacent stars merged.
+	// Globs are unambiguous because "*" and "?" cannot be escaped. Segments with the same kind and text match
+	// the same tokens.
 	text string
-	// prefix and suffix are the literal ends of a glob, for a quick no.
+	// prefix and suffix are a glob's literal ends, for fast rejection.
 	prefix, suffix string
-	// re matches a kindRegex; else it only tells the variables apart in a
-	// segment such as {name}.{extension}.
+	// re matches a kindRegex segment. For other kinds, it only extracts the variables from a segment such as
+	// {name}.{extension}.
 	re        *regexp.Regexp
 	variables []variable
 }
 
-// variable is a template variable and its group in the segment's regex. Group
-// 0, the whole token, is a variable that fills its segment.
+// variable is a template variable and its capture group. Group 0 means that it fills the whole segment.
 type variable struct {
 	name  string
 	group int
@@ -93,9 +91,8 @@ func (s *segment) bindVariables(parts []part) error {
 	return err
 }
 
-// match reports whether the segment matches a token. plain promises that the
-// token has none of the characters at which Java ends a line, which no
-// wildcard matches.
+// match reports whether the segment matches a token. plain guarantees that the token has no Java line
+// terminators, which wildcards don't match.
 func (s *segment) match(token string, plain bool) bool {
 	switch s.kind {
 	case kindLiteral:
@@ -129,7 +126,7 @@ func matchGlob(s *segment, token string) bool {
 	}
 	glob := s.text
 	g, t := len(s.prefix), len(s.prefix)
-	star, held := -1, 0 // behind the last star, and the end of what it holds
+	star, held := -1, 0 // the position after the last star, and the end of its match
 	for t < len(token) {
 		if g < len(glob) {
 			switch c := glob[g]; c {
@@ -152,8 +149,7 @@ func matchGlob(s *segment, token string) bool {
 		if star < 0 {
 			return false
 		}
-		// Only the last star ever has to take more: an earlier one could but
-		// repeat what this one tries.
+		// Only the last star needs to backtrack, because an earlier one would repeat the same attempts.
 		n := charLen(token[held:])
 		if n == 0 {
 			return false
@@ -167,8 +163,8 @@ func matchGlob(s *segment, token string) bool {
 	return g == len(glob)
 }
 
-// charLen is the length of the character at the start of s, as Java's "."
-// sees it: 0 for a line end, and a stray byte counts as a character.
+// charLen returns the length of the first character as Java's "." would match it, which is 0 for a line
+// terminator and 1 for an invalid byte.
 func charLen(s string) int {
 	if s[0] < utf8.RuneSelf {
 		if s[0] == '\n' || s[0] == '\r' {
@@ -196,18 +192,17 @@ func hasLineEnd(s string) bool {
 }
 
 const (
-	// maxRegexBytes bounds the regex of one variable.
+	// maxRegexBytes limits the length of one variable's regex.
 	maxRegexBytes = 256
-	// maxRegexSize bounds the program that a segment's regex compiles to; RE2
-	// needs time in proportion to it for every byte of a path. A UUID takes
-	// about 50, \w{1,255} about 500.
+	// maxRegexSize limits a segment's compiled regex, because matching costs that much per byte of the path. A
+	// UUID needs about 50 instructions, and \w{1,255} about 500.
 	maxRegexSize = 600
-	// dot is what Java's "." matches: one character that ends no line.
+	// dot is equivalent to Java's ".", which matches anything but a line terminator.
 	dot = `[^\n\r\x{85}\x{2028}\x{2029}]`
 )
 
-// checkRegex refuses what RE2 cannot do, and what it would take in another
-// sense than the Java regexes that patterns were written for.
+// checkRegex rejects expressions that RE2 doesn't support or would interpret differently from Java, for which
+// the patterns were written.
 func checkRegex(expr string) error {
 	if len(expr) > maxRegexBytes {
 		return fmt.Errorf("%d bytes long, at most %d are allowed", len(expr), maxRegexBytes)
@@ -215,7 +210,7 @@ func checkRegex(expr string) error {
 	if err := checkJavaism(expr); err != nil {
 		return err
 	}
-	// On its own, so that no parenthesis pairs with one from outside.
+	// Parse it alone, so that its parentheses cannot pair with the surrounding ones.
 	_, err := syntax.Parse(expr, syntax.Perl)
 	return regexError(err)
 }
@@ -231,11 +226,11 @@ func regexError(err error) error {
 	return fmt.Errorf("%s: `%s` (RE2 syntax: no look-around, back-references or possessive quantifiers)", bad.Code, bad.Expr)
 }
 
-// checkJavaism finds what both Java and RE2 accept but read differently, or
-// what Java refuses and RE2 takes as plain text.
+// checkJavaism rejects syntax that Java and RE2 interpret differently, or that Java rejects and RE2 treats as a
+// literal.
 func checkJavaism(expr string) error {
 	class := false // inside […]
-	first := 0     // where a "]" would be an ordinary character of the class
+	first := 0     // the position at which "]" is a literal
 	for i := 0; i < len(expr); i++ {
 		rest := expr[i:]
 		switch {
@@ -265,7 +260,7 @@ func checkJavaism(expr string) error {
 	return nil
 }
 
-// escapeLen is the length of the escape at the start of s.
+// escapeLen returns the length of the escape sequence at the start of s.
 func escapeLen(s string, class bool) int {
 	switch {
 	case len(s) < 2:
@@ -295,8 +290,8 @@ func flags(s string) string {
 	return ""
 }
 
-// RepeatLen is the length of the {n}, {n,} or {n,m} of a regular expression at the start of
-// s, or 0. A pattern for paths has variables in braces, too.
+// RepeatLen returns the length of the {n}, {n,} or {n,m} quantifier at the start of s, or 0. It distinguishes
+// quantifiers from variables, which also use braces.
 func RepeatLen(s string) int {
 	digits := func(i int) int {
 		for i < len(s) && s[i] >= '0' && s[i] <= '9' {
@@ -317,9 +312,8 @@ func RepeatLen(s string) int {
 	return 0
 }
 
-// joinRegex makes one anchored expression of a segment and notes which group
-// each variable is. A regex may have groups of its own: Spring matches with
-// them and throws only when it extracts variables; here they just count.
+// joinRegex builds one anchored expression for a segment and records each variable's group. Unlike Spring,
+// which throws when extracting variables, it allows a variable's regex to contain groups.
 func joinRegex(parts []part) (*regexp.Regexp, []variable, error) {
 	var b strings.Builder
 	var variables []variable
@@ -354,7 +348,8 @@ func joinRegex(parts []part) (*regexp.Regexp, []variable, error) {
 	return re, variables, err
 }
 
-// dotsAsJava makes a "." stop at all that ends a line in Java; RE2 knows only \n.
+// dotsAsJava makes "." exclude all of Java's line terminators, not just
+// .
 func dotsAsJava(tree *syntax.Regexp) {
 	if tree.Op == syntax.OpAnyCharNotNL {
 		tree.Op = syntax.OpCharClass

@@ -6,12 +6,10 @@ import (
 	"strings"
 )
 
-// Shadowed finds the routes that no path reaches, since another one of their
-// method matches all the same paths and wins each time. It returns the Index of
-// each and that of its winner. It tells no untruth, but not every truth: a
-// route that several others together leave nothing to is not found. A path that
-// spells out a pattern's own wildcards does not count; nobody sends it.
-// Routes that are wrong are left out.
+// Shadowed finds unreachable routes, whose paths are all matched by a single better route with the same method.
+// It maps the Index of each to the winner's. It has no false positives, but misses routes that are only covered
+// by several others combined. It ignores invalid routes, and paths that literally spell out a pattern's
+// wildcards.
 func Shadowed(routes []Route) map[int]int {
 	methods := map[string][]entry{}
 	for _, r := range routes {
@@ -37,13 +35,12 @@ func Shadowed(routes []Route) map[int]int {
 	return shadowed
 }
 
-// rivals is an index with what is needed to tell whether one pattern always beats
-// another. Patterns are named by their places, which are in the order of weight.
+// rivals extends an index to determine whether one pattern always beats another. Patterns are identified by
+// their position in weight order.
 type rivals struct {
 	*index
-	lastPlain int32 // the heaviest without "**", -1 for none
-	// heaviest is, for each pattern that ends in "/**", the heaviest of those that
-	// are longer, -1 for none.
+	lastPlain int32 // the heaviest pattern without "**", or -1
+	// heaviest maps each pattern that ends in "/**" to the heaviest longer one, or -1.
 	heaviest map[int32]int32
 }
 
@@ -62,8 +59,7 @@ func newRivals(ix *index) *rivals {
 	return r
 }
 
-// alwaysBeats reports whether p never wins where q matches too, whichever
-// others match beside them.
+// alwaysBeats reports whether p never wins when q also matches, regardless of which other patterns match.
 func (r *rivals) alwaysBeats(q, p int32) bool {
 	a, b := r.entries[q].pattern, r.entries[p].pattern
 	switch {
@@ -80,19 +76,18 @@ func (r *rivals) alwaysBeats(q, p int32) bool {
 	case !a.weight.prefix:
 		return true
 	}
-	// Whatever puts q out of the running may itself lose to p.
+	// A pattern that eliminates q might itself lose to p.
 	return r.lastPlain < p && r.heaviest[q] < p
 }
 
-// covers reports whether every path that p matches is one that q matches. It
-// says no where that is not plain to see.
+// covers reports whether q matches every path that p does. It returns false when in doubt.
 func (q *Pattern) covers(p *Pattern) bool {
 	switch {
 	case q.restLast:
 	case p.restLast || endsWithSlash(q.text) != endsWithSlash(p.text):
 		return false
 	}
-	if p.lastStar && !p.rest { // the nothing behind a trailing slash
+	if p.lastStar && !p.rest { // p also matches the empty string after a trailing slash
 		last := len(p.segments) - 1
 		switch {
 		case q.restLast && coversAll(q.segments, p.segments[:last]):
@@ -104,8 +99,8 @@ func (q *Pattern) covers(p *Pattern) bool {
 	return coversAll(q.segments, p.segments)
 }
 
-// coversAll does so for segments. In a pattern of a hundred segments with a
-// "**" at each second one this takes some thousand steps.
+// coversAll is covers for lists of segments. It takes a few thousand steps for a hundred segments of which half
+// are "**".
 func coversAll(q, p []segment) bool {
 	// row[j] says whether q[i:] covers p[j:].
 	row := make([]bool, len(p)+1)
@@ -136,8 +131,7 @@ func (s *segment) covers(p *segment) bool {
 	return s.kind == p.kind && s.text == p.text
 }
 
-// Sample is a path that the pattern matches, of words that no other pattern is
-// likely to name.
+// Sample returns a path that matches the pattern, using words that are unlikely to appear in other patterns.
 func (p *Pattern) Sample() string {
 	const word = "q7f3"
 	var b strings.Builder
@@ -162,7 +156,7 @@ func (p *Pattern) Sample() string {
 	return b.String()
 }
 
-// sampleRegex writes a text that the expression matches, if it is a plain one.
+// sampleRegex writes a string that matches re, provided that re is simple.
 func sampleRegex(b *strings.Builder, re *syntax.Regexp) {
 	switch re.Op {
 	case syntax.OpLiteral:

@@ -8,8 +8,7 @@ import (
 	"strings"
 )
 
-// Route is one endpoint: a method, the pattern of its path, and what Find
-// returns for it.
+// Route is an endpoint's method and path pattern, with the Index that Find returns for it.
 type Route struct {
 	Method  string
 	Pattern string
@@ -22,8 +21,7 @@ type Table struct {
 	methods map[string]*index
 }
 
-// NewTable compiles the routes. Every route that is wrong is in the error, one
-// to a line. The order of the routes has no meaning.
+// NewTable compiles the routes, whose order doesn't matter. The error lists every invalid route, one per line.
 func NewTable(routes []Route) (*Table, error) {
 	type key struct{ method, pattern string }
 	seen := make(map[key]int, len(routes))
@@ -52,16 +50,15 @@ func NewTable(routes []Route) (*Table, error) {
 	}
 	t := &Table{methods: make(map[string]*index, len(entries))}
 	for method, list := range entries {
-		// From here on the place in the list stands for the weight.
+		// From here on, an entry's position represents its weight.
 		slices.SortFunc(list, func(a, b entry) int { return compareWeight(a.pattern, b.pattern) })
 		t.methods[method] = newIndex(list)
 	}
 	return t, nil
 }
 
-// Find returns the Index of the route of exactly this method whose pattern is
-// the best of those that match path. It does not allocate unless a path and
-// the patterns are such that dozens of partial matches go on side by side.
+// Find returns the Index of the best route for the method and path. It only allocates if dozens of partial
+// matches are active at once.
 func (t *Table) Find(method, path string) (index int, ok bool) {
 	ix := t.methods[method]
 	if ix == nil || path == "" || path[0] != '/' {
@@ -74,10 +71,10 @@ func (t *Table) Find(method, path string) (index int, ok bool) {
 	return ix.entries[at].index, true
 }
 
-// none is no entry: worse than any.
+// none means no entry, and ranks after all real ones.
 const none int32 = math.MaxInt32
 
-// unbounded is a number of tokens that no path reaches.
+// unbounded is more tokens than any path can have.
 const unbounded int32 = math.MaxInt32 / 2
 
 // entry is a pattern and the Index of its route.
@@ -86,29 +83,27 @@ type entry struct {
 	index   int
 }
 
-// index holds the patterns of one method as a trie over their segments. Two
-// segments that match the same tokens are one edge: /a/{id}/b and /a/*/c share
-// their first two.
+// index stores one method's patterns in a trie of segments. Equivalent segments share an edge, so /a/{id}/b and
+// /a/*/c share their first two.
 type index struct {
-	entries  []entry          // by weight, so that of two the smaller place is better
-	byText   map[string]int32 // places in entries
+	entries  []entry          // sorted by weight, best first
+	byText   map[string]int32 // positions in entries
 	catchAll int32            // the entry of /**, or none
-	prefixes []int32          // places of those that end in "/**", the longest first
+	prefixes []int32          // positions of the patterns that end in "/**", longest first
 	nodes    []node           // nodes[0] is the root
 }
 
-// node is what the segments from the root to it have matched. Node numbers of
-// 0 mean "no node", for nothing leads back to the root.
+// node is a trie node. As an edge target, 0 means no node, because nothing points to the root.
 type node struct {
 	literals map[string]int32
 	any      int32
-	globs    []edge // tried one after the other
-	rest     int32  // behind a "**"
-	// accept is what matches when the path ends here: [1] if it does so with a
-	// slash, [0] if not. A rest node has the same in both.
+	globs    []edge // tried in sequence
+	rest     int32  // the node after a "**"
+	// accept holds the matches if the path ends here, without ([0]) or with ([1]) a trailing slash. Both are
+	// the same for a rest node.
 	accept [2]found
-	// With fewer than min or more than max tokens to go nothing below can
-	// match. kidMin and kidMax are the same for the nodes one token on.
+	// Nothing below this node can match unless between min and max tokens remain. kidMin and kidMax are the
+	// same bounds for its children.
 	min, max, kidMin, kidMax int32
 }
 
@@ -117,17 +112,16 @@ type edge struct {
 	to      int32
 }
 
-// found is the best entry of each of the three kinds of pattern that have
-// to be told apart.
+// found holds the best match of each of the three kinds of pattern. See compareWeight.
 type found struct {
-	plain  int32 // the place of one without "**" in the text
-	prefix int32 // of one that ends in "/**", as an index into prefixes
-	other  int32 // the place of any other
+	plain  int32 // position of the best pattern without "**"
+	prefix int32 // index in prefixes of the best one that ends in "/**"
+	other  int32 // position of the best other pattern
 }
 
 var foundNothing = found{none, none, none}
 
-// add takes in the entry at a place; rank is its index in prefixes, if it has one.
+// add records the entry at position at. rank is its index in prefixes, if any.
 func (f *found) add(at, rank int32, p *Pattern) {
 	switch {
 	case p.weight.doubles == 0:
@@ -145,8 +139,8 @@ func (f *found) merge(g found) {
 	f.other = min(f.other, g.other)
 }
 
-// best: a pattern that ends in "/**" loses to any without "**"; of several such
-// patterns the longest stands for them; else the weights decide.
+// best picks the winner. A pattern that ends in "/**" loses to any pattern without "**", and otherwise the
+// weights decide.
 func (ix *index) best(f found) int32 {
 	switch {
 	case f.plain != none:
@@ -157,7 +151,7 @@ func (ix *index) best(f found) int32 {
 	return f.other
 }
 
-// newIndex takes entries in the order of their weight.
+// newIndex builds an index from entries sorted by weight.
 func newIndex(entries []entry) *index {
 	ix := &index{entries: entries, byText: make(map[string]int32, len(entries)), catchAll: none}
 	ix.newNode()
@@ -175,7 +169,7 @@ func newIndex(entries []entry) *index {
 	return ix
 }
 
-// rankPrefixes fills in prefixes and returns the index of each place in it.
+// rankPrefixes fills in prefixes and returns the inverse mapping.
 func (ix *index) rankPrefixes() map[int32]int32 {
 	for at, e := range ix.entries {
 		if e.pattern.weight.prefix {
@@ -197,7 +191,7 @@ func (ix *index) newNode() int32 {
 	return int32(len(ix.nodes) - 1)
 }
 
-// globKey finds the edge for a segment without a search among its siblings.
+// globKey identifies an edge, to avoid a linear search among its siblings.
 type globKey struct {
 	from int32
 	kind segmentKind
@@ -266,8 +260,8 @@ func (ix *index) child(cur int32, s *segment, globs map[globKey]int32) int32 {
 	return to
 }
 
-// measure fills in the bounds, from the leaves up: a child always has a higher
-// number than its parent.
+// measure computes the token bounds from the leaves up, relying on children having higher numbers than their
+// parents.
 func (ix *index) measure() {
 	for i := len(ix.nodes) - 1; i >= 0; i-- {
 		n := &ix.nodes[i]
@@ -297,34 +291,31 @@ func (ix *index) measure() {
 	}
 }
 
-// Prefixes finds the longest of several literal paths that a path begins with. It
-// compares whole segments and takes paths apart as a Table does. The zero value has no
-// path. Add must not be called once Find is.
+// Prefixes finds the longest literal prefix of a path. It compares whole segments, which it splits in the same
+// way as Table. The zero value is empty, and Add must not be called after Find.
 type Prefixes struct {
 	nodes  []prefixNode // nodes[0] is the root
-	nested bool         // one of the paths begins with another one
+	nested bool         // one prefix starts with another
 }
 
-// prefixNode is what the segments from the root to it spell. A node number of 0 means
-// "no node".
+// prefixNode is a trie node. As an edge target, 0 means no node.
 type prefixNode struct {
 	next  map[string]int
-	index int // what Find returns, plus 1; 0: no path ends here
+	index int // the prefix's Index plus 1, or 0 if none ends here
 }
 
-// Prefix is what Find has found.
+// Prefix is the result of Find.
 type Prefix struct {
-	// Index is what Add was given.
+	// Index is the value that was passed to Add.
 	Index int
 	// Length is the length of the prefix in bytes, 0 for the path "".
 	Length int
-	// Unclear says that programs could read the beginning of the path differently, and
-	// so come to another one of nested prefixes: a segment is empty or has a semicolon.
+	// Unclear is true if an empty segment or a semicolon could make other programs choose a different one of
+	// the nested prefixes.
 	Unclear bool
 }
 
-// Add takes in a path: "", or segments with a slash in front of each. It reports false,
-// and changes nothing, if the path is there already.
+// Add adds a prefix, which is empty or starts with a slash. It returns false if the prefix already exists.
 func (p *Prefixes) Add(path string, index int) bool {
 	if p.nodes == nil {
 		p.nodes = []prefixNode{{}}
@@ -351,8 +342,7 @@ func (p *Prefixes) Add(path string, index int) bool {
 	return true
 }
 
-// Find returns the longest prefix of a path that begins with a slash. It does not
-// allocate.
+// Find returns the longest prefix of path, which must start with a slash. It does not allocate.
 func (p *Prefixes) Find(path string) (found Prefix, ok bool) {
 	for at, end := 0, 0; len(p.nodes) > 0; {
 		n := &p.nodes[at]

@@ -6,20 +6,19 @@ import (
 	"unicode/utf8"
 )
 
-// Reader finds what a Spec asks for in one body. Its methods do not allocate. The zero value
-// must be started.
+// Reader extracts a Spec's values from one body without allocating. Start must be called first.
 type Reader struct {
 	scanner scanner
 	events  bool
 	line    line
-	// matched is how much of the line so far is the name of the field data; below 0, a byte
-	// order mark may come. mark is how much of the data so far is that of the last event.
+	// matched is how much of the field name "data" the current line has matched, and is negative while a byte
+	// order mark is possible. mark is how much of lastEvent the data has matched.
 	matched, mark int
-	// after is true behind a CR: an LF belongs to it.
+	// after is true after a CR, so that a following LF is skipped.
 	after, done bool
 }
 
-// line is a place in a line of an event stream.
+// line is the position within a line of an event stream.
 type line uint8
 
 const (
@@ -35,13 +34,14 @@ const (
 	lastEvent = "[DONE]"
 )
 
-// Start begins a body: server-sent events, whose data are JSON, or JSON values.
+// Start begins a body, which is a series of JSON values or, if events is true, of server-sent events with JSON
+// data.
 func (r *Reader) Start(spec *Spec, events bool) {
 	r.scanner.start(spec)
 	r.events, r.line, r.matched, r.mark, r.after, r.done = events, fieldName, -len(orderMark), 0, false, false
 }
 
-// Write takes the next bytes of the body, cut anywhere. It keeps none of them.
+// Write scans the next bytes of the body, which may be split anywhere. It doesn't retain p.
 func (r *Reader) Write(p []byte) {
 	if !r.events {
 		r.scanner.write(p)
@@ -64,7 +64,7 @@ func (r *Reader) Write(p []byte) {
 	}
 }
 
-// name takes a byte of the name of a field. It reports false where the byte is not used up.
+// name processes one byte of an event's field name, and reports whether it consumed it.
 func (r *Reader) name(c byte) bool {
 	after := r.after
 	r.after = false
@@ -92,7 +92,7 @@ func (r *Reader) name(c byte) bool {
 
 var lineEnd = []byte{'\n'}
 
-// rest takes what is there of a line behind its name, and returns its length.
+// rest consumes the available part of a line after its field name, and returns its length.
 func (r *Reader) rest(p []byte) int {
 	end := bytes.IndexByte(p, '\n')
 	if end < 0 {
@@ -115,7 +115,7 @@ func (r *Reader) rest(p []byte) int {
 	return end + 1
 }
 
-// see looks for the last event of OpenAI's format.
+// see looks for the final event of an OpenAI stream.
 func (r *Reader) see(data []byte) {
 	for _, c := range data {
 		if r.mark < 0 || r.mark == len(lastEvent) {
@@ -131,11 +131,11 @@ func (r *Reader) see(data []byte) {
 	}
 }
 
-// Done reports whether the event has come that says [DONE]: no numbers follow it.
+// Done reports whether the final [DONE] event has arrived.
 func (r *Reader) Done() bool { return r.done }
 
-// Number is the last number found at the pointers of index i, or the sum over the last list if that is larger. The
-// order of the fields therefore does not matter when a response has both a number and a list of its parts.
+// Number returns the last number found for index i, or the sum over the last list if that is larger. Field
+// order therefore doesn't matter when a response has both a total and a list of its parts.
 func (r *Reader) Number(i int) (n Number, ok bool) {
 	s := &r.scanner
 	return max(s.numbers[i], s.sums[i].total), s.found[i] || s.sums[i].list > 0
@@ -149,23 +149,23 @@ func (r *Reader) Ambiguous() bool { return r.scanner.unclear }
 // that a backend might find fields that the Reader has missed. It checks the bytes outside strings, not the grammar.
 func (r *Reader) Foreign() bool { return r.scanner.foreign }
 
-// Text is the last text found, empty if there is none. It is good until Start.
+// Text returns the last string found, if any. It is valid until the next Start.
 func (r *Reader) Text() []byte { return r.scanner.text.bytes() }
 
-// name is a string of JSON that is read byte by byte. One that is longer than MaxText is none.
+// name decodes a JSON string byte by byte. Strings longer than MaxText are discarded.
 type name struct {
 	text   [MaxText + utf8.UTFMax]byte
 	length int
-	// escaped is true behind a backslash, digits is how many are missing behind \u.
+	// escaped is true after a backslash, and digits counts the hex digits still expected after \u.
 	escaped bool
 	digits  int
 	unit    rune
-	high    rune // the first half of a pair, 0: there is none
+	high    rune // a pending high surrogate, or 0
 }
 
 func (n *name) reset() { n.length, n.escaped, n.digits, n.high = 0, false, 0, 0 }
 
-// bytes is the name, empty if it is too long.
+// bytes returns the string, or nil if it is too long.
 func (n *name) bytes() []byte {
 	if n.length > MaxText {
 		return nil
@@ -173,7 +173,7 @@ func (n *name) bytes() []byte {
 	return n.text[:n.length]
 }
 
-// add takes a byte behind the first quotation mark, and reports whether that is the last one.
+// add processes a byte after the opening quote, and reports whether it was the closing quote.
 func (n *name) add(c byte) (ended bool) {
 	switch {
 	case n.digits > 0:
@@ -213,7 +213,7 @@ func (n *name) putRune(r rune) {
 	}
 }
 
-// putUnit takes a unit of UTF-16.
+// putUnit appends a UTF-16 code unit.
 func (n *name) putUnit(u rune) {
 	if n.high != 0 {
 		if r := utf16.DecodeRune(n.high, u); r != utf8.RuneError {
@@ -227,10 +227,10 @@ func (n *name) putUnit(u rune) {
 		n.high = u
 		return
 	}
-	n.putRune(u) // a half is U+FFFD
+	n.putRune(u) // a lone surrogate becomes U+FFFD
 }
 
-// endPair: the second half of a pair is missing.
+// endPair replaces an unpaired high surrogate.
 func (n *name) endPair() {
 	if n.high != 0 {
 		n.high = 0

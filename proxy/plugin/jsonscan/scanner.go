@@ -6,35 +6,34 @@ import (
 	"strings"
 )
 
-// scanner reads JSON values, one behind the other, whose bytes may be cut anywhere. What is no
-// JSON finds nothing, or something else, and is never an error.
+// scanner incrementally scans a sequence of JSON values. Invalid JSON is never an error, although it may
+// produce missing or wrong results.
 type scanner struct {
 	spec *Spec
-	// numbers are those found, text is the text found.
+	// The values found so far.
 	numbers [MaxNumbers]Number
 	found   [MaxNumbers]bool
 	text    name
-	// sums are the totals over lists, and lists counts the outermost lists that have been summed.
+	// sums holds the totals over lists, and lists counts the outermost lists that have been summed.
 	sums  [MaxNumbers]listSum
 	lists uint64
 	// named has a bit for each depth at which a field on the way to the text has appeared. unclear is true if a
 	// backend might read a different string from the scanner.
 	named   uint16
 	unclear bool
-	// foreign is true if a request has something outside its strings that JSON does not allow there.
+	// foreign is true if a request has bytes outside its strings that are invalid in JSON.
 	foreign bool
 
 	state state
-	// skipped is how deep the scanner is in a value that no pointer leads into.
+	// skipped is the nesting depth within a value that no pointer refers to.
 	skipped int
-	// frames are the objects and lists on the way of a pointer; the first one holds whole values.
+	// frames is the stack of open objects and lists along a pointer. The first frame is the top level.
 	frames [MaxSteps + 2]frame
 	depth  int
-	// word is the name or text that is read, escaped is true behind a backslash in one that is
-	// not.
+	// word is the string being decoded. escaped is true after a backslash in a skipped string.
 	word    name
 	escaped bool
-	// digits are those of the number that is read.
+	// digits holds the number being read.
 	digits [maxDigits]byte
 	length int
 }
@@ -48,23 +47,23 @@ type listSum struct {
 type state uint8
 
 const (
-	between  state = iota // two tokens
-	inName                // of a member
-	inText                // that is looked for
-	inQuoted              // a number in quotation marks, as protobuf accepts and writes them
-	inString              // any other
-	inNumber              // that is looked for
+	between  state = iota // between tokens
+	inName                // in a field name
+	inText                // in the wanted string
+	inQuoted              // in a quoted number, as used by protobuf
+	inString              // in any other string
+	inNumber              // in a wanted number
 )
 
 // frame is an open object or list.
 type frame struct {
 	node *node
-	// value is the node of the value that comes next, nil if no pointer leads there.
+	// value is the node for the next value, or nil if no pointer refers to it.
 	value *node
 	index int // in a list
 	list  bool
 	named bool // in an object: the next string is a name
-	each  bool // a list of whole values
+	each  bool // a top-level list whose items count as top-level values
 	sums  bool // this list or one around it is being summed
 }
 
@@ -73,7 +72,7 @@ func (s *scanner) start(spec *Spec) {
 	s.endValue()
 }
 
-// endValue has a whole value begin, whatever came before.
+// endValue resets the scanner to the top level.
 func (s *scanner) endValue() {
 	s.state, s.skipped, s.depth, s.escaped = between, 0, 0, false
 	s.frames[0] = frame{value: &s.spec.root}
@@ -107,7 +106,7 @@ func (s *scanner) write(p []byte) {
 	}
 }
 
-// skip passes what stands in a value that no pointer leads into, up to a string or its end.
+// skip skips an unwanted value, stopping at a string or at the value's end.
 func (s *scanner) skip(p []byte) int {
 	for i, c := range p {
 		switch c {
@@ -127,7 +126,7 @@ func (s *scanner) skip(p []byte) int {
 	return len(p)
 }
 
-// pass passes a string up to its end.
+// pass skips to the end of a string.
 func (s *scanner) pass(p []byte) int {
 	i := 0
 	if s.escaped {
@@ -157,7 +156,7 @@ func (s *scanner) pass(p []byte) int {
 	}
 }
 
-// read reads a name or a text up to its end.
+// read decodes a string up to its end.
 func (s *scanner) read(p []byte) int {
 	for i, c := range p {
 		if !s.word.add(c) {
@@ -195,7 +194,7 @@ func (s *scanner) noteName(toText *node, name []byte) {
 	s.named |= 1 << depth
 }
 
-// token acts on a byte between the strings and numbers of the values that pointers lead into.
+// token handles a structural byte within a value that a pointer refers to.
 func (s *scanner) token(c byte) {
 	f := &s.frames[s.depth]
 	switch c {
@@ -241,8 +240,8 @@ func (s *scanner) noteLiteral(f *frame, c byte) {
 	}
 }
 
-// open begins an object or a list. The items of a list that is a whole value count as whole
-// values, too: some streams are such a list.
+// open begins an object or a list. The items of a top-level list also count as top-level values, because some
+// streams take that form.
 func (s *scanner) open(n *node, list bool) {
 	if n == nil || len(n.next) == 0 || s.depth+1 == len(s.frames) {
 		s.skipped = 1
@@ -262,10 +261,10 @@ func (s *scanner) open(n *node, list bool) {
 	}
 }
 
-// next has the next member or item begin.
+// next advances to the next field or item.
 func (f *frame) next() {
 	if f.node == nil {
-		return // between whole values
+		return // at the top level
 	}
 	f.value, f.named = nil, !f.list
 	if f.list {
@@ -283,7 +282,7 @@ func (s *scanner) endNumber() {
 	}
 }
 
-// keep notes a number that is looked for.
+// keep records a wanted number.
 func (s *scanner) keep(text []byte) {
 	n, ok := parseNumber(text)
 	if !ok {
@@ -311,24 +310,24 @@ func isNumeric(c byte) bool {
 	return '0' <= c && c <= '9' || c == '-' || c == '+' || c == '.' || c == 'e' || c == 'E'
 }
 
-// Number is a number from 0 to 10^9, in billionths.
+// Number is a fixed-point number from 0 to 10^9, in billionths.
 type Number uint64
 
 const (
 	one = 1_000_000_000
 	// maxNumber is the largest Number.
 	maxNumber = one * one
-	// maxDigits is how many bytes a number may have.
+	// maxDigits limits a number's length in bytes.
 	maxDigits = 40
 )
 
-// Whole is a whole number from 0 to 10^9.
+// Whole converts an integer from 0 to 10^9 to a Number.
 func Whole(n int64) Number { return Number(n) * one }
 
 // IsWhole reports whether the number has no fraction.
 func (n Number) IsWhole() bool { return n%one == 0 }
 
-// parseNumber reads a number of JSON. What is smaller than a billionth is cut off.
+// parseNumber parses a JSON number, truncating it to billionths.
 func parseNumber(text []byte) (n Number, ok bool) {
 	// The value is digits * 10^exponent, in billionths.
 	digits, exponent, i := uint64(0), 9, 0
@@ -353,7 +352,7 @@ func parseNumber(text []byte) (n Number, ok bool) {
 		if digits < maxNumber {
 			digits = digits*10 + uint64(c-'0')
 		} else {
-			exponent++ // the digit is far behind the first one
+			exponent++ // drop an insignificant digit
 		}
 		if point {
 			exponent--
@@ -395,13 +394,13 @@ func scale(digits uint64, exponent int) (Number, bool) {
 	return Number(digits), digits <= maxNumber
 }
 
-// MaxUnits is the most that a Sum comes to.
+// MaxUnits is the largest result of Sum.Units.
 const MaxUnits = 1_000_000_000_000
 
 // Weight is a factor, in millionths.
 type Weight int64
 
-// Sum adds numbers with their weights, without an error of rounding.
+// Sum is an exact weighted sum.
 type Sum struct{ total big.Int }
 
 // Add adds n times weight.
@@ -410,7 +409,7 @@ func (s *Sum) Add(n Number, weight Weight) {
 	s.total.Add(&s.total, term.Mul(term.SetUint64(uint64(n)), big.NewInt(int64(weight))))
 }
 
-// Units is the sum times a weight, rounded up: 0 to MaxUnits.
+// Units returns the sum multiplied by a weight, rounded up and clamped to between 0 and MaxUnits.
 func (s *Sum) Units(times Weight) int64 {
 	const million = 1_000_000
 	scale := new(big.Int).Mul(big.NewInt(one*million), big.NewInt(million))

@@ -1,5 +1,5 @@
-// Package jsonscan finds numbers in JSON bodies, and in server-sent events with JSON, while they
-// pass in pieces. It holds a few hundred bytes of a body of any length.
+// Package jsonscan extracts numbers from streaming JSON bodies and server-sent events. It uses a few hundred
+// bytes of buffer regardless of the body's size.
 package jsonscan
 
 import (
@@ -10,14 +10,14 @@ import (
 	"github.com/tollgate/tollgate/store/config/jsonpointer"
 )
 
-// Bounds of a Spec.
+// Limits on a Spec.
 const (
 	MaxNumbers = 16
 	MaxSteps   = 10
 	MaxText    = 128
 )
 
-// Spec is what is looked for in a body. It is read-only.
+// Spec describes the values to extract from a body. It is immutable.
 type Spec struct {
 	root node
 	// largest is true if the largest integer at a pointer counts, rather than the last one.
@@ -27,10 +27,10 @@ type Spec struct {
 // everyItem is the step of a pointer that selects all items of a list. The numbers found there are summed.
 const everyItem = "*"
 
-// node is a place in a body that a pointer leads to or through.
+// node is one step in the tree of JSON Pointers.
 type node struct {
 	step string
-	// number is the index of the number that stands here, behind 1; 0: none is looked for.
+	// number is the index of the number wanted here plus 1, or 0 if there is none.
 	number int
 	// sum is the same for a number that is added to a sum, because its pointer contains everyItem.
 	sum  int
@@ -40,8 +40,8 @@ type node struct {
 	every, toText *node
 }
 
-// NewSpec looks for numbers: of each, the last one found at any of its pointers counts. text is
-// the pointer to a text; empty: none is looked for. A pointer stands there once for numbers.
+// NewSpec returns a Spec for the given JSON Pointers. Each number has a list of pointers, and the last value
+// found at any of them is used. No pointer may appear twice. text optionally points to a string to extract.
 func NewSpec(numbers [][]string, text string) *Spec {
 	s := &Spec{}
 	if text != "" {
@@ -70,7 +70,7 @@ func NewRequestSpec(numbers [][]string, text string) *Spec {
 	return s
 }
 
-// addNumber adds the rest of a pointer to a number.
+// addNumber adds the remaining steps of a number's pointer.
 func (n *node) addNumber(steps []string, number int, summed bool) {
 	switch {
 	case len(steps) == 0 && summed:
@@ -102,7 +102,7 @@ func (n *node) add(step string) *node {
 // wantsNumber reports whether a pointer to a number ends at n, which may be nil.
 func (n *node) wantsNumber() bool { return n != nil && (n.number > 0 || n.sum > 0) }
 
-// child is the node behind a step, nil if no pointer leads there.
+// child returns the node for a step, or nil.
 func (n *node) child(step []byte) *node {
 	for _, c := range n.next {
 		if c.step == string(step) {
@@ -112,7 +112,7 @@ func (n *node) child(step []byte) *node {
 	return nil
 }
 
-// item is child for an index.
+// item returns the node for a list index, or nil.
 func (n *node) item(i int) *node {
 	var room [20]byte
 	if c := n.child(strconv.AppendInt(room[:0], int64(i), 10)); c != nil || n.every == nil {
@@ -121,24 +121,23 @@ func (n *node) item(i int) *node {
 	return n.every
 }
 
-// MaxEvent is the longest event, in bytes, that an Extra holds. Longer ones pass.
+// MaxEvent is the longest event, in bytes, that Extra buffers. Longer ones pass through.
 const MaxEvent = 64 << 10
 
-// Extra takes the event with the usage out of a stream in OpenAI's format. It holds each event
-// until it is complete.
+// Extra filters the usage event out of an OpenAI stream. It buffers each event until it is complete.
 type Extra struct {
-	// held are the bytes that have come and not gone on; those before sent have gone on.
+	// held buffers the input, of which held[:sent] has already been returned.
 	held []byte
 	sent int
-	// seen is how much of held has been looked at, event and line where the present ones begin.
+	// seen is how much of held has been scanned. event and line are where the current ones start.
 	seen, event, line int
-	// after is true behind a CR: an LF belongs to it.
+	// after is true after a CR, so that a following LF is part of the same line ending.
 	after bool
 	// passing is true for the rest of an event that is too long.
 	passing bool
 }
 
-// Pass takes the next bytes, and returns those that go on, which are good until the next call.
+// Pass takes the next bytes and returns those to forward, which are valid until the next call.
 func (x *Extra) Pass(p []byte) []byte {
 	n := copy(x.held, x.held[x.sent:])
 	x.seen, x.event, x.line, x.sent = x.seen-x.sent, x.event-x.sent, x.line-x.sent, 0
@@ -165,11 +164,11 @@ func (x *Extra) Pass(p []byte) []byte {
 	return x.held[:x.sent]
 }
 
-// endEvent lets the event that ends at seen go on, or takes it out.
+// endEvent keeps or removes the event that ends at seen.
 func (x *Extra) endEvent() {
 	if !x.passing && isExtra(x.held[x.event:x.seen]) {
 		begin := x.event
-		if x.held[begin] == '\n' { // of the CR before
+		if x.held[begin] == '\n' { // part of the previous event's CRLF
 			begin++
 		}
 		x.held = append(x.held[:begin], x.held[x.seen:]...)
@@ -178,13 +177,13 @@ func (x *Extra) endEvent() {
 	x.event, x.passing = x.seen, false
 }
 
-// All is a whole body without the event. It is not used together with the other methods.
+// All filters a complete body. It must not be combined with the other methods.
 func (x *Extra) All(body []byte) []byte {
 	x.Pass(body)
 	return x.held
 }
 
-// Rest is what is held at the end of the body.
+// Rest returns the bytes still buffered at the end of the body.
 func (x *Extra) Rest() []byte { return x.held[x.sent:] }
 
 var (
@@ -192,9 +191,9 @@ var (
 	dataField = []byte("data:")
 )
 
-// isExtra reports whether an event has a usage and no choices.
+// isExtra reports whether an event has usage but no choices.
 func isExtra(event []byte) bool {
-	if !bytes.Contains(event, emptyList) { // nearly all others end here, without being parsed
+	if !bytes.Contains(event, emptyList) { // fast path for nearly all events
 		return false
 	}
 	var data []byte
@@ -215,9 +214,8 @@ const (
 	includeUsage  = "include_usage"
 )
 
-// AskForUsage has a request in OpenAI's format ask for the usage of its stream. It returns the
-// new body in pieces; nil if the request wants no stream, or says itself whether it wants the
-// usage.
+// AskForUsage sets include_usage in a streaming OpenAI request, and returns the new body in pieces. It returns
+// nil if the request is not streaming or already sets that option.
 func AskForUsage(body []byte) [][]byte {
 	d := json.NewDecoder(bytes.NewReader(body))
 	if t, err := d.Token(); err != nil || t != json.Delim('{') {

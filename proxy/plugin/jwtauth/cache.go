@@ -13,15 +13,12 @@ import (
 	"github.com/tollgate/tollgate/store/config/jwks"
 )
 
-// Cache remembers tokens that were good, for all Verifiers of a process, so
-// that a token which comes again is not verified again. Its methods may be
-// called at the same time.
+// Cache remembers verified tokens for all Verifiers in a process. It is safe for concurrent use.
 //
-// It holds digests and a few claims, no tokens, and has a fixed number of places. A token that comes once
-// takes the place of none that comes often: where a set is full, a newcomer has
-// to come twice before it contends, and then it wears the least used one down
-// before it takes that one's place (the admission of TinyLFU, Einziger et al.,
-// ACM TOS 2017, with counters beside the entries).
+// It has a fixed size, and stores digests and selected claims rather than tokens. A token that is seen once
+// never evicts a frequently used one. In a full set, a new token must be seen twice before it competes, and
+// each further miss then decrements the least used entry's count until it can be replaced. This is TinyLFU's
+// admission policy (Einziger et al., ACM TOS 2017), with the counters stored in the entries.
 type Cache struct {
 	sets [1 << setBits]set
 }
@@ -29,20 +26,19 @@ type Cache struct {
 const (
 	setBits = 11
 	ways    = 8
-	// CacheTokens is how many tokens a Cache holds.
+	// CacheTokens is the capacity of a Cache.
 	CacheTokens = ways << setBits
 )
 
 type set struct {
 	mu      sync.Mutex
 	entries [ways]entry
-	// met are the last that have come once, next is where the next one goes.
+	// met is a ring of recently missed tokens, and next is its write position.
 	met  [ways]uint32
 	next uint8
 }
 
-// entry is a token that is good at from and later, and before until, both in
-// seconds of Unix time. The zero entry is good never.
+// entry is a token that is valid in the interval [from, until), in Unix seconds. The zero entry is never valid.
 type entry struct {
 	digest        digest
 	keyGeneration *keyGeneration
@@ -51,17 +47,17 @@ type entry struct {
 	uses          uint8
 }
 
-// isFree tells whether nobody can ask for the entry any more.
+// isFree reports whether the entry has expired or its keys have been replaced.
 func (e *entry) isFree(now int64) bool { return e.until <= now || e.keyGeneration.over.Load() }
 
-// NewCache makes an empty Cache.
+// NewCache returns an empty Cache.
 func NewCache() *Cache { return new(Cache) }
 
 func (c *Cache) set(d *digest) *set {
 	return &c.sets[binary.LittleEndian.Uint64(d[:])&(1<<setBits-1)]
 }
 
-// get is what is kept of a token that is known and good at a time, or nil.
+// get returns the cached token if it is valid at now, or nil.
 func (c *Cache) get(d *digest, now int64) *Token {
 	s := c.set(d)
 	s.mu.Lock()
@@ -81,8 +77,7 @@ func (c *Cache) get(d *digest, now int64) *Token {
 	return nil
 }
 
-// add takes a token in, if there is room or it is worth more than another. uses of
-// the entry are 0.
+// add caches a token, subject to the admission policy. fresh.uses must be 0.
 func (c *Cache) add(fresh entry, now int64) {
 	s := c.set(&fresh.digest)
 	s.mu.Lock()
@@ -111,8 +106,7 @@ func (c *Cache) add(fresh entry, now int64) {
 	}
 }
 
-// hasMet reports whether a token has come before, not long ago, and remembers
-// that it has.
+// hasMet reports whether a token was seen recently, and records it.
 func (s *set) hasMet(d *digest) bool {
 	short := binary.LittleEndian.Uint32(d[8:])
 	for _, m := range s.met {
@@ -125,8 +119,8 @@ func (s *set) hasMet(d *digest) bool {
 	return false
 }
 
-// interval is from when until when claims that were found good are, in whole
-// seconds of Unix time that are within: at its borders a token is verified again.
+// interval returns the validity period of verified claims in Unix seconds. It rounds inwards, so that a token
+// is verified again near either boundary.
 func (c *claims) interval(skew time.Duration) (from, until int64) {
 	from = math.MinInt64
 	if nbf, err := c.GetNotBefore(); err == nil && nbf != nil {
@@ -138,14 +132,13 @@ func (c *claims) interval(skew time.Duration) (from, until int64) {
 	return from, until
 }
 
-// keyGeneration is a time in which a Verifier has the same keys. When one of its providers has other
-// keys, the next era begins, and the tokens of the last one are forgotten: the key of such a
-// token may have been withdrawn.
+// keyGeneration is a period during which a Verifier's keys don't change. When any provider's keys change, a new
+// generation starts and cached tokens are forgotten, because their key may have been revoked.
 type keyGeneration struct {
-	// digester has a key of its own, so that no other era finds the tokens of this one. It is
-	// nil if the process may not use it (FIPS 140 only); then nothing is remembered.
+	// digester has a random key, so that generations cannot find each other's tokens. It is nil in FIPS
+	// 140-only mode, which disables caching.
 	digester cipher.AEAD
-	// sets are the keys by provider; nil where there never were any.
+	// sets holds each provider's keys, or nil if they have never been available.
 	sets []*jwks.Set
 	over atomic.Bool
 }
@@ -163,7 +156,7 @@ func newKeyGeneration(providers []Provider) *keyGeneration {
 	return e
 }
 
-// current is the era of the keys that the providers have now.
+// current returns the generation for the providers' current keys.
 func (v *Verifier) current() *keyGeneration {
 	for {
 		now := v.keyGeneration.Load()
@@ -185,17 +178,16 @@ func (e *keyGeneration) lasts(providers []Provider) bool {
 	return true
 }
 
-// digest is of a token, and of the era in which it was found good.
+// digest identifies a token within a key generation.
 //
-// It is the tag of AES-GCM over the token. That takes a quarter of the time of SHA-256, which
-// would be most of what a known token costs. Under a secret key the tag is a universal hash: two
-// tokens have the same one with a probability below 2^-100, whoever chooses them. The nonce may
-// repeat because nobody ever sees a tag.
+// It is the token's AES-GCM tag, which is four times faster than SHA-256, which would otherwise dominate the
+// cost of a cache hit. Under a secret key the tag is a universal hash, so even chosen tokens collide with a
+// probability below 2^-100. Reusing the nonce is safe because tags are never revealed.
 type digest [16]byte
 
 var noNonce [12]byte
 
-// digest writes that of a token into d.
+// digest writes a token's digest to d.
 func (e *keyGeneration) digest(d *digest, token []byte) {
 	e.digester.Seal(d[:0], noNonce[:], nil, token)
 }

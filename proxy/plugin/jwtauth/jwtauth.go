@@ -1,9 +1,8 @@
-// Package jwtauth checks the tokens of requests (plugin JWT): JWTs signed with a secret of
-// the domain, or with the keys of identity providers. It also makes tokens for tests and
-// the command line.
+// Package jwtauth verifies tokens for the JWT plugin, using either the API's secret or the keys of identity
+// providers. It also issues tokens for tests and the command line.
 //
-// Parsing and signatures are golang-jwt's; what of it has to be switched on or
-// put right, and why, stands beside the code.
+// It relies on golang-jwt for parsing and signatures. Comments explain where that library's defaults have to be
+// tightened.
 package jwtauth
 
 import (
@@ -21,27 +20,27 @@ import (
 	"github.com/tollgate/tollgate/store/config/jwks"
 )
 
-// MaxTokenBytes is the longest token that is looked at where a secret key checks it. Ours:
-// the original names no bound. Tokens of providers may be as long as a header.
+// MaxTokenBytes limits tokens that are verified with a secret key. The TOAST gateway documents no such limit.
+// Tokens from providers are only limited by the header size.
 const MaxTokenBytes = 8 << 10
 
-// Config says which tokens a Verifier accepts.
+// Config configures a Verifier.
 type Config struct {
-	// SecretKey checks HS256 tokens. Issuer is then the required iss, Audience has the values
-	// of which aud needs one; both may be empty.
+	// SecretKey verifies HS256 tokens. If Issuer is set, iss must equal it, and if Audience is set, aud must
+	// contain one of its values.
 	SecretKey, Issuer string
 	Audience          []string
-	// Providers sign the tokens if SecretKey is empty.
+	// Providers are used if SecretKey is empty.
 	Providers []Provider
 	// ClockSkew is the leeway for exp and nbf.
 	ClockSkew time.Duration
-	// Keep is what is kept of a good token.
+	// Keep selects the claims to retain from valid tokens.
 	Keep Keep
-	// Cache remembers good tokens; it may be nil. No other Verifier finds them there.
+	// Cache, if set, caches valid tokens. Entries are private to each Verifier.
 	Cache *Cache
 }
 
-// Verifier checks the tokens of one domain. It is safe for concurrent use.
+// Verifier verifies one API's tokens. It is safe for concurrent use.
 type Verifier struct {
 	cfg           Config
 	secret        any // a []byte, boxed once
@@ -50,26 +49,25 @@ type Verifier struct {
 	keyGeneration atomic.Pointer[keyGeneration]
 }
 
-// check is what one token is checked with: golang-jwt asks a function without
-// arguments what the time is, so a parser can serve one call at a time.
+// check is the state for verifying one token. Each needs a separate parser, because golang-jwt gets the time
+// from a callback without arguments.
 type check struct {
 	parser        *jwt.Parser
 	claims        claims
 	now           time.Time
 	digest        digest
 	keyGeneration *keyGeneration
-	// renew is the provider whose newer keys may accept the token, negative for none.
+	// renew is the provider whose keys should be refreshed for this token, or negative.
 	renew int
 }
 
-// New makes the Verifier of a secret key. Where issuer is not empty, a token's
-// iss must equal it. clockSkew is the leeway for exp and nbf. An empty key,
-// which a deployed domain cannot have, accepts nothing.
+// New returns a Verifier for a secret key. If issuer is set, a token's iss must equal it. clockSkew is the
+// leeway for exp and nbf. An empty key, which a deployed API cannot have, rejects everything.
 func New(secretKey, issuer string, clockSkew time.Duration) *Verifier {
 	return Open(Config{SecretKey: secretKey, Issuer: issuer, ClockSkew: clockSkew})
 }
 
-// Open makes a Verifier. It accepts nothing without a secret key and providers.
+// Open returns a Verifier. With neither a secret key nor providers, it rejects everything.
 func Open(cfg Config) *Verifier {
 	v := &Verifier{cfg: cfg, secret: []byte(cfg.SecretKey), algorithms: jwks.Algorithms}
 	v.keyGeneration.Store(newKeyGeneration(cfg.Providers))
@@ -80,11 +78,11 @@ func Open(cfg Config) *Verifier {
 	v.checks.New = func() any {
 		c := &check{}
 		c.parser = jwt.NewParser(
-			// Never what the token says: "none", or another hash, or a public key as a secret.
+			// Don't let the token choose "none", another hash, or a public key as the secret.
 			jwt.WithValidMethods(v.algorithms),
-			// Without it a token with no exp is good for ever.
+			// Otherwise a token without exp would never expire.
 			jwt.WithExpirationRequired(),
-			// Without it several spellings of a signature are good.
+			// Otherwise a signature would have several valid encodings.
 			jwt.WithStrictDecoding(),
 			jwt.WithIssuer(issuer), // "" checks nothing
 			jwt.WithLeeway(cfg.ClockSkew),
@@ -95,7 +93,7 @@ func Open(cfg Config) *Verifier {
 	return v
 }
 
-// Verify is Check for who only wants to know the outcome.
+// Verify is like Check, but returns only the outcome.
 func (v *Verifier) Verify(authorization []byte, now time.Time) Reason {
 	if _, rejection := v.Check(authorization, now, false); rejection != nil {
 		return rejection.Reason
@@ -103,12 +101,11 @@ func (v *Verifier) Verify(authorization []byte, now time.Time) Reason {
 	return OK
 }
 
-// Check checks the value of a request's Authorization, nil where there is
-// none, by the node's clock: a token, bare or after "Bearer ". At exp plus
-// clockSkew a token has expired, at nbf minus clockSkew it is good. Check does
-// not keep its argument. A refusal is nil for a good token.
+// Check verifies the token in an Authorization value, with or without a "Bearer " prefix. A token is valid from
+// nbf minus the clock skew, and expires at exp plus the clock skew. The Rejection is nil for a valid token, and
+// the argument is not retained.
 //
-// If ask is true, Check waits for newer keys of a provider that a token may need.
+// If ask is true, Check may wait for a provider's keys to be refreshed.
 func (v *Verifier) Check(authorization []byte, now time.Time, ask bool) (*Token, *Rejection) {
 	if len(authorization) == 0 {
 		return nil, missing
@@ -127,7 +124,7 @@ func (v *Verifier) Check(authorization []byte, now time.Time, ask bool) (*Token,
 	}
 }
 
-// checkOnce checks a token with the keys that there are.
+// checkOnce verifies a token with the current keys.
 func (v *Verifier) checkOnce(c *check, token []byte, now time.Time) (*Token, *Rejection) {
 	c.renew, c.keyGeneration = -1, v.current()
 	remembers := v.cfg.Cache != nil && c.keyGeneration.digester != nil
@@ -137,13 +134,12 @@ func (v *Verifier) checkOnce(c *check, token []byte, now time.Time) (*Token, *Re
 			return good, nil
 		}
 	}
-	if bytes.ContainsAny(token, "\r\n") { // golang-jwt's decoder skips line ends wherever they are
+	if bytes.ContainsAny(token, "\r\n") { // golang-jwt's decoder would ignore them
 		return nil, malformed
 	}
 	c.now, c.claims = now, claims{}
-	defer func() { c.claims = claims{} }() // the pool keeps nothing of the token
-	// The signature is checked before any claim, so that nobody learns whether
-	// a forged token would have expired.
+	defer func() { c.claims = claims{} }() // don't keep claims in the pool
+	// The signature is checked before any claim, so that errors reveal nothing about a forged token's claims.
 	parsed, err := c.parser.ParseWithClaims(string(token), &c.claims, func(t *jwt.Token) (any, error) { return v.keyOf(c, t) })
 	if err != nil {
 		rejection := rejectionOf(err)
@@ -168,9 +164,8 @@ func (v *Verifier) checkOnce(c *check, token []byte, now time.Time) (*Token, *Re
 
 var errCritical = errors.New("the token has critical extensions")
 
-// keyOf refuses a token with "crit", which says that it means something else
-// to whoever does not understand the extensions it names (RFC 7515 4.1.11).
-// golang-jwt ignores it.
+// keyOf returns the verification key. It rejects tokens with a "crit" header, which golang-jwt ignores, because
+// they depend on extensions that we don't understand (RFC 7515 4.1.11).
 func (v *Verifier) keyOf(c *check, t *jwt.Token) (any, error) {
 	if _, critical := t.Header["crit"]; critical {
 		return nil, errCritical
@@ -181,8 +176,7 @@ func (v *Verifier) keyOf(c *check, t *jwt.Token) (any, error) {
 	return v.publicKey(c, t)
 }
 
-// bare takes the scheme off, in any case and with any number of spaces behind
-// it (RFC 9110 11.1, RFC 6750 2.1).
+// bare strips the Bearer scheme, in any case and with any number of spaces (RFC 9110 11.1, RFC 6750 2.1).
 func bare(authorization []byte) []byte {
 	const scheme = "Bearer"
 	if len(authorization) > len(scheme) && authorization[len(scheme)] == ' ' &&
@@ -195,24 +189,22 @@ func bare(authorization []byte) []byte {
 // Reason is the outcome of Verify.
 type Reason uint8
 
-// The outcomes in the order of the checks, which clients see in
-// the message: docs/compatibility.md.
+// The possible outcomes, in the order of the checks. Clients see them in the error message (see
+// docs/compatibility.md).
 const (
-	// OK is a request whose token is good.
+	// OK means that the token is valid.
 	OK Reason = iota
-	// AuthorizationEmpty is a request with no Authorization or an empty one.
+	// AuthorizationEmpty means that the token is missing or empty.
 	AuthorizationEmpty
-	// Expired is a token that is authentic, but whose exp and the leeway after
-	// it have passed, whatever else is wrong with its claims.
+	// Expired means that an authentic token has expired, regardless of any other problems with its claims.
 	Expired
-	// Invalid is anything else.
+	// Invalid covers all other failures.
 	Invalid
-	// NoKeys is a token that nobody can judge: this node has never had the keys of its
-	// issuer.
+	// NoKeys means that this node has never obtained the issuer's keys.
 	NoKeys
 )
 
-// String is what the error code table of the seed has in parentheses.
+// String returns the text that appears in parentheses in the error message.
 func (r Reason) String() string {
 	switch r {
 	case OK:
@@ -227,17 +219,17 @@ func (r Reason) String() string {
 	return "Invalid authorization"
 }
 
-// Rejection says which check a token has not passed.
+// Rejection describes why a token was rejected.
 type Rejection struct {
 	Reason Reason
 	text   string
 }
 
-// Error is a sentence for people. It has no word of the token, and no character that a quoted
-// text of a header needs to escape.
+// Error returns a human-readable reason. It contains nothing from the token, and needs no escaping in a quoted
+// header value.
 func (r *Rejection) Error() string { return r.text }
 
-// The refusals.
+// The possible rejections.
 var (
 	missing       = rejection(AuthorizationEmpty, "the request has no token")
 	twice         = rejection(Invalid, "the request has several tokens")
@@ -265,14 +257,14 @@ func rejection(reason Reason, text string) *Rejection {
 	return r
 }
 
-// Rejections lists all that Check returns.
+// Rejections returns every possible Rejection.
 func Rejections() []*Rejection { return rejections }
 
-// Twice is the refusal of a request with several tokens, of which programs behind the gateway
-// could read another one.
+// Twice returns the rejection for a request with several tokens, of which a backend might read an unverified
+// one.
 func Twice() *Rejection { return twice }
 
-// rejectionOf finds the check in an error of golang-jwt, which may name several.
+// rejectionOf maps a golang-jwt error, which may have several causes, to a Rejection.
 func rejectionOf(err error) *Rejection {
 	var own *Rejection
 	switch {
@@ -284,7 +276,7 @@ func rejectionOf(err error) *Rejection {
 		return badAlgorithm
 	case errors.Is(err, jwt.ErrTokenSignatureInvalid):
 		return badSignature
-	case errors.Is(err, jwt.ErrTokenExpired): // among others
+	case errors.Is(err, jwt.ErrTokenExpired): // takes precedence over other claim errors
 		return expired
 	case errors.Is(err, jwt.ErrTokenNotValidYet):
 		return early
@@ -298,25 +290,25 @@ func rejectionOf(err error) *Rejection {
 	return malformed
 }
 
-// Provider is who signs tokens.
+// Provider is an identity provider that signs tokens.
 type Provider struct {
-	// Issuer is the iss of its tokens; empty is any, also none.
+	// Issuer is the required iss. If empty, any issuer or none is accepted.
 	Issuer string
-	// Audience has the values of which a token needs one; empty accepts any.
+	// Audience, if set, lists the accepted audiences.
 	Audience []string
 	Keys     Keys
 }
 
-// Keys has the keys of a provider. Every request calls it, many at the same time.
+// Keys supplies a provider's keys. It is called concurrently, on every request.
 type Keys interface {
-	// Current is the newest set, nil if there never was one. It does not block.
+	// Current returns the latest set without blocking, or nil if there has never been one.
 	Current() *jwks.Set
-	// Renew reports whether there is another set than old, which may be nil. It may wait for
-	// one, for a bounded time.
+	// Renew reports whether a set other than old, which may be nil, is available. It may wait a limited time
+	// for one.
 	Renew(old *jwks.Set) bool
 }
 
-// Fixed is a set that never changes.
+// Fixed is a key set that never changes.
 type Fixed struct{ Set *jwks.Set }
 
 // Current implements Keys.
@@ -325,8 +317,7 @@ func (f Fixed) Current() *jwks.Set { return f.Set }
 // Renew implements Keys.
 func (Fixed) Renew(*jwks.Set) bool { return false }
 
-// publicKey is the key that a token needs, or several, of which one must have signed it. The token's
-// iss selects the provider.
+// publicKey returns the candidate keys for a token, from the provider that its iss selects.
 func (v *Verifier) publicKey(c *check, t *jwt.Token) (any, error) {
 	i, err := v.provider(&c.claims)
 	if err != nil {
@@ -341,7 +332,7 @@ func (v *Verifier) publicKey(c *check, t *jwt.Token) (any, error) {
 	keys, sure, err := set.Find(id, t.Method.Alg())
 	switch {
 	case err == nil && !sure:
-		// A provider without key IDs shows a new key only by a signature that is wrong.
+		// Without key IDs, a bad signature is the only sign of a new key.
 		c.renew = i
 	case errors.Is(err, jwks.ErrUnknown):
 		c.renew = i
@@ -361,7 +352,7 @@ func (v *Verifier) publicKey(c *check, t *jwt.Token) (any, error) {
 	return all, nil
 }
 
-// provider finds the provider of a token by its claims, which nobody has checked yet.
+// provider selects a provider based on the token's unverified claims.
 func (v *Verifier) provider(c *claims) (int, error) {
 	issuer, err := c.GetIssuer()
 	if err != nil {
@@ -375,17 +366,17 @@ func (v *Verifier) provider(c *claims) (int, error) {
 	return 0, otherIssuer
 }
 
-// accepts reports whether the algorithm of a token is one that keys are for.
+// accepts reports whether the token's algorithm is allowed.
 func (v *Verifier) accepts(t *jwt.Token) bool {
 	return t != nil && t.Method != nil && slices.Contains(v.algorithms, t.Method.Alg())
 }
 
-// isAudience reports whether a token is for this API. Cognito's access tokens have no aud,
-// but client_id.
+// isAudience reports whether a token is intended for this API. It falls back to client_id, because Cognito's
+// access tokens have no aud.
 func (v *Verifier) isAudience(c *claims) bool {
 	wanted := v.cfg.Audience
 	if v.cfg.SecretKey == "" {
-		i, _ := v.provider(c) // as for its key
+		i, _ := v.provider(c) // already succeeded in publicKey
 		wanted = v.cfg.Providers[i].Audience
 	}
 	if len(wanted) == 0 {
@@ -403,10 +394,9 @@ func (v *Verifier) isAudience(c *claims) bool {
 	return json.Unmarshal(raw, &several) == nil && slices.ContainsFunc(several, func(s string) bool { return slices.Contains(wanted, s) })
 }
 
-// Issue makes a token that a Verifier with the same key and issuer accepts from
-// now until ttl later, in whole seconds; a ttl below zero makes one that has
-// expired. An empty issuer leaves iss out. extra are further claims, which
-// cannot be exp, iat or iss.
+// Issue creates a token that a Verifier with the same key and issuer accepts for ttl, in whole seconds. A
+// negative ttl creates an expired token, and an empty issuer omits iss. extra adds claims other than exp, iat
+// and iss.
 func Issue(secretKey, issuer string, ttl time.Duration, now time.Time, extra map[string]any) (string, error) {
 	if secretKey == "" {
 		return "", errors.New("the secret key is empty")

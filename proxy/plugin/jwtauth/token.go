@@ -16,42 +16,41 @@ import (
 	"github.com/tollgate/tollgate/store/config/jsonpointer"
 )
 
-// maxKept is how many bytes of a token a Cache keeps at most. Tokens with more are checked
-// each time.
+// maxKept limits the retained bytes per cached token. Larger tokens are verified every time.
 const maxKept = 4 << 10
 
-// Keep says what of good tokens is kept. Names of claims that begin with a slash are JSON
-// Pointers (RFC 6901).
+// Keep selects what to retain from valid tokens. Claim names that start with a slash are JSON Pointers (RFC
+// 6901).
 type Keep struct {
-	// Claims are those that quotas go by.
+	// Claims lists the claims that quotas use.
 	Claims []string
-	// Headers are sent to the backend.
+	// Headers lists the claims to forward to the backend.
 	Headers []ClaimHeader
-	// Scopes are the claims with scopes; nil means scope and scp.
+	// Scopes lists the claims that hold scopes. The default is scope and scp.
 	Scopes []string
 }
 
-// scopeClaims have the scopes of most providers.
+// scopeClaims are the claims that most providers use for scopes.
 var scopeClaims = []string{"scope", "scp"}
 
-// ClaimHeader is a header with the value of a claim.
+// ClaimHeader maps a claim to a header.
 type ClaimHeader struct{ Name, Claim string }
 
-// Token is what is kept of a good token. It is read-only: many requests share it.
+// Token holds the retained parts of a valid token. It is shared between requests and must not be modified.
 type Token struct {
-	// Claims has the values of Keep.Claims: the content of a string, or the JSON of a number or a
-	// boolean. A list of exactly one string counts as that string. Other values are left out.
+	// Claims holds the values of Keep.Claims, as a string's content or the JSON of a number or boolean. A list
+	// of exactly one string counts as that string, and other values are omitted.
 	Claims map[string][]byte
-	// Headers are lines of the wire. Lists are joined by commas.
+	// Headers holds HTTP/1.1 lines. List values are joined with commas.
 	Headers []byte
-	// Scopes are those of the claims in Keep.Scopes.
+	// Scopes holds the scopes from the claims in Keep.Scopes.
 	Scopes []string
 }
 
 // HasScope reports whether a token has a scope.
 func (t *Token) HasScope(scope string) bool { return slices.Contains(t.Scopes, scope) }
 
-// nothing is kept of many tokens.
+// nothing is shared by all tokens that have nothing to retain.
 var nothing = &Token{}
 
 func (k *Keep) of(c *claims) *Token {
@@ -97,7 +96,7 @@ func (t *Token) size() int {
 	return n
 }
 
-// find is the claim of a name, nil if there is none.
+// find returns the named claim, or nil.
 func (c *claims) find(name string) json.RawMessage {
 	if !strings.HasPrefix(name, "/") {
 		return c.all[name]
@@ -110,8 +109,7 @@ func (c *claims) find(name string) json.RawMessage {
 	return raw
 }
 
-// inside is a member of an object, or the item of a list at an index in decimal digits
-// without a zero in front.
+// inside returns an object's field, or a list's item for a decimal index without leading zeros.
 func inside(raw json.RawMessage, step string) json.RawMessage {
 	var members map[string]json.RawMessage
 	var items []json.RawMessage
@@ -137,7 +135,7 @@ func unwrapSingle(raw json.RawMessage) json.RawMessage {
 	return raw
 }
 
-// text is the text of a string, a number or a truth value.
+// text converts a JSON string, number or boolean to a string.
 func text(raw json.RawMessage) (s string, ok bool) {
 	switch {
 	case len(raw) == 0 || raw[0] == '{' || raw[0] == '[' || string(raw) == "null":
@@ -148,7 +146,7 @@ func text(raw json.RawMessage) (s string, ok bool) {
 	return s, json.Unmarshal(raw, &s) == nil
 }
 
-// headerValue is a claim as a header has it, empty if it cannot be in one.
+// headerValue formats a claim as a header value, or returns "" if that is impossible.
 func headerValue(raw json.RawMessage) string {
 	if len(raw) == 0 || raw[0] != '[' {
 		return line(raw)
@@ -157,7 +155,7 @@ func headerValue(raw json.RawMessage) string {
 	_ = json.Unmarshal(raw, &items)
 	var kept []string
 	for _, item := range items {
-		// A comma would make two items of one, such as a role that the client does not have.
+		// A comma would split the item in two, which could grant the client an extra role.
 		if s := line(item); s != "" && !strings.Contains(s, ",") {
 			kept = append(kept, s)
 		}
@@ -165,7 +163,7 @@ func headerValue(raw json.RawMessage) string {
 	return strings.Join(kept, ",")
 }
 
-// line is a text that has no control character.
+// line is like text, but returns "" if the value has control characters.
 func line(raw json.RawMessage) string {
 	s, _ := text(raw)
 	if strings.ContainsFunc(s, unicode.IsControl) {
@@ -174,7 +172,7 @@ func line(raw json.RawMessage) string {
 	return s
 }
 
-// scopes reads a claim with scopes: a text with spaces between them (RFC 8693 4.2), or a list.
+// scopes parses a scope claim, which is a space-separated string (RFC 8693 4.2) or a list.
 func scopes(raw json.RawMessage) []string {
 	if s, ok := text(raw); ok {
 		return strings.Fields(s)
@@ -184,18 +182,15 @@ func scopes(raw json.RawMessage) []string {
 	return list
 }
 
-// claims are the claims that decide, as the token has them. golang-jwt's own
-// would not do: RegisteredClaims takes "EXP" for exp and a string for a number,
-// and both it and MapClaims convert numbers beyond int64 as the processor
-// pleases.
+// claims holds a token's raw claims. golang-jwt's types are too lax: RegisteredClaims accepts "EXP" for exp and
+// strings for numbers, and both it and MapClaims convert numbers beyond int64 in a platform-dependent way.
 type claims struct {
 	exp, nbf, iss json.RawMessage
 	all           map[string]json.RawMessage
 }
 
-// UnmarshalJSON takes claims by their exact names. Of a name that stands twice
-// the last counts (RFC 7519 4). Bytes that are not UTF-8 are read differently by
-// everybody, and JSON is UTF-8 (RFC 8259 8.1).
+// UnmarshalJSON matches claim names exactly, and the last duplicate wins (RFC 7519 4). It rejects invalid
+// UTF-8, which parsers interpret differently (RFC 8259 8.1).
 func (c *claims) UnmarshalJSON(b []byte) error {
 	if !utf8.Valid(b) {
 		return errNotUTF8
@@ -214,8 +209,7 @@ func (c *claims) GetExpirationTime() (*jwt.NumericDate, error) { return numericD
 // GetNotBefore implements jwt.Claims.
 func (c *claims) GetNotBefore() (*jwt.NumericDate, error) { return numericDate(c.nbf) }
 
-// GetIssuer implements jwt.Claims. golang-jwt asks only where an issuer is
-// configured.
+// GetIssuer implements jwt.Claims. golang-jwt only calls it if an issuer is configured.
 func (c *claims) GetIssuer() (iss string, err error) {
 	if c.iss == nil {
 		return "", nil
@@ -223,18 +217,16 @@ func (c *claims) GetIssuer() (iss string, err error) {
 	return iss, json.Unmarshal(c.iss, &iss)
 }
 
-// GetIssuedAt implements jwt.Claims; iat decides nothing.
+// GetIssuedAt implements jwt.Claims. iat is ignored.
 func (c *claims) GetIssuedAt() (*jwt.NumericDate, error) { return nil, nil }
 
-// GetSubject implements jwt.Claims; sub decides nothing.
+// GetSubject implements jwt.Claims. sub is ignored.
 func (c *claims) GetSubject() (string, error) { return "", nil }
 
-// GetAudience implements jwt.Claims. Verifier reads aud itself, which decides only where an
-// audience is configured.
+// GetAudience implements jwt.Claims. It returns nothing, because isAudience checks aud.
 func (c *claims) GetAudience() (jwt.ClaimStrings, error) { return nil, nil }
 
-// lastSecond is the end of the year 9999. Nobody means a later date, and a token
-// that is good for ever is what exp is there to prevent.
+// lastSecond is the end of the year 9999. A later exp is either an error or defeats the purpose of expiry.
 const lastSecond = 253402300799
 
 var (
@@ -242,14 +234,12 @@ var (
 	errNoDate  = errors.New("a date is no number of seconds since 1970, or is behind the year 9999")
 )
 
-// numericDate reads a NumericDate (RFC 7519 2), nil where there is none.
-// Fractions count. Numbers below zero are refused: nobody means a date before
-// 1970.
+// numericDate parses an optional NumericDate (RFC 7519 2), including fractions. It rejects dates before 1970.
 func numericDate(raw json.RawMessage) (*jwt.NumericDate, error) {
 	if raw == nil {
 		return nil, nil
 	}
-	if raw[0] < '0' || raw[0] > '9' { // it is JSON: a string, null, -1, …
+	if raw[0] < '0' || raw[0] > '9' { // valid JSON, but not a non-negative number
 		return nil, errNoDate
 	}
 	seconds, _ := strconv.ParseFloat(string(raw), 64) // +Inf where out of range
@@ -260,13 +250,13 @@ func numericDate(raw json.RawMessage) (*jwt.NumericDate, error) {
 	return &jwt.NumericDate{Time: time.Unix(int64(whole), int64(part*1e9))}, nil
 }
 
-// ed25519Method is EdDSA by the name that RFC 9864 gives it.
+// ed25519Method is EdDSA under its RFC 9864 name.
 type ed25519Method struct{ *jwt.SigningMethodEd25519 }
 
 // Alg implements jwt.SigningMethod.
 func (ed25519Method) Alg() string { return "Ed25519" }
 
-// golang-jwt finds algorithms only in its own list.
+// golang-jwt only accepts registered algorithms.
 func init() {
 	method := ed25519Method{jwt.SigningMethodEdDSA}
 	jwt.RegisterSigningMethod(method.Alg(), func() jwt.SigningMethod { return method })

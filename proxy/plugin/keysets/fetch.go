@@ -22,17 +22,17 @@ import (
 	"github.com/tollgate/tollgate/store/config/jwks"
 )
 
-// maxResponse bounds the answers of providers in bytes.
+// maxResponse limits a provider's response, in bytes.
 const maxResponse = 1 << 20
 
-// got is a set that was fetched.
+// got is a fetched key set.
 type got struct {
 	keys  *jwks.Set
 	text  []byte
 	lives time.Duration
 }
 
-// get fetches the keys, and the discovery document if its last reading is old or may be wrong.
+// get fetches the keys. It first refreshes the discovery document if that is old or the last fetch failed.
 func (s *Set) get(ctx context.Context) (*got, error) {
 	from := s.source.URL
 	if from == "" {
@@ -56,7 +56,7 @@ func (s *Set) get(ctx context.Context) (*got, error) {
 	return g, nil
 }
 
-// discover reads where the keys are.
+// discover returns the jwks_uri from the discovery document.
 func (s *Set) discover(ctx context.Context) (string, error) {
 	provider, err := oidc.NewProvider(oidc.ClientContext(ctx, s.sets.client), s.source.Issuer)
 	if err != nil {
@@ -78,7 +78,7 @@ func (s *Set) discover(ctx context.Context) (string, error) {
 	return document.KeysURL, nil
 }
 
-// fetch reads a JWK set.
+// fetch downloads a JWK set.
 func (s *Sets) fetch(ctx context.Context, from string) (*got, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, from, nil)
 	if err != nil {
@@ -104,7 +104,7 @@ func (s *Sets) fetch(ctx context.Context, from string) (*got, error) {
 	return &got{keys, text, lifetime(resp.Header.Values("Cache-Control"))}, nil
 }
 
-// lifetime is the time until the next fetch, by Cache-Control within the bounds.
+// lifetime returns the time until the next fetch, based on Cache-Control and clamped to the refresh limits.
 func lifetime(cacheControl []string) time.Duration {
 	lives := refresh
 	for directive := range strings.SplitSeq(strings.ToLower(strings.Join(cacheControl, ",")), ",") {
@@ -121,7 +121,7 @@ func lifetime(cacheControl []string) time.Duration {
 	return min(max(lives, minRefresh), maxRefresh)
 }
 
-// bounded is a transport for providers: only to what is allowed, and with short answers.
+// bounded is a transport that enforces the URL policy and the response size limit.
 type bounded struct {
 	http.RoundTripper
 	allowed func(*url.URL) error
@@ -146,7 +146,7 @@ type boundedBody struct {
 	left int
 }
 
-// Read fails behind maxResponse bytes.
+// Read fails after maxResponse bytes.
 func (b *boundedBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	if b.left -= n; b.left < 0 {
@@ -155,7 +155,7 @@ func (b *boundedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// short cuts an error, which may repeat the answer of the provider.
+// short truncates an error, which may include the provider's response.
 func short(err error) error {
 	const most = 300
 	if text := err.Error(); len(text) > most {
@@ -164,13 +164,12 @@ func short(err error) error {
 	return err
 }
 
-// unneeded is the age at which a file is removed: a node that runs writes the files of its
-// providers with each fetch.
+// unneeded is the age at which a stored key set is deleted. Those in use are rewritten on every fetch.
 const unneeded = 90 * 24 * time.Hour
 
 const suffix = ".json"
 
-// stored is a file with the last good keys of a provider.
+// stored is the file format for a provider's last valid keys.
 type stored struct {
 	Source  Source          `json:"source"`
 	Fetched time.Time       `json:"fetched"`
@@ -182,7 +181,7 @@ func (s *Set) path() string {
 	return filepath.Join(s.sets.cfg.Dir, hex.EncodeToString(name[:16])+suffix)
 }
 
-// load reads the keys of an earlier run; nil: there are none.
+// load reads the stored keys. It returns nil if there are none.
 func (s *Set) load() (*jwks.Set, time.Time, error) {
 	text, err := os.ReadFile(s.path())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -202,7 +201,7 @@ func (s *Set) load() (*jwks.Set, time.Time, error) {
 	return keys, in.Fetched, err
 }
 
-// save writes the keys. A crash leaves the old file or the new one.
+// save writes the keys atomically.
 func (s *Set) save(text []byte) error {
 	out, err := json.Marshal(stored{s.source, time.Now(), text})
 	if err != nil {
@@ -226,8 +225,7 @@ func (s *Set) save(text []byte) error {
 	return err
 }
 
-// removeOld removes the files of providers that no domain has named for a long time, and what
-// crashes have left.
+// removeOld deletes long-unused key sets and temporary files left by crashes.
 func removeOld(dir string) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

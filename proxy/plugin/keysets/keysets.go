@@ -1,5 +1,5 @@
-// Package keysets fetches the key sets of identity providers and keeps them fresh. All
-// domains of a node that name the same provider share one set.
+// Package keysets fetches and refreshes the key sets of identity providers. All APIs on a node that use the
+// same provider share one set.
 package keysets
 
 import (
@@ -16,18 +16,18 @@ import (
 	"github.com/tollgate/tollgate/store/config/jwks"
 )
 
-// Config is what Sets need.
+// Config configures Sets.
 type Config struct {
-	// Transport makes the requests. It should bound the time to connect.
+	// Transport sends the requests. It should have a connect timeout.
 	Transport http.RoundTripper
-	// Allowed says why no request may go to a URL; nil allows all.
+	// Allowed returns an error if a URL must not be fetched. If nil, every URL is allowed.
 	Allowed func(*url.URL) error
-	// Dir is the folder that keeps the last good sets; empty: nothing keeps them.
+	// Dir, if set, is the directory that stores the last valid key sets.
 	Dir    string
 	Logger *slog.Logger
 }
 
-// Sets are the key sets that a node needs. Its methods may be called at the same time.
+// Sets manages a node's key sets. It is safe for concurrent use.
 type Sets struct {
 	cfg      Config
 	client   *http.Client
@@ -37,15 +37,15 @@ type Sets struct {
 	users map[Source]*Set
 }
 
-// Source says where the keys of a provider are. One of the two fields is empty.
+// Source locates a provider's keys. Exactly one field is set.
 type Source struct {
-	// Issuer is the URL whose discovery document names the URL of the keys.
+	// Issuer is the base URL for OpenID Connect discovery.
 	Issuer string
-	// URL is that of the keys.
+	// URL is the key set's URL.
 	URL string
 }
 
-// String is the URL that people know.
+// String returns the configured URL.
 func (s Source) String() string {
 	if s.URL != "" {
 		return s.URL
@@ -53,12 +53,12 @@ func (s Source) String() string {
 	return s.Issuer
 }
 
-// New makes Sets without any set. It removes files that nobody has needed for months.
+// New returns an empty Sets, and deletes stored key sets that have been unused for months.
 func New(cfg Config) *Sets {
 	s := &Sets{cfg: cfg, users: map[Source]*Set{}}
 	s.client = &http.Client{
 		Transport: &bounded{cfg.Transport, cfg.Allowed},
-		// The provider names its URLs itself. A redirect would lead past what is allowed.
+		// Following redirects could bypass the URL policy, and providers publish their exact URLs.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	s.failures = prometheus.NewCounterVec(prometheus.CounterOpts{Namespace: "tollgate", Subsystem: "proxy", Name: "key_set_failures_total",
@@ -69,8 +69,7 @@ func New(cfg Config) *Sets {
 	return s
 }
 
-// Use is the set of a source, the same for the same. It is fetched from now on, until Release
-// has been called as often as Use.
+// Use returns the shared set for a source. It is refreshed until every Use has a matching Release.
 func (s *Sets) Use(source Source) *Set {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -83,7 +82,7 @@ func (s *Sets) Use(source Source) *Set {
 	return set
 }
 
-// Release ends a use. The keys that a set has stay readable.
+// Release undoes one Use. The set's keys remain readable.
 func (s *Sets) Release(set *Set) {
 	s.mu.Lock()
 	set.uses--
@@ -110,46 +109,45 @@ func (s *Sets) open(source Source) *Set {
 }
 
 const (
-	// interval is the least time between two fetches that tokens ask for, and between failed ones
-	// while there are no keys.
+	// interval is the minimum time between fetches triggered by tokens, and the retry interval while there are
+	// no keys.
 	interval = 10 * time.Second
-	// timeout is how long a token waits for the end of a pause.
+	// timeout is the longest that a request waits for the next fetch to start.
 	timeout = time.Second
-	// fetchTimeout bounds a fetch, with the discovery document.
+	// fetchTimeout limits a fetch, including discovery.
 	fetchTimeout = 5 * time.Second
-	// The time until the next fetch: by default, and its bounds.
+	// The default, minimum and maximum refresh intervals.
 	refresh, minRefresh, maxRefresh = 10 * time.Minute, time.Minute, time.Hour
 )
 
-// Set is the keys of one provider. It implements jwtauth.Keys.
+// Set implements jwtauth.Keys for one provider.
 type Set struct {
 	sets     *Sets
 	source   Source
 	log      *slog.Logger
 	failures prometheus.Counter
-	uses     int // under Sets.mu
+	uses     int // guarded by Sets.mu
 
 	keys atomic.Pointer[jwks.Set]
 
 	stop context.CancelFunc
-	over chan struct{} // closed when nothing is fetched any more
-	wake chan struct{} // due has changed
+	over chan struct{} // closed when fetching has stopped
+	wake chan struct{} // signals that due has changed
 
 	mu sync.Mutex
-	// due is when the next fetch begins, next ends with it.
+	// due is when the next fetch starts, and next represents that fetch.
 	due  time.Time
 	next *round
-	// running is the fetch that is under way, nil for none.
+	// running is the fetch in progress, if any.
 	running *round
-	// asked is when the last fetch began that a token has asked for.
+	// asked is when a token last triggered a fetch.
 	asked time.Time
-	// fresh is when the keys were last fetched, or since when they are needed.
+	// fresh is when the keys were last fetched or, failing that, first needed.
 	fresh time.Time
-	// keysURL is where the discovery document has put the keys, as it was read at found.
+	// keysURL is the discovered jwks_uri, and found is when it was read.
 	keysURL string
 	found   time.Time
-	// failed is how many fetches have failed since the last good one, problem is why the last
-	// of them did.
+	// failed counts consecutive failures, and problem is the latest error.
 	failed  int
 	problem error
 }
@@ -159,7 +157,7 @@ type round struct{ done chan struct{} }
 
 func newRound() *round { return &round{make(chan struct{})} }
 
-// begin takes the last good keys from the disk.
+// begin loads the last valid keys from disk.
 func (s *Set) begin() {
 	s.due, s.fresh, s.next = time.Now(), time.Now(), newRound()
 	if s.sets.cfg.Dir == "" {
@@ -177,8 +175,8 @@ func (s *Set) begin() {
 // Current implements jwtauth.Keys.
 func (s *Set) Current() *jwks.Set { return s.keys.Load() }
 
-// Renew implements jwtauth.Keys. It waits for a fetch that is under way, and for one more,
-// unless a token has asked for one in the last 10 s.
+// Renew implements jwtauth.Keys. It waits for any fetch in progress, and then triggers another unless a token
+// has done so in the last 10 seconds.
 func (s *Set) Renew(old *jwks.Set) bool {
 	for s.keys.Load() == old {
 		wait := s.ask()
@@ -194,7 +192,7 @@ func (s *Set) Renew(old *jwks.Set) bool {
 	return true
 }
 
-// ask is the fetch that a token has to wait for; nil: there is none.
+// ask returns the fetch to wait for, scheduling one if allowed, or nil.
 func (s *Set) ask() *round {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -258,7 +256,7 @@ func (s *Set) run(ctx context.Context) {
 	}
 }
 
-// fetch gets the keys once. It returns the time until they are due again.
+// fetch fetches the keys once and returns the time until the next fetch.
 func (s *Set) fetch(ctx context.Context) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
@@ -282,10 +280,10 @@ func (s *Set) fetch(ctx context.Context) time.Duration {
 	return got.lives
 }
 
-// miss counts a fetch that has failed. The keys that there are stay.
+// miss handles a failed fetch, keeping the existing keys.
 func (s *Set) miss(ctx context.Context, err error) time.Duration {
 	if context.Cause(ctx) == context.Canceled {
-		return interval // nobody needs the keys any more
+		return interval // the set was released
 	}
 	s.failures.Inc()
 	hasKeys := s.keys.Load() != nil
@@ -294,7 +292,7 @@ func (s *Set) miss(ctx context.Context, err error) time.Duration {
 	s.problem = err
 	failed := s.failed
 	if !hasKeys {
-		s.asked = time.Now() // each token would ask again at once
+		s.asked = time.Now() // otherwise the next token would trigger a retry immediately
 	}
 	s.mu.Unlock()
 	if failed&(failed-1) == 0 { // 1, 2, 4, 8, …
@@ -306,13 +304,13 @@ func (s *Set) miss(ctx context.Context, err error) time.Duration {
 	return interval
 }
 
-// close ends the fetches.
+// close stops fetching.
 func (s *Set) close() {
 	s.stop()
 	<-s.over
 }
 
-// Problem is why the last fetch has failed; nil if it has not.
+// Problem returns the error from the last fetch, if any.
 func (s *Set) Problem() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

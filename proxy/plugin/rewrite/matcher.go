@@ -13,37 +13,30 @@ import (
 )
 
 const (
-	// maxProgram bounds the instructions that an expression compiles to; the
-	// time for a match is at most in proportion to it and to the path. Literal
-	// text takes one a byte, {name} 4, \d{1,100} about 200. At this bound the
-	// dearest patterns take some 10 ns for each byte of a path and each
-	// instruction.
+	// maxProgram limits the compiled size of an expression, because matching time is proportional to it. A
+	// literal needs one instruction per byte, {name} needs 4, and \d{1,100} about 200. The worst patterns take
+	// about 10 ns per instruction per byte of the path.
 	maxProgram = 600
-	// maxMarks bounds the bits of memory that a match may take, 32 KiB. Paths
-	// that would take more are matched by package regexp, which allocates: with
-	// n variables or stars, from about 260,000/n bytes on.
+	// maxMarks limits a match's bitmap to 32 KiB. Longer paths fall back to package regexp, which allocates.
+	// With n variables or stars, that happens at about 260,000/n bytes.
 	maxMarks = 1 << 18
 )
 
-// matcher matches whole texts against an expression, as package regexp does
-// with \A(?:…)\z. It runs the same program (package regexp/syntax) with the same
-// preference, but without allocating: regexp makes a slice for every match.
+// matcher matches a whole string like package regexp does with \A(?:…)\z. It runs the same program with the
+// same preferences, but doesn't allocate.
 //
-// It goes down one way through the program after the other and never twice
-// through the same instruction at the same place, so that its time is linear in
-// the text. To know that, it is enough to look where ways meet; only those
-// instructions have marks.
+// It backtracks, but never visits an instruction twice at the same position, so it runs in linear time. Only
+// the instructions where branches join need to be marked as visited.
 type matcher struct {
 	program *syntax.Prog
-	// marked gives each instruction where ways meet its number among them, -1
-	// to all others.
+	// marked numbers the join instructions, and is -1 for all others.
 	marked []int32
 	marks  int
 	slow   *regexp.Regexp
 }
 
-// job is a way still to be gone: from an instruction at a place in the text. A
-// negative pc is ^i: bounds[i] gets back the value it had, at.
+// job is a branch to try later, from instruction pc at position at. A negative pc instead restores bounds[^pc]
+// to at.
 type job struct{ pc, at int32 }
 
 func newMatcher(expr string) (*matcher, error) {
@@ -67,9 +60,9 @@ func newMatcher(expr string) (*matcher, error) {
 	return m, nil
 }
 
-// mark numbers the instructions where ways meet.
+// mark numbers the instructions where branches join.
 func (m *matcher) mark() {
-	ways := make([]int, len(m.program.Inst)) // that lead to each instruction
+	ways := make([]int, len(m.program.Inst)) // incoming edges per instruction
 	ways[m.program.Start]++
 	for i := range m.program.Inst {
 		switch inst := &m.program.Inst[i]; inst.Op {
@@ -120,8 +113,8 @@ func (m *matcher) match(s *scratch) bool {
 	return false
 }
 
-// follow goes a way to its end: true if that is a match of the whole text. The
-// other ways it sees are left in s.jobs, the preferred ones on top.
+// follow runs one branch and reports whether it matches the whole text. It pushes the alternatives onto s.jobs,
+// with the preferred ones on top.
 func (m *matcher) follow(s *scratch, j job) bool {
 	pc, at := j.pc, int(j.at)
 	for {
@@ -165,8 +158,8 @@ func (m *matcher) follow(s *scratch, j job) bool {
 	}
 }
 
-// around is what can be said of the place between two characters. Only line
-// ends and ASCII letters make a difference, so that bytes do.
+// around returns the empty-width assertions that hold at a position. They only depend on ASCII, so there is no
+// need to decode runes.
 func around(text []byte, at int) syntax.EmptyOp {
 	before, after := rune(-1), rune(-1)
 	if at > 0 {
@@ -187,8 +180,8 @@ func (m *matcher) matchSlowly(s *scratch) bool {
 	return bounds != nil
 }
 
-// escape takes an escape over, but not \12: to Java the second group, to RE2 a
-// line end.
+// escape translates an escape sequence. It rejects ones such as \12, which is a back-reference in Java but
+// octal in RE2.
 func (t *translator) escape(rest string) error {
 	switch {
 	case len(rest) < 2:
@@ -196,7 +189,7 @@ func (t *translator) escape(rest string) error {
 	case rest[1] >= '1' && rest[1] <= '9':
 		return t.here(`the back-reference \%c: RE2 has none`, rest[1])
 	case rest[1] == 'Q':
-		// Text that is one piece to RE2 would hide its percent signs.
+		// Expand the quoted text so that its percent-escapes are decoded.
 		quoted, _, _ := strings.Cut(rest[2:], `\E`)
 		end := min(2+len(quoted)+2, len(rest))
 		decoded, err := decodeText(quoted)
@@ -217,10 +210,9 @@ func (t *translator) escape(rest string) error {
 	return nil
 }
 
-// class takes a character class over. Java joins and intersects classes within
-// classes where RE2 sees plain characters.
+// class copies a character class. It rejects nesting and intersection, which RE2 would treat as literals.
 func (t *translator) class(rest string) error {
-	first := 1 // where a "]" would be an ordinary character of the class
+	first := 1 // the position at which "]" is a literal
 	if strings.HasPrefix(rest, "[^") {
 		first = 2
 	}
@@ -242,8 +234,7 @@ func (t *translator) class(rest string) error {
 	return t.here(`"[" is not closed`)
 }
 
-// percent translates a run of percent-encoded bytes into the characters they
-// stand for, since a path is matched decoded.
+// percent decodes a run of percent-encoded bytes, because paths are matched in decoded form.
 func (t *translator) percent(rest string) error {
 	n := 0
 	for {

@@ -12,8 +12,8 @@ import (
 	"github.com/tollgate/tollgate/proxy/route"
 )
 
-// translate turns a uriPattern into an expression of RE2 with the same groups,
-// and lists their names, "" where one has none.
+// translate converts a uriPattern to an RE2 expression with the same groups. It also returns their names, with
+// "" for unnamed groups.
 func translate(pattern string) (expr string, groups []string, err error) {
 	if err := checkText(pattern); err != nil {
 		return "", nil, err
@@ -22,7 +22,7 @@ func translate(pattern string) (expr string, groups []string, err error) {
 	if err := t.regex(false); err != nil {
 		return "", nil, err
 	}
-	// On its own, so that no parenthesis pairs with one put around it.
+	// Parse it alone, so that its parentheses cannot pair with the surrounding ones.
 	if err := wellFormed(t.out.String()); err != nil {
 		return "", nil, err
 	}
@@ -38,7 +38,7 @@ func wellFormed(expr string) error {
 	return err
 }
 
-// translator goes through a pattern once, from left to right.
+// translator translates a pattern in a single pass.
 type translator struct {
 	text   string
 	at     int
@@ -46,8 +46,7 @@ type translator struct {
 	groups []string
 }
 
-// regex translates up to the end of the text, or the end of the variable whose
-// regex it is.
+// regex translates up to the end of the pattern or of the enclosing variable.
 func (t *translator) regex(variable bool) error {
 	for t.at < len(t.text) {
 		var err error
@@ -77,18 +76,18 @@ func (t *translator) regex(variable bool) error {
 	return nil
 }
 
-// copy takes n bytes over as they are.
+// copy copies n bytes unchanged.
 func (t *translator) copy(n int) {
 	t.out.WriteString(t.text[t.at : t.at+n])
 	t.at += n
 }
 
-// here puts the place into an error.
+// here returns an error that includes the current position.
 func (t *translator) here(format string, args ...any) error {
 	return fmt.Errorf("at byte %d: %w", t.at, fmt.Errorf(format, args...))
 }
 
-// open takes an opening parenthesis over and notes the group, if it is one.
+// open translates an opening parenthesis and records any capture group.
 func (t *translator) open(rest string, variable bool) error {
 	if !strings.HasPrefix(rest, "(?") {
 		t.groups = append(t.groups, "")
@@ -164,7 +163,7 @@ func (t *translator) variable(name string) error {
 	return nil
 }
 
-// name notes a group with a name.
+// name records a named group.
 func (t *translator) name(name string) error {
 	if !isName(name) {
 		return t.here(`%q is no name for a group or variable: a letter or "_", then letters, digits and any of "_-.", and braces are \{ and \} where they are characters`, name)
@@ -186,16 +185,14 @@ func isName(s string) bool {
 	return s != ""
 }
 
-// piece is text as it goes out and the group whose content follows it, 0 for
-// none.
+// piece is literal text followed by a group reference, or 0 for none.
 type piece struct {
 	text  string
 	group int
 }
 
-// parseForm parses a rewriteUri for a pattern with these groups; groups[0] is
-// the first group's name, "" where it has none. query is what stands behind the
-// first question mark, nil where there is none.
+// parseForm parses a rewriteUri, given the names of the pattern's groups. query is the part after the first
+// question mark, or nil.
 func parseForm(form string, groups []string) (path, query []piece, err error) {
 	if err := checkText(form); err != nil {
 		return nil, nil, err
@@ -219,7 +216,7 @@ func parseForm(form string, groups []string) (path, query []piece, err error) {
 	return path, query, checkQuery(query)
 }
 
-// parsePieces parses a part of a form that begins at byte from of it.
+// parsePieces parses the part of a rewriteUri that starts at byte offset from.
 func parsePieces(form string, from int, groups []string) ([]piece, error) {
 	var pieces []piece
 	var text strings.Builder
@@ -259,7 +256,7 @@ func parsePieces(form string, from int, groups []string) ([]piece, error) {
 	return pieces, nil
 }
 
-// namedReference reads the {name} at the start of s.
+// namedReference parses the {name} at the start of s.
 func namedReference(s string, groups []string) (group, length int, err error) {
 	end := strings.IndexByte(s, '}')
 	if end < 0 {
@@ -273,7 +270,7 @@ func namedReference(s string, groups []string) (group, length int, err error) {
 	return at + 1, end + 1, nil
 }
 
-// numberedReference reads the %1 or %% at the start of s; the group is 0 for %%.
+// numberedReference parses the %1 or %% at the start of s. The group is 0 for %%.
 func numberedReference(s string, groups []string) (group, length int, err error) {
 	switch {
 	case len(s) > 1 && s[1] == '%':
@@ -291,8 +288,7 @@ func numberedReference(s string, groups []string) (group, length int, err error)
 	return group, 2, nil
 }
 
-// writeEncoded writes a character of a rewriteUri; what is not ASCII goes out
-// percent-encoded.
+// writeEncoded writes a character, percent-encoding it if it is not ASCII.
 func writeEncoded(to *strings.Builder, character string) {
 	if len(character) == 1 {
 		to.WriteString(character)
@@ -303,8 +299,8 @@ func writeEncoded(to *strings.Builder, character string) {
 	}
 }
 
-// checkPieces finds what would make every result malformed. In the place of
-// groups it puts an x, which is no hex digit and no dot.
+// checkPieces rejects a template whose result would always be malformed. It substitutes x for each group,
+// because that is neither a hex digit nor a dot.
 func checkPieces(pieces []piece) error {
 	var sample []byte
 	for _, p := range pieces {
@@ -313,7 +309,7 @@ func checkPieces(pieces []piece) error {
 		}
 		sample = append(sample, p.text...)
 		if p.group > 0 {
-			if len(sample) == 0 { // it has to bring the slash
+			if len(sample) == 0 { // a leading group must supply the slash
 				sample = append(sample, '/')
 			}
 			sample = append(sample, 'x')
@@ -325,7 +321,7 @@ func checkPieces(pieces []piece) error {
 	return nil
 }
 
-// checkQuery finds what no query may hold, whatever the groups do.
+// checkQuery rejects a query template that is invalid regardless of its groups.
 func checkQuery(pieces []piece) error {
 	for _, p := range pieces {
 		if err := checkDecoded(p.text); err != nil {
@@ -340,14 +336,14 @@ func checkQuery(pieces []piece) error {
 	return nil
 }
 
-// appendQueryText appends what a group holds, as the client spelled it in a path,
-// as a value of a query: it adds no field and ends none.
+// appendQueryText escapes a piece of the client's path as a query value, so that it cannot add or end a
+// parameter.
 func appendQueryText(dst, text []byte) []byte {
 	const hex = "0123456789ABCDEF"
 	for _, c := range text {
 		switch {
 		case c >= 'a' && c <= 'z', c >= 'A' && c <= 'Z', c >= '0' && c <= '9', c == '-', c == '.', c == '_', c == '~',
-			c == '%': // of an encoded character
+			c == '%': // already encoded
 			dst = append(dst, c)
 		default:
 			dst = append(dst, '%', hex[c>>4], hex[c&15])

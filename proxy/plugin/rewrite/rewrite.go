@@ -1,24 +1,18 @@
-// Package rewrite changes the path that goes to the backend (plugin
-// URI_REWRITE).
+// Package rewrite implements the path rewriting rules of the URI_REWRITE plugin.
 //
-// A uriPattern is a regular expression in RE2's syntax that must match the
-// whole path behind /{domainKey}, without the query. It is one outside of
-// groups too, as in the original: "." is any character, "\." the point. Beside
-// the groups (…) and (?<name>…) it has {name}, which is ([^/]+), and
-// {name:regex}, which is (regex); all of them are numbered by where they begin.
-// What Java's regular expressions have and RE2 has not is refused, and so is
-// what both take but read differently.
+// A uriPattern is an RE2 regular expression that must match the whole path after /{domainKey}, without the
+// query. As in the TOAST gateway, this includes the text outside groups, so "." matches any character. Besides
+// (…) and (?<name>…), it supports {name} for ([^/]+) and {name:regex} for (regex). All groups are numbered by
+// their starting position. Java syntax that RE2 lacks or interprets differently is rejected.
 //
-// A rewriteUri is literal text with %1 to %9 and {name} for what the groups
-// hold, nothing for a group that took no part, and %% for a percent sign. %20
-// is therefore group 2 and a zero; an encoded space is %%20. It begins with a slash
-// or a group. What stands behind its first question mark is a query, in which
-// what groups hold is encoded as a value.
+// A rewriteUri is literal text in which %1 to %9 and {name} insert groups, and %% is a percent sign. This means
+// that %20 is group 2 followed by a zero, and an encoded space is written %%20. An unmatched group inserts
+// nothing. The template must start with a slash or a group. Anything after its first question mark is a query,
+// where groups are escaped as values.
 //
-// A path is matched with its percent-encoding decoded once, like endpoint
-// patterns, so that no other spelling of a path escapes its rewrite. What a group holds is inserted as the client spelled it.
-// Text such as %20 or %ED%95%9C in a uriPattern, outside of […], means the
-// character it encodes.
+// Like endpoint patterns, rules match the percent-decoded path, so they cannot be bypassed with a different
+// encoding. Groups are inserted as the client encoded them. Outside character classes, escapes such as %20 in a
+// uriPattern mean the character that they encode.
 package rewrite
 
 import (
@@ -34,21 +28,19 @@ import (
 )
 
 const (
-	// MaxBytes is the longest uriPattern and the longest rewriteUri. Ours.
+	// MaxBytes limits the length of a uriPattern and of a rewriteUri.
 	MaxBytes = 512
-	// maxResult is the longest result, unless the path was more than half as
-	// long: %1%1%1… must not make a request of megabytes.
+	// maxResult limits the result, so that %1%1%1… cannot produce a huge request. The result may always be
+	// twice as long as the path.
 	maxResult = 16 << 10
 )
 
 var (
-	// ErrPattern is wrapped by errors about a uriPattern; its text is the
-	// seed's for calls of such a domain.
+	// ErrPattern is wrapped by errors in a uriPattern. Its text matches the TOAST gateway's.
 	ErrPattern = errors.New("20005 URI Pattern's syntax is invalid")
-	// ErrForm is wrapped by errors about a rewriteUri; its text is the seed's.
+	// ErrForm is wrapped by errors in a rewriteUri. Its text matches the TOAST gateway's.
 	ErrForm = errors.New("20006 Rewrite URI's syntax is invalid")
-	// ErrResult is wrapped by the errors of Append: what the client sent and
-	// the rewriteUri together make no path that may be sent on.
+	// ErrResult is wrapped by Append's errors if the rewritten path is unsafe to forward.
 	ErrResult = errors.New("the rewritten path is malformed")
 )
 
@@ -57,11 +49,10 @@ var (
 type Rewrite struct {
 	matcher *matcher
 	form    []piece
-	query   []piece // nil where the form has none
+	query   []piece // nil if the template has no query
 }
 
-// Compile compiles a uriPattern and its rewriteUri. Its error wraps ErrPattern
-// or ErrForm and says what is wrong; of two that are wrong it names the pattern.
+// Compile compiles a rule. The error wraps ErrPattern or, if the pattern is valid, ErrForm.
 func Compile(uriPattern, rewriteURI string) (*Rewrite, error) {
 	expr, groups, err := translate(uriPattern)
 	if err != nil {
@@ -78,24 +69,20 @@ func Compile(uriPattern, rewriteURI string) (*Rewrite, error) {
 	return &Rewrite{matcher: m, form: form, query: query}, nil
 }
 
-// Check returns the error of Compile, whose text begins with the code and the
-// message that calls would be answered with: for warnings at import.
+// Check validates a rule, for warnings at import time. The error starts with the code and message that requests
+// would receive.
 func Check(uriPattern, rewriteURI string) error {
 	_, err := Compile(uriPattern, rewriteURI)
 	return err
 }
 
-// Append appends to dst what path becomes and reports whether the pattern
-// matched it. If it did not, or there is an error, dst comes back as it was. The
-// result has a question mark and a query behind the path where the form has one.
+// Append appends the rewritten path, including any query from the template, and reports whether the pattern
+// matched. If it didn't, or on error, dst is returned unchanged.
 //
-// path is the path behind /{domainKey} as the client spelled it, checked by the
-// gate, without the query; it must not overlap dst. An error wraps ErrResult, or
-// ErrForm where the form has left the first slash to a group that has none.
+// path is the validated raw path after /{domainKey}, without the query, and must not overlap dst. The error
+// wraps ErrResult, or ErrForm if a leading group did not supply the first slash.
 //
-// Append allocates only where dst must grow, where a path is so long for its
-// pattern that the matching is left to package regexp (see maxMarks), and in
-// errors.
+// Append only allocates to grow dst, for errors, and for very long paths (see maxMarks).
 func (r *Rewrite) Append(dst, path []byte) (out []byte, matched bool, err error) {
 	s := scratches.Get().(*scratch)
 	defer s.release()
@@ -132,12 +119,9 @@ func (r *Rewrite) Append(dst, path []byte) (out []byte, matched bool, err error)
 	return out, true, nil
 }
 
-// faultOf says why a path must not be sent on, "" if it may. The rules are
-// those of the gate for what a client sends: groups put together, such as
-// /{a}/{b} made into /{a}{b}, can come to what no client could have sent.
-// That percent-encoded bytes are UTF-8
-// needs no check here: the gate has checked the path, groups begin and end
-// between characters, and so does the text of a rewriteUri.
+// faultOf returns the reason why a path is unsafe to forward, or "". It repeats the checks for client requests,
+// because joining groups, as in /{a}{b}, can produce a path that no client could have sent. UTF-8 needs no
+// check, since the path and the template are both valid and groups never split a character.
 func faultOf(path []byte) string {
 	if len(path) == 0 || path[0] != '/' {
 		return `does not begin with "/"`
@@ -180,28 +164,26 @@ func faultOf(path []byte) string {
 	return ""
 }
 
-// scratch is what one Append works with.
+// scratch is the working memory for one Append.
 type scratch struct {
-	// text is the path with its percent-encoding decoded. offsets says where in
-	// the path each byte of text begins, and where its end is; it is empty
-	// where nothing was encoded.
+	// text is the decoded path. offsets maps each of its positions, including the end, to the raw path, and is
+	// empty if nothing was encoded.
 	text    []byte
 	offsets []int32
-	decoded []byte // keeps the memory of text
-	// bounds are where the groups of a match begin and end in text, -1 where
-	// a group took no part.
+	decoded []byte // backs text
+	// bounds holds each group's start and end in text, or -1 if it didn't match.
 	bounds []int32
 	// marks and jobs belong to the matcher.
 	marks []uint64
 	jobs  []job
 }
 
-// maxKept bounds what a scratch holds on to, in entries of its largest slice.
+// maxKept limits the slice capacity of a pooled scratch.
 const maxKept = 1 << 15
 
 var scratches = sync.Pool{New: func() any { return new(scratch) }}
 
-// release gives s back, unless an outsize path has made it large.
+// release returns s to the pool, unless a long path has made it large.
 func (s *scratch) release() {
 	s.text = nil
 	if max(cap(s.decoded), cap(s.offsets), cap(s.jobs)) <= maxKept {
@@ -229,7 +211,7 @@ func (s *scratch) read(path []byte) {
 	s.text = s.decoded
 }
 
-// group is what a group holds, as path spells it; nothing for group 0.
+// group returns a group's text from the raw path, or nil for group 0.
 func (s *scratch) group(path []byte, n int) []byte {
 	from, to := s.bounds[2*n], s.bounds[2*n+1]
 	if from < 0 || n == 0 {
@@ -241,7 +223,7 @@ func (s *scratch) group(path []byte, n int) []byte {
 	return path[from:to]
 }
 
-// checkDecoded refuses percent-encoded text that the gate would not let in.
+// checkDecoded rejects percent-encoded text that would be invalid in a request.
 func checkDecoded(text string) error {
 	var decoded []byte
 	for i := 0; i < len(text); i++ {
@@ -263,7 +245,7 @@ func checkDecoded(text string) error {
 	return nil
 }
 
-// checkText is what uriPattern and rewriteUri have in common.
+// checkText applies the checks that uriPattern and rewriteUri share.
 func checkText(s string) error {
 	switch {
 	case s == "":
@@ -281,17 +263,16 @@ func checkText(s string) error {
 	return nil
 }
 
-// isControl counts the line and paragraph separators too, as the gate does.
+// isControl includes the line and paragraph separators, as package httpreq does.
 func isControl(r rune) bool {
 	return r < 0x20 || r >= 0x7f && r < 0xa0 || r == 0x2028 || r == 0x2029
 }
 
-// antSegment is a segment that means something to an Ant pattern and something
-// else, or nothing, to a regular expression.
+// antSegment matches an Ant wildcard segment, which means something else in a regular expression.
 var antSegment = regexp.MustCompile(`/\*{1,2}(/|$)`)
 
-// Hint says what a rewrite does otherwise than people expect, and what to do; ""
-// for nothing. wide tells that more than one path comes to it.
+// Hint returns advice if a rule probably doesn't do what its author intended, or "". wide is true if the rule
+// applies to more than one path.
 func Hint(uriPattern, rewriteURI string, wide bool) string {
 	if antSegment.MatchString(uriPattern) {
 		return "uriPattern looks like an Ant pattern and is a regular expression, in which * repeats what stands before it: write (.*) for **, {name} for one segment"

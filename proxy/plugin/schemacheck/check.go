@@ -8,35 +8,34 @@ import (
 	"unsafe"
 )
 
-// check is one value on its way through the rules.
+// check is the state for validating one value.
 type check struct {
 	tree
-	// steps are those that are left: some rules would take longer than anybody waits.
+	// steps is the remaining work budget, which stops pathological schemas from running too long.
 	steps     int
 	violation violation
-	active    []location // of rules that are cyclic
+	active    []location // the cyclic validators being evaluated
 	scratch   []byte
-	// made holds the texts of values that are made of texts. room holds the decoded texts of
-	// pairs, those of a query or form.
+	// made backs values that are built from parameter strings, and room backs the decoded pairs of a query or
+	// form.
 	made  []byte
 	room  []byte
 	pairs []pair
 }
 
-// violation is why a value does not match. The zero mistake is none.
+// violation describes why a value doesn't match. The zero value means that it does.
 type violation struct {
 	at   int32 // the value; for a missing property, the object
 	what string
-	// missing is a property that is not there.
+	// missing names a missing property.
 	missing string
-	// choice is true if other values may match: the value may say what kind of object it is in.
+	// choice is true for an enum mismatch, which may be a discriminator that selects another schema.
 	choice bool
-	// kind is true if the value is of a wrong kind.
+	// kind is true for a type mismatch.
 	kind bool
 }
 
-// likelihood tells how likely a mistake in one of several schemas for a value is the one that was
-// made.
+// likelihood ranks how likely it is that the violated alternative is the one that the client intended.
 func (m *violation) likelihood(at int32) int {
 	switch {
 	case m.kind && m.at == at: // another schema was meant
@@ -54,7 +53,7 @@ type location struct {
 
 var checks = sync.Pool{New: func() any { return new(check) }}
 
-// keptValues is up to how many values a check keeps its memory.
+// keptValues limits the capacity that a pooled check retains.
 const keptValues = 16 << 10
 
 func (c *check) release() {
@@ -81,12 +80,12 @@ func (c *check) release() {
 const (
 	leastSteps    = 100_000
 	stepsForValue = 64
-	stepsForBytes = 1000 // steps of a regular expression that count as one
+	stepsForBytes = 1000 // regex steps that count as one validation step
 )
 
 const tooComplex = "takes too long to check: it is nested too deep for its schema, or too long for a pattern"
 
-// root checks the tree from its first value on.
+// root validates the whole tree.
 func (c *check) root(r *validator) (ok bool) {
 	c.steps = leastSteps + stepsForValue*len(c.values)
 	c.violation, c.active = violation{}, c.active[:0]
@@ -102,7 +101,7 @@ func (c *check) wrong(at int32, what string) bool {
 	return false
 }
 
-// is tells whether the value at a place matches a rule. If it does not, the mistake says why.
+// is reports whether the value at the given index is valid. If not, it sets c.violation.
 func (c *check) is(r *validator, at int32) bool {
 	if r == nil {
 		return true
@@ -144,14 +143,14 @@ func (c *check) is(r *validator, at int32) bool {
 	return ok && c.others(r, at) && c.unevaluated(r, at)
 }
 
-// others checks the rules for the same value.
+// others applies allOf, anyOf, oneOf, not and if.
 func (c *check) others(r *validator, at int32) bool {
 	if r.all == nil && r.any == nil && r.one == nil && r.not == nil && r.when == nil {
 		return true
 	}
 	if r.cyclic {
 		if slices.Contains(c.active, location{r, at}) {
-			return true // it is being checked
+			return true // already being checked
 		}
 		c.active = append(c.active, location{r, at})
 		defer func() { c.active = c.active[:len(c.active)-1] }()
@@ -189,11 +188,11 @@ func (c *check) others(r *validator, at int32) bool {
 	return true
 }
 
-// longestChoice is from how many bytes on no more values are listed.
+// longestChoice is the message length at which no more allowed values are listed.
 const longestChoice = 100
 
-// matching counts the rules that a value matches, up to enough. If it matches none, the mistake is
-// that of the rule which was most likely meant: where most of the value is right.
+// matching counts the validators that a value matches, stopping at enough. If there are none, it reports the
+// violation from the alternative that came closest.
 func (c *check) matching(validators []*validator, at int32, enough int) (n int) {
 	var likely violation
 	for i, r := range validators {
@@ -223,7 +222,7 @@ func (c *check) matching(validators []*validator, at int32, enough int) (n int) 
 	return 0
 }
 
-// isAmong tells whether a value is one of a list.
+// isAmong reports whether a value is in the list.
 func (c *check) isAmong(list *values, at int32) bool {
 	if c.steps -= int(c.values[at].next - at); c.steps < 0 {
 		return false
@@ -279,13 +278,13 @@ func (c *check) isNumber(r *numbers, at int32) bool {
 	return true
 }
 
-// key is the name of a value, which is good as long as the tree.
+// key returns a value's field name, which is valid as long as the tree is.
 func (c *check) key(v *value) string {
 	name := c.name(v)
 	return unsafe.String(unsafe.SliceData(name), len(name))
 }
 
-// path is where a value stands, such as $.orders[2].id.
+// path appends a value's JSON path, such as $.orders[2].id.
 func (c *check) path(b []byte, at int32) []byte {
 	for in := int32(0); in != at; {
 		isArray := c.values[in].kind == array
@@ -306,13 +305,13 @@ func (c *check) path(b []byte, at int32) []byte {
 	return b
 }
 
-// message says what is wrong where. root is the name of the whole value.
+// message describes the violation and its location. root names the top-level value.
 func (c *check) message(root string) string {
 	b := c.path([]byte(root), c.violation.at)
 	if c.violation.missing != "" {
 		b = appendKey(b, []byte(c.violation.missing))
 	}
-	const longest = 300 // of names that clients choose, and of patterns and values in the document
+	const longest = 300 // limits client-chosen names, and patterns and values from the spec
 	return string(shorten(b, longest)) + " " + string(shorten([]byte(c.violation.what), longest))
 }
 
@@ -365,7 +364,7 @@ func (c *check) object(r *validator, at int32) bool {
 	return true
 }
 
-// property checks one member of an object.
+// property validates one field of an object.
 func (c *check) property(o *objects, p property, name string, at int32) bool {
 	if p.known && !c.is(p.validator, at) {
 		return false
@@ -384,7 +383,7 @@ func (c *check) property(o *objects, p property, name string, at int32) bool {
 	return o.names == nil || c.isName(o.names, name, at)
 }
 
-// isName checks the name of a member as if it was a value.
+// isName validates a field name as a string value.
 func (c *check) isName(r *validator, name string, at int32) bool {
 	inner := checks.Get().(*check)
 	defer inner.release()
@@ -396,7 +395,7 @@ func (c *check) isName(r *validator, name string, at int32) bool {
 	return true
 }
 
-// has tells whether an object has a member of this name.
+// has reports whether an object has the named field.
 func (c *check) has(at int32, name string) bool {
 	v := &c.values[at]
 	c.steps -= int(v.count) / 8
@@ -442,7 +441,7 @@ func (c *check) array(a *arrays, at int32) bool {
 	return !a.unique || c.isUnique(at)
 }
 
-// isUnique tells whether no two items of an array are equal.
+// isUnique reports whether an array's items are all different.
 func (c *check) isUnique(at int32) bool {
 	v := &c.values[at]
 	if v.count < 2 {
@@ -462,7 +461,7 @@ func (c *check) isUnique(at int32) bool {
 	return true
 }
 
-// unevaluated checks members and items that no rule for the same value knows.
+// unevaluated applies unevaluatedProperties and unevaluatedItems.
 func (c *check) unevaluated(r *validator, at int32) bool {
 	var left *validator
 	switch v := &c.values[at]; {
@@ -484,8 +483,7 @@ func (c *check) unevaluated(r *validator, at int32) bool {
 	return true
 }
 
-// knows tells whether a rule that a value matches says something about its member, or its n-th
-// item.
+// knows reports whether a matching validator evaluates the given field or n-th item of a value.
 func (c *check) knows(r *validator, at, field int32, n int, outer bool) bool {
 	if r == nil {
 		return false
@@ -543,7 +541,7 @@ func (c *check) knows(r *validator, at, field int32, n int, outer bool) bool {
 	return c.knows(r.when, at, field, n, false) || c.knows(r.then, at, field, n, false)
 }
 
-// quietly is is without a mistake.
+// quietly calls c.is and discards the violation.
 func (c *check) quietly(r *validator, at int32) bool {
 	ok := c.is(r, at)
 	c.violation = violation{}

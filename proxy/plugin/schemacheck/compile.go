@@ -17,19 +17,18 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// Check is catalog.ParseOptions.Schemas.
+// Check returns the problems in a list of schemas. It implements ParseOptions.Schemas.
 func Check(schemas []string) []catalog.SchemaFault {
 	c, faults := compileAll(schemas)
 	return append(faults, c.skipped...)
 }
 
-// compiler makes rules of schemas. The library checks the schemas and reads them. It does not get
-// their references: it would look for each schema in a list, which takes minutes if thousands
-// refer to each other.
+// compiler turns schemas into validators. The library checks and parses each schema, but we resolve references
+// ourselves, because its linear search takes minutes for thousands of schemas.
 type compiler struct {
 	library    *jsonschema.Compiler
-	validators []*validator // by the number of the schema
-	// skipped are the patterns that are not checked.
+	validators []*validator // indexed by schema number
+	// skipped lists the patterns that are not enforced.
 	skipped []catalog.SchemaFault
 }
 
@@ -44,7 +43,7 @@ func compileAll(schemas []string) (c *compiler, faults []catalog.SchemaFault) {
 	c.library.AssertFormat()
 	c.library.UseLoader(noLoader{})
 	c.library.UseRegexpEngine(func(s string) (jsonschema.Regexp, error) { return newPattern(s) })
-	first := make(map[string]int, len(schemas)) // by text: most parameters of a large document have the same few schemas
+	first := make(map[string]int, len(schemas)) // deduplicates schemas, since most parameters share a few
 	for i, text := range schemas {
 		if at, ok := first[text]; ok {
 			c.validators[i] = c.validators[at]
@@ -76,7 +75,7 @@ func compileAll(schemas []string) (c *compiler, faults []catalog.SchemaFault) {
 	return c, faults
 }
 
-// noLoader is for schemas that stand elsewhere. There are none: catalog refuses them.
+// noLoader rejects external schemas, which the document parser has already ruled out.
 type noLoader struct{}
 
 func (noLoader) Load(url string) (any, error) { return nil, errors.New("nothing is loaded") }
@@ -99,7 +98,7 @@ func (c *compiler) compile(i int, schema string) []catalog.SchemaFault {
 	return nil
 }
 
-// hideReferences puts the references of a schema where the library only keeps them.
+// hideReferences moves each $ref to $comment, which the library preserves without resolving it.
 func hideReferences(v any) {
 	switch v := v.(type) {
 	case map[string]any:
@@ -119,7 +118,7 @@ func hideReferences(v any) {
 
 const refPrefix = "#/$defs/"
 
-// validator makes a rule of a compiled schema; nil for one that everything matches.
+// validator converts a compiled schema. It returns nil if everything matches.
 func (c *compiler) validator(s *jsonschema.Schema) *validator {
 	if s == nil || s.Bool != nil && *s.Bool {
 		return nil
@@ -132,10 +131,10 @@ func (c *compiler) validator(s *jsonschema.Schema) *validator {
 	return r
 }
 
-// anything is a rule that lets everything pass, where it matters that there is one.
+// anything accepts every value, for keywords whose mere presence matters.
 var anything = &validator{types: every, accepted: every}
 
-// present is the rule of a schema, nil only if there is no schema.
+// present is like validator, but only returns nil if there is no schema.
 func (c *compiler) present(s *jsonschema.Schema) *validator {
 	if r := c.validator(s); r != nil || s == nil {
 		return r
@@ -208,7 +207,7 @@ func kindsOf(types *jsonschema.Types) (kinds kind, whole bool) {
 	return kinds, whole && !isNumber
 }
 
-// valuesOf lists values that came from JSON.
+// valuesOf builds the set for an enum or const.
 func valuesOf(list []any) *values {
 	all := &values{texts: map[string]bool{}}
 	var names []string
@@ -318,9 +317,8 @@ func numbersOf(s *jsonschema.Schema) *numbers {
 	return &numbers{newBound(s.Minimum), newBound(s.Maximum), newBound(s.ExclusiveMinimum), newBound(s.ExclusiveMaximum), newBound(s.MultipleOf)}
 }
 
-// markCycles finds rules that lead back to themselves for one and the same value, as in a pet that
-// is a cat or a dog, both of which are all that a pet is. It also finds the kinds of values that each
-// rule accepts.
+// markCycles marks validators that refer back to themselves for the same value, as when Pet is one of Cat or
+// Dog and both extend Pet. It also computes the kinds that each validator accepts.
 func markCycles(validators []*validator) {
 	m := marker{state: map[*validator]int{}, next: slices.Clone(validators)}
 	for len(m.next) > 0 {
@@ -332,7 +330,7 @@ func markCycles(validators []*validator) {
 
 type marker struct {
 	state map[*validator]int
-	next  []*validator // for other values
+	next  []*validator // validators for nested values
 }
 
 const (
@@ -345,7 +343,7 @@ func (m *marker) visit(r *validator) {
 		return
 	}
 	if m.state[r] == visiting {
-		if r.cyclic = true; r.bare { // its references lead round and round, and say nothing
+		if r.cyclic = true; r.bare { // a cycle of bare references imposes no constraint
 			r.bare = false
 		}
 		return
@@ -374,7 +372,7 @@ func (m *marker) visit(r *validator) {
 	m.state[r], r.accepted = visited, acceptedBy(r)
 }
 
-// acceptedBy is rule.accepted. Rules that lead back to themselves count as if they took everything.
+// acceptedBy computes validator.accepted. Cyclic references are assumed to accept everything.
 func acceptedBy(r *validator) kind {
 	kinds := r.types
 	if r.allowed != nil {
@@ -392,13 +390,13 @@ func acceptedBy(r *validator) kind {
 	return kinds
 }
 
-// This file skips patterns that Go cannot match in a time in proportion to a text, such as those
-// with a look-ahead. They are right in a document, so they do not keep it out.
+// Patterns that Go cannot match in linear time, such as look-aheads, are skipped. They are valid in OpenAPI, so
+// they must not cause the document to be rejected.
 
-// everything is the pattern that stands for those that are skipped.
+// everything replaces skipped patterns.
 var everything = regexp.MustCompile("")
 
-// isSkipped tells whether a pattern can be right although Go cannot read it.
+// isSkipped reports whether a parse error may come from valid syntax that Go doesn't support.
 func isSkipped(err error) bool {
 	var wrong *syntax.Error
 	if !errors.As(err, &wrong) {
@@ -408,7 +406,7 @@ func isSkipped(err error) bool {
 		wrong.Code == syntax.ErrInvalidCharRange && strings.HasPrefix(strings.ToLower(wrong.Expr), `\p`)
 }
 
-// skip notes a keyword whose pattern is skipped. location is that of its schema.
+// skip records a skipped pattern. location is the URL of its schema.
 func (c *compiler) skip(location, keyword, expression string) {
 	_, fragment, _ := strings.Cut(location, "#")
 	if plain, err := url.PathUnescape(fragment); err == nil {
@@ -422,11 +420,11 @@ func (c *compiler) skip(location, keyword, expression string) {
 		Message: "the pattern " + expression + " is not checked: it has a look-ahead, or something else that RE2 does not have"})
 }
 
-// settle removes what a skipped pattern would turn into a mistake: a pattern that lets everything
-// pass must not decide what is forbidden.
+// settle relaxes the keywords that depend on a skipped pattern. Because it matches everything, it would
+// otherwise reject valid values through keywords such as not and oneOf.
 func settle(validators []*validator) {
-	users := map[*validator][]*validator{} // of each rule
-	var open []*validator                  // those that a skipped pattern decides
+	users := map[*validator][]*validator{} // reverse references
+	var open []*validator                  // validators that depend on a skipped pattern
 	next, seen := append([]*validator(nil), validators...), map[*validator]bool{}
 	for len(next) > 0 {
 		r := next[len(next)-1]
@@ -473,7 +471,7 @@ func settle(validators []*validator) {
 	}
 }
 
-// others are the rules that a rule refers to.
+// others returns the validators that r refers to.
 func (r *validator) others() (list []*validator) {
 	for _, some := range [...][]*validator{r.all, r.any, r.one, {r.not, r.when, r.then, r.without}} {
 		list = append(list, some...)

@@ -1,6 +1,5 @@
-// Package schemacheck checks requests against what the document of a domain says about them: plugin
-// VALIDATE. Values are checked where they stand in the request. A rule takes at most as many steps
-// as are in proportion to the request, however the schemas refer to each other.
+// Package schemacheck validates requests against an OpenAPI document for the VALIDATE plugin. It checks values
+// in place, and limits its work in proportion to the request's size, however the schemas refer to each other.
 package schemacheck
 
 import (
@@ -20,10 +19,10 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// Set has the schemas of a domain. It is read-only.
+// Set holds an API's compiled schemas. It is immutable.
 type Set struct{ validators []*validator }
 
-// NewSet compiles the schemas of a domain.
+// NewSet compiles an API's schemas.
 func NewSet(d *catalog.Domain) (*Set, error) {
 	validators, faults := compile(d.Schemas)
 	if faults != nil {
@@ -32,7 +31,7 @@ func NewSet(d *catalog.Domain) (*Set, error) {
 	return &Set{validators}, nil
 }
 
-// validator is that of a schema.
+// validator returns the validator for a schema number.
 func (s *Set) validator(schema int) *validator {
 	if schema == catalog.NoSchema || schema >= len(s.validators) {
 		return nil
@@ -40,15 +39,15 @@ func (s *Set) validator(schema int) *validator {
 	return s.validators[schema]
 }
 
-// Endpoint checks the requests of one endpoint. It is read-only.
+// Endpoint validates one endpoint's requests. It is immutable.
 type Endpoint struct {
 	parameters []parameter
-	// inQuery is true if a parameter stands in the query.
+	// inQuery is true if there are query parameters.
 	inQuery bool
-	// pattern finds the variables of the path; nil: no parameter needs one.
+	// pattern extracts path variables, if any parameter needs that.
 	pattern *route.Pattern
 	body    *bodyValidator
-	// query is what the whole query must be; nil: parameters describe it.
+	// query, if set, describes the query as a whole instead of as parameters.
 	query *bodyValidator
 }
 
@@ -57,15 +56,15 @@ type parameter struct {
 	name []byte
 	*validator
 	kinds kind
-	// segment is which part of the path the parameter is, counted from 1; 0: pattern says it.
+	// segment is the parameter's path segment, counting from 1, or 0 if it comes from pattern.
 	segment int
-	// isSpread: the parameter is an object whose members stand for themselves, in the query or as
-	// cookies. fields are its properties; other members pass.
+	// isSpread is true for an object whose fields are separate query parameters or cookies. fields lists its
+	// properties, and others are ignored.
 	isSpread bool
 	fields   []string
 }
 
-// Endpoint compiles the contract of an endpoint. pattern is its path as requests are matched.
+// Endpoint compiles an endpoint's contract. pattern is its path in the form that the router matches.
 func (s *Set) Endpoint(e *catalog.Endpoint, pattern string) (*Endpoint, error) {
 	of := &Endpoint{}
 	segments := strings.Split(pattern, "/")
@@ -80,7 +79,7 @@ func (s *Set) Endpoint(e *catalog.Endpoint, pattern string) (*Endpoint, error) {
 			of.inQuery = true
 		case catalog.InPath:
 			if !strings.Contains(pattern, "{"+p.Name+"}") && !strings.Contains(pattern, "{"+p.Name+":") {
-				continue // nobody can send it
+				continue // not in the path, so it cannot be sent
 			}
 			if i := slices.Index(segments, "{"+p.Name+"}"); i > 0 && !strings.Contains(pattern, "**") && !strings.Contains(pattern, "//") {
 				one.segment = i
@@ -103,14 +102,14 @@ func (s *Set) Endpoint(e *catalog.Endpoint, pattern string) (*Endpoint, error) {
 	return of, nil
 }
 
-// bodyValidator is what bodies must be.
+// bodyValidator describes the acceptable request bodies.
 type bodyValidator struct {
 	required bool
 	content  []*Content
-	types    string // those of content, for people
+	types    string // the media types, for error messages
 }
 
-// Content checks bodies of one media type. It is read-only.
+// Content validates bodies of one media type. It is immutable.
 type Content struct {
 	mediaType string
 	*validator
@@ -132,7 +131,7 @@ func (s *Set) body(from *catalog.BodyContract) *bodyValidator {
 	return b
 }
 
-// NoBody checks a request without a body. It returns what is wrong, empty if nothing is.
+// NoBody returns the violation, if any, for a request without a body.
 func (e *Endpoint) NoBody() (violation string) {
 	if e.body != nil && e.body.required {
 		return "the body is missing"
@@ -140,11 +139,11 @@ func (e *Endpoint) NoBody() (violation string) {
 	return ""
 }
 
-// TakesBody tells whether the document says something about bodies.
+// TakesBody reports whether the document describes a request body.
 func (e *Endpoint) TakesBody() bool { return e.body != nil }
 
-// Of finds out how a body of a media type is checked; nil: it is not. The mistake says that the
-// endpoint does not take this type.
+// Of returns the validator for a media type, or nil if such bodies are not checked. It returns a violation if
+// the endpoint doesn't accept the type.
 func (e *Endpoint) Of(mediaType []byte) (how *Content, violation string) {
 	if e.body == nil || len(e.body.content) == 0 {
 		return nil, ""
@@ -165,13 +164,13 @@ func (e *Endpoint) Of(mediaType []byte) (how *Content, violation string) {
 	if how.validator == nil || !catalog.IsJSON(given) && given != catalog.FormType {
 		return nil, ""
 	}
-	if how.mediaType != given { // it is a range
+	if how.mediaType != given { // matched a wildcard
 		how = &Content{given, how.validator, how.forms}
 	}
 	return how, ""
 }
 
-// fits tells how exactly a media type is meant, -1: not at all.
+// fits returns how specifically c matches a media type, or -1 if it doesn't.
 func (c *Content) fits(mediaType string) int {
 	if c.mediaType == mediaType {
 		return len(mediaType) + 1
@@ -187,8 +186,7 @@ func (c *Content) fits(mediaType string) int {
 	return -1
 }
 
-// Check checks a whole body. It returns what is wrong, empty if nothing is. Nothing of the body is
-// kept.
+// Check validates a complete body and returns the violation, if any. It doesn't retain body.
 func (c *Content) Check(body []byte) (violation string) {
 	k := checks.Get().(*check)
 	defer k.release()
@@ -204,7 +202,7 @@ func (c *Content) Check(body []byte) (violation string) {
 	return k.message("$")
 }
 
-// field is a field of a form, with all that has been sent for it.
+// field is a form field with all its values and subfields.
 type field struct {
 	name   []byte
 	values [][]byte
@@ -212,10 +210,10 @@ type field struct {
 	byName map[string]*field
 }
 
-// maxFieldDepth bounds names such as a[b][c].
+// maxFieldDepth limits the nesting of names such as a[b][c].
 const maxFieldDepth = 10
 
-// add adds a value for what follows a name, such as [b][c].
+// add adds a value under a bracketed suffix such as [b][c].
 func (f *field) add(rest, value []byte, depth int) {
 	inner, after, ok := bytes.Cut(rest, []byte("]"))
 	if !ok || inner[0] != '[' || depth == maxFieldDepth {
@@ -229,7 +227,7 @@ func (f *field) add(rest, value []byte, depth int) {
 	}
 }
 
-// in is the field of a name.
+// in returns the named subfield, creating it if necessary.
 func (f *field) in(name []byte) *field {
 	next := f.byName[string(name)]
 	if next == nil {
@@ -243,7 +241,7 @@ func (f *field) in(name []byte) *field {
 	return next
 }
 
-// form checks a form. Its fields are the members of an object, which messages call by its name.
+// form validates a form as an object. name is the object's name in error messages.
 func (c *check) form(name string, how *Content, body []byte) string {
 	c.readPairs(body)
 	var all field
@@ -273,7 +271,7 @@ func (c *check) form(name string, how *Content, body []byte) string {
 	return first
 }
 
-// field adds what was sent for a field.
+// field adds a form field to the tree.
 func (c *check) field(f *field, r *validator, asText bool, forms map[string]catalog.Form) {
 	kinds := r.accepts()
 	switch {
@@ -304,14 +302,14 @@ func (c *check) field(f *field, r *validator, asText bool, forms map[string]cata
 		}
 		c.listOf(r.item(), asText, f.name, values)
 	default:
-		// Of several values for one, the backend may take any: each is there.
+		// The backend may use any of a repeated field's values, so check them all.
 		for _, v := range f.values {
 			c.one(kinds, asText, f.name, v)
 		}
 	}
 }
 
-// faultsOf finds the places of the mistakes in a schema.
+// faultsOf locates the errors in an invalid schema.
 func faultsOf(err error) (faults []catalog.SchemaFault) {
 	var invalid *jsonschema.SchemaValidationError
 	var wrong *jsonschema.ValidationError
@@ -327,14 +325,14 @@ func faultsOf(err error) (faults []catalog.SchemaFault) {
 		if len(e.Causes) > 0 || slices.ContainsFunc(faults, func(f catalog.SchemaFault) bool { return isWithin(f.Pointer, at) }) {
 			return
 		}
-		faults = slices.DeleteFunc(faults, func(f catalog.SchemaFault) bool { return isWithin(at, f.Pointer) }) // this one tells more
+		faults = slices.DeleteFunc(faults, func(f catalog.SchemaFault) bool { return isWithin(at, f.Pointer) }) // keep the more specific error
 		faults = append(faults, catalog.SchemaFault{Pointer: at, Message: "is not what a schema can have here: " + reasonOf(e)})
 	}
 	add(wrong)
 	return faults
 }
 
-// reasonOf says what is wrong, with the value that stands there.
+// reasonOf describes a schema error, including the offending value.
 func reasonOf(e *jsonschema.ValidationError) string {
 	reason := e.ErrorKind.LocalizedString(english)
 	at := e.InstanceLocation
@@ -345,7 +343,7 @@ func reasonOf(e *jsonschema.ValidationError) string {
 		}
 	case *kinds.Type:
 		if n := len(at); n > 0 && at[n-1] == "required" && k.Got == "boolean" {
-			for at = at[:n-1]; len(at) > 1 && at[len(at)-2] == "anyOf"; { // the conversion of nullable
+			for at = at[:n-1]; len(at) > 1 && at[len(at)-2] == "anyOf"; { // added when converting nullable
 				at = at[:len(at)-2]
 			}
 			if n := len(at); n > 1 && at[n-2] == "properties" {
@@ -357,15 +355,15 @@ func reasonOf(e *jsonschema.ValidationError) string {
 	return reason
 }
 
-// isWithin tells whether a pointer leads to a place, or into it.
+// isWithin reports whether pointer refers to location or something inside it.
 func isWithin(pointer, location []string) bool {
 	return len(pointer) >= len(location) && slices.Equal(pointer[:len(location)], location)
 }
 
-// english has the messages of the library.
+// english formats the library's messages.
 var english = message.NewPrinter(language.English)
 
-// nameOf names kinds of values for people.
+// nameOf returns a human-readable name for a set of kinds.
 func nameOf(kinds kind, whole bool) string {
 	numberName := "a number"
 	if whole {

@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 )
 
-// kind is the type of a JSON value. Kinds can be combined.
+// kind is a bitmask of JSON types.
 type kind uint8
 
 const (
@@ -21,24 +21,21 @@ const (
 	object
 )
 
-// maxDepth bounds how deep a value is nested.
+// maxDepth limits nesting.
 const maxDepth = 200
 
-// value is one value of a tree.
+// value is one node of a tree.
 type value struct {
 	kind kind
-	// escaped and keyEscaped tell that the text or the key has escapes of JSON.
+	// escaped and keyEscaped are true if the string or its key contains escapes.
 	escaped, keyEscaped bool
-	// from and to are the bytes of a text without its quotes, or of the value. key and keyTo are
-	// those of its name in an object.
+	// from and to delimit the value, excluding a string's quotes. key and keyTo delimit its field name.
 	from, to, key, keyTo int32
-	// next is the place behind the value and all that is in it. count is how many values an
-	// array or object has.
+	// next is the index after the value and its descendants, and count is its number of children.
 	next, count int32
 }
 
-// tree is a JSON value with all that is in it, each value before those in it. Nothing is decoded:
-// most of it is only looked at.
+// tree is a parsed JSON value, stored in pre-order. Values are decoded lazily, because most are only inspected.
 type tree struct {
 	text   []byte
 	values []value
@@ -51,7 +48,7 @@ var (
 	errDeep = errors.New("is nested too deep: at most 200 levels are allowed")
 )
 
-// read reads a JSON text, which the tree refers to from then on.
+// read parses JSON. The tree retains text.
 func (t *tree) read(text []byte) error {
 	t.text, t.values, t.depth, t.pos = text, t.values[:0], 0, 0
 	t.space()
@@ -75,7 +72,7 @@ func (t *tree) space() {
 	}
 }
 
-// readValue reads the value at pos. The other parameters are its name.
+// readValue parses the value at pos. The arguments describe its field name.
 func (t *tree) readValue(key, keyTo int, keyEscaped bool) error {
 	if t.pos >= len(t.text) {
 		return errJSON
@@ -126,7 +123,7 @@ func (t *tree) readWord(word string) error {
 	return nil
 }
 
-// readText reads the text whose opening quote is at pos, and returns where it ends.
+// readText parses the string whose opening quote is at pos, and returns where it ends.
 func (t *tree) readText() (to int, escaped bool, err error) {
 	for i := t.pos + 1; i < len(t.text); i++ {
 		switch c := t.text[i]; {
@@ -160,7 +157,7 @@ func isHex(b []byte) bool {
 }
 
 func (t *tree) readList(open byte) (count int32, err error) {
-	end := open + 2 // '}' and ']' stand so behind '{' and '['
+	end := open + 2 // in ASCII, '}' and ']' come two after '{' and '['
 	t.pos++
 	if t.space(); t.pos < len(t.text) && t.text[t.pos] == end {
 		t.pos++
@@ -212,7 +209,7 @@ func (t *tree) readNumber() error {
 	return nil
 }
 
-// numberLength is how long the number is that b begins with; 0 if b begins with none.
+// numberLength returns the length of the JSON number at the start of b, or 0.
 func numberLength(b []byte) int {
 	i := 0
 	digits := func() bool {
@@ -246,13 +243,13 @@ func numberLength(b []byte) int {
 	return i
 }
 
-// raw is the text of a value as it stands there.
+// raw returns a value's source text.
 func (t *tree) raw(v *value) []byte { return t.text[v.from:v.to] }
 
-// decoded is a text without escapes.
+// decoded returns an unescaped string value.
 func (t *tree) decoded(v *value) []byte { return decode(t.raw(v), v.escaped) }
 
-// name is the key of a value without escapes.
+// name returns a value's unescaped field name.
 func (t *tree) name(v *value) []byte { return decode(t.text[v.key:v.keyTo], v.keyEscaped) }
 
 func decode(raw []byte, escaped bool) []byte {
@@ -262,16 +259,16 @@ func decode(raw []byte, escaped bool) []byte {
 	quoted := make([]byte, 0, len(raw)+2)
 	quoted = append(append(append(quoted, '"'), raw...), '"')
 	var s string
-	if json.Unmarshal(quoted, &s) != nil { // it was read before
+	if json.Unmarshal(quoted, &s) != nil { // cannot happen: already validated
 		return raw
 	}
 	return []byte(s)
 }
 
-// length is how many characters a text has.
+// length returns the number of characters in a string.
 func length(b []byte) int { return utf8.RuneCount(b) }
 
-// appendCanonical appends a value so that equal values have the same text.
+// appendCanonical appends a canonical encoding, in which equal values are identical.
 func (t *tree) appendCanonical(b []byte, at int32) []byte {
 	v := &t.values[at]
 	switch v.kind {
@@ -302,7 +299,7 @@ func (t *tree) appendCanonical(b []byte, at int32) []byte {
 	return append(b, t.raw(v)...)
 }
 
-// appendText appends a text in quotes. Texts of parameters have no escapes, and may have any bytes.
+// appendText appends a quoted string. Parameter values are unescaped and may contain any bytes.
 func appendText(b, raw []byte, escaped bool) []byte {
 	if raw = decode(raw, escaped); !bytes.ContainsAny(raw, `"\`) {
 		return append(append(append(b, '"'), raw...), '"')
@@ -317,14 +314,14 @@ func appendText(b, raw []byte, escaped bool) []byte {
 	return append(b, '"')
 }
 
-// appendNumber appends a number in one of its spellings. Very long ones keep theirs.
+// appendNumber appends a normalized number. Very long ones are left unchanged.
 func appendNumber(b, raw []byte) []byte {
 	if len(raw) > exactDigits {
 		return append(b, raw...)
 	}
 	f := approximate(raw)
 	if f == 0 {
-		f = 0 // and not -0
+		f = 0 // normalize -0
 	}
 	return strconv.AppendFloat(b, f, 'g', -1, 64)
 }

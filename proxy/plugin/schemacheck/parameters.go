@@ -12,7 +12,7 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// Parameters checks what stands outside the body. It returns what is wrong, empty if nothing is.
+// Parameters validates everything but the body, and returns the violation, if any.
 func (e *Endpoint) Parameters(r *httpreq.Request) (violation string) {
 	if len(e.parameters) == 0 && e.query == nil {
 		return ""
@@ -62,8 +62,7 @@ func (e *Endpoint) Parameters(r *httpreq.Request) (violation string) {
 	return ""
 }
 
-// segment is the i-th part of a path, counted from 1; nil: there is none. Slashes that follow
-// another count once, as for the route.
+// segment returns the i-th path segment, counting from 1, or nil. Like the router, it ignores repeated slashes.
 func segment(path []byte, i int) []byte {
 	for len(path) > 0 {
 		for len(path) > 0 && path[0] == '/' {
@@ -81,7 +80,7 @@ func segment(path []byte, i int) []byte {
 	return nil
 }
 
-// headerLines are the values of a header. Those of several lines are one list.
+// headerLines returns a header's value, joining repeated lines into one list.
 func headerLines(fields header.List, name []byte) [][]byte {
 	var all []byte
 	found := false
@@ -104,7 +103,7 @@ func headerLines(fields header.List, name []byte) [][]byte {
 
 var cookie = []byte("Cookie")
 
-// cookies are the names and values of all cookies.
+// cookies returns the names and values of all cookies.
 func cookies(fields header.List) (all []pair) {
 	for i := range fields {
 		f := &fields[i]
@@ -130,12 +129,12 @@ func valuesOfName(pairs []pair, name []byte) (values [][]byte) {
 	return values
 }
 
-// wholeQuery checks a query that is one value.
+// wholeQuery validates the query as a single value.
 func (c *check) wholeQuery(of *bodyValidator, query []byte) string {
 	for _, how := range of.content {
 		switch {
 		case how.validator == nil:
-		case how.mediaType == catalog.FormType: // an empty object leaves no trace
+		case how.mediaType == catalog.FormType: // an empty object produces an empty query
 			if len(query) == 0 && !of.required {
 				return ""
 			}
@@ -157,7 +156,7 @@ func (c *check) wholeQuery(of *bodyValidator, query []byte) string {
 	return ""
 }
 
-// label names a parameter for people.
+// label returns the parameter's name for error messages.
 func (p *parameter) label() string { return p.In + " parameter " + p.Name }
 
 func (c *check) missing(p *parameter) string {
@@ -167,7 +166,7 @@ func (c *check) missing(p *parameter) string {
 	return ""
 }
 
-// given checks the values of a parameter, each of which the backend may take.
+// given validates every value of a parameter, because the backend may use any of them.
 func (c *check) given(p *parameter, values [][]byte) string {
 	if len(values) == 0 {
 		return c.missing(p)
@@ -180,7 +179,7 @@ func (c *check) given(p *parameter, values [][]byte) string {
 	return ""
 }
 
-// inPairs checks a parameter of the query, or a cookie, among all of them.
+// inPairs finds and validates a query parameter or cookie.
 func (c *check) inPairs(p *parameter, pairs []pair) string {
 	switch {
 	case p.Style == catalog.StyleDeep && p.kinds&object != 0:
@@ -210,7 +209,7 @@ func (c *check) inPairs(p *parameter, pairs []pair) string {
 	return ""
 }
 
-// repeated checks a list whose items have the same name.
+// repeated validates a list that is sent by repeating its name.
 func (c *check) repeated(p *parameter, pairs []pair) string {
 	values := make([][]byte, 0, 8)
 	for i := range pairs {
@@ -229,7 +228,7 @@ func (c *check) repeated(p *parameter, pairs []pair) string {
 	})
 }
 
-// fields checks an object whose members stand for themselves.
+// fields validates an object whose fields are separate parameters.
 func (c *check) fields(p *parameter, pairs []pair) string {
 	var all field
 	for i := range pairs {
@@ -241,7 +240,7 @@ func (c *check) fields(p *parameter, pairs []pair) string {
 	return c.object1(p, &all)
 }
 
-// deep checks an object whose members are name[member].
+// deep validates an object in the form name[field].
 func (c *check) deep(p *parameter, pairs []pair) string {
 	var all field
 	for i := range pairs {
@@ -253,8 +252,7 @@ func (c *check) deep(p *parameter, pairs []pair) string {
 	return c.object1(p, &all)
 }
 
-// object1 checks an object that is made of several pairs. One without members leaves no trace in
-// the query.
+// object1 validates an object built from several pairs. An empty object produces no pairs at all.
 func (c *check) object1(p *parameter, all *field) string {
 	violation := ""
 	if all.fields != nil || p.Required {
@@ -266,16 +264,16 @@ func (c *check) object1(p *parameter, all *field) string {
 	return violation
 }
 
-// This file makes values of texts that are no JSON. The schema says which kind a text means.
+// The functions below build JSON values from parameter strings, using the schema to decide their types.
 
-// pair is a name with its value, both decoded. raw is the value as it was sent.
+// pair is a decoded name and value. raw is the value as sent.
 type pair struct{ name, value, raw []byte }
 
-// readPairs reads a query, or the body of a form.
+// readPairs parses a query or form body.
 func (c *check) readPairs(text []byte) {
 	c.pairs, c.room = c.pairs[:0], c.room[:0]
 	if cap(c.room) < len(text) {
-		c.room = make([]byte, 0, len(text)) // pairs refer to it: it must not move
+		c.room = make([]byte, 0, len(text)) // pairs point into it, so it must not grow
 	}
 	for len(text) > 0 {
 		var one []byte
@@ -287,7 +285,7 @@ func (c *check) readPairs(text []byte) {
 	}
 }
 
-// unescaped undoes the encoding of a form. What is no encoding stays.
+// unescaped decodes form encoding, leaving invalid escapes unchanged.
 func (c *check) unescaped(b []byte) []byte {
 	if !bytes.ContainsAny(b, "%+") {
 		return b
@@ -310,10 +308,10 @@ func (c *check) unescaped(b []byte) []byte {
 	return c.room[begin:len(c.room):len(c.room)]
 }
 
-// start begins a value that is made of texts.
+// start begins a new tree to be built from strings.
 func (c *check) start() { c.values, c.text = c.values[:0], c.made[:0] }
 
-// put appends a text to those that the values refer to.
+// put appends b to the tree's text and returns its bounds.
 func (c *check) put(b []byte) (from, to int32) {
 	from = int32(len(c.text))
 	c.text = append(c.text, b...)
@@ -321,7 +319,7 @@ func (c *check) put(b []byte) (from, to int32) {
 	return from, int32(len(c.text))
 }
 
-// embedded adds a value of a form that is a JSON text. ok is false if it is none.
+// embedded adds a form value that contains JSON, and reports whether it was valid.
 func (c *check) embedded(key, b []byte) (ok bool) {
 	before := len(c.values)
 	from, to := c.put(key)
@@ -334,8 +332,8 @@ func (c *check) embedded(key, b []byte) (ok bool) {
 	return true
 }
 
-// one adds a value that is no list. With asText, a text that could be a number is none if the rule
-// takes texts as well.
+// one adds a single value. With asText, something that looks like a number stays a string if the schema allows
+// strings.
 func (c *check) one(kinds kind, asText bool, key, b []byte) {
 	if kinds&text == 0 && len(b) > 0 && (b[0] == '{' || b[0] == '[') && c.embedded(key, b) {
 		return
@@ -350,7 +348,7 @@ func (c *check) one(kinds kind, asText bool, key, b []byte) {
 	c.values[len(c.values)-1].next = int32(len(c.values))
 }
 
-// kindOf tells which of some kinds a text means; text if it is none of the others.
+// kindOf returns which of the allowed kinds b represents, defaulting to a string.
 func kindOf(kinds kind, b []byte) kind {
 	switch word := string(b); {
 	case kinds&number != 0 && len(b) > 0 && numberLength(b) == len(b):
@@ -363,13 +361,12 @@ func kindOf(kinds kind, b []byte) kind {
 	return text
 }
 
-// isOne tells whether a text can be a value of these kinds by itself. Otherwise it is the only item
-// of a list.
+// isOne reports whether b is valid as a single value of these kinds, as opposed to a one-item list.
 func isOne(kinds kind, b []byte) bool {
 	return kinds&kindOf(kinds, b) != 0 || len(b) > 0 && (b[0] == '{' || b[0] == '[') && json.Valid(b)
 }
 
-// open begins an array or object, which the result ends.
+// open begins an array or object, and returns a function that ends it.
 func (c *check) open(k kind, key []byte) (end func(count int)) {
 	at := len(c.values)
 	v := value{kind: k}
@@ -401,8 +398,8 @@ func (c *check) members(r *validator, asText bool, members []pair) {
 	end(len(members))
 }
 
-// attempts checks what add makes. A text such as 5 can be a number or a text if a schema takes
-// both.
+// attempts validates the value that add builds. It tries twice, because input such as 5 may be either a number
+// or a string.
 func (c *check) attempts(p *parameter, add func(asText bool)) string {
 	first := ""
 	for _, asText := range [...]bool{false, true} {
@@ -418,12 +415,12 @@ func (c *check) attempts(p *parameter, add func(asText bool)) string {
 	return first
 }
 
-// scalar checks a text that is no list.
+// scalar validates a single value.
 func (c *check) scalar(p *parameter, b []byte) string {
 	return c.attempts(p, func(asText bool) { c.one(p.kinds, asText, nil, b) })
 }
 
-// text1 checks a parameter whose whole value is one text.
+// text1 validates a parameter whose whole value is one string.
 func (c *check) text1(p *parameter, b []byte) string {
 	if p.validator == nil {
 		return ""
@@ -471,12 +468,11 @@ func (c *check) text1(p *parameter, b []byte) string {
 	return c.attempts(p, func(asText bool) { c.members(p.validator, asText, fields) })
 }
 
-// commas are how clients encode a comma.
+// commas matches an encoded comma.
 var commas = regexp.MustCompile(`%2[cC]`)
 
-// isListOf tells whether a value of the query is a list whose items have encoded commas: only a
-// plain comma stands between two items (RFC 6570 3.2.1). Many clients encode that one as well, so
-// a list that does not match may still do so with its commas decoded.
+// isListOf reports whether a query value is a valid list when only unencoded commas separate its items (RFC
+// 6570 3.2.1). Many clients encode the separator too, so the caller tries again with the decoded value.
 func (c *check) isListOf(p *parameter, raw []byte) bool {
 	if p.kinds == every || p.kinds&array == 0 || delimiter(p.Form) != "," || !commas.Match(raw) {
 		return false
@@ -488,7 +484,7 @@ func (c *check) isListOf(p *parameter, raw []byte) bool {
 	return c.attempts(p, func(asText bool) { c.list(p.validator.item(), asText, items) }) == ""
 }
 
-// split cuts a list into its items.
+// split splits a list into its items.
 func split(p *parameter, b []byte) [][]byte {
 	between := delimiter(p.Form)
 	switch {
@@ -502,7 +498,7 @@ func split(p *parameter, b []byte) [][]byte {
 	return parts(b, between)
 }
 
-// delimiter is what stands between the items of a list.
+// delimiter returns the separator between list items.
 func delimiter(f catalog.Form) string {
 	switch f.Style {
 	case catalog.StyleSpaces:

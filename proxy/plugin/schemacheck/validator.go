@@ -15,61 +15,59 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 )
 
-// validator is a compiled schema in the form that values are checked with. It is read-only. A nil rule
-// lets everything pass.
+// validator is an immutable compiled schema. A nil validator accepts everything.
 type validator struct {
-	// never: nothing matches. types are the kinds that match. whole: a number must have no
-	// fraction.
+	// never rejects everything, types holds the allowed kinds, and whole requires numbers to be integers.
 	never bool
 	types kind
 	whole bool
-	// accepted are the kinds that match as far as the rules for the same value tell, too.
+	// accepted narrows types using the subschemas for the same value.
 	accepted kind
-	// bare: the rule is only a reference to that in all. cyclic: it can lead back to itself for
-	// one and the same value.
+	// bare is true if the validator is only a reference to all[0]. cyclic is true if it can refer back to
+	// itself for the same value.
 	bare, cyclic bool
 
-	// allowed are the only values that match; nil: all do.
+	// allowed, if set, lists the only valid values.
 	allowed *values
 
-	// Rules for the same value.
+	// Subschemas for the same value: allOf, anyOf, oneOf, not, if, then and else.
 	all, any, one            []*validator
 	not, when, then, without *validator
 
-	// Rules for one kind of values; nil: there are none.
+	// Optional constraints for each kind of value.
 	*objects
 	*arrays
 	*texts
 	*numbers
 }
 
-// every is all kinds.
+// every includes all kinds.
 const every = null | boolean | number | text | array | object
 
-// values is a list of values.
+// values is the set of values in an enum or const.
 type values struct {
-	texts map[string]bool // canonical ones
+	texts map[string]bool // canonical encodings
 	kinds kind
-	shown string // for people
+	shown string // for error messages
 }
 
 type objects struct {
-	// properties have the names that the rule knows. required are those that must be there; each
-	// of the first 64 has a bit in property.required.
+	// properties holds the declared properties, and required the mandatory ones. The first 64 of those each
+	// have a bit in property.required.
 	properties          map[string]property
 	required            []string
 	patterns            []patternValidator
-	additional          *validator // of other properties
-	unevaluated         *validator // of properties that no rule for the same value knows
+	additional          *validator // additionalProperties
+	unevaluated         *validator // unevaluatedProperties
 	names               *validator
-	fewest, most        int // properties; most is -1 without a limit
+	fewest, most        int // minProperties and maxProperties, or -1 for no maximum
 	dependents          map[string][]string
 	dependentValidators map[string]*validator
 }
 
 type property struct {
 	*validator
-	known    bool // else it is only required
+	known    bool // false if it only appears in required
 	required uint64
 }
 
@@ -80,19 +78,19 @@ type patternValidator struct {
 
 type arrays struct {
 	prefix           []*validator
-	items            *validator // behind prefix
+	items            *validator // applies after prefix
 	unevaluatedItems *validator
 	shortest         int
-	longest          int // -1: any length
+	longest          int // -1 for no limit
 	unique           bool
 	contains         *validator
-	least            int // items that match contains
-	atMost           int // -1: any number
+	least            int // minContains
+	atMost           int // maxContains, or -1
 }
 
 type texts struct {
 	minLength int
-	maxLength int // -1: any length
+	maxLength int // -1 for no limit
 	pattern   *pattern
 	format    *jsonschema.Format
 }
@@ -101,7 +99,7 @@ type numbers struct {
 	min, max, above, below, multiple *bound
 }
 
-// accepts are the kinds of values that a rule lets pass as far as types tell.
+// accepts returns the kinds of values that r can accept.
 func (r *validator) accepts() kind {
 	if r == nil {
 		return every
@@ -109,7 +107,7 @@ func (r *validator) accepts() kind {
 	return r.accepted
 }
 
-// kindsOfAny are the kinds that one of the rules accepts.
+// kindsOfAny returns the kinds that at least one of the validators accepts.
 func kindsOfAny(validators []*validator) (kinds kind) {
 	for _, r := range validators {
 		kinds |= r.accepts()
@@ -117,30 +115,30 @@ func kindsOfAny(validators []*validator) (kinds kind) {
 	return kinds
 }
 
-// pattern is a regular expression. It takes time in proportion to its size and that of a text.
+// pattern is a regular expression. Matching time is proportional to its size times the input's length.
 type pattern struct {
 	*regexp.Regexp
 	size int
-	// skipped: Go cannot read the pattern, and everything matches. text is the pattern then.
+	// skipped is true if Go doesn't support the pattern, which then matches everything. text holds its source.
 	skipped bool
 	text    string
 }
 
-// Bounds of a pattern.
+// Limits on a pattern.
 const (
 	maxPatternBytes = 4096
-	maxPatternSize  = 20_000 // steps of its program
+	maxPatternSize  = 20_000 // compiled instructions
 )
 
-// unicodeEscape is an escape of JavaScript that Go spells otherwise.
+// unicodeEscape matches JavaScript's \uXXXX, which Go spells differently.
 var unicodeEscape = regexp.MustCompile(`\\u([0-9a-fA-F]{4})`)
 
-// repetitions are counts such as {1,2048}. Go has no higher ones than maxRepetitions.
+// repetitions matches counts such as {1,2048}. Go supports them only up to maxRepetitions.
 var repetitions = regexp.MustCompile(`\{(\d+)(?:(,)(\d*))?\}`)
 
 const maxRepetitions = 1000
 
-// fewerRepetitions leaves out a limit that is too high.
+// fewerRepetitions relaxes a count that exceeds Go's limit.
 func fewerRepetitions(count string) string {
 	parts := repetitions.FindStringSubmatch(count)
 	least, err := strconv.Atoi(parts[1])
@@ -181,8 +179,8 @@ func newPattern(expression string) (*pattern, error) {
 	return &pattern{Regexp: compiled, size: len(program.Inst)}, nil
 }
 
-// within finds the first rule that pick finds something in, among those for the same value. left is
-// how many rules are still looked at: some schemas lead to themselves, or to a great many others.
+// within returns the first result of pick among r and its subschemas for the same value. left limits the
+// search, because schemas can be cyclic or very large.
 func (r *validator) within(pick func(*validator) (*validator, bool), left *int) (*validator, bool) {
 	if *left--; r == nil || *left < 0 {
 		return nil, false
@@ -200,13 +198,13 @@ func (r *validator) within(pick func(*validator) (*validator, bool), left *int) 
 	return nil, false
 }
 
-// find is within with a bound.
+// find calls within with a fixed limit.
 func (r *validator) find(pick func(*validator) (*validator, bool)) (*validator, bool) {
 	left := 1000
 	return r.within(pick, &left)
 }
 
-// part is the rule for a member; nil: there is none.
+// part returns the validator for a field, or nil.
 func (r *validator) part(name string) *validator {
 	if found, ok := r.find(func(r *validator) (*validator, bool) {
 		if r.objects == nil {
@@ -226,7 +224,7 @@ func (r *validator) part(name string) *validator {
 	return found
 }
 
-// item is the rule for items; nil: there is none.
+// item returns the validator for list items, or nil.
 func (r *validator) item() *validator {
 	found, _ := r.find(func(r *validator) (*validator, bool) {
 		if r.arrays == nil || r.items == nil {
@@ -237,7 +235,7 @@ func (r *validator) item() *validator {
 	return found
 }
 
-// fieldNames lists the properties that the rule knows.
+// fieldNames returns the names of the declared properties.
 func (r *validator) fieldNames() (names []string) {
 	r.find(func(r *validator) (*validator, bool) {
 		if r.objects != nil {
@@ -254,13 +252,13 @@ func (r *validator) fieldNames() (names []string) {
 }
 
 const (
-	// exactDigits is up to how many digits two numbers that differ also differ as float64.
+	// exactDigits is the number of decimal digits that a float64 always distinguishes.
 	exactDigits = 15
-	// longestNumber bounds the numbers that are calculated with exactly, in bytes.
+	// longestNumber is the length in bytes of the longest number that gets exact arithmetic.
 	longestNumber = 1000
 )
 
-// bound is a number that others are compared with.
+// bound is a numeric constraint.
 type bound struct {
 	near  float64
 	exact *big.Rat
@@ -274,7 +272,7 @@ func newBound(r *big.Rat) *bound {
 	return &bound{near, r}
 }
 
-// String is the bound for people.
+// String formats the bound for error messages.
 func (b *bound) String() string {
 	if b.exact.IsInt() {
 		return b.exact.Num().String()
@@ -282,9 +280,9 @@ func (b *bound) String() string {
 	return strconv.FormatFloat(b.near, 'g', -1, 64)
 }
 
-// approximate is a JSON number as float64; one that is too large is infinite.
+// approximate converts a JSON number to a float64, which is infinite on overflow.
 func approximate(raw []byte) float64 {
-	f, _ := strconv.ParseFloat(unsafe.String(unsafe.SliceData(raw), len(raw)), 64) // it keeps nothing of its text
+	f, _ := strconv.ParseFloat(unsafe.String(unsafe.SliceData(raw), len(raw)), 64) // the string is not retained
 	return f
 }
 
@@ -298,7 +296,7 @@ func (b *bound) compare(raw []byte) int {
 		return 1
 	case len(raw) <= exactDigits || len(raw) > longestNumber || math.IsInf(near, 0):
 		return 0
-	case near == 0: // its exponent can be far below that of any float64
+	case near == 0: // it may have underflowed
 		mantissa, _, _ := bytes.Cut(bytes.ToLower(raw), []byte("e"))
 		if !bytes.ContainsAny(mantissa, "123456789") {
 			return 0
@@ -315,7 +313,7 @@ func (b *bound) compare(raw []byte) int {
 	return exact.Cmp(b.exact)
 }
 
-// isMultiple tells whether a JSON number is a multiple of the bound.
+// isMultiple reports whether a JSON number is a multiple of the bound.
 func (b *bound) isMultiple(raw []byte) bool {
 	near := approximate(raw)
 	if near == 0 {
@@ -328,10 +326,10 @@ func (b *bound) isMultiple(raw []byte) bool {
 	return ok && exact.Quo(exact, b.exact).IsInt()
 }
 
-// isWhole tells whether a JSON number has no fraction, however it is written.
+// isWhole reports whether a JSON number is an integer, in any notation.
 func isWhole(raw []byte) bool {
-	// zeros are those before the point that follow the last other digit, and fraction is how many
-	// digits behind the point that one stands.
+	// zeros counts the trailing zeros before the point, and fraction is the position of the last nonzero digit
+	// after it.
 	zeros, fraction, behind, digit := 0, 0, 0, false
 	inFraction := false
 	for i, c := range raw {
@@ -340,7 +338,7 @@ func isWhole(raw []byte) bool {
 			inFraction = true
 		case c|0x20 == 'e':
 			power, err := strconv.Atoi(string(raw[i+1:]))
-			if err != nil { // beyond all numbers
+			if err != nil { // the exponent overflowed
 				return !digit || raw[i+1] != '-'
 			}
 			return !digit || power+zeros-fraction >= 0

@@ -1,4 +1,4 @@
-// Package vhost finds the API that a request is for, by its URL.
+// Package vhost maps a request's host and path prefix to an API.
 package vhost
 
 import (
@@ -10,16 +10,16 @@ import (
 	"github.com/tollgate/tollgate/proxy/route"
 )
 
-// Table holds APIs by the beginnings of their URLs. Every API has the one /{key}, on
-// every host, and may have public URLs, which go before. The zero value is empty. A Table
-// is never changed once requests are looked up in it.
+// Table maps URL prefixes to APIs. Every API is available at /{name} on any host, and may also have public
+// URLs, which take precedence. The zero value is empty. A Table must not be modified once it is in use.
 type Table[T any] struct {
 	keys map[string]T
-	// hosts are the names of public URLs. That of *.shop.example begins with its dot.
+	// hosts is keyed by the public URLs' host names. A wildcard such as *.shop.example is stored without its
+	// star.
 	hosts map[string]*host[T]
 }
 
-// host is what the public URLs of one name lead to.
+// host holds the public URLs of one host name.
 type host[T any] struct {
 	paths route.Prefixes
 	urls  []public[T] // by route.Prefix.Index
@@ -30,17 +30,16 @@ type public[T any] struct {
 	url string
 }
 
-// Found is the API that a request is for.
+// Found is the result of Find.
 type Found[T any] struct {
 	API T
-	// Path and Route are the lengths of what names the API in the path, as it was sent and
-	// decoded; the rest is a path of the API.
+	// Path and Route are the lengths of the API's prefix in the raw and decoded path.
 	Path, Route int
-	// URL is the public URL that the client has used; empty: it has used the key.
+	// URL is the public URL that matched, or empty if the API name did.
 	URL string
 }
 
-// SetKey gives an API the URLs that begin with /{key}.
+// SetKey mounts an API at /{key}.
 func (t *Table[T]) SetKey(key string, api T) {
 	if t.keys == nil {
 		t.keys = map[string]T{}
@@ -48,9 +47,9 @@ func (t *Table[T]) SetKey(key string, api T) {
 	t.keys[key] = api
 }
 
-// Add gives an API the URLs of a host that begin with path, which is decoded and "" for
-// all. The name is in lower case; its first label may be *, which stands for any one. url
-// is how the log spells it. Add reports false if another API has the URL.
+// Add mounts an API at a host name and decoded path prefix, which is empty for the whole host. The name must be
+// in lower case, and its first label may be the wildcard *. url is the form to show in logs. Add returns false
+// if the URL is already taken.
 func (t *Table[T]) Add(name, path, url string, api T) bool {
 	if name[0] == '*' {
 		name = name[1:]
@@ -70,15 +69,14 @@ func (t *Table[T]) Add(name, path, url string, api T) bool {
 	return true
 }
 
-// unclear is the answer to a path that could be taken for one of another API.
+// unclear is the error for a path that could be interpreted as another API's.
 var unclear = apierror.Malformed("; or an empty segment in the part of the path that names the API")
 
-// Find returns the API that a request is for. name is the value of Host, path begins with
-// a slash, and route is path decoded. A key that is percent-encoded is not found. The
-// error is the answer to the client. Find does not allocate.
+// Find returns the API for a request, given its Host and its raw and decoded path. A percent-encoded API name
+// doesn't match. The error is the response for the client. Find does not allocate.
 func (t *Table[T]) Find(name, path, route []byte) (f Found[T], ok bool, err error) {
 	if h := t.host(name); h != nil {
-		// The prefixes keep nothing of the path, so it may look like a string.
+		// Prefixes does not retain the path, so this conversion is safe.
 		p, ok := h.paths.Find(unsafe.String(unsafe.SliceData(route), len(route)))
 		if p.Unclear {
 			return f, false, unclear
@@ -97,7 +95,7 @@ func (t *Table[T]) Find(name, path, route []byte) (f Found[T], ok bool, err erro
 	return f, ok, nil
 }
 
-// host is what the table has of a name: an exact one hides that with a *.
+// host looks up a host name. An exact match takes precedence over a wildcard.
 func (t *Table[T]) host(name []byte) *host[T] {
 	if len(t.hosts) == 0 || len(name) == 0 {
 		return nil
@@ -115,8 +113,8 @@ func (t *Table[T]) host(name []byte) *host[T] {
 	return nil
 }
 
-// spelled is the length in path of what has a length in route, which is path decoded.
-// Both have the same slashes.
+// spelled converts a prefix length in the decoded route to one in the raw path, relying on both having the same
+// slashes.
 func spelled(path, route []byte, length int) int {
 	if len(path) == len(route) {
 		return length
