@@ -16,14 +16,21 @@ import (
 )
 
 // lastRelease is the latest released commit.
-const lastRelease = "dde1f2ae26a70f870c2e258f7cfc6f57a2a42a73"
+const lastRelease = "cb79f47e852871c0b325c7f75b7aa20e8c56c37f"
 
 // upgradable maps each release that supports a rolling upgrade to a spec field that it doesn't understand, and
 // so could not serve.
-var upgradable = map[string]string{
-	"90e576555617894cd668e1ab1713c34c24e65a3d": `"HTTP_PROXY":{"url":"http://127.0.0.1:1","timeoutMillis":500}`,
-	lastRelease: `"HTTP_PROXY":{"url":"http://127.0.0.1:1","protocol":"h2c","healthCheck":{"grpc":true}}`,
+var upgradable = map[string]plugins{
+	"90e576555617894cd668e1ab1713c34c24e65a3d": {api: `"HTTP_PROXY":{"url":"http://127.0.0.1:1","timeoutMillis":500}`},
+	"dde1f2ae26a70f870c2e258f7cfc6f57a2a42a73": {api: `"HTTP_PROXY":{"url":"http://127.0.0.1:1","protocol":"h2c","healthCheck":{"grpc":true}}`},
+	lastRelease: {
+		api:      `"HTTP_PROXY":{"url":"http://127.0.0.1:1"},"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":9,"resetTimeSeconds":60}]}`,
+		endpoint: `"USAGE_COST":{"units":1,"settleFrom":[{"at":["/items/*/n"]}]}`,
+	},
 }
+
+// plugins holds the JSON fields of a spec's API-level and endpoint-level plugins.
+type plugins struct{ api, endpoint string }
 
 // released builds a release's binary from the git history.
 func released(t *testing.T, release string) string {
@@ -44,10 +51,10 @@ func released(t *testing.T, release string) string {
 }
 
 // newField returns a spec with the given plugins.
-func newField(plugins string) []byte {
+func newField(p plugins) []byte {
 	return []byte(`{"swagger":"2.0","info":{"title":"New","version":"1"},"basePath":"/new","schemes":["http"],
-	"paths":{"/x":{"post":{"x-toastcloud-apigw":{"plugins":{"MOCK":{"statusCode":200,"headers":{},"body":"ok"}}}}}},
-	"x-toastcloud-apigw":{"plugins":{` + plugins + `}}}`)
+	"paths":{"/x":{"post":{"x-toastcloud-apigw":{"plugins":{` + p.endpoint + `}}}}},
+	"x-toastcloud-apigw":{"plugins":{` + p.api + `}}}`)
 }
 
 // refusesNewField waits until a node rejects a spec because some members don't support one of its fields. It
@@ -73,8 +80,8 @@ func TestRollingUpgrade(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")
 	}
-	for release, plugins := range upgradable {
-		t.Run(release[:7], func(t *testing.T) { rollingUpgrade(t, release, newField(plugins)) })
+	for release, p := range upgradable {
+		t.Run(release[:7], func(t *testing.T) { rollingUpgrade(t, release, newField(p)) })
 	}
 }
 
