@@ -5,7 +5,7 @@ BIN     := bin/tollgate
 VERSION := $(shell scripts/version)
 COMMIT  := $(shell git rev-parse --short=12 HEAD 2>/dev/null)$(shell git diff --quiet HEAD 2>/dev/null || echo +dirty)
 RELEASE := -trimpath -ldflags '-s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)'
-# The first line of a target that needs something says what is missing, and how to get it.
+# A target's first line checks for the tools it needs, and explains how to install missing ones.
 NEEDS   = @GO='$(GO)' scripts/needs $@
 SEEDS    := 20000
 FROM     := 1
@@ -13,12 +13,12 @@ DURATION := 3m
 SEED     := 1
 KILLS    := 50
 PICTURES :=
-# Modules of their own, so that the gateway does not depend on what they need: the
-# benchmarks, and the tests against other products.
+# The benchmarks and the tests against other products are separate modules, which keeps
+# their dependencies out of the gateway.
 OTHERS   := scripts/counterparts
 MODULES  := bench $(OTHERS)
 PLATFORMS := linux/arm64 linux/amd64 darwin/arm64 darwin/amd64
-# All targets build as RELEASE does, so that each package is compiled once.
+# All targets use the same flags as RELEASE, so that each package is compiled only once.
 export CGO_ENABLED ?= 0
 export GOFLAGS := -trimpath $(filter-out -trimpath,$(GOFLAGS))
 GOFILES = $(shell git ls-files --cached --others --exclude-standard '*.go' | grep -v '\.pb\.go$$')
@@ -36,130 +36,130 @@ bin/tollgate-bench: FORCE
 	$(NEEDS) go
 	CGO_ENABLED=0 $(GO) -C bench build $(RELEASE) -o ../$@ ./tollgate-bench
 
-run: build ## three nodes and a demo API on this machine, until Ctrl-C: make run [BASE_PORT=7000]
+run: build ## run three local nodes with a demo API until Ctrl-C: make run [BASE_PORT=7000]
 	@exec $(BIN) dev --nodes 3 $(if $(BASE_PORT),--port $$(($(BASE_PORT) + 1001)))
 
-demo: build ## the same, checked and over: exactly the quota is admitted
+demo: build ## run the demo and check that exactly the quota is admitted
 	$(NEEDS) go
 	@$(GO) run ./scripts/demo $(BIN)
 
-# Most tests wait for something, so more of them run at once than there are cores.
-test: ## tests of every kind, in a few minutes
+# Most tests spend their time waiting, so run more of them at once than there are cores.
+test: ## run the short tests, which takes a few minutes
 	$(NEEDS) go git bash curl openssl
 	$(GO) test -vet=off -short -parallel 8 -timeout 10m ./...
 	$(GO) -C bench test -vet=off -short -parallel 8 -timeout 10m ./...
 
-# The first line tests what goroutines share; -exec has programs that these tests build be those of
-# a release. The next two have what "make test" leaves out and the race detector would spoil, then
-# come other products. vet is a target of its own.
-race: ## all tests with the race detector, and what is too long for make test
+# The first command runs the race detector; -exec makes the binaries that those tests build release
+# builds. The next ones run the long tests that the race detector would distort, and then the tests
+# against other products.
+race: ## run all tests with the race detector, plus the long tests
 	$(NEEDS) go race git bash curl openssl
-	CGO_ENABLED=1 $(GO) test -race -vet=off -exec 'env CGO_ENABLED=0' -parallel 4 -timeout 20m $$($(GO) list ./... | grep -v -e /scripts/ -e /chaos$$ -e /store/catalog$$ -e /store/quota$$)
+	CGO_ENABLED=1 $(GO) test -race -vet=off -exec 'env CGO_ENABLED=0' -parallel 4 -timeout 20m $$($(GO) list ./... | grep -v -e /scripts/ -e /chaos$$ -e /store/config/toast$$ -e /store/quota$$)
 	$(GO) test -vet=off -timeout 40m -run 'Flood|Simulation|Region|Agreement|Commands' ./store/quota ./cluster/ledger ./cluster/concurrency ./proxy ./scripts/docs
 	$(GO) -C bench test -vet=off -timeout 20m -run 'Cluster|LameDuck|Soak' ./rig ./soak ./regions
 	$(GO) test -vet=off -timeout 20m ./cmd/tollgate/internal/chaos
 	$(GO) -C $(OTHERS) test -vet=off -timeout 20m ./...
 
-simulate: ## more schedules of the simulations: make simulate SEEDS=100000 [FROM=1]
+simulate: ## run more simulation schedules: make simulate SEEDS=100000 [FROM=1]
 	$(NEEDS) go
 	$(GO) test -timeout 0 -v -run 'TestSimulation$$|TestRegions$$' ./cluster/ledger ./cluster/concurrency -seed $(FROM) -seeds $(SEEDS)
 
-soak: ## calls of every kind at once, and what the node takes afterwards: make soak [DURATION=3m]
+soak: ## send mixed traffic and check for resource leaks: make soak [DURATION=3m]
 	$(NEEDS) go
 	$(GO) -C bench test -timeout 0 -v ./soak -soak.duration $(DURATION)
 
-chaos: ## real processes, killed, stopped and cut off for minutes: make chaos [DURATION=3m] [SEED=1]
+chaos: ## kill, pause and partition real processes: make chaos [DURATION=3m] [SEED=1]
 	$(NEEDS) go
 	$(GO) test -timeout 0 -v ./cmd/tollgate/internal/chaos -chaos.duration $(DURATION) -chaos.seed $(SEED)
 
-failover: ## what is felt of kills of the leader under load: make failover [KILLS=50]
+failover: ## measure the impact of leader failover under load: make failover [KILLS=50]
 	$(NEEDS) go
 	$(GO) test -timeout 0 -run - -bench Failover -benchtime $(KILLS)x ./cmd/tollgate/internal/chaos
 
-console: ## the console in Chromium; its pictures: make console [PICTURES=docs/images]
+console: ## test the console in Chromium, optionally saving screenshots: make console [PICTURES=docs/images]
 	$(NEEDS) go
 	$(GO) -C $(OTHERS) test -timeout 10m -v ./console -pictures '$(abspath $(PICTURES))'
 
-check: format vet staticcheck arrows references tidy test race ## what CI runs
+check: format vet staticcheck arrows references tidy test race ## run everything that CI runs
 
-format: ## fails on files that gofmt would change
+format: ## check formatting with gofmt
 	$(NEEDS) go git
 	@test -z "$$(gofmt -l $(GOFILES))" || { echo 'not formatted (gofmt -w):'; gofmt -l $(GOFILES); exit 1; }
 
-vet: ## go vet
+vet: ## run go vet
 	$(NEEDS) go
 	$(GO) vet ./...
 	@for module in $(MODULES); do echo $(GO) -C $$module vet ./...; $(GO) -C $$module vet ./... || exit 1; done
 
-staticcheck: ## staticcheck, pinned in go.mod
+staticcheck: ## run the staticcheck version pinned in go.mod
 	$(NEEDS) go
 	$(GO) tool staticcheck ./...
 	@check=$$($(GO) tool -n staticcheck); for module in $(MODULES); do echo staticcheck: $$module; (cd $$module && $$check ./...) || exit 1; done
 
-arrows: ## packages import only what the house allows
+arrows: ## check that imports respect the layers
 	$(NEEDS) go
 	$(GO) run ./scripts/arrows
 
-references: ## what comments and pages cite is there: links, anchors, names in the code
+references: ## check the links, anchors and identifiers that docs and comments refer to
 	$(NEEDS) go git
 	$(GO) run ./scripts/references
 
-tidy: ## fails if go mod tidy would change anything
+tidy: ## check that go.mod is tidy
 	$(NEEDS) go
 	$(GO) mod tidy -diff
 	@for module in $(MODULES); do $(GO) -C $$module mod tidy -diff || exit 1; done
 
-bench: build bin/tollgate-bench ## measure it under load, beside the peers that are installed, in under ten minutes
+bench: build bin/tollgate-bench ## benchmark Tollgate against the installed peers, in under ten minutes
 	bin/tollgate-bench run --out bench/results --page bench/RESULTS.md
 
-bench-peers: ## install the peers that bench measures, as far as they are to be had
+bench-peers: ## install the available peers for make bench
 	@scripts/bench-peers
 
-micro: ## the benchmarks beside the code
+micro: ## run the microbenchmarks
 	$(NEEDS) go
 	$(GO) test -run '^$$' -bench . -skip Scale -benchmem ./...
 	$(GO) -C bench test -run '^$$' -bench . -benchmem ./load
 
-bench-diff: ## the benchmarks beside the code against a commit: make bench-diff [BASE=HEAD~1] [BENCH=.] [PKGS=...]
+bench-diff: ## compare the microbenchmarks with another commit: make bench-diff [BASE=HEAD~1] [BENCH=.] [PKGS=...]
 	@BASE='$(BASE)' BENCH='$(BENCH)' PKGS='$(PKGS)' scripts/bench-diff
 
 scale: ## simulate 3 to 200 nodes and up to a million counters (bench/SCALE.md)
 	$(NEEDS) go
 	$(GO) test ./cluster/ledger -run '^$$' -bench Scale -benchtime 1x -timeout 0
 
-image: build ## the container image tollgate:VERSION, from scratch, around bin/tollgate
+image: build ## build the container image tollgate:VERSION from bin/tollgate
 	$(NEEDS) docker
 	@scripts/image $(BIN) tollgate:$(subst +,-,$(VERSION)) $(VERSION) $(COMMIT)
 
-test-docker: ## three nodes in containers that are killed, cut off, lost and recovered, judged to the call
+test-docker: ## check exact counts while three containers are killed, partitioned and recovered
 	@docker info >/dev/null 2>&1 && $(MAKE) --no-print-directory image || true
 	@scripts/test-docker $(BIN) tollgate:$(subst +,-,$(VERSION))
 
-test-install: build ## install Tollgate from the binary, the package, the image and the source, and call an API each time
+test-install: build ## install Tollgate from the binary, the package, the image and the source, and test each one
 	$(NEEDS) go git curl
 	@GO='$(GO)' scripts/test-install $(BIN) $(VERSION) $(COMMIT)
 
-dist: build ## a release in dist/: binaries, packages, images, man pages, completions, SBOM, checksums
+dist: build ## build a release in dist/: binaries, packages, images, man pages, completions, SBOM, checksums
 	$(NEEDS) go
 	@GO='$(GO)' scripts/dist $(BIN) $(VERSION) $(COMMIT) dist $(PLATFORMS)
 
-release: build ## check that number, changelog and chart agree, make dist, and keep what tests compare with: make release VERSION=1.0.0
+release: build ## check the version numbers, run make dist, and save the compatibility baseline: make release VERSION=1.0.0
 	$(NEEDS) go
 	@scripts/release $(VERSION)
 	$(MAKE) dist VERSION=$(VERSION)
 	$(GO) test -vet=off ./cmd/tollgate -run 'NothingGoes|ReleasedData' -released.binary '$(abspath $(BIN))' -released.name $(VERSION)
 
-docs: references ## write the tables of the pages, and check links, anchors, commands and examples of all pages
+docs: references ## regenerate the docs' tables, and check their links, commands and examples
 	$(NEEDS) go
 	$(GO) test ./node/reference -update
 	$(GO) test ./scripts/docs -run 'Command|Comments|Errors|Messages|Sign|Named|Words'
 
-generate: ## the code made from .proto files; needs protoc
+generate: ## regenerate the code for .proto files (requires protoc)
 	$(NEEDS) go protoc
 	mkdir -p bin
 	$(GO) build -o bin/ google.golang.org/protobuf/cmd/protoc-gen-go google.golang.org/grpc/cmd/protoc-gen-go-grpc
 	PATH="$(CURDIR)/bin:$$PATH" protoc --go_out=. --go_opt=paths=source_relative \
 		--go-grpc_out=. --go-grpc_opt=paths=source_relative cluster/clusterpb/cluster.proto
 
-clean: ## remove what was built
+clean: ## remove build output
 	rm -rf bin dist
