@@ -10,49 +10,45 @@ import (
 	"time"
 )
 
-// Defaults and bounds of Config.
+// Defaults and bounds for Config.
 const (
 	DefaultWarmup = time.Second
 	DefaultSlice  = time.Second
 	DefaultSlices = 5
 	MostWarmup    = time.Hour
-	LeastSlice    = 10 * time.Millisecond // CPU time is told in steps of that
+	LeastSlice    = 10 * time.Millisecond // the resolution of CPU time
 	MostSlice     = time.Hour
 	MostSlices    = 1000
 )
 
-// Config says how the benchmark is run. Validate tells of values beyond their
-// bounds, by the names of the flags that set them.
+// Config configures a benchmark run. Validate reports out-of-range values under the names of the flags that set
+// them.
 type Config struct {
-	// Scenarios are the names of what is measured; none means all.
+	// Scenarios names the scenarios to run. If it is empty, all of them run.
 	Scenarios []string
-	// Binary is the file of the tollgate whose nodes are measured.
+	// Binary is the path of the tollgate executable to measure.
 	Binary string
-	// Dir is a directory, which must be there, to keep data and logs in while
-	// the run lasts; empty means the system's for temporary files. What the run
-	// makes in it, it removes.
+	// Dir is an existing directory for data and logs, which are removed after the run. It defaults to the
+	// system's temporary directory.
 	Dir string
-	// Connections, 1 to MostConnections, and Rate, above 0 to MostRate, stand
-	// for those of scenarios, except where these vary them and, of Rate, where
-	// the loop is closed; 0 leaves the scenarios'.
+	// Connections (up to MostConnections) and Rate (up to MostRate) override each scenario's value unless they
+	// are 0 or the scenario varies that value. Rate does not affect closed-loop scenarios.
 	Connections int
 	Rate        float64
-	// Warmup, 0 to MostWarmup, is how long a load lasts before it is measured,
-	// in Slices, 1 to MostSlices, of Slice, LeastSlice to MostSlice.
+	// Warmup (0 to MostWarmup) is how long the load runs before measurement starts. Measurement then takes
+	// Slices intervals (1 to MostSlices), each of length Slice (LeastSlice to MostSlice).
 	Warmup, Slice time.Duration
 	Slices        int
-	// Peers has other gateways measured beside, where they are installed and a
-	// scenario that they have part in is.
+	// Peers also measures the other gateways that are installed, in the selected scenarios that apply to them.
 	Peers bool
-	// Command is how the run was asked for, for its report.
+	// Command is the command line to record in the report.
 	Command string
-	// Progress gets how far the run is; Terminal says that it is a terminal,
-	// where lines can be written again.
+	// Progress receives progress messages. Set Terminal if it is a terminal, where lines can be overwritten.
 	Progress io.Writer
 	Terminal bool
 }
 
-// Validate reports everything that is wrong at once.
+// Validate reports all invalid settings in one error.
 func (c *Config) Validate() error {
 	var errs []error
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
@@ -89,15 +85,15 @@ func (c *Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Listed is a scenario as people choose it.
+// Listed describes a scenario that the user can select.
 type Listed struct {
 	Name    string `json:"name"`
 	Summary string `json:"summary"`
-	// Points name its results.
+	// Points lists the names of the scenario's results.
 	Points []string `json:"points"`
 }
 
-// List is the scenarios that are to be measured, in the order of the run.
+// List returns the selected scenarios in the order they run.
 func (c *Config) List() ([]Listed, error) {
 	points, err := c.points()
 	if err != nil {
@@ -133,7 +129,7 @@ func scenarioNamed(name string) (*Scenario, bool) {
 	return nil, false
 }
 
-// points lists what is to be measured, in the order of Scenarios.
+// points returns the points to measure, in the order of Scenarios.
 func (c *Config) points() ([]point, error) {
 	var list []point
 	for i := range Scenarios {
@@ -158,10 +154,10 @@ func (c *Config) points() ([]point, error) {
 	return list, nil
 }
 
-// slicesOf is how many slices a point is measured in.
+// slicesOf returns the number of slices to measure for p.
 func (c *Config) slicesOf(p *point) int { return max(c.Slices, p.Slices) }
 
-// warmupOf is how long a point is loaded before.
+// warmupOf returns the warm-up time for p.
 func (c *Config) warmupOf(p *point) time.Duration {
 	if p.Cold {
 		return 0
@@ -169,7 +165,7 @@ func (c *Config) warmupOf(p *point) time.Duration {
 	return c.Warmup
 }
 
-// loadTime is how long a point is loaded.
+// loadTime returns the duration of p's load, including warm-up.
 func (c *Config) loadTime(p *point) time.Duration {
 	return c.warmupOf(p) + time.Duration(c.slicesOf(p))*c.Slice
 }

@@ -9,28 +9,27 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// secret signs for the domains with HMAC and JWT, issuer is who issues their
-// tokens.
+// secret is the signing key for APIs that use HMAC or JWT, and issuer is the JWT issuer.
 const (
 	secret = "the secret key of the benchmark"
 	issuer = "tollgate-bench"
-	// clockSkew is seconds that a signature or token may be old.
+	// clockSkew is the maximum age of a signature or token, in seconds.
 	clockSkew = 300
-	// singleUseSkew is how long, before and after its time, a signature that is
-	// good once may come, seconds: claims are kept as long.
+	// singleUseSkew is how many seconds early or late a single-use signature may arrive. Used signatures are
+	// remembered for the same period.
 	singleUseSkew = 60
-	// callerField has who calls.
+	// callerField is the header that identifies the caller.
 	callerField = "X-Caller"
 )
 
-// mockBody is the answer of a MOCK: as long as what the backend says.
+// mockBody is the MOCK plugin's response, which is as long as the backend's.
 const mockBody = `{"id":42,"name":"an item that the gateway itself made up","tags":["mock"],"price":"9.90"}`
 
-// object is a JSON object of a Swagger document.
+// object is a JSON object in a Swagger document.
 type object map[string]any
 
-// document is the Swagger document of a domain: key is its key, origin the URL
-// of the backend. Revisions of it differ in their titles.
+// document returns the Swagger document for the API named key, whose backend URL is origin. Revisions differ
+// only in info.version.
 func (s *Setup) document(key, origin string, revision int) ([]byte, error) {
 	paths := make(map[string]object, s.Endpoints)
 	for e := range s.Endpoints {
@@ -53,14 +52,14 @@ func (s *Setup) document(key, origin string, revision int) ([]byte, error) {
 	return raw, nil
 }
 
-// pattern is the path of an endpoint, target a call of it.
+// pattern returns an endpoint's path pattern, and target returns a request URI that matches it.
 func pattern(endpoint int) string { return fmt.Sprintf("/items%d/{id}", endpoint) }
 
 func target(key string, endpoint int) string {
 	return fmt.Sprintf("/%s/items%d/42?view=full", key, endpoint)
 }
 
-// method is that of the calls.
+// method returns the HTTP method that requests use.
 func (s *Setup) method() string {
 	if s.Echo {
 		return "POST"
@@ -110,7 +109,7 @@ func (s *Setup) endpointPlugins() object {
 	return plugins
 }
 
-// beans are the conditions in force at a place; nil if there are none.
+// beans returns the usageQuotaBeans entries for the quotas with the given scope, or nil.
 func (s *Setup) beans(on Place) []object {
 	var list []object
 	for _, q := range s.Quotas {

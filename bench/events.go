@@ -17,19 +17,19 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
-// deployInterval lies between the beginnings of two deploys under load.
+// deployInterval is the time between the starts of consecutive deploys under load.
 const deployInterval = 100 * time.Millisecond
 
-// incident is what happened in the middle of a load.
+// incident is the outcome of an event triggered during a load.
 type incident struct {
 	notes []string
 	err   error
-	// victim is the number of the node that was killed, -1 if none was.
+	// victim is the index of the killed node, or -1.
 	victim int
 }
 
-// happen has the setup's event happen while a load of the length whole goes on.
-// over is closed once it is over.
+// happen triggers the setup's event during a load of duration whole. The channel over is closed when the load
+// ends.
 func (p *point) happen(ctx context.Context, c *rig.Cluster, origin string, whole time.Duration, over <-chan struct{}) incident {
 	switch p.During {
 	case KillLeader:
@@ -40,8 +40,7 @@ func (p *point) happen(ctx context.Context, c *rig.Cluster, origin string, whole
 	return incident{victim: -1}
 }
 
-// killLeader kills the leader after a quarter of the load, and starts it again
-// after half of it.
+// killLeader kills the leader a quarter of the way through the load and restarts it at the halfway point.
 func killLeader(ctx context.Context, c *rig.Cluster, whole time.Duration) incident {
 	in := incident{victim: -1}
 	began := time.Now()
@@ -73,7 +72,7 @@ func killLeader(ctx context.Context, c *rig.Cluster, whole time.Duration) incide
 	return in
 }
 
-// redeploy deploys revision after revision of the first domain.
+// redeploy keeps deploying new revisions of the first API.
 func (p *point) redeploy(ctx context.Context, c *rig.Cluster, origin string, over <-chan struct{}) incident {
 	in := incident{victim: -1}
 	key := p.keys()[0]
@@ -107,8 +106,8 @@ func (p *point) redeploy(ctx context.Context, c *rig.Cluster, origin string, ove
 	}
 }
 
-// longestSilence is the longest time between two decided calls of the nodes
-// other than the victim, and how many of their calls came to nothing.
+// longestSilence returns the longest gap between quota decisions on the surviving nodes, and the number of
+// their requests that failed or got no response.
 func (p *point) longestSilence(requests []load.Request, victim int) (silence time.Duration, lost int) {
 	var decided []time.Duration
 	for _, request := range requests {
@@ -129,7 +128,7 @@ func (p *point) longestSilence(requests []load.Request, victim int) (silence tim
 	return silence, lost
 }
 
-// pause waits, unless ctx ends before.
+// pause waits for d, or until ctx is done.
 func pause(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -143,26 +142,25 @@ func pause(ctx context.Context, d time.Duration) error {
 
 func millis(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
-// watch reads the nodes' figures while they are loaded. But for the CPU time
-// they are read aside: the load does not wait for them.
+// watch samples the nodes' metrics during a load. Everything except CPU time is read in the background, so that
+// the load is not delayed.
 type watch struct {
-	ctx     context.Context // of the load
+	ctx     context.Context // the load's context
 	cluster *rig.Cluster
 	slices  int
-	// faulty: at the end of the load a node may be down, so that figures are
-	// to be read later.
+	// faulty means that a node may be down when the load ends, so the final sample is taken later.
 	faulty bool
-	wg     sync.WaitGroup // of those who read
+	wg     sync.WaitGroup // tracks background reads
 
-	cpu           []float64 // at each border of slices
-	untold        bool      // the system does not tell CPU times
+	cpu           []float64 // one sample per slice boundary
+	untold        bool      // the OS does not report CPU time
 	before, after rig.Figures
 
 	mu  sync.Mutex
-	err error // the first
+	err error // the first error
 }
 
-// onSlice is the load's.
+// onSlice implements load.Plan.OnSlice.
 func (w *watch) onSlice(i int) {
 	used, err := w.cluster.CPU()
 	if errors.Is(err, process.ErrNoProc) {
@@ -178,7 +176,7 @@ func (w *watch) onSlice(i int) {
 	}
 }
 
-// read reads the nodes' figures into f.
+// read samples the nodes' metrics into f in the background.
 func (w *watch) read(f *rig.Figures) {
 	w.wg.Go(func() {
 		figures, err := w.cluster.Figures(w.ctx)
@@ -195,13 +193,13 @@ func (w *watch) failed(err error) {
 	}
 }
 
-// fill puts what the nodes did meanwhile into a result that has its slices.
+// fill adds the nodes' resource usage to r, whose slices must already be set.
 func (w *watch) fill(r *report.Result) {
 	if w.untold {
 		r.Notes = append(r.Notes, "CPU time, memory and disk bytes are not known: they are read from /proc, which is Linux's")
 	} else {
 		for i := range r.Slices {
-			r.Slices[i].CPUSeconds = max(0, w.cpu[i+1]-w.cpu[i]) // sums of the same times can differ in the last digit
+			r.Slices[i].CPUSeconds = max(0, w.cpu[i+1]-w.cpu[i]) // rounding can make the difference negative
 		}
 	}
 	did := w.after.Since(w.before)
@@ -212,7 +210,7 @@ func (w *watch) fill(r *report.Result) {
 	}
 }
 
-// fill puts what a load showed into a result.
+// fill copies the outcome of a load into r.
 func fill(r *report.Result, out *load.Outcome) {
 	r.Slices, r.Counts = out.Slices, out.Counts
 	r.Latency = load.Summarize(out.Latency)
@@ -222,30 +220,29 @@ func fill(r *report.Result, out *load.Outcome) {
 	}
 }
 
-// console tells a person how far the run is: on a terminal in one line that is
-// written again each second, and in a line for each result, which is all that
-// there is elsewhere.
+// console reports progress by printing one line per result. On a terminal it also shows a status line, which is
+// updated every second.
 type console struct {
 	w        io.Writer
 	terminal bool
 }
 
-// Codes of terminals: back to the beginning of the line, and clear it.
+// clearLine is the terminal sequence that returns to the start of the line and erases it.
 const clearLine = "\r\x1b[K"
 
-// widest is what fits in a line of any terminal.
+// widest is a line length that fits any terminal.
 const widest = 79
 
-// line writes a line that stays.
+// line prints a permanent line.
 func (c console) line(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	if c.terminal {
 		text = clearLine + text
 	}
-	fmt.Fprintln(c.w, text) // nobody to tell if it fails
+	fmt.Fprintln(c.w, text) // progress output is best effort
 }
 
-// state writes over the state that was shown before.
+// state overwrites the status line.
 func (c console) state(text string) {
 	if !c.terminal {
 		return
@@ -256,7 +253,7 @@ func (c console) state(text string) {
 	fmt.Fprint(c.w, clearLine+text)
 }
 
-// progress shows a load under way.
+// progress returns a callback that shows a running load in the status line.
 func (c console) progress(name string) func(load.Progress) {
 	return func(p load.Progress) {
 		text := fmt.Sprintf("%s  %s of %s  %.0f calls/s  p99 %.2f ms", name, seconds(p.Elapsed), seconds(p.Whole), float64(p.Requests)/p.Seconds, millis(p.P99))
@@ -270,7 +267,7 @@ func (c console) progress(name string) func(load.Progress) {
 	}
 }
 
-// result writes the line of a result; number is which of all it is.
+// result prints the summary line for r, prefixed with its number in the run.
 func (c console) result(number string, r *report.Result) {
 	requests, span := uint64(0), 0.0
 	for _, s := range r.Slices {

@@ -12,14 +12,12 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// mostEarly is the share of the units, of windows that refused calls, that may
-// be left over where nothing has failed.
+// mostEarly is the fraction of units that a fault-free run may leave unused in windows that rejected requests.
 const mostEarly = 0.001
 
-// judge puts in what is wrong with a result. Where the setup has faults, calls
-// may be lost by them, and units that a lost node held; where it has not, every
-// call must have been decided and answered as the scenario means it to be. Over
-// and late are wrong always.
+// judge records r's failures. A setup that injects faults may lose requests, as well as the units leased to a
+// killed node. Otherwise, every request must get a decision and the expected response. Admitting a request over
+// the limit or after a rejection is always a failure.
 func (p *point) judge(r *report.Result, requests []load.Request) {
 	bad := func(format string, args ...any) { r.Failed = append(r.Failed, fmt.Sprintf(format, args...)) }
 	judgeDecided(r)
@@ -39,7 +37,7 @@ func (p *point) judge(r *report.Result, requests []load.Request) {
 	judgeExactness(r, requests, p.Quotas[0].Window, faulty)
 }
 
-// judgeDecided puts in that nothing was decided.
+// judgeDecided fails r if no request was admitted or rejected.
 func judgeDecided(r *report.Result) {
 	if c := r.Counts; c.Admitted+c.Rejected == 0 {
 		r.Failed = append(r.Failed, fmt.Sprintf("no call was decided: of %d offered, %d undecided, %d failed, %d without an answer",
@@ -47,11 +45,9 @@ func judgeDecided(r *report.Result) {
 	}
 }
 
-// judgeExactness puts in the promises that were not kept in windows of a
-// length. Units may be left over that were held by a node that was lost, or cut
-// off for longer than its leases last; one that is not given a processor for as
-// long is no better off. That shows in the calls, which then take as long, and
-// is noted: what is wrong then is the machine, which has too much to do.
+// judgeExactness records violations of the quota guarantees. Units may go unused if their node died, or was
+// partitioned or starved of CPU for longer than a lease. Starvation shows up as equally slow requests. It is
+// recorded as a note rather than a failure, because the cause is an overloaded machine.
 func judgeExactness(r *report.Result, requests []load.Request, window time.Duration, faulty bool) {
 	e := r.Exactness
 	bad := func(format string, args ...any) { r.Failed = append(r.Failed, fmt.Sprintf(format, args...)) }
@@ -74,12 +70,12 @@ func judgeExactness(r *report.Result, requests []load.Request, window time.Durat
 	bad("refused early: %d of %.0f units were left over in windows that refused calls", e.Early, units)
 }
 
-// leaseOf is how long nodes hold units of a window.
+// leaseOf returns the lease duration for a window of the given length.
 func leaseOf(window time.Duration) time.Duration {
 	return min(quota.DefaultLeaseMillis*time.Millisecond, window/10)
 }
 
-// longestRequest is how long the slowest answer took.
+// longestRequest returns the duration of the slowest request.
 func longestRequest(requests []load.Request) (longest time.Duration) {
 	for i := range requests {
 		longest = max(longest, requests[i].End-requests[i].Begin)
@@ -87,8 +83,8 @@ func longestRequest(requests []load.Request) (longest time.Duration) {
 	return longest
 }
 
-// Failed lists what is wrong with a run, one line a reason, each with the name
-// of the result. A run without any has not failed.
+// Failed returns one line per failure in the run, prefixed with the result's name. It returns nil if the run
+// passed.
 func Failed(r *report.Run) (wrong []string) {
 	for i := range r.Results {
 		for _, why := range r.Results[i].Failed {
@@ -99,21 +95,20 @@ func Failed(r *report.Run) (wrong []string) {
 }
 
 const (
-	// readTimeout is how long nodes may take to report what was spent: they do
-	// so when leases end, after 200 ms.
+	// readTimeout is how long nodes get to report their usage, which they do when a lease expires after 200 ms.
 	readTimeout  = 5 * time.Second
 	readInterval = 20 * time.Millisecond
 )
 
-// limit is one condition of one domain.
+// limit identifies one limit of one API.
 type limit struct {
 	domain   int
-	endpoint string // method and pattern; empty for the whole domain
+	endpoint string // method and pattern, or empty for an API-level limit
 	seconds  uint32
 }
 
-// readable reports whether the quotas must read out exactly what the calls
-// show: nothing may be unknown of any call, and no window may have ended.
+// readable reports whether the reported quota usage must match the requests exactly. That requires a known
+// verdict for every request, and that no window has ended.
 func (p *point) readable(requests []load.Request, elapsed time.Duration) bool {
 	if p.During.faulty() || len(requests) == 0 {
 		return false
@@ -131,12 +126,12 @@ func (p *point) readable(requests []load.Request, elapsed time.Duration) bool {
 	return true
 }
 
-// wantUsed is what the conditions must read out: every call counts on every
-// condition without callers, up to its limit.
+// wantUsed returns the usage that each limit should report. Every request counts against every limit that is
+// not per caller, up to the limit value.
 func (p *point) wantUsed(requests []load.Request) map[limit]uint64 {
 	want := map[limit]uint64{}
 	for _, q := range p.Quotas {
-		if q.On == OnCaller { // it has no figure of its own
+		if q.On == OnCaller { // per-caller limits report no total
 			continue
 		}
 		counted := make([]uint64, p.counters(q))
@@ -154,8 +149,8 @@ func (p *point) wantUsed(requests []load.Request) map[limit]uint64 {
 	return want
 }
 
-// checkUsed compares what the quotas read out with the calls. It gives the nodes
-// time to report, and returns what is wrong then.
+// checkUsed compares the reported quota usage with the requests, and returns the mismatches that remain after
+// the nodes have had time to report.
 func (p *point) checkUsed(ctx context.Context, c *rig.Cluster, requests []load.Request) (wrong []string, err error) {
 	want := p.wantUsed(requests)
 	deadline := time.Now().Add(readTimeout)
@@ -182,8 +177,7 @@ func (p *point) checkUsed(ctx context.Context, c *rig.Cluster, requests []load.R
 	return wrong, nil
 }
 
-// compare counts the conditions of a domain that read out otherwise than
-// wanted, and tells of the first.
+// compare counts the API's limits whose usage differs from want, and describes the first one.
 func compare(want map[limit]uint64, domain int, readings []api.Condition) (differing int, first string) {
 	for _, r := range readings {
 		if r.By != "" {

@@ -16,42 +16,38 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// Bounds of Own.
+// Bounds for Own.
 const (
 	MostDuration = 24 * time.Hour
 	LeastTimeout = time.Millisecond
 	MostBody     = 64 << 20 // bytes
-	// LeastDuration leaves a slice that figures can be made of.
+	// LeastDuration is the shortest run that yields a usable slice.
 	LeastDuration = 10 * time.Millisecond
 )
 
-// Own is a load of somebody's own gateway: the load generator by itself.
-// Validate tells of values beyond their bounds, by the names of the flags that
-// set them.
+// Own runs the load generator on its own, against a gateway that the user provides. Validate reports
+// out-of-range values under the names of the flags that set them.
 type Own struct {
-	// Nodes get the calls in equal shares, one or more.
+	// Nodes share the requests equally. At least one is required.
 	Nodes []OwnNode
-	// Method and Body, at most MostBody bytes, are of every call, and Header
-	// has more fields of it, as name and value.
+	// Method, Header and Body apply to every request. Header holds extra name-value pairs, and Body may be up
+	// to MostBody bytes.
 	Method string
 	Header [][2]string
 	Body   []byte
-	// Auth is how calls prove who they are, by Secret and, of a JWT, Issuer,
-	// which may be empty.
+	// Auth selects how requests are authenticated with Secret. Issuer is the optional JWT issuer.
 	Auth           Auth
 	Secret, Issuer string
-	// Connections is how many calls may be under way at once, 1 to
-	// MostConnections, Rate the calls a second of an open loop, at most
-	// MostRate; 0 is a closed one.
+	// Connections is the maximum number of in-flight requests, from 1 to MostConnections. Rate is the open-loop
+	// rate in requests per second, up to MostRate, or 0 for a closed loop.
 	Connections int
 	Rate        float64
-	// Warmup, 0 to MostWarmup, comes before Duration, LeastDuration to
-	// MostDuration, which is measured.
+	// Warmup (0 to MostWarmup) precedes the measured Duration (LeastDuration to MostDuration).
 	Warmup, Duration time.Duration
-	// Timeout bounds the wait for an answer, LeastTimeout to load.MostTimeout.
+	// Timeout is the response timeout, from LeastTimeout to load.MostTimeout.
 	Timeout time.Duration
-	// Limit is that of the one quota that all the calls are on and that was
-	// unused before, 0 if there is none to be judged; Window is its length.
+	// Limit and Window describe the quota that all requests count against, which must be unused at the start. A
+	// Limit of 0 skips the exactness check.
 	Limit  uint64
 	Window time.Duration
 	// Commit is the revision of this program.
@@ -62,13 +58,13 @@ type Own struct {
 	Terminal bool
 }
 
-// OwnNode is where to call a node.
+// OwnNode is a node to send requests to.
 type OwnNode struct {
 	Address string // host:port
-	URI     string // path and query, as they go on the request line
+	URI     string // path and query, as sent in the request line
 }
 
-// Validate reports everything that is wrong at once.
+// Validate reports all invalid settings in one error.
 func (o *Own) Validate() error {
 	var errs []error
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
@@ -106,16 +102,14 @@ func (o *Own) Validate() error {
 	return errors.Join(errs...)
 }
 
-// slices cuts the duration into slices of a second, or into one that is
-// shorter.
+// slices divides the duration into slices of about a second. A shorter duration is a single slice.
 func (o *Own) slices() (n int, each time.Duration) {
 	n = min(max(1, int(o.Duration/time.Second)), load.MostSlices)
 	return n, o.Duration / time.Duration(n)
 }
 
-// Run makes the load and returns what it showed, as a run of one result. What
-// is wrong with the quota is in its Failed, and that nothing was answered;
-// calls that failed are only counted.
+// Run generates the load and returns a run with a single result. The result fails if the quota was violated or
+// no request got a decision. Failed requests are only counted.
 func (o *Own) Run(ctx context.Context) (*report.Run, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -152,7 +146,7 @@ func (o *Own) Run(ctx context.Context) (*report.Run, error) {
 	return run, nil
 }
 
-// judge puts in what the calls show of the quota, and what is wrong.
+// judge adds the exactness findings and any failures to r.
 func (o *Own) judge(r *report.Result, out *load.Outcome) {
 	judgeDecided(r)
 	if o.Limit > 0 {
@@ -162,8 +156,8 @@ func (o *Own) judge(r *report.Result, out *load.Outcome) {
 	}
 }
 
-// prepare makes the calls: connection c is to node c modulo their number, as
-// load gives them out.
+// prepare returns the function that builds requests. Like package load, it assigns connection c to node c
+// modulo the node count.
 func (o *Own) prepare() (func(req *fasthttp.Request, conn, n int) int, error) {
 	counter := -1
 	if o.Limit > 0 {
@@ -188,11 +182,10 @@ func (o *Own) prepare() (func(req *fasthttp.Request, conn, n int) int, error) {
 	return func(req *fasthttp.Request, conn, n int) int { return list[conn%len(list)](req, conn, n) }, nil
 }
 
-// Calls are recorded by cell: what is called, by whom, and at which node. A
-// cell's number is ((domain × endpoints + endpoint) × callers + caller) × nodes +
-// node.
+// Requests are recorded per cell, which is a combination of endpoint, caller and node. A cell's number is
+// ((domain × endpoints + endpoint) × callers + caller) × nodes + node.
 
-// keys are those of the setup's domains.
+// keys returns the names of the setup's APIs.
 func (s *Setup) keys() []string {
 	list := make([]string, s.Domains)
 	for i := range list {
@@ -201,7 +194,7 @@ func (s *Setup) keys() []string {
 	return list
 }
 
-// cells is how many there are; 0 if calls count on no quota.
+// cells returns the number of cells, or 0 if the setup has no quota.
 func (s *Setup) cells() int {
 	if len(s.Quotas) == 0 {
 		return 0
@@ -209,18 +202,18 @@ func (s *Setup) cells() int {
 	return s.targets() * s.Nodes
 }
 
-// targets is how many different calls there are.
+// targets returns the number of distinct requests.
 func (s *Setup) targets() int { return s.Domains * s.Endpoints * s.callers() }
 
-// callers is how many callers a domain can tell apart.
+// callers returns the number of distinct callers per API.
 func (s *Setup) callers() int { return max(s.Callers, 1) }
 
-// node is the number of the node of a cell, target that of the call.
+// node and target return a cell's node index and target index.
 func (s *Setup) node(cell int32) int   { return int(cell) % s.Nodes }
 func (s *Setup) target(cell int32) int { return int(cell) / s.Nodes }
 
-// counters is how many counters a quota makes, counter the one that a cell is
-// on.
+// counters returns the number of counters that q creates, and counter returns the one that a cell counts
+// against.
 func (s *Setup) counters(q Quota) int {
 	switch q.On {
 	case OnDomain:
@@ -242,12 +235,12 @@ func (s *Setup) counter(q Quota, cell int32) int {
 	return endpoint
 }
 
-// most is how many calls a quota admits in a window.
+// most returns the number of requests that q admits per window.
 func (s *Setup) most(q Quota) uint64 { return q.Limit / uint64(s.Units) }
 
-// prepare makes the calls: every target in turn, connection c at node c modulo
-// their number, as load gives them out. whole is how long the load lasts, keys
-// are the callers' API keys, if they have some, by domain and caller.
+// prepare returns the function that builds requests, cycling through the targets. Like package load, it assigns
+// connection c to node c modulo the node count. The load lasts for whole, and keys holds any API keys, ordered
+// by API and then by caller.
 func (s *Setup) prepare(whole time.Duration, keys []string) (func(req *fasthttp.Request, conn, n int) int, error) {
 	var body []byte
 	if s.Payload > 0 {
@@ -285,10 +278,10 @@ func (s *Setup) prepare(whole time.Duration, keys []string) (func(req *fasthttp.
 	}, nil
 }
 
-// caller is the name of a caller.
+// caller returns the name of the numbered caller.
 func caller(number int) string { return fmt.Sprintf("caller-%d", number) }
 
-// besideStrangers makes every second call one of somebody who never came before.
+// besideStrangers makes every second request come from a new caller.
 func besideStrangers(next func(req *fasthttp.Request, conn, n int) int) func(req *fasthttp.Request, conn, n int) int {
 	return func(req *fasthttp.Request, conn, n int) int {
 		target := next(req, conn, n/2)
@@ -300,7 +293,7 @@ func besideStrangers(next func(req *fasthttp.Request, conn, n int) int) func(req
 	}
 }
 
-// authenticated makes calls of targets that prove who they are.
+// authenticated returns a request builder that adds the setup's credentials.
 func (s *Setup) authenticated(targets []load.Target, whole time.Duration) (func(req *fasthttp.Request, conn, n int) int, error) {
 	switch s.Auth {
 	case HMAC:
@@ -313,14 +306,14 @@ func (s *Setup) authenticated(targets []load.Target, whole time.Duration) (func(
 	return load.Plain(targets...), nil
 }
 
-// Payload is a body of so many bytes that nothing compresses, always the same.
+// Payload returns a deterministic, incompressible body of size bytes.
 func Payload(size int) []byte {
 	body := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(body) // never fails
 	return body
 }
 
-// loadText says how a setup is loaded.
+// loadText describes the load for the report.
 func (s *Setup) loadText() string {
 	connections := fmt.Sprintf("%d connections", s.Connections)
 	if s.Connections == 1 {
@@ -332,8 +325,7 @@ func (s *Setup) loadText() string {
 	return fmt.Sprintf("open loop, %v calls/s, %s", s.Rate, connections)
 }
 
-// exactness judges the calls by the first of the setup's quotas; nil if it has
-// none.
+// exactness checks the requests against the setup's first quota. It returns nil if there is no quota.
 func (s *Setup) exactness(requests []load.Request) *report.Exactness {
 	if len(s.Quotas) == 0 {
 		return nil

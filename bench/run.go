@@ -17,8 +17,8 @@ import (
 	"github.com/tollgate/tollgate/bench/rig"
 )
 
-// What a point takes beside its load, for the estimate: a cluster's start, the
-// deploys, the speed, the read-out of quotas.
+// Estimated overhead per point, which covers cluster startup, deploys, the CPU speed test and reading back
+// quota usage.
 const (
 	pointOverhead = 1500 * time.Millisecond
 	peerOverhead  = 2 * time.Second
@@ -28,15 +28,14 @@ const (
 type run struct {
 	cfg     Config
 	console console
-	dir     string // scratch
+	dir     string // scratch directory
 	origin  *rig.Origin
 	report  *report.Run
 }
 
-// Run measures what the configuration says, one point after the other, and
-// returns the results, of which Failed tells whether one is wrong. An error is
-// that nothing could be measured, or that ctx has ended. Nothing that was
-// started runs any more when Run returns.
+// Run measures the configured points one at a time and returns the results, which the caller should check with
+// Failed. It returns an error only if nothing could be measured or ctx is done. Everything that Run started has
+// stopped by the time it returns.
 func Run(ctx context.Context, cfg Config) (_ *report.Run, err error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -77,13 +76,13 @@ func Run(ctx context.Context, cfg Config) (_ *report.Run, err error) {
 	return r.report, nil
 }
 
-// take keeps a result and shows it.
+// take records a result and prints it.
 func (r *run) take(number string, result report.Result) {
 	r.report.Results = append(r.report.Results, result)
 	r.console.result(number, &result)
 }
 
-// estimate is how long the run takes.
+// estimate returns the expected duration of the run.
 func (r *run) estimate(points []point) time.Duration {
 	var sum time.Duration
 	for i := range points {
@@ -102,7 +101,7 @@ func (r *run) estimate(points []point) time.Duration {
 	return sum.Round(time.Second)
 }
 
-// peerScenarios are those of the points' scenarios that peers are measured in.
+// peerScenarios returns the selected scenarios that also apply to peers.
 func (r *run) peerScenarios(points []point) (names []string) {
 	if !r.cfg.Peers {
 		return nil
@@ -142,10 +141,9 @@ func (r *run) measurePeers(ctx context.Context, points []point) error {
 	return nil
 }
 
-// measure loads one point of a scenario, on a cluster of its own: it starts in
-// half a second, and has nothing left of the point before. What keeps it from
-// being measured is in the result's Failed, as is what was measured and is
-// wrong; an error is only the end of ctx.
+// measure runs one point on a fresh cluster, which starts in half a second and inherits no state from the
+// previous point. Setup errors and failed checks both go into the result's Failed field. It returns an error
+// only if ctx is done.
 func (r *run) measure(ctx context.Context, p *point) (report.Result, error) {
 	result := report.Result{Scenario: p.scenario, System: "tollgate", Point: p.at, Load: p.loadText(), Speed: speed()}
 	err := r.measureInto(ctx, p, &result)
@@ -181,7 +179,7 @@ func (r *run) measureInto(ctx context.Context, p *point, result *report.Result) 
 	}
 	began := time.Now()
 	out, in, w, err := r.load(ctx, p, c, keys)
-	if err := errors.Join(c.Err(), err); err != nil { // a node that ended is why, where both are
+	if err := errors.Join(c.Err(), err); err != nil { // a node's exit comes first, as the likely cause
 		return err
 	}
 	fill(result, out)
@@ -200,7 +198,7 @@ func (r *run) measureInto(ctx context.Context, p *point, result *report.Result) 
 	return nil
 }
 
-// deploy makes the setup's domains live.
+// deploy deploys the setup's APIs.
 func (p *point) deploy(ctx context.Context, c *rig.Cluster, origin string) error {
 	domains := make([]rig.Domain, 0, p.Domains)
 	for _, key := range p.keys() {
@@ -213,8 +211,8 @@ func (p *point) deploy(ctx context.Context, c *rig.Cluster, origin string) error
 	return c.Deploy(ctx, domains...)
 }
 
-// consumers makes every caller a consumer, and returns their API keys, by domain
-// and caller. Every node knows them.
+// consumers creates a consumer for every caller and waits until all nodes know them. It returns their API keys,
+// ordered by API and then by caller.
 func (p *point) consumers(ctx context.Context, c *rig.Cluster) (keys []string, err error) {
 	for _, domain := range p.keys() {
 		for i := range p.Callers {
@@ -228,8 +226,7 @@ func (p *point) consumers(ctx context.Context, c *rig.Cluster) (keys []string, e
 	return keys, nil
 }
 
-// load makes the setup's calls, has its event happen meanwhile, and watches the
-// nodes.
+// load sends the setup's requests while triggering its event and sampling the nodes.
 func (r *run) load(ctx context.Context, p *point, c *rig.Cluster, keys []string) (*load.Outcome, incident, *watch, error) {
 	whole := r.cfg.loadTime(p)
 	prepare, err := p.prepare(whole, keys)
@@ -250,20 +247,20 @@ func (r *run) load(ctx context.Context, p *point, c *rig.Cluster, keys []string)
 	out, err := load.Run(ctx, plan)
 	close(over)
 	wg.Wait()
-	if p.During.faulty() { // at the load's end a node may still be on its way back
+	if p.During.faulty() { // a node may still have been restarting when the load ended
 		w.read(&w.after)
 	}
 	w.wg.Wait()
 	return out, in, w, errors.Join(err, in.err, w.err)
 }
 
-// name is that of the point's result.
+// name returns the name of the point's result.
 func (p *point) name() string {
 	r := report.Result{Scenario: p.scenario, System: "tollgate", Point: p.at}
 	return r.Name()
 }
 
-// tell notes what the figures alone do not say.
+// tell adds notes on failover gaps and log write rates to the result.
 func (p *point) tell(result *report.Result, out *load.Outcome, in incident) {
 	note := func(format string, args ...any) { result.Notes = append(result.Notes, fmt.Sprintf(format, args...)) }
 	if in.victim >= 0 {
@@ -282,21 +279,21 @@ func (p *point) tell(result *report.Result, out *load.Outcome, in incident) {
 	}
 }
 
-// What the speed of the machine is measured by.
+// Parameters of the CPU speed test.
 const (
 	speedTime   = 100 * time.Millisecond
 	speedBuffer = 64 << 10
 )
 
-// speed is how many MB a second one core hashes with SHA-256 at present. It is
-// no figure of the gateway: what others on the machine take shows in it.
+// speed returns the current SHA-256 throughput of one core, in MB/s. It reveals contention from other workloads
+// on the machine, and says nothing about the gateway.
 func speed() float64 {
 	buf := make([]byte, speedBuffer)
 	done := 0
 	began := time.Now()
 	for time.Since(began) < speedTime {
 		sum := sha256.Sum256(buf)
-		copy(buf, sum[:]) // so that no round is like another
+		copy(buf, sum[:]) // vary the input between rounds
 		done += len(buf)
 	}
 	return float64(done) / 1e6 / time.Since(began).Seconds()

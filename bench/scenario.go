@@ -1,6 +1,5 @@
-// Package bench is the benchmark of Tollgate: what is measured, as data
-// (Scenarios), and the run that measures it (Run), exactness included, beside
-// peers in the same run.
+// Package bench implements Tollgate's benchmark suite. Scenarios declares what to measure. Run measures it,
+// checks that quotas were enforced exactly, and measures other gateways (peers) for comparison.
 package bench
 
 import (
@@ -11,165 +10,159 @@ import (
 	"github.com/tollgate/tollgate/bench/report"
 )
 
-// Scenario is something to measure.
+// Scenario is a named benchmark.
 type Scenario struct {
-	// Name is 1 to 32 of a-z and -, and of no other scenario.
+	// Name must be unique, and consist of 1 to 32 lowercase letters and hyphens.
 	Name string
-	// Summary is what is done, in a line for people.
+	// Summary is a one-line description.
 	Summary string
-	// Setup is what is loaded, and how.
 	Setup
-	// Vary, if it has values, makes a point of each of them; else the scenario
-	// is one point.
+	// Vary produces one point per value. Without values, the scenario is a single point.
 	Vary Axis
 }
 
-// Setup is what is loaded, and how: everything that one point is made of. What
-// has no zero value in its comment must be given.
+// Setup describes the cluster, APIs and load for one point. A field is required unless its comment explains the
+// zero value.
 type Setup struct {
-	// Nodes is the nodes of the cluster, 1 to 9, Nonvoters how many of them,
-	// fewer, have no vote. The load goes to all of them in equal shares.
+	// Nodes is the cluster size, from 1 to 9, including Nonvoters. At least one node must vote. All nodes share
+	// the load equally.
 	Nodes, Nonvoters int
-	// Domains are alike, and called in turn; 0 is one.
+	// Domains is the number of identical APIs, requested in turn. It defaults to 1.
 	Domains int
-	// Endpoints of each domain are alike, and called in turn; 0 is one.
+	// Endpoints is the number of identical endpoints per API, requested in turn. It defaults to 1.
 	Endpoints int
-	// Callers of each domain say who they are in a header field, or by an API
-	// key, and call in turn; 0 is that nobody says so, and that quotas by caller
-	// are not in force.
+	// Callers is the number of callers per API. They take turns, and identify themselves with a header or an
+	// API key. If it is 0, requests are anonymous and per-caller quotas are dropped.
 	Callers int
-	// Strangers has every second call come from a caller who never came before.
+	// Strangers makes every second request come from a new caller.
 	Strangers bool
-	// Units is what a call costs; 0 is one.
+	// Units is the cost of a request. It defaults to 1.
 	Units int
-	// Quotas are in force on every domain, on every endpoint of each, or for
-	// every caller of each. The first one is the one that exactness is judged by: the load must not come
-	// to the end of another before.
+	// Quotas apply per API, per endpoint or per caller. Exactness is checked against the first quota, so the
+	// load must not exhaust another one before it.
 	Quotas []Quota
-	// Pipeline adds address control, a rewrite of the path and header fields
-	// to what a call goes through.
+	// Pipeline adds the IP ACL, path rewrite and header plugins.
 	Pipeline bool
-	// Auth is how calls prove who they are.
+	// Auth selects the authentication method.
 	Auth Auth
-	// Mock has the gateway answer by itself, without the backend: what
-	// is left is the decision, and HTTP.
+	// Mock makes the gateway respond without a backend, which leaves only the cost of HTTP and the quota
+	// decision.
 	Mock bool
-	// Echo has calls POST Payload bytes, 0 to MostPayload, which the backend
-	// sends back; without it they GET a small JSON.
+	// Echo makes requests POST Payload bytes (0 to MostPayload), which the backend echoes. Otherwise they GET a
+	// small JSON document.
 	Echo    bool
 	Payload int
-	// Connections is how many calls may be under way at once, over as many
-	// connections; 0 is DefaultConnections.
+	// Connections is the number of connections, each with at most one request in flight. It defaults to
+	// DefaultConnections.
 	Connections int
-	// Rate is the calls a second of an open loop; 0 is a closed one.
+	// Rate is the open-loop rate in requests per second, or 0 for a closed loop.
 	Rate float64
-	// Cold counts from the first call on, for what happens once.
+	// Cold skips the warm-up, in order to measure things that happen only once.
 	Cold bool
-	// Slices is the least number of slices; 0 leaves it to the run.
+	// Slices is the minimum number of slices. If it is 0, Config.Slices applies.
 	Slices int
-	// During is what happens in the middle of the load.
+	// During is the event to trigger while the load runs.
 	During Event
 }
 
-// Bounds and defaults of setups.
+// Bounds and defaults for Setup.
 const (
 	DefaultConnections = 64
 	MostConnections    = 10_000
 	MostNodes          = 9
 	MostConsumers      = 1000
 	MostPayload        = 1 << 20 // bytes
-	MostRate           = 1e6     // calls a second
-	// mostCells bounds domains × endpoints × callers of a setup, each of which
-	// has a request of its own made ready.
+	MostRate           = 1e6     // requests per second
+	// mostCells limits APIs × endpoints × callers, because a request is prepared in advance for each
+	// combination.
 	mostCells = 100_000
 )
 
-// Quota is a condition: Limit units a Window.
+// Quota allows Limit units per Window.
 type Quota struct {
 	On     Place
-	Limit  uint64        // 1 to 10^12, a multiple of what calls cost
+	Limit  uint64        // 1 to 10^12, and a multiple of the request cost
 	Window time.Duration // whole seconds, at most 365 days
 }
 
-// Place is where a quota is in force.
+// Place is the scope of a quota.
 type Place uint8
 
-// Where quotas are in force.
+// Quota scopes.
 const (
 	OnDomain Place = iota
 	OnEndpoint
-	OnCaller // of the domain
+	OnCaller // per caller of each API
 )
 
-// Auth is how calls prove who they are.
+// Auth is an authentication method.
 type Auth uint8
 
-// How calls prove who they are.
+// Authentication methods.
 const (
-	Plain Auth = iota // not at all
+	Plain Auth = iota // no authentication
 	HMAC
 	JWT
-	// SingleUse is HMAC whose signatures are good once: each is of a path of its own.
+	// SingleUse is HMAC with single-use signatures. Each request signs a unique URI.
 	SingleUse
-	// APIKey is one of each caller's own. There are at most MostConsumers.
+	// APIKey gives each caller an API key, for up to MostConsumers callers.
 	APIKey
 )
 
 func (a Auth) String() string { return [...]string{"plain", "hmac", "jwt", "singleUse", "apiKey"}[a] }
 
-// Event is what happens in the middle of a load.
+// Event is a disruption that is triggered during a load.
 type Event uint8
 
-// What happens in the middle of a load.
+// The supported events.
 const (
 	Nothing Event = iota
-	// KillLeader kills the leader as kill -9 does, after a quarter of the
-	// load, and starts it again after half of it.
+	// KillLeader sends SIGKILL to the leader a quarter of the way through the load, and restarts it at the
+	// halfway point.
 	KillLeader
-	// Deploy has a new revision of the first domain imported and deployed
-	// again and again.
+	// Deploy repeatedly imports and deploys new revisions of the first API.
 	Deploy
 )
 
-// faulty reports whether calls may be lost by it, and units of quotas.
+// faulty reports whether the event may lose requests and quota units.
 func (e Event) faulty() bool { return e == KillLeader }
 
-// Axis is what a scenario varies.
+// Axis is the parameter that a scenario varies, with its values.
 type Axis struct {
-	// Field is the field of Setup that takes the values.
+	// Field is the Setup field to vary.
 	Field  Field
 	Values []Value
 }
 
-// Field is a field of Setup that scenarios vary. Its text names the axis.
+// Field identifies a Setup field that scenarios can vary. It also serves as the axis name.
 type Field string
 
-// What scenarios vary.
+// The fields that scenarios can vary.
 const (
 	VaryNodes       Field = "nodes"
 	VaryDomains     Field = "domains"
 	VaryEndpoints   Field = "endpoints"
-	VaryCounters    Field = "counters" // endpoints, each of which has a quota
+	VaryCounters    Field = "counters" // endpoints with one quota each
 	VaryCallers     Field = "callers"
 	VaryConnections Field = "connections"
 	VaryRate        Field = "rate"
 	VaryPayload     Field = "payload"
 	VaryAuth        Field = "auth"
-	VaryLimit       Field = "limit" // of every quota
+	VaryLimit       Field = "limit" // applies to every quota
 )
 
-// Value is one value of an axis.
+// Value is one value on an axis.
 type Value struct {
 	Number float64
-	// Label stands for the number where that does not say it.
+	// Label is shown instead of Number when the number alone would be unclear.
 	Label string
-	// Nonvoters goes with VaryNodes.
+	// Nonvoters applies only to VaryNodes.
 	Nonvoters int
-	// Free goes with VaryCallers: they say who they are, and no quota is in force.
+	// Free applies only to VaryCallers. Callers still identify themselves, but no quota applies.
 	Free bool
 }
 
-// numbers makes values of plain numbers.
+// numbers returns unlabeled values.
 func numbers(list ...float64) []Value {
 	values := make([]Value, len(list))
 	for i, n := range list {
@@ -178,14 +171,14 @@ func numbers(list ...float64) []Value {
 	return values
 }
 
-// point is one point of a scenario: what is measured at once.
+// point is a single measurement within a scenario.
 type point struct {
 	scenario string
-	at       *report.Point // nil where the scenario varies nothing
+	at       *report.Point // nil if the scenario has no axis
 	Setup
 }
 
-// points lists the points of a scenario, in the order of its values.
+// points returns the scenario's points in axis order.
 func (s *Scenario) points() ([]point, error) {
 	if len(s.Vary.Values) == 0 {
 		p := point{scenario: s.Name, Setup: s.Setup.settled()}
@@ -206,7 +199,7 @@ func (s *Scenario) points() ([]point, error) {
 	return list, nil
 }
 
-// set gives a field of the setup a value.
+// set assigns v to field f.
 func (s *Setup) set(f Field, v Value) error {
 	n := int(v.Number)
 	switch f {
@@ -242,7 +235,7 @@ func (s *Setup) set(f Field, v Value) error {
 	return nil
 }
 
-// settled fills the defaults in.
+// settled returns s with defaults applied.
 func (s Setup) settled() Setup {
 	s.Domains, s.Endpoints, s.Units = max(s.Domains, 1), max(s.Endpoints, 1), max(s.Units, 1)
 	if s.Callers == 0 {
@@ -254,7 +247,7 @@ func (s Setup) settled() Setup {
 	return s
 }
 
-// check reports the first thing that cannot be measured.
+// check returns an error for the first invalid setting.
 func (p *point) check() error {
 	for _, b := range []struct {
 		what       string
@@ -282,10 +275,10 @@ func (p *point) check() error {
 	return nil
 }
 
-// far is a quota whose end no load reaches, on the domain.
+// far is an API-level quota that is too large for any load to exhaust.
 var far = Quota{OnDomain, 1_000_000_000_000, time.Hour}
 
-// Summaries are those of Scenarios, by name.
+// Summaries maps each scenario's name to its summary.
 func Summaries() map[string]string {
 	all := map[string]string{}
 	for _, s := range Scenarios {
@@ -294,9 +287,8 @@ func Summaries() map[string]string {
 	return all
 }
 
-// Scenarios is everything that the benchmark measures, in the order of the run.
-// With 1 s of warm-up and 5 slices of 1 s, all of it and the peers take less
-// than ten minutes on two cores.
+// Scenarios lists all benchmarks in the order they run. With a 1 s warm-up and five 1 s slices, the whole
+// suite, including peers, takes under ten minutes on two cores.
 var Scenarios = []Scenario{
 	{
 		Name: "proxy", Summary: "one node without a quota",

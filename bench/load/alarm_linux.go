@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// alarm sleeps more exactly than package time does: its timer wakes the process
-// as a connection does. It is for one goroutine.
+// alarm sleeps more precisely than package time by using a timerfd, which wakes the process the way a socket
+// does. It is not safe for concurrent use.
 type alarm struct {
 	file *os.File
 	fd   int
@@ -23,7 +23,7 @@ func newAlarm() (*alarm, error) {
 	return &alarm{os.NewFile(uintptr(fd), "timer"), fd}, nil
 }
 
-// sleep returns after d, if it is above zero.
+// sleep blocks for d. It returns immediately if d is not positive.
 func (a *alarm) sleep(d time.Duration) error {
 	if d <= 0 {
 		return nil

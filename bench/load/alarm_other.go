@@ -4,12 +4,12 @@ package load
 
 import "time"
 
-// alarm sleeps as exactly as package time does.
+// alarm falls back to time.Sleep.
 type alarm struct{}
 
 func newAlarm() (*alarm, error) { return &alarm{}, nil }
 
-// sleep returns after d, if it is above zero.
+// sleep blocks for d. It returns immediately if d is not positive.
 func (a *alarm) sleep(d time.Duration) error {
 	time.Sleep(d)
 	return nil

@@ -16,23 +16,23 @@ import (
 	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 )
 
-// redialInterval is how long a connection that could not be made again waits, so
-// that calls to a server that is down do not take the cores from the others.
+// redialInterval is the backoff after a failed dial. It keeps requests to a dead server from taking CPU away
+// from the live ones.
 const redialInterval = 10 * time.Millisecond
 
-// caller makes the calls of one connection.
+// caller sends the requests for one connection.
 type caller struct {
 	load     *load
-	number   int // of the connection
+	number   int // connection index
 	wire     *wire
 	recorder *recorder
 	req      fasthttp.Request
 	resp     fasthttp.Response
 	history  history
-	made     int64 // calls that were begun, or could not be for want of a connection
+	made     int64 // requests attempted, including failed dials
 }
 
-// run makes calls until the load is over or stopped.
+// run sends requests until the load ends or is stopped.
 func (c *caller) run(ctx context.Context) error {
 	l := c.load
 	var due, lateness time.Duration
@@ -68,7 +68,7 @@ func (c *caller) run(ctx context.Context) error {
 	return nil
 }
 
-// prepare makes the next call ready.
+// prepare builds the next request.
 func (c *caller) prepare() (counter int, err error) {
 	p := c.load.plan
 	counter = p.Prepare(&c.req, c.number, int(c.made))
@@ -82,11 +82,11 @@ func (c *caller) prepare() (counter int, err error) {
 	return counter, nil
 }
 
-// request makes one call and records it. It returns when it was over.
+// request sends one request, records it, and returns its completion time.
 func (c *caller) request(ctx context.Context, counter int, begin, due, lateness time.Duration) (end time.Duration, err error) {
 	l := c.load
 	if err := c.wire.dial(ctx); err != nil {
-		// Nothing was sent: no quota can have counted it.
+		// Nothing was sent, so no quota can have counted the request.
 		c.record(Unknown, l.clock(), due, lateness)
 		pause(ctx, redialInterval)
 		return l.clock(), nil
@@ -107,7 +107,7 @@ func (c *caller) request(ctx context.Context, counter int, begin, due, lateness 
 	return end, nil
 }
 
-// record counts a call in the slice that it was over in.
+// record counts a request in the slice in which it completed.
 func (c *caller) record(v Verdict, end, due, lateness time.Duration) {
 	l := c.load
 	if end >= l.whole && v == Unknown {
@@ -121,8 +121,8 @@ func (c *caller) record(v Verdict, end, due, lateness time.Duration) {
 	c.recorder.request(slice, v, end-due, lateness)
 }
 
-// unsent is how many calls of the connection were due by the end of an open
-// loop that was not stopped, and were not made.
+// unsent returns how many of this connection's requests were due but never sent. It applies to an open loop
+// that ran to completion.
 func (c *caller) unsent() uint64 {
 	l := c.load
 	step := int64(l.plan.Connections)
@@ -132,7 +132,7 @@ func (c *caller) unsent() uint64 {
 	}))
 }
 
-// pause waits for d, or until ctx is over.
+// pause waits for d, or until ctx is done.
 func pause(ctx context.Context, d time.Duration) {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -143,24 +143,23 @@ func pause(ctx context.Context, d time.Duration) {
 }
 
 const (
-	// wireBuffer bounds the header of an answer, bytes.
+	// wireBuffer is the maximum size of a response header, in bytes.
 	wireBuffer = 8 << 10
-	// mostBody bounds the body of an answer, bytes.
+	// mostBody is the maximum size of a response body, in bytes.
 	mostBody = 64 << 20
 )
 
-// wire is one keep-alive connection. fasthttp reads and writes the messages;
-// the exchange is our own, so that it shows that no call is sent twice: an HTTP
-// client sends again what it holds to be repeatable, where the connection turns
-// out closed, and a quota would count that.
+// wire is one keep-alive connection. It uses fasthttp only to read and write messages, which guarantees that no
+// request is sent twice. A full HTTP client would retry idempotent requests on a closed connection, and the
+// quota would count the retries.
 type wire struct {
 	addr    string
 	timeout time.Duration
-	// open is the connection, nil where there is none. Other goroutines read it.
+	// open is the current connection, or nil. Other goroutines read it.
 	open atomic.Pointer[net.Conn]
-	// stopped is set, before interrupt is called, once no call is to begin.
+	// stopped prevents new requests. It is set before interrupt is called.
 	stopped *atomic.Bool
-	// until is the deadline of open.
+	// until is the current connection's deadline.
 	until time.Time
 	r     *bufio.Reader
 	w     *bufio.Writer
@@ -173,7 +172,7 @@ func newWire(addr string, timeout time.Duration, stopped *atomic.Bool) *wire {
 	}
 }
 
-// dial makes the connection, unless there is one, within the timeout.
+// dial connects within the timeout, unless the wire is already connected.
 func (w *wire) dial(ctx context.Context) error {
 	if w.open.Load() != nil {
 		return nil
@@ -187,7 +186,7 @@ func (w *wire) dial(ctx context.Context) error {
 	return nil
 }
 
-// attach makes conn the connection.
+// attach switches the wire to conn.
 func (w *wire) attach(conn net.Conn) {
 	w.r.Reset(conn)
 	w.w.Reset(conn)
@@ -195,19 +194,18 @@ func (w *wire) attach(conn net.Conn) {
 	w.open.Store(&conn)
 }
 
-// exchange sends req once and reads the answer into resp, within the timeout
-// and an eighth of it. It reports false if there is no answer; whether the call
-// was sent then is not known. An error says that req is none, and was not sent.
-// There must be a connection; now is the present.
+// exchange sends req once and reads the response into resp, waiting up to 9/8 of the timeout from now. The wire
+// must be connected. If responded is false, the request may or may not have been sent. An error means that req
+// is invalid and was not sent.
 func (w *wire) exchange(req *fasthttp.Request, resp *fasthttp.Response, now time.Time) (responded bool, err error) {
 	conn := *w.open.Load()
-	// To set a deadline takes 0.13 µs, where all else that a call costs on this
-	// side, but for the system's part, takes 0.57: one is good for several.
+	// Setting a deadline takes 0.13 µs, against 0.57 µs for the rest of a request's user-space work, so several
+	// requests share one deadline.
 	if now.Add(w.timeout).After(w.until) {
 		w.until = now.Add(w.timeout + w.timeout/8)
-		_ = conn.SetDeadline(w.until) // of a closed connection: reading tells
+		_ = conn.SetDeadline(w.until) // if conn is closed, the read will fail
 	}
-	if w.stopped.Load() { // only now: interrupt's deadline may just have been moved
+	if w.stopped.Load() { // check last, since we may have overwritten interrupt's deadline
 		return false, nil
 	}
 	err = req.Write(w.w)
@@ -216,25 +214,24 @@ func (w *wire) exchange(req *fasthttp.Request, resp *fasthttp.Response, now time
 		w.close()
 		return false, err
 	}
-	// Even when the call could not be sent to its end, there may be an answer:
-	// a server that refuses a large body in the middle answers, then closes.
+	// There may be a response even if the write failed, because a server can reject a large body partway
+	// through, respond, and close the connection.
 	resp.SkipBody = req.Header.IsHead()
 	if err := resp.ReadLimitBody(w.r, mostBody); err != nil {
 		w.close()
 		return false, nil
 	}
-	// Bytes behind the answer would be taken for the next call's.
+	// Trailing bytes would be mistaken for the next response.
 	if sent != nil || resp.ConnectionClose() || req.ConnectionClose() || w.r.Buffered() > 0 {
 		w.close()
 	}
 	return true, nil
 }
 
-// interrupt ends the call that is under way, if there is one. It may be called
-// by another goroutine, after stopped is set.
+// interrupt aborts any in-flight request. Another goroutine may call it after setting stopped.
 func (w *wire) interrupt() {
 	if conn := w.open.Load(); conn != nil {
-		_ = (*conn).SetDeadline(time.Unix(1, 0)) // a closed one needs none
+		_ = (*conn).SetDeadline(time.Unix(1, 0)) // fails only if already closed
 	}
 }
 
@@ -245,9 +242,8 @@ func (w *wire) close() {
 	}
 }
 
-// HMAC makes the calls of a Plan for domains with the plugin HMAC: as Plain,
-// signed with the domain's secret key, at the time of the call. What is signed
-// tells whole seconds, so a target is signed once a second, for all connections.
+// HMAC is like Plain, but signs each request with secretKey for the HMAC plugin. Timestamps have one-second
+// resolution, so each target is signed once per second and all connections share the signature.
 func HMAC(secretKey string, targets ...Target) func(req *fasthttp.Request, conn, n int) (counter int) {
 	next := inTurn(targets)
 	signatures := make([]atomic.Pointer[signature], len(targets))
@@ -267,8 +263,8 @@ func HMAC(secretKey string, targets ...Target) func(req *fasthttp.Request, conn,
 	}
 }
 
-// SingleUse makes the calls of a Plan for domains whose signatures are good once:
-// as HMAC, but each call has a query of its own, and a signature.
+// SingleUse is like HMAC, but gives every request a unique query and signature, for APIs that accept each
+// signature only once.
 func SingleUse(secretKey string, targets ...Target) func(req *fasthttp.Request, conn, n int) (counter int) {
 	next := inTurn(targets)
 	return func(req *fasthttp.Request, conn, n int) int {
@@ -286,7 +282,7 @@ func SingleUse(secretKey string, targets ...Target) func(req *fasthttp.Request, 
 	}
 }
 
-// signature is what signs the calls of one target within a second.
+// signature authenticates one target's requests for one second.
 type signature struct {
 	second                   int64 // Unix time
 	timestamp, authorization string
@@ -297,9 +293,8 @@ func sign(secretKey string, t *Target, second int64) *signature {
 	return &signature{second, timestamp, hmacsign.Sign(secretKey, t.method(), t.URI, timestamp)}
 }
 
-// JWT makes the calls of a Plan for domains with the plugin JWT: as Plain, with
-// one token, made now, that is good for ttl, 1 s or more: the load must be over
-// by then. An empty issuer leaves it out.
+// JWT is like Plain, but adds a token for the JWT plugin. The token is issued once and is valid for ttl, which
+// must be at least 1 s and outlast the load. An empty issuer is omitted.
 func JWT(secretKey, issuer string, ttl time.Duration, targets ...Target) (func(req *fasthttp.Request, conn, n int) (counter int), error) {
 	if ttl < time.Second {
 		return nil, fmt.Errorf("a token that is good for %v: must be 1s or more", ttl)
@@ -311,7 +306,7 @@ func JWT(secretKey, issuer string, ttl time.Duration, targets ...Target) (func(r
 	return Plain(WithHeader(targets, "Authorization", token)...), nil
 }
 
-// WithHeader is the targets with one more field in the header of each.
+// WithHeader returns a copy of targets with a header added to each.
 func WithHeader(targets []Target, name, value string) []Target {
 	more := make([]Target, len(targets))
 	for i, t := range targets {

@@ -12,16 +12,15 @@ import (
 	"github.com/tollgate/tollgate/bench/report"
 )
 
-// Exactness judges the calls on counters 0 to counters-1, all of which admit
-// limit calls, 1 or more, in a window. The counters' first calls of all must be
-// among them. It accuses nobody falsely: a gateway that keeps its promises has
-// none over or late, and none early but what nodes held that died. What cannot
-// be told from outside is not counted, and where no window can be told apart
-// from the next, Windows is 0, and Over is of what no windows could admit.
+// Exactness checks the requests on counters 0 to counters-1, each of which admits limit requests (at least 1)
+// per window. The history must include each counter's very first request.
 //
-// A window that outlasts the load is one window, and is always judged; how
-// shorter ones are told apart, separate says. Used is of the windows that were
-// judged and refused calls.
+// The check has no false positives, because it counts only what a client can prove. A correct gateway has no
+// Over or Late requests, and no Early units except those leased to nodes that died.
+//
+// A window that outlasts the load is always checked; see separate for how shorter windows are distinguished. If
+// none can be, Windows is 0, and Over counts only the admissions that no placement of windows could explain.
+// Used covers the checked windows that rejected requests.
 func Exactness(requests []Request, limit uint64, window time.Duration, counters int) report.Exactness {
 	e := report.Exactness{Limit: limit}
 	var used, usable uint64
@@ -49,18 +48,18 @@ func Exactness(requests []Request, limit uint64, window time.Duration, counters 
 	return e
 }
 
-// finding is what the calls on one counter show.
+// finding is the result of checking one counter.
 type finding struct {
 	windows           int
 	over, early, late uint64
-	// used is the admissions of the windows that refused calls, refusing the
-	// number of these.
+	// rejecting is the number of windows that rejected requests, and used is the number of requests that those
+	// windows admitted.
 	used, rejecting uint64
 }
 
-// byCounter sorts calls apart. Those on no counter are left out.
+// byCounter groups requests by counter, dropping those that have no counter.
 func byCounter(requests []Request, counters int) [][]Request {
-	ends := make([]int, counters+1) // after the next loop but one, where each counter's calls end
+	ends := make([]int, counters+1) // counting sort; ends up as each counter's end offset
 	for i := range requests {
 		if c := int(requests[i].Counter); c >= 0 && c < counters {
 			ends[c+1]++
@@ -85,7 +84,7 @@ func byCounter(requests []Request, counters int) [][]Request {
 	return parts
 }
 
-// extent is when the first of calls was begun and the last one over.
+// extent returns the earliest start time and the latest end time of the requests.
 func extent(requests []Request) (first, last time.Duration) {
 	first = requests[0].Begin
 	for i := range requests {
@@ -94,19 +93,17 @@ func extent(requests []Request) (first, last time.Duration) {
 	return first, last
 }
 
-// surely is until when a window certainly lasts that was opened at opened or
-// later. Windows may seem a little short from outside: their starts are whole
-// milliseconds, and nodes read the wall clock, which may be slewed, this
-// process the monotonic one.
+// surely returns the earliest time at which a window can end if it opened no earlier than opened. It allows a
+// margin because window starts are whole milliseconds, and because nodes use the wall clock, which may be
+// slewed, while this process uses the monotonic clock.
 func surely(opened, window time.Duration) time.Duration {
 	return opened + window - window/1000 - 10*time.Millisecond
 }
 
-// judgeOne judges calls that were all made in one window. It is exact, and
-// linear in their number.
+// judgeOne checks requests that all fall in one window. It is exact and runs in linear time.
 func judgeOne(requests []Request, limit uint64) finding {
 	f := finding{windows: 1}
-	rejected := never // when the first refusal was returned
+	rejected := never // when the first rejection returned
 	for i := range requests {
 		if c := &requests[i]; c.Verdict == Rejected {
 			rejected = min(rejected, c.End)
@@ -132,16 +129,15 @@ func judgeOne(requests []Request, limit uint64) finding {
 	return f
 }
 
-// never is later than any call.
+// never is later than any request.
 const never = time.Duration(1<<63 - 1)
 
-// mayHaveTaken reports whether a call may have taken a unit although it was not
-// admitted: nobody knows of one without an answer; one that was not decided in
-// time may have been decided later; and one that failed may have done so behind
-// the quota.
+// mayHaveTaken reports whether a request may have consumed a unit without being admitted. A request with no
+// response has an unknown outcome, an undecided one may have been decided later, and a failed one may have
+// passed the quota check first.
 func mayHaveTaken(c *Request) bool { return c.Verdict != Admitted && c.Verdict != Rejected }
 
-// above is how far n is above bound.
+// above returns the amount by which n exceeds bound, or 0.
 func above(n, bound uint64) uint64 {
 	if n <= bound {
 		return 0
@@ -149,14 +145,14 @@ func above(n, bound uint64) uint64 {
 	return n - bound
 }
 
-// history is the calls that one connection made on counters, in parts, so that
-// one more never copies those before it.
+// history records one connection's requests that count against a quota. It is stored in chunks so that
+// appending never copies earlier entries.
 type history struct {
 	full [][]Request
 	last []Request
 }
 
-// The lengths of parts: each is twice the one before.
+// Chunk sizes double from firstPart up to longestPart.
 const (
 	firstPart   = 64
 	longestPart = 8192
@@ -174,7 +170,7 @@ func (h *history) add(c Request) {
 	h.last = append(h.last, c)
 }
 
-// requests is all histories in one. The callers keep none.
+// requests concatenates and clears the callers' histories.
 func requests(all []*caller) []Request {
 	n := 0
 	for _, c := range all {
@@ -199,14 +195,13 @@ func (h *history) length() int {
 	return n
 }
 
-// What Tollgate's envelope says. A code is five digits long,
-// so that none is the beginning of another.
+// Result codes in Tollgate's error responses. All codes have five digits, so none is a prefix of another.
 var (
 	quotaExceeded = []byte(`"resultCode":20004`)
 	undecidable   = []byte(`"resultCode":50300`)
 )
 
-// judge is Tollgate's own way of telling what an answer means.
+// judge classifies a response from Tollgate.
 func judge(resp *fasthttp.Response) Verdict {
 	switch status := resp.StatusCode(); {
 	case status >= 200 && status < 300:
@@ -219,10 +214,9 @@ func judge(resp *fasthttp.Response) Verdict {
 	return Failed
 }
 
-// overAnchored is by how much a burst goes past what windows can admit that
-// follow one another from b.opened on: before the n-th of them is over, n × limit.
-// Where the burst is of one window, that is exact; where it is of several, it is
-// what remains certain, together with overSliding.
+// overAnchored returns how far a burst exceeds the capacity of consecutive windows starting at b.opened, which
+// admit at most n × limit requests by the end of the nth window. The result is exact for a burst within one
+// window. For a longer burst it is a lower bound, combined with overSliding.
 func overAnchored(b *burst, limit uint64, window time.Duration) (over uint64) {
 	ends := make([]time.Duration, len(b.requests))
 	for i := range b.requests {
@@ -243,48 +237,46 @@ func overAnchored(b *burst, limit uint64, window time.Duration) (over uint64) {
 	return max(over, overSliding(b.requests, ends, limit, window))
 }
 
-// overSliding is by how much admissions go past what windows can admit, wherever
-// those lie: a span shorter than n windows touches at most n + 1. calls are
-// sorted by Begin, ends are theirs, sorted.
+// overSliding returns how far the admissions exceed the capacity of any placement of windows, given that a span
+// shorter than n windows overlaps at most n + 1 of them. The requests must be sorted by Begin, and ends must
+// hold their sorted end times.
 func overSliding(requests []Request, ends []time.Duration, limit uint64, window time.Duration) (over uint64) {
 	for n := uint64(1); n <= 2; n++ {
-		before := 0 // how many were over before the span was
+		before := 0 // requests that ended before the span's end
 		for began := range requests {
 			end := surely(requests[began].Begin, time.Duration(n)*window)
 			for before < len(ends) && ends[before] < end {
 				before++
 			}
-			// Of those, as many at most as were begun before the span was.
+			// At most began of these started before the span.
 			over = max(over, above(uint64(max(before-began, 0)), (n+1)*limit))
 		}
 	}
 	return over
 }
 
-// burst is admissions that follow one another closely: those between two cuts.
+// burst is the run of admissions between two cuts (see separate).
 type burst struct {
-	requests []Request // admitted, by Begin
-	// opened is a time that the window of the first of them cannot have been
-	// opened before.
+	requests []Request // admitted requests, sorted by Begin
+	// opened is the earliest time at which the first request's window can have opened.
 	opened time.Duration
-	// before is until when the window before lasted at least: what is of this
-	// burst and was over by then, was admitted late.
+	// before is the earliest time at which the previous window can have ended. A request in this burst that
+	// completed earlier was admitted late.
 	before time.Duration
-	// responded is when the first of calls had been answered, ended the last.
+	// responded and ended are the times of the first and last responses.
 	responded, ended time.Duration
-	// rejected is when the first refusal was returned that is certainly of the
-	// window that the burst began in; never if there is none.
+	// rejected is the time of the first rejection known to belong to the burst's first window, or never.
 	rejected time.Duration
 }
 
-// judgeMany judges calls of several windows that follow one another.
+// judgeMany checks requests that span several consecutive windows.
 //
-// What is certain of each burst, whether or not it is the calls of one window:
-// n × limit + 1 admissions touch n + 1 windows at least, and n whole ones lie
-// between the opening of the first and the last of them; and what is begun after
-// a refusal of the window and over before its end, is late. A burst that was
-// over before the end of the window it began in is all of that window, since the
-// next burst is of another one: then it is judged as a whole.
+// Two facts hold for any burst, even one that spans windows. First, n × limit + 1 admissions need at least n +
+// 1 windows, so n whole windows must pass between the opening of the first and the last admission. Second, an
+// admission is late if it starts after a rejection and completes before that window ends.
+//
+// A burst that completes within its first window contains all of that window's admissions, because the next
+// burst belongs to another window. Such a burst is checked as a complete window.
 func judgeMany(requests []Request, limit uint64, window time.Duration) finding {
 	bursts := separate(requests, window)
 	findRejections(requests, bursts, window)
@@ -293,7 +285,7 @@ func judgeMany(requests []Request, limit uint64, window time.Duration) finding {
 	for i := range bursts {
 		b := &bursts[i]
 		end := surely(b.opened, window)
-		mixed := false // with calls of the window before
+		mixed := false // includes requests from the previous window
 		for _, c := range b.requests {
 			if c.End < b.before || c.Begin > b.rejected && c.End < end {
 				f.late++
@@ -313,20 +305,17 @@ func judgeMany(requests []Request, limit uint64, window time.Duration) finding {
 	return f
 }
 
-// separate cuts the admissions of one counter into bursts.
+// separate splits one counter's admissions into bursts at cuts.
 //
-// A cut is a stretch of time in which no admitted call was under way, and a
-// refused one was made from beginning to end. Let r be such a refusal. What was
-// admitted before, had been answered before r began, so it is of r's window or
-// an earlier one. What is admitted after, was begun after r had been answered,
-// and a gateway that keeps its promises admits nothing in a window that it has
-// refused a call in: so it is of a later window than r. Hence every cut has the
-// end of a window in it, and the window after it was opened after the last such
-// r began. Nothing here depends on how long calls take, nor on clocks: those
-// only decide whether windows are long enough to be told apart.
+// A cut is an interval that contains an entire rejected request r and overlaps no admitted request. Earlier
+// admissions completed before r started, so they belong to r's window or an earlier one. Later admissions
+// started after r completed, so they belong to a later window, because a correct gateway admits nothing in a
+// window after rejecting a request in it. Every cut therefore contains the end of a window, and the next window
+// opened after the last such r started. This argument does not depend on latency or clocks, which only
+// determine whether windows are long enough to distinguish.
 //
-// A gateway that does not keep its promises may admit late, which looks like a
-// cut. As long as the window certainly still lasts, that is not taken for one.
+// A faulty gateway may admit a request late, which looks like a cut. Apparent cuts are therefore ignored while
+// the window is certain to be open.
 func separate(requests []Request, window time.Duration) []burst {
 	in := only(requests, Admitted)
 	if len(in) == 0 {
@@ -362,16 +351,16 @@ func separate(requests []Request, window time.Duration) []burst {
 	return all
 }
 
-// gap is a stretch of time in which no admitted call was under way.
+// gap is an interval with no admitted request in flight.
 type gap struct {
 	begin, end time.Duration
-	at         int // the first admission after it
-	// rejection is when the last call began that was made and refused within it;
-	// below zero if there was none.
+	at         int // index of the next admission
+	// rejection is the start time of the last rejected request that lies entirely within the gap. It is
+	// negative if there is no such request.
 	rejection time.Duration
 }
 
-// findGaps finds the gaps between admissions, which are sorted by Begin.
+// findGaps returns the gaps between admissions, which must be sorted by Begin.
 func findGaps(in []Request) (gaps []gap) {
 	ended := in[0].End
 	for i := range in {
@@ -383,7 +372,7 @@ func findGaps(in []Request) (gaps []gap) {
 	return gaps
 }
 
-// fillGaps finds the refusals that lie within gaps.
+// fillGaps sets each gap's rejection field.
 func fillGaps(gaps []gap, requests []Request) {
 	for i := range requests {
 		c := &requests[i]
@@ -397,10 +386,9 @@ func fillGaps(gaps []gap, requests []Request) {
 	}
 }
 
-// findRejections finds the first refusal of each burst's window. One that was
-// begun after an admission of the burst had been answered, and was over before
-// the window's end, is of that window: not of an earlier one, since that had
-// been left behind, nor of a later one.
+// findRejections finds the first rejection in each burst's window. A rejection belongs to that window if it
+// started after one of the burst's admissions completed, which rules out earlier windows, and completed before
+// the window ended, which rules out later ones.
 func findRejections(requests []Request, bursts []burst, window time.Duration) {
 	for i := range requests {
 		c := &requests[i]
@@ -414,13 +402,13 @@ func findRejections(requests []Request, bursts []burst, window time.Duration) {
 	}
 }
 
-// unexplained is the calls that may have taken units, by Begin.
+// unexplained holds the sorted start times of requests that may have consumed units.
 type unexplained struct {
 	begins []time.Duration
-	taken  int // of them, that stand for a unit already
+	taken  int // how many are already matched to a unit
 }
 
-// takers finds the calls that may have taken a unit without being admitted.
+// takers collects the requests that may have consumed a unit without being admitted.
 func takers(requests []Request) *unexplained {
 	u := &unexplained{}
 	for i := range requests {
@@ -432,10 +420,9 @@ func takers(requests []Request) *unexplained {
 	return u
 }
 
-// explain is how many of the units that nobody was admitted by none of the
-// calls can have taken that were begun before a refusal was returned. Each can
-// have taken one, in its window or, if the gateway came to it late, in a later
-// one. Windows must come in order.
+// explain matches missing units to requests that started before rejected, and returns the number of units left
+// unmatched. Each request can account for one unit, in its own window or, if the gateway handled it late, in a
+// later one. Windows must be processed in order.
 func (u *unexplained) explain(units uint64, rejected time.Duration) (left uint64) {
 	before, _ := slices.BinarySearch(u.begins, rejected)
 	n := min(units, uint64(max(before-u.taken, 0)))
@@ -443,7 +430,7 @@ func (u *unexplained) explain(units uint64, rejected time.Duration) (left uint64
 	return units - n
 }
 
-// only is the calls that came to the verdict.
+// only returns the requests with verdict v.
 func only(requests []Request, v Verdict) []Request {
 	n := 0
 	for i := range requests {

@@ -5,39 +5,35 @@ import (
 	"time"
 )
 
-// pacer wakes the connections of an open loop when their calls are due. Call i
-// of the whole load, from 0, is made by connection i modulo the connections, so
-// one goroutine finds them in order, however many connections there are.
+// pacer wakes an open loop's connections when their requests are due. Request i belongs to connection i modulo
+// the connection count, so a single goroutine can wake any number of connections in order.
 //
-// Each connection could sleep by itself, but a Go timer wakes an idle process
-// up to 1 ms late, since the runtime waits in whole milliseconds. Measured on
-// two cores: a sleep of 50 µs ends 1.04 ms late at the median, one of 700 µs
-// 0.4 ms; calls of an open loop were sent 0.6 ms late, several at once, and that
-// is latency. With an alarm (timerfd) they are sent 0.05 to 0.1 ms late, at
-// their own times. It wakes for each of them, which at 5,000 calls a second is
-// 0.3 of a core more, an empty server's share included. Spinning would take a
-// whole one of those that the gateway is measured on.
+// Connections don't sleep on their own because the Go runtime waits in whole milliseconds, and so wakes an idle
+// process up to 1 ms late. On two cores, Go timers sent requests in clumps and 0.6 ms late, which counts as
+// latency, whereas an alarm (timerfd) sends them 0.05 to 0.1 ms late. Waking for every request costs an extra
+// 0.3 cores at 5,000 requests per second, including the share of a no-op server. Spinning would take a whole
+// core away from the gateway.
 type pacer struct {
 	rate    float64
 	whole   time.Duration
 	stopped *atomic.Bool
-	// passed is how many calls have come due, as far as the pacer has come.
+	// passed is the number of requests that the pacer has seen come due.
 	passed atomic.Int64
 	places []place
 }
 
-// place is where a connection waits for its next call to be due.
+// place is where a connection waits until its next request is due.
 type place struct {
-	// request is what it waits for, plus one; 0 when it does not wait.
+	// request is the index of the awaited request plus one, or 0 if the connection is not waiting.
 	request atomic.Int64
 	wake    chan struct{}
 }
 
-// nap is the least that the pacer sleeps. It bounds what waking costs where
-// calls are due more often, and makes them that much late at most.
+// nap is the pacer's minimum sleep. It limits the cost of wakeups at high rates, and delays requests by at most
+// this much.
 const nap = 100 * time.Microsecond
 
-// longestSleep bounds how long it takes to see that the load was stopped.
+// longestSleep limits how long the pacer takes to notice that the load was stopped.
 const longestSleep = 50 * time.Millisecond
 
 func newPacer(p *Plan, stopped *atomic.Bool) *pacer {
@@ -48,13 +44,13 @@ func newPacer(p *Plan, stopped *atomic.Bool) *pacer {
 	return s
 }
 
-// due is when call i is due.
+// due returns the scheduled time of request i.
 func (s *pacer) due(i int64) time.Duration {
 	return time.Duration(float64(i) / s.rate * float64(time.Second))
 }
 
-// run wakes who waits until the last call was due or the load is stopped; then
-// nobody waits any more.
+// run wakes waiting connections until the last request is due or the load is stopped. It leaves no connection
+// waiting.
 func (s *pacer) run(clock func() time.Duration, a *alarm) error {
 	now := clock()
 	for i := int64(0); ; {
@@ -79,7 +75,7 @@ func (s *pacer) run(clock func() time.Duration, a *alarm) error {
 	}
 }
 
-// release wakes the connection that waits for call i.
+// release wakes the connection that is waiting for request i.
 func (s *pacer) release(i int64) {
 	p := &s.places[i%int64(len(s.places))]
 	if p.request.CompareAndSwap(i+1, 0) {
@@ -87,7 +83,7 @@ func (s *pacer) release(i int64) {
 	}
 }
 
-// releaseAll wakes everybody, whatever they wait for.
+// releaseAll wakes all waiting connections.
 func (s *pacer) releaseAll() {
 	s.passed.Store(1<<63 - 1)
 	for i := range s.places {
@@ -97,13 +93,12 @@ func (s *pacer) releaseAll() {
 	}
 }
 
-// wait returns once call i of the load, which is the connection's, is due or
-// the load is stopped.
+// wait blocks connection conn until its request i is due or the load is stopped.
 func (s *pacer) wait(conn int, i int64) {
 	p := &s.places[conn]
 	p.request.Store(i + 1)
-	// The pacer stores passed, then looks at call; here it is the other way
-	// about, so one of the two sees the other.
+	// The pacer stores passed and then reads request. We do the reverse, so at least one side sees the other's
+	// write.
 	if s.passed.Load() > i && p.request.CompareAndSwap(i+1, 0) {
 		return
 	}

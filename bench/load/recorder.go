@@ -12,24 +12,23 @@ import (
 	"github.com/tollgate/tollgate/bench/report"
 )
 
-// recorder counts what became of the calls of some connections. A histogram for
-// each slice and connection would be megabytes a connection, so connections
-// share one, and there are as many recorders as cores, which keeps its lock free.
+// recorder counts request outcomes for a group of connections. Connections share recorders because per-slice
+// histograms would cost megabytes per connection. There is one recorder per core, which keeps the lock
+// uncontended.
 type recorder struct {
 	mu sync.Mutex
-	// latency is the answered calls of each slice, nil until there is one.
+	// latency holds one histogram per slice, allocated on the slice's first response.
 	latency  []*hdrhistogram.Histogram
-	lateness *hdrhistogram.Histogram // nil of a closed loop
-	counts   [Unknown + 1]uint64     // of the slices
-	// recent is the answered calls since the last report.
+	lateness *hdrhistogram.Histogram // nil for a closed loop
+	counts   [Unknown + 1]uint64     // excludes warm-up
+	// recent holds the latencies since the last progress report.
 	recent *hdrhistogram.Histogram
-	failed uint64 // since the beginning, failed or unknown
+	failed uint64 // failed or unknown requests, including warm-up
 }
 
-// mostRecorders bounds the memory that recorders take.
+// mostRecorders limits the memory used by recorders.
 const mostRecorders = 8
 
-// newRecorders makes the recorders of a load.
 func newRecorders(p *Plan) []*recorder {
 	all := make([]*recorder, min(runtime.GOMAXPROCS(0), p.Connections, mostRecorders))
 	for i := range all {
@@ -41,8 +40,7 @@ func newRecorders(p *Plan) []*recorder {
 	return all
 }
 
-// request counts a call that was answered, or given up, in a slice, below 0 for
-// the warm-up.
+// request records a completed or abandoned request. A negative slice means warm-up.
 func (r *recorder) request(slice int, v Verdict, latency, lateness time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -68,8 +66,7 @@ func (r *recorder) request(slice int, v Verdict, latency, lateness time.Duration
 	add(r.latency[slice], latency)
 }
 
-// lost counts a call without an answer that was still awaited after the last
-// slice.
+// lost counts a request that outlasted the final slice and never got a response.
 func (r *recorder) lost() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -77,11 +74,11 @@ func (r *recorder) lost() {
 	r.failed++
 }
 
-// progress adds up what all recorders have seen since it was called last.
+// progress sums the recorders' activity since the previous call.
 func progress(all []*recorder) (requests uint64, p99 time.Duration, failed uint64) {
 	recent := newHistogram()
 	for _, r := range all {
-		next := newHistogram() // to merge under the lock would hold calls up
+		next := newHistogram() // swap, because merging under the lock would delay requests
 		r.mu.Lock()
 		r.recent, next = next, r.recent
 		failed += r.failed

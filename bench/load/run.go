@@ -1,5 +1,5 @@
-// Package load is the load generator: calls over keep-alive connections, as
-// fast as they are answered or at a given rate, and what became of them.
+// Package load is an HTTP load generator. It sends requests over keep-alive connections, in a closed loop or at
+// a fixed rate, and records their latency and outcome.
 package load
 
 import (
@@ -18,26 +18,25 @@ import (
 	"github.com/tollgate/tollgate/bench/report"
 )
 
-// load is one load while it is made.
+// load is the state of a running load.
 type load struct {
 	plan    *Plan
 	whole   time.Duration
 	judge   func(*fasthttp.Response) Verdict
 	callers []*caller
 	pacer   *pacer // nil for a closed loop
-	// began is when it did; all times are since then.
+	// began is the start time. All other times are offsets from it.
 	began time.Time
-	// stopped is set to end it early.
+	// stopped is set to end the load early.
 	stopped   atomic.Bool
 	recorders []*recorder
 }
 
 func (l *load) clock() time.Duration { return time.Since(l.began) }
 
-// Run makes the load that the plan says and returns once the last call was
-// answered, or given up. It fails where the plan is none that can be carried
-// out, where a connection cannot be made at the beginning, and where ctx ends
-// before the load does. Calls that fail are no error: Outcome.Counts has them.
+// Run executes the plan and returns once every request has completed or timed out. It returns an error if the
+// plan is invalid, an initial connection fails, or ctx is done first. Failed requests are only counted, in
+// Outcome.Counts.
 func Run(ctx context.Context, p Plan) (*Outcome, error) {
 	if err := p.check(); err != nil {
 		return nil, err
@@ -78,11 +77,10 @@ func newLoad(p *Plan) *load {
 	return l
 }
 
-// dialAtOnce bounds the connections that are being made at the same time, well
-// below what a server lets wait.
+// dialAtOnce limits concurrent dials to well below a server's listen backlog.
 const dialAtOnce = 32
 
-// connect makes all connections.
+// connect opens all connections.
 func (l *load) connect(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -100,8 +98,8 @@ func (l *load) connect(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// run makes the calls and reports on them. A call is not begun once ctx is over,
-// and one that is under way is given up.
+// run sends the requests and reports progress. Once ctx is done, it starts no new requests and aborts those in
+// flight.
 func (l *load) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -134,7 +132,7 @@ func (l *load) run(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// pace runs the pacer. Nobody waits for it once it has returned.
+// pace runs the pacer. It leaves no connection waiting, even on error.
 func (l *load) pace() error {
 	a, err := newAlarm()
 	if err == nil {
@@ -162,143 +160,128 @@ func (l *load) close() {
 	}
 }
 
-// Plan is a load.
+// Plan describes a load.
 type Plan struct {
-	// Addresses are the host:port that connections go to, in equal shares. All
-	// connections are made before the load begins; one that breaks later is
-	// made again, to the same address, as part of the next call.
+	// Addresses lists the host:port targets, which share the connections equally. All connections are opened
+	// before the load starts. If one breaks, its next request redials the same address.
 	Addresses []string
-	// Connections is how many calls may be under way at once, 1 to
-	// MostConnections. Each has one connection, and makes one call after the
-	// other.
+	// Connections is the number of connections, from 1 to MostConnections. Each sends one request at a time.
 	Connections int
-	// Rate is the calls a second of an open loop, spread evenly over time and
-	// connections; latency then counts from the time that a call was due, so
-	// that a stall is not hidden by the calls it kept from being made
-	// (coordinated omission): call k of connection c is due at
-	// (k × Connections + c) / Rate. At most MostRate; 0 is a closed loop: each
-	// connection calls again once it is answered.
+	// Rate is the open-loop rate in requests per second, up to MostRate. Request k on connection c is due at (k
+	// × Connections + c) / Rate. Latency is measured from the due time, so that a stall cannot hide the
+	// requests it delayed (coordinated omission).
+	//
+	// A Rate of 0 selects a closed loop, in which each connection sends its next request as soon as it gets a
+	// response.
 	Rate float64
-	// Warmup is how long calls are made before they count in the figures. What
-	// quotas do is recorded from the first call on.
+	// Warmup is how long to send requests before measuring. Quota decisions are recorded during warm-up too.
 	Warmup time.Duration
-	// Slices is the number of stretches of Slice, 1 ms or more, that are
-	// measured, 1 to MostSlices.
+	// The load is measured in Slices intervals (1 to MostSlices), each of length Slice (at least 1 ms).
 	Slice  time.Duration
 	Slices int
-	// Timeout is how long an answer is waited for, and a connection, 1 ms to
-	// 60 s; an answer perhaps an eighth of it longer. 0 means 10 s.
+	// Timeout is the dial and response timeout, from 1 ms to 60 s, and defaults to 10 s. A response may get up
+	// to an eighth longer.
 	Timeout time.Duration
-	// Prepare makes a call of its own ready: number n of the connection conn,
-	// both from 0. It is called by one goroutine a connection, with a request
-	// that has what the call before it left, and returns the counter that the
-	// call counts on, below Counters, or -1. The request's URI is path and
-	// query, as they go on the request line; Host, where it sets none, is the
-	// address. Plain, HMAC and JWT make one.
+	// Prepare builds request n for connection conn, both counted from 0, and returns the index of the quota
+	// counter that it uses, or -1. Each connection calls it from one goroutine and passes in its previous
+	// request for reuse. The URI must be a path and query, and Host defaults to the connection's address.
+	// Plain, HMAC and JWT return suitable functions.
 	Prepare func(req *fasthttp.Request, conn, n int) (counter int)
-	// Counters is how many quota counters the calls are on.
+	// Counters is the number of quota counters that the requests use.
 	Counters int
-	// Judge tells what an answer means; nil is Tollgate's own way of telling.
+	// Judge classifies a response. The default understands Tollgate's result codes.
 	Judge func(*fasthttp.Response) Verdict
 	// Progress, if not nil, is called about once a second.
 	Progress func(Progress)
-	// OnSlice, if not nil, is called as each measured slice begins, with its
-	// number, and with Slices once the last one has ended, while the calls that
-	// are still under way then are awaited. Neither it nor Progress may take
-	// long: one goroutine calls both.
+	// OnSlice, if not nil, is called with the slice index as each slice starts. It is called once more, with
+	// Slices, when the last slice ends and requests may still be in flight. OnSlice and Progress share a
+	// goroutine, so both must return quickly.
 	OnSlice func(i int)
 }
 
-// Bounds of plans.
+// Bounds for Plan.
 const (
 	MostConnections = 20_000
-	MostRate        = 1e6 // calls a second
+	MostRate        = 1e6 // requests per second
 	MostSlices      = 1000
-	// MostTimeout is as much as histograms hold.
+	// MostTimeout is the largest latency that a histogram can record.
 	MostTimeout = mostLatency * time.Microsecond
 
 	defaultTimeout = 10 * time.Second
 )
 
-// Verdict is what became of a call.
+// Verdict is the outcome of a request.
 type Verdict uint8
 
-// What becomes of calls.
+// The possible verdicts.
 const (
 	Admitted  Verdict = iota
-	Rejected          // 20004, or a peer's 429
-	Undecided         // 50300
-	Failed            // another status
-	Unknown           // no answer
+	Rejected          // Tollgate error 20004, or HTTP 429 from a peer
+	Undecided         // HTTP 503 (error 50300)
+	Failed            // any other status
+	Unknown           // no response
 )
 
-// Progress is where a load stands.
+// Progress is a snapshot of a running load.
 type Progress struct {
 	Elapsed, Whole time.Duration
 	Warming        bool
-	// Requests were answered since the last report, P99 is theirs.
+	// Requests and P99 cover the responses since the previous report.
 	Requests uint64
 	Seconds  float64
 	P99      time.Duration
-	Failed   uint64 // since the beginning, failed or without an answer
+	Failed   uint64 // total requests that failed or got no response
 }
 
-// Outcome is what a load showed.
+// Outcome is the result of a load.
 type Outcome struct {
-	// Slices has one entry for each measured slice; CPUSeconds is the caller's
-	// to fill in.
+	// Slices has one entry per measured slice. The caller fills in CPUSeconds.
 	Slices []report.Slice
-	// Latency is of the answered calls of the slices, Lateness how long after
-	// they were due, or their connection was free again, they were sent: what
-	// the generator itself is behind. Both are in µs; more than 60 s counts as
-	// 60 s. Lateness is nil of a closed loop.
+	// Latency covers the responses within the slices. Lateness is the generator's own delay in sending a
+	// request once it was due and its connection was free, and is nil for a closed loop. Both are in µs and
+	// capped at 60 s.
 	Latency, Lateness *hdrhistogram.Histogram
-	// Counts are of the calls answered, or given up, within the measured
-	// slices, and of those without an answer and Unsent by the end of the last.
-	// Calls that are answered after it are not among them.
+	// Counts covers the requests that completed or timed out within the slices, plus those left unsent or
+	// without a response at the end. It excludes responses that arrived after the last slice.
 	Counts report.Counts
-	// Requests are all calls on counters that were sent, those of the warm-up and
-	// those answered after the last slice too, for Exactness: one connection's
-	// after the other's, 24 bytes each.
+	// Requests is the input for Exactness. It holds every request sent against a counter, including those
+	// outside the slices, grouped by connection. Each entry takes 24 bytes.
 	Requests []Request
 }
 
-// Request is one call on a counter. It was sent after Begin and answered, or given
-// up, before End; both are since the load began.
+// Request records one request against a quota counter. It was sent after Begin, and completed or timed out
+// before End. Both are offsets from the start of the load.
 type Request struct {
 	Counter    int32
 	Verdict    Verdict
 	Begin, End time.Duration
 }
 
-// Target is something to call.
+// Target is a request template.
 type Target struct {
-	// Method is GET if it is empty.
+	// Method defaults to GET.
 	Method string
-	// URI is path and query, byte for byte as they go on the request line, such
-	// as /shop/items?page=2.
+	// URI is the path and query exactly as sent in the request line, such as /shop/items?page=2.
 	URI string
-	// Header has the fields that go with a call, as name and value. Host, if it
-	// is not there, is the address that the connection goes to.
+	// Header holds name-value pairs. Host defaults to the connection's address.
 	Header [][2]string
-	// Body is sent with its length; nothing is sent if it is empty. Its type is
-	// application/octet-stream, unless Header has another.
+	// Body, if not empty, is sent with a Content-Length. Its type is application/octet-stream unless Header
+	// sets another.
 	Body []byte
-	// Counter is the quota counter that the calls count on, or -1.
+	// Counter is the index of the quota counter that the requests use, or -1.
 	Counter int
 }
 
-// Plain makes the calls of a Plan as they are, of the targets in turn. There must be one
-// or more.
+// Plain returns a Plan.Prepare function that cycles through the targets without authentication. At least one
+// target is required.
 func Plain(targets ...Target) func(req *fasthttp.Request, conn, n int) (counter int) {
 	next := inTurn(targets)
 	return func(req *fasthttp.Request, _, n int) int { return targets[next(req, n)].Counter }
 }
 
-// inTurn makes a request that of the next target, which it returns the number of, whichever
-// connection asks; n is the number of the connection's call. Were each connection to go
-// round by itself, those that are answered sooner would come up with one that waits, and
-// they would go on in step, calling one target all at once and then not for long.
+// inTurn returns a function that writes the next target into req and returns its index; n is the connection's
+// request count. All connections share one cursor. With separate cursors, fast connections would catch up with
+// a waiting one and then move in lockstep, hitting each target in bursts.
 func inTurn(targets []Target) func(req *fasthttp.Request, n int) int {
 	var turn atomic.Uint64
 	return func(req *fasthttp.Request, n int) int {
@@ -314,7 +297,7 @@ func inTurn(targets []Target) func(req *fasthttp.Request, n int) int {
 	}
 }
 
-// write makes the request one for the target.
+// write resets req and fills it in from t.
 func (t *Target) write(req *fasthttp.Request) {
 	req.Reset()
 	req.Header.SetMethod(t.method())
@@ -335,7 +318,7 @@ func (t *Target) method() string {
 	return t.Method
 }
 
-// check reports the first field that no load can be made of.
+// check returns an error for the first invalid field.
 func (p *Plan) check() error {
 	if len(p.Addresses) == 0 {
 		return errors.New("load plan: Addresses is empty: must have one host:port or more")
@@ -348,7 +331,7 @@ func (p *Plan) check() error {
 	if p.Connections < 1 || p.Connections > MostConnections {
 		return fmt.Errorf("load plan: Connections is %d: must be 1 to %d", p.Connections, MostConnections)
 	}
-	// A rate below one call an hour is taken for a mistake.
+	// A rate below one request per hour is assumed to be an error.
 	if p.Rate != 0 && !(p.Rate >= 1.0/3600 && p.Rate <= MostRate) {
 		return fmt.Errorf("load plan: Rate is %v: must be 1 an hour to %v a second, or 0 for a closed loop", p.Rate, MostRate)
 	}
@@ -384,5 +367,5 @@ func (p *Plan) timeout() time.Duration {
 	return p.Timeout
 }
 
-// whole is how long the load lasts.
+// whole returns the duration of the load, including warm-up.
 func (p *Plan) whole() time.Duration { return p.Warmup + time.Duration(p.Slices)*p.Slice }

@@ -13,25 +13,25 @@ import (
 )
 
 const (
-	// mostMicros is the end of the range of latencies, µs.
+	// mostMicros is the largest recordable latency, in µs.
 	mostMicros = 60_000_000
-	// flushEvery is how often a caller's figures join those of the others.
+	// flushEvery is how often a caller merges its statistics into the totals.
 	flushEvery = time.Second
-	// errorInterval keeps callers from spinning where nothing answers.
+	// errorInterval keeps callers from spinning when the server does not respond.
 	errorInterval = 10 * time.Millisecond
 )
 
-// closedLoop is a closed loop of calls that are not HTTP, which load.Run makes.
-// Its fields are as those of load.Plan.
+// closedLoop generates closed-loop load for protocols other than HTTP, which load.Run does not support. Its
+// fields mirror load.Plan.
 type closedLoop struct {
 	callers       int
 	warmup, slice time.Duration
 	slices        int
-	// timeout bounds the wait for answers after the end.
+	// timeout limits the wait for responses after the load ends.
 	timeout time.Duration
-	// counter is what the calls count on, -1 for nothing: they are kept then.
+	// counter is the quota counter that requests use. If it is -1, individual requests are not recorded.
 	counter int
-	// request makes one call for a caller. Callers call at the same time.
+	// request sends one request. It is called concurrently for different callers.
 	request  func(ctx context.Context, caller int) load.Verdict
 	onSlice  func(i int)
 	progress func(load.Progress)
@@ -39,18 +39,18 @@ type closedLoop struct {
 	began time.Time
 
 	mu     sync.Mutex
-	hists  []*hdrhistogram.Histogram // of the slices
+	hists  []*hdrhistogram.Histogram // one per slice
 	since  *hdrhistogram.Histogram   // since the last report
 	failed uint64
 	out    load.Outcome
 }
 
-// caller is one of those that call, with what it has not handed over yet.
+// caller is one worker, with the statistics that it has not yet merged.
 type caller struct {
 	loop     *closedLoop
 	number   int
 	hist     *hdrhistogram.Histogram
-	slice    int // that hist and counts are of, -1 of none
+	slice    int // the slice that hist and counts cover, or -1
 	flushed  time.Duration
 	counts   report.Counts
 	failed   uint64
@@ -59,12 +59,12 @@ type caller struct {
 
 func newLatencies() *hdrhistogram.Histogram { return hdrhistogram.New(1, mostMicros, 3) }
 
-// whole is how long calls are begun.
+// whole returns how long new requests are started, including warm-up.
 func (l *closedLoop) whole() time.Duration {
 	return l.warmup + time.Duration(l.slices)*l.slice
 }
 
-// run makes the load and returns once the last call is answered.
+// run generates the load and returns once the last request completes.
 func (l *closedLoop) run(ctx context.Context) (*load.Outcome, error) {
 	bounded, cancel := context.WithTimeout(ctx, l.whole()+l.timeout)
 	defer cancel()
@@ -86,7 +86,7 @@ func (l *closedLoop) run(ctx context.Context) (*load.Outcome, error) {
 	return l.outcome(), nil
 }
 
-// watch calls onSlice and progress at their times, until all slices are over.
+// watch calls onSlice and progress on schedule until the last slice ends.
 func (l *closedLoop) watch(ctx context.Context) {
 	second := time.NewTicker(time.Second)
 	defer second.Stop()
@@ -114,7 +114,7 @@ func (l *closedLoop) watch(ctx context.Context) {
 	}
 }
 
-// report tells how the load goes.
+// report calls the progress callback, if there is one.
 func (l *closedLoop) report(since time.Duration) {
 	if l.progress == nil {
 		return
@@ -129,7 +129,7 @@ func (l *closedLoop) report(since time.Duration) {
 	l.progress(p)
 }
 
-// outcome is what the load showed, once all callers have handed over.
+// outcome returns the result. All callers must have merged their statistics.
 func (l *closedLoop) outcome() *load.Outcome {
 	out := &l.out
 	out.Latency = newLatencies()
@@ -143,7 +143,7 @@ func (l *closedLoop) outcome() *load.Outcome {
 	return out
 }
 
-// run calls until the time is over.
+// run sends requests until the load ends.
 func (c *caller) run(ctx context.Context) {
 	defer c.handOver(-1)
 	l := c.loop
@@ -166,7 +166,7 @@ func (c *caller) run(ctx context.Context) {
 	}
 }
 
-// record takes a call in. It belongs to the slice that it ended in.
+// record counts a request in the slice in which it completed.
 func (c *caller) record(verdict load.Verdict, begin, end time.Duration) {
 	l := c.loop
 	slice := -1
@@ -184,7 +184,7 @@ func (c *caller) record(verdict load.Verdict, begin, end time.Duration) {
 		c.failed++
 	}
 	if verdict != load.Unknown {
-		// Nothing in the range is refused.
+		// Recording cannot fail for a value in range.
 		_ = c.hist.RecordValue(min(max((end-begin).Microseconds(), 1), mostMicros))
 	}
 	if slice < 0 {
@@ -205,8 +205,7 @@ func (c *caller) record(verdict load.Verdict, begin, end time.Duration) {
 	}
 }
 
-// handOver adds the caller's figures to those of all, and begins with those of
-// another slice.
+// handOver merges the caller's statistics into the totals and starts on slice next.
 func (c *caller) handOver(next int) {
 	l := c.loop
 	l.mu.Lock()

@@ -17,35 +17,32 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
-// Config says how to measure.
+// Config configures Measure.
 type Config struct {
-	// Dir is a folder for the peers' files. It must be there.
+	// Dir is an existing directory for the peers' files.
 	Dir string
-	// Origin is the host:port of the backend, which answers 200 to a
-	// GET of any path.
+	// Origin is the host:port of a backend that returns 200 for any GET.
 	Origin string
-	// Connections is how many calls may be under way at once, 1 or more.
+	// Connections is the maximum number of in-flight requests, at least 1.
 	Connections int
-	// Warmup, Slice, Slices and Timeout are as in load.Plan. The scenario
-	// shared-exact has no warm-up, since a window's first calls are part of it.
+	// Warmup, Slice, Slices and Timeout are as in load.Plan. The shared-exact scenario skips the warm-up
+	// because it needs the window's first requests.
 	Warmup, Slice time.Duration
 	Slices        int
 	Timeout       time.Duration
-	// Limit is the units an hour of the quota that shared-exact goes past, up to
-	// 10^9; 0 means 10,000.
+	// Limit is the hourly quota that shared-exact exhausts, up to 10^9. It defaults to 10,000.
 	Limit uint64
-	// Scenarios are those to measure, of ScenarioProxy and so on; empty means all.
+	// Scenarios selects scenarios such as ScenarioProxy. If it is empty, all of them run.
 	Scenarios []string
-	// Speed, if not nil, tells just before a load how fast the machine is, as
-	// report.Result.Speed.
+	// Speed, if not nil, is called just before each load to obtain report.Result.Speed.
 	Speed func() float64
-	// Log, if not nil, is told what is done.
+	// Log, if not nil, receives status messages.
 	Log func(string)
-	// Progress, if not nil, is called about once a second of a load.
+	// Progress, if not nil, is called about once per second during a load.
 	Progress func(load.Progress)
 
-	directories []string // instead of Folders, for tests
-	peers       []Peer   // instead of Peers, for tests
+	directories []string // overrides Directories in tests
+	peers       []Peer   // overrides Peers in tests
 }
 
 func (c *Config) check() error {
@@ -71,19 +68,17 @@ func (c *Config) check() error {
 }
 
 const (
-	// defaultTimeout bounds the wait for an answer.
+	// defaultTimeout is the default response timeout.
 	defaultTimeout = 10 * time.Second
-	// defaultLimit and mostLimit are of Limit.
+	// defaultLimit and mostLimit are the default and maximum for Config.Limit.
 	defaultLimit = 10_000
 	mostLimit    = 1_000_000_000
 )
 
-// Measure measures every peer that is installed and has part in the scenarios
-// asked for, one after the other. What is
-// not installed is named in missing, once; a peer that does not start, or does
-// not do its work, is a result that has Failed. How exact a peer is, is a
-// finding and no failure. An error says that the configuration is none, or that
-// ctx has ended; no peer runs any more in any case.
+// Measure benchmarks, one at a time, each installed peer that takes part in the selected scenarios. Peers that
+// are not installed are listed once in missing. A peer that fails to start or to serve requests yields a failed
+// result, but an inexact quota is only reported. Measure returns an error if cfg is invalid or ctx is done, and
+// always stops all peers first.
 func Measure(ctx context.Context, cfg Config) (results []report.Result, missing []report.Missing, err error) {
 	if err := cfg.check(); err != nil {
 		return nil, nil, err
@@ -124,7 +119,7 @@ func Measure(ctx context.Context, cfg Config) (results []report.Result, missing 
 	return results, missing, nil
 }
 
-// trials are those of a duty that are asked for.
+// trials returns the selected trials for a duty.
 func (c *Config) trials(duty Duty) (asked []trial) {
 	for _, t := range trials[duty] {
 		if len(c.Scenarios) == 0 || slices.Contains(c.Scenarios, t.scenario) {
@@ -140,7 +135,7 @@ func (c *Config) log(line string) {
 	}
 }
 
-// measure makes the results of one peer. The error is a *MissingError.
+// measure runs one peer's trials. Any error is a *MissingError.
 func (c *Config) measure(ctx context.Context, peer *Peer, trials []trial) ([]report.Result, error) {
 	instances := 1
 	if peer.Duty != Proxy {
@@ -177,30 +172,30 @@ func (c *Config) measure(ctx context.Context, peer *Peer, trials []trial) ([]rep
 		}
 	}
 	if err := running.Stop(); err != nil {
-		c.log(peer.Name + ": " + err.Error()) // its figures are what they were
+		c.log(peer.Name + ": " + err.Error()) // the measurements are still valid
 	}
 	return results, nil
 }
 
-// Scenarios of ours that peers take part in.
+// The scenarios that peers take part in.
 const (
 	ScenarioProxy       = "proxy"
 	ScenarioSharedQuota = "shared-quota"
 	ScenarioSharedExact = "shared-exact"
 )
 
-// proxyPath is what proxies are called for.
+// proxyPath is the path requested from proxies.
 const proxyPath = "/"
 
-// trial is a load on a peer, and what it is to show.
+// trial is one scenario as it applies to a peer.
 type trial struct {
 	scenario string
-	// path is what calls are for, of peers that speak HTTP, value of the others.
+	// path is the request path for HTTP peers, and value is the descriptor value for gRPC peers.
 	path, value string
-	exact       bool // the load is to go past the limit, from the first call on
+	exact       bool // exhaust the quota, and record from the first request
 }
 
-// trials are what a duty is measured by, in this order.
+// trials lists each duty's trials in the order they run.
 var trials = map[Duty][]trial{
 	Proxy: {{scenario: ScenarioProxy, path: proxyPath}},
 	HTTPQuota: {
@@ -213,7 +208,7 @@ var trials = map[Duty][]trial{
 	},
 }
 
-// try makes one load on a peer and fills the result in.
+// try runs one trial and fills in r.
 func (c *Config) try(ctx context.Context, duty Duty, t trial, running *Running, r *report.Result) error {
 	if t.exact {
 		if err := c.awaitHour(ctx); err != nil {
@@ -256,7 +251,7 @@ func (c *Config) try(ctx context.Context, duty Duty, t trial, running *Running, 
 	return cpu.fill(r)
 }
 
-// loadHTTP calls the instances over HTTP.
+// loadHTTP sends HTTP load to the peer's instances.
 func (c *Config) loadHTTP(ctx context.Context, t trial, warmup time.Duration, running *Running, cpu *cpuSlices) (*load.Outcome, error) {
 	counter, counters := -1, 0
 	if t.exact {
@@ -270,7 +265,7 @@ func (c *Config) loadHTTP(ctx context.Context, t trial, warmup time.Duration, ru
 	})
 }
 
-// judge tells what a peer's answer means.
+// judge classifies a peer's response.
 func judge(response *fasthttp.Response) load.Verdict {
 	switch response.StatusCode() {
 	case fasthttp.StatusOK:
@@ -281,7 +276,7 @@ func judge(response *fasthttp.Response) load.Verdict {
 	return load.Failed
 }
 
-// loadRatelimit calls the instances of the rate limit service.
+// loadRatelimit sends gRPC load to the rate limit service.
 func (c *Config) loadRatelimit(ctx context.Context, t trial, warmup time.Duration, running *Running, cpu *cpuSlices) (*load.Outcome, error) {
 	caller, err := dialRatelimit(running.Addresses, ratelimitConnections)
 	if err != nil {
@@ -312,8 +307,8 @@ func (c *Config) loadRatelimit(ctx context.Context, t trial, warmup time.Duratio
 	return out, err
 }
 
-// awaitHour waits for the next hour if this one, by UTC, would end during the
-// load: some count by the clock's hours, and would begin anew.
+// awaitHour waits for the next UTC hour if the current one would end during the load, because some peers reset
+// their counters on the hour.
 func (c *Config) awaitHour(ctx context.Context) error {
 	need := time.Duration(c.Slices)*c.Slice + c.Timeout
 	now := time.Now()
@@ -332,14 +327,14 @@ func (c *Config) awaitHour(ctx context.Context) error {
 	}
 }
 
-// cpuSlices reads what a peer has used at the borders of slices.
+// cpuSlices samples a peer's CPU time at slice boundaries.
 type cpuSlices struct {
 	running *Running
-	used    []float64 // CPU seconds at each border
+	used    []float64 // CPU seconds at each boundary
 	err     error
 }
 
-// at is a Plan's OnSlice.
+// at implements load.Plan.OnSlice.
 func (c *cpuSlices) at(int) {
 	used, err := c.running.CPU()
 	c.used = append(c.used, used)
@@ -348,7 +343,7 @@ func (c *cpuSlices) at(int) {
 	}
 }
 
-// fill gives each slice of the result what was used in it.
+// fill sets the CPU time of each slice in r.
 func (c *cpuSlices) fill(r *report.Result) error {
 	slices := r.Slices
 	if errors.Is(c.err, process.ErrNoProc) {
@@ -362,7 +357,7 @@ func (c *cpuSlices) fill(r *report.Result) error {
 		return fmt.Errorf("the peer's CPU time was read %d times at the borders of %d slices", len(c.used), len(slices))
 	}
 	for i := range slices {
-		slices[i].CPUSeconds = max(0, c.used[i+1]-c.used[i]) // sums of the same times can differ in the last digit
+		slices[i].CPUSeconds = max(0, c.used[i+1]-c.used[i]) // rounding can make the difference negative
 	}
 	return nil
 }

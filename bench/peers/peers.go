@@ -1,5 +1,5 @@
-// Package peers measures other gateways beside Tollgate in the same run, where
-// they are installed: bare proxying, and a quota shared by several instances.
+// Package peers benchmarks other installed gateways for comparison with Tollgate. It measures plain proxying,
+// and a quota shared across several instances.
 package peers
 
 import (
@@ -23,43 +23,41 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
-// Peer is a system that is measured beside us, in one of the things it does.
+// Peer is another system, measured in one role.
 type Peer struct {
-	// Name is the System of its results.
+	// Name appears as System in the peer's results.
 	Name string
-	// Duty is what it does here.
+	// Duty is the role that is measured.
 	Duty Duty
-	// Programs are what it consists of. The first is it, and gives the version.
+	// Programs lists the required executables. The first is the peer itself, and determines its version.
 	Programs []Program
-	// Notes are what a reader of its figures must know.
+	// Notes are caveats to show with the results.
 	Notes []string
-	// start starts all of its processes, through l, and fills in l.running.
+	// start launches the peer's processes and fills in l.running.
 	start func(l *launch) error
 }
 
-// Duty is what a peer is there for.
+// Duty is the role in which a peer is measured.
 type Duty uint8
 
-// What peers are there for.
+// The supported roles.
 const (
-	// Proxy passes every request on to the backend.
+	// Proxy forwards every request to the backend.
 	Proxy Duty = iota
-	// HTTPQuota answers requests by whether a quota shared by its instances
-	// has room: 200 or 429. Which quota is said by the path.
+	// HTTPQuota responds with 200 or 429 according to a quota shared across instances. The request path selects
+	// the quota.
 	HTTPQuota
-	// RatelimitQuota decides by such a quota too, as Envoy's rate limit
-	// service, over gRPC.
+	// RatelimitQuota enforces a shared quota through Envoy's gRPC rate limit API.
 	RatelimitQuota
 )
 
-// Instances of a peer that share a quota, as the nodes of our cluster do.
+// quotaInstances is how many peer instances share a quota. It matches the size of our cluster.
 const quotaInstances = 3
 
-// farLimit is the units an hour of a quota whose end no load reaches, as large
-// as the peers that have one can count to.
+// farLimit is an hourly quota that no load can exhaust, but that still fits in the peers' counters.
 const farLimit = 2_000_000_000
 
-// Peers is everything that can be measured beside us, in the order of the run.
+// Peers lists all supported peers in the order they run.
 var Peers = []Peer{
 	{
 		Name: "nginx", Duty: Proxy, Programs: []Program{nginx}, start: startNginx,
@@ -83,7 +81,7 @@ var Peers = []Peer{
 	},
 }
 
-// proxyConfig is what the configuration of a proxy is made of.
+// proxyConfig is the template data for a proxy's config file.
 type proxyConfig struct {
 	Listen, Origin string
 	Dir            string
@@ -94,7 +92,7 @@ type proxyConfig struct {
 
 func startNginx(l *launch) error {
 	return l.startProxy(nginx, "nginx.conf", func(config string) process.Command {
-		// Its workers outlive a master that is killed, not one that is told to stop.
+		// Use SIGTERM, because nginx workers outlive a master that gets SIGKILL.
 		return process.Command{Args: []string{"-p", l.Dir, "-e", "stderr", "-c", config}, Orphaned: syscall.SIGTERM}
 	})
 }
@@ -114,7 +112,7 @@ func startCaddy(l *launch) error {
 	})
 }
 
-// startProxy starts one instance of a proxy by a configuration of that name.
+// startProxy starts one proxy instance from the named config template.
 func (l *launch) startProxy(program Program, name string, command func(config string) process.Command) error {
 	listen, err := process.FreeAddress()
 	if err != nil {
@@ -135,16 +133,16 @@ func (l *launch) startProxy(program Program, name string, command func(config st
 	return p.AwaitOK(l.ctx, startTimeout, "http://"+listen+proxyPath)
 }
 
-// The paths that the quotas of HAProxy's instances are on.
+// The paths that select HAProxy's two quotas.
 const (
 	endPath = "/end"
 	farPath = "/far"
 )
 
-// gate is an instance of HAProxy as the others know it.
+// gate is an HAProxy instance's entry in the peers section.
 type gate struct{ Name, Address string }
 
-// quotaConfig is what the configuration of one is made of.
+// quotaConfig is the template data for one HAProxy instance.
 type quotaConfig struct {
 	Listen, Control    string
 	Gates              []gate
@@ -153,8 +151,8 @@ type quotaConfig struct {
 	EndLimit, FarLimit uint64
 }
 
-// startHAProxyQuota starts instances that share a stick table, and waits until
-// all are connected to each other: until then each would count for itself.
+// startHAProxyQuota starts instances that share a stick table. It waits until they are all connected, because
+// until then each would count separately.
 func startHAProxyQuota(l *launch) error {
 	free, err := addresses(3 * l.Instances)
 	if err != nil {
@@ -192,7 +190,7 @@ func startHAProxyQuota(l *launch) error {
 	return nil
 }
 
-// connected asks an instance whether it has a session with each of its others.
+// connected returns nil if an instance has a session with each of the others.
 func connected(ctx context.Context, control string, others int) error {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", control)
 	if err != nil {
@@ -200,7 +198,7 @@ func connected(ctx context.Context, control string, others int) error {
 	}
 	defer conn.Close()
 	if deadline, ok := ctx.Deadline(); ok {
-		_ = conn.SetDeadline(deadline) // reading tells
+		_ = conn.SetDeadline(deadline) // the read reports any failure
 	}
 	if _, err := io.WriteString(conn, "show peers\n"); err != nil {
 		return err
@@ -216,11 +214,11 @@ func connected(ctx context.Context, control string, others int) error {
 }
 
 const (
-	// startTimeout is what one process of a peer gets to be ready.
+	// startTimeout is how long each process gets to become ready.
 	startTimeout = time.Minute
-	// stopTimeout is what all of them get to stop in good order.
+	// stopTimeout is how long all processes together get to stop gracefully.
 	stopTimeout = time.Minute
-	// threads is how many cores a proxy uses: what the benchmark is for has two.
+	// threads is the thread count for proxies. The benchmark targets a two-core machine.
 	threads = 2
 )
 
@@ -229,22 +227,20 @@ var configs embed.FS
 
 var templates = template.Must(template.New("").Option("missingkey=error").ParseFS(configs, "config/*.tmpl"))
 
-// Running is a peer whose instances are ready for calls.
+// Running is a peer that is ready for requests.
 type Running struct {
-	// Addresses are the host:port of each instance that takes calls.
+	// Addresses holds each instance's host:port.
 	Addresses []string
-	// Version is the peer's, and of what it needs.
+	// Version lists the versions of the peer and its dependencies.
 	Version   string
 	processes []*process.Process
 }
 
-// CPU is the CPU seconds that all processes of the peer have used so far, with
-// what they need, such as Redis. See process.CPU.
+// CPU returns the CPU seconds used so far by the peer and its dependencies, such as Redis. See process.CPU.
 func (r *Running) CPU() (float64, error) { return process.CPU(r.processes...) }
 
-// Stop stops the processes, the last one started first, and returns once they
-// have ended. An error tells of those that had ended before, or did not stop in
-// good order.
+// Stop stops the processes in reverse start order and waits for them to exit. The error reports any that had
+// already exited or did not stop gracefully.
 func (r *Running) Stop() error {
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
@@ -256,7 +252,7 @@ func (r *Running) Stop() error {
 	return errors.Join(errs...)
 }
 
-// dead tells of processes that ended by themselves.
+// dead returns an error if any process has exited unexpectedly.
 func (r *Running) dead() error {
 	var errs []error
 	for _, p := range r.processes {
@@ -265,44 +261,42 @@ func (r *Running) dead() error {
 	return errors.Join(errs...)
 }
 
-// Site is where a peer is started.
+// Site describes the environment in which to start a peer.
 type Site struct {
-	// Directories are where its programs are looked for, see Folders.
+	// Directories is the search path for executables. See the Directories function.
 	Directories []string
-	// Dir is a folder for its files, made if it is not there.
+	// Dir holds the peer's files, and is created if necessary.
 	Dir string
-	// Origin is the host:port of the backend that a proxy passes calls
-	// on to.
+	// Origin is the host:port of the backend that a proxy forwards to.
 	Origin string
-	// HTTP2 has a proxy speak HTTP/2 with its clients, and nothing else.
+	// HTTP2 makes a proxy accept only HTTP/2 from clients.
 	HTTP2 bool
-	// Cert is a PEM file with a certificate and its key, for TLS; empty: there is none.
+	// Cert enables TLS. It names a PEM file that contains a certificate and its key.
 	Cert string
-	// Instances is how many share a quota, 1 or more. A proxy is one.
+	// Instances is the number of instances that share a quota, at least 1. A proxy always has one instance.
 	Instances int
-	// Limit is the units an hour of the quota that a load goes past, 1 or more.
-	// The other one has no end that a load could reach.
+	// Limit is the hourly quota that a load exhausts, at least 1. The second quota is always farLimit.
 	Limit uint64
 }
 
-// launch is what a peer's start works with.
+// launch holds the state of a peer that is starting.
 type launch struct {
 	ctx context.Context
 	Site
-	paths   map[string]string // of its programs, by name
+	paths   map[string]string // executable paths by program name
 	running *Running
 }
 
-// MissingError says that a program that a peer consists of is not installed.
+// MissingError reports that a program required by a peer is not installed.
 type MissingError struct{ err error }
 
 func (e *MissingError) Error() string { return e.err.Error() }
 
-// Unwrap is the reason.
+// Unwrap returns the underlying error.
 func (e *MissingError) Unwrap() error { return e.err }
 
-// Start starts the peer and waits until it is ready. Where a program of it is
-// not there, the error is a *MissingError. After any error nothing of it runs.
+// Start starts the peer and waits until it is ready. It returns a *MissingError if a required program is not
+// installed. On any error, no process is left running.
 func (p *Peer) Start(ctx context.Context, site Site) (*Running, error) {
 	l := &launch{ctx: ctx, Site: site, paths: map[string]string{}, running: &Running{}}
 	var versions []string
@@ -326,15 +320,14 @@ func (p *Peer) Start(ctx context.Context, site Site) (*Running, error) {
 		return nil, err
 	}
 	if err := p.start(l); err != nil {
-		// Its end is of no interest beside why it did not begin.
+		// The startup error matters more than any shutdown error.
 		_ = l.running.Stop()
 		return nil, err
 	}
 	return l.running, nil
 }
 
-// config writes a file from the template of that name, with the data, and
-// returns its path.
+// config renders the named template to file and returns its path.
 func (l *launch) config(file, name string, data any) (string, error) {
 	path := filepath.Join(l.Dir, file)
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
@@ -351,7 +344,7 @@ func (l *launch) config(file, name string, data any) (string, error) {
 	return path, nil
 }
 
-// run starts a process of the peer, in its folder; name is also its log's.
+// run starts a process in the peer's directory, logging to name.log.
 func (l *launch) run(program Program, name string, c process.Command) (*process.Process, error) {
 	c.Name, c.Path, c.Dir = name, l.paths[program.Name], l.Dir
 	c.Log = filepath.Join(l.Dir, name+".log")
@@ -363,7 +356,7 @@ func (l *launch) run(program Program, name string, c process.Command) (*process.
 	return p, nil
 }
 
-// addresses are n free ones.
+// addresses returns n free addresses.
 func addresses(n int) ([]string, error) {
 	list := make([]string, n)
 	for i := range list {
@@ -375,24 +368,23 @@ func addresses(n int) ([]string, error) {
 	return list, nil
 }
 
-// DirectoryVariable is the environment variable that names the folder where peers
-// are looked for first. Without it that is bin/peers, where make bench-peers
-// puts those that it builds: below the working directory, and beside the folder
-// of the running program's own file.
+// DirectoryVariable names the environment variable that sets the first directory to search for peers. If it is
+// unset, the search starts with bin/peers, where make bench-peers installs them, and then the peers directory
+// next to this executable.
 const DirectoryVariable = "TOLLGATE_BENCH_PEERS"
 
-// versionTimeout bounds the time that a program may take to tell its version.
+// versionTimeout limits how long a program may take to print its version.
 const versionTimeout = 10 * time.Second
 
 // Program is an executable file that a peer needs.
 type Program struct {
-	// Name is the file's.
+	// Name is the executable's file name.
 	Name string
-	// version tells the version of the program at path.
+	// version returns the version of the program at path.
 	version func(ctx context.Context, path string) (string, error)
 }
 
-// The programs that peers consist of.
+// The programs that peers use.
 var (
 	nginx       = Program{"nginx", printed("-v")}
 	haproxy     = Program{"haproxy", printed("-v")}
@@ -401,9 +393,8 @@ var (
 	ratelimit   = Program{"ratelimit", built("github.com/envoyproxy/ratelimit")}
 )
 
-// Directories are where programs are looked for, in this order: what make
-// bench-peers has built, the PATH, and where systems keep servers, which is not
-// on everybody's PATH.
+// Directories returns the search path for programs: the output of make bench-peers, then PATH, then the sbin
+// directories, which PATH often omits.
 func Directories() []string {
 	var directories []string
 	if own := os.Getenv(DirectoryVariable); own != "" {
@@ -418,11 +409,11 @@ func Directories() []string {
 	return append(directories, "/usr/local/sbin", "/usr/sbin", "/sbin")
 }
 
-// find is the program's file in the first of the folders that has it. The error
-// is for people who miss it.
+// find returns the program's path in the first directory that contains it. The error explains how to install
+// it.
 func (p Program) find(directories []string) (path string, err error) {
 	for _, directory := range directories {
-		if directory == "" { // in a PATH: the working directory, where nobody keeps a peer
+		if directory == "" { // an empty PATH entry means the working directory
 			continue
 		}
 		path, err := filepath.Abs(filepath.Join(directory, p.Name))
@@ -436,10 +427,10 @@ func (p Program) find(directories []string) (path string, err error) {
 	return "", fmt.Errorf("%s is not installed: it is not in %s, nor on the PATH; make bench-peers installs what can be had", p.Name, directories[0])
 }
 
-// number is a version, wherever it stands in a line.
+// number matches a version anywhere in a line.
 var number = regexp.MustCompile(`[0-9]+(\.[0-9]+)+[-+~.0-9A-Za-z]*`)
 
-// printed is a version that a program prints when it is run with a flag.
+// printed returns a function that gets a program's version by running it with flag.
 func printed(flag string) func(context.Context, string) (string, error) {
 	return func(ctx context.Context, path string) (string, error) {
 		ctx, cancel := context.WithTimeout(ctx, versionTimeout)
@@ -456,7 +447,7 @@ func printed(flag string) func(context.Context, string) (string, error) {
 	}
 }
 
-// built is the version of the module that a Go program was built from.
+// built returns a function that reads module's version from a Go program's build info.
 func built(module string) func(context.Context, string) (string, error) {
 	return func(_ context.Context, path string) (string, error) {
 		info, err := buildinfo.ReadFile(path)

@@ -19,24 +19,23 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
-// The quotas of the rate limit service, as its configuration names them.
+// Names used in the rate limit service's config file.
 const (
 	ratelimitDomain = "bench"
 	ratelimitKey    = "quota"
 	endValue        = "end"
 	farValue        = "far"
-	// ratelimitConnections is how many connections go to each instance.
+	// ratelimitConnections is the number of connections per instance.
 	ratelimitConnections = 2
 )
 
-// limitsConfig is what its configuration is made of.
+// limitsConfig is the template data for the service's config file.
 type limitsConfig struct {
 	Domain, Key, End, Far string
 	EndLimit, FarLimit    uint64
 }
 
-// startRatelimit starts a Redis and instances of the rate limit service that
-// count in it.
+// startRatelimit starts Redis and the rate limit service instances that use it.
 func startRatelimit(l *launch) error {
 	redis, err := startRedis(l)
 	if err != nil {
@@ -66,8 +65,7 @@ func startRatelimit(l *launch) error {
 	return nil
 }
 
-// startRedis starts a Redis with the settings that it has by default, as the
-// rate limit service's own example does.
+// startRedis starts Redis with default settings, as the rate limit service's own example does.
 func startRedis(l *launch) (address string, err error) {
 	address, err = process.FreeAddress()
 	if err != nil {
@@ -86,8 +84,7 @@ func startRedis(l *launch) (address string, err error) {
 	return address, p.AwaitListening(l.ctx, startTimeout, address)
 }
 
-// startRatelimitInstance starts one instance. ready waits until it decides by
-// the limits it was given.
+// startRatelimitInstance starts one instance. The ready function waits until it enforces the configured limits.
 func startRatelimitInstance(l *launch, name, redis string) (address string, ready func() error, err error) {
 	free, err := addresses(3)
 	if err != nil {
@@ -102,7 +99,7 @@ func startRatelimitInstance(l *launch, name, redis string) (address string, read
 		env = append(env, listener+"HOST="+host, listener+"PORT="+port)
 	}
 	env = append(env,
-		"REDIS_SOCKET_TYPE=tcp", "REDIS_URL="+redis, // and 10 connections, by default: more were no faster here
+		"REDIS_SOCKET_TYPE=tcp", "REDIS_URL="+redis, // default pool of 10 connections; more were no faster
 		"RUNTIME_ROOT="+l.Dir, "RUNTIME_SUBDIRECTORY=ratelimit", "RUNTIME_WATCH_ROOT=false",
 		"LOG_LEVEL=ERROR", "DISABLE_STATS=true", "USE_STATSD=false")
 	p, err := l.run(ratelimit, name, process.Command{Env: env})
@@ -123,19 +120,18 @@ func startRatelimitInstance(l *launch, name, redis string) (address string, read
 	}, nil
 }
 
-// ratelimitCaller calls instances of the rate limit service.
+// ratelimitCaller is a gRPC client for the rate limit service.
 type ratelimitCaller struct {
-	connections []*grpc.ClientConn // of the instances in turn
+	connections []*grpc.ClientConn // interleaved across instances
 }
 
-// connecting is how an instance is called that may be starting.
+// connecting uses a short backoff, because an instance may still be starting.
 var connecting = grpc.ConnectParams{
 	Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.5, Jitter: 0.2, MaxDelay: 200 * time.Millisecond},
 	MinConnectTimeout: time.Second,
 }
 
-// dialRatelimit makes each that many connections to every address, which are
-// opened by the first call.
+// dialRatelimit creates the given number of connections per address. They connect on first use.
 func dialRatelimit(addresses []string, each int) (*ratelimitCaller, error) {
 	c := &ratelimitCaller{}
 	for range each {
@@ -156,15 +152,15 @@ func dialRatelimit(addresses []string, each int) (*ratelimitCaller, error) {
 
 func (c *ratelimitCaller) close() {
 	for _, conn := range c.connections {
-		_ = conn.Close() // nothing is under way on it
+		_ = conn.Close() // no calls are in flight
 	}
 }
 
-// errNoLimit is an answer that is no decision.
+// errNoLimit means that the response was not based on the configured limit.
 var errNoLimit = errors.New("the rate limit service did not decide by the limit it was given")
 
-// decide asks for one unit over the connection of a caller, numbered from 0. It
-// fails unless the answer was made by the limit of perHour units an hour.
+// decide requests one unit over the given caller's connection. It returns an error unless the response was
+// based on a limit of perHour units per hour.
 func (c *ratelimitCaller) decide(ctx context.Context, caller int, request []byte, perHour uint64) (load.Verdict, error) {
 	var response rateLimitResponse
 	conn := c.connections[caller%len(c.connections)]
@@ -186,28 +182,28 @@ func (c *ratelimitCaller) decide(ctx context.Context, caller int, request []byte
 	return load.Failed, fmt.Errorf("the rate limit service answers the code %d, which is neither %d nor %d", response.code, codeOK, codeOverLimit)
 }
 
-// The call that Envoy makes of a rate limit service: envoy/service/ratelimit/v3
-// rls.proto, of which these are the parts that are needed here. Envoy's own Go
-// module is larger than all of ours.
+// shouldRateLimit is the method that Envoy calls on a rate limit service. We encode its messages by hand
+// because Envoy's Go module is larger than all of ours. These are the fields we need from
+// envoy/service/ratelimit/v3/rls.proto:
 //
-//	RateLimitRequest    1 domain, 2 descriptors, 3 hits_addend (1 if absent)
-//	RateLimitDescriptor 1 entries
-//	Entry               1 key, 2 value
-//	RateLimitResponse   1 overall_code, 2 statuses
-//	DescriptorStatus    1 code, 2 current_limit, 3 limit_remaining
-//	RateLimit           1 requests_per_unit, 2 unit
+//	RateLimitRequest     1 domain, 2 descriptors, 3 hits_addend (1 if absent)
+//	RateLimitDescriptor  1 entries
+//	Entry                1 key, 2 value
+//	RateLimitResponse    1 overall_code, 2 statuses
+//	DescriptorStatus     1 code, 2 current_limit, 3 limit_remaining
+//	RateLimit            1 requests_per_unit, 2 unit
 const shouldRateLimit = "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit"
 
-// Codes of a response, and of each status in it.
+// Values of overall_code and code.
 const (
 	codeOK        = 1
 	codeOverLimit = 2
 )
 
-// Units of a limit.
+// unitHour is the RateLimit.unit value for an hourly limit.
 const unitHour = 3
 
-// rateLimitRequest is a request for one unit by a descriptor of one entry.
+// rateLimitRequest encodes a request for one unit, with a single-entry descriptor.
 func rateLimitRequest(domain, key, value string) []byte {
 	var entry, descriptor, request []byte
 	entry = appendString(entry, 1, key)
@@ -225,15 +221,15 @@ func appendBytes(b []byte, field protowire.Number, s []byte) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(b, field, protowire.BytesType), s)
 }
 
-// rateLimitResponse is what a response says, of its statuses only the first.
+// rateLimitResponse holds a response's overall code and the limit from its first status.
 type rateLimitResponse struct {
 	code uint32
-	// perUnit and unit are the limit that was looked at; 0 if the service knows
-	// none for the descriptor, which it then lets pass.
+	// perUnit and unit describe the limit that was applied. They are 0 if the service has no limit for the
+	// descriptor, in which case it allows the request.
 	perUnit, unit uint32
 }
 
-// decode reads a response. Fields that are not needed are passed over.
+// decode parses a response, skipping unused fields.
 func (r *rateLimitResponse) decode(raw []byte) error {
 	*r = rateLimitResponse{}
 	statuses := 0
@@ -249,7 +245,7 @@ func (r *rateLimitResponse) decode(raw []byte) error {
 	})
 }
 
-// decodeStatus reads a status, and keeps its limit if it is to be kept.
+// decodeStatus parses a status, and stores its limit if keep is set.
 func (r *rateLimitResponse) decodeStatus(raw []byte, keep bool) error {
 	return eachField(raw, func(f wireField) error {
 		if !f.is(2, protowire.BytesType) {
@@ -267,7 +263,7 @@ func (r *rateLimitResponse) decodeStatus(raw []byte, keep bool) error {
 	})
 }
 
-// wireField is one field of a message; what its kind does not have is empty.
+// wireField is one protobuf field. Only the value that matches its kind is set.
 type wireField struct {
 	number protowire.Number
 	kind   protowire.Type
@@ -311,12 +307,12 @@ func eachField(raw []byte, visit func(wireField) error) error {
 	return nil
 }
 
-// wireCodec has gRPC send a []byte as it is and read into a rateLimitResponse.
+// wireCodec is a gRPC codec that sends raw bytes and decodes into a rateLimitResponse.
 type wireCodec struct{}
 
 var errWireType = errors.New("the codec of the rate limit service sends []byte and reads *rateLimitResponse")
 
-// Marshal gives the bytes to send, which must not change afterwards.
+// Marshal returns v without copying it, so v must not be modified afterwards.
 func (wireCodec) Marshal(v any) (mem.BufferSlice, error) {
 	raw, ok := v.([]byte)
 	if !ok {
@@ -325,7 +321,7 @@ func (wireCodec) Marshal(v any) (mem.BufferSlice, error) {
 	return mem.BufferSlice{mem.SliceBuffer(raw)}, nil
 }
 
-// Unmarshal reads an answer.
+// Unmarshal decodes a response.
 func (wireCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	response, ok := v.(*rateLimitResponse)
 	if !ok {
@@ -334,5 +330,5 @@ func (wireCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	return response.decode(data.Materialize())
 }
 
-// Name is that of protocol buffers, which is what goes over the wire.
+// Name returns "proto", since the wire format is still protobuf.
 func (wireCodec) Name() string { return "proto" }

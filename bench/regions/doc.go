@@ -1,3 +1,4 @@
-// Package regions has no code but its tests: three clusters whose links are as slow as between continents, and that
-// share quotas. `go test -run - -bench Regions -benchtime 1x` gives the figures of bench/SCALE.md.
+// Package regions contains only tests. They run three clusters that share quotas over links with
+// intercontinental latency. To reproduce the numbers in bench/SCALE.md, run `go test -run - -bench Regions
+// -benchtime 1x`.
 package regions

@@ -14,13 +14,13 @@ import (
 	"gonum.org/v1/plot/vg/draw"
 )
 
-// group is the results of a scenario at several amounts of what it varies.
+// group holds a scenario's results for several values on its axis.
 type group struct {
 	scenario, axis string
 	results        []*Result
 }
 
-// growth groups those of the results that are at an amount of something.
+// growth groups the results that have a numeric axis, by scenario and axis.
 func growth(results []*Result) (groups []group) {
 	for _, res := range results {
 		if res.main() {
@@ -36,7 +36,7 @@ func growth(results []*Result) (groups []group) {
 	return groups
 }
 
-// systems lists who was measured, in the order of the results.
+// systems returns the measured systems in result order.
 func (g group) systems() (names []string) {
 	for _, res := range g.results {
 		if !slices.Contains(names, res.System) {
@@ -46,19 +46,18 @@ func (g group) systems() (names []string) {
 	return names
 }
 
-// axisUnits are what an axis counts, where its name does not say it.
+// axisUnits holds titles for axes whose names don't convey the unit.
 var axisUnits = map[string]string{
 	"rate":    "calls offered a second",
 	"payload": "payload, there and back",
 	"limit":   "limit, calls a window",
 }
 
-// drawGrowth draws each group: throughput, CPU time and latency, and what was
-// written where the nodes tell.
+// drawGrowth plots each group's throughput, CPU time and latency, as well as log and disk writes if available.
 func (r *Run) drawGrowth() (drawings []drawing) {
 	for _, g := range growth(r.drawable()) {
 		if len(g.results) < 2 {
-			continue // no growth to be seen
+			continue // one point shows no trend
 		}
 		x := newGrowthAxis(g)
 		rows := [][]*plot.Plot{{
@@ -95,7 +94,7 @@ func (r *Run) drawGrowth() (drawings []drawing) {
 	return drawings
 }
 
-// one is a spread of a single value, none if it is no number.
+// one returns a spread containing only v, or an empty one if v is not finite.
 func one(v float64) spread {
 	if math.IsNaN(v) || math.IsInf(v, 0) {
 		return spread{median: math.NaN()}
@@ -103,8 +102,7 @@ func one(v float64) spread {
 	return spread{values: []float64{v}, median: v}
 }
 
-// logRate is the log entries a second, diskPerRequest the bytes that all nodes
-// wrote a call.
+// logRate returns log entries per second. diskPerRequest returns the bytes that all nodes wrote per request.
 func (r *Result) logRate() spread {
 	if r.Cluster == nil {
 		return one(math.NaN())
@@ -119,13 +117,12 @@ func (r *Result) diskPerRequest() spread {
 	return one(r.perRequest(r.Cluster.DiskBytes))
 }
 
-// growthAxis lays out what a group varies: by value, logarithmic where the
-// values span more than a decade, or side by side where labels stand for
-// values or one of them is 0.
+// growthAxis lays out a group's x axis. It is linear, or logarithmic if the values span more than a decade.
+// Points are spaced evenly instead if they have labels or include 0.
 type growthAxis struct {
 	title  string
 	log    bool
-	ranked []string // labels of places 0 and so on; nil if it goes by value
+	ranked []string // labels of evenly spaced points, or nil for a numeric axis
 	ticks  plot.ConstantTicks
 }
 
@@ -162,7 +159,7 @@ func newGrowthAxis(g group) growthAxis {
 	return a
 }
 
-// tick is the point on its axis.
+// tick returns the point's axis label.
 func (p *Point) tick() string {
 	if p.Label != "" {
 		return p.Label
@@ -170,25 +167,24 @@ func (p *Point) tick() string {
 	return plain(p.Value)
 }
 
-// at is where a point is on the axis.
+// at returns p's position on the axis.
 func (a growthAxis) at(p *Point) float64 {
 	if a.ranked != nil {
 		return float64(slices.Index(a.ranked, p.tick()))
 	}
 	if a.log {
-		return math.Log10(p.Value) // as percentTicks says, with no scale of plot's
+		return math.Log10(p.Value) // avoids plot.LogScale; see percentTicks
 	}
 	return p.Value
 }
 
-// points are what a line with bars is drawn from.
+// points is the data for a line with error bars.
 type points struct {
 	plotter.XYs
 	plotter.YErrors
 }
 
-// panel draws one value of the group's results, a line for each system; nil if
-// no result has it.
+// panel plots one metric with a line per system. It returns nil if no result has the metric.
 func (a growthAxis) panel(g group, title, unit string, value func(*Result) spread) *plot.Plot {
 	p := newPlot(title, a.title, unit)
 	p.Add(newGrid())
@@ -217,15 +213,15 @@ func (a growthAxis) panel(g group, title, unit string, value func(*Result) sprea
 	return p
 }
 
-// addLine adds points, in the order of the axis, joined by a line, with bars.
-// It reports whether there are any.
+// addLine draws pts, which must be in axis order, as a line with error bars. It reports whether it drew
+// anything.
 func addLine(p *plot.Plot, pts points, i int) bool {
 	if len(pts.XYs) == 0 {
 		return false
 	}
 	line, dots, err := plotter.NewLinePoints(pts.XYs)
 	if err != nil {
-		return false // a value that is no number
+		return false // a value is not finite
 	}
 	bars, err := plotter.NewYErrorBars(pts)
 	if err != nil {
@@ -239,15 +235,14 @@ func addLine(p *plot.Plot, pts points, i int) bool {
 }
 
 const (
-	// nearest and farthest bound the percentile axis, log10(1/(1-p)): from 20 %
-	// of the calls to all but one in a million.
+	// nearest and farthest bound the percentile axis, log10(1/(1-p)), from p20 to p99.9999.
 	nearest, farthest = 0.0969, 6
-	// perDecade is how many points a curve has from 90 % to 99 %, and so on.
+	// perDecade is the number of points per decade, such as from p90 to p99.
 	perDecade = 24
 )
 
-// drawLatency draws latency by percentile, as HdrHistogram's own plots do: the
-// axis is 1/(1-p), logarithmic, so that the tail has as much room as the rest.
+// drawLatency plots latency by percentile in HdrHistogram's style. The axis is 1/(1-p) on a log scale, which
+// makes the tail visible.
 func (r *Run) drawLatency() []drawing {
 	p := newPlot("", "share of the calls that were as fast or faster", "latency, ms")
 	p.Add(newGrid())
@@ -265,7 +260,7 @@ func (r *Run) drawLatency() []drawing {
 		}
 		line, err := plotter.NewLine(curve)
 		if err != nil {
-			continue // a value that is no number, which no histogram has
+			continue // unreachable, since histogram values are finite
 		}
 		line.LineStyle = lineStyle(n)
 		p.Add(line)
@@ -284,18 +279,17 @@ func (r *Run) drawLatency() []drawing {
 	}}
 }
 
-// main tells whether a result stands for its scenario in overviews: not if it
-// is one of several amounts of something.
+// main reports whether r belongs in overviews, which omit points on a numeric axis.
 func (r *Result) main() bool { return r.Point == nil || !r.Point.amount() }
 
-// amount tells whether the point is an amount, such as 64 connections, 3+2
-// nodes or 1MiB, and not a kind, such as the authentication hmac.
+// amount reports whether p is a quantity, such as 64 connections, 3+2 nodes or 1MiB, rather than a category,
+// such as hmac.
 func (p *Point) amount() bool {
 	return p.Label == "" || strings.ContainsAny(p.Label[:1], "0123456789")
 }
 
-// curve is the latency by log10(1/(1-p)), as far as there were calls for it. Without
-// the histogram it goes through the percentiles that are known.
+// curve returns latency against log10(1/(1-p)), as far as the sample size allows. Without a histogram, it uses
+// the stored percentiles.
 func (l Latency) curve() (points plotter.XYs) {
 	h, err := hdrhistogram.Decode([]byte(l.Histogram))
 	if err != nil || h.TotalCount() == 0 {
@@ -317,9 +311,8 @@ func (l Latency) curve() (points plotter.XYs) {
 	}
 }
 
-// percentTicks mark 50 %, 90 %, 99 % and so on. The axis has logarithms for
-// values: plot leaves room for the label of a logarithmic scale at the wrong
-// place.
+// percentTicks marks 50 %, 90 %, 99 % and so on. We take the logarithms ourselves because package plot puts
+// label padding in the wrong position on a log scale.
 func percentTicks() plot.ConstantTicks {
 	ticks := plot.ConstantTicks{{Value: math.Log10(2), Label: "50 %"}, {Value: 1, Label: "90 %"}}
 	for x := 2; x <= farthest; x++ {
@@ -332,11 +325,10 @@ func percentTicks() plot.ConstantTicks {
 	return ticks
 }
 
-// lengthOf counts rows, for sums with lengths.
+// lengthOf returns len(rows) as a vg.Length.
 func lengthOf[T any](rows []T) vg.Length { return vg.Length(len(rows)) }
 
-// besides groups those of the results that are of scenarios which others did,
-// we as well or not.
+// besides groups results by scenario, keeping only the scenarios in which a peer was measured.
 func besides(results []*Result) (groups []group) {
 	for _, res := range results {
 		if res.Point != nil {
@@ -352,7 +344,7 @@ func besides(results []*Result) (groups []group) {
 	return slices.DeleteFunc(groups, func(g group) bool { return slices.Equal(g.systems(), []string{tollgate}) })
 }
 
-// drawPeers draws what several systems did in the same scenario, as bars.
+// drawPeers draws bar charts that compare the systems in each scenario.
 func (r *Run) drawPeers() (drawings []drawing) {
 	for _, g := range besides(r.drawable()) {
 		names := make([]string, len(g.results))
@@ -382,7 +374,7 @@ func (r *Run) drawPeers() (drawings []drawing) {
 	return drawings
 }
 
-// each is a value of every result.
+// each returns value for every result.
 func (g group) each(value func(*Result) float64) []float64 {
 	values := make([]float64, len(g.results))
 	for i, res := range g.results {
@@ -391,13 +383,12 @@ func (g group) each(value func(*Result) float64) []float64 {
 	return values
 }
 
-// bars draws a bar for each value, the first one on top, with the number at its
-// end; "-" is where there is none. Names, if not nil, are to the left. The bar
-// number ours, if there is one, is set off.
+// bars draws a labeled horizontal bar per value, from top to bottom, with "-" for missing values. Any names
+// appear on the left, and the bar at index ours is highlighted.
 func bars(names []string, ours int, title, unit string, values []float64) *plot.Plot {
 	p := newPlot(title, unit, "")
 	grid := newGrid()
-	grid.Horizontal.Color = nil // names are not values, and the numbers stay legible
+	grid.Horizontal.Color = nil // horizontal lines would cross the labels
 	p.Add(grid)
 	ticks := make(plot.ConstantTicks, len(values))
 	top := 0.0
@@ -406,7 +397,7 @@ func bars(names []string, ours int, title, unit string, values []float64) *plot.
 	for i, v := range values {
 		y := float64(len(values) - 1 - i)
 		ticks[i].Value = y
-		ticks[i].Label = " " // a tick with no text at all is a minor one
+		ticks[i].Label = " " // an empty label would make it a minor tick
 		if names != nil {
 			ticks[i].Label = names[i]
 		}
@@ -437,11 +428,10 @@ func bars(names []string, ours int, title, unit string, values []float64) *plot.
 	return p
 }
 
-// eventful are the scenarios in which something happens during the load.
+// eventful lists the scenarios that trigger an event during the load.
 var eventful = []string{"failover", "deploy"}
 
-// drawTime draws the slices of results in which something happens, one after
-// the other.
+// drawTime plots a time series for each scenario that has an event.
 func (r *Run) drawTime() (drawings []drawing) {
 	for _, res := range r.drawable() {
 		if !slices.Contains(eventful, res.Scenario) || res.System != tollgate || res.Point != nil || len(res.Slices) < 2 {
@@ -465,8 +455,7 @@ func (r *Run) drawTime() (drawings []drawing) {
 	return drawings
 }
 
-// timeline draws a figure by slice, each in the middle of its stretch of time;
-// nil if no slice has it.
+// timeline plots a metric at the midpoint of each slice. It returns nil if no slice has the metric.
 func (r *Result) timeline(title, unit string, f figure) *plot.Plot {
 	p := newPlot(title, "seconds since the figures began", unit)
 	p.Add(newGrid())

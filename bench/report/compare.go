@@ -13,46 +13,42 @@ import (
 )
 
 const (
-	// alpha is how likely slices that do not differ may be to look as if they
-	// did.
+	// alpha is the significance level, or the accepted false positive rate.
 	alpha = 0.05
-	// leastSlices is what the test of Mann and Whitney needs on both sides to
-	// find anything at alpha.
+	// leastSlices is the smallest sample size at which the Mann-Whitney test can reach alpha.
 	leastSlices = 4
-	// mostNoise is the noise up to which figures that do not differ are said to
-	// agree; beyond it that would say nothing. What happens in a few slices
-	// only, as a failover's latencies do, is told by its plot, not by medians.
+	// mostNoise is the noise level above which agreement is meaningless and is not reported. Effects confined
+	// to a few slices, such as failover latency, show in plots rather than in medians.
 	mostNoise = 0.5
 )
 
-// Comparison is what Compare finds.
+// Comparison is the result of Compare.
 type Comparison struct {
 	a, b *Run
-	// pairs are the figures that both have, by figure and then in the order of
-	// a's results; apart names results that cannot be paired, with the reason.
+	// pairs holds the metrics that both runs have, ordered by metric and then by a's results. apart lists the
+	// results that could not be paired.
 	pairs []pair
 	apart []reason
 	// broken names results that failed in one run only.
 	broken []reason
 }
 
-// reason is why a result is told of by itself.
+// reason explains why a result is listed separately.
 type reason struct{ name, why string }
 
-// pair is one figure of one result in both runs.
+// pair holds one metric of one result from both runs.
 type pair struct {
 	name   string
 	figure figure
 	a, b   spread
-	noise  float64 // a share
+	noise  float64 // as a fraction
 	p      float64
-	// drift is how the machine's speed around the result differed, b's to a's:
-	// 0.1 is a tenth faster, 0 that it was not measured.
+	// drift is the relative change in machine speed from a to b around this result. For example, 0.1 means 10%
+	// faster. It is 0 if speed was not measured.
 	drift float64
 }
 
-// Compare sets two runs beside each other, result by result. Results are
-// paired by their names, which are unique within a run.
+// Compare compares two runs, pairing their results by name.
 func Compare(a, b *Run) *Comparison {
 	c := &Comparison{a: a, b: b}
 	type both struct {
@@ -97,9 +93,8 @@ func Compare(a, b *Run) *Comparison {
 	return c
 }
 
-// speedAround is the machine's speed before result i and after it, which is
-// that before the next: one short look says little on a machine with neighbours
-// that come and go. It is NaN if there is none.
+// speedAround averages the machine speeds measured before results i and i+1, because one short sample is
+// unreliable on a shared machine. It returns NaN if speed was not measured.
 func (r *Run) speedAround(i int) float64 {
 	before := r.Results[i].Speed
 	if before <= 0 {
@@ -126,29 +121,23 @@ func newPair(f figure, a, b *Result, drift float64) pair {
 	return p
 }
 
-// noise is how far a figure may differ between two runs of the same code, a
-// share of it.
+// noise returns the fraction by which a metric may differ between two runs of the same code.
 //
-// A test of the slices alone would not do. It takes them for independent, and
-// finds a difference whenever one run was slowed as a whole, by a neighbour on
-// the machine or by where its threads came to lie: all slices of it then lie to
-// one side. So what is allowed for comes from two sources that are told apart
-// and multiply: the seconds of a run differ among each other, by the wider of
-// both spans, or by the figure's floor where that is more, since a span may be
-// small by chance; and the machine's speed differs between the runs, as the
-// fixed work before and after each result shows.
+// A significance test alone is not enough, because it assumes that slices are independent. It would report a
+// difference whenever a whole run was slowed by another workload or by thread placement. We therefore multiply
+// two allowances. The first is the variation within a run: the wider of the two ranges, but at least the
+// metric's floor, since a range may be narrow by chance. The second is the change in machine speed between the
+// runs.
 //
-// The spans are whole ones, from lowest to highest. Of two times five slices
-// drawn alike, normally distributed, the medians are further apart than the
-// wider span once in 260 times, so that of the 200 figures of a run less than
-// one is beyond it by chance; with spans half as wide it would be 18, with p
-// alone at 0.05 six.
+// We use the full range, from minimum to maximum. For two samples of five slices from the same normal
+// distribution, the medians differ by more than the wider range once in 260 times. A run's 200 metrics thus
+// yield less than one false positive, compared with 18 for half the range and six for p < 0.05 alone.
 func noise(f figure, a, b spread, drift float64) float64 {
-	faster := math.Exp(math.Abs(math.Log1p(drift))) // whichever run it was
+	faster := math.Exp(math.Abs(math.Log1p(drift))) // whichever run was faster
 	return (1+max(f.floor, a.span(), b.span()))*faster - 1
 }
 
-// delta is how the median changed, a share of the old one; NaN if that is 0.
+// delta returns the relative change in the median, or NaN if the old median is 0.
 func (p pair) delta() float64 {
 	if p.a.median == 0 {
 		return math.NaN()
@@ -156,12 +145,11 @@ func (p pair) delta() float64 {
 	return p.b.median/p.a.median - 1
 }
 
-// few tells that there are too few slices to tell of a difference.
+// few reports whether there are too few slices to detect a difference.
 func (p pair) few() bool { return min(len(p.a.values), len(p.b.values)) < leastSlices }
 
-// differs tells that the figure has changed by more than its noise, and that
-// its slices are not mixed with those of before. Up and down are held to the
-// same: a half is as far from the whole as the double.
+// differs reports whether the change is statistically significant and exceeds the noise. Changes are compared
+// as ratios, so halving counts the same as doubling.
 func (p pair) differs() bool {
 	if p.few() || p.p >= alpha {
 		return false
@@ -173,19 +161,19 @@ func (p pair) differs() bool {
 	return math.Abs(math.Log1p(d)) > math.Log1p(p.noise)
 }
 
-// blind tells that neither a difference nor agreement is to be told.
+// blind reports whether the comparison is inconclusive.
 func (p pair) blind() bool { return p.few() || p.noise > mostNoise && !p.differs() }
 
-// better tells whether a change is one for the better.
+// better reports whether the change is an improvement.
 func (p pair) better() bool { return (p.b.median > p.a.median) == p.figure.higher }
 
-// same tells whether both runs are of the same commit, as far as is known.
+// same reports whether both runs are known to be of the same commit.
 func (c *Comparison) same() bool {
 	return c.a.Commit == c.b.Commit && c.a.Commit != "" && c.a.Commit != unknownCommit
 }
 
-// Differing is the number of figures that differ by more than their noise, and
-// of results that failed in one of the runs only.
+// Differing returns the number of metrics that differ by more than their noise, plus the number of results that
+// failed in only one run.
 func (c *Comparison) Differing() int {
 	n := len(c.broken)
 	for _, p := range c.pairs {
@@ -196,14 +184,13 @@ func (c *Comparison) Differing() int {
 	return n
 }
 
-// timeLayout is how times are shown, in UTC.
+// timeLayout formats times, which must be in UTC.
 const timeLayout = "2006-01-02 15:04:05 UTC"
 
-// shownDiffering bounds the figures that a verdict lists.
+// shownDiffering is the maximum number of metrics that a verdict lists.
 const shownDiffering = 12
 
-// Write writes the comparison for people, in the manner of benchstat: what the
-// runs are, a table for each figure, and at the end a verdict in words.
+// Write prints the comparison in the style of benchstat, with a header, one table per metric, and a verdict.
 func (c *Comparison) Write(w io.Writer) error {
 	var out bytes.Buffer
 	c.writeHead(&out)
@@ -216,13 +203,13 @@ func (c *Comparison) Write(w io.Writer) error {
 	fmt.Fprintf(&out, "\n%s\n", c.verdict())
 	var text strings.Builder
 	for line := range strings.Lines(out.String()) {
-		text.WriteString(strings.TrimRight(line, " \n") + "\n") // the tables leave blanks
+		text.WriteString(strings.TrimRight(line, " \n") + "\n") // tables leave trailing spaces
 	}
 	_, err := io.WriteString(w, text.String())
 	return err
 }
 
-// writeHead tells what both runs are, and what speaks against comparing them.
+// writeHead describes both runs and warns if they may not be comparable.
 func (c *Comparison) writeHead(out *bytes.Buffer) {
 	for _, run := range []struct {
 		name string
@@ -246,7 +233,7 @@ func (c *Comparison) writeHead(out *bytes.Buffer) {
 	}
 }
 
-// drift is how the machine's speed before results differed between the runs.
+// drift summarizes the change in machine speed between the runs.
 func (c *Comparison) drift() (median, low, high float64, ok bool) {
 	var drifts []float64
 	seen := map[string]bool{}
@@ -263,7 +250,7 @@ func (c *Comparison) drift() (median, low, high float64, ok bool) {
 	return benchmath.AssumeNothing.Summary(s, 0).Center, drifts[0], drifts[len(drifts)-1], true
 }
 
-// writeFigure is the table of one figure over all results.
+// writeFigure writes the table for one metric.
 func (c *Comparison) writeFigure(out *bytes.Buffer, f figure) {
 	var rows []pair
 	for _, p := range c.pairs {
@@ -283,10 +270,10 @@ func (c *Comparison) writeFigure(out *bytes.Buffer, f figure) {
 	if a, b, n := geomean(rows); n > 0 {
 		fmt.Fprintf(tw, "geomean of %d\t%s\t%s\t%s\t\t\n", n, digits(a), digits(b), change(b/a-1))
 	}
-	_ = tw.Flush() // out is memory
+	_ = tw.Flush() // writing to memory cannot fail
 }
 
-// told is the change of a figure, "~" for none that can be told from noise.
+// told formats the change, using "~" if it is within the noise and "?" if it is inconclusive.
 func (p pair) told() string {
 	switch {
 	case p.blind():
@@ -299,7 +286,7 @@ func (p pair) told() string {
 	return change(p.delta())
 }
 
-// sizes is how many slices there were, on both sides if they differ.
+// sizes formats the slice count, or both counts if they differ.
 func (p pair) sizes() string {
 	if a, b := len(p.a.values), len(p.b.values); a != b {
 		return fmt.Sprintf("%d+%d", a, b)
@@ -307,8 +294,7 @@ func (p pair) sizes() string {
 	return fmt.Sprint(len(p.a.values))
 }
 
-// geomean is the geometric mean of the medians that have one, and of how many
-// there are.
+// geomean returns the geometric means of the positive medians, and the number of rows included.
 func geomean(rows []pair) (a, b float64, n int) {
 	for _, p := range rows {
 		if p.a.median > 0 && p.b.median > 0 {
@@ -332,7 +318,7 @@ func writeReasons(out *bytes.Buffer, title string, reasons []reason) {
 	_ = tw.Flush()
 }
 
-// writeLegend says what the columns mean, and where the noise is from.
+// writeLegend explains the columns and how noise is estimated.
 func (c *Comparison) writeLegend(out *bytes.Buffer) {
 	if len(c.pairs) == 0 {
 		return
@@ -352,7 +338,7 @@ says nothing: of less than %d slices on a side, or with a noise of more than %.0
 `, strings.Join(floors, ", "), alpha, leastSlices, 100*mostNoise)
 }
 
-// verdict says in words whether the runs differ.
+// verdict summarizes whether the runs differ.
 func (c *Comparison) verdict() string {
 	var told, differ []pair
 	for _, p := range c.pairs {
@@ -385,7 +371,7 @@ func (c *Comparison) verdict() string {
 	return words
 }
 
-// leftOut tells of figures that a verdict does not stand on.
+// leftOut describes the metrics that the verdict excludes.
 func (c *Comparison) leftOut(blind int) string {
 	if blind == 0 {
 		return ""
@@ -393,7 +379,7 @@ func (c *Comparison) leftOut(blind int) string {
 	return fmt.Sprintf("\nleft out, of too few slices or too much noise: %s of %d", plural(uint64(blind), "figure"), len(c.pairs))
 }
 
-// within tells what noise the figures that do not differ have.
+// within describes the noise range of the unchanged metrics.
 func within(none string, told []pair) string {
 	noises := make([]float64, len(told))
 	for i, p := range told {
@@ -404,7 +390,7 @@ func within(none string, told []pair) string {
 		plusMinus(noises[0]), plusMinus(noises[len(noises)-1]), plusMinus(noises[len(noises)/2]))
 }
 
-// disagreement is the verdict where something differs.
+// disagreement returns the verdict for runs that differ.
 func (c *Comparison) disagreement(differ []pair) string {
 	var parts []string
 	if len(c.broken) > 0 {

@@ -4,5 +4,5 @@ package report
 
 import "runtime"
 
-// kernel is the system's name.
+// kernel returns the OS name.
 func kernel() string { return runtime.GOOS }

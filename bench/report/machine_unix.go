@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// kernel is the system's name and release.
+// kernel returns the OS name and release.
 func kernel() string {
 	var name unix.Utsname
 	if err := unix.Uname(&name); err != nil {

@@ -12,10 +12,9 @@ import (
 	"strings"
 )
 
-// WritePage writes the run as a page in Markdown: tables and pictures. plots are the files
-// that Plots has made, by paths relative to the page; the page leaves out pictures that are
-// not among them. summaries say what each scenario does, by its name; a scenario without a
-// summary shows its name only.
+// WritePage writes the run as a Markdown page with tables and plots. It includes only the files listed in
+// plots, which come from Plots and must be relative to the page. The summaries map describes each scenario, and
+// a scenario without an entry is shown by name.
 func (r *Run) WritePage(w io.Writer, plots []string, summaries map[string]string) error {
 	p := &page{run: r, plots: plots, summaries: summaries}
 	p.head()
@@ -28,7 +27,7 @@ func (r *Run) WritePage(w io.Writer, plots []string, summaries map[string]string
 	return err
 }
 
-// page is a page while it is written.
+// page builds a Markdown page.
 type page struct {
 	bytes.Buffer
 	run       *Run
@@ -42,7 +41,7 @@ func (p *page) sayf(format string, args ...any) {
 	fmt.Fprintf(p, format+"\n\n", args...)
 }
 
-// summary is what a scenario does.
+// summary returns a scenario's description, or else its name.
 func (p *page) summary(scenario string) string {
 	if s := p.summaries[scenario]; s != "" {
 		return s
@@ -50,7 +49,7 @@ func (p *page) summary(scenario string) string {
 	return scenario
 }
 
-// table adds a table; the first columns, as many as left says, are text.
+// table adds a table. The first left columns are left-aligned and the rest right-aligned.
 func (p *page) table(left int, head []string, rows [][]string) {
 	rule := make([]string, len(head))
 	for i := range rule {
@@ -69,7 +68,7 @@ func (p *page) table(left int, head []string, rows [][]string) {
 	p.WriteByte('\n')
 }
 
-// picture shows the plot of a name, and leads to it in SVG, if they are there.
+// picture embeds the named PNG plot, if it exists, and links it to the SVG version.
 func (p *page) picture(name, title string) {
 	var png, svg string
 	for _, file := range p.plots {
@@ -91,7 +90,7 @@ func (p *page) picture(name, title string) {
 	}
 }
 
-// head tells what the run is, and how to read its figures.
+// head describes the run and explains how to read its numbers.
 func (p *page) head() {
 	r := p.run
 	p.sayf("# Results of the benchmark")
@@ -119,7 +118,7 @@ func (p *page) head() {
 	}
 }
 
-// all are the run's results.
+// all returns pointers to the run's results.
 func (p *page) all() (results []*Result) {
 	for i := range p.run.Results {
 		results = append(results, &p.run.Results[i])
@@ -127,7 +126,7 @@ func (p *page) all() (results []*Result) {
 	return results
 }
 
-// marked is a name with what is to be known of the result.
+// marked returns name followed by r's footnote references.
 func (p *page) marked(name string, r *Result) string {
 	if refs := p.notes.of(r); refs != "" {
 		return name + " " + refs
@@ -135,7 +134,7 @@ func (p *page) marked(name string, r *Result) string {
 	return name
 }
 
-// footnotes adds the notes of the tables since the last, and begins anew.
+// footnotes writes and clears the pending footnotes.
 func (p *page) footnotes() {
 	for i, text := range p.notes.texts {
 		fmt.Fprintf(p, "- [%d] %s\n", i+1, text)
@@ -146,7 +145,7 @@ func (p *page) footnotes() {
 	p.notes = footnotes{}
 }
 
-// noise tells how much the figures of the run vary by themselves.
+// noise adds a section on variation within the run.
 func (p *page) noise() {
 	var texts []string
 	for i, f := range figures {
@@ -168,7 +167,7 @@ func (p *page) noise() {
 	p.sayf("In half of the results, the seconds differ from the median by at most: %s.", strings.Join(texts, ", "))
 }
 
-// system is who was measured, for a table.
+// system formats the system's name for a table.
 func (r *Result) system() string {
 	if r.System == tollgate {
 		return "**tollgate**"
@@ -176,7 +175,7 @@ func (r *Result) system() string {
 	return r.System
 }
 
-// basics are the figures that all tables have, in the order of basicColumns.
+// basics returns the cells for basicColumns, which the performance tables share.
 func (r *Result) basics() []string {
 	var cells []string
 	for _, f := range figures {
@@ -187,8 +186,7 @@ func (r *Result) basics() []string {
 
 var basicColumns = []string{"requests/s", "p50 ms", "p99 ms", "CPU µs"}
 
-// peers are the tables of what others did in the same run, and of who is
-// missing.
+// peers adds the peer comparison and lists the peers that are missing.
 func (p *page) peers() {
 	groups := besides(p.all())
 	if len(groups) == 0 && len(p.run.Missing) == 0 {
@@ -220,7 +218,7 @@ func (p *page) peers() {
 	}
 }
 
-// mains is the table of the main scenarios.
+// mains adds the table of main scenarios.
 func (p *page) mains() {
 	var rows [][]string
 	for _, res := range p.all() {
@@ -244,7 +242,7 @@ func (p *page) mains() {
 	p.picture("time-failover", "The failover over time")
 }
 
-// exactness is the table of the quotas that were used up, or not kept.
+// exactness adds a table of the quotas that were exhausted or violated.
 func (p *page) exactness() {
 	var rows [][]string
 	far := 0 // results whose quota was not reached
@@ -278,7 +276,7 @@ func (p *page) exactness() {
 	}
 }
 
-// growth is one table of all scenarios that vary an amount.
+// growth adds a single table for all scenarios with a numeric axis.
 func (p *page) growth() {
 	var rows [][]string
 	for _, g := range growth(p.all()) {
@@ -305,7 +303,7 @@ func (p *page) growth() {
 	p.table(2, slices.Concat([]string{"scenario", "amount"}, basicColumns, []string{"log", "memory"}), rows)
 }
 
-// memory is the largest node's.
+// memory formats the highest peak memory of any node.
 func (r *Result) memory() string {
 	if r.Cluster == nil || r.Cluster.PeakMemory <= 0 {
 		return byteSize(math.NaN())

@@ -18,26 +18,24 @@ import (
 	"gonum.org/v1/plot/vg/vgsvg"
 )
 
-// pngDPI makes a plot of 720 points 1,200 pixels wide.
+// pngDPI renders a 720-point plot at 1,200 pixels.
 const pngDPI = 120
 
-// drawing is one picture.
+// drawing is one image.
 type drawing struct {
-	name, title   string // of the files, without an ending; over the picture
+	name, title   string // file name without extension, and heading
 	width, height vg.Length
-	draw          func(draw.Canvas) // below the title
+	draw          func(draw.Canvas) // draws the area below the heading
 }
 
-// Plots draws the run into the folder dir, which is made if it is missing,
-// each picture as PNG and as SVG, and returns the paths of the files, dir
-// included. What the run has no results for is not drawn, nor are results that
-// failed or were not measured; the files are named by what they show:
+// Plots writes each plot to dir as PNG and SVG, creating dir if necessary, and returns the file paths. It skips
+// failed and unmeasured results, and plots that would be empty. The files are named as follows:
 //
-//	latency          latency by percentile of the main scenarios
-//	growth-S         scenario S against what it varies
-//	peers-S          the systems that scenario S was measured with
-//	time-S           scenario S, in which something happens, second by second
-//	log              log entries and disk bytes a call
+//	latency   latency by percentile for the main scenarios
+//	growth-S  scenario S along its axis
+//	peers-S   scenario S compared across systems
+//	time-S    scenario S over time, if it has an event
+//	log       log entries and disk bytes per request
 func (r *Run) Plots(dir string) ([]string, error) { return r.plots(dir, pngDPI) }
 
 func (r *Run) plots(dir string, dpi int) ([]string, error) {
@@ -79,8 +77,7 @@ func writeCanvas(path string, canvas vg.CanvasWriterTo) error {
 	return errors.Join(err, f.Close())
 }
 
-// drawFramed draws a picture with its title above, and below it what run it is
-// of.
+// drawFramed draws d with its title and a footer that identifies the run.
 func (r *Run) drawFramed(c draw.Canvas, d drawing) {
 	c.SetColor(white)
 	c.Fill(c.Rectangle.Path())
@@ -92,7 +89,7 @@ func (r *Run) drawFramed(c draw.Canvas, d drawing) {
 	d.draw(draw.Crop(c, 0, 0, 18, -26))
 }
 
-// drawable are the results with figures that can be relied on.
+// drawable returns the results that passed and have measurements.
 func (r *Run) drawable() (results []*Result) {
 	for i := range r.Results {
 		if res := &r.Results[i]; len(res.Failed) == 0 && requestsPerSecond.over(res.Slices).known() {
@@ -104,8 +101,7 @@ func (r *Run) drawable() (results []*Result) {
 
 const (
 	margin = vg.Length(12)
-	// bottomless is the lowest latency of a logarithmic axis, ms: the
-	// histograms' resolution.
+	// bottomless is the minimum of a logarithmic latency axis, in ms. It equals the histogram resolution.
 	bottomless = 0.001
 )
 
@@ -115,8 +111,7 @@ var (
 	gray  = color.Gray{Y: 110}
 	light = color.Gray{Y: 225}
 
-	// palette is that of Okabe and Ito, without its yellow: told apart by
-	// readers who are colour-blind.
+	// palette is the colorblind-safe Okabe-Ito palette, without yellow.
 	palette = []color.Color{
 		color.RGBA{R: 0, G: 114, B: 178, A: 255},
 		color.RGBA{R: 213, G: 94, B: 0, A: 255},
@@ -126,7 +121,7 @@ var (
 		color.RGBA{R: 230, G: 159, B: 0, A: 255},
 		color.RGBA{R: 70, G: 70, B: 70, A: 255},
 	}
-	// dashes tell lines apart once the palette is through.
+	// dashes distinguish lines once the palette is exhausted.
 	dashes = [][]vg.Length{nil, {6, 3}, {2, 2}}
 )
 
@@ -138,7 +133,7 @@ func textStyle(size vg.Length, c color.Color) text.Style {
 	}
 }
 
-// newPlot is an empty panel in the style of all.
+// newPlot returns an empty panel in the common style.
 func newPlot(title, x, y string) *plot.Plot {
 	p := plot.New()
 	p.Title.Text, p.X.Label.Text, p.Y.Label.Text = title, x, y
@@ -155,29 +150,28 @@ func newPlot(title, x, y string) *plot.Plot {
 	return p
 }
 
-// newGrid is what lines are drawn over.
+// newGrid returns a light background grid.
 func newGrid() *plotter.Grid {
 	grid := plotter.NewGrid()
 	grid.Vertical.Color, grid.Horizontal.Color = light, light
 	return grid
 }
 
-// restyle keeps how a text is aligned.
+// restyle changes a style's size and color but keeps its alignment.
 func restyle(old text.Style, size vg.Length, c color.Color) text.Style {
 	s := textStyle(size, c)
 	s.XAlign, s.YAlign = old.XAlign, old.YAlign
 	return s
 }
 
-// fromZero has an axis go from 0 to a tick above its highest value, so that
-// panels side by side end alike.
+// fromZero extends an axis from 0 to a tick above its maximum, so that adjacent panels line up.
 func fromZero(a *plot.Axis) {
 	ticks := evenTicks(a.Max*1.04, 4)
 	a.Min, a.Max = 0, ticks[len(ticks)-1].Value
 	a.Tick.Marker = ticks
 }
 
-// evenTicks go from 0 past top, or to it, in about n round steps.
+// evenTicks returns ticks from 0 to at least top, in about n round steps.
 func evenTicks(top float64, n int) plot.ConstantTicks {
 	if !(top > 0) || math.IsInf(top, 0) {
 		top = 1
@@ -200,7 +194,7 @@ func evenTicks(top float64, n int) plot.ConstantTicks {
 	}
 }
 
-// lineStyle is that of line i.
+// lineStyle returns the style for line i.
 func lineStyle(i int) draw.LineStyle {
 	return draw.LineStyle{
 		Color:  palette[i%len(palette)],
@@ -209,10 +203,10 @@ func lineStyle(i int) draw.LineStyle {
 	}
 }
 
-// logTicks mark decades, and 2 and 5 between where there are few of them.
+// logTicks labels powers of ten, and also their multiples by 2 and 5 if the range is short.
 type logTicks struct{}
 
-// Ticks is called by plot.
+// Ticks implements plot.Ticker.
 func (logTicks) Ticks(low, high float64) (ticks []plot.Tick) {
 	first, last := math.Floor(math.Log10(low)), math.Ceil(math.Log10(high))
 	for e := first; e <= last; e++ {
@@ -229,7 +223,7 @@ func (logTicks) Ticks(low, high float64) (ticks []plot.Tick) {
 	return ticks
 }
 
-// drawPanels draws panels in rows, their axes in line; a nil one is left out.
+// drawPanels draws a grid of panels with aligned axes, skipping nil entries.
 func drawPanels(c draw.Canvas, panels [][]*plot.Plot) {
 	tiles := draw.Tiles{Rows: len(panels), Cols: len(panels[0]), PadX: 22, PadY: 18}
 	for y, row := range plot.Align(panels, tiles, c) {
@@ -241,7 +235,7 @@ func drawPanels(c draw.Canvas, panels [][]*plot.Plot) {
 	}
 }
 
-// legend lists lines beside what is drawn, which keeps the rest of the canvas.
+// legend is a legend drawn beside the plot rather than over it.
 type legend struct{ plot.Legend }
 
 func newLegend() *legend {
@@ -254,7 +248,7 @@ func newLegend() *legend {
 	return &l
 }
 
-// draw draws the legend to the right and returns what is left.
+// draw draws the legend on the right and returns the remaining canvas.
 func (l *legend) draw(c draw.Canvas) draw.Canvas {
 	box := l.Rectangle(c)
 	width := box.Size().X + 16
@@ -262,8 +256,7 @@ func (l *legend) draw(c draw.Canvas) draw.Canvas {
 	return draw.Crop(c, 0, -width, 0, 0)
 }
 
-// drawLog draws what the main scenarios wrote: log entries and disk bytes by
-// their calls.
+// drawLog plots log entries and disk writes for the main scenarios.
 func (r *Run) drawLog() []drawing {
 	var names []string
 	var g group

@@ -1,5 +1,4 @@
-// Package report is what a run of the benchmark leaves behind: its figures as
-// data, as tables and as plots, and the comparison of two of them.
+// Package report stores benchmark results, renders them as tables and plots, and compares runs.
 package report
 
 import (
@@ -19,30 +18,30 @@ import (
 	"golang.org/x/perf/benchmath"
 )
 
-// Format is the version of a Run's encoding.
+// Format is the version of Run's JSON encoding.
 const Format = 1
 
-// Run is one run of the benchmark. It is kept as JSON.
+// Run is one benchmark run. It is stored as JSON.
 type Run struct {
 	Format  int       `json:"format"`
 	Began   time.Time `json:"began"`
-	Seconds float64   `json:"seconds"` // that it took
-	// Commit is the revision that the binary was built from, with "+dirty"
-	// where the work tree differed from it; "unknown" if it does not tell.
+	Seconds float64   `json:"seconds"` // duration of the run
+	// Commit is the revision that the binary was built from, or "unknown". It ends in "+dirty" if there were
+	// uncommitted changes.
 	Commit  string  `json:"commit"`
-	Command string  `json:"command"` // that made it
+	Command string  `json:"command"` // the command line
 	Machine Machine `json:"machine"`
-	// Missing names the peers that were asked for and are not installed.
+	// Missing lists the requested peers that were not installed.
 	Missing []Missing `json:"missing,omitempty"`
 	Results []Result  `json:"results"`
 }
 
-// Machine is where a run was made.
+// Machine describes the host that ran the benchmark.
 type Machine struct {
 	CPU         string `json:"cpu"`
 	Cores       int    `json:"cores"`
 	MemoryBytes uint64 `json:"memoryBytes"`
-	OS          string `json:"os"` // kernel and its release
+	OS          string `json:"os"` // kernel name and release
 	Go          string `json:"go"`
 }
 
@@ -52,38 +51,37 @@ type Missing struct {
 	Why    string `json:"why"`
 }
 
-// Result is one scenario, at one point of what it varies.
+// Result holds the measurements for one point of a scenario.
 type Result struct {
-	// Scenario names what was done, System to what: "tollgate" or a peer.
+	// Scenario is the scenario's name, and System is "tollgate" or a peer's name.
 	Scenario string `json:"scenario"`
 	System   string `json:"system"`
-	// Point is where on the scenario's axis this is; nil if it has none.
+	// Point is the position on the scenario's axis, or nil if there is no axis.
 	Point *Point `json:"point,omitempty"`
-	// Load says how it was loaded, such as "closed loop, 64 connections".
+	// Load describes the load, such as "closed loop, 64 connections".
 	Load string `json:"load"`
-	// Speed is how much work of a fixed kind the machine did a second just
-	// before, on one core: what neighbours on the machine take shows here.
+	// Speed is the single-core throughput on a fixed task just before the load. It reveals contention from
+	// other workloads.
 	Speed float64 `json:"speed"`
-	// Slices are the figures of equal stretches of time; medians and noise
-	// come from them.
+	// Slices holds measurements for equal intervals, from which medians and noise are computed.
 	Slices []Slice `json:"slices"`
-	// Latency is of all answered calls, from the intended send time; Lateness,
-	// of an open loop, is how much of it the generator itself was behind.
+	// Latency covers all responses, measured from the intended send time. In an open loop, Lateness is the part
+	// of it caused by the generator.
 	Latency  Latency  `json:"latency"`
 	Lateness *Latency `json:"lateness,omitempty"`
-	// Counts are calls by what became of them.
+	// Counts breaks the requests down by outcome.
 	Counts Counts `json:"counts"`
-	// Exactness tells of the quotas; nil where there are none.
+	// Exactness is nil if the scenario has no quota.
 	Exactness *Exactness `json:"exactness,omitempty"`
-	// Cluster is what the nodes did meanwhile; nil for a peer.
+	// Cluster describes the nodes' activity. It is nil for a peer.
 	Cluster *Cluster `json:"cluster,omitempty"`
-	// Notes are what a reader of the figures must know.
+	// Notes are caveats to show with the result.
 	Notes []string `json:"notes,omitempty"`
-	// Failed is what was wrong. A run with a failed result has failed.
+	// Failed lists the failures. One failed result fails the whole run.
 	Failed []string `json:"failed,omitempty"`
 }
 
-// Name is the result's name among those of a run.
+// Name returns a name for r that is unique within its run.
 func (r *Result) Name() string {
 	name := r.Scenario
 	if r.Point != nil {
@@ -95,23 +93,23 @@ func (r *Result) Name() string {
 	return name
 }
 
-// Point is a value of what a scenario varies, such as 1000 endpoints.
+// Point is a value on a scenario's axis, such as 1000 endpoints.
 type Point struct {
 	Axis  string  `json:"axis"`
 	Value float64 `json:"value"`
-	// Label stands for the value where a number does not say it.
+	// Label is shown instead of Value when the number alone would be unclear.
 	Label string `json:"label,omitempty"`
 }
 
-// Slice is the figures of a stretch of time.
+// Slice holds the measurements for one interval.
 type Slice struct {
 	Seconds float64 `json:"seconds"`
-	// Requests were answered in it; latencies in ms.
+	// Requests counts the responses in the interval. P50 and P99 are in ms.
 	Requests uint64  `json:"calls"`
 	P50      float64 `json:"p50"`
 	P99      float64 `json:"p99"`
-	// CPUSeconds is what the gateway's processes used: of all nodes, or of the
-	// peer and what it needs; not the load, not the backend.
+	// CPUSeconds is the CPU time used by all nodes, or by the peer and its dependencies. It excludes the load
+	// generator and the backend.
 	CPUSeconds float64 `json:"cpuSeconds"`
 }
 
@@ -124,55 +122,52 @@ type Latency struct {
 	P999  float64 `json:"p99.9"`
 	P9999 float64 `json:"p99.99"`
 	Max   float64 `json:"max"`
-	// Histogram is the whole of it, in µs, as HdrHistogram encodes it (V2,
-	// compressed, base64).
+	// Histogram is the full distribution in µs, in HdrHistogram's compressed V2 base64 encoding.
 	Histogram string `json:"histogram,omitempty"`
 }
 
-// Counts are calls by what became of them.
+// Counts breaks requests down by outcome.
 type Counts struct {
-	Offered   uint64 `json:"offered"` // the sum of all that follow
+	Offered   uint64 `json:"offered"` // the sum of the other fields
 	Admitted  uint64 `json:"admitted"`
-	Rejected  uint64 `json:"refused"`   // 20004, or a peer's 429
-	Undecided uint64 `json:"undecided"` // 50300
+	Rejected  uint64 `json:"refused"`   // Tollgate error 20004, or HTTP 429 from a peer
+	Undecided uint64 `json:"undecided"` // HTTP 503 (error 50300)
 	Failed    uint64 `json:"failed"`    // any other status
-	Unknown   uint64 `json:"unknown"`   // no answer
-	// Unsent calls of an open loop were due, and not made until its end, since
-	// every connection was still busy with those before.
+	Unknown   uint64 `json:"unknown"`   // no response
+	// Unsent counts open-loop requests that came due but were never sent, because the connections were still
+	// busy.
 	Unsent uint64 `json:"unsent,omitempty"`
 }
 
-// Exactness is what the calls show of the quotas' promises (docs/quotas.md).
+// Exactness reports how well the quota guarantees in docs/quotas.md were met.
 type Exactness struct {
-	// Limit is the units of a window, Windows how many whole ones were seen
-	// and Counters of how many counters.
+	// Limit is the number of units per window. Windows and Counters are the numbers of complete windows and of
+	// counters observed.
 	Limit    uint64 `json:"limit"`
 	Windows  int    `json:"windows"`
 	Counters int    `json:"counters"`
-	// Over are admissions past the limit, Early units that nobody was
-	// admitted by although calls were refused, Late admissions begun after the
-	// window's first refusal had been returned.
+	// Over counts admissions beyond the limit. Early counts units left unused in windows that rejected
+	// requests. Late counts admitted requests that started after the window's first rejection had returned.
 	Over  uint64 `json:"over"`
 	Early uint64 `json:"early"`
 	Late  uint64 `json:"late"`
-	// Used is the share of the windows' units that calls were admitted by, of
-	// windows that refused any.
+	// Used is the fraction of the quota that was admitted, in windows that rejected requests.
 	Used float64 `json:"used"`
 }
 
-// Cluster is what the nodes did while they were loaded.
+// Cluster describes the nodes' activity during a load.
 type Cluster struct {
 	Nodes      int     `json:"nodes"`
 	Nonvoters  int     `json:"nonvoters"`
 	LogEntries float64 `json:"logEntries"`
 	DiskBytes  float64 `json:"diskBytes"` // written by all nodes
-	// Decisions by way: local, strict, replica, unavailable.
+	// Decisions counts quota decisions by path: local, strict, replica or unavailable.
 	Decisions map[string]float64 `json:"decisions"`
-	// PeakMemory is the largest node's, bytes.
+	// PeakMemory is the highest peak of any node, in bytes.
 	PeakMemory float64 `json:"peakMemory"`
 }
 
-// String is the point as it is named.
+// String formats the point as axis=value.
 func (p *Point) String() string {
 	if p.Label != "" {
 		return p.Axis + "=" + p.Label
@@ -180,30 +175,28 @@ func (p *Point) String() string {
 	return p.Axis + "=" + strconv.FormatFloat(p.Value, 'f', -1, 64)
 }
 
-// Throughput is the answered calls a second of a slice.
+// Throughput returns the slice's responses per second.
 func (s Slice) Throughput() float64 { return float64(s.Requests) / s.Seconds }
 
-// CPUPerRequest is the CPU time the gateway used for a call, µs.
+// CPUPerRequest returns the gateway's CPU time per request, in µs.
 func (s Slice) CPUPerRequest() float64 { return s.CPUSeconds / float64(max(s.Requests, 1)) * 1e6 }
 
-// tollgate is the System of our own results.
+// tollgate is the System name for our own results.
 const tollgate = "tollgate"
 
-// figure is what can be told of every slice of a result.
+// figure is a metric that can be computed for each slice.
 type figure struct {
-	name string // with the unit
+	name string // includes the unit
 	of   func(Slice) float64
-	// higher tells that more of it is better.
+	// higher is true if higher values are better.
 	higher bool
-	// floor is the noise that is allowed at the least between two runs, a
-	// share of the figure; see noise.
+	// floor is the minimum noise allowed between two runs, as a fraction. See noise.
 	floor float64
 }
 
-// The figures that results are judged by. Between starts of the same binary
-// more differs than between seconds of one: which node leads, where the kernel
-// places the threads and memory, when the collector begins. What one call in a
-// hundred meets varies most by that.
+// The metrics that results are compared by. They vary more between runs than within one, depending on which
+// node leads, where the kernel puts threads and memory, and when the garbage collector runs. Tail latency
+// varies most.
 var (
 	requestsPerSecond = figure{"calls/s", Slice.Throughput, true, 0.05}
 	medianLatency     = figure{"p50 ms", latencyOf(func(s Slice) float64 { return s.P50 }), false, 0.05}
@@ -213,8 +206,7 @@ var (
 	figures = []figure{requestsPerSecond, medianLatency, tailLatency, cpuPerRequest}
 )
 
-// latencyOf leaves out slices without calls, as a failover can have them: they
-// have no latency.
+// latencyOf wraps of to skip slices without responses, which can occur during failover.
 func latencyOf(of func(Slice) float64) func(Slice) float64 {
 	return func(s Slice) float64 {
 		if s.Requests == 0 {
@@ -224,8 +216,8 @@ func latencyOf(of func(Slice) float64) func(Slice) float64 {
 	}
 }
 
-// cpuOf leaves out slices without calls, and those whose CPU time could not be
-// read, which no gateway does its work in: outside Linux that is all.
+// cpuOf returns the CPU time per request. It returns NaN if the slice has no responses or no CPU reading, as is
+// always the case outside Linux.
 func cpuOf(s Slice) float64 {
 	if s.Requests == 0 || s.CPUSeconds <= 0 {
 		return math.NaN()
@@ -233,13 +225,13 @@ func cpuOf(s Slice) float64 {
 	return s.CPUPerRequest()
 }
 
-// spread is a figure over the slices of a result.
+// spread holds a metric's values across a result's slices.
 type spread struct {
 	values []float64 // in ascending order
-	median float64   // NaN without values
+	median float64   // NaN if there are no values
 }
 
-// over is the figure of the slices that have it.
+// over computes the metric for each slice that has it.
 func (f figure) over(slices []Slice) spread {
 	var values []float64
 	for _, s := range slices {
@@ -251,19 +243,18 @@ func (f figure) over(slices []Slice) spread {
 		return spread{median: math.NaN()}
 	}
 	sample := benchmath.NewSample(values, &benchmath.DefaultThresholds)
-	// A confidence of 0: the few slices of a run have no interval at 95 %.
+	// Use a confidence of 0, since there are too few slices for a 95% interval.
 	return spread{values: sample.Values, median: benchmath.AssumeNothing.Summary(sample, 0).Center}
 }
 
-// known tells whether there is a value.
+// known reports whether s has any values.
 func (s spread) known() bool { return len(s.values) > 0 }
 
-// low and high are the slices at the ends.
+// low and high return the minimum and maximum.
 func (s spread) low() float64  { return s.values[0] }
 func (s spread) high() float64 { return s.values[len(s.values)-1] }
 
-// span is how far apart the slices at the ends are, as a share of the median;
-// 0 where that cannot be told.
+// span returns the range as a fraction of the median, or 0 if that is undefined.
 func (s spread) span() float64 {
 	if !s.known() || s.median <= 0 {
 		return 0
@@ -271,8 +262,7 @@ func (s spread) span() float64 {
 	return (s.high() - s.low()) / s.median
 }
 
-// perRequest is an amount of the whole load as a share of the calls answered; NaN
-// without any.
+// perRequest divides amount by the number of responses. It returns NaN if there were none.
 func (r *Result) perRequest(amount float64) float64 {
 	var requests uint64
 	for _, s := range r.Slices {
@@ -284,7 +274,7 @@ func (r *Result) perRequest(amount float64) float64 {
 	return amount / float64(requests)
 }
 
-// seconds is how long was measured.
+// seconds returns the measured duration.
 func (r *Result) seconds() (sum float64) {
 	for _, s := range r.Slices {
 		sum += s.Seconds
@@ -292,11 +282,10 @@ func (r *Result) seconds() (sum float64) {
 	return sum
 }
 
-// File is the name of a Run in its folder.
+// File is the name of the JSON file in a run's directory.
 const File = "report.json"
 
-// Save writes the run to the file File of the folder dir, which is made if it
-// is missing. The file is the whole run or, after an error, what it was before.
+// Save atomically writes the run to File in dir, creating dir if necessary.
 func (r *Run) Save(dir string) (err error) {
 	stored := *r
 	stored.Format = Format
@@ -313,15 +302,15 @@ func (r *Run) Save(dir string) (err error) {
 	}
 	defer func() {
 		if err != nil {
-			_ = os.Remove(f.Name()) // the error says what matters
+			_ = os.Remove(f.Name()) // best effort; err is already set
 		}
 	}()
 	_, err = f.Write(append(text, '\n'))
 	if err == nil {
-		err = f.Chmod(0o644) // results are to be looked at by others
+		err = f.Chmod(0o644) // let other users read the results
 	}
 	if err == nil {
-		err = f.Sync() // or a crash could leave the new name with no content
+		err = f.Sync() // otherwise a crash could leave an empty file
 	}
 	if err := errors.Join(err, f.Close()); err != nil {
 		return err
@@ -329,9 +318,8 @@ func (r *Run) Save(dir string) (err error) {
 	return os.Rename(f.Name(), filepath.Join(dir, File))
 }
 
-// Load reads the run at path, a file or a folder with File in it. A run of
-// another format is an error that says which it is. Members that this version
-// does not know are passed over.
+// Load reads a run from path, which is either the JSON file or its directory. It rejects other format versions
+// and ignores unknown fields.
 func Load(path string) (*Run, error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -344,7 +332,7 @@ func Load(path string) (*Run, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Of a run in another format nothing but its number is known to decode.
+	// Check the version first, since the rest of another format may not decode.
 	var head struct {
 		Format int `json:"format"`
 	}
@@ -366,10 +354,9 @@ func Load(path string) (*Run, error) {
 	return r, nil
 }
 
-// DirectoryName names the folder of a run by the time it began, in UTC, and the
-// commit, such as 2026-11-22T17-45-24Z-cc558a7a8723: it sorts by time, and no
-// file system minds it. Of the revision 12 digits are kept, "+dirty" becomes
-// "-dirty".
+// DirectoryName returns a portable, chronologically sortable name for a run's directory, such as
+// 2026-11-22T17-45-24Z-cc558a7a8723. It consists of the UTC start time and 12 digits of the commit, with
+// "+dirty" changed to "-dirty".
 func DirectoryName(began time.Time, commit string) string {
 	revision, dirty := strings.CutSuffix(shortCommit(commit), dirtySuffix)
 	name := began.UTC().Format("2006-01-02T15-04-05Z") + "-" + strings.Map(func(c rune) rune {
@@ -385,16 +372,14 @@ func DirectoryName(began time.Time, commit string) string {
 	return name
 }
 
-// What a commit is called where it is not a revision alone.
+// Constants for formatting commits.
 const (
 	unknownCommit = "unknown"
 	dirtySuffix   = "+dirty"
 	commitDigits  = 12
 )
 
-// ThisMachine is the machine that this process runs on. What the system does
-// not tell is left empty: outside Linux that is the processor, or 0: the
-// memory.
+// ThisMachine describes the current host. The CPU model and memory size are left unset outside Linux.
 func ThisMachine() Machine {
 	m := Machine{Cores: runtime.NumCPU(), OS: kernel(), Go: runtime.Version()}
 	m.CPU, _ = fromFile("/proc/cpuinfo", cpuModel)
@@ -402,18 +387,18 @@ func ThisMachine() Machine {
 	return m
 }
 
-// fromFile gives what parse finds in a file, and whether there was such.
+// fromFile applies parse to a file, and reports whether it found a value.
 func fromFile[T any](path string, parse func(io.Reader) (T, bool)) (v T, ok bool) {
 	f, err := os.Open(path)
 	if err != nil {
-		return v, false // not Linux, or a /proc that is hidden
+		return v, false // not Linux, or /proc is hidden
 	}
 	defer f.Close()
 	return parse(f)
 }
 
-// cpuModel reads the form of /proc/cpuinfo, which names the processor's model
-// on x86 for each core, and on other architectures at its end or not at all.
+// cpuModel extracts the processor model from /proc/cpuinfo. It is listed per core on x86, and at the end or not
+// at all on other architectures.
 func cpuModel(r io.Reader) (string, bool) {
 	found := map[string]string{}
 	for lines := bufio.NewScanner(r); lines.Scan(); {
@@ -430,7 +415,7 @@ func cpuModel(r io.Reader) (string, bool) {
 	return "", false
 }
 
-// memoryTotal reads the form of /proc/meminfo, "MemTotal: 24684096 kB".
+// memoryTotal parses a /proc/meminfo line such as "MemTotal: 24684096 kB".
 func memoryTotal(r io.Reader) (uint64, bool) {
 	for lines := bufio.NewScanner(r); lines.Scan(); {
 		fields := strings.Fields(lines.Text())
@@ -442,7 +427,7 @@ func memoryTotal(r io.Reader) (uint64, bool) {
 	return 0, false
 }
 
-// String is the machine in one line.
+// String describes the machine in one line.
 func (m Machine) String() string {
 	cpu := m.CPU
 	if cpu == "" {
@@ -460,7 +445,7 @@ func (m Machine) String() string {
 	return strings.Join(parts, ", ")
 }
 
-// shortCommit cuts a revision to what tells it from others.
+// shortCommit abbreviates a revision.
 func shortCommit(commit string) string {
 	revision, dirty := strings.CutSuffix(commit, dirtySuffix)
 	if revision == "" {

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/perf/benchunit"
 )
 
-// shorter makes a Load fit its column: what it is a loop of says which.
+// shorter abbreviates Result.Load to fit its column. The presence of a rate still identifies an open loop.
 var shorter = strings.NewReplacer("closed loop, ", "", "open loop, ", "", " connections", " conns", " connection", " conn", " calls/s", "/s")
 
 const tableLegend = `
@@ -25,9 +25,8 @@ together. refused: share of the calls made. quota: exact, if calls were refused,
 should not have been; not reached, where none was refused; not over, where no window could be told from the next.
 `
 
-// WriteTable writes the run for people, in lines of some 140 characters: what
-// it is, a line for each result, what is to be known of them, and the peers
-// that are missing.
+// WriteTable writes the run as a text table about 140 columns wide, with one line per result, followed by notes
+// and missing peers.
 func (r *Run) WriteTable(w io.Writer) error {
 	var out bytes.Buffer
 	fmt.Fprintf(&out, "%s, commit %s, %s\n", r.Began.UTC().Format(timeLayout), shortCommit(r.Commit), r.Command)
@@ -35,8 +34,7 @@ func (r *Run) WriteTable(w io.Writer) error {
 	var notes footnotes
 	var table bytes.Buffer
 	tw := tabwriter.NewWriter(&table, 0, 0, 2, ' ', tabwriter.AlignRight)
-	// The first two columns are set to the left by hand: a tabwriter has one
-	// direction for all.
+	// Left-align the first two columns by hand, because tabwriter aligns all columns the same way.
 	names, loads := []string{"result"}, []string{"load"}
 	for i := range r.Results {
 		names = append(names, r.Results[i].Name())
@@ -53,7 +51,7 @@ func (r *Run) WriteTable(w io.Writer) error {
 			latencyText(res, l.P9999), latencyText(res, l.Max), digits(cpuPerRequest.over(res.Slices).median),
 			res.Counts.rejected(), res.Exactness, notes.of(res))
 	}
-	_ = tw.Flush() // table is memory
+	_ = tw.Flush() // writing to memory cannot fail
 	for line := range strings.Lines(table.String()) {
 		out.WriteString(strings.TrimSpace(line) + "\n")
 	}
@@ -64,7 +62,7 @@ func (r *Run) WriteTable(w io.Writer) error {
 	return err
 }
 
-// latencyText is a latency, or that nothing was answered.
+// latencyText formats a latency, or a placeholder if there were no responses.
 func latencyText(r *Result, ms float64) string {
 	if r.Latency.Max == 0 {
 		return nothing
@@ -72,7 +70,7 @@ func latencyText(r *Result, ms float64) string {
 	return digits(ms)
 }
 
-// writeEnd tells what is missing and what has failed.
+// writeEnd lists missing peers and failures.
 func (r *Run) writeEnd(out *bytes.Buffer) {
 	if len(r.Missing) > 0 {
 		out.WriteString("\nmissing, not measured:\n")
@@ -94,7 +92,7 @@ func (r *Run) writeEnd(out *bytes.Buffer) {
 	}
 }
 
-// failed are the results with something wrong.
+// failed returns the failed results.
 func (r *Run) failed() (failed []*Result) {
 	for i := range r.Results {
 		if len(r.Results[i].Failed) > 0 {
@@ -104,7 +102,7 @@ func (r *Run) failed() (failed []*Result) {
 	return failed
 }
 
-// notes are the result's own, and what its figures say of themselves.
+// notes returns r.Notes plus warnings derived from the measurements.
 func (r *Result) notes() []string {
 	notes := slices.Clone(r.Notes)
 	if r.Lateness != nil && r.Lateness.P99 > r.Latency.P99/10 {
@@ -121,11 +119,10 @@ func (r *Result) notes() []string {
 	return notes
 }
 
-// footnotes are what results refer to by number; what several say is there
-// once.
+// footnotes numbers the results' notes, merging duplicates.
 type footnotes struct{ texts []string }
 
-// of is the reference to a result's notes, after FAILED if it has failed.
+// of returns r's footnote references, preceded by FAILED if r failed.
 func (f *footnotes) of(r *Result) string {
 	var numbers []string
 	for _, text := range r.notes() {
@@ -155,7 +152,7 @@ func (f *footnotes) write(out *bytes.Buffer) {
 	}
 }
 
-// pad makes texts equally long.
+// pad pads strings to equal width.
 func pad(texts []string) {
 	width := 0
 	for _, t := range texts {
@@ -166,10 +163,10 @@ func pad(texts []string) {
 	}
 }
 
-// nothing stands for a value that there is not.
+// nothing is the placeholder for a missing value.
 const nothing = "-"
 
-// digits writes a number with three significant digits: 24,100 or 0.124.
+// digits formats v with three significant digits, as in 24,100 or 0.124.
 func digits(v float64) string {
 	switch {
 	case math.IsNaN(v) || math.IsInf(v, 0):
@@ -179,7 +176,7 @@ func digits(v float64) string {
 	case v == 0:
 		return "0"
 	}
-	v, _ = strconv.ParseFloat(strconv.FormatFloat(v, 'e', 2, 64), 64) // now it has them
+	v, _ = strconv.ParseFloat(strconv.FormatFloat(v, 'e', 2, 64), 64) // round to three digits
 	places := 2 - int(math.Floor(math.Log10(v)))
 	if places < 0 {
 		return thousands(uint64(v))
@@ -187,7 +184,7 @@ func digits(v float64) string {
 	return strconv.FormatFloat(v, 'f', min(places, 6), 64)
 }
 
-// plain writes a round number, with no more digits than it has.
+// plain formats a round number without trailing zeros.
 func plain(v float64) string {
 	if whole := math.Round(v); whole >= 1000 {
 		return thousands(uint64(whole))
@@ -195,7 +192,7 @@ func plain(v float64) string {
 	return strconv.FormatFloat(math.Round(v*1e6)/1e6, 'f', -1, 64)
 }
 
-// thousands writes a whole number in groups of three digits.
+// thousands formats n with thousands separators.
 func thousands(n uint64) string {
 	text := strconv.FormatUint(n, 10)
 	for i := len(text) - 3; i > 0; i -= 3 {
@@ -204,7 +201,7 @@ func thousands(n uint64) string {
 	return text
 }
 
-// percent writes a share with as many digits as say something.
+// percent formats a fraction as a percentage, with extra precision near 0 and 100.
 func percent(share float64) string {
 	switch p := 100 * share; {
 	case math.IsNaN(p) || math.IsInf(p, 0):
@@ -213,7 +210,7 @@ func percent(share float64) string {
 		return "0 %"
 	case p < 0.1:
 		return "<0.1 %"
-	case p >= 99.95 && p < 100: // not all, though nearly
+	case p >= 99.95 && p < 100: // don't round up to 100
 		return ">99.9 %"
 	case p < 10 || p > 90 && p < 100:
 		return fmt.Sprintf("%.1f %%", p)
@@ -222,7 +219,7 @@ func percent(share float64) string {
 	}
 }
 
-// plusMinus writes a share as what a value may be off by.
+// plusMinus formats a fraction as a margin of error.
 func plusMinus(share float64) string {
 	if share >= 10 {
 		return ">±999 %"
@@ -230,10 +227,10 @@ func plusMinus(share float64) string {
 	return fmt.Sprintf("±%.0f %%", math.Ceil(max(0, 100*share-1e-9)))
 }
 
-// change writes a share as what a value has changed by.
+// change formats a fraction as a signed percentage.
 func change(share float64) string { return fmt.Sprintf("%+.1f %%", 100*share) }
 
-// byteSize writes a size.
+// byteSize formats a size in binary units.
 func byteSize(n float64) string {
 	if math.IsNaN(n) || math.IsInf(n, 0) {
 		return nothing
@@ -242,19 +239,18 @@ func byteSize(n float64) string {
 	return fmt.Sprintf("%s %sB", digits(n/s.Factor), s.Prefix)
 }
 
-// String is the median, and how far the slices are from it: half of what lies
-// between the lowest and the highest.
+// String formats the median ± half the range.
 func (s spread) String() string {
 	switch {
 	case !s.known():
 		return nothing
 	case len(s.values) == 1:
-		return digits(s.median) // one slice tells nothing of how far
+		return digits(s.median) // a single slice has no range
 	}
 	return digits(s.median) + " " + plusMinus(s.span()/2)
 }
 
-// plural counts things.
+// plural formats n followed by the singular or plural of thing.
 func plural(n uint64, thing string) string {
 	if n != 1 {
 		thing += "s"
@@ -262,13 +258,11 @@ func plural(n uint64, thing string) string {
 	return thousands(n) + " " + thing
 }
 
-// rejected writes the share of the calls made that were refused.
+// rejected formats the percentage of sent requests that were rejected.
 func (c Counts) rejected() string { return percent(float64(c.Rejected) / float64(c.Offered-c.Unsent)) }
 
-// String is what the windows show in a word or two. "exact" is that calls were
-// refused, and not one was admitted or refused that should not have been; "not
-// reached" is that none was refused, and "not over" that no window could be
-// told apart from the next.
+// String summarizes the check. "exact" means that requests were rejected and every decision was correct, and
+// "not reached" means that none were rejected. "not over" means that the windows could not be distinguished.
 func (e *Exactness) String() string {
 	if e == nil {
 		return nothing

@@ -1,5 +1,4 @@
-// Package rig is what the benchmark loads: clusters of Tollgate nodes as child
-// processes, on loopback, and the backend behind them.
+// Package rig runs the system under test: Tollgate clusters, as child processes on loopback, and their backend.
 package rig
 
 import (
@@ -26,42 +25,36 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
-// startTimeout is how long a step of a cluster's start may take, on a machine
-// that has other work.
+// startTimeout limits each step of cluster startup. It is generous to allow for a busy machine.
 const startTimeout = 3 * time.Minute
 
-// Config says what cluster to run.
+// Config describes a cluster to run.
 type Config struct {
-	// Binary is the file of the program whose `node` command is run.
+	// Binary is the path of the tollgate executable.
 	Binary string
-	// Dir is a directory for the nodes' data and logs. It is made if missing,
-	// and left to the caller to remove.
+	// Dir holds the nodes' data and logs. Open creates it if necessary, and the caller must remove it.
 	Dir string
-	// Nodes is how many there are, 1 or more; the last Nonvoters of them,
-	// fewer, have no vote.
+	// Nodes is the cluster size, including Nonvoters, which come last. At least one node must vote.
 	Nodes, Nonvoters int
-	// Args are more arguments of every node.
+	// Args holds extra arguments for every node.
 	Args []string
 }
 
-// Cluster is some nodes that run. Its methods may be called from several
-// goroutines.
+// Cluster is a set of running nodes. It is safe for concurrent use.
 type Cluster struct {
 	cfg  Config
 	http *http.Client
-	// Nodes are the nodes in the order of their numbers; the first one founded
-	// the cluster.
+	// Nodes lists the nodes in order. The first one bootstrapped the cluster.
 	Nodes []*Node
 
 	mu sync.Mutex
-	// lives has every process that was started, past has what those that are
-	// over can no longer be asked for.
+	// lives holds every process ever started, and past holds the final metrics of killed nodes.
 	lives []*process.Process
 	past  Figures
 }
 
-// Open starts a cluster and waits until all its nodes are ready, and see each
-// other and one leader. On an error nothing runs any more.
+// Open starts a cluster and waits until every node is ready and sees the other nodes and a leader. On error, no
+// node is left running.
 func Open(ctx context.Context, cfg Config) (*Cluster, error) {
 	if cfg.Nodes < 1 || cfg.Nonvoters < 0 || cfg.Nonvoters >= cfg.Nodes {
 		return nil, fmt.Errorf("a cluster of %d nodes, %d of them without a vote: must be 1 node or more, and fewer without a vote", cfg.Nodes, cfg.Nonvoters)
@@ -77,8 +70,7 @@ func Open(ctx context.Context, cfg Config) (*Cluster, error) {
 	return c, nil
 }
 
-// start brings the nodes up, the founder first: the others would only ask in
-// vain until it is ready.
+// start starts the bootstrap node first, because the others cannot join until it is ready.
 func (c *Cluster) start(ctx context.Context) error {
 	for i := range c.cfg.Nodes {
 		n, err := c.newNode(i)
@@ -108,7 +100,7 @@ func (c *Cluster) start(ctx context.Context) error {
 	return nil
 }
 
-// Addresses are the host:port where the nodes take clients, in their order.
+// Addresses returns each node's client-facing host:port.
 func (c *Cluster) Addresses() []string {
 	list := make([]string, len(c.Nodes))
 	for i, n := range c.Nodes {
@@ -117,10 +109,10 @@ func (c *Cluster) Addresses() []string {
 	return list
 }
 
-// Size is how many nodes there are, and how many of them have no vote.
+// Size returns the number of nodes and how many of them are non-voters.
 func (c *Cluster) Size() (nodes, nonvoters int) { return c.cfg.Nodes, c.cfg.Nonvoters }
 
-// Start runs a node that does not run. It returns before the node is ready.
+// Start starts a stopped node without waiting for it to become ready.
 func (c *Cluster) Start(n *Node) error {
 	p, err := process.Start(process.Command{Name: n.ID, Path: c.cfg.Binary, Args: n.args, Log: n.log})
 	if err != nil {
@@ -133,7 +125,7 @@ func (c *Cluster) Start(n *Node) error {
 	return nil
 }
 
-// Kill ends a node as kill -9 does. What it has counted is read before.
+// Kill saves a node's metrics and then sends it SIGKILL.
 func (c *Cluster) Kill(ctx context.Context, n *Node) error {
 	last, err := c.nodeFigures(ctx, n)
 	if err != nil {
@@ -146,13 +138,13 @@ func (c *Cluster) Kill(ctx context.Context, n *Node) error {
 	return nil
 }
 
-// AwaitReady waits until a node's /readyz says so.
+// AwaitReady waits until the node's /readyz check passes.
 func (c *Cluster) AwaitReady(ctx context.Context, n *Node) error {
 	return n.process().AwaitOK(ctx, startTimeout, "http://"+n.admin+api.ReadyPath)
 }
 
-// Err is nil while all nodes run that nobody has killed, else how the first one
-// of the others ended, with the last of its output.
+// Err returns an error if a node has exited without being killed. The error includes the end of that node's
+// output.
 func (c *Cluster) Err() error {
 	for _, n := range c.Nodes {
 		if p := n.live.Load(); p != nil {
@@ -164,8 +156,7 @@ func (c *Cluster) Err() error {
 	return nil
 }
 
-// Close ends all nodes, as kill -9 does: nothing that they still hold is of
-// use. It may be called again.
+// Close kills all nodes, since their state is no longer needed. It is idempotent.
 func (c *Cluster) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -177,7 +168,7 @@ func (c *Cluster) Close() {
 	c.http.CloseIdleConnections()
 }
 
-// running is the first node that runs.
+// running returns the first running node.
 func (c *Cluster) running() (*Node, error) {
 	for _, n := range c.Nodes {
 		if p := n.live.Load(); p != nil && p.Err() == nil {
@@ -187,7 +178,7 @@ func (c *Cluster) running() (*Node, error) {
 	return nil, errors.New("no node of the cluster runs")
 }
 
-// newNode lays a node out.
+// newNode chooses a node's addresses and command line.
 func (c *Cluster) newNode(i int) (*Node, error) {
 	n := &Node{ID: fmt.Sprintf("n%d", i+1), Voter: i < c.cfg.Nodes-c.cfg.Nonvoters}
 	n.log = filepath.Join(c.cfg.Dir, n.ID+".log")
@@ -199,11 +190,11 @@ func (c *Cluster) newNode(i int) (*Node, error) {
 	}
 	n.args = []string{"node", "--id", n.ID, "--data-dir", filepath.Join(c.cfg.Dir, n.ID),
 		"--listen", n.listen, "--admin", n.admin, "--cluster", n.peers, "--log-level", "warn",
-		"--disk-timeout", "1m"} // all have one disk: no other could do better
+		"--disk-timeout", "1m"} // the nodes share one disk, so failover would not help
 	n.args = append(n.args, c.cfg.Args...)
 	switch {
 	case i == 0:
-		n.args = append(n.args, "--bootstrap", "--founding-wait", "10ms") // nobody can miss it
+		n.args = append(n.args, "--bootstrap", "--founding-wait", "10ms") // there is no existing cluster to wait for
 	case n.Voter:
 		n.args = append(n.args, "--join", "http://"+c.Nodes[0].admin)
 	default:
@@ -212,8 +203,7 @@ func (c *Cluster) newNode(i int) (*Node, error) {
 	return n, nil
 }
 
-// formed is nil once a node sees all others as the members they should be, and
-// one of them as their leader.
+// formed returns nil once n sees a leader and can reach every member in its expected role.
 func (c *Cluster) formed(ctx context.Context, n *Node) error {
 	s, err := c.api(n).Cluster(ctx)
 	if err != nil {
@@ -233,33 +223,31 @@ func (c *Cluster) formed(ctx context.Context, n *Node) error {
 	return nil
 }
 
-// Node is one node of a cluster: a command line, which is the same for every
-// start, and a directory.
+// Node is one cluster member. Its command line and data directory stay the same across restarts.
 type Node struct {
-	// ID is its name in the cluster.
+	// ID is the node ID.
 	ID string
-	// Voter tells whether it has a vote.
+	// Voter is true if the node votes in Raft elections.
 	Voter bool
 
 	listen, admin, peers string // host:port
 	args                 []string
-	log                  string // file
+	log                  string // log file path
 
 	live atomic.Pointer[process.Process] // nil once killed
 }
 
-// process is the node's running process. It must have been started.
+// process returns the node's current process. The node must have been started.
 func (n *Node) process() *process.Process { return n.live.Load() }
 
-// Leader is the node that was elected last, as the nodes know it that answer
-// soon.
+// Leader returns the most recently elected leader, according to the nodes that respond within leaderTimeout.
 func (c *Cluster) Leader(ctx context.Context) (*Node, error) {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	responses := make(chan api.ClusterStatus, len(c.Nodes))
 	for _, n := range c.Nodes {
-		go func() { // bounded by the patience, and waited for
-			s, _ := c.api(n).Cluster(ctx) // the others are asked as well
+		go func() { // bounded by the timeout and awaited below
+			s, _ := c.api(n).Cluster(ctx) // another node may still respond
 			responses <- s
 		}()
 	}
@@ -283,31 +271,30 @@ func (c *Cluster) Leader(ctx context.Context) (*Node, error) {
 	return nil, fmt.Errorf("the nodes say that %q leads, which is none of them", best.Leader)
 }
 
-// Bounds of calls of the admin API.
+// Limits for admin API requests.
 const (
-	// adminTimeout is above what the nodes bound by themselves.
+	// adminTimeout is longer than the nodes' own timeouts.
 	adminTimeout = 40 * time.Second
-	// leaderTimeout bounds asking a node who leads: it asks the others, too.
+	// leaderTimeout limits a cluster status request, for which the node also queries the others.
 	leaderTimeout     = 2500 * time.Millisecond
 	mostResponseBytes = 64 << 20
 )
 
-// newHTTP makes the client of all calls that are no load.
+// newHTTP returns the client for all requests other than the load.
 func newHTTP() *http.Client {
 	return &http.Client{Timeout: adminTimeout, Transport: &http.Transport{MaxIdleConnsPerHost: importers}, CheckRedirect: api.NoRedirect}
 }
 
-// api calls the admin API of a node.
+// api returns an admin API client for n.
 func (c *Cluster) api(n *Node) *api.Client {
 	return &api.Client{URL: "http://" + n.admin, HTTP: c.http}
 }
 
-// unknownCommit is the commit of a program that does not tell.
+// unknownCommit is used when a binary does not report its commit.
 const unknownCommit = "unknown"
 
-// Commit is the commit that a Tollgate program was built from, with "+dirty"
-// behind it where the checkout had changes. A program that is no Tollgate is an
-// error.
+// Commit returns the commit that a tollgate binary was built from, followed by "+dirty" if there were
+// uncommitted changes. It returns an error for any other program.
 func Commit(ctx context.Context, binary string) (string, error) {
 	out, err := exec.CommandContext(ctx, binary, "version", "--json").Output()
 	if err != nil {
@@ -320,9 +307,8 @@ func Commit(ctx context.Context, binary string) (string, error) {
 	return Revision(v.Version, v.Commit), nil
 }
 
-// Revision is the commit of a program that tells its version and its commit.
-// One that does not know its commit may have been named for it, as by
-// git describe; one that was not is of "unknown".
+// Revision returns commit if it is set. Otherwise it falls back to version, which may come from git describe,
+// and finally to "unknown".
 func Revision(version, commit string) string {
 	switch {
 	case commit != "":
@@ -336,29 +322,27 @@ func Revision(version, commit string) string {
 	return version
 }
 
-// Bounds of the backend.
+// Limits for the backend.
 const (
-	// MostPayload is the largest body that it takes and sends back, bytes: the
-	// gateway's own default.
+	// MostPayload is the largest body that the backend echoes, in bytes. It matches the gateway's default
+	// limit.
 	MostPayload = 10 << 20
-	// originTimeout is how long its connections get when it closes.
+	// originTimeout is how long Close waits for connections to drain.
 	originTimeout = time.Minute
 )
 
-// originResponse is what a call without a body is answered.
+// originResponse is the response to a request without a body.
 var originResponse = []byte(`{"id":42,"name":"an item of the backend","tags":["bench","json"],"price":"9.90"}`)
 
-// Origin is the backend behind the gateways. It runs in the
-// benchmark's own process, and costs as little as one can.
+// Origin is a minimal backend that runs inside the benchmark process.
 type Origin struct {
 	server *fasthttp.Server
 	addr   string
 	served chan error
 }
 
-// OpenOrigin starts a backend on a free port of loopback. It answers
-// 200 to everything: the body that it was sent, if it was sent one or the method
-// is POST, N bytes for /bytes/N, else a small JSON.
+// OpenOrigin starts a backend on a free loopback port. It always responds with 200. It echoes POST requests and
+// requests with a body, returns N bytes for /bytes/N, and otherwise returns a small JSON document.
 func OpenOrigin() (*Origin, error) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -395,14 +379,13 @@ func respond(ctx *fasthttp.RequestCtx) {
 	ctx.SetBody(originResponse)
 }
 
-// Addr is its host:port.
+// Addr returns the backend's host:port.
 func (o *Origin) Addr() string { return o.addr }
 
-// URL is its base URL, without a slash at the end.
+// URL returns the backend's base URL, without a trailing slash.
 func (o *Origin) URL() string { return "http://" + o.addr }
 
-// Close stops the server. Connections that do not end within a minute are an
-// error, and left to the end of the process.
+// Close stops the server. If connections are still open after a minute, it abandons them and returns an error.
 func (o *Origin) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), originTimeout)
 	defer cancel()

@@ -18,27 +18,25 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
-// importers is how many documents are imported at a time.
+// importers is the number of concurrent imports.
 const importers = 8
 
-// codeNoEndpoint is the gateway's answer to a path that no endpoint of a domain
-// matches.
+// codeNoEndpoint is the result code for a path that matches none of an API's endpoints.
 const codeNoEndpoint = 40401
 
-// Domain is a domain to be made live.
+// Domain is an API to deploy.
 type Domain struct {
 	Key string
-	// Document is its Swagger document.
+	// Document is the API's Swagger document.
 	Document []byte
 }
 
-// Deploy makes domains live and returns once every node that runs serves all of
-// them.
+// Deploy deploys the APIs and waits until every running node serves them all.
 func (c *Cluster) Deploy(ctx context.Context, domains ...Domain) error {
 	if len(domains) == 0 {
 		return nil
 	}
-	// A node that serves what was deployed last serves all that was before.
+	// A node that serves the last deploy also serves all earlier ones.
 	last := domains[len(domains)-1]
 	if err := c.deployAll(ctx, domains[:len(domains)-1]); err != nil {
 		return err
@@ -59,7 +57,7 @@ func (c *Cluster) Deploy(ctx context.Context, domains ...Domain) error {
 	return nil
 }
 
-// deployAll deploys domains in any order.
+// deployAll deploys the APIs concurrently.
 func (c *Cluster) deployAll(ctx context.Context, domains []Domain) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -85,8 +83,8 @@ func (c *Cluster) deployAll(ctx context.Context, domains []Domain) error {
 	return context.Cause(ctx)
 }
 
-// Put makes one domain live, as the admin API does: once it returns, a majority
-// of the nodes has it, and the one that was asked serves it.
+// Put deploys one API through the admin API. When it returns, a quorum has stored the deploy and the contacted
+// node serves it.
 func (c *Cluster) Put(ctx context.Context, d Domain) error {
 	n, err := c.running()
 	if err != nil {
@@ -96,15 +94,14 @@ func (c *Cluster) Put(ctx context.Context, d Domain) error {
 	if err == nil {
 		return nil
 	}
-	if why := context.Cause(ctx); why != nil { // err says only that it was stopped
+	if why := context.Cause(ctx); why != nil { // err would only report the cancellation
 		return why
 	}
 	return fmt.Errorf("deploying %s: %w", d.Key, err)
 }
 
-// serves is nil once a node serves a domain. It asks for an endpoint that there
-// is not, which counts on no quota, and which only who knows the domain can
-// tell.
+// serves returns nil once n serves the API. It requests a nonexistent endpoint, which uses no quota and yields
+// codeNoEndpoint only if the node knows the API.
 func (c *Cluster) serves(ctx context.Context, n *Node, key string) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.listen+"/"+key+"/no-such-endpoint", nil)
 	if err != nil {
@@ -125,7 +122,7 @@ func (c *Cluster) serves(ctx context.Context, n *Node, key string) error {
 	return nil
 }
 
-// Quota reads the conditions of a domain out of the first node that runs.
+// Quota reads an API's limits and usage from the first running node.
 func (c *Cluster) Quota(ctx context.Context, domain string) ([]api.Condition, error) {
 	n, err := c.running()
 	if err != nil {
@@ -138,7 +135,7 @@ func (c *Cluster) Quota(ctx context.Context, domain string) ([]api.Condition, er
 	return read, nil
 }
 
-// Consumer makes a consumer of a domain and returns a key of it.
+// Consumer creates a consumer for an API and returns a new API key for it.
 func (c *Cluster) Consumer(ctx context.Context, domain, id string) (key string, err error) {
 	n, err := c.running()
 	if err != nil {
@@ -154,28 +151,26 @@ func (c *Cluster) Consumer(ctx context.Context, domain, id string) (key string, 
 	return made.Key, nil
 }
 
-// The metrics that are read of nodes.
+// The metrics scraped from nodes.
 const (
 	metricEntries   = "tollgate_quota_log_entries_total"
 	metricDecisions = "tollgate_quota_decisions_total"
 	labelWay        = "way"
 )
 
-// Figures are what the nodes of a cluster have done since they were started.
-// Where the system does not tell, DiskBytes and PeakMemory are 0.
+// Figures holds a cluster's cumulative metrics. DiskBytes and PeakMemory are 0 if the OS does not report them.
 type Figures struct {
-	// LogEntries of quota frames were proposed.
+	// LogEntries counts the log entries proposed for quota batches.
 	LogEntries float64
-	// Decisions counts calls by way: local, strict, replica, unavailable.
+	// Decisions counts quota decisions by path: local, strict, replica or unavailable.
 	Decisions map[string]float64
-	// DiskBytes were written by all nodes.
+	// DiskBytes is the total written by all nodes.
 	DiskBytes float64
-	// PeakMemory is the largest node's, bytes.
+	// PeakMemory is the highest peak of any node, in bytes.
 	PeakMemory float64
 }
 
-// Figures reads them of all nodes. Of a node that was killed, they are those of
-// just before.
+// Figures sums the metrics of all nodes. A killed node contributes the values read just before it was killed.
 func (c *Cluster) Figures(ctx context.Context) (Figures, error) {
 	var all Figures
 	c.mu.Lock()
@@ -202,15 +197,15 @@ func (c *Cluster) Figures(ctx context.Context) (Figures, error) {
 	return all, nil
 }
 
-// CPU is the CPU time, in seconds, that all nodes have used since they were
-// started. Where the system does not tell, that is a process.ErrNoProc.
+// CPU returns the total CPU seconds used by all nodes. It returns process.ErrNoProc if the OS does not report
+// CPU time.
 func (c *Cluster) CPU() (float64, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return process.CPU(c.lives...)
 }
 
-// Since is what was done since before; the peak is f's.
+// Since returns f minus before, but keeps f's PeakMemory.
 func (f Figures) Since(before Figures) Figures {
 	f.LogEntries -= before.LogEntries
 	f.DiskBytes -= before.DiskBytes
@@ -221,7 +216,7 @@ func (f Figures) Since(before Figures) Figures {
 	return f
 }
 
-// add sums figures up.
+// add accumulates g into f.
 func (f *Figures) add(g Figures) {
 	f.LogEntries += g.LogEntries
 	f.DiskBytes += g.DiskBytes
@@ -234,7 +229,7 @@ func (f *Figures) add(g Figures) {
 	}
 }
 
-// nodeFigures are those of one node that runs, without what it wrote.
+// nodeFigures returns a running node's metrics, except for DiskBytes.
 func (c *Cluster) nodeFigures(ctx context.Context, n *Node) (f Figures, err error) {
 	peak, err := n.process().PeakMemory()
 	if err != nil && !errors.Is(err, process.ErrNoProc) {
@@ -251,7 +246,7 @@ func (c *Cluster) nodeFigures(ctx context.Context, n *Node) (f Figures, err erro
 	return f, nil
 }
 
-// readMetrics reads the figures out of the Prometheus text format.
+// readMetrics parses metrics in the Prometheus text format.
 func readMetrics(text []byte) (f Figures, err error) {
 	parser := expfmt.NewTextParser(model.UTF8Validation)
 	families, err := parser.TextToMetricFamilies(bytes.NewReader(text))

@@ -16,24 +16,24 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
-// RegionsConfig says which regions to run.
+// RegionsConfig describes the regions to run.
 type RegionsConfig struct {
-	// Binary and Dir are those of Config.
+	// Binary and Dir are as in Config.
 	Binary, Dir string
-	// Names are the regions. Each is a cluster of one node.
+	// Names lists the regions. Each is a single-node cluster.
 	Names []string
-	// Delay is the way from one region to another.
+	// Delay is the one-way latency between regions.
 	Delay time.Duration
 }
 
-// Regions are clusters that share quotas. Relays hold what they send to each other.
+// Regions is a set of clusters that share quotas, linked through relays that add latency.
 type Regions struct {
-	// Clusters are in the order of the names.
+	// Clusters is in the same order as RegionsConfig.Names.
 	Clusters []*Cluster
 	relays   []*Relay
 }
 
-// OpenRegions starts all regions, and waits until their nodes are ready. After an error, nothing runs.
+// OpenRegions starts all regions and waits until their nodes are ready. On error, nothing is left running.
 func OpenRegions(ctx context.Context, cfg RegionsConfig) (*Regions, error) {
 	r := &Regions{}
 	if err := r.start(ctx, cfg); err != nil {
@@ -80,7 +80,7 @@ func (r *Regions) start(ctx context.Context, cfg RegionsConfig) error {
 	return nil
 }
 
-// Deploy deploys domains in all regions.
+// Deploy deploys the APIs in every region.
 func (r *Regions) Deploy(ctx context.Context, domains ...Domain) error {
 	for _, c := range r.Clusters {
 		if err := c.Deploy(ctx, domains...); err != nil {
@@ -90,7 +90,7 @@ func (r *Regions) Deploy(ctx context.Context, domains ...Domain) error {
 	return nil
 }
 
-// Close ends all nodes and relays. It is idempotent.
+// Close stops all nodes and relays. It is idempotent.
 func (r *Regions) Close() {
 	for _, c := range r.Clusters {
 		c.Close()
@@ -100,7 +100,7 @@ func (r *Regions) Close() {
 	}
 }
 
-// AwaitShares waits until each region has its share of all conditions of a domain.
+// AwaitShares waits until every region has its share of each of the API's limits.
 func (r *Regions) AwaitShares(ctx context.Context, domain string) error {
 	for _, c := range r.Clusters {
 		n := c.Nodes[0]
@@ -130,7 +130,7 @@ func (r *Regions) AwaitShares(ctx context.Context, domain string) error {
 	return nil
 }
 
-// Relay passes connections on to an address. It holds all bytes for a while, as a long way does.
+// Relay is a TCP proxy that delays all traffic to simulate a long-distance link.
 type Relay struct {
 	listener net.Listener
 	to       string
@@ -142,13 +142,13 @@ type Relay struct {
 	open   map[net.Conn]struct{}
 }
 
-// Bounds of one direction of a connection. When so much is under way, the sender waits.
+// Buffer limits for each direction of a connection. The sender blocks when the buffer is full.
 const (
 	relayParcelBytes = 32 << 10
 	relayMostParcels = 1024
 )
 
-// OpenRelay listens on a free port of loopback. It holds what each end sends for the time delay.
+// OpenRelay listens on a free loopback port, and delays traffic by delay in each direction.
 func OpenRelay(to string, delay time.Duration) (*Relay, error) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -159,10 +159,10 @@ func OpenRelay(to string, delay time.Duration) (*Relay, error) {
 	return r, nil
 }
 
-// Addr returns host:port of the near end.
+// Addr returns the relay's listen address.
 func (r *Relay) Addr() string { return r.listener.Addr().String() }
 
-// Close ends all connections. It is idempotent.
+// Close closes all connections. It is idempotent.
 func (r *Relay) Close() {
 	r.mu.Lock()
 	r.closed = true
@@ -184,7 +184,7 @@ func (r *Relay) serve() {
 	}
 }
 
-// pass joins a connection with one to the far end, until both directions have ended.
+// pass proxies a connection until both directions are closed.
 func (r *Relay) pass(near net.Conn) {
 	defer r.forget(near)
 	if !r.keep(near) {
@@ -204,7 +204,7 @@ func (r *Relay) pass(near net.Conn) {
 	wg.Wait()
 }
 
-// keep notes a connection for Close. It returns false after Close.
+// keep registers a connection for Close. It returns false if the relay is already closed.
 func (r *Relay) keep(c net.Conn) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -219,13 +219,13 @@ func (r *Relay) forget(c net.Conn) {
 	c.Close()
 }
 
-// parcel is what arrived at once. Without bytes, it is the end of the stream.
+// parcel is the data from one read. An empty parcel marks the end of the stream.
 type parcel struct {
 	bytes []byte
 	due   time.Time
 }
 
-// carry moves one direction. The end of the stream arrives as late as the bytes do.
+// carry copies one direction, delaying EOF like any other data.
 func (r *Relay) carry(to, from net.Conn) {
 	parcels := make(chan parcel, relayMostParcels)
 	r.wg.Go(func() {
@@ -246,11 +246,11 @@ func (r *Relay) carry(to, from net.Conn) {
 	for p := range parcels {
 		time.Sleep(time.Until(p.due))
 		if len(p.bytes) == 0 {
-			_ = to.(*net.TCPConn).CloseWrite() // the other direction may go on
+			_ = to.(*net.TCPConn).CloseWrite() // the other direction may continue
 			continue
 		}
 		if _, err := to.Write(p.bytes); err != nil {
-			from.Close() // ends the reader
+			from.Close() // stops the reader
 		}
 	}
 }

@@ -1,4 +1,3 @@
-// Package soak has no code but its tests: one node under calls of every kind at
-// once, for as long as one likes, whose memory, goroutines and descriptors are
-// watched. `make soak DURATION=10m` is its long form.
+// Package soak contains only tests. They send mixed traffic to one node and watch for memory, goroutine and
+// file descriptor leaks. For a long run, use `make soak DURATION=10m`.
 package soak

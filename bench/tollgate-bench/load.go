@@ -14,7 +14,7 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 )
 
-// Defaults of `tollgate-bench load`.
+// Defaults for `tollgate-bench load`.
 const (
 	defaultLoadDuration = 10 * time.Second
 	defaultLoadTimeout  = 10 * time.Second
@@ -82,8 +82,7 @@ func (a *app) loadCommand() *cobra.Command {
 	return cmd
 }
 
-// ownLoad fills in what the flags and arguments mean, and refuses what makes no
-// sense before anything is called.
+// ownLoad fills in f.own from the flags and arguments, and validates it before any request is sent.
 func (a *app) ownLoad(f *loadFlags, args []string) (err error) {
 	f.own.Nodes = nil
 	for _, arg := range args {
@@ -120,7 +119,7 @@ func (a *app) ownLoad(f *loadFlags, args []string) (err error) {
 	return nil
 }
 
-// ownNode reads one URL.
+// ownNode parses one URL.
 func ownNode(method, address string) (bench.OwnNode, error) {
 	target, whole, err := cli.SplitAddress(address)
 	if err != nil {
@@ -140,7 +139,7 @@ func ownNode(method, address string) (bench.OwnNode, error) {
 	return bench.OwnNode{Address: net.JoinHostPort(u.Hostname(), port), URI: target}, nil
 }
 
-// readHeaders reads NAME: VALUE.
+// readHeaders parses headers of the form NAME: VALUE.
 func readHeaders(list []string) (fields [][2]string, err error) {
 	for _, text := range list {
 		name, value, ok := strings.Cut(text, ":")
@@ -152,7 +151,7 @@ func readHeaders(list []string) (fields [][2]string, err error) {
 	return fields, nil
 }
 
-// readBody is the body that one of three flags gives.
+// readBody returns the body given by --body, --body-file or --body-size.
 func (f *loadFlags) readBody() ([]byte, error) {
 	given := 0
 	for _, is := range []bool{f.body != "", f.bodyFile != "", f.bodySize != 0} {

@@ -1,6 +1,5 @@
-// Command tollgate-bench measures Tollgate under load: how fast, how late, and
-// whether quotas stay exact. It is a program of its own, so that what it draws
-// plots with is no part of the gateway.
+// Command tollgate-bench measures Tollgate's throughput, latency and quota exactness under load. It is a
+// separate program to keep the plotting libraries out of the gateway.
 package main
 
 import (
@@ -25,11 +24,11 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 )
 
-// version and commit are set by the release build (-ldflags "-X main.version=…
-// -X main.commit=…"); otherwise the build information tells.
+// version and commit are set by release builds (-ldflags "-X main.version=… -X main.commit=…"). Other builds
+// fall back to Go's build info.
 var version, commit string
 
-// app is everything a command touches outside itself.
+// app gives commands their standard streams and environment.
 type app struct{ *cli.Process }
 
 func main() {
@@ -53,9 +52,9 @@ func (a *app) rootCommand() *cobra.Command {
 }
 
 const (
-	// defaultResults is where runs are kept, one folder each.
+	// defaultResults is the default output directory, with one subdirectory per run.
 	defaultResults = "bench-results"
-	// tableFile is the table of a run in its folder.
+	// tableFile is the name of the text table in a run's directory.
 	tableFile = "table.txt"
 	// Values of --peers.
 	peersAuto, peersNone = "auto", "none"
@@ -102,7 +101,7 @@ func (a *app) runCommand() *cobra.Command {
 	return cmd
 }
 
-// runBench runs the benchmark and keeps, prints and judges what it measured.
+// runBench runs the benchmark, saves and prints the results, and returns an error if any failed.
 func (a *app) runBench(cmd *cobra.Command, f *runFlags) error {
 	if f.peers != peersAuto && f.peers != peersNone {
 		return cli.Usagef("--peers %q: must be %s or %s", f.peers, peersAuto, peersNone)
@@ -122,7 +121,7 @@ func (a *app) runBench(cmd *cobra.Command, f *runFlags) error {
 	f.cfg.Peers = f.peers == peersAuto
 	f.cfg.Command = commandLine(cmd)
 	f.cfg.Progress, f.cfg.Terminal = a.Stderr, cli.IsTerminal(a.Stderr)
-	if err := os.MkdirAll(f.out, 0o755); err != nil { // not only when all is measured
+	if err := os.MkdirAll(f.out, 0o755); err != nil { // fail before the run rather than after it
 		return err
 	}
 	run, err := bench.Run(cmd.Context(), f.cfg)
@@ -137,7 +136,7 @@ func (a *app) runBench(cmd *cobra.Command, f *runFlags) error {
 	return errors.Join(failure(run), kept, printed)
 }
 
-// findTollgate is the gateway to measure where none is named.
+// findTollgate looks for tollgate next to this executable and then in PATH.
 func findTollgate() (string, error) {
 	if self, err := os.Executable(); err == nil {
 		beside := filepath.Join(filepath.Dir(self), "tollgate")
@@ -152,10 +151,9 @@ func findTollgate() (string, error) {
 	return found, nil
 }
 
-// keep writes a run with its table and plots to a folder, and to a page unless
-// that is empty.
+// keep saves a run with its table and plots in dir. If page is set, it also writes a Markdown page there.
 func keep(run *report.Run, dir, page string) error {
-	// First what everything else can be made from again.
+	// Save the JSON first, since everything else can be regenerated from it.
 	if err := run.Save(dir); err != nil {
 		return err
 	}
@@ -173,7 +171,7 @@ func keep(run *report.Run, dir, page string) error {
 	return writePage(run, plots, page)
 }
 
-// printRun prints a run, as a table or as its JSON.
+// printRun prints a run as a table or as JSON.
 func (a *app) printRun(run *report.Run, asJSON bool) error {
 	if !asJSON {
 		var text bytes.Buffer
@@ -185,7 +183,7 @@ func (a *app) printRun(run *report.Run, asJSON bool) error {
 	return a.PrintJSON(run)
 }
 
-// failure is the error of a run in which something was wrong.
+// failure returns an error that lists the run's failures, or nil.
 func failure(run *report.Run) error {
 	wrong := bench.Failed(run)
 	if len(wrong) == 0 {
@@ -194,7 +192,7 @@ func failure(run *report.Run) error {
 	return fmt.Errorf("the run has failed\n%s", strings.Join(wrong, "\n"))
 }
 
-// listScenarios lists those that were named, or all.
+// listScenarios prints the selected scenarios.
 func (a *app) listScenarios(f *runFlags) error {
 	list, err := f.cfg.List()
 	if err != nil {
@@ -214,15 +212,14 @@ func (a *app) listScenarios(f *runFlags) error {
 	return a.Print(out.Bytes())
 }
 
-// hiddenFlags have values that nobody else is to see; outputFlags say where the
-// result goes, and nothing of what is measured.
+// hiddenFlags may contain secrets. outputFlags affect only where results go, not what is measured.
 var (
 	hiddenFlags = []string{"secret-key", "header"}
 	outputFlags = []string{"out", "page", "json", "dir"}
 )
 
-// commandLine is how a command was called, but for the file of the program,
-// what hiddenFlags hide, and outputFlags.
+// commandLine reconstructs the command line for the report. It masks hiddenFlags, and omits outputFlags and the
+// executable's path.
 func commandLine(cmd *cobra.Command) string {
 	words := []string{cmd.CommandPath()}
 	cmd.Flags().Visit(func(f *pflag.Flag) {
@@ -241,7 +238,7 @@ func commandLine(cmd *cobra.Command) string {
 	return strings.Join(words, " ")
 }
 
-// shellWord quotes a word for a shell, if it needs that.
+// shellWord quotes s for a shell if necessary.
 func shellWord(s string) string {
 	plain := s != "" && strings.IndexFunc(s, func(r rune) bool {
 		return r > unicode.MaxASCII || !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_./:,=*@%+", r)
@@ -252,7 +249,7 @@ func shellWord(s string) string {
 	return cli.ShellQuote(s)
 }
 
-// interrupted says that ctx ended, where err is only that.
+// interrupted replaces a context cancellation error with a clearer message.
 func interrupted(ctx context.Context, err error) error {
 	if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 		return errors.New("interrupted before all was measured: nothing is kept")

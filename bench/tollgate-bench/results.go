@@ -68,7 +68,7 @@ func (a *app) pageCommand() *cobra.Command {
 	return cmd
 }
 
-// plotsBeside are the plots in the folder of a result, which path is or is in.
+// plotsBeside lists a run's plots, given its directory or a file in it.
 func plotsBeside(path string) ([]string, error) {
 	if info, err := os.Stat(path); err == nil && !info.IsDir() {
 		path = filepath.Dir(path)
@@ -95,7 +95,7 @@ func writePage(run *report.Run, plots []string, file string) error {
 	return os.WriteFile(file, page, 0o644)
 }
 
-// pageOf is a run's page, which is to lie in dir.
+// pageOf renders a run's page with links relative to dir.
 func pageOf(run *report.Run, plots []string, dir string) ([]byte, error) {
 	links := make([]string, len(plots))
 	for i, plot := range plots {
@@ -112,7 +112,7 @@ func pageOf(run *report.Run, plots []string, dir string) ([]byte, error) {
 	return page.Bytes(), nil
 }
 
-// relative is the way from a directory to a file.
+// relative returns the path of file relative to dir.
 func relative(dir, file string) (string, error) {
 	from, err := filepath.Abs(dir)
 	if err != nil {

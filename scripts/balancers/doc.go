@@ -1,3 +1,3 @@
-// Package balancers has configurations of load balancers in front of the nodes. The pages show
-// lines of them. The module scripts/counterparts tests them with the programs themselves.
+// Package balancers contains sample configurations for load balancers in front of Tollgate. The docs quote from
+// them, and scripts/counterparts tests them with the real load balancers.
 package balancers

@@ -1,5 +1,5 @@
-// Command demo shows what Tollgate is for, and checks it: three nodes share a quota, and
-// together they admit exactly that many requests.
+// Command demo starts three nodes that share a quota, and verifies that together they admit exactly as many
+// requests as it allows.
 //
 //	demo bin/tollgate
 package main
@@ -24,9 +24,9 @@ import (
 
 const (
 	nodes = 3
-	// quota is how many requests the demo API allows in a minute.
+	// quota is the demo API's limit in requests per minute.
 	quota = 10
-	// quotaExceeded is the result code of a request beyond it.
+	// quotaExceeded is the result code for a request over the quota.
 	quotaExceeded = 20004
 	timeout       = time.Minute
 )
@@ -44,8 +44,7 @@ func main() {
 	}
 }
 
-// run starts the demo API on three nodes and makes twice as many requests as its quota
-// allows, each to the next node.
+// run starts the demo API on three nodes and sends twice as many requests as the quota allows, round-robin.
 func run(ctx context.Context, program string, out io.Writer) (err error) {
 	dir, err := os.MkdirTemp("", "tollgate-demo-")
 	if err != nil {
@@ -73,7 +72,7 @@ func run(ctx context.Context, program string, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	client := &http.Client{Timeout: timeout, Transport: &http.Transport{DisableKeepAlives: true}} // Go would repeat a request on a kept connection
+	client := &http.Client{Timeout: timeout, Transport: &http.Transport{DisableKeepAlives: true}} // Go may retry a request on a reused connection
 	for i := range 2 * quota {
 		said, err := call(ctx, client, urls[i%nodes], i+1)
 		fmt.Fprintf(out, "%4d  %s  %s\n", i+1, urls[i%nodes], said)
@@ -85,8 +84,8 @@ func run(ctx context.Context, program string, out io.Writer) (err error) {
 	return nil
 }
 
-// call makes a request, the number-th of all, and says what came of it. It is an error if
-// the quota promises anything else.
+// call sends the request with the given sequence number and describes the outcome. It returns an error if the
+// outcome violates the quota.
 func call(ctx context.Context, client *http.Client, url string, number int) (said string, err error) {
 	rq, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
@@ -102,7 +101,7 @@ func call(ctx context.Context, client *http.Client, url string, number int) (sai
 		return "half an answer", err
 	}
 	var backend struct {
-		Request int `json:"request"` // how many have reached it
+		Request int `json:"request"` // requests that the backend has received
 	}
 	switch admitted := number <= quota; {
 	case admitted && resp.StatusCode == http.StatusOK && json.Unmarshal(body, &backend) == nil && backend.Request == number:

@@ -1,5 +1,4 @@
-// Package docs holds the documents to what the program does. Its tests run the
-// commands of the pages against clusters that they start, and the programs
-// that sign calls against a node; what they do not run they look up: commands
-// and flags of tollgate, targets of make.
+// Package docs tests that the documentation matches the program. It runs the documented commands and
+// request-signing examples against real nodes. For commands that it does not run, it checks that the
+// subcommands, flags and make targets exist.
 package docs

@@ -1,3 +1,3 @@
-// Package prometheus holds what Prometheus and Grafana load for Tollgate to what
-// a node tells: the alert rules beside it and the dashboard in scripts/grafana.
+// Package prometheus tests the alert rules in this directory and the dashboard in scripts/grafana against the
+// metrics that a node exports.
 package prometheus

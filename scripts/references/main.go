@@ -1,5 +1,5 @@
-// Command references fails if a comment or a page cites what does not exist: a file
-// (store/DESIGN.md) or, in Markdown, a relative link or a name in the Go code.
+// Command references finds broken references in comments and documentation. It checks file names, such as
+// store/DESIGN.md, and in Markdown also relative links and Go identifiers.
 package main
 
 import (
@@ -30,7 +30,7 @@ func main() {
 	}
 }
 
-// run checks all files of the repository at root that git knows or would add.
+// run checks every file under root that git tracks or does not ignore.
 func run(root string) ([]string, error) {
 	cmd := exec.Command("git", "ls-files", "-z", "--cached", "--others", "--exclude-standard")
 	cmd.Dir = root
@@ -41,13 +41,13 @@ func run(root string) ([]string, error) {
 	return check(os.DirFS(root), strings.Split(strings.TrimRight(string(out), "\x00"), "\x00"))
 }
 
-// texts are the parts of a file in which something can be cited.
+// texts returns the parts of a file that can contain references.
 func texts(name string, content []byte) ([]text, error) {
 	switch {
 	case strings.Contains(name, "/testdata/"):
 		return nil, nil
 	case strings.HasSuffix(name, ".pb.go"):
-		return nil, nil // made from a .proto file, with its comments
+		return nil, nil // its comments are copied from the .proto file
 	case strings.HasSuffix(name, ".go"):
 		return comments(name, content)
 	case path.Ext(name) == ".md":
@@ -58,14 +58,13 @@ func texts(name string, content []byte) ([]text, error) {
 	return nil, nil
 }
 
-// text is a piece of a file that begins at a line.
+// text is an excerpt from a file, with its starting line number.
 type text struct {
 	line int
 	text string
 }
 
-// comments are the groups of comments of a Go file, each in one piece: what they
-// cite may go over the end of a line.
+// comments returns one text per comment group in a Go file, because a reference may span lines.
 func comments(name string, source []byte) ([]text, error) {
 	files := token.NewFileSet()
 	file, err := parser.ParseFile(files, name, source, parser.ParseComments|parser.SkipObjectResolution)
@@ -84,22 +83,22 @@ var (
 	link     = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 )
 
-// checker knows the documents that are cited.
+// checker collects broken references.
 type checker struct {
 	files fs.FS
 	names []string
 	bad   []string
-	// declared has the declarations of all Go files; nil until a page needs them.
+	// declared holds the declarations from all Go files. It is loaded on first use.
 	declared declarations
 }
 
-// check lists what the named files cite that is not there.
+// check returns the broken references in the named files.
 func check(files fs.FS, names []string) ([]string, error) {
 	c := &checker{files: files, names: names}
 	for _, name := range names {
 		content, err := fs.ReadFile(files, name)
 		if err != nil {
-			continue // removed, and not yet out of git's index
+			continue // deleted, but still in git's index
 		}
 		pieces, err := texts(name, content)
 		if err != nil {
@@ -114,13 +113,13 @@ func check(files fs.FS, names []string) ([]string, error) {
 	return c.bad, nil
 }
 
-// look checks one piece of a file.
+// look checks one excerpt.
 func (c *checker) look(name string, piece text) error {
 	fail := func(at int, format string, args ...any) {
 		line := piece.line + strings.Count(piece.text[:at], "\n")
 		c.bad = append(c.bad, fmt.Sprintf("%s:%d: ", name, line)+fmt.Sprintf(format, args...))
 	}
-	// A line end is as good as a space, and as long.
+	// Replacing newlines with spaces preserves offsets.
 	flat := strings.ReplaceAll(piece.text, "\n", " ")
 	if path.Ext(name) == ".md" {
 		c.lookLinks(name, piece.text, fail)
@@ -129,7 +128,7 @@ func (c *checker) look(name string, piece text) error {
 	for _, m := range document.FindAllStringIndex(flat, -1) {
 		file := flat[m[0]:m[1]]
 		if m[0] > 0 && (strings.ContainsRune("/*$", rune(flat[m[0]-1])) || strings.Contains(flat[max(0, m[0]-8):m[0]], "://")) {
-			continue // of a URL or a pattern
+			continue // part of a URL or a pattern
 		}
 		if !c.exists(path.Join(path.Dir(name), file)) && !c.exists(file) {
 			fail(m[0], "there is no %s", file)
@@ -138,7 +137,7 @@ func (c *checker) look(name string, piece text) error {
 	return nil
 }
 
-// lookLinks checks the relative links of a page.
+// lookLinks checks a page's relative links.
 func (c *checker) lookLinks(name, page string, fail func(int, string, ...any)) {
 	for _, m := range link.FindAllStringSubmatchIndex(page, -1) {
 		target, anchor, _ := strings.Cut(page[m[2]:m[3]], "#")
@@ -167,11 +166,11 @@ func (c *checker) exists(name string) bool {
 	return err == nil
 }
 
-// declarations are the names that Go files declare: "Open", "Method", "Type.Method", "Type.field",
-// and the same after the name of the package.
+// declarations is a set of declared Go names, such as "Open", "Method", "Type.Method" and "Type.field". Each
+// also appears with its package prefix.
 type declarations map[string]bool
 
-// declaredIn returns the declarations of Go files.
+// declaredIn returns the declarations in the named Go files.
 func declaredIn(files fs.FS, names []string) (declarations, error) {
 	all := declarations{}
 	for _, name := range names {
@@ -180,7 +179,7 @@ func declaredIn(files fs.FS, names []string) (declarations, error) {
 		}
 		source, err := fs.ReadFile(files, name)
 		if err != nil {
-			continue // removed, but still in the index of git
+			continue // deleted, but still in git's index
 		}
 		file, err := parser.ParseFile(token.NewFileSet(), name, source, parser.SkipObjectResolution)
 		if err != nil {
@@ -218,7 +217,7 @@ func (d declarations) addFile(file *ast.File) {
 	}
 }
 
-// receiver returns the type of a method with a dot behind it. The result is empty for functions.
+// receiver returns a method's receiver type followed by a dot, or "" for a function.
 func receiver(f *ast.FuncDecl) string {
 	if f.Recv == nil {
 		return ""
@@ -228,7 +227,7 @@ func receiver(f *ast.FuncDecl) string {
 		switch t := of.(type) {
 		case *ast.StarExpr:
 			of = t.X
-		case *ast.IndexExpr: // a type with a parameter
+		case *ast.IndexExpr: // a generic type
 			of = t.X
 		case *ast.IndexListExpr:
 			of = t.X
@@ -264,8 +263,7 @@ var (
 	noSlug  = regexp.MustCompile(`[^\p{L}\p{N} _-]`)
 )
 
-// anchorsOf are the names by which links lead to a page's headings, as GitHub
-// and others make them.
+// anchorsOf returns the link anchors that GitHub generates for a page's headings.
 func anchorsOf(page string) map[string]bool {
 	anchors := map[string]bool{}
 	for line := range strings.Lines(page) {
@@ -277,23 +275,23 @@ func anchorsOf(page string) map[string]bool {
 	return anchors
 }
 
-// guides explain the code. All names in them must exist.
+// guides are the pages that explain the code, so every name in them must exist.
 var guides = []string{"ARCHITECTURE.md", "CONTRIBUTING.md"}
 
 var (
-	// code is an inline piece of code, or a whole block of code.
+	// code matches an inline code span or a fenced code block.
 	code = regexp.MustCompile("(?s)```.*?```|`[^`]+`")
-	// linkedCode is a link from a piece of code to a Go file.
+	// linkedCode matches a code span that links to a Go file.
 	linkedCode = regexp.MustCompile("\\[`([^`]+)`\\]\\(([^)\\s]+\\.go)\\)")
 	identifier = regexp.MustCompile(`^[A-Za-z_]\w*$`)
-	// qualified is a name with its type or its package, such as Store.Apply or quota.State.
+	// qualified matches a name with a type or package prefix, such as Store.Apply or quota.State.
 	qualified = regexp.MustCompile(`^[A-Za-z_]\w*(\.[A-Za-z_]\w*)+$`)
 	filePath  = regexp.MustCompile(`^[\w.-]+(/[\w.-]+)+/?$`)
 )
 
-// lookNames checks the names of Go code, files and packages in a page. A guide may name only what
-// exists. A design also names files of data directories and words of protocols, so only those names
-// are checked there that certainly belong to Go code.
+// lookNames checks the Go identifiers, files and packages that a page mentions. In a guide, every name must
+// exist. Design documents also mention data files and protocol terms, so only names that are clearly Go
+// identifiers are checked there.
 func (c *checker) lookNames(name, page string, fail func(int, string, ...any)) error {
 	for _, m := range linkedCode.FindAllStringSubmatchIndex(page, -1) {
 		file := path.Join(path.Dir(name), page[m[4]:m[5]])

@@ -1,5 +1,4 @@
-// Command sbom lists the Go modules in programs, as a CycloneDX document for tools that look
-// for known vulnerabilities.
+// Command sbom lists the Go modules in executables as a CycloneDX document, for use by vulnerability scanners.
 //
 //	sbom VERSION FILE...
 package main
@@ -39,8 +38,8 @@ func newComponent(kind, name, version string) component {
 	return component{kind, purl, name, version, purl}
 }
 
-// write lists what the files were built from. The first file is the
-// release, and the version is its version.
+// write lists the modules that the files were built from. The first file is the main component, and is given
+// the specified version.
 func write(out io.Writer, version string, files []string) error {
 	modules := map[string]component{}
 	var release component
@@ -57,7 +56,7 @@ func write(out io.Writer, version string, files []string) error {
 		for _, module := range info.Deps {
 			if module.Replace != nil {
 				if module = module.Replace; module.Version == "" {
-					continue // a folder of this release
+					continue // a local directory in this release
 				}
 			}
 			parts = append(parts, newComponent("library", module.Path, module.Version))

@@ -1,5 +1,5 @@
-// Package authority runs Pebble, the ACME server that Let's Encrypt has for tests, on loopback,
-// with a network in which all host names lead to the nodes of a test.
+// Package authority runs Pebble, the ACME test server from Let's Encrypt, on loopback. Every host name resolves
+// to the nodes under test.
 package authority
 
 import (
@@ -26,29 +26,30 @@ import (
 	"github.com/miekg/dns"
 )
 
-// Pebble reads these when it starts: it validates at once, and each order has challenges.
+// Pebble reads these variables at startup. They make it validate without delay and issue challenges for every
+// order.
 func init() {
 	for name, value := range map[string]string{"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_AUTHZREUSE": "0"} {
 		_ = os.Setenv(name, value)
 	}
 }
 
-// CA is a running Pebble.
+// CA is a running Pebble instance.
 type CA struct {
-	// URL is that of the directory, and RootFile has the certificate to trust there.
+	// URL is the ACME directory URL, and RootFile contains the certificate to trust when connecting to it.
 	URL, RootFile string
-	// Roots are who signs the certificates that it issues.
+	// Roots verifies the certificates that the CA issues.
 	Roots *x509.CertPool
-	// TLS and HTTP lead the challenges to nodes, each connection to any of them.
+	// TLS and HTTP forward each challenge connection to a random node.
 	TLS, HTTP *Balancer
-	// Orders counts the new orders, Issued those that were finalized.
+	// Orders counts new orders, and Issued counts finalized ones.
 	Orders, Issued atomic.Int64
-	// Fails has every request answered with an error.
+	// Fails makes every request fail.
 	Fails atomic.Bool
 }
 
-// Start starts a CA whose certificates are good for a time. It ends with the test. With IDs and keys
-// of external accounts, it makes accounts for no others.
+// Start runs a CA until the test ends. Its certificates are valid for life. If external account IDs and keys
+// are given, only those accounts can register.
 func Start(t testing.TB, life time.Duration, external ...[2]string) *CA {
 	t.Helper()
 	a := &CA{TLS: Balance(t), HTTP: Balance(t), Roots: x509.NewCertPool()}
@@ -95,7 +96,7 @@ func Start(t testing.TB, life time.Duration, external ...[2]string) *CA {
 	return a
 }
 
-// status remembers what was answered.
+// status records a response's status code.
 type status struct {
 	http.ResponseWriter
 	code int
@@ -106,7 +107,7 @@ func (s *status) WriteHeader(code int) {
 	s.ResponseWriter.WriteHeader(code)
 }
 
-// resolver is a DNS server to which every name is 127.0.0.1.
+// resolver starts a DNS server that resolves every name to 127.0.0.1, and returns its address.
 func resolver(t testing.TB) string {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -126,7 +127,7 @@ func resolver(t testing.TB) string {
 	return ln.Addr().String()
 }
 
-// Balancer is a load balancer that passes TCP through.
+// Balancer is a TCP passthrough load balancer.
 type Balancer struct {
 	ln     net.Listener
 	mu     sync.Mutex
@@ -134,7 +135,7 @@ type Balancer struct {
 	before func()
 }
 
-// Balance starts a balancer that ends with the test.
+// Balance runs a balancer until the test ends.
 func Balance(t testing.TB) *Balancer {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -155,26 +156,26 @@ func Balance(t testing.TB) *Balancer {
 	return b
 }
 
-// Addr is the balancer's address.
+// Addr returns the balancer's address.
 func (b *Balancer) Addr() string { return b.ln.Addr().String() }
 
 func (b *Balancer) port() int { return b.ln.Addr().(*net.TCPAddr).Port }
 
-// To has new connections go to any of these addresses.
+// To sets the addresses that new connections are forwarded to.
 func (b *Balancer) To(addresses ...string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.to = addresses
 }
 
-// Before has f called for each new connection before it goes on.
+// Before sets a function to call before each new connection is forwarded.
 func (b *Balancer) Before(f func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.before = f
 }
 
-// pass connects a client with a node that answers.
+// pass forwards a client to a random node that accepts the connection.
 func (b *Balancer) pass(client net.Conn) {
 	defer client.Close()
 	b.mu.Lock()

@@ -1,4 +1,3 @@
-// Package console is a test: the console of a real cluster in Chromium, driven by the
-// keyboard as far as a person could. It is skipped where there is no Chromium. With
-// -pictures DIR it leaves pictures of all pages there.
+// Package console tests a real cluster's web console in Chromium, using the keyboard wherever a user could. The
+// tests are skipped if Chromium is not installed. Pass -pictures DIR to save a screenshot of every page.
 package console

@@ -1,3 +1,3 @@
-// Package documents checks VALIDATE with OpenAPI documents of other makers. Each operation gets a
-// request that is right, and others with one wrong value.
+// Package documents tests the VALIDATE plugin against third-party OpenAPI documents. Each operation gets one
+// valid request and several that contain a single invalid value.
 package documents

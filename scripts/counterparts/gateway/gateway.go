@@ -1,4 +1,4 @@
-// Package gateway starts a data plane for clients of other makers.
+// Package gateway starts a data plane for tests that use third-party clients.
 package gateway
 
 import (
@@ -15,7 +15,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// admitAll is a quota that nobody uses up.
+// admitAll is a quota that admits every request.
 type admitAll struct{}
 
 func (admitAll) Take(*quota.Request) (quota.Verdict, error) {
@@ -26,24 +26,24 @@ func (admitAll) Standings(_ *quota.Request, into []quota.Standing) []quota.Stand
 
 func (admitAll) UseSignature(string, []byte, time.Time) (bool, error) { return true, nil }
 
-// timeout is how long a busy machine may take for a connection to a backend, and for the end of a gateway.
+// timeout applies to backend connections and shutdown. It is generous to allow for a busy machine.
 const timeout = time.Minute
 
-// Gateway serves one document, without quotas.
+// Gateway serves one API, without quotas.
 type Gateway struct {
 	*proxy.Proxy
-	// Addr is the address for clients.
+	// Addr is the address that clients connect to.
 	Addr string
 	t    *testing.T
 	// serial counts the deploys.
 	serial uint64
 }
 
-// Start starts a gateway, which ends with the test. cfg needs no quota.
+// Start runs a gateway until the test ends. It sets cfg.Quota itself.
 func Start(t *testing.T, cfg proxy.Config, document string) *Gateway {
 	t.Helper()
 	cfg.Quota = admitAll{}
-	cfg.UpstreamConnectTimeout = timeout // it is the machine that is slow
+	cfg.UpstreamConnectTimeout = timeout // allow for a slow machine
 	p, err := proxy.New(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -66,7 +66,7 @@ func Start(t *testing.T, cfg proxy.Config, document string) *Gateway {
 	return g
 }
 
-// Deploy makes a document live.
+// Deploy parses and deploys a document.
 func (g *Gateway) Deploy(document string) {
 	g.t.Helper()
 	doc, err := catalog.Parse([]byte(document), catalog.ParseOptions{})
@@ -79,7 +79,7 @@ func (g *Gateway) Deploy(document string) {
 	}
 }
 
-// Certificate is how a gateway serves "example.com" over TLS, and what clients trust.
+// Certificate returns matching server and client TLS configurations for example.com.
 func Certificate(t *testing.T) (server, client *tls.Config) {
 	t.Helper()
 	backed := httptest.NewUnstartedServer(nil)

@@ -1,5 +1,5 @@
-// Package provider runs the example OpenID provider of github.com/zitadel/oidc on loopback,
-// with keys that a test can replace.
+// Package provider runs the example OpenID provider from github.com/zitadel/oidc on loopback, with signing keys
+// that tests can rotate.
 package provider
 
 import (
@@ -28,19 +28,19 @@ import (
 	"github.com/zitadel/oidc/v3/pkg/op"
 )
 
-// Audience is the aud of the tokens that Token gets.
+// Audience is the aud claim in the tokens that Token returns.
 const Audience = client
 
 const (
-	client = "sid1" // a service user of the example
+	client = "sid1" // a service user defined by the example
 	secret = "verysecret"
 )
 
 // Provider is a running provider.
 type Provider struct {
-	// Issuer is its URL.
+	// Issuer is the provider's URL.
 	Issuer string
-	// Fetches counts the requests for its keys.
+	// Fetches counts requests for the key set.
 	Fetches atomic.Int64
 
 	t       testing.TB
@@ -84,11 +84,11 @@ func (p *Provider) serve(ln net.Listener) {
 	go func() { _ = p.server.Serve(ln) }()
 }
 
-// Stop ends the provider; calling it again does no harm.
+// Stop shuts the provider down. It is idempotent.
 func (p *Provider) Stop() { _ = p.server.Close() }
 
-// Rotate makes a new key for an algorithm, RS256 or ES256. The last key stays among the
-// published ones, as its tokens are still in use.
+// Rotate generates a new RS256 or ES256 key. The previous key stays published because its tokens are still in
+// use.
 func (p *Provider) Rotate(algorithm jose.SignatureAlgorithm) {
 	p.t.Helper()
 	var private crypto.Signer
@@ -104,14 +104,14 @@ func (p *Provider) Rotate(algorithm jose.SignatureAlgorithm) {
 	p.keys.add(key{rand.Text(), algorithm, private})
 }
 
-// Public is the newest key.
+// Public returns the latest public key.
 func (p *Provider) Public() crypto.PublicKey {
 	p.keys.mu.Lock()
 	defer p.keys.mu.Unlock()
 	return p.keys.list[0].private.Public()
 }
 
-// Token asks the provider for an access token.
+// Token requests an access token from the provider.
 func (p *Provider) Token() string {
 	p.t.Helper()
 	resp, err := http.PostForm(p.Issuer+"oauth/token", url.Values{
@@ -131,11 +131,11 @@ func (p *Provider) Token() string {
 	return response.Token
 }
 
-// keys is the storage of the example with other keys, and with access tokens that are JWTs.
+// keys wraps the example's storage to replace its signing keys and issue JWT access tokens.
 type keys struct {
 	*storage.Storage
 	mu   sync.Mutex
-	list []key // the newest first
+	list []key // latest first
 }
 
 func (k *keys) add(fresh key) {

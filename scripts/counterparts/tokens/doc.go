@@ -1,2 +1,2 @@
-// Package tokens is a test: the plugin JWT with the tokens of a real OpenID provider.
+// Package tokens tests the JWT plugin with tokens from a real OpenID provider.
 package tokens
