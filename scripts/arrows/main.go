@@ -44,8 +44,8 @@ var narrow = map[string][]string{
 	"node/stats":               {"proxy/telemetry/reqstats"},
 }
 
-// raftRoom is the one package that imports Raft.
-const raftRoom = "store/log"
+// raftPackage is the one package that imports Raft.
+const raftPackage = "store/log"
 
 // shared are packages that scripts and benchmarks may use too: what people run beside make
 // calls nodes and runs them as everything else does, and the pages are compared with
@@ -109,30 +109,30 @@ func check(packages []goPackage) (bad []string) {
 			switch {
 			case isNarrow && ours && !slices.Contains(few, to):
 				bad = append(bad, fmt.Sprintf("%s imports %s: of ours it may import %v only", from, imp, few))
-			case from != raftRoom && strings.Contains(imp, "hashicorp/raft"):
-				bad = append(bad, fmt.Sprintf("%s imports %s: %s alone knows Raft", from, imp, raftRoom))
-			case ours && !may(from, to):
-				bad = append(bad, fmt.Sprintf("%s imports %s: allowed for %s are %v", from, to, room(from), allowed[room(from)]))
+			case from != raftPackage && strings.Contains(imp, "hashicorp/raft"):
+				bad = append(bad, fmt.Sprintf("%s imports %s: %s alone knows Raft", from, imp, raftPackage))
+			case ours && !mayImport(from, to):
+				bad = append(bad, fmt.Sprintf("%s imports %s: allowed for %s are %v", from, to, layer(from), allowed[layer(from)]))
 			}
 		}
 		for _, imp := range append(p.TestImports, p.XTestImports...) {
-			if to, ours := strings.CutPrefix(imp, module); ours && room(from) != "node" && room(to) != "node" && !may(from, to) {
-				bad = append(bad, fmt.Sprintf("a test of %s imports %s: allowed for %s are %v and node", from, to, room(from), allowed[room(from)]))
+			if to, ours := strings.CutPrefix(imp, module); ours && layer(from) != "node" && layer(to) != "node" && !mayImport(from, to) {
+				bad = append(bad, fmt.Sprintf("a test of %s imports %s: allowed for %s are %v and node", from, to, layer(from), allowed[layer(from)]))
 			}
 		}
 	}
 	return bad
 }
 
-func may(from, to string) bool {
-	if (room(from) == "scripts" || room(from) == "bench") && slices.Contains(shared, to) {
+func mayImport(from, to string) bool {
+	if (layer(from) == "scripts" || layer(from) == "bench") && slices.Contains(shared, to) {
 		return true
 	}
-	return room(from) == room(to) || slices.Contains(allowed[room(from)], room(to))
+	return layer(from) == layer(to) || slices.Contains(allowed[layer(from)], layer(to))
 }
 
 // room is the top-level directory of a package.
-func room(pkg string) string {
+func layer(pkg string) string {
 	top, _, _ := strings.Cut(pkg, "/")
 	return top
 }
