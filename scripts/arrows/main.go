@@ -1,5 +1,5 @@
-// Command arrows fails if a package imports another that the layout does not
-// allow: cmd → node → {cluster, proxy} → store, and nothing sideways.
+// Command arrows checks that imports follow the layering of the top-level directories: cmd → node → {cluster,
+// proxy} → store. It rejects imports that point up or sideways.
 package main
 
 import (
@@ -16,7 +16,7 @@ import (
 
 const module = "github.com/tollgate/tollgate/"
 
-// allowed lists which rooms a room may import from, beside itself.
+// allowed lists the other layers that each layer may import.
 var allowed = map[string][]string{
 	"cmd":     {"node", "cluster", "proxy", "store"},
 	"node":    {"cluster", "proxy", "store"},
@@ -27,10 +27,9 @@ var allowed = map[string][]string{
 	"scripts": {},
 }
 
-// narrow are packages that import, of ours, nothing but what is listed: the log and the
-// state machine know nothing of the product around them, and the ledger cannot reach the
-// store, whose locks come before its own. Statistics know what was counted, and not what
-// counts or asks.
+// narrow restricts some packages to an explicit list of Tollgate imports. The log and the state machines must
+// stay independent of the gateway. The ledger must not call the store, whose locks come first in the lock
+// order. Statistics must not depend on their producers or consumers.
 var narrow = map[string][]string{
 	"store/log":                {},
 	"store/wire":               {},
@@ -44,18 +43,17 @@ var narrow = map[string][]string{
 	"node/stats":               {"proxy/telemetry/reqstats"},
 }
 
-// raftPackage is the one package that imports Raft.
+// raftPackage is the only package that may import Raft.
 const raftPackage = "store/log"
 
-// shared are packages that scripts and benchmarks may use too: what people run beside make
-// calls nodes and runs them as everything else does, and the pages are compared with
-// the error codes.
+// shared lists extra packages that scripts and benchmarks may import, so that they can run and call nodes the
+// usual way and check the docs against the error codes.
 var shared = []string{"node/admin/api", "cmd/cli", "node/nodetest/process", "proxy/apierror"}
 
-// modules are the folders of the modules whose packages are checked.
+// modules lists the directories of the modules to check.
 var modules = []string{".", "bench"}
 
-// goPackage is what go list tells of a package.
+// goPackage is one entry in the output of go list.
 type goPackage struct {
 	ImportPath           string
 	Imports, TestImports []string
@@ -77,7 +75,7 @@ func main() {
 	}
 }
 
-// list asks go for the packages of all modules.
+// list returns the packages in all modules.
 func list() ([]goPackage, error) {
 	var packages []goPackage
 	for _, dir := range modules {
@@ -98,8 +96,8 @@ func list() ([]goPackage, error) {
 	return packages, nil
 }
 
-// check returns a line for each arrow that is not allowed. Tests may import
-// node, as nothing else but cmd may; they may look at anything below them.
+// check returns one message per forbidden import. Tests may additionally import node from any layer, and node's
+// tests may import any layer.
 func check(packages []goPackage) (bad []string) {
 	for _, p := range packages {
 		from := strings.TrimPrefix(p.ImportPath, module)
@@ -131,7 +129,7 @@ func mayImport(from, to string) bool {
 	return layer(from) == layer(to) || slices.Contains(allowed[layer(from)], layer(to))
 }
 
-// room is the top-level directory of a package.
+// layer returns a package's top-level directory.
 func layer(pkg string) string {
 	top, _, _ := strings.Cut(pkg, "/")
 	return top
