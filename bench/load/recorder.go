@@ -88,8 +88,7 @@ func progress(all []*recorder) (requests uint64, p99 time.Duration, failed uint6
 	return uint64(recent.TotalCount()), time.Duration(recent.ValueAtQuantile(99)) * time.Microsecond, failed
 }
 
-// outcome merges the recorders of a load that is over; Calls and Unsent are
-// left to the caller.
+// outcome merges the recorders after a load has finished. The caller fills in Requests and Counts.Unsent.
 func outcome(p *Plan, all []*recorder) *Outcome {
 	o := &Outcome{Slices: make([]report.Slice, p.Slices), Latency: newHistogram()}
 	if p.Rate > 0 {
@@ -123,26 +122,26 @@ func outcome(p *Plan, all []*recorder) *Outcome {
 	return o
 }
 
-// The range of histograms, in µs, and their precision in significant digits.
+// Histogram range in µs, and precision in significant digits.
 const (
 	mostLatency   = 60_000_000
 	latencyDigits = 3
 )
 
-// newHistogram is an empty histogram of latencies, µs. It takes 140 KB.
+// newHistogram returns an empty histogram for latencies in µs. It occupies 140 KB.
 func newHistogram() *hdrhistogram.Histogram { return hdrhistogram.New(1, mostLatency, latencyDigits) }
 
-// add counts one latency; beyond the range it counts as the range's end.
+// add records one latency, clamped to the histogram's range.
 func add(h *hdrhistogram.Histogram, d time.Duration) {
-	// Nothing in the range is refused.
+	// Recording cannot fail for a value in range.
 	_ = h.RecordValue(min(max((d+time.Microsecond/2).Microseconds(), 0), mostLatency))
 }
 
-// Summarize tells of a histogram of µs in ms, and keeps the whole of it in
-// Histogram. An empty one is all zero.
+// Summarize converts a histogram in µs to percentiles in ms, and stores the encoded histogram with them. An
+// empty histogram yields zeros.
 func Summarize(h *hdrhistogram.Histogram) report.Latency {
 	encoded, err := h.EncodeV2()
-	if err != nil { // it is written to memory: cannot happen
+	if err != nil { // encoding to memory cannot fail
 		panic(err)
 	}
 	at := func(quantile float64) float64 { return toMillis(h.ValueAtQuantile(quantile)) }
@@ -152,8 +151,7 @@ func Summarize(h *hdrhistogram.Histogram) report.Latency {
 	}
 }
 
-// Decode is the histogram that Summarize made l of, in µs. It fails where
-// l.Histogram is not one.
+// Decode returns the histogram, in µs, that Summarize stored in l.
 func Decode(l report.Latency) (*hdrhistogram.Histogram, error) {
 	h, err := hdrhistogram.Decode([]byte(l.Histogram))
 	if err != nil {
@@ -164,11 +162,10 @@ func Decode(l report.Latency) (*hdrhistogram.Histogram, error) {
 
 func toMillis(us int64) float64 { return float64(us) / 1e3 }
 
-// reportEvery is how often Progress is called.
+// reportEvery is the interval between calls to Progress.
 const reportEvery = time.Second
 
-// watch calls OnSlice and Progress when it is time, until the last slice has
-// ended or ctx is over.
+// watch calls OnSlice and Progress on schedule until the last slice ends or ctx is done.
 func (l *load) watch(ctx context.Context) error {
 	a, err := newAlarm()
 	if err != nil {
@@ -202,7 +199,7 @@ func (l *load) watch(ctx context.Context) error {
 	return nil
 }
 
-// report tells what happened in the time since the last report.
+// report passes the activity since the previous report to Progress.
 func (l *load) report(now, since time.Duration) {
 	requests, p99, failed := progress(l.recorders)
 	l.plan.Progress(Progress{

@@ -4,8 +4,8 @@
 // 	protoc        v3.21.12
 // source: cluster/clusterpb/cluster.proto
 
-// Calls between the nodes of a cluster. Errors are gRPC status codes; their
-// meaning is one table in package cluster (errors.go).
+// RPCs between the nodes of a cluster. Errors are gRPC status codes, which a table in
+// package cluster maps to Go errors.
 
 package clusterpb
 
@@ -26,12 +26,12 @@ const (
 
 type IdentifyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// asker is the member that asks; empty if it is none.
+	// asker is the requesting member's ID, or empty for a non-member.
 	Asker string `protobuf:"bytes,1,opt,name=asker,proto3" json:"asker,omitempty"`
-	// asker_address is the asker's cluster address, where it may be another than
-	// the membership has; else empty.
+	// asker_address is the requester's cluster address. It is set only if it may differ
+	// from the address in the membership.
 	AskerAddress string `protobuf:"bytes,2,opt,name=asker_address,json=askerAddress,proto3" json:"asker_address,omitempty"`
-	// log asks for last_index and last_term too.
+	// log also requests last_index and last_term.
 	Log           bool `protobuf:"varint,3,opt,name=log,proto3" json:"log,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -91,31 +91,31 @@ func (x *IdentifyRequest) GetLog() bool {
 type IdentifyResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// protocol is the version of this service, so that a newer or older node is
-	// refused by name.
+	// protocol is the version of this service, so that an incompatible node can be
+	// rejected with a clear error.
 	Protocol uint32 `protobuf:"varint,2,opt,name=protocol,proto3" json:"protocol,omitempty"`
-	// cluster_id is empty on a node that belongs to no cluster yet.
+	// cluster_id is empty if the node has not joined a cluster yet.
 	ClusterId string `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// fresh is true for a node without any state.
 	Fresh        bool   `protobuf:"varint,4,opt,name=fresh,proto3" json:"fresh,omitempty"`
 	AppliedIndex uint64 `protobuf:"varint,5,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
 	Role         string `protobuf:"bytes,6,opt,name=role,proto3" json:"role,omitempty"`
-	// asker_removed is true when the answering node follows a leader and the
-	// asker is not a member.
+	// asker_removed is true if the responding node follows a leader and the requester is
+	// not a member.
 	AskerRemoved bool `protobuf:"varint,7,opt,name=asker_removed,json=askerRemoved,proto3" json:"asker_removed,omitempty"`
 	// clock is the node's wall clock, in ms since the Unix epoch.
 	Clock int64 `protobuf:"varint,8,opt,name=clock,proto3" json:"clock,omitempty"`
-	// leader and leader_address are the leader that the node follows, and its
-	// cluster address; empty while it follows none.
+	// leader and leader_address are the current leader's ID and cluster address. They are
+	// empty if the node knows no leader.
 	Leader        string `protobuf:"bytes,9,opt,name=leader,proto3" json:"leader,omitempty"`
 	LeaderAddress string `protobuf:"bytes,10,opt,name=leader_address,json=leaderAddress,proto3" json:"leader_address,omitempty"`
-	// rules_oldest and rules_newest are the rules by which the node can apply
-	// entries of the log; 0 on a node that knows the first only.
+	// rules_oldest and rules_newest are the range of feature levels that the node
+	// supports. They are 0 if it supports only level 1.
 	RulesOldest uint32 `protobuf:"varint,11,opt,name=rules_oldest,json=rulesOldest,proto3" json:"rules_oldest,omitempty"`
 	RulesNewest uint32 `protobuf:"varint,12,opt,name=rules_newest,json=rulesNewest,proto3" json:"rules_newest,omitempty"`
-	// version is the release that the node runs, for people.
+	// version is the node's release, for display.
 	Version string `protobuf:"bytes,13,opt,name=version,proto3" json:"version,omitempty"`
-	// last_index and last_term are of the newest entry in the node's log.
+	// last_index and last_term identify the latest entry in the node's log.
 	LastIndex     uint64 `protobuf:"varint,14,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
 	LastTerm      uint64 `protobuf:"varint,15,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -259,7 +259,7 @@ func (x *IdentifyResponse) GetLastTerm() uint64 {
 
 type SubmitFrameRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// frame is an encoded quota.Frame.
+	// frame is an encoded quota.Batch.
 	Frame         []byte `protobuf:"bytes,1,opt,name=frame,proto3" json:"frame,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -349,7 +349,7 @@ func (x *SubmitFrameResponse) GetResult() []byte {
 
 type SubmitPlacesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// frame is an encoded places.Frame.
+	// frame is an encoded slots.Batch.
 	Frame         []byte `protobuf:"bytes,1,opt,name=frame,proto3" json:"frame,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -394,7 +394,7 @@ func (x *SubmitPlacesRequest) GetFrame() []byte {
 
 type SubmitPlacesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// result is an encoded places.Result.
+	// result is an encoded slots.Result.
 	Result        []byte `protobuf:"bytes,1,opt,name=result,proto3" json:"result,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -439,10 +439,10 @@ func (x *SubmitPlacesResponse) GetResult() []byte {
 
 type RelayRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// frame is an encoded quota.Frame with calls, and with units that come back.
-	// Its number counts the requests of the node.
+	// frame is an encoded quota.Batch with requests and returned units. Its number is the
+	// node's relay sequence number.
 	Frame []byte `protobuf:"bytes,1,opt,name=frame,proto3" json:"frame,omitempty"`
-	// answered is the number of the newest request whose answer the node has got.
+	// answered is the number of the latest request for which the node got a response.
 	Answered      uint64 `protobuf:"varint,2,opt,name=answered,proto3" json:"answered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -539,9 +539,9 @@ func (x *RelayResponse) GetResult() []byte {
 
 type AnswerRegionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// region is the name of the region that asks.
+	// region is the name of the sending region.
 	Region string `protobuf:"bytes,1,opt,name=region,proto3" json:"region,omitempty"`
-	// message and the answer belong to package cluster/regions.
+	// message and its response are encoded by package cluster/regions.
 	Message       []byte `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -637,7 +637,7 @@ func (x *AnswerRegionResponse) GetAnswer() []byte {
 
 type ReportRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// domain is the key.
+	// domain is the API name.
 	Domain string `protobuf:"bytes,1,opt,name=domain,proto3" json:"domain,omitempty"`
 	// recall lists APIs and products. The node first returns its leases for their
 	// per-consumer limits.
@@ -728,10 +728,10 @@ func (*ReportResponse) Descriptor() ([]byte, []int) {
 
 type DigestRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// index is that of a checkpoint.
+	// index is a checkpoint's log index.
 	Index uint64 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
-	// digest is the majority's, where the leader has found that the node's is
-	// another; else empty.
+	// digest is the majority's digest. It is set only if the leader found that the node's
+	// digest differs.
 	Digest        []byte `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -783,7 +783,7 @@ func (x *DigestRequest) GetDigest() []byte {
 
 type DigestResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// digest is the node's at the index; empty if it has none.
+	// digest is the node's digest at the index, or empty if it is unavailable.
 	Digest        []byte `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -908,10 +908,10 @@ func (*ServedResponse) Descriptor() ([]byte, []int) {
 
 type StatsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// domain is the key, endpoint METHOD /pattern or empty for all.
+	// domain is the API name. endpoint is METHOD /pattern, or empty for all endpoints.
 	Domain   string `protobuf:"bytes,1,opt,name=domain,proto3" json:"domain,omitempty"`
 	Endpoint string `protobuf:"bytes,2,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
-	// from and to are Unix seconds, whole steps; step is in seconds.
+	// from and to are Unix times in seconds, aligned to step, which is also in seconds.
 	From          int64 `protobuf:"varint,3,opt,name=from,proto3" json:"from,omitempty"`
 	To            int64 `protobuf:"varint,4,opt,name=to,proto3" json:"to,omitempty"`
 	Step          int64 `protobuf:"varint,5,opt,name=step,proto3" json:"step,omitempty"`
@@ -1031,11 +1031,11 @@ func (x *StatsResponse) GetPoints() []byte {
 
 type UsageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// from and to are the range of log entries whose records the asker misses; both
-	// are 0 if there is none.
+	// from and to are the range of log entries whose records the requester is missing.
+	// Both are 0 if nothing is missing.
 	From uint64 `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
 	To   uint64 `protobuf:"varint,2,opt,name=to,proto3" json:"to,omitempty"`
-	// archives are those of other clusters that the asker has.
+	// archives lists the archives from other clusters that the requester already has.
 	Archives      []*UsageArchive `protobuf:"bytes,3,rep,name=archives,proto3" json:"archives,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1092,7 +1092,7 @@ func (x *UsageRequest) GetArchives() []*UsageArchive {
 	return nil
 }
 
-// UsageArchive is the usage records of another cluster up to an entry of its log.
+// UsageArchive identifies another cluster's usage records up to a log index.
 type UsageArchive struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
@@ -1147,9 +1147,9 @@ func (x *UsageArchive) GetTo() uint64 {
 
 type UsageResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// records are encoded by package store/usage, in parts.
+	// records is one chunk of records, encoded by package store/usage.
 	Records []byte `protobuf:"bytes,1,opt,name=records,proto3" json:"records,omitempty"`
-	// cluster is the other cluster whose archive this is; else empty.
+	// cluster is set if the records come from another cluster's archive.
 	Cluster       string `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1237,7 +1237,7 @@ func (*OverviewRequest) Descriptor() ([]byte, []int) {
 
 type OverviewResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// hours are the calls of the last hour, encoded by package node/stats.
+	// hours holds the last hour's request statistics, encoded by package node/stats.
 	Hours         []byte         `protobuf:"bytes,1,opt,name=hours,proto3" json:"hours,omitempty"`
 	Down          []*DownTarget  `protobuf:"bytes,2,rep,name=down,proto3" json:"down,omitempty"`
 	Certificates  []*Certificate `protobuf:"bytes,3,rep,name=certificates,proto3" json:"certificates,omitempty"`
@@ -1298,7 +1298,7 @@ func (x *OverviewResponse) GetCertificates() []*Certificate {
 
 type PlacesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// key is that of a domain or product.
+	// key is the name of an API or product.
 	Key           string `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1385,10 +1385,10 @@ func (x *PlacesResponse) GetUses() []*PlaceUse {
 	return nil
 }
 
-// PlaceUse is how the node uses a counter of calls in flight, as places.Use.
+// PlaceUse is the node's usage of one concurrency counter. It mirrors slots.Use.
 type PlaceUse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// endpoint, by and shadow name the condition.
+	// endpoint, by and shadow identify the limit.
 	Endpoint string `protobuf:"bytes,1,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
 	By       string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
 	Shadow   bool   `protobuf:"varint,3,opt,name=shadow,proto3" json:"shadow,omitempty"`
@@ -1488,20 +1488,20 @@ func (x *PlaceUse) GetWaited() int64 {
 	return 0
 }
 
-// Certificate is one that the node shows to others.
+// Certificate describes a certificate that the node presents.
 type Certificate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// use is "clients", "admin" or "backend"; domain is the key if it is "backend".
+	// use is "clients", "admin" or "backend". For "backend", domain is the API name.
 	Use    string   `protobuf:"bytes,1,opt,name=use,proto3" json:"use,omitempty"`
 	Domain string   `protobuf:"bytes,2,opt,name=domain,proto3" json:"domain,omitempty"`
 	Names  []string `protobuf:"bytes,3,rep,name=names,proto3" json:"names,omitempty"`
-	// file is empty if the certificate comes from no file.
+	// file is empty if the certificate was not loaded from a file.
 	File string `protobuf:"bytes,4,opt,name=file,proto3" json:"file,omitempty"`
-	// ends is in seconds since the Unix epoch.
+	// ends is the expiry time, in seconds since the Unix epoch.
 	Ends int64 `protobuf:"varint,5,opt,name=ends,proto3" json:"ends,omitempty"`
-	// issuer is who has signed it.
+	// issuer names the signing authority.
 	Issuer string `protobuf:"bytes,6,opt,name=issuer,proto3" json:"issuer,omitempty"`
-	// renews is when the cluster orders the next one, 0 if it does not.
+	// renews is when the cluster will renew the certificate, or 0 if it will not.
 	Renews        int64 `protobuf:"varint,7,opt,name=renews,proto3" json:"renews,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1586,7 +1586,7 @@ func (x *Certificate) GetRenews() int64 {
 	return 0
 }
 
-// DownTarget is a backend that does not answer the node.
+// DownTarget is a backend that the node considers down.
 type DownTarget struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Domain string                 `protobuf:"bytes,1,opt,name=domain,proto3" json:"domain,omitempty"`
@@ -1695,10 +1695,10 @@ func (x *ApplyRequest) GetCommand() []byte {
 
 type ApplyResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// index is what a replica must have applied to see the effect.
+	// index is the log index that a replica must apply to see the change.
 	Index uint64 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
-	// revision is the draft's or deployed revision of a domain command, serial
-	// the one that it has of all drafts of the catalogue.
+	// revision is the draft or deployed revision that an API command produced. serial is
+	// its sequence number across all drafts in the catalog.
 	Revision      uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
 	Serial        uint64 `protobuf:"varint,3,opt,name=serial,proto3" json:"serial,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1852,8 +1852,7 @@ type JoinRequest struct {
 	AdminAddress   string                 `protobuf:"bytes,3,opt,name=admin_address,json=adminAddress,proto3" json:"admin_address,omitempty"`
 	ProxyAddress   string                 `protobuf:"bytes,4,opt,name=proxy_address,json=proxyAddress,proto3" json:"proxy_address,omitempty"`
 	Voter          bool                   `protobuf:"varint,5,opt,name=voter,proto3" json:"voter,omitempty"`
-	// announce only tells where a member's listeners are now; a node that is no
-	// member is not made one.
+	// announce only updates an existing member's addresses. It never adds a member.
 	Announce      bool `protobuf:"varint,6,opt,name=announce,proto3" json:"announce,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1933,7 +1932,7 @@ func (x *JoinRequest) GetAnnounce() bool {
 
 type JoinResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// index is what a replica must have applied to know the member.
+	// index is the log index that a replica must apply to see the member.
 	Index         uint64 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2058,7 +2057,7 @@ func (*LeaveResponse) Descriptor() ([]byte, []int) {
 
 type TransferRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// id is the voter to lead next; empty leaves the choice to the leader.
+	// id is the voter that should become leader. If it is empty, the leader chooses.
 	Id            string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -4,8 +4,8 @@
 // - protoc             v3.21.12
 // source: cluster/clusterpb/cluster.proto
 
-// Calls between the nodes of a cluster. Errors are gRPC status codes; their
-// meaning is one table in package cluster (errors.go).
+// RPCs between the nodes of a cluster. Errors are gRPC status codes, which a table in
+// package cluster maps to Go errors.
 
 package clusterpb
 
@@ -45,42 +45,41 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type ClusterClient interface {
-	// Identify tells who answers at an address: before a join, and for status.
+	// Identify describes the node at an address. It is used before a join and for status.
 	Identify(ctx context.Context, in *IdentifyRequest, opts ...grpc.CallOption) (*IdentifyResponse, error)
-	// SubmitFrame decides a quota frame. The leader answers; a frame may be
-	// sent again until it is answered (frames are applied once).
+	// SubmitFrame submits a quota batch to the leader. It is safe to retry, because each
+	// batch is applied only once.
 	SubmitFrame(ctx context.Context, in *SubmitFrameRequest, opts ...grpc.CallOption) (*SubmitFrameResponse, error)
-	// SubmitPlaces is SubmitFrame for a frame about calls in flight.
+	// SubmitPlaces is like SubmitFrame, for a batch of concurrency slot operations.
 	SubmitPlaces(ctx context.Context, in *SubmitPlacesRequest, opts ...grpc.CallOption) (*SubmitPlacesResponse, error)
-	// Relay has the leader decide calls of another node from its leases. Each request
-	// gets one response, in the same order. A request must not be repeated.
+	// Relay asks the leader to decide another node's requests from its own leases. Each
+	// message gets one response, in order, and must not be retried.
 	Relay(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[RelayRequest, RelayResponse], error)
-	// Report has a node say in the log what it has spent of a domain's leases,
-	// so that a read-out shows it.
+	// Report makes a node commit its lease usage for an API to the log, so that quota
+	// reads include it.
 	Report(ctx context.Context, in *ReportRequest, opts ...grpc.CallOption) (*ReportResponse, error)
-	// Served returns once the node serves the domains as they are at an index of
-	// the log.
+	// Served returns once the node serves the APIs as of the given log index.
 	Served(ctx context.Context, in *ServedRequest, opts ...grpc.CallOption) (*ServedResponse, error)
-	// Digest tells the node's digest at a checkpoint, or tells the node that it
-	// differs from the others'.
+	// Digest returns the node's digest at a checkpoint, or notifies the node that its
+	// digest differs from the majority's.
 	Digest(ctx context.Context, in *DigestRequest, opts ...grpc.CallOption) (*DigestResponse, error)
-	// Stats tells what has happened to the calls that the node itself has answered.
+	// Stats returns statistics for the requests that this node handled.
 	Stats(ctx context.Context, in *StatsRequest, opts ...grpc.CallOption) (*StatsResponse, error)
-	// Overview tells how all domains do at the node itself.
+	// Overview returns this node's status summary for all APIs.
 	Overview(ctx context.Context, in *OverviewRequest, opts ...grpc.CallOption) (*OverviewResponse, error)
-	// Places tells which calls in flight the node itself has.
+	// Places returns this node's concurrency slot usage.
 	Places(ctx context.Context, in *PlacesRequest, opts ...grpc.CallOption) (*PlacesResponse, error)
-	// Usage brings the usage records that the asker does not have.
+	// Usage streams the usage records that the requesting node is missing.
 	Usage(ctx context.Context, in *UsageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[UsageResponse], error)
-	// AnswerRegion answers a message of another region. The leader answers. A message may be
-	// repeated.
+	// AnswerRegion passes a message from another region to the leader. It is safe to
+	// retry.
 	AnswerRegion(ctx context.Context, in *AnswerRegionRequest, opts ...grpc.CallOption) (*AnswerRegionResponse, error)
-	// Apply proposes a change of the domains or members. The leader answers.
-	// It must not be repeated when its outcome is unknown.
+	// Apply asks the leader to propose a change to the APIs or members. It must not be
+	// retried if its outcome is unknown.
 	Apply(ctx context.Context, in *ApplyRequest, opts ...grpc.CallOption) (*ApplyResponse, error)
-	// ReadIndex lets a node read what was answered before. The leader answers.
+	// ReadIndex asks the leader for an index that covers all acknowledged writes.
 	ReadIndex(ctx context.Context, in *ReadIndexRequest, opts ...grpc.CallOption) (*ReadIndexResponse, error)
-	// Join, Leave and Transfer change the membership. The leader answers.
+	// Join, Leave and Transfer ask the leader to change membership or leadership.
 	Join(ctx context.Context, in *JoinRequest, opts ...grpc.CallOption) (*JoinResponse, error)
 	Leave(ctx context.Context, in *LeaveRequest, opts ...grpc.CallOption) (*LeaveResponse, error)
 	Transfer(ctx context.Context, in *TransferRequest, opts ...grpc.CallOption) (*TransferResponse, error)
@@ -280,42 +279,41 @@ func (c *clusterClient) Transfer(ctx context.Context, in *TransferRequest, opts 
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility.
 type ClusterServer interface {
-	// Identify tells who answers at an address: before a join, and for status.
+	// Identify describes the node at an address. It is used before a join and for status.
 	Identify(context.Context, *IdentifyRequest) (*IdentifyResponse, error)
-	// SubmitFrame decides a quota frame. The leader answers; a frame may be
-	// sent again until it is answered (frames are applied once).
+	// SubmitFrame submits a quota batch to the leader. It is safe to retry, because each
+	// batch is applied only once.
 	SubmitFrame(context.Context, *SubmitFrameRequest) (*SubmitFrameResponse, error)
-	// SubmitPlaces is SubmitFrame for a frame about calls in flight.
+	// SubmitPlaces is like SubmitFrame, for a batch of concurrency slot operations.
 	SubmitPlaces(context.Context, *SubmitPlacesRequest) (*SubmitPlacesResponse, error)
-	// Relay has the leader decide calls of another node from its leases. Each request
-	// gets one response, in the same order. A request must not be repeated.
+	// Relay asks the leader to decide another node's requests from its own leases. Each
+	// message gets one response, in order, and must not be retried.
 	Relay(grpc.BidiStreamingServer[RelayRequest, RelayResponse]) error
-	// Report has a node say in the log what it has spent of a domain's leases,
-	// so that a read-out shows it.
+	// Report makes a node commit its lease usage for an API to the log, so that quota
+	// reads include it.
 	Report(context.Context, *ReportRequest) (*ReportResponse, error)
-	// Served returns once the node serves the domains as they are at an index of
-	// the log.
+	// Served returns once the node serves the APIs as of the given log index.
 	Served(context.Context, *ServedRequest) (*ServedResponse, error)
-	// Digest tells the node's digest at a checkpoint, or tells the node that it
-	// differs from the others'.
+	// Digest returns the node's digest at a checkpoint, or notifies the node that its
+	// digest differs from the majority's.
 	Digest(context.Context, *DigestRequest) (*DigestResponse, error)
-	// Stats tells what has happened to the calls that the node itself has answered.
+	// Stats returns statistics for the requests that this node handled.
 	Stats(context.Context, *StatsRequest) (*StatsResponse, error)
-	// Overview tells how all domains do at the node itself.
+	// Overview returns this node's status summary for all APIs.
 	Overview(context.Context, *OverviewRequest) (*OverviewResponse, error)
-	// Places tells which calls in flight the node itself has.
+	// Places returns this node's concurrency slot usage.
 	Places(context.Context, *PlacesRequest) (*PlacesResponse, error)
-	// Usage brings the usage records that the asker does not have.
+	// Usage streams the usage records that the requesting node is missing.
 	Usage(*UsageRequest, grpc.ServerStreamingServer[UsageResponse]) error
-	// AnswerRegion answers a message of another region. The leader answers. A message may be
-	// repeated.
+	// AnswerRegion passes a message from another region to the leader. It is safe to
+	// retry.
 	AnswerRegion(context.Context, *AnswerRegionRequest) (*AnswerRegionResponse, error)
-	// Apply proposes a change of the domains or members. The leader answers.
-	// It must not be repeated when its outcome is unknown.
+	// Apply asks the leader to propose a change to the APIs or members. It must not be
+	// retried if its outcome is unknown.
 	Apply(context.Context, *ApplyRequest) (*ApplyResponse, error)
-	// ReadIndex lets a node read what was answered before. The leader answers.
+	// ReadIndex asks the leader for an index that covers all acknowledged writes.
 	ReadIndex(context.Context, *ReadIndexRequest) (*ReadIndexResponse, error)
-	// Join, Leave and Transfer change the membership. The leader answers.
+	// Join, Leave and Transfer ask the leader to change membership or leadership.
 	Join(context.Context, *JoinRequest) (*JoinResponse, error)
 	Leave(context.Context, *LeaveRequest) (*LeaveResponse, error)
 	Transfer(context.Context, *TransferRequest) (*TransferResponse, error)
