@@ -110,7 +110,7 @@ func (s *Setup) endpointPlugins() object {
 }
 
 // beans returns the usageQuotaBeans entries for the quotas with the given scope, or nil.
-func (s *Setup) beans(on Place) []object {
+func (s *Setup) beans(on Scope) []object {
 	var list []object
 	for _, q := range s.Quotas {
 		if q.On != on {

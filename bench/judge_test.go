@@ -46,7 +46,7 @@ func TestJudge(t *testing.T) {
 		"errors, faults":    {setup: Setup{Quotas: one, During: KillLeader}, counts: report.Counts{Admitted: 7, Failed: 2, Unknown: 1}},
 		"refused, no quota": {setup: Setup{}, counts: report.Counts{Admitted: 7, Rejected: 2}, failed: "2 calls were refused where no quota is"},
 	} {
-		p := point{Setup: c.setup.settled()}
+		p := point{Setup: c.setup.withDefaults()}
 		p.Nodes = 1
 		r := report.Result{Counts: c.counts, Exactness: p.exactness(c.requests)}
 		if c.counts == (report.Counts{}) {
@@ -69,7 +69,7 @@ func TestJudge(t *testing.T) {
 // TestExactnessByFirstQuota: calls of all endpoints and nodes are on one counter
 // of the domain.
 func TestExactnessByFirstQuota(t *testing.T) {
-	s := Setup{Nodes: 2, Domains: 2, Endpoints: 2, Quotas: []Quota{{OnDomain, 3, time.Hour}}}.settled()
+	s := Setup{Nodes: 2, Domains: 2, Endpoints: 2, Quotas: []Quota{{OnDomain, 3, time.Hour}}}.withDefaults()
 	requests := history(load.Admitted, load.Admitted, load.Admitted, load.Admitted, load.Admitted, load.Admitted, load.Admitted)
 	for i := range requests {
 		requests[i].Counter = int32(i) // cells 0 to 3 are the first domain, 4 to 6 the second
@@ -85,7 +85,7 @@ func TestExactnessByFirstQuota(t *testing.T) {
 
 // TestUsed: what the quotas must read out is every call, up to the limit.
 func TestUsed(t *testing.T) {
-	p := point{Setup: Setup{Nodes: 1, Domains: 2, Endpoints: 2, Quotas: []Quota{{OnEndpoint, 3, time.Hour}, {OnDomain, 100, 2 * time.Hour}}}.settled()}
+	p := point{Setup: Setup{Nodes: 1, Domains: 2, Endpoints: 2, Quotas: []Quota{{OnEndpoint, 3, time.Hour}, {OnDomain, 100, 2 * time.Hour}}}.withDefaults()}
 	requests := history(load.Admitted, load.Admitted, load.Admitted, load.Rejected, load.Admitted)
 	requests[4].Counter = 3 // the second endpoint of the second domain
 	if !p.readable(requests, time.Minute) {
@@ -121,7 +121,7 @@ func TestUsed(t *testing.T) {
 }
 
 func TestLongestSilence(t *testing.T) {
-	p := point{Setup: Setup{Nodes: 3, Quotas: []Quota{{OnDomain, 3, time.Hour}}}.settled()}
+	p := point{Setup: Setup{Nodes: 3, Quotas: []Quota{{OnDomain, 3, time.Hour}}}.withDefaults()}
 	at := func(node int32, ms int, v load.Verdict) load.Request {
 		return load.Request{Counter: node, Verdict: v, End: time.Duration(ms) * time.Millisecond}
 	}

@@ -266,7 +266,7 @@ func (s *Setup) prepare(whole time.Duration, keys []string) (func(req *fasthttp.
 		return nil, err
 	}
 	if s.Strangers {
-		next = besideStrangers(next)
+		next = withStrangers(next)
 	}
 	counted := len(s.Quotas) > 0
 	return func(req *fasthttp.Request, conn, n int) int {
@@ -281,8 +281,8 @@ func (s *Setup) prepare(whole time.Duration, keys []string) (func(req *fasthttp.
 // caller returns the name of the numbered caller.
 func caller(number int) string { return fmt.Sprintf("caller-%d", number) }
 
-// besideStrangers makes every second request come from a new caller.
-func besideStrangers(next func(req *fasthttp.Request, conn, n int) int) func(req *fasthttp.Request, conn, n int) int {
+// withStrangers makes every second request come from a new caller.
+func withStrangers(next func(req *fasthttp.Request, conn, n int) int) func(req *fasthttp.Request, conn, n int) int {
 	return func(req *fasthttp.Request, conn, n int) int {
 		target := next(req, conn, n/2)
 		if n%2 == 0 {

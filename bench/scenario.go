@@ -80,17 +80,17 @@ const (
 
 // Quota allows Limit units per Window.
 type Quota struct {
-	On     Place
+	On     Scope
 	Limit  uint64        // 1 to 10^12, and a multiple of the request cost
 	Window time.Duration // whole seconds, at most 365 days
 }
 
-// Place is the scope of a quota.
-type Place uint8
+// Scope is the scope of a quota.
+type Scope uint8
 
 // Quota scopes.
 const (
-	OnDomain Place = iota
+	OnDomain Scope = iota
 	OnEndpoint
 	OnCaller // per caller of each API
 )
@@ -181,7 +181,7 @@ type point struct {
 // points returns the scenario's points in axis order.
 func (s *Scenario) points() ([]point, error) {
 	if len(s.Vary.Values) == 0 {
-		p := point{scenario: s.Name, Setup: s.Setup.settled()}
+		p := point{scenario: s.Name, Setup: s.Setup.withDefaults()}
 		return []point{p}, p.check()
 	}
 	list := make([]point, len(s.Vary.Values))
@@ -190,7 +190,7 @@ func (s *Scenario) points() ([]point, error) {
 		if err := p.set(s.Vary.Field, v); err != nil {
 			return nil, fmt.Errorf("scenario %s: %w", s.Name, err)
 		}
-		p.Setup = p.Setup.settled()
+		p.Setup = p.Setup.withDefaults()
 		if err := p.check(); err != nil {
 			return nil, err
 		}
@@ -235,8 +235,8 @@ func (s *Setup) set(f Field, v Value) error {
 	return nil
 }
 
-// settled returns s with defaults applied.
-func (s Setup) settled() Setup {
+// withDefaults returns s with defaults applied.
+func (s Setup) withDefaults() Setup {
 	s.Domains, s.Endpoints, s.Units = max(s.Domains, 1), max(s.Endpoints, 1), max(s.Units, 1)
 	if s.Callers == 0 {
 		s.Quotas = slices.DeleteFunc(slices.Clone(s.Quotas), func(q Quota) bool { return q.On == OnCaller })

@@ -30,7 +30,7 @@ func Exactness(requests []Request, limit uint64, window time.Duration, counters 
 		}
 		e.Counters++
 		var f finding
-		if first, last := extent(own); last < surely(first, window) {
+		if first, last := extent(own); last < earliestEnd(first, window) {
 			f = judgeOne(own, limit)
 		} else {
 			f = judgeMany(own, limit, window)
@@ -93,10 +93,10 @@ func extent(requests []Request) (first, last time.Duration) {
 	return first, last
 }
 
-// surely returns the earliest time at which a window can end if it opened no earlier than opened. It allows a
+// earliestEnd returns the earliest time at which a window can end if it opened no earlier than opened. It allows a
 // margin because window starts are whole milliseconds, and because nodes use the wall clock, which may be
 // slewed, while this process uses the monotonic clock.
-func surely(opened, window time.Duration) time.Duration {
+func earliestEnd(opened, window time.Duration) time.Duration {
 	return opened + window - window/1000 - 10*time.Millisecond
 }
 
@@ -225,7 +225,7 @@ func overAnchored(b *burst, limit uint64, window time.Duration) (over uint64) {
 	slices.Sort(ends)
 	before := 0 // how many of ends lie before the end of the n-th window
 	for n := uint64(1); before < len(ends); n++ {
-		end := surely(b.opened, time.Duration(n)*window)
+		end := earliestEnd(b.opened, time.Duration(n)*window)
 		if n == 1 && b.ended < end {
 			return above(uint64(len(ends)), limit)
 		}
@@ -244,7 +244,7 @@ func overSliding(requests []Request, ends []time.Duration, limit uint64, window 
 	for n := uint64(1); n <= 2; n++ {
 		before := 0 // requests that ended before the span's end
 		for began := range requests {
-			end := surely(requests[began].Begin, time.Duration(n)*window)
+			end := earliestEnd(requests[began].Begin, time.Duration(n)*window)
 			for before < len(ends) && ends[before] < end {
 				before++
 			}
@@ -284,7 +284,7 @@ func judgeMany(requests []Request, limit uint64, window time.Duration) finding {
 	var f finding
 	for i := range bursts {
 		b := &bursts[i]
-		end := surely(b.opened, window)
+		end := earliestEnd(b.opened, window)
 		mixed := false // includes requests from the previous window
 		for _, c := range b.requests {
 			if c.End < b.before || c.Begin > b.rejected && c.End < end {
@@ -330,7 +330,7 @@ func separate(requests []Request, window time.Duration) []burst {
 	begin := 0
 	var all []burst
 	for _, g := range gaps {
-		end := surely(current.opened, window)
+		end := earliestEnd(current.opened, window)
 		if g.rejection < 0 || in[g.at].End < end {
 			continue
 		}
@@ -396,7 +396,7 @@ func findRejections(requests []Request, bursts []burst, window time.Duration) {
 			continue
 		}
 		at := sort.Search(len(bursts), func(i int) bool { return bursts[i].responded >= c.Begin }) - 1
-		if at >= 0 && c.End < surely(bursts[at].opened, window) {
+		if at >= 0 && c.End < earliestEnd(bursts[at].opened, window) {
 			bursts[at].rejected = min(bursts[at].rejected, c.End)
 		}
 	}

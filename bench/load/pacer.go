@@ -18,28 +18,28 @@ type pacer struct {
 	whole   time.Duration
 	stopped *atomic.Bool
 	// passed is the number of requests that the pacer has seen come due.
-	passed atomic.Int64
-	places []place
+	passed  atomic.Int64
+	waiters []waiter
 }
 
-// place is where a connection waits until its next request is due.
-type place struct {
+// waiter is where a connection waits until its next request is due.
+type waiter struct {
 	// request is the index of the awaited request plus one, or 0 if the connection is not waiting.
 	request atomic.Int64
 	wake    chan struct{}
 }
 
-// nap is the pacer's minimum sleep. It limits the cost of wakeups at high rates, and delays requests by at most
+// minSleep is the pacer's minimum sleep. It limits the cost of wakeups at high rates, and delays requests by at most
 // this much.
-const nap = 100 * time.Microsecond
+const minSleep = 100 * time.Microsecond
 
 // longestSleep limits how long the pacer takes to notice that the load was stopped.
 const longestSleep = 50 * time.Millisecond
 
 func newPacer(p *Plan, stopped *atomic.Bool) *pacer {
-	s := &pacer{rate: p.Rate, whole: p.whole(), stopped: stopped, places: make([]place, p.Connections)}
-	for i := range s.places {
-		s.places[i].wake = make(chan struct{}, 1)
+	s := &pacer{rate: p.Rate, whole: p.whole(), stopped: stopped, waiters: make([]waiter, p.Connections)}
+	for i := range s.waiters {
+		s.waiters[i].wake = make(chan struct{}, 1)
 	}
 	return s
 }
@@ -68,7 +68,7 @@ func (s *pacer) run(clock func() time.Duration, a *alarm) error {
 			i++
 			continue
 		}
-		if err := a.sleep(min(max(due-now, nap), longestSleep)); err != nil {
+		if err := a.sleep(min(max(due-now, minSleep), longestSleep)); err != nil {
 			return err
 		}
 		now = clock()
@@ -77,7 +77,7 @@ func (s *pacer) run(clock func() time.Duration, a *alarm) error {
 
 // release wakes the connection that is waiting for request i.
 func (s *pacer) release(i int64) {
-	p := &s.places[i%int64(len(s.places))]
+	p := &s.waiters[i%int64(len(s.waiters))]
 	if p.request.CompareAndSwap(i+1, 0) {
 		p.wake <- struct{}{}
 	}
@@ -86,16 +86,16 @@ func (s *pacer) release(i int64) {
 // releaseAll wakes all waiting connections.
 func (s *pacer) releaseAll() {
 	s.passed.Store(1<<63 - 1)
-	for i := range s.places {
-		if s.places[i].request.Swap(0) != 0 {
-			s.places[i].wake <- struct{}{}
+	for i := range s.waiters {
+		if s.waiters[i].request.Swap(0) != 0 {
+			s.waiters[i].wake <- struct{}{}
 		}
 	}
 }
 
 // wait blocks connection conn until its request i is due or the load is stopped.
 func (s *pacer) wait(conn int, i int64) {
-	p := &s.places[conn]
+	p := &s.waiters[conn]
 	p.request.Store(i + 1)
 	// The pacer stores passed and then reads request. We do the reverse, so at least one side sees the other's
 	// write.

@@ -16,7 +16,7 @@ func TestPacerWakesForTheRightRequest(t *testing.T) {
 		s.wait(1, 5)
 		close(woken)
 	}()
-	waits := func() bool { return s.places[1].request.Load() == 6 }
+	waits := func() bool { return s.waiters[1].request.Load() == 6 }
 	for !waits() {
 		time.Sleep(time.Millisecond)
 	}

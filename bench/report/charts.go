@@ -271,7 +271,7 @@ func (r *Run) drawLatency() []drawing {
 		return nil
 	}
 	p.X.Min = nearest
-	p.Y.Min = math.Max(p.Y.Min/1.2, bottomless)
+	p.Y.Min = math.Max(p.Y.Min/1.2, minLatency)
 	p.Y.Max *= 1.2
 	return []drawing{{
 		name: "latency", title: "Latency by percentile", width: 760, height: 420,
@@ -304,7 +304,7 @@ func (l Latency) curve() (points plotter.XYs) {
 	for x := nearest; ; x += 1.0 / perDecade {
 		x = math.Min(x, end)
 		ms := float64(h.ValueAtQuantile(100*(1-math.Pow(10, -x)))) / 1000
-		points = append(points, plotter.XY{X: x, Y: math.Max(ms, bottomless)})
+		points = append(points, plotter.XY{X: x, Y: math.Max(ms, minLatency)})
 		if x >= end {
 			return points
 		}
@@ -328,8 +328,8 @@ func percentTicks() plot.ConstantTicks {
 // lengthOf returns len(rows) as a vg.Length.
 func lengthOf[T any](rows []T) vg.Length { return vg.Length(len(rows)) }
 
-// besides groups results by scenario, keeping only the scenarios in which a peer was measured.
-func besides(results []*Result) (groups []group) {
+// peerGroups groups results by scenario, keeping only the scenarios in which a peer was measured.
+func peerGroups(results []*Result) (groups []group) {
 	for _, res := range results {
 		if res.Point != nil {
 			continue
@@ -346,7 +346,7 @@ func besides(results []*Result) (groups []group) {
 
 // drawPeers draws bar charts that compare the systems in each scenario.
 func (r *Run) drawPeers() (drawings []drawing) {
-	for _, g := range besides(r.drawable()) {
+	for _, g := range peerGroups(r.drawable()) {
 		names := make([]string, len(g.results))
 		for i, res := range g.results {
 			names[i] = res.System

@@ -188,7 +188,7 @@ var basicColumns = []string{"requests/s", "p50 ms", "p99 ms", "CPU µs"}
 
 // peers adds the peer comparison and lists the peers that are missing.
 func (p *page) peers() {
-	groups := besides(p.all())
+	groups := peerGroups(p.all())
 	if len(groups) == 0 && len(p.run.Missing) == 0 {
 		return
 	}

@@ -101,8 +101,8 @@ func (r *Run) drawable() (results []*Result) {
 
 const (
 	margin = vg.Length(12)
-	// bottomless is the minimum of a logarithmic latency axis, in ms. It equals the histogram resolution.
-	bottomless = 0.001
+	// minLatency is the minimum of a logarithmic latency axis, in ms. It equals the histogram resolution.
+	minLatency = 0.001
 )
 
 var (

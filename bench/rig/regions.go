@@ -144,8 +144,8 @@ type Relay struct {
 
 // Buffer limits for each direction of a connection. The sender blocks when the buffer is full.
 const (
-	relayParcelBytes = 32 << 10
-	relayMostParcels = 1024
+	relayChunkBytes = 32 << 10
+	relayMostChunks = 1024
 )
 
 // OpenRelay listens on a free loopback port, and delays traffic by delay in each direction.
@@ -219,31 +219,31 @@ func (r *Relay) forget(c net.Conn) {
 	c.Close()
 }
 
-// parcel is the data from one read. An empty parcel marks the end of the stream.
-type parcel struct {
+// chunk is the data from one read. An empty chunk marks the end of the stream.
+type chunk struct {
 	bytes []byte
 	due   time.Time
 }
 
 // carry copies one direction, delaying EOF like any other data.
 func (r *Relay) carry(to, from net.Conn) {
-	parcels := make(chan parcel, relayMostParcels)
+	chunks := make(chan chunk, relayMostChunks)
 	r.wg.Go(func() {
-		defer close(parcels)
+		defer close(chunks)
 		for {
-			b := make([]byte, relayParcelBytes)
+			b := make([]byte, relayChunkBytes)
 			n, err := from.Read(b)
 			due := time.Now().Add(r.delay)
 			if n > 0 {
-				parcels <- parcel{b[:n], due}
+				chunks <- chunk{b[:n], due}
 			}
 			if err != nil {
-				parcels <- parcel{nil, due}
+				chunks <- chunk{nil, due}
 				return
 			}
 		}
 	})
-	for p := range parcels {
+	for p := range chunks {
 		time.Sleep(time.Until(p.due))
 		if len(p.bytes) == 0 {
 			_ = to.(*net.TCPConn).CloseWrite() // the other direction may continue
