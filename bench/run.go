@@ -211,8 +211,8 @@ func (p *point) deploy(ctx context.Context, c *rig.Cluster, origin string) error
 	return c.Deploy(ctx, domains...)
 }
 
-// consumers creates a consumer for every caller and waits until all nodes know them. It returns their API keys,
-// ordered by API and then by caller.
+// consumers creates a consumer for every caller and returns their API keys, ordered by API and then by caller.
+// The keys are valid on every node.
 func (p *point) consumers(ctx context.Context, c *rig.Cluster) (keys []string, err error) {
 	for _, domain := range p.keys() {
 		for i := range p.Callers {
