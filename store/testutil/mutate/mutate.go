@@ -4,6 +4,7 @@
 package mutate
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -23,16 +24,16 @@ func Test(t *testing.T, changes []Change, run string, args ...string) string {
 	dir := t.TempDir()
 	replace := map[string]string{}
 	for i, c := range changes {
-		source, err := os.ReadFile(c.File)
+		original, err := filepath.Abs(c.File)
+		if err != nil {
+			t.Fatal(err)
+		}
+		source, err := os.ReadFile(cmp.Or(replace[original], original)) // changes to one file accumulate
 		if err != nil {
 			t.Fatal(err)
 		}
 		if n := strings.Count(string(source), c.Is); n != 1 {
 			t.Fatalf("%s has the rule %d times, want once:\n%s", c.File, n, c.Is)
-		}
-		original, err := filepath.Abs(c.File)
-		if err != nil {
-			t.Fatal(err)
 		}
 		changed := filepath.Join(dir, fmt.Sprintf("changed%d.go", i))
 		write(t, changed, []byte(strings.Replace(string(source), c.Is, c.Becomes, 1)))
