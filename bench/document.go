@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config/source"
 )
 
 // secret is the signing key for APIs that use HMAC or JWT, and issuer is the JWT issuer.
@@ -34,17 +34,17 @@ func (s *Setup) document(key, origin string, revision int) ([]byte, error) {
 	paths := make(map[string]object, s.Endpoints)
 	for e := range s.Endpoints {
 		paths[pattern(e)] = object{strings.ToLower(s.method()): object{
-			"responses":       object{"200": object{"description": "an item"}},
-			catalog.Extension: object{"plugins": s.endpointPlugins()},
+			"responses":      object{"200": object{"description": "an item"}},
+			source.Extension: object{"plugins": s.endpointPlugins()},
 		}}
 	}
 	raw, err := json.Marshal(object{
-		"swagger":         "2.0",
-		"info":            object{"title": "Benchmark " + key, "version": fmt.Sprint(revision)},
-		"basePath":        "/" + key,
-		"schemes":         []string{"http"},
-		"paths":           paths,
-		catalog.Extension: object{"plugins": s.domainPlugins(origin)},
+		"swagger":        "2.0",
+		"info":           object{"title": "Benchmark " + key, "version": fmt.Sprint(revision)},
+		"basePath":       "/" + key,
+		"schemes":        []string{"http"},
+		"paths":          paths,
+		source.Extension: object{"plugins": s.domainPlugins(origin)},
 	})
 	if err != nil {
 		return nil, fmt.Errorf("the document of %s: %w", key, err)

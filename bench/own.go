@@ -13,7 +13,7 @@ import (
 
 	"github.com/tollgate/tollgate/bench/load"
 	"github.com/tollgate/tollgate/bench/report"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // Bounds for Own.
@@ -253,7 +253,7 @@ func (s *Setup) prepare(whole time.Duration, keys []string) (func(req *fasthttp.
 				t := load.Target{Method: s.method(), URI: target(key, e), Body: body, Counter: len(targets)}
 				switch {
 				case s.Auth == APIKey:
-					t.Header = [][2]string{{catalog.DefaultAPIKeyHeader, keys[d*s.Callers+c]}}
+					t.Header = [][2]string{{config.DefaultAPIKeyHeader, keys[d*s.Callers+c]}}
 				case s.Callers > 0:
 					t.Header = [][2]string{{callerField, caller(c)}}
 				}

@@ -15,6 +15,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 	"github.com/tollgate/tollgate/proxy/testutil/cpubench"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -57,7 +58,7 @@ var paths = []struct{ name, request, end string }{
 
 func leanGateway(t testing.TB, log *accesslog.Log, stats *reqstats.Recorder) *gateway {
 	url := blunt(t)
-	withQuota := func(key string) *catalog.Domain {
+	withQuota := func(key string) *config.Domain {
 		d := domainOf(key, url, "GET /members/{id}", "POST /members")
 		d.Plugins.UsageQuota = oneLimit("")
 		d.Endpoints[0].Plugins.UsageQuota = oneLimit("")
@@ -66,7 +67,7 @@ func leanGateway(t testing.TB, log *accesslog.Log, stats *reqstats.Recorder) *ga
 	mock := withQuota("mock")
 	mock.Endpoints[0].Plugins.Mock = mockOf(200, "hello")
 	mock.Endpoints[0].Plugins.Mock.Headers = map[string]string{"Content-Type": "text/plain", "X-A": "1"}
-	balanced := func(key, balance, header string) *catalog.Domain {
+	balanced := func(key, balance, header string) *config.Domain {
 		d := withTargets(domainOf(key, "", "GET /members/{id}"), url, url+"/", url+"//") // one server, thrice
 		d.Plugins.HTTPProxy.Balance, d.Plugins.HTTPProxy.HashHeader = balance, header
 		return d
@@ -80,7 +81,7 @@ func leanGateway(t testing.TB, log *accesslog.Log, stats *reqstats.Recorder) *ga
 		})
 	}, domainOf("plain", url, "GET /members/{id}"), withPublic(t, domainOf("public", url, "GET /members/{id}"), "https://api.example.com/v1"), domainOf("held", "http://"+cpubench.Serve(t, strings.Repeat("x", 8<<10)+"held"), "GET /members/{id}"), withQuota("quota"), mock, withQuota("exhausted"),
 		parsed(t, "sold", url, `"API_KEY":{}`, "GET /members/{id}"), productOf(t, strings.Replace(partners, `"shop"`, `"sold"`, 1)),
-		balanced("targets", "", ""), balanced("roundrobin", catalog.RoundRobin, ""), balanced("hash", catalog.Hash, "User-Agent"), fullPipeline(t, url),
+		balanced("targets", "", ""), balanced("roundrobin", config.RoundRobin, ""), balanced("hash", config.Hash, "User-Agent"), fullPipeline(t, url),
 		parsed(t, "preapi", url, "", `GET /members/{id} "PRE_API":{"method":"GET","url":"`+url+`/check"}`),
 		parsed(t, "acl", url, `"IPACL":{"isPermit":false,"ipList":[{"ip":"127.0.0.0/8"}]}`, "GET /members/{id}"),
 		parsed(t, "maintenance", url, `"MAINTENANCE":{"isUse":true,"statusCode":503,"body":"later"}`, "GET /members/{id}"))
@@ -97,7 +98,7 @@ func (e everybody) Caller(string, [sha256.Size]byte) (*catalog.Consumer, catalog
 }
 
 // fullPipeline is a domain with every plugin that lets a call through by itself.
-func fullPipeline(t testing.TB, url string) *catalog.Domain {
+func fullPipeline(t testing.TB, url string) *config.Domain {
 	const one = `{"usageQuotaBeans":[{"maxUsageQuota":1000000,"resetTimeSeconds":60}]}`
 	return parsed(t, "full", url, `"IPACL":{"isPermit":true,"ipList":[{"ip":"10.0.0.0/8"},{"ip":"127.0.0.0/8"},{"ip":"2001:db8::/32"}]},`+
 		`"MAINTENANCE":{"isUse":false,"statusCode":503},"USAGE_QUOTA":`+one+`,"HMAC":{"secretKey":"test","clockSkew":0},`+

@@ -17,7 +17,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 	"github.com/tollgate/tollgate/proxy/plugin/keysets"
 	"github.com/tollgate/tollgate/proxy/upstream"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // backends holds the servers that an API's plugins call. They start and stop with the API, and connections are
@@ -46,7 +46,7 @@ func newBackends(p *Proxy, key string) *backends {
 type servers struct {
 	connectOptions
 	targets, balance string
-	check            catalog.HealthCheck // zero if there is no health check
+	check            config.HealthCheck // zero if there is no health check
 }
 
 // connectOptions describes how to connect to a backend. The same URL may behave differently with different
@@ -58,10 +58,10 @@ type connectOptions struct {
 
 type certificates struct {
 	roots string
-	own   catalog.ClientCertificate
+	own   config.ClientCertificate
 }
 
-func serversOf(from *catalog.HTTPProxy) servers {
+func serversOf(from *config.HTTPProxy) servers {
 	s := servers{connectOptions: connectOptions{certificates{roots: from.CACertificate}, from.HostHeader, from.Protocol}, balance: from.Balance}
 	if from.ClientCertificate != nil {
 		s.own = *from.ClientCertificate
@@ -79,7 +79,7 @@ func serversOf(from *catalog.HTTPProxy) servers {
 
 // group returns the target group for an HTTP_PROXY plugin, reusing an existing group with the same settings.
 // had belongs to the previous deployment, if any, whose targets pass on their health state.
-func (b *backends) group(from *catalog.HTTPProxy, had *backends) (*upstream.Group, error) {
+func (b *backends) group(from *config.HTTPProxy, had *backends) (*upstream.Group, error) {
 	of := serversOf(from)
 	if g := b.groups[of]; g != nil {
 		return g, nil
@@ -200,7 +200,7 @@ func newKeySets(cfg *Config) *keysets.Sets {
 }
 
 // providerKeys returns an identity provider's keys. A remote key set stays in use until releaseKeys is called.
-func (b *backends) providerKeys(from *catalog.Provider) (jwtauth.Keys, error) {
+func (b *backends) providerKeys(from *config.Provider) (jwtauth.Keys, error) {
 	if set, err := from.KeySet(); set != nil || err != nil {
 		return jwtauth.Fixed{Set: set}, err
 	}
@@ -222,15 +222,15 @@ func (b *backends) releaseKeys() {
 
 // connectTargets creates the target group for an HTTP_PROXY plugin, using secured for HTTPS. Targets that also
 // appear in former keep their health state.
-func (p *Proxy) connectTargets(from *catalog.HTTPProxy, secured *tls.Config, key string, former []*upstream.Group) (*upstream.Group, error) {
+func (p *Proxy) connectTargets(from *config.HTTPProxy, secured *tls.Config, key string, former []*upstream.Group) (*upstream.Group, error) {
 	server := p.upstreamConfig()
 	server.TLS = secured
-	if from.Protocol == catalog.H2 || from.Protocol == catalog.H2C {
+	if from.Protocol == config.H2 || from.Protocol == config.H2C {
 		server.Protocol = upstream.HTTP2
 	}
 	cfg := upstream.GroupConfig{
 		Server:  server,
-		Balance: map[string]upstream.Balance{catalog.RoundRobin: upstream.RoundRobin, catalog.Hash: upstream.HashBy}[from.Balance],
+		Balance: map[string]upstream.Balance{config.RoundRobin: upstream.RoundRobin, config.Hash: upstream.HashBy}[from.Balance],
 		Observer: func(target string) upstream.TargetObserver {
 			return p.metrics.targets.observer(key, target, p.log)
 		},
@@ -246,7 +246,7 @@ func (p *Proxy) connectTargets(from *catalog.HTTPProxy, secured *tls.Config, key
 }
 
 // tlsOf returns base with the plugin's CA and client certificates applied. A nil base uses the system roots.
-func tlsOf(base *tls.Config, from *catalog.HTTPProxy) (*tls.Config, error) {
+func tlsOf(base *tls.Config, from *config.HTTPProxy) (*tls.Config, error) {
 	if from.CACertificate == "" && from.ClientCertificate == nil {
 		return base, nil
 	}
@@ -255,14 +255,14 @@ func tlsOf(base *tls.Config, from *catalog.HTTPProxy) (*tls.Config, error) {
 		own = &tls.Config{MinVersion: tls.VersionTLS12}
 	}
 	if roots, err := from.Roots(); err != nil {
-		return nil, fmt.Errorf("%s: %w", catalog.PluginHTTPProxy, err)
+		return nil, fmt.Errorf("%s: %w", config.PluginHTTPProxy, err)
 	} else if roots != nil {
 		own.RootCAs = roots
 	}
 	if from.ClientCertificate != nil {
 		pair, err := from.ClientCertificate.Pair()
 		if err != nil {
-			return nil, fmt.Errorf("%s: clientCertificate.key %w", catalog.PluginHTTPProxy, err)
+			return nil, fmt.Errorf("%s: clientCertificate.key %w", config.PluginHTTPProxy, err)
 		}
 		own.Certificates = []tls.Certificate{pair}
 	}

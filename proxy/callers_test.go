@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
 )
@@ -192,7 +193,7 @@ func TestSettleHeader(t *testing.T) {
 	}
 	const cost = `GET /** "USAGE_COST":{"units":8,"settleHeader":"X-Units"}`
 	q := &noting{plan: "-"}
-	var domains []*catalog.Domain
+	var domains []*config.Domain
 	var keys []string
 	unsettled, over := 0, 0
 	for response, units := range responses {

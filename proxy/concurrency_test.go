@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
 )
@@ -74,10 +75,10 @@ func (p *place) Leave() {
 }
 
 // limited is a domain with CONCURRENCY.
-func limited(url, protocol string, endpoints ...string) *catalog.Domain {
+func limited(url, protocol string, endpoints ...string) *config.Domain {
 	d := domainOf("k", url, endpoints...)
 	d.Plugins.HTTPProxy.Protocol = protocol
-	d.Plugins.Concurrency = &catalog.Concurrency{RateLimitConfig: []catalog.ConcurrencyLimit{{Max: 1, WaitMillis: 60_000}}}
+	d.Plugins.Concurrency = &config.Concurrency{Limits: []config.ConcurrencyLimit{{Max: 1, WaitMillis: 60_000}}}
 	return d
 }
 
@@ -111,7 +112,7 @@ func busyBackend(begun chan<- *http.Request, finish <-chan struct{}) http.Handle
 // protocols are and however the call ends, and leaves exactly once.
 func TestPlaceLasts(t *testing.T) {
 	t.Parallel()
-	for _, protocol := range []string{catalog.HTTP1, catalog.H2C} {
+	for _, protocol := range []string{config.HTTP1, config.H2C} {
 		for _, clientHTTP2 := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, client of HTTP/2 %v", protocol, clientHTTP2), func(t *testing.T) {
 				t.Parallel()
@@ -124,7 +125,7 @@ func TestPlaceLasts(t *testing.T) {
 func testPlaceLasts(t *testing.T, protocol string, clientHTTP2 bool) {
 	begun, finish := make(chan *http.Request, 100), make(chan struct{})
 	url := ""
-	if protocol == catalog.H2C {
+	if protocol == config.H2C {
 		url, _ = serveHTTP2(t, nil, busyBackend(begun, finish))
 	} else {
 		url = handled(t, busyBackend(begun, finish)).URL
@@ -289,7 +290,7 @@ func TestPlaceAndReset(t *testing.T) {
 		<-r.Context().Done()
 	})
 	p := newPlaces(t, 1)
-	g := startGateway(t, func(c *Config) { c.Places, c.H2C = p, true }, limited(url, catalog.H2C, everything...))
+	g := startGateway(t, func(c *Config) { c.Places, c.H2C = p, true }, limited(url, config.H2C, everything...))
 	var protocols http.Protocols
 	protocols.SetUnencryptedHTTP2(true)
 	client := &http.Client{Transport: &http.Transport{Protocols: &protocols}}
@@ -341,8 +342,8 @@ func TestWithoutPlace(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
 	d := limited(up.url(), "", everything...)
-	d.Endpoints[1].Plugins.Concurrency = &catalog.Concurrency{RateLimitConfig: []catalog.ConcurrencyLimit{{Max: 1}}}
-	d.Endpoints[2].Plugins.Mock = &catalog.Mock{Response: catalog.Response{StatusCode: 204}}
+	d.Endpoints[1].Plugins.Concurrency = &config.Concurrency{Limits: []config.ConcurrencyLimit{{Max: 1}}}
+	d.Endpoints[2].Plugins.Mock = &config.Mock{Response: config.Response{StatusCode: 204}}
 	undecided := errors.New("no leader")
 	var log *syncBuffer
 	g := startGateway(t, func(c *Config) {

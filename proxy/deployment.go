@@ -17,14 +17,14 @@ import (
 	"github.com/tollgate/tollgate/proxy/telemetry"
 	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 	"github.com/tollgate/tollgate/proxy/upstream"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // Deployment is a deployed API or product. A product receives no requests itself; its consumers call the APIs
 // that it includes.
 type Deployment struct {
 	// Domain must not be modified once it has been published.
-	Domain *catalog.Domain
+	Domain *config.Domain
 	// Serial identifies the deployment. Two deployments with the same name and serial have the same content.
 	Serial uint64
 }
@@ -115,7 +115,7 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 	d = &domain{proxy: p, key: from.Key, serial: dep.Serial, products: products, sold: make([]salesSeries, len(products)), from: from, metrics: p.metrics.domain(from.Key, p.log)}
 	d.secure = p.cfg.RequireHTTPS && slices.Contains(from.Schemes, "https") && !slices.Contains(from.Schemes, "http")
 	if d.errors, err = apierror.NewForm(from.Plugins.Errors); err != nil {
-		return nil, fmt.Errorf("%s: %w", catalog.PluginErrors, err)
+		return nil, fmt.Errorf("%s: %w", config.PluginErrors, err)
 	}
 	called := newBackends(p, d.key)
 	d.backends = called
@@ -135,7 +135,7 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 		Quota: p.cfg.Quota, Tokens: p.tokens, Admitted: d.metrics.admitted,
 		Shadowed: d.metrics.shadowed, Unsettled: d.metrics.unsettled, OverReserve: d.metrics.overReserve, OverQuota: d.metrics.overQuota,
 		Slots: p.cfg.Places, Running: &d.metrics.running, Keys: p.cfg.Keys, Products: products,
-		Servers: func(from *catalog.HTTPProxy) (*upstream.Group, error) { return called.group(from, before) }, Upstream: &d.metrics.upstream,
+		Servers: func(from *config.HTTPProxy) (*upstream.Group, error) { return called.group(from, before) }, Upstream: &d.metrics.upstream,
 		Retries: &plugin.Retries{InFlight: d.requests, Rejected: d.metrics.notRetried},
 		PreAPI:  &d.metrics.preAPI, Ended: d.metrics.preEnded,
 		Serves: d.serves, Mounted: func(host, path []byte) bool {
@@ -168,7 +168,7 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 }
 
 // maxBody returns the request body limit for an HTTP_PROXY plugin.
-func (p *Proxy) maxBody(to *catalog.HTTPProxy) int64 {
+func (p *Proxy) maxBody(to *config.HTTPProxy) int64 {
 	if to.MaxRequestBody > 0 {
 		return min(p.cfg.maxBody(), to.MaxRequestBody)
 	}
@@ -246,7 +246,7 @@ type domain struct {
 	// errors formats the gateway's error responses.
 	errors *apierror.Form
 	// from is the source document. Explain reads it, but the request path does not.
-	from *catalog.Domain
+	from *config.Domain
 
 	// inFlight counts references to the API, and retired is set once it has been replaced or removed.
 	inFlight atomic.Int64
@@ -367,7 +367,7 @@ func (c *exchange) keepBase(i int) {
 }
 
 // baseOf returns the path that all target URLs share, without a trailing slash, or nil if their paths differ.
-func baseOf(from *catalog.HTTPProxy) []byte {
+func baseOf(from *config.HTTPProxy) []byte {
 	base := ""
 	for i, target := range from.Servers() {
 		u, err := url.Parse(target.URL)
@@ -384,7 +384,7 @@ type products []offer
 
 // offer pairs a product's definition with the form that plugins use.
 type offer struct {
-	from *catalog.Product
+	from *config.Product
 	own  plugin.Product
 }
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
 )
@@ -235,14 +235,14 @@ func hangs(c net.Conn, _ int, _ string) bool {
 }
 
 // codeDomains are deployed for TestErrorCodes.
-func codeDomains(t *testing.T, up, gone, silent string) []*catalog.Domain {
+func codeDomains(t *testing.T, up, gone, silent string) []*config.Domain {
 	const one = `"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":1,"resetTimeSeconds":60}]}`
 	preAPI := func(url string, millis int) string {
 		return fmt.Sprintf(` "PRE_API":{"method":"GET","url":%q,"timeoutMillis":%d}`, url, millis)
 	}
 	hurried := parsed(t, "silent", silent, "", "GET /**")
 	hurried.Plugins.HTTPProxy.TimeoutMillis = 50
-	return []*catalog.Domain{
+	return []*config.Domain{
 		parsed(t, "plain", up, "", "GET /**", "POST /**"),
 		parsed(t, "used", up, one, "GET /**"),
 		parsed(t, "undecided", up, one, "GET /**"),
@@ -331,9 +331,9 @@ func ourRejections() []rejection {
 func TestHTTP2BackendDoubleSlash(t *testing.T) {
 	t.Parallel()
 	url, _ := serveHTTP2(t, nil, func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.Host+" "+r.RequestURI) })
-	for hostHeader, host := range map[string]string{"": strings.TrimPrefix(url, "http://"), catalog.HostOfClient: "h"} {
+	for hostHeader, host := range map[string]string{"": strings.TrimPrefix(url, "http://"), config.HostOfClient: "h"} {
 		d := domainOf("k", url, everything...)
-		d.Plugins.HTTPProxy.Protocol, d.Plugins.HTTPProxy.HostHeader = catalog.H2C, hostHeader
+		d.Plugins.HTTPProxy.Protocol, d.Plugins.HTTPProxy.HostHeader = config.H2C, hostHeader
 		g := startGateway(t, nil, d)
 		for _, path := range []string{"//items", "//", "///a%7Cb?x=1", "//other.example/items"} {
 			if a := g.get(t, "/k"+path); a.StatusCode != 200 || a.body != host+" "+path {
@@ -353,7 +353,7 @@ func TestAbandonedUploadIsAborted(t *testing.T) {
 	}
 	defer ln.Close()
 	slots := newPlaces(t, 1)
-	g := startGateway(t, func(c *Config) { c.Places = slots }, limited("http://"+ln.Addr().String(), catalog.HTTP1, everything...))
+	g := startGateway(t, func(c *Config) { c.Places = slots }, limited("http://"+ln.Addr().String(), config.HTTP1, everything...))
 	for i, body := range []string{
 		"Content-Length: 1000000\r\n\r\n" + strings.Repeat("x", 80_000), // streamed, and incomplete
 		"Content-Length: 40000\r\n\r\n" + strings.Repeat("x", 40_000),   // complete, but not yet read by the backend

@@ -15,7 +15,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/route"
 	"github.com/tollgate/tollgate/proxy/server/http1"
 	"github.com/tollgate/tollgate/proxy/server/subnet"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/slots"
 )
 
@@ -268,7 +268,7 @@ func (c *exchange) explainUpstream() *ExplainedRequest {
 
 // Reach returns a hint for each endpoint that is unreachable or whose pattern probably doesn't match what its
 // author intended. The hint is empty for all other endpoints.
-func Reach(endpoints []catalog.Endpoint) []string {
+func Reach(endpoints []config.Endpoint) []string {
 	hints := make([]string, len(endpoints))
 	routes := make([]route.Route, len(endpoints))
 	for i := range endpoints {

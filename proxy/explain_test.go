@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/proxy/hmacsign"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -315,9 +315,9 @@ func TestReach(t *testing.T) {
 		{"/users/{[a-z]+}", "{name:[a-z]+}"},
 		{"/users/{id} /users/me /users/** /a?b /x/{v:[0-9]{2,3}}/{w:\\d+\\.\\{a} /한글/{이름} /a%20b /a:b /v1/things:batch /", ""},
 	} {
-		var endpoints []catalog.Endpoint
+		var endpoints []config.Endpoint
 		for pattern := range strings.SplitSeq(c.patterns, " ") {
-			endpoints = append(endpoints, catalog.Endpoint{Method: "GET", Pattern: pattern})
+			endpoints = append(endpoints, config.Endpoint{Method: "GET", Pattern: pattern})
 		}
 		got := Reach(endpoints)
 		for i, hint := range got[:len(got)-1] {

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // short has time for an answer on a busy machine.
@@ -530,15 +530,15 @@ func TestRetries(t *testing.T) {
 	good := startRecorder(t, saysName("good", 0))
 	for _, tc := range []struct {
 		name, request string
-		proxy         catalog.HTTPProxy
+		proxy         config.HTTPProxy
 		status        int
 		atBad         int
 	}{
-		{"without retries", "GET /k/a", catalog.HTTPProxy{}, 503, 1},
-		{"one server, all of them", "GET /k/a", catalog.HTTPProxy{Retries: 2}, 503, 3},
-		{"idempotent, with a body", "PUT /k/a", catalog.HTTPProxy{Retries: 1}, 503, 2},
-		{"not idempotent", "POST /k/a", catalog.HTTPProxy{Retries: 5}, 503, 1},
-		{"another status", "GET /k/a", catalog.HTTPProxy{Retries: 5, RetryOn: []int{500}}, 503, 1},
+		{"without retries", "GET /k/a", config.HTTPProxy{}, 503, 1},
+		{"one server, all of them", "GET /k/a", config.HTTPProxy{Retries: 2}, 503, 3},
+		{"idempotent, with a body", "PUT /k/a", config.HTTPProxy{Retries: 1}, 503, 2},
+		{"not idempotent", "POST /k/a", config.HTTPProxy{Retries: 5}, 503, 1},
+		{"another status", "GET /k/a", config.HTTPProxy{Retries: 5, RetryOn: []int{500}}, 503, 1},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			d := domainOf("k", bad.url(), everything...)
@@ -563,7 +563,7 @@ func TestRetries(t *testing.T) {
 	}
 	t.Run("another target first", func(t *testing.T) {
 		d := withTargets(domainOf("k", "", everything...), bad.url(), good.url())
-		d.Plugins.HTTPProxy.Retries, d.Plugins.HTTPProxy.Balance = 1, catalog.RoundRobin
+		d.Plugins.HTTPProxy.Retries, d.Plugins.HTTPProxy.Balance = 1, config.RoundRobin
 		g := startGateway(t, nil, d)
 		for range 20 {
 			if a := g.get(t, "/k/a"); a.StatusCode != 200 || a.body != "good" {
@@ -585,7 +585,7 @@ func TestRetryAfterSilence(t *testing.T) {
 		return saysName("late", 0)(c, n, request)
 	})
 	d := domainOf("k", "", everything...)
-	d.Plugins.HTTPProxy = &catalog.HTTPProxy{URL: once.url(), TimeoutMillis: 1000, Retries: 5}
+	d.Plugins.HTTPProxy = &config.HTTPProxy{URL: once.url(), TimeoutMillis: 1000, Retries: 5}
 	g := startGateway(t, nil, d)
 	if a := g.get(t, "/k/a"); a.StatusCode != 200 || a.body != "late" {
 		t.Errorf("%d %s after %d requests", a.StatusCode, a.body, asked.Load())
@@ -604,7 +604,7 @@ func TestEndpointServers(t *testing.T) {
 		return saysName("common", 0)(c, n, request)
 	})
 	d := domainOf("k", common.url(), "GET /a", "GET /b", "GET /own", "POST /small", "GET /hurried")
-	with := func(endpoint string, change func(*catalog.HTTPProxy)) {
+	with := func(endpoint string, change func(*config.HTTPProxy)) {
 		for i := range d.Endpoints {
 			if e := &d.Endpoints[i]; e.ID() == endpoint {
 				p := *d.Plugins.HTTPProxy
@@ -613,9 +613,9 @@ func TestEndpointServers(t *testing.T) {
 			}
 		}
 	}
-	with("GET /own", func(p *catalog.HTTPProxy) { p.URL = own.url() + "/base" })
-	with("POST /small", func(p *catalog.HTTPProxy) { p.MaxRequestBody = 1 })
-	with("GET /hurried", func(p *catalog.HTTPProxy) { p.TimeoutMillis = 10 })
+	with("GET /own", func(p *config.HTTPProxy) { p.URL = own.url() + "/base" })
+	with("POST /small", func(p *config.HTTPProxy) { p.MaxRequestBody = 1 })
+	with("GET /hurried", func(p *config.HTTPProxy) { p.TimeoutMillis = 10 })
 	g := startGateway(t, nil, d)
 	for _, tc := range []struct{ request, body string }{
 		{"GET /k/a", "common"}, {"GET /k/b", "common"}, {"GET /k/own", "own"},

@@ -16,7 +16,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -31,7 +31,7 @@ type gateway struct {
 }
 
 // startGateway starts an open Proxy with the domains; change may be nil.
-func startGateway(t testing.TB, change func(*Config), domains ...*catalog.Domain) *gateway {
+func startGateway(t testing.TB, change func(*Config), domains ...*config.Domain) *gateway {
 	t.Helper()
 	g := newGateway(t, change)
 	g.deploy(t, 1, domains...)
@@ -74,7 +74,7 @@ func newGateway(t testing.TB, change func(*Config)) *gateway {
 	return g
 }
 
-func (g *gateway) deploy(t testing.TB, serial uint64, domains ...*catalog.Domain) {
+func (g *gateway) deploy(t testing.TB, serial uint64, domains ...*config.Domain) {
 	t.Helper()
 	var list []Deployment
 	for _, d := range domains {
@@ -116,22 +116,22 @@ func (g *gateway) metric(t testing.TB, name string, labels ...string) float64 {
 }
 
 // domainOf makes a domain with an endpoint for each "METHOD /pattern".
-func domainOf(key, url string, endpoints ...string) *catalog.Domain {
-	d := &catalog.Domain{Key: key, Name: key, Schemes: []string{"http"}}
-	d.Plugins.HTTPProxy = &catalog.HTTPProxy{URL: url}
+func domainOf(key, url string, endpoints ...string) *config.Domain {
+	d := &config.Domain{Key: key, Name: key, Schemes: []string{"http"}}
+	d.Plugins.HTTPProxy = &config.HTTPProxy{URL: url}
 	for _, e := range endpoints {
 		method, pattern, _ := strings.Cut(e, " ")
-		d.Endpoints = append(d.Endpoints, catalog.Endpoint{Method: method, Pattern: pattern})
+		d.Endpoints = append(d.Endpoints, config.Endpoint{Method: method, Pattern: pattern})
 	}
 	return d
 }
 
 // withTargets gives a domain several backends.
-func withTargets(d *catalog.Domain, urls ...string) *catalog.Domain {
+func withTargets(d *config.Domain, urls ...string) *config.Domain {
 	proxy := *d.Plugins.HTTPProxy
 	proxy.URL, proxy.Targets = "", nil
 	for _, u := range urls {
-		proxy.Targets = append(proxy.Targets, catalog.Target{URL: u})
+		proxy.Targets = append(proxy.Targets, config.Target{URL: u})
 	}
 	d.Plugins.HTTPProxy = &proxy
 	return d

@@ -19,7 +19,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 
 	"github.com/tollgate/tollgate/proxy/apierror"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // serveHTTP2 is a backend that speaks HTTP/2 only, with TLS if cfg is not nil.
@@ -81,10 +81,10 @@ func TestHTTP2Backends(t *testing.T) {
 	}
 	plain, _ := serveHTTP2(t, nil, handler)
 	secure, _ := serveHTTP2(t, &tls.Config{Certificates: []tls.Certificate{ca.pair("127.0.0.1")}}, handler)
-	for protocol, url := range map[string]string{catalog.H2C: plain, catalog.H2: secure} {
+	for protocol, url := range map[string]string{config.H2C: plain, config.H2: secure} {
 		d := domainOf("k", url+"/base", everything...)
 		d.Plugins.HTTPProxy.Protocol = protocol
-		if protocol == catalog.H2 {
+		if protocol == config.H2 {
 			d.Plugins.HTTPProxy.CACertificate = ca.pem(t)
 		}
 		_, _, all := speakers(t, func(*Config) {}, d)
@@ -156,7 +156,7 @@ func TestHTTP2Hints(t *testing.T) {
 		_, _ = w.Write([]byte("page"))
 	})
 	d := domainOf("k", url, everything...)
-	d.Plugins.HTTPProxy.Protocol = catalog.H2C
+	d.Plugins.HTTPProxy.Protocol = config.H2C
 	_, _, all := speakers(t, func(*Config) {}, d)
 	for _, s := range all {
 		var hints []string
@@ -188,9 +188,9 @@ func TestHTTP2BackendFails(t *testing.T) {
 	gone := vacant(t)
 	old := startRecorder(t, func(c net.Conn, _ int, _ string) bool { return false })
 	several := withTargets(domainOf("several", "", everything...), gone.url(), good)
-	several.Plugins.HTTPProxy.Protocol, several.Plugins.HTTPProxy.Balance = catalog.H2C, catalog.RoundRobin
+	several.Plugins.HTTPProxy.Protocol, several.Plugins.HTTPProxy.Balance = config.H2C, config.RoundRobin
 	alone := domainOf("alone", old.url(), everything...)
-	alone.Plugins.HTTPProxy.Protocol = catalog.H2C
+	alone.Plugins.HTTPProxy.Protocol = config.H2C
 	g := startGateway(t, nil, several, alone)
 	for range 4 {
 		if a := ask(t, g.addr, "POST /several/a HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n\r\nhi"); a == nil || a.body != "good" {
@@ -321,7 +321,7 @@ func TestHTTP2Rejections(t *testing.T) {
 		up := &rejecting{Listener: ln, goAway: goAway, taken: 2}
 		go up.serve()
 		d := domainOf("k", "http://"+ln.Addr().String(), everything...)
-		d.Plugins.HTTPProxy.Protocol = catalog.H2C
+		d.Plugins.HTTPProxy.Protocol = config.H2C
 		_, _, all := speakers(t, func(*Config) {}, d)
 		for _, s := range all {
 			for i := range 10 {
@@ -431,7 +431,7 @@ func TestGRPCDeadline(t *testing.T) {
 	t.Parallel()
 	url, _ := serveHTTP2(t, nil, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 	d := domainOf("k", url, everything...)
-	d.Plugins.HTTPProxy.Protocol = catalog.H2C
+	d.Plugins.HTTPProxy.Protocol = config.H2C
 	_, _, all := speakers(t, func(*Config) {}, d)
 	for _, s := range all[2:] {
 		text, rest := io.Pipe()
@@ -465,7 +465,7 @@ func TestGRPCBackendDies(t *testing.T) {
 			<-r.Context().Done()
 		})
 		d := domainOf("k", url, everything...)
-		d.Plugins.HTTPProxy.Protocol = catalog.H2C
+		d.Plugins.HTTPProxy.Protocol = config.H2C
 		_, _, all := speakers(t, func(*Config) {}, d)
 		var responses []*http.Response
 		for _, s := range all[2:] {

@@ -23,7 +23,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 
 	"github.com/tollgate/tollgate/proxy/apierror"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // zeros is a body that never ends. It counts what was read of it.
@@ -61,15 +61,15 @@ func slowBackend(t *testing.T, sent *atomic.Int64) http.HandlerFunc {
 }
 
 // overHTTP2 is a domain with slowBackend, which speaks HTTP/2.
-func overHTTP2(t *testing.T, sent *atomic.Int64) *catalog.Domain {
+func overHTTP2(t *testing.T, sent *atomic.Int64) *config.Domain {
 	url, _ := serveHTTP2(t, nil, slowBackend(t, sent))
 	d := domainOf("k", url, everything...)
-	d.Plugins.HTTPProxy.Protocol = catalog.H2C
+	d.Plugins.HTTPProxy.Protocol = config.H2C
 	return d
 }
 
 // overHTTP1 is a domain with slowBackend, which speaks HTTP/1.1.
-func overHTTP1(t *testing.T) *catalog.Domain {
+func overHTTP1(t *testing.T) *config.Domain {
 	up := httptest.NewServer(slowBackend(t, new(atomic.Int64)))
 	t.Cleanup(up.Close)
 	return domainOf("k", up.URL, everything...)
@@ -289,7 +289,7 @@ func TestHTTP2Windows(t *testing.T) {
 	}
 	defer ln.Close()
 	d := domainOf("k", "http://"+ln.Addr().String(), everything...)
-	d.Plugins.HTTPProxy.Protocol = catalog.H2C
+	d.Plugins.HTTPProxy.Protocol = config.H2C
 	g := startGateway(t, nil, d)
 	asks := dial(t, g.addr)
 	defer asks.Close()
@@ -396,7 +396,7 @@ func farGateway(t *testing.T, clients, backends *memoryNet) (client *http.Client
 		t.Fatal(err)
 	}
 	d := domainOf("k", "http://192.0.2.1", everything...)
-	d.Plugins.HTTPProxy.Protocol = catalog.H2C
+	d.Plugins.HTTPProxy.Protocol = config.H2C
 	if err := g.Publish([]Deployment{{d, 1}}); err != nil {
 		t.Fatal(err)
 	}

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -30,7 +30,7 @@ type speaker struct {
 }
 
 // speakers are clients of a gateway with TLS, and of one without, which accepts HTTP/2 as well.
-func speakers(t *testing.T, change func(*Config), domains ...*catalog.Domain) (over, plain *gateway, all []speaker) {
+func speakers(t *testing.T, change func(*Config), domains ...*config.Domain) (over, plain *gateway, all []speaker) {
 	t.Helper()
 	ca := newAuthority(t)
 	over = startGateway(t, func(c *Config) {

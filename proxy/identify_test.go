@@ -11,7 +11,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/httpreq"
 	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
 	"github.com/tollgate/tollgate/proxy/server/subnet"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -286,7 +286,7 @@ func TestBodyShareBehindProxy(t *testing.T) {
 func TestRequireHTTPS(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
-	var domains []*catalog.Domain
+	var domains []*config.Domain
 	for key, schemes := range map[string][]string{"secure": {"https"}, "both": {"http", "https"}, "plain": {"http"}, "open": nil} {
 		d := parsed(t, key, up.url(), `"IPACL":{"isPermit":true,"ipList":[{"ip":"127.0.0.0/8"}]},"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":1,"resetTimeSeconds":60}]},`+corsList, "GET /a")
 		d.Schemes = schemes
@@ -520,7 +520,7 @@ func TestRequestIDConfigured(t *testing.T) {
 	up := startRecorder(t, says(ok200))
 	pre := startRecorder(t, says(ok200))
 	d := parsed(t, "test", up.url(), "", `GET /a "HEADER":{"requestHeaders":{"x-request-ID":"there"},"responseHeaders":{"X-request-id":"back"}},"PRE_API":{"method":"GET","url":"`+pre.url()+`/check"}`)
-	g := startGateway(t, nil, d, &catalog.Domain{Key: "other", Schemes: d.Schemes, Plugins: d.Plugins})
+	g := startGateway(t, nil, d, &config.Domain{Key: "other", Schemes: d.Schemes, Plugins: d.Plugins})
 	a := ask(t, g.addr, "GET /test/a HTTP/1.1\r\nHost: h\r\nX-Request-Id: mine\r\n\r\n")
 	if ids := a.Header.Values("X-Request-Id"); len(ids) != 1 || ids[0] != "back" {
 		t.Errorf("given back %q", ids)

@@ -13,16 +13,17 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/proxy/hmacsign"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/toast"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-func oneLimit(onUnavailable string) *catalog.UsageQuota {
-	return &catalog.UsageQuota{Beans: []catalog.UsageQuotaBean{{MaxUsageQuota: 1, ResetTimeSeconds: 1}}, OnUnavailable: onUnavailable}
+func oneLimit(onUnavailable string) *config.UsageQuota {
+	return &config.UsageQuota{Beans: []config.UsageQuotaBean{{MaxUsageQuota: 1, ResetTimeSeconds: 1}}, OnUnavailable: onUnavailable}
 }
 
-func mockOf(status int, body string) *catalog.Mock {
-	return &catalog.Mock{Response: catalog.Response{StatusCode: status, Body: body}}
+func mockOf(status int, body string) *config.Mock {
+	return &config.Mock{Response: config.Response{StatusCode: status, Body: body}}
 }
 
 // TestUsageQuota: what is taken for which endpoint, and what the verdicts and
@@ -33,7 +34,7 @@ func TestUsageQuota(t *testing.T) {
 	both := domainOf("both", up.url(), "GET /own/**", "GET /none/**", "GET /empty/**")
 	both.Plugins.UsageQuota = oneLimit("")
 	both.Endpoints[0].Plugins.UsageQuota = oneLimit("")
-	both.Endpoints[2].Plugins.UsageQuota = &catalog.UsageQuota{}
+	both.Endpoints[2].Plugins.UsageQuota = &config.UsageQuota{}
 	endpoint := domainOf("endpoint", up.url(), "GET /own/**", "GET /none/**")
 	endpoint.Endpoints[0].Plugins.UsageQuota = oneLimit("")
 
@@ -98,7 +99,7 @@ func TestOnUnavailable(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
 	admitted := 0
-	var domains []*catalog.Domain
+	var domains []*config.Domain
 	type choice struct{ domain, endpoint string }
 	var choices []choice
 	for _, domain := range []string{"none", "", "reject", "admit"} {
@@ -141,7 +142,7 @@ func TestMock(t *testing.T) {
 	up := startRecorder(t, says(ok200))
 	d := domainOf("test", up.url(), "GET /m", "HEAD /m", "GET /empty", "GET /none")
 	d.Plugins.UsageQuota = oneLimit("")
-	m := &catalog.Mock{Response: catalog.Response{StatusCode: 418, Body: "tea",
+	m := &config.Mock{Response: config.Response{StatusCode: 418, Body: "tea",
 		Headers: map[string]string{"Content-Type": "text/tea", "X-B": "2", "X-A": "1\r\nEvil: 1", "Set-Cookie": "a=1",
 			"Content-Length": "99", "Transfer-Encoding": "chunked", "Connection": "close"}}}
 	d.Endpoints[0].Plugins.Mock, d.Endpoints[1].Plugins.Mock = m, m
@@ -265,7 +266,7 @@ func TestHeaderUnchecked(t *testing.T) {
 	up := startRecorder(t, says(ok200))
 	d := domainOf("test", up.url(), "GET /a")
 	bad := map[string]string{"Content-Length": "9", "Transfer-Encoding": "chunked", "Connection": "close", "Host": "evil", "X-A": "1"}
-	d.Endpoints[0].Plugins.Header = &catalog.Header{RequestHeaders: bad, ResponseHeaders: bad}
+	d.Endpoints[0].Plugins.Header = &config.Header{RequestHeaders: bad, ResponseHeaders: bad}
 	g := startGateway(t, nil, d)
 	a := g.get(t, "/test/a")
 	if a.body != "ok" || a.Close || a.Header.Get("X-A") != "1" || a.Header.Get("Host") != "" {
@@ -389,7 +390,7 @@ func TestRedirects(t *testing.T) {
 	}
 	// A server that is told the client's Host may take that for its own.
 	d := domainOf("test", up.url()+"/v1", everything...)
-	d.Plugins.HTTPProxy.HostHeader = catalog.HostOfClient
+	d.Plugins.HTTPProxy.HostHeader = config.HostOfClient
 	g.deploy(t, 2, d)
 	location.Store("https://shop.example/v1/b")
 	if a := ask(t, g.addr, "GET /test/a HTTP/1.1\r\nHost: shop.example\r\n\r\n"); a == nil || !strings.Contains(a.raw, "\r\nLOCATION: /test/b\r\n") {
@@ -496,7 +497,7 @@ func TestCookiePaths(t *testing.T) {
 // parsed makes a domain as a node does: of a document. plugins are the members
 // beside HTTP_PROXY; an endpoint is "METHOD /pattern" and, behind a space, the
 // members of its plugins.
-func parsed(t testing.TB, key, url, plugins string, endpoints ...string) *catalog.Domain {
+func parsed(t testing.TB, key, url, plugins string, endpoints ...string) *config.Domain {
 	t.Helper()
 	if plugins != "" {
 		plugins = "," + plugins
@@ -515,9 +516,9 @@ func parsed(t testing.TB, key, url, plugins string, endpoints ...string) *catalo
 	for _, pattern := range order {
 		list = append(list, fmt.Sprintf(`%q:{%s}`, pattern, strings.Join(paths[pattern], ",")))
 	}
-	doc, err := catalog.Parse(fmt.Appendf(nil,
+	doc, err := toast.Parse(fmt.Appendf(nil,
 		`{"swagger":"2.0","info":{"title":"The %s API"},"basePath":"/%s","x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":%q}%s}},"paths":{%s}}`,
-		key, key, url, plugins, strings.Join(list, ",")), catalog.ParseOptions{})
+		key, key, url, plugins, strings.Join(list, ",")), toast.ParseOptions{})
 	if err != nil {
 		t.Fatalf("domain %s: %v", key, err)
 	}

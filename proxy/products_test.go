@@ -16,6 +16,8 @@ import (
 	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/toast"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
 )
@@ -95,9 +97,9 @@ func (q *asked) take() string {
 }
 
 // productOf parses the document of a product.
-func productOf(t testing.TB, text string) *catalog.Domain {
+func productOf(t testing.TB, text string) *config.Domain {
 	t.Helper()
-	doc, err := catalog.Parse([]byte(text), catalog.ParseOptions{})
+	doc, err := toast.Parse([]byte(text), toast.ParseOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,18 +7,18 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/proxy/apierror"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // withPublic gives a domain public URLs.
-func withPublic(t testing.TB, d *catalog.Domain, urls ...string) *catalog.Domain {
+func withPublic(t testing.TB, d *config.Domain, urls ...string) *config.Domain {
 	t.Helper()
 	for _, text := range urls {
 		u, err := url.Parse(text)
 		if err != nil {
 			t.Fatal(err)
 		}
-		d.PublicURLs = append(d.PublicURLs, catalog.PublicURL{Scheme: u.Scheme, Host: u.Host, Path: u.Path})
+		d.PublicURLs = append(d.PublicURLs, config.PublicURL{Scheme: u.Scheme, Host: u.Host, Path: u.Path})
 	}
 	return d
 }

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -27,7 +27,7 @@ func TestPublishUnderLoad(t *testing.T) {
 		served[revision].Add(1)
 		return says(ok200)(c, n, request)
 	})
-	domain := func(revision int) *catalog.Domain {
+	domain := func(revision int) *config.Domain {
 		d := domainOf("test", fmt.Sprintf("%s/r%d", up.url(), revision), "GET /**")
 		d.Endpoints[0].Pattern = fmt.Sprintf("/{r%d}", revision) // so that the ID tells the revision
 		d.Endpoints[0].Plugins.UsageQuota = oneLimit("")
@@ -161,17 +161,17 @@ func (g *gateway) inFlight(key string) int64 { return g.table.Load().domains[key
 func TestPublishBad(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
-	good := func(key string) *catalog.Domain { return domainOf(key, up.url(), "GET /**") }
+	good := func(key string) *config.Domain { return domainOf(key, up.url(), "GET /**") }
 	g := startGateway(t, nil, good("old"))
 
 	acl := good("acl")
-	acl.Plugins.IPACL = &catalog.IPACL{IPList: []catalog.IPIn{{IP: "192.0.2.256"}}}
+	acl.Plugins.IPACL = &config.IPACL{IPList: []config.IPIn{{IP: "192.0.2.256"}}}
 	preAPI := good("preapi")
-	preAPI.Endpoints[0].Plugins.PreAPI = &catalog.PreAPI{Method: "GET", URL: "ftp://h/?key=hunter2"}
+	preAPI.Endpoints[0].Plugins.PreAPI = &config.PreAPI{Method: "GET", URL: "ftp://h/?key=hunter2"}
 	setter := good("setter")
-	setter.Endpoints[0].Plugins.Header = &catalog.Header{RequestHeaders: map[string]string{"X": "1\r\nY: 2"}}
+	setter.Endpoints[0].Plugins.Header = &config.Header{RequestHeaders: map[string]string{"X": "1\r\nY: 2"}}
 	inert := good("inert")
-	inert.Plugins.Maintenance = &catalog.Maintenance{}
+	inert.Plugins.Maintenance = &config.Maintenance{}
 	noServer := good("noserver")
 	noServer.Plugins.HTTPProxy = nil
 	err := g.Publish([]Deployment{

@@ -8,7 +8,8 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/toast"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -339,17 +340,17 @@ func TestTooLargeComesLast(t *testing.T) {
 }
 
 // selfSecured is a domain whose document says which credentials each endpoint needs.
-func selfSecured(t *testing.T, url string, endpoints map[string]string) *catalog.Domain {
+func selfSecured(t *testing.T, url string, endpoints map[string]string) *config.Domain {
 	t.Helper()
 	var paths []string
 	for path, security := range endpoints {
 		paths = append(paths, fmt.Sprintf(`%q:{"get":{"security":%s}}`, path, security))
 	}
-	doc, err := catalog.Parse(fmt.Appendf(nil, `{"openapi":"3.0.3","info":{"title":"t"},"servers":[{"url":"/k"}],
+	doc, err := toast.Parse(fmt.Appendf(nil, `{"openapi":"3.0.3","info":{"title":"t"},"servers":[{"url":"/k"}],
 		"x-toastcloud-apigw":{"security":"document","plugins":{"HTTP_PROXY":{"url":%q},
 			"JWT":{"secretKey":"s","claimHeaders":{"X-User":"sub"},"scopeClaims":["scope","scp","permissions"]},"API_KEY":{}}},
 		"components":{"securitySchemes":{"token":{"type":"http","scheme":"bearer"},"key":{"type":"apiKey","in":"header","name":"X-Api-Key"}}},
-		"paths":{%s}}`, url, strings.Join(paths, ",")), catalog.ParseOptions{})
+		"paths":{%s}}`, url, strings.Join(paths, ",")), toast.ParseOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}

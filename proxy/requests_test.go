@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // TestContinue: leave to send is given only to who asks, and only when the body
@@ -159,11 +159,11 @@ func TestRequestTrailers(t *testing.T) {
 	ordinary := httptest.NewServer(http.HandlerFunc(handler))
 	t.Cleanup(ordinary.Close)
 	http2, _ := serveHTTP2(t, nil, handler)
-	for protocol, url := range map[string]string{catalog.HTTP1: ordinary.URL, catalog.H2C: http2} {
+	for protocol, url := range map[string]string{config.HTTP1: ordinary.URL, config.H2C: http2} {
 		d := domainOf("k", url, everything...)
 		d.Plugins.HTTPProxy.Protocol = protocol
 		for i := range d.Endpoints {
-			d.Endpoints[i].Plugins.Header = &catalog.Header{RequestHeaders: map[string]string{"X-Ours": "us"}}
+			d.Endpoints[i].Plugins.Header = &config.Header{RequestHeaders: map[string]string{"X-Ours": "us"}}
 		}
 		_, _, all := speakers(t, func(*Config) {}, d)
 		for _, s := range all {
@@ -194,7 +194,7 @@ func TestViaVersions(t *testing.T) {
 	ordinary := httptest.NewServer(http.HandlerFunc(handler))
 	t.Cleanup(ordinary.Close)
 	http2, _ := serveHTTP2(t, nil, handler)
-	for protocol, url := range map[string]string{catalog.HTTP1: ordinary.URL, catalog.H2C: http2} {
+	for protocol, url := range map[string]string{config.HTTP1: ordinary.URL, config.H2C: http2} {
 		d := domainOf("k", url, everything...)
 		d.Plugins.HTTPProxy.Protocol = protocol
 		_, plain, all := speakers(t, func(*Config) {}, d)
@@ -207,7 +207,7 @@ func TestViaVersions(t *testing.T) {
 			text, _ := io.ReadAll(a.Body)
 			_ = a.Body.Close()
 			asked := strings.TrimPrefix(s.wants, "HTTP/")
-			responded := map[string]string{catalog.HTTP1: "1.1", catalog.H2C: "2.0"}[protocol]
+			responded := map[string]string{config.HTTP1: "1.1", config.H2C: "2.0"}[protocol]
 			if !strings.HasPrefix(string(text), asked+" tollgate-") || !strings.HasPrefix(a.Header.Get("Via"), responded+" tollgate-") {
 				t.Errorf("%s to %s: asked with Via %q, answered with %q", s.name, protocol, text, a.Header.Get("Via"))
 			}

@@ -23,7 +23,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -79,9 +79,9 @@ func TestHealthChecks(t *testing.T) {
 		return says(ok200)(c, n, request)
 	}
 	up, other := startRecorder(t, how), startRecorder(t, saysName("other", 0))
-	domain := func(key string, urls ...string) *catalog.Domain {
+	domain := func(key string, urls ...string) *config.Domain {
 		d := withTargets(domainOf(key, "", everything...), urls...)
-		d.Plugins.HTTPProxy.HealthCheck = &catalog.HealthCheck{Path: "/healthz?x=1", IntervalSeconds: 1, TimeoutMillis: 60_000}
+		d.Plugins.HTTPProxy.HealthCheck = &config.HealthCheck{Path: "/healthz?x=1", IntervalSeconds: 1, TimeoutMillis: 60_000}
 		return d
 	}
 	var log lockedLines
@@ -136,7 +136,7 @@ func TestChecksStop(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, hangs)
 	d := withTargets(domainOf("test", "", everything...), up.url())
-	d.Plugins.HTTPProxy.HealthCheck = &catalog.HealthCheck{Path: "/", IntervalSeconds: 1, TimeoutMillis: 600_000}
+	d.Plugins.HTTPProxy.HealthCheck = &config.HealthCheck{Path: "/", IntervalSeconds: 1, TimeoutMillis: 600_000}
 	g := startGateway(t, nil, d)
 	eventually(t, "a check is under way", func() bool { return up.open() == 1 })
 	g.deploy(t, 2) // nothing: it would wait for minutes, were the check not cut off
@@ -148,8 +148,8 @@ func TestHostHeader(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
 	target, client := domainOf("target", up.url(), everything...), domainOf("client", up.url(), everything...)
-	target.Plugins.HTTPProxy.HostHeader = catalog.HostOfTarget
-	client.Plugins.HTTPProxy.HostHeader = catalog.HostOfClient
+	target.Plugins.HTTPProxy.HostHeader = config.HostOfTarget
+	client.Plugins.HTTPProxy.HostHeader = config.HostOfClient
 	g := startGateway(t, nil, target, client)
 	for _, tc := range []struct{ request, host string }{
 		{"GET /target/a HTTP/1.1\r\nHost: api.example:8080\r\n\r\n", up.Addr().String()},
@@ -179,7 +179,7 @@ func TestHashedRequests(t *testing.T) {
 		urls = append(urls, startRecorder(t, saysName(fmt.Sprint("t", i), 0)).url())
 	}
 	d := withTargets(domainOf("test", "", everything...), urls...)
-	d.Plugins.HTTPProxy.Balance, d.Plugins.HTTPProxy.HashHeader = catalog.Hash, "X-User"
+	d.Plugins.HTTPProxy.Balance, d.Plugins.HTTPProxy.HashHeader = config.Hash, "X-User"
 	g := startGateway(t, nil, d)
 	at := map[string]bool{}
 	for user := range 30 {
@@ -217,7 +217,7 @@ func TestHashedRequests(t *testing.T) {
 // gone.
 func TestWeightZero(t *testing.T) {
 	t.Parallel()
-	for _, balance := range []string{catalog.LeastRequests, catalog.RoundRobin, catalog.Hash} {
+	for _, balance := range []string{config.LeastRequests, config.RoundRobin, config.Hash} {
 		out, in, gone := named(t, "out"), named(t, "in"), vacant(t)
 		d := withTargets(domainOf("test", "", everything...), out.url(), in.url(), gone.url())
 		d.Plugins.HTTPProxy.Balance, d.Plugins.HTTPProxy.Targets[0].Weight = balance, new(int64)
@@ -245,7 +245,7 @@ func TestExplainTargets(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says("HTTP/1.1 503 X\r\nContent-Length: 0\r\n\r\n"))
 	d := withTargets(domainOf("test", "", everything...), up.url()+"/a", up.url()+"/b", up.url()+"/c")
-	d.Plugins.HTTPProxy.Balance, d.Plugins.HTTPProxy.Targets[2].Weight = catalog.RoundRobin, new(int64(1000))
+	d.Plugins.HTTPProxy.Balance, d.Plugins.HTTPProxy.Targets[2].Weight = config.RoundRobin, new(int64(1000))
 	g := startGateway(t, stopped, d)
 	for range 10 {
 		g.get(t, "/test/x")
@@ -305,7 +305,7 @@ func TestRejectedCountsOnce(t *testing.T) {
 	d := parsed(t, "test", up.url(), `"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":1000,"resetTimeSeconds":60}]}`,
 		`POST /** "PRE_API":{"method":"GET","url":"`+check.url()+`/check"}`)
 	d = withTargets(d, gone.url(), up.url())
-	d.Plugins.HTTPProxy.Balance = catalog.RoundRobin
+	d.Plugins.HTTPProxy.Balance = config.RoundRobin
 	g := startGateway(t, func(c *Config) {
 		c.UpstreamClock, c.BodyBuffer = clock.now, 4<<10
 		c.Quota = quotaFunc(func(string, string) (quota.Verdict, error) {
@@ -376,7 +376,7 @@ func pemOf(kind string, der []byte) string {
 }
 
 // leaf makes a certificate for 127.0.0.1, for servers and clients.
-func (ca *testCA) leaf(t *testing.T, name string) *catalog.ClientCertificate {
+func (ca *testCA) leaf(t *testing.T, name string) *config.ClientCertificate {
 	t.Helper()
 	key, der := issue(t, &x509.Certificate{
 		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: name}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
@@ -387,7 +387,7 @@ func (ca *testCA) leaf(t *testing.T, name string) *catalog.ClientCertificate {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &catalog.ClientCertificate{Certificate: pemOf("CERTIFICATE", der), Key: pemOf("PRIVATE KEY", raw)}
+	return &config.ClientCertificate{Certificate: pemOf("CERTIFICATE", der), Key: pemOf("PRIVATE KEY", raw)}
 }
 
 func (ca *testCA) roots() *x509.CertPool {
@@ -425,7 +425,7 @@ func TestTargetCertificates(t *testing.T) {
 		node  *testCA // what --upstream-ca has
 		url   string
 		ca    *testCA
-		shown *catalog.ClientCertificate
+		shown *config.ClientCertificate
 		want  string // "" is 50200
 	}{
 		{nil, open, own, nil, "nobody"},
@@ -447,7 +447,7 @@ func TestTargetCertificates(t *testing.T) {
 			}
 			d.Plugins.HTTPProxy.ClientCertificate = tc.shown
 			if checked {
-				d.Plugins.HTTPProxy.HealthCheck = &catalog.HealthCheck{Path: "/", IntervalSeconds: 1, TimeoutMillis: 60_000}
+				d.Plugins.HTTPProxy.HealthCheck = &config.HealthCheck{Path: "/", IntervalSeconds: 1, TimeoutMillis: 60_000}
 			}
 			g := startGateway(t, func(c *Config) {
 				if tc.node != nil {
@@ -675,7 +675,7 @@ func TestTargetsDeployedUnderLoad(t *testing.T) {
 			return says(ok200)(c, n, request)
 		})
 	}
-	domain := func(revision int) *catalog.Domain {
+	domain := func(revision int) *config.Domain {
 		d := domainOf("test", "", "GET /**")
 		d.Endpoints[0].Pattern = fmt.Sprintf("/{r%d}", revision) // so that the ID tells the revision
 		d.Endpoints[0].Plugins.UsageQuota = oneLimit("")
@@ -684,9 +684,9 @@ func TestTargetsDeployedUnderLoad(t *testing.T) {
 			urls = append(urls, fmt.Sprintf("%s/r%d", ups[(revision+i)%3].url(), revision))
 		}
 		d = withTargets(d, urls...)
-		d.Plugins.HTTPProxy.Balance = []string{"", catalog.RoundRobin, catalog.Hash}[revision%3]
+		d.Plugins.HTTPProxy.Balance = []string{"", config.RoundRobin, config.Hash}[revision%3]
 		if revision%2 == 0 {
-			d.Plugins.HTTPProxy.HealthCheck = &catalog.HealthCheck{Path: "/check", IntervalSeconds: 1}
+			d.Plugins.HTTPProxy.HealthCheck = &config.HealthCheck{Path: "/check", IntervalSeconds: 1}
 		}
 		return d
 	}

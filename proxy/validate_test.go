@@ -13,14 +13,15 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/plugin"
 	"github.com/tollgate/tollgate/proxy/plugin/schemacheck"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/toast"
 )
 
 // described makes a domain of an OpenAPI document whose paths say what requests must be.
-func described(t testing.TB, key, url, plugins, paths string) *catalog.Domain {
+func described(t testing.TB, key, url, plugins, paths string) *config.Domain {
 	t.Helper()
-	doc, err := catalog.Parse(fmt.Appendf(nil, `{"openapi":"3.0.3","info":{"title":"t"},"servers":[{"url":"/%s"}],
-		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":%q},%s}},"paths":{%s}}`, key, url, plugins, paths), catalog.ParseOptions{Schemas: schemacheck.Check})
+	doc, err := toast.Parse(fmt.Appendf(nil, `{"openapi":"3.0.3","info":{"title":"t"},"servers":[{"url":"/%s"}],
+		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":%q},%s}},"paths":{%s}}`, key, url, plugins, paths), toast.ParseOptions{Schemas: schemacheck.Check})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -142,7 +143,7 @@ func TestValidateTells(t *testing.T) {
 	}
 	for target, want := range map[string]plugin.Decision{"/pets/pets/x": plugin.Rejected, "/pets/pets/7": plugin.Unknown, "/report/pets/x": plugin.Passed} {
 		e := g.Explain(ExplainRequest{Method: "POST", URL: target})
-		i := slices.IndexFunc(e.Plugins, func(f plugin.Finding) bool { return f.Plugins[0] == catalog.PluginValidate })
+		i := slices.IndexFunc(e.Plugins, func(f plugin.Finding) bool { return f.Plugins[0] == config.PluginValidate })
 		if i < 0 || e.Plugins[i].Decision != want || want != plugin.Unknown && !strings.Contains(e.Plugins[i].Reason, clientError) {
 			t.Errorf("%s: %+v, want %s", target, e.Plugins, want)
 		}

@@ -19,7 +19,7 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest/process"
 	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config/source"
 )
 
 var durationFlag = flag.Duration("soak.duration", 5*time.Second, "how long the calls go on")
@@ -100,8 +100,8 @@ func (s *soak) deploy(ctx context.Context, origins []string, turn int) error {
 		operation := object{"responses": object{"200": object{"description": "ok"}}}
 		raw, err := json.Marshal(object{
 			"swagger": "2.0", "info": object{"title": key, "version": fmt.Sprint(turn)}, "basePath": "/" + key, "schemes": []string{"https"},
-			"paths":           object{"/**": object{"get": operation, "post": operation}},
-			catalog.Extension: object{"plugins": more},
+			"paths":          object{"/**": object{"get": operation, "post": operation}},
+			source.Extension: object{"plugins": more},
 		})
 		if err != nil {
 			return err

@@ -6,7 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // ContentType is the content type of the default error format.
@@ -21,7 +21,7 @@ type Error struct {
 	// Message is the result message without its code prefix.
 	Message string
 	// Details optionally lists individual problems.
-	Details []catalog.Problem
+	Details []config.Problem
 }
 
 // New returns an Error without details.
@@ -40,8 +40,8 @@ func (e *Error) JSON() []byte {
 		IsSuccessful  bool   `json:"isSuccessful"`
 	}
 	b, err := json.Marshal(struct {
-		Header header            `json:"header"`
-		Errors []catalog.Problem `json:"errors,omitempty"`
+		Header header           `json:"header"`
+		Errors []config.Problem `json:"errors,omitempty"`
 	}{header{e.Code, e.Error(), false}, e.Details})
 	if err != nil { // strings and ints only: cannot happen
 		panic(err)

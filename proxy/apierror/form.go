@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // Form is an API's error format, as configured by the ERRORS plugin. A nil Form leaves errors unchanged. It is
@@ -39,7 +39,7 @@ var (
 const problem = `{"type":"about:blank","title":"{title}","status":"{status}","detail":"{message}","code":"{code}","requestId":"{requestId}"}`
 
 // NewForm compiles an API's error format. from may be nil.
-func NewForm(from *catalog.Errors) (f *Form, err error) {
+func NewForm(from *config.Errors) (f *Form, err error) {
 	if from == nil {
 		return nil, nil
 	}
@@ -47,10 +47,10 @@ func NewForm(from *catalog.Errors) (f *Form, err error) {
 	switch {
 	case from.Body != nil:
 		f.contentType = ownType
-		f.pieces, err = cut(from.Body, catalog.ErrorValues)
-	case from.Format == catalog.ErrorsProblem:
+		f.pieces, err = cut(from.Body, config.ErrorValues)
+	case from.Format == config.ErrorsProblem:
 		f.contentType = problemType
-		f.pieces, err = cut([]byte(problem), append([]string{title}, catalog.ErrorValues...))
+		f.pieces, err = cut([]byte(problem), append([]string{title}, config.ErrorValues...))
 	}
 	return f, err
 }

@@ -9,7 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	_ "github.com/tollgate/tollgate/store/testutil/seeded"
 )
 
@@ -60,7 +60,7 @@ func compare(t interface{ Fatalf(string, ...any) }, template, message, id string
 	if err != nil {
 		t.Fatalf("%s: %v", template, err)
 	}
-	form, err := NewForm(&catalog.Errors{Body: json.RawMessage(template), Statuses: map[int]int{20004: 429}})
+	form, err := NewForm(&config.Errors{Body: json.RawMessage(template), Statuses: map[int]int{20004: 429}})
 	if err != nil {
 		t.Fatalf("%s: %v", template, err)
 	}
@@ -102,7 +102,7 @@ func FuzzForm(f *testing.F) {
 
 // TestProblem: RFC 9457 names the members.
 func TestProblem(t *testing.T) {
-	form, err := NewForm(&catalog.Errors{Format: catalog.ErrorsProblem, Statuses: map[int]int{20004: 429, 40300: 499}})
+	form, err := NewForm(&config.Errors{Format: config.ErrorsProblem, Statuses: map[int]int{20004: 429, 40300: 499}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 	"github.com/tollgate/tollgate/proxy/server/subnet"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // access authenticates requests to an endpoint that has OpenAPI security requirements. It replaces the API_KEY,
@@ -27,27 +27,27 @@ type access struct {
 
 // way is one alternative set of credentials. A client must satisfy one alternative completely.
 type way struct {
-	catalog.Way
+	config.Way
 	// missingScope is the challenge for a token that lacks the required scopes (RFC 6750 3.1).
 	missingScope []byte
 }
 
 // authentication returns the API-level step at the given index of order, adapted to the endpoint's security
 // requirements.
-func (d *Domain) authentication(slot int, e *catalog.Endpoint) Step {
+func (d *Domain) authentication(slot int, e *config.Endpoint) Step {
 	plugins := order[slot].plugins
 	switch {
 	case e.Access == nil:
-	case plugins[0] == catalog.PluginAPIKey || plugins[0] == catalog.PluginHMAC:
+	case plugins[0] == config.PluginAPIKey || plugins[0] == config.PluginHMAC:
 		return nil
-	case plugins[0] == catalog.PluginJWT:
+	case plugins[0] == config.PluginJWT:
 		token, _ := d.shared[slot].(*jwtAuth)
 		return newAccess(d.from.Key, e.Access, d.keys, token)
 	}
 	return d.shared[slot]
 }
 
-func newAccess(domain string, from *catalog.Access, keys *apiKey, token *jwtAuth) *access {
+func newAccess(domain string, from *config.Access, keys *apiKey, token *jwtAuth) *access {
 	a := &access{keys: keys, token: token, optional: from.Optional}
 	for _, w := range from.Ways {
 		own := way{Way: w}
@@ -97,7 +97,7 @@ func (a *access) check(c *Exchange, wait bool) (key, token outcome) {
 	case a.asksKey:
 		value, _ := c.Request.Fields.Value(a.keys.header)
 		err := a.keys.check(c)
-		key = takeOutcome(c, catalog.PluginAPIKey, len(value) > 0, err)
+		key = takeOutcome(c, config.PluginAPIKey, len(value) > 0, err)
 	case a.keys != nil:
 		a.keys.hide(c)
 	}
@@ -105,7 +105,7 @@ func (a *access) check(c *Exchange, wait bool) (key, token outcome) {
 	switch {
 	case a.asksToken || mayReplace:
 		value, one := a.token.from.token(c.Request.Fields)
-		token = takeOutcome(c, catalog.PluginJWT, len(value) > 0 || !one, a.token.admit(c, wait))
+		token = takeOutcome(c, config.PluginJWT, len(value) > 0 || !one, a.token.admit(c, wait))
 	case a.token != nil:
 		a.token.hide(c)
 	}
@@ -137,7 +137,7 @@ func (a *access) decide(c *Exchange, key, token *outcome) *outcome {
 		case w.Key && key.rejected != nil:
 			o = key
 		case len(w.Scopes) > 0 && slices.ContainsFunc(w.Scopes, func(s string) bool { return !c.Token.HasScope(s) }):
-			o = &outcome{sent: true, rejected: apierror.ScopeMissing, plugin: catalog.PluginJWT, challenge: w.missingScope}
+			o = &outcome{sent: true, rejected: apierror.ScopeMissing, plugin: config.PluginJWT, challenge: w.missingScope}
 		default:
 			return nil
 		}
@@ -168,7 +168,7 @@ func (a *access) Explain(c *Exchange) Finding {
 	}
 	key, token := a.check(c, false)
 	var said []string
-	if a.asksToken || key.plugin == catalog.PluginJWT {
+	if a.asksToken || key.plugin == config.PluginJWT {
 		said = append(said, a.token.Explain(c).Reason)
 	}
 	if a.asksKey && (c.Consumer == nil || a.keys.isSent(c)) {
@@ -276,7 +276,7 @@ type ipacl struct {
 	list   subnet.List
 }
 
-func buildIPACL(d *catalog.Domain) (Step, error) {
+func buildIPACL(d *config.Domain) (Step, error) {
 	from := d.Plugins.IPACL
 	if from == nil {
 		return nil, nil

@@ -5,15 +5,15 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/proxy/apierror"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 func aclOf(t testing.TB, permit bool, ips ...string) *ipacl {
 	t.Helper()
-	d := &catalog.Domain{}
-	d.Plugins.IPACL = &catalog.IPACL{IsPermit: permit}
+	d := &config.Domain{}
+	d.Plugins.IPACL = &config.IPACL{IsPermit: permit}
 	for _, ip := range ips {
-		d.Plugins.IPACL.IPList = append(d.Plugins.IPACL.IPList, catalog.IPIn{IP: ip})
+		d.Plugins.IPACL.IPList = append(d.Plugins.IPACL.IPList, config.IPIn{IP: ip})
 	}
 	s, err := buildIPACL(d)
 	if err != nil {
@@ -65,7 +65,7 @@ func TestIPACL(t *testing.T) {
 		}
 	}
 	for _, bad := range []string{"", "x", "192.0.2.1/33", "fe80::1%eth0", "::ffff:10.0.0.0/95"} {
-		d := &catalog.Domain{Plugins: catalog.DomainPlugins{IPACL: &catalog.IPACL{IPList: []catalog.IPIn{{IP: bad}}}}}
+		d := &config.Domain{Plugins: config.DomainPlugins{IPACL: &config.IPACL{IPList: []config.IPIn{{IP: bad}}}}}
 		if _, err := buildIPACL(d); err == nil {
 			t.Errorf("%q was accepted", bad)
 		}

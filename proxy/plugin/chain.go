@@ -9,14 +9,15 @@ import (
 	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 	"github.com/tollgate/tollgate/proxy/plugin/schemacheck"
 	"github.com/tollgate/tollgate/proxy/upstream"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/toast"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
 // Domain holds the API-level steps of one deployed API. It is immutable.
 type Domain struct {
 	env  *Env
-	from *catalog.Domain
+	from *config.Domain
 	// shared holds the steps that all endpoints share, indexed like order.
 	shared [len(order)]Step
 	// cors is the CORS step, if any, which runs before routing.
@@ -26,7 +27,7 @@ type Domain struct {
 }
 
 // NewDomain builds the steps that an API's endpoints share.
-func NewDomain(env *Env, from *catalog.Domain) (*Domain, error) {
+func NewDomain(env *Env, from *config.Domain) (*Domain, error) {
 	env.consumers = newConsumers(env, from)
 	d := &Domain{env: env, from: from}
 	for i, p := range order {
@@ -84,7 +85,7 @@ type Chain struct {
 }
 
 // Chain builds the steps of one endpoint.
-func (d *Domain) Chain(e *catalog.Endpoint) (*Chain, error) {
+func (d *Domain) Chain(e *config.Endpoint) (*Chain, error) {
 	ch := &Chain{firstQuota: -1}
 	for i, p := range order {
 		s := d.authentication(i, e)
@@ -203,54 +204,54 @@ func (ch *Chain) runReturners(c *Exchange, i int) {
 var order = [...]stage{
 	// CORS runs before routing, because preflights use OPTIONS without credentials and few APIs have an OPTIONS
 	// endpoint.
-	{[]string{catalog.PluginCORS}, ofDomain(buildCORS), nil},
+	{[]string{config.PluginCORS}, ofDomain(buildCORS), nil},
 	// IPACL is the cheapest check. A denied client doesn't see the maintenance page, use quota or cost a
 	// signature check.
-	{[]string{catalog.PluginIPACL}, ofDomain(buildIPACL), nil},
+	{[]string{config.PluginIPACL}, ofDomain(buildIPACL), nil},
 	// MAINTENANCE follows IPACL, whose rejections are permanent. It precedes the quotas so that requests are
 	// free during maintenance.
-	{[]string{catalog.PluginMaintenance}, ofDomain(buildMaintenance), nil},
+	{[]string{config.PluginMaintenance}, ofDomain(buildMaintenance), nil},
 	// These quotas precede authentication, as in the TOAST gateway, so guessing keys uses up quota. API and
 	// endpoint quotas form one step because they are decided together.
-	{[]string{catalog.PluginUsageQuota, catalog.PluginEndpointUsageQuota}, nil, buildUsageQuota(quota.BeforeAuth)},
+	{[]string{config.PluginUsageQuota, config.PluginEndpointUsageQuota}, nil, buildUsageQuota(quota.BeforeAuth)},
 	// API_KEY precedes HMAC and JWT so that an unknown key is rejected without a signature check.
-	{[]string{catalog.PluginAPIKey}, buildAPIKey, nil},
+	{[]string{config.PluginAPIKey}, buildAPIKey, nil},
 	// An API uses HMAC or JWT, never both. They precede every step that acts on the client's behalf.
-	{[]string{catalog.PluginHMAC}, buildHMAC, nil},
-	{[]string{catalog.PluginJWT}, buildJWT, nil},
+	{[]string{config.PluginHMAC}, buildHMAC, nil},
+	{[]string{config.PluginJWT}, buildJWT, nil},
 	// These quotas follow authentication, because they count per authenticated client or only count valid
 	// requests.
-	{[]string{catalog.PluginUsageQuota, catalog.PluginEndpointUsageQuota}, nil, buildUsageQuota(quota.AfterAuth)},
+	{[]string{config.PluginUsageQuota, config.PluginEndpointUsageQuota}, nil, buildUsageQuota(quota.AfterAuth)},
 	// FORWARD_AUTH follows the cheaper checks that need no other server. It precedes PRE_API, whose server
 	// should only see authorized clients.
-	{[]string{catalog.PluginForwardAuth}, buildForwardAuth, buildEndpointForwardAuth},
+	{[]string{config.PluginForwardAuth}, buildForwardAuth, buildEndpointForwardAuth},
 	// PRE_API follows authentication because it can also reject requests. It precedes HEADER, because the Pre
 	// API receives the client's headers and HEADER is meant for the backend.
-	{[]string{catalog.PluginPreAPI}, nil, buildPreAPI},
+	{[]string{config.PluginPreAPI}, nil, buildPreAPI},
 	// VALIDATE follows authentication because it reads bodies and its errors reveal parts of the spec. It
 	// precedes any step that modifies the request, so that it checks what the client sent, and MOCK, so that a
 	// mocked endpoint rejects the same requests as the real one.
-	{[]string{catalog.PluginValidate}, nil, buildValidate},
+	{[]string{config.PluginValidate}, nil, buildValidate},
 	// URI_REWRITE follows all access checks, so that rejected clients never see the error from a broken rule.
-	{[]string{catalog.PluginURIRewrite}, buildDomainRewrite, buildEndpointRewrite},
+	{[]string{config.PluginURIRewrite}, buildDomainRewrite, buildEndpointRewrite},
 	// HEADER is the last step to modify the request. It precedes MOCK and HTTP_PROXY because it also modifies
 	// their responses.
-	{[]string{catalog.PluginHeader}, nil, buildHeader},
+	{[]string{config.PluginHeader}, nil, buildHeader},
 	// MOCK follows quotas and authentication, so that a mocked endpoint rejects the same clients as the real
 	// one.
-	{[]string{catalog.PluginMock}, nil, buildMock},
+	{[]string{config.PluginMock}, nil, buildMock},
 	// CONCURRENCY comes right before the backend, so that a request only holds a slot while it is using the
 	// backend.
-	{[]string{catalog.PluginConcurrency}, nil, buildConcurrency},
+	{[]string{config.PluginConcurrency}, nil, buildConcurrency},
 	// HTTP_PROXY comes last because it always responds. It is the only step that always needs the request body.
-	{[]string{catalog.PluginHTTPProxy}, buildHTTPProxy, buildOwnProxy},
+	{[]string{config.PluginHTTPProxy}, buildHTTPProxy, buildOwnProxy},
 }
 
 // firstAfterAuth is the index in order of the first step after authentication and its quotas.
-var firstAfterAuth = slices.IndexFunc(order[:], func(p stage) bool { return p.plugins[0] == catalog.PluginForwardAuth })
+var firstAfterAuth = slices.IndexFunc(order[:], func(p stage) bool { return p.plugins[0] == config.PluginForwardAuth })
 
 // firstOfBackend is the index in order of the first step that only runs for requests that need a backend.
-var firstOfBackend = slices.IndexFunc(order[:], func(p stage) bool { return p.plugins[0] == catalog.PluginConcurrency })
+var firstOfBackend = slices.IndexFunc(order[:], func(p stage) bool { return p.plugins[0] == config.PluginConcurrency })
 
 // Order returns the plugin names of each step in execution order. Quotas appear twice, before and after
 // authentication.
@@ -267,14 +268,14 @@ func Order() [][]string {
 type stage struct {
 	plugins []string
 	// domain builds the step that all endpoints share. It runs once per API.
-	domain func(env *Env, d *catalog.Domain) (Step, error)
+	domain func(env *Env, d *config.Domain) (Step, error)
 	// endpoint builds the step of one endpoint.
-	endpoint func(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, error)
+	endpoint func(env *Env, d *config.Domain, e *config.Endpoint) (Step, error)
 }
 
 // ofDomain adapts a builder that doesn't need the Env.
-func ofDomain(build func(*catalog.Domain) (Step, error)) func(*Env, *catalog.Domain) (Step, error) {
-	return func(_ *Env, d *catalog.Domain) (Step, error) { return build(d) }
+func ofDomain(build func(*config.Domain) (Step, error)) func(*Env, *config.Domain) (Step, error) {
+	return func(_ *Env, d *config.Domain) (Step, error) { return build(d) }
 }
 
 // Env provides the gateway services that one API's steps depend on.
@@ -301,11 +302,11 @@ type Env struct {
 	Tokens *jwtauth.Cache
 
 	// Providers returns an identity provider's keys. It is only called while the API is being built.
-	Providers func(*catalog.Provider) (jwtauth.Keys, error)
+	Providers func(*config.Provider) (jwtauth.Keys, error)
 
 	// Servers returns the target group for an HTTP_PROXY plugin, and equal configurations share a Group. It is
 	// only called while the API is being built. Upstream observes backend requests.
-	Servers  func(*catalog.HTTPProxy) (*upstream.Group, error)
+	Servers  func(*config.HTTPProxy) (*upstream.Group, error)
 	Upstream Observer
 	// Retries limits concurrent retries.
 	Retries *Retries
@@ -426,7 +427,7 @@ func Shown(name, value string) string {
 	lower := strings.ToLower(name)
 	for _, word := range [...]string{"auth", "cookie", "token", "key", "secret", "password", "credential", "signature", "session"} {
 		if strings.Contains(lower, word) {
-			return catalog.SecretPlaceholder
+			return toast.SecretPlaceholder
 		}
 	}
 	return value

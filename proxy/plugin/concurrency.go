@@ -10,7 +10,7 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/upstream"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
 )
@@ -47,9 +47,9 @@ type concurrency struct {
 	waits bool
 }
 
-func buildConcurrency(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, error) {
+func buildConcurrency(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
 	p := &concurrency{slots: env.Slots, observer: env.Running, shadowed: env.Shadowed}
-	mine := catalog.Domain{Plugins: d.Plugins, Endpoints: []catalog.Endpoint{*e}}
+	mine := config.Domain{Plugins: d.Plugins, Endpoints: []config.Endpoint{*e}}
 	for _, c := range mine.AllLimits() {
 		if !c.InFlight {
 			continue

@@ -9,6 +9,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -40,7 +41,7 @@ type Product struct {
 }
 
 // ProductOf extracts a Product from its definition.
-func ProductOf(d *catalog.Domain) Product {
+func ProductOf(d *config.Domain) Product {
 	of := d.Product
 	limits := d.AllLimits()
 	p := Product{Key: d.Key, Issuer: of.Issuer, Claim: of.Claim, PassLabels: of.PassLabels, QuotaClaims: quotaClaims(limits)}
@@ -86,7 +87,7 @@ type consumers struct {
 // consumerClaim names a claim in one issuer's tokens.
 type consumerClaim struct{ issuer, name string }
 
-func newConsumers(env *Env, d *catalog.Domain) *consumers {
+func newConsumers(env *Env, d *config.Domain) *consumers {
 	s := &consumers{keys: env.Keys, domain: d.Key, products: map[string]*product{}}
 	for _, from := range env.Products {
 		p := &product{Product: from}
@@ -264,12 +265,12 @@ type apiKey struct {
 	header []byte
 }
 
-func buildAPIKey(env *Env, d *catalog.Domain) (Step, error) {
+func buildAPIKey(env *Env, d *config.Domain) (Step, error) {
 	from := d.Plugins.APIKey
 	if from == nil {
 		return nil, nil
 	}
-	k := &apiKey{consumers: env.consumers, header: []byte(catalog.DefaultAPIKeyHeader)}
+	k := &apiKey{consumers: env.consumers, header: []byte(config.DefaultAPIKeyHeader)}
 	if from.Header != "" {
 		k.header = []byte(from.Header)
 	}

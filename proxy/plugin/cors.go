@@ -12,7 +12,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/httpreq"
 	"github.com/tollgate/tollgate/proxy/upstream"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // cors implements the CORS plugin (Fetch standard, 3.3). It responds to preflight requests and tells browsers
@@ -50,7 +50,7 @@ func (l *allowList) has(name []byte) bool {
 	return ok || l.any
 }
 
-func buildCORS(d *catalog.Domain) (Step, error) {
+func buildCORS(d *config.Domain) (Step, error) {
 	from := d.Plugins.CORS
 	if from == nil {
 		return nil, nil

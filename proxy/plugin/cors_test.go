@@ -7,21 +7,21 @@ import (
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/httpreq"
 	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // FuzzPreflight: a domain that allows everything repeats all requested headers and methods if
 // they are tokens. A domain with lists allows only what is in the lists.
 func FuzzPreflight(f *testing.F) {
-	build := func(c catalog.CORS) *cors {
-		s, err := buildCORS(&catalog.Domain{Plugins: catalog.DomainPlugins{CORS: &c}})
+	build := func(c config.CORS) *cors {
+		s, err := buildCORS(&config.Domain{Plugins: config.DomainPlugins{CORS: &c}})
 		if err != nil {
 			f.Fatal(err)
 		}
 		return s.(*cors)
 	}
-	any := build(catalog.CORS{AllowedOrigins: []string{"*"}, AllowedMethods: []string{"*"}, AllowedHeaders: []string{"*"}})
-	list := build(catalog.CORS{AllowedOrigins: []string{"https://a.example"}, AllowedHeaders: []string{"X-A", "Content-Type"}})
+	any := build(config.CORS{AllowedOrigins: []string{"*"}, AllowedMethods: []string{"*"}, AllowedHeaders: []string{"*"}})
+	list := build(config.CORS{AllowedOrigins: []string{"https://a.example"}, AllowedHeaders: []string{"X-A", "Content-Type"}})
 	f.Add("https://a.example", "GET", "x-a, Content-Type")
 	f.Add("null", "G T", ",,a\t,b;c")
 	f.Add("https://a.example", "POST", strings.Repeat("x", 300))

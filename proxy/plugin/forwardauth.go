@@ -13,7 +13,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/upstream"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // forwardAuthTimeout limits the auth service's response time.
@@ -32,10 +32,10 @@ type forwardAuth struct {
 
 // buildForwardAuth builds the API-level step. If only individual endpoints use the plugin, this step just
 // strips the trusted headers.
-func buildForwardAuth(env *Env, d *catalog.Domain) (Step, error) {
+func buildForwardAuth(env *Env, d *config.Domain) (Step, error) {
 	seen := map[string]bool{}
 	env.trusted = nil
-	trust := func(f *catalog.ForwardAuth) {
+	trust := func(f *config.ForwardAuth) {
 		if f == nil {
 			return
 		}
@@ -56,14 +56,14 @@ func buildForwardAuth(env *Env, d *catalog.Domain) (Step, error) {
 	return newForwardAuth(env, d.Plugins.ForwardAuth)
 }
 
-func buildEndpointForwardAuth(env *Env, _ *catalog.Domain, e *catalog.Endpoint) (Step, error) {
+func buildEndpointForwardAuth(env *Env, _ *config.Domain, e *config.Endpoint) (Step, error) {
 	if e.Plugins.ForwardAuth == nil {
 		return nil, nil
 	}
 	return newForwardAuth(env, e.Plugins.ForwardAuth)
 }
 
-func newForwardAuth(env *Env, from *catalog.ForwardAuth) (Step, error) {
+func newForwardAuth(env *Env, from *config.ForwardAuth) (Step, error) {
 	f := &forwardAuth{trusted: env.trusted}
 	if from == nil || !from.Asks() {
 		return f, nil
@@ -72,7 +72,7 @@ func newForwardAuth(env *Env, from *catalog.ForwardAuth) (Step, error) {
 		f.pass = append(f.pass, []byte(name))
 	}
 	var err error
-	f.decisionServer, err = newDecisionServer(env, catalog.PluginForwardAuth, "GET", from.URL, forwardAuthTimeout)
+	f.decisionServer, err = newDecisionServer(env, config.PluginForwardAuth, "GET", from.URL, forwardAuthTimeout)
 	return f, err
 }
 
@@ -162,16 +162,16 @@ func (f *forwardAuth) Explain(c *Exchange) Finding {
 // preAPI implements the PRE_API plugin, which asks another server whether to forward the request.
 type preAPI struct{ *decisionServer }
 
-func buildPreAPI(env *Env, _ *catalog.Domain, e *catalog.Endpoint) (Step, error) {
+func buildPreAPI(env *Env, _ *config.Domain, e *config.Endpoint) (Step, error) {
 	from := e.Plugins.PreAPI
 	if from == nil {
 		return nil, nil
 	}
-	timeout := catalog.DefaultPreAPITimeout
+	timeout := config.DefaultPreAPITimeout
 	if from.TimeoutMillis > 0 {
 		timeout = time.Duration(from.TimeoutMillis) * time.Millisecond
 	}
-	s, err := newDecisionServer(env, catalog.PluginPreAPI, from.Method, from.URL, timeout)
+	s, err := newDecisionServer(env, config.PluginPreAPI, from.Method, from.URL, timeout)
 	if err != nil {
 		return nil, err
 	}

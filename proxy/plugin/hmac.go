@@ -8,7 +8,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/hmacsign"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // hmacAuth implements the HMAC plugin, which requires a signature over the request line and a timestamp. The
@@ -31,7 +31,7 @@ var hmacRejections = [...]*apierror.Sealed{
 	hmacsign.Invalid:            apierror.HMACInvalid,
 }
 
-func buildHMAC(env *Env, d *catalog.Domain) (Step, error) {
+func buildHMAC(env *Env, d *config.Domain) (Step, error) {
 	h := d.Plugins.HMAC
 	if h == nil {
 		return nil, nil

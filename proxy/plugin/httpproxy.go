@@ -11,7 +11,7 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/upstream"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // Observer receives the results of requests to backends, Pre APIs and auth services. It must be safe for
@@ -51,7 +51,7 @@ type httpProxy struct {
 
 // buildOwnProxy builds a separate step for an endpoint that overrides HTTP_PROXY or reads its cost from a
 // response header.
-func buildOwnProxy(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, error) {
+func buildOwnProxy(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
 	cost := e.Plugins.UsageCost
 	settles := cost != nil && cost.SettleHeader != ""
 	if !settles && e.Plugins.HTTPProxy == nil {
@@ -87,25 +87,25 @@ func (p *httpProxy) settleRequest(c *Exchange) {
 // maxSettled is the highest cost that a response may report, in units.
 const maxSettled = 1_000_000_000_000
 
-func buildHTTPProxy(env *Env, d *catalog.Domain) (Step, error) {
+func buildHTTPProxy(env *Env, d *config.Domain) (Step, error) {
 	return newHTTPProxy(env, d.Plugins.HTTPProxy)
 }
 
-func newHTTPProxy(env *Env, from *catalog.HTTPProxy) (*httpProxy, error) {
+func newHTTPProxy(env *Env, from *config.HTTPProxy) (*httpProxy, error) {
 	servers, err := env.Servers(from)
 	if err != nil {
 		return nil, err
 	}
 	p := &httpProxy{
 		servers: servers, observer: env.Upstream,
-		hash: from.Balance == catalog.Hash, clientHost: from.HostHeader == catalog.HostOfClient,
+		hash: from.Balance == config.Hash, clientHost: from.HostHeader == config.HostOfClient,
 		rule: from.Balance, timeout: time.Duration(from.TimeoutMillis) * time.Millisecond, retry: newRetry(env, from),
 	}
 	if from.RewritesRedirects() {
 		p.redirects = &redirects{env.Serves, env.Mounted}
 	}
 	if p.rule == "" {
-		p.rule = catalog.LeastRequests
+		p.rule = config.LeastRequests
 	}
 	if p.hash && from.HashHeader != "" {
 		p.header = []byte(from.HashHeader)
@@ -183,7 +183,7 @@ func (p *httpProxy) Serve(c *Exchange) (responded bool, err error) {
 
 // send forwards the request. It only resends it if the backend had closed an idle connection.
 func (p *httpProxy) send(c *Exchange) error {
-	span := c.beginSpan(catalog.PluginHTTPProxy, &c.Upstream)
+	span := c.beginSpan(config.PluginHTTPProxy, &c.Upstream)
 	again, err := p.servers.Do(&c.Upstream, &c.Response, p.key(c))
 	if failed, ok := err.(*upstream.Error); c.accounts != nil && !(ok && failed.Unsent) {
 		c.accounts.bill.reached = true
@@ -290,10 +290,10 @@ type retry struct {
 	bound *Retries
 }
 
-func newRetry(env *Env, from *catalog.HTTPProxy) retry {
+func newRetry(env *Env, from *config.HTTPProxy) retry {
 	r := retry{times: from.Retries, on: from.RetryOn, bound: env.Retries}
 	if r.on == nil {
-		r.on = catalog.DefaultRetryOn
+		r.on = config.DefaultRetryOn
 	}
 	return r
 }

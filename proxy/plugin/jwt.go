@@ -10,7 +10,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // jwtAuth implements the JWT plugin, which requires a token signed with the API's secret or an identity
@@ -40,7 +40,7 @@ var jwtRejections = [...]*apierror.Sealed{
 	jwtauth.NoKeys:             apierror.JWTNoKeys,
 }
 
-func buildJWT(env *Env, d *catalog.Domain) (Step, error) {
+func buildJWT(env *Env, d *config.Domain) (Step, error) {
 	from := d.Plugins.JWT
 	if from == nil {
 		return nil, nil
@@ -94,7 +94,7 @@ func (j *jwtAuth) hide(c *Exchange) {
 func (j *jwtAuth) Serve(c *Exchange) (responded bool, err error) {
 	err = j.admit(c, true)
 	if j.lacksKey(c, err) {
-		c.By, c.Cause, c.Challenge = catalog.PluginAPIKey, nil, j.consumers.authenticate
+		c.By, c.Cause, c.Challenge = config.PluginAPIKey, nil, j.consumers.authenticate
 		return false, apierror.KeyUnknown
 	}
 	return false, err
@@ -184,10 +184,10 @@ type tokenLocation struct {
 
 // placeOf parses the JWT plugin's "from" field.
 func placeOf(from string) tokenLocation {
-	if name, ok := strings.CutPrefix(from, catalog.TokenInCookie); ok {
+	if name, ok := strings.CutPrefix(from, config.TokenInCookie); ok {
 		return tokenLocation{[]byte(name), true}
 	}
-	name := strings.TrimPrefix(from, catalog.TokenInHeader)
+	name := strings.TrimPrefix(from, config.TokenInHeader)
 	if strings.EqualFold(name, "Authorization") {
 		name = ""
 	}

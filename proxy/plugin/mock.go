@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/tollgate/tollgate/proxy/header"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // mock implements the MOCK plugin, which returns a fixed response instead of calling the backend.
@@ -15,7 +15,7 @@ type mock struct {
 	body    []byte
 }
 
-func buildMock(_ *Env, _ *catalog.Domain, e *catalog.Endpoint) (Step, error) {
+func buildMock(_ *Env, _ *config.Domain, e *config.Endpoint) (Step, error) {
 	m := e.Plugins.Mock
 	if m == nil {
 		return nil, nil
@@ -23,7 +23,7 @@ func buildMock(_ *Env, _ *catalog.Domain, e *catalog.Endpoint) (Step, error) {
 	return newMock(&m.Response), nil
 }
 
-func newMock(r *catalog.Response) *mock {
+func newMock(r *config.Response) *mock {
 	m := &mock{status: r.StatusCode, body: []byte(r.Body)}
 	for name, value := range r.Headers {
 		// The gateway sets Content-Length and the hop-by-hop headers itself.
@@ -55,7 +55,7 @@ func (m *mock) Explain(*Exchange) Finding {
 // maintenance implements the MAINTENANCE plugin, which returns the same response to all of an API's requests.
 type maintenance struct{ *mock }
 
-func buildMaintenance(d *catalog.Domain) (Step, error) {
+func buildMaintenance(d *config.Domain) (Step, error) {
 	m := d.Plugins.Maintenance
 	if m == nil || !m.IsUse {
 		return nil, nil

@@ -11,7 +11,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/plugin/rewrite"
 	"github.com/tollgate/tollgate/proxy/upstream"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // headers implements the HEADER plugin, which sets headers on backend requests and on backend and mock
@@ -29,7 +29,7 @@ type headers struct {
 	response [][2][]byte
 }
 
-func buildHeader(_ *Env, _ *catalog.Domain, e *catalog.Endpoint) (Step, error) {
+func buildHeader(_ *Env, _ *config.Domain, e *config.Endpoint) (Step, error) {
 	from := e.Plugins.Header
 	if from == nil {
 		return nil, nil
@@ -106,20 +106,20 @@ func (h *headers) Explain(c *Exchange) Finding {
 // uriRewrite implements the URI_REWRITE plugin, which rewrites the path sent to the backend.
 type uriRewrite struct {
 	rule *rewrite.Rewrite
-	from *catalog.URIRewrite
+	from *config.URIRewrite
 }
 
-func buildDomainRewrite(_ *Env, d *catalog.Domain) (Step, error) {
+func buildDomainRewrite(_ *Env, d *config.Domain) (Step, error) {
 	return newURIRewrite(d.Plugins.URIRewrite)
 }
 
-func buildEndpointRewrite(_ *Env, _ *catalog.Domain, e *catalog.Endpoint) (Step, error) {
+func buildEndpointRewrite(_ *Env, _ *config.Domain, e *config.Endpoint) (Step, error) {
 	return newURIRewrite(e.Plugins.URIRewrite)
 }
 
 // newURIRewrite never fails. For compatibility with the TOAST gateway's error codes, an invalid rule is
 // deployed anyway and rejects the requests that use it.
-func newURIRewrite(from *catalog.URIRewrite) (Step, error) {
+func newURIRewrite(from *config.URIRewrite) (Step, error) {
 	if from == nil {
 		return nil, nil
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/plugin/jsonscan"
 	"github.com/tollgate/tollgate/proxy/upstream"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -22,7 +22,7 @@ type Bodies interface {
 
 // usageCost implements the USAGE_COST plugin for costs that depend on the request or response body.
 type usageCost struct {
-	from *catalog.UsageCost
+	from *config.UsageCost
 	// request and response specify the values to extract from each body. A nil spec means that the body is not
 	// read.
 	request, response *jsonscan.Spec
@@ -33,7 +33,7 @@ type usageCost struct {
 }
 
 // newUsageCost returns nil if the cost does not depend on a body.
-func newUsageCost(env *Env, from *catalog.UsageCost) *usageCost {
+func newUsageCost(env *Env, from *config.UsageCost) *usageCost {
 	if from == nil || !from.ReadsBody() && from.SettleFrom == nil {
 		return nil
 	}
@@ -49,14 +49,14 @@ func newUsageCost(env *Env, from *catalog.UsageCost) *usageCost {
 		var numbers [][]string
 		for _, s := range from.SettleFrom {
 			numbers = append(numbers, s.At)
-			u.weights = append(u.weights, weightOf(s.Weight, catalog.One))
+			u.weights = append(u.weights, weightOf(s.Weight, config.One))
 		}
 		u.response = jsonscan.NewSpec(numbers, "")
 	}
 	return u
 }
 
-func weightOf(d *catalog.Decimal, otherwise catalog.Decimal) jsonscan.Weight {
+func weightOf(d *config.Decimal, otherwise config.Decimal) jsonscan.Weight {
 	if d == nil {
 		return jsonscan.Weight(otherwise)
 	}
@@ -84,7 +84,7 @@ type bill struct {
 
 func factorOf(model jsonscan.Weight) jsonscan.Weight {
 	if model == 0 {
-		return jsonscan.Weight(catalog.One)
+		return jsonscan.Weight(config.One)
 	}
 	return model
 }
@@ -208,11 +208,11 @@ func (w *scanWriter) Write(p []byte) (int, error) {
 // reserve returns the cost that the request body asks for.
 func (u *usageCost) reserve(r *jsonscan.Reader, length int, model jsonscan.Weight) int64 {
 	var sum jsonscan.Sum
-	requested, weight := jsonscan.Whole(u.from.Units), jsonscan.Weight(catalog.One)
+	requested, weight := jsonscan.Whole(u.from.Units), jsonscan.Weight(config.One)
 	found := false
 	for i := range u.from.UnitsFrom {
 		if n, ok := r.Number(i); ok && n.IsWhole() && (!found || n > requested) {
-			requested, weight, found = n, weightOf(u.from.UnitsWeight, catalog.One), true
+			requested, weight, found = n, weightOf(u.from.UnitsWeight, config.One), true
 		}
 	}
 	sum.Add(requested, weight)

@@ -9,7 +9,8 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/proxy/apierror"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/toast"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -54,9 +55,9 @@ type usageQuota struct {
 }
 
 // buildUsageQuota returns the builder for one stage. It builds no step if no limit can apply at that stage.
-func buildUsageQuota(stage quota.Stage) func(*Env, *catalog.Domain, *catalog.Endpoint) (Step, error) {
-	return func(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, error) {
-		mine := catalog.Domain{Plugins: d.Plugins, Endpoints: []catalog.Endpoint{*e}}
+func buildUsageQuota(stage quota.Stage) func(*Env, *config.Domain, *config.Endpoint) (Step, error) {
+	return func(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
+		mine := config.Domain{Plugins: d.Plugins, Endpoints: []config.Endpoint{*e}}
 		q := &usageQuota{
 			quota: env.Quota, request: quota.Request{Stage: stage},
 			admit: d.AdmitsUndecided(e), admitted: env.Admitted, shadowed: env.Shadowed, rejected: env.OverQuota,
@@ -81,7 +82,7 @@ func buildUsageQuota(stage quota.Stage) func(*Env, *catalog.Domain, *catalog.End
 		if len(q.limits) == 0 && (stage == quota.BeforeAuth || !counts) {
 			return nil, nil
 		}
-		for _, of := range []*catalog.UsageQuota{d.Plugins.UsageQuota, e.Plugins.UsageQuota} {
+		for _, of := range []*config.UsageQuota{d.Plugins.UsageQuota, e.Plugins.UsageQuota} {
 			q.headers = q.headers || of != nil && of.Headers
 		}
 		q.ofDomain = d.Plugins.UsageQuota != nil && len(d.Plugins.UsageQuota.Beans) > 0
@@ -162,9 +163,9 @@ func (q *usageQuota) take(c *Exchange, withAPI bool) (admitted bool, err error) 
 		c.RetryAfter = wholeSeconds(v.RetryAfter)
 		switch c.Level = v.Level; c.Level {
 		case quota.OfEndpoint:
-			c.By = catalog.PluginEndpointUsageQuota
+			c.By = config.PluginEndpointUsageQuota
 		case quota.OfProduct:
-			c.By = catalog.PluginUsageQuota
+			c.By = config.PluginUsageQuota
 		}
 		q.rejected(c.ProductKey(), v.Level)
 		return false, apierror.QuotaExceeded
@@ -218,7 +219,7 @@ func wholeSeconds(d time.Duration) int64 {
 }
 
 // claimNames returns the claims needed for quotas and for identifying consumers.
-func claimNames(d *catalog.Domain, s *consumers) []string {
+func claimNames(d *config.Domain, s *consumers) []string {
 	names := append(s.claimNames(), quotaClaims(d.AllLimits())...)
 	slices.Sort(names)
 	return slices.Compact(names)
@@ -523,7 +524,7 @@ func (w quotaCaller) shown(by quota.By) string {
 	case len(value) == 0:
 		return "none: it shares a counter with others that have none"
 	case header:
-		return catalog.SecretPlaceholder
+		return toast.SecretPlaceholder
 	case by == quota.ByIP:
 		return w.request.callerAddress()
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/plugin/schemacheck"
 	"github.com/tollgate/tollgate/proxy/upstream"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // InvalidRequests observes requests that don't match the OpenAPI document. It must be safe for concurrent use.
@@ -33,7 +33,7 @@ type validate struct {
 	invalid                             InvalidRequests
 }
 
-func buildValidate(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, error) {
+func buildValidate(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
 	from := d.Validate(e)
 	if from == nil || e.Contract == nil {
 		return nil, nil
@@ -51,7 +51,7 @@ func buildValidate(env *Env, d *catalog.Domain, e *catalog.Endpoint) (Step, erro
 	}
 	return &validate{
 		Endpoint: checked, body: from.ChecksBody() && checked.TakesBody(), parameters: from.ChecksParameters(),
-		report: from.Mode == catalog.ValidateReport, passLarge: from.LargeBodies == catalog.LargePass,
+		report: from.Mode == config.ValidateReport, passLarge: from.LargeBodies == config.LargePass,
 		room: env.BodyBuffer, endpoint: e.ID(), invalid: env.Invalid,
 	}, nil
 }

@@ -139,7 +139,7 @@ const (
 // Concurrency limits in-flight requests, for the CONCURRENCY plugin or a product.
 type Concurrency struct {
 	// These limits and the quota limits at the same level may total at most MaxQuotaLimits.
-	RateLimitConfig []ConcurrencyLimit `json:"limits"`
+	Limits []ConcurrencyLimit `json:"limits"`
 	// OnUnavailable is "reject" or "admit", and applies while the cluster cannot decide. An API defaults to
 	// "reject", and an endpoint inherits the API's setting.
 	OnUnavailable string `json:"onUnavailable,omitempty"`
@@ -167,8 +167,8 @@ func (c *Concurrency) limits(endpoint, onUnavailable string) (list []quota.Limit
 	if c.OnUnavailable != "" {
 		onUnavailable = c.OnUnavailable
 	}
-	for i := range c.RateLimitConfig {
-		list = append(list, c.RateLimitConfig[i].Limit(endpoint, onUnavailable))
+	for i := range c.Limits {
+		list = append(list, c.Limits[i].Limit(endpoint, onUnavailable))
 	}
 	return list
 }

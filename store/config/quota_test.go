@@ -31,11 +31,11 @@ func TestConcurrencyLimits(t *testing.T) {
 	d := Domain{
 		Plugins: DomainPlugins{
 			UsageQuota:  &UsageQuota{Beans: []UsageQuotaBean{{MaxUsageQuota: 9, ResetTimeSeconds: 60}}},
-			Concurrency: &Concurrency{RateLimitConfig: []ConcurrencyLimit{{Max: 8, WaitMillis: 2000, By: "consumer", Plans: map[string]uint64{"team": 32}}}, OnUnavailable: "admit"},
+			Concurrency: &Concurrency{Limits: []ConcurrencyLimit{{Max: 8, WaitMillis: 2000, By: "consumer", Plans: map[string]uint64{"team": 32}}}, OnUnavailable: "admit"},
 		},
 		Endpoints: []Endpoint{
-			{Method: "GET", Pattern: "/a", Plugins: EndpointPlugins{Concurrency: &Concurrency{RateLimitConfig: []ConcurrencyLimit{{Max: 1}}}}},
-			{Method: "GET", Pattern: "/b", Plugins: EndpointPlugins{Concurrency: &Concurrency{RateLimitConfig: []ConcurrencyLimit{{Max: 2, Shadow: true}}, OnUnavailable: "reject"}}},
+			{Method: "GET", Pattern: "/a", Plugins: EndpointPlugins{Concurrency: &Concurrency{Limits: []ConcurrencyLimit{{Max: 1}}}}},
+			{Method: "GET", Pattern: "/b", Plugins: EndpointPlugins{Concurrency: &Concurrency{Limits: []ConcurrencyLimit{{Max: 2, Shadow: true}}, OnUnavailable: "reject"}}},
 		},
 	}
 	want := []quota.Limit{

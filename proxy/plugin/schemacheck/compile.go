@@ -14,11 +14,11 @@ import (
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
 
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // Check returns the problems in a list of schemas. It implements ParseOptions.Schemas.
-func Check(schemas []string) []catalog.SchemaFault {
+func Check(schemas []string) []config.SchemaFault {
 	c, faults := compileAll(schemas)
 	return append(faults, c.skipped...)
 }
@@ -29,15 +29,15 @@ type compiler struct {
 	library    *jsonschema.Compiler
 	validators []*validator // indexed by schema number
 	// skipped lists the patterns that are not enforced.
-	skipped []catalog.SchemaFault
+	skipped []config.SchemaFault
 }
 
-func compile(schemas []string) (validators []*validator, faults []catalog.SchemaFault) {
+func compile(schemas []string) (validators []*validator, faults []config.SchemaFault) {
 	c, faults := compileAll(schemas)
 	return c.validators, faults
 }
 
-func compileAll(schemas []string) (c *compiler, faults []catalog.SchemaFault) {
+func compileAll(schemas []string) (c *compiler, faults []config.SchemaFault) {
 	c = &compiler{library: jsonschema.NewCompiler(), validators: make([]*validator, len(schemas))}
 	c.library.DefaultDraft(jsonschema.Draft2020)
 	c.library.AssertFormat()
@@ -51,7 +51,7 @@ func compileAll(schemas []string) (c *compiler, faults []catalog.SchemaFault) {
 		}
 		first[text], c.validators[i] = i, new(validator)
 	}
-	found, skipped := map[int][]catalog.SchemaFault{}, []catalog.SchemaFault(nil)
+	found, skipped := map[int][]config.SchemaFault{}, []config.SchemaFault(nil)
 	for i, text := range schemas {
 		if first[text] == i {
 			c.skipped = nil
@@ -80,15 +80,15 @@ type noLoader struct{}
 
 func (noLoader) Load(url string) (any, error) { return nil, errors.New("nothing is loaded") }
 
-func (c *compiler) compile(i int, schema string) []catalog.SchemaFault {
+func (c *compiler) compile(i int, schema string) []config.SchemaFault {
 	from, err := jsonschema.UnmarshalJSON(strings.NewReader(schema))
 	if err != nil {
-		return []catalog.SchemaFault{{Message: err.Error()}}
+		return []config.SchemaFault{{Message: err.Error()}}
 	}
 	hideReferences(from)
 	url := "tollgate:" + strconv.Itoa(i)
 	if err := c.library.AddResource(url, from); err != nil {
-		return []catalog.SchemaFault{{Message: err.Error()}}
+		return []config.SchemaFault{{Message: err.Error()}}
 	}
 	s, err := c.library.Compile(url)
 	if err != nil {
@@ -416,7 +416,7 @@ func (c *compiler) skip(location, keyword, expression string) {
 	for _, step := range strings.Split(fragment, "/")[1:] {
 		pointer = append(pointer, strings.NewReplacer("~1", "/", "~0", "~").Replace(step))
 	}
-	c.skipped = append(c.skipped, catalog.SchemaFault{Pointer: append(pointer, keyword), Skipped: true,
+	c.skipped = append(c.skipped, config.SchemaFault{Pointer: append(pointer, keyword), Skipped: true,
 		Message: "the pattern " + expression + " is not checked: it has a look-ahead, or something else that RE2 does not have"})
 }
 

@@ -16,14 +16,14 @@ import (
 	"golang.org/x/text/message"
 
 	"github.com/tollgate/tollgate/proxy/route"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // Set holds an API's compiled schemas. It is immutable.
 type Set struct{ validators []*validator }
 
 // NewSet compiles an API's schemas.
-func NewSet(d *catalog.Domain) (*Set, error) {
+func NewSet(d *config.Domain) (*Set, error) {
 	validators, faults := compile(d.Schemas)
 	if faults != nil {
 		return nil, fmt.Errorf("schema %d: %s", faults[0].Schema, faults[0].Message)
@@ -33,7 +33,7 @@ func NewSet(d *catalog.Domain) (*Set, error) {
 
 // validator returns the validator for a schema number.
 func (s *Set) validator(schema int) *validator {
-	if schema == catalog.NoSchema || schema >= len(s.validators) {
+	if schema == config.NoSchema || schema >= len(s.validators) {
 		return nil
 	}
 	return s.validators[schema]
@@ -52,7 +52,7 @@ type Endpoint struct {
 }
 
 type parameter struct {
-	catalog.Parameter
+	config.Parameter
 	name []byte
 	*validator
 	kinds kind
@@ -65,19 +65,19 @@ type parameter struct {
 }
 
 // Endpoint compiles an endpoint's contract. pattern is its path in the form that the router matches.
-func (s *Set) Endpoint(e *catalog.Endpoint, pattern string) (*Endpoint, error) {
+func (s *Set) Endpoint(e *config.Endpoint, pattern string) (*Endpoint, error) {
 	of := &Endpoint{}
 	segments := strings.Split(pattern, "/")
 	for _, p := range e.Contract.Parameters {
 		one := parameter{Parameter: p, name: []byte(p.Name), validator: s.validator(p.Schema)}
 		one.kinds = one.accepts()
-		if isForm := p.In == catalog.InQuery && p.Style == catalog.StyleForm || p.Style == catalog.StyleCookie; isForm && p.Explode && one.kinds&^null == object {
+		if isForm := p.In == config.InQuery && p.Style == config.StyleForm || p.Style == config.StyleCookie; isForm && p.Explode && one.kinds&^null == object {
 			one.isSpread, one.fields = true, one.validator.fieldNames()
 		}
 		switch p.In {
-		case catalog.InQuery:
+		case config.InQuery:
 			of.inQuery = true
-		case catalog.InPath:
+		case config.InPath:
 			if !strings.Contains(pattern, "{"+p.Name+"}") && !strings.Contains(pattern, "{"+p.Name+":") {
 				continue // not in the path, so it cannot be sent
 			}
@@ -113,10 +113,10 @@ type bodyValidator struct {
 type Content struct {
 	mediaType string
 	*validator
-	forms map[string]catalog.Form
+	forms map[string]config.Form
 }
 
-func (s *Set) body(from *catalog.BodyContract) *bodyValidator {
+func (s *Set) body(from *config.BodyContract) *bodyValidator {
 	b := &bodyValidator{required: from.Required}
 	var types []string
 	for _, one := range from.Content {
@@ -161,7 +161,7 @@ func (e *Endpoint) Of(mediaType []byte) (how *Content, violation string) {
 		}
 		return nil, "the header Content-Type must be " + e.body.types
 	}
-	if how.validator == nil || !catalog.IsJSON(given) && given != catalog.FormType {
+	if how.validator == nil || !config.IsJSON(given) && given != config.FormType {
 		return nil, ""
 	}
 	if how.mediaType != given { // matched a wildcard
@@ -190,7 +190,7 @@ func (c *Content) fits(mediaType string) int {
 func (c *Content) Check(body []byte) (violation string) {
 	k := checks.Get().(*check)
 	defer k.release()
-	if c.mediaType == catalog.FormType {
+	if c.mediaType == config.FormType {
 		return k.form("$", c, body)
 	}
 	if err := k.read(body); err != nil {
@@ -272,7 +272,7 @@ func (c *check) form(name string, how *Content, body []byte) string {
 }
 
 // field adds a form field to the tree.
-func (c *check) field(f *field, r *validator, asText bool, forms map[string]catalog.Form) {
+func (c *check) field(f *field, r *validator, asText bool, forms map[string]config.Form) {
 	kinds := r.accepts()
 	switch {
 	case f.fields != nil && kinds != every && kinds&array != 0 && kinds&object == 0:
@@ -310,11 +310,11 @@ func (c *check) field(f *field, r *validator, asText bool, forms map[string]cata
 }
 
 // faultsOf locates the errors in an invalid schema.
-func faultsOf(err error) (faults []catalog.SchemaFault) {
+func faultsOf(err error) (faults []config.SchemaFault) {
 	var invalid *jsonschema.SchemaValidationError
 	var wrong *jsonschema.ValidationError
 	if !errors.As(err, &invalid) || !errors.As(invalid.Err, &wrong) {
-		return []catalog.SchemaFault{{Message: err.Error()}}
+		return []config.SchemaFault{{Message: err.Error()}}
 	}
 	var add func(*jsonschema.ValidationError)
 	add = func(e *jsonschema.ValidationError) {
@@ -322,11 +322,11 @@ func faultsOf(err error) (faults []catalog.SchemaFault) {
 			add(cause)
 		}
 		at := e.InstanceLocation
-		if len(e.Causes) > 0 || slices.ContainsFunc(faults, func(f catalog.SchemaFault) bool { return isWithin(f.Pointer, at) }) {
+		if len(e.Causes) > 0 || slices.ContainsFunc(faults, func(f config.SchemaFault) bool { return isWithin(f.Pointer, at) }) {
 			return
 		}
-		faults = slices.DeleteFunc(faults, func(f catalog.SchemaFault) bool { return isWithin(at, f.Pointer) }) // keep the more specific error
-		faults = append(faults, catalog.SchemaFault{Pointer: at, Message: "is not what a schema can have here: " + reasonOf(e)})
+		faults = slices.DeleteFunc(faults, func(f config.SchemaFault) bool { return isWithin(at, f.Pointer) }) // keep the more specific error
+		faults = append(faults, config.SchemaFault{Pointer: at, Message: "is not what a schema can have here: " + reasonOf(e)})
 	}
 	add(wrong)
 	return faults

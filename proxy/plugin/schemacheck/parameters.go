@@ -9,7 +9,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/httpreq"
 	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // Parameters validates everything but the body, and returns the violation, if any.
@@ -34,17 +34,17 @@ func (e *Endpoint) Parameters(r *httpreq.Request) (violation string) {
 	for i := range e.parameters {
 		p := &e.parameters[i]
 		switch p.In {
-		case catalog.InQuery:
+		case config.InQuery:
 			violation = c.inPairs(p, c.pairs)
-		case catalog.InHeader:
+		case config.InHeader:
 			violation = c.given(p, headerLines(r.Fields, p.name))
-		case catalog.InCookie:
-			if found := cookies(r.Fields); p.Style == catalog.StyleCookie {
+		case config.InCookie:
+			if found := cookies(r.Fields); p.Style == config.StyleCookie {
 				violation = c.inPairs(p, found)
 			} else {
 				violation = c.given(p, valuesOfName(found, p.name))
 			}
-		case catalog.InPath:
+		case config.InPath:
 			value := []byte(nil)
 			if p.segment > 0 {
 				value = segment(r.Route, p.segment)
@@ -134,12 +134,12 @@ func (c *check) wholeQuery(of *bodyValidator, query []byte) string {
 	for _, how := range of.content {
 		switch {
 		case how.validator == nil:
-		case how.mediaType == catalog.FormType: // an empty object produces an empty query
+		case how.mediaType == config.FormType: // an empty object produces an empty query
 			if len(query) == 0 && !of.required {
 				return ""
 			}
 			return c.form("query", how, query)
-		case len(query) > 0 && catalog.IsJSON(how.mediaType):
+		case len(query) > 0 && config.IsJSON(how.mediaType):
 			c.room = c.room[:0]
 			if c.read(c.unescaped(bytes.ReplaceAll(query, []byte("+"), []byte("%2B")))) != nil {
 				return "the query is not JSON"
@@ -182,11 +182,11 @@ func (c *check) given(p *parameter, values [][]byte) string {
 // inPairs finds and validates a query parameter or cookie.
 func (c *check) inPairs(p *parameter, pairs []pair) string {
 	switch {
-	case p.Style == catalog.StyleDeep && p.kinds&object != 0:
+	case p.Style == config.StyleDeep && p.kinds&object != 0:
 		return c.deep(p, pairs)
 	case p.isSpread:
 		return c.fields(p, pairs)
-	case p.kinds&array != 0 && p.kinds != every && (p.Style == catalog.StyleForm || p.Style == catalog.StyleCookie) && p.Explode:
+	case p.kinds&array != 0 && p.kinds != every && (p.Style == config.StyleForm || p.Style == config.StyleCookie) && p.Explode:
 		return c.repeated(p, pairs)
 	}
 	found := false
@@ -425,7 +425,7 @@ func (c *check) text1(p *parameter, b []byte) string {
 	if p.validator == nil {
 		return ""
 	}
-	if p.Style == catalog.StyleJSON {
+	if p.Style == config.StyleJSON {
 		if err := c.read(b); err != nil {
 			return p.label() + " " + err.Error()
 		}
@@ -435,9 +435,9 @@ func (c *check) text1(p *parameter, b []byte) string {
 		return ""
 	}
 	switch p.Style {
-	case catalog.StyleLabel:
+	case config.StyleLabel:
 		b = bytes.TrimPrefix(b, []byte("."))
-	case catalog.StyleMatrix:
+	case config.StyleMatrix:
 		b = bytes.TrimPrefix(b, []byte(";"))
 		if p.kinds&object == 0 || !p.Explode {
 			b = bytes.TrimPrefix(b, append(p.name[:len(p.name):len(p.name)], '='))
@@ -488,24 +488,24 @@ func (c *check) isListOf(p *parameter, raw []byte) bool {
 func split(p *parameter, b []byte) [][]byte {
 	between := delimiter(p.Form)
 	switch {
-	case p.Style == catalog.StyleLabel && p.Explode:
+	case p.Style == config.StyleLabel && p.Explode:
 		between = "."
-	case p.Style == catalog.StyleMatrix && p.Explode && p.kinds&array != 0:
+	case p.Style == config.StyleMatrix && p.Explode && p.kinds&array != 0:
 		between = ";" + p.Name + "="
-	case p.Style == catalog.StyleMatrix && p.Explode:
+	case p.Style == config.StyleMatrix && p.Explode:
 		between = ";"
 	}
 	return parts(b, between)
 }
 
 // delimiter returns the separator between list items.
-func delimiter(f catalog.Form) string {
+func delimiter(f config.Form) string {
 	switch f.Style {
-	case catalog.StyleSpaces:
+	case config.StyleSpaces:
 		return " "
-	case catalog.StylePipes:
+	case config.StylePipes:
 		return "|"
-	case catalog.StyleTabs:
+	case config.StyleTabs:
 		return "\t"
 	}
 	return ","

@@ -7,14 +7,15 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/httpreq"
 	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/toast"
 )
 
 // endpoints compiles a document's endpoints, by ID. head begins the document, paths are its paths.
 func endpoints(t testing.TB, head, paths string) map[string]*Endpoint {
 	t.Helper()
-	doc, err := catalog.Parse(fmt.Appendf(nil, `{%s,"info":{"title":"t"},"x-toastcloud-apigw":{"key":"d","plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:1"},"VALIDATE":{}}},"paths":{%s}}`, head, paths),
-		catalog.ParseOptions{Schemas: Check})
+	doc, err := toast.Parse(fmt.Appendf(nil, `{%s,"info":{"title":"t"},"x-toastcloud-apigw":{"key":"d","plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:1"},"VALIDATE":{}}},"paths":{%s}}`, head, paths),
+		toast.ParseOptions{Schemas: Check})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -162,9 +163,9 @@ func TestRejectedSchemas(t *testing.T) {
 		`{"pattern":"((a{900}){900}){900}"}`:           in + ".a.pattern: is not what a schema can have here: '((a{900}){900}){900}' is not valid regex: error parsing regexp: invalid repeat count: `{900}`",
 		`{"pattern":"^[a-z]{1,2048}\\u00e9$"}`:         "",
 	} {
-		_, err := catalog.Parse(fmt.Appendf(nil, `{"openapi":"3.0.3","info":{"title":"t"},"servers":[{"url":"/d"}],"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"},"VALIDATE":{}}},
+		_, err := toast.Parse(fmt.Appendf(nil, `{"openapi":"3.0.3","info":{"title":"t"},"servers":[{"url":"/d"}],"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"},"VALIDATE":{}}},
 			"paths":{"/":{"post":{"requestBody":{"content":{"application/json":{"schema":{"$ref":"#/components/schemas/A"}}}}}}},"components":{"schemas":{"A":{"properties":{"a":%s}}}}}`, schema),
-			catalog.ParseOptions{Schemas: Check})
+			toast.ParseOptions{Schemas: Check})
 		if want != "" {
 			want += " (VALIDATE checks requests by this schema)"
 		}
@@ -191,13 +192,13 @@ func TestSkipped(t *testing.T) {
 		{`{"patternProperties":{"^(?!x-)":{"type":"integer"}},"additionalProperties":false}`, ".patternProperties: the pattern ^(?!x-)", map[string]string{`{"a":"b"}`: ""}},
 		{`{"type":""}`, ".type: is empty, so the value can have any type", map[string]string{`7`: "", `"a"`: ""}},
 	} {
-		doc, err := catalog.Parse(fmt.Appendf(nil, `{"openapi":"3.1.0","info":{"title":"t"},"servers":[{"url":"/d"}],"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"},"VALIDATE":{}}},
-			"paths":{"/":{"post":{"requestBody":{"content":{"application/json":{"schema":%s}}}}}},"components":{"schemas":{"P":%s}}}`, c.schema, password), catalog.ParseOptions{Schemas: Check})
+		doc, err := toast.Parse(fmt.Appendf(nil, `{"openapi":"3.1.0","info":{"title":"t"},"servers":[{"url":"/d"}],"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"},"VALIDATE":{}}},
+			"paths":{"/":{"post":{"requestBody":{"content":{"application/json":{"schema":%s}}}}}},"components":{"schemas":{"P":%s}}}`, c.schema, password), toast.ParseOptions{Schemas: Check})
 		if err != nil {
 			t.Errorf("%s: %v", c.schema, err)
 			continue
 		}
-		if warnings := catalog.Problems(doc.Warnings).Error(); !strings.Contains(warnings, c.warning) || strings.Count(warnings, "the pattern") > 1 || doc.Needs != 6 {
+		if warnings := config.Problems(doc.Warnings).Error(); !strings.Contains(warnings, c.warning) || strings.Count(warnings, "the pattern") > 1 || doc.Needs != 6 {
 			t.Errorf("%s: needs rules %d, and warns of %s", c.schema, doc.Needs, warnings)
 		}
 		set, err := NewSet(doc.Domain)
@@ -232,7 +233,7 @@ func FuzzRequests(f *testing.F) {
 		{"in":"query","name":"b","style":"deepObject","schema":`+object+`},{"in":"query","name":"c","explode":false,"schema":{"type":"array","items":{"type":"integer"}}},{"in":"query","name":"d","schema":`+object+`}],
 		"requestBody":{"content":{"application/x-www-form-urlencoded":{"schema":{"type":"object","properties":{"a":{"type":"integer"},"b":`+object+`,"d":{"type":"array","items":`+object+`}}}}}}}}`)
 	e := all["POST /"]
-	how, _ := e.Of([]byte(catalog.FormType))
+	how, _ := e.Of([]byte(config.FormType))
 	f.Fuzz(func(t *testing.T, text string) {
 		r := httpreq.Request{Route: []byte("/"), Query: []byte("?" + text)}
 		got := e.Parameters(&r)
@@ -283,10 +284,10 @@ func TestOrdinaryRequests(t *testing.T) {
 		"application/x-www-form-urlencoded":{"schema":{"type":"object","properties":{"plain":{"type":"array","items":{"type":"string"}},"tags":{"type":["array","null"],"items":{"type":"string"}},
 		"more":{"anyOf":[{"type":"array","items":{"type":"string"}},{"type":"null"}]},"ids":{"type":["array","null"],"items":{"type":"integer"}}}}}}}}}`)["POST /"]
 	for _, c := range []struct{ mediaType, body, violation string }{
-		{catalog.FormType, "plain=x&tags=x&more=x&ids=7", ""},
-		{catalog.FormType, "tags=x&tags=y&more=x&more=y", ""},
-		{catalog.FormType, `tags=["x"]&more=null&ids=`, ""},
-		{catalog.FormType, "ids=x", "$.ids[0] must be a whole number, not a text"},
+		{config.FormType, "plain=x&tags=x&more=x&ids=7", ""},
+		{config.FormType, "tags=x&tags=y&more=x&more=y", ""},
+		{config.FormType, `tags=["x"]&more=null&ids=`, ""},
+		{config.FormType, "ids=x", "$.ids[0] must be a whole number, not a text"},
 		{"application/merge-patch+json", `{}`, ""},
 		{"application/vnd.shop.v2+json", `[]`, "$ must be an object, not a list"},
 		{"application/xml", ``, "the header Content-Type must be application/json or application/*+json or application/x-www-form-urlencoded"},

@@ -20,7 +20,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tollgate/tollgate/proxy"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -98,7 +98,7 @@ func (admitAll) Take(*quota.Request) (quota.Verdict, error) {
 	return quota.Verdict{Admitted: true}, nil
 }
 
-func startRig(t *testing.T, cfg Config, domains ...*catalog.Domain) *rig {
+func startRig(t *testing.T, cfg Config, domains ...*config.Domain) *rig {
 	t.Helper()
 	cfg.Logger = slog.New(slog.DiscardHandler)
 	tracer, err := Open(t.Context(), cfg)
@@ -135,10 +135,10 @@ func startRig(t *testing.T, cfg Config, domains ...*catalog.Domain) *rig {
 }
 
 // domain has one endpoint, GET /a/{id}, with these plugins.
-func domain(key, url string, plugins catalog.EndpointPlugins) *catalog.Domain {
-	d := &catalog.Domain{Key: key, Name: key, Schemes: []string{"http"}}
-	d.Plugins.HTTPProxy = &catalog.HTTPProxy{URL: url}
-	d.Endpoints = []catalog.Endpoint{{Method: "GET", Pattern: "/a/{id}", Plugins: plugins}}
+func domain(key, url string, plugins config.EndpointPlugins) *config.Domain {
+	d := &config.Domain{Key: key, Name: key, Schemes: []string{"http"}}
+	d.Plugins.HTTPProxy = &config.HTTPProxy{URL: url}
+	d.Endpoints = []config.Endpoint{{Method: "GET", Pattern: "/a/{id}", Plugins: plugins}}
 	return d
 }
 
@@ -235,7 +235,7 @@ func TestServiceName(t *testing.T) {
 	t.Setenv("OTEL_SERVICE_NAME", "edge")
 	t.Setenv("OTEL_RESOURCE_ATTRIBUTES", "deployment.environment=staging")
 	c := startCollector(t)
-	r := startRig(t, Config{Endpoint: c.URL, NodeID: "n1", Version: "v9", Ratio: 1}, domain("test", startEndpoint(t, 200).URL, catalog.EndpointPlugins{}))
+	r := startRig(t, Config{Endpoint: c.URL, NodeID: "n1", Version: "v9", Ratio: 1}, domain("test", startEndpoint(t, 200).URL, config.EndpointPlugins{}))
 	if got := r.get(t, "/test/a/1"); got != 200 {
 		t.Fatal(got)
 	}
@@ -254,7 +254,7 @@ func TestSpans(t *testing.T) {
 	c := startCollector(t)
 	pre, up := startEndpoint(t, 200), startEndpoint(t, 201)
 	r := startRig(t, Config{Endpoint: c.URL, NodeID: "n1", Version: "v9"},
-		domain("test", up.URL+"/base", catalog.EndpointPlugins{PreAPI: &catalog.PreAPI{Method: "POST", URL: pre.URL + "/check?key=secret"}}))
+		domain("test", up.URL+"/base", config.EndpointPlugins{PreAPI: &config.PreAPI{Method: "POST", URL: pre.URL + "/check?key=secret"}}))
 	began := time.Now()
 	if got := r.get(t, "/test/a/1?key=secret", "Traceparent", theirParent, "Tracestate", "a=1", "Tracestate", "b=2", "X-Request-Id", "mine"); got != 201 {
 		t.Fatal(got)
@@ -342,7 +342,7 @@ func TestSampling(t *testing.T) {
 		{"two parents, ratio 1", 1, []string{"Traceparent", theirParent, "Traceparent", theirParent}, 2, ""},
 	} {
 		c.forget()
-		r := startRig(t, Config{Endpoint: c.URL + "/", Ratio: tc.ratio}, domain("test", up.URL, catalog.EndpointPlugins{}))
+		r := startRig(t, Config{Endpoint: c.URL + "/", Ratio: tc.ratio}, domain("test", up.URL, config.EndpointPlugins{}))
 		if got := r.get(t, "/test/a/1", tc.parent...); got != 200 {
 			t.Fatal(got)
 		}
@@ -380,7 +380,7 @@ func TestErrors(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	r := startRig(t, Config{Endpoint: c.URL + "/v1/traces", Ratio: 1}, domain("gone", "http://"+client.LocalAddr().String(), catalog.EndpointPlugins{}), domain("missing", missing.URL, catalog.EndpointPlugins{}))
+	r := startRig(t, Config{Endpoint: c.URL + "/v1/traces", Ratio: 1}, domain("gone", "http://"+client.LocalAddr().String(), config.EndpointPlugins{}), domain("missing", missing.URL, config.EndpointPlugins{}))
 	const bad, unset = v1.Status_STATUS_CODE_ERROR, v1.Status_STATUS_CODE_UNSET
 	for _, tc := range []struct {
 		target         string
@@ -413,7 +413,7 @@ func TestErrors(t *testing.T) {
 func TestConfiguredParent(t *testing.T) {
 	c := startCollector(t)
 	up := startEndpoint(t, 200)
-	r := startRig(t, Config{Endpoint: c.URL, Ratio: 1}, domain("test", up.URL, catalog.EndpointPlugins{Header: &catalog.Header{RequestHeaders: map[string]string{"traceparent": "mine"}}}))
+	r := startRig(t, Config{Endpoint: c.URL, Ratio: 1}, domain("test", up.URL, config.EndpointPlugins{Header: &config.Header{RequestHeaders: map[string]string{"traceparent": "mine"}}}))
 	r.get(t, "/test/a/1", "Traceparent", theirParent)
 	if heard := up.heard().Values("Traceparent"); len(heard) != 1 || heard[0] != "mine" {
 		t.Errorf("heard %q", heard)
@@ -426,7 +426,7 @@ func TestSickCollector(t *testing.T) {
 	c := startCollector(t)
 	c.sick = true
 	up := startEndpoint(t, 200)
-	r := startRig(t, Config{Endpoint: c.URL, Ratio: 1}, domain("test", up.URL, catalog.EndpointPlugins{}))
+	r := startRig(t, Config{Endpoint: c.URL, Ratio: 1}, domain("test", up.URL, config.EndpointPlugins{}))
 	reg := prometheus.NewRegistry()
 	if err := r.Register(reg); err != nil {
 		t.Fatal(err)
@@ -459,7 +459,7 @@ func TestSickCollector(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
-	hung := startRig(t, Config{Endpoint: "http://" + silent.Addr().String(), Ratio: 1}, domain("test", up.URL, catalog.EndpointPlugins{}))
+	hung := startRig(t, Config{Endpoint: "http://" + silent.Addr().String(), Ratio: 1}, domain("test", up.URL, config.EndpointPlugins{}))
 	hung.get(t, "/test/a/1")
 	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
 	defer cancel()

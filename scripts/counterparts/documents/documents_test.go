@@ -23,7 +23,9 @@ import (
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/proxy"
 	"github.com/tollgate/tollgate/scripts/counterparts/gateway"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/source"
+	"github.com/tollgate/tollgate/store/config/toast"
 )
 
 var directory = flag.String("documents", "", "a folder with documents, in place of those that modules have")
@@ -102,7 +104,7 @@ func open(t *testing.T, file string) schema {
 	if paths, _ := root["paths"].(schema); len(paths) == 0 {
 		return nil
 	}
-	root[catalog.Extension] = schema{"plugins": schema{catalog.PluginValidate: schema{}}}
+	root[source.Extension] = schema{"plugins": schema{config.PluginValidate: schema{}}}
 	return root
 }
 
@@ -174,7 +176,7 @@ func (r *run) document(name string, root schema) {
 	}
 	opts := node.ParseOptions()
 	opts.Key, opts.Backend, opts.Scheme, opts.Advise = "d", r.URL, "http", false
-	doc, err := catalog.Parse(text, opts)
+	doc, err := toast.Parse(text, opts)
 	if err != nil {
 		if !isFaulty(name) {
 			r.Errorf("%s is refused: %.1000s", name, err)

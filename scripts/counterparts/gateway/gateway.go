@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/proxy"
-	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config/toast"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -69,7 +69,7 @@ func Start(t *testing.T, cfg proxy.Config, document string) *Gateway {
 // Deploy parses and deploys a document.
 func (g *Gateway) Deploy(document string) {
 	g.t.Helper()
-	doc, err := catalog.Parse([]byte(document), catalog.ParseOptions{})
+	doc, err := toast.Parse([]byte(document), toast.ParseOptions{})
 	if err != nil {
 		g.t.Fatal(err)
 	}

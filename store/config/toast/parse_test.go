@@ -235,9 +235,9 @@ func lowerBy(q *config.UsageQuota) *config.UsageQuota {
 // lowerLimits is like lowerBy, for concurrency limits.
 func lowerLimits(c *config.Concurrency) *config.Concurrency {
 	if c != nil {
-		for i := range c.RateLimitConfig {
-			if strings.HasPrefix(c.RateLimitConfig[i].By, "header:") {
-				c.RateLimitConfig[i].By = strings.ToLower(c.RateLimitConfig[i].By)
+		for i := range c.Limits {
+			if strings.HasPrefix(c.Limits[i].By, "header:") {
+				c.Limits[i].By = strings.ToLower(c.Limits[i].By)
 			}
 		}
 	}

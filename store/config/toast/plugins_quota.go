@@ -340,8 +340,8 @@ const wantLimits = `a list of at least one {"max":8,"by":"consumer"}`
 func readConcurrency(o *object) *config.Concurrency {
 	o.p.needs = max(o.p.needs, slotsSince)
 	return &config.Concurrency{
-		RateLimitConfig: o.p.concurrencyLimits(o.array("limits", true, wantLimits)),
-		OnUnavailable:   o.oneOf("onUnavailable", "reject", "admit"),
+		Limits:        o.p.concurrencyLimits(o.array("limits", true, wantLimits)),
+		OnUnavailable: o.oneOf("onUnavailable", "reject", "admit"),
 	}
 }
 
@@ -357,7 +357,7 @@ func readProductConcurrency(o *object, f *config.Product) {
 		f.Concurrency = readConcurrency(in)
 		in.done(name)
 	default:
-		f.Concurrency = &config.Concurrency{RateLimitConfig: o.p.concurrencyLimits(o.array(name, true, wantLimits))}
+		f.Concurrency = &config.Concurrency{Limits: o.p.concurrencyLimits(o.array(name, true, wantLimits))}
 	}
 	o.p.checkLimitCount(v, len(f.Quotas), f.Concurrency)
 }
@@ -389,8 +389,8 @@ func (p *parser) concurrencyLimits(items []source.Value) (list []config.Concurre
 // checkLimitCount caps the combined quota and concurrency limits at one level, so that no request exceeds
 // catalog.MaxRequestLimits. It reports the problem at v.
 func (p *parser) checkLimitCount(v source.Value, quotas int, c *config.Concurrency) {
-	if c != nil && quotas+len(c.RateLimitConfig) > config.MaxQuotaLimits {
-		p.fail(v, "makes %d conditions together with the quota beside it: at most %d are allowed", quotas+len(c.RateLimitConfig), config.MaxQuotaLimits)
+	if c != nil && quotas+len(c.Limits) > config.MaxQuotaLimits {
+		p.fail(v, "makes %d conditions together with the quota beside it: at most %d are allowed", quotas+len(c.Limits), config.MaxQuotaLimits)
 	}
 }
 
