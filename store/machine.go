@@ -71,7 +71,7 @@ type machine struct {
 }
 
 func newMachine(initialized func(string, uint64), fatal func(error)) *machine {
-	m := &machine{fatal: fatal, checkpoints: newCheckpoints(), state: newState(), deployed: make(chan struct{}, 1), initialized: initialized, observer: nobody{}, slots: noSlots{}}
+	m := &machine{fatal: fatal, checkpoints: newCheckpoints(), state: newState(), deployed: make(chan struct{}, 1), initialized: initialized, observer: noQuotaObserver{}, slots: noSlots{}}
 	m.callers.Store(m.state.catalog.Callers())
 	return m
 }
@@ -91,12 +91,12 @@ type QuotaObserver interface {
 	PhasesChanged(changed []quota.Info)
 }
 
-// nobody is the no-op QuotaObserver.
-type nobody struct{}
+// noQuotaObserver is the no-op QuotaObserver.
+type noQuotaObserver struct{}
 
-func (nobody) RulesChanged(map[string][]quota.Rule, quota.Version) {}
-func (nobody) Restored()                                           {}
-func (nobody) PhasesChanged([]quota.Info)                          {}
+func (noQuotaObserver) RulesChanged(map[string][]quota.Rule, quota.Version) {}
+func (noQuotaObserver) Restored()                                           {}
+func (noQuotaObserver) PhasesChanged([]quota.Info)                          {}
 
 // observe notifies the observers of a command's changes. before is the feature level before the command.
 func (m *machine) observe(res Result, before FeatureLevel) {

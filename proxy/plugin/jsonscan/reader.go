@@ -145,7 +145,7 @@ func (r *Reader) Number(i int) (n Number, ok bool) {
 // in another case, or has a value that is empty, overlong or not a string.
 func (r *Reader) Ambiguous() bool { return r.scanner.unclear }
 
-// Foreign reports whether a request is in another format than JSON, such as a form, UTF-16 or JSON with comments, so
+// Foreign reports whether a request body is not plain JSON, but for example a form, UTF-16 or JSON with comments, so
 // that a backend might find fields that the Reader has missed. It checks the bytes outside strings, not the grammar.
 func (r *Reader) Foreign() bool { return r.scanner.foreign }
 
