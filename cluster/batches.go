@@ -16,9 +16,9 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// batchAttempt is the timeout for one attempt to submit a batch, so that a node doesn't keep waiting for a
+// batchAttemptTimeout is the timeout for one attempt to submit a batch, so that a node doesn't keep waiting for a
 // silent leader after a new one has been elected.
-const batchAttempt = time.Second
+const batchAttemptTimeout = time.Second
 
 // batchSender submits batches to the leader.
 type batchSender struct{ c *Cluster }
@@ -78,7 +78,7 @@ func sendOnce[R any](ctx context.Context, c *Cluster, moved <-chan struct{}, her
 	if id == "" {
 		return none, store.ErrNoLeader
 	}
-	ctx, cancel := context.WithTimeout(ctx, batchAttempt)
+	ctx, cancel := context.WithTimeout(ctx, batchAttemptTimeout)
 	defer cancel()
 	go func() {
 		select {

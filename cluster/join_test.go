@@ -314,7 +314,7 @@ func TestLeaderWithoutRegions(t *testing.T) {
 	c := testCluster(t)
 	old := newImpostor(t, &clusterpb.IdentifyResponse{Id: "n2", ClusterId: c.store.ClusterID()})
 	_, err := attempt(c, old.ID, old.ClusterAddress, nil, func(p clusterpb.ClusterClient) ([]byte, error) {
-		return respondAt(t.Context(), p, "us", []byte("m"))
+		return forwardRegionMessage(t.Context(), p, "us", []byte("m"))
 	})
 	var refused *Rejection
 	if !errors.As(err, &refused) || !refused.Conflict || !strings.Contains(err.Error(), "older release") || !strings.Contains(err.Error(), "update all nodes") {

@@ -37,8 +37,8 @@ func newPeers(t *Transport) *peers {
 	return &peers{transport: t, conns: map[store.Server]*grpc.ClientConn{}}
 }
 
-// maxDialInterval caps the reconnect backoff, and with it the time needed to notice that a node is back.
-const maxDialInterval = 100 * time.Millisecond
+// maxDialBackoff caps the reconnect backoff, and with it the time needed to notice that a node is back.
+const maxDialBackoff = 100 * time.Millisecond
 
 // at returns a client for the node id at addr.
 func (p *peers) at(id, addr string) (clusterpb.ClusterClient, error) {
@@ -66,7 +66,7 @@ func (p *peers) conn(id, addr string) (*grpc.ClientConn, error) {
 				return p.transport.dial(ctx, id, addr, forRPC)
 			}),
 			grpc.WithConnectParams(grpc.ConnectParams{
-				Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: maxDialInterval},
+				Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: maxDialBackoff},
 				MinConnectTimeout: time.Second,
 			}),
 			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 3 * time.Second}),

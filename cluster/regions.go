@@ -73,12 +73,12 @@ type Links interface {
 // RespondToRegion passes a message from another region to the leader and returns its response.
 func (c *Cluster) RespondToRegion(ctx context.Context, from string, message []byte) ([]byte, error) {
 	return onLeader(ctx, c,
-		func() ([]byte, error) { return c.respondHere(ctx, from, message) },
-		func(p clusterpb.ClusterClient) ([]byte, error) { return respondAt(ctx, p, from, message) })
+		func() ([]byte, error) { return c.handleRegionMessage(ctx, from, message) },
+		func(p clusterpb.ClusterClient) ([]byte, error) { return forwardRegionMessage(ctx, p, from, message) })
 }
 
-// respondAt forwards a region's message to a remote leader.
-func respondAt(ctx context.Context, leader clusterpb.ClusterClient, from string, message []byte) ([]byte, error) {
+// forwardRegionMessage forwards a region's message to a remote leader.
+func forwardRegionMessage(ctx context.Context, leader clusterpb.ClusterClient, from string, message []byte) ([]byte, error) {
 	r, err := leader.AnswerRegion(ctx, &clusterpb.AnswerRegionRequest{Region: from, Message: message})
 	if status.Code(err) == codes.Unimplemented {
 		err = toWire(conflict("the leader of this region runs an older release, which shares no quotas with other regions: update all nodes"))
@@ -86,8 +86,8 @@ func respondAt(ctx context.Context, leader clusterpb.ClusterClient, from string,
 	return r.GetAnswer(), err
 }
 
-// respondHere handles a region's message on the leader.
-func (c *Cluster) respondHere(ctx context.Context, from string, message []byte) ([]byte, error) {
+// handleRegionMessage handles a region's message on the leader.
+func (c *Cluster) handleRegionMessage(ctx context.Context, from string, message []byte) ([]byte, error) {
 	switch {
 	case !c.store.IsLeader():
 		return nil, store.ErrNotLeader
@@ -99,7 +99,7 @@ func (c *Cluster) respondHere(ctx context.Context, from string, message []byte) 
 
 // AnswerRegion handles a region's message that another member has forwarded.
 func (s *service) AnswerRegion(ctx context.Context, r *clusterpb.AnswerRegionRequest) (*clusterpb.AnswerRegionResponse, error) {
-	response, err := s.c.respondHere(ctx, r.GetRegion(), r.GetMessage())
+	response, err := s.c.handleRegionMessage(ctx, r.GetRegion(), r.GetMessage())
 	if err != nil {
 		return nil, toWire(err)
 	}

@@ -278,10 +278,10 @@ func (n *Node) askAll(ctx context.Context) ([]api.Self, error) {
 
 const (
 	// announceInterval is the delay between attempts to send this node's addresses to the leader, and
-	// rejectedInterval is the delay after a rejection. Rejections are retried because they can be temporary, as
+	// rejectedBackoff is the delay after a rejection. Rejections are retried because they can be temporary, as
 	// when a process is still listening on the old address.
 	announceInterval = 100 * time.Millisecond
-	rejectedInterval = 2 * time.Second
+	rejectedBackoff  = 2 * time.Second
 	// announceTimeout is the timeout for one attempt, including the wait for a leader.
 	announceTimeout = 500 * time.Millisecond
 )
@@ -310,7 +310,7 @@ func (n *Node) announce(ctx context.Context) bool {
 				n.cfg.Logger.Error("the cluster does not accept this node", "error", err)
 			}
 			n.setRejection(refusal.Message)
-			pause(ctx, rejectedInterval)
+			pause(ctx, rejectedBackoff)
 		default:
 			pause(ctx, announceInterval)
 		}

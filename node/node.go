@@ -366,8 +366,8 @@ func (n *Node) openCluster() (func(context.Context) error, error) {
 // hangs.
 const StopGrace = 4500 * time.Millisecond
 
-// hangInterval is how long a component may overrun its deadline before Close abandons it.
-const hangInterval = 250 * time.Millisecond
+// closeGrace is how long a component may overrun its deadline before Close abandons it.
+const closeGrace = 250 * time.Millisecond
 
 // startedStep pairs a running step with its stop function.
 type startedStep struct {
@@ -433,7 +433,7 @@ func (n *Node) stop(ctx context.Context, s startedStep, drainDeadline, lastDeadl
 	defer cancel()
 	done := make(chan error, 1)
 	go func() { done <- s.stop(ctx) }()
-	hung := time.NewTimer(time.Until(deadline) + hangInterval)
+	hung := time.NewTimer(time.Until(deadline) + closeGrace)
 	defer hung.Stop()
 	select {
 	case err := <-done:

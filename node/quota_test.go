@@ -158,9 +158,9 @@ func TestEveryWindowIsExact(t *testing.T) {
 	c.Digest()
 }
 
-// TestReadOutShowsEveryRespondedCall checks that every node reports all completed requests, whether they used
+// TestReadOutShowsEveryCompletedRequest checks that every node reports all completed requests, whether they used
 // leases or the log.
-func TestReadOutShowsEveryRespondedCall(t *testing.T) {
+func TestReadOutShowsEveryCompletedRequest(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
 	c.Deploy(document([][2]int{{100_000, 3600}}, [][2]int{{50, 3600}}))

@@ -83,8 +83,8 @@ func TestUnsent(t *testing.T) {
 	}
 }
 
-// TestNoRespondAtTheEnd has a server that stalls for longer than the timeout.
-func TestNoRespondAtTheEnd(t *testing.T) {
+// TestNoResponseAtTheEnd has a server that stalls for longer than the timeout.
+func TestNoResponseAtTheEnd(t *testing.T) {
 	t.Parallel()
 	open := make(chan struct{})
 	p := short(serve(t, func(*fasthttp.RequestCtx) { <-open }), Target{URI: "/"})

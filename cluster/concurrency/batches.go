@@ -72,7 +72,7 @@ func (d *Limiter) item(c *localSlots) slots.Item {
 func (d *Limiter) respond(f *slots.Batch, res slots.Result) {
 	d.check()
 	if res.Stale { // another process is using this node's ID
-		d.lose()
+		d.expireLease()
 		return
 	}
 	d.responded = f.Seq
@@ -155,12 +155,12 @@ func (d *Limiter) look() {
 // check cancels the in-flight requests if the node's lease has expired.
 func (d *Limiter) check() {
 	if d.until > 0 && !d.isValid() {
-		d.lose()
+		d.expireLease()
 	}
 }
 
-// lose gives up all slots and cancels the requests that depend on them.
-func (d *Limiter) lose() {
+// expireLease gives up all slots and cancels the requests that depend on them.
+func (d *Limiter) expireLease() {
 	d.until = 0
 	d.life++
 	for p := d.passes.next; p != &d.passes; p = d.passes.next {

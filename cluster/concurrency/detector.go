@@ -40,15 +40,15 @@ func NewFailureDetector() *FailureDetector { return &FailureDetector{map[string]
 //
 // A process that has exited has no requests, and a partitioned one cancels its requests after Lease. A paused
 // process keeps its slots, because its requests could resume at any time.
-func (k *FailureDetector) Lost(now time.Duration, holders []slots.Process, reach func(node string) Reach) (lost []slots.Process) {
-	last := k.heard
-	k.heard = make(map[string]heard, len(holders))
+func (d *FailureDetector) Lost(now time.Duration, holders []slots.Process, reach func(node string) Reach) (lost []slots.Process) {
+	last := d.heard
+	d.heard = make(map[string]heard, len(holders))
 	for _, p := range holders {
 		h, ok := last[p.Node]
 		if !ok || h.process != p {
 			h = heard{p, now}
 		}
-		k.heard[p.Node] = h
+		d.heard[p.Node] = h
 		switch r := reach(p.Node); {
 		case r == Ended, r != Paused && now-h.at >= Silence:
 			lost = append(lost, p)

@@ -17,15 +17,15 @@ const correctionInterval = int64(time.Second)
 // corrections holds the corrections for the next batch. It is protected by pending.mu.
 type corrections struct {
 	list []quota.Correction
-	at   map[counterWindowID]int // index into list
+	at   map[windowKey]int // index into list
 	// due is when to send a batch just for them, in monotonic ns, or 0 if that is not scheduled.
 	due int64
 	// voided lists the leased counters of the requests that Void has corrected.
 	voided []*localCounter
 }
 
-// counterWindowID identifies one window of a counter. ID 0 means the current window.
-type counterWindowID struct {
+// windowKey identifies one window of a counter. ID 0 means the current window.
+type windowKey struct {
 	id       quota.ID
 	windowID int64
 }
@@ -35,14 +35,14 @@ const mostCorrected = quota.MaxRequests * quota.MaxUnits / 4
 
 // add queues a correction to a window's tally.
 func (cs *corrections) add(id quota.ID, window, served, waits int64) {
-	key := counterWindowID{id, window}
+	key := windowKey{id, window}
 	if i, ok := cs.at[key]; ok {
 		one := &cs.list[i]
 		one.Served, one.Waits = one.Served+served, one.Waits+waits
 		return
 	}
 	if cs.at == nil {
-		cs.at = map[counterWindowID]int{}
+		cs.at = map[windowKey]int{}
 	}
 	cs.at[key] = len(cs.list)
 	cs.list = append(cs.list, quota.Correction{Counter: id, Window: window, Served: served, Waits: waits})

@@ -367,7 +367,7 @@ func (l *Ledger) PhasesChanged(changed []quota.Info) {
 		case le.window == info.Window && info.Phase == quota.Draining:
 			l.metrics.drains.Inc()
 			if lc.common && le.left() > 0 {
-				lc.inLogUntil = l.clock().mono + calledBackInterval
+				lc.inLogUntil = l.clock().mono + recallCooldown
 			}
 			l.markLocked(lc, 0)
 		case le.window == info.Window: // the cluster has written this lease off

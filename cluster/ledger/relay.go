@@ -18,11 +18,11 @@ type Relay interface {
 // relayWait is the timeout for a relay message, after which its requests go to the log.
 const relayWait = 100 * time.Millisecond
 
-// After a message with fewer than relayRequests requests, the next one waits until relayInterval has passed.
+// After a message with fewer than minRelayBatch requests, the next one waits until relayInterval has passed.
 // Otherwise each message would carry a single request, and cost more CPU than the request itself.
 const (
 	relayInterval = 3 * time.Millisecond
-	relayRequests = 4
+	minRelayBatch = 4
 )
 
 // mostRelays is how many times a request may find that the leader holds the units but cannot spend them. After
@@ -197,7 +197,7 @@ func (l *Ledger) runRelay(ctx context.Context) {
 		case <-l.relay.wake:
 		}
 		for {
-			if pause := relayInterval - time.Since(last); pause > 0 && fl.requests() < relayRequests {
+			if pause := relayInterval - time.Since(last); pause > 0 && fl.requests() < minRelayBatch {
 				sleep(ctx, pause)
 			}
 			last = time.Now()

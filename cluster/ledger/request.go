@@ -192,17 +192,17 @@ func (l *Ledger) wait(c *request, begin time.Time) (a response) {
 	return a
 }
 
-// rulesInterval is the longest that a superseded request waits for new rules before it retries.
-const rulesInterval = 50 * time.Millisecond
+// rulesTimeout is the longest that a superseded request waits for new rules before it retries.
+const rulesTimeout = 50 * time.Millisecond
 
-// waitForRules waits until this node's replica has new rules, or for rulesInterval. It returns false if the
+// waitForRules waits until this node's replica has new rules, or for rulesTimeout. It returns false if the
 // request has already timed out.
 func (l *Ledger) waitForRules(moved <-chan struct{}, begin time.Time) bool {
 	left := l.budget - time.Since(begin)
 	if left <= 0 {
 		return false
 	}
-	t := time.NewTimer(min(left, rulesInterval))
+	t := time.NewTimer(min(left, rulesTimeout))
 	defer t.Stop()
 	select {
 	case <-moved:

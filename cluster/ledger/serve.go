@@ -188,9 +188,9 @@ const (
 	// commonInterval is the longest gap between two requests in the log, in ns, at which the leader still
 	// leases a counter.
 	commonInterval = int64(2 * time.Second)
-	// calledBackInterval is how long the log decides a counter's requests after recalling its common lease, in
+	// recallCooldown is how long the log decides a counter's requests after recalling its common lease, in
 	// ns. Some of those requests need the log, and would just recall the next lease too.
-	calledBackInterval = int64(10 * time.Second)
+	recallCooldown = int64(10 * time.Second)
 )
 
 // wantCommon asks for a common lease on a counter unless it is rarely used. n is the number of its requests in

@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	// settledInterval is how long to hold off new transfer requests for a counter after the responses have
+	// settleDelay is how long to hold off new transfer requests for a counter after the responses have
 	// arrived, which gives the log time to apply them.
-	settledInterval = 50 * time.Millisecond
+	settleDelay = 50 * time.Millisecond
 	// helloInterval is the interval between messages to a region when there is nothing to report.
 	helloInterval = 2 * time.Second
 	// downInterval replaces helloInterval while a region is not responding, so that its new leader is found
@@ -116,7 +116,7 @@ func (d *Coordinator) Want(list []quota.Want, now time.Time) {
 		case i != nil && (!w.Last || i.want.Last && i.want.Asked == w.Asked):
 			i.want.Asked = w.Asked
 			continue
-		case i == nil && (!w.Last || done.asked == w.Asked) && now.Sub(done.at) < settledInterval:
+		case i == nil && (!w.Last || done.asked == w.Asked) && now.Sub(done.at) < settleDelay:
 			continue
 		case i == nil:
 			i = &transferRequest{}
@@ -299,7 +299,7 @@ func (d *Coordinator) settle(now time.Time) (list []quota.Settled) {
 	})
 	if len(d.settled) > 2*quota.MaxWants {
 		for t, done := range d.settled {
-			if now.Sub(done.at) >= settledInterval {
+			if now.Sub(done.at) >= settleDelay {
 				delete(d.settled, t)
 			}
 		}

@@ -112,7 +112,7 @@ func showExplanation(rq *api.ExplainRequest, response []byte, out *bytes.Buffer)
 	}
 	out.WriteString("\n")
 	if e.Request != nil {
-		showCall(e.Request, out)
+		showRequest(e.Request, out)
 	}
 	if e.Response != nil {
 		showResponse(e.Response, out)
@@ -154,7 +154,7 @@ func showFindings(findings []plugin.Finding, out *bytes.Buffer) error {
 	return nil
 }
 
-func showCall(c *proxy.ExplainedRequest, out *bytes.Buffer) {
+func showRequest(c *proxy.ExplainedRequest, out *bytes.Buffer) {
 	fmt.Fprintf(out, "Calls     %s %s\n", cli.Cell(c.Method), cli.Cell(c.URL))
 	showFields("sets", c.SetHeaders, out)
 	for _, name := range c.DroppedHeaders {

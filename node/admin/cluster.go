@@ -50,7 +50,7 @@ func (s *server) join(r *request) (any, error) {
 	}
 	m.Voter = voter == nil || *voter
 	if problems = merge(problems, problemsOf(m)); problems != nil {
-		return nil, wrong("the join", problems)
+		return nil, invalidInput("the join", problems)
 	}
 	if caller := callerOf(r.Request); caller.Role == roleNode && caller.Name != m.ID {
 		return nil, rejection(http.StatusForbidden, "the certificate is that of node %s: it cannot join %s", caller.Name, m.ID)
@@ -100,7 +100,7 @@ func memberID(r *request, what string, required bool) (string, error) {
 		}
 	}
 	if problems != nil {
-		return "", wrong(what, problems)
+		return "", invalidInput(what, problems)
 	}
 	return *id, nil
 }

@@ -56,7 +56,7 @@ func (s *server) listConsumers(r *request) (any, error) {
 	n := defaultConsumers
 	if limit := r.query["limit"]; limit != "" {
 		if n, err = strconv.Atoi(limit); err != nil || n < 1 || n > maxConsumers {
-			return nil, wrong("the query", []config.Problem{{Path: "?limit", Message: "must be a whole number from 1 to 10000"}})
+			return nil, invalidInput("the query", []config.Problem{{Path: "?limit", Message: "must be a whole number from 1 to 10000"}})
 		}
 	}
 	by := catalog.ConsumerSearch{After: r.query["after"], Text: r.query["search"], Plan: r.query["plan"], Suspended: r.query.is("suspended")}
@@ -165,7 +165,7 @@ func (s *server) postKey(r *request) (any, error) {
 		add.Prefix = *prefix
 	}
 	if problems != nil {
-		return nil, wrong("the new key", problems)
+		return nil, invalidInput("the new key", problems)
 	}
 	if err := s.Control.ChangeConsumer(r.Context(), add); err != nil {
 		return nil, noConsumer(key, id, err)
@@ -235,7 +235,7 @@ func (s *server) putConsumer(r *request) (any, error) {
 		return nil, err
 	}
 	if problems != nil {
-		return nil, wrong("the consumer", problems)
+		return nil, invalidInput("the consumer", problems)
 	}
 	if err := s.Control.ChangeConsumer(r.Context(), put); err != nil {
 		return nil, noConsumer(key, id, err)

@@ -37,7 +37,7 @@ func (s *server) importConsumers(r *request) (any, error) {
 	order, duplicates := sortConsumerImports(list)
 	problems = append(problems, duplicates...)
 	if problems != nil {
-		return nil, wrong("the list of consumers", truncateProblems(problems))
+		return nil, invalidInput("the list of consumers", truncateProblems(problems))
 	}
 	changes, faults, err := s.Control.TakeIn(r.Context(), key, list, r.query.is("dryRun"))
 	if err != nil {
@@ -243,7 +243,7 @@ func readImport(raw []byte) ([]catalog.ConsumerImport, []config.Problem, error) 
 		if err := checkJSON(raw); err != nil {
 			return nil, nil, err
 		}
-		return nil, nil, wrong("the list of consumers", []config.Problem{{Path: "$", Message: strings.TrimPrefix(err.Error(), "json: ")}})
+		return nil, nil, invalidInput("the list of consumers", []config.Problem{{Path: "$", Message: strings.TrimPrefix(err.Error(), "json: ")}})
 	case len(ir.list) == 0:
 		return nil, []config.Problem{{Path: "$.consumers", Message: "must be a list of at least one consumer"}}, nil
 	}
@@ -335,7 +335,7 @@ func (s *server) moveConsumers(r *request) (any, error) {
 		problems = []config.Problem{{Path: "$.to", Message: "is missing: must be the key of a product"}}
 	}
 	if problems != nil {
-		return nil, wrong("the move", problems)
+		return nil, invalidInput("the move", problems)
 	}
 	moved, late, err := s.Control.MoveConsumers(r.Context(), key, *to)
 	if errors.Is(err, ErrNotFound) {

@@ -107,7 +107,7 @@ func (s *server) deleteDomain(r *request) (any, error) {
 		if got != "" {
 			message += ", is " + strconv.Quote(printable(got))
 		}
-		return nil, wrong("the deletion", []config.Problem{{Path: "?confirm", Message: message}})
+		return nil, invalidInput("the deletion", []config.Problem{{Path: "?confirm", Message: message}})
 	}
 	if err := s.Control.DeleteDomain(r.Context(), key, r.cond); err != nil {
 		return nil, noDomain(key, err)
@@ -132,7 +132,7 @@ func (s *server) deployDomain(r *request) (any, error) {
 		}
 	}
 	if problems != nil {
-		return nil, wrong("the deploy", problems)
+		return nil, invalidInput("the deploy", problems)
 	}
 	for range maxSaveTries {
 		response, err := s.deploy(r, key, revision)
@@ -219,7 +219,7 @@ func (s *server) reread(rev catalog.Revision) *toast.Document {
 func (s *server) checkDeploy(doc *toast.Document, live catalog.Revision) error {
 	if doc != nil {
 		if problems := s.unknownRegions(doc.Domain); problems != nil {
-			return wrong("the deploy", problems)
+			return invalidInput("the deploy", problems)
 		}
 	}
 	if doc == nil || len(doc.Domain.Endpoints) > 0 || doc.Domain.Limits != nil || doc.Domain.Product != nil {
@@ -231,7 +231,7 @@ func (s *server) checkDeploy(doc *toast.Document, live catalog.Revision) error {
 		}
 	}
 	problems := []config.Problem{{Path: "$.paths", Message: "has no endpoints, so the document is not deployed: every request would get 40401; to close an API, deploy it with the plugin " + config.PluginMaintenance + ", or delete it"}}
-	return wrong("the deploy", merge(problems, doc.Warnings))
+	return invalidInput("the deploy", merge(problems, doc.Warnings))
 }
 
 // cloneDomain copies an API's draft, including its secrets, to a new name.
@@ -268,7 +268,7 @@ func (s *server) cloneDomain(r *request) (any, error) {
 		return nil, err
 	}
 	if problems != nil {
-		return nil, wrong("the clone", problems)
+		return nil, invalidInput("the clone", problems)
 	}
 	opts := s.Parse
 	opts.New = false
@@ -277,7 +277,7 @@ func (s *server) cloneDomain(r *request) (any, error) {
 		return nil, err
 	}
 	if problems != nil {
-		return nil, wrong("the document to be cloned", problems)
+		return nil, invalidInput("the document to be cloned", problems)
 	}
 	done, err := s.Control.PutDomain(r.Context(), doc, PutOptions{MustBeNew: true, Note: fmt.Sprintf("a copy of %s, revision %d", entry.Key, entry.Draft.Number)})
 	if err != nil {

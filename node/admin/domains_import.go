@@ -28,7 +28,7 @@ const maxSaveTries = 20
 // replace is set, it won't overwrite a draft that has a different title.
 func (s *server) save(r *request, key string, replace bool) (any, error) {
 	if r.query.is("diff") && !r.query.is("dryRun") {
-		return nil, wrong("the query", []config.Problem{{Path: "?diff", Message: "goes with dryRun=true: an import that saves has GET …/diff behind it"}})
+		return nil, invalidInput("the query", []config.Problem{{Path: "?diff", Message: "goes with dryRun=true: an import that saves has GET …/diff behind it"}})
 	}
 	if _, err := r.query.note(); err != nil {
 		return nil, err
@@ -199,7 +199,7 @@ func (im *importAttempt) parse(raw []byte) (*toast.Document, error) {
 	case !source.Readable(raw):
 		return nil, rejection(http.StatusBadRequest, "%s", problems[0].Message)
 	}
-	return nil, wrong("the document", problems)
+	return nil, invalidInput("the document", problems)
 }
 
 // read loads the existing API, at most once.

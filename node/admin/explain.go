@@ -50,7 +50,7 @@ func (s *server) explain(r *request) (any, error) {
 	var more []config.Problem
 	asked.Headers, more = headers(fields)
 	if problems = merge(problems, more); problems != nil {
-		return nil, wrong("the explain", problems)
+		return nil, invalidInput("the explain", problems)
 	}
 	return s.Control.Explain(r.Context(), asked)
 }

@@ -31,7 +31,7 @@ func (s *server) getAudit(r *request) (any, error) {
 	if limit := r.query["limit"]; limit != "" {
 		var err error
 		if n, err = strconv.Atoi(limit); err != nil || n < 1 || n > store.MaxAudit {
-			return nil, wrong("the query", []config.Problem{{Path: "?limit", Message: fmt.Sprintf("must be a whole number from 1 to %d", store.MaxAudit)}})
+			return nil, invalidInput("the query", []config.Problem{{Path: "?limit", Message: fmt.Sprintf("must be a whole number from 1 to %d", store.MaxAudit)}})
 		}
 	}
 	list, err := s.Control.Audit(r.Context(), n)
@@ -132,7 +132,7 @@ func diffRevisions(r *request, e *catalog.Entry) (any, error) {
 func (q query) note() (string, error) {
 	note := q["note"]
 	if !utf8.ValidString(note) || utf8.RuneCountInString(note) > catalog.MaxNoteRunes {
-		return "", wrong("the query", []config.Problem{{Path: "?note", Message: fmt.Sprintf("must be up to %d characters of UTF-8", catalog.MaxNoteRunes)}})
+		return "", invalidInput("the query", []config.Problem{{Path: "?note", Message: fmt.Sprintf("must be up to %d characters of UTF-8", catalog.MaxNoteRunes)}})
 	}
 	return note, nil
 }

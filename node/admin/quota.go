@@ -73,7 +73,7 @@ func (s *server) getQuota(r *request) (any, error) {
 	if text, asked := r.query["top"]; asked {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 1 || n > maxTop {
-			return nil, wrong("the query", []config.Problem{{Path: "?top", Message: "must be a whole number from 1 to 1000"}})
+			return nil, invalidInput("the query", []config.Problem{{Path: "?top", Message: "must be a whole number from 1 to 1000"}})
 		}
 		top, err := s.Control.Top(r.Context(), key, n, r.query.is("nearest"))
 		if err != nil {
@@ -265,7 +265,7 @@ func (s *server) resetQuota(r *request) (any, error) {
 		return nil, err
 	}
 	if problems != nil {
-		return nil, wrong("the reset", problems)
+		return nil, invalidInput("the reset", problems)
 	}
 	if err := s.Control.ResetQuota(r.Context(), t, value); err != nil {
 		return nil, s.windowError(r, t, value, err)
@@ -284,7 +284,7 @@ func (s *server) adjustQuota(r *request) (any, error) {
 		problems = append(problems, config.Problem{Path: "$.add", Message: "must be a whole number from -1000000000000 to 1000000000000 other than 0: what is added to the maximum"})
 	}
 	if problems != nil {
-		return nil, wrong("the adjustment", problems)
+		return nil, invalidInput("the adjustment", problems)
 	}
 	if err := s.Control.AdjustQuota(r.Context(), t, value, n); err != nil {
 		return nil, s.windowError(r, t, value, err)

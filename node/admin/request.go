@@ -275,7 +275,7 @@ func (p params) read(raw string) (query, error) {
 		}
 	}
 	if problems != nil {
-		return nil, wrong("the query", problems)
+		return nil, invalidInput("the query", problems)
 	}
 	return q, nil
 }

@@ -160,8 +160,8 @@ func notFound(format string, args ...any) *apierror.Error {
 	return rejection(http.StatusNotFound, format, args...)
 }
 
-// wrong returns an HTTP 422 error that lists validation problems.
-func wrong(what string, problems []config.Problem) *apierror.Error {
+// invalidInput returns an HTTP 422 error that lists validation problems.
+func invalidInput(what string, problems []config.Problem) *apierror.Error {
 	count := fmt.Sprintf("%d problems", len(problems))
 	if len(problems) == 1 {
 		count = "1 problem"

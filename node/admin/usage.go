@@ -35,7 +35,7 @@ func (s *server) getUsage(r *request) (any, error) {
 	}
 	sums, complete, err := s.Control.Usage(r.Context(), ask.Query, ask.by, ask.zone)
 	if errors.Is(err, usage.ErrManySums) {
-		return nil, wrong("the query", []config.Problem{{Path: "?by", Message: err.Error()}})
+		return nil, invalidInput("the query", []config.Problem{{Path: "?by", Message: err.Error()}})
 	} else if err != nil {
 		return nil, noDomain(ask.Domain, err)
 	}
@@ -171,7 +171,7 @@ func (q query) usage(now time.Time, zone func() *time.Location) (ask usageQuery,
 		bad("to", "must be later than from: they are %s and %s", ask.To.Format(time.RFC3339), ask.From.Format(time.RFC3339))
 	}
 	if problems != nil {
-		return ask, wrong("the query", problems)
+		return ask, invalidInput("the query", problems)
 	}
 	return ask, nil
 }
@@ -249,7 +249,7 @@ func (q query) stats(now time.Time) (stats.Query, error) {
 	}
 	if problems != nil {
 		slices.SortFunc(problems, func(a, b config.Problem) int { return strings.Compare(a.Path, b.Path) })
-		return ask, wrong("the query", problems)
+		return ask, invalidInput("the query", problems)
 	}
 	return ask, nil
 }

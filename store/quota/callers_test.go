@@ -430,7 +430,7 @@ func TestLeasedCallers(t *testing.T) {
 }
 
 // TestCallersByRandom applies random frames to rules of every kind. At any point, a state
-// restored from a snapshot has the same bytes as the original. Snapshots do not change,
+// restored from a snapshot has identical bytes. Snapshots do not change,
 // even if they are written later. No window admits more than its maximum.
 func TestCallersByRandom(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {

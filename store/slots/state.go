@@ -75,7 +75,7 @@ type share struct {
 	// first and second started waiting.
 	want        uint32
 	since, next int64
-	// asked is the step at which this node was asked to release its idle slots, or 0 if it has responded.
+	// asked is the step at which this node was asked to release its idle slots, or 0 if it has grantedReporter.
 	asked uint64
 	// unconfirmed is true if the node has been granted slots since it last reported on this counter. granted is the
 	// cluster time of that grant.
@@ -280,7 +280,7 @@ func (c semaphore) free(r *Rule) uint32 {
 // size, whereas other nodes get a single slot.
 func (s *State) share(c semaphore, r *Rule, reporter string) semaphore {
 	c.shares = slices.Clone(c.shares)
-	var responded *share
+	var grantedReporter *share
 	for free := c.free(r); free > 0; free-- {
 		var first *share
 		for i := range c.shares {
@@ -292,7 +292,7 @@ func (s *State) share(c semaphore, r *Rule, reporter string) semaphore {
 			break
 		}
 		if first.node == reporter {
-			responded = first
+			grantedReporter = first
 		} else {
 			s.awaitConfirmation(first)
 		}
@@ -301,8 +301,8 @@ func (s *State) share(c semaphore, r *Rule, reporter string) semaphore {
 		first.since = first.next
 		first.next += max(0, s.now-first.next) / int64(first.want+1)
 	}
-	if responded != nil {
-		s.awaitConfirmation(responded)
+	if grantedReporter != nil {
+		s.awaitConfirmation(grantedReporter)
 	}
 	return c.tidy()
 }

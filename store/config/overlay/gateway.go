@@ -318,7 +318,7 @@ func (a *merger) item(item *node, everything bool) {
 	found := a.items(item.key)
 	switch {
 	case found == nil && !everything:
-		a.missing(item, path, "", item.key)
+		a.unknownEndpoint(item, path, "", item.key)
 		return
 	case found == nil:
 		return // the other pass reports it
@@ -357,7 +357,7 @@ func (a *merger) item(item *node, everything bool) {
 			}
 		}
 		if matches == 0 {
-			a.missing(operation, at, method, item.key)
+			a.unknownEndpoint(operation, at, method, item.key)
 		}
 	}
 }
@@ -432,9 +432,9 @@ func (a *merger) operation(item, into, from *node, path []string) {
 	}
 }
 
-// missing reports an entry for an endpoint that is not in the document. The endpoint was probably renamed, so
+// unknownEndpoint reports an entry for an endpoint that is not in the document. The endpoint was probably renamed, so
 // the message suggests the nearest one. For a whole path, method is empty.
-func (a *merger) missing(entry *node, at []string, method, path string) {
+func (a *merger) unknownEndpoint(entry *node, at []string, method, path string) {
 	a.absent = append(a.absent, func() { a.fail(entry, at, "%s", a.missingText(entry, method, path)) })
 }
 

@@ -33,8 +33,8 @@ type overlayMerger struct {
 	stopped bool
 }
 
-// wrong reports a problem with a field of the current action, or with the action itself if name is empty.
-func (o *overlayMerger) wrong(at *node, name, format string, args ...any) {
+// invalidField reports a problem with a field of the current action, or with the action itself if name is empty.
+func (o *overlayMerger) invalidField(at *node, name, format string, args ...any) {
 	path := fmt.Sprintf("$.actions[%d]", o.index)
 	if name != "" {
 		path += strings.TrimPrefix(source.PathOf(name), "$")
@@ -72,7 +72,7 @@ func (a *merger) overlay(f *node) {
 
 func (o *overlayMerger) action(action *node) {
 	if !action.isObject() {
-		o.wrong(action, "", "must be an object with target")
+		o.invalidField(action, "", "must be an object with target")
 		return
 	}
 	fields, ok := o.fields(action)
@@ -81,7 +81,7 @@ func (o *overlayMerger) action(action *node) {
 	}
 	target := fields["target"]
 	if target == nil {
-		o.wrong(action, "target", "is missing: must be a JSONPath such as $.paths['/items'].get")
+		o.invalidField(action, "target", "is missing: must be a JSONPath such as $.paths['/items'].get")
 		return
 	}
 	remove := fields["remove"] != nil && fields["remove"].json == "true"
@@ -89,10 +89,10 @@ func (o *overlayMerger) action(action *node) {
 	switch {
 	case remove:
 	case update != nil && fields["copy"] != nil:
-		o.wrong(action, "", "has update and copy: keep one")
+		o.invalidField(action, "", "has update and copy: keep one")
 		return
 	case update == nil && fields["copy"] == nil:
-		o.wrong(action, "", "has neither update nor copy, nor remove: true")
+		o.invalidField(action, "", "has neither update nor copy, nor remove: true")
 		return
 	case update == nil:
 		if update = o.source(fields["copy"]); update == nil {
@@ -114,13 +114,13 @@ func (o *overlayMerger) action(action *node) {
 	for _, into := range slices.Backward(found) { // inner values before their parents
 		switch {
 		case into.depth()+height > config.MaxDepth+1: // the import checks the exact limit
-			o.wrong(target, "target", "would nest %s too deeply: a document can have at most %d levels", o.document, config.MaxDepth)
+			o.invalidField(target, "target", "would nest %s too deeply: a document can have at most %d levels", o.document, config.MaxDepth)
 			o.stopped = true
 			return
 		case !remove:
 			o.update(into, update, true)
 		case into == o.to:
-			o.wrong(target, "target", "would remove the whole document")
+			o.invalidField(target, "target", "would remove the whole document")
 			return
 		default:
 			into.parent.remove(into)
@@ -138,7 +138,7 @@ func (o *overlayMerger) fields(action *node) (map[string]*node, bool) {
 			shared = o.shared.pointer("#/" + name)
 		}
 		if shared == nil {
-			o.wrong(ref, "$ref", "must lead to an action of this file, such as #/components/actions/limit")
+			o.invalidField(ref, "$ref", "must lead to an action of this file, such as #/components/actions/limit")
 			return nil, false
 		}
 		if shared = shared.field("fields"); shared != nil && shared.isObject() {
@@ -149,7 +149,7 @@ func (o *overlayMerger) fields(action *node) (map[string]*node, bool) {
 	}
 	for _, m := range action.parts() {
 		if !slices.Contains(actionFields, m.key) && !strings.HasPrefix(m.key, "x-") {
-			o.wrong(m, m.key, "is unknown: an action has %s", list(actionFields))
+			o.invalidField(m, m.key, "is unknown: an action has %s", list(actionFields))
 			return nil, false
 		}
 		fields[m.key] = m
@@ -165,7 +165,7 @@ func (o *overlayMerger) find(target *node) (*spec.PathQuery, []*node) {
 		found, err = q.selectFrom(o.to)
 	}
 	if _, isLimit := errors.AsType[limitError](err); isLimit {
-		o.wrong(target, target.key, "%v", err)
+		o.invalidField(target, target.key, "%v", err)
 		o.stopped = true
 		return nil, nil
 	}
@@ -174,7 +174,7 @@ func (o *overlayMerger) find(target *node) (*spec.PathQuery, []*node) {
 		if name := hyphened.FindString(target.text()); name != "" {
 			hint = fmt.Sprintf("; write %s as ['%s']", name, name[1:])
 		}
-		o.wrong(target, target.key, "is no JSONPath (RFC 9535): %v%s", strings.TrimPrefix(err.Error(), "jsonpath: "), hint)
+		o.invalidField(target, target.key, "is no JSONPath (RFC 9535): %v%s", strings.TrimPrefix(err.Error(), "jsonpath: "), hint)
 		return nil, nil
 	}
 	return q.PathQuery, found
@@ -187,7 +187,7 @@ func (o *overlayMerger) source(path *node) *node {
 		return nil
 	}
 	if len(found) != 1 {
-		o.wrong(path, "copy", "must select one value, and selects %d", len(found))
+		o.invalidField(path, "copy", "must select one value, and selects %d", len(found))
 		return nil
 	}
 	return o.clone(found[0])
@@ -206,7 +206,7 @@ func (o *overlayMerger) update(into, from *node, isTarget bool) {
 	switch {
 	case o.exceeded() || o.stopped:
 	case !into.opened && (into.isObject() || into.isArray()) && o.to.from.opened+countParts(into.json) > maxOpened:
-		o.wrong(from, "update", "changes too much of %s: overlays can look at no more than %d different values", o.document, maxOpened)
+		o.invalidField(from, "update", "changes too much of %s: overlays can look at no more than %d different values", o.document, maxOpened)
 		o.stopped = true
 	case into.isObject() && from.isObject():
 		for _, m := range from.parts() {
@@ -226,7 +226,7 @@ func (o *overlayMerger) update(into, from *node, isTarget bool) {
 		if from.isNull() && from.from.Empty(from.valueAt) { // a key without a value changes nothing
 			return
 		}
-		o.wrong(from, "update", "is %s, and %s has %s here", kind(from), o.document, kind(into))
+		o.invalidField(from, "update", "is %s, and %s has %s here", kind(from), o.document, kind(into))
 	default:
 		into.assign(from)
 	}
@@ -277,7 +277,7 @@ func (o *overlayMerger) unmatched(target *node, query *spec.PathQuery, isNeeded 
 			hint = "; the nearest endpoint is " + near
 		}
 	}
-	o.wrong(target, "target", "%s selects nothing in %s%s", shorten(target.text()), o.document, hint)
+	o.invalidField(target, "target", "%s selects nothing in %s%s", shorten(target.text()), o.document, hint)
 }
 
 // shorten truncates a JSONPath for use in a message.

@@ -81,7 +81,7 @@ func (c *contractReader) parameters(operation, item source.Value) (all []source.
 	for _, of := range []source.Value{operation, item} {
 		for _, list := range source.Find([]source.Value{of}, []string{"parameters"}) {
 			if list.Kind() != source.KindArray {
-				c.wrong(list, "a list of parameters")
+				c.invalidValue(list, "a list of parameters")
 				continue
 			}
 			for _, v := range list.Items() {
@@ -150,7 +150,7 @@ func (c *contractReader) parameter(to *config.Contract, in source.Value, attrs m
 	if style, ok := attrs["style"]; ok {
 		p.Style = textOf(style)
 		if !slices.Contains(stylesOf[location], p.Style) {
-			c.wrong(style, `"`+strings.Join(stylesOf[location], `" or "`)+`" for a parameter in `+location)
+			c.invalidValue(style, `"`+strings.Join(stylesOf[location], `" or "`)+`" for a parameter in `+location)
 		}
 		if p.Explode = p.Style == config.StyleForm || p.Style == config.StyleCookie; p.Style == config.StyleCookie {
 			c.needs = max(c.needs, partialSchemasSince)
@@ -242,7 +242,7 @@ func formsOf(encoding source.Value) map[string]config.Form {
 func (c *contractReader) mediaTypes(in source.Value) (types []string) {
 	for _, list := range source.Find([]source.Value{in}, []string{"consumes"}) {
 		if list.Kind() != source.KindArray {
-			c.wrong(list, `a list of media types, such as ["application/json"]`)
+			c.invalidValue(list, `a list of media types, such as ["application/json"]`)
 			continue
 		}
 		for _, item := range list.Items() {

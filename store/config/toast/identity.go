@@ -68,7 +68,7 @@ func (p *parser) title(o *object, needed bool) (title string) {
 	v, ok := o.take("info")
 	if !ok {
 		if needed && !p.opts.New {
-			o.missing("info", want)
+			o.missingField("info", want)
 		}
 		return ""
 	}
@@ -78,7 +78,7 @@ func (p *parser) title(o *object, needed bool) (title string) {
 	}
 	v, ok = info.take("title")
 	if !ok && needed && !p.opts.New {
-		info.missing("title", wantName)
+		info.missingField("title", wantName)
 	}
 	if !ok {
 		return ""
@@ -208,7 +208,7 @@ func (p *parser) schemes(o, ext *object) []string {
 func (p *parser) schemeList(v source.Value) []string {
 	const want = `a list of "http", "https", "ws" and "wss"`
 	if v.Kind() != source.KindArray {
-		p.wrong(v, want)
+		p.invalidValue(v, want)
 		return nil
 	}
 	var list []string
@@ -218,7 +218,7 @@ func (p *parser) schemeList(v source.Value) []string {
 			scheme = schemeOf(item.Text())
 		}
 		if scheme == "" {
-			p.wrong(item, `"http", "https", "ws" or "wss"`)
+			p.invalidValue(item, `"http", "https", "ws" or "wss"`)
 		}
 		list = append(list, scheme)
 	}
@@ -261,7 +261,7 @@ func (p *parser) basePath(o *object) base {
 	switch {
 	case !ok:
 	case s != "" && !strings.HasPrefix(s, "/"):
-		p.wrong(b.Value, want)
+		p.invalidValue(b.Value, want)
 	default:
 		b.path = strings.TrimRight(s, "/")
 	}
@@ -276,7 +276,7 @@ func (p *parser) serverPath(o *object) base {
 		return b
 	}
 	if v.Kind() != source.KindArray {
-		p.wrong(v, `a list of servers, such as [{"url":"/my-api"}]`)
+		p.invalidValue(v, `a list of servers, such as [{"url":"/my-api"}]`)
 		return b
 	}
 	items := v.Items()

@@ -59,8 +59,8 @@ func (p *parser) fail(v source.Value, format string, args ...any) {
 	p.problems.Add(v.At, v.Path, fmt.Sprintf(format, args...))
 }
 
-// wrong reports that v must be want instead.
-func (p *parser) wrong(v source.Value, want string) {
+// invalidValue reports that v must be want instead.
+func (p *parser) invalidValue(v source.Value, want string) {
 	p.fail(v, "must be %s, not %s", want, show(v))
 }
 
@@ -85,7 +85,7 @@ type object struct {
 // object opens v for reading. If v is not an object, it reports that v must be want.
 func (p *parser) object(v source.Value, want string) (*object, bool) {
 	if v.Kind() != source.KindObject {
-		p.wrong(v, want)
+		p.invalidValue(v, want)
 		return nil, false
 	}
 	return &object{p: p, in: v, list: v.Fields()}, true
@@ -127,12 +127,12 @@ func (o *object) requireLevel(rules uint32, name string) {
 func (o *object) need(name, want string) (source.Value, bool) {
 	v, ok := o.take(name)
 	if !ok {
-		o.missing(name, want)
+		o.missingField(name, want)
 	}
 	return v, ok
 }
 
-func (o *object) missing(name, want string) {
+func (o *object) missingField(name, want string) {
 	for _, m := range o.list {
 		if m.Key != name && spelling.Nearest(m.Key, []string{name}) != "" {
 			want += "; the name " + source.Shorten(source.Quote(m.Key), source.MaxShown) + " stands there"
@@ -153,7 +153,7 @@ func (o *object) done(owner string) {
 // text decodes and validates a string.
 func (p *parser) text(v source.Value, want string) (string, bool) {
 	if v.Kind() != source.KindString {
-		p.wrong(v, want)
+		p.invalidValue(v, want)
 		return "", false
 	}
 	s := v.Text()
@@ -173,7 +173,7 @@ func (o *object) integer(name string, least, most int64) int64 {
 	}
 	n, ok := wholeNumber(v, least, most)
 	if !ok {
-		o.p.wrong(v, want)
+		o.p.invalidValue(v, want)
 	}
 	return n
 }
@@ -200,9 +200,9 @@ func (o *object) boolean(name string, needed bool, want string) bool {
 	v, ok := o.take(name)
 	switch {
 	case !ok && needed:
-		o.missing(name, want)
+		o.missingField(name, want)
 	case ok && v.Kind() != source.KindBoolean:
-		o.p.wrong(v, want)
+		o.p.invalidValue(v, want)
 	case ok:
 		return v.Raw == "true"
 	}
@@ -214,9 +214,9 @@ func (o *object) array(name string, needed bool, want string) []source.Value {
 	v, ok := o.take(name)
 	switch {
 	case !ok && needed:
-		o.missing(name, want)
+		o.missingField(name, want)
 	case ok && v.Kind() != source.KindArray:
-		o.p.wrong(v, want)
+		o.p.invalidValue(v, want)
 	case ok:
 		items := v.Items()
 		if needed && len(items) == 0 {
@@ -239,7 +239,7 @@ func (o *object) decimal(name string, least, most int64) *config.Decimal {
 func (p *parser) decimal(v source.Value, least, most int64) *config.Decimal {
 	d, ok := config.ParseDecimal(v.Raw)
 	if v.Kind() != source.KindNumber || !ok || d < config.Decimal(least)*config.One || d > config.Decimal(most)*config.One {
-		p.wrong(v, fmt.Sprintf("a number from %d to %d, with at most %d digits behind the point", least, most, config.DecimalDigits))
+		p.invalidValue(v, fmt.Sprintf("a number from %d to %d, with at most %d digits behind the point", least, most, config.DecimalDigits))
 		return nil
 	}
 	return &d
@@ -258,7 +258,7 @@ func (o *object) text(name string, needed bool, want string) string {
 	v, ok := o.take(name)
 	if !ok {
 		if needed {
-			o.missing(name, want)
+			o.missingField(name, want)
 		}
 		return ""
 	}
@@ -277,7 +277,7 @@ func (o *object) oneOf(name string, words ...string) string {
 			return w
 		}
 	}
-	o.p.wrong(v, `"`+strings.Join(words, `" or "`)+`"`)
+	o.p.invalidValue(v, `"`+strings.Join(words, `" or "`)+`"`)
 	return ""
 }
 
@@ -321,7 +321,7 @@ func (o *object) headers(name string, request bool) map[string]string {
 		return nil
 	}
 	if v.Kind() != source.KindObject {
-		o.p.wrong(v, want)
+		o.p.invalidValue(v, want)
 		return nil
 	}
 	fields := v.Fields()

@@ -216,7 +216,7 @@ func (p *parser) version(o *object) bool {
 		}
 		p.openapi = true
 	case !isSwagger:
-		o.missing("swagger", want+", or openapi "+want3)
+		o.missingField("swagger", want+", or openapi "+want3)
 	default:
 		switch spelled(v) {
 		case "2.0", "2":
@@ -232,7 +232,7 @@ func (p *parser) version(o *object) bool {
 func (p *parser) format(ext *object) {
 	if ext != nil {
 		if v, ok := ext.take(fieldFormat); ok && v.Raw != source.Quote(formatYAML) {
-			p.wrong(v, source.Quote(formatYAML))
+			p.invalidValue(v, source.Quote(formatYAML))
 		}
 	}
 	if p.yaml { // put it first, as reimporting an export would
@@ -306,11 +306,11 @@ func (p *parser) paths(o *object, d *config.Domain) {
 		return
 	}
 	if !ok {
-		o.missing("paths", want)
+		o.missingField("paths", want)
 		return
 	}
 	if v.Kind() != source.KindObject {
-		p.wrong(v, want)
+		p.invalidValue(v, want)
 		return
 	}
 	for _, m := range v.Fields() {
@@ -382,7 +382,7 @@ func (p *parser) pattern(m source.Field) {
 
 func (p *parser) pathItem(root source.Value, path source.Field, d *config.Domain) {
 	if path.Kind() != source.KindObject {
-		p.wrong(path.Value, "an object with the path's endpoints: "+methodFields)
+		p.invalidValue(path.Value, "an object with the path's endpoints: "+methodFields)
 		return
 	}
 	for _, m := range path.Fields() {

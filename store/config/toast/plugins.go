@@ -99,7 +99,7 @@ func (p *parser) pluginFields(ext *object) (v source.Value, list []source.Field,
 	}
 	ext.done(source.Extension)
 	if ok && v.Kind() != source.KindObject {
-		p.wrong(v, "an object with a member for each plugin")
+		p.invalidValue(v, "an object with a member for each plugin")
 		return v, nil, true
 	}
 	if ok {
@@ -259,7 +259,7 @@ func (o *object) ip(name string) string {
 	}
 	switch {
 	case err != nil || addr.Zone() != "":
-		o.p.wrong(v, want)
+		o.p.invalidValue(v, want)
 	case addr.Is4In6() && subnet.Bits() >= 96:
 		o.p.fail(v, "%s is IPv4 written as IPv6: write %s/%d", show(v), addr.Unmap(), subnet.Bits()-96)
 	case addr.Is4In6():
@@ -343,7 +343,7 @@ func readPreAPI(o *object) *config.PreAPI {
 	p := &config.PreAPI{}
 	if v, ok := o.need("method", want); ok {
 		if p.Method, ok = o.p.text(v, want); ok && !isMethod(p.Method) {
-			o.p.wrong(v, want)
+			o.p.invalidValue(v, want)
 		}
 	}
 	p.URL = o.url("url", true)
@@ -443,7 +443,7 @@ func (o *object) errorStatuses(name string) map[int]int {
 		}
 		status, ok := wholeNumber(m.Value, minErrorStatus, maxErrorStatus)
 		if !ok {
-			o.p.wrong(m.Value, fmt.Sprintf("a whole number from %d to %d", minErrorStatus, maxErrorStatus))
+			o.p.invalidValue(m.Value, fmt.Sprintf("a whole number from %d to %d", minErrorStatus, maxErrorStatus))
 		}
 		statuses[code] = int(status)
 	}
@@ -460,7 +460,7 @@ func (o *object) errorBody(name string) json.RawMessage {
 		o.p.fail(v, "stands beside format, which it replaces: keep one of the two")
 	}
 	if v.Kind() == source.KindNull {
-		o.p.wrong(v, `a JSON value, such as {"error":"{message}"}`)
+		o.p.invalidValue(v, `a JSON value, such as {"error":"{message}"}`)
 	}
 	if len(v.Raw) > maxErrorBody {
 		o.p.fail(v, "has %d bytes, at most %d are allowed", len(v.Raw), maxErrorBody)

@@ -47,7 +47,7 @@ func readJWT(o *object) *config.JWT {
 		return j
 	}
 	if !slices.ContainsFunc(own, func(name string) bool { _, ok := o.take(name); return ok }) {
-		o.missing("secretKey", "the secret of HS256 tokens; for tokens of an identity provider, write its issuer instead")
+		o.missingField("secretKey", "the secret of HS256 tokens; for tokens of an identity provider, write its issuer instead")
 		return j
 	}
 	o.checkKeys(&j.Provider)
@@ -127,7 +127,7 @@ func (o *object) audience(name string) (list []string) {
 func (o *object) keys(v source.Value) json.RawMessage {
 	const want = `a JWK set, such as {"keys":[{"kty":"RSA","kid":"1","n":"…","e":"AQAB"}]}, or a string with public keys in PEM`
 	if v.Kind() != source.KindObject && v.Kind() != source.KindString {
-		o.p.wrong(v, want)
+		o.p.invalidValue(v, want)
 		return nil
 	}
 	if len(v.Raw) > maxJWKSBytes {
@@ -191,7 +191,7 @@ func readTokenLocation(o *object) string {
 	name, isHeader := strings.CutPrefix(s, config.TokenInHeader)
 	if !isHeader {
 		if name, ok = strings.CutPrefix(s, config.TokenInCookie); !ok || !isToken(name) {
-			o.p.wrong(v, want)
+			o.p.invalidValue(v, want)
 		}
 		return s
 	}
@@ -368,7 +368,7 @@ func (p *parser) readSecurity(root, ext *object, plugins *config.DomainPlugins) 
 		}
 		return
 	} else if v.Kind() != source.KindString || v.Text() != securityOfDocument {
-		p.wrong(v, source.Quote(securityOfDocument)+", which has the security of the document decide who needs which credentials")
+		p.invalidValue(v, source.Quote(securityOfDocument)+", which has the security of the document decide who needs which credentials")
 		return
 	}
 	a := p.newAccessReader(root.in, plugins)
@@ -404,12 +404,12 @@ func (a *accessReader) of(o *object) *config.Access {
 	}
 	access := &config.Access{}
 	if v.Kind() != source.KindArray {
-		a.wrong(v, want)
+		a.invalidValue(v, want)
 		return access
 	}
 	for _, item := range v.Items() {
 		if item.Kind() != source.KindObject {
-			a.wrong(item, `an object, such as {"oauth":["read"]}`)
+			a.invalidValue(item, `an object, such as {"oauth":["read"]}`)
 			continue
 		}
 		if fields := item.Fields(); len(fields) == 0 {
@@ -438,7 +438,7 @@ func (a *accessReader) way(schemes []source.Field) (way config.Way, ok bool) {
 		isKey, fault := a.scheme(m.Key)
 		var scopes []string
 		if m.Kind() != source.KindArray {
-			a.wrong(m.Value, "a list of scopes, which may be empty")
+			a.invalidValue(m.Value, "a list of scopes, which may be empty")
 			continue
 		}
 		for _, item := range m.Items() {

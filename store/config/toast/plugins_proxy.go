@@ -111,7 +111,7 @@ func readRetries(o *object, p *config.HTTPProxy) {
 	for _, item := range o.array("retryOn", true, want) {
 		status, ok := wholeNumber(item, 400, 599)
 		if !ok {
-			o.p.wrong(item, "an HTTP status from 400 to 599")
+			o.p.invalidValue(item, "an HTTP status from 400 to 599")
 		}
 		p.RetryOn = append(p.RetryOn, int(status))
 	}
@@ -151,7 +151,7 @@ func readServers(o *object) (url string, targets []config.Target) {
 	case isList:
 		return "", readTargets(o)
 	case !isURL:
-		o.missing("url", `an http or https URL, such as "http://10.0.0.5:8080"; for several backends, targets`)
+		o.missingField("url", `an http or https URL, such as "http://10.0.0.5:8080"; for several backends, targets`)
 		return "", nil
 	}
 	return o.url("url", false), nil
@@ -221,7 +221,7 @@ func readHashHeader(o *object, balance string) string {
 	case !ok:
 		return ""
 	case name == "" || len(name) > maxHeaderNameBytes || tokenFault(name) != "":
-		o.p.wrong(v, fmt.Sprintf("%s: 1 to %d letters, digits and !#$%%&'*+-.^_`|~", want, maxHeaderNameBytes))
+		o.p.invalidValue(v, fmt.Sprintf("%s: 1 to %d letters, digits and !#$%%&'*+-.^_`|~", want, maxHeaderNameBytes))
 	case balance != config.Hash:
 		o.p.fail(v, `goes with "balance":"hash" only`)
 	}
@@ -260,7 +260,7 @@ func readHealthCheck(o *object) *config.HealthCheck {
 	} else if v, ok := in.need("path", wantPath); ok {
 		if h.Path, ok = o.p.text(v, wantPath); ok {
 			if !strings.HasPrefix(h.Path, "/") {
-				o.p.wrong(v, wantPath)
+				o.p.invalidValue(v, wantPath)
 			} else if fault := urlFault("http://h"+h.Path, true); fault != "" {
 				o.p.fail(v, "%s %s", show(v), fault)
 			}

@@ -116,12 +116,12 @@ func (o *object) period(name string) *config.Period {
 	}
 	p := &config.Period{Unit: in.oneOf("unit", "minute", "hour", "day", "week", "month")}
 	if _, ok := in.take("unit"); !ok {
-		in.missing("unit", `"minute", "hour", "day", "week" or "month"`)
+		in.missingField("unit", `"minute", "hour", "day", "week" or "month"`)
 	}
 	p.TimeZone = in.text("timeZone", true, `a time zone such as "Asia/Seoul" or "UTC"`)
 	if v, ok := in.take("timeZone"); ok && p.TimeZone != "" {
 		if _, err := calendar.Load(p.TimeZone); err != nil || len(p.TimeZone) > config.MaxZoneBytes {
-			o.p.wrong(v, `a time zone of the IANA database, such as "Asia/Seoul", "America/New_York" or "UTC"`)
+			o.p.invalidValue(v, `a time zone of the IANA database, such as "Asia/Seoul", "America/New_York" or "UTC"`)
 		}
 	}
 	in.done(name)
@@ -165,7 +165,7 @@ func (o *object) by(name string) string {
 	case by == quota.ByConsumer:
 		o.p.require(v, config.PluginAPIKey, "a consumer is known by its key")
 	case by != quota.ByIP:
-		o.p.wrong(v, want)
+		o.p.invalidValue(v, want)
 	}
 	return s
 }
@@ -176,7 +176,7 @@ func (o *object) plans(by string, most int64) (plans map[string]uint64, claim st
 	at, hasClaim := o.take("planClaim")
 	if hasClaim {
 		if len(claim) > config.MaxClaimBytes || claim == "" {
-			o.p.wrong(at, "the name of a claim, of 1 to 100 bytes")
+			o.p.invalidValue(at, "the name of a claim, of 1 to 100 bytes")
 		}
 		o.p.pointer(at, claim)
 		o.p.require(at, config.PluginJWT, "a claim is one of the verified token")
@@ -220,7 +220,7 @@ func (o *object) percents(name string) (list []uint8) {
 	for _, item := range items {
 		n, ok := wholeNumber(item, 1, 100)
 		if !ok {
-			o.p.wrong(item, "a whole number from 1 to 100")
+			o.p.invalidValue(item, "a whole number from 1 to 100")
 			continue
 		}
 		if slices.Contains(list, uint8(n)) {
@@ -426,7 +426,7 @@ var usageCostFields = []Field{
 func readUsageCost(o *object) *config.UsageCost {
 	c := &config.UsageCost{Units: o.integer("units", 1, quota.MaxUnits), SettleHeader: o.text("settleHeader", false, "a header name")}
 	if v, ok := o.take("settleHeader"); ok && !isToken(c.SettleHeader) {
-		o.p.wrong(v, `a header name, such as "X-Usage-Units"`)
+		o.p.invalidValue(v, `a header name, such as "X-Usage-Units"`)
 	}
 	if v, ok := o.take("units"); ok && c.Units > 0 {
 		o.p.costs = append(o.p.costs, costAt{v, o.p.method, uint64(c.Units), false})
@@ -463,7 +463,7 @@ func readReservation(o *object, c *config.UsageCost) {
 	case ok && c.MaxUnits > 0:
 		o.p.costs = append(o.p.costs, costAt{v, o.p.method, uint64(c.MaxUnits), true})
 	case !ok && (o.has("unitsFrom") || o.has("unitsPerByte") || o.has("modelFrom")):
-		o.missing("maxUnits", "a whole number, which is reserved if the request body is too long to be held")
+		o.missingField("maxUnits", "a whole number, which is reserved if the request body is too long to be held")
 	}
 }
 
@@ -479,7 +479,7 @@ func (o *object) models() (from string, weights map[string]config.Decimal) {
 		if ok {
 			o.p.fail(v, "needs modelFrom, which says where the name of the model stands")
 		} else {
-			o.missing("modelWeights", want)
+			o.missingField("modelWeights", want)
 		}
 	}
 	if !ok {
@@ -549,7 +549,7 @@ func (p *parser) pointerInto(v source.Value) string {
 	switch {
 	case !ok:
 	case s == "" || s[0] != '/':
-		p.wrong(v, want)
+		p.invalidValue(v, want)
 	case !jsonpointer.Valid(s):
 		p.fail(v, notPointer)
 	case len(s) > maxPointerBytes || len(jsonpointer.Steps(s)) > maxPointerSteps:

@@ -93,7 +93,7 @@ func (p *parser) productAPIs(o *object) (list []string) {
 	patterns := 0
 	for _, item := range items {
 		if k := item.Kind(); k == source.KindObject || k == source.KindArray {
-			p.wrong(item, wantAPI)
+			p.invalidValue(item, wantAPI)
 			continue
 		}
 		api := p.plain(item, wantAPI)

@@ -69,7 +69,7 @@ func (p *parser) publicURLs(o, ext *object) []config.PublicURL {
 func (p *parser) publicList(v source.Value) (list []config.PublicURL) {
 	const want = `a list of 1 to 32 URLs, such as ["https://api.shop.example/v1"]`
 	if v.Kind() != source.KindArray || len(v.Items()) == 0 {
-		p.wrong(v, want)
+		p.invalidValue(v, want)
 		return nil
 	}
 	for _, item := range v.Items() {

@@ -71,7 +71,7 @@ func (p *parser) descriptors(o *object, above []string) (list []config.Descripto
 	}
 	const want = `a list of descriptors, such as {"key":"user","rate_limit":{"unit":"minute","requests_per_unit":10}}`
 	if v.Kind() != source.KindArray {
-		p.wrong(v, want)
+		p.invalidValue(v, want)
 		return nil
 	}
 	if len(above) == maxDescriptorDepth {
@@ -148,9 +148,9 @@ func (p *parser) limit(v source.Value, shadow bool) *config.Limit {
 		p.fail(unit, "does not go with unlimited")
 	case l.Unlimited:
 	case !hasUnit:
-		o.missing("unit", limitUnits)
+		o.missingField("unit", limitUnits)
 	case !known:
-		p.wrong(unit, limitUnits)
+		p.invalidValue(unit, limitUnits)
 	}
 	if o.has("requests_per_unit") {
 		l.Max = uint32(o.integer("requests_per_unit", 0, math.MaxUint32))

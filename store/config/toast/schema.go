@@ -138,7 +138,7 @@ func (s *schemaReader) report(faults []config.SchemaFault) {
 func (s *schemaReader) followed(v source.Value) (source.Value, bool) {
 	for range maxReferences {
 		if v.Kind() != source.KindObject {
-			s.wrong(v, "an object")
+			s.invalidValue(v, "an object")
 			return v, false
 		}
 		ref := source.Find([]source.Value{v}, []string{"$ref"})
@@ -158,7 +158,7 @@ func (s *schemaReader) followed(v source.Value) (source.Value, bool) {
 // target resolves a $ref. External and dangling references are reported as problems.
 func (s *schemaReader) target(ref source.Value) (source.Value, bool) {
 	if ref.Kind() != source.KindString {
-		s.wrong(ref, `a reference, such as "#/components/schemas/Pet"`)
+		s.invalidValue(ref, `a reference, such as "#/components/schemas/Pet"`)
 		return ref, false
 	}
 	text := ref.Text()
@@ -208,7 +208,7 @@ func (s *schemaReader) convertIn(v source.Value, inline bool, set map[string]boo
 		return v.Raw
 	}
 	if v.Kind() != source.KindObject {
-		s.wrong(v, `a schema, such as {"type":"string"}`)
+		s.invalidValue(v, `a schema, such as {"type":"string"}`)
 		return "true"
 	}
 	c := conversion{schemaReader: s, fields: map[string]source.Value{}, set: s.readOnly(v, set)}
@@ -291,7 +291,7 @@ func (c *conversion) keywords(v source.Value, inline bool) {
 // listed converts a list of schemas.
 func (c *conversion) listed(v source.Value) (list []string) {
 	if v.Kind() != source.KindArray {
-		c.wrong(v, "a list of schemas")
+		c.invalidValue(v, "a list of schemas")
 		return nil
 	}
 	for _, item := range v.Items() {
@@ -303,7 +303,7 @@ func (c *conversion) listed(v source.Value) (list []string) {
 // mapped converts an object of schemas.
 func (c *conversion) mapped(v source.Value) string {
 	if v.Kind() != source.KindObject {
-		c.wrong(v, "an object of schemas")
+		c.invalidValue(v, "an object of schemas")
 		return "{}"
 	}
 	var list []string
