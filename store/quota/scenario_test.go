@@ -8,8 +8,8 @@ import (
 	"github.com/cockroachdb/datadriven"
 )
 
-// TestScenarios runs the protocol walkthroughs in testdata/scenarios. Each directive is one log entry, and the
-// lines after "----" are its expected result. To update them, pass -rewrite.
+// TestScenarios runs the protocol walkthroughs in testdata/scenarios. The lines after each directive's "----"
+// are its expected result. To update them, pass -rewrite.
 //
 //	deploy limit=N members=N [regions]   start over with a quota of N per hour, optionally shared by eu and us
 //	take NODE n=N                        decide N requests through the log
@@ -20,6 +20,7 @@ import (
 //	request FROM TO                      deliver a transfer request, and hold the response in transit
 //	deliver FROM TO                      deliver the response to FROM's latest request
 //
+// A report says how many leased units the node has spent, how many it gives back, and how many more it wants.
 // With regions, each has a single node of the same name.
 func TestScenarios(t *testing.T) {
 	datadriven.Walk(t, "testdata/scenarios", func(t *testing.T, path string) {

@@ -12,11 +12,11 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// TestScenarios runs the protocol walkthroughs in testdata/scenarios. Each directive is one log entry, and the
-// lines after "----" show every node's view afterward. To update them, pass -rewrite.
+// TestScenarios runs the protocol walkthroughs in testdata/scenarios. The lines after each directive's "----"
+// show every node's view afterward. To update them, pass -rewrite.
 //
 //	deploy limit=N
-//	report NODE [keep=N] [want=N] [waited=MS] [ask]   see Item
+//	report NODE [keep=N] [want=N] [waited=MS] [ask]   keep N slots and request more; see Item
 //	restart NODE                                      the first batch of the node's next process
 //	free NODE                                         the leader has found that the node failed
 //	wait ms=N
@@ -83,7 +83,7 @@ func (s *scenario) views() string {
 			out.WriteString(", knows that all slots are in use")
 		}
 		if info.SetAside {
-			out.WriteString(", waits for another node to confirm")
+			out.WriteString(", free slots are set aside until a grant is confirmed")
 		}
 		out.WriteString("\n")
 	}
