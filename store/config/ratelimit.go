@@ -26,7 +26,7 @@ type Descriptor struct {
 	// Value may contain * wildcards. If it is empty, any value matches.
 	Value string
 	// Limit, if set, applies to descriptors that end with this entry.
-	Limit *Limit
+	Limit *DescriptorLimit
 	// Descriptors match the next entry.
 	Descriptors []Descriptor
 	// QuotaMode reports that the limit is exceeded without rejecting the request.
@@ -37,8 +37,8 @@ type Descriptor struct {
 	DetailedMetric, ValueToMetric bool
 }
 
-// Limit is the number of hits allowed per window.
-type Limit struct {
+// DescriptorLimit is the number of hits allowed per window.
+type DescriptorLimit struct {
 	// Rule is the Endpoint of the quota.Limit that counts the hits. It is empty if Unlimited is set.
 	Rule string
 	// Max is the number of hits per Unit, which is second, minute, hour, day, week, month or year.

@@ -113,7 +113,7 @@ func (f *Files) Sum(q Query, by Group, zone *time.Location, people People) (Sums
 			return Sums{}, err
 		}
 		if q.Window != (Window{}) {
-			all = slices.DeleteFunc(all, func(c Limit) bool { return !q.Window.Matches(c.Name) })
+			all = slices.DeleteFunc(all, func(c RecordedLimit) bool { return !q.Window.Matches(c.Name) })
 		}
 		q.Limits = Choose(all, by, q.Caller != "")
 		others = unchosen(all, q.Limits)
@@ -146,7 +146,7 @@ func (f *Files) Sum(q Query, by Group, zone *time.Location, people People) (Sums
 }
 
 // unchosen returns the limits that differ from a chosen one only in their window.
-func unchosen(all []Limit, chosen []quota.LimitName) (others []quota.LimitName) {
+func unchosen(all []RecordedLimit, chosen []quota.LimitName) (others []quota.LimitName) {
 	for _, c := range all {
 		differs := func(from quota.LimitName) bool {
 			from.ResetSeconds, from.Period = c.Name.ResetSeconds, c.Name.Period
@@ -193,8 +193,8 @@ func (g Group) of(c *catalog.Consumer) string {
 	return c.Label(strings.TrimPrefix(string(g), groupLabel))
 }
 
-// Limit is a quota or meter that has usage records.
-type Limit struct {
+// RecordedLimit is a quota or meter that has usage records.
+type RecordedLimit struct {
 	Name  quota.LimitName
 	Meter bool
 	// Units is the total of its windows that lie entirely within the query's time range.
@@ -202,13 +202,13 @@ type Limit struct {
 }
 
 // Limits returns an API's or product's limits that have records, sorted by name.
-func (f *Files) Limits(q Query) ([]Limit, error) {
-	found := map[quota.LimitName]*Limit{}
+func (f *Files) Limits(q Query) ([]RecordedLimit, error) {
+	found := map[quota.LimitName]*RecordedLimit{}
 	err := f.each(q, func(b *Batch, i int) error {
 		r := &b.Records[i]
 		one := found[r.Name]
 		if one == nil {
-			one = &Limit{Name: r.Name}
+			one = &RecordedLimit{Name: r.Name}
 			found[r.Name] = one
 		}
 		one.Meter = r.Meter
@@ -217,11 +217,11 @@ func (f *Files) Limits(q Query) ([]Limit, error) {
 		}
 		return nil
 	})
-	list := make([]Limit, 0, len(found))
+	list := make([]RecordedLimit, 0, len(found))
 	for _, one := range found {
 		list = append(list, *one)
 	}
-	slices.SortFunc(list, func(a, b Limit) int {
+	slices.SortFunc(list, func(a, b RecordedLimit) int {
 		return cmp.Or(strings.Compare(a.Name.Endpoint, b.Name.Endpoint), strings.Compare(string(a.Name.By), string(b.Name.By)),
 			cmp.Compare(a.seconds(), b.seconds()), strings.Compare(fmt.Sprint(a.Name), fmt.Sprint(b.Name)))
 	})
@@ -231,7 +231,9 @@ func (f *Files) Limits(q Query) ([]Limit, error) {
 // day is the length of a day in seconds.
 const day = 24 * 60 * 60
 
-func (c *Limit) seconds() uint32 { return max(c.Name.ResetSeconds, c.Name.Period.Unit.Seconds()) }
+func (c *RecordedLimit) seconds() uint32 {
+	return max(c.Name.ResetSeconds, c.Name.Period.Unit.Seconds())
+}
 
 // Choose picks limits that together count each request exactly once, since several of an API's limits usually
 // count the same requests.
@@ -240,8 +242,8 @@ func (c *Limit) seconds() uint32 { return max(c.Name.ResetSeconds, c.Name.Period
 // next prefers windows of a day or less. After that it picks the limit with the most units, which has the
 // longest history. Endpoint limits are used only when grouping by endpoint or when the API has no API-level
 // limit.
-func Choose(list []Limit, by Group, oneCaller bool) []quota.LimitName {
-	better := func(a, b *Limit) bool {
+func Choose(list []RecordedLimit, by Group, oneCaller bool) []quota.LimitName {
+	better := func(a, b *RecordedLimit) bool {
 		return cmp.Or(
 			cmp.Compare(flag(a.Name.By == quota.ByConsumer, 1), flag(b.Name.By == quota.ByConsumer, 1)),
 			cmp.Compare(flag(!a.Name.Shadow, 1), flag(!b.Name.Shadow, 1)),
@@ -249,7 +251,7 @@ func Choose(list []Limit, by Group, oneCaller bool) []quota.LimitName {
 			cmp.Compare(a.Units, b.Units), cmp.Compare(flag(a.Meter, 1), flag(b.Meter, 1)), cmp.Compare(b.seconds(), a.seconds()),
 		) > 0
 	}
-	best := map[string]*Limit{} // by endpoint
+	best := map[string]*RecordedLimit{} // by endpoint
 	for i := range list {
 		one := &list[i]
 		if (by.byConsumer() || oneCaller) && one.Name.By == quota.ByAll {

@@ -250,14 +250,14 @@ func TestSumWithinTime(t *testing.T) {
 
 // TestChoose: a call that counts on several conditions is added up once.
 func TestChoose(t *testing.T) {
-	hourly, monthly, endpoint := Limit{Name: total.Name, Units: 90}, Limit{Name: monthly.Name, Units: 50}, Limit{Name: total.Name, Units: 20}
+	hourly, monthly, endpoint := RecordedLimit{Name: total.Name, Units: 90}, RecordedLimit{Name: monthly.Name, Units: 50}, RecordedLimit{Name: total.Name, Units: 20}
 	endpoint.Name.Endpoint = "GET /x"
-	list := []Limit{hourly, monthly, endpoint}
-	daily := Limit{Name: monthly.Name, Units: 49}
+	list := []RecordedLimit{hourly, monthly, endpoint}
+	daily := RecordedLimit{Name: monthly.Name, Units: 49}
 	daily.Name.Period.Unit = quota.Day
 	for _, c := range []struct {
 		by   Group
-		from []Limit
+		from []RecordedLimit
 		want []quota.LimitName
 	}{
 		{GroupNone, list, []quota.LimitName{monthly.Name}},
@@ -265,8 +265,8 @@ func TestChoose(t *testing.T) {
 		{GroupEndpoint, list, []quota.LimitName{endpoint.Name}},
 		{GroupEndpoint, list[:2], []quota.LimitName{monthly.Name}},
 		{GroupDay, list[2:], []quota.LimitName{endpoint.Name}},
-		{GroupDay, []Limit{monthly, daily}, []quota.LimitName{daily.Name}},
-		{GroupMonth, []Limit{monthly, daily}, []quota.LimitName{monthly.Name}},
+		{GroupDay, []RecordedLimit{monthly, daily}, []quota.LimitName{daily.Name}},
+		{GroupMonth, []RecordedLimit{monthly, daily}, []quota.LimitName{monthly.Name}},
 		{GroupCaller, list[2:], []quota.LimitName{}},
 	} {
 		if got := Choose(c.from, c.by, false); !slices.Equal(got, c.want) || got == nil {

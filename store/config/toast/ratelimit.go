@@ -133,12 +133,12 @@ func (p *parser) descriptor(o *object, above []string) (d config.Descriptor, nam
 	return d, name
 }
 
-func (p *parser) limit(v source.Value, shadow bool) *config.Limit {
+func (p *parser) limit(v source.Value, shadow bool) *config.DescriptorLimit {
 	o, ok := p.object(v, `an object such as {"unit":"minute","requests_per_unit":10}`)
 	if !ok {
 		return nil
 	}
-	l := &config.Limit{Shadow: shadow, Unlimited: o.boolean("unlimited", false, "true or false")}
+	l := &config.DescriptorLimit{Shadow: shadow, Unlimited: o.boolean("unlimited", false, "true or false")}
 	unit, hasUnit := o.take("unit")
 	if hasUnit {
 		l.Unit = strings.ToLower(p.plain(unit, limitUnits))
