@@ -33,8 +33,7 @@ func (g *logGateway) read(t *testing.T) (found []map[string]any) {
 	return found
 }
 
-// line waits for the one line of a call, which its ID or, where it has none, its
-// order tells.
+// line waits for a request's log line, identified by its ID or else by its position.
 func (g *logGateway) line(t *testing.T, id string) (found map[string]any) {
 	t.Helper()
 	eventually(t, "a line of "+id, func() bool {
@@ -64,7 +63,7 @@ func logTo(t *testing.T, c *Config) *syncBuffer {
 
 const secretField = "0ecret"
 
-// TestAccessLog: every field is true, whoever has answered.
+// TestAccessLog checks every field for each source of responses.
 func TestAccessLog(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says("HTTP/1.1 201 Created\r\nContent-Length: 5\r\n\r\nhello"))
@@ -180,7 +179,7 @@ func TestAccessLog(t *testing.T) {
 	}
 }
 
-// TestAccessLogQuery: the query is there when it is asked for.
+// TestAccessLogQuery checks that queries are logged when enabled.
 func TestAccessLogQuery(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -193,8 +192,8 @@ func TestAccessLogQuery(t *testing.T) {
 	}
 }
 
-// TestAccessLogStreams: the line of an answer that streams comes when it has
-// ended, with its bytes and its time, and says when it was cut off.
+// TestAccessLogStreams checks that a streamed response is logged when it ends, with its size, duration and any
+// abort.
 func TestAccessLogStreams(t *testing.T) {
 	t.Parallel()
 	const piece = 100_000
@@ -252,7 +251,7 @@ func TestAccessLogStreams(t *testing.T) {
 	}
 }
 
-// TestAccessLogClientLeaves: a client that leaves in the middle is told of.
+// TestAccessLogClientLeaves checks that a client disconnect in mid-response is logged.
 func TestAccessLogClientLeaves(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, func(c net.Conn, _ int, _ string) bool {
@@ -279,7 +278,7 @@ func TestAccessLogClientLeaves(t *testing.T) {
 	}
 }
 
-// TestAccessLogTurnedAway: a connection that is turned away has a line, too.
+// TestAccessLogTurnedAway checks that rejected connections are logged.
 func TestAccessLogTurnedAway(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -297,8 +296,7 @@ func TestAccessLogTurnedAway(t *testing.T) {
 	}
 }
 
-// TestAccessLogUpload: the bytes of a body that streams are counted, also when
-// the answer comes before its end.
+// TestAccessLogUpload checks that streamed request bytes are counted, even if the response comes first.
 func TestAccessLogUpload(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))

@@ -2,8 +2,8 @@
 
 package proxy
 
-// allowedAllocations a request.
+// allowedAllocations is the allowance per request.
 const allowedAllocations = 0.1
 
-// raced is true under the race detector, which needs memory of its own.
+// raced is true under the race detector, which uses extra memory.
 const raced = false

@@ -2,9 +2,9 @@
 
 package proxy
 
-// allowedAllocations a request: under the race detector sync.Pool throws away
-// every fourth thing it is given, on purpose.
+// allowedAllocations is the allowance per request. Under the race detector, sync.Pool deliberately drops a
+// quarter of its items.
 const allowedAllocations = 30
 
-// raced is true under the race detector, which needs memory of its own.
+// raced is true under the race detector, which uses extra memory.
 const raced = true

@@ -30,7 +30,7 @@ var signedFields = func() string {
 	return " HTTP/1.1\r\nX-TC-Timestamp: " + at + "\r\nAuthorization: " + hmacsign.Sign("test", "GET", target, at) + "\r\nOrigin: https://a.example\r\n"
 }()
 
-// paths are the ways of a request that must not allocate.
+// paths lists the kinds of request that must not allocate.
 var paths = []struct{ name, request, end string }{
 	{"plain", "GET /plain/members/1?x=1" + usual, "\r\n\r\nok"},
 	{"held", "GET /held/members/1?x=1" + usual, "xheld"},
@@ -97,7 +97,7 @@ func (e everybody) Caller(string, [sha256.Size]byte) (*catalog.Consumer, catalog
 	return e.Consumer, catalog.KeyAllowed
 }
 
-// fullPipeline is a domain with every plugin that lets a call through by itself.
+// fullPipeline returns an API with every plugin that can admit a request locally.
 func fullPipeline(t testing.TB, url string) *config.Domain {
 	const one = `{"usageQuotaBeans":[{"maxUsageQuota":1000000,"resetTimeSeconds":60}]}`
 	return parsed(t, "full", url, `"IPACL":{"isPermit":true,"ipList":[{"ip":"10.0.0.0/8"},{"ip":"127.0.0.0/8"},{"ip":"2001:db8::/32"}]},`+
@@ -106,8 +106,7 @@ func fullPipeline(t testing.TB, url string) *config.Domain {
 		`GET /members/{id} "ENDPOINT_USAGE_QUOTA":`+one+`,"HEADER":{"requestHeaders":{"X-Gateway":"tollgate","Cookie":"c=1"},"responseHeaders":{"X-Gateway":"tollgate","Content-Type":"text/x"}}`)
 }
 
-// TestAllocations: a request costs no allocation, from the client's socket to
-// the backend's and back.
+// TestAllocations checks that proxying a request doesn't allocate.
 func TestAllocations(t *testing.T) {
 	t.Run("without a log", func(t *testing.T) { testAllocations(t, leanGateway(t, nil, nil)) })
 	t.Run("with statistics", func(t *testing.T) { testAllocations(t, leanGateway(t, nil, reqstats.New())) })
@@ -127,7 +126,7 @@ func testAllocations(t *testing.T, g *gateway) {
 	}
 }
 
-// TestAllocationsBehindProxy: nor does one that a trusted proxy has passed on.
+// TestAllocationsBehindProxy checks the same for requests from a trusted proxy.
 func TestAllocationsBehindProxy(t *testing.T) {
 	g := startGateway(t, trusting(t, "127.0.0.0/8", "10.0.0.0/8"), domainOf("plain", blunt(t), "GET /members/{id}"))
 	for _, from := range []string{"192.0.2.1", "2001:db8:1111:2222:3333:4444:5555:6666", "198.51.100.1, [2001:db8::1]:443, 10.1.1.1"} {
@@ -151,9 +150,8 @@ func wantNoAllocations(t *testing.T, c *cpubench.Client, name, raw, last string)
 		c.Ask(t, request, end)
 	}
 	runtime.ReadMemStats(&after)
-	// A little is for what goes on beside: the garbage collector empties
-	// pools, fasthttp's clock ticks. One is a single byte: what fasthttp waits
-	// with for a request, in place of its buffers.
+	// Allow for background work, such as pools being emptied and fasthttp's clock, and for the one byte that
+	// fasthttp allocates while waiting for a request.
 	if n := float64(after.Mallocs-before.Mallocs)/runs - 1; n > allowedAllocations {
 		t.Errorf("%s: %.2f allocations a request", name, n)
 	}

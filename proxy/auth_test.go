@@ -26,8 +26,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// TestPublishedVector: the signature that docs/clients.md publishes, end to end, without a
-// time check.
+// TestPublishedVector checks the example signature in docs/clients.md end to end, without a time check.
 func TestPublishedVector(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -72,8 +71,8 @@ func TestPublishedVector(t *testing.T) {
 	}
 }
 
-// TestJWT: bare and Bearer tokens get in and go on; the rest is the table of
-// jwtauth and the rows of TestErrorCodes.
+// TestJWT checks that bare and Bearer tokens are accepted and forwarded. Package jwtauth and TestErrorCodes
+// cover the failures.
 func TestJWT(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -107,8 +106,7 @@ func TestJWT(t *testing.T) {
 	}
 }
 
-// TestAddressOfClient: IPACL goes by the TCP connection, in one spelling, and
-// not by what a client says about itself.
+// TestAddressOfClient checks that IPACL uses the normalized TCP peer address and ignores client headers.
 func TestAddressOfClient(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -137,7 +135,7 @@ func TestAddressOfClient(t *testing.T) {
 	}
 }
 
-// TestMaintenance: one answer to all, or nothing at all.
+// TestMaintenance checks that maintenance mode applies to all requests or none.
 func TestMaintenance(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -177,7 +175,7 @@ func TestMaintenance(t *testing.T) {
 	}
 }
 
-// TestChallenges: each 401 of the gateway says how to authenticate, and no other answer does.
+// TestChallenges checks that the gateway adds a challenge to each of its 401 responses and to no others.
 func TestChallenges(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says("HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n"))
@@ -255,8 +253,8 @@ func TestConsumerClaim(t *testing.T) {
 	}
 }
 
-// TestForwardAuthRequest: what the service is asked, to the byte: where the client wants to
-// go, whatever the client says of that, and its own header.
+// TestForwardAuthRequest checks the exact request to the auth service, whose original URL the client cannot
+// forge.
 func TestForwardAuthRequest(t *testing.T) {
 	t.Parallel()
 	up, auth := startRecorder(t, says(ok200)), startRecorder(t, says(ok200))
@@ -280,8 +278,8 @@ func TestForwardAuthRequest(t *testing.T) {
 	}
 }
 
-// TestForwardAuthResponse: 2xx lets the call go on, with headers for the backend and cookies
-// for the client; anything else is the answer.
+// TestForwardAuthResponse checks that a 2xx admits the request and passes on headers and cookies, and that any
+// other response goes to the client.
 func TestForwardAuthResponse(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says("HTTP/1.1 200 OK\r\nSet-Cookie: up=1\r\nContent-Length: 2\r\n\r\nok"))
@@ -345,7 +343,7 @@ func TestForwardAuthResponse(t *testing.T) {
 	}
 }
 
-// TestForwardAuthFails: without an answer the client is not let in.
+// TestForwardAuthFails checks that the request is rejected if the service doesn't respond.
 func TestForwardAuthFails(t *testing.T) {
 	t.Parallel()
 	up, closes := startRecorder(t, says(ok200)), startRecorder(t, func(net.Conn, int, string) bool { return false })
@@ -415,8 +413,7 @@ func (p *idp) pem(t testing.TB) string {
 	return string(text)
 }
 
-// TestProviderTokens: keys come from discovery, a URL or the document, and tokens from where the
-// document says.
+// TestProviderTokens checks each source of keys and each token location.
 func TestProviderTokens(t *testing.T) {
 	t.Parallel()
 	up, p, other := startRecorder(t, says(ok200)), startProvider(t), startProvider(t)
@@ -458,7 +455,7 @@ func TestProviderTokens(t *testing.T) {
 	}
 }
 
-// TestClaimHeaders: the backend gets claims, and never what a client says in their headers.
+// TestClaimHeaders checks that the backend receives claims, and never the client's values for those headers.
 func TestClaimHeaders(t *testing.T) {
 	t.Parallel()
 	up, p := startRecorder(t, says(ok200)), startProvider(t)
@@ -482,7 +479,7 @@ func TestClaimHeaders(t *testing.T) {
 	}
 }
 
-// TestExplainToken: Explain names the check that fails, and fetches no keys.
+// TestExplainToken checks that Explain names the failing check without fetching keys.
 func TestExplainToken(t *testing.T) {
 	t.Parallel()
 	p := startProvider(t)
@@ -506,7 +503,7 @@ func TestExplainToken(t *testing.T) {
 	}
 }
 
-// TestExplainNoKeys: Explain says why there are no keys, here that the issuer lacks a slash.
+// TestExplainNoKeys checks that Explain says why keys are missing, here because the issuer lacks a slash.
 func TestExplainNoKeys(t *testing.T) {
 	t.Parallel()
 	p := startProvider(t)
@@ -518,8 +515,7 @@ func TestExplainNoKeys(t *testing.T) {
 	})
 }
 
-// TestTokenAllocations: a token that was checked before costs no allocation, also where headers
-// need its claims.
+// TestTokenAllocations checks that a cached token doesn't allocate, even with claim headers.
 func TestTokenAllocations(t *testing.T) {
 	p := startProvider(t)
 	g := startGateway(t, nil, parsed(t, "c", blunt(t), fmt.Sprintf(`"JWT":{"issuer":%q,"claimHeaders":{"X-User":"sub"}}`, p.URL), "GET /a"))

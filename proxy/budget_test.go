@@ -39,8 +39,8 @@ func (c *noting) settles(t *testing.T, what string, want ...string) {
 	}
 }
 
-// TestSettleFrom: an answer costs what its body says, however it comes and whatever the client
-// speaks. An error without numbers costs nothing, and neither does a call that no server got.
+// TestSettleFrom checks that the cost comes from the response body for every framing and protocol. Errors
+// without usage and unsent requests are free.
 func TestSettleFrom(t *testing.T) {
 	t.Parallel()
 	const usage = `"usage":{"prompt_tokens":3,"completion_tokens":2}`
@@ -136,8 +136,8 @@ func TestSettleFrom(t *testing.T) {
 	}
 }
 
-// TestSettlingDelaysNothing: each event reaches the client before the next one is sent, and when
-// the client has read the end, the call is settled and logged.
+// TestSettlingDelaysNothing checks that events are relayed immediately, and that the request is settled and
+// logged by the time the client sees the end.
 func TestSettlingDelaysNothing(t *testing.T) {
 	t.Parallel()
 	next := make(chan bool)
@@ -188,7 +188,8 @@ func TestSettlingDelaysNothing(t *testing.T) {
 	}
 }
 
-// TestSettlingLeavers: a client that hangs up pays the reserve, unless it has seen the last event.
+// TestSettlingLeavers checks that a client that disconnects pays the reservation, unless it has seen the last
+// event.
 func TestSettlingLeavers(t *testing.T) {
 	t.Parallel()
 	up := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -219,7 +220,7 @@ func TestSettlingLeavers(t *testing.T) {
 	}
 }
 
-// TestUnitsFrom: the body of a request says how much the call reserves, and is sent on as it came.
+// TestUnitsFrom checks that the request body determines the reservation and is forwarded unchanged.
 func TestUnitsFrom(t *testing.T) {
 	t.Parallel()
 	const cost = `"USAGE_COST":{"units":40,"unitsFrom":["/max_completion_tokens","/max_tokens"],"unitsWeight":4,"unitsPerByte":0.5,
@@ -273,7 +274,7 @@ func TestUnitsFrom(t *testing.T) {
 	}
 }
 
-// TestUnitsFromEncoded: compression does not hide what a request asks for.
+// TestUnitsFromEncoded checks that compression cannot hide a request's cost.
 func TestUnitsFromEncoded(t *testing.T) {
 	t.Parallel()
 	const cost = `"USAGE_COST":{"units":40,"unitsFrom":["/max_tokens"],"maxUnits":5000,"modelFrom":"/model","modelWeights":{"large":10,"*":1}}`
@@ -322,8 +323,8 @@ func (p *pausing) Read(b []byte) (int, error) {
 	return p.r.Read(b)
 }
 
-// TestIncludeUsage: the gateway asks for the usage of a stream, charges it, and keeps it from a
-// client that did not ask.
+// TestIncludeUsage checks that the gateway requests and charges a stream's usage, and hides it from a client
+// that didn't ask.
 func TestIncludeUsage(t *testing.T) {
 	t.Parallel()
 	const text, extra = "data: {\"choices\":[{}],\"usage\":null}\n\n", "data: {\"choices\":[],\"usage\":{\"prompt_tokens\":3,\"completion_tokens\":2}}\n\n"
@@ -375,8 +376,7 @@ func TestIncludeUsage(t *testing.T) {
 	}
 }
 
-// TestRejectedCostsNothing: a condition behind authentication refuses a call that has reserved units
-// before.
+// TestRejectedCostsNothing covers a request that reserves units and is then rejected by a limit after authentication.
 func TestRejectedCostsNothing(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))

@@ -17,8 +17,7 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// noting is a Quota that notes what it is asked, in the terms of its conditions, and
-// refuses the stages of the domains that it is told to.
+// noting is a Quota that records its calls and rejects the configured APIs and stages.
 type noting struct {
 	mu      sync.Mutex
 	by      []quota.By
@@ -100,8 +99,8 @@ func (consumers) Caller(domain string, key [sha256.Size]byte) (*catalog.Consumer
 	return nil, catalog.KeyUnknown
 }
 
-// TestCallerValues: what callers are told apart by is what docs/quotas.md says, and nothing
-// that they can choose but the header.
+// TestCallerValues checks that callers are identified as docs/quotas.md describes, and that clients can only
+// influence header keys.
 func TestCallerValues(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -133,8 +132,8 @@ func TestCallerValues(t *testing.T) {
 	}
 }
 
-// TestSettling: what a call reserves is settled once, however it ends; and what a condition
-// behind authentication refuses does not count on those before it, as far as it must not.
+// TestSettling checks that a reservation is settled exactly once, and refunded as required when a later limit
+// rejects the request.
 func TestSettling(t *testing.T) {
 	t.Parallel()
 	worth := startRecorder(t, says("HTTP/1.1 200 OK\r\nX-Units: 3\r\nContent-Length: 0\r\n\r\n"))
@@ -180,8 +179,8 @@ func TestSettling(t *testing.T) {
 	}
 }
 
-// TestSettleHeader: an answer costs what its header says, if that is a whole number of
-// units, be it more than was reserved; else what was reserved.
+// TestSettleHeader checks that an integer cost in the header is charged even above the reservation, which is
+// charged otherwise.
 func TestSettleHeader(t *testing.T) {
 	t.Parallel()
 	responses := map[string]int{
@@ -227,7 +226,7 @@ func TestSettleHeader(t *testing.T) {
 	}
 }
 
-// TestRateLimitFields: every answer of the domain has them, refusals too.
+// TestRateLimitFields checks that every response has the RateLimit headers, including rejections.
 func TestRateLimitFields(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -247,8 +246,7 @@ func TestRateLimitFields(t *testing.T) {
 	}
 }
 
-// TestSingleUse: a signature is claimed once it has been verified, and then refused; what
-// cannot be decided is admitted by nobody.
+// TestSingleUse checks that a verified signature cannot be reused, and that an undecided check fails closed.
 func TestSingleUse(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))

@@ -22,8 +22,7 @@ import (
 	"time"
 )
 
-// TestTLS: over TLS a domain is served whatever its schemes, the backend
-// hears of https, and a connection is used again.
+// TestTLS checks that any API is served over TLS, the backend sees https, and connections are reused.
 func TestTLS(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -47,8 +46,7 @@ func TestTLS(t *testing.T) {
 	}
 }
 
-// TestTLSRejectsPlain: who speaks HTTP without TLS is told so; anything else
-// that is no TLS is closed.
+// TestTLSRejectsPlain checks that plain HTTP gets an error response and other non-TLS input is disconnected.
 func TestTLSRejectsPlain(t *testing.T) {
 	t.Parallel()
 	ca := newAuthority(t)
@@ -73,8 +71,7 @@ func TestTLSRejectsPlain(t *testing.T) {
 	})
 }
 
-// TestTLSNames: the certificate is chosen by the name that is asked for; the
-// first one is for all others.
+// TestTLSNames checks that SNI selects the certificate, with the first as the default.
 func TestTLSNames(t *testing.T) {
 	t.Parallel()
 	ca := newAuthority(t)
@@ -94,8 +91,8 @@ func TestTLSNames(t *testing.T) {
 	}
 }
 
-// TestTLSClientCertificates: with a CA for clients, one that it vouches for and
-// none at all come in; another one does not.
+// TestTLSClientCertificates checks that a trusted client certificate or none is accepted, and an untrusted one
+// is rejected.
 func TestTLSClientCertificates(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -127,8 +124,7 @@ func TestTLSClientCertificates(t *testing.T) {
 	}
 }
 
-// TestTLSStranger: who does not finish a handshake has the time of a header,
-// holds up nobody, and no stop.
+// TestTLSStranger checks that a stalled handshake times out without blocking other clients or shutdown.
 func TestTLSStranger(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -166,8 +162,7 @@ func TestTLSStranger(t *testing.T) {
 	}
 }
 
-// TestTLSHandshakesAtOnce: while as many handshakes are worked on as may be,
-// others wait, and calls go on.
+// TestTLSHandshakesAtOnce checks that handshakes queue at the concurrency limit while requests continue.
 func TestTLSHandshakesAtOnce(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -219,7 +214,7 @@ func TestTLSHandshakesAtOnce(t *testing.T) {
 	request(newClient(t, secure))
 }
 
-// TestTLSTurnedAway: one connection too many is told so over TLS.
+// TestTLSTurnedAway checks that an excess connection receives its error over TLS.
 func TestTLSTurnedAway(t *testing.T) {
 	t.Parallel()
 	ca := newAuthority(t)
@@ -246,8 +241,7 @@ func TestTLSTurnedAway(t *testing.T) {
 	})
 }
 
-// TestTLSStreams: large bodies go both ways over TLS, also to a client that
-// reads slowly but gets on.
+// TestTLSStreams checks large bodies in both directions, including to a slow reader.
 func TestTLSStreams(t *testing.T) {
 	t.Parallel()
 	body := strings.Repeat("0123456789abcdef", 1<<16) // 1 MiB
@@ -303,8 +297,7 @@ func (s *slowConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// TestTLSCutResponse: an answer that breaks off does not look whole over TLS, with
-// a length or without.
+// TestTLSCutResponse checks that a truncated response never looks complete over TLS.
 func TestTLSCutResponse(t *testing.T) {
 	t.Parallel()
 	ca := newAuthority(t)
@@ -332,7 +325,7 @@ func TestTLSCutResponse(t *testing.T) {
 	}
 }
 
-// TestTLSLinger: a refusal reaches a client that is still sending its body.
+// TestTLSLinger checks that a rejection reaches a client that is still sending its body.
 func TestTLSLinger(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -352,8 +345,8 @@ func TestTLSLinger(t *testing.T) {
 	}
 }
 
-// TestTLSReload: while certificates are changed under load, no call fails, on
-// kept connections and on new ones, and new ones are shown the new certificate.
+// TestTLSReload checks that reloading certificates under load fails no request, and that new connections get
+// the new certificate.
 func TestTLSReload(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -409,7 +402,7 @@ func TestTLSReload(t *testing.T) {
 	wg.Wait()
 }
 
-// TestTLSShutdown: a stop ends idle connections over TLS with a goodbye.
+// TestTLSShutdown checks that shutdown closes idle TLS connections cleanly.
 func TestTLSShutdown(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))

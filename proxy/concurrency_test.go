@@ -18,11 +18,11 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// somePlaces has places for max calls. The others wait until they get one or their client leaves.
+// somePlaces has max slots. Further requests wait for one or until their client disconnects.
 type somePlaces struct {
 	t    testing.TB
 	free chan struct{}
-	// entered, left and gone count calls that got a place, that left it, and that stopped to wait.
+	// Counts of the requests that acquired a slot, released one, and gave up waiting.
 	entered, left, gone atomic.Int64
 
 	mu   sync.Mutex
@@ -108,8 +108,8 @@ func busyBackend(begun chan<- *http.Request, finish <-chan struct{}) http.Handle
 	}
 }
 
-// TestPlaceLasts: a call holds its place for as long as a backend works for it, whatever the
-// protocols are and however the call ends, and leaves exactly once.
+// TestPlaceLasts checks that a request holds its slot while the backend is working and releases it exactly
+// once, for every protocol and outcome.
 func TestPlaceLasts(t *testing.T) {
 	t.Parallel()
 	for _, protocol := range []string{config.HTTP1, config.H2C} {
@@ -246,7 +246,7 @@ func testPlaceLasts(t *testing.T, protocol string, clientHTTP2 bool) {
 	eventually(t, "nothing runs", func() bool { return g.metric(t, "tollgate_proxy_concurrency_running") == 0 })
 }
 
-// TestPlaceOfTunnel: a WebSocket holds its place until it is closed, and ends when the place is lost.
+// TestPlaceOfTunnel checks that a WebSocket holds its slot until it closes, and is closed if the slot is lost.
 func TestPlaceOfTunnel(t *testing.T) {
 	t.Parallel()
 	p := newPlaces(t, 1)
@@ -266,8 +266,7 @@ func TestPlaceOfTunnel(t *testing.T) {
 	eventually(t, "the place is free again", func() bool { return p.left.Load() == 2 })
 }
 
-// TestPlaceAndReset: on a connection of HTTP/2, the backend hears of the end of a call before the next
-// call gets the place.
+// TestPlaceAndReset checks that an HTTP/2 backend sees a stream end before the next request gets its slot.
 func TestPlaceAndReset(t *testing.T) {
 	t.Parallel()
 	var last atomic.Pointer[http.Request]
@@ -337,7 +336,7 @@ type placesFunc func(*slots.Request) (slots.Verdict, error)
 
 func (f placesFunc) Enter(c *slots.Request) (slots.Verdict, error) { return f(c) }
 
-// TestWithoutPlace: what clients, logs and metrics say of calls without a place.
+// TestWithoutPlace checks the response, logs and metrics for a request that gets no slot.
 func TestWithoutPlace(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -384,7 +383,7 @@ func TestWithoutPlace(t *testing.T) {
 	}
 }
 
-// TestWaitingClientLeaves: a client that leaves gives its turn away.
+// TestWaitingClientLeaves checks that a disconnected client leaves the queue.
 func TestWaitingClientLeaves(t *testing.T) {
 	t.Parallel()
 	p := newPlaces(t, 1)
@@ -403,7 +402,7 @@ func TestWaitingClientLeaves(t *testing.T) {
 	}
 }
 
-// TestRetriesHoldOnePlace: a call that is sent again has one place.
+// TestRetriesHoldOnePlace checks that retries reuse the request's slot.
 func TestRetriesHoldOnePlace(t *testing.T) {
 	t.Parallel()
 	p := newPlaces(t, 1)
@@ -417,8 +416,8 @@ func TestRetriesHoldOnePlace(t *testing.T) {
 	eventually(t, "the place is free", func() bool { return p.left.Load() == 1 })
 }
 
-// TestPlacesOfProduct: the limits of a product count its consumers, with their plans, also where the domain has
-// no limit. Others need no place.
+// TestPlacesOfProduct checks that a product's limits apply to its consumers by plan even if the API has none,
+// and not to other callers.
 func TestPlacesOfProduct(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))

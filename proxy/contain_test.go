@@ -82,8 +82,8 @@ func (f *fragileTrace) Ended(int64, int64, string) {
 	}
 }
 
-// TestPanicsContained: wherever a panic strikes beside the plugins, it costs its
-// call at most, and is logged and counted once.
+// TestPanicsContained checks that a panic outside the plugins fails at most one request, and is logged and
+// counted once.
 func TestPanicsContained(t *testing.T) {
 	t.Parallel()
 	const begin = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nbegin\r\n"

@@ -27,8 +27,7 @@ const (
 	corsBare = `"CORS":{"allowedOrigins":["https://a.example"]}`
 )
 
-// TestPreflight: who asks for what, and what is answered. There is no OPTIONS
-// endpoint; none is asked for, nothing is counted, nobody is asked who he is.
+// TestPreflight checks preflight responses, which need no OPTIONS endpoint, quota or authentication.
 func TestPreflight(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -84,8 +83,7 @@ func TestPreflight(t *testing.T) {
 	}
 }
 
-// TestNoPreflight: an OPTIONS that is no preflight, or is sent to a domain
-// without CORS, is a request like any other.
+// TestNoPreflight checks that an OPTIONS request is handled normally if it is not a preflight or CORS is off.
 func TestNoPreflight(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -113,8 +111,7 @@ func TestNoPreflight(t *testing.T) {
 	}
 }
 
-// TestCORSMarks: every answer of the domain tells browsers who may read it,
-// whoever made it.
+// TestCORSMarks checks that every response carries the CORS headers, whatever its source.
 func TestCORSMarks(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says("HTTP/1.1 201 Created\r\nContent-Length: 2\r\nVary: Accept-Encoding\r\nAccess-Control-Allow-Origin: https://evil.example\r\n"+
@@ -189,7 +186,7 @@ func TestCORSMarks(t *testing.T) {
 	try("OPTIONS /list/a HTTP/1.1\r\nHost: h\r\n"+allowed+"Access-Control-Request-Method: GET\r\n\r\n", 503, marked)
 }
 
-// TestCORSExpect: an answer that waited for the body is marked too.
+// TestCORSExpect checks that a response that waited for the body also has CORS headers.
 func TestCORSExpect(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))

@@ -28,7 +28,7 @@ func (rejectsAll) Take(*quota.Request) (quota.Verdict, error) {
 
 const onlyQuota = `"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":1,"resetTimeSeconds":60}]}`
 
-// TestErrors: ERRORS decides how each error of the gateway looks, and no other answer.
+// TestErrors checks that ERRORS formats all gateway errors and no other responses.
 func TestErrors(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says("HTTP/1.1 404 Not Found\r\nContent-Length: 2\r\n\r\nno"))
@@ -92,8 +92,7 @@ func TestErrors(t *testing.T) {
 	})
 }
 
-// TestErrorsAsChallenge: whatever has become a 401 says how to authenticate, and nothing
-// else does.
+// TestErrorsAsChallenge checks that a challenge is sent exactly when the final status is 401.
 func TestErrorsAsChallenge(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -112,7 +111,7 @@ func TestErrorsAsChallenge(t *testing.T) {
 	}
 }
 
-// TestErrorsToScripts: with ERRORS, scripts of other websites can read what errors say.
+// TestErrorsToScripts checks that cross-origin scripts can read errors when ERRORS is configured.
 func TestErrorsToScripts(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -135,9 +134,8 @@ type rejection struct {
 	message string // with its code
 }
 
-// TestErrorCodes provokes every message of docs/compatibility.md and every code of ours,
-// and compares what the client gets to the byte. The messages are written out
-// here: clients rely on them, whatever the code says.
+// TestErrorCodes provokes every error and compares the response byte for byte. The messages are spelled out
+// here because clients depend on them.
 func TestErrorCodes(t *testing.T) {
 	t.Parallel()
 	seen := map[int]bool{}
@@ -265,7 +263,7 @@ func codeDomains(t *testing.T, up, gone, silent string) []*config.Domain {
 	}
 }
 
-// seedRejections are the rows that docs/error-codes.ko.txt promises.
+// seedRejections lists the errors specified in docs/error-codes.ko.txt.
 func seedRejections() []rejection {
 	now := time.Now()
 	exp := func(in time.Duration) string { return fmt.Sprintf(`{"iss":"me","exp":%d}`, now.Add(in).Unix()) }

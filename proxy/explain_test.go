@@ -30,8 +30,8 @@ func pretended(raw string) (r ExplainRequest, ok bool) {
 	return r, true
 }
 
-// TestExplainAgrees: what is refused without asking anybody is refused by
-// Explain as well, by the same words; what has to be asked for is left open.
+// TestExplainAgrees checks that Explain gives the same errors as real requests, and leaves remote decisions
+// unknown.
 func TestExplainAgrees(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -91,8 +91,7 @@ func everyPlugin(t testing.TB, url, preAPI string) (plugins, endpoint string) {
 	return plugins, endpoint
 }
 
-// TestExplainWhole: one explanation with everything in it, as JSON, and no
-// secret.
+// TestExplainWhole checks the JSON of a complete explanation, which must contain no secrets.
 func TestExplainWhole(t *testing.T) {
 	t.Parallel()
 	const up, pre = "http://up.example:8080/base", "http://pre.example/check"
@@ -224,7 +223,7 @@ func TestExplainWhole(t *testing.T) {
 	}
 }
 
-// TestExplainEnds: who ends a call, and that what follows is not reached.
+// TestExplainEnds checks that Explain shows which plugin ends a request and marks the rest unreached.
 func TestExplainEnds(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, nil,
@@ -275,8 +274,7 @@ func TestExplainEnds(t *testing.T) {
 	}
 }
 
-// TestExplainSaysWhatWasSigned: a signature of something else than what was sent
-// is told, and nothing of the secret.
+// TestExplainSaysWhatWasSigned checks that Explain diagnoses a wrong signature without revealing the secret.
 func TestExplainSaysWhatWasSigned(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, nil, parsed(t, "shop", "http://up.example", `"HMAC":{"secretKey":"hunter2","clockSkew":60}`, "GET /**"))
@@ -295,8 +293,7 @@ func TestExplainSaysWhatWasSigned(t *testing.T) {
 	}
 }
 
-// TestReach: each endpoint that is not reached as it was meant is told, with what
-// to do; those that are reached are not.
+// TestReach checks that only unreachable or misleading patterns get a hint.
 func TestReach(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ patterns, says string }{

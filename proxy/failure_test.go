@@ -20,8 +20,7 @@ func short(c *Config) {
 	c.UpstreamTimeout, c.UpstreamConnectTimeout = time.Second, time.Second
 }
 
-// TestTimeoutOfDomain: a domain's own time limit takes the place of the node's, in both
-// directions.
+// TestTimeoutOfDomain checks that an API's timeout overrides the node's, whether shorter or longer.
 func TestTimeoutOfDomain(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, func(c net.Conn, _ int, _ string) bool {
@@ -48,7 +47,7 @@ func TestTimeoutOfDomain(t *testing.T) {
 	}
 }
 
-// TestSilentEndpointServer: one try, then 50400.
+// TestSilentEndpointServer checks that a silent backend is tried once and yields error 50400.
 func TestSilentEndpointServer(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, func(c net.Conn, n int, request string) bool {
@@ -79,8 +78,8 @@ func TestSilentEndpointServer(t *testing.T) {
 	}
 }
 
-// TestStaleConnection: the backend closes a kept connection just when a
-// request arrives. GET and HEAD are sent once more, nothing else is.
+// TestStaleConnection checks that only GET and HEAD are retried when a reused connection closes as the request
+// arrives.
 func TestStaleConnection(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, func(c net.Conn, n int, request string) bool {
@@ -117,8 +116,7 @@ func TestStaleConnection(t *testing.T) {
 	}
 }
 
-// TestFreshConnectionClosed: a server that takes a new connection and closes it
-// is broken, not stale: one try, also for GET.
+// TestFreshConnectionClosed checks that a new connection that closes is not retried, even for GET.
 func TestFreshConnectionClosed(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, func(net.Conn, int, string) bool { return false })
@@ -131,8 +129,7 @@ func TestFreshConnectionClosed(t *testing.T) {
 	}
 }
 
-// TestClosedWhileIdle: the backend closed the kept connection before
-// the request. Nothing was sent yet, so even a POST goes to a new one.
+// TestClosedWhileIdle checks that even a POST moves to a new connection if the idle one was already closed.
 func TestClosedWhileIdle(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, func(c net.Conn, n int, request string) bool {
@@ -152,9 +149,7 @@ func TestClosedWhileIdle(t *testing.T) {
 	}
 }
 
-// TestUnaskedBytes: what the backend says beyond an answer is never the
-// answer to the next client, whether it comes with the
-// answer or after it.
+// TestUnaskedBytes checks that extra bytes from a backend never become the next client's response.
 func TestUnaskedBytes(t *testing.T) {
 	t.Parallel()
 	const evil = "HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nevil"
@@ -201,8 +196,7 @@ func TestUnaskedBytes(t *testing.T) {
 	}
 }
 
-// TestEarlyRejection: the backend refuses an upload in the middle and
-// closes; its answer is passed on.
+// TestEarlyRejection checks that a response is forwarded if the backend rejects an upload partway and closes.
 func TestEarlyRejection(t *testing.T) {
 	t.Parallel()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -230,7 +224,7 @@ func TestEarlyRejection(t *testing.T) {
 	}
 }
 
-// TestUnreachable: refused, unknown, busy, each within its budget.
+// TestUnreachable checks that refused, unresolvable and busy backends each fail in time.
 func TestUnreachable(t *testing.T) {
 	t.Parallel()
 	hold := make(chan struct{})
@@ -269,7 +263,7 @@ func TestUnreachable(t *testing.T) {
 	}
 }
 
-// TestSilentHandshake: a server that accepts and then says nothing to TLS.
+// TestSilentHandshake checks a backend that accepts a connection but never completes the TLS handshake.
 func TestSilentHandshake(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -290,8 +284,7 @@ func keepsOpen(say string) reply {
 	}
 }
 
-// brokenResponses are no answers. What is wrong has come: nobody has to wait for more to
-// see it.
+// brokenResponses lists invalid responses that can be recognized without waiting for more data.
 var brokenResponses = []struct{ name, say string }{
 	{"garbage", "SSH-2.0-OpenSSH_9.6\r\n\r\n"},
 	{"an empty line first", "\r\nHTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"},
@@ -367,7 +360,8 @@ var brokenResponses = []struct{ name, say string }{
 
 const inChunks = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 
-// TestBrokenResponse: 50200 at once, one try, and the connection is closed.
+// TestBrokenResponse checks that an invalid response fails immediately with error 50200, without a retry, and
+// closes the connection.
 func TestBrokenResponse(t *testing.T) {
 	t.Parallel()
 	for _, tc := range brokenResponses {
@@ -385,7 +379,7 @@ func TestBrokenResponse(t *testing.T) {
 	}
 }
 
-// TestOddResponse: what looks odd and is an answer.
+// TestOddResponse checks unusual but valid responses.
 func TestOddResponse(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct{ name, say, body string }{
@@ -411,8 +405,7 @@ func TestOddResponse(t *testing.T) {
 	}
 }
 
-// TestCutResponse: an answer that breaks when the client has some of it already
-// is cut, in either framing: the client never sees a whole message.
+// TestCutResponse checks that a response that fails partway never looks complete, in either framing.
 func TestCutResponse(t *testing.T) {
 	t.Parallel()
 	big := strings.Repeat("x", 100_000)
@@ -474,9 +467,8 @@ func TestCutResponse(t *testing.T) {
 	}
 }
 
-// TestSpoiledConnections: a kept connection that the server has closed, or on
-// which it has sent what nobody asked for, carries no further request, and no
-// client notices: not even one whose request cannot be sent twice.
+// TestSpoiledConnections checks that an idle connection that was closed or has unexpected data is replaced
+// transparently, even for requests that cannot be retried.
 func TestSpoiledConnections(t *testing.T) {
 	t.Parallel()
 	spoil := map[string]func(net.Conn){
@@ -523,7 +515,7 @@ func status(code int) reply {
 	return says(fmt.Sprintf("HTTP/1.1 %d X\r\nContent-Length: 1\r\n\r\nx", code))
 }
 
-// TestRetries: what is sent again, how often, and to whom.
+// TestRetries checks which requests are retried, how often and on which targets.
 func TestRetries(t *testing.T) {
 	t.Parallel()
 	bad := startRecorder(t, status(503))
@@ -573,8 +565,8 @@ func TestRetries(t *testing.T) {
 	})
 }
 
-// TestRetryAfterSilence: each attempt has the whole time limit. There are many, because a busy machine
-// may be late for one or two.
+// TestRetryAfterSilence checks that each attempt gets the full timeout. It allows many attempts because a busy
+// machine may miss one or two.
 func TestRetryAfterSilence(t *testing.T) {
 	t.Parallel()
 	var asked atomic.Int32
@@ -592,8 +584,8 @@ func TestRetryAfterSilence(t *testing.T) {
 	}
 }
 
-// TestEndpointServers: an endpoint's HTTP_PROXY stands over the domain's, and what differs in
-// limits alone shares the connections.
+// TestEndpointServers checks that an endpoint's HTTP_PROXY overrides the API's, and that settings that differ
+// only in limits share connections.
 func TestEndpointServers(t *testing.T) {
 	t.Parallel()
 	own := startRecorder(t, saysName("own", 0))

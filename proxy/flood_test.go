@@ -32,9 +32,8 @@ const (
 	floodMemory = 400_000_000
 )
 
-// TestFlood: silent heads that announce large bodies, and honest uploads that
-// never end, from more clients than can hold all the memory for bodies, leave
-// the gateway small and others served.
+// TestFlood checks that stalled and endless uploads from many clients neither exhaust memory nor block other
+// clients.
 func TestFlood(t *testing.T) {
 	if runtime.GOOS != "linux" || raced || testing.Short() {
 		t.Skip("memory is measured on Linux, and it takes some seconds")
@@ -80,8 +79,7 @@ const (
 	streamMemory = 100_000_000
 )
 
-// TestFloodOfBytes: bodies far larger than the memory go through in both
-// directions, in both framings.
+// TestFloodOfBytes checks that bodies far larger than memory stream in both directions and framings.
 func TestFloodOfBytes(t *testing.T) {
 	if runtime.GOOS != "linux" || raced || testing.Short() {
 		t.Skip("memory is measured on Linux, and it takes some seconds")
@@ -184,9 +182,8 @@ func TestFloodGateway(t *testing.T) {
 	os.Exit(0)
 }
 
-// TestFloodSenders are the strangers of TestFlood, in a process of their own:
-// beside them in one, neither somebody else nor the backend would get
-// its turn.
+// TestFloodSenders runs TestFlood's clients in a separate process, so that they don't starve the backend and
+// the normal client.
 func TestFloodSenders(t *testing.T) {
 	addr := os.Getenv(floodTarget)
 	if addr == "" {

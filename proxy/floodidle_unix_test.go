@@ -18,8 +18,7 @@ const (
 	idleMemory = 150_000_000
 )
 
-// TestFloodOfIdle: kept connections that wait for their next request cost
-// little.
+// TestFloodOfIdle checks that idle connections use little memory.
 func TestFloodOfIdle(t *testing.T) {
 	if runtime.GOOS != "linux" || raced || testing.Short() {
 		t.Skip("memory is measured on Linux, and it takes some seconds")

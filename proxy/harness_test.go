@@ -142,7 +142,7 @@ var everything = []string{"GET /**", "POST /**", "PUT /**", "DELETE /**", "HEAD 
 
 type admitAll struct{ onlyTakes }
 
-// onlyTakes is the rest of a Quota that decides calls and nothing else.
+// onlyTakes provides stubs for the Quota methods other than Take.
 type onlyTakes struct{}
 
 func (onlyTakes) Standings(_ *quota.Request, into []quota.Standing) []quota.Standing { return into }
@@ -174,7 +174,7 @@ func (g *gateway) get(t testing.TB, target string) *response {
 	return a
 }
 
-// stopped is a clock that stands still: what the gateway notes for some seconds lasts for the whole test.
+// stopped freezes the clock, so that temporary state lasts for the whole test.
 func stopped(c *Config) {
 	now := time.Now()
 	c.UpstreamClock = func() time.Time { return now }
@@ -199,7 +199,7 @@ type response struct {
 	raw string
 }
 
-// code is the result code of an envelope, 0 when the answer is none.
+// code returns the gateway's error code, or 0 if the response is not an error.
 func (a *response) code() int {
 	var e struct {
 		Header struct{ ResultCode int }
@@ -208,8 +208,7 @@ func (a *response) code() int {
 	return e.Header.ResultCode
 }
 
-// ask sends raw bytes on a connection of their own and reads one answer. It
-// returns nil when the connection ends without one.
+// ask sends raw bytes on a new connection and returns the response, or nil if there is none.
 func ask(t testing.TB, addr, raw string) *response {
 	t.Helper()
 	c := dial(t, addr)

@@ -48,8 +48,7 @@ func serveHTTP2(t *testing.T, cfg *tls.Config, handler http.HandlerFunc) (url st
 	return "http://" + ln.Addr().String(), stop
 }
 
-// TestHTTP2Backends: requests reach a backend that speaks HTTP/2 as they reach others, and share
-// connections.
+// TestHTTP2Backends checks that HTTP/2 backends receive the same requests as others, over shared connections.
 func TestHTTP2Backends(t *testing.T) {
 	t.Parallel()
 	ca := newAuthority(t)
@@ -144,7 +143,7 @@ func TestHTTP2Backends(t *testing.T) {
 	}
 }
 
-// TestHTTP2Hints: answers before the answer come in time, and in their order.
+// TestHTTP2Hints checks that interim responses arrive promptly and in order.
 func TestHTTP2Hints(t *testing.T) {
 	t.Parallel()
 	url, _ := serveHTTP2(t, nil, func(w http.ResponseWriter, _ *http.Request) {
@@ -180,8 +179,7 @@ func TestHTTP2Hints(t *testing.T) {
 	}
 }
 
-// TestHTTP2BackendFails: another target is called at once where no connection can be made, and a
-// backend that does not speak HTTP/2 is an error.
+// TestHTTP2BackendFails checks failover after a connection error, and the error for a backend without HTTP/2.
 func TestHTTP2BackendFails(t *testing.T) {
 	t.Parallel()
 	good, _ := serveHTTP2(t, nil, func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("good")) })
@@ -202,7 +200,7 @@ func TestHTTP2BackendFails(t *testing.T) {
 	}
 }
 
-// TestGRPCErrors: clients of gRPC read status and message in the header, always with HTTP 200.
+// TestGRPCErrors checks that gRPC errors use HTTP 200 with the status and message in the header.
 func TestGRPCErrors(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
@@ -308,8 +306,8 @@ func (r *rejecting) talk(c net.Conn) {
 	}
 }
 
-// TestHTTP2Rejections: requests that a backend has certainly not processed go to another connection,
-// also a POST, and also one whose body was still coming.
+// TestHTTP2Rejections checks that unprocessed requests are retried on another connection, including POSTs and
+// streaming bodies.
 func TestHTTP2Rejections(t *testing.T) {
 	t.Parallel()
 	for _, goAway := range []bool{false, true} {
@@ -342,8 +340,7 @@ func TestHTTP2Rejections(t *testing.T) {
 	}
 }
 
-// TestHTTP2LargeHeader: a request with too large a header is refused, and the others on its connection
-// go on.
+// TestHTTP2LargeHeader checks that an oversized header fails only its own request.
 func TestHTTP2LargeHeader(t *testing.T) {
 	t.Parallel()
 	goOn := make(chan struct{})
@@ -390,7 +387,7 @@ func TestHTTP2LargeHeader(t *testing.T) {
 	}
 }
 
-// TestHTTP2TrustedIdle: a trusted proxy may be idle for longer than other clients.
+// TestHTTP2TrustedIdle checks that trusted proxies get a longer idle timeout.
 func TestHTTP2TrustedIdle(t *testing.T) {
 	t.Parallel()
 	for _, trusted := range []bool{false, true} {
@@ -426,7 +423,7 @@ func TestHTTP2TrustedIdle(t *testing.T) {
 	}
 }
 
-// TestGRPCDeadline: grpc-timeout bounds a call whose body is still coming, and the answer tells so.
+// TestGRPCDeadline checks that grpc-timeout applies while the request body is still streaming.
 func TestGRPCDeadline(t *testing.T) {
 	t.Parallel()
 	url, _ := serveHTTP2(t, nil, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
@@ -454,8 +451,7 @@ func TestGRPCDeadline(t *testing.T) {
 	}
 }
 
-// TestGRPCBackendDies: a stream whose backend dies, or whose time is over, ends with a status that
-// clients understand.
+// TestGRPCBackendDies checks that a failed or expired stream ends with a gRPC status.
 func TestGRPCBackendDies(t *testing.T) {
 	t.Parallel()
 	for _, timeout := range []string{"", "300m"} {
@@ -503,8 +499,8 @@ func TestGRPCBackendDies(t *testing.T) {
 	}
 }
 
-// TestHTTP2Host: Host may stand beside :authority or in its place (RFC 9113 8.3.1), as HAProxy
-// sends it. Two hosts that differ are refused.
+// TestHTTP2Host checks that Host may accompany or replace :authority (RFC 9113 8.3.1), as HAProxy sends it, but
+// must not conflict with it.
 func TestHTTP2Host(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))

@@ -104,8 +104,7 @@ func slowReaders(t *testing.T, g *gateway, n int) (leave func(), rejected bool) 
 	}, rejected
 }
 
-// TestHTTP2SlowClients: clients that do not read their answers stop neither the answers nor the
-// bodies of others.
+// TestHTTP2SlowClients checks that clients that don't read their responses don't block others.
 func TestHTTP2SlowClients(t *testing.T) {
 	t.Parallel()
 	var sent atomic.Int64
@@ -132,8 +131,7 @@ func TestHTTP2SlowClients(t *testing.T) {
 	}
 }
 
-// TestHTTP2SlowUploads: bodies that a backend does not read stop no others, even on the same
-// connection of a client.
+// TestHTTP2SlowUploads checks that unread uploads don't block others, even on the same connection.
 func TestHTTP2SlowUploads(t *testing.T) {
 	t.Parallel()
 	_, g, all := speakers(t, func(*Config) {}, overHTTP1(t))
@@ -192,8 +190,8 @@ func beginUploads(ctx context.Context, t *testing.T, s *speaker, n int) (running
 	return running, begun
 }
 
-// TestHTTP2BodiesFull: bodies that have come and that nobody reads count in the memory for bodies.
-// If that is used up, new requests with a body get 50301.
+// TestHTTP2BodiesFull checks that unread request data counts against the memory budget, and that error 50301
+// follows when it runs out.
 func TestHTTP2BodiesFull(t *testing.T) {
 	t.Parallel()
 	_, g, all := speakers(t, func(c *Config) { c.BodyMemory = 8 << 20 }, overHTTP1(t)) // 1 MiB for a client
@@ -219,8 +217,8 @@ func TestHTTP2BodiesFull(t *testing.T) {
 	eventually(t, "bodies are taken again", func() bool { return post() == 200 })
 }
 
-// TestHTTP2ResponsesFull: answers of backends that have come and that nobody reads count in the memory
-// for answers. If that is used up, new requests to these backends get 50301.
+// TestHTTP2ResponsesFull checks that unread response data counts against the memory budget, and that error
+// 50301 follows when it runs out.
 func TestHTTP2ResponsesFull(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, func(c *Config) { c.BodyMemory = 8 << 20 }, overHTTP2(t, new(atomic.Int64))) // 2 MiB for answers
@@ -261,8 +259,8 @@ func readWindows(t *testing.T, c net.Conn) (w windows) {
 	return w
 }
 
-// TestHTTP2Windows: the window of a connection is as large as those of its streams together, and
-// fits into what one client may hold. It fails if a new version of Go ignores a window.
+// TestHTTP2Windows checks that the connection window covers all stream windows and fits a client's budget. It
+// fails if a new Go version ignores a window setting.
 func TestHTTP2Windows(t *testing.T) {
 	t.Parallel()
 	for _, memory := range []int64{1 << 20, 16 << 20, 256 << 20} {
@@ -428,8 +426,8 @@ func dropPools() {
 	runtime.GC()
 }
 
-// TestGRPCSilence: a call may be silent for as long as it likes. The gateway sends no pings, for which
-// servers of gRPC close a connection.
+// TestGRPCSilence checks that a gRPC call can be silent indefinitely, without pings that would make the server
+// disconnect.
 func TestGRPCSilence(t *testing.T) {
 	withOwnClock(t, func(t *testing.T) {
 		clients, backends := newMemoryNet(false), newMemoryNet(false)
@@ -485,8 +483,7 @@ func TestGRPCSilence(t *testing.T) {
 	})
 }
 
-// TestHTTP2FarAway: a large body needs few round trips, from a client that is far away and from such a
-// backend.
+// TestHTTP2FarAway checks that a large body needs few round trips to a distant client or backend.
 func TestHTTP2FarAway(t *testing.T) {
 	const size = 10 << 20
 	for _, tc := range []struct {

@@ -111,8 +111,7 @@ func got(t *testing.T, requests []string) string {
 	return strings.Join(all, "\n\n")
 }
 
-// TestProtocols: whatever a client speaks, it gets the same answer, and the backend the same
-// request.
+// TestProtocols checks that requests and responses are the same for every client protocol.
 func TestProtocols(t *testing.T) {
 	t.Parallel()
 	large := strings.Repeat("0123456789", 20_000)
@@ -212,7 +211,7 @@ func TestProtocols(t *testing.T) {
 	}
 }
 
-// TestHTTP2CutOff: an answer that breaks off does not look whole.
+// TestHTTP2CutOff checks that a truncated response never looks complete.
 func TestHTTP2CutOff(t *testing.T) {
 	t.Parallel()
 	begun := make(chan struct{})
@@ -235,7 +234,7 @@ func TestHTTP2CutOff(t *testing.T) {
 	}
 }
 
-// TestHTTP2ClientLeaves: the request of a client that has left ends, and the connection goes on.
+// TestHTTP2ClientLeaves checks that a canceled request ends while its connection stays usable.
 func TestHTTP2ClientLeaves(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, func(c net.Conn, n int, request string) bool {
@@ -267,8 +266,7 @@ func TestHTTP2ClientLeaves(t *testing.T) {
 	}
 }
 
-// TestHTTP2Stop: a node that leaves sends clients elsewhere with their answers, and a stop waits
-// for the requests that are in.
+// TestHTTP2Stop checks that a leaving node redirects clients and that shutdown waits for in-flight requests.
 func TestHTTP2Stop(t *testing.T) {
 	t.Parallel()
 	goOn := make(chan struct{})
@@ -327,8 +325,7 @@ func TestHTTP2Stop(t *testing.T) {
 	}
 }
 
-// TestHTTP2QuietStream: a client that reads its answer is not cut off when the backend pauses for
-// longer than the client may.
+// TestHTTP2QuietStream checks that a backend's pause doesn't count against the client's write timeout.
 func TestHTTP2QuietStream(t *testing.T) {
 	t.Parallel()
 	const timeout = 3 * time.Second // enough for a client on a busy machine
@@ -353,8 +350,7 @@ func TestHTTP2QuietStream(t *testing.T) {
 	}
 }
 
-// TestHTTP2SlowBackend: a client that sends its body in time is not blamed when the backend takes
-// the body slowly.
+// TestHTTP2SlowBackend checks that a slow backend doesn't count against the client's body timeout.
 func TestHTTP2SlowBackend(t *testing.T) {
 	t.Parallel()
 	const timeout = 3 * time.Second // enough for a client on a busy machine
@@ -380,8 +376,8 @@ func TestHTTP2SlowBackend(t *testing.T) {
 	}
 }
 
-// TestHTTP2FirstUpload: a client may send a part of its first body before it has read anything, as
-// much as RFC 9113 6.9.2 allows.
+// TestHTTP2FirstUpload checks that a client may send as much as RFC 9113 6.9.2 allows before reading our
+// settings.
 func TestHTTP2FirstUpload(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))

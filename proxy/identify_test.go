@@ -33,7 +33,7 @@ func trusting(t testing.TB, proxies ...string) func(*Config) {
 // that of everybody else.
 const aProxy, aClient = 9, 1
 
-// TestClientAddress: whose call it is, by X-Forwarded-For of a trusted proxy.
+// TestClientAddress checks how the client is determined from a trusted proxy's X-Forwarded-For.
 func TestClientAddress(t *testing.T) {
 	t.Parallel()
 	const behind = "127.0.0.9"
@@ -130,8 +130,7 @@ func TestClientAddress(t *testing.T) {
 	}
 }
 
-// TestForwarded: what goes on of X-Forwarded-* and Forwarded, from a trusted
-// proxy and from anybody else.
+// TestForwarded checks which forwarding headers are passed on from trusted and untrusted peers.
 func TestForwarded(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -192,8 +191,8 @@ func TestForwarded(t *testing.T) {
 	}
 }
 
-// TestBehindProxy: access control and limits go by the client that a trusted
-// proxy names, call by call, and the proxy's connections have no limit.
+// TestBehindProxy checks that access control and limits apply per request to the client behind a trusted proxy,
+// whose own connections are unlimited.
 func TestBehindProxy(t *testing.T) {
 	t.Parallel()
 	hold := make(chan struct{})
@@ -248,8 +247,7 @@ func TestBehindProxy(t *testing.T) {
 	}
 }
 
-// TestBodyShareBehindProxy: an eighth of the bodies' memory is for each client
-// that a trusted proxy names.
+// TestBodyShareBehindProxy checks that each client behind a trusted proxy gets an eighth of the body memory.
 func TestBodyShareBehindProxy(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -281,8 +279,8 @@ func TestBodyShareBehindProxy(t *testing.T) {
 	}
 }
 
-// TestRequireHTTPS: a domain of https alone wants it, by what a trusted proxy
-// says, else by the connection; and says so before anything else of the domain.
+// TestRequireHTTPS checks that an HTTPS-only API rejects plain HTTP before any plugin runs, honoring a trusted
+// proxy's scheme.
 func TestRequireHTTPS(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -363,7 +361,7 @@ func fieldMap(lines string) map[string]string {
 	return m
 }
 
-// TestExplainBehindProxy: an explanation believes a trusted proxy as a call does.
+// TestExplainBehindProxy checks that Explain treats trusted proxies as real requests do.
 func TestExplainBehindProxy(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, trusting(t, "10.0.0.0/8"), parsed(t, "test", "http://up.example", `"IPACL":{"isPermit":true,"ipList":[{"ip":"192.0.2.0/24"}]}`, "GET /a"))
@@ -391,8 +389,8 @@ func TestExplainBehindProxy(t *testing.T) {
 	}
 }
 
-// FuzzForwarded compares the walk with an obvious one, and sees that what goes
-// on is lines of their own whatever was sent.
+// FuzzForwarded compares clientOf with a simple implementation, and checks that no input can inject header
+// lines.
 func FuzzForwarded(f *testing.F) {
 	for _, seed := range []string{"", "192.0.2.1", "10.0.0.1,192.0.2.1, 10.0.0.2", "[2001:db8::1]:80, ::ffff:10.0.0.1", "fe80::1%eth0,10.1.1.1:5", ",,", "10.0.0.1:, 10.0.0.1", "[10.0.0.1]:1"} {
 		f.Add(seed, "https", "h:1", "/a,/b/", "10.0.0.9")
@@ -451,8 +449,8 @@ func obviousEntry(s string) (netip.Addr, bool) {
 
 var freshID = regexp.MustCompile(`^[0-9a-f]{32}$`)
 
-// TestRequestID: an ID of 1 to 128 visible characters is passed on and given
-// back, any other is made anew, and there is never more than one.
+// TestRequestID checks that a valid ID is forwarded and echoed, an invalid one is replaced, and there is never
+// more than one.
 func TestRequestID(t *testing.T) {
 	t.Parallel()
 	var heard string
@@ -491,8 +489,7 @@ func TestRequestID(t *testing.T) {
 	}
 }
 
-// TestRequestIDRejected: a refusal has the ID, too, whether or not the head could
-// be read.
+// TestRequestIDRejected checks that rejections carry the ID even if the head was unreadable.
 func TestRequestIDRejected(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -513,8 +510,8 @@ func TestRequestIDRejected(t *testing.T) {
 	}
 }
 
-// TestRequestIDConfigured: what HEADER sets goes before what the gateway would
-// send, and a Pre API gets the call's.
+// TestRequestIDConfigured checks that HEADER overrides the ID for the backend, while a Pre API gets the
+// request's own.
 func TestRequestIDConfigured(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))

@@ -16,8 +16,8 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// TestNotReady: 50301 before the node is open, on a connection that stays, and
-// while it stops, on one that does not.
+// TestNotReady checks error 50301, which keeps the connection open during startup and closes it during
+// shutdown.
 func TestNotReady(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -54,7 +54,7 @@ func TestNotReady(t *testing.T) {
 	}
 }
 
-// TestShutdown: what is in flight is finished, then everything is closed.
+// TestShutdown checks that in-flight requests finish before everything is closed.
 func TestShutdown(t *testing.T) {
 	t.Parallel()
 	hold := make(chan struct{})
@@ -114,7 +114,7 @@ func TestShutdown(t *testing.T) {
 	}
 }
 
-// TestShutdownAtOnce: a Serve that has just begun ends too.
+// TestShutdownAtOnce checks that Shutdown also stops a Serve that has just started.
 func TestShutdownAtOnce(t *testing.T) {
 	t.Parallel()
 	for range 200 {
@@ -142,7 +142,7 @@ func TestShutdownAtOnce(t *testing.T) {
 	}
 }
 
-// TestShutdownDeadline: who does not finish in time is cut off.
+// TestShutdownDeadline checks that requests are aborted at the deadline.
 func TestShutdownDeadline(t *testing.T) {
 	t.Parallel()
 	hold := make(chan struct{})
@@ -167,7 +167,7 @@ func TestShutdownDeadline(t *testing.T) {
 	}
 }
 
-// TestPanic: one request gets 50000, the process and the others go on.
+// TestPanic checks that a panic fails only one request, with error 50000.
 func TestPanic(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -224,8 +224,8 @@ func (s *syncBuffer) String() string {
 	return s.b.String()
 }
 
-// TestIdleConnections: a client's connection is closed when it has been idle for
-// its time; that of a trusted proxy is kept, so that the proxy closes it first.
+// TestIdleConnections checks that idle connections time out, except for a trusted proxy's, which the proxy
+// should close first.
 func TestIdleConnections(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -260,8 +260,7 @@ func TestIdleConnections(t *testing.T) {
 	}
 }
 
-// TestLeaving: a node that is about to stop still serves, and each answer tells
-// the client to connect anew, so that its next request goes elsewhere.
+// TestLeaving checks that a leaving node keeps serving but closes each connection after its response.
 func TestLeaving(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -293,8 +292,8 @@ func TestLeaving(t *testing.T) {
 	}
 }
 
-// TestPipelinedAtStop: an answer that closes its connection gets to a client
-// that has sent its next request already.
+// TestPipelinedAtStop checks that a closing response reaches a client that has already pipelined another
+// request.
 func TestPipelinedAtStop(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -309,8 +308,7 @@ func TestPipelinedAtStop(t *testing.T) {
 	}
 }
 
-// TestRequestsAtShutdown: a request that has come when the connections are
-// closed is served, however much of it is there.
+// TestRequestsAtShutdown checks that a partly received request is still served during shutdown.
 func TestRequestsAtShutdown(t *testing.T) {
 	t.Parallel()
 	ca := newAuthority(t)
@@ -365,8 +363,7 @@ func TestRequestsAtShutdown(t *testing.T) {
 	}
 }
 
-// TestStreamAtShutdown: a stop waits for an answer that a client of HTTP/1.0
-// reads until the connection closes.
+// TestStreamAtShutdown checks that shutdown waits for a close-delimited HTTP/1.0 response.
 func TestStreamAtShutdown(t *testing.T) {
 	t.Parallel()
 	more := make(chan struct{})
@@ -399,9 +396,8 @@ func TestStreamAtShutdown(t *testing.T) {
 	}
 }
 
-// TestBusyClientsAtShutdown: clients that keep their connections lose no request when the
-// gateway stops without a warning. The test does not run beside others: a client that is silent for
-// a second may lose its next request.
+// TestBusyClientsAtShutdown checks that keep-alive clients lose no requests in a sudden shutdown. It doesn't
+// run in parallel, because a client that stalls for a second may lose one.
 func TestBusyClientsAtShutdown(t *testing.T) {
 	up := startRecorder(t, says(ok200))
 	g := startGateway(t, nil, domainOf("test", up.url(), everything...))

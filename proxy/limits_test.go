@@ -26,8 +26,7 @@ import (
 // the memory for all is eight times that.
 const each = body.Overhead + 2*body.SmallPiece + 2*body.LargePiece
 
-// TestBodyMemory: all bodies together, and those of one client, hold so much
-// and no more: 50301, and the memory is free afterwards.
+// TestBodyMemory checks the total and per-client body memory limits, and that the memory is freed afterwards.
 func TestBodyMemory(t *testing.T) {
 	up := startRecorder(t, says(ok200))
 	g := startGateway(t, func(c *Config) { c.BodyMemory, c.BodyBuffer = 8*each, 1<<20 }, domainOf("test", up.url(), everything...))
@@ -61,7 +60,7 @@ func TestBodyMemory(t *testing.T) {
 	}
 }
 
-// TestBodyMemoryComesBack: bodies that are cut off or whole leave nothing held.
+// TestBodyMemoryComesBack checks that complete and truncated bodies both release their memory.
 func TestBodyMemoryComesBack(t *testing.T) {
 	up := startRecorder(t, says(ok200))
 	g := startGateway(t, nil, domainOf("test", up.url(), everything...))
@@ -89,7 +88,7 @@ func dialFrom(t testing.TB, addr string, i byte) *client {
 	return newClient(t, c)
 }
 
-// TestClientLimitsStreams: a call is in flight until its answer has ended.
+// TestClientLimitsStreams checks that a request is in flight until its response ends.
 func TestClientLimitsStreams(t *testing.T) {
 	t.Parallel()
 	end := make(chan bool)
@@ -121,8 +120,8 @@ func TestClientLimitsStreams(t *testing.T) {
 	}
 }
 
-// TestClientLimits: one client cannot take all connections, nor all calls, and
-// others do not notice.
+// TestClientLimits checks that one client cannot take all connections or requests, and that others are
+// unaffected.
 func TestClientLimits(t *testing.T) {
 	t.Parallel()
 	hold := make(chan struct{})
@@ -183,7 +182,7 @@ func TestClientLimits(t *testing.T) {
 	})
 }
 
-// TestConfig: what is out of bounds is named with its bounds, all at once.
+// TestConfig checks that all out-of-range settings are reported together, with their ranges.
 func TestConfig(t *testing.T) {
 	t.Parallel()
 	_, err := New(Config{MaxConns: -1, MaxHeader: 1, UpstreamTimeout: time.Millisecond, IdleTimeout: 2 * time.Hour})
@@ -200,7 +199,7 @@ func TestConfig(t *testing.T) {
 	}
 }
 
-// memory is a front without a connection: a request as text, and its answer.
+// memory is an in-memory server.Downstream.
 type memory struct {
 	head     string // without a body
 	peer     server.Peer
@@ -227,8 +226,7 @@ func (m *memory) Send(a *upstream.Response, _ *server.Sending) int64 {
 	return int64(len(a.Body))
 }
 
-// TestDownstreamInMemory: a request takes the same way whatever brings it. Nothing of that way
-// needs a connection.
+// TestDownstreamInMemory checks that the pipeline works without a connection.
 func TestDownstreamInMemory(t *testing.T) {
 	up := startRecorder(t, says(ok200))
 	g := startGateway(t, nil, parsed(t, "shop", up.url(), `"IPACL":{"isPermit":true,"ipList":[{"ip":"192.0.2.0/24"}]}`, `GET /mock "MOCK":{"statusCode":201,"body":"mine"}`, "GET /a"))
@@ -256,7 +254,7 @@ func TestDownstreamInMemory(t *testing.T) {
 	}
 }
 
-// TestMaxConns: one connection too many is told so and closed.
+// TestMaxConns checks that an excess connection gets an error and is closed.
 func TestMaxConns(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -305,8 +303,8 @@ func (l *faultyListener) Accept() (net.Conn, error) {
 	return l.Listener.Accept()
 }
 
-// TestAcceptSurvives: running out of file descriptors ends with the shortage,
-// not with the server; a broken listener is reported.
+// TestAcceptSurvives checks that the server survives running out of file descriptors and reports a broken
+// listener.
 func TestAcceptSurvives(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -347,7 +345,7 @@ func TestAcceptSurvives(t *testing.T) {
 	}
 }
 
-// TestShutdownInPause: stopping does not wait for a pause in accepting to end.
+// TestShutdownInPause checks that shutdown doesn't wait for the accept backoff.
 func TestShutdownInPause(t *testing.T) {
 	t.Parallel()
 	g := newGateway(t, nil)

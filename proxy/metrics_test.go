@@ -19,8 +19,8 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// TestEndpointMetrics: each endpoint has series of its own, up to a limit; a
-// redeploy keeps them, and what is no longer deployed is told no longer.
+// TestEndpointMetrics checks that endpoints get separate series up to the limit, which survive a redeploy and
+// disappear with the endpoint.
 func TestEndpointMetrics(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says("HTTP/1.1 207 Multi\r\nContent-Length: 5\r\n\r\nhello"))
@@ -71,8 +71,7 @@ func TestEndpointMetrics(t *testing.T) {
 	}
 }
 
-// TestUpstreamFailed: a call of a backend that has no answer to pass on
-// is counted by the code that was answered.
+// TestUpstreamFailed checks that a failed backend request is counted by its error code.
 func TestUpstreamFailed(t *testing.T) {
 	t.Parallel()
 	gone := vacant(t)
@@ -83,8 +82,8 @@ func TestUpstreamFailed(t *testing.T) {
 	}
 }
 
-// TestLatencyOfLongResponses: an answer that lasts as long as the client wants counts
-// as fast as it began, in metrics and statistics, and the access log has all of it.
+// TestLatencyOfLongResponses checks that metrics and statistics report an open-ended response's time to first
+// byte, while the access log reports its full duration.
 func TestLatencyOfLongResponses(t *testing.T) {
 	over := make(chan struct{})
 	up := startRecorder(t, func(c net.Conn, _ int, request string) bool {
@@ -163,8 +162,7 @@ func (g *gateway) sum(t *testing.T, name, endpoint string) (sum float64) {
 	return sum
 }
 
-// TestObserved: what an operator sees of requests: one debug line each, and
-// counters by class and code.
+// TestObserved checks the debug log line and the counters for each request.
 func TestObserved(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -225,7 +223,7 @@ func TestObserved(t *testing.T) {
 	}
 }
 
-// TestUpstreamIdle: a connection that was unused for too long is not used.
+// TestUpstreamIdle checks that an expired idle connection is not reused.
 func TestUpstreamIdle(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -238,8 +236,8 @@ func TestUpstreamIdle(t *testing.T) {
 	}
 }
 
-// TestStats: each call of a domain counts once when it has ended, for its endpoint, and
-// what no backend has answered is the gateway's.
+// TestStats checks that each request is counted once for its endpoint, and attributed to the gateway if no
+// backend responded.
 func TestStats(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says("HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nabc"))

@@ -26,8 +26,7 @@ func mockOf(status int, body string) *config.Mock {
 	return &config.Mock{Response: config.Response{StatusCode: status, Body: body}}
 }
 
-// TestUsageQuota: what is taken for which endpoint, and what the verdicts and
-// their absence become.
+// TestUsageQuota checks what each endpoint is charged and how verdicts and errors become responses.
 func TestUsageQuota(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -93,8 +92,8 @@ func TestUsageQuota(t *testing.T) {
 	}
 }
 
-// TestOnUnavailable: an undecided call passes when every quota it counts on
-// says so; an endpoint's that says nothing does as the domain's.
+// TestOnUnavailable checks that an undecided request passes only if all its quotas fail open, with endpoints
+// inheriting the API's setting.
 func TestOnUnavailable(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -135,8 +134,7 @@ func TestOnUnavailable(t *testing.T) {
 	}
 }
 
-// TestMock: the answer is the configured one, behind the quota, without the
-// backend.
+// TestMock checks that MOCK returns the configured response after the quota check, without calling the backend.
 func TestMock(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -177,8 +175,7 @@ func TestMock(t *testing.T) {
 	}
 }
 
-// TestHeaderRequest: HEADER sets fields of the request to the backend,
-// whoever has set them before.
+// TestHeaderRequest checks that HEADER overrides request headers from any source.
 func TestHeaderRequest(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -209,8 +206,7 @@ func TestHeaderRequest(t *testing.T) {
 	}
 }
 
-// TestHeaderResponse: HEADER sets fields of the backend's answers and of
-// mocked ones, not of what the gateway itself refuses.
+// TestHeaderResponse checks that HEADER modifies backend and mock responses, but not gateway errors.
 func TestHeaderResponse(t *testing.T) {
 	t.Parallel()
 	say := ok200
@@ -259,8 +255,7 @@ func TestHeaderResponse(t *testing.T) {
 	}
 }
 
-// TestHeaderUnchecked: a domain that was not read from a document cannot break
-// the framing either.
+// TestHeaderUnchecked checks that even an unvalidated configuration cannot break the framing.
 func TestHeaderUnchecked(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -277,8 +272,7 @@ func TestHeaderUnchecked(t *testing.T) {
 	}
 }
 
-// TestOrderOfPlugins: who is asked before whom (docs/compatibility.md), by what is
-// counted, called and answered.
+// TestOrderOfPlugins checks the plugin order given in docs/compatibility.md.
 func TestOrderOfPlugins(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -340,8 +334,7 @@ func TestOrderOfPlugins(t *testing.T) {
 	}
 }
 
-// TestRewriteWithAQuery: what the backend is asked where the form has a
-// query or begins with a group.
+// TestRewriteWithAQuery checks rewrites whose template has a query or starts with a group.
 func TestRewriteWithAQuery(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -366,8 +359,7 @@ func TestRewriteWithAQuery(t *testing.T) {
 	}
 }
 
-// TestRedirects: a client that follows a Location of its backend comes
-// to the same place through the gateway, whatever it has said in Host.
+// TestRedirects checks that a rewritten Location leads to the same resource through the gateway, for any Host.
 func TestRedirects(t *testing.T) {
 	t.Parallel()
 	var location atomic.Value
@@ -407,8 +399,7 @@ func redirecting(t *testing.T) (up *recorder, field *atomic.Value) {
 	}), field
 }
 
-// TestRedirectsOfServersThatKnowThePrefix: a server that goes by
-// X-Forwarded-Prefix sends clients to paths of the gateway, and they come there.
+// TestRedirectsOfServersThatKnowThePrefix checks redirects from a backend that honors X-Forwarded-Prefix.
 func TestRedirectsOfServersThatKnowThePrefix(t *testing.T) {
 	t.Parallel()
 	up, field := redirecting(t)
@@ -451,8 +442,7 @@ func TestRedirectsOfServersThatKnowThePrefix(t *testing.T) {
 	}
 }
 
-// TestCookiePaths: a browser sends a cookie back to the paths that the backend
-// has meant.
+// TestCookiePaths checks that rewritten cookies cover the paths that the backend intended.
 func TestCookiePaths(t *testing.T) {
 	t.Parallel()
 	up, field := redirecting(t)

@@ -16,8 +16,8 @@ func preAPIOf(method, url string) string {
 	return fmt.Sprintf(`"PRE_API":{"method":%q,"url":%q}`, method, url)
 }
 
-// TestPreAPIRequest: what a Pre API is asked, to the byte: its own method and
-// URL, the client's header, and nothing of its body.
+// TestPreAPIRequest checks that a Pre API receives its configured method and URL with the client's headers and
+// no body.
 func TestPreAPIRequest(t *testing.T) {
 	t.Parallel()
 	up, pre := startRecorder(t, says(ok200)), startRecorder(t, says(ok200))
@@ -66,8 +66,8 @@ func TestPreAPIRequest(t *testing.T) {
 	}
 }
 
-// TestPreAPIResponse: 200 lets the call go on and leaves no trace; anything else
-// is the answer, without what concerns the connection to the Pre API.
+// TestPreAPIResponse checks that a 200 admits the request, and that any other response goes to the client
+// without its hop-by-hop headers.
 func TestPreAPIResponse(t *testing.T) {
 	t.Parallel()
 	var say string
@@ -130,8 +130,7 @@ func undated(a *response) string {
 	return a.raw
 }
 
-// TestPreAPIFails: no answer that can be passed on is 20008; it is asked once,
-// whatever the method, and the backend never.
+// TestPreAPIFails checks that an unusable response yields error 20008, without a retry or a backend request.
 func TestPreAPIFails(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("x", 1<<20)
@@ -183,8 +182,8 @@ func TestPreAPIFails(t *testing.T) {
 	}
 }
 
-// TestPreAPITimeout: one that is silent costs its own time, not that of the
-// backend, and is asked once although it was on a kept connection.
+// TestPreAPITimeout checks that a silent Pre API hits its own timeout and is not retried on a reused
+// connection.
 func TestPreAPITimeout(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -215,8 +214,8 @@ func TestPreAPITimeout(t *testing.T) {
 	}
 }
 
-// TestPreAPIStale: a kept connection that breaks under a request is not tried
-// again, not even for GET; one that was closed before is replaced.
+// TestPreAPIStale checks that a connection that breaks during a request is never retried, whereas one that was
+// already closed is replaced.
 func TestPreAPIStale(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -238,9 +237,8 @@ func TestPreAPIStale(t *testing.T) {
 	}
 }
 
-// TestPreAPIOnce: a call that asks before it sends its body asks the Pre API
-// once, and who is refused by it sends none. Its connections go with the
-// deployment.
+// TestPreAPIOnce checks that with 100-continue, the Pre API is asked once and a rejected client sends no body.
+// Its connections close with the deployment.
 func TestPreAPIOnce(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))

@@ -58,9 +58,8 @@ func watchful(t *testing.T, up *recorder) *logGateway {
 	return &logGateway{g, lines}
 }
 
-// TestClientLeaves: soon after a client has left, the backend's connection
-// ends, however long that server would have been silent, and the client can call
-// again.
+// TestClientLeaves checks that a client disconnect promptly closes the backend connection and frees the
+// client's request count.
 func TestClientLeaves(t *testing.T) {
 	t.Parallel()
 	up, _ := silentFor(t)
@@ -111,8 +110,7 @@ func TestClientLeaves(t *testing.T) {
 	}
 }
 
-// TestClientEndsSending: a client that has only closed its sending side gets its
-// answer, to the byte, however long it takes.
+// TestClientEndsSending checks that a half-closed client still receives its exact response.
 func TestClientEndsSending(t *testing.T) {
 	t.Parallel()
 	up, goOn := silentFor(t)

@@ -146,8 +146,7 @@ func tokenOf(t *testing.T, issuer, client string, more ...string) string {
 	return "Authorization: Bearer " + token + "\r\n"
 }
 
-// TestConsumersOfProducts: who may call by which credentials, on whose account, and what the backend
-// learns.
+// TestConsumersOfProducts checks which credentials are accepted, who is charged and what the backend is told.
 func TestConsumersOfProducts(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -208,7 +207,7 @@ func TestConsumersOfProducts(t *testing.T) {
 	}
 }
 
-// TestLevelThatRejects: the log, the metrics and the explanation name the level and the product.
+// TestLevelThatRejects checks that the log, metrics and Explain name the rejecting level and product.
 func TestLevelThatRejects(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -234,8 +233,8 @@ func TestLevelThatRejects(t *testing.T) {
 	}
 }
 
-// TestProductChangesWhileServed: domains join and leave a product without a deployment of their own,
-// and keep their connections if nothing changes for them.
+// TestProductChangesWhileServed checks that APIs can join and leave a product without being redeployed, and
+// keep their connections if unaffected.
 func TestProductChangesWhileServed(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -267,8 +266,7 @@ func TestProductChangesWhileServed(t *testing.T) {
 	}
 }
 
-// TestQuotasOfProductsByClaim: a product can count by a claim of the tokens that its APIs accept, and
-// a claim can name the plan.
+// TestQuotasOfProductsByClaim checks that a product can use token claims to identify callers and plans.
 func TestQuotasOfProductsByClaim(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -288,8 +286,8 @@ func TestQuotasOfProductsByClaim(t *testing.T) {
 	}
 }
 
-// TestConsumersOutsideProducts: what the domain's first quota has reserved for the case that a product
-// refuses the call is settled before the backend gets the call.
+// TestConsumersOutsideProducts checks that a reservation made in case a product rejects the request is settled
+// before the backend is called.
 func TestConsumersOutsideProducts(t *testing.T) {
 	t.Parallel()
 	q := &noting{plan: "-"}
@@ -306,7 +304,7 @@ func TestConsumersOutsideProducts(t *testing.T) {
 	}
 }
 
-// TestStatsOfProducts: the calls of its consumers count for a product, too, by domain.
+// TestStatsOfProducts checks that a product's statistics count its consumers' requests per API.
 func TestStatsOfProducts(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -342,7 +340,7 @@ func TestStatsOfProducts(t *testing.T) {
 	}
 }
 
-// TestRateLimitFieldsOfProducts: the headers of a domain also show the quotas of the caller's product.
+// TestRateLimitFieldsOfProducts checks that the RateLimit headers include the product's quotas.
 func TestRateLimitFieldsOfProducts(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -359,7 +357,8 @@ func TestRateLimitFieldsOfProducts(t *testing.T) {
 	}
 }
 
-// TestUndecidedRequestsOfProducts: onUnavailable of a domain admits no call that a product may refuse.
+// TestUndecidedRequestsOfProducts checks that an API's onUnavailable never admits a request that a product
+// might reject.
 func TestUndecidedRequestsOfProducts(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))

@@ -67,9 +67,8 @@ var proxyHeaders = []struct{ name, header, client string }{
 	{"the beginning of v2 and garbage", "\r\n\r\n\x00\r\nQUIX\n" + strings.Repeat("x", 100), ""},
 }
 
-// TestProxyProtocol: the header of a trusted proxy names the client, over plain
-// HTTP and TLS, in whatever pieces it comes; without a good one the connection
-// is closed without an answer.
+// TestProxyProtocol checks that a PROXY header identifies the client over HTTP and TLS however it is split, and
+// that an invalid one closes the connection.
 func TestProxyProtocol(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -129,8 +128,8 @@ func (c *client) pieces(raw string, size int) {
 	c.send(raw)
 }
 
-// TestProxyProtocolLimits: the header is read from trusted proxies only; the
-// client that it names is the one that access control and limits go by.
+// TestProxyProtocolLimits checks that only trusted proxies may send the header, and that access control and
+// limits use the client it names.
 func TestProxyProtocolLimits(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -173,7 +172,7 @@ func TestProxyProtocolLimits(t *testing.T) {
 	})
 }
 
-// TestProxyProtocolLate: a header has the time of a request's.
+// TestProxyProtocolLate checks that the header timeout applies to the PROXY header.
 func TestProxyProtocolLate(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, func(c *Config) {
@@ -193,7 +192,7 @@ func TestProxyProtocolLate(t *testing.T) {
 	}
 }
 
-// TestProxyProtocolNobody: it is for trusted proxies, so there must be some.
+// TestProxyProtocolNobody checks that the PROXY protocol requires trusted proxies.
 func TestProxyProtocolNobody(t *testing.T) {
 	t.Parallel()
 	if _, err := New(Config{Quota: admitAll{}, ProxyProtocol: true}); err == nil || !strings.Contains(err.Error(), "TrustedProxies") {

@@ -23,7 +23,7 @@ func withPublic(t testing.TB, d *config.Domain, urls ...string) *config.Domain {
 	return d
 }
 
-// TestPublicURLs: Host and path lead to the domain, and the server gets its own path.
+// TestPublicURLs checks that the host and path select the API, and that the backend gets its own path.
 func TestPublicURLs(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -87,7 +87,7 @@ func TestPublicURLs(t *testing.T) {
 	}
 }
 
-// TestPublicRedirects: Location and cookies name paths that the client can use.
+// TestPublicRedirects checks that Location and cookie paths are rewritten to the public URL.
 func TestPublicRedirects(t *testing.T) {
 	t.Parallel()
 	up, field := redirecting(t)
@@ -126,8 +126,7 @@ func TestPublicRedirects(t *testing.T) {
 	}
 }
 
-// TestPublicURLIsTold: the access log and explain name the URL that led to the domain, also
-// where the request is refused.
+// TestPublicURLIsTold checks that the access log and Explain name the public URL, even for rejected requests.
 func TestPublicURLIsTold(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -168,8 +167,7 @@ func TestPublicURLIsTold(t *testing.T) {
 	}
 }
 
-// TestPublicURLMoves: a domain that goes on with an older document does not keep its URL
-// from the domain that has it now.
+// TestPublicURLMoves checks that an API that is stuck on an older document yields its URL to the new owner.
 func TestPublicURLMoves(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))

@@ -88,8 +88,8 @@ func TestPublishUnderLoad(t *testing.T) {
 	})
 }
 
-// TestPublishKeepsAndDrains: an unchanged domain keeps its connections, a
-// replaced one's are closed when its last request is done.
+// TestPublishKeepsAndDrains checks that an unchanged API keeps its connections and a replaced one closes them
+// after its last request.
 func TestPublishKeepsAndDrains(t *testing.T) {
 	t.Parallel()
 	hold := make(chan struct{})
@@ -156,8 +156,8 @@ func TestPublishKeepsAndDrains(t *testing.T) {
 
 func (g *gateway) inFlight(key string) int64 { return g.table.Load().domains[key].inFlight.Load() }
 
-// TestPublishBad: what does not compile is named and leaves the last good one
-// serving; everything else goes live.
+// TestPublishBad checks that an API that fails to compile is reported and keeps its previous version, while the
+// others go live.
 func TestPublishBad(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -201,7 +201,7 @@ func TestPublishBad(t *testing.T) {
 	}
 }
 
-// TestRouting: domain by the first segment to the byte, endpoint by the rest.
+// TestRouting checks that the first path segment selects the API exactly, and the rest selects the endpoint.
 func TestRouting(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))

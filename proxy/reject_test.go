@@ -13,10 +13,8 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// TestRejected is the raw-byte corpus of what must not get past the gate, nor
-// past the reader of bodies: an envelope, the
-// connection closed, and nothing at the backend. What is not said
-// otherwise is answered 40000.
+// TestRejected sends a corpus of invalid raw requests. Each must get an error (40000 by default) and a closed
+// connection, without reaching the backend.
 func TestRejected(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -224,8 +222,7 @@ func TestRejected(t *testing.T) {
 	})
 }
 
-// TestTooLarge: a target, a header and a body beyond their limits, by the declared length
-// or as the bytes come.
+// TestTooLarge checks the size limits for targets, headers and both sized and streamed bodies.
 func TestTooLarge(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -267,8 +264,8 @@ func TestTooLarge(t *testing.T) {
 	}
 }
 
-// TestRejectedWhileSending: a client that is told 413 in the middle of its body
-// is not reset before it has stopped.
+// TestRejectedWhileSending checks that a client that gets a 413 in mid-body is not reset while it is still
+// sending.
 func TestRejectedWhileSending(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, func(c *Config) { c.MaxRequestBody = 1024 }, domainOf("test", "http://127.0.0.1:1", everything...))
@@ -295,9 +292,8 @@ func TestRejectedWhileSending(t *testing.T) {
 	})
 }
 
-// TestTooLargeComesLast: who may not call is told that, and a call whose head
-// announces too much counts on the quota, as one does whose chunks grow too
-// large. Only what asks another server or needs the body is behind it.
+// TestTooLargeComesLast checks that authentication and quotas run before an oversized body is rejected. Only
+// steps that need another server or the body come later.
 func TestTooLargeComesLast(t *testing.T) {
 	t.Parallel()
 	up, pre := startRecorder(t, says(ok200)), startRecorder(t, says(ok200))

@@ -17,8 +17,7 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 )
 
-// TestContinue: leave to send is given only to who asks, and only when the body
-// is wanted.
+// TestContinue checks that 100 Continue is only sent on request, and only if the body is needed.
 func TestContinue(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -46,8 +45,7 @@ func TestContinue(t *testing.T) {
 	}
 }
 
-// TestVersions: HTTP/1.0 closes unless asked to stay, HTTP/1.1 stays unless
-// asked to close.
+// TestVersions checks the keep-alive defaults of HTTP/1.0 and HTTP/1.1.
 func TestVersions(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -74,7 +72,7 @@ func TestVersions(t *testing.T) {
 	}
 }
 
-// TestTargets: the forms of a target besides the usual one.
+// TestTargets checks the less common forms of request target.
 func TestTargets(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -117,8 +115,8 @@ func TestTargets(t *testing.T) {
 	}
 }
 
-// TestBuffersAreKept: a connection that had a large head has a small buffer
-// again for the next, and both are read rightly.
+// TestBuffersAreKept checks that a connection returns to a small buffer after a large head, and parses both
+// requests correctly.
 func TestBuffersAreKept(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -148,8 +146,8 @@ func TestBuffersAreKept(t *testing.T) {
 	}
 }
 
-// TestRequestTrailers: the fields that a client announces reach the backend behind the body,
-// whatever the two speak, unless the gateway writes them itself or they decide something.
+// TestRequestTrailers checks that announced trailers are forwarded across all protocols, except those that the
+// gateway sets or acts on.
 func TestRequestTrailers(t *testing.T) {
 	t.Parallel()
 	handler := func(w http.ResponseWriter, r *http.Request) {
@@ -187,7 +185,7 @@ func TestRequestTrailers(t *testing.T) {
 	}
 }
 
-// TestViaVersions: the gateway's entry has the version that each message came with.
+// TestViaVersions checks that the Via entry has each message's HTTP version.
 func TestViaVersions(t *testing.T) {
 	t.Parallel()
 	handler := func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.Header.Get("Via")) }
@@ -215,8 +213,7 @@ func TestViaVersions(t *testing.T) {
 	}
 }
 
-// TestTargetAsSpelled: what passes the gate reaches the backend byte
-// for byte, behind the path of HTTP_PROXY.
+// TestTargetAsSpelled checks that a valid target reaches the backend byte for byte, after the base path.
 func TestTargetAsSpelled(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -259,8 +256,8 @@ func TestTargetAsSpelled(t *testing.T) {
 	}
 }
 
-// TestRequestHeader: fields of one connection, trailers and what a client says of its own
-// origin stay behind; nothing is added that was not asked for.
+// TestRequestHeader checks that hop-by-hop headers, trailers and client-supplied forwarding headers are
+// dropped, and that nothing unexpected is added.
 func TestRequestHeader(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -319,9 +316,8 @@ func TestRequestHeader(t *testing.T) {
 	}
 }
 
-// TestResponseHeader: nothing of the connection to the backend shows,
-// nothing is added but Date, and names stay as they are spelled. Where nothing
-// can come behind an answer unasked, the connection is used again.
+// TestResponseHeader checks that responses lose their hop-by-hop headers, gain only Date and keep their
+// spelling, and that the connection is reused when that is safe.
 func TestResponseHeader(t *testing.T) {
 	t.Parallel()
 	var say string
@@ -382,8 +378,7 @@ func TestResponseHeader(t *testing.T) {
 	}
 }
 
-// TestResponseUntilClose: an HTTP/1.0 server ends its body by closing, which the
-// client's connection must not notice.
+// TestResponseUntilClose checks that a close-delimited response doesn't close the client's connection.
 func TestResponseUntilClose(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, func(c net.Conn, _ int, _ string) bool {
@@ -401,7 +396,7 @@ func TestResponseUntilClose(t *testing.T) {
 	}
 }
 
-// TestClientConnection: the client decides about its own connection only.
+// TestClientConnection checks that a client's Connection header only affects its own connection.
 func TestClientConnection(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -434,7 +429,7 @@ func TestClientConnection(t *testing.T) {
 	}
 }
 
-// TestPipeline: answers in order, the end at the first bad one.
+// TestPipeline checks that pipelined requests get responses in order, up to the first invalid one.
 func TestPipeline(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -455,7 +450,7 @@ func TestPipeline(t *testing.T) {
 	}
 }
 
-// TestHalfClose: a client that has no more to say still gets its answer.
+// TestHalfClose checks that a half-closed client still gets its response.
 func TestHalfClose(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -469,7 +464,7 @@ func TestHalfClose(t *testing.T) {
 	}
 }
 
-// TestTLSEndpointServer: https works with a certificate we trust, and only so.
+// TestTLSEndpointServer checks that an HTTPS backend needs a trusted certificate.
 func TestTLSEndpointServer(t *testing.T) {
 	t.Parallel()
 	up := httpsServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -127,8 +127,8 @@ func namedGateway(t *testing.T, network *fakeNetwork, clock *hourglass) *gateway
 	}, domainOf("test", "http://api.example:81", everything...), pre)
 }
 
-// TestNameMoves: when a name points elsewhere, calls go there within 30 s,
-// although the old address still answers on kept connections; Pre APIs too.
+// TestNameMoves checks that backend and Pre API requests follow a DNS change within 30 s, even if the old
+// connections still work.
 func TestNameMoves(t *testing.T) {
 	t.Parallel()
 	old, new, api := named(t, "old"), named(t, "new"), named(t, "api")
@@ -173,8 +173,7 @@ func TestNameMoves(t *testing.T) {
 	}
 }
 
-// TestSilentNameServer: while the name server does not answer, no call waits for
-// it, neither on a kept connection nor on a new one.
+// TestSilentNameServer checks that requests don't wait for an unresponsive name server.
 func TestSilentNameServer(t *testing.T) {
 	t.Parallel()
 	network := &fakeNetwork{
@@ -214,8 +213,7 @@ func TestSilentNameServer(t *testing.T) {
 	})
 }
 
-// TestMoveDuringStream: a connection that was in use when its address went away
-// is not kept.
+// TestMoveDuringStream checks that a busy connection is not reused once its address is gone.
 func TestMoveDuringStream(t *testing.T) {
 	t.Parallel()
 	end := make(chan bool)
@@ -247,8 +245,7 @@ func TestMoveDuringStream(t *testing.T) {
 	eventually(t, "the old connection is closed", func() bool { return old.open() == 0 })
 }
 
-// TestConnAge: a connection is not used any more when it is as old as it may
-// be, however busy it is.
+// TestConnAge checks that even a busy connection is retired at its maximum age.
 func TestConnAge(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -262,8 +259,8 @@ func TestConnAge(t *testing.T) {
 	eventually(t, "the first one is closed", func() bool { return up.open() == 1 })
 }
 
-// TestSilentAddress: a silent address costs a quarter of a second once, and
-// then nothing; one that refuses costs nothing. All that answer are used.
+// TestSilentAddress checks that a silent address costs 250 ms once, a refusing one costs nothing, and all
+// working addresses are used.
 func TestSilentAddress(t *testing.T) {
 	t.Parallel()
 	one, two, gone := named(t, "one"), named(t, "two"), vacant(t)
@@ -317,7 +314,7 @@ func TestSilentAddress(t *testing.T) {
 	}
 }
 
-// TestNoAddress: names that lead nowhere are 50200, or 50400 in the end.
+// TestNoAddress checks that an unusable name yields error 50200, or 50400 on timeout.
 func TestNoAddress(t *testing.T) {
 	t.Parallel()
 	gone := vacant(t)

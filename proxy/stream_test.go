@@ -84,9 +84,8 @@ func pattern(n int) string {
 	return b.String()[:n]
 }
 
-// TestBodySizes: bodies of every size around the bounds come whole, in every
-// framing, to clients of both versions, and leave nothing taken. There is no
-// limit to them.
+// TestBodySizes checks that bodies around each size threshold arrive intact in every framing and HTTP version,
+// without leaking memory.
 func TestBodySizes(t *testing.T) {
 	t.Parallel()
 	type saying struct {
@@ -133,9 +132,7 @@ func TestBodySizes(t *testing.T) {
 	eventually(t, "nothing is held", func() bool { return g.inFlight("test") == 0 })
 }
 
-// TestPieces: each piece of a body is passed on as it comes, whatever frames
-// it: the next one is only sent when the client has the one before. The time of
-// the whole has no bound but that of its pauses.
+// TestPieces checks that each piece of a body is relayed immediately, and that only stalls time out.
 func TestPieces(t *testing.T) {
 	t.Parallel()
 	for _, how := range framings {
@@ -209,8 +206,7 @@ func TestPieces(t *testing.T) {
 	}
 }
 
-// TestFirstPiece: the head and the first bytes of a long body go out although no
-// more come for a while.
+// TestFirstPiece checks that the head and first bytes of a long body are sent even if the rest is delayed.
 func TestFirstPiece(t *testing.T) {
 	t.Parallel()
 	seen := make(chan bool)
@@ -242,8 +238,7 @@ func TestFirstPiece(t *testing.T) {
 	}
 }
 
-// TestSteadyDrip: a body whose pieces are small and never pause for long is not
-// held until there are many of them, in either direction.
+// TestSteadyDrip checks that a steady trickle of small pieces is not held back in either direction.
 func TestSteadyDrip(t *testing.T) {
 	t.Parallel()
 	drip := func(w io.Writer, until <-chan struct{}) error {
@@ -294,8 +289,8 @@ func TestSteadyDrip(t *testing.T) {
 	}
 }
 
-// TestSlowReaders: who does not read 10 MiB costs little memory, and others are
-// served meanwhile.
+// TestSlowReaders checks that clients that don't read a 10 MiB response use little memory and don't block
+// others.
 func TestSlowReaders(t *testing.T) {
 	t.Parallel()
 	const readers, size = 200, 10 << 20
@@ -361,8 +356,8 @@ func residentMiB(t testing.TB) int {
 	return resident * os.Getpagesize() >> 20
 }
 
-// TestResponsesFull: where the budget has no room for an answer, held or to be
-// streamed, the call is refused, and nothing stays taken. Small ones pass.
+// TestResponsesFull checks that responses are rejected without leaks when the budget is exhausted, except for
+// small ones.
 func TestResponsesFull(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, func(c net.Conn, n int, r string) bool {
@@ -394,8 +389,7 @@ func TestResponsesFull(t *testing.T) {
 	}
 }
 
-// TestResponseMemory: answers have a quarter of BodyMemory unless somebody else
-// decides; a stream gives its share back when it has ended.
+// TestResponseMemory checks the default response budget, and that a finished stream releases its share.
 func TestResponseMemory(t *testing.T) {
 	end := make(chan bool)
 	up := startRecorder(t, func(c net.Conn, _ int, _ string) bool {
@@ -429,8 +423,7 @@ func TestResponseMemory(t *testing.T) {
 	eventually(t, "everything is given back", func() bool { return g.metric(t, "tollgate_proxy_answer_bytes") == 0 })
 }
 
-// TestStreamAbandoned: a client that leaves in the middle of a stream takes the
-// backend's connection with it, and the memory.
+// TestStreamAbandoned checks that a disconnect in mid-stream releases the backend connection and memory.
 func TestStreamAbandoned(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, func(c net.Conn, _ int, _ string) bool {
@@ -454,7 +447,7 @@ func TestStreamAbandoned(t *testing.T) {
 	}
 }
 
-// TestStreamOverTLS: bodies of every framing come whole from an https server.
+// TestStreamOverTLS checks every framing from an HTTPS backend.
 func TestStreamOverTLS(t *testing.T) {
 	t.Parallel()
 	body := pattern(1 << 20)

@@ -27,8 +27,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// TestNobodySwitchesOff: whatever a URL answers, calling it again and again does
-// not keep the rest of the domain from being served.
+// TestNobodySwitchesOff checks that repeatedly requesting a failing URL cannot take down the rest of the API.
 func TestNobodySwitchesOff(t *testing.T) {
 	t.Parallel()
 	for targets := 1; targets <= 3; targets++ {
@@ -62,8 +61,8 @@ func TestNobodySwitchesOff(t *testing.T) {
 	}
 }
 
-// TestHealthChecks: a target that fails its check gets no calls, a domain whose
-// only target does so answers 50201, and both are back with the target.
+// TestHealthChecks checks that a failing target gets no requests, an API without healthy targets returns error
+// 50201, and both recover.
 func TestHealthChecks(t *testing.T) {
 	t.Parallel()
 	var sick atomic.Bool
@@ -131,7 +130,7 @@ func (l *lockedLines) String() string {
 	return l.b.String()
 }
 
-// TestChecksStop: a deployment that is replaced waits for no check.
+// TestChecksStop checks that replacing a deployment doesn't wait for its health checks.
 func TestChecksStop(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, hangs)
@@ -143,7 +142,7 @@ func TestChecksStop(t *testing.T) {
 	eventually(t, "its connection is closed", func() bool { return up.open() == 0 })
 }
 
-// TestHostHeader: what Host the backend gets.
+// TestHostHeader checks the Host that the backend receives.
 func TestHostHeader(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -170,8 +169,8 @@ func TestHostHeader(t *testing.T) {
 	}
 }
 
-// TestHashedRequests: calls of one user, and without the header of one client, stay
-// at one target, and Explain says at which.
+// TestHashedRequests checks that hashing by header or client address is sticky, and that Explain names the
+// target.
 func TestHashedRequests(t *testing.T) {
 	t.Parallel()
 	var urls []string
@@ -213,8 +212,7 @@ func TestHashedRequests(t *testing.T) {
 	}
 }
 
-// TestWeightZero: a target of weight 0 gets no calls, not even when all others are
-// gone.
+// TestWeightZero checks that a target with weight 0 gets no requests, even as a last resort.
 func TestWeightZero(t *testing.T) {
 	t.Parallel()
 	for _, balance := range []string{config.LeastRequests, config.RoundRobin, config.Hash} {
@@ -240,7 +238,7 @@ func TestWeightZero(t *testing.T) {
 	}
 }
 
-// TestExplainTargets: what Explain says where there are several targets.
+// TestExplainTargets checks the explanation for several targets.
 func TestExplainTargets(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says("HTTP/1.1 503 X\r\nContent-Length: 0\r\n\r\n"))
@@ -262,8 +260,7 @@ func TestExplainTargets(t *testing.T) {
 	}
 }
 
-// TestRedirectsOfTargets: a Location that names any of the domain's targets
-// leads below the domain, unless rewriteRedirects is off.
+// TestRedirectsOfTargets checks that a Location naming any target is rewritten, unless rewriteRedirects is off.
 func TestRedirectsOfTargets(t *testing.T) {
 	t.Parallel()
 	var where atomic.Value
@@ -292,9 +289,8 @@ func TestRedirectsOfTargets(t *testing.T) {
 	}
 }
 
-// TestRejectedCountsOnce: a call that a target has refused and another one has
-// answered is one call for the quota and for the Pre API, and its body comes
-// whole.
+// TestRejectedCountsOnce checks that after a failover, the quota and Pre API see one request and the body
+// arrives intact.
 func TestRejectedCountsOnce(t *testing.T) {
 	t.Parallel()
 	const requests = 40
@@ -396,8 +392,7 @@ func (ca *testCA) roots() *x509.CertPool {
 	return pool
 }
 
-// TestTargetCertificates: whom a domain trusts at its backends, and what
-// it shows them; calls and health checks do so alike.
+// TestTargetCertificates checks CA and client certificates for both requests and health checks.
 func TestTargetCertificates(t *testing.T) {
 	t.Parallel()
 	own, other := newTestCA(t, "own"), newTestCA(t, "other")
@@ -571,9 +566,8 @@ type skew struct{ atomic.Int64 }
 
 func (s *skew) now() time.Time { return time.Now().Add(time.Duration(s.Load())) }
 
-// TestTargetsUnderLoad: one of three targets is killed, returns, hangs and is
-// slow. A refused connection fails no call; a kill fails at most those in
-// flight, and of these no GET on a kept connection.
+// TestTargetsUnderLoad kills, restores, hangs and slows one of three targets. A refused connection must fail no
+// request, and a kill only those in flight, except GETs on reused connections.
 func TestTargetsUnderLoad(t *testing.T) {
 	const size = 12
 	var ups [3]*recorder

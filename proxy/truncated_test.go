@@ -12,8 +12,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// TestTruncatedUpload: a body that was cut off never reaches the backend,
-// least of all as a whole one.
+// TestTruncatedUpload checks that a truncated body never reaches the backend as a complete one.
 func TestTruncatedUpload(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -64,8 +63,7 @@ func TestTruncatedUpload(t *testing.T) {
 	}
 }
 
-// TestTruncatedResponse: half an answer of the backend is no answer, one
-// try, nothing of it shown.
+// TestTruncatedResponse checks that a partial backend response is neither retried nor shown to the client.
 func TestTruncatedResponse(t *testing.T) {
 	t.Parallel()
 	const chunked = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
@@ -100,8 +98,7 @@ func TestTruncatedResponse(t *testing.T) {
 	}
 }
 
-// TestSlowClient: a request that does not come in time is refused, and others
-// are not held up.
+// TestSlowClient checks that a slow request is rejected without delaying others.
 func TestSlowClient(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -154,8 +151,7 @@ func TestSlowClient(t *testing.T) {
 	}
 }
 
-// TestExpect: who asks before sending a body learns the verdict first, and the
-// quota is charged once.
+// TestExpect checks that a 100-continue request is decided before its body is sent, and charged once.
 func TestExpect(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -219,8 +215,7 @@ func TestExpect(t *testing.T) {
 	c.Close()
 }
 
-// TestExpectAmongOthers: calls are reused, so a call that waits for its body
-// must belong to nobody else.
+// TestExpectAmongOthers checks that a pooled exchange is not reused while it waits for its body.
 func TestExpectAmongOthers(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, func(c net.Conn, n int, request string) bool {
@@ -257,8 +252,7 @@ func TestExpectAmongOthers(t *testing.T) {
 	eventually(t, "nothing is held", func() bool { return g.inFlight("test") == 0 })
 }
 
-// TestAbandoned: clients that go away in the middle, or do not read their
-// answer, cost nothing for long.
+// TestAbandoned checks that clients that disconnect or stop reading don't hold resources for long.
 func TestAbandoned(t *testing.T) {
 	t.Parallel()
 	body := strings.Repeat("x", 8<<20)

@@ -76,9 +76,8 @@ func echo(t testing.TB, c *websocket.Conn, message string) {
 	}
 }
 
-// TestWebSocket: a client's library talks to a server's through the gateway:
-// messages of every size and in fragments, pings, close codes, and a subprotocol.
-// It is one call of the quota.
+// TestWebSocket runs a real WebSocket client and server through the gateway, covering message sizes, fragments,
+// pings, close codes and a subprotocol. The connection counts as one request.
 func TestWebSocket(t *testing.T) {
 	t.Parallel()
 	up := echoServer(t)
@@ -142,8 +141,8 @@ func TestWebSocket(t *testing.T) {
 	}
 }
 
-// TestManyTunnels: a thousand at once, none in another's way, and calls beside
-// them. A stop waits for them and ends them when its time is over.
+// TestManyTunnels runs a thousand tunnels alongside requests. Shutdown must wait for them and close them at its
+// deadline.
 func TestManyTunnels(t *testing.T) {
 	t.Parallel()
 	const many = 1000
@@ -205,8 +204,7 @@ func rawSwitch(t testing.TB, response string, then func(net.Conn)) *recorder {
 
 const switching = "HTTP/1.1 101 Switching\r\nConnection: upgrade\r\nUpgrade: raw\r\nX-A: 1\r\n\r\n"
 
-// TestTunnelBytes: what either side sends at once behind the heads is not lost,
-// and an end is passed on in one direction at a time.
+// TestTunnelBytes checks that bytes sent right after the heads are not lost, and that half-closes propagate.
 func TestTunnelBytes(t *testing.T) {
 	t.Parallel()
 	up := rawSwitch(t, switching+"hello", func(c net.Conn) {
@@ -229,8 +227,8 @@ func TestTunnelBytes(t *testing.T) {
 	}
 }
 
-// TestTunnelEnds: a tunnel ends when nothing passes, when its domain is deleted
-// but not when it is deployed again, and when either side breaks off.
+// TestTunnelEnds checks that a tunnel closes when it is idle, when either side fails, or when its API is
+// deleted, but survives a redeploy.
 func TestTunnelEnds(t *testing.T) {
 	t.Parallel()
 	ended := make(chan error, 1)
@@ -284,8 +282,7 @@ func TestTunnelEnds(t *testing.T) {
 	})
 }
 
-// TestUpgradeRequired: a client hears from a 426 what to upgrade to. Of other
-// answers, Upgrade concerns the backend's connection only.
+// TestUpgradeRequired checks that Upgrade is only forwarded in a 426 response.
 func TestUpgradeRequired(t *testing.T) {
 	t.Parallel()
 	const offers = "Connection: close, upgrade, X-A\r\nUPGRADE: raw/2\r\nUpgrade: raw/1\r\nX-A: 1\r\nContent-Length: 2\r\n\r\nno"
@@ -303,8 +300,8 @@ func TestUpgradeRequired(t *testing.T) {
 	}
 }
 
-// TestUpgradeRejected: what is not switched is an answer like any other, and
-// nobody is connected to what they did not ask for.
+// TestUpgradeRejected checks that a declined upgrade is an ordinary response, and that an unrequested protocol
+// is never tunneled.
 func TestUpgradeRejected(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {
@@ -345,8 +342,7 @@ func TestUpgradeRejected(t *testing.T) {
 	}
 }
 
-// TestEarlyHints: a 103 comes before the answer, while that is still waited for,
-// and only to those who know what it is.
+// TestEarlyHints checks that a 103 is forwarded promptly, and only to clients that support it.
 func TestEarlyHints(t *testing.T) {
 	t.Parallel()
 	next := make(chan bool)
@@ -376,8 +372,8 @@ func TestEarlyHints(t *testing.T) {
 	}
 }
 
-// TestTunnelOverTLS: WebSocket passes over TLS, also behind a PROXY header, with
-// large messages, through silence, and to the close code.
+// TestTunnelOverTLS checks WebSockets over TLS and the PROXY protocol, including large messages, idle periods
+// and close codes.
 func TestTunnelOverTLS(t *testing.T) {
 	t.Parallel()
 	up := echoServer(t)
@@ -420,8 +416,8 @@ func TestTunnelOverTLS(t *testing.T) {
 	}
 }
 
-// TestTunnelHalfClosedOverTLS: one side's end reaches the other over TLS, and
-// what the other still has to say comes back.
+// TestTunnelHalfClosedOverTLS checks that a half-close propagates over TLS while the other direction stays
+// open.
 func TestTunnelHalfClosedOverTLS(t *testing.T) {
 	t.Parallel()
 	up := rawSwitch(t, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: x\r\n\r\n", func(c net.Conn) {

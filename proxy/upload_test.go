@@ -36,8 +36,8 @@ func bodyOf(request string) string {
 	return body
 }
 
-// TestBodies: bodies of every size and framing arrive whole, with their length,
-// and the connection is at the start of the next request behind them.
+// TestBodies checks that bodies of every size and framing arrive intact and leave the connection at a request
+// boundary.
 func TestBodies(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -80,7 +80,7 @@ func TestBodies(t *testing.T) {
 	}
 }
 
-// TestByteByByte: requests are cut out rightly however they come.
+// TestByteByByte checks that requests parse correctly however they are split.
 func TestByteByByte(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -107,8 +107,7 @@ func TestByteByByte(t *testing.T) {
 	}
 }
 
-// TestSlowUpload: a body that gets on is not cut off, however long it takes in
-// all, and one that stops is (40800).
+// TestSlowUpload checks that a slow but steady upload succeeds, and that a stalled one fails with error 40800.
 func TestSlowUpload(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -139,8 +138,7 @@ func TestSlowUpload(t *testing.T) {
 	}
 }
 
-// TestSlowReader: an answer that is read slowly but steadily is not cut off by
-// WriteTimeout.
+// TestSlowReader checks that WriteTimeout doesn't abort a slow but steady reader.
 func TestSlowReader(t *testing.T) {
 	t.Parallel()
 	body := strings.Repeat("x", 8<<20)
@@ -161,8 +159,7 @@ func TestSlowReader(t *testing.T) {
 	}
 }
 
-// TestDecidedOnTheHead: whoever is refused, or answered by the gateway itself,
-// learns it although not a byte of the body has come.
+// TestDecidedOnTheHead checks that rejections and gateway responses are sent before any of the body arrives.
 func TestDecidedOnTheHead(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -211,8 +208,8 @@ func TestDecidedOnTheHead(t *testing.T) {
 	}
 }
 
-// TestUnwantedBody: what is left of a refused body is never taken for a request,
-// nor read for ever.
+// TestUnwantedBody checks that the rest of a rejected body is neither parsed as a request nor read
+// indefinitely.
 func TestUnwantedBody(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, func(c *Config) { c.BodyTimeout = 500 * time.Millisecond }, domainOf("test", "http://127.0.0.1:1", "GET /a"))
@@ -252,9 +249,8 @@ var longUploads = map[string]struct {
 	"chunked": {postChunked, func(p string) string { return fmt.Sprintf("%x\r\n%s\r\n", len(p), p) }, "0\r\n\r\n"},
 }
 
-// TestUploadPieces: each piece of a body is passed on as it comes, and those of
-// an answer that begins before the body has ended as well: the next one is only
-// sent when the one before has come back.
+// TestUploadPieces checks full-duplex streaming, sending each piece only after the previous one has been
+// echoed.
 func TestUploadPieces(t *testing.T) {
 	t.Parallel()
 	up := handled(t, func(w http.ResponseWriter, r *http.Request) {
@@ -312,8 +308,8 @@ func TestUploadPieces(t *testing.T) {
 	})
 }
 
-// TestUploadCut: a body that streams and breaks off is never completed, and it
-// is the client that hears of it, not the backend's failures.
+// TestUploadCut checks that a truncated upload is never completed, and is blamed on the client rather than the
+// backend.
 func TestUploadCut(t *testing.T) {
 	t.Parallel()
 	ends := make(chan error, 1)
@@ -375,8 +371,7 @@ func TestUploadCut(t *testing.T) {
 	})
 }
 
-// TestUploadTooLarge: what the head announces is refused without a connection
-// to the backend, whatever is held.
+// TestUploadTooLarge checks that an oversized Content-Length is rejected without contacting the backend.
 func TestUploadTooLarge(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -408,8 +403,8 @@ func TestUploadTooLarge(t *testing.T) {
 	}
 }
 
-// TestUploadRejected: a backend that answers in the middle of a body and
-// leaves is heard, and the client is not asked for the rest.
+// TestUploadRejected checks that an early backend response reaches the client without waiting for the rest of
+// the body.
 func TestUploadRejected(t *testing.T) {
 	t.Parallel()
 	const rejection = "HTTP/1.1 413 Too Large\r\nContent-Length: 3\r\nConnection: close\r\n\r\nbig"
@@ -449,9 +444,7 @@ func TestUploadRejected(t *testing.T) {
 	})
 }
 
-// TestUploadEndpointFails: a backend that dies in the middle of a body,
-// or does not read it, is told by its own codes at once, not when the client has
-// sent everything.
+// TestUploadEndpointFails checks that a backend that dies or stalls during an upload is reported immediately.
 func TestUploadEndpointFails(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {
@@ -501,8 +494,7 @@ type endless struct{}
 
 func (endless) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
-// TestUploadKeepsConnections: behind a body that streamed, both connections
-// serve the next request.
+// TestUploadKeepsConnections checks that both connections are reused after a streamed body.
 func TestUploadKeepsConnections(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -526,8 +518,7 @@ func TestUploadKeepsConnections(t *testing.T) {
 	}
 }
 
-// TestUploadPlaces: bodies that come slowly leave half of the connections to
-// other calls; one more waits for its place.
+// TestUploadPlaces checks that slow uploads use at most half of the connections, and that further ones wait.
 func TestUploadPlaces(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -558,8 +549,7 @@ func TestUploadPlaces(t *testing.T) {
 	}
 }
 
-// TestUploadShutdown: a stop waits for a body that still comes, and cuts it off
-// when its time is over.
+// TestUploadShutdown checks that shutdown waits for an upload and aborts it at the deadline.
 func TestUploadShutdown(t *testing.T) {
 	t.Parallel()
 	ends := make(chan error, 1)

@@ -41,8 +41,7 @@ func zipped(s string) string {
 	return b.String()
 }
 
-// TestValidate: the backend gets only requests that the document describes, whatever the client
-// speaks and however the body comes.
+// TestValidate checks that only valid requests reach the backend, for every protocol and framing.
 func TestValidate(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -108,8 +107,8 @@ func TestValidate(t *testing.T) {
 	}
 }
 
-// TestValidateTells: mistakes are counted, and stand in the access log. The log has the first of
-// those that pass. Explain tells of mistakes that no body decides.
+// TestValidateTells checks that violations are counted and logged, and that Explain reports those outside the
+// body.
 func TestValidateTells(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -150,8 +149,7 @@ func TestValidateTells(t *testing.T) {
 	}
 }
 
-// TestValidateBesideCost: what the gateway adds to a request for USAGE_COST is no mistake of the
-// client.
+// TestValidateBesideCost checks that the fields that USAGE_COST adds are not validated.
 func TestValidateBesideCost(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))

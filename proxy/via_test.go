@@ -14,7 +14,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// TestViaOf: the name is a hash of the cluster's ID, the same on all nodes.
+// TestViaOf checks that the Via name is a hash of the cluster ID.
 func TestViaOf(t *testing.T) {
 	t.Parallel()
 	for id, want := range map[string]string{
@@ -27,9 +27,8 @@ func TestViaOf(t *testing.T) {
 	}
 }
 
-// TestVia: the gateway names itself behind those that a message has passed
-// already, to the backend, to the Pre API and to the client, but not in
-// answers of its own.
+// TestVia checks that the gateway appends its Via entry to forwarded messages, but not to responses that it
+// generates.
 func TestVia(t *testing.T) {
 	t.Parallel()
 	const ours = "1.1 tollgate-2e7d2c03"
@@ -75,7 +74,7 @@ func TestVia(t *testing.T) {
 	}
 }
 
-// TestViaVersion: the gateway's entry says by which version a message has come.
+// TestViaVersion checks that the Via entry has the message's HTTP version.
 func TestViaVersion(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, func(c net.Conn, n int, r string) bool {
@@ -113,8 +112,7 @@ func TestViaVersion(t *testing.T) {
 	}
 }
 
-// TestMaxForwards: an OPTIONS that may not be passed on is answered by the
-// gateway, behind everything that may refuse it.
+// TestMaxForwards checks that the gateway responds to an OPTIONS with Max-Forwards 0, after all access checks.
 func TestMaxForwards(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -145,9 +143,8 @@ func TestMaxForwards(t *testing.T) {
 	}
 }
 
-// TestCircle: a domain whose backend is the gateway itself ends after
-// ten rounds, and the eleventh call is charged to nobody. Another cluster's
-// name, or one in Connection, changes nothing.
+// TestCircle checks that a forwarding loop ends after ten passes without charging the eleventh, regardless of
+// other clusters' entries or Connection.
 func TestCircle(t *testing.T) {
 	t.Parallel()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -195,7 +192,7 @@ func TestCircle(t *testing.T) {
 	}
 }
 
-// TestDate: an answer has the Date of whoever made it first.
+// TestDate checks that an existing Date is preserved.
 func TestDate(t *testing.T) {
 	up := startRecorder(t, func(c net.Conn, n int, r string) bool {
 		if strings.HasPrefix(r, "GET /dated") {
@@ -230,8 +227,8 @@ func TestDate(t *testing.T) {
 	}
 }
 
-// TestFailureLog: a failing server makes a line that says why, one for each
-// domain and reason in ten seconds, with the number of those left out.
+// TestFailureLog checks that failures are logged once per API and reason every ten seconds, with a count of the
+// suppressed lines.
 func TestFailureLog(t *testing.T) {
 	t.Parallel()
 	var logs lockedBuilder

@@ -16,7 +16,7 @@ import (
 	_ "github.com/tollgate/tollgate/store/testutil/seeded"
 )
 
-// The vector that the original's documentation publishes.
+// The example from the TOAST gateway's documentation.
 const (
 	secret    = "test"
 	target    = "/test/1?query1=1&query2=2"
@@ -139,8 +139,7 @@ func TestEveryBitCounts(t *testing.T) {
 
 func TestKeys(t *testing.T) {
 	for _, key := range []string{"Test", "test ", "tes", "test\x00"} {
-		// The last pads to the same block as "test": HMAC cannot tell them
-		// apart, nor could the original.
+		// The last key pads to the same block as "test", so no HMAC implementation can tell them apart.
 		want := Invalid
 		if key == "test\x00" {
 			want = OK

@@ -388,7 +388,7 @@ func TestVariables(t *testing.T) {
 			map[string]string{"symbolicName": "com.example", "version": "1.0.0", "year": "2010", "month": "02", "day": "20"},
 		},
 		{`/{symbolicName:[\p{L}\.]+}-sources-{version:[\p{N}\.\{\}]+}.jar`, "/com.example-sources-1.0.0.{12}.jar", map[string]string{"symbolicName": "com.example", "version": "1.0.0.{12}"}},
-		// From the original, beyond its tests.
+		// Cases from Spring that its tests don't cover.
 		{"/{name}.{extension}", "/a.b.c", map[string]string{"name": "a.b", "extension": "c"}},
 		{"/{a}{b}", "/x", map[string]string{"a": "x", "b": ""}},
 		{"/**/{a}/x/**", "/1/x/2/x/3", map[string]string{"a": "1"}},

@@ -19,7 +19,7 @@ func mustCompile(t testing.TB, pattern, form string) *Rewrite {
 func TestAppend(t *testing.T) {
 	const stays = ""
 	for _, c := range []struct{ pattern, form, path, want string }{
-		// The original's examples.
+		// The TOAST gateway's examples.
 		{"/api/v2.0/(.*)", "/api/v1.0/%1", "/api/v2.0/members", "/api/v1.0/members"},
 		{"/{version}/{path}", "/{path}/{version}", "/v1/members", "/members/v1"},
 
