@@ -94,7 +94,8 @@ func (a *applier) granted(lc *localCounter, g quota.Grant, now int64, sent insta
 	switch {
 	case lc.next != nil && lc.next.window == g.Window: // the window changed while the report was in flight
 	case g.Units == 0:
-		// Nothing more may be spent, so return the rest. The log ignores it if the window has ended.
+		// Nothing more may be spent, so return the remaining units. The log ignores them if the window has
+		// ended.
 		if current != nil && (g.Window != current.window || g.Phase != quota.Leasing) {
 			lc.returnLease = true
 			a.markLocked(lc, 0)
@@ -122,7 +123,7 @@ func (a *applier) granted(lc *localCounter, g quota.Grant, now int64, sent insta
 
 // respond delivers the verdicts for one Take, skipping requests that have timed out. Of the others, the first
 // d.Admitted are admitted, the next ones up to d.Decided are rejected, and the rest are returned for a retry.
-// Units that no request is left to use go back to the log.
+// Any leftover units go back to the log.
 func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*request) {
 	t, group := &fl.batch.Takes[i], fl.groups[i]
 	if d.Superseded {
@@ -166,7 +167,8 @@ func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*reque
 }
 
 // rejectedBy returns the widest level at which a counter had too few units, considering only the counters that
-// were sent to the log. If all had enough, then one of them is exhausted, and it could be any.
+// were sent to the log. If all had enough units, then one of them must be exhausted, but there is no telling
+// which.
 func (c *request) rejectedBy(d quota.Decision) quota.Level {
 	by, asked, t := quota.NoLevel, quota.NoLevel, 0
 	for i, r := range c.class.rules {
@@ -182,9 +184,9 @@ func (c *request) rejectedBy(d quota.Decision) quota.Level {
 	return cmp.Or(by, asked)
 }
 
-// reject disposes of the units that a rejected request has paid from leases. If a per-caller limit rejected it,
-// the request counts nowhere else and they all go back. Otherwise only the per-caller units go back, because
-// rejected requests still count against limit-wide counters.
+// reject disposes of the units that a rejected request has taken from leases. If a per-caller limit rejected
+// the request, it counts against no other limit, so all the units go back. Otherwise only the per-caller units
+// go back, because rejected requests still count against limit-wide counters.
 func (a *applier) reject(c *request, byCaller bool) {
 	paid := 0
 	for i, one := range c.targets {
@@ -223,9 +225,9 @@ func (a *applier) giveUp(t *quota.Take, d quota.Decision, units uint64) {
 	}
 }
 
-// learnRejectedCost caches a counter's permanent rejection of this cost. It needs a Take with a single counter,
-// since only then is it clear which counter rejected. Per-caller counters are skipped, because their rejection
-// may come from the overflow counter, which nodes do not track.
+// learnRejectedCost remembers that a counter has permanently rejected requests of this cost. It needs a Take
+// with a single counter, since only then is it clear which counter rejected them. Per-caller counters are
+// skipped, because their rejection may come from the overflow counter, which nodes do not track.
 func (a *applier) learnRejectedCost(t *quota.Take, group []*request, d quota.Decision, now int64) {
 	if t.Units < 2 || d.Superseded || d.Decided == d.Admitted || d.RetryAfter <= rejectedForNowMillis || len(d.Taken) != 1 || d.Taken[0].Window == 0 {
 		return
@@ -246,7 +248,7 @@ func (a *applier) learnRejectedCost(t *quota.Take, group []*request, d quota.Dec
 // rejectedForNowMillis is the longest RetryAfter of a temporary rejection. Anything longer is permanent.
 const rejectedForNowMillis = int64(time.Second / time.Millisecond)
 
-// learnDecision caches the state of a request's counters as of the log's or the leader's decision.
+// learnDecision caches the state of a request's counters, as reported in a decision from the log or the leader.
 func learnDecision(c *request, counters uint64, d quota.Decision, sent instant) {
 	if d.Taken == nil {
 		return

@@ -13,7 +13,7 @@ import (
 
 // class is the set of rules that apply to one kind of request at one stage.
 type class struct {
-	// rules can reject a request, while shadows only count it. Both are sorted by ID.
+	// rules can reject a request, while shadows only count it. Both lists are sorted by ID.
 	rules, shadows []*rule
 	// fixed lists the counters if every request in the class uses the same ones. It is nil if any rule is per
 	// caller.
@@ -45,13 +45,13 @@ type rule struct {
 type target struct {
 	*localCounter
 	// limitValue is the caller's deployed limit, taking its plan into account. If it exceeds the window's
-	// limit, the request goes to the log, which raises the window. It is 0 for meters and limit-wide counters,
-	// whose windows every deploy updates.
+	// limit, the request goes to the log, which raises the window's limit. It is 0 for meters and limit-wide
+	// counters, because every deploy already updates their windows.
 	limitValue uint64
 }
 
-// targets returns the counters that a request uses under these rules. It returns fixed if that is set, and
-// otherwise appends to few.
+// targets returns the counters that a request uses under these rules. If the fixed argument is set, it is
+// returned as is. Otherwise the counters are appended to the few slice.
 func (l *Ledger) targets(rules []*rule, fixed []target, c *quota.Request, few []target) []target {
 	if fixed != nil {
 		return fixed
@@ -77,7 +77,7 @@ func (l *Ledger) targets(rules []*rule, fixed []target, c *quota.Request, few []
 }
 
 // classify groups an API's rules into classes by endpoint. API-wide rules apply to every endpoint. Local
-// counters that remain in use are removed from gone.
+// counters that remain in use are deleted from the gone map.
 func (l *Ledger) classify(rules []quota.Rule, gone map[*localCounter]bool) map[string]*classes {
 	own := &classes{}
 	all := map[string]*classes{"": own}
@@ -157,15 +157,15 @@ func (l *Ledger) rule(one quota.Rule, gone map[*localCounter]bool) *rule {
 
 // joint is the class for requests that count against both an API's and a product's limits.
 type joint struct {
-	// product is the product's class that both was built from.
+	// product is the product's class from which the combined class was built.
 	product *class
-	// both is nil if the combination has more limits than one request may have.
+	// both is the combined class. It is nil if the combination has more limits than one request may have.
 	both *class
 }
 
-// class returns a request's class, falling back to the API's if the endpoint has no limits. It returns nil if
-// this node's replica has no limits for the API, which may have been deleted or not replicated yet, so the
-// request cannot be decided.
+// class returns a request's class, falling back to the API's class if the endpoint has no limits. It returns
+// nil if this node's replica has no limits for the API. The API may then have been deleted or not replicated
+// yet, so the request cannot be decided.
 func (l *Ledger) class(c *quota.Request) *class {
 	all := *l.classes.Load()
 	own := &l.noRules
@@ -210,8 +210,8 @@ func (cl *class) with(product string, of *class) *class {
 	return both
 }
 
-// join returns a class with the rules of both, or nil if that is too many for one request. Validation prevents
-// that from being deployed.
+// join returns a class with the rules of both classes, or nil if that is too many for one request. Validation
+// prevents such a combination from being deployed.
 func (cl *class) join(product *class) *class {
 	if len(cl.rules)+len(product.rules) > quota.MaxCounters {
 		return nil

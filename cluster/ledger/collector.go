@@ -16,7 +16,7 @@ type collector struct {
 	cluster *clusterClock
 	metrics *metrics
 
-	// The remaining fields are protected by pending.mu. incarnation and seq number the batches.
+	// The remaining fields are protected by pending.mu. Batches are numbered by incarnation and seq.
 	incarnation, seq uint64
 	// lastFlush is when a batch was last sent just for charges, in monotonic ns. Zero lets the next one go
 	// immediately.
@@ -92,7 +92,7 @@ func (c *collector) collectRequests(fl *inFlight) (size int) {
 	return size
 }
 
-// askFor requests leases on the counters that requests had to fetch from the log, so that later ones can be
+// askFor requests leases on the counters for which requests had to go to the log, so that later requests can be
 // decided locally.
 func (c *collector) askFor(fl *inFlight) {
 	if c.closing {
@@ -126,7 +126,7 @@ func (c *collector) askFor(fl *inFlight) {
 }
 
 // callerPause returns the longest gap between two requests, in ns, at which a caller still gets a lease. It
-// equals the expected lease duration. Less frequent callers cost one item in a log entry per request.
+// equals the expected lease duration. For less frequent callers, each request takes one item in a log entry.
 func (c *collector) callerPause(limit *quota.Limit, lc *localCounter, at instant) int64 {
 	ms := int64(c.leases.LongLeaseMillis)
 	if m := lc.lastDecision.Load(); m != nil && at.mono < m.ends {
@@ -151,9 +151,8 @@ func (c *collector) collectSignatures(fl *inFlight, size int) int {
 }
 
 // renewalTick is the interval between batches that carry only deferred reports, in ns. A batch costs a disk
-// write on every node, while an extra report in it is nearly free, and renewing thousands of leases
-// individually would keep every node sending constantly. Longer leases wait for every second, fourth or eighth
-// tick.
+// write on every node, while an extra report in it is nearly free. Renewing thousands of leases one by one
+// would keep every node sending constantly. Longer leases wait for every second, fourth or eighth tick.
 const (
 	renewalTick     = int64(10 * tick)
 	longRenewalTick = 8 * renewalTick
@@ -165,9 +164,9 @@ const usualRoundTrip = int64(5 * tick)
 // canWait reports whether the lease is long enough to wait for a renewal tick.
 func (l *lease) canWait() bool { return l.length >= 4*renewalTick }
 
-// renewalInterval returns the interval between the renewal ticks that the lease uses, in ns. It is renewalTick
-// or a multiple of up to a fifth of the lease, so a half-expired lease still has a quarter of its time left at
-// the next tick.
+// renewalInterval returns the interval between the renewal ticks that the lease uses, in ns. It is renewalTick,
+// or a multiple of renewalTick that is at most a fifth of the lease's duration. A half-expired lease therefore
+// still has a quarter of its time left at the next tick.
 func (l *lease) renewalInterval() int64 {
 	every := renewalTick
 	for every < longRenewalTick && 2*every <= l.length/5 {
@@ -176,8 +175,8 @@ func (l *lease) renewalInterval() int64 {
 	return every
 }
 
-// reportLater adds a report on the counter to the next batch, and forces a batch after wait ns if none is sent
-// anyway. The caller holds the lock.
+// reportLater adds a report on the counter to the next batch. If no batch has been sent after the given wait,
+// in ns, it forces one. The caller holds the lock.
 func (p *pending) reportLater(lc *localCounter, at instant, wait int64) {
 	if lc.marked {
 		return
@@ -200,7 +199,7 @@ func (c *collector) renewalTime(at instant) int64 {
 	return at.mono
 }
 
-// untilRenewalTick returns the time until the next multiple of every, in ns.
+// untilRenewalTick returns the time until the next multiple of the given interval, in ns.
 func (c *collector) untilRenewalTick(at instant, every int64) int64 {
 	now := c.renewalTime(at)
 	next := (now/every + 1) * every
@@ -300,8 +299,8 @@ func (c *collector) report(lc *localCounter, at instant) (rep quota.Report, ok b
 			}
 		}
 	case lc.returnLease || lc.phase != quota.Leasing && lc.phaseWindow.window == le.window:
-		// Close the lease before reporting, so that a returned unit cannot also be spent. Promised units stay
-		// leased.
+		// Close the lease before reporting, so that a returned unit cannot also be spent. Units promised to
+		// other nodes stay leased.
 		if le.closed = le.promised > 0 && at.mono < le.windowEnds.Load(); !le.closed {
 			lc.lease.Store(nil)
 		}
@@ -411,10 +410,10 @@ func (c *collector) flush() bool {
 type inFlight struct {
 	batch quota.Batch
 	buf   []byte
-	// sent is read just before the batch is first sent. Granted leases start at this time.
+	// sent is the clock reading from just before the batch was first sent. Granted leases start at this time.
 	sent instant
-	// groups holds the requests behind each of batch.Takes, and reported holds the counter behind each of
-	// batch.Reports.
+	// groups holds the requests for each element of batch.Takes. Likewise, reported holds the counter for each
+	// element of batch.Reports.
 	groups     [][]*request
 	index      map[groupKey]int
 	reported   []*localCounter

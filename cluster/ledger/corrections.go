@@ -20,7 +20,7 @@ type corrections struct {
 	at   map[windowKey]int // index into list
 	// due is when to send a batch just for them, in monotonic ns, or 0 if that is not scheduled.
 	due int64
-	// voided lists the leased counters of the requests that Void has corrected.
+	// voided lists the leased counters that were used by requests passed to Void.
 	voided []*localCounter
 }
 
@@ -71,7 +71,7 @@ func (p *pending) waits(c *request) {
 	}
 }
 
-// decides undoes waits once the request is decided. The caller holds the lock.
+// decides reverses pending.waits once the request is decided. The caller holds the lock.
 func (p *pending) decides(c *request) {
 	for _, le := range c.paid {
 		if le.recorded && !c.reserve {
@@ -92,8 +92,8 @@ func (p *pending) tellWaits(le *lease) {
 	le.toldWaits = le.waits
 }
 
-// payOwed pays what rejected requests owe from a recorded counter's lease, if it has enough units. The caller
-// holds the lock, so that the units cannot be reported without their correction.
+// payOwed pays the units that rejected requests owe to a recorded counter, taking them from its lease if that
+// has enough. The caller holds the lock, so that the units cannot be reported without their correction.
 func (c *collector) payOwed(lc *localCounter, at instant) bool {
 	le := lc.lease.Load()
 	if le == nil || !le.recorded || at.mono >= le.windowEnds.Load() {
@@ -148,8 +148,9 @@ func (c *collector) collectCorrections(fl *inFlight, size int, others bool) {
 // delay would save log entries, but a crash loses whatever is still waiting.
 const voidDelay = int64(200 * time.Millisecond)
 
-// fillReceipt adds the recorded windows that counted an admitted request to its receipt, which may be nil. paid
-// lists the leases that paid, and taken is what the log took from the counters in missing.
+// fillReceipt adds the recorded windows that counted an admitted request to the receipt r, which may be nil.
+// The paid argument lists the leases that supplied units. For the other counters, which have a bit set in
+// missing, taken says what the log supplied.
 func (l *Ledger) fillReceipt(r *quota.Receipt, cl *class, targets []target, paid []*lease, missing uint64, taken []quota.Taken) {
 	if r == nil || cl.recorded == 0 {
 		return
@@ -181,7 +182,7 @@ func (l *Ledger) fillFromLeases(r *quota.Receipt, recorded uint64, targets []tar
 	r.Issuer, r.Items = l, items
 }
 
-// fillShadows adds the recorded shadow limits to the receipt of an admitted request, which may be nil.
+// fillShadows adds an admitted request's recorded shadow limits to the receipt r, which may be nil.
 func (l *Ledger) fillShadows(r *quota.Receipt, rules []*rule, targets []target) {
 	for i, a := range targets {
 		if r != nil && rules[i].IsRecorded() {

@@ -18,8 +18,8 @@ var (
 	}}
 )
 
-// begin tries to decide a request locally. If it cannot, it returns a request that is ready for the log. core
-// selects the lease stripe.
+// begin tries to decide a request locally. If it cannot, it returns a request that is ready for the log. The
+// core argument selects the lease stripe.
 func (l *Ledger) begin(cl *class, c *quota.Request, core int) (quota.Verdict, *request) {
 	if len(cl.rules) == 0 {
 		return quota.Verdict{Admitted: true}, nil
@@ -55,8 +55,8 @@ func (l *Ledger) begin(cl *class, c *quota.Request, core int) (quota.Verdict, *r
 	return quota.Verdict{}, w
 }
 
-// spend takes units from every counter that the node has leased. It returns the leases that paid, and a bit for
-// each counter that could not.
+// spend takes units from every counter that the node has leased. It returns the leases that supplied units, and
+// a bit mask of the counters that could not.
 func (l *Ledger) spend(targets []target, units uint32, reserve bool, core int, paid []*lease) ([]*lease, uint64) {
 	if reserve { // a report must see spent and reserved units change together
 		l.mu.Lock()
@@ -141,9 +141,9 @@ func (l *Ledger) runsLow(lc *localCounter, le *lease) {
 	l.due()
 }
 
-// reject rejects a request without the log if the replica shows that a counter is exhausted and its window is
-// certainly still open. Unless a per-caller counter rejects it, the other limit-wide counters are charged
-// asynchronously.
+// reject rejects a request locally if the replica shows that a counter is exhausted and its window is certainly
+// still open. The other limit-wide counters are then charged asynchronously, unless the exhausted counter is
+// per caller.
 func (l *Ledger) reject(rules []*rule, targets []target, units uint32, core int) (quota.Verdict, bool) {
 	retry, byCaller, level := int64(0), false, quota.NoLevel
 	at := instant{}
@@ -173,7 +173,7 @@ func (l *Ledger) reject(rules []*rule, targets []target, units uint32, core int)
 	return quota.Verdict{RetryAfter: time.Duration(retry) * time.Millisecond, ByCaller: byCaller, Level: level}, true
 }
 
-// mayReject is a quick check of whether a rejection of this cost is cached.
+// mayReject quickly checks for a cached rejection that applies to requests of this cost.
 func (lc *localCounter) mayReject(units uint32) bool {
 	if lc.exhausted.Load() != nil {
 		return true
@@ -203,8 +203,8 @@ func (lc *localCounter) rejectedFor(l *Ledger, at instant, limitValue uint64, un
 	return left
 }
 
-// leftOf returns how long a window that ends at cluster time ends is certain to stay open, in ms, and whether
-// it may be over. Without a recent timestamp, it returns 0 and false.
+// leftOf takes a window's end in cluster time. It returns how long the window is certain to stay open, in ms,
+// and whether it may already be over. Without a recent timestamp, it returns 0 and false.
 func (l *Ledger) leftOf(at instant, ends int64) (left int64, over bool) {
 	now, known := l.cluster.atMost(at)
 	if !known {
@@ -243,9 +243,9 @@ func (l *Ledger) Standings(c *quota.Request, into []quota.Standing) []quota.Stan
 	return into
 }
 
-// renewalMillis is the time within which a low lease is refilled. Standings reports at most this reset time for
-// a lease, because a client would otherwise spread the lease's few units over the rest of the window even
-// though the quota has more.
+// renewalMillis is the time within which a nearly empty lease is refilled. For a lease, Standings reports a
+// reset time no longer than this. Otherwise a client would spread the lease's few units over the rest of the
+// window, even though the quota has more.
 const renewalMillis = 1000
 
 func (l *Ledger) standing(r *rule, a target, at instant) quota.Standing {

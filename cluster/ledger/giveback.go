@@ -7,10 +7,10 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// GiveBack returns units that requests like c have used in the given window. The log takes back no more than it
-// knows to be used, and nothing from an exhausted window, so GiveBack first reports what this node has spent.
-// Other nodes may still have unreported units. It returns once the log has applied the change, or fails with
-// ErrUndecided when ctx ends.
+// GiveBack returns units that requests like c have used in the given window. The log takes back only units that
+// it knows were used, so GiveBack first reports what this node has spent. Other nodes may still have unreported
+// units, and an exhausted window takes nothing back. GiveBack blocks until the log has applied the change, or
+// fails with ErrUndecided when ctx ends.
 func (l *Ledger) GiveBack(ctx context.Context, c *quota.Request, window int64, units uint64) error {
 	cl := l.class(c)
 	if cl == nil {
@@ -33,8 +33,8 @@ func (l *Ledger) GiveBack(ctx context.Context, c *quota.Request, window int64, u
 	return nil
 }
 
-// reportLocked schedules reports for the counters whose leases have unreported spending, and reports whether
-// there were any. The caller holds the lock.
+// reportLocked schedules a report for each counter whose lease has unreported spending. It returns true if
+// there was such a counter. The caller holds the lock.
 func (l *Ledger) reportLocked(targets []target) (spent bool) {
 	for _, a := range targets {
 		if le := a.lease.Load(); le != nil && le.left() != le.out {
@@ -48,8 +48,8 @@ func (l *Ledger) reportLocked(targets []target) (spent bool) {
 	return spent
 }
 
-// returnLocked queues units for return. They have been sent once l.returned reaches last. The caller holds the
-// lock.
+// returnLocked queues units to be returned. They have been sent once l.returned reaches the result, last. The
+// caller holds the lock.
 func (l *Ledger) returnLocked(targets []target, window int64, units uint64) (last uint64) {
 	for _, a := range targets {
 		l.returns = append(l.returns, quota.Return{Counter: a.id, Window: window, N: min(units, quota.MaxUnits*quota.MaxRequests)})
@@ -80,8 +80,8 @@ func (l *Ledger) await(ctx context.Context, seq uint64) bool {
 // the meantime. The pause ends on its own, so a move that is never finished has no lasting effect.
 const recallInterval = int64(2 * time.Second)
 
-// Recall returns this node's leases for the per-consumer limits of some APIs or products, so that the log has
-// their exact counts. It returns when the log has applied that, or when ctx ends.
+// Recall gives back this node's leases on the per-consumer limits of the given APIs or products, so that the
+// log has exact counts for those limits. It blocks until the log has applied the change or ctx ends.
 func (l *Ledger) Recall(ctx context.Context, keys ...string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -116,8 +116,8 @@ func (l *Ledger) recallLocked(keys []string) {
 	l.due()
 }
 
-// returnsLeases reports whether the log may still count recalled units as leased to this node, and a batch that
-// changes this is in flight or due. The caller holds the lock.
+// returnsLeases reports whether recalled leases are still being returned: the log may still count their units
+// as leased to this node, and a batch to correct that is in flight or due. The caller holds the lock.
 func (l *Ledger) returnsLeases() bool {
 	now := l.clock().mono
 	for _, lc := range l.marked {
@@ -133,8 +133,8 @@ type recall struct {
 	rules map[uint64]bool
 	// until is the end of the pause, in monotonic ns.
 	until int64
-	// batch is the latest batch that returns recalled leases, or that was built before the recall and may
-	// therefore still be granted some.
+	// batch is the latest batch that affects the recall. It either returns recalled leases, or was built before
+	// the recall and may still be granted new ones.
 	batch uint64
 }
 

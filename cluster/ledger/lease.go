@@ -10,8 +10,8 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// localCounter is this node's view of one counter. Requests use the atomic fields without locking, and the
-// fields from phase on are protected by the ledger's lock.
+// localCounter is this node's view of one counter. Requests use the atomic fields without locking. The phase
+// field and all that follow it are protected by the ledger's lock.
 type localCounter struct {
 	id quota.ID
 	// lease holds the units that the node may spend, if any.
@@ -19,7 +19,8 @@ type localCounter struct {
 	// exhausted is the window that this node's replica knows to be exhausted, if any.
 	exhausted atomic.Pointer[span]
 	// rejectedCost is the lowest cost that the log has rejected permanently for requests that needed only this
-	// counter. The node rejects that cost and higher ones locally. A cost of 1 is covered by exhausted.
+	// counter. The node rejects that cost and higher ones locally. A rejected cost of 1 is tracked in the
+	// exhausted field instead.
 	rejectedCost atomic.Pointer[costRejection]
 	// seen is the tick of the caller's last request. The fields up to here are read by every request.
 	seen atomic.Int64
@@ -27,7 +28,7 @@ type localCounter struct {
 	// for a shadow limit. owedLimit is the highest plan limit among those requests.
 	owed      atomic.Int64
 	owedLimit atomic.Uint64
-	// owedUnserved is the part of a shadow limit's owed units that belongs to rejected requests.
+	// owedUnserved applies to shadow limits. It counts how many of the owed units belong to rejected requests.
 	owedUnserved atomic.Int64
 	lastDecision atomic.Pointer[decision]
 	// regionWait is set once requests have waited for other regions.
@@ -38,8 +39,8 @@ type localCounter struct {
 	phaseWindow span
 	// visit is the time of the next check in monotonic ns, or 0 if none is scheduled.
 	visit int64
-	// marked is set if the next batch reports on the counter, deferred if a report is waiting for a renewal
-	// tick, and asking if one is in flight.
+	// These flags track the counter's report: marked means that it goes into the next batch, deferred that it
+	// is waiting for a renewal tick, and asking that it is in flight.
 	marked, deferred, asking bool
 	// voided is set while the counter is in corrections.voided.
 	voided bool
@@ -49,8 +50,8 @@ type localCounter struct {
 	want uint32
 	// returnLease makes the next report return the lease.
 	returnLease bool
-	// common is set if this node leases the counter on behalf of all nodes. Until inLogUntil, in monotonic ns,
-	// the log decides its requests instead.
+	// common is set if this node leases the counter on behalf of all nodes. Before the time inLogUntil, in
+	// monotonic ns, the counter's requests are decided in the log instead.
 	common     bool
 	inLogUntil int64
 	// next is the lease on the following window, if any. wantNext makes the next report ask for it.
@@ -89,32 +90,34 @@ func (lc *localCounter) learn(p quota.Phase, of span) {
 // lease is a block of units that this node may spend. The fields that every request reads come first, so that
 // they share a cache line.
 type lease struct {
-	// units counts the unspent units outside the stripes. After close, it and all stripes are far below zero.
+	// units counts the unspent units outside the stripes. Closing the lease sets this field and all stripes far
+	// below zero.
 	units atomic.Int64
-	// deadline is when spending must stop, in monotonic ns. drift is the clocks' drift at the time that the
-	// deadline was set.
+	// deadline is when spending must stop, in monotonic ns. The drift field holds instant.drift from the moment
+	// the deadline was set.
 	deadline, drift atomic.Int64
-	// When units falls to low, the node asks for more and sets asked, so that it asks only once.
+	// When the unspent units fall to the threshold in low, the node requests more. It then sets the asked flag,
+	// so that it does so only once.
 	low   atomic.Int64
 	asked atomic.Bool
 	// striped is set once any stripe has received units.
 	striped atomic.Bool
 	// max is the window's limit.
 	max atomic.Uint64
-	// Each core has a stripe with a few units, which avoids contention on a single counter. moving is held
-	// while units move into or out of a stripe.
+	// Each core has a stripe with a few units, which avoids contention on a single counter. The moving mutex is
+	// held while units move into or out of a stripe.
 	stripes []stripe
 	moving  sync.Mutex
 	counter quota.ID
 	window  int64
 
-	// The remaining fields are protected by the ledger's lock. out is the lease's size according to the log,
-	// and last is the size of the latest top-up.
+	// The remaining fields are protected by the ledger's lock. Of these two, out is the lease's size according
+	// to the log, and last is the size of the latest top-up.
 	out, last uint64
 	// reserved counts the units that are reserved but neither settled nor reported.
 	reserved uint64
 	// promised counts the units given to other nodes' requests, which stay leased until those nodes confirm
-	// them. returned counts those that came back unused after the lease was closed.
+	// them. The returned field counts promised units that came back unused after the lease was closed.
 	promised, returned uint64
 	// common is set if the lease serves requests from all nodes.
 	common bool
@@ -122,10 +125,10 @@ type lease struct {
 	// changes, so it can be read without the lock.
 	recorded bool
 	// waits counts the units paid by requests that are waiting for other counters, and toldWaits is the value
-	// that the log has. They are kept only for recorded leases.
+	// last sent to the log. They are kept only for recorded leases.
 	waits, toldWaits int64
-	// closed is set once the lease has been returned, apart from its promised units. short is set if it had too
-	// few units for a request that is now waiting for the log.
+	// closed is set once the lease has been returned, apart from its promised units. The short flag is set if
+	// the lease had too few units for a request that is now waiting for the log.
 	closed, short bool
 	// starts is the window's start in monotonic ns. It is set only for localCounter.next.
 	starts int64
@@ -133,20 +136,20 @@ type lease struct {
 	// set.
 	theirs bool
 	// windowEnds is the window's end, which can be read without the lock, and reported is the time of the last
-	// report. Both are in monotonic ns. length is the lease's duration in ns.
+	// report. Both are in monotonic ns. The length field is the lease's duration in ns.
 	windowEnds       atomic.Int64
 	length, reported int64
 	// idle is set if the latest report renewed the lease without anything having been spent.
 	idle bool
-	// rate is the recent spending rate as of the latest report, in units per ns. granted is the number of units
-	// left after the latest grant.
+	// rate is the recent spending rate as of the latest report, in units per ns. The granted field is the
+	// number of units left after the latest grant.
 	rate    float64
 	granted int64
 }
 
-// renewsIdle reports whether to renew an unused lease. A caller's lease is renewed once, because requests
-// arrive at random, and returning the lease would cost both the caller's next requests and the cluster more
-// than one report does.
+// renewsIdle reports whether to renew an unused lease. An unused per-caller lease is renewed once, because
+// requests arrive at random. One extra report costs less than returning the lease would, both for the caller's
+// next requests and for the cluster.
 func (lc *localCounter) renewsIdle(l *lease) bool {
 	return lc.id.Caller != (quota.Digest{}) && l.canWait() && !l.idle
 }
@@ -159,11 +162,11 @@ type stripe struct {
 
 const (
 	closedUnits = math.MinInt64 / 2
-	// stripeUnits is the most that fill moves to a stripe.
+	// stripeUnits is the maximum number of units that lease.fill moves to a stripe.
 	stripeUnits = 64
 	// leastSupply is the minimum time that a lease's units should last, in ns. For a long lease, the target is
-	// a quarter of its duration. Less would often stall requests for a round trip, and more would increase the
-	// loss if the node dies.
+	// a quarter of its duration. A smaller supply would often stall requests for a round trip, and a larger one
+	// would lose more units if the node dies.
 	leastSupply = int64(quota.DefaultLeaseMillis * time.Millisecond)
 )
 
@@ -172,7 +175,7 @@ func newLease(counter quota.ID, window int64, stripes int) *lease {
 }
 
 // takeFrom takes n units, or none if there are too few. The count never dips below zero, even briefly, because
-// a concurrent close would then see too few units.
+// a concurrent lease.close would then see too few units.
 func takeFrom(units *atomic.Int64, n int64) bool {
 	for {
 		have := units.Load()
@@ -185,9 +188,9 @@ func takeFrom(units *atomic.Int64, n int64) bool {
 	}
 }
 
-// take spends n units if the lease has them, preferring the core's own stripe. The caller must read the clocks
-// and check alive afterwards. In that order, a pause between the two steps cannot admit a request after the
-// deadline.
+// take spends n units if the lease has them, preferring the core's own stripe. Afterwards, the caller must read
+// the clocks and call lease.alive. This order ensures that a pause between the two steps cannot admit a request
+// after the deadline.
 func (l *lease) take(core int, n int64) bool {
 	own := &l.stripes[core%len(l.stripes)].units
 	if l.striped.Load() && takeFrom(own, n) || n == 1 && l.share() >= 2 && l.fill(own) || takeFrom(&l.units, n) {
@@ -217,11 +220,11 @@ func (l *lease) gather(n int64) bool {
 	return takeFrom(&l.units, n)
 }
 
-// share returns how many units fill would move. Fewer than 2 are not worth moving.
+// share returns how many units lease.fill would move. Fewer than 2 are not worth moving.
 func (l *lease) share() int64 { return min(l.units.Load()/int64(4*len(l.stripes)), stripeUnits) }
 
-// fill moves a share of the units to a stripe and takes one of them. It excludes close, which would otherwise
-// miss the units in transit.
+// fill moves a share of the units to a stripe and takes one of them. It never runs concurrently with
+// lease.close, which would otherwise miss the units in transit.
 func (l *lease) fill(stripe *atomic.Int64) bool {
 	l.moving.Lock()
 	defer l.moving.Unlock()
@@ -234,8 +237,8 @@ func (l *lease) fill(stripe *atomic.Int64) bool {
 	return true
 }
 
-// alive reports whether the lease was still valid at that reading. The caller must take its units before
-// reading the clocks.
+// alive reports whether the lease was still valid at the given clock reading. The caller must take its units
+// before reading the clocks.
 func (l *lease) alive(at instant) bool {
 	drift := at.drift - l.drift.Load()
 	return at.mono < l.deadline.Load() && drift < maxDrift && drift > -maxDrift
@@ -267,7 +270,8 @@ func (l *lease) close() uint64 {
 	return uint64(n)
 }
 
-// extend applies a grant to the lease. sent is the clock reading from just before the batch was first sent.
+// extend applies a grant to the lease. The sent argument is the clock reading from just before the batch was
+// first sent.
 func (l *lease) extend(g quota.Grant, sent instant) {
 	windowEnds := sent.mono + g.EndsIn*int64(time.Millisecond)
 	l.windowEnds.Store(windowEnds)
@@ -301,8 +305,8 @@ func (l *lease) isWhole() bool { return l.common && l.deadline.Load() == l.windo
 // if that is earlier.
 func (l *lease) remains(n int64) int64 { return min(l.deadline.Load()-l.length/n, l.windowEnds.Load()) }
 
-// lasts reports whether low units will last for wait ns. To smooth out random arrivals, it takes a
-// time-weighted average of the spending rates before and after the latest report.
+// lasts reports whether l.low units are enough for the given wait, in ns. To smooth out random arrivals, it
+// takes a time-weighted average of the spending rates before and after the latest report.
 func (l *lease) lasts(wait, now int64) bool {
 	low, before := l.low.Load(), float64(l.supply())
 	spent := l.rate*before + float64(l.granted-low)
@@ -312,14 +316,14 @@ func (l *lease) lasts(wait, now int64) bool {
 // supply returns how long the lease's units should last, in ns.
 func (l *lease) supply() int64 { return min(l.length, max(leastSupply, l.length/4)) }
 
-// demand returns how many more units the lease needs at the recent rate, given that spent units were used since
-// the last report.
+// demand returns how many more units the lease needs at the recent rate. The spent argument is the number of
+// units used since the last report.
 func (l *lease) demand(spent uint64, now int64) uint32 {
 	rate := float64(spent) / float64(max(now-l.reported, int64(time.Millisecond)))
 	l.rate = max(rate, (l.rate+rate)/2)
 	target := enough(2 * l.rate * float64(l.supply()))
-	// Growing at most fourfold finds the right size in a few round trips, without letting one burst take units
-	// that other nodes need.
+	// The lease grows at most fourfold each time. This finds the right size in a few round trips, without
+	// letting one burst take units that other nodes need.
 	target = min(target, 4*float64(max(l.last, l.out)))
 	return uint32(min(max(target-float64(l.left()), 0), math.MaxUint32/2))
 }
@@ -327,8 +331,8 @@ func (l *lease) demand(spent uint64, now int64) uint32 {
 // enough adds three standard deviations to an expected number of units, because requests arrive at random.
 func enough(expected float64) float64 { return expected + 3*math.Sqrt(expected) }
 
-// leaseQueue is a heap of leased counters, ordered by the time of their next check. Rescheduling a check
-// earlier leaves a stale entry behind, which next skips.
+// leaseQueue is a heap of leased counters, ordered by the time of their next check. Rescheduling a check to an
+// earlier time leaves a stale entry behind, which leaseQueue.next skips.
 type leaseQueue []visit
 
 // visit schedules a check of a counter, in monotonic ns.
@@ -350,7 +354,7 @@ func (a *leaseQueue) Pop() any {
 	return v
 }
 
-// add schedules a check at time at, unless an earlier one is already scheduled.
+// add schedules a check at the given time, unless an earlier one is already scheduled.
 func (a *leaseQueue) add(lc *localCounter, at int64) {
 	if lc.visit == 0 || at < lc.visit {
 		lc.visit = at

@@ -225,8 +225,8 @@ func (l *Ledger) abandon() {
 	l.waiting, l.signatures = nil, nil
 }
 
-// checkLeases checks the leases that are due. It renews used leases halfway through, returns unused ones before
-// they expire, and drops those whose window has ended.
+// checkLeases checks the leases that are due. It renews a lease that is in use halfway through its duration,
+// returns an unused one before it expires, and drops one whose window has ended.
 func (l *Ledger) checkLeases() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -291,9 +291,9 @@ func (l *Ledger) checkLease(lc *localCounter, at instant) (next int64) {
 	return at.mono // check again at the next tick
 }
 
-// RulesChanged implements store.QuotaObserver. changed maps each affected API to its new rules, which are empty
-// if it was removed. Requests read the classes without locking, so they are copied on write, once for all the
-// APIs.
+// RulesChanged implements store.QuotaObserver. The argument maps each affected API to its new rules, which are
+// empty if the API was removed. Requests read the classes without locking, so RulesChanged modifies a copy,
+// which it makes once for all the APIs.
 func (l *Ledger) RulesChanged(changed map[string][]quota.Rule, v quota.Version) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -402,7 +402,7 @@ type instant struct {
 type clock func() instant
 
 // maxDrift is the most that the clocks may diverge before a lease becomes invalid. Shorter suspensions go
-// unnoticed, so the cluster waits longer than this for a lost lease (see quota.WaitMillis).
+// unnoticed, so the cluster's margin for a lost lease is longer than this (see quota.WaitMillis).
 const maxDrift = (quota.WaitMillis - 10) * int64(time.Millisecond)
 
 func systemClock() clock {
@@ -424,8 +424,8 @@ type stamp struct {
 	sent int64 // monotonic ns, read before the batch was sent
 }
 
-// steady rereads the clocks until it gets a reading that was not interrupted between the two, giving up after
-// eight retries. Leases start at this reading.
+// steady rereads the clocks until it gets a reading with no interruption between the monotonic clock and the
+// wall clock. It gives up after eight retries. Leases start at this reading.
 func (c clock) steady() instant {
 	at := c()
 	for range 8 {

@@ -37,8 +37,8 @@ type pending struct {
 	corrected  corrections
 	recalled   recall
 
-	// relay holds the requests for the leader's ledger. served tracks what this node has decided for others as
-	// leader.
+	// relay holds the requests for the leader's ledger. The served map tracks what this node, as leader, has
+	// decided for other nodes.
 	relay  relay
 	served map[string]*served
 	// commonRules holds the rules that use common leases, and leastCommon is the smallest such lease to ask
@@ -89,7 +89,8 @@ func (p *pending) due() {
 	}
 }
 
-// markLocked schedules a report on the counter that asks for at least want units. The caller holds the lock.
+// markLocked schedules a report on the counter. The want argument is the minimum number of units to ask for.
+// The caller holds the lock.
 func (p *pending) markLocked(lc *localCounter, want uint32) {
 	lc.want = max(lc.want, want)
 	if !lc.marked {
@@ -112,9 +113,9 @@ func (p *pending) refund(c *request) {
 }
 
 // unspend returns units that a request took from a lease but did not use. Unreported units go back into the
-// lease. Reported ones must go through the log, which counts them as used and may have rejected a request
-// since, so spending them again could admit a later one. Units are interchangeable, so it does not matter which
-// request took which. The caller holds the lock.
+// lease. Reported units must go back through the log, which counts them as used and may have rejected a request
+// since. Spending them again could then admit a request after that rejection. Units are interchangeable, so it
+// does not matter which request took which. The caller holds the lock.
 func (p *pending) unspend(le *lease, n uint64) {
 	switch {
 	case le.theirs:
@@ -226,16 +227,18 @@ func (p *pending) putBehind(again []*request) {
 }
 
 // regionWaitLasts is how long a regionWait stays valid, in ns. When it expires, the next request asks the log
-// again, which is how the node notices units that came back locally, or that it has lost its own quorum.
+// again. This is how the node notices that units have come back locally, or that its own cluster has lost
+// quorum.
 const regionWaitLasts = int64(time.Second)
 
 // regionWait records that the log left requests undecided on a counter because of other regions.
 type regionWait struct {
 	until int64 // monotonic ns
-	// The wait applies to requests that cost more than left, unless their plan allows more than max.
+	// The wait applies to requests that cost more than the units left, unless their plan's limit is higher than
+	// the max field.
 	left, max uint64
-	// unreachable is set if such requests can fail without asking the log. It applies until rules is closed,
-	// which also happens when a region becomes reachable or is removed.
+	// unreachable is set if such requests can fail without asking the log. It applies until the rules channel
+	// is closed, which also happens when a region becomes reachable or is removed.
 	unreachable bool
 	rules       <-chan struct{}
 }

@@ -25,8 +25,8 @@ const (
 	minRelayBatch = 4
 )
 
-// mostRelays is how many times a request may find that the leader holds the units but cannot spend them. After
-// that, the log recalls the lease.
+// mostRelays is how many times a request is relayed to a leader that holds the units but cannot spend them.
+// After that, the log recalls the lease.
 const mostRelays = 5
 
 // relay holds what is waiting for the next message to the leader. It is protected by pending.mu.
@@ -48,8 +48,8 @@ type relay struct {
 type asked struct {
 	// responded is the number of the latest message that got a response.
 	responded uint64
-	// open is set while that node may be holding units because its latest response is unacknowledged. tries
-	// counts the messages sent only to acknowledge it.
+	// open is set while that node's latest response is unacknowledged, which means that it may still be holding
+	// units. The tries field counts the messages sent only to acknowledge that response.
 	open  bool
 	tries int
 	// due is when to send an acknowledgment if no request comes first, in monotonic ns.
@@ -214,8 +214,8 @@ func (l *Ledger) runRelay(ctx context.Context) {
 	}
 }
 
-// collectRelay builds the next relay message. It returns the destination and the latest message that this
-// destination has responded to, or false if there is nothing to send.
+// collectRelay builds the next relay message. It returns the destination node and the number of the latest
+// message that the destination has responded to. It returns false if there is nothing to send.
 func (l *Ledger) collectRelay(fl *inFlight) (to string, responded uint64, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -375,8 +375,8 @@ func (l *Ledger) applyRelayed(group []*request, t *quota.Take, d quota.Decision,
 	}
 }
 
-// pay records that common leases have paid the counters in c.relayed. by returns the lease for the nth of
-// those.
+// pay records that common leases have paid the counters in c.relayed. The by function returns the lease that
+// paid the nth of those counters.
 func (c *request) pay(by func(n int) *lease) {
 	paid := make([]*lease, 0, len(c.targets))
 	own, common := 0, 0

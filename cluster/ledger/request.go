@@ -20,17 +20,18 @@ type request struct {
 	paid    []*lease
 	units   uint32
 	reserve bool
-	// receipt belongs to the caller, so the ledger may fill it only after it has set requestDecided.
+	// receipt belongs to the caller, so the ledger may fill it only after setting the state to requestDecided.
 	receipt *quota.Receipt
-	// relayed is the subset of missing that the leader is asked for. relays counts how often the log has sent
-	// the request back to the leader.
+	// relayed holds the bits of the missing field that the leader is asked to pay. The relays field counts how
+	// often the log has sent the request back to the leader.
 	relayed uint64
 	relays  int
 	// state changes exactly once: either the ledger sets requestDecided, or the caller sets requestGone.
 	state    atomic.Int32
 	response chan response // buffered for one response
 	budget   *time.Timer
-	// begun is when the request was queued. rules is closed when the rules that it started with change.
+	// begun is when the request was queued. The rules channel is closed when the request's original rules
+	// change.
 	begun time.Time
 	rules <-chan struct{}
 }
@@ -60,8 +61,8 @@ var requests = sync.Pool{New: func() any {
 // returns within Config.Wait. After ErrUndecided the request may or may not have been counted, although any
 // units granted to it are returned.
 func (l *Ledger) Take(c *quota.Request) (quota.Verdict, error) {
-	// This is ask, inlined by hand. Most requests end here, and ask's extra results would make them about 12%
-	// slower.
+	// This is Ledger.ask, inlined by hand. Most requests end here, and that method's extra results would make
+	// them about 12% slower.
 	rules := l.rulesChanged.Load()
 	cl := l.class(c)
 	if cl == nil {
@@ -80,8 +81,8 @@ func (l *Ledger) Take(c *quota.Request) (quota.Verdict, error) {
 	return l.finish(c, w)
 }
 
-// TakeEach decides several requests concurrently, as Take does, and calls decided with each result. They count
-// independently, so rejecting one neither rejects, skips nor refunds another.
+// TakeEach decides several requests concurrently, as Take does, and passes each result to the decided callback.
+// The requests count independently: if one is rejected, the others are not rejected, skipped or refunded.
 func (l *Ledger) TakeEach(all []*quota.Request, decided func(i int, v quota.Verdict, err error)) {
 	core := cores.Get().(*int)
 	sent := l.askEach(all, *core, decided)
@@ -94,7 +95,8 @@ func (l *Ledger) TakeEach(all []*quota.Request, decided func(i int, v quota.Verd
 	}
 }
 
-// askEach calls ask for each request. In the result, element i is non-nil if request i is waiting for the log.
+// askEach calls Ledger.ask for each request. In the result, element i is non-nil if request i is waiting for
+// the log.
 func (l *Ledger) askEach(all []*quota.Request, core int, decided func(i int, v quota.Verdict, err error)) []*request {
 	sent := make([]*request, len(all))
 	for i, c := range all {
@@ -106,8 +108,8 @@ func (l *Ledger) askEach(all []*quota.Request, core int, decided func(i int, v q
 	return sent
 }
 
-// ask tries to decide a request locally. If it cannot, it queues the request for the log and returns it for
-// finish. core selects the lease stripe.
+// ask tries to decide a request locally. If it cannot, it queues the request for the log and returns it, to be
+// passed to Ledger.finish. The core argument selects the lease stripe.
 func (l *Ledger) ask(c *quota.Request, core int) (quota.Verdict, *request, error) {
 	rules := l.rulesChanged.Load()
 	cl := l.class(c)
@@ -126,8 +128,8 @@ func (l *Ledger) ask(c *quota.Request, core int) (quota.Verdict, *request, error
 	return v, w, nil
 }
 
-// file queues a request for the log. If that fails, it refunds what the request has paid. rules is closed when
-// the rules that the request started with change.
+// file queues a request for the log. If that fails, it refunds what the request has paid. The rules channel is
+// closed when the request's original rules change.
 func (l *Ledger) file(w *request, rules <-chan struct{}) error {
 	w.begun, w.rules = time.Now(), rules
 	err := l.enqueue(w)
@@ -142,7 +144,8 @@ func (l *Ledger) file(w *request, rules <-chan struct{}) error {
 	return err
 }
 
-// finish waits for the decision on a request that ask has queued, and retries it if its rules were superseded.
+// finish waits for the decision on a request that Ledger.ask has queued, and retries the request if its rules
+// were superseded.
 func (l *Ledger) finish(c *quota.Request, w *request) (quota.Verdict, error) {
 	begin := w.begun
 	for {
@@ -170,7 +173,7 @@ func (l *Ledger) undecided() (quota.Verdict, error) {
 	return quota.Verdict{}, ErrUndecided
 }
 
-// wait blocks until the request is decided or Config.Wait has passed since begin.
+// wait blocks until the request is decided, or until Config.Wait has passed since the given start time.
 func (l *Ledger) wait(c *request, begin time.Time) (a response) {
 	c.budget.Reset(l.budget - time.Since(begin))
 	select {
@@ -279,12 +282,12 @@ type reservation struct {
 type reservedPart struct {
 	id     quota.ID
 	window int64
-	// lease paid the units. It is nil if the log granted them.
+	// lease is the lease that paid the units, or nil if the log granted them.
 	lease *lease
 }
 
-// reserved builds an admitted request's reservation. paid lists the leases that paid, and taken is what the log
-// took from the counters in missing.
+// reserved builds an admitted request's reservation. The paid argument lists the leases that supplied units.
+// For the other counters, which have a bit set in missing, taken says what the log supplied.
 func (l *Ledger) reserved(targets []target, paid []*lease, missing uint64, units uint32, taken []quota.Taken) *reservation {
 	r := &reservation{l: l, units: uint64(units), parts: make([]reservedPart, 0, len(targets))}
 	p, t := 0, 0
@@ -317,8 +320,8 @@ func (r *reservation) Refund(byCaller bool) {
 	})
 }
 
-// each settles every counter at the cost that worth returns. served is false if those units are charged for a
-// rejected request.
+// each settles every counter, calling the worth function to get its final cost. The served argument is false if
+// those units are charged for a rejected request.
 func (r *reservation) each(served bool, worth func(quota.ID) uint64) {
 	l := r.l
 	for _, a := range r.shadows {

@@ -93,8 +93,8 @@ func (s *State) Reset(t Target) error {
 	return nil
 }
 
-// Adjust adds units to the current window's limit, even if the window is exhausted. The addition survives later
-// deploys. Adjust fails with ErrNoLimit or ErrWindow.
+// Adjust raises the current window's limit by the given number of units, even if the window is exhausted. The
+// addition survives later deploys. Adjust fails with ErrNoLimit or ErrWindow.
 func (s *State) Adjust(t Target, add int64) error {
 	c, err := s.target(t)
 	if err != nil {
@@ -128,7 +128,8 @@ func (s *State) Lookup(key string, name LimitName) (rule Rule, ok bool) {
 
 // Carried is a caller whose usage moves from one limit to another.
 type Carried struct {
-	// From and To identify the caller to the old and the new limit. Plan is its plan under the new one.
+	// From identifies the caller under the old limit, and To under the new one. Plan is the caller's plan under
+	// the new limit.
 	From, To, Plan string
 }
 
@@ -136,8 +137,7 @@ type Carried struct {
 // caller's new window ends when its old one does, and the old limit is left unchanged.
 //
 // Leased units count as used, because the log cannot know whether they were spent. The new limit is therefore
-// never exceeded, provided that every request that counts only against the old one was decided before the
-// carry.
+// never exceeded, as long as no request is decided against the old limit alone after the carry.
 func (s *State) Carry(domain string, name LimitName, other string, otherName LimitName, list []Carried) {
 	from, to := s.find(domain, name), s.find(other, otherName)
 	if from == nil || to == nil || from.callers == nil || to.callers == nil {
@@ -196,8 +196,8 @@ type CallerReading struct {
 	Value string
 }
 
-// Callers returns one caller's state under each of an API's per-caller limits. The value function returns what
-// identifies the caller for a given By, or nothing.
+// Callers returns one caller's state under each of an API's per-caller limits. It calls the value function to
+// get the caller's identifying value for each By; that function may return nothing.
 func (s *State) Callers(key string, now int64, value func(By) []byte) (list []Reading) {
 	d, _ := s.domains.Get(key)
 	if d == nil {
@@ -217,13 +217,13 @@ func (s *State) Callers(key string, now int64, value func(By) []byte) (list []Re
 	return list
 }
 
-// MostUsed and Nearest are sort keys for Top. They rank callers by units used and by the fraction of their
-// limit used.
+// MostUsed and Nearest are sort keys for Top. MostUsed ranks callers by the units they have used, and Nearest
+// by the fraction of their limit that they have used.
 func MostUsed(r *Reading) float64 { return float64(r.Used) }
 func Nearest(r *Reading) float64  { return float64(r.Used) / float64(max(r.WindowMax, 1)) }
 
-// Top returns the n highest-ranking callers with an open window for each of an API's per-caller limits, in
-// descending order. It scans every caller.
+// Top returns the n highest-ranking callers under each of an API's per-caller limits, in descending order. It
+// scans every caller, but ranks only those with an open window.
 func (s *Snapshot) Top(key string, now int64, n int, order func(*Reading) float64) (list []CallerReading) {
 	d, _ := s.domains.Get(key)
 	if d == nil {

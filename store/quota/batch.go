@@ -35,7 +35,7 @@ type Batch struct {
 	Charges     []Charge
 	Signatures  []SignatureUse
 	Corrections []Correction
-	// Version selects the encoding. First cannot express callers.
+	// Version selects the encoding. The encoding of feature level 1 (First) cannot identify callers.
 	Version Version
 }
 
@@ -53,8 +53,8 @@ type Take struct {
 	N       uint32 // 1 to MaxRequests
 	Units   uint32 // 1 to MaxUnits
 	Reserve bool   // reserve the units until they are settled
-	// Recall recalls a common lease if it holds the units. Otherwise the requests stay undecided and
-	// Decision.Held is set.
+	// Recall asks the log to recall a common lease if that lease holds the units that the requests need.
+	// Without Recall, such requests stay undecided and Decision.Held is set.
 	Recall bool
 }
 
@@ -64,7 +64,7 @@ type Report struct {
 	// Window is the ID of the leased window.
 	Window int64
 	// Spent counts the units spent since the last report, and Reserved is the part of those that still has to
-	// be settled. Back counts the units that the holder returns, which it has already stopped spending.
+	// be settled. Back counts the units that the holder is returning and will no longer spend.
 	Spent, Back, Reserved uint64
 	// Want is the number of additional units requested from the current window. Only requests open a window,
 	// never reports.
@@ -78,17 +78,17 @@ type Report struct {
 	Next bool
 }
 
-// Return gives back N unused units. Either a Take acquired them for requests that timed out, or a request paid
-// them from a lease that was closed before the request was decided.
+// Return gives back N unused units. This happens when a Take acquired the units for requests that then timed
+// out, or when a request took them from a lease that was closed before the request was decided.
 type Return struct {
 	Counter ID
 	Window  int64
 	N       uint64
 }
 
-// Charge counts N units for requests that the node has already decided. This happens when another limit
-// rejected them, since rejected requests still count, and for shadow limits. A shadow's units count as served
-// unless a Correction says otherwise.
+// Charge counts N units for requests that the node has already decided. It is used for shadow limits, and for
+// requests that another limit rejected, since those still count. Units charged to a shadow limit count as
+// served unless a Correction says otherwise.
 type Charge struct {
 	Counter ID
 	N       uint64
@@ -121,8 +121,9 @@ type Result struct {
 	Version Version
 }
 
-// Decision is the outcome of a Take. Of its N requests, the first Admitted are admitted and the rest of the
-// first Decided are rejected. Any others are undecided and were not charged, so the node must send them again.
+// Decision is the outcome of a Take. Decided says how many of its N requests were decided, and Admitted how
+// many of those were admitted, both counting from the first request. The other decided requests were rejected.
+// Undecided requests were not charged, so the node must send them again.
 type Decision struct {
 	Decided, Admitted uint32
 	// Superseded is set if one of the rules no longer exists. Nothing was decided, and the node must retry once
@@ -133,11 +134,11 @@ type Decision struct {
 	// Held is set if the undecided requests need units from a common lease, so the node should ask the lease's
 	// holder.
 	Held bool
-	// AwaitsRegions is set if nothing was decided because the outcome depends on other regions. The counters
-	// concerned have an entry in Taken, without a Window. Unreachable is also set if one of those regions is
-	// known to be down, in which case the requests should fail rather than wait.
+	// AwaitsRegions is set if nothing was decided because the outcome depends on other regions. Each counter
+	// that is waiting for them has an entry in Taken with no Window. Unreachable is also set if one of those
+	// regions is known to be down, in which case the requests should fail rather than wait.
 	AwaitsRegions, Unreachable bool
-	// RetryAfter is the time until the last exceeded window ends, in ms, or 0 if nothing was rejected. For a
+	// RetryAfter is the time until all exceeded windows have ended, in ms, or 0 if nothing was rejected. For a
 	// temporary rejection it is at most rejectedForNowMillis.
 	RetryAfter int64
 	// Taken has one entry per element of Take.Items.
@@ -233,8 +234,9 @@ func (f *Batch) items() (n int) {
 	return n
 }
 
-// with calls do with the counter that id refers to, or with the overflow counter if that owns the window. For a
-// caller, it does so only while the window is open. The entry is added to the window's tally in any case.
+// with calls the function do on the counter that id refers to, or on the overflow counter if the window belongs
+// to that one. For a per-caller counter, it makes the call only while the window is open. Either way, it adds
+// the entry to the window's tally.
 func (s *State) with(id ID, window int64, of by, do func(*counter)) {
 	r := s.rule(id.Rule)
 	switch {

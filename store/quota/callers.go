@@ -7,8 +7,8 @@ import (
 )
 
 // callers holds a rule's per-caller counters. Most of them are at rest, meaning that no node has a lease on
-// them, and are stored as pointer-free records so that a million callers stay cheap. The representation depends
-// only on the counter's state (see rests).
+// them. These are stored as pointer-free records, so that a million callers stay cheap. How a counter is stored
+// depends only on its state (see rests).
 type callers struct {
 	resting *btree.BTreeG[record]
 	busy    *btree.BTreeG[busyCaller]
@@ -110,7 +110,7 @@ func (rec record) counter(r *rule) counter {
 	}}
 }
 
-// spares is a pool of counters, into which records are expanded for the duration of one command.
+// spares is a pool of reusable counters. A record is expanded into one of them for the duration of a command.
 type spares struct {
 	all  []*counter
 	used int
@@ -125,8 +125,8 @@ func (sp *spares) next() *counter {
 	return sp.all[sp.used-1]
 }
 
-// free returns all spares to the pool. It clears their rules, which could otherwise keep a removed rule and all
-// its callers in memory.
+// free returns all spare counters to the pool. It clears their rule pointers, which could otherwise keep a
+// removed rule and all its callers in memory.
 func (sp *spares) free() {
 	for _, c := range sp.all[:sp.used] {
 		c.rule = nil
@@ -146,7 +146,7 @@ func (c *counter) record() record {
 	return record{c.caller, w.windowID, w.ends, w.limitValue, w.used, w.rejectedCost, w.phase, w.alerted, w.served}
 }
 
-// keep stores a counter obtained from get or caller.
+// keep stores a counter that State.get or State.caller returned.
 func (s *State) keep(c *counter) {
 	r := c.rule
 	if c.window.windowID == 0 { // the window was never opened
@@ -204,7 +204,8 @@ func (s *State) remove(r *rule, e callerEnd) {
 	}
 }
 
-// sweeping calls change, which adds or removes callers, and then updates the rule's position in State.sweep.
+// sweeping runs the change function, which adds or removes callers, and then updates the rule's position in
+// State.sweep.
 func (s *State) sweeping(r *rule, change func()) {
 	before := r.callers.firstEnd()
 	change()
@@ -214,15 +215,16 @@ func (s *State) sweeping(r *rule, change func()) {
 	}
 }
 
-// sweepNext schedules the rule in State.sweep for the earliest end of its callers' windows.
+// sweepNext schedules the rule in State.sweep for the time when the first of its callers' windows ends.
 func (s *State) sweepNext(r *rule) {
 	if first := r.callers.firstEnd(); first < math.MaxInt64 {
 		s.sweep.Set(ruleEnd{r.sweptAt(first), r.id})
 	}
 }
 
-// sweptAt returns when to remove a caller whose window ends at end. A recorded window stays in place until it
-// can be recorded, because that is the cheapest place to keep it.
+// sweptAt returns the time at which to remove a caller, given the end of its window. If the window produces a
+// usage record, the caller stays until the record can be written, because that is the cheapest way to keep the
+// window.
 func (r *rule) sweptAt(end int64) int64 {
 	if r.since == math.MaxInt64 || end == math.MaxInt64 {
 		return end
@@ -244,9 +246,9 @@ func (s *State) removeEnded(n int) {
 	}
 }
 
-// caller returns the mutable counter for a request from d. That is the caller's own counter while its window is
-// open. Otherwise it is the overflow counter if that is in use or MaxCallers has been reached, and a new
-// counter if not.
+// caller returns the mutable counter for a request from d. While the caller's window is open, that is the
+// caller's own counter. Otherwise the caller gets a new counter, unless the overflow counter is already in use
+// or MaxCallers has been reached, in which case it gets the overflow counter.
 func (s *State) caller(r *rule, d Digest) *counter {
 	c := s.get(r, d)
 	if c != nil && c.running(s.now) {

@@ -8,7 +8,7 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// Encodings consist of uvarints (u) and length-prefixed strings (s). Version First uses these:
+// Encodings consist of uvarints (u) and length-prefixed strings (s). Feature level 1 uses these:
 //
 //	batch   node:s incarnation:u seq:u
 //	        returns:u { counter:u window:u n:u }
@@ -57,8 +57,8 @@ func (f *Batch) Append(b []byte) []byte {
 	return b
 }
 
-// DecodeBatch decodes the output of Batch.Append for versions up to latest. It rejects batches that are
-// truncated, have trailing bytes or exceed the size limits.
+// DecodeBatch decodes the output of Batch.Append. The latest argument is the highest version to accept. It
+// rejects batches that are truncated, have trailing bytes or exceed the size limits.
 func DecodeBatch(b []byte, latest Version) (*Batch, error) {
 	return decodeBatch(b, wire.NewReader(b), latest)
 }
@@ -212,7 +212,7 @@ func sorted[V any](m map[string]V) []string {
 	return keys
 }
 
-// Version Third uses these encodings. An id is rule<<1|caller:u, followed by 16 bytes if caller is 1.
+// Feature level 3 uses these encodings. An id is rule<<1|caller:u, followed by 16 bytes if caller is 1.
 //
 //	batch   0:byte node:s incarnation:u seq:u
 //	        returns:u { id window:u n:u }
@@ -228,9 +228,9 @@ func sorted[V any](m map[string]V) []string {
 //	        grants:u    { units:u leaseMillis:u window:u endsIn:u max:u phase:u }
 //	        signatures:u    { result:u }
 //
-// Version Fourth added the corrections and the common, next, recall and held flags.
+// Feature level 6 added the corrections and the common, next, recall and held flags.
 //
-// The first byte identifies the version. In version First, a batch begins with the length of a name, which is
+// The first byte identifies the version. In feature level 1, a batch begins with the length of a name, which is
 // never 0, and a result begins with 0 or 1.
 
 const (
@@ -240,7 +240,7 @@ const (
 	flagSuperseded = 1
 	flagByCaller   = 2
 	flagHeld       = 4
-	// These two were added in version Fifth.
+	// These two flags were added at feature level 7.
 	flagAwaitsRegions = 8
 	flagUnreachable   = 16
 )
@@ -257,7 +257,8 @@ func appendID(b []byte, id ID, last uint64) []byte {
 // maxRule is the largest rule ID. It leaves room for the shift in appendID.
 const maxRule = math.MaxUint64 >> 2
 
-// id decodes an ID whose rule is stored as a delta from last. The delta must not be less than least.
+// id decodes an ID whose rule is stored as a delta from the previous rule ID, last. The least argument is the
+// smallest valid delta.
 func (r reader) id(last, least uint64) ID {
 	n := r.Uint("rule", least<<1, maxRule<<1|1)
 	id := ID{Rule: last + n>>1}
@@ -326,7 +327,7 @@ func (r reader) units(name string, least uint64) uint64 {
 	return r.Uint(name, least, MaxRequests*MaxUnits)
 }
 
-// flags decodes up to n flags. Versions before Fourth allow only the first.
+// flags decodes up to n flags. Before feature level 6, only the first flag is allowed.
 func (r reader) flags(name string, n int, latest Version) uint64 {
 	if latest < Fourth {
 		n = 1

@@ -5,17 +5,18 @@ import (
 	"slices"
 )
 
-// counter counts the requests of a whole limit or of one caller. The first counted request opens a window. A
-// limit-wide counter keeps its ended window until the next request.
+// counter counts requests against a limit, either for all callers together (a limit-wide counter) or for one
+// caller. The first counted request opens a window. A limit-wide counter keeps its ended window until the next
+// request.
 type counter struct {
 	epoch uint64 // State.epoch when the counter was created or copied
 	rule  *rule  // belongs to the same epoch
-	// caller is zero for a limit-wide counter. shared marks the overflow counter, which is used by all callers
-	// beyond Limit.MaxCallers.
+	// caller is zero for a limit-wide counter. The shared field marks the overflow counter, which is used by
+	// all callers beyond Limit.MaxCallers.
 	caller Digest
 	shared bool
-	// indexed is the counter's key in callers.ends, or 0 if it is not listed there. kept says where callers
-	// stores the counter.
+	// indexed is the counter's key in callers.ends, or 0 if it is not listed there. The kept field says where
+	// the rule's callers struct stores the counter.
 	indexed int64
 	kept    storage
 
@@ -24,7 +25,7 @@ type counter struct {
 	next *window
 }
 
-// storage says where callers stores a counter.
+// storage says where a callers struct stores a counter.
 type storage uint8
 
 const (
@@ -54,31 +55,34 @@ func (c *counter) id() ID { return ID{c.rule.id, c.caller} }
 // window is one counting period of a counter. The zero value has never been opened.
 type window struct {
 	// windowID is unique and greater than all earlier IDs. The start time would not work as an ID, because a
-	// new window can start in the same millisecond after a reset. Version First does use the start time.
+	// new window can start in the same millisecond after a reset. Feature level 1 does use the start time.
 	windowID int64
-	// formerWindowID is the window's ID before it was raised, or 0. Units taken under that ID still return to
-	// this window.
+	// formerWindowID is the ID that the window had before its limit was raised, or 0. Units taken under that ID
+	// still return to this window.
 	formerWindowID int64
 	start          int64 // cluster time, ms
 	ends           int64
 	limitValue     uint64 // the limit before adjustments
 	adjust         int64  // added to the limit by administrators
-	// These fields apply when regions share the limit. elsewhere is the part of the limit that other regions
-	// started with, and moves records the transfers since then. had is the number of free units after the
-	// latest transfer response, and asked is the time of the latest transfer request; both are 0 until there is
-	// one. open is set while that request is pending, and last if it was sent because no units were left.
+	// These fields apply when regions share the limit:
+	//   - elsewhere is the part of the limit that other regions started with.
+	//   - moves records the transfers since then.
+	//   - had is the number of free units after the latest transfer response, or 0 before the first.
+	//   - asked is the time of the latest transfer request, or 0 before the first.
+	//   - open is set while that request is pending.
+	//   - last is set if that request was sent because no units were left.
 	elsewhere uint64
 	moves     []move
 	had       uint64
 	asked     int64
 	open      bool
 	last      bool
-	// empty lists the regions that have reported that they have nothing left, sorted.
+	// empty is the sorted list of regions that have reported having no units left.
 	empty []string
 	used  uint64 // can exceed the limit if the limit was lowered
 	lost  uint64 // the part of used that holders did not report in time
-	// debt is what rejected requests still owe because the remaining units were all leased. Returned units pay
-	// it off first.
+	// debt counts the units that could not be charged for rejected requests because all remaining units were
+	// leased. Returned units pay off the debt first.
 	debt uint64
 	// rejectedCost is the lowest cost that has been rejected permanently, or 0 if none has. It is 1 in an
 	// exhausted window.
@@ -90,9 +94,9 @@ type window struct {
 	tally
 }
 
-// lease is a block of a window's units held by one incarnation of a node, which may spend them until its own
-// clock says that the lease has expired. Leased units are neither used nor in the pool until the holder reports
-// them or the state machine stops waiting.
+// lease is a block of a window's units, held by one incarnation of a node. The node may spend them until its
+// own clock says that the lease has expired. Leased units are neither used nor in the pool until the holder
+// reports them or the state machine stops waiting.
 type lease struct {
 	holder holder
 	units  uint64
@@ -100,15 +104,15 @@ type lease struct {
 	// back. Reservations never expire.
 	reserved uint64
 	length   int64 // the longest grant that the holder may still be using, in ms
-	// expires is the cluster time, in ms, at which the state machine may stop waiting for a report. It is valid
-	// within term, and a later term extends it (see waitedUntil).
+	// expires is the cluster time, in ms, at which the state machine may stop waiting for a report. It applies
+	// only within the Raft term stored next to it; a later term extends the wait (see waitedUntil).
 	expires int64
 	term    uint64
 }
 
 // holder identifies one incarnation of a node. A restarted process must not report on its predecessor's leases,
-// which may have been spent. The same goes for a new node that reuses the name of a removed one, and forgets
-// tells those two apart.
+// which may have been spent. The same goes for a new node that reuses the name of a removed one; the forgets
+// field tells those two nodes apart.
 type holder struct {
 	node        string
 	incarnation uint64
@@ -155,9 +159,9 @@ func (w *window) pool() uint64 {
 	return most - min(most, w.used+w.leased())
 }
 
-// drainEntries is the minimum number of log entries between the start of draining and writing off expired
-// leases. Time alone is not enough, because nodes learn of the recall by applying an entry and cannot return
-// anything while the log is stalled.
+// drainEntries is the minimum number of log entries that must follow the start of draining before expired
+// leases are written off. Time alone is not enough, because nodes learn of the recall by applying an entry and
+// cannot return anything while the log is stalled.
 const drainEntries = 8
 
 // awaitsHolders reports whether some holder may still spend its units or has not yet had a chance to return
@@ -211,7 +215,8 @@ func (c *counter) enterPhase(s *State, p Phase) {
 	}
 }
 
-// announce queues a notification for the ledgers. They do not track overflow counters.
+// announce queues a notification about the counter for the ledgers. It skips overflow counters, which ledgers
+// do not track.
 func (s *State) announce(c *counter) {
 	if !c.shared {
 		s.changed = append(s.changed, c.info())
@@ -283,7 +288,7 @@ func (c *counter) giveBack(s *State, windowID int64, n uint64) {
 	c.payDebt()
 }
 
-// setLimit changes an open window's limit and keeps its usage. Before version Fourth, it has no effect on an
+// setLimit changes an open window's limit and keeps its usage. Before feature level 6, it has no effect on an
 // exhausted window.
 func (c *counter) setLimit(s *State, limitValue uint64) {
 	w := &c.window
@@ -305,8 +310,8 @@ func (c *counter) drainExcess(s *State) {
 }
 
 // raise sets the window's limit and adjustment. If that increases the capacity of a window that has already
-// rejected requests, the window continues under a new ID with the same end and usage, so nodes that know the
-// old ID as exhausted remain correct (guarantee 3). Open leases under the old ID count as lost.
+// rejected requests, the window continues under a new ID with the same end and usage. That way, nodes that
+// consider the old ID exhausted are still correct (guarantee 3). Open leases under the old ID count as lost.
 func (c *counter) raise(s *State, limitValue uint64, adjust int64) {
 	w := &c.window
 	before := w.max()

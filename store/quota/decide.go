@@ -356,7 +356,7 @@ func (s *State) charge(ch Charge) {
 	}
 }
 
-// decideFirst implements decide for version First. It charges every counter and admits as many requests as the
+// decideFirst implements decide for feature level 1. It charges every counter and admits as many requests as the
 // tightest one allows, but decides only those whose outcome is certain on all counters. If one counter is
 // exhausted, all requests are decided and the other counters are charged without waiting. A counter that no
 // longer exists allows everything.
@@ -433,7 +433,7 @@ func (c *counter) takeFirst(s *State, n uint64) uint64 {
 	return pool
 }
 
-// chargeFirst implements chargeRejected for version First.
+// chargeFirst implements chargeRejected for feature level 1.
 func (c *counter) chargeFirst(s *State, n uint64) {
 	w := &c.window
 	if w.phase == Exhausted || !w.awaitsHolders(s) {

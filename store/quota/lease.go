@@ -10,13 +10,13 @@ const (
 	WaitMillis  = 60
 )
 
-// LeaseMillis returns the duration of a lease on a window that has been open for elapsed ms and has pool of its
-// most units left. It is a twentieth of the time that the pool will last at the current rate, within the bounds
-// of p.
+// LeaseMillis returns the duration of a lease on a window. The arguments give the window's age in ms (elapsed),
+// its remaining units (pool) and its limit (most). The lease lasts a twentieth of the time that the pool will
+// last at the current rate, within the bounds set by p.
 //
-// Leases must be short when the limit is close, because requests have to wait for a lost holder's lease to
-// expire. Far from the limit they should be long, because short leases on many counters would expire unused or
-// need constant renewal.
+// Leases must be short when the limit is nearly reached, because requests have to wait for a lost holder's
+// lease to expire. Far from the limit they should be long, because short leases on many counters would expire
+// unused or need constant renewal.
 func (c *Limit) LeaseMillis(p Params, elapsed int64, pool, most uint64) int64 {
 	tenth := max(MinLeaseMillis, c.Seconds()*1000/10)
 	shortest := max(MinLeaseMillis, min(int64(p.LeaseMillis), tenth))
@@ -71,8 +71,9 @@ func (w *window) findLease(h holder) (int, bool) {
 	return slices.BinarySearchFunc(w.leases, h, func(l lease, h holder) int { return l.holder.compare(h) })
 }
 
-// orphan detaches a removed node's leases from its name, although they are still awaited. A node that later
-// joins under the same name may reuse incarnation numbers, and must not be mistaken for their holder.
+// orphan detaches a removed node's leases from its name. The state machine still waits for those leases. A node
+// that later joins under the same name may reuse incarnation numbers, and must not be mistaken for their
+// holder.
 func (w *window) orphan(node string) {
 	for i := range w.leases {
 		if l := &w.leases[i]; l.holder.node == node {
@@ -106,8 +107,8 @@ func (c *counter) respondToReport(s *State, h holder, r Report) Grant {
 	return g
 }
 
-// writeOffForgotten closes the lease of a holder that asks for units as if it had none. It has forgotten the
-// lease and may have spent it, so the units count as used and lost.
+// writeOffForgotten closes a lease if its holder asks for units as though it had none. Such a holder has
+// forgotten the lease and may have spent it, so the units count as used and lost.
 func (c *counter) writeOffForgotten(h holder, r Report) {
 	w := &c.window
 	if l := w.leaseOf(h); l != nil && r.Want > 0 && !c.hasWindowID(r.Window) {
@@ -219,10 +220,10 @@ type terms struct {
 	began  int64 // cluster time of the term's first command, in ms
 }
 
-// BeginTerm declares the Raft term of the commands that follow. In a new term, every open lease is awaited as
-// if it had just been granted, because the old leader's clock may have been wrong and its deadlines mean
-// nothing on the new leader's. BeginTerm takes constant time, since requests are already waiting for the new
-// leader.
+// BeginTerm declares the Raft term of the commands that follow. In a new term, the state machine waits for
+// every open lease as if it had just been granted. This is because the old leader's clock may have been wrong,
+// so its deadlines mean nothing on the new leader's clock. Requests are already waiting for the new leader at
+// this point, so BeginTerm runs in constant time.
 func (s *State) BeginTerm(term uint64) {
 	if term > s.terms.latest {
 		s.terms = terms{term, s.now}
@@ -233,8 +234,8 @@ func (s *State) BeginTerm(term uint64) {
 // lease: only the leader leases its units, and spends them on behalf of all nodes. To the state machine, it is
 // an ordinary lease.
 
-// commonWhole is the longest window, in ms, that the leader leases in full. If the leader is lost, so are the
-// units until the window ends.
+// commonWhole is the longest window, in ms, that the leader leases in full. If the leader is lost, those units
+// are unavailable until the window ends.
 const commonWhole = 2000
 
 // isCommon reports whether only the leader may lease the counter.

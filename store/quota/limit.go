@@ -22,11 +22,11 @@ type Limit struct {
 	// Shadow makes the limit count requests without ever rejecting one.
 	Shadow bool
 	// Fixed aligns windows to multiples of ResetSeconds since the Unix epoch. A rejected request then uses up
-	// the rest of its window whatever its cost, unless it was only reserving units. A Fixed limit is always the
-	// only limit on a request.
+	// the window's remaining units, whatever its cost, unless it was only reserving units. A Fixed limit is
+	// always the only limit on a request.
 	Fixed bool
 	// InFlight makes this a concurrency limit: Max is the number of simultaneous requests, and there is no
-	// window. Package slots counts these. It needs feature level 6.
+	// window. Package slots enforces such limits. InFlight needs feature level 6.
 	InFlight bool
 	// Wait is how long a request may wait for a slot, in ms. It applies only with InFlight.
 	Wait uint32
@@ -51,8 +51,8 @@ type Limit struct {
 	Plans []Plan
 	// PlanClaim is the JWT claim that names the caller's plan. If it is empty, the consumer's plan applies.
 	PlanClaim string
-	// MaxCallers is how many callers get their own counter, from 1 to MaxMaxCallers, or 0 without By. Any
-	// further callers share an overflow counter.
+	// MaxCallers is how many callers get their own counter, from 1 to MaxMaxCallers. It is 0 if By is empty.
+	// Any further callers share an overflow counter.
 	MaxCallers uint32
 	// Alerts lists up to MaxAlerts percentages of the limit, from 1 to 100 in ascending order. A window emits
 	// an Event when it reaches one.
@@ -72,7 +72,8 @@ const (
 	MeterMax = 1 << 60
 )
 
-// RegionShare gives a region Weight divided by the sum of all weights of each window's units.
+// RegionShare is a region's share of each window's units. The region gets the fraction Weight / (sum of all
+// weights).
 type RegionShare struct {
 	Name   string // 1 to 64 bytes
 	Weight uint32 // 1 to MaxWeight
@@ -120,17 +121,17 @@ func (c *Limit) Most() uint64 {
 	return most
 }
 
-// A limit gets a common lease if it has fewer units than commonLeases minimum leases, which makes ordinary
-// leases too small, and allows at least commonRate units per second. At lower rates, the lease would mostly go
-// unused.
+// A limit gets a common lease if it is both small and fast. Small means that it has fewer units than
+// commonLeases times the minimum lease, so ordinary leases would be too small. Fast means that it allows at
+// least commonRate units per second; at lower rates, the lease would mostly go unused.
 const (
 	commonLeases = 24
 	commonRate   = 5
 )
 
 // IsCommon reports whether the leader leases the limit's units on behalf of all nodes. Fixed limits are
-// excluded because their clients return units, which only the log can accept, and recorded limits because each
-// node must account for its own units.
+// excluded because their clients return units, which only the log can accept. Limits that produce usage records
+// are excluded too, since each node must account for its own units.
 func (c *Limit) IsCommon(p Params) bool {
 	return !c.Fixed && !c.IsRecorded() && len(c.Regions) == 0 && c.Most() < commonLeases*uint64(p.MinLease) && c.Least() >= commonRate*uint64(c.Seconds())
 }
@@ -140,8 +141,8 @@ func (c *Limit) Seconds() int64 {
 	return int64(max(c.ResetSeconds, c.Period.Unit.Seconds()))
 }
 
-// IsPlain reports whether version First can express the limit: it counts all requests before authentication, in
-// windows of ResetSeconds, with no other option.
+// IsPlain reports whether the limit is supported at feature level 1. Such a limit counts all requests before
+// authentication, in windows of ResetSeconds, and has no other option.
 func (c *Limit) IsPlain() bool {
 	return c.Period == Period{} && c.By == ByAll && !c.Shadow && !c.Fixed && !c.InFlight && !c.Meter && len(c.Regions) == 0 && !c.RejectAtEnd && !c.AfterAuth && len(c.Plans) == 0 && c.PlanClaim == "" && c.MaxCallers == 0 && len(c.Alerts) == 0
 }
@@ -201,8 +202,8 @@ func (u Unit) Seconds() uint32 {
 	return [...]uint32{0, 60, 3600, 86_400, 7 * 86_400, 30 * 86_400}[u]
 }
 
-// By says what identifies a caller: "ip", "consumer", "header:NAME" or "label:NAME" with NAME in lower case, or
-// "claim:NAME" for a claim in the verified JWT.
+// By says what identifies a caller. It is "ip", "consumer", "header:NAME", "label:NAME", or "claim:NAME" for a
+// claim in the verified JWT. Header and label names are in lower case.
 type By string
 
 const (

@@ -19,7 +19,7 @@ import (
 type Verdict struct {
 	// Admitted is set if no limit was exceeded.
 	Admitted bool
-	// RetryAfter is the time until the last exceeded window ends, or zero if the request was admitted. It is
+	// RetryAfter is the time until all exceeded windows have ended, or zero if the request was admitted. It is
 	// one second if units reserved by other requests may come back sooner.
 	RetryAfter time.Duration
 	// ByCaller is set if a per-caller limit rejected the request.
@@ -35,7 +35,7 @@ type Verdict struct {
 // Reservation holds a request's units until its final cost is known. Its owner must call exactly one of the
 // methods, once. Neither blocks.
 type Reservation interface {
-	// Settle sets the final cost. Any surplus returns to the window unless that is exhausted, and any shortfall
+	// Settle sets the final cost. Surplus units return to the window unless it is exhausted, and any shortfall
 	// is charged.
 	Settle(units uint64)
 	// Refund reports that a later limit rejected the request, which then no longer counts against per-caller
@@ -77,9 +77,9 @@ type Params struct {
 	MinLease uint32
 }
 
-// Bounds and defaults for Params. Close to the limit, requests must wait for a lost node's lease to expire, and
-// also for an election if that node was the leader. With the defaults, the two together usually take less than
-// a second.
+// Bounds and defaults for Params. When a limit is nearly reached, requests must wait for a lost node's lease to
+// expire, and also for an election if that node was the leader. With the defaults, the two together usually
+// take less than a second.
 const (
 	DefaultLeaseMillis, MinLeaseMillis, MaxLeaseMillis = 200, 10, 60_000
 	DefaultLongLeaseMillis                             = 2000
@@ -100,7 +100,8 @@ type Digest [16]byte
 // Seed salts a rule's digests, so that they cannot be matched with another rule's.
 type Seed [16]byte
 
-// DigestOf returns the digest of a caller's identifying value. Up to 39 bytes take a single SHA-256 block.
+// DigestOf returns the digest of a caller's identifying value. A value of up to 39 bytes needs only one SHA-256
+// block.
 func DigestOf(seed Seed, value []byte) Digest {
 	var few [128]byte
 	sum := sha256.Sum256(append(append(few[:0], seed[:]...), value...))
@@ -146,8 +147,8 @@ type Reading struct {
 	Reserved uint64
 	// Pool counts the units that are neither used nor leased.
 	Pool uint64
-	// WindowMax is the current window's limit, including adjustments. For a limit that regions share, Here is
-	// this region's current part, and Moves lists its net transfers to the others.
+	// WindowMax is the current window's limit, including adjustments. If regions share the limit, the Here
+	// field is this region's current part of it, and Moves lists this region's net transfers to the others.
 	WindowMax uint64
 	Here      uint64
 	Moves     []RegionMove
@@ -175,8 +176,8 @@ var ErrAwaitsRegions = errors.New("this region has no units left and is waiting 
 
 // Request describes a client request to the limits that decide it.
 type Request struct {
-	// Domain is the API's name, or empty if only the product's limits apply. Endpoint is the ID of the endpoint
-	// if that has limits too.
+	// Domain is the API's name, or empty if only the product's limits apply. Endpoint is the endpoint's ID, and
+	// is set if the endpoint has limits too.
 	Domain, Endpoint string
 	// Product is the name of the consumer's product, if any. The API's and the product's limits are decided
 	// together.
@@ -187,12 +188,13 @@ type Request struct {
 	Units uint32
 	// Reserve keeps an admitted request's units reserved until they are settled.
 	Reserve bool
-	// Receipt, if not nil, receives the recorded windows that count the request once it is admitted.
+	// Receipt may be nil. Otherwise, if the request is admitted, Receipt is filled with the recorded windows in
+	// which it was counted.
 	Receipt *Receipt
 	// Caller identifies the caller to per-caller limits. It is not used after the decision returns.
 	Caller Caller
-	// ProductCaller does the same for the product's limits, where the consumer has a different name and a plan.
-	// It is nil without a Product.
+	// ProductCaller identifies the caller to the product's limits, under which the consumer has a different
+	// name and a plan. It is nil without a Product.
 	ProductCaller Caller
 }
 
@@ -250,9 +252,9 @@ type Standing struct {
 	Known bool
 }
 
-// Receipt lists the recorded windows in which an admitted request was counted, so that its units can be
-// removed from the usage records if the gateway rejects the request later. Unlike a Reservation, it takes
-// no lock and needs no further action when the request is served. The zero Receipt is empty.
+// Receipt lists the recorded windows in which an admitted request was counted. If the gateway rejects the
+// request later, the receipt is used to remove its units from the usage records. Unlike a Reservation, a
+// Receipt takes no lock and needs no further action when the request is served. The zero Receipt is empty.
 type Receipt struct {
 	// Issuer is the ledger that added the items.
 	Issuer Voider

@@ -15,7 +15,8 @@ type RegionEntry struct {
 	// Self is this region's name, and Linked lists the regions that it has links to.
 	Self   string
 	Linked []string
-	// Remove names a lost region that is no longer awaited. If it comes back, it starts from scratch.
+	// Remove names a lost region that this one should stop waiting for. If the lost region comes back, it
+	// starts from scratch.
 	Remove string
 	// Heard is a statement from another region.
 	Heard *Statement
@@ -23,19 +24,21 @@ type RegionEntry struct {
 	Ask      *TransferRequest
 	Response *TransferResponse
 	// Recall lists the counters whose leases are recalled (see State.Held). In a reply to another region, it
-	// lists the counters that may still have units here (see State.Unsettled); older releases ignore it there.
+	// instead lists the counters that may still have units in this region (see State.Unsettled). Older releases
+	// ignore it in replies.
 	Recall []Target
 	// Settled lists the counters whose transfer requests are complete.
 	Settled []Settled
-	// Stock and Reachable need version Fifth. They appear only in the log, never in messages between regions.
+	// Stock and Reachable need feature level 7. They appear only in the log, never in messages between regions.
 	Stock     *Stock
 	Reachable *Reachability
 }
 
-// NeedsFifth reports whether the entry has parts that earlier versions cannot read.
+// NeedsFifth reports whether the entry has parts that need feature level 7.
 func (e *RegionEntry) NeedsFifth() bool { return e.Stock != nil || e.Reachable != nil }
 
-// ChangesOutlook reports whether the entry may let a request proceed that failed for an unreachable region.
+// ChangesOutlook reports whether, after this entry, requests that were failing because of an unreachable region
+// might succeed.
 func (e *RegionEntry) ChangesOutlook() bool {
 	return e.Reachable != nil || e.Remove != "" || len(e.Linked) > 0
 }
@@ -47,7 +50,8 @@ type Settled struct {
 	Asked int64
 }
 
-// TransferRequest asks another region for units. Repeating a request's number yields the same response.
+// TransferRequest asks another region for units. A request that is sent again with the same Number gets the
+// same response.
 type TransferRequest struct {
 	From string
 	// Epoch increases whenever the sender loses state. Number counts its requests to this region, starting at
@@ -56,7 +60,7 @@ type TransferRequest struct {
 	Wants         []Want
 }
 
-// Sum returns a checksum of the request's wants.
+// Sum returns a checksum of a.Wants.
 func (a *TransferRequest) Sum() uint64 {
 	sum := sha256.Sum256(a.appendWants(nil))
 	return binary.LittleEndian.Uint64(sum[:])
@@ -103,8 +107,8 @@ type regions struct {
 	lostAt int64
 	said   uint64 // the number of the latest statement
 	peers  map[string]*remoteRegion
-	// rules holds the sorted IDs of all shared limits. leaving holds the subset that is no longer deployed but
-	// is kept until its windows end. Both are derived from the rules.
+	// rules holds the sorted IDs of all shared limits, and leaving holds those that are no longer deployed but
+	// are kept until their windows end. Both lists are derived from the state's rules.
 	rules, leaving []uint64
 	// needs collects the results for TakeWants. It is not replicated state.
 	needs []Want
@@ -115,12 +119,12 @@ type remoteRegion struct {
 	// removed is the epoch in which the region was removed. Messages from that epoch or earlier are ignored.
 	removed uint64
 	heard   Statement // the latest statement, or zero
-	// past lists the limits that the region had in earlier epochs. unknown is when it last lost state before
-	// the first contact, or 0.
+	// past lists the limits that the region had in earlier epochs. The unknown field is the time when the
+	// region last lost state before its first contact with this one, or 0.
 	past    []past
 	unknown int64
-	// epoch and response belong to the latest transfer request from the region. accepted is the number of the
-	// latest response received from it.
+	// epoch and response belong to the region's latest transfer request. The accepted field is the number of
+	// the latest response received from the region.
 	epoch    uint64
 	response TransferResponse
 	accepted uint64
@@ -131,8 +135,8 @@ type remoteRegion struct {
 // isRemoved reports whether the region was removed and has not come back.
 func (p *remoteRegion) isRemoved() bool { return p.heard.Epoch == 0 && p.removed != 0 }
 
-// hasReceived reports whether the responses up to number taken include the latest one. A response of an
-// earlier epoch is lost, so the region will never receive it.
+// hasReceived reports whether the region has our latest response, given that it has received all responses up
+// to the number in taken. A response from an earlier epoch is lost, so the region will never receive it.
 func (p *remoteRegion) hasReceived(taken uint64) bool {
 	return p.heard.Epoch != p.epoch || taken >= p.response.Number
 }
@@ -201,8 +205,8 @@ func (s *State) name(self string) {
 }
 
 // LoseUnits declares that the state was rolled back, so the region no longer knows which units it has given
-// away. Until the current windows end, it has only what other regions transfer to it. at is the current time,
-// in ms.
+// away. Until the current windows end, it has only what other regions transfer to it. The argument is the
+// current time, in ms.
 func (s *State) LoseUnits(at int64) {
 	if s.regions.self != "" || len(s.regions.rules) > 0 { // a backup can be restored before the region is named
 		s.loseUnits(at)
@@ -322,7 +326,8 @@ type RegionReading struct {
 type SharedReading struct {
 	Domain string
 	Limit
-	// Share and Next are this region's initial part of Max in the current and the next window.
+	// Share is the part of Max that this region starts the current window with. Next is the same for the next
+	// window.
 	Share, Next uint64
 	// WaitsFor lists the regions that have not confirmed the deployed limit and shares.
 	WaitsFor []string

@@ -13,10 +13,10 @@ import (
 
 // sharing is a region's state for a shared limit, in addition to the deployed Limit.
 //
-// Each region hears of the others' deploys late, yet together they must never exceed what a single deploy
-// allows. A region therefore keeps its share until it knows that all others want the same new terms. It then
-// stays within both the old and the new terms (cap), and switches to the new ones alone once it knows that all
-// others stay within them too.
+// A region learns of the others' deploys with a delay, yet together the regions must never exceed what a single
+// deploy allows. A region therefore keeps its share until it knows that all others want the same new terms. It
+// then stays within both the old and the new terms (see sharing.cap). Once it knows that all others stay within
+// the new terms too, it drops the old ones.
 type sharing struct {
 	// self is this region's name. It is not encoded with the rule.
 	self string
@@ -25,21 +25,21 @@ type sharing struct {
 	gone bool
 	// number identifies the first statement that announced the deployed terms.
 	number uint64
-	// The region's share is the minimum over a list of terms, or nothing if the list is empty. now applies to
-	// windows that end by until, and later applies to the rest.
+	// The region's share is the smallest that any of the terms in a list allows, or zero if the list is empty.
+	// Windows that end no later than the time in until use the now list, and all others use the later list.
 	now, later []Terms
 	until      int64
-	// lost is set if the region has no share before until because it has lost state.
+	// lost is set if the region has lost state, and so has no share before the time in until.
 	lost bool
 	// unsure is set until the current window's end is known. If the region lost state during that window, it
 	// gets no share of it.
 	unsure bool
 }
 
-// maxTerms is the longest list of terms. A region that would need more has no share.
+// maxTerms is the maximum length of a list of terms. A region that would need a longer list gets no share.
 const maxTerms = 4
 
-// in returns the terms for the window that ends at end.
+// in returns the terms for the window with the given end time.
 func (sh *sharing) in(end int64) []Terms {
 	if end <= sh.until {
 		return sh.now
@@ -89,7 +89,8 @@ func (sh *sharing) lose(r *rule, now int64) {
 // window that starts this soon after a loss is assumed to have started before it.
 const clockMargin = int64(time.Minute / time.Millisecond)
 
-// learnEnd is called when the current window's end becomes known. before is the previous window's end, or 0.
+// learnEnd is called when the current window's end becomes known. The before argument is the previous window's
+// end, or 0.
 func (s *State) learnEnd(r *rule, before int64) {
 	if !r.sharing.unsure {
 		return
@@ -103,15 +104,15 @@ func (s *State) learnEnd(r *rule, before int64) {
 	r.sharing.unsure = false
 }
 
-// mayHaveBegun reports whether the window that ends at r.ends could have started by the given time. before is
-// the previous window's end, or 0 if that is unknown.
+// mayHaveBegun reports whether the window that ends at r.ends could have started by the given time. The before
+// argument is the previous window's end, or 0 if that is unknown.
 func (r *rule) mayHaveBegun(before, by int64) bool {
 	longest := r.limit.Seconds() * 1000 * 32 / 30 // a month has up to 31 days, and a day up to 25 hours
 	begun := max(before, r.ends-longest)
 	return begun <= by+min(clockMargin, (r.ends-begun)/8)
 }
 
-// keepNow shields the windows up to end from changes to later.
+// keepNow ensures that changes to sh.later do not affect windows that end by the given time.
 func (sh *sharing) keepNow(end int64) {
 	if sh.until < end {
 		sh.now, sh.until, sh.lost = sh.later, end, false
@@ -146,7 +147,7 @@ type Statement struct {
 
 // Stated is the part of a Statement about one limit.
 type Stated struct {
-	// Limit has neither a Caller nor a Window.
+	// Limit identifies the limit. Its Caller and Window fields are not set.
 	Limit Target
 	// Terms is the digest of the deployed terms, or zero if the limit is no longer deployed.
 	Terms Digest
@@ -281,8 +282,8 @@ const (
 	keeps
 )
 
-// stance returns a region's position on the deployed terms, and the end of the last window to which that does
-// not yet apply.
+// stance returns a region's position on the deployed terms. It also returns a window end: the position applies
+// only to windows that end after that time.
 func (s *State) stance(r *rule, region string) (does stance, until int64) {
 	p := s.regions.peers[region]
 	switch {
@@ -323,7 +324,7 @@ func (p *remoteRegion) said(r *rule) *Stated {
 }
 
 // partners returns the sorted names of the other regions that might have a share of the limit. It includes
-// every known region, because after a loss of state it is unknown which ones had a share.
+// every known region, because a region that has lost state cannot tell which ones had a share.
 func (s *State) partners(r *rule) []string {
 	names := map[string]bool{}
 	for name := range s.regions.peers {
@@ -389,8 +390,8 @@ func (t Terms) share(region string, limitValue uint64) uint64 {
 	return own
 }
 
-// limitValue returns the limit under these terms for a caller who has limitValue under the deployed limit,
-// which may have changed since. If several plans match, the lowest result applies.
+// limitValue converts a caller's limit under the deployed Limit, which may have changed since t applied, into
+// that caller's limit under t. If several plans match, the lowest result applies.
 func (t Terms) limitValue(limit *Limit, limitValue uint64) uint64 {
 	if t.equal(limit.terms()) {
 		return limitValue
@@ -426,7 +427,8 @@ func (t Terms) append(b []byte) []byte {
 // However, it announces every limit before it gets a share, so the other regions can remember which limits it
 // had in earlier epochs. Any limit that is not among those is new to every region.
 
-// past is a limit that a region had in an epoch that ended no later than at, in cluster time.
+// past is a limit that a region had in an earlier epoch. The at field is the latest cluster time at which that
+// epoch can have ended.
 type past struct {
 	limit Target
 	at    int64
@@ -435,7 +437,7 @@ type past struct {
 // longestPast is how long past limits are remembered, in ms. It is longer than any window.
 const longestPast = int64(400 * 24 * 3_600_000)
 
-// endEpoch adds the limits in the region's latest statement to its past. It replaces the list rather than
+// endEpoch adds the limits in the region's latest statement to p.past. It replaces the list rather than
 // modifying it.
 func (p *remoteRegion) endEpoch(now int64) {
 	list := slices.DeleteFunc(slices.Clone(p.past), func(one past) bool { return one.at < now-longestPast })
@@ -450,9 +452,9 @@ func (p *remoteRegion) endEpoch(now int64) {
 	p.past = list
 }
 
-// usedBefore returns 0 if the region cannot have used any of the current window in an earlier epoch. Otherwise
-// it returns the window's end, or a later time if a fast clock could have let the region use the next window
-// too.
+// usedBefore returns 0 if the region cannot have used any of the current window's units in an earlier epoch.
+// Otherwise it returns the window's end, or a later time if a fast clock could have let the region use the next
+// window too.
 func (s *State) usedBefore(p *remoteRegion, r *rule) int64 {
 	by := p.unknown
 	for i := range p.past {

@@ -9,7 +9,7 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// Region entries and state are encoded as follows from version Fourth on. See codec.go for u and s, and
+// Region entries and state are encoded as follows from feature level 6 on. See codec.go for u and s, and
 // Target.Append for target.
 //
 //	entry      self:s linked:u { name:s } remove:s parts:u(1 heard, 2 ask, 4 answer, 8 stock, 16 reachable)

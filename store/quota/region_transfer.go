@@ -11,8 +11,8 @@ import (
 // transit, or lost until the window ends.
 
 const (
-	// askWithin is how long a transfer request counts as in flight, in ms. From version Fifth on, requests
-	// without units wait for it however long it takes.
+	// askWithin is how long a transfer request counts as in flight, in ms. From feature level 7 on, client
+	// requests that lack units wait for the transfer however long it takes.
 	askWithin = 1000
 	// askInterval is the minimum time between early transfer requests for a counter, in ms.
 	askInterval = 1000
@@ -50,7 +50,8 @@ func (w *window) addMove(region string, units int64) {
 // isShared reports whether the counter's units can move between regions.
 func (c *counter) isShared() bool { return c.rule.sharing != nil && !c.shared }
 
-// watchUnits requests units early, when a quarter remains of what the window had after the latest response.
+// watchUnits requests more units before the window runs out. It does so when the free units fall to a quarter
+// of their number after the latest transfer response.
 func (s *State) watchUnits(c *counter) {
 	w := &c.window
 	if !c.isShared() || !c.running(s.now) || w.phase == Exhausted {
@@ -92,8 +93,8 @@ func (s *State) ask(c *counter, last bool) {
 // isAsking reports whether a transfer request is in flight.
 func (w *window) isAsking(now int64) bool { return w.open && now < w.asked+askWithin }
 
-// mayAsk reports whether requests without units wait for other regions before version Fifth, which waits for
-// askWithin at most and then rejects.
+// mayAsk reports whether requests that lack units should wait for other regions. It applies before feature
+// level 7, when such requests wait for at most askWithin and are then rejected.
 func (s *State) mayAsk(c *counter) bool {
 	w := &c.window
 	return !c.rule.limit.RejectAtEnd && (!w.last || w.isAsking(s.now) || !w.open && s.now >= w.asked+askInterval) &&
@@ -119,7 +120,8 @@ func (s *State) settleWait(one Settled) {
 	})
 }
 
-// withShared calls do with the counter that t refers to, provided that its window is open and ends at t.Window.
+// withShared calls the function do on the counter that t refers to, provided that the counter's window is open
+// and ends at t.Window.
 func (s *State) withShared(t Target, do func(*counter)) {
 	r := s.findShared(t.Domain, t.Name)
 	if r == nil || (r.total == nil) == (t.Caller == Digest{}) {
@@ -268,9 +270,9 @@ func (c *counter) refill(s *State) {
 // earlyWithin is the longest that a response waits for a window to begin, in ms.
 const earlyWithin = 200
 
-// Held inspects a transfer request before it is served, at time now in ms. It returns the counters whose leases
-// should be recalled first (see RegionEntry.Recall). coming is set if a recall is already in progress or a
-// window is about to begin.
+// Held inspects a transfer request before it is served; now is the current time in ms. It returns the counters
+// whose leases should be recalled first (see RegionEntry.Recall). The coming result is true if a recall is
+// already in progress or a window is about to begin.
 func (s *State) Held(wants []Want, now int64) (held []Target, coming bool) {
 	for i := range wants {
 		want := &wants[i]
@@ -299,7 +301,8 @@ func (s *State) Held(wants []Want, now int64) (held []Target, coming bool) {
 	return held, coming
 }
 
-// gives reports whether a recall is worthwhile, because more units are leased than are in the pool.
+// gives reports whether a recall is worthwhile, which is the case if more units are leased than are in the
+// pool.
 func (w *window) gives() bool { return w.leased() > w.pool() }
 
 // recall drains a counter on behalf of another region.
@@ -311,10 +314,10 @@ func (s *State) recall(t Target) {
 	})
 }
 
-// A region that runs out of units may reject requests only once it knows that the whole quota is used up: a
-// rejection lasts until the window ends, so it must never rest on silence. From version Fifth on, the log
-// therefore records which regions have reported that they have nothing left, and which are unreachable. Until
-// every region that could hold units has reported, requests stay undecided.
+// A region that runs out of units may reject requests only once it knows that the whole quota is used up. A
+// rejection lasts until the window ends, so it must never be based on another region's silence. From feature
+// level 7 on, the log therefore records which regions have reported having nothing left, and which are
+// unreachable. Until every region that could hold units has reported, requests stay undecided.
 
 // askAgainAfter is the interval, in ms, between transfer requests to a region that is reachable but can
 // neither give units nor report that it has none.
@@ -334,13 +337,14 @@ const (
 	failUnreachable
 )
 
-// Stock is what a region has said about the counters of a transfer request for which it gave no units.
+// Stock is a region's report on those counters in a transfer request for which it gave no units.
 type Stock struct {
 	From string
-	// Taken is Statement.Taken of the same reply. It shows which of this region's transfers the report covers.
+	// Taken is copied from Statement.Taken in the same reply. It shows which of this region's transfers the
+	// report covers.
 	Taken uint64
-	// Empty lists the counters of which the region has nothing left, and Unsettled those for which it cannot
-	// say so yet.
+	// Empty lists the counters for which the region has no units left. Unsettled lists those for which it
+	// cannot be sure of that yet.
 	Empty, Unsettled []Target
 }
 
@@ -369,7 +373,7 @@ func (s *State) setReachable(names []string) {
 
 // shortage returns what happens to requests that the counter has too few units for. It changes nothing.
 func (s *State) shortage(c *counter) shortage {
-	// The counter of callers beyond MaxCallers gets no transfers, but it does depend on the agreement.
+	// The overflow counter gets no transfers, but it still depends on the regions agreeing on their shares.
 	if !c.isShared() && (s.version < Fifth || c.rule.sharing == nil || !c.rule.awaitsShare(c.window.ends)) {
 		return rejectShort
 	}
@@ -426,15 +430,15 @@ func (s *State) requestUnits(c *counter) shortage {
 	return outcome
 }
 
-// awaitsShare reports whether this region's share of the window with that end still depends on an
-// agreement. A region that has lost state awaits nothing: it has no share until the window ends.
+// awaitsShare reports whether this region's share of the window with the given end still depends on an
+// agreement. It is false for a region that has lost state, which has no share until the window ends.
 func (r *rule) awaitsShare(end int64) bool {
 	sh := r.sharing
 	return !sh.gone && end > sh.until && len(sh.later) == 0
 }
 
-// sources returns the other regions on which the counter's window depends: those that may hold its units
-// or, before the shares are agreed, all that must agree.
+// sources returns the other regions on which the counter's window depends. These are the regions that may hold
+// its units or, if the shares are not agreed yet, all the regions that must agree.
 func (s *State) sources(c *counter) (names []string) {
 	r, w := c.rule, &c.window
 	if r.awaitsShare(w.ends) {
@@ -455,8 +459,9 @@ func (s *State) sources(c *counter) (names []string) {
 	return slices.DeleteFunc(names, func(name string) bool { return name == s.regions.self })
 }
 
-// noteStock records a region's report. The region does not count as empty if it reported before it received
-// units that this region gave, or if it lacks the limit, which releases before feature level 7 do not report.
+// noteStock records a region's report. The region does not count as empty if it sent the report before
+// receiving units that this region gave it. Nor does it count as empty if it lacks the limit, a case that
+// releases before feature level 7 do not report.
 func (s *State) noteStock(st *Stock) {
 	p := s.peer(st.From)
 	inTransit := p.inTransit(st.Taken)
@@ -489,8 +494,8 @@ func (s *State) Unconfirmed(to string) *TransferResponse {
 	return nil
 }
 
-// inTransit returns the counters whose units are on their way to the region, if it has received the responses
-// up to number taken.
+// inTransit returns the counters whose units are on their way to the region, given that it has received all
+// responses up to the number in taken.
 func (p *remoteRegion) inTransit(taken uint64) map[Target]bool {
 	if p.hasReceived(taken) {
 		return nil
@@ -502,8 +507,8 @@ func (p *remoteRegion) inTransit(taken uint64) map[Target]bool {
 	return set
 }
 
-// Unsettled returns the counters of another region's transfer request for which this region cannot say that
-// it has nothing left. The leader calls it after the request was applied.
+// Unsettled returns the counters in another region's transfer request for which this region may still have
+// units. The leader calls it after the request was applied.
 func (s *State) Unsettled(wants []Want) (list []Target) {
 	var inTransit []map[Target]bool
 	for _, p := range s.regions.peers { // the order does not matter
@@ -519,7 +524,7 @@ func (s *State) Unsettled(wants []Want) (list []Target) {
 	return list
 }
 
-// mayHaveUnits reports whether this region has units of the wanted window, or may yet get some without a
+// mayHaveUnits reports whether this region has units in the requested window, or may still get some without a
 // transfer.
 func (s *State) mayHaveUnits(want *Want) bool {
 	r := s.shared(want.Domain, want.Name)

@@ -19,13 +19,13 @@ type rule struct {
 	seed  Seed
 	// ends is the end of the current calendar window in cluster time, or 0 while it is unknown.
 	ends int64
-	// Windows whose ID is greater than since are recorded. retired is set if the limit has been removed but its
-	// last windows still have to be recorded.
+	// Only windows with an ID greater than the since field produce usage records. The retired field is set if
+	// the limit has been removed but its last windows still have to be recorded.
 	since   int64
 	retired bool
 	// sharing is set if regions share the limit.
 	sharing *sharing
-	// Exactly one of total, the limit-wide counter, and callers is set.
+	// Exactly one of these is set: total for a limit-wide counter, or callers for per-caller counters.
 	total   *counter
 	callers *callers
 }
@@ -235,7 +235,7 @@ func (s *State) rule(id uint64) *rule {
 	return r
 }
 
-// ownRule replaces a rule that a snapshot shares with a copy, and returns the copy.
+// ownRule copies a rule that is shared with a snapshot, puts the copy in its place, and returns the copy.
 func (s *State) ownRule(r *rule) *rule {
 	d, _ := s.domains.Get(r.domain)
 	if d.epoch != s.epoch {
@@ -302,8 +302,8 @@ type CalendarEnd struct {
 	End  int64 // cluster time, ms
 }
 
-// CalendarDue lists up to n rules whose calendar window has ended by cluster time at, or has no known end. Each
-// End is the previous window's end, or 0.
+// CalendarDue lists up to n rules whose calendar window has ended by the given cluster time, or has no known
+// end. Each End is the previous window's end, or 0.
 func (s *State) CalendarDue(at int64, n int) (due []CalendarEnd, periods []Period) {
 	s.calendar.Scan(func(e ruleEnd) bool {
 		if e.at > at || len(due) == n {

@@ -7,8 +7,8 @@ import (
 )
 
 // With singleUse, the HMAC plugin accepts each signature only once. The state machine remembers a used
-// signature until the plugin would reject its timestamp, and rejects that timestamp itself from then on. A
-// replay therefore never passes, whatever any clock says.
+// signature until its timestamp is too old for the plugin to accept. From then on, the state machine rejects
+// that timestamp too. A replay therefore never passes, whatever any clock says.
 const (
 	// MaxSignatures is the maximum number of remembered signatures. At that number, all new ones are rejected.
 	MaxSignatures = 4_000_000
@@ -70,8 +70,8 @@ type domainSignatures struct {
 	// skew is the plugin's clockSkew, in ms. on is set while the API checks for replays.
 	skew int64
 	on   bool
-	// forgotten is the latest timestamp of any removed signature. Signatures up to it are rejected, because a
-	// larger skew could otherwise make a removed one valid again.
+	// forgotten is the latest timestamp of any removed signature. Signatures with this timestamp or an earlier
+	// one are rejected, because a larger skew could otherwise make a removed one valid again.
 	forgotten int64
 	used      *btree.BTreeG[signature]
 }
@@ -87,7 +87,8 @@ func newDomainSignatures(epoch uint64) *domainSignatures {
 	}, btree.Options{NoLocks: true})}
 }
 
-// ends returns when the oldest signature can be removed or, if there is none, when the API's entry can.
+// ends returns the time at which the oldest signature can be removed. If there are no signatures, it returns
+// when the API's entry can be removed.
 func (sig *domainSignatures) ends() int64 {
 	if first, ok := sig.used.Min(); ok {
 		return first.at + sig.skew + signatureMargin
@@ -98,7 +99,8 @@ func (sig *domainSignatures) ends() int64 {
 	return sig.forgotten + maxSkew + signatureMargin
 }
 
-// changeSignatures calls change with an API's mutable signatures, creating the entry if necessary.
+// changeSignatures passes an API's mutable signatures to the change function, creating the API's entry if
+// necessary.
 func (s *State) changeSignatures(key string, change func(*domainSignatures)) {
 	sig, _ := s.signatures.domains.Get(key)
 	switch {

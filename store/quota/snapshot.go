@@ -13,7 +13,7 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// The state's encoding is canonical, so equal states have equal bytes. See codec.go for u and s. In version First:
+// The state's encoding is canonical, so equal states have equal bytes. See codec.go for u and s. In feature level 1:
 //
 //	state    now:u entries:u term:u leaseMillis:u longLeaseMillis:u minLease:u members:u lastID:u
 //	         domains:u  { key:s counters:u counter* }
@@ -85,7 +85,8 @@ type chunks struct {
 	err     error
 }
 
-// flush writes the buffer if it holds at least least bytes. It returns false once a write has failed.
+// flush writes the buffer if its length has reached the given minimum. It returns false once a write has
+// failed.
 func (c *chunks) flush(least int) bool {
 	if c.err == nil && len(c.b) >= least {
 		var n int
@@ -234,7 +235,7 @@ func (r reader) rule(s *State) *rule {
 	return one
 }
 
-// From version Third on, the state is encoded as follows. The omitted fields are the same as in version First.
+// From feature level 3 on, the state is encoded as follows. The omitted fields are the same as in feature level 1.
 //
 //	state    now:u … lastID:u serial:u forgets:u [ recorded:u regions ] domains:u { key:s rules:u rule* }
 //	         sessions:u { node:s incarnation:u forgets:u seq:u result }
@@ -245,12 +246,12 @@ func (r reader) rule(s *State) *rule {
 //	         callers:u { 16 bytes kind:u(0 resting|1 busy) … } shared:u(0|1) [ counter ]   with it
 //	resting  serial:u ends:u limit:u used:u refusedFrom:u phase:u alerted:u [ served:u(zigzag) ]
 //	busy     counter
-//	counter  window, and from version Fourth on next:u(0|1) [ window ] tally
+//	counter  window, and from feature level 6 on next:u(0|1) [ window ] tally
 //	window   serial:u was:u start:u ends:u limit:u adjust:u(zigzag) used:u lost:u debt:u refusedFrom:u
 //	         phase:u alerted:u drained:u
 //	         leases:u { node:s incarnation:u forgets:u units:u reserved:u length:u expires:u }
 //
-// Callers are sorted by digest. Version Fourth added recorded, meter, shared, served, next and tally. See
+// Callers are sorted by digest. Feature level 6 added recorded, meter, shared, served, next and tally. See
 // tally.append for tallies and what follows the signatures, and region_codec.go for regions.
 
 func (r *rule) append(c *chunks, t *terms, v Version) {
@@ -293,8 +294,8 @@ func (r *rule) append(c *chunks, t *terms, v Version) {
 	}
 }
 
-// each visits the callers in digest order until visit returns false. It passes a counter for a busy caller and
-// a record otherwise.
+// each calls visit for every caller in digest order, until visit returns false. It passes a counter for a busy
+// caller and a record otherwise.
 func (cs *callers) each(visit func(record, *counter) bool) {
 	rest := cs.busy.Iter()
 	defer rest.Release()
@@ -493,7 +494,7 @@ func (r reader) signatures(s *State) {
 	}
 }
 
-// Served units are encoded as follows from version Fourth on.
+// Served units are encoded as follows from feature level 6 on.
 //
 //	tally    first:u served:u(zigzag) holdings:u { node:s incarnation:u forgets:u units:u reserved:u(zigzag) }
 //	retired  rules:u { domain:s rule }                            rule as in rule.append

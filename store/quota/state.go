@@ -13,12 +13,13 @@ type Version uint8
 const (
 	// First supports only limit-wide counters, and identifies a window by its start time.
 	First Version = 1
-	// Third adds callers, costs, reservations and adjustments, at feature level 3.
+	// Third is the version for feature level 3. It adds callers, costs, reservations and adjustments.
 	Third Version = 3
-	// Fourth adds common leases and reopens an exhausted window when a deploy raises its limit, at feature
-	// level 6. It uses Third's encodings with more flags.
+	// Fourth is the version for feature level 6. It adds common leases, and reopens an exhausted window when a
+	// deploy raises its limit. It uses Third's encodings with more flags.
 	Fourth Version = 4
-	// Fifth rejects a shared quota only once every region has reported it empty, at feature level 7.
+	// Fifth is the version for feature level 7. Under a shared quota, it rejects requests only once every
+	// region has reported having no units left.
 	Fifth Version = 5
 )
 
@@ -37,7 +38,8 @@ type State struct {
 	lastID   uint64
 	windowID int64  // the latest window ID issued
 	forgets  uint64 // the number of members that have left
-	// recorded is the last window ID issued before version Fourth. Windows up to it have no tally.
+	// recorded is the last window ID issued before feature level 6. Windows with this ID or a lower one have no
+	// tally.
 	recorded int64
 
 	regions    regions
@@ -48,9 +50,10 @@ type State struct {
 	// calendar orders the rules with calendar windows by window end, and sweep orders per-caller rules by their
 	// earliest window end. Both are derived from rules.
 	calendar, sweep *btree.BTreeG[ruleEnd]
-	// ended holds the windows that await recording, and looks orders them by their next check. closings orders
-	// rules by the end of their limit-wide or overflow window. Both of those indexes are derived. retired keeps
-	// removed rules until their windows are recorded.
+	// ended holds the windows that are waiting to be recorded. Two indexes are derived from the state: looks
+	// orders those windows by their next check, and closings orders rules by when the window of their
+	// limit-wide counter or overflow counter ends. The retired map keeps removed rules until their windows are
+	// recorded.
 	ended    *btree.BTreeG[*ended]
 	looks    *btree.BTreeG[endedLook]
 	closings *btree.BTreeG[ruleEnd]
@@ -114,14 +117,14 @@ func (s *State) Now() int64 { return s.now }
 func (s *State) Advance(t int64) { s.now = max(s.now, t) }
 
 // Many windows can end at once, so cleanup is incremental. Each log entry with batches removes up to
-// sweptPerEntry ended callers and as many expired signatures, and each new caller removes up to sweptPerCaller
-// more callers.
+// sweptPerEntry callers whose windows have ended, and up to the same number of expired signatures. Adding a new
+// caller removes up to sweptPerCaller more of those callers.
 const (
 	sweptPerEntry  = 256
 	sweptPerCaller = 2
 )
 
-// BeginBatches starts a log entry with batches, whose leases are bounded by p.
+// BeginBatches starts a log entry that contains batches. The leases granted in that entry are bounded by p.
 func (s *State) BeginBatches(p Params) {
 	s.params = p
 	s.entries++
@@ -185,8 +188,8 @@ func (s *State) Rules(key string) []Rule {
 	return list
 }
 
-// Readings returns the state of an API's limits, in the order of Rules. It reads them at cluster time now, or
-// at the latest command's time if that is later.
+// Readings returns the state of an API's limits, in the order of Rules. It reads them at the given cluster
+// time, or at the latest command's time if that is later.
 func (s *State) Readings(key string, now int64) []Reading {
 	d, ok := s.domains.Get(key)
 	if !ok {
@@ -212,15 +215,15 @@ func (r *rule) read(s *State, now int64) Reading {
 	return one
 }
 
-// Replace swaps in the rules and counters of another state, such as a backup, and takes ownership of from.
+// Replace swaps in the rules and counters of another state, such as a backup. It takes ownership of that state.
 //
 // Sessions, terms and cluster time are kept, but no lease survives. Units that were leased in the backup count
 // as used, and current leases become void because every rule and window gets a new ID. The used signatures of
 // both states are merged, so that none becomes valid again.
 //
-// Every unit is recorded once. This state's windows are closed, and if the backup came from this cluster (own),
-// its windows restart with nothing served, because those requests are already recorded. Another cluster's
-// windows keep their tallies.
+// Every unit is recorded once, so this state's windows are closed. The own argument says that the backup came
+// from this cluster. In that case the backup's windows restart with nothing served, because their requests are
+// already recorded. Another cluster's windows keep their tallies.
 func (s *State) Replace(from *State, own bool) {
 	offset := s.lastID
 	s.lastID += from.lastID

@@ -14,8 +14,8 @@ const (
 	// recordedSeconds is the shortest window that is recorded. Shorter ones are rate limits, and would produce
 	// a record per caller every few seconds.
 	recordedSeconds = 3600
-	// recordAfter is the minimum delay between a window's end and its record, in ms. It gives nodes time to
-	// report and pending requests time to be decided.
+	// recordAfter is the minimum delay before an ended window is recorded, in ms. It gives nodes time to report
+	// and pending requests time to be decided.
 	recordAfter = int64(10 * time.Second / time.Millisecond)
 	// recordWithin is how long a window waits for silent holders, in ms.
 	recordWithin = int64(time.Hour / time.Millisecond)
@@ -43,7 +43,8 @@ type Source struct {
 // Record is one caller's usage in a window that has ended.
 type Record struct {
 	Source
-	// Caller is zero for a limit-wide counter and for the overflow counter, which Shared marks.
+	// Caller is zero for a limit-wide counter and for the overflow counter. Shared is set for the overflow
+	// counter.
 	Caller Digest
 	Shared bool
 	// Window is the window's latest ID.
@@ -77,13 +78,13 @@ type tally struct {
 	holdings []holding // sorted by holder
 }
 
-// holding is what a holder still has to account for.
+// holding counts the units that a holder still has to account for.
 type holding struct {
 	holder holder
-	// units are leased and have not been reported as spent or returned.
+	// units counts the leased units that have not been reported as spent or returned.
 	units uint64
-	// reserved units belong to requests that are running or undecided. The number is negative if they were
-	// settled before they were reported.
+	// reserved counts the units of requests that are running or undecided. It is negative if they were settled
+	// before they were reported.
 	reserved int64
 }
 
@@ -95,7 +96,7 @@ type entry struct {
 	reserves int64
 }
 
-// by is an entry and the holder that sent it.
+// by pairs an entry with the holder that sent it.
 type by struct {
 	holder
 	entry
@@ -159,8 +160,8 @@ func (t *tally) take(h holder, units uint64, reserve bool) {
 	}
 }
 
-// has reports whether windowID belongs to this tally's window, whose latest ID is latest. Both IDs must be from
-// the same caller.
+// has reports whether windowID belongs to this tally's window. The latest argument is that window's most recent
+// ID. Both IDs must be from the same caller.
 func (t *tally) has(windowID, latest int64) bool {
 	return t.first != 0 && t.first <= windowID && windowID <= latest
 }
@@ -174,7 +175,7 @@ type ended struct {
 	caller   Digest
 	windowID int64 // its latest ID
 	ends     int64
-	// closed is when the window actually ended, and look is when to check it next.
+	// closed is when the window actually ended. The look field is the time of its next check.
 	closed, look int64
 	tally
 }
@@ -257,7 +258,7 @@ func (s *State) TakeRecords() []Record {
 	return list
 }
 
-// settle applies an entry to the window with that ID, and reports whether that is c's window.
+// settle applies an entry to the window with the given ID, and reports whether that window belongs to c.
 func (s *State) settle(r *rule, c *counter, caller Digest, window int64, of by) bool {
 	if of.entry == (entry{}) || r.since == math.MaxInt64 {
 		return false
@@ -273,8 +274,8 @@ func (s *State) settle(r *rule, c *counter, caller Digest, window int64, of by) 
 	return false
 }
 
-// owns reports whether units under that window ID belong to this overflow counter. Window 0 means the current
-// window, which is the caller's own if that is open.
+// owns reports whether units taken under the given window ID belong to this overflow counter. ID 0 means the
+// current window, which is the caller's own window if the caller has one open.
 func (c *counter) owns(window int64, own *counter, of by, now int64) bool {
 	if window == 0 {
 		return of.entry != (entry{}) && c.running(now) && (own == nil || !own.running(now))
@@ -386,7 +387,8 @@ func (s *State) openTally(c *counter) {
 	}
 }
 
-// indexClosing adds a limit-wide or overflow counter's window to State.closings.
+// indexClosing adds the counter's window to State.closings. It is used for limit-wide counters and overflow
+// counters.
 func (s *State) indexClosing(c *counter) {
 	if c != nil && c.caller == (Digest{}) && c.window.first != 0 {
 		s.closings.Set(ruleEnd{c.window.ends + recordAfter, c.rule.id})
@@ -401,8 +403,9 @@ func (s *State) indexTally(r *rule) {
 	}
 }
 
-// closeEnded closes the tallies of windows that ended with no later request, and checks up to n windows that
-// await recording. The first step is unbounded, but there is at most one such window per limit.
+// closeEnded does two things: it closes the tallies of windows that ended with no later request, and it checks
+// up to n windows that are waiting to be recorded. The first step is unbounded, but each limit has at most one
+// window to close.
 func (s *State) closeEnded(n int) {
 	for first, ok := s.closings.Min(); ok && first.at <= s.now; first, ok = s.closings.Min() {
 		s.closings.Delete(first)
@@ -475,7 +478,7 @@ func (s *State) dropRetired(id uint64) {
 	}
 }
 
-// closeRetired closes the tallies of up to n callers of retired rules.
+// closeRetired closes up to n per-caller tallies that belong to retired rules.
 func (s *State) closeRetired(n int) {
 	if len(s.retired) == 0 {
 		return
@@ -490,14 +493,15 @@ func (s *State) closeRetired(n int) {
 	}
 }
 
-// closeCaller closes the tally of one caller of a retired rule.
+// closeCaller closes one caller's tally under a retired rule.
 func (s *State) closeCaller(r *rule, d Digest) {
 	if c := r.peek(d); c != nil {
 		s.remove(r, callerEnd{c.indexed, d})
 	}
 }
 
-// HasUnrecorded reports whether a log entry at cluster time at would record windows or remove ended callers.
+// HasUnrecorded reports whether a log entry at the given cluster time would record windows, or remove callers
+// whose windows have ended.
 func (s *State) HasUnrecorded(at int64) bool {
 	if s.version < Fourth {
 		return false
@@ -513,9 +517,9 @@ func (s *State) HasUnrecorded(at int64) bool {
 	return sweeps && swept.at <= at || closes && closing.at <= at || looks && look.at <= at
 }
 
-// Unrecorded reports whether an API or product has a window with usage that has ended by the cluster time now,
-// but has no Record yet. Only windows for which selects returns true count. If caller is not empty, only the
-// windows of the caller with that value count.
+// Unrecorded reports whether an API or product has usage that is still waiting for its Record, in a window that
+// has ended by the given cluster time. It considers only the windows that the selects function accepts. If the
+// caller argument is not empty, it considers only that caller's windows.
 func (s *State) Unrecorded(key string, caller []byte, now int64, selects func(name LimitName, ends int64) bool) bool {
 	var rules []*rule
 	if d, ok := s.domains.Get(key); ok {
