@@ -21,8 +21,7 @@ const (
 	MostSlices    = 1000
 )
 
-// Config configures a benchmark run. Validate reports out-of-range values under the names of the flags that set
-// them.
+// Config configures a benchmark run. When a value is out of range, Validate names the flag that sets it.
 type Config struct {
 	// Scenarios names the scenarios to run. If it is empty, all of them run.
 	Scenarios []string
@@ -31,19 +30,23 @@ type Config struct {
 	// Dir is an existing directory for data and logs, which are removed after the run. It defaults to the
 	// system's temporary directory.
 	Dir string
-	// Connections (up to MostConnections) and Rate (up to MostRate) override each scenario's value unless they
-	// are 0 or the scenario varies that value. Rate does not affect closed-loop scenarios.
+	// Connections (up to MostConnections) and Rate (up to MostRate) override the values in each scenario. An
+	// override is ignored if it is 0, or if the scenario varies that value. Rate does not affect closed-loop
+	// scenarios.
 	Connections int
 	Rate        float64
-	// Warmup (0 to MostWarmup) is how long the load runs before measurement starts. Measurement then takes
-	// Slices intervals (1 to MostSlices), each of length Slice (LeastSlice to MostSlice).
+	// Warmup (0 to MostWarmup) is how long the load runs before measurement starts. The measurement is divided
+	// into intervals. Slices (1 to MostSlices) is their number, and Slice (LeastSlice to MostSlice) is their
+	// length.
 	Warmup, Slice time.Duration
 	Slices        int
-	// Peers also measures the other gateways that are installed, in the selected scenarios that apply to them.
+	// Peers makes the run also measure the other gateways that are installed, in whichever selected scenarios
+	// apply to them.
 	Peers bool
 	// Command is the command line to record in the report.
 	Command string
-	// Progress receives progress messages. Set Terminal if it is a terminal, where lines can be overwritten.
+	// Progress receives progress messages. Set Terminal if Progress is a terminal, so that lines can be
+	// overwritten.
 	Progress io.Writer
 	Terminal bool
 }

@@ -28,8 +28,8 @@ const mockBody = `{"id":42,"name":"an item that the gateway itself made up","tag
 // object is a JSON object in a Swagger document.
 type object map[string]any
 
-// document returns the Swagger document for the API named key, whose backend URL is origin. Revisions differ
-// only in info.version.
+// document returns the Swagger document for an API, given its name (key) and backend URL (origin). Revisions
+// differ only in info.version.
 func (s *Setup) document(key, origin string, revision int) ([]byte, error) {
 	paths := make(map[string]object, s.Endpoints)
 	for e := range s.Endpoints {

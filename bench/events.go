@@ -28,8 +28,8 @@ type incident struct {
 	victim int
 }
 
-// happen triggers the setup's event during a load of duration whole. The channel over is closed when the load
-// ends.
+// happen triggers the setup's event while a load of the given duration runs. The "over" channel is closed when
+// the load ends.
 func (p *point) happen(ctx context.Context, c *rig.Cluster, origin string, whole time.Duration, over <-chan struct{}) incident {
 	switch p.During {
 	case KillLeader:
@@ -106,8 +106,8 @@ func (p *point) redeploy(ctx context.Context, c *rig.Cluster, origin string, ove
 	}
 }
 
-// longestSilence returns the longest gap between quota decisions on the surviving nodes, and the number of
-// their requests that failed or got no response.
+// longestSilence returns the longest gap between quota decisions on the surviving nodes. It also returns the
+// number of requests to those nodes that failed or got no response.
 func (p *point) longestSilence(requests []load.Request, victim int) (silence time.Duration, lost int) {
 	var decided []time.Duration
 	for _, request := range requests {

@@ -12,12 +12,13 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// mostEarly is the fraction of units that a fault-free run may leave unused in windows that rejected requests.
+// mostEarly is the fraction of units that a run without faults may leave unused. It applies to windows in which
+// requests were rejected.
 const mostEarly = 0.001
 
 // judge records r's failures. A setup that injects faults may lose requests, as well as the units leased to a
-// killed node. Otherwise, every request must get a decision and the expected response. Admitting a request over
-// the limit or after a rejection is always a failure.
+// killed node. In any other setup, every request must get a decision and the expected response. Admitting a
+// request over the limit or after a rejection is always a failure.
 func (p *point) judge(r *report.Result, requests []load.Request) {
 	bad := func(format string, args ...any) { r.Failed = append(r.Failed, fmt.Sprintf(format, args...)) }
 	judgeDecided(r)
@@ -45,9 +46,10 @@ func judgeDecided(r *report.Result) {
 	}
 }
 
-// judgeExactness records violations of the quota guarantees. Units may go unused if their node died, or was
-// partitioned or starved of CPU for longer than a lease. Starvation shows up as equally slow requests. It is
-// recorded as a note rather than a failure, because the cause is an overloaded machine.
+// judgeExactness records violations of the quota guarantees. Units may go unused if the node that leased them
+// died, or if it was partitioned or starved of CPU for longer than a lease lasts. Starvation shows up as
+// requests that take at least that long. It is recorded as a note rather than a failure, because the cause is
+// an overloaded machine.
 func judgeExactness(r *report.Result, requests []load.Request, window time.Duration, faulty bool) {
 	e := r.Exactness
 	bad := func(format string, args ...any) { r.Failed = append(r.Failed, fmt.Sprintf(format, args...)) }
@@ -95,7 +97,8 @@ func Failed(r *report.Run) (wrong []string) {
 }
 
 const (
-	// readTimeout is how long nodes get to report their usage, which they do when a lease expires after 200 ms.
+	// readTimeout is how long nodes get to report their usage. They report it when a lease expires, which takes
+	// 200 ms.
 	readTimeout  = 5 * time.Second
 	readInterval = 20 * time.Millisecond
 )
@@ -107,8 +110,8 @@ type limit struct {
 	seconds  uint32
 }
 
-// readable reports whether the reported quota usage must match the requests exactly. That requires a known
-// verdict for every request, and that no window has ended.
+// readable reports whether the quota usage that the nodes report must match the requests exactly. That is only
+// the case if every request has a known verdict and no window has ended.
 func (p *point) readable(requests []load.Request, elapsed time.Duration) bool {
 	if p.During.faulty() || len(requests) == 0 {
 		return false
@@ -177,7 +180,7 @@ func (p *point) checkUsed(ctx context.Context, c *rig.Cluster, requests []load.R
 	return wrong, nil
 }
 
-// compare counts the API's limits whose usage differs from want, and describes the first one.
+// compare counts the API's limits whose usage differs from the expected value, and describes the first one.
 func compare(want map[limit]uint64, domain int, readings []api.Condition) (differing int, first string) {
 	for _, r := range readings {
 		if r.By != "" {

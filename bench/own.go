@@ -25,8 +25,8 @@ const (
 	LeastDuration = 10 * time.Millisecond
 )
 
-// Own runs the load generator on its own, against a gateway that the user provides. Validate reports
-// out-of-range values under the names of the flags that set them.
+// Own runs the load generator on its own, against a gateway that the user provides. When a value is out of
+// range, Validate names the flag that sets it.
 type Own struct {
 	// Nodes share the requests equally. At least one is required.
 	Nodes []OwnNode
@@ -46,8 +46,8 @@ type Own struct {
 	Warmup, Duration time.Duration
 	// Timeout is the response timeout, from LeastTimeout to load.MostTimeout.
 	Timeout time.Duration
-	// Limit and Window describe the quota that all requests count against, which must be unused at the start. A
-	// Limit of 0 skips the exactness check.
+	// Limit and Window describe the quota that all requests count against. The quota must be unused at the
+	// start. A Limit of 0 skips the exactness check.
 	Limit  uint64
 	Window time.Duration
 	// Commit is the revision of this program.
@@ -212,8 +212,8 @@ func (s *Setup) callers() int { return max(s.Callers, 1) }
 func (s *Setup) node(cell int32) int   { return int(cell) % s.Nodes }
 func (s *Setup) target(cell int32) int { return int(cell) / s.Nodes }
 
-// counters returns the number of counters that q creates, and counter returns the one that a cell counts
-// against.
+// counters returns the number of counters that q creates. The counter method returns the counter that a cell's
+// requests use.
 func (s *Setup) counters(q Quota) int {
 	switch q.On {
 	case OnDomain:
@@ -239,8 +239,8 @@ func (s *Setup) counter(q Quota, cell int32) int {
 func (s *Setup) most(q Quota) uint64 { return q.Limit / uint64(s.Units) }
 
 // prepare returns the function that builds requests, cycling through the targets. Like package load, it assigns
-// connection c to node c modulo the node count. The load lasts for whole, and keys holds any API keys, ordered
-// by API and then by caller.
+// connection c to node c modulo the node count. Its arguments are the duration of the load and any API keys,
+// ordered by API and then by caller.
 func (s *Setup) prepare(whole time.Duration, keys []string) (func(req *fasthttp.Request, conn, n int) int, error) {
 	var body []byte
 	if s.Payload > 0 {

@@ -142,8 +142,8 @@ func (r *run) measurePeers(ctx context.Context, points []point) error {
 }
 
 // measure runs one point on a fresh cluster, which starts in half a second and inherits no state from the
-// previous point. Setup errors and failed checks both go into the result's Failed field. It returns an error
-// only if ctx is done.
+// previous point. Setup errors and failed checks both go into the result's Failed field, so measure returns an
+// error only if ctx is done.
 func (r *run) measure(ctx context.Context, p *point) (report.Result, error) {
 	result := report.Result{Scenario: p.scenario, System: "tollgate", Point: p.at, Load: p.loadText(), Speed: speed()}
 	err := r.measureInto(ctx, p, &result)

@@ -39,7 +39,7 @@ type Setup struct {
 	// Units is the cost of a request. It defaults to 1.
 	Units int
 	// Quotas apply per API, per endpoint or per caller. Exactness is checked against the first quota, so the
-	// load must not exhaust another one before it.
+	// load must not exhaust any other quota sooner.
 	Quotas []Quota
 	// Pipeline adds the IP ACL, path rewrite and header plugins.
 	Pipeline bool
@@ -48,8 +48,8 @@ type Setup struct {
 	// Mock makes the gateway respond without a backend, which leaves only the cost of HTTP and the quota
 	// decision.
 	Mock bool
-	// Echo makes requests POST Payload bytes (0 to MostPayload), which the backend echoes. Otherwise they GET a
-	// small JSON document.
+	// Echo makes each request a POST whose body the backend echoes. Payload is the body's size in bytes, from 0
+	// to MostPayload. Without Echo, requests GET a small JSON document.
 	Echo    bool
 	Payload int
 	// Connections is the number of connections, each with at most one request in flight. It defaults to

@@ -125,7 +125,7 @@ func (n *Node) hasCertificate(host string) bool {
 	return false
 }
 
-// chooseCertificate makes c serve ACME certificates as well as those it loaded from files, which take
+// chooseCertificate makes c serve ACME certificates in addition to the ones loaded from files. The files take
 // precedence. A client that sends no server name, or an unknown one, gets the first file's certificate, or a
 // TLS alert if there are no files.
 func (n *Node) chooseCertificate(c *tls.Config) {

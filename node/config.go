@@ -43,8 +43,8 @@ type Config struct {
 	ID string
 	// DataDir is the directory that stores the node's state. It is created if necessary.
 	DataDir string
-	// Listen, Admin and Cluster are the host:port addresses for clients, the admin API and other nodes. Port 0
-	// selects a free port.
+	// Listen, Admin and Cluster are the host:port addresses on which the node serves clients, the admin API and
+	// other nodes, respectively. Port 0 selects a free port.
 	Listen, Admin, Cluster string
 	// AdvertiseListen, AdvertiseAdmin and AdvertiseCluster are the addresses at which others reach those ports.
 	// They default to the listen addresses.
@@ -59,21 +59,22 @@ type Config struct {
 	// another node can take over.
 	DiskTimeout time.Duration
 	// ElectionTimeout is how long a follower waits to hear from the leader before it starts an election. Losing
-	// the leader can stall quota decisions for up to three times this long. It must be the same on all nodes.
+	// the leader can stall quota decisions for up to three times this long. The timeout must be the same on all
+	// nodes.
 	ElectionTimeout time.Duration
-	// Join lists the admin URLs of members. The node tries each until one adds it to the cluster. An existing
-	// member does not need it.
+	// Join lists the admin URLs of members. The node tries each URL until a member adds it to the cluster. A
+	// node that is already a member does not need this setting.
 	Join []string
 	// Nonvoter makes the node join as a non-voting member.
 	Nonvoter bool
 	// ClusterKey is the secret shared by all nodes, at least pki.MinKeyLength characters long. Node
 	// certificates are derived from it, and setting it enables TLS on the admin API. Without it, the cluster
-	// port must listen on loopback. During a key rotation it has two lines: the new key, which the node uses,
-	// and the old key, which it still accepts.
+	// port must listen on loopback. During a key rotation, ClusterKey has two lines. The node uses the new key
+	// on the first line, and still accepts the old key on the second.
 	ClusterKey string
 	// Token is the optional legacy shared secret, at least pki.MinKeyLength characters long. If ClusterKey is
 	// empty, Token serves as the cluster key, but the admin port uses plain HTTP unless AdminTLSCert is set. If
-	// AdminTokenFile is empty, it also serves as an admin token.
+	// AdminTokenFile is empty, Token also serves as an admin token.
 	Token string
 	// AdminTokenFile lists the admin API tokens (see admin.ParseTokens) and is reloaded when it changes.
 	// Without it, the admin API is unauthenticated and must listen on loopback.
@@ -89,8 +90,8 @@ type Config struct {
 	// LeaseTime is the lease duration when a quota is nearly exhausted. Only the leader's value is used. A
 	// lease never lasts more than a tenth of the window.
 	LeaseTime time.Duration
-	// LongLeaseTime is the lease duration when plenty of quota remains. It is raised to LeaseTime if it is
-	// shorter.
+	// LongLeaseTime is the lease duration when plenty of quota remains. A value below LeaseTime is raised to
+	// LeaseTime.
 	LongLeaseTime time.Duration
 	// MinLease is the smallest lease, in units. When a node's share is smaller, each request is decided through
 	// the Raft log.
@@ -101,7 +102,8 @@ type Config struct {
 	// DrainTimeout is how long the node waits for in-flight requests after the lame-duck period.
 	DrainTimeout time.Duration
 	// TLSCert and TLSKey are matching lists of PEM files for the client port, reloaded when they change. The
-	// first certificate is the fallback for unknown server names. If they are empty, the port uses plain HTTP.
+	// first certificate is the fallback for unknown server names. If the lists are empty, the port uses plain
+	// HTTP.
 	TLSCert, TLSKey []string
 	// ClientCA is a PEM file of roots for verifying client certificates. If it is empty, none are requested.
 	ClientCA string

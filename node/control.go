@@ -106,8 +106,8 @@ func (c control) DeleteDomain(ctx context.Context, key string, cond catalog.Prec
 	return err
 }
 
-// change applies a catalog command. If live is set, it also waits until the members serve the result, and lists
-// those that don't respond in Saved.Pending.
+// change applies a catalog command. If the live argument is true, it also waits until the members serve the
+// result. Members that don't respond are listed in Saved.Pending.
 func (c control) change(ctx context.Context, cmd catalog.Command, live bool) (admin.Saved, error) {
 	note := cmd.By.Note
 	cmd.By = admin.Origin(ctx)
@@ -337,9 +337,10 @@ func (c control) MoveConsumers(ctx context.Context, domain, product string) (mov
 	if err != nil || !c.n.store.Moving(domain, product) {
 		return moved, nil, err
 	}
-	// A node that has not applied the move does not count requests against the product, so the counts are not
-	// carried over while such a node is serving. An unreachable node can only spend its leases, which already
-	// count as used. Waiting for it would give the consumers a fresh quota for as long as it is down.
+	// A node that has not applied the move does not count requests against the product, so we don't carry the
+	// counts over while such a node is serving. An unreachable node is different: it can only spend its leases,
+	// which already count as used. Waiting for that node would give the consumers a fresh quota for as long as
+	// it is down.
 	late = c.n.cluster.AwaitServed(ctx, index)
 	silent := c.n.cluster.RecallLeases(ctx, domain, product)
 	if slices.ContainsFunc(late, func(id string) bool { return !slices.Contains(silent, id) }) {

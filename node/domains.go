@@ -125,12 +125,12 @@ func (d *domains) await(ctx context.Context, index uint64) error {
 	if err := d.store.WaitApplied(ctx, index); err != nil {
 		return err
 	}
-	// Nothing was deployed after DeployedIndex, so published may never advance beyond it.
+	// Nothing was deployed after DeployedIndex, so d.published may never advance beyond that index.
 	return d.published.Wait(ctx, min(index, d.store.DeployedIndex()))
 }
 
-// importOptions extends ParseOptions with two checks: a backend must not be one of this cluster's admin or
-// cluster ports, and each public host must be able to get a certificate.
+// importOptions extends ParseOptions with two checks: a backend must not be an admin port or cluster port of
+// any member, and each public host must be able to get a certificate.
 func (n *Node) importOptions() toast.ParseOptions {
 	opts := ParseOptions()
 	opts.Target, opts.PublicHost = n.checkTarget, n.checkPublicHost

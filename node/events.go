@@ -41,8 +41,8 @@ type events struct {
 
 	mu        sync.Mutex
 	listeners map[chan api.Event]bool
-	// sharedBy describes the latest limit to exceed maxCallers. Its additional callers share one counter until
-	// sharedUntil.
+	// sharedBy describes the latest limit that had more than maxCallers callers. The callers beyond that number
+	// share one counter until sharedUntil.
 	sharedBy    string
 	sharedUntil time.Time
 	// recent contains the latest events, oldest first.
@@ -209,7 +209,8 @@ func (e *events) listen() (list <-chan api.Event, stop func()) {
 	}
 }
 
-// newEvent converts an event to its admin API form. caller is the name behind the event's digest, if known.
+// newEvent converts an event to its admin API form. The caller argument is the name that the event's digest was
+// computed from, if known.
 func newEvent(e quota.Event, caller string) api.Event {
 	out := api.Event{
 		Type: typeOf(&e), Domain: e.Domain, By: string(e.Name.By), Shadow: e.Name.Shadow, Percent: int(e.Percent), Used: e.Used, MaxUsageQuota: e.Max,
@@ -270,7 +271,8 @@ func (n *Node) openUsageHook() (func(context.Context) error, error) {
 	}, nil
 }
 
-// signingKey reads a key file, or returns nil if file is empty. setting names the flag in errors.
+// signingKey reads a key file, or returns nil if the file name is empty. Errors refer to the flag named by the
+// setting argument.
 func signingKey(setting, file string) ([]byte, error) {
 	if file == "" {
 		return nil, nil
@@ -282,7 +284,7 @@ func signingKey(setting, file string) ([]byte, error) {
 	return bytes.TrimSpace(raw), nil
 }
 
-// bearerToken reads and validates a token file, or returns "" if file is empty.
+// bearerToken reads and validates a token file, or returns "" if the file name is empty.
 func bearerToken(setting, file string) (string, error) {
 	token, err := signingKey(setting, file)
 	if err == nil && file != "" && (len(token) == 0 || bytes.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' })) {

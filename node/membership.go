@@ -61,9 +61,9 @@ func (n *Node) caughtUp(ctx context.Context) bool {
 	return n.domains.await(ctx, n.store.DeployedIndex()) == nil
 }
 
-// membershipConflict describes a membership conflict, in which another cluster lists this node as a member. It ignores
-// the conflict if this node's own cluster has ever had other members, because the node then clearly belongs
-// there.
+// membershipConflict describes a membership conflict, in which another cluster lists this node as a member. It
+// ignores the conflict if this node's own cluster has ever had other members, because it is then clear which
+// cluster the node belongs to.
 func (n *Node) membershipConflict() string {
 	claim, standing := n.transport.Claimed()
 	if !standing || n.store.HadOthers() {
@@ -156,8 +156,8 @@ func (n *Node) createCluster(ctx context.Context) error {
 var errNotFounder = errors.New("another node of --join creates the cluster")
 
 // isFounder reports whether this node should bootstrap the cluster for the nodes in --join. It returns false if
-// any of them already belongs to a cluster, which this node should then join. Otherwise it returns an error
-// until all of them respond.
+// any of them already belongs to a cluster, because this node should join that cluster instead. Otherwise it
+// returns an error as long as any of them fails to respond.
 func (n *Node) isFounder(ctx context.Context) (bool, error) {
 	others, err := n.askAll(ctx)
 	for _, o := range others {

@@ -52,7 +52,7 @@ type Node struct {
 	rateLimitAddr, rateLimitHTTPAddr string
 	events                           *events
 
-	// prepared is closed once the components that local needs exist.
+	// prepared is closed once all the components that the local type depends on exist.
 	prepared chan struct{}
 
 	calls *reqstats.Recorder
@@ -107,8 +107,8 @@ func (n *Node) steps() []step {
 		{"secrets", n.watchSecrets, 100 * time.Millisecond},
 		// Early, to fail fast if a port is in use.
 		{"listeners", n.openListeners, 200 * time.Millisecond},
-		// Before the data plane, which writes to both until it stops. They flush once no client is waiting on
-		// this node.
+		// Before the data plane, which writes to the access log and the tracer until it stops. Both are flushed
+		// once no client is waiting on this node.
 		{"access log", n.openAccessLog, 100 * time.Millisecond},
 		{"traces", n.openTraces, 100 * time.Millisecond},
 		// Before anything that reads or changes the state.
@@ -127,8 +127,8 @@ func (n *Node) steps() []step {
 		{"data plane", n.makeProxy, 0},
 		// Early, so that /healthz and /readyz respond while the remaining components start and stop.
 		{"admin", n.openAdmin, 250 * time.Millisecond},
-		// Before the client port, which needs certificates for its first connection. This also makes a leader
-		// stop ordering before it transfers leadership.
+		// Before the client port, which needs certificates for its first connection. This position also makes a
+		// leader stop ordering certificates before it transfers leadership.
 		{"certificates", n.openCertificates, 100 * time.Millisecond},
 		// The port stays closed until the node is ready. On shutdown, its requests drain before the components
 		// above stop.
@@ -419,7 +419,7 @@ func (n *Node) lameDuck(ctx context.Context) {
 }
 
 // stop stops one component. The component gets the rest of the drain timeout or its own stopWithin, whichever
-// is longer, but no time beyond lastDeadline.
+// is longer. In either case, its time ends no later than lastDeadline.
 func (n *Node) stop(ctx context.Context, s startedStep, drainDeadline, lastDeadline time.Time) error {
 	n.stoppingStep.Store(s.name)
 	deadline := drainDeadline

@@ -157,8 +157,9 @@ func (n *Node) openLinks() (func(context.Context) error, error) {
 // regionCheckInterval is the interval at which compareRegion polls.
 const regionCheckInterval = time.Second
 
-// compareRegion logs one warning if this node's region name differs from the cluster's. The leader sets the
-// name, so if a misconfigured node is elected, the region loses its shares until the current windows end.
+// compareRegion logs one warning if this node's region name differs from the cluster's. The mismatch matters
+// because the leader sets the name. If a misconfigured node is elected, the region loses its shares until the
+// current windows end.
 func (n *Node) compareRegion(ctx context.Context) {
 	tick := time.NewTicker(regionCheckInterval)
 	defer tick.Stop()

@@ -51,7 +51,7 @@ func readText(path string, limit int64, check func(fs.FileInfo) error) ([]byte, 
 	return ReadText(path, f, limit)
 }
 
-// ReadText is like ReadTextFile for an io.Reader. path is only used in errors.
+// ReadText is like ReadTextFile, but reads from an io.Reader. The path is only used in errors.
 func ReadText(path string, from io.Reader, limit int64) ([]byte, error) {
 	raw, err := io.ReadAll(io.LimitReader(from, limit+1))
 	switch {
@@ -138,7 +138,7 @@ func sameFile(a, b os.FileInfo) bool {
 	return os.SameFile(a, b) && a.Size() == b.Size() && a.ModTime().Equal(b.ModTime()) && a.Mode() == b.Mode()
 }
 
-// reload reloads the files if they have changed or if always is set.
+// reload reloads the files if they have changed, or unconditionally if the always argument is true.
 func (n *Node) reload(w *watchedFiles, always bool) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()

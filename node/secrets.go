@@ -33,7 +33,8 @@ type secrets struct {
 	tokens atomic.Pointer[admin.Tokens]
 	// certificate is the admin port's certificate, or nil for plain HTTP.
 	certificate atomic.Pointer[tls.Certificate]
-	// member is the client certificate for other members' admin ports. It is nil without a cluster key.
+	// member is the client certificate that this node presents to other members' admin ports. It is nil without
+	// a cluster key.
 	member *tls.Certificate
 	// clients is the client port's TLS configuration, or nil for plain HTTP.
 	clients atomic.Pointer[tls.Config]
@@ -43,7 +44,7 @@ type secrets struct {
 	upstreams *tls.Config
 	// acme verifies the --acme-ca server, or is nil to trust the system roots.
 	acme *x509.CertPool
-	// link is the key shared by all regions, if there are several.
+	// link is the key shared by all regions, if there is more than one region.
 	link string
 	// external is the ACME external account binding.
 	external acme.ExternalAccount
@@ -172,8 +173,9 @@ func (n *Node) watchClientTLS() error {
 	return n.watchFiles("--"+what, n.loadClientTLS, files...)
 }
 
-// loadClientTLS builds the TLS configuration for new client connections, leaving existing ones open. It
-// invalidates old session tickets, so clients must present their certificates again for the new CA to verify.
+// loadClientTLS builds the TLS configuration for new client connections, and leaves existing connections open.
+// It invalidates old session tickets, so that clients must present their certificates again and have them
+// verified against the new CA.
 func (n *Node) loadClientTLS() error {
 	c := &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: []string{"h2", "http/1.1"}}
 	for i, cert := range n.cfg.TLSCert {
@@ -252,8 +254,8 @@ func (n *Node) adminTLS() *tls.Config {
 		},
 	}
 	if n.secrets.authority != nil {
-		// Most clients need no certificate. When one is required, peer verifies it, so that the client gets a
-		// readable error instead of a failed handshake.
+		// Most clients need no certificate. When one is required, the peer method verifies it, so that the
+		// client gets a readable error instead of a failed handshake.
 		c.ClientAuth = tls.RequestClientCert
 		c.ClientCAs = n.secrets.authority.Pool()
 	}
@@ -272,8 +274,8 @@ func (n *Node) peer(cs *tls.ConnectionState) (id string, err error) {
 // adminDialTimeout is the TLS handshake timeout for another node's admin port.
 const adminDialTimeout = 5 * time.Second
 
-// AdminTrust returns a TLS configuration for admin API clients. It trusts the roots in caFile if that is set,
-// otherwise certificates derived from clusterKey, and otherwise the system roots.
+// AdminTrust returns a TLS configuration for admin API clients. If caFile is set, it trusts the roots in that
+// file. Otherwise it trusts certificates derived from clusterKey, or the system roots if there is no key.
 func AdminTrust(caFile, clusterKey string) (*tls.Config, error) {
 	c := &tls.Config{MinVersion: tls.VersionTLS12}
 	switch {

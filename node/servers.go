@@ -125,8 +125,8 @@ const (
 var firstWarning = 10 * time.Second
 
 // watchReadiness opens the client port once the node has joined and caught up. It closes the port if the node
-// is removed, if another cluster lists it as a member, or if its replica diverges. Losing the leader does not
-// close the port, because APIs without quotas don't need one.
+// is removed, if another cluster lists the node as a member, or if the node's replica diverges. Losing the
+// leader does not close the port, because APIs without quotas work without a leader.
 func (n *Node) watchReadiness(ctx context.Context) {
 	open := false
 	closedSince, nextWarning := time.Now(), firstWarning

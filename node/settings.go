@@ -50,7 +50,7 @@ type Setting struct {
 	Low, High any
 	// OneOf lists the allowed values of an enumeration.
 	OneOf []string
-	// Help appears in both the command-line help and the reference, and Note only in the reference.
+	// Help appears in both the command-line help and the reference. Note appears only in the reference.
 	Help, Note string
 
 	// field returns a pointer to the value in Config. It is nil for settings that are needed before a Config

@@ -199,8 +199,8 @@ func (w *wire) attach(conn net.Conn) {
 // is invalid and was not sent.
 func (w *wire) exchange(req *fasthttp.Request, resp *fasthttp.Response, now time.Time) (responded bool, err error) {
 	conn := *w.open.Load()
-	// Setting a deadline takes 0.13 µs, against 0.57 µs for the rest of a request's user-space work, so several
-	// requests share one deadline.
+	// Setting a deadline takes 0.13 µs, compared with 0.57 µs for all the other user-space work on a request.
+	// Several requests therefore share one deadline.
 	if now.Add(w.timeout).After(w.until) {
 		w.until = now.Add(w.timeout + w.timeout/8)
 		_ = conn.SetDeadline(w.until) // if conn is closed, the read will fail

@@ -12,15 +12,17 @@ import (
 	"github.com/tollgate/tollgate/bench/report"
 )
 
-// Exactness checks the requests on counters 0 to counters-1, each of which admits limit requests (at least 1)
-// per window. The history must include each counter's very first request.
+// Exactness checks a history of requests against a quota. The counters are numbered from 0 to counters-1, and
+// limit (at least 1) is the number of requests that each admits per window. The history must include each
+// counter's very first request.
 //
 // The check has no false positives, because it counts only what a client can prove. A correct gateway has no
 // Over or Late requests, and no Early units except those leased to nodes that died.
 //
-// A window that outlasts the load is always checked; see separate for how shorter windows are distinguished. If
-// none can be, Windows is 0, and Over counts only the admissions that no placement of windows could explain.
-// Used covers the checked windows that rejected requests.
+// A window that outlasts the load is always checked. Shorter windows must first be told apart (see the separate
+// function). If that is not possible for any of them, Windows is 0, and Over counts only the admissions that
+// would exceed the limit no matter where the windows began. Used covers the checked windows that rejected
+// requests.
 func Exactness(requests []Request, limit uint64, window time.Duration, counters int) report.Exactness {
 	e := report.Exactness{Limit: limit}
 	var used, usable uint64
@@ -52,8 +54,8 @@ func Exactness(requests []Request, limit uint64, window time.Duration, counters 
 type finding struct {
 	windows           int
 	over, early, late uint64
-	// rejecting is the number of windows that rejected requests, and used is the number of requests that those
-	// windows admitted.
+	// The rejecting field is the number of windows that rejected requests. The used field is the number of
+	// requests that those windows admitted.
 	used, rejecting uint64
 }
 
@@ -93,9 +95,9 @@ func extent(requests []Request) (first, last time.Duration) {
 	return first, last
 }
 
-// earliestEnd returns the earliest time at which a window can end if it opened no earlier than opened. It allows a
-// margin because window starts are whole milliseconds, and because nodes use the wall clock, which may be
-// slewed, while this process uses the monotonic clock.
+// earliestEnd returns the earliest time at which a window can end, given the earliest time at which it can have
+// opened. The result includes a margin for two sources of error. Window starts are rounded to whole
+// milliseconds, and the nodes' wall clock may be slewed relative to this process's monotonic clock.
 func earliestEnd(opened, window time.Duration) time.Duration {
 	return opened + window - window/1000 - 10*time.Millisecond
 }
@@ -132,9 +134,9 @@ func judgeOne(requests []Request, limit uint64) finding {
 // never is later than any request.
 const never = time.Duration(1<<63 - 1)
 
-// mayHaveTaken reports whether a request may have consumed a unit without being admitted. A request with no
-// response has an unknown outcome, an undecided one may have been decided later, and a failed one may have
-// passed the quota check first.
+// mayHaveTaken reports whether a request may have consumed a unit without being admitted. There are three such
+// cases. A request with no response has an unknown outcome, an undecided request may have been decided later,
+// and a failed request may have passed the quota check before it failed.
 func mayHaveTaken(c *Request) bool { return c.Verdict != Admitted && c.Verdict != Rejected }
 
 // above returns the amount by which n exceeds bound, or 0.
@@ -214,9 +216,10 @@ func judge(resp *fasthttp.Response) Verdict {
 	return Failed
 }
 
-// overAnchored returns how far a burst exceeds the capacity of consecutive windows starting at b.opened, which
-// admit at most n × limit requests by the end of the nth window. The result is exact for a burst within one
-// window. For a longer burst it is a lower bound, combined with overSliding.
+// overAnchored returns the number of admissions in a burst that exceed the limit, assuming that consecutive
+// windows start at b.opened. Such windows admit at most n × limit requests by the end of the nth window. The
+// result is exact for a burst within one window. For a longer burst it is a lower bound, and also takes
+// overSliding into account.
 func overAnchored(b *burst, limit uint64, window time.Duration) (over uint64) {
 	ends := make([]time.Duration, len(b.requests))
 	for i := range b.requests {
@@ -237,9 +240,9 @@ func overAnchored(b *burst, limit uint64, window time.Duration) (over uint64) {
 	return max(over, overSliding(b.requests, ends, limit, window))
 }
 
-// overSliding returns how far the admissions exceed the capacity of any placement of windows, given that a span
-// shorter than n windows overlaps at most n + 1 of them. The requests must be sorted by Begin, and ends must
-// hold their sorted end times.
+// overSliding returns the number of admissions that exceed the limit no matter where the windows begin. It
+// relies on the fact that a span shorter than n windows overlaps at most n + 1 of them. The requests must be
+// sorted by Begin, and the ends slice must hold their sorted end times.
 func overSliding(requests []Request, ends []time.Duration, limit uint64, window time.Duration) (over uint64) {
 	for n := uint64(1); n <= 2; n++ {
 		before := 0 // requests that ended before the span's end
@@ -248,7 +251,7 @@ func overSliding(requests []Request, ends []time.Duration, limit uint64, window 
 			for before < len(ends) && ends[before] < end {
 				before++
 			}
-			// At most began of these started before the span.
+			// Subtract began, since at most that many of these requests started before the span.
 			over = max(over, above(uint64(max(before-began, 0)), (n+1)*limit))
 		}
 	}
@@ -260,8 +263,8 @@ type burst struct {
 	requests []Request // admitted requests, sorted by Begin
 	// opened is the earliest time at which the first request's window can have opened.
 	opened time.Duration
-	// before is the earliest time at which the previous window can have ended. A request in this burst that
-	// completed earlier was admitted late.
+	// The before field is the earliest time at which the previous window can have ended. A request in this
+	// burst that completed before that time was admitted late.
 	before time.Duration
 	// responded and ended are the times of the first and last responses.
 	responded, ended time.Duration
@@ -272,8 +275,9 @@ type burst struct {
 // judgeMany checks requests that span several consecutive windows.
 //
 // Two facts hold for any burst, even one that spans windows. First, n × limit + 1 admissions need at least n +
-// 1 windows, so n whole windows must pass between the opening of the first and the last admission. Second, an
-// admission is late if it starts after a rejection and completes before that window ends.
+// 1 windows, so n whole windows must pass between the time the first window opens and the last admission.
+// Second, an admission is late if it starts after a rejection and completes before the end of the window that
+// made the rejection.
 //
 // A burst that completes within its first window contains all of that window's admissions, because the next
 // burst belongs to another window. Such a burst is checked as a complete window.
@@ -387,8 +391,8 @@ func fillGaps(gaps []gap, requests []Request) {
 }
 
 // findRejections finds the first rejection in each burst's window. A rejection belongs to that window if it
-// started after one of the burst's admissions completed, which rules out earlier windows, and completed before
-// the window ended, which rules out later ones.
+// meets two conditions. It must have started after one of the burst's admissions completed, which rules out
+// earlier windows. It must also have completed before the window ended, which rules out later ones.
 func findRejections(requests []Request, bursts []burst, window time.Duration) {
 	for i := range requests {
 		c := &requests[i]
@@ -420,9 +424,9 @@ func takers(requests []Request) *unexplained {
 	return u
 }
 
-// explain matches missing units to requests that started before rejected, and returns the number of units left
-// unmatched. Each request can account for one unit, in its own window or, if the gateway handled it late, in a
-// later one. Windows must be processed in order.
+// explain matches missing units to requests that started before the time of the rejection, and returns the
+// number of units left unmatched. Each request can account for one unit, either in its own window or, if the
+// gateway handled it late, in a later one. Windows must be processed in order.
 func (u *unexplained) explain(units uint64, rejected time.Duration) (left uint64) {
 	before, _ := slices.BinarySearch(u.begins, rejected)
 	n := min(units, uint64(max(before-u.taken, 0)))

@@ -9,15 +9,15 @@ import (
 // the connection count, so a single goroutine can wake any number of connections in order.
 //
 // Connections don't sleep on their own because the Go runtime waits in whole milliseconds, and so wakes an idle
-// process up to 1 ms late. On two cores, Go timers sent requests in clumps and 0.6 ms late, which counts as
-// latency, whereas an alarm (timerfd) sends them 0.05 to 0.1 ms late. Waking for every request costs an extra
-// 0.3 cores at 5,000 requests per second, including the share of a no-op server. Spinning would take a whole
-// core away from the gateway.
+// process up to 1 ms late. On two cores, Go timers sent requests in clumps and 0.6 ms late, and that delay
+// counts as latency. An alarm (timerfd) sends them only 0.05 to 0.1 ms late. Waking for every request costs an
+// extra 0.3 cores at 5,000 requests per second, including the CPU time of a no-op server. Spinning would take a
+// whole core away from the gateway.
 type pacer struct {
 	rate    float64
 	whole   time.Duration
 	stopped *atomic.Bool
-	// passed is the number of requests that the pacer has seen come due.
+	// passed is the number of requests that have become due, as last seen by the pacer.
 	passed  atomic.Int64
 	waiters []waiter
 }
@@ -97,8 +97,8 @@ func (s *pacer) releaseAll() {
 func (s *pacer) wait(conn int, i int64) {
 	p := &s.waiters[conn]
 	p.request.Store(i + 1)
-	// The pacer stores passed and then reads request. We do the reverse, so at least one side sees the other's
-	// write.
+	// The pacer stores s.passed and then loads p.request. We store p.request and then load s.passed, so at
+	// least one side sees the other's write.
 	if s.passed.Load() > i && p.request.CompareAndSwap(i+1, 0) {
 		return
 	}

@@ -176,16 +176,17 @@ type Plan struct {
 	Rate float64
 	// Warmup is how long to send requests before measuring. Quota decisions are recorded during warm-up too.
 	Warmup time.Duration
-	// The load is measured in Slices intervals (1 to MostSlices), each of length Slice (at least 1 ms).
+	// The load is measured in intervals. Slices (1 to MostSlices) is their number, and Slice (at least 1 ms) is
+	// their length.
 	Slice  time.Duration
 	Slices int
-	// Timeout is the dial and response timeout, from 1 ms to 60 s, and defaults to 10 s. A response may get up
-	// to an eighth longer.
+	// Timeout is the dial and response timeout, from 1 ms to 60 s, and defaults to 10 s. The actual wait for a
+	// response may be up to an eighth longer.
 	Timeout time.Duration
-	// Prepare builds request n for connection conn, both counted from 0, and returns the index of the quota
-	// counter that it uses, or -1. Each connection calls it from one goroutine and passes in its previous
-	// request for reuse. The URI must be a path and query, and Host defaults to the connection's address.
-	// Plain, HMAC and JWT return suitable functions.
+	// Prepare builds request n for connection conn, both counted from 0. It returns the index of the quota
+	// counter that the request uses, or -1. Each connection calls Prepare from one goroutine and passes in its
+	// previous request for reuse. The URI must be a path and query, and Host defaults to the connection's
+	// address. Plain, HMAC and JWT return suitable functions.
 	Prepare func(req *fasthttp.Request, conn, n int) (counter int)
 	// Counters is the number of quota counters that the requests use.
 	Counters int
@@ -193,9 +194,9 @@ type Plan struct {
 	Judge func(*fasthttp.Response) Verdict
 	// Progress, if not nil, is called about once a second.
 	Progress func(Progress)
-	// OnSlice, if not nil, is called with the slice index as each slice starts. It is called once more, with
-	// Slices, when the last slice ends and requests may still be in flight. OnSlice and Progress share a
-	// goroutine, so both must return quickly.
+	// OnSlice, if not nil, is called with the slice index as each slice starts. When the last slice ends, it is
+	// called once more with i equal to Slices, and requests may still be in flight at that point. OnSlice and
+	// Progress share a goroutine, so both must return quickly.
 	OnSlice func(i int)
 }
 
@@ -237,9 +238,9 @@ type Progress struct {
 type Outcome struct {
 	// Slices has one entry per measured slice. The caller fills in CPUSeconds.
 	Slices []report.Slice
-	// Latency covers the responses within the slices. Lateness is the generator's own delay in sending a
-	// request once it was due and its connection was free, and is nil for a closed loop. Both are in µs and
-	// capped at 60 s.
+	// Latency covers the responses within the slices. Lateness measures how long the generator took to send a
+	// request that was due and had a free connection. It is nil for a closed loop. Both are in µs and capped at
+	// 60 s.
 	Latency, Lateness *hdrhistogram.Histogram
 	// Counts covers the requests that completed or timed out within the slices, plus those left unsent or
 	// without a response at the end. It excludes responses that arrived after the last slice.

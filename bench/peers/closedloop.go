@@ -59,7 +59,7 @@ type caller struct {
 
 func newLatencies() *hdrhistogram.Histogram { return hdrhistogram.New(1, mostMicros, 3) }
 
-// whole returns how long new requests are started, including warm-up.
+// whole returns how long the loop keeps starting new requests, including warm-up.
 func (l *closedLoop) whole() time.Duration {
 	return l.warmup + time.Duration(l.slices)*l.slice
 }
@@ -205,7 +205,7 @@ func (c *caller) record(verdict load.Verdict, begin, end time.Duration) {
 	}
 }
 
-// handOver merges the caller's statistics into the totals and starts on slice next.
+// handOver merges the caller's statistics into the totals and moves on to the given slice.
 func (c *caller) handOver(next int) {
 	l := c.loop
 	l.mu.Lock()

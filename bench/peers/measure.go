@@ -75,10 +75,10 @@ const (
 	mostLimit    = 1_000_000_000
 )
 
-// Measure benchmarks, one at a time, each installed peer that takes part in the selected scenarios. Peers that
-// are not installed are listed once in missing. A peer that fails to start or to serve requests yields a failed
-// result, but an inexact quota is only reported. Measure returns an error if cfg is invalid or ctx is done, and
-// always stops all peers first.
+// Measure benchmarks each installed peer that takes part in the selected scenarios, one peer at a time. Each
+// peer that is not installed appears once in the list of missing peers. A peer that fails to start or to serve
+// requests yields a failed result, whereas an inexact quota is reported without failing the result. Measure
+// returns an error if cfg is invalid or ctx is done. It always stops all peers before it returns.
 func Measure(ctx context.Context, cfg Config) (results []report.Result, missing []report.Missing, err error) {
 	if err := cfg.check(); err != nil {
 		return nil, nil, err

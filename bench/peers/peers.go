@@ -369,8 +369,8 @@ func addresses(n int) ([]string, error) {
 }
 
 // DirectoryVariable names the environment variable that sets the first directory to search for peers. If it is
-// unset, the search starts with bin/peers, where make bench-peers installs them, and then the peers directory
-// next to this executable.
+// unset, the search starts with bin/peers, where `make bench-peers` installs them. It continues with the peers
+// directory next to this executable.
 const DirectoryVariable = "TOLLGATE_BENCH_PEERS"
 
 // versionTimeout limits how long a program may take to print its version.
@@ -393,8 +393,8 @@ var (
 	ratelimit   = Program{"ratelimit", built("github.com/envoyproxy/ratelimit")}
 )
 
-// Directories returns the search path for programs: the output of make bench-peers, then PATH, then the sbin
-// directories, which PATH often omits.
+// Directories returns the search path for programs. It starts with the directories that `make bench-peers`
+// fills, followed by PATH and then the sbin directories, which PATH often omits.
 func Directories() []string {
 	var directories []string
 	if own := os.Getenv(DirectoryVariable); own != "" {
@@ -447,7 +447,7 @@ func printed(flag string) func(context.Context, string) (string, error) {
 	}
 }
 
-// built returns a function that reads module's version from a Go program's build info.
+// built returns a function that reads the given module's version from a Go program's build info.
 func built(module string) func(context.Context, string) (string, error) {
 	return func(_ context.Context, path string) (string, error) {
 		info, err := buildinfo.ReadFile(path)

@@ -159,8 +159,8 @@ func (c *ratelimitCaller) close() {
 // errNoLimit means that the response was not based on the configured limit.
 var errNoLimit = errors.New("the rate limit service did not decide by the limit it was given")
 
-// decide requests one unit over the given caller's connection. It returns an error unless the response was
-// based on a limit of perHour units per hour.
+// decide requests one unit over the given caller's connection. It returns an error unless the service applied
+// an hourly limit equal to perHour.
 func (c *ratelimitCaller) decide(ctx context.Context, caller int, request []byte, perHour uint64) (load.Verdict, error) {
 	var response rateLimitResponse
 	conn := c.connections[caller%len(c.connections)]

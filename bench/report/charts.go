@@ -102,7 +102,8 @@ func one(v float64) spread {
 	return spread{values: []float64{v}, median: v}
 }
 
-// logRate returns log entries per second. diskPerRequest returns the bytes that all nodes wrote per request.
+// logRate returns the log entries per second. diskPerRequest returns the bytes written per request, summed over
+// all nodes.
 func (r *Result) logRate() spread {
 	if r.Cluster == nil {
 		return one(math.NaN())
@@ -374,7 +375,7 @@ func (r *Run) drawPeers() (drawings []drawing) {
 	return drawings
 }
 
-// each returns value for every result.
+// each calls the value function for every result and returns the values.
 func (g group) each(value func(*Result) float64) []float64 {
 	values := make([]float64, len(g.results))
 	for i, res := range g.results {
@@ -384,7 +385,7 @@ func (g group) each(value func(*Result) float64) []float64 {
 }
 
 // bars draws a labeled horizontal bar per value, from top to bottom, with "-" for missing values. Any names
-// appear on the left, and the bar at index ours is highlighted.
+// appear on the left. The "ours" argument is the index of the bar to highlight.
 func bars(names []string, ours int, title, unit string, values []float64) *plot.Plot {
 	p := newPlot(title, unit, "")
 	grid := newGrid()

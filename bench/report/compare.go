@@ -17,16 +17,17 @@ const (
 	alpha = 0.05
 	// leastSlices is the smallest sample size at which the Mann-Whitney test can reach alpha.
 	leastSlices = 4
-	// mostNoise is the noise level above which agreement is meaningless and is not reported. Effects confined
-	// to a few slices, such as failover latency, show in plots rather than in medians.
+	// mostNoise is the noise level above which agreement between two runs is meaningless, and is therefore not
+	// reported. Effects confined to a few slices, such as failover latency, show in plots rather than in
+	// medians.
 	mostNoise = 0.5
 )
 
 // Comparison is the result of Compare.
 type Comparison struct {
 	a, b *Run
-	// pairs holds the metrics that both runs have, ordered by metric and then by a's results. apart lists the
-	// results that could not be paired.
+	// pairs holds the metrics that both runs have, ordered by metric and then by the order of results in run a.
+	// The apart field lists the results that could not be paired.
 	pairs []pair
 	apart []reason
 	// broken names results that failed in one run only.
@@ -43,8 +44,8 @@ type pair struct {
 	a, b   spread
 	noise  float64 // as a fraction
 	p      float64
-	// drift is the relative change in machine speed from a to b around this result. For example, 0.1 means 10%
-	// faster. It is 0 if speed was not measured.
+	// drift is the relative change in machine speed from run a to run b, measured around the time of this
+	// result. For example, 0.1 means 10% faster. It is 0 if speed was not measured.
 	drift float64
 }
 
@@ -125,13 +126,14 @@ func newPair(f figure, a, b *Result, drift float64) pair {
 //
 // A significance test alone is not enough, because it assumes that slices are independent. It would report a
 // difference whenever a whole run was slowed by another workload or by thread placement. We therefore multiply
-// two allowances. The first is the variation within a run: the wider of the two ranges, but at least the
-// metric's floor, since a range may be narrow by chance. The second is the change in machine speed between the
-// runs.
+// two allowances. The first is the variation within a run, for which we take the wider of the two runs' ranges.
+// It is never less than the metric's floor, since a range may be narrow by chance. The second is the change in
+// machine speed between the runs.
 //
 // We use the full range, from minimum to maximum. For two samples of five slices from the same normal
 // distribution, the medians differ by more than the wider range once in 260 times. A run's 200 metrics thus
-// yield less than one false positive, compared with 18 for half the range and six for p < 0.05 alone.
+// yield less than one false positive. Using half the range would yield 18, and using p < 0.05 alone would yield
+// six.
 func noise(f figure, a, b spread, drift float64) float64 {
 	faster := math.Exp(math.Abs(math.Log1p(drift))) // whichever run was faster
 	return (1+max(f.floor, a.span(), b.span()))*faster - 1

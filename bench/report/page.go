@@ -12,9 +12,9 @@ import (
 	"strings"
 )
 
-// WritePage writes the run as a Markdown page with tables and plots. It includes only the files listed in
-// plots, which come from Plots and must be relative to the page. The summaries map describes each scenario, and
-// a scenario without an entry is shown by name.
+// WritePage writes the run as a Markdown page with tables and plots. It includes only the plot files that are
+// passed in. These come from Plots, and their paths must be relative to the page. The summaries map describes
+// each scenario, and a scenario without an entry is shown by name.
 func (r *Run) WritePage(w io.Writer, plots []string, summaries map[string]string) error {
 	p := &page{run: r, plots: plots, summaries: summaries}
 	p.head()
@@ -49,7 +49,8 @@ func (p *page) summary(scenario string) string {
 	return scenario
 }
 
-// table adds a table. The first left columns are left-aligned and the rest right-aligned.
+// table adds a table. The left argument is the number of leading columns to align left, and the rest are
+// aligned right.
 func (p *page) table(left int, head []string, rows [][]string) {
 	rule := make([]string, len(head))
 	for i := range rule {

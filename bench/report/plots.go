@@ -203,7 +203,7 @@ func lineStyle(i int) draw.LineStyle {
 	}
 }
 
-// logTicks labels powers of ten, and also their multiples by 2 and 5 if the range is short.
+// logTicks labels the powers of ten. If the range is short, it also labels 2 and 5 times each power.
 type logTicks struct{}
 
 // Ticks implements plot.Ticker.

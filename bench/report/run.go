@@ -66,7 +66,7 @@ type Result struct {
 	// Slices holds measurements for equal intervals, from which medians and noise are computed.
 	Slices []Slice `json:"slices"`
 	// Latency covers all responses, measured from the intended send time. In an open loop, Lateness is the part
-	// of it caused by the generator.
+	// of the latency that the load generator caused.
 	Latency  Latency  `json:"latency"`
 	Lateness *Latency `json:"lateness,omitempty"`
 	// Counts breaks the requests down by outcome.
@@ -141,8 +141,8 @@ type Counts struct {
 
 // Exactness reports how well the quota guarantees in docs/quotas.md were met.
 type Exactness struct {
-	// Limit is the number of units per window. Windows and Counters are the numbers of complete windows and of
-	// counters observed.
+	// Limit is the number of units per window. Windows is the number of complete windows observed, and Counters
+	// is the number of counters observed.
 	Limit    uint64 `json:"limit"`
 	Windows  int    `json:"windows"`
 	Counters int    `json:"counters"`
@@ -206,7 +206,7 @@ var (
 	figures = []figure{requestsPerSecond, medianLatency, tailLatency, cpuPerRequest}
 )
 
-// latencyOf wraps of to skip slices without responses, which can occur during failover.
+// latencyOf wraps a metric function so that it skips slices without responses, which can occur during failover.
 func latencyOf(of func(Slice) float64) func(Slice) float64 {
 	return func(s Slice) float64 {
 		if s.Requests == 0 {
@@ -216,8 +216,8 @@ func latencyOf(of func(Slice) float64) func(Slice) float64 {
 	}
 }
 
-// cpuOf returns the CPU time per request. It returns NaN if the slice has no responses or no CPU reading, as is
-// always the case outside Linux.
+// cpuOf returns the CPU time per request. It returns NaN if the slice has no responses or no CPU reading. CPU
+// readings are only available on Linux.
 func cpuOf(s Slice) float64 {
 	if s.Requests == 0 || s.CPUSeconds <= 0 {
 		return math.NaN()

@@ -48,7 +48,8 @@ type Cluster struct {
 	Nodes []*Node
 
 	mu sync.Mutex
-	// lives holds every process ever started, and past holds the final metrics of killed nodes.
+	// The lives field holds every process ever started, and the past field holds the final metrics of killed
+	// nodes.
 	lives []*process.Process
 	past  Figures
 }
@@ -275,7 +276,8 @@ func (c *Cluster) Leader(ctx context.Context) (*Node, error) {
 const (
 	// adminTimeout is longer than the nodes' own timeouts.
 	adminTimeout = 40 * time.Second
-	// leaderTimeout limits a cluster status request, for which the node also queries the others.
+	// leaderTimeout is the timeout for a cluster status request, which makes the node query the other nodes
+	// too.
 	leaderTimeout     = 2500 * time.Millisecond
 	mostResponseBytes = 64 << 20
 )

@@ -205,7 +205,7 @@ func (c *Cluster) CPU() (float64, error) {
 	return process.CPU(c.lives...)
 }
 
-// Since returns f minus before, but keeps f's PeakMemory.
+// Since returns the increase from the earlier figures to f. PeakMemory is copied from f unchanged.
 func (f Figures) Since(before Figures) Figures {
 	f.LogEntries -= before.LogEntries
 	f.DiskBytes -= before.DiskBytes

@@ -100,7 +100,7 @@ func (r *Regions) Close() {
 	}
 }
 
-// AwaitShares waits until every region has its share of each of the API's limits.
+// AwaitShares waits until every region has its share of all the API's limits.
 func (r *Regions) AwaitShares(ctx context.Context, domain string) error {
 	for _, c := range r.Clusters {
 		n := c.Nodes[0]
@@ -148,7 +148,7 @@ const (
 	relayMostChunks = 1024
 )
 
-// OpenRelay listens on a free loopback port, and delays traffic by delay in each direction.
+// OpenRelay listens on a free loopback port, and adds the given delay to the traffic in each direction.
 func OpenRelay(to string, delay time.Duration) (*Relay, error) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

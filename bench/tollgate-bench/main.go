@@ -151,7 +151,8 @@ func findTollgate() (string, error) {
 	return found, nil
 }
 
-// keep saves a run with its table and plots in dir. If page is set, it also writes a Markdown page there.
+// keep saves a run with its table and plots in dir. If page is not empty, it also writes a Markdown page to
+// that path.
 func keep(run *report.Run, dir, page string) error {
 	// Save the JSON first, since everything else can be regenerated from it.
 	if err := run.Save(dir); err != nil {

@@ -153,8 +153,8 @@ func (p *Process) PrintJSON(v any) error {
 	return p.Print(Line(b))
 }
 
-// SplitAddress returns the request target in a URL verbatim, because net/url would re-encode it. host is false
-// if address is just a target.
+// SplitAddress returns the request target in a URL verbatim, because net/url would re-encode it. The host
+// result is false if the address consists of only a target.
 func SplitAddress(address string) (target string, host bool, err error) {
 	if strings.HasPrefix(address, "/") {
 		return address, false, nil
@@ -177,7 +177,7 @@ func SplitAddress(address string) (target string, host bool, err error) {
 	return "/" + rest[at:], true, nil
 }
 
-// CheckCall rejects a request that the gateway would reject before checking its signature.
+// CheckCall returns an error for a request that the gateway would reject before it even checks the signature.
 func CheckCall(method, target string) error {
 	var r httpreq.Request
 	err := r.Check(&httpreq.Head{Method: []byte(method), Target: []byte(target), Old: true}, 0)
@@ -229,7 +229,7 @@ func (p *Process) SecretKey(f *SecretKeyFlags) (string, error) {
 }
 
 // readSecretKey reads a secret key file. It strips trailing newlines but keeps spaces, which can be part of the
-// key. It rejects a second line, which would make every signature wrong. setting is used in errors.
+// key. It rejects a second line, which would make every signature wrong. The setting name is used in errors.
 func readSecretKey(setting, file string) (string, error) {
 	raw, err := node.ReadSecretFile(file, 2*maxSecretKeyBytes+maxLineEnds)
 	if err != nil {

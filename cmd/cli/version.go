@@ -68,8 +68,9 @@ func versionOf(number string, at time.Time, commit string) string {
 	return number
 }
 
-// commitOf returns a build's commit and its time, or zero values if they are unknown. After go install, they
-// are only available from the module's pseudo-version, such as v0.0.0-20261222143700-02924e3a1b2c.
+// commitOf returns a build's commit and its time, or zero values if they are unknown. For a program built with
+// `go install`, they are only available from the module's pseudo-version, such as
+// v0.0.0-20261222143700-02924e3a1b2c.
 func commitOf(info *debug.BuildInfo) (at time.Time, commit string) {
 	settings := map[string]string{}
 	for _, s := range info.Settings {

@@ -128,7 +128,8 @@ type applyRun struct {
 	quiet  bool // the output is JSON
 	// stop, if set, cancels the run between two APIs.
 	stop context.Context
-	// limits is set when applying rate limit service files. merge combines those that share a domain.
+	// limits is set when the files configure the rate limit service. If merge is set, files that share a domain
+	// are combined.
 	limits, merge bool
 	plans         []*plannedChange
 	out           bytes.Buffer
@@ -188,7 +189,7 @@ func (ap *applyRun) compare(f directory, prune bool) error {
 	if wrong != nil {
 		return fmt.Errorf("nothing was changed\n%w", errors.Join(wrong...))
 	}
-	// Apply APIs before products, which warn about missing APIs.
+	// Apply APIs first, because applying a product warns about any of its APIs that are missing.
 	slices.SortStableFunc(ap.plans, func(a, b *plannedChange) int { return cmp.Compare(order(a.product), order(b.product)) })
 	for _, p := range ap.plans { // the dry runs didn't know about the other files
 		p.Warnings = slices.DeleteFunc(p.Warnings, func(w config.Problem) bool {
@@ -425,8 +426,8 @@ func sharedURLs(plans []*plannedChange) (wrong []error) {
 	return wrong
 }
 
-// inOrder moves an API that releases a public URL ahead of the one that takes it over, whose deploy would
-// otherwise be rejected. The order is otherwise preserved.
+// inOrder reorders the plans so that an API that gives up a public URL comes before the API that takes the URL
+// over. The second deploy would otherwise be rejected. All other plans keep their order.
 func inOrder(plans []*plannedChange, live []catalog.Summary) (order []*plannedChange) {
 	owner := map[string]string{} // public URL to deployed API
 	for _, d := range live {

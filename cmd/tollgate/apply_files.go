@@ -21,14 +21,14 @@ import (
 )
 
 // documentFiles lists a directory's specs in name order. Unless recursive is set, specs in subdirectories are
-// returned separately in below. A directory with no specs is an error, because it is more likely a wrong path
-// than a request to empty the cluster.
+// returned separately, as the second result. A directory with no specs is an error, because it is more likely a
+// wrong path than a request to empty the cluster.
 func documentFiles(from string, recursive bool) (files, below []string, err error) {
 	info, err := os.Stat(from)
 	if err != nil || !info.IsDir() {
 		return []string{from}, nil, err
 	}
-	root := from + string(filepath.Separator) + "." // follows from if it is a symlink, as with git-sync
+	root := from + string(filepath.Separator) + "." // follows the path if it is a symlink, as with git-sync
 	err = filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -117,8 +117,8 @@ func filesOf(configMap string, files []toast.ConfigMapFile) (list []*plannedChan
 // gatewaySuffix marks an overlay file: shop.gateway.yaml adds plugins to shop.yaml or shop.json.
 const gatewaySuffix = ".gateway"
 
-// gatewayOf returns the name, without extension, of the spec that an overlay file belongs to. ok is false if p
-// is not an overlay.
+// gatewayOf returns the name, without extension, of the spec that an overlay file belongs to. It returns false
+// if p is not an overlay.
 func gatewayOf(p *plannedChange) (document string, ok bool) {
 	stem := strings.TrimSuffix(p.File, filepath.Ext(p.File))
 	if begin := len(stem) - len(gatewaySuffix); begin > 0 && strings.EqualFold(stem[begin:], gatewaySuffix) && !toast.IsDocument(p.document.Text) {
@@ -209,7 +209,7 @@ type watcher struct {
 	look func() [sha256.Size]byte
 	// busy reports whether another program is still updating the files.
 	busy func() bool
-	// apply deploys the files that look last read.
+	// apply deploys the files from the latest call to look.
 	apply func(context.Context) error
 	// report reports a failure. Repeats of the same error are suppressed.
 	report func(error)
@@ -300,7 +300,7 @@ func (a *app) watchDirectory(cmd *cobra.Command, f *clientFlags, from string, re
 	return nil
 }
 
-// outlive returns a context that is canceled grace after its parent.
+// outlive returns a context that stays alive for the grace period after its parent is canceled.
 func outlive(parent context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(parent))
 	stop := context.AfterFunc(parent, func() {
@@ -330,7 +330,8 @@ func (f directory) digest(err error) (sum [sha256.Size]byte) {
 	return [sha256.Size]byte(h.Sum(nil))
 }
 
-// copied returns a fresh copy for one run, which records its results in each entry.
+// copied returns a fresh copy of the directory. Each run needs one, because it records its results in the
+// entries.
 func (f directory) copied() directory {
 	documents := make([]*plannedChange, len(f.documents))
 	for i, d := range f.documents {

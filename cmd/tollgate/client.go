@@ -42,7 +42,7 @@ func (c *client) do(ctx context.Context, rq api.Request) (response *api.Answer, 
 	return response, err
 }
 
-// each tries call on each URL until a node responds.
+// each calls the given function for each URL in turn, until a node responds.
 func (c *client) each(ctx context.Context, urls []string, reads bool, call func(*api.Client) error) error {
 	var unreachable []string
 	for _, base := range urls {
@@ -185,7 +185,7 @@ func (a *app) client(f *clientFlags) (*client, error) {
 }
 
 // connection builds a client without a token. If lax is set, it skips certificate verification for loopback
-// nodes, because deriving the cluster's CA for every health check would cost more than the node itself uses.
+// nodes. Deriving the cluster's CA for every health check would use more resources than the node itself does.
 func (a *app) connection(f *nodeFlags, lax bool) (*client, error) {
 	key, err := a.clusterKeyOf(f.keyFile)
 	if err != nil {
@@ -253,14 +253,14 @@ func loopbackURL(address string) bool {
 }
 
 const (
-	// headStart is how long to wait for one node's readiness before also probing the next.
+	// headStart is how long to wait for one node's readiness probe before also probing the next node.
 	headStart = 200 * time.Millisecond
 	// askTimeout is the overall timeout for those probes.
 	askTimeout = time.Second
 )
 
-// inOrder returns the URLs with a ready node first, to avoid one that has hung or left the cluster. If no node
-// is ready, it prefers one that responds.
+// inOrder returns the URLs with a ready node first, which avoids nodes that have hung or left the cluster. If
+// no node is ready, it prefers one that responds.
 func (c *client) inOrder(ctx context.Context) []string {
 	if len(c.urls) == 1 {
 		return c.urls
@@ -311,7 +311,7 @@ func (a *app) call(cmd *cobra.Command, f *clientFlags, rq api.Request, show func
 	return a.callForTag(cmd, f, rq, func(response *api.Answer, out *bytes.Buffer) error { return show(response.Body, out) })
 }
 
-// callForTag is like call, but also gives show the response's ETag.
+// callForTag is like call, but also passes the response's ETag to the show function.
 func (a *app) callForTag(cmd *cobra.Command, f *clientFlags, rq api.Request, show func(response *api.Answer, out *bytes.Buffer) error) error {
 	c, err := a.client(f)
 	if err != nil {
@@ -360,8 +360,8 @@ func read(response []byte, into any) error {
 	return nil
 }
 
-// warn prints warnings to stderr, keeping stdout for results. document is the spec that they refer to, if
-// known.
+// warn prints warnings to stderr, keeping stdout for results. The document is the spec that the warnings refer
+// to, if known.
 func (a *app) warn(warnings []config.Problem, document *overlay.Document) {
 	for _, p := range placed(warnings, document) {
 		fmt.Fprintf(a.Stderr, "warning: %s\n", cli.Cell(p.String()))

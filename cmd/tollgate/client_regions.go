@@ -35,7 +35,7 @@ type region struct {
 	// name is the display name, and id is the cluster ID. Both are empty if there is only one region.
 	name, id string
 	// missed is set if this is the only region that responds, and the unresponsive addresses may belong to
-	// others.
+	// other regions.
 	missed *missedError
 }
 
@@ -115,8 +115,8 @@ func (e *missedError) Error() string {
 		e.reached, strings.Join(e.silent, "\n"), e.cure)
 }
 
-// nodeIdentity is a node's description of itself. err is set if the node rejected the request, and lost if it did
-// not respond.
+// nodeIdentity is a node's description of itself. The err field is set if the node rejected the request, and
+// the lost field is set if it did not respond.
 type nodeIdentity struct {
 	api.Self
 	err, lost error

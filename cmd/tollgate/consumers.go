@@ -61,8 +61,8 @@ func (a *app) consumersCommand() *cobra.Command {
 	return cmd
 }
 
-// showConsumers prints a table of consumers, omitting optional columns that are empty. selected means that the
-// list is filtered.
+// showConsumers prints a table of consumers, omitting optional columns that are empty. The selected argument is
+// true if the list is filtered.
 func showConsumers(response []byte, out *bytes.Buffer, selected bool) error {
 	var list []api.Consumer
 	if err := read(response, &list); err != nil {

@@ -8,7 +8,8 @@ import (
 )
 
 // disconnect shuts down all the process's network sockets. A thread stuck in disk I/O keeps an exiting process
-// alive until the disk recovers, and its ports would otherwise stay open without responding.
+// alive until the disk recovers. Without this call, the ports would stay open during that time but never
+// respond.
 func disconnect() {
 	open, err := os.ReadDir("/proc/self/fd")
 	if err != nil {

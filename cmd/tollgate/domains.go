@@ -152,8 +152,8 @@ func showPlanned(d *api.Diff, out *bytes.Buffer) {
 	}
 }
 
-// exampleLine formats a sample request and its backend URL, which makes a duplicated or missing path prefix
-// obvious at import time.
+// exampleLine formats a sample request and its backend URL. Seeing them at import time makes a duplicated or
+// missing path prefix obvious.
 func exampleLine(example string) string {
 	if example == "" {
 		return ""

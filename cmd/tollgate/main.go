@@ -55,8 +55,8 @@ type app struct {
 	open openFunc
 	// exit terminates the process immediately.
 	exit func(status int)
-	// tidies is set by a command whose cleanup has its own timeout and must not be interrupted. Programs such
-	// as timeout(1) send their signal twice.
+	// tidies is set by a command whose cleanup has its own timeout and must not be interrupted. It is needed
+	// because programs such as timeout(1) send their signal twice.
 	tidies atomic.Bool
 }
 

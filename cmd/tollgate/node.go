@@ -62,7 +62,7 @@ func (a *app) nodeCommand() *cobra.Command {
 			hangUps := make(chan os.Signal, 1)
 			signal.Notify(hangUps, syscall.SIGHUP)
 			defer signal.Stop(hangUps)
-			// Likewise, survive the reader of standard output going away.
+			// Likewise, don't die if the process that reads standard output goes away.
 			signal.Ignore(syscall.SIGPIPE)
 			all, err := settingsOf(cmd.Flags(), a.Env)
 			if err != nil {
@@ -175,7 +175,7 @@ func headline(err error) error {
 	return err
 }
 
-// logger returns a logger that writes to w. level and format must already be validated.
+// logger returns a logger that writes to w. The level and format must already be validated.
 func logger(w io.Writer, level, format string) *slog.Logger {
 	var opts slog.HandlerOptions
 	var l slog.Level

@@ -61,7 +61,7 @@ func (a *app) quotaCommand() *cobra.Command {
 	return cmd
 }
 
-// again calls do periodically until it fails. It returns nil when ctx is canceled.
+// again calls the given function periodically until the function fails. It returns nil when ctx is canceled.
 func again(ctx context.Context, every time.Duration, do func() error) error {
 	ticker := time.NewTicker(every)
 	defer ticker.Stop()
@@ -216,7 +216,7 @@ func (f *windowFlags) add(cmd *cobra.Command) {
 	_ = cmd.MarkFlagRequired("window")
 }
 
-// body builds the request body, including the fields in more.
+// body builds the request body, including any extra fields that are passed in.
 func (f *windowFlags) body(more map[string]any) ([]byte, error) {
 	fields := map[string]any{"window": f.window}
 	if n, err := strconv.ParseUint(f.window, 10, 32); err == nil {

@@ -48,7 +48,8 @@ func (a *app) clusterKeyOf(file string) (string, error) {
 	return "", nil
 }
 
-// readClusterKey reads a cluster key file, which may also contain the previous key. setting is used in errors.
+// readClusterKey reads a cluster key file, which may also contain the previous key. The setting name is used in
+// errors.
 func readClusterKey(setting, file string) (string, error) {
 	raw, err := node.ReadSecretFile(file, maxSecretBytes)
 	if err != nil {
@@ -77,7 +78,7 @@ func checkClusterKey(where, text string) (string, error) {
 	return strings.Join(keys, "\n"), nil
 }
 
-// readSecret reads a file that contains a single secret. setting is used in errors.
+// readSecret reads a file that contains a single secret. The setting name is used in errors.
 func readSecret(setting, file string) (string, error) {
 	raw, err := node.ReadSecretFile(file, maxSecretBytes)
 	if err != nil {

@@ -85,8 +85,9 @@ func (s *settings) text(name string) string {
 // byDefault is the source of a default value.
 const byDefault = "default"
 
-// settingsOf resolves the node's settings. Flags override the environment, which overrides the config file,
-// which overrides the defaults. All errors in the environment and the file are reported together.
+// settingsOf resolves the node's settings. From highest to lowest precedence, they come from flags, the
+// environment, the config file and the defaults. All errors in the environment and the file are reported
+// together.
 func settingsOf(flags *pflag.FlagSet, env map[string]string) (*settings, error) {
 	file, fileErr := fromFile(configFile(flags, env))
 	environ, envErr := fromEnv(env)
@@ -134,8 +135,8 @@ func (all *settings) findCredentials(env map[string]string) {
 }
 
 // settleToken takes the legacy secret, as a value or a file, from the source with the highest precedence. If an
-// admin token file is configured, the environment is skipped, because those variables are then meant for client
-// commands.
+// admin token file is configured, it ignores the environment, because the token variables are then meant for
+// client commands.
 func (all *settings) settleToken(weakestFirst []source) error {
 	token, tokenFile := node.Former[0], node.Former[1]
 	for i, src := range weakestFirst {

@@ -176,7 +176,7 @@ func (a *app) tokenCommand() *cobra.Command {
 	return cmd
 }
 
-// setByFlags maps each claim that --claim cannot set to the reason.
+// setByFlags lists the claims that --claim cannot set, with the reason for each.
 var setByFlags = map[string]string{
 	"exp": "--ttl sets it",
 	"iat": "it is the present",

@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	// The status shows up to mostNear quotas that are at least nearEnd percent used.
+	// The status lists quotas whose usage is at least nearEnd percent, and shows no more than mostNear of them.
 	nearEnd  = 80
 	mostNear = 10
 	// topCallers is the number of callers checked per limit.
@@ -41,8 +41,8 @@ type overview struct {
 	NotAsked int `json:"notAsked"`
 	// Down lists the unreachable backends by API. It is null if the node is too old to report them.
 	Down []downBackend `json:"down"`
-	// Certificates lists those that have expired, or that expire within 14 days and are not about to be
-	// renewed.
+	// Certificates lists the certificates that have expired, or that expire within 14 days and are not about to
+	// be renewed.
 	Certificates []expiringCertificate `json:"certificates"`
 }
 

@@ -170,8 +170,8 @@ func (a *app) readWith(file string, with []string) (*overlay.Document, error) {
 	return document, err
 }
 
-// warnOfUnused warns about an overlay file that apply would use but this command was not given. Without it, the
-// API would lose its plugins.
+// warnOfUnused warns if there is an overlay file that `tollgate apply` would use, but that was not passed to
+// this command. Without the overlay, the API would lose its plugins.
 func (a *app) warnOfUnused(file string, with []string) {
 	if file == "" || file == "-" || with != nil {
 		return

@@ -40,8 +40,8 @@ type Config struct {
 	External ExternalAccount
 	// Roots verifies the CA's server. If it is nil, the system roots are used.
 	Roots *x509.CertPool
-	// Covered reports whether the node already has a certificate for host from another source, so that none
-	// needs ordering.
+	// Covered reports whether the node already has a certificate for host from another source, in which case
+	// there is no need to order one.
 	Covered func(host string) bool
 	// HTTP enables HTTP-01 challenges in addition to TLS-ALPN-01.
 	HTTP bool
@@ -73,7 +73,7 @@ type Certificates struct {
 	closeOnce sync.Once
 }
 
-// Open starts responding to challenges, and ordering certificates whenever this node is the leader.
+// Open starts responding to challenges. It also orders certificates whenever this node is the leader.
 func Open(cfg Config) *Certificates { return openWith(cfg, nil) }
 
 // openWith is like Open, but lets tests supply a CA.
@@ -203,8 +203,8 @@ func (collector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- failuresDesc
 }
 
-// Collect implements prometheus.Collector. Failing hosts come first, so that they survive the MetricsHosts
-// cutoff.
+// Collect implements prometheus.Collector. It exports failing hosts first, so that they are included even if
+// there are more than MetricsHosts hosts.
 func (m collector) Collect(ch chan<- prometheus.Metric) {
 	list := m.c.Standings()
 	for _, s := range list[:min(len(list), m.c.cfg.MetricsHosts)] {

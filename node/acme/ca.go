@@ -35,8 +35,8 @@ const (
 
 // authority is a CA. The leader calls it concurrently for different hosts.
 type authority interface {
-	// order obtains a certificate for a new key. before is the certificate being replaced, if any. If the CA
-	// says when to retry, the error is a *retryAfterError.
+	// order obtains a certificate for a new key. If it replaces an existing certificate, the caller passes that
+	// one as before. If the CA says when to retry, the error is a *retryAfterError.
 	order(ctx context.Context, host string, before *x509.Certificate) (record, error)
 	// renewal returns the CA's current suggestion for when to renew a certificate.
 	renewal(ctx context.Context, leaf *x509.Certificate) (acmeca.RenewalInfo, error)
@@ -127,9 +127,9 @@ func (a *ca) obtain(ctx context.Context, request *x509.CertificateRequest, befor
 	}
 }
 
-// mayBeAboutReplaces reports whether the CA may have rejected an order because of its "replaces" field (RFC 9773).
-// That happens when another account ordered the old certificate, or when the CA no longer knows it, and CAs do not
-// agree on an error type for it. acmez marks the failed step only in the text of the error.
+// mayBeAboutReplaces reports whether the CA may have rejected an order because of its "replaces" field (RFC
+// 9773). That happens when another account ordered the old certificate, or when the CA no longer knows it. CAs
+// do not agree on an error type for this case, and acmez identifies the failed step only in the error message.
 func mayBeAboutReplaces(err error) bool {
 	var problem acmeca.Problem
 	if !errors.As(err, &problem) || !strings.HasPrefix(err.Error(), "creating new order") {
@@ -268,8 +268,9 @@ type retryAfterError struct {
 // Unwrap returns the underlying error.
 func (e *retryAfterError) Unwrap() error { return e.error }
 
-// retryAfterRecord captures the Retry-After of an order's latest response, which acmez does not expose. It is in Unix
-// milliseconds, or 0 unless that response was an error with the header.
+// retryAfterRecord captures the Retry-After header of an order's latest response, because acmez does not expose
+// it. The value is a time in Unix milliseconds. It is 0 unless that response was an error and included the
+// header.
 type retryAfterRecord struct{ at atomic.Int64 }
 
 type retryAfterKey struct{}

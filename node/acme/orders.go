@@ -23,7 +23,8 @@ const (
 	pollInterval = 200 * time.Millisecond
 	// tidyInterval is the longest interval between scans of all stored values.
 	tidyInterval = time.Minute
-	// maxConcurrentOrders is the maximum number of concurrent orders. A host that the CA cannot reach ties one up.
+	// maxConcurrentOrders is the maximum number of concurrent orders. An order for a host that the CA cannot
+	// reach ties up one of these slots.
 	maxConcurrentOrders = 4
 	// minBackoff and maxBackoff bound the backoff after a failure, so that a fix takes effect within an
 	// hour. Let's Encrypt allows five failures per host, plus one more every 12 minutes.
@@ -34,18 +35,20 @@ const (
 // leaderTerm is the state for one term as leader.
 type leaderTerm struct {
 	ctx context.Context
-	// running contains the hosts with a CA request in progress. Each is sent on over when it finishes.
+	// running contains the hosts with a CA request in progress. When a request finishes, its host is sent on
+	// the over channel.
 	running map[string]bool
 	over    chan finished
-	// due is when the next work is scheduled, tidied is the time of the last full scan, and seen is the last
-	// deploy index examined.
+	// The due field is when the next work is scheduled, tidied is the time of the last full scan, and seen is
+	// the last deploy index examined.
 	due, tidied time.Time
 	seen        uint64
 	// asks is the time of each host's next renewal information query.
 	asks map[string]time.Time
 }
 
-// finished reports that a host's CA request is done. asks is the time of its next renewal information query.
+// finished reports that a host's CA request is done. The asks field is the time of the host's next renewal
+// information query.
 type finished struct {
 	host string
 	asks time.Time
@@ -66,8 +69,8 @@ func (c *Certificates) run(ctx context.Context) {
 	}
 }
 
-// leads reports whether this node should order certificates. Below feature level 5, some members cannot store
-// them.
+// leads reports whether this node should order certificates. It returns false below feature level 5, because
+// some members may be unable to store them.
 func (c *Certificates) leads() bool {
 	return c.cfg.Store.IsLeader() && c.cfg.Store.Level() >= store.Level5
 }
@@ -330,8 +333,8 @@ const (
 )
 
 // firstRenewal returns when to renew a new certificate: at the CA's suggested time, or else two thirds of the
-// way through its lifetime. An extreme suggestion is ignored, because it could cause endless reordering or a
-// late renewal.
+// way through its lifetime. An extreme suggestion is ignored, because it could make us order certificates
+// endlessly or renew too late.
 func firstRenewal(leaf *x509.Certificate, said *acmeca.RenewalInfo) time.Time {
 	life := leaf.NotAfter.Sub(leaf.NotBefore)
 	if said != nil && said.HasWindow() {

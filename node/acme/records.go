@@ -224,9 +224,9 @@ func (c *Certificates) tidy(ctx context.Context) {
 	}
 }
 
-// stale reports whether a value can be deleted: a challenge left behind by an earlier leader, or data for a
-// host that is no longer deployed. Such a host's certificate is kept until it expires, in case the host
-// returns.
+// stale reports whether a value can be deleted. That is true for a challenge left behind by an earlier leader,
+// and for the data of a host that is no longer deployed. However, such a host's certificate is kept until it
+// expires, in case the host is deployed again.
 func (c *Certificates) stale(key string, hosts []string) bool {
 	live := func(host string) bool {
 		_, found := slices.BinarySearch(hosts, host)

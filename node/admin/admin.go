@@ -25,8 +25,8 @@ import (
 const (
 	// DefaultTimeout is the default for Config.Timeout. Requests with large bodies get extra time.
 	DefaultTimeout = 10 * time.Second
-	// minBytesPerSecond is the slowest upload rate that we allow for, as on a slow link or an overloaded cluster. It
-	// gives the largest spec an extra minute.
+	// minBytesPerSecond is the slowest upload rate that we allow for, as on a slow link or an overloaded
+	// cluster. At this rate, the largest spec gets an extra minute.
 	minBytesPerSecond = 128 << 10
 	// DefaultJoinTimeout is longer because a join waits for the new member to catch up.
 	DefaultJoinTimeout = 30 * time.Second
@@ -48,8 +48,8 @@ type Config struct {
 	Gatherer prometheus.Gatherer
 	// Logger records each change and each rejected caller. It is optional.
 	Logger *slog.Logger
-	// Timeout and JoinTimeout cover both reading a request and executing it. JoinTimeout applies to joins. Zero
-	// selects the default.
+	// Timeout covers both reading a request and executing it. JoinTimeout takes its place for join requests.
+	// Zero selects the default.
 	Timeout, JoinTimeout time.Duration
 	// Stopping is closed when the server starts to shut down, which ends event streams. If it is nil, a stream
 	// lasts until its client disconnects.
@@ -117,7 +117,7 @@ type Control interface {
 	// Self describes this node. It needs no quorum.
 	Self() api.Self
 	// Join adds a member: it checks that m is reachable, adds it as a non-voter, waits for it to catch up and
-	// then promotes it. Joining again with the same details succeeds. m has already been validated.
+	// then promotes it. Joining again with the same details succeeds. The caller has already validated m.
 	Join(ctx context.Context, m store.Member) error
 	// Leave removes a member, which may be the leader or this node.
 	Leave(ctx context.Context, id string) error
@@ -162,13 +162,13 @@ type Control interface {
 type PutOptions struct {
 	// Deploy also deploys the draft in the same command. PutDomain then returns once this node serves it.
 	Deploy bool
-	// MustBeNew makes PutDomain return a conflict Rejection if the name is taken. The check is atomic, so two
-	// clones to the same name cannot both succeed.
+	// MustBeNew makes PutDomain return a Rejection for a conflict if the name is taken. The check is atomic, so
+	// two attempts to clone an API to the same name cannot both succeed.
 	MustBeNew bool
-	// If is a precondition on the draft. It is checked atomically, before MustBeNew, and fails with
-	// ErrPrecondition.
+	// The If field is a precondition on the draft. It is checked atomically, before MustBeNew, and PutDomain
+	// returns ErrPrecondition if it is not met.
 	If catalog.Precondition
-	// Note and Files, the spec's source files, are stored with the revision.
+	// Note and Files are stored with the revision. Files lists the spec's source files.
 	Note  string
 	Files []string
 }

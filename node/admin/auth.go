@@ -108,8 +108,8 @@ func (s *server) identifyNode(r *http.Request) (Caller, error) {
 	return Caller{Role: roleNode, Name: id}, nil
 }
 
-// permit returns an error unless the caller has the needed role. If nodes is set, a node certificate is also
-// sufficient.
+// permit returns an error unless the caller has the needed role. If the nodes argument is true, a node
+// certificate is also sufficient.
 func (s *server) permit(r *http.Request, needed Role, nodes bool) error {
 	caller := callerOf(r)
 	switch {
@@ -125,8 +125,8 @@ func (s *server) permit(r *http.Request, needed Role, nodes bool) error {
 var crossSite = http.NewCrossOriginProtection()
 
 // checkBrowser defends against cross-site request forgery and DNS rebinding. Any web page can make a local
-// browser send requests here, and with rebinding it can also read the responses, which is all it takes when no
-// token is required. Rebinding needs a host name, so IP addresses are safe.
+// browser send requests here, and with rebinding the page can also read the responses. When no token is
+// required, an attacker needs nothing more. Rebinding needs a host name, so IP addresses are safe.
 func (s *server) checkBrowser(r *http.Request) error {
 	if origin := r.Header.Get("Origin"); origin != "" {
 		if u, err := url.Parse(origin); err != nil || !strings.EqualFold(u.Host, r.Host) {
@@ -350,8 +350,8 @@ func newRejections(logger *slog.Logger) *rejections {
 	return &rejections{logger: logger, sources: map[netip.Prefix]*failedSource{}}
 }
 
-// rejected records a failed attempt from remote. It logs the attempt immediately, or aggregates it with others
-// in the same second.
+// rejected records a failed attempt from the remote address. It logs the attempt immediately, or aggregates it
+// with others in the same second.
 func (r *rejections) rejected(remote string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -412,8 +412,8 @@ func (r *rejections) admit(at netip.Prefix, now time.Time) (*failedSource, netip
 	return s, at
 }
 
-// networkOf returns the prefix under which remote is tracked: the address itself for IPv4, or its /64 for IPv6.
-// The prefix is invalid if remote is not an IP address.
+// networkOf returns the prefix under which a remote address is tracked: the address itself for IPv4, or its /64
+// for IPv6. If the argument is not an IP address, the prefix is invalid.
 func networkOf(remote string) netip.Prefix {
 	host, _, err := net.SplitHostPort(remote)
 	if err != nil {

@@ -21,15 +21,15 @@ type Backups interface {
 	Backup(ctx context.Context, w io.Writer, begin func()) error
 	// KeyChanges returns the API keys that a restore would affect, and how many it would reinstate and revoke.
 	KeyChanges(ctx context.Context, b *store.Restorable) (list []store.KeyChange, restored, ended int, err error)
-	// Restore replaces all APIs, quotas and consumers with the backup's, and waits until the reachable members
-	// serve them. pending lists the members that don't yet.
+	// Restore replaces all APIs, quotas and consumers with those in the backup, and waits until the reachable
+	// members serve them. The pending result lists the members that don't serve them yet.
 	Restore(ctx context.Context, b *store.Restorable) (index uint64, pending []string, err error)
 }
 
 // backupWrite is the timeout for each write of a backup stream.
 const backupWrite = 30 * time.Second
 
-// restoreTimeout is the timeout for a restore, not counting the allowance for its body.
+// restoreTimeout is the timeout for a restore, not counting the extra time allowed for the request body.
 const restoreTimeout = time.Minute
 
 // mountBackup registers the backup route. The response is streamed and has no overall deadline.

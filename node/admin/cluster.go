@@ -112,8 +112,8 @@ func noMember(id string, err error) error {
 	return err
 }
 
-// merge appends the problems in later whose paths are not yet in first, so that a field with the wrong type is
-// not also reported as missing.
+// merge appends the problems in the later list to the first list. It skips paths that the first list already
+// has, so that a field with the wrong type is not also reported as missing.
 func merge(first, later []config.Problem) []config.Problem {
 	all := slices.Clip(first)
 	for _, p := range later {
@@ -172,7 +172,7 @@ func (s *server) getRegions(*request) (any, error) {
 }
 
 // shareHint explains why a quota's shares differ from the deployed ones, and how to fix that. It blames
-// unreachable regions first, because the others may be waiting for them too.
+// unreachable regions first, because the reachable regions may be waiting for them too.
 func shareHint(self string, c *quota.SharedReading, others []api.Region) string {
 	waitsFor := c.WaitsFor
 	if len(waitsFor) == 0 {
@@ -218,7 +218,8 @@ func (s *server) removeRegion(r *request) (any, error) {
 	return api.RemovedRegion{Name: name, Removed: true}, nil
 }
 
-// unknownRegions finds quotas that name a region with no link, which they would wait for forever.
+// unknownRegions finds quotas that name a region to which there is no link. Such a quota would wait for that
+// region forever.
 func (s *server) unknownRegions(d *config.Domain) (problems []config.Problem) {
 	reading := sync.OnceValue(s.Control.Regions)
 	eachShared(d, func(c *quota.Limit, path string) {
@@ -271,8 +272,8 @@ func (r *RegionsReading) unreachable() (names []string) {
 	return names
 }
 
-// eachShared calls visit for each limit that is shared between regions. path is the JSON path of its regions
-// field.
+// eachShared calls visit for each limit that is shared between regions, passing the JSON path of the limit's
+// regions field.
 func eachShared(d *config.Domain, visit func(c *quota.Limit, path string)) {
 	at := map[string]int{} // limits seen so far, by endpoint
 	for _, c := range d.AllLimits() {

@@ -33,12 +33,12 @@ type Consumers interface {
 	Consumer(ctx context.Context, domain, id string) (*catalog.Consumer, error)
 	// ChangeConsumer applies a change. It returns errors from catalog.State as well as the usual write errors.
 	ChangeConsumer(ctx context.Context, c catalog.ConsumerCommand) error
-	// TakeIn atomically creates or updates many consumers. list must be sorted by ID. Nothing changes if there
-	// are faults or if dryRun is set.
+	// TakeIn atomically creates or updates many consumers. The list must be sorted by ID. Nothing changes if
+	// there are faults or if dryRun is set.
 	TakeIn(ctx context.Context, domain string, list []catalog.ConsumerImport, dryRun bool) ([]catalog.ConsumerImportChange, []catalog.ConsumerImportFault, error)
-	// MoveConsumers moves an API's consumers to a product and returns how many it moved. late lists the members
-	// that have not applied the move. The consumers' existing usage only counts toward the product's quotas
-	// once a call returns with late empty.
+	// MoveConsumers moves an API's consumers to a product and returns how many it moved. The late result lists
+	// the members that have not applied the move. The consumers' existing usage does not count toward the
+	// product's quotas until a call returns no such members.
 	MoveConsumers(ctx context.Context, domain, product string) (moved int, late []string, err error)
 }
 
@@ -370,7 +370,7 @@ func plansOf(lists ...[]quota.Limit) (names []string) {
 	return slices.Compact(names)
 }
 
-// isAPI reports whether a catalog entry serves requests, unlike a product or a rate limit service domain.
+// isAPI reports whether a catalog entry serves requests. Products and domains of the rate limit service do not.
 func isAPI(d *catalog.Summary) bool { return d.Offer == nil && !config.IsLimitsKey(d.Key) }
 
 func (s *server) listProducts(r *request) (any, error) {
@@ -408,9 +408,9 @@ func (s *server) productsWith(r *request, key string) (list []string) {
 // maxAPIsRead caps the number of specs that are read to produce a product's warnings.
 const maxAPIsRead = 100
 
-// productWarnings returns product-related warnings for a deploy. For a product, it lists the APIs that won't
-// accept its consumers. For a new API, it lists the products whose patterns match it. Errors are ignored so
-// that they don't block the change.
+// productWarnings returns product-related warnings for a deploy. When a product is deployed, they name the APIs
+// that won't accept its consumers. When a new API is deployed, they name the products with a pattern that
+// matches the API. Errors are ignored so that they don't block the change.
 func (s *server) productWarnings(r *request, doc *toast.Document, live catalog.Revision) []config.Problem {
 	if doc.Domain.Limits != nil || doc.Domain.Product == nil && (live.Number != 0 || doc.Domain.Plugins.APIKey == nil) {
 		return nil

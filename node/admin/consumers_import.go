@@ -74,7 +74,8 @@ func truncateProblems(problems []config.Problem) []config.Problem {
 	return problems[:min(len(problems), maxListed)]
 }
 
-// sortConsumerImports sorts consumers by ID and reports duplicates. order contains their original positions.
+// sortConsumerImports sorts consumers by ID and reports duplicates. The order result contains their original
+// positions.
 func sortConsumerImports(list []catalog.ConsumerImport) (order []int, problems []config.Problem) {
 	order = make([]int, len(list))
 	for i := range order {

@@ -14,7 +14,7 @@ import (
 	"github.com/tollgate/tollgate/store/config/toast"
 )
 
-// newSaved builds the response to a change and sets the draft's ETag. done is zero for a dry run.
+// newSaved builds the response to a change and sets the draft's ETag. For a dry run, the done argument is zero.
 func (r *request) newSaved(key string, done Saved, deployed bool, warnings []config.Problem) api.Saved {
 	if done.Serial != 0 {
 		setETag(r.w, done.Serial)
@@ -178,8 +178,9 @@ func (s *server) deploy(r *request, key string, revision uint64) (any, error) {
 	return r.newSaved(key, done, true, warnings), nil
 }
 
-// deployWarnings returns the warnings for a deploy: those from saving the revision, anything the deploy
-// removes, and whether the draft differs. Errors are ignored so that they don't block the deploy.
+// deployWarnings returns the warnings for a deploy. It repeats the warnings from saving the revision, and also
+// warns if the deploy removes anything or the draft differs from the revision. Errors are ignored so that they
+// don't block the deploy.
 func (s *server) deployWarnings(r *request, entry catalog.Entry, rev catalog.Revision, doc *toast.Document) (warnings []config.Problem) {
 	if doc == nil {
 		return nil
@@ -214,8 +215,9 @@ func (s *server) reread(rev catalog.Revision) *toast.Document {
 	return doc
 }
 
-// checkDeploy rejects a spec with no endpoints, because a typo in its paths would take the API down. That is
-// allowed if the deployed spec has no endpoints either. It also rejects quotas that name unknown regions.
+// checkDeploy rejects a spec with no endpoints, because a typo in the paths would otherwise take the API down.
+// It makes an exception if the deployed spec has no endpoints either. It also rejects quotas that name unknown
+// regions.
 func (s *server) checkDeploy(doc *toast.Document, live catalog.Revision) error {
 	if doc != nil {
 		if problems := s.unknownRegions(doc.Domain); problems != nil {

@@ -56,7 +56,8 @@ type importAttempt struct {
 	// files lists the spec's source files, if known.
 	files []string
 
-	// bound is set if the import depends on the existing draft, which must then be unchanged when it commits.
+	// bound is set if the import depends on the existing draft. The import can then only commit if that draft
+	// has not changed.
 	bound  bool
 	entry  catalog.Entry // the existing API, or zero for a new one
 	stored []byte        // the existing draft's spec
@@ -257,8 +258,8 @@ func wantsYAML(h http.Header, stored []byte) bool {
 const planTime = time.Minute
 
 // plans caches the specs parsed by recent dry runs. `apply` and the console import each spec right after its
-// dry run, and parsing a large one twice costs seconds and hundreds of megabytes. The cached specs' source
-// sizes add up to at most MaxDocumentBytes. It is safe for concurrent use.
+// dry run, and parsing a large one twice costs seconds and hundreds of megabytes. The cache holds at most
+// MaxDocumentBytes of specs, measured by their source size. It is safe for concurrent use.
 type plans struct {
 	mu   sync.Mutex
 	list []*plan // oldest first

@@ -69,8 +69,8 @@ func some(list []string) string {
 	return strings.Join(list, ", ")
 }
 
-// removedQuotas warns about limits that an earlier revision has and the next spec lacks. counted is optional.
-// It describes a deployed limit's current usage, or returns "" if it is unused.
+// removedQuotas warns about limits that an earlier revision has and the next spec lacks. The optional counted
+// function describes a deployed limit's current usage, or returns "" if the limit is unused.
 func removedQuotas(next []quota.Limit, counted func(quota.LimitName) string, before ...catalog.Revision) (warnings []config.Problem) {
 	kept := map[quota.LimitName]bool{} // kept or already reported
 	for _, c := range next {
@@ -89,7 +89,7 @@ func removedQuotas(next []quota.Limit, counted func(quota.LimitName) string, bef
 			}
 			switch {
 			case message != "":
-			case c.Fixed: // a rate limit service limit, which apply already shows as a change
+			case c.Fixed: // belongs to the rate limit service; apply already shows this as a change
 				continue
 			case len(warnings) >= maxNamed:
 				more++
@@ -207,7 +207,7 @@ func (s *server) usageWarnings(r *request, ask *usageQuery, sums *usage.Sums) (l
 }
 
 // misaligned returns a limit whose windows do not line up with the query, or nil. If nothing was summed, it
-// checks the deployed limits, because misalignment may be why the query missed their records.
+// checks the deployed limits, since the query may have missed their records because of the misalignment.
 func (s *server) misaligned(r *request, ask *usageQuery, sums *usage.Sums) *quota.LimitName {
 	if sums.Misaligned != nil {
 		return sums.Misaligned
@@ -284,7 +284,7 @@ func lostURLs(live, next []string) (warnings []config.Problem) {
 }
 
 // movedPaths warns if adding or removing public URLs changes the backend path for clients that address the API
-// by name. An API with a public URL uses the base path from its spec.
+// by name. This can happen because an API with a public URL uses the base path from its spec.
 func (s *server) movedPaths(live catalog.Revision, next *config.Domain) []config.Problem {
 	if live.Number == 0 || next.Limits != nil || (live.PublicURLs == nil) == (next.PublicURLs == nil) || len(next.Endpoints) == 0 {
 		return nil

@@ -62,7 +62,7 @@ func valueOf(s *string) string {
 	return *s
 }
 
-// headers parses an explain request's headers. raw is an object, null or empty.
+// headers parses the headers in an explain request. The raw JSON may be an object, null or empty.
 func headers(raw json.RawMessage) (map[string]string, []config.Problem) {
 	fields := map[string]string{}
 	if len(raw) == 0 || kindOf(raw) != "an object" {
@@ -119,8 +119,8 @@ func texts(raw json.RawMessage) (list []string, ok bool) {
 }
 
 // addField adds a header, joining multiple values with commas (RFC 9110 5.3), or with semicolons for Cookie
-// (RFC 9113 8.2.3). A header that must not repeat is stored twice, in lowercase and uppercase, so that the
-// gateway rejects it as it would a real request.
+// (RFC 9113 8.2.3). If the header must not be repeated, it is instead stored twice, in lowercase and uppercase.
+// That makes the gateway reject the request, just as it would reject a real one.
 func addField(fields map[string]string, name string, values []string) {
 	switch lower, upper := strings.ToLower(name), strings.ToUpper(name); {
 	case len(values) == 1:

@@ -96,7 +96,8 @@ func noRevision(e *catalog.Entry, n uint64) error {
 	return notFound("the domain %q has no revision %d; those that are kept are %d to %d", e.Key, n, numbers[0].Number, numbers[len(numbers)-1].Number)
 }
 
-// diffRevisions compares two revisions. from defaults to the deployed revision, and to defaults to the draft.
+// diffRevisions compares two revisions. The "from" parameter defaults to the deployed revision, and "to"
+// defaults to the draft.
 func diffRevisions(r *request, e *catalog.Entry) (any, error) {
 	from, to := catalog.Past{Revision: e.Deployed}, catalog.Past{Revision: e.Draft}
 	for name, rev := range map[string]*catalog.Past{"from": &from, "to": &to} {
@@ -140,8 +141,8 @@ func (q query) note() (string, error) {
 const (
 	// maxChanges is the maximum number of changes in a diff.
 	maxChanges = 1000
-	// maxPathKey caps the bytes per field name in a path, because each change repeats the names of its
-	// ancestors.
+	// maxPathKey caps the length in bytes of each field name in a path, because every change repeats the names
+	// of its parent fields.
 	maxPathKey = 200
 )
 
@@ -201,8 +202,8 @@ type comparison struct {
 }
 
 // compare walks two specs in parallel. A value is nil if only the other spec has it. Specs can be large, so
-// byte-identical subtrees are skipped without decoding. owner is the name of the field at path, and secret is
-// set if its value must be masked.
+// byte-identical subtrees are skipped without decoding. The owner argument is the name of the field at path,
+// and the secret argument is true if that field's value must be masked.
 func (c *comparison) compare(path string, secret bool, owner string, draft, deployed json.RawMessage) {
 	if c.truncated || draft != nil && bytes.Equal(draft, deployed) {
 		return

@@ -32,7 +32,7 @@ type Overview struct {
 	Quotas map[string][]quota.Reading
 	// Certificates lists the certificates that members present.
 	Certificates []NodeCertificate
-	// Orders lists the hosts whose latest order failed or that have no certificate yet.
+	// Orders lists the hosts that have no certificate yet or whose latest order failed.
 	Orders []CertificateOrder
 	// Missing lists the IDs of members that did not respond.
 	Missing []string
@@ -121,7 +121,7 @@ func addDown(list []api.DownBackend, t DownTarget) []api.DownBackend {
 	return list
 }
 
-// addHour adds an API's request statistics. seconds is the time span that h.Recent covers.
+// addHour adds an API's request statistics. The seconds argument is the time span that h.Recent covers.
 func addHour(to *api.DomainOverview, h *stats.Hour, from int64, seconds float64) {
 	for _, m := range h.Minutes {
 		i := (m.At - from) / 60
@@ -199,9 +199,9 @@ func problemsOfDomain(d *api.DomainOverview, minutes []stats.Minute) []api.Domai
 	return list
 }
 
-// begin returns the start of the latest run of minutes whose error rate reaches least. Minutes without requests
-// don't end a run. Trailing minutes below the rate are skipped, because the latest may be too short to contain
-// an error.
+// begin returns the start of the latest run of minutes whose error rate is at or above the given threshold.
+// Minutes without requests don't end a run. Trailing minutes below the threshold are skipped, because the
+// latest minute may be too short to contain an error.
 func begin(minutes []stats.Minute, least float64, errors func(stats.Minute) uint64) (since *int64) {
 	for i, m := range slices.Backward(minutes) {
 		if share(errors(m), m.Requests) >= least {
@@ -213,8 +213,8 @@ func begin(minutes []stats.Minute, least float64, errors func(stats.Minute) uint
 	return since
 }
 
-// bySeverity orders APIs by their worst problem, then by their rate of failed requests. A down backend ranks the
-// same as server errors, because it may not be getting any traffic.
+// bySeverity orders APIs by their worst problem, then by their rate of failed requests. A backend that is down
+// ranks the same as server errors, because that backend may not be getting any traffic.
 func bySeverity(a, b api.DomainOverview) int {
 	rank := func(d api.DomainOverview) int {
 		if len(d.Problems) > 0 {

@@ -89,8 +89,8 @@ func (s *server) getQuota(r *request) (any, error) {
 // maxTop is the maximum number of callers listed per limit.
 const maxTop = 1000
 
-// labelled returns the value that a limit keyed by by uses for a caller. For a limit keyed by label, that is
-// the consumer's label value.
+// labelled returns the value that identifies a caller to a limit with the given kind of key. If the limit is
+// keyed by a label, this is the consumer's value for that label.
 func labelled(by quota.By, caller string, consumer *catalog.Consumer) string {
 	if name, ok := by.Label(); ok && consumer != nil {
 		return consumer.Label(name)
@@ -164,24 +164,25 @@ func newLimit(q quota.Reading) api.Condition {
 // Quotas is the part of Control that inspects and changes quota windows. A change returns once all reachable
 // members have applied it.
 type Quotas interface {
-	// Callers returns one caller's counter for each of an API's per-caller limits. value returns the caller's
-	// value for a given kind of key, or nil if it has none.
+	// Callers returns one caller's counter for each of an API's per-caller limits. The value function
+	// identifies the caller: it returns the caller's value for a given kind of key, or nil if there is no such
+	// value.
 	Callers(ctx context.Context, key string, value func(quota.By) []byte) ([]quota.Reading, error)
-	// Top returns up to n callers for each per-caller limit: those that have used the most or, if nearest is
-	// set, those with the smallest fraction left.
+	// Top returns up to n callers for each per-caller limit. It picks the callers that have used the most or,
+	// if nearest is set, the ones with the smallest fraction left.
 	Top(ctx context.Context, key string, n int, nearest bool) ([]quota.CallerReading, error)
-	// InFlight returns the deployed concurrency limits and their usage across all members. missing lists the
-	// members that did not respond.
+	// InFlight returns the deployed concurrency limits and their usage across all members. The missing result
+	// lists the members that did not respond.
 	InFlight(ctx context.Context, key string) (limits []quota.Limit, uses []slots.Use, missing []string)
-	// ResetQuota ends the current window, and AdjustQuota adds to its limit. value identifies the caller, and
-	// is nil unless the limit is per caller. Both can return quota.ErrNoLimit, quota.ErrWindow and the usual
-	// write errors.
+	// ResetQuota ends the current window, and AdjustQuota adds to that window's limit. The value argument
+	// identifies the caller, and is nil unless the limit is per caller. Both methods can return
+	// quota.ErrNoLimit, quota.ErrWindow and the usual write errors.
 	ResetQuota(ctx context.Context, t quota.Target, value []byte) error
 	AdjustQuota(ctx context.Context, t quota.Target, value []byte, add int64) error
 }
 
-// callerValue converts a caller to the form in which limits count it. ok is false if the caller is invalid for
-// by.
+// callerValue converts a caller to the form in which limits count it. It returns false if the caller is invalid
+// for the given kind of key.
 func callerValue(by quota.By, caller string) (value []byte, ok bool) {
 	if by != quota.ByIP {
 		return []byte(caller), true
@@ -325,8 +326,8 @@ func (s *server) windowError(r *request, t quota.Target, caller []byte, err erro
 	return rejection(http.StatusConflict, "%s has no current window, so nothing was changed: a window opens with the first request that it counts", subject)
 }
 
-// unknownConsumer returns an error if the quotas of an API or product know no consumer by this name. It returns nil
-// if they do, or if that cannot be determined.
+// unknownConsumer returns an error if the quotas of an API or product have no consumer with this name. It
+// returns nil if the consumer exists, or if that cannot be determined.
 func (s *server) unknownConsumer(r *request, key, name string) error {
 	owner, id, qualified := strings.Cut(name, "/")
 	if !qualified {
@@ -353,8 +354,8 @@ func (s *server) unknownConsumer(r *request, key, name string) error {
 	return notFound("%q has no consumer %q: %s", printable(owner), printable(id), hint)
 }
 
-// inFlight summarizes concurrency limits from all nodes' reports. If only is set, per-caller limits show just
-// the caller that it returns.
+// inFlight summarizes concurrency limits from all nodes' reports. If the "only" function is not nil, each
+// per-caller limit shows just the caller that this function returns.
 func inFlight(limits []quota.Limit, uses []slots.Use, only func(quota.By) string) []api.InFlight {
 	list := make([]api.InFlight, len(limits))
 	for i, c := range limits {

@@ -84,8 +84,9 @@ func checkJSON(raw []byte) error {
 	return rejection(http.StatusBadRequest, "the body is not JSON: %v", err)
 }
 
-// field describes one field of a request body. into is a *string, **string or **bool, a *json.RawMessage for an
-// object, or an *anything for any value. A null value is treated as absent.
+// field describes one field of a request body. Its value is decoded to the "into" pointer, which is a *string,
+// **string or **bool, a *json.RawMessage for an object, or a *rawValue for any value. A null value is treated
+// as absent.
 type field struct {
 	name string
 	into any
@@ -233,7 +234,7 @@ type query map[string]string
 // is reports whether a boolean parameter is true.
 func (q query) is(name string) bool { return q[name] == "true" }
 
-// between separates the values of a repeated parameter. Values may not contain it.
+// between is the separator for the values of a repeated parameter. Values may not contain it.
 const between = "\n"
 
 // all returns the values of a repeated parameter.

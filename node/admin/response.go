@@ -76,7 +76,7 @@ func (s *server) reject(w http.ResponseWriter, r *http.Request, err error) {
 }
 
 // audit logs every write request and every forbidden request. Authentication failures are logged separately, by
-// rejections.
+// the rejections type.
 func (s *server) audit(r *http.Request, status int, err error, resource any) {
 	if status == http.StatusUnauthorized || reads(r) && status != http.StatusForbidden {
 		return

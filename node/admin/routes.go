@@ -20,8 +20,8 @@ import (
 // route is one admin API endpoint.
 type route struct {
 	method, path string
-	// role is the minimum role. raise, if set, returns the role that a particular query requires. nodes also
-	// admits callers with a node certificate.
+	// role is the minimum role. The optional raise function returns the role that a particular query requires.
+	// If the nodes field is true, callers with a node certificate are also admitted.
 	role  Role
 	raise func(query) Role
 	nodes bool
@@ -269,7 +269,8 @@ type Call struct {
 	Method, Path string
 	// Role is the required role, or empty if no token is needed.
 	Role Role
-	// With maps a boolean parameter to the role required when it is true, if that differs from Role.
+	// With maps a boolean parameter to the role that is required when the parameter is true. It only lists
+	// roles that differ from Role.
 	With map[string]Role
 	// Params lists the query parameter names.
 	Params []string

@@ -24,7 +24,8 @@ import (
 
 // Usage is the part of Control that sums usage records.
 type Usage interface {
-	// Usage sums this node's records. complete is false while the node is still copying records from others.
+	// Usage sums this node's records. The complete result is false while the node is still copying records from
+	// other nodes.
 	Usage(ctx context.Context, q usage.Query, by usage.Group, zone *time.Location) (sums usage.Sums, complete bool, err error)
 }
 
@@ -68,8 +69,8 @@ func (s *server) areLive(r *request, key string, list []quota.LimitName) bool {
 	})
 }
 
-// zoneOfQuotas returns the time zone of the calendar periods that an API or product records. It returns UTC
-// unless there is exactly one.
+// zoneOfQuotas returns the time zone of the calendar periods for which an API or product records usage. If
+// there are no such periods or their zones differ, it returns UTC.
 func (s *server) zoneOfQuotas(r *request, key string) *time.Location {
 	var recorded []quota.LimitName
 	if e, err := s.Control.Domain(r.Context(), key); err == nil {
@@ -114,8 +115,9 @@ type usageQuery struct {
 	zone *time.Location
 }
 
-// usage parses a usage query, which defaults to the current month. zone supplies the default time zone. It
-// should be the quotas' zone, or a month could pick up windows that belong to the next one.
+// usage parses a usage query, which defaults to the current month. The zone function supplies the default time
+// zone. That should be the zone that the quotas use, or a query for one month could include windows from the
+// next.
 func (q query) usage(now time.Time, zone func() *time.Location) (ask usageQuery, err error) {
 	var problems []config.Problem
 	bad := func(name, format string, args ...any) {
@@ -188,8 +190,9 @@ func day(text string, zone *time.Location) (time.Time, error) {
 
 // Stats is the part of Control that reads request statistics.
 type Stats interface {
-	// Stats sums an API's statistics across all members. missing lists the members that did not respond. q must
-	// have its defaults filled in. It may return ErrNotFound, or a Rejection if there are too many points.
+	// Stats sums an API's statistics across all members, and lists the members that did not respond. The query
+	// must have its defaults filled in. Stats may return ErrNotFound, or a Rejection if there are too many
+	// points.
 	Stats(ctx context.Context, q stats.Query) (points []stats.Point, missing []string, err error)
 }
 

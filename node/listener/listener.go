@@ -15,7 +15,7 @@ import (
 // connections that start during this time are delayed by a second.
 const handshakes = 3 * time.Millisecond
 
-// lastAccept bounds how long Shut waits for the caller of Accept.
+// lastAccept bounds how long Shut waits for the goroutine that calls Accept.
 const lastAccept = 2 * time.Second
 
 // Listen creates an ordinary listener.
@@ -35,7 +35,7 @@ type Listener struct {
 	ln      net.Listener // nil while shut, on systems that cannot stay bound without listening
 	open    bool
 	closed  bool
-	// busy is true from when Accept starts waiting for a connection until its caller returns for the next one.
+	// busy is true from the time Accept starts waiting for a connection until Accept is called again.
 	busy bool
 }
 
@@ -57,8 +57,8 @@ func Hold(listen Listen, addr string) (*Listener, error) {
 	return l, nil
 }
 
-// named rebinds a listener on port 0 to its explicit port number, because the kernel releases an ephemeral port
-// when the socket stops listening.
+// named takes a listener that was opened on port 0 and rebinds it to its actual port number. This is needed
+// because the kernel releases an ephemeral port when the socket stops listening.
 func named(listen Listen, ln net.Listener, addr string) (net.Listener, error) {
 	for {
 		if _, port, err := net.SplitHostPort(addr); err != nil || port != "0" {
@@ -100,9 +100,9 @@ func (l *Listener) Open() error {
 	return nil
 }
 
-// Shut starts refusing connections. It first lets Accept drain the queue, and returns once Accept's caller has
-// come back from the last connection. If that takes longer than lastAccept or ctx is canceled, queued
-// connections are lost. It is idempotent.
+// Shut starts refusing connections. It first lets Accept drain the queue, and returns once Accept has been
+// called again after the last connection. If that takes longer than lastAccept or ctx is canceled, queued
+// connections are lost. Shut is idempotent.
 func (l *Listener) Shut(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, lastAccept)
 	defer cancel()

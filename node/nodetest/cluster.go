@@ -255,7 +255,7 @@ func (c *Cluster) Deploy(document string) {
 	}
 }
 
-// Spread waits until all running members serve what this node has applied.
+// Spread waits until all running members serve every change that this node has applied.
 func (n *Node) Spread() {
 	n.c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
@@ -293,7 +293,7 @@ func (c *Cluster) Raised() {
 	Eventually(c.t, "all have come to the newest rules", func() bool {
 		return !slices.ContainsFunc(c.Up(), func(n *Node) bool { return n.Store().Level() < store.KnownLevels().Latest })
 	})
-	// A duplicate entry that raises the level may still be pending.
+	// A duplicate of the log entry that raises the feature level may still be pending.
 	Eventually(c.t, "it is applied", func() bool {
 		_, err := c.Leader().Cluster().Refresh(c.t.Context())
 		return err == nil

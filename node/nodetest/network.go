@@ -21,8 +21,8 @@ type network struct {
 	leads map[string]string // misdirected addresses
 	cut   map[[2]string]bool
 	conns map[*faultyConn]struct{}
-	// rate is each link's bandwidth per direction in bytes per second, or 0 for no limit. busy is when each
-	// link finishes sending its backlog.
+	// rate is each link's bandwidth per direction in bytes per second, or 0 for no limit. The busy map records
+	// when each link will finish sending its backlog.
 	rate int
 	busy map[[2]string]time.Time
 }
@@ -109,7 +109,8 @@ type faultyConn struct {
 // packet is how many bytes a throttled link sends for one connection before it switches to another.
 const packet = 4 << 10
 
-// burst is the credit that an idle link accumulates, which compensates for oversleeping on a busy machine.
+// burst is how much sending credit an idle link accumulates. The credit compensates for sleeps that overrun on
+// a busy machine.
 const burst = 10 * time.Millisecond
 
 // Write drops data during a partition, and delays it on a throttled link.

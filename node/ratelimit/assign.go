@@ -23,13 +23,13 @@ const (
 	maxBuckets = 10_000
 	// idleReports is the number of consecutive empty reports after which a bucket is abandoned.
 	idleReports = 60
-	// openAssignment is the TTL of an allow-all assignment for a bucket with no limit.
+	// openAssignment is the TTL of the assignment that allows all requests in a bucket with no limit.
 	openAssignment = time.Hour
-	// A grant is sized to last grantReports reports. It is replaced when less than one report's worth remains,
-	// and that remainder is lost. A grant never exceeds 1/grantShare of the window's remaining units, which
-	// leaves some for other clients.
+	// A grant is sized to last for grantReports usage reports. It is replaced when what remains would not last
+	// until the next report, and that remainder is lost. To leave units for other clients, a grant never
+	// exceeds 1/grantShare of the units left in the window.
 	grantReports, grantShare = 8, 4
-	// marginMillis is how long before the window ends a grant expires, to allow for delivery delay.
+	// marginMillis makes a grant expire this long before its window ends, to allow for delivery delay.
 	marginMillis = 1000
 )
 
@@ -43,8 +43,8 @@ type quotaService struct {
 type bucket struct {
 	id      *pb.BucketId
 	entries [][2]string // sorted
-	// left is a lower bound on the unused part of the last grant. ends is when its window ends, in cluster
-	// time.
+	// left is a lower bound on the unused part of the last grant. The ends field is when that grant's window
+	// ends, in cluster time.
 	left uint64
 	ends int64
 	// wants is the number of requests in the last report, whether allowed or denied.
@@ -249,9 +249,9 @@ func (a *quotaStream) take(c *quota.Request, units uint64) uint64 {
 	return 0
 }
 
-// grant assigns a token bucket with the given units, which is not refilled during its TTL. The deny-all action
-// comes first so that the bucket starts full. Otherwise the client would carry over the old bucket's fill
-// ratio, or keep the old bucket if the two were identical.
+// grant assigns a token bucket with the given units, which is not refilled during its TTL. A deny-all action is
+// sent first so that the bucket starts full. Without it, the client would fill the new bucket only to the same
+// fraction as the old one, or would keep the old bucket if the two were identical.
 func grant(id *pb.BucketId, units uint64, ttl, refill time.Duration) []*pb.RateLimitQuotaResponse_BucketAction {
 	return []*pb.RateLimitQuotaResponse_BucketAction{
 		blanket(id, typev3.RateLimitStrategy_DENY_ALL, ttl),

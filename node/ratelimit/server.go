@@ -202,8 +202,8 @@ func (m *metrics) counted(domain *config.Domain, h *hit) {
 	m.hits.WithLabelValues(of, limit, verdict).Add(float64(h.hits))
 }
 
-// keep drops the metrics of limits that no longer exist, which makes room for others. domains maps names to the
-// deployed domains.
+// keep drops the metrics of limits that no longer exist, which makes room for others. Its argument contains the
+// deployed domains by name.
 func (m *metrics) keep(domains map[string]*config.Domain) {
 	m.named.mu.Lock()
 	defer m.named.mu.Unlock()

@@ -63,9 +63,10 @@ type Service struct {
 	Config
 	domains atomic.Pointer[map[string]*config.Domain]
 	metrics metrics
-	// open is set while the node can make decisions, and leaving once it starts to shut down.
+	// The open flag is set while the node can make decisions. The leaving flag is set once the node starts to
+	// shut down.
 	open, leaving atomic.Bool
-	// left is closed when leaving becomes true.
+	// The left channel is closed when the leaving flag is set.
 	left chan struct{}
 }
 
@@ -183,7 +184,7 @@ func check(r *pb.RateLimitRequest) error {
 	return nil
 }
 
-// read looks up a descriptor's limit. addend is the request's default hit count.
+// read looks up a descriptor's limit. The addend is the request's default hit count.
 func (h *hit) read(domain *config.Domain, d *common.RateLimitDescriptor, addend uint32) error {
 	h.hits = uint64(max(addend, 1))
 	if own := d.GetHitsAddend(); own != nil {
@@ -241,7 +242,7 @@ func (h *hit) take(rule, unit string, limit uint32) error {
 	return nil
 }
 
-// replace drops limits that another limit in the request replaces.
+// replace drops each limit that is replaced by another limit in the same request.
 func replace(hits []hit) {
 	for i := range hits {
 		if hits[i].found == nil {
@@ -316,8 +317,8 @@ func (s *Service) look(ctx context.Context, h *hit) error {
 // spent.
 func left(r quota.Reading) uint64 { return r.WindowMax - min(r.WindowMax, r.Used+r.Leased) }
 
-// respond combines the verdicts. The request is over its limit if any ordinary descriptor is, or if all the
-// descriptors in quota mode are.
+// respond combines the verdicts. The request is over its limit if any ordinary descriptor is over its limit, or
+// if all the descriptors in quota mode are over theirs.
 func (s *Service) respond(hits []hit) *pb.RateLimitResponse {
 	response := &pb.RateLimitResponse{OverallCode: pb.RateLimitResponse_OK, Statuses: make([]*pb.RateLimitResponse_DescriptorStatus, len(hits))}
 	now := s.Clock().Unix()

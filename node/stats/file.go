@@ -30,8 +30,8 @@ const (
 	lockTimeout = time.Second
 	// minFile is the size of the smallest valid database, which is two meta pages.
 	minFile = 8 << 10
-	// reserve keeps 1/reserve of the size limit free, because a transaction allocates new pages before it frees
-	// the old ones.
+	// reserve sets the fraction of the size limit that is kept free, which is 1/reserve. A transaction needs
+	// this space because it allocates new pages before it frees the old ones.
 	reserve = 8
 	// maxDrop caps the points deleted per write, to keep transactions short.
 	maxDrop = 50_000
@@ -55,8 +55,9 @@ var (
 // name, a zero byte and the endpoint, so points sort by time and then by API.
 func bucketName(step int64) []byte { return strconv.AppendInt(nil, step, 10) }
 
-// openName returns the bucket for a longer step's unfinished points. They grow every minute, so keeping them
-// with the finished points would split pages and leave them permanently half empty.
+// openName returns the bucket for the unfinished points of a step longer than a minute. These points grow every
+// minute, so keeping them with the finished points would split pages and leave those pages permanently half
+// empty.
 func openName(step int64) []byte { return append([]byte("open-"), bucketName(step)...) }
 
 // file is the on-disk statistics store. It supports one writer and concurrent readers.
@@ -249,7 +250,7 @@ func (f *file) write(b *batch, now time.Time) error {
 	return err
 }
 
-// makeRoom evicts points until free bytes are available.
+// makeRoom evicts points until the requested number of bytes is free.
 func (f *file) makeRoom(at int64, now time.Time, free int64) error {
 	return guarded(func() error {
 		return f.db.Update(func(tx *bbolt.Tx) error {
@@ -319,7 +320,7 @@ func add(tx *bbolt.Tx, step int64, b *batch) error {
 	return nil
 }
 
-// shut moves the points that start before at from the open bucket to the finished one.
+// shut moves the points that start before the given time from the open bucket to the finished one.
 func shut(open, to *bbolt.Bucket, at int64) error {
 	var keys [][]byte // deleting while iterating would skip keys
 	c := open.Cursor()
@@ -354,9 +355,10 @@ func put(to *bbolt.Bucket, key []byte, sum reqstats.Counts) error {
 	return to.Put(key, appendCounts(nil, &sum))
 }
 
-// drop deletes expired points. If fewer than free bytes remain under the size limit, it also evicts the oldest
-// points before at, finest step first. The last 60 points of each step are evicted only when nothing else is
-// left. It returns the number of bytes that still need freeing, or 0 if it could not evict anything.
+// drop deletes expired points. If the space left under the size limit is less than the free argument, it also
+// evicts the oldest points before the given time, finest step first. The last 60 points of each step are
+// evicted only when nothing else is left. It returns the number of bytes that still need freeing, or 0 if it
+// could not evict anything.
 func (f *file) drop(tx *bbolt.Tx, at int64, now time.Time, free int64) (over int64, err error) {
 	room, dropped := maxDrop, int64(0)
 	for _, s := range Steps {
@@ -386,9 +388,9 @@ func (f *file) drop(tx *bbolt.Tx, at int64, now time.Time, free int64) (over int
 	return over, nil
 }
 
-// dropOldest deletes a step's points that start at or before last, oldest first. If enough is set, it stops at
-// the first time boundary after freeing that many bytes. Each deletion decrements room, and it also stops when
-// room reaches zero.
+// dropOldest deletes a step's points, oldest first, up to and including those that start at the time "last". If
+// enough is not nil, it stops at the first time boundary after freeing *enough bytes. Each deletion decrements
+// *room, and dropOldest also stops when that reaches zero.
 func dropOldest(tx *bbolt.Tx, step, last int64, enough *int64, room *int) (freed int64, err error) {
 	b := tx.Bucket(bucketName(step))
 	var keys [][]byte // deleting while iterating would skip keys

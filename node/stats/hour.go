@@ -76,19 +76,19 @@ func (h hours) add(at int64, domain string, c *reqstats.Counts) {
 	}
 }
 
-// forget drops APIs that had no requests in the hour ending with the minute now.
+// forget drops APIs that had no requests in the hour that ends with the given minute.
 func (h hours) forget(now int64) {
 	maps.DeleteFunc(h, func(_ string, of *minuteRing) bool {
 		return !slices.ContainsFunc(of.minutes[:], func(m Minute) bool { return m.inHour(now) })
 	})
 }
 
-// inHour reports whether m has requests and falls in the hour ending with the minute now.
+// inHour reports whether m has requests and falls in the hour that ends with the given minute.
 func (m Minute) inHour(now int64) bool {
 	return m.Requests > 0 && m.At <= now && m.At > now-HourMinutes*minute
 }
 
-// list returns a copy of the hour ending with the minute now.
+// list returns a copy of the hour that ends with the given minute.
 func (h hours) list(now int64) []Hour {
 	list := make([]Hour, 0, len(h))
 	for domain, of := range h {
@@ -237,8 +237,8 @@ func DecodeHours(b []byte) ([]Hour, error) {
 // format is the version of this encoding and of the file layout.
 const format = 1
 
-// serverErrors is an otherwise unused result code. Counts.ServerErrors is stored under it among the rejections,
-// so that releases without that field can read the same format.
+// serverErrors is an otherwise unused result code. Counts.ServerErrors is encoded as the number of rejections
+// with this code, so that releases without that field can read the same format.
 const serverErrors = 5
 
 var errEncoding = errors.New("the encoding of statistics is broken")

@@ -47,8 +47,8 @@ const Unset = -1
 // defaultSpan is the length of the default time range, in seconds.
 const defaultSpan = 3600
 
-// Complete fills in the defaults, which are the last hour and the finest step still retained at From. It then
-// widens the range to whole steps. An empty range is left with From >= To.
+// Complete fills in the defaults: the range is the last hour, and the step is the finest one whose retention
+// period reaches back to From. It then widens the range to whole steps. An empty range is left with From >= To.
 func (q *Query) Complete(now time.Time) {
 	to, from := q.To, q.From
 	if to == Unset {

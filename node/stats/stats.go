@@ -51,7 +51,7 @@ type Stats struct {
 	cfg     Config
 	metrics metrics
 
-	// writing serializes writers. It must be acquired before mu.
+	// The writing mutex serializes writers. It must be acquired before mu.
 	writing sync.Mutex
 
 	// mu guarantees that its holder sees each request exactly once: in the recorder, in a pending batch or in
@@ -61,7 +61,7 @@ type Stats struct {
 	number  uint64
 	pending []*batch // unwritten or just-written batches, oldest first
 	hours   hours    // includes what the file contained at startup
-	file    *file    // nil if it cannot be opened; changing it also requires writing
+	file    *file    // nil if it cannot be opened; to change it, also hold the writing mutex
 	failing bool     // whether the last write failed
 	damage  error    // set if the file must be set aside
 
@@ -153,7 +153,7 @@ func (s *Stats) run(ctx context.Context) {
 	}
 }
 
-// Flush writes the finished minutes, and also the current one if all is set.
+// Flush writes the finished minutes. If the all argument is true, it also writes the current minute.
 func (s *Stats) Flush(all bool) {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -224,7 +224,7 @@ func (s *Stats) write(todo []*batch, now time.Time) error {
 			s.note(err)
 			return err
 		}
-		// Until the batch is removed here, readers skip it because the file has its number.
+		// Until the batch is removed here, readers skip it because the file already records its batch number.
 		s.mu.Lock()
 		s.pending = slices.DeleteFunc(s.pending, func(p *batch) bool { return p == b })
 		s.mu.Unlock()

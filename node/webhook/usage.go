@@ -17,7 +17,7 @@ import (
 
 const (
 	// usageBatch is the maximum number of records per request, which is Lago's limit. usageAhead is the maximum
-	// number in memory.
+	// number of records held in memory.
 	usageBatch = 100
 	usageAhead = 100 * usageBatch
 	// usagePollInterval is how often the sender checks for new records. After a failure, it backs off

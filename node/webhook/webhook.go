@@ -110,8 +110,8 @@ func (r receiver) post(ctx context.Context, contentType string, body []byte) err
 const (
 	// eventQueue is the number of events that can wait for delivery.
 	eventQueue = 1024
-	// Each event gets up to eventAttempts attempts of eventTimeout each. The delay between them starts at
-	// eventBackoff and doubles.
+	// Each event gets up to eventAttempts attempts, and each attempt times out after eventTimeout. The delay
+	// between attempts starts at eventBackoff and then doubles.
 	eventTimeout  = 5 * time.Second
 	eventAttempts = 5
 	eventBackoff  = 500 * time.Millisecond

@@ -28,8 +28,8 @@ var allowed = map[string][]string{
 }
 
 // narrow restricts some packages to an explicit list of Tollgate imports. The log and the state machines must
-// stay independent of the gateway. The ledger must not call the store, whose locks come first in the lock
-// order. Statistics must not depend on their producers or consumers.
+// stay independent of the gateway. The ledger must not call the store, because the store's locks come first in
+// the lock order. The statistics packages must not depend on the code that produces or consumes statistics.
 var narrow = map[string][]string{
 	"store/log":                {},
 	"store/wire":               {},
@@ -46,8 +46,8 @@ var narrow = map[string][]string{
 // raftPackage is the only package that may import Raft.
 const raftPackage = "store/log"
 
-// shared lists extra packages that scripts and benchmarks may import, so that they can run and call nodes the
-// usual way and check the docs against the error codes.
+// shared lists extra packages that scripts and benchmarks may import. They need these to run and call nodes in
+// the usual way, and to check the docs against the error codes.
 var shared = []string{"node/admin/api", "cmd/cli", "node/nodetest/process", "proxy/apierror"}
 
 // modules lists the directories of the modules to check.

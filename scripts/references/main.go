@@ -290,8 +290,8 @@ var (
 )
 
 // lookNames checks the Go identifiers, files and packages that a page mentions. In a guide, every name must
-// exist. Design documents also mention data files and protocol terms, so only names that are clearly Go
-// identifiers are checked there.
+// exist. Design documents also mention data files and protocol terms, so in those it only checks names that are
+// clearly Go identifiers.
 func (c *checker) lookNames(name, page string, fail func(int, string, ...any)) error {
 	for _, m := range linkedCode.FindAllStringSubmatchIndex(page, -1) {
 		file := path.Join(path.Dir(name), page[m[4]:m[5]])

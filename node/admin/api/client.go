@@ -201,7 +201,7 @@ func (c *Client) Quota(ctx context.Context, key string) ([]Condition, error) {
 	return q.Conditions, err
 }
 
-// Ready reports whether the node is ready. checks has one line per readiness check.
+// Ready reports whether the node is ready. The checks string has one line per readiness check.
 func (c *Client) Ready(ctx context.Context) (checks string, ready bool, err error) {
 	r, err := c.roundTrip(ctx, Request{Method: http.MethodGet, Path: ReadyPath})
 	if err != nil {
@@ -268,8 +268,9 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) (int64, error) {
 // maxEventBytes is the maximum line length in an event stream.
 const maxEventBytes = 1 << 20
 
-// Events calls tell for each event until tell fails, the stream is interrupted or ctx is canceled. It returns
-// nil on cancellation, and otherwise tell's error or the same errors as Do.
+// Events calls the tell callback for each event, until the callback fails, the stream is interrupted or ctx is
+// canceled. It returns nil on cancellation. Otherwise it returns the callback's error, or one of the errors
+// that Do returns.
 func (c *Client) Events(ctx context.Context, tell func(Event) error) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimRight(c.URL, "/")+EventsPath, nil)
 	if err != nil {

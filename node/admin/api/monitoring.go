@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// OverviewPath returns a health summary of all APIs.
+// OverviewPath is the path of the health summary for all APIs.
 const OverviewPath = "/v1/overview"
 
 // Overview is the response to GET /v1/overview. It needs no quorum, because APIs and quotas come from the
@@ -22,8 +22,8 @@ type Overview struct {
 	Missing []string `json:"missing"`
 	// Domains is sorted by severity, with healthy APIs last.
 	Domains []DomainOverview `json:"domains"`
-	// Certificates lists those that have expired or will within 14 days, except for those with an automatic
-	// renewal still to come.
+	// Certificates lists the certificates that have expired or will expire within 14 days, except for those
+	// that are still scheduled for automatic renewal.
 	Certificates []Certificate `json:"certificates"`
 	// CertificateOrders is the same as Certificates.Orders.
 	CertificateOrders []CertificateOrder `json:"certificateOrders"`
@@ -34,8 +34,8 @@ type DomainOverview struct {
 	Key        string   `json:"key"`
 	Name       string   `json:"name"`
 	PublicURLs []string `json:"publicUrls,omitempty"`
-	// Product is true for a product. Its requests come from its consumers, and are also counted under their
-	// APIs.
+	// Product is true for a product. A product's requests are the ones that its consumers send, and they are
+	// also counted under the APIs that they go to.
 	Product bool `json:"product,omitempty"`
 	// Live is true if a revision is deployed.
 	Live bool `json:"live"`
@@ -111,7 +111,7 @@ type Certificates struct {
 	Missing []string `json:"missing"`
 	// Certificates is sorted by expiry.
 	Certificates []Certificate `json:"certificates"`
-	// Orders lists the hosts whose latest order failed or that have no certificate yet, according to the
+	// Orders lists the hosts that have no certificate yet or whose latest order failed, according to the
 	// responding node.
 	Orders []CertificateOrder `json:"orders"`
 }
@@ -131,7 +131,7 @@ type CertificateOrder struct {
 // Certificate is a certificate that members present.
 type Certificate struct {
 	// Use is "clients" for the client port, "admin" for the admin port, or "backend" for a client certificate
-	// presented to Domain's backends.
+	// that is presented to the backends of the API named in Domain.
 	Use    string `json:"use"`
 	Domain string `json:"domain,omitempty"`
 	// Names lists the host names and IP addresses, or the subject if there are none.
@@ -193,7 +193,7 @@ type CallStats struct {
 	Refusals map[string]uint64 `json:"refusals"`
 }
 
-// UsagePath returns sums of usage records.
+// UsagePath is the path for summing usage records.
 const UsagePath = "/v1/usage"
 
 // Usage is the response to GET /v1/usage.
@@ -211,8 +211,8 @@ type Usage struct {
 	Groups []UsageGroup `json:"groups"`
 	// Conditions lists the limits that were summed. Together they count each request once.
 	Conditions []UsageCondition `json:"conditions"`
-	// Others lists limits on the same callers that were not summed. It is only set if the deployed limits have
-	// changed, in which case each may have counted requests that the others missed.
+	// Others lists limits that apply to the same callers but were not summed. It is only set if the deployed
+	// limits have changed, because each limit may then have counted requests that the rest missed.
 	Others []UsageCondition `json:"others,omitempty"`
 	// Incomplete is true while the node is still copying records from other nodes.
 	Incomplete bool `json:"incomplete,omitempty"`
@@ -229,7 +229,8 @@ type UsageWarning struct {
 
 // UsageWarning codes.
 const (
-	// UsageMisaligned means that windows cross the query's day, month or range boundaries.
+	// UsageMisaligned means that some windows cross a boundary of the query: a day, a month, or either end of
+	// the range.
 	UsageMisaligned = "misaligned"
 	// UsageConsumerChanged means that the plan or label used for grouping changed within a window.
 	UsageConsumerChanged = "consumerChanged"
@@ -242,7 +243,8 @@ type UsageGroup struct {
 	Key string `json:"key"`
 	// Name is the consumer's name.
 	Name string `json:"name,omitempty"`
-	// Units is the number of units served. Lost is how many more a failed node may have served.
+	// Units is the number of units served. Lost is the number of additional units that a failed node may have
+	// served.
 	Units int64 `json:"units"`
 	Lost  int64 `json:"lost"`
 }
@@ -272,7 +274,8 @@ type UsageEvent struct {
 // UsageRecord is one caller's usage in one window.
 type UsageRecord struct {
 	Domain string `json:"domain"`
-	// Series names Domain and Condition in one string. Sum one series only, because several can count the same requests.
+	// Series combines Domain and Condition in one string. Don't sum records from different series, because
+	// several series can count the same requests.
 	Series    string         `json:"series"`
 	Condition UsageCondition `json:"condition"`
 	// Meter is true if the limit only counts and never rejects.
@@ -284,7 +287,8 @@ type UsageRecord struct {
 	Consumer *UsageConsumer `json:"consumer,omitempty"`
 	Begin    time.Time      `json:"begin"`
 	End      time.Time      `json:"end"`
-	// Units is the number of units served. Lost is how many more a failed node may have served.
+	// Units is the number of units served. Lost is the number of additional units that a failed node may have
+	// served.
 	Units int64 `json:"units"`
 	Lost  int64 `json:"lost"`
 	// Late is true if this record corrects an earlier one for the same window.
@@ -329,7 +333,7 @@ type PlaceCaller struct {
 	InUse
 }
 
-// RegionsPath returns this region's view of the others.
+// RegionsPath is the path of this region's view of the other regions.
 const RegionsPath = "/v1/regions"
 
 // RegionPath returns the path of another region.
@@ -364,10 +368,11 @@ type Region struct {
 // SharedCondition is a quota that is split between regions.
 type SharedCondition struct {
 	Domain string `json:"domain"`
-	// Share and NextShare are this region's part of MaxUsageQuota at the start of the current and next windows.
+	// Share is this region's part of MaxUsageQuota at the start of the current window, and NextShare is its
+	// part at the start of the next one.
 	Share     uint64 `json:"share"`
 	NextShare uint64 `json:"nextShare"`
-	// WaitsFor lists the regions that have not confirmed MaxUsageQuota and Regions.
+	// WaitsFor lists the regions that have not yet confirmed the values of MaxUsageQuota and Regions.
 	WaitsFor []string `json:"waitsFor"`
 	// Hint, if set, explains why the shares differ from the deployed ones and how to fix that.
 	Hint string `json:"hint,omitempty"`
@@ -379,8 +384,8 @@ type SharedUnits struct {
 	// Regions maps each region to its weight. AtEnd is "refuse" or empty.
 	Regions map[string]uint32 `json:"regions,omitempty"`
 	AtEnd   string            `json:"atEnd,omitempty"`
-	// RegionMax is this region's current part of the limit, or null if no window is open. CameFrom and WentTo
-	// are the net transfers from and to other regions during the window.
+	// RegionMax is this region's current part of the limit, or null if no window is open. CameFrom is the net
+	// number of units received from each other region during the window, and WentTo is the net number sent.
 	RegionMax *uint64           `json:"regionMax,omitempty"`
 	CameFrom  map[string]uint64 `json:"cameFrom,omitempty"`
 	WentTo    map[string]uint64 `json:"wentTo,omitempty"`

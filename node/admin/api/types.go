@@ -69,8 +69,8 @@ type MemberID struct {
 // ClusterStatus is the response to GET /v1/cluster and to join, leave and transfer requests.
 type ClusterStatus = cluster.Status
 
-// MemberStatus describes a member as seen from the responding node. It includes the clock offset only with
-// clocks=true.
+// MemberStatus describes a member as seen from the responding node. It includes the clock offset only if the
+// request has clocks=true.
 type MemberStatus = cluster.MemberStatus
 
 // Self describes a node, whether or not it belongs to a cluster.
@@ -135,7 +135,7 @@ type RevisionDiff struct {
 	Equal     bool             `json:"equal"`
 	Changes   []RevisionChange `json:"changes"`
 	Truncated bool             `json:"truncated"`
-	// Warnings name the plugins and quotas that only From has.
+	// Warnings name the plugins and quotas that are in the From revision but not in the To revision.
 	Warnings []config.Problem `json:"warnings,omitempty"`
 }
 
@@ -231,8 +231,8 @@ type Restored struct {
 	ClusterID   string `json:"clusterId"`
 	BackupIndex uint64 `json:"backupIndex"`
 	Digest      string `json:"digest"`
-	// KeysRestored and KeysEnded count the API keys that were reinstated and revoked, and Keys lists up to
-	// 1,000 of each. All three are empty if the cluster had no APIs.
+	// KeysRestored counts the API keys that were reinstated, and KeysEnded counts the ones that were revoked.
+	// Keys lists up to 1,000 of each kind. All three are empty if the cluster had no APIs.
 	KeysRestored int           `json:"keysRestored"`
 	KeysEnded    int           `json:"keysEnded"`
 	Keys         []RestoredKey `json:"keys"`
@@ -247,13 +247,13 @@ type RestoredKey struct {
 	Valid  bool   `json:"valid"`
 }
 
-// AuditPath returns the audit log.
+// AuditPath is the path of the audit log.
 const AuditPath = "/v1/audit"
 
-// EventsPath streams events.
+// EventsPath is the path of the event stream.
 const EventsPath = "/v1/events"
 
-// RecentEventsPath lists the latest events.
+// RecentEventsPath is the path for listing the latest events.
 const RecentEventsPath = "/v1/events/recent"
 
 // RecentEvent is an Event with its time in Unix seconds.
@@ -262,8 +262,8 @@ type RecentEvent struct {
 	Event
 }
 
-// Event is a quota event. Type is quotaAlert when a window reaches an alert percentage, or quotaCallers when a
-// limit exceeds maxCallers and new callers start sharing a counter.
+// Event is a quota event. Its Type is quotaAlert when a window's usage reaches an alert percentage. It is
+// quotaCallers when a limit has more than maxCallers callers, so that new ones start sharing a counter.
 type Event struct {
 	Type     string  `json:"type"`
 	Domain   string  `json:"domain"`
@@ -272,8 +272,8 @@ type Event struct {
 	Window any    `json:"window"`
 	By     string `json:"by,omitempty"`
 	Shadow bool   `json:"shadow,omitempty"`
-	// Consumer is the consumer's ID, for a per-consumer quota. Product is set if an API's quota is counting a
-	// product's consumer.
+	// Consumer is the consumer's ID, for a per-consumer quota. Product is set if the quota belongs to an API
+	// but the consumer belongs to a product.
 	Consumer string `json:"consumer,omitempty"`
 	Product  string `json:"product,omitempty"`
 	// Caller is the value to pass to tollgate quota --caller, for a per-consumer or per-label quota.
@@ -294,7 +294,7 @@ type QuotaChanged struct {
 	Added int64  `json:"added,omitempty"`
 }
 
-// ProductsPath lists products. All other product operations use DomainPath.
+// ProductsPath is the path for listing products. All other product operations use DomainPath.
 const ProductsPath = "/v1/products"
 
 // Product is an entry in the product list.
@@ -321,7 +321,8 @@ type Consumer struct {
 	Keys []Key  `json:"keys"`
 	// Labels are arbitrary name-value pairs, such as "organisation": "acme-inc".
 	Labels map[string]string `json:"labels,omitempty"`
-	// ClaimValue is the value of the product's consumerClaim in this consumer's tokens.
+	// ClaimValue is the value that this consumer's tokens carry in the claim named by the product's
+	// consumerClaim.
 	ClaimValue string `json:"claimValue,omitempty"`
 	// Suspended is true if the consumer's requests are rejected.
 	Suspended bool `json:"suspended,omitempty"`
@@ -359,7 +360,7 @@ type ConsumerRow struct {
 // ConsumerRows is the body of a bulk import.
 type ConsumerRows struct {
 	Consumers []ConsumerRow `json:"consumers"`
-	// ClearLabels names labels that are removed from every listed consumer whose row does not set them.
+	// ClearLabels names labels to remove from each listed consumer, unless that consumer's row sets them.
 	ClearLabels []string `json:"clearLabels,omitempty"`
 }
 
@@ -431,8 +432,8 @@ type Condition struct {
 	Lost   uint64  `json:"lost"`
 	// Holders breaks Leased down by node. It is only set with holders=true.
 	Holders map[string]uint64 `json:"holders,omitempty"`
-	// Period replaces ResetTimeSeconds for a calendar window. By is what the limit is keyed by, and Caller is
-	// set if one caller's window was requested. A Shadow limit counts but never rejects.
+	// Period replaces ResetTimeSeconds for a calendar window. By says what the limit is keyed by. Caller is set
+	// if the request asked for one caller's window. Shadow marks a limit that counts but never rejects.
 	Period *Period `json:"period,omitempty"`
 	By     string  `json:"by,omitempty"`
 	Caller string  `json:"caller,omitempty"`
@@ -464,7 +465,7 @@ type Diff struct {
 	DraftRevision uint64 `json:"draftRevision"`
 	// DeployedRevision is null if nothing is deployed, in which case Equal is false and Changes is empty.
 	DeployedRevision *uint64 `json:"deployedRevision"`
-	// Equal is true if both are the same JSON, ignoring field order.
+	// Equal is true if the draft and the deployed revision are the same JSON, ignoring field order.
 	Equal bool `json:"equal"`
 	// Changes is sorted by field name and array index.
 	Changes []Change `json:"changes"`
@@ -472,8 +473,8 @@ type Diff struct {
 	Truncated bool `json:"truncated"`
 }
 
-// Change is one difference between the draft and the deployed spec. The side that lacks the path is omitted.
-// Secrets are masked, so a changed secret shows the same mask on both sides.
+// Change is one difference between the draft and the deployed spec. If only one side has the path, the other
+// side is omitted. Secrets are masked, so a changed secret shows the same mask on both sides.
 type Change struct {
 	Path     string          `json:"path"`
 	Draft    json.RawMessage `json:"draft,omitempty"`

@@ -47,7 +47,8 @@ type Process struct {
 	cmd  *exec.Cmd
 	done chan struct{} // closed on exit
 	died func(*Process)
-	// signals prevents signaling the process while it is being reaped, after which its PID could be reused.
+	// signals is a lock that prevents signaling the process while it is being reaped, since its PID could then
+	// be reused.
 	signals sync.Mutex
 	ended   bool // reaped, so it must not be signaled
 	wanted  bool // the exit is expected
@@ -202,8 +203,9 @@ const (
 	tryTimeout   = 2 * time.Second
 )
 
-// Await calls try until it succeeds. It fails if timeout expires, ctx is canceled or the process exits. try's
-// context covers one attempt, and what completes the error message "waited 10s until …".
+// Await calls the try function until it succeeds. Await fails if the timeout expires, ctx is canceled or the
+// process exits. The context passed to try covers one attempt. The "what" string completes the error message
+// "waited 10s until …".
 func (p *Process) Await(ctx context.Context, timeout time.Duration, what string, try func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -295,15 +297,15 @@ func readLast(path string, most int64) (string, error) {
 	return string(raw), err
 }
 
-// Free ports are chosen below the ephemeral range, where an outgoing connection could take one before the child
-// binds it.
+// Free ports are chosen below the ephemeral range. Within that range, an outgoing connection could take the
+// port before the child binds it.
 const (
 	lowestPort, highestPort = 10_000, 30_000
 	portAttempts            = 500
 )
 
-// handedOut records the ports that FreePort has returned, because their children may not be listening at the
-// moment.
+// handedOut records the ports that FreePort has returned, because the child that owns a port may not be
+// listening on it at the moment.
 var handedOut = struct {
 	sync.Mutex
 	ports map[int]bool

@@ -8,9 +8,10 @@ import (
 // ErrNoProc means that this system does not report resource usage.
 var ErrNoProc = errors.New("what a process uses is read from /proc, which is Linux's: there is none here")
 
-// CPU returns the processes' total user and system CPU time in seconds, with a resolution of 10 ms per process.
-// It includes their process groups and the children they have reaped. For a process that has exited, it only
-// includes reaped children, so the total can decrease if a process leaves children behind.
+// CPU returns the total user and system CPU time of the processes in seconds, with a resolution of 10 ms per
+// process. The total includes their process groups and the children they have reaped. Once a process has
+// exited, only the children that it reaped are still included, so the total can decrease if it leaves others
+// behind.
 func CPU(processes ...*Process) (float64, error) {
 	total, running := 0.0, map[int]*Process{}
 	for _, p := range processes {

@@ -23,8 +23,8 @@ func proc(mount string) (procfs.FS, error) {
 	return fs, nil
 }
 
-// groupCPU returns the CPU seconds of each running process's group, by PID. It omits processes that have
-// exited.
+// groupCPU returns the CPU seconds used by the process group of each running process, keyed by PID. It omits
+// processes that have exited.
 func groupCPU(running map[int]*Process) (map[int]float64, error) {
 	fs, err := proc(procfs.DefaultMountPoint)
 	if err != nil {

@@ -48,8 +48,8 @@ type CA struct {
 	Fails atomic.Bool
 }
 
-// Start runs a CA until the test ends. Its certificates are valid for life. If external account IDs and keys
-// are given, only those accounts can register.
+// Start runs a CA until the test ends. The certificates that it issues have the given lifetime. If external
+// account IDs and keys are given, only those accounts can register.
 func Start(t testing.TB, life time.Duration, external ...[2]string) *CA {
 	t.Helper()
 	a := &CA{TLS: Balance(t), HTTP: Balance(t), Roots: x509.NewCertPool()}

@@ -63,7 +63,8 @@ func unprotect(cell string) string {
 	return embeddedEscape.ReplaceAllString(cell, "$1$2")
 }
 
-// isPadded reports whether text, apart from apostrophes around it, would lose characters to trim.
+// isPadded reports whether the trim function would remove characters from text, ignoring any apostrophes around
+// it.
 func isPadded(text string) bool {
 	text = strings.Trim(text, "'")
 	return trim(text) != text
@@ -106,8 +107,8 @@ var (
 // hintText explains how to keep a spreadsheet from altering digits.
 const hintText = "the spreadsheet has turned it into a number. Give the column the format Text, enter the values again, and save the file"
 
-// corruption describes how another program has corrupted a cell, or returns "". If exact is set, it also checks
-// for numeric conversions.
+// corruption describes how another program has corrupted a cell, or returns "". If the exact argument is true,
+// it also checks for numeric conversions.
 func corruption(cell string, exact bool) string {
 	switch {
 	case failed.MatchString(cell):
@@ -133,7 +134,7 @@ func isLongNumber(cell string) bool {
 	return len(cell) > spreadsheetDigits && strings.Trim(cell, "0123456789") == ""
 }
 
-// cellName returns a cell's name in A1 notation. column starts at 0 and row at 1.
+// cellName returns a cell's name in A1 notation. Columns are numbered from 0 and rows from 1.
 func cellName(column, row int) string {
 	letters := ""
 	for n := column + 1; n > 0; n = (n - 1) / 26 {
@@ -161,8 +162,8 @@ func isNull(value string) bool {
 	return len(value) <= 4 && slices.Contains([]string{"", "null", `\n`, "none", "nil", "n/a", "-"}, strings.ToLower(value))
 }
 
-// readStatus parses a cell in a status column. known is false if the cell is blank. An unrecognized value is an
-// error, because ignoring it could admit a consumer who was locked out.
+// readStatus parses a cell in a status column. The known result is false if the cell is blank. An unrecognized
+// value is an error, because ignoring it could admit a consumer who was locked out.
 func readStatus(field, value string) (suspended, known bool, fault string) {
 	word := strings.ToLower(value)
 	isTrue, isFalse := slices.Contains(trueWords, word), slices.Contains(falseWords, word)
@@ -223,7 +224,7 @@ const (
 	maxKeyChars = 4096
 )
 
-// KeyFault returns the reason an API key is unusable, or "". weak allows short keys.
+// KeyFault returns the reason an API key is unusable, or "". If weak is true, short keys are allowed.
 func KeyFault(key string, weak bool) string {
 	switch {
 	case key == "":
@@ -404,7 +405,8 @@ func (rd *reader) reviewKeys() {
 	rd.noteWithoutKey()
 }
 
-// noteWithoutKey mentions customers without a key in a table of keys, because such a row can be a total.
+// noteWithoutKey adds a note if a table of keys has customers without a key, because such a row may really be a
+// totals row.
 func (rd *reader) noteWithoutKey() {
 	if !slices.ContainsFunc(rd.fields, holdsKeys) {
 		return

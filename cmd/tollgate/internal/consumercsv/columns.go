@@ -66,7 +66,8 @@ var (
 	noLabel   = regexp.MustCompile(`[^a-z0-9]+`)
 	// booleanSuffix matches the end of headers such as "Suspended (Y/N)" and disabled_flag.
 	booleanSuffix = regexp.MustCompile(` (y n|yn|yes no|true false|t f|0 1|1 0|flag)$`)
-	// mayBeStatus matches the words of a header that we cannot interpret, but that may lock a customer out.
+	// mayBeStatus matches words in a header which suggest that the column may lock a customer out, even though
+	// we cannot interpret the column.
 	mayBeStatus = regexp.MustCompile(`\b(status|state|suspension|revocation|` + strings.Join(slices.Concat(suspendedWords, activeWords), "|") + `)\b`)
 
 	// inferences match the words of a header.
@@ -222,7 +223,7 @@ func fieldGroup(field string) string {
 	return field
 }
 
-// addColumn accepts a column whose field is known, unless that is ambiguous.
+// addColumn accepts a column whose field is known, unless the mapping is ambiguous.
 func (rd *reader) addColumn(i int, m match) {
 	field, cell, at := rd.fields[i], rd.header.cells[i], rd.headerCell(i)
 	first, twice := rd.list.columns[field]
@@ -286,8 +287,8 @@ const maxTitleRows = 50
 // ErrNoHeader means that no row at the top of a table has an ID column.
 var ErrNoHeader = errors.New("has no header with the column id, such as id,name,plan,key")
 
-// table finds the header row and returns it with a scanner for the rows below. Titles and notes above the
-// header are ignored.
+// table finds the header row, and returns it together with a scanner for the rows below. Titles and notes above
+// the header are ignored.
 func table(text string, columns []Column) (header row, below scanner, err error) {
 	if !utf8.ValidString(text) {
 		valid, _, _ := strings.Cut(strings.ToValidUTF8(text, "\x00"), "\x00")

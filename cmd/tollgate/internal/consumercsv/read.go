@@ -18,8 +18,8 @@ import (
 type List struct {
 	// Rows has one entry per consumer, in table order, even if its keys span several rows.
 	Rows []api.ConsumerRow
-	// ClearLabels is as in api.ConsumerRows. It is only used for tables with many label cells; the rows of other
-	// tables list their empty labels themselves.
+	// ClearLabels is as in api.ConsumerRows. It is only used for tables with many label cells. In smaller
+	// tables, each row lists its own empty labels.
 	ClearLabels []string
 	// Notes say how the table was interpreted, such as which columns were skipped.
 	Notes []string
@@ -30,7 +30,7 @@ type List struct {
 	locations []location     // parallel to Rows
 }
 
-// location is a consumer's first row and the cell of each of its keys.
+// location records a consumer's first row, and the cell that each of its keys came from.
 type location struct {
 	row  int
 	keys []position
@@ -72,8 +72,9 @@ func (f *Faults) add(cell, format string, args ...any) {
 	f.Lines = append(f.Lines, cell+": "+fmt.Sprintf(format, args...))
 }
 
-// Read parses a UTF-8 table. weak accepts guessable keys, and columns overrides header recognition. If any cell
-// is invalid or ambiguous, Read returns a *Faults that names it.
+// Read parses a UTF-8 table. If weak is true, it accepts guessable keys. Any columns that are passed in
+// override the automatic recognition of headers. If a cell is invalid or ambiguous, Read returns a *Faults that
+// names the cell.
 func Read(text string, weak bool, columns ...Column) (*List, error) {
 	rd := reader{weak: weak, list: List{columns: map[string]int{}}, ids: map[string]int{}, keys: map[string]position{}, lengths: map[int]keysOfLength{}}
 	var err error
@@ -120,7 +121,8 @@ type reader struct {
 
 	ids  map[string]int      // indexes into list.Rows
 	keys map[string]position // by SHA-256
-	// numbers is true if some keys are intact long numbers, which means that trailing zeros in others are real.
+	// numbers is true if some keys are long numbers that were not truncated, which means that trailing zeros in
+	// other keys are real.
 	numbers bool
 	// These are for reviewKeys: cells with lists, keys with a bar, and all keys by length.
 	lists, bars tally
@@ -257,10 +259,12 @@ func (rd *reader) add(c api.ConsumerRow, at location) {
 
 func same[T comparable](a, b *T) bool { return a == b || a != nil && b != nil && *a == *b }
 
-// maxListedLabels is the number of label cells up to which each row lists its empty labels.
+// maxListedLabels is the maximum number of label cells in a table whose rows list their own empty labels.
+// Larger tables use ClearLabels.
 const maxListedLabels = 2_000_000
 
-// addEmptyLabels makes empty cells remove their labels. It prefers the form that nodes of release 1.0.0 understand.
+// addEmptyLabels makes an empty cell remove the corresponding label. Where possible, it uses the request format
+// that nodes running release 1.0.0 understand.
 func (rd *reader) addEmptyLabels() {
 	if len(rd.labels) > config.MaxLabels || len(rd.labels)*len(rd.list.Rows) > maxListedLabels {
 		rd.list.ClearLabels = rd.labels
@@ -325,9 +329,9 @@ func (r row) cell(column int) string {
 	return ""
 }
 
-// scanner splits CSV text into rows. It replaces encoding/csv, which holds a whole row in memory however many cells
-// it has, does not report where an unclosed quote opens, and rejects the unquoted lists that databases write.
-// A copy of a scanner continues independently from the same position.
+// scanner splits CSV text into rows. We don't use encoding/csv for three reasons: it holds a whole row in
+// memory no matter how many cells the row has, it does not report where an unclosed quote opens, and it rejects
+// the unquoted lists that databases write. A copy of a scanner continues independently from the same position.
 type scanner struct {
 	text      string
 	separator byte

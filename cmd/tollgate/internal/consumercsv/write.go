@@ -13,8 +13,8 @@ import (
 )
 
 // Write writes consumers in a format that Read accepts and spreadsheets display unchanged: UTF-8 with a
-// byte-order mark and escaped text. sums adds a column of key digests. The suspended column is only present if
-// a consumer is suspended.
+// byte-order mark and escaped text. If the sums argument is true, it adds a column of key digests. The
+// "suspended" column is only present if a consumer is suspended.
 func Write(w io.Writer, list []api.ConsumerRow, sums bool) error {
 	labels := map[string]bool{}
 	for _, c := range list {
@@ -71,8 +71,8 @@ func text(s *string) string {
 var (
 	leadingFormula = regexp.MustCompile(`^[ "]*[=+@-]`)
 	signedNumber   = regexp.MustCompile(`^[+-]\d+(\.\d+)?$`)
-	// A spreadsheet that expects another separator splits a cell at semicolons, tabs and line breaks, even between
-	// quotation marks, so a formula can also start after one of those.
+	// A spreadsheet that expects a different separator splits a cell at semicolons, tabs and line breaks, even
+	// between quotation marks. A formula can therefore also start after any of these characters.
 	embeddedFormula = regexp.MustCompile(`([;\t\r\n])([ "]*[=+@-])`)
 	// embeddedEscape matches an embedded formula that has one or more apostrophes in front.
 	embeddedEscape = regexp.MustCompile(`([;\t\r\n])'('*[ "]*[=+@-])`)

@@ -19,7 +19,7 @@ import (
 	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
-// MaxNodes is the largest Config.Nodes. With more, the ports would overlap another session's range.
+// MaxNodes is the maximum for Config.Nodes. With more nodes, the ports would overlap another session's range.
 const MaxNodes = 9
 
 // Config configures Run.

@@ -59,8 +59,8 @@ func (p *publisher) guide(ctx context.Context, text []byte, opts toast.ParseOpti
 	return b.String()
 }
 
-// example returns a shell command for a request that the gateway accepts, with URL as a placeholder for a
-// node's URL. If it finds no such request, why explains the rejection.
+// example returns a shell command for a request that the gateway accepts, with the word URL as a placeholder
+// for a node's URL. If it finds no such request, the second result explains the rejection.
 func (p *publisher) example(ctx context.Context, text []byte, opts toast.ParseOptions, key string) (command, why string) {
 	doc, err := toast.Parse(text, opts)
 	if err != nil || len(doc.Domain.Endpoints) == 0 {
@@ -166,8 +166,8 @@ func concrete(pattern string) string {
 	return wildcard.ReplaceAllString(variable.ReplaceAllString(pattern, "1"), "1")
 }
 
-// rejection uses explain to find out why the node would reject a request. It returns "" if the request would
-// pass or the lookup fails.
+// rejection calls the explain API to find out why the node would reject a request. It returns "" if the request
+// would pass or the lookup fails.
 func (p *publisher) rejection(ctx context.Context, method, path string, header http.Header) string {
 	var e proxy.Explanation
 	rq := api.ExplainRequest{Method: method, URL: path, Headers: header, ClientIP: "127.0.0.1"}

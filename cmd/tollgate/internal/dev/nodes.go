@@ -132,7 +132,8 @@ const (
 	toAdmin     = 1000  // 9001
 	toCluster   = -1000 // 7001
 	toBackend   = 99    // 8100
-	// If the ports are in use, reserve moves up by nextPorts, at most attempts times.
+	// If the ports are in use, the reserve function tries again with port numbers that are nextPorts higher.
+	// The attempts constant limits how often it tries.
 	nextPorts = 10
 	attempts  = 50
 )
@@ -152,8 +153,8 @@ type ports struct {
 // addresses are one node's listen addresses.
 type addresses struct{ listen, admin, cluster string }
 
-// reserve opens the ports for the given number of nodes. port is the first node's client port, or 0 to use the
-// default or the next free range.
+// reserve opens the ports for the given number of nodes. The port argument is the first node's client port, or
+// 0 to use the default or the next free range.
 func reserve(port, nodes int, public, demo bool) (*ports, error) {
 	if port != 0 {
 		p := &ports{first: port}
@@ -182,7 +183,7 @@ func (e *takenError) Error() string {
 }
 
 // openAll opens all the ports or none of them. If anyOther is set, only the client ports must have the expected
-// numbers.
+// numbers, and the rest can fall back to any free port.
 func (p *ports) openAll(nodes int, public, demo, anyOther bool) (err error) {
 	p.open = map[string]net.Listener{}
 	defer func() {

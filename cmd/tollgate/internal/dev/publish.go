@@ -78,9 +78,9 @@ func (p *publisher) publish(ctx context.Context, document *overlay.Document) err
 	return nil
 }
 
-// isMoved reports whether a conflict only means that the API was renamed. Its public URLs then still belong to
-// the old name, which must be deleted first. The spec is known to be valid, or it would not have reached the
-// conflict check.
+// isMoved reports whether a conflict only means that the API was renamed. After a rename, the public URLs still
+// belong to the API with the old name, which must be deleted first. The spec is known to be valid, or it would
+// not have reached the conflict check.
 func (p *publisher) isMoved(ctx context.Context, text []byte, opts toast.ParseOptions) bool {
 	doc, err := toast.Parse(text, opts)
 	if err != nil || p.key == "" || doc.Domain.Key == p.key {
@@ -197,7 +197,7 @@ const (
 	// settleTime is how long a file must be unchanged before it is read, because editors may truncate it or write it
 	// in pieces.
 	settleTime = 250 * time.Millisecond
-	// missingTime is how long a file must be missing before that is reported, because editors may move the old file
+	// missingTime is how long a file must be missing before we report it, because editors may move the old file
 	// away before they write the new one.
 	missingTime = 2 * time.Second
 )

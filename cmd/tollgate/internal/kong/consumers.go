@@ -20,8 +20,8 @@ type consumer struct {
 	username, customID string
 	// id is the consumer's ID in Tollgate.
 	id string
-	// keys lists the SHA-256 digests of the API keys. keyed is true if the consumer has any key, even one that
-	// is not in the file.
+	// keys lists the SHA-256 digests of the API keys. The keyed field is true if the consumer has any key, even
+	// one that is not in the file.
 	keys    []string
 	keyed   bool
 	acls    []string
@@ -157,7 +157,7 @@ func (f *file) key(c *consumer, o *object) {
 type limit struct {
 	// plugin names the Kong plugin. A more specific plugin with the same name replaces the limit.
 	plugin string
-	// unit is the calendar period. If it is empty, seconds applies.
+	// unit is the calendar period. If it is empty, the seconds field gives the window's length.
 	unit    string
 	seconds int64
 	by      string
@@ -194,8 +194,8 @@ func tighten(list []limit, more []limit) []limit {
 	return list
 }
 
-// limitsOf reads the limits from rate-limiting or rate-limiting-advanced. keyed is true if requests identify
-// their consumer.
+// limitsOf reads the limits from a rate-limiting or rate-limiting-advanced plugin. The keyed argument is true
+// if requests identify their consumer.
 func (f *file) limitsOf(p *plugin, keyed bool) (list []limit) {
 	c := p.config
 	by := "ip"
@@ -326,8 +326,8 @@ func (f *file) readPlans() {
 	}
 }
 
-// limitsFor reads the limits from some consumers' plugins. If another of those plugins could reject their
-// requests, it fails closed by dropping their keys.
+// limitsFor reads the limits from the plugins of the given consumers. If the list includes some other plugin
+// that could reject their requests, limitsFor fails closed by dropping the consumers' keys.
 func (f *file) limitsFor(list []*plugin, of ...*consumer) (limits []limit) {
 	for _, p := range list {
 		switch {

@@ -294,8 +294,8 @@ func fieldOf(object *yaml.Node, name string) *yaml.Node {
 	return nil
 }
 
-// closed writes a spec that blocks the URLs of unconverted routes, whose requests would otherwise fall through
-// to a route with a shorter path.
+// closed writes a spec that blocks the URLs of unconverted routes. Requests to those URLs would otherwise fall
+// through to a route with a shorter path.
 func (w *writer) closed(list []location) {
 	urls := []string{}
 	for _, c := range list {

@@ -19,8 +19,8 @@ import (
 type service struct {
 	*object
 	name string
-	// These are the parts of the service's URL. path has no trailing slash, and slash records whether it had
-	// one.
+	// These are the parts of the service's URL. The path is stored without a trailing slash, and the slash
+	// field records whether it had one.
 	protocol, host, path string
 	slash                bool
 	port                 int64
@@ -84,7 +84,8 @@ type file struct {
 	groups    []*group
 	configs   map[string]any // from _plugin_configs
 	report    *report
-	// allKeyed is true if every route requires an API key, in which case shared contains the global limits.
+	// allKeyed is true if every route requires an API key. In that case, the shared field contains the global
+	// limits.
 	allKeyed bool
 	shared   []limit
 	// plans contains the consumer and group limits, and planOf maps each consumer to its plan.

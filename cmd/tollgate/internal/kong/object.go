@@ -102,7 +102,7 @@ func textOf(v any) string {
 	return fmt.Sprint(v)
 }
 
-// number returns an integer field, or otherwise if it is missing.
+// number returns an integer field, or the given default if the field is missing.
 func (o *object) number(name string, otherwise int64) int64 {
 	v := o.get(name)
 	if v == nil {
@@ -134,7 +134,7 @@ func numberOf(v any) (n int64, ok bool) {
 	return 0, false
 }
 
-// flag returns a boolean field, or otherwise if it is missing.
+// flag returns a boolean field, or the given default if the field is missing.
 func (o *object) flag(name string, otherwise bool) bool {
 	switch v := o.get(name); v {
 	case nil:
@@ -235,8 +235,8 @@ func isReference(text string) bool { return references.MatchString(strings.TrimS
 // credentials lists the consumer fields that must be preserved exactly.
 var credentials = []string{"key", "secret", "username", "custom_id", "group"}
 
-// changedTexts finds credentials that YAML parses as a number with a different spelling, such as 0123 or 0x1F.
-// Parsers disagree on these, so we cannot know which key Kong accepts.
+// changedTexts finds credentials such as 0123 or 0x1F, which change their spelling when YAML parses them as
+// numbers. Parsers disagree on these values, so we cannot know which key Kong accepts.
 func changedTexts(n *yaml.Node) (list []string) {
 	for i, member := range n.Content {
 		if n.Kind == yaml.MappingNode && i%2 == 1 && slices.Contains(credentials, n.Content[i-1].Value) && (member.Tag == "!!int" || member.Tag == "!!float") {

@@ -14,7 +14,8 @@ import (
 
 // traits is the result of converting a route's plugins.
 type traits struct {
-	// domain contains the API-level plugins, endpoint the endpoint-level ones, and proxy the HTTP_PROXY fields.
+	// The domain and endpoint fields contain the API-level and endpoint-level plugins. The proxy field contains
+	// the HTTP_PROXY settings.
 	domain, endpoint, proxy map[string]any
 	limits                  []limit
 	// keyed is true if requests need an API key.
@@ -129,8 +130,8 @@ func (f *file) unreadConfig(p *plugin) {
 	}
 }
 
-// cors converts the cors plugin. In Kong, credentials with the * origin let any website send requests with its
-// visitors' cookies.
+// cors converts the cors plugin. In Kong, allowing credentials together with the * origin lets any website send
+// requests with its visitors' cookies.
 func (f *file) cors(p *plugin, t *traits, opts *Options) {
 	c := p.config
 	credentials := c.flag("credentials", false)
@@ -414,7 +415,8 @@ func (r *routePath) baseOf(prefix string) string {
 	return r.route.service.path + prefix
 }
 
-// proxyOf returns the HTTP_PROXY configuration for a route path, with base as the URL's path.
+// proxyOf returns the HTTP_PROXY configuration for a route path. The base argument becomes the path of the
+// backend URL.
 func (f *file) proxyOf(r *routePath, base string, t *traits) map[string]any {
 	s := r.route.service
 	if base == "" {

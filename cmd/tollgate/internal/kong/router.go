@@ -106,7 +106,8 @@ func (list router) find(host, path, method string) *routePath {
 	return nil
 }
 
-// preferred returns the route path that Kong would choose for requests to a regular expression's endpoint.
+// preferred returns the route path that Kong would choose for requests to an endpoint that was converted from a
+// regular expression.
 func (list router) preferred(r *routePath, at location, pattern, method string) *routePath {
 	compiled, err := endpoints.Compile(pattern)
 	if err != nil {
@@ -155,9 +156,9 @@ func (r *route) wildcard() bool {
 // Kong matches a regular expression against the start of the whole path, whereas Tollgate matches segment by
 // segment. Only expressions that can be split into segments have an equivalent.
 
-// pattern is a regular expression converted to an endpoint. prefix contains the leading literal segments, and
-// is empty or starts with a slash. rest is the endpoint pattern below it, and behind is the expression without
-// the prefix.
+// pattern is a regular expression converted to an endpoint. The prefix field contains the leading literal
+// segments, and is either empty or starts with a slash. The rest field is the endpoint pattern below the
+// prefix, and the behind field is the expression without the prefix.
 type pattern struct {
 	prefix, rest, behind string
 	// whole is true if the prefix itself also matches.
@@ -241,8 +242,8 @@ func widened(expression string) (string, *regexp.Regexp) {
 	return "/", regexp.MustCompile("/")
 }
 
-// below returns the part of the pattern that applies under prefix. For example, /{p1:\w+}/admin also applies
-// under /orders. ok is false if it cannot match there.
+// below returns the part of the pattern that applies under the given prefix. For example, /{p1:\w+}/admin also
+// applies under /orders. It returns false if the pattern cannot match there.
 func (p pattern) below(prefix string) (part pattern, ok bool) {
 	more, ok := strings.CutPrefix(prefix+"/", p.prefix+"/")
 	if !ok {
@@ -276,8 +277,9 @@ func (p pattern) below(prefix string) (part pattern, ok bool) {
 	return part, true
 }
 
-// ending returns the pattern for requests that end where the expression does, or false if p is already that
-// pattern. These requests need a separate endpoint, because Tollgate prefers a fixed ending to one with /**.
+// ending returns the pattern for requests whose path ends where the expression ends. It returns false if p is
+// already that pattern. These requests need a separate endpoint, because Tollgate prefers a pattern with a
+// fixed ending to one that ends in /**.
 func (p pattern) ending() (end pattern, ok bool) {
 	if rest, ok := strings.CutSuffix(p.rest, ".*}/**"); ok {
 		p.rest = rest + "}"

@@ -31,8 +31,8 @@ type site struct {
 // unknownPath is a path suffix that no route matches specifically.
 const unknownPath = "/\x01"
 
-// prefixOf returns a route path's location prefix, and its pattern if it is a regular expression. ok is false
-// if the expression has no equivalent.
+// prefixOf returns the prefix of a route path's location. If the path is a regular expression, it also returns
+// the pattern, or false if the expression has no equivalent.
 func (r *routePath) prefixOf() (prefix string, p *pattern, ok bool) {
 	if r.regex == nil {
 		return strings.TrimRight(r.path, "/"), nil, true
@@ -158,8 +158,8 @@ func (f *file) siteAt(at location, all router, traits map[*route]*traits) *site 
 	return s
 }
 
-// exactly derives the endpoint for the location's own path from an expression's endpoint. Methods for which
-// Kong prefers a literal path are left to remainder.
+// exactly takes the endpoint for a regular expression and derives the endpoint for the location's own path. If
+// Kong prefers a literal path for some HTTP methods, those are left for file.remainder to handle.
 func (f *file) exactly(s *site, r *routePath, e endpoint, all router, traits map[*route]*traits) endpoint {
 	exact := endpoint{"/", map[string]map[string]any{}}
 	for m, plugins := range e.methods {
@@ -173,8 +173,8 @@ func (f *file) exactly(s *site, r *routePath, e endpoint, all router, traits map
 	return exact
 }
 
-// expressions returns a regular expression's endpoint at a site, plus a second one if another expression could
-// take its requests.
+// expressions returns the endpoint for a regular expression at a site. It adds a second endpoint if another
+// expression could capture the same requests.
 func (f *file) expressions(s *site, r *routePath, p pattern, all router, traits map[*route]*traits) []endpoint {
 	list := []endpoint{f.expression(s, r, p, all, traits)}
 	others := slices.ContainsFunc(all, func(other *routePath) bool { return other.regex != nil && other != r && other.route.isAt(s.host) })
@@ -184,8 +184,8 @@ func (f *file) expressions(s *site, r *routePath, p pattern, all router, traits 
 	return list
 }
 
-// expression builds a regular expression's endpoint at a site, following whichever route Kong prefers. If that
-// route was rejected, the endpoint blocks requests so that they cannot fall through to another.
+// expression builds the endpoint for a regular expression at a site, following whichever route Kong prefers. If
+// that route was rejected, the endpoint blocks requests so that they cannot fall through to another route.
 func (f *file) expression(s *site, r *routePath, p pattern, all router, traits map[*route]*traits) endpoint {
 	e := endpoint{or(p.rest, "/"), map[string]map[string]any{}}
 	for _, m := range methods {
@@ -237,7 +237,7 @@ func (f *file) remainder(s *site, all router, traits map[*route]*traits) {
 }
 
 // withoutSlash returns the plugins for the location's own path. They keep the gateway from appending a slash,
-// which many backends treat as a different path. It returns nil if the slash is correct.
+// because many backends treat the result as a different path. It returns nil if appending the slash is correct.
 func (f *file) withoutSlash(r *routePath, prefix string, plugins map[string]any, t *traits) map[string]any {
 	base := r.baseOf(prefix)
 	at := strings.LastIndexByte(base, '/')
@@ -261,7 +261,7 @@ func (f *file) withoutSlash(r *routePath, prefix string, plugins map[string]any,
 }
 
 // adopt returns the endpoint plugins for a route path. The first route path at a location determines the
-// API-level plugins, and ok is false for a later one that needs different ones.
+// API-level plugins. If a later route path needs different API-level plugins, adopt returns false.
 func (f *file) adopt(s *site, r *routePath, t *traits, method string) (plugins map[string]any, ok bool) {
 	proxy := f.proxyOf(r, r.baseOf(s.prefix), t)
 	if s.owner == nil {
@@ -279,11 +279,12 @@ func (f *file) adopt(s *site, r *routePath, t *traits, method string) (plugins m
 	return plugins, true
 }
 
-// The code below blocks requests that would fall through to a route with a shorter path, even though Kong sends
-// them elsewhere or requires credentials.
+// The code below blocks requests that Kong would send elsewhere or require credentials for, but that in
+// Tollgate would fall through to a route with a shorter path.
 
-// beginnings blocks paths that match a route's prefix in mid-segment, as /admin-old does for /admin. Kong sends
-// them to that route, but in Tollgate they would fall through to a shorter one that may be less protected.
+// beginnings blocks paths that match a route's prefix in the middle of a segment, as /admin-old matches /admin.
+// Kong sends such requests to that route, but in Tollgate they would fall through to a route with a shorter
+// path, which may be less protected.
 func (f *file) beginnings(all router, list []*site, closed []location, traits map[*route]*traits) {
 	at := map[location]*site{} // nil for blocked locations
 	for _, s := range list {
@@ -341,8 +342,9 @@ func (s *site) has(pattern string) bool {
 // guards lists the access control plugins.
 var guards = []string{config.PluginAPIKey, config.PluginJWT, config.PluginIPACL}
 
-// hide blocks the paths of nested locations that are closed or have different access control. Public URLs never
-// route those paths to this site, but every API is also reachable at /KEY/, where they would be exposed.
+// hide blocks the paths of nested locations that are closed or have different access control. Requests for
+// those paths never reach a site through its public URLs. However, every API is also reachable at /KEY/, where
+// the paths would be exposed.
 func (s *site) hide(list []*site, closed []location) {
 	below := func(p location) {
 		rest, ok := strings.CutPrefix(p.prefix, s.prefix+"/")
