@@ -338,7 +338,7 @@ func (c *collector) mayLease(lc *localCounter, at instant) bool {
 // collectReturns adds settlements and returned units to the batch.
 func (c *collector) collectReturns(fl *inFlight, size int) int {
 	n := min(len(c.settles), maxOthers, max(batchBudget-size, 0)/itemBytes)
-	if c.version < quota.Third { // First has no Settles, so return the unused units instead
+	if c.version < quota.Third { // feature level 1 has no Settles, so return the unused units instead
 		for _, s := range c.settles[:n] {
 			if s.Back > 0 {
 				c.returns = append(c.returns, quota.Return{Counter: s.Counter, Window: s.Window, N: s.Back})
@@ -351,7 +351,7 @@ func (c *collector) collectReturns(fl *inFlight, size int) int {
 	c.settles = append(c.settles[:0], c.settles[n:]...)
 	n = min(len(c.returns), maxOthers, max(batchBudget-size, 0)/itemBytes)
 	fl.batch.Returns = append(fl.batch.Returns, c.returns[:n]...)
-	if c.version < quota.Third { // First caps a Return lower, and the excess stays used
+	if c.version < quota.Third { // feature level 1 has a lower cap on a Return, and the excess stays used
 		for i := range fl.batch.Returns {
 			fl.batch.Returns[i].N = min(fl.batch.Returns[i].N, quota.MaxRequests)
 		}

@@ -22,8 +22,8 @@ type promise struct {
 }
 
 // Serve decides another node's requests from this node's common leases. It can admit requests but never rejects
-// one. responded is the latest message whose response the node has received, so units promised for any later
-// one go back into their leases.
+// one. The responded argument is the number of the latest message whose response reached that node. Units
+// promised for any later message go back into their leases.
 func (l *Ledger) Serve(f *quota.Batch, responded uint64) quota.Result {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -142,8 +142,8 @@ func (l *Ledger) spendAll(parts []promise) bool {
 	return all
 }
 
-// runsShort reports on a common lease that cannot cover a request, so that the log can decide it. The caller
-// holds the lock.
+// runsShort schedules a report on a common lease that cannot cover a request, so that the log can decide the
+// request. The caller holds the lock.
 func (l *Ledger) runsShort(lc *localCounter, le *lease, units uint32) {
 	if le.left() >= uint64(units) || le.short {
 		return
@@ -185,16 +185,16 @@ func (l *Ledger) Notice(f *quota.Batch) {
 }
 
 const (
-	// commonInterval is the longest gap between two requests in the log, in ns, at which the leader still
-	// leases a counter.
+	// commonInterval is the longest gap, in ns, between two of a counter's requests in the log. If they are
+	// further apart, the leader does not lease the counter.
 	commonInterval = int64(2 * time.Second)
 	// recallCooldown is how long the log decides a counter's requests after recalling its common lease, in
 	// ns. Some of those requests need the log, and would just recall the next lease too.
 	recallCooldown = int64(10 * time.Second)
 )
 
-// wantCommon asks for a common lease on a counter unless it is rarely used. n is the number of its requests in
-// the log. The caller holds the lock.
+// wantCommon asks for a common lease on a counter unless the counter is rarely used. The argument n is the
+// number of the counter's requests in the log. The caller holds the lock.
 func (p *pending) wantCommon(lc *localCounter, n uint32, at instant) {
 	since := at.mono - lc.asked
 	lc.asked = at.mono
@@ -219,7 +219,8 @@ const (
 	// nextAhead is how long before a window's end the leader asks for the next one, in ns. It allows for two
 	// renewal ticks and a round trip.
 	nextAhead = 2*renewalTick + usualRoundTrip
-	// busyUnits is how many of the current window's units must have been spent by then.
+	// busyUnits is how many of the current window's units must have been spent for the leader to ask for the
+	// next window.
 	busyUnits = 1
 )
 

@@ -79,7 +79,8 @@ func (o *owners[K]) remove(k K, c *Consumer) {
 	}
 }
 
-// find returns the owner in the given API if there is one, or else any other owner, or nil.
+// find returns the owner that belongs to the given API. Failing that, it returns any other owner, or nil if
+// there is none.
 func (o *owners[K]) find(k K, domain string) *Consumer {
 	first := o.first[k]
 	if first == nil || first.Domain == domain || len(o.more) == 0 {
@@ -93,7 +94,7 @@ func (o *owners[K]) find(k K, domain string) *Consumer {
 	return first
 }
 
-// replace atomically removes old and adds made. Either may be nil.
+// replace atomically swaps one consumer (old) for another (made). Either may be nil.
 func (s *Callers) replace(old, made *Consumer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -166,9 +167,9 @@ func (s *Callers) claimOwner(c *Consumer) *Consumer {
 	return other
 }
 
-// ByKey returns the consumer that owns the key with this digest, or nil, and the key's access to the API. A key
-// created below feature level 6 may have several owners, in which case keyRank picks one so that all nodes
-// agree.
+// ByKey returns the consumer that owns the key with this digest, or nil if there is none. It also reports
+// whether the key grants access to the API. A key created below feature level 6 may have several owners, in
+// which case keyRank picks one so that all nodes agree.
 func (s *Callers) ByKey(domain string, key [sha256.Size]byte) (*Consumer, KeyAccess) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -224,9 +225,9 @@ func (c *Consumer) ownsKey(digest [sha256.Size]byte) bool {
 	return c != nil && slices.ContainsFunc(c.Keys, func(k Key) bool { return k.Digest == digest })
 }
 
-// ByClaim returns the consumer identified by a verified token in which claim has the given value, and the
-// token's access to the API. If several products that include the API match, the one whose key sorts first
-// wins.
+// ByClaim returns the consumer that a verified token identifies, given the token's issuer and the name and
+// value of a claim. It also reports whether the token grants access to the API. If several matching products
+// include the API, the one whose key sorts first wins.
 func (s *Callers) ByClaim(domain, issuer, claim, value string) (found *Consumer, access KeyAccess) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -111,16 +111,16 @@ type Result struct {
 	Deployed  bool
 	Limits    []quota.Limit
 	SingleUse uint32 // see config.Draft
-	// Carried lists the consumers whose quota usage must be transferred to the product To.
+	// Carried lists the consumers whose quota usage must be transferred to the product named in To.
 	Carried []quota.Carried
 	To      string
 	// Deleted reports whether the API was removed, along with its limits.
 	Deleted bool
 }
 
-// Apply executes a command. It takes ownership of c.Draft, which must not be modified afterwards. A saved
-// revision is added to the history with the cluster time now, in milliseconds. If now is 0, as at feature
-// levels 1 and 2, no history is recorded.
+// Apply executes a command. It takes ownership of c.Draft, which must not be modified afterwards. The now
+// argument is the cluster time in milliseconds, which is stored with a saved revision in the history. If it is
+// 0, as at feature levels 1 and 2, no history is recorded.
 //
 // If Apply fails, the state is unchanged. It checks for ErrNotFound, ErrPrecondition, ErrExists, ErrOtherKind,
 // ErrNoRevision, URLTakenError and LimitsError, in that order. OpConsumers can also fail with the consumer
@@ -264,8 +264,8 @@ func (s *State) Deployed() []Entry {
 	return list
 }
 
-// Replace restores a backup by replacing all APIs and consumers with those in from, of which it takes
-// ownership. The restored revisions get serials that s has never used.
+// Replace restores a backup by replacing all APIs and consumers with those of the given state, and takes
+// ownership of that state. The restored revisions get serials that s has never used.
 func (s *State) Replace(from *State) {
 	offset := s.serial
 	s.serial += from.serial

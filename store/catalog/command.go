@@ -62,11 +62,12 @@ type Command struct {
 	Consumers []ConsumerImport
 	// Revision, if not 0, makes OpDeploy deploy that revision instead of the draft.
 	Revision uint64
-	// If makes the command fail with ErrPrecondition unless the API satisfies it.
+	// If is a precondition. The command fails with ErrPrecondition unless the API satisfies it.
 	If Precondition
 	// By records who requested the change. It requires feature level 3.
 	By Origin
-	// Files names up to MaxFiles files that OpPut's document was built from. It requires feature level 6.
+	// Files names the files that OpPut's document was built from, up to MaxFiles of them. It requires feature
+	// level 6.
 	Files []string
 }
 
@@ -94,8 +95,8 @@ func TakeIn(key string, list []ConsumerImport) Command {
 }
 
 // Check returns an error if the command cannot be encoded. Call it before proposing a command, because an
-// invalid one may be impossible to decode. A command that passes decodes to the same value, and the draft of a
-// parsed document always passes.
+// invalid one may be impossible to decode. A command that passes the check survives encoding and decoding
+// unchanged. The draft of a parsed document always passes.
 func (c *Command) Check() error {
 	unused := func() error {
 		d := &c.Draft
@@ -411,7 +412,9 @@ func checkFiles(files []string) error {
 	return nil
 }
 
-// appendFiles appends n uint | n × name string.
+// appendFiles appends a list of file names:
+//
+//	n uint | n × name string
 func appendFiles(b []byte, files []string) []byte {
 	b = wire.AppendUints(b, uint64(len(files)))
 	for _, name := range files {

@@ -84,8 +84,8 @@ func (c *ConsumerCommand) hasMore() bool {
 	return len(c.Labels) > 0 || c.Claim != "" || c.Suspended || c.Keep != 0
 }
 
-// Whole returns an equivalent PutConsumer without Keep, by copying the kept fields from old. For a new
-// consumer, old is nil.
+// Whole returns an equivalent PutConsumer without Keep, by copying the kept fields from the existing consumer,
+// old. That argument is nil for a new consumer.
 func (c ConsumerCommand) Whole(old *Consumer) ConsumerCommand {
 	if old == nil {
 		old = &Consumer{}
@@ -259,8 +259,8 @@ type Consumers struct {
 	more bool
 }
 
-// ConsumersPart returns a writer for the state's consumers, which is valid until the state changes. If more is
-// set, it includes the fields added in feature level 6.
+// ConsumersPart returns a writer for the state's consumers, which is valid until the state changes. If the more
+// argument is true, the output includes the fields added in feature level 6.
 func (s *State) ConsumersPart(more bool) Consumers { return Consumers{&s.consumers, more} }
 
 // WriteTo writes all consumers, sorted by API and ID:
@@ -295,8 +295,8 @@ func (cs Consumers) WriteTo(w io.Writer) (written int64, err error) {
 	return written, err
 }
 
-// DecodeConsumers decodes the output of Consumers.WriteTo into the state. The value of more must match the one
-// used for writing.
+// DecodeConsumers decodes the output of Consumers.WriteTo into the state. The more argument must have the same
+// value as when the data was written.
 func (s *State) DecodeConsumers(b []byte, more bool) error {
 	d := decoder{wire.NewReader(b)}
 	last := &Consumer{}

@@ -71,8 +71,8 @@ func (in *ConsumerImport) check() error {
 	return nil
 }
 
-// taken returns the consumer that results from applying an import entry to old, which may be nil, at cluster
-// time now.
+// taken applies an import entry to the existing consumer, old, at the given cluster time, and returns the
+// resulting consumer. There may be no existing consumer, in which case old is nil.
 func (s *State) taken(old *Consumer, domain string, in *ConsumerImport, now int64) (*Consumer, error) {
 	put := in.putOf(domain)
 	put = put.Whole(old)
@@ -129,8 +129,8 @@ type ConsumerImportChange struct {
 	ID string
 	// Created reports whether the consumer is new.
 	Created bool
-	// Fields lists what changes, out of name, plan, suspended, unsuspended and label:NAME. Keys is the number
-	// of new keys.
+	// Fields lists what changes. The possible entries are "name", "plan", "suspended", "unsuspended" and
+	// "label:NAME". Keys is the number of new keys.
 	Fields []string
 	Keys   int
 }
@@ -183,8 +183,8 @@ func (s *State) PlanConsumerImport(domain string, list []ConsumerImport) (rest [
 	return rest, changes, faults
 }
 
-// resolve adapts the entry to the current consumer, which may be nil. It turns ClearLabels into deletions, and
-// drops a Suspension that changes nothing so that the import also works below feature level 7.
+// resolve adapts the entry to the current consumer, which may be nil. It turns ClearLabels into deletions. It
+// also drops a Suspension that changes nothing, so that the import works below feature level 7 too.
 func (in *ConsumerImport) resolve(old *Consumer) {
 	if suspended := old != nil && old.Suspended; suspended == (in.Suspension == SuspensionSet) {
 		in.Suspension = SuspensionKept

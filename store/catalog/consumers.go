@@ -47,14 +47,14 @@ var (
 type Consumer struct {
 	// Domain is the key of the API or product. ID must pass ConsumerFault.
 	Domain, ID string
-	// Name is a display name of up to config.MaxNameRunes. Plan, which is optional and up to 64 bytes long,
-	// selects the value of limits that vary by plan.
+	// Name is a display name of up to config.MaxNameRunes characters. Plan is optional and up to 64 bytes long.
+	// It selects which value applies under limits that vary by plan.
 	Name, Plan string
 	// Keys are in creation order.
 	Keys []Key
 	// Labels are sorted by name, and names are unique.
 	Labels []Label
-	// Claim, if set, is the value of Offer.Claim in the consumer's tokens.
+	// Claim, if set, identifies the consumer in tokens. It is the value of the claim that Offer.Claim names.
 	Claim string
 	// Suspended causes the consumer's requests to be rejected.
 	Suspended bool
@@ -113,9 +113,9 @@ func beforeConsumer(a, b *Consumer) bool {
 	return a.ID < b.ID
 }
 
-// ApplyConsumer executes a consumer command at cluster time now, in milliseconds. If unique is set, a key must
-// be unique across all APIs. It fails with ErrNotFound or one of the consumer errors, in which case the state
-// is unchanged.
+// ApplyConsumer executes a consumer command at the given cluster time, in milliseconds. If the unique argument
+// is true, a key must be unique across all APIs. ApplyConsumer fails with ErrNotFound or one of the consumer
+// errors, in which case the state is unchanged.
 func (s *State) ApplyConsumer(c ConsumerCommand, now int64, unique bool) error {
 	of, ok := s.domains.Get(c.Domain)
 	if !ok {
@@ -210,7 +210,7 @@ func (s *State) Consumer(domain, id string) *Consumer {
 	return c
 }
 
-// KeysMissingIn visits each key in s that other does not have for the same API.
+// KeysMissingIn visits each key that s has and the other state lacks for the same API.
 func (s *State) KeysMissingIn(other *State, visit func(*Consumer, Key)) {
 	s.byID.Scan(func(c *Consumer) bool {
 		for _, k := range c.Keys {
@@ -238,8 +238,8 @@ func (c *Consumer) Label(name string) string {
 	return ""
 }
 
-// checkLabels checks that the labels are valid and sorted. If removes is set, it allows empty values, which
-// delete a label.
+// checkLabels checks that the labels are valid and sorted. If the removes argument is true, it allows empty
+// values, which delete a label.
 func checkLabels(list []Label, removes bool) error {
 	if len(list) > config.MaxLabels {
 		return fmt.Errorf("%d labels, at most %d are allowed", len(list), config.MaxLabels)
@@ -264,7 +264,8 @@ func SortLabels(list []Label) {
 	slices.SortFunc(list, func(a, b Label) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// changedLabels returns old with the changes applied. A change with an empty value deletes the label.
+// changedLabels returns the old labels with the changes applied. A change with an empty value deletes the
+// label.
 func changedLabels(old, changes []Label) (list []Label) {
 	if len(changes) == 0 {
 		return old
@@ -433,7 +434,7 @@ func (s *State) Moving(domain, product string) (found bool) {
 	return found
 }
 
-// appendFormer appends former string and, unless that is empty, moving byte.
+// appendFormer appends c.Former as a string. Unless that is empty, it then appends c.Moving as a byte.
 func appendFormer(b []byte, c *Consumer) []byte {
 	if b = wire.AppendString(b, c.Former); c.Former == "" {
 		return b

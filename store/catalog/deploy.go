@@ -17,7 +17,7 @@ const MaxRequestLimits = 64
 type LimitsError struct {
 	// API and Product are the keys of the conflicting entries.
 	API, Product string
-	// APILimits is the number of limits on the API's most limited endpoint, including API-level ones.
+	// APILimits is the number of limits on the endpoint that has the most, including API-level limits.
 	// ProductLimits is the number of limits on the product.
 	APILimits, ProductLimits int
 }
@@ -109,7 +109,7 @@ func (s *State) checkURLsFree(key string, urls []string) error {
 	return nil
 }
 
-// release frees the public URLs of an API's live revision. It is the inverse of claim.
+// release frees the public URLs of an API's live revision. It is the inverse of the claim method.
 func (s *State) release(e *Entry) {
 	for _, u := range e.Deployed.PublicURLs {
 		s.public.Delete(config.LocationOf(u))
@@ -123,7 +123,7 @@ func (s *State) claim(e *Entry) {
 	s.offer(e)
 }
 
-// appendPublicURLs appends nothing for an empty list.
+// appendPublicURLs appends the list's encoding, or nothing if the list is empty.
 func appendPublicURLs(b []byte, list []string) []byte {
 	if len(list) == 0 {
 		return b

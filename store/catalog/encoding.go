@@ -417,7 +417,7 @@ func DecodeState(b []byte) (*State, error) {
 	return s, nil
 }
 
-// entry decodes an Entry whose serials must not exceed serial.
+// entry decodes an Entry whose serials must not exceed the given one.
 func (d *decoder) entry(serial uint64) Entry {
 	e := Entry{
 		Key:       d.String("key", 1, config.MaxKeyBytes),
@@ -437,8 +437,8 @@ func (d *decoder) entry(serial uint64) Entry {
 	return e
 }
 
-// revision decodes a Revision with at most the given serial and number. Its serial cannot be less than its
-// number, because serials count the revisions of all APIs.
+// revision decodes a Revision whose serial and number must not exceed the given ones. A revision's serial
+// cannot be less than its number, because serials count the revisions of all APIs.
 func (d *decoder) revision(serial, number uint64) Revision {
 	r := Revision{Number: d.Uint("revision number", 1, number)}
 	r.Serial = d.Uint("revision serial", r.Number, serial)

@@ -72,8 +72,8 @@ type Histories struct {
 	files bool
 }
 
-// HistoriesPart returns a writer for the state's histories, which is valid until the state changes. If files is
-// set, it includes the file names added in feature level 6.
+// HistoriesPart returns a writer for the state's histories, which is valid until the state changes. If the
+// files argument is true, the output includes the file names added in feature level 6.
 func (s *State) HistoriesPart(files bool) Histories { return Histories{s, files} }
 
 // Tags for the encoding of a revision in a history.

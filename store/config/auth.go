@@ -67,11 +67,12 @@ const DefaultTokenSkew = 60
 type JWT struct {
 	// SecretKey verifies HS256 tokens. If it is empty, the providers' public keys are used.
 	SecretKey string `json:"secretKey"`
-	// ClockSkew is the leeway for exp and nbf in seconds, up to 86400. If a document omits it, it is
-	// DefaultTokenSkew, or 0 with a SecretKey.
+	// ClockSkew is the leeway for exp and nbf in seconds, up to 86400. It defaults to DefaultTokenSkew, or to 0
+	// if SecretKey is set.
 	ClockSkew int64 `json:"clockSkew"`
 	Provider
-	// Providers replaces the embedded Provider with several, each with a different issuer.
+	// Providers lists several providers, each with a different issuer. It is used instead of the embedded
+	// Provider.
 	Providers []Provider `json:"providers,omitempty"`
 	// From is the token's location, either header:NAME or cookie:NAME. The default is the Authorization header.
 	From string `json:"from,omitempty"`

@@ -27,11 +27,11 @@ type HTTPProxy struct {
 	ClientCertificate *ClientCertificate `json:"clientCertificate,omitempty"`
 	// HostHeader is HostOfTarget (the default) or HostOfClient.
 	HostHeader string `json:"hostHeader,omitempty"`
-	// RewriteRedirects rewrites Location headers that point at the backend to point at the gateway. It defaults
-	// to true.
+	// RewriteRedirects rewrites Location headers so that they point at the gateway instead of the backend. It
+	// defaults to true.
 	RewriteRedirects *bool `json:"rewriteRedirects,omitempty"`
-	// MaxRequestBody limits the request body in bytes, up to 1 TiB. The node's limit always applies as well,
-	// and is the only one if this is 0.
+	// MaxRequestBody limits the request body in bytes, up to 1 TiB. The node's limit always applies as well.
+	// Zero means that only the node's limit applies.
 	MaxRequestBody int64 `json:"maxRequestBody,omitempty"`
 	// TimeoutMillis, if not 0, overrides the node's --upstream-timeout.
 	TimeoutMillis int64 `json:"timeoutMillis,omitempty"`

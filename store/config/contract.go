@@ -2,8 +2,8 @@ package config
 
 import "strings"
 
-// Contract describes the valid requests for an endpoint. Only endpoints that VALIDATE applies to have one.
-// Schemas are given as indexes into Domain.Schemas.
+// Contract describes the valid requests for an endpoint. An endpoint has one only if the VALIDATE plugin
+// applies to it. Schemas are given as indexes into Domain.Schemas.
 type Contract struct {
 	Parameters []Parameter `json:",omitempty"`
 	// Query, if not nil, describes the entire query string as a single value.
@@ -69,7 +69,7 @@ type Content struct {
 	Type string
 	// Schema is the schema that the body must match, or NoSchema.
 	Schema int
-	// Forms describes the form fields that encode lists other than by repeating the name.
+	// Forms describes the form fields that use a list encoding other than repeating the field name.
 	Forms map[string]Form `json:",omitempty"`
 }
 

@@ -10,12 +10,12 @@ import (
 type UsageCost struct {
 	// Units ranges from 1 to 10^9.
 	Units int64 `json:"units"`
-	// SettleHeader, if set, names the response header in which the backend reports the actual cost. Units are
-	// reserved until it arrives.
+	// SettleHeader, if set, names the response header in which the backend reports the actual cost. The amount
+	// in Units stays reserved until that header arrives.
 	SettleHeader string `json:"settleHeader,omitempty"`
 
-	// UnitsFrom lists JSON Pointers into the request body. The largest integer found, times UnitsWeight
-	// (default 1), is reserved instead of Units.
+	// UnitsFrom lists JSON Pointers into the request body. The largest integer found there is multiplied by
+	// UnitsWeight (default 1), and the result is reserved instead of Units.
 	UnitsFrom   []string `json:"unitsFrom,omitempty"`
 	UnitsWeight *Decimal `json:"unitsWeight,omitempty"`
 	// UnitsPerByte, if set, adds to the reservation for each byte of the request body.
@@ -80,7 +80,7 @@ func (c *UsageCost) TopWeight() Decimal {
 	return top
 }
 
-// matches reports whether a pattern with * wildcards matches all of text.
+// matches reports whether a pattern with * wildcards matches the entire text.
 func matches(pattern, text string) bool {
 	parts := strings.Split(pattern, "*")
 	first, last := parts[0], parts[len(parts)-1]

@@ -15,7 +15,8 @@ type Domain struct {
 	Name string
 	// Schemes lists the schemes that clients may use: "http", "https" or both, in that order.
 	Schemes []string
-	// PublicURLs lists where the API is served in addition to /{key}. No two share both host and path.
+	// PublicURLs lists where the API is served in addition to /{key}. No two of them have the same host and
+	// path.
 	PublicURLs []PublicURL
 	// Plugins apply to every endpoint.
 	Plugins DomainPlugins
@@ -127,7 +128,7 @@ type PreAPI struct {
 }
 
 // URIRewrite configures the URI_REWRITE plugin, which changes the path sent to the backend. As in the TOAST
-// gateway, invalid syntax can be deployed, and makes requests fail with error 20005 or 20006.
+// gateway, a rewrite with invalid syntax can be deployed, but requests then fail with error 20005 or 20006.
 type URIRewrite struct {
 	URIPattern string `json:"uriPattern"`
 	RewriteURI string `json:"rewriteUri"`
@@ -214,7 +215,7 @@ func (d *Domain) Example() string {
 	return example
 }
 
-// rank scores an endpoint as an example. Lower is better.
+// rank scores how good an example the endpoint would make. Lower is better.
 func (d *Domain) rank(e *Endpoint) (rank int) {
 	for i, worse := range []bool{e.Method != "GET", strings.ContainsAny(e.Pattern, "{*?"), d.rewrites(e)} {
 		if worse {

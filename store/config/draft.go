@@ -189,7 +189,8 @@ func isPlain(list []quota.Limit) bool {
 	return !slices.ContainsFunc(list, func(c quota.Limit) bool { return !c.IsPlain() })
 }
 
-// CheckLength returns an error that names what if its length n is not between least and most bytes.
+// CheckLength returns an error if a length of n bytes is outside the given bounds. The what argument names the
+// value in the error message.
 func CheckLength(what string, n, least, most int) error {
 	if n < least || n > most {
 		return fmt.Errorf("%s has %d bytes, must have %d to %d", what, n, least, most)

@@ -30,8 +30,8 @@ const OrderAfterAuthentication = "afterAuthentication"
 type UsageQuotaBean struct {
 	// MaxUsageQuota is the number of requests per window, from 1 to 10^12. It is 0 for a meter.
 	MaxUsageQuota uint64 `json:"maxUsageQuota,omitempty"`
-	// ResetTimeSeconds is the window length, from 1 to 31,536,000, or 0 if Period is set. The limits of a quota
-	// must differ in window, By or Shadow.
+	// ResetTimeSeconds is the window length, from 1 to 31,536,000, or 0 if Period is set. Any two limits of a
+	// quota must differ in their window, By or Shadow.
 	ResetTimeSeconds uint32 `json:"resetTimeSeconds,omitempty"`
 	// The remaining fields extend the TOAST format. See quota.Limit.
 	Period       *Period           `json:"period,omitempty"`
@@ -138,7 +138,7 @@ const (
 
 // Concurrency limits in-flight requests, for the CONCURRENCY plugin or a product.
 type Concurrency struct {
-	// These limits and the quota limits at the same level may total at most MaxQuotaLimits.
+	// Limits, together with the quota limits at the same level, may have at most MaxQuotaLimits entries.
 	Limits []ConcurrencyLimit `json:"limits"`
 	// OnUnavailable is "reject" or "admit", and applies while the cluster cannot decide. An API defaults to
 	// "reject", and an endpoint inherits the API's setting.
@@ -224,8 +224,9 @@ type Product struct {
 type Offer struct {
 	// APIs lists the included APIs by Domain.Key. A * matches zero or more characters.
 	APIs []string
-	// Issuer and Claim let a verified token replace a consumer's API key. The token's iss must equal Issuer,
-	// and the value of Claim identifies the consumer. Both are empty if the product accepts only keys.
+	// Issuer and Claim let a verified token replace a consumer's API key. The token's iss claim must equal
+	// Issuer, and Claim names the claim that identifies the consumer. Both are empty if the product accepts
+	// only keys.
 	Issuer, Claim string `json:",omitempty"`
 }
 

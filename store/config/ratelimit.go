@@ -39,7 +39,7 @@ type Descriptor struct {
 
 // DescriptorLimit is the number of hits allowed per window.
 type DescriptorLimit struct {
-	// Rule is the Endpoint of the quota.Limit that counts the hits. It is empty if Unlimited is set.
+	// Rule is the Endpoint field of the quota.Limit that counts the hits. It is empty if Unlimited is set.
 	Rule string
 	// Max is the number of hits per Unit, which is second, minute, hour, day, week, month or year.
 	Max  uint32
@@ -48,7 +48,7 @@ type DescriptorLimit struct {
 	Unlimited bool
 	// Shadow counts hits but never rejects them.
 	Shadow bool
-	// Name lets other limits list this one in Replaces, which disables it when they apply.
+	// Name lets other limits list this one in Replaces. This limit is disabled whenever one of those applies.
 	Name     string
 	Replaces []string
 }
@@ -62,8 +62,8 @@ var LimitSeconds = map[string]uint32{
 // ByDescriptor keys a limit by the descriptor's values.
 const ByDescriptor = quota.By("claim:descriptor")
 
-// OwnLimit returns the Endpoint of the quota.Limit that counts descriptors with a limit override in the given
-// unit. It starts with a dot, so that it differs from the names of configured limits.
+// OwnLimit returns the Endpoint field of the quota.Limit that counts descriptors whose limit override uses the
+// given unit. The result starts with a dot, so that it differs from the names of configured limits.
 func OwnLimit(unit string) string { return "." + unit }
 
 // LimitsKey returns the catalog key for a rate limit domain. Its prefix is reserved, so it cannot collide with
@@ -112,9 +112,9 @@ func (l *RateLimitConfig) Limits() (all []quota.Limit) {
 	return all
 }
 
-// Find returns the Descriptor whose limit applies to the entries, or nil, and appends the counter key to
-// caller. As in the reference implementation, each entry prefers an exact value, then a wildcard value, then
-// the key alone.
+// Find returns the Descriptor whose limit applies to the entries, or nil. It also appends the counter key to
+// the caller slice. As in the reference implementation, each entry is matched by exact value first, then by
+// wildcard value, and finally by key alone.
 func (l *RateLimitConfig) Find(entries [][2]string, caller []byte) (found *Descriptor, _ []byte) {
 	l.walk(entries, func(d *Descriptor, key, value string) {
 		if d.ShareThreshold {
@@ -167,8 +167,8 @@ func findBucket(list []Descriptor, rest, before [][2]string) (found *Descriptor,
 	return nil, nil
 }
 
-// MetricName returns the name of a descriptor's limit in metrics. As in the reference implementation, it omits
-// values that the configuration leaves open, unless the configuration asks for them.
+// MetricName returns the name of a descriptor's limit in metrics. As in the reference implementation, the name
+// omits entry values that the configuration does not specify, unless the configuration asks to include them.
 func (l *RateLimitConfig) MetricName(entries [][2]string) string {
 	var plain, detailed []byte
 	isDetailed := false

@@ -15,7 +15,8 @@ type Stamp struct {
 }
 
 // stamps generates this node's timestamps. Within a term they follow the monotonic clock, so setting the wall
-// clock has no effect until the next term. Otherwise it could end windows and leases early.
+// clock has no effect until the next term. Otherwise a change to the wall clock could end windows and leases
+// early.
 type stamps struct {
 	clock func() time.Time
 	// offset returns the correction for the local clock. It is called once per term, without the lock.
@@ -36,7 +37,7 @@ type stampTerm struct {
 	offset time.Duration
 }
 
-// offsetQuery is one call to offset. known is set before done is closed.
+// offsetQuery is one call to stamps.offset. Its known field is set before the done channel is closed.
 type offsetQuery struct {
 	term  uint64
 	known bool
@@ -78,7 +79,7 @@ func (l *Log) Stamp() (Stamp, error) {
 }
 
 // stampIn returns a timestamp for the term if it can. Otherwise the caller should wait for the returned query
-// and retry. The query is nil after close.
+// and retry. The query is nil once s is closed.
 func (s *stamps) stampIn(term uint64) (stamp Stamp, q *offsetQuery, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -118,9 +119,9 @@ func (s *stamps) close() {
 // Close returns.
 type Others interface {
 	// ClockOffset returns the correction that a new leader must add to its clock. It may block for a while. The
-	// log calls it once per term and retries until known is true, proposing nothing in the meantime: a single
-	// timestamp from a clock that is a year ahead would end every window and then freeze cluster time for a
-	// year.
+	// log calls it once per term, and retries until the known result is true. The log proposes nothing in the
+	// meantime, because a single timestamp from a clock that is a year ahead would end every window and then
+	// freeze cluster time for a year.
 	ClockOffset(members []Server) (ahead time.Duration, known bool)
 	// End returns the end of a member's log, or false if the member does not respond before ctx ends. The log
 	// calls it when the leader seems to have failed.

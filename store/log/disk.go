@@ -39,7 +39,7 @@ func (l *Log) Fail(err error) {
 type disk struct {
 	raft.LogStore
 	stable raft.StableStore
-	// busySince is when the current write started, in ns since begin, or 0 if there is none.
+	// busySince is when the current write started, in ns since d.begin, or 0 if no write is in progress.
 	busySince    atomic.Int64
 	begin        time.Time
 	writeSeconds prometheus.Observer // observes log writes only

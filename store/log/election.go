@@ -115,9 +115,9 @@ func (p *Proposal) Wait(ctx context.Context) (any, error) {
 	}
 }
 
-// ReadIndex returns the cluster time, and the index that a replica must reach to reflect every write that
-// completed before the call. It works only on the leader. It commits a barrier, which proves that this node is
-// still the leader and has applied all earlier leaders' entries.
+// ReadIndex returns the index that a replica must reach to reflect every write that completed before the call,
+// along with the cluster time. It works only on the leader. It commits a barrier, which proves that this node
+// is still the leader and has applied all earlier leaders' entries.
 func (l *Log) ReadIndex(ctx context.Context) (index uint64, now int64, err error) {
 	done := make(chan error, 1)
 	barrier := l.raft.Barrier(enqueueTimeout)
@@ -154,10 +154,10 @@ func (l *Log) WaitApplied(ctx context.Context, index uint64) error {
 	}
 }
 
-// electionStagger separates the members' early elections. A member grants its vote only after it has timed out
-// on the leader itself, and two that timed out simultaneously would each vote for themselves, so with
-// staggering the last one wins. The member with the longest log goes last, because the others would reject a
-// shorter log and then wait out their full timeouts.
+// electionStagger is the delay between the members' early elections. A member grants its vote only after its
+// own wait for the leader has timed out, and two members that time out together would each vote for themselves.
+// Staggering avoids that tie, and the last member to time out wins. The member with the longest log goes last,
+// because the others would reject a shorter log and then wait out their full timeouts.
 const electionStagger = 25 * time.Millisecond
 
 // End is the term and index of the last entry in a member's log.
@@ -338,7 +338,8 @@ type stalls struct {
 	seen map[raft.ServerID]*stall
 }
 
-// stall tracks one member, whose matched index has not changed since the log ended at last.
+// stall tracks one member. The member's matched index has not changed since the time when the log's final index
+// was the value in last.
 type stall struct {
 	matched, last uint64
 	since         time.Time

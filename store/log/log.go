@@ -24,7 +24,7 @@ import (
 )
 
 // DefaultElectionTimeout is the default for Config.ElectionTimeout. A follower starts an election after one to
-// two timeouts and a pre-vote can take a third, so failover takes at most 0.9 s. Scheduling pauses on a busy
+// two timeouts, and a pre-vote can take one more, so failover takes at most 0.9 s. Scheduling pauses on a busy
 // two-core node are shorter than this timeout.
 const DefaultElectionTimeout = 300 * time.Millisecond
 
@@ -96,8 +96,8 @@ type Log struct {
 	disk        *disk
 	network     *raftNetwork
 	replication *replication
-	// raft is set by Start. running holds the same value for goroutines that can run earlier, since the
-	// transport asks for the members before NewRaft returns.
+	// raft is set by Start. The running field holds the same value for goroutines that can run earlier, since
+	// the transport asks for the members before NewRaft returns.
 	raft    *raft.Raft
 	running atomic.Pointer[raft.Raft]
 	fsm     fsm
@@ -406,8 +406,8 @@ func (p *Progress) Wait(ctx context.Context, i uint64) error {
 	}
 }
 
-// wait returns a channel that is closed when the index reaches i. The caller must call stop when it is done
-// waiting.
+// wait returns a channel that is closed when the index reaches i. The caller must call the returned stop
+// function when it is done waiting.
 func (p *Progress) wait(i uint64) (reached <-chan struct{}, stop func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

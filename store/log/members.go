@@ -27,8 +27,8 @@ type Server struct {
 // Servers is the latest membership in this node's log.
 type Servers struct {
 	List []Server
-	// Index is the index of the latest committed membership, to be passed as prev to Add and Remove. It is 0 if
-	// unknown, which skips their check.
+	// Index is the index of the latest committed membership. Pass it as the prev argument of Add and Remove. It
+	// is 0 if unknown, in which case those methods skip their check.
 	Index uint64
 }
 
@@ -54,8 +54,8 @@ func (l *Log) Servers() Servers {
 	return list
 }
 
-// Add adds a member or changes its address or voting status. It fails if the membership has changed since prev.
-// A new voter counts toward the quorum immediately, so add it as a non-voter first and let it catch up.
+// Add adds a member or changes its address or voting status. It fails if the membership has changed since index
+// prev. A new voter counts toward the quorum immediately, so add it as a non-voter first and let it catch up.
 func (l *Log) Add(srv Server, prev uint64) error {
 	add := l.raft.AddNonvoter
 	if srv.Voter {
@@ -73,8 +73,8 @@ func (l *Log) Add(srv Server, prev uint64) error {
 	return membershipError(f)
 }
 
-// Remove removes a member. It fails if the membership has changed since prev. To remove the leader, transfer
-// leadership first.
+// Remove removes a member. It fails if the membership has changed since index prev. To remove the leader,
+// transfer leadership first.
 func (l *Log) Remove(id string, prev uint64) error {
 	return membershipError(l.raft.RemoveServer(raft.ServerID(id), prev, changeTimeout))
 }
@@ -93,8 +93,9 @@ func membershipError(f raft.IndexFuture) error {
 // Transfer hands leadership to the given member or, if that is nil, to the voter with the longest log. It
 // returns once this node is no longer the leader.
 //
-// It considers only members that have responded recently and since their last failed transfer. Raft accepts no
-// entries during a transfer, and a second transfer to an unresponsive member would never finish.
+// A member is considered only if it has responded recently, and after the last failed transfer to it. This is
+// because raft accepts no entries during a transfer, and a second transfer to an unresponsive member would
+// never finish.
 func (l *Log) Transfer(to *Server) error {
 	if !l.IsLeader() {
 		return ErrNotLeader
@@ -147,7 +148,7 @@ type Recovered struct {
 // Stable returns a value that the node stored with SetStable, or nil.
 func (r *Recovered) Stable(key []byte) ([]byte, error) { return get(r.stable, key) }
 
-// recovering calls finish just before the recovery's only snapshot is taken.
+// recovering is a Machine that calls the finish function just before the recovery's only snapshot is taken.
 type recovering struct {
 	Machine
 	finish func()

@@ -18,8 +18,9 @@ type Network interface {
 	Dial(id, addr string, timeout time.Duration) (net.Conn, error)
 }
 
-// raftNetwork adapts Network to raft. Raft dials addresses while Network also needs an ID, so ServerAddr
-// returns "ID@ADDRESS" and Dial splits it. raftNetwork also tracks each node's connections for reset.
+// raftNetwork adapts Network to raft. Raft dials by address alone, but Network also needs an ID, so ServerAddr
+// returns "ID@ADDRESS" and Dial splits it. raftNetwork also tracks the connections to each node, so that the
+// reset method can close them.
 type raftNetwork struct {
 	Network
 	self, address string
@@ -165,8 +166,8 @@ type replication struct {
 	gates map[raft.ServerID]*gate
 }
 
-// gate pauses the goroutine that replicates to a member. That goroutine closes arrived, and the one changing
-// the address closes open.
+// gate pauses the goroutine that replicates to a member. That goroutine closes the arrived channel, and the
+// goroutine that changes the address closes the open channel.
 type gate struct {
 	arrived, open chan struct{}
 	once          sync.Once
@@ -174,8 +175,8 @@ type gate struct {
 
 // peerProgress is what a member's responses have revealed.
 type peerProgress struct {
-	// matched is the latest index that the member has acknowledged in term, and responded is the time of its
-	// last response.
+	// matched is the latest index that the member has acknowledged in the given term. The responded field is
+	// the time of its last response.
 	matched   uint64
 	term      uint64
 	responded time.Time
@@ -188,11 +189,11 @@ const retryInterval = 50 * time.Millisecond
 
 var errOtherTerm = errors.New("a heartbeat does not begin a term: an entry must come first")
 
-// SetHeartbeatHandler implements raft.Transport. Raft handles heartbeats outside its main goroutine, so when a
-// suspended leader resumes, a heartbeat from its successor can change the term while it is writing an entry.
-// That entry would get the new term, pass for the new leader's first entry, and be applied on this node only.
-// To prevent that, only heartbeats that change neither term nor role are accepted. The new term arrives with
-// the next regular AppendEntries, which the main goroutine handles.
+// SetHeartbeatHandler implements raft.Transport. Raft handles heartbeats outside its main goroutine. When a
+// suspended leader resumes, a heartbeat from its successor can therefore change the term while the old leader
+// is writing an entry. That entry would get the new term, pass for the new leader's first entry, and be applied
+// on this node only. To prevent that, only heartbeats that change neither term nor role are accepted. The new
+// term arrives with the next regular AppendEntries, which the main goroutine handles.
 func (r *replication) SetHeartbeatHandler(handle func(raft.RPC)) {
 	r.NetworkTransport.SetHeartbeatHandler(r.guarded(handle))
 }
@@ -232,13 +233,13 @@ func (r *replication) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 	}
 }
 
-// gateWait is how long to wait for a member's sender to pause. It reaches its gate at least every two commit
-// timeouts, unless it is sending a snapshot.
+// gateWait is how long to wait for a member's sender to pause. A sender reaches its gate at least once every
+// two commit timeouts, unless it is sending a snapshot.
 const gateWait = 500 * time.Millisecond
 
-// pauseSender pauses the goroutine that replicates to a member until release is called. This avoids a data race
-// in raft, where that goroutine reads the member's ID without a lock while the address is being written
-// (raft.updateLastAppended, startStopReplication).
+// pauseSender pauses the goroutine that replicates to a member, until the returned function is called. This
+// avoids a data race in raft, where that goroutine reads the member's ID without a lock while the address is
+// being written (raft.updateLastAppended, startStopReplication).
 func (r *replication) pauseSender(id raft.ServerID) (release func()) {
 	g := &gate{arrived: make(chan struct{}), open: make(chan struct{})}
 	r.mu.Lock()

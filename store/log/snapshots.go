@@ -73,13 +73,13 @@ func isMonotonic(store raft.LogStore) bool {
 	return ok && m.IsMonotonic()
 }
 
-// GetLog implements raft.LogStore. If the log starts right after the latest snapshot, it also returns the index
-// and term of the snapshot's last entry.
+// GetLog implements raft.LogStore. If the log starts right after the latest snapshot, GetLog synthesizes the
+// snapshot's last entry, with only its index and term.
 //
-// Raft needs those to send the first entry after a snapshot, but remembers them only until the follower has
-// stored such an entry. If the response is then lost, the follower would reject all further entries and be sent
-// the snapshot again. The synthesized entry has no payload, but a leader can never send it, because that would
-// require the entry before it.
+// Raft needs those two values to send the first entry after a snapshot, but remembers them only until the
+// follower has stored such an entry. If the response is then lost, the follower would reject all further
+// entries and be sent the snapshot again. The missing payload is harmless: to send the synthesized entry, a
+// leader would need the entry before it.
 func (r *recent) GetLog(index uint64, entry *raft.Log) error {
 	r.mu.Lock()
 	if n := len(r.entries); n > 0 && index >= r.entries[0].Index && index <= r.entries[n-1].Index {

@@ -44,8 +44,8 @@ const (
 	migrateBatch = 1 << 20
 )
 
-// movedNote is written to boltFile while the log is in walDir. Release 2b1396f knows only boltFile, and this
-// makes it fail instead of starting with an empty log.
+// movedNote is written to boltFile while the log is in walDir. Release 2b1396f knows only boltFile, and the
+// note makes that release fail instead of starting with an empty log.
 const movedNote = "The log of this node is in the directory wal beside this file: start it with --log-store wal.\n"
 
 // engine is an open log with its stable store.
@@ -55,8 +55,8 @@ type engine interface {
 	io.Closer
 }
 
-// openEngine opens the log in dir with the wanted engine, or with its current one if want is empty. If the
-// engine differs, it first migrates the log and the given stable store keys.
+// openEngine opens the log in dir with the requested engine, or with its current engine if none is requested.
+// If the two differ, it first migrates the log and the given stable store keys.
 func openEngine(dir string, want Engine, keys [][]byte, logger *slog.Logger) (engine, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)
@@ -158,7 +158,8 @@ func moveToBolt(dir string, hasBolt bool, keys [][]byte, logger *slog.Logger) er
 	return os.RemoveAll(from + ".old")
 }
 
-// copyLog copies all entries, along with the stable store values for raft's keys, our own and the given ones.
+// copyLog copies all entries. It also copies the stable store values under raft's keys, this package's keys and
+// the given keys.
 func copyLog(dst, src engine, keys [][]byte, to Engine, logger *slog.Logger) error {
 	first, err := src.FirstIndex()
 	if err != nil {
@@ -344,8 +345,8 @@ func (g *guarded) Set(key, value []byte) error {
 	return g.write(func() error { return g.engine.Set(key, value) })
 }
 
-// SetUint64 implements raft.StableStore. Raft panics if it cannot store its term, so that error is hidden to
-// let the node shut down cleanly. This is safe because the node stores no further entries or votes, so no other
+// SetUint64 implements raft.StableStore. Raft panics if it cannot store its term, so SetUint64 hides that error
+// to let the node shut down cleanly. This is safe: the node stores no further entries or votes, so no other
 // node can come to rely on the lost term.
 func (g *guarded) SetUint64(key []byte, value uint64) error {
 	err := g.write(func() error { return g.engine.SetUint64(key, value) })
@@ -404,8 +405,8 @@ func (l *Log) SetStable(key, value []byte) error { return l.db.Set(key, value) }
 // Incarnation returns how many times this replica has been opened, including now.
 func (l *Log) Incarnation() uint64 { return l.incarnation.Load() }
 
-// RaiseIncarnation raises the incarnation above seen, a value that the cluster remembers. This is necessary
-// after the directory was restored from an older copy.
+// RaiseIncarnation raises the incarnation above the given value, which the cluster has already seen. This is
+// necessary after the directory was restored from an older copy.
 func (l *Log) RaiseIncarnation(seen uint64) error {
 	if seen < l.Incarnation() {
 		return nil

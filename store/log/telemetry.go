@@ -91,7 +91,7 @@ func boolean(is bool) float64 {
 	return 0
 }
 
-// lag returns how many entries at is behind end.
+// lag returns how many entries the index at is behind the index end.
 func lag(end, at uint64) float64 { return float64(end - min(end, at)) }
 
 func (l *Log) lastContact() float64 {

@@ -5,7 +5,8 @@ import "math"
 // part is one counter's contribution to a decision.
 type part struct {
 	c *counter
-	// opened is set if the window was opened for these requests, in which case before is the previous one.
+	// opened is set if the window was opened for these requests. The before field then holds the previous
+	// window.
 	opened bool
 	before window
 	// fits is the number of requests that the counter has units for.
@@ -28,7 +29,7 @@ type part struct {
 //     are not.
 //   - Otherwise they stay undecided, and the leases are recalled.
 //
-// No window is opened unless a request is decided. The state of each counter afterwards is stored in taken,
+// No window is opened unless a request is decided. Each counter's resulting state is stored in the taken slice,
 // which has one element per item.
 func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 	d := Decision{Taken: taken}
@@ -89,7 +90,8 @@ func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 	return d
 }
 
-// awaitRegions tells the node which counters keep the requests undecided because of other regions.
+// awaitRegions marks the counters that are waiting for other regions, so that the node knows why its requests
+// are undecided.
 func (d *Decision) awaitRegions(s *State, parts []part) {
 	if s.version < Fifth {
 		return
@@ -135,9 +137,9 @@ func (s *State) counter(id ID) *counter {
 	return s.caller(r, id.Caller)
 }
 
-// openFor opens a window if necessary and brings its limit up to date. With plans, the limit is the highest one
-// that any request has shown in this window; otherwise it is the deployed value. openFor returns false if the
-// end of a new window is unknown.
+// openFor opens a window if necessary and brings its limit up to date. If there are plans, the window gets the
+// highest plan limit of any request in it so far; otherwise it gets the deployed value. openFor returns false
+// if the end of a new window is unknown.
 func (c *counter) openFor(s *State, shown uint64) bool {
 	limit := &c.rule.limit
 	limitValue := limit.Max
@@ -182,7 +184,8 @@ func (p *part) judge(s *State, t *Take) {
 		p.final = out == 0 && rest < units
 	}
 	p.known = p.final || out == 0
-	// Even a rejection that lasts only until reservations are settled must wait for the other regions.
+	// Even a temporary rejection, which lasts only until reservations are settled, must wait for the other
+	// regions.
 	if rejects := p.final || p.known && s.version >= Fifth; !rejects || p.fits == n {
 		return
 	}
@@ -227,8 +230,9 @@ func rejecter(parts []part, admitted, n uint64) (by *part) {
 // rejectedForNowMillis is how long a client should wait after a temporary rejection.
 const rejectedForNowMillis = 1000
 
-// reject updates this counter after by has rejected the remaining requests. If this counter rejects them too,
-// it returns the time in ms until they could be admitted, and otherwise 0.
+// reject updates this counter after the remaining requests were rejected. The by argument is the part that
+// rejected them. If this counter rejects them too, reject returns the time in ms until they could be admitted;
+// otherwise it returns 0.
 func (p *part) reject(s *State, by *part, admitted, n uint64, t *Take) int64 {
 	callers := by.c.rule.callers != nil
 	switch {
@@ -275,8 +279,8 @@ func (c *counter) exhaust(s *State) {
 }
 
 // chargeRejected charges n requests that another limit rejected, without waiting for leases. Whatever the pool
-// cannot cover becomes a debt for returned units to pay. If no units can come back, this counter would have
-// rejected the requests too, and records that.
+// cannot cover becomes a debt, which is paid when units are returned. If no units can come back, this counter
+// would have rejected the requests too, so it records a rejection.
 func (c *counter) chargeRejected(s *State, n uint64, units uint32) {
 	w, each := &c.window, uint64(units)
 	if w.rejects(units) {
@@ -298,7 +302,8 @@ func (c *counter) chargeRejected(s *State, n uint64, units uint32) {
 	}
 }
 
-// done stores the counter, first undoing a newly opened window that was not charged.
+// done stores the counter. If a window was just opened but nothing was charged to it, done reverts that window
+// first.
 func (p *part) done(s *State) {
 	switch {
 	case p.opened && !p.counted:
@@ -356,8 +361,8 @@ func (s *State) charge(ch Charge) {
 	}
 }
 
-// decideFirst implements decide for feature level 1. It charges every counter and admits as many requests as the
-// tightest one allows, but decides only those whose outcome is certain on all counters. If one counter is
+// decideFirst implements decide for feature level 1. It charges every counter and admits as many requests as
+// the tightest one allows, but decides only those whose outcome is certain on all counters. If one counter is
 // exhausted, all requests are decided and the other counters are charged without waiting. A counter that no
 // longer exists allows everything.
 func (s *State) decideFirst(_ holder, t *Take, taken []Taken) Decision {
@@ -404,8 +409,8 @@ func (s *State) decideFirst(_ holder, t *Take, taken []Taken) Decision {
 	return d
 }
 
-// decidableFirst returns how many of n requests can be decided now. Those beyond the pool cannot while a node
-// may still return units.
+// decidableFirst returns how many of n requests can be decided now. Requests that the pool cannot cover stay
+// undecided as long as a node may still return units.
 func (c *counter) decidableFirst(s *State, n uint64) uint64 {
 	w := &c.window
 	if w.phase == Exhausted || !w.awaitsHolders(s) {
@@ -485,7 +490,7 @@ func (s *State) addEvent(c *counter, percent uint8) {
 	})
 }
 
-// reached reports whether used is at least percent percent of most.
+// reached reports whether usage has reached the given percentage of the limit, most.
 func reached(used, most uint64, percent uint8) bool {
 	return used/100 >= most || used*100 >= most*uint64(percent) // the first test guards against overflow
 }

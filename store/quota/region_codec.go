@@ -27,8 +27,8 @@ import (
 //	terms      max:u plans:u { name:s max:u } regions:u { name:s weight:u }
 //	shares     elsewhere:u moves:u { region:s units:u(zigzag) } had:u asked:u flags:u(1 open, 2 last, 4 empty) [ empty:u { name:s } ]
 //
-// If a rule has the shared flag, sharing precedes its counters, and shares follows each of its windows. Version
-// Fifth added stock, reachable, unreachable and empty.
+// If a rule has the shared flag, sharing precedes its counters, and shares follows each of its windows.
+// Feature level 7 added stock, reachable, unreachable and empty.
 
 // MaxRegionBytes is the maximum length of a region's name.
 const MaxRegionBytes = 64

@@ -97,8 +97,8 @@ func Parse(text []byte) (*Set, error) {
 // keyFields lists the JWK fields that define the key itself.
 var keyFields = []string{"kty", "use", "alg", "kid", "crv", "n", "e", "x", "y", "k", "d", "p", "q", "dp", "dq", "qi"}
 
-// readKey parses one key of a set. It drops certificate fields such as x5c and x5t, which we don't need,
-// because several providers write them in nonstandard forms that go-jose rejects.
+// readKey parses one key of a set. It drops certificate fields such as x5c and x5t. We don't need them, and
+// several providers write them in nonstandard forms that go-jose rejects.
 func readKey(raw json.RawMessage) (k jose.JSONWebKey, err error) {
 	var all map[string]json.RawMessage
 	if err := json.Unmarshal(raw, &all); err != nil {
@@ -216,7 +216,8 @@ func newKey(k *jose.JSONWebKey) (own key, err error) {
 	return own, nil
 }
 
-// newSet builds a set. If there are no keys, the error includes why, the reason that one was skipped.
+// newSet builds a set. If there are no keys, it returns an error that includes the why argument, which explains
+// why a key was skipped.
 func newSet(keys []key, why error) (*Set, error) {
 	slices.SortFunc(keys, func(a, b key) int { return slices.Compare(a.digest[:], b.digest[:]) })
 	keys = slices.CompactFunc(keys, func(a, b key) bool { return a.digest == b.digest })
@@ -248,8 +249,8 @@ var (
 )
 
 // Find returns the candidate keys for a token with the given algorithm and key ID, which may be empty. A key
-// without an ID matches any ID that no other key has. If sure is false, the keys were not selected by ID, so a
-// newer set may contain the right one.
+// without an ID matches any ID that no other key has. The sure result is false if the keys were not selected by
+// ID, in which case a newer set may contain the right one.
 func (s *Set) Find(id, algorithm string) (fitting []crypto.PublicKey, sure bool, err error) {
 	named := id != "" && slices.ContainsFunc(s.keys, func(k key) bool { return k.id == id })
 	for i := range s.keys {

@@ -16,7 +16,8 @@ import (
 const all = "*"
 
 // Fields that a gateway file may set at the top level and in an operation. They include the scheme definitions
-// that security refers to, and the Swagger 2.0 equivalents of servers (host, basePath and schemes).
+// that the security field refers to, and the Swagger 2.0 equivalents of the servers field (host, basePath and
+// schemes).
 var (
 	topFields       = []string{source.Extension, "servers", "security", "paths", "add", "components", "securityDefinitions", "host", "basePath", "schemes"}
 	operationFields = []string{source.Extension, "servers", "security"}
@@ -34,15 +35,15 @@ type merger struct {
 	// from at least one.
 	removals  []*removal
 	removalOf map[*node]*removal
-	// absent reports entries that match nothing. It is deferred until we know which endpoints the other entries
-	// match.
+	// absent holds functions that report entries that match nothing. They are not called until we know which
+	// endpoints the other entries match.
 	absent   []func()
 	compared int // number of calls to nearest
 	// spellings indexes the document's paths by loosePath. It is built when the first entry fails to match.
 	spellings map[string]string
 	// named marks the operations that the file has an entry for.
 	named map[*node]bool
-	// added counts the nodes that the file has added. tooLarge stops all further work.
+	// added counts the nodes that the file has added. Once tooLarge is set, all further work stops.
 	added    int
 	tooLarge bool
 }
@@ -70,8 +71,8 @@ func (a *merger) insert(into, m *node) {
 	}
 }
 
-// exceeded reports whether the document has outgrown its limits. It is checked as the document grows, because
-// one entry can apply to every endpoint and an overlay can double the document with each action.
+// exceeded reports whether the document has outgrown its limits. It must be checked as the document grows,
+// because one entry can apply to every endpoint and an overlay can double the document with each action.
 func (a *merger) exceeded() bool {
 	a.tooLarge = a.tooLarge || a.to.size() > config.MaxDocumentBytes || a.added > maxAdded
 	return a.tooLarge
@@ -262,8 +263,8 @@ func (a *merger) paths(paths, added *node) {
 	}
 }
 
-// endpoints adds endpoints that the document omits. Wildcard entries apply to them too, so the caller must run
-// again afterwards to give the added endpoints' own settings precedence.
+// endpoints adds endpoints that the document omits. Wildcard entries apply to them too. After merging those,
+// the caller must call the returned function, so that the added endpoints' own settings take precedence.
 func (a *merger) endpoints(added *node) (again func()) {
 	type merged struct {
 		into, from *node
@@ -311,8 +312,8 @@ func (a *merger) endpoints(added *node) (again func()) {
 	}
 }
 
-// item merges one path entry. If everything is set, it merges only the wildcard operation, and otherwise only
-// the named ones.
+// item merges one path entry. If the everything argument is true, it merges only the wildcard operation;
+// otherwise it merges only the named operations.
 func (a *merger) item(item *node, everything bool) {
 	path := []string{"paths", item.key}
 	found := a.items(item.key)
@@ -432,8 +433,8 @@ func (a *merger) operation(item, into, from *node, path []string) {
 	}
 }
 
-// unknownEndpoint reports an entry for an endpoint that is not in the document. The endpoint was probably renamed, so
-// the message suggests the nearest one. For a whole path, method is empty.
+// unknownEndpoint reports an entry for an endpoint that is not in the document. The endpoint was probably
+// renamed, so the message suggests the nearest one. The method is empty if the entry is for a whole path.
 func (a *merger) unknownEndpoint(entry *node, at []string, method, path string) {
 	a.absent = append(a.absent, func() { a.fail(entry, at, "%s", a.missingText(entry, method, path)) })
 }

@@ -23,7 +23,7 @@ type node struct {
 	parent *node
 	list   []*node        // children, once opened; removed ones stay until parts is called
 	index  map[string]int // positions in list by canonical key; only for large objects
-	// decoded caches the result of value.
+	// decoded caches the result of the value method.
 	decoded any
 	grown   int   // how many bytes longer than json the value now is
 	dead    int32 // removed nodes in list
@@ -168,7 +168,8 @@ func (n *node) resize(bytes int) {
 	}
 }
 
-// footprint returns the number of bytes that part adds to n. The part must not currently be a child of n.
+// footprint returns the number of bytes by which n would grow if the given part were added. The part must not
+// currently be a child of n.
 func (n *node) footprint(part *node) int {
 	bytes := part.size()
 	if n.isObject() {
@@ -230,7 +231,7 @@ func (n *node) copy() *node {
 	return c
 }
 
-// copyCost returns the number of nodes that copy would create.
+// copyCost returns the number of nodes that n.copy would create.
 func (n *node) copyCost() int {
 	count := 1
 	if n.changed {

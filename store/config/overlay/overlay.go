@@ -157,7 +157,7 @@ func (o *overlayMerger) fields(action *node) (map[string]*node, bool) {
 	return fields, true
 }
 
-// find returns the distinct values that a JSONPath selects. The query is nil if find reported a problem.
+// find returns the distinct values that a JSONPath selects. If it reports a problem, the returned query is nil.
 func (o *overlayMerger) find(target *node) (*spec.PathQuery, []*node) {
 	q, err := parseQuery(target.text())
 	var found []*node
@@ -201,7 +201,7 @@ func (o *overlayMerger) appendItem(into, item *node) {
 }
 
 // update merges a value into the document. Objects are merged, lists are concatenated and scalars are replaced.
-// If into is the action's target and a list, a single item may also be appended to it.
+// If the destination is a list and is the action's own target, a single item may also be appended to it.
 func (o *overlayMerger) update(into, from *node, isTarget bool) {
 	switch {
 	case o.exceeded() || o.stopped:

@@ -13,8 +13,8 @@ import (
 
 // This file evaluates JSONPath queries within resource limits. The library parses queries and tests filter
 // conditions, but it cannot be interrupted, and a short query such as $..*..*..* can select billions of values.
-// We therefore walk the document ourselves, and run the queries inside a filter against a budget before letting
-// the library run them.
+// We therefore walk the document ourselves. If a filter contains queries, we first run those within a budget,
+// and only then let the library run them.
 
 // Limits per JSONPath query.
 const (
@@ -29,7 +29,7 @@ const (
 	// regexpSteps is the fixed cost of calling match or search. The matcher adds a cost that depends on the
 	// arguments.
 	regexpSteps = 10
-	// decodedObjectValues is the memory of a small Go map, expressed in opened values.
+	// decodedObjectValues is the memory cost of a small Go map, in the same unit as maxOpened.
 	decodedObjectValues = 2
 )
 
@@ -41,8 +41,8 @@ func (e limitError) Error() string { return string(e) }
 // query is a parsed JSONPath.
 type query struct {
 	*spec.PathQuery
-	// relative is set for a filter query that starts with @. compared is set if the query follows a comparison
-	// operator.
+	// relative is set for a filter query that starts with @. The compared flag is set if the query follows a
+	// comparison operator.
 	relative, compared bool
 	filters            map[*spec.FilterSelector]*filter
 	// matcher is only set in the outermost query.
@@ -100,8 +100,8 @@ func parseQuery(text string) (*query, error) {
 	return q, err
 }
 
-// compile parses a query and the queries in its filters. The library does not expose all of those, so they are taken
-// from the text, where each question mark starts the next filter.
+// compile parses a query and the queries in its filters. The library does not expose all of the nested queries,
+// so compile finds them in the text, where each question mark starts the next filter.
 func compile(parser *jsonpath.Parser, text string) (*query, error) {
 	path, err := parser.Parse(text)
 	if err != nil {
@@ -187,7 +187,7 @@ func queryEnd(text string, i int) int {
 // evaluation is one run of a JSONPath over a document.
 type evaluation struct {
 	root *node
-	// steps counts our own work, and repeated counts the part of it that the library does again.
+	// steps counts our own work, and repeated counts how much of that work the library does a second time.
 	steps, repeated int
 	opened          int
 	err             error
@@ -218,7 +218,7 @@ func (e *evaluation) spend(steps int) bool {
 	return e.err == nil
 }
 
-// open expands a value, and reports whether it is an object or list and the evaluation may continue.
+// open expands a value. It returns true if the value is an object or list and the evaluation may continue.
 func (e *evaluation) open(n *node) bool {
 	if !n.opened && (n.isObject() || n.isArray()) && e.err == nil && e.hold(countParts(n.json)) {
 		n.open()
@@ -226,7 +226,8 @@ func (e *evaluation) open(n *node) bool {
 	return n.opened && e.err == nil
 }
 
-// hold accounts for the memory of values before it is allocated, and reports whether the evaluation may continue.
+// hold accounts for the memory that values will need, before it is allocated. It reports whether the evaluation
+// may continue.
 func (e *evaluation) hold(values int) bool {
 	if e.opened += values; e.opened > maxOpened && e.err == nil {
 		e.err = limitError(fmt.Sprintf("searches too much of the document: overlays can look at no more than %d different values", maxOpened))
@@ -389,7 +390,7 @@ func (e *evaluation) fields(n *node, names []string) (fields map[string]any) {
 }
 
 // The rest of this file replaces the library's match and search functions, which recompile their pattern for
-// every value and cannot be charged for their work.
+// every value and whose work cannot be counted against the budget.
 
 const (
 	maxPatternBytes = 16 << 10

@@ -81,7 +81,7 @@ const (
 	MaxShown   = 80
 )
 
-// Shorten truncates s to max bytes at a character boundary, and marks the cut with an ellipsis.
+// Shorten truncates s to at most max bytes without splitting a character, and marks the cut with an ellipsis.
 func Shorten(s string, max int) string {
 	if len(s) <= max {
 		return s

@@ -1,6 +1,6 @@
-// Package source reads JSON and YAML for the configuration readers. It converts both to compact JSON, navigates
-// and edits that text in place so that the author's key order and number formatting survive, and collects
-// problems with their JSON paths and source lines.
+// Package source reads JSON and YAML for the configuration readers. It converts both to compact JSON, and then
+// navigates and edits that text in place, so that the author's key order and number formatting survive. It also
+// collects problems, along with their JSON paths and source lines.
 package source
 
 import (
@@ -101,8 +101,8 @@ type Part struct {
 	At, ValueAt int
 }
 
-// Parts iterates over the children of the object or array at offset at, in document order. It yields nothing
-// for other values.
+// Parts iterates over the children of the object or array at the given offset, in document order. It yields
+// nothing for other values.
 func Parts(json string, at int) iter.Seq[Part] {
 	return func(yield func(Part) bool) {
 		switch v := (Value{Raw: json, At: at}); v.Kind() {

@@ -321,8 +321,8 @@ func Indent(text string) []byte {
 	return b.Bytes()
 }
 
-// Find descends from the given values by one level per step. Each step selects the fields with any of the
-// listed names, or all fields if it is empty.
+// Find descends from the given values by one level per step. Each step is a list of names and selects the
+// fields with any of those names. An empty step selects all fields.
 func Find(from []Value, steps ...[]string) []Value {
 	for _, names := range steps {
 		var next []Value

@@ -30,7 +30,8 @@ func (y *yamlReader) read(raw []byte) (string, error) {
 	return text, err
 }
 
-// text converts YAML that contains no \/ escapes. If markSlashes replaced any, slash is its marker.
+// text converts YAML that contains no \/ escapes. If markSlashes replaced any, the slash argument is the marker
+// that it used.
 func (y *yamlReader) text(raw []byte, slash ...rune) (string, error) {
 	decoder := yaml.NewDecoder(bytes.NewReader(raw))
 	var document, more yaml.Node
@@ -279,7 +280,8 @@ var (
 const maxBased = 64
 
 // scalarJSON converts a scalar to JSON. Dates become strings, and so do numbers that match yamlCode. The
-// exception is the gateway extension (own is set), whose fields expect real numbers.
+// exception is inside the gateway extension, where the own argument is true, because its fields expect real
+// numbers.
 func scalarJSON(n *yaml.Node, own bool) string {
 	const quoted = yaml.DoubleQuotedStyle | yaml.SingleQuotedStyle | yaml.LiteralStyle | yaml.FoldedStyle
 	tag := ""
@@ -344,8 +346,8 @@ func plainNumber(text string) (json string, ok bool) {
 
 var slashes = regexp.MustCompile(`\\+/`)
 
-// markSlashes replaces each \/ with the escape for a character that does not occur in raw. It returns mark 0 if
-// there is no such character.
+// markSlashes replaces each \/ with the escape sequence for a marker character that does not occur in the
+// input. The returned mark is 0 if there is no such character.
 func markSlashes(raw []byte) (marked []byte, mark rune) {
 	const first, last = 0xe000, 0xf8ff // Unicode private use area
 	for mark = first; bytes.ContainsRune(raw, mark) || bytes.Contains(bytes.ToLower(raw), []byte(escapeOf(mark))); mark++ {

@@ -3,8 +3,9 @@ package spelling
 
 import "strings"
 
-// Nearest returns the candidate that name most likely misspells, or "" if none is close. A candidate is close
-// if at most two letters or a third of them differ, ignoring case and word separators.
+// Nearest returns the candidate that was most likely meant by the given name, or "" if none is close. A
+// candidate is close if it differs in at most two letters or a third of the letters, ignoring case and word
+// separators.
 func Nearest(name string, names []string) string {
 	plain := func(s string) string {
 		return strings.ToLower(strings.NewReplacer("-", "", "_", "", ".", "").Replace(s))

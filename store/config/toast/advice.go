@@ -167,8 +167,8 @@ func (a *adviser) public(v source.Value) {
 	}
 }
 
-// checks reports whether the API's plugins enforce every scheme in a requirement, and whether it also demands
-// scopes.
+// checks reports whether the API's plugins enforce every scheme in a security requirement, and whether the
+// requirement also demands scopes.
 func (a *adviser) checks(requirement source.Value) (checked, scopes bool) {
 	if a.schemes == nil {
 		a.schemes = a.newAccessReader(a.refs.root, &a.domain.Plugins)
@@ -252,8 +252,8 @@ func (a *adviser) operation(pattern, method string, shared, operation source.Val
 	}
 }
 
-// otherServers warns about servers on a path or operation, since only HTTP_PROXY can change an endpoint's
-// backend. For a path, method is empty.
+// otherServers warns about a servers field on a path or operation, since only HTTP_PROXY can change an
+// endpoint's backend. For a path, the method is empty.
 func (a *adviser) otherServers(v source.Value, pattern, method string) {
 	if v.Raw == a.servers || v.Raw == "[]" {
 		return
@@ -317,8 +317,8 @@ func (a *adviser) follow(v source.Value) source.Value {
 	return v
 }
 
-// PublicNotes returns a note for each public URL that occupies an entire host, on which other APIs are then
-// unreachable by key.
+// PublicNotes returns a note for each public URL that occupies an entire host, because other APIs cannot be
+// reached by their key on that host.
 func PublicNotes(d *config.Domain) (notes []config.Problem) {
 	for _, u := range d.PublicURLs {
 		if u.Path == "" {

@@ -11,8 +11,8 @@ import (
 )
 
 // documentBackend reads the backend from the document, where endpointServer takes precedence over HTTP_PROXY.
-// The base path b is appended to endpointServer unless it is the API's key. A missing backend is reported at
-// into.
+// The base path b is appended to endpointServer, unless that path is the API's key. A missing backend is
+// reported at the location of the into argument.
 func (p *parser) documentBackend(into source.Value, ext *object, b base, isProxy bool, d *config.DomainPlugins) {
 	prefix := b.path
 	if isProxy || prefix == "/"+p.domain {
@@ -101,8 +101,8 @@ func (p *parser) overrideBackend(o, ext *object, b base, proxy source.Value, d *
 	d.HTTPProxy.URL, d.HTTPProxy.Targets = url, nil
 }
 
-// addsPath reports whether to append the base path to the supplied backend. We do so for a plain OpenAPI
-// document, whose server expects that path, and for a document whose previous import appended it.
+// addsPath reports whether to append the base path to the supplied backend. We append it for a plain OpenAPI
+// document, because its server expects that path. We also append it if the document's previous import did.
 func (p *parser) addsPath(given, declared string, b base, isProxy, ordinary bool, own *config.HTTPProxy) bool {
 	switch {
 	case p.public != nil:
@@ -249,8 +249,8 @@ func readEndpointProxy(o *object) *config.HTTPProxy {
 	return own
 }
 
-// endpointBackend returns the backend that the import supplied for an endpoint, and marks it as used. The base
-// path is appended if it is also appended to the API's backend.
+// endpointBackend returns the backend that the import supplied for an endpoint, and marks it as used. It
+// appends the base path if the API's backend also gets one.
 func (p *parser) endpointBackend(endpoint string) (url string, ok bool) {
 	if url, ok = p.opts.OwnServers[endpoint]; !ok {
 		return "", false

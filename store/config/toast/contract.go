@@ -43,7 +43,7 @@ func mediaType(s string) string {
 	return strings.ToLower(strings.TrimSpace(s))
 }
 
-// contract reads the parts of an operation that v validates.
+// contract reads the parts of an operation that the VALIDATE configuration v checks.
 func (c *contractReader) contract(item, operation source.Value, v *config.Validate) *config.Contract {
 	result := &config.Contract{}
 	var form []source.Field // Swagger 2.0 form fields

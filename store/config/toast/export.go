@@ -10,8 +10,8 @@ import (
 )
 
 // Export returns a stored document as JSON, indented by two spaces unless that would exceed
-// config.MaxDocumentBytes. If secrets is false, plugin secrets are replaced with SecretPlaceholder. It returns
-// nil if the input is not a stored document.
+// config.MaxDocumentBytes. Plugin secrets are replaced with SecretPlaceholder unless the secrets argument is
+// true. Export returns nil if the input is not a stored document.
 func Export(stored []byte, secrets bool) []byte {
 	text, ok := exported(stored, secrets)
 	if !ok {
@@ -35,8 +35,8 @@ func exported(stored []byte, secrets bool) (text string, ok bool) {
 	return text, true
 }
 
-// withoutFormat removes the format field. For a product, it removes the whole extension if that exists only to
-// hold the field.
+// withoutFormat removes the format field. For a product, it removes the whole extension if the extension exists
+// only to hold that field.
 func withoutFormat(root source.Value) (edits []source.Edit) {
 	for _, ext := range source.Find([]source.Value{root}, []string{source.Extension}) {
 		if ext.Kind() != source.KindObject {
@@ -89,7 +89,7 @@ func TitleOf(stored []byte) string {
 }
 
 // Rename returns a copy of a stored document with a new key and name, for cloning an API. Its error is of type
-// config.Problems, with the paths "$.key" and "$.name" of the clone request.
+// config.Problems, whose paths "$.key" and "$.name" refer to the clone request.
 func Rename(stored []byte, key, name string) ([]byte, error) {
 	var problems config.Problems
 	if fault := keyFault(key); fault != "" {
@@ -171,8 +171,9 @@ func ExportYAML(stored []byte, secrets bool) []byte {
 	return source.ToYAML(text)
 }
 
-// SecretPlaceholder replaces secrets in a redacted export. Parse substitutes the secret stored at the same
-// location, and rejects the placeholder if there is none, so that it never becomes an API's actual secret.
+// SecretPlaceholder replaces secrets in a redacted export. On import, Parse replaces it with the secret stored
+// at the same location. If there is no such secret, Parse rejects the placeholder, so that it never becomes an
+// API's actual secret.
 const SecretPlaceholder = "********"
 
 // secretFields lists the plugin fields that hold secrets, as "name" or "parent.name". Exports and diffs redact

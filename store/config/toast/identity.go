@@ -29,7 +29,8 @@ var extensionPath = (*source.Path)(nil).Field(source.Extension)
 // set schedules an extension field to be stored with the JSON value raw.
 func (p *parser) set(name, raw string) { p.sets = append(p.sets, [2]string{name, raw}) }
 
-// store turns the scheduled extension fields into edits. If the document has no extension, ext is nil.
+// store turns the scheduled extension fields into edits. The ext argument is nil if the document has no
+// extension.
 func (p *parser) store(root, ext *object) {
 	added := ""
 	for _, s := range p.sets {
@@ -172,8 +173,8 @@ func (p *parser) key(o, ext *object, b base) string {
 	return key
 }
 
-// schemes returns the schemes that clients may use, which default to both http and https. It ignores servers,
-// which describes the backend.
+// schemes returns the schemes that clients may use, which default to both http and https. It ignores the
+// servers field, which describes the backend.
 func (p *parser) schemes(o, ext *object) []string {
 	list := []string{"http", "https"}
 	v, present := source.Value{}, false
@@ -311,8 +312,8 @@ func (p *parser) serverPath(o *object) base {
 	return b
 }
 
-// withDefaults substitutes default values for the variables in a server URL. Numeric defaults are used only if
-// numbers is set, because stored documents are read without them.
+// withDefaults substitutes default values for the variables in a server URL. Stored documents are read without
+// numeric defaults, so those are used only if the numbers argument is true.
 func withDefaults(server source.Value, url string, numbers bool) string {
 	for _, variable := range source.Find([]source.Value{server}, []string{"variables"}, nil) {
 		for _, d := range source.Find([]source.Value{variable}, []string{"default"}) {
@@ -328,8 +329,8 @@ func withDefaults(server source.Value, url string, numbers bool) string {
 	return url
 }
 
-// missingDefault records a problem if the base path contains a variable without a default, and reports whether
-// it does.
+// missingDefault checks whether the base path contains a variable without a default. If so, it records a
+// problem and returns true.
 func (p *parser) missingDefault(b base) (ok bool) {
 	_, rest, ok := strings.Cut(b.path, "{")
 	name, _, closed := strings.Cut(rest, "}")

@@ -28,7 +28,7 @@ const (
 	// keptQuery and keptMethods hold the additional methods of OpenAPI 3.2.
 	keptQuery   = kept + "query"
 	keptMethods = kept + "additionalOperations"
-	// keptURL holds a server URL that starts with a placeholder. Only its path remains in url.
+	// keptURL holds a server URL that starts with a placeholder. The url field keeps only the path.
 	keptURL = kept + "url"
 )
 

@@ -22,8 +22,8 @@ type parser struct {
 	openapi bool // OpenAPI 3 rather than Swagger 2.0
 	domain  string
 	proxy   *config.HTTPProxy // API-level HTTP_PROXY; nil until it has been read
-	// prefix is the document's base path if it is appended to the backend URL. named marks the entries of
-	// ParseOptions.OwnServers that have been used.
+	// prefix is the document's base path if that is appended to the backend URL. The named map marks the
+	// entries of ParseOptions.OwnServers that have been used.
 	prefix string
 	named  map[string]bool
 	// isMissing is set once missingDefault has reported a variable.
@@ -39,8 +39,8 @@ type parser struct {
 	kept map[string]string
 	// before is the API's stored document. It is loaded lazily.
 	before *string
-	// method is the ID of the endpoint being read. required and costs are checked after all plugins have been
-	// read.
+	// method is the ID of the endpoint being read. The required and costs lists are checked after all plugins
+	// have been read.
 	method   string
 	required []requirement
 	costs    []costAt
@@ -59,7 +59,7 @@ func (p *parser) fail(v source.Value, format string, args ...any) {
 	p.problems.Add(v.At, v.Path, fmt.Sprintf(format, args...))
 }
 
-// invalidValue reports that v must be want instead.
+// invalidValue reports that v is invalid. The want argument describes the expected value.
 func (p *parser) invalidValue(v source.Value, want string) {
 	p.fail(v, "must be %s, not %s", want, show(v))
 }
@@ -73,8 +73,8 @@ func show(v source.Value) string {
 	return source.Shorten(v.Raw, source.MaxShown)
 }
 
-// object reads the fields of a JSON object by name. It tracks which names were requested, so that done can
-// report unknown fields.
+// object reads the fields of a JSON object by name. It tracks which names were requested, so that object.done
+// can report unknown fields.
 type object struct {
 	p     *parser
 	in    source.Value
@@ -82,7 +82,8 @@ type object struct {
 	names []string
 }
 
-// object opens v for reading. If v is not an object, it reports that v must be want.
+// object opens v for reading. If v is not an object, it reports a problem, in which want describes the expected
+// value.
 func (p *parser) object(v source.Value, want string) (*object, bool) {
 	if v.Kind() != source.KindObject {
 		p.invalidValue(v, want)
@@ -110,7 +111,7 @@ func (o *object) has(name string) bool {
 	return ok
 }
 
-// contains is like has, but does not mark the name as known.
+// contains is like object.has, but does not mark the name as known.
 func (o *object) contains(name string) bool {
 	return slices.ContainsFunc(o.list, func(m source.Field) bool { return m.Key == name })
 }
@@ -123,7 +124,7 @@ func (o *object) requireLevel(rules uint32, name string) {
 	}
 }
 
-// need is like take, but reports a missing field.
+// need is like object.take, but reports a problem if the field is missing.
 func (o *object) need(name, want string) (source.Value, bool) {
 	v, ok := o.take(name)
 	if !ok {
@@ -164,7 +165,7 @@ func (p *parser) text(v source.Value, want string) (string, bool) {
 	return strings.Clone(s), true // don't pin the whole document in memory
 }
 
-// integer reads a required integer between least and most.
+// integer reads a required integer within the given bounds.
 func (o *object) integer(name string, least, most int64) int64 {
 	want := fmt.Sprintf("a whole number from %d to %d", least, most)
 	v, ok := o.need(name, want)
@@ -178,7 +179,7 @@ func (o *object) integer(name string, least, most int64) int64 {
 	return n
 }
 
-// wholeNumber parses an integer between least and most. It returns 0 and false for any other value.
+// wholeNumber parses an integer within the given bounds. It returns 0 and false for any other value.
 func wholeNumber(v source.Value, least, most int64) (n int64, ok bool) {
 	n, err := strconv.ParseInt(v.Raw, 10, 64)
 	if v.Kind() != source.KindNumber || err != nil || n < least || n > most {
@@ -187,7 +188,7 @@ func wholeNumber(v source.Value, least, most int64) (n int64, ok bool) {
 	return n, true
 }
 
-// integerOrZero reads an optional integer between 0 and most, which defaults to 0.
+// integerOrZero reads an optional integer from 0 to the given maximum. The default is 0.
 func (o *object) integerOrZero(name string, most int64) int64 {
 	if _, ok := o.take(name); !ok {
 		return 0
@@ -195,7 +196,8 @@ func (o *object) integerOrZero(name string, most int64) int64 {
 	return o.integer(name, 0, most)
 }
 
-// boolean reads a boolean. A missing field is false, and is a problem if needed is set.
+// boolean reads a boolean. A missing field yields false, and is reported as a problem if the needed argument is
+// true.
 func (o *object) boolean(name string, needed bool, want string) bool {
 	v, ok := o.take(name)
 	switch {
@@ -209,7 +211,7 @@ func (o *object) boolean(name string, needed bool, want string) bool {
 	return false
 }
 
-// array reads an array. If needed is set, it must have at least one item.
+// array reads an array. If the needed argument is true, the array must have at least one item.
 func (o *object) array(name string, needed bool, want string) []source.Value {
 	v, ok := o.take(name)
 	switch {
@@ -227,7 +229,7 @@ func (o *object) array(name string, needed bool, want string) []source.Value {
 	return nil
 }
 
-// decimal reads a number between least and most. It returns nil if the field is missing.
+// decimal reads a number within the given bounds. It returns nil if the field is missing.
 func (o *object) decimal(name string, least, most int64) *config.Decimal {
 	v, ok := o.take(name)
 	if !ok {
@@ -266,7 +268,7 @@ func (o *object) text(name string, needed bool, want string) string {
 	return s
 }
 
-// oneOf reads a string that must be one of words. A missing field yields "".
+// oneOf reads a string that must be one of the given words. A missing field yields "".
 func (o *object) oneOf(name string, words ...string) string {
 	v, ok := o.take(name)
 	if !ok {
@@ -281,7 +283,7 @@ func (o *object) oneOf(name string, words ...string) string {
 	return ""
 }
 
-// strings reads a list of strings and validates each one with fault.
+// strings reads a list of strings and validates each one with the fault function.
 func (o *object) strings(name string, needed bool, want string, fault func(string) string) []string {
 	var list []string
 	for _, item := range o.listed(name, needed, want) {
@@ -297,7 +299,7 @@ func (o *object) strings(name string, needed bool, want string, fault func(strin
 	return list
 }
 
-// listed is like array, but also accepts a comma-separated string, as the TOAST gateway does.
+// listed is like object.array, but also accepts a comma-separated string, as the TOAST gateway does.
 func (o *object) listed(name string, needed bool, want string) []source.Value {
 	v, ok := o.take(name)
 	if !ok || v.Kind() != source.KindString || strings.Trim(v.Text(), ", ") == "" {
@@ -432,7 +434,8 @@ func showURL(s string) string {
 	return source.Shorten(source.Quote(s), source.MaxShown)
 }
 
-// urlFault explains why a URL is invalid, or returns "". A query string is allowed only if query is set.
+// urlFault explains why a URL is invalid, or returns "". The query argument says whether a query string is
+// allowed.
 func urlFault(s string, query bool) string {
 	scheme, rest, ok := strings.Cut(s, "://")
 	if !ok || !strings.EqualFold(scheme, "http") && !strings.EqualFold(scheme, "https") {

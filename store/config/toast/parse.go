@@ -56,8 +56,8 @@ func (d *Document) Draft() config.Draft {
 // optional.
 type ParseOptions struct {
 	// New marks a document that is being imported. Parse then applies rules that the first releases lacked, and
-	// writes their outcome into the document so that every release reads it the same way. Stored documents are
-	// exempt, which keeps them readable.
+	// writes their outcome into the document so that every release reads it the same way. These rules do not
+	// apply to stored documents, which therefore stay readable.
 	New bool
 	// Advise enables warnings about parts of the document that the gateway does not honor.
 	Advise bool
@@ -194,8 +194,9 @@ func (p *parser) document(root source.Value, d *config.Domain) (title string) {
 	return title
 }
 
-// version checks the OpenAPI version and reports whether parsing should continue, since a document in another
-// format would only produce noise. It accepts numbers, because YAML parses an unquoted version as one.
+// version checks the OpenAPI version and reports whether parsing should continue. Parsing a document in another
+// format would only produce noise. The version may be a number, because that is how YAML parses it when it is
+// unquoted.
 func (p *parser) version(o *object) bool {
 	const want, want3 = `"2.0"`, `"3.0.x", "3.1.x" or "3.2.x"`
 	spelled := func(v source.Value) string {

@@ -57,7 +57,7 @@ var plugins = []plugin{
 // exported.
 var formerPlugins = []string{"CACHE", "MONITOR"}
 
-// pluginNames lists the plugins for which keep returns true.
+// pluginNames lists the plugins that the keep function accepts.
 func pluginNames(keep func(plugin) bool) string {
 	var names []string
 	for _, pl := range plugins {
@@ -108,8 +108,8 @@ func (p *parser) pluginFields(ext *object) (v source.Value, list []source.Field,
 	return v, list, ok
 }
 
-// plugin reads one plugin of an API (e is nil) or an endpoint (d is nil). A plugin at the wrong level is still
-// read, so that all of its problems are reported at once.
+// plugin reads one plugin, either for an API (in which case e is nil) or for an endpoint (in which case d is
+// nil). A plugin at the wrong level is still read, so that all of its problems are reported at once.
 func (p *parser) plugin(m source.Field, d *config.DomainPlugins, e *config.EndpointPlugins) {
 	here := func(pl plugin) bool {
 		return d != nil && pl.domain != nil || e != nil && pl.endpoint != nil

@@ -395,7 +395,7 @@ func (p *parser) newAccessReader(root source.Value, plugins *config.DomainPlugin
 	return a
 }
 
-// of reads the security field of the document or an operation. It returns nil if there is none.
+// of reads the security field of the document or an operation. It returns nil if that field is missing.
 func (a *accessReader) of(o *object) *config.Access {
 	const want = `a list of objects, such as [{"oauth":["read"]}]`
 	v, ok := o.take("security")
@@ -470,8 +470,8 @@ func scopeFault(scope string) bool {
 	return scope == "" || strings.ContainsFunc(scope, func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '"' || r == '\\' })
 }
 
-// scheme reports whether a security scheme maps to API_KEY rather than JWT, or explains why it cannot be
-// enforced.
+// scheme maps a security scheme to a plugin: isKey is true for API_KEY and false for JWT. If the scheme cannot
+// be enforced, fault explains why.
 func (a *accessReader) scheme(name string) (isKey bool, fault string) {
 	v, ok := a.schemes[name]
 	if !ok {

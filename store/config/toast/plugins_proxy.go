@@ -272,7 +272,7 @@ func readHealthCheck(o *object) *config.HealthCheck {
 	return h
 }
 
-// optional is like integer, but returns 0 if the field is missing.
+// optional is like object.integer, but returns 0 if the field is missing.
 func (o *object) optional(name string, least, most int64) int64 {
 	if _, ok := o.take(name); !ok {
 		return 0

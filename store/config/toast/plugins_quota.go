@@ -20,7 +20,7 @@ func readUsageQuota(o *object) *config.UsageQuota {
 	return q
 }
 
-// beans reads a quota's limits. If needed is set, there must be at least one.
+// beans reads a quota's limits. If the needed argument is true, there must be at least one.
 func (o *object) beans(name string, needed bool, want string) (list []config.UsageQuotaBean) {
 	items := o.array(name, needed, want)
 	if len(items) > config.MaxQuotaLimits {
@@ -170,7 +170,7 @@ func (o *object) by(name string) string {
 	return s
 }
 
-// plans reads the per-plan limit values, each between 1 and most.
+// plans reads the limit value for each plan. The values must be between 1 and the given maximum.
 func (o *object) plans(by string, most int64) (plans map[string]uint64, claim string) {
 	claim = o.text("planClaim", false, "the name of a claim")
 	at, hasClaim := o.take("planClaim")
@@ -252,8 +252,8 @@ func (p *parser) require(at source.Value, plugin, why string) {
 	p.required = append(p.required, requirement{at, plugin, why})
 }
 
-// costAt records an endpoint's USAGE_COST. The units are the fixed cost per request, or the maximum cost if
-// most is set.
+// costAt records an endpoint's USAGE_COST. The units are the fixed cost per request, or the maximum cost if the
+// most flag is set.
 type costAt struct {
 	at       source.Value
 	endpoint string
@@ -522,7 +522,7 @@ func (o *object) settlements(name string) (list []config.Settlement) {
 	return list
 }
 
-// pointers reads a list of JSON Pointers, rejecting any that are already in seen.
+// pointers reads a list of JSON Pointers, rejecting any that have been seen already.
 func (o *object) pointers(name string, needed bool, most int, seen map[string]bool) (list []string) {
 	items := o.array(name, needed, `a list of JSON Pointers, such as ["/usage/total_tokens"]`)
 	if v, ok := o.take(name); ok && v.Kind() == source.KindArray && (len(items) == 0 && !needed || len(items) > most) {

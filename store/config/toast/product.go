@@ -68,7 +68,8 @@ func (p *parser) nameProduct(o *object, givenKey, givenName string) (key, name s
 	return key, givenName
 }
 
-// renamed overwrites v with given and returns given. If given is empty, it returns v's value.
+// renamed overwrites v with the given string and returns that string. If the string is empty, it returns v's
+// value instead.
 func (p *parser) renamed(v source.Value, given, want string) string {
 	s := p.plain(v, want)
 	if given == "" || given == s {

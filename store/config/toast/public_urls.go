@@ -20,8 +20,8 @@ import (
 // fieldPublicURLs is the extension field that lists the public URLs.
 const fieldPublicURLs = "publicUrls"
 
-// OwnPublicURLs is a special entry in ParseOptions.PublicURLs. It expands to the URLs in the document's
-// servers, or in its schemes, host and basePath.
+// OwnPublicURLs is a special entry in ParseOptions.PublicURLs. It expands to the URLs in the document's servers
+// field, or to those formed by its schemes, host and basePath fields.
 const OwnPublicURLs = "document"
 
 // publicSince is the feature level that public URLs require.
@@ -138,7 +138,8 @@ type spelledURL struct {
 	text string
 }
 
-// documentURLs returns the URLs in servers, or the one formed by schemes, host and basePath.
+// documentURLs returns the URLs in the servers field, or the URL formed by the schemes, host and basePath
+// fields.
 func (p *parser) documentURLs(o *object) (list []spelledURL) {
 	if p.openapi {
 		for _, server := range source.Find([]source.Value{o.in}, []string{"servers"}) {

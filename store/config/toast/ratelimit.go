@@ -63,7 +63,7 @@ func (p *parser) plain(v source.Value, want string) string {
 	return s
 }
 
-// descriptors reads one level of descriptors, whose ancestors are named in above.
+// descriptors reads one level of descriptors. The above argument names their ancestors.
 func (p *parser) descriptors(o *object, above []string) (list []config.Descriptor) {
 	v, ok := o.take("descriptors")
 	if !ok || v.Raw == "null" {

@@ -37,7 +37,7 @@ type schemaLocation struct {
 // schemaSource is a schema as it appears in the document.
 type schemaSource struct {
 	source.Value
-	// set holds the properties that other schemas for the same value mark as readOnly.
+	// set holds the properties that are marked readOnly by other schemas that apply to the same value.
 	set    map[string]bool
 	inline bool   // a Swagger 2.0 parameter that is also its own schema
 	text   string // the converted schema, if it was assembled from several parts
@@ -64,7 +64,7 @@ func newSchemaReader(p *parser, root source.Value) *schemaReader {
 // use registers a schema and returns its index.
 func (s *schemaReader) use(v source.Value) int { return s.enter(schemaSource{Value: v}) }
 
-// useInline is like use, for a parameter that is its own schema.
+// useInline is like schemaReader.use, for a parameter that is its own schema.
 func (s *schemaReader) useInline(v source.Value) int {
 	return s.enter(schemaSource{Value: v, inline: true})
 }
@@ -181,7 +181,7 @@ type conversion struct {
 	out    []string // converted keywords
 	all    []string // additional schemas for allOf
 	nulled bool     // the type already includes null
-	// set holds the readOnly properties, including those from other schemas for the same value.
+	// set holds the readOnly properties, including those from other schemas that apply to the same value.
 	set map[string]bool
 }
 
@@ -403,8 +403,8 @@ func (c *conversion) alternatives() {
 	}
 }
 
-// discriminated returns the if and then keywords that validate a value against the alternative that its
-// discriminator names. It returns "" if there is no discriminator.
+// discriminated returns "if" and "then" keywords that validate a value against the alternative selected by its
+// discriminator. It returns "" if there is no discriminator.
 func (c *conversion) discriminated(list source.Value) string {
 	d := c.fields["discriminator"]
 	if !c.openapi || d.Raw == "" || d.Kind() != source.KindObject || list.Kind() != source.KindArray {
@@ -457,7 +457,8 @@ func (c *conversion) discriminated(list source.Value) string {
 // maxTogether limits how many allOf schemas are searched for one value.
 const maxTogether = 200
 
-// readOnly returns set plus the readOnly properties of v and of the schemas that v includes.
+// readOnly returns the given set, extended with the readOnly properties of v and of the schemas that v
+// includes.
 func (s *schemaReader) readOnly(v source.Value, set map[string]bool) map[string]bool {
 	if !s.hasReadOnly() {
 		return nil
@@ -489,7 +490,8 @@ func (s *schemaReader) hasReadOnly() bool {
 	return *s.readOnlyKnown
 }
 
-// everySchema calls each for a schema and for every schema that it includes through $ref or allOf.
+// everySchema calls the given function for a schema and for every schema that it includes through $ref or
+// allOf.
 func (s *schemaReader) everySchema(v source.Value, each func(attrs map[string]source.Value)) {
 	next := []source.Value{v}
 	seen := map[int]bool{}
@@ -530,8 +532,8 @@ func (c *conversion) together(v source.Value) (list []string) {
 	return list
 }
 
-// useTogether is like use, for a schema that applies to the same value as c. If that schema requires a property
-// that is readOnly in c, it registers a variant without the requirement.
+// useTogether is like schemaReader.use, for a schema that applies to the same value as c. If that schema
+// requires a property that is readOnly in c, useTogether registers a variant without the requirement.
 func (c *conversion) useTogether(v source.Value) int {
 	if c.requiresSet(v) {
 		return c.enter(schemaSource{Value: v, set: c.set})
