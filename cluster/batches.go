@@ -117,8 +117,8 @@ type merger struct {
 	waiting []*pendingBatch
 	wake    chan struct{}
 
-	// responded records when each recently active node last got a result. took is how long the latest entry
-	// took to apply.
+	// responded records when each recently active node last got a result. The took field is how long the latest
+	// entry took to apply.
 	responded map[string]time.Time
 	took      time.Duration
 
@@ -131,7 +131,7 @@ type pendingBatch struct {
 	node   string
 	batch  []byte
 	result quota.Result
-	// inFlight marks a batch of concurrency slots, whose result goes in slots.
+	// inFlight is true for a concurrency batch, whose result goes in the slots field.
 	inFlight bool
 	slots    slots.Result
 	err      error
@@ -347,7 +347,7 @@ func (r *relay) exchange(request *clusterpb.RelayRequest) (quota.Result, error) 
 	return quota.DecodeResult(res.GetResult())
 }
 
-// open opens a stream to a node unless one is already open. Canceling life closes the stream.
+// open opens a stream to a node unless one is already open. Canceling the context closes the stream.
 func (r *relay) open(life context.Context, to string) error {
 	if r.stream != nil {
 		return nil
@@ -375,13 +375,14 @@ func (r *relay) close() {
 	r.stream, r.life, r.cancel = nil, nil, nil
 }
 
-// recallTimeout is how long RecallLeases waits for a member. It is shorter than the time for which the other
-// members take no new leases.
+// recallTimeout is how long RecallLeases waits for a member. It is shorter than the pause during which the
+// other members take no new leases.
 const recallTimeout = 1500 * time.Millisecond
 
-// RecallLeases makes every member return its leases for the per-consumer limits of an API and a product, so
-// that the log has their exact counts. A member keeps its leases if it does not respond in time, or if it runs
-// release 1.0, which only reports what it has spent. RecallLeases returns the members that did not respond.
+// RecallLeases makes every member return its leases on the per-consumer limits of an API and a product, so that
+// the log has exact counts for those limits. A member keeps its leases if it does not respond in time, or if it
+// runs release 1.0, which only reports what it has spent. RecallLeases returns the members that did not
+// respond.
 func (c *Cluster) RecallLeases(ctx context.Context, domain, product string) (silent []string) {
 	ctx, cancel := context.WithTimeout(ctx, recallTimeout)
 	defer cancel()

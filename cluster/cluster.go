@@ -68,7 +68,8 @@ type Config struct {
 type Local interface {
 	// AwaitServed blocks until this node serves the configuration as of the given log index.
 	AwaitServed(ctx context.Context, index uint64) error
-	// Stats returns this node's part of Cluster.Stats. A *Rejection is passed on to that method's caller.
+	// Stats returns this node's part of Cluster.Stats. If it returns a *Rejection, Cluster.Stats passes that on
+	// to its caller.
 	Stats(ctx context.Context, q StatsQuery) ([]byte, error)
 	// Overview returns this node's part of Cluster.Overview, with Node left empty.
 	Overview(ctx context.Context) (Overview, error)
@@ -258,8 +259,8 @@ func (c *Cluster) nameCluster(ctx context.Context) {
 	}
 }
 
-// changing starts a membership change on the leader, and the caller must call done afterward. It first confirms
-// that this leader can commit and has applied the entries of earlier leaders.
+// changing starts a membership change on the leader. It first confirms that this leader can commit and has
+// applied the entries of earlier leaders. The caller must call the returned function when the change is done.
 func (c *Cluster) changing(ctx context.Context) (done func(), err error) {
 	select {
 	case c.changes <- struct{}{}:
@@ -311,8 +312,9 @@ var wireCodes = []struct {
 }{
 	{store.ErrNotLeader, codes.FailedPrecondition},
 	{store.ErrUnknownOutcome, codes.Aborted},
-	// A peer that knows no leader is not the leader, and an operation on a peer that is shutting down may have
-	// taken effect. When two errors share a code, the receiver sees the first.
+	// ErrNoLeader is sent like ErrNotLeader, since a peer that knows no leader is not the leader itself. An
+	// operation on a peer that is shutting down may have taken effect. When two errors share a code, the
+	// receiver sees the first.
 	{store.ErrNoLeader, codes.FailedPrecondition},
 	{store.ErrClosed, codes.Aborted},
 	{catalog.ErrNotFound, codes.NotFound},

@@ -47,9 +47,9 @@ func (s *signal) notify() {
 	s.ch = make(chan struct{})
 }
 
-// onLeader runs an operation on the leader, by calling local if this node is the leader and remote otherwise.
-// It retries only after ErrNotLeader, which guarantees that nothing was proposed, so no operation is applied
-// twice.
+// onLeader runs an operation on the leader. It calls the local function if this node is the leader, and the
+// remote function otherwise. It retries only after ErrNotLeader, which guarantees that nothing was proposed, so
+// no operation is applied twice.
 func onLeader[T any](ctx context.Context, c *Cluster, local func() (T, error), remote func(clusterpb.ClusterClient) (T, error)) (T, error) {
 	var none T
 	until := time.Now().Add(leaderWait)
@@ -199,7 +199,7 @@ type service struct {
 
 func (s *service) Identify(ctx context.Context, r *clusterpb.IdentifyRequest) (*clusterpb.IdentifyResponse, error) {
 	if addr := r.GetAskerAddress(); addr != "" {
-		// If this fails, the caller's address in the membership still applies.
+		// If this fails, the caller's address in the Raft configuration still applies.
 		_ = s.c.found(ctx, r.GetAsker(), addr)
 	}
 	who := s.c.identity(r.GetAsker())

@@ -181,11 +181,11 @@ func ofFirstRelease(chain []*x509.Certificate) bool {
 }
 
 // conflictLife is how long a membership conflict stays active after it was last seen. A real conflict never
-// expires, because a cluster keeps dialing a missing member.
+// expires, because the other cluster keeps dialing its missing member.
 const conflictLife = time.Minute
 
 // Conflict records that another cluster considers this node one of its members. It is detected when a node from
-// that cluster dials this node's ID for Raft or RPC with the same cluster key, which can't be a coincidence.
+// that cluster has the same cluster key and dials this node's ID for Raft or RPC. That can't be a coincidence.
 type Conflict struct {
 	// Cluster is the other cluster's ID, and By is the member that dialed.
 	Cluster, By string

@@ -193,8 +193,8 @@ func (c *Cluster) awaitCaughtUp(ctx context.Context, s store.Server) error {
 	}
 }
 
-// identify requests the status of the node id at addr. With forJoin, it also invites the node to take part in
-// Raft.
+// identify requests the status of the node with the given ID and address. If the purpose is forJoin, it also
+// invites the node to take part in Raft.
 func (c *Cluster) identify(ctx context.Context, id, addr string, purpose byte) (*clusterpb.IdentifyResponse, error) {
 	return identify(ctx, c.cfg.Transport, c.peers, id, addr, purpose, &clusterpb.IdentifyRequest{Asker: c.cfg.ID})
 }
@@ -202,8 +202,8 @@ func (c *Cluster) identify(ctx context.Context, id, addr string, purpose byte) (
 func identify(ctx context.Context, t *Transport, p *peers, id, addr string, purpose byte, ask *clusterpb.IdentifyRequest) (*clusterpb.IdentifyResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
 	defer cancel()
-	// Dial directly first, because unlike gRPC's error, ours distinguishes a foreign cluster from a dead
-	// address.
+	// Dial directly first, because our error distinguishes a foreign cluster from a dead address, and gRPC's
+	// does not.
 	conn, err := t.dial(ctx, id, addr, purpose)
 	if err != nil {
 		return nil, err
@@ -332,8 +332,8 @@ func (c *Cluster) transferHere(id string) error {
 	return c.handOver(to)
 }
 
-// handOver transfers leadership to the given voter, or to any voter if to is nil. If the transfer fails, for
-// example because the voter is down, this node remains the leader.
+// handOver transfers leadership to the given voter, or to any voter if the argument is nil. If the transfer
+// fails, for example because the voter is down, this node remains the leader.
 func (c *Cluster) handOver(to *store.Server) error {
 	err := c.store.Transfer(to)
 	if err == nil || errors.Is(err, store.ErrNotLeader) {
@@ -380,8 +380,8 @@ func (s Survivor) Ahead(index, term uint64) bool {
 	return s.Err == nil && (s.Term > term || s.Term == term && s.Index > index)
 }
 
-// Survey asks the members for their last log entries on behalf of the stopped member self. identity identifies
-// the cluster, and authority is nil if there is no cluster key.
+// Survey asks the members for their last log entries on behalf of a stopped member, whose ID is self. The
+// identity argument identifies the cluster. The authority is nil if there is no cluster key.
 func Survey(ctx context.Context, self, identity string, authority *pki.Authority, members []store.Server) []Survivor {
 	t := &Transport{network: TCP{}, id: self, logger: slog.New(slog.DiscardHandler), handshake: map[net.Conn]struct{}{}, self: absent(identity)}
 	if authority != nil {

@@ -225,8 +225,8 @@ func (c *Cluster) found(ctx context.Context, id, addr string) error {
 }
 
 // responds reports whether a member is still at its configured address. Mistaking a busy member for one that
-// has moved would let a copy replace it, so responds ignores the caller's deadline and counts an accepted
-// connection as a response.
+// has moved would let a copy replace it. This method therefore ignores the caller's deadline, and counts an
+// accepted connection as a response.
 func (c *Cluster) responds(ctx context.Context, s store.Server) bool {
 	conn, err := c.cfg.Transport.dialAt(context.WithoutCancel(ctx), s.ID, s.Address, forRPC)
 	if err == nil {

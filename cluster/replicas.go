@@ -74,7 +74,7 @@ func (c *Cluster) checkpoint(ctx context.Context) {
 }
 
 // rightDigest returns the digest that a majority of the responding voters agree on. Without a majority it
-// returns the leader's (self), because clients have seen the leader's results.
+// returns the digest of the leader, whose ID is self, because clients have seen the leader's results.
 func rightDigest(servers []store.Server, digests [][]byte, self string) (right []byte) {
 	votes, told := map[string]int{}, 0
 	for i, s := range servers {
@@ -94,8 +94,8 @@ func rightDigest(servers []store.Server, digests [][]byte, self string) (right [
 	return right
 }
 
-// digestOf returns a member's digest at a checkpoint, or nil if it is unavailable. A non-nil right tells the
-// member which digest it should have.
+// digestOf returns a member's digest at a checkpoint, or nil if it is unavailable. If the right argument is not
+// nil, it tells the member which digest it should have.
 func (c *Cluster) digestOf(ctx context.Context, s store.Server, index uint64, right []byte) []byte {
 	if s.ID == c.cfg.ID {
 		return c.compareDigest(ctx, index, right)
@@ -111,8 +111,8 @@ func (c *Cluster) digestOf(ctx context.Context, s store.Server, index uint64, ri
 	return r.GetDigest()
 }
 
-// compareDigest returns this node's digest at a checkpoint, and marks the node as diverged if right is set and
-// differs.
+// compareDigest returns this node's digest at a checkpoint. If the right argument is set and differs from that
+// digest, it marks the node as diverged.
 func (c *Cluster) compareDigest(ctx context.Context, index uint64, right []byte) []byte {
 	own, err := c.store.Checkpoint(ctx, index)
 	if err != nil {
@@ -247,9 +247,9 @@ func (o *Others) ClockOffset(members []store.Server) (offset time.Duration, know
 	return offset, true
 }
 
-// medianOffset returns the median of the clocks' offsets from this node's, or 0 if it is within clockSpread.
-// For an even number of clocks it picks the lower median, because slow time only rejects requests for a while,
-// whereas a jump forward admits too many.
+// medianOffset returns the median of the clocks' offsets from this node's clock, or 0 if the median is within
+// clockSpread. For an even number of clocks it picks the lower median, because a slow clock only rejects
+// requests for a while, whereas a jump forward admits too many.
 func medianOffset(ahead []time.Duration) time.Duration {
 	slices.Sort(ahead)
 	if median := ahead[(len(ahead)-1)/2]; median.Abs() > clockSpread {
@@ -258,9 +258,9 @@ func medianOffset(ahead []time.Duration) time.Duration {
 	return 0
 }
 
-// askClocks returns the offset of each voter's clock from this node's, including its own, or nil if no majority
-// responds in time. It returns as soon as a majority agrees, so it doesn't wait for a voter that is down, such
-// as the previous leader.
+// askClocks returns the offset of each voter's clock from this node's clock, including an entry for this node.
+// It returns nil if no majority responds in time. It returns as soon as a majority agrees, so it doesn't wait
+// for a voter that is down, such as the previous leader.
 func (o *Others) askClocks(members []store.Server) []time.Duration {
 	ctx, cancel := context.WithTimeout(context.Background(), clockWait)
 	var wg sync.WaitGroup

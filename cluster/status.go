@@ -72,8 +72,8 @@ func (c *Cluster) identifyAll(ctx context.Context, servers store.Servers) []*clu
 	return responses
 }
 
-// askAll calls Identify on all servers and passes each response to heard, along with the server's index. heard
-// may be called concurrently.
+// askAll calls Identify on all servers and passes each response to the heard callback, along with the server's
+// index. The callback may be called concurrently.
 func (c *Cluster) askAll(ctx context.Context, servers store.Servers, heard func(i int, who *clusterpb.IdentifyResponse)) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
@@ -92,8 +92,8 @@ func (c *Cluster) askAll(ctx context.Context, servers store.Servers, heard func(
 	wg.Wait()
 }
 
-// Settle makes every reachable member report how much of an API's leases it has spent, so that a subsequent
-// read includes all completed requests.
+// Settle makes every reachable member report how much it has spent from its leases for an API, so that a
+// subsequent read includes all completed requests.
 func (c *Cluster) Settle(ctx context.Context, domain string) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()

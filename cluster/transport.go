@@ -234,7 +234,7 @@ func (t *Transport) judge(g handshake, cluster string) byte {
 	return responseWelcome
 }
 
-// hearOf records other if it is a later generation of this node's cluster.
+// hearOf records the other identity if it is a later generation of this node's cluster.
 func (t *Transport) hearOf(other, own string) {
 	if store.Supersedes(other, own) {
 		t.later.Store(&other)
@@ -251,7 +251,7 @@ func (t *Transport) Superseded() string {
 	return *later
 }
 
-// dial connects to the node id, at addr unless the node is known to have moved.
+// dial connects to the node with the given ID. It uses addr unless the node is known to have moved.
 func (t *Transport) dial(ctx context.Context, id, addr string, purpose byte) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
@@ -419,7 +419,8 @@ func (s *certificates) config(cluster string) (*tls.Config, error) {
 		MinVersion:   tls.VersionTLS13,
 		Certificates: []tls.Certificate{cert},
 		ClientAuth:   tls.RequireAnyClientCert,
-		// Peers are verified by authority and ID, below and in check, rather than by host name.
+		// Peers are verified by authority and ID rather than by host name. That happens below and in
+		// certificates.check.
 		InsecureSkipVerify: true,
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			_, _, err := s.authority.Verify(cs.PeerCertificates)

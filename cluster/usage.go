@@ -54,7 +54,7 @@ func (c *Cluster) watchUsage(ctx context.Context) {
 }
 
 // copyUsage asks each member for every missing range. If all members have responded and none has the records,
-// they do not exist, for example because the entries are older than the first release with records.
+// then the records do not exist. The entries may, for example, predate the first release that kept records.
 func (c *Cluster) copyUsage(ctx context.Context) error {
 	records := c.store.Usage()
 	var missing usage.Span // gaps that open later wait for the next round, in which all members are asked for them
@@ -136,7 +136,7 @@ type usageReader struct {
 	err     error
 }
 
-// more advances to the next cluster's records. If there are none, it returns false and sets err.
+// more advances to the next cluster's records. If there are none, it returns false and sets r.err.
 func (r *usageReader) more() bool {
 	for r.next == nil && r.err == nil { // the import may not have read everything
 		r.receive()
@@ -148,7 +148,7 @@ func (r *usageReader) more() bool {
 	return true
 }
 
-// receive reads the next message, and holds it in next if it starts another cluster's records.
+// receive reads the next message. If the message starts another cluster's records, it is held in r.next.
 func (r *usageReader) receive() {
 	r.idle.Reset(usageIdle)
 	m, err := r.stream.Recv()

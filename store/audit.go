@@ -26,8 +26,8 @@ type Audit struct {
 	// Consumer is the ID of the affected consumer, and Key is the prefix of the affected API key. Both are
 	// optional, and require Level6.
 	Consumer, Key string
-	// Label is NAME=VALUE if the window of a quota by label was changed, and Amount is what an adjustment added to
-	// the limit. For a quota by consumer, Consumer is set instead of Label. Level7.
+	// Label is NAME=VALUE if the change affected a window of a per-label quota. For a per-consumer quota,
+	// Consumer is set instead. Amount is what an adjustment added to the limit. Both fields require Level7.
 	Label  string
 	Amount int64
 }
@@ -91,7 +91,7 @@ func (s *state) recordWindow(c *Command, action string) {
 	}
 }
 
-// audited returns the retained entries, oldest first.
+// audited returns the entries that the audit log retains, oldest first.
 func audited(list []Audit) []Audit { return list[max(0, len(list)-MaxAudit):] }
 
 // Audit returns up to n audit log entries, latest first.
@@ -192,8 +192,8 @@ type KeyChange struct {
 // MaxKeyChanges limits how many reinstated keys, and how many revoked keys, KeyChanges lists.
 const MaxKeyChanges = 1000
 
-// KeyChanges returns the API keys that a restore would change. restored and ended are the full counts, even if
-// the list is truncated.
+// KeyChanges returns the API keys that a restore would change. The restored and ended results count all
+// reinstated and revoked keys, even if the list is truncated.
 func (s *Store) KeyChanges(b *Restorable) (list []KeyChange, restored, ended int, err error) {
 	now, err := s.machine.snapshot()
 	if err != nil {

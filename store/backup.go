@@ -108,7 +108,7 @@ type Restorable struct {
 	catalog *catalog.State
 }
 
-// ReadBackup verifies an entire backup. The result retains raw.
+// ReadBackup verifies an entire backup. The result keeps a reference to the input bytes.
 func ReadBackup(raw []byte) (*Restorable, error) {
 	rest, ok := bytes.CutPrefix(raw, []byte(backupMagic))
 	if !ok {
@@ -177,7 +177,7 @@ type RestorePiece struct {
 	Bytes         []byte
 }
 
-// Pieces calls each for every piece of the backup, in order.
+// Pieces calls the given function for every piece of the backup, in order.
 func (r *Restorable) Pieces(id string, each func(RestorePiece) error) error {
 	for at := 0; at < len(r.packed); at += pieceBytes {
 		p := RestorePiece{ID: id, Total: uint64(len(r.packed)), Offset: uint64(at), Bytes: r.packed[at:min(at+pieceBytes, len(r.packed))]}
@@ -325,8 +325,8 @@ func (f *usageFrames) flush() error {
 	return nil
 }
 
-// backupUsage writes this cluster's usage records up to the index applied, followed by the archived records of
-// other clusters.
+// backupUsage writes this cluster's usage records up to the given log index, followed by the archived records
+// of other clusters.
 func (s *Store) backupUsage(w io.Writer, clusterID string, applied uint64) error {
 	records := s.machine.usage
 	if records == nil {
@@ -404,8 +404,9 @@ type Recoverable struct {
 // Everything in the node's log becomes committed, and entries that only other nodes had are lost. The cluster
 // starts a new generation, which rejects nodes from earlier ones.
 //
-// confirm is called before anything is modified, and can abort the recovery by returning an error. It returns
-// the other members to keep, which are nonvoters until they rejoin. id is as in log.Recover.
+// The confirm function is called before anything is modified, and can abort the recovery by returning an error.
+// It returns the other members to keep, which are nonvoters until they rejoin. The id argument is as in
+// log.Recover.
 func Recover(dir, id string, logger *slog.Logger, confirm func(Recoverable) ([]Server, error)) (r Recovery, err error) {
 	var stopped error
 	stays := map[string]bool{}

@@ -47,9 +47,9 @@ func (s *Store) Apply(ctx context.Context, c Command) (Result, error) {
 	return s.Propose(Command{Kind: KindCatalog, Catalog: &change}).Wait(ctx)
 }
 
-// unchanged short-circuits a command that saves a draft identical to the current one, and returns the existing
-// revision. If the command also deploys and that revision is not live yet, it proposes a small deploy entry
-// instead.
+// unchanged short-circuits a command that would save a draft identical to the current one, and returns the
+// existing revision. If the command also deploys and that revision is not live yet, a small deploy entry is
+// proposed instead.
 func (s *Store) unchanged(ctx context.Context, c *catalog.Command) (res Result, done bool, err error) {
 	if c.Op != catalog.OpPut || c.MustBeNew {
 		return Result{}, false, nil
@@ -223,8 +223,9 @@ func (s *Store) ends(at int64) []quota.CalendarEnd {
 	return due.ends
 }
 
-// end returns the end of the period's window that contains at. last is the end of the previous window. If this
-// release doesn't know the time zone, because a newer one deployed it, windows get their nominal length.
+// end returns the end of the period's window that contains the given time. The last argument is the end of the
+// previous window. A newer release may have deployed a time zone that this one doesn't know, in which case
+// windows get their nominal length.
 func (s *Store) end(p quota.Period, at, last int64) int64 {
 	zone, err := calendar.Load(p.Zone)
 	if err == nil {

@@ -159,8 +159,8 @@ type Command struct {
 	// Level is the feature level at which the command is applied. Zero means Level1.
 	Level FeatureLevel
 	// Time is the cluster time at which the leader proposed the command, in ms, and Term is that leader's Raft
-	// term. If Term differs from the log entry's, Time is ignored, because it came from another leadership's
-	// clock.
+	// term. If Term differs from the log entry's term, Time is ignored, because it came from the clock of a
+	// different term.
 	Time      int64
 	Term      uint64
 	ClusterID string
@@ -179,7 +179,7 @@ type Command struct {
 	// Caller is the consumer ID or label value behind Target.Caller, for the audit log. It may be empty.
 	Caller string
 	// By is the origin of KindConsumer, KindReset, KindAdjust and KindAudit. KindCatalog carries its origin in
-	// Catalog. Action and Of are KindAudit's action and its subject.
+	// Catalog. For KindAudit, Action says what was done and Of names its subject.
 	By         catalog.Origin
 	Action, Of string
 	Member     Member

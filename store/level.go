@@ -40,17 +40,20 @@ const (
 	//   - raising the limit of an exhausted window by deploying (quota.Fourth)
 	//   - concurrency limits (package slots) and multi-region quotas (KindRegions)
 	Level6 FeatureLevel = 6
-	// Level7 is the feature level of release 1.1.0. It records empty and unreachable regions
-	// (quota.Fifth), limits a node to one unconfirmed grant of concurrency slots, names the caller
-	// and amount of an adjustment in the audit log, lets imports suspend consumers, gives usage
-	// records globally unique IDs, and allows cost pointers that sum over a list.
+	// Level7 is the feature level of release 1.1.0. It:
+	//   - records which regions are empty or unreachable (quota.Fifth)
+	//   - limits a node to one unconfirmed grant of concurrency slots
+	//   - names the caller and amount of an adjustment in the audit log
+	//   - lets imports suspend consumers
+	//   - gives usage records globally unique IDs
+	//   - allows cost pointers that sum over a list
 	Level7 FeatureLevel = 7
 
 	oldestLevel = Level1
 	latestLevel = Level7
 )
 
-// quotas returns the version of batches and counters at this feature level.
+// quotas returns the quota.Version that batches and counters use at this feature level.
 func (r FeatureLevel) quotas() quota.Version {
 	switch {
 	case r < Level3:

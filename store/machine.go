@@ -35,7 +35,7 @@ type Result struct {
 	Region quota.TransferResponse
 	// Freed is true if a KindFreeSlots command freed any slots.
 	Freed bool
-	// Err is set if the command was rejected without changing anything, for example to catalog.ErrNotFound.
+	// Err is set if the command was rejected without changing anything. An example is catalog.ErrNotFound.
 	Err error
 }
 
@@ -56,7 +56,8 @@ type machine struct {
 	deployedAt atomic.Uint64
 	// initialized is called without the lock when the cluster ID or a new generation becomes known.
 	initialized func(clusterID string, generation uint64)
-	// stopped is set once the machine can't apply any more entries. fatal is called once with that error.
+	// stopped is set once the machine can't apply any more entries. The fatal function is called once with that
+	// error.
 	stopped     error
 	fatal       func(error)
 	checkpoints *checkpoints
@@ -81,8 +82,8 @@ func newMachine(initialized func(string, uint64), fatal func(error)) *machine {
 // store while holding a lock that these methods acquire.
 type QuotaObserver interface {
 	// RulesChanged reports the new rules of some APIs, by name; an empty list means that the API has none. A
-	// call for many APIs should cost about as much as a call for one. v is the batch version to use from now
-	// on.
+	// call for many APIs should cost about as much as a call for one. The argument v is the batch version to
+	// use from now on.
 	RulesChanged(changed map[string][]quota.Rule, v quota.Version)
 	// Restored reports that the state has been replaced, so any cached counters may be wrong. A call to
 	// RulesChanged follows.
@@ -98,7 +99,8 @@ func (noQuotaObserver) RulesChanged(map[string][]quota.Rule, quota.Version) {}
 func (noQuotaObserver) Restored()                                           {}
 func (noQuotaObserver) PhasesChanged([]quota.Info)                          {}
 
-// observe notifies the observers of a command's changes. before is the feature level before the command.
+// observe notifies the observers of a command's changes. The before argument is the feature level that was in
+// effect before the command.
 func (m *machine) observe(res Result, before FeatureLevel) {
 	switch {
 	case res.Catalog.Deployed || res.Catalog.Deleted:
@@ -207,8 +209,8 @@ func (m *machine) changed(index uint64) {
 	}
 }
 
-// Snapshot implements log.Machine. Writing the snapshot first syncs the usage records, because the log discards
-// the entries that produced them afterward.
+// Snapshot implements log.Machine. The usage records are synced before the snapshot is written, because the log
+// then discards the entries that produced them.
 func (m *machine) Snapshot() io.WriterTo {
 	s := m.copied()
 	if whole, ok := s.(*snapshot); ok {
@@ -297,7 +299,7 @@ type checkpoints struct {
 	mu    sync.Mutex
 	known []Checkpoint // oldest first
 	busy  bool
-	// changed is closed when known changes.
+	// changed is closed when the known field changes.
 	changed chan struct{}
 	took    time.Duration // duration of the latest computation
 	wg      sync.WaitGroup

@@ -39,8 +39,8 @@ func (s *Store) IsRegionNews(st *quota.Statement) bool {
 	return read(s, func(own *state) bool { return own.quota.IsNews(st) })
 }
 
-// HeldUnits returns the counters in a transfer request whose leases must be recalled before responding. coming
-// is true if a recall is already in progress or a window is about to begin.
+// HeldUnits returns the counters in a transfer request whose leases must be recalled before responding. The
+// coming result is true if a recall is already in progress or a window is about to begin.
 func (s *Store) HeldUnits(wants []quota.Want) (held []quota.Target, coming bool) {
 	stamp, err := s.Stamp()
 	if err != nil { // only the leader can respond
@@ -50,19 +50,19 @@ func (s *Store) HeldUnits(wants []quota.Want) (held []quota.Target, coming bool)
 	return held, coming
 }
 
-// UnsettledWants returns the counters of a transfer request for which this region cannot say that it has
-// nothing left.
+// UnsettledWants returns the counters in a transfer request for which this region may still have units.
 func (s *Store) UnsettledWants(wants []quota.Want) []quota.Target {
 	return read(s, func(st *state) []quota.Target { return st.quota.Unsettled(wants) })
 }
 
-// UnconfirmedTransfer returns the latest response to a region if the region has not confirmed its units.
+// UnconfirmedTransfer returns the latest response sent to a region, if that region has not confirmed receiving
+// the units.
 func (s *Store) UnconfirmedTransfer(to string) *quota.TransferResponse {
 	return read(s, func(st *state) *quota.TransferResponse { return st.quota.Unconfirmed(to) })
 }
 
-// ReachableRegions returns the regions that the log considers reachable. tracked is false before feature
-// level 7.
+// ReachableRegions returns the regions that the log considers reachable. The tracked result is false before
+// feature level 7.
 func (s *Store) ReachableRegions() (names []string, tracked bool) {
 	names = read(s, func(st *state) []string { tracked = st.quota.TracksRegions(); return st.quota.Reachable() })
 	return names, tracked

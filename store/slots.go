@@ -11,8 +11,8 @@ type SlotsObserver interface {
 	// RulesChanged reports the new concurrency limits of some APIs, by name. An empty list means that the API
 	// has none.
 	RulesChanged(changed map[string][]slots.Rule)
-	// SlotsChanged reports changed counters, where nil means that any may have changed. info returns a node's
-	// view of a counter, and is valid only during the call.
+	// SlotsChanged reports which counters have changed; a nil list means that any of them may have. The info
+	// function returns a node's view of a counter, and is valid only during the call.
 	SlotsChanged(changed []quota.ID, info func(node string, id quota.ID) slots.Info)
 }
 
@@ -53,8 +53,8 @@ func (m *machine) observeSlots(res Result) {
 	}
 }
 
-// replaceSlots notifies the observer that the state has been replaced. gone lists the APIs that had limits
-// before.
+// replaceSlots notifies the observer that the state has been replaced. The argument lists the APIs that had
+// limits before.
 func (m *machine) replaceSlots(gone []string) {
 	m.tellSlots(append(gone, m.state.slots.Domains()...)...)
 	m.state.slots.TakeChanges()

@@ -175,8 +175,8 @@ func (s *Store) ClusterID() string {
 	return s.clusterID
 }
 
-// Identity returns a string that distinguishes this cluster from other clusters and from its own other
-// generations. It is the cluster ID, with a suffix after the first generation.
+// Identity returns a string that distinguishes this cluster from other clusters, and this generation from the
+// cluster's other generations. It is the cluster ID, plus a suffix from the second generation on.
 func (s *Store) Identity() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -193,7 +193,8 @@ func identityOf(clusterID string, generation uint64) string {
 // generationMark separates the cluster ID from the generation.
 const generationMark = "-g"
 
-// Supersedes reports whether later is a later generation of the cluster that identity names.
+// Supersedes reports whether the first argument identifies a later generation of the same cluster as the
+// second.
 func Supersedes(later, identity string) bool {
 	id, a := splitIdentity(later)
 	of, b := splitIdentity(identity)
@@ -325,8 +326,8 @@ func (s *Store) Readings(key string, now int64) []quota.Reading {
 	return read(s, func(st *state) []quota.Reading { return st.quota.Readings(key, now) })
 }
 
-// CallerReadings returns one caller's status in each of a live API's per-caller quotas at cluster time now, in
-// ms; see quota.State.Callers.
+// CallerReadings returns one caller's status under each of a live API's per-caller quotas, at the given cluster
+// time in ms. See quota.State.Callers.
 func (s *Store) CallerReadings(key string, now int64, value func(quota.By) []byte) []quota.Reading {
 	return read(s, func(st *state) []quota.Reading { return st.quota.Callers(key, now, value) })
 }

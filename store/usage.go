@@ -110,8 +110,8 @@ func (s *Store) UsageSum(q usage.Query, by usage.Group, zone *time.Location) (us
 	return s.machine.usage.Sum(q, by, zone, s.people())
 }
 
-// UsagePending reports whether a window that the query selects has ended by the cluster time now, in ms, but
-// is not recorded yet.
+// UsagePending reports whether any window that matches the query has ended but is not recorded yet. The now
+// argument is the cluster time, in ms.
 func (s *Store) UsagePending(q usage.Query, now int64) bool {
 	return read(s, func(st *state) bool { return st.quota.Unrecorded(q.Domain, []byte(q.Caller), now, q.Selects) })
 }
@@ -174,7 +174,8 @@ func (s *Store) UnsentUsage(n int) ([]usage.Record, error) {
 	return s.Usage().Next(sent.Index, sent.Part, n, s.people())
 }
 
-// ConfirmUsage records in the log that the usage webhook has received every record up to last.
+// ConfirmUsage records in the log that the usage webhook has received every record up to and including the
+// given one.
 func (s *Store) ConfirmUsage(ctx context.Context, last *usage.Record) error {
 	_, err := s.Apply(ctx, Command{Kind: KindUsageSent, UsageSent: UsageSent{last.Index, last.Part}})
 	return err
@@ -187,8 +188,8 @@ const (
 	maxIndexed = 2_000_000
 )
 
-// HasNamedCallers reports whether a quota counts consumers or their labels. Unlike addresses, headers and claims,
-// these are in the catalog, so their names can be recovered from a digest and are safe to show.
+// HasNamedCallers reports whether a quota is keyed by consumer or by consumer label. Unlike addresses, headers
+// and claims, these are in the catalog, so their names can be recovered from a digest and are safe to show.
 func HasNamedCallers(by quota.By) bool {
 	_, label := by.Label()
 	return label || by == quota.ByConsumer
@@ -253,9 +254,9 @@ func (s *Store) NameCallers(domain string, list []quota.CallerReading) {
 	})
 }
 
-// NameAlerted returns the consumer ID or label value that an event is about, as NameCallers would, or "" if there
-// is none. Every consumer may cause an alert sooner or later, so it remembers all the digests that it computes
-// instead of searching the consumers once per event.
+// NameAlerted returns the consumer ID or label value that an event is about, as NameCallers would, or "" if
+// there is none. Every consumer may cause an alert sooner or later, so NameAlerted caches all the digests that
+// it computes instead of searching the consumers once per event.
 func (s *Store) NameAlerted(e *quota.Event) (name string) {
 	if e.Shared || e.Caller == (quota.Digest{}) || !HasNamedCallers(e.Name.By) {
 		return ""
@@ -277,8 +278,9 @@ func (s *Store) NameAlerted(e *quota.Event) (name string) {
 	return name
 }
 
-// eachCaller visits the digests and names under which the quotas of an API count the consumers that can call it,
-// until visit returns false. seeds has the seeds of these quotas.
+// eachCaller goes through the consumers that can call an API. It passes visit each digest and name under which
+// the API's quotas count a consumer, until visit returns false. The seeds argument holds the seeds of those
+// quotas.
 func (s *Store) eachCaller(domain string, seeds map[quota.By][]quota.Seed, visit func(quota.Digest, string) bool) {
 	all := s.machine.catalog()
 	more := true

@@ -284,7 +284,7 @@ func (r *Runner) send(ctx context.Context) {
 	}
 }
 
-// tick checks the lease periodically, even while send is blocked.
+// tick checks the lease periodically, even while Runner.send is blocked.
 func (r *Runner) tick(ctx context.Context) {
 	t := time.NewTicker(tick)
 	defer t.Stop()

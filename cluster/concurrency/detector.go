@@ -36,10 +36,10 @@ type heard struct {
 // NewFailureDetector returns a FailureDetector that has not heard from any process.
 func NewFailureDetector() *FailureDetector { return &FailureDetector{map[string]heard{}} }
 
-// Lost returns the holders whose slots can be freed. now is the leader's clock.
+// Lost returns the holders whose slots can be freed. The now argument is the time on the leader's clock.
 //
-// A process that has exited has no requests, and a partitioned one cancels its requests after Lease. A paused
-// process keeps its slots, because its requests could resume at any time.
+// A process that has exited has no requests, and a partitioned one cancels its requests once its Lease expires.
+// A paused process keeps its slots, because its requests could resume at any time.
 func (d *FailureDetector) Lost(now time.Duration, holders []slots.Process, reach func(node string) Reach) (lost []slots.Process) {
 	last := d.heard
 	d.heard = make(map[string]heard, len(holders))
@@ -59,9 +59,10 @@ func (d *FailureDetector) Lost(now time.Duration, holders []slots.Process, reach
 
 // Witness decides whether another node's process has ended, based on what happens to an idle connection to it.
 //
-// A refused connection proves nothing by itself, because a firewall can refuse connections to a running process, and
-// can reset established ones as well. Only the peer's kernel closes a connection in order, so a process has ended if
-// that happens and the next connection is refused. The zero value has seen nothing.
+// A refused connection proves nothing by itself, because a firewall can refuse connections to a running
+// process, and can reset established ones as well. Only the peer's kernel performs an orderly close, so a
+// process has ended if the connection is closed that way and the next one is refused. The zero Witness has seen
+// nothing.
 type Witness struct {
 	// seen is the peer's latest incarnation at a time when the connection was still open.
 	seen   uint64

@@ -16,14 +16,15 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// The cluster frees a node's slots after hearing nothing from it for Silence. The node stops using them before
-// that: it cancels its requests once Lease has passed since it sent the latest batch that was acknowledged.
+// The cluster frees a node's slots once it has heard nothing from the node for the Silence period. The node
+// stops using them before that. It cancels its requests when the Lease period runs out, counting from when it
+// sent its latest acknowledged batch.
 const (
 	Silence = 10 * time.Second
 	Lease   = 8 * time.Second
 	// renewal is the interval at which a node renews its slots.
 	renewal = Lease / 4
-	// waitingRenewal replaces renewal while the node has waiting requests.
+	// waitingRenewal is the renewal interval while the node has waiting requests.
 	waitingRenewal = time.Second
 	// tick is how often the lease is checked.
 	tick = 250 * time.Millisecond
@@ -47,8 +48,8 @@ type Limiter struct {
 	counters map[quota.ID]*localSlots
 	// marked lists the counters to include in the next batch.
 	marked []*localSlots
-	// blocked contains the counters whose free slots are set aside for a node that may be paused. They are reported at
-	// the next tick, which lets the log pass over that node.
+	// blocked contains the counters whose free slots are set aside for a node that may be paused. They are
+	// reported at the next tick, which lets the log skip that node.
 	blocked map[*localSlots]struct{}
 	// process identifies this process and its latest batch. The incarnation is 0 until Resume.
 	process slots.Process
@@ -70,8 +71,8 @@ type localSlots struct {
 	rule       *rule
 	name       string // the caller's display name
 	limitValue uint32 // from the caller's plan, or 0 without plans
-	// held is the number of slots allocated to this node, running is how many are in use, and most is the
-	// recent peak of running.
+	// held is the number of slots allocated to this node, and running is how many of them are in use. The most
+	// field is the recent peak of slots in use.
 	held, running, most uint32
 	queue               []*waiter
 	// seq is the latest batch that included this counter, and step is the latest change that the node has seen.
@@ -114,8 +115,8 @@ func (w *waiter) end(o outcome) {
 	close(w.ready)
 }
 
-// mark adds the counter to the next batch. The caller must hold d.mu, which also applies to the methods below,
-// up to leave.
+// mark adds the counter to the next batch. The caller must hold d.mu, as it must for all the methods from here
+// to Limiter.leave.
 func (d *Limiter) mark(c *localSlots) {
 	if !c.marked {
 		c.marked = true
@@ -131,7 +132,7 @@ func (d *Limiter) mark(c *localSlots) {
 func (d *Limiter) isValid() bool { return d.cfg.Now() < d.until }
 
 // othersFirst reports whether a free slot should go to another node rather than to a local request that started
-// waiting at since.
+// waiting at the given time.
 func (c *localSlots) othersFirst(since time.Duration) bool {
 	return c.others && c.othersSince <= since+c.slack()
 }
@@ -241,7 +242,7 @@ type pass struct {
 	uncounted bool
 }
 
-// seat is a slot in use. It is valid only while life matches the Limiter's.
+// seat is a slot in use. It is valid only while its life field matches Limiter.life.
 type seat struct {
 	counter *localSlots
 	life    uint32
@@ -266,7 +267,8 @@ func (d *Limiter) Enter(request *slots.Request) (slots.Verdict, error) {
 type entry struct {
 	request *slots.Request
 	pass    *pass
-	// rules lists the limits for which the request still needs a slot, and waiter is queued on the first one.
+	// rules lists the limits for which the request still needs a slot. The waiter is queued on the first of
+	// them.
 	rules   []*rule
 	waiter  *waiter
 	verdict slots.Verdict
@@ -320,7 +322,8 @@ func (e *entry) goOn() (waiting bool) {
 	return false
 }
 
-// request tries to acquire a slot for one limit. If the request must wait, it is queued as w.
+// request tries to acquire a slot for one limit. If the request must wait, it is queued and its waiter is
+// returned.
 func (d *Limiter) request(request *slots.Request, r *rule) (o outcome, s seat, w *waiter) {
 	id, limitValue, name := r.counter(request)
 	d.mu.Lock()
@@ -374,8 +377,8 @@ func (d *Limiter) wait(w *waiter, r *rule, gone <-chan struct{}) (waited time.Du
 	}
 }
 
-// giveUp dequeues a request that has timed out or whose client has disconnected. Unless final is set, the
-// request keeps waiting if the cluster has not responded yet.
+// giveUp dequeues a request that has timed out or whose client has disconnected. If the cluster has not
+// responded yet, the request keeps waiting, unless the final argument is true.
 func (d *Limiter) giveUp(w *waiter, final bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -76,7 +76,7 @@ type Authority struct {
 	cert *x509.Certificate
 	// former is the previous key's authority, or nil.
 	former *Authority
-	// voucher is this authority's certificate, cross-signed by former.
+	// voucher is this authority's certificate, cross-signed by the previous key's authority.
 	voucher []byte
 }
 

@@ -47,8 +47,8 @@ func (a *Authority) Seal(name string, value []byte) ([]byte, error) {
 	return aead.Seal(sealed, nil, value, []byte(name)), nil
 }
 
-// Open decrypts a value that was sealed under name. lasting reports whether it was sealed with exactly the
-// current set of keys. If not, seal it again before retiring a key.
+// Open decrypts a value that was sealed under the given name. The lasting result reports whether the value was
+// sealed with exactly the current set of keys. If not, seal it again before retiring a key.
 func (a *Authority) Open(name string, sealed []byte) (value []byte, lasting bool, err error) {
 	if len(sealed) < 2 || sealed[0] != sealVersion || len(sealed) < 2+int(sealed[1])*sealWrapped {
 		return nil, false, ErrSealed
@@ -83,8 +83,8 @@ func (a *Authority) Open(name string, sealed []byte) (value []byte, lasting bool
 	return value, readers == len(authorities) && readers == n, nil
 }
 
-// sealer returns the cipher that wraps data keys. Its key is derived from the authority's, and so is just as
-// expensive to guess; see Derive.
+// sealer returns the cipher that wraps data keys. Its key is derived from the authority's key, and so is just
+// as expensive to guess; see Derive.
 func (a *Authority) sealer() (cipher.AEAD, error) {
 	seed, err := a.key.Bytes()
 	if err != nil {

@@ -32,15 +32,16 @@ type State interface {
 	Say(to string) (st quota.Statement, epoch, number uint64)
 	// IsNews reports whether a statement contains anything that is not in the log yet.
 	IsNews(*quota.Statement) bool
-	// Held returns the counters in a transfer request whose leases must be recalled before responding. coming
-	// is true if a recall is already in progress or a window is about to begin.
+	// Held returns the counters in a transfer request whose leases must be recalled before responding. The
+	// coming result is true if a recall is already in progress or a window is about to begin.
 	Held([]quota.Want) (held []quota.Target, coming bool)
-	// Unsettled returns the counters of a transfer request for which this region cannot say that it has nothing left.
+	// Unsettled returns the counters in a transfer request for which this region may still have units.
 	Unsettled([]quota.Want) []quota.Target
-	// Unconfirmed returns the latest response to a region if the region has not confirmed its units.
+	// Unconfirmed returns the latest response sent to a region, if that region has not confirmed receiving the
+	// units.
 	Unconfirmed(to string) *quota.TransferResponse
-	// Reachable returns the regions that the log considers reachable, sorted. tracked is false before feature
-	// level 7, when the log records neither reachability nor empty regions.
+	// Reachable returns the regions that the log considers reachable, sorted. The tracked result is false
+	// before feature level 7, when the log records neither reachability nor empty regions.
 	Reachable() (names []string, tracked bool)
 }
 
@@ -80,7 +81,8 @@ type transferRequest struct {
 	open []string
 }
 
-// settlement records when a transfer request completed. asked identifies the request, as in quota.Want.
+// settlement records when a transfer request completed. The asked field identifies the request, as in
+// quota.Want.
 type settlement struct {
 	at    time.Time
 	asked int64
@@ -209,8 +211,8 @@ func (d *Coordinator) Responded(q *Outgoing, reply []byte, err error, now time.T
 	if err == nil {
 		o.told = q.said
 	}
-	// After a lost response, the next request reuses its number but may list different counters. That request
-	// receives the lost response, so its own counters remain open.
+	// After a lost response, the next request reuses the old request's number but may list different counters.
+	// It receives the lost response, so its own counters remain open.
 	if repeated := e.Response != nil && !e.Response.Rejected && e.Response.Sum != q.sum; !repeated {
 		for _, w := range q.wants {
 			if i := d.transferRequests[w.Target]; i != nil && i.want.Last == w.Last {
@@ -325,8 +327,8 @@ func (d *Coordinator) Asked(from string, message []byte) (*quota.RegionEntry, er
 }
 
 // Recall returns an entry that recalls leases if the other region has run out while nodes here still hold
-// units, and nil otherwise. Apply it first, and then delay the entry from Asked for as long as Waits returns
-// true.
+// units. Otherwise it returns nil. Apply this entry first, and then delay the entry that Asked returned for as
+// long as Waits returns true.
 func (d *Coordinator) Recall(e *quota.RegionEntry) *quota.RegionEntry {
 	if e.Ask == nil {
 		return nil
@@ -347,8 +349,8 @@ func (d *Coordinator) Waits(e *quota.RegionEntry) bool {
 	return coming
 }
 
-// Reply returns the reply to a message. ask is the transfer request in the message, if any, and a is the log's
-// response to it.
+// Reply returns the reply to a message. If the message had a transfer request, the ask argument is that request
+// and a is the log's response to it.
 func (d *Coordinator) Reply(to string, ask *quota.TransferRequest, a quota.TransferResponse) []byte {
 	st, _, _ := d.state.Say(to)
 	m := quota.RegionEntry{Self: d.self, Heard: &st}

@@ -87,8 +87,8 @@ func Next(unit quota.Unit, zone *time.Location, t time.Time) time.Time {
 	return firstOn(t, time.Date(y, m, d, 0, 0, 0, 0, time.UTC).Unix())
 }
 
-// nextElapsed returns the next multiple of seconds in local time, or the next change of UTC offset if that
-// comes first.
+// nextElapsed returns the next local time that is a multiple of the given number of seconds, or the next change
+// of UTC offset if that comes first.
 func nextElapsed(t time.Time, seconds int64) time.Time {
 	_, offset := t.Zone()
 	local := t.Unix() + int64(offset)
@@ -103,7 +103,7 @@ func nextElapsed(t time.Time, seconds int64) time.Time {
 	return end.In(t.Location())
 }
 
-// firstOn returns the first instant after t at which the local time, in seconds, is at least local.
+// firstOn returns the first instant after t at which the local time has reached the given value, in seconds.
 func firstOn(t time.Time, local int64) time.Time {
 	for {
 		_, offset := t.Zone()

@@ -39,8 +39,8 @@ type Item struct {
 	LimitValue uint32
 	// Keep is the number of slots that the node keeps. It has already stopped using the rest.
 	Keep uint32
-	// Want is the number of waiting requests. Waited and Next are how long the first and second have waited, in
-	// ms.
+	// Want is the number of waiting requests. Waited is how long the first of them has waited, and Next how
+	// long the second has, both in ms.
 	Want, Waited, Next uint32
 	// Spare is the number of slots that the node would like for future requests.
 	Spare uint32
@@ -61,14 +61,15 @@ type Info struct {
 	// Held is the number of slots allocated to the node.
 	Held uint32
 	// Others is the longest time that a request has been waiting on another node, in ms, or -1 if none is
-	// waiting. It is Over if more slots are allocated than the limit allows.
+	// waiting. It has the special value Over if more slots are allocated than the limit allows.
 	Others int64
 	// Asked is true if the node must report how many slots it keeps.
 	Asked bool
 	// Full is true if every slot is allocated and in use.
 	Full bool
-	// SetAside is true if the node is waiting while free slots are set aside for a node that has not confirmed
-	// its last grant. Only a new batch can end that, so the node must keep reporting.
+	// SetAside is true if this node is waiting while the free slots are set aside for another node, which has
+	// not confirmed its last grant. Only a new batch can end that situation, so the waiting node must keep
+	// reporting.
 	SetAside bool
 	// Gone is true if the limit no longer exists.
 	Gone bool

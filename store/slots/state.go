@@ -54,8 +54,9 @@ const silent = 3000
 const (
 	// confirmTimeout is how long free slots are set aside for such a node.
 	confirmTimeout = 100
-	// confirmSlack is how much longer its requests must have waited than the next node's for that to
-	// happen. Without it, slots would be idle for a round trip even when requests take no longer than that.
+	// confirmSlack is a condition for setting slots aside: the node's requests must have waited this much
+	// longer than those of the next node in line. Without it, slots would sit idle for a round trip even when
+	// requests take no longer than that.
 	confirmSlack = 20
 )
 
@@ -71,14 +72,14 @@ type semaphore struct {
 type share struct {
 	node string
 	held uint32
-	// want is the number of requests waiting on the node. since and next are the cluster times at which the
-	// first and second started waiting.
+	// want is the number of requests waiting on the node. The first of them started waiting at the cluster time
+	// in since, and the second at the time in next.
 	want        uint32
 	since, next int64
-	// asked is the step at which this node was asked to release its idle slots, or 0 if it has grantedReporter.
+	// asked is the step at which this node was asked to release its idle slots, or 0 if it has responded.
 	asked uint64
-	// unconfirmed is true if the node has been granted slots since it last reported on this counter. granted is the
-	// cluster time of that grant.
+	// unconfirmed is true if the node has been granted slots since it last reported on this counter. The
+	// granted field is the cluster time of that grant.
 	unconfirmed bool
 	granted     int64
 }
@@ -100,8 +101,8 @@ func (s *State) Clone() *State {
 	return &State{s.now, s.step, s.lastID, s.rules.Copy(), s.domains.Copy(), s.counters.Copy(), s.sessions.Copy(), nil, s.limitsGrants}
 }
 
-// LimitGrants enables the rule of feature level 7 that a node has at most one unconfirmed grant per counter.
-// Snapshots do not record it, so the store calls it before every entry of that level.
+// LimitGrants restricts each node to one unconfirmed grant per counter, as feature level 7 requires. Snapshots
+// do not record this setting, so the store calls LimitGrants before every entry at that level.
 func (s *State) LimitGrants() { s.limitsGrants = true }
 
 // Advance moves cluster time forward to t. It ignores earlier times.
@@ -274,10 +275,10 @@ func (c semaphore) free(r *Rule) uint32 {
 }
 
 // share allocates the free slots to the nodes whose requests have waited longest. Nodes report wait times only
-// for their first two requests, so it assumes that the rest arrived at even intervals.
+// for their first two requests, so the rest are assumed to have arrived at even intervals.
 //
-// reporter is the node whose batch is being applied, if any. It is evidently running, so its grant may have any
-// size, whereas other nodes get a single slot.
+// The reporter argument is the node whose batch is being applied, if any. That node is evidently running, so
+// its grant may have any size, whereas other nodes get a single slot.
 func (s *State) share(c semaphore, r *Rule, reporter string) semaphore {
 	c.shares = slices.Clone(c.shares)
 	var grantedReporter *share
@@ -419,7 +420,8 @@ type Request struct {
 	// Gone, if set, is closed when the client disconnects, which stops the wait.
 	Gone <-chan struct{}
 	// End closes the backend connection. It is called if the request loses its slot because this node is
-	// partitioned, from another goroutine and at any time between Enter and Leave. It must not block.
+	// partitioned. The call comes from another goroutine, at any time between Enter and Leave. End must not
+	// block.
 	End func()
 }
 

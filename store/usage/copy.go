@@ -91,8 +91,8 @@ func (f *Files) Import(r io.Reader) (added bool, err error) {
 	}
 }
 
-// importFile copies batches to part until the end of the next covered range. latest is the cluster time of the
-// last batch.
+// importFile copies batches to the file named by part, up to the end of the next covered range. The latest
+// result is the cluster time of the last batch.
 func (f *Files) importFile(d *decoder, part string) (span Span, latest int64, err error) {
 	out, err := os.Create(part)
 	if err != nil {
@@ -218,7 +218,7 @@ func (f *Files) ExportArchive(w io.Writer, cluster string) error {
 }
 
 // ImportArchive stores another cluster's records, as written by Export or ExportArchive. It does nothing unless
-// they go further than the existing archive.
+// they reach a later log index than the existing archive.
 func (f *Files) ImportArchive(cluster string, r io.Reader) error {
 	if cluster == "" || strings.ContainsAny(cluster, `./\`) {
 		return fmt.Errorf("usage records of a cluster with the ID %q", cluster)
@@ -253,7 +253,7 @@ func (f *Files) ImportArchive(cluster string, r io.Reader) error {
 	return nil
 }
 
-// copyArchive writes all batches to one file. latest is the cluster time of the last batch.
+// copyArchive writes all batches to one file, and returns the cluster time of the last batch.
 func copyArchive(name string, r io.Reader, a *Archive) (latest int64, err error) {
 	d, err := newDecoder(r)
 	if err != nil {

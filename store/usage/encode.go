@@ -50,7 +50,7 @@ type encoder struct{ sources map[quota.Source]uint64 }
 
 func newEncoder() *encoder { return &encoder{sources: map[quota.Source]uint64{}} }
 
-// frame appends a frame around the payload that write appends.
+// frame appends a frame, calling the write function to append its payload.
 func frame(b []byte, write func([]byte) []byte) []byte {
 	at := len(b)
 	b = write(append(b, make([]byte, frameHeading)...))

@@ -62,8 +62,8 @@ type Files struct {
 	first    int64 // cluster time of the first batch in out, in ms, or 0 if it is empty
 	// next is where Next last started reading.
 	next location
-	// pending buffers data that could not be written yet. lost is set if the buffer overflowed, after which
-	// this process stores no more records.
+	// pending buffers data that could not be written yet. The lost field is set if the buffer overflowed, after
+	// which this process stores no more records.
 	pending []byte
 	lost    error
 	// unwritten is the first log index whose batch is pending or lost, or 0.
@@ -184,7 +184,7 @@ func (f *Files) resume() error {
 	return nil
 }
 
-// begin starts a new file for the entries after from.
+// begin starts a new file for the entries after the given log index.
 func (f *Files) begin(from uint64) error {
 	one := file{Span: Span{from, from}, open: true}
 	out, err := os.OpenFile(f.path(&one), os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
@@ -239,7 +239,8 @@ func (f *Files) write() error {
 	return nil
 }
 
-// Sync makes all records up to a log index durable. The log must not discard those entries before it returns.
+// Sync makes all records up to a log index durable. The log must not discard those entries until Sync has
+// returned.
 func (f *Files) Sync(index uint64) error {
 	if f == nil {
 		return nil
@@ -272,7 +273,8 @@ func (f *Files) flush(index uint64) (*os.File, error) {
 	return f.out, f.write()
 }
 
-// rotate closes the open file and starts a new one for the entries after from. The caller must hold f.mu.
+// rotate closes the open file and starts a new one for the entries after the given log index. The caller must
+// hold f.mu.
 func (f *Files) rotate(from uint64) error {
 	if err := f.write(); err != nil {
 		return err
@@ -321,7 +323,7 @@ func (f *Files) Restored(index uint64) error {
 	return f.rotate(index)
 }
 
-// Expire deletes the files whose latest record is older than before.
+// Expire deletes the files whose latest record is older than the given time.
 func (f *Files) Expire(before time.Time) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -359,9 +361,9 @@ func (f *Files) Close() error {
 	return err
 }
 
-// batches calls visit for each batch in span, in order, skipping files with nothing newer than since. visit
-// must not retain the batch. With onlyFormer, only former consumers are decoded. covered, if set, is called
-// after each file.
+// batches calls visit for each batch in the span, in order. The visit function must not retain the batch. Files
+// with nothing newer than the since argument are skipped. If onlyFormer is true, only former consumers are
+// decoded. The optional covered function is called after each file.
 func (f *Files) batches(span Span, since time.Time, onlyFormer bool, visit func(*Batch) error, covered func(Span) error) error {
 	f.mu.Lock()
 	files, size, next := slices.Clone(f.files), f.size, f.next
@@ -391,7 +393,8 @@ func (f *Files) batches(span Span, since time.Time, onlyFormer bool, visit func(
 	return nil
 }
 
-// readFile visits one file's batches, starting at first. size is the length of the open file.
+// readFile visits one file's batches, starting at the given location. The size argument is the length of the
+// open file.
 func (f *Files) readFile(one *file, first location, span Span, size int64, since time.Time, onlyFormer bool, visit func(*Batch) error) error {
 	in, err := os.Open(f.path(one))
 	if errors.Is(err, os.ErrNotExist) && one.open { // rotated in the meantime
@@ -420,7 +423,7 @@ func (f *Files) readFile(one *file, first location, span Span, size int64, since
 	return read(from, first, span, onlyFormer, visit)
 }
 
-// read visits the batches in from, which is positioned at first.
+// read visits the batches in a reader that is already positioned at the given location.
 func read(from io.Reader, first location, span Span, onlyFormer bool, visit func(*Batch) error) error {
 	d, err := newDecoderAt(from, first)
 	if err != nil {
@@ -462,9 +465,9 @@ func (p *location) isFor(one *file, span Span) bool {
 
 var errEnough = errors.New("enough records")
 
-// Next returns up to n records that follow a record, in the order of the log. Index 0 is before all records.
-// Records of other clusters are left out. Next stops at the first gap, because a receiver that confirmed a later
-// record would never get the records that are copied into the gap.
+// Next returns up to n records that follow the given record, in log order. Pass index 0 to start from the
+// beginning. Other clusters' records are left out. Next stops at the first gap, because a receiver that
+// confirmed a later record would never get the records that are copied into the gap.
 func (f *Files) Next(index uint64, part, n int, people People) (list []Record, err error) {
 	f.mu.Lock()
 	span := Span{max(index, 1) - 1, f.latest().To} // a gap that opens from now on comes after this span

@@ -197,7 +197,7 @@ func (g Group) of(c *catalog.Consumer) string {
 type RecordedLimit struct {
 	Name  quota.LimitName
 	Meter bool
-	// Units is the total of its windows that lie entirely within the query's time range.
+	// Units is the total usage in those of the limit's windows that lie entirely within the query's time range.
 	Units int64
 }
 
@@ -275,8 +275,8 @@ func Choose(list []RecordedLimit, by Group, oneCaller bool) []quota.LimitName {
 // Caveats are the reasons why Sums may be misleading. A record covers a whole window, so Sum cannot split it
 // between days, months, plans or label values.
 type Caveats struct {
-	// Misaligned names a limit whose window spans several groups when grouping by day or month, or extends past
-	// the end of the query. It is nil if there is no such limit.
+	// Misaligned names a limit whose window doesn't fit the query: it either extends past the query's end or,
+	// when grouping by day or month, spans several groups. It is nil if there is no such limit.
 	Misaligned *quota.LimitName
 	// Changes counts the records whose consumer moved to another plan or label group during the window.
 	// FirstChange describes the first one.
@@ -350,7 +350,8 @@ func SplitsWindow(name quota.LimitName, at time.Time) bool {
 	return err == nil && !calendar.Next(name.Period.Unit, zone, at.Add(-time.Millisecond)).Equal(at)
 }
 
-// Selects reports whether the query includes a limit's window that ends at the given cluster time, in ms.
+// Selects reports whether the query includes one of a limit's windows. The window is identified by its end in
+// cluster time, in ms.
 func (q Query) Selects(name quota.LimitName, ends int64) bool {
 	if !q.Window.Matches(name) {
 		return false

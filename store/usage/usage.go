@@ -36,8 +36,8 @@ type Batch struct {
 	Index   uint64
 	At      int64
 	Records []quota.Record
-	// Generation is the cluster's generation, from 1. It is 0 for entries before feature level 7, whose
-	// records keep the event IDs under which they may already have been sent.
+	// Generation is the cluster's generation, starting at 1. It is 0 for entries before feature level 7. Their
+	// records may already have been sent, so they keep their old event IDs.
 	Generation uint64
 	// Former holds the previous versions of the consumers that the entry changed or deleted.
 	Former []*catalog.Consumer
@@ -63,9 +63,9 @@ type Record struct {
 	Cluster string
 	// At is when the window was recorded.
 	At time.Time
-	// Value identifies the caller. It is a label value or a consumer ID, prefixed with the product name if the
-	// API's limit counted a product's consumer ("partners/acme"). It is empty for shared limits and for callers
-	// that are not consumers, which have only a digest.
+	// Value identifies the caller by label value or consumer ID. If an API's limit counted a product's
+	// consumer, the value is prefixed with the product name ("partners/acme"). It is empty for shared limits,
+	// and for callers that are not consumers and so have only a digest.
 	Value string
 	// Consumer is a read-only copy of the consumer as of the end of the window. It is nil unless the limit is
 	// keyed by consumer.
@@ -88,8 +88,9 @@ func (r *Record) EventID(cluster string) string {
 	return fmt.Sprintf("%s-%d-%d-%d", cluster, r.Generation, r.Index, r.Part)
 }
 
-// EventTime is the time at which billing systems should count the record. It is the window's last second,
-// because they sum from <= time < to and the end already belongs to the next period. It is never in the future.
+// EventTime is the time at which billing systems should count the record, which is the window's last second.
+// They sum over from <= time < to, so the window's end would already belong to the next period. The result is
+// never in the future.
 func (r *Record) EventTime() time.Time {
 	if r.Late {
 		return r.Over()
@@ -105,8 +106,8 @@ func (r *Record) ID() string {
 	return fmt.Sprintf("%d-%d", r.Index, r.Part)
 }
 
-// Series names the quota or meter that counted the record, as one string by which a billing system can filter.
-// Within a series, each request is counted once. The name stays the same across deploys and clusters.
+// Series names the quota or meter that counted the record, as a single string that a billing system can filter
+// on. Within a series, each request is counted once. The name stays the same across deploys and clusters.
 func (r *Record) Series() string {
 	name := "api=" + r.Domain
 	if p := r.Name.Period; p.Unit != quota.NoUnit {
@@ -178,8 +179,8 @@ func (r *Record) Who() string {
 
 // People looks up the current consumers.
 type People interface {
-	// CallersOf calls visit for each consumer with access to an API or product, until visit returns false.
-	// value is the key under which per-consumer limits count the consumer.
+	// CallersOf calls visit for each consumer with access to an API or product, until visit returns false. The
+	// value that it passes is the key under which per-consumer limits count the consumer.
 	CallersOf(domain string, visit func(value string, c *catalog.Consumer) bool)
 }
 
@@ -283,7 +284,8 @@ type names struct {
 	// first and next form a linked list of the records for each digest.
 	first map[quota.Digest]int32
 	next  []int32
-	// until is when each record's best matching consumer version was replaced, or 0 if there is no match yet.
+	// until holds one time per record: when the consumer version that best matches the record was replaced. It
+	// is 0 if there is no match yet.
 	until []int64
 	// begins is the start of each record's window, in ms.
 	begins []int64
@@ -335,7 +337,8 @@ func (f *Files) name(list []Record, people People) error {
 	return f.batches(Span{0, math.MaxUint64}, since, true, former, nil)
 }
 
-// offer matches one version of a consumer against the records. until is when that version was replaced, in ms.
+// offer matches one version of a consumer against the records. The until argument is when that version was
+// replaced, in ms.
 func (n *names) offer(s *quota.Source, value string, c *catalog.Consumer, until int64) {
 	label, byLabel := s.Name.By.Label()
 	if byLabel {
@@ -363,8 +366,9 @@ func (n *names) offer(s *quota.Source, value string, c *catalog.Consumer, until 
 	}
 }
 
-// closer reports whether a version that was replaced at a is a better match for the time at than one replaced
-// at b. The best match is the first one replaced after at, or failing that, the last one replaced before it.
+// closer compares two versions of a consumer, which were replaced at times a and b. It reports whether the
+// first is the better match for the given time. The best match is the first version replaced after that time
+// or, failing that, the last one replaced before it.
 func closer(a, b, at int64) bool {
 	if (a >= at) != (b >= at) {
 		return a >= at

@@ -29,8 +29,8 @@ func AppendString[T string | []byte](b []byte, s T) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-// Reader decodes values from a byte slice. After the first error, which includes the byte offset, all reads
-// return zero values.
+// Reader decodes values from a byte slice. After the first error, all reads return zero values. The error
+// includes the byte offset.
 type Reader struct {
 	b        []byte
 	at       int
@@ -41,8 +41,8 @@ type Reader struct {
 // NewReader returns a Reader for b.
 func NewReader(b []byte) *Reader { return &Reader{b: b} }
 
-// NewOldReader is like NewReader, but accepts overlong numbers. Level 1 log entries were decoded that way, so
-// they always must be.
+// NewOldReader is like NewReader, but accepts overlong numbers. Log entries at feature level 1 were originally
+// decoded that way, so that must never change.
 func NewOldReader(b []byte) *Reader { return &Reader{b: b, overlong: true} }
 
 // Fail records an error, unless the Reader already has one.
@@ -143,7 +143,7 @@ func (r *Reader) String(what string, least, most int) string {
 // roomAtOnce limits how many elements are preallocated based on an untrusted count.
 const roomAtOnce = 1024
 
-// List reads a count of up to most, followed by that many elements.
+// List reads a count, which must not exceed the given maximum, followed by that many elements.
 func List[T any](r *Reader, what string, most uint64, element func() T) []T {
 	n := r.Uint("number of "+what, 0, most)
 	if n == 0 {

@@ -57,9 +57,9 @@ type elsewhere struct{ text string }
 
 func (e *elsewhere) Error() string { return e.text }
 
-// dialRepeatedly is like dial, but starts further attempts while the first one is silent, and returns the
-// first outcome. An attempt that began during an outage may hang although the link has returned, because its
-// packets were dropped.
+// dialRepeatedly is like dial, but starts further attempts while the first one is silent, and returns the first
+// outcome. An attempt that began during an outage has lost its packets, so it may hang even after the link is
+// back.
 func dialRepeatedly(ctx context.Context, secure *tls.Config, address, region string, own func() string) (*regionConn, error) {
 	type outcome struct {
 		c   *regionConn

@@ -310,7 +310,7 @@ type responding struct {
 	wg     sync.WaitGroup
 }
 
-// wrap tracks a handler's requests so that close can wait for them.
+// wrap tracks a handler's requests so that responding.close can wait for them.
 func (a *responding) wrap(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		a.mu.Lock()

@@ -17,12 +17,13 @@ const (
 	maxMessages = 8
 	// sendTimeout is the timeout for sending a message, including retries.
 	sendTimeout = 30 * time.Second
-	// retryInterval is the interval between the starts of two rounds through the addresses of an unreachable
-	// region. Requests fail until the link is back, so it is short.
+	// retryInterval is how often the link starts a new round of attempts through an unreachable region's
+	// addresses. It is short because requests fail until the link is back.
 	retryInterval = 500 * time.Millisecond
 	// stable is how long a connection must have lasted for its address to be retried in the same round.
 	stable = time.Second
-	// late is how long a message must have waited before its timeout makes the link switch to another node.
+	// late is the minimum wait that counts against a node. A message that times out after waiting longer than
+	// this makes the link switch to another node.
 	late = time.Second
 	// maxReasons limits how many distinct errors are logged for one unreachable address.
 	maxReasons = 8

@@ -17,8 +17,8 @@ import (
 // Change replaces a string that occurs exactly once in File, which is relative to the test's package.
 type Change struct{ File, Is, Becomes string }
 
-// Test applies the changes, runs the calling package's tests that match run in a subprocess, and returns the
-// output.
+// Test applies the changes, runs the calling package's tests in a subprocess, and returns the output. The run
+// argument is a pattern that selects the tests.
 func Test(t *testing.T, changes []Change, run string, args ...string) string {
 	t.Helper()
 	dir := t.TempDir()
