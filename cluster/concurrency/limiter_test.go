@@ -12,7 +12,7 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// memoryLog is the log of a cluster with one node.
+// memoryLog is the log of a single-node cluster.
 type memoryLog struct {
 	mu    sync.Mutex
 	state *slots.State
@@ -38,7 +38,7 @@ func (l *memoryLog) setDown(down bool) {
 	l.down = down
 }
 
-// open starts a desk with these conditions of the domain d.
+// open starts a limiter with the given limits on API d.
 func open(t testing.TB, limits ...quota.Limit) (*Runner, *memoryLog) {
 	l := &memoryLog{state: slots.NewState()}
 	for i := range limits {
@@ -92,13 +92,14 @@ func TestEnter(t *testing.T) {
 	})
 }
 
-// TestLevels: a call needs a place of each condition, and a refused one returns those that it has.
+// TestLevels checks that a request needs a slot under each limit, and releases the slots it holds if it is
+// rejected.
 func TestLevels(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r, _ := open(t, quota.Limit{Max: 1}, quota.Limit{Max: 9, By: quota.ByConsumer, Plans: []quota.Plan{{Name: "1", Max: 1}}}, quota.Limit{Max: 1, Endpoint: "GET /", Shadow: true})
 		a := enter(t, r, slots.Request{Caller: caller("a")})
-		for range 20 { // more than a has places
+		for range 20 { // more requests than a has slots
 			if b := enter(t, r, slots.Request{Caller: caller("a")}); b.Admitted || b.Rejected.By != quota.ByAll {
 				t.Fatalf("%+v, want a refusal by the condition of all", b)
 			}
@@ -117,8 +118,8 @@ type member struct{ caller }
 
 func (member) CallerPlan(string) string { return "team" }
 
-// TestRaisedPlan: calls that wait get the places of a higher maximum, also if only their plan has it. The list of
-// places shows the new one.
+// TestRaisedPlan checks that waiting requests get the new slots when a limit is raised, even if only for their
+// plan, and that the slot list shows the new limit.
 func TestRaisedPlan(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -151,7 +152,8 @@ func TestRaisedPlan(t *testing.T) {
 	})
 }
 
-// TestSilence: a node that the cluster does not hear ends its calls, but not those that may go on without a place.
+// TestSilence checks that a node that cannot reach the cluster aborts its requests, except those allowed to
+// continue without a slot.
 func TestSilence(t *testing.T) {
 	t.Parallel()
 	for _, uncounted := range []bool{false, true} {
@@ -188,8 +190,8 @@ func TestSilence(t *testing.T) {
 	}
 }
 
-// TestNewsFromBefore: the node has returned a place and forgotten the counter. Its replica is behind and still reports the place.
-// The node must not use the place again.
+// TestNewsFromBefore checks that a node does not reuse a returned slot when it has forgotten the counter and
+// its lagging replica still reports the slot.
 func TestNewsFromBefore(t *testing.T) {
 	t.Parallel()
 	s := slots.NewState()
@@ -224,7 +226,7 @@ func TestNewsFromBefore(t *testing.T) {
 	}
 }
 
-// BenchmarkEnter is a call by a large condition.
+// BenchmarkEnter measures a request under a large limit.
 func BenchmarkEnter(b *testing.B) {
 	r, _ := open(b, quota.Limit{Max: 10_000})
 	end := func() {}

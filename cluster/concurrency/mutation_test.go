@@ -13,7 +13,7 @@ import (
 // simDefault is the number of schedules in a test run.
 const simDefault = 500
 
-// missingRules are the rules that the simulation must find when they are missing.
+// missingRules are the safeguards whose removal the simulation must detect.
 var missingRules = map[string]mutate.Change{
 	"a node that nobody hears ends its calls":              lacks("batches.go", "if d.until > 0 && !d.isValid() {", "if false {"),
 	"old frames give no places":                            lacks("batches.go", "info.Seq < c.seq || info.Step", "info.Step"),
@@ -40,8 +40,8 @@ var missingRules = map[string]mutate.Change{
 	"the end of one process says nothing about the next":   lacks("detector.go", "incarnation == w.ended", "w.ended > 0"),
 }
 
-// showsAt has rules whose absence few schedules show: the search begins at one of these. Where the simulation has
-// changed, the search finds another one, but takes longer.
+// showsAt gives the starting seed for mutations that few schedules detect. If the simulation changes, the
+// search still finds a failing schedule but takes longer.
 var showsAt = map[string]int{
 	"a new process has none of the places before":        525,
 	"the leader waits until a lost node has ended calls": 163,
@@ -59,8 +59,8 @@ func lacks(file, is, becomes string) mutate.Change {
 	return mutate.Change{File: file, Is: is, Becomes: becomes}
 }
 
-// TestSimulationCanFail takes out one rule at a time. Each time, the simulation must find a schedule that breaks a
-// promise.
+// TestSimulationCanFail removes one safeguard at a time. The simulation must then find a schedule that violates
+// a guarantee.
 func TestSimulationCanFail(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")

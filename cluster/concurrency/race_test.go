@@ -2,5 +2,6 @@
 
 package concurrency
 
-// simDefault: the simulation runs in one goroutine, so the race detector has nothing to find in it.
+// simDefault is small because the simulation runs in one goroutine, where the race detector has nothing to
+// find.
 const simDefault = 5

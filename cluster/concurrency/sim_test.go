@@ -19,8 +19,8 @@ var (
 	simFrom  = flag.Uint64("seed", 1, "seed of the first schedule")
 )
 
-// TestSimulation runs nodes, their calls and a log in virtual time, from seeds. A judge counts the open calls as
-// the backends see them.
+// TestSimulation runs seeded schedules of nodes, requests and a log in virtual time. It counts in-flight
+// requests as the backends would see them.
 func TestSimulation(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -38,7 +38,7 @@ func TestSimulation(t *testing.T) {
 	t.Logf("%d schedules: %+v", *simSeeds, sum)
 }
 
-// tally counts what has happened, to show that the schedules contain it.
+// tally counts events, to show that the schedules cover them.
 type tally struct{ Ran, Refused, Undecided, Cut, Crashed, Stopped, Lost, Entries int }
 
 func (a *tally) add(b tally) {
@@ -52,7 +52,7 @@ func (a *tally) add(b tally) {
 	a.Entries += b.Entries
 }
 
-// world is nodes that share a log. The log is never wrong: package store/log has tests of its own.
+// world is a set of nodes that share a log. The log is assumed correct, since store/log is tested separately.
 type world struct {
 	rand            *rand.Rand
 	now             time.Duration
@@ -63,19 +63,19 @@ type world struct {
 	failureDetector *FailureDetector
 	judge           map[quota.ID]*judged
 	max             uint64
-	// changed is when the maximum was lowered, and before what it was.
+	// changed is when the limit was lowered, and before is its previous value.
 	changed time.Duration
 	before  uint64
-	// longest is the longest time that a call runs.
+	// longest is the maximum duration of a request.
 	longest time.Duration
 	callers int
-	// only is the kind of all faults; -1 for any.
+	// only restricts faults to one kind, or is -1 to allow all.
 	only int
 	// calm is when the last fault ended.
 	calm   time.Duration
 	faults bool
-	late   bool          // some messages wait somewhere
-	led    time.Duration // since when the leader leads
+	late   bool          // some messages are delayed
+	led    time.Duration // when the current leader took over
 	// upgradeAt is when the cluster reaches feature level 7.
 	upgradeAt time.Duration
 	upgraded  bool
@@ -92,15 +92,15 @@ type world struct {
 // logged is an entry of the log.
 type logged struct {
 	at    int64
-	rules bool // it changes the conditions
+	rules bool // the entry changes the limits
 	apply func(*slots.State) slots.Result
 }
 
-// judged is what the backends see of a counter: the number of open calls.
+// judged is the backends' view of a counter: the number of in-flight requests.
 type judged struct {
 	open int
-	// taken also counts the calls that have this place and wait for one of another condition. low is when
-	// such a place was freed last.
+	// taken also counts the requests that hold this slot while waiting for one under another limit. low is when
+	// such a slot was last freed.
 	taken int
 	low   time.Duration
 }
@@ -115,25 +115,26 @@ type simNode struct {
 	applied     int
 	lag         time.Duration // of the replica
 	rate        float64
-	// down, stopped and cut are until when the process is gone, stands still, or is not reachable.
+	// down, stopped and cut are the times until which the process is dead, paused or partitioned.
 	down, stopped, cut time.Duration
 	batch              *slots.Batch
 	resend             time.Duration
 	mail               []mail
 	requests           []*simRequest
 	looked             time.Duration
-	// stands is since when the process has stood still unheard, and kept what it held some seconds later.
+	// stands is when the process was paused and fell silent, and kept is what it held a few seconds later.
 	stands time.Duration
 	kept   map[quota.ID]uint32
-	// ended is when the process has crashed last.
+	// ended is when the process last crashed.
 	ended time.Duration
-	// lastReport is the node's latest frame in the log, and allowed is how many slots it may hold until the next one.
+	// lastReport is the node's latest batch in the log, and allowed is how many slots it may hold until the
+	// next one.
 	lastReport slots.Process
 	allowed    map[quota.ID]uint32
 	links      map[*simNode]*simLink
 }
 
-// mail is something that reaches a node later.
+// mail is a message in transit to a node.
 type mail struct {
 	at   time.Duration
 	read func()
@@ -142,14 +143,14 @@ type mail struct {
 type simRequest struct {
 	entry   *entry
 	who     caller
-	slots   []quota.ID // while the call is open
+	slots   []quota.ID // while the request is in flight
 	taken   []quota.ID
-	until   time.Duration // the client's patience, or the end of the call
+	until   time.Duration // the client's deadline, or the end of the request
 	wait    time.Duration
 	began   time.Duration
-	asked   time.Duration // when it began to wait for its newest place
+	asked   time.Duration // when it began waiting for its latest slot
 	running bool
-	ended   bool // by the desk
+	ended   bool // aborted by the limiter
 }
 
 func newWorld(seed uint64) *world {
@@ -181,7 +182,7 @@ func newWorld(seed uint64) *world {
 	return w
 }
 
-// deploy puts a condition into the log, and one for each caller.
+// deploy appends a global limit and a per-caller limit to the log.
 func (w *world) deploy(most uint64) {
 	wait := uint32(0)
 	if w.rand.IntN(2) == 0 || w.bursts {
@@ -257,7 +258,7 @@ func (w *world) run() {
 	}
 }
 
-// stuck checks that no call waits while there are free places.
+// stuck checks that no request waits while slots are free.
 func (w *world) stuck() {
 	if w.now < w.calm+15*time.Second || w.now < w.changed+12*time.Second {
 		return
@@ -273,7 +274,7 @@ func (w *world) stuck() {
 	}
 }
 
-// fault lets things go wrong in the first half of a schedule.
+// fault injects faults during the first half of a schedule.
 func (w *world) fault() {
 	if w.rand.IntN(4000) == 0 && w.max < 200 {
 		w.before = max(w.max, w.before)
@@ -289,7 +290,7 @@ func (w *world) fault() {
 		return
 	}
 	n := w.nodes[w.rand.IntN(len(w.nodes))]
-	if w.now < max(n.cut, n.stopped) { // nobody can help against a process that stands still and is cut off
+	if w.now < max(n.cut, n.stopped) { // nothing can protect against a process that is both paused and partitioned
 		return
 	}
 	long := time.Duration(w.rand.IntN(15000)) * ms
@@ -299,7 +300,7 @@ func (w *world) fault() {
 	}
 	switch kind {
 	case 0:
-		if w.only == 0 { // about as long as the cluster waits
+		if w.only == 0 { // close to the cluster's timeout
 			long = Silence - 2*time.Second + long/4
 		}
 		n.cut = w.now + long
@@ -307,14 +308,14 @@ func (w *world) fault() {
 	case 1:
 		n.stopped, n.stands, n.kept = w.now+long, w.now, map[quota.ID]uint32{}
 		w.Stopped++
-	case 2: // the process ends, and its connections to the backends with it
+	case 2: // the process exits, which closes its backend connections
 		for _, c := range n.requests {
 			w.closed(c)
 		}
 		n.requests = nil
 		n.down = w.now + long/4
 		if w.rand.IntN(2) == 0 {
-			n.down = w.now + 100*ms // somebody starts it again at once
+			n.down = w.now + 100*ms // it is restarted immediately
 		}
 		n.ended = w.now
 		w.Crashed++
@@ -324,7 +325,7 @@ func (w *world) fault() {
 	w.calm = max(w.calm, w.now+long)
 }
 
-// lead lets a leader be elected, and lets it look for lost processes.
+// lead elects a leader and makes it look for lost processes.
 func (w *world) lead() {
 	if w.leader != nil && !w.leader.reachable() {
 		w.leader = nil
@@ -343,7 +344,7 @@ func (w *world) lead() {
 		return
 	}
 	l := w.leader
-	if l.applied < len(w.log) { // it has just begun to lead
+	if l.applied < len(w.log) { // it has just become leader
 		return
 	}
 	w.standing(l.state)
@@ -384,7 +385,7 @@ func (w *world) node(id string) *simNode {
 	return w.nodes[slices.IndexFunc(w.nodes, func(n *simNode) bool { return n.id == id })]
 }
 
-// standing checks that a process that stands still gets no more places.
+// standing checks that a paused process gets no more slots.
 func (w *world) standing(s *slots.State) {
 	for _, n := range w.nodes {
 		if w.now >= n.stopped || w.now < n.stands+5*time.Second {
@@ -415,7 +416,7 @@ func (w *world) reach(id string) Reach {
 	return Responsive
 }
 
-// step is what a node does in a millisecond.
+// step simulates one millisecond at a node.
 func (n *simNode) step() {
 	w := n.w
 	if n.down > 0 {
@@ -456,11 +457,11 @@ func (n *simNode) step() {
 	}
 }
 
-// enter moves a call on to the next place.
+// enter advances a request to its next slot.
 func (n *simNode) enter(c *simRequest) {
 	before := len(c.entry.rules)
 	waiting := c.entry.goOn()
-	if waiting || len(c.entry.rules)+1 < before { // another condition's place than the one that it waited for
+	if waiting || len(c.entry.rules)+1 < before { // the slot belongs to a different limit than the one it waited for
 		c.asked = n.w.now
 	}
 	n.w.take(c, c.entry.pass.seats)
@@ -474,7 +475,7 @@ type caller string
 func (c caller) CallerBy(quota.By) []byte { return []byte(c) }
 func (c caller) CallerPlan(string) string { return "" }
 
-// replicate applies what the log has, some time later.
+// replicate applies the log's entries after a delay.
 func (n *simNode) replicate() {
 	for n.applied < len(n.w.log) && (n == n.w.leader || n.w.now >= time.Duration(n.w.log[n.applied].at)*ms+n.lag) {
 		n.apply()
@@ -496,7 +497,7 @@ func (n *simNode) apply() slots.Result {
 	return res
 }
 
-// send brings the node's frame to the leader, again and again until it is answered.
+// send delivers the node's batch to the leader, retrying until it gets a response.
 func (n *simNode) send() {
 	w := n.w
 	if n.batch == nil {
@@ -527,7 +528,7 @@ func (n *simNode) send() {
 			l.apply()
 		}
 		w.append(func(s *slots.State) slots.Result { return s.Apply(f) })
-		n.stands, n.kept = w.now, map[quota.ID]uint32{} // the cluster has heard it, perhaps late
+		n.stands, n.kept = w.now, map[quota.ID]uint32{} // the cluster has heard from it, perhaps late
 		res := l.apply()
 		n.reported(f, res)
 		back := w.now + w.delay()
@@ -541,7 +542,7 @@ func (n *simNode) send() {
 	}})
 }
 
-// delay returns how long a message is on its way. Some wait somewhere for a long time.
+// delay returns a message's transit time, which is occasionally very long.
 func (w *world) delay() time.Duration {
 	d := time.Duration(w.rand.IntN(3)) * ms
 	if w.faults && w.late && w.now < simLength/2 && w.rand.IntN(20) == 0 {
@@ -551,7 +552,7 @@ func (w *world) delay() time.Duration {
 	return d
 }
 
-// goOn moves a call on.
+// goOn advances a request.
 func (n *simNode) goOn(c *simRequest) {
 	w := n.w
 	switch {
@@ -607,10 +608,10 @@ func (w *world) of(id quota.ID) *judged {
 	return w.judge[id]
 }
 
-// opened checks the first promise: never more calls than places.
+// opened checks the main guarantee: in-flight requests never outnumber slots.
 func (w *world) opened(c *simRequest) {
 	most := w.max
-	if w.now-w.changed < 12*time.Second { // nodes that are cut off do not know yet
+	if w.now-w.changed < 12*time.Second { // partitioned nodes do not know yet
 		most = max(most, w.before)
 	} else {
 		w.before = 0
@@ -626,7 +627,7 @@ func (w *world) opened(c *simRequest) {
 	}
 }
 
-// turn checks that a place has gone to the node whose call has waited longest.
+// turn checks that a slot went to the node whose request has waited longest.
 func (w *world) turn(c *simRequest) {
 	if w.now < w.calm+15*time.Second || w.now < w.changed+time.Second || w.max > 12 {
 		return
@@ -634,7 +635,7 @@ func (w *world) turn(c *simRequest) {
 	last := c.entry.pass.seats[len(c.entry.pass.seats)-1].counter.id
 	for _, n := range w.nodes {
 		of := n.limiter.counters[last]
-		if of == nil || len(of.queue) == 0 || w.leader == nil || w.leader.state.Info(n.id, last).Held > of.held { // a place is on its way
+		if of == nil || len(of.queue) == 0 || w.leader == nil || w.leader.state.Info(n.id, last).Held > of.held { // a slot is in transit
 			continue
 		}
 		if others := n.clock() - of.queue[0].since; others > w.now-c.asked+400*ms {
@@ -651,7 +652,7 @@ func (w *world) closed(c *simRequest) {
 	w.take(c, nil)
 }
 
-// take notes which places a call has now.
+// take records which slots a request now holds.
 func (w *world) take(c *simRequest, seats []seat) {
 	for i, id := range c.taken {
 		j := w.of(id)
@@ -667,12 +668,12 @@ func (w *world) take(c *simRequest, seats []seat) {
 	}
 }
 
-// rejected checks that calls are refused only if all places were taken. After a fault, places may belong to a
-// node that is lost.
+// rejected checks that requests are rejected only if all slots were taken. After a fault, a lost node may still
+// hold slots.
 func (w *world) rejected(c *simRequest) {
 	id, _, _ := c.entry.rules[0].counter(&slots.Request{Caller: c.who})
 	j := w.of(id)
-	first := 0 // calls that have waited longer: a free place is on its way to them
+	first := 0 // requests that have waited longer, and have a free slot in transit to them
 	for _, n := range w.nodes {
 		for _, o := range n.requests {
 			if o.entry.waiter != nil && o.entry.waiter.counter.id == id && o.entry.waiter.state == waits {
@@ -685,7 +686,7 @@ func (w *world) rejected(c *simRequest) {
 	}
 }
 
-// This file checks that a paused node cannot starve the others. Both guarantees need feature level 7.
+// The checks below ensure that a paused node cannot starve the others. Both guarantees need feature level 7.
 
 // upgrade raises the feature level to 7.
 func (w *world) upgrade() {

@@ -6,39 +6,39 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// checker sees every answer of a schedule and compares it with the promises.
+// checker observes every response in a schedule and checks it against the guarantees.
 type checker struct {
 	w       *world
 	waiting map[*request]*simRequest
 	windows map[counterWindow]*windowLog
-	// rejections has the windows that refused calls, for each frame and each of its Takes.
+	// rejections lists the windows that rejected requests, per batch and per Take.
 	rejections map[string][][]counterWindow
-	// asked counts the calls that each process has sent to the log. decided counts those
-	// that the log has decided.
+	// asked counts the requests that each process has sent to the log, and decided those that the log has
+	// decided.
 	asked, decided map[string]uint64
-	// own is the newest window of each caller, by the decisions of the log.
+	// own is each caller's latest window, according to the log's decisions.
 	own map[quota.ID]callerWindow
-	// ends has the ends of the callers' windows.
+	// ends holds the end times of the callers' windows.
 	ends map[counterWindow]int64
 	// lost is the number of units that the state has written off, for each window.
 	lost map[counterWindow]uint64
-	// opened has the windows that leaders have opened before they began.
+	// opened holds the windows that a leader opened ahead of their start.
 	opened map[counterWindow]moment
-	// closes has the time by which each window must have ended, real ns, as the log last said.
+	// closes holds each window's latest possible end according to the log, in real ns.
 	closes map[counterWindow]int64
-	// given counts the units that clients have given back and the log does not have yet.
+	// given counts the refunded units that have not reached the log yet.
 	given  map[gift]int
 	failed []string
-	// crashes counts the lost processes. mayRaise: a window may continue under another name.
+	// crashes counts the crashed processes. mayRaise is set if a window may continue under another ID.
 	crashes  int
 	mayRaise bool
-	// mayBeLate: windows were recorded before all nodes have reported.
+	// mayBeLate is set if windows were recorded before all nodes had reported.
 	mayBeLate bool
 	recorded  int // units in records
 
 	admittedRequests, rejectedRequests int
-	raised                             int // how many windows continue another one
-	relays                             int // calls that the leader has admitted from its leases
+	raised                             int // number of windows that continue another
+	relays                             int // requests that the leader admitted from its leases
 }
 
 // counterWindow is one window of one counter.
@@ -55,22 +55,21 @@ type callerWindow struct {
 
 // windowLog is the history of a window.
 type windowLog struct {
-	limit      uint64 // the largest maximum while it ran
-	least      uint64 // the smallest maximum while it ran
+	limit      uint64 // the highest limit during the window
+	least      uint64 // the lowest limit during the window
 	admitted   uint64
-	rejected   uint64 // units of admitted calls that the gateway rejected afterwards
-	returned   uint64 // units of admitted calls that clients have given back
-	charged    uint64 // calls that another counter refused
-	either     uint64 // refused calls of which this counter may have counted some: see applied
-	rejectedAt int64  // when the first refusal (20004) was answered, real ns; 0 if none
-	// rejectedCost is the smallest cost that the log has refused for good; 0 if none.
+	rejected   uint64 // units of admitted requests that the gateway later rejected
+	returned   uint64 // units of admitted requests that clients refunded
+	charged    uint64 // requests that another counter rejected
+	either     uint64 // rejected requests that this counter may have counted; see applied
+	rejectedAt int64  // time of the first rejection (error 20004) in real ns, or 0
+	// rejectedCost is the smallest cost that the log has definitively rejected, or 0.
 	rejectedCost uint64
-	// former is the window that this one continues under a higher maximum; nil if none.
+	// former is the window, if any, that this one continues under a higher limit.
 	former *windowLog
 }
 
-// all adds up the history of a window and of those that it continues. limit is their largest
-// maximum.
+// all sums the history of a window and the windows it continues. The sum's limit is the highest among them.
 func (wl *windowLog) all() (sum windowLog) {
 	for w := wl; w != nil; w = w.former {
 		sum.admitted += w.admitted
@@ -81,24 +80,24 @@ func (wl *windowLog) all() (sum windowLog) {
 	return sum
 }
 
-// simRequest is one call of a client.
+// simRequest is one client request.
 type simRequest struct {
 	begun   int64
 	cost    uint64 // in units
 	units   []counterWindow
 	request *quota.Request
-	// process asked the log to decide the call.
+	// process is the process that asked the log to decide the request.
 	process string
 }
 
-// gift is units that a client has given back at a node.
+// gift identifies a client's refund at a node.
 type gift struct {
 	node        string
 	incarnation uint64
 	quota.Return
 }
 
-// take notes what leases have paid for a call.
+// take records the units that leases paid for a request.
 func (r *simRequest) take(targets []target, paid []*lease, missing uint64) {
 	n := 0
 	for i, a := range targets {
@@ -116,7 +115,7 @@ func newChecker(w *world) checker {
 	}
 }
 
-// asks notes that a node could not decide a call by itself.
+// asks records that a node could not decide a request locally.
 func (c *checker) asks(n *simNode, cl *request, r *simRequest) {
 	c.waiting[cl] = r
 	r.process = processOf(n.id, n.incarnation)
@@ -138,7 +137,7 @@ func (c *checker) log(k counterWindow) *windowLog {
 	return c.windows[k]
 }
 
-// admitted notes that a client's call was admitted.
+// admitted records that a request was admitted.
 func (c *checker) admitted(r *simRequest) {
 	c.admittedRequests++
 	c.byOwnLimit(r, r.units)
@@ -159,7 +158,7 @@ func (c *checker) admitted(r *simRequest) {
 	}
 }
 
-// rejected notes that a client got error 20004 because of that window.
+// rejected records that the window rejected a request with error 20004.
 func (c *checker) rejected(counter uint64, window int64) {
 	c.rejectedRequests++
 	if wl := c.log(counterWindow{counter, window}); wl.rejectedAt == 0 {
@@ -168,7 +167,7 @@ func (c *checker) rejected(counter uint64, window int64) {
 	}
 }
 
-// rejectedByReplica notes a call that the node's replica has refused.
+// rejectedByReplica records a request that the node's replica rejected.
 func (c *checker) rejectedByReplica(n *simNode, r *simRequest, v quota.Verdict) {
 	cl := n.ledger.class(r.request)
 	var by []counterWindow
@@ -176,7 +175,7 @@ func (c *checker) rejectedByReplica(n *simNode, r *simRequest, v quota.Verdict) 
 		if ex := a.exhausted.Load(); ex != nil && a.limitValue <= ex.max {
 			by = append(by, counterWindow{a.id.Rule, ex.window})
 			c.rejected(a.id.Rule, ex.window)
-		} else if a.mayReject(r.request.Units) { // the counter has refused this cost, so it does not count the call
+		} else if a.mayReject(r.request.Units) { // the counter already rejected this cost, so it does not count the request
 			by = append(by, counterWindow{counter: a.id.Rule})
 		} else if !v.ByCaller && a.id.Caller == (quota.Digest{}) {
 			c.charged(n, a)
@@ -185,7 +184,7 @@ func (c *checker) rejectedByReplica(n *simNode, r *simRequest, v quota.Verdict) 
 	c.byOwnLimit(r, by)
 }
 
-// byOwnLimit checks that only its own limit has decided a call of a request with several.
+// byOwnLimit checks that each part of a multi-part request was decided only by its own limit.
 func (c *checker) byOwnLimit(r *simRequest, by []counterWindow) {
 	if !c.w.kinds.several {
 		return
@@ -198,20 +197,20 @@ func (c *checker) byOwnLimit(r *simRequest, by []counterWindow) {
 	c.fail("a call on limit %s was decided by the counters %v, not by its own alone", r.request.Endpoint, by)
 }
 
-// charged notes that this counter counts a call that another counter has refused: the node pays
-// from its lease, or owes the unit.
+// charged records that this counter counts a request that another counter rejected. The node either pays from
+// its lease or owes the unit.
 func (c *checker) charged(n *simNode, a target) {
 	if owed := a.owed.Load(); owed > n.owes[a.localCounter] {
 		n.owes[a.localCounter] = owed
 		return
 	}
-	if le := a.lease.Load(); le != nil { // else, nobody has paid: a rule is missing
+	if le := a.lease.Load(); le != nil { // otherwise nothing was paid, because a safeguard is disabled
 		c.log(counterWindow{a.id.Rule, le.window}).charged++
 	}
 }
 
-// collected notes which window counts the units that a node owed before its next frame: that of
-// its lease, or the one that runs when the log gets the frame.
+// collected records which window counts the units that a node owed before its next batch. That is the window of
+// its lease, or the one that is current when the batch reaches the log.
 func (c *checker) collected(n *simNode) {
 	c.w.rejections.collected(n)
 	for lc, owed := range n.owes {
@@ -234,11 +233,11 @@ func (c *checker) collected(n *simNode) {
 	}
 }
 
-// receives notes how many units the next frame gives back: at most what was used. Callers beyond
-// their bound share a counter, which tells nobody what was used.
+// receives records how many units the next batch refunds, which is at most the number used. Callers beyond the
+// caller limit share a counter, which does not reveal their usage.
 func (c *checker) receives(s *quota.State, f *quota.Batch) {
 	if c.rejections[string(f.Append(nil))] != nil {
-		return // a repeated frame gives nothing back
+		return // a retried batch refunds nothing
 	}
 	for _, r := range f.Returns {
 		g := gift{f.Node, f.Incarnation, r}
@@ -251,7 +250,7 @@ func (c *checker) receives(s *quota.State, f *quota.Batch) {
 			n = min(n, c.reads(s, r.Counter).Used)
 		}
 		c.log(counterWindow{r.Counter.Rule, r.Window}).returned += n
-		// A window that was raised goes on under another name, with the same end.
+		// A window whose limit was raised continues under another ID, with the same end.
 		ends := c.ends[counterWindow{r.Counter.Rule, r.Window}]
 		if now := c.reads(s, r.Counter); now.Window != r.Window && ends != 0 && now.WindowEnds == ends {
 			c.log(counterWindow{r.Counter.Rule, now.Window}).returned += n
@@ -259,8 +258,8 @@ func (c *checker) receives(s *quota.State, f *quota.Batch) {
 	}
 }
 
-// looked checks what a replica says of a counter after it was asked for: a window that had
-// refused a call before shows that.
+// looked checks a replica's reading of a counter. If the window rejected a request before the read began, the
+// reading must show it.
 func (c *checker) looked(s *quota.State, id quota.ID, begun int64) {
 	r := c.reads(s, id)
 	wl := c.windows[counterWindow{id.Rule, r.Window}]
@@ -270,7 +269,7 @@ func (c *checker) looked(s *quota.State, id quota.ID, begun int64) {
 	}
 }
 
-// reads returns the state of a counter of all calls or of a caller.
+// reads returns the state of a global or per-caller counter.
 func (c *checker) reads(s *quota.State, id quota.ID) (r quota.Reading) {
 	if id.Caller != (quota.Digest{}) {
 		return c.reading(s, id)
@@ -285,10 +284,10 @@ func (c *checker) reads(s *quota.State, id quota.ID) (r quota.Reading) {
 	return r
 }
 
-// runs returns the window of a counter that runs by that state.
+// runs returns a counter's current window in the given state.
 func (c *checker) runs(s *quota.State, id quota.ID) int64 { return c.reads(s, id).Window }
 
-// applied notes that the log has applied a frame, with this result.
+// applied records that the log applied a batch with the given result.
 func (c *checker) applied(s *quota.State, f *quota.Batch, res quota.Result) {
 	infos := map[uint64]quota.Rule{}
 	for _, info := range rulesOf(s) {
@@ -327,7 +326,7 @@ func (c *checker) applied(s *quota.State, f *quota.Batch, res quota.Result) {
 			wl := c.log(k)
 			wl.limit = max(wl.limit, g.Max)
 			c.closes[k] = max(c.closes[k], c.w.now+g.EndsIn*ms)
-			if rule := infos[k.counter]; f.Reports[i].Next && res.Now <= c.w.stamp() { // else, cluster time stands still
+			if rule := infos[k.counter]; f.Reports[i].Next && res.Now <= c.w.stamp() { // otherwise cluster time does not advance
 				c.opened[k] = moment{res.Now + g.EndsIn - rule.Seconds()*1000, c.w.term}
 			}
 		}
@@ -347,7 +346,7 @@ func (c *checker) applied(s *quota.State, f *quota.Batch, res quota.Result) {
 			k := counterWindow{t.Items[j].ID.Rule, taken.Window}
 			c.closes[k] = max(c.closes[k], c.w.now+taken.EndsIn*ms)
 		}
-		if !again { // a repeated frame has the same result
+		if !again { // a retried batch has the same result
 			c.decided[process] += uint64(res.Decisions[i].Decided)
 			c.follows(t, res.Decisions[i], res.Now)
 			c.explained(t, res.Decisions[i])
@@ -366,7 +365,7 @@ func (c *checker) applied(s *quota.State, f *quota.Batch, res quota.Result) {
 			case d.Decided == d.Admitted || item.ID.Caller != (quota.Digest{}) && !d.ByCaller:
 			case c.exhausted(s, infos[id], item.ID, d.Taken[j].Window, t.Reserve):
 				lists[i] = append(lists[i], k)
-				if len(lists[i]) > 1 { // one of the counters may have refused before the other was exhausted
+				if len(lists[i]) > 1 { // one counter may have rejected before the other was exhausted
 					for _, one := range lists[i] {
 						c.log(one).either += uint64(d.Decided - d.Admitted)
 					}
@@ -382,9 +381,8 @@ func (c *checker) applied(s *quota.State, f *quota.Batch, res quota.Result) {
 	}
 }
 
-// follows checks that a caller's new window comes at the right time. The old window has
-// ended, was reset, or was raised and keeps its end. This holds for a caller's own counter
-// and for the shared one.
+// follows checks that a caller's new window starts only after the old one has ended, been reset, or been raised
+// while keeping its end. This applies to both per-caller counters and the shared one.
 func (c *checker) follows(t quota.Take, d quota.Decision, now int64) {
 	for j, item := range t.Items {
 		if item.ID.Caller == (quota.Digest{}) || len(d.Taken) <= j || d.Taken[j].Window == 0 {
@@ -404,14 +402,13 @@ func (c *checker) follows(t quota.Take, d quota.Decision, now int64) {
 	}
 }
 
-// continues notes that a window continues another one under a higher maximum.
+// continues records that a window continues another under a higher limit.
 func (c *checker) continues(counter uint64, former, now int64) {
 	c.log(counterWindow{counter, now}).former = c.log(counterWindow{counter, former})
 	c.raised++
 }
 
-// deploys notes which windows of all calls a deployment continues. before has the rules from
-// before it.
+// deploys records which global windows a deployment continues, given the rules before and after it.
 func (c *checker) deploys(before, after []quota.Rule) {
 	for _, is := range after {
 		for _, was := range before {
@@ -422,8 +419,8 @@ func (c *checker) deploys(before, after []quota.Rule) {
 	}
 }
 
-// explained checks calls that were refused for good. Either they did not fit into a window,
-// or the same or a lower cost had been refused there.
+// explained checks that each definitively rejected request either did not fit into a window, or cost at least
+// as much as one that the window had already rejected.
 func (c *checker) explained(t quota.Take, d quota.Decision) {
 	if d.Decided == d.Admitted || d.RetryAfter <= 1000 {
 		return
@@ -431,7 +428,7 @@ func (c *checker) explained(t quota.Take, d quota.Decision) {
 	why, units := false, uint64(t.Units)
 	for j, item := range t.Items {
 		if d.Taken[j].Window == 0 {
-			why = true // the decision has opened no window
+			why = true // the decision did not open a window
 			continue
 		}
 		wl := c.log(counterWindow{item.ID.Rule, d.Taken[j].Window})
@@ -465,11 +462,11 @@ func (c *checker) reading(s *quota.State, id quota.ID) (r quota.Reading) {
 	return r
 }
 
-// caller returns the running window of a caller's counter.
+// caller returns the current window of a caller's counter.
 func (c *checker) caller(s *quota.State, id quota.ID) int64 { return c.reading(s, id).Window }
 
-// exhausted reports whether a counter's window is exhausted. A refusal in that window must leave
-// a fixed one so, unless the call would only have reserved its units.
+// exhausted reports whether a counter's window is exhausted. A rejection must exhaust a fixed window, unless
+// the request would only have reserved its units.
 func (c *checker) exhausted(s *quota.State, rule quota.Rule, id quota.ID, rejectedIn int64, reserves bool) bool {
 	fixed := c.w.kinds.fixed && !reserves
 	if id.Caller != (quota.Digest{}) {
@@ -479,7 +476,7 @@ func (c *checker) exhausted(s *quota.State, rule quota.Rule, id quota.ID, reject
 	return fixed && rule.Window == rejectedIn || rule.Phase == quota.Exhausted
 }
 
-// responded checks the answers that a node has given after applying a result.
+// responded checks the responses that a node gave after applying a result.
 func (c *checker) responded(n *simNode, f simBatch, res quota.Result) {
 	lists := c.rejections[string(f.batch)]
 	for i, group := range n.inFlight.groups[:len(n.inFlight.batch.Takes)] {
@@ -512,7 +509,7 @@ func (c *checker) responded(n *simNode, f simBatch, res quota.Result) {
 					for _, k := range lists[i] {
 						c.rejected(k.counter, k.window)
 					}
-					for _, k := range rec.units { // refused calls count on the counters that leases have paid
+					for _, k := range rec.units { // rejected requests still count on the counters that leases paid for
 						c.log(k).charged++
 					}
 				}
@@ -522,7 +519,7 @@ func (c *checker) responded(n *simNode, f simBatch, res quota.Result) {
 	}
 }
 
-// end makes the checks that are possible only after the schedule.
+// end runs the checks that need the complete schedule.
 func (c *checker) end() {
 	if err := c.w.equal(); err != nil {
 		c.fail("%v", err)
@@ -539,12 +536,12 @@ func (c *checker) end() {
 	}
 }
 
-// closeAccounts checks that every unit of a window that has refused calls is accounted for,
-// whatever the faults. It was admitted or charged, was lost with its holder, or was taken
-// for a call that got no answer: the caller had given up, or its node had crashed.
+// closeAccounts checks that, whatever the faults, every unit is accounted for in a window that rejected
+// requests. Each unit was admitted, charged, lost with its holder, or taken for a request that got no response
+// because its caller gave up or its node crashed.
 func (c *checker) closeAccounts() {
 	if k := c.w.kinds; !k.apart() && (len(c.w.limits) > 1 || !k.plain()) {
-		return // a refusal may be blamed on the wrong one of two counters
+		return // a rejection may be attributed to the wrong one of two counters
 	}
 	for k, wl := range c.windows {
 		sum := wl.all()

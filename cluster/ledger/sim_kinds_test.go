@@ -6,35 +6,33 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// simKinds describes the calls and windows of a schedule.
+// simKinds describes the requests and windows of a schedule.
 type simKinds struct {
-	// callers is the number of callers; 0 if all calls count together.
+	// callers is the number of callers, or 0 if all requests count together.
 	callers int
-	// forgetful makes nodes forget callers after a short pause.
+	// forgetful makes nodes evict callers after a short idle time.
 	forgetful bool
-	// costs makes calls cost up to three units. settles makes some calls reserve and settle
-	// their units.
+	// costs makes requests cost up to three units. settles makes some requests reserve and settle their units.
 	costs, settles bool
 	// extraCost is added to every cost, so that a remainder can be too small for any request.
 	extraCost uint32
 	// calendar makes windows end when the leader says so. resets ends some windows early.
 	calendar, resets bool
-	// fixed makes windows begin at the multiples of their length, and a refusal use them up.
+	// fixed aligns windows to multiples of their length, and makes a rejection exhaust the window.
 	fixed bool
-	// several makes a request have up to four calls, each of which counts on one limit, as the
-	// descriptors of the rate limit service do.
+	// several gives a request up to four parts that each count against one limit, like the descriptors of the
+	// rate limit service.
 	several bool
-	// gives makes clients give units back that they have used, or more.
+	// gives makes clients refund the units they used, or more.
 	gives bool
-	// halfPaid makes calls of an endpoint pay from a lease and wait for the log. Their callers
-	// often give up.
+	// halfPaid makes an endpoint's requests pay from a lease and then wait for the log. Their callers often
+	// give up.
 	halfPaid bool
-	// products makes consumers of a product call the domain: see sell.
+	// products makes a product's consumers call the API; see sell.
 	products bool
 }
 
-// drawKinds chooses the calls and windows of a schedule, and its version. Version First has
-// only plain calls.
+// drawKinds chooses a schedule's requests, windows and version. Version First has only plain requests.
 func (w *world) drawKinds() {
 	w.version = w.recentVersion()
 	if w.chance(8) {
@@ -113,9 +111,9 @@ func (w *world) recentVersion() quota.Version {
 	return quota.Fifth
 }
 
-// payHalf makes the calls of an endpoint pay from a lease and wait for a counter that the callers
-// share, which is never leased. The windows of the other counter are short, and some nodes have
-// few calls, so that a unit that returns to a lease stays there for a while.
+// payHalf makes an endpoint's requests pay from a lease and then wait for the callers' shared counter, which is
+// never leased. The leased counter has short windows and some nodes get little traffic, so a unit returned to a
+// lease stays there for a while.
 func (w *world) payHalf() {
 	w.kinds = simKinds{halfPaid: true, callers: 5 + w.rng.IntN(12), forgetful: w.chance(2), settles: w.chance(3)}
 	w.timeout = 0.5 + 4*w.rng.Float64()
@@ -125,11 +123,10 @@ func (w *world) payHalf() {
 	}
 }
 
-// plain reports whether every call costs one unit on counters of all calls.
+// plain reports whether every request costs one unit on global counters.
 func (k *simKinds) plain() bool { return *k == simKinds{} }
 
-// apart reports whether every call costs one unit on one counter of all calls, although there are
-// several counters.
+// apart reports whether there are several counters but every request costs one unit on a single global counter.
 func (k *simKinds) apart() bool {
 	return *k == simKinds{several: true, fixed: true}
 }
@@ -140,7 +137,6 @@ func (w *world) newState() *quota.State {
 	return s
 }
 
-// simCaller is one caller.
 type simCaller struct {
 	name string
 	plan string
@@ -149,7 +145,7 @@ type simCaller struct {
 func (c simCaller) CallerBy(quota.By) []byte { return []byte(c.name) }
 func (c simCaller) CallerPlan(string) string { return c.plan }
 
-// request returns the calls of a random request.
+// request returns the parts of a random request.
 func (w *world) request() []*quota.Request {
 	if w.kinds.several {
 		all := make([]*quota.Request, 1+w.rng.IntN(4))
@@ -165,7 +161,7 @@ func (w *world) request() []*quota.Request {
 	return []*quota.Request{w.draw(endpoint)}
 }
 
-// draw returns a random call of an endpoint.
+// draw returns a random request to an endpoint.
 func (w *world) draw(endpoint string) *quota.Request {
 	c := &quota.Request{Domain: "d", Endpoint: endpoint, Units: 1, Receipt: new(quota.Receipt)}
 	if w.kinds.callers > 0 {
@@ -185,8 +181,8 @@ func (w *world) draw(endpoint string) *quota.Request {
 	return c
 }
 
-// settle settles the reserved units of a call after a while, unless its node crashes
-// before. The gateway may then reject the call.
+// settle settles a request's reservation after a delay, unless its node crashes first. The gateway may then
+// reject the request.
 func (w *world) settle(n *simNode, r quota.Reservation, rec *simRequest) {
 	if r == nil {
 		w.mayReject(n, rec, rec.cost)
@@ -203,8 +199,7 @@ func (w *world) settle(n *simNode, r quota.Reservation, rec *simRequest) {
 	})
 }
 
-// giveBack gives units back after a while: to the window that runs then, or to the one that
-// was called.
+// giveBack refunds units after a delay, either to the window that is current by then or to the request's own.
 func (w *world) giveBack(n *simNode, one *quota.Request, rec *simRequest) {
 	if !w.kinds.gives || !w.chance(4) {
 		return
@@ -238,8 +233,8 @@ func (w *world) giveBack(n *simNode, one *quota.Request, rec *simRequest) {
 	})
 }
 
-// looks has clients ask how a random limit stands, without a call. The node first learns from
-// the leader how long the log is.
+// looks makes clients read a random limit's status without using it. The node first gets the log's length from
+// the leader.
 func (w *world) looks(n *simNode) {
 	w.after(w.between(5, 60), func() {
 		w.looks(n)
@@ -286,8 +281,7 @@ func (w *world) resetOften() {
 	})
 }
 
-// resetOne resets the window of a random condition. If the condition has callers, it resets
-// the window of one caller.
+// resetOne resets the window of a random limit. For a per-caller limit, it resets one caller's window.
 func (w *world) resetOne() {
 	if !w.leads() || w.inFlight != nil {
 		return

@@ -7,27 +7,25 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// In some schedules, the consumers of the domain "d" move to the product "p" while they call. When all
-// nodes know that, what the consumers have used of their quota in the domain counts on that of the
-// product.
+// In some schedules, the consumers of API "d" migrate to product "p" while they send requests. Once all nodes
+// know of the move, the consumers' usage of the API's quota is carried over to the product's.
 
-// simMoves is the move of a schedule.
+// simMoves is the state of a schedule's migration.
 type simMoves struct {
 	on bool
-	// at is the length of the log with which nodes know the consumers as those of the product; 0
-	// before the move.
+	// at is the log length from which nodes see the consumers in the product, or 0 before the move.
 	at int
-	// recalledAt is when the nodes were asked to return their leases, real ns; 0 before. recalled has the
-	// processes that got this request.
+	// recalledAt is when the nodes were asked to return their leases, in real ns, or 0 until then. recalled
+	// holds the processes that received the recall.
 	recalledAt int64
 	recalled   map[string]bool
-	// carriedAt is when the use was carried over, real ns; 0 before.
+	// carriedAt is when the usage was carried over, in real ns, or 0 until then.
 	carriedAt int64
-	// requests counts the admitted calls of each consumer. carried is what counted on the product's
-	// quota when the use was carried over. most is the largest maximum of the product.
+	// requests counts the admitted requests per consumer. carried is the usage on the product's quota at the
+	// carry-over. most is the product's highest limit.
 	requests, carried map[string]uint64
 	most              uint64
-	// after counts the admitted calls that have begun after the use was carried over.
+	// after counts the admitted requests that started after the carry-over.
 	after int
 }
 
@@ -42,8 +40,8 @@ func (w *world) moveConsumers() {
 	w.after(w.between(100, 900), w.move)
 }
 
-// move moves the consumers, and carries their use over when all nodes know that and have returned their
-// leases, or have failed to do so in time.
+// move migrates the consumers. It carries their usage over once all nodes know of the move and have either
+// returned their leases or timed out.
 func (w *world) move() {
 	m := &w.moves
 	switch {
@@ -125,7 +123,7 @@ func (c *checker) returnedLeases() {
 	}
 }
 
-// carry applies the entry that carries the use over.
+// carry applies the entry that carries the usage over.
 func (w *world) carry(s *quota.State) {
 	list := make([]quota.Carried, w.kinds.callers)
 	for i := range list {
@@ -135,7 +133,7 @@ func (w *world) carry(s *quota.State) {
 	s.Carry("d", w.limits[0].Name(), "p", w.limits[1].Name(), list)
 }
 
-// moved makes calls those of the domain or of the product, as the node knows the consumers.
+// moved assigns requests to the API or the product, according to the node's view of the consumers.
 func (w *world) moved(n *simNode, all []*quota.Request) []*quota.Request {
 	if !w.moves.on {
 		return all
@@ -148,8 +146,8 @@ func (w *world) moved(n *simNode, all []*quota.Request) []*quota.Request {
 	return all
 }
 
-// admitted checks that no consumer is admitted more calls than the product allows, before the move and
-// after it together. For a moment, nodes may still admit calls that were counted in advance.
+// admitted checks that no consumer exceeds the product's limit, counting requests from both before and after
+// the move. Nodes may briefly keep admitting requests that were counted in advance.
 func (m *simMoves) admitted(c *checker, r *simRequest) {
 	if !m.on {
 		return

@@ -11,7 +11,7 @@ func (n *simNode) mono() int64 { return int64(float64(n.w.now-n.suspended) * n.r
 func (n *simNode) wall() int64 {
 	begin := 1_000_000 * ms
 	if n.w.region != nil {
-		begin *= 10 // hours have gone by
+		begin *= 10 // simulate hours of uptime
 	}
 	return begin + n.offset + n.mono() + n.suspended
 }
@@ -25,7 +25,7 @@ func (n *simNode) clock() instant {
 func (n *simNode) boot() {
 	n.incarnation++
 	n.ledger = newLedger(Config{Node: n.id, Incarnation: n.incarnation, Wait: time.Hour, Leases: n.w.params}, simMetrics, n.clock)
-	n.ledger.applier.stripes = 2 // not the number of cores: a seed gives the same schedule on any machine
+	n.ledger.applier.stripes = 2 // fixed, so that a seed gives the same schedule with any number of cores
 	if n.w.kinds.forgetful {
 		n.ledger.callers.maxIdleTicks = callerShards // one tick here, because forget checks all shards in each tick
 	}
@@ -61,7 +61,7 @@ func (n *simNode) catchUp(to int) {
 	n.w.on(n, 0, n.step)
 }
 
-// heartbeat brings the entries of lost messages.
+// heartbeat delivers the entries whose messages were lost.
 func (n *simNode) heartbeat() {
 	if !n.cut && !n.w.leader.cut && n.w.leader.up {
 		n.catchUp(len(n.w.log))
@@ -80,7 +80,7 @@ func (w *world) tick(n *simNode) {
 	})
 }
 
-// step does the work of the ledger's loop: it sends one frame after the other.
+// step simulates the ledger's loop, which sends one batch at a time.
 func (n *simNode) step() {
 	n.stepRelay()
 	if n.sending || n.w.now < n.loops {
@@ -106,7 +106,7 @@ func (n *simNode) step() {
 	n.send(append([]byte(nil), n.inFlight.buf...), n.inFlight.batch.Seq)
 }
 
-// eachGivenBack visits the units that the frame in flight returns.
+// eachGivenBack visits the units that the in-flight batch returns.
 func (n *simNode) eachGivenBack(f func(*localCounter, uint64)) {
 	for i, rep := range n.inFlight.batch.Reports {
 		if rep.Back > 0 {
@@ -115,7 +115,7 @@ func (n *simNode) eachGivenBack(f func(*localCounter, uint64)) {
 	}
 }
 
-// send repeats a frame until it is answered.
+// send retries a batch until it gets a response.
 func (n *simNode) send(batch []byte, seq uint64) {
 	if !n.sending || n.inFlight.batch.Seq != seq {
 		return
@@ -163,7 +163,7 @@ func (n *simNode) responded(f simBatch, res quota.Result) {
 	w.on(n, n.loops-w.now, n.step)
 }
 
-// loopDelay is how long a node's loop waits for a processor, while calls go on.
+// loopDelay returns how long a node's loop waits for a CPU while requests keep arriving.
 func (w *world) loopDelay() int64 {
 	switch {
 	case !w.faults || !w.chance(3):
@@ -174,7 +174,7 @@ func (w *world) loopDelay() int64 {
 	return w.between(0, 3)
 }
 
-// stepLater plans the time at which parked calls ask again.
+// stepLater schedules the retry of parked requests.
 func (n *simNode) stepLater() {
 	parked := &n.ledger.parked
 	if len(parked.requests) == 0 || n.retry == parked.until {
@@ -184,23 +184,23 @@ func (n *simNode) stepLater() {
 	n.w.on(n, int64(float64(parked.until-n.mono())/n.rate)+1, n.step)
 }
 
-// requests makes clients call the node, rate times a millisecond on average. The first call
-// comes at the rate next.
+// requests sends the node an average of rate requests per millisecond. The delay before the first one is drawn
+// from the rate next.
 func (w *world) requests(n *simNode, rate, next float64) {
 	if w.resting {
 		return
 	}
 	w.after(int64(w.rng.ExpFloat64()/next*float64(ms)), func() {
 		next := rate
-		if n.up && !w.resting && w.now >= n.pausedUntil && w.ask(n, w.moved(n, w.request())) { // after a refusal, few calls are enough
+		if n.up && !w.resting && w.now >= n.pausedUntil && w.ask(n, w.moved(n, w.request())) { // after a rejection, a few requests are enough
 			next = 0.5
 		}
 		w.requests(n, rate, next)
 	})
 }
 
-// ask makes the calls of one client's request, each with a verdict of its own. It returns true
-// if the node's replica has refused all of them.
+// ask submits the parts of one client request, each of which gets a separate verdict. It reports whether the
+// node's replica rejected all of them.
 func (w *world) ask(n *simNode, all []*quota.Request) bool {
 	recs, decided := make([]*simRequest, len(all)), make([]int, len(all))
 	for i, one := range all {
@@ -225,7 +225,7 @@ func (w *world) ask(n *simNode, all []*quota.Request) bool {
 			decided[i]++
 			recs[i].take(c.targets, c.paid, c.missing)
 			w.check.asks(n, c, recs[i])
-			w.check.byLeader(n, c) // the leader may have paid its own call from the next window
+			w.check.byLeader(n, c) // the leader may have paid for its own request from the next window
 			w.on(n, 0, n.step)
 			w.after(w.between(w.timeout, 2.5*w.timeout), func() { c.state.CompareAndSwap(requestWaiting, requestGone) })
 		}
@@ -236,7 +236,7 @@ func (w *world) ask(n *simNode, all []*quota.Request) bool {
 	return rejected == len(all)
 }
 
-// admitted notes a call that leases have paid.
+// admitted records a request that leases paid for.
 func (w *world) admitted(n *simNode, rec *simRequest, r quota.Reservation) {
 	cl := n.ledger.class(rec.request)
 	for _, a := range n.ledger.targets(cl.rules, cl.fixed, rec.request, nil) {
@@ -247,7 +247,7 @@ func (w *world) admitted(n *simNode, rec *simRequest, r quota.Reservation) {
 	w.settle(n, r, rec)
 }
 
-// fault causes a random fault, and plans the next one.
+// fault injects a random fault and schedules the next one.
 func (w *world) fault() {
 	if w.calm {
 		return
@@ -258,12 +258,12 @@ func (w *world) fault() {
 		kind = 11
 	}
 	if w.kinds.halfPaid && w.chance(2) {
-		kind = 9 + w.rng.IntN(2) // a node hears of a refusal long after another node's clients
+		kind = 9 + w.rng.IntN(2) // a node learns of a rejection long after another node's clients
 	}
 	switch w.broken {
-	case timerFromReceipt: // shows only if the holder gets all messages too late
+	case timerFromReceipt: // detectable only if the holder gets all messages too late
 		kind = 9
-	case trustStoredExpiry: // shows only if the holder gets nothing in time and the leader gives up its lease
+	case trustStoredExpiry: // detectable only if the holder gets nothing in time and the leader writes off its lease
 		kind = []int{0, 5, 9}[w.rng.IntN(3)]
 	}
 	switch kind {
@@ -275,15 +275,15 @@ func (w *world) fault() {
 		}
 	case 3:
 		n.pausedUntil = w.now + w.between(10, 300)
-	case 4: // a suspended machine: the monotonic clock stands still
+	case 4: // the machine is suspended, which stops the monotonic clock
 		d := w.between(10, 400)
 		n.pausedUntil = w.now + d
-		n.suspended += d // the node reads no clock before it continues
+		n.suspended += d // the node reads no clock until it resumes
 	case 5:
 		n.cut = true
 		w.after(w.between(20, 300), func() {
 			n.cut = false
-			w.on(n, w.between(0, 60), n.heartbeat) // answers may arrive before the log does
+			w.on(n, w.between(0, 60), n.heartbeat) // responses may arrive before the log does
 		})
 	case 6:
 		if !w.leads() || w.inFlight != nil || w.region != nil {
@@ -295,7 +295,7 @@ func (w *world) fault() {
 		w.check.mayRaise = true
 		w.commit(simEntry{term: w.term, stamp: w.stamp(), limits: w.limits})
 	case 7:
-		n.offset += w.between(-50, 50) // somebody sets the wall clock
+		n.offset += w.between(-50, 50) // the wall clock jumps
 	case 8:
 		n.ledger.mu.Lock() // a node that is about to stop returns its units
 		for _, h := range n.ledger.leased {
@@ -305,7 +305,7 @@ func (w *world) fault() {
 			}
 		}
 		n.ledger.mu.Unlock()
-	case 9: // all messages to the node come late
+	case 9: // all messages to the node are delayed
 		n.lag = w.between(30, 250)
 		w.after(w.between(50, 400), func() { n.lag = 0 })
 	case 10:
@@ -340,7 +340,7 @@ func (w *world) leaderLost() {
 	w.elect(able[w.rng.IntN(len(able))])
 }
 
-// crash ends the process of a node and later starts a new one from the disk.
+// crash kills a node's process and later restarts it from disk.
 func (w *world) crash(n *simNode) {
 	if !n.up {
 		return

@@ -8,8 +8,8 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// These checks cover the end of a quota that several regions share: a region rejects only when the others have
-// nothing left, and a request stays undecided only while some region is unreachable or not ready.
+// These checks cover the exhaustion of a multi-region quota. A region may reject only when the others have
+// nothing left, and a request may stay undecided only while some region is unreachable or not ready.
 
 // recoveryTime is how long after an outage requests may still be undecided, in ns.
 const recoveryTime = 1200 * ms
@@ -79,7 +79,7 @@ func (r *simRegion) undecided(err error) {
 	}
 }
 
-// watchWaiting checks again and again that no request waits long while all regions are ready.
+// watchWaiting periodically checks that no request waits long while all regions are ready.
 func (r *simRegion) watchWaiting() {
 	from, limit := r.healthyFrom, recoveryTime
 	if r.w.kinds.extraCost > 0 { // in every window, the regions take turns collecting the remainder before they reject
@@ -94,11 +94,11 @@ func (r *simRegion) watchWaiting() {
 	r.at(100*ms, r.watchWaiting)
 }
 
-// outage cuts a region off for a while or pauses one of its followers, and plans the next outage.
+// outage temporarily partitions a region or pauses one of its followers, and schedules the next outage.
 func (l *land) outage() {
 	r := l.regions[l.rng.IntN(len(l.regions))]
 	d, pause := r.w.between(10, 900), r.w.between(100, 3000)
-	if l.flapping && l.now%(simPeriod*ms) < recoveryTime { // loses single messages, while the regions trade units
+	if l.flapping && l.now%(simPeriod*ms) < recoveryTime { // drop individual messages while the regions trade units
 		d, pause = r.w.between(5, 30), r.w.between(10, 150)
 	}
 	if n := r.w.nodes[1]; !l.flapping && l.rng.IntN(2) == 0 { // the node cannot return its lease when asked

@@ -6,13 +6,13 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// In some schedules, consumers of the product "p" call the domain "d". Each of their calls counts on
-// the conditions of both.
+// In some schedules, consumers of product "p" call API "d". Each of their requests counts against the limits of
+// both.
 
-// simOwners are the owners of conditions.
+// simOwners are the owners of limits.
 var simOwners = [...]string{"d", "p"}
 
-// productSeconds is the length of the product's windows, by which simOwner knows them.
+// productSeconds is the product's window length, which simOwner uses to recognize its windows.
 const productSeconds = longSeconds + 1
 
 func simOwner(limit quota.Limit) string {
@@ -22,7 +22,7 @@ func simOwner(limit quota.Limit) string {
 	return "d"
 }
 
-// sell has consumers of the product make half of the calls.
+// sell makes half of the requests come from the product's consumers.
 func (w *world) sell() {
 	w.kinds = simKinds{products: true, callers: 1 + w.rng.IntN(12), forgetful: w.chance(2), settles: w.chance(3)}
 	w.limits = []quota.Limit{
@@ -32,14 +32,14 @@ func (w *world) sell() {
 	}
 }
 
-// sold makes a call that of a consumer, who may belong to the product.
+// sold assigns a request to a consumer, who may belong to the product.
 func (w *world) sold(c *quota.Request) {
 	if c.Stage = quota.AfterAuth; w.chance(2) {
 		c.Product, c.ProductCaller = "p", c.Caller
 	}
 }
 
-// deploy deploys the conditions of both owners.
+// deploy deploys the limits of both owners.
 func (w *world) deploy(s *quota.State, limits []quota.Limit) {
 	for _, owner := range simOwners {
 		s.SetLimits(owner, slices.DeleteFunc(slices.Clone(limits), func(c quota.Limit) bool { return simOwner(c) != owner }), "")
@@ -53,12 +53,12 @@ func rulesByOwner(s *quota.State) map[string][]quota.Rule {
 	return map[string][]quota.Rule{"d": s.Rules("d"), "p": s.Rules("p")}
 }
 
-// readingsOf returns the counters of all calls.
+// readingsOf returns the readings of the global counters.
 func readingsOf(s *quota.State) []quota.Reading {
 	return slices.Concat(s.Readings("d", 0), s.Readings("p", 0))
 }
 
-// byOwners checks that an admitted call counts on every condition of its domain and its product.
+// byOwners checks that an admitted request counts against every limit of its API and its product.
 func (c *checker) byOwners(r *simRequest) {
 	if !c.w.kinds.products {
 		return

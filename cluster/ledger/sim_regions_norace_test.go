@@ -10,15 +10,16 @@ import (
 	"github.com/tollgate/tollgate/store/testutil/mutate"
 )
 
-// TestRegionsCanFail switches off one rule of shared conditions at a time. Each time, the simulation must find a
-// schedule in which all regions together admit more than the maximum, or less than they could.
+// TestRegionsCanFail disables one safeguard of multi-region limits at a time. The simulation must then find a
+// schedule in which the regions together admit more than the limit, or less than they could.
 func TestRegionsCanFail(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")
 	}
-	// A missing rule that makes regions refuse too early shows in many schedules together, the others in one. With all rules, the
-	// first hundred schedules keep within one unit of 1000. From feature level 7 on, those rules only save time, so they
-	// are checked at level 6.
+	// Premature rejections show up only in the total over many schedules, whereas other violations show up in a
+	// single one. With all safeguards enabled, the first hundred schedules leave at most one unit in 1000
+	// unused. From feature level 7 on, the safeguards against premature rejection only save time, so they are
+	// checked at level 6.
 	const few, many = "100", "400"
 	for name, change := range map[string]struct{ file, is, becomes, seeds string }{
 		"an answer is taken in twice": {
@@ -69,9 +70,10 @@ func TestRegionsCanFail(t *testing.T) {
 	}
 }
 
-// TestRegionOutagesCanFail removes one rule about the end of a shared quota at a time. Each time, the simulation must
-// find a request that is rejected too early or stays undecided. The rules about units that are leased or in transit matter
-// in too few random schedules, so exhaustion.pml, TestUnitsInTransit and TestIdleRegionGivesUpLostLease check those.
+// TestRegionOutagesCanFail disables one safeguard for the exhaustion of a shared quota at a time. The
+// simulation must then find a request that is rejected too early or stays undecided. Leased and in-transit
+// units matter in too few random schedules, so exhaustion.pml, TestUnitsInTransit and
+// TestIdleRegionGivesUpLostLease cover those.
 func TestRegionOutagesCanFail(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")

@@ -14,9 +14,10 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// The simulation of several regions runs a world for each, with its own nodes, log and faults. Between them are links
-// that lose, delay and repeat messages, and that are cut for a long time. Regions come back from backups, and people
-// change the maximum and the shares. All worlds together must never admit more than a maximum that somebody has deployed.
+// The multi-region simulation runs one world per region, each with separate nodes, log and faults. The links
+// between them drop, delay and duplicate messages, and go down for long periods. Regions are restored from
+// backups, and operators change the limit and the shares. Together, the regions must never admit more than the
+// highest deployed limit.
 
 var (
 	regionSeeds = flag.Uint64("regionseeds", 0, "schedules of the simulation of several regions; 0: one for 16 of the others")
@@ -33,12 +34,13 @@ type land struct {
 	now     int64
 	faults  bool
 	regions []*simRegion
-	// choices are the conditions between which people change, back and forth. most is the largest maximum. used counts the admitted units of all regions.
+	// choices are the limits that operators switch between, and most is the highest of their values. used
+	// counts the units admitted across all regions.
 	choices []quota.Limit
 	most    uint64
 	used    map[sharedWindow]uint64
-	// Without faults, all adds up the maxima of windows in which a region has refused a call, and left the units that other
-	// regions had at that moment, those that their nodes held included.
+	// In schedules without faults, all sums the limits of the windows in which a region rejected a request.
+	// left sums the units that other regions still had at that moment, including those leased to their nodes.
 	all, left uint64
 	failed    []string
 	// outages is set if the only faults are those of newOutages. healthyFrom is when the latest of them ends.
@@ -46,7 +48,7 @@ type land struct {
 	healthyFrom       int64
 }
 
-// sharedWindow is a window of all regions.
+// sharedWindow is a window that spans all regions.
 type sharedWindow struct {
 	name   quota.LimitName
 	caller string
@@ -60,12 +62,12 @@ type simRegion struct {
 	name        string
 	coordinator *regions.Coordinator
 	cut         bool
-	// names has the conditions by the IDs of their rules, windows the ends of windows.
+	// names maps rule IDs to limits, and windows holds the windows' end times.
 	names    map[uint64]quota.LimitName
 	windows  map[counterWindow]int64
 	backup   []byte
 	response quota.TransferResponse
-	// idle says how few calls the region gets.
+	// idle reduces the region's request rate.
 	idle float64
 	by   quota.By
 	// drained has the windows in which the region had no units when it was asked, and rejected those in which it has
@@ -74,7 +76,7 @@ type simRegion struct {
 	failedAtOnce      int
 }
 
-// terms returns a condition with random shares.
+// terms returns a limit with random shares.
 func (l *land) terms(most uint64, by quota.By) quota.Limit {
 	c := quota.Limit{Max: most, Period: quota.Period{Unit: quota.Hour, Zone: "UTC"}, By: by, RejectAtEnd: l.rng.IntN(8) == 0}
 	if by != quota.ByAll {
@@ -174,7 +176,7 @@ func (r *simRegion) at(d int64, f func()) {
 	r.w.after(d, f)
 }
 
-// send brings a message to another region.
+// send delivers a message to another region.
 func (r *simRegion) send(to *simRegion, f func()) {
 	times := 1
 	if r.faults && r.rng.IntN(10) == 0 {
@@ -193,7 +195,7 @@ func (r *simRegion) send(to *simRegion, f func()) {
 	}
 }
 
-// simState is the leader's state machine, as a Desk reads it.
+// simState is the leader's state machine as seen by a Coordinator.
 type simState struct {
 	s *quota.State
 	w *world
@@ -216,7 +218,7 @@ func (s simState) Unconfirmed(to string) *quota.TransferResponse { return s.s.Un
 
 func (s simState) Reachable() ([]string, bool) { return s.s.Reachable(), s.s.TracksRegions() }
 
-// lead begins the work of a new leader.
+// lead starts the work of a new leader.
 func (r *simRegion) lead() {
 	r.coordinator = regions.NewCoordinator(r.name, r.others(), simState{r.w.leader.state, r.w})
 }
@@ -235,7 +237,7 @@ func (r *simRegion) isNamed() bool { return r.w.leader.state.Region(r.others()) 
 
 func (r *simRegion) time() time.Time { return time.Unix(0, r.now) }
 
-// talk has the leader ask and tell another region again and again.
+// talk makes the leader periodically exchange messages with another region.
 func (r *simRegion) talk(to *simRegion) {
 	r.at(r.w.between(2, 10), func() {
 		r.talk(to)
@@ -257,7 +259,7 @@ func (r *simRegion) talk(to *simRegion) {
 			if r.coordinator != coordinator || !r.w.leads() {
 				return
 			}
-			if !done || r.rng.IntN(2) == 0 { // some replies come twice, and some after the time
+			if !done || r.rng.IntN(2) == 0 { // some replies are duplicated, and some arrive after the timeout
 				e, _ := coordinator.Responded(q, reply, err, r.time())
 				r.propose(e, func(quota.TransferResponse) {})
 			}
@@ -272,7 +274,7 @@ func (r *simRegion) talk(to *simRegion) {
 	})
 }
 
-// asked answers a message of another region.
+// asked responds to a message from another region.
 func (r *simRegion) asked(from *simRegion, message []byte, reply func([]byte)) {
 	if !r.w.leads() || !r.isNamed() {
 		return
@@ -294,7 +296,8 @@ func (r *simRegion) asked(from *simRegion, message []byte, reply func([]byte)) {
 	r.respondLater(e, r.now+200*ms, from, reply)
 }
 
-// respondLater answers when nodes have given back what the question needs, or at the end of the wait.
+// respondLater responds once nodes have returned the units that the transfer request needs, or when the wait
+// times out.
 func (r *simRegion) respondLater(e *quota.RegionEntry, end int64, from *simRegion, reply func([]byte)) {
 	if !r.w.leads() {
 		return
@@ -312,7 +315,7 @@ func (r *simRegion) respondLater(e *quota.RegionEntry, end int64, from *simRegio
 	})
 }
 
-// propose puts an entry into the log, if the leader lasts.
+// propose appends an entry to the log, unless the leader is lost first.
 func (r *simRegion) propose(e *quota.RegionEntry, done func(quota.TransferResponse)) {
 	if e == nil {
 		return
@@ -324,7 +327,7 @@ func (r *simRegion) propose(e *quota.RegionEntry, done func(quota.TransferRespon
 		}
 		stamp := w.stamp()
 		w.commit(simEntry{term: term, stamp: stamp, ends: w.ends(stamp), region: e})
-		if response := r.response; !w.faults || !w.chance(20) { // else, the leader is lost before it answers
+		if response := r.response; !w.faults || !w.chance(20) { // otherwise the leader is lost before it responds
 			done(response)
 		}
 	})
@@ -364,7 +367,7 @@ func (r *simRegion) ends(due []quota.CalendarEnd, now int64) {
 	}
 }
 
-// learns notes the ends of windows in which calls take units.
+// learns records the end times of the windows that requests take units from.
 func (r *simRegion) learns(f *quota.Batch, res quota.Result) {
 	if r == nil || res.Stale {
 		return
@@ -382,7 +385,7 @@ func (r *simRegion) learns(f *quota.Batch, res quota.Result) {
 	}
 }
 
-// admitted checks that all regions together keep within the maximum.
+// admitted checks that the regions together stay within the limit.
 func (r *simRegion) admitted(request *simRequest) {
 	if r == nil {
 		return
@@ -399,7 +402,7 @@ func (r *simRegion) admitted(request *simRequest) {
 	}
 }
 
-// refused notes how many free units other regions have when this one refuses a call for the first time in a window.
+// refused records how many free units the other regions have at this region's first rejection in a window.
 func (r *simRegion) refused(k counterWindow) {
 	if r == nil || r.by != quota.ByAll || r.faults || r.windows[k] == 0 {
 		return
@@ -414,11 +417,11 @@ func (r *simRegion) refused(k counterWindow) {
 	}
 }
 
-// fault causes a random fault between the regions, and plans the next one.
+// fault injects a random fault between the regions and schedules the next one.
 func (l *land) fault() {
 	r := l.regions[l.rng.IntN(len(l.regions))]
 	switch l.rng.IntN(6) {
-	case 0, 1: // the links of a region are cut
+	case 0, 1: // partition a region
 		r.cut = true
 		r.at(r.w.between(50, 4000), func() { r.cut = false })
 	case 2:
@@ -437,7 +440,7 @@ func (l *land) fault() {
 	r.at(r.w.between(50, 900), l.fault)
 }
 
-// change has people change the maximum or the shares, in one region after the other. Some regions are left out.
+// change simulates operators changing the limit or the shares one region at a time, skipping some regions.
 func (l *land) change() {
 	limits := []quota.Limit{l.choices[l.rng.IntN(len(l.choices))]}
 	if l.rng.IntN(4) == 0 {
@@ -464,7 +467,7 @@ func (r *simRegion) deploy(limits []quota.Limit) {
 	r.w.commit(simEntry{term: r.w.term, stamp: r.w.stamp(), limits: limits})
 }
 
-// TestRegions runs schedules of several regions from seeds.
+// TestRegions runs seeded multi-region schedules.
 func TestRegions(t *testing.T) {
 	t.Parallel()
 	seeds := cmp.Or(*regionSeeds, max(*simSeeds/16, 1))
@@ -485,7 +488,7 @@ func TestRegions(t *testing.T) {
 				seed, l.failed[0], len(l.failed)-1, seed)
 		}
 	}
-	if seeds >= 100 && left*1000 > all**regionLeft { // fewer schedules can be unlucky
+	if seeds >= 100 && left*1000 > all**regionLeft { // a smaller sample can be unlucky
 		t.Errorf("promise 3: regions refuse calls while others have %d of %d units", left, all)
 	}
 	t.Logf("%d schedules, %d calls admitted, %d refused; %d of %d units were elsewhere then", seeds, admitted, rejected, left, all)

@@ -17,7 +17,7 @@ type simRejections struct {
 	oneIn int
 	// unlogged has the rejections whose corrections are not in the log yet, per process.
 	unlogged map[string][]simRejection
-	// balance is the units that each process has added to the records, less those that it has corrected.
+	// balance is the units that each process has added to the records, minus its corrections.
 	balance map[string]int64
 	count   int
 }
@@ -26,7 +26,7 @@ type simRejections struct {
 type simRejection struct {
 	counterWindow
 	units uint64
-	// seq is the frame that has the correction, or 0 before that frame is built.
+	// seq is the batch that carries the correction, or 0 until that batch is built.
 	seq uint64
 }
 
@@ -55,7 +55,8 @@ func (w *world) mayReject(n *simNode, rec *simRequest, units uint64) {
 	})
 }
 
-// collected notes that a node's new frame has all corrections so far, unless the node still holds some back.
+// collected records that a node's new batch carries all corrections so far, unless the node is still holding
+// some back.
 func (r *simRejections) collected(n *simNode) {
 	if len(n.ledger.corrected.list) > 0 {
 		return
@@ -66,8 +67,9 @@ func (r *simRejections) collected(n *simNode) {
 	}
 }
 
-// staysPositive checks that a frame corrects only units that the log already has, so that no crash can leave a
-// negative record. With several limits or common leases, other nodes or later frames may bring the units.
+// staysPositive checks that a batch corrects only units that are already in the log, so that a crash cannot
+// leave a negative record. With several limits or common leases, other nodes or later batches may report the
+// units.
 func (c *checker) staysPositive(f *quota.Batch, res quota.Result) {
 	w, process := c.w, processOf(f.Node, f.Incarnation)
 	if w.rejections.rng == nil || len(w.limits) > 1 || w.forAll || !w.kinds.plain() {
@@ -88,7 +90,7 @@ func (c *checker) staysPositive(f *quota.Batch, res quota.Result) {
 	}
 }
 
-// applied notes that the log has applied a frame.
+// applied records that the log applied a batch.
 func (r *simRejections) applied(f *quota.Batch) {
 	process := processOf(f.Node, f.Incarnation)
 	for list := r.unlogged[process]; len(list) > 0 && list[0].seq != 0 && list[0].seq <= f.Seq; list = list[1:] {

@@ -8,7 +8,7 @@ import (
 
 var errNoResponse = errors.New("no answer in time")
 
-// leaseForAll makes the limits so small, and their windows so short, that the leader leases them for
+// leaseForAll makes the limits so small, and their windows so short, that the leader leases them on behalf of
 // all nodes.
 func (w *world) leaseForAll() {
 	w.forAll, w.params.MinLease = true, 40
@@ -24,7 +24,7 @@ func (w *world) leaseForAll() {
 	}
 }
 
-// length returns how long the schedule is: short windows need time to follow each other.
+// length returns the schedule's duration, which must let several short windows pass.
 func (w *world) length() int64 {
 	if w.forAll {
 		return 2 * simLength
@@ -32,7 +32,7 @@ func (w *world) length() int64 {
 	return simLength
 }
 
-// follow tells a node's ledger who leads. Some nodes hear it late, and ask the former leader.
+// follow tells a node's ledger who the leader is. Some nodes find out late and keep asking the former leader.
 func (n *simNode) follow() {
 	if n.w.relays && n.up {
 		n.ledger.Follow(n.w.leader.id)
@@ -40,7 +40,8 @@ func (n *simNode) follow() {
 	}
 }
 
-// stepRelay sends the next request to the leader. Without an answer, its calls go into the log.
+// stepRelay sends the next relay request to the leader. If there is no response, its requests go through the
+// log.
 func (n *simNode) stepRelay() {
 	w := n.w
 	if !w.relays || n.ledger.relay.running {
@@ -56,7 +57,7 @@ func (n *simNode) stepRelay() {
 		panic(err)
 	}
 	response := func(res quota.Result, err error) {
-		if res.Stale { // the request came twice
+		if res.Stale { // the request was duplicated
 			err = errNoResponse
 		}
 		if l := n.ledger; n.incarnation == inc && l.relay.running && n.relayRequest.batch.Seq == seq {
@@ -78,7 +79,7 @@ func (n *simNode) stepRelay() {
 	}
 }
 
-// relayed checks the calls that the leader has admitted from its leases.
+// relayed checks the requests that the leader admitted from its leases.
 func (c *checker) relayed(n *simNode, err error) {
 	for _, group := range n.relayRequest.groups[:len(n.relayRequest.batch.Takes)] {
 		for _, request := range group {
@@ -89,8 +90,8 @@ func (c *checker) relayed(n *simNode, err error) {
 	}
 }
 
-// byLeader notes that the leader has admitted a call from its leases. It returns false if the call has no
-// answer yet.
+// byLeader records that the leader admitted a request from its leases. It returns false if the request is still
+// undecided.
 func (c *checker) byLeader(n *simNode, request *request) bool {
 	select {
 	case a := <-request.response:
@@ -112,17 +113,16 @@ func (c *checker) byLeader(n *simNode, request *request) bool {
 	}
 }
 
-// moment is a cluster time, ms, by the clock of the leader of that term.
+// moment is a cluster time in ms, according to the leader of the given term.
 type moment struct {
 	at   int64
 	term uint64
 }
 
-// runsFor checks that a call counts in a window that runs: no call is admitted before the start of the
-// window, and no call that begins after its end. The clocks of another leader may differ, so the start
-// is checked within a term.
+// runsFor checks that a request counts in a current window: it must not be admitted before the window starts,
+// or begin after the window ends. Leaders' clocks may differ, so the start is checked only within a term.
 func (c *checker) runsFor(r *simRequest, k counterWindow) {
-	const early, late = 5, 150 * ms // the rates of clocks differ, and machines are suspended without notice
+	const early, late = 5, 150 * ms // clocks drift, and machines are suspended without notice
 	if start, ok := c.opened[k]; ok && start.term == c.w.term && c.w.stamp() < start.at-early {
 		c.fail("promise 1: a call was admitted by counter %d in window %d, %d ms before the window began", k.counter, k.window, start.at-c.w.stamp())
 	}
@@ -131,7 +131,7 @@ func (c *checker) runsFor(r *simRequest, k counterWindow) {
 	}
 }
 
-// paidBy notes which windows have paid for a call from leases.
+// paidBy records which windows paid for a request from leases.
 func (r *simRequest) paidBy(c *request) {
 	r.units = r.units[:0]
 	for _, le := range c.paid {

@@ -12,19 +12,18 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// The simulation runs the ledgers of some nodes and the quota state machine in one
-// goroutine and in virtual time, from a seed. Everything between them is a model, Raft
-// included: one log and one leader at a time. Messages are lost, repeated, delayed and
-// overtaken. Nodes crash, pause or are cut off. Clocks have offsets and rates of their own.
-// The simulation sees everything, so it can check every promise of docs/quotas.md in every
-// schedule.
+// The simulation runs several nodes' ledgers and the quota state machine from a seed, in one goroutine and in
+// virtual time. Everything between them is modeled, including Raft, which is reduced to one log and one leader
+// at a time. Messages are dropped, duplicated, delayed and reordered. Nodes crash, pause or become partitioned,
+// and their clocks are skewed and drift. Because the simulation sees everything, it can check every guarantee
+// of docs/quotas.md in every schedule.
 
 const ms = int64(time.Millisecond)
 
 // simMetrics is shared by all ledgers, because registries are costly and no test reads it.
 var simMetrics = newMetrics(prometheus.NewRegistry())
 
-// mutation switches off one rule, to show that the checks can fail.
+// mutation disables one safeguard, to show that the checks can fail.
 type mutation string
 
 const (
@@ -35,13 +34,13 @@ const (
 	retryUnderNewID    mutation = "a frame is retried under a new sequence"
 	windowByNodesClock mutation = "a node's wall clock chooses the window"
 	lookAtOnce         mutation = "a look does not ask the leader"
-	// The rule is missing in the source from which this test was built.
+	// The safeguard was removed from the source that this test was built from.
 	sourceChanged mutation = "the state machine's source is changed"
-	// The same, for a rule that matters when calls have paid a part of what they need.
+	// Likewise, for a safeguard that matters to partly paid requests.
 	sourceChangedHalfPaid mutation = "the source is changed, and calls give up half paid"
-	// The same, for a rule that matters to consumers of products.
+	// Likewise, for a safeguard that matters to a product's consumers.
 	sourceChangedSold mutation = "the source is changed, and consumers of a product call"
-	// The same, for a rule that matters when consumers move to a product.
+	// Likewise, for a safeguard that matters when consumers move to a product.
 	sourceChangedMoved mutation = "the source is changed, and consumers move to a product"
 )
 
@@ -51,7 +50,7 @@ type world struct {
 	seed   uint64
 	broken mutation
 	faults bool
-	// resting: clients make no more calls.
+	// resting is set once clients stop sending requests.
 	resting bool
 
 	now    int64 // real time, ns
@@ -63,11 +62,11 @@ type world struct {
 	params quota.Params
 	// timeout is the shortest time after which a caller gives up, in ms.
 	timeout float64
-	// relays makes the leader lease small counters for all nodes.
+	// relays makes the leader lease small counters on behalf of all nodes.
 	relays bool
-	// forAll: the limits are such small ones.
+	// forAll is set if the limits are small enough for that.
 	forAll bool
-	// version applies to the state and all frames. kinds describes the calls.
+	// version applies to the state and all batches. kinds describes the requests.
 	version quota.Version
 	kinds   simKinds
 
@@ -79,10 +78,10 @@ type world struct {
 	inFlight *simEntry
 	log      []simEntry
 
-	truth *quota.State // the state of the log, up to the newest committed entry
-	// records has what truth has recorded with each entry.
+	truth *quota.State // the state as of the latest committed entry
+	// records holds the usage records that truth produced for each entry.
 	records [][]quota.Record
-	// calm: there are no more faults.
+	// calm is set once faults have stopped.
 	calm       bool
 	check      checker
 	moves      simMoves
@@ -91,7 +90,7 @@ type world struct {
 	region *simRegion
 }
 
-// simBatch is a frame at the leader.
+// simBatch is a batch that has reached the leader.
 type simBatch struct {
 	from  *simNode
 	inc   uint64
@@ -103,12 +102,12 @@ type simEntry struct {
 	term    uint64
 	stamp   int64
 	batches []simBatch
-	limits  []quota.Limit // a deployment; nil if there is none
-	reset   *quota.Target // a reset; nil if there is none
-	carry   bool          // what consumers have used counts on the product, see sim_moves_test.go
+	limits  []quota.Limit // an optional deployment
+	reset   *quota.Target // an optional reset
+	carry   bool          // carries consumers' usage over to the product; see sim_moves_test.go
 	ends    []quota.CalendarEnd
-	region  *quota.RegionEntry // what the regions say; nil if there is nothing
-	backup  []byte             // a state that replaces the present one; nil if there is none
+	region  *quota.RegionEntry // an optional message from other regions
+	backup  []byte             // an optional state that replaces the current one
 }
 
 // simNode is one node.
@@ -119,10 +118,10 @@ type simNode struct {
 	pausedUntil int64
 	rate        float64
 	offset      int64 // of the wall clock, ns
-	suspended   int64 // how long the monotonic clock stood still, ns
+	suspended   int64 // how long the monotonic clock was stopped, ns
 	lag         int64 // delay of all messages to the node, ns
-	// behind is until when the node applies no entries, because its disk is slow. Its frames
-	// are still answered.
+	// behind is the time until which a slow disk keeps the node from applying entries. Its batches still get
+	// responses.
 	behind int64
 
 	incarnation uint64
@@ -132,20 +131,20 @@ type simNode struct {
 
 	inFlight inFlight
 	sending  bool
-	// relayRequest is the newest request to the leader.
+	// relayRequest is the latest request to the leader.
 	relayRequest inFlight
-	// loops is when the loop gets a processor and makes the next frame.
+	// loops is when the loop next gets a CPU and builds a batch.
 	loops int64
-	// retry is when the parked calls ask again, in mono ns.
+	// retry is when the parked requests are retried, in monotonic ns.
 	retry int64
 	// owes is what the node owed to its counters when the checker last looked.
 	owes map[*localCounter]int64
-	// leases has the leases that the frame in flight reports on, for stopAfterReport.
+	// leases holds the leases that the in-flight batch reports on, for stopAfterReport.
 	leases map[*localCounter]*lease
 }
 
-// simLeases are short, so that much happens in a short schedule. The longer ones outlast an
-// election by far.
+// simLeases are short lease durations, so that a short schedule is eventful. The longer one far outlasts an
+// election.
 var simLeases = []uint32{60, 200}
 
 func newWorld(seed uint64, broken mutation) *world {
@@ -153,7 +152,7 @@ func newWorld(seed uint64, broken mutation) *world {
 	w.check = newChecker(w)
 	w.faults = w.rng.IntN(4) > 0 || broken != intact
 	w.params = quota.Params{LeaseMillis: simLeases[w.rng.IntN(len(simLeases))], LongLeaseMillis: uint32(w.rng.IntN(600)), MinLease: 2}
-	if broken == timerFromReceipt { // the answer must be able to come after the end of a lease
+	if broken == timerFromReceipt { // a response must be able to arrive after the lease expires
 		w.params = quota.Params{LeaseMillis: 60, MinLease: 2}
 	}
 	w.limits = []quota.Limit{{Endpoint: "", Max: w.limit(), ResetSeconds: longSeconds}}
@@ -164,7 +163,7 @@ func newWorld(seed uint64, broken mutation) *world {
 		w.limits = append(w.limits, quota.Limit{Endpoint: "e", Max: w.limit(), ResetSeconds: longSeconds})
 	}
 	w.timeout = 100
-	if w.faults && w.chance(3) { // calls often give up after they have paid from one of their counters
+	if w.faults && w.chance(3) { // requests often give up after paying on one of their counters
 		w.timeout = 0.5 + 4*w.rng.Float64()
 	}
 	w.drawKinds()
@@ -196,7 +195,7 @@ func (w *world) start() {
 	for _, n := range w.nodes {
 		rate := 1 + w.rng.Float64()*4
 		if w.kinds.halfPaid && w.chance(2) {
-			rate /= 10 // units that come back stay for a while
+			rate /= 10 // returned units stay unused for a while
 		}
 		if w.forAll && !w.chance(3) {
 			rate /= 20 // windows are not used up at once
@@ -216,7 +215,7 @@ func (w *world) start() {
 	}
 }
 
-// limit returns a maximum that is reached soon, or in the middle of the faults.
+// limit returns a limit value that is reached either early or in the middle of the faults.
 func (w *world) limit() uint64 {
 	if w.chance(3) {
 		return uint64(500 + w.rng.IntN(4000))
@@ -253,7 +252,7 @@ func (w *world) between(lo, hi float64) int64 {
 	return int64((lo + w.rng.Float64()*(hi-lo)) * float64(ms))
 }
 
-// run runs the schedule for d ns and then lets it come to rest.
+// run runs the schedule for d ns and then lets it quiesce.
 func (w *world) run(d int64) {
 	w.runUntil(d)
 	w.resting = true
@@ -275,8 +274,8 @@ func (w *world) next() {
 	e.f()
 }
 
-// elect makes a node the leader. Entries on their way are now either in the log or lost,
-// and their senders cannot know which.
+// elect makes a node the leader. Each in-flight entry is either committed or lost, and its sender cannot know
+// which.
 func (w *world) elect(n *simNode) {
 	if e := w.inFlight; e != nil && w.chance(2) {
 		w.commit(*e)
@@ -321,7 +320,7 @@ func (w *world) leads() bool {
 	return l.up && !l.cut && w.now >= l.pausedUntil && reached > len(w.nodes)/2
 }
 
-// receive accepts a frame at the leader.
+// receive accepts a batch at the leader.
 func (w *world) receive(to *simNode, f simBatch) {
 	if w.leader != to {
 		return
@@ -338,7 +337,7 @@ func (w *world) receive(to *simNode, f simBatch) {
 	w.propose()
 }
 
-// propose makes an entry of all waiting frames, if none is in flight.
+// propose combines all waiting batches into one entry, unless an entry is already in flight.
 func (w *world) propose() {
 	if w.inFlight != nil || len(w.pending) == 0 || !w.leads() {
 		return
@@ -471,7 +470,7 @@ func (w *world) equal() error {
 	return nil
 }
 
-// event is something that happens.
+// event is an action scheduled in virtual time.
 type event struct {
 	at    int64
 	order int

@@ -13,17 +13,16 @@ import (
 // longSeconds is the length of windows that do not end during a schedule. They are recorded.
 const longSeconds = 3600
 
-// losesNodes reports whether processes may crash. In the other schedules, the records must have exactly what was
-// served.
+// losesNodes reports whether processes may crash. If not, the records must match exactly what was served.
 func (w *world) losesNodes() bool {
 	return w.seed%3 != 2 || w.broken != intact && w.broken != sourceChanged
 }
 
-// recordAll ends all windows. In a third of the schedules, the nodes return their units before. In another
-// third, they do it soon after the end of each window, and the records wait for them. In the others, they
-// come back after all windows were recorded without them.
+// recordAll ends all windows. In a third of the schedules, the nodes return their units first. In another
+// third, they do so soon after each window ends, and the records wait for them. In the rest, the nodes come
+// back only after all windows have been recorded.
 func (w *world) recordAll() {
-	if w.kinds.gives { // only clients of other gateways do, and their calls are not recorded
+	if w.kinds.gives { // only other gateways' clients refund units, and their requests are not recorded
 		return
 	}
 	if w.version < quota.Fourth || w.broken != intact && w.broken != sourceChanged {
@@ -34,8 +33,8 @@ func (w *world) recordAll() {
 	case 0:
 		w.returnAll()
 	case 1:
-		w.runUntil(w.now + 700*ms) // the windows wait 10 s for frames that are under way
-		w.moveTime(20)             // windows of the calendar have ended during the schedule
+		w.runUntil(w.now + 700*ms) // windows wait 10 s for in-flight batches
+		w.moveTime(20)             // calendar windows ended during the schedule
 		w.returnAll()
 		w.moveTime(longSeconds)
 		w.returnAll()
@@ -69,8 +68,8 @@ func (w *world) returnAll() {
 	}
 }
 
-// moveTime moves cluster time on several times, by so many seconds. Windows wait for reports for an hour, so
-// longSeconds are enough for it.
+// moveTime advances cluster time by each number of seconds in turn. Windows wait an hour for reports, so
+// longSeconds is enough to end the wait.
 func (w *world) moveTime(seconds ...int64) {
 	for !w.leads() || w.inFlight != nil {
 		if !w.leads() {
@@ -92,11 +91,11 @@ func (c *checker) sameRecords(node string, entry int, got []quota.Record) {
 	}
 }
 
-// bill is what was recorded and what was served, of one window or of all windows of a counter.
-// uncorrected is the units of rejected calls whose corrections were lost in a crash.
+// bill compares recorded and served units, for one window or all windows of a counter. uncorrected counts the
+// units of rejected requests whose corrections were lost in a crash.
 type bill struct{ units, lost, served, uncorrected int64 }
 
-// bills compares the records with the calls that were served.
+// bills compares the records with the requests that were served.
 func (c *checker) bills() {
 	windows, rules := map[counterWindow]*bill{}, map[uint64]*bill{}
 	of := func(k counterWindow) (*bill, *bill) {
@@ -145,7 +144,7 @@ func (c *checker) bills() {
 			}
 		}
 	}
-	unacknowledged := int64(0) // units of calls whose process ended before their answer
+	unacknowledged := int64(0) // units of requests whose process died before responding
 	for _, rec := range c.waiting {
 		if c.isLost(rec.process) {
 			unacknowledged += int64(rec.cost)
@@ -175,7 +174,7 @@ func (c *checker) agrees(what string, b *bill, unacknowledged int64) {
 	switch {
 	case c.crashes == 0 && (b.units != b.served || b.lost != 0):
 		c.fail("records: %s has %d units and %d lost ones, %d were served, and no node was lost", what, b.units, b.lost, b.served)
-	case b.units < 0 && len(c.w.limits) == 1 && !c.w.forAll: // the node that rejects a call also reports its units
+	case b.units < 0 && len(c.w.limits) == 1 && !c.w.forAll: // the node that rejects a request also reports its units
 		c.fail("records: %s has %d units", what, b.units)
 	case b.units > b.served+unacknowledged+b.uncorrected:
 		c.fail("records: %s has %d units, %d were served, and %d calls got no answer", what, b.units, b.served, unacknowledged)

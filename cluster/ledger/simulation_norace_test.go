@@ -14,11 +14,11 @@ import (
 // goroutine, so the race detector has nothing to find in it.
 const simDefault = 2500
 
-// simMutated is the number of schedules in which a missing rule must show.
+// simMutated is the number of schedules within which a disabled safeguard must be detected.
 const simMutated = 3000
 
-// showsAt has rules whose absence few schedules show: the search begins at one of these. Where the
-// simulation has changed, the search finds another one, but takes longer.
+// showsAt gives the starting seed for mutations that few schedules detect. If the simulation changes, the
+// search still finds a failing schedule but takes longer.
 var showsAt = map[mutation]uint64{
 	timerFromReceipt: 119,
 	"a node forgets an unused lease when the window ends":   176,
@@ -37,8 +37,8 @@ var showsAt = map[mutation]uint64{
 	"a window is recorded before its holders have reported": 2115,
 }
 
-// TestSimulationCanFail switches off one rule at a time. Each time, the simulation must
-// find a schedule that breaks a promise.
+// TestSimulationCanFail disables one safeguard at a time. The simulation must then find a schedule that
+// violates a guarantee.
 func TestSimulationCanFail(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")
@@ -80,23 +80,24 @@ func TestSimulationCanFail(t *testing.T) {
 	}
 }
 
-// sourceChange removes a rule from the source; see package without.
+// sourceChange removes a safeguard from the source; see package mutate.
 type sourceChange struct{ file, is, becomes string }
 
-// reportedUnits is a rule that matters only to calls that have paid in part.
+// reportedUnits is a safeguard that matters only to partly paid requests.
 const reportedUnits = "a unit that was reported as spent returns to its lease"
 
-// bothOwners is a rule that matters only to the consumers of products.
+// bothOwners is a safeguard that matters only to a product's consumers.
 const bothOwners = "a call counts on the conditions of its product"
 
-// These rules matter only when consumers move to a product.
+// These safeguards matter only when consumers move to a product.
 const (
 	recallReturns  = "a recall leaves idle leases with the node"
 	recallPauses   = "a node takes new leases right after a recall"
 	recallInFlight = "a recall misses a grant that is in flight"
 )
 
-// sourceChanges has several changes where two rules keep the same promise.
+// sourceChanges lists the changes per mutation. There are several where two safeguards protect the same
+// guarantee.
 var sourceChanges = map[string][]sourceChange{
 	reportedUnits: {{
 		file:    "pending.go",
@@ -299,7 +300,7 @@ var sourceChanges = map[string][]sourceChange{
 	}},
 }
 
-// simulateChanged runs the simulation without some rules, and returns its output.
+// simulateChanged runs the simulation with some safeguards removed, and returns its output.
 func simulateChanged(t *testing.T, changes []sourceChange, with mutation, from uint64) string {
 	t.Helper()
 	list := make([]mutate.Change, len(changes))

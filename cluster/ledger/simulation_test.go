@@ -8,14 +8,13 @@ import (
 var (
 	simSeeds = flag.Uint64("seeds", simDefault, "schedules of the quota simulation")
 	simFrom  = flag.Uint64("seed", 1, "seed of the first schedule")
-	// When a rule is switched off, every schedule has faults.
+	// When a safeguard is disabled, every schedule has faults.
 	simBroken = flag.String("broken", "", "rule that is switched off; see type mutation")
 )
 
 const simLength = 1500 * ms
 
-// TestSimulation runs schedules from seeds and checks every promise of docs/quotas.md in
-// each.
+// TestSimulation runs seeded schedules and checks every guarantee of docs/quotas.md in each.
 func TestSimulation(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
