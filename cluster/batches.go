@@ -324,7 +324,7 @@ func (r *relay) Relay(ctx context.Context, to string, request []byte, responded 
 		life, r.cancel = context.WithCancel(context.Background())
 		r.life = life
 	}
-	stop := context.AfterFunc(ctx, r.cancel) // set before open, which blocks while connecting
+	stop := context.AfterFunc(ctx, r.cancel) // set before r.open, which blocks while connecting
 	err := r.open(life, to)
 	var res quota.Result
 	if err == nil {

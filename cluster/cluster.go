@@ -91,7 +91,7 @@ type Cluster struct {
 
 	leaderMoved *signal
 	hint        hint
-	astray      atomic.Bool // true once diverged is set
+	astray      atomic.Bool // true once the diverged field is set
 	// changes is a semaphore that allows one membership change at a time.
 	changes chan struct{}
 

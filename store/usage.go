@@ -35,7 +35,7 @@ func (m *machine) record(index uint64) {
 // consumersBefore captures the consumers that a command might change, before it is applied.
 type consumersBefore struct {
 	some []*catalog.Consumer
-	all  *catalog.State // if set, compare all consumers of the API of, or of every API if of is empty
+	all  *catalog.State // if set, compare all consumers of the API in the "of" field, or of every API if that is empty
 	of   string
 }
 

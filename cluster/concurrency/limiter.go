@@ -236,7 +236,7 @@ type pass struct {
 	limiter    *Limiter
 	prev, next *pass
 	seats      []seat
-	few        [2]seat // backs seats, to avoid an allocation
+	few        [2]seat // backing array for the seats slice, to avoid an allocation
 	end        func()
 	// uncounted is true if the request may continue after losing its slots.
 	uncounted bool

@@ -12,7 +12,7 @@ import (
 // domain holds the concurrency limits of an API or product. Each endpoint's list includes the API-level limits.
 type domain struct {
 	own       []*rule
-	product   []*rule // the same limits as own, at the product level
+	product   []*rule // the same limits as the own field, at the product level
 	endpoints map[string][]*rule
 }
 

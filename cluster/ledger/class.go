@@ -184,7 +184,7 @@ func (l *Ledger) class(c *quota.Request) *class {
 		return own
 	}
 	product := all[c.Product][""]
-	if product == nil { // it has no limits, since the store announces those before the product's keys
+	if product == nil { // the product has no limits; the store would have announced them before its keys
 		return own
 	}
 	return own.with(c.Product, &product[c.Stage])
@@ -290,7 +290,7 @@ func (cs *callers) find(id quota.ID) *localCounter {
 	defer s.mu.RUnlock()
 	lc := s.counters[id]
 	if lc != nil {
-		near.Store(lc) // under the lock, so that forget cannot intervene
+		near.Store(lc) // under the lock, so that callers.forget cannot intervene
 	}
 	return lc
 }

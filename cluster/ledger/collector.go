@@ -30,7 +30,7 @@ func (c *collector) collect(fl *inFlight) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	fl.reset()
-	fl.sent = c.clock.steady() // must precede both counting the reported units and sending
+	fl.sent = c.clock.steady() // read the clock before counting the reported units and before sending
 	size := c.collectRequests(fl)
 	size = c.collectSignatures(fl, size)
 	size = c.collectReports(fl, size)
@@ -203,7 +203,7 @@ func (c *collector) renewalTime(at instant) int64 {
 func (c *collector) untilRenewalTick(at instant, every int64) int64 {
 	now := c.renewalTime(at)
 	next := (now/every + 1) * every
-	if next/renewalTick == c.lastRenewalTick { // this tick is used up, but a new timestamp moved the time back
+	if next/renewalTick == c.lastRenewalTick { // a new timestamp moved the time back to a tick that was already used
 		next += every
 	}
 	return next - now

@@ -125,7 +125,7 @@ func allAlive(paid []*lease, at instant) bool {
 
 // runsLow asks for more units for a lease that is nearly empty. The caller holds the ledger's lock.
 func (l *Ledger) runsLow(lc *localCounter, le *lease) {
-	if lc.asking { // a report is in flight, and a later request asks again if its grant is too small
+	if lc.asking { // a report is in flight; if it yields too few units, a later request asks again
 		return
 	}
 	if le.canWait() {

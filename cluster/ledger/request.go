@@ -242,7 +242,7 @@ func (l *Ledger) shadow(cl *class, c *quota.Request, v *quota.Verdict) {
 // oweShadow charges a shadow limit and records whether the request was served.
 func (l *Ledger) oweShadow(a target, units uint64, served bool) {
 	if !served {
-		a.owedUnserved.Add(int64(units)) // before owe, so that one batch has both
+		a.owedUnserved.Add(int64(units)) // before calling l.owe, so that both counts go into the same batch
 	}
 	l.owe(a, units)
 }

@@ -244,7 +244,7 @@ func (a *applier) grantedNext(lc *localCounter, g quota.Grant, sent instant) {
 	next := newLease(lc.id, g.Window, a.stripes)
 	next.reported, next.common = sent.mono, true
 	next.extend(g, sent)
-	next.starts = a.ledger.clock().mono + g.EndsIn*int64(time.Millisecond) // measured from now rather than sent, so it is never early
+	next.starts = a.ledger.clock().mono + g.EndsIn*int64(time.Millisecond) // measured from now rather than from the send time, so it is never early
 	if r := a.commonRules[lc.id.Rule]; r != nil {
 		next.starts -= r.Seconds() * int64(time.Second)
 	}

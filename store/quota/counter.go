@@ -80,7 +80,7 @@ type window struct {
 	// empty is the sorted list of regions that have reported having no units left.
 	empty []string
 	used  uint64 // can exceed the limit if the limit was lowered
-	lost  uint64 // the part of used that holders did not report in time
+	lost  uint64 // the used units that holders did not report in time
 	// debt counts the units that could not be charged for rejected requests because all remaining units were
 	// leased. Returned units pay off the debt first.
 	debt uint64

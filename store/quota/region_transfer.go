@@ -158,7 +158,7 @@ func (s *State) respond(a *TransferRequest) TransferResponse {
 		return TransferResponse{From: s.regions.self, Of: s.regions.epoch, Epoch: p.epoch, Number: p.response.Number, Rejected: true}
 	}
 	p.response = TransferResponse{From: s.regions.self, Of: s.regions.epoch, Epoch: a.Epoch, Number: a.Number, Sum: a.Sum()}
-	if s.version >= Fifth { // an idle region must still get past drainEntries, to give up on a lost node
+	if s.version >= Fifth { // even an idle region must reach drainEntries, or it could not give up on a lost node
 		s.entries++
 	}
 	for i := range a.Wants {

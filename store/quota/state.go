@@ -271,7 +271,7 @@ func (s *State) Replace(from *State, own bool) {
 		})
 		return true
 	})
-	var off []string // APIs that check signatures here but are missing in from
+	var off []string // APIs that check signatures here but are missing in the other state
 	s.signatures.domains.Scan(func(key string, sig *domainSignatures) bool {
 		if _, known := claimed.domains.Get(key); !known && sig.on {
 			off = append(off, key)

@@ -543,7 +543,7 @@ func (s *State) unrecorded(r *rule, caller []byte, now int64, selects func(Limit
 	if r.retired { // all its windows are over
 		now = math.MaxInt64
 	}
-	skipped := int64(0) // most windows share an end, so selects is called once for it
+	skipped := int64(0) // most windows end at the same time, so the selects function is called once for that time
 	selected := func(ends int64) bool {
 		if ends != skipped && selects(r.limit.Name(), ends) {
 			return true

@@ -58,8 +58,8 @@ type Files struct {
 	archives []Archive
 	out      *os.File
 	enc      *encoder
-	size     int64 // size of out
-	first    int64 // cluster time of the first batch in out, in ms, or 0 if it is empty
+	size     int64 // size of the open file
+	first    int64 // cluster time of the open file's first batch, in ms, or 0 if the file is empty
 	// next is where Next last started reading.
 	next location
 	// pending buffers data that could not be written yet. The lost field is set if the buffer overflowed, after

@@ -223,7 +223,7 @@ func (f *Files) each(q Query, visit func(b *Batch, i int) error) error {
 		ends int64
 	}
 	var last window
-	chosen := false // whether last is in the time range
+	chosen := false // whether the previous record's window is in the time range
 	callers := map[quota.Seed]quota.Digest{}
 	choose := func(b *Batch) error {
 		for i := range b.Records {

@@ -212,7 +212,7 @@ const (
 func (l *Links) serve(secure *tls.Config) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+pathPrefix+"{region}", l.responding.wrap(func(w http.ResponseWriter, r *http.Request) {
-		_ = l.from(w, r) // from writes the error response, if any
+		_ = l.from(w, r) // l.from writes the error response, if any
 	}))
 	mux.HandleFunc("POST "+pathPrefix+"{region}", l.responding.wrap(l.respond))
 	l.server = &http.Server{

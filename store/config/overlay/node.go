@@ -21,11 +21,11 @@ type node struct {
 	valueAt int
 
 	parent *node
-	list   []*node        // children, once opened; removed ones stay until parts is called
+	list   []*node        // children, once opened; removed ones stay until node.parts is called
 	index  map[string]int // positions in list by canonical key; only for large objects
 	// decoded caches the result of the value method.
 	decoded any
-	grown   int   // how many bytes longer than json the value now is
+	grown   int   // how many bytes the value has grown since it was read
 	dead    int32 // removed nodes in list
 	opened  bool
 	changed bool // json is out of date
