@@ -185,9 +185,9 @@ const (
 	keyTookSeconds = "tookSeconds"
 )
 
-// failureInterval is the minimum time between log lines for the same API and failure reason. Otherwise a
+// failureLogInterval is the minimum time between log lines for the same API and failure reason. Otherwise a
 // failing backend would produce one line per request.
-const failureInterval = 10 * time.Second
+const failureLogInterval = 10 * time.Second
 
 // failureLog logs one API's backend failures.
 type failureLog struct {
@@ -197,7 +197,7 @@ type failureLog struct {
 	by [upstream.Reasons]logThrottle
 }
 
-// logThrottle allows one log line per failureInterval and counts the suppressed ones.
+// logThrottle allows one log line per failureLogInterval and counts the suppressed ones.
 type logThrottle struct {
 	mu      sync.Mutex
 	last    time.Time
@@ -208,7 +208,7 @@ type logThrottle struct {
 func (s *logThrottle) line(now time.Time) (omitted int, due bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.last.IsZero() && now.Sub(s.last) < failureInterval {
+	if !s.last.IsZero() && now.Sub(s.last) < failureLogInterval {
 		s.omitted++
 		return 0, false
 	}

@@ -145,7 +145,7 @@ func (h *health) claim(now monoTime) bool {
 }
 
 func (g *Group) failed(t *target, cause error, refused bool) {
-	if g.lose(t) < rowOfFailures {
+	if g.recordFailure(t) < rowOfFailures {
 		return
 	}
 	if length := g.eject(t, refused); length > 0 {
@@ -270,8 +270,8 @@ func (g *Group) Healthy(tell func(label string, healthy bool)) {
 	}
 }
 
-// lose counts a failure and returns the number of consecutive failures.
-func (g *Group) lose(t *target) int32 {
+// recordFailure counts a failure and returns the number of consecutive failures.
+func (g *Group) recordFailure(t *target) int32 {
 	row := t.row.Add(1)
 	if row == 1 {
 		t.lost.Store(int64(g.moment()))
@@ -287,7 +287,7 @@ func (g *Group) note(t *target, status int, err error) {
 	case err != nil && (!isOurs || failed.local || failed.Reason != Connect && failed.Reason != Broken && failed.Reason != Timeout):
 		// This error says nothing about the target.
 	case err != nil, status == 502, status == 503, status == 504:
-		g.lose(t)
+		g.recordFailure(t)
 	case t.row.Load() != 0:
 		t.row.Store(0)
 	}

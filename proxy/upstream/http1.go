@@ -124,7 +124,7 @@ func (w *http1Transport) exchange(r *http1Body, req *Request, a *Response, deadl
 		if req.Timeout > 0 {
 			end = deadline
 		}
-		if err := r.conn.SetDeadline(r.conn.wake(time.Now(), end, firstLook)); err != nil {
+		if err := r.conn.SetDeadline(r.conn.wake(time.Now(), end, minPollInterval)); err != nil {
 			return false, err
 		}
 		r.upload = w.server.begin(r.conn, req, deadline)
@@ -212,14 +212,14 @@ func receiveHead(r *bufio.Reader, req *Request, a *Response) error {
 
 // start sets the initial deadline on a connection that was just acquired.
 func (c *backendConn) start(client Client, by time.Time) error {
-	c.client, c.by, c.pause = client, by, firstLook
-	return c.SetDeadline(c.wake(c.lastUse, by, firstLook))
+	c.client, c.by, c.pause = client, by, minPollInterval
+	return c.SetDeadline(c.wake(c.lastUse, by, minPollInterval))
 }
 
 // await sets the deadline for the next reads.
 func (c *backendConn) await(now, by time.Time) error {
-	c.by, c.pause = by, firstLook
-	return c.SetReadDeadline(c.wake(now, by, firstLook))
+	c.by, c.pause = by, minPollInterval
+	return c.SetReadDeadline(c.wake(now, by, minPollInterval))
 }
 
 // wake returns when a blocked Read should wake up, which is at by or earlier for a disconnect check.
@@ -269,7 +269,7 @@ func (c *backendConn) look() (again time.Duration, err error) {
 		return 0, ErrLeft
 	}
 	if again == 0 {
-		c.pause = min(2*c.pause, longestInterval)
+		c.pause = min(2*c.pause, maxPollInterval)
 		again = c.pause
 	}
 	return again, nil

@@ -152,7 +152,7 @@ func (u *upload) sent(err error) {
 		u.by = now.Add(u.pause)
 	}
 	// On a closed connection, Read fails anyway.
-	_ = u.conn.SetReadDeadline(u.conn.wake(now, u.until(), firstLook))
+	_ = u.conn.SetReadDeadline(u.conn.wake(now, u.until(), minPollInterval))
 }
 
 // goOn replaces backendConn.goOn while an upload is running.

@@ -240,7 +240,7 @@ func (w *watchdog) begin(now, by time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.waiting, w.by = true, by
-	w.gap, w.look = firstLook, now.Add(firstLook)
+	w.gap, w.look = minPollInterval, now.Add(minPollInterval)
 	w.arm(now)
 }
 
@@ -322,7 +322,7 @@ func (w *watchdog) check() {
 			return
 		}
 		if again == 0 {
-			w.gap = min(2*w.gap, longestInterval)
+			w.gap = min(2*w.gap, maxPollInterval)
 			again = w.gap
 		}
 		w.look = now.Add(again)

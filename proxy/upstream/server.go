@@ -289,10 +289,10 @@ type Client interface {
 // ErrLeft is returned when the client has disconnected. The backend is not at fault.
 var ErrLeft = errors.New("the client has left")
 
-// firstLook is how long a backend must be silent before the first disconnect check, so that most requests never
-// need one. The interval then doubles up to longestInterval, because there may be thousands of mostly idle
+// minPollInterval is how long a backend must be silent before the first disconnect check, so that most requests never
+// need one. The interval then doubles up to maxPollInterval, because there may be thousands of mostly idle
 // streams.
 const (
-	firstLook       = 500 * time.Millisecond
-	longestInterval = 5 * time.Second
+	minPollInterval = 500 * time.Millisecond
+	maxPollInterval = 5 * time.Second
 )

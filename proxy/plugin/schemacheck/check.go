@@ -96,7 +96,7 @@ func (c *check) root(r *validator) (ok bool) {
 	return ok
 }
 
-func (c *check) wrong(at int32, what string) bool {
+func (c *check) addProblem(at int32, what string) bool {
 	c.violation = violation{at: at, what: what}
 	return false
 }
@@ -117,15 +117,15 @@ func (c *check) is(r *validator, at int32) bool {
 	}
 	v := &c.values[at]
 	if r.never {
-		return c.wrong(at, "is not allowed")
+		return c.addProblem(at, "is not allowed")
 	}
 	if v.kind&r.types == 0 || r.whole && v.kind == number && !isWhole(c.raw(v)) {
-		c.wrong(at, "must be "+nameOf(r.types, r.whole)+", not "+nameOf(v.kind, false))
+		c.addProblem(at, "must be "+nameOf(r.types, r.whole)+", not "+nameOf(v.kind, false))
 		c.violation.kind = true
 		return false
 	}
 	if r.allowed != nil && !c.isAmong(r.allowed, at) {
-		c.wrong(at, "must be "+r.allowed.shown)
+		c.addProblem(at, "must be "+r.allowed.shown)
 		c.violation.choice = true
 		return false
 	}
@@ -168,12 +168,12 @@ func (c *check) others(r *validator, at int32) bool {
 		case n == 0:
 			return false
 		case n > 1:
-			return c.wrong(at, "matches more than one of the schemas in oneOf")
+			return c.addProblem(at, "matches more than one of the schemas in oneOf")
 		}
 	}
 	if r.not != nil {
 		if c.is(r.not, at) {
-			return c.wrong(at, "matches the schema in not")
+			return c.addProblem(at, "matches the schema in not")
 		}
 		c.violation = violation{}
 	}
@@ -236,20 +236,20 @@ func (c *check) isText(r *texts, at int32) bool {
 	if r.minLength > 0 || r.maxLength >= 0 {
 		switch n := length(s); {
 		case n < r.minLength:
-			return c.wrong(at, "must have at least "+count(r.minLength, "character"))
+			return c.addProblem(at, "must have at least "+count(r.minLength, "character"))
 		case r.maxLength >= 0 && n > r.maxLength:
-			return c.wrong(at, "must have at most "+count(r.maxLength, "character"))
+			return c.addProblem(at, "must have at most "+count(r.maxLength, "character"))
 		}
 	}
 	if r.pattern != nil && !c.matches(r.pattern, s) {
-		return c.wrong(at, "does not match the pattern "+r.pattern.String())
+		return c.addProblem(at, "does not match the pattern "+r.pattern.String())
 	}
 	if r.format != nil && r.format.Validate(string(s)) != nil {
 		what := "must be a " + r.format.Name
 		if r.format.Name == "date-time" && r.format.Validate(string(s)+"Z") == nil {
 			what += ": " + string(s) + " lacks the offset, such as Z"
 		}
-		return c.wrong(at, what)
+		return c.addProblem(at, what)
 	}
 	return true
 }
@@ -265,15 +265,15 @@ func (c *check) isNumber(r *numbers, at int32) bool {
 	raw := c.raw(&c.values[at])
 	switch {
 	case r.min != nil && r.min.compare(raw) < 0:
-		return c.wrong(at, "must be at least "+r.min.String())
+		return c.addProblem(at, "must be at least "+r.min.String())
 	case r.max != nil && r.max.compare(raw) > 0:
-		return c.wrong(at, "must be at most "+r.max.String())
+		return c.addProblem(at, "must be at most "+r.max.String())
 	case r.above != nil && r.above.compare(raw) <= 0:
-		return c.wrong(at, "must be greater than "+r.above.String())
+		return c.addProblem(at, "must be greater than "+r.above.String())
 	case r.below != nil && r.below.compare(raw) >= 0:
-		return c.wrong(at, "must be less than "+r.below.String())
+		return c.addProblem(at, "must be less than "+r.below.String())
 	case r.multiple != nil && !r.multiple.isMultiple(raw):
-		return c.wrong(at, "must be a multiple of "+r.multiple.String())
+		return c.addProblem(at, "must be a multiple of "+r.multiple.String())
 	}
 	return true
 }
@@ -341,9 +341,9 @@ func (c *check) object(r *validator, at int32) bool {
 	}
 	switch {
 	case int(v.count) < o.fewest:
-		return c.wrong(at, "must have at least "+count(o.fewest, "member"))
+		return c.addProblem(at, "must have at least "+count(o.fewest, "member"))
 	case o.most >= 0 && int(v.count) > o.most:
-		return c.wrong(at, "must have at most "+count(o.most, "member"))
+		return c.addProblem(at, "must have at most "+count(o.most, "member"))
 	}
 	for name, others := range o.dependents {
 		if !c.has(at, name) {
@@ -390,7 +390,7 @@ func (c *check) isName(r *validator, name string, at int32) bool {
 	inner.values = append(inner.values[:0], value{kind: text, to: int32(len(name)), next: 1})
 	inner.text = []byte(name)
 	if !inner.root(r) {
-		return c.wrong(at, "has a name that "+inner.violation.what)
+		return c.addProblem(at, "has a name that "+inner.violation.what)
 	}
 	return true
 }
@@ -411,9 +411,9 @@ func (c *check) array(a *arrays, at int32) bool {
 	v := &c.values[at]
 	switch {
 	case int(v.count) < a.shortest:
-		return c.wrong(at, "must have at least "+count(a.shortest, "item"))
+		return c.addProblem(at, "must have at least "+count(a.shortest, "item"))
 	case a.longest >= 0 && int(v.count) > a.longest:
-		return c.wrong(at, "must have at most "+count(a.longest, "item"))
+		return c.addProblem(at, "must have at most "+count(a.longest, "item"))
 	}
 	n, found := 0, 0
 	for i := at + 1; i < v.next; i = c.values[i].next {
@@ -433,9 +433,9 @@ func (c *check) array(a *arrays, at int32) bool {
 		c.violation = violation{}
 		switch {
 		case found < a.least:
-			return c.wrong(at, "has too few items that match the schema in contains")
+			return c.addProblem(at, "has too few items that match the schema in contains")
 		case a.atMost >= 0 && found > a.atMost:
-			return c.wrong(at, "has too many items that match the schema in contains")
+			return c.addProblem(at, "has too many items that match the schema in contains")
 		}
 	}
 	return !a.unique || c.isUnique(at)
@@ -454,7 +454,7 @@ func (c *check) isUnique(at int32) bool {
 	for i := at + 1; i < v.next; i = c.values[i].next {
 		c.scratch = c.appendCanonical(c.scratch[:0], i)
 		if seen[string(c.scratch)] {
-			return c.wrong(i, "stands in the list twice")
+			return c.addProblem(i, "stands in the list twice")
 		}
 		seen[string(c.scratch)] = true
 	}

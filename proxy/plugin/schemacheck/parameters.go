@@ -159,7 +159,7 @@ func (c *check) wholeQuery(of *bodyValidator, query []byte) string {
 // label returns the parameter's name for error messages.
 func (p *parameter) label() string { return p.In + " parameter " + p.Name }
 
-func (c *check) missing(p *parameter) string {
+func (c *check) missingMessage(p *parameter) string {
 	if p.Required {
 		return p.label() + " is missing"
 	}
@@ -169,7 +169,7 @@ func (c *check) missing(p *parameter) string {
 // given validates every value of a parameter, because the backend may use any of them.
 func (c *check) given(p *parameter, values [][]byte) string {
 	if len(values) == 0 {
-		return c.missing(p)
+		return c.missingMessage(p)
 	}
 	for _, v := range values {
 		if violation := c.text1(p, v); violation != "" {
@@ -204,7 +204,7 @@ func (c *check) inPairs(p *parameter, pairs []pair) string {
 		}
 	}
 	if !found {
-		return c.missing(p)
+		return c.missingMessage(p)
 	}
 	return ""
 }
@@ -219,7 +219,7 @@ func (c *check) repeated(p *parameter, pairs []pair) string {
 	}
 	switch {
 	case len(values) == 0:
-		return c.missing(p)
+		return c.missingMessage(p)
 	case len(values) == 1 && (len(values[0]) == 0 && p.Empty || p.kinds&^array != 0 && c.scalar(p, values[0]) == ""):
 		return ""
 	}
@@ -259,7 +259,7 @@ func (c *check) object1(p *parameter, all *field) string {
 		violation = c.attempts(p, func(asText bool) { c.field(all, p.validator, asText, nil) })
 	}
 	if violation != "" && all.fields == nil {
-		return c.missing(p)
+		return c.missingMessage(p)
 	}
 	return violation
 }
@@ -319,8 +319,8 @@ func (c *check) put(b []byte) (from, to int32) {
 	return from, int32(len(c.text))
 }
 
-// embedded adds a form value that contains JSON, and reports whether it was valid.
-func (c *check) embedded(key, b []byte) (ok bool) {
+// addEmbeddedJSON adds a form value that contains JSON, and reports whether it was valid.
+func (c *check) addEmbeddedJSON(key, b []byte) (ok bool) {
 	before := len(c.values)
 	from, to := c.put(key)
 	start, _ := c.put(b)
@@ -335,7 +335,7 @@ func (c *check) embedded(key, b []byte) (ok bool) {
 // one adds a single value. With asText, something that looks like a number stays a string if the schema allows
 // strings.
 func (c *check) one(kinds kind, asText bool, key, b []byte) {
-	if kinds&text == 0 && len(b) > 0 && (b[0] == '{' || b[0] == '[') && c.embedded(key, b) {
+	if kinds&text == 0 && len(b) > 0 && (b[0] == '{' || b[0] == '[') && c.addEmbeddedJSON(key, b) {
 		return
 	}
 	v := value{kind: text}

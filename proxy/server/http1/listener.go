@@ -60,10 +60,10 @@ func newListener(ln net.Listener, s *Server) *listener {
 	}
 }
 
-// After an accept error, the backoff doubles from firstInterval to lastInterval.
+// After an accept error, the backoff doubles from minAcceptBackoff to maxAcceptBackoff.
 const (
-	firstInterval = 5 * time.Millisecond
-	lastInterval  = time.Second
+	minAcceptBackoff = 5 * time.Millisecond
+	maxAcceptBackoff = time.Second
 )
 
 // Accept waits for a connection. It fails only if the listener is closed or has failed permanently.
@@ -82,7 +82,7 @@ func (l *listener) Accept() (net.Conn, error) {
 // new connections receive error 50301.
 func (l *listener) run() {
 	defer close(l.ended)
-	pause := firstInterval
+	pause := minAcceptBackoff
 	for {
 		c, err := l.Listener.Accept()
 		switch {
@@ -103,7 +103,7 @@ func (l *listener) run() {
 			return
 		case <-time.After(pause):
 		}
-		pause = min(2*pause, lastInterval)
+		pause = min(2*pause, maxAcceptBackoff)
 	}
 }
 
