@@ -78,7 +78,8 @@ func serversOf(from *config.HTTPProxy) servers {
 }
 
 // group returns the target group for an HTTP_PROXY plugin, reusing an existing group with the same settings.
-// had belongs to the previous deployment, if any, whose targets pass on their health state.
+// The had argument holds the previous deployment's backends, if any, from which new targets inherit their
+// health state.
 func (b *backends) group(from *config.HTTPProxy, had *backends) (*upstream.Group, error) {
 	of := serversOf(from)
 	if g := b.groups[of]; g != nil {
@@ -163,7 +164,8 @@ func (b *backends) healthy() map[string]bool {
 	return all
 }
 
-// down returns, by label, the time since which each unresponsive target has been down in any of its groups.
+// down maps the label of each unresponsive target to the time it went down. A target counts as down if it is
+// down in any of its groups.
 func (b *backends) down() map[string]time.Time {
 	all := map[string]time.Time{}
 	for _, g := range b.groups {
@@ -220,8 +222,8 @@ func (b *backends) releaseKeys() {
 	b.keys = nil
 }
 
-// connectTargets creates the target group for an HTTP_PROXY plugin, using secured for HTTPS. Targets that also
-// appear in former keep their health state.
+// connectTargets creates the target group for an HTTP_PROXY plugin, with secured as the TLS configuration for
+// HTTPS targets. Targets that also belong to one of the former groups keep their health state.
 func (p *Proxy) connectTargets(from *config.HTTPProxy, secured *tls.Config, key string, former []*upstream.Group) (*upstream.Group, error) {
 	server := p.upstreamConfig()
 	server.TLS = secured
@@ -286,7 +288,7 @@ func (m *targetMetrics) collectors() []prometheus.Collector {
 	return []prometheus.Collector{m.requests, m.failures, m.ejections}
 }
 
-// forget deletes the series of the targets that are in had but not in kept.
+// forget deletes the metric series of removed targets, that is, those listed in had but not in kept.
 func (m *targetMetrics) forget(domain string, had, kept []string) {
 	for _, target := range had {
 		if !slices.Contains(kept, target) {

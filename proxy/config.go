@@ -91,16 +91,16 @@ type Config struct {
 	// MaxRequestBody limits the request body size in bytes (up to 1 TiB, default unlimited). Larger requests
 	// fail with error 41300.
 	MaxRequestBody int64
-	// BodyMemory limits the total bytes buffered for request bodies (1 MiB to 1 TiB, default 256 MiB), of which
-	// one client may use an eighth. Each body still being received is charged body.Overhead on top of its
-	// buffered bytes, unless it fits in the connection's buffer of a few KiB. A request that would exceed the
+	// BodyMemory limits the total bytes buffered for request bodies (1 MiB to 1 TiB, default 256 MiB). One
+	// client may use an eighth of it. While a body is being received, it counts as its buffered bytes plus
+	// body.Overhead, unless it fits in the connection's buffer of a few KiB. A request that would exceed the
 	// limit fails with error 50301.
 	BodyMemory int64
 	// BodyBuffer is the number of bytes buffered per request or response body (4 KiB to 1 MiB, default 64 KiB).
 	// Larger bodies are streamed.
 	BodyBuffer int
-	// AnswerMemory is the memory budget for responses. The default is a separate budget a quarter the size of
-	// BodyMemory.
+	// AnswerMemory is the memory budget for responses. By default, responses get a separate budget equal to a
+	// quarter of BodyMemory.
 	AnswerMemory upstream.Memory
 
 	// HeaderTimeout limits the time to receive a request header (10 ms to 10 min, default 10 s).

@@ -105,8 +105,8 @@ func (p *Proxy) Publish(all []Deployment) error {
 	return errors.Join(errs...)
 }
 
-// compile builds an API's routes, plugins and backends. products lists the products that include the API, and
-// had is its previous deployment, if any.
+// compile builds an API's routes, plugins and backends. It takes the products that include the API and, in had,
+// the API's previous deployment, if any.
 func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) (d *domain, err error) {
 	from := dep.Domain
 	if from.Plugins.HTTPProxy == nil {
@@ -269,7 +269,7 @@ func (d *domain) release() {
 
 // retire stops the health checks and arranges for the backend connections to close after the last request. A
 // request that has just looked up the API may still take a reference afterwards, so idle connections are closed
-// every time the count drops to zero.
+// every time the reference count drops to zero.
 func (d *domain) retire() {
 	d.retired.Store(true)
 	d.backends.stop()
@@ -318,8 +318,9 @@ func (d *domain) Opened(change float64) {
 // Deployed implements server.Owner.
 func (d *domain) Deployed() bool { return d.proxy.table.Load().domains[d.key] != nil }
 
-// mounted builds the table that maps URLs to APIs. Live documents never share a public URL, but an API that
-// failed to compile is still serving an older document, so its URLs are added last and lose any conflict.
+// mounted builds the table that maps URLs to APIs. Current documents never share a public URL, but an API that
+// failed to compile is still serving an older document. Such an API's URLs are added last, so that they lose
+// any conflict.
 func mounted(deployed []Deployment, served map[string]*domain) (t vhost.Table[*domain], err error) {
 	var errs []error
 	for _, older := range []bool{false, true} {
@@ -358,8 +359,8 @@ func (c *exchange) mount() (*domain, error) {
 	return found.API, nil
 }
 
-// keepBase corrects the forwarded prefix for endpoint i. If the public URL ends with the backend's base path,
-// that part was not really stripped.
+// keepBase corrects the X-Forwarded-Prefix value for endpoint i. If the public URL ends with the backend's base
+// path, the backend still sees that part of the path, so it is left out of the prefix.
 func (c *exchange) keepBase(i int) {
 	if c.publicURL != "" {
 		c.Upstream.Forwarded.Mounted = bytes.TrimSuffix(c.Request.Mounted, c.domain.bases[i])
@@ -382,7 +383,7 @@ func baseOf(from *config.HTTPProxy) []byte {
 // products lists the deployed products, sorted by name.
 type products []offer
 
-// offer pairs a product's definition with the form that plugins use.
+// offer pairs a product's definition with the representation that plugins use.
 type offer struct {
 	from *config.Product
 	own  plugin.Product
@@ -411,9 +412,9 @@ func (p products) of(domain string) (list []plugin.Product) {
 	return list
 }
 
-// salesSeries counts the requests that one product's consumers send to an API. The statistics treat the product
-// as an API, and the API as one of its endpoints. The series is created on first use, because a product may
-// include many APIs that are never called.
+// salesSeries counts the requests that one product's consumers send to an API. In the statistics, the product
+// appears as an API, and each API that it includes appears as an endpoint. The series is created on first use,
+// because a product may include many APIs that are never called.
 type salesSeries struct {
 	atomic.Pointer[reqstats.Series]
 }

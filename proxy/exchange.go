@@ -32,8 +32,8 @@ type progress struct {
 	proxy      *Proxy
 	downstream server.Downstream
 	head       httpreq.Head
-	// counted tracks the request against its client's limit once the client is known. address and prefix back
-	// the client address and path prefix reported by a trusted proxy.
+	// counted counts this request towards the per-client limit, once the client is known. address and prefix
+	// are buffers for the client address and path prefix that a trusted proxy reports.
 	counted         clientlimit.Request
 	address, prefix []byte
 	// domain and chain are nil until the API and the endpoint have been found. The exchange holds a reference
@@ -49,10 +49,10 @@ type progress struct {
 	// series is the metric series that counts this request.
 	series    *telemetry.Series
 	responded bool
-	// retryAfter and freshID back the Retry-After value and a generated request ID.
+	// retryAfter and freshID are buffers for the Retry-After value and for a generated request ID.
 	retryAfter [20]byte
 	freshID    [2 * 16]byte
-	// rejection backs an error body in the API's custom format.
+	// rejection is the buffer for an error body in the API's custom format.
 	rejection []byte
 	// trace is nil if the request is not traced.
 	trace telemetry.Trace
@@ -130,7 +130,7 @@ func (c *exchange) locate() error {
 	return err
 }
 
-// check validates the head, unless err shows that it could not be read.
+// check validates the request head. If err is not nil, the head could not be read and validation is skipped.
 func (c *exchange) check(err error) error {
 	if err == nil {
 		err = c.Request.Check(&c.head, c.proxy.cfg.MaxHeaderFields)

@@ -23,8 +23,8 @@ import (
 type ExplainRequest struct {
 	// Method is the HTTP method.
 	Method string `json:"method"`
-	// URL is either a path and query, or an absolute URL that also supplies Host unless Headers does. The path
-	// must begin with /{domainKey} unless the host matches a public URL.
+	// URL is either a path and query, or an absolute URL. An absolute URL also supplies the Host header, unless
+	// Headers has one. The path must begin with /{domainKey} unless the host matches a public URL.
 	URL string `json:"url"`
 	// Headers holds the header fields. Names are case-insensitive.
 	Headers map[string]string `json:"headers"`
@@ -48,8 +48,8 @@ type Explanation struct {
 	Plugins []plugin.Finding `json:"plugins"`
 	// Request is the backend request, or nil if the backend would not be called.
 	Request *ExplainedRequest `json:"call"`
-	// Response is the response that the gateway would generate. It is nil if the backend would respond, or if
-	// only a real request could tell.
+	// Response is the response that the gateway would generate. It is nil if the response would come from the
+	// backend, or if the outcome cannot be known without a real request.
 	Response *plugin.Response `json:"answer"`
 }
 
@@ -74,8 +74,8 @@ type ExplainedEndpoint struct {
 type ExplainedRequest struct {
 	Method string `json:"method"`
 	URL    string `json:"url"`
-	// Targets lists the candidate URLs if there are several. URL is the first, which with hash balancing is the
-	// one selected.
+	// Targets lists the candidate URLs if there are several. The URL field holds the first of them, which is
+	// the selected target when hash balancing is used.
 	Targets []string `json:"targets,omitempty"`
 	// SetHeaders holds the headers that the gateway and the HEADER plugin add or replace.
 	SetHeaders map[string]string `json:"setHeaders"`
@@ -166,8 +166,8 @@ func (c *exchange) pretend(r ExplainRequest) error {
 // wholeURL extracts the host from an absolute URL.
 var wholeURL = regexp.MustCompile(`^(?i:https?)://([^/?#@\s]+)`)
 
-// pretendFrom is the equivalent of identify for a hypothetical request. The scheme is the listener's, or
-// unknown if a trusted proxy might have overridden it.
+// pretendFrom is the equivalent of identify for a hypothetical request. It uses the listener's scheme, but
+// leaves the scheme unknown if a trusted proxy might have overridden it.
 func (c *exchange) pretendFrom(peer netip.Addr) {
 	f := &c.Upstream.Forwarded
 	f.Scheme, f.Host = "http", c.Request.Host
@@ -191,7 +191,7 @@ var anyID = []byte("(made anew for each call)")
 
 var malformedField = apierror.Malformed("line end in a header field")
 
-// add appends plugin findings, and adopts the response of any that ends the request.
+// add appends plugin findings. If a finding ends the request, its response becomes the explanation's response.
 func (e *Explanation) add(findings []plugin.Finding) {
 	e.Plugins = append(e.Plugins, findings...)
 	for i := range findings {
@@ -201,7 +201,7 @@ func (e *Explanation) add(findings []plugin.Finding) {
 	}
 }
 
-// rejectedWith completes an explanation with an error that no plugin caused.
+// rejectedWith completes an explanation with an error that did not come from a plugin.
 func (e Explanation) rejectedWith(err error) Explanation {
 	rejection, ok := err.(*apierror.Sealed)
 	if !ok {
@@ -283,8 +283,8 @@ func Reach(endpoints []config.Endpoint) []string {
 }
 
 var (
-	// encodedWild matches escapes that stay encoded in a pattern because the character is special there.
-	// Request paths are matched with them decoded.
+	// encodedWild matches the percent-escapes of characters that are special in a pattern. These stay encoded
+	// in the pattern, whereas request paths are decoded before matching.
 	encodedWild = regexp.MustCompile(`%(2[aA]|3[fF]|7[bB]|7[dD]|25)`)
 	colonName   = regexp.MustCompile(`/:([A-Za-z_][A-Za-z0-9_]*)`)
 	plainName   = regexp.MustCompile(`^[\p{L}\p{N}_.$-]+$`)
@@ -293,8 +293,8 @@ var (
 	query = regexp.MustCompile(`\?[^/?{}*]+=`)
 )
 
-// pathHint checks a single pattern. Variables are ignored when it is validated as a request path, because the
-// text between braces is never sent.
+// pathHint returns the hint for a single pattern. It ignores variables when validating the pattern as a request
+// path, because clients never send the text between the braces.
 func pathHint(pattern string) string {
 	plain, names := withoutVariables(pattern)
 	switch {
@@ -366,8 +366,8 @@ func withoutVariables(pattern string) (plain string, names []string) {
 	return b.String(), names
 }
 
-// gateFault returns the reason why request validation would reject the path, if any, after replacing its
-// wildcards.
+// gateFault replaces the wildcards in a pattern to form a sample path, and returns the reason why request
+// validation would reject that path, if any.
 func gateFault(plain string) string {
 	var target []byte
 	for _, c := range []byte(plain) {

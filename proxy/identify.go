@@ -122,8 +122,8 @@ func isPort(b []byte) bool {
 	return b[0] == ':' && len(b) > 1
 }
 
-// lastElement returns the last element of a list header, which is the one that the nearest proxy added or
-// passed through.
+// lastElement returns the last element of a comma-separated header. This is the element that the nearest proxy
+// added or passed through.
 func lastElement(fields header.List, rule header.Traits) []byte {
 	for i := len(fields) - 1; i >= 0; i-- {
 		if fields[i].Traits&rule != 0 {

@@ -61,8 +61,9 @@ func histogram(name, help string, labels ...string) *prometheus.HistogramVec {
 	return prometheus.NewHistogramVec(prometheus.HistogramOpts{Namespace: "tollgate", Subsystem: "proxy", Name: name, Help: help, Buckets: telemetry.Buckets}, labels)
 }
 
-// newMetrics creates and registers the metrics. endpoints limits how many endpoints get separate labels, and
-// bodies and responses report memory use. If stats is not nil, it records the same requests.
+// newMetrics creates and registers the metrics. The endpoints argument limits how many endpoints get separate
+// labels, and the bodies and responses functions report memory use. If stats is not nil, requests are also
+// recorded there.
 func newMetrics(reg prometheus.Registerer, endpoints int, stats *reqstats.Recorder, bodies, responses func() int64) (*metrics, error) {
 	m := &metrics{
 		requests:    telemetry.NewMetrics(endpoints, stats),

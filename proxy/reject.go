@@ -14,8 +14,8 @@ import (
 	"github.com/tollgate/tollgate/proxy/upstream"
 )
 
-// reject replaces the response with an error. A failed request may have left part of the backend's response
-// behind, including a 200 status.
+// reject replaces the response with an error. It overwrites whatever a failed request has left of the backend's
+// response, which may include a 200 status.
 func (c *exchange) reject(e *apierror.Sealed) {
 	if c.isGRPC() {
 		c.rejectGRPC(e)
@@ -45,8 +45,8 @@ func (c *exchange) reject(e *apierror.Sealed) {
 	c.Rejected = true
 }
 
-// challenge adds WWW-Authenticate. If the API's error settings turned some other error into a 401, no plugin
-// supplied a challenge, so it lists every plugin's.
+// challenge adds the WWW-Authenticate header. If the API's error settings turned some other error into a 401,
+// no plugin has supplied a challenge, so the challenges of all plugins are sent.
 func (c *exchange) challenge(e *apierror.Sealed) {
 	if e.Status == fasthttp.StatusUnauthorized || e == apierror.ScopeMissing {
 		c.Response.Add(wwwAuthenticate, c.Challenge)

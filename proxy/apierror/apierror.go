@@ -55,8 +55,8 @@ type Sealed struct {
 	Status, Code int
 	// Body is the JSON form.
 	Body []byte
-	// Closes is true if the connection must be closed, because it may not be at a request boundary or would
-	// only carry more of the same.
+	// Closes is true if the connection must be closed after this error, either because the start of the next
+	// request may be unknown or because further requests would fail in the same way.
 	Closes bool
 
 	// message is Error.Message, escaped for a JSON string.
@@ -95,8 +95,8 @@ var (
 	JWTExpired            = jwt("Exceeded expiration time")
 	JWTInvalid            = jwt("Invalid authorization")
 
-	// JWTNoKeys means that the node has never obtained the issuer's keys. A 401 would make the client discard
-	// its token.
+	// JWTNoKeys means that the node has never obtained the issuer's keys. Its status is 503 because a 401 would
+	// make the client discard its token.
 	JWTNoKeys = New(503, 50302, "Keys of the identity provider not available").Seal()
 
 	PreAPIFailed   = New(502, 20008, "Pre api connection failed").Seal()

@@ -73,8 +73,8 @@ func (f *Form) ContentType() []byte {
 	return f.contentType
 }
 
-// Body renders an error. If lasts is true, the result is e's shared body and must not be modified. Otherwise it
-// is appended to room.
+// Body renders an error body. If the lasts result is true, the body is shared with e and must not be modified.
+// Otherwise the body has been appended to the room buffer.
 func (f *Form) Body(room []byte, e *Sealed, about Occasion) (body []byte, lasts bool) {
 	if f == nil || f.pieces == nil {
 		return e.Body, true

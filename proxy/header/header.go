@@ -73,7 +73,7 @@ func (l List) Mark(name []byte, traits Traits) {
 	}
 }
 
-// MarkAll adds traits to all fields that have any of the traits in of.
+// MarkAll adds traits to every field that already has one of the traits in the first argument.
 func (l List) MarkAll(of, traits Traits) {
 	for i := range l {
 		if l[i].Traits&of != 0 {
@@ -82,8 +82,8 @@ func (l List) MarkAll(of, traits Traits) {
 	}
 }
 
-// AppendEndToEnd appends the forwardable fields as HTTP/1.1 lines, omitting those with any of the traits in
-// without.
+// AppendEndToEnd appends the forwardable fields as HTTP/1.1 lines, omitting any field that has one of the given
+// traits.
 func (l List) AppendEndToEnd(dst []byte, without Traits) []byte {
 	without |= Withheld
 	for i := range l {
@@ -168,8 +168,8 @@ const (
 	// Ours marks fields that only the gateway may set. Backends trust them, so a client's values must not be
 	// forwarded.
 	Ours
-	// Protected marks fields that affect a decision. Connection may not list them, or they would be removed
-	// after the gateway had checked them.
+	// Protected marks fields that affect the gateway's decisions. The Connection header may not list them, or
+	// they would be removed after the gateway had checked them.
 	Protected
 	// Subject marks fields that describe the body or select a range or version of the resource. A Pre API
 	// receives neither the body nor the URL, so it doesn't get these fields. Otherwise it might respond with

@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// Mistake diagnoses an invalid signature by trying common client errors. It describes the one that matches, or
-// returns "". key is the API name, and host is the request's Host. It computes up to a thousand signatures, so
-// it must not be used on the request path.
+// Mistake diagnoses an invalid signature by trying common client errors. It describes the error that matches,
+// or returns "" if none does. The key argument is the API name, and host is the request's Host. Mistake
+// computes up to a thousand signatures, so it must not be used on the request path.
 func (v *Verifier) Mistake(method, target, key, host, timestamp, authorization string) string {
 	if len(target) > maxGuessed {
 		return ""

@@ -87,9 +87,9 @@ func New(secretKey string, clockSkew time.Duration) *Verifier {
 	return v
 }
 
-// Verify checks a request, given its method and target exactly as on the request line and the values of
-// X-TC-Timestamp and Authorization (nil if missing). A timestamp exactly clockSkew from now is accepted. Verify
-// doesn't allocate or retain its arguments.
+// Verify checks a request's signature. The method and target must be exactly as on the request line. The
+// timestamp and authorization are the values of X-TC-Timestamp and Authorization, or nil if the header is
+// missing. A timestamp exactly clockSkew from now is accepted. Verify doesn't allocate or retain its arguments.
 func (v *Verifier) Verify(method string, target, timestamp, authorization []byte, now time.Time) Reason {
 	if len(timestamp) == 0 {
 		return TimestampEmpty
@@ -112,7 +112,8 @@ func (v *Verifier) Verify(method string, target, timestamp, authorization []byte
 }
 
 func (v *Verifier) signed(method string, target, timestamp, authorization []byte) bool {
-	// Check the length first, because a longer value would overflow sent and the decoder ignores newlines.
+	// Check the length first, because a longer value would overflow the s.sent buffer, and the decoder ignores
+	// newlines.
 	if !v.keyed || len(authorization) != encodedLen {
 		return false
 	}

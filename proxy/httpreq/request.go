@@ -42,8 +42,8 @@ type Request struct {
 	// Asterisk is true for OPTIONS *, which asks about the gateway itself.
 	Asterisk bool
 
-	// For an absolute-form target, authority is its host and port, and port is its scheme's default. absolute
-	// backs the target if it has an empty path.
+	// For an absolute-form target, authority is its host and port, and port is the default port of its scheme.
+	// If such a target has an empty path, absolute is the buffer for the rewritten target.
 	authority, absolute []byte
 	port                string
 	decoded             []byte
@@ -102,7 +102,7 @@ func (r *Request) Hide(name []byte, why header.Traits) {
 	r.Announced.Mark(name, why)
 }
 
-// HideAll hides every field that has any of the traits in of.
+// HideAll hides every field that has one of the traits in the first argument.
 func (r *Request) HideAll(of, why header.Traits) {
 	r.Fields.MarkAll(of, why)
 	r.Announced.MarkAll(of, why)
@@ -132,8 +132,8 @@ func (r *Request) Mount(path, route int) {
 	}
 }
 
-// Head is a request head in protocol-independent form. The protocol server fills it in and has only checked
-// what it needs to find the end of the body.
+// Head is a request head in protocol-independent form. The protocol server fills it in, after checking only as
+// much as it needs to find the end of the body.
 type Head struct {
 	// Method and Target are exactly as sent.
 	Method, Target []byte
@@ -158,8 +158,8 @@ func (h *Head) Reset() {
 	*h = Head{Fields: h.Fields[:0], Announced: h.Announced[:0], Upgrade: h.Upgrade[:0]}
 }
 
-// Salvage extracts just enough from a rejected, possibly incomplete head to build the error response (path,
-// Host, Origin and X-Request-Id) and to log it (method, target and trace).
+// Salvage extracts a minimum of information from a rejected and possibly incomplete head. It keeps the path,
+// Host, Origin and X-Request-Id for the error response, and the method, target and trace for the log.
 func (r *Request) Salvage(h *Head) {
 	r.Reset()
 	r.Method = method(h.Method)

@@ -32,8 +32,8 @@ type way struct {
 	missingScope []byte
 }
 
-// authentication returns the API-level step at the given index of order, adapted to the endpoint's security
-// requirements.
+// authentication returns the API-level step at the given index in the order table, adapted to the endpoint's
+// security requirements.
 func (d *Domain) authentication(slot int, e *config.Endpoint) Step {
 	plugins := order[slot].plugins
 	switch {
@@ -198,8 +198,9 @@ func scopesOf(ways []way) string {
 	return strings.Join(all, ", or ")
 }
 
-// newChallenge returns a WWW-Authenticate value (RFC 9110 11.6.1). more holds additional parameters, each
-// preceded by a comma. The scheme is never Basic, which would make browsers show a password dialog.
+// newChallenge returns a WWW-Authenticate value (RFC 9110 11.6.1). The more argument holds additional
+// parameters, each preceded by a comma. The scheme is never Basic, which would make browsers show a password
+// dialog.
 //
 // The realm is the API name, because APIs on the same host don't share credentials. API names never need
 // escaping.
@@ -232,8 +233,8 @@ func (j *jwtAuth) challenge() []byte { return j.bearer.authenticate }
 
 // bearer holds the JWT plugin's challenges (RFC 6750 3).
 type bearer struct {
-	// authenticate is for requests without a token. It includes no error code, because the client may not know
-	// that it needs one. noToken is for a bare "Bearer".
+	// authenticate is the challenge for requests without a token. It includes no error code, because the client
+	// may not know that it needs a token. noToken is the challenge for an Authorization value of just "Bearer".
 	authenticate, noToken []byte
 	// rejected holds the challenge for each rejection reason.
 	rejected map[*jwtauth.Rejection][]byte

@@ -18,7 +18,7 @@ import (
 type Domain struct {
 	env  *Env
 	from *config.Domain
-	// shared holds the steps that all endpoints share, indexed like order.
+	// shared holds the steps that all endpoints share, with the same indexes as the order table.
 	shared [len(order)]Step
 	// cors is the CORS step, if any, which runs before routing.
 	cors Step
@@ -73,7 +73,7 @@ type Chain struct {
 	steps []Step
 	// returners[i] is steps[i] if that step is a Returner, and nil otherwise.
 	returners []Returner
-	// slots[i] is the index of steps[i] in order.
+	// slots[i] is the index of steps[i] in the order table.
 	slots []int
 	// afterAuth is the index of the first step after authentication and quotas. backend is the index of the
 	// first step that only runs for requests that need a backend.
@@ -118,8 +118,9 @@ func (d *Domain) Chain(e *config.Endpoint) (*Chain, error) {
 	return ch, nil
 }
 
-// Admit runs the steps that don't need a backend. It rejects an oversized body right after authentication, so
-// that quotas count the request, as they do when a chunked body grows too large, but no Pre API sees it.
+// Admit runs the steps that don't need a backend. It rejects an oversized body right after authentication. At
+// that point no Pre API has seen the request, but the quotas have counted it, just as they do when a chunked
+// body grows too large.
 func (ch *Chain) Admit(c *Exchange) (responded bool, err error) {
 	for i, s := range ch.steps[:ch.backend] {
 		if i == ch.afterAuth && c.TooLarge {
@@ -131,7 +132,7 @@ func (ch *Chain) Admit(c *Exchange) (responded bool, err error) {
 			}
 		}
 		if responded, err = s.Serve(c); err != nil {
-			if c.By == "" { // a step that covers two plugins sets it itself
+			if c.By == "" { // a step that covers two plugins sets c.By itself
 				c.By = ch.name(i)
 			}
 			return false, err
@@ -205,8 +206,8 @@ var order = [...]stage{
 	// CORS runs before routing, because preflights use OPTIONS without credentials and few APIs have an OPTIONS
 	// endpoint.
 	{[]string{config.PluginCORS}, ofDomain(buildCORS), nil},
-	// IPACL is the cheapest check. A denied client doesn't see the maintenance page, use quota or cost a
-	// signature check.
+	// IPACL is the cheapest check. A denied client doesn't see the maintenance page, use up any quota or
+	// trigger a signature check.
 	{[]string{config.PluginIPACL}, ofDomain(buildIPACL), nil},
 	// MAINTENANCE follows IPACL, whose rejections are permanent. It precedes the quotas so that requests are
 	// free during maintenance.
@@ -229,8 +230,8 @@ var order = [...]stage{
 	// API receives the client's headers and HEADER is meant for the backend.
 	{[]string{config.PluginPreAPI}, nil, buildPreAPI},
 	// VALIDATE follows authentication because it reads bodies and its errors reveal parts of the spec. It
-	// precedes any step that modifies the request, so that it checks what the client sent, and MOCK, so that a
-	// mocked endpoint rejects the same requests as the real one.
+	// precedes any step that modifies the request, so that it checks what the client sent. It also precedes
+	// MOCK, so that a mocked endpoint rejects the same requests as the real one.
 	{[]string{config.PluginValidate}, nil, buildValidate},
 	// URI_REWRITE follows all access checks, so that rejected clients never see the error from a broken rule.
 	{[]string{config.PluginURIRewrite}, buildDomainRewrite, buildEndpointRewrite},
@@ -247,10 +248,11 @@ var order = [...]stage{
 	{[]string{config.PluginHTTPProxy}, buildHTTPProxy, buildOwnProxy},
 }
 
-// firstAfterAuth is the index in order of the first step after authentication and its quotas.
+// firstAfterAuth is the position in the order table of the first step after authentication and its quotas.
 var firstAfterAuth = slices.IndexFunc(order[:], func(p stage) bool { return p.plugins[0] == config.PluginForwardAuth })
 
-// firstOfBackend is the index in order of the first step that only runs for requests that need a backend.
+// firstOfBackend is the position in the order table of the first step that only runs for requests that need a
+// backend.
 var firstOfBackend = slices.IndexFunc(order[:], func(p stage) bool { return p.plugins[0] == config.PluginConcurrency })
 
 // Order returns the plugin names of each step in execution order. Quotas appear twice, before and after
@@ -263,8 +265,8 @@ func Order() [][]string {
 	return all
 }
 
-// stage is an entry in order, for one plugin or two that share a step. Its builders return nil if the plugin is
-// not configured, and an endpoint's step overrides the API's.
+// stage is an entry in the order table. It covers one plugin, or two plugins that share a step. Its builders
+// return nil if the plugin is not configured, and an endpoint's step overrides the API's.
 type stage struct {
 	plugins []string
 	// domain builds the step that all endpoints share. It runs once per API.
@@ -281,8 +283,8 @@ func ofDomain(build func(*config.Domain) (Step, error)) func(*Env, *config.Domai
 // Env provides the gateway services that one API's steps depend on.
 type Env struct {
 	Quota Quota
-	// Admitted counts requests that onUnavailable let through, and Shadowed counts those that a shadow limit
-	// would have rejected. Unsettled counts responses that failed to report their cost.
+	// Admitted counts requests that the onUnavailable setting let through, and Shadowed counts requests that a
+	// shadow limit would have rejected. Unsettled counts responses that failed to report their cost.
 	Admitted, Shadowed, Unsettled Counter
 	// OverQuota counts a request rejected by a quota. product is the caller's product, if any.
 	OverQuota func(product string, level quota.Level)
@@ -290,7 +292,7 @@ type Env struct {
 	OverReserve Counter
 
 	// Slots allocates concurrency slots. If it is nil, APIs with concurrency limits fail to build. Running
-	// observes the limited requests.
+	// observes the requests that are subject to those limits.
 	Slots   Slots
 	Running SlotObserver
 
@@ -312,8 +314,8 @@ type Env struct {
 	Retries *Retries
 
 	// Serves reports whether the API has a non-OPTIONS endpoint for a path, which may include a query. Mounted
-	// reports whether a gateway path belongs to any API, ignoring APIs that own a whole host. Both are called
-	// concurrently while serving.
+	// reports whether a path on the gateway belongs to any API, ignoring APIs that own a whole host. Both are
+	// called concurrently while requests are being served.
 	Serves  func(path []byte) bool
 	Mounted func(host, path []byte) bool
 
@@ -359,7 +361,8 @@ const (
 	Rejected Decision = "refuse"
 	// Called means that the request is forwarded to the backend.
 	Called Decision = "call"
-	// Unknown means that only a real request could tell. Later findings assume that the request continues.
+	// Unknown means that the outcome cannot be known without a real request. Later findings assume that the
+	// request continues.
 	Unknown Decision = "unknown"
 	// Unreached means that an earlier plugin ended the request.
 	Unreached Decision = "unreached"

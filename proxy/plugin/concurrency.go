@@ -184,8 +184,8 @@ func (l *disconnectWatcher) look() {
 	l.timer.Reset(again)
 }
 
-// stop stops watching and reports whether the client has disconnected. If again is true, it checks once more to
-// cover the time since the last check.
+// stop stops watching and reports whether the client has disconnected. If its argument is true, it first checks
+// one last time, in case the client has disconnected since the previous check.
 func (l *disconnectWatcher) stop(again bool) (left bool) {
 	if l.timer == nil {
 		return false
@@ -226,8 +226,8 @@ func (p *concurrency) Explain(c *Exchange) Finding {
 	return unknown("a real call needs a place in " + strings.Join(say, ", ") + fmt.Sprintf("; without one, it gets %d", apierror.TooManyOfDomain.Code))
 }
 
-// runningOf describes how many requests are running and waiting. It returns "" for limits keyed by anything but
-// a consumer or label, because those only know a digest of the caller.
+// runningOf describes how many requests are running and waiting. It returns "" if the limit is keyed by
+// something other than a consumer or label, because such limits only store a digest of the caller.
 func runningOf(limit *quota.Limit, uses []slots.Use, caller string) string {
 	_, isLabel := limit.By.Label()
 	switch {

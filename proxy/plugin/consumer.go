@@ -19,7 +19,8 @@ type Keys interface {
 	// Caller returns the consumer whose API key has this SHA-256 digest, and whether the key is valid for the
 	// API.
 	Caller(domain string, key [sha256.Size]byte) (*catalog.Consumer, catalog.KeyAccess)
-	// CallerByClaim returns the consumer identified by a claim's value in a verified token from issuer.
+	// CallerByClaim returns the consumer that a claim's value identifies. The claim must come from a verified
+	// token of the given issuer.
 	CallerByClaim(domain, issuer, claim, value string) (*catalog.Consumer, catalog.KeyAccess)
 }
 
@@ -158,9 +159,9 @@ func (s *consumers) followMove(c *Exchange) bool {
 	return access == catalog.KeyAllowed && who.Former == s.domain && s.admit(c, who, access) == nil
 }
 
-// byToken finds the consumer to whom the verified token of the request belongs. A token without a
-// consumer is not an error. Consumers of products that don't include this API are ignored, because the
-// identity provider issued the token, and joining an unrelated product must not invalidate it here.
+// byToken finds the consumer that owns the request's verified token. A token without a consumer is not an
+// error. Consumers of products that don't include this API are ignored, because the identity provider issued
+// the token, and joining an unrelated product must not invalidate the token for this API.
 func (s *consumers) byToken(c *Exchange) error {
 	for _, claim := range s.claims {
 		value := c.claim(claim.name)
@@ -175,7 +176,7 @@ func (s *consumers) byToken(c *Exchange) error {
 }
 
 // admit makes a consumer the request's caller. A product's consumers are only accepted once this node serves
-// the product, because its quotas are unknown until then.
+// the product, because the product's quotas are unknown until then.
 func (s *consumers) admit(c *Exchange, who *catalog.Consumer, access catalog.KeyAccess) error {
 	if access == catalog.KeyUnknown {
 		return apierror.KeyUnknown
@@ -209,8 +210,8 @@ var (
 	consumerProduct = []byte("X-Consumer-Product")
 )
 
-// appendConsumer appends the headers that identify the consumer to the backend. of is nil if the consumer
-// belongs directly to the API.
+// appendConsumer appends the headers that identify the consumer to the backend. The product is nil if the
+// consumer belongs directly to the API.
 func appendConsumer(dst []byte, who *catalog.Consumer, of *product) []byte {
 	dst = header.AppendLine(dst, consumerID, []byte(who.ID))
 	if of == nil {
@@ -236,8 +237,8 @@ func (c *Exchange) ProductKey() string {
 // hideConsumer strips client-supplied consumer headers from outgoing requests.
 func (c *Exchange) hideConsumer() { c.Request.HideAll(header.Consumer, header.Replaced) }
 
-// productCaller presents an Exchange to a product's quotas, where the consumer's plan applies and its ID has no
-// product prefix.
+// productCaller adapts an Exchange for a product's quotas. For those quotas, the consumer's plan applies, and
+// the consumer's ID has no product prefix.
 type productCaller Exchange
 
 // CallerBy implements quota.Caller.
@@ -258,8 +259,8 @@ func (p *productCaller) CallerPlan(claim string) string {
 	return c.CallerPlan(claim)
 }
 
-// apiKey implements the API_KEY plugin. It requires the key of a consumer of either the API or a product that
-// includes it.
+// apiKey implements the API_KEY plugin. It requires a consumer's key, and the consumer must belong either to
+// the API or to a product that includes the API.
 type apiKey struct {
 	*consumers
 	header []byte

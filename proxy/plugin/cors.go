@@ -23,7 +23,8 @@ import (
 // from a disallowed origin.
 type cors struct {
 	origins, methods, headers allowList
-	// Response header values. If one is nil, the header is omitted or echoes the preflight.
+	// These are the response header values. If one is nil, the header is either omitted or echoes what the
+	// preflight asked for.
 	allowMethods, allowHeaders, exposeHeaders, maxAge []byte
 	credentials                                       bool
 	// exposeErrors replaces exposeHeaders in gateway errors.

@@ -141,18 +141,19 @@ type Returner interface {
 // because every open connection may keep an Exchange.
 type accounting struct {
 	request quota.Request
-	// reserved holds the unsettled reservations, and standings the values for the RateLimit headers.
+	// reserved holds the unsettled reservations, and standings holds the values for the RateLimit headers.
 	reserved  []quota.Reservation
 	standings []quota.Standing
-	// receipt lists the usage records that count the request, each of which was charged billed units.
+	// receipt lists the usage records that count the request, and billed is the number of units charged to each
+	// of them.
 	receipt quota.Receipt
 	billed  int64
 	// Scratch buffers for the caller's quota key, the consumer headers, RateLimit-Policy and RateLimit.
 	caller, consumer, policies, limits []byte
 	// keyDigest is the SHA-256 digest of the request's API key.
 	keyDigest [sha256.Size]byte
-	// forwarded holds the headers that FORWARD_AUTH adds to its request. cookies holds the cookies from its
-	// response, and copied backs the values taken from that response.
+	// forwarded holds the headers that FORWARD_AUTH adds to its request to the auth service. cookies holds the
+	// cookies from the service's response, and copied is the buffer for values taken from that response.
 	forwarded, copied []byte
 	cookies           [][]byte
 	// bill tracks a cost that depends on a body.
@@ -211,9 +212,9 @@ func (c *Exchange) CallerPlan(claim string) string {
 	return c.Consumer.Plan
 }
 
-// consumerName returns the consumer's key in the API's quotas, which is its ID prefixed by its product, if any.
-// A consumer that moved from the API to a product keeps its old key, and therefore its usage. The result is
-// empty if there is no consumer.
+// consumerName returns the key under which the API's quotas count the consumer. This is the consumer's ID,
+// prefixed by its product if it has one. A consumer that moved from the API to a product keeps its old key, and
+// therefore its usage. The result is empty if there is no consumer.
 func (c *Exchange) consumerName() []byte {
 	n := c.accounting()
 	n.caller = n.caller[:0]

@@ -25,7 +25,7 @@ type forwardAuth struct {
 	*decisionServer // nil if this endpoint skips the check
 	// pass lists the headers to copy from the service's response to the backend request.
 	pass [][]byte
-	// trusted is the union of pass over all the API's endpoints. These headers are stripped from client
+	// trusted combines the pass lists of all the API's endpoints. These headers are stripped from client
 	// requests, because a backend could not tell who set them.
 	trusted [][]byte
 }
@@ -113,7 +113,7 @@ func (f *forwardAuth) hide(c *Exchange) {
 }
 
 // keepHeaders saves the headers for the backend and the cookies for the client. It copies them because the next
-// response reuses this one's memory.
+// response overwrites the memory of the auth service's response.
 func (f *forwardAuth) keepHeaders(c *Exchange, n *accounting) {
 	for i := range c.Response.Fields {
 		field := &c.Response.Fields[i]
@@ -286,7 +286,8 @@ func (s *decisionServer) end(c *Exchange) {
 	}
 }
 
-// explain describes the request to the server. passes names the statuses that allow the request.
+// explain describes the request to the server. The passes argument names the statuses that let the request
+// continue.
 func (s *decisionServer) explain(passes string) Finding {
 	where := s.server.URL(s.path, nil)
 	if len(s.query) > 0 {

@@ -31,7 +31,8 @@ type httpProxy struct {
 	observer Observer
 	// redirects is nil if paths in responses are not rewritten.
 	redirects *redirects
-	// hash enables hash balancing, keyed by header or, if that is nil, by the client's address.
+	// hash enables hash balancing. The hash is computed from the named header, or from the client's address if
+	// header is nil.
 	hash   bool
 	header []byte
 	// clientHost forwards the client's Host header.
@@ -181,7 +182,7 @@ func (p *httpProxy) Serve(c *Exchange) (responded bool, err error) {
 	return false, apierror.Unreachable
 }
 
-// send forwards the request. It only resends it if the backend had closed an idle connection.
+// send forwards the request. It only resends the request if the backend had closed an idle connection.
 func (p *httpProxy) send(c *Exchange) error {
 	span := c.beginSpan(config.PluginHTTPProxy, &c.Upstream)
 	again, err := p.servers.Do(&c.Upstream, &c.Response, p.key(c))
@@ -255,8 +256,8 @@ func (p *httpProxy) Explain(c *Exchange) Finding {
 }
 
 const (
-	// At most 1/retryShare of in-flight requests may be retries, although freeRetries are always allowed. This
-	// stops retries from overwhelming a backend that is failing under load.
+	// At most 1/retryShare of in-flight requests may be retries, but up to freeRetries concurrent retries are
+	// always allowed. This stops retries from overwhelming a backend that is failing under load.
 	retryShare  = 5
 	freeRetries = 3
 )

@@ -89,8 +89,8 @@ func (j *jwtAuth) hide(c *Exchange) {
 	c.hideConsumer()
 }
 
-// Serve implements Step. It also rejects requests that API_KEY let through without a key, unless their token
-// identifies a consumer.
+// Serve implements Step. It also rejects any request that API_KEY let through without a key, unless the
+// request's token identifies a consumer.
 func (j *jwtAuth) Serve(c *Exchange) (responded bool, err error) {
 	err = j.admit(c, true)
 	if j.lacksKey(c, err) {
@@ -205,9 +205,9 @@ func (p tokenLocation) String() string {
 	return string(p.name)
 }
 
-// token returns the token, or nil if there is none. one is false if there are several, because the backend
-// might read one that the gateway didn't verify. Request validation has already rejected duplicate
-// Authorization headers.
+// token returns the token, or nil if there is none. The second result is false if there are several tokens,
+// because the backend might read one that the gateway didn't verify. Request validation has already rejected
+// duplicate Authorization headers.
 func (p tokenLocation) token(fields header.List) (token []byte, one bool) {
 	switch {
 	case p.isCookie:
@@ -226,8 +226,8 @@ func (p tokenLocation) token(fields header.List) (token []byte, one bool) {
 
 var cookieName = []byte("Cookie")
 
-// cookie returns the value of a cookie (RFC 6265 4.2.1). one is false if the cookie occurs with
-// different values.
+// cookie returns the value of a cookie (RFC 6265 4.2.1). The second result is false if the cookie occurs
+// several times with different values.
 func cookie(fields header.List, name []byte) (value []byte, one bool) {
 	for i := range fields {
 		if len(fields[i].Name) != len(cookieName) || !bytes.EqualFold(fields[i].Name, cookieName) {

@@ -20,8 +20,8 @@ type headers struct {
 	// names lists the request headers to set, and lines holds them in HTTP/1.1 wire format.
 	names [][]byte
 	lines []byte
-	// own marks the configured headers that override ones the gateway would generate: X-Forwarded-*, Forwarded
-	// and X-Request-Id.
+	// own records which of the gateway's generated headers are overridden by the configuration: X-Forwarded-*,
+	// Forwarded and X-Request-Id.
 	own header.Traits
 	// traced is true if names includes traceparent or tracestate.
 	traced bool
@@ -207,7 +207,7 @@ func (b *brokenRewrite) Explain(*Exchange) Finding {
 // redirects rewrites Location headers and cookie paths for backends that don't know the API's public path. A
 // rewritten Location has no host, so it works with whichever address the client used.
 //
-// A backend that honors X-Forwarded-Prefix already includes the prefix in its paths, and those are left
+// A backend that honors X-Forwarded-Prefix already includes the prefix in its paths, so such paths are left
 // unchanged.
 type redirects struct {
 	// serves and mounted are Env.Serves and Env.Mounted.
@@ -248,7 +248,7 @@ func (r *redirects) appendLocation(c *Exchange, servers *upstream.Group, value [
 		return
 	}
 	// For an API named "orders", /orders/17 could be the endpoint /orders/17, or the prefix followed by the
-	// endpoint /17. If both exist, the first wins.
+	// endpoint /17. If both endpoints exist, the first interpretation wins.
 	if behind, prefixed := r.cutForwardedPrefix(c, rest); prefixed && r.serves(behind) && !r.serves(rest) {
 		c.location = append(c.location, rest...)
 		return

@@ -63,7 +63,7 @@ func weightOf(d *config.Decimal, otherwise config.Decimal) jsonscan.Weight {
 	return jsonscan.Weight(*d)
 }
 
-// bill tracks the cost of a request under usageCost.
+// bill tracks the cost of a request when that cost depends on a body (see usageCost).
 type bill struct {
 	// units is the amount to reserve, or 0 for the configured default. model is the requested model's weight,
 	// or 0 if none applies.
@@ -148,8 +148,8 @@ func askForUsage(r *upstream.Request) bool {
 // maxExpansion limits how much of a compressed body is scanned for its model, as a multiple of the body buffer.
 const maxExpansion = 32
 
-// measure computes the reservation and model weight from the request body. held is true if pieces is the whole
-// body. It reports whether the decompressed body also fits in the buffer.
+// measure computes the reservation and model weight from the request body. The held argument is true if pieces
+// contains the whole body. The result reports whether the body also fits in the buffer after decompression.
 func (u *usageCost) measure(c *Exchange, b *bill, pieces [][]byte, held bool) (fits bool) {
 	hasModel, encoded := u.from.ModelFrom != "", isEncoded(c.Request.Fields)
 	needsJSON := hasModel || len(u.from.UnitsFrom) > 0
@@ -264,9 +264,9 @@ func (u *usageCost) settle(c *Exchange) {
 	c.SettleUnits(c.Units)
 }
 
-// Conclude settles any remaining reservations and removes an unserved request from the usage records. Such a
-// request still counts against the limits, unless its cost was to come from the response. Conclude must run
-// before the request is logged.
+// Conclude settles any remaining reservations. If the request was never served, it also removes the request
+// from the usage records. An unserved request still counts against the limits, unless the response was supposed
+// to report its cost. Conclude must run before the request is logged.
 func (c *Exchange) Conclude() {
 	n := c.accounts
 	if n == nil {
@@ -282,7 +282,8 @@ func (c *Exchange) Conclude() {
 }
 
 // Reserved returns the units reserved for a request whose response reports its cost, and 0 for any other
-// request. charged receives the final cost when the response ends, or is nil if Units is already final.
+// request. The charged result receives the final cost when the response ends. It is nil if c.Units is already
+// final.
 func (c *Exchange) Reserved() (units int64, charged *atomic.Int64) {
 	if c.accounts == nil || !c.accounts.bill.metered {
 		return 0, nil
@@ -333,7 +334,7 @@ func (m *meter) End(whole bool) {
 }
 
 // charge returns the request's cost in units. A truncated response costs at least the reservation, even if it
-// reported less. Without a reported cost, an error response is free and any other response costs the
+// reported less. If the response reports no cost, it is free if it is an error and otherwise costs the
 // reservation.
 func (m *meter) charge(whole bool) (units int64) {
 	var sum jsonscan.Sum
@@ -368,9 +369,9 @@ var (
 
 func isEvents(fields header.List) bool { return bytes.EqualFold(fields.MediaType(), eventStream) }
 
-// modelWeight returns the weight of the model named in a fully scanned request body. If the backend might see a
-// different model than r did, it returns the highest weight. A long body must name its model, whereas a short
-// one may omit it.
+// modelWeight returns the weight of the model named in a fully scanned request body. If the backend might read
+// a different model name than the scanner did, it returns the highest weight. The same applies to a long body
+// that names no model, whereas a short body may omit the name.
 func (u *usageCost) modelWeight(r *jsonscan.Reader, long bool) jsonscan.Weight {
 	name := r.Text()
 	if r.Ambiguous() || r.Foreign() || long && len(name) == 0 {
@@ -379,8 +380,9 @@ func (u *usageCost) modelWeight(r *jsonscan.Reader, long bool) jsonscan.Weight {
 	return jsonscan.Weight(u.from.ModelWeight(string(name)))
 }
 
-// declaresOtherFormat reports whether the Content-Type tells the backend to read the body as something other than
-// UTF-8 JSON, even if it looks like JSON. The type of URL-encoded forms is exempt, because curl -d sends it by default.
+// declaresOtherFormat reports whether the Content-Type tells the backend to read the body as something other
+// than UTF-8 JSON, even if it looks like JSON. The media type for URL-encoded forms doesn't count, because curl
+// -d sends it by default.
 func declaresOtherFormat(fields header.List) bool {
 	if _, has := fields.First(header.ContentType); !has {
 		return false

@@ -20,7 +20,8 @@ type Quota interface {
 	// blocks until there is a decision or the configured timeout expires. After an error, the request may or
 	// may not have been counted.
 	Take(*quota.Request) (quota.Verdict, error)
-	// Standings appends the caller's current state in those limits. It does not block.
+	// Standings appends the caller's current state in each limit that applies to the request at its stage. It
+	// does not block.
 	Standings(*quota.Request, []quota.Standing) []quota.Standing
 	// UseSignature marks a signature as used. It returns false if the signature was already used or is
 	// unacceptable, and blocks like Take.
@@ -28,14 +29,14 @@ type Quota interface {
 }
 
 // usageQuota implements USAGE_QUOTA and ENDPOINT_USAGE_QUOTA for one stage, either before or after
-// authentication. The later stage also covers product quotas in the same decision.
+// authentication. The stage after authentication also includes product quotas in its decision.
 type usageQuota struct {
 	quota Quota
-	// request is a template without the caller and product. Its Domain is empty if none of the API's quotas
-	// apply. Its Endpoint is empty if the endpoint has no quota, so that all such endpoints are counted
+	// request is a template that lacks only the caller and product. Its Domain is empty if none of the API's
+	// quotas apply. Its Endpoint is empty if the endpoint has no quota, so that all such endpoints are counted
 	// together.
 	request quota.Request
-	// settles is true if the response reports the cost, in which case it settles all the request's
+	// settles is true if the response reports the cost, in which case that cost settles all the request's
 	// reservations.
 	settles bool
 	// byBody is true if the reservation depends on the request body.
@@ -46,11 +47,12 @@ type usageQuota struct {
 	rejected           func(product string, level quota.Level)
 	// headers enables the RateLimit response headers.
 	headers bool
-	// ofDomain is true if the API has a quota, or if only products do.
+	// ofDomain is true if there is an API-level quota, or if the only quotas are product quotas.
 	ofDomain bool
 	// limits lists this stage's limits.
 	limits []quota.Limit
-	// consumers is set after authentication if a product with quotas includes the API.
+	// consumers is only set for the stage after authentication, and only if a product with quotas includes the
+	// API.
 	consumers *consumers
 }
 
@@ -111,8 +113,8 @@ func (q *usageQuota) Serve(c *Exchange) (responded bool, err error) {
 	if len(q.limits) > 0 || q.countsProduct(c) { // otherwise only product quotas exist here, and none applies
 		admitted, err = q.take(c, true)
 	}
-	// If the consumer moved to a product while the request was being decided, the count may have been carried over
-	// without this request, so the product counts it separately.
+	// The consumer may have moved to a product while the request was being decided. Its count may then have
+	// been carried over without this request, so count the request against the product separately.
 	if admitted && q.consumers != nil && q.consumers.followMove(c) && q.countsProduct(c) {
 		admitted, err = q.take(c, false)
 	}
@@ -122,8 +124,8 @@ func (q *usageQuota) Serve(c *Exchange) (responded bool, err error) {
 	return false, err
 }
 
-// take counts the request against the limits of its product and, if withAPI is set, of its API. admitted is false
-// without an error if the request fails open.
+// take counts the request against its product's limits and, if withAPI is set, against the API's limits. If the
+// request fails open, take returns false and a nil error.
 func (q *usageQuota) take(c *Exchange, withAPI bool) (admitted bool, err error) {
 	byProduct := q.countsProduct(c)
 	n := c.accounting()
@@ -184,8 +186,8 @@ func (q *usageQuota) settle(c *Exchange) {
 	}
 }
 
-// refund returns the units taken by earlier limits after a later one has rejected the request. If the response
-// was to report the cost, the request is free.
+// refund returns the units taken by earlier limits after a later limit has rejected the request. If the
+// response was supposed to report the cost, the request is free.
 func (c *Exchange) refund(byCaller bool) {
 	n := c.accounting()
 	if n.bill.metered {
@@ -307,8 +309,8 @@ func windowSeconds(n *quota.LimitName) int64 {
 	return int64(max(n.ResetSeconds, n.Period.Unit.Seconds()))
 }
 
-// Counters reads an API's quota counters. For a per-caller limit, it reads the counter of the caller that the
-// callback identifies. now is the cluster time in milliseconds.
+// Counters reads an API's quota counters. For a per-caller limit, the callback identifies the caller whose
+// counter is read. The now result is the cluster time in milliseconds.
 type Counters func(domain string, caller func(quota.By) []byte) (now int64, readings []quota.Reading, err error)
 
 // Explain implements Step. It reads the counters without changing them.
@@ -352,7 +354,7 @@ func (q *usageQuota) Explain(c *Exchange) Finding {
 	return pass("a real call counts" + units + " on " + strings.Join(f.said, "; "))
 }
 
-// quotaCaller is a caller as seen by the quotas of the API or of a product.
+// quotaCaller identifies a caller for either the API's quotas or a product's quotas.
 type quotaCaller struct {
 	quota.Caller
 	request *Exchange
@@ -371,13 +373,14 @@ func (w quotaCaller) limit(limit *quota.Limit) uint64 {
 // forecast predicts the quota decision for a request.
 type forecast struct {
 	units uint64 // the request's cost
-	// Descriptions of the limits that would reject the request, those that might, and all those with known
-	// counters.
+	// These lists describe the limits that would reject the request (rejected), the limits that might (open),
+	// and all limits with known counters (said).
 	rejected, open, said []string
 	retry                time.Duration
 }
 
-// read adds the given limits of an API or product. If only is nil, it adds every limit that has a counter.
+// read adds an API's or product's limits to the forecast. If the list of limits is nil, it adds every limit
+// that has a counter.
 func (f *forecast) read(c *Exchange, key string, who quotaCaller, only []quota.Limit) error {
 	now, readings, err := c.Counters(key, who.CallerBy)
 	if err != nil {

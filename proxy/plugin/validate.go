@@ -25,8 +25,8 @@ type InvalidRequests interface {
 // validate implements the VALIDATE plugin, which checks requests against the OpenAPI document.
 type validate struct {
 	*schemacheck.Endpoint
-	// body and parameters select what to check. report lets invalid requests through after reporting them, and
-	// passLarge lets through bodies that cannot be checked.
+	// body and parameters select what to check. If report is set, invalid requests are reported and let
+	// through. If passLarge is set, bodies that cannot be checked are let through.
 	body, parameters, report, passLarge bool
 	room                                int // the largest body that is checked, in bytes
 	endpoint                            string

@@ -121,18 +121,18 @@ func (l *list) clear() { l.n, l.many = 0, l.many[:0] }
 // cost is at most tokens times nodes for any set of patterns.
 type search struct {
 	ix *index
-	// fronts[next] collects the nodes reached after the current token, and the other list holds those reached
-	// before it. There are no duplicates, because each node has only one incoming edge.
+	// fronts[next] collects the nodes reached after the current token, and the other list holds the nodes
+	// reached before that token. There are no duplicates, because each node has only one incoming edge.
 	fronts [2]list
 	next   int
 	// rests holds the "**" nodes reached so far, which stay active.
 	rests list
-	// seen is a bitmap of rests, used once there are too many for a linear search.
+	// seen is a bitmap of the nodes in rests. It is used once there are too many of them for a linear search.
 	seen []uint64
 	best found
 }
 
-// find returns the best entry for a path that starts with "/", or none.
+// find returns the best entry for a path that starts with "/", or the constant none if nothing matches.
 func (ix *index) find(path string) int32 {
 	if at, ok := ix.byText[path]; ok && at != ix.catchAll {
 		// An exact textual match wins, even if the pattern has wildcards.
@@ -195,7 +195,8 @@ func (s *search) run(path string, left int32, plain bool) {
 	}
 }
 
-// step follows a node's edges for one token, with left tokens remaining after it.
+// step follows a node's edges for one token. The left argument is the number of tokens that remain after this
+// one.
 func (s *search) step(n *node, token string, left int32, plain bool) {
 	if left < n.kidMin || left > n.kidMax {
 		return
@@ -232,7 +233,7 @@ func (s *search) enter(at, left int32) {
 	}
 }
 
-// reached reports whether a node is in rests. If it is not, the caller must add it.
+// reached reports whether a node is in s.rests. If it is not, the caller must add it.
 func (s *search) reached(at int32) bool {
 	if s.seen == nil {
 		for i := range s.rests.n {

@@ -99,7 +99,8 @@ func isControl(r rune) bool {
 // String returns the pattern's source text.
 func (p *Pattern) String() string { return p.text }
 
-// nextToken finds the next non-empty token of s at or after from. If there is none, start equals end.
+// nextToken finds the next non-empty token of s that starts at or after the given offset. If there is none,
+// start equals end.
 func nextToken(s string, from int) (start, end int) {
 	for from < len(s) && s[from] == '/' {
 		from++
@@ -129,7 +130,7 @@ type part struct {
 	name string // the variable's name
 }
 
-// parseSegment parses one token of a pattern, which starts at byte offset at.
+// parseSegment parses one token of a pattern. The at argument is the token's byte offset in the pattern.
 func parseSegment(token string, at int) (segment, error) {
 	if token == "**" {
 		return segment{kind: kindRest}, nil
@@ -211,9 +212,10 @@ func parseVariable(body string) (part, error) {
 }
 
 // variableEnds reproduces how Spring finds the end of a variable. Spring uses a backtracking regex that lazily
-// matches a series of items, preferring the shortest workable "{...}", then any character but a brace, then an
-// escaped brace. Whether a "}" closes the variable depends on everything after it, so we work from the right:
-// ends[p] is the index of the closing brace if the body continues at p, or -1.
+// matches a series of items. For each item, it first tries the shortest "{...}" that works, then any character
+// but a brace, then an escaped brace. Whether a "}" closes the variable depends on everything after it, so we
+// work from right to left. In the result, ends[p] is the index of the closing brace if the variable's body
+// continues at p, or -1 if there is none.
 func variableEnds(token string) []int {
 	ends := make([]int, len(token)+1)
 	ends[len(token)] = -1
@@ -284,7 +286,8 @@ func weigh(pattern string) weight {
 	return w
 }
 
-// spelledLength counts a variable as one unit up to its first closing brace, so {year:\d{4}} has length two.
+// spelledLength returns a pattern's length for ranking. A variable counts as one unit, but only up to its first
+// closing brace, so {year:\d{4}} has length two.
 func spelledLength(pattern string) int {
 	n := 0
 	for i := 0; i < len(pattern); i++ {
@@ -328,10 +331,12 @@ func rank(a, b bool) int {
 // compareWeight is the transitive, path-independent part of Spring's AntPatternComparator. It breaks ties by
 // text, so 0 means that the patterns are identical.
 //
-// Spring's full order is not transitive. A pattern without "**" always beats one that ends in "/**", the longer
-// of two such prefix patterns wins, and a pattern with "**" elsewhere is ranked by weight. For /x/b/c/d,
-// /**/{d} beats /{a}/{b}/{c}/{d}, which beats /x/**, which beats /**/{d}. Sorting therefore cannot find the
-// best match, and the index tracks the three kinds separately.
+// Spring's full order is not transitive, because it treats three kinds of pattern differently. A pattern
+// without "**" always beats a prefix pattern (one that ends in "/**"). Of two prefix patterns, the longer one
+// wins. A pattern with "**" anywhere else is ranked by weight.
+//
+// For the path /x/b/c/d, for example, /**/{d} beats /{a}/{b}/{c}/{d}, which beats /x/**, which in turn beats
+// /**/{d}. Sorting therefore cannot find the best match, and the index tracks the three kinds separately.
 func compareWeight(a, b *Pattern) int {
 	return cmp.Or(
 		rank(a.weight.catchAll, b.weight.catchAll),

@@ -23,9 +23,9 @@ const (
 // segment matches one token of a path, or any number for kindRest.
 type segment struct {
 	kind segmentKind
-	// text is the literal, the regex, or the glob with variables replaced by "*" and adjacent stars merged.
-	// Globs are unambiguous because "*" and "?" cannot be escaped. Segments with the same kind and text match
-	// the same tokens.
+	// text is the segment's literal, regex or glob. In a glob, variables are replaced by "*" and adjacent stars
+	// are merged. Globs are unambiguous because "*" and "?" cannot be escaped. Segments with the same kind and
+	// text match the same tokens.
 	text string
 	// prefix and suffix are a glob's literal ends, for fast rejection.
 	prefix, suffix string
@@ -35,7 +35,8 @@ type segment struct {
 	variables []variable
 }
 
-// variable is a template variable and its capture group. Group 0 means that it fills the whole segment.
+// variable is a template variable and its capture group. Group 0 means that the variable fills the whole
+// segment.
 type variable struct {
 	name  string
 	group int
@@ -91,8 +92,8 @@ func (s *segment) bindVariables(parts []part) error {
 	return err
 }
 
-// match reports whether the segment matches a token. plain guarantees that the token has no Java line
-// terminators, which wildcards don't match.
+// match reports whether the segment matches a token. If plain is true, the caller guarantees that the token has
+// no Java line terminators, which wildcards don't match.
 func (s *segment) match(token string, plain bool) bool {
 	switch s.kind {
 	case kindLiteral:
@@ -194,15 +195,15 @@ func hasLineEnd(s string) bool {
 const (
 	// maxRegexBytes limits the length of one variable's regex.
 	maxRegexBytes = 256
-	// maxRegexSize limits a segment's compiled regex, because matching costs that much per byte of the path. A
-	// UUID needs about 50 instructions, and \w{1,255} about 500.
+	// maxRegexSize limits the number of instructions in a segment's compiled regex, because matching may
+	// execute that many for each byte of the path. A UUID needs about 50 instructions, and \w{1,255} about 500.
 	maxRegexSize = 600
 	// dot is equivalent to Java's ".", which matches anything but a line terminator.
 	dot = `[^\n\r\x{85}\x{2028}\x{2029}]`
 )
 
-// checkRegex rejects expressions that RE2 doesn't support or would interpret differently from Java, for which
-// the patterns were written.
+// checkRegex rejects expressions that RE2 doesn't support or would interpret differently from Java. This
+// matters because the patterns were written for Java's regex engine.
 func checkRegex(expr string) error {
 	if len(expr) > maxRegexBytes {
 		return fmt.Errorf("%d bytes long, at most %d are allowed", len(expr), maxRegexBytes)
@@ -312,8 +313,8 @@ func RepeatLen(s string) int {
 	return 0
 }
 
-// joinRegex builds one anchored expression for a segment and records each variable's group. Unlike Spring,
-// which throws when extracting variables, it allows a variable's regex to contain groups.
+// joinRegex builds one anchored expression for a segment and records each variable's group. It allows a
+// variable's regex to contain groups, whereas Spring would throw an exception when extracting the variables.
 func joinRegex(parts []part) (*regexp.Regexp, []variable, error) {
 	var b strings.Builder
 	var variables []variable
@@ -348,8 +349,7 @@ func joinRegex(parts []part) (*regexp.Regexp, []variable, error) {
 	return re, variables, err
 }
 
-// dotsAsJava makes "." exclude all of Java's line terminators, not just
-// .
+// dotsAsJava makes "." exclude all of Java's line terminators, not just the line feed.
 func dotsAsJava(tree *syntax.Regexp) {
 	if tree.Op == syntax.OpAnyCharNotNL {
 		tree.Op = syntax.OpCharClass

@@ -6,10 +6,12 @@ import (
 	"strings"
 )
 
-// Shadowed finds unreachable routes, whose paths are all matched by a single better route with the same method.
-// It maps the Index of each to the winner's. It has no false positives, but misses routes that are only covered
-// by several others combined. It ignores invalid routes, and paths that literally spell out a pattern's
-// wildcards.
+// Shadowed finds unreachable routes. A route is unreachable if a single better route with the same method
+// matches all of its paths. The result maps the Index of each unreachable route to the Index of the route that
+// beats it.
+//
+// There are no false positives, but Shadowed misses routes that are only covered by several others combined. It
+// ignores invalid routes, as well as paths that literally spell out a pattern's wildcards.
 func Shadowed(routes []Route) map[int]int {
 	methods := map[string][]entry{}
 	for _, r := range routes {
@@ -40,7 +42,8 @@ func Shadowed(routes []Route) map[int]int {
 type rivals struct {
 	*index
 	lastPlain int32 // the heaviest pattern without "**", or -1
-	// heaviest maps each pattern that ends in "/**" to the heaviest longer one, or -1.
+	// heaviest maps each prefix pattern (one that ends in "/**") to the heaviest prefix pattern that is longer,
+	// or to -1 if there is none.
 	heaviest map[int32]int32
 }
 
@@ -99,8 +102,8 @@ func (q *Pattern) covers(p *Pattern) bool {
 	return coversAll(q.segments, p.segments)
 }
 
-// coversAll is covers for lists of segments. It takes a few thousand steps for a hundred segments of which half
-// are "**".
+// coversAll is like covers, but compares lists of segments. For a hundred segments, half of them "**", it takes
+// a few thousand steps.
 func coversAll(q, p []segment) bool {
 	// row[j] says whether q[i:] covers p[j:].
 	row := make([]bool, len(p)+1)

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// Route is an endpoint's method and path pattern, with the Index that Find returns for it.
+// Route is an endpoint's method and path pattern, together with the Index that Find returns when the route
+// matches.
 type Route struct {
 	Method  string
 	Pattern string
@@ -71,7 +72,7 @@ func (t *Table) Find(method, path string) (index int, ok bool) {
 	return ix.entries[at].index, true
 }
 
-// none means no entry, and ranks after all real ones.
+// The constant none stands for a missing entry. It ranks after all real entries.
 const none int32 = math.MaxInt32
 
 // unbounded is more tokens than any path can have.
@@ -84,7 +85,7 @@ type entry struct {
 }
 
 // index stores one method's patterns in a trie of segments. Equivalent segments share an edge, so /a/{id}/b and
-// /a/*/c share their first two.
+// /a/*/c share their first two edges.
 type index struct {
 	entries  []entry          // sorted by weight, best first
 	byText   map[string]int32 // positions in entries
@@ -99,8 +100,8 @@ type node struct {
 	any      int32
 	globs    []edge // tried in sequence
 	rest     int32  // the node after a "**"
-	// accept holds the matches if the path ends here, without ([0]) or with ([1]) a trailing slash. Both are
-	// the same for a rest node.
+	// accept holds the matches for a path that ends at this node: accept[0] without a trailing slash, and
+	// accept[1] with one. Both are the same for the node after a "**".
 	accept [2]found
 	// Nothing below this node can match unless between min and max tokens remain. kidMin and kidMax are the
 	// same bounds for its children.
@@ -121,7 +122,8 @@ type found struct {
 
 var foundNothing = found{none, none, none}
 
-// add records the entry at position at. rank is its index in prefixes, if any.
+// add records a matching entry, given its position in entries. For a prefix pattern, rank is its index in
+// prefixes.
 func (f *found) add(at, rank int32, p *Pattern) {
 	switch {
 	case p.weight.doubles == 0:
@@ -310,8 +312,8 @@ type Prefix struct {
 	Index int
 	// Length is the length of the prefix in bytes, 0 for the path "".
 	Length int
-	// Unclear is true if an empty segment or a semicolon could make other programs choose a different one of
-	// the nested prefixes.
+	// Unclear is true if the path has an empty segment or a semicolon that could make other programs choose a
+	// different prefix, where one prefix is nested in another.
 	Unclear bool
 }
 

@@ -47,7 +47,7 @@ type Downstream interface {
 	// LimitBody sets the maximum length of the request body, in bytes.
 	LimitBody(most int64)
 	// ReadBody reads the request body into r. A short body is buffered, and a longer one streams through
-	// r.Coming. Memory held by bodyBuffer is charged to account.
+	// r.Coming. The memory that bodyBuffer holds is charged to the given account.
 	ReadBody(r *upstream.Request, account body.Account, bodyBuffer *BodyBuffer) error
 	// Look reports whether the client has disconnected, and EarlyHints forwards a 103 response.
 	upstream.Client
@@ -55,7 +55,7 @@ type Downstream interface {
 	// Send takes ownership of the response and everything it refers to, and may return before the response is
 	// complete. It returns the body length in bytes, or 0 if the body is counted as it is sent.
 	Send(a *upstream.Response, how *Sending) (length int64)
-	// Record records the outcome, and completes the record when the response ends.
+	// Record records the request's outcome. The record is completed when the response ends.
 	Record(a *telemetry.Outcome)
 }
 
@@ -63,7 +63,7 @@ type Downstream interface {
 type BodyBuffer struct {
 	Held   body.Held
 	Window [1][]byte // a body that fits in the connection's buffer
-	// Wait makes ReadBody fill the buffer even if the client pauses. If the body doesn't fit, Begun is the
+	// Wait makes ReadBody fill the buffer even if the client pauses. If the body doesn't fit, Begun holds the
 	// buffered part, which stays valid until it has been sent.
 	Wait  bool
 	Begun [][]byte
@@ -71,12 +71,13 @@ type BodyBuffer struct {
 
 // Sending holds the options for sending a response.
 type Sending struct {
-	// Close closes the connection after the response. Linger drains it briefly first, so that a client that is
-	// still sending doesn't lose the response to a TCP reset.
+	// Close closes the connection after the response. Linger briefly drains the connection before closing it,
+	// so that a client that is still sending doesn't lose the response to a TCP reset.
 	Close, Linger bool
 	// Leaving tells the client to send its next request elsewhere, because the node is shutting down.
 	Leaving bool
-	// Request counts the request as in flight. Send takes ownership of it if the response outlives the call.
+	// Request counts the request as in flight. Send takes ownership of it if the response is still being sent
+	// after Send returns.
 	Request *clientlimit.Request
 	// Broken is called if the backend fails in mid-response, possibly after the pipeline has returned.
 	Broken func(*upstream.Error)
@@ -105,7 +106,8 @@ type Owner interface {
 	// Hold keeps the API's backend connections open until Release is called.
 	Hold()
 	Release()
-	// Deployed reports whether the API still exists. Opened adds change to its count of open tunnels.
+	// Deployed reports whether the API still exists. Opened adjusts the API's count of open tunnels by the
+	// given amount.
 	Deployed() bool
 	Opened(change float64)
 }

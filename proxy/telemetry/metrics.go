@@ -26,7 +26,8 @@ type Metrics struct {
 	stats *reqstats.Recorder
 
 	mu sync.Mutex
-	// by holds the series by API and endpoint, and own counts those that are subject to limit.
+	// The by map holds the series by API and endpoint, and own is the number of series that count against the
+	// limit.
 	by  map[string]map[string]*Series
 	own int
 }
@@ -69,8 +70,9 @@ func (m *Metrics) find(domain, endpoint string) *Series {
 // isOwn reports whether a series counts against the limit.
 func isOwn(endpoint string) bool { return endpoint != "" && endpoint != otherEndpoints }
 
-// KeepOnly deletes the series of removed APIs and endpoints. For each API, live reports whether it is still
-// deployed and, if they may have changed, its endpoint IDs.
+// KeepOnly deletes the series of removed APIs and endpoints. It calls the live function for each API, which
+// reports whether the API is still deployed and whether its endpoints may have changed. If they may have, the
+// function also returns the current endpoint IDs.
 func (m *Metrics) KeepOnly(live func(domain string) (endpoints []string, deployed, changed bool)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -177,7 +179,7 @@ func (s *Series) collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// eachStatus calls tell for each status that has occurred.
+// eachStatus calls the given function for each status that has occurred.
 func eachStatus(statuses *[6]atomic.Pointer[[100]atomic.Uint64], tell func(status int, n uint64)) {
 	for class := range statuses {
 		counts := statuses[class].Load()

@@ -50,7 +50,8 @@ type Request struct {
 	// In and Out count body bytes, and are updated by the code that transfers them. End refreshes In if the
 	// request body was still being read.
 	In, Out int64
-	// begun, if nonzero, is the time to the start of an open-ended response, and is reported as its latency.
+	// begun, if nonzero, is how long an open-ended response took to start. It is reported as that response's
+	// latency.
 	begun time.Duration
 	// cut records who aborted the response, and missing counts the bytes that could not be written.
 	cut     atomic.Uint32
@@ -79,7 +80,7 @@ func (r *Request) Begin() {
 // CutBy records who aborted the response. Only the first call counts.
 func (r *Request) CutBy(who Cut) { r.cut.CompareAndSwap(0, uint32(who)) }
 
-// Unsent records that n bytes could not be written to the client if err is not nil. It returns err.
+// Unsent records that n bytes could not be written to the client, unless err is nil. It returns err.
 func (r *Request) Unsent(n int, err error) error {
 	if err == nil {
 		return nil
@@ -156,8 +157,8 @@ func (r *Request) End(received func() int64) {
 
 // Tracer traces requests. It must be safe for concurrent use.
 type Tracer interface {
-	// Begin starts the span for a request that arrived at the given time. parent and state are its traceparent
-	// and tracestate, which may be empty and are not retained.
+	// Begin starts the span for a request that arrived at the given time. The parent and state arguments are
+	// the request's traceparent and tracestate values. They may be empty and are not retained.
 	Begin(at time.Time, parent, state []byte) Trace
 }
 
@@ -166,9 +167,9 @@ type Trace interface {
 	plugin.Trace
 	// ID returns the trace ID as 32 hexadecimal digits.
 	ID() string
-	// Responded is called when the response is ready. It must not retain a's slices.
+	// Responded is called when the response is ready. It must not retain the Outcome's slices.
 	Responded(a *Outcome)
-	// Ended is called last, possibly from another goroutine, when the response has been sent or aborted. See
-	// accesslog.Entry for cut.
+	// Ended is called last, possibly from another goroutine, when the response has been sent or aborted. The
+	// cut argument has the same values as accesslog.Entry.Cut.
 	Ended(bytesIn, bytesOut int64, cut string)
 }

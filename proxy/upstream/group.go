@@ -36,10 +36,11 @@ type GroupConfig struct {
 	Balance Balance
 	// Check, if set, enables active health checks.
 	Check *Check
-	// Former lists the Groups that this one replaces. Each target inherits its health state from the first of
-	// them that has the same URL.
+	// Former lists the Groups that this one replaces. Each target inherits its health state from the first such
+	// Group that has a target with the same URL.
 	Former []*Group
-	// Observer, if set, returns the observer for a target, given its label in Response.Target.
+	// Observer, if set, returns the observer for a target. Its argument is the target's label, as it appears in
+	// Response.Target.
 	Observer func(target string) TargetObserver
 
 	// Random replaces rand.Uint64N in tests.
@@ -81,7 +82,7 @@ type target struct {
 	url, label string
 	index      int
 	weight     int64
-	// seed is the target's part of the hash for HashBy.
+	// seed is hashed together with the request's key to score this target for HashBy.
 	seed uint64
 	*health
 	observer TargetObserver
@@ -131,8 +132,8 @@ func NewGroup(cfg GroupConfig) (*Group, error) {
 	return g, nil
 }
 
-// inherit adopts the health state from the first former Group with the same target. Requests still in flight on
-// that Group count towards both.
+// inherit adopts the health state from the first former Group that has the same target. The state is shared, so
+// requests still in flight on the old Group also count in the new one.
 func (g *Group) inherit(t *target, former []*Group) {
 	for _, group := range former {
 		for _, had := range group.targets {
@@ -157,7 +158,7 @@ var errNoTarget = errors.New("no target was tried: each fails its health check, 
 
 // Do calls Server.Do on one of the targets. key is the hash for HashBy.
 //
-// If it cannot connect to a target, it immediately fails over to the next. It skips targets that are failing
+// If Do cannot connect to a target, it immediately fails over to the next. It skips targets that are failing
 // their health check. It also skips targets that recently refused a connection, unless this request has already
 // had a connection refused or there is no other target. If every target is skipped, the error's Reason is
 // NoTarget.
@@ -270,7 +271,7 @@ const (
 // whole is the full share of a target with weight 1. After an ejection, the share ramps up over slowReturn.
 const whole = 100
 
-// shares holds each target's effective weight for one request. Targets with 0 are skipped.
+// shares holds each target's effective weight for one request. A target whose share is 0 is skipped.
 type shares [MaxTargets]int64
 
 // tier says how unhealthy a target may be and still be chosen.
@@ -285,8 +286,8 @@ const (
 	refusing
 )
 
-// choose returns the target for a request, or nil if none is eligible. tried is a bitmask of the targets that
-// this request failed to connect to, and avoid of those to use only as a last resort.
+// choose returns the target for a request, or nil if none is eligible. The tried bitmask marks the targets that
+// this request failed to connect to, and the avoid bitmask marks targets to use only as a last resort.
 func (g *Group) choose(key, tried, avoid uint64, now monoTime) *target {
 	if avoid &^= tried; avoid != 0 {
 		if t := g.oneOf(key, tried|avoid, tried != 0, now); t != nil {
@@ -296,8 +297,9 @@ func (g *Group) choose(key, tried, avoid uint64, now monoTime) *target {
 	return g.oneOf(key, tried, tried != 0, now)
 }
 
-// oneOf chooses among the targets that are not in the skip mask. met is true if this request has already had a
-// connection refused, which makes targets that refused other requests eligible.
+// oneOf chooses among the targets that are not in the skip mask. The met argument is true if this request has
+// already had a connection refused. In that case, targets that recently refused other requests are eligible
+// too.
 func (g *Group) oneOf(key, skip uint64, met bool, now monoTime) *target {
 	for round := 0; round <= len(g.targets); round++ {
 		var of shares
@@ -357,8 +359,8 @@ func (g *Group) one(of *shares, total int64, key uint64) *target {
 	return first
 }
 
-// drawn picks a random target in proportion to the shares. It excludes the target at index without, unless that
-// is -1.
+// drawn picks a random target in proportion to the shares. The without argument is the index of a target to
+// exclude, or -1 for none.
 func (g *Group) drawn(of *shares, total int64, without int) (last *target) {
 	n := int64(g.random(uint64(total)))
 	for i, t := range g.targets {
@@ -390,8 +392,8 @@ func (g *Group) next(of *shares, total int64) (best *target) {
 	return best
 }
 
-// hashed returns the target with the highest score, which is its share divided by an exponentially distributed
-// hash of the key and the target.
+// hashed returns the target with the highest score. To compute a score, it hashes the key with the target, maps
+// the hash to an exponential distribution, and divides the target's share by the result.
 func (g *Group) hashed(of *shares, key uint64) (best *target) {
 	highest := 0.0
 	for i, t := range g.targets {

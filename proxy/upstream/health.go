@@ -45,15 +45,15 @@ type health struct {
 	inFlight atomic.Int64
 	// row counts consecutive failed requests.
 	row atomic.Int32
-	// lost and failsSince are the monoTimes at which the current runs of failed requests and failed checks
-	// began.
+	// lost is the monoTime at which the current run of failed requests began. failsSince is the same for failed
+	// health checks.
 	lost, failsSince atomic.Int64
 	// refused is the monoTime until which the target is skipped after refusing a connection, or 0.
 	refused atomic.Int64
 	// from is the monoTime at which the target returned, or will return, to the rotation. It is 0 if the target
 	// never left.
 	from atomic.Int64
-	// away stays true until a request notices that the ejection has expired.
+	// away is true from an ejection until a request notices that the ejection has expired.
 	away atomic.Bool
 	// failing is true while the target is failing its health check.
 	failing atomic.Bool
@@ -153,9 +153,9 @@ func (g *Group) failed(t *target, cause error, refused bool) {
 	}
 }
 
-// eject removes a target from the rotation and returns for how long. It returns 0 if the target is already out,
-// or if more than half the targets would be. Without that cap, a client could take down an API by requesting a
-// URL that always returns 503.
+// eject removes a target from the rotation and returns the duration of the ejection. It returns 0 if the target
+// is already out, or if ejecting it would leave more than half the targets out. Without that cap, a client
+// could take down an API by requesting a URL that always returns 503.
 func (g *Group) eject(t *target, refused bool) (length time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -189,7 +189,8 @@ func (g *Group) eject(t *target, refused bool) (length time.Duration) {
 	return length
 }
 
-// returning returns how much of its share a target currently gets, from 0 to whole.
+// returning returns the percentage of its normal share that a target currently gets, from 0 to 100 (the
+// constant whole).
 func (g *Group) returning(t *target, now monoTime) int64 {
 	from := t.from.Load()
 	if from == 0 {
@@ -262,7 +263,7 @@ func (g *Group) out(t *target, now monoTime) string {
 	return ""
 }
 
-// Healthy calls tell for each target, reporting whether it is in the rotation.
+// Healthy calls the tell function with each target's label and whether that target is in the rotation.
 func (g *Group) Healthy(tell func(label string, healthy bool)) {
 	now := int64(g.moment())
 	for _, t := range g.targets {
@@ -279,8 +280,8 @@ func (g *Group) recordFailure(t *target) int32 {
 	return row
 }
 
-// note records the result of a request to a Group's only target. With no alternative to fail over to, this only
-// affects Down.
+// note records the result of a request to a Group's only target. Since there is no other target to fail over
+// to, the result only affects what Down reports.
 func (g *Group) note(t *target, status int, err error) {
 	failed, isOurs := err.(*Error) // errors.As would allocate
 	switch {
@@ -293,9 +294,9 @@ func (g *Group) note(t *target, status int, err error) {
 	}
 }
 
-// Down calls tell for each target that is down, with the time it went down. A target is down if it is failing
-// its health check or at least its last rowOfFailures requests failed, and it stays down until a request or
-// check shows otherwise. Targets with weight 0 are ignored.
+// Down calls the tell function for each target that is down, passing the time it went down. A target is down if
+// it is failing its health check, or if at least rowOfFailures consecutive requests have failed. It stays down
+// until a request or check shows otherwise. Targets with weight 0 are ignored.
 func (g *Group) Down(tell func(label string, since time.Time)) {
 	now := g.now()
 	for _, t := range g.targets {
@@ -328,8 +329,8 @@ type Check struct {
 }
 
 const (
-	// checksToFail is the number of consecutive failed checks that mark a target as failing, which tolerates
-	// one lost check. A single success restores it.
+	// checksToFail is the number of consecutive failed checks that mark a target as failing. Requiring two
+	// tolerates one lost check. A single successful check restores the target.
 	checksToFail = 2
 	// recheckAfter caps the interval after a first failed check.
 	recheckAfter = time.Second

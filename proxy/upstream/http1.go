@@ -130,7 +130,7 @@ func (w *http1Transport) exchange(r *http1Body, req *Request, a *Response, deadl
 		r.upload = w.server.begin(r.conn, req, deadline)
 		r.conn.upload = r.upload
 	default:
-		// start only set a deadline for the first disconnect check.
+		// The deadline that backendConn.start set only lasts until the first disconnect check.
 		if err := r.conn.SetWriteDeadline(r.conn.by); err != nil {
 			return false, err
 		}
@@ -222,7 +222,8 @@ func (c *backendConn) await(now, by time.Time) error {
 	return c.SetReadDeadline(c.wake(now, by, minPollInterval))
 }
 
-// wake returns when a blocked Read should wake up, which is at by or earlier for a disconnect check.
+// wake returns the time at which a blocked Read should wake up. This is the deadline, unless a disconnect check
+// is due earlier.
 func (c *backendConn) wake(now, by time.Time, after time.Duration) time.Time {
 	if c.client == nil {
 		return by
@@ -246,8 +247,8 @@ func (c *backendConn) Read(p []byte) (int, error) {
 	}
 }
 
-// goOn handles a read timeout. It returns late if the real deadline has passed, and otherwise checks on the
-// client and extends the deadline.
+// goOn handles a read timeout. If the real deadline has passed, it returns the timeout error that it was given.
+// Otherwise it checks whether the client has disconnected and extends the deadline.
 func (c *backendConn) goOn(late error) error {
 	if c.upload != nil {
 		return c.upload.goOn(late)
@@ -400,8 +401,9 @@ func (r *http1Body) close() {
 	if r.upload != nil && !r.upload.finish() {
 		keep = false
 	}
-	// A slot is about to be released, so the backend must not keep receiving the request. Without a slot, a
-	// complete request is still delivered even if its client has disconnected.
+	// If the request holds a concurrency slot, that slot is about to be released, so the backend must not keep
+	// receiving the request. Without a slot, a complete request is still delivered even if its client has
+	// disconnected.
 	if session != nil && r.hasBody && !r.ended() {
 		c.cut()
 	}

@@ -21,8 +21,8 @@ type head struct {
 	// length is the Content-Length, or -1 if it is absent. chunked is true for chunked transfer encoding.
 	length  int64
 	chunked bool
-	// closes is true if Connection contains "close", and listed if it contains anything other than "close" and
-	// "keep-alive".
+	// closes is true if the Connection header contains "close". listed is true if it contains anything other
+	// than "close" and "keep-alive".
 	closes, listed bool
 }
 
@@ -167,8 +167,8 @@ func (h *head) noteConnection(value []byte) {
 	}
 }
 
-// endToEnd returns the headers without the hop-by-hop ones. It also drops Content-Length unless withLength is
-// set, and X-Request-Id if identified is set, because the gateway then sends its own.
+// endToEnd returns the headers without the hop-by-hop ones. It keeps Content-Length only if withLength is set.
+// If identified is set, it also drops X-Request-Id, because the gateway sends its own.
 func (h *head) endToEnd(withLength, identified bool) header.List {
 	if h.listed {
 		h.markListed()
@@ -197,7 +197,7 @@ func (h *head) keepUpgrade() {
 	}
 }
 
-// markListed marks the fields that Connection lists as hop-by-hop.
+// markListed marks the fields named in the Connection header as hop-by-hop.
 func (h *head) markListed() {
 	for i := range h.fields {
 		if h.fields[i].Traits&header.Connection == 0 {

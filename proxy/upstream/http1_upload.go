@@ -49,17 +49,17 @@ type upload struct {
 	done chan struct{}
 
 	mu sync.Mutex
-	// responded is true once the response has started, and stopped once the rest of the body is no longer
-	// needed.
+	// responded is true once the response has started. stopped is true once the rest of the request body is no
+	// longer needed.
 	responded, stopped bool
 	srcErr, sendErr    error
-	// by is the deadline for the response, which is zero until the request has been sent. end is the overall
-	// deadline, or zero if there is none.
+	// The by field is the deadline for the response, and is zero until the request has been sent. The end field
+	// is the overall deadline, or zero if there is none.
 	by, end time.Time
 }
 
-// lastWait limits how long to keep sending the end of a body after the response has finished. The connection is
-// then closed.
+// lastWait limits how long to keep sending the rest of a request body after the response has finished. After
+// that, the connection is closed.
 const lastWait = time.Second
 
 // begin takes ownership of the request body and starts sending the request.
@@ -127,8 +127,8 @@ func (u *upload) send(data []byte, last bool) error {
 
 var crlf = []byte("\r\n")
 
-// broken resets the connection after the body has failed, so that the backend cannot mistake it for a complete
-// one.
+// broken resets the connection when reading the request body fails, so that the backend cannot mistake the
+// partial body for a complete one.
 func (u *upload) broken(err error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -138,7 +138,8 @@ func (u *upload) broken(err error) {
 	u.conn.cut()
 }
 
-// sent starts the response timeout, because from now on only the backend is being waited for.
+// sent records that sending has ended and starts the response timeout, because from now on the gateway is only
+// waiting for the backend.
 func (u *upload) sent(err error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -35,8 +35,8 @@ const (
 type http2Transport struct {
 	server *Server
 	client *http.Transport
-	// requests limits in-flight requests. making lets only one request dial at a time, so that the others can
-	// share its connection.
+	// The requests semaphore limits in-flight requests. The making semaphore lets only one request dial at a
+	// time, so that the others can share its connection.
 	requests, making semaphore
 
 	mu   sync.Mutex
@@ -84,7 +84,8 @@ const (
 
 type dialedKey struct{}
 
-// dial opens a connection for net/http, and records it in the http2Conn that open put in the context.
+// dial opens a connection for net/http. It also records the connection in the http2Conn that the open method
+// stored in ctx.
 func (h *http2Transport) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	c, err := h.server.dialContext(ctx)
 	if err != nil {
@@ -131,7 +132,7 @@ func (c *meteredConn) Close() error {
 
 // open reserves a stream on a connection, dialing a new one if the others are all full, too old or broken.
 func (h *http2Transport) open(by time.Time) (*http2Conn, error) {
-	// Check the memory budget first, because an open stream's data cannot be rejected.
+	// Check the memory budget first, because once a stream is open, its data can no longer be rejected.
 	if err := h.server.take(h2flow.FirstWindow); err != nil {
 		return nil, err
 	}
@@ -184,7 +185,8 @@ func (h *http2Transport) free() *http2Conn {
 	return nil
 }
 
-// forget stops using a connection for new requests. It closes once it has been idle for Config.IdleTimeout.
+// forget stops using a connection for new requests. The connection closes once it has been idle for
+// Config.IdleTimeout.
 func (h *http2Transport) forget(c *http2Conn) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -314,7 +316,7 @@ func (w *watchdog) interim(req *Request) func(int, textproto.MIMEHeader) error {
 	}
 }
 
-// streamError mirrors net/http's unexported stream error, which errors.As can convert to it.
+// streamError mirrors net/http's unexported stream error type, so that errors.As can extract its fields.
 type streamError struct {
 	StreamID, Code uint32
 	Cause          error
@@ -378,13 +380,13 @@ type http2Session struct {
 	conn *meteredConn
 
 	mu sync.Mutex
-	// begun is set when the request header has been sent, ended when the stream ends, and closed when the
-	// exchange is closed.
+	// begun is set when the request header has been sent. ended is set when the stream ends, and closed is set
+	// when the exchange is closed.
 	begun, ended, closed, left bool
 }
 
-// lateHeader is how long after cancellation a request header may still be sent, if other requests were blocking
-// the connection.
+// lateHeader is how long a request header may still be sent after the request is canceled. This can happen if
+// other requests were blocking the connection.
 const lateHeader = time.Second
 
 // watch installs a hook that identifies the request's stream.

@@ -23,7 +23,8 @@ func (h *http2Transport) message(req *Request, r *http2Body) *http.Request {
 	if len(req.HostHeader) > 0 {
 		host = string(req.HostHeader)
 	}
-	// net/http would read such a path as a host. It removes the prefix again, provided that it matches Request.Host.
+	// net/http would mistake a path that starts with "//" for a host, so prefix it with the real host. net/http
+	// strips that prefix again, provided that it matches Request.Host.
 	if strings.HasPrefix(path, "//") {
 		path = "//" + host + path
 	}

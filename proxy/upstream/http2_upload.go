@@ -16,10 +16,11 @@ type http2Upload struct {
 	mu      sync.Mutex
 	changed sync.Cond
 	asking  bool   // source.Next is running
-	next    []byte // bytes from the source that are neither kept nor sent
-	end     bool   // the body ends after next
+	next    []byte // bytes from the source that have not yet been sent or copied to kept
+	end     bool   // next holds the last bytes of the body
 	err     error
-	// kept is the start of the body. lost is set once bytes beyond it have been sent.
+	// kept holds the start of the body for retries. lost is set once later bytes have been sent, which makes a
+	// retry impossible.
 	kept []byte
 	lost bool
 	over bool

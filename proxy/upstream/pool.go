@@ -32,7 +32,8 @@ type pool struct {
 	sweeping bool
 }
 
-// waiter is a request waiting for a connection. Receiving nil gives it permission to dial.
+// waiter is a request waiting for a connection. If it receives nil instead of a connection, it may dial a new
+// one.
 type waiter struct{ given chan *backendConn }
 
 var errBusy = errors.New("all connections are in use")
@@ -59,8 +60,8 @@ func (p *pool) acquire(by time.Time) (*backendConn, error) {
 	}
 }
 
-// take returns an idle connection or a queued waiter. If both are nil, the caller may dial. It checks and
-// enqueues under one lock, so that a connection released in between cannot be missed.
+// take returns an idle connection, or else enqueues and returns a waiter. If both results are nil, the caller
+// may dial. It checks and enqueues under one lock, so that a connection released in between cannot be missed.
 func (p *pool) take() (*backendConn, *waiter) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -217,7 +218,7 @@ type backendConn struct {
 	net.Conn
 	// addr is the remote address, or zero if it is unknown.
 	addr netip.Addr
-	// born is when the connection was opened, and lastUse when it last entered or left the pool.
+	// born is when the connection was opened, and lastUse is when it last entered or left the pool.
 	born, lastUse time.Time
 	used          bool
 	// own is true if the connection does not belong to the pool.
@@ -231,7 +232,8 @@ type backendConn struct {
 
 	// client, if set, is checked for a disconnect while waiting for the response.
 	client Client
-	// by is the read deadline, or zero for none. While upload is set, it determines the deadline instead.
+	// The by field is the read deadline, or zero for none. While an upload is running, the upload's deadline
+	// applies instead.
 	by     time.Time
 	upload *upload
 	// pause is the current interval between disconnect checks.
@@ -250,13 +252,13 @@ var errSpoiled = errors.New("the server has closed the connection, or sent what 
 
 // silent reports whether an idle connection is still open and has no pending data.
 //
-// If the backend has closed it, even a POST can move to a new connection, because nothing was sent. Pending
-// data is unsolicited and would be mistaken for this request's response. With TLS it is nearly always a close
-// alert, and a false positive only costs a handshake.
+// If the backend has closed it, even a POST can move to a new connection, because nothing was sent. Any pending
+// data is unsolicited and would be mistaken for this request's response. With TLS, such data is nearly always a
+// close alert, and discarding a good connection by mistake only costs a handshake.
 func (c *backendConn) silent() bool { return c.sock == nil || c.sock.Silent() }
 
-// later defers sending a request to the next receive, which saves system calls. It returns false if the
-// connection doesn't support this.
+// later stores a request so that the next call to receive sends it, which saves system calls. It returns false
+// if the connection doesn't support this.
 func (c *backendConn) later(request []byte) bool {
 	if c.sock == nil || c.secure {
 		return false
@@ -294,8 +296,8 @@ func (c *backendConn) receive(p []byte) (int, error) {
 }
 
 // cut implements exchange by resetting the connection. After an orderly close, the kernel would keep delivering
-// buffered data, and a slow backend would keep working on a request that the gateway considers finished. It
-// bypasses TLS, which would block while sending its close alert.
+// buffered data, and a slow backend would keep working on a request that the gateway considers finished. The
+// reset bypasses the TLS layer, which would block while sending its close alert.
 func (c *backendConn) cut() {
 	plain := c.Conn
 	if secure, ok := plain.(*tls.Conn); ok {

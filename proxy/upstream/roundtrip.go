@@ -9,19 +9,19 @@ import (
 	"time"
 )
 
-// Do sends req and reads the response into a, dropping hop-by-hop fields. It buffers a body of up to
-// Config.BodyBuffer bytes. A longer body, or one of unknown length that stalls, is left streaming in a.Coming,
-// unless req.Whole is set.
+// Do sends req and stores the response in the given Response, dropping hop-by-hop fields. It buffers a body of
+// up to Config.BodyBuffer bytes. Unless req.Whole is set, a body is streamed through a.Coming if it is longer
+// than that, or if it has an unknown length and stalls.
 //
-// The error is an *Error, ErrLeft, ErrCut, or a *SourceError if the request body failed. After an error, a is
-// not a valid response.
+// The error is an *Error, ErrLeft, ErrCut, or a *SourceError if the request body failed. After an error, the
+// Response is not valid.
 //
 // The backend may respond before a streaming request body is complete. Do returns that response, and the upload
 // ends when the response does.
 //
 // Do retries a request that the backend certainly didn't process, provided that the whole body is still
 // available. Unless Request.Once is set, it also retries a GET or HEAD once if a reused connection closes
-// before the response starts, which usually means that the backend closed it while it was idle.
+// before the response starts. This usually means that the backend closed the connection while it was idle.
 func (s *Server) Do(req *Request, a *Response) (retried bool, err error) {
 	return s.do(req, a, req.deadline(&s.cfg), true)
 }
@@ -29,11 +29,12 @@ func (s *Server) Do(req *Request, a *Response) (retried bool, err error) {
 // maxRefusals limits the attempts for a request that the backend declines to process.
 const maxRefusals = 5
 
-// shortDeadline is the least Request.Timeout whose expiry counts against a target. The client chooses
-// that timeout, and could otherwise eject any target by allowing it a microsecond.
+// shortDeadline is the shortest Request.Timeout whose expiry counts as a failure of the target. Clients choose
+// that timeout, so without a minimum they could get any target ejected by asking for a one-microsecond timeout.
 const shortDeadline = time.Second
 
-// do is Do with a deadline. If again is false, it never retries a request that the backend may have processed.
+// do is like Do, but takes a deadline. If the again argument is false, it never retries a request that the
+// backend may have processed.
 func (s *Server) do(req *Request, a *Response, deadline time.Time, again bool) (retried bool, err error) {
 	a.Make(0, nil)
 	streams := req.Coming != nil
@@ -128,8 +129,8 @@ func (s *Server) receiveBody(r bodyReader, t *readLimits, req *Request, a *Respo
 	return err
 }
 
-// collect buffers the body in a.Body, or in h if it outgrows that. It returns io.EOF if the body is complete,
-// and nil if it exceeds limit.
+// collect buffers the body in a.Body, or in the returned Held if it outgrows a.Body. It returns io.EOF if the
+// body is complete, and a nil error if the body exceeds limit.
 func (s *Server) collect(r bodyReader, t *readLimits, a *Response, limit int) (h *Held, err error) {
 	if a.small == nil {
 		a.small = make([]byte, 0, freeBytes+1) // the extra byte shows whether the body ends here
@@ -269,7 +270,7 @@ func (w *watchdog) sending(server bool) {
 	}
 }
 
-// pause ends a wait, and returns the reason if the watchdog canceled the request. It also returns errTimeout if
+// pause ends a wait. If the watchdog canceled the request, it returns the reason. It also returns errTimeout if
 // the overall deadline has passed, because a backend with the same timeout may abort the request just before
 // our timer fires.
 func (w *watchdog) pause() error {
@@ -283,8 +284,8 @@ func (w *watchdog) pause() error {
 	return w.ended
 }
 
-// arm ensures that the timer fires no later than needed. If it fires early, check rearms it, which is cheaper
-// than resetting it for each of a request's many short waits.
+// arm ensures that the timer fires no later than needed. If the timer fires early, the check method rearms it.
+// This is cheaper than resetting the timer for each of a request's many short waits.
 func (w *watchdog) arm(now time.Time) {
 	next := w.by
 	if w.client != nil && (next.IsZero() || w.look.Before(next)) {
@@ -301,8 +302,8 @@ func (w *watchdog) arm(now time.Time) {
 	}
 }
 
-// check runs when the timer fires. It calls Client.Look under the lock, so to the client this is equivalent to
-// a call from the waiting goroutine.
+// check runs when the timer fires. It holds the lock while calling Client.Look, which makes the call as safe as
+// one from the waiting goroutine.
 func (w *watchdog) check() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -338,7 +339,7 @@ func (w *watchdog) fail(err error) {
 // cut implements exchange.
 func (w *watchdog) cut() { w.cancel() }
 
-// tell queues f, which writes to the client, to run during the current wait. It does not block.
+// tell queues a function that writes to the client, so that it runs during the current wait. It does not block.
 func (w *watchdog) tell(f func()) {
 	w.hintsMu.Lock()
 	w.hints = append(w.hints, f)
@@ -376,8 +377,8 @@ func (w *watchdog) stop() {
 }
 
 // BackendSession tracks how long a request occupies its backends, from before the first byte is sent until its
-// last connection is idle or closed. This includes retries, and streams and tunnels that outlive Do. It is safe
-// for concurrent use, and a nil session tracks nothing.
+// last connection is idle or closed. This period includes any retries, as well as streams and tunnels that
+// outlive Do. A BackendSession is safe for concurrent use, and a nil session tracks nothing.
 type BackendSession struct {
 	ended func()
 
@@ -398,7 +399,7 @@ type exchange interface {
 // ErrCut is returned for a request that BackendSession.Cut aborted. The backend is not at fault.
 var ErrCut = errors.New("the gateway has ended the call")
 
-// Begin starts the session. ended is called once, when it is over.
+// Begin starts the session. The ended callback is called once, when the session is over.
 func (s *BackendSession) Begin(ended func()) { s.ended, s.uses = ended, 1 }
 
 // Done signals that Do will not be called again. The session lasts until the last response has ended.
@@ -440,8 +441,8 @@ func (s *BackendSession) enter(e exchange) bool {
 	return true
 }
 
-// detach shields the current connection from Cut before it is reused by another request. It reports whether Cut
-// has already been called.
+// detach dissociates the current connection from the session, so that Cut cannot abort it once another request
+// reuses it. It reports whether Cut has already been called.
 func (s *BackendSession) detach() (cut bool) {
 	if s == nil {
 		return false

@@ -3,7 +3,8 @@
 //
 // We implement the pool and the HTTP/1.1 client ourselves so that request targets and header names are
 // forwarded verbatim, retries are visible, responses are parsed strictly in constant memory, and DNS names are
-// re-resolved. It also guarantees that a connection with unexpected data is never reused for another client.
+// re-resolved. Our pool also guarantees that a connection with unexpected data is never reused for another
+// client.
 package upstream
 
 import (
@@ -38,8 +39,8 @@ type Config struct {
 	// IdleTimeout is how long an idle connection stays open, and MaxConnAge limits how long a connection is
 	// reused.
 	IdleTimeout, MaxConnAge time.Duration
-	// Hold is how long after the head to wait for a response of unknown length to complete. After that it is
-	// streamed, since it may be an event stream.
+	// Hold is how long to wait, once the head has arrived, for a response of unknown length to complete. After
+	// that the response is streamed, since it may be an event stream.
 	Hold time.Duration
 	// MaxHeader limits the size of a response head, in bytes.
 	MaxHeader int
@@ -145,9 +146,9 @@ func or(s, otherwise string) string {
 // transport implements one protocol and manages its connections, while its callers handle retries, health,
 // memory and buffering. It must be safe for concurrent use.
 type transport interface {
-	// do sends a request and reads the response head into a before the deadline. The caller must close r, which
-	// is nil after an error or an upgrade. On error, what says whether the backend may have processed the
-	// request.
+	// do sends a request and reads the response head before the deadline. The caller must close r, which is nil
+	// after an error or an upgrade. On error, the delivery result says whether the backend may have processed
+	// the request.
 	do(req *Request, a *Response, by time.Time) (r bodyReader, what delivery, err error)
 	// closeIdle closes idle connections.
 	closeIdle()
@@ -187,8 +188,8 @@ type bodyReader interface {
 
 // readLimits holds the timeouts for reading a response body.
 type readLimits struct {
-	// pause limits the wait for the next byte. by is the deadline for the whole body, and hold the deadline for
-	// buffering it. Both are optional.
+	// The pause field limits the wait for the next byte. The by field is the deadline for the whole body, and
+	// hold is the deadline for buffering it. Both deadlines are optional.
 	pause    time.Duration
 	by, hold time.Time
 }
@@ -280,9 +281,9 @@ func (s *Server) fail(err error, otherwise Reason) *Error {
 // Client is the client waiting for a response. It lets a slow backend request be canceled when the client
 // disconnects.
 type Client interface {
-	// Look reports whether the client has disconnected. If again is nonzero, a probe is in progress and Look
-	// should be called again after that long. It is called on behalf of the goroutine in Do or Body.Read once
-	// the backend has been silent for a while.
+	// Look reports whether the client has disconnected. If the returned duration is nonzero, a probe is in
+	// progress, and the caller should call Look again after that long. Look is called once the backend has been
+	// silent for a while, on behalf of the goroutine that is blocked in Do or Body.Read.
 	Look() (left bool, again time.Duration)
 }
 

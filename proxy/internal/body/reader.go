@@ -202,8 +202,8 @@ func (r *Reader) Window() (body []byte, ok bool) {
 	return b, true
 }
 
-// A slow client is tolerated as long as it makes progress. Each stall may last up to the timeout, and once the
-// total wait exceeds slowStart, the client must have averaged slowRate.
+// A slow client is tolerated as long as it makes progress. Each stall may last up to the timeout. Once the
+// total wait exceeds slowStart, the client's average rate must also be at least slowRate.
 const (
 	slowStart = 10 * time.Second
 	slowRate  = 240 // bytes per second
@@ -242,8 +242,8 @@ var ErrStopped = errors.New("nobody wants the rest of the body")
 type Upload struct {
 	owner  Owner
 	reader *Reader
-	// held is the buffered start of the body, and sent counts its pieces that have been returned. One of them
-	// is then reused as buf for the rest.
+	// held is the buffered start of the body, and sent counts how many of its pieces Next has returned.
+	// Afterwards, one of the pieces is reused as buf for the rest of the body.
 	held Held
 	sent int
 	buf  []byte
@@ -263,7 +263,8 @@ type Owner interface {
 	Trailers() []byte
 }
 
-// NewUpload returns an Upload that sends held and then the rest of the body. It takes ownership of held.
+// NewUpload returns an Upload that sends the buffered start of the body and then the rest. It takes ownership
+// of held.
 func NewUpload(owner Owner, reader *Reader, held Held) *Upload {
 	u := &Upload{owner: owner, reader: reader, held: held, done: make(chan struct{})}
 	if len(held.Pieces) == 1 && len(held.Pieces[0]) == 0 { // the empty piece from Prepare
@@ -319,8 +320,8 @@ func (u *Upload) Close() {
 	close(u.done)
 }
 
-// UnderWay reports whether the body is still being read from the client. It turns false after the last byte,
-// because a backend may respond before Close is called. u may be nil.
+// UnderWay reports whether the body is still being read from the client. It becomes false as soon as the last
+// byte has been read, because a backend may respond before Close is called. u may be nil.
 func (u *Upload) UnderWay() bool { return !u.closed() && !u.whole.Load() }
 
 // closed reports whether Close was called.

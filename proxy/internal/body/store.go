@@ -9,8 +9,8 @@ import (
 // ErrNoMemory means that the memory budget is exhausted.
 var ErrNoMemory = errors.New("the budget for bodies is used up")
 
-// A body starts with small pieces, so that a stalled one uses little memory, and continues with large ones, so
-// that a long one needs few system calls.
+// A body starts with small pieces, so that a stalled body uses little memory. It continues with large pieces,
+// so that a long body needs few system calls.
 const (
 	SmallPiece = 16 << 10
 	LargePiece = 64 << 10
@@ -42,9 +42,9 @@ type Held struct {
 	account Account
 }
 
-// Collect buffers a body. It returns io.EOF at the end, nil once it holds more than most bytes, or ErrPause if
-// the client pauses after the first bytes. Pieces are only allocated when there is data for them. The caller
-// must call Release regardless of the result.
+// Collect buffers a body. It returns io.EOF at the end of the body, nil once the buffered size exceeds the
+// given maximum, or ErrPause if the client pauses after the first bytes. Pieces are only allocated when there
+// is data for them. The caller must call Release regardless of the result.
 func (h *Held) Collect(s *Store, a Account, r *Reader, most int) error {
 	if !a.Take(Overhead) {
 		return ErrNoMemory
@@ -216,11 +216,12 @@ func (a Account) Give(n int) { a.budget.Give(a.client, n) }
 // data and is slow to shrink. It is safe for concurrent use.
 type Memory struct {
 	size int
-	// warmest limits the bytes of free pieces that stay resident.
+	// warmest limits the total size in bytes of the free pieces that stay resident.
 	warmest int
 
 	mu sync.Mutex
-	// warm holds free pieces that are resident, and cold those whose memory was returned to the system.
+	// warm holds free pieces that are resident, and cold holds free pieces whose memory was returned to the
+	// system.
 	warm, cold [][]byte
 }
 
@@ -249,7 +250,7 @@ func (m *Memory) give(p []byte) {
 	}
 }
 
-// move moves the last element of from to the end of to.
+// move transfers the last element of the second slice to the end of the first, and returns both slices.
 func move(to, from [][]byte) (_, _ [][]byte) {
 	last := len(from) - 1
 	to = append(to, from[last])

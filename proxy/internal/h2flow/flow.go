@@ -1,8 +1,8 @@
 // Package h2flow adds memory accounting and adaptive windows to net/http's HTTP/2 flow control (RFC 9113 6.9),
 // by inspecting the frames on a connection.
 //
-// Only the frames reveal how much unread body data a node is holding, which this package charges to a memory
-// budget. It also grows the windows of streams that are read quickly. A window limits throughput per round
+// Only the frames reveal how much unread body data a node is holding. This package charges that data to a
+// memory budget, and grows the windows of streams that are read quickly. A window limits throughput per round
 // trip, but all windows together must fit in the budget, so they cannot all be large.
 package h2flow
 
@@ -27,7 +27,8 @@ const (
 	FirstWindow = 64 << 10
 	// MostWindow is the largest stream window. net/http must be configured as if every stream had it.
 	MostWindow = 1 << 20
-	// Step is the granularity at which unread bytes are charged, rounding down.
+	// Step is the granularity at which unread bytes are charged. The amount is rounded down to a multiple of
+	// Step.
 	Step = 16 << 10
 )
 
@@ -46,26 +47,27 @@ type Control struct {
 	// unread is the DATA received but not yet acknowledged by WINDOW_UPDATE, and held is the part charged to
 	// memory.
 	unread, held int
-	// spare is the unassigned part of the connection's window. extra maps each stream that can receive data to
-	// its window beyond FirstWindow. latest is the most recent stream ID.
+	// spare is the unassigned part of the connection's window. extra holds, for each stream that can receive
+	// data, how far its window exceeds FirstWindow. latest is the most recent stream ID.
 	spare  int
 	extra  map[uint32]int
 	latest uint32
 	told   bool // the first SETTINGS were sent
 	ended  bool
-	// watched holds the Watch callbacks by stream. finished holds those to call once the current write
+	// watched holds the Watch callbacks by stream. finished holds the callbacks to run once the current write
 	// completes, and belongs to the goroutine that calls Sent.
 	watched  map[uint32]func()
 	finished []func()
 }
 
-// NewServer returns a Control for a client's connection with the given total window, of which spare bytes are
-// available to fast streams.
+// NewServer returns a Control for a client's connection. The window argument is the connection's total window,
+// and spare is how many of those bytes are available to fast streams.
 func NewServer(window, spare int, m Memory) *Control {
 	return &Control{memory: m, opening: window - initialWindow, spare: spare, extra: map[uint32]int{}, received: frames{skip: len(preface)}}
 }
 
-// NewClient returns a Control for a backend connection. net/http adds window bytes to its initial window.
+// NewClient returns a Control for a backend connection. The window argument is the number of bytes that
+// net/http adds to the connection's initial window.
 func NewClient(window, spare int, m Memory) *Control {
 	return &Control{memory: m, opening: window, spare: spare, extra: map[uint32]int{}, client: true, written: frames{skip: len(preface)}}
 }
@@ -151,8 +153,8 @@ func (c *Control) Written() {
 	c.finished = c.finished[:0]
 }
 
-// Watch calls ended once the most recently opened stream ends, whether it completes, is reset or loses its
-// connection.
+// Watch registers a callback that runs when the most recently opened stream ends, whether it completes, is
+// reset or loses its connection.
 func (c *Control) Watch(ended func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -172,8 +174,9 @@ func tell(ended func()) {
 	}
 }
 
-// update records a WINDOW_UPDATE and returns how much to add to its increment. That is only possible if the
-// whole increment is within the first at bytes of this write.
+// update records a WINDOW_UPDATE and returns how much to add to its increment. The at argument is the offset
+// just after the frame in the current write. The increment can only be changed if all of its bytes are part of
+// that write.
 func (c *Control) update(f *head, at int) (more int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -278,7 +281,7 @@ func (h *head) increment() int { return int(binary.BigEndian.Uint32(h[headLen:])
 // ends reports whether the frame has END_STREAM set.
 func (h *head) ends() bool { return h.kind() <= headers && h[4]&1 != 0 }
 
-// next consumes p through the next frame header and returns it, or nil if p runs out first.
+// next consumes p up to the end of the next frame header and returns that header, or nil if p runs out first.
 func (f *frames) next(p *[]byte) *head {
 	for len(*p) > 0 {
 		if f.skip > 0 {

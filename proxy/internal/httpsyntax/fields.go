@@ -59,8 +59,8 @@ func Split(line []byte) (header.Field, error) {
 	return header.Field{Name: name, Value: header.Trim(line[colon+1:]), Traits: header.Lookup(name)}, nil
 }
 
-// Fields appends a header block's fields to list, using Split. It stops at the empty line or once the list has
-// more than most fields. seen is the union of their traits.
+// Fields appends a header block's fields to list, using Split. It stops at the empty line, or once the length
+// of the list exceeds the given maximum. The seen result is the union of the fields' traits.
 func Fields(list header.List, block []byte, most int) (all header.List, seen header.Traits, err error) {
 	for len(block) > 0 && len(list) <= most {
 		line, rest, err := Line(block)
@@ -83,8 +83,8 @@ func Fields(list header.List, block []byte, most int) (all header.List, seen hea
 // BadFraming means that the end of the body cannot be determined.
 const BadFraming = Malformed("Content-Length and Transfer-Encoding contradict each other or are not understood")
 
-// BodyLength returns a request's body length according to its headers, which is 0 if it has none, or Chunked
-// (RFC 9112 6.3).
+// BodyLength returns a request's body length according to its headers (RFC 9112 6.3). The result is 0 if there
+// is no body, and Chunked for a chunked body.
 func BodyLength(fields header.List) (length int64, err error) {
 	size, sized := fields.First(header.ContentLength)
 	coding, coded := fields.First(header.TransferEncoding)

@@ -53,7 +53,7 @@ type Limits struct {
 const (
 	maxExtension = 256
 	maxDigits    = 16
-	// usualLine is the framing per chunk that doesn't count as waste.
+	// usualLine is how many bytes of framing each chunk may have before they count as waste.
 	usualLine = 16
 )
 
@@ -107,7 +107,8 @@ func (f *Framing) Start(length int64, limits Limits) {
 	}
 }
 
-// Data reports whether the next Left bytes are data. Otherwise the caller should call Parse.
+// Data reports whether body data comes next, in which case Left gives its length. Otherwise the caller should
+// call Parse.
 func (f *Framing) Data() bool { return f.state == inData }
 
 // Ended reports whether the whole body has been read.
@@ -232,7 +233,7 @@ func (f *Framing) stepSize(c byte) error {
 	return nil
 }
 
-// beginChunk runs at the end of a size line, with the size in left.
+// beginChunk runs at the end of a size line, when f.left holds the chunk's size.
 func (f *Framing) beginChunk() error {
 	if f.left == 0 {
 		f.state = trailerStart

@@ -8,8 +8,9 @@ import (
 	"unsafe"
 )
 
-// The race detector treats a send as happening before the matching receive, but only sees I/O that goes through
-// package syscall. Each raw call is therefore paired with a zero-length ordinary one.
+// The race detector treats a send as happening before the matching receive, but it only sees I/O that goes
+// through package syscall. Each raw system call is therefore paired with a zero-length call through that
+// package.
 
 func raceReceived(fd uintptr, p []byte) {
 	if len(p) > 0 {

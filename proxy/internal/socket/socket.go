@@ -93,7 +93,7 @@ var ErrSpoken = errors.New("the other end has spoken or left before it was asked
 // Ask sends a request and reads the start of the response into p. It saves a system call, because its first
 // read both verifies that the peer is silent and prepares the wait for the response.
 //
-// If the request was not sent completely, Ask returns the remainder in unsent without waiting for a response. A
+// If the request was not sent completely, Ask returns the unsent remainder without waiting for a response. A
 // nil error then means that the send buffer was full.
 func (c *Conn) Ask(request, p []byte) (n int, unsent []byte, err error) {
 	c.in.Lock()
@@ -253,14 +253,15 @@ func (c *Conn) SetReadDeadline(t time.Time) error { return c.readBy.change(t) }
 // SetWriteDeadline implements net.Conn.
 func (c *Conn) SetWriteDeadline(t time.Time) error { return c.writeBy.change(t) }
 
-// deadline is a lazily updated I/O deadline. Most deadlines only move later and never expire, so it leaves the
-// runtime's timer alone, because setting that costs four times as much. If the timer fires early, it is set
-// again.
+// deadline is a lazily updated I/O deadline. Most deadlines only move later and never expire, and setting the
+// runtime's timer costs four times as much as recording the new time. The timer is therefore left alone, and is
+// only set again if it fires early.
 type deadline struct {
 	set func(time.Time) error
 
 	mu sync.Mutex
-	// by is the real deadline, and timer is the runtime's, which is never later. Zero means no deadline.
+	// The by field is the real deadline. timer is the deadline that the runtime knows, which is never later.
+	// Zero means no deadline.
 	by, timer time.Time
 }
 

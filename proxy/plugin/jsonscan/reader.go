@@ -11,10 +11,11 @@ type Reader struct {
 	scanner scanner
 	events  bool
 	line    line
-	// matched is how much of the field name "data" the current line has matched, and is negative while a byte
-	// order mark is possible. mark is how much of lastEvent the data has matched.
+	// matched is how many bytes of the field name "data" the current line has matched. It is negative while the
+	// stream may still start with a byte order mark. mark is how many bytes of lastEvent the event's data has
+	// matched.
 	matched, mark int
-	// after is true after a CR, so that a following LF is skipped.
+	// The after flag is set after a CR, so that a following LF is skipped.
 	after, done bool
 }
 
@@ -34,8 +35,8 @@ const (
 	lastEvent = "[DONE]"
 )
 
-// Start begins a body, which is a series of JSON values or, if events is true, of server-sent events with JSON
-// data.
+// Start begins a new body. The body is a series of JSON values or, if events is true, a series of server-sent
+// events with JSON data.
 func (r *Reader) Start(spec *Spec, events bool) {
 	r.scanner.start(spec)
 	r.events, r.line, r.matched, r.mark, r.after, r.done = events, fieldName, -len(orderMark), 0, false, false
@@ -134,19 +135,20 @@ func (r *Reader) see(data []byte) {
 // Done reports whether the final [DONE] event has arrived.
 func (r *Reader) Done() bool { return r.done }
 
-// Number returns the last number found for index i, or the sum over the last list if that is larger. Field
-// order therefore doesn't matter when a response has both a total and a list of its parts.
+// Number returns the last number found for index i, or the sum over the last list if that is larger. When a
+// response has both a total and a list of its parts, the order of the two therefore doesn't matter.
 func (r *Reader) Number(i int) (n Number, ok bool) {
 	s := &r.scanner
 	return max(s.numbers[i], s.sums[i].total), s.found[i] || s.sums[i].list > 0
 }
 
-// Ambiguous reports whether a backend might read something other than Text, because the field is repeated, is spelled
-// in another case, or has a value that is empty, overlong or not a string.
+// Ambiguous reports whether a backend might read a different string than Text returns. This can happen if the
+// field is repeated, is spelled in a different case, or has a value that is empty, too long or not a string.
 func (r *Reader) Ambiguous() bool { return r.scanner.unclear }
 
-// Foreign reports whether a request body is not plain JSON, but for example a form, UTF-16 or JSON with comments, so
-// that a backend might find fields that the Reader has missed. It checks the bytes outside strings, not the grammar.
+// Foreign reports whether a request body is something other than plain JSON, such as a form, UTF-16 or JSON
+// with comments. In such a body, a backend might find fields that the Reader has missed. Foreign only checks
+// the bytes outside strings, not the grammar.
 func (r *Reader) Foreign() bool { return r.scanner.foreign }
 
 // Text returns the last string found, if any. It is valid until the next Start.

@@ -17,17 +17,18 @@ type scanner struct {
 	// sums holds the totals over lists, and lists counts the outermost lists that have been summed.
 	sums  [MaxNumbers]listSum
 	lists uint64
-	// named has a bit for each depth at which a field on the way to the text has appeared. unclear is true if a
-	// backend might read a different string from the scanner.
+	// named has one bit per depth, which is set once the field that leads to the wanted string has appeared at
+	// that depth. unclear is true if a backend might read a different string than the scanner did.
 	named   uint16
 	unclear bool
-	// foreign is true if a request has bytes outside its strings that are invalid in JSON.
+	// foreign is true if a request body has bytes outside its strings that JSON doesn't allow.
 	foreign bool
 
 	state state
 	// skipped is the nesting depth within a value that no pointer refers to.
 	skipped int
-	// frames is the stack of open objects and lists along a pointer. The first frame is the top level.
+	// frames is the stack of open objects and lists that some pointer leads into. The first frame is the top
+	// level.
 	frames [MaxSteps + 2]frame
 	depth  int
 	// word is the string being decoded. escaped is true after a backslash in a skipped string.
@@ -180,8 +181,8 @@ func (s *scanner) read(p []byte) int {
 	return len(p)
 }
 
-// noteName checks whether a field name makes the text ambiguous. Backends differ in which of two fields with the same
-// name they use, and some ignore case.
+// noteName checks whether a field name makes the wanted string ambiguous. When two fields have the same name,
+// backends differ in which one they use, and some backends ignore case.
 func (s *scanner) noteName(toText *node, name []byte) {
 	if toText == nil || !strings.EqualFold(toText.step, string(name)) {
 		return

@@ -20,28 +20,32 @@ const (
 // Spec describes the values to extract from a body. It is immutable.
 type Spec struct {
 	root node
-	// largest is true if the largest integer at a pointer counts, rather than the last one.
+	// largest is true if the largest integer found at a pointer is used, rather than the last one.
 	largest bool
 }
 
-// everyItem is the step of a pointer that selects all items of a list. The numbers found there are summed.
+// everyItem is the wildcard segment in a JSON Pointer. It selects all items of a list, and the numbers found in
+// them are summed.
 const everyItem = "*"
 
 // node is one step in the tree of JSON Pointers.
 type node struct {
 	step string
-	// number is the index of the number wanted here plus 1, or 0 if there is none.
+	// number is 1 plus the index of the number that this node supplies, or 0 if it supplies none.
 	number int
-	// sum is the same for a number that is added to a sum, because its pointer contains everyItem.
+	// sum is like number, but is used if the pointer contains everyItem, which means that the values are added
+	// up.
 	sum  int
 	text bool
 	next []*node
-	// every is the child for everyItem, and toText the child on the way to the text. Either may be nil.
+	// every is the child for the everyItem wildcard, and toText is the child that leads to the wanted string.
+	// Either may be nil.
 	every, toText *node
 }
 
 // NewSpec returns a Spec for the given JSON Pointers. Each number has a list of pointers, and the last value
-// found at any of them is used. No pointer may appear twice. text optionally points to a string to extract.
+// found at any of them is used. No pointer may appear twice. The text argument is an optional pointer to a
+// string to extract.
 func NewSpec(numbers [][]string, text string) *Spec {
 	s := &Spec{}
 	if text != "" {
@@ -62,8 +66,8 @@ func NewSpec(numbers [][]string, text string) *Spec {
 	return s
 }
 
-// NewRequestSpec is NewSpec for a body that the client controls. If a field is repeated, the largest integer
-// counts, because backends differ in which one they use.
+// NewRequestSpec is like NewSpec, but for a body that the client controls. If a field is repeated, the largest
+// integer is used, because backends differ in which occurrence they read.
 func NewRequestSpec(numbers [][]string, text string) *Spec {
 	s := NewSpec(numbers, text)
 	s.largest = true
@@ -129,9 +133,10 @@ type Extra struct {
 	// held buffers the input, of which held[:sent] has already been returned.
 	held []byte
 	sent int
-	// seen is how much of held has been scanned. event and line are where the current ones start.
+	// seen is how many bytes of held have been scanned. event and line are the offsets at which the current
+	// event and line start.
 	seen, event, line int
-	// after is true after a CR, so that a following LF is part of the same line ending.
+	// The after flag is set after a CR, so that a following LF is treated as part of the same line ending.
 	after bool
 	// passing is true for the rest of an event that is too long.
 	passing bool
@@ -164,7 +169,7 @@ func (x *Extra) Pass(p []byte) []byte {
 	return x.held[:x.sent]
 }
 
-// endEvent keeps or removes the event that ends at seen.
+// endEvent keeps or removes the event that ends at offset x.seen.
 func (x *Extra) endEvent() {
 	if !x.passing && isExtra(x.held[x.event:x.seen]) {
 		begin := x.event

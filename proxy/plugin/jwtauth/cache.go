@@ -16,9 +16,10 @@ import (
 // Cache remembers verified tokens for all Verifiers in a process. It is safe for concurrent use.
 //
 // It has a fixed size, and stores digests and selected claims rather than tokens. A token that is seen once
-// never evicts a frequently used one. In a full set, a new token must be seen twice before it competes, and
-// each further miss then decrements the least used entry's count until it can be replaced. This is TinyLFU's
-// admission policy (Einziger et al., ACM TOS 2017), with the counters stored in the entries.
+// never evicts a frequently used one. When a cache set is full, a new token must be seen twice before it can
+// compete for an entry. Each further miss then decrements the count of the least used entry, until that entry
+// can be replaced. This is TinyLFU's admission policy (Einziger et al., ACM TOS 2017), with the counters stored
+// in the entries.
 type Cache struct {
 	sets [1 << setBits]set
 }
@@ -135,7 +136,7 @@ func (c *claims) interval(skew time.Duration) (from, until int64) {
 // keyGeneration is a period during which a Verifier's keys don't change. When any provider's keys change, a new
 // generation starts and cached tokens are forgotten, because their key may have been revoked.
 type keyGeneration struct {
-	// digester has a random key, so that generations cannot find each other's tokens. It is nil in FIPS
+	// digester has a random key, so that one generation cannot find another's cached tokens. It is nil in FIPS
 	// 140-only mode, which disables caching.
 	digester cipher.AEAD
 	// sets holds each provider's keys, or nil if they have never been available.
@@ -180,9 +181,9 @@ func (e *keyGeneration) lasts(providers []Provider) bool {
 
 // digest identifies a token within a key generation.
 //
-// It is the token's AES-GCM tag, which is four times faster than SHA-256, which would otherwise dominate the
-// cost of a cache hit. Under a secret key the tag is a universal hash, so even chosen tokens collide with a
-// probability below 2^-100. Reusing the nonce is safe because tags are never revealed.
+// It is the token's AES-GCM tag. Computing the tag is four times faster than SHA-256, which would dominate the
+// cost of a cache hit. With a secret key the tag is a universal hash, so even tokens chosen by an attacker
+// collide with a probability below 2^-100. Reusing the nonce is safe because tags are never revealed.
 type digest [16]byte
 
 var noNonce [12]byte

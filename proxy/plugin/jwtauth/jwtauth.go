@@ -26,8 +26,8 @@ const MaxTokenBytes = 8 << 10
 
 // Config configures a Verifier.
 type Config struct {
-	// SecretKey verifies HS256 tokens. If Issuer is set, iss must equal it, and if Audience is set, aud must
-	// contain one of its values.
+	// SecretKey verifies HS256 tokens. If Issuer is set, a token's iss claim must equal it. If Audience is set,
+	// the aud claim must contain one of its values.
 	SecretKey, Issuer string
 	Audience          []string
 	// Providers are used if SecretKey is empty.
@@ -49,15 +49,16 @@ type Verifier struct {
 	keyGeneration atomic.Pointer[keyGeneration]
 }
 
-// check is the state for verifying one token. Each needs a separate parser, because golang-jwt gets the time
-// from a callback without arguments.
+// check is the state for verifying one token. Each check needs a separate parser, because golang-jwt gets the
+// time from a callback without arguments.
 type check struct {
 	parser        *jwt.Parser
 	claims        claims
 	now           time.Time
 	digest        digest
 	keyGeneration *keyGeneration
-	// renew is the provider whose keys should be refreshed for this token, or negative.
+	// renew is the index of the provider whose keys should be refreshed for this token, or negative if there is
+	// none.
 	renew int
 }
 
@@ -260,8 +261,8 @@ func rejection(reason Reason, text string) *Rejection {
 // Rejections returns every possible Rejection.
 func Rejections() []*Rejection { return rejections }
 
-// Twice returns the rejection for a request with several tokens, of which a backend might read an unverified
-// one.
+// Twice returns the rejection for a request with several tokens. Such a request is unsafe because a backend
+// might read a token that was not verified.
 func Twice() *Rejection { return twice }
 
 // rejectionOf maps a golang-jwt error, which may have several causes, to a Rejection.
@@ -303,8 +304,8 @@ type Provider struct {
 type Keys interface {
 	// Current returns the latest set without blocking, or nil if there has never been one.
 	Current() *jwks.Set
-	// Renew reports whether a set other than old, which may be nil, is available. It may wait a limited time
-	// for one.
+	// Renew reports whether a key set other than old is available, and may wait a limited time for one. The old
+	// set may be nil.
 	Renew(old *jwks.Set) bool
 }
 
@@ -394,9 +395,9 @@ func (v *Verifier) isAudience(c *claims) bool {
 	return json.Unmarshal(raw, &several) == nil && slices.ContainsFunc(several, func(s string) bool { return slices.Contains(wanted, s) })
 }
 
-// Issue creates a token that a Verifier with the same key and issuer accepts for ttl, in whole seconds. A
-// negative ttl creates an expired token, and an empty issuer omits iss. extra adds claims other than exp, iat
-// and iss.
+// Issue creates a token that a Verifier with the same key and issuer accepts for the duration ttl, counted in
+// whole seconds. A negative ttl creates an expired token, and an empty issuer omits the iss claim. The extra
+// map may add any claims other than exp, iat and iss.
 func Issue(secretKey, issuer string, ttl time.Duration, now time.Time, extra map[string]any) (string, error) {
 	if secretKey == "" {
 		return "", errors.New("the secret key is empty")

@@ -38,8 +38,9 @@ type ClaimHeader struct{ Name, Claim string }
 
 // Token holds the retained parts of a valid token. It is shared between requests and must not be modified.
 type Token struct {
-	// Claims holds the values of Keep.Claims, as a string's content or the JSON of a number or boolean. A list
-	// of exactly one string counts as that string, and other values are omitted.
+	// Claims holds the values of the claims listed in Keep.Claims. A string is stored as its content, and a
+	// number or boolean as its JSON text. A list of exactly one string counts as that string, and other values
+	// are omitted.
 	Claims map[string][]byte
 	// Headers holds HTTP/1.1 lines. List values are joined with commas.
 	Headers []byte
@@ -50,7 +51,7 @@ type Token struct {
 // HasScope reports whether a token has a scope.
 func (t *Token) HasScope(scope string) bool { return slices.Contains(t.Scopes, scope) }
 
-// nothing is shared by all tokens that have nothing to retain.
+// nothing is the empty Token, which is shared by all tokens that have no claims to retain.
 var nothing = &Token{}
 
 func (k *Keep) of(c *claims) *Token {
@@ -109,7 +110,8 @@ func (c *claims) find(name string) json.RawMessage {
 	return raw
 }
 
-// inside returns an object's field, or a list's item for a decimal index without leading zeros.
+// inside applies one JSON Pointer step to a value. It returns an object's field, or a list's item if the step
+// is a decimal index without leading zeros.
 func inside(raw json.RawMessage, step string) json.RawMessage {
 	var members map[string]json.RawMessage
 	var items []json.RawMessage
@@ -182,8 +184,9 @@ func scopes(raw json.RawMessage) []string {
 	return list
 }
 
-// claims holds a token's raw claims. golang-jwt's types are too lax: RegisteredClaims accepts "EXP" for exp and
-// strings for numbers, and both it and MapClaims convert numbers beyond int64 in a platform-dependent way.
+// claims holds a token's raw claims. golang-jwt's own types are too lax. RegisteredClaims accepts "EXP" for exp
+// and accepts strings for numbers. Both RegisteredClaims and MapClaims convert numbers beyond int64 in a
+// platform-dependent way.
 type claims struct {
 	exp, nbf, iss json.RawMessage
 	all           map[string]json.RawMessage

@@ -164,7 +164,8 @@ func short(err error) error {
 	return err
 }
 
-// unneeded is the age at which a stored key set is deleted. Those in use are rewritten on every fetch.
+// unneeded is the age at which a stored key set is deleted. Sets that are in use never get this old, because
+// they are rewritten on every fetch.
 const unneeded = 90 * 24 * time.Hour
 
 const suffix = ".json"

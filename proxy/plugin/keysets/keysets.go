@@ -142,7 +142,7 @@ type Set struct {
 	running *round
 	// asked is when a token last triggered a fetch.
 	asked time.Time
-	// fresh is when the keys were last fetched or, failing that, first needed.
+	// fresh is when the keys were last fetched, or when they were first needed if they have never been fetched.
 	fresh time.Time
 	// keysURL is the discovered jwks_uri, and found is when it was read.
 	keysURL string
@@ -175,8 +175,8 @@ func (s *Set) begin() {
 // Current implements jwtauth.Keys.
 func (s *Set) Current() *jwks.Set { return s.keys.Load() }
 
-// Renew implements jwtauth.Keys. It waits for any fetch in progress, and then triggers another unless a token
-// has done so in the last 10 seconds.
+// Renew implements jwtauth.Keys. It waits for any fetch in progress and then triggers another, unless a token
+// has already triggered one in the last 10 seconds.
 func (s *Set) Renew(old *jwks.Set) bool {
 	for s.keys.Load() == old {
 		wait := s.ask()
@@ -192,7 +192,8 @@ func (s *Set) Renew(old *jwks.Set) bool {
 	return true
 }
 
-// ask returns the fetch to wait for, scheduling one if allowed, or nil.
+// ask returns the fetch to wait for, scheduling one if that is allowed. It returns nil if there is nothing to
+// wait for.
 func (s *Set) ask() *round {
 	s.mu.Lock()
 	defer s.mu.Unlock()

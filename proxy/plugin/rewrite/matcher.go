@@ -17,8 +17,9 @@ const (
 	// literal needs one instruction per byte, {name} needs 4, and \d{1,100} about 200. The worst patterns take
 	// about 10 ns per instruction per byte of the path.
 	maxProgram = 600
-	// maxMarks limits a match's bitmap to 32 KiB. Longer paths fall back to package regexp, which allocates.
-	// With n variables or stars, that happens at about 260,000/n bytes.
+	// maxMarks limits the bitmap of visited positions to 32 KiB. Paths that would need more fall back to
+	// package regexp, which allocates. For a pattern with n variables or stars, that happens at a path length
+	// of about 260,000/n bytes.
 	maxMarks = 1 << 18
 )
 
@@ -29,14 +30,14 @@ const (
 // the instructions where branches join need to be marked as visited.
 type matcher struct {
 	program *syntax.Prog
-	// marked numbers the join instructions, and is -1 for all others.
+	// marked maps each instruction where branches join to its mark number, and every other instruction to -1.
 	marked []int32
 	marks  int
 	slow   *regexp.Regexp
 }
 
-// job is a branch to try later, from instruction pc at position at. A negative pc instead restores bounds[^pc]
-// to at.
+// job is a branch to try later, starting from instruction j.pc at position j.at. If j.pc is negative, the job
+// instead resets bounds[^j.pc] to j.at.
 type job struct{ pc, at int32 }
 
 func newMatcher(expr string) (*matcher, error) {
@@ -158,8 +159,8 @@ func (m *matcher) follow(s *scratch, j job) bool {
 	}
 }
 
-// around returns the empty-width assertions that hold at a position. They only depend on ASCII, so there is no
-// need to decode runes.
+// around returns the empty-width assertions that hold at a position. They only depend on ASCII characters, so
+// there is no need to decode runes.
 func around(text []byte, at int) syntax.EmptyOp {
 	before, after := rune(-1), rune(-1)
 	if at > 0 {

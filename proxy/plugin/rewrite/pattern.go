@@ -216,7 +216,7 @@ func parseForm(form string, groups []string) (path, query []piece, err error) {
 	return path, query, checkQuery(query)
 }
 
-// parsePieces parses the part of a rewriteUri that starts at byte offset from.
+// parsePieces parses one part of a rewriteUri. The from argument is that part's byte offset.
 func parsePieces(form string, from int, groups []string) ([]piece, error) {
 	var pieces []piece
 	var text strings.Builder

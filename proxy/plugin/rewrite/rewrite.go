@@ -1,9 +1,10 @@
 // Package rewrite implements the path rewriting rules of the URI_REWRITE plugin.
 //
 // A uriPattern is an RE2 regular expression that must match the whole path after /{domainKey}, without the
-// query. As in the TOAST gateway, this includes the text outside groups, so "." matches any character. Besides
-// (…) and (?<name>…), it supports {name} for ([^/]+) and {name:regex} for (regex). All groups are numbered by
-// their starting position. Java syntax that RE2 lacks or interprets differently is rejected.
+// query. As in the TOAST gateway, the text outside groups is part of the regular expression too, so "." matches
+// any character. Besides (…) and (?<name>…), a pattern may use {name} for ([^/]+) and {name:regex} for (regex).
+// All groups are numbered by their starting position. Java syntax that RE2 lacks or interprets differently is
+// rejected.
 //
 // A rewriteUri is literal text in which %1 to %9 and {name} insert groups, and %% is a percent sign. This means
 // that %20 is group 2 followed by a zero, and an encoded space is written %%20. An unmatched group inserts
@@ -30,8 +31,8 @@ import (
 const (
 	// MaxBytes limits the length of a uriPattern and of a rewriteUri.
 	MaxBytes = 512
-	// maxResult limits the result, so that %1%1%1… cannot produce a huge request. The result may always be
-	// twice as long as the path.
+	// maxResult limits the length of the rewritten path, so that %1%1%1… cannot produce a huge request.
+	// Regardless of this limit, the result may be up to twice as long as the input path.
 	maxResult = 16 << 10
 )
 
@@ -119,9 +120,9 @@ func (r *Rewrite) Append(dst, path []byte) (out []byte, matched bool, err error)
 	return out, true, nil
 }
 
-// faultOf returns the reason why a path is unsafe to forward, or "". It repeats the checks for client requests,
-// because joining groups, as in /{a}{b}, can produce a path that no client could have sent. UTF-8 needs no
-// check, since the path and the template are both valid and groups never split a character.
+// faultOf returns the reason why a path is unsafe to forward, or "". It repeats the checks that are applied to
+// client requests, because joining groups, as in /{a}{b}, can produce a path that no client could have sent.
+// UTF-8 needs no check, since the path and the template are both valid and groups never split a character.
 func faultOf(path []byte) string {
 	if len(path) == 0 || path[0] != '/' {
 		return `does not begin with "/"`
@@ -166,8 +167,8 @@ func faultOf(path []byte) string {
 
 // scratch is the working memory for one Append.
 type scratch struct {
-	// text is the decoded path. offsets maps each of its positions, including the end, to the raw path, and is
-	// empty if nothing was encoded.
+	// text is the decoded path. offsets maps each position in text, including its end, to the position in the
+	// raw path. It is empty if nothing was encoded.
 	text    []byte
 	offsets []int32
 	decoded []byte // backs text

@@ -16,8 +16,8 @@ type check struct {
 	violation violation
 	active    []location // the cyclic validators being evaluated
 	scratch   []byte
-	// made backs values that are built from parameter strings, and room backs the decoded pairs of a query or
-	// form.
+	// made is the buffer for values that are built from parameter strings, and room is the buffer for the
+	// decoded pairs of a query or form.
 	made  []byte
 	room  []byte
 	pairs []pair
@@ -35,7 +35,7 @@ type violation struct {
 	kind bool
 }
 
-// likelihood ranks how likely it is that the violated alternative is the one that the client intended.
+// likelihood ranks a failed alternative by how likely it is to be the one that the client intended.
 func (m *violation) likelihood(at int32) int {
 	switch {
 	case m.kind && m.at == at: // another schema was meant
@@ -191,8 +191,8 @@ func (c *check) others(r *validator, at int32) bool {
 // longestChoice is the message length at which no more allowed values are listed.
 const longestChoice = 100
 
-// matching counts the validators that a value matches, stopping at enough. If there are none, it reports the
-// violation from the alternative that came closest.
+// matching counts the validators that a value matches, and stops once it has found enough. If none match, it
+// reports the violation from the alternative that came closest.
 func (c *check) matching(validators []*validator, at int32, enough int) (n int) {
 	var likely violation
 	for i, r := range validators {
@@ -483,7 +483,8 @@ func (c *check) unevaluated(r *validator, at int32) bool {
 	return true
 }
 
-// knows reports whether a matching validator evaluates the given field or n-th item of a value.
+// knows reports whether a validator that the value matches also evaluates the given field (or the n-th item) of
+// that value.
 func (c *check) knows(r *validator, at, field int32, n int, outer bool) bool {
 	if r == nil {
 		return false

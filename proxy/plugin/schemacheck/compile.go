@@ -23,8 +23,8 @@ func Check(schemas []string) []config.SchemaFault {
 	return append(faults, c.skipped...)
 }
 
-// compiler turns schemas into validators. The library checks and parses each schema, but we resolve references
-// ourselves, because its linear search takes minutes for thousands of schemas.
+// compiler turns schemas into validators. The jsonschema library checks and parses each schema, but we resolve
+// references ourselves, because the library's linear search takes minutes for thousands of schemas.
 type compiler struct {
 	library    *jsonschema.Compiler
 	validators []*validator // indexed by schema number
@@ -131,10 +131,10 @@ func (c *compiler) validator(s *jsonschema.Schema) *validator {
 	return r
 }
 
-// anything accepts every value, for keywords whose mere presence matters.
+// anything is a validator that accepts every value. It is used for keywords whose mere presence matters.
 var anything = &validator{types: every, accepted: every}
 
-// present is like validator, but only returns nil if there is no schema.
+// present is like the validator method, but returns nil only if there is no schema.
 func (c *compiler) present(s *jsonschema.Schema) *validator {
 	if r := c.validator(s); r != nil || s == nil {
 		return r
@@ -317,8 +317,9 @@ func numbersOf(s *jsonschema.Schema) *numbers {
 	return &numbers{newBound(s.Minimum), newBound(s.Maximum), newBound(s.ExclusiveMinimum), newBound(s.ExclusiveMaximum), newBound(s.MultipleOf)}
 }
 
-// markCycles marks validators that refer back to themselves for the same value, as when Pet is one of Cat or
-// Dog and both extend Pet. It also computes the kinds that each validator accepts.
+// markCycles marks validators that refer back to themselves while checking the same value. This happens, for
+// example, when Pet is defined as one of Cat or Dog and both of those extend Pet. It also computes the kinds
+// that each validator accepts.
 func markCycles(validators []*validator) {
 	m := marker{state: map[*validator]int{}, next: slices.Clone(validators)}
 	for len(m.next) > 0 {
@@ -393,7 +394,7 @@ func acceptedBy(r *validator) kind {
 // Patterns that Go cannot match in linear time, such as look-aheads, are skipped. They are valid in OpenAPI, so
 // they must not cause the document to be rejected.
 
-// everything replaces skipped patterns.
+// everything is the regular expression that replaces skipped patterns. It matches any string.
 var everything = regexp.MustCompile("")
 
 // isSkipped reports whether a parse error may come from valid syntax that Go doesn't support.
@@ -420,8 +421,8 @@ func (c *compiler) skip(location, keyword, expression string) {
 		Message: "the pattern " + expression + " is not checked: it has a look-ahead, or something else that RE2 does not have"})
 }
 
-// settle relaxes the keywords that depend on a skipped pattern. Because it matches everything, it would
-// otherwise reject valid values through keywords such as not and oneOf.
+// settle relaxes the keywords that depend on a skipped pattern. A skipped pattern matches everything, so
+// keywords such as "not" and "oneOf" would otherwise reject valid values.
 func settle(validators []*validator) {
 	users := map[*validator][]*validator{} // reverse references
 	var open []*validator                  // validators that depend on a skipped pattern

@@ -1,5 +1,6 @@
 // Package schemacheck validates requests against an OpenAPI document for the VALIDATE plugin. It checks values
-// in place, and limits its work in proportion to the request's size, however the schemas refer to each other.
+// in place, and its work is bounded in proportion to the request's size, no matter how the schemas refer to
+// each other.
 package schemacheck
 
 import (
@@ -56,10 +57,11 @@ type parameter struct {
 	name []byte
 	*validator
 	kinds kind
-	// segment is the parameter's path segment, counting from 1, or 0 if it comes from pattern.
+	// segment is the position of the parameter's path segment, counting from 1. It is 0 if the value is
+	// extracted with Endpoint.pattern instead.
 	segment int
-	// isSpread is true for an object whose fields are separate query parameters or cookies. fields lists its
-	// properties, and others are ignored.
+	// isSpread is true for an object whose fields are sent as separate query parameters or cookies. fields
+	// lists the object's properties, and any other names are ignored.
 	isSpread bool
 	fields   []string
 }

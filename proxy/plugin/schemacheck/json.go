@@ -29,7 +29,7 @@ type value struct {
 	kind kind
 	// escaped and keyEscaped are true if the string or its key contains escapes.
 	escaped, keyEscaped bool
-	// from and to delimit the value, excluding a string's quotes. key and keyTo delimit its field name.
+	// text[from:to] is the value, excluding a string's quotes, and text[key:keyTo] is its field name.
 	from, to, key, keyTo int32
 	// next is the index after the value and its descendants, and count is its number of children.
 	next, count int32

@@ -332,8 +332,8 @@ func (c *check) addEmbeddedJSON(key, b []byte) (ok bool) {
 	return true
 }
 
-// one adds a single value. With asText, something that looks like a number stays a string if the schema allows
-// strings.
+// one adds a single value to the tree. If asText is set, something that looks like a number stays a
+// string, provided that the schema allows strings.
 func (c *check) one(kinds kind, asText bool, key, b []byte) {
 	if kinds&text == 0 && len(b) > 0 && (b[0] == '{' || b[0] == '[') && c.addEmbeddedJSON(key, b) {
 		return
@@ -398,8 +398,8 @@ func (c *check) members(r *validator, asText bool, members []pair) {
 	end(len(members))
 }
 
-// attempts validates the value that add builds. It tries twice, because input such as 5 may be either a number
-// or a string.
+// attempts validates the value that the add function builds. It tries twice, because input such as 5 may be
+// either a number or a string.
 func (c *check) attempts(p *parameter, add func(asText bool)) string {
 	first := ""
 	for _, asText := range [...]bool{false, true} {

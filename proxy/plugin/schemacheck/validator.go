@@ -17,11 +17,12 @@ import (
 
 // validator is an immutable compiled schema. A nil validator accepts everything.
 type validator struct {
-	// never rejects everything, types holds the allowed kinds, and whole requires numbers to be integers.
+	// If never is set, every value is rejected. types holds the allowed kinds, and if whole is set, numbers
+	// must be integers.
 	never bool
 	types kind
 	whole bool
-	// accepted narrows types using the subschemas for the same value.
+	// accepted is the subset of types that the subschemas (allOf and so on) also allow.
 	accepted kind
 	// bare is true if the validator is only a reference to all[0]. cyclic is true if it can refer back to
 	// itself for the same value.
@@ -41,7 +42,7 @@ type validator struct {
 	*numbers
 }
 
-// every includes all kinds.
+// every is the mask of all kinds.
 const every = null | boolean | number | text | array | object
 
 // values is the set of values in an enum or const.
@@ -52,8 +53,8 @@ type values struct {
 }
 
 type objects struct {
-	// properties holds the declared properties, and required the mandatory ones. The first 64 of those each
-	// have a bit in property.required.
+	// properties holds the declared properties, and required lists the mandatory ones. Each of the first 64
+	// required properties has a bit in property.required.
 	properties          map[string]property
 	required            []string
 	patterns            []patternValidator
@@ -179,8 +180,8 @@ func newPattern(expression string) (*pattern, error) {
 	return &pattern{Regexp: compiled, size: len(program.Inst)}, nil
 }
 
-// within returns the first result of pick among r and its subschemas for the same value. left limits the
-// search, because schemas can be cyclic or very large.
+// within calls pick on r and on the subschemas that apply to the same value, and returns the first result. The
+// left counter limits the search, because schemas can be cyclic or very large.
 func (r *validator) within(pick func(*validator) (*validator, bool), left *int) (*validator, bool) {
 	if *left--; r == nil || *left < 0 {
 		return nil, false
@@ -328,8 +329,8 @@ func (b *bound) isMultiple(raw []byte) bool {
 
 // isWhole reports whether a JSON number is an integer, in any notation.
 func isWhole(raw []byte) bool {
-	// zeros counts the trailing zeros before the point, and fraction is the position of the last nonzero digit
-	// after it.
+	// zeros counts the trailing zeros before the decimal point, and fraction is the position of the last
+	// nonzero digit after the point.
 	zeros, fraction, behind, digit := 0, 0, 0, false
 	inFraction := false
 	for i, c := range raw {

@@ -69,7 +69,7 @@ func (t *Table[T]) Add(name, path, url string, api T) bool {
 	return true
 }
 
-// unclear is the error for a path that could be interpreted as another API's.
+// unclear is the error for a path that could be interpreted as belonging to a different API.
 var unclear = apierror.Malformed("; or an empty segment in the part of the path that names the API")
 
 // Find returns the API for a request, given its Host and its raw and decoded path. A percent-encoded API name
@@ -113,8 +113,8 @@ func (t *Table[T]) host(name []byte) *host[T] {
 	return nil
 }
 
-// spelled converts a prefix length in the decoded route to one in the raw path, relying on both having the same
-// slashes.
+// spelled converts the length of a prefix in the decoded path to its length in the raw path. It relies on both
+// forms having the same slashes.
 func spelled(path, route []byte, length int) int {
 	if len(path) == len(route) {
 		return length

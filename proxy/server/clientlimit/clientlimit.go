@@ -17,15 +17,16 @@ type Clients struct {
 	free  []*Use // free list of at most maxFree entries
 }
 
-// maxFree limits the free list. It exists because behind a trusted proxy, every request may need a new Use.
+// maxFree limits the length of the free list. The list is worthwhile because, behind a trusted proxy, every
+// request may need a new Use.
 const maxFree = 1000
 
-// Use is the usage of one client, meaning an IPv4 address or IPv6 /64. It exists while the client has
-// connections, or requests through a trusted proxy.
+// Use tracks the usage of one client, where a client is an IPv4 address or an IPv6 /64. It exists as long as
+// the client has open connections or in-flight requests through a trusted proxy.
 type Use struct {
 	key netip.Addr
-	// conns counts connections, and refs counts those plus requests through trusted proxies. Both are guarded
-	// by Clients.mu.
+	// conns counts the client's connections, and refs counts its connections plus its requests through trusted
+	// proxies. Both are guarded by Clients.mu.
 	conns, refs int
 	// requests counts in-flight requests.
 	requests atomic.Int64
@@ -103,7 +104,8 @@ func (s *Clients) Leave(who *Use) {
 	s.drop(who)
 }
 
-// Request counts against its client until End is called. The zero value counts nothing.
+// Request is an in-flight request, which counts against its client's limit until End is called. The zero value
+// counts nothing.
 type Request struct {
 	use *Use
 	of  *Clients // set if the request holds a reference to use

@@ -36,16 +36,17 @@ type clientConn struct {
 	peer     server.Peer
 	// ctx is fasthttp's context for the current request. It contains only the stand-in.
 	ctx *fasthttp.RequestCtx
-	// entering is true until the PROXY header or TLS handshake starts being read. proxied is nil unless a PROXY
-	// header is expected, and secure is nil without TLS. With TLS, Conn is secure, which wraps paced.
+	// entering is true until the gateway starts reading the PROXY header or TLS handshake. proxied is nil
+	// unless a PROXY header is expected, and secure is nil without TLS. With TLS, c.Conn is c.secure, which in
+	// turn wraps c.paced.
 	entering bool
 	proxied  *proxyProtocolConn
 	paced    *pacedConn
 	secure   *tls.Conn
 
-	// buf holds the bytes received from the client. The current request head comes first and ends at offset
-	// head, and buf[r:w] is unread. This group of fields belongs to the connection's goroutine, except during
-	// an upload, when it belongs to the goroutine that forwards the body.
+	// buf holds the bytes received from the client. The current request head comes first and ends at the offset
+	// in the head field, and buf[r:w] is unread. This group of fields belongs to the connection's goroutine,
+	// except during an upload, when it belongs to the goroutine that forwards the body.
 	buf       *buffer
 	scan      scanner
 	head      int
@@ -66,15 +67,14 @@ type clientConn struct {
 	upload *body.Upload
 
 	// record tracks the current response for the access log. streams is true if more of the request body may
-	// arrive after the response is recorded, and chunked is true if the response is streamed with chunked
-	// encoding.
+	// arrive after the response is recorded. chunked is true if the response is streamed with chunked encoding.
 	record           telemetry.Request
 	streams, chunked bool
 	whole            wholeBody
 	// early is the response byte that Look sent ahead, or 0.
 	early byte
 
-	// doing is busy, resting, waking or woken.
+	// doing is the connection's state: one of the constants busy, resting, waking and woken.
 	doing atomic.Uint32
 	// since is when the connection last became idle, in Unix nanoseconds.
 	since  atomic.Int64
@@ -212,9 +212,9 @@ const resetAfter = 100 * time.Millisecond
 //
 // A client that has disconnected looks the same as one that has only half-closed, because both send a FIN. The
 // difference shows when we send a byte, which a closed socket answers with a reset. Look therefore sends the
-// next byte of the response early. Before the response, that is the H of "HTTP/1.1". Between chunks it is a
-// zero, since a chunk size may have leading zeros (RFC 9112 7.1). In an unchunked body the next byte is
-// unknown, so the disconnect is only noticed on the next write.
+// next byte of the response early. If the response has not started, that byte is the H of "HTTP/1.1". Between
+// chunks it is the digit 0, since a chunk size may have leading zeros (RFC 9112 7.1). In an unchunked body the
+// next byte is unknown, so the disconnect is only noticed on the next write.
 func (c *clientConn) Look() (left bool, again time.Duration) {
 	ended, gone, err := peerState(c.Conn)
 	switch r := &c.record; {
@@ -240,8 +240,8 @@ func (c *clientConn) Look() (left bool, again time.Duration) {
 	return false, resetAfter
 }
 
-// sendRest performs the first write after Look has sent a byte early. It skips the first byte of p if that was
-// the H, whereas an early zero is extra.
+// sendRest performs the first write after Look has sent a byte early. If that byte was the H of the status
+// line, it skips the first byte of p. An early 0 is only padding, so nothing is skipped in that case.
 func (c *clientConn) sendRest(p []byte) (int, error) {
 	early := c.early
 	c.early = 0

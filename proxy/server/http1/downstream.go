@@ -126,8 +126,8 @@ func (c *clientConn) Record(a *telemetry.Outcome) {
 }
 
 // settle handles a request body that was not fully read. A short remainder is discarded before the next
-// request. The connection is closed instead if the client is waiting for "100 Continue", has a lot left to
-// send, or if the body was streamed or failed.
+// request. The connection is closed instead if the client is waiting for "100 Continue", if a lot of the body
+// remains, or if the body was streamed or could not be read.
 func (c *clientConn) settle() {
 	b := &c.body
 	if !c.underWay() && b.Skip() {
@@ -237,8 +237,8 @@ func (s *bodySource) receive(p []byte) (int, error) {
 	return 0, err
 }
 
-// holdTime is how long ReadBody waits for a streamable body to complete. It then forwards what has arrived,
-// because the backend may be waiting for it.
+// holdTime is how long ReadBody waits for the end of a body that could be streamed. After that, it forwards
+// what has arrived, because the backend may be waiting for that data.
 const holdTime = 100 * time.Millisecond
 
 // bodyRoom returns the size of the largest body that fits in the buffer.

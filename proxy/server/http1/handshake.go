@@ -109,8 +109,8 @@ type pacedConn struct {
 	client *clientConn
 	// bounded is true while the caller has set an explicit write deadline, which Write then honors.
 	bounded atomic.Bool
-	// handshaking is true until endHandshake, and working is true while the connection holds a slot in
-	// Server.handshakes. mu guards both, because Close may write a TLS alert at any time.
+	// handshaking is true until endHandshake is called. working is true while the connection holds a slot in
+	// Server.handshakes. mu guards both fields, because Close may write a TLS alert at any time.
 	handshaking atomic.Bool
 	mu          sync.Mutex
 	working     bool

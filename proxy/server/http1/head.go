@@ -14,15 +14,15 @@ import (
 // buffer holds the bytes that a connection has received.
 type buffer struct{ b []byte }
 
-// smallBuffer fits nearly every request head, and room is the minimum space left for a body after it. Both are
-// in bytes.
+// smallBuffer is large enough for nearly every request head, and room is the minimum space left for a body
+// after the head. Both are in bytes.
 const (
 	smallBuffer = 4 << 10
 	room        = 512
 )
 
-// buffers pools the connection buffers. A connection normally uses a small one, and switches to a large one,
-// which fits the longest allowed head, only when it has to.
+// buffers pools the connection buffers. A connection normally uses a small buffer and only switches to a large
+// one when it has to. A large buffer fits the longest allowed head.
 type buffers struct{ small, large sync.Pool }
 
 func newBuffers(maxHeader int) *buffers {
@@ -204,8 +204,8 @@ func (c *clientConn) look(maxHeader int) bool {
 	return true
 }
 
-// broken handles a read error before the end of a head. It reports whether to send an error response, which it
-// does if the client sent part of the head and then timed out or half-closed.
+// broken handles a read error before the end of a head, and reports whether an error response should be sent.
+// This is the case if the client sent part of the head and then timed out or half-closed.
 func (c *clientConn) broken(err error) bool {
 	switch {
 	case c.w == c.scan.start:
@@ -221,8 +221,8 @@ func (c *clientConn) broken(err error) bool {
 	return true
 }
 
-// leaveBody discards the rest of the previous request's body. It returns false if that is too long or
-// unreadable.
+// leaveBody discards the rest of the previous request's body. It returns false if the rest is too long or
+// cannot be read.
 func (c *clientConn) leaveBody() bool {
 	if c.body.Done() {
 		return true

@@ -34,11 +34,12 @@ type listener struct {
 
 	// admitted passes the accepted connections to fasthttp.
 	admitted chan *clientConn
-	// done is closed by Close, and ending by end. ended is closed when run returns, with the reason in err.
+	// The Close method closes the done channel, and the end method closes the ending channel. The ended channel
+	// is closed when run returns, and err then holds the reason.
 	done, ending, ended chan struct{}
 	endOnce             sync.Once
 	err                 error
-	// away tracks the connections that are being rejected, and the leaving semaphore limits their number.
+	// away tracks the connections that are being rejected, and leaving is a semaphore that limits their number.
 	away    sync.WaitGroup
 	leaving chan struct{}
 
@@ -78,7 +79,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	}
 }
 
-// run accepts connections until end closes the socket. Between Close and end, while the last requests finish,
+// run accepts connections until the end method closes the socket. After Close, while the last requests finish,
 // new connections receive error 50301.
 func (l *listener) run() {
 	defer close(l.ended)
@@ -223,8 +224,8 @@ func (l *listener) turnAway(c *clientConn, reason string) {
 	})
 }
 
-// rename moves a connection from the proxy's count to the client named in the PROXY header. It returns false if
-// that client is at its connection limit.
+// rename moves a connection from the proxy's connection count to the count of the client named in the PROXY
+// header. It returns false if that client is at its connection limit.
 func (l *listener) rename(c *clientConn, ip netip.Addr) bool {
 	trusted := l.server.cfg.Trusted.Contains(ip)
 	l.mu.Lock()
@@ -271,8 +272,8 @@ func (l *listener) warn(msg string, args ...any) {
 	}
 }
 
-// forget stops counting a connection. It updates the metric and the client's count before closing left, so that
-// both are zero when Shutdown returns.
+// forget stops counting a connection. It updates the metric and the client's count before it closes l.left, so
+// that both are zero when Shutdown returns.
 func (l *listener) forget(c *clientConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -391,8 +392,8 @@ func (p *proxyProtocolConn) awaitLine() error {
 	return nil
 }
 
-// skipUnspecified skips a version 2 header with command PROXY and family UNSPEC. The library rejects it,
-// although it is valid and equivalent to UNKNOWN in version 1.
+// skipUnspecified skips a version 2 header with command PROXY and family UNSPEC. The library rejects such a
+// header, although it is valid and equivalent to UNKNOWN in version 1.
 func (p *proxyProtocolConn) skipUnspecified() (done bool, err error) {
 	first, err := p.r.Peek(1)
 	if err != nil || first[0] != proxyproto.SIGV2[0] {

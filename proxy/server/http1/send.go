@@ -84,9 +84,9 @@ func (c *clientConn) Send(a *upstream.Response, how *server.Sending) (length int
 	return length
 }
 
-// setFields adds fields to h verbatim. fasthttp's setters would change the case of some names and drop Date, so
-// it adds one placeholder field of the right total length and overwrites it with the serialized lines. It
-// assembles them in lines and returns that buffer.
+// setFields adds fields to h verbatim. fasthttp's setters would change the case of some names and drop Date. To
+// avoid them, setFields adds one placeholder field of the right total length and overwrites it with the
+// serialized fields. The lines argument is a scratch buffer, which is returned for reuse.
 func setFields(h *fasthttp.ResponseHeader, fields header.List, lines []byte) []byte {
 	if len(fields) == 0 {
 		return lines
@@ -115,7 +115,8 @@ func setFields(h *fasthttp.ResponseHeader, fields header.List, lines []byte) []b
 
 var errFields = errors.New("this version of fasthttp does not keep header fields as it is given them: answers would lose theirs")
 
-// checkFields verifies that set works with the linked version of fasthttp. Outside tests, set is setFields.
+// checkFields verifies that the given function works with the linked version of fasthttp. Outside tests, that
+// function is setFields.
 func checkFields(set func(*fasthttp.ResponseHeader, header.List, []byte) []byte) (err error) {
 	defer func() {
 		if recover() != nil {

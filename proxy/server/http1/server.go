@@ -98,8 +98,8 @@ func New(cfg Config) (*Server, error) {
 		ReadBufferSize: 128,
 		// Idle connections hold no buffers with this option, at the cost of a one-byte allocation per request.
 		ReduceMemoryUsage: true,
-		// The listener enforces the connection limit. It must trigger before fasthttp's, which responds in
-		// plain text.
+		// The listener enforces the connection limit. Its limit must be reached before fasthttp's, because
+		// fasthttp rejects connections with a plain-text response.
 		Concurrency: 2*cfg.MaxConns + 1024,
 
 		// Stop fasthttp from adding Content-Type and replacing Server and Date.
@@ -192,8 +192,9 @@ const (
 )
 
 const (
-	// farewell is how long Shutdown keeps serving active connections, meaning those that became idle less than
-	// this long ago. They will probably carry another request, whose response then closes them cleanly.
+	// farewell is how long Shutdown keeps serving active connections. A connection counts as active if it has
+	// been idle for less than this long. It will probably carry another request, whose response can then close
+	// the connection cleanly.
 	farewell = time.Second
 	// lastLook is the timeout for one final read before Shutdown closes an idle connection, in case a request
 	// has just arrived.
@@ -269,7 +270,7 @@ func anyInUse(listeners []*listener) bool {
 }
 
 // drain closes the idle connections, then waits for the others to finish or ctx to expire. fasthttp's own
-// shutdown would drop a request whose head is still arriving, because it considers that connection idle.
+// shutdown would drop a request whose head is still arriving, because fasthttp considers that connection idle.
 func (p *Server) drain(ctx context.Context, listeners []*listener) {
 	p.draining.Store(true)
 	for _, l := range listeners {
@@ -289,9 +290,9 @@ func (p *Server) drain(ctx context.Context, listeners []*listener) {
 	}
 }
 
-// fasthttp does not recover from panics in handlers or connection methods, so one would crash the process.
-// Every entry point from fasthttp, and every goroutine in this package, therefore defers one of the functions
-// below.
+// fasthttp does not recover from panics in handlers or connection methods, so any such panic would crash the
+// process. Every entry point from fasthttp, and every goroutine in this package, therefore defers one of the
+// functions below.
 
 // errPanicked is returned to fasthttp when a connection method panics.
 var errPanicked = errors.New("the connection panicked")
@@ -317,8 +318,8 @@ func (c *clientConn) rescue(ctx *fasthttp.RequestCtx) {
 	c.lingerOnClose()
 }
 
-// contain recovers from a panic, then sets *err and calls after. Either may be nil. It must be deferred
-// directly.
+// contain recovers from a panic, then sets *err and calls the after function. Either argument may be nil. It
+// must be deferred directly.
 func (c *clientConn) contain(err *error, after func()) { c.contained(recover(), err, after) }
 
 // contained implements contain, given the result of recover.

@@ -25,8 +25,8 @@ func boundUnsent(c net.Conn) {
 	})
 }
 
-// peerState reports whether the peer has half-closed the connection (ended), possibly leaving unread data, or
-// reset it (gone). An error means that the gateway has closed it.
+// peerState reports whether the peer has half-closed the connection (ended) or reset it (gone). A half-closed
+// connection may still have unread data. An error means that the gateway itself has closed the connection.
 func peerState(c net.Conn) (ended, gone bool, err error) {
 	sock, ok := bottom(c).(*socket.Conn)
 	if !ok {

@@ -93,8 +93,8 @@ func (c *clientConn) tunnel(server *upstream.Tunnel, head []byte, owner server.O
 	owner.Hold()
 	c.ctx.HijackSetNoResponse(true)
 	tunnels := &c.listener.server.tunnels
-	// Register the tunnel before the handler returns, so that neither Shutdown, which waits for handlers and
-	// then for tunnels, nor Cut can miss it.
+	// Register the tunnel before the handler returns, so that neither Cut nor Shutdown can miss it. Shutdown
+	// waits for the handlers first and then for the tunnels.
 	added := tunnels.add(t)
 	c.ctx.Hijack(func(net.Conn) {
 		defer t.client.contain(nil, nil)
@@ -144,7 +144,7 @@ type side interface {
 // usually idle, and passLarge takes over during bulk transfers.
 const tunnelPiece = 2 << 10
 
-// pass copies one direction until EOF, then half-closes the destination to propagate it.
+// pass copies one direction until EOF, then propagates the EOF by half-closing the destination.
 func (t *tunnel) pass(to, from side) {
 	small := make([]byte, tunnelPiece)
 	for {

@@ -15,7 +15,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/upstream"
 )
 
-// Send implements server.Downstream. It stores the response for write to send.
+// Send implements server.Downstream. It only stores the response, which the write method sends later.
 func (s *stream) Send(a *upstream.Response, how *server.Sending) (length int64) {
 	h := s.w.Header()
 	clear(h) // a panic may have left headers from an earlier response
@@ -130,8 +130,8 @@ func (s *stream) write() {
 	}
 }
 
-// finish writes a buffered body. net/http only flushes a short body after the handler returns, so that case
-// uses a net/http deadline instead of s.writing.
+// finish writes a buffered body. net/http only flushes a short body after the handler returns, so a short body
+// is covered by a net/http write deadline instead of the s.writing timeout.
 func (s *stream) finish(p []byte) {
 	if len(p) > 0 && len(p) <= shortBody {
 		_ = http.NewResponseController(s.w).SetWriteDeadline(time.Now().Add(timeoutFactor * s.server.cfg.WriteTimeout)) // after an error, Write fails
@@ -171,8 +171,8 @@ func (s *stream) addTrailers(fields header.List) {
 
 var pieces = sync.Pool{New: func() any { return new([upstream.Piece]byte) }}
 
-// pass relays a body from the backend. A truncated response must not look complete, so on failure it sends the
-// trailers from response.ending, or resets the stream if that is nil.
+// pass relays a body from the backend. A truncated response must not look complete, so if the backend fails,
+// pass sends the trailers that response.ending returns. If there is no such function, it resets the stream.
 func (s *stream) pass(b *upstream.Body) {
 	buf := pieces.Get().(*[upstream.Piece]byte)
 	defer pieces.Put(buf)

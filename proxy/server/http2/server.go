@@ -51,7 +51,7 @@ type Server struct {
 	others, trusted *serverInstance
 	// window is the connection's flow control window in bytes, which equals one client's memory limit. The
 	// initial windows of all streams fit inside it, so an unread body cannot block other streams. spare is the
-	// remainder, which goes to streams that are read quickly.
+	// rest of the window, which is given to streams that are read quickly.
 	window, spare int
 
 	mu    sync.Mutex
@@ -76,7 +76,7 @@ func New(cfg Config) *Server {
 }
 
 // headerRoom is net/http's header limit as a multiple of Config.MaxHeader. The slack lets the gateway reject
-// just the oversized request, whereas net/http would close the whole connection.
+// only the oversized request, whereas exceeding net/http's limit would close the whole connection.
 const headerRoom = 8
 
 func (s *Server) serveIdling(streams int, idle time.Duration) *serverInstance {
@@ -101,8 +101,8 @@ func (s *Server) serveIdling(streams int, idle time.Duration) *serverInstance {
 	return i
 }
 
-// Take takes ownership of from, which is either a plain connection or a *tls.Conn that has completed its
-// handshake. After Shutdown it returns false, and the caller must close the connection.
+// Take takes ownership of a connection, which is either a plain connection or a *tls.Conn that has completed
+// its handshake. After Shutdown it returns false, and the caller must close the connection.
 func (s *Server) Take(from net.Conn, peer *server.Peer) bool {
 	c := newConn(from, h2flow.NewServer(s.window, s.spare, s.cfg.Budget.Of(peer.Client.Key())))
 	s.mu.Lock()
@@ -131,7 +131,7 @@ func (s *Server) peer(c net.Conn) *server.Peer {
 
 type peerKey struct{}
 
-// recognize stores the peer of a connection in the context of its requests.
+// recognize stores a connection's Peer in the context that its requests inherit.
 func (s *Server) recognize(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, peerKey{}, s.peer(c))
 }
@@ -217,9 +217,9 @@ const (
 )
 
 // clientConn buffers the connection that net/http serves. net/http reads each frame in two steps and writes a
-// response's head and body separately, each of which would cost a system call and a TLS record. clientConn
-// therefore reads ahead and writes from a background goroutine. That goroutine yields first, so it batches
-// frames on a busy node without adding latency on an idle one.
+// response's head and body separately, and each of these operations would cost a system call and a TLS record.
+// clientConn therefore reads ahead and writes from a background goroutine. That goroutine yields before
+// writing, which batches frames on a busy node without adding latency on an idle one.
 type clientConn struct {
 	net.Conn
 	close func() error // closes Conn, once
@@ -231,7 +231,7 @@ type clientConn struct {
 	r, w int
 
 	mu      sync.Mutex
-	changed sync.Cond // signaled when waiting is taken or sending stops
+	changed sync.Cond // signaled when the queue is emptied or sending stops
 	waiting *[]byte   // queued bytes, or nil
 	sending bool
 	err     error
@@ -267,7 +267,8 @@ func (c *clientConn) Read(p []byte) (n int, err error) {
 
 var buffers = sync.Pool{New: func() any { return new([]byte) }}
 
-// Write implements net.Conn. It queues p, and the connection is closed if sending it later fails.
+// Write implements net.Conn. It only queues p. If sending the queued bytes fails later, the connection is
+// closed.
 func (c *clientConn) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

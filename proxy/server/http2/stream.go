@@ -22,7 +22,7 @@ type stream struct {
 	r      *http.Request
 	peer   *server.Peer
 	began  time.Time
-	// text backs the request head, followed by the response's header values.
+	// text is the buffer that holds the request head, followed by the response's header values.
 	text []byte
 
 	source source
@@ -189,7 +189,7 @@ func (s *stream) Record(a *telemetry.Outcome) {
 	s.record.Respond(a)
 }
 
-// response holds the response between Send and write.
+// response holds the response from the time Send stores it until write sends it.
 type response struct {
 	status int
 	// The body is in one of these fields: small, lasting, held or coming.
@@ -200,7 +200,7 @@ type response struct {
 
 	trailers [][2]string
 
-	request clientlimit.Request // counts the request while coming is sent
+	request clientlimit.Request // counts the request as in flight while the body streams
 	broken  func(*upstream.Error)
 	ending  func(*upstream.Error) header.List
 }
@@ -286,7 +286,7 @@ func (s *source) receive(p []byte) (int, error) {
 
 // wait is a timeout for a stream that is blocked on its client. net/http's deadlines don't work for this,
 // because an expired deadline cannot be extended and would also abort a stream that is waiting for the backend.
-// Changing one also costs a message to the connection's goroutine.
+// In addition, changing a deadline costs a message to the connection's goroutine.
 type wait struct {
 	// end interrupts the blocked operation.
 	end   func()

@@ -119,7 +119,8 @@ func (e *Entry) Append(dst []byte) []byte {
 	return append(dst, "}\n"...)
 }
 
-// appendNumber appends key and a number. In this file, key includes comma, quotes and colon.
+// appendNumber appends key and a number. Throughout this file, the key argument includes the leading comma, the
+// quotes and the colon.
 func appendNumber(dst []byte, key string, n int64) []byte {
 	return strconv.AppendInt(append(dst, key...), n, 10)
 }
@@ -199,8 +200,8 @@ func plainPrefix[T string | []byte](s T) (n int) {
 		b := s[n : n+8]
 		w := uint64(b[0]) | uint64(b[1])<<8 | uint64(b[2])<<16 | uint64(b[3])<<24 |
 			uint64(b[4])<<32 | uint64(b[5])<<40 | uint64(b[6])<<48 | uint64(b[7])<<56
-		// The top bit of a byte in odd is set if that byte may be non-ASCII, a control character, a quote, a
-		// backslash or DEL.
+		// In the word odd, a byte has its top bit set if the input byte may be non-ASCII, a control character,
+		// a quote, a backslash or DEL.
 		quote, slash := w^('"'*ones), w^('\\'*ones)
 		odd := w | (w - ' '*ones) | (quote - ones) | (slash - ones) | (w + ones)
 		if odd&(0x80*ones) != 0 {

@@ -23,7 +23,7 @@ const maxEndpoint = 8 << 10
 // Recorder holds the active series. It is safe for concurrent use, and a nil Recorder creates no series.
 type Recorder struct {
 	mu sync.Mutex
-	// live maps each series that may have counts to whether it is retired.
+	// live holds every series that may have counts. The value is true if the series is retired.
 	live map[*Series]bool
 }
 
@@ -135,8 +135,9 @@ func (r *Recorder) adopt(s *Series) {
 	r.live[s] = true
 }
 
-// Take reports and resets all counts. A concurrent request is counted in either this call or the next, although
-// its latency and bytes may fall into the other one. The same endpoint may be reported more than once.
+// Take reports and resets all counts. A request that completes concurrently is counted by either this call or
+// the next, and its latency and bytes may be reported by a different call than its count. The same endpoint may
+// be reported more than once.
 func (r *Recorder) Take(each func(domain, endpoint string, c *Counts)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -212,8 +213,8 @@ func (s *Series) counts(get64 func(*atomic.Uint64) uint64, get32 func(*atomic.Ui
 
 // Counts holds a series' statistics for some period. Counts can be added together.
 type Counts struct {
-	// Successes counts responses with a status below 400, and Failures the rest. ByGateway counts those of
-	// either kind that didn't come from a backend.
+	// Successes counts responses with a status below 400, and Failures counts the rest. ByGateway counts the
+	// responses, successful or not, that didn't come from a backend.
 	Successes, Failures, ByGateway uint64
 	// ServerErrors counts the failures with a status of 500 or above.
 	ServerErrors uint64
@@ -294,13 +295,13 @@ func (c *Counts) Quantile(q float64) time.Duration {
 	return 0
 }
 
-// The histogram is log-linear, with a latency in microseconds bucketed by its five leading bits. The first
-// buckets are 1 µs wide and the width doubles with each later octave, so a bucket spans at most 1/16 of its
-// value. All histograms use the same buckets and can be added.
+// The histogram is log-linear: a latency in microseconds is assigned to a bucket by its five leading bits. The
+// first buckets are 1 µs wide and the width doubles with each later octave, so a bucket spans at most 1/16 of
+// its value. All histograms use the same buckets, so they can be added together.
 const (
 	// octaves covers up to 2^36 µs, or 19 hours. Longer latencies are clamped.
 	octaves = 33
-	// perOctave is the number of buckets per octave, whose 32-bit counters fill one cache line.
+	// perOctave is the number of buckets per octave. An octave's 32-bit counters fill one cache line.
 	perOctave = 16
 	maxMicros = 1<<36 - 1
 

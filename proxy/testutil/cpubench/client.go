@@ -27,7 +27,7 @@ func Dial(t testing.TB, addr string) *Client {
 	return &Client{c, make([]byte, 16<<10)}
 }
 
-// Ask sends a request and reads a response of at most 16 KiB that ends with end.
+// Ask sends a request and reads a response of at most 16 KiB, which must end with the given suffix.
 func (c *Client) Ask(t testing.TB, request, end []byte) {
 	if _, err := c.Write(request); err != nil {
 		t.Fatal(err)

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// In each round, this many concurrent clients each send this many requests.
+// In each round, all clients run concurrently and each of them sends the same number of requests.
 const clients, each = 8, 500
 
 // Load is a set of clients that repeatedly send the same request.
@@ -20,7 +20,7 @@ type Load struct {
 	request, end []byte
 }
 
-// NewLoad connects clients to addr. Each response must end with end.
+// NewLoad connects clients to addr. Each response must end with the given suffix.
 func NewLoad(b *testing.B, addr, request, end string) *Load {
 	l := &Load{request: []byte(request), end: []byte(end)}
 	for range clients {
@@ -46,8 +46,8 @@ func (l *Load) round(b *testing.B) float64 {
 	return float64((CPUTime(b) - before).Microseconds()) / float64(each*len(l.Clients))
 }
 
-// Take alternates between the loads until the benchmark ends, and passes each round's microseconds per request
-// to round. Use -benchtime 50x or more.
+// Take alternates between the loads until the benchmark ends. After each round, it passes every load's CPU time
+// per request, in microseconds, to the callback. Use -benchtime 50x or more.
 func Take(b *testing.B, kinds []*Load, round func(us []float64)) {
 	us := make([]float64, len(kinds))
 	for _, l := range kinds {
@@ -62,8 +62,8 @@ func Take(b *testing.B, kinds []*Load, round func(us []float64)) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// Compare reports the median cost of a request without and with a feature, and their ratio. It subtracts
-// direct, which is the cost of the client and backend alone.
+// Compare reports the median cost of a request without and with a feature, and their ratio. It subtracts the
+// cost of the direct load, which measures the client and backend alone.
 func Compare(b *testing.B, direct, without, with *Load, nameWithout, nameWith string) {
 	var off, on, ratio []float64
 	Take(b, []*Load{direct, without, with}, func(us []float64) {
