@@ -19,11 +19,10 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// strictly has every window strict from its first call: every call is in a
-// frame.
+// strictly makes every window strict from the start, so that every request needs a batch.
 var strictly = quota.Params{LeaseMillis: quota.DefaultLeaseMillis, MinLease: quota.MaxMinLease}
 
-// testStore opens a replica of its own, which leads if it is founded.
+// testStore opens a standalone replica, which becomes leader if founded is set.
 func testStore(t *testing.T, founded bool) (*store.Store, *Transport) {
 	t.Helper()
 	tr, err := Listen(TCP{}, "127.0.0.1:0", "n1", nil, slog.New(slog.DiscardHandler))
@@ -47,7 +46,7 @@ func testStore(t *testing.T, founded bool) (*store.Store, *Transport) {
 		if err := s.Bootstrap(); err != nil {
 			t.Fatal(err)
 		}
-		for deadline := time.Now().Add(patience); ; time.Sleep(time.Millisecond) { // between two looks
+		for deadline := time.Now().Add(patience); ; time.Sleep(time.Millisecond) { // polling interval
 			if _, _, err := s.ReadIndex(t.Context()); err == nil {
 				break
 			}
@@ -59,7 +58,7 @@ func testStore(t *testing.T, founded bool) (*store.Store, *Transport) {
 	return s, tr
 }
 
-// deploy puts a quota for domain d in force, the first one of s.
+// deploy deploys a quota for API d, as the first quota in s.
 func deploy(t *testing.T, s *store.Store, limit uint64) {
 	t.Helper()
 	put := catalog.Put(config.Draft{Key: "d", Document: []byte("{}"), Limits: []quota.Limit{{Max: limit, ResetSeconds: 3600}}}, true)
@@ -68,10 +67,10 @@ func deploy(t *testing.T, s *store.Store, limit uint64) {
 	}
 }
 
-// gated is a proposer that lets the test hold entries up and look at them.
+// gated is a proposer that lets the test block and inspect entries.
 type gated struct {
 	to *store.Store
-	// entries has every entry when it is proposed; go lets it go on.
+	// entries receives each proposed entry, which then blocks until the test releases it.
 	entries chan store.Command
 	pass    chan struct{}
 }
@@ -89,16 +88,16 @@ func testMerger(t *testing.T, log proposer) *merger {
 	return m
 }
 
-// takes is a frame of n calls on domain d, which has the first counter.
+// takes returns a batch of n requests to API d, which owns the first counter.
 func takes(node string, seq uint64, n uint32) []byte {
 	f := quota.Batch{Node: node, Incarnation: 1, Seq: seq, Takes: []quota.Take{{Items: []quota.Item{{ID: quota.ID{Rule: 1}}}, N: n, Units: 1}}}
 	return f.Append(nil)
 }
 
-// bigTakes is how many decisions there are of a bigBatch.
+// bigTakes is the number of decisions in a bigBatch.
 const bigTakes = 90
 
-// bigBatch is nearly as large as a frame may be. Its counters do not exist.
+// bigBatch returns a batch of nearly the maximum size. Its counters do not exist.
 func bigBatch(node string) []byte {
 	f := quota.Batch{Node: node, Incarnation: 1, Seq: 1}
 	for range bigTakes {
@@ -113,7 +112,7 @@ func bigBatch(node string) []byte {
 
 func (g *merger) waits(t *testing.T, n int) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(time.Millisecond) { // between two looks
+	for deadline := time.Now().Add(patience); ; time.Sleep(time.Millisecond) { // polling interval
 		g.mu.Lock()
 		now := len(g.waiting)
 		g.mu.Unlock()
@@ -126,8 +125,8 @@ func (g *merger) waits(t *testing.T, n int) {
 	}
 }
 
-// TestBatchesMerge: what arrives while an entry is under way goes into the next
-// one, in the order it came, and everybody gets the answer to his own frame.
+// TestBatchesMerge checks that batches arriving while an entry is in flight go into the next entry in order,
+// and that each sender gets its own batch's result.
 func TestBatchesMerge(t *testing.T) {
 	t.Parallel()
 	s, _ := testStore(t, true)
@@ -173,8 +172,8 @@ func TestBatchesMerge(t *testing.T) {
 	log.pass <- struct{}{}
 }
 
-// TestEntryBounds: however much waits, an entry stays within its size, and a
-// frame goes into exactly one.
+// TestEntryBounds checks that however many batches are queued, entries stay within their size limit and each
+// batch goes into exactly one.
 func TestEntryBounds(t *testing.T) {
 	t.Parallel()
 	s, _ := testStore(t, true)
@@ -212,8 +211,8 @@ func TestEntryBounds(t *testing.T) {
 	}
 }
 
-// TestSubmitAgain: who gives up on a frame knows nothing of it; sent again, it
-// gives the answer of the first time and counts nothing.
+// TestSubmitAgain checks that resending an abandoned batch, whose outcome is unknown, returns the original
+// result and counts nothing twice.
 func TestSubmitAgain(t *testing.T) {
 	t.Parallel()
 	s, _ := testStore(t, true)
@@ -245,10 +244,10 @@ func TestSubmitAgain(t *testing.T) {
 	}
 }
 
-// TestMergerErrors: where nothing can be proposed, every frame is told so.
+// TestMergerErrors checks that every batch gets an error when nothing can be proposed.
 func TestMergerErrors(t *testing.T) {
 	t.Parallel()
-	follower, _ := testStore(t, false) // belongs to no cluster: it cannot lead
+	follower, _ := testStore(t, false) // not in a cluster, so it cannot lead
 	m := testMerger(t, follower)
 	var wg sync.WaitGroup
 	for i := range 5 {
@@ -267,8 +266,8 @@ func TestMergerErrors(t *testing.T) {
 	}
 }
 
-// TestMergerClose: a frame whose entry is under way and all that wait, more
-// than one entry holds, get an answer.
+// TestMergerClose checks that closing responds to the in-flight batch and to all queued ones, even if they
+// exceed one entry.
 func TestMergerClose(t *testing.T) {
 	t.Parallel()
 	s, _ := testStore(t, true)
@@ -304,8 +303,7 @@ func TestMergerClose(t *testing.T) {
 	<-closed
 }
 
-// flaky is a proposer whose leader is lost once with the answer under way: the
-// entry was applied, and nobody hears of it.
+// flaky is a proposer that loses its leader once, after the entry is applied but before the response arrives.
 type flaky struct {
 	to, dead *store.Store
 	lost     int
@@ -325,8 +323,8 @@ func (f *flaky) Propose(c store.Command) *store.Proposal {
 	return f.dead.Propose(c)
 }
 
-// TestBatchIsSentAgain: when the answer to a frame is lost, the node sends the
-// same frame, under the same number, until it is answered; its calls count once.
+// TestBatchIsSentAgain checks that when a response is lost, the node retries the same batch with the same
+// sequence number until it gets one, and that its requests count once.
 func TestBatchIsSentAgain(t *testing.T) {
 	t.Parallel()
 	s, tr := testStore(t, true)
@@ -350,16 +348,16 @@ func TestBatchIsSentAgain(t *testing.T) {
 	if used := s.Readings("d", 0)[0].Used; used != 2 {
 		t.Errorf("2 calls count as %d", used)
 	}
-	// The attempts of a frame are its bytes again; one more is made when the
-	// leader moves, as it does at the start.
+	// Retries of a batch have identical bytes. A leader change, like the one at startup, causes an extra
+	// attempt.
 	distinct := slices.CompactFunc(slices.Clone(log.seen), bytes.Equal)
 	if len(distinct) != 2 || len(log.seen) < 5 {
 		t.Errorf("%d attempts of %d frames were made, want 4 or more of the first, then the second", len(log.seen), len(distinct))
 	}
 }
 
-// TestMergerWaits: of nodes that were answered together, one that sends its next frame
-// first waits a little for the other, and goes alone where that has nothing to say.
+// TestMergerWaits checks that when two nodes shared an entry, the first one's next batch waits briefly for the
+// other's, and is proposed alone if that does not come.
 func TestMergerWaits(t *testing.T) {
 	t.Parallel()
 	s, _ := testStore(t, true)
@@ -380,7 +378,7 @@ func TestMergerWaits(t *testing.T) {
 		g.pass <- struct{}{}
 		return len(e.Batches)
 	}
-	submit("n0", 1) // holds the others up, so that they share an entry
+	submit("n0", 1) // blocks the others, so that they share an entry
 	first := <-g.entries
 	submit("n1", 1)
 	submit("n2", 1)

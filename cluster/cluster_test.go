@@ -15,8 +15,7 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// TestErrorsOnTheWire: what a peer refused with is what the caller gets, and
-// says what it said there.
+// TestErrorsOnTheWire checks that the caller gets the peer's error, with the same message.
 func TestErrorsOnTheWire(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ sent, want error }{
@@ -26,8 +25,7 @@ func TestErrorsOnTheWire(t *testing.T) {
 		{catalog.ErrPrecondition, catalog.ErrPrecondition},
 		{ErrNotMember, ErrNotMember},
 		{ErrNoMember, ErrNoMember},
-		// A peer without a leader leads no more than one that follows; a peer
-		// that closes leaves open what it did.
+		// A peer without a leader is simply not the leader. A peer that is closing leaves the outcome unknown.
 		{store.ErrNoLeader, store.ErrNotLeader},
 		{store.ErrClosed, store.ErrUnknownOutcome},
 	} {
@@ -58,8 +56,7 @@ func TestErrorsOnTheWire(t *testing.T) {
 	if toWire(nil) != nil || fromWire(nil) != nil {
 		t.Error("no error became one")
 	}
-	// What has no code is an error all the same, and none of the others: it
-	// must not be taken for a reason to try again.
+	// An error without a code must not match any of the others, or it could be mistaken for a reason to retry.
 	got := fromWire(toWire(errors.New("the disk burns")))
 	if got == nil || got.Error() != "the disk burns" {
 		t.Errorf("an error without a code came as %v", got)
@@ -71,7 +68,7 @@ func TestErrorsOnTheWire(t *testing.T) {
 	}
 }
 
-// TestErrorsOfTheWire: what gRPC says by itself is no answer of the peer.
+// TestErrorsOfTheWire checks that gRPC's own errors are not mistaken for a peer's response.
 func TestErrorsOfTheWire(t *testing.T) {
 	t.Parallel()
 	for _, code := range []codes.Code{codes.Unavailable, codes.DeadlineExceeded, codes.Canceled, codes.Unknown, codes.Unimplemented, codes.ResourceExhausted} {
@@ -86,8 +83,7 @@ func TestErrorsOfTheWire(t *testing.T) {
 	}
 }
 
-// TestCallsOfStrangers: what somebody sends who is on the cluster port, but no
-// member, or a member that is not right in its mind, is refused and counts
+// TestCallsOfStrangers checks that RPCs from a non-member or a misbehaving member are rejected and count
 // nothing.
 func TestCallsOfStrangers(t *testing.T) {
 	t.Parallel()
@@ -139,7 +135,7 @@ func TestCallsOfStrangers(t *testing.T) {
 		t.Errorf("%d calls are counted, want the member's 3", used)
 	}
 
-	// A node that does not lead says so, to each of them.
+	// A node that is not the leader says so in response to each RPC.
 	idle, _ := testStore(t, false)
 	follower := &service{c: &Cluster{store: idle, changes: make(chan struct{}, 1)}}
 	for name, err := range map[string]error{

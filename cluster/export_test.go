@@ -2,7 +2,7 @@ package cluster
 
 import "context"
 
-// ResponseWith sets what answers messages of other regions while c leads.
+// ResponseWith sets the handler for other regions' messages while c is the leader.
 func (c *Cluster) ResponseWith(response func(ctx context.Context, from string, message []byte) ([]byte, error)) {
 	c.respond = response
 }

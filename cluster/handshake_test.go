@@ -15,8 +15,7 @@ import (
 	"time"
 )
 
-// firstNode answers at a port as a node of release 2b1396f does, with its secret or
-// without.
+// firstNode listens on a port and responds like a node of release 2b1396f, with or without its secret.
 func firstNode(t *testing.T, secret bool) (addr string) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -58,8 +57,8 @@ func firstNode(t *testing.T, secret bool) (addr string) {
 	return ln.Addr().String()
 }
 
-// TestFirstRelease: whoever upgrades a cluster of release 2b1396f node by node is told
-// the cause, and what to do.
+// TestFirstRelease checks that a rolling upgrade from release 2b1396f fails with an error that gives the cause
+// and the remedy.
 func TestFirstRelease(t *testing.T) {
 	t.Parallel()
 	for _, key := range []string{"", tokenA} {
@@ -69,7 +68,7 @@ func TestFirstRelease(t *testing.T) {
 			t.Errorf("key %.1q: %v; readiness says %q", key, err, p.Stranger())
 		}
 	}
-	// What answers nothing is no such node.
+	// A port that sends no response is not mistaken for such a node.
 	p := port(t, "red", "")
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

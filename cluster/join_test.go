@@ -23,7 +23,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// rest is a node whose statistics are what the test sets; before that, it is starting.
+// rest is a node whose statistics the test sets. Until then, it reports that it is starting.
 type rest struct {
 	stats func(q StatsQuery) ([]byte, error)
 	all   *Overview
@@ -58,7 +58,7 @@ func testCluster(t *testing.T) *Cluster {
 			t.Error(err)
 		}
 	})
-	for deadline := time.Now().Add(patience); s.ReplicatedClusterID() == ""; time.Sleep(time.Millisecond) { // between two looks
+	for deadline := time.Now().Add(patience); s.ReplicatedClusterID() == ""; time.Sleep(time.Millisecond) { // polling interval
 		if time.Now().After(deadline) {
 			t.Fatal("the founder does not name its cluster")
 		}
@@ -66,13 +66,13 @@ func testCluster(t *testing.T) *Cluster {
 	return c
 }
 
-// raised waits until the cluster has come to the newest rules. Then it changes no more by itself.
+// raised waits until the cluster reaches the latest feature level, after which it makes no changes on its own.
 func raised(t *testing.T, c *Cluster) {
 	t.Helper()
 	eventually(t, "the rules are raised", func() bool { return c.store.Level() == store.KnownLevels().Latest })
 }
 
-// impostor answers Identify, and nothing else: Raft gets no answer from it.
+// impostor responds only to Identify, and never to Raft.
 type impostor struct {
 	clusterpb.UnimplementedClusterServer
 	says *clusterpb.IdentifyResponse
@@ -82,7 +82,7 @@ func (i impostor) Identify(context.Context, *clusterpb.IdentifyRequest) (*cluste
 	return i.says, nil
 }
 
-// newImpostor runs one, and is what it would join as.
+// newImpostor starts an impostor and returns the member that it would join as.
 func newImpostor(t *testing.T, says *clusterpb.IdentifyResponse) store.Member {
 	t.Helper()
 	p := portOf(t, says.GetId(), says.GetClusterId(), "")
@@ -93,7 +93,7 @@ func newImpostor(t *testing.T, says *clusterpb.IdentifyResponse) store.Member {
 	return store.Member{ID: "n2", ClusterAddress: p.Addr(), AdminAddress: "127.0.0.1:1", ProxyAddress: "127.0.0.1:2", Voter: true}
 }
 
-// outage is a network on which nobody can be dialled for a while.
+// outage is a network on which dialing fails for a while.
 type outage struct {
 	TCP
 	over   atomic.Bool
@@ -108,8 +108,8 @@ func (o *outage) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return o.TCP.Dial(ctx, addr)
 }
 
-// TestReturnIsNoticed: a node that is back is found at once, however often it was dialled
-// in vain meanwhile. A member that was not found would be told that it is not accepted.
+// TestReturnIsNoticed checks that a node that comes back is reached immediately, however many dials failed
+// meanwhile. Otherwise it would be told that it is not accepted.
 func TestReturnIsNoticed(t *testing.T) {
 	t.Parallel()
 	back := newImpostor(t, &clusterpb.IdentifyResponse{Id: "n2", ClusterId: "red"})
@@ -130,7 +130,7 @@ func TestReturnIsNoticed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for deadline := time.Now().Add(patience); o.dialed.Load() < 7; time.Sleep(time.Millisecond) { // between two looks
+	for deadline := time.Now().Add(patience); o.dialed.Load() < 7; time.Sleep(time.Millisecond) { // polling interval
 		if _, err := peer.Identify(t.Context(), &clusterpb.IdentifyRequest{}); err == nil || time.Now().After(deadline) {
 			t.Fatalf("after %d attempts: %v", o.dialed.Load(), err)
 		}
@@ -142,8 +142,8 @@ func TestReturnIsNoticed(t *testing.T) {
 	}
 }
 
-// TestJoinThatFails: a node that cannot become a member leaves the cluster as
-// it was, also if that shows only once it was made one.
+// TestJoinThatFails checks that a failed join leaves the cluster unchanged, even if it fails only after the
+// node was added.
 func TestJoinThatFails(t *testing.T) {
 	t.Parallel()
 	c := testCluster(t)
@@ -165,7 +165,7 @@ func TestJoinThatFails(t *testing.T) {
 	} {
 		var refused *Rejection
 		var err error
-		for wait := time.Second; ; wait *= 2 { // a busy machine needs longer until it waits for the log
+		for wait := time.Second; ; wait *= 2 { // a busy machine takes longer to start waiting for the log
 			ctx, cancel := context.WithTimeout(t.Context(), wait)
 			err = c.Join(ctx, newImpostor(t, j.is))
 			cancel()
@@ -188,8 +188,8 @@ func TestJoinThatFails(t *testing.T) {
 	}
 }
 
-// TestApplyOversized: a change that the log would not be read with again is
-// refused before it is proposed.
+// TestApplyOversized checks that a change too large to be read back from the log is rejected before it is
+// proposed.
 func TestApplyOversized(t *testing.T) {
 	t.Parallel()
 	c := testCluster(t)
@@ -202,14 +202,14 @@ func TestApplyOversized(t *testing.T) {
 	if _, err := c.Apply(t.Context(), store.Command{Kind: store.KindCatalog, Catalog: &put}); !errors.As(err, &refused) || refused.Conflict || !strings.Contains(err.Error(), "must be at most 25165824") {
 		t.Errorf("oversized: %v", err)
 	}
-	// The leader's own entries may have come meanwhile.
+	// The leader may have appended its own entries meanwhile.
 	if _, err := c.Refresh(t.Context()); err != nil || len(c.store.Domains()) > 0 {
 		t.Errorf("the refused change changed the state: %v, %v", c.store.Domains(), err)
 	}
 }
 
-// TestChangesOneAtATime: while a change of the membership is under way, another
-// waits, and is told so when its time is over.
+// TestChangesOneAtATime checks that a membership change waits for the one in progress, and says so if it times
+// out.
 func TestChangesOneAtATime(t *testing.T) {
 	t.Parallel()
 	c := testCluster(t)
@@ -228,7 +228,7 @@ func TestChangesOneAtATime(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	// A member that says where it is was not refused: it tries again at once.
+	// A member announcing its address must not see a rejection, so that it retries immediately.
 	var refused *Rejection
 	if err := c.Announce(ctx, store.Member{ID: "n1"}); err == nil || errors.As(err, &refused) {
 		t.Errorf("announce: %v", err)
@@ -239,7 +239,7 @@ func TestChangesOneAtATime(t *testing.T) {
 	}
 }
 
-// TestRulesWaitForAll: the rules are not raised before every member knows them.
+// TestRulesWaitForAll checks that the feature level is not raised until every member supports it.
 func TestRulesWaitForAll(t *testing.T) {
 	t.Parallel()
 	latest := store.KnownLevels().Latest
@@ -261,8 +261,8 @@ func TestRulesWaitForAll(t *testing.T) {
 	}
 }
 
-// TestRightDigest: what most voters have is right; where there is no majority, what
-// the leader has, whose answers count.
+// TestRightDigest checks that the majority's digest is taken as correct. Without a majority the leader's is,
+// because its responses are the ones that count.
 func TestRightDigest(t *testing.T) {
 	t.Parallel()
 	servers := []store.Server{{ID: "n1", Voter: true}, {ID: "n2", Voter: true}, {ID: "n3", Voter: true}, {ID: "n4"}}
@@ -285,12 +285,12 @@ func TestRightDigest(t *testing.T) {
 	}
 }
 
-// TestBusyMemberHasNotMoved: while a member is too busy to answer, a copy of it does not take
-// its place, however little time the copy gives the leader.
+// TestBusyMemberHasNotMoved checks that a clone cannot replace a member that is merely too busy to respond,
+// however short the clone's deadline.
 func TestBusyMemberHasNotMoved(t *testing.T) {
 	t.Parallel()
 	c := testCluster(t)
-	busy, err := net.Listen("tcp", "127.0.0.1:0") // the system accepts connections for it
+	busy, err := net.Listen("tcp", "127.0.0.1:0") // the kernel still accepts its connections
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -307,8 +307,8 @@ func TestBusyMemberHasNotMoved(t *testing.T) {
 	}
 }
 
-// TestLeaderWithoutRegions: a leader of an older release does not know messages of other regions. The
-// error says what to do.
+// TestLeaderWithoutRegions checks that the error is actionable when the leader runs a release that does not
+// support messages from other regions.
 func TestLeaderWithoutRegions(t *testing.T) {
 	t.Parallel()
 	c := testCluster(t)

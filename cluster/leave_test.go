@@ -14,7 +14,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// TestLeave: who cannot leave, and why; nothing changes then.
+// TestLeave checks which members cannot leave and why, and that a rejected attempt changes nothing.
 func TestLeave(t *testing.T) {
 	t.Parallel()
 	ctx := timeout(t)
@@ -40,7 +40,8 @@ func TestLeave(t *testing.T) {
 		}
 	}
 
-	// With one of three down, no other may leave: two voters, one alive. The leader goes on leading.
+	// With one of three down, neither of the others may leave, since only one of two voters would be alive. The
+	// leader stays in place.
 	down := followers[1]
 	down.Kill()
 	for _, id := range []string{followers[0].ID, leader.ID} {
@@ -52,7 +53,7 @@ func TestLeave(t *testing.T) {
 	if after := pictureOf(leader); !reflect.DeepEqual(after, before) {
 		t.Errorf("refused leaves changed the cluster:\nbefore %+v\nafter  %+v", before, after)
 	}
-	// But the one that is down may.
+	// The member that is down may leave.
 	if err := leave(ctx, followers[0], down.ID); err != nil {
 		t.Fatalf("the member that is down leaves: %v", err)
 	}
@@ -62,7 +63,7 @@ func TestLeave(t *testing.T) {
 	if err := under(t, c, leader, func() error { return leader.Cluster().Leave(ctx, down.ID) }); !errors.Is(err, cluster.ErrNoMember) {
 		t.Errorf("it leaves again: %v", err)
 	}
-	// A leader by its own hand; then the last voter cannot.
+	// A leader can remove itself, but the last voter cannot.
 	if err := leave(ctx, leader, leader.ID); err != nil {
 		t.Fatalf("the leader leaves by itself: %v", err)
 	}
@@ -77,8 +78,8 @@ func TestLeave(t *testing.T) {
 	last.WaitReady()
 }
 
-// TestRemovedNode: a member that was removed decides nothing, whether it was
-// there to see it or not, also after a restart, and disturbs nobody.
+// TestRemovedNode checks that a removed member decides nothing and does not disrupt the cluster, whether or not
+// it saw its removal, and even after a restart.
 func TestRemovedNode(t *testing.T) {
 	t.Parallel()
 	ctx := timeout(t)
@@ -100,7 +101,7 @@ func TestRemovedNode(t *testing.T) {
 	remover.Start()
 	remover.WaitReady()
 	c.Leader()
-	cfg.Join = nil // or it would return
+	cfg.Join = nil // otherwise it would rejoin
 	removed.Start()
 	check := func(when string) {
 		t.Helper()
@@ -128,7 +129,7 @@ func TestRemovedNode(t *testing.T) {
 	if was, now := removed.Store().Term(), rest[0].Store().Term(); was > now {
 		t.Errorf("the removed node made elections: its term is %d, the cluster's %d", was, now)
 	}
-	// Asked to, it comes back, with the state that it missed.
+	// When asked to rejoin, it catches up on the state that it missed.
 	if err := join(ctx, rest[1], removed.Self()); err != nil {
 		t.Fatal(err)
 	}
@@ -140,7 +141,7 @@ func TestRemovedNode(t *testing.T) {
 	c.Digest()
 }
 
-// TestTransfer: leadership goes where it is sent, or stays.
+// TestTransfer checks that leadership either moves to the requested node or stays where it is.
 func TestTransfer(t *testing.T) {
 	t.Parallel()
 	ctx := timeout(t)
@@ -153,7 +154,7 @@ func TestTransfer(t *testing.T) {
 		}
 	}
 	for _, via := range c.Nodes {
-		// under asks again if leadership has moved, which a busy machine does now and then.
+		// under retries if leadership has moved, which occasionally happens on a busy machine.
 		err := under(t, c, leader, func() error { return via.Cluster().Transfer(ctx, "n99") })
 		if !errors.Is(err, cluster.ErrNoMember) || !strings.Contains(err.Error(), "n1") {
 			t.Errorf("to nobody, via %s: %v", via.ID, err)
@@ -200,8 +201,8 @@ func TestTransfer(t *testing.T) {
 	refusal(t, "from the only member", alone.Nodes[0].Cluster().Transfer(ctx, ""), true, "the only member")
 }
 
-// TestAddressChangesHands: a node of another cluster at the address, and under
-// the name, of a member of ours gets nothing of ours, and gives nothing.
+// TestAddressChangesHands checks that no data is exchanged with another cluster's node that has taken over a
+// member's address and name.
 func TestAddressChangesHands(t *testing.T) {
 	t.Parallel()
 	ctx := timeout(t)
@@ -220,12 +221,12 @@ func TestAddressChangesHands(t *testing.T) {
 		return s.Find(gone.ID).Address == addr && s.Index > 0 && stranger.Store().Members()[gone.ID].ID == gone.ID
 	})
 	id, term := stranger.Store().ClusterID(), stranger.Store().Term()
-	mine := func() picture { // but for how far its own log has come
+	mine := func() picture { // ignores the progress of its own log
 		p := pictureOf(stranger)
 		return picture{servers: store.Servers{List: p.servers.List}, members: p.members}
 	}
 	before := mine()
-	// The leader has something for the member all the time.
+	// Keep the leader sending entries to the member.
 	for end := time.Now().Add(time.Second); time.Now().Before(end); {
 		if _, err := c.Leader().Store().Apply(ctx, store.Command{Kind: store.KindBatches}); err != nil && !moved(err) {
 			t.Fatal(err)
@@ -245,8 +246,8 @@ func TestAddressChangesHands(t *testing.T) {
 	}
 }
 
-// TestMinorityCommitsNothing: two nodes of five commit nothing, although the
-// addresses of two others lead to one of them.
+// TestMinorityCommitsNothing checks that two of five nodes cannot commit, even if two other members' addresses
+// lead to one of them.
 func TestMinorityCommitsNothing(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 5)

@@ -17,7 +17,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// document is a domain "d" with a quota for all its calls.
+// document returns an API "d" with a global quota.
 func document(limit int) string {
 	return fmt.Sprintf(`{"swagger":"2.0","info":{"title":"d","version":"1"},"basePath":"/d","schemes":["http"],
 		"paths":{"/x":{"get":{"x-toastcloud-apigw":{"plugins":{"MOCK":{"statusCode":200,"headers":{},"body":"ok"}}}}}},
@@ -31,14 +31,12 @@ func timeout(t *testing.T) context.Context {
 	return ctx
 }
 
-// config gives the test the configuration that a node is started with, to
-// change between two starts.
+// config exposes a node's configuration, so that the test can change it between starts.
 func config(to **nodetest.Config) nodetest.Option {
 	return func(cfg *nodetest.Config) { *to = cfg }
 }
 
-// stray runs a node that belongs to nothing, unless it founds a cluster of its
-// own.
+// stray starts a node outside the cluster. If bootstrap is set, it forms a separate cluster.
 func stray(t *testing.T, id string, bootstrap bool) *nodetest.Node {
 	nd := nodetest.Start(t, 0).Add(func(cfg *nodetest.Config) { cfg.ID, cfg.Bootstrap = id, bootstrap })
 	nd.Start()
@@ -48,7 +46,7 @@ func stray(t *testing.T, id string, bootstrap bool) *nodetest.Node {
 	return nd
 }
 
-// is checks for a *cluster.Refusal of the given kind that says all of what.
+// refusal checks that err is a *cluster.Rejection of the given kind that mentions every string in what.
 func refusal(t *testing.T, name string, err error, isConflict bool, what ...string) {
 	t.Helper()
 	var r *cluster.Rejection
@@ -71,7 +69,7 @@ func moved(err error) bool {
 	return errors.Is(err, store.ErrNoLeader) || errors.Is(err, store.ErrNotLeader) || errors.Is(err, store.ErrUnknownOutcome)
 }
 
-// join asks a node to make m a member, again while leadership moves: it does no harm.
+// join asks a node to add m, retrying while leadership moves. Joins are idempotent.
 func join(ctx context.Context, via *nodetest.Node, m store.Member) error {
 	for {
 		if err := via.Cluster().Join(ctx, m); !moved(err) || ctx.Err() != nil {
@@ -80,7 +78,8 @@ func join(ctx context.Context, via *nodetest.Node, m store.Member) error {
 	}
 }
 
-// leave has a member leave, again while leadership moves. An attempt whose outcome is unknown may have done it.
+// leave removes a member, retrying while leadership moves. An attempt with an unknown outcome may have
+// succeeded.
 func leave(ctx context.Context, via *nodetest.Node, id string) error {
 	err := via.Cluster().Leave(ctx, id)
 	for moved(err) && ctx.Err() == nil {
@@ -91,8 +90,8 @@ func leave(ctx context.Context, via *nodetest.Node, id string) error {
 	return err
 }
 
-// under asks something while a node leads: on a busy machine another may come to
-// lead meanwhile; then it is asked again.
+// under runs a request while the given node leads. It retries if leadership moves meanwhile, as it can on a
+// busy machine.
 func under(t *testing.T, c *nodetest.Cluster, leader *nodetest.Node, ask func() error) error {
 	t.Helper()
 	for range 20 {
@@ -109,7 +108,7 @@ func under(t *testing.T, c *nodetest.Cluster, leader *nodetest.Node, ask func() 
 	return nil
 }
 
-// picture is all that a refused change must leave as it is.
+// picture is the state that a rejected change must leave untouched.
 type picture struct {
 	servers store.Servers
 	members map[string]store.Member
@@ -123,7 +122,7 @@ func pictureOf(n *nodetest.Node) picture {
 	return p
 }
 
-// nobody listens there.
+// nobody returns an address with no listener.
 func nobody(t *testing.T) string {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -134,8 +133,8 @@ func nobody(t *testing.T) string {
 	return ln.Addr().String()
 }
 
-// TestRefusedJoins: whoever is asked, a node that is not what it is said to be
-// does not become a member, and the cluster stays as it was.
+// TestRefusedJoins checks that a node that does not match its description cannot join through any member, and
+// that the cluster stays unchanged.
 func TestRefusedJoins(t *testing.T) {
 	t.Parallel()
 	ctx := timeout(t)
@@ -158,7 +157,7 @@ func TestRefusedJoins(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer web.Close()
-	go func() { // says something that is no greeting
+	go func() { // sends an invalid handshake
 		for {
 			conn, err := web.Accept()
 			if err != nil {
@@ -216,7 +215,7 @@ func TestRefusedJoins(t *testing.T) {
 		t.Error("a node that was refused has state of the cluster")
 	}
 
-	// What was refused for its address alone is welcome at its own.
+	// A node rejected only for a wrong address can join at the right one.
 	if err := join(ctx, followers[1], fresh.Self()); err != nil {
 		t.Fatalf("joining a fresh node through a follower: %v", err)
 	}
@@ -230,7 +229,7 @@ func TestRefusedJoins(t *testing.T) {
 	if s := joined.servers.Find("n9"); s == nil || !s.Voter || s.Address != fresh.Self().ClusterAddress || joined.members["n9"].ProxyAddress != fresh.ProxyAddr() {
 		t.Errorf("the new member is %+v, its listeners %+v", s, joined.members["n9"])
 	}
-	// A join is idempotent, for everybody.
+	// A join is idempotent for every member.
 	for _, n := range []*nodetest.Node{fresh, followers[0], leader} {
 		for _, via := range []*nodetest.Node{leader, followers[1], fresh} {
 			if err := join(ctx, via, n.Self()); err != nil {
@@ -244,8 +243,7 @@ func TestRefusedJoins(t *testing.T) {
 	}
 }
 
-// TestJoinsAtOnce: several nodes that join at the same time, through different
-// members and more than once, all become members.
+// TestJoinsAtOnce checks that concurrent, repeated joins through different members all succeed.
 func TestJoinsAtOnce(t *testing.T) {
 	t.Parallel()
 	ctx := timeout(t)
@@ -279,9 +277,9 @@ func TestJoinsAtOnce(t *testing.T) {
 	c.Digest()
 }
 
-// TestWipedNode: a member that lost its state has forgotten what it voted and
-// acknowledged. Under its old name it is not made use of, until it asks to join: then it
-// leaves and joins as a new node. The quota that it held is not admitted twice.
+// TestWipedNode covers a member that lost its state, and with it its votes and acknowledgments. The cluster
+// does not use it under its old name until it asks to join, at which point it is removed and added as a new
+// node. The quota that it held is not admitted twice.
 func TestWipedNode(t *testing.T) {
 	t.Parallel()
 	ctx := timeout(t)
@@ -307,7 +305,7 @@ func TestWipedNode(t *testing.T) {
 	join := wiped.Config().Join
 	wiped.Config().Join = nil
 	wiped.Start()
-	// Commits give the leader reason to send it something all the time.
+	// Keep committing, so that the leader keeps sending it entries.
 	for end := time.Now().Add(2 * time.Second); time.Now().Before(end); {
 		// Leadership may move on a busy machine.
 		if _, err := c.Nodes[1].Cluster().Apply(ctx, store.Command{Kind: store.KindBatches}); err != nil && !moved(err) {
@@ -334,8 +332,8 @@ func TestWipedNode(t *testing.T) {
 	c.Digest()
 }
 
-// TestNonvoter: a member without a vote serves like any other, but decides
-// nothing of the cluster.
+// TestNonvoter checks that a nonvoter serves requests like any other member but has no say in cluster
+// decisions.
 func TestNonvoter(t *testing.T) {
 	t.Parallel()
 	ctx := timeout(t)
@@ -358,9 +356,9 @@ func TestNonvoter(t *testing.T) {
 	for _, via := range []*nodetest.Node{leader, nd} {
 		refusal(t, "transfer to it", via.Cluster().Transfer(ctx, nd.ID), true, nd.ID+" has no vote")
 	}
-	// It does not keep the last voter from being the last.
+	// The nonvoter does not let the last voter leave.
 	refusal(t, "leave of the last voter", leader.Cluster().Leave(ctx, leader.ID), true, leader.ID+" is the last member with a vote")
-	// A restart neither gives nor takes a vote; a join may give it.
+	// A restart does not change whether a member votes, but a join can promote it.
 	nd.Stop()
 	nd.Start()
 	nd.WaitReady()
@@ -375,7 +373,7 @@ func TestNonvoter(t *testing.T) {
 	if s := leader.Store().Servers().Find(nd.ID); s == nil || !s.Voter {
 		t.Errorf("with a vote, the member is %+v", s)
 	}
-	// Two voters: now either may leave.
+	// With two voters, either may leave.
 	if err := leave(ctx, nd, nd.ID); err != nil {
 		t.Errorf("leaving: %v", err)
 	}

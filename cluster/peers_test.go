@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestAddresses pins what others could connect to.
+// TestAddresses checks which addresses count as reachable by other nodes.
 func TestAddresses(t *testing.T) {
 	t.Parallel()
 	for addr, ok := range map[string]bool{
@@ -21,7 +21,7 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
-// TestListenAddresses: a node may listen where others cannot connect to.
+// TestListenAddresses checks that a node may listen on an address that others cannot dial.
 func TestListenAddresses(t *testing.T) {
 	t.Parallel()
 	for addr, ok := range map[string]bool{
@@ -36,7 +36,7 @@ func TestListenAddresses(t *testing.T) {
 	}
 }
 
-// TestIDs pins what a node's ID may be.
+// TestIDs checks which node IDs are valid.
 func TestIDs(t *testing.T) {
 	t.Parallel()
 	for id, ok := range map[string]bool{

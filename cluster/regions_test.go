@@ -8,7 +8,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
-// TestRespondToRegion: the leader answers a message of another region, whichever node has got the message.
+// TestRespondToRegion checks that the leader responds to another region's message, whichever node received it.
 func TestRespondToRegion(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -20,7 +20,7 @@ func TestRespondToRegion(t *testing.T) {
 		})
 	}
 	for _, n := range c.Nodes {
-		nodetest.Eventually(t, "the leader answers at "+n.ID, func() bool { // it can change meanwhile
+		nodetest.Eventually(t, "the leader answers at "+n.ID, func() bool { // the leader can change meanwhile
 			got, err := n.Cluster().RespondToRegion(timeout(t), "us", []byte("m"))
 			return err == nil && string(got) == c.Leader().ID+" answers m of us"
 		})

@@ -8,13 +8,13 @@ import (
 	"github.com/tollgate/tollgate/store"
 )
 
-// TestMedianOffset: the time that a new leader begins its term with.
+// TestMedianOffset checks the clock offset that a new leader starts its term with.
 func TestMedianOffset(t *testing.T) {
 	t.Parallel()
 	const h, s, ms = time.Hour, time.Second, time.Millisecond
 	for _, c := range []struct {
 		name  string
-		ahead []time.Duration // the others', and 0 for the leader's own
+		ahead []time.Duration // the other nodes' offsets, and 0 for the leader
 		want  time.Duration
 	}{
 		{"alone", []time.Duration{0}, 0},
@@ -33,8 +33,8 @@ func TestMedianOffset(t *testing.T) {
 	}
 }
 
-// TestClocksOfAMajority: without the clocks of a majority, no offset is known: a
-// leader that is cut off from them when its term begins must not stamp with its own.
+// TestClocksOfAMajority checks that the offset is unknown without a majority's clocks. A leader that is
+// partitioned at the start of its term must not stamp entries with its own clock.
 func TestClocksOfAMajority(t *testing.T) {
 	t.Parallel()
 	c := testCluster(t)
@@ -46,7 +46,7 @@ func TestClocksOfAMajority(t *testing.T) {
 		t.Fatal(err)
 	}
 	dead.Close()
-	// It cannot be committed without the new voter, but it counts at once.
+	// The change cannot commit without the new voter, but it takes effect immediately.
 	_ = c.store.Add(store.Server{ID: "n2", Address: dead.Addr().String(), Voter: true}, 0)
 	if offset, known := c.cfg.Others.ClockOffset(c.store.Servers().List); known {
 		t.Errorf("with one clock of two: %v", offset)

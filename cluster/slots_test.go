@@ -45,7 +45,8 @@ func (c filtered) Read(p []byte) (int, error) {
 	return c.Conn.Read(p)
 }
 
-// TestExitOrFirewall: a process that exits is recognized, and a rejecting firewall is not mistaken for that.
+// TestExitOrFirewall checks that a process exit is detected, and that a rejecting firewall is not mistaken for
+// one.
 func TestExitOrFirewall(t *testing.T) {
 	t.Parallel()
 	for _, exits := range []bool{true, false} {

@@ -9,8 +9,8 @@ import (
 	"github.com/tollgate/tollgate/store"
 )
 
-// TestLacks: a node that has just joined follows a leader before it knows the members. It
-// must not tell the others that they were removed: they would refuse requests.
+// TestLacks covers a new node that follows a leader before it knows the members. It must not tell the others
+// that they were removed, or they would reject requests.
 func TestLacks(t *testing.T) {
 	t.Parallel()
 	two := store.Servers{List: []store.Server{{ID: "n1"}, {ID: "n2"}}}
@@ -30,7 +30,8 @@ func TestLacks(t *testing.T) {
 	}
 }
 
-// TestStats: a member that cannot answer is missing, and what one refuses is refused.
+// TestStats checks that an unresponsive member is reported as missing, and that a member's rejection is passed
+// on.
 func TestStats(t *testing.T) {
 	t.Parallel()
 	c := testCluster(t)
@@ -59,7 +60,8 @@ func TestStats(t *testing.T) {
 	}
 }
 
-// TestOverview: a member that cannot answer is missing, and what one answers arrives.
+// TestOverview checks that an unresponsive member is reported as missing, and that a member's response is
+// passed on.
 func TestOverview(t *testing.T) {
 	t.Parallel()
 	c := testCluster(t)

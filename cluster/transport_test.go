@@ -27,14 +27,13 @@ const (
 	tokenB = "b token of the length that a token must have"
 )
 
-// port opens the cluster port of a node that belongs to a cluster, or to none
-// if clusterID is empty.
+// port opens a node's cluster port. An empty clusterID means that the node is not in a cluster.
 func port(t *testing.T, clusterID, token string) *Transport {
 	t.Helper()
 	return portOf(t, "n1", clusterID, token)
 }
 
-// portOf is port for a node of that ID.
+// portOf is like port, but takes the node's ID.
 func portOf(t *testing.T, id, clusterID, token string) *Transport {
 	t.Helper()
 	p, err := Listen(TCP{}, "127.0.0.1:0", id, authority(t, token), slog.New(slog.DiscardHandler))
@@ -46,7 +45,7 @@ func portOf(t *testing.T, id, clusterID, token string) *Transport {
 	return p
 }
 
-// authority is that of a cluster key, nil for none.
+// authority returns the CA for a cluster key, or nil if there is no key.
 func authority(t *testing.T, key string) *pki.Authority {
 	t.Helper()
 	if key == "" {
@@ -59,7 +58,7 @@ func authority(t *testing.T, key string) *pki.Authority {
 	return a
 }
 
-// arrivals says of every connection that p passes on what it was for.
+// arrivals reports the purpose of every connection that p accepts.
 func arrivals(t *testing.T, p *Transport) <-chan byte {
 	t.Helper()
 	came := make(chan byte, 64)
@@ -79,10 +78,10 @@ func arrivals(t *testing.T, p *Transport) <-chan byte {
 	return came
 }
 
-// eventually waits until ok holds.
+// eventually waits until ok returns true.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); time.Sleep(time.Millisecond) { // between two looks
+	for deadline := time.Now().Add(patience); !ok(); time.Sleep(time.Millisecond) { // polling interval
 		if time.Now().After(deadline) {
 			t.Fatalf("waited %v, and still not: %s", patience, what)
 		}
@@ -104,7 +103,7 @@ func checkEcho(t *testing.T, c net.Conn) {
 	}
 }
 
-// checkAlive makes sure that p still welcomes a node of its own.
+// checkAlive checks that p still accepts a node of its cluster.
 func checkAlive(t *testing.T, p, from *Transport, came <-chan byte) {
 	t.Helper()
 	c, err := from.dial(t.Context(), "n1", p.Addr(), forRPC)
@@ -117,9 +116,8 @@ func checkAlive(t *testing.T, p, from *Transport, came <-chan byte) {
 	checkEcho(t, c)
 }
 
-// TestHandshake: nodes of two clusters refuse each other, in both directions and
-// for all purposes; a node of none is welcome everywhere and, once it is
-// invited, welcomes all.
+// TestHandshake checks that nodes of different clusters reject each other, in both directions and for every
+// purpose. A node without a cluster is accepted everywhere and, once invited, accepts every node.
 func TestHandshake(t *testing.T) {
 	t.Parallel()
 	for _, token := range []string{"", tokenA} {
@@ -146,7 +144,7 @@ func TestHandshake(t *testing.T) {
 						continue
 					}
 					if purpose == forJoin {
-						c.Close() // that was all
+						c.Close()
 						continue
 					}
 					if got := <-came[to]; got != purpose {
@@ -164,8 +162,8 @@ func TestHandshake(t *testing.T) {
 	}
 }
 
-// TestInvitation: a node of no cluster takes no part in Raft until it is asked
-// to join; one that has a cluster needs no invitation, and takes none elsewhere.
+// TestInvitation checks that a node without a cluster ignores Raft until it is invited. A cluster member needs
+// no invitation and accepts none from another cluster.
 func TestInvitation(t *testing.T) {
 	t.Parallel()
 	member, fresh, foreign := port(t, "red", ""), port(t, "", ""), port(t, "blue", "")
@@ -178,7 +176,7 @@ func TestInvitation(t *testing.T) {
 		}
 		return err
 	}
-	checkAlive(t, fresh, member, came) // to say who it is, it needs no invitation
+	checkAlive(t, fresh, member, came) // it needs no invitation to identify itself
 	if err := raft(fresh); !errors.Is(err, errUninvited) {
 		t.Errorf("uninvited: %v", err)
 	}
@@ -201,8 +199,8 @@ func TestInvitation(t *testing.T) {
 	}
 }
 
-// TestWrongNode: a connection leads to the node that is wanted, or to none,
-// wherever the address leads: an answer of another would be counted as its word.
+// TestWrongNode checks that a connection reaches the intended node or fails, wherever the address leads.
+// Otherwise another node's response would be attributed to it.
 func TestWrongNode(t *testing.T) {
 	t.Parallel()
 	for _, key := range []string{"", tokenA} {
@@ -224,7 +222,7 @@ func TestWrongNode(t *testing.T) {
 		if key == "" {
 			continue
 		}
-		// A node that says it is another than its certificate says.
+		// This node claims a different ID than its certificate.
 		liar, err := Listen(TCP{}, "127.0.0.1:0", "n3", authority(t, key), slog.New(slog.DiscardHandler))
 		if err != nil {
 			t.Fatal(err)
@@ -243,8 +241,8 @@ func TestWrongNode(t *testing.T) {
 	}
 }
 
-// TestConflicts: a node learns that a cluster takes it for one of its own, from who
-// means it, and from nobody else.
+// TestConflicts checks that a node learns when a cluster considers it a member, but only from a peer that meant
+// to reach it.
 func TestConflicts(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -275,8 +273,8 @@ func TestConflicts(t *testing.T) {
 	}
 }
 
-// TestTokens: only who has the token talks to a node, and finds out before
-// anything is said.
+// TestTokens checks that only peers with the token can talk to a node, and that a mismatch is detected before
+// any data is sent.
 func TestTokens(t *testing.T) {
 	t.Parallel()
 	ports := map[string]*Transport{}
@@ -311,8 +309,8 @@ func TestTokens(t *testing.T) {
 	}
 }
 
-// TestStrangers: what else may knock at the port is hung up on without a word
-// of ours, and the node goes on.
+// TestStrangers checks that the node closes connections from other kinds of clients without revealing anything,
+// and keeps running.
 func TestStrangers(t *testing.T) {
 	t.Parallel()
 	garbage := make([]byte, 64<<10)
@@ -357,8 +355,8 @@ func TestStrangers(t *testing.T) {
 			if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
 				t.Fatal(err)
 			}
-			// Hung up on: the end of the connection comes, and before it no
-			// welcome. (An unknown purpose is known only after the greeting.)
+			// The connection must close without a welcome. (An unknown purpose is detected only after the
+			// handshake.)
 			response, err := io.ReadAll(knock(c))
 			var timeout net.Error
 			if errors.As(err, &timeout) && timeout.Timeout() {
@@ -383,7 +381,7 @@ func TestStrangers(t *testing.T) {
 	go func() { _ = web.Serve(ln) }()
 	defer web.Close()
 	for _, token := range []string{"", tokenA} {
-		// It waits for the end of a line: the caller's patience decides.
+		// The server waits for a newline, so the caller's timeout ends the attempt.
 		if c, err := port(t, "red", token).Raft().Dial("n1", ln.Addr().String(), 200*time.Millisecond); err == nil {
 			c.Close()
 			t.Errorf("token %.1q: a web server is taken for a node", token)
@@ -398,8 +396,7 @@ func says(what string) func(net.Conn) net.Conn {
 	}
 }
 
-// TestSlowHandshake: who does not finish the greeting is dropped when its time
-// is up, and holds nobody else up meanwhile.
+// TestSlowHandshake checks that an unfinished handshake times out, and blocks no other connections meanwhile.
 func TestSlowHandshake(t *testing.T) {
 	t.Parallel()
 	for _, token := range []string{"", tokenA} {
@@ -407,7 +404,7 @@ func TestSlowHandshake(t *testing.T) {
 		came := arrivals(t, p)
 		var slow []net.Conn
 		underWay := 0
-		for tries := 0; underWay == 0 && tries < 20; tries++ { // a busy machine may let their time pass first
+		for tries := 0; underWay == 0 && tries < 20; tries++ { // on a busy machine they may time out first
 			for _, part := range []string{"", "T", "TGT2G", "TGT2G\x05gre", "TGT2G\x03red\x02n2", "\x16\x03\x01"} {
 				c, err := net.Dial("tcp", p.Addr())
 				if err != nil {
@@ -448,11 +445,10 @@ func TestSlowHandshake(t *testing.T) {
 	}
 }
 
-// TestDialGivesUp: a node that does not answer the greeting is given up at the
-// caller's deadline.
+// TestDialGivesUp checks that dialing a node that ignores the handshake fails at the caller's deadline.
 func TestDialGivesUp(t *testing.T) {
 	t.Parallel()
-	ln, err := net.Listen("tcp", "127.0.0.1:0") // accepts by itself, never answers
+	ln, err := net.Listen("tcp", "127.0.0.1:0") // the kernel accepts, but nothing responds
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -471,7 +467,8 @@ func TestDialGivesUp(t *testing.T) {
 	}
 }
 
-// inTime does something again until it takes less than the time of a greeting: a busy machine may stand still for as long.
+// inTime retries do until it takes less than the handshake timeout, since a busy machine can stall for that
+// long.
 func inTime(t *testing.T, do func() time.Duration) {
 	t.Helper()
 	var took time.Duration
@@ -483,13 +480,13 @@ func inTime(t *testing.T, do func() time.Duration) {
 	t.Errorf("it takes %v each time, as long as a greeting may", took)
 }
 
-// TestTransportClose ends what is under way, whatever it waits for.
+// TestTransportClose checks that Close aborts everything in progress, whatever it is waiting for.
 func TestTransportClose(t *testing.T) {
 	t.Parallel()
 	inTime(t, func() time.Duration { return closeUnderWay(t) })
 }
 
-// closeUnderWay returns how long a port takes to close while it waits for others.
+// closeUnderWay returns how long a port takes to close while it is waiting for peers.
 func closeUnderWay(t *testing.T) (took time.Duration) {
 	p := port(t, "red", "")
 	var accepts sync.WaitGroup
@@ -503,7 +500,7 @@ func closeUnderWay(t *testing.T) (took time.Duration) {
 		t.Fatal(err)
 	}
 	defer mute.Close()
-	// Nobody takes this one: welcome waits in its queue.
+	// Nothing accepts this connection, so welcome blocks on its queue.
 	raft, err := p.Raft().Dial("n1", p.Addr(), patience)
 	if err != nil {
 		t.Fatal(err)
@@ -559,7 +556,7 @@ func (l failingListener) Accept() (net.Conn, error) {
 	return l.Listener.Accept()
 }
 
-// TestAcceptFails: running out of files is a state that passes.
+// TestAcceptFails checks that the listener recovers after running out of file descriptors.
 func TestAcceptFails(t *testing.T) {
 	t.Parallel()
 	p, err := Listen(&failing{left: 3}, "127.0.0.1:0", "n1", nil, slog.New(slog.DiscardHandler))

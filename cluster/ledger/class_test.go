@@ -11,10 +11,10 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// In the tests below, the domain "d" and the product "partners" have conditions. The consumers of
-// the product call the domain.
+// In the tests below, both API "d" and product "partners" have limits, and the product's consumers call the
+// API.
 
-// deployProduct deploys the conditions of "partners".
+// deployProduct deploys the limits of "partners".
 func (g *rig) deployProduct(limits ...quota.Limit) {
 	for i := range limits {
 		limits[i].AfterAuth = true
@@ -29,7 +29,7 @@ func (g *rig) deployProduct(limits ...quota.Limit) {
 	g.PhasesChanged(changed)
 }
 
-// member returns a call by a consumer of "partners", who has a plan only there.
+// member returns a request from a consumer of "partners", whose plan exists only in that product.
 func member(id, plan string) *quota.Request {
 	return &quota.Request{
 		Domain: "d", Stage: quota.AfterAuth, Caller: simCaller{name: "partners/" + id},
@@ -37,7 +37,7 @@ func member(id, plan string) *quota.Request {
 	}
 }
 
-// asks makes a call that the test does not wait for.
+// asks starts a request without waiting for it.
 func (g *rig) asks(c *quota.Request) *caller {
 	g.t.Helper()
 	cl := g.class(c)
@@ -56,7 +56,7 @@ func (g *rig) asks(c *quota.Request) *caller {
 	return &caller{outcome: replica, verdict: v}
 }
 
-// decided makes a call and returns its verdict.
+// decided makes a request and returns its verdict.
 func (g *rig) decided(c *quota.Request) quota.Verdict {
 	g.t.Helper()
 	one := g.asks(c)
@@ -73,7 +73,7 @@ func (g *rig) decided(c *quota.Request) quota.Verdict {
 	return one.verdict
 }
 
-// used returns the used units of a condition, as the log knows them.
+// used returns a limit's usage according to the log.
 func (g *rig) used(key string, at int, who string) uint64 {
 	g.t.Helper()
 	g.steps()
@@ -90,7 +90,8 @@ func later(c quota.Limit) quota.Limit {
 	return c
 }
 
-// TestProductAndDomainDecideTogether: each level refuses at its maximum, and names itself.
+// TestProductAndDomainDecideTogether checks that the product and the API each reject at their limit, and that
+// the verdict says which one did.
 func TestProductAndDomainDecideTogether(t *testing.T) {
 	perConsumer := quota.Limit{By: quota.ByConsumer, Max: 3, MaxCallers: 10, ResetSeconds: 3600, Plans: []quota.Plan{{Name: "team", Max: 5}}}
 	for name, c := range map[string]struct {
@@ -121,7 +122,7 @@ func TestProductAndDomainDecideTogether(t *testing.T) {
 			product: []quota.Limit{perConsumer}, want: 5, level: quota.OfProduct,
 		},
 	} {
-		for _, slow := range []bool{false, true} { // slow: the log decides each call
+		for _, slow := range []bool{false, true} { // if slow, the log decides each request
 			g := newRig(t, c.domain...)
 			if slow {
 				g.params = strictly
@@ -147,7 +148,7 @@ func TestProductAndDomainDecideTogether(t *testing.T) {
 	}
 }
 
-// TestConsumersOfTwoOwners: acme of the product is not acme of the domain.
+// TestConsumersOfTwoOwners checks that the product's consumer acme is distinct from the API's.
 func TestConsumersOfTwoOwners(t *testing.T) {
 	by := quota.Limit{By: quota.ByConsumer, Max: 100, MaxCallers: 10, ResetSeconds: 3600}
 	g := newRig(t, later(by))
@@ -157,7 +158,7 @@ func TestConsumersOfTwoOwners(t *testing.T) {
 	}
 	g.decided(&quota.Request{Domain: "d", Stage: quota.AfterAuth, Caller: simCaller{name: "acme"}})
 	ended, cancel := context.WithCancel(t.Context())
-	cancel() // the test sends the frames itself, so ReportSpent must not wait
+	cancel() // the test sends the batches itself, so ReportSpent must not wait
 	g.ReportSpent(ended, "d")
 	g.ReportSpent(ended, "partners")
 	for _, c := range []struct {
@@ -170,8 +171,8 @@ func TestConsumersOfTwoOwners(t *testing.T) {
 	}
 }
 
-// TestReservationOfBothOwners: settling and refunding reach the conditions of both owners, and
-// their shadows.
+// TestReservationOfBothOwners checks that settlements and refunds reach the limits of both owners, including
+// shadow limits.
 func TestReservationOfBothOwners(t *testing.T) {
 	g := newRig(t, later(quota.Limit{Max: 100}), later(quota.Limit{Max: 100, Shadow: true}))
 	g.deployProduct(quota.Limit{Max: 100, ResetSeconds: 60}, quota.Limit{Max: 6, ResetSeconds: 60, Shadow: true})
@@ -208,7 +209,7 @@ func TestReservationOfBothOwners(t *testing.T) {
 	}
 }
 
-// TestGiveBackToProduct: units go back to the counter whose window is named.
+// TestGiveBackToProduct checks that a refund goes to the counter whose window it names.
 func TestGiveBackToProduct(t *testing.T) {
 	g := newRig(t, later(quota.Limit{Max: 100}))
 	g.deployProduct(quota.Limit{Max: 100, ResetSeconds: 60})
@@ -234,7 +235,7 @@ func TestGiveBackToProduct(t *testing.T) {
 	}
 }
 
-// TestStandingsOfBothOwners: a client sees each condition with its level.
+// TestStandingsOfBothOwners checks that a client sees each limit with its level.
 func TestStandingsOfBothOwners(t *testing.T) {
 	g := newRig(t, later(quota.Limit{Max: 10}), later(quota.Limit{Endpoint: "e", Max: 20}))
 	g.deployProduct(quota.Limit{Max: 30, ResetSeconds: 60})
@@ -253,8 +254,8 @@ func TestStandingsOfBothOwners(t *testing.T) {
 	}
 }
 
-// TestProductChanges: calls go by the newest conditions of domain and product, and the class is
-// made once for them.
+// TestProductChanges checks that requests use the latest API and product limits, and that their class is built
+// only once.
 func TestProductChanges(t *testing.T) {
 	g := newRig(t, later(quota.Limit{Max: 100}))
 	request := member("acme", "")
@@ -289,7 +290,7 @@ func TestProductChanges(t *testing.T) {
 	}
 }
 
-// TestMostLimitsOfTwoOwners: a call can have 64 conditions. With more, it is undecided.
+// TestMostLimitsOfTwoOwners checks that a request can have 64 limits, and is undecided if it has more.
 func TestMostLimitsOfTwoOwners(t *testing.T) {
 	many := func(n int) (list []quota.Limit) {
 		for i := range n {
@@ -308,8 +309,8 @@ func TestMostLimitsOfTwoOwners(t *testing.T) {
 	}
 }
 
-// TestCallersAreFound: each caller has one local counter until it is forgotten, and then a
-// new one. This also holds for callers that share a slot of the cache.
+// TestCallersAreFound checks that each caller has one local counter until it is evicted, and then gets a new
+// one, even if callers share a cache slot.
 func TestCallersAreFound(t *testing.T) {
 	cs := newCallers()
 	ids := make([]quota.ID, 3*cachedCallers)
@@ -344,11 +345,10 @@ func TestCallersAreFound(t *testing.T) {
 	}
 }
 
-// TestForgottenWhileCalling: a caller that is forgotten during a call is not found any
-// more.
+// TestForgottenWhileCalling checks that a caller evicted during a request can no longer be found.
 func TestForgottenWhileCalling(t *testing.T) {
 	cs := newCallers()
-	cs.maxIdleTicks = -1 // forget each caller at once
+	cs.maxIdleTicks = -1 // evict each caller immediately
 	id := quota.ID{Rule: 1, Caller: quota.Digest{callerShards - 1}}
 	var calling sync.WaitGroup
 	for range 2 {

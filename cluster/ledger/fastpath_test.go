@@ -8,8 +8,8 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// usedUp returns a rig whose domain quota of two calls is used up for the given time. The
-// node has a lease of "e" and none of "f".
+// usedUp returns a rig whose API quota of two requests is exhausted for the given time. The node has a lease
+// for "e" but not for "f".
 func usedUp(t *testing.T, seconds uint32) *rig {
 	t.Helper()
 	g := newRig(t,
@@ -29,8 +29,8 @@ func usedUp(t *testing.T, seconds uint32) *rig {
 	return g
 }
 
-// TestReplicaRejects: when the log has exhausted a window, the node refuses calls without a
-// frame, and knows for how long.
+// TestReplicaRejects checks that once the log has exhausted a window, the node rejects requests without sending
+// a batch, and knows for how long.
 func TestReplicaRejects(t *testing.T) {
 	g := usedUp(t, 60)
 	g.after(500 * time.Millisecond)
@@ -47,8 +47,8 @@ func TestReplicaRejects(t *testing.T) {
 	}
 }
 
-// TestReplicaRejectsWhatOthersExhaust: the node also refuses calls when only other nodes
-// have used up the window.
+// TestReplicaRejectsWhatOthersExhaust checks that the node also rejects requests when other nodes exhausted the
+// window.
 func TestReplicaRejectsWhatOthersExhaust(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 60})
 	one := g.request("")
@@ -59,7 +59,7 @@ func TestReplicaRejectsWhatOthersExhaust(t *testing.T) {
 	g.reads("without this node", 1, 100, 0, quota.Exhausted)
 	are(t, "the first and the next", []*caller{one, g.request("")}, logged, replica)
 
-	// A node without an answered frame knows no cluster time, so it asks the log.
+	// A node does not know the cluster time until a batch is acknowledged, so it asks the log.
 	g = newRig(t, quota.Limit{Max: 1, ResetSeconds: 60})
 	g.take(2)
 	one = g.request("")
@@ -68,8 +68,8 @@ func TestReplicaRejectsWhatOthersExhaust(t *testing.T) {
 	are(t, "it is refused in the log, the next one here", []*caller{one, g.request("")}, rejected, replica)
 }
 
-// TestRejectionChargesTheOthers: a call that the replica refuses counts on the other
-// conditions. A lease pays if there is one. Else the next tick sends a charge.
+// TestRejectionChargesTheOthers checks that a request rejected by the replica still counts against the other
+// limits. A lease pays if there is one; otherwise the next tick sends a charge.
 func TestRejectionChargesTheOthers(t *testing.T) {
 	g := usedUp(t, 60)
 	are(t, "calls of e", g.requests(3, "e"), all(3, replica)...)
@@ -87,7 +87,7 @@ func TestRejectionChargesTheOthers(t *testing.T) {
 	g.reads("f", 3, 5, 0, quota.Leasing)
 	g.reads("e, whose four have not been reported", 2, 3, 4, quota.Leasing)
 
-	// Charges alone wait for the next tick, but go with any other frame.
+	// Charges wait for the next tick unless they can piggyback on another batch.
 	g.requests(2, "f")
 	g.quiet("before the tick")
 	g.after(tick - 1)
@@ -107,12 +107,12 @@ func TestRejectionChargesTheOthers(t *testing.T) {
 	g.quiet("with all said")
 }
 
-// TestRejectingEndsBeforeTheWindow: cluster time may run 1 % faster than this node's clock.
-// The node stops refusing by itself before the window can have ended.
+// TestRejectingEndsBeforeTheWindow checks that the node stops rejecting locally before the window can have
+// ended, given that cluster time may run 1% faster than its clock.
 func TestRejectingEndsBeforeTheWindow(t *testing.T) {
 	g := usedUp(t, 4)
 	info := g.state.Rules("d")[0]
-	begun, sent := g.stamp(), g.now.mono // at the newest frame
+	begun, sent := g.stamp(), g.now.mono // as of the latest batch
 	rejecting := time.Duration(0)
 	for ; rejecting < 5*time.Second; rejecting += time.Millisecond {
 		if g.request("").outcome != replica {
@@ -140,8 +140,8 @@ func TestRejectingEndsBeforeTheWindow(t *testing.T) {
 	are(t, "at the end", []*caller{one}, logged)
 }
 
-// TestRejectingEndsWithItsStamp: after a long time without a frame, the node no longer
-// trusts its bound of cluster time.
+// TestRejectingEndsWithItsStamp checks that the node stops trusting its bound on cluster time after a long
+// period without a batch.
 func TestRejectingEndsWithItsStamp(t *testing.T) {
 	g := usedUp(t, 3600)
 	g.after(time.Duration(maxStampAge) - 1)
@@ -153,8 +153,8 @@ func TestRejectingEndsWithItsStamp(t *testing.T) {
 	are(t, "asked", []*caller{one, g.request("")}, rejected, replica)
 }
 
-// TestRejectionIsOfItsWindow: late news of an ended window refuses no call in the next
-// window.
+// TestRejectionIsOfItsWindow checks that a late update about an ended window causes no rejections in the next
+// one.
 func TestRejectionIsOfItsWindow(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 1})
 	g.deaf = true
@@ -172,8 +172,8 @@ func TestRejectionIsOfItsWindow(t *testing.T) {
 	g.quiet("for the window before")
 }
 
-// TestRejectedCounterSpendsNothing: when the cluster gives up a lease and exhausts the
-// window, the lease has ended at its node, too.
+// TestRejectedCounterSpendsNothing checks that by the time the cluster writes off a lease and exhausts the
+// window, the lease has also expired at its node.
 func TestRejectedCounterSpendsNothing(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 60})
 	g.deaf = true
@@ -181,7 +181,7 @@ func TestRejectedCounterSpendsNothing(t *testing.T) {
 	g.steps()
 	g.after(spends + 100*time.Millisecond) // the cluster waits for 1080 ms
 	g.take(96)
-	for range 10 { // these calls wait until the cluster gives up the lease
+	for range 10 { // these requests wait until the cluster writes off the lease
 		g.take(1)
 	}
 	g.reads("without this node", 1, 100, 0, quota.Exhausted)
@@ -196,8 +196,8 @@ func TestRejectedCounterSpendsNothing(t *testing.T) {
 	are(t, "then", []*caller{one, g.request("")}, rejected, replica)
 }
 
-// TestClusterClock: the clock knows no time before the first stamp and after the stamp's
-// age. In between, it is ahead of all possible clocks.
+// TestClusterClock checks that the cluster time is unknown before the first stamp and after the stamp expires.
+// In between, the estimate is ahead of every possible clock.
 func TestClusterClock(t *testing.T) {
 	var c clusterClock
 	if _, known := c.atMost(instant{mono: 5}); known {
@@ -218,7 +218,7 @@ func TestClusterClock(t *testing.T) {
 	}
 }
 
-// TestSystemClock: both clocks run, and do not drift apart.
+// TestSystemClock checks that both clocks advance without drifting apart.
 func TestSystemClock(t *testing.T) {
 	clock := systemClock()
 	first := clock()
@@ -236,9 +236,8 @@ func TestSystemClock(t *testing.T) {
 	}
 }
 
-// TestRejectedCost: when the log has refused a cost for good, the node refuses this cost and
-// higher ones without asking, until the window ends or is reset. For lower costs, the node
-// asks.
+// TestRejectedCost checks that once the log has definitively rejected a cost, the node rejects equal and higher
+// costs locally until the window ends or is reset. It still asks the log about lower costs.
 func TestRejectedCost(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 10, ResetSeconds: 60})
 	take := func(units uint32) (v quota.Verdict, asked bool) {

@@ -11,8 +11,8 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// spends is how long the node may spend a lease of rigLeases, counted from before it asks
-// for the lease. It is 1 % less than the lease, because the rates of two clocks may differ.
+// spends is how long the node may use a lease under rigLeases, counted from before it requests the lease. It is
+// 1% shorter than the lease to allow for clock drift.
 const spends = 990 * time.Millisecond
 
 // leased returns a rig that has just leased four units.
@@ -27,8 +27,8 @@ func leased(t *testing.T) *rig {
 	return g
 }
 
-// TestLeaseEnds: the node can spend a lease to its last moment and not after. The time
-// starts before the node sends its frame, however late the answer comes.
+// TestLeaseEnds checks that the node can use a lease until it expires, and no longer. The lease starts before
+// the node sends its batch, however late the response arrives.
 func TestLeaseEnds(t *testing.T) {
 	for _, responded := range []time.Duration{0, 300 * time.Millisecond, spends - 1, spends, 5 * time.Second} {
 		t.Run(responded.String(), func(t *testing.T) {
@@ -52,8 +52,8 @@ func TestLeaseEnds(t *testing.T) {
 	}
 }
 
-// TestPauseBetweenTakeAndClock: a call takes its unit before it reads the clocks. So a
-// thread that pauses in between sees that the lease has ended.
+// TestPauseBetweenTakeAndClock checks that a request takes its unit before reading the clocks, so a thread that
+// pauses in between sees that the lease has expired.
 func TestPauseBetweenTakeAndClock(t *testing.T) {
 	g := leased(t)
 	clocks, taken := g.clock, uint64(0)
@@ -68,8 +68,8 @@ func TestPauseBetweenTakeAndClock(t *testing.T) {
 	}
 }
 
-// TestLeaseEndsWithItsWindow: when the window has ended by this node's clock, the node
-// spends nothing more of the lease. The next frame reports what was spent.
+// TestLeaseEndsWithItsWindow checks that the node stops using a lease once the window has ended by its clock.
+// The next batch reports the spent units.
 func TestLeaseEndsWithItsWindow(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 1}) // leases of 100 ms
 	g.request("")
@@ -96,13 +96,13 @@ func TestLeaseEndsWithItsWindow(t *testing.T) {
 	g.reads("the next window", 1, 1, 4, quota.Leasing)
 }
 
-// TestWindowOutlastsItsLease: if a new leader's clock is behind, cluster time stands still.
-// A window that has ended by this node's clock then still runs. The node must not get the
-// units again that it has already spent, whether the report is in flight or not made yet.
+// TestWindowOutlastsItsLease covers a new leader whose clock is behind. Cluster time then stalls, so a window
+// can still be current after it has ended by this node's clock. The node must not be granted units that it
+// already spent, whether its report is in flight or not yet built.
 func TestWindowOutlastsItsLease(t *testing.T) {
 	for name, underWay := range map[string]bool{"not reported": false, "report under way": true} {
 		t.Run(name, func(t *testing.T) {
-			g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 1}) // not so small that the leader leases it for all
+			g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 1}) // too large for the leader to lease on behalf of all nodes
 			admitted := uint64(0)
 			spend := func() {
 				g.request("")
@@ -111,7 +111,7 @@ func TestWindowOutlastsItsLease(t *testing.T) {
 					are(t, "a call", []*caller{g.request("")}, local)
 					admitted++
 				}
-				admitted++ // the call that the log has decided
+				admitted++ // the request that the log decided
 			}
 			spend()
 			var f *quota.Batch
@@ -141,8 +141,8 @@ func TestWindowOutlastsItsLease(t *testing.T) {
 	}
 }
 
-// TestClocksThatComeApart: after the machine was suspended, or its wall clock was set, the
-// node spends nothing until its lease is renewed.
+// TestClocksThatComeApart checks that after a suspend or a wall clock jump, the node spends nothing until its
+// lease is renewed.
 func TestClocksThatComeApart(t *testing.T) {
 	for apart, want := range map[int64]outcome{
 		0: local, maxDrift - 1: local, 1 - maxDrift: local,
@@ -161,8 +161,8 @@ func TestClocksThatComeApart(t *testing.T) {
 	are(t, "one odd reading", []*caller{g.request("")}, local)
 }
 
-// TestRenewedAtHalfTime: a used lease is renewed after half of its time, and not before.
-// The new lease starts when the node asks for it.
+// TestRenewedAtHalfTime checks that a used lease is renewed halfway through its duration, and no earlier. The
+// new lease starts when the node requests it.
 func TestRenewedAtHalfTime(t *testing.T) {
 	g := leased(t)
 	are(t, "a call", []*caller{g.request("")}, local)
@@ -193,13 +193,13 @@ func TestRenewedAtHalfTime(t *testing.T) {
 	are(t, "to the end of the new one", []*caller{g.request("")}, local)
 	g.after(1)
 	are(t, "from its end", []*caller{g.request("")}, waits)
-	// The call's own frame renews the lease.
+	// The request's own batch renews the lease.
 	g.steps()
 	are(t, "renewed by that", []*caller{g.request("")}, local)
 }
 
-// TestEarlierRenewalTickCounts: if a report waits for a renewal tick and an earlier one is
-// then needed, the earlier one counts.
+// TestEarlierRenewalTickCounts checks that if a report is waiting for a renewal tick and an earlier tick
+// becomes necessary, the earlier one wins.
 func TestEarlierRenewalTickCounts(t *testing.T) {
 	g := leased(t)
 	g.request("")
@@ -214,8 +214,8 @@ func TestEarlierRenewalTickCounts(t *testing.T) {
 	}
 }
 
-// TestUnusedLeaseGoesBack: an unused lease is returned near its end, because calls may
-// still come before.
+// TestUnusedLeaseGoesBack checks that an unused lease is returned only shortly before it expires, because
+// requests may still arrive.
 func TestUnusedLeaseGoesBack(t *testing.T) {
 	g := leased(t)
 	g.after(spends - 200*time.Millisecond)
@@ -233,7 +233,7 @@ func TestUnusedLeaseGoesBack(t *testing.T) {
 	g.steps()
 	g.reads("the call that came meanwhile", 1, 2, 4, quota.Leasing)
 
-	// A lease that was used once, and not again, is returned, too.
+	// A lease that was used only once is also returned.
 	g = leased(t)
 	g.request("")
 	for range 4 {
@@ -249,8 +249,8 @@ func TestUnusedLeaseGoesBack(t *testing.T) {
 	g.quiet("with nothing held")
 }
 
-// TestCallersLeaseIsRenewedOnce: an unused lease of a caller is renewed once, because
-// callers call at random. Then it is returned.
+// TestCallersLeaseIsRenewedOnce checks that a caller's unused lease is renewed once before it is returned,
+// because a caller's requests arrive at random.
 func TestCallersLeaseIsRenewedOnce(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 1_000_000, ResetSeconds: 3600, By: quota.ByHeader("x"), MaxCallers: 10})
 	g.params = quota.Params{LeaseMillis: quota.DefaultLeaseMillis, LongLeaseMillis: quota.DefaultLongLeaseMillis, MinLease: 4}
@@ -276,8 +276,8 @@ func TestCallersLeaseIsRenewedOnce(t *testing.T) {
 	}
 }
 
-// TestLeaseFollowsTheUse: under steady calls, the lease grows until no call waits and
-// frames are rare. When the calls stop, all units go back.
+// TestLeaseFollowsTheUse checks that under steady load, the lease grows until no request waits and batches are
+// rare. When the load stops, all units are returned.
 func TestLeaseFollowsTheUse(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 1 << 30, ResetSeconds: 3600})
 	const perMilli, millis = 5, 6000
@@ -297,7 +297,7 @@ func TestLeaseFollowsTheUse(t *testing.T) {
 		if i%10 == 0 {
 			g.checkLeases()
 		}
-		switch { // a frame takes 3 ms
+		switch { // a batch takes 3 ms
 		case due > 0 && g.now.mono >= due:
 			g.applier.apply(&g.inFlight, res, nil)
 			due = 0
@@ -326,14 +326,14 @@ func TestLeaseFollowsTheUse(t *testing.T) {
 	g.reads("calls have ceased", 1, perMilli*millis, 0, quota.Leasing)
 }
 
-// TestDraining: when the window drains, the node first closes its lease and then reports
-// it. From then on, the log decides every call, and finds the last unit.
+// TestDraining checks that when the window drains, the node closes its lease before reporting it. From then on
+// the log decides every request, down to the last unit.
 func TestDraining(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 60})
 	g.request("")
 	g.steps()
 	are(t, "of the lease", []*caller{g.request("")}, local)
-	loaded := g.counters[of(1)].lease.Load() // as a call sees the lease that has paused since
+	loaded := g.counters[of(1)].lease.Load() // the lease as seen by a request that then paused
 	g.take(96)
 	g.reads("the pool is empty", 1, 96, 4, quota.Draining)
 
@@ -363,9 +363,8 @@ func TestDraining(t *testing.T) {
 	g.quiet("afterwards")
 }
 
-// TestDrainingOvertakesTheGrant: a node may learn that a counter drains before it gets the
-// answer that grants a lease. The lease then goes back at once, without waiting for its
-// next check.
+// TestDrainingOvertakesTheGrant covers a node that learns of a drain before it receives the response granting a
+// lease. It must return the lease immediately instead of at its next check.
 func TestDrainingOvertakesTheGrant(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 60})
 	one := g.request("")
@@ -380,7 +379,7 @@ func TestDrainingOvertakesTheGrant(t *testing.T) {
 	}
 	g.reads("then", 1, 96, 0, quota.Strict)
 
-	// The same holds for the answer that renews a lease.
+	// The same applies to a response that renews a lease.
 	g = leased(t)
 	g.deploy(quota.Limit{Max: 100, ResetSeconds: 60})
 	g.after(spends - 500*time.Millisecond)
@@ -395,9 +394,8 @@ func TestDrainingOvertakesTheGrant(t *testing.T) {
 	}
 }
 
-// TestMissedDrain: a node whose replica lags learns of the draining from the answer to its
-// next frame. That is at the renewal tick after half of the lease's time. The node then
-// returns its units.
+// TestMissedDrain checks that a node with a lagging replica learns of the drain from the response to its next
+// batch, and returns its units. That batch is sent at the first renewal tick after half the lease's duration.
 func TestMissedDrain(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 60})
 	g.deaf = true
@@ -418,8 +416,8 @@ func TestMissedDrain(t *testing.T) {
 	}
 }
 
-// TestExpiredHere: without a leader, the lease ends. When there is a leader again, the node
-// reports what it has spent, and can spend the rest.
+// TestExpiredHere checks that a lease expires while there is no leader. Once there is one again, the node
+// reports its spent units and can use the rest.
 func TestExpiredHere(t *testing.T) {
 	g := leased(t)
 	are(t, "a call", []*caller{g.request("")}, local)
@@ -436,7 +434,7 @@ func TestExpiredHere(t *testing.T) {
 	g.reads("one was admitted here, two logged", 1, 4, g.counters[of(1)].lease.Load().out, quota.Leasing)
 }
 
-// TestNewWindowNewLease: a new window gets a new lease. The old lease is not extended.
+// TestNewWindowNewLease checks that a new window gets a new lease rather than an extension of the old one.
 func TestNewWindowNewLease(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 1})
 	g.request("")
@@ -461,15 +459,15 @@ func TestNewWindowNewLease(t *testing.T) {
 	}
 }
 
-// TestWhoIsWorthALease: a caller gets a lease if it calls again within the time that the
-// lease would last. Each call of a less frequent caller goes to the log. A lease that was
-// short because its window had just begun does not decide about the next one.
+// TestWhoIsWorthALease checks that a caller gets a lease if its next request arrives within the lease's
+// duration. A less frequent caller's requests all go through the log. A lease that was short because its window
+// had just started does not affect the next decision.
 func TestWhoIsWorthALease(t *testing.T) {
 	byCaller := quota.Limit{Max: 1_000_000, ResetSeconds: 3600, By: quota.ByHeader("x"), MaxCallers: 10}
 	for _, c := range []struct {
 		name   string
 		longMs uint32
-		burst  int // number of calls at once, before the single ones
+		burst  int // number of simultaneous requests before the single ones
 		pause  time.Duration
 		want   []outcome
 		leases int // number of leases that the node asks for
@@ -508,10 +506,10 @@ func TestWhoIsWorthALease(t *testing.T) {
 	}
 }
 
-// TestRandomRequestsStayHere: a hundred callers call at random. Nearly all calls find units in
-// a lease, and the leases need little more than one frame for each renewal tick.
+// TestRandomRequestsStayHere sends random requests from a hundred callers. Nearly all must be served from
+// leases, at little more than one batch per renewal tick.
 func TestRandomRequestsStayHere(t *testing.T) {
-	for _, rate := range []float64{3, 9} { // calls a second of each caller
+	for _, rate := range []float64{3, 9} { // requests per second per caller
 		testRandomRequestsStayHere(t, rate)
 	}
 }
@@ -522,7 +520,7 @@ func testRandomRequestsStayHere(t *testing.T, rate float64) {
 	g.collector.leases = g.params
 	rng := rand.New(rand.NewPCG(1, 2))
 	const callers, seconds, warm = 100, 40, 5
-	const pause = 5 * time.Millisecond // a frame takes one to eight of them
+	const pause = 5 * time.Millisecond // a batch takes one to eight of these
 	var under *quota.Batch
 	made, waited, batches, responded := 0, 0, 0, 0
 	for step := range seconds * int(time.Second/pause) {
@@ -558,8 +556,8 @@ func testRandomRequestsStayHere(t *testing.T, rate float64) {
 	}
 }
 
-// TestStripesAddUp: while units are taken on all cores, the lease is extended and closed.
-// No unit is spent twice, and none is lost.
+// TestStripesAddUp extends and closes a lease while all cores take units from it, and checks that no unit is
+// lost or spent twice.
 func TestStripesAddUp(t *testing.T) {
 	for range 400 {
 		le := newLease(of(1), 1, 3)
@@ -596,8 +594,8 @@ func TestStripesAddUp(t *testing.T) {
 	}
 }
 
-// TestDeploymentRaisesExhausted: a node that refuses calls by itself asks the log again after a
-// deployment has raised the maximum.
+// TestDeploymentRaisesExhausted checks that a node that is rejecting locally asks the log again after a
+// deployment raises the limit.
 func TestDeploymentRaisesExhausted(t *testing.T) {
 	for _, by := range []quota.By{quota.ByAll, quota.ByIP} {
 		limit := quota.Limit{Max: 3, ResetSeconds: 3600, By: by, MaxCallers: 10}

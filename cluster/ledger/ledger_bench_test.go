@@ -7,8 +7,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// rich returns a ledger with leases of four counters for an hour: two of the domain "d",
-// and two of its endpoint "e".
+// rich returns a ledger with one-hour leases on four counters: two for API "d" and two for its endpoint "e".
 func rich(units int64) *Ledger {
 	l := newLedger(Config{Node: "n1", Incarnation: 1, Wait: time.Second, Leases: strictly}, simMetrics, systemClock())
 	l.RulesChanged(map[string][]quota.Rule{"d": {{ID: 1}, {ID: 2}, ruleOf(3, "e"), ruleOf(4, "e")}}, quota.Third)
@@ -21,8 +20,7 @@ func rich(units int64) *Ledger {
 	return l
 }
 
-// BenchmarkLocal measures a decision from leases, with four conditions. Run it with -cpu
-// 1,2 to see how it scales.
+// BenchmarkLocal measures a decision from leases, with four limits. Run it with -cpu 1,2 to see how it scales.
 func BenchmarkLocal(b *testing.B) {
 	l := rich(1 << 50)
 	b.ReportAllocs()
@@ -35,7 +33,7 @@ func BenchmarkLocal(b *testing.B) {
 	})
 }
 
-// BenchmarkReplica measures a refusal by the replica, with four conditions.
+// BenchmarkReplica measures a rejection by the replica, with four limits.
 func BenchmarkReplica(b *testing.B) {
 	l := rich(1 << 50)
 	l.cluster.set(1000, l.clock())
@@ -68,9 +66,8 @@ type benchCaller struct{ value []byte }
 func (c *benchCaller) CallerBy(quota.By) []byte { return c.value }
 func (c *benchCaller) CallerPlan(string) string { return "" }
 
-// hotCaller returns a ledger with the leases of one caller for an hour, and a call of that caller.
-// The call counts on the condition of the domain "d". With a product, it also counts on two
-// conditions of the product.
+// hotCaller returns a ledger with one-hour leases for one caller, and a request from that caller. The request
+// counts against the limit of API "d" and, if product is set, two product limits.
 func hotCaller(product bool) (*Ledger, *quota.Request) {
 	l := newLedger(Config{Node: "n1", Incarnation: 1, Wait: time.Second, Leases: strictly}, simMetrics, systemClock())
 	by := func(id uint64, by quota.By) quota.Rule {
@@ -93,8 +90,8 @@ func hotCaller(product bool) (*Ledger, *quota.Request) {
 	return l, c
 }
 
-// BenchmarkCaller measures a decision from a caller's leases, with the digests of the caller: one
-// lease for a consumer of the domain, three for a consumer of a product.
+// BenchmarkCaller measures a decision from a caller's leases, including the caller's digests. An API's consumer
+// uses one lease, and a product's consumer three.
 func BenchmarkCaller(b *testing.B) {
 	for name, product := range map[string]bool{"domain": false, "product": true} {
 		b.Run(name, func(b *testing.B) {

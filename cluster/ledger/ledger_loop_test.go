@@ -14,46 +14,46 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// In these tests, the ledger's own loop sends the frames.
+// In these tests, the ledger's own loop sends the batches.
 
 // poll waits until ok returns true.
 func poll(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(timeout); !ok(); time.Sleep(time.Millisecond) { // pause between two attempts
+	for deadline := time.Now().Add(timeout); !ok(); time.Sleep(time.Millisecond) { // polling interval
 		if time.Now().After(deadline) {
 			t.Fatalf("waited %v, and still not: %s", timeout, what)
 		}
 	}
 }
 
-// queued returns the number of calls that wait for the next frame.
+// queued returns the number of requests waiting for the next batch.
 func (l *Ledger) queued() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return len(l.waiting)
 }
 
-// underWay reports whether a frame is in flight.
+// underWay reports whether a batch is in flight.
 func (l *Ledger) underWay() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.sending
 }
 
-// usage returns the state of the first counter, as the log has it.
+// usage returns the first counter's state according to the log.
 func (g *rig) usage() quota.Reading {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.state.Readings("d", 0)[0]
 }
 
-// taken is what Take has returned.
+// taken is a result of Take.
 type taken struct {
 	quota.Verdict
 	err error
 }
 
-// takers makes n calls at once.
+// takers starts n concurrent requests.
 func (l *Ledger) takers(n int, endpoint string) <-chan taken {
 	got := make(chan taken, n)
 	for range n {
@@ -65,7 +65,7 @@ func (l *Ledger) takers(n int, endpoint string) <-chan taken {
 	return got
 }
 
-// count counts the answers of n takers.
+// count tallies the results of n takers.
 func count(t *testing.T, got <-chan taken, n int) (admitted, rejected, undecided int) {
 	t.Helper()
 	for range n {
@@ -88,8 +88,8 @@ func count(t *testing.T, got <-chan taken, n int) (admitted, rejected, undecided
 	return admitted, rejected, undecided
 }
 
-// TestBudget: after its wait budget, a caller gets ErrUndecided. If the log admits the call
-// later, the unit goes back, even if no other call follows.
+// TestBudget checks that a caller gets ErrUndecided once its wait budget is spent. If the log later admits the
+// request, the unit is returned even if no other request follows.
 func TestBudget(t *testing.T) {
 	const budget = 30 * time.Millisecond
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
@@ -119,7 +119,7 @@ func TestBudget(t *testing.T) {
 	}
 }
 
-// TestLoopLooksAfterLeases: when calls stop, the lease goes back.
+// TestLoopLooksAfterLeases checks that the lease is returned when requests stop.
 func TestLoopLooksAfterLeases(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
 	g.start()
@@ -135,8 +135,8 @@ func TestLoopLooksAfterLeases(t *testing.T) {
 	}
 }
 
-// TestCloseGivesBack: Close reports the spent units and returns all others. Later calls are
-// undecided at once.
+// TestCloseGivesBack checks that Close reports the spent units and returns the rest, and that later requests
+// are immediately undecided.
 func TestCloseGivesBack(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 60})
 	g.start()
@@ -156,12 +156,12 @@ func TestCloseGivesBack(t *testing.T) {
 	}
 	soon(t, func() time.Duration {
 		begin := time.Now()
-		g.Close(t.Context()) // a second Close does no harm
+		g.Close(t.Context()) // Close is idempotent
 		return time.Since(begin)
 	})
 }
 
-// soon closes again until it takes less than giveBackWait: a busy machine may stand still for as long.
+// soon retries closes until it takes less than giveBackWait, since a busy machine can stall for that long.
 func soon(t *testing.T, closes func() time.Duration) {
 	t.Helper()
 	var took time.Duration
@@ -173,8 +173,8 @@ func soon(t *testing.T, closes func() time.Duration) {
 	t.Errorf("closing takes %v each time", took)
 }
 
-// TestCloseWithABatchUnderWay: the calls of the frame in flight are answered, and the units
-// that it is granted go back.
+// TestCloseWithABatchUnderWay checks that the requests of an in-flight batch get responses, and that the units
+// granted to it are returned.
 func TestCloseWithABatchUnderWay(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
 	g.hold = make(chan struct{})
@@ -207,13 +207,13 @@ func TestCloseWithABatchUnderWay(t *testing.T) {
 	g.reads("then", 1, 3, 0, quota.Leasing)
 }
 
-// TestCloseWithoutALeader: Close returns in time, and every call gets an answer, whether it
-// is in the frame in flight or still waits.
+// TestCloseWithoutALeader checks that Close returns in time and that every request gets a response, whether it
+// is in flight or still queued.
 func TestCloseWithoutALeader(t *testing.T) {
 	soon(t, func() time.Duration { return closeWithoutALeader(t) })
 }
 
-// closeWithoutALeader returns how long Close takes with a context that is over.
+// closeWithoutALeader returns how long Close takes with a context that is already done.
 func closeWithoutALeader(t *testing.T) (took time.Duration) {
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
 	g.hold = make(chan struct{})
@@ -227,7 +227,7 @@ func closeWithoutALeader(t *testing.T) (took time.Duration) {
 	begin := time.Now()
 	g.Close(ctx)
 	took = time.Since(begin)
-	// Calls in the frame in flight get the error of the context, the others ErrUndecided.
+	// Requests in the in-flight batch get the context's error, and the others ErrUndecided.
 	for range 1 {
 		if o := <-under; o.err == nil {
 			t.Errorf("the call under way gets %+v", o)
@@ -241,8 +241,8 @@ func closeWithoutALeader(t *testing.T) (took time.Duration) {
 	return took
 }
 
-// TestReportSpent: when ReportSpent returns, the log has everything that was spent before,
-// even if a frame was in flight.
+// TestReportSpent checks that when ReportSpent returns, all units spent earlier are in the log, even if a batch
+// was in flight.
 func TestReportSpent(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 1 << 30, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1, ResetSeconds: 60}, quota.Limit{Endpoint: "f", Max: 1 << 30, ResetSeconds: 60})
 	g.start()
@@ -261,7 +261,7 @@ func TestReportSpent(t *testing.T) {
 			}
 		}
 	}
-	// The charges of refused calls are reported, too.
+	// Charges for rejected requests are also reported.
 	for range 2 {
 		if _, err := g.takeOne("d", "e"); err != nil {
 			t.Fatal(err)
@@ -299,8 +299,8 @@ func crowd(t *testing.T, budget time.Duration, delay func(), limits ...quota.Lim
 	return g, []*Ledger{g.Ledger, other}
 }
 
-// TestExactUnderLoad: under load at two nodes, the window admits exactly its maximum. No
-// call is admitted that began after a refusal was answered.
+// TestExactUnderLoad checks that with two nodes under load, a window admits exactly its limit, and admits no
+// request that began after a rejection was returned.
 func TestExactUnderLoad(t *testing.T) {
 	for range 5 {
 		const limit, callers, each = 4000, 16, 500
@@ -340,11 +340,11 @@ func TestExactUnderLoad(t *testing.T) {
 	}
 }
 
-// TestEveryUnitIsSomewhere: under load, with callers that give up at any moment, every unit
-// has admitted a call or goes back. Leases pay for the domain, and the calls wait for the
-// endpoint's strict counter.
+// TestEveryUnitIsSomewhere checks that every unit either admits a request or is returned, under load and with
+// callers that give up at any moment. Leases pay for the API's counter, and requests wait for the endpoint's
+// strict counter.
 func TestEveryUnitIsSomewhere(t *testing.T) {
-	// A frame takes about as long as the callers wait.
+	// A batch takes about as long as the callers wait.
 	const budget = time.Millisecond
 	slow := func() { time.Sleep(rand.N(2 * budget)) }
 	g, ledgers := crowd(t, budget, slow,
@@ -406,8 +406,8 @@ func (m *machine) Send(_ context.Context, batch []byte) (quota.Result, error) {
 	return res, nil
 }
 
-// TestLockOrder: the lock of the state machine comes before the lock of the ledger. A
-// ledger that kept its lock while it sends a frame would deadlock.
+// TestLockOrder checks that the state machine's lock is taken before the ledger's. A ledger that held its lock
+// while sending a batch would deadlock.
 func TestLockOrder(t *testing.T) {
 	m := &machine{state: newState(), params: rigLeases}
 	m.ledger = newLedger(Config{Node: "n1", Incarnation: 1, Wait: timeout, Leases: rigLeases, Sender: m}, newMetrics(prometheus.NewRegistry()), systemClock())
@@ -438,7 +438,7 @@ func TestLockOrder(t *testing.T) {
 			m.ledger.ReportSpent(t.Context(), "d")
 		}
 		wg.Wait()
-		deploy(1) // calls back all leases
+		deploy(1) // recalls all leases
 		m.ledger.Close(t.Context())
 	}()
 	select {

@@ -10,8 +10,8 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// TestFirstRequestAsksTheRestIsLocal: the first call of a window goes to the log, in a frame
-// that also asks for a lease. The next calls need no frame.
+// TestFirstRequestAsksTheRestIsLocal checks that a window's first request goes to the log in a batch that also
+// asks for a lease, so later requests need no batch.
 func TestFirstRequestAsksTheRestIsLocal(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
 	g.quiet("before the first call")
@@ -34,8 +34,8 @@ func TestFirstRequestAsksTheRestIsLocal(t *testing.T) {
 	g.reads("then", 1, 4, 16, quota.Leasing)
 }
 
-// TestRequestsOfAKindGoTogether: calls that arrive while a frame is in flight go into the next
-// one. Calls that use the same counters are one Take.
+// TestRequestsOfAKindGoTogether checks that requests arriving while a batch is in flight go into the next one,
+// with one Take per set of counters.
 func TestRequestsOfAKindGoTogether(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 9, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 5, ResetSeconds: 60}, quota.Limit{Endpoint: "f", Max: 1, ResetSeconds: 60})
 	g.params = strictly
@@ -53,7 +53,7 @@ func TestRequestsOfAKindGoTogether(t *testing.T) {
 	g.respond(f)
 	are(t, "e", e, all(5, logged)...)
 	are(t, "the domain's", plain, all(3, logged)...)
-	are(t, "f", other, rejected, rejected) // nine units are gone: the domain's quota and the endpoint's
+	are(t, "f", other, rejected, rejected) // nine units are used, of both the API's quota and the endpoint's
 	for _, c := range other {
 		if c.verdict.RetryAfter != time.Minute {
 			t.Errorf("to be tried again after %v, want a minute", c.verdict.RetryAfter)
@@ -62,7 +62,7 @@ func TestRequestsOfAKindGoTogether(t *testing.T) {
 	g.quiet("in strict windows")
 }
 
-// TestWaitingGoesFirst: undecided calls ask again before later calls, and keep their order.
+// TestWaitingGoesFirst checks that undecided requests are retried in order, ahead of later requests.
 func TestWaitingGoesFirst(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 60})
 	g.other("n2", quota.Batch{Takes: []quota.Take{takeOf(1, 1)}, Reports: []quota.Report{{Counter: of(1), Want: 40}}})
@@ -91,15 +91,15 @@ func TestWaitingGoesFirst(t *testing.T) {
 	g.reads("at the end", 1, 100, 0, quota.Exhausted)
 }
 
-// TestCallerThatGivesUpHasItsUnitsBack: its units go back once, wherever the call is when
-// the caller gives up. The call has paid for "e" from a lease and waits for the domain's
-// counter. One unit of that counter is used, and n2 holds four.
+// TestCallerThatGivesUpHasItsUnitsBack checks that a request's units are returned exactly once, whenever its
+// caller gives up. The request has paid for "e" from a lease and is waiting for the API's counter, of which one
+// unit is used and n2 holds four.
 func TestCallerThatGivesUpHasItsUnitsBack(t *testing.T) {
-	const early, underWay, asked = 0, 1, 2 // when the caller gives up; asked: while the second frame is in flight
+	const early, underWay, asked = 0, 1, 2 // when the caller gives up; asked means while the second batch is in flight
 	for name, c := range map[string]struct {
-		limit uint64 // the domain's maximum while the call waits
+		limit uint64 // the API's limit while the request waits
 		says  quota.Report
-		then  quota.Report // n2's report before the second frame is decided
+		then  quota.Report // n2's report before the second batch is decided
 		goes  int
 		back  uint32 // units that the log has taken and must get back
 	}{
@@ -122,7 +122,7 @@ func TestCallerThatGivesUpHasItsUnitsBack(t *testing.T) {
 			}
 			n2(quota.Report{Want: 4})
 			g.deploy(quota.Limit{Max: c.limit, ResetSeconds: 60}, e)
-			g.steps() // returns this node's lease of the domain
+			g.steps() // returns this node's lease on the API's counter
 			n2(c.says)
 			has := g.left(2)
 			one := g.request("e")
@@ -175,9 +175,9 @@ func TestCallerThatGivesUpHasItsUnitsBack(t *testing.T) {
 	}
 }
 
-// TestCallerThatGivesUpAfterItsLeaseWasCalledBack: four calls have paid for "e" from a
-// lease and wait for the domain's counter. The lease is called back, and their units are
-// reported as spent. Then the callers give up, and the four units go back to the log.
+// TestCallerThatGivesUpAfterItsLeaseWasCalledBack starts four requests that pay for "e" from a lease and wait
+// for the API's counter. The lease is recalled, and their units are reported as spent. When the callers then
+// give up, the four units must be returned to the log.
 func TestCallerThatGivesUpAfterItsLeaseWasCalledBack(t *testing.T) {
 	for name, underWay := range map[string]bool{"with the frame under way": true, "before they are asked again": false} {
 		t.Run(name, func(t *testing.T) {
@@ -187,7 +187,7 @@ func TestCallerThatGivesUpAfterItsLeaseWasCalledBack(t *testing.T) {
 			domain := g.state.Rules("d")[0]
 			g.other("n2", quota.Batch{Reports: []quota.Report{{Counter: of(1), Window: domain.Window, Want: 4}}})
 			g.deploy(quota.Limit{Max: 5, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 60})
-			g.steps() // this node has no lease of the domain any more, and n2 holds all that is left
+			g.steps() // this node no longer has a lease on the API's counter, and n2 holds the remainder
 			four := g.requests(4, "e")
 			are(t, "then", four, all(4, waits)...)
 			if got := g.left(2); got != 0 {
@@ -217,13 +217,13 @@ func TestCallerThatGivesUpAfterItsLeaseWasCalledBack(t *testing.T) {
 	}
 }
 
-// TestUnitsGoToWhoIsThere: callers that still wait get the units of those that gave up.
-// Only units without a caller go back.
+// TestUnitsGoToWhoIsThere checks that units taken for callers that gave up go to callers that are still
+// waiting. Only the surplus is returned.
 func TestUnitsGoToWhoIsThere(t *testing.T) {
 	for _, c := range []struct {
 		gone, there int
 		limit       uint64
-		want        int // how many of those that wait are admitted
+		want        int // number of waiting requests that are admitted
 		back        uint32
 	}{
 		{gone: 2, there: 3, limit: 9, want: 3, back: 2},
@@ -256,12 +256,12 @@ func TestUnitsGoToWhoIsThere(t *testing.T) {
 	}
 }
 
-// TestUndecidedRequestBurnsNothing: a call keeps no units if the ledger has no room for it, or
-// if its frame gets no answer.
+// TestUndecidedRequestBurnsNothing checks that a request keeps no units if the ledger has no room for it or its
+// batch gets no response.
 func TestUndecidedRequestBurnsNothing(t *testing.T) {
 	start := func(t *testing.T) *rig {
 		g := newRig(t, quota.Limit{Max: 1, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 60})
-		g.deaf = true // the node does not learn that the domain is exhausted, so the call waits for the log
+		g.deaf = true // the node does not learn that the API's quota is exhausted, so the request waits for the log
 		g.request("e")
 		g.steps()
 		return g
@@ -305,8 +305,8 @@ func TestUndecidedRequestBurnsNothing(t *testing.T) {
 	})
 }
 
-// TestResponsesThatDoNotFit: an answer that does not fit the frame, or an error, decides
-// nothing, grants nothing and returns nothing.
+// TestResponsesThatDoNotFit checks that an error, or a response that does not match the batch, decides, grants
+// and returns nothing.
 func TestResponsesThatDoNotFit(t *testing.T) {
 	broken := errors.New("the wire broke")
 	for name, c := range map[string]struct {
@@ -351,8 +351,8 @@ func TestResponsesThatDoNotFit(t *testing.T) {
 	}
 }
 
-// TestBatchBounds: with thousands of counters and calls, frames stay within their bounds
-// and nothing is left out: calls in their order, reports, returns and charges.
+// TestBatchBounds checks that with thousands of counters and requests, batches stay within their bounds, keep
+// requests in order, and omit no request, report, return or charge.
 func TestBatchBounds(t *testing.T) {
 	const endpoints = 3000
 	limits := []quota.Limit{{Max: 1 << 40, ResetSeconds: 60}}
@@ -412,7 +412,7 @@ func TestBatchBounds(t *testing.T) {
 	if len(said) != endpoints+1 {
 		t.Errorf("%d of %d leases are reported on", len(said), endpoints+1)
 	}
-	// A call that the domain refuses is charged on its endpoint.
+	// A request rejected by the API's limit is charged to its endpoint.
 	g.deploy(append([]quota.Limit{{Max: 1, ResetSeconds: 60}}, limits[1:]...)...)
 	g.steps()
 	one := g.request("")
@@ -436,8 +436,8 @@ func TestBatchBounds(t *testing.T) {
 	}
 }
 
-// TestWideRequests: frames stay within their bounds even if each call uses as many counters as
-// allowed.
+// TestWideRequests checks that batches stay within their bounds even if every request uses the maximum number
+// of counters.
 func TestWideRequests(t *testing.T) {
 	var limits []quota.Limit
 	for i := range quota.MaxCounters - 1 {
@@ -467,8 +467,8 @@ func TestWideRequests(t *testing.T) {
 	}
 }
 
-// TestRedeployKeepsLeases: a counter that a deployment keeps also keeps its lease. A
-// removed counter counts nothing more.
+// TestRedeployKeepsLeases checks that a counter that survives a deployment keeps its lease, and that a removed
+// counter stops counting.
 func TestRedeployKeepsLeases(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 60})
 	g.request("e")
@@ -479,8 +479,8 @@ func TestRedeployKeepsLeases(t *testing.T) {
 	if len(f.Takes) != 1 || !slices.Equal(f.Takes[0].Items, takeOf(1, 3).Items) {
 		t.Errorf("with the domain's lease and a new counter there is %+v", f.Takes)
 	}
-	// While the frame is in flight, the endpoint loses its conditions. The call must ask
-	// again by the new rules.
+	// The endpoint's limits are removed while the batch is in flight, so the request must be retried under the
+	// new rules.
 	g.deploy(quota.Limit{Max: 900, ResetSeconds: 60})
 	g.respond(f)
 	are(t, "then", []*caller{one, g.request("e")}, failed, local)
@@ -500,8 +500,8 @@ func TestRedeployKeepsLeases(t *testing.T) {
 	}
 }
 
-// TestOneDomainStopsNoOther: so many kinds of calls wait for another node's units that they
-// fill a frame. A call of another kind must still be sent soon.
+// TestOneDomainStopsNoOther fills a batch with many classes of requests that wait for another node's units. A
+// request of another class must still be sent promptly.
 func TestOneDomainStopsNoOther(t *testing.T) {
 	const stuck = maxTakes + 10
 	var limits []quota.Limit
@@ -526,7 +526,7 @@ func TestOneDomainStopsNoOther(t *testing.T) {
 		t.Fatalf("only %d calls wait for n2", left[waits])
 	}
 	request := g.request("free")
-	for range 3 { // the waiting calls fill a little more than one frame
+	for range 3 { // the waiting requests fill slightly more than one batch
 		g.step()
 	}
 	if got := request.is(); got != logged {
@@ -534,10 +534,9 @@ func TestOneDomainStopsNoOther(t *testing.T) {
 	}
 }
 
-// TestUndecidedRequestsPause: calls that wait for another node's units ask again after pauses
-// that double up to 50 ms, and at once when a phase changes. New calls of the same kind
-// wait with them. Calls of other kinds do not, not even those of another caller on the same
-// condition.
+// TestUndecidedRequestsPause checks that requests waiting for another node's units are retried with exponential
+// backoff up to 50 ms, and immediately on a phase change. New requests of the same class wait with them. Other
+// classes do not, not even another caller's under the same limit.
 func TestUndecidedRequestsPause(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 10, ResetSeconds: 60, By: quota.ByHeader("x"), MaxCallers: 10})
 	kim := quota.ID{Rule: 1, Caller: quota.DigestOf(g.state.Rules("d")[0].Seed, []byte("kim"))}

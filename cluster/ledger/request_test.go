@@ -6,9 +6,9 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// The tests below leave a node with the last unit of the domain's window. A call pays this unit
-// and waits for a strict condition. A report counts the unit as spent, and the log then refuses
-// another node's call for good. When the call gives up, its unit must not admit a later one.
+// The tests below leave a node with the last unit of the API's window. A request pays with this unit and waits
+// for a strict limit. A report counts the unit as spent, and the log then definitively rejects another node's
+// request. When the first request gives up, its unit must not admit a later one.
 
 func lastUnit(t *testing.T) *rig {
 	t.Helper()
@@ -22,7 +22,7 @@ func lastUnit(t *testing.T) *rig {
 	return g
 }
 
-// exhaust makes the log refuse another node's call for good. The node has not heard of it.
+// exhaust makes the log definitively reject another node's request, without this node's knowledge.
 func (g *rig) exhaust() {
 	g.t.Helper()
 	g.deaf = true
@@ -31,7 +31,7 @@ func (g *rig) exhaust() {
 	}
 }
 
-// report puts a report on a counter into the next frame.
+// report adds a report on a counter to the next batch.
 func (g *rig) report(id uint64) {
 	g.Ledger.mu.Lock()
 	defer g.Ledger.mu.Unlock()
@@ -72,7 +72,7 @@ func TestReportedUnitBesideReservation(t *testing.T) {
 func TestReportedUnitOfExpiredLease(t *testing.T) {
 	g := lastUnit(t)
 	le := g.counters[of(1)].lease.Load()
-	if !le.take(0, 1) { // a call takes the unit, and is interrupted before it reads the clock
+	if !le.take(0, 1) { // a request takes the unit and is interrupted before it reads the clock
 		t.Fatal("the lease has no unit")
 	}
 	g.report(1)

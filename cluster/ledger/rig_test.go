@@ -16,51 +16,50 @@ import (
 // timeout is how long a test waits for a state before it fails.
 const timeout = 3 * time.Minute
 
-// strictly makes every window strict from its first call, so that every call needs a frame.
+// strictly makes every window strict from the start, so that every request needs a batch.
 var strictly = quota.Params{LeaseMillis: quota.DefaultLeaseMillis, MinLease: quota.MaxMinLease}
 
-// rig is a ledger with a state machine that decides its frames, and with clocks that the
-// test sets. The test sends the frames itself, one step at a time. After start, the
-// ledger's loop sends them.
+// rig is a ledger with fake clocks and a state machine that decides its batches. The test sends batches one
+// step at a time, until start hands that job to the ledger's loop.
 type rig struct {
 	*Ledger
 	t        *testing.T
 	registry *prometheus.Registry
 	params   quota.Params
-	// version is that of the frames.
+	// version is the version of the batches.
 	version quota.Version
 	begun   int64 // cluster time when mono is 0, ms
 
 	mu    sync.Mutex
 	now   instant
-	odd   []instant // readings that the clocks give before now
+	odd   []instant // readings that the clocks return first, before they return now
 	state *quota.State
-	seqs  map[string]uint64 // the newest frame of each other node
+	seqs  map[string]uint64 // each other node's latest batch
 	// others are the ledgers of other nodes.
 	others []*Ledger
-	// deaf keeps the news of the log from all ledgers.
+	// deaf withholds the log's updates from all ledgers.
 	deaf    bool
-	batches []quota.Batch // all decided frames
-	// If hold is set, each frame waits for a value from hold before it is decided.
+	batches []quota.Batch // all decided batches
+	// If hold is set, each batch waits for a value from it before being decided.
 	hold chan struct{}
-	// If delay is set, it is called before each frame is decided.
+	// If delay is set, it is called before each batch is decided.
 	delay func()
 
 	inFlight inFlight
 	result   quota.Result
 }
 
-// newState returns an empty state of the newest version.
+// newState returns an empty state of the latest version.
 func newState() *quota.State {
 	s := quota.NewState()
 	s.Upgrade(quota.Fourth)
 	return s
 }
 
-// of returns the ID of a rule's counter of all calls.
+// of returns the ID of a rule's global counter.
 func of(rule uint64) quota.ID { return quota.ID{Rule: rule} }
 
-// takeOf returns n calls on counters of all calls.
+// takeOf returns n requests on global counters.
 func takeOf(n uint32, rules ...uint64) quota.Take {
 	t := quota.Take{N: n, Units: 1}
 	for _, id := range rules {
@@ -69,17 +68,17 @@ func takeOf(n uint32, rules ...uint64) quota.Take {
 	return t
 }
 
-// ruleOf returns a rule for all calls of an endpoint.
+// ruleOf returns a rule that covers all requests to an endpoint.
 func ruleOf(id uint64, endpoint string) quota.Rule {
 	return quota.Rule{ID: id, Limit: quota.Limit{Endpoint: endpoint}}
 }
 
-// classOf returns the class of an endpoint's calls.
+// classOf returns the class of an endpoint's requests.
 func (l *Ledger) classOf(domain, endpoint string) *class {
 	return l.class(&quota.Request{Domain: domain, Endpoint: endpoint})
 }
 
-// takeOne decides a call.
+// takeOne decides a request.
 func (l *Ledger) takeOne(domain, endpoint string) (quota.Verdict, error) {
 	return l.Take(&quota.Request{Domain: domain, Endpoint: endpoint})
 }
@@ -87,7 +86,7 @@ func (l *Ledger) takeOne(domain, endpoint string) (quota.Verdict, error) {
 // rigLeases are short, and so small that nearly all units can be leased.
 var rigLeases = quota.Params{LeaseMillis: 1000, MinLease: 4}
 
-// newRig returns the ledger of node n1, which knows the domain "d" with these conditions.
+// newRig returns the ledger of node n1, with these limits deployed on API "d".
 func newRig(t *testing.T, limits ...quota.Limit) *rig {
 	t.Helper()
 	g := &rig{
@@ -101,7 +100,7 @@ func newRig(t *testing.T, limits ...quota.Limit) *rig {
 	return g
 }
 
-// deploy deploys the conditions of "d".
+// deploy deploys the limits of "d".
 func (g *rig) deploy(limits ...quota.Limit) {
 	g.mu.Lock()
 	g.state.Advance(g.stamp())
@@ -159,7 +158,7 @@ func (g *rig) Send(ctx context.Context, batch []byte) (quota.Result, error) {
 	return g.decide(f), ctx.Err()
 }
 
-// decide lets the log decide a frame.
+// decide has the log decide a batch.
 func (g *rig) decide(f *quota.Batch) quota.Result {
 	g.mu.Lock()
 	g.state.Advance(g.stamp())
@@ -179,7 +178,7 @@ func (g *rig) decide(f *quota.Batch) quota.Result {
 	return res
 }
 
-// other lets the log decide a frame of another node.
+// other has the log decide another node's batch.
 func (g *rig) other(node string, f quota.Batch) quota.Result {
 	g.seqs[node]++
 	f.Node, f.Incarnation, f.Seq = node, 1, g.seqs[node]
@@ -191,7 +190,7 @@ func (g *rig) take(n uint32) quota.Decision {
 	return g.other("n2", quota.Batch{Takes: []quota.Take{takeOf(n, 1)}}).Decisions[0]
 }
 
-// collect returns the next frame; nil if there is nothing to send.
+// collect returns the next batch, or nil if there is nothing to send.
 func (g *rig) collect() *quota.Batch {
 	g.t.Helper()
 	if !g.collector.collect(&g.inFlight) {
@@ -207,13 +206,13 @@ func (g *rig) collect() *quota.Batch {
 	return f
 }
 
-// respond lets the log decide the collected frame, and applies the result.
+// respond has the log decide the collected batch, and applies the result.
 func (g *rig) respond(f *quota.Batch) {
 	g.result = g.decide(f)
 	g.applier.apply(&g.inFlight, g.result, nil)
 }
 
-// step sends one frame, if there is something to send.
+// step sends one batch, if there is anything to send.
 func (g *rig) step() *quota.Batch {
 	g.t.Helper()
 	f := g.collect()
@@ -223,7 +222,7 @@ func (g *rig) step() *quota.Batch {
 	return f
 }
 
-// steps sends frames until there is nothing to send.
+// steps sends batches until there is nothing left to send.
 func (g *rig) steps() {
 	g.t.Helper()
 	for range 1000 {
@@ -243,7 +242,7 @@ func (g *rig) quiet(when string) {
 	}
 }
 
-// outcome is the state of a call.
+// outcome is the state of a request.
 type outcome string
 
 const (
@@ -255,7 +254,7 @@ const (
 	failed   outcome = "undecided"
 )
 
-// caller is one call that the test does not wait for.
+// caller is a request that the test does not wait for.
 type caller struct {
 	request *request
 	outcome outcome
@@ -265,7 +264,7 @@ type caller struct {
 
 func (g *rig) request(endpoint string) *caller { return g.makes(&quota.Request{Endpoint: endpoint}) }
 
-// requestAs makes a call for one caller.
+// requestAs makes a request as the given caller.
 func (g *rig) requestAs(who string) *caller {
 	return g.makes(&quota.Request{Caller: simCaller{name: who}})
 }
@@ -283,7 +282,7 @@ func (g *rig) makes(request *quota.Request) *caller {
 	return &caller{outcome: replica, verdict: v}
 }
 
-// requests makes n calls.
+// requests makes n requests.
 func (g *rig) requests(n int, endpoint string) (list []*caller) {
 	for range n {
 		list = append(list, g.request(endpoint))
@@ -291,7 +290,7 @@ func (g *rig) requests(n int, endpoint string) (list []*caller) {
 	return list
 }
 
-// is returns the present state of the call.
+// is returns the request's current state.
 func (c *caller) is() outcome {
 	if c.outcome != waits {
 		return c.outcome
@@ -315,7 +314,7 @@ func (c *caller) is() outcome {
 // goes makes the caller give up.
 func (c *caller) goes() bool { return c.request.state.CompareAndSwap(requestWaiting, requestGone) }
 
-// are compares the states of several calls.
+// are checks the states of several requests.
 func are(t *testing.T, name string, list []*caller, want ...outcome) {
 	t.Helper()
 	var got []outcome
@@ -330,7 +329,7 @@ func are(t *testing.T, name string, list []*caller, want ...outcome) {
 // all returns the same outcome n times.
 func all(n int, o outcome) []outcome { return slices.Repeat([]outcome{o}, n) }
 
-// reads compares the state of a counter in the log.
+// reads checks a counter's state in the log.
 func (g *rig) reads(name string, id uint64, used, leased uint64, phase quota.Phase) {
 	g.t.Helper()
 	g.mu.Lock()
@@ -341,12 +340,12 @@ func (g *rig) reads(name string, id uint64, used, leased uint64, phase quota.Pha
 	}
 }
 
-// place returns the index of a counter among those of the domain.
+// place returns a counter's index among the API's counters.
 func (g *rig) place(id uint64) int {
 	return slices.IndexFunc(g.state.Rules("d"), func(r quota.Rule) bool { return r.ID == id })
 }
 
-// left returns the number of units that the node has of a counter.
+// left returns how many of a counter's units the node holds.
 func (g *rig) left(id uint64) uint64 {
 	if le := g.counters[of(id)].lease.Load(); le != nil {
 		return le.left()
@@ -354,7 +353,7 @@ func (g *rig) left(id uint64) uint64 {
 	return 0
 }
 
-// ways returns how many calls the metrics count for each way of deciding.
+// ways returns the request counts from the metrics, by how the requests were decided.
 func (g *rig) ways() map[string]int {
 	families, err := g.registry.Gather()
 	if err != nil {

@@ -11,9 +11,8 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// BenchmarkScaleCost measures the CPU time and memory that grow with the number of
-// counters, holders or domains. It calls the code directly, because the simulation's
-// virtual time does not show these costs.
+// BenchmarkScaleCost measures how CPU time and memory grow with the number of counters, holders or APIs. It
+// calls the code directly, because the simulation's virtual time hides these costs.
 func BenchmarkScaleCost(b *testing.B) {
 	for _, size := range []struct{ counters, holders int }{
 		{10_000, 3}, {100_000, 3}, {1_000_000, 3}, {10_000, 50}, {100_000, 50}, {10_000, 200},
@@ -48,7 +47,7 @@ func inUse() float64 {
 	return float64(m.HeapAlloc)
 }
 
-// took returns the CPU time of f in ms, with the garbage collector's part.
+// took returns the CPU time of f in ms, including garbage collection.
 func took(f func()) float64 {
 	began := cpuTime()
 	f()
@@ -73,7 +72,7 @@ func stateCost(b *testing.B, counters, holders int) {
 	s.SetMembers(holders)
 	spec.limits(nil, setting(s))
 	empty := inUse()
-	apply := 0.0 // for the renewing frames, the last of each node
+	apply := 0.0 // measured on the renewal batches, which are each node's last
 	for round := range 2 {
 		apply = took(func() { leaseAll(s, counters, holders, round) })
 	}
@@ -93,13 +92,13 @@ func stateCost(b *testing.B, counters, holders int) {
 	b.ReportMetric(took(func() { s.Forget("n001") }), "forget-ms")
 }
 
-// setting returns a function that sets the conditions of a domain.
+// setting returns a function that sets an API's limits.
 func setting(s *quota.State) func(string, []quota.Limit) {
 	return func(key string, list []quota.Limit) { s.SetLimits(key, list, "") }
 }
 
-// leaseAll makes every node report on every counter, in full frames. The first round asks
-// for leases, and the next round renews them.
+// leaseAll makes every node report on every counter, in full batches. The first round requests leases, and the
+// next renews them.
 func leaseAll(s *quota.State, counters, holders, round int) {
 	var windows []int64
 	for _, key := range s.Domains() {
@@ -161,8 +160,7 @@ func ledgerCost(b *testing.B, counters int) {
 	b.ReportMetric(took(l.checkLeases), "look-leased-ms")
 }
 
-// domainsCost measures how a node learns of that many domains at once, as at its start, and
-// of one more.
+// domainsCost measures loading that many APIs at once, as a node does at startup, and then adding one more.
 func domainsCost(b *testing.B, domains int) {
 	l := newLedger(Config{Node: "n001", Incarnation: 1, Wait: scaleWait, Leases: quota.Params{MinLease: quota.DefaultMinLease}}, simMetrics, systemClock())
 	infos := map[string][]quota.Rule{}

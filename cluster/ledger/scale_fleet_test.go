@@ -12,32 +12,29 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// The scale simulation runs the ledgers of up to hundreds of nodes and the quota state
-// machine in one goroutine and in virtual time, from a seed. Calls use the real ledgers,
-// and frames use their real encoding and the real state machine. The rest is a model: the
-// calls, the network, the disks, and the cost of frames and log entries at the leader
-// (scaleLeader). Nothing fails here, and all clocks are right. The other simulation (world)
-// has the faults.
+// The scale simulation runs up to hundreds of ledgers and the quota state machine from a seed, in one goroutine
+// and in virtual time. The ledgers, the batch encoding and the state machine are real. The traffic, network,
+// disks and the leader's costs (scaleLeader) are modeled. Nothing fails and all clocks are accurate; faults are
+// left to the other simulation (world).
 //
-// To make many nodes and counters fit into one process, a ledger here knows only the
-// counters that its node has used, and all replicas share one state. Each node is told of
-// changes at the time at which its own replica would have applied them.
+// To fit many nodes and counters into one process, each ledger knows only the counters that its node has used,
+// and all replicas share one state. A node is notified of a change at the time its own replica would have
+// applied it.
 
 // scaleSpec describes one simulation.
 type scaleSpec struct {
 	group           string // name of the table for this simulation
 	nodes, counters int
-	// delay is the time that a message takes between any two nodes. lease and long are the
-	// times of leases near the end of a window and far from it.
+	// delay is the one-way latency between any two nodes. lease and long are the lease durations near the end
+	// of a window and far from it.
 	delay, lease, long time.Duration
-	// rate is the number of calls a second in the whole cluster, spread evenly over the
-	// nodes. skew is the exponent of Zipf's law for choosing the counters: more than 1, or
-	// 0 to choose all counters equally often.
+	// rate is the cluster's total requests per second, spread evenly across the nodes. skew is the Zipf
+	// exponent for choosing counters: greater than 1, or 0 for a uniform choice.
 	rate, skew float64
 	// The simulation runs for warmup without measuring, and then for measured.
 	warmup, measured time.Duration
-	// endings is the number of additional counters whose windows end during the measured
-	// time. Each gets endingRate calls a second.
+	// endings is the number of additional counters whose windows end during the measurement. Each gets
+	// endingRate requests per second.
 	endings    int
 	endingRate float64
 	seed       uint64
@@ -47,16 +44,16 @@ const (
 	// scaleEpoch is the cluster time at the start, in ms. It is a real date, because the
 	// size of stamps matters.
 	scaleEpoch = 1_750_000_000_000
-	// scaleWait is the wait budget of a call: the default.
+	// scaleWait is a request's wait budget, set to the default.
 	scaleWait = 2 * time.Second
-	// scaleGroup is the interval at which a node makes the calls that are due, in ns.
+	// scaleGroup is the interval at which a node issues the requests that are due, in ns.
 	scaleGroup = ms
-	// scaleTimeout is the longest virtual time, in ns, that a simulation waits in the end:
-	// for windows to end, for calls to be answered, and for leases to return.
+	// scaleTimeout is how long a finishing simulation waits for windows to end, requests to complete and leases
+	// to be returned, in virtual ns.
 	scaleTimeout = 5 * int64(time.Second)
-	// farLimit is a maximum that no simulation reaches.
+	// farLimit is a limit that no simulation reaches.
 	farLimit = 1_000_000_000
-	// perDomain is the number of endpoints of a domain.
+	// perDomain is the number of endpoints per API.
 	perDomain = 1000
 )
 
@@ -75,8 +72,8 @@ type fleet struct {
 
 	scaleTally
 	scaleWall
-	requests *hdrhistogram.Histogram // waits of all decided calls, µs
-	waits    *hdrhistogram.Histogram // of the calls that did wait
+	requests *hdrhistogram.Histogram // wait times of all decided requests, µs
+	waits    *hdrhistogram.Histogram // the same, for only the requests that waited
 	windows  scaleWindows
 }
 
@@ -107,8 +104,7 @@ func (f *fleet) params() quota.Params {
 	}
 }
 
-// limits calls each with the conditions of every domain. The ID of a counter is its
-// index, from 1.
+// limits calls each with the limits of every API. A counter's ID is its 1-based index.
 func (s *scaleSpec) limits(limits []uint64, each func(domain string, list []quota.Limit)) {
 	for first := 0; first < s.counters; first += perDomain {
 		var list []quota.Limit
@@ -130,8 +126,7 @@ func (f *fleet) after(d int64, g func()) {
 	heap.Push(&f.events, event{f.now + max(d, 0), f.order, g})
 }
 
-// way returns the time of a message between two nodes: the delay, up to a tenth more or
-// less.
+// way returns the latency of a message between two nodes, which is the delay with up to 10% jitter.
 func (f *fleet) way(from, to *scaleNode) int64 {
 	if from == to {
 		return 0
@@ -166,8 +161,7 @@ func (f *fleet) run() (x scaleFigures) {
 	return x
 }
 
-// finish stops the calls and makes every ledger return its units. It returns false if that
-// takes too long.
+// finish stops the traffic and makes every ledger return its units. It returns false on timeout.
 func (f *fleet) finish() bool {
 	for _, n := range f.nodes {
 		n.calling = false
@@ -190,7 +184,7 @@ func (f *fleet) idle() bool {
 	return true
 }
 
-// counter chooses the counter of a call.
+// counter chooses the counter for a request.
 func (f *fleet) counter() uint64 {
 	s := &f.spec
 	ending := float64(s.endings) * s.endingRate
@@ -207,7 +201,7 @@ func (f *fleet) counter() uint64 {
 	return rank*7919%uint64(s.counters) + 1
 }
 
-// decided notes a decided call. local is true if the node decided it without the log.
+// decided records a decided request. local is true if the node decided it without the log.
 func (f *fleet) decided(c scaleRequest, admitted, local bool) {
 	if admitted {
 		f.windows.admitted(c.counter, c.begun)
@@ -228,25 +222,25 @@ func (f *fleet) decided(c scaleRequest, admitted, local bool) {
 	}
 }
 
-// givenUp notes an undecided call.
+// givenUp records an undecided request.
 func (f *fleet) givenUp(counter uint64) {
 	if f.windows.ending(counter) == nil {
 		f.undecided++
 	}
 }
 
-// The leader's machine, and the costs of its work. The times were measured on the machine
-// of bench/SCALE.md. Each end of an exchange over loopback counts as half of its cost.
+// These constants model the leader's hardware and the cost of its work, as measured on the machine in
+// bench/SCALE.md. Each end of a loopback exchange accounts for half of its cost.
 const (
 	leaderCores = 8
-	leaderWire  = 1.25 // bytes sent in a ns: 10 Gbit/s
+	leaderWire  = 1.25 // bytes per ns (10 Gbit/s)
 
-	// A frame is an RPC with an answer. Its items are decoded, and their results encoded.
-	rpcTime, rpcByteTime = 30_000, 1.7 // ns, ns a byte
+	// A batch is one RPC. Its items are decoded, and their results encoded.
+	rpcTime, rpcByteTime = 30_000, 1.7 // ns, ns per byte
 	rpcItemTime          = 200         // ns
-	// The leader looks for the sender in a copy of the list of members.
-	memberTime = 140 // ns a member
-	// Each follower gets an entry in a message of its own.
+	// The leader looks up the sender in a copy of the member list.
+	memberTime = 140 // ns per member
+	// Each follower receives an entry in a separate message.
 	appendTime, appendByteTime = 20_000, 0.5
 	// An entry is synced to disk at the leader, and then at the followers. diskByteTime and
 	// half of diskTime are the CPU time of bbolt.
@@ -255,31 +249,29 @@ const (
 	// apply-ns.
 	applyBatchTime, applyItemTime = 1_000, 700
 
-	// entryBytes is the largest size of all frames in one entry, as in package cluster.
+	// entryBytes is the maximum total size of the batches in one entry, as in package cluster.
 	entryBytes = 1 << 20
 
-	// entryHead and batchHead are what an entry has besides the bytes of its frames, for itself and for each frame.
+	// entryHead and batchHead are an entry's overhead in bytes, per entry and per batch.
 	entryHead, batchHead = 24, 3
 
 	// messageBytes is the overhead of one message.
 	messageBytes = 200
 )
 
-// scaleLeader is the leader of a fleet: the frames that wait, one log entry in flight, and
-// the state machine.
+// scaleLeader is a fleet's leader, with its queued batches, one in-flight log entry, and the state machine.
 type scaleLeader struct {
 	f       *fleet
 	state   *quota.State
-	batches []scaleBatch // wait for the next entry
+	batches []scaleBatch // waiting for the next entry
 	busy    bool
-	// changes lists all counters that entered a phase. Followers know the first told of
-	// them.
+	// changes lists all phase changes of counters. told is how many of them the followers know.
 	changes []quota.Info
 	told    int
 	buf     []byte
 }
 
-// scaleBatch is a frame at the leader. answer is called at the sender.
+// scaleBatch is a batch at the leader. Its response callback runs at the sender.
 type scaleBatch struct {
 	from     *scaleNode
 	bytes    []byte
@@ -297,7 +289,7 @@ func (l *scaleLeader) init(f *fleet) {
 // node returns the leading node.
 func (l *scaleLeader) node() *scaleNode { return l.f.nodes[0] }
 
-// receive accepts a frame.
+// receive accepts a batch.
 func (l *scaleLeader) receive(batch scaleBatch) {
 	if batch.from != l.node() {
 		l.f.in += uint64(len(batch.bytes)) + messageBytes
@@ -307,7 +299,7 @@ func (l *scaleLeader) receive(batch scaleBatch) {
 	l.propose()
 }
 
-// propose makes an entry of the waiting frames, if none is in flight.
+// propose combines the waiting batches into an entry, unless one is already in flight.
 func (l *scaleLeader) propose() {
 	if l.busy || len(l.batches) == 0 {
 		return
@@ -324,7 +316,7 @@ func (l *scaleLeader) propose() {
 	l.f.after(e.commit-l.f.now, func() { l.commit(e) })
 }
 
-// take removes and returns the frames of the next entry.
+// take removes and returns the batches for the next entry.
 func (l *scaleLeader) take() []scaleBatch {
 	n, size := 0, 0
 	for n < len(l.batches) && (n == 0 || size+len(l.batches[n].bytes) <= entryBytes) {
@@ -348,7 +340,7 @@ func (l *scaleLeader) announce() {
 	}
 }
 
-// commit applies an entry and answers its frames.
+// commit applies an entry and responds to its batches.
 func (l *scaleLeader) commit(e scaleEntry) {
 	began := time.Now()
 	l.state.Advance(e.stamp)
@@ -383,8 +375,8 @@ func (l *scaleLeader) commit(e scaleEntry) {
 	})
 }
 
-// heed notes the phases that an entry has changed. The followers learn of them with the
-// next entry, or after a pause if there is none.
+// heed records an entry's phase changes. The followers learn of them with the next entry, or after a delay if
+// none follows.
 func (l *scaleLeader) heed(e scaleEntry) {
 	news := l.state.TakeChanges()
 	if len(news) == 0 {
@@ -402,8 +394,8 @@ type scaleEntry struct {
 	begun, commit, stamp int64
 	batches              []scaleBatch
 	followers            int
-	// items is the number of items in the frames. batchBytes and resultBytes are the sizes
-	// of the frames and of their results.
+	// items is the number of items in the batches. batchBytes and resultBytes are the sizes of the batches and
+	// their results.
 	items                          int
 	bytes, batchBytes, resultBytes int
 }
@@ -417,7 +409,7 @@ func (e *scaleEntry) applyTime() int64 {
 // out returns the number of bytes that the leader sends for the entry.
 func (e *scaleEntry) out() int { return e.followers*(e.bytes+messageBytes) + e.resultBytes }
 
-// cpu returns the time that the leader's cores work on the entry, in ns.
+// cpu returns the leader's CPU time for the entry, in ns.
 func (e *scaleEntry) cpu() int64 {
 	rpc := float64(rpcTime+memberTime*(e.followers+1))*float64(len(e.batches)) + rpcByteTime*float64(e.batchBytes+e.resultBytes) + rpcItemTime*float64(e.items)
 	appends := float64(e.followers) * (appendTime + appendByteTime*float64(e.bytes))
@@ -436,7 +428,7 @@ func (e *scaleEntry) done() int64 {
 	return max(path, cores, wire)
 }
 
-// scaleNode is one node: its ledger, and a model of the loop that sends its frames.
+// scaleNode is a node's ledger and a model of the loop that sends its batches.
 type scaleNode struct {
 	f      *fleet
 	ledger *Ledger
@@ -445,37 +437,36 @@ type scaleNode struct {
 	heard   int // number of the leader's changes that the node knows
 
 	calling bool
-	nextAt  int64 // when the next call is due
+	nextAt  int64 // when the next request is due
 	ticks   int
 	waiting map[*request]scaleRequest
-	// queue has the calls that had to wait, in their order. Some of them are answered. free
-	// has calls that can be reused.
+	// queue holds the requests that had to wait, in order, including some that are done. free holds requests
+	// for reuse.
 	queue []queuedRequest
-	gone  int // number of calls in queue that are done
+	gone  int // number of completed requests in queue
 	free  []*request
 
 	inFlight inFlight
 	sending  bool
-	retried  int64 // when the parked calls ask again
-	attempt  int   // number of the present attempt to send the frame
+	retried  int64 // when the parked requests are retried
+	attempt  int   // number of the current attempt to send the batch
 	sentAt   int64
 	tried    int64 // when the attempt started
 }
 
-// As in package cluster: the time limit of one attempt to send a frame, and the pause after
-// a failed one.
+// The timeout for one attempt to send a batch, and the backoff after a failure, as in package cluster.
 const (
 	batchAttempt = time.Second
 	retryPause   = 20 * time.Millisecond
 )
 
-// scaleRequest is a waiting call.
+// scaleRequest is a waiting request.
 type scaleRequest struct {
 	counter uint64
 	begun   int64
 }
 
-// queuedRequest is a call in the queue. The call may have been answered and reused since.
+// queuedRequest is a queue entry. Its request may since have completed and been reused.
 type queuedRequest struct {
 	request *request
 	begun   int64
@@ -484,22 +475,22 @@ type queuedRequest struct {
 func newScaleNode(f *fleet, i int) *scaleNode {
 	n := &scaleNode{f: f, classes: map[uint64]*class{}, waiting: map[*request]scaleRequest{}, calling: true}
 	n.ledger = newLedger(Config{Node: fmt.Sprintf("n%03d", i+1), Incarnation: 1, Wait: scaleWait, Leases: f.params()}, simMetrics, n.clock)
-	n.ledger.applier.stripes = 2 // not the number of cores: a seed gives the same result on any machine
+	n.ledger.applier.stripes = 2 // fixed, so that a seed gives the same result with any number of cores
 	n.nextAt = n.gap()
-	f.after(scaleGroup*int64(i)/int64(f.spec.nodes), n.group) // the nodes call at different moments
+	f.after(scaleGroup*int64(i)/int64(f.spec.nodes), n.group) // stagger the nodes
 	return n
 }
 
 func (n *scaleNode) clock() instant { return instant{mono: n.f.now} }
 
-// gap returns the time until the node's next call, in ns.
+// gap returns the time until the node's next request, in ns.
 func (n *scaleNode) gap() int64 {
 	s := &n.f.spec
 	rate := (s.rate + float64(s.endings)*s.endingRate) / float64(s.nodes)
 	return int64(n.f.rng.ExpFloat64() / rate * float64(time.Second))
 }
 
-// group makes the calls that are due, and does the work of the ledger's ticker.
+// group issues the requests that are due, and does the work of the ledger's ticker.
 func (n *scaleNode) group() {
 	n.f.after(scaleGroup, n.group)
 	n.expire()
@@ -516,7 +507,7 @@ func (n *scaleNode) group() {
 	n.step()
 }
 
-// request makes one call, in the same way as Ledger.begin and Take.
+// request makes one request, in the same way as Ledger.begin and Take.
 func (n *scaleNode) request(id uint64) {
 	l, f := n.ledger, n.f
 	cl := n.class(id)
@@ -553,7 +544,7 @@ func (n *scaleNode) newRequest() *request {
 	return &request{response: make(chan response, 1)}
 }
 
-// class returns the class of a counter's calls, which use only this counter.
+// class returns the class of the requests that use only this counter.
 func (n *scaleNode) class(id uint64) *class {
 	cl := n.classes[id]
 	if cl == nil {
@@ -570,7 +561,7 @@ func (n *scaleNode) class(id uint64) *class {
 	return cl
 }
 
-// expire gives up the calls whose wait budget is over.
+// expire abandons the requests whose wait budget is spent.
 func (n *scaleNode) expire() {
 	for ; n.gone < len(n.queue); n.gone++ {
 		q := n.queue[n.gone]
@@ -578,7 +569,7 @@ func (n *scaleNode) expire() {
 			break
 		}
 		if w, ok := n.waiting[q.request]; ok && w.begun == q.begun && q.request.state.CompareAndSwap(requestWaiting, requestGone) {
-			delete(n.waiting, q.request) // the ledger still uses the call
+			delete(n.waiting, q.request) // the ledger still uses the request
 			n.f.givenUp(w.counter)
 		}
 	}
@@ -588,13 +579,13 @@ func (n *scaleNode) expire() {
 	}
 }
 
-// step does the work of the ledger's loop: it sends one frame after the other.
+// step simulates the ledger's loop, which sends one batch at a time.
 func (n *scaleNode) step() {
 	if n.sending {
 		return
 	}
 	if !n.ledger.collector.collect(&n.inFlight) {
-		if parked := &n.ledger.parked; len(parked.requests) > 0 && n.retried != parked.until { // they ask again later
+		if parked := &n.ledger.parked; len(parked.requests) > 0 && n.retried != parked.until { // they are retried later
 			n.retried = parked.until
 			n.f.after(parked.until-n.f.now, n.step)
 		}
@@ -605,7 +596,7 @@ func (n *scaleNode) step() {
 	n.send()
 }
 
-// send sends the frame to the leader, and the answer back.
+// send delivers the batch to the leader, and the response back.
 func (n *scaleNode) send() {
 	n.tried = n.f.now
 	leader, attempt := &n.f.leader, n.attempt
@@ -617,8 +608,8 @@ func (n *scaleNode) send() {
 	n.f.after(n.f.way(n, leader.node()), func() { leader.receive(batch) })
 }
 
-// retry starts a new attempt after a pause, as package cluster does. The answer to the old
-// attempt is ignored.
+// retry starts a new attempt after a backoff, as package cluster does. The response to the old attempt is
+// ignored.
 func (n *scaleNode) retry() {
 	n.attempt++
 	n.f.retries++
@@ -631,7 +622,7 @@ func (n *scaleNode) retry() {
 	})
 }
 
-// responded applies the frame's result.
+// responded applies the batch's result.
 func (n *scaleNode) responded(res quota.Result) {
 	n.sending = false
 	n.attempt++
@@ -650,7 +641,7 @@ func (n *scaleNode) responded(res quota.Result) {
 	n.step()
 }
 
-// decided notes the answer to a waiting call.
+// decided records the response to a waiting request.
 func (n *scaleNode) decided(c *request, a response) {
 	w := n.waiting[c]
 	delete(n.waiting, c)
@@ -662,7 +653,7 @@ func (n *scaleNode) decided(c *request, a response) {
 	n.free = append(n.free, c)
 }
 
-// hear applies the leader's first changes, up to that number, at the node's replica.
+// hear applies the leader's changes, up to the given count, to the node's replica.
 func (n *scaleNode) hear(changes int) {
 	if changes <= n.heard {
 		return

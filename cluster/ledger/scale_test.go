@@ -14,17 +14,15 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// scaleBase has the defaults of all simulations: a local network, and the leases of
-// production.
+// scaleBase holds the defaults for all simulations: a local network and production lease settings.
 var scaleBase = scaleSpec{
 	delay: 200 * time.Microsecond, lease: quota.DefaultLeaseMillis * time.Millisecond, long: quota.DefaultLongLeaseMillis * time.Millisecond,
 	rate: 300_000, skew: 1.1,
 	warmup: 3 * time.Second, measured: time.Second, endings: 3, endingRate: 10_000, seed: 1,
 }
 
-// scaleSpecs returns the simulations of BenchmarkScale. They vary the nodes and counters,
-// the lengths of leases, the load, the distance between nodes, and how evenly calls use the
-// counters.
+// scaleSpecs returns the simulations of BenchmarkScale. They vary the number of nodes and counters, lease
+// duration, load, network latency, and the skew across counters.
 func scaleSpecs() (specs []scaleSpec) {
 	group := ""
 	add := func(nodes, counters int, change func(*scaleSpec)) {
@@ -82,8 +80,8 @@ func (s *scaleSpec) String() string {
 		s.nodes, s.counters, s.delay.Seconds()*1000, s.lease.Seconds()*1000, s.long.Seconds()*1000, s.rate/1000, law)
 }
 
-// TestScale: the same seed gives the same result. Counting is exact, with near and distant
-// nodes, and where windows end.
+// TestScale checks that a seed always gives the same result, and that counting is exact with near and distant
+// nodes and with windows that end.
 func TestScale(t *testing.T) {
 	for name, delay := range map[string]time.Duration{"near": scaleBase.delay, "far": 20 * time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
@@ -206,12 +204,12 @@ var scaleColumns = []scaleColumn{
 	{"unused", func(r *scaleRow) string { return fmt.Sprint(r.x.exactness.lost + r.x.exactness.unused) }},
 }
 
-// share returns n as a percentage of the calls.
+// share returns n as a percentage of the requests.
 func (r *scaleRow) share(n uint64) string {
 	return fmt.Sprintf("%.1f", 100*float64(n)/float64(max(r.x.local+r.x.logged+r.x.undecided, 1)))
 }
 
-// second returns n for each measured second. mega returns the same in millions.
+// second returns n per measured second. mega returns the same in millions.
 func (r *scaleRow) second(n uint64) string { return digits(float64(n) / r.spec.measured.Seconds()) }
 func (r *scaleRow) mega(n uint64) string {
 	return digits(float64(n) / r.spec.measured.Seconds() / 1e6)
@@ -222,7 +220,7 @@ func (r *scaleRow) cores(d int64) string {
 	return fmt.Sprintf("%.2f", float64(d)/float64(r.spec.measured))
 }
 
-// ended returns a time in ms, if all windows have ended that were meant to.
+// ended returns a time in ms, provided that all windows that should have ended did.
 func (r *scaleRow) ended(d float64) string {
 	if r.x.ends.n < r.spec.endings {
 		return "-"
@@ -238,8 +236,8 @@ func (w scaleWaits) String() string {
 	return digits(w.p50) + " / " + digits(w.p99)
 }
 
-// digits returns a number with three significant digits, but with its whole integer part,
-// and with commas between thousands.
+// digits formats a number with thousands separators and three significant digits, but never shortens its
+// integer part.
 func digits(v float64) string {
 	if v < 1000 {
 		return fmt.Sprintf("%.3g", v)
@@ -267,8 +265,7 @@ func writeScale(b *testing.B, path string, rows []scaleRow) {
 	}
 }
 
-// table writes a table of one group. Values that are the same in all rows stand above the
-// table.
+// table writes the table for one group. Values shared by all rows are printed above it.
 func table(s *strings.Builder, rows []scaleRow) {
 	fmt.Fprintf(s, "### %s\n\n", rows[0].spec.group)
 	var same []string
@@ -295,28 +292,27 @@ func table(s *strings.Builder, rows []scaleRow) {
 	s.WriteString("\n")
 }
 
-// scaleTally has the counts of a fleet.
+// scaleTally holds a fleet's counts.
 type scaleTally struct {
-	// Calls on windows that do not end: admitted from a lease, decided in the log, or not
-	// decided in time.
+	// Requests on windows that do not end: admitted from a lease, decided in the log, or timed out.
 	local, logged, undecided uint64
-	// Frames that the leader received, the repeated ones among them, and answered frames.
-	// round is the total time until the answers, in ns.
+	// Batches that the leader received, retries among them, and batches that got a response. round is the total
+	// round-trip time, in ns.
 	batches, retries, responded uint64
 	round                       int64
-	// What the sent frames contained. asks counts reports of nodes without a lease. idle
-	// counts reports that return a lease without units spent since the last report.
+	// The contents of the sent batches. asks counts reports from nodes without a lease. idle counts reports
+	// that return a lease unused since the last report.
 	takes, reports, asks, idle uint64
 	// Log entries, and how many of them were limited by their own path, by the leader's
 	// cores, and by the leader's network.
 	entries, byPath, byCores, byWire uint64
 	// Bytes received and sent by the leader, and bytes of log entries.
 	in, out, written uint64
-	// Time that the leader's cores worked, and the part of it for applying entries, in ns.
+	// The leader's CPU time, and the part spent applying entries, in ns.
 	cpu, applying int64
 }
 
-// sent counts the contents of a frame.
+// sent counts the contents of a batch.
 func (t *scaleTally) sent(fl *inFlight) {
 	t.takes += uint64(len(fl.batch.Takes))
 	t.reports += uint64(len(fl.batch.Reports))
@@ -351,14 +347,14 @@ func (t *scaleTally) count(e *scaleEntry) {
 // scaleFigures is the result of a simulation. All of it is in virtual time, so the same
 // seed gives the same result.
 type scaleFigures struct {
-	// scaleTally has the counts of the measured time.
+	// scaleTally covers only the measured period.
 	scaleTally
-	// requests has the waits of all decided calls, and waits those of the calls that did wait.
-	// tail has the waits on windows that had begun to drain.
+	// These are the wait times of all decided requests, of those that waited, and of those on windows that had
+	// begun to drain.
 	requests, waits, tail scaleWaits
 	ends                  scaleEnds
 	exactness             scaleExactness
-	// finished: in the end, all calls were answered and all leases returned in time.
+	// finished is set if all requests completed and all leases were returned in time.
 	finished bool
 	// snapshot is the size of the state's snapshot while units were leased, in bytes.
 	snapshot int
@@ -375,8 +371,8 @@ func waitsOf(h *hdrhistogram.Histogram) scaleWaits {
 	return scaleWaits{h.TotalCount(), at(50), at(99), float64(h.Max()) / 1000}
 }
 
-// scaleWall has the real time for decoding and applying frames, in ns for each frame and
-// for each item. The medians over all entries hide what else the machine did.
+// scaleWall holds the real time spent decoding and applying batches, in ns per batch and per item. Taking the
+// median over all entries filters out other load on the machine.
 type scaleWall struct{ perBatch, perItem *hdrhistogram.Histogram }
 
 func newScaleWall() scaleWall {
@@ -391,20 +387,20 @@ func (w *scaleWall) applied(took time.Duration, e *scaleEntry) {
 	}
 }
 
-// scaleWindows watches the windows of all counters: how many calls they admit, and how
-// those end that are meant to end.
+// scaleWindows tracks how many requests each counter's window admits, and how the windows that should end do
+// so.
 type scaleWindows struct {
 	counters uint64   // number of counters whose windows do not end; those that end have higher IDs
-	admits   []uint32 // admitted calls of each counter
+	admits   []uint32 // admitted requests per counter
 	ends     []scaleWindow
 	tail     *hdrhistogram.Histogram
-	// early counts calls that were refused by counters far from their end. late counts
-	// admitted calls that began after a refusal was answered.
+	// early counts requests rejected by counters far from their limit. late counts admitted requests that began
+	// after a rejection was returned.
 	early, late uint64
 }
 
-// scaleWindow is a window that ends. It has the times, in ns, at which the window entered
-// its phases, refused the first call, and was known as exhausted to all nodes.
+// scaleWindow is a window that ends. It records when, in ns, the window entered each phase, first rejected a
+// request, and was known by all nodes to be exhausted.
 type scaleWindow struct {
 	limit                       uint64
 	draining, strict, exhausted int64
@@ -412,20 +408,17 @@ type scaleWindow struct {
 	ears                        int
 }
 
-// scaleEnds describes how n windows ended. It has mean times in ms, counted from the start
-// of draining: until the leases were back, until the window was exhausted, and until the
-// last node knew.
+// scaleEnds describes how n windows ended. It holds the mean times in ms from the start of draining until the
+// leases were returned, the window was exhausted, and the last node knew.
 type scaleEnds struct {
 	n                      int
 	back, exhausted, known float64
 }
 
-// scaleExactness counts errors, in units or calls. All must be 0, with one exception: if
-// calls gave up undecided, exhausted windows may have unused units, which were taken for
-// these calls.
+// scaleExactness counts errors, in units or requests. All must be 0, except that an exhausted window may have
+// unused units that were taken for requests that gave up undecided.
 type scaleExactness struct {
-	// over counts calls that were admitted beyond a limit. early and late are as in
-	// scaleWindows.
+	// over counts requests admitted beyond a limit. early and late are as in scaleWindows.
 	over, early, late uint64
 	// lost counts units that the state wrote off, although no node has failed. unused
 	// counts the units that exhausted windows did not use.
@@ -452,7 +445,7 @@ func (w *scaleWindows) limits() (limits []uint64) {
 	return limits
 }
 
-// ending returns the window of a counter that is meant to end; nil for other counters.
+// ending returns the window of a counter that is meant to end, or nil for other counters.
 func (w *scaleWindows) ending(id uint64) *scaleWindow {
 	if id <= w.counters {
 		return nil
@@ -497,7 +490,7 @@ func (w *scaleWindows) told(now int64, news []quota.Info, nodes int) {
 	}
 }
 
-// admitted notes an admitted call that began at begun.
+// admitted records an admitted request that began at begun.
 func (w *scaleWindows) admitted(id uint64, begun int64) {
 	w.admits[id-1]++
 	if e := w.ending(id); e != nil && e.rejected > 0 && begun > e.rejected {
@@ -505,7 +498,7 @@ func (w *scaleWindows) admitted(id uint64, begun int64) {
 	}
 }
 
-// rejected notes a refused call.
+// rejected records a rejected request.
 func (w *scaleWindows) rejected(now int64, id uint64) {
 	switch e := w.ending(id); {
 	case e == nil:
@@ -515,8 +508,7 @@ func (w *scaleWindows) rejected(now int64, id uint64) {
 	}
 }
 
-// waited notes how long a call has waited. The calls that began after the start of draining
-// are the tail.
+// waited records how long a request waited. Requests that began after draining started form the tail.
 func (w *scaleWindows) waited(now int64, id uint64, begun int64) {
 	if e := w.ending(id); e != nil && e.draining > 0 && begun >= e.draining {
 		record(w.tail, now-begun)
@@ -539,8 +531,7 @@ func (w *scaleWindows) means() (m scaleEnds) {
 	return m
 }
 
-// check compares the admitted calls with the state. The nodes must have reported all calls
-// before.
+// check compares the admitted requests with the state. The nodes must already have reported all of them.
 func (w *scaleWindows) check(s *quota.State) (x scaleExactness) {
 	x.early, x.late = w.early, w.late
 	for _, key := range s.Domains() {

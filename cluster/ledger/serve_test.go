@@ -7,7 +7,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// newLeader returns the ledger of the leader, which has leased a small limit for all nodes.
+// newLeader returns the leader's ledger, which has leased a small limit on behalf of all nodes.
 func newLeader(t *testing.T, limit quota.Limit) *rig {
 	t.Helper()
 	g := newRig(t)
@@ -22,7 +22,7 @@ func newLeader(t *testing.T, limit quota.Limit) *rig {
 	return g
 }
 
-// ask has the leader decide n calls of n2, and returns how many it admits.
+// ask has the leader decide n requests from n2, and returns how many it admits.
 func (g *rig) ask(n uint32, seq, responded uint64) uint32 {
 	g.t.Helper()
 	f := &quota.Batch{Node: "n2", Incarnation: 1, Seq: seq}
@@ -36,8 +36,8 @@ func (g *rig) ask(n uint32, seq, responded uint64) uint32 {
 	return res.Decisions[0].Admitted
 }
 
-// TestServe: the leader admits calls of another node from its lease, once for each request, and takes
-// back what was not used.
+// TestServe checks that the leader admits another node's requests from its lease, once per relay request, and
+// takes back unused units.
 func TestServe(t *testing.T) {
 	g := newLeader(t, quota.Limit{Max: 50, ResetSeconds: 1})
 	for _, c := range []struct {
@@ -68,7 +68,7 @@ func TestServe(t *testing.T) {
 	are(t, "the next call", []*caller{one}, rejected)
 }
 
-// TestServeNothingLate: the leader admits nothing from a lease that has ended.
+// TestServeNothingLate checks that the leader admits nothing from an expired lease.
 func TestServeNothingLate(t *testing.T) {
 	g := newLeader(t, quota.Limit{Max: 50, ResetSeconds: 1})
 	g.after(time.Second)
@@ -77,7 +77,7 @@ func TestServeNothingLate(t *testing.T) {
 	}
 }
 
-// TestStepDown: a node that no longer leads returns what it has leased for all nodes.
+// TestStepDown checks that a former leader returns the units it leased on behalf of all nodes.
 func TestStepDown(t *testing.T) {
 	g := newLeader(t, quota.Limit{Max: 50, ResetSeconds: 1})
 	g.ask(3, 1, 0)
@@ -89,8 +89,8 @@ func TestStepDown(t *testing.T) {
 	g.reads("after that", 1, 5, 0, quota.Leasing)
 }
 
-// TestNextWindow: while calls go on, the leader opens the next window before the running one ends, and
-// no call needs the log.
+// TestNextWindow checks that under continuous load, the leader opens the next window before the current one
+// ends, so no request needs the log.
 func TestNextWindow(t *testing.T) {
 	g := newLeader(t, quota.Limit{Max: 50, ResetSeconds: 1})
 	seq := uint64(0)

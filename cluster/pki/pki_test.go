@@ -21,8 +21,8 @@ func authority(t *testing.T, key string) *Authority {
 	return a
 }
 
-// TestSameKeySameAuthority: what one node derives is what every other does, to
-// the byte, and another key gives another.
+// TestSameKeySameAuthority checks that all nodes derive a byte-identical CA from the same key, and a different
+// CA from a different key.
 func TestSameKeySameAuthority(t *testing.T) {
 	a := authority(t, key)
 	seed, err := a.key.Bytes()
@@ -39,7 +39,7 @@ func TestSameKeySameAuthority(t *testing.T) {
 	if bytes.Equal(a.CertificatePEM(), authority(t, key+"x").CertificatePEM()) {
 		t.Error("another key gave the same certificate")
 	}
-	// Fixed for ever: nodes of two versions must agree.
+	// This must never change, because nodes of different versions must agree.
 	const want = "e9c96b6f52a8a8959c42aa4e5c8243e8f116df596ac1ce2102cc06ebbd21fb95"
 	if got := hex.EncodeToString(seed); got != want {
 		t.Errorf("the key derives %s, want %s", got, want)
@@ -52,8 +52,8 @@ func TestSameKeySameAuthority(t *testing.T) {
 	}
 }
 
-// TestMember: both ends know who the other is, whatever its ID, and strangers are
-// told apart.
+// TestMember checks that both ends identify each other, whatever their IDs, and that outsiders are recognized
+// as such.
 func TestMember(t *testing.T) {
 	a, stranger := authority(t, key), authority(t, key+"x")
 	for _, id := range []string{"n1", "..", "a.b_c-D", strings.Repeat("n", 64)} {
@@ -79,8 +79,8 @@ func TestMember(t *testing.T) {
 	}
 }
 
-// TestOrdinaryClient: a program that knows nothing of clusters, such as curl with
-// the authority's certificate, accepts a member's by its names.
+// TestOrdinaryClient checks that a standard TLS client, such as curl with the CA certificate, accepts a
+// member's certificate for its names.
 func TestOrdinaryClient(t *testing.T) {
 	a := authority(t, key)
 	cert, err := a.Member("c", "n1", "localhost", "127.0.0.1")
@@ -100,7 +100,8 @@ func TestOrdinaryClient(t *testing.T) {
 	}
 }
 
-// TestLinkKey: a link key and a cluster key of the same text do not vouch for each other.
+// TestLinkKey checks that a link key and a cluster key do not authenticate each other, even if they are the
+// same string.
 func TestLinkKey(t *testing.T) {
 	t.Parallel()
 	link, err := DeriveLink(key)
@@ -133,7 +134,7 @@ func TestLinkKey(t *testing.T) {
 	}
 }
 
-// responding is a connection at whose other end a handshake is under way.
+// responding returns a connection whose other end is running a TLS handshake.
 func responding(t *testing.T, cfg *tls.Config) net.Conn {
 	t.Helper()
 	ln, err := tls.Listen("tcp", "127.0.0.1:0", cfg)
@@ -152,7 +153,7 @@ func responding(t *testing.T, cfg *tls.Config) net.Conn {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		_ = server.(*tls.Conn).Handshake() // the client judges it
+		_ = server.(*tls.Conn).Handshake() // the client checks the outcome
 	}()
 	t.Cleanup(func() {
 		_ = client.Close()

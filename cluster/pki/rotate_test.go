@@ -15,7 +15,7 @@ const (
 	oldKey = "old-456789abcdef0123456789abcdef"
 )
 
-// shown is the chain that a node shows.
+// shown returns the certificate chain that a node presents.
 func shown(t *testing.T, a *Authority) (chain []*x509.Certificate) {
 	t.Helper()
 	cert, err := a.Member("c", "n1", "localhost")
@@ -32,8 +32,8 @@ func shown(t *testing.T, a *Authority) (chain []*x509.Certificate) {
 	return chain
 }
 
-// TestKeyChange: while nodes get a new key one by one, any two of them accept each other.
-// A node with only the new key refuses nodes with only the old key.
+// TestKeyChange checks that any two nodes accept each other during a rolling key rotation. A node with only the
+// new key rejects nodes with only the old one.
 func TestKeyChange(t *testing.T) {
 	t.Parallel()
 	before, during, after := authority(t, oldKey), authority(t, newKey+"\n"+oldKey+"\n"), authority(t, newKey)
@@ -56,7 +56,7 @@ func TestKeyChange(t *testing.T) {
 			t.Errorf("%s: %q, %v", c.name, id, err)
 		}
 	}
-	// A voucher is good for its own authority alone.
+	// A voucher is valid only for its own CA.
 	stranger := shown(t, authority(t, key))
 	if _, _, err := before.Verify([]*x509.Certificate{stranger[0], shown(t, during)[1]}); err == nil {
 		t.Error("a stranger came in with the voucher of another")
@@ -66,8 +66,8 @@ func TestKeyChange(t *testing.T) {
 	}
 }
 
-// TestOrdinaryClientDuringKeyChange: programs that have the certificates of both keys accept
-// nodes before, during and after the change.
+// TestOrdinaryClientDuringKeyChange checks that clients that trust both keys' certificates accept nodes before,
+// during and after a rotation.
 func TestOrdinaryClientDuringKeyChange(t *testing.T) {
 	t.Parallel()
 	during := authority(t, newKey+"\n"+oldKey)
@@ -85,7 +85,7 @@ func TestOrdinaryClientDuringKeyChange(t *testing.T) {
 	}
 }
 
-// TestCheckKeys: what a file of keys can have.
+// TestCheckKeys checks which key files are valid.
 func TestCheckKeys(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
@@ -101,8 +101,8 @@ func TestCheckKeys(t *testing.T) {
 	}
 }
 
-// TestSeal: a value is read by each key that it was sealed by, under its name, unchanged. One
-// that other keys can read, too, or not all present ones, is to be sealed again.
+// TestSeal checks that each key that sealed a value can open it, but only under its name and if unmodified. A
+// value needs resealing unless exactly the current keys can open it.
 func TestSeal(t *testing.T) {
 	t.Parallel()
 	before, during, after := authority(t, oldKey), authority(t, newKey+"\n"+oldKey), authority(t, newKey)

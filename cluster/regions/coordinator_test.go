@@ -9,7 +9,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// fixed is a state machine that says the same to all.
+// fixed is a state machine that gives every region the same statement.
 type fixed struct{ quota.Statement }
 
 func (f fixed) Say(string) (quota.Statement, uint64, uint64) { return f.Statement, f.Epoch, 1 }
@@ -23,7 +23,7 @@ func statement(from string, number uint64) quota.Statement {
 	return quota.Statement{From: from, Epoch: 5, Number: number}
 }
 
-// respond is what a region replies that has nothing to give.
+// respond returns the reply of a region that has no units to give.
 func respond(from string, q *Outgoing) []byte {
 	st := statement(from, 1)
 	m := quota.RegionEntry{Self: from, Heard: &st, Response: &quota.TransferResponse{From: from, Epoch: 5, Number: 1, Sum: q.sum}}
@@ -34,7 +34,8 @@ func want(caller byte, last bool) quota.Want {
 	return quota.Want{Target: quota.Target{Domain: "d", Caller: quota.Digest{caller}, Window: 9}, LimitValue: 10, Last: last}
 }
 
-// TestTransferRequest: a counter is settled when all regions have answered, and a region is asked again if nothing is left.
+// TestTransferRequest checks that a counter is settled once all regions have responded, and that a region is
+// asked again if nothing is left.
 func TestTransferRequest(t *testing.T) {
 	now := time.Unix(1000, 0)
 	d := NewCoordinator("eu", []string{"ap", "us"}, fixed{statement("eu", 1)})
@@ -46,7 +47,7 @@ func TestTransferRequest(t *testing.T) {
 	if e, err := d.Responded(ap, respond("ap", ap), nil, now); err != nil || len(e.Settled) != 0 || e.Response == nil {
 		t.Errorf("one of two answers gives the entry %+v, %v", e, err)
 	}
-	d.Want([]quota.Want{want(1, true)}, now) // meanwhile, calls wait
+	d.Want([]quota.Want{want(1, true)}, now) // requests wait meanwhile
 	if e, _ := d.Responded(us, respond("us", us), nil, now); len(e.Settled) != 0 {
 		t.Errorf("the answers to an earlier question settle %+v", e.Settled)
 	}
@@ -72,8 +73,8 @@ func TestTransferRequest(t *testing.T) {
 	}
 }
 
-// TestRepeatedResponse: if an answer was lost, the next question gets it again, although it has other wants. These are still
-// open.
+// TestRepeatedResponse checks that a lost response is resent for the next transfer request, even if that has
+// different wants, which then stay open.
 func TestRepeatedResponse(t *testing.T) {
 	now := time.Unix(1000, 0)
 	d := NewCoordinator("eu", []string{"us"}, fixed{statement("eu", 1)})
@@ -93,7 +94,7 @@ func TestRepeatedResponse(t *testing.T) {
 	}
 }
 
-// TestNobodyThere: calls do not wait if no other region answers.
+// TestNobodyThere checks that requests do not wait if no other region responds.
 func TestNobodyThere(t *testing.T) {
 	now := time.Unix(1000, 0)
 	d := NewCoordinator("eu", []string{"us"}, fixed{statement("eu", 1)})
@@ -119,7 +120,7 @@ func TestResentUnits(t *testing.T) {
 	}
 }
 
-// TestOtherSender: a region speaks for itself alone.
+// TestOtherSender checks that a region cannot speak for another.
 func TestOtherSender(t *testing.T) {
 	d := NewCoordinator("eu", []string{"ap", "us"}, fixed{statement("eu", 1)})
 	for _, bad := range [][]byte{respond("us", &Outgoing{}), nil, []byte("GET / HTTP/1.1")} {

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// models are the protocols between regions, and the sizes with which Spin tries every order of events. Two small sizes
-// find what one large size finds, in seconds.
+// models lists the protocols between regions, and the sizes at which Spin explores every interleaving. Two
+// small sizes find the same bugs as one large size, in seconds.
 var models = []struct {
 	file  string
 	sizes [][]string
@@ -20,7 +20,7 @@ var models = []struct {
 	{"exhaustion.pml", [][]string{{"-DSHARE=2"}}},
 }
 
-// A model names its rules at its beginning: name, number and what the rule says.
+// Each model starts by listing its rules, with a name, number and description.
 var ruleLine = regexp.MustCompile(`(?m)^#define ([A-Z]+) [1-9]\s+/\* ([A-Z].*\.) \*/$`)
 
 func TestModels(t *testing.T) {
@@ -63,15 +63,15 @@ func TestModels(t *testing.T) {
 	}
 }
 
-// check tries every order of events, and reports whether all assertions hold. If not, the output has the events that
-// break one.
+// check explores every interleaving and reports whether all assertions hold. If not, the output contains a
+// counterexample.
 func check(t *testing.T, model string, size ...string) (bool, string) {
 	t.Helper()
 	source, err := os.ReadFile(model)
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Spin looks for the events next to the model.
+	// Spin looks for the trail next to the model.
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, model), source, 0o600); err != nil {
 		t.Fatal(err)
@@ -87,7 +87,7 @@ func check(t *testing.T, model string, size ...string) (bool, string) {
 	}
 	run("spin", append(append([]string{"-a"}, size...), model)...)
 	run("gcc", "-w", "-O1", "-DSAFETY", "-DNOREDUCE", "-DCOLLAPSE", "-o", "pan", "pan.c")
-	out := run("./pan", "-m2000000", "-w20") // steps of the longest path, and bits of the first table
+	out := run("./pan", "-m2000000", "-w20") // maximum search depth, and initial hash table size in bits
 	switch {
 	case strings.Contains(out, "assertion violated"):
 		return false, run("spin", append(append([]string{"-t", "-p", "-g"}, size...), model)...)

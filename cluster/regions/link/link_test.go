@@ -34,12 +34,12 @@ func listen(t *testing.T) net.Listener {
 
 func urlOf(ln net.Listener) string { return "https://" + ln.Addr().String() }
 
-// echo answers with what was asked, and by whom.
+// echo responds with the message and its sender.
 func echo(_ context.Context, from string, message []byte) ([]byte, error) {
 	return fmt.Appendf(nil, "%s asks %s", from, message), nil
 }
 
-// open opens links with what the test sets, until the test ends.
+// open opens links with the given config, and closes them when the test ends.
 func open(t *testing.T, cfg Config) *Links {
 	t.Helper()
 	if cfg.Key == "" {
@@ -59,7 +59,7 @@ func open(t *testing.T, cfg Config) *Links {
 	return l
 }
 
-// node opens a node of a region that eu may ask.
+// node starts a node of a region that accepts messages from eu.
 func node(t *testing.T, region string, response func(context.Context, string, []byte) ([]byte, error)) net.Listener {
 	t.Helper()
 	ln, asker := listen(t), "eu"
@@ -80,15 +80,15 @@ func send(t *testing.T, l *Links, region, message string) (string, error) {
 
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(timeout); !ok(); time.Sleep(time.Millisecond) { // between two looks
+	for deadline := time.Now().Add(timeout); !ok(); time.Sleep(time.Millisecond) { // polling interval
 		if time.Now().After(deadline) {
 			t.Fatalf("not in time: %s", what)
 		}
 	}
 }
 
-// again does something until it succeeds once: a connection ends if the process stands still for as long as a node may be
-// silent.
+// again retries do until it succeeds, because a process stall longer than the silence timeout closes a
+// connection.
 func again(t *testing.T, do func() error) {
 	t.Helper()
 	var err error
@@ -100,7 +100,7 @@ func again(t *testing.T, do func() error) {
 	t.Error(err)
 }
 
-// TestThreeRegions: each region asks each other, over connections that stay.
+// TestThreeRegions checks that every region can reach every other over persistent connections.
 func TestThreeRegions(t *testing.T) {
 	t.Parallel()
 	names := []string{"ap", "eu", "us"}
@@ -130,7 +130,7 @@ func TestThreeRegions(t *testing.T) {
 		}
 		return sum
 	}
-	sent := map[string]int{} // messages of eu, by region
+	sent := map[string]int{} // eu's messages, by region
 	ask := func(from, to string) error {
 		if from == "eu" {
 			sent[to]++
@@ -181,7 +181,7 @@ func TestThreeRegions(t *testing.T) {
 	}
 }
 
-// TestWrongLinks: a wrong setting shows in the error of a message and in the contacts, with its cure.
+// TestWrongLinks checks that a misconfiguration and its remedy appear in both the send error and the contacts.
 func TestWrongLinks(t *testing.T) {
 	t.Parallel()
 	ap, same := node(t, "ap", nil), node(t, "eu", nil)
@@ -227,8 +227,8 @@ func TestWrongLinks(t *testing.T) {
 	}
 }
 
-// TestTwoClustersOfOneName: a cluster with the name of a linked region is refused while the link leads to another cluster,
-// and serves when the region has moved there.
+// TestTwoClustersOfOneName checks that a cluster using a linked region's name is rejected while the link points
+// to another cluster, and accepted once the region has moved to it.
 func TestTwoClustersOfOneName(t *testing.T) {
 	t.Parallel()
 	id := func(name string) func() string { return func() string { return name } }
@@ -260,8 +260,8 @@ func TestTwoClustersOfOneName(t *testing.T) {
 	})
 }
 
-// TestLargeMessages: the largest message and answer pass, also on a link so slow that greetings come late.
-// Larger ones are refused.
+// TestLargeMessages checks that a maximum-size message and response get through, even on a link slow enough to
+// delay heartbeats, and that larger ones are rejected.
 func TestLargeMessages(t *testing.T) {
 	t.Parallel()
 	slow := newRelay(t, node(t, "us", func(_ context.Context, _ string, message []byte) ([]byte, error) {
@@ -286,7 +286,7 @@ func TestLargeMessages(t *testing.T) {
 	}
 }
 
-// TestMessagesAtATime: more messages than may be under way wait for their turn.
+// TestMessagesAtATime checks that messages beyond the in-flight limit wait their turn.
 func TestMessagesAtATime(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
@@ -330,7 +330,7 @@ func TestMessagesAtATime(t *testing.T) {
 	}
 }
 
-// TestKeyChange: regions get a new key one after the other, and stay in contact.
+// TestKeyChange checks that regions stay connected while they rotate keys one at a time.
 func TestKeyChange(t *testing.T) {
 	t.Parallel()
 	const next = "new-456789abcdef0123456789abcdef"
@@ -348,8 +348,8 @@ func TestKeyChange(t *testing.T) {
 	}
 }
 
-// TestStrangers: a new connection replaces the oldest of too many that have not shown a certificate. Those
-// that have shown one stay.
+// TestStrangers checks that with too many unauthenticated connections, a new one evicts the oldest.
+// Authenticated connections stay open.
 func TestStrangers(t *testing.T) {
 	t.Parallel()
 	var s strangers

@@ -17,10 +17,10 @@ import (
 	"time"
 )
 
-// TestDeadAddress: messages go to an address that answers, and do not try a dead one again.
+// TestDeadAddress checks that messages go to a responsive address and do not retry a dead one.
 func TestDeadAddress(t *testing.T) {
 	t.Parallel()
-	silent := listen(t) // the kernel accepts connections, and nobody reads them
+	silent := listen(t) // the kernel accepts connections, but nothing reads them
 	t.Cleanup(func() { _ = silent.Close() })
 	dead := newRelay(t, silent.Addr().String(), 0, 0)
 	dead.cut.Store(true)
@@ -38,7 +38,7 @@ func TestDeadAddress(t *testing.T) {
 	}
 }
 
-// TestProblemsTogether: a reason that several addresses have stands there once.
+// TestProblemsTogether checks that an error shared by several addresses is listed once.
 func TestProblemsTogether(t *testing.T) {
 	t.Parallel()
 	rejected := errors.New("refused")
@@ -47,8 +47,8 @@ func TestProblemsTogether(t *testing.T) {
 	}
 }
 
-// TestVanishingNode: a node that vanishes during a question is noticed, and another answers.
-// The first one is found again when the second vanishes.
+// TestVanishingNode checks failover to a second node when the first vanishes during a request, and back when
+// the second vanishes.
 func TestVanishingNode(t *testing.T) {
 	t.Parallel()
 	asked := make(chan struct{}, 100)
@@ -84,7 +84,8 @@ func TestVanishingNode(t *testing.T) {
 	})
 }
 
-// TestAskAnother: a node that cannot answer sends others to the next one. A refusal is final.
+// TestAskAnother checks that a node that cannot respond sends the client on to the next one, whereas a
+// rejection is final.
 func TestAskAnother(t *testing.T) {
 	t.Parallel()
 	var first, second atomic.Int64
@@ -117,7 +118,8 @@ func TestAskAnother(t *testing.T) {
 	}
 }
 
-// TestLateNode: if a node greets but answers no messages, another gets the next message.
+// TestLateNode checks that if a node responds to heartbeats but not to messages, the next message goes to
+// another node.
 func TestLateNode(t *testing.T) {
 	t.Parallel()
 	hangs := node(t, "us", func(ctx context.Context, _ string, _ []byte) ([]byte, error) {
@@ -125,7 +127,7 @@ func TestLateNode(t *testing.T) {
 		return nil, ctx.Err()
 	})
 	l := open(t, Config{Region: "eu", Peers: map[string][]string{"us": {urlOf(hangs), urlOf(node(t, "us", nil))}}})
-	eventually(t, "a node has greeted", func() bool { return l.Contacts()[0].RoundTrip > 0 }) // else the message may begin too late
+	eventually(t, "a node has greeted", func() bool { return l.Contacts()[0].RoundTrip > 0 }) // otherwise the message may start too late
 	ctx, cancel := context.WithTimeout(t.Context(), 2*late)
 	defer cancel()
 	if _, err := l.Send(ctx, "us", []byte("m")); !errors.Is(err, context.DeadlineExceeded) {
@@ -136,7 +138,7 @@ func TestLateNode(t *testing.T) {
 	}
 }
 
-// TestClose: Close ends messages under way at both ends, and may be called twice.
+// TestClose checks that Close aborts in-flight messages at both ends and is idempotent.
 func TestClose(t *testing.T) {
 	t.Parallel()
 	ln, asked := listen(t), make(chan struct{}, 10)
@@ -166,7 +168,7 @@ func TestClose(t *testing.T) {
 	}
 }
 
-// TestLostConnection: a region with one address is asked over a new connection when the old one ends.
+// TestLostConnection checks that the link reconnects to a single-address region when its connection closes.
 func TestLostConnection(t *testing.T) {
 	t.Parallel()
 	way := newRelay(t, node(t, "us", nil).Addr().String(), 0, 0)
@@ -180,7 +182,7 @@ func TestLostConnection(t *testing.T) {
 	})
 }
 
-// TestLogOfLoss: an address that stays dead is in the log once, and so is its return.
+// TestLogOfLoss checks that a dead address is logged once, as is its recovery.
 func TestLogOfLoss(t *testing.T) {
 	t.Parallel()
 	way := newRelay(t, node(t, "us", nil).Addr().String(), 0, 0)
@@ -195,7 +197,7 @@ func TestLogOfLoss(t *testing.T) {
 	}
 }
 
-// TestLogOfAnotherReason: if an address fails for another reason than before, the log tells that, too.
+// TestLogOfAnotherReason checks that an address is logged again if it fails for a different reason.
 func TestLogOfAnotherReason(t *testing.T) {
 	t.Parallel()
 	way := newRelay(t, node(t, "ap", nil).Addr().String(), 0, 0)
@@ -207,7 +209,7 @@ func TestLogOfAnotherReason(t *testing.T) {
 	eventually(t, "the reason is in the log", func() bool { return strings.Contains(log.String(), "correct --link us") })
 }
 
-// lines is a buffer that several goroutines may use.
+// lines is a buffer that is safe for concurrent use.
 type lines struct {
 	mu sync.Mutex
 	strings.Builder
@@ -225,8 +227,8 @@ func (l *lines) String() string {
 	return l.Builder.String()
 }
 
-// TestOthersDoNotWait: whoever stalls at the port for other regions stalls alone: a region whose answers hang, and
-// strangers who say nothing, speak plain HTTP, or show no certificate.
+// TestOthersDoNotWait checks that one stalled peer on the region port blocks no others. It covers a region
+// whose responses hang, and clients that stay silent, speak plain HTTP or present no certificate.
 func TestOthersDoNotWait(t *testing.T) {
 	t.Parallel()
 	port, hanging := listen(t), make(chan struct{}, 2*maxMessages)

@@ -9,17 +9,16 @@ import (
 	"time"
 )
 
-// relay is a way through the network to one address.
+// relay simulates the network path to one address.
 type relay struct {
 	net.Listener
 	to string
-	// delay is how long the relay holds bytes in each direction, and rate how many it passes on in a second.
-	// 0: it holds none, and passes on all.
+	// delay is the latency in each direction, and rate the bandwidth in bytes per second. Zero disables either.
 	delay time.Duration
 	rate  int
-	// cut has the relay drop what it gets. The ends are told nothing.
+	// cut makes the relay silently drop all data.
 	cut atomic.Bool
-	// closed has the relay end new connections at once.
+	// closed makes the relay close new connections immediately.
 	closed atomic.Bool
 	conns  atomic.Int64 // connections so far
 
@@ -62,7 +61,7 @@ func newRelay(t *testing.T, to string, delay time.Duration, rate int) *relay {
 	return r
 }
 
-// drop ends all connections.
+// drop closes all connections.
 func (r *relay) drop() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -72,7 +71,7 @@ func (r *relay) drop() {
 	r.open = nil
 }
 
-// carry carries what comes from one end to the other.
+// carry forwards data from one end to the other.
 func (r *relay) carry(from, to net.Conn) {
 	type part struct {
 		bytes []byte
@@ -81,9 +80,9 @@ func (r *relay) carry(from, to net.Conn) {
 	parts := make(chan part, 1024)
 	r.wg.Go(func() {
 		defer to.Close()
-		var busy time.Time // until when the way has something to carry
+		var busy time.Time // when the path will have sent its backlog
 		for p := range parts {
-			if r.rate > 0 { // a busy machine oversleeps, which must not add up
+			if r.rate > 0 { // oversleeping on a busy machine must not accumulate
 				if busy.Before(p.due) {
 					busy = p.due
 				}
